@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // hookWatch is the Watch of ModeFexit and ModeFentry. One goroutine, ringLoop,
@@ -33,6 +34,9 @@ type hookWatch struct {
 
 	close    sync.Once
 	closeErr error
+
+	// lossesAt is when the reading goroutine last looked for losses.
+	lossesAt atomic.Int64
 
 	// replaced is set, by map, when Replace requests a rescan.
 	replaced []atomic.Bool
@@ -65,6 +69,7 @@ func startHookWatch(h *Host, c *capture, plan *capturePlan, grace *gracePeriods,
 
 		replaced: make([]atomic.Bool, len(shapes)),
 	}
+	w.lossesAt.Store(w.now())
 	loop := newRingLoop(w, slices.Clone(shapes), grace, options)
 	if p != nil {
 		var finished bool
@@ -181,6 +186,10 @@ func (w *hookWatch) NameWriters(on bool) {
 	// its size differs from what they were compiled with; records then name no
 	// writer.
 	_ = w.capture.setNameWriters(on)
+}
+
+func (w *hookWatch) sinceLosses() time.Duration {
+	return time.Duration(w.now() - w.lossesAt.Load())
 }
 
 // wake makes the reading goroutine check barrier, quit and the grace period.

@@ -32,6 +32,7 @@ type Host struct {
 
 	inner innerLists
 	types typeReader
+	codes codeReader
 
 	lruScales func() bool // lruScales, asked once
 }

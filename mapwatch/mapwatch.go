@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -58,6 +59,12 @@ type Kernel interface {
 	// will do. Errors are those of Open.
 	Describe(target string) (Description, error)
 
+	// Uses returns what the loaded programs that use one of these maps do with the elements of all
+	// their maps. Maps have the numbers that Describe returns. It leaves out what agents do. That takes CAP_SYS_ADMIN and
+	// CAP_SYSLOG. Each program is read once, which can take a second. Errors: ErrPermission, ErrUnsupported for a program
+	// that is too large, and the cause of the end of ctx.
+	Uses(ctx context.Context, maps []uint32) ([]code.Use, error)
+
 	// Inner returns the maps that are in an outer map (array_of_maps,
 	// hash_of_maps), as id: targets, sorted and each once. The first call for an
 	// outer map reads it. Later ones return what was read some seconds ago at
@@ -65,6 +72,10 @@ type Kernel interface {
 	// ErrNotFound, ErrPermission, ErrNotMap for a directory, and ErrType for a map
 	// of another type.
 	Inner(target string) ([]string, error)
+
+	// Programs returns the loaded programs that use maps, without those of agents. A program uses an
+	// outer map, not those in it. Since Linux 5.9, with CAP_BPF and CAP_PERFMON. Errors: ErrPermission.
+	Programs() ([]Program, error)
 
 	// FreeList opens a queue. Errors: ErrNotFound, ErrNotMap, ErrType,
 	// ErrPermission, ErrTarget.
@@ -440,7 +451,8 @@ type Watch interface {
 	// Stale says why another Watch should take the place of this one, or returns
 	// "": the kernel no longer calls the hooks (kernel.ftrace_enabled=0), or it
 	// calls them again. It makes a few calls for maps of its own and looks whether
-	// the hooks saw them. Call it once a second.
+	// the hooks saw them. Call it once a second: an idle Watch also looks for lost
+	// records then, and otherwise every 10 s only.
 	//
 	// HAZARD: if hooks are silent between two calls of Stale, only a scan finds what
 	// changed then.

@@ -154,7 +154,7 @@ func testWhoWrote(t *testing.T, mode Mode) {
 	// On behalf of the other process. A kprobe raises the same counter as a
 	// map's system call.
 	must(t, objects.TraceTgid.Set(other))
-	probe, err := link.Kprobe("__x64_sys_getppid", objects.KprobeWrite, nil)
+	probe, err := link.Kprobe("sys_getppid", objects.KprobeWrite, nil)
 	must(t, err)
 	ask('p')
 	must(t, probe.Close())

@@ -22,8 +22,10 @@ const (
 	idleWait      = 100 * time.Millisecond
 
 	// Once a proof covers the time at which the reader asked to be woken, every
-	// program does wake it. Each wait then blocks for at most provenWait.
-	provenWait = 2 * time.Second
+	// program does wake it. Each wait then blocks for at most provenWait. Stale
+	// wakes it earlier, when lossesWait has passed since it looked for losses.
+	provenWait = 10 * time.Second
+	lossesWait = 1500 * time.Millisecond
 
 	// Every lossInterval, the reader looks for missed and dropped records, if
 	// no proof ended in that time.
@@ -60,9 +62,8 @@ type ringLoop struct {
 	idle   bool  // the programs were asked to wake the reader
 	idleAt int64 // since when
 
-	lossesAt int64      // when the reader last looked for losses
-	misses   hookMisses // that a rescan has answered; dropped likewise
-	dropped  []uint64
+	misses  hookMisses // that a rescan has answered; dropped likewise
+	dropped []uint64
 }
 
 // proof moves upto forward. It waits until all writes are over that began before
@@ -78,17 +79,16 @@ type proof struct {
 
 func newRingLoop(w *hookWatch, shapes []Shape, grace *gracePeriods, options Options) *ringLoop {
 	l := &ringLoop{
-		watch:    w,
-		shapes:   shapes,
-		ring:     w.capture.ring,
-		poll:     options.Poll,
-		batch:    newBatchBuilder(shapes),
-		grace:    grace,
-		misses:   w.capture.firstMisses,
-		dropped:  make([]uint64, len(shapes)),
-		active:   w.now(),
-		idle:     true, // as the self-test left it
-		lossesAt: w.now(),
+		watch:   w,
+		shapes:  shapes,
+		ring:    w.capture.ring,
+		poll:    options.Poll,
+		batch:   newBatchBuilder(shapes),
+		grace:   grace,
+		misses:  w.capture.firstMisses,
+		dropped: make([]uint64, len(shapes)),
+		active:  w.now(),
+		idle:    true, // as the self-test left it
 	}
 	// Without it, grace periods do the same, but slower.
 	var err error
@@ -114,7 +114,7 @@ func (l *ringLoop) run() {
 		}
 		l.advanceUpto()
 		l.lookForReplaced()
-		if time.Duration(l.watch.now()-l.lossesAt) >= lossInterval {
+		if l.watch.sinceLosses() >= lossInterval {
 			l.lookForLosses()
 		}
 		if !l.sendDue() || !l.wait() {
@@ -255,7 +255,7 @@ func (l *ringLoop) wait() bool {
 			deadline = max(l.poll, provenWait)
 		}
 	}
-	deadline = min(deadline, max(l.poll, l.untilProof()))
+	deadline = min(deadline, max(min(l.poll, idleWait), l.untilProof())) // however long records wait for company
 	if _, err := l.ring.wait(deadline); err != nil {
 		return l.broken()
 	}
@@ -319,7 +319,7 @@ func (l *ringLoop) lookForReplaced() {
 // last call. The kernel does not say for which map it skipped a hook, so all
 // maps of the hook's types are rescanned.
 func (l *ringLoop) lookForLosses() {
-	l.lossesAt = l.watch.now()
+	l.watch.lossesAt.Store(l.watch.now())
 	misses, err := l.watch.capture.readMisses(hooks())
 	for i, shape := range l.shapes {
 		if err != nil || misses.of(shape.Type, l.misses) > 0 {
@@ -417,7 +417,7 @@ func (l *ringLoop) resume(finished bool) {
 	for slot := range l.dropped {
 		l.dropped[slot] = ledger.get(ledgerDropped + slot)
 	}
-	l.lossesAt = 0 // look at once
+	l.watch.lossesAt.Store(0) // look at once
 	if !finished {
 		l.batch.addRescanAll()
 	}

@@ -152,6 +152,10 @@ func (w *hookWatch) Stale() string {
 	if w.closed || w.plan == nil {
 		return ""
 	}
+	// A timer of its own would wake up the host's CPUs once more.
+	if w.sinceLosses() >= lossesWait {
+		w.capture.ring.wake()
+	}
 	slot := uint32(len(w.shapes))
 	for _, mapType := range w.capture.types {
 		if heard, err := w.capture.hears(mapType, slot); !heard && err == nil {

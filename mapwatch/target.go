@@ -55,7 +55,7 @@ func ParseTarget(text string) (Target, error) {
 	case !strings.HasPrefix(text, "/"):
 		return fail("want the absolute path of a pin (/sys/fs/bpf/flows), id:NUMBER or name:NAME")
 	case strings.HasSuffix(text, "/"):
-		return fail("a pin is a file, this path ends in a slash")
+		return fail("a pin is a file, this path ends in a slash; '%s*' stands for all maps there", text)
 	case strings.ContainsRune(text, 0):
 		return fail("a path has no NUL byte")
 	}

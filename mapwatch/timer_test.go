@@ -71,7 +71,7 @@ func TestApplyEndsATimer(t *testing.T) {
 
 func haveTimers(t *testing.T) bool {
 	if errors.Is(features.HaveProgramHelper(ebpf.SchedCLS, asm.FnTimerInit), ebpf.ErrNotSupported) {
-		t.Log("this kernel has no timers in maps (before 5.15), so there is nothing to end")
+		t.Log("this kernel has no timers in maps (before 5.15)")
 		return false
 	}
 	return true

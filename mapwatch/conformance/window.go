@@ -64,6 +64,21 @@ func windowFollowsTwin(t *testing.T, s Subject) {
 			v.packets, v.bytes = v.packets+add[0], uint64(uint32(v.bytes+add[1]))
 		}
 	}
+
+	// A number that only grows is its own beginning.
+	number := mapwatch.Counter{At: 20, Bytes: 4}
+	grows, err := unwrap(m).Window(number, []mapwatch.Counter{number}, layout.Layout{})
+	must(t, err)
+	defer grows.Close()
+	must(t, p.Update(s.key(4, 1), make([]byte, 24)))
+	for _, was := range []uint64{0, 5} {
+		op := []mapwatch.WindowOp{{Key: s.key(4, 1), Add: []uint64{5}, Counts: make([]uint64, 1)}}
+		grows.Add(op)
+		if must(t, op[0].Err); op[0].Counts[0] != was || op[0].Since != was {
+			t.Fatalf("the number was %d since %d, want %d", op[0].Counts[0], op[0].Since, was)
+		}
+	}
+
 	p.Freeze(t)
 	op := []mapwatch.WindowOp{{Key: s.key(4, 1), Add: make([]uint64, 2), Counts: make([]uint64, 2)}}
 	w.Add(op)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
 // Kernel implements mapwatch.Kernel in memory. It is safe for concurrent use.
@@ -26,6 +27,7 @@ type Kernel struct {
 	maps     map[string]*Map   // by target path
 	others   map[string]string // pinned objects that are no maps, by path
 	outer    map[string][]*Map // what is in pinned outer maps, by path
+	outerIDs map[string]uint32 // by path
 	lastID   uint32
 	captures []*capture
 	stalled  []*stalledWrite  // oldest first
@@ -34,6 +36,8 @@ type Kernel struct {
 	limit    limit            // for all maps
 	silent   string           // why no hooks are called; empty: they are
 	limits   map[string]limit // by map type
+	unloaded map[string]bool  // paths of maps that no program uses
+	uses     []code.Use       // what programs do
 	isClosed bool
 }
 
@@ -53,7 +57,11 @@ func NewKernel(clock func() int64) *Kernel {
 		maps:   make(map[string]*Map),
 		others: make(map[string]string),
 		outer:  make(map[string][]*Map),
-		limits: make(map[string]limit),
+
+		outerIDs: make(map[string]uint32),
+		limits:   make(map[string]limit),
+
+		unloaded: make(map[string]bool),
 	}
 }
 
@@ -115,7 +123,10 @@ func (k *Kernel) SetInner(path string, maps ...*Map) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	delete(k.maps, path)
-	k.outer[path] = maps
+	if k.outer[path] = maps; k.outerIDs[path] == 0 {
+		k.lastID++
+		k.outerIDs[path] = k.lastID
+	}
 }
 
 // Unpin removes what is at path. Maps live on while they are open.
@@ -125,6 +136,7 @@ func (k *Kernel) Unpin(path string) {
 	delete(k.maps, path)
 	delete(k.others, path)
 	delete(k.outer, path)
+	delete(k.outerIDs, path)
 }
 
 // Now implements mapwatch.Kernel. It never returns the same time twice.
@@ -186,6 +198,11 @@ func (k *Kernel) Inner(text string) ([]string, error) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	for path, id := range k.outerIDs {
+		if id == outer.ID {
+			outer = mapwatch.Target{Path: path}
+		}
+	}
 	maps, ok := k.outer[outer.Path]
 	if !ok {
 		if _, err = k.findLocked(outer, nil); err == nil {

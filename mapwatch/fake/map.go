@@ -30,17 +30,18 @@ var (
 // Shape.ValueBytes is a program's, which writes that of its CPU only; any other one is for all
 // CPUs, as mapwatch.Map.Lookup returns it.
 type Map struct {
-	k      *Kernel
-	shape  mapwatch.Shape
-	values map[string][]byte // a value is replaced, never changed
-	sorted []string          // keys of values; nil: not computed
-	age    age               // for an LRU hash map
-	limit  limit
-	faults faults
-	writer writer
-	notes  *notes // nil: Tally was not called
-	timers map[string]*elementTimer
-	free   [][]byte // of a queue, the next one first
+	k       *Kernel
+	shape   mapwatch.Shape
+	values  map[string][]byte // a value is replaced, never changed
+	sorted  []string          // keys of values; nil: not computed
+	age     age               // for an LRU hash map
+	limit   limit
+	faults  faults
+	writer  writer
+	notes   *notes // nil: Tally was not called
+	timers  map[string]*elementTimer
+	onTimer func(key, value []byte) // see OnTimer
+	free    [][]byte                // of a queue, the next one first
 
 	layouts layouts
 }

@@ -42,6 +42,13 @@ func (m *Map) StartTimer(key []byte, after time.Duration, insert bool) error {
 	return nil
 }
 
+// OnTimer sets what else a program does when a timer that it started with an element has deleted that.
+func (m *Map) OnTimer(fn func(key, value []byte)) {
+	m.k.mu.Lock()
+	defer m.k.mu.Unlock()
+	m.onTimer = fn
+}
+
 func (m *Map) addTimerLocked(key string, idle, after time.Duration) {
 	t := &elementTimer{idle: idle}
 	t.clock = time.AfterFunc(after, func() {
@@ -57,8 +64,12 @@ func (m *Map) addTimerLocked(key string, idle, after time.Duration) {
 			t.clock.Reset(left)
 			return
 		}
+		value := m.values[key]
 		m.deleteLocked(key)
 		m.captureLocked(mapwatch.Deleted, []byte(key), nil, 0, false)
+		if m.onTimer != nil && idle == 0 {
+			go m.onTimer([]byte(key), value)
+		}
 	})
 	if m.timers == nil {
 		m.timers = make(map[string]*elementTimer)

@@ -167,8 +167,9 @@ int run_atomic(struct xdp_md *ctx)
 	if (!disarm())
 		return XDP_PASS;
 	value = bpf_map_lookup_elem(&target, &k);
+	/* arm64 has no unaligned atomics, and values of a trie are aligned to 4 bytes only */
 	if (value)
-		__sync_fetch_and_add(value, number);
+		__sync_fetch_and_add((__u32 *)value, (__u32)number);
 	report(value ? 0 : -2);
 	return XDP_PASS;
 }

@@ -1,0 +1,163 @@
+package code
+
+import (
+	"math/bits"
+	"slices"
+)
+
+// table returns the map that a pointer has to do with. If it is one of several, they are alike.
+func (r *Reader) table(p value) Map {
+	if at := bits.TrailingZeros64(uint64(p.of)); at < len(r.tables) {
+		return r.tables[at]
+	}
+	return Map{}
+}
+
+// number returns which one a map is of those that the program uses. Of more than 64, the others are not known.
+func (r *Reader) number(of uint32) tables {
+	m := r.Maps[of]
+	at := slices.Index(r.tables, m)
+	if at < 0 {
+		at, r.tables = len(r.tables), append(r.tables, m)
+	}
+	return 1 << at
+}
+
+// note adds a Use for each of the maps.
+func (r *Reader) note(m member, does Doing, unit Unit, inPlace bool) {
+	for _, m := range r.members(m) {
+		r.uses[Use{Member: m, Does: does, Unit: unit, InPlace: inPlace}] = true
+	}
+}
+
+// members returns what a member is in each of the maps.
+func (r *Reader) members(m member) (all []Member) {
+	for i, t := range r.tables {
+		if m.of&(1<<i) != 0 {
+			all = append(all, Member{t.ID, m.key, m.at, m.bytes})
+		}
+	}
+	return all
+}
+
+// linked returns the pairs of two members. If both are of the same maps, they are so of the same element.
+func (r *Reader) linked(from, to member) (all []link) {
+	for _, f := range r.members(from) {
+		for _, t := range r.members(to) {
+			if from.of != to.of || f.Map == t.Map {
+				all = append(all, link{f, t})
+			}
+		}
+	}
+	return all
+}
+
+// put notes that a program stores v in m.
+func (r *Reader) put(m member, v value, inPlace bool) {
+	from := v.member()
+	if from.bytes > m.bytes {
+		from.bytes = m.bytes
+	}
+	switch {
+	case v.isNever():
+		r.note(m, StoresNever, Unit{}, inPlace)
+	case from == packetInterface:
+		r.note(m, StoresInterface, Unit{}, inPlace)
+	case from == m: // as it was
+	case from.of != 0:
+		r.read(v)
+		for _, l := range r.linked(from, m) {
+			r.links[l] = true
+		}
+	case v.clock == 0 && v.terms[0] == term{m, 1} && v.terms[1].sign == 0 && v.shift == 0: // m + something
+		does := Adds
+		if v.n < 0 {
+			does = Subtracts
+		}
+		r.note(m, does, Unit{}, inPlace)
+	case v.clock != 1 || v.loose || v.shift > 0 || v.terms[0].sign < 0 || v.terms[1].sign < 0:
+		r.read(v)
+		r.note(m, StoresOther, Unit{}, inPlace)
+	case v.n == 0 && v.terms[0].sign == 0:
+		r.note(m, StoresClock, v.unit, inPlace)
+	default:
+		r.note(m, StoresEnd, v.unit, inPlace)
+		for _, t := range v.terms {
+			if t.sign > 0 {
+				r.note(t.member, IsDuration, Unit{}, false)
+			}
+		}
+	}
+}
+
+// read notes that a program needs the members in v.
+func (r *Reader) read(v value) {
+	for _, t := range v.terms {
+		r.note(t.member, Reads, Unit{}, false)
+	}
+}
+
+// compare notes what a jump compares with the clock.
+func (r *Reader) compare(s *state, ins Instruction) {
+	o := s.registers[ins.Src]
+	if ins.Op&register == 0 {
+		o = constant(int64(ins.Imm))
+	}
+	a := s.registers[ins.Dst]
+	r.read(a)
+	r.read(o)
+	a.shift, o.shift = 0, 0 // both are, or the constant is 0
+	d := a.plus(o, -1)
+	if d.clock == -1 {
+		d = constant(0).plus(d, -1)
+	}
+	if d.clock != 1 || d.loose {
+		return
+	}
+	switch a, b := d.terms[0], d.terms[1]; {
+	case a.sign == -1 && b.sign == 0:
+		r.note(a.member, ComparesClock, d.unit, false)
+	case a.sign == -1 && b.sign == -1:
+		for _, l := range r.linked(a.member, b.member) {
+			r.pairs[l] = true
+		}
+	case a.sign == -1:
+		r.note(a.member, ComparesClock, d.unit, false)
+		r.note(b.member, IsDuration, Unit{}, false)
+	case b.sign == -1:
+		r.note(b.member, ComparesClock, d.unit, false)
+		r.note(a.member, IsDuration, Unit{}, false)
+	}
+}
+
+// pass notes what is in a key or value that a program hands to the kernel.
+func (r *Reader) pass(s *state, from value, to member) {
+	part := func(at, bytes int) member { return member{to.of, to.key, at, bytes} }
+	switch {
+	case from.at == nowhere:
+	case from.kind == valuePointer, from.kind == keyPointer: // such as scratch space
+		for _, l := range r.linked(member{from.of, from.kind == keyPointer, from.at, to.bytes}, to) {
+			r.links[l] = true
+		}
+		return
+	case from.kind == stackPointer && from.frame < len(s.stacks):
+		end := 0
+		for _, has := range s.stacks[from.frame] {
+			at := has.at - from.at
+			if at+has.bytes <= 0 || at >= to.bytes {
+				continue
+			}
+			at, bytes := max(at, 0), min(at+has.bytes, to.bytes)-max(at, 0)
+			if at > end {
+				r.put(part(end, at-end), unknown, false)
+			}
+			r.put(part(at, bytes), has.value.part(from.at+at-has.at, bytes, has.bytes), false)
+			end = at + bytes
+		}
+		if end < to.bytes {
+			r.put(part(end, to.bytes-end), unknown, false)
+		}
+		return
+	}
+	r.put(to, unknown, false)
+}

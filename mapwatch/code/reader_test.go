@@ -1,0 +1,203 @@
+package code
+
+import (
+	"bytes"
+	"encoding/binary"
+	"flag"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"unicode"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
+)
+
+var update = flag.Bool("update", false, "write testdata anew")
+
+// fd stands for a map in the instructions of a test.
+type fd int
+
+func (n fd) FD() int { return int(n) }
+
+// call returns the name in the kernel of a helper function.
+func call(number int32) string {
+	name := "bpf"
+	for _, r := range strings.TrimPrefix(asm.BuiltinFunc(number).String(), "Fn") {
+		if unicode.IsUpper(r) {
+			name += "_"
+		}
+		name += string(unicode.ToLower(r))
+	}
+	return strings.ReplaceAll(name, "get64", "get_64")
+}
+
+// encode returns instructions as the kernel gets them.
+func encode(t testing.TB, instructions asm.Instructions) []Instruction {
+	t.Helper()
+	var b bytes.Buffer
+	var order binary.ByteOrder = binary.LittleEndian
+	if binary.NativeEndian.Uint16([]byte{0, 1}) == 1 {
+		order = binary.BigEndian
+	}
+	if err := instructions.Marshal(&b, order); err != nil {
+		t.Fatal(err)
+	}
+	return Decode(b.Bytes())
+}
+
+// TestRead reads short programs. Each begins with a look-up in map 1, whose value has 32 bytes, and has the
+// pointer to it in r6.
+func TestRead(t *testing.T) {
+	table := func(register asm.Register, number fd) asm.Instruction {
+		ins := asm.LoadMapPtr(register, 0)
+		if err := ins.AssociateMap(number); err != nil {
+			t.Fatal(err)
+		}
+		return ins
+	}
+	function := func(register asm.Register, name string) asm.Instruction {
+		return asm.Instruction{OpCode: asm.LoadImmOp(asm.DWord), Dst: register, Src: asm.PseudoFunc, Constant: -1}.WithReference(name)
+	}
+	clock, six, zero := asm.FnKtimeGetNs.Call(), asm.R6, asm.R0
+	load := func(dst asm.Register, at int16) asm.Instruction { return asm.LoadMem(dst, six, at, asm.DWord) }
+	store := func(at int16) asm.Instruction { return asm.StoreMem(six, at, zero, asm.DWord) }
+	atomic := func(op asm.AtomicOp, src asm.Register) asm.Instruction {
+		ins := op.Mem(six, src, asm.DWord, 8)
+		ins.Constant = int64(op >> 8) // v0.22 of the package writes nothing else
+		return ins
+	}
+	for name, test := range map[string]struct {
+		program asm.Instructions
+		want    string
+	}{
+		"last seen":        {asm.Instructions{clock, store(8)}, "value[8:16]: stores the clock (in place)"},
+		"in seconds":       {asm.Instructions{clock, asm.Div.Imm(zero, 1e9), asm.StoreMem(six, 8, zero, asm.Word)}, "value[8:12]: stores the clock, in ns/1000000000 (in place)"},
+		"ends in a second": {asm.Instructions{clock, asm.Add.Imm(zero, 1e9), store(8)}, "value[8:16]: stores an end (in place)"},
+		"jiffies":          {asm.Instructions{asm.FnJiffies64.Call(), asm.RSh.Imm(zero, 8), store(0)}, "value[0:8]: stores the clock, in jiffies/256 (in place)"},
+		"how long it may live": {asm.Instructions{clock, load(asm.R1, 16), asm.Add.Reg(zero, asm.R1), store(8)},
+			"value[8:16]: stores an end (in place)\nvalue[16:24]: is a duration"},
+		"age":    {asm.Instructions{clock, load(asm.R1, 0), asm.Sub.Reg(zero, asm.R1), store(8)}, "value[8:16]: stores something else (in place)"},
+		"cookie": {asm.Instructions{clock, load(asm.R1, 0), asm.Xor.Reg(zero, asm.R1), store(8)}, "value[8:16]: stores something else (in place)"},
+		"idle for too long": {asm.Instructions{clock, load(asm.R1, 0), asm.Sub.Reg(zero, asm.R1), asm.JGT.Imm(zero, 1e9, "end")},
+			"value[0:8]: compares with the clock"},
+		"a limit of its own": {asm.Instructions{clock, store(0), clock, load(asm.R1, 0), asm.Sub.Reg(zero, asm.R1), load(asm.R2, 8), asm.JGT.Reg(zero, asm.R2, "end")},
+			"value[0:8]: stores the clock (in place)\nvalue[8:16]: is a duration"},
+		"packets": {asm.Instructions{load(zero, 8), asm.Add.Imm(zero, 1), store(8)}, "value[8:16]: adds (in place)"},
+		"a limit": {asm.Instructions{load(zero, 8), asm.Add.Imm(zero, 1), store(8), asm.JGT.Imm(zero, 100, "end")}, "value[8:16]: adds (in place)\nvalue[8:16]: reads"},
+		"a sequence number": {asm.Instructions{load(zero, 8), asm.StoreMem(asm.R1, 4, zero, asm.Word), asm.Add.Imm(zero, 1), store(8)},
+			"value[8:16]: adds (in place)\nvalue[8:16]: reads"},
+		"the next port": {asm.Instructions{load(zero, 8), asm.Add.Imm(zero, 1), store(8), asm.Add.Imm(zero, 1024), store(16)},
+			"value[8:16]: adds (in place)\nvalue[8:16]: reads\nvalue[16:24]: stores something else (in place)"},
+		"the next port, at once": {asm.Instructions{asm.Mov.Imm(zero, 1), atomic(asm.FetchAdd, zero), asm.JGT.Imm(zero, 1024, "end")},
+			"value[8:16]: adds (in place)\nvalue[8:16]: reads"},
+		"last seen, by one CPU only": {asm.Instructions{clock, asm.Mov.Reg(asm.R1, zero), load(zero, 8), atomic(asm.CmpXchg, asm.R1)}, "value[8:16]: stores the clock (in place)"},
+		"packets, at once":           {asm.Instructions{asm.Mov.Imm(zero, 1), atomic(asm.FetchAdd, zero)}, "value[8:16]: adds (in place)"},
+		"references":                 {asm.Instructions{asm.Mov.Imm32(asm.R1, -1), asm.AddAtomic.Mem(six, asm.R1, asm.Word, 4)}, "value[4:8]: subtracts (in place)"},
+		"never, or now": {asm.Instructions{clock, load(asm.R1, 8), asm.JEq.Imm(asm.R1, 5, "set"), asm.Mov.Imm(zero, 0), store(0).WithSymbol("set")},
+			"value[0:8]: stores the clock (in place)"},
+		"now, or anything": {asm.Instructions{clock, load(asm.R1, 8), asm.JEq.Imm(asm.R1, 5, "set"), asm.Mov.Imm(zero, 7), store(0).WithSymbol("set")},
+			"value[0:8]: stores something else (in place)"},
+		"the clock of another element": {asm.Instructions{clock, store(0), load(zero, 0), store(8)},
+			"value[0:8]: stores the clock (in place)\nvalue[8:16]: stores the clock"},
+		"a new element": {asm.Instructions{clock, asm.StoreMem(asm.RFP, -48, zero, asm.DWord), asm.Mov.Imm(zero, 0), asm.StoreMem(asm.RFP, -40, zero, asm.DWord), load(zero, 0),
+			asm.StoreMem(asm.RFP, -32, zero, asm.DWord), asm.Mov.Imm(zero, 3), asm.StoreMem(asm.RFP, -24, zero, asm.DWord), table(asm.R1, 1), asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, -8),
+			asm.Mov.Reg(asm.R3, asm.RFP), asm.Add.Imm(asm.R3, -48), asm.FnMapUpdateElem.Call()},
+			"value[0:8]: stores the clock\nvalue[8:16]: stores never\nvalue[16:24]: stores the clock\nvalue[24:32]: stores something else"},
+		"in a loop": {asm.Instructions{asm.Mov.Imm(zero, 0), asm.StoreMem(asm.RFP, -16, zero, asm.DWord), function(asm.R2, "iterate"), asm.Mov.Reg(asm.R3, asm.RFP), asm.Add.Imm(asm.R3, -16),
+			asm.FnLoop.Call(), asm.LoadMem(zero, asm.RFP, -16, asm.DWord), store(8)}, "value[8:16]: stores the clock (in place)"},
+		"a key on a stack that has gone": {asm.Instructions{asm.Call.Label("stack"), asm.Mov.Reg(asm.R2, zero), table(asm.R1, 1), asm.FnMapLookupElem.Call()}, ""},
+		"in another function":            {asm.Instructions{asm.Mov.Reg(asm.R1, six), asm.Call.Label("touch")}, "value[0:8]: stores the clock (in place)"},
+	} {
+		program := asm.Instructions{asm.Mov.Imm(zero, 0), asm.StoreMem(asm.RFP, -8, zero, asm.DWord), asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, -8), table(asm.R1, 1), asm.FnMapLookupElem.Call(),
+			asm.JEq.Imm(zero, 0, "end"), asm.Mov.Reg(six, zero)}
+		program = append(append(program, test.program...), asm.Mov.Imm(zero, 0).WithSymbol("end"), asm.Return(),
+			asm.Mov.Reg(six, asm.R1).WithSymbol("touch"), clock, store(0), asm.Return(),
+			asm.Mov.Reg(six, asm.R2).WithSymbol("iterate"), clock, store(0), asm.Return(),
+			asm.Mov.Reg(zero, asm.RFP).WithSymbol("stack"), asm.Return())
+		var r Reader
+		whole := r.Read(t.Context(), Program{Instructions: encode(t, program), Call: call, Maps: map[uint32]Map{1: {ID: 7, KeyBytes: 8, ValueBytes: 32}}})
+		var got []string
+		for _, u := range r.Uses() {
+			if !u.Key && (u.Does != Reads || strings.Contains(test.want, "reads")) {
+				got = append(got, u.String())
+			}
+		}
+		if !whole || strings.Join(got, "\n") != test.want {
+			t.Errorf("%s: whole %v, got\n%s\nwant\n%s", name, whole, strings.Join(got, "\n"), test.want)
+		}
+	}
+}
+
+// TestReadLong: of the distance to a function, the kernel shows the lower half, or nothing since Linux 7.1.
+func TestReadLong(t *testing.T) {
+	const at = 40000
+	program := make([]Instruction, at)
+	for i := range program {
+		program[i] = Instruction{Op: uint8(asm.Mov.Op(asm.ImmSource)), Dst: 7}
+	}
+	program[0] = Instruction{Op: uint8(asm.LoadImmOp(asm.DWord)), Dst: 1, Src: pseudoMapValue, Imm: 1}
+	program[2] = Instruction{Op: uint8(asm.Call.Op(asm.ImmSource)), Src: pseudoCall, Off: int16(at - 3 - 1<<16), Imm: 1}
+	program[3] = Instruction{Op: uint8(asm.Exit.Op(asm.ImmSource))}
+	program = append(program, encode(t, asm.Instructions{asm.Mov.Reg(asm.R6, asm.R1), asm.FnKtimeGetNs.Call(), asm.StoreMem(asm.R6, 0, asm.R0, asm.DWord), asm.Return()})...)
+	for _, known := range []bool{true, false} {
+		if !known {
+			program[2].Off = 0
+		}
+		var r Reader
+		whole := r.Read(t.Context(), Program{Instructions: program, Call: call, Maps: map[uint32]Map{1: {ID: 7, KeyBytes: 4, ValueBytes: 8}}})
+		if uses := r.Uses(); whole != known || known && (len(uses) != 1 || uses[0].Does != StoresClock) {
+			t.Errorf("distance known %v: whole %v, uses %v", known, whole, uses)
+		}
+	}
+}
+
+// TestIsBlinded: with sysctl net.core.bpf_jit_harden=2, the kernel shows "r1 = 5" so.
+func TestIsBlinded(t *testing.T) {
+	blinded := encode(t, asm.Instructions{asm.Mov.Imm(11, 1^5), asm.Xor.Imm(11, 1), asm.Mov.Reg(asm.R1, 11), asm.Return()})
+	if !IsBlinded(blinded) || IsBlinded(blinded[1:]) {
+		t.Error("not seen, or seen in any program")
+	}
+}
+
+// TestReadGateway reads a program as the compiler wrote it. TestUses in package mapwatch reads what the
+// kernel has made of it, and wants the same.
+func TestReadGateway(t *testing.T) {
+	spec, err := ebpf.LoadCollectionSpec("../../test/cmd/gateway/gateway_bpfel.o")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var names []string
+	for name := range spec.Maps {
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	known := make(map[uint32]Map)
+	for i, name := range names {
+		known[uint32(i+1)] = Map{ID: uint32(i + 1), KeyBytes: int(spec.Maps[name].KeySize), ValueBytes: int(spec.Maps[name].ValueSize)}
+	}
+	program := spec.Programs["gateway"].Instructions
+	for i := range program {
+		if program[i].IsLoadFromMap() {
+			if err := program[i].AssociateMap(fd(slices.Index(names, program[i].Reference()) + 1)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	var r Reader
+	r.Read(t.Context(), Program{Instructions: encode(t, program), Call: call, Context: "xdp_md", Interfaces: map[Pointer]bool{{"xdp_md", 12}: true}, Maps: known})
+	var got strings.Builder
+	for _, u := range r.Uses() {
+		got.WriteString(names[u.Map-1] + " " + u.String() + "\n")
+	}
+	const golden = "testdata/gateway.txt"
+	if *update {
+		if err := os.WriteFile(golden, []byte(got.String()), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if want, err := os.ReadFile(golden); err != nil || got.String() != string(want) {
+		t.Errorf("%v: got\n%s\nwant\n%s", err, &got, want)
+	}
+}

@@ -1,0 +1,100 @@
+package code
+
+import "slices"
+
+// registers of a program as the kernel shows it: it has some more than a compiler.
+const registers = 16
+
+// state is what registers and stacks hold before an instruction.
+type state struct {
+	registers [registers]value
+	stacks    [][]slot
+}
+
+// slot is a number or pointer on a stack. at is negative, as the offset from the frame pointer.
+type slot struct {
+	at, bytes int
+	value
+}
+
+func (s *state) clone() *state {
+	c := &state{registers: s.registers, stacks: slices.Clone(s.stacks)}
+	for i := range c.stacks {
+		c.stacks[i] = slices.Clone(c.stacks[i])
+	}
+	return c
+}
+
+// join makes s what is known if it is s or o. It returns whether that is less than before.
+func (s *state) join(o *state) (less bool) {
+	for i, v := range s.registers {
+		s.registers[i] = v.or(o.registers[i])
+		less = less || s.registers[i] != v
+	}
+	for i := range s.stacks {
+		kept := s.stacks[i][:0]
+		for _, here := range s.stacks[i] {
+			joined := here.value.or(o.load(i, here.at, here.bytes))
+			less = less || joined != here.value
+			if joined != unknown {
+				kept = append(kept, slot{here.at, here.bytes, joined})
+			}
+		}
+		s.stacks[i] = kept
+	}
+	return less
+}
+
+// load returns what is in a part of a stack.
+func (s *state) load(frame, at, bytes int) value {
+	if frame >= len(s.stacks) { // of a function that has ended
+		return unknown
+	}
+	for _, has := range s.stacks[frame] {
+		if has.at <= at && at+bytes <= has.at+has.bytes {
+			return has.value.part(at-has.at, bytes, has.bytes)
+		}
+	}
+	return unknown
+}
+
+// part returns some of the bytes of a value.
+func (v value) part(at, bytes, of int) value {
+	m := v.member()
+	switch {
+	case bytes == of, v == constant(0):
+		return v
+	case m.of != 0 && at+bytes <= m.bytes:
+		m.at, m.bytes = m.at+at, bytes
+		return loaded(m)
+	}
+	return unknown
+}
+
+// store puts a value on a stack. What it covers in part keeps the rest.
+func (s *state) store(frame, at, bytes int, v value) {
+	if frame >= len(s.stacks) {
+		return
+	}
+	var kept []slot
+	for _, has := range s.stacks[frame] {
+		if left := min(at-has.at, has.bytes); left > 0 {
+			kept = append(kept, slot{has.at, left, has.value.part(0, left, has.bytes)})
+		}
+		if right := min(has.at+has.bytes-at-bytes, has.bytes); right > 0 {
+			kept = append(kept, slot{has.at + has.bytes - right, right, has.value.part(has.bytes-right, right, has.bytes)})
+		}
+	}
+	kept = append(kept, slot{at, bytes, v})
+	kept = slices.DeleteFunc(kept, func(s slot) bool { return s.value == unknown })
+	slices.SortFunc(kept, func(a, b slot) int { return a.at - b.at })
+	s.stacks[frame] = kept
+}
+
+// called forgets what a call overwrites.
+func (s *state) called(result value) {
+	s.registers[0] = result
+	for i := 1; i <= 5; i++ {
+		s.registers[i] = unknown
+	}
+}

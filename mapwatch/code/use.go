@@ -1,0 +1,193 @@
+package code
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// Member is a number in the elements of a map.
+type Member struct {
+	Map       uint32 // the kernel's number for the map; the outer one of a map in a map
+	Key       bool   // in keys, not in values
+	At, Bytes int
+}
+
+// within reports whether all of m is in o.
+func (m Member) within(o Member) bool {
+	return m.Map == o.Map && m.Key == o.Key && m.At >= o.At && m.At+m.Bytes <= o.At+o.Bytes
+}
+
+// Unit is what a program has made of a clock.
+type Unit struct {
+	Jiffies bool   // of jiffies, else of nanoseconds
+	By      uint64 // divided by this
+}
+
+// Doing is something that programs do with a Member.
+type Doing uint8
+
+const (
+	StoresClock     Doing = iota + 1 // the present
+	StoresEnd                        // the present and something more
+	StoresNever                      // 0, or the greatest number
+	StoresInterface                  // the index of the packet's interface
+	StoresOther                      // anything else
+	Adds                             // counts up
+	Subtracts                        // counts down
+	ComparesClock                    // with the clock, as the only member
+	IsDuration                       // adds it to a moment, or compares an age with it
+	Reads                            // for something else than to add to it
+	Inserts                          // elements. The Member is the whole key
+	Copies                           // what another map has, see Use.From; also to look for it
+)
+
+// Use is one way in which programs use a Member.
+type Use struct {
+	Member
+	Does    Doing
+	Unit    Unit // of the clock
+	InPlace bool // through the pointer that a look-up gave
+	From    Member
+}
+
+// link says that programs store one member in another one.
+type link struct{ from, to Member }
+
+// Uses returns what the programs that were read do, sorted and each once.
+func (r *Reader) Uses() []Use {
+	r.merge()
+	for links, rounds := joined(r.links), 0; rounds < 3; rounds++ { // from a scratch map, and from there to the next one
+		for _, l := range links {
+			r.follow(l)
+		}
+	}
+	for _, l := range joined(r.links) {
+		if l.from.Map != l.to.Map {
+			r.uses[Use{Member: l.to, Does: Copies, From: l.from}] = true
+		}
+	}
+	for p := range r.pairs { // an age is compared with the other one of the two
+		for _, of := range [][2]Member{{p.from, p.to}, {p.to, p.from}} {
+			if r.stores(of[0], StoresClock) {
+				r.uses[Use{Member: of[1], Does: IsDuration}] = true
+			}
+		}
+	}
+	return slices.SortedFunc(maps.Keys(r.uses), compareUses)
+}
+
+func compareUses(a, b Use) int {
+	return cmp.Or(compareMembers(a.Member, b.Member), cmp.Compare(a.Does, b.Does), compareBool(a.Unit.Jiffies, b.Unit.Jiffies),
+		cmp.Compare(a.Unit.By, b.Unit.By), compareBool(a.InPlace, b.InPlace), compareMembers(a.From, b.From))
+}
+
+func compareMembers(a, b Member) int {
+	return cmp.Or(cmp.Compare(a.Map, b.Map), compareBool(a.Key, b.Key), cmp.Compare(a.At, b.At), cmp.Compare(a.Bytes, b.Bytes))
+}
+
+func compareBool(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case b:
+		return -1
+	}
+	return 1
+}
+
+// merge puts numbers together that are stored in parts: compilers do so if the address may be odd.
+func (r *Reader) merge() {
+	for _, first := range slices.SortedFunc(maps.Keys(r.uses), compareUses) {
+		if !r.uses[first] || first.Does != StoresClock && first.Does != StoresEnd {
+			continue
+		}
+		whole := first
+		for bytes := 1; bytes <= 4 && whole.Bytes < 8; {
+			next := whole
+			next.At, next.Bytes, next.Unit.By = whole.At+whole.Bytes, bytes, first.Unit.By<<(8*whole.Bytes)
+			if bytes *= 2; r.uses[next] {
+				delete(r.uses, next)
+				whole.Bytes, bytes = whole.Bytes+next.Bytes, 1
+			}
+		}
+		delete(r.uses, first)
+		r.uses[whole] = true
+	}
+}
+
+// joined returns links that go on where another one ends as one.
+func joined(links map[link]bool) (all []link) {
+	for _, l := range slices.SortedFunc(maps.Keys(links), func(a, b link) int {
+		return cmp.Or(cmp.Compare(a.from.Map, b.from.Map), compareBool(a.from.Key, b.from.Key), cmp.Compare(a.to.Map, b.to.Map), compareBool(a.to.Key, b.to.Key),
+			cmp.Compare(a.to.At-a.from.At, b.to.At-b.from.At), cmp.Compare(a.to.At, b.to.At))
+	}) {
+		if last := len(all) - 1; last >= 0 {
+			before := &all[last]
+			end := before.to.At + before.to.Bytes
+			beside, behind := before.to, before.from
+			beside.At, beside.Bytes, behind.At, behind.Bytes = l.to.At, l.to.Bytes, l.from.At, l.from.Bytes
+			if beside == l.to && behind == l.from && before.to.At-before.from.At == l.to.At-l.from.At && l.to.At <= end {
+				bytes := max(end, l.to.At+l.to.Bytes) - before.to.At
+				before.from.Bytes, before.to.Bytes = bytes, bytes
+				continue
+			}
+		}
+		all = append(all, l)
+	}
+	return all
+}
+
+// follow gives the member that another one is stored in the uses of that one.
+func (r *Reader) follow(l link) {
+	known := false
+	for u := range r.uses {
+		if !u.within(l.from) || u.Does > StoresOther {
+			continue
+		}
+		u.Map, u.Key, u.At = l.to.Map, l.to.Key, u.At-l.from.At+l.to.At
+		u.InPlace = false
+		r.uses[u] = true
+		known = true
+	}
+	if !known {
+		r.uses[Use{Member: l.to, Does: StoresOther}] = true
+	}
+}
+
+func (r *Reader) stores(m Member, does Doing) bool {
+	for u := range r.uses {
+		if u.Member == m && u.Does == does {
+			return true
+		}
+	}
+	return false
+}
+
+// String returns a text such as "value[8:16]", without the map.
+func (m Member) String() string {
+	part := "value"
+	if m.Key {
+		part = "key"
+	}
+	return fmt.Sprintf("%s[%d:%d]", part, m.At, m.At+m.Bytes)
+}
+
+// String returns a text such as "value[8:16]: stores the clock in place".
+func (u Use) String() string {
+	text := fmt.Sprintf("%s: %s", u.Member, [...]string{"?", "stores the clock", "stores an end", "stores never", "stores the interface",
+		"stores something else", "adds", "subtracts", "compares with the clock", "is a duration", "reads", "inserts", "copies"}[u.Does])
+	switch {
+	case u.Does == Copies:
+		text += " " + u.From.String()
+	case u.Unit.Jiffies:
+		text += fmt.Sprintf(", in jiffies/%d", u.Unit.By)
+	case u.Unit.By > 1:
+		text += fmt.Sprintf(", in ns/%d", u.Unit.By)
+	}
+	if u.InPlace {
+		text += " (in place)"
+	}
+	return text
+}

@@ -1,0 +1,240 @@
+package code
+
+import "math"
+
+// kind says what a register or stack slot holds.
+type kind uint8
+
+const (
+	number        kind = iota // a sum, see value
+	stackPointer              // into the stack of a function
+	mapPointer                // to a map
+	elementOf                 // to an element of a hash map, before its key; the next constant leads to its value
+	slotOf                    // to the pointer to the value of this CPU
+	valuePointer              // into the value of an element
+	keyPointer                // into its key
+	kernelPointer             // into a struct of the kernel
+	function                  // of this program
+)
+
+// value is what is known of a register or stack slot. The zero value is the number 0.
+//
+// A number is the sum of the clock, members and a constant. If loose, anything may come on top.
+type value struct {
+	kind  kind
+	at    int    // of a pointer: how far behind the beginning
+	of    tables // the map, or one of these
+	inner bool   // one of the maps in that map
+	in    string // the struct of the kernel
+	frame int    // whose stack
+
+	clock int // how often it is in the sum: 1, 0 or -1
+	unit  Unit
+	terms [2]term
+	n     int64
+	loose bool
+	shift uint // by how many bits all of that is shifted to the left
+}
+
+// tables is a set of maps, by their places in Reader.tables: compilers join what programs do with two of them.
+type tables uint64
+
+// member is a Member of one of several maps.
+type member struct {
+	of        tables
+	key       bool
+	at, bytes int
+}
+
+// term is a member that is added or, with sign -1, subtracted.
+type term struct {
+	member
+	sign int
+}
+
+// nowhere is the offset of a pointer if it depends on a number that is not known.
+const nowhere = math.MinInt32
+
+// some is a constant of several: all of them are positive, or 0.
+const some = math.MaxInt64
+
+// packetInterface stands for the index of the packet's interface, as if it were a member.
+var packetInterface = member{at: -1, bytes: 4}
+
+var unknown = value{loose: true}
+
+func constant(n int64) value { return value{n: n} }
+
+func loaded(m member) value { return value{terms: [2]term{{m, 1}}} }
+
+// isConstant reports whether v is a number without anything that changes.
+func (v value) isConstant() bool { return v == value{n: v.n} }
+
+// isNever reports whether programs mean "never" by it.
+func (v value) isNever() bool {
+	return v.isConstant() && (v.n == 0 || v.n == -1 || v.n == math.MaxUint32)
+}
+
+// member returns the member that v is a copy of, or a zero one.
+func (v value) member() member {
+	if m := v.terms[0]; m.sign == 1 && v == loaded(m.member) {
+		return m.member
+	}
+	return member{}
+}
+
+// plus returns v + sign*o.
+func (v value) plus(o value, sign int) value {
+	if v.kind != number || o.kind != number || v.shift|o.shift != 0 {
+		return unknown
+	}
+	sum := v
+	if o.clock != 0 {
+		if v.clock != 0 && v.unit != o.unit {
+			return unknown
+		}
+		sum.clock, sum.unit = v.clock+sign*o.clock, o.unit
+		if sum.clock == 0 {
+			sum.unit = Unit{}
+		}
+	}
+	switch {
+	case o.n == 0:
+	case v.n == some || o.n == some:
+		sum.n, sum.loose = some, sum.loose || sign < 0 || v.n < 0 || o.n < 0
+	default:
+		sum.n += int64(sign) * o.n
+	}
+	sum.loose = sum.loose || o.loose
+	for _, t := range o.terms {
+		if t.sign != 0 {
+			t.sign *= sign
+			sum = sum.with(t)
+		}
+	}
+	if sum.clock < -1 || sum.clock > 1 || sum.loose && sum.clock == 0 && sum.terms == [2]term{} {
+		return unknown
+	}
+	return sum
+}
+
+func (v value) with(t term) value {
+	for i, o := range v.terms {
+		if o.member == t.member && o.sign == -t.sign {
+			v.terms[i] = term{}
+			if i == 0 {
+				v.terms[0], v.terms[1] = v.terms[1], term{}
+			}
+			return v
+		}
+	}
+	for i, o := range v.terms {
+		if o.sign == 0 {
+			v.terms[i] = t
+			return v
+		}
+	}
+	v.loose = true
+	return v
+}
+
+// moved returns a pointer that is n bytes further.
+func (v value) moved(n value) value {
+	switch {
+	case v.kind == elementOf:
+		v.kind, v.at = valuePointer, 0
+	case v.kind == mapPointer:
+	case n.isConstant() && n.n != some && v.at != nowhere:
+		v.at += int(n.n)
+	default:
+		v.at = nowhere
+	}
+	return v
+}
+
+// divided returns v / n.
+func (v value) divided(n uint64) value {
+	switch {
+	case v.isConstant() && v.n >= 0 && v.n != some && n > 0:
+		return constant(v.n / int64(n))
+	case v.clock != 1 || v.terms != [2]term{} || v.loose || v.shift > 0 || n == 0:
+		return unknown
+	}
+	v.unit.By *= n
+	if v.n != some {
+		v.n /= int64(n)
+	}
+	return v
+}
+
+// or returns what is known if it is v or o. 0 can become anything: programs begin with it.
+func (v value) or(o value) value {
+	zero := value{}
+	switch {
+	case v == o || o == zero || o.isNever() && v.clock == 1:
+		return v
+	case v == zero || v.isNever() && o.clock == 1:
+		return o
+	case v.kind != o.kind:
+		return unknown
+	case v.kind != number:
+		if v.at != o.at {
+			v.at, o.at = nowhere, nowhere
+		}
+		v.of, o.of = v.of|o.of, v.of|o.of
+		if v == o {
+			return v
+		}
+		return unknown
+	}
+	n := min(v.n, o.n)
+	if v.n = o.n; v == o && n >= 0 {
+		v.n = some
+		return v
+	}
+	v.loose, o.loose, v.n, o.n = true, true, 0, 0
+	if v == o && v.clock != 0 {
+		return v
+	}
+	return unknown
+}
+
+// shifted returns v << n.
+func (v value) shifted(n uint) value {
+	if v.kind != number || v.shift+n >= 64 {
+		return unknown
+	}
+	if v != constant(0) {
+		v.shift += n
+	}
+	return v
+}
+
+// beside returns v | o: compilers load a number byte by byte if it may be at an odd address.
+func (v value) beside(o value) value {
+	if v.shift > o.shift {
+		v, o = o, v
+	}
+	low, high := v, o
+	low.shift, high.shift = 0, 0
+	a, b := low.member(), high.member()
+	if a.bytes == 0 || b.bytes == 0 || a.of != b.of || a.key != b.key || b.at != a.at+a.bytes || o.shift != v.shift+uint(8*a.bytes) {
+		return unknown
+	}
+	a.bytes += b.bytes
+	return loaded(a).shifted(v.shift)
+}
+
+// shiftedBack returns v >> n.
+func (v value) shiftedBack(n uint) value {
+	m := v.member()
+	switch {
+	case v.shift >= n:
+		v.shift -= n
+		return v
+	case m.of != 0 && n%8 == 0 && int(n/8) < m.bytes:
+		m.at, m.bytes = m.at+int(n/8), m.bytes-int(n/8)
+		return loaded(m)
+	}
+	return v.divided(1 << n)
+}
