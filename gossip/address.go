@@ -89,7 +89,7 @@ func (c *Cluster) addressLoop() {
 		return
 	}
 	had := c.has(c.present().Addr)
-	for last := (transport.Choice{}); pause(c.ctx, lookInterval); {
+	for last := (transport.Choice{}); pause(c.ctx, c.UntilBeat(lookInterval)); {
 		at, err := c.chooseAddress(c.present())
 		if err != nil {
 			c.log.Debug("address not checked", "error", err)

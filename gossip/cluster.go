@@ -22,12 +22,14 @@ type Replica interface {
 	// slows down a member that sends too fast. The entries, their keys and their
 	// values are valid during the call only, also when it returns early because ctx
 	// ended; strings may be kept. deleted are the entries that had been deleted before
-	// (crdt.ErrDeleted), as tombstones of the same versions, with keys of their own:
-	// they are sent to the member.
+	// (crdt.ErrDeleted), as tombstones that win over them, with keys of their own: they
+	// are sent to the member.
 	Merge(ctx context.Context, mapName string, from Sender, entries []crdt.Entry) (deleted []crdt.Entry, err error)
 	// Read calls fn with the map's store. fn only reads, keeps nothing of the store,
 	// and returns within some milliseconds: merges wait for it.
 	Read(ctx context.Context, mapName string, fn func(*crdt.Store)) error
+	// Store returns the map's store. Only Spread calls it, so the caller is the store's owner.
+	Store(mapName string) *crdt.Store
 	// Learn takes over a member's report of its Progress in the map. complete: the
 	// store has all entries that the member's had at that moment, or newer ones
 	// (crdt.Progress.Learn). If the floor rises, it has risen when Learn returns.

@@ -43,6 +43,24 @@ func TestDuplicateNodeID(t *testing.T) {
 	})
 }
 
+// TestClonedPair: two hosts were set up from one image, so the agent of one ends. The other one says which
+// seed is down, though it was a member for a moment.
+func TestClonedPair(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a := w.start("a", addrA, patient(addrA, addrB))
+		<-time.After(time.Second)
+		twin := w.start("a", addrB, patient(addrA, addrB))
+		if err := <-twin.ran; !errors.Is(err, ErrDuplicateNode) {
+			t.Fatalf("the twin ended with %v", err)
+		}
+		w.kill(twin)
+		within(t, time.Minute, "a names its seed", func() bool {
+			_, why := a.Ready()
+			return strings.Contains(strings.Join(why, "\n"), "seed "+addrB+": ")
+		})
+	})
+}
+
 func TestRestartIsNoDuplicate(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a := w.start("a", addrA, nil)
@@ -102,7 +120,7 @@ func TestForeignClustersAndKeys(t *testing.T) {
 				if alive(a) != before || alive(c) != 1 {
 					t.Errorf("a sees %d, c %d", alive(a), alive(c))
 				}
-				if ok, why := c.Ready(); ok || len(why) != 2 || !strings.Contains(why[1], "cluster name and key") {
+				if ok, why := c.Ready(); ok || len(why) != 2 || !strings.Contains(why[1], map[string]string{"cluster": "same cluster name", "key": "another --keyring"}[name]) {
 					t.Errorf("ready %v, %q", ok, why)
 				}
 				if n := a.logged.count("level=WARN msg=network"); n == 0 || n > 20 {

@@ -32,7 +32,10 @@
 //
 // # Rumors
 //
-// Spread queues a change for each member that audience chooses. The queue holds the slot of
+// Spread sends a few local changes at once, by packet, if the member has acknowledged all that
+// came before. A single change thus waits for no other goroutine.
+//
+// All other changes are queued for each member that audience chooses. The queue holds the slot of
 // the key in the store, and the entry is read when it leaves. So the newest entry is sent, and
 // a waiting key takes 5 to 20 bytes, whatever the rate of changes. Maps take turns. Local
 // changes leave before those that are passed on, but for one frame in 8.
@@ -114,8 +117,8 @@
 // With its digests a member reports its Progress (package crdt): up to when it has whose
 // entries, and what other members reported. Equal digests and complete sessions raise that.
 // Once all members have a tombstone, all drop it. If a member still sends such a deleted entry,
-// it gets a tombstone of the same version back, which deletes the entry there, too. Reports
-// are numbered, because streams overtake each other: only the latest one counts.
+// it gets a tombstone back that wins over the entry, and deletes it there, too. Reports are
+// numbered, because streams overtake each other: only the latest one counts.
 //
 // # Membership
 //
@@ -149,8 +152,8 @@
 // compares all that it knows of membership with up to three others in the next seconds.
 //
 // These settings differ from memberlist's defaults. The label is the cluster's name. There is
-// no compression, because small binary entries gain less than it costs. Gossip runs each
-// second, because tellNews spreads what is new. The hand-off queue is longer, because its
+// no compression, because small binary entries gain less than it costs. Gossip runs every
+// 5 seconds, because tellNews spreads what is new. The hand-off queue is longer, because its
 // overflow drops suspicions along with rumors. Entries do not use its broadcast queue, which moves some 75 small entries a second
 // for the whole cluster, nor its push/pull, which is limited to 20 MiB and carries digests.
 //

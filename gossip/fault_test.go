@@ -108,7 +108,7 @@ func TestPartitionHealsThroughSeeds(t *testing.T) {
 		a := w.start("a", addrA, seeds(addrC))
 		b := w.start("b", addrB, seeds(addrA))
 		c := w.start("c", addrC, seeds(addrA))
-		within(t, 3*time.Second, "three members", w.sees(3))
+		within(t, 30*time.Second, "three members", w.sees(3))
 		within(t, 3*time.Second, "ready", ready(a, b, c))
 		w.net.Partition([]string{addrA, addrB}, []string{addrC})
 		var states []string

@@ -111,8 +111,10 @@ func TestResentIsNotIdle(t *testing.T) {
 		for seq := range uint64(20_000) {
 			p.flushed = time.Time{}
 			p.spread()
+			p.moves.Add(1) // as spread does while it sends
 			begin(seq + 1)
 			p.out.clear()
+			p.moves.Add(1)
 		}
 		p.look.Stop()
 	}()
@@ -126,4 +128,27 @@ func TestResentIsNotIdle(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A single change between idle members leaves on the goroutine that made it. The queue, which reads
+// entries through the owner, is for what comes before that is acknowledged.
+func TestSingleChangeLeavesAtOnce(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, b := w.start("a", addrA, unsynced()), w.start("b", addrB, unsynced(addrA))
+		within(t, 3*time.Second, "ready", ready(a, b))
+		p := a.peers()[0]
+		for i := range 20 {
+			within(t, 10*time.Second, "idle", p.idle)
+			reads, sent := a.reads.Load(), a.Stats().RumorsSent
+			a.put("flows", key(i), value(i))
+			if n := a.Stats().RumorsSent - sent; n != 1 || a.reads.Load() != reads {
+				t.Fatalf("change %d: %d entries left at once, and the owner was asked %d times; want 1 and 0", i, n, a.reads.Load()-reads)
+			}
+			a.put("flows", key(i), value(i+1))
+			if n := a.Stats().RumorsSent - sent; n != 1 {
+				t.Fatalf("change %d: %d entries left before the first one was acknowledged", i, n)
+			}
+		}
+		within(t, time.Second, "equal", same("flows", a, b))
+	})
 }

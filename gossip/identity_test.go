@@ -146,7 +146,8 @@ func TestRecycledAddress(t *testing.T) {
 					}
 				}
 				// a has the address as a seed, b as that of a lost member.
-				for m, line := range map[*agent]string{a: "same cluster name and key", b: "the address of a lost member answers", x: "same cluster name and key"} {
+				seed := map[string][2]string{"cluster": {"same cluster name", "same cluster name"}, "key": {"another --keyring", "another --keyring"}, "no key": {"it has no --keyring", "this member has no --keyring"}}[name]
+				for m, line := range map[*agent]string{a: seed[0], b: "the address of a lost member answers", x: seed[1]} {
 					if n := m.logged.count(line); n < 1 || n > 4 {
 						t.Errorf("%s has %d lines with %q:\n%s", m.addr, n, line, m.logged)
 					}

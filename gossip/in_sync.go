@@ -96,19 +96,22 @@ func (p *peer) doubtEnded(mapName string) {
 	}
 }
 
-// provedBySession notes that a session about a map, which began at some time (Config.Boot),
-// is complete. It proves nothing if one side refused entries, because the clocks differ.
-func (p *peer) provedBySession(m *localMap, began int64) {
-	if p.askHoldings() != nil {
+// provedBySessions notes that sessions about some maps are complete, with when each began
+// (Config.Boot). A session proves nothing if one side refused entries, because the clocks differ.
+//
+// It is for many maps at once, because the member tells of all that it has.
+func (p *peer) provedBySessions(complete map[*localMap]int64) {
+	if len(complete) == 0 || p.askHoldings() != nil {
 		return
 	}
 	c := p.c
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	r := c.members.of(p)
-	refused := r == nil || r.missing[m.Name].Waiting+m.missing.Waiting > 0
-	c.mu.Unlock()
-	if !refused {
-		p.proved(m.Name, began)
+	for m, began := range complete {
+		if r != nil && r.shares(m) && c.maps.find(m.Name) == m && r.missing[m.Name].Waiting+m.missing.Waiting == 0 {
+			r.equal[m.Name] = max(r.equal[m.Name], began)
+		}
 	}
 }
 
@@ -131,7 +134,7 @@ func (p *peer) isOverdue() bool {
 // round, those first that were not asked for the longest time.
 func (c *Cluster) proofLoop() {
 	interval := max(c.cfg.SyncInterval, leastProof) / asksPerProof
-	for pause(c.ctx, interval-interval/10+rand.N(interval/10)) {
+	for pause(c.ctx, c.UntilBeat(interval-interval/10+rand.N(interval/10))) {
 		peers := c.peers()
 		slices.SortFunc(peers, func(a, b *peer) int { return cmp.Compare(a.proofAsked.Load(), b.proofAsked.Load()) })
 		for _, p := range peers[:min(len(peers), fullMesh)] {

@@ -72,7 +72,7 @@ func (k *knowledge) Ready() (bool, []string) {
 	if !k.begun.Load() && !k.closed {
 		return false, []string{"not running yet"}
 	}
-	if !k.members.met.IsZero() {
+	if len(k.members.peers()) > 0 { // else it was a member that has gone again
 		return false, []string{"joined, but the first exchange with a member is not complete"}
 	}
 	var seeds []string

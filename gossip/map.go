@@ -209,9 +209,9 @@ func (c *courier) handOverMap(ctx context.Context, m *localMap) error {
 				return
 			}
 			defer func() { <-slots }()
-			err := p.syncMap(ctx, m) // perhaps one that had begun before the last changes
+			_, err := p.syncMap(ctx, m) // perhaps one that had begun before the last changes
 			if err == nil {
-				err = p.syncMap(ctx, m)
+				_, err = p.syncMap(ctx, m)
 			}
 			answers <- err
 		})

@@ -306,6 +306,7 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 		return
 	}
 	c.contacts.found(r)
+	delete(c.contacts.ways, r.name) // what the last check showed is of the time when it was lost
 	c.refusedSenders.joined(node.Addr.String())
 	if r.Node == run.Node && r.addr == c.members.ownAddr() {
 		c.departLocked(r, StateDead, now) // our own earlier run: no one else is at our address

@@ -44,7 +44,7 @@ func (c *Cluster) joinLoop() {
 		} else if wait *= 2; wait == 2*firstRetry {
 			wait = 500 * time.Millisecond
 		}
-		timer := time.NewTimer(next)
+		timer := time.NewTimer(c.UntilBeat(next))
 		select {
 		case <-c.ctx.Done():
 			timer.Stop()
@@ -197,6 +197,9 @@ func (c *Cluster) join(addr netip.AddrPort, d *seed) {
 	}
 	if err != nil {
 		c.counters.joinFailures.Add(1)
+		if why := whyRefused(err.Error()); why != "" { // of its answer
+			c.refusedSenders.add(addr.Addr().String(), why, c.cfg.Now())
+		}
 		c.log.Debug("join failed", "addr", addr, "error", err)
 	}
 	cool := time.Now().Add(coolMin + rand.N(coolMax-coolMin))
@@ -238,19 +241,45 @@ func (c *Cluster) join(addr netip.AddrPort, d *seed) {
 
 // whyNoJoin says why nobody could be joined at an address.
 func (c *Cluster) whyNoJoin(addr string, err error) string {
+	var streams transport.Streams
 	if c.transport != nil {
 		c.transport.Check(addr, askTimeout)
-		const port = "members meet at the port of --bind, which is 7946 by default"
-		switch c.transport.Path(addr).Streams {
-		case transport.HTTP:
-			return fmt.Sprintf("%s does not let this member join: the program there speaks HTTP and is no agent; %s", addr, port)
-		case transport.TLS:
-			return fmt.Sprintf("%s does not let this member join: the program there speaks TLS and is no agent; %s", addr, port)
-		case transport.Foreign:
-			return fmt.Sprintf("%s does not let this member join: the program there is no agent; %s", addr, port)
+		streams = c.transport.Path(addr).Streams
+	}
+	return joinFault(addr, streams, err)
+}
+
+// joinFault words why a join failed. memberlist passes on only the texts of errors.
+func joinFault(addr string, streams transport.Streams, err error) string {
+	const port = "members meet at the port of --bind, which is 7946 by default"
+	switch streams {
+	case transport.Silent:
+		return addr + " does not answer: is its host up, and does TCP pass?"
+	case transport.Refused:
+		return fmt.Sprintf("no program listens on %s: start the agent there; %s", addr, port)
+	case transport.Unrouted:
+		return fmt.Sprintf("this host has no way to %s: look at its routes and its firewall", addr)
+	case transport.HTTP:
+		return fmt.Sprintf("%s does not let this member join: the program there speaks HTTP and is no agent; %s", addr, port)
+	case transport.TLS:
+		return fmt.Sprintf("%s does not let this member join: the program there speaks TLS and is no agent; %s", addr, port)
+	case transport.Foreign:
+		return fmt.Sprintf("%s does not let this member join: the program there is no agent; %s", addr, port)
+	}
+	text := oneLine(err)
+	for _, known := range []struct{ text, why string }{
+		{"encryption is not configured", "it encrypts, and this member has no --keyring; give this one a copy"},
+		{"remote state is not encrypted", "it has no --keyring, and this member has one; give it a copy"},
+		{"no installed keys", "it has another --keyring; give both the same"},
+	} {
+		if strings.Contains(text, known.text) {
+			return fmt.Sprintf("%s does not let this member join: %s", addr, known.why)
 		}
 	}
-	return fmt.Sprintf("%s does not let this member join; is it up, with the same cluster name and key? (%s)", addr, oneLine(err))
+	if _, cause, found := strings.Cut(text, "failed to join "+addr+": "); found {
+		text = cause
+	}
+	return fmt.Sprintf("%s does not let this member join; is it up, with the same cluster name and key? (%s)", addr, text)
 }
 
 // refused reports whether a join failed although something answered. memberlist passes

@@ -24,7 +24,7 @@ const (
 	newsMembers = 16
 )
 
-// tellNews has news of membership travel at once. memberlist looks for some each second only:
+// tellNews has news of membership travel at once. memberlist looks for some every 5 seconds only:
 // looking as often as news should travel was most of what an idle host woke up for. But
 // each ping carries news, too.
 func (c *Cluster) tellNews() {

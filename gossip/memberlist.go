@@ -52,7 +52,8 @@ func (c *Cluster) listConfig(r *run, at netip.Addr) *memberlist.Config {
 	ml.Delegate, ml.Events, ml.Alive, ml.Merge, ml.Ping = d, d, d, d, d
 	ml.EnableCompression = false
 	ml.ProbeInterval = probeInterval
-	ml.GossipInterval, ml.RetransmitMult = probeInterval, newsTold // see tellNews
+	ml.GossipInterval, ml.RetransmitMult = 5*probeInterval, newsTold // see tellNews
+	ml.QueueCheckInterval = time.Hour                                // for metrics that nobody reads
 	ml.HandoffQueueDepth = 8192
 	// A push/pull finds members of which gossip informed only some. It carries
 	// digests, no maps. The interval grows with the cluster, threefold at 100 members.
@@ -383,6 +384,10 @@ func (r *refusedSenders) note(line string, now time.Time) {
 	if host, _, err := net.SplitHostPort(from); err == nil {
 		from = host
 	}
+	r.add(from, why, now)
+}
+
+func (r *refusedSenders) add(from, why string, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := refusedSender{from, why}

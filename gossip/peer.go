@@ -42,7 +42,6 @@ type peer struct {
 	// Only spreader uses these.
 	flushed  time.Time     // when out was last flushed
 	coalesce time.Duration // until the next flush at least
-	look     *time.Timer   // wakes spreader to look after what is in flight; nil: nothing ever was
 
 	rtt        atomic.Int64  // ns, 0: not known
 	tried      atomic.Int64  // Unix ns: when an exchange with it last began
@@ -54,6 +53,7 @@ type peer struct {
 	knows      uint64        // localMaps.changes as of this member's latest report that it answered; guarded by knowledge.mu
 
 	flights flights
+	look    *time.Timer         // wakes spreader to look after flights
 	window  *semaphore.Weighted // of what is in flight of rumors
 	moves   atomic.Uint64       // odd while spreader moves slots between out and flights
 
@@ -82,6 +82,7 @@ func newPeer(c *courier, m wire.Meta, node memberlist.Node) *peer {
 	}
 	p.ctx, p.cancel = context.WithCancel(c.ctx)
 	p.spreader = worker{launch: c.launch, work: p.spread}
+	p.look = time.AfterFunc(resendAfter, p.spreader.wake)
 	p.merger = worker{launch: c.launch, work: func() { p.receiveFrom(p.in) }}
 	p.answerer = worker{launch: c.launch, work: func() { p.receiveFrom(p.asked) }}
 	p.announcer = worker{launch: c.launch, work: p.announce}
@@ -103,7 +104,7 @@ func frameWeight(frame, window int) int64 {
 // idle reports whether nothing waits and all that was sent was acknowledged.
 func (p *peer) idle() bool {
 	before := p.moves.Load()
-	return before%2 == 0 && p.out.len() == 0 && p.flights.none() && p.moves.Load() == before
+	return before%2 == 0 && p.flights.none() && p.out.len() == 0 && p.moves.Load() == before
 }
 
 // stall drops what waits for the member, and returns how many rumors that were.
@@ -133,15 +134,14 @@ func (p *peer) isStalled() bool {
 	return p.stalled
 }
 
-// offer queues slots of a map unless the member is stalled. It returns how many it
-// dropped.
-func (p *peer) offer(lane int, local *localMap, slots []crdt.Slot, resend bool) int {
+// offer queues slots of a map. If the member is stalled, it drops and counts them.
+func (p *peer) offer(lane int, local *localMap, slots []crdt.Slot, resend bool) {
 	if p.isStalled() {
-		return len(slots)
+		p.c.counters.rumorsDropped.Add(uint64(len(slots)))
+		return
 	}
 	p.out.put(lane, local, slots, resend)
 	p.spreader.wake()
-	return 0
 }
 
 // setMissed notes whether rumors for this member were dropped.

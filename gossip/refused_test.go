@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"bytes"
+	"reflect"
 	"testing"
 	"time"
 )
@@ -24,6 +25,60 @@ func TestRefusedUntilItJoins(t *testing.T) {
 		within(t, time.Minute, "two members", w.sees(2))
 		if got := a.RefusedSenders(); len(got) != 0 {
 			t.Errorf("a still reports %q", got)
+		}
+	})
+}
+
+// TestRefusedAsItJoins: a member whose seed encrypts, and that has no key, says so, though that seed never
+// calls it. Else it would look as if its own port were closed.
+func TestRefusedAsItJoins(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		w.start("a", addrA, func(c *Config) { patient()(c); c.Keyring = [][]byte{bytes.Repeat([]byte{1}, 32)} })
+		b := w.start("b", addrB, patient(addrA))
+		within(t, 10*time.Second, "b knows why", func() bool { return b.refusedSenders.why("10.0.0.1", b.cfg.Now()) == encrypted })
+	})
+}
+
+// TestRefusedAfterItLeft: a host whose agent stopped in order, and is back with another key, is not said to
+// be down.
+func TestRefusedAfterItLeft(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		with := func(key byte) func(*Config) {
+			return func(c *Config) { patient(addrA, addrB)(c); c.Keyring = [][]byte{bytes.Repeat([]byte{key}, 32)} }
+		}
+		a, b := w.start("a", addrA, with(1)), w.start("b", addrB, with(1))
+		within(t, time.Minute, "two members", w.sees(2))
+		if err := b.Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		w.kill(b)
+		within(t, time.Minute, "b has left", func() bool { return stateOf(a, "b") == StateLeft })
+		if got := a.backRefused(); len(got) != 0 {
+			t.Errorf("b is down, and a says %+v", got)
+		}
+		w.start("b", addrB, with(2))
+		want := []Way{{Node: "b", Addr: addrB, Fault: OtherKey, Refused: otherKey}}
+		within(t, time.Minute, "a says why b is not back", func() bool { return reflect.DeepEqual(a.backRefused(), want) })
+	})
+}
+
+// TestWayOfReturned: what was wrong while a member was lost says nothing once it is back.
+func TestWayOfReturned(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, b := w.start("a", addrA, patient(addrB)), w.start("b", addrB, patient(addrA))
+		within(t, time.Minute, "two members", w.sees(2))
+		w.net.Partition([]string{addrA}, []string{addrB})
+		within(t, time.Minute, "b is lost", func() bool { return stateOf(a, "b") == StateDead })
+		name := b.me().name
+		a.mu.Lock()
+		a.contacts.wayOf(name).checked = true
+		a.mu.Unlock()
+		w.net.Heal()
+		within(t, time.Minute, "b is back", func() bool { return stateOf(a, "b") == StateAlive })
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		if a.contacts.ways[name] != nil {
+			t.Error("a keeps what was wrong while b was lost")
 		}
 	})
 }

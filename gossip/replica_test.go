@@ -31,6 +31,7 @@ type replica struct {
 	joining map[string]string             // by map name: "new" and "old", as senders were in turn
 	slow    time.Duration                 // that Merge takes
 	failing error                         // what Merge returns, unless nil
+	reads   atomic.Int64                  // calls of Read
 	busy    atomic.Pointer[chan struct{}] // Read waits for it, as for an owner with a batch in hand, unless nil
 	deaf    atomic.Pointer[chan struct{}] // View waits for it, unless nil
 }
@@ -107,6 +108,7 @@ func (r *replica) Learn(_ context.Context, name string, report crdt.Report, comp
 }
 
 func (r *replica) Read(_ context.Context, name string, fn func(*crdt.Store)) error {
+	r.reads.Add(1)
 	if free := r.busy.Load(); free != nil {
 		<-*free
 	}
@@ -115,6 +117,9 @@ func (r *replica) Read(_ context.Context, name string, fn func(*crdt.Store)) err
 	fn(r.stores[name])
 	return nil
 }
+
+// Store is for callers of Spread, which hold mu.
+func (r *replica) Store(name string) *crdt.Store { return r.stores[name] }
 
 // Inspect says of keys that end in an odd byte that they wait.
 func (r *replica) Inspect(ctx context.Context, name string, fn func(*crdt.Store, func(crdt.Slot) (pending, evicted bool))) error {

@@ -22,14 +22,18 @@ const (
 	// At bulkBytes a frame for a stream is full. A single larger entry still makes a
 	// frame of its own.
 	bulkBytes = 192 << 10
+	// With more than directPeers members to send to, all changes are queued, because each
+	// packet takes some 10 µs of the owner's time.
+	directPeers = 8
 )
 
 // Spread sends entries to other members: those in the given slots of the map's store. from
 // is empty for local changes, else the node ID of the member that sent the entries, which
-// were new to this member. The owner of the store calls it. Spread copies only the slots;
-// an entry is read when it leaves, so the newest one is sent. It never blocks and never
-// calls the Replica. It ignores unknown maps. For a member that acknowledges
-// nothing, slots are dropped and counted, and anti-entropy brings the entries.
+// were new to this member. The owner of the store calls it. A few local changes leave at once,
+// see sendNow. Of others, Spread copies only the slots; an entry is read when it leaves, so the
+// newest one is sent. It never blocks, and calls only Replica.Store. It ignores unknown maps. For
+// a member that acknowledges nothing, slots are dropped and counted, and anti-entropy brings the
+// entries.
 func (c *courier) Spread(mapName string, slots []crdt.Slot, from string) {
 	local := c.maps.find(mapName)
 	if local == nil || len(slots) == 0 || !c.running.Load() {
@@ -43,11 +47,34 @@ func (c *courier) Spread(mapName string, slots []crdt.Slot, from string) {
 			return
 		}
 	}
+	direct := from == "" && len(peers) <= directPeers
 	for _, p := range peers {
-		if p.Node != from {
-			c.counters.rumorsDropped.Add(uint64(p.offer(lane, local, slots, false)))
+		if p.Node != from && !(direct && p.sendNow(local, slots)) {
+			p.offer(lane, local, slots, false)
 		}
 	}
+}
+
+// sendNow sends local changes on the goroutine of the store's owner, so that a single change waits
+// for no other goroutine. It returns false if they must be queued: they need more than a packet, or
+// the member has not acknowledged all that it got. So a slow member does not delay the owner.
+func (p *peer) sendNow(local *localMap, slots []crdt.Slot) bool {
+	if !p.fitPacket(local, len(slots)) || !p.idle() || p.isStalled() {
+		return false
+	}
+	batch := p.c.writers.Get().(*wire.BatchWriter)
+	defer p.c.writers.Put(batch)
+	batch.Reset(p.c.me().name, &local.Map)
+	s := p.c.replica.Store(local.Name)
+	for _, slot := range slots {
+		batch.AddSlot(s, slot, bulkBytes)
+	}
+	if len(batch.Slots) == 0 || batch.Size > p.packetRoom() { // long member IDs made it larger than estimated
+		return false
+	}
+	p.sendBatch(batch, laneLocal, local)
+	p.look.Reset(p.patience())
+	return true
 }
 
 // spread is the work of spreader: it sends rumors that wait, and looks after those that are on
@@ -63,7 +90,7 @@ func (p *peer) spread() {
 		p.coalesce = bulkCoalesce
 	}
 	p.flushed = time.Now()
-	lost := p.flights.late(p.flushed, max(resendAfter, 3*time.Duration(p.rtt.Load())))
+	lost := p.flights.late(p.flushed, p.patience())
 	if lost.overdue {
 		p.giveUp()
 	}
@@ -72,17 +99,15 @@ func (p *peer) spread() {
 	}
 	for _, f := range lost.packets {
 		p.c.counters.rumorsResent.Add(uint64(len(f.slots)))
-		p.c.counters.rumorsDropped.Add(uint64(p.offer(f.lane, f.local, f.slots, true)))
+		p.offer(f.lane, f.local, f.slots, true)
 	}
-	if lost.next.IsZero() {
-		return
-	}
-	if p.look == nil {
-		p.look = time.AfterFunc(time.Until(lost.next), p.spreader.wake)
-	} else {
+	if !lost.next.IsZero() {
 		p.look.Reset(time.Until(lost.next))
 	}
 }
+
+// patience returns how long a packet can go without an acknowledgement before it counts as lost.
+func (p *peer) patience() time.Duration { return max(resendAfter, 3*time.Duration(p.rtt.Load())) }
 
 // pause waits; false when ctx ended.
 func pause(ctx context.Context, d time.Duration) bool {
@@ -139,17 +164,14 @@ func (p *peer) flush() (largest int) {
 // failed, and they wait again, or if the member stalled.
 func (p *peer) send(batch *wire.BatchWriter, lane int, queue queueID, count int, resend bool) (size int, ok bool) {
 	c, local := p.c, queue.localMap
-	estimate := frameEstimate(c.me().name, local, count)
-	packet := p.packetRoom()
-	g := c.maps.groups()
-	small := !resend && estimate <= packet && !p.flights.full() && !g.has(local.Name) // packets may overtake each other
+	small := !resend && p.fitPacket(local, count)
 	limit, weight := bulkBytes, int64(0)
 	if small {
-		limit = packet
+		limit = p.packetRoom()
 	} else {
 		// Get the credit first, so that the entries are read when they may leave. Get it
 		// for a full frame, because more may wait by then.
-		weight = frameWeight(max(estimate, bulkBytes), rumorWindow)
+		weight = frameWeight(max(frameEstimate(c.me().name, local, count), bulkBytes), rumorWindow)
 		if !p.credit(weight) {
 			return 0, false
 		}
@@ -163,7 +185,7 @@ func (p *peer) send(batch *wire.BatchWriter, lane int, queue queueID, count int,
 	err := local.use(func() error {
 		return c.replica.Read(p.ctx, local.Name, func(s *crdt.Store) {
 			deleted := func(slot crdt.Slot) bool { e, known := s.At(slot); return known && e.Deleted }
-			p.out.take(lane, queue, g, deleted, func(slot crdt.Slot) bool { return batch.AddSlot(s, slot, limit) })
+			p.out.take(lane, queue, c.maps.groups(), deleted, func(slot crdt.Slot) bool { return batch.AddSlot(s, slot, limit) })
 		})
 	})
 	if errors.Is(err, errDropped) {
@@ -174,41 +196,52 @@ func (p *peer) send(batch *wire.BatchWriter, lane int, queue queueID, count int,
 		release()
 		return 0, err == nil
 	}
-	again := func() {
-		c.counters.rumorsDropped.Add(uint64(p.offer(lane, local, batch.Slots, true)))
+	if small && batch.Size <= limit {
+		return batch.Size, p.sendBatch(batch, lane, local)
+	}
+	if weight == 0 { // long member IDs made the batch larger than estimated
+		weight = frameWeight(batch.Size, rumorWindow)
+		if !p.credit(weight) {
+			weight = 0
+			p.offer(lane, local, batch.Slots, true)
+			return 0, false
+		}
+	}
+	if used := frameWeight(batch.Size, rumorWindow); used < weight {
+		p.window.Release(weight - used)
+		weight = used
 	}
 	seq := c.seq.Add(1)
-	if small && batch.Size <= packet {
-		frame := batch.Encode(p.Protocol, seq, false, 0)
-		p.flights.begin(seq, &flight{sent: time.Now(), local: local, lane: lane, slots: slices.Clone(batch.Slots)})
-		if p.sendPacket(frame) != nil {
-			p.flights.end(seq, false, time.Now())
-			again()
-			return 0, false
-		}
-	} else {
-		if weight == 0 { // long member IDs made the batch larger than estimated
-			weight = frameWeight(batch.Size, rumorWindow)
-			if !p.credit(weight) {
-				weight = 0
-				again()
-				return 0, false
-			}
-		}
-		if used := frameWeight(batch.Size, rumorWindow); used < weight {
-			p.window.Release(weight - used)
-			weight = used
-		}
-		frame := batch.Encode(p.Protocol, seq, true, 0)
-		p.flights.begin(seq, &flight{sent: time.Now(), release: release})
-		if p.sendStream(frame) != nil {
-			p.flights.end(seq, false, time.Now())
-			again()
-			return 0, false
-		}
+	frame := batch.Encode(p.Protocol, seq, true, 0)
+	p.flights.begin(seq, &flight{sent: time.Now(), release: release})
+	if p.sendStream(frame) != nil {
+		p.flights.end(seq, false, time.Now())
+		p.offer(lane, local, batch.Slots, true)
+		return 0, false
 	}
 	c.counters.rumorsSent.Add(uint64(len(batch.Slots)))
 	return batch.Size, true
+}
+
+// fitPacket reports whether so many rumors of a map can go by packet.
+func (p *peer) fitPacket(local *localMap, count int) bool {
+	return frameEstimate(p.c.me().name, local, count) <= p.packetRoom() && !p.flights.full() &&
+		!p.c.maps.groups().has(local.Name) // packets may overtake each other
+}
+
+// sendBatch sends a batch of rumors by packet. If that fails, it returns false, and they wait to go
+// by stream.
+func (p *peer) sendBatch(batch *wire.BatchWriter, lane int, local *localMap) bool {
+	seq := p.c.seq.Add(1)
+	frame := batch.Encode(p.Protocol, seq, false, 0)
+	p.flights.begin(seq, &flight{sent: time.Now(), local: local, lane: lane, slots: slices.Clone(batch.Slots)})
+	if p.sendPacket(frame) != nil {
+		p.offer(lane, local, batch.Slots, true) // before the flight ends: the member is not idle in between
+		p.flights.end(seq, false, time.Now())
+		return false
+	}
+	p.c.counters.rumorsSent.Add(uint64(len(batch.Slots)))
+	return true
 }
 
 // frameEstimate bounds the frame that a stream carries of so many entries.

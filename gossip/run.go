@@ -3,6 +3,7 @@ package gossip
 import (
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/transport"
@@ -18,8 +19,9 @@ import (
 // Cluster.life is held while one run takes the place of another one.
 type run struct {
 	wire.Meta
-	name string                 // in memberlist
-	list *memberlist.Memberlist // set before the run is that of Cluster
+	name  string                 // in memberlist
+	list  *memberlist.Memberlist // this and began are set before the run is that of Cluster
+	began time.Time              // when memberlist's timers began
 }
 
 // maxFormer is how many names of earlier runs a member remembers. Others forget them within
@@ -51,6 +53,7 @@ func (c *Cluster) begin(at transport.Choice) error {
 	if r.list, err = memberlist.Create(c.listConfig(r, at.Addr)); err != nil {
 		return err
 	}
+	r.began = time.Now()
 	c.current.Store(r)
 	return nil
 }

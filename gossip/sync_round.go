@@ -108,7 +108,7 @@ func (c *Cluster) syncLoop() {
 		if !c.isReady() || len(c.fillers()) > 0 {
 			interval = min(interval, eagerInterval)
 		}
-		if !pause(c.ctx, interval-interval/10+rand.N(interval/5+1)) {
+		if !pause(c.ctx, c.UntilBeat(interval-interval/10+rand.N(interval/5+1))) {
 			return
 		}
 		peers := c.peers()
@@ -217,16 +217,21 @@ func (p *peer) exchange(ctx context.Context, patience bool) (err error) {
 // syncMaps runs a session about each of the maps, one after the other.
 func (p *peer) syncMaps(ctx context.Context, names []string) error {
 	p.c.maps.groups().sort(names)
+	complete := make(map[*localMap]int64)
 	var failures []error
 	for _, name := range names {
 		m := p.c.maps.find(name)
 		if m == nil {
 			continue // dropped meanwhile
 		}
-		if err := p.syncMap(ctx, m); err != nil {
+		began, err := p.syncMap(ctx, m)
+		if err != nil {
 			failures = append(failures, fmt.Errorf("map %s: %w", name, err))
+		} else if began != 0 {
+			complete[m] = began
 		}
 	}
+	p.provedBySessions(complete)
 	return errors.Join(failures...)
 }
 

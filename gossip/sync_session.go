@@ -200,28 +200,29 @@ func (s *session) unexpected(message wire.SyncMessage) error {
 	return fmt.Errorf("%T instead of %s", message, s.phase.awaits())
 }
 
-// syncMap runs a session about one map with p, or waits for the one that p began.
-func (p *peer) syncMap(ctx context.Context, m *localMap) error {
+// syncMap runs a session about one map with p, or waits for the one that p began. If this member
+// has run a complete one, it returns when that began (Config.Boot), for provedBySessions; else 0.
+func (p *peer) syncMap(ctx context.Context, m *localMap) (began int64, err error) {
 	s, present := p.openSession(wire.Session(rand.Uint64()|1), m, true, func(*session) bool { return false })
 	if !present {
 		p.c.counters.syncSessions.Add(1)
 		stop := context.AfterFunc(ctx, func() { s.cancel(ctx.Err()) })
-		began := p.c.cfg.Boot()
+		at := p.c.cfg.Boot()
 		err := s.begin()
 		stop()
 		s.end(err)
 		if err == nil {
-			p.provedBySession(m, began)
+			began = at
 		}
 	}
 	for {
 		select {
 		case <-s.done:
 		case <-ctx.Done():
-			return ctx.Err()
+			return 0, ctx.Err()
 		}
 		if s.phase != syncYielded {
-			return s.err
+			return began, s.err
 		}
 		p.mu.Lock()
 		s = s.heir

@@ -204,6 +204,7 @@ func (c *Cluster) Ways() (ways []Way) {
 	if c.transport == nil {
 		return nil
 	}
+	ways = c.backRefused()
 	callers := c.transport.ReachedAt()
 	now := time.Now()
 	c.mu.Lock()
@@ -248,6 +249,19 @@ func (c *Cluster) Ways() (ways []Way) {
 		}
 	}
 	slices.SortFunc(ways, func(a, b Way) int { return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Addr, b.Addr)) })
+	return ways
+}
+
+// backRefused returns the members that left in order, and whose hosts send again what is refused.
+func (c *Cluster) backRefused() (ways []Way) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, r := range c.members.latestGone() {
+		host, _ := netip.ParseAddrPort(r.addr)
+		if why := c.refusedSenders.why(host.Addr().String(), c.cfg.Now()); why != "" && r.state == StateLeft && !r.removed {
+			ways = append(ways, Way{Node: r.Node, Addr: r.addr, Fault: OtherKey, Refused: why})
+		}
+	}
 	return ways
 }
 

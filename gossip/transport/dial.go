@@ -98,6 +98,24 @@ func (d *dialer) ready(ctx context.Context, t *Transport) (*yamux.Session, *call
 	}
 }
 
+// rest waits until the backoff after a failed dial is over, or ctx ends.
+func (d *dialer) rest(ctx context.Context) {
+	select {
+	case <-d.lock:
+	case <-ctx.Done():
+		return
+	}
+	wait := time.Until(d.notYet)
+	if d.session != nil && !d.session.IsClosed() { // another one could not be dialed
+		wait = 0
+	}
+	d.lock <- struct{}{}
+	select {
+	case <-time.After(wait):
+	case <-ctx.Done():
+	}
+}
+
 // take notes the outcome of a dial. The caller holds the lock.
 func (d *dialer) take(session *yamux.Session, conn *calledConn, err error) {
 	if err != nil {

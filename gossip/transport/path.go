@@ -99,12 +99,13 @@ func (t *Transport) heardPacket(from string, at time.Time) {
 }
 
 // Check finds out whether streams reach addr, for Path. It dials if there is no connection, which
-// takes connectTimeout at most. Then the other side has to answer within patience.
+// takes connectTimeout at most, and after a failed dial up to about a second more. Then the other side has to answer within patience.
 func (t *Transport) Check(addr string, patience time.Duration) {
 	d := t.dialer(addr)
 	if d == nil {
 		return
 	}
+	d.rest(t.ctx) // else the outcome would be that of a dial before, when the agent there may have been down
 	session, conn, err := d.ready(t.ctx, t)
 	if err != nil {
 		return // a dial notes its outcome itself

@@ -1,0 +1,59 @@
+package gossip
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+// TestJoinWithManyMaps: what a join takes grows with the number of maps, not with its square. Each read
+// waits for a turn of the replica's owner.
+func TestJoinWithManyMaps(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		reads := func(n int, addr, other string) (each float64) {
+			var maps []Map
+			for i := range n {
+				maps = append(maps, Map{Name: fmt.Sprint("map", i), KeyBytes: flows.KeyBytes, ValueBytes: flows.ValueBytes})
+			}
+			a := w.start(addr, addr, func(c *Config) { c.Maps = maps })
+			for _, m := range maps {
+				a.fill(m.Name, 1, 1)
+			}
+			b := w.start(other, other, func(c *Config) { c.Maps, c.Seeds = maps, []string{addr} })
+			within(t, time.Minute, "ready", ready(a, b))
+			for _, m := range maps {
+				if b.len(m.Name) != 1 {
+					t.Errorf("ready without %s", m.Name)
+				}
+			}
+			return float64(a.replica.reads.Load()+b.replica.reads.Load()) / float64(n)
+		}
+		few, many := reads(10, addrA, addrB), reads(100, addrC, addrD)
+		t.Logf("reads of a map: %.0f with 10 maps, %.0f with 100", few, many)
+		if many > 2*few {
+			t.Errorf("each map was read %.0f times with 100 maps, and %.0f times with 10", many, few)
+		}
+	})
+}
+
+// TestProofOfDroppedMap: a session about a map proves nothing about the next one of that name.
+func TestProofOfDroppedMap(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, b := w.start("a", addrA, unsynced()), w.start("b", addrB, unsynced(addrA))
+		within(t, 3*time.Second, "ready", ready(a, b))
+		p, old, began := a.peers()[0], a.maps.find("flows"), a.cfg.Boot()
+		if err := a.Drop(t.Context(), "flows"); err != nil {
+			t.Fatal(err)
+		}
+		b.fill("flows", 100, 1)
+		if err := a.Add(flows); err != nil {
+			t.Fatal(err)
+		}
+		p.provedBySessions(map[*localMap]int64{old: began})
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		if at, proved := a.members.of(p).equal["flows"]; proved && at <= began {
+			t.Error("the new map counts as equal")
+		}
+	})
+}
