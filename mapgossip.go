@@ -121,6 +121,10 @@ type (
 	Counters = node.Counters
 	// Entry is one key of a map as a member has it.
 	Entry = node.Entry
+	// Rehearsal says what would become of the connections of another host if that died now.
+	Rehearsal = node.Rehearsal
+	// Obstacle is a reason why some would not go on.
+	Obstacle = node.Obstacle
 	// KernelValue is what a kernel map has for a key.
 	KernelValue = node.KernelValue
 	// Change is a change of a map as it happens.

@@ -130,6 +130,19 @@ func (s *Store) Merge(e Entry) (slot Slot, changed bool, err error) {
 	return Slot(i), true, nil
 }
 
+// Reaches reports whether the store has an entry of e's key with the same wall time or a
+// later one. Such an e is taken even if its time lies in the future: the clocks of all
+// members may have been set back since, and whatever overwrites the older entries is
+// stamped just after them.
+func (s *Store) Reaches(e Entry) bool {
+	slot, known := s.Find(e.Key)
+	if !known {
+		return false
+	}
+	cur, _ := s.At(slot)
+	return e.Version.Time.Wall <= cur.Version.Time.Wall
+}
+
 // Get returns the entry of key, which may be a tombstone. It returns false if
 // the store does not know the key. Key and Value are the store's memory: do not
 // write to them, and do not use them after the next Merge.

@@ -114,6 +114,7 @@ func (p *printer) copy(key []byte, h gossip.Copy) *Entry {
 	}
 	if h.Kernel.Read {
 		e.Kernel = p.kernelValue(reconcile.Content{Present: h.Kernel.Present, Value: h.Kernel.Value})
+		e.Kernel.Alike = h.Known && !e.Deleted && h.Kernel.Present && p.fields.alike(h.Entry.Value, h.Kernel.Value)
 	}
 	return &e
 }
@@ -163,22 +164,28 @@ func (n *observer) copyOf(ctx context.Context, mapName string, key []byte) (c go
 	return c, shape, kernel, err
 }
 
+// thisMemberError is ErrUnknownMember for the name of this member, which is known all the same.
+type thisMemberError string
+
+func (e thisMemberError) Error() string        { return string(e) }
+func (e thisMemberError) Is(target error) bool { return target == ErrUnknownMember }
+
 // unknownMember returns the error for a member that Diff cannot compare with.
 func (n *Node) unknownMember(node string) error {
-	why := "no living one has that name"
-	if node == n.config.Node {
-		why = "that is this one"
-	}
 	var others []string
 	for _, m := range n.cluster.Members() {
 		if !m.Self && m.State == gossip.StateAlive {
 			others = append(others, m.Node)
 		}
 	}
+	there := "the others are " + strings.Join(others, ", ")
 	if len(others) == 0 {
-		return fmt.Errorf("compare with member %q: %w: %s; no other member is alive", node, ErrUnknownMember, why)
+		there = "no other member is alive"
 	}
-	return fmt.Errorf("compare with member %q: %w: %s; the others are %s", node, ErrUnknownMember, why, strings.Join(others, ", "))
+	if node == n.config.Node {
+		return thisMemberError(fmt.Sprintf("compare with member %q: that is this one: name another; %s", node, there))
+	}
+	return fmt.Errorf("compare with member %q: %w: no living one has that name; %s", node, ErrUnknownMember, there)
 }
 
 var errAnotherMap = errors.New("the map was replaced by one of another shape; compare again")

@@ -81,7 +81,7 @@ type binding struct {
 
 	counts      *binding          // the store of the map's counts, see counts.go; nil: it has no count fields
 	sums        *reconcile.Counts // the Map of counts
-	countsKnown bool              // see owner.countsKnown
+	countsKnown bool              // counts has what others had counted when this member last ran, or when it joined
 	countedOnly int               // elements with counts and no entry, when they were last read
 	countError  error             // why the kernel map does not have all counts; nil: it has
 	counting    bool              // watchCounts is at work
@@ -199,7 +199,7 @@ func (n *inventory) addMap(c MapConfig, shape mapwatch.Shape, kernel hostMap) *b
 		b.stage = waiting
 		b.Unbind()
 	}
-	b.SetImportTime(crdt.Found(n.config.Now().UnixNano()))
+	b.Stamps.SetImportTime(crdt.Found(n.config.Now().UnixNano()))
 	n.maps = append(n.maps, b)
 	n.byName[c.Name] = b
 	n.addCounts(b, b.translation().counts())
@@ -264,15 +264,16 @@ func (n *owner) bindDue(ctx context.Context) {
 			if b.setGone(err); m != nil {
 				n.bindTo(ctx, b, m, nil)
 			}
+			n.holdAll(b)
 			b.freePorts().tend()
 			n.proveFree(b)
+			n.tendNumbers(b)
 		}
 	}
-	if n.outdated || n.isStale() {
+	if n.outdated || n.isStale() || n.captureError != nil && n.kernel.Now() >= n.rewatchAt {
 		n.outdated = false
 		n.rewatch(ctx)
 	}
-	n.retryWatch(ctx)
 	n.importDue(ctx)
 }
 
@@ -333,15 +334,15 @@ func (n *owner) bindTo(ctx context.Context, b *binding, m hostMap, err error) {
 func (n *owner) rebind(b *binding) {
 	n.readClocks()
 	now := n.kernel.Now()
-	b.saved, b.equal = nil, nil
+	b.saved, b.equal, b.here = nil, nil, 0
 	b.rebinds++
 	// Keys that only the new kernel map has get the oldest time: the cluster may know better.
 	importTime := crdt.Found(n.wall(now))
 	if filled, _ := n.cluster.Filled(b.Name); filled {
 		// The store has all that the cluster knows, so these keys are new.
-		importTime = b.Stamp(n.wall(now), crdt.Timestamp{})
+		importTime = b.Stamps.Stamp(n.wall(now), crdt.Timestamp{})
 	}
-	b.SetSize(b.shape)
+	b.Room.SetSize(b.shape)
 	b.Rebind(importTime)
 }
 

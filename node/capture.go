@@ -121,7 +121,7 @@ func (n *observer) setWatch(w mapwatch.Watch, maps []*binding) {
 			b.validFrom = n.kernel.Now()
 		}
 		mode, reason := w.Capture(i)
-		b.SetNoValues(mode == mapwatch.ModeFentry)
+		b.NoValues = mode == mapwatch.ModeFentry
 		b.scanInterval = n.scanInterval(mode)
 		how := fmt.Sprint(mode, b.scanInterval, reason)
 		named[how] = append(named[how], b.Name)
@@ -242,13 +242,6 @@ func (b *binding) release(why error, until int64) {
 	b.Unbind()
 	b.requested.end(b.gone)
 	b.requested = nil
-}
-
-// retryWatch opens another Watch if the last attempt failed and it is time to.
-func (n *owner) retryWatch(ctx context.Context) {
-	if !n.rewatching && n.captureError != nil && n.kernel.Now() >= n.rewatchAt {
-		n.rewatch(ctx)
-	}
 }
 
 // barrier asks the Watch for a batch that covers this moment. It does not block.

@@ -134,7 +134,13 @@ func (m *translated) counts() int {
 func (n *owner) exchangeCounts(b *binding) {
 	n.carryOutMap(b.counts, 0) // entries go to disk first
 	t := b.translation()
-	if t == nil || !n.countsKnown(b) {
+	if t == nil {
+		return
+	}
+	if !b.countsKnown {
+		b.countsKnown, _ = n.cluster.Filled(b.counts.Name)
+	}
+	if !b.countsKnown { // the kernel map would lose for a moment what others have counted
 		return
 	}
 	for ops := b.sums.Due(exchangeLimit); len(ops) > 0; ops = b.sums.Due(exchangeLimit) {
@@ -169,16 +175,6 @@ func (n *owner) exchangeCounts(b *binding) {
 // errKept: what programs of this host have counted stays here.
 var errKept = errors.New("direction=receive")
 
-// countsKnown reports whether the store has what others had counted when this member last ran, or
-// when it joined. Else the kernel map would lose it for a moment.
-func (n *owner) countsKnown(b *binding) bool {
-	if !b.countsKnown {
-		filled, _ := n.cluster.Filled(b.counts.Name)
-		b.countsKnown = filled
-	}
-	return b.countsKnown
-}
-
 // endCounts deletes the counts of elements whose entry is a tombstone now. If a program has deleted
 // an element, a new one may be there already.
 func (b *binding) endCounts(slots []crdt.Slot) {
@@ -192,7 +188,7 @@ func (b *binding) endCounts(slots []crdt.Slot) {
 			continue
 		}
 		b.sums.End(e.Key)
-		if pending, _ := b.Lacks(slot); t != nil && !pending {
+		if pending, _ := b.Backlog.Lacks(slot); t != nil && !pending {
 			t.forget(e.Key)
 		}
 	}

@@ -36,7 +36,10 @@ func tombstoneLimit(maxEntries int) int { return max(64<<10, 2*maxEntries) }
 // updateProgress promises the other members to stamp nothing older than some time, and
 // collects the tombstones that all members have.
 func (n *owner) updateProgress() {
-	n.barrier() // an idle host has no other records, and must promise, too
+	// An idle host has no records, and must promise, too. Whoever waits for a batch hears of it at once.
+	if n.kernel.Now()-n.upto >= int64(promiseLag) || slices.ContainsFunc(n.maps, func(b *binding) bool { return n.upto < b.validFrom || b.numberPorts() != nil }) {
+		n.barrier()
+	}
 	if !slices.ContainsFunc(n.maps, func(b *binding) bool { return b.kernel != nil }) {
 		n.upto = n.kernel.Now()
 	}
@@ -117,12 +120,12 @@ func (n *owner) updateMapProgress(b *binding, wall int64, waits, crowded bool) {
 		p.ClampTimes(wall)
 	}
 	p.Update(n.config.Node, wall, n.promise, heard, n.config.ForgetAfter, waits)
-	b.Promise(n.promise)
+	b.Stamps.Promise(n.promise)
 	stable, reported, _ := p.Stable(wall, n.config.ForgetAfter)
 	floor := min(stable, reported-int64(age))
 	if step := int64(min(age/floorSteps, maxFloorStep)); floor >= p.Floor()+step {
 		b.Store.RaiseFloor(floor, b.Busy)
-		b.Promise(n.promise)
+		b.Stamps.Promise(n.promise)
 	}
 	b.Store.Collect(b.Busy)
 }
@@ -143,7 +146,7 @@ func (n *owner) learn(b *binding, r crdt.Report, complete bool) {
 		}
 	}
 	b.Store.Learn(r, complete, wall, b.Busy)
-	b.Promise(n.promise)
+	b.Stamps.Promise(n.promise)
 }
 
 // Remove treats a member that is gone for good like one that left: it no longer blocks

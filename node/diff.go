@@ -149,7 +149,7 @@ func (d *diff) theirs(b *binding, chunk *gossip.BucketChunk, at int, left map[cr
 		}
 		delete(left, slot)
 		ours, _ := b.Store.At(slot)
-		pending, evicted := b.Lacks(slot)
+		pending, evicted := b.Backlog.Lacks(slot)
 		if ours.Compare(e) != 0 || d.whole && (pending || evicted || there.Pending || there.Evicted) {
 			here := b.Copy(slot)
 			d.add(b, &here, &there)

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"iter"
+	"log/slog"
 	"os"
 	"slices"
 	"strings"
@@ -26,169 +28,150 @@ const (
 	snapshotSlots    = 4096             // slots written in one turn of the owner
 )
 
-// diskState writes what must survive a restart. Only the owner changes its fields.
+// diskState writes what must survive a restart. Only the owner changes its fields. It is nil without a
+// state directory: then save and close do nothing.
 type diskState struct {
-	dir         *state.Dir
-	cluster     []byte    // what the earlier run knew of the cluster's identity
-	metaWritten time.Time // when stateMeta was last written
-	tried       time.Time // when the last snapshot began
-	applying    bool      // the kernel may not have every entry that save has written
-	syncing     bool
-	snapping    bool
+	dir  *state.Dir
+	node string // this member
+	loop *loop
+	log  *slog.Logger
+
+	known   []string // addresses of members that the earlier run knew
+	cluster []byte   // what it knew of the cluster's identity
+
+	synced   time.Time // when sync was last called
+	tried    time.Time // when the last snapshot began
+	applying bool      // the kernel may not have every entry that save has written
+	syncing  bool
+	snapping bool
 }
 
-// save writes entries to disk, before the kernel or another member gets them.
-func (n *inventory) save(b *binding, slots []crdt.Slot) {
-	if n.disk == nil || len(slots) == 0 {
+// save writes entries to disk, before the kernel or another member gets them. allLive is that of
+// inventory.
+func (d *diskState) save(b *binding, slots []crdt.Slot, allLive bool) {
+	if d == nil || len(slots) == 0 {
 		return
 	}
-	n.markApplied() // no write to the kernel is in flight here
-	n.disk.applying = true
+	d.markApplied(allLive) // no write to the kernel is in flight here
+	d.applying = true
 	for _, slot := range slices.Compact(slices.Sorted(slices.Values(slots))) {
 		if e, known := b.Store.At(slot); known {
-			n.saveTo(n.disk.dir.Append, b, e, b.Standing(slot, e))
+			d.write(d.dir.Append, b.entries, e, b.Backlog.Standing(slot, e))
 		}
 	}
-	n.flushState()
+	d.flush()
 }
 
-// saveTo writes an entry, and what the kernel holds instead if that is older.
-func (n *inventory) saveTo(write func(string, crdt.Entry, state.Standing), b *binding, e crdt.Entry, s reconcile.Standing) {
+// write writes an entry, and what the kernel holds instead if that is older.
+func (d *diskState) write(to func(string, crdt.Entry, state.Standing), entries string, e crdt.Entry, s reconcile.Standing) {
 	switch {
 	case s.Waiting:
-		write(b.entries, e, state.Waiting)
+		to(entries, e, state.Waiting)
 	case s.Outlived:
-		write(b.entries, e, state.Outlived)
+		to(entries, e, state.Outlived)
 		for _, c := range s.Older { // as entries that lose to all others
-			write(b.entries, crdt.Entry{Key: e.Key, Value: c.Value, Deleted: !c.Present, Version: crdt.Version{Member: n.config.Node}}, state.Applied)
+			to(entries, crdt.Entry{Key: e.Key, Value: c.Value, Deleted: !c.Present, Version: crdt.Version{Member: d.node}}, state.Applied)
 		}
 	default:
-		write(b.entries, e, state.Applied)
+		to(entries, e, state.Applied)
 	}
 }
 
 // markApplied writes that the kernel has all entries written so far, but for those that
-// wait. It does nothing before the first scan of each map is over: the earlier run may have
-// ended during an apply.
-func (n *inventory) markApplied() {
-	for b := range n.withKernel() {
-		if b.stage != live {
-			return
-		}
-	}
-	n.disk.dir.AllApplied()
-}
-
-func (n *inventory) flushState() {
-	if err := n.disk.dir.Flush(); err != nil {
-		n.log.Error("state is not kept", "error", err)
+// wait. It does nothing before all maps are live: the earlier run may have ended during an apply.
+func (d *diskState) markApplied(allLive bool) {
+	if allLive {
+		d.dir.AllApplied()
 	}
 }
 
-// maintainState does each second what the state directory needs.
-func (n *inventory) maintainState(ctx context.Context) {
-	k := n.disk
-	if k == nil {
+func (d *diskState) flush() {
+	if err := d.dir.Flush(); err != nil {
+		d.log.Error("state is not kept", "error", err)
+	}
+}
+
+// endApply writes that the kernel has what save has written. No write to the kernel is in flight.
+func (d *diskState) endApply(allLive bool) {
+	if d.applying {
+		d.applying = false
+		d.markApplied(allLive)
+		d.flush()
+	}
+}
+
+func (d *diskState) writeMeta(meta stateMeta, allLive bool) {
+	text, err := json.Marshal(meta)
+	if err != nil {
+		d.log.Error("write state", "error", err)
 		return
 	}
-	now := n.config.Now()
-	if k.applying {
-		k.applying = false
-		n.markApplied()
-		n.flushState()
+	d.markApplied(allLive)
+	d.dir.Meta(text)
+	d.flush()
+}
+
+func (d *diskState) syncDue(now time.Time) bool {
+	return now.Sub(d.synced) >= metaInterval || now.Before(d.synced)
+}
+
+// sync begins to make all that was written survive a power cut, too. It does not block.
+func (d *diskState) sync(now time.Time) {
+	d.synced = now
+	if d.syncing {
+		return
 	}
-	if now.Sub(k.metaWritten) >= metaInterval || now.Before(k.metaWritten) {
-		k.metaWritten = now
-		n.writeMeta()
-		if !k.syncing {
-			k.syncing = true
-			n.scans.Go(func() {
-				if err := k.dir.Sync(); err != nil {
-					n.log.Error("state is not kept", "error", err)
-				}
-				_ = n.call(context.Background(), func() { k.syncing = false })
-			})
+	d.syncing = true
+	d.loop.scans.Go(func() {
+		if err := d.dir.Sync(); err != nil {
+			d.log.Error("state is not kept", "error", err)
 		}
-	}
+		_ = d.loop.call(context.Background(), func() { d.syncing = false })
+	})
+}
+
+func (d *diskState) snapshotDue(now time.Time) bool {
 	pause := snapshotInterval
-	if k.dir.Broken() != nil {
+	if d.dir.Broken() != nil {
 		pause = repairInterval
 	}
-	due := k.tried.IsZero() || now.Sub(k.tried) >= pause || now.Before(k.tried)
-	for b := range n.withKernel() {
-		due = due && b.stage == live
-	}
-	if due && !k.snapping && k.dir.Due() {
-		k.tried, k.snapping = now, true
-		n.writeMeta()
-		n.scans.Go(func() {
-			if err := n.snapshot(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) {
-				n.log.Error("snapshot of the state; it is tried again", "error", err)
-			}
-			_ = n.call(context.Background(), func() { k.snapping = false })
-		})
-	}
+	due := d.tried.IsZero() || now.Sub(d.tried) >= pause || now.Before(d.tried)
+	return due && !d.snapping && d.dir.Due()
 }
 
-// writeMeta writes stateMeta.
-func (n *inventory) writeMeta() {
-	if n.disk == nil {
-		return
-	}
-	kept := stateMeta{Known: n.cluster.Known(), Cluster: n.cluster.Identity(), Roles: n.roles, Maps: make(map[string]mapMeta, len(n.maps))}
-	for b := range n.stores() {
-		if _, wanted := n.target(strings.TrimSuffix(b.Name, countsSuffix)); !wanted {
-			continue // it is leaving for good
+// snapshot begins to write all entries of these maps anew. It does not block.
+func (d *diskState) snapshot(ctx context.Context, now time.Time, maps iter.Seq[*binding]) {
+	d.tried, d.snapping = now, true
+	d.loop.scans.Go(func() {
+		if err := d.writeAll(ctx, maps); err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) {
+			d.log.Error("snapshot of the state; it is tried again", "error", err)
 		}
-		if b.kernel != nil && b.stage != live && b.saved != nil {
-			// The first scan of this kernel map is not over. If the entries were saved as
-			// its own, the next run would take what it lacks for deleted.
-			kept.Maps[b.Name] = *b.saved
-			continue
-		}
-		boot := ""
-		if b.stage == live && b.Vouches() { // else its contents are unknown
-			boot = n.kernel.Boot()
-		}
-		kept.Maps[b.Name] = mapMeta{Type: b.shape.Type, KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Since: b.since,
-			Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.shape.ID, Progress: b.Store.Progress().Report(),
-			Fields: b.fields, Configured: b.Fields, Types: b.Types, Counters: b.counters(), Standby: b.StandbyFrom(),
-			EvictedNone: b.shape.Evicts() && b.Evicted() == 0}
-	}
-	kept.Host = n.view.save(n.kernel.Boot())
-	text, err := json.Marshal(kept)
-	if err != nil {
-		n.log.Error("write state", "error", err)
-		return
-	}
-	n.markApplied()
-	n.disk.dir.Meta(text)
-	n.flushState()
+		_ = d.loop.call(context.Background(), func() { d.snapping = false })
+	})
 }
 
-// snapshot writes all entries, some in each turn of the owner. It does not run on the
-// owner.
-func (n *inventory) snapshot(ctx context.Context) error {
+// writeAll writes a snapshot, some entries in each turn of the owner. It does not run on the owner.
+func (d *diskState) writeAll(ctx context.Context, maps iter.Seq[*binding]) error {
 	var s *state.Snapshot
 	var err error
-	var maps []*binding
+	var all []*binding
 	var slots []crdt.Slot
-	if called := n.call(ctx, func() {
-		if s, err = n.disk.dir.Begin(); err == nil {
-			for b := range n.stores() {
-				maps, slots = append(maps, b), append(slots, b.Store.Slots())
+	if called := d.loop.call(ctx, func() {
+		if s, err = d.dir.Begin(); err == nil {
+			for b := range maps {
+				all, slots = append(all, b), append(slots, b.Store.Slots())
 			}
 		}
 	}); called != nil || err != nil {
 		return errors.Join(called, err)
 	}
 	defer s.Abort()
-	for i, b := range maps {
+	for i, b := range all {
 		for from := crdt.Slot(0); from < slots[i]; from += snapshotSlots {
-			if err := n.call(ctx, func() {
+			if err := d.loop.call(ctx, func() {
 				for slot := from; slot < min(from+snapshotSlots, slots[i]); slot++ {
 					if e, known := b.Store.At(slot); known {
-						n.addTo(s, b, slot, e)
+						d.write(s.Add, b.entries, e, b.standing(slot, e))
 					}
 				}
 			}); err != nil {
@@ -199,39 +182,90 @@ func (n *inventory) snapshot(ctx context.Context) error {
 	return s.Commit()
 }
 
-// addTo adds an entry to a snapshot.
-func (n *inventory) addTo(s *state.Snapshot, b *binding, slot crdt.Slot, e crdt.Entry) {
-	standing := b.Standing(slot, e)
-	if pending, _ := b.Lacks(slot); b.stage != live {
-		standing = reconcile.Standing{} // every entry waits until the first scan; that is not worth saving
-	} else if pending && !standing.Outlived {
-		standing = reconcile.Standing{Waiting: true}
+// standing returns what a snapshot says of the kernel's element for an entry.
+func (b *binding) standing(slot crdt.Slot, e crdt.Entry) reconcile.Standing {
+	if b.stage != live { // every entry waits until the first scan; that is not worth saving
+		return reconcile.Standing{}
 	}
-	n.saveTo(s.Add, b, e, standing)
+	s := b.Backlog.Standing(slot, e)
+	if pending, _ := b.Backlog.Lacks(slot); pending && !s.Outlived {
+		return reconcile.Standing{Waiting: true}
+	}
+	return s
 }
 
-// closeState writes what is left and closes the directory. The owner has ended.
-func (n *inventory) closeState() error {
-	if n.disk == nil {
+// close closes the directory. The owner has ended.
+func (d *diskState) close() error {
+	if d == nil {
 		return nil
 	}
-	if n.cluster != nil { // nil: New failed
-		n.writeMeta()
+	return d.dir.Close()
+}
+
+// allLive reports whether the first scan of each kernel map is over.
+func (n *inventory) allLive() bool {
+	for b := range n.withKernel() {
+		if b.stage != live {
+			return false
+		}
 	}
-	return n.disk.dir.Close()
+	return true
+}
+
+// maintainState does each second what the state directory needs.
+func (n *inventory) maintainState(ctx context.Context) {
+	if n.disk == nil {
+		return
+	}
+	now, allLive := n.config.Now(), n.allLive()
+	n.disk.endApply(allLive)
+	if n.disk.syncDue(now) {
+		n.writeMeta()
+		n.disk.sync(now)
+	}
+	if allLive && n.disk.snapshotDue(now) {
+		n.writeMeta()
+		n.disk.snapshot(ctx, now, n.stores())
+	}
+}
+
+// writeMeta writes what the next run must know besides the entries.
+func (n *inventory) writeMeta() {
+	if n.disk == nil {
+		return
+	}
+	boot := n.kernel.Boot()
+	kept := stateMeta{Known: n.cluster.Known(), Cluster: n.cluster.Identity(), Host: n.view.save(boot), Roles: n.roles, Maps: make(map[string]mapMeta, len(n.maps))}
+	for b := range n.stores() {
+		if _, wanted := n.target(strings.TrimSuffix(b.Name, countsSuffix)); wanted { // else it is leaving for good
+			kept.Maps[b.Name] = b.meta(boot)
+		}
+	}
+	n.disk.writeMeta(kept, n.allLive())
+}
+
+// meta returns what the next run must know of a map. boot is the kernel's boot ID.
+func (b *binding) meta(boot string) mapMeta {
+	if b.kernel != nil && b.stage != live && b.saved != nil {
+		// The first scan of this kernel map is not over. If the entries were saved as
+		// its own, the next run would take what it lacks for deleted.
+		return *b.saved
+	}
+	if b.stage != live || !b.Standby.Vouches() {
+		boot = "" // the contents of the kernel map are unknown
+	}
+	return mapMeta{Type: b.shape.Type, KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Since: b.since,
+		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.shape.ID, Progress: b.Store.Progress().Report(),
+		Fields: b.fields, Configured: b.Fields, Types: b.Types, Counters: b.counters(), Standby: b.Standby.From(),
+		EvictedNone: b.shape.Evicts() && b.Backlog.Evicted() == 0}
 }
 
 // takeLastChanges processes the last records, if capture is pinned and goes on without this
 // Node. The next run would have to scan for those that were not released. Owner and cluster
 // have ended; the next run finds the entries in the state directory.
 func (n *owner) takeLastChanges() {
-	if n.disk == nil || n.config.CapturePins == "" || n.cluster == nil {
+	if n.disk == nil || n.config.CapturePins == "" || n.cluster == nil || !n.allLive() {
 		return
-	}
-	for b := range n.withKernel() {
-		if b.stage != live {
-			return
-		}
 	}
 	for batch := range n.watch.Batches() {
 		n.takeBatch(batch, 0) // a write to the kernel would be captured as a program's
@@ -262,7 +296,7 @@ type mapMeta struct {
 	Types      string      `json:"types,omitempty"`      // MapOptions.Types
 	Counters   int         `json:"counters,omitempty"`   // count fields
 
-	Standby crdt.Timestamp `json:"standby,omitzero"` // reconcile.Map.StandbyFrom
+	Standby crdt.Timestamp `json:"standby,omitzero"` // reconcile.Standby.From
 
 	// An LRU map had all of the entries. Else the next run cannot tell which ones the kernel had
 	// evicted by now from those that programs delete until then. Earlier releases did not say.
@@ -327,7 +361,7 @@ func (n *inventory) openState() error {
 	if err != nil {
 		return stateFault(err)
 	}
-	n.disk = &diskState{dir: dir}
+	n.disk = &diskState{dir: dir, node: n.config.Node, loop: &n.loop, log: n.log}
 	var kept stateMeta
 	if saved.Meta != nil {
 		if err := json.Unmarshal(saved.Meta, &kept); err != nil {
@@ -335,7 +369,7 @@ func (n *inventory) openState() error {
 			kept = stateMeta{}
 		}
 	}
-	n.known, n.disk.cluster = kept.Known, kept.Cluster
+	n.disk.known, n.disk.cluster = kept.Known, kept.Cluster
 	if kept.Roles.Boot == n.kernel.Boot() { // after a reboot, keepalived gives the roles anew
 		n.roles = kept.Roles
 	}
@@ -396,14 +430,14 @@ func (n *inventory) restore(b *binding, was mapMeta, saved *state.Saved, outdate
 	}
 	b.EndRestore()
 	if !was.EvictedNone {
-		b.MayHaveEvicted()
+		b.Room.MayHaveEvicted()
 	}
 	b.Store.Resume(was.Progress, b.Busy)
 	if err := n.hlc.Resume(highest, n.config.Now().UnixNano()); err != nil {
 		n.log.Warn("the clock was set back since this member last ran, or was wrong then: it is followed", "map", b.Name, "error", err)
 	}
 	n.promise = max(n.promise, b.Store.Progress().Has(n.config.Node))
-	b.Promise(n.promise)
+	b.Stamps.Promise(n.promise)
 	b.saved = &was
 	live, tombstones := b.Store.Len()
 	if misfits > 0 {

@@ -38,7 +38,7 @@
 // # One turn of the owner
 //
 // One goroutine, the owner, does every merge and every apply. Other goroutines ask it
-// through inventory.call. In each turn:
+// through loop.call. In each turn:
 //
 //  1. Something arrives: records, entries of another member, a part of a scan, or a tick.
 //  2. The reconcile.Map of that map takes it.
@@ -61,7 +61,7 @@
 //
 // Members may have maps of different max_entries. Entries that do not fit stay in the store
 // until there is room; Member.Room counts them.
-// Then they follow as fast as the kernel takes them, see reconcile.Map.Retry.
+// Then they follow as fast as the kernel takes them, see reconcile.Backlog.Retry.
 //
 // # Deletes
 //

@@ -47,6 +47,7 @@ type KernelValue struct {
 	Present   bool   `json:"present"`
 	Value     string `json:"value"`      // in hex
 	ValueText string `json:"value_text"` // as Entry.ValueText
+	Alike     bool   `json:"alike"`      // the entry has the same value, but for time, local and count fields, which may differ
 }
 
 // Entry returns what this member has of a key, and what its kernel map holds. It reads both

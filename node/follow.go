@@ -90,7 +90,7 @@ func (n *Node) Follow(ctx context.Context, mapName string, fn func(Change) error
 }
 
 // follow adds a follower of a map.
-func (n *owner) follow(b *binding, f *follower) {
+func (n *observer) follow(b *binding, f *follower) {
 	b.followers = append(b.followers, f)
 	if n.followed++; n.followed == 1 {
 		n.nameWriters()
@@ -98,7 +98,7 @@ func (n *owner) follow(b *binding, f *follower) {
 }
 
 // unfollow removes a follower that follow added.
-func (n *owner) unfollow(b *binding, f *follower) {
+func (n *observer) unfollow(b *binding, f *follower) {
 	b.followers = slices.DeleteFunc(b.followers, func(other *follower) bool { return other == f })
 	if len(b.followers) == 0 {
 		b.followers, b.notices, b.noticeBytes = nil, nil, 0
@@ -132,6 +132,18 @@ func (p *printer) change(x notice, lost uint64) Change {
 	return c
 }
 
+// origin is where a change comes from. It is zero for a local change that no hook saw.
+type origin struct {
+	from   string // the member that sent it; empty for a local change
+	hooked bool   // a hook saw the writer
+	writer writer
+}
+
+// captured returns the origin of what a hook saw.
+func captured(c *mapwatch.Change) origin {
+	return origin{hooked: true, writer: writer{c.Source, c.PID, c.CPU, c.Comm}}
+}
+
 // writer is who made a captured change, as in mapwatch.Change.
 type writer struct {
 	source mapwatch.Source
@@ -155,12 +167,10 @@ const (
 // memory.
 type notice struct {
 	reconcile.Copy
+	origin
 	slot   crdt.Slot
 	kernel hostMap // the kernel map at that moment
 	merged int64   // wall: when it was merged
-	from   string  // the member that sent it; empty for a local change
-	hooked bool    // a hook saw the writer
-	writer writer
 }
 
 func (x *notice) bytes() int { return len(x.Key) + len(x.Value) }
@@ -251,48 +261,20 @@ func (f *follower) empty() bool {
 	return f.head == len(f.queue)
 }
 
-// noticeRecord notes the entry that a captured change has just become.
-func (n *owner) noticeRecord(b *binding, slot crdt.Slot, c *mapwatch.Change) {
-	if x := n.noticeOne(b, slot); x != nil {
-		x.hooked = true
-		x.writer = writer{c.Source, c.PID, c.CPU, c.Comm}
-	}
-}
-
-// noticeRemote notes an entry of another member that has just won.
-func (n *owner) noticeRemote(b *binding, slot crdt.Slot, from string) {
-	if x := n.noticeOne(b, slot); x != nil {
-		x.from = from
-	}
-}
-
-// notice notes local changes that no hook saw.
-func (n *owner) notice(b *binding, slots []crdt.Slot) {
-	if n.followed == 0 {
-		return
-	}
-	for _, slot := range slots {
-		n.noticeOne(b, slot)
-	}
-}
-
-// noticeOne notes the entry in a slot, which has just won. It returns nil if the map has no
-// followers; otherwise the caller completes the notice at once. The followers get it at the
+// notice notes the entry in a slot, which has just won, if the map has followers. They get it at the
 // end of the owner's turn, when the kernel has the entry, or earlier if there are many.
-func (n *owner) noticeOne(b *binding, slot crdt.Slot) *notice {
+func (n *owner) notice(b *binding, slot crdt.Slot, by origin) {
 	if len(b.followers) == 0 {
-		return nil
+		return
 	}
 	n.steps.Add(1)
 	if len(b.notices) >= followQueue || b.noticeBytes >= followBytes {
 		b.deliver()
 	}
-	copied := b.Copy(slot)
-	b.addSum(&copied)
-	b.notices = append(b.notices, notice{Copy: copied, slot: slot, kernel: b.kernel, merged: n.wall(n.kernel.Now())})
-	x := &b.notices[len(b.notices)-1]
+	x := notice{Copy: b.Copy(slot), origin: by, slot: slot, kernel: b.kernel, merged: n.wall(n.kernel.Now())}
+	b.addSum(&x.Copy)
+	b.notices = append(b.notices, x)
 	b.noticeBytes += x.bytes()
-	return x
 }
 
 // deliver gives the notices of this turn to the followers.
@@ -302,7 +284,7 @@ func (b *binding) deliver() {
 	}
 	for i := range b.notices {
 		x := &b.notices[i]
-		x.Pending, x.Evicted = b.Lacks(x.slot)
+		x.Pending, x.Evicted = b.Backlog.Lacks(x.slot)
 	}
 	for _, f := range b.followers {
 		f.put(b.notices)

@@ -427,7 +427,7 @@ func BenchmarkFollowCaptured(b *testing.B) {
 				for range 512 {
 					c := mapwatch.Change{Kind: mapwatch.Updated, Key: number(at), Value: value, Captured: n.kernel.Now()}
 					if slot, won := bound.Record(c, n.wall(c.Captured), c.Captured); won && following {
-						n.noticeRecord(bound, slot, &c)
+						n.notice(bound, slot, captured(&c))
 					}
 					at = (at + 1) % benchEntries
 					changes++

@@ -4,12 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // Some programs keep their free ports in a queue. With MapOptions.Free, one law holds for each of them:
@@ -22,19 +19,19 @@ import (
 // in doubt. Nothing has to outlive the agent.
 //
 // Two hosts may have given out one port. Then two elements here use it, and one of them ends. So before
-// the agent gives such a port back, it looks whether another element has it.
+// the agent gives such a port back, it looks whether another element has it. If the program gives it back,
+// the agent takes it out again.
 //
 // HAZARD: the agent is killed after it has deleted elements and before it has given their ports back: at
 // most freeStep, and those that are aside. These are lost until the program makes a new queue.
 //
-// HAZARD: two hosts have given out one port, and a program ends and begins connections with it just while
-// the agent looks where it is. Then the queue can have it twice.
+// HAZARD: two hosts have given out one port, to different clients, and the program ends one of these connections.
+// If no other port is free, it can give out this one again before the agent has taken it out.
 
 const (
 	freeStep  = 64   // elements written at a time
 	freeMany  = 1000 // elements written at once, as in a takeover
 	freeShare = 20   // turning the queue takes at most this part of the time
-	freeVain  = 100  // from so many ports on that the queue did not have, the status says so
 	freeTurn  = 4096 // ports that pass between two looks at the clock
 )
 
@@ -43,15 +40,18 @@ type freePorts struct {
 	mapwatch.Map // in host form
 	kernel       mapwatch.Kernel
 	target       string
-	port         *schema.Reference
+	port         portOf
+	turnedPort   portOf            // in the other byte order; its Reference is nil if it has none
 	list         mapwatch.FreeList // nil: there is none at present
 	begun        bool              // see begin
 	doubts       map[string]doubt  // by port
+	held         map[string]string // ports of elements that wait for a takeover, by key, "" for those that have none here: see free_standby.go
+	timed        map[string]string // ports of elements that a timer may end, by key; nil: there are no timers
 	shared       map[string]bool   // ports that several elements may use
+	sharers      map[string]string // these ports, by the keys of their elements
 	taken        map[string]string // ports that were taken out, with the keys of their elements, until verify
 	turned       int               // how many ports have passed
 	aside        map[string]bool   // those of them that are in doubt: they stay out until it ends
-	had, lacked  int               // how many ports of new elements the queue had, and how many not
 	proof        freeProof
 	err          error // why the queue is not as it should be
 }
@@ -64,32 +64,19 @@ type doubt struct {
 	missing bool   // neither the queue nor an element had the port when the doubt was to end
 	isNew   bool   // the agent has just inserted the element, so the queue should have the port
 	old     bool   // the element was there before the agent, so the queue should not have it
+	again   bool   // a program may have given the port back before the agent took it out: the queue can have it twice
+	theirs  bool   // a program has ended the element and gives the port back, but another element may use it
 }
 
-// splitFree returns the target of the list, and what of an element is its port.
-func (o MapOptions) splitFree() (list, port string, ok bool) {
-	at := strings.LastIndex(o.Free, "=")
-	if at < 0 {
-		return "", "", false
-	}
-	return strings.TrimSpace(o.Free[:at]), o.Free[at+1:], true
-}
-
-// withFree returns m with the list of c. If it returns an error, m is still open.
-func (n *inventory) withFree(c MapConfig, m mapwatch.Map) (mapwatch.Map, error) {
-	shape := m.Shape()
-	if shape.IsArray() || shape.CPUs > 0 {
-		return nil, fmt.Errorf("%w: free is for hash maps, whose elements come and go; this one is of type %s", ErrConfig, shape.Type)
-	}
-	f := &freePorts{Map: m, kernel: n.kernel}
-	var port string
-	f.target, port, _ = c.splitFree()
-	var err error
-	if f.port, err = c.compileReference(port, m); err != nil {
-		return nil, fmt.Errorf("%w: free %s: %w", ErrConfig, c.Free, err)
+// withQueue returns m with a queue.
+func (n *inventory) withQueue(c MapConfig, m mapwatch.Map, p freeParts, port portOf) (mapwatch.Map, error) {
+	f := &freePorts{Map: m, kernel: n.kernel, target: p.target, port: port, held: make(map[string]string)}
+	f.turnedPort, _ = c.compilePort(freeParts{port: c.otherOrder(p.port, m)}, m) // else there is no other one
+	if c.Timer != 0 {
+		f.timed = make(map[string]string)
 	}
 	if f.err = f.open(); f.err != nil && !errors.Is(f.err, mapwatch.ErrNotFound) { // else it may come
-		return nil, fmt.Errorf("free: %w", f.err)
+		return nil, f.err
 	}
 	return f, nil
 }
@@ -97,7 +84,7 @@ func (n *inventory) withFree(c MapConfig, m mapwatch.Map) (mapwatch.Map, error) 
 func (f *freePorts) open() error {
 	list, err := f.kernel.FreeList(f.target)
 	if errors.Is(err, mapwatch.ErrType) {
-		return fmt.Errorf("%w: %s is no queue: name the one from which your program takes free ports", ErrConfig, f.target)
+		return fmt.Errorf("%w: %s is no queue: name the one from which your program takes free ports. If it is a stack, load it as BPF_MAP_TYPE_QUEUE: programs use both alike. If it has the number of the next port, say which ports there are, such as from 1024 to 65535", ErrConfig, f.target)
 	}
 	if err != nil {
 		return err
@@ -106,51 +93,21 @@ func (f *freePorts) open() error {
 		list.Close()
 		return fmt.Errorf("%w: what is in %s has %d bytes, and the parts that make up a port have %d: add the padding, such as +0x0000, or leave parts out", ErrConfig, f.target, want, has)
 	}
-	f.list, f.begun, f.proof = list, false, freeProof{}
+	f.list, f.begun, f.proof = list, false, freeProof{known: make(map[string]bool)}
 	f.doubts, f.aside = make(map[string]doubt), make(map[string]bool)
-	f.taken, f.shared = make(map[string]string), make(map[string]bool)
+	f.taken, f.shared, f.sharers = make(map[string]string), make(map[string]bool), make(map[string]string)
+	clear(f.held) // without a queue, no one noted what ended and began: holdAll and begin do it again
+	clear(f.timed)
 	return nil
-}
-
-// compileReference finds the parts of a reference in the types of a map.
-func (c MapConfig) compileReference(text string, m mapwatch.Map) (*schema.Reference, error) {
-	shape := m.Shape()
-	key, value := m.Layouts()
-	if c.Types != "" {
-		var err error
-		if key, value, err = fileTypes(c.Types, shape); err != nil {
-			return nil, err
-		}
-	}
-	typeOf := func(bytes int, l layout.Layout) schema.Type { return schema.Type{Bytes: bytes, Layout: l} }
-	return schema.CompileReference(text, typeOf(shape.KeyBytes, key), typeOf(shape.ValueBytes, value))
-}
-
-// withoutFree returns m as the kernel opened it.
-func withoutFree(m mapwatch.Map) mapwatch.Map {
-	if f, ok := m.(*freePorts); ok {
-		return f.Map
-	}
-	return m
-}
-
-// freePorts returns the list of b; nil: it has none.
-func (b *binding) freePorts() *freePorts {
-	var m mapwatch.Map
-	switch kernel := b.kernel.(type) {
-	case plain:
-		m = kernel.Map
-	case *translated:
-		m = kernel.Map
-	}
-	f, _ := m.(*freePorts)
-	return f
 }
 
 // Close implements mapwatch.Map.
 func (f *freePorts) Close() error {
 	var err error
 	if f.list != nil {
+		for key := range f.held { // the next agent takes them out again
+			f.release(key)
+		}
 		for range 3 { // a port can be taken out, turn out to be free, and be missing
 			f.verify()
 			f.takenOver()
@@ -174,18 +131,25 @@ func (f *freePorts) Apply(ops []mapwatch.Op) {
 		step := ops[:min(len(ops), freeStep)]
 		ops = ops[len(step):]
 		for i := range step {
-			if before[i] = ""; !doubtAll || step[i].Delete {
+			if before[i] = f.held[string(step[i].Key)]; before[i] == "" && (!doubtAll || step[i].Delete) {
 				before[i] = f.portOf(string(step[i].Key))
 			}
 		}
 		f.Map.Apply(step)
 		for i, op := range step {
 			was, is := before[i], ""
-			if op.Missing { // a program has deleted it, and gives the port back
+			if _, waited := f.held[string(op.Key)]; op.Missing && !waited { // a program has deleted it, and gives the port back
 				was = ""
 			}
+			if op.Err == nil {
+				delete(f.held, string(op.Key))
+				delete(f.timed, string(op.Key))
+			}
 			if !op.Delete {
-				is = string(f.port.Append(nil, op.Key, op.Value))
+				is = f.port.in(op.Key, op.Value)
+			}
+			if f.timed != nil && op.Err == nil && is != "" {
+				f.timed[string(op.Key)] = is
 			}
 			if op.Err != nil || was == is {
 				continue
@@ -203,16 +167,29 @@ func (f *freePorts) Apply(ops []mapwatch.Op) {
 
 // use notes that the agent has written an element with this port.
 func (f *freePorts) use(port string, by doubt) {
-	if d, doubted := f.doubts[port]; doubted && !d.given && d.key != by.key {
-		f.shared[port] = true
+	d, doubted := f.doubts[port]
+	if doubted && !d.given && d.key != by.key {
+		f.shared[port], f.sharers[d.key] = true, port
 	}
-	by.from = f.turned
+	f.share(port, by.key)
+	if by.old {
+		f.proof.known[port] = true
+	}
+	by.from, by.again = f.turned, doubted
 	f.doubts[port] = by
+}
+
+// share notes that an element uses a port, if others may use that, too.
+func (f *freePorts) share(port, key string) {
+	if f.shared[port] {
+		f.sharers[key] = port
+	}
 }
 
 // giveBack gives back the port of an element that the agent has deleted.
 func (f *freePorts) giveBack(port string, key []byte) {
 	d, doubted := f.doubts[port]
+	delete(f.sharers, string(key))
 	if f.taken[port] == string(key) {
 		delete(f.taken, port)
 	}
@@ -225,19 +202,52 @@ func (f *freePorts) giveBack(port string, key []byte) {
 	}
 }
 
+// ended is called for each element that has ended on this host. If a timer of the agent did that, no program
+// gives its port back. So the agent does, unless the queue or another element has it.
+func (f *freePorts) ended(key string) {
+	shared, is := f.sharers[key]
+	delete(f.sharers, key)
+	if port, was := f.timed[key]; was {
+		delete(f.timed, key)
+		f.shared[port] = true
+		f.giveBack(port, []byte(key))
+	} else if d, doubted := f.doubts[shared]; is && doubted { // its port may come only now
+		d.from, d.again, d.missing = f.turned, true, false
+		f.doubts[shared] = d
+	} else if is {
+		f.doubts[shared] = doubt{from: f.turned, key: key, given: true, theirs: true}
+	}
+}
+
 // portOf returns the port that the element of a key uses; "" if there is none.
 func (f *freePorts) portOf(key string) string {
+	if port, waits := f.held[key]; waits {
+		return port
+	}
+	if !f.port.when.InKey([]byte(key)) {
+		return ""
+	}
 	value, err := f.Map.Lookup([]byte(key))
 	if err != nil {
 		return ""
 	}
-	return string(f.port.Append(nil, []byte(key), value))
+	return f.port.in([]byte(key), value)
 }
 
 func (f *freePorts) push(port string) {
+	if !f.proof.known[port] {
+		return
+	}
 	if f.err = f.list.Push([]byte(port)); errors.Is(f.err, mapwatch.ErrFull) { // it has all ports
 		f.err = nil
 	}
+}
+
+func (f *freePorts) pop() (port []byte, err error) {
+	if port, err = f.list.Pop(); err == nil {
+		f.proof.known[string(port)] = true
+	}
+	return port, err
 }
 
 // takeNext takes ports in use out of the queue until the next one is free. If the queues of two hosts had
@@ -245,16 +255,19 @@ func (f *freePorts) push(port string) {
 func (f *freePorts) takeNext() {
 	for len(f.doubts) > 0 {
 		next, err := f.list.Next()
-		if d, doubted := f.doubts[string(next)]; err != nil || !doubted || d.given {
+		if d, doubted := f.doubts[string(next)]; err != nil || !doubted || d.given && !d.theirs {
 			return
 		}
-		if next, err = f.list.Pop(); err != nil {
+		if next, err = f.pop(); err != nil {
 			return
 		}
-		if d, doubted := f.doubts[string(next)]; doubted && !d.given {
-			f.takenOut(string(next))
-		} else { // a program was faster
+		switch d, doubted := f.doubts[string(next)]; {
+		case !doubted || d.given && !d.theirs: // a program was faster
 			f.push(string(next))
+		case d.again || d.theirs:
+			f.aside[string(next)] = true
+		default:
+			f.takenOut(string(next))
 		}
 	}
 }
@@ -266,7 +279,7 @@ func (f *freePorts) takenOut(port string) {
 	delete(f.doubts, port)
 	delete(f.aside, port)
 	if f.taken[port] = d.key; d.isNew {
-		f.had++
+		f.proof.had++
 	}
 }
 
@@ -284,7 +297,7 @@ func (f *freePorts) verify() {
 // turn lets so many ports pass. passed gets each of them.
 func (f *freePorts) turn(ports int, passed func(port string)) {
 	for range ports {
-		next, err := f.list.Pop()
+		next, err := f.pop()
 		if errors.Is(err, mapwatch.ErrNotFound) { // it is empty
 			f.turned += f.list.Shape().MaxEntries
 			break
@@ -316,43 +329,49 @@ func (f *freePorts) endDoubts() {
 		found := f.aside[port]
 		switch {
 		case f.turned-d.from < f.list.Shape().MaxEntries:
-		case d.given && (f.shared[port] || !found):
-			unsure[port] = d
-		case d.given:
-			f.isFree(port)
-		case found:
+		case found && !d.given:
 			f.takenOut(port)
-		default: // it was out
-			delete(f.doubts, port)
-			if !d.old {
-				f.shared[port] = true
-			}
-			if d.isNew {
-				f.lacked++
-			}
+		case found && !f.shared[port]:
+			f.isFree(port)
+		default:
+			unsure[port] = d
 		}
 	}
 	if len(unsure) > 0 {
-		f.giveUnused(unsure)
+		f.askElements(unsure)
 	}
 }
 
-// giveUnused gives ports back unless an element uses them.
-func (f *freePorts) giveUnused(ports map[string]doubt) {
-	err := f.eachPort(func(port, _ string) {
-		if _, unsure := ports[port]; unsure {
+// askElements ends doubts about ports of which the queue does not tell enough: by who uses them.
+func (f *freePorts) askElements(ports map[string]doubt) {
+	err := f.eachPort(func(port, key string) {
+		if d, unsure := ports[port]; unsure && (d.given || d.key != key) {
+			f.shared[port] = true
+			if !d.given {
+				f.share(port, d.key)
+				f.lack(port, d)
+			}
 			delete(ports, port)
 			delete(f.doubts, port)
 			delete(f.aside, port)
-			f.shared[port] = true
 		}
+		f.share(port, key)
 	})
 	for port, d := range ports {
-		if err == nil && (f.aside[port] || d.missing) {
-			f.isFree(port)
-		} else { // a program may have just taken it
+		switch {
+		case err != nil || !d.missing && !d.old && !f.aside[port] && !d.theirs: // a program may have just taken it, or be about to give it back
 			d.missing, d.from = err == nil, f.turned
 			f.doubts[port] = d
+		case !d.given: // it was out
+			f.shared[port] = f.shared[port] || !d.old
+			f.share(port, d.key)
+			f.lack(port, d)
+			delete(f.doubts, port)
+		case d.theirs && !f.aside[port]: // the program has given it out again
+			delete(f.doubts, port)
+			delete(f.shared, port)
+		default:
+			f.isFree(port)
 		}
 	}
 	f.err = errors.Join(f.err, err)
@@ -360,9 +379,7 @@ func (f *freePorts) giveUnused(ports map[string]doubt) {
 
 // isFree ends the doubt about a port that no element uses.
 func (f *freePorts) isFree(port string) {
-	if f.aside[port] || !f.isForeign() {
-		f.push(port)
-	}
+	f.push(port)
 	delete(f.doubts, port)
 	delete(f.aside, port)
 	delete(f.shared, port)
@@ -370,11 +387,18 @@ func (f *freePorts) isFree(port string) {
 
 // eachPort calls fn with the port and the key of each element.
 func (f *freePorts) eachPort(fn func(port, key string)) error {
+	for key, port := range f.held {
+		if port != "" {
+			fn(port, key)
+		}
+	}
 	shape := f.Map.Shape()
 	return f.Map.Scan(context.Background(), func(keys, values []byte, n int) error {
 		for i := range n {
 			key, value := keys[i*shape.KeyBytes:][:shape.KeyBytes], values[i*shape.ValueBytes:][:shape.ValueBytes]
-			fn(string(f.port.Append(nil, key, value)), string(key))
+			if port := f.port.in(key, value); port != "" {
+				fn(port, string(key))
+			}
 		}
 		return nil
 	})
@@ -386,22 +410,45 @@ func (f *freePorts) begin() {
 	if f.begun {
 		return
 	}
-	f.err = f.eachPort(func(port, key string) { f.use(port, doubt{key: key, old: true}) })
-	if f.begun = f.err == nil; f.begun && len(f.doubts) > 0 {
-		f.turnOnce(ignorePort)
+	f.err = f.eachPort(func(port, key string) {
+		f.use(port, doubt{key: key, old: true})
+		if f.timed != nil {
+			f.timed[key] = port
+		}
+	})
+	if f.begun = f.err == nil; !f.begun {
+		return
+	}
+	f.turnOnce(ignorePort)
+	f.err = errors.Join(f.err, f.eachPort(func(port, _ string) { f.proof.known[port] = true })) // programs have gone on
+}
+
+// freeQueues are those of one map.
+type freeQueues []*freePorts
+
+// takenOver makes the queues right at once.
+func (all freeQueues) takenOver() {
+	for _, f := range all {
+		f.takenOver()
 	}
 }
 
-// takenOver makes the queue right at once.
+// tend does each second what is left to do.
+func (all freeQueues) tend() {
+	for _, f := range all {
+		f.tend(tick / freeShare / time.Duration(len(all)))
+	}
+}
+
 func (f *freePorts) takenOver() {
-	if f != nil && f.list != nil && len(f.doubts) > 0 {
+	if f.list != nil && len(f.doubts) > 0 {
 		f.turnOnce(ignorePort)
 	}
 }
 
-// tend does each second what is left to do. It follows a program that makes a new queue.
-func (f *freePorts) tend() {
-	if f == nil || f.proof.failed {
+// tend takes at most so long, or lets a few ports pass. It follows a program that makes a new queue.
+func (f *freePorts) tend(most time.Duration) {
+	if f.proof.failed {
 		return
 	}
 	if f.list != nil && errors.Is(f.list.Current(), mapwatch.ErrGone) {
@@ -415,49 +462,17 @@ func (f *freePorts) tend() {
 	}
 	f.begin()
 	f.verify()
-	for began := time.Now(); len(f.doubts) > 0 && time.Since(began) < tick/freeShare; {
+	for began := time.Now(); len(f.doubts) > 0 && time.Since(began) < most; {
 		if f.turn(min(freeTurn, f.list.Shape().MaxEntries), ignorePort); f.err != nil {
 			return
 		}
 	}
 }
 
-// isForeign reports whether the agent has other bytes for ports than the queue.
-func (f *freePorts) isForeign() bool { return f.lacked >= freeVain && f.lacked > f.had }
-
 // problem says why the list may have ports in use, or returns nil.
 func (f *freePorts) problem() error {
-	switch {
-	case f == nil:
-		return nil
-	case f.err != nil:
+	if f.err != nil {
 		return fmt.Errorf("free: %w", f.err)
-	case f.isForeign():
-		return fmt.Errorf("free %s: the queue had few or none of the ports that elements of other hosts use here: name its bytes in their order, or leave free out if each host has ports of its own", f.target)
 	}
-	return nil
-}
-
-// checkFree returns what is wrong with Free beside other options.
-func (m MapConfig) checkFree() error {
-	list, port, ok := m.splitFree()
-	target, err := mapwatch.ParseTarget(list)
-	switch {
-	case !ok:
-		return fmt.Errorf("free %s: want the queue of free ports, and what of an element is its port, such as /sys/fs/bpf/nat/free_ports=value.port", m.Free)
-	case err != nil:
-		return fmt.Errorf("free: %w", err)
-	case target.IsPattern():
-		return fmt.Errorf("free %s: want one queue", list)
-	case m.isPattern():
-		return errors.New("free is for one map, and the target is a pattern: write an item for the map whose elements have the ports")
-	case m.Direction == DirectionSend:
-		return errors.New("free is for elements that the agent writes, and with direction=send it never writes to this host's map: leave one out")
-	case m.Timer != 0:
-		return errors.New("timer ends elements inside the kernel, and nothing would give their ports back: leave timer out, and use expire")
-	}
-	if err := schema.CheckReference(port); err != nil {
-		return fmt.Errorf("free %s: %w", m.Free, err)
-	}
-	return nil
+	return f.misnamed()
 }

@@ -73,8 +73,10 @@ func freePortsAtAnyMoment(t *testing.T, seed uint64) {
 		round int
 	}
 	var began []own
-	var taken []byte // the port of a connection that is just beginning
+	var taken []byte     // the port of a connection that is just beginning
+	var records []func() // what the agent has yet to learn of connections of this host
 	round, idle, last := 0, false, false
+	var agent mapwatch.Map
 	program := func() {
 		if idle {
 			return
@@ -85,18 +87,20 @@ func freePortsAtAnyMoment(t *testing.T, seed uint64) {
 			if err := m.Insert(key, key, 0); err != nil {
 				t.Fatal(err)
 			}
+			records = append(records, func() { agent.(*freePorts).share(string(key[2:]), string(key)) })
 			began, taken = append(began, own{key, round}), nil
 		case n == 0 && !last:
 			taken, _ = ports.Pop()
 		case n == 1 && len(began) > 0 && (began[0].round < round || last):
-			if err := errors.Join(m.Remove(began[0].key, 0), ports.Push(began[0].key[2:])); err != nil {
+			key := began[0].key
+			if err := errors.Join(m.Remove(key, 0), ports.Push(key[2:])); err != nil {
 				t.Errorf("seed %d: %v", seed, err)
 			}
+			records = append(records, func() { agent.(*freePorts).ended(string(key)) })
 			began = began[1:]
 		}
 	}
 
-	var agent mapwatch.Map
 	start := func() {
 		opened, err := kernel.Open(rigPin)
 		if err != nil {
@@ -109,8 +113,27 @@ func freePortsAtAnyMoment(t *testing.T, seed uint64) {
 	}
 	start()
 	tend := func() {
-		agent.(*freePorts).tend()
+		for len(records) > 0 {
+			records[0]()
+			records = records[1:]
+		}
+		agent.(*freePorts).tend(tick)
 		round++
+	}
+	check := func() { // no port is free and in use
+		if taken != nil {
+			program()
+		}
+		idle = true
+		for tend(); len(agent.(*freePorts).doubts) > 0; {
+			tend()
+		}
+		idle = false
+		for key := range m.Content() {
+			if slices.ContainsFunc(ports.Free(), func(port []byte) bool { return string(port) == key[2:] }) {
+				t.Errorf("seed %d: port %x is free and in use", seed, key[2:])
+			}
+		}
 	}
 	var others, late [][]byte // connections of the other host; late: this one has yet to learn that they have ended
 	hear := func() {
@@ -135,6 +158,8 @@ func freePortsAtAnyMoment(t *testing.T, seed uint64) {
 			}
 		case n == 12:
 			tend()
+		case n == 14 && dice.IntN(4) == 0:
+			check()
 		case n == 13 && dice.IntN(4) == 0:
 			if err := agent.Close(); err != nil {
 				t.Fatal(err)
@@ -162,5 +187,44 @@ func freePortsAtAnyMoment(t *testing.T, seed uint64) {
 	slices.SortFunc(free, slices.Compare)
 	if len(free) != size || len(slices.CompactFunc(free, slices.Equal)) != size {
 		t.Errorf("seed %d: the queue has %x", seed, ports.Free())
+	}
+}
+
+// TestFreePortGivenBackEarly: a program ends a connection of another host before the agent has taken its port
+// out of the queue, which so has it twice. The connection begins again.
+func TestFreePortGivenBackEarly(t *testing.T) {
+	kernel := fake.NewKernel(nil)
+	defer kernel.Close()
+	m := kernel.AddMap(mapwatch.Shape{Target: rigPin, KeyBytes: 2, ValueBytes: 4, MaxEntries: 10})
+	ports := kernel.AddMap(mapwatch.Shape{Target: portsPin, Type: mapwatch.TypeQueue, ValueBytes: 2, MaxEntries: 10})
+	push := func(port string) {
+		if err := ports.Push([]byte(port)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, port := range []string{"aa", "bb", "cc"} {
+		push(port)
+	}
+	opened, err := kernel.Open(rigPin)
+	if err != nil {
+		t.Fatal(err)
+	}
+	n := inventory{kernel: kernel}
+	agent, err := n.withFree(MapConfig{MapOptions: MapOptions{Free: portsPin + "=key"}}, opened)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer agent.Close()
+	begin := func(port string) { agent.Apply([]mapwatch.Op{{Key: []byte(port), Value: make([]byte, 4)}}) }
+	begin("bb")
+	if err := m.Remove([]byte("bb"), 0); err != nil {
+		t.Fatal(err)
+	}
+	push("bb")
+	begin("bb")
+	begin("aa") // now bb is next
+	agent.(*freePorts).tend(tick)
+	if free := ports.Free(); len(free) != 1 || string(free[0]) != "cc" {
+		t.Errorf("the queue has %s, want cc", free)
 	}
 }

@@ -128,6 +128,13 @@ func TestFreePorts(t *testing.T) {
 						b.check(t, "while both are active")
 					}
 					a.check(t, "before it dies")
+					pass(2 * time.Second)
+					inUse := a.m.Content()
+					for _, port := range b.ports.Free() { // also before the command to take over
+						if _, is := inUse[string(port[:2])]; is {
+							t.Errorf("%s would give out port %x, which is in use", b.config.Node, port)
+						}
+					}
 					a.down(true)
 					if apply == ApplyTakeover {
 						b.give(t, RoleActive)
@@ -295,13 +302,35 @@ func TestFreeFaults(t *testing.T) {
 		{free: portsPin + "=key", want: "add the padding, such as +0x0000"},
 		{free: portsPin + "=key.port+0x0000", want: "the map has no types"},
 		{free: rigPin + "=key+0x0000", want: "is no queue"},
+		{free: numberPin + "=key+0x0000", want: "from 1024 to 65535"},
+		{free: numberPin + "=key from 1 to 9"},
+		{free: numberPin + "=key from 1 to 9 at value[0:2]"},
+		{free: numberPin + "=key from 1 to 9", set: func(o *MapOptions) { o.Timer, o.Deletes = time.Minute, DeletesNewest }},
+		{free: numberPin + "=key to 9", want: "say which ports"},
+		{free: numberPin + "=key from a to 9", want: "want a port, or the member"},
+		{free: numberPin + "=key from 1 from 2", want: "twice"},
+		{free: numberPin + "=key from 9 to 1", want: "lowest port first"},
+		{free: numberPin + "=key from 1 to 65536 at value[0:2]", want: "never is 65536"},
+		{free: numberPin + "=key from 1 to value[2:9]", want: "no range of bytes"},
+		{free: numberPin + "=key from 1 at value[0:3]", want: "at value.next_port"},
+		{free: rigPin + "=key from 1", want: "say which one"},
+		{free: portsPin + "=key+0x0000 when value[0:1]=6 and key[0:1]!=1\n" + numberPin + "=key from 1 to 9 when value[0:1]=1"},
+		{free: portsPin + "=key+0x0000 when value[0:1]=6\n" + portsPin + "=key+0x0000 when value[0:1]=17", want: "there twice"},
+		{free: portsPin + "=key+0x0000\n" + rigPin + "=key+0x0000", want: "is no queue"},
+		{free: numberPin + "=key from 1 to 9 when key[0:1]=6\n" + numberPin + "=key from 1 to 9 when key[0:1]=17", want: "there twice"},
+		{free: numberPin + "=key from 1 to 9 at value[0:2] when key[0:1]=6\n" + numberPin + "=key from 1 to 9 at value[2:4] when key[0:1]=17"},
+		{free: portsPin + "=key+0x0000 when l4proto=6", want: "such as key.l4proto=6"},
+		{free: portsPin + "=key+0x0000 when key!l4proto=6", want: "such as key.l4proto=6"},
+		{free: portsPin + "=key+0x0000 when key.l4proto=6", want: "the map has no types"},
+		{free: portsPin + "=key+0x0000 when key[0:1]=UDP", want: "UDP"},
 		{free: portsPin + "=key+0x0000", set: func(o *MapOptions) { o.Direction = DirectionSend }, want: "leave one out"},
-		{free: portsPin + "=key+0x0000", set: func(o *MapOptions) { o.Timer, o.Deletes = time.Minute, DeletesNewest }, want: "use expire"},
+		{free: portsPin + "=key+0x0000", set: func(o *MapOptions) { o.Timer, o.Deletes = time.Minute, DeletesNewest }},
 		{free: portsPin + "=key+0x0000", set: func(o *MapOptions) { o.Into = "/sys/fs/bpf/other" }, want: "leave one out"},
 	} {
 		kernel := fake.NewKernel(nil)
 		kernel.AddMap(mapwatch.Shape{Target: rigPin, KeyBytes: 2, ValueBytes: 4})
 		kernel.AddMap(mapwatch.Shape{Target: portsPin, Type: mapwatch.TypeQueue, ValueBytes: 4})
+		kernel.AddMap(mapwatch.Shape{Target: numberPin, Type: mapwatch.TypeArray, ValueBytes: 4, MaxEntries: 1})
 		c := DefaultConfig()
 		c.Bind = netip.MustParseAddrPort("127.0.0.1:0")
 		c.Node, c.Kernel, c.Maps = "n", kernel, []MapConfig{{Name: "flows", Target: rigPin, MapOptions: MapOptions{Free: test.free}}}
@@ -315,6 +344,42 @@ func TestFreeFaults(t *testing.T) {
 		if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%s: %v, want %q", c.Maps[0].Text(), err, test.want)
 		}
+		kernel.Unpin(portsPin)
+		if _, err := kernel.Describe("id:2"); err == nil {
+			t.Errorf("%s: the queue is still open", c.Maps[0].Text())
+		}
 		kernel.Close()
 	}
+}
+
+// TestFreePortsOfTimers: when a timer of the agent has ended the connections of a host that died, their ports
+// are free.
+func TestFreePortsOfTimers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		set := func(c *Config) { c.Maps[0].Apply, c.Maps[0].Timer = ApplyTakeover, time.Minute }
+		a, b := r.addRouter(200, set), r.addRouter(200, set)
+		pass(5 * time.Second)
+		a.give(t, RoleActive)
+		var keys [][]byte
+		for client := range uint32(100) {
+			keys = append(keys, a.connect(t, client))
+		}
+		pass(time.Second)
+		a.down(true)
+		b.give(t, RoleActive)
+		b.check(t, "after the failover")
+		for _, key := range keys[:30] { // others end as usual, and their ports are in use again
+			b.end(t, key)
+		}
+		for client := range uint32(40) {
+			b.connect(t, client)
+			pass(100 * time.Millisecond)
+		}
+		pass(3 * time.Minute)
+		if n := b.m.Len(); n != 40 {
+			t.Errorf("%d connections are left, want 40", n)
+		}
+		b.check(t, "when timers have ended the others")
+	})
 }

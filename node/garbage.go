@@ -3,9 +3,9 @@ package node
 import (
 	"context"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
-	"time"
 )
 
 const (
@@ -27,9 +27,8 @@ func LimitGarbage(ctx context.Context) {
 		return
 	}
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	ticker := time.NewTicker(tick)
-	defer ticker.Stop()
 	for set := maxGarbagePercent; ; {
+		collected := nextCollection()
 		metrics.Read(live)
 		percent := int(100 * garbageBytes / max(1, live[0].Value.Uint64()))
 		percent = max(minGarbagePercent, min(maxGarbagePercent, percent))
@@ -38,9 +37,16 @@ func LimitGarbage(ctx context.Context) {
 			set = percent
 		}
 		select {
-		case <-ticker.C:
+		case <-collected: // only then is it known what is in use
 		case <-ctx.Done():
 			return
 		}
 	}
+}
+
+// nextCollection returns a channel that ends when the garbage has been collected.
+func nextCollection() <-chan struct{} {
+	collected := make(chan struct{})
+	runtime.AddCleanup(new([64]byte), func(c chan struct{}) { close(c) }, collected)
+	return collected
 }

@@ -4,8 +4,35 @@ import (
 	"context"
 	"runtime"
 	"runtime/debug"
+	"runtime/metrics"
+	"sync"
 	"testing"
+	"time"
 )
+
+// TestLimitGarbageFollows: what is in use grows while LimitGarbage runs.
+func TestLimitGarbageFollows(t *testing.T) {
+	t.Setenv("GOGC", "")
+	before := debug.SetGCPercent(maxGarbagePercent)
+	defer debug.SetGCPercent(before)
+	ctx, cancel := context.WithCancel(t.Context())
+	var limiting sync.WaitGroup
+	defer limiting.Wait()
+	defer cancel()
+	limiting.Go(func() { LimitGarbage(ctx) })
+	entries := make([]byte, 8*garbageBytes) // never touched, so it takes no memory
+	percent := []metrics.Sample{{Name: "/gc/gogc:percent"}}
+	for end := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+		runtime.GC()
+		if metrics.Read(percent); percent[0].Value.Uint64() <= 100/8 {
+			break
+		}
+		if time.Now().After(end) {
+			t.Fatalf("%d %% of a large heap", percent[0].Value.Uint64())
+		}
+	}
+	runtime.KeepAlive(entries)
+}
 
 // TestLimitGarbage: the share of garbage falls as the heap grows.
 func TestLimitGarbage(t *testing.T) {

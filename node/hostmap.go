@@ -69,7 +69,7 @@ func (n *inventory) openOne(target string) (mapwatch.Map, error) {
 
 // successor opens the kernel map that replaced b's; nil if none did. The error says why the
 // target does not lead to b's kernel map.
-func (n *owner) successor(b *binding) (hostMap, error) {
+func (n *inventory) successor(b *binding) (hostMap, error) {
 	gone := b.kernel.Current()
 	if !errors.Is(gone, mapwatch.ErrGone) {
 		return nil, gone
@@ -109,7 +109,7 @@ func (m plain) contents(key []byte) ([]reconcile.Content, error) {
 }
 
 func (plain) unlisted(_, _ []byte) reconcile.Content { return reconcile.Content{} }
-func (plain) instruct(r *reconcile.Map)              { r.SetNormal(nil, nil) }
+func (plain) instruct(r *reconcile.Map)              { r.Values.SetNormal(nil, nil, nil) }
 func (plain) fields() *translated                    { return nil }
 func (m plain) watched() []mapwatch.Map              { return []mapwatch.Map{withoutFree(m.Map)} }
 func (m plain) ids() []uint32                        { return []uint32{m.Shape().ID} }

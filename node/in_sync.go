@@ -163,12 +163,12 @@ func (n *observer) missing(b *binding) gossip.Missing {
 	if b.Direction == DirectionSend {
 		return gossip.Missing{} // it holds what this host's programs write, and nothing else
 	}
-	m := gossip.Missing{Waiting: b.Refused() + len(b.futures), Evicted: b.Evicted()}
-	if n.upto == 0 || b.Unsettled() > 0 && b.Doubt(n.kernel.Now()) > doubtLimit {
-		m.Waiting += b.Unsettled()
+	m := gossip.Missing{Waiting: b.Backlog.Refused() + len(b.futures), Evicted: b.Backlog.Evicted()}
+	if n.upto == 0 || b.Unsettled.Len() > 0 && b.Unsettled.Doubt(n.kernel.Now()) > doubtLimit {
+		m.Waiting += b.Unsettled.Len()
 	}
 	if b.stage == bound || b.stage == importing { // a new kernel map is filled once its changes are captured
-		waiting, _ := b.Pending()
+		waiting, _ := b.Backlog.Pending()
 		m.Waiting = max(m.Waiting, waiting)
 	}
 	return m

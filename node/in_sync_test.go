@@ -186,16 +186,23 @@ func TestUnfilledMapIsTold(t *testing.T) {
 		r.converge(t, 20*time.Second)
 		pass(10 * time.Second)
 		b.replace(mapwatch.Shape{})
-		pass(1500 * time.Millisecond)
-		for _, filled := range []bool{false, true} {
+		inSync := func() bool {
 			s, err := a.Status(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
-			if b.m.Len() == 1 != filled || s.InSync != filled {
-				t.Errorf("the new map has %d elements, and in sync is %t", b.m.Len(), s.InSync)
-			}
-			pass(10 * time.Second)
+			return s.InSync
+		}
+		told := false
+		for ; b.m.Len() == 0; pass(50 * time.Millisecond) {
+			told = told || !inSync()
+		}
+		if !told {
+			t.Error("nobody said that the new map was empty")
+		}
+		pass(10 * time.Second)
+		if !inSync() {
+			t.Error("the new map is filled, and not in sync")
 		}
 	})
 }

@@ -3,7 +3,6 @@ package node
 import (
 	"hash/maphash"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -17,6 +16,8 @@ import (
 // One goroutine, the owner, uses the maps and all that belongs to them. Other goroutines run
 // something there through call.
 type inventory struct {
+	loop
+
 	config  Config
 	log     *slog.Logger
 	kernel  mapwatch.Kernel
@@ -25,11 +26,8 @@ type inventory struct {
 	seed    maphash.Seed // shared by all maps
 	disk    *diskState   // nil: there is no state directory
 
-	calls   chan func()
-	done    chan struct{}            // closed when the owner has ended
-	steps   atomic.Uint64            // how many steps the owner has made, see guard
-	scans   sync.WaitGroup           // goroutines that end before close returns
-	skipped atomic.Pointer[[]string] // see Node.Skipped
+	skipped  atomic.Pointer[[]string] // see Node.Skipped
+	unshared atomic.Pointer[[]string] // see findUnshared; nil: not known
 
 	// After New, only the owner uses the following fields.
 	configured []MapConfig // may have patterns
@@ -40,7 +38,6 @@ type inventory struct {
 	byName     map[string]*binding
 	absent     []absentMap // the others
 	roles      roles
-	known      []string // addresses of members of the earlier run
 
 	time        *timekeeper
 	loggedClock clockRelation // the latest one in the log

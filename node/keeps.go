@@ -112,14 +112,14 @@ func (n *owner) keep(u use, wall, now int64) {
 	}
 }
 
-// hear tells the maps that others keep up to when each use of those is known. Only a scan finds what a
-// program uses in place, and gives it a version once in each Refresh. All maps wait for all of these:
-// an element can keep another one through a third.
+// hear tells the maps up to when each use of elements is known. Only a scan finds what a program uses in
+// place, and gives it a version once in each Refresh. All maps wait for all of these: an element can keep
+// another one through a third.
 func (n *owner) hear(now int64) {
 	at := now
 	for keeper := range n.withKernel() {
 		switch {
-		case keeper.Keeps == "":
+		case keeper.Keeps == "" && keeper.Refresh == 0:
 		case keeper.readFrom == 0: // its first scan is not over
 			return
 		default:
@@ -127,7 +127,7 @@ func (n *owner) hear(now int64) {
 		}
 	}
 	for _, b := range n.maps {
-		b.Heard(at)
+		b.Uses.Heard(at)
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"hash/maphash"
 	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -111,7 +110,7 @@ func New(config Config) (_ *Node, err error) {
 	for _, b := range n.maps {
 		n.assignRole(b)
 		if b.saved != nil && n.roles.Boot != "" { // the host has not booted since
-			b.ResumeStandby(b.saved.Standby)
+			b.Standby.Resume(b.saved.Standby)
 		}
 	}
 	if err := n.firstWatch(); err != nil {
@@ -133,9 +132,9 @@ func (n *owner) gossipConfig() gossip.Config {
 	c := gossip.DefaultConfig()
 	c.Node, c.Cluster, c.Version, c.Zone = n.config.Node, n.config.Cluster, n.config.Version, n.config.Zone
 	c.Bind, c.Advertise = n.config.Bind, n.config.Advertise
-	c.Seeds, c.Known, c.Keyring = n.config.Join, n.known, n.config.Keyring
+	c.Seeds, c.Keyring = n.config.Join, n.config.Keyring
 	if n.disk != nil {
-		c.Identity = n.disk.cluster
+		c.Known, c.Identity = n.disk.known, n.disk.cluster
 	}
 	c.SyncInterval, c.KeepKeyring = n.config.SyncInterval, n.config.KeepKeyring
 	c.Logger, c.Transport, c.Now, c.Boot = n.log, n.config.Transport, n.config.Now, n.kernel.Now
@@ -149,7 +148,7 @@ func (n *owner) gossipConfig() gossip.Config {
 // leaves the cluster and returns nil, within 10 s. It returns an error if it cannot go on:
 // gossip.ErrDuplicateNode. A second Run, or one after Close, returns ErrStopped.
 //
-// Run returns ErrStuck if the owner made no progress for 30 s, or if the Node has not
+// Run returns ErrStuck if the owner made no progress for 30 to 40 s, or if the Node has not
 // stopped 9 s after the end of ctx. The goroutines that hang are still there then. Log
 // their stacks and end the process. With a state directory, no entry is lost.
 func (n *Node) Run(ctx context.Context) error {
@@ -158,7 +157,7 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- n.run(ctx) }()
-	err := n.guard(ctx, ended)
+	err := n.guard(ctx, ended, n.cluster.UntilBeat)
 	if errors.Is(err, ErrStuck) {
 		close(n.stuck)
 	}
@@ -200,6 +199,10 @@ func (n *owner) run(ctx context.Context) error {
 	return err
 }
 
+// UntilBeat returns how long to wait, instead of d, before a program asks this Node again that does so
+// all the time: the host's CPUs then wake up once for both. It does not block.
+func (n *Node) UntilBeat(d time.Duration) time.Duration { return n.cluster.UntilBeat(d) }
+
 // Retire makes this member leave for good when Run ends: the other members do not expect it back. It
 // does not block.
 func (n *Node) Retire() { n.cluster.Retire() }
@@ -216,7 +219,7 @@ func (n *owner) leave() {
 		for b := range n.stores() {
 			p := b.Store.Progress()
 			p.Update(n.config.Node, n.promise, n.promise, nil, n.config.ForgetAfter, true)
-			b.Promise(n.promise)
+			b.Stamps.Promise(n.promise)
 			p.Remove(n.config.Node, n.promise)
 		}
 	})
@@ -259,20 +262,6 @@ func (n *observer) flush(ctx context.Context, some func(*binding) bool) error {
 	})
 }
 
-// waitUntil runs reached on the owner every settleTick until it returns true. It returns
-// ErrStopped, or the cause of the end of ctx.
-func (n *inventory) waitUntil(ctx context.Context, reached func() bool) error {
-	for {
-		done := false
-		if err := n.call(ctx, func() { done = reached() }); err != nil || done {
-			return err
-		}
-		if err := sleep(ctx, settleTick); err != nil {
-			return err
-		}
-	}
-}
-
 // Close releases what New opened. After Run has returned, it does nothing. During Run it
 // stops the Node at once and waits for that, or returns ErrStuck if Run does.
 func (n *Node) Close() error {
@@ -310,7 +299,10 @@ func (n *owner) close() error {
 		errs = append(errs, n.watch.Close())
 		n.takeLastChanges()
 	}
-	errs = append(errs, n.closeState())
+	if n.cluster != nil { // nil: New failed
+		n.writeMeta()
+	}
+	errs = append(errs, n.disk.close())
 	for _, b := range n.maps {
 		for _, m := range []hostMap{b.kernel, b.next} {
 			if m != nil {
@@ -327,36 +319,3 @@ func (n *owner) close() error {
 // SetKeyring replaces the keys that members encrypt with. The first one encrypts from now
 // on, all of them decrypt. See gossip.Cluster.SetKeyring.
 func (n *Node) SetKeyring(keys [][]byte) error { return n.cluster.SetKeyring(keys) }
-
-// call runs f on the owner and waits for it. If call returns an error, f has not run and
-// never will: ErrStopped, or the cause of the end of ctx.
-func (n *inventory) call(ctx context.Context, f func()) error {
-	ran := make(chan struct{})
-	var taken atomic.Bool // the owner takes f to run it, or call takes it back
-	select {
-	case n.calls <- func() {
-		if taken.CompareAndSwap(false, true) {
-			f()
-			close(ran)
-		}
-	}:
-	case <-n.done:
-		return ErrStopped
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-	var err error
-	select {
-	case <-ran:
-		return nil
-	case <-n.done:
-		err = ErrStopped
-	case <-ctx.Done():
-		err = context.Cause(ctx)
-	}
-	if taken.CompareAndSwap(false, true) {
-		return err
-	}
-	<-ran // f is running, and the caller must not read what it writes
-	return nil
-}

@@ -78,10 +78,18 @@ func (r *rig) prepare(i int, shape mapwatch.Shape) (Config, *fake.Kernel, *fake.
 
 // start runs a node with the given configuration.
 func (r *rig) start(c Config, kernel *fake.Kernel, m *fake.Map) *rigNode {
+	return r.run(r.open(c), c, kernel, m)
+}
+
+func (r *rig) open(c Config) *Node {
 	node, err := New(c)
 	if err != nil {
 		r.t.Fatal(err)
 	}
+	return node
+}
+
+func (r *rig) run(node *Node, c Config, kernel *fake.Kernel, m *fake.Map) *rigNode {
 	ctx, stop := context.WithCancel(context.Background())
 	n := &rigNode{Node: node, kernel: kernel, m: m, addr: c.Bind.String(), stop: stop, ended: make(chan error, 1)}
 	go func() { n.ended <- node.Run(ctx) }()

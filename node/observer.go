@@ -12,6 +12,7 @@ type observer struct {
 	watch        mapwatch.Watch        // nil: no kernel map is captured
 	batches      <-chan mapwatch.Batch // of watch; nil once it is closed
 	watched      []*binding            // the maps of watch, by mapwatch.Change.Map
+	translation  []byte                // memory for the keys and values of one batch
 	stale        string                // why else another Watch takes the place of watch; see mapwatch.Watch.Stale
 	rewatching   bool                  // another Watch is being opened
 	captureError error                 // why there is no Watch

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -86,10 +87,15 @@ type MapOptions struct {
 	// Empty: none.
 	Keeps string
 
-	// Free is for programs that keep free ports, addresses or the like in a queue: LIST=PORT.
-	// LIST is its target. PORT is what of an element is in it while the element is not there, made up as
-	// a KEY of Keeps. The agent takes it out when it writes an element, and gives it back when it deletes
-	// one. Empty: there is no list.
+	// Free is for programs that take free ports, addresses or the like out of queues, one a line: LIST=PORT. LIST is
+	// its target. PORT is what of an element is in it while the element is not there, made up as a KEY of
+	// Keeps. The agent takes it out when it writes an element, and gives it back when it deletes one.
+	//
+	// For programs that count ports up, it is MAP=PORT from LOWEST [to HIGHEST] [at NUMBER] [of KEY]: the
+	// agent moves the number in MAP away from ports in use.
+	//
+	// After "when" come conditions on key and value, joined by "and", if only some elements have such a port.
+	// docs/free-ports.md has examples. Empty: there are none.
 	Free string
 
 	// PerCPU is for per-CPU maps, which need it, and for no others.
@@ -225,12 +231,16 @@ reverse=value.address+value.port+0x0000 (default: none)`,
 			example: `keeps: reverse=value.address+value.port    # an element in use keeps that of map reverse with this key`,
 		},
 		{
-			name: "free", value: "LIST=PORT",
+			name: "free", value: "LIST=PORT", several: true,
 			text: &o.Free, check: MapConfig.checkFree,
-			help: `for programs that keep free ports in a queue: the agent takes
-out what connections of other hosts use, and gives it back.
-LIST is a pin, and PORT made as KEY of keeps, such as
-free=/sys/fs/bpf/nat/ports=key.port (default: none)`,
+			help: `repeatable, for programs that take free ports out of a queue or
+count them up: new connections get no port that one of another
+host uses. LIST is the pin of the queue, and PORT made as KEY
+of keeps, such as free=/sys/fs/bpf/nat/ports=key.port. With the
+number of the next port:
+free=PIN=ntohs(key.port) from 1024 to 65535. If only some
+elements have one: free=PIN=key.port when key.l4proto=6
+(default: none)`,
 			example: `- target: /sys/fs/bpf/nat/reverse
   free: /sys/fs/bpf/nat/ports=key.port    # the queue of free ports, and what of an element is in it`,
 		},
@@ -376,7 +386,7 @@ func ParseMap(text string) (MapConfig, error) {
 	name, target, named := strings.Cut(head, "=")
 	if !named {
 		target = head
-		name = head[strings.LastIndex(head, "/")+1:]
+		name = path.Base(head)
 		if !strings.HasPrefix(head, "/") {
 			return MapConfig{}, fmt.Errorf("map %q: want NAME=TARGET, or an absolute pin path", text)
 		}

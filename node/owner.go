@@ -14,7 +14,6 @@ type owner struct {
 	// After New, only the owner uses the following fields.
 	outdated       bool     // watch does not capture the present kernel maps: open another one
 	rewatchAt      int64    // boot: after a captureError, open another Watch then
-	translation    []byte   // memory for the keys and values of one batch
 	promisedAt     int64    // boot: when promise was last computed
 	unreachedSeeds []string // seeds that have not answered yet and block tombstones
 	lossTold       bool     // see reportLoss

@@ -95,114 +95,144 @@ func (c MapConfig) checkExclude() error {
 //
 // A pin that is left out or cannot be replicated is skipped and reported. taken has the names of
 // maps, by kernel map.
-func (n *inventory) expand(configured []MapConfig, taken map[uint32]string) (targets []MapConfig) {
-	names, paths := make(map[string]string), make(map[string]bool) // a map with a name of its own comes before those of patterns
+func (n *inventory) expand(configured []MapConfig, taken map[uint32]string) []MapConfig {
+	x := expansion{n: n, taken: taken, names: make(map[string]string), paths: make(map[string]bool), pinned: make(map[uint32]bool)}
+	x.found = patterns{unpinned: make(map[string]int64), skipped: make(map[string]string), intended: make(map[string]bool), ended: make(map[string]bool)}
+	x.found.bound, x.found.former = n.patterns.replaced(n.maps)
 	for _, c := range configured {
-		if !c.isPattern() {
-			names[c.Name], paths[c.Target] = c.Target, true
+		if !c.isPattern() { // it comes before those of patterns
+			x.names[c.Name], x.paths[c.Target] = c.Target, true
 		}
 	}
-	found := patterns{unpinned: make(map[string]int64), skipped: make(map[string]string), intended: make(map[string]bool), ended: make(map[string]bool)}
-	found.bound, found.former = n.replaced()
-	pinned := make(map[uint32]bool)
 	for _, c := range configured {
-		if !c.isPattern() {
-			targets = append(targets, c)
-			continue
+		if c.isPattern() {
+			x.match(c)
+		} else {
+			x.targets = append(x.targets, c)
 		}
-		pins, err := n.kernel.Match(c.Target)
-		if len(pins) == 0 && isInner(c.Target) {
-			if _, inner := n.kernel.Inner(c.Target); inner == nil {
-				pins = []string{c.Target}
-			} else if errors.Is(inner, mapwatch.ErrType) {
-				err = inner
-			}
-		}
-		if err != nil {
-			found.skipped[c.Target] = err.Error()
-		}
-		var known profile.Profile
-		if c.Profile != "" {
-			known, _ = profile.Find(c.Profile) // Validate has found it
-		}
-		first := len(targets)
-		add := func(m MapConfig) {
-			names[m.Name], paths[m.Target] = m.Target, true
-			targets = append(targets, m)
-		}
-		at := make(map[string]mapwatch.Description) // without pins that lead to no map
-		for _, pin := range pins {
-			if d, err := n.kernel.Describe(pin); err == nil {
-				at[pin], pinned[d.ID] = d, true
-			}
-		}
-		for _, before := range n.targets {
-			if !c.matches(before.Target) || paths[before.Target] || names[before.Name] != "" || slices.Contains(pins, before.Target) {
-				continue
-			}
-			if n.movedAway(before, at, taken, found.bound) {
-				continue
-			}
-			since, known := n.patterns.unpinned[before.Target]
-			if !known {
-				since = n.kernel.Now()
-			}
-			if n.kernel.Now()-since < int64(n.config.ForgetAfter) {
-				found.unpinned[before.Target] = since
-				found.ended[before.Name] = !n.othersHave(before.Name)
-				add(before)
-			}
-		}
-		for _, pin := range pins {
-			m := MapConfig{Name: nameOf(pin), Target: pin, MapOptions: c.MapOptions}
-			m.Exclude = ""
-			if paths[pin] {
-				continue
-			}
-			if why := c.leaveOut(pin, at[pin], found.former); why != "" {
-				found.skipped[pin], found.intended[pin] = why, true
-				found.unshared = append(found.unshared, gossip.Part{Map: m.Name, LeftOut: true, Deaf: c.excludes(pin) == "" && at[pin].Frozen && !at[pin].Globals})
-				continue
-			}
-			if other, twice := names[m.Name]; twice {
-				found.skipped[pin] = fmt.Sprintf("the name %s is taken by %s: give one of them a --map NAME=TARGET of its own", m.Name, other)
-				continue
-			}
-			shape, err := n.examine(m, taken)
-			if err == nil && c.Profile != "" {
-				m, err = m.with(known)
-			}
-			if err == nil && shape.IsPerCPU() {
-				err = m.checkPerCPU(shape)
-			}
-			if err != nil {
-				found.skipped[pin] = err.Error()
-				continue
-			}
-			if !shape.Evicts() {
-				m.Evict = "" // it is for the other maps of the pattern
-			}
-			if !shape.IsPerCPU() {
-				m.PerCPU = "" // likewise
-			}
-			add(m)
-		}
-		slices.SortFunc(targets[first:], func(a, b MapConfig) int { return strings.Compare(a.Name, b.Name) })
 	}
-	maps.DeleteFunc(found.former, func(id uint32, _ string) bool { return !pinned[id] })
-	for _, pin := range slices.Sorted(maps.Keys(found.skipped)) {
-		why := found.skipped[pin]
+	maps.DeleteFunc(x.found.former, func(id uint32, _ string) bool { return !x.pinned[id] })
+	for _, pin := range slices.Sorted(maps.Keys(x.found.skipped)) {
+		why := x.found.skipped[pin]
 		switch {
 		case n.patterns.skipped[pin] == why:
-		case found.intended[pin]:
+		case x.found.intended[pin]:
 			n.log.Info("a pattern leaves out a pin", "pin", pin, "why", why)
 		default:
 			n.log.Warn("a pin is not replicated, though a pattern matches it", "pin", pin, "why", why)
 		}
 	}
-	n.patterns = found
-	n.noteSkipped(targets)
-	return withKept(targets) // what a pattern stands for may be kept, too
+	n.patterns = x.found
+	skipped := n.patterns.list(x.targets)
+	n.skipped.Store(&skipped)
+	return withKept(x.targets) // what a pattern stands for may be kept, too
+}
+
+// expansion is one call of expand.
+type expansion struct {
+	n       *inventory
+	taken   map[uint32]string // names of maps, by kernel map
+	names   map[string]string // targets of maps, by name
+	paths   map[string]bool   // all of these targets
+	pinned  map[uint32]bool   // kernel maps that have a pin
+	found   patterns
+	targets []MapConfig
+}
+
+func (x *expansion) add(c MapConfig) {
+	x.names[c.Name], x.paths[c.Target] = c.Target, true
+	x.targets = append(x.targets, c)
+}
+
+// match adds what one pattern stands for.
+func (x *expansion) match(c MapConfig) {
+	pins, err := x.n.kernel.Match(c.Target)
+	if len(pins) == 0 && isInner(c.Target) {
+		if _, inner := x.n.kernel.Inner(c.Target); inner == nil {
+			pins = []string{c.Target}
+		} else if errors.Is(inner, mapwatch.ErrType) {
+			err = inner
+		}
+	}
+	if err != nil {
+		x.found.skipped[c.Target] = err.Error()
+	}
+	at := make(map[string]mapwatch.Description) // without pins that lead to no map
+	for _, pin := range pins {
+		if d, err := x.n.kernel.Describe(pin); err == nil {
+			at[pin], x.pinned[d.ID] = d, true
+		}
+	}
+	var known profile.Profile
+	if c.Profile != "" {
+		known, _ = profile.Find(c.Profile) // Validate has found it
+	}
+	first := len(x.targets)
+	x.keepUnpinned(c, pins, at)
+	for _, pin := range pins {
+		if x.paths[pin] {
+			continue
+		}
+		if why := c.leaveOut(pin, at[pin], x.found.former); why != "" {
+			x.found.skipped[pin], x.found.intended[pin] = why, true
+			x.found.unshared = append(x.found.unshared, gossip.Part{Map: nameOf(pin), LeftOut: true, Deaf: c.excludes(pin) == "" && at[pin].Frozen && !at[pin].Globals})
+			continue
+		}
+		m, err := x.mapAt(pin, c, known)
+		if err != nil {
+			x.found.skipped[pin] = err.Error()
+			continue
+		}
+		x.add(m)
+	}
+	slices.SortFunc(x.targets[first:], func(a, b MapConfig) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// keepUnpinned adds the maps that a pattern found earlier and that have no pin now. pins are those that
+// it matches, at the kernel maps there.
+func (x *expansion) keepUnpinned(c MapConfig, pins []string, at map[string]mapwatch.Description) {
+	now := x.n.kernel.Now()
+	for _, before := range x.n.targets {
+		if !c.matches(before.Target) || x.paths[before.Target] || x.names[before.Name] != "" || slices.Contains(pins, before.Target) {
+			continue
+		}
+		if x.movedAway(before, at) {
+			continue
+		}
+		since, known := x.n.patterns.unpinned[before.Target]
+		if !known {
+			since = now
+		}
+		if now-since < int64(x.n.config.ForgetAfter) {
+			x.found.unpinned[before.Target] = since
+			x.found.ended[before.Name] = !x.n.othersHave(before.Name)
+			x.add(before)
+		}
+	}
+}
+
+// mapAt returns the map that a pattern finds at a pin, or why it cannot be replicated. known is the
+// profile of the pattern.
+func (x *expansion) mapAt(pin string, c MapConfig, known profile.Profile) (MapConfig, error) {
+	m := MapConfig{Name: nameOf(pin), Target: pin, MapOptions: c.MapOptions}
+	m.Exclude = ""
+	if other, twice := x.names[m.Name]; twice {
+		return m, fmt.Errorf("the name %s is taken by %s: give one of them a --map NAME=TARGET of its own", m.Name, other)
+	}
+	shape, err := x.examine(m)
+	if err == nil && c.Profile != "" {
+		m, err = m.with(known)
+	}
+	if err == nil && shape.IsPerCPU() {
+		err = m.checkPerCPU(shape)
+	}
+	if !shape.Evicts() {
+		m.Evict = "" // it is for the other maps of the pattern
+	}
+	if !shape.IsPerCPU() {
+		m.PerCPU = "" // likewise
+	}
+	return m, err
 }
 
 // leaveOut returns why a pin has no state that hosts share; "" if it may have. former is
@@ -222,14 +252,14 @@ func (c MapConfig) leaveOut(pin string, d mapwatch.Description, former map[uint3
 	return ""
 }
 
-// replaced returns patterns.bound as of now, and patterns.former with what was bound before.
-func (n *inventory) replaced() (bound map[string]uint32, former map[uint32]string) {
-	bound, former = make(map[string]uint32), maps.Clone(n.patterns.former)
+// replaced returns bound as of now, and former with what was bound before.
+func (p patterns) replaced(all []*binding) (bound map[string]uint32, former map[uint32]string) {
+	bound, former = make(map[string]uint32), maps.Clone(p.former)
 	if former == nil {
 		former = make(map[uint32]string)
 	}
-	for _, b := range n.maps {
-		before := n.patterns.bound[b.Name]
+	for _, b := range all {
+		before := p.bound[b.Name]
 		switch {
 		case b.stage == leaving:
 		case b.kernel == nil && before != 0:
@@ -254,7 +284,8 @@ func (n *inventory) replaced() (bound map[string]uint32, former map[uint32]strin
 // It is the second if there is a map of the other name already, or if no other member has this
 // map. While this member is alone, it is the second if no other one ever took part in the map.
 // movedAway returns true if nothing is left of this map.
-func (n *inventory) movedAway(c MapConfig, at map[string]mapwatch.Description, taken map[uint32]string, bound map[string]uint32) bool {
+func (x *expansion) movedAway(c MapConfig, at map[string]mapwatch.Description) bool {
+	n := x.n
 	b := n.byName[c.Name]
 	if b == nil || b.kernel == nil || b.stage == leaving {
 		return false
@@ -273,8 +304,8 @@ func (n *inventory) movedAway(c MapConfig, at map[string]mapwatch.Description, t
 			n.log.Info("the pin of a map has another name now", "map", c.Name, "pin", pin)
 			b.release(errWaiting, 0)
 			b.validFrom = ignoreAll
-			delete(taken, id)
-			delete(bound, c.Name)
+			delete(x.taken, id)
+			delete(x.found.bound, c.Name)
 		}
 		return false
 	}
@@ -318,26 +349,26 @@ func (n *owner) withdraw(ctx context.Context, b *binding) {
 
 // examine returns the shape of a map that a pattern found, or an error if it cannot be
 // replicated.
-func (n *inventory) examine(c MapConfig, taken map[uint32]string) (mapwatch.Shape, error) {
-	if b := n.byName[c.Name]; b != nil && b.Target == c.Target {
+func (x *expansion) examine(c MapConfig) (mapwatch.Shape, error) {
+	if b := x.n.byName[c.Name]; b != nil && b.Target == c.Target {
 		return b.shape, nil
 	}
 	if err := validName("map name", c.Name, maxMapName); err != nil {
 		return mapwatch.Shape{}, fmt.Errorf("%w, or give it a --map NAME=%s of its own", err, c.Target)
 	}
-	m, err := n.openUntranslated(c)
+	m, err := x.n.openUntranslated(c)
 	if err != nil {
 		return mapwatch.Shape{}, err
 	}
 	defer m.Close()
 	ids := m.ids()
 	for _, id := range ids {
-		if other, twice := taken[id]; twice {
+		if other, twice := x.taken[id]; twice {
 			return m.Shape(), fmt.Errorf("it is kernel map %d, and so is map %s", id, other)
 		}
 	}
 	for _, id := range ids {
-		taken[id] = c.Name
+		x.taken[id] = c.Name
 	}
 	return m.Shape(), nil
 }
@@ -347,7 +378,7 @@ func (n *inventory) examineBound(b *binding) {
 	c := b.MapConfig
 	d, err := n.kernel.Describe(c.Target)
 	b.frozen = err == nil && d.Frozen
-	if err == nil && d.Globals {
+	if err == nil && d.Globals && !c.KeepsLocal() {
 		n.log.Warn("map has the global variables of a program: those that one host writes replace those of the others", "map", c.Name, "target", c.Target)
 	}
 }
@@ -398,17 +429,17 @@ func (n *Node) Skipped() []string {
 	return []string{}
 }
 
-// noteSkipped sets what Skipped returns.
-func (n *inventory) noteSkipped(targets []MapConfig) {
+// list returns what Skipped does. targets are the maps that are replicated.
+func (p patterns) list(targets []MapConfig) []string {
 	list := []string{}
-	for pin, why := range n.patterns.skipped {
+	for pin, why := range p.skipped {
 		list = append(list, pin+": "+why)
 	}
 	for _, c := range targets {
-		if n.patterns.ended[c.Name] {
+		if p.ended[c.Name] {
 			list = append(list, c.Target+": nothing is pinned there, and no other member has the map: its entries are kept for a while")
 		}
 	}
 	slices.Sort(list)
-	n.skipped.Store(&list)
+	return list
 }

@@ -97,6 +97,14 @@ func (n *owner) reload(ctx context.Context, c Config) error {
 	}
 	n.configured = c.Maps
 	n.setTargets(ctx, n.expand(c.Maps, taken))
+	if n.unshared.Swap(new([]string)) != nil { // they may have it now
+		ctx = context.WithoutCancel(ctx)
+		n.scans.Go(func() {
+			ctx, cancel := n.untilDone(ctx, time.Minute)
+			defer cancel()
+			_, _ = n.readUses(ctx)
+		})
+	}
 	return nil
 }
 
@@ -217,8 +225,8 @@ func (n *owner) reconfigure(b *binding, c MapConfig) {
 		return
 	}
 	n.log.Info("map has another configuration", "map", b.Name, "target", c.Target)
-	before, waited := b.MapConfig, b.OnStandby()
-	if before.Apply != ApplyTakeover && c.Apply == ApplyTakeover && !slices.ContainsFunc(n.maps, (*binding).OnStandby) {
+	before, waited := b.MapConfig, b.Standby.On()
+	if before.Apply != ApplyTakeover && c.Apply == ApplyTakeover && !slices.ContainsFunc(n.maps, func(b *binding) bool { return b.Standby.On() }) {
 		n.roles = n.roles.give(b.Name, RoleActive) // this host carries the traffic
 		n.roles.Boot = n.kernel.Boot()
 		n.writeMeta()
@@ -235,7 +243,7 @@ func (n *owner) reconfigure(b *binding, c MapConfig) {
 	case !same: // bindDue opens the new target
 		b.release(errWaiting, 0)
 		b.validFrom = ignoreAll
-	case before.Direction != c.Direction || before.Events != c.Events || before.Evict != c.Evict || waited && !b.OnStandby():
+	case before.Direction != c.Direction || before.Events != c.Events || before.Evict != c.Evict || waited && !b.Standby.On():
 		b.stage = bound // the kernel map came about by the options of before
 		n.rebind(b)
 	}
@@ -271,20 +279,6 @@ func (n *owner) drop(ctx context.Context, b *binding, why error) {
 			return true
 		})
 	})
-}
-
-// untilDone returns a context that also ends with the owner: who stops the Node waits for what
-// runs in n.scans.
-func (n *inventory) untilDone(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	n.scans.Go(func() {
-		select {
-		case <-n.done:
-			cancel()
-		case <-ctx.Done():
-		}
-	})
-	return ctx, cancel
 }
 
 // dropFromCluster hands a map over to other members, which then no longer count this one among

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,7 +11,8 @@ import (
 )
 
 // replica is the owner as package gossip sees it (gossip.Replica). The cluster's goroutines
-// call its methods, which run on the owner and block until it is done.
+// call its methods, which run on the owner and block until it is done. Only Store is for the owner
+// itself.
 type replica struct{ n *owner }
 
 // on runs f with the map of that name on the owner.
@@ -49,14 +49,14 @@ func (n *owner) merge(b *binding, from gossip.Sender, entries []crdt.Entry) (del
 	n.readClocks()
 	now := n.kernel.Now()
 	// If the clocks were set back, this member's own stamps may be ahead of them.
-	wall := max(n.wall(now), b.Promised())
+	wall := max(n.wall(now), b.Stamps.Promised())
 	following := n.followed > 0
 	for i := range entries {
 		if i%reconcile.PrefetchKeys == 0 {
 			b.Prefetch(len(entries)-i, func(j int) []byte { return entries[i+j].Key })
 		}
 		e := &entries[i]
-		if err := n.hlc.Observe(e.Version.Time, wall); err != nil && !b.Reaches(*e) {
+		if err := n.hlc.Observe(e.Version.Time, wall); err != nil && !b.Store.Reaches(*e) {
 			// Anti-entropy offers the entry again, until its time has come.
 			b.Counters.FutureTimes++
 			b.futures.add(e.Version.Member, now, e.Version.Time.Wall)
@@ -64,7 +64,7 @@ func (n *owner) merge(b *binding, from gossip.Sender, entries []crdt.Entry) (del
 		}
 		slot, won, err := b.Receive(*e, from.Node, from.Joining, now)
 		if errors.Is(err, crdt.ErrDeleted) {
-			deleted = append(deleted, crdt.Entry{Key: bytes.Clone(e.Key), Version: e.Version, Deleted: true})
+			deleted = append(deleted, b.Stamps.TombstoneFor(*e, wall))
 			continue
 		}
 		if err != nil {
@@ -72,7 +72,7 @@ func (n *owner) merge(b *binding, from gossip.Sender, entries []crdt.Entry) (del
 			continue
 		}
 		if won && following {
-			n.noticeRemote(b, slot, from.Node)
+			n.notice(b, slot, origin{from: from.Node})
 		}
 	}
 	n.carryOut(applyLimit)
@@ -89,9 +89,12 @@ func (r replica) Read(ctx context.Context, name string, fn func(*crdt.Store)) er
 	return r.on(ctx, name, func(b *binding) { fn(b.Store) })
 }
 
+// Store returns the store of a map that the owner spreads changes of. Other goroutines use Read.
+func (r replica) Store(name string) *crdt.Store { return r.n.byName[name].Store }
+
 // Inspect is Read with a function that reports why the kernel map lacks an entry.
 func (r replica) Inspect(ctx context.Context, name string, fn func(*crdt.Store, func(crdt.Slot) (pending, evicted bool))) error {
-	return r.on(ctx, name, func(b *binding) { fn(b.Store, b.Lacks) })
+	return r.on(ctx, name, func(b *binding) { fn(b.Store, b.Backlog.Lacks) })
 }
 
 // Copy returns what this member has of a key.
@@ -108,7 +111,7 @@ func (r replica) View(ctx context.Context) (maps []gossip.MapView, err error) {
 			if b := r.n.byName[c.Name]; b != nil {
 				v := gossip.MapView{Name: b.Name, Digest: b.Store.Digest()}
 				v.Entries, v.Tombstones = b.Store.Len()
-				v.Pending, _ = b.Pending()
+				v.Pending, _ = b.Backlog.Pending()
 				maps = append(maps, v)
 			}
 		}

@@ -44,6 +44,7 @@ type scanState struct {
 	scanBegan  int64        // boot: when the latest scan began; it may have missed later changes
 	readFrom   int64        // boot: when the latest scan began that is over
 	equal      *equality    // nil: no scan found the kernel map and the store equal
+	here       int          // how many scans of this kernel map are over, see settled
 }
 
 // equality is what a scan read when the kernel map held exactly the entries of the store. While
@@ -72,7 +73,7 @@ func (n *observer) unchanged(ctx context.Context, b *binding) (bool, error) {
 	var rebinds uint64
 	began := n.kernel.Now()
 	if err := n.call(ctx, func() {
-		more := b.drained || !b.Vouches() || b.Refresh > 0 || b.Expire > 0 // to do than to compare
+		more := b.drained || !b.Standby.Vouches() || b.Refresh > 0 || b.Expire > 0 // to do than to compare
 		if b.equal != nil && b.equal.store == b.Store.Digest() && !more {
 			was, kernel, rebinds = b.equal, b.kernel, b.rebinds
 		}
@@ -144,10 +145,12 @@ func (n *observer) startScan(ctx context.Context, b *binding) {
 		if err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) && !errors.Is(err, errReplaced) {
 			n.log.Warn("scan map", "map", b.Name, "error", err)
 		}
+		settled := false
 		_ = n.call(ctx, func() {
 			b.running, b.recovering = false, false
 			if err == nil {
 				b.lastScan = n.config.Now()
+				settled = n.settled(b)
 			} else {
 				b.lost = true
 			}
@@ -156,6 +159,9 @@ func (n *observer) startScan(ctx context.Context, b *binding) {
 			}
 		})
 		request.end(err)
+		if settled {
+			n.hearPrograms(ctx)
+		}
 	})
 }
 
@@ -180,7 +186,7 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 			kernel = nil // bound since this scan was due: only its first scan can tell whose the contents are
 			return
 		}
-		drained, b.drained, rebinds, vouched = b.drained, false, b.rebinds, b.Vouches()
+		drained, b.drained, rebinds, vouched = b.drained, false, b.rebinds, b.Standby.Vouches()
 		b.scanBegan, b.equal, is.store = n.kernel.Now(), nil, b.Store.Digest()
 		began = b.scanBegan
 		s = b.BeginScan(began, report, drained)
@@ -201,7 +207,7 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 	first, elements := study != nil, 0
 	err = kernel.Scan(ctx, func(keys, values []byte, count int) error {
 		if first {
-			study.addFirst(keys, values, count, n.kernel.Now()-at)
+			study.addFirst(ctx, keys, values, count, n.kernel.Now()-at)
 			first = false
 		}
 		is.chunks = append(is.chunks, n.hashChunk(keys, values))
@@ -211,7 +217,7 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 			b.Scanned(s, keys, values, count, purpose == scanImport, at, now)
 			n.readClocks()
 			b.Age(keys, values, count, at, n.wall(at), now)
-			if b.Settling() {
+			if b.Unsettled.Settling() {
 				n.barrier()
 			}
 		})
@@ -247,7 +253,7 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 		if settled && s.Equal() == entries && elements == entries && is.store == b.Store.Digest() {
 			b.equal = &is
 		}
-		if !vouched && b.Vouches() {
+		if !vouched && b.Standby.Vouches() {
 			n.writeMeta() // the next run can believe the kernel map
 		}
 		n.endStudy(b, study)
@@ -392,7 +398,7 @@ func (n *Node) Scan(ctx context.Context, mapName string) (ScanReport, error) {
 	var report ScanReport
 	open, since := -1, int64(0)
 	err = n.waitUntil(ctx, func() bool {
-		b.Tally(f)
+		b.Backlog.Tally(f)
 		now := n.kernel.Now()
 		if f.Open != open {
 			open, since = f.Open, now

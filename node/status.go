@@ -123,6 +123,7 @@ type Status struct {
 	InSync        bool         `json:"in_sync"` // if any host died now, another one could carry all of its traffic: this member is ready, and every member that did not leave for good is in sync (Member.InSync)
 	Conflicts     []string     `json:"conflicts"`
 	Skipped       []string     `json:"skipped"`         // pins that a pattern matches and that are not replicated, and why
+	Unshared      []string     `json:"unshared"`        // what the programs of these maps need on another host, and the configuration lacks. Only agents that may read programs know it
 	Refused       []string     `json:"refused"`         // hosts whose packets or streams were refused within the last minute, and why; senders can be forged
 	StateError    string       `json:"state_error"`     // why the state directory does not keep the state
 	Encrypted     bool         `json:"encrypted"`       // there is a keyring, so members encrypt what they send
@@ -183,8 +184,8 @@ func rooms(known map[string]gossip.Room) []Room {
 // room returns what the other members get to know of the kernel map's size.
 func (b *binding) room() gossip.Room {
 	r := gossip.Room{MaxEntries: b.shape.MaxEntries}
-	if _, reason := b.Pending(); errors.Is(reason, mapwatch.ErrFull) {
-		r.Waiting = b.Refused()
+	if _, reason := b.Backlog.Pending(); errors.Is(reason, mapwatch.ErrFull) {
+		r.Waiting = b.Backlog.Refused()
 	}
 	return r
 }
@@ -239,7 +240,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 		KeyBytes: shape.KeyBytes, ValueBytes: shape.ValueBytes, MaxEntries: shape.MaxEntries,
 		Direction: cmp.Or(b.Direction, DirectionBoth), Events: cmp.Or(b.Events, EventsAll),
 		Digest: b.Store.Digest().String(), Bound: b.gone == nil && b.stage == live,
-		Role: n.role(b.MapConfig), Held: b.Held(), LastScan: b.lastScan, Unsettled: b.Unsettled(), Doubt: b.Doubt(n.kernel.Now()).Seconds(), Evicted: b.Evicted(),
+		Role: n.role(b.MapConfig), Held: b.Backlog.Held(), LastScan: b.lastScan, Unsettled: b.Unsettled.Len(), Doubt: b.Unsettled.Doubt(n.kernel.Now()).Seconds(), Evicted: b.Backlog.Evicted(),
 	}
 	s.Layouts = layoutsSentence(n.cluster.Layouts(b.Name))
 	mode, why := n.captureOf(b)
@@ -260,7 +261,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 	}
 	c := n.counts(b)
 	s.Counters = Counters{c.Captured, c.Own, c.Failed, c.Dropped, c.Missed, c.Caught, b.Store.Collected(), b.Store.Refused(), b.Counters}
-	s.PendingApply, _ = b.Pending()
+	s.PendingApply, _ = b.Backlog.Pending()
 	s.Error = n.problem(b)
 	return s
 }
@@ -268,7 +269,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 // problem returns what is wrong with a map, or "". It is called each second, so it reads
 // no counts from the kernel.
 func (n *observer) problem(b *binding) string {
-	pending, reason := b.Pending()
+	pending, reason := b.Backlog.Pending()
 	shape := b.hostShape()
 	entries, _ := b.Store.Len()
 	entries += b.countedOnly
@@ -281,7 +282,7 @@ func (n *observer) problem(b *binding) string {
 		return n.captureError.Error()
 	case len(b.futures) > 0:
 		return b.futures.sentence(n.wall(n.kernel.Now()), n.config.MaxClockSkew)
-	case b.OnStandby() && !shape.Evicts() && entries > shape.MaxEntries && b.kernel != nil:
+	case b.Standby.On() && !shape.Evicts() && entries > shape.MaxEntries && b.kernel != nil:
 		return fmt.Sprintf("on standby, and too small for a takeover: there are %d entries and room for %d; make the map larger", entries, shape.MaxEntries)
 	case b.keepError != nil:
 		return b.keepError.Error()
@@ -289,8 +290,8 @@ func (n *observer) problem(b *binding) string {
 		return fmt.Sprintf("the kernel map lacks counts of other hosts: %v", b.countError)
 	case b.timerError() != nil:
 		return fmt.Sprintf("elements in use here have no timer yet: %v", b.timerError())
-	case b.freePorts().problem() != nil:
-		return b.freePorts().problem().Error()
+	case b.freeError() != nil:
+		return b.freeError().Error()
 	case reason != nil:
 		return fmt.Sprintf("%d entries are not in the kernel map: %v", pending, reason)
 	}
@@ -421,6 +422,10 @@ func (n *Node) Status(ctx context.Context) (Status, error) {
 		delete(s.Network.Differences, m.Name+countsSuffix)
 	}
 	s.Skipped, s.Ways = n.Skipped(), n.Ways()
+	s.Unshared = []string{}
+	if unshared := n.unshared.Load(); unshared != nil {
+		s.Unshared = append(s.Unshared, *unshared...)
+	}
 	if err := n.call(ctx, func() {
 		if n.stale != "" {
 			s.Capture, s.CaptureReason = string(mapwatch.ModeScan), n.stale

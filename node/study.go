@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/schema"
 )
@@ -20,6 +22,11 @@ type study struct {
 	view  *hostView
 	scans int    // that found enough elements
 	needs string // the fields that the map seems to need; empty: none
+
+	id     uint32
+	fields string                                    // of an agent's map: those that it has
+	look   func()                                    // called before each read; nil: nothing
+	uses   func(context.Context) ([]code.Use, error) // what programs do with it
 }
 
 func newStudy(shape mapwatch.Shape, key, value layout.Layout, view *hostView) *study {
@@ -86,10 +93,14 @@ func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, type
 	var watching sync.WaitGroup
 	var untyped error // why a map has no types in the file
 	typed := false    // another one has
+	var ids []uint32  // of the maps that are watched
+	var watches []func()
+	queues := &pools{view: view}
+	defer queues.close()
 	for i, target := range found {
 		s := &all[i]
 		s.target = target
-		if s.Description, s.err = kernel.Describe(target); s.Globals || s.Frozen {
+		if s.Description, s.err = kernel.Describe(target); s.Frozen {
 			continue
 		}
 		m, err := kernel.Open(target)
@@ -100,6 +111,7 @@ func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, type
 			}
 		}
 		if s.err = err; err != nil {
+			s.pool, _ = queues.open(kernel, target) // if it is one
 			continue
 		}
 		defer m.Close()
@@ -115,15 +127,29 @@ func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, type
 		watched := newStudy(s.shape, key, value, view)
 		watched.NoCounts = watched.NoCounts || strings.HasSuffix(s.target, "/*")
 		s.Watched = &watched.Watched
-		watching.Go(func() { s.err = watched.watch(ctx, m, duration) })
+		ids = append(ids, s.ID)
+		watched.look = queues.look
+		watches = append(watches, func() { s.err = watched.watch(ctx, m, duration) })
 	}
 	if untyped != nil && !typed {
-		cancel()
-		watching.Wait()
 		return nil, untyped
 	}
+	for _, watch := range watches {
+		watching.Go(watch)
+	}
+	uses, err := kernel.Uses(ctx, ids)
 	watching.Wait()
-	return propose(all), nil
+	for i := range all {
+		s := &all[i]
+		if s.unread = err; s.Watched != nil {
+			s.Uses = usesOf(uses, s.ID)
+		} else if s.pool != nil {
+			s.put = usesOf(uses, s.ID)
+		}
+	}
+	proposals := propose(all)
+	askTakeover(proposals, pairShown())
+	return proposals, nil
 }
 
 // studied returns the maps that targets stand for, in their order and each once.
@@ -144,8 +170,12 @@ func studied(kernel mapwatch.Kernel, targets []string) (found []string, err erro
 			}
 		}
 		before := len(known)
+		var denied error
 		for _, pin := range pins {
 			d, err := kernel.Describe(pin)
+			if errors.Is(err, mapwatch.ErrPermission) {
+				denied = err
+			}
 			switch {
 			case parsed.IsPattern() && err != nil: // a program or a link
 			case err != nil:
@@ -156,6 +186,9 @@ func studied(kernel mapwatch.Kernel, targets []string) (found []string, err erro
 			}
 		}
 		if parsed.IsPattern() && len(known) == before {
+			if denied != nil {
+				return nil, denied
+			}
 			return nil, fmt.Errorf("%w: no map is pinned at %s, or only maps that were named before", mapwatch.ErrNotFound, target)
 		}
 	}
@@ -173,6 +206,9 @@ func studyView() *hostView {
 // any case, also on a host that is so busy that this takes longer.
 func (s *study) watch(ctx context.Context, m mapwatch.Map, duration time.Duration) error {
 	for end := time.Now().Add(duration); ; {
+		if s.look != nil {
+			s.look()
+		}
 		if err := s.add(nil, nil, 0, 0); err != nil {
 			return err
 		}
@@ -205,7 +241,7 @@ const (
 )
 
 // lacksStudy reports whether it is still to be found out which fields b needs.
-func (b *binding) lacksStudy() bool { return b.Fields == "" && b.Profile == "" && !b.studied }
+func (b *binding) lacksStudy() bool { return b.Profile == "" && !b.studied }
 
 // beginStudy returns what a scan of b must add its first elements to, or nil. The owner calls it,
 // and endStudy after the scan. Long values have data, not the state of a connection.
@@ -215,20 +251,65 @@ func (n *observer) beginStudy(b *binding) *study {
 	}
 	s := b.study
 	if b.study = nil; s == nil { // or another scan has it
-		key, value := b.kernel.Layouts()
-		s = newStudy(b.kernel.Shape(), key, value, &hostView{read: n.view.read, now: n.config.Now})
+		s = n.studyOf(b)
 	}
 	return s
 }
 
+// studyOf returns a study of b that has read nothing yet.
+func (n *observer) studyOf(b *binding) *study {
+	shape := b.kernel.Shape()
+	key, value := b.kernel.Layouts()
+	if b.Types != "" {
+		if k, v, err := fileTypes(b.Types, shape); err == nil {
+			key, value = k, v
+		}
+	}
+	s := newStudy(shape, key, value, &hostView{read: n.view.read, now: n.config.Now})
+	id := b.kernel.watched()[0].Shape().ID // that of several kernel maps is another number
+	s.id, s.fields = id, b.Fields
+	s.uses = func(ctx context.Context) ([]code.Use, error) { return n.kernel.Uses(ctx, []uint32{id}) }
+	return s
+}
+
+// compare compares the fields of the map with all that is known of it.
+func (s *study) compare() (lacks []schema.Advised, wrong []string) {
+	fields, err := schema.ParseFields(s.fields)
+	if err != nil || s.add(nil, nil, 0, 0) != nil {
+		return nil, nil
+	}
+	return s.Compare(fields)
+}
+
 // addFirst adds the first elements of a scan, and judges what is known by now.
-func (s *study) addFirst(keys, values []byte, n int, ago int64) {
+func (s *study) addFirst(ctx context.Context, keys, values []byte, n int, ago int64) {
 	if n < schema.FewElements || s.add(keys, values, min(n, studiedElements), time.Duration(ago)) != nil {
 		return
 	}
 	s.scans++
+	var needs []schema.Advised
+	if s.fields == "" {
+		needs = s.Advise().Fields
+	}
+	if s.scans == studiedScans && len(needs) == 0 { // what was seen is not all: programs may do more
+		uses, err := s.uses(ctx)
+		if err == nil { // it takes privileges that most agents lack
+			s.Uses = usesOf(uses, s.id)
+		}
+		needs = s.surelyLacks()
+	}
+	s.setNeeds(needs)
+}
+
+// surelyLacks returns the fields that the map lacks beyond doubt.
+func (s *study) surelyLacks() []schema.Advised {
+	lacks, _ := s.compare()
+	return slices.DeleteFunc(lacks, func(f schema.Advised) bool { return !f.Sure })
+}
+
+func (s *study) setNeeds(needs []schema.Advised) {
 	var fields []string
-	for _, f := range s.Advise().Fields {
+	for _, f := range needs {
 		fields = append(fields, f.Name+": "+f.String())
 	}
 	s.needs = strings.Join(fields, ", ")

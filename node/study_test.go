@@ -1,6 +1,8 @@
 package node
 
 import (
+	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -45,5 +47,20 @@ func TestNeedsFields(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// closedPins has pins that this user may not read.
+type closedPins struct{ mapwatch.Kernel }
+
+func (closedPins) Match(string) ([]string, error) { return []string{"/sys/fs/bpf/nat/flows"}, nil }
+func (closedPins) Describe(target string) (mapwatch.Description, error) {
+	return mapwatch.Description{}, fmt.Errorf("open map %s: %w", target, mapwatch.ErrPermission)
+}
+
+// TestStudyClosedPins: to a user who may not read the pins of a directory, it is not empty.
+func TestStudyClosedPins(t *testing.T) {
+	if _, err := studied(closedPins{}, []string{"/sys/fs/bpf/nat/"}); !errors.Is(err, mapwatch.ErrPermission) {
+		t.Errorf("got %v, want %v", err, mapwatch.ErrPermission)
 	}
 }

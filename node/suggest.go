@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/schema"
 )
@@ -22,6 +23,10 @@ type seen struct {
 	types string                // the object file that the types are from; empty: the map
 	has   func(key []byte) bool // at present
 	err   error                 // why it was not watched
+	pool  *schema.Pool          // what was seen of it if it is a queue; else nil
+	put   []code.Use            // what programs do with that queue
+	// unread: why it is not known what programs do with its elements
+	unread error
 }
 
 // Proposal says what to do with a map.
@@ -44,27 +49,36 @@ const (
 // others refer to come first.
 func propose(seen []seen) []Proposal {
 	all := make([]Proposal, len(seen))
+	told := false
 	for i := range seen {
 		all[i] = seen[i].propose()
-	}
-	names := make(map[string]bool)
-	for i := range all { // pins of several directories can have the same name
-		if name := all[i].Name; names[name] {
-			all[i].Name = path.Base(path.Dir(all[i].Target)) + "_" + name
+		if p := &all[i]; seen[i].unread != nil && len(p.Questions) > 0 && !told { // it is the same for all
+			p.ask("what programs do with the maps would answer more, but: %v", seen[i].unread)
+			told = true
 		}
-		names[all[i].Name] = true
 	}
-	for i := range all {
-		for j := range all {
-			if s := &seen[i]; !all[i].Shared && all[j].Shared && s.Watched != nil && s.shape.IsArray() && s.HandsOut(seen[j].Watched) {
-				all[i].Shared, all[i].Questions = true, nil
-				all[i].Why = "it says what is free next: new elements of " + all[j].Name + " have its number"
+	proposeRules(all, seen)
+	names := make(map[string]bool)
+	for i := range all { // a program can be loaded several times
+		p := &all[i]
+		for dir := path.Dir(p.Target); names[p.Name]; dir = path.Dir(dir) {
+			if id, is := strings.CutPrefix(p.Target, "id:"); is {
+				p.Name += "_" + id
+			} else {
+				p.Name = path.Base(dir) + "_" + p.Name
 			}
 		}
+		names[p.Name] = true
 	}
+	shareNext(all, seen)
 	for i := range all {
 		for j := range all {
 			all[i].refer(&all[j], &seen[i], &seen[j])
+		}
+	}
+	for i := range all {
+		if p := &all[i]; p.Shared && p.Deletes == DeletesNewest && p.Keeps == "" && len(all) > 1 && seen[i].InPart() {
+			p.ask("only its first %d elements were compared with other maps, which can miss what they refer to (keeps): run this again when it has fewer", schema.MostRead)
 		}
 	}
 	for i := range all {
@@ -80,17 +94,78 @@ func propose(seen []seen) []Proposal {
 			all[i].ask("its elements end by a bpf_timer, and those of another map keep them: after a failover they go by expire")
 		}
 	}
-	place := func(p Proposal) int {
-		switch {
-		case !p.Shared:
-			return 2
-		case p.Keeps != "":
-			return 1
-		}
-		return 0
+	proposeFree(all, seen)
+	return inOrder(all)
+}
+
+// proposeRules finds maps of rules, such as port forwards: no program adds elements to them, though programs add the
+// connections. Nothing ends a rule for want of packets, so a delete of one is meant, on whichever host it happens.
+func proposeRules(all []Proposal, seen []seen) {
+	insert := func(i int) bool {
+		return slices.ContainsFunc(seen[i].Uses, func(u code.Use) bool { return u.Does == code.Inserts })
 	}
-	slices.SortStableFunc(all, func(a, b Proposal) int { return place(a) - place(b) })
-	return all
+	programs := false
+	var rules []*Proposal
+	for i := range all {
+		switch p := &all[i]; {
+		case !p.Shared || len(seen[i].Uses) == 0:
+		case insert(i):
+			programs = true
+		case seen[i].Life(p.Advice).Born > 0:
+			return // a daemon adds connections, and may add others to the quiet maps
+		case p.Deletes == DeletesNewest:
+			rules = append(rules, p)
+		}
+	}
+	if !programs {
+		return
+	}
+	for _, p := range rules {
+		p.Deletes, p.Later, p.Questions = "", 0, slices.Clone(p.Advice.Doubts)
+		p.Why = "rules: programs look them up, and add none"
+		if p.Refresh > 0 {
+			p.set("refresh", "how often the time of a rule's last packet is sent")
+		}
+		p.ask("no program adds elements to it, so they look like rules. If a daemon adds connections there, run this again while some begin")
+	}
+}
+
+const togetherWhy = "elements of these maps refer to each other, so they arrive in this order"
+
+// inOrder puts the maps that others refer to before those, and the maps that are not shared at the end. Maps that refer to
+// each other are a group.
+func inOrder(all []Proposal) (sorted []Proposal) {
+	rest := slices.Clone(all)
+	for len(rest) > 0 {
+		next := slices.IndexFunc(rest, func(p Proposal) bool {
+			return p.Shared && !slices.ContainsFunc(rest, func(o Proposal) bool { return o.Name != p.Name && p.keeps(o.Name) })
+		})
+		if next < 0 { // they refer to each other, or are not shared
+			next = max(0, slices.IndexFunc(rest, func(p Proposal) bool { return p.Shared }))
+		}
+		p := rest[next]
+		rest = slices.Delete(rest, next, next+1)
+		group := ""
+		for i := range sorted {
+			if o := &sorted[i]; o.keeps(p.Name) || p.keeps(o.Name) {
+				was := cmp.Or(o.Group, o.Name)
+				if o.Group == "" {
+					o.set("group", togetherWhy)
+				}
+				group = cmp.Or(group, was)
+				for j := range sorted {
+					if sorted[j].Group == was || j == i {
+						sorted[j].Group = group
+					}
+				}
+			}
+		}
+		if p.Group = group; group != "" {
+			p.set("group", togetherWhy)
+		}
+		sorted = append(sorted, p)
+	}
+	return sorted
 }
 
 func (p *Proposal) ask(format string, args ...any) {
@@ -107,22 +182,19 @@ func (s *seen) propose() Proposal {
 		p.Name = cmp.Or(s.shape.Name, t.Name, "map")
 	}
 	switch {
-	case s.err != nil:
-		p.Why = "it could not be read"
-		if _, why, is := strings.Cut(s.err.Error(), mapwatch.ErrType.Error()+": "); is {
-			p.Why = why
-			if strings.HasPrefix(why, mapwatch.TypeQueue+":") {
-				p.ask("if it has free ports or the like, new connections get ports in use after a failover: add 'free: %s=PORT' to the map that has an element for each port (docs/maps.md)", s.target)
-			}
-		} else {
-			p.ask("%v", s.err)
-		}
-		return p
 	case s.Globals:
 		p.Why = "the global variables of a program"
 		return p
 	case s.Frozen:
 		p.Why = "settings that the loader has frozen"
+		return p
+	case s.err != nil:
+		p.Why = "it could not be read"
+		if _, why, is := strings.Cut(s.err.Error(), mapwatch.ErrType.Error()+": "); is {
+			p.Why = why
+		} else {
+			p.ask("%v", s.err)
+		}
 		return p
 	}
 	p.Advice = s.Advise()
@@ -130,6 +202,7 @@ func (s *seen) propose() Proposal {
 	elements, changes := s.Len()
 	moved := life.Born+life.Gone > 0
 	windows := p.Advice.HasKind(schema.Count)
+	isState := s.IsState() && !s.shape.IsArray()
 	times := windows || p.Advice.HasKind(schema.Time)
 	switch {
 	case p.Advice.HostKeys:
@@ -138,7 +211,7 @@ func (s *seen) propose() Proposal {
 	case ofThisHost(s.Key.Layout) != "":
 		p.Why = "its keys are of this host: " + ofThisHost(s.Key.Layout)
 		return p
-	case elements == 0:
+	case elements == 0 && !times && !isState:
 		p.Why = "nothing was in it"
 		p.ask("nothing was in it: run this again while your program uses it")
 		return p
@@ -148,12 +221,26 @@ func (s *seen) propose() Proposal {
 	case life.Counts && !times && (s.shape.IsArray() || namesStatistics(p.Name)):
 		p.Why = "statistics"
 		return p
+	case !times && countsForPeople(p.Name):
+		p.Why = "statistics, as its name says"
+		if !s.shape.IsArray() {
+			p.ask("its name says that it has statistics. If your program decides by them, share it")
+		}
+		return p
 	case windows:
 		p.Why = "limits: its counters begin again with each window"
+	case times && elements == 0:
+		p.Why = "state: programs keep times in it"
 	case times:
 		p.Why = "state: its elements have times"
 	case moved:
 		p.Why = "state: elements came or went"
+	case isState:
+		p.Why = "state: programs add elements to it, or change them"
+	case changes > 0 && len(s.Uses) > 0:
+		p.Why = "settings, as far as can be seen: programs only count in it"
+		p.ask("programs only count in its elements, so these look like settings. If they are connections, bans or bindings of a daemon, run this again while some begin")
+		return p
 	case changes == 0:
 		p.Why = "settings, as far as can be seen: nothing changed"
 		p.ask("nothing changed, so it looks like settings. If it has connections, bans or bindings, run this again while some begin")
@@ -174,7 +261,11 @@ func (s *seen) propose() Proposal {
 		p.ask("%s leads to it until this host boots: pin it, and name the pin", s.target)
 	}
 	p.Questions = append(p.Questions, p.Advice.Doubts...)
-	if changes == 0 && !moved {
+	switch {
+	case changes > 0 || moved:
+	case life.Refreshed:
+		p.ask("nothing changed, so what its elements refer to (keeps) is not known: run this again under traffic, or for longer")
+	default:
 		p.ask("nothing changed, so deletes, refresh and counters are not known: run this again under traffic, or for longer")
 	}
 	if life.Changed > 0 && len(p.Advice.Fields) == 0 {
@@ -210,9 +301,20 @@ func (p *Proposal) takeFields() {
 
 // options sets what follows from how elements are used and end.
 func (p *Proposal) options(s *seen, life schema.Life) {
-	p.PerCPU = PerCPUFor(s.Watched, p.Advice)
+	switch p.PerCPU = PerCPUFor(s.Watched, p.Advice); p.PerCPU {
+	case PerCPUSame:
+		p.set("percpu", "all CPUs had the same value, so all get it")
+	case PerCPUSum:
+		p.set("percpu", "each CPU counts a part")
+	case PerCPUAny:
+		p.set("percpu", "CPUs had different values, and the one that changed last is right for all")
+		p.ask("it is a per-CPU map. If your program adds up what its CPUs have, make these bytes count, and write percpu: sum")
+	}
 	timer := hasTimer(s.Value.Layout)
-	if s.shape.IsArray() || life.Used == 0 && !timer {
+	if s.shape.IsArray() || life.Used == 0 && !life.Refreshed && !timer {
+		if !s.shape.IsArray() && len(s.Uses) == 0 && p.Advice.HasKind(schema.Time) && !p.Advice.HasKind(schema.Count) {
+			p.ask("no packet was seen to set its times anew, so deletes, refresh and keeps are not known. If packets do, another host can delete what is in use: run this as root, to read the programs, or for longer")
+		}
 		return
 	}
 	p.Deletes = DeletesNewest
@@ -230,7 +332,7 @@ func (p *Proposal) options(s *seen, life schema.Life) {
 		p.Timer = longest
 		p.set("timer", "its values have a bpf_timer: write your program's longest idle time")
 	case life.Timeout == 0:
-		p.ask("no element ended for want of packets: run this again for longer than the idle timeout of your program, which decides about refresh and expire")
+		p.ask("no element ended for want of packets: run this again with a --for above the idle timeout of your program, which decides about refresh and expire")
 	}
 	p.Later = longest
 }
@@ -263,6 +365,12 @@ func (p *Proposal) refer(to *Proposal, s, other *seen) {
 	}
 	p.Keeps = strings.TrimPrefix(p.Keeps+"\n"+to.Name+"="+key, "\n")
 	p.set("keeps", "while an element is in use, so is the one that it leads to")
+	for part := range strings.SplitSeq(key, "+") {
+		if digits, fixed := strings.CutPrefix(part, "0x"); !fixed || strings.Trim(digits, "0") == "" || len(digits) == 2 { // one byte is the version or the like
+			continue
+		}
+		p.ask("%s in keeps was the same in all elements, such as the prefix of addresses. If your program has others, too, those lose a part when they are idle: leave keeps and expire out", part)
+	}
 	if !to.Shared {
 		to.Shared, to.Why, to.Questions = true, "state: elements of "+p.Name+" refer to it", nil
 		to.takeFields()
@@ -271,7 +379,7 @@ func (p *Proposal) refer(to *Proposal, s, other *seen) {
 
 // twin gives a map that was quiet the options of one that differs in the version of IP only.
 func (p *Proposal) twin(of *Proposal, s, other *seen, all []Proposal) {
-	if s.Watched == nil || p.Name == of.Name || neutral(p.Name) != neutral(of.Name) || s.shape.Type != other.shape.Type || p.Advice.HostKeys {
+	if s.Watched == nil || s.Globals || p.Name == of.Name || neutral(p.Name) != neutral(of.Name) || s.shape.Type != other.shape.Type || p.Advice.HostKeys {
 		return
 	}
 	fields, err := schema.ParseFields(of.Fields)
@@ -288,7 +396,7 @@ func (p *Proposal) twin(of *Proposal, s, other *seen, all []Proposal) {
 		p.Advice.Fields[i].Sure, p.Advice.Fields[i].Reason = false, "as in "+of.Name
 	}
 	p.Shared, p.Why, p.Questions = true, "state, as in "+of.Name, nil
-	p.Keeps = ""
+	p.Keeps, p.Free = "", ""
 	if of.Keeps == "" {
 		return
 	}
@@ -311,6 +419,13 @@ func neutral(name string) string { return strings.NewReplacer("4", "", "6", "").
 func namesStatistics(name string) bool {
 	name = strings.ToLower(name)
 	return slices.ContainsFunc([]string{"stat", "metric", "debug", "trace", "histogram"}, func(part string) bool { return strings.Contains(name, part) })
+}
+
+// countsForPeople reports whether a word in the name of a map says so: those of namesStatistics are in other names, too.
+func countsForPeople(name string) bool {
+	return slices.ContainsFunc(strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return r < 'a' || r > 'z' }), func(word string) bool {
+		return slices.Contains([]string{"stats", "statistics", "metrics"}, word)
+	})
 }
 
 // hasTimer reports whether values of this type have a bpf_timer.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/schema"
@@ -40,12 +41,15 @@ func TestPropose(t *testing.T) {
 		public uint16
 		used   time.Duration
 	}
+	free := &schema.Pool{Bytes: 4}
+	begins := func(i int) time.Duration {
+		return uptime + time.Duration(i-12)*time.Second + time.Duration(300+i*7%100)*time.Millisecond + time.Duration(i)
+	}
 	connections := func(now time.Duration) (all []connection) {
 		for i := max(0, int((now-uptime)/time.Second)-20); i <= int((now-uptime)/time.Second)+12; i++ {
 			c := connection{client: 0x0a000002 + uint32(i%5), port: uint16(33000 + i*7919%20000), public: uint16(20000 + 3*i)}
-			begins := uptime + time.Duration(i-12)*time.Second + time.Duration(300+i*7%100)*time.Millisecond + time.Duration(i)
-			c.used = begins + min(now-begins, 10*time.Second).Truncate(time.Second) // a packet each second, for 10 s
-			if begins < now && now < c.used+8*time.Second {
+			c.used = begins(i) + min(now-begins(i), 10*time.Second).Truncate(time.Second) // a packet each second, for 10 s
+			if begins(i) < now && now < c.used+8*time.Second {
 				all = append(all, c)
 			}
 		}
@@ -75,7 +79,15 @@ func TestPropose(t *testing.T) {
 			return keys, values, int(elements)
 		}
 	}
+	variables := func(first uint32, step int) func(time.Duration) (keys, values []byte, n int) {
+		return func(now time.Duration) (keys, values []byte, n int) {
+			value := binary.NativeEndian.AppendUint64([]byte("settings of host"), uint64(first)+uint64(step*int((now-uptime)/time.Second+12)))
+			return make([]byte, 4), append(value, 1, 2, 3, 4), 1
+		}
+	}
 	maps := []*natMap{
+		studiedMap("nat.bss", mapwatch.Shape{KeyBytes: 4, ValueBytes: 28, Type: mapwatch.TypeArray}, variables(20000, 3)),
+		studiedMap("stats.bss", mapwatch.Shape{KeyBytes: 4, ValueBytes: 28, Type: mapwatch.TypeArray}, variables(7, 1)), // counts connections
 		forward, reverse,
 		studiedMap("config", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8, Type: mapwatch.TypeArray}, constant(3, 8)),
 		studiedMap("servers", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, constant(3, 8)),
@@ -86,6 +98,11 @@ func TestPropose(t *testing.T) {
 	}
 	host := &schema.Host{Booted: 1_700_000_000_000_000_000}
 	for now := uptime; now < uptime+20*time.Second; now += time.Second {
+		next := 0
+		for begins(next) < now {
+			next++
+		}
+		free.See(order.AppendUint32(nil, uint32(20000+3*next)<<16), now)
 		for _, m := range maps {
 			keys, values, n := m.content(now)
 			m.Add(keys, values, n, now, now+time.Millisecond, host)
@@ -101,33 +118,43 @@ func TestPropose(t *testing.T) {
 		}
 	}
 	all := []seen{
-		{target: "/sys/fs/bpf/nat/nat.bss", Description: mapwatch.Description{Globals: true}},
 		{target: "/sys/fs/bpf/nat/events", err: fmt.Errorf("open map: %w: ringbuf: it is a stream", mapwatch.ErrType)},
-		{target: "/sys/fs/bpf/nat/free", err: fmt.Errorf("open map: %w: queue: its elements have no keys", mapwatch.ErrType)},
+		{target: "/sys/fs/bpf/nat/free", err: fmt.Errorf("open map: %w: queue: its elements have no keys", mapwatch.ErrType), pool: free,
+			put: []code.Use{{Member: code.Member{At: 2, Bytes: 2}, Does: code.StoresOther}}},
 		{target: "/sys/fs/bpf/nat/broken", err: errors.New("no way")},
 	}
 	for _, m := range maps {
+		m.Globals = strings.HasSuffix(m.target, "bss")
 		all = append(all, m.seen)
 	}
 	var got []string
 	config := Config{Node: "a", Cluster: "c"}
+	const alternative = "'free: /sys/fs/bpf/nat/next_port=ntohs(key[4:6]) from LOWEST to HIGHEST at value[0:4]'"
 	for _, p := range propose(all) {
+		if p.Name == "next_port" && (len(p.Questions) != 1 || !strings.HasSuffix(p.Questions[0], alternative)) {
+			t.Errorf("of next_port it asks %q, want %s", p.Questions, alternative)
+		}
 		text := p.Name + ": " + p.Why
 		if p.Shared {
 			config.Maps = append(config.Maps, p.MapConfig)
-			text = strings.Join([]string{p.Name, p.Fields, string(p.Deletes), p.Refresh.String(), p.Keeps, p.Later.String()}, " | ")
+			name := p.Name
+			if p.Group != "" {
+				name += " (" + p.Group + ")"
+			}
+			text = strings.Join([]string{name, p.Fields, string(p.Deletes), p.Refresh.String(), p.Keeps, p.Free, p.Later.String()}, " | ")
 		}
 		got = append(got, fmt.Sprintf("%s (%d)", text, len(p.Questions)))
 	}
 	want := []string{
-		"reverse |  |  | 0s |  | 0s (0)",
-		"connections6 | value[0:8]: time | newest | 2s |  | 2h0m0s (1)",
-		"next_port |  |  | 0s |  | 0s (0)",
-		"connections | value[0:8]: time | newest | 2s | reverse=value[8:12]+value[14:16] | 2h0m0s (0)",
-		"nat.bss: the global variables of a program (0)",
+		"nat.bss | value[0:16]: local\nvalue[24:28]: local |  | 0s |  |  | 0s (1)",
+		"reverse (reverse) |  |  | 0s |  | /sys/fs/bpf/nat/free=key[4:6]+0x0000 | 0s (0)",
+		"connections (reverse) | value[0:8]: time | newest | 2s | reverse=value[8:12]+value[14:16] |  | 2h0m0s (0)",
+		"connections6 | value[0:8]: time | newest | 2s |  |  | 2h0m0s (1)",
+		"next_port |  |  | 0s |  |  | 0s (1)",
 		"events: ringbuf: it is a stream (0)",
-		"free: queue: its elements have no keys (1)",
+		"free: what is free: new elements of reverse take it from there (1)",
 		"broken: it could not be read (1)",
+		"stats.bss: the global variables of a program (0)",
 		"config: settings, as far as can be seen: nothing changed (1)",
 		"servers: settings, as far as can be seen: nothing changed (1)",
 	}
@@ -145,6 +172,26 @@ func TestPropose(t *testing.T) {
 	}
 	if ofThisHost(member("sock_cookie", "")) == "" || ofThisHost(member("rapid", "")) != "" {
 		t.Error("socket cookies are not told from other keys")
+	}
+	if !countsForPeople("nat64_stats_map") || countsForPeople("v6_state_map") || countsForPeople("static") {
+		t.Error("statistics are not told from state")
+	}
+}
+
+// TestProposedNames: a program is often loaded once for each interface, so its maps have the same names.
+func TestProposedNames(t *testing.T) {
+	var all []seen
+	for _, target := range []string{"/sys/fs/bpf/eth0/maps/flows", "/sys/fs/bpf/eth1/maps/flows", "/sys/fs/bpf/eth2/maps/flows", "id:7", "id:8"} {
+		m := studiedMap("flows", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4}, nil)
+		m.target = target
+		all = append(all, m.seen)
+	}
+	var got []string
+	for _, p := range propose(all) {
+		got = append(got, p.Name)
+	}
+	if want := []string{"flows", "maps_flows", "eth2_maps_flows", "flows_7", "flows_8"}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 
@@ -214,6 +261,66 @@ func TestProposeLimits(t *testing.T) {
 		if faults := p.faults(); !p.Shared || len(faults) > 0 || p.Fields != "value[8:12]: count since value[0:8]" || p.PerCPU != want {
 			t.Errorf("%s: shared %v (%s) as %s with fields %s: %v", of, p.Shared, p.Why, p.Text(), p.Fields, faults)
 		}
+	}
+}
+
+// TestProposeRules: people write the port forwards of a NAT whose program adds its connections itself. A delete of one
+// counts, whichever host used it last, and it does not expire. Where a daemon adds the connections, an empty map may be for them.
+func TestProposeRules(t *testing.T) {
+	for _, daemon := range []bool{false, true} {
+		used := code.Use{Member: code.Member{At: 8, Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}
+		connections := studiedMap("connections", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, nil)
+		forwards := studiedMap("forwards", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, nil)
+		connections.Uses, forwards.Uses = []code.Use{used}, []code.Use{used}
+		if !daemon {
+			connections.Uses = append(connections.Uses, code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Inserts})
+		}
+		for second := range uint32(8) {
+			now := time.Hour + time.Duration(second)*time.Second
+			var keys, values []byte
+			for i := range 10 + second {
+				keys = binary.NativeEndian.AppendUint32(keys, i*i)
+				values = binary.NativeEndian.AppendUint64(binary.NativeEndian.AppendUint64(values, 7), uint64(now))
+			}
+			host := &schema.Host{Booted: 1_700_000_000_000_000_000}
+			connections.Add(keys, values, int(10+second), now, now+time.Millisecond, host)
+			connections.EndRead(true)
+			forwards.Add(nil, nil, 0, now, now, host)
+			forwards.EndRead(true)
+		}
+		for _, p := range propose([]seen{connections.seen, forwards.seen}) {
+			rules := p.Name == "forwards" && !daemon
+			if !p.Shared || p.Fields != "value[8:16]: time" || p.Refresh == 0 || (p.Deletes == DeletesNewest) == rules || (p.Later > 0) == rules {
+				t.Errorf("daemon %v, %s: shared %v, as %s with %q, later %v", daemon, p.Name, p.Shared, p.Text(), p.Fields, p.Later)
+			}
+		}
+	}
+}
+
+// TestProposeUnused: elements have the time at which they began, and nothing shows whether packets set it anew.
+func TestProposeUnused(t *testing.T) {
+	m := studiedMap("flows", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, nil)
+	var keys, values []byte
+	for flow := range uint32(20) {
+		now := time.Hour + time.Duration(flow)*time.Second
+		m.Add(keys, values, int(flow), now, now+time.Millisecond, &schema.Host{Booted: 1_700_000_000_000_000_000})
+		m.EndRead(true)
+		keys = binary.NativeEndian.AppendUint32(keys, flow*flow)
+		values = binary.NativeEndian.AppendUint64(values, uint64(now+time.Duration(flow*flow)*time.Millisecond))
+	}
+	asks := func(uses ...code.Use) bool {
+		m.Uses = uses
+		p := propose([]seen{m.seen})[0]
+		if p.Fields != "value[0:8]: time" || p.Deletes != "" {
+			t.Errorf("fields %q, deletes %q", p.Fields, p.Deletes)
+		}
+		return slices.ContainsFunc(p.Questions, func(q string) bool { return strings.Contains(q, "run this as root") })
+	}
+	if !asks() {
+		t.Error("it does not say that elements may be in use")
+	}
+	if asks(useOf(0, code.StoresClock)) {
+		t.Error("the programs say that packets do not set the time anew, and yet it asks")
 	}
 }
 

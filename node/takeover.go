@@ -70,9 +70,9 @@ func (n *inventory) assignRole(b *binding) {
 	now, wall := n.kernel.Now(), n.config.Now().UnixNano()
 	if n.role(b.MapConfig) == RoleStandby {
 		b.StandBy(now, wall)
-	} else if b.OnStandby() {
+	} else if b.Standby.On() {
 		b.TakeOver(now, wall)
-		b.Filled(now)
+		b.Standby.Filled(now)
 	}
 }
 
@@ -122,6 +122,7 @@ func (n *Node) SetRole(ctx context.Context, role Role, names ...string) ([]RoleR
 			}
 			if now := n.kernel.Now(); role == RoleActive {
 				held[i] = maps[i].TakeOver(now, n.wall(now))
+				maps[i].freePorts().takenOver() // at first what new connections need
 			} else {
 				maps[i].StandBy(now, n.wall(now))
 			}
@@ -174,7 +175,7 @@ func (n *Node) lastChanges(ctx context.Context, names []string) error {
 	var active []*binding
 	if err := n.call(ctx, func() {
 		for _, name := range names {
-			if b := n.byName[name]; b != nil && b.stage == live && !b.OnStandby() {
+			if b := n.byName[name]; b != nil && b.stage == live && !b.Standby.On() {
 				active = append(active, b)
 			}
 		}
@@ -194,12 +195,12 @@ func (n *Node) lastChanges(ctx context.Context, names []string) error {
 func (n *Node) fill(b *binding, held []crdt.Slot, report *RoleReport) error {
 	ctx := context.Background() // the call that began the takeover may end, the takeover must not
 	for step := range slices.Chunk(held, fillStep) {
-		if err := n.call(ctx, func() { b.Fill(step) }); err != nil {
+		if err := n.call(ctx, func() { b.Backlog.Fill(step) }); err != nil {
 			return err
 		}
 	}
 	if b != nil {
-		if err := n.call(ctx, func() { b.Filled(n.kernel.Now()) }); err != nil {
+		if err := n.call(ctx, func() { b.Standby.Filled(n.kernel.Now()) }); err != nil {
 			return err
 		}
 		// Programs may have removed keys a moment before the takeover.
@@ -215,7 +216,7 @@ func (n *Node) fill(b *binding, held []crdt.Slot, report *RoleReport) error {
 		b.freePorts().takenOver()
 		b.lost = true // programs may have removed keys on standby without a record
 		for _, slot := range held {
-			if pending, _ := b.Lacks(slot); !pending {
+			if pending, _ := b.Backlog.Lacks(slot); !pending {
 				report.Written++
 			}
 		}

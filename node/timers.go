@@ -39,8 +39,8 @@ func (c MapConfig) openTimers(m mapwatch.Map, value layout.Layout) (*timers, err
 }
 
 // tendTimers starts the timers that are due after r was carried out. Those that the kernel has no
-// memory for stay due.
-func (n *owner) tendTimers(b *binding, r reconcile.Ready) {
+// memory for stay due. active: this host carries all traffic.
+func (b *binding) tendTimers(r reconcile.Ready, active bool) {
 	m := b.translation()
 	if m == nil || m.timers == nil {
 		return
@@ -56,7 +56,7 @@ func (n *owner) tendTimers(b *binding, r reconcile.Ready) {
 			start(e.Key)
 		}
 	}
-	if n.role(b.MapConfig) == RoleActive {
+	if active {
 		for i := range r.Write {
 			if op := &r.Write[i]; !op.Delete && op.Err == nil {
 				start(op.Key)

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -36,12 +37,11 @@ func (n *inventory) translate(c MapConfig, m mapwatch.Map) (hostMap, error) {
 		return nil, err
 	}
 	if c.Free != "" {
-		f, err := n.withFree(c, m)
-		if err != nil {
+		var err error
+		if m, err = n.withFree(c, m); err != nil {
 			m.Close()
 			return nil, err
 		}
-		m = f
 	}
 	if c.Fields == "" && shape.CPUs == 0 && c.Timer == 0 {
 		return plain{m}, nil
@@ -158,15 +158,17 @@ func typeWithFields(mapType, fields string) string {
 func (m *translated) instruct(r *reconcile.Map) {
 	value := &m.schema.Value
 	if !value.Has() {
-		r.SetNormal(nil, nil)
+		r.Values.SetNormal(nil, nil, nil)
 		return
 	}
 	normal := func(dst, v []byte) []byte { return value.Normal(dst, v, m.view.host.Load()) }
 	if !value.HasKind(schema.Time) {
-		r.SetNormal(normal, nil)
+		r.Values.SetNormal(normal, nil, nil)
 		return
 	}
-	r.SetNormal(normal, func(dst, v []byte) []byte { return value.Steady(dst, v, m.view.host.Load()) })
+	r.Values.SetNormal(normal,
+		func(dst, v []byte) []byte { return value.Steady(dst, v, m.view.host.Load()) },
+		func(a, b []byte) (int64, time.Duration) { return value.Later(a, b, m.view.host.Load()) })
 }
 
 func (m *translated) fields() *translated     { return m }
@@ -216,6 +218,15 @@ func (m *translated) showValue(value []byte) []byte {
 	}
 	shown, _ := m.schema.Value.Host(nil, value, value, m.view.host.Load())
 	return shown
+}
+
+// alike reports whether two values, in shared form, differ in nothing but fields that may differ between
+// an entry and the kernel map.
+func (m *translated) alike(a, b []byte) bool {
+	if m == nil {
+		return bytes.Equal(a, b)
+	}
+	return m.schema.Value.Alike(m.showValue(a), m.showValue(b))
 }
 
 // absent reports whether an element with this value, in shared form, counts as absent: in an
@@ -390,7 +401,7 @@ func (m *translated) change(c *mapwatch.Change, memory []byte) (_ []byte, stays 
 
 // translateBatch brings the records of maps with fields into shared form, and leaves out those
 // that stay on this host.
-func (n *owner) translateBatch(batch *mapwatch.Batch) {
+func (n *observer) translateBatch(batch *mapwatch.Batch) {
 	if !slices.ContainsFunc(n.watched, func(b *binding) bool { return b.Fields != "" }) {
 		return
 	}
@@ -499,7 +510,7 @@ func (n *owner) writeMoved(now int64) {
 	}
 	left := false
 	for _, b := range n.maps {
-		if _, is := b.timed(); is && (b.stage == bound || b.stage == importing || b.stage == live && b.WriteMoved(fillStep, now) > 0) {
+		if _, is := b.timed(); is && (b.stage == bound || b.stage == importing || b.stage == live && b.Backlog.WriteMoved(fillStep, now) > 0) {
 			left = true
 		}
 	}

@@ -119,6 +119,9 @@ func TestFields(t *testing.T) {
 		if seconds := uint32(b.uptime().Seconds()); got.seconds > seconds || got.seconds+2 < seconds {
 			t.Errorf("b has second %d of its uptime, it is %d now", got.seconds, seconds)
 		}
+		if e := b.entry(t, conntrackKey(1, 7)); !e.Kernel.Alike || e.Kernel.Value == e.Value {
+			t.Errorf("each host has its own number of packets, which is no difference: %+v, kernel %+v", e, e.Kernel)
+		}
 
 		// The flow moves to b, whose program counts its packets and changes its state.
 		got.packets, got.state = 5, 2

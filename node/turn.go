@@ -1,8 +1,10 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"strings"
 	"time"
@@ -16,9 +18,10 @@ import (
 func (n *owner) own(ctx context.Context) {
 	defer n.scans.Wait()
 	defer close(n.done)
-	housekeeping := time.NewTicker(tick)
+	housekeeping := time.NewTimer(n.cluster.UntilBeat(tick))
 	defer housekeeping.Stop()
-	scanning := time.NewTicker(n.scanTick())
+	scanTick := max(min(tick, cmp.Or(n.config.ScanInterval, scanOnlyInterval)), minScanTick)
+	scanning := time.NewTimer(n.cluster.UntilBeat(scanTick))
 	defer scanning.Stop()
 	settling := time.NewTicker(settleTick)
 	defer settling.Stop()
@@ -41,8 +44,10 @@ func (n *owner) own(ctx context.Context) {
 		case f := <-n.calls:
 			f()
 		case <-housekeeping.C:
+			housekeeping.Reset(n.cluster.UntilBeat(tick))
 			n.housekeep(ctx)
 		case <-scanning.C:
+			scanning.Reset(n.cluster.UntilBeat(scanTick))
 			n.scanDue(ctx)
 		case <-settling.C:
 			n.lookUpDue()
@@ -90,7 +95,7 @@ func (n *owner) carryOutMap(b *binding, writes int) {
 				}
 			}
 		}
-		n.save(b, r.Save)
+		n.disk.save(b, r.Save, n.allLive())
 		b.endCounts(r.Save)
 		if len(r.Spread) > 0 {
 			n.cluster.Spread(b.Name, r.Spread, r.From)
@@ -98,21 +103,25 @@ func (n *owner) carryOutMap(b *binding, writes int) {
 				n.noteUsed(b, r.Spread)
 			}
 		}
-		n.notice(b, r.Unrecorded)
+		for _, slot := range r.Unrecorded {
+			n.notice(b, slot, origin{})
+		}
 		if len(r.Write) > 0 {
 			start := n.kernel.Now()
 			n.apply(b, r.Write)
 			end := n.kernel.Now()
 			b.Written(start, end, n.wall(end))
 		}
-		n.tendTimers(b, r)
+		b.tendTimers(r, n.role(b.MapConfig) == RoleActive)
+		n.followPorts(b, r.Save)
+		n.noteNumbers(b, r.Save)
 	}
 }
 
 // unsettled reports whether any of some maps has unsettled keys.
 func (n *inventory) unsettled(some func(*binding) bool) bool {
 	for _, b := range n.maps {
-		if b.kernel != nil && b.Unsettled() > 0 && some(b) {
+		if b.kernel != nil && b.Unsettled.Len() > 0 && some(b) {
 			return true
 		}
 	}
@@ -140,7 +149,7 @@ func (n *owner) takeBatch(batch mapwatch.Batch, writes int) {
 			b.Prefetch(len(batch.Changes)-i, func(j int) []byte { return batch.Changes[i+j].Key })
 		}
 		if slot, won := b.Record(*c, n.wall(c.Captured), now); won && following {
-			n.noticeRecord(b, slot, c)
+			n.notice(b, slot, captured(c))
 		}
 	}
 	n.upto = max(n.upto, batch.Upto)
@@ -149,7 +158,7 @@ func (n *owner) takeBatch(batch mapwatch.Batch, writes int) {
 	}
 	for _, i := range batch.Drained {
 		n.watched[i].drained = true
-		n.watched[i].Drained(now)
+		n.watched[i].Unsettled.Drained(now)
 	}
 	n.settle(n.upto, now)
 	n.carryOut(writes)
@@ -165,8 +174,8 @@ func (n *owner) settle(upto, now int64) {
 // retry lets the maps try again what their kernel maps refused, as far as these have room now.
 func (n *owner) retry() {
 	for b := range n.withKernel() {
-		if b.Refused() > 0 {
-			b.Retry(0, n.kernel.Now())
+		if b.Backlog.Refused() > 0 {
+			b.Backlog.Retry(0, n.kernel.Now())
 		}
 	}
 }
@@ -176,12 +185,12 @@ func (n *owner) retry() {
 func (n *owner) lookUpDue() {
 	for b := range n.withKernel() {
 		now := n.kernel.Now()
-		for _, key := range b.DueLookups(lookupLimit, now) {
+		for _, key := range b.Unsettled.DueLookups(lookupLimit, now) {
 			at := n.kernel.Now()
 			if found, ok := n.lookUp(b, []byte(key)); ok {
-				b.LookedUp(key, found[0], at, found[1:]...)
+				b.Unsettled.LookedUp(key, found[0], at, found[1:]...)
 			} else {
-				b.Unreadable(key, at)
+				b.Unsettled.Unreadable(key, at)
 			}
 		}
 	}
@@ -206,7 +215,7 @@ func (n *observer) lookUp(b *binding, key []byte) ([]reconcile.Content, bool) {
 			b.setGone(err)
 			return nil, false
 		}
-		if slices.EqualFunc(found, last, b.Same) || last == nil && len(found) == 1 && b.Expects(key, found[0]) {
+		if slices.EqualFunc(found, last, b.Values.Same) || last == nil && len(found) == 1 && b.Expects(key, found[0]) {
 			return found, true
 		}
 		last = found
@@ -229,7 +238,7 @@ func (n *owner) housekeep(ctx context.Context) {
 	for _, b := range n.maps {
 		retention := max(2*b.scansEvery(), minRetention)
 		if b.kernel != nil {
-			b.Retry(retryLeast, now)
+			b.Backlog.Retry(retryLeast, now)
 			b.DropEvicted(b.shape.MaxEntries)
 		}
 		if now-b.forgotAt > int64(retention)/4 {
@@ -238,7 +247,7 @@ func (n *owner) housekeep(ctx context.Context) {
 		}
 		b.futures.forget(now-n.futureWindow(), n.wall(now)+int64(n.config.MaxClockSkew))
 		if b.stage != leaving { // drop has logged why
-			n.logProblem(b)
+			b.logProblem(n.log, n.problem(b))
 		}
 		if filled, _ := n.cluster.Filled(b.Name); filled && b.stage == live {
 			b.Lags.Begin(n.wall(now))
@@ -289,8 +298,7 @@ func (n *owner) scanDue(ctx context.Context) {
 
 // logProblem logs when the error of a map's status changes, and when it is gone. Package
 // gossip logs why the cluster refuses a map.
-func (n *owner) logProblem(b *binding) {
-	problem := n.problem(b)
+func (b *binding) logProblem(log *slog.Logger, problem string) {
 	kind := strings.Map(func(r rune) rune { // without digits, so that a new count is no new error
 		if '0' <= r && r <= '9' {
 			return -1
@@ -301,9 +309,9 @@ func (n *owner) logProblem(b *binding) {
 	case kind == b.loggedError:
 		return
 	case kind == "":
-		n.log.Info("map is well again", "map", b.Name)
+		log.Info("map is well again", "map", b.Name)
 	default:
-		n.log.Warn("map needs attention", "map", b.Name, "error", problem)
+		log.Warn("map needs attention", "map", b.Name, "error", problem)
 	}
 	b.loggedError = kind
 }
@@ -314,15 +322,6 @@ func (b *binding) setGone(err error) {
 	if err == nil || errors.Is(err, mapwatch.ErrGone) {
 		b.gone = err
 	}
-}
-
-// scanTick returns how often scanDue runs.
-func (n *owner) scanTick() time.Duration {
-	interval := n.config.ScanInterval
-	if interval == 0 {
-		interval = scanOnlyInterval
-	}
-	return max(min(tick, interval), minScanTick)
 }
 
 // reportLacking tells the cluster which of the configured maps this host lacks, and how it takes part

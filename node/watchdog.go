@@ -9,8 +9,9 @@ import (
 )
 
 const (
-	// After stuckTicks ticks without a step of the owner, Run returns ErrStuck.
-	stuckTicks = 30
+	// After stuckTicks ticks of stuckTick without a step of the owner, Run returns ErrStuck.
+	stuckTicks = 3
+	stuckTick  = 10 * time.Second
 	// If the Node has not stopped stopLimit after the end of Run's context, Run returns ErrStuck.
 	stopLimit = 9 * time.Second
 	// whereabouts searches the first stackBytes of the goroutines' stacks.
@@ -22,10 +23,10 @@ const (
 // The owner makes a turn each second at least, for its housekeeping. A turn can be long, and
 // on an overloaded host a step of it takes a thousand times longer than usual. So each batch
 // and each key counts as a step. guard counts its own ticks and not time: while the process
-// or the machine stands still, it does not tick either.
-func (n *inventory) guard(ctx context.Context, ended <-chan error) error {
-	ticker := time.NewTicker(tick)
-	defer ticker.Stop()
+// or the machine stands still, it does not tick either. untilBeat is gossip.Cluster.UntilBeat.
+func (l *loop) guard(ctx context.Context, ended <-chan error, untilBeat func(time.Duration) time.Duration) error {
+	next := time.NewTimer(untilBeat(stuckTick))
+	defer next.Stop()
 	stopping := ctx.Done()
 	var overdue <-chan time.Time
 	var seen uint64
@@ -37,11 +38,12 @@ func (n *inventory) guard(ctx context.Context, ended <-chan error) error {
 			stopping, overdue = nil, time.After(stopLimit)
 		case <-overdue:
 			return fmt.Errorf("%w: it has not stopped within %v: %s", ErrStuck, stopLimit, whereabouts())
-		case <-ticker.C:
-			if steps := n.steps.Load(); steps != seen {
+		case <-next.C:
+			next.Reset(untilBeat(stuckTick))
+			if steps := l.steps.Load(); steps != seen {
 				seen, silent = steps, 0
 			} else if silent++; silent >= stuckTicks {
-				return fmt.Errorf("%w: its owner goroutine has made no progress for %v: %s", ErrStuck, stuckTicks*tick, whereabouts())
+				return fmt.Errorf("%w: its owner goroutine has made no progress for %v: %s", ErrStuck, stuckTicks*stuckTick, whereabouts())
 			}
 		}
 	}

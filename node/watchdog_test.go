@@ -37,8 +37,8 @@ func TestStuckOwner(t *testing.T) {
 		kernel.writing.Store(int64(hang))
 		a.write(t, 1, 1)
 		after, why := b.giveUp(t)
-		if after < 30*time.Second || after > 32*time.Second {
-			t.Errorf("gave up after %v, want 30 s", after)
+		if after < 30*time.Second || after > 40*time.Second {
+			t.Errorf("gave up after %v, want 30 to 40 s", after)
 		}
 		if want := "no progress for 30s"; !strings.Contains(why, want) || !strings.Contains(why, "owner.apply > moodyMap.Apply > [sleep") {
 			t.Errorf("reason %q, want it to name Apply", why)

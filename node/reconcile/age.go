@@ -9,8 +9,13 @@ import (
 
 // Programs use an element and change nothing in it that other hosts must know at once: the
 // time of the last packet, a counter. With Options.Refresh, such a change is no change, see
-// SetNormal. But the entry gets a new version from time to time, so that no host takes the
+// Values.SetNormal. But the entry gets a new version from time to time, so that no host takes the
 // element for idle.
+//
+// With Options.OneHost, the host that used an element last owns it (see FateOwn). If the element has the time
+// of its last packet, a refresh has that time, not the one of the scan: so it does not matter which host scans
+// first. A time in the kernel map that is later than the version of the entry is of a packet that came to this
+// host: no entry can have brought it.
 //
 // With Options.Expire, each member deletes by itself what no member has written or refreshed
 // for long. The tombstone has the version of the entry, so all members make the same one, and
@@ -25,18 +30,25 @@ import (
 // ages reports whether entries are refreshed, are kept or expire.
 func (o *Options) ages() bool { return o.Refresh > 0 || o.Kept > 0 || o.Expire > 0 }
 
-// ageOf returns how long ago, at wall, an entry got its version.
-func ageOf(v crdt.Version, wall int64) time.Duration {
+// connects reports whether the elements are parts of connections: each has one owner, and a new version
+// while it is in use.
+func (o *Options) connects() bool { return o.OneHost && o.ages() || o.Kept > 0 }
+
+// madeAt returns when an entry got its version (wall).
+func madeAt(v crdt.Version) int64 {
 	if start, found := v.Time.FoundAt(); found {
-		return time.Duration(wall - start)
+		return start
 	}
-	return time.Duration(wall - v.Time.Wall)
+	return v.Time.Wall
 }
+
+// ageOf returns how long ago, at wall, an entry got its version.
+func ageOf(v crdt.Version, wall int64) time.Duration { return time.Duration(wall - madeAt(v)) }
 
 // Age refreshes the entries that programs of this host use, and deletes those that are too
 // old. Its arguments are those of Scanned, which was called before, and at as wall time.
 func (m *Map) Age(keys, values []byte, n int, at, wall, now int64) {
-	if n == 0 || !m.options.ages() || m.restored != nil && !m.restored.same {
+	if n == 0 || !m.options.ages() || m.restored.replaced() {
 		return
 	}
 	kb, vb := len(keys)/n, len(values)/n
@@ -50,46 +62,43 @@ func (m *Map) Age(keys, values []byte, n int, at, wall, now int64) {
 func (m *Map) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 	e, _ := m.Store.At(slot)
 	r := m.keys.recent(slot)
-	if e.Deleted || r.active() >= at || len(m.unsettled) > 0 && m.unsettled[string(e.Key)] != nil {
+	if e.Deleted || r.active() >= at || m.Unsettled.find(e.Key) != nil {
 		return // the scan may have read it before the entry was there
 	}
 	age, waits := ageOf(e.Version, wall), m.keys.waits(slot)
 	if !waits {
-		if !m.Same(kernel, contentOf(e)) {
+		if !m.Values.Same(kernel, contentOf(e)) {
 			return
 		}
 		// On standby, the last packets may have used an inherited element. That is over.
-		if m.options.Refresh > 0 && m.used(slot, e, kernel, at) && (!m.standby.now || !m.inherited(e)) {
-			if age >= m.options.Refresh {
+		if m.options.Refresh > 0 && m.Uses.used(slot, e, kernel, at) && (!m.Standby.now || !m.Standby.inherited(e)) {
+			if age >= m.options.Refresh || m.options.OneHost && e.Version.Member != m.member && !m.Values.untimed() {
 				m.refresh(slot, e, kernel, at, wall, now)
 			}
 			return
 		}
-		if m.untimed() && m.keys.use(slot).idle(at) < m.options.Expire {
+		if m.Values.untimed() && m.keys.use(slot).idle(at) < m.options.Expire {
 			return
 		}
 	}
-	if m.options.Expire > 0 && age >= m.options.Expire && m.mayExpire(slot) {
+	if m.options.Expire > 0 && age >= m.options.Expire && m.Uses.mayExpire(slot) {
 		m.expire(e, now)
 	}
 }
 
 // refresh gives an entry a new version because a program of this host uses the element.
 func (m *Map) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall, now int64) {
-	_, won, err := m.Store.Merge(crdt.Entry{Key: e.Key, Value: kernel.Value,
-		Version: crdt.Version{Time: m.Stamp(wall, e.Version.Time), Member: m.member}})
-	if err != nil || !won {
+	version := m.Stamps.ofUse(e, kernel, wall)
+	e.Value = kernel.Value
+	if !m.renew(slot, e, version) {
 		return
 	}
-	m.Counters.Refreshed++
-	m.changed(slot, "")
-	m.out.Unrecorded = append(m.out.Unrecorded, slot)
 	m.out.Used = append(m.out.Used, slot)
 	if m.options.Copies {
-		m.writeCopies(slot, m.fingerprint(kernel))
+		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 	}
 	m.keys.remember(slot, now).since = at
-	if m.untimed() {
+	if m.Values.untimed() {
 		m.keys.makeUse(slot).used = false
 	}
 }
@@ -114,26 +123,26 @@ const (
 // endOf returns how e, a tombstone, ends the entry cur if it is newer. held is what the kernel
 // holds if no program uses the element, see heldFingerprint; 0: that does not matter.
 func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, held fingerprint) {
-	switch u := m.unsettled[string(e.Key)]; {
+	switch u := m.Unsettled.find(e.Key); {
 	case cur.Deleted && u != nil && u.held != 0: // the lookup is still to come
 		return endUnclear, u.held
 	case cur.Deleted:
 		return endDeleted, 0
-	case cur.Version.Time.Wall == 0 && (m.options.Kept > 0 || m.options.Refresh > 0 && !m.untimed()): // the agent found it at its start
+	case cur.Version.Time.Wall == 0 && (m.options.Kept > 0 || m.options.Refresh > 0 && !m.Values.untimed()): // the agent found it at its start
 		how = endUnclear
 	case e.Version == cur.Version && now-max(m.keys.recent(slot).since, m.movedAt) < int64(m.options.Refresh): // it is not that old: a clock was behind, or this host was suspended
 		how = endUnclear
 	case e.Version == cur.Version:
 		how = endExpired
-	case (m.options.OneHost || m.options.Kept > 0) && !m.standby.now && cur.Version.Member == m.member && e.Version.Member != m.member: // it did not know that the element has moved here
+	case m.options.connects() && !m.Standby.now && (cur.Version.Member == m.member || m.Uses.keptHere(slot, now) || m.Uses.isLate(now)): // it did not know of the use here
 		how = endUnclear
 	default:
 		return endDeleted, 0
 	}
 	// If cur waits for TakeOver, the kernel has something older, which proves no use.
-	if m.keys.prior(slot) != absence && !m.unbound && !m.holdsBack(slot) {
+	if m.keys.prior(slot) != absence && !m.unbound && !m.Backlog.HoldsBack(slot) {
 		if held = m.keys.moved(slot); held == 0 {
-			held = m.heldFingerprint(contentOf(cur))
+			held = m.Values.heldFingerprint(contentOf(cur))
 		}
 	}
 	return how, held
@@ -143,14 +152,14 @@ func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, h
 // program uses the element. held is as endOf returns it.
 func (m *Map) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how ending, now int64) {
 	m.keys.unset(slot, flagWrite) // of the entry that has ended
-	m.lookupAgain(key, now)
-	u := m.unsettle(key, now)
+	m.Unsettled.again(key, now)
+	u := m.Unsettled.add(key, now)
 	if u.held, u.endedAt = held, now; how == endUnclear {
-		m.scheduleLookup(string(key), u, now+int64(m.options.Refresh))
-	} else if m.options.Expire > 0 && m.mayExpire(slot) {
+		m.Unsettled.schedule(string(key), u, now+int64(m.options.Refresh))
+	} else if m.options.Expire > 0 && m.Uses.mayExpire(slot) {
 		u.endedAt = 0
 	}
-	m.queueRetry(slot)
+	m.Backlog.postpone(slot)
 }
 
 // AgeUnseen deletes the entries that are too old and that the kernel map lacks: it evicted or
@@ -167,56 +176,11 @@ func (m *Map) AgeUnseen(s *Scan, wall, now int64) (done bool) {
 			if slot >= s.slots {
 				break
 			}
-			if e, known := m.Store.At(slot); known && !e.Deleted && (m.keys.waits(slot) || m.missing(slot, s.began)) && ageOf(e.Version, wall) >= m.options.Expire && m.mayExpire(slot) {
+			if e, known := m.Store.At(slot); known && !e.Deleted && (m.keys.waits(slot) || m.missing(slot, s.began)) && ageOf(e.Version, wall) >= m.options.Expire && m.Uses.mayExpire(slot) {
 				m.expire(e, now)
 				expired++
 			}
 		}
 	}
 	return s.aged == len(s.seen)
-}
-
-// untimed reports whether use of an element shows in its local fields only: there are no
-// times. What other hosts have in these says nothing here, so scans must remember them.
-func (m *Map) untimed() bool { return m.options.Refresh > 0 && m.steady == nil }
-
-// used reports whether a program of this host has used an element since its entry came
-// about. kernel was read at some time (boot) and is the same as e.
-func (m *Map) used(slot crdt.Slot, e crdt.Entry, kernel Content, at int64) bool {
-	if !m.untimed() {
-		return !m.holds(kernel, contentOf(e))
-	}
-	u, content := m.keys.makeUse(slot), useOf(kernel.fingerprint(m.seed))
-	if u.content != content {
-		u.used = u.used || u.content != 0
-		u.content, u.since = content, at
-	}
-	return u.used
-}
-
-// use is what scans saw of an element whose use shows in local fields only.
-type use struct {
-	content uint32 // stands for all of its bytes; 0: no scan has read it since the agent wrote it
-	used    bool   // these have changed since the entry's version
-	since   int64  // boot: when they were first seen
-}
-
-func useOf(f fingerprint) uint32 { return uint32(f>>32) | 1 }
-
-// idle returns for how long an element has certainly been idle at a time (boot).
-func (u use) idle(at int64) time.Duration {
-	if u.content == 0 {
-		return 0
-	}
-	return time.Duration(at - u.since)
-}
-
-// revives reports whether an element stays although its entry has ended, because a program
-// uses it. held is as for deleteUnused; kernel was read at some time (boot).
-func (m *Map) revives(slot crdt.Slot, held fingerprint, kernel Content, at int64) bool {
-	if held == spared || !m.untimed() {
-		return m.heldFingerprint(kernel) != held
-	}
-	u := m.keys.use(slot)
-	return u.content != useOf(kernel.fingerprint(m.seed)) || u.idle(at) < m.options.Expire
 }

@@ -9,11 +9,22 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// newAgingMap returns a Map whose values end with a byte for the time of the last packet.
+// newAgingMap returns a Map whose values end with the time of the last packet, in seconds after agingStart.
 func newAgingMap() *Map {
 	m := newMap(Options{Refresh: 10 * time.Second, Expire: time.Minute})
-	m.SetNormal(func(dst, v []byte) []byte { return append(dst, v...) }, func(dst, v []byte) []byte { return append(dst, v[:7]...) })
+	m.Values.SetNormal(func(dst, v []byte) []byte { return append(dst, v...) }, func(dst, v []byte) []byte { return append(dst, v[:7]...) },
+		laterBy(agingStart, int64(time.Second)))
 	return m
+}
+
+// laterBy is for Values.SetNormal if the last byte of a value is a time: so many units after start.
+func laterBy(start, unit int64) func(a, b []byte) (int64, time.Duration) {
+	return func(a, b []byte) (int64, time.Duration) {
+		if a[7] <= b[7] {
+			return 0, 0
+		}
+		return start + int64(a[7])*unit, time.Duration(int64(a[7]-b[7]) * unit)
+	}
 }
 
 // apply writes all that is due to the kernel at a time (boot).
@@ -39,8 +50,8 @@ func (m *Map) scan(key, value []byte, at, now int64) {
 
 // settleAll looks up all unsettled keys at a time (boot).
 func (m *Map) settleAll(kernel Content, at int64) {
-	for _, key := range m.DueLookups(10, at) {
-		m.LookedUp(key, kernel.Clone(), at)
+	for _, key := range m.Unsettled.DueLookups(10, at) {
+		m.Unsettled.LookedUp(key, kernel.Clone(), at)
 	}
 	m.Settle(at+1, at+1, asItIs)
 }
@@ -73,8 +84,8 @@ func TestRefresh(t *testing.T) {
 		m.apply(agingStart)
 		m.scan(number(1), test.value, agingStart+int64(test.after), agingStart+int64(30*time.Second))
 		got, _ := m.Store.Get(number(1))
-		if m.Counters.Refreshed != test.want || (got.Version.Member == "self") != (test.want == 1) || m.Unsettled() > 0 {
-			t.Errorf("%s: %d refreshes, version of %s, %d unsettled", test.name, m.Counters.Refreshed, got.Version.Member, m.Unsettled())
+		if m.Counters.Refreshed != test.want || (got.Version.Member == "self") != (test.want == 1) || m.Unsettled.Len() > 0 {
+			t.Errorf("%s: %d refreshes, version of %s, %d unsettled", test.name, m.Counters.Refreshed, got.Version.Member, m.Unsettled.Len())
 		}
 	}
 }
@@ -100,6 +111,58 @@ func TestRefreshOfOthersIsWritten(t *testing.T) {
 	m.scan(number(1), number(9), now+int64(20*time.Second), now+int64(20*time.Second))
 	if m.Counters.Refreshed > 0 {
 		t.Error("the host takes the refresh for its own use")
+	}
+}
+
+// TestKeptTimeIsNoUse: the kernel map keeps a later time than that of the entry. If it came with an earlier
+// entry, this host has not used the element. If a packet came here, it has, and is the owner from then on.
+func TestKeptTimeIsNoUse(t *testing.T) {
+	for _, packet := range []bool{false, true} {
+		m := newAgingMap()
+		m.options.OneHost = true
+		e := remoteEntry(1, agingStart+int64(10*time.Second))
+		for _, seen := range []int{9, 5} { // two hosts refresh at once, and the one without packets wins
+			e.Value = number(seen)
+			e.Version.Time = e.Version.Time.Next()
+			m.Receive(e, "other", false, e.Version.Time.Wall)
+			m.apply(e.Version.Time.Wall)
+		}
+		kernel, now := number(9), agingStart+int64(12*time.Second)
+		if packet {
+			kernel = number(11)
+		} else {
+			now += int64(20 * time.Second)
+		}
+		m.scan(number(1), kernel, now, now)
+		if got, _ := m.Store.Get(number(1)); (got.Version.Member == "self") != packet {
+			t.Errorf("packet %t: the owner is %s", packet, got.Version.Member)
+		}
+	}
+}
+
+// TestOwnerByLastUse: two hosts have used an element. The one that used it last owns it, in whichever order
+// they find that, and also if the element has the time at which it ends.
+func TestOwnerByLastUse(t *testing.T) {
+	for _, timeout := range []int{0, 100} {
+		for _, late := range []bool{false, true} { // this host used it first, and finds it last
+			m := newAgingMap()
+			m.options.OneHost = true
+			e := remoteEntry(1, agingStart)
+			e.Value = number(timeout)
+			m.Receive(e, "other", false, agingStart)
+			m.apply(agingStart)
+			here, there, owner := 19, 15, "self"
+			if late {
+				here, there, owner = 15, 19, "other"
+			}
+			now := agingStart + int64(20*time.Second)
+			m.scan(number(1), number(here+timeout), now, now)
+			e.Value, e.Version.Time.Wall = number(there+timeout), agingStart+int64(there)*int64(time.Second)
+			m.Receive(e, "other", false, now)
+			if got, _ := m.Store.Get(number(1)); got.Version.Member != owner {
+				t.Errorf("timeout %d, late %t: the owner is %s, want %s", timeout, late, got.Version.Member, owner)
+			}
+		}
 	}
 }
 
@@ -172,6 +235,32 @@ func TestNewestDeletes(t *testing.T) {
 		e, _ := m.Store.Get(number(1))
 		if e.Deleted != own || (len(ops) == 1) == own || (m.Counters.Undeleted == 1) == own {
 			t.Errorf("own %t: %+v, written %v, %d undone", own, e, ops, m.Counters.Undeleted)
+		}
+	}
+}
+
+// TestDeletesOfFound: no agent knows which host uses what it found at its start. If a program deletes an
+// idle connection, that is undone in all of its maps or in none: half a connection drops packets.
+func TestDeletesOfFound(t *testing.T) {
+	for name, test := range map[string]struct {
+		options Options
+		undone  bool
+	}{
+		"nothing shows use":       {Options{Deletes: FateOwn}, false},
+		"times show use":          {Options{Deletes: FateOwn, Refresh: 10 * time.Second}, true},
+		"kept by what shows it":   {Options{Deletes: FateOwn, Kept: 20 * time.Second}, true},
+		"all deletes count there": {Options{Kept: 20 * time.Second}, false},
+	} {
+		m := newMap(test.options)
+		found := crdt.Version{Time: crdt.Found(agingStart), Member: "self"}
+		if _, _, err := m.Store.Merge(crdt.Entry{Key: number(1), Value: number(1), Version: found}); err != nil {
+			t.Fatal(err)
+		}
+		now := agingStart + int64(time.Second)
+		m.Record(mapwatch.Change{Kind: mapwatch.Deleted, Key: number(1), Captured: now, Context: 1}, now, now)
+		m.settleAll(Content{}, now+int64(time.Second))
+		if e, known := m.Store.Get(number(1)); !known || e.Deleted == test.undone {
+			t.Errorf("%s: %+v, known %t", name, e, known)
 		}
 	}
 }

@@ -43,7 +43,7 @@ func filledMap(n int) (m *Map, keys, values []byte) {
 		binary.BigEndian.PutUint64(key[8:], uint64(i))
 		binary.BigEndian.PutUint64(value[:], uint64(i))
 		m.merge(key[:], value[:], now+int64(i), now+int64(i))
-		if m.writes.Len() == writeLimit || i == n-1 {
+		if m.Backlog.writes.Len() == writeLimit || i == n-1 {
 			m.write(now+int64(i), now+int64(i))
 		}
 	}
@@ -105,7 +105,7 @@ func BenchmarkRecord(b *testing.B) {
 			b.Fatal("the record lost")
 		}
 	}
-	b.ReportMetric(float64(len(m.unsettled)), "unsettled")
+	b.ReportMetric(float64(m.Unsettled.Len()), "unsettled")
 }
 
 // BenchmarkRemote updates a million keys in turn by remote entries, and takes
@@ -123,11 +123,11 @@ func BenchmarkRemote(b *testing.B) {
 		value := values[at*benchValue:][:benchValue]
 		value[20]++
 		m.merge(keys[at*benchKey:][:benchKey], value, now, now)
-		if m.writes.Len() == writeLimit {
+		if m.Backlog.writes.Len() == writeLimit {
 			m.write(now, now)
 		}
 	}
-	b.ReportMetric(float64(len(m.unsettled)), "unsettled")
+	b.ReportMetric(float64(m.Unsettled.Len()), "unsettled")
 }
 
 // BenchmarkIdle is what a million quiet entries cost each second.
@@ -135,12 +135,12 @@ func BenchmarkIdle(b *testing.B) {
 	m, _, _ := filledMap(benchEntries)
 	b.Run("pendingApply", func(b *testing.B) {
 		for b.Loop() {
-			m.Pending()
+			m.Backlog.Pending()
 		}
 	})
 	b.Run("retry", func(b *testing.B) {
 		for b.Loop() {
-			m.Retry(256, 1)
+			m.Backlog.Retry(256, 1)
 		}
 	})
 	b.Run("forget", func(b *testing.B) {
@@ -164,14 +164,14 @@ func BenchmarkMemory(b *testing.B) {
 				for i := range benchEntries {
 					binary.BigEndian.PutUint64(key[8:], uint64(i))
 					m.merge(key[:], value[:], now, now)
-					if m.writes.Len() == writeLimit {
+					if m.Backlog.writes.Len() == writeLimit {
 						m.write(now, now)
 					}
 				}
 				busy := heapBytes()
 				m.keys.forget(now + 1)
 				quiet := heapBytes()
-				m.keys, m.writes, m.retries, m.out, m.writing = keyTable{}, crdt.Queue{}, crdt.Queue{}, Ready{}, nil
+				m.keys, m.Backlog.writes, m.Backlog.retries, m.out, m.Backlog.writing = keyTable{}, crdt.Queue{}, crdt.Queue{}, Ready{}, nil
 				store := heapBytes()
 				b.ReportMetric(float64(busy-store)/benchEntries, "busy-B/entry")
 				b.ReportMetric(float64(quiet-store)/benchEntries, "quiet-B/entry")

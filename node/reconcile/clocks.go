@@ -36,9 +36,9 @@ func (m *Map) ClocksMoved(reread func(dst, value []byte) []byte, now int64) {
 		if value = reread(value[:0], e.Value); bytes.Equal(value, e.Value) {
 			continue
 		}
-		if e.Version.Member != m.member || !m.counts(contentOf(e), slot, true) {
+		if e.Version.Member != m.member || m.fate(contentOf(e), slot, true) != FateSpread {
 			if !m.keys.waits(slot) {
-				m.keys.waitMoved(slot, m.fingerprint(Content{true, value}), m.heldFingerprint(Content{true, value}))
+				m.keys.waitMoved(slot, m.Values.fingerprint(Content{true, value}), m.Values.heldFingerprint(Content{true, value}))
 			}
 			continue
 		}
@@ -51,8 +51,8 @@ func (m *Map) ClocksMoved(reread func(dst, value []byte) []byte, now int64) {
 			m.out.Unrecorded = append(m.out.Unrecorded, slot)
 		}
 	}
-	for key, u := range m.unsettled {
-		m.scheduleLookup(key, u, now+lookupDelay)
+	for key, u := range m.Unsettled.keys {
+		m.Unsettled.schedule(key, u, now+lookupDelay)
 		if u.older != nil && u.older.Present {
 			u.older.Value = reread(nil, u.older.Value)
 			if slot, known := m.Store.Find([]byte(key)); known {
@@ -65,14 +65,14 @@ func (m *Map) ClocksMoved(reread func(dst, value []byte) []byte, now int64) {
 // WriteMoved looks up at most limit of the keys whose entries have waited since ClocksMoved, and
 // returns how many. Settling such a key queues its entry, unless a program has written the key. Call it
 // again until it returns 0.
-func (m *Map) WriteMoved(limit int, now int64) (left int) {
-	for slot := range m.keys.all() {
+func (b *Backlog) WriteMoved(limit int, now int64) (left int) {
+	for slot := range b.keys.all() {
 		if left == limit {
 			break
 		}
-		if !m.keys.is(slot, flagWrite|flagRetry|flagFailed|flagEvicted) && !m.holdsBack(slot) && !m.options.SendOnly {
-			e, _ := m.Store.At(slot)
-			m.unsettle(e.Key, now)
+		if !b.keys.is(slot, flagWrite|flagRetry|flagFailed|flagEvicted) && !b.HoldsBack(slot) && !b.options.SendOnly {
+			e, _ := b.store.At(slot)
+			b.unsettled.add(e.Key, now)
 			left++
 		}
 	}

@@ -22,13 +22,13 @@ func later(dst, value []byte) []byte {
 func TestClocksMoved(t *testing.T) {
 	// The kernel map stays as it is. Its value n is read as n+100 by now.
 	m, moved := newMap(Options{}), false
-	m.SetNormal(func(dst, value []byte) []byte {
+	m.Values.SetNormal(func(dst, value []byte) []byte {
 		value = append(dst, value...)
 		if moved {
 			value[len(value)-1] -= 100
 		}
 		return value
-	}, nil)
+	}, nil, nil)
 	own, _ := m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: 10}, 10, 10)
 	theirs, _, err := m.Receive(remoteEntry(2, 20), "other", false, 20)
 	if err != nil {
@@ -55,28 +55,28 @@ func TestClocksMoved(t *testing.T) {
 
 	s := m.BeginScan(70, nil, false)
 	m.Scanned(s, append(number(1), number(2)...), append(later(nil, number(1)), later(nil, number(2))...), 2, false, 70, 70)
-	if n := m.Unsettled(); n != 0 {
+	if n := m.Unsettled.Len(); n != 0 {
 		t.Errorf("a scan takes %d elements for changed", n)
 	}
 	if r, _ := m.Ready(10); len(r.Write) != 0 {
 		t.Errorf("%d entries are written at once", len(r.Write))
 	}
-	if n := m.WriteMoved(10, 70); n != 1 {
+	if n := m.Backlog.WriteMoved(10, 70); n != 1 {
 		t.Errorf("%d entries are written again, want 1", n)
 	}
 	if r, _ := m.Ready(10); len(r.Write) != 0 {
 		t.Errorf("writes %v, and a program may have written there", r.Write)
 	}
 	now := int64(time.Second)
-	for _, key := range m.DueLookups(10, now) {
-		m.LookedUp(key, Content{true, later(nil, number(2))}, now)
+	for _, key := range m.Unsettled.DueLookups(10, now) {
+		m.Unsettled.LookedUp(key, Content{true, later(nil, number(2))}, now)
 	}
 	m.Settle(now+1, now+1, asItIs)
 	if r, _ := m.Ready(10); len(r.Write) != 1 || !bytes.Equal(r.Write[0].Value, number(2)) {
 		t.Errorf("writes %v", r.Write)
 	}
 	m.Written(now+2, now+3, now+3)
-	if pending, _ := m.Pending(); pending != 0 || m.WriteMoved(10, now+4) != 0 {
+	if pending, _ := m.Backlog.Pending(); pending != 0 || m.Backlog.WriteMoved(10, now+4) != 0 {
 		t.Errorf("%d entries still wait", pending)
 	}
 }
@@ -101,11 +101,11 @@ func TestClocksMovedLate(t *testing.T) {
 func TestClocksMovedExpired(t *testing.T) {
 	for _, used := range []bool{false, true} {
 		m, moved := newAgingMap(), byte(0)
-		m.SetNormal(func(dst, v []byte) []byte {
+		m.Values.SetNormal(func(dst, v []byte) []byte {
 			dst = append(dst, v...)
 			dst[len(dst)-1] -= moved
 			return dst
-		}, m.steady)
+		}, m.Values.steady, m.Values.later)
 		e := remoteEntry(1, agingStart)
 		e.Value = number(0)
 		m.Receive(e, "other", false, agingStart)
@@ -117,7 +117,7 @@ func TestClocksMovedExpired(t *testing.T) {
 		if _, won, err := m.Receive(crdt.Entry{Key: e.Key, Version: e.Version, Deleted: true}, "third", false, now); err != nil || !won {
 			t.Fatal(won, err)
 		}
-		if due := m.DueLookups(1, now+int64(time.Second)); len(due) > 0 {
+		if due := m.Unsettled.DueLookups(1, now+int64(time.Second)); len(due) > 0 {
 			t.Error("programs had no time to use the element")
 		}
 		now += int64(20 * time.Second)

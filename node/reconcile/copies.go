@@ -44,7 +44,7 @@ func (m *Map) Newest(key []byte, copies []Content) Content {
 	}
 	var entry Content
 	var older []fingerprint
-	u := m.unsettled[string(key)]
+	u := m.Unsettled.find(key)
 	if u != nil {
 		older = append(older, u.crossed...)
 	}
@@ -55,14 +55,14 @@ func (m *Map) Newest(key []byte, copies []Content) Content {
 	}
 	rank := func(c Content) int {
 		switch {
-		case u != nil && u.held != 0 && m.heldFingerprint(c) != u.held:
+		case u != nil && u.held != 0 && m.Values.heldFingerprint(c) != u.held:
 			return 4 // a program uses it
-		case m.Same(c, entry):
-			if m.holds(c, entry) {
+		case m.Values.Same(c, entry):
+			if m.Values.holds(c, entry) {
 				return 0
 			}
 			return 1
-		case slices.Contains(older, m.fingerprint(c)):
+		case slices.Contains(older, m.Values.fingerprint(c)):
 			return 2 // the entry must be written over it
 		}
 		return 3
@@ -72,19 +72,19 @@ func (m *Map) Newest(key []byte, copies []Content) Content {
 
 // writeCopies queues the entry of a key, to be written over its copies. before is what they
 // held until it came.
-func (m *Map) writeCopies(slot crdt.Slot, before fingerprint) {
-	if !m.keys.pending(slot) {
-		m.keys.wait(slot, before)
+func (b *Backlog) writeCopies(slot crdt.Slot, before fingerprint) {
+	if !b.keys.pending(slot) {
+		b.keys.wait(slot, before)
 	}
-	m.keys.unset(slot, flagEvicted)
-	m.queueWrite(slot)
+	b.keys.unset(slot, flagEvicted)
+	b.write(slot)
 }
 
 // has notes that the kernel map has the entry of a key, because a program wrote it there.
-func (m *Map) has(slot crdt.Slot, before fingerprint) {
-	if m.options.Copies {
-		m.writeCopies(slot, before)
+func (b *Backlog) has(slot crdt.Slot, before fingerprint) {
+	if b.options.Copies {
+		b.writeCopies(slot, before)
 	} else {
-		m.keys.synced(slot)
+		b.keys.synced(slot)
 	}
 }

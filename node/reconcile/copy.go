@@ -21,13 +21,6 @@ func (m *Map) AppendCopy(memory []byte, slot crdt.Slot, e crdt.Entry) Copy {
 	at := len(memory) - len(e.Value)
 	e.Key, e.Value = memory[at-len(e.Key):at:at], memory[at:len(memory):len(memory)]
 	c := Copy{Entry: e}
-	c.Pending, c.Evicted = m.Lacks(slot)
+	c.Pending, c.Evicted = m.Backlog.Lacks(slot)
 	return c
-}
-
-// Lacks reports why the kernel map does not have the entry in a slot: the entry still waits
-// to be written (pending), or the kernel evicted it. pending is always false if this member
-// never writes to the kernel map, or if the entry waits for TakeOver.
-func (m *Map) Lacks(slot crdt.Slot) (pending, evicted bool) {
-	return !m.options.SendOnly && m.keys.pending(slot) && !m.holdsBack(slot), m.keys.is(slot, flagEvicted) && !m.options.Apart
 }

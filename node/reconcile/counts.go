@@ -300,7 +300,7 @@ func (c *Counts) put(element []byte, own []uint64, wall int64) {
 		cur, _ := c.Store.At(slot)
 		after = cur.Version.Time
 	}
-	e.Version = crdt.Version{Time: c.Stamp(wall, after), Member: c.member}
+	e.Version = c.Stamps.version(wall, after)
 	if slot, won, err := c.merge(e); err == nil && won {
 		c.Counters.Local++
 		c.out.changed(slot, "")

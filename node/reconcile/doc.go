@@ -22,6 +22,21 @@
 //
 // Start reading at Map.Record and Map.Receive in map.go.
 //
+// # Parts
+//
+// Map takes the events, makes versions and merges them. Each of its parts owns some of the state and
+// knows nothing of the Map:
+//
+//	Values      which values are the same
+//	Unsettled   the keys to look up in the kernel, and when
+//	Backlog     the entries that the kernel map lacks, and which to write next
+//	Room        whether an LRU map can have evicted a key
+//	Uses        what programs of this host use, and what that keeps
+//	Standby     whether this host only waits to take over
+//	Stamps      the times of local changes
+//	Lags        how long programs of this host wait for the writes of others
+//	restored    what an earlier run left, for the first scan
+//
 // # Unsettled keys
 //
 // Events do not always arrive in the order of the writes that caused them. A key is

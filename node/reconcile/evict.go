@@ -23,8 +23,8 @@ func (m *Map) removed(c *mapwatch.Change, slot crdt.Slot, known, standby bool) h
 	}
 	e, _ := m.Store.At(slot)
 	r := m.keys.recent(slot)
-	crossed := r.captured != 0 && r.captured >= m.upto && !r.context.Ordered(c.Context) ||
-		r.applyEnd != 0 && r.applyEnd >= m.upto
+	crossed := r.captured != 0 && r.captured >= m.Unsettled.upto && !r.context.Ordered(c.Context) ||
+		r.applyEnd != 0 && r.applyEnd >= m.Unsettled.upto
 	if e.Deleted || m.keys.waits(slot) && !standby || c.Captured < r.since || crossed || m.options.Copies {
 		return holdsUnknown
 	}
@@ -33,41 +33,9 @@ func (m *Map) removed(c *mapwatch.Change, slot crdt.Slot, known, standby bool) h
 
 // evict notes that the kernel evicted a key's entry.
 func (m *Map) evict(slot crdt.Slot) {
-	m.room.had(m.elements())
-	m.keys.wait(slot, absence)
-	if !m.keys.set(slot, flagEvicted) {
-		return
-	}
-	if e, _ := m.Store.At(slot); e.Version.Member != m.member {
-		return
-	}
-	if m.keys.set(slot, flagAging) {
-		m.aging.Push(slot)
-	} else { // its place in the queue is that of an earlier eviction
-		m.keys.set(slot, flagAgain)
-	}
-}
-
-// mayHaveEvicted reports whether the kernel evicted a key whose entry is a value. waits means that
-// the key was to get a newer one.
-//
-// Every delete has a record in all capture modes that have records; mapwatch.Touched stands
-// for updates only. Without a record, the key was deleted if the map cannot have evicted any:
-// see room. Otherwise it counts as evicted: one delete too few does less harm than one too many.
-func (m *Map) mayHaveEvicted(u *unsettledKey, waits bool) bool {
-	deleted := u.scan == scanDrained || u.told[byProgram] && !u.told[byKernel]
-	return !deleted && (waits || !m.room.evictsNothing(max(u.had, m.mostElements())))
-}
-
-// Drained notes that many keys were deleted at once by now (boot). No record says which: those that a
-// scan misses, also one that is reading the kernel map.
-func (m *Map) Drained(now int64) {
-	m.drained = now
-	for _, u := range m.unsettled {
-		if u.scan == scanDiffers {
-			u.scan = scanDrained
-		}
-	}
+	m.Room.had(m.Room.elements())
+	e, _ := m.Store.At(slot)
+	m.Backlog.evict(slot, e.Version.Member == m.member)
 }
 
 // DropEvicted deletes those of this member's evicted entries that the kernel evicted before the
@@ -75,29 +43,14 @@ func (m *Map) Drained(now int64) {
 // another member that is still in flight is newer. FateStay does not apply to them:
 // without them the store would grow forever.
 func (m *Map) DropEvicted(limit int) {
-	if m.aging.Len() > 2*limit { // most are back in the kernel's map
-		for range m.aging.Len() {
-			if slot := m.aging.Pop(); m.keys.is(slot, flagEvicted) {
-				m.aging.Push(slot)
-			} else {
-				m.keys.unset(slot, flagAging)
-			}
-		}
-	}
-	for m.keys.aging > limit {
-		slot := m.aging.Pop()
-		m.keys.unset(slot, flagAging)
-		if m.keys.unset(slot, flagAgain) {
-			m.keys.set(slot, flagAging)
-			m.aging.Push(slot)
-			continue
-		}
+	m.Backlog.tidy(limit)
+	for slot, more := m.Backlog.earliest(limit); more; slot, more = m.Backlog.earliest(limit) {
 		e, known := m.Store.At(slot)
 		if !known || e.Deleted || e.Version.Member != m.member || !m.keys.is(slot, flagEvicted) || m.options.Updates == FateUndo {
 			continue
 		}
 		deleted := crdt.Entry{Key: e.Key, Deleted: true,
-			Version: crdt.Version{Time: m.Stamp(0, e.Version.Time), Member: m.member}}
+			Version: m.Stamps.ofChange(Content{}, 0, e.Version.Time)}
 		if slot, won, err := m.Store.Merge(deleted); err == nil && won {
 			m.keys.synced(slot)
 			m.changed(slot, "")
@@ -106,53 +59,71 @@ func (m *Map) DropEvicted(limit int) {
 	}
 }
 
-// room tells whether an LRU map can have evicted a key: it evicts nothing while it has few
+// Room tells whether an LRU map can have evicted a key: it evicts nothing while it has few
 // elements. Between two scans, the number of elements is known from the entries of the store. What
 // a removal without a record means depends on the most that there can have been since the key was
 // last known to be there.
 //
 // HAZARD: between two scans and without records, programs fill an LRU map and empty it again. What
 // it evicted in that time counts as deleted.
-type room struct {
+type Room struct {
+	options *Options
+	store   *crdt.Store
+	keys    *keyTable
+
+	lru        bool   // the kernel evicts keys
+	limit      int    // see mapwatch.Shape.MaxEntries
 	evictsFrom int    // see mapwatch.Shape.EvictsFrom
 	most       [2]int // elements since the last scan, and between that and the one before
 }
 
-// had notes that the kernel map had so many elements.
-func (r *room) had(elements int) { r.most[0] = max(r.most[0], elements) }
+// evicts reports whether the kernel evicts keys, and an eviction is not a delete.
+func (r *Room) evicts() bool { return r.lru && !r.options.EvictDeletes }
 
-// scanned notes that a scan has read the whole map.
-func (r *room) scanned(elements int) { r.most = [2]int{elements, r.most[0]} }
-
-func (r *room) evictsNothing(elements int) bool { return elements < r.evictsFrom }
-
-// elements returns how many elements the kernel map has, as far as the store knows, at most.
-func (m *Map) elements() int {
-	entries, _ := m.Store.Len()
-	return entries - m.keys.evicted
-}
-
-// mostElements returns how many elements the kernel map can have had since any key was read that
-// the last scan has read.
-func (m *Map) mostElements() int { return max(m.room.most[0], m.room.most[1], m.elements()) }
-
-// expects reports whether elements counts a key.
-func (m *Map) expects(slot crdt.Slot, known bool) bool {
-	if !known || m.keys.is(slot, flagEvicted) {
-		return false
-	}
-	e, _ := m.Store.At(slot)
-	return !e.Deleted
-}
-
-// changed notes an entry that won. from is empty for a local change.
-func (m *Map) changed(slot crdt.Slot, from string) {
-	m.out.changed(slot, from)
-	if e, _ := m.Store.At(slot); m.lru && e.Deleted {
-		m.room.had(m.elements() + 1)
-	}
+// SetSize notes how many elements the kernel map can have. Call it when there is another one.
+func (r *Room) SetSize(shape mapwatch.Shape) {
+	r.limit, r.evictsFrom = shape.MaxEntries, shape.EvictsFrom
 }
 
 // MayHaveEvicted notes that an earlier run did not know each key that the kernel map has evicted.
 // What the first scan misses then counts as evicted.
-func (m *Map) MayHaveEvicted() { m.room.had(math.MaxInt) }
+func (r *Room) MayHaveEvicted() { r.had(math.MaxInt) }
+
+// elements returns how many elements the kernel map has, as far as the store knows, at most.
+func (r *Room) elements() int {
+	entries, _ := r.store.Len()
+	return entries - r.keys.evicted
+}
+
+// expects reports whether elements counts a key.
+func (r *Room) expects(slot crdt.Slot, known bool) bool {
+	if !known || r.keys.is(slot, flagEvicted) {
+		return false
+	}
+	e, _ := r.store.At(slot)
+	return !e.Deleted
+}
+
+// had notes that the kernel map had so many elements.
+func (r *Room) had(elements int) { r.most[0] = max(r.most[0], elements) }
+
+// scanned notes that a scan has read the whole map.
+func (r *Room) scanned() { r.most = [2]int{r.elements(), r.most[0]} }
+
+// mostElements returns how many elements the kernel map can have had since any key was read that
+// the last scan has read.
+func (r *Room) mostElements() int { return max(r.most[0], r.most[1], r.elements()) }
+
+// evictsNothing reports whether a map with so many elements, or fewer, evicts none.
+func (r *Room) evictsNothing(elements int) bool { return elements < r.evictsFrom }
+
+// mayHaveEvicted reports whether the kernel evicted a key whose entry is a value. waits means that
+// the key was to get a newer one.
+//
+// Every delete has a record in all capture modes that have records; mapwatch.Touched stands
+// for updates only. Without a record, the key was deleted if the map cannot have evicted any:
+// see Room. Otherwise it counts as evicted: one delete too few does less harm than one too many.
+func (r *Room) mayHaveEvicted(u *unsettledKey, waits bool) bool {
+	deleted := u.scan == scanDrained || u.told[byProgram] && !u.told[byKernel]
+	return !deleted && (waits || !r.evictsNothing(max(u.had, r.mostElements())))
+}

@@ -45,7 +45,7 @@ type lruMap struct {
 
 func newLRU() *lruMap {
 	m := New(mapwatch.Shape{Type: mapwatch.TypeLRUHash, KeyBytes: 8, ValueBytes: 8, MaxEntries: 20, EvictsFrom: 10},
-		Options{}, "self", newMap(Options{}).clock, newMap(Options{}).seed)
+		Options{}, "self", newMap(Options{}).Stamps.clock, newMap(Options{}).Values.seed)
 	return &lruMap{m, map[int]bool{}, int64(time.Hour)}
 }
 
@@ -59,14 +59,14 @@ func (m *lruMap) scan() {
 	for !m.Unseen(s, m.now) {
 	}
 	m.now += int64(time.Second)
-	for _, key := range m.DueLookups(math.MaxInt, m.now) {
+	for _, key := range m.Unsettled.DueLookups(math.MaxInt, m.now) {
 		at := Content{}
 		for i := range m.there {
 			if string(number(i)) == key {
 				at = Content{true, number(i)}
 			}
 		}
-		m.LookedUp(key, at, m.now)
+		m.Unsettled.LookedUp(key, at, m.now)
 	}
 	m.Settle(m.now+1, m.now+1, asItIs)
 }
@@ -102,8 +102,8 @@ func TestRoomOfLRU(t *testing.T) {
 			if c.evicted {
 				want = c.gone
 			}
-			if m.Evicted() != want {
-				t.Errorf("%d keys count as evicted, want %d", m.Evicted(), want)
+			if m.Backlog.Evicted() != want {
+				t.Errorf("%d keys count as evicted, want %d", m.Backlog.Evicted(), want)
 			}
 		})
 	}

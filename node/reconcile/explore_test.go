@@ -39,7 +39,7 @@ type story struct {
 	base    bool // a remote entry was applied long ago
 	refusal bool // the kernel may refuse one write
 	touched bool // records name the key without its value
-	fields  bool // the second byte of a value is the host's own, see Map.SetNormal
+	fields  bool // the second byte of a value is the host's own, see Values.SetNormal
 	options Options
 	standby bool // the map is on standby until a step ends that
 	copies  bool // odd writers write to a second copy of the key, see copies.go
@@ -85,16 +85,16 @@ type world struct {
 	begun   []int64 // when each writer began
 	times   []int64 // when each record was captured
 	ended   []int64 // when each writer was done
-	upto    int64   // Map.upto
+	upto    int64   // Unsettled.upto
 	remotes []int   // remotes that were not delivered yet
 	scans   int
 	ops     []mapwatch.Op // an apply under way
 	start   int64
 	written int // how many maps have it
 	refused bool
-	standby standby // Map.standby
+	standby Standby // Map.Standby
 	took    int64   // when that ended; 0: not yet
-	filling bool    // Map.Fill is still to come
+	filling bool    // Backlog.Fill is still to come
 	held    bool    // and is for this world's key
 	m       *Map
 	keys    *uint64 // how many keys of m are taken
@@ -113,7 +113,7 @@ func (s *story) begin() *world {
 	}
 	w.m = New(s.shape(), s.options, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
 	if s.fields {
-		w.m.SetNormal(func(dst, value []byte) []byte { return append(dst, value[0]) }, nil)
+		w.m.Values.SetNormal(func(dst, value []byte) []byte { return append(dst, value[0]) }, nil, nil)
 	}
 	w.keys = new(uint64)
 	w.key = w.newKey()
@@ -125,11 +125,11 @@ func (s *story) begin() *world {
 		w.now += int64(time.Minute)
 	}
 	if s.standby {
-		w.m.SetNoValues(s.touched)
+		w.m.NoValues = s.touched
 		w.m.StandBy(w.now, w.now)
-		w.standby = w.m.standby
 		w.now++
 	}
+	w.standby = w.m.Standby
 	return w
 }
 
@@ -161,21 +161,21 @@ func (w *world) then(next step) (*world, error) {
 		own, _ := c.slot()
 		w.m.keys.copy(slot, own)
 	}
-	if u, ok := w.m.unsettled[w.key]; ok {
+	if u, ok := w.m.Unsettled.keys[w.key]; ok {
 		copied := *u
 		copied.crossed = slices.Clone(u.crossed)
-		w.m.unsettled[c.key] = &copied
+		w.m.Unsettled.keys[c.key] = &copied
 	}
 	if w.ops != nil {
 		c.ops = slices.Clone(w.ops)
 		c.ops[0].Key = []byte(c.key)
 	}
 	c.now++
-	c.m.upto, c.m.standby = c.upto, c.standby
+	c.m.Unsettled.upto, c.m.Standby = c.upto, c.standby
 	if err := next.do(&c); err != nil {
 		return nil, fmt.Errorf("%w after: %s", err, c.trace())
 	}
-	c.standby = c.m.standby
+	c.standby = c.m.Standby
 	return &c, nil
 }
 
@@ -219,7 +219,7 @@ func (w *world) trace() string {
 
 // deliver merges a remote entry and starts to apply it.
 func (w *world) deliver(e crdt.Entry) {
-	if err := w.m.clock.Observe(e.Version.Time, w.now); err != nil {
+	if err := w.m.Stamps.clock.Observe(e.Version.Time, w.now); err != nil {
 		panic(err)
 	}
 	if _, _, err := w.m.Receive(e, "other", false, w.now); err != nil {
@@ -296,7 +296,7 @@ func (w *world) refuse() {
 // ran reports the end of an apply.
 func (w *world) ran(ops []mapwatch.Op) {
 	slot, _ := w.slot()
-	w.m.out.Write, w.m.writing, w.m.stamps = ops, []crdt.Slot{slot}, []int64{0}
+	w.m.out.Write, w.m.Backlog.writing = ops, []crdt.Slot{slot}
 	w.m.Written(w.start, w.now, w.now)
 	w.due()
 }
@@ -308,7 +308,7 @@ type step struct {
 }
 
 func (w *world) steps() []step {
-	w.m.standby = w.standby
+	w.m.Standby = w.standby
 	var steps []step
 	write := func(w *world, i int) {
 		if w.story.copies && i%2 == 1 {
@@ -363,12 +363,12 @@ func (w *world) steps() []step {
 	if w.filling {
 		steps = append(steps, step{"fill", func(w *world) error { w.fill(); return nil }})
 	}
-	if slot, _ := w.slot(); w.waits() && w.m.unsettled[w.key] == nil && !w.m.holdsBack(slot) && !w.filling {
+	if slot, _ := w.slot(); w.waits() && w.m.Unsettled.keys[w.key] == nil && !w.m.Backlog.HoldsBack(slot) && !w.filling {
 		steps = append(steps, step{"retry", func(w *world) error {
 			if !w.m.keys.is(slot, flagRetry) {
 				return errors.New("an entry waits that no lookup is due for")
 			}
-			w.m.unsettle([]byte(w.key), w.now) // as retry does once it comes to this key
+			w.m.Unsettled.add([]byte(w.key), w.now) // as retry does once it comes to this key
 			return nil
 		}})
 	}
@@ -405,17 +405,17 @@ func (w *world) steps() []step {
 			return nil
 		}})
 	}
-	u := w.m.unsettled[w.key]
+	u := w.m.Unsettled.keys[w.key]
 	if u != nil && u.lookup == nil && (u.touched == 0 || u.touched < w.upto) {
 		steps = append(steps, step{"lookup", func(w *world) error {
-			w.m.LookedUp(w.key, w.read(), w.now)
+			w.m.Unsettled.LookedUp(w.key, w.read(), w.now)
 			return nil
 		}})
 	}
 	if proven := w.proven(); w.covered(proven) != w.covered(w.upto) {
 		steps = append(steps, step{"prove", func(w *world) error {
-			w.upto, w.m.upto = proven, proven
-			if u := w.m.unsettled[w.key]; u != nil && u.lookup != nil && u.lookupAt < proven {
+			w.upto, w.m.Unsettled.upto = proven, proven
+			if u := w.m.Unsettled.keys[w.key]; u != nil && u.lookup != nil && u.lookupAt < proven {
 				return w.settle()
 			}
 			return nil
@@ -431,23 +431,23 @@ func (w *world) steps() []step {
 func (w *world) takeOver() {
 	w.took, w.filling = w.now, true
 	if slot, known := w.slot(); known {
-		w.held = w.m.holdsBack(slot) && !w.m.keys.is(slot, flagEvicted)
+		w.held = w.m.Backlog.HoldsBack(slot) && !w.m.keys.is(slot, flagEvicted)
 	}
-	w.m.standby.now = false
-	w.m.standby.changes = []int64{w.now}
-	if u := w.m.unsettled[w.key]; u != nil {
+	w.m.Standby.now = false
+	w.m.Standby.changes = []int64{w.now}
+	if u := w.m.Unsettled.keys[w.key]; u != nil {
 		u.told[onStandby] = true
 	}
 }
 
-// fill is Map.Fill for the world's key.
+// fill is Backlog.Fill for the world's key.
 func (w *world) fill() {
 	w.filling = false
 	if slot, known := w.slot(); known && w.held {
-		w.m.Fill([]crdt.Slot{slot})
+		w.m.Backlog.Fill([]crdt.Slot{slot})
 	}
 	w.due()
-	w.m.Filled(w.now)
+	w.m.Standby.Filled(w.now)
 }
 
 // endsOnStandby reports whether a write is a delete that was made on standby.
@@ -478,7 +478,7 @@ func (w *world) covered(upto int64) (covers [4]bool) {
 		r = w.m.keys.recent(slot)
 	}
 	covers = [4]bool{r.captured < upto, r.applyEnd < upto}
-	if u := w.m.unsettled[w.key]; u != nil {
+	if u := w.m.Unsettled.keys[w.key]; u != nil {
 		covers[2], covers[3] = u.lookup != nil && u.lookupAt < upto, u.touched < upto
 	}
 	return covers
@@ -505,13 +505,13 @@ func (w *world) scan() {
 	} else if slot, ok := w.slot(); ok && w.m.missing(slot, w.now) {
 		w.m.unsettleScanned([]byte(w.key), Content{}, w.now, w.now)
 	}
-	w.m.standby.scanned(w.now)
-	w.standby = w.m.standby
+	w.m.Standby.scanned(w.now)
+	w.standby = w.m.Standby
 }
 
 func (w *world) settle() error {
 	w.now++
-	slot, stamped := w.m.settleKey(w.key, w.m.unsettled[w.key], w.now, asItIs)
+	slot, stamped := w.m.settleKey(w.key, w.m.Unsettled.keys[w.key], w.now, asItIs)
 	w.due()
 	if e, _ := w.m.Store.At(slot); stamped && !w.story.wrote(contentOf(e)) {
 		return fmt.Errorf("remote content %q (deleted: %t) was stamped as a local write", e.Value, e.Deleted)
@@ -610,7 +610,7 @@ func (w *world) newest(winner Content) (err error) {
 // same order behave alike.
 func (w *world) fingerprint() string {
 	e, known := w.m.Store.Get([]byte(w.key))
-	u := w.m.unsettled[w.key]
+	u := w.m.Unsettled.keys[w.key]
 	var r recent
 	var prior fingerprint
 	failed := false
@@ -675,7 +675,7 @@ func explore(s *story) (states int, err error) {
 		stack = stack[:len(stack)-1]
 		steps := w.steps()
 		busy := w.wrote < len(s.writes) || len(w.open)+len(w.ring)+len(w.remotes) > 0 || w.ops != nil ||
-			w.m.unsettled[w.key] != nil || w.waits() || s.standby && w.took == 0 || w.filling
+			w.m.Unsettled.keys[w.key] != nil || w.waits() || s.standby && w.took == 0 || w.filling
 		if !busy {
 			end, err := w.then(step{"end", func(*world) error { return nil }})
 			if err == nil {
@@ -706,6 +706,6 @@ func (w *world) drop() {
 	if slot, known := w.slot(); known {
 		w.m.keys.synced(slot)
 	}
-	delete(w.m.unsettled, w.key)
+	delete(w.m.Unsettled.keys, w.key)
 	w.m.spread() // what is to be carried out, nobody carries out here
 }

@@ -24,8 +24,8 @@ import (
 // gets none, so most calls end with a look into the store.
 //
 // Another member may have written the element since, and that is still on its way. The new version
-// must not win over it. So it is either the next one, or as old as what this member surely has of
-// all others.
+// must not win over it. So it is either two steps after the entry's, or as old as what this member surely
+// has of all others.
 
 const (
 	// Of the time after which an element expires, this part passes between two versions that it gets
@@ -50,15 +50,14 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 	e, _ := m.Store.At(slot)
 	if e.Deleted {
 		recent := m.options.Expire == 0 || ageOf(by, wall) < m.options.Expire
-		if u := m.unsettled[string(key)]; recent && u != nil && u.held != 0 && u.held != spared {
-			u.held, u.scheduled = spared, false // Map.lookups has it for later
-			m.scheduleLookup(string(key), u, now)
+		if u := m.Unsettled.find(key); recent && u != nil && u.held != 0 && u.held != spared {
+			u.held, u.scheduled = spared, false // Unsettled.lookups has it for later
+			m.Unsettled.schedule(string(key), u, now)
 		}
 		return 0, false
 	}
-	m.keys.keep(slot, now-max(int64(ageOf(by, wall)), 0))
-
 	here, often := by.Member == m.member, cmp.Or(m.options.Expire/keptPart, m.options.Kept)
+	m.keys.keep(slot, now-max(int64(ageOf(by, wall)), 0), here)
 	moves := e.Version.Member != by.Member && (here || e.Version.Member == m.member && by.Compare(e.Version) > 0)
 	if !here {
 		often *= 2
@@ -66,10 +65,11 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 	written := wall - max(int64(ageOf(e.Version, wall)), 0)
 	since := min(m.Store.Progress().Complete(m.member), by.Time.Wall)
 	old, found := time.Duration(since-written) >= often, e.Version.Time.Wall == 0
-	if !old && !moves && !(found && here) || m.keys.waits(slot) || m.standby.now && m.inherited(e) || !m.counts(contentOf(e), slot, true) {
+	if !old && !moves && !(found && here) || m.keys.waits(slot) || m.Standby.now && m.Standby.inherited(e) || m.fate(contentOf(e), slot, true) != FateSpread {
 		return slot, true
 	}
-	next := crdt.Version{Time: e.Version.Time.Next(), Member: by.Member}
+	// The next version is that of a delete whose host does not know of this use, see Stamps.ofChange.
+	next := crdt.Version{Time: e.Version.Time.Next().Next(), Member: by.Member}
 	if old || found {
 		next.Time = crdt.Timestamp{Wall: max(since, written)}
 	}
@@ -77,45 +77,33 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 	return slot, true
 }
 
-// renew gives an entry another version.
-func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version) {
+// renew gives an entry another version. It reports whether that is newer.
+func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version) bool {
 	e.Version = v
-	if _, won, err := m.Store.Merge(e); err == nil && won {
-		m.Counters.Refreshed++
-		m.changed(slot, "")
-		m.out.Unrecorded = append(m.out.Unrecorded, slot)
+	_, won, err := m.Store.Merge(e)
+	if err != nil || !won {
+		return false
 	}
+	m.Counters.Refreshed++
+	m.changed(slot, "")
+	m.out.Unrecorded = append(m.out.Unrecorded, slot)
+	return true
 }
 
-// Heard notes that Keep was called for all uses before at (boot) that this host can know of.
-func (m *Map) Heard(at int64) {
-	if m.heardFrom == 0 {
-		m.heardFrom = max(at, 1) // the host may have just booted
-	}
-	m.heard = at
-}
-
-// mayExpire reports whether an element may expire that is old enough: nothing that refers to it has
-// been in use for that time. What was before the first Heard is not known.
-func (m *Map) mayExpire(slot crdt.Slot) bool {
-	return m.options.Kept == 0 || m.heardFrom != 0 && m.heard-max(m.keys.kept(slot), m.heardFrom) >= int64(m.options.Expire)
-}
-
-// mayBeKept reports whether a key's entry has ended, and it is not known yet whether what refers to it
-// is in use.
-func (m *Map) mayBeKept(u *unsettledKey) bool {
-	return m.options.Kept > 0 && u.held != 0 && u.held != spared && m.heard <= u.endedAt
-}
-
-// refuses reports whether e is the end of an entry that expired on another member, and is in use. The
-// others then get the entry again.
+// refuses reports whether e is the end of an entry that expired on another member, and is in use, or was made
+// here a moment ago: this host's clock is behind. The others then get the entry again.
 func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, now int64) bool {
-	if !e.Deleted || cur.Deleted || e.Version != cur.Version || cur.Version.Time.Wall == 0 {
+	if m.options.Kept == 0 || !e.Deleted || cur.Deleted || e.Version != cur.Version || cur.Version.Time.Wall == 0 {
 		return false
 	}
-	if last := m.keys.kept(slot); last == 0 || now-last >= int64(cmp.Or(m.options.Expire, m.options.Kept)) {
+	last := m.keys.kept(slot).anywhere
+	if cur.Version.Member == m.member && m.options.Refresh == 0 { // else its version can be older: that of the last packet
+		last = max(last, m.keys.recent(slot).since)
+	}
+	if last == 0 || now-last >= int64(cmp.Or(m.options.Expire, m.options.Kept)) {
 		return false
 	}
-	m.renew(slot, cur, crdt.Version{Time: cur.Version.Time.Next(), Member: cur.Version.Member})
+	// The others may have forgotten the tombstone. They take nothing that is older than what this member promised.
+	m.renew(slot, cur, crdt.Version{Time: m.Stamps.Stamp(0, cur.Version.Time), Member: cur.Version.Member})
 	return true
 }

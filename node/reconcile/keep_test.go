@@ -43,7 +43,7 @@ func TestKeepAfterCut(t *testing.T) {
 	now := cut
 	for ; now < cut+int64(6*time.Hour); now += int64(time.Minute) {
 		m.Store.Progress().Update("self", now, now, nil, 24*time.Hour, false)
-		m.Heard(now)
+		m.Uses.Heard(now)
 		m.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "self"}, now, now)
 		m.scan(number(1), number(1), now, now)
 		if e, _ := m.Store.Get(number(1)); e.Deleted || e.Version.Member != "self" {
@@ -75,6 +75,74 @@ func TestKeepRefusesExpiry(t *testing.T) {
 		got, _ := m.Store.Get(number(1))
 		if spread := m.spread(); !got.Deleted != want || len(spread) != 1 || want && got.Version.Compare(e.Version) <= 0 {
 			t.Errorf("used %v ago: %+v, %d spread", idle, got, len(spread))
+		}
+	}
+}
+
+// TestExpiredInOwnName: an agent stood still while a program used an element. The others kept it in this
+// member's name for as long as they could, and then let it expire. It stays here if it is kept now.
+func TestExpiredInOwnName(t *testing.T) {
+	for _, used := range []bool{false, true} {
+		m := newMap(Options{Deletes: FateOwn, Expire: 40 * time.Second, Kept: 10 * time.Second})
+		e := remoteEntry(1, agingStart)
+		e.Version.Member = "self"
+		m.Receive(e, "other", false, agingStart)
+		m.apply(agingStart)
+		now := agingStart + int64(time.Minute)
+		e.Version.Time.Wall += int64(10 * time.Second)
+		e.Deleted, e.Value = true, nil
+		if _, won, err := m.Receive(e, "other", false, now); !won || err != nil {
+			t.Fatal(won, err)
+		}
+		if ops := m.apply(now); len(ops) > 0 {
+			t.Fatalf("used %t: deleted before its use can be known: %v", used, ops)
+		}
+		if used {
+			m.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "self"}, now, now)
+		}
+		now += int64(time.Second)
+		m.Uses.Heard(now)
+		m.settleAll(Content{true, number(1)}, now)
+		m.apply(now)
+		if got, _ := m.Store.Get(number(1)); got.Deleted == used {
+			t.Errorf("used %t: %+v", used, got)
+		}
+	}
+}
+
+// TestDeletedElsewhereWhileKept: two hosts use what refers to one element, and one does not know of the other. It
+// deletes the element when its own use is over.
+func TestDeletedElsewhereWhileKept(t *testing.T) {
+	for _, used := range []bool{false, true} {
+		m := newMap(Options{Deletes: FateOwn, Expire: 2 * time.Hour, Kept: 30 * time.Second})
+		m.Receive(remoteEntry(1, agingStart), "other", false, agingStart)
+		m.apply(agingStart)
+		now := agingStart + int64(time.Minute)
+		if used {
+			m.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "self"}, now, now)
+		}
+		now += int64(time.Second)
+		m.Uses.Heard(now)
+		for _, deleted := range []bool{false, true} { // first its last use there
+			e := remoteEntry(1, now)
+			if deleted {
+				e = crdt.Entry{Key: e.Key, Deleted: true, Version: crdt.Version{Time: e.Version.Time.Next(), Member: "other"}}
+			}
+			if _, won, err := m.Receive(e, "other", false, now); !won || err != nil {
+				t.Fatal(won, err)
+			}
+		}
+		if ops := m.apply(now); len(ops) > 0 == used {
+			t.Errorf("used %t: written at once: %v", used, ops)
+		}
+		now += int64(time.Second)
+		if used {
+			m.Keep(number(1), crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "self"}, now, now)
+			m.Uses.Heard(now)
+			m.settleAll(Content{true, number(1)}, now)
+		}
+		if got, _ := m.Store.Get(number(1)); got.Deleted == used {
+			t.Errorf("used %t: %+v", used, got)
 		}
 	}
 }

@@ -1,6 +1,8 @@
 package reconcile
 
 import (
+	"iter"
+
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -19,7 +21,7 @@ type keyTable struct {
 	waiting int // keys that wait: the kernel does not have their entry
 	failed  int // of these: the kernel refused the last write
 	evicted int // of these: the kernel evicted the entry
-	aging   int // of these: the key is in Map.aging
+	aging   int // of these: the key is in Backlog.aging
 }
 
 // keyPage has pageKeys slots. An array that is nil counts as all zeros.
@@ -31,7 +33,13 @@ type keyPage struct {
 	moved   *[pageKeys]fingerprint // heldFingerprint of what the kernel has of an entry that waits since ClocksMoved
 	waiting int                    // how many keys in waits do wait
 	uses    *[pageKeys]use
-	kept    *[pageKeys]int64 // boot: when an element was last used that refers to this one
+	kept    *[pageKeys]lastUse
+}
+
+// lastUse is when (boot) an element was last used that refers to this one; 0: never.
+type lastUse struct {
+	anywhere int64
+	here     int64 // on this host
 }
 
 // recent is what is remembered of a key while a record of it may still arrive. Times are
@@ -53,11 +61,11 @@ func (r *recent) active() int64 { return max(r.applyEnd, r.since, r.captured) }
 type waitCell uint64
 
 const (
-	flagWrite   waitCell = 1 << (iota + 2) // the key is in Map.writes
-	flagRetry                              // the key is in Map.retries
+	flagWrite   waitCell = 1 << (iota + 2) // the key is in Backlog.writes
+	flagRetry                              // the key is in Backlog.retries
 	flagFailed                             // the kernel refused the last write
 	flagEvicted                            // the kernel evicted the entry; do not write it again
-	flagAging                              // the key is in Map.aging
+	flagAging                              // the key is in Backlog.aging
 	flagAgain                              // the kernel evicted the key again while it was there
 	flagFresh                              // another member's entry that the kernel never had
 
@@ -215,21 +223,23 @@ func (t *keyTable) forgetUse(slot crdt.Slot) {
 	}
 }
 
-// keep notes that an element that refers to this one was used at a time (boot).
-func (t *keyTable) keep(slot crdt.Slot, at int64) {
+// keep notes when (boot) an element was used that refers to this one.
+func (t *keyTable) keep(slot crdt.Slot, at int64, here bool) {
 	p := t.makePage(slot)
 	if p.kept == nil {
-		p.kept = new([pageKeys]int64)
+		p.kept = new([pageKeys]lastUse)
 	}
-	p.kept[slot%pageKeys] = max(p.kept[slot%pageKeys], at)
+	last := &p.kept[slot%pageKeys]
+	if last.anywhere = max(last.anywhere, at); here {
+		last.here = max(last.here, at)
+	}
 }
 
-// kept returns when an element that refers to this one was last used, or 0.
-func (t *keyTable) kept(slot crdt.Slot) int64 {
+func (t *keyTable) kept(slot crdt.Slot) lastUse {
 	if p := t.page(slot); p != nil && p.kept != nil {
 		return p.kept[slot%pageKeys]
 	}
-	return 0
+	return lastUse{}
 }
 
 // clear forgets a key that does not wait. Its slot may become another key's.
@@ -242,7 +252,7 @@ func (t *keyTable) clear(slot crdt.Slot) {
 		p.older[slot%pageKeys] = 0
 	}
 	if p := t.page(slot); p != nil && p.kept != nil {
-		p.kept[slot%pageKeys] = 0
+		p.kept[slot%pageKeys] = lastUse{}
 	}
 }
 
@@ -291,6 +301,22 @@ func (t *keyTable) forget(before int64) {
 		}
 		if p.waits != nil && p.waiting == 0 && *p.waits == [pageKeys]waitCell{} {
 			p.waits, p.moved = nil, nil
+		}
+	}
+}
+
+// all returns the keys that wait.
+func (t *keyTable) all() iter.Seq[crdt.Slot] {
+	return func(yield func(crdt.Slot) bool) {
+		for i := range t.pages {
+			for j := range crdt.Slot(pageKeys) {
+				if t.pages[i].waiting == 0 {
+					break
+				}
+				if slot := crdt.Slot(i)*pageKeys + j; t.waits(slot) && !yield(slot) {
+					return
+				}
+			}
 		}
 	}
 }

@@ -61,10 +61,10 @@ func TestKeyTable(t *testing.T) {
 func (m *Map) recount() error {
 	waiting, failed := 0, 0
 	ready, stalled := map[crdt.Slot]int{}, map[crdt.Slot]int{}
-	for q := m.writes; q.Len() > 0; { // a copy
+	for q := m.Backlog.writes; q.Len() > 0; { // a copy
 		ready[q.Pop()]++
 	}
-	for q := m.retries; q.Len() > 0; {
+	for q := m.Backlog.retries; q.Len() > 0; {
 		stalled[q.Pop()]++
 	}
 	for slot := range m.Store.Slots() {
@@ -87,7 +87,7 @@ func (m *Map) recount() error {
 	if waiting != m.keys.waiting || failed != m.keys.failed {
 		return fmt.Errorf("%d keys wait and %d failed; the counters say %d and %d", waiting, failed, m.keys.waiting, m.keys.failed)
 	}
-	if n, reason := m.Pending(); !m.options.SendOnly && (n != waiting || (reason != nil) != (failed > 0)) || m.options.SendOnly && n != 0 {
+	if n, reason := m.Backlog.Pending(); !m.options.SendOnly && (n != waiting || (reason != nil) != (failed > 0)) || m.options.SendOnly && n != 0 {
 		return fmt.Errorf("%d of %d keys wait, because: %v", n, waiting, reason)
 	}
 	return nil
@@ -153,13 +153,13 @@ func TestMapCounters(t *testing.T) {
 				}
 				m.Written(now, now+1000, now)
 			case 8:
-				for _, key := range m.DueLookups(50, now) {
+				for _, key := range m.Unsettled.DueLookups(50, now) {
 					v, ok := kernel[key]
-					m.LookedUp(key, Content{ok, v}.Clone(), now)
+					m.Unsettled.LookedUp(key, Content{ok, v}.Clone(), now)
 				}
 				m.Settle(now+1, now+1, asItIs)
 			case 9:
-				m.Retry(10, now)
+				m.Backlog.Retry(10, now)
 				if dice.IntN(10) == 0 {
 					m.keys.forget(now - int64(time.Second))
 				}
@@ -194,10 +194,10 @@ func TestRetryTurns(t *testing.T) {
 	lookups := map[string]int{}
 	for range 30 {
 		now += int64(time.Second)
-		m.Retry(10, now)
-		for _, key := range m.DueLookups(1000, now+lookupDelay) {
+		m.Backlog.Retry(10, now)
+		for _, key := range m.Unsettled.DueLookups(1000, now+lookupDelay) {
 			lookups[key]++
-			m.LookedUp(key, Content{}, now)
+			m.Unsettled.LookedUp(key, Content{}, now)
 		}
 		m.Settle(now+1, now+1, asItIs)
 		refuse()

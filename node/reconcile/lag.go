@@ -4,8 +4,6 @@ import (
 	"math"
 	"math/bits"
 	"time"
-
-	"github.com/mapgossip/mapgossip/crdt"
 )
 
 // The lag of another member's entry is the time from its stamp to the moment when this
@@ -37,6 +35,14 @@ func (h *Lags) observe(lag time.Duration) {
 	h.Seconds += lag.Seconds()
 }
 
+// arrived counts the lag of an entry that was stamped at one time (wall) and is in the kernel map since
+// another.
+func (h *Lags) arrived(stamped, wall int64) {
+	if stamped > h.from {
+		h.observe(time.Duration(wall - stamped))
+	}
+}
+
 // Total returns the number of lags, and for each bound in seconds the number of lags up to
 // it.
 func (h *Lags) Total() (count uint64, upTo map[float64]uint64) {
@@ -46,25 +52,6 @@ func (h *Lags) Total() (count uint64, upTo map[float64]uint64) {
 		upTo[(lagFirst << i).Seconds()] = count
 	}
 	return count + h.counts[lagBuckets], upTo
-}
-
-// lagStamp returns the wall time from which the lag of an entry counts that is about to be
-// written. It returns 0 if the entry has none: this member stamped it, or the kernel had it
-// before.
-func (m *Map) lagStamp(slot crdt.Slot, e crdt.Entry) int64 {
-	if e.Version.Member == m.member || !m.keys.is(slot, flagFresh) {
-		return 0
-	}
-	return e.Version.Time.Wall
-}
-
-// observeLags counts the lags of the writes that have just ended, at wall.
-func (m *Map) observeLags(wall int64) {
-	for i, stamp := range m.stamps {
-		if m.out.Write[i].Err == nil && stamp > m.Lags.from {
-			m.Lags.observe(time.Duration(wall - stamp))
-		}
-	}
 }
 
 // Begin starts to measure, for entries stamped after wall (the present). The owner calls it

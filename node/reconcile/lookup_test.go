@@ -13,21 +13,21 @@ import (
 func TestLookupAfterTrustedScan(t *testing.T) {
 	m := newMap(Options{})
 	now, key := int64(time.Hour), string(number(1))
-	m.unsettle(number(1), now)
+	m.Unsettled.add(number(1), now)
 	for range trustScanAfter {
 		now += int64(time.Second)
-		if !slices.Contains(m.DueLookups(1, now), key) {
+		if !slices.Contains(m.Unsettled.DueLookups(1, now), key) {
 			t.Fatal("the key is not due")
 		}
-		m.Unreadable(key, now)
+		m.Unsettled.Unreadable(key, now)
 	}
 	m.trustScan(number(1), Content{true, number(5)}, now)
 	now += int64(time.Second)
-	if m.DueLookups(1, now) != nil {
+	if m.Unsettled.DueLookups(1, now) != nil {
 		t.Error("due although a scan has looked")
 	}
 	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(6), Captured: now}, now, now)
-	if !slices.Contains(m.DueLookups(1, now+int64(time.Second)), key) {
+	if !slices.Contains(m.Unsettled.DueLookups(1, now+int64(time.Second)), key) {
 		t.Error("the key is never looked at again")
 	}
 }
@@ -36,14 +36,14 @@ func TestLookupAfterTrustedScan(t *testing.T) {
 func TestBehind(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)
-	m.unsettle(number(1), now)
-	m.unsettle(number(2), now+1)
-	if late := m.behind(now); late > 0 {
+	m.Unsettled.add(number(1), now)
+	m.Unsettled.add(number(2), now+1)
+	if late := m.Unsettled.behind(now); late > 0 {
 		t.Errorf("%v late although nothing is due", late)
 	}
 	now += int64(time.Minute)
-	m.lookupAgain(number(1), now)
-	if late := m.behind(now); late < time.Minute-time.Second {
+	m.Unsettled.again(number(1), now)
+	if late := m.Unsettled.behind(now); late < time.Minute-time.Second {
 		t.Errorf("%v late, and a key has waited for a minute", late)
 	}
 }
@@ -55,12 +55,12 @@ func TestDoubt(t *testing.T) {
 	now := int64(time.Hour)
 	m.Settle(now, now, asItIs)
 	now += int64(time.Second)
-	m.unsettle(number(1), now)
-	if doubt := m.Doubt(now + 5); doubt != 5 {
+	m.Unsettled.add(number(1), now)
+	if doubt := m.Unsettled.Doubt(now + 5); doubt != 5 {
 		t.Errorf("in doubt for %v, want 5ns", doubt)
 	}
 	m.Settle(now+10, now+20, asItIs)
-	if doubt := m.Doubt(now + 20); doubt != 10 {
+	if doubt := m.Unsettled.Doubt(now + 20); doubt != 10 {
 		t.Errorf("in doubt for %v, want 10ns", doubt)
 	}
 }

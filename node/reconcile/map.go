@@ -16,56 +16,31 @@ import (
 // concurrent use.
 type Map struct {
 	Store     *crdt.Store // only the Map merges into it
+	Values    Values      // what counts of the values in the kernel map
+	Unsettled Unsettled   // keys to look up
+	Backlog   Backlog     // entries that the kernel map lacks
+	Room      Room        // for elements in an LRU map
+	Uses      Uses        // of elements by programs of this host
+	Standby   Standby
+	Stamps    Stamps // of local changes
 	Counters  Counters
 	Lags      Lags
-	Overruled int // elements that were there at the first start, and of which another member had something else
+	NoValues  bool // records of updates lack the value, so deletes are looked up, too
+	Overruled int  // elements that were there at the first start, and of which another member had something else
 
-	clock      *crdt.Clock    // shared by all maps of a Node
-	promised   crdt.Timestamp // each local change gets a later time
-	importTime crdt.Timestamp // for elements that the first scan finds and the store does not know
-	restored   *restored      // what an earlier run left, until the first scan is over; else nil
-	member     string
-	seed       maphash.Seed
-	options    Options
-	totals     *Counts // whose entries these are; nil: those of a kernel map
+	restored *restored // what an earlier run left, until the first scan is over; else nil
+	member   string
+	options  Options
+	totals   *Counts // whose entries these are; nil: those of a kernel map
 
-	normal   func(dst, value []byte) []byte // see SetNormal
-	steady   func(dst, value []byte) []byte // see SetNormal
-	scratch  [2][]byte                      // for reduce
-	noValues bool                           // records of updates lack the value, so deletes are looked up, too
-	lru      bool                           // the kernel evicts keys
-	room     room                           // when it does
-	array    bool                           // elements are zero instead of deleted
-	limit    int                            // max_entries of the kernel map
-	unbound  bool                           // there is no kernel map
-	standby  standby
-	movedAt  int64 // boot: when ClocksMoved was last called
-	drained  int64 // boot: when Drained was last called
+	array   bool  // elements are zero instead of deleted
+	unbound bool  // there is no kernel map
+	movedAt int64 // boot: when ClocksMoved was last called
 
-	heardFrom, heard int64 // boot: from the one to the other, Keep was called for all uses; 0: not yet
+	keys keyTable
 
-	// Every change made before upto (boot) was passed to Record. So a later record is newer
-	// than any event before upto. Its order to an event after upto is unknown.
-	upto int64
-
-	keys    keyTable
-	writes  crdt.Queue // keys whose entry must be written
-	retries crdt.Queue // keys to look up before their entry is written again
-	aging   crdt.Queue // evicted keys with an entry of this member, the earliest eviction first
-	refusal error      // why the kernel refused a write, the latest reason
-	tries   int        // how many of retries the kernel is likely to take now, see Retry
-
-	out      Ready       // what the next Ready returns
-	restated []crdt.Slot // entries whose Standing changed: saved once nothing is left to write
-	writing  []crdt.Slot // the slots of out.Write
-	stamps   []int64     // of out.Write: see lagStamp
-	next     [][]byte    // memory for Prefetch
-
-	// Unsettled keys are rare, and the store may not know them. So they are kept by key.
-	unsettled  map[string]*unsettledKey
-	doubtSince int64       // boot: since when there have been any
-	lookups    lookupQueue // unsettled keys to look up
-	lookedUp   []string    // unsettled keys that were looked up and wait for Settle
+	out  Ready    // what the next Ready returns
+	next [][]byte // memory for Prefetch
 }
 
 // Options say which changes count. With the zero value all do, in both directions.
@@ -111,52 +86,39 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	store := crdt.NewStore(shape.KeyBytes, shape.ValueBytes)
 	store.Expect(shape.MaxEntries)
 	m := &Map{
-		Store:     store,
-		Lags:      Lags{from: lagOff},
-		clock:     clock,
-		member:    member,
-		seed:      seed,
-		options:   options,
-		lru:       shape.Evicts(),
-		array:     shape.IsArray(),
-		unsettled: make(map[string]*unsettledKey),
+		Store:  store,
+		Lags:   Lags{from: lagOff},
+		Values: Values{seed: seed},
+		member: member,
+		array:  shape.IsArray(),
 	}
-	m.SetSize(shape)
+	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
+	m.Standby = Standby{store: store, member: member}
+	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, standby: &m.Standby, unsettled: &m.Unsettled}
+	m.Uses = Uses{options: &m.options, values: &m.Values, keys: &m.keys}
+	m.Unsettled.uses = &m.Uses
+	m.Unsettled.clear()
+	m.Room = Room{options: &m.options, store: store, keys: &m.keys, lru: shape.Evicts()}
+	m.Room.SetSize(shape)
+	m.SetOptions(options)
 	return m
-}
-
-// SetSize notes how many elements the kernel map can have. Call it when there is another one.
-func (m *Map) SetSize(shape mapwatch.Shape) {
-	m.limit, m.room.evictsFrom = shape.MaxEntries, shape.EvictsFrom
 }
 
 // SetOptions replaces the options. If Updates, EvictDeletes or SendOnly is another one, or Deletes
 // becomes FateStay or was that, call Rebind next: the kernel map came about by that of before.
 func (m *Map) SetOptions(o Options) {
 	if m.options.Kept == 0 {
-		m.heardFrom = 0
+		m.Uses.heardFrom = 0
 	}
-	m.options = o
+	m.options, m.Values.refreshed = o, o.Refresh > 0
 }
 
-// evicts reports whether the kernel evicts keys, and an eviction is not a delete.
-func (m *Map) evicts() bool { return m.lru && !m.options.EvictDeletes }
-
-// SetNoValues says whether records of updates lack the value from now on.
-func (m *Map) SetNoValues(touches bool) { m.noValues = touches }
-
-// SetNormal says what counts of a value, because a kernel map cannot hold all that an entry
-// says, or holds more than other members want to know. normal appends it to dst. Two values
-// are the same if normal makes the same bytes of them, and a program that writes the same
-// value again changes nothing. nil: all bytes count, and each write is a change.
-//
-// steady is for Options.Refresh: it leaves out what changes whenever a program uses the
-// element. Two values that differ in nothing else are the same, too, but the kernel map must
-// still get the newer one. nil: normal leaves out all of that.
-//
-// Call it before the first event, or before Rebind.
-func (m *Map) SetNormal(normal, steady func(dst, value []byte) []byte) {
-	m.normal, m.steady = normal, steady
+// changed notes an entry that won. from is empty for a local change.
+func (m *Map) changed(slot crdt.Slot, from string) {
+	m.out.changed(slot, from)
+	if e, _ := m.Store.At(slot); m.Room.lru && e.Deleted {
+		m.Room.had(m.Room.elements() + 1)
+	}
 }
 
 // PrefetchKeys is how many keys Prefetch loads at most.
@@ -184,25 +146,20 @@ func (m *Map) fate(c Content, slot crdt.Slot, known bool) Fate {
 	}
 	e, _ := m.Store.At(slot)
 	// Any host can have written what the agent found at its start. The one that uses it
-	// refreshes it soon.
-	if wrote := e.Version.Time.Wall != 0 || m.options.Refresh == 0; known && wrote && e.Version.Member == m.member {
+	// refreshes or keeps it soon.
+	if wrote := e.Version.Time.Wall != 0 || m.options.Refresh == 0 && m.options.Kept == 0; known && wrote && e.Version.Member == m.member {
 		return FateSpread
 	}
 	return FateUndo
-}
-
-// counts reports whether a local change to c becomes a version. The arguments are those of fate.
-func (m *Map) counts(c Content, slot crdt.Slot, known bool) bool {
-	return m.fate(c, slot, known) == FateSpread
 }
 
 // Record takes one change that the kernel reported. wall is c.Captured as wall time. If the
 // change became the key's entry, Record returns its slot and true. It keeps no memory of c.
 func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 	if c.Kind == mapwatch.Deleted && !m.array {
-		m.gainRoom(1)
+		m.Backlog.gainRoom(1)
 	}
-	outlives := (c.Kind == mapwatch.Deleted || c.Kind == mapwatch.Evicted) && m.standby.at(c.Captured) && m.outlives(c.Key)
+	outlives := (c.Kind == mapwatch.Deleted || c.Kind == mapwatch.Evicted) && m.Standby.at(c.Captured) && m.Standby.outlives(c.Key)
 	if !outlives && m.recordKey(&c, now) {
 		return 0, false
 	}
@@ -215,17 +172,17 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 		m.doubt(&c, k, now)
 	case verdictEvict:
 		m.evict(slot)
-		m.lookupAgain(c.Key, now)
+		m.Unsettled.again(c.Key, now)
 	case verdictKeep:
 		m.keys.wait(slot, absence)
-		m.queueWrite(slot) // TakeOver may have come in between
-		m.lookupAgain(c.Key, now)
+		m.Backlog.write(slot) // TakeOver may have come in between
+		m.Unsettled.again(c.Key, now)
 	case verdictInSync:
 		if k.holds == holdsEntry { // a program uses the element
 			if r := m.keys.remember(slot, now); c.Captured >= r.captured {
 				r.captured, r.context, r.deleted = c.Captured, c.Context, false
 			}
-			m.lookupAgain(c.Key, now)
+			m.Unsettled.again(c.Key, now)
 		}
 	}
 	return 0, false
@@ -240,7 +197,7 @@ func (m *Map) recorded(c *mapwatch.Change, slot crdt.Slot, known, outlives bool,
 	}
 	if c.Kind == mapwatch.Evicted {
 		m.Counters.Evicted++
-		if m.evicts() {
+		if m.Room.evicts() {
 			return facts{holds: m.removed(c, slot, known, false), cause: byKernel}, nil
 		}
 	}
@@ -250,24 +207,24 @@ func (m *Map) recorded(c *mapwatch.Change, slot crdt.Slot, known, outlives bool,
 		return k, nil
 	}
 	r := m.keys.recent(slot)
-	if c.Context == mapwatch.ContextUnknown && r.applied != 0 && r.applyStart <= c.Captured && c.Captured <= r.applyEnd && m.fingerprint(got) == r.applied {
+	if c.Context == mapwatch.ContextUnknown && r.applied != 0 && r.applyStart <= c.Captured && c.Captured <= r.applyEnd && m.Values.fingerprint(got) == r.applied {
 		m.Counters.Echoes++
 		return facts{holds: holdsUnknown}, nil
 	}
 	cur, _ := m.Store.At(slot)
-	if m.normal != nil && got.Present && !m.keys.waits(slot) && m.Same(got, contentOf(cur)) {
+	if m.Values.normal != nil && got.Present && !m.keys.waits(slot) && m.Values.Same(got, contentOf(cur)) {
 		k.holds = holdsEntry
 		if m.options.Refresh > 0 && ageOf(cur.Version, wall) >= m.options.Refresh {
 			k.holds = holdsDue
 		}
 	}
 	// If nothing is in doubt, the other program wrote the same, and their order does not matter.
-	settled := k.holds != holdsChange && m.unsettled[string(c.Key)] == nil
-	if r.captured >= m.upto && r.captured != 0 && !r.context.Ordered(c.Context) && !settled && !m.options.Copies {
+	settled := k.holds != holdsChange && m.Unsettled.find(c.Key) == nil
+	if r.captured >= m.Unsettled.upto && r.captured != 0 && !r.context.Ordered(c.Context) && !settled && !m.options.Copies {
 		if k.holds == holdsEntry {
 			k.holds = holdsDue
 		}
-		crossed = []fingerprint{m.fingerprint(contentOf(cur)), m.fingerprint(got)}
+		crossed = []fingerprint{m.Values.fingerprint(contentOf(cur)), m.Values.fingerprint(got)}
 		if prior := m.keys.prior(slot); prior != 0 && !m.keys.is(slot, flagEvicted) { // the other write's content, if cur is not applied yet
 			crossed = append(crossed, prior)
 		}
@@ -284,7 +241,7 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 	if known {
 		cur, _ := m.Store.At(slot)
 		if m.options.Copies || m.options.PerCPU {
-			before = m.fingerprint(contentOf(cur))
+			before = m.Values.fingerprint(contentOf(cur))
 		}
 		// A write made after the kernel got the store's entry is newer than the entry,
 		// whatever clock stamped that. Any other write is concurrent and keeps its time.
@@ -292,19 +249,22 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 			after = cur.Version.Time
 		}
 	}
-	slot, won, err := m.Store.Merge(crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present,
-		Version: crdt.Version{Time: m.Stamp(wall, after), Member: m.member}})
+	v := m.Stamps.ofChange(got, wall, after)
+	if r := m.keys.recent(slot); known && m.options.connects() && r.deleted && c.Captured < r.captured {
+		v.Time = crdt.Timestamp{} // the delete came later, although its version may be earlier
+	}
+	slot, won, err := m.Store.Merge(crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present, Version: v})
 	if err != nil { // a wrong size, which capture rules out
-		m.unsettle(c.Key, now)
+		m.Unsettled.add(c.Key, now)
 		return 0, false
 	}
 
 	r := m.keys.remember(slot, now)
-	if r.applyEnd < m.upto {
+	if r.applyEnd < m.Unsettled.upto {
 		r.applied = 0 // this write overwrote ours
 	}
 	unsettled := !won || r.applied != 0 || crossed != nil || m.options.PerCPU
-	deleted := !got.Present || r.deleted && r.captured >= m.upto
+	deleted := !got.Present || r.deleted && r.captured >= m.Unsettled.upto
 	if won {
 		if same {
 			m.Counters.Refreshed++
@@ -320,19 +280,19 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 	switch {
 	case m.options.Copies:
 		if !won {
-			before = m.fingerprint(got)
+			before = m.Values.fingerprint(got)
 		}
-		m.writeCopies(slot, before)
+		m.Backlog.writeCopies(slot, before)
 		unsettled = false
 	case won:
 		m.keys.synced(slot)
 	case m.keys.waits(slot):
 		m.keys.unset(slot, flagEvicted)
-		m.keys.wait(slot, m.fingerprint(got))
+		m.keys.wait(slot, m.Values.fingerprint(got))
 	}
-	m.lookupAgain(c.Key, now)
+	m.Unsettled.again(c.Key, now)
 	if unsettled {
-		u := m.unsettle(c.Key, now)
+		u := m.Unsettled.add(c.Key, now)
 		u.told[byProgram], u.crossed = deleted, append(u.crossed, crossed...)
 		if m.options.PerCPU { // other CPUs may still have it
 			u.past = append(u.past, before)
@@ -366,25 +326,23 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		if m.refuses(slot, cur, e, now) {
 			return slot, false, nil
 		}
-		waiting, same = m.keys.waits(slot), m.holds(contentOf(cur), contentOf(e))
+		waiting, same = m.keys.waits(slot), m.Values.holds(contentOf(cur), contentOf(e))
 		_, found = cur.Version.Time.FoundAt()
 		if m.options.ages() && e.Deleted {
 			how, held = m.endOf(slot, cur, e, now)
 		}
 		if !waiting && e.Compare(cur) > 0 { // else prior is not used
-			prior = m.fingerprint(contentOf(cur))
+			prior = m.Values.fingerprint(contentOf(cur))
 		}
 	}
 	k := facts{holds: holdsOlder}
-	var u *unsettledKey
 	var older *Content // if the write must wait: what the kernel may hold until then
-	if len(m.unsettled) > 0 {
-		if u = m.unsettled[string(e.Key)]; u != nil && (u.scanned != nil || u.touched != 0) {
-			k.holds, older = holdsUnknown, &Content{}
-			if known {
-				cur, _ := m.Store.At(slot)
-				*older = contentOf(cur).Clone()
-			}
+	u := m.Unsettled.find(e.Key)
+	if u != nil && (u.scanned != nil || u.touched != 0) {
+		k.holds, older = holdsUnknown, &Content{}
+		if known {
+			cur, _ := m.Store.At(slot)
+			*older = contentOf(cur).Clone()
 		}
 	}
 	if same && !waiting && m.options.sendsAll() { // else the kernel may hold a change that was not replicated
@@ -429,13 +387,35 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		if u.older == nil && !waiting {
 			u.older = older
 		}
-		m.queueRetry(slot)
+		m.Backlog.postpone(slot)
 		return slot, true, nil
 	}
-	m.queueWrite(slot)
-	m.lookupAgain(e.Key, now)
+	m.Backlog.write(slot)
+	m.Unsettled.again(e.Key, now)
 	return slot, true, nil
 }
 
 // sendsAll reports whether every local change becomes a version.
 func (o Options) sendsAll() bool { return o.Updates == FateSpread && o.Deletes != FateStay }
+
+// Busy reports whether a deleted key must stay in the store: the kernel map may still have
+// it, or be about to. If not, the Map forgets the key, and its slot may become another key's.
+func (m *Map) Busy(slot crdt.Slot) bool {
+	if prior := m.keys.prior(slot); prior != 0 {
+		if !m.options.SendOnly && !m.unbound || prior != absence {
+			return true
+		}
+		m.keys.synced(slot) // the kernel has nothing to delete
+	}
+	if m.restored.replaced() && !m.unbound {
+		return true // the new kernel map may hold the key, too
+	}
+	if m.restored.doubts(slot) {
+		return true // the first scan will show what the kernel has
+	}
+	if r := m.keys.recent(slot); !m.unbound && r.active() > m.Unsettled.upto {
+		return true // the record of an earlier write may still arrive
+	}
+	m.keys.clear(slot)
+	return false
+}

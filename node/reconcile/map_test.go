@@ -57,7 +57,7 @@ func TestExpireCountsEvictions(t *testing.T) {
 		record(100+i, mapwatch.Updated)
 		m.DropEvicted(limit)
 	}
-	if n := m.aging.Len(); n > 2*limit || m.keys.aging != limit {
+	if n := m.Backlog.aging.Len(); n > 2*limit || m.keys.aging != limit {
 		t.Errorf("%d slots in the queue, %d evicted", n, m.keys.aging)
 	}
 }
@@ -69,7 +69,7 @@ func TestExpireUndoesNothing(t *testing.T) {
 	now := int64(time.Hour)
 	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: 1, Context: 1}, 1, 1)
 	m.Record(mapwatch.Change{Kind: mapwatch.Evicted, Key: number(1), Captured: 2, Context: 1}, 2, 2)
-	m.Promise(now - int64(5*time.Second))
+	m.Stamps.Promise(now - int64(5*time.Second))
 	m.spread()
 	m.DropEvicted(0)
 	if expired := m.spread(); len(expired) != 1 {
@@ -108,7 +108,7 @@ func TestFoundAfterPromise(t *testing.T) {
 	m := newMap(Options{})
 	now := int64(time.Hour)
 	m.Rebind(crdt.Timestamp{Wall: now})
-	m.Promise(now + int64(time.Minute))
+	m.Stamps.Promise(now + int64(time.Minute))
 	s := m.BeginScan(now, nil, false)
 	m.Scanned(s, number(1), number(1), 1, true, now, now)
 	if e, _ := m.Store.Get(number(1)); e.Version.Time.Wall < now+int64(time.Minute) {
@@ -154,7 +154,7 @@ func TestCrossedByThreads(t *testing.T) {
 	}
 	m.Confirm(slot, Content{}, now+3)
 	e, _ := m.Store.At(slot)
-	if s := m.Standing(slot, e); s.Outlived {
+	if s := m.Backlog.Standing(slot, e); s.Outlived {
 		t.Errorf("%+v", s)
 	}
 }
@@ -186,8 +186,8 @@ func TestFoundThenDeletedElsewhere(t *testing.T) {
 		if r, _ := m.Ready(10); len(r.Write) > 0 {
 			t.Fatal("the delete is written over a value that no agent has seen")
 		}
-		for _, key := range m.DueLookups(1, now+int64(time.Second)) {
-			m.LookedUp(key, Content{true, number(77)}, now)
+		for _, key := range m.Unsettled.DueLookups(1, now+int64(time.Second)) {
+			m.Unsettled.LookedUp(key, Content{true, number(77)}, now)
 		}
 		m.Settle(now+1, now+1, asItIs)
 		r, _ := m.Ready(10)
@@ -214,13 +214,13 @@ func TestStandingUntilWritten(t *testing.T) {
 		t.Fatal(won, err)
 	}
 	e, _ := m.Store.At(slot)
-	if s := m.Standing(slot, e); !s.Outlived || len(s.Older) != 1 || !s.Older[0].Equal(Content{true, number(1)}) {
+	if s := m.Backlog.Standing(slot, e); !s.Outlived || len(s.Older) != 1 || !s.Older[0].Equal(Content{true, number(1)}) {
 		t.Errorf("the entry waits for the lookup, and its standing is %+v", s)
 	}
 	m.Ready(10)
 
-	for _, key := range m.DueLookups(1, now+int64(time.Second)) {
-		m.LookedUp(key, Content{true, number(1)}, now+4)
+	for _, key := range m.Unsettled.DueLookups(1, now+int64(time.Second)) {
+		m.Unsettled.LookedUp(key, Content{true, number(1)}, now+4)
 	}
 	m.Settle(now+5, now+5, asItIs)
 	r, _ := m.Ready(10)

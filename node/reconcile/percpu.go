@@ -28,11 +28,11 @@ func (m *Map) recordSome(c *mapwatch.Change, now int64) bool {
 	if known && m.keys.replaced(slot) != 0 {
 		m.keys.replace(slot, 0) // it may be written again
 	}
-	m.touch(c.Key, c.Captured, now)
+	m.Unsettled.touch(c.Key, c.Captured, now)
 	return true
 }
 
-// newest returns what counts of the values that the CPUs have for a key, see LookedUp, and whether
+// newest returns what counts of the values that the CPUs have for a key, see Unsettled.LookedUp, and whether
 // the entry is newer. older are contents that are known to be older than the entry.
 //
 // With Options.AnyCPU, any value that is not the entry was written after it, except
@@ -60,7 +60,7 @@ func (m *Map) newest(u *unsettledKey, slot crdt.Slot, known bool, entry Content,
 	waits, recorded := false, true
 	if known {
 		recorded = u.touched > m.keys.recent(slot).since
-		waits = m.keys.waits(slot) && slices.ContainsFunc(u.cpus, func(c Content) bool { return m.Same(c, entry) })
+		waits = m.keys.waits(slot) && slices.ContainsFunc(u.cpus, func(c Content) bool { return m.Values.Same(c, entry) })
 		if entry.Present || m.array { // else the element was made after the agent had deleted it
 			replaced = m.keys.replaced(slot)
 		}
@@ -74,10 +74,10 @@ func (m *Map) newest(u *unsettledKey, slot crdt.Slot, known bool, entry Content,
 	for i := range u.cpus {
 		cpu := (int(u.cpu) + i) % len(u.cpus)
 		c := u.cpus[cpu]
-		f, empty := m.fingerprint(c), m.isZero(c) && (m.options.AnyCPU || isNew)
+		f, empty := m.Values.fingerprint(c), m.Values.isZero(c) && (m.options.AnyCPU || isNew)
 		age := next
 		switch {
-		case known && m.Same(c, entry):
+		case known && m.Values.Same(c, entry):
 			age = present
 		case empty, slices.Contains(older, f), !recorded && (waits || f == replaced || slices.Contains(u.past, f)):
 			age = past
@@ -89,7 +89,7 @@ func (m *Map) newest(u *unsettledKey, slot crdt.Slot, known bool, entry Content,
 		}
 		rank := age
 		if !m.options.AnyCPU && !empty {
-			rank += next * m.have(u.cpus, f)
+			rank += next * m.Values.count(u.cpus, f)
 		}
 		if rank > bestRank {
 			best, bestRank, bestAge = c, rank, age
@@ -110,28 +110,13 @@ func (m *Map) newest(u *unsettledKey, slot crdt.Slot, known bool, entry Content,
 	return best, false
 }
 
-// have returns how many CPUs have the value of that fingerprint.
-func (m *Map) have(cpus []Content, f fingerprint) (n int) {
-	for _, c := range cpus {
-		if m.fingerprint(c) == f {
-			n++
-		}
-	}
-	return n
-}
-
-// isZero reports whether nothing that counts is in a value.
-func (m *Map) isZero(c Content) bool {
-	return !c.Present || !slices.ContainsFunc(m.reduce(m.counted(), c, 0), func(b byte) bool { return b != 0 })
-}
-
 // writeOthers queues an entry that came from one CPU, for the others.
 func (m *Map) writeOthers(slot crdt.Slot, u *unsettledKey) {
-	f := m.fingerprint(*u.lookup)
+	f := m.Values.fingerprint(*u.lookup)
 	for _, c := range u.cpus {
-		if other := m.fingerprint(c); other != f {
+		if other := m.Values.fingerprint(c); other != f {
 			m.keys.wait(slot, other)
-			m.queueWrite(slot)
+			m.Backlog.write(slot)
 			return
 		}
 	}

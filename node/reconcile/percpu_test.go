@@ -42,7 +42,7 @@ func newCPUHost(t *rapid.T) *cpuHost {
 		shape.Type = mapwatch.TypePerCPUArray
 	}
 	h.m = New(shape, Options{PerCPU: true, AnyCPU: rapid.Bool().Draw(t, "any")}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
-	h.m.SetNormal(func(dst, value []byte) []byte { return append(dst, value[0]) }, nil)
+	h.m.Values.SetNormal(func(dst, value []byte) []byte { return append(dst, value[0]) }, nil, nil)
 	return h
 }
 
@@ -79,7 +79,7 @@ func (h *cpuHost) record(rule byte, cpu int) {
 	h.now++
 }
 
-// contents are what lookups and scans find, see LookedUp.
+// contents are what lookups and scans find, see Unsettled.LookedUp.
 func (h *cpuHost) contents() (cpus []Content) {
 	for _, v := range h.cpus {
 		c := Content{}
@@ -91,7 +91,7 @@ func (h *cpuHost) contents() (cpus []Content) {
 	if len(cpus) == 0 {
 		return []Content{{}}
 	}
-	if !slices.ContainsFunc(cpus, func(c Content) bool { return !h.m.Same(c, cpus[0]) }) {
+	if !slices.ContainsFunc(cpus, func(c Content) bool { return !h.m.Values.Same(c, cpus[0]) }) {
 		return cpus[:1]
 	}
 	return cpus
@@ -136,9 +136,9 @@ func (h *cpuHost) takeRecords() {
 
 func (h *cpuHost) lookUp() {
 	h.now += int64(time.Second)
-	for _, key := range h.m.DueLookups(10, h.now) {
+	for _, key := range h.m.Unsettled.DueLookups(10, h.now) {
 		found := h.contents()
-		h.m.LookedUp(key, found[0], h.now, found[1:]...)
+		h.m.Unsettled.LookedUp(key, found[0], h.now, found[1:]...)
 	}
 	h.now++
 }
@@ -173,7 +173,7 @@ func TestPerCPU(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := newCPUHost(t)
 		remote := func(rule byte) {
-			if len(h.records) > 0 || h.m.Unsettled() > 0 { // else it is concurrent with the local write
+			if len(h.records) > 0 || h.m.Unsettled.Len() > 0 { // else it is concurrent with the local write
 				h.rest()
 			}
 			h.now++
@@ -181,7 +181,7 @@ func TestPerCPU(t *testing.T) {
 			if rule != 0 {
 				e.Value = []byte{rule, 99}
 			}
-			if err := h.m.clock.Observe(e.Version.Time, h.now); err != nil {
+			if err := h.m.Stamps.clock.Observe(e.Version.Time, h.now); err != nil {
 				t.Fatal(err)
 			}
 			if _, _, err := h.m.Receive(e, "other", false, h.now); err != nil {

@@ -15,27 +15,35 @@ type Standing struct {
 }
 
 // Standing returns the Standing of e, the entry in slot.
-func (m *Map) Standing(slot crdt.Slot, e crdt.Entry) Standing {
-	if m.keys.is(slot, flagFailed) || m.options.SendOnly && m.keys.waits(slot) {
+func (b *Backlog) Standing(slot crdt.Slot, e crdt.Entry) Standing {
+	if b.keys.is(slot, flagFailed) || b.options.SendOnly && b.keys.waits(slot) {
 		return Standing{Waiting: true}
 	}
-	if len(m.unsettled) > 0 {
-		if u := m.unsettled[string(e.Key)]; u != nil && u.older != nil {
-			return Standing{Outlived: true, Older: []Content{*u.older}}
-		}
+	if u := b.unsettled.find(e.Key); u != nil && u.older != nil {
+		return Standing{Outlived: true, Older: []Content{*u.older}}
 	}
 	return Standing{}
 }
 
-// restored is what an earlier run left. It is needed until the first scan of the kernel map
-// is over.
+// restored is what an earlier run left, until the first scan of the kernel map is over. Then it is nil, and
+// all methods return false.
 type restored struct {
+	store  *crdt.Store
+	values *Values
+	member string // this one
+
 	floor int64                  // of the run's Progress
 	same  bool                   // the kernel map is still the one of that run; else the age of its contents is unknown
 	keys  map[crdt.Slot]Standing // entries that the kernel may not hold
 
 	moved []func(dst, value []byte) []byte // see BeginRestore
 }
+
+// stayed reports whether the kernel map is still the one of the earlier run.
+func (r *restored) stayed() bool { return r != nil && r.same }
+
+// replaced reports whether the kernel map is another one.
+func (r *restored) replaced() bool { return r != nil && !r.same }
 
 // doubts reports whether the last run may not have written an entry to the kernel.
 func (r *restored) doubts(slot crdt.Slot) bool {
@@ -46,11 +54,43 @@ func (r *restored) doubts(slot crdt.Slot) bool {
 	return doubts
 }
 
+// hasOlder reports whether the kernel map still has what was there before an entry of the earlier run.
+// Otherwise a program has written the key since.
+func (r *restored) hasOlder(slot crdt.Slot, kernel Content) bool {
+	if r == nil {
+		return false
+	}
+	s := r.keys[slot]
+	return s.Waiting || slices.ContainsFunc(s.Older, func(older Content) bool { return r.values.holds(kernel, older) }) || r.hasMoved(slot, kernel)
+}
+
+// hasMoved reports whether the kernel map has another member's entry, with times from before the clocks
+// moved.
+func (r *restored) hasMoved(slot crdt.Slot, kernel Content) bool {
+	if r == nil {
+		return false
+	}
+	e, known := r.store.At(slot)
+	if !known || e.Deleted || e.Version.Member == r.member || !kernel.Present {
+		return false
+	}
+	var value []byte
+	for _, reread := range slices.Backward(r.moved) {
+		if value = reread(value[:0], e.Value); r.values.holds(kernel, Content{true, value}) {
+			return true
+		}
+	}
+	return false
+}
+
 // BeginRestore announces entries of an earlier run. same means that the kernel map is still
 // the one of that run. floor is the floor of that run's Progress. moved has the reread
 // of each ClocksMoved since when entries may wait for WriteMoved, the latest last.
 func (m *Map) BeginRestore(same bool, floor int64, moved ...func(dst, value []byte) []byte) {
-	m.restored = &restored{same: same, floor: floor, keys: make(map[crdt.Slot]Standing), moved: moved}
+	m.restored = &restored{
+		store: m.Store, values: &m.Values, member: m.member,
+		floor: floor, same: same, keys: make(map[crdt.Slot]Standing), moved: moved,
+	}
 }
 
 // Restore merges one entry of an earlier run. The Map keeps s. The error wraps
@@ -64,8 +104,8 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 		return err
 	}
 	// What this member stamped was in the kernel already, unless an older write overtook it.
-	// A tombstone at or below the floor came from others, even if it has the version of an
-	// entry that this member had stamped. Of several copies, only one had it.
+	// A tombstone at or below the floor may have come from others, even if it has the version of
+	// an entry that this member had stamped. Of several copies, only one had it.
 	learned := e.Deleted && e.Version.Time.Wall <= m.restored.floor
 	ours := e.Version.Member == m.member && !learned && !s.Outlived && !m.options.Copies
 	if m.restored.same && (s.Waiting || len(s.Older) > 0 && !ours) {
@@ -90,19 +130,16 @@ func (m *Map) Imported() { m.restored = nil }
 func (m *Map) Unbind() { m.unbound = true }
 
 // Rebind replaces the kernel map by another one, whose contents only a scan can tell. t is
-// as for SetImportTime.
+// as for Stamps.SetImportTime.
 func (m *Map) Rebind(t crdt.Timestamp) {
-	m.keys, m.writes, m.retries, m.aging = keyTable{}, crdt.Queue{}, crdt.Queue{}, crdt.Queue{}
-	m.unsettled, m.lookups, m.lookedUp = make(map[string]*unsettledKey), nil, nil
+	m.Backlog.clear()
+	m.Unsettled.clear()
 	m.out.Lookup = m.out.Lookup[:0]
-	m.importTime, m.unbound, m.heardFrom = t, false, 0
+	m.Stamps.SetImportTime(t)
+	m.unbound, m.Uses.heardFrom = false, 0
 	m.BeginRestore(false, m.Store.Progress().Floor())
 	m.assumeEmpty()
 }
-
-// SetImportTime sets the time of entries that the first scan finds and the store does not
-// know.
-func (m *Map) SetImportTime(t crdt.Timestamp) { m.importTime = t }
 
 // assumeEmpty makes every live entry wait, as if the kernel map were empty. The first scan
 // corrects that. Without a kernel map, it assumes that the next one holds these values.
@@ -113,63 +150,30 @@ func (m *Map) assumeEmpty() {
 	for slot := range m.Store.Slots() {
 		if e, known := m.Store.At(slot); known && !e.Deleted {
 			if m.unbound {
-				prior = m.fingerprint(contentOf(e))
+				prior = m.Values.fingerprint(contentOf(e))
 			}
 			m.keys.wait(slot, prior)
 		}
 	}
 }
 
-// refill queues an entry that the first scan did not find in a new kernel map. It reports
-// whether the map needs the entry.
-func (m *Map) refill(slot crdt.Slot) bool {
-	if !m.keys.waits(slot) {
-		return false // written already
-	}
-	m.writeRestored(slot)
-	return true
-}
-
-// outlived reports whether the kernel map still has what was there before an entry of an earlier run.
-// Otherwise a program has written the key since.
-func (m *Map) outlived(slot crdt.Slot, kernel Content) bool {
-	s := m.restored.keys[slot]
-	return s.Waiting || slices.ContainsFunc(s.Older, func(older Content) bool { return m.holds(kernel, older) }) || m.hasMoved(slot, kernel)
-}
-
-// hasMoved reports whether the kernel map has another member's entry, with times from before the clocks
-// moved.
-func (m *Map) hasMoved(slot crdt.Slot, kernel Content) bool {
-	e, known := m.Store.At(slot)
-	if !known || e.Deleted || e.Version.Member == m.member || !kernel.Present {
-		return false
-	}
-	var value []byte
-	for _, reread := range slices.Backward(m.restored.moved) {
-		if value = reread(value[:0], e.Value); m.holds(kernel, Content{true, value}) {
-			return true
-		}
-	}
-	return false
-}
-
 // overwrite queues an entry, to be written over what the first scan read.
 func (m *Map) overwrite(slot crdt.Slot, kernel Content) {
-	if m.options.Copies && (m.restored == nil || !m.restored.same) {
-		m.writeCopies(slot, m.fingerprint(kernel))
+	if m.options.Copies && !m.restored.stayed() {
+		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 		return
 	}
-	if !m.options.SendOnly && m.hasMoved(slot, kernel) {
-		m.keys.waitMoved(slot, m.fingerprint(kernel), m.heldFingerprint(kernel)) // until WriteMoved
+	if !m.options.SendOnly && m.restored.hasMoved(slot, kernel) {
+		m.keys.waitMoved(slot, m.Values.fingerprint(kernel), m.Values.heldFingerprint(kernel)) // until WriteMoved
 		return
 	}
-	m.keys.wait(slot, m.fingerprint(kernel))
+	m.keys.wait(slot, m.Values.fingerprint(kernel))
 	m.writeRestored(slot)
 }
 
 // writeRestored queues an entry of an earlier run to be written to the kernel.
 func (m *Map) writeRestored(slot crdt.Slot) {
-	m.queueWrite(slot)
+	m.Backlog.write(slot)
 	if m.options.SendOnly { // it will never be written, and the next run must know
 		m.out.Save = append(m.out.Save, slot)
 	}

@@ -33,3 +33,6 @@ func (m *Map) spread() []crdt.Slot {
 
 // asItIs maps a boot time to a wall time that is the same.
 func asItIs(boot int64) int64 { return boot }
+
+// takeWrites begins at most limit writes, without a Ready. Written ends them.
+func (m *Map) takeWrites(limit int) { m.out.Write = m.Backlog.take(m.out.Write[:0], limit) }

@@ -32,7 +32,7 @@ type Scan struct {
 // before. Several scans may run at the same time.
 func (m *Map) BeginScan(now int64, findings *Findings, drained bool) *Scan {
 	slots := m.Store.Slots()
-	return &Scan{began: now, slots: slots, seen: make([]uint64, (int(slots)+63)/64), findings: findings, drained: drained, had: m.elements()}
+	return &Scan{began: now, slots: slots, seen: make([]uint64, (int(slots)+63)/64), findings: findings, drained: drained, had: m.Room.elements()}
 }
 
 // Equal returns how many elements the scan found as the store says.
@@ -46,7 +46,7 @@ func (s *Scan) Equal() int { return s.equal }
 // importing is for the first scan of a kernel map. If an earlier run left entries of this
 // very kernel map, programs made the differences while the agent was down. Otherwise the
 // age of the contents is unknown: where the store has an entry, that wins, and any other
-// key becomes an entry with the time of SetImportTime.
+// key becomes an entry with the time of Stamps.SetImportTime.
 func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, now int64) {
 	if n == 0 {
 		return
@@ -60,7 +60,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 		}
 		key, kernel := keys[i*kb:(i+1)*kb], Content{true, values[i*vb : (i+1)*vb]}
 		slot, known := m.Store.Find(key)
-		if m.lru && !m.expects(slot, known) {
+		if m.Room.lru && !m.Room.expects(slot, known) {
 			s.had++
 		}
 		if known && slot < s.slots {
@@ -76,7 +76,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 			if importing {
 				m.keys.synced(slot)
 				if m.options.Copies && m.restored.doubts(slot) { // other copies may lack it
-					m.writeCopies(slot, m.fingerprint(kernel))
+					m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 				}
 			}
 		case verdictLookup:
@@ -84,12 +84,12 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 			m.trustScan(key, kernel, at)
 		case verdictStamp:
 			// The only error is a wrong size, which cannot happen here.
-			slot, won, _ := m.Store.Merge(crdt.Entry{Key: key, Value: kernel.Value, Version: crdt.Version{Time: m.importStamp(), Member: m.member}})
+			slot, won, _ := m.Store.Merge(crdt.Entry{Key: key, Value: kernel.Value, Version: m.Stamps.imported()})
 			if won {
 				m.out.Save, m.out.Unrecorded = append(m.out.Save, slot), append(m.out.Unrecorded, slot)
 			}
 			if won && m.options.Copies {
-				m.writeCopies(slot, m.fingerprint(kernel))
+				m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 			}
 		case verdictWrite: // only the first scan knows what is older
 			m.overwrite(slot, kernel)
@@ -101,7 +101,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 // lookup can tell why it differs from the entry.
 func (m *Map) scanned(kernel Content, slot crdt.Slot, known, importing bool) facts {
 	k := facts{holds: holdsUnknown}
-	unknownAge := importing && (m.restored == nil || !m.restored.same)
+	unknownAge := importing && !m.restored.stayed()
 	if !known {
 		if k.fate = m.fate(kernel, slot, false); unknownAge || k.fate != FateSpread {
 			k.holds = holdsChange
@@ -113,32 +113,24 @@ func (m *Map) scanned(kernel Content, slot crdt.Slot, known, importing bool) fac
 	switch {
 	case unknownAge && m.options.Copies:
 		k.holds = holdsOlder
-	case unknownAge && m.restored != nil:
-		if m.holds(kernel, entry) {
+	case importing && m.restored.replaced():
+		if m.Values.holds(kernel, entry) {
 			k.holds = holdsEntry
 		} else if r := m.keys.recent(slot); prior != 0 || r.active() == 0 { // else this member or a program has written it since
 			k.holds = holdsOlder
 		}
 	case prior != 0:
-		if prior == m.fingerprint(kernel) {
+		if prior == m.Values.fingerprint(kernel) {
 			k.holds = holdsKnown
 		}
-	case importing && m.restored != nil && !m.holds(kernel, entry) && m.outlived(slot, kernel):
+	case importing && !m.Values.holds(kernel, entry) && m.restored.hasOlder(slot, kernel):
 		k.holds = holdsOlder
-	case m.Same(kernel, entry):
+	case m.Values.Same(kernel, entry):
 		k.holds = holdsEntry
-	case e.Deleted && m.options.SendOnly && !m.counts(kernel, slot, true):
+	case e.Deleted && m.options.SendOnly && m.fate(kernel, slot, true) != FateSpread:
 		k.holds = holdsKnown
 	}
 	return k
-}
-
-// importStamp returns the time of what the first scan finds and the store does not know.
-func (m *Map) importStamp() crdt.Timestamp {
-	if m.importTime.Wall == 0 {
-		return m.importTime
-	}
-	return m.Stamp(m.importTime.Wall, crdt.Timestamp{}) // later than what was promised
 }
 
 // Unseen makes those keys unsettled that the kernel map should have and the scan did not
@@ -152,8 +144,9 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 			if slot >= s.slots {
 				break
 			}
-			if m.restored != nil && !m.restored.same {
-				if m.refill(slot) {
+			if m.restored.replaced() {
+				if m.keys.waits(slot) { // else it is written already
+					m.writeRestored(slot)
 					unseen++
 				}
 				continue
@@ -161,7 +154,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 			if !m.missing(slot, s.began) {
 				continue
 			}
-			if m.restored != nil && m.outlived(slot, Content{}) {
+			if m.restored.hasOlder(slot, Content{}) {
 				m.overwrite(slot, Content{})
 				continue
 			}
@@ -171,8 +164,8 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 				continue
 			}
 			u := m.unsettleScanned(e.Key, Content{}, now, now)
-			u.had = max(u.had, s.had, m.mostElements())
-			if u.scan = scanDiffers; s.drained || m.drained >= s.began {
+			u.had = max(u.had, s.had, m.Room.mostElements())
+			if u.scan = scanDiffers; s.drained || m.Unsettled.drained >= s.began {
 				u.scan = scanDrained
 			}
 			s.findings.add(u)
@@ -182,10 +175,10 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 	if s.next < len(s.seen) {
 		return false
 	}
-	m.standby.scanned(s.began)
-	m.room.scanned(m.elements())
-	if !m.lru && !m.array {
-		m.gainRoom(m.limit - s.elements - m.tries)
+	m.Standby.scanned(s.began)
+	m.Room.scanned()
+	if !m.Room.lru && !m.array {
+		m.Backlog.gainRoom(m.Room.limit - s.elements - m.Backlog.tries)
 	}
 	return true
 }
@@ -194,7 +187,8 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 // (boot). A key that changed later may have come and gone without being read; its records,
 // or the next scan, will show.
 func (m *Map) missing(slot crdt.Slot, began int64) bool {
-	if e, known := m.Store.At(slot); !known || e.Deleted || m.keys.waits(slot) {
+	waits := m.keys.waits(slot) && m.keys.moved(slot) == 0 // of what waits since ClocksMoved, only the times are wrong
+	if e, known := m.Store.At(slot); !known || e.Deleted || waits {
 		return false
 	}
 	r := m.keys.recent(slot)
@@ -205,18 +199,18 @@ func (m *Map) missing(slot crdt.Slot, began int64) bool {
 // time (boot), than the store says. The scan may just have read it before the entry was
 // written.
 func (m *Map) unsettleScanned(key []byte, kernel Content, at, now int64) *unsettledKey {
-	u := m.unsettle(key, now)
+	u := m.Unsettled.add(key, now)
 	u.scan = max(u.scan, scanDiffers)
-	if !m.Vouches() {
+	if !m.Standby.Vouches() {
 		slot, known := m.Store.Find(key)
 		u.told[onStandby] = u.told[onStandby] || !kernel.Present || known && m.keys.waits(slot)
 	}
-	f := m.fingerprint(kernel)
+	f := m.Values.fingerprint(kernel)
 	if u.scanned == nil || u.scanned.content != f {
 		u.scanned = &scanRead{f, at}
 	}
-	if u.lookup != nil && m.fingerprint(*u.lookup) != f { // it may be outdated
-		m.scheduleLookup(string(key), u, now+lookupDelay)
+	if u.lookup != nil && m.Values.fingerprint(*u.lookup) != f { // it may be outdated
+		m.Unsettled.schedule(string(key), u, now+lookupDelay)
 	}
 	return u
 }
@@ -278,9 +272,9 @@ func (f *Findings) due(slot crdt.Slot) {
 
 // Tally adds to f.Written the queued entries that the kernel has by now. Call it when no
 // write is due: the kernel refused those that it still lacks.
-func (m *Map) Tally(f *Findings) {
+func (b *Backlog) Tally(f *Findings) {
 	for _, slot := range f.writing {
-		if !m.keys.waits(slot) {
+		if !b.keys.waits(slot) {
 			f.Written++
 		}
 	}

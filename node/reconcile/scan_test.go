@@ -45,7 +45,7 @@ func TestUnseen(t *testing.T) {
 	}
 	for i := range 300 {
 		for _, kind := range []int{read, unread, changed, deleted, waits, born} {
-			if u := m.unsettled[string(number(kind+i))]; (u != nil && u.scanned != nil) != (kind == unread) {
+			if u := m.Unsettled.find(number(kind + i)); (u != nil && u.scanned != nil) != (kind == unread) {
 				t.Fatalf("key %d: to be looked at: %t", kind+i, u != nil)
 			}
 		}
@@ -62,13 +62,13 @@ func TestUnseenInParts(t *testing.T) {
 	s := m.BeginScan(10, nil, false)
 	calls := 1
 	for before := 0; !m.Unseen(s, 10); calls++ {
-		if n := len(m.unsettled) - before; n > unseenKeys+64 {
+		if n := m.Unsettled.Len() - before; n > unseenKeys+64 {
 			t.Fatalf("%d keys in one call", n)
 		}
-		before = len(m.unsettled)
+		before = m.Unsettled.Len()
 	}
-	if len(m.unsettled) != keys || calls != 4 {
-		t.Errorf("%d of %d keys in %d calls", len(m.unsettled), keys, calls)
+	if m.Unsettled.Len() != keys || calls != 4 {
+		t.Errorf("%d of %d keys in %d calls", m.Unsettled.Len(), keys, calls)
 	}
 }
 
@@ -88,8 +88,8 @@ func BenchmarkScanned(b *testing.B) {
 				for !m.Unseen(s, s.began) {
 				}
 			}
-			if len(m.unsettled) > 0 {
-				b.Fatalf("%d keys differ", len(m.unsettled))
+			if m.Unsettled.Len() > 0 {
+				b.Fatalf("%d keys differ", m.Unsettled.Len())
 			}
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*entries), "ns/element")
 		})

@@ -1,210 +1,11 @@
 package reconcile
 
 import (
-	"bytes"
-	"container/heap"
-	"hash/maphash"
 	"slices"
-	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
-
-// Content is what a map holds for a key: a value, or nothing.
-type Content struct {
-	Present bool
-	Value   []byte
-}
-
-func (c Content) Equal(d Content) bool {
-	return c.Present == d.Present && bytes.Equal(c.Value, d.Value)
-}
-
-// Same reports whether two contents are the same: one is no change of the other. See
-// SetNormal.
-func (m *Map) Same(a, b Content) bool {
-	return a.Present == b.Present && bytes.Equal(m.reduce(m.counted(), a, 0), m.reduce(m.counted(), b, 1))
-}
-
-// fingerprint returns the same for contents that are the same.
-func (m *Map) fingerprint(c Content) fingerprint {
-	return Content{c.Present, m.reduce(m.counted(), c, 0)}.fingerprint(m.seed)
-}
-
-// counted returns what reduces a value to what counts as a change.
-func (m *Map) counted() func(dst, value []byte) []byte {
-	if m.steady != nil && m.options.Refresh > 0 {
-		return m.steady
-	}
-	return m.normal
-}
-
-// holds reports whether the kernel map needs no write to go from one content to the other.
-// Same contents can differ here: see SetNormal.
-func (m *Map) holds(a, b Content) bool {
-	return a.Present == b.Present && bytes.Equal(m.reduce(m.normal, a, 0), m.reduce(m.normal, b, 1))
-}
-
-// heldFingerprint returns the same for contents of which one needs no write after the other.
-func (m *Map) heldFingerprint(c Content) fingerprint {
-	return Content{c.Present, m.reduce(m.normal, c, 0)}.fingerprint(m.seed)
-}
-
-// reduce returns what counts of a value, in one of the scratch buffers.
-func (m *Map) reduce(to func(dst, value []byte) []byte, c Content, scratch int) []byte {
-	if to == nil || !c.Present {
-		return c.Value
-	}
-	m.scratch[scratch] = to(m.scratch[scratch][:0], c.Value)
-	return m.scratch[scratch]
-}
-
-func (c Content) Clone() Content {
-	return Content{c.Present, bytes.Clone(c.Value)}
-}
-
-// contentOf returns what a kernel map holds for a key after e was written to it.
-func contentOf(e crdt.Entry) Content {
-	return Content{Present: !e.Deleted, Value: e.Value}
-}
-
-// A fingerprint stands for a Content where storing the value would cost too much. Its seed
-// is random and never leaves the process. So two contents collide with a probability of
-// 2^-56, and no peer can raise that. The zero fingerprint means none and equals that of no
-// content.
-type fingerprint uint64
-
-// The seven bits above these two are 0 in every fingerprint; waitCell uses them.
-const (
-	presence fingerprint = 1 // set in the fingerprint of each value
-	absence  fingerprint = 2 // the fingerprint of a key that is not there
-)
-
-func (c Content) fingerprint(seed maphash.Seed) fingerprint {
-	if !c.Present {
-		return absence
-	}
-	return fingerprint(maphash.Bytes(seed, c.Value))&^511 | presence
-}
-
-const (
-	// After lookupDelay an unsettled key is looked up, so that one lookup serves several
-	// writes. The delay does not decide who wins.
-	lookupDelay = int64(2 * time.Millisecond)
-	// After rereadDelay a key is looked up again of which no two reads agreed.
-	rereadDelay = int64(10 * time.Millisecond)
-	// After this many lookups without two equal reads, trust the scan.
-	trustScanAfter = 10
-)
-
-// unsettledKey is a key that must be looked up in the kernel. A record came too close to a
-// write or to another record to tell their order, or a record named the key without its
-// value, or a scan found that kernel and store differ.
-type unsettledKey struct {
-	due          int64     // boot: no lookup before
-	lookup       *Content  // what the latest lookup read; nil: the key must be looked up
-	lookupAt     int64     // boot: when that lookup began
-	unread       int       // lookups in a row without two equal reads
-	touched      int64     // boot: when the latest change without a value was made; 0: there was none
-	touchedAgain bool      // there was another one after the lookup
-	scheduled    bool      // the key is in Map.lookups
-	scanned      *scanRead // what a scan read there then; nil once a record or a write followed
-	scan         scanResult
-	older        *Content // what the kernel may still hold although it is older than the entry; nil: nothing
-
-	cpus []Content     // what each CPU has, if that differs; lookup is one of them
-	cpu  uint32        // that made the latest change without a value
-	past []fingerprint // in a per-CPU map: what there was before recorded changes
-
-	// told says who removed the key, as far as records tell. On standby, a scan can tell, too, and
-	// also of what the kernel still holds.
-	told [onStandby + 1]bool
-
-	held    fingerprint // see deleteUnused; 0: what the kernel holds may be deleted
-	endedAt int64       // boot: when held was set
-	had     int         // how many elements there were at most since a scan last read the key, see room; 0: none missed it
-
-	// crossed are the contents of changes made at the same time. Their records may not have
-	// the order of the writes.
-	crossed []fingerprint
-
-	findings *Findings // where Node.Scan counts the key; nil: no scan that a caller waits for found it
-}
-
-// scanResult is what scans said of an unsettled key.
-type scanResult uint8
-
-const (
-	scanNone    scanResult = iota // nothing
-	scanDiffers                   // kernel and store differ
-	scanDrained                   // likewise, after many keys had been deleted at once
-)
-
-// scanRead is what a scan read at a key.
-type scanRead struct {
-	content fingerprint
-	at      int64 // boot
-}
-
-// lookupQueue is a heap (container/heap) of the unsettled keys that wait for a lookup, the
-// earliest first. A key is in it once. unsettledKey.due may be later than dueLookup.due.
-type lookupQueue []dueLookup
-
-type dueLookup struct {
-	due int64
-	key string
-}
-
-func (q lookupQueue) Len() int           { return len(q) }
-func (q lookupQueue) Less(i, j int) bool { return q[i].due < q[j].due }
-func (q lookupQueue) Swap(i, j int)      { q[i], q[j] = q[j], q[i] }
-func (q *lookupQueue) Push(x any)        { *q = append(*q, x.(dueLookup)) }
-func (q *lookupQueue) Pop() any {
-	last := len(*q) - 1
-	x := (*q)[last]
-	(*q)[last] = dueLookup{}
-	*q = (*q)[:last]
-	return x
-}
-
-// scheduleLookup makes key due for a lookup at a time (boot), and drops what an earlier
-// lookup read.
-func (m *Map) scheduleLookup(key string, u *unsettledKey, due int64) {
-	u.lookup, u.due = nil, due
-	if !u.scheduled {
-		u.scheduled = true
-		heap.Push(&m.lookups, dueLookup{due, key})
-	}
-}
-
-// lookupAgain schedules another lookup of key if it is unsettled: what an earlier one read
-// may be outdated.
-func (m *Map) lookupAgain(key []byte, now int64) {
-	if len(m.unsettled) == 0 {
-		return
-	}
-	if u := m.unsettled[string(key)]; u != nil {
-		u.unread, u.scanned, u.held = 0, nil, 0
-		clear(u.told[:])
-		m.scheduleLookup(string(key), u, now+lookupDelay)
-	}
-}
-
-// unsettle makes key unsettled and schedules a lookup, unless it is unsettled already.
-func (m *Map) unsettle(key []byte, now int64) *unsettledKey {
-	u := m.unsettled[string(key)]
-	if u == nil {
-		if len(m.unsettled) == 0 {
-			m.doubtSince = now
-		}
-		u = &unsettledKey{}
-		kept := string(key)
-		m.unsettled[kept] = u
-		m.scheduleLookup(kept, u, now+lookupDelay)
-	}
-	return u
-}
 
 // Confirm takes what the kernel holds at a key of Ready.Lookup. The Map keeps kernel.
 //
@@ -216,16 +17,16 @@ func (m *Map) unsettle(key []byte, now int64) *unsettledKey {
 // the agent was down.
 func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64) {
 	e, known := m.Store.At(slot)
-	u := m.unsettled[string(e.Key)]
+	u := m.Unsettled.find(e.Key)
 	if !known || u == nil || u.touched != 0 {
 		return
 	}
-	if m.Same(kernel, contentOf(e)) {
+	if m.Values.Same(kernel, contentOf(e)) {
 		u.lookup, u.cpus = &kernel, nil
 		m.settleKey(string(e.Key), u, now, nil) // wall is not needed: nothing is stamped
 		return
 	}
-	f := m.fingerprint(kernel)
+	f := m.Values.fingerprint(kernel)
 	crossed := slices.Contains(u.crossed, f)
 	u.older, u.crossed = nil, u.crossed[:0] // the kernel holds none of the others any more
 	if f == m.keys.recent(slot).applied || f == m.keys.prior(slot) {
@@ -243,12 +44,12 @@ func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64) {
 func (m *Map) recordKey(c *mapwatch.Change, now int64) bool {
 	switch {
 	case c.Kind == mapwatch.Touched:
-		if u := m.touch(c.Key, c.Captured, now); u.touched == c.Captured {
+		if u := m.Unsettled.touch(c.Key, c.Captured, now); u.touched == c.Captured {
 			u.cpu = c.CPU
 		}
 	case m.options.PerCPU && !m.options.AnyCPU && m.recordSome(c, now):
-	case c.Kind == mapwatch.Deleted && m.noValues:
-		m.touch(c.Key, c.Captured, now).told[byProgram] = true
+	case c.Kind == mapwatch.Deleted && m.NoValues:
+		m.Unsettled.touch(c.Key, c.Captured, now).told[byProgram] = true
 	default:
 		return false
 	}
@@ -258,89 +59,28 @@ func (m *Map) recordKey(c *mapwatch.Change, now int64) bool {
 // doubt takes a record whose key needs a lookup: its order to another event is unknown, or it is to
 // be undone.
 func (m *Map) doubt(c *mapwatch.Change, k facts, now int64) {
-	u := m.unsettle(c.Key, now)
+	u := m.Unsettled.add(c.Key, now)
 	switch {
 	case k.cause != byProgram:
 		u.told[byKernel], u.told[onStandby] = k.cause == byKernel, k.cause == onStandby
 	case k.fate == FateUndo:
 		deleted := c.Kind != mapwatch.Updated
 		if deleted { // an earlier lookup may have found the key
-			m.lookupAgain(c.Key, now)
+			m.Unsettled.again(c.Key, now)
 		}
 		u.told[byProgram] = deleted
 	}
 }
 
-// touch makes key unsettled because a record named it without its value. Unlike other
-// records, this one does not schedule another lookup: a key that is written all the time
-// would never be read.
-func (m *Map) touch(key []byte, captured, now int64) *unsettledKey {
-	u := m.unsettle(key, now)
-	u.touched = max(u.touched, captured)
-	u.touchedAgain = u.lookup != nil
-	return u
-}
-
-// DueLookups returns at most limit keys that must be looked up now. The caller passes each
-// to LookedUp or Unreadable.
-func (m *Map) DueLookups(limit int, now int64) []string {
-	var keys []string
-	for len(m.lookups) > 0 && m.lookups[0].due <= now && len(keys) < limit {
-		key := heap.Pop(&m.lookups).(dueLookup).key
-		u := m.unsettled[key]
-		if u == nil {
-			continue // settled by Confirm, or by what a scan read
-		}
-		u.scheduled = false
-		if u.lookup != nil {
-			continue // a scan has read it
-		}
-		if u.due > now {
-			m.scheduleLookup(key, u, u.due)
-			continue
-		}
-		if u.touched != 0 && u.touched >= m.upto { // that write may still be in flight
-			m.scheduleLookup(key, u, now+lookupDelay)
-			continue
-		}
-		if m.mayBeKept(u) {
-			m.scheduleLookup(key, u, now+hearDelay)
-			continue
-		}
-		keys = append(keys, key)
-	}
-	return keys
-}
-
 // Expects reports whether the kernel map held the same before: a scan read it at an unsettled key,
 // or it is older than the entry that waits.
 func (m *Map) Expects(key []byte, kernel Content) bool {
-	f := m.fingerprint(kernel)
-	if u := m.unsettled[string(key)]; u != nil && u.scanned != nil && u.scanned.content == f {
+	f := m.Values.fingerprint(kernel)
+	if u := m.Unsettled.find(key); u != nil && u.scanned != nil && u.scanned.content == f {
 		return true
 	}
 	slot, known := m.Store.Find(key)
 	return known && m.keys.prior(slot) == f
-}
-
-// LookedUp takes what a lookup read that began at some time (boot). key is one of
-// DueLookups. If the CPUs of a per-CPU map have different values, kernel is that of the first
-// one, and others has those of the others. The Map keeps all of that.
-func (m *Map) LookedUp(key string, kernel Content, at int64, others ...Content) {
-	u := m.unsettled[key]
-	u.lookup, u.lookupAt, u.cpus = &kernel, at, nil
-	if len(others) > 0 {
-		u.cpus = append([]Content{kernel}, others...)
-	}
-	m.lookedUp = append(m.lookedUp, key)
-}
-
-// Unreadable postpones the lookup of a key that could not be read: no two reads agreed, or
-// the kernel returned an error.
-func (m *Map) Unreadable(key string, now int64) {
-	u := m.unsettled[key]
-	u.unread++
-	m.scheduleLookup(key, u, now+rereadDelay)
 }
 
 // trustScan takes what a scan, which began at some time (boot), read at an unsettled key.
@@ -349,7 +89,7 @@ func (m *Map) Unreadable(key string, now int64) {
 // bytes of another key's. trustScan uses it after trustScanAfter failed lookups, unless
 // something has happened to the key since.
 func (m *Map) trustScan(key []byte, kernel Content, at int64) {
-	u := m.unsettled[string(key)]
+	u := m.Unsettled.find(key)
 	if u.unread < trustScanAfter {
 		return
 	}
@@ -359,62 +99,14 @@ func (m *Map) trustScan(key []byte, kernel Content, at int64) {
 		}
 	}
 	u.unread = 0
-	m.LookedUp(string(key), kernel.Clone(), at)
+	m.Unsettled.LookedUp(string(key), kernel.Clone(), at)
 }
-
-// Doubt returns for how long unsettled keys have waited for Record to get every change, or for their
-// lookup. It is 0 if there are none.
-func (m *Map) Doubt(now int64) time.Duration {
-	if len(m.unsettled) == 0 {
-		return 0
-	}
-	return max(time.Duration(now-max(m.upto, m.doubtSince)), m.behind(now), 0)
-}
-
-// behind returns how late the next lookup is: since it was due, or since a program wrote what it
-// is to read.
-func (m *Map) behind(now int64) time.Duration {
-	for len(m.lookups) > 0 {
-		next := &m.lookups[0]
-		switch u := m.unsettled[next.key]; {
-		case u == nil: // the key is settled
-			heap.Pop(&m.lookups)
-		case u.due > next.due: // others may be due before it
-			next.due = u.due
-			heap.Fix(&m.lookups, 0)
-		case u.touched != 0:
-			return time.Duration(now - min(next.due, u.touched))
-		default:
-			return time.Duration(now - next.due)
-		}
-	}
-	return 0
-}
-
-// Settling reports whether keys were looked up and wait for Settle.
-func (m *Map) Settling() bool { return len(m.lookedUp) > 0 }
-
-// Unsettled returns how many keys are unsettled.
-func (m *Map) Unsettled() int { return len(m.unsettled) }
 
 // Settle notes that Record was given every change from before upto (boot). It settles the
 // keys whose lookup began before upto. wall converts boot time to wall time.
 func (m *Map) Settle(upto, now int64, wall func(boot int64) int64) {
-	m.upto = upto
-	m.standby.pass(upto)
-	waiting := m.lookedUp[:0]
-	for _, key := range m.lookedUp {
-		u := m.unsettled[key]
-		if u == nil || u.lookup == nil {
-			continue // settled, or another lookup is due
-		}
-		if u.lookupAt >= upto {
-			waiting = append(waiting, key)
-			continue
-		}
-		m.settleKey(key, u, now, wall)
-	}
-	m.lookedUp = waiting
+	m.Standby.pass(upto)
+	m.Unsettled.pass(upto, func(key string, u *unsettledKey) { m.settleKey(key, u, now, wall) })
 }
 
 // settleKey judges key by u.lookup and carries the verdict out. If a local change became the
@@ -422,13 +114,13 @@ func (m *Map) Settle(upto, now int64, wall func(boot int64) int64) {
 func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64) int64) (crdt.Slot, bool) {
 	if u.cpus != nil && u.touchedAgain && !m.options.AnyCPU { // somebody writes one CPU after another
 		u.touchedAgain = false
-		m.scheduleLookup(key, u, now+lookupDelay)
+		m.Unsettled.schedule(key, u, now+lookupDelay)
 		return 0, false
 	}
 	slot, known := m.Store.Find([]byte(key))
 	k := m.found(u, slot, known)
 	v := judge(k)
-	if r := m.keys.recent(slot); known && r.applied != 0 && r.applied != m.fingerprint(*u.lookup) {
+	if r := m.keys.recent(slot); known && r.applied != 0 && r.applied != m.Values.fingerprint(*u.lookup) {
 		// The kernel no longer holds what we wrote. If the same value shows up again, a
 		// program wrote it.
 		m.keys.remember(slot, now).applied = 0
@@ -437,13 +129,13 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 	if u.scan != scanNone && v != verdictInSync {
 		m.Counters.ScanFound++
 	}
-	delete(m.unsettled, key)
+	delete(m.Unsettled.keys, key)
 	if u.older != nil && known {
-		m.restated = append(m.restated, slot)
+		m.Backlog.restated = append(m.Backlog.restated, slot)
 	}
 	u.findings.settled(v)
 	if u.touchedAgain {
-		m.touch([]byte(key), u.touched, now).told[byProgram] = u.told[byProgram]
+		m.Unsettled.touch([]byte(key), u.touched, now).told[byProgram] = u.told[byProgram]
 	}
 	if v == verdictStamp {
 		if stamped, won := m.stampUnrecorded([]byte(key), u, now, wall); won {
@@ -465,14 +157,14 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 		}
 		m.Counters.SettleWrites++
 		if !k.waits || v == verdictKeep {
-			m.keys.wait(slot, m.fingerprint(*u.lookup))
+			m.keys.wait(slot, m.Values.fingerprint(*u.lookup))
 		}
 		m.keys.unset(slot, flagEvicted)
-		m.queueWrite(slot)
+		m.Backlog.write(slot)
 		u.findings.due(slot)
 	}
 	if known {
-		m.queueRetry(slot)
+		m.Backlog.postpone(slot)
 	}
 	return 0, false
 }
@@ -489,7 +181,7 @@ func (m *Map) found(u *unsettledKey, slot crdt.Slot, known bool) facts {
 	if u.cpus != nil {
 		kernel, isOlder := m.newest(u, slot, known, entry, older)
 		if isOlder {
-			older = append(older, m.fingerprint(kernel))
+			older = append(older, m.Values.fingerprint(kernel))
 		}
 		u.lookup = &kernel
 	}
@@ -498,25 +190,25 @@ func (m *Map) found(u *unsettledKey, slot crdt.Slot, known bool) facts {
 	if !known && k.fate == FateUndo {
 		k.fate = FateStay // there is nothing to restore
 	}
-	lost := m.evicts() && entry.Present && !kernel.Present
+	lost := m.Room.evicts() && entry.Present && !kernel.Present
 	switch {
-	case u.held != 0 && kernel.Present && !entry.Present && m.revives(slot, u.held, kernel, u.lookupAt): // a program uses it
+	case u.held != 0 && kernel.Present && !entry.Present && m.Uses.revives(slot, u.held, kernel, u.lookupAt): // a program uses it
 	case m.options.Copies && known && m.keys.is(slot, flagFailed) && u.touched == 0: // copies of several ages may be left
 		k.holds = holdsOlder
-	case m.Same(kernel, entry):
+	case m.Values.Same(kernel, entry):
 		k.holds = holdsEntry
-		if k.waits && kernel.Present && !m.options.SendOnly && !m.holds(kernel, entry) {
+		if k.waits && kernel.Present && !m.options.SendOnly && !m.Values.holds(kernel, entry) {
 			k.holds = holdsMoved
 		}
 	case lost && m.keys.is(slot, flagEvicted):
 		k.holds = holdsKnown
-	case known && slices.Contains(older, m.fingerprint(kernel)):
+	case known && slices.Contains(older, m.Values.fingerprint(kernel)):
 		k.holds = holdsOlder
-	case lost && m.mayHaveEvicted(u, k.waits):
+	case lost && m.Room.mayHaveEvicted(u, k.waits):
 		k.cause = byKernel
 	}
 	// On standby, only a record tells of a change, see takeover.go.
-	if entry.Present && (m.standby.now || u.told[onStandby]) && (u.touched == 0 || !kernel.Present) && m.inherited(e) {
+	if entry.Present && (m.Standby.now || u.told[onStandby]) && (u.touched == 0 || !kernel.Present) && m.Standby.inherited(e) {
 		k.cause = onStandby
 	}
 	return k
@@ -525,12 +217,12 @@ func (m *Map) found(u *unsettledKey, slot crdt.Slot, known bool) facts {
 // Forget drops what is remembered of keys that were quiet since before (boot). It keeps
 // what may still be needed to judge a late record or an unsettled key.
 func (m *Map) Forget(before, now int64) {
-	for key := range m.unsettled {
+	for key := range m.Unsettled.keys {
 		if slot, known := m.Store.Find([]byte(key)); known {
 			m.keys.remember(slot, now)
 		}
 	}
-	m.keys.forget(min(before, m.upto))
+	m.keys.forget(min(before, m.Unsettled.upto))
 }
 
 // stampUnrecorded makes a version of a local change whose value a lookup read. It returns
@@ -544,21 +236,21 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	if known {
 		since = m.keys.recent(slot).since
 		cur, _ := m.Store.At(slot)
-		before = m.fingerprint(contentOf(cur))
+		before = m.Values.fingerprint(contentOf(cur))
 		inPlace = !cur.Deleted && u.lookup.Present && u.touched == 0
 		if !m.keys.pending(slot) || cur.Version.Member == m.member || u.held != 0 { // the kernel had the entry, so the change came later
 			after = cur.Version.Time
 		}
 	}
 	captured := u.lookupAt
-	if u.scanned != nil && u.scanned.content == m.fingerprint(*u.lookup) {
+	if u.scanned != nil && u.scanned.content == m.Values.fingerprint(*u.lookup) {
 		captured = u.scanned.at // it was there already
 	}
 	if u.touched > since {
 		captured = u.touched
 	}
 	slot, won, err := m.Store.Merge(crdt.Entry{Key: key, Value: u.lookup.Value, Deleted: !u.lookup.Present,
-		Version: crdt.Version{Time: m.Stamp(wall(captured), after), Member: m.member}})
+		Version: m.Stamps.ofChange(*u.lookup, wall(captured), after)})
 	if err != nil || !won {
 		return 0, false
 	}
@@ -571,7 +263,7 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	if inPlace {
 		m.out.Used = append(m.out.Used, slot)
 	}
-	m.has(slot, before)
+	m.Backlog.has(slot, before)
 	r := m.keys.remember(slot, now)
 	r.since, r.captured, r.deleted = captured, captured, !u.lookup.Present
 	return slot, true

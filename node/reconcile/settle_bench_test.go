@@ -21,10 +21,10 @@ func BenchmarkSettle(b *testing.B) {
 						now++
 						m.Record(mapwatch.Change{Kind: kind, Key: number(i), Value: number(i), Captured: now}, now, now)
 					}
-					for len(m.unsettled) > 0 {
+					for m.Unsettled.Len() > 0 {
 						now += lookupDelay
-						for _, key := range m.DueLookups(1024, now) {
-							m.LookedUp(key, Content{true, []byte(key)}, now)
+						for _, key := range m.Unsettled.DueLookups(1024, now) {
+							m.Unsettled.LookedUp(key, Content{true, []byte(key)}, now)
 						}
 						m.Settle(now+1, now+1, asItIs)
 					}

@@ -1,59 +1,99 @@
 package reconcile
 
-import "github.com/mapgossip/mapgossip/crdt"
+import (
+	"bytes"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// Stamps gives local changes their versions.
+type Stamps struct {
+	clock    *crdt.Clock // shared by all maps of a Node
+	progress *crdt.Progress
+	options  *Options
+	values   *Values
+	member   string // this one
+
+	promised   crdt.Timestamp // each local change gets a later time
+	importTime crdt.Timestamp // see SetImportTime
+}
 
 // Promise makes each later stamp newer than promise (wall). This member has promised the
 // others to stamp nothing older.
-func (m *Map) Promise(promise int64) {
-	m.promised = crdt.Timestamp{Wall: max(m.Store.Progress().Floor(), promise)}
+func (s *Stamps) Promise(promise int64) {
+	s.promised = crdt.Timestamp{Wall: max(s.progress.Floor(), promise)}
 }
 
-// Busy reports whether a deleted key must stay in the store: the kernel map may still have
-// it, or be about to. If not, the Map forgets the key, and its slot may become another key's.
-func (m *Map) Busy(slot crdt.Slot) bool {
-	if prior := m.keys.prior(slot); prior != 0 {
-		if !m.options.SendOnly && !m.unbound || prior != absence {
-			return true
-		}
-		m.keys.synced(slot) // the kernel has nothing to delete
+// Promised returns the wall time that each new stamp exceeds.
+func (s *Stamps) Promised() int64 { return s.promised.Wall }
+
+// SetImportTime sets the time of entries that the first scan finds and the store does not
+// know.
+func (s *Stamps) SetImportTime(t crdt.Timestamp) { s.importTime = t }
+
+// imported returns the version of such an entry.
+func (s *Stamps) imported() crdt.Version {
+	t := s.importTime
+	if t.Wall != 0 {
+		t = s.Stamp(t.Wall, crdt.Timestamp{}) // later than what was promised
 	}
-	if m.restored != nil {
-		if !m.restored.same && !m.unbound {
-			return true // the new kernel map may hold the key, too
-		}
-		if _, differs := m.restored.keys[slot]; differs {
-			return true // the first scan will show what the kernel has
-		}
-	}
-	if r := m.keys.recent(slot); !m.unbound && r.active() > m.upto {
-		return true // the record of an earlier write may still arrive
-	}
-	m.keys.clear(slot)
-	return false
+	return crdt.Version{Time: t, Member: s.member}
 }
 
 // Stamp returns the time of a local change that was made at wall. It is later than after,
 // the time of the entry that the change is known to have replaced, and later than what was
 // promised.
-func (m *Map) Stamp(wall int64, after crdt.Timestamp) crdt.Timestamp {
-	if after.Compare(m.promised) < 0 {
-		after = m.promised
+func (s *Stamps) Stamp(wall int64, after crdt.Timestamp) crdt.Timestamp {
+	if after.Compare(s.promised) < 0 {
+		after = s.promised
 	}
-	return m.clock.Stamp(wall, after)
+	return s.clock.Stamp(wall, after)
 }
 
-// Reaches reports whether the store has an entry of e's key with the same wall time or a
-// later one. Such an e is taken even if its time lies in the future: the clocks of all
-// members may have been set back since, and whatever overwrites the older entries is
-// stamped just after them.
-func (m *Map) Reaches(e crdt.Entry) bool {
-	slot, known := m.Store.Find(e.Key)
-	if !known {
-		return false
-	}
-	cur, _ := m.Store.At(slot)
-	return e.Version.Time.Wall <= cur.Version.Time.Wall
+// version returns the version of a local change. Its arguments are those of Stamp.
+func (s *Stamps) version(wall int64, after crdt.Timestamp) crdt.Version {
+	return crdt.Version{Time: s.Stamp(wall, after), Member: s.member}
 }
 
-// Promised returns the wall time that each new stamp exceeds.
-func (m *Map) Promised() int64 { return m.promised.Wall }
+// ofChange returns the version of a change to c that a program made. The other arguments are those of
+// Stamp.
+//
+// Another host may have used a connection since, and this member may not know: they were apart, or it has
+// just started. So the end of a connection is newer than the entry that it ended, and no more than that.
+// Whoever has used the connection since wins.
+func (s *Stamps) ofChange(c Content, wall int64, after crdt.Timestamp) crdt.Version {
+	if !c.Present && s.options.connects() && after.Wall != 0 {
+		return crdt.Version{Time: after.Next(), Member: s.member}
+	}
+	return s.version(wall, after)
+}
+
+// ofUse returns the version that says that this host has used an element. If the element has the time of
+// its last packet, the version has that, too. So of two hosts, the one that used it last becomes the owner,
+// whoever finds it first.
+func (s *Stamps) ofUse(e crdt.Entry, kernel Content, wall int64) crdt.Version {
+	if s.options.OneHost && !s.values.untimed() {
+		at, by := s.values.later(kernel.Value, e.Value)
+		if at >= wall { // it is when the element ends: each packet moves that on
+			at = madeAt(e.Version) + int64(by)
+		}
+		if at > e.Version.Time.Wall && at < wall {
+			return crdt.Version{Time: crdt.Timestamp{Wall: at}, Member: s.member}
+		}
+	}
+	return s.version(wall, e.Version.Time)
+}
+
+// TombstoneFor returns the tombstone that answers e, which Map.Receive refused with crdt.ErrDeleted. wall is the
+// present.
+//
+// The end of a connection that was idle for long is forgotten at once, because its time is that of the last use. So
+// a member that missed it learns of it by this answer only. A tombstone of the same version would say that e has
+// expired, and a member where the element was kept refuses that. If e is too young to expire, a program ended it.
+func (s *Stamps) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
+	v := e.Version
+	if s.options.connects() && v.Time.Wall != 0 && (s.options.Expire == 0 || ageOf(v, wall) < s.options.Expire) {
+		v = crdt.Version{Time: v.Time.Next(), Member: s.member}
+	}
+	return crdt.Entry{Key: bytes.Clone(e.Key), Version: v, Deleted: true}
+}

@@ -1,7 +1,6 @@
 package reconcile
 
 import (
-	"iter"
 	"math"
 	"slices"
 
@@ -22,11 +21,14 @@ import (
 // command. It is an entry like any other, and its removal is a delete: else the flows that a
 // host on standby has of its own would never end for the other members.
 
-// standby is the part of a Map that is about this.
-type standby struct {
+// Standby is the role of a map: active or on standby.
+type Standby struct {
+	store  *crdt.Store
+	member string // this one
+
 	now     bool
 	from    crdt.Timestamp // this member stamped later entries on standby
-	changes []int64        // boot: when the role changed, but for changes that Map.upto has passed
+	changes []int64        // boot: when the role changed, but for changes that Unsettled.upto has passed
 
 	// After doubt (boot), the kernel map has every entry that waited. Until a scan that began
 	// later is over, a key that is missing may have been removed on standby. 0: no doubt.
@@ -34,7 +36,7 @@ type standby struct {
 }
 
 // at reports whether the map was on standby at some time (boot).
-func (s *standby) at(captured int64) bool {
+func (s *Standby) at(captured int64) bool {
 	was := s.now
 	for _, change := range s.changes {
 		if captured < change {
@@ -45,59 +47,28 @@ func (s *standby) at(captured int64) bool {
 }
 
 // pass notes that no record from before upto (boot) will come.
-func (s *standby) pass(upto int64) {
+func (s *Standby) pass(upto int64) {
 	s.changes = slices.DeleteFunc(s.changes, func(change int64) bool { return change <= upto })
 }
 
-// OnStandby reports whether the map is on standby.
-func (m *Map) OnStandby() bool { return m.standby.now }
-
-// Held returns how many entries wait for TakeOver.
-func (m *Map) Held() int {
-	if !m.standby.now {
-		return 0
-	}
-	return m.keys.waiting - m.keys.evicted - m.keys.failed
-}
-
-// Vouches reports whether each entry that the kernel map lacks was deleted there. It is false
-// on standby, and until a scan after TakeOver is over.
-func (m *Map) Vouches() bool { return m.standby.doubt == 0 }
-
 // StandBy puts the map on standby at now (boot), which is wall as wall time.
 func (m *Map) StandBy(now, wall int64) {
-	if m.standby.now {
+	if m.Standby.now {
 		return
 	}
-	m.standby.now, m.standby.doubt = true, math.MaxInt64
-	m.standby.changes = append(m.standby.changes, now)
-	m.standby.from = crdt.Timestamp{Wall: wall}
+	m.Standby.now, m.Standby.doubt = true, math.MaxInt64
+	m.Standby.changes = append(m.Standby.changes, now)
+	m.Standby.from = crdt.Timestamp{Wall: wall}
 	for slot := range m.Store.Slots() { // a clock may have been ahead
-		if e, known := m.Store.At(slot); known && e.Version.Member == m.member && e.Version.Time.Compare(m.standby.from) > 0 {
-			m.standby.from = e.Version.Time
+		if e, known := m.Store.At(slot); known && e.Version.Member == m.member && e.Version.Time.Compare(m.Standby.from) > 0 {
+			m.Standby.from = e.Version.Time
 		}
 	}
 	for slot := range m.keys.all() {
-		if m.holdsBack(slot) { // the other host may get what this kernel map refused or evicted
+		if m.Backlog.HoldsBack(slot) { // the other host may get what this kernel map refused or evicted
 			m.keys.unset(slot, flagFailed)
 			m.keys.unset(slot, flagEvicted)
 		}
-	}
-}
-
-// StandbyFrom returns the time after which this member stamped what it wrote on standby. It is
-// zero if the map is active.
-func (m *Map) StandbyFrom() (from crdt.Timestamp) {
-	if m.standby.now {
-		from = m.standby.from
-	}
-	return from
-}
-
-// ResumeStandby continues the standby of an earlier run, whose StandbyFrom was from.
-func (m *Map) ResumeStandby(from crdt.Timestamp) {
-	if m.standby.now && from != (crdt.Timestamp{}) {
-		m.standby.from = from
 	}
 }
 
@@ -105,21 +76,21 @@ func (m *Map) ResumeStandby(from crdt.Timestamp) {
 // that wait. The caller passes them to Fill, in this order and some at a time, and then calls
 // Filled.
 func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
-	if !m.standby.now {
+	if !m.Standby.now {
 		return nil
 	}
 	slots := make([]crdt.Slot, 0, m.keys.waiting)
 	for slot := range m.keys.all() {
-		if m.holdsBack(slot) && !m.keys.is(slot, flagEvicted) {
+		if m.Backlog.HoldsBack(slot) && !m.keys.is(slot, flagEvicted) {
 			slots = append(slots, slot)
 		}
 	}
-	if m.lru { // there may be more than the kernel map can hold, and it keeps the last ones
-		m.sortByTime(slots)
+	if m.Room.lru { // there may be more than the kernel map can hold, and it keeps the last ones
+		sortByTime(m.Store, slots)
 	}
-	m.standby.now = false
-	m.standby.changes = append(m.standby.changes, now)
-	for _, u := range m.unsettled {
+	m.Standby.now = false
+	m.Standby.changes = append(m.Standby.changes, now)
+	for _, u := range m.Unsettled.keys {
 		u.told[onStandby] = true
 	}
 	m.Lags.restart(wall)
@@ -127,14 +98,14 @@ func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 }
 
 // sortByTime puts the slots of the newest entries last.
-func (m *Map) sortByTime(slots []crdt.Slot) {
+func sortByTime(store *crdt.Store, slots []crdt.Slot) {
 	type timed struct {
 		time crdt.Timestamp
 		slot crdt.Slot
 	}
 	all := make([]timed, len(slots))
 	for i, slot := range slots {
-		e, _ := m.Store.At(slot)
+		e, _ := store.At(slot)
 		all[i] = timed{e.Version.Time, slot}
 	}
 	slices.SortFunc(all, func(a, b timed) int { return a.time.Compare(b.time) })
@@ -145,66 +116,64 @@ func (m *Map) sortByTime(slots []crdt.Slot) {
 
 // Fill queues entries that TakeOver returned, to be written. Settling an unsettled key queues
 // its entry.
-func (m *Map) Fill(slots []crdt.Slot) {
+func (b *Backlog) Fill(slots []crdt.Slot) {
 	for _, slot := range slots {
-		if e, known := m.Store.At(slot); !known || !m.keys.pending(slot) {
+		if e, known := b.store.At(slot); !known || !b.keys.pending(slot) {
 			continue
-		} else if len(m.unsettled) == 0 || m.unsettled[string(e.Key)] == nil {
-			m.queueWrite(slot)
+		} else if b.unsettled.find(e.Key) == nil {
+			b.write(slot)
 		} else {
-			m.queueRetry(slot)
+			b.postpone(slot)
 		}
 	}
 }
 
-// Filled notes that Fill got every entry, and that the kernel took them before now (boot). It
+// On reports whether the map is on standby.
+func (s *Standby) On() bool { return s.now }
+
+// From returns the time after which this member stamped what it wrote on standby. It is zero if the
+// map is active.
+func (s *Standby) From() (from crdt.Timestamp) {
+	if s.now {
+		from = s.from
+	}
+	return from
+}
+
+// Resume continues the standby of an earlier run, whose From was from.
+func (s *Standby) Resume(from crdt.Timestamp) {
+	if s.now && from != (crdt.Timestamp{}) {
+		s.from = from
+	}
+}
+
+// Vouches reports whether each entry that the kernel map lacks was deleted there. It is false
+// on standby, and until a scan after Map.TakeOver is over.
+func (s *Standby) Vouches() bool { return s.doubt == 0 }
+
+// Filled notes that Backlog.Fill got every entry, and that the kernel took them before now (boot). It
 // does nothing if the map was active already.
-func (m *Map) Filled(now int64) {
-	if !m.standby.now {
-		m.standby.doubt = min(m.standby.doubt, now)
+func (s *Standby) Filled(now int64) {
+	if !s.now {
+		s.doubt = min(s.doubt, now)
 	}
 }
 
 // scanned notes that a scan is over.
-func (s *standby) scanned(began int64) {
+func (s *Standby) scanned(began int64) {
 	if began >= s.doubt {
 		s.doubt = 0
 	}
 }
 
-// holdsBack reports whether a key waits for TakeOver.
-func (m *Map) holdsBack(slot crdt.Slot) bool {
-	if !m.standby.now || !m.keys.waits(slot) {
-		return false
-	}
-	e, known := m.Store.At(slot)
-	return known && !e.Deleted
-}
-
 // outlives reports whether the entry of a key stays although a program removed it from the
 // kernel map on standby.
-func (m *Map) outlives(key []byte) bool {
-	e, known := m.Store.Get(key)
-	return !known || m.inherited(e) // nor is it a delete if there is no entry
+func (s *Standby) outlives(key []byte) bool {
+	e, known := s.store.Get(key)
+	return !known || s.inherited(e) // nor is it a delete if there is no entry
 }
 
 // inherited reports whether an entry is from another host, or from before the standby.
-func (m *Map) inherited(e crdt.Entry) bool {
-	return e.Version.Member != m.member || e.Version.Time.Compare(m.standby.from) <= 0
-}
-
-// all returns the keys that wait.
-func (t *keyTable) all() iter.Seq[crdt.Slot] {
-	return func(yield func(crdt.Slot) bool) {
-		for i := range t.pages {
-			for j := range crdt.Slot(pageKeys) {
-				if t.pages[i].waiting == 0 {
-					break
-				}
-				if slot := crdt.Slot(i)*pageKeys + j; t.waits(slot) && !yield(slot) {
-					return
-				}
-			}
-		}
-	}
+func (s *Standby) inherited(e crdt.Entry) bool {
+	return e.Version.Member != s.member || e.Version.Time.Compare(s.from) <= 0
 }

@@ -58,7 +58,7 @@ func TestScanDuringTakeover(t *testing.T) {
 	m.scan(number(1), number(5), now+1, now+1)
 	now += int64(time.Second)
 	m.settleAll(Content{true, number(5)}, now)
-	m.Fill(slots)
+	m.Backlog.Fill(slots)
 	m.apply(now)
 	if e, _ := m.Store.Get(number(1)); e.Version.Member != "other" {
 		t.Errorf("%+v is the entry", e)

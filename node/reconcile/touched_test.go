@@ -22,7 +22,7 @@ func newTouchedKey(t *testing.T, mapType string) *touchedKey {
 	k.m = New(mapwatch.Shape{Type: mapType, KeyBytes: 8, ValueBytes: 8}, Options{PerCPU: mapType == mapwatch.TypePerCPUHash}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())
 	if mapType == mapwatch.TypeHash {
 		k.kind = mapwatch.Touched
-		k.m.SetNoValues(true)
+		k.m.NoValues = true
 	}
 	k.receive(t, 1, 50, 50)
 	k.m.Settle(60, 60, asItIs)
@@ -60,15 +60,15 @@ func (k *touchedKey) carryOut(now int64) {
 // rest lets the Map look the key up until it is settled, and returns what kernel and store hold.
 func (k *touchedKey) rest(t *testing.T) int {
 	t.Helper()
-	for now := int64(time.Second); k.m.Unsettled() > 0; now += int64(time.Second) {
+	for now := int64(time.Second); k.m.Unsettled.Len() > 0; now += int64(time.Second) {
 		k.m.Settle(now, now, asItIs)
-		for _, key := range k.m.DueLookups(1, now) {
-			k.m.LookedUp(key, k.kernel, now)
+		for _, key := range k.m.Unsettled.DueLookups(1, now) {
+			k.m.Unsettled.LookedUp(key, k.kernel, now)
 		}
 		k.m.Settle(now+1, now+1, asItIs)
 		k.carryOut(now + 2)
 	}
-	if e, _ := k.m.Store.Get(number(1)); !k.m.Same(contentOf(e), k.kernel) {
+	if e, _ := k.m.Store.Get(number(1)); !k.m.Values.Same(contentOf(e), k.kernel) {
 		t.Errorf("the kernel holds %x, the store %x", k.kernel.Value, e.Value)
 	}
 	return int(k.kernel.Value[7])
@@ -110,13 +110,13 @@ func TestWaitsForCPUs(t *testing.T) {
 	k.receive(t, 9, 110, 110)
 	now := int64(time.Second)
 	k.m.Settle(now, now, asItIs)
-	for _, key := range k.m.DueLookups(1, now) {
-		k.m.LookedUp(key, Content{true, number(7)}, now, Content{true, number(1)}, Content{true, number(1)})
+	for _, key := range k.m.Unsettled.DueLookups(1, now) {
+		k.m.Unsettled.LookedUp(key, Content{true, number(7)}, now, Content{true, number(1)}, Content{true, number(1)})
 	}
 	k.record(7, now+1, now+1)
 	k.m.Settle(now+2, now+2, asItIs)
 	k.carryOut(now + 2)
-	if pending, _ := k.m.Pending(); pending != 1 {
+	if pending, _ := k.m.Backlog.Pending(); pending != 1 {
 		t.Errorf("the kernel holds %x, and %d entries wait", k.kernel.Value, pending)
 	}
 }

@@ -61,7 +61,7 @@ func (s *Schema) String() string {
 }
 
 // errNoTypes says why a name means nothing, and what to do.
-var errNoTypes = errors.New("the map has no types (BTF), or they cannot be read without CAP_SYS_ADMIN or, since Linux 5.13, CAP_BPF and CAP_PERFMON: give the object file that it was loaded from (types), or name the bytes, such as value[8:16]")
+var errNoTypes = errors.New("the map has no types (BTF), or this process may not read them: grant it CAP_BPF and CAP_PERFMON (before Linux 5.13 CAP_SYS_ADMIN), give the object file that the map was loaded from (types), or name the bytes, such as value[8:16]")
 
 // split returns the part that a name begins with, and the rest.
 func (s *Schema) split(name string) (p *Part, rest string) {

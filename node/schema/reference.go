@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"encoding/binary"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ type piece struct {
 	from     byte // k: key, v: value, 0: fixed
 	at, size int
 	fixed    []byte
+	network  bool // a number in network byte order; the other map has it in the host's
 }
 
 // CheckReference returns an error if text is no reference in any map. Whether it is one in
@@ -31,8 +33,9 @@ func CheckReference(text string) error {
 			}
 			continue
 		}
+		name, _ = networkOrder(name)
 		if part := name[:strings.IndexAny(name+".", ".[")]; part != "key" && part != "value" {
-			return fmt.Errorf("%q: want a member or bytes of key or value, such as key.port or value[4:8], or fixed bytes, such as 0x0000", name)
+			return fmt.Errorf("%q: want a member or bytes of key or value, such as key.port, value[4:8] or ntohs(key.port), or fixed bytes, such as 0x0000", name)
 		}
 	}
 	return nil
@@ -50,8 +53,19 @@ func fixedBytes(text string) (b []byte, is bool, err error) {
 	return b, true, nil
 }
 
+// networkOrder reads ntohs(NAME) and ntohl(NAME). bytes is 0 for other names.
+func networkOrder(text string) (name string, bytes int) {
+	for function, bytes := range map[string]int{"ntohs(": 2, "ntohl(": 4} {
+		if name, is := strings.CutPrefix(text, function); is && strings.HasSuffix(name, ")") {
+			return strings.TrimSpace(name[:len(name)-1]), bytes
+		}
+	}
+	return text, 0
+}
+
 // CompileReference finds the pieces of a reference in a map's types: members or ranges of
-// bytes, as in Field.Name, or fixed bytes, joined by +.
+// bytes, as in Field.Name, or fixed bytes, joined by +. With ntohs or ntohl, a number gets the byte
+// order of the host.
 func CompileReference(text string, key, value Type) (*Reference, error) {
 	if err := CheckReference(text); err != nil {
 		return nil, err
@@ -64,15 +78,20 @@ func CompileReference(text string, key, value Type) (*Reference, error) {
 			r.pieces = append(r.pieces, piece{size: len(b), fixed: b})
 			continue
 		}
+		name, network := networkOrder(name)
 		p, rest := s.split(name) // CheckReference knows that there is one
 		at, err := p.find(rest)
-		if err == nil && at.Bits != 0 {
+		switch {
+		case err != nil:
+		case at.Bits != 0:
 			err = errors.New("it is a bit field, and a key is made of whole bytes: name the bytes")
+		case network != 0 && network != at.Layout.Bytes:
+			err = fmt.Errorf("it has %d bytes, and ntohs is for 2 and ntohl for 4", at.Layout.Bytes)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
-		r.pieces = append(r.pieces, piece{from: p.name[0], at: at.Offset / 8, size: at.Layout.Bytes})
+		r.pieces = append(r.pieces, piece{from: p.name[0], at: at.Offset / 8, size: at.Layout.Bytes, network: network != 0})
 	}
 	return r, nil
 }
@@ -90,9 +109,18 @@ func (r *Reference) OfKey() bool {
 	return !slices.ContainsFunc(r.pieces, func(p piece) bool { return p.from == 'v' })
 }
 
+// InValue returns where Append finds its bytes, if that is one place in the value.
+func (r *Reference) InValue() (at, bytes int, is bool) {
+	if len(r.pieces) != 1 || r.pieces[0].from != 'v' || r.pieces[0].network {
+		return 0, 0, false
+	}
+	return r.pieces[0].at, r.pieces[0].size, true
+}
+
 // Append appends the key that an element refers to. All of them are in host form.
 func (r *Reference) Append(dst, key, value []byte) []byte {
 	for i := range r.pieces {
+		at := len(dst)
 		switch p := &r.pieces[i]; p.from {
 		case 'k':
 			dst = append(dst, key[p.at:p.at+p.size]...)
@@ -100,6 +128,13 @@ func (r *Reference) Append(dst, key, value []byte) []byte {
 			dst = append(dst, value[p.at:p.at+p.size]...)
 		default:
 			dst = append(dst, p.fixed...)
+		}
+		switch number := dst[at:]; {
+		case !r.pieces[i].network:
+		case len(number) == 2:
+			binary.NativeEndian.PutUint16(number, binary.BigEndian.Uint16(number))
+		default:
+			binary.NativeEndian.PutUint32(number, binary.BigEndian.Uint32(number))
 		}
 	}
 	return dst

@@ -262,7 +262,7 @@ func TestLocalBits(t *testing.T) {
 	}
 }
 
-// TestUse: a later time alone makes no other Steady value, and KeepLater does not let it go back.
+// TestUse: a later time alone makes no other Steady value, KeepLater does not let it go back, and Later finds it.
 func TestUse(t *testing.T) {
 	seen, err := ParseField("value.last_seen", "time")
 	if err != nil {
@@ -296,9 +296,20 @@ func TestUse(t *testing.T) {
 		}
 	}
 
-	// The clocks have moved by 3: the 8 there is the 5 of the entry, and 9 is from a packet.
+	for _, c := range []struct {
+		a, b byte
+		want int64
+	}{{9, 5, host.Booted + 9}, {5, 9, 0}, {5, 5, 0}, {9, 0, host.Booted + 9}} {
+		a, _ := s.Value.Shared(nil, value(c.a, 1), host)
+		b, _ := s.Value.Shared(nil, value(c.b, 2), host)
+		if got, by := s.Value.Later(a, b, host); got != c.want || c.b != 0 && by != max(0, time.Duration(c.a)-time.Duration(c.b)) {
+			t.Errorf("later in %d than in %d: %d, want %d, by %d", c.a, c.b, got, c.want, by)
+		}
+	}
+
+	// The clocks have moved by 3: the 8 there is the 5 of the entry, 7 is of one before, and 9 is from a packet.
 	before := []*Host{{Booted: host.Booted - 3}}
-	for _, c := range []struct{ present, want byte }{{8, 5}, {9, 9}} {
+	for _, c := range []struct{ present, want byte }{{7, 5}, {8, 5}, {9, 9}} {
 		b := value(5, 1)
 		entry, _ := s.Value.Shared(nil, b, host)
 		if s.Value.KeepLater(b, value(c.present, 2), entry, now, host, before); !bytes.Equal(b, value(c.want, 1)) {

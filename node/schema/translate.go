@@ -3,7 +3,9 @@ package schema
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 	"slices"
+	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
@@ -228,7 +230,8 @@ func (p *Part) Host(dst, b, present []byte, h *Host) (host []byte, err error) {
 // (wall): a program took such a time back, or it is when a timeout ends.
 //
 // shared is the shared form of value, and earlier has what counted for this host before its clocks
-// moved. A time that comes from there is no packet's.
+// moved. The agent may have written present then, with the time of an entry before this one. So a time
+// is a packet's only if it is later by those clocks, too.
 func (p *Part) KeepLater(value, present, shared []byte, now int64, h *Host, earlier []*Host) {
 	for i := range p.fields {
 		f := &p.fields[i]
@@ -241,11 +244,27 @@ func (p *Part) KeepLater(value, present, shared []byte, now int64, h *Host, earl
 			continue
 		}
 		if !slices.ContainsFunc(earlier, func(was *Host) bool {
-			return there == was.clock(f.unit).host(binary.BigEndian.Uint64(shared[f.slot:]), f.most())
+			return there <= was.clock(f.unit).host(binary.BigEndian.Uint64(shared[f.slot:]), f.most())
 		}) {
 			copy(to, from)
 		}
 	}
+}
+
+// Later returns the latest time (wall) in a that is later than the same one in b, both in shared form, and by how
+// much. It returns 0 if there is none. Two times are the same if this host can hold only one of them.
+func (p *Part) Later(a, b []byte, h *Host) (latest int64, by time.Duration) {
+	for i := range p.fields {
+		f := &p.fields[i]
+		if f.kind != Time || !f.applies(a) || !f.applies(b) {
+			continue
+		}
+		is, other, clock := binary.BigEndian.Uint64(a[f.slot:]), binary.BigEndian.Uint64(b[f.slot:]), h.clock(f.unit)
+		if at := int64(min(is, math.MaxInt64)); clock.host(is, f.most()) > clock.host(other, f.most()) && at > latest {
+			latest, by = at, time.Duration(is-other)
+		}
+	}
+	return latest, by
 }
 
 // Reread appends what a value in shared form has become because the clocks of this host moved. The

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -18,8 +19,9 @@ import (
 // the map needs. The zero Watched, with the types of the map, is ready to use.
 type Watched struct {
 	Key, Value Type
-	CPUs       int  // of a per-CPU map: how many values an element has, each rounded up to 8 bytes; 0: it is no such map
-	NoCounts   bool // the map cannot have Count fields
+	CPUs       int        // of a per-CPU map: how many values an element has, each rounded up to 8 bytes; 0: it is no such map
+	NoCounts   bool       // the map cannot have Count fields
+	Uses       []code.Use // what programs do with the elements, if that is known
 	elements   map[string]*element
 	changes    int
 	born, gone int // elements that came and went between two reads
@@ -32,6 +34,7 @@ type Watched struct {
 	fresh      []*element // that are new in the next one, and may have been there before
 	place      int        // how many elements the next one had so far
 	reach      int        // up to this place of the last one, elements that the next one lacks have gone
+	full       int64      // monotonic: when the first element was ignored; 0: none was
 }
 
 // element is one key, with each value that a read found after another one.
@@ -77,6 +80,9 @@ func (w *Watched) Add(keys, values []byte, n int, began, ended time.Duration, h 
 		e := w.elements[string(key)]
 		switch {
 		case e == nil && len(w.elements) >= MostWatched:
+			if w.full == 0 {
+				w.full = int64(began)
+			}
 			continue
 		case e == nil:
 			e = &element{values: []reading{{value: bytes.Clone(value), to: int64(ended)}}, read: -1}
@@ -167,6 +173,7 @@ type Advised struct {
 	Reason string
 	Bytes  string // the name of a typed field by its bytes, such as value[8:16]
 	Sure   bool   // false: it is likely, and the source of the program must confirm it
+	ahead  bool   // it looks like a time, but nothing set it to the present
 }
 
 // Of fewer than FewElements, what is true of all may be chance.
@@ -184,7 +191,7 @@ type word struct {
 // advice. A wrong time or interface does harm, so Advise wants several elements that agree and
 // none that objects.
 func (w *Watched) Advise() (a Advice) {
-	if len(w.elements) == 0 {
+	if w.host == nil || len(w.elements) == 0 && len(w.Uses) == 0 {
 		return a
 	}
 	var silent []string // members that were 0 all the time
@@ -198,7 +205,7 @@ func (w *Watched) Advise() (a Advice) {
 		taken := make([]bool, p.Bytes)
 		all := words(p.name, p.Type)
 		for _, of := range all {
-			if slices.Contains(taken[of.at:][:of.bytes], true) {
+			if slices.Contains(taken[of.at:][:of.bytes], true) || !p.Layout.Known() && w.inParts(p.name, of) {
 				continue
 			}
 			var found *Advised
@@ -208,6 +215,9 @@ func (w *Watched) Advise() (a Advice) {
 			}
 			if found == nil && doubt == "" {
 				found, doubt = w.judge(of, w.series(of, nil), !p.Layout.Known())
+			}
+			if !of.shared {
+				found, doubt = w.hear(p.name, of, found, doubt)
 			}
 			if found == nil && doubt == "" {
 				if of.number.Kind == layout.Int && of.bytes >= 4 && p.Layout.Known() && w.isZero(of) {
@@ -233,7 +243,7 @@ func (w *Watched) Advise() (a Advice) {
 		}
 	}
 	w.judgeLimits(&a)
-	if len(silent) > 0 {
+	if len(silent) > 0 && len(w.elements) > 0 {
 		a.Doubts = append(a.Doubts, strings.Join(silent, ", ")+": always 0 while watched, so not judged")
 	}
 	return a
@@ -302,20 +312,23 @@ func (w *Watched) series(of word, in func(*element) bool) (all [][]written) {
 		if in != nil && !in(e) {
 			continue
 		}
-		var numbers []written
-		if strings.HasPrefix(of.name, "key") {
-			numbers = []written{{n: of.number.Load([]byte(key)[of.at:][:of.bytes])}}
-		} else {
-			for _, r := range e.values {
-				n := of.number.Load(r.value[of.at:][:of.bytes])
-				if last := len(numbers) - 1; last < 0 || numbers[last].n != n {
-					numbers = append(numbers, written{n, r.from, r.to})
-				}
-			}
-		}
-		all = append(all, numbers)
+		all = append(all, e.numbers(key, of))
 	}
 	return all
+}
+
+// numbers returns those that a word had in an element.
+func (e *element) numbers(key string, of word) (numbers []written) {
+	if strings.HasPrefix(of.name, "key") {
+		return []written{{n: of.number.Load([]byte(key)[of.at:][:of.bytes])}}
+	}
+	for _, r := range e.values {
+		n := of.number.Load(r.value[of.at:][:of.bytes])
+		if last := len(numbers) - 1; last < 0 || numbers[last].n != n {
+			numbers = append(numbers, written{n, r.from, r.to})
+		}
+	}
+	return numbers
 }
 
 // judge says what a number is. No field and no doubt: the same on every host, as far as can be
@@ -324,6 +337,7 @@ func (w *Watched) judge(of word, all [][]written, guessed bool) (_ *Advised, dou
 	if of.number.Kind != layout.Int || of.bytes < 2 {
 		return nil, ""
 	}
+	identity := w.isIdentity(of, all)
 	long, whole := false, !guessed || of.bytes < 8 // some need 8 bytes; all of these belong to one number
 	for _, numbers := range all {
 		for _, n := range numbers {
@@ -331,18 +345,56 @@ func (w *Watched) judge(of word, all [][]written, guessed bool) (_ *Advised, dou
 			whole = whole || n.n>>32 != numbers[0].n>>32
 		}
 	}
-	if whole || long {
-		if found, doubt := w.judgeTime(of, all); found != nil || doubt != "" {
+	if (whole || long) && !identity {
+		if found, doubt := w.judgeTime(of, all, slack); found != nil || doubt != "" {
 			return found, doubt
 		}
 	}
-	if !whole || w.isWallTime(all) {
+	if !whole || w.isWallTime(all, slack) {
 		return nil, ""
 	}
 	if found, doubt := w.judgeInterface(of, all, guessed); found != nil || doubt != "" {
 		return found, doubt
 	}
-	return judgeCounter(of, all), ""
+	if identity {
+		return nil, ""
+	}
+	found := judgeCounter(of, all)
+	if found == nil || w.isWallTime(all, lateSlack) {
+		return nil, ""
+	}
+	// What grows can also be a clock that a slow program reads.
+	if late, _ := w.judgeTime(of, all, lateSlack); late != nil && !late.ahead {
+		late.Sure = false
+		late.Reason += ", up to a second late"
+		return late, ""
+	}
+	if guessed {
+		w.widen(found, of)
+	}
+	return found, ""
+}
+
+// widen makes a counter of 4 bytes one of 8 if the bytes beside it were 0 in all elements, as its upper half is until it has
+// counted 4 GB. Without types, both look alike.
+func (w *Watched) widen(found *Advised, of word) {
+	at := of.at &^ 7
+	whole := word{name: fmt.Sprintf("value[%d:%d]", at, at+8), at: at, bytes: 8, number: numberOf(8)}
+	if of.bytes != 4 || at+8 > w.Value.Bytes || w.inParts("value", whole) {
+		return
+	}
+	for _, e := range w.elements {
+		for _, r := range e.values {
+			if whole.number.Load(r.value[at:][:8]) != of.number.Load(r.value[of.at:][:4]) {
+				return
+			}
+		}
+	}
+	found.Name = whole.name
+	if first, _, some := strings.Cut(found.Bits, "-"); some {
+		found.Bits = first + "-63"
+	}
+	found.Reason += "; its upper half was always 0"
 }
 
 // namesInterface reports whether the name of a member says that it is an interface index:

@@ -1,6 +1,13 @@
 package schema
 
-import "time"
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
 
 // leastHandedOut new elements must have a number from a cursor, and nine in ten of them.
 const leastHandedOut = 5
@@ -10,50 +17,46 @@ const (
 	together      = 100 * time.Millisecond // maps are read one after the other
 )
 
-// HandsOut reports whether w has a number that says which port or address is free next: new elements of
-// the other map had it at that time.
-func (w *Watched) HandsOut(other *Watched) bool {
+// HandsOut finds the numbers in the values of w that say which port or address is free next: new elements of
+// the other map had them at that time. rest are fields for the other bytes, which each host keeps for itself.
+func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 	if w.CPUs > 0 || other.CPUs > 0 {
-		return false
+		return nil, nil
 	}
-	places := append(leaves("key", other.Key, true), leaves("value", other.Value, true)...)
-	for _, cursor := range words("value", Type{Bytes: w.Value.Bytes}) {
-		for _, numbers := range w.series(cursor, nil) {
-			if len(numbers) <= FewElements {
+	var cursors []word
+	for _, of := range words("value", Type{Bytes: w.Value.Bytes}) {
+		if slices.ContainsFunc(cursors, func(c word) bool { return overlap(of.at, of.bytes, c.at, c.bytes) }) || w.inParts("value", of) {
+			continue
+		}
+		for _, key := range slices.Sorted(maps.Keys(w.elements)) {
+			if len(w.elements[key].numbers(key, of)) <= FewElements {
 				continue
 			}
-			born, has := 0, make([]map[uint64]bool, 2*len(places)) // numbers of the cursor, in each byte order
-			for key, e := range other.elements {
-				first := e.values[0]
-				from, to, known := between(numbers, first)
-				if !known || to >= 1<<16 || to-from > mostHandedOut { // a port, or the end of an address
-					continue
-				}
-				born++
-				for i, p := range places {
-					if p.bytes != 2 {
-						continue
-					}
-					b := p.of(key, string(first.value))
-					for order, n := range []uint64{uint64(b[0])<<8 | uint64(b[1]), uint64(b[1])<<8 | uint64(b[0])} {
-						if n < from || n > to {
-							continue
-						}
-						if has[2*i+order] == nil {
-							has[2*i+order] = make(map[uint64]bool)
-						}
-						has[2*i+order][n] = true
-					}
-				}
-			}
-			for _, handedOut := range has { // each once
-				if len(handedOut) >= leastHandedOut && 10*len(handedOut) >= 9*born {
-					return true
-				}
+			if port := w.portOfNext(of, other, func(string, []byte) string { return key }); port != "" {
+				cursors, given = append(cursors, of), append(given, Round{Port: port, At: of.name})
+				break
 			}
 		}
 	}
-	return false
+	return given, w.allBut(cursors)
+}
+
+// allBut returns fields that leave all bytes of a value but these to each host.
+func (w *Watched) allBut(of []word) (fields []Advised) {
+	slices.SortFunc(of, func(a, b word) int { return cmp.Compare(a.at, b.at) })
+	var names []string
+	for _, c := range of {
+		names = append(names, c.name)
+	}
+	from := 0
+	for _, c := range append(of, word{at: w.Value.Bytes}) {
+		if from < c.at {
+			fields = append(fields, Advised{Field: Field{Name: fmt.Sprintf("value[%d:%d]", from, c.at), Kind: Local},
+				Reason: fmt.Sprintf("what is free next is in %s, and each host keeps the rest for itself", strings.Join(names, " and ")), Sure: true})
+		}
+		from = c.at + c.bytes
+	}
+	return fields
 }
 
 // between returns the range in which a growing number was while an element was written.

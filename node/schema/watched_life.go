@@ -12,6 +12,7 @@ type Life struct {
 	Counts     bool          // values have nothing but Time and Local fields
 	Timeout    time.Duration // the shortest time without use after which one went; 0: not known
 	Idle       time.Duration // the longest time since the last use; 0: not known
+	Refreshed  bool          // programs set a Time field to the clock in elements that are there, seen or not
 }
 
 // Elements that go within soon after their last use were ended by that, such as by the last packet of
@@ -20,7 +21,7 @@ const soon = 3 * time.Second
 
 // Life tells what has happened in a map with the fields of a.
 func (w *Watched) Life(a Advice) Life {
-	l := Life{Born: w.born / max(w.CPUs, 1), Gone: w.gone / max(w.CPUs, 1)}
+	l := Life{Refreshed: w.refreshed(a), Born: w.born / max(w.CPUs, 1), Gone: w.gone / max(w.CPUs, 1)}
 	var fields []Field
 	for _, f := range a.Fields {
 		fields = append(fields, f.Field)

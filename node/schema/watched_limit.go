@@ -30,6 +30,14 @@ func (w *Watched) judgeLimits(a *Advice) {
 			}
 		}
 	}
+	if w.changes == 0 && len(times) > 0 {
+		for _, of := range counters {
+			if t := w.testimony("value", of); t.adds && !t.subtracts && t.again {
+				w.doubtWindow(a, of, times)
+				return
+			}
+		}
+	}
 	for _, start := range times {
 		var found []Advised
 		for _, of := range counters {
@@ -91,4 +99,13 @@ func (w *Watched) beside(of, start word) (same, next moves) {
 		next.grew, next.fell = next.grew+grew[1], next.fell+fell[1]
 	}
 	return same, next
+}
+
+// doubtWindow takes back the times of a map that nothing changed in, if programs count in it and begin again. One
+// of the times may be the beginning of a window.
+func (w *Watched) doubtWindow(a *Advice, of word, times []word) {
+	for _, start := range times {
+		a.Fields = slices.DeleteFunc(a.Fields, func(f Advised) bool { return f.Name == start.name })
+	}
+	a.Doubts = append(a.Doubts, fmt.Sprintf("%s counts, and programs set it back: if it is the counter of a limit, %s is no time. Try again under traffic", of.name, times[0].name))
 }

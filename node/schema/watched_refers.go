@@ -2,6 +2,7 @@ package schema
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/hex"
 	"fmt"
 	"maps"
@@ -17,6 +18,7 @@ type leaf struct {
 	at, bytes int
 	value     bool   // of the value, not of the key
 	fixed     string // not empty: always these bytes
+	reversed  bool   // the other map has it in the order of the host, and this one in that of the network
 }
 
 // last returns the name of the member alone.
@@ -24,7 +26,7 @@ func (l leaf) last() string { return l.name[strings.LastIndexByte(l.name, '.')+1
 
 // follows reports whether the leaf is right behind o in the same key or value.
 func (l leaf) follows(o leaf) bool {
-	return l.fixed == "" && o.fixed == "" && o.bytes > 0 && l.value == o.value && l.at == o.at+o.bytes
+	return l.fixed == "" && o.fixed == "" && !l.reversed && !o.reversed && o.bytes > 0 && l.value == o.value && l.at == o.at+o.bytes
 }
 
 // of returns the bytes of the leaf in an element.
@@ -32,6 +34,10 @@ func (l leaf) of(key, value string) string {
 	switch {
 	case l.fixed != "":
 		return l.fixed
+	case l.reversed:
+		b := []byte(leaf{at: l.at, bytes: l.bytes, value: l.value}.of(key, value))
+		slices.Reverse(b)
+		return string(b)
 	case l.value:
 		return value[l.at:][:l.bytes]
 	}
@@ -71,15 +77,71 @@ func appendLeaves(to []leaf, name string, l layout.Layout, at int, value bool) [
 	return to
 }
 
+// grain says how keys and values are cut into leaves.
+type grain uint8
+
+const (
+	byMembers  grain = iota
+	byWords          // of 2 bytes: the types are not known
+	byBytes          // likewise, but one of the words has two members
+	byOddWords       // likewise, and the first member has one byte
+	byNumbers        // members of at most 4 bytes, named by their bytes: some have a part of an address
+)
+
+// sources returns what of the elements of w can be in the keys of other maps.
+func (w *Watched) sources(by grain) (all []leaf) {
+	if by != byBytes && by != byOddWords {
+		return append(cut("value", w.Value, by), cut("key", w.Key, by)...)
+	}
+	all = w.sources(byWords)
+	for _, p := range []struct {
+		name string
+		Type
+	}{{"key", w.Key}, {"value", w.Value}} {
+		for at := range min(p.Bytes, MostJudged) {
+			all = append(all, leaf{name: fmt.Sprintf("%s[%d:%d]", p.name, at, at+1), at: at, bytes: 1, value: p.name == "value"})
+			if at%2 == 1 && at+2 <= p.Bytes {
+				all = append(all, leaf{name: fmt.Sprintf("%s[%d:%d]", p.name, at, at+2), at: at, bytes: 2, value: p.name == "value"})
+			}
+		}
+	}
+	return all
+}
+
+// cut returns the leaves of a type, in their order.
+func cut(part string, t Type, by grain) (all []leaf) {
+	if by == byOddWords && part == "key" && t.Bytes > 1 {
+		all = []leaf{{name: "key[0:1]", bytes: 1}}
+		for at := 1; at < t.Bytes; at += 2 {
+			end := min(at+2, t.Bytes)
+			all = append(all, leaf{name: fmt.Sprintf("key[%d:%d]", at, end), at: at, bytes: end - at})
+		}
+		return all
+	}
+	if by != byNumbers {
+		return leaves(part, t, by != byMembers)
+	}
+	for _, l := range leaves(part, t, false) {
+		size := l.bytes
+		if size > 4 && size%4 == 0 {
+			size = 4
+		}
+		for at := l.at; at < l.at+l.bytes; at += size {
+			all = append(all, leaf{name: fmt.Sprintf("%s[%d:%d]", part, at, at+size), at: at, bytes: size, value: l.value})
+		}
+	}
+	return all
+}
+
 // pieces returns what the keys of a map consist of, without gaps or overlaps.
-func (w *Watched) pieces(raw bool) (all []leaf) {
+func (w *Watched) pieces(by grain) (all []leaf) {
 	end := 0
 	pad := func(to int) {
 		if to > end {
 			all = append(all, leaf{at: end, bytes: to - end})
 		}
 	}
-	for _, l := range leaves("key", w.Key, raw) {
+	for _, l := range cut("key", w.Key, by) {
 		if l.at < end { // of a union, the first member counts
 			continue
 		}
@@ -106,19 +168,32 @@ func (w *Watched) RefersTo(other *Watched, here, there func(key []byte) bool) st
 	if other.Key.Bytes < leastReferred || w.CPUs > 0 || other.CPUs > 0 {
 		return ""
 	}
-	raw := !w.Key.Layout.Known() || !w.Value.Layout.Known() || !other.Key.Layout.Known()
-	pieces, sources := other.pieces(raw), append(leaves("value", w.Value, raw), leaves("key", w.Key, raw)...)
-	pivot, by := 0, make(map[string][]string) // the piece that tells most keys apart
+	if !w.Key.Layout.Known() || !w.Value.Layout.Known() || !other.Key.Layout.Known() {
+		text := w.refersBy(byWords, other, here, there)
+		if text != "" || other.Key.Bytes == leastReferred { // single bytes of a short key are anywhere
+			return text
+		}
+		return cmp.Or(w.refersBy(byBytes, other, here, there), w.refersBy(byOddWords, other, here, there))
+	}
+	return cmp.Or(w.refersBy(byMembers, other, here, there), w.refersBy(byNumbers, other, here, there))
+}
+
+func (w *Watched) refersBy(by grain, other *Watched, here, there func(key []byte) bool) string {
+	pieces, sources := other.pieces(by), w.sources(by)
+	if by == byNumbers {
+		other.fix(pieces)
+	}
+	pivot, keys := 0, make(map[string][]string) // the piece that tells most keys apart
 	for i, p := range pieces {
 		values := make(map[string][]string)
 		for _, key := range slices.Sorted(maps.Keys(other.elements)) {
 			values[key[p.at:][:p.bytes]] = append(values[key[p.at:][:p.bytes]], key)
 		}
-		if len(values) > len(by) {
-			pivot, by = i, values
+		if len(values) > len(keys) {
+			pivot, keys = i, values
 		}
 	}
-	if len(by) < FewElements {
+	if len(keys) < FewElements {
 		return ""
 	}
 	var elements, pairs []led
@@ -134,7 +209,7 @@ func (w *Watched) RefersTo(other *Watched, here, there func(key []byte) bool) st
 			if s.bytes != pieces[pivot].bytes {
 				continue
 			}
-			for _, to := range by[s.of(key, from.value)] {
+			for _, to := range keys[s.of(key, from.value)] {
 				if !tried[to] && !(w == other && to == key) {
 					pairs = append(pairs, led{key, from.value, to})
 				}
@@ -142,7 +217,34 @@ func (w *Watched) RefersTo(other *Watched, here, there func(key []byte) bool) st
 			}
 		}
 	}
-	text := join(choose(pieces, sources, pivot, pairs, raw), raw)
+	if by != byBytes {
+		return w.refersAs(choose(pieces, sources, pivot, pairs, by), by, other, elements, there)
+	}
+	for i, p := range pieces {
+		if i == pivot || p.bytes != 2 {
+			continue
+		}
+		first, second := p, p
+		first.name, first.bytes = fmt.Sprintf("key[%d:%d]", p.at, p.at+1), 1
+		second.name, second.at, second.bytes = fmt.Sprintf("key[%d:%d]", p.at+1, p.at+2), p.at+1, 1
+		at := pivot
+		if i < pivot {
+			at++
+		}
+		chosen := choose(slices.Replace(slices.Clone(pieces), i, i+1, first, second), sources, at, slices.Clone(pairs), by)
+		if text := w.refersAs(chosen, by, other, elements, there); text != "" {
+			return text
+		}
+	}
+	return ""
+}
+
+// refersAs returns the reference that is made of these parts, if it leads nine in ten elements to one of the other map.
+func (w *Watched) refersAs(chosen []leaf, by grain, other *Watched, elements []led, there func(key []byte) bool) string {
+	if !isPlausible(chosen) {
+		return ""
+	}
+	text := join(chosen, by != byMembers)
 	r, err := CompileReference(text, w.Key, w.Value)
 	if err != nil || r.Bytes() != other.Key.Bytes {
 		return ""
@@ -162,9 +264,51 @@ func (w *Watched) RefersTo(other *Watched, here, there func(key []byte) bool) st
 	return text
 }
 
+// fix notes which pieces are the same in all keys of w.
+func (w *Watched) fix(pieces []leaf) {
+	for i := range pieces {
+		p := &pieces[i]
+		same := make(map[string]bool)
+		for key := range w.elements {
+			same[key[p.at:][:p.bytes]] = true
+		}
+		if len(same) == 1 {
+			p.fixed = slices.Collect(maps.Keys(same))[0]
+		}
+	}
+}
+
+// isPlausible reports whether the fixed bytes of a reference are so for a reason: one byte says what kind of key it is,
+// and 12 are the prefix of an IPv6 address that has an IPv4 address at its end (RFC 6052). Others may only be those of
+// what has come so far.
+func isPlausible(chosen []leaf) bool {
+	for i, l := range chosen {
+		if l.bytes == 1 || strings.Trim(l.fixed, "\x00") == "" {
+			continue
+		}
+		behind := l.bytes // up to the IPv4 address
+		for _, next := range chosen[i+1:] {
+			if next.fixed == "" {
+				if next.bytes != 4 {
+					return false
+				}
+				break
+			}
+			behind += next.bytes
+		}
+		if l.bytes != 4 || behind != 12 {
+			return false
+		}
+	}
+	return true
+}
+
+// InPart reports whether the map had more elements than were read. RefersTo can then miss a reference.
+func (w *Watched) InPart() bool { return w.reads > 0 && !w.whole }
+
 // choose returns what makes up each piece of the keys. It begins with the pivot, and takes the source that
 // is right for most pairs. Then it goes on with these pairs only.
-func choose(pieces, sources []leaf, pivot int, pairs []led, raw bool) []leaf {
+func choose(pieces, sources []leaf, pivot int, pairs []led, by grain) []leaf {
 	chosen := make([]leaf, len(pieces))
 	order := []int{pivot}
 	for i := range pieces {
@@ -180,7 +324,11 @@ func choose(pieces, sources []leaf, pivot int, pairs []led, raw bool) []leaf {
 		is := func(s leaf, of led) bool { return s.of(of.key, of.value) == of.to[p.at:][:p.bytes] }
 		zeros := string(make([]byte, p.bytes)) // other fixed bytes may only be those of what has come so far
 		most, best := 0, 0
-		for _, s := range append(slices.Clone(sources), leaf{name: "0x" + hex.EncodeToString([]byte(zeros)), bytes: p.bytes, fixed: zeros}) {
+		constants := []leaf{{name: "0x" + hex.EncodeToString([]byte(zeros)), bytes: p.bytes, fixed: zeros}}
+		if p.fixed != "" && p.fixed != zeros {
+			constants = append(constants, leaf{name: "0x" + hex.EncodeToString([]byte(p.fixed)), bytes: p.bytes, fixed: p.fixed})
+		}
+		for _, s := range append(slices.Clone(sources), constants...) {
 			if s.bytes != p.bytes || p.name == "" && s.fixed == "" {
 				continue
 			}
@@ -191,11 +339,13 @@ func choose(pieces, sources []leaf, pivot int, pairs []led, raw bool) []leaf {
 				}
 			}
 			switch { // of several that are right, take the one that is so for a reason
-			case s.fixed != "" && raw:
+			case s.fixed != "" && s.fixed != zeros:
+				rank = 1
+			case s.fixed != "" && by != byMembers && by != byNumbers:
 				rank = 5
 			case s.fixed != "":
 				rank = 3
-			case raw && i > 0 && s.follows(chosen[i-1]), !raw && s.last() == p.last():
+			case by != byMembers && i > 0 && s.follows(chosen[i-1]), by == byMembers && s.last() == p.last():
 				rank = 4
 			}
 			if right > most || right == most && rank > best {

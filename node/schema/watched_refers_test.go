@@ -3,6 +3,8 @@ package schema
 import (
 	"encoding/binary"
 	"math/rand/v2"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -58,6 +60,87 @@ func TestRefersTo(t *testing.T) {
 			if got := other.from.RefersTo(other.to, all(other.from), all(other.to)); got != "" {
 				t.Errorf("typed %v: %d bytes refer to %d: %q", c.typed, other.from.Key.Bytes, other.to.Key.Bytes, got)
 			}
+		}
+	}
+}
+
+// TestRefersToPrefix: the two tables of a NAT64 have the same address, once with the prefix of the NAT before it. Their keys
+// begin with the version of IP.
+func TestRefersToPrefix(t *testing.T) {
+	member := func(name string, at, bytes int) layout.Field {
+		return layout.Field{Name: name, Offset: 8 * at, Layout: number("__u", bytes)}
+	}
+	of := func(kind string, bytes int, fields ...layout.Field) layout.Layout {
+		return layout.Layout{Kind: kind, Bytes: bytes, Fields: fields}
+	}
+	octet := number("__u", 1)
+	address := func(name string, at int) layout.Field {
+		return layout.Field{Name: name, Offset: 8 * at, Layout: layout.Layout{Kind: layout.Array, Bytes: 16, Count: 16, Element: &octet}}
+	}
+	key := Type{Bytes: 40, Layout: of(layout.Struct, 40, member("version", 0, 1), member("protocol", 1, 1), member("source_port", 2, 2), member("port", 4, 2),
+		layout.Field{Name: "address", Offset: 64, Layout: of(layout.Union, 32,
+			layout.Field{Name: "v4", Layout: of(layout.Struct, 8, member("source", 0, 4), member("destination", 4, 4))},
+			layout.Field{Name: "v6", Layout: of(layout.Struct, 32, address("source", 0), address("destination", 16))})})}
+	value := Type{Bytes: 20, Layout: of(layout.Struct, 20, member("port", 0, 2), address("address", 4))}
+	random, order := rand.New(rand.NewPCG(1, 1)), binary.BigEndian
+	for prefix, want := range map[string][2]string{
+		"\x00\x64\xff\x9b\x00\x00\x00\x00\x00\x00\x00\x00": {"0x01+key[1:2]+key[4:6]+value[0:2]+0x0000+key[36:40]+value[4:20]+0x" + strings.Repeat("00", 12),
+			"0x02+key[1:2]+value[0:2]+key[2:4]+0x0000+value[4:20]+0x0064ff9b0000000000000000+key[8:12]"},
+	} {
+		v6, v4 := &Watched{Key: key, Value: value}, &Watched{Key: key, Value: value}
+		for i := range 40 {
+			client, port, public := "\x20\x01\x0d\xb8\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"+string(rune(2+i%20)), uint16(30000+random.IntN(30000)), uint16(20000+i*37)
+			server, protocol := order.AppendUint32(nil, 0xc6336401+uint32(i%3)), byte(6+11*(i%2))
+			ports := func(a, b uint16) []byte { return append(order.AppendUint16(order.AppendUint16(nil, a), b), 0, 0) }
+			v6.Add(slices.Concat([]byte{2, protocol}, ports(port, 443), []byte(client), []byte(prefix), server),
+				slices.Concat(order.AppendUint16(nil, public), []byte{0, 0, 203, 0, 113, 1}, make([]byte, 12)), 1, time.Hour, time.Hour, busyHost())
+			v4.Add(slices.Concat([]byte{1, protocol}, ports(443, public), server, []byte{203, 0, 113, 1}, make([]byte, 24)),
+				slices.Concat(order.AppendUint16(nil, port), []byte{0, 0}, []byte(client)), 1, time.Hour, time.Hour, busyHost())
+		}
+		all := func(w *Watched) func([]byte) bool {
+			return func(key []byte) bool { return w.elements[string(key)] != nil }
+		}
+		if got := [2]string{v6.RefersTo(v4, all(v6), all(v4)), v4.RefersTo(v6, all(v4), all(v6))}; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+// TestRefersToBytes: without types, the number of the protocol is found wherever it is, although other bytes are beside it in the
+// two maps. Packed structs have ports and addresses at odd places.
+func TestRefersToBytes(t *testing.T) {
+	order := binary.BigEndian
+	for name, c := range map[string]struct {
+		reverse func(protocol byte, address uint32, port uint16) []byte
+		want    string
+	}{
+		"beside a flag": {func(protocol byte, address uint32, port uint16) []byte {
+			return order.AppendUint32(order.AppendUint16([]byte{0, protocol}, port), address)
+		}, "0x00+key[0:1]+key[2:4]+value[0:4]"},
+		"packed": {func(protocol byte, address uint32, port uint16) []byte {
+			return order.AppendUint32(order.AppendUint16([]byte{protocol}, port), address)
+		}, "key[0:1]+key[2:4]+value[0:4]"},
+		"packed, with an end": {func(protocol byte, address uint32, port uint16) []byte {
+			return append(order.AppendUint32(order.AppendUint16([]byte{protocol}, port), address), 0)
+		}, "key[0:1]+key[2:4]+value[0:4]+0x00"},
+	} {
+		connections := &Watched{Key: Type{Bytes: 8}, Value: Type{Bytes: 8}}
+		reverse := &Watched{Key: Type{Bytes: len(c.reverse(0, 0, 0))}, Value: Type{Bytes: 4}}
+		random := rand.New(rand.NewPCG(1, 1))
+		for i := range uint32(40) {
+			protocol, state, port, address := byte(6+11*(i%2)), byte(1+i%3), uint16(30000+random.IntN(30000)), 0xc0000201+i%5
+			key := order.AppendUint32(order.AppendUint16([]byte{protocol, state}, port), 0x0a000002+i%7)
+			connections.Add(key, binary.NativeEndian.AppendUint32(order.AppendUint32(nil, address), i*i), 1, time.Hour, time.Hour, busyHost())
+			reverse.Add(c.reverse(protocol, address, port), make([]byte, 4), 1, time.Hour, time.Hour, busyHost())
+		}
+		all := func(w *Watched) func([]byte) bool {
+			return func(key []byte) bool { return w.elements[string(key)] != nil }
+		}
+		if got := connections.RefersTo(reverse, all(connections), all(reverse)); got != c.want {
+			t.Errorf("%s: connections refer to %q, want %q", name, got, c.want)
+		}
+		if got := reverse.RefersTo(connections, all(reverse), all(connections)); got != "" {
+			t.Errorf("%s: the reverse entries refer to %q, without the port of the client", name, got)
 		}
 	}
 }

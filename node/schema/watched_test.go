@@ -85,6 +85,12 @@ func TestAdvise(t *testing.T) {
 	}{
 		{"last seen", "last_seen", 8, func(b []byte, key, step int, now time.Duration) { put(b, uint64(now)) }, "value.last_seen: time", ""},
 		{"last seen", untyped, 8, func(b []byte, key, step int, now time.Duration) { put(b, uint64(now)) }, "value[0:8]: time", ""},
+		{"last seen, written late", "last_seen", 8, func(b []byte, key, step int, now time.Duration) {
+			put(b, uint64(now-time.Duration(100+key%7*50)*time.Millisecond))
+		}, "value.last_seen: time", ""},
+		{"wall time, written late", "last_seen", 8, func(b []byte, key, step int, now time.Duration) {
+			put(b, uint64(1_700_000_000_000_000_000+now-time.Duration(100+key%7*50)*time.Millisecond))
+		}, "", ""},
 		{"created", "created", 8, func(b []byte, key, step int, now time.Duration) {
 			if step == 0 {
 				put(b, uint64(now))
@@ -99,13 +105,17 @@ func TestAdvise(t *testing.T) {
 		{"wall time", "seen", 8, func(b []byte, key, step int, now time.Duration) { put(b, uint64(1_700_000_000_000_000_000+now)) }, "", ""},
 		{"wall time in s", "seen", 4, func(b []byte, key, step int, now time.Duration) { put(b, uint64(1_700_000_000+now/time.Second)) }, "", ""},
 		{"packets", "packets", 8, func(b []byte, key, step int, now time.Duration) { put(b, uint64(step*sizes[key%5]*9)) }, "value.packets: local", ""},
-		{"packets", untyped, 8, func(b []byte, key, step int, now time.Duration) { put(b[:4], uint64(step*sizes[key%5]*9)) }, "value[0:4]: local", ""},
+		{"packets", untyped, 8, func(b []byte, key, step int, now time.Duration) { put(b, uint64(step*sizes[key%5]*9)) }, "value[0:8]: local", ""},
+		{"packets beside a server", untyped, 8, func(b []byte, key, step int, now time.Duration) {
+			put(b[:4], uint64(step*sizes[key%5]*9))
+			put(b[4:], uint64(0x0a000001+key%3))
+		}, "value[0:4]: local", ""},
 		{"packets above flags", "rule", 8, func(b []byte, key, step int, now time.Duration) {
 			put(b, uint64(step*sizes[key%5]*9)<<6|uint64(1+key%3))
 		}, "value.rule: local bits 6-63", ""},
 		{"packets above flags", untyped, 8, func(b []byte, key, step int, now time.Duration) {
 			put(b, uint64(step*sizes[key%5]*9)<<6|uint64(1+key%3))
-		}, "value[0:4]: local bits 6-31", ""},
+		}, "value[0:8]: local bits 6-63", ""},
 		{"state", "state", 4, func(b []byte, key, step int, now time.Duration) { put(b, uint64(min(step, 5))) }, "", ""},
 		{"reference count", "refs", 4, func(b []byte, key, step int, now time.Duration) { put(b, uint64(100+100*(step%3))) }, "", ""},
 		{"identity", "id", 8, func(b []byte, key, step int, now time.Duration) { put(b, uint64(key)*0x9e3779b97f4a7c15) }, "", ""},

@@ -9,8 +9,12 @@ import (
 	"time"
 )
 
-// slack is by how much a program may be late to write the time that it has read.
-const slack = int64(10 * time.Millisecond)
+const (
+	// slack is by how much a program may be late to write the time that it has read.
+	slack = int64(10 * time.Millisecond)
+	// lateSlack is the same for a program that reads it once for many elements, as daemons and scripts do.
+	lateSlack = int64(time.Second)
+)
 
 // ticksAt returns what the monotonic clock shows at a moment, in a unit.
 func (h *Host) ticksAt(u unit, moment int64) uint64 {
@@ -28,7 +32,7 @@ const youngHost = 300
 //
 // It is sure only if changes set the number to the present. What is always as far ahead can also be the
 // clock of another host, unless it is said to be an end. What is near the clock can be a duration.
-func (w *Watched) judgeTime(of word, all [][]written) (_ *Advised, doubt string) {
+func (w *Watched) judgeTime(of word, all [][]written, late int64) (_ *Advised, doubt string) {
 	if of.bytes < 4 {
 		return nil, ""
 	}
@@ -39,7 +43,7 @@ func (w *Watched) judgeTime(of word, all [][]written) (_ *Advised, doubt string)
 		if u.ns == 0 && w.host.Hz == 0 {
 			continue
 		}
-		set, ahead := w.keepTime(all, of.most(), func(moment int64) uint64 { return w.host.ticksAt(u, moment) })
+		set, ahead := w.keepTime(all, of.most(), late, func(moment int64) uint64 { return w.host.ticksAt(u, moment) })
 		if set+ahead <= most {
 			continue
 		}
@@ -51,7 +55,7 @@ func (w *Watched) judgeTime(of word, all [][]written) (_ *Advised, doubt string)
 		if (text == "s" || text == "jiffies/256") && !repeats(all) {
 			found.Sure = false // connections can have numbers, and come at a steady rate
 		}
-		if ahead > 0 {
+		if found.ahead = ahead > 0; found.ahead {
 			found.Reason = fmt.Sprintf("in %d elements, changes set it to a moment that is always as far ahead of this host's monotonic clock", ahead)
 			found.Sure = text == "" && namesEnd(of.name)
 		}
@@ -60,7 +64,7 @@ func (w *Watched) judgeTime(of word, all [][]written) (_ *Advised, doubt string)
 		return found.possible(of), ""
 	}
 	if near := w.nearTime(of, all); near > 0 {
-		return &Advised{Field: Field{Name: of.name, Kind: Time}, Reason: fmt.Sprintf("in %d elements, it is near this host's monotonic clock", near)}, ""
+		return &Advised{Field: Field{Name: of.name, Kind: Time}, Reason: fmt.Sprintf("in %d elements, it is near this host's monotonic clock", near), ahead: true}, ""
 	}
 	return nil, ""
 }
@@ -148,9 +152,9 @@ func (l lead) with(o lead) lead {
 func (l lead) follows() bool { return l.numbers > 0 && l.least <= l.most && l.from > l.to }
 
 // keepTime counts the elements whose numbers followed a clock: changes set the number to the
-// present, or always as far ahead of it. One of the two is 0. Both are if more than one in 20 elements
-// did anything else.
-func (w *Watched) keepTime(all [][]written, most uint64, clock func(moment int64) uint64) (set, ahead int) {
+// present, or always as far ahead of it, if they were written at most that late. One of the two is 0.
+// Both are if more than one in 20 elements did anything else.
+func (w *Watched) keepTime(all [][]written, most uint64, late int64, clock func(moment int64) uint64) (set, ahead int) {
 	first, last := clock(min(soonest, w.until)), clock(w.until+farthest)
 	others := 0
 	var present lead
@@ -167,7 +171,7 @@ func (w *Watched) keepTime(all [][]written, most uint64, clock func(moment int64
 			if n.from == 0 {
 				continue
 			}
-			from, to := clock(n.from-slack), clock(n.to+slack)
+			from, to := clock(n.from-late), clock(n.to+slack)
 			l := lead{int64(n.n - to), int64(n.n - from), from, to, 1}
 			now = now && l.least <= 0 && l.most >= 0
 			own, each = own.with(l), append(each, l)
@@ -221,9 +225,9 @@ func mostAlike(leads []lead) (alike int) {
 }
 
 // isWallTime reports whether a number shows the time of day, which is the same on all hosts.
-func (w *Watched) isWallTime(all [][]written) bool {
+func (w *Watched) isWallTime(all [][]written, late int64) bool {
 	for _, ns := range []uint64{1, 1e3, 1e6, 1e9} {
-		set, ahead := w.keepTime(all, math.MaxUint64, func(moment int64) uint64 { return uint64(w.host.Booted+moment) / ns })
+		set, ahead := w.keepTime(all, math.MaxUint64, late, func(moment int64) uint64 { return uint64(w.host.Booted+moment) / ns })
 		if set+ahead > 0 {
 			return true
 		}

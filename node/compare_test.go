@@ -1,0 +1,205 @@
+package node
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
+)
+
+// useOf is what a program does with a member of 8 bytes.
+func useOf(at int, does code.Doing) code.Use {
+	return code.Use{Member: code.Member{At: at, Bytes: 8}, Does: does, Unit: code.Unit{By: 1}}
+}
+
+// newRelease has a program with another time, a lifetime that the fields take for one, and another map.
+func newRelease(t *testing.T) (r *rig, h *fieldHost, config Config, kernel *fake.Kernel, m *fake.Map) {
+	r = newRig(t, 1, simnet.Link{})
+	config, kernel, m = r.prepare(0, mapwatch.Shape{ValueBytes: 24})
+	h = newFieldHost(&config, 100*time.Hour, nil)
+	config.Maps[0].Fields = "value[0:8]: time\nvalue[16:24]: time"
+	m.SetUses(useOf(0, code.StoresClock), useOf(0, code.ComparesClock), useOf(8, code.StoresClock), useOf(8, code.ComparesClock), useOf(16, code.IsDuration))
+	inserts, ofFlows := code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}, code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Copies, From: code.Member{Map: m.Shape().ID, Bytes: 4}}
+	kernel.AddMap(mapwatch.Shape{Target: "id:2", Name: "reverse"}).SetUses(inserts, ofFlows, useOf(0, code.Reads))
+	kernel.AddMap(mapwatch.Shape{Target: "id:4", Name: "traffic"}).SetUses(inserts, ofFlows, useOf(0, code.Adds)) // for people
+	kernel.AddMap(mapwatch.Shape{Target: "id:3", Name: "settings"}).SetUses(useOf(0, code.Reads))
+	return r, h, config, kernel, m
+}
+
+// TestUnsaid: the configuration is compared with the code of the programs before the agent runs.
+func TestUnsaid(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, _, config, _, _ := newRelease(t)
+		n, err := New(config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n.Close()
+		got, err := n.Unsaid(t.Context())
+		want := []string{"add value[8:16]: time", "value[16:24] time ns as a duration", "map reverse (name:reverse) has state"}
+		if err != nil || len(got) != len(want) {
+			t.Fatalf("%q, %v", got, err)
+		}
+		for i, text := range want {
+			if !strings.Contains(got[i], text) {
+				t.Errorf("got %q, want %s in it", got[i], text)
+			}
+		}
+	})
+}
+
+// byNumber is a kernel that knows a pinned map by its number as well.
+type byNumber struct {
+	mapwatch.Kernel
+	number, pin string
+}
+
+func (k byNumber) Open(target string) (mapwatch.Map, error) {
+	if target == k.number {
+		target = k.pin
+	}
+	return k.Kernel.Open(target)
+}
+
+// TestUnsaidInto: a map with the option into is compared, too, and the one that it names is part of the configuration.
+func TestUnsaidInto(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{})
+		config, kernel, m := r.prepare(0, mapwatch.Shape{Type: mapwatch.TypeLRUHash, ValueBytes: 16})
+		newFieldHost(&config, 100*time.Hour, nil)
+		inserts := code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}
+		index := code.Use{Member: code.Member{At: 8, Bytes: 4}, Does: code.StoresInterface}
+		const fallback = "/sys/fs/bpf/fallback"
+		m.SetUses(inserts, useOf(0, code.StoresClock), index)
+		kernel.AddMap(mapwatch.Shape{Target: fallback, Name: "fallback", ValueBytes: 16}).SetUses(inserts, useOf(0, code.StoresClock), index)
+		config.Maps[0].Fields, config.Maps[0].Into = "value[0:8]: time", fallback
+		config.Kernel = byNumber{config.Kernel, "id:2", fallback}
+		n, err := New(config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n.Close()
+		if got, err := n.Unsaid(t.Context()); err != nil || len(got) != 1 || !strings.Contains(got[0], "add value[8:12]: interface") {
+			t.Errorf("%q, %v", got, err)
+		}
+	})
+}
+
+// TestNeedsMoreFields: the running agent finds out, too.
+func TestNeedsMoreFields(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, h, config, kernel, m := newRelease(t)
+		h.rigNode = r.start(config, kernel, m)
+		for flow := range 2 * studiedScans { // the agent reads maps that change
+			for i := range 5 {
+				if err := m.Write(number(5*flow+i), conntrack{}.bytes(), 0); err != nil {
+					t.Fatal(err)
+				}
+			}
+			pass(DefaultScanInterval)
+		}
+		if s := h.state(t); s.NeedsFields != "value[8:16]: time" {
+			t.Errorf("it seems to need %q", s.NeedsFields)
+		}
+		if s, err := h.Status(t.Context()); err != nil || len(s.Unshared) != 1 || !strings.Contains(s.Unshared[0], "map reverse ") {
+			t.Errorf("the status says %q, %v", s.Unshared, err)
+		}
+	})
+}
+
+// TestQuietHost: an agent also reads the programs if nothing happens in its maps, or if their fields come from a profile. It
+// does so again once a loader has made new maps, which a new release of the program does.
+func TestQuietHost(t *testing.T) {
+	for name, test := range map[string]struct {
+		elements int
+		profile  string
+		needs    string
+	}{
+		"empty":    {0, "", "value[8:16]: time"},
+		"constant": {5, "", "value[8:16]: time"},
+		"profile":  {0, "eupf", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r, h, config, kernel, m := newRelease(t)
+				if config.Maps[0].Profile = test.profile; test.profile != "" {
+					config.Maps[0].Name, config.Maps[0].Fields = "far_map", ""
+				}
+				for i := range test.elements {
+					if err := m.Write(number(i), conntrack{}.bytes(), 0); err != nil {
+						t.Fatal(err)
+					}
+				}
+				h.rigNode = r.start(config, kernel, m)
+				pass(2 * studiedScans * DefaultScanInterval)
+				check := func(when string, unshared int) {
+					t.Helper()
+					s, err := h.Status(t.Context())
+					if err != nil || len(s.Unshared) != unshared || s.Maps[0].NeedsFields != test.needs {
+						t.Errorf("%s, the status says %q and that the map needs %q, %v", when, s.Unshared, s.Maps[0].NeedsFields, err)
+					}
+				}
+				check("at first", 1)
+				kernel.Unpin(rigPin)
+				again := kernel.AddMap(m.Shape())
+				inserts := code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}
+				again.SetUses(inserts, useOf(8, code.StoresClock), useOf(8, code.ComparesClock))
+				clock := useOf(0, code.StoresClock)
+				clock.InPlace = true
+				for _, name := range []string{"doors", "bans"} {
+					kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/" + name}).SetUses(inserts, useOf(0, code.Reads), clock)
+				}
+				pass(2 * studiedScans * DefaultScanInterval)
+				check("with another release of the program", 2)
+			})
+		})
+	}
+}
+
+// TestUnsharedAfterReload: the status says what the configuration lacks that counts now.
+func TestUnsharedAfterReload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, h, config, kernel, m := newRelease(t)
+		h.rigNode = r.start(config, kernel, m)
+		scans := 0
+		scan := func(most int) {
+			for ; scans < most; scans++ { // the agent reads maps that change
+				for i := range 5 {
+					if err := m.Write(number(5*scans+i), conntrack{}.bytes(), 0); err != nil {
+						t.Fatal(err)
+					}
+				}
+				pass(DefaultScanInterval)
+			}
+		}
+		check := func(when string, want int) {
+			t.Helper()
+			if s, err := h.Status(t.Context()); err != nil || len(s.Unshared) != want {
+				t.Errorf("%s, the status says %q, %v", when, s.Unshared, err)
+			}
+		}
+		reload := func() {
+			t.Helper()
+			if err := h.Reload(t.Context(), config); err != nil {
+				t.Fatal(err)
+			}
+			pass(5 * time.Second)
+		}
+		scan(2)
+		without := config.Maps
+		config.Maps = append(config.Maps[:1:1], MapConfig{Name: "reverse", Target: "id:2"})
+		reload()
+		scan(2 * studiedScans)
+		check("with the map", 0)
+		config.Maps = without
+		reload()
+		check("without it", 1)
+		reload()
+		check("after another reload", 1)
+	})
+}

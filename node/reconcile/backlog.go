@@ -1,0 +1,254 @@
+package reconcile
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// Backlog has the entries that the kernel map lacks, and says which of them to write next. An entry is
+// in it for one of these reasons:
+//
+//   - It is about to be written.
+//   - The kernel refused it. A lookup comes before the next attempt, see Retry.
+//   - The kernel evicted it.
+//   - It waits for Map.TakeOver, or until ClocksMoved is dealt with (WriteMoved).
+//   - This member never writes to the kernel map.
+type Backlog struct {
+	options   *Options
+	store     *crdt.Store
+	keys      *keyTable
+	standby   *Standby
+	unsettled *Unsettled
+
+	writes   crdt.Queue  // keys whose entry must be written
+	retries  crdt.Queue  // keys to look up before their entry is written again
+	aging    crdt.Queue  // evicted keys with an entry of this member, the earliest eviction first
+	writing  []crdt.Slot // what take returned last
+	restated []crdt.Slot // entries whose Standing changed: saved once nothing is left to write
+	refusal  error       // why the kernel refused a write, the latest reason
+	tries    int         // how many of retries the kernel is likely to take now, see Retry
+}
+
+// clear forgets all entries.
+func (b *Backlog) clear() {
+	*b.keys, b.writes, b.retries, b.aging = keyTable{}, crdt.Queue{}, crdt.Queue{}, crdt.Queue{}
+}
+
+// write queues the entry of a key that waits, to be written.
+func (b *Backlog) write(slot crdt.Slot) {
+	if !b.options.SendOnly && b.keys.set(slot, flagWrite) {
+		b.writes.Push(slot)
+	}
+}
+
+// take appends at most limit writes to ops, each key once. While the map is full, deletes go first: they
+// make room for the others.
+func (b *Backlog) take(ops []mapwatch.Op, limit int) []mapwatch.Op {
+	b.writing = b.writing[:0]
+	for len(b.writing) < limit {
+		slot, more := b.next()
+		if !more {
+			break
+		}
+		if e, known := b.store.At(slot); known {
+			ops = append(ops, mapwatch.Op{Key: e.Key, Value: e.Value, Delete: e.Deleted})
+			b.writing = append(b.writing, slot)
+		}
+	}
+	if b.full() {
+		b.deletesFirst(ops)
+	}
+	return ops
+}
+
+// deletesFirst puts the deletes before the other writes.
+func (b *Backlog) deletesFirst(ops []mapwatch.Op) {
+	all, slots := slices.Clone(ops), slices.Clone(b.writing)
+	next := 0
+	for _, deletes := range []bool{true, false} {
+		for i := range all {
+			if all[i].Delete == deletes {
+				ops[next], b.writing[next] = all[i], slots[i]
+				next++
+			}
+		}
+	}
+}
+
+// next returns the slot of an entry to write now, or false if there is none.
+func (b *Backlog) next() (crdt.Slot, bool) {
+	for b.writes.Len() > 0 {
+		// The flag is gone if a local change won after the key was queued.
+		if slot := b.writes.Pop(); b.keys.unset(slot, flagWrite) && !b.HoldsBack(slot) {
+			return slot, true
+		}
+	}
+	return 0, false
+}
+
+// took notes that the kernel took an entry.
+func (b *Backlog) took(slot crdt.Slot) {
+	if b.keys.is(slot, flagFailed) {
+		b.restated = append(b.restated, slot)
+		b.gainRoom(2) // it takes them again, so it will take more
+	}
+}
+
+// refused notes that the kernel refused an entry.
+func (b *Backlog) refused(slot crdt.Slot, why error) {
+	if b.refusal = why; errors.Is(why, mapwatch.ErrFull) {
+		b.tries = 0
+	}
+	if b.keys.set(slot, flagFailed) {
+		b.restated = append(b.restated, slot)
+	}
+	b.postpone(slot)
+}
+
+// postpone queues a key for Retry if it waits, is not queued to be written, was not evicted
+// and does not wait for TakeOver.
+func (b *Backlog) postpone(slot crdt.Slot) {
+	if b.mayRetry(slot) && b.keys.set(slot, flagRetry) {
+		b.retries.Push(slot)
+	}
+}
+
+func (b *Backlog) mayRetry(slot crdt.Slot) bool {
+	return !b.options.SendOnly && b.keys.waits(slot) && !b.keys.is(slot, flagWrite|flagEvicted) && !b.HoldsBack(slot)
+}
+
+// retryWindow is how many keys Retry may make unsettled at a time.
+const retryWindow = 8 << 10
+
+// Retry schedules lookups of keys whose write failed or was put off. Settling such a key queues its
+// entry again, unless a program has written the key. Keys take turns.
+//
+// The kernel sets the pace. Each element that leaves a full map makes room for one entry, and each
+// entry that the kernel takes after all is followed by two more. One that a full map refuses ends
+// that. Call Retry after each event with least 0, and now and then with a few keys that it tries in
+// any case: nothing reports that another reason for a refusal is gone.
+func (b *Backlog) Retry(least int, now int64) {
+	b.tries = max(b.tries, least)
+	limit := min(b.tries, max(least, retryWindow-b.unsettled.Len()))
+	for range b.retries.Len() {
+		if limit <= 0 {
+			return
+		}
+		slot := b.retries.Pop()
+		b.keys.unset(slot, flagRetry)
+		if !b.mayRetry(slot) {
+			continue
+		}
+		b.postpone(slot)
+		e, _ := b.store.At(slot)
+		if b.unsettled.find(e.Key) == nil {
+			b.unsettled.add(e.Key, now)
+			b.tries--
+			limit--
+		}
+	}
+	b.tries = 0 // all are being tried
+}
+
+// gainRoom notes that the kernel is likely to take so many of the entries that it refused.
+func (b *Backlog) gainRoom(entries int) {
+	if b.keys.failed > 0 && entries > 0 {
+		b.tries = min(b.tries+entries, b.keys.failed)
+	}
+}
+
+// full reports whether entries wait because the kernel map had no room for the latest one.
+func (b *Backlog) full() bool { return b.keys.failed > 0 && errors.Is(b.refusal, mapwatch.ErrFull) }
+
+// evict notes that the kernel evicted a key's entry. own means that this member wrote it last.
+func (b *Backlog) evict(slot crdt.Slot, own bool) {
+	b.keys.wait(slot, absence)
+	if !b.keys.set(slot, flagEvicted) || !own {
+		return
+	}
+	if b.keys.set(slot, flagAging) {
+		b.aging.Push(slot)
+	} else { // its place in the queue is that of an earlier eviction
+		b.keys.set(slot, flagAgain)
+	}
+}
+
+// tidy forgets evicted keys that are back in the kernel's map, once there are many.
+func (b *Backlog) tidy(limit int) {
+	if b.aging.Len() <= 2*limit {
+		return
+	}
+	for range b.aging.Len() {
+		if slot := b.aging.Pop(); b.keys.is(slot, flagEvicted) {
+			b.aging.Push(slot)
+		} else {
+			b.keys.unset(slot, flagAging)
+		}
+	}
+}
+
+// earliest takes out the key that the kernel evicted first, or returns false if there are at most
+// limit. It may be back in the kernel's map.
+func (b *Backlog) earliest(limit int) (crdt.Slot, bool) {
+	for b.keys.aging > limit {
+		slot := b.aging.Pop()
+		b.keys.unset(slot, flagAging)
+		if !b.keys.unset(slot, flagAgain) {
+			return slot, true
+		}
+		b.keys.set(slot, flagAging)
+		b.aging.Push(slot)
+	}
+	return 0, false
+}
+
+// HoldsBack reports whether the entry in a slot waits for TakeOver.
+func (b *Backlog) HoldsBack(slot crdt.Slot) bool {
+	if !b.standby.now || !b.keys.waits(slot) {
+		return false
+	}
+	e, known := b.store.At(slot)
+	return known && !e.Deleted
+}
+
+// Held returns how many entries wait for TakeOver.
+func (b *Backlog) Held() int {
+	if !b.standby.now {
+		return 0
+	}
+	return b.keys.waiting - b.keys.evicted - b.keys.failed
+}
+
+// Refused returns how many entries the kernel refused and still lacks.
+func (b *Backlog) Refused() int { return b.keys.failed }
+
+// Evicted returns how many entries of the store the kernel evicted. With Options.Apart there are
+// none: they are in the other map.
+func (b *Backlog) Evicted() int {
+	if b.options.Apart {
+		return 0
+	}
+	return b.keys.evicted
+}
+
+// Pending returns how many entries still wait to be written, without those of Held. If the
+// kernel refused one of them, reason is the latest error.
+func (b *Backlog) Pending() (n int, reason error) {
+	if b.options.SendOnly {
+		return 0, nil
+	}
+	if b.keys.failed > 0 {
+		reason = b.refusal
+	}
+	return b.keys.waiting - b.keys.evicted - b.Held(), reason
+}
+
+// Lacks reports why the kernel map does not have the entry in a slot: the entry still waits
+// to be written (pending), or the kernel evicted it. pending is always false if this member
+// never writes to the kernel map, or if the entry waits for TakeOver.
+func (b *Backlog) Lacks(slot crdt.Slot) (pending, evicted bool) {
+	return !b.options.SendOnly && b.keys.pending(slot) && !b.HoldsBack(slot), b.keys.is(slot, flagEvicted) && !b.options.Apart
+}

@@ -1,0 +1,379 @@
+package reconcile
+
+import (
+	"fmt"
+	"hash/maphash"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// A connection has two elements: a session, whose last byte is the time of its last packet, and an answer
+// that no packet changes. Two hosts have both. The packets come to one host, and move to the other. Each
+// host has a daemon that ends what looks idle there, and an agent. Any of these may stand still for any
+// time, but for the packets.
+//
+// The law: where packets come, both elements stay. Once they have ended, no host has either.
+
+const (
+	connectionRefresh = 5 * time.Second
+	connectionIdle    = 4 * connectionRefresh               // for the daemons
+	connectionUnit    = int64(connectionIdle + time.Second) // between two packets
+	connectionExpire  = 2 * connectionIdle
+	connectionUnits   = 4 // until the packets end
+)
+
+// endpoint is one of the two hosts.
+type endpoint struct {
+	name    string
+	maps    [2]*Map    // of the session and of the answer
+	kernel  [2]Content // what they hold
+	records [2][]mapwatch.Change
+	used    int64 // when the daemon last saw a packet, or first saw the session
+}
+
+// connection is the state that some steps lead to.
+type connection struct {
+	now     int64
+	hosts   [2]*endpoint
+	carrier int // the host to which the packets come
+	moves   int
+	units   int
+}
+
+var connectionKey = number(1)
+
+func newConnection() *connection {
+	c := &connection{now: 200 * connectionUnit} // so the first step of time is a whole one
+	for i, name := range []string{"a", "b"} {
+		h := &endpoint{name: name, used: c.now}
+		for j, o := range []Options{
+			{Deletes: FateOwn, OneHost: true, Refresh: connectionRefresh, Expire: connectionExpire},
+			{Deletes: FateOwn, OneHost: true, Expire: connectionExpire, Kept: 2 * connectionRefresh},
+		} {
+			h.maps[j] = New(mapwatch.Shape{Type: mapwatch.TypeHash, KeyBytes: 8, ValueBytes: 8, MaxEntries: 2}, o, name, crdt.NewClock(time.Hour), maphash.MakeSeed())
+		}
+		h.maps[0].Values.SetNormal(func(dst, v []byte) []byte { return append(dst, v...) }, func(dst, v []byte) []byte { return append(dst, v[:7]...) },
+			laterBy(0, connectionUnit))
+		c.hosts[i] = h
+	}
+	a := c.hosts[0]
+	for i := range a.maps {
+		a.write(i, value("session."), c.now)
+	}
+	a.packet(c.now)
+	c.turn(0)
+	c.scan(0)
+	c.tell(0)
+	c.scan(1)
+	return c
+}
+
+// write is a program's.
+func (h *endpoint) write(i int, content Content, now int64) {
+	kind := mapwatch.Updated
+	if !content.Present {
+		kind = mapwatch.Deleted
+	}
+	h.kernel[i] = content.Clone()
+	h.records[i] = append(h.records[i], mapwatch.Change{Kind: kind, Key: connectionKey, Value: content.Value, Captured: now, Context: 1})
+}
+
+// packet changes the session in place.
+func (h *endpoint) packet(now int64) {
+	h.kernel[0] = h.kernel[0].Clone()
+	h.kernel[0].Value[7] = byte(now / connectionUnit)
+	h.used = now
+}
+
+func (h *endpoint) isWhole() bool { return h.kernel[0].Present && h.kernel[1].Present }
+
+// clean is the daemon.
+func (h *endpoint) clean(now int64) {
+	for i := range h.kernel {
+		if h.kernel[i].Present {
+			h.write(i, Content{}, now)
+		}
+	}
+}
+
+// carryOut does what Node does with Ready.
+func (c *connection) carryOut(h *endpoint) {
+	var used []crdt.Version
+	for i, m := range h.maps {
+		for r, more := m.Ready(10); more; r, more = m.Ready(10) {
+			c.now++
+			for _, slot := range r.Lookup {
+				m.Confirm(slot, h.kernel[i].Clone(), c.now)
+			}
+			for _, slot := range r.Spread {
+				if e, _ := m.Store.At(slot); i == 0 && !e.Deleted {
+					used = append(used, e.Version)
+				}
+			}
+			if len(r.Write) == 0 {
+				continue
+			}
+			began := c.now
+			for _, op := range r.Write {
+				was := h.kernel[i]
+				if i == 0 && !was.Present {
+					h.used = c.now
+				}
+				h.kernel[i] = Content{!op.Delete, slices.Clone(op.Value)}
+				if i == 0 && was.Present && !op.Delete { // the time of the last packet never goes back
+					h.kernel[i].Value[7] = max(was.Value[7], op.Value[7])
+				}
+			}
+			c.now++
+			m.Written(began, c.now, c.now)
+		}
+	}
+	if len(used) > 0 {
+		for _, by := range used {
+			h.maps[1].Keep(connectionKey, by, c.now, c.now)
+		}
+		c.carryOut(h)
+	}
+}
+
+// turn lets an agent take all records, and do the lookups that are due.
+func (c *connection) turn(host int) {
+	h := c.hosts[host]
+	for range 2 { // what it finds can ask for another lookup
+		c.now += 2 * lookupDelay
+		for i, m := range h.maps {
+			for _, change := range h.records[i] {
+				m.Record(change, change.Captured, c.now)
+			}
+			h.records[i] = nil
+			for _, key := range m.Unsettled.DueLookups(10, c.now) {
+				m.Unsettled.LookedUp(key, h.kernel[i].Clone(), c.now)
+			}
+		}
+		c.now++
+		for _, m := range h.maps {
+			m.Settle(c.now, c.now, asItIs)
+		}
+		c.carryOut(h)
+	}
+}
+
+// scan lets an agent scan both maps.
+func (c *connection) scan(host int) {
+	h := c.hosts[host]
+	c.now++
+	began := c.now
+	for i, m := range h.maps {
+		s := m.BeginScan(began, nil, false)
+		if k := h.kernel[i]; k.Present {
+			m.Scanned(s, connectionKey, k.Value, 1, false, began, c.now)
+			m.Age(connectionKey, k.Value, 1, began, c.now, c.now)
+		}
+		m.Unseen(s, c.now)
+		m.AgeUnseen(s, c.now, c.now)
+		c.carryOut(h)
+	}
+	for _, m := range h.maps {
+		m.Uses.Heard(began - int64(connectionRefresh))
+	}
+	c.turn(host)
+}
+
+// tell passes all that one agent knows to the other.
+func (c *connection) tell(from int) {
+	h, to := c.hosts[from], c.hosts[1-from]
+	for i, m := range h.maps {
+		m.Store.Progress().Update(h.name, c.now, c.now, nil, time.Hour, false)
+		if e, known := m.Store.Get(connectionKey); known {
+			_ = to.maps[i].Stamps.clock.Observe(e.Version.Time, c.now)
+			_, _, _ = to.maps[i].Receive(e, h.name, false, c.now)
+		}
+		progress := to.maps[i].Store.Progress()
+		progress.Learn(m.Store.Progress().Report(), true, c.now)
+		progress.Update(to.name, c.now, c.now, nil, time.Hour, false)
+	}
+	c.carryOut(to)
+}
+
+// connectionSteps are what can happen, by name. Each returns false if it cannot happen now.
+var connectionSteps = []struct {
+	name string
+	do   func(c *connection) bool
+}{
+	{"packet", func(c *connection) bool {
+		c.units++
+		c.now += connectionUnit - c.now%connectionUnit
+		c.hosts[c.carrier].packet(c.now)
+		return c.units <= connectionUnits
+	}},
+	{"move", func(c *connection) bool {
+		c.carrier = 1 - c.carrier
+		c.moves++
+		if !c.hosts[c.carrier].isWhole() || c.moves > 2 {
+			return false
+		}
+		c.hosts[c.carrier].packet(c.now)
+		return true
+	}},
+	{"clean a", func(c *connection) bool { return c.clean(0) }},
+	{"clean b", func(c *connection) bool { return c.clean(1) }},
+	{"turn a", func(c *connection) bool { c.turn(0); return true }},
+	{"turn b", func(c *connection) bool { c.turn(1); return true }},
+	{"scan a", func(c *connection) bool { c.scan(0); return true }},
+	{"scan b", func(c *connection) bool { c.scan(1); return true }},
+	{"a tells b", func(c *connection) bool { c.tell(0); return true }},
+	{"b tells a", func(c *connection) bool { c.tell(1); return true }},
+}
+
+// clean lets a daemon run where the connection is idle.
+func (c *connection) clean(host int) bool {
+	h := c.hosts[host]
+	if !h.kernel[0].Present || c.now-h.used < int64(connectionIdle) {
+		return false
+	}
+	h.clean(c.now)
+	return true
+}
+
+// tellConnection takes steps from the beginning. It returns nil if the last one cannot happen.
+func tellConnection(steps []byte) (*connection, error) {
+	c := newConnection()
+	for i, step := range steps {
+		if !connectionSteps[step].do(c) {
+			return nil, nil
+		}
+		if !c.hosts[c.carrier].isWhole() {
+			return c, fmt.Errorf("packets come to %s, which lacks a part of the connection after %s", c.hosts[c.carrier].name, traceConnection(steps[:i+1]))
+		}
+	}
+	return c, nil
+}
+
+func traceConnection(steps []byte) string {
+	var names []string
+	for _, step := range steps {
+		names = append(names, connectionSteps[step].name)
+	}
+	return strings.Join(names, ", ")
+}
+
+// finish ends the packets, and wants both elements gone.
+func (c *connection) finish() error {
+	for range 7 {
+		c.now += connectionUnit
+		for i := range c.hosts {
+			c.clean(i)
+			c.turn(i)
+			c.scan(i)
+			c.tell(i)
+		}
+	}
+	for _, h := range c.hosts {
+		if h.kernel[0].Present || h.kernel[1].Present {
+			return fmt.Errorf("the packets have ended, and %s has the session: %t, the answer: %t", h.name, h.kernel[0].Present, h.kernel[1].Present)
+		}
+	}
+	return nil
+}
+
+// fingerprint is the same for states that go on alike.
+func (c *connection) fingerprint() string {
+	var b strings.Builder
+	age := func(t int64) int64 {
+		if t == 0 {
+			return -1
+		}
+		return min((c.now-t+connectionUnit/2)/connectionUnit, 4)
+	}
+	fmt.Fprint(&b, c.carrier, c.moves, c.units)
+	for _, h := range c.hosts {
+		fmt.Fprint(&b, "|", age(h.used))
+		for i, m := range h.maps {
+			e, _ := m.Store.Get(connectionKey)
+			slot, _ := m.Store.Find(connectionKey)
+			other, _ := c.hosts[0].maps[i].Store.Get(connectionKey)
+			fmt.Fprint(&b, ";", h.kernel[i].Present, len(h.records[i]), e.Deleted, e.Version.Member, age(e.Version.Time.Wall), e.Compare(other), m.keys.prior(slot) == 0, age(m.keys.kept(slot).anywhere), age(m.keys.kept(slot).here), age(m.Uses.heard), age(m.Store.Progress().Complete(h.name)))
+			if i == 0 && h.kernel[i].Present && !e.Deleted {
+				fmt.Fprint(&b, int(h.kernel[i].Value[7])-int(e.Value[7]))
+			}
+			if u := m.Unsettled.find(connectionKey); u != nil {
+				fmt.Fprint(&b, "u", u.held != 0, u.held == spared, age(u.endedAt), u.due > c.now)
+			}
+		}
+	}
+	return b.String()
+}
+
+// TestMovedConnection: packets have moved from a to b, and both hosts refresh the connection. Whichever
+// version is newer, b stays the owner, and the clean-up on a ends nothing.
+func TestMovedConnection(t *testing.T) {
+	for _, story := range []string{
+		"packet, move, packet, scan b, scan a, a tells b, clean a, turn a, a tells b",
+		"packet, move, packet, scan b, scan a, b tells a, a tells b, scan b, clean a, turn a, a tells b",
+		"packet, move, packet, scan a, scan b, b tells a, a tells b, clean a, turn a, a tells b",
+		"packet, move, packet, scan a, a tells b, scan b, clean a, turn a, a tells b",
+	} {
+		var steps []byte
+		for name := range strings.SplitSeq(story, ", ") {
+			for i := range connectionSteps {
+				if connectionSteps[i].name == name {
+					steps = append(steps, byte(i))
+				}
+			}
+		}
+		c, err := tellConnection(steps)
+		if c == nil {
+			t.Errorf("impossible: %s", story)
+		} else if err == nil {
+			err = c.finish()
+		}
+		if err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// TestExploreConnection takes all steps in every order.
+func TestExploreConnection(t *testing.T) {
+	depth := 5
+	if os.Getenv("MAPGOSSIP_EXHAUSTIVE") != "" {
+		depth = 6
+	}
+	if os.Getenv(explored) != "" {
+		depth = 9
+	}
+	seen := make(map[string]bool)
+	level := [][]byte{nil}
+	for range depth {
+		var next [][]byte
+		for _, steps := range level {
+			for step := range connectionSteps {
+				taken := append(slices.Clone(steps), byte(step))
+				c, err := tellConnection(taken)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if c == nil {
+					continue
+				}
+				f := c.fingerprint()
+				if seen[f] {
+					continue
+				}
+				seen[f] = true
+				next = append(next, taken)
+				if err := c.finish(); err != nil {
+					t.Fatalf("%v after %s", err, traceConnection(taken))
+				}
+			}
+		}
+		level = next
+		t.Logf("%d states", len(seen))
+	}
+}

@@ -1,0 +1,119 @@
+package reconcile
+
+import (
+	"hash/maphash"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// TestDeleteOfWhatOthersUse: a connection of this host ends, and with it the element that another host has used
+// since, for one of its own. This agent did not know: the hosts were apart, or it was not running. The
+// element stays.
+func TestDeleteOfWhatOthersUse(t *testing.T) {
+	options := Options{Deletes: FateOwn, OneHost: true, Kept: 10 * time.Second}
+	for _, running := range []bool{true, false} {
+		m := newMap(options)
+		other := New(mapwatch.Shape{Type: mapwatch.TypeHash, KeyBytes: 8, ValueBytes: 8}, options, "other", crdt.NewClock(time.Hour), maphash.MakeSeed())
+		e := remoteEntry(1, agingStart)
+		e.Version.Member = "self"
+		if _, _, err := other.Receive(e, "self", false, agingStart); err != nil {
+			t.Fatal(err)
+		}
+		other.apply(agingStart)
+		used := agingStart + int64(time.Second)
+		other.Keep(e.Key, crdt.Version{Time: crdt.Timestamp{Wall: used}, Member: "other"}, used, used)
+
+		m.BeginRestore(true, 0)
+		if err := m.Restore(e, Standing{}); err != nil {
+			t.Fatal(err)
+		}
+		m.EndRestore()
+		now := agingStart + int64(time.Minute)
+		if running {
+			m.Imported()
+			m.Record(mapwatch.Change{Kind: mapwatch.Deleted, Key: e.Key, Captured: now}, now, now)
+		} else {
+			m.Unseen(m.BeginScan(now, nil, false), now)
+			now += int64(time.Second)
+			m.settleAll(Content{}, now)
+		}
+		deleted, _ := m.Store.Get(e.Key)
+		if !deleted.Deleted {
+			t.Fatalf("running %t: the delete does not count", running)
+		}
+		if _, won, _ := other.Receive(deleted, "self", false, now); won {
+			t.Errorf("running %t: it goes on a host that uses it", running)
+		}
+	}
+}
+
+// TestExpiredTooSoon: this host's clock is behind, so what it has just written looks old to another member.
+func TestExpiredTooSoon(t *testing.T) {
+	m := newMap(Options{Deletes: FateOwn, OneHost: true, Expire: time.Minute, Kept: 10 * time.Second})
+	now := agingStart
+	wall := now - int64(time.Minute)
+	slot, _ := m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: now}, wall, now)
+	e, _ := m.Store.At(slot)
+	now += int64(3 * time.Second)
+	m.Receive(crdt.Entry{Key: number(1), Version: e.Version, Deleted: true}, "other", false, now)
+	if e, _ = m.Store.At(slot); e.Deleted {
+		t.Error("it has expired after 3 s")
+	}
+}
+
+// TestOwnExpiry: this member used an element last, and lets it expire as soon as it is old enough.
+func TestOwnExpiry(t *testing.T) {
+	m := newAgingMap()
+	m.SetOptions(Options{Deletes: FateOwn, OneHost: true, Refresh: 10 * time.Second, Expire: time.Minute, Kept: 20 * time.Second})
+	m.Uses.Heard(agingStart)
+	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(0), Captured: agingStart, Context: 1}, agingStart, agingStart)
+	now := agingStart + int64(20*time.Second)
+	m.scan(number(1), number(12), now, now)
+	now = agingStart + int64((12*time.Second + time.Minute))
+	m.Uses.Heard(now)
+	m.scan(number(1), number(12), now, now)
+	if e, _ := m.Store.Get(number(1)); !e.Deleted {
+		t.Errorf("it has not expired: %+v", e)
+	}
+}
+
+// TestDropEvictedConnection: an LRU map has evicted too many connections of this host, and it deletes the earliest
+// one. Another host has used that since, and this agent did not know. It stays.
+func TestDropEvictedConnection(t *testing.T) {
+	m := newMapOf(mapwatch.TypeLRUHash, Options{Deletes: FateOwn, OneHost: true, Expire: 2 * time.Hour, Kept: 30 * time.Second})
+	for _, kind := range []mapwatch.Kind{mapwatch.Updated, mapwatch.Evicted} {
+		c := mapwatch.Change{Kind: kind, Key: number(1), Context: 1, Captured: agingStart}
+		if kind == mapwatch.Updated {
+			c.Value = number(1)
+		}
+		m.Record(c, agingStart, agingStart)
+		m.Settle(agingStart+1, agingStart+1, asItIs)
+	}
+	m.Stamps.Promise(agingStart + int64(time.Minute))
+	m.DropEvicted(0)
+	if e, _ := m.Store.Get(number(1)); !e.Deleted {
+		t.Fatalf("it is still there: %+v", e)
+	}
+	if _, won, err := m.Receive(remoteEntry(1, agingStart+int64(time.Second)), "other", false, agingStart); !won {
+		t.Error("the use of the other host loses", err)
+	}
+}
+
+// TestLateRecordOfUse: a program changes an element, and another CPU deletes it a moment later. The records come in
+// the other order. The element stays deleted, although the end of a connection has the time of the entry before.
+func TestLateRecordOfUse(t *testing.T) {
+	m := newMap(Options{Deletes: FateOwn, OneHost: true, Expire: 2 * time.Hour, Kept: 30 * time.Second})
+	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: agingStart, Context: 1}, agingStart, agingStart)
+	m.Settle(agingStart+1, agingStart+1, asItIs)
+	now := agingStart + int64(time.Second)
+	m.Record(mapwatch.Change{Kind: mapwatch.Deleted, Key: number(1), Captured: now + 2, Context: 1}, now+2, now+3)
+	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(2), Captured: now + 1, Context: 2}, now+1, now+3)
+	m.spread()
+	m.settleAll(Content{}, now+int64(time.Second))
+	if ops := m.apply(now + int64(time.Second)); len(ops) > 0 {
+		t.Errorf("it is written again: %v", ops)
+	}
+}

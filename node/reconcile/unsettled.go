@@ -1,0 +1,281 @@
+package reconcile
+
+import (
+	"container/heap"
+	"time"
+)
+
+const (
+	// After lookupDelay an unsettled key is looked up, so that one lookup serves several
+	// writes. The delay does not decide who wins.
+	lookupDelay = int64(2 * time.Millisecond)
+	// After rereadDelay a key is looked up again of which no two reads agreed.
+	rereadDelay = int64(10 * time.Millisecond)
+	// After this many lookups without two equal reads, trust the scan.
+	trustScanAfter = 10
+)
+
+// unsettledKey is a key that must be looked up in the kernel. A record came too close to a
+// write or to another record to tell their order, or a record named the key without its
+// value, or a scan found that kernel and store differ.
+type unsettledKey struct {
+	due          int64     // boot: no lookup before
+	lookup       *Content  // what the latest lookup read; nil: the key must be looked up
+	lookupAt     int64     // boot: when that lookup began
+	unread       int       // lookups in a row without two equal reads
+	touched      int64     // boot: when the latest change without a value was made; 0: there was none
+	touchedAgain bool      // there was another one after the lookup
+	scheduled    bool      // the key is in Unsettled.lookups
+	scanned      *scanRead // what a scan read there then; nil once a record or a write followed
+	scan         scanResult
+	older        *Content // what the kernel may still hold although it is older than the entry; nil: nothing
+
+	cpus []Content     // what each CPU has, if that differs; lookup is one of them
+	cpu  uint32        // that made the latest change without a value
+	past []fingerprint // in a per-CPU map: what there was before recorded changes
+
+	// told says who removed the key, as far as records tell. On standby, a scan can tell, too, and
+	// also of what the kernel still holds.
+	told [onStandby + 1]bool
+
+	held    fingerprint // see deleteUnused; 0: what the kernel holds may be deleted
+	endedAt int64       // boot: when held was set
+	had     int         // how many elements there were at most since a scan last read the key, see Room; 0: none missed it
+
+	// crossed are the contents of changes made at the same time. Their records may not have
+	// the order of the writes.
+	crossed []fingerprint
+
+	findings *Findings // where Node.Scan counts the key; nil: no scan that a caller waits for found it
+}
+
+// scanResult is what scans said of an unsettled key.
+type scanResult uint8
+
+const (
+	scanNone    scanResult = iota // nothing
+	scanDiffers                   // kernel and store differ
+	scanDrained                   // likewise, after many keys had been deleted at once
+)
+
+// scanRead is what a scan read at a key.
+type scanRead struct {
+	content fingerprint
+	at      int64 // boot
+}
+
+// lookupQueue is a heap (container/heap) of the unsettled keys that wait for a lookup, the
+// earliest first. A key is in it once. unsettledKey.due may be later than dueLookup.due.
+type lookupQueue []dueLookup
+
+type dueLookup struct {
+	due int64
+	key string
+}
+
+func (q lookupQueue) Len() int           { return len(q) }
+func (q lookupQueue) Less(i, j int) bool { return q[i].due < q[j].due }
+func (q lookupQueue) Swap(i, j int)      { q[i], q[j] = q[j], q[i] }
+func (q *lookupQueue) Push(x any)        { *q = append(*q, x.(dueLookup)) }
+func (q *lookupQueue) Pop() any {
+	last := len(*q) - 1
+	x := (*q)[last]
+	(*q)[last] = dueLookup{}
+	*q = (*q)[:last]
+	return x
+}
+
+// Unsettled has the keys that are unsettled, and when to look each of them up. It decides nothing about
+// what a lookup reads.
+//
+// There are few, and the store may not know them. So they are kept by key.
+type Unsettled struct {
+	uses     *Uses
+	keys     map[string]*unsettledKey
+	since    int64       // boot: since when there have been any
+	lookups  lookupQueue // keys to look up
+	lookedUp []string    // keys that were looked up and wait for Map.Settle
+	drained  int64       // boot: when Drained was last called
+
+	// Every change made before upto (boot) was passed to Map.Record. So a later record is newer
+	// than any event before upto. Its order to an event after upto is unknown.
+	upto int64
+}
+
+// Len returns how many keys are unsettled.
+func (s *Unsettled) Len() int { return len(s.keys) }
+
+// find returns what is known of an unsettled key; nil: it is settled.
+func (s *Unsettled) find(key []byte) *unsettledKey {
+	if len(s.keys) == 0 {
+		return nil
+	}
+	return s.keys[string(key)]
+}
+
+// clear settles all keys.
+func (s *Unsettled) clear() {
+	s.keys, s.lookups, s.lookedUp = make(map[string]*unsettledKey), nil, nil
+}
+
+// schedule makes key due for a lookup at a time (boot), and drops what an earlier
+// lookup read.
+func (s *Unsettled) schedule(key string, u *unsettledKey, due int64) {
+	u.lookup, u.due = nil, due
+	if !u.scheduled {
+		u.scheduled = true
+		heap.Push(&s.lookups, dueLookup{due, key})
+	}
+}
+
+// again schedules another lookup of key if it is unsettled: what an earlier one read
+// may be outdated.
+func (s *Unsettled) again(key []byte, now int64) {
+	if len(s.keys) == 0 {
+		return
+	}
+	if u := s.find(key); u != nil {
+		u.unread, u.scanned, u.held = 0, nil, 0
+		clear(u.told[:])
+		s.schedule(string(key), u, now+lookupDelay)
+	}
+}
+
+// add makes key unsettled and schedules a lookup, unless it is unsettled already.
+func (s *Unsettled) add(key []byte, now int64) *unsettledKey {
+	u := s.find(key)
+	if u == nil {
+		if len(s.keys) == 0 {
+			s.since = now
+		}
+		u = &unsettledKey{}
+		kept := string(key)
+		s.keys[kept] = u
+		s.schedule(kept, u, now+lookupDelay)
+	}
+	return u
+}
+
+// touch makes key unsettled because a record named it without its value. Unlike other
+// records, this one does not schedule another lookup: a key that is written all the time
+// would never be read.
+func (s *Unsettled) touch(key []byte, captured, now int64) *unsettledKey {
+	u := s.add(key, now)
+	u.touched = max(u.touched, captured)
+	u.touchedAgain = u.lookup != nil
+	return u
+}
+
+// DueLookups returns at most limit keys that must be looked up now. The caller passes each
+// to LookedUp or Unreadable.
+func (s *Unsettled) DueLookups(limit int, now int64) []string {
+	heard := s.uses.heardUntil() // a key whose entry ended later may be kept, and waits
+	var keys []string
+	for len(s.lookups) > 0 && s.lookups[0].due <= now && len(keys) < limit {
+		key := heap.Pop(&s.lookups).(dueLookup).key
+		u := s.keys[key]
+		if u == nil {
+			continue // settled by Confirm, or by what a scan read
+		}
+		u.scheduled = false
+		if u.lookup != nil {
+			continue // a scan has read it
+		}
+		if u.due > now {
+			s.schedule(key, u, u.due)
+			continue
+		}
+		if u.touched != 0 && u.touched >= s.upto { // that write may still be in flight
+			s.schedule(key, u, now+lookupDelay)
+			continue
+		}
+		if u.held != 0 && u.held != spared && heard <= u.endedAt {
+			s.schedule(key, u, now+hearDelay)
+			continue
+		}
+		keys = append(keys, key)
+	}
+	return keys
+}
+
+// LookedUp takes what a lookup read that began at some time (boot). key is one of
+// DueLookups. If the CPUs of a per-CPU map have different values, kernel is that of the first
+// one, and others has those of the others. The Map keeps all of that.
+func (s *Unsettled) LookedUp(key string, kernel Content, at int64, others ...Content) {
+	u := s.keys[key]
+	u.lookup, u.lookupAt, u.cpus = &kernel, at, nil
+	if len(others) > 0 {
+		u.cpus = append([]Content{kernel}, others...)
+	}
+	s.lookedUp = append(s.lookedUp, key)
+}
+
+// Unreadable postpones the lookup of a key that could not be read: no two reads agreed, or
+// the kernel returned an error.
+func (s *Unsettled) Unreadable(key string, now int64) {
+	u := s.keys[key]
+	u.unread++
+	s.schedule(key, u, now+rereadDelay)
+}
+
+// Doubt returns for how long unsettled keys have waited for Record to get every change, or for their
+// lookup. It is 0 if there are none.
+func (s *Unsettled) Doubt(now int64) time.Duration {
+	if len(s.keys) == 0 {
+		return 0
+	}
+	return max(time.Duration(now-max(s.upto, s.since)), s.behind(now), 0)
+}
+
+// behind returns how late the next lookup is: since it was due, or since a program wrote what it
+// is to read.
+func (s *Unsettled) behind(now int64) time.Duration {
+	for len(s.lookups) > 0 {
+		next := &s.lookups[0]
+		switch u := s.keys[next.key]; {
+		case u == nil: // the key is settled
+			heap.Pop(&s.lookups)
+		case u.due > next.due: // others may be due before it
+			next.due = u.due
+			heap.Fix(&s.lookups, 0)
+		case u.touched != 0:
+			return time.Duration(now - min(next.due, u.touched))
+		default:
+			return time.Duration(now - next.due)
+		}
+	}
+	return 0
+}
+
+// Settling reports whether keys were looked up and wait for Settle.
+func (s *Unsettled) Settling() bool { return len(s.lookedUp) > 0 }
+
+// Drained notes that many keys were deleted at once by now (boot). No record says which: those that a
+// scan misses, also one that is reading the kernel map.
+func (s *Unsettled) Drained(now int64) {
+	s.drained = now
+	for _, u := range s.keys {
+		if u.scan == scanDiffers {
+			u.scan = scanDrained
+		}
+	}
+}
+
+// pass notes that Map.Record was given every change from before upto (boot). It calls settle for the
+// keys whose lookup began before upto.
+func (s *Unsettled) pass(upto int64, settle func(key string, u *unsettledKey)) {
+	s.upto = upto
+	waiting := s.lookedUp[:0]
+	for _, key := range s.lookedUp {
+		u := s.keys[key]
+		if u == nil || u.lookup == nil {
+			continue // settled, or another lookup is due
+		}
+		if u.lookupAt >= upto {
+			waiting = append(waiting, key)
+			continue
+		}
+		settle(key, u)
+	}
+	s.lookedUp = waiting
+}

@@ -1,0 +1,135 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+)
+
+// programs is what a rehearsal needs to know of the programs on this host.
+type programs struct {
+	err    error           // why it is not known which there are
+	used   map[uint32]bool // kernel maps that programs use
+	others bool            // they may use more, see addInner
+	queues []queue
+}
+
+// queue is one from which a program takes free ports or the like, and that no map names in Free.
+type queue struct{ program, target string }
+
+// readPrograms does not need the owner.
+func (n *inventory) readPrograms(ctx context.Context, targets []MapConfig) (p programs) {
+	loaded, err := n.kernel.Programs()
+	if err != nil {
+		return programs{err: err}
+	}
+	shared, named, queues := make(map[uint32]bool), make(map[uint32]bool), make(map[uint32]bool)
+	for _, c := range targets {
+		if d, err := n.kernel.Describe(c.Target); err == nil {
+			shared[d.ID] = true
+		}
+		lists, _ := c.freeParts()
+		for _, free := range lists {
+			d, _ := n.kernel.Describe(free.target)
+			named[d.ID] = true
+		}
+	}
+	for id := range n.takenFrom(ctx, shared) {
+		if !named[id] {
+			queues[id] = true
+		}
+	}
+	p.used = make(map[uint32]bool)
+	for _, program := range loaded {
+		for _, m := range program.Maps {
+			p.used[m.ID] = true
+			if m.Type != mapwatch.TypeQueue || !queues[m.ID] {
+				continue
+			}
+			delete(queues, m.ID)
+			if target := n.pinOf(m, targets); n.hasNext(target) {
+				p.queues = append(p.queues, queue{program.Name, target})
+			}
+		}
+	}
+	if slices.ContainsFunc(slices.Collect(maps.Keys(shared)), func(id uint32) bool { return !p.used[id] }) {
+		n.addInner(&p, loaded)
+	}
+	return p
+}
+
+// takenFrom returns the maps out of which programs take something for elements of these. That is known from their
+// code. If that cannot be read, there are none: a queue can have anything in it.
+func (n *inventory) takenFrom(ctx context.Context, shared map[uint32]bool) map[uint32]bool {
+	uses, err := n.kernel.Uses(ctx, slices.Collect(maps.Keys(shared)))
+	if err != nil {
+		n.log.Debug("a rehearsal does not know what programs take out of queues", "error", err)
+	}
+	from := make(map[uint32]bool)
+	for _, u := range uses {
+		if u.Does == code.Copies && shared[u.Map] {
+			from[u.From.Map] = true
+		}
+	}
+	return from
+}
+
+// addInner adds the maps in the outer maps that programs use.
+func (n *inventory) addInner(p *programs, loaded []mapwatch.Program) {
+	for _, program := range loaded {
+		for _, m := range program.Maps {
+			if !strings.HasSuffix(m.Type, "_of_maps") {
+				continue
+			}
+			inner, err := n.kernel.Inner(fmt.Sprintf("id:%d/*", m.ID))
+			p.others = p.others || err != nil
+			for _, target := range inner {
+				if t, err := mapwatch.ParseTarget(target); err == nil {
+					p.used[t.ID] = true
+				}
+			}
+		}
+	}
+}
+
+// pinOf returns a target for a map: its pin, if that is beside those of the others.
+func (n *inventory) pinOf(m mapwatch.ProgramMap, others []MapConfig) string {
+	for _, c := range others {
+		t, err := mapwatch.ParseTarget(c.Target)
+		if err != nil || t.Path == "" {
+			continue
+		}
+		pins, _ := n.kernel.Match(path.Dir(t.Path) + "/*")
+		for _, pin := range pins {
+			if d, err := n.kernel.Describe(pin); err == nil && d.ID == m.ID {
+				return pin
+			}
+		}
+	}
+	return mapwatch.Target{Name: m.Name}.String()
+}
+
+// hasNext reports whether there is something in a queue. One with events is mostly empty.
+func (n *inventory) hasNext(target string) bool {
+	list, err := n.kernel.FreeList(target)
+	if err != nil {
+		return false
+	}
+	defer list.Close()
+	_, err = list.Next()
+	return err == nil
+}
+
+// use reports whether a program uses one of the kernel maps of b. If that cannot be told, it returns true.
+func (p *programs) use(b *binding) bool {
+	if p.err != nil || p.others || b.hasInner() { // programs use the outer map
+		return true
+	}
+	return slices.ContainsFunc(b.kernel.ids(), func(id uint32) bool { return p.used[id] })
+}

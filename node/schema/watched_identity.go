@@ -1,0 +1,63 @@
+package schema
+
+import (
+	"math/bits"
+	"slices"
+	"strings"
+)
+
+// isIdentity reports whether a number of at most 4 bytes says which element it is, as ports and addresses do. Load
+// generators and resolvers count such numbers up at a steady rate, as a clock does.
+func (w *Watched) isIdentity(of word, all [][]written) bool {
+	return of.bytes <= 4 && (isSequence(all, of.bytes) || strings.HasPrefix(of.name, "value") && w.isInKey(of))
+}
+
+// isInKey reports whether elements have a part of a word in their keys as well.
+func (w *Watched) isInKey(of word) bool {
+	for at := of.at; at < of.at+of.bytes; at += 2 {
+		for in := 0; in+2 <= w.Key.Bytes; in += 2 {
+			same, distinct := true, make(map[string]bool)
+			for key, e := range w.elements {
+				part := string(e.values[len(e.values)-1].value[at:][:2])
+				if same = part == key[in:][:2]; !same {
+					break
+				}
+				distinct[part] = true
+			}
+			if same && len(distinct) > 2*FewElements {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// isSequence reports whether each element has a number of its own that never changes, and these have the same
+// distance. A clock that is read for each new element has other distances.
+func isSequence(all [][]written, bytes int) bool {
+	for _, swap := range []bool{false, true} {
+		var numbers []uint64
+		for _, of := range all {
+			if len(of) > 1 {
+				return false
+			}
+			n := of[0].n
+			if swap {
+				n = bits.ReverseBytes64(n) >> (64 - 8*bytes)
+			}
+			numbers = append(numbers, n)
+		}
+		slices.Sort(numbers)
+		distances, most := make(map[uint64]int), 0
+		for i := 1; i < len(numbers); i++ {
+			if d := numbers[i] - numbers[i-1]; d > 0 {
+				distances[d]++
+				most = max(most, distances[d])
+			}
+		}
+		if most >= 2*FewElements && 10*most >= 8*(len(numbers)-1) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,302 @@
+package schema
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+// Pool is what was seen of a queue with free ports or the like: what was next in it, at some moments. Programs take
+// that for a new element, so the two can be compared.
+type Pool struct {
+	Bytes int
+	next  []front
+}
+
+// front was seen next in a queue for the first and the last time at these moments of the monotonic clock, and another
+// one when it was gone (0: not yet).
+type front struct {
+	value             string
+	first, last, gone int64
+}
+
+// See takes what is next in the queue, or nil if it is empty.
+func (p *Pool) See(next []byte, at time.Duration) {
+	if i := len(p.next) - 1; i >= 0 {
+		if p.next[i].value == string(next) {
+			p.next[i].last = int64(at)
+			return
+		}
+		p.next[i].gone = int64(at)
+	}
+	p.next = append(p.next, front{value: string(next), first: int64(at), last: int64(at)})
+}
+
+// IsEmpty reports whether the queue was empty at some moment: one with work to do is so most of the time.
+func (p *Pool) IsEmpty() bool {
+	return slices.ContainsFunc(p.next, func(f front) bool { return f.value == "" })
+}
+
+// Moved reports whether something was taken out of the queue.
+func (p *Pool) Moved() bool { return len(p.next) > 1 }
+
+// Taken is what programs take out of a queue for new elements.
+type Taken struct {
+	Port string   // what of an element it is: a text for CompileReference
+	When []string // which elements have something of that queue, such as key.protocol=6; none: all
+	// Unclear are other elements, which may have it or not.
+	Unclear []string
+	// Zeros are the bytes in the queue that no part of an element is in.
+	Zeros []code.Member
+}
+
+// Takes finds out what of its elements programs take out of a queue. Unless that is beyond doubt, is is false.
+//
+// Something that was next in the queue while the map had no element with it, and then has one, was free. So it is not
+// reported by what programs put into the queue for each new element.
+func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
+	if w.CPUs > 0 || p.IsEmpty() || w.InPart() || p.Bytes < 2 {
+		return t, false
+	}
+	var gone []front
+	for _, f := range p.next {
+		if f.gone != 0 && (w.full == 0 || f.gone < w.full) {
+			gone = append(gone, f)
+		}
+	}
+	if len(gone) < leastHandedOut {
+		return t, false
+	}
+	raw := !w.Key.Layout.Known() || !w.Value.Layout.Known()
+	sources := append(leaves("key", w.Key, raw), leaves("value", w.Value, raw)...)
+	if binary.NativeEndian.Uint16([]byte{1, 0}) == 1 { // else both orders are the same
+		for _, l := range slices.Clone(sources) {
+			if function := map[int]string{2: "ntohs", 4: "ntohl"}[l.bytes]; function != "" {
+				l.name, l.reversed = function+"("+l.name+")", true
+				sources = append(sources, l)
+			}
+		}
+	}
+	for _, size := range []int{8, 4, 2} {
+		if p.Bytes%size != 0 {
+			continue
+		}
+		var pieces []leaf
+		for at := 0; at < p.Bytes; at += size {
+			pieces = append(pieces, leaf{name: "value", at: at, bytes: size})
+		}
+		port := w.portOf(gone, pieces, sources, raw)
+		r, err := CompileReference(port, w.Key, w.Value)
+		if err != nil || r.Bytes() != p.Bytes {
+			continue
+		}
+		t = Taken{Port: port}
+		at := 0
+		for _, p := range r.pieces {
+			if p.fixed != nil {
+				t.Zeros = append(t.Zeros, code.Member{At: at, Bytes: p.size})
+			}
+			at += p.size
+		}
+		if took := w.taking(gone, r); took != nil {
+			t.When, t.Unclear = w.tellApart(took)
+			return t, true
+		}
+	}
+	return t, false
+}
+
+// portOf returns the reference that is right for most elements that began when something was taken.
+func (w *Watched) portOf(gone []front, pieces, sources []leaf, raw bool) string {
+	by := byMembers
+	if raw {
+		by = byWords
+	}
+	pivot, most := 0, 0
+	for i, p := range pieces {
+		values := make(map[string]bool)
+		for _, f := range gone {
+			values[f.value[p.at:][:p.bytes]] = true
+		}
+		if len(values) > most {
+			pivot, most = i, len(values)
+		}
+	}
+	var pairs []led
+	for _, key := range slices.Sorted(maps.Keys(w.elements)) {
+		e := w.elements[key]
+		for _, f := range gone {
+			if f.tookFor(e) {
+				pairs = append(pairs, led{key, string(e.values[0].value), f.value})
+			}
+		}
+	}
+	return join(choose(pieces, sources, pivot, pairs, by), raw)
+}
+
+// tookFor reports whether an element may have begun when f was taken: it was not there while f was free.
+func (f *front) tookFor(e *element) bool {
+	began := e.values[0]
+	return began.from >= f.first && began.to >= f.last && began.from <= f.gone+int64(together)
+}
+
+// taking returns the elements that have what was taken, or nil if that is not so for nine in ten. More than
+// half of these elements must have begun while it was known to be free.
+func (w *Watched) taking(gone []front, r *Reference) map[*element]bool {
+	has, took := make(map[string][]*element), make(map[*element]bool)
+	for key, e := range w.elements {
+		port := string(r.Append(nil, []byte(key), e.values[0].value))
+		has[port] = append(has[port], e)
+	}
+	free, early := 0, 0
+	for _, f := range gone {
+		found := false
+		for _, e := range has[f.value] {
+			if f.tookFor(e) {
+				took[e], found = true, true
+			}
+		}
+		switch {
+		case found:
+			free++
+		case slices.ContainsFunc(has[f.value], func(e *element) bool { return e.values[0].to >= f.first }):
+			early++
+		}
+	}
+	if free < leastHandedOut || free <= early || 10*(free+early) < 9*len(gone) {
+		return nil
+	}
+	return took
+}
+
+// tellApart returns what elements that took something have in common, if others began at the same time that did not.
+func (w *Watched) tellApart(took map[*element]bool) (when, unclear []string) {
+	left := make(map[string]*element) // those that may have taken something
+	for key, e := range w.elements {
+		left[key] = e
+	}
+	var members []word
+	for _, part := range []struct {
+		name string
+		Type
+	}{{"key", w.Key}, {"value", w.Value}} {
+		if part.Layout.Known() {
+			members = append(members, words(part.name, part.Type)...)
+			continue
+		}
+		for at := range min(part.Bytes, MostJudged) {
+			members = append(members, word{name: fmt.Sprintf("%s[%d:%d]", part.name, at, at+1), at: at, bytes: 1, number: numberOf(1)})
+		}
+	}
+	members = slices.DeleteFunc(members, func(of word) bool { return of.shared || of.bytes != 1 && of.number.Kind != layout.Enum })
+	for {
+		best, others := "", map[string]*element(nil)
+		for _, of := range members {
+			condition, without := of.condition(left, took)
+			if len(without) > len(others) {
+				best, others = condition, without
+			}
+		}
+		if len(others) == 0 {
+			break
+		}
+		when = append(when, best)
+		maps.DeleteFunc(left, func(key string, _ *element) bool { return others[key] != nil })
+	}
+	for _, of := range members {
+		unclear = append(unclear, of.unclear(left, took)...)
+	}
+	return when, unclear
+}
+
+// groups returns the elements for each number that a member has in them; nil: that changes.
+func (of *word) groups(elements map[string]*element) map[uint64]map[string]*element {
+	all := make(map[uint64]map[string]*element)
+	for key, e := range elements {
+		bytes := []byte(key)
+		if strings.HasPrefix(of.name, "value") {
+			bytes = e.values[0].value
+		}
+		n := of.number.Load(bytes[of.at:][:of.bytes])
+		for _, r := range e.values {
+			if strings.HasPrefix(of.name, "value") && of.number.Load(r.value[of.at:][:of.bytes]) != n {
+				return nil
+			}
+		}
+		if all[n] == nil {
+			if len(all) == mostVariants {
+				return nil
+			}
+			all[n] = make(map[string]*element)
+		}
+		all[n][key] = e
+	}
+	return all
+}
+
+// began returns how many of the elements began while they were watched, and how many of these took something.
+func began(elements map[string]*element, took map[*element]bool) (all, taking int) {
+	for _, e := range elements {
+		if e.values[0].from != 0 {
+			all++
+		}
+		if took[e] {
+			taking++
+		}
+	}
+	return all, taking
+}
+
+// condition returns what a member is in all elements that took something, and those in which it is not. These are so
+// many that it is no chance that none of them took something.
+func (of *word) condition(left map[string]*element, took map[*element]bool) (text string, without map[string]*element) {
+	groups := of.groups(left)
+	all, taking := began(left, took)
+	without = make(map[string]*element)
+	var with []uint64
+	for _, n := range slices.Sorted(maps.Keys(groups)) {
+		group, here := began(groups[n], took)
+		switch {
+		case here > 0:
+			with = append(with, n)
+		case math.Pow(1-float64(taking)/float64(all), float64(group)) < rareChance:
+			maps.Copy(without, groups[n])
+		}
+	}
+	if len(with) != 1 {
+		return "", nil
+	}
+	return of.name + "=" + of.text(with[0]), without
+}
+
+// protocols are numbers of IP protocols that have connections. Each may have ports of its own.
+var protocols = []uint64{1, 6, 17, 58, 132, 136}
+
+// unclear returns what a member is in elements of which none took anything, and which are too few to tell. It must be
+// the protocol: other members differ between any two elements.
+func (of *word) unclear(left map[string]*element, took map[*element]bool) (texts []string) {
+	groups := of.groups(left)
+	if !strings.HasPrefix(of.name, "key") || slices.ContainsFunc(slices.Collect(maps.Keys(groups)), func(n uint64) bool { return !slices.Contains(protocols, n) }) {
+		return nil
+	}
+	for _, n := range slices.Sorted(maps.Keys(groups)) {
+		if _, here := began(groups[n], took); here == 0 {
+			texts = append(texts, of.name+"="+of.text(n))
+		}
+	}
+	return texts
+}
+
+// Compare orders two answers for one queue: the better one of two maps comes first.
+func (t Taken) Compare(o Taken) int {
+	inValue := func(t Taken) int { return strings.Count(t.Port, "value") }
+	return cmp.Or(cmp.Compare(len(t.When), len(o.When)), cmp.Compare(inValue(t), inValue(o)), cmp.Compare(len(t.Unclear), len(o.Unclear)))
+}

@@ -1,0 +1,141 @@
+package schema
+
+import (
+	"encoding/binary"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+)
+
+// pooled is a map whose elements have a protocol, a client's port and a public one, and the queues beside it.
+type pooled struct {
+	Watched
+	dice     *rand.Rand
+	elements map[string]string
+	queues   []*[]uint16
+	pools    []*Pool
+	now      time.Duration
+}
+
+func newPooled(queues ...*[]uint16) *pooled {
+	p := &pooled{Watched: Watched{Key: Type{Bytes: 8}, Value: Type{Bytes: 8}}, dice: rand.New(rand.NewPCG(1, 2)), elements: make(map[string]string), now: time.Hour, queues: queues}
+	for range queues {
+		p.pools = append(p.pools, &Pool{Bytes: 4})
+	}
+	return p
+}
+
+func shuffled(p *rand.Rand, from, to int) *[]uint16 {
+	var all []uint16
+	for _, i := range p.Perm(to - from) {
+		all = append(all, uint16(from+i))
+	}
+	return &all
+}
+
+// add begins a connection with a public port, and sometimes ends one.
+func (p *pooled) add(protocol byte, public uint16) {
+	key := string(binary.BigEndian.AppendUint16([]byte{10, 0, 0, byte(p.dice.IntN(9)), protocol, 0}, uint16(p.dice.IntN(1<<16))))
+	p.elements[key] = string(append(binary.BigEndian.AppendUint16([]byte{1, 2}, public), 0, 0, 0, 0))
+}
+
+// watch reads the map and looks at the queues.
+func (p *pooled) watch() {
+	for i, q := range p.queues {
+		var next []byte
+		if len(*q) > 0 {
+			next = append(binary.NativeEndian.AppendUint16(nil, (*q)[0]), 0, 0)
+		}
+		p.pools[i].See(next, p.now)
+	}
+	var keys, values []byte
+	for key, value := range p.elements {
+		keys, values = append(keys, key...), append(values, value...)
+	}
+	p.Add(keys, values, len(p.elements), p.now+time.Millisecond, p.now+2*time.Millisecond, &Host{})
+	p.EndRead(true)
+}
+
+func take(q *[]uint16) (port uint16) {
+	port, *q = (*q)[0], (*q)[1:]
+	return port
+}
+
+// TestTakes: what programs take out of a queue for new elements is found, and nothing else that has to do with them.
+func TestTakes(t *testing.T) {
+	dice := rand.New(rand.NewPCG(3, 4))
+	for name, test := range map[string]struct {
+		step func(p *pooled, i int)
+		want string // of the first queue
+	}{
+		"free ports": {func(p *pooled, _ int) { p.add(6, take(p.queues[0])) }, "ntohs(value[2:4])+0x0000"},
+		"many at a time": {func(p *pooled, _ int) {
+			for range 8 {
+				p.add(6, take(p.queues[0]))
+			}
+		}, "ntohs(value[2:4])+0x0000"},
+		"a queue for each protocol": {func(p *pooled, _ int) {
+			p.add(6, take(p.queues[0]))
+			p.add(17, take(p.queues[1]))
+		}, "ntohs(value[2:4])+0x0000 when key[4:5]=6"},
+		"one queue for two protocols": {func(p *pooled, i int) { p.add([]byte{6, 17}[i%2], take(p.queues[0])) }, "ntohs(value[2:4])+0x0000"},
+		"a protocol that is rare": {func(p *pooled, i int) {
+			if i%20 == 7 {
+				p.add(17, take(p.queues[1]))
+			}
+			for range 8 {
+				p.add(6, take(p.queues[0]))
+			}
+		}, "ntohs(value[2:4])+0x0000 unclear key[4:5]=17"},
+		"events: programs tell what is new": {func(p *pooled, i int) {
+			port := uint16(20000 + 7*i)
+			p.add(6, port)
+			*p.queues[0] = []uint16{port} // a daemon takes the one before
+		}, ""},
+		"events that are always late": {func(p *pooled, i int) {
+			port := uint16(20000 + 7*i)
+			p.add(6, port)
+			if *p.queues[0] = append(*p.queues[0], port); i == 0 {
+				*p.queues[0] = []uint16{5, 6, 7, port}
+			}
+			take(p.queues[0])
+		}, ""},
+		"wishes: a daemon adds what is asked for": {func(p *pooled, i int) {
+			for len(*p.queues[0]) > 0 {
+				p.add(6, take(p.queues[0]))
+			}
+			if i%2 == 0 {
+				*p.queues[0] = []uint16{uint16(20000 + 7*i)}
+			}
+		}, ""},
+		"other ports": {func(p *pooled, i int) {
+			take(p.queues[0])
+			p.add(6, uint16(p.dice.IntN(1<<16)))
+		}, ""},
+		"quiet": {func(*pooled, int) {}, ""},
+	} {
+		p := newPooled(shuffled(dice, 1024, 9000), shuffled(dice, 1024, 9000))
+		for i := range 50 {
+			p.watch()
+			p.now += 300 * time.Millisecond
+			test.step(p, i)
+			p.now += 400 * time.Millisecond
+		}
+		got := ""
+		if taken, is := p.Takes(p.pools[0]); is {
+			got = taken.Port
+			for _, of := range []struct {
+				word  string
+				texts []string
+			}{{" when ", taken.When}, {" unclear ", taken.Unclear}} {
+				if len(of.texts) > 0 {
+					got += of.word + strings.Join(of.texts, " ")
+				}
+			}
+		}
+		if got != test.want {
+			t.Errorf("%s: got %q, want %q", name, got, test.want)
+		}
+	}
+}

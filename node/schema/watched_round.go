@@ -1,0 +1,160 @@
+package schema
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+// Round is a number that says which port is next, in an element that also has the first and the last one. So each
+// subscriber of a NAT can have ports of its own.
+type Round struct {
+	Port string // what of an element of the other map is its port: a text for CompileReference
+	At   string // the number, as in Field.Name
+	From string // the lowest port, likewise
+	To   string // the highest one
+}
+
+// InKey reports whether the port is in the keys of the other map: elements that lead answers back have it there.
+func (r Round) InKey() bool { return strings.Contains(r.Port, "key") }
+
+// portBlock is the range of ports that one element gives out.
+type portBlock struct{ low, high uint64 }
+
+// GoesRound finds the number out of which new elements of the other map have their ports. holder is what of these makes up
+// the key of the element of w.
+func (w *Watched) GoesRound(other *Watched, holder string) (round Round, is bool) {
+	of, err := CompileReference(holder, other.Key, other.Value)
+	if err != nil || w.CPUs > 0 || other.CPUs > 0 {
+		return Round{}, false
+	}
+	numbers := words("value", w.Value)
+	numbers = slices.DeleteFunc(numbers, func(of word) bool { // without types, the lower half of a longer one will do
+		return of.shared || of.number.Kind != layout.Int || of.bytes < 2 || of.bytes > 2 && !w.Value.Layout.Known()
+	})
+	key := func(key string, value []byte) string { return string(of.Append(nil, []byte(key), value)) }
+	for _, next := range numbers {
+		low, high := w.bounds(next, numbers)
+		if low == "" || high == "" {
+			continue
+		}
+		if port := w.portOfNext(next, other, key); port != "" {
+			return Round{Port: port, At: next.name, From: low, To: high}, true
+		}
+	}
+	return Round{}, false
+}
+
+// bounds returns the members that are the first and the last port of a number: they never change, and the number is always
+// between them. Several elements have the same ports, or none in common.
+func (w *Watched) bounds(next word, numbers []word) (low, high string) {
+	grew := 0
+	most, least := make(map[string]uint64), make(map[string]uint64) // of the number in each element
+	for key, e := range w.elements {
+		all := e.numbers(key, next)
+		least[key], most[key] = all[0].n, all[0].n
+		for _, n := range all {
+			least[key], most[key] = min(least[key], n.n), max(most[key], n.n)
+		}
+		if len(all) > 1 {
+			grew++
+		}
+	}
+	if grew < FewElements {
+		return "", ""
+	}
+	blocks := make(map[string]portBlock)
+	for _, of := range numbers {
+		if of.at == next.at {
+			continue
+		}
+		below, above, closer, nearer := true, true, 0, 0
+		for key, e := range w.elements {
+			all := e.numbers(key, of)
+			n := all[0].n
+			below = below && len(all) == 1 && n > 0 && n <= least[key]
+			above = above && len(all) == 1 && n < 1<<16 && n+1 >= most[key] // behind the last port, it begins again
+			if n > blocks[key].low {
+				closer++
+			}
+			if b := blocks[key]; b.high == 0 || n < b.high {
+				nearer++
+			}
+		}
+		switch {
+		case below && 2*closer > len(w.elements):
+			low = of.name
+			for key, e := range w.elements {
+				blocks[key] = portBlock{e.numbers(key, of)[0].n, blocks[key].high}
+			}
+		case above && 2*nearer > len(w.elements):
+			high = of.name
+			for key, e := range w.elements {
+				blocks[key] = portBlock{blocks[key].low, e.numbers(key, of)[0].n}
+			}
+		}
+	}
+	all := slices.SortedFunc(maps.Values(blocks), func(a, b portBlock) int {
+		return cmp.Or(cmp.Compare(a.low, b.low), cmp.Compare(a.high, b.high))
+	})
+	for i, b := range all {
+		if b.high <= b.low || i > 0 && b != all[i-1] && b.low <= all[i-1].high {
+			return "", ""
+		}
+	}
+	return low, high
+}
+
+// portOfNext returns what of new elements of the other map is the number that was next at that time, or "". holder returns
+// the key of the element that has their number.
+func (w *Watched) portOfNext(next word, other *Watched, holder func(key string, value []byte) string) string {
+	type port struct {
+		holder string
+		n      uint64
+	}
+	var places []leaf
+	if other.Key.Layout.Known() && other.Value.Layout.Known() {
+		places = append(leaves("key", other.Key, false), leaves("value", other.Value, false)...)
+	}
+	places = append(append(places, leaves("key", other.Key, true)...), leaves("value", other.Value, true)...) // the end of an address
+	places = slices.DeleteFunc(places, func(p leaf) bool { return p.bytes != 2 })
+	born, has := 0, make([]map[port]bool, 2*len(places)) // in the order of the network, and in that of the host
+	for key, e := range other.elements {
+		first := e.values[0]
+		from := holder(key, first.value)
+		if w.elements[from] == nil {
+			continue
+		}
+		low, high, known := between(w.elements[from].numbers(from, next), first)
+		if !known || high >= 1<<16 || high-low > mostHandedOut {
+			continue
+		}
+		born++
+		for i, p := range places {
+			b := []byte(p.of(key, string(first.value)))
+			for order, n := range []uint64{uint64(b[0])<<8 | uint64(b[1]), numberOf(2).Load(b)} {
+				if n < low || n > high {
+					continue
+				}
+				if has[2*i+order] == nil {
+					has[2*i+order] = make(map[port]bool)
+				}
+				has[2*i+order][port{from, n}] = true
+			}
+		}
+	}
+	for at, ports := range has { // each once
+		if len(ports) < leastHandedOut || 10*len(ports) < 9*born {
+			continue
+		}
+		if name := places[at/2].name; at%2 == 1 {
+			return name
+		} else {
+			return "ntohs(" + name + ")"
+		}
+	}
+	return ""
+}

@@ -1,0 +1,83 @@
+package schema
+
+import (
+	"encoding/binary"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+// subscribers returns a NAT that has given each client a block of ports, and gives them out one after the other. The
+// elements that lead answers back have them.
+func subscribers(typed bool, clients, ports int) (blocks, reverse *Watched) {
+	member := func(name string, at, bytes int) layout.Field {
+		return layout.Field{Name: name, Offset: 8 * at, Layout: number("__u", bytes)}
+	}
+	structOf := func(bytes int, fields ...layout.Field) Type {
+		if !typed {
+			return Type{Bytes: bytes}
+		}
+		return Type{Bytes: bytes, Layout: layout.Layout{Kind: layout.Struct, Bytes: bytes, Fields: fields}}
+	}
+	blocks = &Watched{Key: structOf(4, member("client", 0, 4)),
+		Value: structOf(24, member("public", 0, 4), member("first", 4, 2), member("last", 6, 2), member("next", 8, 4), member("used", 12, 4), member("since", 16, 8))}
+	reverse = &Watched{Key: structOf(8, member("address", 0, 4), member("port", 4, 2), member("protocol", 6, 1)), Value: structOf(8, member("client", 0, 4), member("client_port", 4, 2))}
+	given, keys, values := make([]int, clients), []byte(nil), []byte(nil)
+	for step := range 60 {
+		now := time.Hour + time.Duration(step)*700*time.Millisecond
+		var names, elements []byte
+		for i := range clients {
+			first := 1024 + i*ports
+			names = binary.BigEndian.AppendUint32(names, uint32(0x0a000002+i))
+			elements = binary.BigEndian.AppendUint32(elements, 0xc0000201)
+			elements = binary.NativeEndian.AppendUint16(binary.NativeEndian.AppendUint16(elements, uint16(first)), uint16(first+ports-1))
+			elements = binary.NativeEndian.AppendUint32(elements, uint32(first+given[i]))
+			elements = binary.NativeEndian.AppendUint64(binary.NativeEndian.AppendUint32(elements, 0), uint64(i*i)*1234567891011)
+		}
+		for _, of := range []struct {
+			*Watched
+			keys, values []byte
+		}{{blocks, names, elements}, {reverse, keys, values}} {
+			of.Add(of.keys, of.values, len(of.keys)/of.Key.Bytes, now, now+time.Millisecond, busyHost())
+			of.EndRead(true)
+		}
+		for range 2 { // connections begin before the next read
+			i := (step*7 + len(keys)/8) % clients
+			keys = append(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(keys, 0xc0000201), uint16(1024+i*ports+given[i])), 6, 0)
+			values = append(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(values, uint32(0x0a000002+i)), uint16(30000+step*77)), 0, 0)
+			given[i]++
+		}
+	}
+	return blocks, reverse
+}
+
+// TestGoesRound: each client has a number that says which of its ports is next.
+func TestGoesRound(t *testing.T) {
+	for _, c := range []struct {
+		typed bool
+		want  Round
+	}{
+		{true, Round{"ntohs(key.port)", "value.next", "value.first", "value.last"}},
+		{false, Round{"ntohs(key[4:6])", "value[8:10]", "value[4:6]", "value[6:8]"}},
+	} {
+		blocks, reverse := subscribers(c.typed, 10, 1024)
+		all := func(w *Watched) func([]byte) bool {
+			return func(key []byte) bool { return w.elements[string(key)] != nil }
+		}
+		holder := reverse.RefersTo(blocks, all(reverse), all(blocks))
+		if got, is := blocks.GoesRound(reverse, holder); !is || got != c.want {
+			t.Errorf("typed %v: by %s, got %+v, want %+v", c.typed, holder, got, c.want)
+		}
+		if got, is := reverse.GoesRound(blocks, "key[0:4]"); is {
+			t.Errorf("typed %v: reverse entries have numbers: %+v", c.typed, got)
+		}
+		idle, _ := subscribers(c.typed, 10, 1024)
+		for _, e := range idle.elements {
+			e.values = e.values[:1]
+		}
+		if got, is := idle.GoesRound(reverse, holder); is {
+			t.Errorf("typed %v: nothing was given out, and yet: %+v", c.typed, got)
+		}
+	}
+}

@@ -1,0 +1,61 @@
+package schema
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// When says which elements of a map something is for.
+type When struct{ key, value []condition }
+
+// conditions returns the names and values of conditions such as key.l4proto=6 and value.type!=NAT. As in
+// Field.When, a name ends in ! if any other value meets its condition.
+func conditions(text string) (all [][2]string, err error) {
+	for condition := range strings.SplitSeq(strings.ReplaceAll(text, " and ", ","), ",") {
+		name, value, is := strings.Cut(condition, "=")
+		name, value = strings.TrimSpace(name), strings.TrimSpace(value)
+		of := strings.TrimSuffix(name, "!")
+		if part := of[:strings.IndexAny(of+".", ".[")]; !is || value == "" || part != "key" && part != "value" {
+			return nil, fmt.Errorf("when %s: want a member or bytes of key or value, and what they are, such as key.l4proto=6, joined by and", strings.TrimSpace(condition))
+		}
+		all = append(all, [2]string{name, value})
+	}
+	return all, nil
+}
+
+// CheckWhen returns an error if text means nothing in any map. Whether it does in this map, CompileWhen says.
+func CheckWhen(text string) error {
+	_, err := conditions(text)
+	return err
+}
+
+// CompileWhen finds what conditions name in a map's types.
+func CompileWhen(text string, key, value Type) (When, error) {
+	var w When
+	all, err := conditions(text)
+	s := &Schema{Key: newPart("key", key), Value: newPart("value", value)}
+	for _, named := range all {
+		p, _ := s.split(strings.TrimSuffix(named[0], "!")) // conditions knows that there is one
+		c, err := s.condition(p, named[0], named[1])
+		switch {
+		case err != nil:
+			return w, fmt.Errorf("when %s=%s: %w", named[0], named[1], err)
+		case p == &s.Key:
+			w.key = append(w.key, c)
+		default:
+			w.value = append(w.value, c)
+		}
+	}
+	return w, err
+}
+
+// InKey reports whether a key can be that of such an element.
+func (w When) InKey(key []byte) bool { return all(w.key, key) }
+
+// Holds reports whether an element in host form is one.
+func (w When) Holds(key, value []byte) bool { return all(w.key, key) && all(w.value, value) }
+
+func all(conditions []condition, b []byte) bool {
+	return !slices.ContainsFunc(conditions, func(c condition) bool { return !c.holds(b) })
+}

@@ -1,0 +1,51 @@
+package node
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
+)
+
+// TestSuggestQuiet: the code of the programs says what a map is for that has no elements yet.
+func TestSuggestQuiet(t *testing.T) {
+	kernel := fake.NewKernel(nil)
+	lastSeen := code.Use{Member: code.Member{At: 8, Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}
+	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows", ValueBytes: 16}).SetUses(lastSeen)
+	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/other"})
+	all, err := Suggest(t.Context(), kernel, []string{"/sys/fs/bpf/nat/"}, "", time.Millisecond)
+	if err != nil || len(all) != 2 {
+		t.Fatalf("%d proposals, %v", len(all), err)
+	}
+	if p := all[0]; !p.Shared || p.Name != "flows" || p.Fields != "value[8:16]: time" || p.Deletes != DeletesNewest || p.Refresh != usualRefresh {
+		t.Errorf("flows: %+v", p)
+	}
+	if all[1].Shared {
+		t.Errorf("nothing is known of %s, and yet it is shared", all[1].Name)
+	}
+}
+
+// secretive is a kernel that does not show the code of programs.
+type secretive struct{ mapwatch.Kernel }
+
+func (secretive) Uses(context.Context, []uint32) ([]code.Use, error) {
+	return nil, mapwatch.ErrPermission
+}
+
+// TestSuggestUnread: it is said once why the code of the programs told nothing.
+func TestSuggestUnread(t *testing.T) {
+	kernel := fake.NewKernel(nil)
+	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows"})
+	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/other"})
+	all, err := Suggest(t.Context(), secretive{kernel}, []string{"/sys/fs/bpf/nat/"}, "", time.Millisecond)
+	if err != nil || len(all) != 2 {
+		t.Fatalf("%d proposals, %v", len(all), err)
+	}
+	if said := strings.Count(strings.Join(append(all[0].Questions, all[1].Questions...), "\n"), mapwatch.ErrPermission.Error()); said != 1 {
+		t.Errorf("said %d times: %q, %q", said, all[0].Questions, all[1].Questions)
+	}
+}

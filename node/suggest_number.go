@@ -1,0 +1,74 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/node/schema"
+)
+
+// shareNext shares arrays and global variables that say which port is next for the whole host.
+func shareNext(all []Proposal, seen []seen) {
+	for i := range all {
+		p := &all[i]
+		if p.Shared || seen[i].Watched == nil || !seen[i].shape.IsArray() {
+			continue
+		}
+		var given []schema.Round
+		var to string // whose new elements have the number
+		for j := range all {
+			if !all[j].Shared || seen[j].Watched == nil {
+				continue
+			}
+			more, rest := seen[i].HandsOut(seen[j].Watched)
+			if len(more) > 0 && (len(given) == 0 || more[0].InKey() && !given[0].InKey()) {
+				given, to, p.Advice = more, all[j].Name, schema.Advice{Fields: rest}
+			}
+		}
+		if len(given) == 0 {
+			continue
+		}
+		p.Shared, p.Questions = true, nil
+		p.takeFields()
+		p.Why = "it says what is free next: new elements of " + to + " have its number"
+		for _, n := range given {
+			p.ask("share it only if one host at a time carries the traffic, and start the agent there first. Else leave it out, and give %s this line, with the ports that your program goes round: 'free: %s=%s from LOWEST to HIGHEST at %s'", to, p.Target, n.Port, n.At)
+		}
+	}
+}
+
+// proposeNumbers finds out of which elements of shared maps the ports come from a number beside the first and the last
+// port, as in the elements of a NAT's subscribers. Each host then has its own number, which the agent moves past the ports
+// of others. A replicated number would do so only for the host that wrote it last, and two hosts that start have two.
+func proposeNumbers(all []Proposal, seen []seen, lines map[int][]string) {
+	for i := range all {
+		if seen[i].Watched == nil || seen[i].has == nil || !hasPlainKeys(seen[i].shape) || seen[i].shape.IsArray() {
+			continue
+		}
+		best, round, line := -1, schema.Round{}, ""
+		for j := range all {
+			if i == j || !all[j].Shared || seen[j].has == nil || !hasPlainKeys(seen[j].shape) || seen[j].shape.IsArray() {
+				continue
+			}
+			holder := seen[j].RefersTo(seen[i].Watched, seen[j].has, seen[i].has)
+			if holder == "" {
+				continue
+			}
+			r, is := seen[i].GoesRound(seen[j].Watched, holder)
+			if is && (best < 0 || r.InKey() && !round.InKey()) {
+				best, round = j, r
+				line = fmt.Sprintf("%s=%s from %s to %s at %s of %s", all[i].Target, r.Port, r.From, r.To, r.At, holder)
+			}
+		}
+		if best < 0 {
+			continue
+		}
+		lines[best] = append(lines[best], line)
+		if p := &all[i]; p.Shared {
+			p.Advice.Fields = slices.DeleteFunc(slices.Clone(p.Advice.Fields), func(f schema.Advised) bool { return f.Name == round.At })
+			p.Advice.Fields = append(p.Advice.Fields, schema.Advised{Field: schema.Field{Name: round.At, Kind: schema.Local, Initial: true},
+				Reason: "it says which port is next: new elements of " + all[best].Name + " have it"})
+			p.takeFields()
+		}
+	}
+}
