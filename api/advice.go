@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -33,6 +34,8 @@ func advise(s node.Status, now time.Time) (advice []string) {
 			add("map %s: fix the error above; every second the agent retries the writes that failed", m.Name)
 		case m.Error != "":
 			add("map %s: fix the error above; the other members go on without this one", m.Name)
+		case full(m):
+			add("map %s is full: programs can add nothing to its %s: load it with a greater max_entries on all members, and see whether they delete what has ended", m.Name, Count(m.MaxEntries, "element"))
 		}
 		for _, o := range s.Members {
 			if m.Tombstones > 0 && o.Node == m.HeldBackBy && (o.State == "dead" || o.State == "suspect") {
@@ -46,10 +49,13 @@ func advise(s node.Status, now time.Time) (advice []string) {
 			add("map %s: %s refused because of times too far in the future: fix the clock of the member that sends them, or raise --max-clock-skew", m.Name, were(m.Counters.FutureTimes))
 		}
 	}
+	for _, text := range s.Unshared {
+		add("%s", text)
+	}
 	// Only with two other members is it clear whose clock is wrong: the one that differs
 	// from most.
-	own := Milliseconds(s.ClockOffsetMS)
-	if others := aliveOthers(s); others < 2 {
+	own, pair := Milliseconds(s.ClockOffsetMS), aliveOthers(s) < 2
+	if pair {
 		own = 0
 	} else if own.Abs() >= clockWorry {
 		add("this host's clock is off by %s: fix it (NTP), else its changes win or lose wrongly", Signed(s.ClockOffsetMS))
@@ -72,6 +78,10 @@ func advise(s node.Status, now time.Time) (advice []string) {
 			add("map %s: only %s has it, so it is not replicated: give it the same name in --map on all members", name, m.Node)
 		}
 		for _, lost := range m.Missing {
+			noRoom := slices.ContainsFunc(m.Room, func(r node.Room) bool { return r.Map == lost.Map && r.Waiting > 0 })
+			if lost.Waiting > 0 && !noRoom && !m.Self && m.State == "alive" {
+				add("map %s: the kernel of %s lacks %d of the entries: 'mapgossip status' there says why", lost.Map, m.Node, lost.Waiting)
+			}
 			if lost.Evicted > 0 {
 				add("map %s: %s lacks %d of the entries: its map was full enough to evict them, or programs deleted them and capture missed it; load a larger map there, or set evict=delete on all members, so that they agree", lost.Map, m.Node, lost.Evicted)
 			}
@@ -96,6 +106,8 @@ func advise(s node.Status, now time.Time) (advice []string) {
 		case m.State == "dead", m.State == "suspect":
 			add("%s does not answer: is its host up, and do TCP and UDP pass both ways (%s)?", m.Node, m.Addr)
 		case m.State != "alive":
+		case m.RTTMS > 0 && offset.Abs() >= clockWorry && pair:
+			add("the clocks of this host and of %s are %s apart: fix the one that is wrong (NTP), else the one that is behind loses conflicts", m.Node, Rounded(offset.Abs()))
 		case m.RTTMS > 0 && offset.Abs() >= clockWorry:
 			add("the clock of %s is off by %s: fix it (NTP), else the one that is behind loses conflicts", m.Node, Signed(float64(offset)/float64(time.Millisecond)))
 		case !m.InSync && !m.LastSync.IsZero() && now.Sub(m.LastSync) > syncWorry:
@@ -120,6 +132,12 @@ func advise(s node.Status, now time.Time) (advice []string) {
 // absent reports whether the agent waits for a map that does not exist.
 func absent(m node.MapStatus) bool {
 	return !m.Bound && strings.Contains(m.Error, mapwatch.ErrNotFound.Error())
+}
+
+// full reports whether no program can add an element to a map, though nothing of the cluster is missing there.
+func full(m node.MapStatus) bool {
+	shape := mapwatch.Shape{Type: m.Type}
+	return m.Bound && !shape.IsArray() && !shape.Evicts() && m.PendingApply+m.Held == 0 && m.MaxEntries > 0 && m.Entries >= m.MaxEntries
 }
 
 // reachable reports whether other hosts can send to a member's address.

@@ -38,7 +38,8 @@ func adviseFailover(s node.Status) (advice []string) {
 				idle[u.Map] = true
 			}
 		}
-		if m.Absent && m.State == "left" {
+		runs := slices.ContainsFunc(s.Ways, func(w node.Way) bool { return w.Member == m.Node })
+		if m.Absent && m.State == "left" && !runs {
 			add("%s stopped in order and is expected back: start its agent, or if it is gone for good, 'mapgossip remove %s'", m.Node, m.Node)
 		} else if m.Absent {
 			add("%s is expected back: if it is gone for good, 'mapgossip remove %s'", m.Node, m.Node)

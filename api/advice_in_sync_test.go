@@ -1,6 +1,7 @@
 package api
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -23,5 +24,15 @@ func TestAdviseFailover(t *testing.T) {
 		if !strings.Contains(advice, want) || strings.Contains(advice, "nothing yet") {
 			t.Errorf("%s\nwant: %s", advice, want)
 		}
+	}
+}
+
+// TestAdviseOfReturned: an agent that is back, and whose messages are refused, need not be started.
+func TestAdviseOfReturned(t *testing.T) {
+	s := node.Status{Ready: true, Encrypted: true, Members: []node.Member{{Node: "lb-2", State: "left", Absent: true}},
+		Ways: []node.Way{{Member: "lb-2", Fault: "key", Advice: "lb-2 does not talk to lb-1: …"}}}
+	want := []string{"lb-2 does not talk to lb-1: …", "lb-2 is expected back: if it is gone for good, 'mapgossip remove lb-2'"}
+	if got := adviseAll(s, time.Time{}); !slices.Equal(got, want) {
+		t.Errorf("advice %q, want %q", got, want)
 	}
 }

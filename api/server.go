@@ -39,6 +39,7 @@ type Node interface {
 	Views(context.Context) ([]node.View, error)
 	Copies(ctx context.Context, mapName string, key []byte) ([]node.Copy, error)
 	Diff(ctx context.Context, mapName, member string, fn func(node.Difference) error) error
+	Rehearse(ctx context.Context, member string) ([]node.Rehearsal, error)
 	Keys(context.Context) ([]node.MemberKeys, error)
 	InstallKey(ctx context.Context, key []byte) ([]node.MemberKeys, error)
 	UseKey(ctx context.Context, fingerprint string) ([]node.MemberKeys, error)
@@ -77,6 +78,7 @@ const index = `mapgossip agent
 /v1/maps/NAME/entries/KEY/members        what each member has of it
 /v1/maps/NAME/watch                      changes as they happen: server-sent events; ?key=KEY: only these
 /v1/maps/NAME/diff?member=NODE           keys of which that member has something else, one JSON object a line; &key=KEY: only these
+/v1/rehearsal?member=NODE                what this host would do if that member died now; without it: for each
 /v1/convergence                          what each member says of its maps and of the others
 /v1/keys                                 fingerprints of the keys that members encrypt with
 /v1/config                               what is in force
@@ -201,6 +203,7 @@ func (s *Server) handler() http.Handler {
 	read("/v1/maps/{name}/entries/{key}/{bits}/members", s.load.asking(s.copies))
 	get("/v1/maps/{name}/watch", s.watch)
 	get("/v1/maps/{name}/diff", s.diff)
+	get("/v1/rehearsal", s.load.asking(long(s.rehearse)))
 	read("/v1/convergence", s.load.asking(s.convergence))
 	read("/v1/keys", s.load.asking(s.keys))
 	read("/v1/config", s.load.asking(s.configuration))

@@ -79,6 +79,7 @@ func TestHTTPAnswers(t *testing.T) {
 		{"diff.ndjson", "/v1/maps/flows/diff?member=lb-3", sick, 200, lines},
 		{"unknown-member.json", "/v1/maps/flows/diff?member=lb-9", sick, 404, json},
 		{"no-member.json", "/v1/maps/flows/diff", sick, 400, json},
+		{"rehearsal.json", "/v1/rehearsal", sick, 200, json},
 		{"convergence.json", "/v1/convergence", sick, 200, json},
 		{"keys.json", "/v1/keys", sick, 200, json},
 		{"stopped.json", "/v1/maps", stopped, 503, json},

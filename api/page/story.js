@@ -64,7 +64,7 @@ function kernel(e) {
   if (!k) return 'unknown';
   if (e.deleted) return k.present ? {text: `still there: ${k.value_text || k.value}`, tone: 'mono bad'} : {text: 'gone, too', tone: 'good'};
   if (!k.present) return {text: 'not there', tone: 'bad'};
-  return k.value === e.value ? {text: 'the same', tone: 'good'} : {text: `another value: ${k.value_text || k.value}`, tone: 'mono bad'};
+  return k.alike || k.value === e.value ? {text: 'the same', tone: 'good'} : {text: `another value: ${k.value_text || k.value}`, tone: 'mono bad'};
 }
 
 // say shows one sentence in place of the table.

@@ -95,6 +95,7 @@ func (o agentOptions) run(ctx context.Context, c *call) error {
 		"bind", o.config.Bind, "address", addr, "address_from", from, "encrypted", len(o.config.Keyring) > 0, "http", o.http, "metrics", o.metrics)
 	manager, happened := systemdSupervisor(log), newEvents(o.onEvent, log)
 	defer happened.start()()
+	manager.rest = n.UntilBeat
 	defer manager.watch(ctx, func(look context.Context) (node.Status, error) {
 		s, err := n.Status(look)
 		if err == nil && ctx.Err() == nil { // an agent that leaves loses sight of the others

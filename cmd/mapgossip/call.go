@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/node"
 )
 
 // environment holds the variables of the process.
@@ -92,7 +93,7 @@ func newCall(command string, env environment, stdout, stderr io.Writer) *call {
 		c.takes = []string{"NODE"}
 	case "merge":
 		c.takes = []string{"HOST"}
-	case "keys", "report", "profiles", "takeover", "standby":
+	case "keys", "rehearse", "report", "profiles", "takeover", "standby":
 		c.more = true
 	case "completion":
 		c.takes = []string{"SHELL"}
@@ -222,6 +223,8 @@ func (c *call) argumentsFit() error {
 	switch fits := (c.NArg() == len(c.takes) || c.key && c.NArg() > len(c.takes)) && !blank; {
 	case c.more && !blank, fits:
 		return nil
+	case c.Lookup("config") != nil && strings.HasSuffix(c.Arg(0), ".yaml"):
+		return fmt.Errorf("unexpected argument %q: write --config %s", c.Arg(0), c.Arg(0))
 	case len(c.takes) == 0 && !c.more:
 		return fmt.Errorf("unexpected argument %q: %s takes flags only; 'mapgossip %s --help' lists them", c.Arg(0), c.Name(), c.Name())
 	case len(c.takes) == 1:
@@ -293,6 +296,9 @@ func (c *call) explain(err error) error {
 		c.VisitAll(func(f *pflag.Flag) { known = append(known, f.Name) })
 		if guess := closest(name, known); guess != "" {
 			return fmt.Errorf("unknown flag --%s: did you mean --%s?", name, guess)
+		}
+		if c.Lookup("map") != nil && slices.ContainsFunc(node.Options(), func(o node.Option) bool { return o.Name == name }) {
+			return fmt.Errorf("--%s is an option of a map: write --map NAME=TARGET,%s=VALUE", name, name)
 		}
 		return fmt.Errorf("unknown flag --%s: 'mapgossip %s --help' lists all", name, c.Name())
 	case errors.As(err, &missing):

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -52,11 +53,12 @@ func check(ctx context.Context, o agentOptions, stdout io.Writer) error {
 	}
 	var faults []error
 	waiting := 0 // maps that do not exist yet
-	seen, err := checkNode(c)
+	seen, err := checkNode(ctx, c)
 	if err != nil {
 		faults = append(faults, err)
 	}
-	for _, m := range c.Maps {
+	here, elsewhere := c.InForce()
+	for _, m := range here {
 		if inner := seen.inner[m.Target]; len(inner) > 0 {
 			row("map", fmt.Sprintf("%s: %s as one (each a %s)", m.Target, api.Count(len(inner), "map"), shapeText(seen.maps[inner[0]])))
 		} else if pins, pattern := seen.matched[m.Target]; pattern {
@@ -70,12 +72,22 @@ func check(ctx context.Context, o agentOptions, stdout io.Writer) error {
 			}
 		} else if shape, ok := seen.maps[m.Target]; ok {
 			row("map", fmt.Sprintf("%s: %s (%s)", m.Name, m.Target, shapeText(shape)))
-			if seen.globals[m.Target] {
+			if seen.globals[m.Target] && !m.KeepsLocal() {
 				row("", "warning: it has the global variables of a program: those that one host writes replace those of the others")
 			}
-		} else if err == nil {
-			row("map", fmt.Sprintf("%s: the agent would wait for it: %v", m.Name, seen.missing[m.Target]))
-			waiting++
+		} else {
+			text := "see the errors"
+			if why := seen.missing[m.Target]; why != nil {
+				text = why.Error()
+			}
+			if err == nil {
+				text = "the agent would wait for it: " + text
+				waiting++
+			}
+			row("map", m.Name+": "+text)
+			if guess := similarPin(m.Target); guess != "" {
+				row("", "did you mean "+guess+"?")
+			}
 		}
 		if inner := seen.inner[m.Into]; len(inner) > 0 {
 			row("", fmt.Sprintf("entries go into %s: %s (each a %s)", m.Into, api.Count(len(inner), "map"), shapeText(seen.maps[inner[0]])))
@@ -85,8 +97,10 @@ func check(ctx context.Context, o agentOptions, stdout io.Writer) error {
 			row("", fmt.Sprintf("the agent would wait for the map that entries go into: %v", seen.missing[m.Into]))
 			waiting++
 		}
-		if queue := m.Free[:max(strings.LastIndex(m.Free, "="), 0)]; err == nil && seen.missing[queue] != nil {
-			row("", fmt.Sprintf("warning: new connections get ports in use until there is this queue: %v", seen.missing[queue]))
+		for _, list := range m.FreeTargets() {
+			if why := seen.missing[list]; err == nil && why != nil {
+				row("", fmt.Sprintf("warning: new connections get ports in use until there is this queue or map: %v", why))
+			}
 		}
 		if m.Profile != "" {
 			row("", fmt.Sprintf("profile %s: 'mapgossip profiles %s' says what else it takes", m.Profile, m.Profile))
@@ -97,11 +111,20 @@ func check(ctx context.Context, o agentOptions, stdout io.Writer) error {
 		if m.Types != "" {
 			row("", "types from "+m.Types)
 		}
+		for _, text := range optionsInForce(m) {
+			row("", text)
+		}
+	}
+	for _, m := range elsewhere {
+		row("map", fmt.Sprintf("%s: for other members only: %s", m.Name, strings.Join(strings.Fields(m.Members), ", ")))
 	}
 	if err == nil { // New has checked the configuration
 		for _, text := range c.Warnings() {
 			row("warning", text)
 		}
+	}
+	for _, text := range seen.unsaid {
+		row("warning", text)
 	}
 	for i, text := range seen.skipped {
 		row([]string{"left out", ""}[min(i, 1)], text)
@@ -122,9 +145,9 @@ func check(ctx context.Context, o agentOptions, stdout io.Writer) error {
 		row("bind", fmt.Sprintf("%s: TCP and UDP are free", c.Bind))
 		row("address", fmt.Sprintf("%s (%s)", seen.address, seen.from))
 	case len(seen.captures) > 0:
-		row("bind", fmt.Sprintf("%s: see the errors", c.Bind))
+		row("bind", fmt.Sprintf("%s: see the errors", o.config.Bind))
 	default:
-		row("bind", fmt.Sprintf("%s: not tried, because of what is before it", c.Bind))
+		row("bind", fmt.Sprintf("%s: not tried, because of what is before it", o.config.Bind))
 	}
 	if c.StateDir != "" {
 		if slices.ContainsFunc(agents, func(r running) bool { return r.locks(c.StateDir) }) {
@@ -160,7 +183,7 @@ func check(ctx context.Context, o agentOptions, stdout io.Writer) error {
 	case len(faults) > 0:
 		row("result", "the agent would not start: see the errors")
 	case waiting > 0:
-		row("result", fmt.Sprintf("the agent would start, and wait for %d of %d maps; nothing was sent, nothing was changed", waiting, len(c.Maps)))
+		row("result", fmt.Sprintf("the agent would start, and wait for %d of %d maps; nothing was sent, nothing was changed", waiting, len(here)))
 	default:
 		row("result", "ready to run; nothing was sent, nothing was changed")
 	}
@@ -168,9 +191,50 @@ func check(ctx context.Context, o agentOptions, stdout io.Writer) error {
 	return errors.Join(faults...)
 }
 
+// similarPin returns the pin beside a target that is not there which was probably meant, or "".
+func similarPin(target string) string {
+	dir, name := filepath.Split(target)
+	var names []string
+	files, _ := os.ReadDir(dir)
+	for _, f := range files {
+		if !f.IsDir() {
+			names = append(names, f.Name())
+		}
+	}
+	if guess := closest(name, names); guess != "" {
+		return dir + guess
+	}
+	return ""
+}
+
+// optionsInForce says which options of a map are not as by default: those with one value in a line, and each of the
+// others in one of its own. The agent has said the rest of the map already.
+func optionsInForce(m node.MapConfig) (lines []string) {
+	var short []string
+	for _, o := range node.Options() {
+		value := m.Get(o.Name)
+		if d, err := time.ParseDuration(value); err == nil && o.Value == "DURATION" {
+			value = written(d)
+		}
+		switch {
+		case value == "" || slices.Contains([]string{"into", "profile", "members"}, o.Name):
+		case o.Several:
+			for line := range strings.SplitSeq(value, "\n") {
+				lines = append(lines, o.Name+" "+line)
+			}
+		default:
+			short = append(short, o.Name+" "+value)
+		}
+	}
+	if len(short) > 0 {
+		lines = append([]string{strings.Join(short, ", ")}, lines...)
+	}
+	return lines
+}
+
 // checkNode makes the agent's Node and closes it. It returns what the Node saw of the
 // kernel, also when New failed.
-func checkNode(c node.Config) (*observer, error) {
+func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 	seen := &observer{maps: make(map[string]mapwatch.Shape), missing: make(map[string]error), matched: make(map[string][]string), globals: make(map[string]bool), inner: make(map[string][]string)}
 	host, err := mapwatch.OpenHost()
 	if err != nil {
@@ -188,7 +252,8 @@ func checkNode(c node.Config) (*observer, error) {
 	}
 	seen.address, seen.from = n.Address()
 	seen.skipped = n.Skipped()
-	seen.watching.Wait() // New returns without it if it takes long
+	seen.unsaid, _ = n.Unsaid(ctx) // without the right to read programs, there is nothing to compare with
+	seen.watching.Wait()           // New returns without it if it takes long
 	return seen, errors.Join(seen.refused, n.Close())
 }
 
@@ -203,6 +268,7 @@ type observer struct {
 	matched  map[string][]string       // by pattern
 	globals  map[string]bool           // targets of maps with global variables
 	skipped  []string                  // see node.Node.Skipped
+	unsaid   []string                  // see node.Node.Unsaid
 	inner    map[string][]string       // the maps in outer maps, by target
 	address  string                    // at which other members would dial this one
 	from     string                    // where that comes from

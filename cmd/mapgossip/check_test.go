@@ -129,6 +129,7 @@ func TestCheckMissingMap(t *testing.T) {
 	}{
 		{[]string{"--map", dir + "/none"}, []string{missing, `(?m)^capture +not tried: there is no map yet$`}},
 		{[]string{"--map", dir + "/none", "--map", dir + "/good"}, []string{missing, `(?m)^map +good: `, `(?m)^capture +scan, because `}},
+		{[]string{"--map", dir + "/gooood"}, []string{`(?m)^map +gooood: the agent would wait for it: .*\n +did you mean \S+/good\?$`}},
 		{[]string{"--map", "none=name:nosuchmap"}, []string{`(?m)^map +none: the agent would wait for it: open map name:nosuchmap: not found: .*$`}},
 		{[]string{"--map", dir + "/none", "--state-dir", "none", "--capture-pins", "off"}, []string{`(?m)^state +/.+/none: can be used$`, `(?m)^pins +/.+/off: `}},
 	} {
@@ -155,7 +156,7 @@ func TestCheckFields(t *testing.T) {
 		stdout, stderr string
 	}{
 		{"value[0:8]: time", exitOK, "\n +field value\\[0:8\\]: time\n", "^$"},
-		{"value[0:16]: local", exitUsage, "would not start", `^mapgossip: map flows: .*field value\[0:16\]: .*the value has 8 bytes.*\n$`},
+		{"value[0:16]: local\n  - target: " + dir + "/flow", exitUsage, "\nmap +flow: open map .*\n +did you mean .*/flows\\?\n(?s:.*)would not start", `^mapgossip: map flows: .*field value\[0:16\]: .*the value has 8 bytes.*\n$`},
 	} {
 		file := writeFile(t, "capture: scan\nhttp: ''\nbind: "+freePort(t)+"\nmaps:\n  - target: "+dir+"/flows\n    fields:\n      "+test.field+"\n", 0o600)
 		r := invoke(t, nil, "agent", "--check", "--node", "n", "--config", file)
@@ -163,6 +164,50 @@ func TestCheckFields(t *testing.T) {
 			t.Errorf("%s: %+v", test.field, r)
 		}
 	}
+}
+
+// TestCheckOptions: --check shows what is in force for a map, and warns of queues that are not there and of global variables
+// that hosts would take from each other.
+func TestCheckOptions(t *testing.T) {
+	t.Parallel()
+	dir := need.BPFFS(t)
+	for _, name := range []string{"connections", "reverse"} {
+		pinMap(t, filepath.Join(dir, name), 8)
+	}
+	for _, name := range []string{"nat_bss", "other_bss"} {
+		pinSpec(t, filepath.Join(dir, name), &ebpf.MapSpec{Name: "nat.bss", Type: ebpf.Array, KeySize: 4, ValueSize: 8, MaxEntries: 1})
+	}
+	file := writeFile(t, strings.ReplaceAll(`
+capture: scan
+http: ''
+bind: `+freePort(t)+`
+maps:
+  - target: DIR/connections
+    fields:
+      value[0:8]: time
+    deletes: newest
+    refresh: 15s
+    expire: 2h
+    keeps: reverse=key[0:4]
+  - target: DIR/reverse
+    deletes: all
+    free:
+      - DIR/queue = key[0:2]
+      - DIR/next=key[0:2] from 1024 to 65535 when key[2:3]=6
+  - target: DIR/nat_bss
+    fields:
+      value[4:8]: local
+  - target: DIR/other_bss
+  - target: DIR/elsewhere
+    members: [lb-1, "fw-*"]
+`, "DIR", dir), 0o600)
+	r := invoke(t, nil, "agent", "--check", "--node", "n", "--config", file)
+	if r.code != exitOK || r.stderr != "" {
+		t.Fatalf("%+v", r)
+	}
+	text := regexp.MustCompile(`(?m)\(.*\)$|because .*`).ReplaceAllString(r.stdout, "WHAT")
+	text = regexp.MustCompile(`127[.\d]+:\d+`).ReplaceAllString(text, "PORT")
+	golden(t, "check-options.txt", strings.NewReplacer(file, "FILE", dir, "DIR").Replace(text))
 }
 
 func TestCheck(t *testing.T) {

@@ -29,6 +29,7 @@ func commands() []command {
 		{"dump", runDump},
 		{"watch", runWatch},
 		{"diff", runDiff},
+		{"rehearse", runRehearse},
 		{"scan", runScan},
 		{"sync", runSync},
 		{"takeover", runTakeover},

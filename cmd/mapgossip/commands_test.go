@@ -59,6 +59,7 @@ func entryFixtures() []node.Entry {
 	add(func(e *node.Entry) { e.Pending, e.Kernel = true, &node.KernelValue{} })
 	add(func(e *node.Entry) { e.Evicted, e.Kernel = true, &node.KernelValue{} })
 	add(func(e *node.Entry) { e.Kernel = &node.KernelValue{Present: true, Value: "02"} })
+	add(func(e *node.Entry) { e.Kernel = &node.KernelValue{Present: true, Value: "02", Alike: true} })
 	add(func(e *node.Entry) { e.Kernel = nil })
 	add(func(e *node.Entry) { e.Value = strings.Repeat("ab", 100) })
 	add(func(e *node.Entry) { e.Node, e.Time, e.Value = "", time.Time{}, "" })
@@ -181,13 +182,13 @@ func TestCommandFaults(t *testing.T) {
 		{"keys frobnicate", 2, "keys: unknown word \"frobnicate\": 'mapgossip keys --help' says what there is"},
 		{"keys use", 2, "keys use takes one argument, FINGERPRINT; 'mapgossip keys --help' says what there is"},
 		{"keys list all", 2, "keys list: unexpected argument \"all\": 'mapgossip keys --help' says what there is"},
-		{"keys install /nonexistent", 2, "read keyring /nonexistent: no such file or directory; 'mapgossip keygen > FILE' makes one"},
+		{"keys install /nonexistent", 2, "read keyring /nonexistent: no such file or directory; copy that of another member, or make the first one with 'mapgossip keygen > FILE'"},
 		{"keys install " + two, 2, "keys install: " + two + " has 2 keys: give a file with the new one only"},
 		{"completion tcsh", 2, "completion for \"tcsh\": there is one for bash, zsh and fish"},
 		{"get nothing 00", 1, "ask agent at ADDR for /v1/maps/nothing/entries/00: no answer to GET /v1/maps/nothing/entries/00"},
 		{"diff flows lb-9", 1, "ask agent at ADDR for /v1/maps/flows/diff: no answer to GET /v1/maps/flows/diff?member=lb-9"},
 		{"watch nothing", 1, "ask agent at ADDR for /v1/maps/nothing/watch: no answer to GET /v1/maps/nothing/watch"},
-		{"watch /", 2, "open map: malformed target \"/\": a pin is a file, this path ends in a slash"},
+		{"watch /", 2, "open map: malformed target \"/\": a pin is a file, this path ends in a slash; '/*' stands for all maps there"},
 		{"dump nothing", 1, "ask agent at ADDR for /v1/maps/nothing/entries: no answer to GET /v1/maps/nothing/entries"},
 		{"dump flows -o json", 1, "ask agent at ADDR for /v1/maps/flows/entries: node has stopped"},
 		{"dump cut -o json", 1, "ask agent at ADDR: it hung up: is it just stopping?"},

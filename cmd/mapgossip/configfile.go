@@ -109,6 +109,8 @@ func (f *configFile) pairs(n *yaml.Node, known []string, list string) func(yield
 			switch guess := closest(key.Value, known); {
 			case !slices.Contains(known, key.Value) && guess != "":
 				f.fault(key.Line, "unknown setting %q: did you mean %s?", key.Value, guess)
+			case !slices.Contains(known, key.Value) && slices.Contains(mapSettings(), key.Value):
+				f.fault(key.Line, "%s is an option of a map: write it below the target of one, indented as that is", key.Value)
 			case !slices.Contains(known, key.Value):
 				f.fault(key.Line, "unknown setting %q: %s", key.Value, list)
 			case first[key.Value] != 0:

@@ -43,6 +43,8 @@ func (f *configFile) tabs(text []byte) {
 	}
 }
 
+const wantSetting = "want NAME: VALUE, with a space after the colon"
+
 // syntax reports an error of the YAML library: the line to correct, and how.
 func (f *configFile) syntax(err error, text []byte) {
 	var e *yaml.LoadError
@@ -52,7 +54,7 @@ func (f *configFile) syntax(err error, text []byte) {
 	}
 	line, begin := e.Mark.Line, e.ContextMark.Line
 	if above := lineAbove(text, line); strings.Contains(e.Message, "mapping values are not allowed") && above > 0 {
-		f.fault(above, "want NAME: VALUE")
+		f.fault(above, wantSetting)
 		return
 	}
 	for _, known := range []struct{ message, sentence string }{
@@ -72,7 +74,7 @@ func (f *configFile) syntax(err error, text []byte) {
 	case strings.Contains(e.Message, "expected ',' or") && opensBracket(text, e.Mark):
 		f.fault(line, `put a text that has brackets in quotes, such as "value[0:8]"`)
 	case strings.Contains(e.Message, "could not find expected ':'"): // line has what follows
-		f.fault(cmp.Or(begin, line), "want NAME: VALUE")
+		f.fault(cmp.Or(begin, line), wantSetting)
 	case strings.Contains(e.Message, "expected ',' or"):
 		f.fault(begin, "the bracket that opens here is not closed before line %d: add %s", line, e.Message[len(e.Message)-3:])
 	case strings.Contains(e.Message, "unexpected end of stream"):

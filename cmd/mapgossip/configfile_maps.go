@@ -1,6 +1,7 @@
 package main
 
 import (
+	"path"
 	"strings"
 
 	"go.yaml.in/yaml/v4"
@@ -30,12 +31,21 @@ func (f *configFile) listOfMaps(key, value *yaml.Node) {
 	}
 }
 
+// mapSettings returns the names of what an item of maps can have.
+func mapSettings() []string {
+	names := []string{"name", "target", "fields", "types"}
+	for _, o := range node.Options() {
+		names = append(names, o.Name)
+	}
+	return names
+}
+
 // oneMap reads an item of maps. It leaves out one without a name or target.
 func (f *configFile) oneMap(n *yaml.Node) {
 	m := mapSetting{line: n.Line, lines: make(map[string]int)}
-	known, options := []string{"name", "target", "fields", "types"}, make(map[string]node.Option)
+	known, options := mapSettings(), make(map[string]node.Option)
 	for _, o := range node.Options() {
-		known, options[o.Name] = append(known, o.Name), o
+		options[o.Name] = o
 	}
 	for key, value := range f.pairs(n, known, "a map has "+strings.Join(known, ", ")) {
 		m.lines[key.Value] = key.Line
@@ -75,7 +85,7 @@ func (f *configFile) oneMap(n *yaml.Node) {
 		}
 	}
 	if m.lines["name"] == 0 && strings.HasPrefix(m.Target, "/") {
-		m.Name = m.Target[strings.LastIndex(m.Target, "/")+1:]
+		m.Name = path.Base(m.Target)
 	}
 	switch {
 	case m.lines["target"] == 0:

@@ -156,6 +156,8 @@ func kernelWord(e node.Entry, p palette) string {
 		return p.bad("has the key; a scan repairs it")
 	case k.Value == e.Value:
 		return p.good("the same")
+	case k.Alike:
+		return p.good("the same, but for fields that may differ between hosts")
 	}
 	return p.bad("has another value; a scan repairs it")
 }

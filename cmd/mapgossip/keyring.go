@@ -33,7 +33,7 @@ func readKeyring(path string) ([][]byte, error) {
 		if _, bad := api.ParseKey(path); bad == nil {
 			return nil, errors.New("read keyring: want the name of a file that has the key, not the key: other users see the command line; make another key with 'mapgossip keygen > FILE'")
 		}
-		return nil, fmt.Errorf("read keyring %s: %w; 'mapgossip keygen > FILE' makes one", path, err)
+		return nil, fmt.Errorf("read keyring %s: %w; copy that of another member, or make the first one with 'mapgossip keygen > FILE'", path, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read keyring %s: %w", path, err)
@@ -55,7 +55,7 @@ func readKeyring(path string) ([][]byte, error) {
 		keys = append(keys, key)
 	}
 	if len(keys) == 0 && len(faults) == 0 {
-		faults = append(faults, fmt.Errorf("read keyring %s: no key in it; 'mapgossip keygen > %s' makes one", path, path))
+		faults = append(faults, fmt.Errorf("read keyring %s: no key in it; copy the file of another member, or make the first one with 'mapgossip keygen > %s'", path, path))
 	}
 	if len(faults) > 0 {
 		return nil, errors.Join(faults...)

@@ -19,8 +19,8 @@ import (
 func TestKeyringFaults(t *testing.T) {
 	const short = "c2hvcnQ="
 	for _, test := range []struct{ text, want string }{
-		{"", "read keyring FILE: no key in it; 'mapgossip keygen > FILE' makes one"},
-		{"# none\n\n", "read keyring FILE: no key in it; 'mapgossip keygen > FILE' makes one"},
+		{"", "read keyring FILE: no key in it; copy the file of another member, or make the first one with 'mapgossip keygen > FILE'"},
+		{"# none\n\n", "read keyring FILE: no key in it; copy the file of another member, or make the first one with 'mapgossip keygen > FILE'"},
 		{"#\nsecret!\n" + short + "\n", "read keyring FILE, line 2: not base64; 'mapgossip keygen' makes a key\nread keyring FILE, line 3: the key has 5 bytes: want 16, 24 or 32"},
 		{strings.Repeat("A", maxKeyringBytes+1), "read keyring FILE: more than 65536 bytes: is this the right file?"},
 	} {

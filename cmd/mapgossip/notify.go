@@ -27,6 +27,9 @@ type supervisor struct {
 	watchdog time.Duration // the manager kills an agent that is silent for so long; 0: never
 	log      *slog.Logger
 
+	// rest is Node.UntilBeat; nil: checks of the node come at moments of their own.
+	rest func(time.Duration) time.Duration
+
 	// mu keeps other messages out between RELOADING and its end.
 	mu     sync.Mutex
 	ready  bool
@@ -83,6 +86,9 @@ func (s *supervisor) watch(ctx context.Context, look func(context.Context) (node
 				s.alive(stopping != nil, statusLine(status))
 			} else if !s.isReady() {
 				wait = min(every, notifyAtStart)
+			}
+			if s.rest != nil {
+				wait = s.rest(wait)
 			}
 			again.Reset(wait)
 		}

@@ -158,7 +158,7 @@ func (c *call) maps(flag string) (maps []node.MapConfig) {
 		maps = append(maps, m)
 	}
 	if len(list) == 0 {
-		c.faults = append(c.faults, errors.New("no map to replicate: give --map NAME=TARGET at least once"))
+		c.faults = append(c.faults, errors.New("no map to replicate: give --map NAME=TARGET at least once, or --config FILE"))
 	}
 	return maps
 }

@@ -128,7 +128,7 @@ func TestBadUsage(t *testing.T) {
 		env    []string
 		stderr []string // lines, without "mapgossip: "
 	}{
-		{args: []string{"agent", "--node", "n"}, stderr: []string{"no map to replicate: give --map NAME=TARGET at least once"}},
+		{args: []string{"agent", "--node", "n"}, stderr: []string{"no map to replicate: give --map NAME=TARGET at least once, or --config FILE"}},
 		{args: []string{"agent", "--map", "flows", "--node", "n"}, stderr: []string{`map "flows": want NAME=TARGET, or an absolute pin path`}},
 		{args: with("--map", "b=id:2,colour=red"), stderr: []string{`map b: unknown option "colour": a comma separates options, which are direction=both|send|receive, events=all|update|delete, evict=local|delete, deletes=all|newest|none, apply=now|takeover, percpu=same|any|sum, refresh=DURATION, expire=DURATION, timer=DURATION, keeps=MAP=KEY, free=LIST=PORT, into=TARGET, group=NAME, profile=NAME, exclude=PATTERN and members=NODE`}},
 		{args: with("--map", "b=id:2,direction=up"), stderr: []string{`map b: direction "up": want both, send or receive`}},
@@ -154,17 +154,19 @@ func TestBadUsage(t *testing.T) {
 		{args: with("--check=perhaps"), stderr: []string{`--check "perhaps": want true or false`}},
 		{args: with("--node", "a b"), stderr: []string{`node ID "a b" has the character ' ': use letters, digits and . _ : -`}},
 		{args: with("--cluster", ""), stderr: []string{"cluster name is empty"}},
-		{args: with("--keyring", "/nonexistent/keys"), stderr: []string{"read keyring /nonexistent/keys: no such file or directory; 'mapgossip keygen > FILE' makes one"}},
+		{args: with("--keyring", "/nonexistent/keys"), stderr: []string{"read keyring /nonexistent/keys: no such file or directory; copy that of another member, or make the first one with 'mapgossip keygen > FILE'"}},
 		{args: with("--jion", "lb-1"), stderr: []string{"unknown flag --jion: did you mean --join?"}},
 		{args: with("--frobnicate"), stderr: []string{"unknown flag --frobnicate: 'mapgossip agent --help' lists all"}},
 		{args: with("-map", "b=id:2"), stderr: []string{"unknown flag -map: long flags have two dashes: --map"}},
+		{args: with("--apply", "takeover"), stderr: []string{"--apply is an option of a map: write --map NAME=TARGET,apply=VALUE"}},
 		{args: with("-x"), stderr: []string{"unknown flag -x: 'mapgossip agent --help' lists all"}},
 		{args: with("--join"), stderr: []string{"--join: needs a value; 'mapgossip agent --help' says which"}},
+		{args: []string{"agent", "nat.yaml", "--check"}, stderr: []string{`unexpected argument "nat.yaml": write --config nat.yaml`}},
 		{args: with("lb-1"), stderr: []string{`unexpected argument "lb-1": agent takes flags only; 'mapgossip agent --help' lists them`}},
 		{args: ok, env: []string{"MAPGOSSIP_SCAN_INTERVAL=5", "MAPGOSSIP_CHECK=perhaps", "MAPGOSSIP_JOIN=a :1"}, stderr: []string{
 			`MAPGOSSIP_CHECK "perhaps": want true or false`, `MAPGOSSIP_SCAN_INTERVAL "5": ` + duration, `MAPGOSSIP_JOIN ":1": want HOST or HOST:PORT`}},
 		{args: []string{"agent", "--node", "", "--cluster", "a/b", "--bind", "x", "--sync-interval", "x"}, stderr: []string{
-			`--sync-interval "x": ` + duration, "no map to replicate: give --map NAME=TARGET at least once", `--bind "x": ` + address,
+			`--sync-interval "x": ` + duration, "no map to replicate: give --map NAME=TARGET at least once, or --config FILE", `--bind "x": ` + address,
 			`cluster name "a/b" has the character '/': use letters, digits and . _ : -`}},
 
 		{args: []string{"members", "--http", ""}, stderr: []string{`--http "": want the address of an agent: HOST:PORT or unix:PATH`}},

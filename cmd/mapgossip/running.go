@@ -25,13 +25,14 @@ const unitTimeout = 3 * time.Second
 // running is an agent that runs on this host, another process than this one.
 type running struct {
 	pid     string
-	files   []string // that it has open
+	files   []string // links in /proc to those that it has open
 	sockets []string // their inodes
 }
 
-// runningAgents finds the agents of this host. Without the right to see the files of other users'
-// processes, it finds those of this user.
+// runningAgents finds the agents in this network: those of containers with another one have other ports.
+// Without the right to see the files of other users' processes, it finds those of this user.
 func runningAgents() (found []running) {
+	here, _ := os.Readlink("/proc/self/ns/net")
 	processes, _ := filepath.Glob("/proc/[0-9]*")
 	for _, process := range processes {
 		text, _ := os.ReadFile(process + "/cmdline")
@@ -40,13 +41,16 @@ func runningAgents() (found []running) {
 		if len(args) < 2 || args[1] != "agent" || !strings.HasPrefix(filepath.Base(args[0]), "mapgossip") || r.pid == strconv.Itoa(os.Getpid()) {
 			continue
 		}
+		if network, _ := os.Readlink(process + "/ns/net"); network != here {
+			continue
+		}
 		links, _ := filepath.Glob(process + "/fd/*")
 		for _, link := range links {
 			file, _ := os.Readlink(link)
 			if inode, is := strings.CutPrefix(file, "socket:["); is {
 				r.sockets = append(r.sockets, strings.TrimSuffix(inode, "]"))
 			} else {
-				r.files = append(r.files, file)
+				r.files = append(r.files, link)
 			}
 		}
 		found = append(found, r)
@@ -79,13 +83,13 @@ func (r running) hasSocket(table string, match func(row []string) (inode string,
 	return false
 }
 
-// locks reports whether the agent uses a state directory.
+// locks reports whether the agent uses a state directory. In a container, that of the same name can be another.
 func (r running) locks(dir string) bool {
-	dir, err := filepath.EvalSymlinks(dir)
-	if err == nil {
-		dir, err = filepath.Abs(dir)
-	}
-	return err == nil && slices.Contains(r.files, filepath.Join(dir, "lock"))
+	lock, err := os.Stat(filepath.Join(dir, "lock"))
+	return err == nil && slices.ContainsFunc(r.files, func(link string) bool {
+		file, err := os.Stat(link)
+		return err == nil && os.SameFile(file, lock)
+	})
 }
 
 // takeUnitRights gives up the capabilities that systemd does not grant to the agent, so that what

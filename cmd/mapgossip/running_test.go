@@ -3,8 +3,10 @@ package main
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/mapgossip/mapgossip/test/need"
@@ -20,6 +22,22 @@ func TestCheckBesideAnAgent(t *testing.T) {
 	r := invoke(t, nil, "agent", "--check", "--node", "lb-1", "--bind", p.bind, "--http", p.http.String(), "--map", path, "--state-dir", state)
 	if r.code != 0 || strings.Count(r.stdout, "the agent that runs has it") != 3 || !strings.Contains(r.stdout, "ready to run") {
 		t.Errorf("%+v", r)
+	}
+}
+
+// TestCheckBesideAnAgentOfAContainer: the agent in a container has another network, so its
+// port is free on this host.
+func TestCheckBesideAnAgentOfAContainer(t *testing.T) {
+	path := filepath.Join(need.BPFFS(t), "flows")
+	pinMap(t, path, 8)
+	p := startAgent(t, "lb-1", "--map", path)
+	p.wantLog(t, "agent starts")
+	_, port, _ := strings.Cut(p.bind, ":")
+	c := exec.Command(p.command.Path, "agent", "--check", "--node", "lb-2", "--bind", "0.0.0.0:"+port, "--http", "", "--map", path)
+	c.Env = []string{asProgram + "=1"}
+	c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
+	if out, err := c.CombinedOutput(); err != nil || strings.Contains(string(out), "the agent that runs has it") {
+		t.Errorf("%v\n%s", err, out)
 	}
 }
 

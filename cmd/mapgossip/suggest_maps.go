@@ -68,7 +68,7 @@ type mapOption struct{ name, value string }
 // optionsOf returns the options of a map in the order of the file.
 func optionsOf(p node.Proposal) (set []mapOption) {
 	for _, o := range []mapOption{
-		{"types", p.Types}, {"percpu", string(p.PerCPU)}, {"deletes", string(p.Deletes)}, {"refresh", short(p.Refresh)}, {"timer", short(p.Timer)}, {"keeps", p.Keeps},
+		{"types", p.Types}, {"group", p.Group}, {"percpu", string(p.PerCPU)}, {"deletes", string(p.Deletes)}, {"refresh", short(p.Refresh)}, {"timer", short(p.Timer)}, {"keeps", p.Keeps}, {"free", p.Free},
 	} {
 		if o.value != "" {
 			set = append(set, o)
@@ -79,13 +79,10 @@ func optionsOf(p node.Proposal) (set []mapOption) {
 
 // short returns a duration as people write it, or "" for none.
 func short(d time.Duration) string {
-	switch {
-	case d == 0:
+	if d == 0 {
 		return ""
-	case d%time.Hour == 0:
-		return fmt.Sprintf("%dh", d/time.Hour)
 	}
-	return d.String()
+	return written(d)
 }
 
 // howOften is in the reason of a field. Without it, the configuration is the same from run to run.
@@ -141,9 +138,17 @@ func printProposals(c *call, proposals []node.Proposal) {
 		}
 		fmt.Fprintf(c.stdout, "#   %s: %s\n", target, p.Why)
 	}
+	var questions []string
+	of := make(map[string][]string) // maps, by question
 	for _, p := range proposals {
 		for _, q := range p.Questions {
-			fmt.Fprintf(c.stderr, "mapgossip: %s: %s\n", p.Name, q)
+			if of[q] == nil {
+				questions = append(questions, q)
+			}
+			of[q] = append(of[q], p.Name)
 		}
+	}
+	for _, q := range questions {
+		fmt.Fprintf(c.stderr, "mapgossip: %s: %s\n", strings.Join(of[q], ", "), q)
 	}
 }

@@ -104,7 +104,7 @@ func TestSuggestPerCPU(t *testing.T) {
 	close(stop)
 	<-stopped
 	f := parseConfigFile("suggested.yaml", stdout.Bytes())
-	if len(f.faults) > 0 || len(f.maps) != 1 || f.maps[0].PerCPU != "same" || f.maps[0].Fields != "value[0:4]: local bits 6-31\n" {
+	if len(f.faults) > 0 || len(f.maps) != 1 || f.maps[0].PerCPU != "same" || f.maps[0].Fields != "value[0:8]: local bits 6-63\n" {
 		t.Errorf("the agent takes it as %+v, faults %v:\n%s%s", f.maps, f.faults, &stdout, &stderr)
 	}
 	if !strings.Contains(stderr.String(), "add deletes and refresh") {
@@ -118,7 +118,7 @@ func TestSuggestMaps(t *testing.T) {
 		MapConfig: node.MapConfig{Name: "connections", Target: "/sys/fs/bpf/nat/connections", MapOptions: node.MapOptions{
 			Fields: "value[0:8]: time", Deletes: node.DeletesNewest, Refresh: 15 * time.Second, Keeps: "reverse=value[8:14]+0x0000\nbindings=key[0:4]"}}}
 	connections.Advice.Fields = []schema.Advised{{Field: schema.Field{Name: "value[0:8]", Kind: schema.Time}, Reason: "in 12 elements, changes set it", Sure: true}}
-	reverse := node.Proposal{Shared: true, MapConfig: node.MapConfig{Name: "reverse", Target: "name:reverse"}}
+	reverse := node.Proposal{Shared: true, Questions: connections.Questions, MapConfig: node.MapConfig{Name: "reverse", Target: "name:reverse"}}
 	bindings := node.Proposal{Shared: true, MapConfig: node.MapConfig{Name: "bindings", Target: "name:binding/*", MapOptions: node.MapOptions{PerCPU: node.PerCPUAny, Timer: 90 * time.Second, Types: "nat.o"}}}
 	bindings.Fields = "value.packets: local"
 	bindings.Advice.Fields = []schema.Advised{{Field: schema.Field{Name: "value.packets", Kind: schema.Local}}}
@@ -135,7 +135,7 @@ func TestSuggestMaps(t *testing.T) {
 			t.Errorf("the agent takes it as %+v, want %+v:\n%s", got, want.MapConfig, &stdout)
 		}
 	}
-	if !strings.Contains(stdout.String(), "#   /sys/fs/bpf/nat/settings: settings\n#   id:7 (drops): statistics\n") || stderr.String() != "mapgossip: connections: no element ended\n" {
+	if !strings.Contains(stdout.String(), "#   /sys/fs/bpf/nat/settings: settings\n#   id:7 (drops): statistics\n") || stderr.String() != "mapgossip: reverse, connections: no element ended\n" {
 		t.Errorf("stdout\n%s\nstderr\n%s", &stdout, &stderr)
 	}
 }

@@ -142,7 +142,16 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value }} entries of map {{ $labels.map }} are not in the kernel of {{ $labels.instance }}"
-          description: "The kernel refuses to write them: the map is full, or frozen. `mapgossip maps` has the error. They are kept, and go in when there is room. Load the map with more max_entries, as many as on the largest member, or let the program delete what it does not need."
+          description: "The kernel refuses to write them: the map is full or frozen, or they name a network interface that this host does not have. `mapgossip maps` has the error. They are kept, and go in when that ends. Load a full map with more max_entries, as many as on the largest member, or let the program delete what it does not need."
+
+      - alert: MapgossipMapNearlyFull
+        expr: mapgossip_map_entries / mapgossip_map_max_entries > 0.9 and on (job, instance, map) mapgossip_map_info{type!~".*array|lru_.*"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Map {{ $labels.map }} on {{ $labels.instance }} is {{ $value | humanizePercentage }} full"
+          description: "Once it is full, your program can add nothing: new connections fail, on this host and after a failover. Load the map with more max_entries on all members, and see whether the program deletes connections that have ended."
 
       - alert: MapgossipMapError
         expr: mapgossip_map_error == 1 and mapgossip_map_pending_apply == 0 and mapgossip_map_bound == 1

@@ -56,6 +56,13 @@ tests:
       - {series: 'mapgossip_map_bound{job="mapgossip",instance="lb-2",map="flows"}', values: "1x120"}
       - {series: 'mapgossip_map_error{job="mapgossip",instance="lb-2",map="flows"}', values: "1x120"}
       - {series: 'mapgossip_map_pending_apply{job="mapgossip",instance="lb-2",map="flows"}', values: "40x120"}
+      - {series: 'mapgossip_map_entries{job="mapgossip",instance="lb-1",map="flows"}', values: "900x120"}
+      - {series: 'mapgossip_map_max_entries{job="mapgossip",instance="lb-1",map="flows"}', values: "1000x120"}
+      - {series: 'mapgossip_map_entries{job="mapgossip",instance="lb-2",map="flows"}', values: "950x120"}
+      - {series: 'mapgossip_map_max_entries{job="mapgossip",instance="lb-2",map="flows"}', values: "1000x120"}
+      - {series: 'mapgossip_map_entries{job="mapgossip",instance="lb-2",map="cache"}', values: "1000x120"}
+      - {series: 'mapgossip_map_max_entries{job="mapgossip",instance="lb-2",map="cache"}', values: "1000x120"}
+      - {series: 'mapgossip_map_info{job="mapgossip",instance="lb-2",map="cache",type="lru_hash",capture="fexit"}', values: "1x120"}
       - {series: 'mapgossip_map_doubt_seconds{job="mapgossip",instance="lb-1",map="flows"}', values: "0.004x120"}
       - {series: 'mapgossip_map_doubt_seconds{job="mapgossip",instance="lb-2",map="flows"}', values: "40x120"}
       - {series: 'mapgossip_map_standby{job="mapgossip",instance="lb-1",map="flows"}', values: "0x120"}
@@ -99,6 +106,7 @@ tests:
           - {labels: '{alertname="MapgossipLayoutsDiffer",instance="lb-2",map="peers"}', value: 1}
           - {labels: '{alertname="MapgossipMapAlone",instance="lb-2",map="acl"}', value: 1}
           - {labels: '{alertname="MapgossipMapFull",instance="lb-2",map="flows"}', value: 1}
+          - {labels: '{alertname="MapgossipMapNearlyFull",instance="lb-2",map="flows"}', value: 1}
           - {labels: '{alertname="MapgossipMapError",instance="lb-2",map="peers"}', value: 1}
           - {labels: '{alertname="MapgossipNoActiveHost",instance="lb-2",map="nat"}', value: 1}
           - {labels: '{alertname="MapgossipTombstonesHeldBack",instance="lb-2",map="acl"}', value: 1}

@@ -3,3 +3,4 @@ maps:
   - name: nat
     target: nat
   - target: id:7
+  - target: /sys/fs/bpf/lb/

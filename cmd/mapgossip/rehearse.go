@@ -1,0 +1,76 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// runRehearse prints what would become of the connections of another host if that died now. It fails
+// unless all would go on.
+func runRehearse(ctx context.Context, c *call) error {
+	if c.NArg() > 1 {
+		return usage(errors.New("rehearse takes one argument at most, HOST; 'mapgossip rehearse --help' says which"))
+	}
+	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("looking for the connections of the other hosts"))
+	a, err := c.agent.Rehearse(ctx, c.Arg(0))
+	stop()
+	if err := show(c, a, err, func(r api.Rehearsals) { writeRehearsals(c.stdout, r.Hosts, c.palette) }); err != nil {
+		return err
+	}
+	if len(a.Value.Hosts) == 0 || slices.ContainsFunc(a.Value.Hosts, func(r node.Rehearsal) bool { return !r.OK }) {
+		return errNo
+	}
+	return nil
+}
+
+func writeRehearsals(w io.Writer, hosts []node.Rehearsal, p palette) {
+	if len(hosts) == 0 {
+		fmt.Fprintln(w, p.bad("this agent knows no other host")+": does its --join name one?")
+	}
+	for i, r := range hosts {
+		if i > 0 && len(hosts[i-1].Obstacles)+len(r.Obstacles) > 0 {
+			fmt.Fprintln(w)
+		}
+		writeRehearsal(w, r, p)
+	}
+}
+
+// writeRehearsal prints the sentence that matters, and then what stands in the way: first how many
+// connections it would end.
+func writeRehearsal(w io.Writer, r node.Rehearsal, p palette) {
+	paint := p.good
+	if !r.OK {
+		paint = p.bad
+	}
+	when := fmt.Sprintf("If %s died now, ", r.Host)
+	if r.State == "dead" || r.State == "left" {
+		when = fmt.Sprintf("%s is gone. Of what it had, ", r.Host)
+	}
+	result := fmt.Sprintf("%d of %d %s would go on", r.GoOn, r.Total, r.Counted)
+	if r.Total == 0 {
+		result = "nothing would end: it has no " + strings.Replace(r.Counted, " and ", " or ", 1)
+	}
+	after := ""
+	if r.Takeover {
+		after = " after a takeover"
+	}
+	end := "."
+	if r.GoOn == r.Total && !r.OK {
+		end = ", but:"
+	}
+	fmt.Fprintln(w, when+paint(result)+after+end)
+	for _, o := range r.Obstacles {
+		ends := "-"
+		if o.Ends > 0 {
+			ends = fmt.Sprint(o.Ends)
+		}
+		fmt.Fprintf(w, "%*s  %s\n", max(7, len(fmt.Sprint(r.Total))+2), ends, o.Text)
+	}
+}

@@ -1,0 +1,53 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// TestRehearsalsShown: first comes how many connections would go on, then what is in the way.
+func TestRehearsalsShown(t *testing.T) {
+	one := func(goOn int, obstacles ...node.Obstacle) node.Rehearsal {
+		return node.Rehearsal{Host: "lb-1", State: "alive", Counted: "connections", Total: 812, GoOn: goOn, OK: len(obstacles) == 0, Obstacles: obstacles}
+	}
+	standby, dead, none := one(812), one(812), one(0)
+	standby.Takeover = true
+	dead.State = "dead"
+	none.Total = 0
+	var shown strings.Builder
+	for _, hosts := range [][]node.Rehearsal{
+		{one(812)},
+		{standby},
+		{one(640, node.Obstacle{Ends: 172, Text: "map nat: this host has no interface wan1: create it"})},
+		{one(0, node.Obstacle{Ends: 812, Text: "no program on lb-2 uses map nat: load it"})},
+		{one(812, node.Obstacle{Text: "new connections may get ports in use"})},
+		{dead},
+		{none},
+		{one(812), one(812)},
+		{one(812), one(0, node.Obstacle{Ends: 800, Text: "a: b"}, node.Obstacle{Ends: 12, Text: "c: d"}), one(812)},
+		nil,
+	} {
+		writeRehearsals(&shown, hosts, false)
+		shown.WriteString("\n---\n")
+	}
+	golden(t, "rehearse.txt", shown.String())
+}
+
+func TestRehearse(t *testing.T) {
+	at := agentAt(t, newMux(fake.Node{}))
+	wantResult(t, invoke(t, nil, "rehearse", "lb-2", "--http", at), result{0, "If lb-2 died now, 812 of 812 connections would go on.\n", ""})
+	if r := invoke(t, nil, "rehearse", "--http", at); r.code != 1 || !strings.Contains(r.stdout, "lb-2") || !strings.Contains(r.stdout, "lb-3") || r.stderr != "" {
+		t.Errorf("%+v", r)
+	}
+	wantResult(t, invoke(t, nil, "rehearse", "lb-9", "--http", at),
+		result{1, "", "mapgossip: ask agent at " + at + " for /v1/rehearsal: rehearse the end of \"lb-9\": unknown member\n"})
+	wantResult(t, invoke(t, nil, "rehearse", "lb-2", "lb-3", "--http", at),
+		result{2, "", "mapgossip: rehearse takes one argument at most, HOST; 'mapgossip rehearse --help' says which\n"})
+	answer := text(t, api.Rehearsals{Hosts: []node.Rehearsal{{Host: "a&b"}}})
+	at = agentAt(t, answers{"GET /v1/rehearsal?member=a%26b": answer})
+	wantResult(t, invoke(t, nil, "rehearse", "a&b", "--http", at, "-o", "json"), result{1, answer, ""})
+}

@@ -1,0 +1,3 @@
+maps:
+  - target: /sys/fs/bpf/flows
+apply: takeover
