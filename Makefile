@@ -26,7 +26,7 @@ TIMEOUT := 60m
 # Before what computes all the time. Emulated hosts run beside it, and need their turn when it comes.
 POLITELY := nice -n 19
 
-.PHONY: help build install release generate demo test test-packages test-hosts test-race explore test-explore test-lab test-e2e test-kernels test-kernels-check test-page test-host test-chart incidents example reproducible chaos churn fuzz check test-bench lint generated tidy bench bench-parts
+.PHONY: help build install release generate demo test test-packages test-hosts test-race explore test-explore test-lab test-e2e test-kernels test-kernels-check test-page test-host test-chart incidents example reproducible chaos churn fuzz check test-bench lint generated tidy programs bench bench-parts
 
 help: ## this page
 	@echo 'mapgossip keeps eBPF maps the same on any number of hosts.'
@@ -166,6 +166,10 @@ generate: ## make the BPF objects and their Go loaders again, from bpf/
 
 generated: generate # what is committed is what the sources give
 	@changed=$$(git status --porcelain -- mapwatch test/drive test/stage test/ways/ways_bpfel* test/cmd/gateway test/cmd/balancer); test -z "$$changed" || { echo "generated files differ:"; echo "$$changed"; exit 1; }
+
+PROGRAMS ?=
+programs: ## OBJECTS=DIR PROGRAMS="bng nat64": which connections of programs that people run outlive their host, with what suggest prints; DIR has their BPF objects (go doc ./test/cmd/programs)
+	$(ROOT) $(GO) run ./test/cmd/programs -objects '$(OBJECTS)' $(PROGRAMS)
 
 bench: ## a table of figures, each beside a yardstick measured in the same run (Linux 6.16)
 	$(ROOT) $(GO) run ./test/cmd/bench

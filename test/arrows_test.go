@@ -31,7 +31,7 @@ var bans = []struct {
 	{"node/reconcile", "os", nil, "reconcile has no file"},
 	{"node/reconcile", "sync", nil, "reconcile has no goroutine: one owner calls it"},
 	{"node/reconcile", "context", nil, "reconcile never waits"},
-	{"node/schema", module, []string{module + "/mapwatch/layout"}, "schema translates bytes: it knows their types, and neither maps nor entries"},
+	{"node/schema", module, []string{module + "/mapwatch/layout", module + "/mapwatch/code"}, "schema translates bytes: it knows their types and what programs do with them, and neither maps nor entries"},
 	{"node/profile", module, []string{module + "/node/schema", module + "/node/profile"}, "a profile says what the bytes of maps mean, and opens none"},
 	{"node/schema", "net", nil, "schema has no socket: a host's interfaces are passed in"},
 	{"node/schema", "os", nil, "schema has no file"},

@@ -4,6 +4,9 @@
 // cmd/gateway and cmd/balancer, which have the habits of programs that people
 // run).
 //
+// cmd/programs tries programs of others, whose connections must outlive their
+// host. cmd/replay puts the packets of these connections through them.
+//
 // Package test/lab makes the hosts. Package test/stage puts the agent on them.
 // Package test/need decides whether a test may be skipped on this machine.
 // Package test/drive captures changes where hosts refuse trampolines.

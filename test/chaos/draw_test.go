@@ -2,7 +2,6 @@ package chaos
 
 import (
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
@@ -56,6 +55,8 @@ func drawChaosStory(seed uint64) chaosStory {
 	d.fields = d.Float64() < 0.3
 	d.tracks = d.Float64() < 0.3 && d.keepsTime()
 	d.zones = d.IntN(4)
+	d.drawNAT()
+	d.drawNATEvents()
 	d.sort()
 	return d.chaosStory
 }
@@ -63,10 +64,7 @@ func drawChaosStory(seed uint64) chaosStory {
 // keepsTime reports whether the monotonic times of each host mean the same to all of its agents:
 // without its state, an agent believes the wall clock that it finds at its start.
 func (d *chaosDraw) keepsTime() bool {
-	has := func(verbs ...string) bool {
-		return slices.ContainsFunc(d.steps, func(s chaosStep) bool { return slices.Contains(verbs, s.verb) })
-	}
-	return d.disks && !has("badDisk") || !has("clock", "drift")
+	return d.disks && !d.has("badDisk") || !d.has("clock", "drift")
 }
 
 func (d *chaosDraw) upTo(limit time.Duration) time.Duration {

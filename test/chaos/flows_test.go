@@ -52,10 +52,18 @@ func flowMap(host int) node.MapConfig {
 
 // packets lets a packet pass on each host, and each collector run.
 func (c *chaosRun) packets() error {
-	if !c.tracks || time.Since(c.packetAt) < time.Second {
+	if time.Since(c.packetAt) < time.Second {
 		return nil
 	}
 	c.packetAt = time.Now()
+	if c.nat != "" {
+		if err := c.natPackets(); err != nil {
+			return err
+		}
+	}
+	if !c.tracks {
+		return nil
+	}
 	for _, h := range c.hosts {
 		now := time.Since(h.booted)
 		for key, value := range h.flows.Content() {
@@ -110,6 +118,9 @@ func (h *chaosHost) tellElement(name string, key []byte) string {
 
 // lacksFlow says which host lacks whose flow; "" if none does.
 func (c *chaosRun) lacksFlow() string {
+	if !c.tracks {
+		return ""
+	}
 	for _, h := range c.hosts {
 		for _, other := range c.hosts {
 			if _, known := h.flows.Get(number(other.index)); !known && (h == other || !h.wrong && !other.wrong) {
@@ -122,15 +133,18 @@ func (c *chaosRun) lacksFlow() string {
 
 // endFlows ends all packets, and wants the flows gone everywhere once they are too old.
 func (c *chaosRun) endFlows() error {
-	if !c.tracks {
+	if !c.tracks && c.nat == "" {
 		return nil
 	}
 	for begin := time.Now(); ; { // all is well by now
-		lacks := c.lacksFlow()
-		if lacks == "" {
+		lacks, free := c.lacksFlow(), c.givesOut()
+		if lacks == "" && free == "" {
 			break
 		}
-		if time.Since(begin) > flowTimeout+c.ahead() {
+		switch late := time.Since(begin) > flowTimeout+c.ahead(); {
+		case late && free != "":
+			return fmt.Errorf("port in use is free: %s", free)
+		case late:
 			return fmt.Errorf("flow missing: %s", lacks)
 		}
 		if err := c.pass(time.Second); err != nil {
@@ -138,8 +152,19 @@ func (c *chaosRun) endFlows() error {
 		}
 	}
 	c.idle = true
+	for connection := range c.traffic {
+		c.hangUp(connection)
+	}
 	if err := c.pass(flowExpire*5/4 + 2*flowRefresh + c.ahead() + 20*time.Second); err != nil {
 		return err
+	}
+	if c.nat != "" {
+		if err := c.checkNATs(); err != nil {
+			return err
+		}
+	}
+	if !c.tracks {
+		return nil
 	}
 	for _, h := range c.hosts {
 		if left := h.flows.Content(); len(left) > 0 {

@@ -45,6 +45,7 @@ type chaosHost struct {
 	flows   *fake.Map // see flows_test.go; nil: the story has none
 	reverse *fake.Map
 	binding *fake.Map
+	nat     *nat   // see nat_test.go; nil: the story has none
 	carries bool   // a packet of this host's flow has passed
 	begun   bool   // an agent has run here
 	wrong   bool   // the clock was wrong when the first one started: until the host boots, its times mean something else on others
@@ -79,6 +80,7 @@ type chaosAgent struct {
 	handing bool                      // and all is well, so that it must hand over what it knew
 	left    int64                     // by the wall clock
 	name    string                    // of this run, as members know it
+	role    node.Role                 // that it got
 	met     map[*chaosAgent]time.Time // other runs, since when this one has known them
 }
 
@@ -243,17 +245,25 @@ func (m *gatedMap) Apply(ops []mapwatch.Op) {
 }
 
 func newChaosHost(index int, s *chaosStory) *chaosHost {
-	h := &chaosHost{index: index, kernel: fake.NewKernel(nil), held: make(map[string]crdt.Entry), let: make(map[string]crdt.Version),
+	h := &chaosHost{index: index, held: make(map[string]crdt.Entry), let: make(map[string]crdt.Version),
 		sights: make(map[string]sight), blind: make(map[string]bool)}
 	h.clock.since, h.fields = time.Now(), s.fields
-	h.booted = time.Now().Add(-time.Second - time.Duration(index)*17*time.Hour) // what is older than the first one's boot has no time there
-	h.kernel.LimitCapture(s.capture[index], "story")
+	h.boot(s, time.Now().Add(-time.Second-time.Duration(index)*17*time.Hour)) // what is older than the first one's boot has no time there
+	h.newAddr()
+	return h
+}
+
+// boot gives the host a new kernel, with empty maps.
+func (h *chaosHost) boot(s *chaosStory, at time.Time) {
+	h.kernel, h.booted, h.begun = fake.NewKernel(nil), at, false
+	h.kernel.LimitCapture(s.capture[h.index], "story")
 	h.newMap(s)
 	if s.tracks {
 		h.addFlows()
 	}
-	h.newAddr()
-	return h
+	if s.nat != "" {
+		h.addNAT(s.nat, s.counts)
+	}
 }
 
 func (h *chaosHost) newMap(s *chaosStory) {
@@ -313,8 +323,12 @@ func (h *chaosHost) start(s *chaosStory, net *simnet.Network, log *slog.Logger) 
 		c.Maps = append(c.Maps, flowMap(h.index),
 			node.MapConfig{Name: "reverse", Target: reversePin, MapOptions: node.MapOptions{Keeps: "binding=value"}}, node.MapConfig{Name: "binding", Target: bindingPin})
 	}
-	if s.fields || s.tracks {
-		c.Host = func(bool) (node.HostFacts, error) { return node.HostFacts{Monotonic: time.Since(h.booted)}, nil }
+	if s.nat != "" {
+		c.Maps = append(c.Maps, natMaps(s, h.index)...)
+	}
+	if s.fields || s.tracks || s.nat != "" {
+		booted := h.booted
+		c.Host = func(bool) (node.HostFacts, error) { return node.HostFacts{Monotonic: time.Since(booted)}, nil }
 	}
 	c.Kernel, c.Transport, c.Now = a.gate, transport, h.clock.now
 	c.SyncInterval, c.ScanInterval = s.sync, s.scan

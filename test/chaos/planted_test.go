@@ -38,8 +38,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name: "what a map held at the start is stamped as new",
 		file: "../../node/reconcile/scan.go",
-		old:  "Version: crdt.Version{Time: m.importStamp(), Member: m.member}})",
-		new:  "Version: crdt.Version{Time: m.clock.Stamp(1e9*946684800+now, crdt.Timestamp{}), Member: m.member}})",
+		old:  "Version: m.Stamps.imported()})",
+		new:  "Version: crdt.Version{Time: m.Stamps.clock.Stamp(1e9*946684800+now, crdt.Timestamp{}), Member: m.member}})",
 	},
 	{
 		name: "a local write is not stamped above what it overwrote",
@@ -80,32 +80,32 @@ var chaosPlants = []chaosPlant{
 	{
 		name: "a late record counts as one of a later write than an apply",
 		file: "../../node/reconcile/map.go",
-		old:  "if r.applyEnd < m.upto {",
+		old:  "if r.applyEnd < m.Unsettled.upto {",
 		new:  "if r.applyEnd < c.Captured {",
 	},
 	{
 		name: "a late record counts as one of a later write than another one",
 		file: "../../node/reconcile/map.go",
-		old:  "if r.captured >= m.upto && r.captured != 0",
+		old:  "if r.captured >= m.Unsettled.upto && r.captured != 0",
 		new:  "if r.captured >= c.Captured && r.captured != 0",
 	},
 	{
 		name: "a look is believed before all records of before have come",
-		file: "../../node/reconcile/settle.go",
+		file: "../../node/reconcile/unsettled.go",
 		old:  "if u.lookupAt >= upto {",
-		new:  "if u.lookupAt >= now {",
+		new:  "if false && u.lookupAt >= upto {",
 	},
 	{
 		name: "what judges a late record is forgotten after a quiet time",
 		file: "../../node/reconcile/settle.go",
-		old:  "m.keys.forget(min(before, m.upto))",
+		old:  "m.keys.forget(min(before, m.Unsettled.upto))",
 		new:  "m.keys.forget(before)",
 	},
 	{
 		name: "an element whose entry expired is deleted although it is in use",
-		file: "../../node/reconcile/age.go",
-		old:  "return m.heldFingerprint(kernel) != held",
-		new:  "return false && m.heldFingerprint(kernel) != held",
+		file: "../../node/reconcile/use.go",
+		old:  "return u.values.heldFingerprint(kernel) != held",
+		new:  "return false && u.values.heldFingerprint(kernel) != held",
 	},
 	{
 		name: "a host that got a refresh takes it for a use of its own",
@@ -114,10 +114,16 @@ var chaosPlants = []chaosPlant{
 		new:  "if e.Deleted || false && r.active() >= at ||",
 	},
 	{
+		name: "the use of an element says nothing about those that it refers to",
+		file: "../../node/reconcile/keep.go",
+		old:  "m.keys.keep(slot, now-max(int64(ageOf(by, wall)), 0), here)",
+		new:  "_ = now",
+	},
+	{
 		name: "the next run does not know where the kernel held something older",
 		file: "../../node/reconcile/restore.go",
-		old:  "u != nil && u.older != nil {\n\t\t\treturn",
-		new:  "false && u.older != nil {\n\t\t\treturn",
+		old:  "u != nil && u.older != nil {",
+		new:  "false && u.older != nil {",
 	},
 }
 

@@ -49,9 +49,12 @@ type chaosRun struct {
 	guest      *simnet.Transport // a stranger
 	neighbours []*neighbour
 	graves     []*chaosAgent // killed, ending by themselves
+	crashed    []*fake.Kernel
 	healing    bool
-	packetAt   time.Time // when packets last passed, see flows_test.go
-	idle       bool      // no more do
+	packetAt   time.Time          // when packets last passed, see flows_test.go
+	idle       bool               // no more do
+	traffic    map[int]*chaosHost // where the packets of each connection of the NATs come; nil: they have ended
+	active     *chaosHost         // to which the packets of all NATs come, if the others are on standby
 	told       func(format string, args ...any)
 	took       time.Duration // from the healing until all were equal
 }
@@ -59,12 +62,14 @@ type chaosRun struct {
 // tellChaos tells a story, in a bubble of its own, and returns the first rule
 // that it broke. The error begins with the rule's name.
 func tellChaos(s chaosStory, log *slog.Logger, told func(string, ...any)) (took time.Duration, err error) {
-	c := &chaosRun{chaosStory: s, net: simnet.New(s.seed, s.link), history: newChaosHistory(), log: log, link: s.link, whole: true, told: told}
+	c := &chaosRun{chaosStory: s, net: simnet.New(s.seed, s.link), history: newChaosHistory(), log: log, link: s.link, whole: true, told: told,
+		traffic: make(map[int]*chaosHost)}
 	for i := range s.members {
 		h := newChaosHost(i, &c.chaosStory)
 		h.quiet = c.quiet
 		c.hosts = append(c.hosts, h)
 	}
+	c.active = c.hosts[0]
 	defer c.end()
 	err = c.run()
 	return c.took, err
@@ -85,6 +90,9 @@ func (c *chaosRun) end() {
 	}
 	for _, h := range c.hosts {
 		h.kernel.Close()
+	}
+	for _, k := range c.crashed {
+		k.Close()
 	}
 	c.endNeighbours()
 	if c.guest != nil {
@@ -354,6 +362,11 @@ func (c *chaosRun) do(s chaosStep) error {
 			}
 		}
 		return nil
+	case "route":
+		return c.route(arg(0), c.hosts[arg(1)])
+	case "hangUp":
+		c.hangUp(arg(0))
+		return nil
 	}
 	defer c.watchNetwork()
 	for _, h := range c.hosts { // the calm is over
@@ -401,6 +414,10 @@ func (c *chaosRun) do(s chaosStep) error {
 		if h.agent != nil {
 			return c.kill(h)
 		}
+	case "crash":
+		return c.crash(h)
+	case "takeOver":
+		return c.takeOver(h)
 	case "leave":
 		h.wanted = false
 		if h.agent != nil && !h.agent.leaving {
@@ -533,7 +550,11 @@ func (c *chaosRun) program(h *chaosHost, verb string, key int) error {
 		h.losing--
 	}
 	if h.m.Stalled() {
-		w.crossed = time.Now().Add(h.stall + chaosSettles)
+		settles := chaosSettles
+		if c.has("freeze", "slow", "fall") {
+			settles = chaosFreeze
+		}
+		w.crossed = time.Now().Add(h.stall + settles)
 	}
 	c.history.add(w)
 	return nil

@@ -27,12 +27,20 @@ type chaosStory struct {
 	forget  time.Duration // Config.ForgetAfter
 	link    simnet.Link   // when no step says otherwise
 	capture []mapwatch.Mode
-	absent  []int // members that no step of the beginning starts
-	disks   bool  // members have state directories
-	fields  bool  // values have a time and a counter, see fieldValue
-	tracks  bool  // there is a connection tracker, see flows_test.go
-	zones   int   // members are in so many zones in turn; 0: all in one
+	absent  []int  // members that no step of the beginning starts
+	disks   bool   // members have state directories
+	fields  bool   // values have a time and a counter, see fieldValue
+	tracks  bool   // there is a connection tracker, see flows_test.go
+	nat     string // who ends the connections of a NAT, see nat_test.go; empty: there is none
+	counts  bool   // the NAT counts ports up, and has no queue of free ones
+	standby bool   // only one host at a time has the packets of the NAT
+	zones   int    // members are in so many zones in turn; 0: all in one
 	steps   []chaosStep
+}
+
+// has reports whether the story has a step with one of the verbs.
+func (s *chaosStory) has(verbs ...string) bool {
+	return slices.ContainsFunc(s.steps, func(step chaosStep) bool { return slices.Contains(verbs, step.verb) })
 }
 
 // chaosStep is one line of a story: at some time after the cluster has formed
@@ -52,6 +60,12 @@ var chaosVerbs = map[string][]string{
 	"poke":   {"member", "key"},                                      // write in place, which no hook sees
 	"burst":  {"member", "ops", "every_ms", "first", "keys", "dice"}, // of all three
 	"fill":   {"member", "elements"},                                 // writes keys of its own, as far as there is room
+
+	// The NAT.
+	"route":    {"connection", "member"}, // its packets come there from now on
+	"hangUp":   {"connection"},
+	"crash":    {"member"}, // the host; it comes back at once, without an agent
+	"takeOver": {"member"},
 
 	// The network.
 	"link":   {"loss", "duplicate", "reorder", "hold_ms", "delay_ms", "jitter_ms"},
@@ -111,7 +125,11 @@ func (s chaosStory) String() string {
 	for _, i := range s.absent {
 		fmt.Fprintf(&b, " %d", i)
 	}
-	fmt.Fprintf(&b, "\ndisks %t\nfields %t\ntracks %t\nzones %d\n---\n", s.disks, s.fields, s.tracks, s.zones)
+	fmt.Fprintf(&b, "\ndisks %t\nfields %t\ntracks %t\nzones %d\n", s.disks, s.fields, s.tracks, s.zones)
+	if s.nat != "" {
+		fmt.Fprintf(&b, "nat %s\ncounts %t\nstandby %t\n", s.nat, s.counts, s.standby)
+	}
+	b.WriteString("---\n")
 	for _, step := range s.steps {
 		fmt.Fprintln(&b, step)
 	}
@@ -148,7 +166,7 @@ func parseChaosStory(text string) (s chaosStory, err error) {
 func (s *chaosStory) parseHead(name string, words []string) (err error) {
 	fields := map[string][]any{
 		"seed": {&s.seed}, "members": {&s.members}, "keys": {&s.keys}, "room": {&s.room},
-		"scan": {&s.scan}, "sync": {&s.sync}, "minAge": {&s.minAge}, "forget": {&s.forget}, "disks": {&s.disks}, "fields": {&s.fields}, "tracks": {&s.tracks}, "zones": {&s.zones},
+		"scan": {&s.scan}, "sync": {&s.sync}, "minAge": {&s.minAge}, "forget": {&s.forget}, "disks": {&s.disks}, "fields": {&s.fields}, "tracks": {&s.tracks}, "zones": {&s.zones}, "nat": {&s.nat}, "counts": {&s.counts}, "standby": {&s.standby},
 		"link": {&s.link.Delay, &s.link.Jitter, &s.link.Loss, &s.link.Duplicate, &s.link.Reorder, &s.link.Hold},
 	}
 	switch name {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
@@ -126,4 +127,29 @@ func cpuOf(pid int) (time.Duration, error) {
 		ticks += n
 	}
 	return time.Duration(ticks) * 10 * time.Millisecond, nil
+}
+
+// sleepsOf returns how often threads of some processes have gone to sleep: each time, something woke
+// the thread before.
+func sleepsOf(pids ...int) (sleeps uint64, err error) {
+	for _, pid := range pids {
+		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", pid))
+		if err != nil {
+			return 0, err
+		}
+		for _, path := range threads {
+			text, err := os.ReadFile(path)
+			if err != nil {
+				return 0, fmt.Errorf("count wake-ups of a thread: %w", err)
+			}
+			_, rest, _ := strings.Cut(string(text), "\nvoluntary_ctxt_switches:")
+			count, _, _ := strings.Cut(rest, "\n")
+			n, err := strconv.ParseUint(strings.TrimSpace(count), 10, 64)
+			if err != nil {
+				return 0, fmt.Errorf("count wake-ups of a thread: %w", err)
+			}
+			sleeps += n
+		}
+	}
+	return sleeps, nil
 }

@@ -43,6 +43,8 @@ func (r *replica) Read(_ context.Context, _ string, fn func(*crdt.Store)) error 
 	return nil
 }
 
+func (r *replica) Store(string) *crdt.Store { return r.store }
+
 func (r *replica) Inspect(ctx context.Context, name string, fn func(*crdt.Store, func(crdt.Slot) (pending, evicted bool))) error {
 	return r.Read(ctx, name, func(s *crdt.Store) { fn(s, func(crdt.Slot) (pending, evicted bool) { return }) })
 }

@@ -102,22 +102,29 @@ const (
 	latencyPoll    = 20 * time.Microsecond
 )
 
-// latencies makes single changes and returns how long each took to arrive.
-func (f *flow) latencies(method string, keys uint64) ([]time.Duration, error) {
-	var all []time.Duration
+// latencies makes single changes. It returns how long each took to arrive, and how many threads of both
+// ends woke up for it: both sorted.
+func (f *flow) latencies(method string, keys uint64) (all []time.Duration, wakes []uint64, err error) {
+	writer, reader := f.writer.command.Process.Pid, f.reader.command.Process.Pid
 	for range latencyChanges {
+		before, err := sleepsOf(writer, reader)
+		if err != nil {
+			return nil, nil, err
+		}
 		k, v := driven(f.written, keys)
 		began := f.write(method, 1, keys)
 		seen, err := f.target.awaitValue(k, v, latencyPoll, patience)
+		after, countErr := sleepsOf(writer, reader)
 		start, writeErr := began()
-		if err := errors.Join(err, writeErr); err != nil {
-			return nil, err
+		if err := errors.Join(err, countErr, writeErr); err != nil {
+			return nil, nil, err
 		}
-		all = append(all, seen-start)
+		all, wakes = append(all, seen-start), append(wakes, after-before)
 		time.Sleep(latencyPause)
 	}
 	slices.Sort(all)
-	return all, nil
+	slices.Sort(wakes)
+	return all, wakes, nil
 }
 
 func latencyRow(b *bench) ([]line, error) {
@@ -125,11 +132,11 @@ func latencyRow(b *bench) ([]line, error) {
 	if err != nil {
 		return nil, err
 	}
-	bare, err := p.latencies("PipeWriter.Write", b.entries)
+	bare, bareWakes, err := p.latencies("PipeWriter.Write", b.entries)
 	if err != nil {
 		return nil, err
 	}
-	all, err := f.latencies("Agent.Write", b.entries)
+	all, wakes, err := f.latencies("Agent.Write", b.entries)
 	if err != nil {
 		return nil, err
 	}
@@ -141,10 +148,14 @@ func latencyRow(b *bench) ([]line, error) {
 		ratio:     ratio(float64(p50), float64(percentile(bare, 50))),
 		goal:      "p50 1 ms, p99 5 ms",
 		met:       p50 <= time.Millisecond && p99 <= 5*time.Millisecond,
+	}, {
+		what:      "  threads of both ends that woke up",
+		result:    fmt.Sprintf("p50 %d", percentile(wakes, 50)),
+		yardstick: fmt.Sprintf("p50 %d", percentile(bareWakes, 50)),
 	}}, nil
 }
 
-// percentile returns a percentile of sorted times.
-func percentile(sorted []time.Duration, p int) time.Duration {
+// percentile returns a percentile of what is sorted.
+func percentile[T any](sorted []T, p int) T {
 	return sorted[min(len(sorted)*p/100, len(sorted)-1)]
 }

@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -20,6 +21,9 @@ import (
 
 // programs are copied from this machine to the guests of its architecture.
 var programs = []string{"busybox"}
+
+// sources are the folders whose files mapwatch's tests read. They run in the first one, as by go test.
+var sources = []string{"mapwatch", "test/cmd/gateway"}
 
 const (
 	// After waysLimit, command ways is stopped because something hangs. It
@@ -64,8 +68,26 @@ func (b *bench) build(ctx context.Context, kernels []string) error {
 			}
 			b.files[arch]["/lab/"+name] = binary
 		}
+		if !b.tests {
+			continue
+		}
+		for _, folder := range sources {
+			if err := addFolder(b.files[arch], folder); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
+}
+
+// addFolder adds the files in a folder of the module, with its path below /lab.
+func addFolder(files map[string]string, folder string) error {
+	return filepath.WalkDir(folder, func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.Type().IsRegular() {
+			files["/lab/"+filepath.ToSlash(path)] = path
+		}
+		return err
+	})
 }
 
 // kernel measures one kernel with each kind of preemption that it has. It can
@@ -162,7 +184,7 @@ func test(ctx context.Context, h *lab.Host, least int, binary string, arguments 
 		line = append([]string{"sh", "-c", `ulimit -l unlimited; exec "$0" "$@"`}, line...)
 	}
 	c := h.Command(ctx, line...)
-	c.Env = []string{"MAPGOSSIP_NO_SKIP=1"}
+	c.Dir, c.Env = "/lab/"+sources[0], []string{"MAPGOSSIP_NO_SKIP=1"}
 	out, err := c.CombinedOutput()
 	passed := strings.Count(string(out), "--- PASS")
 	if err != nil || strings.Contains(string(out), "--- SKIP") || passed < least {

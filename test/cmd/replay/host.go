@@ -1,0 +1,325 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/rlimit"
+	"golang.org/x/sys/unix"
+)
+
+const (
+	objects = "/lab/objects"
+	bpffs   = "/sys/fs/bpf"
+)
+
+// host is a host with a loaded program.
+type host struct {
+	program
+	directory string // of the maps' pins
+	out, in   *ebpf.Program
+}
+
+// program says how to use a program of others, of which replay knows no more than this.
+type program struct {
+	object string // in /lab/objects
+
+	// Its programs for packets of clients, and for answers. Without the second, answers take another way.
+	out, in string
+
+	entries map[string]uint32       // as its loader sets them, or fewer
+	set     map[string]any          // constants that its loader sets
+	setup   func(h *host) error     // what its daemon writes when it starts
+	admit   func(*host, flow) error // what its daemon does for the first packet of a connection
+	clean   func(*host) error       // what its daemon does every ten seconds
+	connect func(i int) flow        // connection i; by default, of one of 20 clients with one of 3 servers
+}
+
+func open(name string, p program) (*host, error) {
+	h := &host{program: p, directory: filepath.Join(bpffs, name)}
+	var err error
+	if h.out, err = ebpf.LoadPinnedProgram(filepath.Join(bpffs, name+"_out"), nil); err != nil {
+		return nil, err
+	}
+	switch p.in {
+	case "":
+	case p.out:
+		h.in = h.out
+	default:
+		h.in, err = ebpf.LoadPinnedProgram(filepath.Join(bpffs, name+"_in"), nil)
+	}
+	return h, err
+}
+
+// load loads the program, pins it and all of its maps, and lets its daemon start.
+func load(name string, p program) error {
+	if err := rlimit.RemoveMemlock(); err != nil {
+		return err
+	}
+	spec, err := ebpf.LoadCollectionSpec(filepath.Join(objects, p.object))
+	if err != nil {
+		return err
+	}
+	for m, n := range p.entries {
+		if spec.Maps[m] == nil {
+			return fmt.Errorf("%s has no map %s", p.object, m)
+		}
+		spec.Maps[m].MaxEntries = n
+	}
+	for v, value := range p.set {
+		if spec.Variables[v] == nil {
+			return fmt.Errorf("%s has no constant %s", p.object, v)
+		}
+		if err := spec.Variables[v].Set(value); err != nil {
+			return err
+		}
+	}
+	called := false
+	for _, m := range spec.Maps {
+		m.Pinning = ebpf.PinNone
+		called = called || m.Type == ebpf.ProgramArray && len(m.Contents) > 0
+		for page := uint32(os.Getpagesize()); m.Type == ebpf.RingBuf && m.MaxEntries%page != 0; { // as libbpf does
+			m.MaxEntries = page
+		}
+	}
+	for name := range spec.Programs {
+		if !called && name != p.out && name != p.in {
+			delete(spec.Programs, name)
+		}
+	}
+	ahead, err := clockAhead()
+	if err != nil {
+		return err
+	}
+	for _, p := range spec.Programs {
+		p.Instructions = later(p.Instructions, ahead)
+	}
+	c, err := ebpf.NewCollection(spec)
+	if err != nil {
+		var refused *ebpf.VerifierError
+		if errors.As(err, &refused) {
+			return fmt.Errorf("%+v", refused)
+		}
+		return err
+	}
+	defer c.Close()
+	directory := filepath.Join(bpffs, name)
+	if err := os.MkdirAll(directory, 0o700); err != nil {
+		return err
+	}
+	for m, loaded := range c.Maps {
+		if err := loaded.Pin(filepath.Join(directory, pinName(m))); err != nil {
+			return fmt.Errorf("pin %s: %w", m, err)
+		}
+	}
+	for pin, program := range map[string]string{"_out": p.out, "_in": p.in} {
+		if program == "" || pin == "_in" && program == p.out {
+			continue
+		}
+		if c.Programs[program] == nil {
+			return fmt.Errorf("%s has no program %s", p.object, program)
+		}
+		if err := c.Programs[program].Pin(filepath.Join(bpffs, name+pin)); err != nil {
+			return err
+		}
+	}
+	if p.setup == nil {
+		return nil
+	}
+	h, err := open(name, p)
+	if err != nil {
+		return err
+	}
+	return p.setup(h)
+}
+
+// pinName returns the name of the pin of a map. bpffs refuses dots.
+func pinName(m string) string { return string(bytes.ReplaceAll([]byte(m), []byte("."), []byte("_"))) }
+
+// with opens a map, as the program's daemon does.
+func (h *host) with(name string, use func(*ebpf.Map) error) error {
+	m, err := ebpf.LoadPinnedMap(filepath.Join(h.directory, name), nil)
+	if err != nil {
+		return err
+	}
+	defer m.Close()
+	if err := use(m); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	return nil
+}
+
+func (h *host) put(name string, key, value any) error {
+	return h.with(name, func(m *ebpf.Map) error { return m.Put(key, value) })
+}
+
+// device returns the interface of the host's only network.
+func device() uint32 {
+	d, err := net.InterfaceByName("eth0")
+	if err != nil {
+		panic(err) // all hosts have it
+	}
+	return uint32(d.Index)
+}
+
+// packet is what a program has made of a packet.
+type packet struct {
+	Verdict uint32 `json:"verdict"`
+	Frame   []byte `json:"frame"`
+}
+
+// addressed returns the frame without its source, which is the host's own.
+func (p packet) addressed() []byte {
+	return append(slices.Clone(p.Frame[:6]), p.Frame[12:]...)
+}
+
+func (p packet) String() string {
+	if f, ok := parse(p.Frame); ok {
+		return fmt.Sprintf("%v, verdict %d", f, int32(p.Verdict))
+	}
+	return fmt.Sprintf("%x, verdict %d", p.Frame, int32(p.Verdict))
+}
+
+// pass puts a frame through a program, as if it came or went by the interface.
+func pass(p *ebpf.Program, frame []byte) (packet, error) {
+	options := ebpf.RunOptions{Data: frame, DataOut: make([]byte, len(frame)+256)}
+	if p.Type() == ebpf.XDP {
+		options.Context = struct{ Data, DataEnd, DataMeta, Ingress, Queue, Egress uint32 }{DataEnd: uint32(len(frame)), Ingress: device()}
+	} else {
+		var buffer [48]uint32 // struct __sk_buff
+		buffer[10] = device()
+		options.Context = buffer
+	}
+	verdict, err := p.Run(&options)
+	return packet{verdict, options.DataOut}, err
+}
+
+// client returns the end of connection i that begins it. Ports of real clients do not count up
+// with the time, either.
+func client(i int) netip.AddrPort {
+	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(2 + i%20)}), uint16(20_000+i*7919%40_000))
+}
+
+// flow returns connection i, as its client sees it.
+func (h *host) flow(i int) flow {
+	if h.connect != nil {
+		return h.connect(i)
+	}
+	f := flow{unix.IPPROTO_TCP,
+		client(i),
+		netip.AddrPortFrom(netip.AddrFrom4([4]byte{198, 51, 100, byte(2 + i%3)}), 443)}
+	if i%4 == 3 {
+		f.Protocol = unix.IPPROTO_UDP
+	}
+	return f
+}
+
+// tries is how often a client sends the first packet of a connection before people notice.
+const tries = 3
+
+// begin begins a connection, and says how its packets leave the program once it is established.
+func (h *host) begin(i int) (c begun, err error) {
+	for range tries {
+		if c, err = h.try(i); err == nil {
+			return c, nil
+		}
+	}
+	return c, err
+}
+
+func (h *host) try(i int) (begun, error) {
+	f, c := h.flow(i), begun{Number: i}
+	if h.admit != nil {
+		if err := h.admit(h, f); err != nil {
+			return c, err
+		}
+	}
+	for _, flags := range []byte{syn, ack, psh | ack} {
+		var err error
+		if c.Out, err = pass(h.out, frame(f, flags, payload(flags))); err != nil {
+			return c, err
+		}
+		if h.in == nil {
+			if h.dropped(c.Out) {
+				return c, fmt.Errorf("connection %d does not work here: %v is dropped", i, f)
+			}
+			continue
+		}
+		outside, _ := parse(c.Out.Frame)
+		if c.In, err = pass(h.in, frame(outside.back(), flags|ack, payload(flags))); err != nil {
+			return c, err
+		}
+		if inside, _ := parse(c.In.Frame); inside != f.back() || h.dropped(c.Out) || h.dropped(c.In) {
+			return c, fmt.Errorf("connection %d does not work here: %v left as %v, and its answer as %v", i, f, c.Out, c.In)
+		}
+	}
+	return c, nil
+}
+
+func (h *host) dropped(p packet) bool {
+	if h.out.Type() == ebpf.XDP {
+		return p.Verdict <= 1 // XDP_ABORTED, XDP_DROP
+	}
+	return p.Verdict == 2 // TC_ACT_SHOT
+}
+
+func payload(flags byte) string {
+	if flags&psh == 0 {
+		return ""
+	}
+	return "sixteen bytes ok"
+}
+
+// use sends a packet of the client and one of the server, and says what is wrong, if anything.
+func (h *host) use(c begun, serverFirst bool) string {
+	client := func() string {
+		now, err := pass(h.out, frame(h.flow(c.Number), psh|ack, payload(psh)))
+		return compare("a packet of the client", c.Out, now, err)
+	}
+	server := func() string {
+		if h.in == nil {
+			return ""
+		}
+		outside, _ := parse(c.Out.Frame)
+		now, err := pass(h.in, frame(outside.back(), psh|ack, payload(psh)))
+		return compare("a packet of the server", c.In, now, err)
+	}
+	if serverFirst {
+		client, server = server, client
+	}
+	if fault := client(); fault != "" {
+		return fault
+	}
+	return server()
+}
+
+func compare(what string, before, now packet, err error) string {
+	switch {
+	case err != nil:
+		return what + ": " + err.Error()
+	case before.Verdict != now.Verdict || !bytes.Equal(before.addressed(), now.addressed()):
+		return fmt.Sprintf("%s left as %v, before as %v", what, now, before)
+	}
+	return ""
+}
+
+// end closes a connection from both sides.
+func (h *host) end(c begun) error {
+	f := h.flow(c.Number)
+	if f.Protocol != unix.IPPROTO_TCP {
+		return nil
+	}
+	if _, err := pass(h.out, frame(f, fin|ack, "")); err != nil || h.in == nil {
+		return err
+	}
+	outside, _ := parse(c.Out.Frame)
+	_, err := pass(h.in, frame(outside.back(), fin|ack, ""))
+	return err
+}
