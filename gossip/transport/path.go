@@ -99,7 +99,8 @@ func (t *Transport) heardPacket(from string, at time.Time) {
 }
 
 // Check finds out whether streams reach addr, for Path. It dials if there is no connection, which
-// takes connectTimeout at most, and after a failed dial up to about a second more. Then the other side has to answer within patience.
+// takes connectTimeout at most, and after a failed dial up to about a second more. Then the other
+// side has to answer within patience. If it does not, Check takes up to as long again to find out why.
 func (t *Transport) Check(addr string, patience time.Duration) {
 	d := t.dialer(addr)
 	if d == nil {
@@ -122,11 +123,16 @@ func (t *Transport) Check(addr string, patience time.Duration) {
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
+	if err != nil {
+		// Either process may have stood still. Their kernels did not, and tell a loss from a delay.
+		ctx, cancel := context.WithTimeout(t.ctx, patience)
+		defer cancel()
+		if !errors.Is(delivered(ctx, conn.Conn), errVanish) {
+			err = errMute
+		}
+	}
 	if t.ctx.Err() != nil {
 		return
-	}
-	if err != nil && !flowOf(conn.Conn).waiting {
-		err = errMute
 	}
 	if speaks := conn.speaks.Load(); speaks != nil {
 		err = *speaks

@@ -4,22 +4,25 @@ import (
 	"io"
 	"log"
 	"log/slog"
+	"net"
 	"net/netip"
 	"testing"
 	"time"
 )
 
+func open(t *testing.T, addr string) *Transport {
+	t.Helper()
+	port, err := Open(netip.MustParseAddrPort(addr), false, log.New(io.Discard, "", 0), slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = port.Shutdown() })
+	return port
+}
+
 // TestCheckAfterRestart: an agent that has just come back is reached, although a dial failed a moment ago.
 func TestCheckAfterRestart(t *testing.T) {
-	open := func(addr string) *Transport {
-		port, err := Open(netip.MustParseAddrPort(addr), false, log.New(io.Discard, "", 0), slog.New(slog.DiscardHandler))
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = port.Shutdown() })
-		return port
-	}
-	here, there := open("127.0.0.1:0"), open("127.0.0.2:0")
+	here, there := open(t, "127.0.0.1:0"), open(t, "127.0.0.2:0")
 	addr := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.2"), uint16(there.Port())).String()
 	if err := there.Shutdown(); err != nil {
 		t.Fatal(err)
@@ -28,9 +31,32 @@ func TestCheckAfterRestart(t *testing.T) {
 	if p := here.Path(addr); p.Streams != Refused {
 		t.Fatalf("no agent runs there, and yet: %+v", p)
 	}
-	open(addr)
+	open(t, addr)
 	here.Check(addr, time.Minute)
 	if p := here.Path(addr); p.Streams != Pass {
 		t.Errorf("the agent is back, and yet: %+v", p)
+	}
+}
+
+// TestCheckOfProgramThatStandsStill: bytes that wait to be sent or acknowledged at the moment of a
+// check are not lost.
+func TestCheckOfProgramThatStandsStill(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0") // its kernel accepts, and nothing is ever read
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	here, addr := open(t, "127.0.0.1:0"), listener.Addr().String()
+	_, conn, err := here.dialer(addr).ready(t.Context(), here)
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() { _, _ = conn.Conn.Write(make([]byte, 32<<20)) }() // until the connection is closed
+	for !flowOf(conn.Conn).waiting {
+		time.Sleep(time.Millisecond)
+	}
+	here.Check(addr, 100*time.Millisecond)
+	if p := here.Path(addr); p.Streams != Mute {
+		t.Errorf("the host there takes what it has room for, and yet: %+v", p)
 	}
 }

@@ -17,7 +17,7 @@ import (
 type flow struct {
 	segment int  // bytes in one full packet
 	waiting bool // something is not acknowledged by the kernel of the other host
-	retries int  // how often in a row it sent that again
+	retries int  // how often in a row it sent that again, or tried to, without an answer
 }
 
 // A connection on which the kernel has sent the same packet again vainRetries times is stuck. That
@@ -72,6 +72,12 @@ func begin(ctx context.Context, conn net.Conn) error {
 	if _, err := (&guardedConn{Conn: conn}).Write(first); err != nil {
 		return err
 	}
+	return delivered(ctx, conn)
+}
+
+// delivered returns once the kernel of the other host has all that was written to conn, or errVanish
+// once conn is stuck.
+func delivered(ctx context.Context, conn net.Conn) error {
 	for wait := time.Millisecond; ; wait = min(2*wait, redialMin) {
 		switch f := flowOf(conn); {
 		case !f.waiting:

@@ -20,7 +20,7 @@ func flowOf(conn net.Conn) (f flow) {
 	}
 	_ = raw.Control(func(fd uintptr) { // it fails if the connection is closed
 		if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
-			f = flow{segment: int(info.Snd_mss), waiting: info.Unacked+info.Notsent_bytes > 0, retries: int(info.Retransmits)}
+			f = flow{segment: int(info.Snd_mss), waiting: info.Unacked+info.Notsent_bytes > 0, retries: int(max(info.Retransmits, info.Probes))}
 		}
 	})
 	return f
