@@ -123,3 +123,20 @@ func (w *world) each(do func(addr string)) {
 		do(m.addr)
 	}
 }
+
+// TestLeaveOutlastsSilence: a member that answers nothing for a few seconds still gets all, as long as
+// there is time to leave.
+func TestLeaveOutlastsSilence(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, b := w.pair("a", addrA, "b", addrB)
+		a.fill("flows", 10, 1) // no rumor tells of these
+		w.net.Stall(addrB)
+		time.AfterFunc(answerTimeout+time.Second/2, func() { w.net.Resume(addrB) })
+		if err := a.Leave(t.Context()); err != nil {
+			t.Error(err)
+		}
+		if n := b.len("flows"); n != 10 {
+			t.Errorf("%d of 10 entries were handed over", n)
+		}
+	})
+}

@@ -163,7 +163,7 @@ func (c *courier) handOver(ctx context.Context, peers []*peer) (handed []*peer) 
 			if i >= handOverSyncs {
 				ctx = rest
 			}
-			if !p.drain(ctx) || i < handOverSyncs && p.exchange(ctx, false) != nil {
+			if !p.drain(ctx) || i < handOverSyncs && p.lastExchange(ctx) != nil {
 				done <- nil
 				return
 			}
@@ -187,6 +187,15 @@ func (c *courier) handOver(ctx context.Context, peers []*peer) (handed []*peer) 
 		}
 	}
 	return handed
+}
+
+// lastExchange asks a silent member again and again until ctx ends: no later round will.
+func (p *peer) lastExchange(ctx context.Context) error {
+	for {
+		if err := p.exchange(ctx, false); !errors.Is(err, errNoDigests) || p.saidGoodbye() {
+			return err
+		}
+	}
 }
 
 // drain waits until the member has acknowledged all that this one had for it.

@@ -32,6 +32,9 @@ const (
 	eagerInterval = time.Second
 )
 
+// errNoDigests: the member did not say its digests in time.
+var errNoDigests = errors.New("no answer")
+
 // rounds is when anti-entropy runs.
 type rounds struct {
 	soon     chan *peer    // exchanges that are due
@@ -267,7 +270,7 @@ func (p *peer) askDigests(ctx context.Context) (differ []string, ready bool, err
 		}
 		return differ, theirs.Ready, err
 	case <-timer.C:
-		return nil, false, fmt.Errorf("no answer within %v", timeout)
+		return nil, false, fmt.Errorf("%w within %v", errNoDigests, timeout)
 	case <-ctx.Done():
 		return nil, false, ctx.Err()
 	}

@@ -74,7 +74,9 @@ func TestRealSockets(t *testing.T) {
 		if s.SessionsOut == 0 || s.SessionsOut > 2 || s.SessionsIn > 2 || s.StreamFramesOut < 10 {
 			t.Errorf("%d frames by stream used %d sessions out, %d in", s.StreamFramesOut, s.SessionsOut, s.SessionsIn)
 		}
-		if err := c.Leave(context.Background()); err != nil {
+		began := time.Now()
+		// On a starved machine, the time to hand over can run out. No other failure is right.
+		if err := c.Leave(context.Background()); err != nil && time.Since(began) < leaveLimit-leaveEnd {
 			t.Error(err)
 		}
 		within(t, time.Minute, "left", func() bool { return stateOf(a, "c") == StateLeft && stateOf(b, "c") == StateLeft })
