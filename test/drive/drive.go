@@ -34,6 +34,8 @@ const (
 	fullPause = 200 * time.Microsecond
 )
 
+var errUnwatched = errors.New("drive a map: none is watched; call Watch first")
+
 // Host is a mapwatch.Host whose own BPF program (bpf/drive.bpf.c) writes the watched map when Write is
 // called, and then runs the code that a trampoline would run. Ring, records and counters are those
 // of mapwatch.ModeFexit. It captures no other writes.
@@ -153,7 +155,7 @@ func (h *Host) Write(ctx context.Context, n, keys uint64) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.collection == nil {
-		return errors.New("drive a map: none is watched; call Watch first")
+		return errUnwatched
 	}
 	for stop := h.next + n; h.next < stop; {
 		if h.ring.AvailableBytes() > h.ring.BufferSize()/2 {
@@ -178,19 +180,50 @@ func (h *Host) Written() uint64 {
 	return h.next
 }
 
-// writeLocked makes at most runWrites writes, even if the ring is full.
-func (h *Host) writeLocked(n, keys uint64) error {
-	variables := h.collection.Variables
-	err := errors.Join(variables[driveVarDriveKeys].Set(keys), variables[driveVarDriveStop].Set(h.next+n))
-	if err != nil {
-		return fmt.Errorf("drive a map: %w", err)
+// Arm prepares one write as Write would make it, and counts it as made. Fire makes it. Another
+// process can do that, so that the write wakes this one as a packet would.
+func (h *Host) Arm(keys uint64) (ebpf.ProgramID, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.collection == nil {
+		return 0, errUnwatched
 	}
+	if err := h.armLocked(1, keys); err != nil {
+		return 0, err
+	}
+	info, err := h.collection.Programs[driveProgDrive].Info()
+	if err != nil {
+		return 0, fmt.Errorf("drive a map: %w", err)
+	}
+	h.next++
+	id, _ := info.ID() // each kernel that runs the program tells it
+	return id, nil
+}
+
+// Fire makes the writes that the program was prepared for.
+func Fire(program *ebpf.Program) error {
 	// The program ignores the packet, but the kernel needs one.
-	if _, err = h.collection.Programs[driveProgDrive].Run(&ebpf.RunOptions{Data: make([]byte, packetBytes)}); err == nil {
-		err = variables[driveVarDriveNext].Get(&h.next)
-	}
-	if err != nil {
+	if _, err := program.Run(&ebpf.RunOptions{Data: make([]byte, packetBytes)}); err != nil {
 		return fmt.Errorf("drive a map: run the program: %w", err)
 	}
 	return nil
+}
+
+func (h *Host) armLocked(n, keys uint64) error {
+	variables := h.collection.Variables
+	if err := errors.Join(variables[driveVarDriveKeys].Set(keys), variables[driveVarDriveStop].Set(h.next+n)); err != nil {
+		return fmt.Errorf("drive a map: %w", err)
+	}
+	return nil
+}
+
+// writeLocked makes at most runWrites writes, even if the ring is full.
+func (h *Host) writeLocked(n, keys uint64) error {
+	if err := h.armLocked(n, keys); err != nil {
+		return err
+	}
+	if err := Fire(h.collection.Programs[driveProgDrive]); err != nil {
+		return err
+	}
+	return h.collection.Variables[driveVarDriveNext].Get(&h.next)
 }

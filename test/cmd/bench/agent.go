@@ -10,6 +10,8 @@ import (
 	"os"
 	"time"
 
+	"github.com/cilium/ebpf"
+
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/drive"
 )
@@ -73,6 +75,12 @@ func (a *Agent) Start(args AgentArgs, address *string) (err error) {
 func (a *Agent) Write(args Writes, began *time.Duration) error {
 	*began = now()
 	return a.driven.Write(context.Background(), args.N, args.Keys)
+}
+
+// Arm prepares one write, see drive.Host.Arm.
+func (a *Agent) Arm(keys uint64, program *ebpf.ProgramID) (err error) {
+	*program, err = a.driven.Arm(keys)
+	return err
 }
 
 // Status returns the Node's status.

@@ -124,6 +124,17 @@ func (k *kernelMap) has(want key, wanted value) (bool, error) {
 
 // awaitValue looks the key up at intervals and returns when it has that value.
 func (k *kernelMap) awaitValue(want key, wanted value, every, patience time.Duration) (time.Duration, error) {
+	at, err := await(func() (bool, error) { return k.has(want, wanted) }, every, patience)
+	if err != nil {
+		return at, fmt.Errorf("wait until key %x is %x: %w", want, wanted, err)
+	}
+	return at, nil
+}
+
+var errLate = errors.New("it did not arrive")
+
+// await looks at intervals and returns when something has arrived, or errLate.
+func await(arrived func() (bool, error), every, patience time.Duration) (time.Duration, error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	// Without this, the kernel adds 50 µs to each sleep (prctl(2)).
@@ -131,13 +142,13 @@ func (k *kernelMap) awaitValue(want key, wanted value, every, patience time.Dura
 	defer func() { _ = unix.Prctl(unix.PR_SET_TIMERSLACK, 0, 0, 0, 0) }()
 	pause := unix.NsecToTimespec(int64(every))
 	for began := now(); ; {
-		found, err := k.has(want, wanted)
+		found, err := arrived()
 		at := now()
 		if found || err != nil {
 			return at, err
 		}
 		if at-began > patience {
-			return at, fmt.Errorf("key %x did not become %x in %v", want, wanted, patience)
+			return at, fmt.Errorf("%w in %v", errLate, patience)
 		}
 		_ = unix.Nanosleep(&pause, nil)
 	}

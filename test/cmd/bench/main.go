@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"regexp"
+	"slices"
 	"syscall"
 	"time"
 
@@ -118,7 +119,7 @@ func fetch(ctx context.Context, o options) error {
 			return err
 		}
 	}
-	if !o.run.MatchString("conntrackd") {
+	if !slices.ContainsFunc([]string{"latency", "busy", "conntrackd"}, o.run.MatchString) {
 		return nil
 	}
 	if err := lab.Install(ctx, os.Stderr, "nft", "ip", "nsenter"); err != nil {

@@ -94,6 +94,12 @@ func (w *PipeWriter) Write(args Writes, began *time.Duration) error {
 	return w.driven.Write(context.Background(), args.N, args.Keys)
 }
 
+// Arm prepares one write, see drive.Host.Arm.
+func (w *PipeWriter) Arm(keys uint64, program *ebpf.ProgramID) (err error) {
+	*program, err = w.driven.Arm(keys)
+	return err
+}
+
 func (w *PipeWriter) close() error {
 	if w.driven == nil {
 		return nil

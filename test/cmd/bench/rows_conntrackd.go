@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"os"
@@ -27,7 +28,6 @@ const (
 	conntrackdProgram = "/usr/sbin/conntrackd"
 	conntrackdOffer   = time.Second // for so long each rate of new flows is offered
 	conntrackdLate    = time.Second // a flow that is not there after this is lost
-	conntrackdSingles = 100
 )
 
 // conntrackdConfig has %s for its address, that of the other host, its interface and its folder.
@@ -64,10 +64,12 @@ General {
 // tracking is two network namespaces whose kernels track connections: this one and that of the
 // process other. A conntrackd in each keeps them the same.
 type tracking struct {
+	folder  string
 	other   *exec.Cmd
 	daemons []*exec.Cmd
 	packets *net.UDPConn
 	sent    uint32
+	counts  *os.File // of the kernel's tracker there
 }
 
 // conntrackdCommand returns the command for the machine's conntrackd. If there is none, it unpacks
@@ -82,9 +84,12 @@ func conntrackdCommand(ctx context.Context, folder string) ([]string, error) {
 
 // startTracking starts conntrackd in both namespaces. close ends what was started also after an
 // error.
-func startTracking(folder string) (t *tracking, err error) {
+func startTracking() (t *tracking, err error) {
 	t = &tracking{}
-	daemon, err := conntrackdCommand(context.Background(), folder)
+	if t.folder, err = os.MkdirTemp("", "mapgossip-bench-"); err != nil {
+		return t, err
+	}
+	daemon, err := conntrackdCommand(context.Background(), t.folder)
 	if err != nil {
 		return t, err
 	}
@@ -99,7 +104,7 @@ func startTracking(folder string) (t *tracking, err error) {
 		"ip link add here type veth peer name there netns " + pid,
 		"ip address add 10.99.0.1/24 dev here", "ip link set here up",
 		there + "ip address add 10.99.0.2/24 dev there", there + "ip link set there up",
-		"ip route add 100.64.0.0/10 via 10.99.0.2", // new flows go there, where nobody answers
+		"ip route add 100.64.0.0/10 via 10.99.0.2",                       // new flows go there, where nobody answers
 		"nft add table inet bench",
 		"nft add chain inet bench output {type filter hook output priority 0;}",
 		"nft add rule inet bench output ct state new accept",
@@ -112,8 +117,12 @@ func startTracking(folder string) (t *tracking, err error) {
 			return t, fmt.Errorf("%s: %w: %s", command, err, out)
 		}
 	}
+	// Flows are counted, so none may end.
+	if err := os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_udp_timeout", []byte("3600"), 0); err != nil {
+		return t, err
+	}
 	for i, at := range []struct{ address, other, device string }{{"10.99.0.1", "10.99.0.2", "here"}, {"10.99.0.2", "10.99.0.1", "there"}} {
-		own := filepath.Join(folder, at.device)
+		own := filepath.Join(t.folder, at.device)
 		config := filepath.Join(own, "config")
 		if err := errors.Join(os.Mkdir(own, 0o700), os.WriteFile(config, fmt.Appendf(nil, conntrackdConfig, at.address, at.other, at.device, own), 0o600)); err != nil {
 			return t, err
@@ -129,6 +138,9 @@ func startTracking(folder string) (t *tracking, err error) {
 		}
 		t.daemons = append(t.daemons, c)
 	}
+	if t.counts, err = os.Open("/proc/" + pid + "/net/stat/nf_conntrack"); err != nil {
+		return t, err
+	}
 	if t.packets, err = net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(10, 99, 0, 1)}); err != nil {
 		return t, err
 	}
@@ -140,7 +152,7 @@ func startTracking(folder string) (t *tracking, err error) {
 			return t, err
 		}
 		if time.Since(began) > time.Minute {
-			log, _ := os.ReadFile(filepath.Join(folder, "here", "log"))
+			log, _ := os.ReadFile(filepath.Join(t.folder, "here", "log"))
 			return t, fmt.Errorf("conntrackd passed nothing on within a minute; its log: %s", log)
 		}
 	}
@@ -160,24 +172,33 @@ func (t *tracking) open(flows int) error {
 
 // found returns how many flows the kernel of the other namespace has.
 func (t *tracking) found() (int, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/stat/nf_conntrack", t.other.Process.Pid))
-	if err != nil {
+	var buffer [1024]byte
+	read, err := t.counts.ReadAt(buffer[:], 0)
+	if err != nil && !errors.Is(err, io.EOF) {
 		return 0, err
 	}
+	text := buffer[:read]
 	_, counts, _ := bytes.Cut(text, []byte("\n"))
 	entries, _, _ := bytes.Cut(counts, []byte(" "))
 	n, err := strconv.ParseInt(string(entries), 16, 64)
 	return int(n), err
 }
 
-// await returns how long it takes until the other namespace has so many flows; false after
-// conntrackdLate.
-func (t *tracking) await(flows int) (time.Duration, bool, error) {
-	for began := now(); ; time.Sleep(latencyPoll) {
+// has returns a function that reports whether the other namespace has so many flows.
+func (t *tracking) has(flows int) func() (bool, error) {
+	return func() (bool, error) {
 		found, err := t.found()
-		if took := now() - began; err != nil || found >= flows || took > conntrackdLate {
-			return took, found >= flows, err
-		}
+		return found >= flows, err
+	}
+}
+
+func (t *tracking) carrier() carrier {
+	return carrier{
+		pids: []int{t.daemons[0].Process.Pid, t.daemons[1].Process.Pid},
+		next: func() (func() error, func() (bool, error), error) {
+			have, err := t.found()
+			return func() error { return t.open(1) }, t.has(have + 1), err
+		},
 	}
 }
 
@@ -193,6 +214,8 @@ func (t *tracking) cpu() (sum time.Duration, err error) {
 }
 
 func (t *tracking) close() {
+	// The next one can begin at once: the end of the other namespace would remove the link later.
+	_ = exec.Command("ip", "link", "delete", "here").Run()
 	for _, c := range append(t.daemons, t.other) {
 		if c != nil && c.Process != nil {
 			_ = c.Process.Kill()
@@ -202,6 +225,8 @@ func (t *tracking) close() {
 	if t.packets != nil {
 		_ = t.packets.Close()
 	}
+	_ = t.counts.Close() // it may be nil
+	_ = os.RemoveAll(t.folder)
 }
 
 // conntrackdRow measures how many new flows a second conntrackd replicates without a loss, beside new
@@ -211,34 +236,15 @@ func conntrackdRow(b *bench) (_ []line, err error) {
 	if err != nil {
 		return nil, err
 	}
-	folder, err := os.MkdirTemp("", "mapgossip-bench-")
-	if err != nil {
-		return nil, err
-	}
-	defer os.RemoveAll(folder)
-	t, err := startTracking(folder)
+	t, err := startTracking()
 	defer t.close()
 	if err != nil {
 		return nil, err
 	}
-	var singles []time.Duration
 	have, err := t.found()
 	if err != nil {
 		return nil, err
 	}
-	for range conntrackdSingles {
-		if err := t.open(1); err != nil {
-			return nil, err
-		}
-		took, ok, err := t.await(have + 1)
-		if err != nil || !ok {
-			return nil, errors.Join(err, errors.New("conntrackd lost a single flow"))
-		}
-		have++
-		singles = append(singles, took)
-		time.Sleep(latencyPause)
-	}
-	slices.Sort(singles)
 	most, cpu := 0, time.Duration(0) // all flows together fit the table of the kernel
 	for rate := 1_250; rate <= 80_000; rate *= 2 {
 		before, err := t.cpu()
@@ -254,12 +260,10 @@ func conntrackdRow(b *bench) (_ []line, err error) {
 			}
 			flows += each
 		}
-		_, ok, err := t.await(have + flows)
-		if err != nil {
-			return nil, err
-		}
-		if !ok {
+		if _, err := await(t.has(have+flows), pollTime, conntrackdLate); errors.Is(err, errLate) {
 			break
+		} else if err != nil {
+			return nil, err
 		}
 		after, err := t.cpu()
 		if err != nil {
@@ -269,7 +273,7 @@ func conntrackdRow(b *bench) (_ []line, err error) {
 	}
 	return []line{{
 		what:      "conntrackd, new flows",
-		result:    fmt.Sprintf("%d k/s without a loss, CPU %.0f µs/flow; one flow p50 %s, p99 %s", most/1000, float64(cpu)/1e3, ms(percentile(singles, 50)), ms(percentile(singles, 99))),
+		result:    fmt.Sprintf("%d k/s without a loss, CPU %.0f µs/flow", most/1000, float64(cpu)/1e3),
 		yardstick: "two agents: " + agents.fresh.figures(b.entries),
 		ratio:     ratio(float64(most), float64(b.entries)/agents.fresh.took.Seconds()),
 	}}, nil

@@ -5,7 +5,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/node"
@@ -94,68 +93,4 @@ func hotRow(b *bench) ([]line, error) {
 		goal:      fmt.Sprintf("newest value; <= 1 entry/ms: %d", limit),
 		met:       sent <= limit,
 	}}, nil
-}
-
-const (
-	latencyChanges = 300
-	latencyPause   = 30 * time.Millisecond // longer than an agent needs to become idle
-	latencyPoll    = 20 * time.Microsecond
-)
-
-// latencies makes single changes. It returns how long each took to arrive, and how many threads of both
-// ends woke up for it: both sorted.
-func (f *flow) latencies(method string, keys uint64) (all []time.Duration, wakes []uint64, err error) {
-	writer, reader := f.writer.command.Process.Pid, f.reader.command.Process.Pid
-	for range latencyChanges {
-		before, err := sleepsOf(writer, reader)
-		if err != nil {
-			return nil, nil, err
-		}
-		k, v := driven(f.written, keys)
-		began := f.write(method, 1, keys)
-		seen, err := f.target.awaitValue(k, v, latencyPoll, patience)
-		after, countErr := sleepsOf(writer, reader)
-		start, writeErr := began()
-		if err := errors.Join(err, countErr, writeErr); err != nil {
-			return nil, nil, err
-		}
-		all, wakes = append(all, seen-start), append(wakes, after-before)
-		time.Sleep(latencyPause)
-	}
-	slices.Sort(all)
-	slices.Sort(wakes)
-	return all, wakes, nil
-}
-
-func latencyRow(b *bench) ([]line, error) {
-	p, f, err := b.flows()
-	if err != nil {
-		return nil, err
-	}
-	bare, bareWakes, err := p.latencies("PipeWriter.Write", b.entries)
-	if err != nil {
-		return nil, err
-	}
-	all, wakes, err := f.latencies("Agent.Write", b.entries)
-	if err != nil {
-		return nil, err
-	}
-	p50, p99 := percentile(all, 50), percentile(all, 99)
-	return []line{{
-		what:      "one change on an idle pair",
-		result:    fmt.Sprintf("p50 %s, p99 %s", ms(p50), ms(p99)),
-		yardstick: fmt.Sprintf("p50 %s, p99 %s", ms(percentile(bare, 50)), ms(percentile(bare, 99))),
-		ratio:     ratio(float64(p50), float64(percentile(bare, 50))),
-		goal:      "p50 1 ms, p99 5 ms",
-		met:       p50 <= time.Millisecond && p99 <= 5*time.Millisecond,
-	}, {
-		what:      "  threads of both ends that woke up",
-		result:    fmt.Sprintf("p50 %d", percentile(wakes, 50)),
-		yardstick: fmt.Sprintf("p50 %d", percentile(bareWakes, 50)),
-	}}, nil
-}
-
-// percentile returns a percentile of what is sorted.
-func percentile[T any](sorted []T, p int) T {
-	return sorted[min(len(sorted)*p/100, len(sorted)-1)]
 }

@@ -33,6 +33,7 @@ func rows() []row {
 		{"agents", agentsRow},
 		{"hot", hotRow},
 		{"latency", latencyRow},
+		{"busy", busyRow},
 		{"redis", redisRow},
 		{"conntrackd", conntrackdRow},
 		{"exchange", exchangeRow},

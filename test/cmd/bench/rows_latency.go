@@ -1,0 +1,175 @@
+//go:build linux
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/test/drive"
+)
+
+const (
+	latencyChanges = 300
+	latencyPause   = 25 * time.Millisecond // longer than an agent needs to become idle
+	latencyPoll    = 20 * time.Microsecond
+)
+
+// carrier takes single changes from one host to another one.
+type carrier struct {
+	pids []int // of both ends
+	// next prepares a change. This process then makes it, as a packet would, and looks for it.
+	next func() (change func() error, arrived func() (bool, error), err error)
+}
+
+// carried is how long each change took, and how many threads woke up for it: both sorted.
+type carried struct {
+	took  []time.Duration
+	wakes []uint64
+}
+
+func (c carried) String() string {
+	return fmt.Sprintf("p50 %s, p99 %s", ms(percentile(c.took, 50)), ms(percentile(c.took, 99)))
+}
+
+// carrier returns the flow as one. service is what writes there: Agent or PipeWriter.
+func (f *flow) carrier(service string, keys uint64) carrier {
+	return carrier{
+		pids: []int{f.writer.command.Process.Pid, f.reader.command.Process.Pid},
+		next: func() (func() error, func() (bool, error), error) {
+			var id ebpf.ProgramID
+			if err := f.writer.call(service+".Arm", keys, &id); err != nil {
+				return nil, nil, err
+			}
+			program, err := ebpf.NewProgramFromID(id)
+			k, v := driven(f.written, keys)
+			f.written++
+			change := func() error {
+				defer program.Close()
+				return drive.Fire(program)
+			}
+			return change, func() (bool, error) { return f.target.has(k, v) }, err
+		},
+	}
+}
+
+// carryOne measures one change. The clock starts before the change is made.
+func (c carrier) carryOne() (took time.Duration, wakes uint64, err error) {
+	change, arrived, err := c.next()
+	if err != nil {
+		return 0, 0, err
+	}
+	time.Sleep(latencyPause / 2)
+	before, err := sleepsOf(c.pids...)
+	if err != nil {
+		return 0, 0, err
+	}
+	time.Sleep(latencyPause / 5)
+	start := now()
+	if err := change(); err != nil {
+		return 0, 0, err
+	}
+	seen, err := await(arrived, latencyPoll, patience)
+	if err != nil {
+		return 0, 0, err
+	}
+	time.Sleep(latencyPause) // what the change causes later counts, too
+	after, err := sleepsOf(c.pids...)
+	return seen - start, after - before, err
+}
+
+// inTurn measures the carriers change by change, so that all meet the same noise.
+func inTurn(changes uint64, carriers ...carrier) ([]carried, error) {
+	all := make([]carried, len(carriers))
+	for range changes {
+		for i, c := range carriers {
+			took, wakes, err := c.carryOne()
+			if err != nil {
+				return nil, err
+			}
+			all[i].took, all[i].wakes = append(all[i].took, took), append(all[i].wakes, wakes)
+		}
+	}
+	for _, c := range all {
+		slices.Sort(c.took)
+		slices.Sort(c.wakes)
+	}
+	return all, nil
+}
+
+// withLatencies calls measure with the two agents, the bare pipe and conntrackd.
+func (b *bench) withLatencies(measure func(agents, pipe, conntrackd carried) []line) ([]line, error) {
+	p, f, err := b.flows()
+	if err != nil {
+		return nil, err
+	}
+	t, err := startTracking()
+	defer t.close()
+	if err != nil {
+		return nil, err
+	}
+	all, err := inTurn(min(latencyChanges, b.entries/250), f.carrier("Agent", b.entries), p.carrier("PipeWriter", b.entries), t.carrier())
+	if err != nil {
+		return nil, err
+	}
+	return measure(all[0], all[1], all[2]), nil
+}
+
+func latencyRow(b *bench) ([]line, error) {
+	return b.withLatencies(func(agents, pipe, conntrackd carried) []line {
+		p50, p99 := percentile(agents.took, 50), percentile(agents.took, 99)
+		wakes, pipeWakes := percentile(agents.wakes, 50), percentile(pipe.wakes, 50)
+		return []line{{
+			what: "one change on an idle pair", result: agents.String(), yardstick: "conntrackd: " + conntrackd.String(),
+			ratio: ratio(float64(p50), float64(percentile(conntrackd.took, 50))),
+			goal:  "as soon as conntrackd", met: p50 <= percentile(conntrackd.took, 50) && p99 <= percentile(conntrackd.took, 99),
+		}, {
+			what: "  beside the bare pipe", result: agents.String(), yardstick: pipe.String(),
+			ratio: ratio(float64(p50), float64(percentile(pipe.took, 50))),
+		}, {
+			what: "  threads that woke up", result: fmt.Sprintf("p50 %d", wakes), yardstick: fmt.Sprintf("bare pipe: p50 %d", pipeWakes),
+			ratio: ratio(float64(wakes), float64(pipeWakes)),
+			goal:  "the pipe's + 1", met: wakes <= pipeWakes+1,
+		}}
+	})
+}
+
+// busyRow is latencyRow while other processes compute on every core.
+func busyRow(b *bench) (_ []line, err error) {
+	if _, _, err := b.flows(); err != nil { // later rows use its figures
+		return nil, err
+	}
+	for range runtime.NumCPU() {
+		c := exec.Command("sh", "-c", "while :; do :; done")
+		c.Stderr, c.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Pdeathsig: unix.SIGKILL}
+		if err := c.Start(); err != nil {
+			return nil, err
+		}
+		defer func() {
+			err = errors.Join(err, c.Process.Kill())
+			_ = c.Wait() // it was killed
+		}()
+	}
+	return b.withLatencies(func(agents, _, conntrackd carried) []line {
+		p99 := percentile(agents.took, 99)
+		return []line{{
+			what: "one change, every core busy", result: agents.String(), yardstick: "conntrackd: " + conntrackd.String(),
+			ratio: ratio(float64(p99), float64(percentile(conntrackd.took, 99))),
+			goal:  "p99 3 ms", met: p99 <= 3*time.Millisecond,
+		}}
+	})
+}
+
+// percentile returns a percentile of what is sorted.
+func percentile[T any](sorted []T, p int) T {
+	return sorted[min(len(sorted)*p/100, len(sorted)-1)]
+}
