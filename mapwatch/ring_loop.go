@@ -11,15 +11,13 @@ import (
 )
 
 const (
-	// After idleAfter without a record, the reader asks to be woken. It keeps
-	// polling for pollAfterIdle; then each wait blocks for at most idleWait.
+	// While records come faster than Options.Poll, the reader polls: each wake-up would
+	// cost the writer an interrupt. Otherwise it asks to be woken.
 	//
 	// A program that saw the reader poll wakes no one. It may stop before it
-	// submits its record. If it stops for longer than pollAfterIdle, the reader
-	// sees the record after idleWait at the latest.
-	idleAfter     = 10 * time.Millisecond
-	pollAfterIdle = 10 * time.Millisecond
-	idleWait      = 100 * time.Millisecond
+	// submits its record. So after polling, the reader looks less and less often,
+	// and at least each idleWait.
+	idleWait = 100 * time.Millisecond
 
 	// Once a proof covers the time at which the reader asked to be woken, every
 	// program does wake it. Each wait then blocks for at most provenWait. Stale
@@ -87,7 +85,7 @@ func newRingLoop(w *hookWatch, shapes []Shape, grace *gracePeriods, options Opti
 		grace:   grace,
 		misses:  w.capture.firstMisses,
 		dropped: make([]uint64, len(shapes)),
-		active:  w.now(),
+		idleAt:  w.now(),
 		idle:    true, // as the self-test left it
 	}
 	// Without it, grace periods do the same, but slower.
@@ -222,11 +220,14 @@ func (l *ringLoop) drain() bool {
 	end := l.ring.end()
 	record := l.ring.peek(end)
 	if record == nil {
+		l.setIdle(true)
 		return !l.closing()
 	}
-	l.active = l.watch.now()
-	l.records = true
-	l.setIdle(false)
+	now := l.watch.now()
+	if now-l.active < int64(l.poll) {
+		l.setIdle(false)
+	}
+	l.active, l.records = now, true
 	l.batch.expect(int(end - l.ring.at))
 	for ; record != nil; record = l.ring.peek(end) {
 		l.decode(record)
@@ -238,22 +239,21 @@ func (l *ringLoop) drain() bool {
 			l.batch.expect(int(end - l.ring.at))
 		}
 	}
+	if l.ring.available() > 0 { // the kernel wakes no reader that has unread records
+		l.setIdle(false)
+	}
 	return !l.closing()
 }
 
 // wait blocks until there is a record, wake is called, or a short time has
-// passed. The first record after an idle time is read at once.
+// passed. Records that come one by one are read at once.
 func (l *ringLoop) wait() bool {
-	quiet := time.Duration(l.watch.now() - l.active)
 	deadline := l.poll
-	if quiet >= idleAfter {
-		l.setIdle(true)
-	}
-	if quiet >= idleAfter+pollAfterIdle {
-		deadline = max(l.poll, idleWait)
-		if l.idleAt < l.upto {
-			deadline = max(l.poll, provenWait)
-		}
+	switch {
+	case l.idle && l.idleAt < l.upto:
+		deadline = max(l.poll, provenWait)
+	case l.idle:
+		deadline = max(l.poll, min(time.Duration(l.watch.now()-l.idleAt), idleWait))
 	}
 	deadline = min(deadline, max(min(l.poll, idleWait), l.untilProof())) // however long records wait for company
 	if _, err := l.ring.wait(deadline); err != nil {

@@ -224,3 +224,29 @@ func TestRefusals(t *testing.T) {
 		t.Error("Write after Close works")
 	}
 }
+
+// TestSingleChangeWakes: after a change that came alone, the next one wakes the reader again. It
+// does not wait for the reader to poll.
+func TestSingleChangeWakes(t *testing.T) {
+	d, m := openDriven(t, 1)
+	w := watchDriven(t, d, m, mapwatch.Options{Poll: time.Nanosecond}) // no two changes are closer
+	for n := range 200 {
+		id, err := d.Arm(1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		program, err := ebpf.NewProgramFromID(id)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(Fire(program), program.Close()); err != nil {
+			t.Fatal(err)
+		}
+		for len(nextBatch(t, w).Changes) == 0 {
+		}
+		var idle uint32
+		if err := d.collection.Variables[driveVarReaderIdle].Get(&idle); err != nil || idle == 0 {
+			t.Fatalf("after change %d, programs do not wake the reader (%v)", n, err)
+		}
+	}
+}
