@@ -254,7 +254,7 @@ func worthWarning(line string) bool {
 		"unacceptable label", "label header", "ecrypt", "ignoring alive message", "is incompatible",
 		"handler queue full", "UDP probes failed", "Too many pending", "invalid msgType", "not supported",
 		"without encryption", "exceeds limit", "larger than limit", "Conflicting address",
-		"Error accepting", "Error reading", "Failed to decode", "failed to receive",
+		"Failed to decode", "failed to receive",
 	} {
 		if strings.Contains(line, part) {
 			return true

@@ -15,18 +15,19 @@ import (
 // acceptLoop accepts connections until the transport is shut down.
 func (t *Transport) acceptLoop() {
 	for {
-		select {
-		case <-t.ctx.Done():
-			return
-		case conn := <-t.base.StreamCh():
-			if !t.admit(conn) {
-				_ = conn.Close()
-				continue
+		conn, err := t.tcp.Accept()
+		switch {
+		case err != nil:
+			if !t.outlasts("accept a connection", err) {
+				return
 			}
+		case t.admit(conn):
 			t.wg.Go(func() {
 				defer t.dismiss(conn)
 				t.serveConn(conn)
 			})
+		default:
+			_ = conn.Close()
 		}
 	}
 }
@@ -207,23 +208,24 @@ func (c *countedConn) Close() error {
 	return err
 }
 
-// garbage counts a connection that does not speak the protocol. It warns at most every
-// warnEvery.
+// garbage counts a connection that does not speak the protocol, and warns.
 func (t *Transport) garbage(conn net.Conn, why string) {
 	t.bad.Add(1)
-	if t.ctx.Err() != nil {
-		return
+	if t.ctx.Err() == nil && t.mayWarn() {
+		t.log.Warn("connection does not speak the protocol", "addr", conn.RemoteAddr().String(), "error", why, "total", t.bad.Load())
 	}
+}
+
+// mayWarn returns true at most every warnEvery.
+func (t *Transport) mayWarn() bool {
 	now := time.Now()
 	t.mu.Lock()
+	defer t.mu.Unlock()
 	due := now.Sub(t.warned) >= warnEvery
 	if due {
 		t.warned = now
 	}
-	t.mu.Unlock()
-	if due {
-		t.log.Warn("connection does not speak the protocol", "addr", conn.RemoteAddr().String(), "error", why, "total", t.bad.Load())
-	}
+	return due
 }
 
 const (

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -206,7 +207,7 @@ func (d *dialer) dial(t *Transport) (*yamux.Session, *calledConn, error) {
 		now.Streams = before
 	}
 	d.path.Store(&now)
-	conn := &calledConn{guardedConn: guardedConn{under}, segment: segment}
+	conn := &calledConn{guardedConn: guardedConn{Conn: under}, segment: segment}
 	session, err := yamux.Client(conn, t.mux)
 	if err != nil {
 		_ = under.Close()
@@ -295,13 +296,26 @@ func (c *pieceConn) Write(b []byte) (n int, err error) {
 	return n, nil
 }
 
-// guardedConn gives each write a deadline, so that a member that reads nothing ends the
-// session instead of blocking it.
-type guardedConn struct{ net.Conn }
+// guardedConn is a connection as yamux writes it. Each write has a deadline, so that a member that
+// reads nothing ends the session instead of blocking it.
+type guardedConn struct {
+	net.Conn
+	head []byte // of a frame whose data come with the next Write: both leave in one packet
+}
+
+// frameHead is the size of the head of a frame of yamux: version, type, flags, stream and length.
+const frameHead = 12
 
 func (c *guardedConn) Write(b []byte) (int, error) {
+	if len(c.head) == 0 && len(b) == frameHead && b[0] == 0 && b[1] == 0 && binary.BigEndian.Uint32(b[8:]) > 0 {
+		c.head = append(c.head, b...)
+		return len(b), nil
+	}
 	if err := c.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
 		return 0, err
 	}
-	return c.Conn.Write(b)
+	head := len(c.head)
+	n, err := (&net.Buffers{c.head, b}).WriteTo(c.Conn)
+	c.head = c.head[:0]
+	return max(0, int(n)-head), err
 }

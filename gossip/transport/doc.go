@@ -18,7 +18,8 @@
 // It promises bounded memory, even if strangers reach the port: connections, streams and the
 // bytes that they hold have limits. Messages that make memberlist panic never reach it.
 //
-// Start reading at Open; accept.go has the way in, dial.go the way out.
+// Start reading at Open. port.go has the packets; accept.go has the way in of streams, dial.go the
+// way out.
 //
 // HAZARD: memberlist v0.7.0 decompresses a message to up to 40 MiB, and that cannot be turned
 // off. Compressed streams in the clear are cut, and of encrypted ones 4 are decoded at a time,

@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 
@@ -80,25 +79,4 @@ func (o *opening) see(b []byte) error {
 	}
 	o.head = nil
 	return nil
-}
-
-// forwardPackets passes packets to memberlist. It copies them, because each comes in 64 KiB
-// of memory, and thousands may wait.
-func (t *Transport) forwardPackets() {
-	for {
-		select {
-		case <-t.ctx.Done():
-			return
-		case p := <-t.base.PacketCh():
-			p.Buf = bytes.Clone(p.Buf)
-			t.heardPacket(p.From.String(), p.Timestamp)
-			if t.encrypted {
-				disarm(p.Buf)
-			}
-			select {
-			case t.packets <- p:
-			case <-t.closing:
-			}
-		}
-	}
 }

@@ -63,10 +63,9 @@ func connect(ctx context.Context, addr string) (conn net.Conn, segment int, err 
 // has it. What fills the packet is a frame of yamux for a stream that does not exist, which all
 // versions skip.
 func begin(ctx context.Context, conn net.Conn) error {
-	const header = 12
 	first := []byte(preamble)
-	if room := min(flowOf(conn).segment, maxPadding) - len(preamble) - header; room > 0 {
-		first = append(first, make([]byte, header+room)...)
+	if room := min(flowOf(conn).segment, maxPadding) - len(preamble) - frameHead; room > 0 {
+		first = append(first, make([]byte, frameHead+room)...)
 		binary.BigEndian.PutUint32(first[len(preamble)+8:], uint32(room))
 	}
 	if _, err := (&guardedConn{Conn: conn}).Write(first); err != nil {

@@ -8,18 +8,13 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/yamux"
 )
-
-// ErrAddressInUse: another process has the TCP or UDP port.
-var ErrAddressInUse = errors.New("address already in use")
 
 const (
 	// The dialing side opens each TCP connection with the preamble.
@@ -28,7 +23,6 @@ const (
 	handshakeTimeout = 5 * time.Second
 	connectTimeout   = 10 * time.Second
 	writeTimeout     = 10 * time.Second
-	keepAlive        = 10 * time.Second
 	// A dialed session without streams is closed after idleClose. The accepting side waits
 	// twice as long.
 	idleClose = 2 * time.Minute
@@ -45,14 +39,15 @@ const (
 	// memberlist decodes at most maxWholeStreams encrypted messages of streams at a time:
 	// anyone with the key can compress 40 MiB into some bytes.
 	maxWholeStreams = 4
-	// Warnings about garbage are at least warnEvery apart.
+	// Warnings are at least warnEvery apart.
 	warnEvery = 10 * time.Second
 )
 
 // Transport is a memberlist.Transport on one TCP and one UDP port. It is safe for concurrent
 // use.
 type Transport struct {
-	base    *memberlist.NetTransport
+	tcp     *net.TCPListener
+	udp     *net.UDPConn
 	opened  time.Time
 	bind    netip.Addr
 	log     *slog.Logger
@@ -62,7 +57,6 @@ type Transport struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
-	closing chan struct{} // closed by Shutdown: memberlist may not read packets any more
 	slots   chan struct{} // has one for each inbound stream of all sessions
 	whole   chan struct{} // has one for each that was read whole, see countedConn
 
@@ -79,14 +73,14 @@ type Transport struct {
 	dialed map[string]*dialer      // by address
 	inward map[net.Conn]netip.Addr // inbound connections
 	perIP  map[netip.Addr]int      // of these
-	warned time.Time               // last warning about garbage
+	warned time.Time               // see mayWarn
 }
 
 var _ memberlist.NodeAwareTransport = (*Transport)(nil)
 
 // Open binds the TCP and the UDP port. Port 0 takes a free one. encrypted says that members
-// encrypt: then packets in memberlist's old encryption are refused. logger is for memberlist
-// and yamux. Errors: ErrAddressInUse.
+// encrypt: then packets in memberlist's old encryption are refused. logger is for
+// yamux. Errors: ErrAddressInUse.
 func Open(bind netip.AddrPort, encrypted bool, logger *log.Logger, l *slog.Logger) (*Transport, error) {
 	t := &Transport{
 		opened:    time.Now(),
@@ -95,7 +89,6 @@ func Open(bind netip.AddrPort, encrypted bool, logger *log.Logger, l *slog.Logge
 		encrypted: encrypted,
 		streams:   make(chan net.Conn),
 		packets:   make(chan *memberlist.Packet),
-		closing:   make(chan struct{}),
 		slots:     make(chan struct{}, maxStreamsIn),
 		whole:     make(chan struct{}, maxWholeStreams),
 		dialed:    make(map[string]*dialer),
@@ -104,60 +97,20 @@ func Open(bind netip.AddrPort, encrypted bool, logger *log.Logger, l *slog.Logge
 	}
 	t.mux = yamux.DefaultConfig()
 	t.mux.AcceptBacklog = maxStreamsSession
-	t.mux.KeepAliveInterval = keepAlive
+	t.mux.EnableKeepAlive = false // the kernel does that without waking this process
 	t.mux.ConnectionWriteTimeout = writeTimeout
 	t.mux.StreamOpenTimeout = 2 * connectTimeout
 	t.mux.StreamCloseTimeout = 30 * time.Second // of the sessions that this side dialed: see serveConn
 	t.mux.LogOutput, t.mux.Logger = nil, logger
-	t.ctx, t.cancel = context.WithCancel(context.Background())
-
-	tries := 1
-	if bind.Port() == 0 {
-		tries = 10 // a port that is free for TCP may be taken for UDP
-	}
 	var err error
-	for range tries {
-		t.base, err = memberlist.NewNetTransport(&memberlist.NetTransportConfig{
-			BindAddrs: []string{bind.Addr().Unmap().String()}, BindPort: int(bind.Port()), Logger: logger,
-		})
-		if err == nil {
-			break
-		}
-	}
-	if err != nil {
-		t.cancel()
+	if t.tcp, t.udp, err = listen(netip.AddrPortFrom(bind.Addr().Unmap(), bind.Port())); err != nil {
 		return nil, fmt.Errorf("listen on %s (TCP and UDP): %w", bind, listenError(err))
 	}
+	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.wg.Go(t.acceptLoop)
-	t.wg.Go(t.forwardPackets)
+	t.wg.Go(t.readLoop)
 	t.wg.Go(t.tidyLoop)
 	return t, nil
-}
-
-// listenError says why memberlist could not bind, and what to do about it. memberlist passes
-// on only the text of the errno.
-func listenError(err error) error {
-	for errno, sentence := range map[syscall.Errno]string{
-		syscall.EADDRNOTAVAIL: "no interface of this host has the address; bind one that it has, or 0.0.0.0",
-		syscall.EACCES:        "a port below 1024 needs CAP_NET_BIND_SERVICE; bind a higher one",
-	} {
-		if strings.Contains(err.Error(), errno.Error()) {
-			return fmt.Errorf("%s: %w", sentence, errno)
-		}
-	}
-	if strings.Contains(err.Error(), syscall.EADDRINUSE.Error()) {
-		return fmt.Errorf("another process has this port, maybe another agent; stop it or bind another port: %w", ErrAddressInUse)
-	}
-	return err
-}
-
-// Port returns the bound port.
-func (t *Transport) Port() int { return t.base.GetAutoBindPort() }
-
-func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) { return t.base.WriteTo(b, addr) }
-
-func (t *Transport) WriteToAddress(b []byte, addr memberlist.Address) (time.Time, error) {
-	return t.base.WriteToAddress(b, addr)
 }
 
 func (t *Transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
@@ -244,8 +197,7 @@ func (t *Transport) Shutdown() error {
 	if already {
 		return nil
 	}
-	close(t.closing)
-	err := t.base.Shutdown() // it waits until acceptLoop and forwardPackets have taken what it holds
+	err := errors.Join(t.tcp.Close(), t.udp.Close())
 	t.cancel()
 	for _, conn := range inward {
 		_ = conn.Close()

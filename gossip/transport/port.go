@@ -1,0 +1,117 @@
+package transport
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// memberlist has a NetTransport for what this file does. That one allocates 64 KiB for each packet,
+// and passes it through one more goroutine.
+
+// ErrAddressInUse: another process has the TCP or UDP port.
+var ErrAddressInUse = errors.New("address already in use")
+
+const (
+	// maxPacketBytes is more than any packet holds.
+	maxPacketBytes = 64 << 10
+	// Past packetQueueBytes that wait in the kernel, packets are dropped. The kernel may allow less.
+	packetQueueBytes = 2 << 20
+)
+
+// listen binds the TCP and the UDP port of one number. Port 0 takes a free one.
+func listen(bind netip.AddrPort) (*net.TCPListener, *net.UDPConn, error) {
+	for tries := 1; ; tries++ {
+		tcp, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(bind))
+		if err != nil {
+			return nil, nil, err
+		}
+		port := tcp.Addr().(*net.TCPAddr).AddrPort().Port()
+		udp, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(bind.Addr(), port)))
+		if err == nil {
+			_ = udp.SetReadBuffer(packetQueueBytes) // else the default holds
+			return tcp, udp, nil
+		}
+		_ = tcp.Close()
+		if bind.Port() != 0 || tries == 10 { // a port that is free for TCP may be taken for UDP
+			return nil, nil, err
+		}
+	}
+}
+
+// listenError says why the port could not be bound, and what to do about it.
+func listenError(err error) error {
+	switch {
+	case errors.Is(err, syscall.EADDRNOTAVAIL):
+		return fmt.Errorf("no interface of this host has the address; bind one that it has, or 0.0.0.0: %w", syscall.EADDRNOTAVAIL)
+	case errors.Is(err, syscall.EACCES):
+		return fmt.Errorf("a port below 1024 needs CAP_NET_BIND_SERVICE; bind a higher one: %w", syscall.EACCES)
+	case errors.Is(err, syscall.EADDRINUSE):
+		return fmt.Errorf("another process has this port, maybe another agent; stop it or bind another port: %w", ErrAddressInUse)
+	}
+	return err
+}
+
+// Port returns the bound port.
+func (t *Transport) Port() int { return t.tcp.Addr().(*net.TCPAddr).Port }
+
+// WriteTo sends a packet to addr, IP:port, and returns when it left.
+func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
+	to, err := netip.ParseAddrPort(addr)
+	if err != nil {
+		return time.Time{}, err
+	}
+	_, err = t.udp.WriteToUDPAddrPort(b, to)
+	return time.Now(), err
+}
+
+func (t *Transport) WriteToAddress(b []byte, addr memberlist.Address) (time.Time, error) {
+	return t.WriteTo(b, addr.Addr)
+}
+
+// readLoop passes packets to memberlist until the transport is shut down.
+func (t *Transport) readLoop() {
+	buffer := make([]byte, maxPacketBytes)
+	for {
+		n, from, err := t.udp.ReadFromUDP(buffer)
+		if err != nil && !t.outlasts("read a packet", err) {
+			return
+		}
+		if n <= 0 {
+			continue
+		}
+		p := &memberlist.Packet{Buf: bytes.Clone(buffer[:n]), From: from, Timestamp: time.Now()}
+		t.heardPacket(from.String(), p.Timestamp)
+		if t.encrypted {
+			disarm(p.Buf)
+		}
+		select {
+		case t.packets <- p:
+		case <-t.ctx.Done():
+			return
+		}
+	}
+}
+
+// outlasts reports whether the port is still open after an error, such as a lack of memory or of file
+// descriptors. If so, it warns and pauses first.
+func (t *Transport) outlasts(what string, err error) bool {
+	if errors.Is(err, net.ErrClosed) {
+		return false
+	}
+	if t.mayWarn() {
+		t.log.Warn("cannot "+what, "error", err)
+	}
+	select {
+	case <-time.After(redialMin):
+		return true
+	case <-t.ctx.Done():
+		return false
+	}
+}
