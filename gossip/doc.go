@@ -98,7 +98,7 @@
 //
 // # In sync
 //
-// Each member asks the others what their maps hold, three times in a SyncInterval: some
+// Each member asks up to 16 others what their maps hold, three times in a SyncInterval: some
 // hundred bytes by packet. in_sync.go defines what "in sync" means, and judges the answers.
 //
 // # Filling maps

@@ -41,10 +41,12 @@ const (
 	leastProof = 3 * time.Second
 	// So often does this member ask for the next proof meanwhile.
 	asksPerProof = 3
+	// In one round this member asks up to proofFanout others, however many there are.
+	proofFanout = 16
 )
 
-// proofAgeLocked returns how long a proof lasts. In one round this member asks up to
-// fullMesh others, so in a larger cluster proofs last for several rounds.
+// proofAgeLocked returns how long a proof lasts. In a cluster of more than proofFanout
+// members, proofs last for several rounds.
 func (k *knowledge) proofAgeLocked() time.Duration {
 	living := 0
 	for _, r := range k.members.byName {
@@ -52,7 +54,7 @@ func (k *knowledge) proofAgeLocked() time.Duration {
 			living++
 		}
 	}
-	rounds := (living + fullMesh - 1) / fullMesh
+	rounds := (living + proofFanout - 1) / proofFanout
 	return time.Duration(rounds) * max(k.cfg.SyncInterval, leastProof)
 }
 
@@ -130,20 +132,19 @@ func (p *peer) isOverdue() bool {
 	})
 }
 
-// proofLoop asks the other members what their maps hold: up to fullMesh of them in one
+// proofLoop asks the other members what their maps hold: up to proofFanout of them in one
 // round, those first that were not asked for the longest time.
 func (c *Cluster) proofLoop() {
 	interval := max(c.cfg.SyncInterval, leastProof) / asksPerProof
 	for pause(c.ctx, c.UntilBeat(interval-interval/10+rand.N(interval/10))) {
 		peers := c.peers()
 		slices.SortFunc(peers, func(a, b *peer) int { return cmp.Compare(a.proofAsked.Load(), b.proofAsked.Load()) })
-		for _, p := range peers[:min(len(peers), fullMesh)] {
+		for _, p := range peers[:min(len(peers), proofFanout)] {
 			p.proofAsked.Store(c.cfg.Boot())
 			c.launch(func() {
 				if err := p.askHoldings(); err != nil {
 					c.log.Debug("member does not say what its maps hold", "member", p.Node, "error", err)
-				}
-				if p.isOverdue() {
+				} else if p.isOverdue() { // its entries differ
 					p.requestExchange()
 				}
 			})

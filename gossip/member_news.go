@@ -28,7 +28,8 @@ const (
 // looking as often as news should travel was most of what an idle host woke up for. But
 // each ping carries news, too.
 func (c *Cluster) tellNews() {
-	for left := 0; ; left -= c.pingSome() {
+	unanswered := make(chan struct{}, 2*newsPings)
+	for left := 0; ; left -= c.pingSome(unanswered) {
 		if left <= 0 {
 			select {
 			case <-c.news:
@@ -52,13 +53,22 @@ func (c *Cluster) timesToTell() int {
 	return newsTold * int(math.Ceil(math.Log10(float64(len(c.peers())+2))))
 }
 
-// pingSome pings newsPings members, without waiting for them. It returns 1 at least.
-func (c *Cluster) pingSome() int {
+// pingSome pings newsPings members. It waits only while unanswered is full, so that members that are
+// too busy to answer get fewer pings. It returns 1 at least.
+func (c *Cluster) pingSome(unanswered chan struct{}) int {
 	peers := c.peers()
 	rand.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
 	peers = peers[:min(len(peers), newsPings)]
 	for _, p := range peers {
-		c.launch(func() { _ = c.ping(p.name, p.addr) }) // memberlist goes on trying without it
+		select {
+		case unanswered <- struct{}{}:
+		case <-c.ctx.Done():
+			return 1
+		}
+		c.launch(func() {
+			_ = c.ping(p.name, p.addr) // memberlist goes on trying without it
+			<-unanswered
+		})
 	}
 	return max(1, len(peers))
 }

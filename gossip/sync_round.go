@@ -97,7 +97,7 @@ func (c *Cluster) exchangeLoop() {
 			}
 			if err := p.exchange(c.ctx, c.isReady()); err != nil {
 				c.log.Debug("exchange not complete", "member", p.Node, "addr", p.addr, "error", err)
-				c.checkWays() // find out why
+				c.checkWayTo(p)
 			}
 		}
 	}

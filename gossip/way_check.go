@@ -12,18 +12,26 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// way is what the last check of the way to a member showed. Each round of joining checks the
+// way is what the last check of the way to a member showed. Each round of joining checks some
 // ways, because a member whose packets pass looks alive to memberlist, and entries that nobody
 // changes need no TCP. knowledge.mu guards it.
 type way struct {
-	busy    bool
-	began   time.Time // the last check
-	checked bool      // one has ended
-	packets lapse     // in which none went there and back
-	streams lapse
-	path    transport.Path // as it was then
-	told    wire.Ways      // what the member said last of its own ways
-	toldAt  time.Time      // zero: never, as members of released versions
+	busy     bool
+	began    time.Time // the last check
+	checked  bool      // one has ended
+	packets  lapse     // in which none went there and back
+	streams  lapse
+	path     transport.Path // as it was then
+	told     wire.Ways      // what the member said last of its own ways
+	toldAt   time.Time      // zero: never, as members of released versions
+	reported bool           // what the member was told last has a lapse of this way
+}
+
+func (w *way) lapsed() bool { return !w.packets.since.IsZero() || !w.streams.since.IsZero() }
+
+// inDoubt reports whether one of the two ends knows of a lapse. self is this member's node ID.
+func (w *way) inDoubt(self string) bool {
+	return w.lapsed() || w.reported || slices.ContainsFunc(w.told, func(t wire.Way) bool { return t.Node == self })
 }
 
 // lapse is a time in which something does not pass. The zero lapse: it passes.
@@ -40,8 +48,13 @@ func (l *lapse) note(passes bool, began lapse) {
 	}
 }
 
-// toldFor is how long what a member said of its ways is believed: it says it in each round.
-const toldFor = 2 * retryMax
+const (
+	// toldFor is how long what a member said of its ways is believed.
+	toldFor = 2 * retryMax
+	// After checksPerRound ways of a kind, the others wait for the next round, see dueWays. On an
+	// overloaded host all ways are in doubt, and more checks would keep it overloaded.
+	checksPerRound = 4
+)
 
 // wayOf returns the way to a member of that name in memberlist.
 func (s *contacts) wayOf(name string) *way {
@@ -69,8 +82,7 @@ func (k *knowledge) awaitedLocked() (list []*member) {
 	return list
 }
 
-// checkWays checks the ways to up to fullMesh members, those first whose last check is the longest
-// ago, and tells them what came of the checks before. It does not wait.
+// checkWays checks the ways that are due. It does not wait.
 func (c *Cluster) checkWays() {
 	if c.transport == nil {
 		return
@@ -83,18 +95,50 @@ func (c *Cluster) checkWays() {
 			delete(c.contacts.ways, name)
 		}
 	}
-	slices.SortFunc(awaited, func(a, b *member) int {
-		return c.contacts.wayOf(a.name).began.Compare(c.contacts.wayOf(b.name).began)
-	})
-	for _, r := range awaited[:min(len(awaited), fullMesh)] {
-		w := c.contacts.wayOf(r.name)
-		if p := r.peer; p != nil && wire.KnowsGuests(r.name) {
-			ways, byStream := c.waysLocked(awaited, r), !w.packets.since.IsZero()
-			c.launch(func() { p.tellWays(ways, byStream) })
+	for _, r := range c.contacts.dueWays(awaited, c.cfg.Node) {
+		c.beginCheckLocked(awaited, r)
+	}
+}
+
+// dueWays returns the members whose ways a round checks, those first whose last check is the longest
+// ago: up to fullMesh that are lost, checksPerRound whose way is in doubt, and as many others. self is
+// this member's node ID.
+func (s *contacts) dueWays(awaited []*member, self string) (due []*member) {
+	slices.SortFunc(awaited, func(a, b *member) int { return s.wayOf(a.name).began.Compare(s.wayOf(b.name).began) })
+	lost, doubtful, others := fullMesh, checksPerRound, checksPerRound
+	for _, r := range awaited {
+		left := &others
+		if r.gone() {
+			left = &lost
+		} else if s.wayOf(r.name).inDoubt(self) {
+			left = &doubtful
 		}
-		if w.busy {
-			continue
+		if *left > 0 {
+			*left--
+			due = append(due, r)
 		}
+	}
+	return due
+}
+
+// checkWayTo finds out why something failed with a member. It does not wait.
+func (c *Cluster) checkWayTo(p *peer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r := c.members.of(p); r != nil && c.transport != nil {
+		c.beginCheckLocked(c.awaitedLocked(), r)
+	}
+}
+
+// beginCheckLocked tells a member what came of the checks before, and begins another one.
+func (c *Cluster) beginCheckLocked(awaited []*member, r *member) {
+	w := c.contacts.wayOf(r.name)
+	if p := r.peer; p != nil && wire.KnowsGuests(r.name) {
+		ways, byStream := c.waysLocked(awaited, r), !w.packets.since.IsZero()
+		c.launch(func() { p.tellWays(ways, byStream) })
+	}
+	w.reported = w.lapsed()
+	if !w.busy {
 		w.busy, w.began = true, time.Now()
 		c.launch(func() { c.checkWay(w, r.name, r.addr) })
 	}
@@ -119,10 +163,14 @@ func (c *Cluster) checkWay(w *way, name, addr string) {
 	defer c.mu.Unlock()
 	w.busy = false
 	if sure {
+		lapsed := w.lapsed()
 		w.packets.note(packets, began)
 		// If the program is mute, its host has all that was sent: it may just stand still.
 		w.streams.note(path.Streams == transport.Pass || path.Streams == transport.Mute, began)
 		w.checked, w.path = true, path
+		if lapsed && !w.lapsed() { // what was repaired here may be so for others, too
+			c.launch(c.checkWays)
+		}
 	}
 }
 
@@ -157,7 +205,7 @@ func (c *Cluster) passesPackets(name, addr string) (passes, sure bool) {
 func (c *Cluster) waysLocked(awaited []*member, to *member) (ways wire.Ways) {
 	for _, r := range awaited {
 		w := c.contacts.ways[r.name]
-		if w == nil || !w.checked || w.packets.since.IsZero() && w.streams.since.IsZero() {
+		if w == nil || !w.checked || !w.lapsed() {
 			continue
 		}
 		way := wire.Way{Node: r.Node, Streams: w.streams.since.IsZero(), Packets: w.packets.since.IsZero(), Hears: c.hearsLocked(r, w)}
