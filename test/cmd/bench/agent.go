@@ -34,6 +34,7 @@ type AgentArgs struct {
 	Driven       bool   // writes its map itself and captures these writes
 	ScanInterval time.Duration
 	Apply        node.Apply
+	Exchanges    bool // run as usual; else only when a row asks for one
 }
 
 // Start runs a Node and returns its address.
@@ -43,7 +44,9 @@ func (a *Agent) Start(args AgentArgs, address *string) (err error) {
 	config.Bind = netip.MustParseAddrPort("127.0.0.1:0")
 	config.Maps = []node.MapConfig{{Name: "bench", Target: args.Target, MapOptions: node.MapOptions{Apply: args.Apply, Fields: args.Fields, Refresh: args.Refresh}}}
 	config.ScanInterval = args.ScanInterval
-	config.SyncInterval = rarely // the rows ask for exchanges
+	if !args.Exchanges {
+		config.SyncInterval = rarely
+	}
 	config.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	if args.Join != "" {
 		config.Join = []string{args.Join}

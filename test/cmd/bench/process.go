@@ -135,6 +135,14 @@ func (p *process) close() error {
 	return err
 }
 
+// kill ends the process without a word, and waits for it.
+func (p *process) kill() {
+	if p != nil {
+		_ = p.command.Process.Kill() // it may have ended
+		_ = p.close()                // it was killed
+	}
+}
+
 // pair is two processes that are measured together.
 type pair struct {
 	writer, reader *process

@@ -104,7 +104,7 @@ func startTracking() (t *tracking, err error) {
 		"ip link add here type veth peer name there netns " + pid,
 		"ip address add 10.99.0.1/24 dev here", "ip link set here up",
 		there + "ip address add 10.99.0.2/24 dev there", there + "ip link set there up",
-		"ip route add 100.64.0.0/10 via 10.99.0.2",                       // new flows go there, where nobody answers
+		"ip route add 100.64.0.0/10 via 10.99.0.2", // new flows go there, where nobody answers
 		"nft add table inet bench",
 		"nft add chain inet bench output {type filter hook output priority 0;}",
 		"nft add rule inet bench output ct state new accept",

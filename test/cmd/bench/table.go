@@ -47,6 +47,7 @@ func rows() []row {
 		{"packets", packetsRow},
 		{"merge", mergeRow},
 		{"members", membersRow},
+		{"crowd", crowdRow},
 		{"hooks", hooksRow},
 		{"wakes", wakesRow},
 	}
