@@ -44,11 +44,12 @@ func agentsRow(b *bench) ([]line, error) {
 	for _, l := range []struct {
 		what         string
 		agents, pipe passage
-	}{{"new", f.fresh, p.fresh}, {"known", f.known, p.known}} {
+		goal         float64
+	}{{"new", f.fresh, p.fresh, 0.5}, {"known", f.known, p.known, 0.6}} {
 		share := l.pipe.took.Seconds() / l.agents.took.Seconds()
 		lines = append(lines, line{
 			what: "two agents, " + l.what + " keys", result: l.agents.figures(b.entries), yardstick: l.pipe.figures(b.entries), ratio: fmt.Sprintf("%.2f", share),
-			goal: "0.5 of the pipe, none lost", met: share >= 0.5 && dropped == 0,
+			goal: fmt.Sprintf("%.1f of the pipe, none lost", l.goal), met: share >= l.goal && dropped == 0,
 		}, line{
 			what: "  CPU of both ends", result: each(l.agents.cpu(), b.entries) + " µs/entry",
 			yardstick: each(l.pipe.cpu(), b.entries) + " µs/entry", ratio: ratio(float64(l.agents.cpu()), float64(l.pipe.cpu())),

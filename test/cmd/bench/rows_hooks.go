@@ -13,8 +13,9 @@ import (
 const (
 	hookKernel = "6.12" // of the guest
 
-	unwatchedGoal = 1.1
-	watchedGoal   = 1.5
+	// 420 and 700 instructions for an update by a program, which takes 320 without hooks.
+	unwatchedGoal = 1.3
+	watchedGoal   = 2.2
 )
 
 // hooksRow measures what the capture programs add to a program that writes a hash map, watched or

@@ -5,13 +5,13 @@ package main
 import (
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/mapgossip/mapgossip/node"
 )
 
 // takeoverRow lets a member on standby learn all entries and then take over. The
-// yardstick writes the same elements to an empty map.
+// yardstick writes the same elements to an empty map. The member has hooks, as far as it
+// knows: without them, it would scan the map before it answers.
 func takeoverRow(b *bench) (_ []line, err error) {
 	f, err := newFlow(b.entries)
 	if err != nil {
@@ -29,7 +29,7 @@ func takeoverRow(b *bench) (_ []line, err error) {
 	if err := f.writer.call("Agent.Start", AgentArgs{Node: "active", Target: f.source.target(), ScanInterval: rarely}, &f.address); err != nil {
 		return nil, err
 	}
-	standby := AgentArgs{Node: "standby", Target: f.target.target(), Join: f.address, ScanInterval: rarely, Apply: node.ApplyTakeover}
+	standby := AgentArgs{Node: "standby", Target: f.target.target(), Join: f.address, ScanInterval: rarely, Apply: node.ApplyTakeover, Driven: true}
 	if err := f.reader.call("Agent.Start", standby, new(string)); err != nil {
 		return nil, err
 	}
@@ -56,8 +56,8 @@ func takeoverRow(b *bench) (_ []line, err error) {
 		what:      "takeover by a member on standby",
 		result:    fmt.Sprintf("%.2f s until the kernel map is full", took.Seconds()),
 		yardstick: fmt.Sprintf("bare batch updates: %.2f s", least.Seconds()),
-		ratio:     ratio(took.Seconds(), least.Seconds()),
-		goal:      "<= 2 s",
-		met:       took <= 2*time.Second,
+		ratio:     ratio(least.Seconds(), took.Seconds()),
+		goal:      "0.6 of their rate",
+		met:       least.Seconds() >= 0.6*took.Seconds(),
 	}}, nil
 }
