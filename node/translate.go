@@ -25,8 +25,10 @@ type translated struct {
 	keepsLater   bool  // Apply leaves later times as they are: they show that a program uses the element
 	noInPlace    error // see mapwatch.Map.InPlace; nil without local and count fields, too
 	counters     []schema.Counter
-	tally        mapwatch.Tally // nil: there are no counters
-	timers       *timers        // nil: the agent starts none
+	tally        mapwatch.Tally                    // nil: there are no counters
+	overwrites   func(key, value []byte, at int64) // reconcile.Map.Overwrites; nil: Apply tells nobody
+	now          func() int64                      // boot
+	timers       *timers                           // nil: the agent starts none
 }
 
 // translate returns m with the fields of c. If it returns an error, m is closed.
@@ -46,7 +48,7 @@ func (n *inventory) translate(c MapConfig, m mapwatch.Map) (hostMap, error) {
 	if c.Fields == "" && shape.CPUs == 0 && c.Timer == 0 {
 		return plain{m}, nil
 	}
-	t := &translated{Map: m, view: n.view, keepsLater: c.Refresh > 0}
+	t := &translated{Map: m, view: n.view, now: n.kernel.Now, keepsLater: c.Refresh > 0}
 	key, value := m.Layouts()
 	fields, err := schema.ParseFields(c.Fields)
 	if err == nil && c.Types != "" {
@@ -165,6 +167,9 @@ func (m *translated) instruct(r *reconcile.Map) {
 	if !value.HasKind(schema.Time) {
 		r.Values.SetNormal(normal, nil, nil)
 		return
+	}
+	if m.keepsLater && m.Map.Shape().CPUs == 0 {
+		m.overwrites = r.Overwrites
 	}
 	r.Values.SetNormal(normal,
 		func(dst, v []byte) []byte { return value.Steady(dst, v, m.view.host.Load()) },
@@ -309,7 +314,8 @@ func (m *translated) scan(ctx context.Context, takes func(key, value []byte) boo
 }
 
 // Apply implements mapwatch.Map. An element that is there keeps its local fields (see
-// mapwatch.Op.Keep), and with MapOptions.Refresh those times that are later.
+// mapwatch.Op.Keep), and with MapOptions.Refresh those times that are later. If it keeps a
+// time, Op.Value becomes what the element has now.
 //
 // HAZARD: which fields are local can depend on the rest of the value (schema.Field.When). Then
 // Apply reads the element first. If a program makes another kind of value of it in between, the
@@ -324,7 +330,11 @@ func (m *translated) Apply(ops []mapwatch.Op) {
 		memory = append(memory, make([]byte, bytes)...)
 		return memory[at:len(memory):len(memory)]
 	}
-	var value, keep []byte
+	var value, keep, shared []byte
+	var now int64
+	if m.overwrites != nil {
+		now = m.now()
+	}
 	for i := range ops {
 		op := &ops[i]
 		at := len(memory)
@@ -366,6 +376,13 @@ func (m *translated) Apply(ops []mapwatch.Op) {
 				if keepsLocal {
 					keep = m.schema.Value.Keep(keep[:0], entry, present)
 					copy(shape.Slot(write.Keep, cpu), keep)
+				}
+			}
+			if m.overwrites != nil && element != nil {
+				shared, _ = m.schema.Value.Shared(shared[:0], element, host)
+				m.overwrites(op.Key, shared, now)
+				if !bytes.Equal(write.Value, value) {
+					op.Value, _ = m.schema.Value.Shared(nil, write.Value, host)
 				}
 			}
 		}

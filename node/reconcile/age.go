@@ -14,8 +14,8 @@ import (
 //
 // With Options.OneHost, the host that used an element last owns it (see FateOwn). If the element has the time
 // of its last packet, a refresh has that time, not the one of the scan: so it does not matter which host scans
-// first. A time in the kernel map that is later than the version of the entry is of a packet that came to this
-// host: no entry can have brought it.
+// first. Wrong clocks can make the wrong host the owner. So the end of a connection is never taken on trust where
+// Uses has seen packets lately.
 //
 // With Options.Expire, each member deletes by itself what no member has written or refreshed
 // for long. The tombstone has the version of the entry, so all members make the same one, and
@@ -65,25 +65,34 @@ func (m *Map) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 	if e.Deleted || r.active() >= at || m.Unsettled.find(e.Key) != nil {
 		return // the scan may have read it before the entry was there
 	}
-	age, waits := ageOf(e.Version, wall), m.keys.waits(slot)
-	if !waits {
-		if !m.Values.Same(kernel, contentOf(e)) {
+	if same := m.Values.Same(kernel, contentOf(e)); !m.keys.waits(slot) || same && m.keys.moved(slot) != 0 {
+		if !same {
 			return
 		}
 		// On standby, the last packets may have used an inherited element. That is over.
-		if m.options.Refresh > 0 && m.Uses.used(slot, e, kernel, at) && (!m.Standby.now || !m.Standby.inherited(e)) {
-			if age >= m.options.Refresh || m.options.OneHost && e.Version.Member != m.member && !m.Values.untimed() {
+		if m.options.Refresh > 0 && m.Uses.used(slot, e, kernel, at, wall) && (!m.Standby.now || !m.Standby.inherited(e)) {
+			if m.isDue(slot, e, at, wall) || m.options.OneHost && e.Version.Member != m.member && !m.Values.untimed() {
 				m.refresh(slot, e, kernel, at, wall, now)
 			}
 			return
 		}
-		if m.Values.untimed() && m.keys.use(slot).idle(at) < m.options.Expire {
+		if m.Values.untimed() && m.Uses.idle(slot, at) < m.options.Expire {
 			return
 		}
 	}
-	if m.options.Expire > 0 && age >= m.options.Expire && m.Uses.mayExpire(slot) {
+	if m.options.Expire > 0 && ageOf(e.Version, wall) >= m.options.Expire && m.Uses.mayExpire(slot) {
 		m.expire(e, now)
 	}
+}
+
+// isDue reports whether a use at some time (boot, and as wall time) gives e a new version. If this host's clock is
+// behind, the version lies in the future and says nothing of its age. Then the boot clock counts.
+func (m *Map) isDue(slot crdt.Slot, e crdt.Entry, at, wall int64) bool {
+	age := ageOf(e.Version, wall)
+	if age < 0 {
+		age = time.Duration(at - m.keys.recent(slot).since)
+	}
+	return age >= m.options.Refresh
 }
 
 // refresh gives an entry a new version because a program of this host uses the element.
@@ -98,8 +107,15 @@ func (m *Map) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall, no
 		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 	}
 	m.keys.remember(slot, now).since = at
-	if m.Values.untimed() {
-		m.keys.makeUse(slot).used = false
+	m.keys.synced(slot) // it may have waited since ClocksMoved
+	m.Uses.told(slot)
+}
+
+// Overwrites notes what an element holds at some time (boot), just before a write of Ready.Write replaces
+// it. Otherwise that write could hide a use. It is for maps with Options.Refresh whose values have times.
+func (m *Map) Overwrites(key, value []byte, at int64) {
+	if slot, known := m.Store.Find(key); known {
+		m.Uses.saw(slot, m.Uses.shows(Content{true, value}), sightOf(m.keys.moved(slot)), at)
 	}
 }
 
@@ -134,7 +150,7 @@ func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, h
 		how = endUnclear
 	case e.Version == cur.Version:
 		how = endExpired
-	case m.options.connects() && !m.Standby.now && (cur.Version.Member == m.member || m.Uses.keptHere(slot, now) || m.Uses.isLate(now)): // it did not know of the use here
+	case m.options.connects() && !m.Standby.now && (cur.Version.Member == m.member || m.Uses.mayBeInUse(slot, now)): // it did not know of the use here
 		how = endUnclear
 	default:
 		return endDeleted, 0

@@ -298,7 +298,7 @@ func (c *connection) fingerprint() string {
 			e, _ := m.Store.Get(connectionKey)
 			slot, _ := m.Store.Find(connectionKey)
 			other, _ := c.hosts[0].maps[i].Store.Get(connectionKey)
-			fmt.Fprint(&b, ";", h.kernel[i].Present, len(h.records[i]), e.Deleted, e.Version.Member, age(e.Version.Time.Wall), e.Compare(other), m.keys.prior(slot) == 0, age(m.keys.kept(slot).anywhere), age(m.keys.kept(slot).here), age(m.Uses.heard), age(m.Store.Progress().Complete(h.name)))
+			fmt.Fprint(&b, ";", h.kernel[i].Present, len(h.records[i]), e.Deleted, e.Version.Member, age(e.Version.Time.Wall), e.Compare(other), m.keys.prior(slot) == 0, age(m.keys.last(keptAnywhere, slot)), age(m.keys.last(usedHere, slot)), age(m.Uses.heard), age(m.Store.Progress().Complete(h.name)))
 			if i == 0 && h.kernel[i].Present && !e.Deleted {
 				fmt.Fprint(&b, int(h.kernel[i].Value[7])-int(e.Value[7]))
 			}

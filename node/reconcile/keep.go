@@ -57,12 +57,16 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 		return 0, false
 	}
 	here, often := by.Member == m.member, cmp.Or(m.options.Expire/keptPart, m.options.Kept)
-	m.keys.keep(slot, now-max(int64(ageOf(by, wall)), 0), here)
+	usedAt := now - max(int64(ageOf(by, wall)), 0)
+	m.keys.advance(keptAnywhere, slot, usedAt)
+	if here {
+		m.keys.advance(usedHere, slot, usedAt)
+	}
 	moves := e.Version.Member != by.Member && (here || e.Version.Member == m.member && by.Compare(e.Version) > 0)
 	if !here {
 		often *= 2
 	}
-	written := wall - max(int64(ageOf(e.Version, wall)), 0)
+	written := madeAt(e.Version)
 	since := min(m.Store.Progress().Complete(m.member), by.Time.Wall)
 	old, found := time.Duration(since-written) >= often, e.Version.Time.Wall == 0
 	if !old && !moves && !(found && here) || m.keys.waits(slot) || m.Standby.now && m.Standby.inherited(e) || m.fate(contentOf(e), slot, true) != FateSpread {
@@ -96,7 +100,7 @@ func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, now int64) bool {
 	if m.options.Kept == 0 || !e.Deleted || cur.Deleted || e.Version != cur.Version || cur.Version.Time.Wall == 0 {
 		return false
 	}
-	last := m.keys.kept(slot).anywhere
+	last := m.keys.last(keptAnywhere, slot)
 	if cur.Version.Member == m.member && m.options.Refresh == 0 { // else its version can be older: that of the last packet
 		last = max(last, m.keys.recent(slot).since)
 	}

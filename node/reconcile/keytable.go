@@ -15,7 +15,8 @@ const pageKeys = 256
 //
 // A page is made when one of its keys needs it, and is dropped as a whole. So a key costs
 // 48 bytes while it or a neighbour was written recently, 8 more while an entry of the page
-// waits or waited recently, and a fraction of a byte otherwise. Pages hold no pointers.
+// waits or waited recently, and a fraction of a byte otherwise. Uses adds 4 bytes for a
+// sight, and 8 for each useTime that a key of the page has. Pages hold no pointers.
 type keyTable struct {
 	pages   []keyPage
 	waiting int // keys that wait: the kernel does not have their entry
@@ -32,14 +33,8 @@ type keyPage struct {
 	waits   *[pageKeys]waitCell
 	moved   *[pageKeys]fingerprint // heldFingerprint of what the kernel has of an entry that waits since ClocksMoved
 	waiting int                    // how many keys in waits do wait
-	uses    *[pageKeys]use
-	kept    *[pageKeys]lastUse
-}
-
-// lastUse is when (boot) an element was last used that refers to this one; 0: never.
-type lastUse struct {
-	anywhere int64
-	here     int64 // on this host
+	seen    *[pageKeys]sight
+	times   [useTimes]*[pageKeys]int64
 }
 
 // recent is what is remembered of a key while a record of it may still arrive. Times are
@@ -199,60 +194,61 @@ func (t *keyTable) moved(slot crdt.Slot) fingerprint {
 	return 0
 }
 
-// use returns what scans saw of an element; the zero value if nothing.
-func (t *keyTable) use(slot crdt.Slot) use {
-	if p := t.page(slot); p != nil && p.uses != nil {
-		return p.uses[slot%pageKeys]
+// seen returns what this member last saw of an element; the zero value if nothing.
+func (t *keyTable) seen(slot crdt.Slot) sight {
+	if p := t.page(slot); p != nil && p.seen != nil {
+		return p.seen[slot%pageKeys]
 	}
-	return use{}
+	return 0
 }
 
-// makeUse returns what scans saw of an element, to read and write until the next method call.
-func (t *keyTable) makeUse(slot crdt.Slot) *use {
+// see sets what seen returns.
+func (t *keyTable) see(slot crdt.Slot, s sight) {
+	if s == t.seen(slot) {
+		return
+	}
 	p := t.makePage(slot)
-	if p.uses == nil {
-		p.uses = new([pageKeys]use)
+	if p.seen == nil {
+		p.seen = new([pageKeys]sight)
 	}
-	return &p.uses[slot%pageKeys]
+	p.seen[slot%pageKeys] = s
 }
 
-// forgetUse forgets what scans saw of an element.
-func (t *keyTable) forgetUse(slot crdt.Slot) {
-	if p := t.page(slot); p != nil && p.uses != nil {
-		p.uses[slot%pageKeys] = use{}
+// last returns one of the times (boot) of an element; 0: never.
+func (t *keyTable) last(which useTime, slot crdt.Slot) int64 {
+	if p := t.page(slot); p != nil && p.times[which] != nil {
+		return p.times[which][slot%pageKeys]
 	}
+	return 0
 }
 
-// keep notes when (boot) an element was used that refers to this one.
-func (t *keyTable) keep(slot crdt.Slot, at int64, here bool) {
+// advance sets one of the times (boot) of an element, unless that is later already.
+func (t *keyTable) advance(which useTime, slot crdt.Slot, at int64) {
 	p := t.makePage(slot)
-	if p.kept == nil {
-		p.kept = new([pageKeys]lastUse)
+	if p.times[which] == nil {
+		p.times[which] = new([pageKeys]int64)
 	}
-	last := &p.kept[slot%pageKeys]
-	if last.anywhere = max(last.anywhere, at); here {
-		last.here = max(last.here, at)
-	}
-}
-
-func (t *keyTable) kept(slot crdt.Slot) lastUse {
-	if p := t.page(slot); p != nil && p.kept != nil {
-		return p.kept[slot%pageKeys]
-	}
-	return lastUse{}
+	last := &p.times[which][slot%pageKeys]
+	*last = max(*last, at)
 }
 
 // clear forgets a key that does not wait. Its slot may become another key's.
 func (t *keyTable) clear(slot crdt.Slot) {
-	t.forgetUse(slot)
-	if p := t.page(slot); p != nil && p.recent != nil {
+	p := t.page(slot)
+	if p == nil {
+		return
+	}
+	t.see(slot, 0)
+	if p.recent != nil {
 		p.recent[slot%pageKeys] = recent{}
 	}
-	if p := t.page(slot); p != nil && p.older != nil {
+	if p.older != nil {
 		p.older[slot%pageKeys] = 0
 	}
-	if p := t.page(slot); p != nil && p.kept != nil {
-		p.kept[slot%pageKeys] = lastUse{}
+	for _, times := range p.times {
+		if times != nil {
+			times[slot%pageKeys] = 0
+		}
 	}
 }
 

@@ -214,7 +214,7 @@ func (m *Map) recorded(c *mapwatch.Change, slot crdt.Slot, known, outlives bool,
 	cur, _ := m.Store.At(slot)
 	if m.Values.normal != nil && got.Present && !m.keys.waits(slot) && m.Values.Same(got, contentOf(cur)) {
 		k.holds = holdsEntry
-		if m.options.Refresh > 0 && ageOf(cur.Version, wall) >= m.options.Refresh {
+		if m.options.Refresh > 0 && m.isDue(slot, cur, c.Captured, wall) {
 			k.holds = holdsDue
 		}
 	}

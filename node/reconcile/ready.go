@@ -63,7 +63,8 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 	return r, len(r.Save)+len(r.Unrecorded)+len(r.Write) > 0
 }
 
-// Written takes the results of Ready.Write: the caller has set Op.Err of those that failed.
+// Written takes the results of Ready.Write: the caller has set Op.Err of those that failed, and
+// Op.Value to what the element has now if it kept times of its own, see Overwrites.
 // The writes ran from start to end (boot); wall is the end as wall time.
 func (m *Map) Written(start, end, wall int64) {
 	for i, slot := range m.Backlog.writing {
@@ -91,7 +92,7 @@ func (m *Map) Written(start, end, wall int64) {
 		if m.options.Apart && !op.Delete && e.Version.Member != m.member {
 			m.evict(slot)
 		}
-		m.keys.forgetUse(slot)
+		m.Uses.wrote(slot, e, Content{!op.Delete, op.Value})
 		r := m.keys.remember(slot, end)
 		r.applied = m.Values.fingerprint(Content{!op.Delete, op.Value})
 		r.applyStart, r.applyEnd = start, end

@@ -1,6 +1,8 @@
 package reconcile
 
 import (
+	"bytes"
+	"cmp"
 	"math"
 	"time"
 
@@ -13,6 +15,10 @@ const lateRefreshes = 3
 
 // Uses knows which elements programs of this host use, and which of the others are kept by one that is in
 // use. It answers, and Map refreshes and deletes.
+//
+// A use is a change of an element between two sights of it, other than by this member. The times in the
+// element cannot prove one: they may have come from a host whose clock is wrong, or from before this host's was
+// set. So what Uses knows depends on no wall clock, and each use counts once.
 type Uses struct {
 	options *Options
 	values  *Values
@@ -21,58 +27,110 @@ type Uses struct {
 	heardFrom, heard int64 // boot: from the one to the other, Map.Keep was called for all uses; 0: not yet
 }
 
-// isLate reports whether programs of this host may have used an element of another member for long, and
-// no version says so yet: the agent stood still, or has just started.
-func (u *Uses) isLate(now int64) bool {
-	return u.lately() > 0 && now-u.heard > u.lately()
+// A sight stands for what an element held when this member last read or wrote it; 0: that is not known.
+type sight uint32
+
+const (
+	sightKnown  sight = 1 << iota // set in each sight of an element
+	sightUntold                   // a program has used the element, and no version says so
+)
+
+// useTime names one of the times that are remembered of an element.
+type useTime uint8
+
+const (
+	usedHere     useTime = iota // a program of this host used it, or one that refers to it
+	keptAnywhere                // a program of any host used one that refers to it
+	sameSince                   // if Values.untimed: the first of its equal sights
+	useTimes
+)
+
+func sightOf(f fingerprint) sight { return sight(f>>32)&^sightUntold | sightKnown }
+
+// shows returns the sight of an element.
+func (u *Uses) shows(kernel Content) sight {
+	if u.values.untimed() {
+		return sightOf(u.values.whole(kernel))
+	}
+	return sightOf(u.values.heldFingerprint(kernel))
 }
 
-// lately is the time within which a use here is known, unless isLate.
-func (u *Uses) lately() int64 { return lateRefreshes * int64(max(u.options.Refresh, u.options.Kept/2)) }
+// saw notes what an element held at some time (boot), and reports whether a use of it is untold. If there
+// is no earlier sight, unused counts as that.
+func (u *Uses) saw(slot crdt.Slot, is, unused sight, at int64) bool {
+	was := u.keys.seen(slot)
+	if u.values.untimed() && was&^sightUntold != is {
+		u.keys.advance(sameSince, slot, at)
+	}
+	if cmp.Or(was&^sightUntold, unused) != is {
+		u.keys.advance(usedHere, slot, at)
+		was = sightUntold
+	}
+	u.keys.see(slot, is|was&sightUntold)
+	return was&sightUntold != 0
+}
+
+// told notes that a version says all that is known of the use of an element.
+func (u *Uses) told(slot crdt.Slot) { u.keys.see(slot, u.keys.seen(slot)&^sightUntold) }
+
+// wrote notes that this member has written e to the kernel map, which then held kernel.
+func (u *Uses) wrote(slot crdt.Slot, e crdt.Entry, kernel Content) {
+	switch {
+	case u.options.Refresh == 0 || u.values.untimed() || !kernel.Present: // the element has local fields of its own
+		u.keys.see(slot, 0)
+	case bytes.Equal(kernel.Value, e.Value):
+		u.keys.see(slot, u.shows(kernel))
+	default:
+		u.keys.see(slot, u.shows(kernel)|u.keys.seen(slot)&sightUntold)
+	}
+}
 
 // used reports whether a program of this host has used an element since its entry came
-// about. kernel was read at some time (boot) and is the same as e.
-func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at int64) bool {
-	if !u.values.untimed() {
-		if u.values.holds(kernel, contentOf(e)) {
-			return false
-		}
-		at, _ := u.values.later(kernel.Value, e.Value)
-		return at == 0 || at > madeAt(e.Version)
+// about. kernel was read at some time (boot, and as wall time) and is the same as e.
+func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64) bool {
+	is := u.shows(kernel)
+	if u.values.untimed() {
+		return u.saw(slot, is, is, at)
 	}
-	seen, content := u.keys.makeUse(slot), useOf(u.values.whole(kernel))
-	if seen.content != content {
-		seen.used = seen.used || seen.content != 0
-		seen.content, seen.since = content, at
+	if u.values.holds(kernel, contentOf(e)) {
+		u.saw(slot, is, is, at)
+		u.told(slot)
+		return false
 	}
-	return seen.used
+	if !u.saw(slot, is, sightOf(u.keys.moved(slot)), at) {
+		return false
+	}
+	// Another host may have used it later. Only clocks can tell, and not if the version lies in the future.
+	packet, _ := u.values.later(kernel.Value, e.Value)
+	return packet == 0 || packet > madeAt(e.Version) || madeAt(e.Version) > wall
 }
 
-// use is what scans saw of an element whose use shows in local fields only.
-type use struct {
-	content uint32 // stands for all of its bytes; 0: no scan has read it since the agent wrote it
-	used    bool   // these have changed since the entry's version
-	since   int64  // boot: when they were first seen
+// mayBeInUse reports whether programs of this host have used an element lately, or one that refers to
+// it. It is also true if that is not known: the agent stood still, or has just started.
+func (u *Uses) mayBeInUse(slot crdt.Slot, now int64) bool {
+	lately, last := lateRefreshes*int64(max(u.options.Refresh, u.options.Kept/2)), u.keys.last(usedHere, slot)
+	return lately > 0 && (now-u.heard > lately || last != 0 && now-last < lately)
 }
 
-func useOf(f fingerprint) uint32 { return uint32(f>>32) | 1 }
-
-// idle returns for how long an element has certainly been idle at a time (boot).
-func (u use) idle(at int64) time.Duration {
-	if u.content == 0 {
+// idle returns for how long an element without times has certainly been idle at a time (boot).
+func (u *Uses) idle(slot crdt.Slot, at int64) time.Duration {
+	if u.keys.seen(slot) == 0 {
 		return 0
 	}
-	return time.Duration(at - u.since)
+	return time.Duration(at - u.keys.last(sameSince, slot))
 }
 
 // revives reports whether an element stays although its entry has ended, because a program
 // uses it. held is as for deleteUnused; kernel was read at some time (boot).
 func (u *Uses) revives(slot crdt.Slot, held fingerprint, kernel Content, at int64) bool {
-	if held == spared || !u.values.untimed() {
-		return u.values.heldFingerprint(kernel) != held
+	switch seen := u.keys.seen(slot); {
+	case held == spared:
+		return true
+	case u.values.untimed():
+		return seen&^sightUntold != u.shows(kernel) || u.idle(slot, at) < u.options.Expire
+	default:
+		return seen != u.shows(kernel) && u.values.heldFingerprint(kernel) != held
 	}
-	seen := u.keys.use(slot)
-	return seen.content != useOf(u.values.whole(kernel)) || seen.idle(at) < u.options.Expire
 }
 
 // Heard notes that Keep was called for all uses before at (boot) that this host can know of.
@@ -86,13 +144,7 @@ func (u *Uses) Heard(at int64) {
 // mayExpire reports whether an element may expire that is old enough: nothing that refers to it has
 // been in use for that time. What was before the first Heard is not known.
 func (u *Uses) mayExpire(slot crdt.Slot) bool {
-	return u.options.Kept == 0 || u.heardFrom != 0 && u.heard-max(u.keys.kept(slot).anywhere, u.heardFrom) >= int64(u.options.Expire)
-}
-
-// keptHere reports whether programs of this host use what refers to an element, as far as is known.
-func (u *Uses) keptHere(slot crdt.Slot, now int64) bool {
-	last := u.keys.kept(slot).here
-	return last != 0 && now-last < u.lately()
+	return u.options.Kept == 0 || u.heardFrom != 0 && u.heard-max(u.keys.last(keptAnywhere, slot), u.heardFrom) >= int64(u.options.Expire)
 }
 
 // heardUntil returns until when (boot) it is known what is kept.

@@ -371,7 +371,7 @@ func (c *chaosRun) checkNATs() error {
 // of the story stays as it is.
 func (d *chaosDraw) drawNAT() {
 	dice := rand.New(rand.NewPCG(d.seed, 11))
-	if !d.tracks || d.has("clock") || dice.IntN(3) == 0 { // times from before a step look like packets of after it
+	if !d.tracks || dice.IntN(3) == 0 {
 		return
 	}
 	d.tracks, d.nat = false, []string{natDaemon, natTimer}[dice.IntN(2)]

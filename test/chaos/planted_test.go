@@ -104,8 +104,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name: "an element whose entry expired is deleted although it is in use",
 		file: "../../node/reconcile/use.go",
-		old:  "return u.values.heldFingerprint(kernel) != held",
-		new:  "return false && u.values.heldFingerprint(kernel) != held",
+		old:  "return seen != u.shows(kernel) &&",
+		new:  "return false && seen != u.shows(kernel) &&",
 	},
 	{
 		name: "a host that got a refresh takes it for a use of its own",
@@ -116,8 +116,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name: "the use of an element says nothing about those that it refers to",
 		file: "../../node/reconcile/keep.go",
-		old:  "m.keys.keep(slot, now-max(int64(ageOf(by, wall)), 0), here)",
-		new:  "_ = now",
+		old:  "usedAt := now - max(int64(ageOf(by, wall)), 0)",
+		new:  "usedAt := int64(0)",
 	},
 	{
 		name: "the next run does not know where the kernel held something older",
