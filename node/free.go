@@ -52,6 +52,7 @@ type freePorts struct {
 	taken        map[string]string // ports that were taken out, with the keys of their elements, until verify
 	turned       int               // how many ports have passed
 	aside        map[string]bool   // those of them that are in doubt: they stay out until it ends
+	pause        freePause
 	proof        freeProof
 	err          error // why the queue is not as it should be
 }
@@ -426,10 +427,10 @@ func (f *freePorts) begin() {
 // freeQueues are those of one map.
 type freeQueues []*freePorts
 
-// takenOver makes the queues right at once.
+// takenOver takes the ports in use out of the queues at once.
 func (all freeQueues) takenOver() {
 	for _, f := range all {
-		f.takenOver()
+		f.sweep()
 	}
 }
 

@@ -11,6 +11,7 @@ import "github.com/mapgossip/mapgossip/crdt"
 func (n *owner) followPorts(b *binding, saved []crdt.Slot) {
 	for _, f := range b.freePorts() {
 		n.followPortsOf(b, f, saved)
+		n.awaitPause(b, f)
 	}
 }
 
