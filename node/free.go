@@ -51,22 +51,48 @@ type freePorts struct {
 	sharers      map[string]string // these ports, by the keys of their elements
 	taken        map[string]string // ports that were taken out, with the keys of their elements, until verify
 	turned       int               // how many ports have passed
-	aside        map[string]bool   // those of them that are in doubt: they stay out until it ends
 	pause        freePause
 	proof        freeProof
 	err          error // why the queue is not as it should be
 }
 
-// doubt: the queue may still have a port in use, or lack one that the agent gives back.
+// doubt: the queue may still have a port in use, or lack one that the agent gives back. It begins with
+// freePorts.doubt, and ends with takenOut, wasOut or isFree.
 type doubt struct {
-	from    int    // freePorts.turned when it arose
+	why     portEvent
 	key     string // of the element
-	given   bool   // the element is gone, so the agent gives the port back
+	from    int    // freePorts.turned when it arose
+	aside   bool   // the port has come out of the queue, and stays out until the doubt ends
 	missing bool   // neither the queue nor an element had the port when the doubt was to end
-	isNew   bool   // the agent has just inserted the element, so the queue should have the port
-	old     bool   // the element was there before the agent, so the queue should not have it
 	again   bool   // a program may have given the port back before the agent took it out: the queue can have it twice
-	theirs  bool   // a program has ended the element and gives the port back, but another element may use it
+}
+
+// portEvent is what last happened to the element of a port in doubt.
+type portEvent uint8
+
+const (
+	portWritten  portEvent = iota // the agent has written it, and it may have been there before
+	portInserted                  // the agent has inserted it, so the queue should have the port
+	portFound                     // it was there before the agent, so the queue should not have the port
+	portGiven                     // it is gone, and the agent gives the port back
+	portReturned                  // a program has ended it and gives the port back, but another element may use that
+)
+
+// inUse reports whether the element is there.
+func (d doubt) inUse() bool { return d.why != portGiven && d.why != portReturned }
+
+// doubt begins a doubt about a port, in place of an earlier one.
+func (f *freePorts) doubt(port, key string, why portEvent) {
+	was, doubted := f.doubts[port]
+	d := doubt{why: why, key: key, from: f.turned, aside: was.aside}
+	d.again = doubted && d.inUse()
+	f.doubts[port] = d
+}
+
+// setAside notes that a port in doubt has come out of the queue.
+func (f *freePorts) setAside(port string, d doubt) {
+	d.aside = true
+	f.doubts[port] = d
 }
 
 // withQueue returns m with a queue.
@@ -95,7 +121,7 @@ func (f *freePorts) open() error {
 		return fmt.Errorf("%w: what is in %s has %d bytes, and the parts that make up a port have %d: add the padding, such as +0x0000, or leave parts out", ErrConfig, f.target, want, has)
 	}
 	f.list, f.begun, f.proof = list, false, freeProof{known: make(map[string]bool)}
-	f.doubts, f.aside = make(map[string]doubt), make(map[string]bool)
+	f.doubts = make(map[string]doubt)
 	f.taken, f.shared, f.sharers = make(map[string]string), make(map[string]bool), make(map[string]string)
 	clear(f.held) // without a queue, no one noted what ended and began: holdAll and begin do it again
 	clear(f.timed)
@@ -127,12 +153,15 @@ func (f *freePorts) Apply(ops []mapwatch.Op) {
 	f.begin()
 	before := make([]string, freeStep) // the ports of the elements that are there; "": none
 	// A doubt too many does no harm, and a lookup for each of many new elements would hold up a takeover.
-	doubtAll := f.port.OfKey() && len(ops) > freeMany
+	why := portInserted
+	if f.port.OfKey() && len(ops) > freeMany {
+		why = portWritten
+	}
 	for len(ops) > 0 {
 		step := ops[:min(len(ops), freeStep)]
 		ops = ops[len(step):]
 		for i := range step {
-			if before[i] = f.held[string(step[i].Key)]; before[i] == "" && (!doubtAll || step[i].Delete) {
+			if before[i] = f.held[string(step[i].Key)]; before[i] == "" && (why == portInserted || step[i].Delete) {
 				before[i] = f.portOf(string(step[i].Key))
 			}
 		}
@@ -159,7 +188,7 @@ func (f *freePorts) Apply(ops []mapwatch.Op) {
 				f.giveBack(was, op.Key)
 			}
 			if is != "" {
-				f.use(is, doubt{key: string(op.Key), isNew: !doubtAll})
+				f.use(is, string(op.Key), why)
 			}
 		}
 	}
@@ -167,17 +196,15 @@ func (f *freePorts) Apply(ops []mapwatch.Op) {
 }
 
 // use notes that the agent has written an element with this port.
-func (f *freePorts) use(port string, by doubt) {
-	d, doubted := f.doubts[port]
-	if doubted && !d.given && d.key != by.key {
+func (f *freePorts) use(port, key string, why portEvent) {
+	if d, doubted := f.doubts[port]; doubted && d.inUse() && d.key != key {
 		f.shared[port], f.sharers[d.key] = true, port
 	}
-	f.share(port, by.key)
-	if by.old {
+	f.share(port, key)
+	if why == portFound {
 		f.proof.known[port] = true
 	}
-	by.from, by.again = f.turned, doubted
-	f.doubts[port] = by
+	f.doubt(port, key, why)
 }
 
 // share notes that an element uses a port, if others may use that, too.
@@ -195,9 +222,9 @@ func (f *freePorts) giveBack(port string, key []byte) {
 		delete(f.taken, port)
 	}
 	switch {
-	case doubted && !d.given && d.key != string(key): // another element has it by now
+	case doubted && d.inUse() && d.key != string(key): // another element has it by now
 	case doubted || f.shared[port]: // the queue may have it, or a program use it
-		f.doubts[port] = doubt{from: f.turned, key: string(key), given: true}
+		f.doubt(port, string(key), portGiven)
 	default:
 		f.push(port)
 	}
@@ -216,7 +243,7 @@ func (f *freePorts) ended(key string) {
 		d.from, d.again, d.missing = f.turned, true, false
 		f.doubts[shared] = d
 	} else if is {
-		f.doubts[shared] = doubt{from: f.turned, key: key, given: true, theirs: true}
+		f.doubt(shared, key, portReturned)
 	}
 }
 
@@ -256,17 +283,17 @@ func (f *freePorts) pop() (port []byte, err error) {
 func (f *freePorts) takeNext() {
 	for len(f.doubts) > 0 {
 		next, err := f.list.Next()
-		if d, doubted := f.doubts[string(next)]; err != nil || !doubted || d.given && !d.theirs {
+		if d, doubted := f.doubts[string(next)]; err != nil || !doubted || d.why == portGiven {
 			return
 		}
 		if next, err = f.pop(); err != nil {
 			return
 		}
 		switch d, doubted := f.doubts[string(next)]; {
-		case !doubted || d.given && !d.theirs: // a program was faster
+		case !doubted || d.why == portGiven: // a program was faster
 			f.push(string(next))
-		case d.again || d.theirs:
-			f.aside[string(next)] = true
+		case d.again || d.why == portReturned:
+			f.setAside(string(next), d)
 		default:
 			f.takenOut(string(next))
 		}
@@ -278,8 +305,7 @@ func (f *freePorts) takeNext() {
 func (f *freePorts) takenOut(port string) {
 	d := f.doubts[port]
 	delete(f.doubts, port)
-	delete(f.aside, port)
-	if f.taken[port] = d.key; d.isNew {
+	if f.taken[port] = d.key; d.why == portInserted {
 		f.proof.had++
 	}
 }
@@ -289,7 +315,7 @@ func (f *freePorts) takenOut(port string) {
 func (f *freePorts) verify() {
 	for port, key := range f.taken {
 		if _, doubted := f.doubts[port]; !doubted && f.portOf(key) != port {
-			f.doubts[port] = doubt{from: f.turned, key: key, given: true}
+			f.doubt(port, key, portGiven)
 		}
 	}
 	clear(f.taken)
@@ -309,8 +335,8 @@ func (f *freePorts) turn(ports int, passed func(port string)) {
 		f.turned++
 		port := string(next)
 		passed(port)
-		if _, doubted := f.doubts[port]; doubted { // if it was there twice, it comes back once
-			f.aside[port] = true
+		if d, doubted := f.doubts[port]; doubted { // if it was there twice, it comes back once
+			f.setAside(port, d)
 		} else {
 			f.push(port)
 		}
@@ -327,12 +353,11 @@ func ignorePort(string) {}
 func (f *freePorts) endDoubts() {
 	unsure := make(map[string]doubt)
 	for port, d := range f.doubts {
-		found := f.aside[port]
 		switch {
 		case f.turned-d.from < f.list.Shape().MaxEntries:
-		case found && !d.given:
+		case d.aside && d.inUse():
 			f.takenOut(port)
-		case found && !f.shared[port]:
+		case d.aside && !f.shared[port]:
 			f.isFree(port)
 		default:
 			unsure[port] = d
@@ -346,29 +371,24 @@ func (f *freePorts) endDoubts() {
 // askElements ends doubts about ports of which the queue does not tell enough: by who uses them.
 func (f *freePorts) askElements(ports map[string]doubt) {
 	err := f.eachPort(func(port, key string) {
-		if d, unsure := ports[port]; unsure && (d.given || d.key != key) {
-			f.shared[port] = true
-			if !d.given {
-				f.share(port, d.key)
-				f.lack(port, d)
+		if d, unsure := ports[port]; unsure && (!d.inUse() || d.key != key) {
+			if f.shared[port] = true; d.inUse() {
+				f.wasOut(port, d)
 			}
 			delete(ports, port)
 			delete(f.doubts, port)
-			delete(f.aside, port)
 		}
 		f.share(port, key)
 	})
 	for port, d := range ports {
 		switch {
-		case err != nil || !d.missing && !d.old && !f.aside[port] && !d.theirs: // a program may have just taken it, or be about to give it back
+		case err != nil || !d.missing && !d.aside && d.why != portFound && d.why != portReturned: // a program may have just taken it, or be about to give it back
 			d.missing, d.from = err == nil, f.turned
 			f.doubts[port] = d
-		case !d.given: // it was out
-			f.shared[port] = f.shared[port] || !d.old
-			f.share(port, d.key)
-			f.lack(port, d)
-			delete(f.doubts, port)
-		case d.theirs && !f.aside[port]: // the program has given it out again
+		case d.inUse():
+			f.shared[port] = f.shared[port] || d.why != portFound
+			f.wasOut(port, d)
+		case d.why == portReturned && !d.aside: // the program has given it out again
 			delete(f.doubts, port)
 			delete(f.shared, port)
 		default:
@@ -378,11 +398,17 @@ func (f *freePorts) askElements(ports map[string]doubt) {
 	f.err = errors.Join(f.err, err)
 }
 
+// wasOut ends the doubt about a port in use that the queue did not have.
+func (f *freePorts) wasOut(port string, d doubt) {
+	f.share(port, d.key)
+	f.lack(port, d)
+	delete(f.doubts, port)
+}
+
 // isFree ends the doubt about a port that no element uses.
 func (f *freePorts) isFree(port string) {
 	f.push(port)
 	delete(f.doubts, port)
-	delete(f.aside, port)
 	delete(f.shared, port)
 }
 
@@ -412,7 +438,7 @@ func (f *freePorts) begin() {
 		return
 	}
 	f.err = f.eachPort(func(port, key string) {
-		f.use(port, doubt{key: key, old: true})
+		f.use(port, key, portFound)
 		if f.timed != nil {
 			f.timed[key] = port
 		}

@@ -34,7 +34,7 @@ type freeProof struct {
 // lack counts the port of an element if the queue never had it.
 func (f *freePorts) lack(port string, d doubt) {
 	p := &f.proof
-	if !d.isNew || p.known[port] {
+	if d.why != portInserted || p.known[port] {
 		return
 	}
 	p.lacked++

@@ -80,8 +80,12 @@ func (f *freePorts) hold(key, port string, isNew bool) {
 		return
 	}
 	f.release(key)
-	if f.held[key] = port; port != "" {
-		f.use(port, doubt{key: key, isNew: isNew, old: !isNew})
+	switch f.held[key] = port; {
+	case port == "":
+	case isNew:
+		f.use(port, key, portInserted)
+	default:
+		f.use(port, key, portFound)
 	}
 }
 
