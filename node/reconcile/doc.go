@@ -16,6 +16,7 @@
 //	Age, AgeUnseen        the same scan shows what is in use, and what is too old
 //	Keep, Heard           elements of other maps refer to some here, and are in use
 //	LookedUp, Confirm     a lookup read one key in the kernel
+//	Overwrites            a write is about to replace an element
 //	Written               the kernel took or refused writes
 //	ClocksMoved           times in the kernel map mean others
 //	Settle                Record has every change from before some moment

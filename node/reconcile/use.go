@@ -92,6 +92,9 @@ func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64
 	if u.values.untimed() {
 		return u.saw(slot, is, is, at)
 	}
+	if is == u.keys.seen(slot) { // as most idle elements
+		return false
+	}
 	if u.values.holds(kernel, contentOf(e)) {
 		u.saw(slot, is, is, at)
 		u.told(slot)

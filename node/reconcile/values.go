@@ -80,7 +80,7 @@ func (v *Values) SetNormal(normal, steady func(dst, value []byte) []byte, later 
 
 // Same reports whether two contents are the same: one is no change of the other.
 func (v *Values) Same(a, b Content) bool {
-	return a.Present == b.Present && bytes.Equal(v.reduce(v.counted(), a, 0), v.reduce(v.counted(), b, 1))
+	return v.equalBy(v.counted(), a, b)
 }
 
 // fingerprint returns the same for contents that are the same.
@@ -90,7 +90,12 @@ func (v *Values) fingerprint(c Content) fingerprint {
 
 // holds reports whether the kernel map needs no write to go from one content to the other.
 func (v *Values) holds(a, b Content) bool {
-	return a.Present == b.Present && bytes.Equal(v.reduce(v.normal, a, 0), v.reduce(v.normal, b, 1))
+	return v.equalBy(v.normal, a, b)
+}
+
+// equalBy reports whether two contents reduce to the same. Scans mostly compare equal bytes, which need no reducing.
+func (v *Values) equalBy(to func(dst, value []byte) []byte, a, b Content) bool {
+	return a.Equal(b) || to != nil && a.Present == b.Present && bytes.Equal(v.reduce(to, a, 0), v.reduce(to, b, 1))
 }
 
 // heldFingerprint returns the same for contents of which one needs no write after the other.
