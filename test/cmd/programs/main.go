@@ -82,7 +82,9 @@ func (t *trial) run(ctx context.Context, names []string) error {
 	}
 	defer os.RemoveAll(folder)
 	files := map[string]string{"/lab/replay": filepath.Join(folder, "replay")}
-	if err := lab.Build(ctx, files["/lab/replay"], "github.com/mapgossip/mapgossip/test/cmd/replay"); err != nil {
+	if built := os.Getenv(stage.Programs); built != "" {
+		files["/lab/replay"] = filepath.Join(built, "replay")
+	} else if err := lab.Build(ctx, files["/lab/replay"], "github.com/mapgossip/mapgossip/test/cmd/replay"); err != nil {
 		return err
 	}
 	if len(names) == 0 {

@@ -2,12 +2,14 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 
 	"github.com/cilium/ebpf"
@@ -15,10 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const (
-	objects = "/lab/objects"
-	bpffs   = "/sys/fs/bpf"
-)
+const bpffs = "/sys/fs/bpf"
 
 // host is a host with a loaded program.
 type host struct {
@@ -40,6 +39,9 @@ type program struct {
 	admit   func(*host, flow) error // what its daemon does for the first packet of a connection
 	clean   func(*host) error       // what its daemon does every ten seconds
 	connect func(i int) flow        // connection i; by default, of one of 20 clients with one of 3 servers
+
+	spread bool // it has state for each CPU: the packets of a connection come to one CPU, and to another one on the other host
+	bare   bool // it looks up the connection only for packets without PSH
 }
 
 func open(name string, p program) (*host, error) {
@@ -63,7 +65,7 @@ func load(name string, p program) error {
 	if err := rlimit.RemoveMemlock(); err != nil {
 		return err
 	}
-	spec, err := ebpf.LoadCollectionSpec(filepath.Join(objects, p.object))
+	spec, err := ebpf.LoadCollectionSpec(filepath.Join(cmp.Or(os.Getenv("MAPGOSSIP_OBJECTS"), "/lab/objects"), p.object))
 	if err != nil {
 		return err
 	}
@@ -236,12 +238,15 @@ func (h *host) begin(i int) (c begun, err error) {
 
 func (h *host) try(i int) (begun, error) {
 	f, c := h.flow(i), begun{Number: i}
+	if err := h.steer(i); err != nil {
+		return c, err
+	}
 	if h.admit != nil {
 		if err := h.admit(h, f); err != nil {
 			return c, err
 		}
 	}
-	for _, flags := range []byte{syn, ack, psh | ack} {
+	for _, flags := range []byte{syn, ack, h.data()} {
 		var err error
 		if c.Out, err = pass(h.out, frame(f, flags, payload(flags))); err != nil {
 			return c, err
@@ -270,6 +275,34 @@ func (h *host) dropped(p packet) bool {
 	return p.Verdict == 2 // TC_ACT_SHOT
 }
 
+// data returns the TCP flags of the packets of an established connection.
+func (h *host) data() byte {
+	if h.bare {
+		return ack
+	}
+	return psh | ack
+}
+
+// steer moves this goroutine to the CPU that gets the packets of connection i, as a network card with several queues does.
+func (h *host) steer(i int) error {
+	if !h.spread {
+		return nil
+	}
+	if isSecond() {
+		i++
+	}
+	runtime.LockOSThread()
+	var cpus unix.CPUSet
+	cpus.Set(i % runtime.NumCPU())
+	return unix.SchedSetaffinity(0, &cpus)
+}
+
+// isSecond reports whether this is the host that takes over.
+func isSecond() bool {
+	name, err := os.Hostname()
+	return err == nil && name == "other"
+}
+
 func payload(flags byte) string {
 	if flags&psh == 0 {
 		return ""
@@ -279,8 +312,11 @@ func payload(flags byte) string {
 
 // use sends a packet of the client and one of the server, and says what is wrong, if anything.
 func (h *host) use(c begun, serverFirst bool) string {
+	if err := h.steer(c.Number); err != nil {
+		return err.Error()
+	}
 	client := func() string {
-		now, err := pass(h.out, frame(h.flow(c.Number), psh|ack, payload(psh)))
+		now, err := pass(h.out, frame(h.flow(c.Number), h.data(), payload(h.data())))
 		return compare("a packet of the client", c.Out, now, err)
 	}
 	server := func() string {
@@ -288,7 +324,7 @@ func (h *host) use(c begun, serverFirst bool) string {
 			return ""
 		}
 		outside, _ := parse(c.Out.Frame)
-		now, err := pass(h.in, frame(outside.back(), psh|ack, payload(psh)))
+		now, err := pass(h.in, frame(outside.back(), h.data(), payload(h.data())))
 		return compare("a packet of the server", c.In, now, err)
 	}
 	if serverFirst {

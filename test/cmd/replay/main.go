@@ -11,7 +11,7 @@
 // addresses and ports, to the same server, or not dropped, whatever the program does to them.
 // So replay needs to know little of a program: see the table in programs.go.
 //
-// The object files are in /lab/objects. All maps of a program are pinned in /sys/fs/bpf/NAME.
+// The object files are in /lab/objects, or in $MAPGOSSIP_OBJECTS. All maps of a program are pinned in /sys/fs/bpf/NAME.
 package main
 
 import (

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
-	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -32,6 +31,10 @@ func programs() map[string]program {
 		"nat64":          nat64(),
 		"xdp-forwarding": xdpForwarding(),
 		"xdp-state-lb":   xdpStateLB(),
+		"ddos-scrubber":  scrubber(),
+		"eupf":           eupf(),
+		"katran":         katran(),
+		"opennhp":        openNHP(),
 		"yoq":            yoq(),
 	}
 }
@@ -87,7 +90,7 @@ func routes() error {
 // daemons do not change their lists at the same moment.
 func servers() [][]byte {
 	all := [][]byte{{10, 9, 0, 1}, {10, 9, 0, 2}, {10, 9, 0, 3}, {10, 9, 0, 4}}
-	if name, err := os.Hostname(); err == nil && name == "other" {
+	if isSecond() {
 		return all
 	}
 	return all[:3]
@@ -354,11 +357,7 @@ func knockKnock() program {
 			}
 			return nil
 		},
-		connect: func(i int) flow {
-			f := to("203.0.113.1:443")(i)
-			f.From = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)}), f.From.Port())
-			return f
-		},
+		connect: ofMany("203.0.113.1:443"),
 	}
 }
 
