@@ -3,6 +3,9 @@ package code
 import (
 	"math/bits"
 	"slices"
+	"time"
+
+	"github.com/cilium/ebpf/asm"
 )
 
 // table returns the map that a pointer has to do with. If it is one of several, they are alike.
@@ -27,6 +30,17 @@ func (r *Reader) number(of uint32) tables {
 func (r *Reader) note(m member, does Doing, unit Unit, inPlace bool) {
 	for _, m := range r.members(m) {
 		r.uses[Use{Member: m, Does: does, Unit: unit, InPlace: inPlace}] = true
+	}
+}
+
+// noteTimeout notes that a time ends after so many ticks.
+func (r *Reader) noteTimeout(m member, ticks int64, unit Unit) {
+	const longest = 365 * 24 * time.Hour
+	if ticks <= 0 || unit.Jiffies || unit.By == 0 || uint64(ticks) > uint64(longest)/unit.By {
+		return
+	}
+	for _, m := range r.members(m) {
+		r.uses[Use{Member: m, Does: TimesOut, After: time.Duration(uint64(ticks) * unit.By)}] = true
 	}
 }
 
@@ -58,7 +72,19 @@ func (r *Reader) put(m member, v value, inPlace bool) {
 	if from.bytes > m.bytes {
 		from.bytes = m.bytes
 	}
+	if port := v.port(); port != 0 {
+		r.mark(m, mark{restart: restart{port, some}})
+	}
 	switch {
+	case v.restart.to != 0:
+		if v.isOneMember() && v.terms[0].member == m {
+			r.mark(m, mark{restart: v.restart})
+			if v.n > 0 {
+				r.note(m, Adds, Unit{}, inPlace)
+			}
+		}
+		r.read(v)
+		r.note(m, StoresOther, Unit{}, inPlace)
 	case v.isNever():
 		r.note(m, StoresNever, Unit{}, inPlace)
 	case from == packetInterface:
@@ -82,6 +108,9 @@ func (r *Reader) put(m member, v value, inPlace bool) {
 		r.note(m, StoresClock, v.unit, inPlace)
 	default:
 		r.note(m, StoresEnd, v.unit, inPlace)
+		if v.terms[0].sign == 0 {
+			r.noteTimeout(m, v.atLeast().n, v.unit)
+		}
 		for _, t := range v.terms {
 			if t.sign > 0 {
 				r.note(t.member, IsDuration, Unit{}, false)
@@ -107,16 +136,18 @@ func (r *Reader) compare(s *state, ins Instruction) {
 	r.read(a)
 	r.read(o)
 	a.shift, o.shift = 0, 0 // both are, or the constant is 0
-	d := a.plus(o, -1)
+	r.markCompared(a, o, asm.JumpOp(ins.Op&opMask))
+	d := a.atLeast().plus(o.atLeast(), -1)
 	if d.clock == -1 {
 		d = constant(0).plus(d, -1)
 	}
-	if d.clock != 1 || d.loose {
+	if d.clock != 1 || d.loose || d.restart.to != 0 {
 		return
 	}
 	switch a, b := d.terms[0], d.terms[1]; {
 	case a.sign == -1 && b.sign == 0:
 		r.note(a.member, ComparesClock, d.unit, false)
+		r.noteTimeout(a.member, -d.n, d.unit)
 	case a.sign == -1 && b.sign == -1:
 		for _, l := range r.linked(a.member, b.member) {
 			r.pairs[l] = true

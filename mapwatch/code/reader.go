@@ -15,6 +15,7 @@ type Reader struct {
 	uses  map[Use]bool
 	links map[link]bool
 	pairs map[link]bool // whose difference is compared with the clock: one is a duration
+	marks map[mark]bool
 
 	Program
 	tables []Map  // that the program uses
@@ -74,11 +75,12 @@ func (r *Reader) Add(o *Reader) {
 	maps.Copy(r.uses, o.uses)
 	maps.Copy(r.links, o.links)
 	maps.Copy(r.pairs, o.pairs)
+	maps.Copy(r.marks, o.marks)
 }
 
 func (r *Reader) begin() {
 	if r.uses == nil {
-		r.uses, r.links, r.pairs = make(map[Use]bool), make(map[link]bool), make(map[link]bool)
+		r.uses, r.links, r.pairs, r.marks = make(map[Use]bool), make(map[link]bool), make(map[link]bool), make(map[mark]bool)
 	}
 }
 
@@ -216,6 +218,9 @@ func (r *Reader) step(s *state, ins Instruction, pc int) {
 		}
 		s.called(unknown) // of a packet
 	case asm.LdXClass:
+		if array := s.registers[1]; array.kind == mapPointer && r.isIndex(pc) && (array.inner || !r.table(array).Outer) {
+			r.pass(s, src, member{of: array.of, key: true, bytes: bytes})
+		}
 		*dst = r.load(s, src, int(ins.Off), bytes)
 	case asm.StClass:
 		r.store(s, *dst, int(ins.Off), bytes, constant(int64(ins.Imm)))
@@ -226,6 +231,13 @@ func (r *Reader) step(s *state, ins Instruction, pc int) {
 		}
 		r.atomic(s, *dst, ins, bytes)
 	}
+}
+
+// isIndex reports whether an instruction loads the key of an array: with this one and the one before, the kernel begins what it puts in
+// place of a look-up (array_map_gen_lookup).
+func (r *Reader) isIndex(pc int) bool {
+	return pc > 0 && r.Instructions[pc] == Instruction{Op: uint8(asm.LoadMemOp(asm.Word)), Src: 2} &&
+		r.Instructions[pc-1].Op == uint8(asm.Add.Op(asm.ImmSource)) && r.Instructions[pc-1].Dst == 1
 }
 
 // isJiffies reports whether an address leads to the jiffies: the kernel puts these two instructions in
@@ -297,6 +309,9 @@ func (r *Reader) calculate(dst, src value, ins Instruction) value {
 	case asm.And:
 		if dst == constant(0) || src == constant(0) {
 			return constant(0)
+		}
+		if dst.isOneMember() && dst.terms[0].bytes == 2 && src == constant(math.MaxUint16) { // it stays a number of two bytes
+			return dst
 		}
 	}
 	return unknown

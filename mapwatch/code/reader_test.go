@@ -74,14 +74,16 @@ func TestRead(t *testing.T) {
 	}{
 		"last seen":        {asm.Instructions{clock, store(8)}, "value[8:16]: stores the clock (in place)"},
 		"in seconds":       {asm.Instructions{clock, asm.Div.Imm(zero, 1e9), asm.StoreMem(six, 8, zero, asm.Word)}, "value[8:12]: stores the clock, in ns/1000000000 (in place)"},
-		"ends in a second": {asm.Instructions{clock, asm.Add.Imm(zero, 1e9), store(8)}, "value[8:16]: stores an end (in place)"},
+		"ends in a second": {asm.Instructions{clock, asm.Add.Imm(zero, 1e9), store(8)}, "value[8:16]: stores an end (in place)\nvalue[8:16]: times out after 1s"},
 		"jiffies":          {asm.Instructions{asm.FnJiffies64.Call(), asm.RSh.Imm(zero, 8), store(0)}, "value[0:8]: stores the clock, in jiffies/256 (in place)"},
 		"how long it may live": {asm.Instructions{clock, load(asm.R1, 16), asm.Add.Reg(zero, asm.R1), store(8)},
 			"value[8:16]: stores an end (in place)\nvalue[16:24]: is a duration"},
 		"age":    {asm.Instructions{clock, load(asm.R1, 0), asm.Sub.Reg(zero, asm.R1), store(8)}, "value[8:16]: stores something else (in place)"},
 		"cookie": {asm.Instructions{clock, load(asm.R1, 0), asm.Xor.Reg(zero, asm.R1), store(8)}, "value[8:16]: stores something else (in place)"},
 		"idle for too long": {asm.Instructions{clock, load(asm.R1, 0), asm.Sub.Reg(zero, asm.R1), asm.JGT.Imm(zero, 1e9, "end")},
-			"value[0:8]: compares with the clock"},
+			"value[0:8]: compares with the clock\nvalue[0:8]: times out after 1s"},
+		"a timeout for each protocol": {asm.Instructions{clock, asm.Div.Imm(zero, 1e9), load(asm.R1, 0), asm.Sub.Reg(zero, asm.R1), asm.Mov.Imm(asm.R2, 3600), asm.JEq.Imm(asm.R3, 6, "set"), asm.Mov.Imm(asm.R2, 30),
+			asm.JGT.Reg(zero, asm.R2, "end").WithSymbol("set")}, "value[0:8]: compares with the clock, in ns/1000000000\nvalue[0:8]: times out after 30s"},
 		"a limit of its own": {asm.Instructions{clock, store(0), clock, load(asm.R1, 0), asm.Sub.Reg(zero, asm.R1), load(asm.R2, 8), asm.JGT.Reg(zero, asm.R2, "end")},
 			"value[0:8]: stores the clock (in place)\nvalue[8:16]: is a duration"},
 		"packets": {asm.Instructions{load(zero, 8), asm.Add.Imm(zero, 1), store(8)}, "value[8:16]: adds (in place)"},
@@ -92,6 +94,18 @@ func TestRead(t *testing.T) {
 			"value[8:16]: adds (in place)\nvalue[8:16]: reads\nvalue[16:24]: stores something else (in place)"},
 		"the next port, at once": {asm.Instructions{asm.Mov.Imm(zero, 1), atomic(asm.FetchAdd, zero), asm.JGT.Imm(zero, 1024, "end")},
 			"value[8:16]: adds (in place)\nvalue[8:16]: reads"},
+		"ports, and the first one again": {asm.Instructions{load(zero, 8), asm.Add.Imm(zero, 1), asm.JLT.Imm(zero, 60001, "set"), asm.Mov.Imm(zero, 1024), store(8).WithSymbol("set")},
+			"value[8:16]: stores something else (in place)\nvalue[8:16]: adds (in place)\nvalue[8:16]: goes round from 1024 to 60000"},
+		"ports, unless it is the last one": {asm.Instructions{load(asm.R1, 8), asm.Mov.Imm(zero, 1024), asm.Mov.Imm(asm.R2, 59999), asm.JLT.Reg(asm.R2, asm.R1, "set"), asm.Mov.Reg(zero, asm.R1), asm.Add.Imm(zero, 1), store(8).WithSymbol("set")},
+			"value[8:16]: stores something else (in place)\nvalue[8:16]: adds (in place)\nvalue[8:16]: goes round from 1024 to 60000"},
+		"ports, at once": {asm.Instructions{asm.Mov.Imm(zero, 1), atomic(asm.AddAtomic, zero), load(zero, 8), asm.JLE.Imm(zero, 60000, "end"), asm.Mov.Imm(zero, 1024), store(8)},
+			"value[8:16]: stores something else (in place)\nvalue[8:16]: adds (in place)\nvalue[8:16]: goes round from 1024 to 60000"},
+		"ports of two bytes": {asm.Instructions{asm.LoadMem(zero, six, 8, asm.Half), asm.Add.Imm(zero, 1), asm.And.Imm(zero, 0xffff), asm.JGT.Imm(zero, 1023, "set"), asm.Mov.Imm(zero, 1024), asm.StoreMem(six, 8, zero, asm.Half).WithSymbol("set")},
+			"value[8:10]: stores something else (in place)\nvalue[8:10]: adds (in place)\nvalue[8:10]: goes round from 1024 to 65535"},
+		"ports with two ends": {asm.Instructions{load(zero, 8), asm.Add.Imm(zero, 1), asm.JGT.Imm(zero, 30000, "end"), asm.JLT.Imm(zero, 20000, "set"), asm.Mov.Imm(zero, 1024), store(8).WithSymbol("set")},
+			"value[8:16]: stores something else (in place)\nvalue[8:16]: adds (in place)"},
+		"in the map of this CPU, or in a spare one": {asm.Instructions{table(asm.R1, 2), asm.FnMapLookupElem.Call(), asm.JNE.Imm(zero, 0, "set"), table(zero, 1), asm.Mov.Reg(asm.R1, zero).WithSymbol("set"),
+			asm.FnMapLookupElem.Call(), asm.Mov.Reg(six, zero), clock, store(8)}, "value[8:16]: stores the clock (in place)\nvalue[8:16]: stores the clock (in place)"},
 		"last seen, by one CPU only": {asm.Instructions{clock, asm.Mov.Reg(asm.R1, zero), load(zero, 8), atomic(asm.CmpXchg, asm.R1)}, "value[8:16]: stores the clock (in place)"},
 		"packets, at once":           {asm.Instructions{asm.Mov.Imm(zero, 1), atomic(asm.FetchAdd, zero)}, "value[8:16]: adds (in place)"},
 		"references":                 {asm.Instructions{asm.Mov.Imm32(asm.R1, -1), asm.AddAtomic.Mem(six, asm.R1, asm.Word, 4)}, "value[4:8]: subtracts (in place)"},
@@ -117,7 +131,7 @@ func TestRead(t *testing.T) {
 			asm.Mov.Reg(six, asm.R2).WithSymbol("iterate"), clock, store(0), asm.Return(),
 			asm.Mov.Reg(zero, asm.RFP).WithSymbol("stack"), asm.Return())
 		var r Reader
-		whole := r.Read(t.Context(), Program{Instructions: encode(t, program), Call: call, Maps: map[uint32]Map{1: {ID: 7, KeyBytes: 8, ValueBytes: 32}}})
+		whole := r.Read(t.Context(), Program{Instructions: encode(t, program), Call: call, Maps: map[uint32]Map{1: {ID: 7, KeyBytes: 8, ValueBytes: 32}, 2: {ID: 8, KeyBytes: 8, ValueBytes: 32, Outer: true}}})
 		var got []string
 		for _, u := range r.Uses() {
 			if !u.Key && (u.Does != Reads || strings.Contains(test.want, "reads")) {
@@ -127,6 +141,19 @@ func TestRead(t *testing.T) {
 		if !whole || strings.Join(got, "\n") != test.want {
 			t.Errorf("%s: whole %v, got\n%s\nwant\n%s", name, whole, strings.Join(got, "\n"), test.want)
 		}
+	}
+}
+
+// TestReadIndex: the kernel puts a few instructions in place of a look-up in an array.
+func TestReadIndex(t *testing.T) {
+	program := encode(t, asm.Instructions{
+		asm.LoadImm(asm.R6, 1, asm.DWord), asm.LoadMem(asm.R0, asm.R6, 4, asm.Word), asm.StoreMem(asm.RFP, -4, asm.R0, asm.Word), asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, -4),
+		asm.LoadImm(asm.R1, 2, asm.DWord), asm.Add.Imm(asm.R1, 272), asm.LoadMem(asm.R0, asm.R2, 0, asm.Word), asm.Return()})
+	program[0].Src, program[6].Src = pseudoMapValue, pseudoMap
+	var r Reader
+	r.Read(t.Context(), Program{Instructions: program, Call: call, Maps: map[uint32]Map{1: {ID: 7, KeyBytes: 4, ValueBytes: 8}, 2: {ID: 8, KeyBytes: 4, ValueBytes: 8}}})
+	if uses := r.Uses(); !slices.Contains(uses, Use{Member: Member{8, true, 0, 4}, Does: Copies, From: Member{7, false, 4, 4}}) {
+		t.Errorf("%v", uses)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 )
 
 // Member is a number in the elements of a map.
@@ -41,6 +42,8 @@ const (
 	Reads                            // for something else than to add to it
 	Inserts                          // elements. The Member is the whole key
 	Copies                           // what another map has, see Use.From; also to look for it
+	GoesRound                        // counts up from Use.First to Use.Last, and begins again
+	TimesOut                         // a time that counts as too old, or as over, Use.After after it was set
 )
 
 // Use is one way in which programs use a Member.
@@ -50,6 +53,9 @@ type Use struct {
 	Unit    Unit // of the clock
 	InPlace bool // through the pointer that a look-up gave
 	From    Member
+
+	First, Last uint16
+	After       time.Duration
 }
 
 // link says that programs store one member in another one.
@@ -75,12 +81,12 @@ func (r *Reader) Uses() []Use {
 			}
 		}
 	}
-	return slices.SortedFunc(maps.Keys(r.uses), compareUses)
+	return slices.SortedFunc(slices.Values(slices.AppendSeq(r.rounds(), maps.Keys(r.uses))), compareUses)
 }
 
 func compareUses(a, b Use) int {
 	return cmp.Or(compareMembers(a.Member, b.Member), cmp.Compare(a.Does, b.Does), compareBool(a.Unit.Jiffies, b.Unit.Jiffies),
-		cmp.Compare(a.Unit.By, b.Unit.By), compareBool(a.InPlace, b.InPlace), compareMembers(a.From, b.From))
+		cmp.Compare(a.Unit.By, b.Unit.By), compareBool(a.InPlace, b.InPlace), compareMembers(a.From, b.From), cmp.Compare(a.After, b.After))
 }
 
 func compareMembers(a, b Member) int {
@@ -177,10 +183,14 @@ func (m Member) String() string {
 // String returns a text such as "value[8:16]: stores the clock in place".
 func (u Use) String() string {
 	text := fmt.Sprintf("%s: %s", u.Member, [...]string{"?", "stores the clock", "stores an end", "stores never", "stores the interface",
-		"stores something else", "adds", "subtracts", "compares with the clock", "is a duration", "reads", "inserts", "copies"}[u.Does])
+		"stores something else", "adds", "subtracts", "compares with the clock", "is a duration", "reads", "inserts", "copies", "goes round", "times out"}[u.Does])
 	switch {
 	case u.Does == Copies:
 		text += " " + u.From.String()
+	case u.Does == GoesRound:
+		text += fmt.Sprintf(" from %d to %d", u.First, u.Last)
+	case u.Does == TimesOut:
+		text += fmt.Sprint(" after ", u.After)
 	case u.Unit.Jiffies:
 		text += fmt.Sprintf(", in jiffies/%d", u.Unit.By)
 	case u.Unit.By > 1:

@@ -1,6 +1,9 @@
 package code
 
-import "math"
+import (
+	"cmp"
+	"math"
+)
 
 // kind says what a register or stack slot holds.
 type kind uint8
@@ -32,8 +35,11 @@ type value struct {
 	unit  Unit
 	terms [2]term
 	n     int64
+	least int64 // if n is some: the least of these constants but 0; 0: not known
 	loose bool
 	shift uint // by how many bits all of that is shifted to the left
+
+	restart restart // on some paths, a constant instead of all that
 }
 
 // tables is a set of maps, by their places in Reader.tables: compilers join what programs do with two of them.
@@ -68,7 +74,7 @@ func constant(n int64) value { return value{n: n} }
 func loaded(m member) value { return value{terms: [2]term{{m, 1}}} }
 
 // isConstant reports whether v is a number without anything that changes.
-func (v value) isConstant() bool { return v == value{n: v.n} }
+func (v value) isConstant() bool { return v == value{n: v.n, least: v.least} }
 
 // isNever reports whether programs mean "never" by it.
 func (v value) isNever() bool {
@@ -89,6 +95,9 @@ func (v value) plus(o value, sign int) value {
 		return unknown
 	}
 	sum := v
+	if o.restart.to != 0 {
+		sum.restart = o.restart
+	}
 	if o.clock != 0 {
 		if v.clock != 0 && v.unit != o.unit {
 			return unknown
@@ -102,6 +111,7 @@ func (v value) plus(o value, sign int) value {
 	case o.n == 0:
 	case v.n == some || o.n == some:
 		sum.n, sum.loose = some, sum.loose || sign < 0 || v.n < 0 || o.n < 0
+		sum.least = max(v.least, o.least)
 	default:
 		sum.n += int64(sign) * o.n
 	}
@@ -160,7 +170,7 @@ func (v value) divided(n uint64) value {
 	case v.clock != 1 || v.terms != [2]term{} || v.loose || v.shift > 0 || n == 0:
 		return unknown
 	}
-	v.unit.By *= n
+	v.unit.By, v.least = v.unit.By*n, 0
 	if v.n != some {
 		v.n /= int64(n)
 	}
@@ -169,6 +179,25 @@ func (v value) divided(n uint64) value {
 
 // or returns what is known if it is v or o. 0 can become anything: programs begin with it.
 func (v value) or(o value) value {
+	a, b := max(v.atLeast().n, 0), max(o.atLeast().n, 0)
+	v.least, o.least = 0, 0
+	joined := v.orAny(o)
+	if least := min(cmp.Or(a, b), cmp.Or(b, a)); joined.n == some && least != some {
+		joined.least = least
+	}
+	return joined
+}
+
+// atLeast returns v with the least of several constants.
+func (v value) atLeast() value {
+	if v.least != 0 {
+		v.n, v.least = v.least, 0
+	}
+	return v
+}
+
+// orAny is or without regard to which constant is the least.
+func (v value) orAny(o value) value {
 	zero := value{}
 	switch {
 	case v == o || o == zero || o.isNever() && v.clock == 1:
@@ -182,10 +211,14 @@ func (v value) or(o value) value {
 			v.at, o.at = nowhere, nowhere
 		}
 		v.of, o.of = v.of|o.of, v.of|o.of
+		v.inner, o.inner = v.inner || o.inner, v.inner || o.inner // an inner map, or a plain one in its place
 		if v == o {
 			return v
 		}
 		return unknown
+	}
+	if joined, is := v.orRestart(o); is {
+		return joined
 	}
 	n := min(v.n, o.n)
 	if v.n = o.n; v == o && n >= 0 {

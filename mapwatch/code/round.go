@@ -1,0 +1,136 @@
+package code
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/cilium/ebpf/asm"
+)
+
+// Some programs count a number up to give out ports, and begin again after the last one. Their instructions have both ends: the
+// constant that takes the place of the number, and the one that they compare it with.
+
+// restart is a constant that takes the place of a member. The zero restart is none.
+type restart struct {
+	to    uint16
+	above int64 // by how much the number that it replaces is above the member; some: not known
+}
+
+// mark is a constant that programs store in a member, or compare the member with.
+type mark struct {
+	Member
+	restart
+	last, step int64 // of a comparison: the last number on one side of it, and by how much what is compared is above the member
+}
+
+// isOneMember reports whether v is a member and a constant.
+func (v value) isOneMember() bool {
+	return v.terms[0].sign == 1 && v == value{terms: [2]term{v.terms[0]}, n: v.n, restart: v.restart}
+}
+
+// port returns the number that v is, or 0 if that can be no port.
+func (v value) port() uint16 {
+	if !v.isConstant() || v.n < 0 || v.n >= math.MaxUint16 {
+		return 0
+	}
+	return uint16(v.n)
+}
+
+// orRestart is or for a member and a constant that can take its place.
+func (v value) orRestart(o value) (_ value, is bool) {
+	if v.port() != 0 {
+		v, o = o, v
+	}
+	switch {
+	case !v.isOneMember():
+	case o.port() != 0 && v.restart.to == 0:
+		v.restart = restart{o.port(), v.n}
+		return v, true
+	case o.port() != 0:
+		return v, o.port() == v.restart.to
+	case o.terms == v.terms && o.isOneMember() && o.n == v.n && (v.restart.to == 0 || o.restart.to == 0):
+		if v.restart.to == 0 {
+			return o, true
+		}
+		return v, true
+	}
+	return v, false
+}
+
+func (r *Reader) mark(of member, m mark) {
+	for _, m.Member = range r.members(of) {
+		r.marks[m] = true
+	}
+}
+
+// markCompared notes between which numbers of a member a jump decides.
+func (r *Reader) markCompared(a, b value, op asm.JumpOp) {
+	swapped := a.isConstant()
+	if swapped {
+		a, b = b, a
+	}
+	if !a.isOneMember() || a.n == some || !b.isConstant() || b.n == some {
+		return
+	}
+	below := b.n // the last number on the lower side
+	switch op {
+	case asm.JGT, asm.JSGT, asm.JLE, asm.JSLE:
+		if swapped {
+			below--
+		}
+	case asm.JGE, asm.JSGE, asm.JLT, asm.JSLT:
+		if !swapped {
+			below--
+		}
+	case asm.JEq, asm.JNE:
+		below--
+	default:
+		return
+	}
+	m := a.terms[0].member
+	for _, last := range []int64{below - a.n, -1 - a.n} { // compilers check both ends of a range at once, by an overflow
+		if m.bytes < 8 {
+			last &= 1<<(8*m.bytes) - 1
+		}
+		if last > 0 && last <= math.MaxUint16 {
+			r.mark(m, mark{last: last, step: a.n})
+		}
+	}
+}
+
+// rounds returns a Use for each number that programs count up, if it has one first and one last port.
+func (r *Reader) rounds() (all []Use) {
+	of := make(map[Member][]mark)
+	for m := range r.marks {
+		of[m.Member] = append(of[m.Member], m)
+	}
+	for member, marks := range of {
+		firsts := slices.DeleteFunc(slices.Clone(marks), func(m mark) bool { return m.to == 0 })
+		if len(firsts) == 0 || !r.stores(member, Adds) {
+			continue
+		}
+		first := slices.MinFunc(firsts, func(a, b mark) int { return cmp.Or(cmp.Compare(a.to, b.to), cmp.Compare(a.above, b.above)) })
+		if slices.ContainsFunc(firsts, func(m mark) bool { return m.to > first.to+1 }) { // one may give out the first port, and store the second one
+			continue
+		}
+		lasts := make(map[int64]bool)
+		for _, m := range marks {
+			above := first.above
+			if above == some {
+				above = m.step
+			}
+			if m.last > int64(first.to) {
+				lasts[min(m.last+min(max(above, 0), 1), math.MaxUint16)] = true
+			}
+		}
+		if len(lasts) > 1 { // each number of two bytes ends there
+			delete(lasts, math.MaxUint16)
+		}
+		if ends := slices.Sorted(maps.Keys(lasts)); len(ends) > 0 && ends[len(ends)-1] <= ends[0]+1 {
+			all = append(all, Use{Member: member, Does: GoesRound, First: first.to, Last: uint16(ends[0])})
+		}
+	}
+	return all
+}
