@@ -1,11 +1,9 @@
 package schema
 
 import (
-	"cmp"
 	"encoding/binary"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 	"time"
@@ -56,6 +54,8 @@ type Taken struct {
 	Unclear []string
 	// Zeros are the bytes in the queue that no part of an element is in.
 	Zeros []code.Member
+
+	twice bool // other elements have each port in another place, such as those for the other direction
 }
 
 // Takes finds out what of its elements programs take out of a queue. Unless that is beyond doubt, is is false.
@@ -107,7 +107,12 @@ func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
 			at += p.size
 		}
 		if took := w.taking(gone, r); took != nil {
-			t.When, t.Unclear = w.tellApart(took)
+			mirrors := w.mirrors(gone, took)
+			t.twice = 2*len(mirrors) > len(took)
+			if !t.twice {
+				mirrors = nil
+			}
+			t.When, t.Unclear = w.tellApart(took, mirrors)
 			return t, true
 		}
 	}
@@ -177,8 +182,26 @@ func (w *Watched) taking(gone []front, r *Reference) map[*element]bool {
 	return took
 }
 
+// mirrors returns the elements that began with one that took something, and have that in another place.
+func (w *Watched) mirrors(gone []front, took map[*element]bool) map[*element]bool {
+	all := make(map[*element]bool)
+	for _, f := range gone {
+		port := strings.Trim(f.value, "\x00")
+		swapped := []byte(port)
+		slices.Reverse(swapped)
+		for key, e := range w.elements {
+			has := key + string(e.values[0].value)
+			if len(port) > 1 && !took[e] && f.tookFor(e) && (strings.Contains(has, port) || strings.Contains(has, string(swapped))) {
+				all[e] = true
+			}
+		}
+	}
+	return all
+}
+
 // tellApart returns what elements that took something have in common, if others began at the same time that did not.
-func (w *Watched) tellApart(took map[*element]bool) (when, unclear []string) {
+// The first condition leaves out the mirrors.
+func (w *Watched) tellApart(took, mirrors map[*element]bool) (when, unclear []string) {
 	left := make(map[string]*element) // those that may have taken something
 	for key, e := range w.elements {
 		left[key] = e
@@ -197,6 +220,13 @@ func (w *Watched) tellApart(took map[*element]bool) (when, unclear []string) {
 		}
 	}
 	members = slices.DeleteFunc(members, func(of word) bool { return of.shared || of.bytes != 1 && of.number.Kind != layout.Enum })
+	for _, of := range members {
+		if condition, without := of.against(left, took, mirrors); condition != "" {
+			when = append(when, condition)
+			maps.DeleteFunc(left, func(key string, _ *element) bool { return without[key] != nil })
+			break
+		}
+	}
 	for {
 		best, others := "", map[string]*element(nil)
 		for _, of := range members {
@@ -267,7 +297,7 @@ func (of *word) condition(left map[string]*element, took map[*element]bool) (tex
 		switch {
 		case here > 0:
 			with = append(with, n)
-		case math.Pow(1-float64(taking)/float64(all), float64(group)) < rareChance:
+		case chanceOfNone(group, taking, all) < rareChance:
 			maps.Copy(without, groups[n])
 		}
 	}
@@ -275,6 +305,28 @@ func (of *word) condition(left map[string]*element, took map[*element]bool) (tex
 		return "", nil
 	}
 	return of.name + "=" + of.text(with[0]), without
+}
+
+// chanceOfNone returns the chance that none of a group is drawn if some of all are.
+func chanceOfNone(group, drawn, all int) float64 {
+	chance := 1.0
+	for i := range drawn {
+		chance *= float64(max(0, all-group-i)) / float64(max(1, all-i))
+	}
+	return chance
+}
+
+// against returns what a member is in all elements that took something and in hardly any mirror, and the elements in which it is not.
+func (of *word) against(left map[string]*element, took, mirrors map[*element]bool) (text string, without map[string]*element) {
+	for n, group := range of.groups(left) {
+		_, taking := began(group, took)
+		if _, mirrored := began(group, mirrors); taking == len(took) && 2*mirrored < len(mirrors) {
+			without = maps.Clone(left)
+			maps.DeleteFunc(without, func(key string, _ *element) bool { return group[key] != nil })
+			return of.name + "=" + of.text(n), without
+		}
+	}
+	return "", nil
 }
 
 // protocols are numbers of IP protocols that have connections. Each may have ports of its own.
@@ -295,8 +347,15 @@ func (of *word) unclear(left map[string]*element, took map[*element]bool) (texts
 	return texts
 }
 
-// Compare orders two answers for one queue: the better one of two maps comes first.
+// Compare orders two answers for one queue: the better one of two maps comes first. How many conditions were found depends on
+// the traffic, so that counts last.
 func (t Taken) Compare(o Taken) int {
-	inValue := func(t Taken) int { return strings.Count(t.Port, "value") }
-	return cmp.Or(cmp.Compare(len(t.When), len(o.When)), cmp.Compare(inValue(t), inValue(o)), cmp.Compare(len(t.Unclear), len(o.Unclear)))
+	rank := func(t Taken) []int {
+		twice := 0
+		if t.twice {
+			twice = 1
+		}
+		return []int{twice, strings.Count(t.Port, "value"), len(t.Unclear), len(t.When)}
+	}
+	return slices.Compare(rank(t), rank(o))
 }

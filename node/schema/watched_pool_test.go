@@ -2,6 +2,7 @@ package schema
 
 import (
 	"encoding/binary"
+	"fmt"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -60,6 +61,33 @@ func (p *pooled) watch() {
 func take(q *[]uint16) (port uint16) {
 	port, *q = (*q)[0], (*q)[1:]
 	return port
+}
+
+// TestTakesBothWays: a map has two elements for each port, one for each direction, and few connections use the queue.
+// The port is in the key of one of them, and the key of the other one has that of the client there.
+func TestTakesBothWays(t *testing.T) {
+	dice := rand.New(rand.NewPCG(3, 4))
+	for takes := leastHandedOut; takes < 20; takes++ {
+		p := newPooled(shuffled(dice, 1024, 9000), shuffled(dice, 1024, 9000))
+		for i := range takes + 1 {
+			p.watch()
+			p.now += 300 * time.Millisecond
+			for j, protocol := range []byte{17, 6, 6, 6, 6} {
+				public := string(binary.NativeEndian.AppendUint16(nil, take(p.queues[min(j, 1)])))
+				client := string(binary.NativeEndian.AppendUint16(nil, uint16(30000+100*i+j)))
+				p.elements[string([]byte{0, protocol})+public+"wan0"] = "\x00\x00" + client + "lan0"
+				p.elements[string([]byte{1, protocol})+client+"lan0"] = "\x00\x00" + public + "wan0"
+			}
+			p.now += 400 * time.Millisecond
+		}
+		taken, _ := p.Takes(p.pools[0])
+		if got, want := fmt.Sprint(taken.Port, taken.When, taken.Unclear), "key[2:4]+0x0000[key[0:1]=0 key[1:2]=17] []"; got != want {
+			t.Errorf("%d ports: %s, want %s", takes, got, want)
+		}
+		if once := (Taken{Port: "value[2:4]", When: []string{"a", "b", "c"}}); taken.Compare(once) <= 0 {
+			t.Errorf("%d ports: it is better than a map with one element for each port", takes)
+		}
+	}
 }
 
 // TestTakes: what programs take out of a queue for new elements is found, and nothing else that has to do with them.
