@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,7 +26,6 @@ type study struct {
 
 	id     uint32
 	fields string                                    // of an agent's map: those that it has
-	look   func()                                    // called before each read; nil: nothing
 	uses   func(context.Context) ([]code.Use, error) // what programs do with it
 }
 
@@ -52,12 +52,6 @@ func (s *study) add(keys, values []byte, n int, ago time.Duration) error {
 	return nil
 }
 
-// studyInterval is the time between two reads of a map in Study. Limits have windows of a second and more, and
-// two reads in one window show that a counter grows in it.
-const studyInterval = 700 * time.Millisecond
-
-var errStudied = errors.New("these elements are enough")
-
 // Study reads a map of this host again and again, until some time has passed or ctx ends. What comes
 // back can tell which Fields the map needs. types is as MapOptions.Types. Study writes nothing.
 func Study(ctx context.Context, kernel mapwatch.Kernel, target, types string, duration time.Duration) (mapwatch.Shape, *schema.Watched, error) {
@@ -73,9 +67,10 @@ func Study(ctx context.Context, kernel mapwatch.Kernel, target, types string, du
 			return shape, nil, err
 		}
 	}
-	s := newStudy(shape, key, value, studyView())
-	if err := s.watch(ctx, m, duration); err != nil {
-		return shape, nil, err
+	w := watcher{view: studyView()}
+	s := w.add(newStudy(shape, key, value, w.view), m)
+	if err := w.run(ctx, duration); err != nil || s.err != nil {
+		return shape, nil, cmp.Or(err, s.err)
 	}
 	return shape, &s.Watched, nil
 }
@@ -87,36 +82,30 @@ func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, type
 	if err != nil {
 		return nil, err
 	}
-	all, view := make([]seen, len(found)), studyView()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var watching sync.WaitGroup
+	all, w := make([]seen, len(found)), watcher{view: studyView()}
+	defer w.queues.close()
 	var untyped error // why a map has no types in the file
 	typed := false    // another one has
 	var ids []uint32  // of the maps that are watched
-	var watches []func()
-	queues := &pools{view: view}
-	defer queues.close()
+	watched := make(map[*seen]*watchedMap)
 	for i, target := range found {
 		s := &all[i]
 		s.target = target
 		if s.Description, s.err = kernel.Describe(target); s.Frozen {
 			continue
 		}
-		m, err := kernel.Open(target)
-		if errors.Is(err, mapwatch.ErrType) {
-			if inner, _ := kernel.Inner(target + "/*"); len(inner) > 0 { // the others are like the first
-				s.target += "/*"
-				m, err = kernel.Open(inner[0])
-			}
-		}
-		if s.err = err; err != nil {
-			s.pool, _ = queues.open(kernel, target) // if it is one
+		var opened []mapwatch.Map
+		if opened, s.err = s.open(kernel); s.err != nil {
+			s.pool, _ = w.queues.open(kernel, target) // if it is one
 			continue
 		}
-		defer m.Close()
-		s.shape, s.has = m.Shape(), func(key []byte) bool { _, err := m.Lookup(key); return err == nil }
-		key, value := m.Layouts()
+		for _, m := range opened {
+			defer m.Close()
+		}
+		s.shape, s.has = opened[0].Shape(), func(key []byte) bool {
+			return slices.ContainsFunc(opened, func(m mapwatch.Map) bool { _, err := m.Lookup(key); return err == nil })
+		}
+		key, value := opened[0].Layouts()
 		if types != "" {
 			if k, v, err := fileTypes(types, s.shape); err == nil {
 				key, value, s.types, typed = k, v, types, true
@@ -124,24 +113,31 @@ func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, type
 				untyped = err
 			}
 		}
-		watched := newStudy(s.shape, key, value, view)
-		watched.NoCounts = watched.NoCounts || strings.HasSuffix(s.target, "/*")
-		s.Watched = &watched.Watched
+		study := newStudy(s.shape, key, value, w.view)
+		study.NoCounts = study.NoCounts || strings.HasSuffix(s.target, "/*")
+		s.Watched = &study.Watched
 		ids = append(ids, s.ID)
-		watched.look = queues.look
-		watches = append(watches, func() { s.err = watched.watch(ctx, m, duration) })
+		if !s.isScratch() {
+			watched[s] = w.add(study, opened...)
+		}
 	}
 	if untyped != nil && !typed {
 		return nil, untyped
 	}
-	for _, watch := range watches {
-		watching.Go(watch)
+	var reading sync.WaitGroup
+	var uses []code.Use
+	var unread error
+	reading.Go(func() { uses, unread = kernel.Uses(ctx, ids) })
+	err = w.run(ctx, duration)
+	if reading.Wait(); err != nil {
+		return nil, err
 	}
-	uses, err := kernel.Uses(ctx, ids)
-	watching.Wait()
 	for i := range all {
 		s := &all[i]
-		if s.unread = err; s.Watched != nil {
+		if m := watched[s]; m != nil {
+			s.err = m.err
+		}
+		if s.unread = unread; s.Watched != nil {
 			s.Uses = usesOf(uses, s.ID)
 		} else if s.pool != nil {
 			s.put = usesOf(uses, s.ID)
@@ -150,6 +146,30 @@ func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, type
 	proposals := propose(all)
 	askTakeover(proposals, pairShown())
 	return proposals, nil
+}
+
+// open opens the map, or all maps that are in it. The target then says so.
+func (s *seen) open(kernel mapwatch.Kernel) (all []mapwatch.Map, err error) {
+	m, err := kernel.Open(s.target)
+	if err == nil {
+		return []mapwatch.Map{m}, nil
+	}
+	if !errors.Is(err, mapwatch.ErrType) {
+		return nil, err
+	}
+	inner, _ := kernel.Inner(s.target + "/*")
+	for _, target := range inner {
+		if m, err = kernel.Open(target); err == nil { // else it has just gone, or all are of a wrong type
+			all = append(all, m)
+		}
+	}
+	if len(inner) > 0 {
+		s.target += "/*"
+	}
+	if len(all) == 0 {
+		return nil, err
+	}
+	return all, nil
 }
 
 // studied returns the maps that targets stand for, in their order and each once.
@@ -200,39 +220,6 @@ func studyView() *hostView {
 	view := &hostView{read: thisHost, now: time.Now}
 	_ = view.begin(true) // jiffies take a privilege: without it, add reads the rest
 	return view
-}
-
-// watch reads a map every studyInterval until some time has passed or ctx ends. It reads the map once in
-// any case, also on a host that is so busy that this takes longer.
-func (s *study) watch(ctx context.Context, m mapwatch.Map, duration time.Duration) error {
-	for end := time.Now().Add(duration); ; {
-		if s.look != nil {
-			s.look()
-		}
-		if err := s.add(nil, nil, 0, 0); err != nil {
-			return err
-		}
-		began, read := time.Now(), 0
-		err := m.Scan(ctx, func(keys, values []byte, n int) error {
-			n = min(n, schema.MostRead-read)
-			if err := s.add(keys, values, n, time.Since(began)); err != nil {
-				return err
-			}
-			if read += n; read == schema.MostRead {
-				return errStudied
-			}
-			return nil
-		})
-		if err != nil && !errors.Is(err, errStudied) && !errors.Is(err, mapwatch.ErrBusy) && ctx.Err() == nil {
-			return fmt.Errorf("read map %s: %w", m.Shape().Target, err)
-		}
-		if ctx.Err() == nil { // else this read is not over
-			s.EndRead(err == nil)
-		}
-		if sleep(ctx, min(studyInterval, time.Until(end))) != nil || !time.Now().Before(end) {
-			return nil
-		}
-	}
 }
 
 const (

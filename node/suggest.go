@@ -70,7 +70,7 @@ func propose(seen []seen) []Proposal {
 		}
 		names[p.Name] = true
 	}
-	shareNext(all, seen)
+	free := proposeNext(all, seen)
 	for i := range all {
 		for j := range all {
 			all[i].refer(&all[j], &seen[i], &seen[j])
@@ -94,7 +94,8 @@ func propose(seen []seen) []Proposal {
 			all[i].ask("its elements end by a bpf_timer, and those of another map keep them: after a failover they go by expire")
 		}
 	}
-	proposeFree(all, seen)
+	proposeFree(all, seen, free)
+	askTables(all, seen)
 	return inOrder(all)
 }
 
@@ -175,6 +176,27 @@ func (p *Proposal) ask(format string, args ...any) {
 // set notes why an option has its value.
 func (p *Proposal) set(option, why string) { p.Because[option] = why }
 
+const ofEachCPU = "statistics or scratch space of each CPU"
+
+// isScratch reports whether the type of the map says that it has no state.
+func (s *seen) isScratch() bool { return s.shape.IsPerCPU() && s.shape.IsArray() }
+
+// askTables warns of maps that are not shared, and in which programs look up what shared elements have, such as the number of a server.
+func askTables(all []Proposal, maps []seen) {
+	for i := range all {
+		if all[i].Shared || maps[i].isScratch() || countsForPeople(all[i].Name) {
+			continue
+		}
+		for _, u := range maps[i].uses() {
+			from := slices.IndexFunc(maps, func(o seen) bool { return o.ID == u.From.Map })
+			if u.Does == code.Copies && u.Key && u.Bytes == maps[i].shape.KeyBytes && !u.From.Key && from >= 0 && all[from].Shared {
+				all[i].ask("elements of %s have its keys in %s. Give each key the same meaning on all hosts, or share this map, too: else connections get something else after a failover", all[from].Name, u.From)
+				break
+			}
+		}
+	}
+}
+
 // propose judges a map by itself.
 func (s *seen) propose() Proposal {
 	p := Proposal{MapConfig: MapConfig{Name: nameOf(s.target), Target: s.target}, Because: make(map[string]string)}
@@ -184,6 +206,9 @@ func (s *seen) propose() Proposal {
 	switch {
 	case s.Globals:
 		p.Why = "the global variables of a program"
+		return p
+	case s.isScratch():
+		p.Why = ofEachCPU
 		return p
 	case s.Frozen:
 		p.Why = "settings that the loader has frozen"
@@ -215,8 +240,8 @@ func (s *seen) propose() Proposal {
 		p.Why = "nothing was in it"
 		p.ask("nothing was in it: run this again while your program uses it")
 		return p
-	case s.shape.IsPerCPU() && (s.shape.IsArray() || life.Counts && !times):
-		p.Why = "statistics or scratch space of each CPU"
+	case s.shape.IsPerCPU() && life.Counts && !times:
+		p.Why = ofEachCPU
 		return p
 	case life.Counts && !times && (s.shape.IsArray() || namesStatistics(p.Name)):
 		p.Why = "statistics"
@@ -307,12 +332,19 @@ func (p *Proposal) options(s *seen, life schema.Life) {
 	case PerCPUSum:
 		p.set("percpu", "each CPU counts a part")
 	case PerCPUAny:
-		p.set("percpu", "CPUs had different values, and the one that changed last is right for all")
+		p.set("percpu", "CPUs have different values, and the one that changed last is right for all")
 		p.ask("it is a per-CPU map. If your program adds up what its CPUs have, make these bytes count, and write percpu: sum")
 	}
 	timer := hasTimer(s.Value.Layout)
-	if s.shape.IsArray() || life.Used == 0 && !life.Refreshed && !timer {
-		if !s.shape.IsArray() && len(s.Uses) == 0 && p.Advice.HasKind(schema.Time) && !p.Advice.HasKind(schema.Count) {
+	if s.shape.IsArray() {
+		if p.Advice.HasKind(schema.Time) && (life.Used > 0 || life.Refreshed) {
+			p.Refresh = usualRefresh
+			p.set("refresh", "packets change its times, so these are sent only now and then")
+		}
+		return
+	}
+	if life.Used == 0 && !life.Refreshed && !timer {
+		if len(s.Uses) == 0 && p.Advice.HasKind(schema.Time) && !p.Advice.HasKind(schema.Count) {
 			p.ask("no packet was seen to set its times anew, so deletes, refresh and keeps are not known. If packets do, another host can delete what is in use: run this as root, to read the programs, or for longer")
 		}
 		return
@@ -345,7 +377,7 @@ func PerCPUFor(w *schema.Watched, a schema.Advice) PerCPU {
 		return ""
 	case a.HasKind(schema.Count):
 		return PerCPUSum
-	case w.SameOnAllCPUs(a):
+	case w.SameOnAllCPUs(a) && !slices.ContainsFunc(w.Uses, func(u code.Use) bool { return u.Does == code.Inserts }): // for their own CPU only
 		return PerCPUSame
 	}
 	return PerCPUAny
@@ -377,9 +409,12 @@ func (p *Proposal) refer(to *Proposal, s, other *seen) {
 	}
 }
 
-// twin gives a map that was quiet the options of one that differs in the version of IP only.
+// twin gives a map that was quiet the options of one that differs in the version of IP only, or has values of the same struct.
 func (p *Proposal) twin(of *Proposal, s, other *seen, all []Proposal) {
-	if s.Watched == nil || s.Globals || p.Name == of.Name || neutral(p.Name) != neutral(of.Name) || s.shape.Type != other.shape.Type || p.Advice.HostKeys {
+	if s.Watched == nil || s.Globals || p.Name == of.Name || s.shape.Type != other.shape.Type || p.Advice.HostKeys {
+		return
+	}
+	if neutral(p.Name) != neutral(of.Name) && !s.isEmptyLike(other) {
 		return
 	}
 	fields, err := schema.ParseFields(of.Fields)
@@ -387,7 +422,7 @@ func (p *Proposal) twin(of *Proposal, s, other *seen, all []Proposal) {
 		_, err = schema.Compile(fields, s.Key, s.Value)
 	}
 	if err != nil || !s.Value.Layout.Known() && s.Value.Bytes != other.Value.Bytes {
-		p.ask("it looks like the twin of %s for another version of IP: run this again with such traffic", of.Name)
+		p.ask("it looks like the twin of %s, such as for another version of IP: run this again with such traffic", of.Name)
 		return
 	}
 	p.MapOptions, p.Because, p.Later = of.MapOptions, of.Because, of.Later
@@ -410,6 +445,13 @@ func (p *Proposal) twin(of *Proposal, s, other *seen, all []Proposal) {
 	if strings.Count(p.Keeps, "=") < strings.Count(of.Keeps, "=") {
 		p.ask("it has the options of %s, but which elements of other maps its own refer to (keeps) is not known: run this again with such traffic", of.Name)
 	}
+}
+
+// isEmptyLike reports whether nothing was in a map, and its values are of the same named struct as those of another one.
+func (s *seen) isEmptyLike(other *seen) bool {
+	elements, _ := s.Len()
+	l := s.Value.Layout
+	return elements == 0 && !s.shape.IsArray() && l.Kind == layout.Struct && l.Type != "" && l.Type != "struct" && l.Type == other.Value.Layout.Type
 }
 
 // neutral returns a name without the version of IP.

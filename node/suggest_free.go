@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
@@ -13,11 +12,7 @@ import (
 )
 
 // pools are the queues beside the maps that are watched. What is next in a queue can be read without taking it out.
-type pools struct {
-	view *hostView
-	mu   sync.Mutex // guards what was seen of all
-	all  []pool
-}
+type pools struct{ all []pool }
 
 type pool struct {
 	list mapwatch.FreeList
@@ -37,18 +32,16 @@ func (p *pools) open(kernel mapwatch.Kernel, target string) (*schema.Pool, error
 
 // look notes what is next in each queue. It is called before each read of a map, so it is known what was free then.
 func (p *pools) look() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
 	for _, of := range p.all {
 		next, err := of.list.Next()
 		if err != nil && !errors.Is(err, mapwatch.ErrNotFound) {
 			continue
 		}
-		if f, clock := p.view.read(false); clock == nil {
+		if now, clock := readMonotonic(); clock == nil {
 			if err != nil {
 				next = nil
 			}
-			of.See(next, f.Monotonic)
+			of.See(next, now)
 		}
 	}
 }
@@ -68,9 +61,9 @@ func freeText(queue string, t schema.Taken) string {
 	return text
 }
 
-// proposeFree finds out of which elements of shared maps the ports come from a queue, or from a number that counts up.
-func proposeFree(all []Proposal, seen []seen) {
-	lines := make(map[int][]string) // by the map whose elements have them
+// proposeFree finds out of which elements of shared maps the ports come from a queue, or from a number that counts up. It
+// adds to lines, which has the option free so far, by the map whose elements have the ports.
+func proposeFree(all []Proposal, seen []seen, lines map[int][]string) {
 	for i := range seen {
 		if seen[i].pool == nil {
 			continue

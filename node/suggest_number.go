@@ -7,34 +7,47 @@ import (
 	"github.com/mapgossip/mapgossip/node/schema"
 )
 
-// shareNext shares arrays and global variables that say which port is next for the whole host.
-func shareNext(all []Proposal, seen []seen) {
+// proposeNext finds arrays and global variables that say which port is next for the whole host. If programs tell the first and
+// the last port, it returns lines for the option free, by the map whose elements have the ports. Else it shares the number.
+func proposeNext(all []Proposal, seen []seen) (lines map[int][]string) {
+	lines = make(map[int][]string)
 	for i := range all {
 		p := &all[i]
 		if p.Shared || seen[i].Watched == nil || !seen[i].shape.IsArray() {
 			continue
 		}
 		var given []schema.Round
-		var to string // whose new elements have the number
+		var to int // whose new elements have the number
 		for j := range all {
 			if !all[j].Shared || seen[j].Watched == nil {
 				continue
 			}
 			more, rest := seen[i].HandsOut(seen[j].Watched)
 			if len(more) > 0 && (len(given) == 0 || more[0].InKey() && !given[0].InKey()) {
-				given, to, p.Advice = more, all[j].Name, schema.Advice{Fields: rest}
+				given, to, p.Advice = more, j, schema.Advice{Fields: rest}
 			}
 		}
 		if len(given) == 0 {
 			continue
 		}
-		p.Shared, p.Questions = true, nil
+		p.Why, p.Questions = "it says what is free next: new elements of "+all[to].Name+" have its number", nil
+		if !slices.ContainsFunc(given, func(n schema.Round) bool { return n.From == "" }) {
+			for _, n := range given {
+				lines[to] = append(lines[to], fmt.Sprintf("%s=%s from %s to %s at %s", p.Target, n.Port, n.From, n.To, n.At))
+			}
+			continue
+		}
+		p.Shared = true
 		p.takeFields()
-		p.Why = "it says what is free next: new elements of " + to + " have its number"
 		for _, n := range given {
-			p.ask("share it only if one host at a time carries the traffic, and start the agent there first. Else leave it out, and give %s this line, with the ports that your program goes round: 'free: %s=%s from LOWEST to HIGHEST at %s'", to, p.Target, n.Port, n.At)
+			if n.Port == "" {
+				p.ask("share it only if one host at a time carries the traffic, and start the agent there first. Else leave it out, and give each host ports of its own")
+				continue
+			}
+			p.ask("share it only if one host at a time carries the traffic, and start the agent there first. Else leave it out, and give %s this line, with the ports that your program goes round: 'free: %s=%s from LOWEST to HIGHEST at %s'", all[to].Name, p.Target, n.Port, n.At)
 		}
 	}
+	return lines
 }
 
 // proposeNumbers finds out of which elements of shared maps the ports come from a number beside the first and the last

@@ -174,6 +174,7 @@ type Advised struct {
 	Bytes  string // the name of a typed field by its bytes, such as value[8:16]
 	Sure   bool   // false: it is likely, and the source of the program must confirm it
 	ahead  bool   // it looks like a time, but nothing set it to the present
+	window bool   // it may be the beginning of a window instead of a time
 }
 
 // Of fewer than FewElements, what is true of all may be chance.
@@ -494,10 +495,12 @@ func judgeCounter(of word, all [][]written) *Advised {
 	found := &Advised{Field: Field{Name: of.name, Kind: Local}, Reason: fmt.Sprintf("it grew again and again in %d elements, as a counter of packets or bytes does", grown), Sure: false}
 	if flags := steadyBits(all); flags > 0 {
 		found.Bits = fmt.Sprintf("%d-%d", flags, 8*of.bytes-1)
-		found.Reason += "; the bits below did not change, as flags"
+		found.Reason += asFlags
 	}
 	return found
 }
+
+const asFlags = "; the bits below did not change, as flags"
 
 // steadyBits returns how many of the lowest bits never changed, if they say something: they are
 // not 0 in all elements. Some programs have flags there, and count above them.

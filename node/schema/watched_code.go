@@ -133,7 +133,7 @@ func (w *Watched) hear(part string, of word, found *Advised, doubt string) (*Adv
 		return nil, "looks like a time, but programs use it as a duration: that is the same on all hosts"
 	case t.duration:
 		return found, doubt
-	case len(t.compares) == 1 && !t.others && !t.adds:
+	case len(t.compares) == 1 && (!t.others && !t.adds || of.bytes == 8 && w.isZero(of)): // such as when the next packet may pass
 		text, known := unitOf(t.compares[0])
 		switch {
 		case !known:
@@ -151,6 +151,9 @@ func (w *Watched) hear(part string, of word, found *Advised, doubt string) (*Adv
 	case seen && t.others && found.Sure:
 		found.Sure = false
 		found.Reason += ", but programs store other numbers there, too"
+	}
+	if found != nil && found.Bits != "" && t.adds && !t.reads { // the lowest bits are no flags: all packets were alike
+		found = &Advised{Field: Field{Name: of.name, Kind: Local}, Reason: strings.TrimSuffix(found.Reason, asFlags)}
 	}
 	if found == nil && doubt == "" && part == "value" && of.bytes >= 4 && t.adds && !t.subtracts && !t.again && !t.reads && !strings.Contains(strings.ToLower(of.name), "ref") {
 		found = &Advised{Field: Field{Name: of.name, Kind: Local}, Reason: "programs count there, and decide nothing by it"}
@@ -190,7 +193,7 @@ func (w *Watched) Compare(fields []Field) (lacks []Advised, wrong []string) {
 	}
 	for _, f := range w.Advise().Fields {
 		is, err := Compile([]Field{f.Field}, w.Key, w.Value)
-		if err == nil && (f.Kind == Time || f.Kind == Interface) && !slices.ContainsFunc(append(slices.Clone(is.Key.fields), is.Value.fields...), func(of field) bool {
+		if err == nil && !f.window && (f.Kind == Time || f.Kind == Interface) && !slices.ContainsFunc(append(slices.Clone(is.Key.fields), is.Value.fields...), func(of field) bool {
 			part := &has.Value
 			if len(is.Key.fields) > 0 {
 				part = &has.Key

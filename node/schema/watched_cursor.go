@@ -2,11 +2,14 @@ package schema
 
 import (
 	"cmp"
+	"encoding/binary"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
 // leastHandedOut new elements must have a number from a cursor, and nine in ten of them.
@@ -32,13 +35,60 @@ func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 			if len(w.elements[key].numbers(key, of)) <= FewElements {
 				continue
 			}
-			if port := w.portOfNext(of, other, func(string, []byte) string { return key }); port != "" {
-				cursors, given = append(cursors, of), append(given, Round{Port: port, At: of.name})
-				break
+			round := Round{Port: w.portOfNext(of, other, func(string, []byte) string { return key }), At: of.name}
+			if t := w.testimony("value", of); round.Port == "" && !(t.adds && t.reads && other.followsAtDistance(w.elements[key].numbers(key, of))) {
+				continue
 			}
+			if round.Port != "" && strings.Trim(key, "\x00") == "" { // the option free knows the first element only
+				round.From, round.To = w.ends(of, w.elements[key].numbers(key, of))
+			}
+			cursors, given = append(cursors, of), append(given, round)
+			break
 		}
 	}
 	return given, w.allBut(cursors)
+}
+
+// ends returns the first and the last port of a number, if programs tell them and the number was always between them.
+func (w *Watched) ends(of word, numbers []written) (from, to string) {
+	for _, u := range w.Uses {
+		outside := func(n written) bool { return n.n != 0 && (n.n < uint64(u.First) || n.n > uint64(u.Last)+1) }
+		if u.Does == code.GoesRound && !u.Key && u.At == of.at && u.Bytes == of.bytes && !slices.ContainsFunc(numbers, outside) {
+			return fmt.Sprint(u.First), fmt.Sprint(u.Last)
+		}
+	}
+	return "", ""
+}
+
+// followsAtDistance reports whether new elements have ports that are always as far from a growing number. So it is if programs add
+// their lowest port to it.
+func (w *Watched) followsAtDistance(numbers []written) bool {
+	const mostBetween = 256 // two reads
+	for _, place := range w.ports() {
+		for _, order := range []binary.ByteOrder{binary.BigEndian, binary.LittleEndian} {
+			born, most, ports := 0, 0, make(map[uint16]map[uint16]bool) // by their distance
+			for key, e := range w.elements {
+				low, high, known := between(numbers, e.values[0])
+				if !known || high-low > mostBetween {
+					continue
+				}
+				born++
+				port := order.Uint16([]byte(place.of(key, string(e.values[0].value))))
+				for n := range high - low + 1 {
+					distance := port - uint16(low+n)
+					if ports[distance] == nil {
+						ports[distance] = make(map[uint16]bool)
+					}
+					ports[distance][port] = true
+					most = max(most, len(ports[distance]))
+				}
+			}
+			if most >= leastHandedOut && 10*most >= 9*born {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // allBut returns fields that leave all bytes of a value but these to each host.

@@ -1,7 +1,11 @@
 package schema
 
 import (
+	"cmp"
+	"slices"
 	"time"
+
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
 // Life is how the elements of a map began, were used and ended while it was watched.
@@ -10,8 +14,8 @@ type Life struct {
 	Used       int           // of these, programs changed nothing but Time and Local fields
 	Changed    int           // of these, programs changed other bytes
 	Counts     bool          // values have nothing but Time and Local fields
-	Timeout    time.Duration // the shortest time without use after which one went; 0: not known
-	Idle       time.Duration // the longest time since the last use; 0: not known
+	Timeout    time.Duration // the shortest time without use after which one went, or programs end one; 0: not known
+	Idle       time.Duration // the longest time since the last use, or the longest such timeout; 0: not known
 	Refreshed  bool          // programs set a Time field to the clock in elements that are there, seen or not
 }
 
@@ -29,6 +33,9 @@ func (w *Watched) Life(a Advice) Life {
 	s, err := Compile(fields, w.Key, w.Value)
 	if err != nil {
 		return l
+	}
+	for _, after := range w.timeouts(a) {
+		l.Timeout, l.Idle = min(cmp.Or(l.Timeout, after), after), max(l.Idle, after)
 	}
 	l.Counts = len(w.elements) > 0
 	for _, e := range w.elements {
@@ -55,6 +62,21 @@ func (w *Watched) Life(a Advice) Life {
 		}
 	}
 	return l
+}
+
+// timeouts returns after how long programs take the Time fields of a for too old. Very short times are those of rate limits.
+func (w *Watched) timeouts(a Advice) (all []time.Duration) {
+	for _, of := range words("value", w.Value) {
+		if !slices.ContainsFunc(a.Fields, func(f Advised) bool { return f.Name == of.name && f.Kind == Time }) {
+			continue
+		}
+		for _, u := range w.Uses {
+			if u.Does == code.TimesOut && !u.Key && u.At == of.at && u.Bytes == of.bytes && u.After > soon {
+				all = append(all, u.After)
+			}
+		}
+	}
+	return all
 }
 
 // lastUse returns the latest time in a value that has passed, as the monotonic clock showed it.

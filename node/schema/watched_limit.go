@@ -101,11 +101,13 @@ func (w *Watched) beside(of, start word) (same, next moves) {
 	return same, next
 }
 
-// doubtWindow takes back the times of a map that nothing changed in, if programs count in it and begin again. One
-// of the times may be the beginning of a window.
+// doubtWindow doubts the times of a map that nothing changed in, if programs count in it and begin again. One of them may be
+// the beginning of a window. They stay times: as a copy, the clock of another host does more harm.
 func (w *Watched) doubtWindow(a *Advice, of word, times []word) {
-	for _, start := range times {
-		a.Fields = slices.DeleteFunc(a.Fields, func(f Advised) bool { return f.Name == start.name })
+	for i, f := range a.Fields {
+		if slices.ContainsFunc(times, func(start word) bool { return f.Name == start.name }) {
+			a.Fields[i].Sure, a.Fields[i].window = false, true
+		}
 	}
 	a.Doubts = append(a.Doubts, fmt.Sprintf("%s counts, and programs set it back: if it is the counter of a limit, %s is no time. Try again under traffic", of.name, times[0].name))
 }

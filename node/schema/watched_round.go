@@ -12,9 +12,9 @@ import (
 // Round is a number that says which port is next, in an element that also has the first and the last one. So each
 // subscriber of a NAT can have ports of its own.
 type Round struct {
-	Port string // what of an element of the other map is its port: a text for CompileReference
+	Port string // what of an element of the other map is its port: a text for CompileReference; empty: programs calculate it from the number
 	At   string // the number, as in Field.Name
-	From string // the lowest port, likewise
+	From string // the lowest port, likewise or as a number; empty: not known
 	To   string // the highest one
 }
 
@@ -108,6 +108,15 @@ func (w *Watched) bounds(next word, numbers []word) (low, high string) {
 	return low, high
 }
 
+// ports returns where elements can have a port, or the end of an address.
+func (w *Watched) ports() (places []leaf) {
+	if w.Key.Layout.Known() && w.Value.Layout.Known() {
+		places = append(leaves("key", w.Key, false), leaves("value", w.Value, false)...)
+	}
+	places = append(append(places, leaves("key", w.Key, true)...), leaves("value", w.Value, true)...)
+	return slices.DeleteFunc(places, func(p leaf) bool { return p.bytes != 2 })
+}
+
 // portOfNext returns what of new elements of the other map is the number that was next at that time, or "". holder returns
 // the key of the element that has their number.
 func (w *Watched) portOfNext(next word, other *Watched, holder func(key string, value []byte) string) string {
@@ -115,12 +124,7 @@ func (w *Watched) portOfNext(next word, other *Watched, holder func(key string, 
 		holder string
 		n      uint64
 	}
-	var places []leaf
-	if other.Key.Layout.Known() && other.Value.Layout.Known() {
-		places = append(leaves("key", other.Key, false), leaves("value", other.Value, false)...)
-	}
-	places = append(append(places, leaves("key", other.Key, true)...), leaves("value", other.Value, true)...) // the end of an address
-	places = slices.DeleteFunc(places, func(p leaf) bool { return p.bytes != 2 })
+	places := other.ports()
 	born, has := 0, make([]map[port]bool, 2*len(places)) // in the order of the network, and in that of the host
 	for key, e := range other.elements {
 		first := e.values[0]

@@ -1,0 +1,236 @@
+package node
+
+import (
+	"context"
+	"encoding/binary"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/schema"
+)
+
+// suggested returns the proposals for all maps of a kernel, by name.
+func suggested(t *testing.T, kernel mapwatch.Kernel) map[string]Proposal {
+	t.Helper()
+	all, err := Suggest(t.Context(), kernel, []string{"/sys/fs/bpf/nat/"}, "", time.Millisecond)
+	if err != nil {
+		t.Fatal(err)
+	}
+	named := make(map[string]Proposal)
+	for _, p := range all {
+		if faults := p.faults(); p.Shared && len(faults) > 0 {
+			t.Errorf("the agent does not take %s: %v", p.Name, faults)
+		}
+		named[p.Name] = p
+	}
+	return named
+}
+
+func mustWrite(t *testing.T, m *fake.Map, index uint32) {
+	t.Helper()
+	key := make([]byte, m.Shape().KeyBytes)
+	binary.NativeEndian.PutUint32(key, index)
+	if err := m.Write(key, slices.Repeat([]byte{7}, m.Shape().ValueBytes), 0); err != nil {
+		t.Fatal(err)
+	}
+}
+
+var (
+	storesNow = code.Use{Member: code.Member{At: 8, Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}
+	inserts   = code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}
+)
+
+// outerPins is a kernel whose pins are maps of maps.
+type outerPins struct{ mapwatch.Kernel }
+
+func (outerPins) Describe(string) (mapwatch.Description, error) {
+	return mapwatch.Description{ID: 99}, nil
+}
+
+func (k outerPins) Open(target string) (mapwatch.Map, error) {
+	if strings.HasPrefix(target, "/") {
+		return nil, mapwatch.ErrType
+	}
+	return k.Kernel.Open(target)
+}
+
+// TestSuggestInner: a load balancer has a map for each CPU, and packets may come to some of them only.
+func TestSuggestInner(t *testing.T) {
+	kernel := fake.NewKernel(nil)
+	idle, busy := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/cpu0"}), kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/cpu1"})
+	kernel.SetInner("/sys/fs/bpf/nat/flows", idle, busy)
+	mustWrite(t, busy, 1)
+	all, err := Suggest(t.Context(), outerPins{kernel}, []string{"/sys/fs/bpf/nat/flows"}, "", time.Millisecond)
+	if err != nil || !strings.HasPrefix(all[0].Why, "settings") {
+		t.Errorf("the element of the second map was not seen: %+v, %v", all, err)
+	}
+}
+
+// unscanned is a kernel whose maps must not be read from end to end.
+type unscanned struct {
+	mapwatch.Kernel
+	t *testing.T
+}
+
+type unscannedMap struct {
+	mapwatch.Map
+	t *testing.T
+}
+
+func (k unscanned) Open(target string) (mapwatch.Map, error) {
+	m, err := k.Kernel.Open(target)
+	return unscannedMap{m, k.t}, err
+}
+
+func (m unscannedMap) Scan(context.Context, func(keys, values []byte, n int) error) error {
+	m.t.Errorf("%s is scanned", m.Shape().Target)
+	return nil
+}
+
+// TestSuggestLargeArrays: to read millions of zeros takes seconds, and arrays of each CPU are never shared.
+func TestSuggestLargeArrays(t *testing.T) {
+	kernel := fake.NewKernel(nil)
+	mustWrite(t, kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/servers", Type: mapwatch.TypeArray, KeyBytes: 4, MaxEntries: 1 << 24}), 3)
+	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/counts", Type: mapwatch.TypePerCPUArray, KeyBytes: 4})
+	all := suggested(t, unscanned{kernel, t})
+	if why := all["servers"].Why; !strings.HasPrefix(why, "settings") {
+		t.Errorf("servers: %s", why)
+	}
+	if p := all["counts"]; !strings.HasPrefix(p.Why, "statistics") || len(p.Questions) > 0 {
+		t.Errorf("counts: %s, %q", p.Why, p.Questions)
+	}
+}
+
+// TestSuggestEmptyPerCPU: a program that adds an element writes the value of its own CPU only.
+func TestSuggestEmptyPerCPU(t *testing.T) {
+	kernel := fake.NewKernel(nil)
+	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows", Type: mapwatch.TypePerCPUHash, ValueBytes: 16}).SetUses(storesNow, inserts)
+	if p := suggested(t, kernel)["flows"]; p.PerCPU != PerCPUAny {
+		t.Errorf("percpu: %s", p.PerCPU)
+	}
+}
+
+// TestSuggestArrayOfTimes: without refresh, each packet would be a change to replicate.
+func TestSuggestArrayOfTimes(t *testing.T) {
+	kernel := fake.NewKernel(nil)
+	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/rates", Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 16}).SetUses(storesNow)
+	if p := suggested(t, kernel)["rates"]; p.Refresh == 0 || p.Deletes != "" || p.Later != 0 {
+		t.Errorf("%s, later %v", p.Text(), p.Later)
+	}
+}
+
+// TestSuggestTimeout: programs end a flow after 10 s without packets, so another host must hear of its packets before that.
+func TestSuggestTimeout(t *testing.T) {
+	kernel := fake.NewKernel(nil)
+	after := func(d time.Duration) code.Use {
+		return code.Use{Member: storesNow.Member, Does: code.TimesOut, After: d}
+	}
+	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows", ValueBytes: 16}).SetUses(storesNow, after(time.Millisecond), after(10*time.Second), after(24*time.Hour))
+	if p := suggested(t, kernel)["flows"]; p.Refresh != 2*time.Second || p.Later != 48*time.Hour {
+		t.Errorf("refresh %v, expire %v", p.Refresh, p.Later)
+	}
+}
+
+// TestSuggestSameValues: sessions of one direction had traffic, and those of the other one are in a map with the same values.
+func TestSuggestSameValues(t *testing.T) {
+	kernel := fake.NewKernel(nil)
+	for name, of := range map[string]string{"down": "struct session", "up": "struct session", "other": "struct rule"} {
+		m := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/" + name, ValueBytes: 16})
+		m.SetLayouts(layout.Layout{Kind: layout.Int, Bytes: 8}, layout.Layout{Kind: layout.Struct, Type: of, Bytes: 16,
+			Fields: []layout.Field{{Name: "used", Offset: 64, Layout: layout.Layout{Kind: layout.Int, Bytes: 8}}}})
+		if name == "down" {
+			m.SetUses(storesNow)
+		}
+	}
+	all := suggested(t, kernel)
+	if up := all["up"]; !up.Shared || up.Fields != "value.used: time" || all["other"].Shared {
+		t.Errorf("up: %s with %q; other: %s", up.Why, up.Fields, all["other"].Why)
+	}
+}
+
+// TestSuggestIndex: connections have the number of their server, and each host has its own table of servers.
+func TestSuggestIndex(t *testing.T) {
+	kernel := fake.NewKernel(nil)
+	flows := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows", ValueBytes: 16})
+	flows.SetUses(storesNow, inserts)
+	servers := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/servers", Type: mapwatch.TypeArray, KeyBytes: 4})
+	servers.SetUses(code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Copies, From: code.Member{Map: flows.Shape().ID, Bytes: 4}})
+	mustWrite(t, servers, 1)
+	if p := suggested(t, kernel)["servers"]; p.Shared || !strings.Contains(strings.Join(p.Questions, "\n"), "elements of flows have its keys in value[0:4]") {
+		t.Errorf("%s: %q", p.Why, p.Questions)
+	}
+}
+
+// hostNumber returns the proposals for a NAT with one number for all ports. Its first port is 20000.
+func hostNumber(first uint32, uses ...code.Use) (next, reverse Proposal) {
+	number := studiedMap("next", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4, Type: mapwatch.TypeArray}, nil)
+	flows := studiedMap("reverse", mapwatch.Shape{KeyBytes: 6, ValueBytes: 4}, nil)
+	number.Uses = uses
+	var keys, values []byte
+	for i := range uint32(30) {
+		now := time.Hour + time.Duration(i)*studyInterval
+		number.Add(make([]byte, 4), binary.NativeEndian.AppendUint32(nil, first+i), 1, now, now+time.Millisecond, &schema.Host{})
+		number.EndRead(true)
+		flows.Add(keys, values, int(i), now, now+time.Millisecond, &schema.Host{})
+		flows.EndRead(true)
+		keys = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(keys, 0xc0000201), uint16(20000+i))
+		values = binary.BigEndian.AppendUint32(values, 0x0a000002+i%3)
+	}
+	for _, p := range propose([]seen{number.seen, flows.seen}) {
+		if p.Name == "next" {
+			next = p
+		} else {
+			reverse = p
+		}
+	}
+	return next, reverse
+}
+
+// TestProposeRange: the programs tell the first and the last port, unless the number was seen outside of them.
+func TestProposeRange(t *testing.T) {
+	round := code.Use{Member: code.Member{Bytes: 4}, Does: code.GoesRound, First: 10000, Last: 60000}
+	adds := code.Use{Member: round.Member, Does: code.Adds, InPlace: true}
+	next, reverse := hostNumber(20000, adds, round)
+	if want := "/sys/fs/bpf/nat/next=ntohs(key[4:6]) from 10000 to 60000 at value[0:4]"; next.Shared || len(next.Questions) > 0 || reverse.Free != want {
+		t.Errorf("shared %v, questions %q, free: %s, want %s", next.Shared, next.Questions, reverse.Free, want)
+	}
+	round.Last = 15000
+	if next, reverse := hostNumber(20000, adds, round); !next.Shared || reverse.Free != "" {
+		t.Errorf("shared %v, free: %s", next.Shared, reverse.Free)
+	}
+}
+
+// TestDue: maps that are quick to read are read each time, the others in turn, and all of them within the budget.
+func TestDue(t *testing.T) {
+	const intervals = 1000
+	all := []*watchedMap{{cost: 20 * studyBudget}, {cost: studyBudget / 100}, {cost: studyBudget}, {}, {err: mapwatch.ErrGone}}
+	var spent time.Duration
+	reads := make([]int, len(all))
+	for range intervals {
+		for _, m := range due(all) {
+			spent += m.cost
+			reads[slices.Index(all, m)]++
+		}
+	}
+	if want := []int{24, intervals, 495, intervals, 0}; !slices.Equal(reads, want) || spent > intervals*studyBudget {
+		t.Errorf("%v reads in %v, want %v", reads, spent, want)
+	}
+}
+
+// TestProposeDistance: a program adds its lowest port to a number that it counts up. Statistics count new connections, too, but
+// no program reads them.
+func TestProposeDistance(t *testing.T) {
+	adds, reads := code.Use{Member: code.Member{Bytes: 4}, Does: code.Adds, InPlace: true}, code.Use{Member: code.Member{Bytes: 4}, Does: code.Reads}
+	if next, reverse := hostNumber(3_000_007, adds, reads); !next.Shared || reverse.Free != "" || strings.Contains(strings.Join(next.Questions, ""), "free:") {
+		t.Errorf("%s: %q; free: %s", next.Why, next.Questions, reverse.Free)
+	}
+	if next, _ := hostNumber(3_000_007, adds); next.Shared {
+		t.Errorf("statistics are shared: %s", next.Why)
+	}
+}
