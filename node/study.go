@@ -135,7 +135,7 @@ func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, type
 	for i := range all {
 		s := &all[i]
 		if m := watched[s]; m != nil {
-			s.err = m.err
+			s.err, s.slow = m.err, w.isSlow(m)
 		}
 		if s.unread = unread; s.Watched != nil {
 			s.Uses = usesOf(uses, s.ID)

@@ -29,17 +29,29 @@ const (
 // watcher reads maps again and again, one after the other. So it is known what was read before what, also if the
 // process stands still.
 type watcher struct {
-	view   *hostView
-	queues pools
-	maps   []*watchedMap
+	view      *hostView
+	queues    pools
+	maps      []*watchedMap
+	intervals int // that have begun
 }
 
 // watchedMap is a map, or all inner maps of one.
 type watchedMap struct {
 	*study
 	kernel       []mapwatch.Map
-	cost, credit time.Duration // CPU time: of its last read, and what it has got since
-	err          error         // why it is no longer read
+	cost, credit time.Duration // CPU time: of a read, and what it has got since the last one
+	last         time.Duration // CPU time of the last read
+	reads        int
+	err          error // why it is no longer read
+}
+
+// Below fewReads, times and counters can look like any other number.
+const fewReads = 8
+
+// isSlow reports whether a map was read too seldom because that takes so long.
+func (w *watcher) isSlow(m *watchedMap) bool {
+	elements, _ := m.Len()
+	return elements > 0 && m.reads < min(fewReads, w.intervals)
 }
 
 func (w *watcher) add(s *study, kernel ...mapwatch.Map) *watchedMap {
@@ -57,13 +69,14 @@ func (w *watcher) run(ctx context.Context, duration time.Duration) error {
 	runtime.LockOSThread() // for its CPU time
 	defer runtime.UnlockOSThread()
 	for end := time.Now().Add(duration); ; {
+		w.intervals++
 		w.view.readInterfaces()
 		w.view.takeMoved()
 		for _, m := range due(w.maps) {
 			w.queues.look()
 			before := threadTime()
 			m.err = m.read(ctx)
-			m.cost = threadTime() - before
+			m.took(threadTime() - before)
 		}
 		if !slices.ContainsFunc(w.maps, func(m *watchedMap) bool { return m.err == nil }) ||
 			sleep(ctx, min(studyInterval, time.Until(end))) != nil || !time.Now().Before(end) {
@@ -72,13 +85,27 @@ func (w *watcher) run(ctx context.Context, duration time.Duration) error {
 	}
 }
 
+// took notes the CPU time of a read. Of the last two, the shorter one counts: the first one also gets memory, and any one can be disturbed.
+func (m *watchedMap) took(d time.Duration) {
+	m.cost, m.last = min(d, m.last), d
+	m.reads++
+}
+
+// needs returns how much the map should get in each interval. A large map that has always been empty can wait.
+func (m *watchedMap) needs() time.Duration {
+	if elements, _ := m.Len(); elements == 0 {
+		return min(m.cost, studyBudget/20)
+	}
+	return m.cost
+}
+
 // due shares out the budget of one interval, and returns the maps that have enough for a read. Each gets as much as
 // any other one, or what it needs.
 func due(all []*watchedMap) (now []*watchedMap) {
 	all = slices.DeleteFunc(slices.Clone(all), func(m *watchedMap) bool { return m.err != nil })
 	left := studyBudget
-	for i, m := range slices.SortedStableFunc(slices.Values(all), func(a, b *watchedMap) int { return cmp.Compare(a.cost, b.cost) }) {
-		share := min(m.cost, left/time.Duration(len(all)-i))
+	for i, m := range slices.SortedStableFunc(slices.Values(all), func(a, b *watchedMap) int { return cmp.Compare(a.needs(), b.needs()) }) {
+		share := min(m.needs(), left/time.Duration(len(all)-i))
 		m.credit, left = m.credit+share, left-share
 	}
 	for _, m := range all {

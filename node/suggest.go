@@ -25,6 +25,7 @@ type seen struct {
 	err   error                 // why it was not watched
 	pool  *schema.Pool          // what was seen of it if it is a queue; else nil
 	put   []code.Use            // what programs do with that queue
+	slow  bool                  // it was read only a few times
 	// unread: why it is not known what programs do with its elements
 	unread error
 }
@@ -286,6 +287,9 @@ func (s *seen) propose() Proposal {
 		p.ask("%s leads to it until this host boots: pin it, and name the pin", s.target)
 	}
 	p.Questions = append(p.Questions, p.Advice.Doubts...)
+	if s.slow {
+		p.ask("it is large, so it was read only a few times, and fields may be missing: run this again for longer (--for 2m)")
+	}
 	switch {
 	case changes > 0 || moved:
 	case life.Refreshed:

@@ -209,7 +209,11 @@ func TestProposeRange(t *testing.T) {
 // TestDue: maps that are quick to read are read each time, the others in turn, and all of them within the budget.
 func TestDue(t *testing.T) {
 	const intervals = 1000
-	all := []*watchedMap{{cost: 20 * studyBudget}, {cost: studyBudget / 100}, {cost: studyBudget}, {}, {err: mapwatch.ErrGone}}
+	all := []*watchedMap{{cost: 20 * studyBudget}, {cost: studyBudget / 100}, {cost: studyBudget}, {}, {err: mapwatch.ErrGone}, {cost: studyBudget}}
+	for i, m := range all {
+		m.study = &study{}
+		m.Add(nil, nil, min(1, len(all)-1-i), 0, 0, nil) // the last one is empty
+	}
 	var spent time.Duration
 	reads := make([]int, len(all))
 	for range intervals {
@@ -218,7 +222,7 @@ func TestDue(t *testing.T) {
 			reads[slices.Index(all, m)]++
 		}
 	}
-	if want := []int{24, intervals, 495, intervals, 0}; !slices.Equal(reads, want) || spent > intervals*studyBudget {
+	if want := []int{23, intervals, 470, intervals, 0, 50}; !slices.Equal(reads, want) || spent > intervals*studyBudget {
 		t.Errorf("%v reads in %v, want %v", reads, spent, want)
 	}
 }

@@ -101,7 +101,7 @@ func (r *Reader) put(m member, v value, inPlace bool) {
 			does = Subtracts
 		}
 		r.note(m, does, Unit{}, inPlace)
-	case v.clock != 1 || v.loose || v.shift > 0 || v.terms[0].sign < 0 || v.terms[1].sign < 0:
+	case v.clock != 1 || v.loose || v.shift > 0 || v.terms[0].sign < 0 || v.terms[1].sign < 0 || v.terms[0].member == m:
 		r.read(v)
 		r.note(m, StoresOther, Unit{}, inPlace)
 	case v.n == 0 && v.terms[0].sign == 0:

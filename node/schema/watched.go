@@ -221,6 +221,9 @@ func (w *Watched) Advise() (a Advice) {
 				found, doubt = w.hear(p.name, of, found, doubt)
 			}
 			if found == nil && doubt == "" {
+				if !p.Layout.Known() && w.testimony(p.name, of).ends { // one number, such as the time of day: its halves are none
+					copy(taken[of.at:], slices.Repeat([]bool{true}, of.bytes))
+				}
 				if of.number.Kind == layout.Int && of.bytes >= 4 && p.Layout.Known() && w.isZero(of) {
 					silent = append(silent, of.name)
 				}
@@ -461,6 +464,7 @@ func (w *Watched) judgeInterface(of word, all [][]written, guessed bool) (_ *Adv
 	found := &Advised{Field: Field{Name: of.name, Kind: Interface}, Reason: "its values are interfaces of this host: " + values, Sure: true}
 	switch {
 	case namesInterface(of.name):
+		found.Sure = slices.ContainsFunc([]string{"index", "idx", "if"}, func(end string) bool { return strings.HasSuffix(strings.ToLower(of.name), end) })
 		return found, ""
 	case elements >= FewElements && chance < rareChance:
 		found.Sure = false

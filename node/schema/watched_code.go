@@ -2,8 +2,10 @@ package schema
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
@@ -133,7 +135,7 @@ func (w *Watched) hear(part string, of word, found *Advised, doubt string) (*Adv
 		return nil, "looks like a time, but programs use it as a duration: that is the same on all hosts"
 	case t.duration:
 		return found, doubt
-	case len(t.compares) == 1 && (!t.others && !t.adds || of.bytes == 8 && w.isZero(of)): // such as when the next packet may pass
+	case len(t.compares) == 1 && (!t.others && !t.adds || of.bytes == 8 && !seen && !w.isFarAhead(of, 1)): // such as when the next packet may pass
 		text, known := unitOf(t.compares[0])
 		switch {
 		case !known:
@@ -172,6 +174,8 @@ func (w *Watched) hearClock(of word, t testimony, found *Advised) (*Advised, str
 	case found != nil && found.Kind == Time && found.Unit == text:
 		found.Sure = !t.others
 		return found, ""
+	case t.ends && !t.clock[0].Jiffies && w.isFarAhead(of, t.clock[0].By): // such as the time of day
+		return found, ""
 	case found != nil && found.Kind != Local:
 		found.Sure = false
 		found.Reason += ", but programs store the clock there"
@@ -183,6 +187,25 @@ func (w *Watched) hearClock(of word, t testimony, found *Advised) (*Advised, str
 	}
 	return is.possible(of), ""
 }
+
+// isFarAhead reports whether a number in units of so many ns was seen too far ahead of the clock to be a moment by it, and never nearer.
+func (w *Watched) isFarAhead(of word, ns uint64) (far bool) {
+	for _, numbers := range w.series(of, nil) {
+		for _, n := range numbers {
+			switch {
+			case n.n == 0 || n.n >= min(of.most(), math.MaxInt64): // never
+			case n.n <= uint64(w.until+decades)/ns:
+				return false
+			default:
+				far = true
+			}
+		}
+	}
+	return far
+}
+
+// decades ahead of the monotonic clock is the time of day, and no end of an element.
+const decades = int64(20 * 365 * 24 * time.Hour)
 
 // Compare compares the fields of a map with what programs do. lacks are times and interfaces that no field covers, and
 // wrong says of which times the programs make something else.

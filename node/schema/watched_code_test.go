@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // TestAdviseUses: the code of the programs tells what a map needs that nothing changes in, and objects to what was seen.
@@ -37,6 +38,9 @@ func TestAdviseUses(t *testing.T) {
 			put(b[8:16], 54+64*uint64((now-time.Hour)/time.Second+100))
 		}, []code.Use{use(8, 8, code.Adds, code.Unit{})},
 			"value[8:16]: local", false, ""},
+		"the time of day": {func(b []byte, _, _ int, now time.Duration) { put(b[8:16], uint64(busyHost().Booted)+uint64(now)) }, []code.Use{use(8, 8, code.StoresEnd, ns)}, "", false, ""},
+		"seen too seldom": {func(b []byte, key, _ int, _ time.Duration) { put(b[8:16], uint64(key+1)<<30) }, []code.Use{use(8, 8, code.ComparesClock, ns), use(8, 8, code.StoresOther, code.Unit{})},
+			"value[8:16]: time", false, ""},
 		"both agree":          {now, []code.Use{use(8, 8, code.StoresClock, ns)}, "value[8:16]: time", true, ""},
 		"it was no time":      {now, []code.Use{use(8, 8, code.IsDuration, code.Unit{})}, "", false, "value[8:16] looks like a time, but"},
 		"something else, too": {now, []code.Use{use(8, 8, code.StoresOther, code.Unit{})}, "value[8:16]: time", false, ""},
@@ -53,6 +57,17 @@ func TestAdviseUses(t *testing.T) {
 		}
 		if len(got.Fields) > 0 && got.Fields[0].Sure != test.sure {
 			t.Errorf("%s: sure is %v: %s", name, !test.sure, got.Fields[0].Reason)
+		}
+	}
+}
+
+// TestInterfaceByName: a name is proof only if it ends with the interface. A count of interfaces has small numbers, too.
+func TestInterfaceByName(t *testing.T) {
+	for name, sure := range map[string]bool{"ifindex": true, "out_if_idx": true, "oif": true, "ifindex_count": false, "if_index_len": false} {
+		value := Type{Bytes: 8, Layout: layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: name, Layout: number("__u64", 8)}}}}
+		got := watched(value, busyHost(), time.Hour, 10, 2, func(b []byte, _, _ int, _ time.Duration) { put(b, 1) }).Advise()
+		if len(got.Fields) != 1 || got.Fields[0].Sure != sure {
+			t.Errorf("%s: %+v", name, got.Fields)
 		}
 	}
 }
