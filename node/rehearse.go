@@ -92,9 +92,10 @@ type rehearsal struct {
 	rooms   map[string]int         // by map on standby: how many entries it could not take
 	links   map[string]map[int]int // by map and link of Keeps: how many references led nowhere; -1: one did not
 	programs
-	idle   map[string]bool // maps that no program uses
-	looked int             // lookups in this turn
-	path   []piece         // of the present connection
+	idle   map[string]bool   // maps that no program uses
+	unsaid map[string]string // by map: times that it has no field for
+	looked int               // lookups in this turn
+	path   []piece           // of the present connection
 }
 
 // Rehearse says for another member what would happen if its host died now; for all of them without a name.
@@ -121,6 +122,9 @@ func (n *Node) Rehearse(ctx context.Context, member string) ([]Rehearsal, error)
 			r.idle[b.Name] = !r.use(b)
 		}
 	}); err != nil {
+		return nil, err
+	}
+	if r.unsaid, err = n.unsaidTimes(ctx); err != nil {
 		return nil, err
 	}
 	for _, t := range hosts {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // programs is what a rehearsal needs to know of the programs on this host.
@@ -78,6 +80,37 @@ func (n *inventory) takenFrom(ctx context.Context, shared map[uint32]bool) map[u
 		}
 	}
 	return from
+}
+
+// unsaidTimes returns the members of each map that programs compare with the clock, and that have no field. A host without traffic sees
+// them only in the code. If that cannot be read, there are none.
+func (n *Node) unsaidTimes(ctx context.Context) (map[string]string, error) {
+	studies, unsaid := make(map[string]*study), make(map[string]string)
+	var ids []uint32
+	if err := n.call(ctx, func() {
+		for b := range n.withKernel() {
+			if b.Profile == "" {
+				studies[b.Name] = n.studyOf(b)
+				ids = append(ids, studies[b.Name].id)
+			}
+		}
+	}); err != nil {
+		return nil, err
+	}
+	uses, _ := n.kernel.Uses(ctx, ids) // takenFrom logs why not
+	for name, s := range studies {
+		if s.Uses = usesOf(uses, s.id); len(s.Uses) == 0 {
+			continue
+		}
+		lacks, _ := s.compare()
+		s.setNeeds(slices.DeleteFunc(lacks, func(f schema.Advised) bool {
+			return !slices.ContainsFunc(s.Uses, func(u code.Use) bool {
+				return u.Does == code.ComparesClock && u.Member.String() == cmp.Or(f.Bytes, f.Name)
+			})
+		}))
+		unsaid[name] = s.needs
+	}
+	return unsaid, nil
 }
 
 // addInner adds the maps in the outer maps that programs use.

@@ -422,3 +422,14 @@ func rehearsalIsTrue(t *testing.T, dice *rand.Rand) {
 		t.Errorf("%d of %d went on; it said %+v", found, len(flows), said)
 	}
 }
+
+// TestRehearseUnsaidTime: programs compare a member with the clock, and it is copied as it is. This host has no traffic that would show it.
+func TestRehearseUnsaidTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := rehearsed(t, nil, mapwatch.Shape{})
+		b.m.SetUses(code.Use{Member: code.Member{Bytes: 8}, Does: code.ComparesClock, Unit: code.Unit{By: 1}})
+		if r := b.rehearse(t, a.config.Node); r.OK || len(r.Obstacles) != 1 || !strings.Contains(r.Obstacles[0].Text, "value[0:8]: time") {
+			t.Errorf("%+v", r)
+		}
+	})
+}

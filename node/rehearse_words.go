@@ -64,8 +64,8 @@ func (r *rehearsal) judgeMap(t *tally, b *binding) {
 	if why := b.freeError(); why != nil {
 		harms(ObstacleFree, why.Error())
 	}
-	if b.needsFields != "" {
-		harms(ObstacleFields, b.needsFields)
+	if needs := cmp.Or(b.needsFields, r.unsaid[b.Name]); needs != "" {
+		harms(ObstacleFields, needs)
 	}
 	for i, vain := range r.links[b.Name] {
 		if links := r.n.linksOf(b); vain >= schema.FewElements && i < len(links) && links[i].vain >= 0 {
