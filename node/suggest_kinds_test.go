@@ -238,3 +238,81 @@ func TestProposeDistance(t *testing.T) {
 		t.Errorf("statistics are shared: %s", next.Why)
 	}
 }
+
+// twoTables are the tables of a NAT, in which a connection has begun before each read. element returns the one of connection i
+// in table 0 or 1, if it has an age.
+func twoTables(element func(table, i, age int) (key, value []byte)) []seen {
+	key, value := element(0, 0, 0)
+	var all []seen
+	for table, name := range []string{"out", "in"} {
+		m := studiedMap(name, mapwatch.Shape{KeyBytes: len(key), ValueBytes: len(value)}, nil)
+		m.has = func([]byte) bool { return true }
+		for read := range 40 {
+			var keys, values []byte
+			for i := range read {
+				k, v := element(table, i, read-1-i)
+				keys, values = append(keys, k...), append(values, v...)
+			}
+			now := time.Hour + time.Duration(read)*studyInterval
+			m.Add(keys, values, len(keys)/len(key), now, now+time.Millisecond, &schema.Host{})
+			m.EndRead(true)
+		}
+		all = append(all, m.seen)
+	}
+	return all
+}
+
+// TestProposeCopiedCounter: both tables of a NAT count the same packets. That is no number of the next port, also if it is between two
+// other numbers.
+func TestProposeCopiedCounter(t *testing.T) {
+	all := twoTables(func(table, i, age int) (key, value []byte) {
+		if age < table { // it is read a moment later
+			return nil, nil
+		}
+		value = binary.NativeEndian.AppendUint16(binary.NativeEndian.AppendUint16(nil, 2), 9000)
+		value = binary.NativeEndian.AppendUint32(value, uint32(5+3*age))
+		return binary.BigEndian.AppendUint32(nil, uint32(0x0a010102+i*i<<8)), value
+	})
+	for _, p := range propose(all) {
+		if _, err := schema.ParseFields(p.Fields); p.Free != "" || err != nil || strings.Contains(p.Fields, "initial") {
+			t.Errorf("%s: fields %q, free: %s", p.Name, p.Fields, p.Free)
+		}
+	}
+}
+
+// TestProposeSamePorts: TCP and UDP have tables of their own, and count through the same ports. Programs add the elements of
+// one connection together, so those that began at other times do not belong together.
+func TestProposeSamePorts(t *testing.T) {
+	for ahead, keeps := range map[int]bool{0: true, 8: false} {
+		all := twoTables(func(table, i, age int) (key, value []byte) {
+			key = binary.BigEndian.AppendUint32(nil, uint32(0x0a012710+i+table*-ahead+ahead))
+			return key, binary.NativeEndian.AppendUint64(nil, uint64(100*age))
+		})
+		all[0].Uses, all[1].Uses = []code.Use{inserts}, []code.Use{inserts}
+		for _, p := range propose(all) {
+			if p.Name == "out" && (p.Keeps != "") != keeps {
+				t.Errorf("%d ports ahead: keeps: %s", ahead, p.Keeps)
+			}
+		}
+	}
+}
+
+// TestProposeNumberPerProtocol: an array has a number for TCP and one for UDP.
+func TestProposeNumberPerProtocol(t *testing.T) {
+	all := twoTables(func(_, i, _ int) (key, value []byte) {
+		return binary.BigEndian.AppendUint16([]byte{[]byte{6, 17}[i%2], 0}, uint16(1024+i/2+i%2*5000)), make([]byte, 4)
+	})[:1]
+	numbers := studiedMap("numbers", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4, Type: mapwatch.TypeArray}, nil)
+	numbers.Uses = []code.Use{{Member: code.Member{Bytes: 4}, Does: code.Adds, InPlace: true}, {Member: code.Member{Bytes: 4}, Does: code.Reads}}
+	for read := range uint32(40) {
+		now := time.Hour + time.Duration(read)*studyInterval
+		values := binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint32(nil, 7+(read+1)/2), 5007+read/2)
+		numbers.Add(binary.NativeEndian.AppendUint32(make([]byte, 4), 1), values, 2, now, now+time.Millisecond, &schema.Host{})
+		numbers.EndRead(true)
+	}
+	for _, p := range propose(append(all, numbers.seen)) {
+		if !p.Shared {
+			t.Errorf("%s: %s", p.Name, p.Why)
+		}
+	}
+}

@@ -13,13 +13,13 @@ func proposeNext(all []Proposal, seen []seen) (lines map[int][]string) {
 	lines = make(map[int][]string)
 	for i := range all {
 		p := &all[i]
-		if p.Shared || seen[i].Watched == nil || !seen[i].shape.IsArray() {
+		if p.Shared && len(p.Advice.Fields) > 0 || seen[i].Watched == nil || !seen[i].shape.IsArray() {
 			continue
 		}
 		var given []schema.Round
 		var to int // whose new elements have the number
 		for j := range all {
-			if !all[j].Shared || seen[j].Watched == nil {
+			if !all[j].Shared || seen[j].Watched == nil || i == j {
 				continue
 			}
 			more, rest := seen[i].HandsOut(seen[j].Watched)
@@ -32,6 +32,7 @@ func proposeNext(all []Proposal, seen []seen) (lines map[int][]string) {
 		}
 		p.Why, p.Questions = "it says what is free next: new elements of "+all[to].Name+" have its number", nil
 		if !slices.ContainsFunc(given, func(n schema.Round) bool { return n.From == "" }) {
+			p.Shared = false // it may have been 0 at first, as an element that is not there
 			for _, n := range given {
 				lines[to] = append(lines[to], fmt.Sprintf("%s=%s from %s to %s at %s", p.Target, n.Port, n.From, n.To, n.At))
 			}
@@ -78,7 +79,10 @@ func proposeNumbers(all []Proposal, seen []seen, lines map[int][]string) {
 		}
 		lines[best] = append(lines[best], line)
 		if p := &all[i]; p.Shared {
-			p.Advice.Fields = slices.DeleteFunc(slices.Clone(p.Advice.Fields), func(f schema.Advised) bool { return f.Name == round.At })
+			p.Advice.Fields = slices.DeleteFunc(slices.Clone(p.Advice.Fields), func(f schema.Advised) bool { // also a counter of which it is a part
+				_, err := schema.Compile([]schema.Field{f.Field, {Name: round.At, Kind: schema.Local}}, seen[i].Key, seen[i].Value)
+				return err != nil
+			})
 			p.Advice.Fields = append(p.Advice.Fields, schema.Advised{Field: schema.Field{Name: round.At, Kind: schema.Local, Initial: true},
 				Reason: "it says which port is next: new elements of " + all[best].Name + " have it"})
 			p.takeFields()

@@ -63,11 +63,22 @@ func (w *Watched) ends(of word, numbers []written) (from, to string) {
 // followsAtDistance reports whether new elements have ports that are always as far from a growing number. So it is if programs add
 // their lowest port to it.
 func (w *Watched) followsAtDistance(numbers []written) bool {
+	groups := []map[string]*element{w.elements}
+	for _, of := range w.variants() { // each protocol can have its own number
+		if byNumber := of.groups(w.elements); strings.HasPrefix(of.name, "key") && len(byNumber) > 1 && areProtocols(byNumber) {
+			groups = slices.AppendSeq(groups, maps.Values(byNumber))
+		}
+	}
+	places := w.ports()
+	return slices.ContainsFunc(groups, func(elements map[string]*element) bool { return followAtDistance(elements, places, numbers) })
+}
+
+func followAtDistance(elements map[string]*element, places []leaf, numbers []written) bool {
 	const mostBetween = 256 // two reads
-	for _, place := range w.ports() {
+	for _, place := range places {
 		for _, order := range []binary.ByteOrder{binary.BigEndian, binary.LittleEndian} {
 			born, most, ports := 0, 0, make(map[uint16]map[uint16]bool) // by their distance
-			for key, e := range w.elements {
+			for key, e := range elements {
 				low, high, known := between(numbers, e.values[0])
 				if !known || high-low > mostBetween {
 					continue

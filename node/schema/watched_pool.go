@@ -206,20 +206,7 @@ func (w *Watched) tellApart(took, mirrors map[*element]bool) (when, unclear []st
 	for key, e := range w.elements {
 		left[key] = e
 	}
-	var members []word
-	for _, part := range []struct {
-		name string
-		Type
-	}{{"key", w.Key}, {"value", w.Value}} {
-		if part.Layout.Known() {
-			members = append(members, words(part.name, part.Type)...)
-			continue
-		}
-		for at := range min(part.Bytes, MostJudged) {
-			members = append(members, word{name: fmt.Sprintf("%s[%d:%d]", part.name, at, at+1), at: at, bytes: 1, number: numberOf(1)})
-		}
-	}
-	members = slices.DeleteFunc(members, func(of word) bool { return of.shared || of.bytes != 1 && of.number.Kind != layout.Enum })
+	members := w.variants()
 	for _, of := range members {
 		if condition, without := of.against(left, took, mirrors); condition != "" {
 			when = append(when, condition)
@@ -245,6 +232,24 @@ func (w *Watched) tellApart(took, mirrors map[*element]bool) (when, unclear []st
 		unclear = append(unclear, of.unclear(left, took)...)
 	}
 	return when, unclear
+}
+
+// variants returns the members that can say of which kind an element is.
+func (w *Watched) variants() []word {
+	var members []word
+	for _, part := range []struct {
+		name string
+		Type
+	}{{"key", w.Key}, {"value", w.Value}} {
+		if part.Layout.Known() {
+			members = append(members, words(part.name, part.Type)...)
+			continue
+		}
+		for at := range min(part.Bytes, MostJudged) {
+			members = append(members, word{name: fmt.Sprintf("%s[%d:%d]", part.name, at, at+1), at: at, bytes: 1, number: numberOf(1)})
+		}
+	}
+	return slices.DeleteFunc(members, func(of word) bool { return of.shared || of.bytes != 1 && of.number.Kind != layout.Enum })
 }
 
 // groups returns the elements for each number that a member has in them; nil: that changes.
@@ -332,11 +337,15 @@ func (of *word) against(left map[string]*element, took, mirrors map[*element]boo
 // protocols are numbers of IP protocols that have connections. Each may have ports of its own.
 var protocols = []uint64{1, 6, 17, 58, 132, 136}
 
+func areProtocols(groups map[uint64]map[string]*element) bool {
+	return !slices.ContainsFunc(slices.Collect(maps.Keys(groups)), func(n uint64) bool { return !slices.Contains(protocols, n) })
+}
+
 // unclear returns what a member is in elements of which none took anything, and which are too few to tell. It must be
 // the protocol: other members differ between any two elements.
 func (of *word) unclear(left map[string]*element, took map[*element]bool) (texts []string) {
 	groups := of.groups(left)
-	if !strings.HasPrefix(of.name, "key") || slices.ContainsFunc(slices.Collect(maps.Keys(groups)), func(n uint64) bool { return !slices.Contains(protocols, n) }) {
+	if !strings.HasPrefix(of.name, "key") || !areProtocols(groups) {
 		return nil
 	}
 	for _, n := range slices.Sorted(maps.Keys(groups)) {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -258,10 +259,31 @@ func (w *Watched) refersAs(chosen []leaf, by grain, other *Watched, elements []l
 			referred[string(to)] = true
 		}
 	}
-	if len(referred) < FewElements || 10*right < 9*len(elements) {
+	if len(referred) < FewElements || 10*right < 9*len(elements) || len(referred) == right && w.beganApart(other, r) {
 		return ""
 	}
 	return text
+}
+
+// beganApart reports whether programs add the elements of both maps, and most of those that r leads to began at another time. If each
+// element leads to its own one, that is chance: TCP and UDP count through the same ports.
+func (w *Watched) beganApart(other *Watched, r *Reference) bool {
+	inserts := func(u code.Use) bool { return u.Does == code.Inserts }
+	if !slices.ContainsFunc(w.Uses, inserts) || !slices.ContainsFunc(other.Uses, inserts) {
+		return false
+	}
+	born, apart := 0, 0
+	for key, e := range w.elements {
+		to := other.elements[string(r.Append(nil, []byte(key), e.values[0].value))]
+		if to == nil || e.values[0].from == 0 {
+			continue
+		}
+		born++
+		if a, b := e.values[0], to.values[0]; max(a.from, b.from) > min(a.to, b.to)+int64(soon) {
+			apart++
+		}
+	}
+	return apart >= FewElements && 2*apart > born
 }
 
 // fix notes which pieces are the same in all keys of w.

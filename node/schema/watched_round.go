@@ -114,7 +114,19 @@ func (w *Watched) ports() (places []leaf) {
 		places = append(leaves("key", w.Key, false), leaves("value", w.Value, false)...)
 	}
 	places = append(append(places, leaves("key", w.Key, true)...), leaves("value", w.Value, true)...)
-	return slices.DeleteFunc(places, func(p leaf) bool { return p.bytes != 2 })
+	return slices.DeleteFunc(places, func(p leaf) bool { return p.bytes != 2 || w.oftenChanges(p) })
+}
+
+// oftenChanges reports whether a part of the values changed in more than one of ten elements. A connection keeps its port.
+func (w *Watched) oftenChanges(p leaf) bool {
+	changed := 0
+	for key, e := range w.elements {
+		first := p.of(key, string(e.values[0].value))
+		if p.value && slices.ContainsFunc(e.values, func(r reading) bool { return string(r.value[p.at:][:p.bytes]) != first }) {
+			changed++
+		}
+	}
+	return 10*changed > len(w.elements)
 }
 
 // portOfNext returns what of new elements of the other map is the number that was next at that time, or "". holder returns
