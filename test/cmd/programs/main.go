@@ -41,7 +41,7 @@ func main() {
 	flag.DurationVar(&t.together, "together", time.Minute, "how long the connections go on at the first host before it dies")
 	flag.IntVar(&t.connections, "connections", 50, "`number` of connections")
 	flag.StringVar(&t.maps, "maps", "", "`file` with the configuration of the maps to use instead of what suggest prints (default: none)")
-	flag.StringVar(&t.keep, "keep", "", "`folder` for the printed configurations and the agents' logs (default: none)")
+	flag.StringVar(&t.keep, "keep", "", "`folder` for the printed configurations, what rehearse said and the agents' logs (default: none)")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -220,6 +220,9 @@ func (t *trial) program(ctx context.Context, name string) (row string, err error
 		defer func() { err = errors.Join(err, t.unload(context.WithoutCancel(ctx), host, name)) }()
 	}
 
+	if err := t.on(ctx, 0, "replay daemon "+name).Start(); err != nil {
+		return "", err
+	}
 	var maps string
 	_, before, err := t.traffic(ctx, name, func() error {
 		p := t.on(ctx, 0, fmt.Sprintf("mapgossip suggest /sys/fs/bpf/%s/ --for %v", name, t.watch))
@@ -251,10 +254,8 @@ func (t *trial) program(ctx context.Context, name string) (row string, err error
 	}
 
 	defer t.stop(name)
-	for host := range t.hosts { // what its daemon does on each host goes on, whoever has the traffic
-		if err := t.on(ctx, host, "replay daemon "+name).Start(); err != nil {
-			return "", err
-		}
+	if err := t.on(ctx, 1, "replay daemon "+name).Start(); err != nil { // it goes on, whoever has the traffic
+		return "", err
 	}
 	seen, before, err := t.traffic(ctx, name, func() error {
 		for host, h := range t.hosts {
@@ -274,7 +275,13 @@ func (t *trial) program(ctx context.Context, name string) (row string, err error
 				return err
 			}
 		}
-		return pause(ctx, t.together)
+		if err := pause(ctx, t.together); err != nil {
+			return err
+		}
+		p := t.on(ctx, 1, "mapgossip rehearse")
+		_ = p.Run() // fails if not all would go on, and says so
+		t.save(name+".rehearsal", p.out.String()+p.log.String())
+		return nil
 	})
 	if err != nil {
 		return "", err

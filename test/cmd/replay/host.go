@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"time"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/rlimit"
@@ -37,11 +38,13 @@ type program struct {
 	set     map[string]any          // constants that its loader sets
 	setup   func(h *host) error     // what its daemon writes when it starts
 	admit   func(*host, flow) error // what its daemon does for the first packet of a connection
-	clean   func(*host) error       // what its daemon does every ten seconds
+	clean   func(*host) error       // what its daemon does again and again
 	connect func(i int) flow        // connection i; by default, of one of 20 clients with one of 3 servers
 
-	spread bool // it has state for each CPU: the packets of a connection come to one CPU, and to another one on the other host
-	bare   bool // it looks up the connection only for packets without PSH
+	spread bool          // it has state for each CPU: the packets of a connection come to one CPU, and to another one on the other host
+	acks   bool          // it ends a connection only with the ACK after both FINs
+	every  time.Duration // how often clean runs; 0: every ten seconds
+	bare   bool          // it looks up the connection only for packets without PSH
 }
 
 func open(name string, p program) (*host, error) {
@@ -357,5 +360,8 @@ func (h *host) end(c begun) error {
 	}
 	outside, _ := parse(c.Out.Frame)
 	_, err := pass(h.in, frame(outside.back(), fin|ack, ""))
+	if err == nil && h.acks {
+		_, err = pass(h.out, frame(f, ack, ""))
+	}
 	return err
 }

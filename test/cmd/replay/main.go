@@ -15,6 +15,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -74,7 +75,7 @@ func run(args []string) error {
 			if err := h.clean(h); err != nil {
 				return err
 			}
-			time.Sleep(10 * time.Second)
+			time.Sleep(cmp.Or(h.every, 10*time.Second))
 		}
 		return nil
 	case "resume":
