@@ -153,16 +153,21 @@ func (f *front) tookFor(e *element) bool {
 	return began.from >= f.first && began.to >= f.last && began.from <= f.gone+int64(together)
 }
 
-// taking returns the elements that have what was taken, or nil if that is not so for nine in ten. More than
-// half of these elements must have begun while it was known to be free.
+// taking returns the elements that have what was taken, or nil if that may be chance. More than half of these elements must
+// have begun while it was known to be free. Connections that end between two reads take something, too, and are never seen.
 func (w *Watched) taking(gone []front, r *Reference) map[*element]bool {
 	has, took := make(map[string][]*element), make(map[*element]bool)
 	for key, e := range w.elements {
 		port := string(r.Append(nil, []byte(key), e.values[0].value))
 		has[port] = append(has[port], e)
 	}
-	free, early := 0, 0
+	free, early, pairs := 0, 0, 0
 	for _, f := range gone {
+		for _, e := range w.elements {
+			if f.tookFor(e) {
+				pairs++
+			}
+		}
 		found := false
 		for _, e := range has[f.value] {
 			if f.tookFor(e) {
@@ -176,7 +181,8 @@ func (w *Watched) taking(gone []front, r *Reference) map[*element]bool {
 			early++
 		}
 	}
-	if free < leastHandedOut || free <= early || 10*(free+early) < 9*len(gone) {
+	const ports, beyondChance = 1 << 16, 100
+	if free < leastHandedOut || free <= early || 10*(free+early) < 9*len(gone) && free*ports < beyondChance*pairs {
 		return nil
 	}
 	return took

@@ -103,6 +103,11 @@ func TestTakes(t *testing.T) {
 				p.add(6, take(p.queues[0]))
 			}
 		}, "ntohs(value[2:4])+0x0000"},
+		"most connections end between two reads": {func(p *pooled, i int) {
+			if port := take(p.queues[0]); i%5 == 0 {
+				p.add(6, port)
+			}
+		}, "ntohs(value[2:4])+0x0000"},
 		"a queue for each protocol": {func(p *pooled, _ int) {
 			p.add(6, take(p.queues[0]))
 			p.add(17, take(p.queues[1]))
