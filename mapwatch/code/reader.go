@@ -431,7 +431,11 @@ func (r *Reader) call(s *state, ins Instruction) {
 		r.pass(s, arguments[2], member{of: to.of, bytes: known.ValueBytes})
 	case (has("pop_elem") || has("peek_elem")) && isMap && arguments[2].kind == stackPointer && arguments[2].at != nowhere:
 		s.store(arguments[2].frame, arguments[2].at, known.ValueBytes, loaded(member{of: to.of, bytes: known.ValueBytes}))
-	case has("delete_elem"), has("csum"), has("output"), has("printk"), has("store_bytes"): // they change nothing on the stack
+	case has("store_bytes"): // into a packet
+		if size := arguments[4]; size.isConstant() && size.n > 0 && size.n <= math.MaxUint16 {
+			r.read(r.load(s, arguments[3], 0, int(size.n)))
+		}
+	case has("delete_elem"), has("csum"), has("output"), has("printk"): // they change nothing on the stack
 	case name == "bpf_timer_set_callback" && arguments[2].kind == function && to.kind == valuePointer:
 		r.callback(s, ins, arguments[2], value{kind: mapPointer, of: to.of, inner: to.inner}, value{kind: keyPointer, of: to.of, inner: to.inner}, value{kind: valuePointer, of: to.of, inner: to.inner})
 	case has("for_each") && arguments[2].kind == function && isMap:

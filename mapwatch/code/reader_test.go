@@ -91,6 +91,8 @@ func TestRead(t *testing.T) {
 		"a limit": {asm.Instructions{load(zero, 8), asm.Add.Imm(zero, 1), store(8), asm.JGT.Imm(zero, 100, "end")}, "value[8:16]: adds (in place)\nvalue[8:16]: reads"},
 		"a sequence number": {asm.Instructions{load(zero, 8), asm.StoreMem(asm.R1, 4, zero, asm.Word), asm.Add.Imm(zero, 1), store(8)},
 			"value[8:16]: adds (in place)\nvalue[8:16]: reads"},
+		"a sequence number, by a helper": {asm.Instructions{load(zero, 8), asm.StoreMem(asm.RFP, -16, zero, asm.DWord), asm.Add.Imm(zero, 1), store(8),
+			asm.Mov.Reg(asm.R3, asm.RFP), asm.Add.Imm(asm.R3, -16), asm.Mov.Imm(asm.R4, 8), asm.FnSkbStoreBytes.Call()}, "value[8:16]: adds (in place)\nvalue[8:16]: reads"},
 		"the next port": {asm.Instructions{load(zero, 8), asm.Add.Imm(zero, 1), store(8), asm.Add.Imm(zero, 1024), store(16)},
 			"value[8:16]: adds (in place)\nvalue[8:16]: reads\nvalue[16:24]: stores something else (in place)"},
 		"the next port, at once": {asm.Instructions{asm.Mov.Imm(zero, 1), atomic(asm.FetchAdd, zero), asm.JGT.Imm(zero, 1024, "end")},
