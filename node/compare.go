@@ -118,12 +118,20 @@ func (n *inventory) findUnshared(ctx context.Context, now configuredMaps, uses [
 			known = append(known, d.ID)
 		}
 	}
+	var beside []uint32
+	for _, u := range uses {
+		beside = append(beside, u.Map)
+	}
+	ofAll, err := n.kernel.Uses(ctx, slices.Compact(beside)) // the program for answers may use none of the replicated maps
+	if err != nil {
+		ofAll = uses
+	}
 	for _, u := range uses {
 		if slices.Contains(known, u.Map) {
 			continue
 		}
 		known = append(known, u.Map)
-		if name := n.stateIn(u.Map, now.ids, uses); name != "" {
+		if name := n.stateIn(u.Map, now.ids, ofAll); name != "" {
 			pin := n.pinOf(mapwatch.ProgramMap{ID: u.Map, Name: name}, now.targets)
 			found = append(found, fmt.Sprintf("map %s (%s) has state of the same programs, and is not replicated: 'mapgossip suggest' says why", name, pin))
 		}

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"context"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -49,6 +51,30 @@ func TestUnsaid(t *testing.T) {
 			if !strings.Contains(got[i], text) {
 				t.Errorf("got %q, want %s in it", got[i], text)
 			}
+		}
+	})
+}
+
+// twoPrograms is a kernel in which only a program that uses nothing else reads map 2.
+type twoPrograms struct{ mapwatch.Kernel }
+
+func (k twoPrograms) Uses(ctx context.Context, maps []uint32) ([]code.Use, error) {
+	uses, err := k.Kernel.Uses(ctx, maps)
+	return slices.DeleteFunc(uses, func(u code.Use) bool { return u.Map == 2 && u.Does == code.Reads && !slices.Contains(maps, 2) }), err
+}
+
+// TestUnsaidOfAnswers: the program for packets of clients fills the table for answers, and another program needs it.
+func TestUnsaidOfAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, _, config, _, _ := newRelease(t)
+		config.Kernel = twoPrograms{config.Kernel}
+		n, err := New(config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n.Close()
+		if got, err := n.Unsaid(t.Context()); !strings.Contains(strings.Join(got, "\n"), "map reverse (name:reverse) has state") {
+			t.Errorf("%q, %v", got, err)
 		}
 	})
 }
