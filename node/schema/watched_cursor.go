@@ -31,9 +31,13 @@ func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 		if slices.ContainsFunc(cursors, func(c word) bool { return overlap(of.at, of.bytes, c.at, c.bytes) }) || w.inParts("value", of) {
 			continue
 		}
+		tried := 0
 		for _, key := range slices.Sorted(maps.Keys(w.elements)) {
 			if len(w.elements[key].numbers(key, of)) <= FewElements {
 				continue
+			}
+			if tried++; tried > mostVariants { // it has counters of sessions or the like, and to try each takes seconds
+				break
 			}
 			round := Round{Port: w.portOfNext(of, other, func(string, []byte) string { return key }), At: of.name}
 			if t := w.testimony("value", of); round.Port == "" && !(t.adds && t.reads && other.followsAtDistance(w.elements[key].numbers(key, of))) {
