@@ -112,7 +112,7 @@ func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
 			if !t.twice {
 				mirrors = nil
 			}
-			t.When, t.Unclear = w.tellApart(took, mirrors)
+			t.When, t.Unclear = w.tellApart(took, mirrors, r)
 			return t, true
 		}
 	}
@@ -207,12 +207,12 @@ func (w *Watched) mirrors(gone []front, took map[*element]bool) map[*element]boo
 
 // tellApart returns what elements that took something have in common, if others began at the same time that did not.
 // The first condition leaves out the mirrors.
-func (w *Watched) tellApart(took, mirrors map[*element]bool) (when, unclear []string) {
+func (w *Watched) tellApart(took, mirrors map[*element]bool, port *Reference) (when, unclear []string) {
 	left := make(map[string]*element) // those that may have taken something
 	for key, e := range w.elements {
 		left[key] = e
 	}
-	members := w.variants()
+	members := slices.DeleteFunc(w.variants(), func(of word) bool { return w.isPartOf(of, port) }) // ports near each other come at the same time
 	for _, of := range members {
 		if condition, without := of.against(left, took, mirrors); condition != "" {
 			when = append(when, condition)
@@ -224,6 +224,10 @@ func (w *Watched) tellApart(took, mirrors map[*element]bool) (when, unclear []st
 		best, others := "", map[string]*element(nil)
 		for _, of := range members {
 			condition, without := of.condition(left, took)
+			if len(without) > 0 && strings.HasPrefix(of.name, "key") && areProtocols(of.groups(left)) { // others may only follow from it
+				best, others = condition, without
+				break
+			}
 			if len(without) > len(others) {
 				best, others = condition, without
 			}
@@ -238,6 +242,18 @@ func (w *Watched) tellApart(took, mirrors map[*element]bool) (when, unclear []st
 		unclear = append(unclear, of.unclear(left, took)...)
 	}
 	return when, unclear
+}
+
+// isPartOf reports whether a reference takes the first byte of a member.
+func (w *Watched) isPartOf(of word, r *Reference) bool {
+	key, value := make([]byte, w.Key.Bytes), make([]byte, w.Value.Bytes)
+	without := string(r.Append(nil, key, value))
+	if strings.HasPrefix(of.name, "key") {
+		key[of.at] = 1
+	} else {
+		value[of.at] = 1
+	}
+	return string(r.Append(nil, key, value)) != without
 }
 
 // variants returns the members that can say of which kind an element is.

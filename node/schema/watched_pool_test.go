@@ -112,6 +112,15 @@ func TestTakes(t *testing.T) {
 			p.add(6, take(p.queues[0]))
 			p.add(17, take(p.queues[1]))
 		}, "ntohs(value[2:4])+0x0000 when key[4:5]=6"},
+		"one protocol has come to higher ports": {func(p *pooled, i int) {
+			if i == 0 {
+				*p.queues[0], *p.queues[1] = *shuffled(p.dice, 0x8100, 0x8200), *shuffled(p.dice, 0x8000, 0x8100)
+				return
+			}
+			p.add(6, take(p.queues[0]))
+			p.add(17, take(p.queues[1]))
+			p.add(6, uint16(0x8000+i)) // as if it had been taken earlier
+		}, "ntohs(value[2:4])+0x0000 when key[4:5]=6"},
 		"one queue for two protocols": {func(p *pooled, i int) { p.add([]byte{6, 17}[i%2], take(p.queues[0])) }, "ntohs(value[2:4])+0x0000"},
 		"a protocol that is rare": {func(p *pooled, i int) {
 			if i%20 == 7 {
