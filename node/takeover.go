@@ -132,11 +132,19 @@ func (n *Node) SetRole(ctx context.Context, role Role, names ...string) ([]RoleR
 		return nil, err
 	}
 	n.log.Info("maps have a role", "role", role, "maps", names)
+	// All maps come before the first look at one of them, which can take a scan: a connection needs all.
+	for i, b := range maps {
+		if role == RoleActive && b != nil {
+			if err := n.fill(b, held[i]); err != nil {
+				return nil, err
+			}
+		}
+	}
 	reports := make([]RoleReport, len(names))
 	for i, name := range names {
 		reports[i] = RoleReport{Map: name, Role: role}
 		if role == RoleActive {
-			if err := n.fill(maps[i], held[i], &reports[i]); err != nil {
+			if err := n.reportFilled(maps[i], held[i], &reports[i]); err != nil {
 				return nil, err
 			}
 		}
@@ -190,19 +198,22 @@ func (n *Node) lastChanges(ctx context.Context, names []string) error {
 	return n.flush(ctx, func(b *binding) bool { return slices.Contains(active, b) })
 }
 
-// fill writes the entries that waited for a takeover to the kernel map. b is nil if the map has
-// never been there.
-func (n *Node) fill(b *binding, held []crdt.Slot, report *RoleReport) error {
+// fill writes the entries that waited for a takeover to the kernel map.
+func (n *Node) fill(b *binding, held []crdt.Slot) error {
 	ctx := context.Background() // the call that began the takeover may end, the takeover must not
 	for step := range slices.Chunk(held, fillStep) {
 		if err := n.call(ctx, func() { b.Backlog.Fill(step) }); err != nil {
 			return err
 		}
 	}
+	return n.call(ctx, func() { b.Standby.Filled(n.kernel.Now()) })
+}
+
+// reportFilled waits until all keys of a map are settled after fill, and reports what it has. b is nil
+// if the map has never been there.
+func (n *Node) reportFilled(b *binding, held []crdt.Slot, report *RoleReport) error {
+	ctx := context.Background()
 	if b != nil {
-		if err := n.call(ctx, func() { b.Standby.Filled(n.kernel.Now()) }); err != nil {
-			return err
-		}
 		// Programs may have removed keys a moment before the takeover.
 		if err := n.flush(ctx, func(o *binding) bool { return o == b }); errors.Is(err, ErrStopped) {
 			return err

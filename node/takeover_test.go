@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
 
 // pair is two hosts of which one carries the traffic.
@@ -480,6 +481,40 @@ func TestActiveHostDeletes(t *testing.T) {
 		pass(time.Minute)
 		if n := len(a.m.Content()) + len(b.m.Content()); n > 0 {
 			t.Errorf("%d hosts have a flow that has ended", n)
+		}
+	})
+}
+
+// TestTakeoverFillsAllMapsFirst: no map waits until the keys of the one before it are settled.
+func TestTakeoverFillsAllMapsFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		var hosts [2]*lasting
+		var second [2]*fake.Map
+		for i := range hosts {
+			const pin = "/sys/fs/bpf/second"
+			l := r.prepareLasting(i)
+			hosts[i], second[i] = l, l.kernel.AddMap(mapwatch.Shape{Target: pin})
+			l.config.Maps = append(l.config.Maps, MapConfig{Name: "second", Target: pin})
+			l.config.Maps[0].Apply, l.config.Maps[1].Apply = ApplyTakeover, ApplyTakeover
+			l.up()
+		}
+		pass(3 * time.Second)
+		if err := second[0].Write(number(1), number(1), 0); err != nil {
+			t.Fatal(err)
+		}
+		pass(3 * time.Second)
+		done := make(chan error)
+		go func() {
+			_, err := hosts[1].SetRole(t.Context(), RoleActive)
+			done <- err
+		}()
+		synctest.Wait() // no time passes
+		if second[1].Len() != 1 {
+			t.Error("the second map is not filled yet")
+		}
+		if err := <-done; err != nil {
+			t.Error(err)
 		}
 	})
 }
