@@ -103,11 +103,11 @@ func (m *Map) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall, no
 		return
 	}
 	m.out.Used = append(m.out.Used, slot)
+	m.keys.synced(slot) // it may have waited since ClocksMoved
 	if m.options.Copies {
 		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 	}
 	m.keys.remember(slot, now).since = at
-	m.keys.synced(slot) // it may have waited since ClocksMoved
 	m.Uses.told(slot)
 }
 

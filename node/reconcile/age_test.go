@@ -264,3 +264,18 @@ func TestDeletesOfFound(t *testing.T) {
 		}
 	}
 }
+
+// TestRefreshWritesCopies: packets change one copy of a key. The others get its time with the refresh.
+func TestRefreshWritesCopies(t *testing.T) {
+	m := newAgingMap()
+	m.options.Copies = true
+	e := remoteEntry(1, agingStart-int64(20*time.Second))
+	e.Value = number(0)
+	m.Receive(e, "other", false, agingStart)
+	m.apply(agingStart)
+	now := agingStart + int64(20*time.Second)
+	m.scan(number(1), number(7), now, now)
+	if ops := m.apply(now); len(ops) != 1 || !bytes.Equal(ops[0].Value, number(7)) {
+		t.Errorf("written: %v", ops)
+	}
+}

@@ -64,7 +64,8 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 }
 
 // Written takes the results of Ready.Write: the caller has set Op.Err of those that failed, and
-// Op.Value to what the element has now if it kept times of its own, see Overwrites.
+// Op.Value to what the element has now if it kept times of its own, see Overwrites. With
+// Options.Copies it does not, and the next scan takes those times for one more use.
 // The writes ran from start to end (boot); wall is the end as wall time.
 func (m *Map) Written(start, end, wall int64) {
 	for i, slot := range m.Backlog.writing {
