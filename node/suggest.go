@@ -237,6 +237,10 @@ func (s *seen) propose() Proposal {
 	case ofThisHost(s.Key.Layout) != "":
 		p.Why = "its keys are of this host: " + ofThisHost(s.Key.Layout)
 		return p
+	case elements == 0 && !times && !isState && s.shape.IsArray() && s.shape.MaxEntries > longArray:
+		p.Why = fmt.Sprintf("nothing was in its first %d elements", schema.MostWatched)
+		p.ask("of so long an array, only the first %d elements are read, and nothing was in these: share it if your program keeps state further back", schema.MostWatched)
+		return p
 	case elements == 0 && !times && !isState:
 		p.Why = "nothing was in it"
 		p.ask("nothing was in it: run this again while your program uses it")
@@ -418,7 +422,8 @@ func (p *Proposal) twin(of *Proposal, s, other *seen, all []Proposal) {
 	if s.Watched == nil || s.Globals || p.Name == of.Name || s.shape.Type != other.shape.Type || p.Advice.HostKeys {
 		return
 	}
-	if neutral(p.Name) != neutral(of.Name) && !s.isEmptyLike(other) {
+	byVersion := neutral(p.Name) == neutral(of.Name)
+	if !byVersion && !s.isEmptyLike(other) {
 		return
 	}
 	fields, err := schema.ParseFields(of.Fields)
@@ -442,7 +447,7 @@ func (p *Proposal) twin(of *Proposal, s, other *seen, all []Proposal) {
 	for line := range strings.SplitSeq(of.Keeps, "\n") {
 		name, key, _ := strings.Cut(line, "=")
 		at := slices.IndexFunc(all, func(o Proposal) bool { return o.Name != name && neutral(o.Name) == neutral(name) })
-		if _, err := schema.CompileReference(key, s.Key, s.Value); err == nil && at >= 0 && s.Key.Layout.Known() {
+		if _, err := schema.CompileReference(key, s.Key, s.Value); err == nil && byVersion && at >= 0 && s.Key.Layout.Known() {
 			p.Keeps = strings.TrimPrefix(p.Keeps+"\n"+all[at].Name+"="+key, "\n")
 		}
 	}
@@ -455,7 +460,8 @@ func (p *Proposal) twin(of *Proposal, s, other *seen, all []Proposal) {
 func (s *seen) isEmptyLike(other *seen) bool {
 	elements, _ := s.Len()
 	l := s.Value.Layout
-	return elements == 0 && !s.shape.IsArray() && l.Kind == layout.Struct && l.Type != "" && l.Type != "struct" && l.Type == other.Value.Layout.Type
+	return elements == 0 && s.err == nil && ofThisHost(s.Key.Layout) == "" && !s.shape.IsArray() &&
+		l.Kind == layout.Struct && l.Type != "" && l.Type != "struct" && l.Type == other.Value.Layout.Type
 }
 
 // neutral returns a name without the version of IP.

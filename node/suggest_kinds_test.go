@@ -98,7 +98,11 @@ func TestSuggestLargeArrays(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	mustWrite(t, kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/servers", Type: mapwatch.TypeArray, KeyBytes: 4, MaxEntries: 1 << 24}), 3)
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/counts", Type: mapwatch.TypePerCPUArray, KeyBytes: 4})
+	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/by_hash", Type: mapwatch.TypeArray, KeyBytes: 4, MaxEntries: 1 << 24})
 	all := suggested(t, unscanned{kernel, t})
+	if why := all["by_hash"].Why; !strings.Contains(why, "its first 1024 elements") {
+		t.Errorf("by_hash: %s", why)
+	}
 	if why := all["servers"].Why; !strings.HasPrefix(why, "settings") {
 		t.Errorf("servers: %s", why)
 	}
