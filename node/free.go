@@ -464,6 +464,7 @@ func (all freeQueues) takenOver() {
 func (all freeQueues) tend() {
 	for _, f := range all {
 		f.tend(tick / freeShare / time.Duration(len(all)))
+		f.pause.doubts = min(f.pause.doubts, len(f.doubts)) // or the next ones would not look like more
 	}
 }
 
