@@ -231,7 +231,7 @@ func (c *courier) holdings(ctx context.Context) (wire.Holdings, error) {
 type Missing = wire.Missing
 
 // SetMissing sets what this member reports to be missing in its kernel map. Other members
-// learn it within a third of their SyncInterval. Numbers are cut to 0 to math.MaxInt32. A
+// learn it when they next ask, see proofLoop. Numbers are cut to 0 to math.MaxInt32. A
 // map that this member does not have is ignored. SetMissing does not block.
 func (k *knowledge) SetMissing(mapName string, m Missing) {
 	k.mu.Lock()

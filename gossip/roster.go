@@ -22,7 +22,7 @@ type (
 )
 
 // SetParts sets how this member takes part in the maps of its configuration. Other members learn it
-// within a third of their SyncInterval. Of more than 1024 maps, and of several parts in one map, the
+// when they next ask, see proofLoop. Of more than 1024 maps, and of several parts in one map, the
 // first ones count. SetParts does not block.
 func (k *knowledge) SetParts(parts []Part) {
 	byName := make(map[string]Part, len(parts))

@@ -48,13 +48,15 @@ func (l *lapse) note(passes bool, began lapse) {
 	}
 }
 
-const (
-	// toldFor is how long what a member said of its ways is believed.
-	toldFor = 2 * retryMax
-	// After checksPerRound ways of a kind, the others wait for the next round, see dueWays. On an
-	// overloaded host all ways are in doubt, and more checks would keep it overloaded.
-	checksPerRound = 4
-)
+// After checksPerRound ways of a kind, the others wait for the next round, see dueWays. On an
+// overloaded host all ways are in doubt, and more checks would keep it overloaded.
+const checksPerRound = 4
+
+// believedFor returns how long what a member said of its ways is believed, if there are so many others:
+// until it has had two more turns to say it.
+func believedFor(others int) time.Duration {
+	return 2 * retryMax * time.Duration((others+checksPerRound-1)/checksPerRound)
+}
 
 // wayOf returns the way to a member of that name in memberlist.
 func (s *contacts) wayOf(name string) *way {
@@ -132,16 +134,20 @@ func (c *Cluster) checkWayTo(p *peer) {
 
 // beginCheckLocked tells a member what came of the checks before, and begins another one.
 func (c *Cluster) beginCheckLocked(awaited []*member, r *member) {
+	c.tellWaysLocked(awaited, r)
+	if w := c.contacts.wayOf(r.name); !w.busy {
+		w.busy, w.began = true, time.Now()
+		c.launch(func() { c.checkWay(w, r.name, r.addr) })
+	}
+}
+
+func (c *Cluster) tellWaysLocked(awaited []*member, r *member) {
 	w := c.contacts.wayOf(r.name)
 	if p := r.peer; p != nil && wire.KnowsGuests(r.name) {
 		ways, byStream := c.waysLocked(awaited, r), !w.packets.since.IsZero()
 		c.launch(func() { p.tellWays(ways, byStream) })
 	}
 	w.reported = w.lapsed()
-	if !w.busy {
-		w.busy, w.began = true, time.Now()
-		c.launch(func() { c.checkWay(w, r.name, r.addr) })
-	}
 }
 
 func (c *Cluster) checkWay(w *way, name, addr string) {
@@ -168,8 +174,9 @@ func (c *Cluster) checkWay(w *way, name, addr string) {
 		// If the program is mute, its host has all that was sent: it may just stand still.
 		w.streams.note(path.Streams == transport.Pass || path.Streams == transport.Mute, began)
 		w.checked, w.path = true, path
-		if lapsed && !w.lapsed() { // what was repaired here may be so for others, too
-			c.launch(c.checkWays)
+		if r := c.members.byName[name]; r != nil && lapsed && !w.lapsed() {
+			c.tellWaysLocked(c.awaitedLocked(), r)
+			c.launch(c.checkWays) // what was repaired here may be so for others, too
 		}
 	}
 }
@@ -258,10 +265,10 @@ func (c *Cluster) Ways() (ways []Way) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	awaited := c.awaitedLocked()
-	from := unknownCaller(callers, awaited)
+	from, toldFor := unknownCaller(callers, awaited), believedFor(len(awaited))
 	var tellers []*member // those that said lately whom they reach
 	for _, r := range awaited {
-		if w := c.contacts.ways[r.name]; r.peer != nil && w != nil && now.Sub(w.toldAt) < toldFor {
+		if w := c.contacts.ways[r.name]; r.peer != nil && w != nil && now.Sub(w.toldAt) < believedFor(1) {
 			tellers = append(tellers, r)
 		}
 	}

@@ -1,3 +1,5 @@
+//go:build linux
+
 package transport
 
 import (
@@ -51,9 +53,10 @@ func TestCheckOfProgramThatStandsStill(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	go func() { _, _ = conn.Conn.Write(make([]byte, 32<<20)) }() // until the connection is closed
+	// The write ends at its deadline, with more than the other side has room for.
 	for !flowOf(conn.Conn).waiting {
-		time.Sleep(time.Millisecond)
+		_ = conn.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
+		_, _ = conn.Conn.Write(make([]byte, 32<<20))
 	}
 	here.Check(addr, 100*time.Millisecond)
 	if p := here.Path(addr); p.Streams != Mute {
