@@ -26,7 +26,7 @@ TIMEOUT := 60m
 # Before what computes all the time. Emulated hosts run beside it, and need their turn when it comes.
 POLITELY := nice -n 19
 
-.PHONY: help build install release generate demo test test-packages test-hosts test-race explore test-explore test-lab test-e2e test-kernels test-kernels-check test-page test-host test-chart incidents example reproducible chaos churn fuzz check test-bench lint generated tidy programs bench bench-parts
+.PHONY: help build install release generate demo test test-packages test-hosts test-race explore test-explore test-chaos test-lab test-e2e test-kernels test-kernels-check test-page test-host test-chart incidents example reproducible chaos churn fuzz check test-bench lint generated tidy programs bench bench-parts
 
 help: ## this page
 	@echo 'mapgossip keeps eBPF maps the same on any number of hosts.'
@@ -67,8 +67,11 @@ test-race: # every package under the race detector, but for three that only read
 explore: ## every interleaving that can befall a key, over the real code (20 minutes of two CPUs)
 	MAPGOSSIP_EXPLORE=1 $(GO) test -count=1 -timeout 12h -v -run '^TestExplore$$' ./node/reconcile
 
-test-explore: # a tenth of these, and all seeds and stories, 200 of TestChaos among them; test-bench has the 100 members of TestSimulation
-	MAPGOSSIP_EXHAUSTIVE=1 $(POLITELY) $(GO) test -timeout $(TIMEOUT) -skip '^TestSimulation$$' ./node/... ./test/chaos
+test-explore: # a tenth of these, and all seeds; test-bench has the 100 members of TestSimulation
+	MAPGOSSIP_EXHAUSTIVE=1 $(POLITELY) $(GO) test -timeout $(TIMEOUT) -skip '^TestSimulation$$' ./node/...
+
+test-chaos: # all stories, 200 of TestChaos among them
+	MAPGOSSIP_EXHAUSTIVE=1 $(POLITELY) $(GO) test -timeout $(TIMEOUT) ./test/chaos
 
 test-lab: # the emulated machines themselves
 	$(GO) test -count=1 -timeout $(TIMEOUT) -tags lab ./test/lab/... ./test/cmd/labrun
@@ -130,8 +133,10 @@ churn: ## TIMES=30 runs of TestChurn with every processor busy; ends at the firs
 	MAPGOSSIP_CHURN='$(CHURN)' $(GO) test -count=$(TIMES) -failfast -v -timeout 24h -tags e2e -run '^TestChurn$$' ./test
 
 check: lint tidy generated test ## what CI runs: formatting, vet, generated files, all tests, each fuzzer for 5 s, each benchmark once, a small table of figures, the page, reproducibility, the example, the demo, the incidents
-	@# test-e2e takes longest, and often waits for its hosts. The others run beside it, one after the other.
-	@$(MAKE) --no-print-directory -j2 test-e2e test-race test-explore test-lab reproducible fuzz test-bench demo test-page example test-chart
+	@# Emulated hosts leave a hundredth of a CPU to what runs beside them. Only tests in virtual time can live on that.
+	@$(MAKE) --no-print-directory -j2 test-e2e test-chaos
+	@$(MAKE) --no-print-directory -j2 test-race test-explore
+	@$(MAKE) --no-print-directory -j2 test-lab reproducible fuzz test-bench demo test-page example test-chart
 
 test-bench: # each benchmark once, and a small table of figures
 	$(GO) test -timeout $(TIMEOUT) -run '^$$' -bench . -benchtime 1x ./...
