@@ -119,7 +119,7 @@ func (n *owner) hear(now int64) {
 	at := now
 	for keeper := range n.withKernel() {
 		switch {
-		case keeper.Keeps == "" && keeper.Refresh == 0:
+		case keeper.Keeps == "" && keeper.Refresh == 0 && !n.hasBeside(keeper.MapConfig):
 		case keeper.readFrom == 0: // its first scan is not over
 			return
 		default:
@@ -128,6 +128,7 @@ func (n *owner) hear(now int64) {
 	}
 	for _, b := range n.maps {
 		b.Uses.Heard(at)
+		n.hearBeside(b)
 	}
 }
 
@@ -245,6 +246,11 @@ func (c MapConfig) keeps(name string) bool {
 	})
 }
 
+// keptIn reports whether elements of one of these maps keep those of c.
+func (c MapConfig) keptIn(maps []MapConfig) bool {
+	return slices.ContainsFunc(maps, func(keeper MapConfig) bool { return keeper.keeps(c.Name) })
+}
+
 // withKept gives the maps that others keep the options Deletes and Expire of those, unless they
 // have their own. So the elements of a connection end in the same way.
 func withKept(maps []MapConfig) []MapConfig {
@@ -281,9 +287,10 @@ func (n *inventory) rules(c MapConfig) reconcile.Options {
 			refresh = max(refresh, keeper.Refresh)
 		}
 	}
-	if slices.ContainsFunc(n.targets, func(keeper MapConfig) bool { return keeper.keeps(c.Name) }) {
+	if c.keptIn(n.targets) {
 		o.Kept = 2 * cmp.Or(refresh, DefaultScanInterval)
 	}
+	o.Beside = n.hasBeside(c)
 	return o
 }
 
@@ -305,6 +312,9 @@ func (c Config) keepFaults() (faults []Fault) {
 		if m.Direction == DirectionReceive || m.Events == EventsDelete {
 			fault("keeps tells other members what is in use here, and direction=receive and events=delete keep updates from going out: leave one out")
 		}
+		if m.Expire > 0 && !m.showsUse(withProfiles(maps)) {
+			fault("expire would end connections in use, because nothing shows their use, here or in a map that keeps this one: name the time of the last packet (fields), or leave expire out")
+		}
 		for line := range strings.SplitSeq(m.Keeps, "\n") {
 			name, text, is := strings.Cut(line, "=")
 			name = strings.TrimSpace(name)
@@ -324,17 +334,4 @@ func (c Config) keepFaults() (faults []Fault) {
 		}
 	}
 	return faults
-}
-
-// Warnings returns what the configuration does and may not be meant to do. The caller has validated c.
-func (c Config) Warnings() (warnings []string) {
-	maps := withKept(withProfiles(c.Maps))
-	for _, m := range maps {
-		shows := m.Refresh > 0 || strings.Contains(m.Fields, ": "+string(schema.Time)) ||
-			slices.ContainsFunc(maps, func(keeper MapConfig) bool { return keeper.keeps(m.Name) })
-		if m.Expire > 0 && !shows {
-			warnings = append(warnings, fmt.Sprintf("map %s: expire=%s ends elements in use, unless your program writes them anew while it uses them: name the times in them (fields), or let the map whose elements refer to them keep them (keeps)", m.Name, m.Expire))
-		}
-	}
-	return warnings
 }

@@ -524,29 +524,3 @@ func TestKeepsFaults(t *testing.T) {
 		}
 	})
 }
-
-// TestExpireWarns: expire ends elements in use where nothing shows the use. That is said, and not
-// refused: the program may write them anew.
-func TestExpireWarns(t *testing.T) {
-	for _, test := range []struct {
-		maps  []string
-		warns int
-	}{
-		{[]string{"a=id:1,expire=1h"}, 1},
-		{[]string{"a=id:1,expire=1h", "b=id:2,keeps=a=key"}, 0},
-		{[]string{"a=id:1", "b=id:2,expire=1h,keeps=a=key"}, 1},
-		{[]string{"a=id:1"}, 0},
-	} {
-		c := DefaultConfig()
-		for _, text := range test.maps {
-			m, err := ParseMap(text)
-			if err != nil {
-				t.Fatal(err)
-			}
-			c.Maps = append(c.Maps, m)
-		}
-		if got := c.Warnings(); len(got) != test.warns {
-			t.Errorf("%v: %q, want %d", test.maps, got, test.warns)
-		}
-	}
-}

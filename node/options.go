@@ -74,7 +74,7 @@ type MapOptions struct {
 	// an element, it gets a new version at most this often. 0: with each change of a Time field.
 	Refresh time.Duration
 	// Expire is the age at which all members delete an entry that none of them has written or
-	// refreshed. 0: never.
+	// refreshed. It holds only where elements show that they are in use, and not before a Time field in them. 0: never.
 	Expire time.Duration
 	// Timer is for maps whose programs end each element by a bpf_timer in its value. Elements of other
 	// members get such a timer once they are in use here, and go when they have been idle for so long.
@@ -207,7 +207,8 @@ quarter of your program's shortest timeout (default: off)`,
 			name: "expire", value: "DURATION",
 			duration: &o.Expire, check: MapConfig.checkExpire,
 			help: `all members delete an entry that none of them has written or
-refreshed for so long (default: never)`,
+refreshed for so long. Refused until elements show that they
+are in use (default: never)`,
 			example: `expire: 30m         # delete what no host has written or refreshed for so long. Default: never`,
 		},
 		{

@@ -294,6 +294,8 @@ func (n *observer) problem(b *binding) string {
 		return b.freeError().Error()
 	case reason != nil:
 		return fmt.Sprintf("%d entries are not in the kernel map: %v", pending, reason)
+	case b.Signs.Holds():
+		return b.expireRefused()
 	}
 	return ""
 }
@@ -310,6 +312,7 @@ func (n *Node) Ready(ctx context.Context) (bool, []string) {
 	}
 	var late []string
 	unloaded := make(map[string]bool)
+	harmless := make(map[string]string) // the problem of a map with which it lacks nothing
 	if err := n.call(ctx, func() {
 		if n.watch == nil && n.rewatching {
 			reasons = append(reasons, "the kernel has not attached the capture yet")
@@ -321,6 +324,7 @@ func (n *Node) Ready(ctx context.Context) (bool, []string) {
 			if n.patterns.ended[b.Name] {
 				continue
 			}
+			harmless[b.Name] = b.expireRefused()
 			unloaded[b.Name] = b.stage == waiting && errors.Is(b.gone, mapwatch.ErrNotFound)
 			switch {
 			case b.announcement == knownFromStart || b.stage != live || b.refusal != nil: // its status has the reason
@@ -344,7 +348,7 @@ func (n *Node) Ready(ctx context.Context) (bool, []string) {
 		}
 		if !m.Bound && m.Error == "" {
 			reasons = append(reasons, fmt.Sprintf("map %s: not read yet", m.Name))
-		} else if m.Error != "" {
+		} else if m.Error != "" && m.Error != harmless[m.Name] {
 			reasons = append(reasons, fmt.Sprintf("map %s: %s", m.Name, m.Error))
 		}
 	}

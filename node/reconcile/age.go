@@ -51,6 +51,7 @@ func (m *Map) Age(keys, values []byte, n int, at, wall, now int64) {
 	if n == 0 || !m.options.ages() || m.restored.replaced() {
 		return
 	}
+	m.booted = wall - at
 	kb, vb := len(keys)/n, len(values)/n
 	for i := range n {
 		if slot, known := m.Store.Find(keys[i*kb : (i+1)*kb]); known {
@@ -80,9 +81,18 @@ func (m *Map) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 			return
 		}
 	}
-	if m.options.Expire > 0 && ageOf(e.Version, wall) >= m.options.Expire && m.Uses.mayExpire(slot) {
+	if m.isOver(slot, e, wall) {
 		m.expire(e, now)
 	}
+}
+
+// isOver reports whether an entry expires at wall. One with a time that is still to come, such as a ban, does not.
+func (m *Map) isOver(slot crdt.Slot, e crdt.Entry, wall int64) bool {
+	if m.options.Expire == 0 || ageOf(e.Version, wall) < m.options.Expire || m.Values.latest(e.Value) > wall {
+		return false
+	}
+	m.Signs.held = m.Uses.hidden()
+	return m.Uses.mayExpire(slot)
 }
 
 // isDue reports whether a use at some time (boot, and as wall time) gives e a new version. If this host's clock is
@@ -99,7 +109,7 @@ func (m *Map) isDue(slot crdt.Slot, e crdt.Entry, at, wall int64) bool {
 func (m *Map) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall, now int64) {
 	version := m.Stamps.ofUse(e, kernel, wall)
 	e.Value = kernel.Value
-	if !m.renew(slot, e, version) {
+	if !m.renew(slot, e, version, now) {
 		return
 	}
 	m.out.Used = append(m.out.Used, slot)
@@ -192,7 +202,7 @@ func (m *Map) AgeUnseen(s *Scan, wall, now int64) (done bool) {
 			if slot >= s.slots {
 				break
 			}
-			if e, known := m.Store.At(slot); known && !e.Deleted && (m.keys.waits(slot) || m.missing(slot, s.began)) && ageOf(e.Version, wall) >= m.options.Expire && m.Uses.mayExpire(slot) {
+			if e, known := m.Store.At(slot); known && !e.Deleted && (m.keys.waits(slot) || m.missing(slot, s.began)) && m.isOver(slot, e, wall) {
 				m.expire(e, now)
 				expired++
 			}

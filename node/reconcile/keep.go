@@ -77,14 +77,14 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 	if old || found {
 		next.Time = crdt.Timestamp{Wall: max(since, written)}
 	}
-	m.renew(slot, e, next)
+	m.renew(slot, e, next, now)
 	return slot, true
 }
 
 // renew gives an entry another version. It reports whether that is newer.
-func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version) bool {
+func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version, now int64) bool {
 	e.Version = v
-	_, won, err := m.Store.Merge(e)
+	_, won, err := m.mergeChange(e, now)
 	if err != nil || !won {
 		return false
 	}
@@ -94,20 +94,34 @@ func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version) bool {
 	return true
 }
 
-// refuses reports whether e is the end of an entry that expired on another member, and is in use, or was made
-// here a moment ago: this host's clock is behind. The others then get the entry again.
+// refuses reports whether e is the end of an entry that expired on another member, and must not expire here. The
+// others then get the entry again.
 func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, now int64) bool {
-	if m.options.Kept == 0 || !e.Deleted || cur.Deleted || e.Version != cur.Version || cur.Version.Time.Wall == 0 {
+	if !e.Deleted || cur.Deleted || e.Version != cur.Version {
+		return false
+	}
+	if !m.isKept(slot, cur, now) && !m.Uses.hidden() && !m.endsLater(cur, now) {
+		return false
+	}
+	// The others may have forgotten the tombstone. They take nothing that is older than what this member promised.
+	m.renew(slot, cur, crdt.Version{Time: m.Stamps.Stamp(0, cur.Version.Time), Member: cur.Version.Member}, now)
+	return true
+}
+
+// isKept reports whether something that refers to an element is in use, or the element was made here a moment ago: if
+// it has expired on another member, this host's clock is behind.
+func (m *Map) isKept(slot crdt.Slot, cur crdt.Entry, now int64) bool {
+	if m.options.Kept == 0 || cur.Version.Time.Wall == 0 {
 		return false
 	}
 	last := m.keys.last(keptAnywhere, slot)
 	if cur.Version.Member == m.member && m.options.Refresh == 0 { // else its version can be older: that of the last packet
 		last = max(last, m.keys.recent(slot).since)
 	}
-	if last == 0 || now-last >= int64(cmp.Or(m.options.Expire, m.options.Kept)) {
-		return false
-	}
-	// The others may have forgotten the tombstone. They take nothing that is older than what this member promised.
-	m.renew(slot, cur, crdt.Version{Time: m.Stamps.Stamp(0, cur.Version.Time), Member: cur.Version.Member})
-	return true
+	return last != 0 && now-last < int64(cmp.Or(m.options.Expire, m.options.Kept))
+}
+
+// endsLater reports whether an entry that expires has a time that is still to come.
+func (m *Map) endsLater(e crdt.Entry, now int64) bool {
+	return m.options.Expire > 0 && m.booted != 0 && m.Values.latest(e.Value) > m.booted+now
 }

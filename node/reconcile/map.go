@@ -21,6 +21,7 @@ type Map struct {
 	Backlog   Backlog     // entries that the kernel map lacks
 	Room      Room        // for elements in an LRU map
 	Uses      Uses        // of elements by programs of this host
+	Signs     Signs       // of use, on any host
 	Standby   Standby
 	Stamps    Stamps // of local changes
 	Counters  Counters
@@ -36,6 +37,7 @@ type Map struct {
 	array   bool  // elements are zero instead of deleted
 	unbound bool  // there is no kernel map
 	movedAt int64 // boot: when ClocksMoved was last called
+	booted  int64 // wall: when boot was 0, as of the last Age; 0: not known
 
 	keys keyTable
 
@@ -59,6 +61,7 @@ type Options struct {
 	Refresh time.Duration // a new version at most this often if a program only uses an element; 0: none
 	Expire  time.Duration // delete entries that have had no new version for so long; 0: none
 	Kept    time.Duration // within this time, Keep is called for what something in use refers to here; 0: nothing refers to this map
+	Beside  bool          // elements of other maps may be parts of the same connections, and nothing says which: see Signs
 }
 
 // Counters of a Map never decrease. The JSON names are a contract.
@@ -95,7 +98,8 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
 	m.Standby = Standby{store: store, member: member}
 	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, standby: &m.Standby, unsettled: &m.Unsettled}
-	m.Uses = Uses{options: &m.options, values: &m.Values, keys: &m.keys}
+	m.Signs = Signs{options: &m.options, values: &m.Values}
+	m.Uses = Uses{options: &m.options, values: &m.Values, keys: &m.keys, signs: &m.Signs}
 	m.Unsettled.uses = &m.Uses
 	m.Unsettled.clear()
 	m.Room = Room{options: &m.options, store: store, keys: &m.keys, lru: shape.Evicts()}
@@ -107,10 +111,22 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 // SetOptions replaces the options. If Updates, EvictDeletes or SendOnly is another one, or Deletes
 // becomes FateStay or was that, call Rebind next: the kernel map came about by that of before.
 func (m *Map) SetOptions(o Options) {
-	if m.options.Kept == 0 {
+	if m.options.Kept == 0 && !m.options.Beside {
 		m.Uses.heardFrom = 0
 	}
 	m.options, m.Values.refreshed = o, o.Refresh > 0
+}
+
+// mergeChange merges a version that a program may have caused, here or on another host.
+func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err error) {
+	if m.options.Expire > 0 && m.options.Kept == 0 && len(e.Value) > 0 {
+		if slot, known := m.Store.Find(e.Key); known {
+			if cur, _ := m.Store.At(slot); len(e.Value) == len(cur.Value) && e.Compare(cur) > 0 {
+				m.Signs.note(slot, cur, e, now)
+			}
+		}
+	}
+	return m.Store.Merge(e)
 }
 
 // changed notes an entry that won. from is empty for a local change.
@@ -253,7 +269,7 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 	if r := m.keys.recent(slot); known && m.options.connects() && r.deleted && c.Captured < r.captured {
 		v.Time = crdt.Timestamp{} // the delete came later, although its version may be earlier
 	}
-	slot, won, err := m.Store.Merge(crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present, Version: v})
+	slot, won, err := m.mergeChange(crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present, Version: v}, now)
 	if err != nil { // a wrong size, which capture rules out
 		m.Unsettled.add(c.Key, now)
 		return 0, false
@@ -348,7 +364,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if same && !waiting && m.options.sendsAll() { // else the kernel may hold a change that was not replicated
 		k.holds = holdsEntry
 	}
-	slot, won, err = m.Store.Merge(e)
+	slot, won, err = m.mergeChange(e, now)
 	if err != nil || !won {
 		return slot, false, err
 	}

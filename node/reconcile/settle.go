@@ -249,8 +249,8 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	if u.touched > since {
 		captured = u.touched
 	}
-	slot, won, err := m.Store.Merge(crdt.Entry{Key: key, Value: u.lookup.Value, Deleted: !u.lookup.Present,
-		Version: m.Stamps.ofChange(*u.lookup, wall(captured), after)})
+	slot, won, err := m.mergeChange(crdt.Entry{Key: key, Value: u.lookup.Value, Deleted: !u.lookup.Present,
+		Version: m.Stamps.ofChange(*u.lookup, wall(captured), after)}, now)
 	if err != nil || !won {
 		return 0, false
 	}

@@ -23,6 +23,7 @@ type Uses struct {
 	options *Options
 	values  *Values
 	keys    *keyTable
+	signs   *Signs
 
 	heardFrom, heard int64 // boot: from the one to the other, Map.Keep was called for all uses; 0: not yet
 }
@@ -144,11 +145,17 @@ func (u *Uses) Heard(at int64) {
 	u.heard = at
 }
 
-// mayExpire reports whether an element may expire that is old enough: nothing that refers to it has
-// been in use for that time. What was before the first Heard is not known.
+// mayExpire reports whether an element may expire that is old enough: nothing that refers to it, or may refer to it,
+// has been in use for that time. What was before the first Heard is not known.
 func (u *Uses) mayExpire(slot crdt.Slot) bool {
-	return u.options.Kept == 0 || u.heardFrom != 0 && u.heard-max(u.keys.last(keptAnywhere, slot), u.heardFrom) >= int64(u.options.Expire)
+	if u.options.Kept == 0 {
+		return !u.hidden()
+	}
+	return u.heardFrom != 0 && u.heard-max(u.keys.last(keptAnywhere, slot), u.heardFrom) >= int64(u.options.Expire)
 }
+
+// hidden reports whether any element may be in use without showing it.
+func (u *Uses) hidden() bool { return u.signs.hides(u.heardFrom, u.heard) }
 
 // heardUntil returns until when (boot) it is known what is kept.
 func (u *Uses) heardUntil() int64 {

@@ -71,7 +71,7 @@ type Values struct {
 // still get the newer one. nil: normal leaves out all of that.
 //
 // later comes with steady. It returns the latest time (wall) in one value that is later than the same one
-// in another, and by how much, or 0 if there is none.
+// in another, and by how much, or 0 if there is none. The other one may be nil: it has no times.
 //
 // Call it before the first event, or before Map.Rebind.
 func (v *Values) SetNormal(normal, steady func(dst, value []byte) []byte, later func(a, b []byte) (int64, time.Duration)) {
@@ -121,6 +121,15 @@ func (v *Values) reduce(to func(dst, value []byte) []byte, c Content, scratch in
 	}
 	v.scratch[scratch] = to(v.scratch[scratch][:0], c.Value)
 	return v.scratch[scratch]
+}
+
+// latest returns the latest time (wall) in a value; 0: it has none.
+func (v *Values) latest(value []byte) int64 {
+	if v.later == nil {
+		return 0
+	}
+	at, _ := v.later(value, nil)
+	return at
 }
 
 // isZero reports whether nothing that counts is in a value.

@@ -252,14 +252,18 @@ func (p *Part) KeepLater(value, present, shared []byte, now int64, h *Host, earl
 }
 
 // Later returns the latest time (wall) in a that is later than the same one in b, both in shared form, and by how
-// much. It returns 0 if there is none. Two times are the same if this host can hold only one of them.
+// much. It returns 0 if there is none. Two times are the same if this host can hold only one of them. If b is nil, all
+// times in a but zero count.
 func (p *Part) Later(a, b []byte, h *Host) (latest int64, by time.Duration) {
 	for i := range p.fields {
 		f := &p.fields[i]
-		if f.kind != Time || !f.applies(a) || !f.applies(b) {
+		if f.kind != Time || !f.applies(a) || b != nil && !f.applies(b) {
 			continue
 		}
-		is, other, clock := binary.BigEndian.Uint64(a[f.slot:]), binary.BigEndian.Uint64(b[f.slot:]), h.clock(f.unit)
+		is, other, clock := binary.BigEndian.Uint64(a[f.slot:]), uint64(0), h.clock(f.unit)
+		if b != nil {
+			other = binary.BigEndian.Uint64(b[f.slot:])
+		}
 		if at := int64(min(is, math.MaxInt64)); clock.host(is, f.most()) > clock.host(other, f.most()) && at > latest {
 			latest, by = at, time.Duration(is-other)
 		}

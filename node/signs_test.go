@@ -1,0 +1,146 @@
+package node
+
+import (
+	"encoding/binary"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+)
+
+// addNATWith starts a NAT whose options are not those that the manual recommends.
+func (r *rig) addNATWith(reverse, flows MapOptions) *natHost {
+	c, h := r.prepareNAT(time.Hour)
+	c.Maps[0].MapOptions, c.Maps[1].MapOptions = reverse, flows
+	h.rigNode = r.start(c, h.kernel, h.m)
+	return h
+}
+
+func wantHalves(t *testing.T, when string, forward, reverse bool, hosts ...*natHost) {
+	t.Helper()
+	for _, h := range hosts {
+		if f, r := h.has(1); f != forward || r != reverse {
+			t.Fatalf("%s, %s has forward %t, reverse %t", when, h.config.Node, f, r)
+		}
+	}
+}
+
+// TestExpireWithoutKeeps: a NAT has expire on both tables, and nothing says that they belong together. Packets change
+// only one. No host loses the other, also if a member that knows only that table lets it expire. The status says why.
+func TestExpireWithoutKeeps(t *testing.T) {
+	flows := MapOptions{Fields: "value[0:8]: time\nvalue[12:16]: local", Refresh: 15 * time.Second, Expire: time.Minute}
+	timed := MapOptions{Fields: "value[0:4]: time s", Refresh: 15 * time.Second, Expire: time.Minute}
+	for name, reverse := range map[string]MapOptions{"no fields": {Expire: time.Minute}, "a time that stands still": timed} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+				apart := reverse
+				apart.Group = "apart"
+				a, b := r.addNATWith(reverse, flows), r.addNATWith(reverse, flows)
+				r.addNATWith(apart, flows)
+				pass(5 * time.Second)
+				for _, at := range []*natHost{a, b} {
+					for range 60 {
+						at.packet(t, 1)
+						pass(5 * time.Second)
+						wantHalves(t, "while packets flow", true, true, a, b)
+					}
+				}
+				if maps, _ := a.Maps(t.Context()); !strings.Contains(maps[0].Error, "keeps") || maps[1].Error != "" {
+					t.Errorf("the status of the two maps says %q and %q", maps[0].Error, maps[1].Error)
+				}
+				if ready, why := a.Ready(t.Context()); !ready {
+					t.Errorf("not ready: %q", why)
+				}
+				pass(4 * time.Minute)
+				wantHalves(t, "when all packets have ended", false, reverse.Fields == "", a, b)
+			})
+		})
+	}
+}
+
+// TestExpireOfRewrittenElements: a program writes its elements anew while it uses them. That shows the use without fields.
+func TestExpireOfRewrittenElements(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		o := MapOptions{Expire: time.Minute}
+		a, b := r.addNATWith(o, MapOptions{}), r.addNATWith(o, MapOptions{})
+		pass(5 * time.Second)
+		forward, reverse := natKeys(1)
+		for range 20 {
+			if err := a.reverse.Write(reverse, forward, 0); err != nil {
+				t.Fatal(err)
+			}
+			pass(10 * time.Second)
+			wantHalves(t, "while it is written", false, true, a, b)
+		}
+		pass(70 * time.Second)
+		wantHalves(t, "a minute after the last write", false, false, a, b)
+		if s := a.state(t); s.Error != "" {
+			t.Error(s.Error)
+		}
+	})
+}
+
+// TestBanOutlivesExpire: an element says when it ends. It does not expire before, also if another member lets it.
+func TestBanOutlivesExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		bans := MapOptions{Fields: "value[0:8]: time", Expire: 12 * time.Second}
+		a, b := r.addNATWith(MapOptions{}, bans), r.addNATWith(MapOptions{}, bans)
+		pass(5 * time.Second)
+		client, _ := natKeys(1)
+		until := binary.NativeEndian.AppendUint64(nil, uint64(time.Since(a.booted)+time.Minute))
+		if err := a.m.Write(client, append(until, make([]byte, 8)...), 0); err != nil {
+			t.Fatal(err)
+		}
+		pass(20 * time.Second)
+		if err := b.call(t.Context(), func() { // as from a release that goes by the version alone
+			m := b.byName["flows"]
+			e, _ := m.Store.Get(client)
+			e.Deleted, e.Value = true, nil
+			_, _, _ = m.Receive(e, a.config.Node, false, b.kernel.Now())
+		}); err != nil {
+			t.Fatal(err)
+		}
+		for range 39 {
+			pass(time.Second)
+			wantHalves(t, "before the ban ends", true, false, a, b)
+		}
+		pass(20 * time.Second)
+		wantHalves(t, "after the ban", false, false, a, b)
+	})
+}
+
+// TestExpireIsRefused: the configuration alone says that nothing can show a use. A released option gets a warning, because
+// the agent must start, and the program may write its elements anew.
+func TestExpireIsRefused(t *testing.T) {
+	for _, test := range []struct {
+		maps             []string
+		warnings, faults int
+	}{
+		{[]string{"a=id:1"}, 0, 0},
+		{[]string{"a=id:1,expire=1h"}, 1, 0},
+		{[]string{"a=id:1,expire=1h", "b=id:2,keeps=a=key"}, 1, 1}, // b has no expire
+		{[]string{"a=id:1", "b=id:2,expire=1h,keeps=a=key"}, 2, 1},
+		{[]string{"a=id:1,keeps=b=key", "b=id:2,expire=1h,keeps=a=key"}, 2, 2},
+		{[]string{"a=id:1", "b=id:2,keeps=a=key", "timed=id:3,expire=1h,keeps=b=key"}, 0, 0},
+	} {
+		c := DefaultConfig()
+		for _, text := range test.maps {
+			m, err := ParseMap(text)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if m.Name == "timed" {
+				m.Fields = "value[0:8]: time"
+			}
+			c.Maps = append(c.Maps, m)
+		}
+		if warnings, faults := c.Warnings(), c.keepFaults(); len(warnings) != test.warnings || len(faults) != test.faults {
+			t.Errorf("%v: %q and %v, want %d and %d", test.maps, warnings, faults, test.warnings, test.faults)
+		}
+	}
+}
