@@ -40,9 +40,9 @@ func (h *Host) openFreeList(target Target, text string) (*hostFreeList, error) {
 		return nil, fmt.Errorf("read its description: %w", err)
 	}
 	mapType, _ := describeType(info.mapType)
-	if mapType != TypeQueue {
+	if !IsFreeList(mapType) {
 		unix.Close(fd)
-		return nil, fmt.Errorf("%w: want a queue, and its type is %s", ErrType, mapType)
+		return nil, fmt.Errorf("%w: want a queue or a stack, and its type is %s", ErrType, mapType)
 	}
 	m, err := ebpf.NewMapFromFD(fd)
 	if err != nil {

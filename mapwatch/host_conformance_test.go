@@ -175,6 +175,8 @@ func newProgram(t testing.TB, path string, shape mapwatch.Shape) *program {
 	switch shape.Type {
 	case mapwatch.TypeQueue:
 		spec.Type = ebpf.Queue
+	case mapwatch.TypeStack:
+		spec.Type = ebpf.Stack
 	case mapwatch.TypePerCPUHash:
 		spec.Type = ebpf.PerCPUHash
 	case mapwatch.TypeLRUPerCPUHash:

@@ -24,7 +24,7 @@ func describeType(mapType uint32) (name, reason string) {
 	case unix.BPF_MAP_TYPE_QUEUE:
 		return TypeQueue, keyless
 	case unix.BPF_MAP_TYPE_STACK:
-		return "stack", keyless
+		return TypeStack, keyless
 	case unix.BPF_MAP_TYPE_BLOOM_FILTER:
 		return "bloom_filter", keyless
 	case unix.BPF_MAP_TYPE_PERCPU_HASH:

@@ -77,7 +77,7 @@ type Kernel interface {
 	// outer map, not those in it. Since Linux 5.9, with CAP_BPF and CAP_PERFMON. Errors: ErrPermission.
 	Programs() ([]Program, error)
 
-	// FreeList opens a queue. Errors: ErrNotFound, ErrNotMap, ErrType,
+	// FreeList opens a queue or a stack. Errors: ErrNotFound, ErrNotMap, ErrType,
 	// ErrPermission, ErrTarget.
 	FreeList(target string) (FreeList, error)
 

@@ -9,7 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Some programs keep their free ports in a queue. With MapOptions.Free, one law holds for each of them:
+// Some programs keep their free ports in a queue, or in a stack (free_stack.go). With MapOptions.Free, one law holds for each of them:
 // who writes an element takes its port out of the queue, and who deletes the element gives it back.
 // Programs do that for their own elements, and the agent for those that it writes and deletes.
 //
@@ -56,45 +56,6 @@ type freePorts struct {
 	err          error // why the queue is not as it should be
 }
 
-// doubt: the queue may still have a port in use, or lack one that the agent gives back. It begins with
-// freePorts.doubt, and ends with takenOut, wasOut or isFree.
-type doubt struct {
-	why     portEvent
-	key     string // of the element
-	from    int    // freePorts.turned when it arose
-	aside   bool   // the port has come out of the queue, and stays out until the doubt ends
-	missing bool   // neither the queue nor an element had the port when the doubt was to end
-	again   bool   // a program may have given the port back before the agent took it out: the queue can have it twice
-}
-
-// portEvent is what last happened to the element of a port in doubt.
-type portEvent uint8
-
-const (
-	portWritten  portEvent = iota // the agent has written it, and it may have been there before
-	portInserted                  // the agent has inserted it, so the queue should have the port
-	portFound                     // it was there before the agent, so the queue should not have the port
-	portGiven                     // it is gone, and the agent gives the port back
-	portReturned                  // a program has ended it and gives the port back, but another element may use that
-)
-
-// inUse reports whether the element is there.
-func (d doubt) inUse() bool { return d.why != portGiven && d.why != portReturned }
-
-// doubt begins a doubt about a port, in place of an earlier one.
-func (f *freePorts) doubt(port, key string, why portEvent) {
-	was, doubted := f.doubts[port]
-	d := doubt{why: why, key: key, from: f.turned, aside: was.aside}
-	d.again = doubted && d.inUse()
-	f.doubts[port] = d
-}
-
-// setAside notes that a port in doubt has come out of the queue.
-func (f *freePorts) setAside(port string, d doubt) {
-	d.aside = true
-	f.doubts[port] = d
-}
-
 // withQueue returns m with a queue.
 func (n *inventory) withQueue(c MapConfig, m mapwatch.Map, p freeParts, port portOf) (mapwatch.Map, error) {
 	f := &freePorts{Map: m, kernel: n.kernel, target: p.target, port: port, held: make(map[string]string)}
@@ -111,7 +72,7 @@ func (n *inventory) withQueue(c MapConfig, m mapwatch.Map, p freeParts, port por
 func (f *freePorts) open() error {
 	list, err := f.kernel.FreeList(f.target)
 	if errors.Is(err, mapwatch.ErrType) {
-		return fmt.Errorf("%w: %s is no queue: name the one from which your program takes free ports. If it is a stack, load it as BPF_MAP_TYPE_QUEUE: programs use both alike. If it has the number of the next port, say which ports there are, such as from 1024 to 65535", ErrConfig, f.target)
+		return fmt.Errorf("%w: %s is no queue or stack: name the one from which your program takes free ports. If it has the number of the next port, say which ports there are, such as from 1024 to 65535", ErrConfig, f.target)
 	}
 	if err != nil {
 		return err
@@ -281,6 +242,10 @@ func (f *freePorts) pop() (port []byte, err error) {
 // takeNext takes ports in use out of the queue until the next one is free. If the queues of two hosts had
 // one order at first, the ports that the other host has just given out come next.
 func (f *freePorts) takeNext() {
+	if f.isStack() {
+		f.digNear()
+		return
+	}
 	for len(f.doubts) > 0 {
 		next, err := f.list.Next()
 		if d, doubted := f.doubts[string(next)]; err != nil || !doubted || d.why == portGiven {
@@ -289,40 +254,31 @@ func (f *freePorts) takeNext() {
 		if next, err = f.pop(); err != nil {
 			return
 		}
-		switch d, doubted := f.doubts[string(next)]; {
-		case !doubted || d.why == portGiven: // a program was faster
+		if !f.takeOut(string(next)) { // a program was faster
 			f.push(string(next))
-		case d.again || d.why == portReturned:
-			f.setAside(string(next), d)
-		default:
-			f.takenOut(string(next))
 		}
 	}
 }
 
-// takenOut ends the doubt about a port in use that is no longer in the queue. To be quick, it takes the
-// element that the agent has written as there; verify looks.
-func (f *freePorts) takenOut(port string) {
-	d := f.doubts[port]
-	delete(f.doubts, port)
-	if f.taken[port] = d.key; d.why == portInserted {
-		f.proof.had++
+// takeOut reports whether a port that has come out of the list stays out, because it may be in use.
+func (f *freePorts) takeOut(port string) bool {
+	switch d, doubted := f.doubts[port]; {
+	case !doubted || d.why == portGiven:
+		return false
+	case d.again || d.why == portReturned:
+		f.setAside(port, d)
+	default:
+		f.takenOut(port)
 	}
-}
-
-// verify looks whether the elements are there whose ports were taken out. If a program has ended one, it
-// may have given its port back before that was taken out.
-func (f *freePorts) verify() {
-	for port, key := range f.taken {
-		if _, doubted := f.doubts[port]; !doubted && f.portOf(key) != port {
-			f.doubt(port, key, portGiven)
-		}
-	}
-	clear(f.taken)
+	return true
 }
 
 // turn lets so many ports pass. passed gets each of them.
 func (f *freePorts) turn(ports int, passed func(port string)) {
+	if f.isStack() {
+		f.digAll(passed)
+		return
+	}
 	for range ports {
 		next, err := f.pop()
 		if errors.Is(err, mapwatch.ErrNotFound) { // it is empty
@@ -333,84 +289,27 @@ func (f *freePorts) turn(ports int, passed func(port string)) {
 			return
 		}
 		f.turned++
-		port := string(next)
-		passed(port)
-		if d, doubted := f.doubts[port]; doubted { // if it was there twice, it comes back once
-			f.setAside(port, d)
-		} else {
-			f.push(port)
+		if !f.pass(string(next), passed) {
+			f.push(string(next))
 		}
 	}
 	f.endDoubts()
+}
+
+// pass reports whether a port that passes stays out until its doubt ends. So if it was there twice, it comes back once.
+func (f *freePorts) pass(port string, passed func(port string)) bool {
+	passed(port)
+	d, doubted := f.doubts[port]
+	if doubted {
+		f.setAside(port, d)
+	}
+	return doubted
 }
 
 // turnOnce lets all ports pass. That ends each doubt, but for ports that neither the queue nor an element has.
 func (f *freePorts) turnOnce(passed func(port string)) { f.turn(f.list.Shape().MaxEntries, passed) }
 
 func ignorePort(string) {}
-
-// endDoubts ends the doubts since which all ports have passed.
-func (f *freePorts) endDoubts() {
-	unsure := make(map[string]doubt)
-	for port, d := range f.doubts {
-		switch {
-		case f.turned-d.from < f.list.Shape().MaxEntries:
-		case d.aside && d.inUse():
-			f.takenOut(port)
-		case d.aside && !f.shared[port]:
-			f.isFree(port)
-		default:
-			unsure[port] = d
-		}
-	}
-	if len(unsure) > 0 {
-		f.askElements(unsure)
-	}
-}
-
-// askElements ends doubts about ports of which the queue does not tell enough: by who uses them.
-func (f *freePorts) askElements(ports map[string]doubt) {
-	err := f.eachPort(func(port, key string) {
-		if d, unsure := ports[port]; unsure && (!d.inUse() || d.key != key) {
-			if f.shared[port] = true; d.inUse() {
-				f.wasOut(port, d)
-			}
-			delete(ports, port)
-			delete(f.doubts, port)
-		}
-		f.share(port, key)
-	})
-	for port, d := range ports {
-		switch {
-		case err != nil || !d.missing && !d.aside && d.why != portFound && d.why != portReturned: // a program may have just taken it, or be about to give it back
-			d.missing, d.from = err == nil, f.turned
-			f.doubts[port] = d
-		case d.inUse():
-			f.shared[port] = f.shared[port] || d.why != portFound
-			f.wasOut(port, d)
-		case d.why == portReturned && !d.aside: // the program has given it out again
-			delete(f.doubts, port)
-			delete(f.shared, port)
-		default:
-			f.isFree(port)
-		}
-	}
-	f.err = errors.Join(f.err, err)
-}
-
-// wasOut ends the doubt about a port in use that the queue did not have.
-func (f *freePorts) wasOut(port string, d doubt) {
-	f.share(port, d.key)
-	f.lack(port, d)
-	delete(f.doubts, port)
-}
-
-// isFree ends the doubt about a port that no element uses.
-func (f *freePorts) isFree(port string) {
-	f.push(port)
-	delete(f.doubts, port)
-	delete(f.shared, port)
-}
 
 // eachPort calls fn with the port and the key of each element.
 func (f *freePorts) eachPort(fn func(port, key string)) error {

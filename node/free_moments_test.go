@@ -53,7 +53,7 @@ func freePortsAtAnyMoment(t *testing.T, seed uint64) {
 	kernel := fake.NewKernel(nil)
 	defer kernel.Close()
 	m := kernel.AddMap(mapwatch.Shape{Target: rigPin, KeyBytes: 4, ValueBytes: 4, MaxEntries: 10 * size})
-	ports := kernel.AddMap(mapwatch.Shape{Target: portsPin, Type: mapwatch.TypeQueue, ValueBytes: 2, MaxEntries: size})
+	ports := kernel.AddMap(mapwatch.Shape{Target: portsPin, Type: listTypes[seed/2%2], ValueBytes: 2, MaxEntries: size})
 	var theirs [][]byte // what is free on the other host
 	for port := range uint16(size) {
 		theirs = append(theirs, binary.LittleEndian.AppendUint16(nil, port))

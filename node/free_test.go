@@ -18,21 +18,28 @@ import (
 
 const portsPin = "/sys/fs/bpf/ports"
 
+var listTypes = [2]string{mapwatch.TypeQueue, mapwatch.TypeStack}
+
 // router is a host with a NAT: it takes the port of each new connection out of a list, and puts it back
 // when the connection has ended.
 type router struct {
 	*lasting
 	ports *fake.Map
-	size  int // of the list at first
+	size  int    // of the list at first
+	list  string // its type
 }
 
 func (r *rig) addRouter(size int, options ...func(*Config)) *router {
+	return r.addRouterWith(mapwatch.TypeQueue, size, options...)
+}
+
+func (r *rig) addRouterWith(list string, size int, options ...func(*Config)) *router {
 	c, kernel, m := r.prepare(len(r.nodes), mapwatch.Shape{KeyBytes: 2, ValueBytes: 4, MaxEntries: 2 * size})
 	c.Maps[0].Free = portsPin + "=key+0x0000"
 	for _, set := range options {
 		set(&c)
 	}
-	h := &router{lasting: r.prepareLastingOf(c, kernel, m), size: size}
+	h := &router{lasting: r.prepareLastingOf(c, kernel, m), size: size, list: list}
 	h.load()
 	h.up()
 	return h
@@ -40,7 +47,7 @@ func (r *rig) addRouter(size int, options ...func(*Config)) *router {
 
 // load makes a list with all ports.
 func (h *router) load() {
-	h.ports = h.kernel.AddMap(mapwatch.Shape{Target: portsPin, Type: mapwatch.TypeQueue, ValueBytes: 4, MaxEntries: 2 * h.size})
+	h.ports = h.kernel.AddMap(mapwatch.Shape{Target: portsPin, Type: h.list, ValueBytes: 4, MaxEntries: 2 * h.size})
 	for port := range h.size {
 		if err := h.ports.Push(binary.LittleEndian.AppendUint32(nil, uint32(port))); err != nil {
 			h.r.t.Fatal(err)
@@ -98,13 +105,13 @@ func (h *router) check(t *testing.T, when string) {
 // TestFreePorts: new connections take no port that one of another host uses, while both hosts carry
 // traffic and after one has died. When a connection has ended, its port is free everywhere.
 func TestFreePorts(t *testing.T) {
-	{
+	for _, list := range listTypes {
 		for _, apply := range []Apply{ApplyNow, ApplyTakeover} {
-			t.Run(string(apply), func(t *testing.T) {
+			t.Run(list+"/"+string(apply), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 					set := func(c *Config) { c.Maps[0].Apply = apply }
-					a, b := r.addRouter(1000, set), r.addRouter(1000, set)
+					a, b := r.addRouterWith(list, 1000, set), r.addRouterWith(list, 1000, set)
 					pass(5 * time.Second)
 					if apply == ApplyTakeover {
 						a.give(t, RoleActive)
@@ -166,7 +173,7 @@ func TestFreePortsOfAnyStory(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dice := rand.New(rand.NewPCG(seed, 1))
 				r := newRig(t, seed, simnet.Link{Delay: time.Millisecond})
-				hosts := []*router{r.addRouter(50), r.addRouter(50)}
+				hosts := []*router{r.addRouterWith(listTypes[seed%2], 50), r.addRouterWith(listTypes[seed%2], 50)}
 				pass(5 * time.Second)
 				var keys [][]byte
 				for range 300 {

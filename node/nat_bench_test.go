@@ -140,7 +140,7 @@ func (b natBench) fill(sessions, reverse *ebpf.Map, connections int) time.Durati
 // The queues of the two hosts have the same order, as after a start, or not, as after some hours.
 func BenchmarkNewConnections(b *testing.B) {
 	for _, hosts := range []string{"standby", "active"} {
-		for _, ports := range []string{"queue", "shuffled", "number"} {
+		for _, ports := range []string{"queue", "shuffled", "stack", "number"} {
 			b.Run(hosts+"/"+ports, func(b *testing.B) {
 				var sum failoverCost
 				for range b.N {
@@ -181,9 +181,16 @@ func (b natBench) allocator(kind string, ports []uint32) (free string, take func
 			return port
 		}
 	}
-	queue := b.pin("ports", ebpf.Queue, 0, 4, natPorts)
+	list := ebpf.Queue
+	if kind == "stack" {
+		list = ebpf.Stack
+	}
+	queue := b.pin("ports", list, 0, 4, natPorts)
 	for _, port := range ports {
 		b.must(queue.Put(nil, port))
+	}
+	if kind == "stack" {
+		slices.Reverse(ports)
 	}
 	if kind == "shuffled" {
 		rand.New(rand.NewPCG(1, 2)).Shuffle(len(ports), func(i, j int) { ports[i], ports[j] = ports[j], ports[i] })

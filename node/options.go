@@ -87,7 +87,7 @@ type MapOptions struct {
 	// Empty: none.
 	Keeps string
 
-	// Free is for programs that take free ports, addresses or the like out of queues, one a line: LIST=PORT. LIST is
+	// Free is for programs that take free ports, addresses or the like out of queues or stacks, one a line: LIST=PORT. LIST is
 	// its target. PORT is what of an element is in it while the element is not there, made up as a KEY of
 	// Keeps. The agent takes it out when it writes an element, and gives it back when it deletes one.
 	//
@@ -234,10 +234,11 @@ reverse=value.address+value.port+0x0000 (default: none)`,
 		{
 			name: "free", value: "LIST=PORT", several: true,
 			text: &o.Free, check: MapConfig.checkFree,
-			help: `repeatable, for programs that take free ports out of a queue or
+			help: `repeatable, for programs that take free ports out of a list or
 count them up: new connections get no port that one of another
-host uses. LIST is the pin of the queue, and PORT made as KEY
-of keeps, such as free=/sys/fs/bpf/nat/ports=key.port. With the
+host uses. LIST is the pin of a queue, a stack, a hash map of
+free ports or an array of flags, and PORT made as KEY of keeps,
+such as free=/sys/fs/bpf/nat/ports=key.port. With the
 number of the next port:
 free=PIN=ntohs(key.port) from 1024 to 65535. If only some
 elements have one: free=PIN=key.port when key.l4proto=6

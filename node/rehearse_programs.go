@@ -51,7 +51,7 @@ func (n *inventory) readPrograms(ctx context.Context, targets []MapConfig) (p pr
 	for _, program := range loaded {
 		for _, m := range program.Maps {
 			p.used[m.ID] = true
-			if m.Type != mapwatch.TypeQueue || !queues[m.ID] {
+			if !mapwatch.IsFreeList(m.Type) || !queues[m.ID] {
 				continue
 			}
 			delete(queues, m.ID)

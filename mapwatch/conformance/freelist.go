@@ -7,12 +7,17 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// freeListKeepsItsOrder: a queue gives first what was put in first.
+// freeListKeepsItsOrder: a queue gives first what was put in first, and a stack what was put in last.
 func freeListKeepsItsOrder(t *testing.T, s Subject) {
-	p := s.Create(t, mapwatch.Shape{Type: mapwatch.TypeQueue, ValueBytes: 2, MaxEntries: 3})
+	freeListGives(t, s, mapwatch.TypeQueue, 1, 2, 3)
+	freeListGives(t, s, mapwatch.TypeStack, 3, 2, 1)
+}
+
+func freeListGives(t *testing.T, s Subject, mapType string, order ...int) {
+	p := s.Create(t, mapwatch.Shape{Type: mapType, ValueBytes: 2, MaxEntries: 3})
 	l, err := s.Kernel.FreeList(p.Target())
 	must(t, err)
-	if shape := l.Shape(); shape.Type != mapwatch.TypeQueue || shape.KeyBytes != 0 || shape.ValueBytes != 2 || shape.MaxEntries != 3 {
+	if shape := l.Shape(); shape.Type != mapType || shape.KeyBytes != 0 || shape.ValueBytes != 2 || shape.MaxEntries != 3 {
 		t.Errorf("%+v", shape)
 	}
 	_, err = l.Next()
@@ -24,7 +29,7 @@ func freeListKeepsItsOrder(t *testing.T, s Subject) {
 	if l.Push(value(3, 4)) == nil {
 		t.Error("a value of another size was taken")
 	}
-	for _, want := range []int{1, 2, 3} {
+	for _, want := range order {
 		next, err := l.Next()
 		must(t, err)
 		got, err := l.Pop()

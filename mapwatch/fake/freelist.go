@@ -8,7 +8,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Push adds to a queue, as a program does. It returns mapwatch.ErrFull if that is full.
+// Push adds to a queue or stack, as a program does. It returns mapwatch.ErrFull if that is full.
 func (m *Map) Push(value []byte) error {
 	m.k.mu.Lock()
 	defer m.k.mu.Unlock()
@@ -22,11 +22,15 @@ func (m *Map) pushLocked(value []byte) error {
 	case len(m.free) >= m.shape.MaxEntries:
 		return fmt.Errorf("add to map %s: %w", m.shape.Target, mapwatch.ErrFull)
 	}
-	m.free = append(m.free, bytes.Clone(value))
+	at := len(m.free)
+	if m.shape.Type == mapwatch.TypeStack {
+		at = 0
+	}
+	m.free = slices.Insert(m.free, at, bytes.Clone(value))
 	return nil
 }
 
-// Pop takes from a queue, as a program does. It returns mapwatch.ErrNotFound if that is empty.
+// Pop takes from a queue or stack, as a program does. It returns mapwatch.ErrNotFound if that is empty.
 func (m *Map) Pop() ([]byte, error) {
 	m.k.mu.Lock()
 	defer m.k.mu.Unlock()
@@ -44,7 +48,7 @@ func (m *Map) popLocked(take bool) ([]byte, error) {
 	return bytes.Clone(next), nil
 }
 
-// Free returns a copy of a queue, the next one first.
+// Free returns a copy of a queue or stack, the next one first.
 func (m *Map) Free() [][]byte {
 	m.k.mu.Lock()
 	defer m.k.mu.Unlock()
@@ -63,7 +67,7 @@ func (k *Kernel) FreeList(text string) (mapwatch.FreeList, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	m, err := k.findLocked(target, nil)
-	if err == nil && m.shape.Type != mapwatch.TypeQueue {
+	if err == nil && !mapwatch.IsFreeList(m.shape.Type) {
 		err = mapwatch.ErrType
 	}
 	if err != nil {
