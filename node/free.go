@@ -9,8 +9,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Some programs keep their free ports in a queue, or in a stack (free_stack.go). With MapOptions.Free, one law holds for each of them:
-// who writes an element takes its port out of the queue, and who deletes the element gives it back.
+// Some programs keep their free ports in a queue, a stack (free_stack.go) or a map (free_set.go). With MapOptions.Free,
+// one law holds for each of them: who writes an element takes its port out of the queue, and who deletes the element gives it back.
 // Programs do that for their own elements, and the agent for those that it writes and deletes.
 //
 // A port lies anywhere in the queue, and only the next one can be read. So the agent notes which ports are
@@ -26,7 +26,8 @@ import (
 // most freeStep, and those that are aside. These are lost until the program makes a new queue.
 //
 // HAZARD: two hosts have given out one port, to different clients, and the program ends one of these connections.
-// If no other port is free, it can give out this one again before the agent has taken it out.
+// If no other port is free, it can give out this one again before the agent has taken it out. If its CPU then stands still
+// before it has inserted the element, for as long as the agent looks, the port is free although it is in use.
 
 const (
 	freeStep  = 64   // elements written at a time
@@ -42,7 +43,7 @@ type freePorts struct {
 	target       string
 	port         portOf
 	turnedPort   portOf            // in the other byte order; its Reference is nil if it has none
-	list         mapwatch.FreeList // nil: there is none at present
+	list         portList          // nil: there is none at present
 	begun        bool              // see begin
 	doubts       map[string]doubt  // by port
 	held         map[string]string // ports of elements that wait for a takeover, by key, "" for those that have none here: see free_standby.go
@@ -70,16 +71,13 @@ func (n *inventory) withQueue(c MapConfig, m mapwatch.Map, p freeParts, port por
 }
 
 func (f *freePorts) open() error {
-	list, err := f.kernel.FreeList(f.target)
-	if errors.Is(err, mapwatch.ErrType) {
-		return fmt.Errorf("%w: %s is no queue or stack: name the one from which your program takes free ports. If it has the number of the next port, say which ports there are, such as from 1024 to 65535", ErrConfig, f.target)
-	}
+	list, err := openList(f.kernel, f.target, f.Map.Shape())
 	if err != nil {
 		return err
 	}
 	if has, want := f.port.Bytes(), list.Shape().ValueBytes; has != want {
 		list.Close()
-		return fmt.Errorf("%w: what is in %s has %d bytes, and the parts that make up a port have %d: add the padding, such as +0x0000, or leave parts out", ErrConfig, f.target, want, has)
+		return fmt.Errorf("%w: a port in %s has %d bytes, and the parts that make up a port have %d: add the padding, such as +0x0000, or leave parts out", ErrConfig, f.target, want, has)
 	}
 	f.list, f.begun, f.proof = list, false, freeProof{known: make(map[string]bool)}
 	f.doubts = make(map[string]doubt)
@@ -233,7 +231,7 @@ func (f *freePorts) push(port string) {
 }
 
 func (f *freePorts) pop() (port []byte, err error) {
-	if port, err = f.list.Pop(); err == nil {
+	if port, err = f.list.(mapwatch.FreeList).Pop(); err == nil {
 		f.proof.known[string(port)] = true
 	}
 	return port, err
@@ -242,12 +240,16 @@ func (f *freePorts) pop() (port []byte, err error) {
 // takeNext takes ports in use out of the queue until the next one is free. If the queues of two hosts had
 // one order at first, the ports that the other host has just given out come next.
 func (f *freePorts) takeNext() {
+	if s, is := f.list.(*portSet); is {
+		f.takeFresh(s)
+		return
+	}
 	if f.isStack() {
 		f.digNear()
 		return
 	}
 	for len(f.doubts) > 0 {
-		next, err := f.list.Next()
+		next, err := f.list.(mapwatch.FreeList).Next()
 		if d, doubted := f.doubts[string(next)]; err != nil || !doubted || d.why == portGiven {
 			return
 		}
@@ -275,6 +277,10 @@ func (f *freePorts) takeOut(port string) bool {
 
 // turn lets so many ports pass. passed gets each of them.
 func (f *freePorts) turn(ports int, passed func(port string)) {
+	if s, is := f.list.(*portSet); is {
+		f.lookUp(s, ports >= s.Shape().MaxEntries, passed)
+		return
+	}
 	if f.isStack() {
 		f.digAll(passed)
 		return
@@ -389,6 +395,7 @@ func (f *freePorts) tend(most time.Duration) {
 	}
 	f.begin()
 	f.verify()
+	f.takeNext()
 	for began := time.Now(); len(f.doubts) > 0 && time.Since(began) < most; {
 		if f.turn(min(freeTurn, f.list.Shape().MaxEntries), ignorePort); f.err != nil {
 			return

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"math/rand/v2"
@@ -33,6 +34,16 @@ func (k busyKernel) FreeList(target string) (mapwatch.FreeList, error) {
 	return busyList{l, k.program}, err
 }
 
+func (k busyKernel) Open(target string) (mapwatch.Map, error) {
+	m, err := k.Kernel.Open(target)
+	return busyMap{m, k.program}, err
+}
+
+func (m busyMap) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
+	m.program()
+	return m.Map.Scan(ctx, fn)
+}
+
 func (m busyMap) Lookup(key []byte) ([]byte, error) { m.program(); return m.Map.Lookup(key) }
 func (m busyMap) Apply(ops []mapwatch.Op)           { m.program(); m.Map.Apply(ops) }
 func (l busyList) Next() ([]byte, error)            { l.program(); return l.FreeList.Next() }
@@ -53,14 +64,8 @@ func freePortsAtAnyMoment(t *testing.T, seed uint64) {
 	kernel := fake.NewKernel(nil)
 	defer kernel.Close()
 	m := kernel.AddMap(mapwatch.Shape{Target: rigPin, KeyBytes: 4, ValueBytes: 4, MaxEntries: 10 * size})
-	ports := kernel.AddMap(mapwatch.Shape{Target: portsPin, Type: listTypes[seed/2%2], ValueBytes: 2, MaxEntries: size})
-	var theirs [][]byte // what is free on the other host
-	for port := range uint16(size) {
-		theirs = append(theirs, binary.LittleEndian.AppendUint16(nil, port))
-		if err := ports.Push(theirs[port]); err != nil {
-			t.Fatal(err)
-		}
-	}
+	ports := addPorts(t, kernel, listTypes[seed%3], 2, size, size) // a program and the agent can both take a flag of an array
+	theirs := ports.Free()                                         // what is free on the other host
 	clients := uint16(0)
 	connection := func(port []byte) (key []byte) {
 		clients++

@@ -18,13 +18,13 @@ import (
 
 const portsPin = "/sys/fs/bpf/ports"
 
-var listTypes = [2]string{mapwatch.TypeQueue, mapwatch.TypeStack}
+var listTypes = []string{mapwatch.TypeQueue, mapwatch.TypeStack, mapwatch.TypeHash, mapwatch.TypeArray}
 
 // router is a host with a NAT: it takes the port of each new connection out of a list, and puts it back
 // when the connection has ended.
 type router struct {
 	*lasting
-	ports *fake.Map
+	ports programPorts
 	size  int    // of the list at first
 	list  string // its type
 }
@@ -47,12 +47,7 @@ func (r *rig) addRouterWith(list string, size int, options ...func(*Config)) *ro
 
 // load makes a list with all ports.
 func (h *router) load() {
-	h.ports = h.kernel.AddMap(mapwatch.Shape{Target: portsPin, Type: h.list, ValueBytes: 4, MaxEntries: 2 * h.size})
-	for port := range h.size {
-		if err := h.ports.Push(binary.LittleEndian.AppendUint32(nil, uint32(port))); err != nil {
-			h.r.t.Fatal(err)
-		}
-	}
+	h.ports = addPorts(h.r.t, h.kernel, h.list, 4, h.size, 2*h.size)
 }
 
 // connect begins a connection. It fails if its port is in use.
@@ -95,6 +90,13 @@ func (h *router) check(t *testing.T, when string) {
 	for port, n := range seen {
 		if n != 1 {
 			t.Errorf("%s: %s has port %x %d times", when, h.config.Node, port, n)
+		}
+	}
+	if hash, is := h.ports.(portHash); is {
+		for port, value := range hash.m.Content() {
+			if value != "\x07" {
+				t.Errorf("%s: %s has port %x back with another value: %x", when, h.config.Node, port, value)
+			}
 		}
 	}
 	if len(seen) != h.size {
@@ -173,7 +175,7 @@ func TestFreePortsOfAnyStory(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dice := rand.New(rand.NewPCG(seed, 1))
 				r := newRig(t, seed, simnet.Link{Delay: time.Millisecond})
-				hosts := []*router{r.addRouterWith(listTypes[seed%2], 50), r.addRouterWith(listTypes[seed%2], 50)}
+				hosts := []*router{r.addRouterWith(listTypes[seed%4], 50), r.addRouterWith(listTypes[seed%4], 50)}
 				pass(5 * time.Second)
 				var keys [][]byte
 				for range 300 {
@@ -308,7 +310,7 @@ func TestFreeFaults(t *testing.T) {
 		{free: portsPin + "=port", want: "want a member or bytes"},
 		{free: portsPin + "=key", want: "add the padding, such as +0x0000"},
 		{free: portsPin + "=key.port+0x0000", want: "the map has no types"},
-		{free: rigPin + "=key+0x0000", want: "is no queue"},
+		{free: rigPin + "=key+0x0000", want: "is no list"},
 		{free: numberPin + "=key+0x0000", want: "from 1024 to 65535"},
 		{free: numberPin + "=key from 1 to 9"},
 		{free: numberPin + "=key from 1 to 9 at value[0:2]"},
@@ -323,7 +325,7 @@ func TestFreeFaults(t *testing.T) {
 		{free: rigPin + "=key from 1", want: "say which one"},
 		{free: portsPin + "=key+0x0000 when value[0:1]=6 and key[0:1]!=1\n" + numberPin + "=key from 1 to 9 when value[0:1]=1"},
 		{free: portsPin + "=key+0x0000 when value[0:1]=6\n" + portsPin + "=key+0x0000 when value[0:1]=17", want: "there twice"},
-		{free: portsPin + "=key+0x0000\n" + rigPin + "=key+0x0000", want: "is no queue"},
+		{free: portsPin + "=key+0x0000\n" + rigPin + "=key+0x0000", want: "is no list"},
 		{free: numberPin + "=key from 1 to 9 when key[0:1]=6\n" + numberPin + "=key from 1 to 9 when key[0:1]=17", want: "there twice"},
 		{free: numberPin + "=key from 1 to 9 at value[0:2] when key[0:1]=6\n" + numberPin + "=key from 1 to 9 at value[2:4] when key[0:1]=17"},
 		{free: portsPin + "=key+0x0000 when l4proto=6", want: "such as key.l4proto=6"},

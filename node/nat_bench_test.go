@@ -140,7 +140,7 @@ func (b natBench) fill(sessions, reverse *ebpf.Map, connections int) time.Durati
 // The queues of the two hosts have the same order, as after a start, or not, as after some hours.
 func BenchmarkNewConnections(b *testing.B) {
 	for _, hosts := range []string{"standby", "active"} {
-		for _, ports := range []string{"queue", "shuffled", "stack", "number"} {
+		for _, ports := range []string{"queue", "shuffled", "stack", "flags", "number"} {
 			b.Run(hosts+"/"+ports, func(b *testing.B) {
 				var sum failoverCost
 				for range b.N {
@@ -178,6 +178,17 @@ func (b natBench) allocator(kind string, ports []uint32) (free string, take func
 				port = natFirstPort
 			}
 			b.must(next.Put(uint32(0), port+1))
+			return port
+		}
+	}
+	if kind == "flags" {
+		flags, next := b.pin("flags", ebpf.Array, 4, 4, natFirstPort+natPorts), uint32(natFirstPort)
+		return filepath.Join(b.dir, "flags") + "=key[0:4]", func() (port uint32) {
+			for taken := uint32(1); taken != 0; next++ {
+				port = natFirstPort + (next-natFirstPort)%natPorts
+				b.must(flags.Lookup(port, &taken))
+			}
+			b.must(flags.Put(port, uint32(1)))
 			return port
 		}
 	}

@@ -87,7 +87,7 @@ type MapOptions struct {
 	// Empty: none.
 	Keeps string
 
-	// Free is for programs that take free ports, addresses or the like out of queues or stacks, one a line: LIST=PORT. LIST is
+	// Free is for programs that take free ports, addresses or the like out of lists, one a line: LIST=PORT. LIST is
 	// its target. PORT is what of an element is in it while the element is not there, made up as a KEY of
 	// Keeps. The agent takes it out when it writes an element, and gives it back when it deletes one.
 	//
