@@ -65,7 +65,7 @@ test-race: # every package under the race detector, but for three that only read
 	MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(POLITELY) $(GO) test -timeout $(TIMEOUT) -race $$($(GO) list ./... | grep -vE '/test(/deploy|/upgrade)?$$')
 
 explore: ## every interleaving that can befall a key, over the real code (20 minutes of two CPUs)
-	MAPGOSSIP_EXPLORE=1 $(GO) test -count=1 -timeout 12h -v -run '^TestExplore$$' ./node/reconcile
+	MAPGOSSIP_EXPLORE=1 $(GO) test -count=1 -timeout 12h -v -run '^TestExplore' ./node/reconcile
 
 test-explore: # a tenth of these, and all seeds; test-bench has the 100 members of TestSimulation
 	MAPGOSSIP_EXHAUSTIVE=1 $(POLITELY) $(GO) test -timeout $(TIMEOUT) -skip '^TestSimulation$$' ./node/...

@@ -119,6 +119,8 @@ func (n *owner) hear(now int64) {
 	at := now
 	for keeper := range n.withKernel() {
 		switch {
+		case keeper.Unsettled.Reviving() && keeper.Keeps != "":
+			return
 		case keeper.Keeps == "" && keeper.Refresh == 0 && !n.hasBeside(keeper.MapConfig):
 		case keeper.readFrom == 0: // its first scan is not over
 			return

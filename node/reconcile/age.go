@@ -63,7 +63,11 @@ func (m *Map) Age(keys, values []byte, n int, at, wall, now int64) {
 func (m *Map) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 	e, _ := m.Store.At(slot)
 	r := m.keys.recent(slot)
-	if e.Deleted || r.active() >= at || m.Unsettled.find(e.Key) != nil {
+	u := m.Unsettled.find(e.Key)
+	if e.Deleted && u != nil && u.held != 0 && u.held != spared && r.active() < at && m.Uses.revives(slot, u.held, kernel, at) {
+		m.Unsettled.spare(e.Key, u, now) // before a lookup deletes what it keeps
+	}
+	if e.Deleted || r.active() >= at || u != nil {
 		return // the scan may have read it before the entry was there
 	}
 	if same := m.Values.Same(kernel, contentOf(e)); !m.keys.waits(slot) || same && m.keys.moved(slot) != 0 {

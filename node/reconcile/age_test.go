@@ -20,6 +20,9 @@ func newAgingMap() *Map {
 // laterBy is for Values.SetNormal if the last byte of a value is a time: so many units after start.
 func laterBy(start, unit int64) func(a, b []byte) (int64, time.Duration) {
 	return func(a, b []byte) (int64, time.Duration) {
+		if b == nil {
+			b = make([]byte, 8)
+		}
 		if a[7] <= b[7] {
 			return 0, 0
 		}

@@ -13,12 +13,12 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// A connection has two elements: a session, whose last byte is the time of its last packet, and an answer
-// that no packet changes. Two hosts have both. The packets come to one host, and move to the other. Each
-// host has a daemon that ends what looks idle there, and an agent. Any of these may stand still for any
-// time, but for the packets.
+// A connection has two or three elements: a session, whose last byte is the time of its last packet, an answer
+// and a binding that no packet changes. Two hosts have all. The packets come to one host, and move to the other.
+// Each host has an agent, and a daemon or timers that end what looks idle there. Any of these may stand still or
+// not reach the other host for any time, but for the packets. The host without packets may die and come back empty.
 //
-// The law: where packets come, both elements stay. Once they have ended, no host has either.
+// The law: where packets come, all elements stay. Once they have ended, no host has any.
 
 const (
 	connectionRefresh = 5 * time.Second
@@ -28,44 +28,76 @@ const (
 	connectionUnits   = 4 // until the packets end
 )
 
+// natKind is a program and its configuration.
+type natKind struct {
+	name   string
+	tables int
+	timers bool // a timer in the session ends a connection, and no daemon
+	apart  bool // nothing says that the tables belong together, and no program ends a connection
+}
+
+var natKinds = []natKind{{name: "two tables", tables: 2}, {name: "three tables", tables: 3}, {name: "timers", tables: 2, timers: true},
+	{name: "without keeps", tables: 2, apart: true}}
+
+// timerOf says who started the timer of a session.
+type timerOf uint8
+
+const (
+	noTimer       timerOf = iota
+	programsTimer         // it ends all elements
+	agentsTimer           // it ends the session
+)
+
 // endpoint is one of the two hosts.
 type endpoint struct {
 	name    string
-	maps    [2]*Map    // of the session and of the answer
-	kernel  [2]Content // what they hold
-	records [2][]mapwatch.Change
+	maps    []*Map    // of the session, the answer and the binding
+	kernel  []Content // what they hold
+	records [][]mapwatch.Change
 	used    int64 // when the daemon last saw a packet, or first saw the session
+	timer   timerOf
 }
 
 // connection is the state that some steps lead to.
 type connection struct {
+	natKind
 	now     int64
 	hosts   [2]*endpoint
 	carrier int // the host to which the packets come
 	moves   int
 	units   int
+	died    bool
 }
 
 var connectionKey = number(1)
 
-func newConnection() *connection {
-	c := &connection{now: 200 * connectionUnit} // so the first step of time is a whole one
-	for i, name := range []string{"a", "b"} {
-		h := &endpoint{name: name, used: c.now}
-		for j, o := range []Options{
-			{Deletes: FateOwn, OneHost: true, Refresh: connectionRefresh, Expire: connectionExpire},
-			{Deletes: FateOwn, OneHost: true, Expire: connectionExpire, Kept: 2 * connectionRefresh},
-		} {
-			h.maps[j] = New(mapwatch.Shape{Type: mapwatch.TypeHash, KeyBytes: 8, ValueBytes: 8, MaxEntries: 2}, o, name, crdt.NewClock(time.Hour), maphash.MakeSeed())
+func (c *connection) boot(name string) *endpoint {
+	h := &endpoint{name: name, used: c.now, kernel: make([]Content, c.tables), records: make([][]mapwatch.Change, c.tables)}
+	for i := range c.tables {
+		o := Options{Deletes: FateOwn, OneHost: true, Expire: connectionExpire, Beside: c.apart}
+		if i == 0 {
+			o.Refresh = connectionRefresh
+		} else if !c.apart {
+			o.Kept = 2 * connectionRefresh
 		}
-		h.maps[0].Values.SetNormal(func(dst, v []byte) []byte { return append(dst, v...) }, func(dst, v []byte) []byte { return append(dst, v[:7]...) },
-			laterBy(0, connectionUnit))
-		c.hosts[i] = h
+		m := New(mapwatch.Shape{Type: mapwatch.TypeHash, KeyBytes: 8, ValueBytes: 8, MaxEntries: 2}, o, name, crdt.NewClock(time.Hour), maphash.MakeSeed())
+		if i == 0 || c.apart { // both tables have one type of value, and the time in the second stands still
+			m.Values.SetNormal(func(dst, v []byte) []byte { return append(dst, v...) }, func(dst, v []byte) []byte { return append(dst, v[:7]...) },
+				laterBy(0, connectionUnit))
+		}
+		h.maps = append(h.maps, m)
 	}
+	return h
+}
+
+func newConnection(kind natKind) *connection {
+	c := &connection{natKind: kind, now: 200 * connectionUnit} // so the first step of time is a whole one
+	c.hosts = [2]*endpoint{c.boot("a"), c.boot("b")}
 	a := c.hosts[0]
 	for i := range a.maps {
 		a.write(i, value("session."), c.now)
 	}
+	a.timer = programsTimer
 	a.packet(c.now)
 	c.turn(0)
 	c.scan(0)
@@ -91,21 +123,15 @@ func (h *endpoint) packet(now int64) {
 	h.used = now
 }
 
-func (h *endpoint) isWhole() bool { return h.kernel[0].Present && h.kernel[1].Present }
-
-// clean is the daemon.
-func (h *endpoint) clean(now int64) {
-	for i := range h.kernel {
-		if h.kernel[i].Present {
-			h.write(i, Content{}, now)
-		}
-	}
+func (h *endpoint) isWhole() bool {
+	return !slices.ContainsFunc(h.kernel, func(c Content) bool { return !c.Present })
 }
 
 // carryOut does what Node does with Ready.
 func (c *connection) carryOut(h *endpoint) {
 	var used []crdt.Version
 	for i, m := range h.maps {
+		m.Signs.SetBeside(h.maps[max(0, 1-i)].Signs.Last())
 		for r, more := m.Ready(10); more; r, more = m.Ready(10) {
 			c.now++
 			for _, slot := range r.Lookup {
@@ -116,6 +142,9 @@ func (c *connection) carryOut(h *endpoint) {
 					used = append(used, e.Version)
 				}
 			}
+			if i == 0 && len(r.Used) > 0 && h.timer == noTimer {
+				h.timer = agentsTimer
+			}
 			if len(r.Write) == 0 {
 				continue
 			}
@@ -123,7 +152,7 @@ func (c *connection) carryOut(h *endpoint) {
 			for _, op := range r.Write {
 				was := h.kernel[i]
 				if i == 0 && !was.Present {
-					h.used = c.now
+					h.used, h.timer = c.now, noTimer
 				}
 				h.kernel[i] = Content{!op.Delete, slices.Clone(op.Value)}
 				if i == 0 && was.Present && !op.Delete { // the time of the last packet never goes back
@@ -134,9 +163,13 @@ func (c *connection) carryOut(h *endpoint) {
 			m.Written(began, c.now, c.now)
 		}
 	}
-	if len(used) > 0 {
+	if len(used) > 0 && !c.apart {
 		for _, by := range used {
-			h.maps[1].Keep(connectionKey, by, c.now, c.now)
+			for _, m := range h.maps[1:] { // each leads to the next
+				if _, there := m.Keep(connectionKey, by, c.now, c.now); !there {
+					break
+				}
+			}
 		}
 		c.carryOut(h)
 	}
@@ -179,10 +212,14 @@ func (c *connection) scan(host int) {
 		m.AgeUnseen(s, c.now, c.now)
 		c.carryOut(h)
 	}
-	for _, m := range h.maps {
-		m.Uses.Heard(began - int64(connectionRefresh))
+	for range 2 { // Node does each second what it could not do before
+		if !slices.ContainsFunc(h.maps, func(m *Map) bool { return m.Unsettled.Reviving() }) {
+			for _, m := range h.maps {
+				m.Uses.Heard(began - int64(connectionRefresh))
+			}
+		}
+		c.turn(host)
 	}
-	c.turn(host)
 }
 
 // tell passes all that one agent knows to the other.
@@ -218,8 +255,17 @@ var connectionSteps = []struct {
 		if !c.hosts[c.carrier].isWhole() || c.moves > 2 {
 			return false
 		}
+		// Without keeps, nothing brings back an element that has expired here and is about to go.
+		if e, _ := c.hosts[c.carrier].maps[1].Store.Get(connectionKey); c.apart && e.Deleted {
+			return false
+		}
 		c.hosts[c.carrier].packet(c.now)
 		return true
+	}},
+	{"the other dies", func(c *connection) bool {
+		c.hosts[1-c.carrier] = c.boot(c.hosts[1-c.carrier].name)
+		c.died = !c.died
+		return c.died
 	}},
 	{"clean a", func(c *connection) bool { return c.clean(0) }},
 	{"clean b", func(c *connection) bool { return c.clean(1) }},
@@ -231,19 +277,23 @@ var connectionSteps = []struct {
 	{"b tells a", func(c *connection) bool { c.tell(1); return true }},
 }
 
-// clean lets a daemon run where the connection is idle.
+// clean lets a daemon or a timer run where the connection is idle.
 func (c *connection) clean(host int) bool {
 	h := c.hosts[host]
-	if !h.kernel[0].Present || c.now-h.used < int64(connectionIdle) {
+	if !h.kernel[0].Present || c.now-h.used < int64(connectionIdle) || c.apart || c.timers && h.timer == noTimer {
 		return false
 	}
-	h.clean(c.now)
+	for i := range h.kernel {
+		if h.kernel[i].Present && (i == 0 || !c.timers || h.timer == programsTimer) {
+			h.write(i, Content{}, c.now)
+		}
+	}
 	return true
 }
 
 // tellConnection takes steps from the beginning. It returns nil if the last one cannot happen.
-func tellConnection(steps []byte) (*connection, error) {
-	c := newConnection()
+func tellConnection(kind natKind, steps []byte) (*connection, error) {
+	c := newConnection(kind)
 	for i, step := range steps {
 		if !connectionSteps[step].do(c) {
 			return nil, nil
@@ -263,7 +313,7 @@ func traceConnection(steps []byte) string {
 	return strings.Join(names, ", ")
 }
 
-// finish ends the packets, and wants both elements gone.
+// finish ends the packets, and wants all elements gone.
 func (c *connection) finish() error {
 	for range 7 {
 		c.now += connectionUnit
@@ -275,8 +325,8 @@ func (c *connection) finish() error {
 		}
 	}
 	for _, h := range c.hosts {
-		if h.kernel[0].Present || h.kernel[1].Present {
-			return fmt.Errorf("the packets have ended, and %s has the session: %t, the answer: %t", h.name, h.kernel[0].Present, h.kernel[1].Present)
+		if at := slices.IndexFunc(h.kernel, func(c Content) bool { return c.Present }); at >= 0 {
+			return fmt.Errorf("the packets have ended, and %s has element %d", h.name, at)
 		}
 	}
 	return nil
@@ -291,15 +341,18 @@ func (c *connection) fingerprint() string {
 		}
 		return min((c.now-t+connectionUnit/2)/connectionUnit, 4)
 	}
-	fmt.Fprint(&b, c.carrier, c.moves, c.units)
+	fmt.Fprint(&b, c.carrier, c.moves, c.units, c.died)
 	for _, h := range c.hosts {
-		fmt.Fprint(&b, "|", age(h.used))
+		fmt.Fprint(&b, "|", age(h.used), c.timers && h.timer == noTimer, c.timers && h.timer == agentsTimer)
 		for i, m := range h.maps {
-			e, _ := m.Store.Get(connectionKey)
+			e, known := m.Store.Get(connectionKey)
 			slot, _ := m.Store.Find(connectionKey)
 			other, _ := c.hosts[0].maps[i].Store.Get(connectionKey)
 			fmt.Fprint(&b, ";", h.kernel[i].Present, len(h.records[i]), e.Deleted, e.Version.Member, age(e.Version.Time.Wall), e.Compare(other), m.keys.prior(slot) == 0, age(m.keys.last(keptAnywhere, slot)), age(m.keys.last(usedHere, slot)), age(m.Uses.heard), age(m.Store.Progress().Complete(h.name)))
-			if i == 0 && h.kernel[i].Present && !e.Deleted {
+			if c.apart {
+				fmt.Fprint(&b, age(m.Signs.last), age(m.Signs.beside))
+			}
+			if i == 0 && h.kernel[i].Present && known && !e.Deleted {
 				fmt.Fprint(&b, int(h.kernel[i].Value[7])-int(e.Value[7]))
 			}
 			if u := m.Unsettled.find(connectionKey); u != nil {
@@ -318,6 +371,7 @@ func TestMovedConnection(t *testing.T) {
 		"packet, move, packet, scan b, scan a, b tells a, a tells b, scan b, clean a, turn a, a tells b",
 		"packet, move, packet, scan a, scan b, b tells a, a tells b, clean a, turn a, a tells b",
 		"packet, move, packet, scan a, a tells b, scan b, clean a, turn a, a tells b",
+		"move, packet, clean a, turn a, a tells b, packet, scan b", // b has stood still, and learns of the end before it sees the packets
 	} {
 		var steps []byte
 		for name := range strings.SplitSeq(story, ", ") {
@@ -327,7 +381,7 @@ func TestMovedConnection(t *testing.T) {
 				}
 			}
 		}
-		c, err := tellConnection(steps)
+		c, err := tellConnection(natKinds[0], steps)
 		if c == nil {
 			t.Errorf("impossible: %s", story)
 		} else if err == nil {
@@ -341,12 +395,18 @@ func TestMovedConnection(t *testing.T) {
 
 // TestExploreConnection takes all steps in every order.
 func TestExploreConnection(t *testing.T) {
-	depth := 5
+	for _, kind := range natKinds {
+		t.Run(kind.name, func(t *testing.T) { exploreConnection(t, kind) })
+	}
+}
+
+func exploreConnection(t *testing.T, kind natKind) {
+	depth := 4
 	if os.Getenv("MAPGOSSIP_EXHAUSTIVE") != "" {
-		depth = 6
+		depth = 5
 	}
 	if os.Getenv(explored) != "" {
-		depth = 9
+		depth = 7
 	}
 	seen := make(map[string]bool)
 	level := [][]byte{nil}
@@ -355,7 +415,7 @@ func TestExploreConnection(t *testing.T) {
 		for _, steps := range level {
 			for step := range connectionSteps {
 				taken := append(slices.Clone(steps), byte(step))
-				c, err := tellConnection(taken)
+				c, err := tellConnection(kind, taken)
 				if err != nil {
 					t.Fatal(err)
 				}

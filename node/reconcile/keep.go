@@ -51,8 +51,7 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 	if e.Deleted {
 		recent := m.options.Expire == 0 || ageOf(by, wall) < m.options.Expire
 		if u := m.Unsettled.find(key); recent && u != nil && u.held != 0 && u.held != spared {
-			u.held, u.scheduled = spared, false // Unsettled.lookups has it for later
-			m.Unsettled.schedule(string(key), u, now)
+			m.Unsettled.spare(key, u, now)
 		}
 		return 0, false
 	}

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"container/heap"
+	"slices"
 	"time"
 )
 
@@ -95,6 +96,7 @@ type Unsettled struct {
 	since    int64       // boot: since when there have been any
 	lookups  lookupQueue // keys to look up
 	lookedUp []string    // keys that were looked up and wait for Map.Settle
+	spared   []string    // keys whose entries are about to come back, and some of which they have
 	drained  int64       // boot: when Drained was last called
 
 	// Every change made before upto (boot) was passed to Map.Record. So a later record is newer
@@ -104,6 +106,19 @@ type Unsettled struct {
 
 // Len returns how many keys are unsettled.
 func (s *Unsettled) Len() int { return len(s.keys) }
+
+// spare notes that an element is in use although its entry has ended: a lookup brings that back.
+func (s *Unsettled) spare(key []byte, u *unsettledKey, now int64) {
+	u.held, u.scheduled = spared, false // lookups has it for later
+	s.schedule(string(key), u, now)
+	s.spared = append(s.spared, string(key))
+}
+
+// Reviving reports whether an entry is about to come back. What it keeps is not known until then.
+func (s *Unsettled) Reviving() bool {
+	s.spared = slices.DeleteFunc(s.spared, func(key string) bool { return s.keys[key] == nil || s.keys[key].held != spared })
+	return len(s.spared) > 0
+}
 
 // find returns what is known of an unsettled key; nil: it is settled.
 func (s *Unsettled) find(key []byte) *unsettledKey {
