@@ -305,6 +305,9 @@ func (c Config) keepFaults() (faults []Fault) {
 		names = append(names, m.Name)
 	}
 	for i, m := range maps {
+		if m.countsReferences() && !m.isPattern() && !m.keptIn(maps) {
+			faults = append(faults, Fault{Field: "Maps", Map: i, Option: "fields", Err: fmt.Errorf("map %s: it counts references: say in the map with the connections how they refer to it (keeps)", m.Name)})
+		}
 		if m.Keeps == "" {
 			continue
 		}

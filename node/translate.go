@@ -29,6 +29,7 @@ type translated struct {
 	overwrites   func(key, value []byte, at int64) // reconcile.Map.Overwrites; nil: Apply tells nobody
 	now          func() int64                      // boot
 	timers       *timers                           // nil: the agent starts none
+	references   *references                       // nil: the elements count none
 }
 
 // translate returns m with the fields of c. If it returns an error, m is closed.
@@ -89,6 +90,10 @@ func (n *inventory) translate(c MapConfig, m mapwatch.Map) (hostMap, error) {
 		t.Close()
 		return nil, err
 	}
+	if t.references, err = c.openReferences(t, value); err != nil {
+		t.Close()
+		return nil, err
+	}
 	return t, nil
 }
 
@@ -103,6 +108,9 @@ func (m *translated) Close() error {
 	}
 	if m.timers != nil {
 		err = errors.Join(err, m.timers.Close())
+	}
+	if m.references != nil {
+		err = errors.Join(err, m.references.Close())
 	}
 	return errors.Join(err, m.Map.Close())
 }

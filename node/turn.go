@@ -115,6 +115,7 @@ func (n *owner) carryOutMap(b *binding, writes int) {
 		b.tendTimers(r, n.role(b.MapConfig) == RoleActive)
 		n.followPorts(b, r.Save)
 		n.noteNumbers(b, r.Save)
+		n.followReferences(b, r)
 	}
 }
 
@@ -236,6 +237,7 @@ func (n *owner) housekeep(ctx context.Context) {
 	n.fillMoved(ctx)
 	n.bindDue(ctx)
 	for _, b := range n.maps {
+		n.tendReferences(b)
 		retention := max(2*b.scansEvery(), minRetention)
 		if b.kernel != nil {
 			b.Backlog.Retry(retryLeast, now)

@@ -106,6 +106,14 @@ func (s *Schema) add(f Field) error {
 	if err := p.fits(&out); err != nil {
 		return err
 	}
+	if f.References {
+		counter := out
+		counter.kind = Count
+		if err := p.fits(&counter); err != nil || at.Bits != 0 || p.references.Bytes > 0 {
+			return cmp.Or(err, errors.New("want one whole number with references in a value"))
+		}
+		p.references = Counter{out.at, out.bytes}
+	}
 	if f.Since != "" {
 		if out.since, err = s.since(p, f.Since); err != nil {
 			return fmt.Errorf("since %s: %w", f.Since, err)
@@ -144,6 +152,9 @@ func (s *Schema) since(p *Part, name string) (Counter, error) {
 	}
 	return Counter{f.at, f.bytes}, nil
 }
+
+// References returns the place of the field with Field.References; zero: there is none.
+func (p *Part) References() Counter { return p.references }
 
 // keepSince makes the bytes Local that say since when the counters have counted.
 func (p *Part) keepSince() error {

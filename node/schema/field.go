@@ -35,6 +35,8 @@ type Field struct {
 	// Initial: a new element begins with the bytes of the host that wrote the entry.
 	// Otherwise a Local field begins with zeros.
 	Initial bool
+	// References: a Local number says how many elements of other maps refer to this one.
+	References bool
 	// Since is the member of the value that says since when a Count has counted, if programs begin
 	// it again and again: start is short for value.start. Its bytes are Local. Empty: they do not.
 	Since string
@@ -66,7 +68,7 @@ func ParseFields(text string) (fields []Field, err error) {
 //
 //	time | time UNIT | interface | local | count, and then: when NAME=VALUE,NAME!=VALUE,…
 //
-// After local there may be bits FROM-TO, and then initial. After count there may be since NAME.
+// After local there may be bits FROM-TO, and then initial; or references. After count there may be since NAME.
 //
 // String is the reverse. The error says what is expected.
 func ParseField(name, text string) (Field, error) {
@@ -95,6 +97,8 @@ func ParseField(name, text string) (Field, error) {
 			f.Unit, words = words[0], words[1:]
 		case f.Kind == Count && len(words) > 1 && words[0] == "since":
 			f.Since, words = words[1], words[2:]
+		case f.Kind == Local && words[0] == "references":
+			f.References, words = true, words[1:]
 		case f.Kind == Local:
 			if len(words) > 1 && words[0] == "bits" {
 				f.Bits, words = words[1], words[2:]
@@ -105,7 +109,7 @@ func ParseField(name, text string) (Field, error) {
 		}
 	}
 	if len(words) > 0 {
-		return Field{}, fmt.Errorf("field %s: unexpected %q in %q: want time [UNIT], interface, local [bits FROM-TO] [initial] or count [since NAME], and perhaps when NAME=VALUE", name, words[0], text)
+		return Field{}, fmt.Errorf("field %s: unexpected %q in %q: want time [UNIT], interface, local [bits FROM-TO] [initial], local references or count [since NAME], and perhaps when NAME=VALUE", name, words[0], text)
 	}
 	if err := f.Check(); err != nil {
 		return Field{}, err
@@ -124,6 +128,9 @@ func (f Field) String() string {
 	}
 	if f.Initial {
 		text += " initial"
+	}
+	if f.References {
+		text += " references"
 	}
 	if f.Since != "" {
 		text += " since " + f.Since
@@ -151,6 +158,9 @@ func (f Field) Check() error {
 	}
 	if f.Initial && f.Kind != Local {
 		return fmt.Errorf("field %s: initial is for local fields", f.Name)
+	}
+	if f.References && (f.Kind != Local || f.Initial || f.Bits != "" || len(f.When) > 0) {
+		return fmt.Errorf("field %s: want local references, and nothing more", f.Name)
 	}
 	if f.Since != "" && f.Kind != Count {
 		return fmt.Errorf("field %s: since is for count fields", f.Name)

@@ -18,6 +18,7 @@ type Part struct {
 	hostBytes, sharedBytes int
 	fields                 []field // by their place
 	state                  []span  // in host form: the bytes outside of Time and Local fields
+	references             Counter
 }
 
 // span is a range of bytes.

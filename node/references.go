@@ -1,0 +1,252 @@
+package node
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// Some programs count in a binding how many connections use it, and free it at zero. That number cannot be
+// replicated: a host without packets ends a connection and counts down, and the agent undoes only the delete. Nor does the
+// agent's timer count down. So each host has its own (schema.Field.References), and the agent keeps it at the number of
+// entries that keep the element.
+//
+// Too few references end live connections, and too many only keep a port until Expire. So the agent raises a count at once.
+// It lowers one only after a connection has ended, and once a scan has shown that programs have begun no other one.
+
+// referencesLimit is how many counts one turn looks at for no event of its own.
+const referencesLimit = 4096
+
+// references are the counts in the elements of one kernel map.
+type references struct {
+	mapwatch.Window
+	place mapwatch.Counter
+
+	from   []keeperOf           // what the rest is made of
+	keyOf  map[reference]string // in the form of the store
+	counts map[string]int       // by these keys
+	due    []string             // keys to look at
+	ended  map[string]int64     // keys that have lost a reference: since when (boot) the count is too high; 0: not seen yet
+	err    error
+}
+
+// keeperOf is a map that keeps another one, as it was configured and bound.
+type keeperOf struct {
+	b      *binding
+	keeps  string
+	kernel hostMap
+}
+
+// reference is what one line of Keeps makes of one element.
+type reference struct {
+	usedElement
+	link int
+}
+
+// openReferences returns nil if the map counts none.
+func (c MapConfig) openReferences(m *translated, value layout.Layout) (*references, error) {
+	place := mapwatch.Counter(m.schema.Value.References())
+	if place.Bytes == 0 {
+		return nil, nil
+	}
+	if m.Map.Shape().CPUs > 0 || c.hasCopies() {
+		return nil, fmt.Errorf("%w: references are for a map with one value for each key: leave the word out", ErrConfig)
+	}
+	w, err := m.Window(place, []mapwatch.Counter{place}, value)
+	if err != nil {
+		return nil, fmt.Errorf("count references: %w", err)
+	}
+	return &references{Window: w, place: place}, nil
+}
+
+// countsReferences reports whether a field of the map does.
+func (c MapConfig) countsReferences() bool { return strings.Contains(c.Fields, ": local references") }
+
+func (b *binding) references() *references {
+	if m := b.translation(); m != nil {
+		return m.references
+	}
+	return nil
+}
+
+// followReferences corrects the counts that r may have made wrong, once that is carried out.
+func (n *owner) followReferences(b *binding, r reconcile.Ready) {
+	if own := b.references(); own != nil && own.from != nil {
+		before := len(own.due)
+		for _, op := range r.Write {
+			own.due = append(own.due, string(op.Key))
+		}
+		n.correctReferences(b, len(own.due)-before)
+	}
+	if b.Keeps == "" || b.kernel == nil {
+		return
+	}
+	for i, l := range n.linksOf(b) {
+		to := n.byName[l.to]
+		if to == nil || to.references() == nil || !slices.Contains(to.references().from, keeperOf{b, b.Keeps, b.kernel}) {
+			continue
+		}
+		refs := to.references()
+		before := len(refs.due)
+		for _, slot := range r.Save {
+			refs.note(to, reference{usedElement{b, slot}, i})
+		}
+		for _, op := range r.Write { // it may undo a delete for which a program has counted down
+			if slot, known := b.Store.Find(op.Key); known && !op.Delete {
+				refs.due = append(refs.due, refs.keyOf[reference{usedElement{b, slot}, i}])
+			}
+		}
+		n.correctReferences(to, len(refs.due)-before)
+	}
+}
+
+// note follows an entry that has changed.
+func (r *references) note(to *binding, ref reference) {
+	is := ""
+	if e, known := ref.b.Store.At(ref.slot); known && !e.Deleted {
+		key, _ := refer(ref.b.links[ref.link].key, ref.b.kernel, e, to.kernel)
+		is = string(key)
+	}
+	was := r.keyOf[ref]
+	if was == is {
+		return
+	}
+	if was != "" {
+		if r.counts[was]--; r.counts[was] == 0 {
+			delete(r.counts, was)
+		}
+		delete(r.keyOf, ref)
+		r.ended[was] = 0
+	}
+	if is != "" {
+		r.keyOf[ref], r.due = is, append(r.due, is)
+		r.counts[is]++
+	}
+}
+
+// tendReferences does each second what no event asks for.
+func (n *owner) tendReferences(b *binding) {
+	r := b.references()
+	if r == nil {
+		return
+	}
+	var from []keeperOf
+	for _, keeper := range n.maps {
+		if keeper.keeps(b.Name) && keeper.kernel != nil {
+			from = append(from, keeperOf{keeper, keeper.Keeps, keeper.kernel})
+		}
+	}
+	if !slices.Equal(from, r.from) {
+		n.recount(b, from)
+	}
+	n.correctReferences(b, referencesLimit)
+	n.lowerReferences(b)
+}
+
+// recount counts all references anew.
+func (n *owner) recount(b *binding, from []keeperOf) {
+	r := b.references()
+	r.from, r.due = from, nil
+	r.keyOf, r.counts, r.ended = make(map[reference]string), make(map[string]int), make(map[string]int64)
+	for _, keeper := range from {
+		for i, l := range n.linksOf(keeper.b) {
+			for slot := crdt.Slot(0); l.to == b.Name && slot < keeper.b.Store.Slots(); slot++ {
+				r.note(b, reference{usedElement{keeper.b, slot}, i})
+			}
+		}
+	}
+}
+
+// surplus returns by how much the count in an element is too high, and the element's key in the kernel map; 0 if
+// there is none.
+func (b *binding) surplus(key string) (by int64, own []byte) {
+	m := b.translation()
+	own, err := m.schema.Key.Host(nil, []byte(key), nil, m.view.host.Load())
+	if err != nil {
+		return 0, nil
+	}
+	value, err := m.Map.Lookup(own)
+	if err != nil {
+		return 0, nil
+	}
+	r := m.references
+	// A program that has counted down too often has gone below zero.
+	count, unused := layout.Layout{Kind: layout.Int, Bytes: r.place.Bytes}.Load(value[r.place.At:]), 64-8*r.place.Bytes
+	return int64(count)<<unused>>unused - int64(r.counts[key]), own
+}
+
+// correctReferences raises the counts that are too low, of so many of the latest keys that are due.
+func (n *owner) correctReferences(b *binding, keys int) {
+	r := b.references()
+	from := max(0, len(r.due)-keys)
+	slices.Sort(r.due[from:])
+	var ops []mapwatch.WindowOp
+	for _, key := range slices.Compact(r.due[from:]) {
+		if r.counts[key] == 0 {
+			continue
+		}
+		if by, own := b.surplus(key); by < 0 {
+			ops = append(ops, addOp(own, -by))
+		}
+		if _, waits := r.ended[key]; waits {
+			r.ended[key] = 0
+		}
+	}
+	r.due = r.due[:from]
+	r.add(ops)
+}
+
+// lowerReferences lowers the counts that were too high before the latest scans of the keepers began, and still are.
+func (n *owner) lowerReferences(b *binding) {
+	r := b.references()
+	now := n.kernel.Now()
+	known := now
+	for _, keeper := range n.targets {
+		if other := n.byName[keeper.Name]; keeper.keeps(b.Name) && (other == nil || other.stage != live || other.keepError != nil) {
+			return
+		} else if keeper.keeps(b.Name) {
+			known = min(known, other.readFrom)
+		}
+	}
+	var ops []mapwatch.WindowOp
+	left := referencesLimit
+	for key, since := range r.ended {
+		if since >= known {
+			continue
+		}
+		if left--; left < 0 {
+			break
+		}
+		delete(r.ended, key)
+		if by, own := b.surplus(key); by > 0 && since == 0 {
+			r.ended[key] = now
+		} else if by > 0 {
+			ops = append(ops, addOp(own, -by))
+		}
+	}
+	r.add(ops)
+}
+
+func addOp(key []byte, n int64) mapwatch.WindowOp {
+	return mapwatch.WindowOp{Key: key, Add: []uint64{uint64(n)}, Counts: make([]uint64, 1)}
+}
+
+func (r *references) add(ops []mapwatch.WindowOp) {
+	if len(ops) == 0 {
+		return
+	}
+	r.Add(ops)
+	r.err = nil
+	for _, op := range ops {
+		if !errors.Is(op.Err, mapwatch.ErrNotFound) { // else the element has just ended
+			r.err = cmp.Or(r.err, op.Err)
+		}
+	}
+}

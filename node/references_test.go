@@ -1,0 +1,122 @@
+package node
+
+import (
+	"encoding/binary"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
+)
+
+const bindingsPin = "/sys/fs/bpf/bindings"
+
+// counting is a NAT whose connections all use one binding, and count that in it. The timer of the last one frees it.
+type counting struct {
+	*rigNode
+	bindings *fake.Map
+	booted   time.Time
+}
+
+var theBinding = []byte{1, 1, 1, 1}
+
+func (r *rig) addCounting(t *testing.T, apply Apply, field string) *counting {
+	c, kernel, m := r.prepare(len(r.nodes), mapwatch.Shape{KeyBytes: 4, ValueBytes: 16})
+	h := &counting{booted: time.Now().Add(-time.Hour), bindings: kernel.AddMap(mapwatch.Shape{Target: bindingsPin, KeyBytes: 4, ValueBytes: 8})}
+	c.Host = func(bool) (HostFacts, error) { return HostFacts{Monotonic: time.Since(h.booted)}, nil }
+	c.Maps = []MapConfig{{Name: "bindings", Target: bindingsPin, MapOptions: MapOptions{Fields: field, Apply: apply}}, {Name: "flows", Target: rigPin, MapOptions: MapOptions{
+		Fields: "value[0:8]: time\nvalue[8:12]: local", Deletes: DeletesNewest, Refresh: 10 * time.Second, Timer: natTimeout, Expire: 10 * time.Minute, Apply: apply, Keeps: "bindings=value[12:16]"}}}
+	m.OnTimer(func(_, _ []byte) { h.count(t, -1) })
+	h.rigNode = r.start(c, kernel, m)
+	return h
+}
+
+// references returns the count; -1: there is no binding.
+func (h *counting) references() int {
+	if value, there := h.bindings.Get(theBinding); there {
+		return int(int32(binary.NativeEndian.Uint32(value[4:])))
+	}
+	return -1
+}
+
+func (h *counting) count(t *testing.T, by int) {
+	write, n := h.bindings.Poke, h.references()
+	if n < 0 {
+		write, n = func(key, value []byte) error { return h.bindings.Write(key, value, 0) }, 0
+	}
+	if n+by <= 0 {
+		_ = h.bindings.Remove(theBinding, 0) // it may be gone
+	} else if err := write(theBinding, binary.NativeEndian.AppendUint32([]byte("port"), uint32(n+by))); err != nil {
+		t.Error(err)
+	}
+}
+
+// flow lets packets of these connections pass for a while. Those that the host does not know begin.
+func (h *counting) flow(t *testing.T, d time.Duration, ids ...uint32) {
+	for began := time.Now(); time.Since(began) < d; pass(time.Second) {
+		for _, id := range ids {
+			key := binary.NativeEndian.AppendUint32(nil, id)
+			value := append(binary.NativeEndian.AppendUint64(nil, uint64(time.Since(h.booted))), 0, 0, 0, 0, 1, 1, 1, 1)
+			_, known := h.m.Get(key)
+			if !known {
+				h.count(t, 1)
+				_ = h.m.Write(key, value, 0)
+			}
+			if err := h.m.Poke(key, value); err != nil {
+				t.Fatal(err)
+			}
+			_ = h.m.StartTimer(key, natTimeout, !known) // an adopted element has none at first
+		}
+	}
+}
+
+// TestReferences: the count follows the connections on each host: when the timers of a host without packets
+// count down, when the agent's timer does not, and after a restart.
+func TestReferences(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.addCounting(t, "", "value[4:8]: local references"), r.addCounting(t, "", "value[4:8]: local references")
+		want := func(n int, when string, hosts ...*counting) {
+			t.Helper()
+			for _, h := range hosts {
+				if got := h.references(); got != n {
+					t.Fatalf("%s, %s counts %d references, want %d", when, h.config.Node, got, n)
+				}
+			}
+		}
+		pass(5 * time.Second)
+		a.flow(t, time.Second, 1, 2, 3)
+		want(3, "at the start", a, b)
+		for range 100 {
+			b.flow(t, time.Second, 1, 2, 3)
+			pass(10 * time.Millisecond)
+			want(3, "after a move", a, b)
+		}
+		b.flow(t, 2*natTimeout+30*time.Second, 1, 2)
+		want(2, "when the agent's timer has ended a connection", a, b)
+		a.flow(t, time.Second, 4)
+		want(3, "with a new connection of the other host", a, b)
+		b.flow(t, natTimeout+30*time.Second, 1, 2)
+		want(2, "when the program has ended that", a, b)
+
+		c := r.addCounting(t, ApplyTakeover, "value[4:8]: local references")
+		b.flow(t, 10*time.Second, 1, 2)
+		if _, err := c.SetRole(t.Context(), RoleActive); err != nil {
+			t.Fatal(err)
+		}
+		want(2, "at a takeover", c)
+		pass(15 * time.Minute)
+		want(-1, "after all packets", a, b, c)
+	})
+}
+
+func TestReferencesNeedKeeps(t *testing.T) {
+	c := DefaultConfig()
+	c.Maps = []MapConfig{{Name: "bindings", Target: bindingsPin, MapOptions: MapOptions{Fields: "value[4:8]: local references"}}}
+	if faults := c.keepFaults(); len(faults) != 1 || !strings.Contains(faults[0].Err.Error(), "(keeps)") {
+		t.Error(faults)
+	}
+}
