@@ -27,7 +27,15 @@ type keeping struct {
 		keeps, types string
 		kernel       hostMap
 	}
-	keepError error // nil: the links are right
+	keepError error        // nil: the links are right
+	awaited   []awaitedKey // of this map, the oldest first
+}
+
+// awaitedKey is one that an element of this host has led to, before there was an entry. A program writes them one after the other.
+type awaitedKey struct {
+	key []byte
+	by  crdt.Version
+	at  int64 // boot
 }
 
 // link is one line of Keeps: each element refers to one of another map, or of the same.
@@ -108,6 +116,18 @@ func (n *owner) keep(u use, wall, now int64) {
 		}
 		if u.by.Member == n.config.Node { // else that one may still be on its way
 			b.noteLed(l, there, to)
+			if !there && to.Expire > 0 {
+				to.awaited = append(to.awaited, awaitedKey{key, u.by, now})
+			}
+		}
+	}
+}
+
+// keepAwaited keeps the awaited elements that a scan has had the time to find.
+func (n *owner) keepAwaited(b *binding, now int64) {
+	for ; len(b.awaited) > 0 && b.awaited[0].at+int64(tick) < b.readFrom; b.awaited = b.awaited[1:] {
+		if kept, there := b.Keep(b.awaited[0].key, b.awaited[0].by, n.wall(now), now); there && b.Keeps != "" {
+			n.used = append(n.used, use{usedElement{b, kept}, b.awaited[0].by})
 		}
 	}
 }

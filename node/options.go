@@ -427,6 +427,8 @@ func (c MapConfig) rules() reconcile.Options {
 		EvictDeletes: o.Evict == EvictDelete,
 		Refresh:      o.Refresh,
 		Expire:       o.Expire,
+		Timers:       o.Timer != 0,
+		Pair:         o.Apply == ApplyTakeover,
 		PerCPU:       o.PerCPU != "",
 		AnyCPU:       o.PerCPU == PerCPUAny || o.PerCPU == PerCPUSum,
 	}

@@ -64,6 +64,17 @@ func (c MapConfig) expireRefused() string {
 	return fmt.Sprintf("expire=%s is refused until an element shows that it is in use, or live connections would end: %s", c.Expire, advice)
 }
 
+// expireProblem says why entries stay at some time (boot) that are old enough to expire, or returns "".
+func (b *binding) expireProblem(now int64) string {
+	switch {
+	case b.Signs.Holds():
+		return b.expireRefused()
+	case b.Signs.Orphans(now):
+		return "no connection keeps some elements that programs of this host wrote, so they would expire after a failover: if they belong to connections, add a line to keeps for them"
+	}
+	return ""
+}
+
 // Warnings returns what the configuration does and may not be meant to do. The caller has validated c.
 func (c Config) Warnings() (warnings []string) {
 	maps := withKept(withProfiles(c.Maps))

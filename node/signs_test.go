@@ -2,6 +2,7 @@ package node
 
 import (
 	"encoding/binary"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -143,4 +144,84 @@ func TestExpireIsRefused(t *testing.T) {
 			t.Errorf("%v: %q and %v, want %d and %d", test.maps, warnings, faults, test.warnings, test.faults)
 		}
 	}
+}
+
+// TestExpireWithWrongKeeps: keeps leads to other elements than those of the connections. The host whose program wrote these does
+// not lose them, nor do the others, and the status says so before a failover.
+func TestExpireWithWrongKeeps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		flows := MapOptions{Fields: "value[0:8]: time\nvalue[12:16]: local", Refresh: 15 * time.Second, Expire: time.Minute, Keeps: "reverse=0x00000000+value[8:12]"}
+		a, b := r.addNATWith(MapOptions{}, flows), r.addNATWith(MapOptions{}, flows)
+		pass(5 * time.Second)
+		for range 60 {
+			a.packet(t, 1)
+			pass(5 * time.Second)
+			wantHalves(t, "while packets flow", true, true, a, b)
+		}
+		if problem := a.state(t).Error; !strings.Contains(problem, "keeps") {
+			t.Errorf("the status says %q", problem)
+		}
+		pass(natTimeout)
+		a.collect(t, true)
+		pass(70 * time.Second)
+		wantHalves(t, "when the program has ended it", false, false, a, b)
+		if problem := a.state(t).Error; problem != "" {
+			t.Errorf("at the end, the status says %q", problem)
+		}
+	})
+}
+
+// TestExpireLeavesTimersAlone: packets change nothing but the timer of an element. Where that runs, it ends the connection,
+// and expire does not.
+func TestExpireLeavesTimersAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		reverse := MapOptions{Apply: ApplyTakeover}
+		flows := MapOptions{Fields: "value[12:16]: local", Refresh: 10 * time.Second, Timer: natTimeout, Expire: time.Minute, Keeps: natReverses, Apply: ApplyTakeover}
+		a, b := r.addNATWith(reverse, flows), r.addNATWith(reverse, flows)
+		pass(5 * time.Second)
+		forward, _ := natKeys(1)
+		for i, at := range []*natHost{a, b} {
+			if _, err := at.SetRole(t.Context(), RoleActive); err != nil {
+				t.Fatal(err)
+			}
+			if i == 0 {
+				at.packet(t, 1)
+			}
+			for second := range 300 {
+				if err := at.m.StartTimer(forward, natTimeout, i+second == 0); err != nil {
+					t.Fatalf("after %d s on %s: %v", second, at.config.Node, err)
+				}
+				pass(time.Second)
+				wantHalves(t, fmt.Sprintf("after %d s of packets", second), true, true, at)
+			}
+			if i == 0 {
+				a.stop()
+			}
+		}
+		pass(4 * time.Minute)
+		wantHalves(t, "when the packets have ended", false, false, b)
+	})
+}
+
+// TestKeptElementComesLate: the agent learns of a connection before it does of the element that this keeps, and no further
+// packet comes. That element is no orphan: it expires.
+func TestKeptElementComesLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		a := r.addNAT(time.Hour)
+		pass(5 * time.Second)
+		forward, reverse := natKeys(1)
+		value := append(binary.NativeEndian.AppendUint64(nil, uint64(time.Since(a.booted))), append(reverse[4:8:8], 0, 0, 0, 0)...)
+		if err := a.m.Write(forward, value, 0); err != nil {
+			t.Fatal(err)
+		}
+		pass(time.Second)
+		if err := a.reverse.Write(reverse, forward, 0); err != nil {
+			t.Fatal(err)
+		}
+		pass(3 * time.Minute)
+		wantHalves(t, "after expire", false, false, a)
+	})
 }

@@ -296,10 +296,8 @@ func (n *observer) problem(b *binding) string {
 		return b.freeError().Error()
 	case reason != nil:
 		return fmt.Sprintf("%d entries are not in the kernel map: %v", pending, reason)
-	case b.Signs.Holds():
-		return b.expireRefused()
 	}
-	return ""
+	return b.expireProblem(n.kernel.Now())
 }
 
 // Ready reports whether this member has what the cluster knows: every map is bound and
@@ -326,7 +324,7 @@ func (n *Node) Ready(ctx context.Context) (bool, []string) {
 			if n.patterns.ended[b.Name] {
 				continue
 			}
-			harmless[b.Name] = b.expireRefused()
+			harmless[b.Name] = b.expireProblem(n.kernel.Now())
 			unloaded[b.Name] = b.stage == waiting && errors.Is(b.gone, mapwatch.ErrNotFound)
 			switch {
 			case b.announcement == knownFromStart || b.stage != live || b.refusal != nil: // its status has the reason

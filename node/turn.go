@@ -237,6 +237,7 @@ func (n *owner) housekeep(ctx context.Context) {
 	n.fillMoved(ctx)
 	n.bindDue(ctx)
 	for _, b := range n.maps {
+		n.keepAwaited(b, now)
 		n.tendReferences(b)
 		retention := max(2*b.scansEvery(), minRetention)
 		if b.kernel != nil {

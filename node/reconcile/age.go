@@ -81,6 +81,10 @@ func (m *Map) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 			}
 			return
 		}
+		if m.options.Expire > 0 && ageOf(e.Version, wall) >= m.options.Expire/2 && m.endsHere(slot, e) {
+			m.prolong(slot, e, crdt.Timestamp{Wall: wall}, now)
+			return
+		}
 		if m.Values.untimed() && m.Uses.idle(slot, at) < m.options.Expire {
 			return
 		}

@@ -99,12 +99,34 @@ func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, now int64) bool {
 	if !e.Deleted || cur.Deleted || e.Version != cur.Version {
 		return false
 	}
-	if !m.isKept(slot, cur, now) && !m.Uses.hidden() && !m.endsLater(cur, now) {
+	if !m.isKept(slot, cur, now) && !m.Uses.hidden() && !m.endsLater(cur, now) && !m.endsHere(slot, cur) {
 		return false
 	}
 	// The others may have forgotten the tombstone. They take nothing that is older than what this member promised.
-	m.renew(slot, cur, crdt.Version{Time: m.Stamps.Stamp(0, cur.Version.Time), Member: cur.Version.Member}, now)
+	m.prolong(slot, cur, cur.Version.Time, now)
 	return true
+}
+
+// prolong gives an entry a new version, a step after some time, although no use of it is known.
+func (m *Map) prolong(slot crdt.Slot, e crdt.Entry, after crdt.Timestamp, now int64) {
+	if m.endsHere(slot, e) {
+		e.Version.Member = m.member
+		m.out.Used = append(m.out.Used, slot) // an element that came back after a reboot has no timer yet
+		if m.Uses.isOrphan(slot) {
+			m.Signs.orphaned = now
+		}
+	}
+	m.renew(slot, e, crdt.Version{Time: m.Stamps.Stamp(0, after), Member: e.Version.Member}, now)
+}
+
+// endsHere reports whether an element is left to this host's program, because only that can know whether it is in use. Its
+// packets may change nothing but its timer, or something keeps it that the configuration does not know.
+func (m *Map) endsHere(slot crdt.Slot, e crdt.Entry) bool {
+	if m.Standby.now || m.keys.waits(slot) || m.unbound {
+		return false
+	}
+	own := e.Version.Member == m.member && e.Version.Time.Wall != 0
+	return m.options.Timers && m.Signs.lacking() && (own || m.options.Pair) || own && m.options.Expire > 0 && m.Uses.isOrphan(slot)
 }
 
 // isKept reports whether something that refers to an element is in use, or the element was made here a moment ago: if

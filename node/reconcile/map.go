@@ -61,6 +61,8 @@ type Options struct {
 	Refresh time.Duration // a new version at most this often if a program only uses an element; 0: none
 	Expire  time.Duration // delete entries that have had no new version for so long; 0: none
 	Kept    time.Duration // within this time, Keep is called for what something in use refers to here; 0: nothing refers to this map
+	Timers  bool          // a timer ends each element that is in use on this host
+	Pair    bool          // unless this host is on standby, all elements are in use here
 	Beside  bool          // elements of other maps may be parts of the same connections, and nothing says which: see Signs
 }
 
@@ -288,6 +290,7 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 			m.Counters.Local++
 		}
 		m.changed(slot, "")
+		m.Uses.inserted(slot, got, c.Captured)
 		r.since = c.Captured
 	}
 	if c.Captured >= r.captured {

@@ -20,6 +20,7 @@ func TestMissedEnd(t *testing.T) {
 		a, b := newMap(options), New(mapwatch.Shape{Type: mapwatch.TypeHash, KeyBytes: 8, ValueBytes: 8}, options, "other", crdt.NewClock(time.Hour), maphash.MakeSeed())
 		slot, _ := a.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: agingStart, Context: 1}, agingStart, agingStart)
 		e, _ := a.Store.At(slot)
+		a.Keep(number(1), e.Version, agingStart, agingStart)
 		if _, won, err := b.Receive(e, a.member, false, agingStart); !won {
 			t.Fatal(err)
 		}

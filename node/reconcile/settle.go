@@ -256,6 +256,7 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	}
 	m.Counters.Local++
 	m.changed(slot, "")
+	m.Uses.inserted(slot, *u.lookup, captured)
 	m.out.Unrecorded = append(m.out.Unrecorded, slot)
 	if u.touched == 0 {
 		m.Counters.SettleStamps++

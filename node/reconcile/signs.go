@@ -22,10 +22,11 @@ type Signs struct {
 	options *Options
 	values  *Values
 
-	last    int64 // boot: when an element last showed a use; 0: none has
-	beside  int64 // boot: the same for the maps beside this one
-	changes map[crdt.Slot]int
-	held    bool // an entry was old enough to expire, and stayed
+	last     int64 // boot: when an element last showed a use; 0: none has
+	beside   int64 // boot: the same for the maps beside this one
+	changes  map[crdt.Slot]int
+	orphaned int64 // boot: when an element was last prolonged that nothing keeps; 0: never
+	held     bool  // an entry was old enough to expire, and stayed
 }
 
 // Last returns when (boot) an element last showed a use; 0: none has.
@@ -39,11 +40,16 @@ func (s *Signs) Holds() bool {
 	return s.held && s.lacking() && (!s.declared() || s.options.Beside && s.beside != 0)
 }
 
+// Orphans reports whether programs of this host have elements that nothing keeps, and that would have expired by now (boot).
+func (s *Signs) Orphans(now int64) bool {
+	return s.orphaned != 0 && s.options.Kept > 0 && time.Duration(now-s.orphaned) < s.options.Expire
+}
+
 // note sees whether e, which is newer than cur, shows a use.
 func (s *Signs) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 	was, is := contentOf(cur), contentOf(e)
 	if !was.Present || !is.Present || e.Version.Time.Wall == 0 || was.Equal(is) && e.Version.Time.Logical > 0 {
-		return // no program made the last: it is a step after another version, as Map.refuses takes one
+		return // no program made the last: it is a step after another version, as Map.prolong takes one
 	}
 	onlyUse := s.values.untimed() && s.values.Same(was, is) || s.values.steady != nil && s.values.equalBy(s.values.steady, was, is)
 	if s.last == 0 && !onlyUse {

@@ -71,6 +71,19 @@ func (u *Uses) saw(slot crdt.Slot, is, unused sight, at int64) bool {
 	return was&sightUntold != 0
 }
 
+// inserted notes that a program has written an element at some time (boot). If others keep such elements, nothing
+// else may ever show that it is this host's.
+func (u *Uses) inserted(slot crdt.Slot, c Content, at int64) {
+	if u.options.Kept > 0 && c.Present && u.keys.last(keptAnywhere, slot) == 0 {
+		u.keys.advance(usedHere, slot, at)
+	}
+}
+
+// isOrphan reports whether a program of this host has written an element that nothing has ever kept, nor shown in use.
+func (u *Uses) isOrphan(slot crdt.Slot) bool {
+	return u.options.Kept > 0 && u.options.Refresh == 0 && u.keys.last(usedHere, slot) != 0 && u.keys.last(keptAnywhere, slot) == 0
+}
+
 // told notes that a version says all that is known of the use of an element.
 func (u *Uses) told(slot crdt.Slot) { u.keys.see(slot, u.keys.seen(slot)&^sightUntold) }
 
