@@ -431,7 +431,7 @@ func (w *world) steps() []step {
 func (w *world) takeOver() {
 	w.took, w.filling = w.now, true
 	if slot, known := w.slot(); known {
-		w.held = w.m.Backlog.HoldsBack(slot) && !w.m.keys.is(slot, flagEvicted)
+		w.held = w.m.keys.pending(slot)
 	}
 	w.m.Standby.now = false
 	w.m.Standby.changes = []int64{w.now}

@@ -81,7 +81,7 @@ func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 	}
 	slots := make([]crdt.Slot, 0, m.keys.waiting)
 	for slot := range m.keys.all() {
-		if m.Backlog.HoldsBack(slot) && !m.keys.is(slot, flagEvicted) {
+		if m.keys.pending(slot) { // to leave the few deletes out, it would have to read each entry
 			slots = append(slots, slot)
 		}
 	}
@@ -118,13 +118,16 @@ func sortByTime(store *crdt.Store, slots []crdt.Slot) {
 // its entry.
 func (b *Backlog) Fill(slots []crdt.Slot) {
 	for _, slot := range slots {
-		if e, known := b.store.At(slot); !known || !b.keys.pending(slot) {
+		if !b.keys.pending(slot) {
 			continue
-		} else if b.unsettled.find(e.Key) == nil {
-			b.write(slot)
-		} else {
-			b.postpone(slot)
 		}
+		if b.unsettled.Len() > 0 {
+			if e, _ := b.store.At(slot); b.unsettled.find(e.Key) != nil {
+				b.postpone(slot)
+				continue
+			}
+		}
+		b.write(slot)
 	}
 }
 
