@@ -167,10 +167,10 @@ generate: ## make the BPF objects and their Go loaders again, from bpf/
 	if [ -n "$${missing:-}" ]; then \
 		echo "installing$$missing: needed to make BPF objects from C"; \
 		$(INSTALL) $$missing >/dev/null; fi
-	$(GO) generate ./mapwatch ./test/drive ./test/stage ./test/ways ./test/cmd/gateway ./test/cmd/balancer
+	$(GO) generate ./mapwatch ./test/drive ./test/stage ./test/ways ./test/cmd/gateway ./test/cmd/balancer ./test/nat
 
 generated: generate # what is committed is what the sources give
-	@changed=$$(git status --porcelain -- mapwatch test/drive test/stage test/ways/ways_bpfel* test/cmd/gateway test/cmd/balancer); test -z "$$changed" || { echo "generated files differ:"; echo "$$changed"; exit 1; }
+	@changed=$$(git status --porcelain -- mapwatch test/drive test/stage test/ways/ways_bpfel* test/cmd/gateway test/cmd/balancer test/nat); test -z "$$changed" || { echo "generated files differ:"; echo "$$changed"; exit 1; }
 
 PROGRAMS ?=
 programs: ## OBJECTS=DIR PROGRAMS="bng nat64": which connections of programs that people run outlive their host, with what suggest prints; DIR has their BPF objects (go doc ./test/cmd/programs)

@@ -8,6 +8,7 @@
 // host. cmd/replay puts the packets of these connections through them.
 //
 // Package test/lab makes the hosts. Package test/stage puts the agent on them.
+// Package test/nat has end-to-end tests of a NAT, in namespaces of this machine.
 // Package test/need decides whether a test may be skipped on this machine.
 // Package test/drive captures changes where hosts refuse trampolines.
 // Package test/ways finds out what becomes of each kind of change to a map

@@ -1,0 +1,131 @@
+//go:build e2e
+
+package nat
+
+import (
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/test/lab"
+	"github.com/mapgossip/mapgossip/test/need"
+)
+
+// Only a fault lets a wait take so long.
+const patience = 2 * time.Minute
+
+// expire is that of the configurations below.
+const expire = 10 * time.Second
+
+// connectionsMap is the configuration of the table that packets change, but for what it keeps.
+const connectionsMap = `
+  - target: PINS/connections
+    group: nat
+    fields:
+      value.last_seen: time
+      value.packets: local
+      value.ifindex: interface
+    deletes: newest
+    refresh: 2s
+    expire: 10s`
+
+// reverseMap is that of the table that they do not change, but for where ports come from.
+const reverseMap = `
+  - target: PINS/reverse
+    group: nat
+    expire: 10s`
+
+const fromQueue = `
+    free: PINS/free_ports=key[0:2]`
+
+// variant is a NAT with some habits, and the configuration that the documentation has for these.
+type variant struct {
+	name   string
+	story  func(*network, habits)
+	habits habits
+	maps   string
+}
+
+func variants() []variant {
+	return []variant{
+		{"age", failover, habits{}, reverseMap + fromQueue + connectionsMap + `
+    keeps: reverse=value.port`},
+
+		{"timer", failover, habits{timers: true}, reverseMap + fromQueue + connectionsMap + `
+    keeps: reverse=value.port
+    timer: 8s`},
+
+		{"bindings", failover, habits{timers: true, sharePorts: true}, reverseMap + fromQueue + `
+  - target: PINS/bindings
+    group: nat` + connectionsMap + `
+    keeps: [reverse=value.port, bindings=key.client]
+    timer: 8s`},
+
+		{"cursor", failover, habits{source: natSourceCURSOR}, `
+  - target: PINS/subscribers
+    fields:
+      value.next_port: local initial` + reverseMap + `
+    free: PINS/subscribers=ntohs(key[0:2]) from value.first_port to value.last_port at value.next_port of value.address` + connectionsMap + `
+    keeps: reverse=value.port`},
+
+		{"ban", ban, habits{}, `
+  - target: PINS/bans
+    fields:
+      value.until: time
+    expire: 10s`},
+
+		{"start of the window", rate, habits{window: natWindowSTART_IN_VALUE, seconds: 2}, `
+  - target: PINS/rates
+    fields:
+      value.packets: count since start`},
+
+		{"second in the key", rate, habits{window: natWindowSECOND_IN_KEY, seconds: stretchSeconds}, `
+  - target: PINS/slots
+    fields:
+      value.packets: count`},
+	}
+}
+
+// TestNAT runs each variant on two gateways of its own.
+func TestNAT(t *testing.T) {
+	need.Root(t)
+	need.Kernel(t, 6, 6) // tcx
+	agent := filepath.Join(t.TempDir(), "mapgossip")
+	must(t, lab.Build(t.Context(), agent, "github.com/mapgossip/mapgossip/cmd/mapgossip"))
+
+	// Variants wait nearly all the time. t.Parallel would run only one for each CPU.
+	var all sync.WaitGroup
+	defer all.Wait()
+	for _, v := range variants() {
+		all.Go(func() {
+			t.Run(v.name, func(t *testing.T) { v.story(newNetwork(t, v.habits, agent, v.maps), v.habits) })
+		})
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// eventually waits until done returns true. Its text says what is still missing. If the test has failed
+// elsewhere, eventually ends it.
+func eventually(t *testing.T, what string, done func() (bool, string)) {
+	t.Helper()
+	for begin := time.Now(); ; time.Sleep(200 * time.Millisecond) {
+		ok, state := done()
+		took := time.Since(begin).Round(100 * time.Millisecond)
+		switch {
+		case t.Failed():
+			t.Fatalf("ended in the wait until %s: %s", what, state)
+		case ok:
+			t.Logf("after %v, %s", took, what)
+			return
+		case took > patience:
+			t.Fatalf("waited %v in vain until %s: %s", took, what, state)
+		}
+	}
+}
