@@ -84,6 +84,35 @@ func failover(n *network, h habits) {
 	}
 }
 
+// detour: one of the two connections of a binding passes b for some time. The timer of a ends it there, and counts
+// the binding down. It must outlive the other one all the same.
+func detour(n *network, h habits) {
+	t := n.t
+	n.serve()
+	moves, stays := n.connect(40000, serverPorts()[0]), n.connect(40000, serverPorts()[1])
+	all := slices.Concat(moves, stays)
+	work(t, all)
+	n.have(h, all, n.a, n.b)
+
+	n.server.ip("route add default via 10.2.%d.1 table 1\nrule add sport %d table 1", n.b.number, serverPorts()[0])
+	n.client.ip("route add default via 10.1.%d.1 table 1\nrule add dport %d table 1", n.b.number, serverPorts()[0])
+	time.Sleep(idle + 2*time.Second)
+	n.have(h, all, n.a, n.b)
+	work(t, all)
+
+	n.server.ip("rule delete table 1")
+	n.client.ip("rule delete table 1")
+	silence(stays)
+	n.have(h, moves, n.a, n.b)
+	work(t, moves)
+
+	silence(moves)
+	n.have(h, nil, n.a, n.b)
+	for _, g := range n.gateways() {
+		g.hasAllPorts()
+	}
+}
+
 // have waits until each gateway has the elements of these connections and no more, in its kernel and in its agent.
 func (n *network) have(h habits, connections []*connection, gateways ...*gateway) {
 	n.t.Helper()

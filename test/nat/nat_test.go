@@ -39,6 +39,14 @@ const reverseMap = `
 const fromQueue = `
     free: PINS/free_ports=key[0:2]`
 
+const threeTables = reverseMap + fromQueue + `
+  - target: PINS/bindings
+    group: nat
+    fields:
+      value.references: local references` + connectionsMap + `
+    keeps: [reverse=value.port, bindings=key.client]
+    timer: 8s`
+
 // variant is a NAT with some habits, and the configuration that the documentation has for these.
 type variant struct {
 	name   string
@@ -56,11 +64,8 @@ func variants() []variant {
     keeps: reverse=value.port
     timer: 8s`},
 
-		{"bindings", failover, habits{timers: true, sharePorts: true}, reverseMap + fromQueue + `
-  - target: PINS/bindings
-    group: nat` + connectionsMap + `
-    keeps: [reverse=value.port, bindings=key.client]
-    timer: 8s`},
+		{"bindings", failover, habits{timers: true, sharePorts: true}, threeTables},
+		{"references", detour, habits{timers: true, sharePorts: true}, threeTables},
 
 		{"cursor", failover, habits{source: natSourceCURSOR}, `
   - target: PINS/subscribers
