@@ -3,8 +3,11 @@
 package nat
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"math/bits"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -145,11 +148,20 @@ func (n *network) droppedNothing() {
 	n.t.Helper()
 	for _, g := range n.gateways() {
 		var strays, collisions uint64
-		must(n.t, errors.Join(g.Strays.Get(&strays), g.Collisions.Get(&collisions)))
-		if strays+collisions > 0 {
-			n.t.Fatalf("%s dropped %d packets whose connection it did not know, and %d that got a port in use", g.name, strays, collisions)
+		var last natFlow
+		must(n.t, errors.Join(g.Strays.Get(&strays), g.Collisions.Get(&collisions), g.LastStray.Get(&last)))
+		if strays > 0 {
+			n.t.Fatalf("%s dropped %d packets whose connection it did not know, the last one from %s to %s", g.name, strays, last.Client, last.Server)
+		}
+		if collisions > 0 {
+			n.t.Fatalf("%s gave %d new connections a port in use", g.name, collisions)
 		}
 	}
+}
+
+func (e natEndpoint) String() string {
+	address := netip.AddrFrom4([4]byte(binary.NativeEndian.AppendUint32(nil, e.Address)))
+	return fmt.Sprintf("%s:%d (protocol %d)", address, bits.ReverseBytes16(e.Port), e.Protocol)
 }
 
 // hasAllPorts empties the queue, and waits until each port has come out of it. None may come twice.

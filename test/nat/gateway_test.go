@@ -170,7 +170,7 @@ func (g *gateway) elements(m *ebpf.Map) int {
 // die lets the host lose power: nothing there runs or answers any more.
 func (g *gateway) die() {
 	g.t.Logf("%s dies", g.name)
-	g.ip("link set peer down\nrule add blackhole")
+	g.ip("rule add blackhole") // of all that it forwards or sends
 	must(g.t, g.agent.Process.Kill())
 	g.stopDaemon()
 }

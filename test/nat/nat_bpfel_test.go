@@ -106,6 +106,7 @@ const (
 	natProgFromOutside  = "from_outside"
 	natProgToOutside    = "to_outside"
 	natVarCollisions    = "collisions"
+	natVarLastStray     = "last_stray"
 	natVarPortSource    = "port_source"
 	natVarSharePorts    = "share_ports"
 	natVarStrays        = "strays"
@@ -181,6 +182,7 @@ type natMapSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type natVariableSpecs struct {
 	Collisions    *ebpf.VariableSpec `ebpf:"collisions"`
+	LastStray     *ebpf.VariableSpec `ebpf:"last_stray"`
 	PortSource    *ebpf.VariableSpec `ebpf:"port_source"`
 	SharePorts    *ebpf.VariableSpec `ebpf:"share_ports"`
 	Strays        *ebpf.VariableSpec `ebpf:"strays"`
@@ -239,6 +241,7 @@ func (m *natMaps) Close() error {
 // It can be passed to loadNatObjects or ebpf.CollectionSpec.LoadAndAssign.
 type natVariables struct {
 	Collisions    *ebpf.Variable `ebpf:"collisions"`
+	LastStray     *ebpf.Variable `ebpf:"last_stray"`
 	PortSource    *ebpf.Variable `ebpf:"port_source"`
 	SharePorts    *ebpf.Variable `ebpf:"share_ports"`
 	Strays        *ebpf.Variable `ebpf:"strays"`

@@ -253,17 +253,20 @@ static __always_inline void use(struct connection *connection)
 		bpf_timer_start(&connection->timer, timer_ns, 0); /* fails if no program has given it a callback */
 }
 
-static __always_inline int stray(void)
-{
-	__sync_fetch_and_add(&strays, 1);
-	return TC_ACT_SHOT;
-}
-
 struct packet {
 	struct endpoint from;
 	struct endpoint to;
 	int opens; /* it may begin a connection */
 };
+
+struct flow last_stray; /* from and to, for the message of a test */
+
+static __always_inline int stray(const struct packet *packet)
+{
+	last_stray = (struct flow){ packet->from, packet->to };
+	__sync_fetch_and_add(&strays, 1);
+	return TC_ACT_SHOT;
+}
 
 /* Returns 0 if the packet is neither TCP nor UDP. */
 static __always_inline int parse(struct __sk_buff *skb, struct packet *packet)
@@ -316,7 +319,7 @@ int to_outside(struct __sk_buff *skb)
 	flow = (struct flow){ packet.from, packet.to };
 	connection = bpf_map_lookup_elem(&connections, &flow);
 	if (!connection && !packet.opens)
-		return stray();
+		return stray(&packet);
 	if (!connection)
 		connection = begin_connection(&flow, skb->ifindex);
 	if (!connection)
@@ -337,11 +340,11 @@ int from_outside(struct __sk_buff *skb)
 		return TC_ACT_OK;
 	client = bpf_map_lookup_elem(&reverse, &packet.to.port);
 	if (!client)
-		return stray();
+		return stray(&packet);
 	flow = (struct flow){ *client, packet.from };
 	connection = bpf_map_lookup_elem(&connections, &flow);
 	if (!connection || connection->ifindex != skb->ifindex)
-		return stray();
+		return stray(&packet);
 	use(connection);
 	return rewrite(skb, DESTINATION, &packet.to, flow.client.address, flow.client.port);
 }
