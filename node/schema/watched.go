@@ -426,7 +426,8 @@ const rareChance = 1e-3
 
 // judgeInterface finds out whether a number is an interface index: all of its values must be
 // one. As most hosts have interfaces 1, 2 and 3, and most programs such numbers, the name of the
-// member must say so too, or rare indexes.
+// member must say so too, or rare indexes. It takes both to be sure: the name fits an index of
+// another machine as well.
 func (w *Watched) judgeInterface(of word, all [][]written, guessed bool) (_ *Advised, doubt string) {
 	elements, names := 0, make(map[uint64]string)
 	for _, numbers := range all {
@@ -461,13 +462,10 @@ func (w *Watched) judgeInterface(of word, all [][]written, guessed bool) (_ *Adv
 		shown = append(shown, fmt.Sprintf("%d (%s)", index, names[index]))
 	}
 	values := strings.Join(shown[:min(len(shown), 4)], ", ")
-	found := &Advised{Field: Field{Name: of.name, Kind: Interface}, Reason: "its values are interfaces of this host: " + values, Sure: true}
-	switch {
-	case namesInterface(of.name):
-		found.Sure = slices.ContainsFunc([]string{"index", "idx", "if"}, func(end string) bool { return strings.HasSuffix(strings.ToLower(of.name), end) })
-		return found, ""
-	case elements >= FewElements && chance < rareChance:
-		found.Sure = false
+	found := &Advised{Field: Field{Name: of.name, Kind: Interface}, Reason: "its values are interfaces of this host: " + values}
+	switch named, rare := namesInterface(of.name), elements >= FewElements && chance < rareChance; {
+	case named || rare:
+		found.Sure = named && rare
 		return found, ""
 	case guessed && of.bytes == 4 && elements == len(all) && elements >= FewElements:
 		return nil, "may be an interface index, or any small number: " + values + ". If your program stores one there, make it an interface"

@@ -142,6 +142,22 @@ func TestAdvise(t *testing.T) {
 	}
 }
 
+// TestNameIsNotSure: a flow record has the ifindex of the router that sent it, and most hosts have interfaces 1 and 2.
+func TestNameIsNotSure(t *testing.T) {
+	for _, c := range []struct {
+		member      string
+		first, step int
+		sure        bool
+	}{{"ifindex", 1, 1, false}, {"exporter_ifindex", 1, 1, false}, {"oif", 2, 0, false}, {"ifindex", 1041, 2, true}, {"out", 1041, 2, false}} {
+		got := watched(Type{Bytes: 4, Layout: layout.Layout{Kind: layout.Struct, Bytes: 4, Fields: []layout.Field{{Name: c.member, Layout: number("__u32", 4)}}}}, busyHost(), time.Hour, 40, 3, func(b []byte, key, _ int, _ time.Duration) {
+			put(b, uint64(c.first+key%2*c.step))
+		}).Advise()
+		if got.text() != "value."+c.member+": interface" || got.Fields[0].Sure != c.sure {
+			t.Errorf("%s from %d on: %+v, want sure %v", c.member, c.first, got.Fields, c.sure)
+		}
+	}
+}
+
 // TestAdviseLittle checks that little evidence gives no advice.
 func TestAdviseLittle(t *testing.T) {
 	if got := (&Watched{Value: conn}).Advise(); len(got.Fields)+len(got.Doubts) > 0 {
