@@ -110,7 +110,7 @@ func (n *inventory) readUses(ctx context.Context) ([]code.Use, error) {
 }
 
 // findUnshared returns what else the programs of the replicated maps need on another host: maps that are not
-// replicated, and queues of free ports that no map names. It does not need the owner.
+// replicated, and queues or numbers of free ports that no map names. It does not need the owner.
 func (n *inventory) findUnshared(ctx context.Context, now configuredMaps, uses []code.Use) (found []string) {
 	known := slices.Clone(now.ids)
 	for _, pin := range now.leftOut {
@@ -136,8 +136,8 @@ func (n *inventory) findUnshared(ctx context.Context, now configuredMaps, uses [
 			found = append(found, fmt.Sprintf("map %s (%s) has state of the same programs, and is not replicated: 'mapgossip suggest' says why", name, pin))
 		}
 	}
-	for _, q := range n.readPrograms(ctx, now.targets).queues {
-		found = append(found, fmt.Sprintf("new connections may get ports in use: program %s takes from the queue %s what is free, and no map names it in free: 'mapgossip suggest' proposes that", q.program, q.target))
+	for _, a := range n.readPrograms(ctx, now.targets).unnamed {
+		found = append(found, fmt.Sprintf("new connections may get ports in use: %s, and no map names it in free: 'mapgossip suggest' proposes that", a))
 	}
 	return found
 }

@@ -16,14 +16,33 @@ import (
 
 // programs is what a rehearsal needs to know of the programs on this host.
 type programs struct {
-	err    error           // why it is not known which there are
-	used   map[uint32]bool // kernel maps that programs use
-	others bool            // they may use more, see addInner
-	queues []queue
+	err     error           // why it is not known which there are
+	used    map[uint32]bool // kernel maps that programs use
+	others  bool            // they may use more, see addInner
+	unnamed []allocator
 }
 
-// queue is one from which a program takes free ports or the like, and that no map names in Free.
-type queue struct{ program, target string }
+// allocator is a queue or a number from which a program takes free ports or the like, and that no map names in Free.
+type allocator struct {
+	program, target string
+	round           code.Use // of a number
+}
+
+// String says what the program does.
+func (a allocator) String() string {
+	if a.round.Does == code.GoesRound {
+		return fmt.Sprintf("program %s counts ports up in %s", a.program, a.target)
+	}
+	return fmt.Sprintf("program %s takes from the queue %s what is free", a.program, a.target)
+}
+
+// option returns the option free for it, with a placeholder for the port.
+func (a allocator) option() string {
+	if a.round.Does == code.GoesRound {
+		return fmt.Sprintf("free: %s=PORT from %d to %d at %s", a.target, a.round.First, a.round.Last, a.round.Member)
+	}
+	return fmt.Sprintf("free: %s=PORT", a.target)
+}
 
 // readPrograms does not need the owner.
 func (n *inventory) readPrograms(ctx context.Context, targets []MapConfig) (p programs) {
@@ -31,7 +50,7 @@ func (n *inventory) readPrograms(ctx context.Context, targets []MapConfig) (p pr
 	if err != nil {
 		return programs{err: err}
 	}
-	shared, named, queues := make(map[uint32]bool), make(map[uint32]bool), make(map[uint32]bool)
+	shared, named := make(map[uint32]bool), make(map[uint32]bool)
 	for _, c := range targets {
 		if d, err := n.kernel.Describe(c.Target); err == nil {
 			shared[d.ID] = true
@@ -42,21 +61,19 @@ func (n *inventory) readPrograms(ctx context.Context, targets []MapConfig) (p pr
 			named[d.ID] = true
 		}
 	}
-	for id := range n.takenFrom(ctx, shared) {
-		if !named[id] {
-			queues[id] = true
-		}
-	}
+	sources := n.takenFrom(ctx, shared)
 	p.used = make(map[uint32]bool)
 	for _, program := range loaded {
 		for _, m := range program.Maps {
 			p.used[m.ID] = true
-			if !mapwatch.IsFreeList(m.Type) || !queues[m.ID] {
+			u, is := sources[m.ID]
+			number := m.Type == mapwatch.TypeArray && u.Does == code.GoesRound
+			if !is || named[m.ID] || !number && !mapwatch.IsFreeList(m.Type) {
 				continue
 			}
-			delete(queues, m.ID)
-			if target := n.pinOf(m, targets); n.hasNext(target) {
-				p.queues = append(p.queues, queue{program.Name, target})
+			delete(sources, m.ID)
+			if target := n.pinOf(m, targets); number || n.hasNext(target) {
+				p.unnamed = append(p.unnamed, allocator{program.Name, target, u})
 			}
 		}
 	}
@@ -66,17 +83,23 @@ func (n *inventory) readPrograms(ctx context.Context, targets []MapConfig) (p pr
 	return p
 }
 
-// takenFrom returns the maps out of which programs take something for elements of these. That is known from their
-// code. If that cannot be read, there are none: a queue can have anything in it.
-func (n *inventory) takenFrom(ctx context.Context, shared map[uint32]bool) map[uint32]bool {
+// Below lowestPort, a number that goes round is rather a place in a table.
+const lowestPort = 1024
+
+// takenFrom returns other maps out of which programs take something for elements of these, or in which they count ports
+// up. That is known from their code. If that cannot be read, there are none: a queue can have anything in it.
+func (n *inventory) takenFrom(ctx context.Context, shared map[uint32]bool) map[uint32]code.Use {
 	uses, err := n.kernel.Uses(ctx, slices.Collect(maps.Keys(shared)))
 	if err != nil {
 		n.log.Debug("a rehearsal does not know what programs take out of queues", "error", err)
 	}
-	from := make(map[uint32]bool)
+	from := make(map[uint32]code.Use)
 	for _, u := range uses {
-		if u.Does == code.Copies && shared[u.Map] {
-			from[u.From.Map] = true
+		switch {
+		case u.Does == code.Copies && shared[u.Map] && from[u.From.Map].Does != code.GoesRound:
+			from[u.From.Map] = u
+		case u.Does == code.GoesRound && !shared[u.Map] && u.First >= lowestPort:
+			from[u.Map] = u
 		}
 	}
 	return from

@@ -88,6 +88,7 @@ func TestRehearse(t *testing.T) {
 			ports := addQueue(t, b)
 			b.m.SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.Copies, From: code.Member{Map: ports.Shape().ID, Bytes: 4}})
 		}},
+		{want: "10 of 10 entries; 0 free", happen: func(_ *testing.T, _, b *rigNode) { addNumber(b, 1024, 65535) }},
 	} {
 		t.Run(test.want, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -112,6 +113,13 @@ func addQueue(t *testing.T, to *rigNode) *fake.Map {
 	return queue
 }
 
+// addNumber adds a number that programs count up, from first to last and round again.
+func addNumber(to *rigNode, first, last uint16) {
+	to.m.SetUses(inserts)
+	to.kernel.AddMap(mapwatch.Shape{Target: portsPin, Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 4, MaxEntries: 1}).
+		SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.GoesRound, First: first, Last: last})
+}
+
 // TestRehearseNothing: what is no obstacle is not reported as one.
 func TestRehearseNothing(t *testing.T) {
 	for name, happen := range map[string]func(t *testing.T, b *rigNode){
@@ -119,6 +127,7 @@ func TestRehearseNothing(t *testing.T) {
 		"a queue that programs tell of new connections": func(t *testing.T, b *rigNode) {
 			addQueue(t, b).SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.Copies, From: code.Member{Map: b.m.Shape().ID, Bytes: 4}})
 		},
+		"a place in a ring": func(_ *testing.T, b *rigNode) { addNumber(b, 1, 4095) },
 		"programs use the map by an outer one": func(_ *testing.T, b *rigNode) {
 			b.kernel.SetInner("/sys/fs/bpf/outer", b.m)
 			b.kernel.Unload(rigPin)

@@ -26,8 +26,8 @@ func (r *rehearsal) judge(t *tally) {
 			r.judgeMap(t, b)
 		}
 	}
-	for _, q := range r.queues {
-		t.ends[cause{"", ObstacleFree, q.target + " " + q.program}] += 0
+	for _, a := range r.unnamed {
+		t.ends[cause{"", ObstacleFree, fmt.Sprintf("%s. Add %s", a, a.option())}] += 0
 	}
 	t.Obstacles = make([]Obstacle, 0, len(t.ends))
 	for why, ends := range t.ends {
@@ -143,8 +143,8 @@ func (r *rehearsal) text(t *tally, why cause) string {
 	case ObstacleFields:
 		return fmt.Sprintf("map %s seems to have bytes that mean something else here: %s: add the option fields ('mapgossip suggest %s')", why.name, why.detail, target.Target)
 	case ObstacleFree:
-		if queue, program, _ := strings.Cut(why.detail, " "); why.name == "" {
-			return fmt.Sprintf("new connections may get ports in use: program %s takes from the queue %s what is free. Add free: %s=PORT to the map that has an element for each port (docs/free-ports.md)", program, queue, queue)
+		if why.name == "" {
+			return fmt.Sprintf("new connections may get ports in use: %s to the map that has an element for each port (docs/free-ports.md)", why.detail)
 		}
 		return fmt.Sprintf("new connections may get what those in map %s use: %s", why.name, why.detail)
 	case ObstacleBehind:

@@ -66,9 +66,26 @@ func (r *Reader) linked(from, to member) (all []link) {
 	return all
 }
 
+// taken returns the queues of whose elements a number is made.
+func (r *Reader) taken(v value) tables {
+	for _, t := range v.terms {
+		if of := r.table(value{of: t.of}); t.of != 0 && of.KeyBytes == 0 && !of.Outer {
+			v.taken |= t.of
+		}
+	}
+	return v.taken
+}
+
 // put notes that a program stores v in m.
 func (r *Reader) put(m member, v value, inPlace bool) {
 	from := v.member()
+	if queues := r.taken(v); queues != 0 && from.of == 0 { // such as a port in the other byte order
+		for _, l := range r.linked(member{of: queues, bytes: r.table(value{of: queues}).ValueBytes}, m) {
+			if l.from.Map != l.to.Map {
+				r.uses[Use{Member: l.to, Does: Copies, From: l.from}] = true
+			}
+		}
+	}
 	if from.bytes > m.bytes {
 		from.bytes = m.bytes
 	}

@@ -207,6 +207,13 @@ func (r *Reader) step(s *state, ins Instruction, pc int) {
 		if *dst = r.calculate(before, src, ins); *dst == unknown {
 			r.read(before)
 			r.read(src)
+			switch asm.ALUOp(ins.Op & opMask) {
+			case asm.Mov:
+			case asm.Swap: // it has one operand
+				dst.taken = r.taken(before)
+			default:
+				dst.taken = r.taken(before) | r.taken(src)
+			}
 		}
 	case asm.LdClass:
 		if ins.Op == uint8(asm.LoadImmOp(asm.DWord)) && pc+1 < len(r.Instructions) {

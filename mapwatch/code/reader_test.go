@@ -160,6 +160,32 @@ func TestReadIndex(t *testing.T) {
 	}
 }
 
+// TestReadTaken: programs turn a port from a queue into network byte order, or add to it, before they store it.
+func TestReadTaken(t *testing.T) {
+	zero := asm.R0
+	for name, test := range map[string]struct {
+		change asm.Instructions
+		taken  bool
+	}{
+		"as it is":       {nil, true},
+		"htons":          {asm.Instructions{asm.HostTo(asm.BE, zero, asm.Half)}, true},
+		"the first port": {asm.Instructions{asm.Add.Imm(zero, 1024)}, true},
+		"both, by way of the stack": {asm.Instructions{asm.Add.Imm(zero, 1024), asm.HostTo(asm.BE, zero, asm.Half), asm.StoreMem(asm.RFP, -16, zero, asm.DWord),
+			asm.LoadMem(zero, asm.RFP, -16, asm.Half)}, true},
+		"on one path":    {asm.Instructions{asm.HostTo(asm.BE, zero, asm.Half), {OpCode: asm.JEq.Op(asm.ImmSource), Dst: asm.R7, Offset: 1}, asm.Mov.Reg(zero, asm.R8)}, true},
+		"something else": {asm.Instructions{asm.HostTo(asm.BE, zero, asm.Half), asm.Mov.Reg(zero, asm.R8)}, false},
+	} {
+		program := encode(t, slices.Concat(asm.Instructions{asm.LoadImm(asm.R6, 1, asm.DWord), asm.LoadImm(asm.R1, 2, asm.DWord), asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, -2),
+			asm.FnMapPopElem.Call(), asm.LoadMem(zero, asm.RFP, -2, asm.Half)}, test.change, asm.Instructions{asm.StoreMem(asm.R6, 4, zero, asm.Half), asm.Return()}))
+		program[0].Src, program[2].Src = pseudoMapValue, pseudoMap
+		var r Reader
+		r.Read(t.Context(), Program{Instructions: program, Call: call, Maps: map[uint32]Map{1: {ID: 7, KeyBytes: 4, ValueBytes: 8}, 2: {ID: 8, ValueBytes: 2}}})
+		if uses := r.Uses(); slices.Contains(uses, Use{Member: Member{7, false, 4, 2}, Does: Copies, From: Member{8, false, 0, 2}}) != test.taken {
+			t.Errorf("%s: %v", name, uses)
+		}
+	}
+}
+
 // TestReadLong: of the distance to a function, the kernel shows the lower half, or nothing since Linux 7.1.
 func TestReadLong(t *testing.T) {
 	const at = 40000

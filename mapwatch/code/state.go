@@ -68,7 +68,7 @@ func (v value) part(at, bytes, of int) value {
 		m.at, m.bytes = m.at+at, bytes
 		return loaded(m)
 	}
-	return unknown
+	return value{loose: true, taken: v.taken}
 }
 
 // store puts a value on a stack. What it covers in part keeps the rest.

@@ -41,7 +41,7 @@ const (
 	IsDuration                       // adds it to a moment, or compares an age with it
 	Reads                            // for something else than to add to it
 	Inserts                          // elements. The Member is the whole key
-	Copies                           // what another map has, see Use.From; also to look for it
+	Copies                           // what another map has, see Use.From; also to look for it. Of a queue, also what is made of that
 	GoesRound                        // counts up from Use.First to Use.Last, and begins again
 	TimesOut                         // a time that counts as too old, or as over, Use.After after it was set
 )

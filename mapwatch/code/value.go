@@ -40,6 +40,7 @@ type value struct {
 	shift uint // by how many bits all of that is shifted to the left
 
 	restart restart // on some paths, a constant instead of all that
+	taken   tables  // of a loose number: the queues of whose elements it is made
 }
 
 // tables is a set of maps, by their places in Reader.tables: compilers join what programs do with two of them.
@@ -180,8 +181,12 @@ func (v value) divided(n uint64) value {
 // or returns what is known if it is v or o. 0 can become anything: programs begin with it.
 func (v value) or(o value) value {
 	a, b := max(v.atLeast().n, 0), max(o.atLeast().n, 0)
-	v.least, o.least = 0, 0
+	taken := v.taken | o.taken
+	v.least, o.least, v.taken, o.taken = 0, 0, 0, 0
 	joined := v.orAny(o)
+	if joined.loose {
+		joined.taken = taken
+	}
 	if least := min(cmp.Or(a, b), cmp.Or(b, a)); joined.n == some && least != some {
 		joined.least = least
 	}
