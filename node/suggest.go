@@ -97,6 +97,11 @@ func propose(seen []seen) []Proposal {
 	}
 	proposeFree(all, seen, free)
 	askTables(all, seen)
+	for i := range all {
+		if p := &all[i]; p.Shared && p.Fields+p.Keeps+p.Free != "" { // else the agent refuses types
+			p.Types = seen[i].types
+		}
+	}
 	return inOrder(all)
 }
 
@@ -286,7 +291,6 @@ func (s *seen) propose() Proposal {
 		p.Why = "state: elements change"
 	}
 	p.Shared = true
-	p.Types = s.types
 	if strings.HasPrefix(s.target, "id:") {
 		p.ask("%s leads to it until this host boots: pin it, and name the pin", s.target)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/schema"
 )
 
@@ -44,5 +45,45 @@ func TestTwinOfGlobals(t *testing.T) {
 	of.Shared, of.Fields = true, "value[0:16]: local"
 	if p.twin(&of, &six.seen, &four.seen, nil); p.Shared {
 		t.Errorf("%s is shared with fields %s: %s", p.Name, p.Fields, p.Why)
+	}
+}
+
+// TestTwinByStruct: an empty map with values of the same struct gets the fields of the busy one. It does not get keeps, which
+// would lead into the wrong table. A map for sockets, or one that could not be read, is no twin.
+func TestTwinByStruct(t *testing.T) {
+	member := func(name string) layout.Layout {
+		return layout.Layout{Kind: layout.Struct, Type: "struct " + name, Bytes: 8, Fields: []layout.Field{{Name: name, Layout: layout.Layout{Kind: layout.Int, Bytes: 8}}}}
+	}
+	table := func(name, key string) *seen {
+		m := studiedMap(name, mapwatch.Shape{KeyBytes: 8, ValueBytes: 8}, nil)
+		m.Key.Layout, m.Value.Layout = member(key), member("last_seen")
+		return &m.seen
+	}
+	busy, unread := table("flows4", "flow"), table("unread", "flow")
+	unread.err = mapwatch.ErrGone
+	of := Proposal{Shared: true, MapConfig: MapConfig{Name: "flows4", MapOptions: MapOptions{Fields: "value.last_seen: time", Keeps: "reverse4=key.flow"}}}
+	all := []Proposal{of, {MapConfig: MapConfig{Name: "reverse4"}}, {MapConfig: MapConfig{Name: "reverse6"}}}
+	for _, c := range []struct {
+		*seen
+		fields, keeps string
+	}{
+		{table("flows6", "flow"), of.Fields, "reverse6=key.flow"},
+		{table("fragments", "flow"), of.Fields, ""},
+		{table("sockets", "cookie"), "", ""},
+		{unread, "", ""},
+	} {
+		p := c.propose()
+		if p.twin(&of, c.seen, busy, all); p.Shared != (c.fields != "") || p.Fields != c.fields || p.Keeps != c.keeps {
+			t.Errorf("%s: shared %v, fields %q, keeps %q", p.Name, p.Shared, p.Fields, p.Keeps)
+		}
+	}
+}
+
+// TestProposeTypes: the agent refuses the option types for a map that names no member.
+func TestProposeTypes(t *testing.T) {
+	m := studiedMap("bans", mapwatch.Shape{KeyBytes: 8, ValueBytes: 16}, nil)
+	m.types, m.Uses = "nat.o", []code.Use{inserts}
+	if p := propose([]seen{m.seen})[0]; !p.Shared || len(p.faults()) > 0 {
+		t.Errorf("shared %v: %v", p.Shared, p.faults())
 	}
 }
