@@ -4,6 +4,7 @@ package mapwatch
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -183,6 +184,9 @@ func readCodeFacts() (*codeFacts, error) {
 	}
 	defer file.Close()
 	for lines := bufio.NewScanner(file); lines.Scan(); {
+		if !bytes.Contains(lines.Bytes(), []byte("bpf")) && !bytes.Contains(lines.Bytes(), []byte("_elem")) { // most of 100,000
+			continue
+		}
 		fields := strings.Fields(lines.Text()) // address, type, name, perhaps a module
 		if len(fields) < 3 || !strings.Contains(fields[2], "bpf") && !strings.Contains(fields[2], "_elem") {
 			continue

@@ -86,7 +86,11 @@ func (w *watcher) run(ctx context.Context, duration time.Duration) error {
 }
 
 // took notes the CPU time of a read. Of the last two, the shorter one counts: the first one also gets memory, and any one can be disturbed.
+// Only a first read that takes more than the whole budget counts at once.
 func (m *watchedMap) took(d time.Duration) {
+	if m.reads == 0 && d > studyBudget {
+		m.last = d
+	}
 	m.cost, m.last = min(d, m.last), d
 	m.reads++
 }

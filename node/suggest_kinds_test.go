@@ -231,6 +231,17 @@ func TestDue(t *testing.T) {
 	}
 }
 
+// TestSecondRead: the first read of a small map may have been disturbed, so the second one follows at once. That of a large one
+// waits for the budget.
+func TestSecondRead(t *testing.T) {
+	for took, want := range map[time.Duration]int{studyBudget / 2: 1, 3 * studyBudget: 0} {
+		m := &watchedMap{study: &study{}}
+		if m.took(took); len(due([]*watchedMap{m})) != want {
+			t.Errorf("after a read of %v, want %d more at once", took, want)
+		}
+	}
+}
+
 // TestProposeDistance: a program adds its lowest port to a number that it counts up. Statistics count new connections, too, but
 // no program reads them.
 func TestProposeDistance(t *testing.T) {
