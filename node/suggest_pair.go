@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -35,12 +36,33 @@ func virtualRouter(interfaces []net.Interface) string {
 	return ""
 }
 
-// askTakeover asks whether the maps are for a pair with one active host, if something shows that.
+const ifOneActive = ". This configuration is right with one active host or with several. If only one at a time carries the traffic, " +
+	"run this again with --apply takeover: then the program on standby cannot delete what is in use (docs/failover.md)"
+
+// askTakeover asks whether the maps are for a pair with one active host, if something shows that. Nothing on one host
+// proves it: with two addresses, both hosts of a pair are active.
 func askTakeover(all []Proposal, shown string) {
 	for i := range all {
-		if p := &all[i]; shown != "" && p.Shared && p.Deletes == DeletesNewest {
-			p.ask("%s. If only one host at a time carries the traffic, add 'apply: takeover' to each map (docs/failover.md)", shown)
+		if p := &all[i]; shown != "" && p.Shared && p.Deletes == DeletesNewest && !p.hasInner() {
+			p.ask("%s%s", shown, ifOneActive)
 			return
+		}
+	}
+}
+
+// ProposeTakeover changes what Suggest has returned into proposals for hosts of which one at a time carries the traffic.
+func ProposeTakeover(all []Proposal) {
+	for i := range all {
+		p := &all[i]
+		p.Questions = slices.DeleteFunc(p.Questions, func(q string) bool { return strings.HasSuffix(q, ifOneActive) })
+		switch {
+		case !p.Shared:
+		case p.hasInner():
+			p.ask("maps in a map cannot have apply: takeover, so the host on standby has their elements at all times")
+		default:
+			p.Apply = ApplyTakeover
+			p.set("apply", "entries of other hosts wait in the agent until 'mapgossip takeover'")
+			p.ask("let keepalived run 'mapgossip takeover' on the host that gets the address (docs/failover.md): until then, a host has no entries of others in its maps")
 		}
 	}
 }

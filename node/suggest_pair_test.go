@@ -2,6 +2,7 @@ package node
 
 import (
 	"net"
+	"strings"
 	"testing"
 )
 
@@ -18,6 +19,24 @@ func TestAskTakeover(t *testing.T) {
 		all := []Proposal{{}, {Shared: true, MapConfig: MapConfig{MapOptions: MapOptions{Deletes: DeletesNewest}}}}
 		if askTakeover(all, shown); len(all[0].Questions) != 0 || len(all[1].Questions) != want {
 			t.Errorf("%q: asked %q", shown, all[1].Questions)
+		}
+	}
+}
+
+// TestProposeTakeover: each shared map that can have the option gets it, and the question about it is answered.
+func TestProposeTakeover(t *testing.T) {
+	proposal := func(target string, shared bool) Proposal {
+		return Proposal{Shared: shared, Because: make(map[string]string), MapConfig: MapConfig{Target: target, MapOptions: MapOptions{Deletes: DeletesNewest}}}
+	}
+	all := []Proposal{proposal("/sys/fs/bpf/flows", true), proposal("name:cores/*", true), proposal("/sys/fs/bpf/settings", false)}
+	askTakeover(all, "keepalived runs on this host")
+	ProposeTakeover(all)
+	for i, want := range []struct {
+		apply    Apply
+		question string
+	}{{ApplyTakeover, "let keepalived run"}, {"", "maps in a map cannot"}, {}} {
+		if p := all[i]; p.Apply != want.apply || len(p.Questions) > 1 || !strings.HasPrefix(strings.Join(p.Questions, ""), want.question) {
+			t.Errorf("%s: apply %q, questions %q", p.Target, p.Apply, p.Questions)
 		}
 	}
 }

@@ -86,7 +86,8 @@ func newCall(command string, env environment, stdout, stderr io.Writer) *call {
 		c.takes = []string{"NAME"}
 	case "suggest":
 		c.more = true
-		c.String("for", "10s", "")
+		c.String("for", "", "")
+		c.String("apply", string(node.ApplyNow), "")
 		c.String("program", "", "")
 		c.String("types", "", "")
 	case "remove":

@@ -1,16 +1,25 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/schema"
+)
+
+// How long suggest watches without --for. For several maps it also reads the programs, which takes up to half a second of
+// CPU time: with that, a shorter run would take more than 5 % of a core.
+const (
+	watchOneMap = 10 * time.Second
+	watchMaps   = 30 * time.Second
 )
 
 // suggestion is what suggest found out. The JSON names are a contract.
@@ -55,14 +64,15 @@ func runSuggest(ctx context.Context, c *call) error {
 // suggest watches maps of this host. For one map, it prints the fields that it needs; for several, all
 // that the agent must know to share them.
 func suggest(ctx context.Context, c *call, kernel mapwatch.Kernel, targets []string) error {
-	duration := c.duration("for", 0)
+	duration, apply := c.duration("for", 0), node.Apply(c.oneOf("apply", string(node.ApplyNow), string(node.ApplyTakeover)))
 	if err := errors.Join(c.faults...); err != nil {
 		return usage(err)
 	}
 	target := targets[0]
-	if len(targets) > 1 || c.text("program") != "" || strings.HasSuffix(target, "/") || strings.ContainsAny(target, "*?[") {
-		return suggestMaps(ctx, c, kernel, targets, duration)
+	if len(targets) > 1 || c.text("program") != "" || apply == node.ApplyTakeover || strings.HasSuffix(target, "/") || strings.ContainsAny(target, "*?[") {
+		return suggestMaps(ctx, c, kernel, targets, cmp.Or(duration, watchMaps), apply)
 	}
+	duration = cmp.Or(duration, watchOneMap)
 	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("watching "+target))
 	shape, watched, err := node.Study(ctx, kernel, target, c.text("types"), duration)
 	stop()

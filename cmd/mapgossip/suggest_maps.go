@@ -27,12 +27,15 @@ type mapSuggestion struct {
 }
 
 // suggestMaps watches several maps and prints the part of a configuration file that shares them.
-func suggestMaps(ctx context.Context, c *call, kernel mapwatch.Kernel, targets []string, duration time.Duration) error {
+func suggestMaps(ctx context.Context, c *call, kernel mapwatch.Kernel, targets []string, duration time.Duration, apply node.Apply) error {
 	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("watching "+strings.Join(targets, " ")))
 	proposals, err := node.Suggest(ctx, kernel, targets, c.text("types"), duration)
 	stop()
 	if err != nil {
 		return err
+	}
+	if apply == node.ApplyTakeover {
+		node.ProposeTakeover(proposals)
 	}
 	if c.format == "json" {
 		var all struct {
@@ -68,7 +71,7 @@ type mapOption struct{ name, value string }
 // optionsOf returns the options of a map in the order of the file.
 func optionsOf(p node.Proposal) (set []mapOption) {
 	for _, o := range []mapOption{
-		{"types", p.Types}, {"group", p.Group}, {"percpu", string(p.PerCPU)}, {"deletes", string(p.Deletes)}, {"refresh", short(p.Refresh)}, {"timer", short(p.Timer)}, {"keeps", p.Keeps}, {"free", p.Free},
+		{"types", p.Types}, {"apply", string(p.Apply)}, {"group", p.Group}, {"percpu", string(p.PerCPU)}, {"deletes", string(p.Deletes)}, {"refresh", short(p.Refresh)}, {"timer", short(p.Timer)}, {"keeps", p.Keeps}, {"free", p.Free},
 	} {
 		if o.value != "" {
 			set = append(set, o)

@@ -116,7 +116,7 @@ func TestSuggestPerCPU(t *testing.T) {
 func TestSuggestMaps(t *testing.T) {
 	connections := node.Proposal{Shared: true, Why: "state", Later: 2 * time.Hour, Because: map[string]string{"refresh": "why"}, Questions: []string{"no element ended"},
 		MapConfig: node.MapConfig{Name: "connections", Target: "/sys/fs/bpf/nat/connections", MapOptions: node.MapOptions{
-			Fields: "value[0:8]: time", Deletes: node.DeletesNewest, Refresh: 15 * time.Second, Keeps: "reverse=value[8:14]+0x0000\nbindings=key[0:4]"}}}
+			Fields: "value[0:8]: time", Apply: node.ApplyTakeover, Deletes: node.DeletesNewest, Refresh: 15 * time.Second, Keeps: "reverse=value[8:14]+0x0000\nbindings=key[0:4]"}}}
 	connections.Advice.Fields = []schema.Advised{{Field: schema.Field{Name: "value[0:8]", Kind: schema.Time}, Reason: "in 12 elements, changes set it", Sure: true}}
 	reverse := node.Proposal{Shared: true, Questions: connections.Questions, MapConfig: node.MapConfig{Name: "reverse", Target: "name:reverse"}}
 	bindings := node.Proposal{Shared: true, MapConfig: node.MapConfig{Name: "bindings", Target: "name:binding/*", MapOptions: node.MapOptions{PerCPU: node.PerCPUAny, Timer: 90 * time.Second, Types: "nat.o"}}}

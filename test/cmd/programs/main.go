@@ -42,6 +42,7 @@ func main() {
 	flag.IntVar(&t.connections, "connections", 50, "`number` of connections")
 	flag.StringVar(&t.maps, "maps", "", "`file` with the configuration of the maps to use instead of what suggest prints (default: none)")
 	flag.StringVar(&t.keep, "keep", "", "`folder` for the printed configurations, what rehearse said and the agents' logs (default: none)")
+	flag.BoolVar(&t.takeover, "takeover", false, "let the second host stand by until the first one dies, with suggest --apply takeover")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -60,6 +61,7 @@ type trial struct {
 	maps            string // file with another configuration
 	watch, together time.Duration
 	connections     int
+	takeover        bool
 
 	lab    *lab.Lab
 	hosts  [2]*lab.Host
@@ -225,7 +227,11 @@ func (t *trial) program(ctx context.Context, name string) (row string, err error
 	}
 	var maps string
 	_, before, err := t.traffic(ctx, name, func() error {
-		p := t.on(ctx, 0, fmt.Sprintf("mapgossip suggest /sys/fs/bpf/%s/ --for %v", name, t.watch))
+		command := fmt.Sprintf("mapgossip suggest /sys/fs/bpf/%s/ --for %v", name, t.watch)
+		if t.takeover {
+			command += " --apply takeover"
+		}
+		p := t.on(ctx, 0, command)
 		err := p.Run()
 		maps = p.out.String()
 		t.save(name+".yaml", maps)
@@ -269,6 +275,9 @@ func (t *trial) program(ctx context.Context, name string) (row string, err error
 			if err := t.fit(ctx, host); err != nil {
 				return fmt.Errorf("%w; the agent said: %s", err, t.agents[host].log)
 			}
+			if err := t.role(ctx, host, []string{"takeover", "standby"}[host]); err != nil {
+				return err
+			}
 			// Of different values that two hosts have at the start, those of the first agent win. That
 			// goes by seconds.
 			if err := pause(ctx, 2*time.Second); err != nil {
@@ -290,6 +299,9 @@ func (t *trial) program(ctx context.Context, name string) (row string, err error
 	t.lab.Isolate(t.hosts[0])
 	defer t.lab.Rejoin(t.hosts[0])
 	_ = t.agents[0].Kill() // reported by Wait
+	if err := t.role(ctx, 1, "takeover"); err != nil {
+		return "", err
+	}
 	after, err := t.resume(ctx, name, before)
 	if err != nil {
 		return "", err
@@ -297,6 +309,15 @@ func (t *trial) program(ctx context.Context, name string) (row string, err error
 	faults := append(append([]string{}, seen.Broken...), after.Faults...)
 	t.save(name+".faults", strings.Join(faults, "\n"))
 	return fmt.Sprintf("%d of %d | %d | %d of %d | %d", min(after.On, after.After), after.Of, alone.On, after.New, after.Of, len(seen.Broken)), nil
+}
+
+// role does what keepalived does on a host of a pair, if the hosts are one.
+func (t *trial) role(ctx context.Context, host int, command string) error {
+	if !t.takeover {
+		return nil
+	}
+	_, err := t.do(ctx, host, "", "mapgossip "+command)
+	return err
 }
 
 func pause(ctx context.Context, d time.Duration) error {
