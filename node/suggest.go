@@ -84,7 +84,8 @@ func propose(seen []seen) []Proposal {
 	}
 	for i := range all {
 		for j := range all {
-			if !all[i].Shared && all[j].Shared {
+			// The code alone does not tell the start of a window from a time.
+			if all[j].Shared && (!all[i].Shared || all[j].Advice.HasKind(schema.Count) && seen[i].isEmpty()) {
 				all[i].twin(&all[j], &seen[i], &seen[j], all)
 			}
 		}
@@ -108,15 +109,12 @@ func propose(seen []seen) []Proposal {
 // proposeRules finds maps of rules, such as port forwards: no program adds elements to them, though programs add the
 // connections. Nothing ends a rule for want of packets, so a delete of one is meant, on whichever host it happens.
 func proposeRules(all []Proposal, seen []seen) {
-	insert := func(i int) bool {
-		return slices.ContainsFunc(seen[i].Uses, func(u code.Use) bool { return u.Does == code.Inserts })
-	}
 	programs := false
 	var rules []*Proposal
 	for i := range all {
 		switch p := &all[i]; {
 		case !p.Shared || len(seen[i].Uses) == 0:
-		case insert(i):
+		case seen[i].isFilled():
 			programs = true
 		case seen[i].Life(p.Advice).Born > 0:
 			return // a daemon adds connections, and may add others to the quiet maps
@@ -183,6 +181,11 @@ func (p *Proposal) ask(format string, args ...any) {
 func (p *Proposal) set(option, why string) { p.Because[option] = why }
 
 const ofEachCPU = "statistics or scratch space of each CPU"
+
+// isFilled reports whether programs are known to add elements to the map.
+func (s *seen) isFilled() bool {
+	return slices.ContainsFunc(s.Uses, func(u code.Use) bool { return u.Does == code.Inserts })
+}
 
 // isScratch reports whether the type of the map says that it has no state.
 func (s *seen) isScratch() bool { return s.shape.IsPerCPU() && s.shape.IsArray() }
@@ -361,6 +364,13 @@ func (p *Proposal) options(s *seen, life schema.Life) {
 		}
 		return
 	}
+	if !timer && !p.Advice.HasKind(schema.Time) && !p.Advice.HasKind(schema.Count) && !s.isFilled() { // only counters show the packets
+		if len(s.Uses) > 0 {
+			p.ask("a daemon adds its elements, and programs only count in them, so they look like bans or rules: a delete on any host ends them. If the daemon ends those whose counters stand still, add 'deletes: newest' and refresh (docs/idle-entries.md)")
+			return
+		}
+		p.ask("only counters show that its elements are in use. If they are bans that a daemon ends while packets come, leave deletes and refresh out, or they never end")
+	}
 	p.Deletes = DeletesNewest
 	p.set("deletes", "packets use its elements, so only the host that has these ends them")
 	if p.Fields != "" {
@@ -460,16 +470,23 @@ func (p *Proposal) twin(of *Proposal, s, other *seen, all []Proposal) {
 	}
 }
 
+// isEmpty reports whether a map was read, and nothing was in it.
+func (s *seen) isEmpty() bool {
+	elements, _ := s.Len()
+	return elements == 0 && s.err == nil
+}
+
 // isEmptyLike reports whether nothing was in a map, and its values are of the same named struct as those of another one.
 func (s *seen) isEmptyLike(other *seen) bool {
-	elements, _ := s.Len()
 	l := s.Value.Layout
-	return elements == 0 && s.err == nil && ofThisHost(s.Key.Layout) == "" && !s.shape.IsArray() &&
+	return s.isEmpty() && ofThisHost(s.Key.Layout) == "" && !s.shape.IsArray() &&
 		l.Kind == layout.Struct && l.Type != "" && l.Type != "struct" && l.Type == other.Value.Layout.Type
 }
 
 // neutral returns a name without the version of IP.
-func neutral(name string) string { return strings.NewReplacer("4", "", "6", "").Replace(name) }
+func neutral(name string) string {
+	return strings.NewReplacer("_v4", "", "_v6", "", "4", "", "6", "").Replace(name)
+}
 
 // namesStatistics reports whether the name of a map says that it counts for people only.
 func namesStatistics(name string) bool {

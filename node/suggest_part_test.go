@@ -87,3 +87,58 @@ func TestProposeTypes(t *testing.T) {
 		t.Errorf("shared %v: %v", p.Shared, p.faults())
 	}
 }
+
+// counting returns a map in whose 10 elements value has been read 20 times.
+func counting(name string, value func(now time.Duration) []byte, uses ...code.Use) seen {
+	m := studiedMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: len(value(0))}, nil)
+	m.Uses = uses
+	for read := range time.Duration(20) {
+		now := time.Hour + read*700*time.Millisecond
+		var keys, values []byte
+		for i := range uint32(10) {
+			keys, values = binary.NativeEndian.AppendUint32(keys, i*i), append(values, value(now-time.Duration(i)*1234567)...)
+		}
+		m.Add(keys, values, 10, now, now+time.Millisecond, &schema.Host{Booted: 1_700_000_000_000_000_000})
+		m.EndRead(true)
+	}
+	return m.seen
+}
+
+// TestProposeBans: a daemon bans clients for a while, and programs count their packets. With deletes: newest, a host that still gets
+// such packets would undo the end of the ban.
+func TestProposeBans(t *testing.T) {
+	counter := code.Member{Bytes: 8}
+	adds, reads := code.Use{Member: counter, Does: code.Adds, InPlace: true}, code.Use{Member: counter, Does: code.Reads}
+	for name, c := range map[string]struct {
+		uses    []code.Use
+		deletes Deletes
+		asks    bool
+	}{
+		"a daemon adds them": {[]code.Use{adds, reads}, "", true},
+		"programs add them":  {[]code.Use{adds, reads, inserts}, DeletesNewest, false},
+		"that is not known":  {nil, DeletesNewest, true},
+	} {
+		p := propose([]seen{counting("clients", func(now time.Duration) []byte {
+			return binary.NativeEndian.AppendUint64(nil, uint64(max(0, now-59*time.Minute)/(17*time.Millisecond)))
+		}, c.uses...)})[0]
+		if !p.Shared || p.Fields != "value[0:8]: local" || p.Deletes != c.deletes || strings.Contains(strings.Join(p.Questions, ""), "bans") != c.asks {
+			t.Errorf("%s: shared %v as %s with %q; asks %q", name, p.Shared, p.Text(), p.Fields, p.Questions)
+		}
+	}
+}
+
+// TestTwinOfLimits: the code shows a time in the empty map for IPv6, and the traffic shows that it is the start of a window.
+func TestTwinOfLimits(t *testing.T) {
+	uses := []code.Use{inserts, {Member: code.Member{Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}}
+	six := studiedMap("clients_v6", mapwatch.Shape{KeyBytes: 16, ValueBytes: 16}, nil)
+	six.Uses = uses
+	six.Add(nil, nil, 0, time.Hour, time.Hour, &schema.Host{})
+	for _, p := range propose([]seen{six.seen, counting("clients", func(now time.Duration) []byte {
+		age := (now + 123456789) % time.Second
+		return binary.NativeEndian.AppendUint64(binary.NativeEndian.AppendUint64(nil, uint64(now-age)), uint64(age/time.Millisecond))
+	}, uses...)}) {
+		if p.Fields != "value[8:12]: count since value[0:8]" {
+			t.Errorf("%s: %s", p.Name, p.Fields)
+		}
+	}
+}

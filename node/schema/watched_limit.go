@@ -30,9 +30,9 @@ func (w *Watched) judgeLimits(a *Advice) {
 			}
 		}
 	}
-	if w.changes == 0 && len(times) > 0 {
+	if elements, changes := w.Len(); (changes == 0 || elements < FewElements) && len(times) > 0 {
 		for _, of := range counters {
-			if t := w.testimony("value", of); t.adds && !t.subtracts && t.again {
+			if w.isSetBack(of) {
 				w.doubtWindow(a, of, times)
 				return
 			}
@@ -41,7 +41,11 @@ func (w *Watched) judgeLimits(a *Advice) {
 	for _, start := range times {
 		var found []Advised
 		for _, of := range counters {
-			if same, next := w.beside(of, start); w.NoCounts || same.fell > 0 || min(same.grew, next.fell) < noChance {
+			enough := noChance
+			if w.isSetBack(of) {
+				enough = FewElements
+			}
+			if same, next := w.beside(of, start); w.NoCounts || same.fell > 0 || min(same.grew, next.fell) < enough {
 				continue
 			}
 			f := Advised{Field: Field{Name: of.name, Kind: Count, Since: strings.TrimPrefix(start.name, "value.")},
@@ -66,6 +70,15 @@ func (w *Watched) judgeLimits(a *Advice) {
 			a.Doubts = append(a.Doubts, fmt.Sprintf("%s goes up and down: if a limit decides by it, make it and %s local, because hosts cannot share that", of.name, times[0].name))
 		}
 	}
+}
+
+// isSetBack reports whether programs count in a number, and set it back. Without types, it can be half of their counter.
+func (w *Watched) isSetBack(of word) bool {
+	t := w.testimony("value", of)
+	if !t.adds && !w.Value.Layout.Known() {
+		t = w.testimony("value", word{at: of.at &^ 7, bytes: 8})
+	}
+	return t.adds && !t.subtracts && t.again
 }
 
 // What a number does in so many elements is not by chance.
@@ -101,7 +114,7 @@ func (w *Watched) beside(of, start word) (same, next moves) {
 	return same, next
 }
 
-// doubtWindow doubts the times of a map that nothing changed in, if programs count in it and begin again. One of them may be
+// doubtWindow doubts the times of a map that little changed in, if programs count in it and begin again. One of them may be
 // the beginning of a window. They stay times: as a copy, the clock of another host does more harm.
 func (w *Watched) doubtWindow(a *Advice, of word, times []word) {
 	for i, f := range a.Fields {
@@ -109,5 +122,5 @@ func (w *Watched) doubtWindow(a *Advice, of word, times []word) {
 			a.Fields[i].Sure, a.Fields[i].window = false, true
 		}
 	}
-	a.Doubts = append(a.Doubts, fmt.Sprintf("%s counts, and programs set it back: if it is the counter of a limit, %s is no time. Try again under traffic", of.name, times[0].name))
+	a.Doubts = append(a.Doubts, fmt.Sprintf("%s counts, and programs set it back: if it is the counter of a limit, %s is no time. Try again under the traffic of several clients", of.name, times[0].name))
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -62,6 +63,30 @@ func TestAdviseLimits(t *testing.T) {
 		got := w.Advise()
 		if doubts := strings.Join(got.Doubts, "\n"); got.text() != c.want || !strings.HasPrefix(doubts, c.doubt) || c.doubt == "" && doubts != "" {
 			t.Errorf("%s: advice %q and doubts %q, want %q and %q", c.name, got.text(), doubts, c.want, c.doubt)
+		}
+	}
+}
+
+// TestAdviseFewClients: programs count in 8 bytes and set them back, as those with a limit do. Then a few clients show the windows,
+// and with fewer still, the time is not sure.
+func TestAdviseFewClients(t *testing.T) {
+	counter := code.Member{At: 8, Bytes: 8}
+	for clients, want := range map[int]string{FewElements: "value[8:12]: count since value[0:8]", 1: "value[0:8]: time", 0: "value[0:8]: time"} {
+		w := &Watched{Key: Type{Bytes: 4}, Value: Type{Bytes: 16}, Uses: []code.Use{
+			{Member: code.Member{Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}, {Member: code.Member{Bytes: 8}, Does: code.ComparesClock, Unit: code.Unit{By: 1}},
+			{Member: counter, Does: code.Adds, InPlace: true}, {Member: counter, Does: code.StoresNever, InPlace: true}, {Member: counter, Does: code.Reads}}}
+		for now := time.Hour; now < time.Hour+20*time.Second; now += 700 * time.Millisecond {
+			var keys, values []byte
+			for i := range clients {
+				age := (now + time.Duration(i+1)*77_777_777) % time.Second
+				keys = binary.NativeEndian.AppendUint32(keys, uint32(i*i))
+				values = binary.NativeEndian.AppendUint64(binary.NativeEndian.AppendUint64(values, uint64(now-age)), uint64(age/time.Millisecond))
+			}
+			w.Add(keys, values, clients, now, now+time.Microsecond, busyHost())
+			w.EndRead(true)
+		}
+		if got := w.Advise(); got.text() != want || got.Fields[0].Sure {
+			t.Errorf("%d clients: advice %q, %+v; want %q, and not sure", clients, got.text(), got, want)
 		}
 	}
 }
