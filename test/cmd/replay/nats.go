@@ -58,6 +58,18 @@ func natLB() program {
 	}
 }
 
+// polycubeNAT is pcn-nat of polycube-network/polycube, for tc: two tables without times, and the next port under a lock. Polycube
+// compiles it while it runs. The object has both directions, as the programs egress and ingress.
+func polycubeNAT() program {
+	return program{
+		object: "polycube-nat.o", out: "egress", in: "ingress",
+		setup: func(h *host) error {
+			const sourceNAT = uint8(1)
+			return h.put("sm_rules", fields(uint32(8), address("10.0.0.0")), fields(address("203.0.113.1"), sourceNAT, 3))
+		},
+	}
+}
+
 // xdpNAT is naoki9911/xdp-nat: maps without types, a table for each direction and protocol, and free ports in queues, which are full
 // here. Its daemon ends a connection after 10 s without packets, and gives the port back.
 func xdpNAT() program {

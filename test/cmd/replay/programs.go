@@ -34,6 +34,7 @@ func programs() map[string]program {
 		"landscape":      landscape(),
 		"nat64":          nat64(),
 		"opennhp":        openNHP(),
+		"polycube-nat":   polycubeNAT(),
 		"xdp-forwarding": xdpForwarding(),
 		"xdp-nat":        xdpNAT(),
 		"xdp-nat-lb":     natLB(),
