@@ -8,10 +8,11 @@ notes: |
   A connection that the policy of one node allowed is allowed on all nodes.
   Each node learns anew over which interfaces a connection runs.
 maps:
-  - name: cali_v4_ct[34]
+  - &connections
+    name: cali_v4_ct[34]
     key_bytes: 16
     value_bytes: 88
-    members: &members
+    members:
       value.rst_seen: value[0:8]
       value.last_seen: value[8:16]
       value.type: value[16:17]
@@ -21,7 +22,7 @@ maps:
       value.b_to_a.bytes: value[48:56]
       value.b_to_a.packets: value[56:60]
       value.b_to_a.ifindex: value[68:72]
-    fields: &fields
+    fields:
       value.rst_seen: time
       value.last_seen: time
       value.a_to_b.bytes: local when type!=1
@@ -30,13 +31,8 @@ maps:
       value.b_to_a.bytes: local when type!=1
       value.b_to_a.packets: local when type!=1
       value.b_to_a.ifindex: local when type!=1
-    options: &options
+    options:
       deletes: newest
       refresh: 15s
       expire: 2h
-  - name: cali_v6_ct[34]
-    key_bytes: 40
-    value_bytes: 128
-    members: *members
-    fields: *fields
-    options: *options
+  - {<<: *connections, name: "cali_v6_ct[34]", key_bytes: 40, value_bytes: 128}

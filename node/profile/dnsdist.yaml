@@ -3,24 +3,15 @@ source: github.com/PowerDNS/pdns, pdns/bpf-filter.cc
 versions: 1.7.0 to 2.0.0
 checked: read in 1.7.0, 1.7.3, 1.8.0, 1.9.0, 1.9.10 and 2.0.0; Debian's 1.7.3 answered queries on two emulated hosts
 notes: |
+  'mapgossip suggest' finds the fields. It cannot know this:
   Give each map a path in newBPFFilter, such as pinnedPath='/sys/fs/bpf/dnsdist/addr-v4'.
   The host that blocked a client also unblocks it. If it dies before, unblock the client by hand:
   bpftool map delete pinned /sys/fs/bpf/dnsdist/addr-v4 key 1 2 0 192, for 192.0.2.1.
 maps:
-  - name: addr-v4
+  - &blocked
+    name: addr-v4
     key_bytes: 4
-    members:
-      value.counter: value[0:8]
-    fields:
-      value.counter: local
-  - name: addr-v6
-    key_bytes: 16
-    members:
-      value.counter: value[0:8]
-    fields:
-      value.counter: local
-  - name: qnames
-    members:
-      value.counter: value[0:8]
-    fields:
-      value.counter: local
+    members: {value.counter: "value[0:8]"}
+    fields: {value.counter: local}
+  - {<<: *blocked, name: addr-v6, key_bytes: 16}
+  - {<<: *blocked, name: qnames, key_bytes: 0}

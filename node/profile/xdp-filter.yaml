@@ -7,23 +7,11 @@ notes: |
   Load the filter with the same features and the same policy (allow or deny) on all hosts.
   Each host counts its own packets. 'xdp-filter unload' removes the maps of this host, and its rules stay on the others.
 maps:
-  - name: filter_ipv[46]
+  - &rules
+    name: filter_ipv[46]
     value_bytes: 8
-    members: &members
-      value: value[0:8]
-    fields: &fields
-      value: local bits 6-63
-    options: &options
-      percpu: same
-  - name: filter_ethernet
-    key_bytes: 6
-    value_bytes: 8
-    members: *members
-    fields: *fields
-    options: *options
-  - name: filter_ports
-    key_bytes: 4
-    value_bytes: 8
-    members: *members
-    fields: *fields
-    options: *options
+    members: {value: "value[0:8]"}
+    fields: {value: local bits 6-63}
+    options: {percpu: same}
+  - {<<: *rules, name: filter_ethernet, key_bytes: 6}
+  - {<<: *rules, name: filter_ports, key_bytes: 4}
