@@ -46,7 +46,7 @@ func (h *Host) MapsOf(program string) (targets []string, err error) {
 		case errors.Is(err, fs.ErrNotExist): // it has just ended
 		case err != nil:
 			return fail(err)
-		case byID || name == program[:min(len(program), NameBytes)]:
+		case byID || isNamed(name, program):
 			found = true
 			ids = append(ids, uses...)
 		}
@@ -82,6 +82,11 @@ func (h *Host) MapsOf(program string) (targets []string, err error) {
 		targets = append(targets, target.String())
 	}
 	return targets, nil
+}
+
+// isNamed reports whether a program has the name that was asked for. Either may be cut to what the kernel keeps.
+func isNamed(name, asked string) bool {
+	return name == asked || name == asked[:min(len(asked), NameBytes)] || asked == name[:min(len(name), NameBytes)]
 }
 
 func mapsOfProgram(id ebpf.ProgramID) (name string, maps []ebpf.MapID, err error) {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -56,6 +57,7 @@ func runSuggest(ctx context.Context, c *call) error {
 		if err != nil {
 			return err
 		}
+		slices.Sort(uses) // their numbers differ from host to host
 		targets = append(targets, uses...)
 	}
 	return suggest(ctx, c, kernel, targets)
