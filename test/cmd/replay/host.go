@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -33,6 +34,7 @@ type program struct {
 
 	// Its programs for packets of clients, and for answers. Without the second, answers take another way.
 	out, in string
+	answers string // the object that in is from, if that is another one. Both share the maps of one name
 
 	entries map[string]uint32       // as its loader sets them, or fewer
 	set     map[string]any          // constants that its loader sets
@@ -63,12 +65,28 @@ func open(name string, p program) (*host, error) {
 	return h, err
 }
 
+// read returns what the objects of the program have.
+func (p program) read() (*ebpf.CollectionSpec, error) {
+	folder := cmp.Or(os.Getenv("MAPGOSSIP_OBJECTS"), "/lab/objects")
+	spec, err := ebpf.LoadCollectionSpec(filepath.Join(folder, p.object))
+	if err != nil || p.answers == "" {
+		return spec, err
+	}
+	other, err := ebpf.LoadCollectionSpec(filepath.Join(folder, p.answers))
+	if err != nil {
+		return nil, err
+	}
+	maps.Copy(spec.Maps, other.Maps)
+	spec.Programs[p.in] = other.Programs[p.in]
+	return spec, nil
+}
+
 // load loads the program, pins it and all of its maps, and lets its daemon start.
 func load(name string, p program) error {
 	if err := rlimit.RemoveMemlock(); err != nil {
 		return err
 	}
-	spec, err := ebpf.LoadCollectionSpec(filepath.Join(cmp.Or(os.Getenv("MAPGOSSIP_OBJECTS"), "/lab/objects"), p.object))
+	spec, err := p.read()
 	if err != nil {
 		return err
 	}

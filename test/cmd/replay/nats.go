@@ -58,6 +58,22 @@ func natLB() program {
 	}
 }
 
+// netronomeNAT is the NAT for UDP in the branch nat of dcbeckett/bpf-samples, in XDP: one table without types for both directions, with
+// counters, and ports at random.
+func netronomeNAT() program {
+	return program{
+		object: "netronome-nat.o", out: "nat_prog", in: "nat_prog", entries: map[string]uint32{"nat_flows_map": 65536},
+		setup: func(h *host) error {
+			return h.put("server_rules", fields(address("203.0.113.1"), port(443)), fields(address("10.9.0.254"), address("10.9.0.1"), port(8443), []byte{2, 0, 0, 0, 9, 1}, 4))
+		},
+		connect: func(i int) flow {
+			f := to("203.0.113.1:443")(i)
+			f.Protocol = unix.IPPROTO_UDP
+			return f
+		},
+	}
+}
+
 // polycubeNAT is pcn-nat of polycube-network/polycube, for tc: two tables without times, and the next port under a lock. Polycube
 // compiles it while it runs. The object has both directions, as the programs egress and ingress.
 func polycubeNAT() program {

@@ -20,6 +20,7 @@ import (
 // loader and daemon.
 func programs() map[string]program {
 	return map[string]program{
+		"auto-xdp":       autoXDP(),
 		"bgo":            bgo(),
 		"bng":            bng(),
 		"ddos-scrubber":  scrubber(),
@@ -32,15 +33,20 @@ func programs() map[string]program {
 		"katran":         katran(),
 		"knock-knock":    knockKnock(),
 		"landscape":      landscape(),
+		"minecraft-xdp":  minecraft(),
 		"nat64":          nat64(),
+		"netronome-nat":  netronomeNAT(),
 		"opennhp":        openNHP(),
 		"polycube-nat":   polycubeNAT(),
+		"xdp-dsr":        dsrBalancer(),
 		"xdp-forwarding": xdpForwarding(),
+		"xdp-l4lb":       l4Balancer(),
 		"xdp-nat":        xdpNAT(),
 		"xdp-nat-lb":     natLB(),
 		"xdp-natgw":      natGateway(),
 		"xdp-state-lb":   xdpStateLB(),
 		"yoq":            yoq(),
+		"zfw":            zfw(),
 	}
 }
 
