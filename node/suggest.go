@@ -84,8 +84,9 @@ func propose(seen []seen) []Proposal {
 	}
 	for i := range all {
 		for j := range all {
-			// The code alone does not tell the start of a window from a time.
-			if all[j].Shared && (!all[i].Shared || all[j].Advice.HasKind(schema.Count) && seen[i].isEmpty()) {
+			// Traffic can show more than the code alone: a time, or that one is the start of a window.
+			more := all[j].Advice.HasKind(schema.Count) || all[j].Advice.HasKind(schema.Time) && all[i].Fields == ""
+			if all[j].Shared && (!all[i].Shared || more && seen[i].isEmpty()) {
 				all[i].twin(&all[j], &seen[i], &seen[j], all)
 			}
 		}
@@ -385,6 +386,7 @@ func (p *Proposal) options(s *seen, life schema.Life) {
 	case timer:
 		p.Timer = longest
 		p.set("timer", "its values have a bpf_timer: write your program's longest idle time")
+		p.ask("timer is a guess, and the agent's timer only deletes. If that of your program does more, such as one that sets a counter back, leave the map out: that would not happen after a failover")
 	case life.Timeout == 0:
 		p.ask("no element ended for want of packets: run this again with a --for above the idle timeout of your program, which decides about refresh and expire")
 	}

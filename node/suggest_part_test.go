@@ -142,3 +142,25 @@ func TestTwinOfLimits(t *testing.T) {
 		}
 	}
 }
+
+// TestTwinWithoutFields: programs add elements to the empty map for IPv6, and only the traffic of IPv4 shows that they have a time.
+func TestTwinWithoutFields(t *testing.T) {
+	six := studiedMap("flows6", mapwatch.Shape{KeyBytes: 16, ValueBytes: 8}, nil)
+	six.Uses = []code.Use{inserts}
+	six.Add(nil, nil, 0, time.Hour, time.Hour, &schema.Host{})
+	four := counting("flows4", func(now time.Duration) []byte { return binary.NativeEndian.AppendUint64(nil, uint64(now)) }, inserts)
+	for _, p := range propose([]seen{six.seen, four}) {
+		if p.Fields != "value[0:8]: time" {
+			t.Errorf("%s: fields %q", p.Name, p.Fields)
+		}
+	}
+}
+
+// TestAskTimer: the timer of the agent only deletes, and that of a program may also begin the next window of a limit.
+func TestAskTimer(t *testing.T) {
+	m := studiedMap("throttle", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, nil)
+	m.Uses, m.Value.Layout = []code.Use{inserts}, layout.Layout{Kind: layout.Struct, Type: "struct bpf_timer", Bytes: 16}
+	if p := m.propose(); p.Timer == 0 || !strings.Contains(strings.Join(p.Questions, ""), "sets a counter back") {
+		t.Errorf("timer %v, questions %q", p.Timer, p.Questions)
+	}
+}
