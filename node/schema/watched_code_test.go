@@ -61,12 +61,12 @@ func TestAdviseUses(t *testing.T) {
 	}
 }
 
-// TestInterfaceByName: a name is proof only if it ends with the interface. A count of interfaces has small numbers, too.
+// TestInterfaceByName: each of these names makes an interface likely, and none makes it sure.
 func TestInterfaceByName(t *testing.T) {
-	for name, sure := range map[string]bool{"ifindex": true, "out_if_idx": true, "oif": true, "ifindex_count": false, "if_index_len": false} {
+	for _, name := range []string{"ifindex", "out_if_idx", "oif", "ifindex_count", "if_index_len"} {
 		value := Type{Bytes: 8, Layout: layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: name, Layout: number("__u64", 8)}}}}
 		got := watched(value, busyHost(), time.Hour, 10, 2, func(b []byte, _, _ int, _ time.Duration) { put(b, 1) }).Advise()
-		if len(got.Fields) != 1 || got.Fields[0].Sure != sure {
+		if len(got.Fields) != 1 || got.Fields[0].Sure {
 			t.Errorf("%s: %+v", name, got.Fields)
 		}
 	}
