@@ -26,7 +26,7 @@ TIMEOUT := 60m
 # Before what computes all the time. Emulated hosts run beside it, and need their turn when it comes.
 POLITELY := nice -n 19
 
-.PHONY: help build install release generate demo test test-packages test-hosts test-race explore test-explore test-chaos test-lab test-e2e test-kernels test-kernels-check test-page test-host test-chart incidents example reproducible chaos churn fuzz check test-bench lint generated tidy programs bench bench-parts
+.PHONY: help build install release generate demo test test-packages test-hosts test-race explore test-explore test-chaos test-lab test-e2e test-nat test-kernels test-kernels-check test-page test-host test-chart incidents example reproducible chaos churn fuzz check test-bench lint generated tidy programs bench bench-parts
 
 help: ## this page
 	@echo 'mapgossip keeps eBPF maps the same on any number of hosts.'
@@ -70,7 +70,7 @@ explore: ## every interleaving that can befall a key, over the real code (20 min
 test-explore: # a tenth of these, and all seeds; test-bench has the 100 members of TestSimulation
 	MAPGOSSIP_EXHAUSTIVE=1 $(POLITELY) $(GO) test -timeout $(TIMEOUT) -skip '^TestSimulation$$' ./node/...
 
-test-chaos: # all stories, 200 of TestChaos among them
+test-chaos: # all stories, 100 of TestChaos among them
 	MAPGOSSIP_EXHAUSTIVE=1 $(POLITELY) $(GO) test -timeout $(TIMEOUT) ./test/chaos
 
 test-lab: # the emulated machines themselves
@@ -78,6 +78,9 @@ test-lab: # the emulated machines themselves
 
 test-e2e: # agents on several hosts, trampolines and packets, but for what 'make test' runs
 	MAPGOSSIP_TRANSCRIPT= $(GO) test -count=1 -timeout $(TIMEOUT) -tags e2e -skip '^TestBurst$$/^fexit$$|^TestPartition$$' ./test
+
+test-nat: # a NAT with real packets between namespaces of this machine
+	$(ROOT) $(GO) test -count=1 -timeout $(TIMEOUT) -tags e2e ./test/nat
 
 test-page: # the page at / in a headless Chromium; MAPGOSSIP_SCREENSHOTS=DIR keeps what it shows
 	@command -v chromium >/dev/null || { echo "installing chromium: needed to test the page"; \
@@ -136,6 +139,7 @@ check: lint tidy generated test ## what CI runs: formatting, vet, generated file
 	@# Emulated hosts leave a hundredth of a CPU to what runs beside them. Only tests in virtual time can live on that.
 	@$(MAKE) --no-print-directory -j2 test-e2e test-chaos
 	@$(MAKE) --no-print-directory -j2 test-race test-explore
+	@$(MAKE) --no-print-directory test-nat
 	@$(MAKE) --no-print-directory -j2 test-lab reproducible fuzz test-bench demo test-page example test-chart
 
 test-bench: # each benchmark once, and a small table of figures

@@ -24,7 +24,7 @@ type way struct {
 	path     transport.Path // as it was then
 	told     wire.Ways      // what the member said last of its own ways
 	toldAt   time.Time      // zero: never, as members of released versions
-	reported bool           // what the member was told last has a lapse of this way
+	reported bool           // the latest report to the member has a lapse of this way
 }
 
 func (w *way) lapsed() bool { return !w.packets.since.IsZero() || !w.streams.since.IsZero() }

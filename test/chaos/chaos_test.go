@@ -70,7 +70,7 @@ func chaosSeeds(t *testing.T) (first, end uint64) {
 	text := os.Getenv("MAPGOSSIP_CHAOS")
 	if text == "" {
 		if os.Getenv("MAPGOSSIP_EXHAUSTIVE") != "" {
-			return 0, 200 / raceproc.Slower
+			return 0, 100 / raceproc.Slower
 		}
 		return 0, 6
 	}

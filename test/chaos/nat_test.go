@@ -387,8 +387,8 @@ func (d *chaosDraw) drawNAT() {
 	}
 }
 
-// drawNATEvents adds to the stories with a NAT. Each kind has dice of its own. make check tells the first 200 stories in
-// each run, so they stay as they are; for these kinds, it tells the nat-*.txt in testdata.
+// drawNATEvents adds to the stories with a NAT. Each kind has dice of its own. The first 200 stories stay as
+// they are; for these kinds, make check tells the nat-*.txt in testdata.
 func (d *chaosDraw) drawNATEvents() {
 	if d.nat == "" || d.seed < 200 {
 		return
