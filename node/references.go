@@ -33,9 +33,12 @@ type references struct {
 	keyOf  map[reference]string // in the form of the store
 	counts map[string]int       // by these keys
 	due    []string             // keys to look at
-	ended  map[string]int64     // keys that have lost a reference: since when (boot) the count is too high; 0: not seen yet
+	ended  map[string]excess    // keys that have lost a reference
 	err    error
 }
+
+// excess is by how much a count was too high at some time (boot); zero: that was not looked at yet.
+type excess struct{ by, since int64 }
 
 // keeperOf is a map that keeps another one, as it was configured and bound.
 type keeperOf struct {
@@ -123,7 +126,7 @@ func (r *references) note(to *binding, ref reference) {
 			delete(r.counts, was)
 		}
 		delete(r.keyOf, ref)
-		r.ended[was] = 0
+		r.ended[was] = excess{}
 	}
 	if is != "" {
 		r.keyOf[ref], r.due = is, append(r.due, is)
@@ -154,7 +157,7 @@ func (n *owner) tendReferences(b *binding) {
 func (n *owner) recount(b *binding, from []keeperOf) {
 	r := b.references()
 	r.from, r.due = from, nil
-	r.keyOf, r.counts, r.ended = make(map[reference]string), make(map[string]int), make(map[string]int64)
+	r.keyOf, r.counts, r.ended = make(map[reference]string), make(map[string]int), make(map[string]excess)
 	for _, keeper := range from {
 		for i, l := range n.linksOf(keeper.b) {
 			for slot := crdt.Slot(0); l.to == b.Name && slot < keeper.b.Store.Slots(); slot++ {
@@ -196,7 +199,7 @@ func (n *owner) correctReferences(b *binding, keys int) {
 			ops = append(ops, addOp(own, -by))
 		}
 		if _, waits := r.ended[key]; waits {
-			r.ended[key] = 0
+			r.ended[key] = excess{}
 		}
 	}
 	r.due = r.due[:from]
@@ -217,18 +220,18 @@ func (n *owner) lowerReferences(b *binding) {
 	}
 	var ops []mapwatch.WindowOp
 	left := referencesLimit
-	for key, since := range r.ended {
-		if since >= known {
+	for key, was := range r.ended {
+		if was.since >= known {
 			continue
 		}
 		if left--; left < 0 {
 			break
 		}
 		delete(r.ended, key)
-		if by, own := b.surplus(key); by > 0 && since == 0 {
-			r.ended[key] = now
+		if by, own := b.surplus(key); by > 0 && was.since == 0 {
+			r.ended[key] = excess{by, now}
 		} else if by > 0 {
-			ops = append(ops, addOp(own, -by))
+			ops = append(ops, addOp(own, -min(by, was.by))) // the rest may be connections that have begun since
 		}
 	}
 	r.add(ops)

@@ -14,8 +14,8 @@ import (
 
 const bindingsPin = "/sys/fs/bpf/bindings"
 
-// counting is a NAT whose connections all use one binding, and count that in it. The timer of the last one frees it.
-type counting struct {
+// bindingNAT is a NAT whose connections all use one binding, and count that in it. The timer of the last one frees it.
+type bindingNAT struct {
 	*rigNode
 	bindings *fake.Map
 	booted   time.Time
@@ -23,9 +23,9 @@ type counting struct {
 
 var theBinding = []byte{1, 1, 1, 1}
 
-func (r *rig) addCounting(t *testing.T, apply Apply, field string) *counting {
+func (r *rig) addBindingNAT(t *testing.T, apply Apply, field string) *bindingNAT {
 	c, kernel, m := r.prepare(len(r.nodes), mapwatch.Shape{KeyBytes: 4, ValueBytes: 16})
-	h := &counting{booted: time.Now().Add(-time.Hour), bindings: kernel.AddMap(mapwatch.Shape{Target: bindingsPin, KeyBytes: 4, ValueBytes: 8})}
+	h := &bindingNAT{booted: time.Now().Add(-time.Hour), bindings: kernel.AddMap(mapwatch.Shape{Target: bindingsPin, KeyBytes: 4, ValueBytes: 8})}
 	c.Host = func(bool) (HostFacts, error) { return HostFacts{Monotonic: time.Since(h.booted)}, nil }
 	c.Maps = []MapConfig{{Name: "bindings", Target: bindingsPin, MapOptions: MapOptions{Fields: field, Apply: apply}}, {Name: "flows", Target: rigPin, MapOptions: MapOptions{
 		Fields: "value[0:8]: time\nvalue[8:12]: local", Deletes: DeletesNewest, Refresh: 10 * time.Second, Timer: natTimeout, Expire: 10 * time.Minute, Apply: apply, Keeps: "bindings=value[12:16]"}}}
@@ -35,14 +35,14 @@ func (r *rig) addCounting(t *testing.T, apply Apply, field string) *counting {
 }
 
 // references returns the count; -1: there is no binding.
-func (h *counting) references() int {
+func (h *bindingNAT) references() int {
 	if value, there := h.bindings.Get(theBinding); there {
 		return int(int32(binary.NativeEndian.Uint32(value[4:])))
 	}
 	return -1
 }
 
-func (h *counting) count(t *testing.T, by int) {
+func (h *bindingNAT) count(t *testing.T, by int) {
 	write, n := h.bindings.Poke, h.references()
 	if n < 0 {
 		write, n = func(key, value []byte) error { return h.bindings.Write(key, value, 0) }, 0
@@ -55,7 +55,7 @@ func (h *counting) count(t *testing.T, by int) {
 }
 
 // flow lets packets of these connections pass for a while. Those that the host does not know begin.
-func (h *counting) flow(t *testing.T, d time.Duration, ids ...uint32) {
+func (h *bindingNAT) flow(t *testing.T, d time.Duration, ids ...uint32) {
 	for began := time.Now(); time.Since(began) < d; pass(time.Second) {
 		for _, id := range ids {
 			key := binary.NativeEndian.AppendUint32(nil, id)
@@ -78,8 +78,8 @@ func (h *counting) flow(t *testing.T, d time.Duration, ids ...uint32) {
 func TestReferences(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, b := r.addCounting(t, "", "value[4:8]: local references"), r.addCounting(t, "", "value[4:8]: local references")
-		want := func(n int, when string, hosts ...*counting) {
+		a, b := r.addBindingNAT(t, "", "value[4:8]: local references"), r.addBindingNAT(t, "", "value[4:8]: local references")
+		want := func(n int, when string, hosts ...*bindingNAT) {
 			t.Helper()
 			for _, h := range hosts {
 				if got := h.references(); got != n {
@@ -102,7 +102,7 @@ func TestReferences(t *testing.T) {
 		b.flow(t, natTimeout+30*time.Second, 1, 2)
 		want(2, "when the program has ended that", a, b)
 
-		c := r.addCounting(t, ApplyTakeover, "value[4:8]: local references")
+		c := r.addBindingNAT(t, ApplyTakeover, "value[4:8]: local references")
 		b.flow(t, 10*time.Second, 1, 2)
 		if _, err := c.SetRole(t.Context(), RoleActive); err != nil {
 			t.Fatal(err)

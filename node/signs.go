@@ -70,7 +70,7 @@ func (b *binding) expireProblem(now int64) string {
 	case b.Signs.Holds():
 		return b.expireRefused()
 	case b.Signs.Orphans(now):
-		return "no connection keeps some elements that programs of this host wrote, so they would expire after a failover: if they belong to connections, add a line to keeps for them"
+		return "no connection keeps some elements that programs of this host wrote, so they would expire after a failover or a restart: if they belong to connections, add a line to keeps for them; if not, delete them"
 	}
 	return ""
 }

@@ -2,6 +2,7 @@ package node
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
 
 // addNATWith starts a NAT whose options are not those that the manual recommends.
@@ -224,4 +226,42 @@ func TestKeptElementComesLate(t *testing.T) {
 		pass(3 * time.Minute)
 		wantHalves(t, "after expire", false, false, a)
 	})
+}
+
+// TestNoSignOfUse: elements of the second table are written again, and no packet did that. It does not let live ones expire.
+func TestNoSignOfUse(t *testing.T) {
+	forward, other := natKeys(2)
+	for name, happen := range map[string]func(m *fake.Map) error{
+		"a SYN is retried": func(m *fake.Map) (err error) {
+			for range 4 {
+				err = errors.Join(err, m.Write(other, forward, 0))
+				pass(time.Second)
+			}
+			return err
+		},
+		"connections have one port in turn": func(m *fake.Map) (err error) {
+			for range 4 {
+				err = errors.Join(err, m.Write(other, forward, 0))
+				pass(2 * time.Second)
+				err = errors.Join(err, m.Write(other, forward, 0))
+				pass(2 * time.Second)
+				err = errors.Join(err, m.Remove(other, 0))
+			}
+			return err
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+			a := r.addNATWith(MapOptions{Expire: time.Minute}, MapOptions{Fields: "value[0:8]: time\nvalue[12:16]: local", Refresh: 15 * time.Second, Expire: time.Minute})
+			pass(5 * time.Second)
+			if err := happen(a.reverse); err != nil {
+				t.Fatal(err)
+			}
+			for range 30 {
+				a.packet(t, 1)
+				pass(5 * time.Second)
+				wantHalves(t, "when "+name, true, true, a)
+			}
+		})
+	}
 }

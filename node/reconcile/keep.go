@@ -102,6 +102,7 @@ func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, now int64) bool {
 	if !m.isKept(slot, cur, now) && !m.Uses.hidden() && !m.endsLater(cur, now) && !m.endsHere(slot, cur) {
 		return false
 	}
+	m.Signs.held = m.Uses.hidden()
 	// The others may have forgotten the tombstone. They take nothing that is older than what this member promised.
 	m.prolong(slot, cur, cur.Version.Time, now)
 	return true

@@ -128,7 +128,10 @@ func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, er
 			}
 		}
 	}
-	return m.Store.Merge(e)
+	if slot, won, err = m.Store.Merge(e); won && e.Deleted {
+		delete(m.Signs.changes, slot) // the next element is another connection
+	}
+	return slot, won, err
 }
 
 // changed notes an entry that won. from is empty for a local change.

@@ -1,14 +1,21 @@
 package reconcile
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// After so many changes of one element, changes count as a sign of use, whatever they are. Fewer can be
-// the steps of a connection that no packet changes in between: established, closed.
+// After so many changes of one element, over keptPart of Options.Expire, changes count as a sign of use, whatever they are.
+// Fewer or quicker ones can be the steps of a connection that no packet changes in between: retried, established, closed.
 const signChanges = 3
+
+// changes are those of one element.
+type changes struct {
+	count int
+	since int64 // boot: the first one
+}
 
 // At so many elements, Signs begins to count their changes anew.
 const signElements = 4096
@@ -24,7 +31,7 @@ type Signs struct {
 
 	last     int64 // boot: when an element last showed a use; 0: none has
 	beside   int64 // boot: the same for the maps beside this one
-	changes  map[crdt.Slot]int
+	changes  map[crdt.Slot]changes
 	orphaned int64 // boot: when an element was last prolonged that nothing keeps; 0: never
 	held     bool  // an entry was old enough to expire, and stayed
 }
@@ -48,15 +55,16 @@ func (s *Signs) Orphans(now int64) bool {
 // note sees whether e, which is newer than cur, shows a use.
 func (s *Signs) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 	was, is := contentOf(cur), contentOf(e)
-	if !was.Present || !is.Present || e.Version.Time.Wall == 0 || was.Equal(is) && e.Version.Time.Logical > 0 {
-		return // no program made the last: it is a step after another version, as Map.prolong takes one
+	if !was.Present || !is.Present || cur.Version.Time.Wall == 0 || was.Equal(is) && e.Version.Time.Logical > 0 {
+		return // no program made these: an agent found cur at its start, or e is a step after another version, as in Map.prolong
 	}
-	onlyUse := s.values.untimed() && s.values.Same(was, is) || s.values.steady != nil && s.values.equalBy(s.values.steady, was, is)
+	onlyUse := s.values.untimed() && s.values.Same(was, is) || s.values.steady != nil && !was.Equal(is) && s.values.equalBy(s.values.steady, was, is)
 	if s.last == 0 && !onlyUse {
 		if s.changes == nil || len(s.changes) >= signElements {
-			s.changes = make(map[crdt.Slot]int)
+			s.changes = make(map[crdt.Slot]changes)
 		}
-		if s.changes[slot]++; s.changes[slot] < signChanges {
+		c := changes{s.changes[slot].count + 1, cmp.Or(s.changes[slot].since, now)}
+		if s.changes[slot] = c; c.count < signChanges || time.Duration(now-c.since) < s.options.Expire/keptPart {
 			return
 		}
 	}
