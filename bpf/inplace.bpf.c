@@ -58,27 +58,25 @@ enum result {
 		return;                                                                            \
 	}
 
-/* A program must write SWAPS times within nanoseconds to get lost once. */
-#define SWAPS 4
-
 /* Whether a byte is kept in part: two bits beside each other differ in it. */
 #define IN_PART(kept) (((kept) ^ (kept) >> 1) & 0x7f7f7f7f7f7f7f7fULL)
 
-/* Stores a number some bytes of which are kept in part. */
+/*
+ * Stores a number some bytes of which are kept in part. A program that counts all
+ * the time can make each swap fail. So after the first one, bits are cleared and
+ * then set. Neither touches what is kept, but programs can see the step between.
+ */
 #define STORE_BITS(type)                                                                           \
 	if (swaps && at + sizeof(type) <= value_bytes &&                                           \
 	    !*(const volatile type *)(sealed + at) && IN_PART(*(type *)(keep + at))) {             \
 		type kept = *(type *)(keep + at), wanted = *(type *)(from + at) & ~kept;           \
-		type found = *(type *)(to + at), before;                                           \
+		type *number = (type *)(to + at), found = *number;                                 \
                                                                                                    \
-		_Pragma("unroll") for (int i = 0; i < SWAPS; i++)                                  \
-		{                                                                                  \
-			before = found;                                                            \
-			found = __sync_val_compare_and_swap((type *)(to + at), before,             \
-							    (before & kept) | wanted);             \
-			if (found == before)                                                       \
-				return;                                                            \
+		if (__sync_val_compare_and_swap(number, found, (found & kept) | wanted) != found) { \
+			__sync_fetch_and_and(number, kept | wanted);                               \
+			__sync_fetch_and_or(number, wanted);                                       \
 		}                                                                                  \
+		return;                                                                            \
 	}
 
 static __always_inline void store_1(char *to, const char *from, const char *keep, __u32 at)
