@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause
 
 /*
- * Starts the bpf_timer in elements of one map that user space has written. Their
- * program starts a timer when it inserts an element, so these have none, and would
- * stay forever.
+ * Starts and stops the bpf_timer in elements of one map that user space has written.
+ * Their program gives an element a timer when it inserts it, so these have none, and
+ * would stay forever.
+ *
+ * A stopped timer has a callback, so the program can start it. That it runs then shows
+ * that a packet has come, also if nothing else in the element does.
  *
  * The program may start the timer anew with each packet, or leave it alone and look
  * at the element when the timer fires. So the callback deletes an element only if
@@ -28,16 +31,25 @@ const volatile __u64 idle_ns = 1;
 /* Not 0 for words of the kernel, such as the timer itself, which programs may not access. */
 const volatile __u8 sealed[VALUE_LIMIT / 4];
 
+enum command {
+	START, /* unless the element has a timer that was not stopped */
+	STOP,
+	ASK, /* whether the timer runs; if so, START it anew, else STOP it */
+};
+
 /* An operation. After the head comes the key. */
 struct head {
-	__u32 done;
+	__u8 done;
+	__u8 command;
+	__u8 ran; /* when it was stopped */
+	__u8 unused;
 	__s32 error; /* of the kernel, negative */
 };
 
 /* What an element held when its timer last fired, and since when. */
 struct note {
 	__u64 content;
-	__u64 since_ns;
+	__u64 since_ns; /* 0: the timer was stopped */
 };
 
 struct {
@@ -68,7 +80,7 @@ static int fired(void *map, void *key, char *value)
 	__u64 idle = 0;
 
 	last = bpf_map_lookup_elem(&notes, key);
-	if (last && last->content == now.content)
+	if (last && last->since_ns && last->content == now.content)
 		idle = now.since_ns - last->since_ns;
 	else
 		bpf_map_update_elem(&notes, key, &now, BPF_ANY); /* if it fails, the element stays for longer */
@@ -81,28 +93,47 @@ static int fired(void *map, void *key, char *value)
 	return 0;
 }
 
+static __always_inline int is_stopped(const void *key)
+{
+	struct note *note = bpf_map_lookup_elem(&notes, key);
+
+	return note && !note->since_ns;
+}
+
+static __always_inline long command_timer(struct head *op, const void *key, struct bpf_timer *timer)
+{
+	long error = bpf_timer_init(timer, &target, CLOCK_MONOTONIC);
+	struct note stopped = {};
+
+	if (error == -EBUSY && op->command != START) {
+		error = bpf_timer_cancel(timer); /* it drops the callback, too */
+		op->ran = error == 1;
+	} else if (error == -EBUSY && is_stopped(key)) {
+		error = 0;
+	}
+	if (error < 0)
+		return error;
+	bpf_timer_set_callback(timer, fired);
+	if (op->command == STOP || (op->command == ASK && !op->ran)) {
+		if (!is_stopped(key)) /* if it fails, only the program can start the timer */
+			bpf_map_update_elem(&notes, key, &stopped, BPF_ANY);
+		return 0;
+	}
+	bpf_map_delete_elem(&notes, key);
+	return bpf_timer_start(timer, 0, 0); /* the callback takes the first note */
+}
+
 SEC("cgroup_skb/ingress")
-int start_timer(struct __sk_buff *packet)
+int set_timer(struct __sk_buff *packet)
 {
 	struct head *op = next_operation();
-	struct bpf_timer *timer;
 	char *element;
 
 	if (!op)
 		return 1;
 	op->done = 1;
 	element = bpf_map_lookup_elem(&target, op + 1);
-	if (!element) {
-		op->error = -ENOENT;
-		return 1;
-	}
-	timer = (struct bpf_timer *)(element + timer_at);
-	op->error = bpf_timer_init(timer, &target, CLOCK_MONOTONIC);
-	if (op->error)
-		return 1;
-	bpf_map_delete_elem(&notes, op + 1); /* of an earlier element */
-	bpf_timer_set_callback(timer, fired);
-	op->error = bpf_timer_start(timer, 0, 0); /* the callback takes the first note */
+	op->error = element ? command_timer(op, op + 1, (struct bpf_timer *)(element + timer_at)) : -ENOENT;
 	return 1;
 }
 

@@ -366,8 +366,8 @@ type WindowOp struct {
 	Err    error    // nil, or wraps ErrNotFound, ErrFrozen, ErrGone, ErrBusy
 }
 
-// Timers starts the bpf_timer (Linux 5.15) in elements that Apply has written: their program does
-// that only when it inserts an element. An element is idle while nothing in it changes and no
+// Timers starts and stops the bpf_timer (Linux 5.15) in elements that Apply has written: their program gives
+// an element one only when it inserts it. An element is idle while nothing in it changes and no
 // program starts its timer anew. The kernel looks when the timer fires, so an element that was in
 // use goes after one to two times the idle time.
 //
@@ -376,10 +376,19 @@ type WindowOp struct {
 //
 // HAZARD: a program deletes an element while Start looks at it, and the map reuses the memory for
 // another key. See Op.Keep. That element then has a timer before its program starts one.
+//
+// HAZARD: a program starts a stopped timer in the very nanoseconds in which Running looks at it. That
+// fails, so only the next packet shows that the element is in use.
 type Timers interface {
-	// Start starts a timer in each element that has none. It leaves others alone, and keys that
+	// Start starts a timer in each element that has none, or a stopped one. It leaves others alone, and keys that
 	// the map does not have. After an error, which wraps ErrBusy or ErrGone, repeat it.
 	Start(keys [][]byte) error
+	// Stop gives each element a timer that does not run until a program or Start starts it. A callback of the
+	// program will not run any more. Errors are those of Start.
+	Stop(keys [][]byte) error
+	// Running returns the indexes of the keys whose timers run, also with an error. It does what Stop does, and then
+	// Start for these.
+	Running(keys [][]byte) ([]int, error)
 	// Forget drops what the kernel notes about an element in use. Call it when the element was
 	// deleted: the notes have room for as many elements as the map.
 	Forget(key []byte)

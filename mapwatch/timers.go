@@ -3,6 +3,7 @@
 package mapwatch
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -75,15 +76,37 @@ func openTimers(m *hostMap, idle time.Duration, value layout.Layout) (*hostTimer
 		return nil, err
 	}
 	spec.Maps[timersMapNotes].KeySize, spec.Maps[timersMapNotes].MaxEntries = uint32(s.KeyBytes), uint32(s.MaxEntries)
-	ops, err := openOperations(m, spec, timersProgStartTimer, 8+roundUp(s.KeyBytes), nil)
+	ops, err := openOperations(m, spec, timersProgSetTimer, 8+roundUp(s.KeyBytes), nil)
 	if err != nil {
 		return nil, explainNoInPlace(s, value, err)
 	}
 	return &hostTimers{m: m, operations: ops}, nil
 }
 
+// timerCommand is enum command of bpf/timers.bpf.c.
+type timerCommand byte
+
+const (
+	timerStart timerCommand = iota
+	timerStop
+	timerAsk
+)
+
 // Start implements Timers.
-func (t *hostTimers) Start(keys [][]byte) error {
+func (t *hostTimers) Start(keys [][]byte) error { return t.command(timerStart, keys, nil) }
+
+// Stop implements Timers.
+func (t *hostTimers) Stop(keys [][]byte) error { return t.command(timerStop, keys, nil) }
+
+// Running implements Timers.
+func (t *hostTimers) Running(keys [][]byte) (running []int, err error) {
+	err = t.command(timerAsk, keys, func(i int) { running = append(running, i) })
+	return running, err
+}
+
+// command gives it to the timer of each key, and returns the last error. ran may be nil; it gets the index of
+// each key whose timer was running.
+func (t *hostTimers) command(c timerCommand, keys [][]byte, ran func(i int)) error {
 	t.m.mu.RLock()
 	defer t.m.mu.RUnlock()
 	t.mu.Lock()
@@ -92,12 +115,18 @@ func (t *hostTimers) Start(keys [][]byte) error {
 		return errClosed("start timers in", t.m.shape)
 	}
 	var refused error
-	for len(keys) > 0 {
-		n := min(len(keys), operationsAtOnce)
-		if err := t.start(keys[:n]); err != nil {
+	for from := 0; from < len(keys); from += operationsAtOnce {
+		some := keys[from:min(len(keys), from+operationsAtOnce)]
+		if err := t.send(c, some); err != nil {
 			refused = err
+			continue
 		}
-		keys = keys[n:]
+		for i := range some {
+			running, err := t.result(i)
+			if refused = cmp.Or(err, refused); running && ran != nil {
+				ran(from + i)
+			}
+		}
 	}
 	if refused != nil {
 		return t.m.explain("start timers in", refused)
@@ -105,31 +134,34 @@ func (t *hostTimers) Start(keys [][]byte) error {
 	return nil
 }
 
-// start starts at most operationsAtOnce timers. It returns the last error.
-func (t *hostTimers) start(keys [][]byte) (refused error) {
+// send runs the program for at most operationsAtOnce keys.
+func (t *hostTimers) send(c timerCommand, keys [][]byte) error {
 	for i, key := range keys {
 		clear(t.op)
+		t.op[1] = byte(c)
 		copy(t.op[8:], key)
 		if err := t.put(i); err != nil {
 			return err
 		}
 	}
-	if err := t.run(len(keys)); err != nil {
-		return err
+	return t.run(len(keys))
+}
+
+// result returns what came of an operation.
+func (t *hostTimers) result(index int) (ran bool, err error) {
+	if err := t.get(index, t.op[:8]); err != nil {
+		return false, err
 	}
-	for i := range keys {
-		if err := t.get(i, t.op[:8]); err != nil {
-			return err
-		}
-		done := binary.NativeEndian.Uint32(t.op) != 0
-		switch err := unix.Errno(-int32(binary.NativeEndian.Uint32(t.op[4:]))); {
-		case !done:
-			refused = unix.EINTR
-		case err != 0 && err != unix.ENOENT && err != unix.EBUSY: // gone, or it has a timer
-			refused = err
-		}
+	done, ran := t.op[0] != 0, t.op[2] != 0
+	switch err := unix.Errno(-int32(binary.NativeEndian.Uint32(t.op[4:]))); {
+	case !done:
+		return false, unix.EINTR
+	case err == 0, err == unix.EBUSY: // it has a timer
+	case err == unix.ENOENT, err == unix.EINVAL: // it is gone, or went at that moment
+	default:
+		return ran, err
 	}
-	return refused
+	return ran, nil
 }
 
 // Forget implements Timers.

@@ -16,16 +16,16 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	timersMapNotes       = "notes"
-	timersMapOps         = "ops"
-	timersMapTarget      = "target"
-	timersProgStartTimer = "start_timer"
-	timersVarIdleNs      = "idle_ns"
-	timersVarNext        = "next"
-	timersVarSealed      = "sealed"
-	timersVarStop        = "stop"
-	timersVarTimerAt     = "timer_at"
-	timersVarValueBytes  = "value_bytes"
+	timersMapNotes      = "notes"
+	timersMapOps        = "ops"
+	timersMapTarget     = "target"
+	timersProgSetTimer  = "set_timer"
+	timersVarIdleNs     = "idle_ns"
+	timersVarNext       = "next"
+	timersVarSealed     = "sealed"
+	timersVarStop       = "stop"
+	timersVarTimerAt    = "timer_at"
+	timersVarValueBytes = "value_bytes"
 )
 
 // loadTimers returns the embedded CollectionSpec for timers.
@@ -70,7 +70,7 @@ type timersSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type timersProgramSpecs struct {
-	StartTimer *ebpf.ProgramSpec `ebpf:"start_timer"`
+	SetTimer *ebpf.ProgramSpec `ebpf:"set_timer"`
 }
 
 // timersMapSpecs contains maps before they are loaded into the kernel.
@@ -143,12 +143,12 @@ type timersVariables struct {
 //
 // It can be passed to loadTimersObjects or ebpf.CollectionSpec.LoadAndAssign.
 type timersPrograms struct {
-	StartTimer *ebpf.Program `ebpf:"start_timer"`
+	SetTimer *ebpf.Program `ebpf:"set_timer"`
 }
 
 func (p *timersPrograms) Close() error {
 	return _TimersClose(
-		p.StartTimer,
+		p.SetTimer,
 	)
 }
 

@@ -5,6 +5,7 @@ package mapwatch_test
 import (
 	"errors"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -126,6 +127,56 @@ func TestTimers(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// TestStoppedTimers: a stopped timer ends nothing, and shows whether a program has started it. Then, or after Start, the element goes.
+func TestStoppedTimers(t *testing.T) {
+	if !haveTimers(t) {
+		return
+	}
+	for _, by := range []string{"a packet", "Start"} {
+		t.Run(by, func(t *testing.T) {
+			m, _ := newTimerMap(t, ebpf.Hash)
+			packet := packets(t, m, "restarts")
+			open := func(idle time.Duration) mapwatch.Timers {
+				timers, err := m.Timers(idle, valueLayout(m))
+				if err != nil {
+					t.Fatal(err)
+				}
+				t.Cleanup(func() { timers.Close() })
+				return timers
+			}
+			quick, slow := open(timersIdle), open(time.Hour)
+			keys := [][]byte{{1, 0, 0, 0}, make([]byte, 4)}
+			want := func(timers mapwatch.Timers, running ...int) {
+				t.Helper()
+				if got, err := timers.Running(keys); err != nil || !slices.Equal(got, running) {
+					t.Fatalf("timers %v run, want %v: %v", got, running, err)
+				}
+			}
+			insertTimed(t, m, keys[1])
+			if err := errors.Join(slow.Start(keys), quick.Stop(keys)); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(5 * timersIdle)
+			if want(quick); !has(t, m, keys[1]) {
+				t.Fatal("a stopped timer has ended the element")
+			}
+			if by == "a packet" {
+				want(slow) // its callback keeps the element, however slow this test is
+				packet()
+				want(slow, 1)
+				want(quick, 1)
+			} else if err := quick.Start(keys); err != nil {
+				t.Fatal(err)
+			}
+			for deadline := time.Now().Add(time.Minute); has(t, m, keys[1]); time.Sleep(time.Millisecond) {
+				if time.Now().After(deadline) {
+					t.Fatal("an idle element stays")
+				}
+			}
+		})
 	}
 }
 

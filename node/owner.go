@@ -17,5 +17,4 @@ type owner struct {
 	promisedAt     int64    // boot: when promise was last computed
 	unreachedSeeds []string // seeds that have not answered yet and block tombstones
 	lossTold       bool     // see reportLoss
-	used           []use    // see keepUsed
 }

@@ -73,7 +73,7 @@ func (n *observer) unchanged(ctx context.Context, b *binding) (bool, error) {
 	var rebinds uint64
 	began := n.kernel.Now()
 	if err := n.call(ctx, func() {
-		more := b.drained || !b.Standby.Vouches() || b.Refresh > 0 || b.Expire > 0 // to do than to compare
+		more := b.drained || !b.Standby.Vouches() || b.Refresh > 0 || b.Expire > 0 || b.Timer > 0 // to do than to compare
 		if b.equal != nil && b.equal.store == b.Store.Digest() && !more {
 			was, kernel, rebinds = b.equal, b.kernel, b.rebinds
 		}
@@ -111,7 +111,7 @@ func (b *binding) outdated(now int64) bool {
 	return now-b.scanBegan >= int64(interval-interval/10)
 }
 
-// scansEvery returns the time between two scans. Refresh and Expire need them more often:
+// scansEvery returns the time between two scans. Refresh, Expire and Timer need them more often:
 // only a scan finds what a program changes in place.
 func (b *binding) scansEvery() time.Duration {
 	interval := b.scanInterval
@@ -120,6 +120,9 @@ func (b *binding) scansEvery() time.Duration {
 	}
 	if b.Expire > 0 {
 		interval = min(interval, b.Expire/4)
+	}
+	if b.Timer > 0 {
+		interval = min(interval, b.Timer/8)
 	}
 	return interval
 }
@@ -217,6 +220,11 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 			b.Scanned(s, keys, values, count, purpose == scanImport, at, now)
 			n.readClocks()
 			b.Age(keys, values, count, at, n.wall(at), now)
+			if b.Timer > 0 {
+				keyAt := func(i int) []byte { return keys[i*b.shape.KeyBytes:][:b.shape.KeyBytes] }
+				n.askTimers(b, count, keyAt)
+				n.noteTimed(b, count, keyAt)
+			}
 			if b.Unsettled.Settling() {
 				n.barrier()
 			}

@@ -39,7 +39,7 @@ func (n *owner) hearBeside(b *binding) {
 
 // declaresUse reports whether the options say how an element shows a use.
 func (c MapConfig) declaresUse() bool {
-	return c.Refresh > 0 || strings.Contains(c.Fields, ": "+string(schema.Time))
+	return c.Refresh > 0 || c.Timer > 0 || strings.Contains(c.Fields, ": "+string(schema.Time))
 }
 
 // showsUse reports whether c declares a use, or one of the maps that keep it, also through others.

@@ -21,6 +21,31 @@ func (r *rig) addNATWith(reverse, flows MapOptions) *natHost {
 	return h
 }
 
+// lastingNAT is a NAT whose agent can be restarted.
+type lastingNAT struct {
+	*natHost
+	agent *lasting
+}
+
+func (r *rig) addLastingNAT(reverse, flows MapOptions) lastingNAT {
+	c, h := r.prepareNAT(time.Hour)
+	c.Maps[0].MapOptions, c.Maps[1].MapOptions = reverse, flows
+	n := lastingNAT{h, r.prepareLastingOf(c, h.kernel, h.m)}
+	n.up()
+	return n
+}
+
+func (h lastingNAT) up() {
+	h.agent.up()
+	h.natHost.rigNode = h.agent.rigNode
+}
+
+func (h lastingNAT) restart() {
+	h.agent.down(false)
+	pass(time.Second)
+	h.up()
+}
+
 func wantHalves(t *testing.T, when string, forward, reverse bool, hosts ...*natHost) {
 	t.Helper()
 	for _, h := range hosts {

@@ -289,7 +289,7 @@ func (n *observer) problem(b *binding) string {
 	case b.countError != nil:
 		return fmt.Sprintf("the kernel map lacks counts of other hosts: %v", b.countError)
 	case b.timerError() != nil:
-		return fmt.Sprintf("elements in use here have no timer yet: %v", b.timerError())
+		return fmt.Sprintf("elements in use here may have no timer yet: %v", b.timerError())
 	case b.references() != nil && b.references().err != nil:
 		return fmt.Sprintf("elements count too few or too many references: %v", b.references().err)
 	case b.freeError() != nil:

@@ -1,29 +1,33 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Some programs start a bpf_timer when they insert an element, and it ends the element. Elements that
-// the agent wrote have none at first, because a host without the packets of a connection must not end
-// it. With MapOptions.Timer, they get one when the packets come here:
+// Some programs start a bpf_timer when they insert an element, and it ends the element. A host without the packets of a
+// connection must not end it. So with MapOptions.Timer, the agent stops the timer of each element that it writes. It runs again
+// when the packets come here:
 //
+//   - when a program of this host starts it, which a scan then sees (askTimers),
 //   - when a program of this host changes the element in place,
 //   - with ApplyTakeover, when this host carries all traffic.
 //
-// An element that has a timer keeps it, so nothing has to be remembered. What the timer does is in
-// mapwatch.Timers.
+// The kernel knows which timers run, so nothing has to be remembered. What a timer does is in mapwatch.Timers.
 
 // timers are those of the elements of one kernel map.
 type timers struct {
 	mapwatch.Timers
 	due map[string]bool // keys, in host form
 	err error           // why these have no timer yet
+
+	unasked error // why the latest askTimers may have missed a use
 }
 
 // openTimers returns nil if c has no Timer.
@@ -38,7 +42,7 @@ func (c MapConfig) openTimers(m mapwatch.Map, value layout.Layout) (*timers, err
 	return &timers{Timers: t, due: make(map[string]bool)}, nil
 }
 
-// tendTimers starts the timers that are due after r was carried out. Those that the kernel has no
+// tendTimers stops and starts timers after r was carried out. Those that the kernel has no
 // memory for stay due. active: this host carries all traffic.
 func (b *binding) tendTimers(r reconcile.Ready, active bool) {
 	m := b.translation()
@@ -46,20 +50,29 @@ func (b *binding) tendTimers(r reconcile.Ready, active bool) {
 		return
 	}
 	t := m.timers
-	start := func(key []byte) {
-		if own, err := m.schema.Key.Host(nil, key, nil, m.view.host.Load()); err == nil {
+	var stop [][]byte
+	for i := range r.Write {
+		op := &r.Write[i]
+		own, ok := m.hostKey(op.Key)
+		switch {
+		case !ok || op.Delete || op.Err != nil:
+		case active:
 			t.due[string(own)] = true
+		case b.Apply == ApplyTakeover:
+		case b.Owns(op.Key): // it came back after a reboot
+			t.due[string(own)] = true
+		default:
+			stop = append(stop, own)
+			delete(t.due, string(own))
 		}
+	}
+	if len(stop) > 0 {
+		_ = t.Stop(stop) // else the next scan does it, or takes the element for one in use
 	}
 	for _, slot := range r.Used {
 		if e, known := b.Store.At(slot); known {
-			start(e.Key)
-		}
-	}
-	if active {
-		for i := range r.Write {
-			if op := &r.Write[i]; !op.Delete && op.Err == nil {
-				start(op.Key)
+			if own, ok := m.hostKey(e.Key); ok {
+				t.due[string(own)] = true
 			}
 		}
 	}
@@ -74,7 +87,7 @@ func (b *binding) tendTimers(r reconcile.Ready, active bool) {
 	}
 	for _, slot := range r.Save {
 		if e, known := b.Store.At(slot); known && e.Deleted {
-			if own, err := m.schema.Key.Host(nil, e.Key, nil, m.view.host.Load()); err == nil {
+			if own, ok := m.hostKey(e.Key); ok {
 				t.Forget(own)
 				delete(t.due, string(own))
 			}
@@ -85,10 +98,51 @@ func (b *binding) tendTimers(r reconcile.Ready, active bool) {
 	}
 }
 
+// askTimers finds the elements among some whose timers a program has started.
+func (n *observer) askTimers(b *binding, keys int, keyAt func(i int) []byte) {
+	m := b.translation()
+	if m == nil || m.timers == nil {
+		return
+	}
+	now := n.kernel.Now()
+	wall := n.wall(now)
+	var shared, host [][]byte
+	for i := range keys {
+		key := keyAt(i)
+		if !b.AsksTimer(key, wall) {
+			continue
+		}
+		if own, ok := m.hostKey(key); ok {
+			shared, host = append(shared, key), append(host, own)
+		}
+	}
+	if len(host) == 0 {
+		return
+	}
+	running, err := m.timers.Running(host)
+	for _, i := range running {
+		b.TimerRuns(shared[i], wall, now)
+	}
+	m.timers.unasked = err
+}
+
+// noteTimed notes a use of the elements among some that show none until their timer ends them.
+func (n *observer) noteTimed(b *binding, keys int, keyAt func(i int) []byte) {
+	if b.Keeps == "" {
+		return
+	}
+	by := crdt.Version{Time: crdt.Timestamp{Wall: n.wall(n.kernel.Now())}, Member: n.config.Node}
+	for i := range keys {
+		if slot, used := b.InUseUntilTimer(keyAt(i)); used {
+			n.used = append(n.used, use{usedElement{b, slot}, by})
+		}
+	}
+}
+
 // timerError says why elements have no timer that should have one.
 func (b *binding) timerError() error {
 	if m := b.translation(); m != nil && m.timers != nil {
-		return m.timers.err
+		return cmp.Or(m.timers.err, m.timers.unasked)
 	}
 	return nil
 }

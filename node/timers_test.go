@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -71,6 +72,64 @@ func TestAdoptedTimers(t *testing.T) {
 		hasAll(false, moves, "after its time", b, c)
 		hasAll(true, dies, "before it expires", b, c)
 	})
+}
+
+// TestOnlyTimersShowUse: packets change nothing in a connection but its timer, and its callback deletes both halves. The traffic moves
+// to and fro while all hosts live, also while the agent there is down or cut off, and then its host dies.
+func TestOnlyTimersShowUse(t *testing.T) {
+	for name, flows := range map[string]MapOptions{
+		"no other options": {},
+		"expire":           {Expire: 2 * time.Minute},
+		"a local field":    {Refresh: 10 * time.Second, Expire: 2 * time.Minute, Fields: "value[12:16]: local"},
+		"a time of birth":  {Refresh: 10 * time.Second, Expire: 2 * time.Minute, Fields: "value[0:8]: time"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+				flows.Timer, flows.Deletes, flows.Keeps = natTimeout, DeletesNewest, natReverses
+				a, b := r.addLastingNAT(MapOptions{}, flows), r.addLastingNAT(MapOptions{}, flows)
+				forward, reverse := natKeys(1)
+				flow := func(at lastingNAT, seconds int, when string) {
+					t.Helper()
+					for second := 0; second < seconds; second += 3 {
+						_ = at.m.StartTimer(forward, natTimeout, false) // the program does not look whether that works
+						pass(3 * time.Second)
+						wantHalves(t, fmt.Sprintf("%d s after %s", second, when), true, true, at.natHost)
+					}
+				}
+				pass(5 * time.Second)
+				a.packet(t, 1)
+				a.m.OnTimer(func(_, _ []byte) { _ = a.reverse.Remove(reverse, 0) })
+				if err := a.m.StartTimer(forward, natTimeout, true); err != nil {
+					t.Fatal(err)
+				}
+				flow(a, 300, "the first packet")
+				flow(b, 21, "a short move")
+				flow(a, 300, "the move back")
+
+				b.agent.down(false)
+				flow(b, 150, "a move to a host without an agent")
+				b.up()
+				flow(b, 300, "the start of its agent")
+
+				r.net.Partition([]string{a.addr}, []string{b.addr})
+				flow(a, 150, "a move in a cut")
+				r.net.Heal()
+				flow(a, 300, "the cut")
+
+				a.agent.down(true)
+				flow(b, 300, "a failover")
+				pass(2*natTimeout + time.Second)
+				if f, _ := b.has(1); f {
+					t.Error("the connection outlives its timer")
+				}
+				if flows.Expire > 0 {
+					pass(flows.Expire + time.Minute)
+					wantHalves(t, "when the packets have ended", false, false, b.natHost)
+				}
+			})
+		})
+	}
 }
 
 // busyTimers are those of a kernel without memory for them.

@@ -214,6 +214,12 @@ func (m *translated) sharedKey(key []byte) []byte {
 	return shared
 }
 
+// hostKey returns the key of an entry in the kernel map, or false if it can have none there.
+func (m *translated) hostKey(key []byte) ([]byte, bool) {
+	own, err := m.schema.Key.Host(nil, key, nil, m.view.host.Load())
+	return own, err == nil
+}
+
 // showKey returns the host form of a key for people: with the local fields of whoever wrote it, and
 // index 0 for an interface that this host does not have.
 func (m *translated) showKey(key []byte) []byte {

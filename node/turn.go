@@ -186,7 +186,9 @@ func (n *owner) retry() {
 func (n *owner) lookUpDue() {
 	for b := range n.withKernel() {
 		now := n.kernel.Now()
-		for _, key := range b.Unsettled.DueLookups(lookupLimit, now) {
+		due := b.Unsettled.DueLookups(lookupLimit, now)
+		n.askTimers(b, len(due), func(i int) []byte { return []byte(due[i]) })
+		for _, key := range due {
 			at := n.kernel.Now()
 			if found, ok := n.lookUp(b, []byte(key)); ok {
 				b.Unsettled.LookedUp(key, found[0], at, found[1:]...)

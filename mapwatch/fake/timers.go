@@ -16,6 +16,7 @@ type elementTimer struct {
 	idle    time.Duration // 0: the program that inserted the element started it
 	content []byte        // when it last fired
 	since   time.Time     // the element has held that
+	stopped bool          // by Timers.Stop; a program may have started it since
 }
 
 // StartTimer starts the timer of an element, as a program does with each packet. With insert, the
@@ -101,16 +102,54 @@ func (t *timers) Forget([]byte) {}
 func (t *timers) Close() error  { return nil }
 
 func (t *timers) Start(keys [][]byte) error {
+	return t.each(keys, func(_ int, key string) {
+		if has := t.h.m.timers[key]; has == nil || has.stopped {
+			t.start(key)
+		}
+	})
+}
+
+func (t *timers) Stop(keys [][]byte) error {
+	return t.each(keys, func(_ int, key string) { t.stop(key) })
+}
+
+func (t *timers) Running(keys [][]byte) (running []int, err error) {
+	err = t.each(keys, func(i int, key string) {
+		if t.stop(key) {
+			t.start(key)
+			running = append(running, i)
+		}
+	})
+	return running, err
+}
+
+// each calls fn with the keys that the map has. It holds the kernel's lock.
+func (t *timers) each(keys [][]byte, fn func(i int, key string)) error {
 	t.h.k.mu.Lock()
 	defer t.h.k.mu.Unlock()
 	if err := t.h.goneLocked(); err != nil {
 		return err
 	}
-	m := t.h.m
-	for _, key := range keys {
-		if _, there := m.values[string(key)]; there && m.timers[string(key)] == nil {
-			m.addTimerLocked(string(key), t.idle, 0)
+	for i, key := range keys {
+		if _, there := t.h.m.values[string(key)]; there {
+			fn(i, string(key))
 		}
 	}
 	return nil
+}
+
+func (t *timers) start(key string) {
+	t.h.m.stopTimerLocked(key)
+	t.h.m.addTimerLocked(key, t.idle, 0)
+}
+
+// stop reports whether the timer ran.
+func (t *timers) stop(key string) bool {
+	m := t.h.m
+	had := m.timers[key]
+	ran := had != nil && (had.clock.Stop() || !had.stopped)
+	m.addTimerLocked(key, t.idle, time.Hour)
+	m.timers[key].clock.Stop()
+	m.timers[key].stopped = true
+	return ran
 }

@@ -28,7 +28,9 @@ import (
 // later gets the answer that it was deleted (crdt.ErrDeleted), and looks in the same way.
 
 // ages reports whether entries are refreshed, are kept or expire.
-func (o *Options) ages() bool { return o.Refresh > 0 || o.Kept > 0 || o.Expire > 0 }
+func (o *Options) ages() bool {
+	return o.Refresh > 0 || o.Kept > 0 || o.Expire > 0 || o.movesTimers()
+}
 
 // connects reports whether the elements are parts of connections: each has one owner, and a new version
 // while it is in use.
@@ -162,7 +164,7 @@ func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, h
 		return endUnclear, u.held
 	case cur.Deleted:
 		return endDeleted, 0
-	case cur.Version.Time.Wall == 0 && (m.options.Kept > 0 || m.options.Refresh > 0 && !m.Values.untimed()): // the agent found it at its start
+	case cur.Version.Time.Wall == 0 && (m.options.Kept > 0 || m.options.movesTimers() || m.options.Refresh > 0 && !m.Values.untimed()): // the agent found it at its start
 		how = endUnclear
 	case e.Version == cur.Version && now-max(m.keys.recent(slot).since, m.movedAt) < int64(m.options.Refresh): // it is not that old: a clock was behind, or this host was suspended
 		how = endUnclear

@@ -15,6 +15,7 @@
 //	Scanned, Unseen       a scan compared the kernel map with the store
 //	Age, AgeUnseen        the same scan shows what is in use, and what is too old
 //	Keep, Heard           elements of other maps refer to some here, and are in use
+//	TimerRuns             a program has started the timer of another member's element
 //	LookedUp, Confirm     a lookup read one key in the kernel
 //	Overwrites            a write is about to replace an element
 //	Written               the kernel took or refused writes

@@ -126,8 +126,8 @@ func (m *Map) endsHere(slot crdt.Slot, e crdt.Entry) bool {
 	if m.Standby.now || m.keys.waits(slot) || m.unbound {
 		return false
 	}
-	own := e.Version.Member == m.member && e.Version.Time.Wall != 0
-	return m.options.Timers && m.Signs.lacking() && (own || m.options.Pair) || own && m.options.Expire > 0 && m.Uses.isOrphan(slot)
+	own := m.owns(e)
+	return m.options.Timers && m.Signs.last == 0 && (own || m.options.Pair) || own && m.options.Expire > 0 && m.Uses.isOrphan(slot)
 }
 
 // isKept reports whether something that refers to an element is in use, or the element was made here a moment ago: if

@@ -121,7 +121,7 @@ func (m *Map) SetOptions(o Options) {
 
 // mergeChange merges a version that a program may have caused, here or on another host.
 func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err error) {
-	if m.options.Expire > 0 && m.options.Kept == 0 && len(e.Value) > 0 {
+	if (m.options.Expire > 0 || m.options.Timers) && m.options.Kept == 0 && len(e.Value) > 0 {
 		if slot, known := m.Store.Find(e.Key); known {
 			if cur, _ := m.Store.At(slot); len(e.Value) == len(cur.Value) && e.Compare(cur) > 0 {
 				m.Signs.note(slot, cur, e, now)
@@ -341,7 +341,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		return 0, false, crdt.ErrDeleted
 	}
 	waiting, same, prior := false, e.Deleted, absence
-	found := false
+	found, stops := false, false
 	how, held := endDeleted, fingerprint(0)
 	if known {
 		cur, _ := m.Store.At(slot)
@@ -350,6 +350,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		}
 		waiting, same = m.keys.waits(slot), m.Values.holds(contentOf(cur), contentOf(e))
 		_, found = cur.Version.Time.FoundAt()
+		stops = m.losesTimer(cur, e)
 		if m.options.ages() && e.Deleted {
 			how, held = m.endOf(slot, cur, e, now)
 		}
@@ -367,7 +368,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 			*older = contentOf(cur).Clone()
 		}
 	}
-	if same && !waiting && m.options.sendsAll() { // else the kernel may hold a change that was not replicated
+	if same && !waiting && m.options.sendsAll() && !stops { // else the kernel may hold a change that was not replicated
 		k.holds = holdsEntry
 	}
 	slot, won, err = m.mergeChange(e, now)

@@ -60,6 +60,9 @@ func (s *Signs) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 	}
 	onlyUse := s.values.untimed() && s.values.Same(was, is) || s.values.steady != nil && !was.Equal(is) && s.values.equalBy(s.values.steady, was, is)
 	if s.last == 0 && !onlyUse {
+		if s.options.Timers { // these end what is idle, so a guess gains nothing
+			return
+		}
 		if s.changes == nil || len(s.changes) >= signElements {
 			s.changes = make(map[crdt.Slot]changes)
 		}
@@ -72,7 +75,9 @@ func (s *Signs) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 }
 
 // declared reports whether the configuration says how a use shows.
-func (s *Signs) declared() bool { return s.values.steady != nil || s.options.Refresh > 0 }
+func (s *Signs) declared() bool {
+	return s.values.steady != nil || s.options.Refresh > 0 || s.options.Timers
+}
 
 // lacking reports whether entries expire, and nothing has shown that their age means anything.
 func (s *Signs) lacking() bool { return s.options.Expire > 0 && s.options.Kept == 0 && s.last == 0 }
