@@ -96,7 +96,15 @@ func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version, now int64) boo
 // refuses reports whether e is the end of an entry that expired on another member, and must not expire here. The
 // others then get the entry again.
 func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, now int64) bool {
-	if !e.Deleted || cur.Deleted || e.Version != cur.Version {
+	if !e.Deleted || cur.Deleted || e.Compare(cur) < 0 {
+		return false
+	}
+	if m.foundToo(slot, cur, e, now) {
+		cur.Version.Member = m.member
+		m.prolong(slot, cur, cur.Version.Time, now)
+		return true
+	}
+	if e.Version != cur.Version {
 		return false
 	}
 	if !m.isKept(slot, cur, now) && !m.Uses.hidden() && !m.endsLater(cur, now) && !m.endsHere(slot, cur) {

@@ -166,9 +166,7 @@ func (m *Map) fate(c Content, slot crdt.Slot, known bool) Fate {
 		return fate
 	}
 	e, _ := m.Store.At(slot)
-	// Any host can have written what the agent found at its start. The one that uses it
-	// refreshes or keeps it soon.
-	if wrote := e.Version.Time.Wall != 0 || m.options.Refresh == 0 && m.options.Kept == 0; known && wrote && e.Version.Member == m.member {
+	if known && e.Version.Member == m.member {
 		return FateSpread
 	}
 	return FateUndo
@@ -342,15 +340,19 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	}
 	waiting, same, prior := false, e.Deleted, absence
 	found, stops := false, false
+	var was crdt.Version
 	how, held := endDeleted, fingerprint(0)
 	if known {
 		cur, _ := m.Store.At(slot)
 		if m.refuses(slot, cur, e, now) {
 			return slot, false, nil
 		}
+		if !e.Deleted && e.Version == cur.Version && m.endedFound(cur) {
+			return 0, false, crdt.ErrDeleted
+		}
 		waiting, same = m.keys.waits(slot), m.Values.holds(contentOf(cur), contentOf(e))
 		_, found = cur.Version.Time.FoundAt()
-		stops = m.losesTimer(cur, e)
+		was, stops = cur.Version, m.losesTimer(cur, e)
 		if m.options.ages() && e.Deleted {
 			how, held = m.endOf(slot, cur, e, now)
 		}
@@ -375,6 +377,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if err != nil || !won {
 		return slot, false, err
 	}
+	m.noteFound(slot, was, e.Version, now)
 	if found && !same {
 		m.Overruled++
 	}
@@ -429,6 +432,9 @@ func (m *Map) Busy(slot crdt.Slot) bool {
 			return true
 		}
 		m.keys.synced(slot) // the kernel has nothing to delete
+	}
+	if e, _ := m.Store.At(slot); m.endedFound(e) {
+		return true
 	}
 	if m.restored.replaced() && !m.unbound {
 		return true // the new kernel map may hold the key, too
