@@ -9,7 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Some programs keep their free ports in a queue, a stack (free_stack.go) or a map (free_set.go). With MapOptions.Free,
+// Some programs keep their free ports in a queue (free_queue.go), a stack (free_stack.go) or a map (free_set.go). With MapOptions.Free,
 // one law holds for each of them: who writes an element takes its port out of the queue, and who deletes the element gives it back.
 // Programs do that for their own elements, and the agent for those that it writes and deletes.
 //
@@ -35,6 +35,21 @@ const (
 	freeShare = 20   // turning the queue takes at most this part of the time
 	freeTurn  = 4096 // ports that pass between two looks at the clock
 )
+
+// portList is where a program has its free ports.
+type portList interface {
+	Shape() mapwatch.Shape // a port is a value
+	Push(port []byte) error
+	Current() error
+	Close() error
+
+	// doubted is told of each port that comes into doubt.
+	doubted(port string)
+	// takeNext takes out the ports in use that programs would get next.
+	takeNext(f *freePorts)
+	// turn lets at least so many ports pass, and ends doubts. passed gets each of them.
+	turn(f *freePorts, ports int, passed func(port string))
+}
 
 // freePorts is a kernel map whose elements use what is in a queue. Only the owner calls Apply.
 type freePorts struct {
@@ -230,37 +245,14 @@ func (f *freePorts) push(port string) {
 	}
 }
 
-func (f *freePorts) pop() (port []byte, err error) {
-	if port, err = f.list.(mapwatch.FreeList).Pop(); err == nil {
+func (f *freePorts) pop(from mapwatch.FreeList) (port []byte, err error) {
+	if port, err = from.Pop(); err == nil {
 		f.proof.known[string(port)] = true
 	}
 	return port, err
 }
 
-// takeNext takes ports in use out of the queue until the next one is free. If the queues of two hosts had
-// one order at first, the ports that the other host has just given out come next.
-func (f *freePorts) takeNext() {
-	if s, is := f.list.(*portSet); is {
-		f.takeFresh(s)
-		return
-	}
-	if f.isStack() {
-		f.digNear()
-		return
-	}
-	for len(f.doubts) > 0 {
-		next, err := f.list.(mapwatch.FreeList).Next()
-		if d, doubted := f.doubts[string(next)]; err != nil || !doubted || d.why == portGiven {
-			return
-		}
-		if next, err = f.pop(); err != nil {
-			return
-		}
-		if !f.takeOut(string(next)) { // a program was faster
-			f.push(string(next))
-		}
-	}
-}
+func (f *freePorts) takeNext() { f.list.takeNext(f) }
 
 // takeOut reports whether a port that has come out of the list stays out, because it may be in use.
 func (f *freePorts) takeOut(port string) bool {
@@ -275,33 +267,6 @@ func (f *freePorts) takeOut(port string) bool {
 	return true
 }
 
-// turn lets so many ports pass. passed gets each of them.
-func (f *freePorts) turn(ports int, passed func(port string)) {
-	if s, is := f.list.(*portSet); is {
-		f.lookUp(s, ports >= s.Shape().MaxEntries, passed)
-		return
-	}
-	if f.isStack() {
-		f.digAll(passed)
-		return
-	}
-	for range ports {
-		next, err := f.pop()
-		if errors.Is(err, mapwatch.ErrNotFound) { // it is empty
-			f.turned += f.list.Shape().MaxEntries
-			break
-		} else if err != nil {
-			f.err = err
-			return
-		}
-		f.turned++
-		if !f.pass(string(next), passed) {
-			f.push(string(next))
-		}
-	}
-	f.endDoubts()
-}
-
 // pass reports whether a port that passes stays out until its doubt ends. So if it was there twice, it comes back once.
 func (f *freePorts) pass(port string, passed func(port string)) bool {
 	passed(port)
@@ -313,7 +278,9 @@ func (f *freePorts) pass(port string, passed func(port string)) bool {
 }
 
 // turnOnce lets all ports pass. That ends each doubt, but for ports that neither the queue nor an element has.
-func (f *freePorts) turnOnce(passed func(port string)) { f.turn(f.list.Shape().MaxEntries, passed) }
+func (f *freePorts) turnOnce(passed func(port string)) {
+	f.list.turn(f, f.list.Shape().MaxEntries, passed)
+}
 
 func ignorePort(string) {}
 
@@ -397,7 +364,7 @@ func (f *freePorts) tend(most time.Duration) {
 	f.verify()
 	f.takeNext()
 	for began := time.Now(); len(f.doubts) > 0 && time.Since(began) < most; {
-		if f.turn(min(freeTurn, f.list.Shape().MaxEntries), ignorePort); f.err != nil {
+		if f.list.turn(f, min(freeTurn, f.list.Shape().MaxEntries), ignorePort); f.err != nil {
 			return
 		}
 	}

@@ -33,9 +33,7 @@ func (f *freePorts) doubt(port, key string, why portEvent) {
 	d := doubt{why: why, key: key, from: f.turned, aside: was.aside}
 	d.again = doubted && d.inUse()
 	f.doubts[port] = d
-	if s, is := f.list.(*portSet); is {
-		s.fresh = append(s.fresh, port)
-	}
+	f.list.doubted(port)
 }
 
 // setAside notes that a port in doubt has come out of the queue.

@@ -68,6 +68,6 @@ func (f *freePorts) sweep() {
 		}
 	}
 	for left := f.list.Shape().MaxEntries; left > 0 && !again && len(f.doubts) > 0; left -= freeTurn {
-		f.turn(min(freeTurn, left), passed)
+		f.list.turn(f, min(freeTurn, left), passed)
 	}
 }

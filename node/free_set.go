@@ -13,29 +13,26 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// portList is where a program has its free ports: a mapwatch.FreeList, or a portSet.
-type portList interface {
-	Shape() mapwatch.Shape // a port is a value
-	Push(port []byte) error
-	Current() error
-	Close() error
-}
-
-// portSet is a map whose keys are ports. A hash map has the free ones. An array has all, and the free ones are zero.
+// portSet is a portList in a map whose keys are ports. A hash map has the free ones. An array has all, and the free ones are zero.
 // Nothing has to pass here: the agent looks each port in doubt up.
 type portSet struct {
 	mapwatch.Map
 	values map[string][]byte // of a hash map: what the ports had that the agent took out
 	usual  []byte            // what one of them had, for those that an earlier run took out
 	writes []mapwatch.Op     // for flush
-	fresh  []string          // ports that have come into doubt since takeFresh
+	fresh  []string          // ports that have come into doubt since takeNext
 }
 
 // openList opens the list of free ports of a map.
 func openList(kernel mapwatch.Kernel, target string, of mapwatch.Shape) (portList, error) {
 	list, err := kernel.FreeList(target)
-	if !errors.Is(err, mapwatch.ErrType) {
-		return list, err
+	switch {
+	case err == nil && list.Shape().Type == mapwatch.TypeStack:
+		return portStack{list}, nil
+	case err == nil:
+		return portQueue{list}, nil
+	case !errors.Is(err, mapwatch.ErrType):
+		return nil, err
 	}
 	wrong := fmt.Errorf("%w: %s is no list of ports: name the queue, stack, hash map or array from which your program takes free ones. If it has the number of the next port, say which ports there are, such as from 1024 to 65535", ErrConfig, target)
 	m, err := kernel.Open(target)
@@ -153,8 +150,9 @@ func (f *freePorts) takeFrom(s *portSet, ports []string, fn func(port string)) {
 	f.err, s.fresh = cmp.Or(err, f.err), nil
 }
 
-// takeFresh is takeNext for a set.
-func (f *freePorts) takeFresh(s *portSet) {
+func (s *portSet) doubted(port string) { s.fresh = append(s.fresh, port) }
+
+func (s *portSet) takeNext(f *freePorts) {
 	slices.Sort(s.fresh)
 	inUse := slices.DeleteFunc(slices.Compact(s.fresh), func(port string) bool {
 		d, doubted := f.doubts[port]
@@ -163,9 +161,9 @@ func (f *freePorts) takeFresh(s *portSet) {
 	f.takeFrom(s, inUse, func(port string) { f.takeOut(port) })
 }
 
-// lookUp is turn for a set. Only if all is set do the other ports pass, too.
-func (f *freePorts) lookUp(s *portSet, all bool, passed func(port string)) {
-	if f.err = s.flush(); all && f.err == nil {
+// turn looks the ports in doubt up. The others pass only if all are asked for.
+func (s *portSet) turn(f *freePorts, ports int, passed func(port string)) {
+	if f.err = s.flush(); ports >= s.Shape().MaxEntries && f.err == nil {
 		f.err = s.each(func(port string) {
 			f.proof.known[port] = true
 			passed(port)

@@ -16,13 +16,16 @@ import (
 // HAZARD: the agent digs to the bottom. For some microseconds, programs then find no free port, and a new connection
 // loses its first packet. If the agent is killed while it digs, the ports that it holds are lost.
 
-func (f *freePorts) isStack() bool { return f.list.Shape().Type == mapwatch.TypeStack }
+// portStack is a portList that gives out the port that it got last.
+type portStack struct{ mapwatch.FreeList }
+
+func (portStack) doubted(string) {}
 
 // dig pops ports while more says so, and reports whether the stack was empty. It puts back those that stay says stay.
-func (f *freePorts) dig(more func(held int) bool, stay func(port string) bool) (empty bool) {
+func (s portStack) dig(f *freePorts, more func(held int) bool, stay func(port string) bool) (empty bool) {
 	var held []string
-	for most := 2 * f.list.Shape().MaxEntries; most > 0 && more(len(held)); most-- { // programs push meanwhile
-		next, err := f.pop()
+	for most := 2 * s.Shape().MaxEntries; most > 0 && more(len(held)); most-- { // programs push meanwhile
+		next, err := f.pop(s)
 		if empty = errors.Is(err, mapwatch.ErrNotFound); err != nil {
 			if !empty {
 				defer func() { f.err = err }() // push sets it, too
@@ -39,15 +42,15 @@ func (f *freePorts) dig(more func(held int) bool, stay func(port string) bool) (
 	return empty
 }
 
-// digNear is takeNext for a stack. It looks past some free ports: changes do not arrive in their very order.
-func (f *freePorts) digNear() {
-	f.dig(func(held int) bool { return held < freeStep && len(f.doubts) > 0 }, func(port string) bool { return !f.takeOut(port) })
+// takeNext looks past some free ports: changes do not arrive in their very order.
+func (s portStack) takeNext(f *freePorts) {
+	s.dig(f, func(held int) bool { return held < freeStep && len(f.doubts) > 0 }, func(port string) bool { return !f.takeOut(port) })
 }
 
-// digAll is turn for a stack: all ports pass.
-func (f *freePorts) digAll(passed func(port string)) {
-	if f.dig(func(int) bool { return true }, func(port string) bool { return !f.pass(port, passed) }) {
-		f.turned += f.list.Shape().MaxEntries
+// turn lets all ports pass.
+func (s portStack) turn(f *freePorts, _ int, passed func(port string)) {
+	if s.dig(f, func(int) bool { return true }, func(port string) bool { return !f.pass(port, passed) }) {
+		f.turned += s.Shape().MaxEntries
 		f.endDoubts()
 	}
 }
