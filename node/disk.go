@@ -238,7 +238,9 @@ func (n *inventory) writeMeta() {
 	kept := stateMeta{Known: n.cluster.Known(), Cluster: n.cluster.Identity(), Host: n.view.save(boot), Roles: n.roles, Maps: make(map[string]mapMeta, len(n.maps))}
 	for b := range n.stores() {
 		if _, wanted := n.target(strings.TrimSuffix(b.Name, countsSuffix)); wanted { // else it is leaving for good
-			kept.Maps[b.Name] = b.meta(boot)
+			meta := b.meta(boot)
+			meta.Signs = n.signsOf(b)
+			kept.Maps[b.Name] = meta
 		}
 	}
 	n.disk.writeMeta(kept, n.allLive())
@@ -301,6 +303,8 @@ type mapMeta struct {
 	// An LRU map had all of the entries. Else the next run cannot tell which ones the kernel had
 	// evicted by now from those that programs delete until then. Earlier releases did not say.
 	EvictedNone bool `json:"evicted_none,omitempty"`
+
+	Signs savedSigns `json:"signs,omitzero"`
 }
 
 // entriesOf returns the name of a map's entries in the directory. Maps of one name that follow
@@ -429,6 +433,7 @@ func (n *inventory) restore(b *binding, was mapMeta, saved *state.Saved, outdate
 		}
 	}
 	b.EndRestore()
+	n.recallSigns(b, was.Signs)
 	if !was.EvictedNone {
 		b.Room.MayHaveEvicted()
 	}

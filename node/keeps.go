@@ -72,6 +72,15 @@ func (n *owner) noteUsed(b *binding, slots []crdt.Slot) {
 	}
 }
 
+// keepShortLived follows the references of an element that a program has deleted, if that came after some time (boot), and so in this
+// turn: noteUsed will not see it. What it refers to has then been part of a connection, and can expire.
+func (n *owner) keepShortLived(b *binding, key []byte, after, now int64) {
+	slot, known := b.Store.Find(key)
+	if e, _ := b.Store.At(slot); known && e.Version.Member == n.config.Node && e.Version.Time.Wall >= n.wall(after) {
+		n.keep(use{usedElement{b, slot}, e.Version}, n.wall(now), now)
+	}
+}
+
 // keepUsed follows the references of the noted entries, and those of the elements that they lead to,
 // each once for a version: they may go in circles. carryOut must come next, and may note others. That
 // ends: what has just got a version gets no other.

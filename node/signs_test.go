@@ -89,12 +89,13 @@ func TestExpireWithoutKeeps(t *testing.T) {
 	}
 }
 
-// TestExpireOfRewrittenElements: a program writes its elements anew while it uses them. That shows the use without fields.
+// TestExpireOfRewrittenElements: a program writes its elements anew while it uses them. That shows the use without fields, and the next run knows it.
 func TestExpireOfRewrittenElements(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		o := MapOptions{Expire: time.Minute}
-		a, b := r.addNATWith(o, MapOptions{}), r.addNATWith(o, MapOptions{})
+		lasting, b := r.addLastingNAT(o, MapOptions{}), r.addNATWith(o, MapOptions{})
+		a := lasting.natHost
 		pass(5 * time.Second)
 		forward, reverse := natKeys(1)
 		for range 20 {
@@ -104,6 +105,7 @@ func TestExpireOfRewrittenElements(t *testing.T) {
 			pass(10 * time.Second)
 			wantHalves(t, "while it is written", false, true, a, b)
 		}
+		lasting.restart()
 		pass(70 * time.Second)
 		wantHalves(t, "a minute after the last write", false, false, a, b)
 		if s := a.state(t); s.Error != "" {
@@ -174,15 +176,18 @@ func TestExpireIsRefused(t *testing.T) {
 }
 
 // TestExpireWithWrongKeeps: keeps leads to other elements than those of the connections. The host whose program wrote these does
-// not lose them, nor do the others, and the status says so before a failover.
+// not lose them, nor do the others, also after a restart. And the status says so before a failover.
 func TestExpireWithWrongKeeps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		flows := MapOptions{Fields: "value[0:8]: time\nvalue[12:16]: local", Refresh: 15 * time.Second, Expire: time.Minute, Keeps: "reverse=0x00000000+value[8:12]"}
-		a, b := r.addNATWith(MapOptions{}, flows), r.addNATWith(MapOptions{}, flows)
+		lasting, b := r.addLastingNAT(MapOptions{}, flows), r.addNATWith(MapOptions{}, flows)
+		a := lasting.natHost
 		pass(5 * time.Second)
-		for range 60 {
-			a.packet(t, 1)
+		for i := range 60 {
+			if a.packet(t, 1); i == 25 {
+				lasting.restart()
+			}
 			pass(5 * time.Second)
 			wantHalves(t, "while packets flow", true, true, a, b)
 		}
@@ -246,6 +251,26 @@ func TestKeptElementComesLate(t *testing.T) {
 		}
 		pass(time.Second)
 		if err := a.reverse.Write(reverse, forward, 0); err != nil {
+			t.Fatal(err)
+		}
+		pass(3 * time.Minute)
+		wantHalves(t, "after expire", false, false, a)
+	})
+}
+
+// TestShortConnection: a connection begins and ends before the agent has a turn, and its program leaves the other element. That is no orphan either.
+func TestShortConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		a := r.addNAT(time.Hour)
+		pass(5 * time.Second)
+		forward, _ := natKeys(1)
+		if err := a.call(t.Context(), func() {
+			a.packet(t, 1)
+			if err := a.m.Remove(forward, 0); err != nil {
+				t.Error(err)
+			}
+		}); err != nil {
 			t.Fatal(err)
 		}
 		pass(3 * time.Minute)

@@ -149,6 +149,9 @@ func (n *owner) takeBatch(batch mapwatch.Batch, writes int) {
 		if i%reconcile.PrefetchKeys == 0 { // with several maps, this helps the one that changes most
 			b.Prefetch(len(batch.Changes)-i, func(j int) []byte { return batch.Changes[i+j].Key })
 		}
+		if c.Kind == mapwatch.Deleted && b.Keeps != "" {
+			n.keepShortLived(b, c.Key, batch.Changes[0].Captured, now)
+		}
 		if slot, won := b.Record(*c, n.wall(c.Captured), now); won && following {
 			n.notice(b, slot, captured(c))
 		}

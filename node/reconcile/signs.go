@@ -42,6 +42,20 @@ func (s *Signs) Last() int64 { return s.last }
 // SetBeside takes the latest Last of the maps that Options.Beside stands for.
 func (s *Signs) SetBeside(at int64) { s.beside = at }
 
+// RecallUse notes at some time (boot) that elements showed a use in an earlier run.
+func (s *Signs) RecallUse(now int64) { s.last = max(now, 1) }
+
+// RecallOrphans notes at some time (boot) that an earlier run had Orphans. Any element of this member may be one, until
+// something keeps it. Call it after EndRestore.
+func (m *Map) RecallOrphans(now int64) {
+	m.Signs.orphaned = max(now, 1)
+	for slot := range m.Store.Slots() {
+		if e, known := m.Store.At(slot); known && m.owns(e) {
+			m.Uses.inserted(slot, contentOf(e), m.Signs.orphaned)
+		}
+	}
+}
+
 // Holds reports whether entries stay that are old enough to expire, because no element shows a use.
 func (s *Signs) Holds() bool {
 	return s.held && s.lacking() && (!s.declared() || s.options.Beside && s.beside != 0)
