@@ -155,7 +155,11 @@ func (c *chaosRun) endFlows() error {
 	for connection := range c.traffic {
 		c.hangUp(connection)
 	}
-	if err := c.pass(flowExpire*5/4 + 2*flowRefresh + c.ahead() + 20*time.Second); err != nil {
+	wait := flowExpire*5/4 + 2*flowRefresh + c.ahead() + 20*time.Second
+	if c.timerOnly { // a session keeps its other elements until its timer ends it
+		wait += 2 * natTimeout
+	}
+	if err := c.pass(wait); err != nil {
 		return err
 	}
 	if c.nat != "" {

@@ -262,7 +262,7 @@ func (h *chaosHost) boot(s *chaosStory, at time.Time) {
 		h.addFlows()
 	}
 	if s.nat != "" {
-		h.addNAT(s.nat, s.counts)
+		h.addNAT(s)
 	}
 }
 

@@ -27,7 +27,7 @@ import (
 // queue then has each port once. Once all is well, no host gives out a port in use, also if two hosts gave out
 // the same one.
 //
-// Some NATs count their ports up. In some stories, hosts crash and come back with empty maps, or one host at a time
+// Some NATs count their ports up, or have them in a stack or a hash map. In some, packets change only the timer. In some stories, hosts crash and come back with empty maps, or one host at a time
 // has all packets while the others are on standby. Where a host takes connections over, those count that its maps
 // have at that moment.
 const (
@@ -43,6 +43,9 @@ const (
 
 	natDaemon = "daemon" // ends connections
 	natTimer  = "timer"
+
+	natStack = "stack" // has the free ports
+	natSet   = "set"
 )
 
 // nat is the program on one host.
@@ -51,10 +54,12 @@ type nat struct {
 	by                                string // natDaemon or natTimer
 	sessions, answers, clients, ports *fake.Map
 	counts                            bool                 // ports is no queue: it has the number of the next one
+	list                              string               // see chaosStory
+	timerOnly                         bool                 // likewise
 	seen                              map[string]time.Time // by the daemon: the last packet of a session, or the session itself
 }
 
-func (h *chaosHost) addNAT(by string, counts bool) {
+func (h *chaosHost) addNAT(s *chaosStory) {
 	add := func(name string, shape mapwatch.Shape) *fake.Map {
 		shape.Target = natPin + name
 		return h.kernel.AddMap(shape)
@@ -63,18 +68,23 @@ func (h *chaosHost) addNAT(by string, counts bool) {
 	if h.index%3 == 2 {
 		room = natRoom
 	}
-	n := &nat{h: h, by: by, counts: counts, seen: make(map[string]time.Time),
+	n := &nat{h: h, by: s.nat, counts: s.counts, list: s.list, timerOnly: s.timerOnly, seen: make(map[string]time.Time),
 		sessions: add("sessions", mapwatch.Shape{ValueBytes: 16, MaxEntries: room}),
 		answers:  add("answers", mapwatch.Shape{KeyBytes: 12, ValueBytes: 4}),
 		clients:  add("clients", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4})}
-	if counts {
+	switch {
+	case n.counts:
 		n.ports = add("next", mapwatch.Shape{Type: mapwatch.TypeArray, ValueBytes: 4, MaxEntries: 1})
-	} else {
+	case n.list == natSet:
+		n.ports = add("ports", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4, MaxEntries: 2 * natPorts})
+	case n.list == natStack:
+		n.ports = add("ports", mapwatch.Shape{Type: mapwatch.TypeStack, ValueBytes: 4, MaxEntries: 2 * natPorts})
+	default:
 		n.ports = add("ports", mapwatch.Shape{Type: mapwatch.TypeQueue, ValueBytes: 4, MaxEntries: 2 * natPorts})
-		for i := range natPorts {
-			if err := n.ports.Push(binary.BigEndian.AppendUint32(nil, uint32((i+4*h.index)%natPorts))); err != nil {
-				panic(err)
-			}
+	}
+	for i := 0; i < natPorts && !n.counts; i++ {
+		if err := n.givePort(binary.BigEndian.AppendUint32(nil, uint32((i+4*h.index)%natPorts))); err != nil {
+			panic(err)
 		}
 	}
 	n.sessions.OnTimer(func(key, value []byte) { _ = n.forget(key, value) })
@@ -137,7 +147,22 @@ func (n *nat) nextPort() uint32 {
 	return binary.NativeEndian.Uint32(next)
 }
 
+func (n *nat) givePort(port []byte) error {
+	if n.list == natSet {
+		return n.ports.Write(port, port, 0)
+	}
+	return n.ports.Push(port)
+}
+
 func (n *nat) takePort() ([]byte, error) {
+	if n.list == natSet {
+		free := n.free()
+		if len(free) == 0 {
+			return nil, mapwatch.ErrNotFound
+		}
+		port := free[4*n.h.index%len(free)]
+		return port, n.ports.Remove(port, 0)
+	}
 	if !n.counts {
 		return n.ports.Pop()
 	}
@@ -150,7 +175,14 @@ func (n *nat) free() [][]byte {
 	if n.counts {
 		return [][]byte{binary.BigEndian.AppendUint32(nil, n.nextPort())}
 	}
-	return n.ports.Free()
+	if n.list != natSet {
+		return n.ports.Free()
+	}
+	var free [][]byte
+	for _, port := range slices.Sorted(maps.Keys(n.ports.Content())) {
+		free = append(free, []byte(port))
+	}
+	return free
 }
 
 // connect begins a connection. It reports false if there is no port or no room.
@@ -181,7 +213,10 @@ func (n *nat) packet(session []byte) error {
 	binary.NativeEndian.PutUint64(value, uint64(time.Since(n.h.booted)))
 	binary.NativeEndian.PutUint32(value[8:], binary.NativeEndian.Uint32(value[8:])+1)
 	n.seen[string(session)] = time.Now()
-	err := n.sessions.Poke(session, value)
+	var err error
+	if !n.timerOnly {
+		err = n.sessions.Poke(session, value)
+	}
 	if n.by == natTimer && err == nil {
 		if err = n.sessions.StartTimer(session, natTimeout, false); errors.Is(err, fake.ErrInvalid) {
 			err = nil // another host began it
@@ -205,7 +240,7 @@ func (n *nat) forget(session, value []byte) error {
 	if n.counts {
 		return nil
 	}
-	if err := n.ports.Push(value[12:16]); !errors.Is(err, mapwatch.ErrFull) { // two hosts gave it out, and the other one's connection has ended
+	if err := n.givePort(value[12:16]); !errors.Is(err, mapwatch.ErrFull) { // two hosts gave it out, and the other one's connection has ended
 		return err
 	}
 	return nil
@@ -355,7 +390,7 @@ func (c *chaosRun) checkNATs() error {
 			continue
 		}
 		free := make(map[string]int)
-		for _, port := range h.nat.ports.Free() {
+		for _, port := range h.nat.free() {
 			if free[string(port)]++; free[string(port)] > 1 {
 				return fmt.Errorf("port twice: %s has %x", chaosID(h.index), port)
 			}
@@ -395,6 +430,10 @@ func (d *chaosDraw) drawNATEvents() {
 	}
 	dice := func(kind uint64) *rand.Rand { return rand.New(rand.NewPCG(d.seed, kind)) }
 	d.counts = dice(12).IntN(4) == 0
+	if !d.counts {
+		d.list = []string{"", natStack, natSet}[dice(15).IntN(3)]
+	}
+	d.timerOnly = d.nat == natTimer && dice(16).IntN(2) == 0
 	crashes := dice(13)
 	for range max(0, crashes.IntN(4)-1) {
 		at, host := time.Duration(crashes.Int64N(int64(d.length))), crashes.IntN(d.members)

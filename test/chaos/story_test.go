@@ -17,25 +17,27 @@ import (
 // told twice has the same faults and writes at the same (virtual) times, and the
 // nodes' own dice fall differently.
 type chaosStory struct {
-	seed    uint64 // of what is not a step: the network's dice
-	members int
-	keys    int           // the programs use keys 0 to keys-1
-	room    int           // max_entries of each map, fillers included
-	scan    time.Duration // Config.ScanInterval
-	sync    time.Duration // Config.SyncInterval
-	minAge  time.Duration // Config.TombstoneMinAge
-	forget  time.Duration // Config.ForgetAfter
-	link    simnet.Link   // when no step says otherwise
-	capture []mapwatch.Mode
-	absent  []int  // members that no step of the beginning starts
-	disks   bool   // members have state directories
-	fields  bool   // values have a time and a counter, see fieldValue
-	tracks  bool   // there is a connection tracker, see flows_test.go
-	nat     string // who ends the connections of a NAT, see nat_test.go; empty: there is none
-	counts  bool   // the NAT counts ports up, and has no queue of free ones
-	standby bool   // only one host at a time has the packets of the NAT
-	zones   int    // members are in so many zones in turn; 0: all in one
-	steps   []chaosStep
+	seed      uint64 // of what is not a step: the network's dice
+	members   int
+	keys      int           // the programs use keys 0 to keys-1
+	room      int           // max_entries of each map, fillers included
+	scan      time.Duration // Config.ScanInterval
+	sync      time.Duration // Config.SyncInterval
+	minAge    time.Duration // Config.TombstoneMinAge
+	forget    time.Duration // Config.ForgetAfter
+	link      simnet.Link   // when no step says otherwise
+	capture   []mapwatch.Mode
+	absent    []int  // members that no step of the beginning starts
+	disks     bool   // members have state directories
+	fields    bool   // values have a time and a counter, see fieldValue
+	tracks    bool   // there is a connection tracker, see flows_test.go
+	nat       string // who ends the connections of a NAT, see nat_test.go; empty: there is none
+	counts    bool   // the NAT counts ports up, and has no queue of free ones
+	list      string // natStack or natSet; "": free ports are in a queue
+	timerOnly bool   // packets change nothing in a session but its timer
+	standby   bool   // only one host at a time has the packets of the NAT
+	zones     int    // members are in so many zones in turn; 0: all in one
+	steps     []chaosStep
 }
 
 // has reports whether the story has a step with one of the verbs.
@@ -129,6 +131,12 @@ func (s chaosStory) String() string {
 	if s.nat != "" {
 		fmt.Fprintf(&b, "nat %s\ncounts %t\nstandby %t\n", s.nat, s.counts, s.standby)
 	}
+	if s.list != "" {
+		fmt.Fprintf(&b, "list %s\n", s.list)
+	}
+	if s.timerOnly {
+		b.WriteString("timerOnly true\n")
+	}
 	b.WriteString("---\n")
 	for _, step := range s.steps {
 		fmt.Fprintln(&b, step)
@@ -166,7 +174,7 @@ func parseChaosStory(text string) (s chaosStory, err error) {
 func (s *chaosStory) parseHead(name string, words []string) (err error) {
 	fields := map[string][]any{
 		"seed": {&s.seed}, "members": {&s.members}, "keys": {&s.keys}, "room": {&s.room},
-		"scan": {&s.scan}, "sync": {&s.sync}, "minAge": {&s.minAge}, "forget": {&s.forget}, "disks": {&s.disks}, "fields": {&s.fields}, "tracks": {&s.tracks}, "zones": {&s.zones}, "nat": {&s.nat}, "counts": {&s.counts}, "standby": {&s.standby},
+		"scan": {&s.scan}, "sync": {&s.sync}, "minAge": {&s.minAge}, "forget": {&s.forget}, "disks": {&s.disks}, "fields": {&s.fields}, "tracks": {&s.tracks}, "zones": {&s.zones}, "nat": {&s.nat}, "counts": {&s.counts}, "standby": {&s.standby}, "list": {&s.list}, "timerOnly": {&s.timerOnly},
 		"link": {&s.link.Delay, &s.link.Jitter, &s.link.Loss, &s.link.Duplicate, &s.link.Reorder, &s.link.Hold},
 	}
 	switch name {
