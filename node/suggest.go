@@ -415,13 +415,18 @@ func (p *Proposal) refer(to *Proposal, s, other *seen) {
 	if p.Deletes != DeletesNewest { // nothing shows that its elements are in use
 		return
 	}
-	key := s.RefersTo(other.Watched, s.has, other.has)
-	if key == "" {
+	keys := s.RefersTo(other.Watched, s.has, other.has)
+	if len(keys) == 0 {
 		return
 	}
-	p.Keeps = strings.TrimPrefix(p.Keeps+"\n"+to.Name+"="+key, "\n")
+	for _, key := range keys {
+		p.Keeps = strings.TrimPrefix(p.Keeps+"\n"+to.Name+"="+key, "\n")
+	}
+	if !p.declaresUse() { // the agent refuses expire then
+		p.Later = 0
+	}
 	p.set("keeps", "while an element is in use, so is the one that it leads to")
-	for part := range strings.SplitSeq(key, "+") {
+	for part := range strings.SplitSeq(strings.Join(keys, "+"), "+") {
 		if digits, fixed := strings.CutPrefix(part, "0x"); !fixed || strings.Trim(digits, "0") == "" || len(digits) == 2 { // one byte is the version or the like
 			continue
 		}

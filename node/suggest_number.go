@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -59,25 +60,29 @@ func proposeNumbers(all []Proposal, seen []seen, lines map[int][]string) {
 		if seen[i].Watched == nil || seen[i].has == nil || !hasPlainKeys(seen[i].shape) || seen[i].shape.IsArray() {
 			continue
 		}
-		best, round, line := -1, schema.Round{}, ""
+		best, round := -1, schema.Round{}
 		for j := range all {
 			if i == j || !all[j].Shared || seen[j].has == nil || !hasPlainKeys(seen[j].shape) || seen[j].shape.IsArray() {
 				continue
 			}
-			holder := seen[j].RefersTo(seen[i].Watched, seen[j].has, seen[i].has)
-			if holder == "" {
-				continue
-			}
-			r, is := seen[i].GoesRound(seen[j].Watched, holder)
-			if is && (best < 0 || r.InKey() && !round.InKey()) {
+			if r, is := seen[i].GoesRound(seen[j].Watched, seen[i].has, seen[j].has); is && (best < 0 || r.InKey() && !round.InKey()) {
 				best, round = j, r
-				line = fmt.Sprintf("%s=%s from %s to %s at %s of %s", all[i].Target, r.Port, r.From, r.To, r.At, holder)
 			}
+		}
+		line := func(r schema.Round) string {
+			return fmt.Sprintf("%s=%s from %s to %s at %s of %s", all[i].Target, cmp.Or(r.Port, "PORT"), cmp.Or(r.From, "LOWEST"), cmp.Or(r.To, "HIGHEST"), r.At, cmp.Or(r.Of, "KEY"))
 		}
 		if best < 0 {
+			for _, r := range seen[i].Rounds() {
+				all[i].ask("programs count %s up in each element, as for the ports of a subscriber, and too few connections began to tell more. Run this again while more begin, or new ones can get ports in use: it takes 'free: %s' (docs/free-ports.md)", r.At, line(r))
+			}
 			continue
 		}
-		lines[best] = append(lines[best], line)
+		if round.From == "" {
+			all[i].ask("%s says which port is next, but the first and the last port are not known. Give %s this line, or new connections can get ports in use: 'free: %s' (docs/free-ports.md)", round.At, all[best].Name, line(round))
+			continue
+		}
+		lines[best] = append(lines[best], line(round))
 		if p := &all[i]; p.Shared {
 			p.Advice.Fields = slices.DeleteFunc(slices.Clone(p.Advice.Fields), func(f schema.Advised) bool { // also a counter of which it is a part
 				_, err := schema.Compile([]schema.Field{f.Field, {Name: round.At, Kind: schema.Local}}, seen[i].Key, seen[i].Value)

@@ -16,6 +16,7 @@ type Reader struct {
 	links map[link]bool
 	pairs map[link]bool // whose difference is compared with the clock: one is a duration
 	marks map[mark]bool
+	ends  map[link]bool // a member, and a port in the same map that programs compare it with
 
 	Program
 	tables []Map  // that the program uses
@@ -76,11 +77,13 @@ func (r *Reader) Add(o *Reader) {
 	maps.Copy(r.links, o.links)
 	maps.Copy(r.pairs, o.pairs)
 	maps.Copy(r.marks, o.marks)
+	maps.Copy(r.ends, o.ends)
 }
 
 func (r *Reader) begin() {
 	if r.uses == nil {
 		r.uses, r.links, r.pairs, r.marks = make(map[Use]bool), make(map[link]bool), make(map[link]bool), make(map[mark]bool)
+		r.ends = make(map[link]bool)
 	}
 }
 

@@ -67,6 +67,13 @@ func (r *Reader) mark(of member, m mark) {
 
 // markCompared notes between which numbers of a member a jump decides.
 func (r *Reader) markCompared(a, b value, op asm.JumpOp) {
+	if x, y := a.terms[0].member, b.terms[0].member; a.isOneMember() && b.isOneMember() && x.of == y.of {
+		for _, l := range append(r.linked(x, y), r.linked(y, x)...) {
+			if l.to.Bytes == portBytes {
+				r.ends[l] = true
+			}
+		}
+	}
 	swapped := a.isConstant()
 	if swapped {
 		a, b = b, a
@@ -130,6 +137,27 @@ func (r *Reader) rounds() (all []Use) {
 		}
 		if ends := slices.Sorted(maps.Keys(lasts)); len(ends) > 0 && ends[len(ends)-1] <= ends[0]+1 {
 			all = append(all, Use{Member: member, Does: GoesRound, First: first.to, Last: uint16(ends[0])})
+		}
+	}
+	return all
+}
+
+const portBytes = 2
+
+// blocks returns a Use for each number that programs count up, compare with one port of its element, and set back to another one.
+func (r *Reader) blocks() (all []Use) {
+	for l := range r.links {
+		if l.from.Map != l.to.Map || l.from.Key || l.from.Bytes != portBytes || !r.stores(l.to, Adds) {
+			continue
+		}
+		var lasts []Member
+		for end := range r.ends {
+			if end.from.within(l.to) && !end.to.Key && end.to != l.from && !slices.Contains(lasts, end.to) {
+				lasts = append(lasts, end.to)
+			}
+		}
+		if len(lasts) == 1 {
+			all = append(all, Use{Member: l.to, Does: GoesBetween, From: l.from, To: lasts[0]})
 		}
 	}
 	return all

@@ -44,15 +44,16 @@ const (
 	Copies                           // what another map has, see Use.From; also to look for it. Of a queue, also what is made of that
 	GoesRound                        // counts up from Use.First to Use.Last, and begins again
 	TimesOut                         // a time that counts as too old, or as over, Use.After after it was set
+	GoesBetween                      // as GoesRound, from the port in Use.From to that in Use.To of the same element
 )
 
 // Use is one way in which programs use a Member.
 type Use struct {
 	Member
-	Does    Doing
-	Unit    Unit // of the clock
-	InPlace bool // through the pointer that a look-up gave
-	From    Member
+	Does     Doing
+	Unit     Unit // of the clock
+	InPlace  bool // through the pointer that a look-up gave
+	From, To Member
 
 	First, Last uint16
 	After       time.Duration
@@ -81,7 +82,7 @@ func (r *Reader) Uses() []Use {
 			}
 		}
 	}
-	return slices.SortedFunc(slices.Values(slices.AppendSeq(r.rounds(), maps.Keys(r.uses))), compareUses)
+	return slices.SortedFunc(slices.Values(slices.AppendSeq(append(r.rounds(), r.blocks()...), maps.Keys(r.uses))), compareUses)
 }
 
 func compareUses(a, b Use) int {
@@ -183,12 +184,14 @@ func (m Member) String() string {
 // String returns a text such as "value[8:16]: stores the clock in place".
 func (u Use) String() string {
 	text := fmt.Sprintf("%s: %s", u.Member, [...]string{"?", "stores the clock", "stores an end", "stores never", "stores the interface",
-		"stores something else", "adds", "subtracts", "compares with the clock", "is a duration", "reads", "inserts", "copies", "goes round", "times out"}[u.Does])
+		"stores something else", "adds", "subtracts", "compares with the clock", "is a duration", "reads", "inserts", "copies", "goes round", "times out", "goes round"}[u.Does])
 	switch {
 	case u.Does == Copies:
 		text += " " + u.From.String()
 	case u.Does == GoesRound:
 		text += fmt.Sprintf(" from %d to %d", u.First, u.Last)
+	case u.Does == GoesBetween:
+		text += fmt.Sprintf(" from %s to %s", u.From, u.To)
 	case u.Does == TimesOut:
 		text += fmt.Sprint(" after ", u.After)
 	case u.Unit.Jiffies:

@@ -46,6 +46,9 @@ type element struct {
 	gone   bool  // a later read did not find it
 }
 
+// last returns the latest value.
+func (e *element) last() []byte { return e.values[len(e.values)-1].value }
+
 // reading is a value that was written between two moments of the monotonic clock.
 type reading struct {
 	value    []byte
@@ -88,7 +91,7 @@ func (w *Watched) Add(keys, values []byte, n int, began, ended time.Duration, h 
 			e = &element{values: []reading{{value: bytes.Clone(value), to: int64(ended)}}, read: -1}
 			w.elements[string(key)] = e
 			w.fresh = append(w.fresh, e)
-		case !bytes.Equal(e.values[len(e.values)-1].value, value):
+		case !bytes.Equal(e.last(), value):
 			e.values = append(e.values, reading{bytes.Clone(value), e.seen, int64(ended)})
 			w.changes++
 		}
@@ -144,7 +147,7 @@ func (w *Watched) SameOnAllCPUs(a Advice) bool {
 	}
 	first := make(map[string][]byte)
 	for id, e := range w.elements {
-		key, value := id[:w.Key.Bytes], e.values[len(e.values)-1].value
+		key, value := id[:w.Key.Bytes], e.last()
 		if before, there := first[key]; !there {
 			first[key] = value
 		} else if !s.Value.Alike(before, value) {
@@ -529,7 +532,7 @@ func (w *Watched) judgeVariants(of word, all []word) (_ *Advised, doubt string) 
 			continue
 		}
 		variant := func(e *element) uint64 {
-			return by.number.Load(e.values[len(e.values)-1].value[by.at:][:by.bytes])
+			return by.number.Load(e.last()[by.at:][:by.bytes])
 		}
 		sizes := make(map[uint64]int)
 		for _, e := range w.elements {

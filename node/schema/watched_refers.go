@@ -2,7 +2,6 @@ package schema
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/hex"
 	"fmt"
 	"maps"
@@ -161,25 +160,104 @@ const (
 // led is an element, and the key of another map that it may refer to.
 type led struct{ key, value, to string }
 
-// RefersTo finds what of the elements of w makes up the keys of another map, as the connections of a NAT
-// lead to the elements that lead answers back. here and there report whether the two maps have a key at
-// present. RefersTo returns a text for CompileReference, or an empty one unless that is so for nine in ten
-// elements.
-func (w *Watched) RefersTo(other *Watched, here, there func(key []byte) bool) string {
-	if other.Key.Bytes < leastReferred || w.CPUs > 0 || other.CPUs > 0 {
-		return ""
-	}
-	if !w.Key.Layout.Known() || !w.Value.Layout.Known() || !other.Key.Layout.Known() {
-		text := w.refersBy(byWords, other, here, there)
-		if text != "" || other.Key.Bytes == leastReferred { // single bytes of a short key are anywhere
-			return text
-		}
-		return cmp.Or(w.refersBy(byBytes, other, here, there), w.refersBy(byOddWords, other, here, there))
-	}
-	return cmp.Or(w.refersBy(byMembers, other, here, there), w.refersBy(byNumbers, other, here, there))
+// way is how elements lead to those of another map: the parts of its keys, in their order.
+type way struct {
+	parts []leaf
+	by    grain
 }
 
-func (w *Watched) refersBy(by grain, other *Watched, here, there func(key []byte) bool) string {
+// String returns a text for CompileReference.
+func (y way) String() string { return join(y.parts, y.by != byMembers) }
+
+// to returns the key that an element leads to.
+func (y way) to(key string, value []byte) string {
+	var to strings.Builder
+	for _, l := range y.parts {
+		to.WriteString(l.of(key, string(value)))
+	}
+	return to.String()
+}
+
+// search is for a way from the elements of one map to those of another one.
+type search struct {
+	other       *Watched
+	here, there func(key []byte) bool // whether the two maps have a key at present
+	least       int                   // a way must lead to so many different elements
+	reached     map[string]bool       // by ways that were found before
+}
+
+// RefersTo finds what of the elements of w makes up the keys of another map, as the connections of a NAT
+// lead to the elements that lead answers back. here and there report whether the two maps have a key at
+// present. RefersTo returns sorted texts for CompileReference, each of which is right for nine in ten
+// elements. There are several if a binding has one element for each direction.
+func (w *Watched) RefersTo(other *Watched, here, there func(key []byte) bool) (texts []string) {
+	s := search{other, here, there, FewElements, make(map[string]bool)}
+	var ways []way
+	for y, is := w.find(s); is; y, is = w.find(s) {
+		ways = append(ways, y)
+		for key, e := range w.elements {
+			s.reached[y.to(key, e.last())] = true
+		}
+	}
+	for _, y := range ways {
+		w.fixKind(y, ways)
+		texts = append(texts, y.String())
+	}
+	slices.Sort(texts)
+	return texts
+}
+
+// fixKind writes the byte that tells the ends of several ways apart as a fixed one, unless y takes it from a member of the key.
+// Other bytes say something else, such as who began the connection, and only happened to be the same in all elements.
+func (w *Watched) fixKind(y way, ways []way) {
+	only := func(y way, at int) (b byte, is bool) {
+		for key, e := range w.elements {
+			next := y.to(key, e.last())[at]
+			if is && next != b {
+				return 0, false
+			}
+			b, is = next, true
+		}
+		return b, is
+	}
+	at := 0
+	for i, l := range y.parts {
+		if b, is := only(y, at); is && l.bytes == 1 && (l.value || y.by != byMembers && y.by != byNumbers) && slices.ContainsFunc(ways, func(o way) bool {
+			other, is := only(o, at)
+			return is && other != b
+		}) {
+			y.parts[i] = fixedLeaf(string([]byte{b}))
+		}
+		at += l.bytes
+	}
+}
+
+func fixedLeaf(bytes string) leaf {
+	return leaf{name: "0x" + hex.EncodeToString([]byte(bytes)), bytes: len(bytes), fixed: bytes}
+}
+
+// find returns the first way that it finds.
+func (w *Watched) find(s search) (_ way, is bool) {
+	if s.other.Key.Bytes < leastReferred || w.CPUs > 0 || s.other.CPUs > 0 {
+		return way{}, false
+	}
+	grains := []grain{byMembers, byNumbers}
+	if !w.Key.Layout.Known() || !w.Value.Layout.Known() || !s.other.Key.Layout.Known() {
+		if grains = []grain{byWords}; s.other.Key.Bytes > leastReferred { // single bytes of a short key are anywhere
+			grains = append(grains, byBytes, byOddWords)
+		}
+	}
+	for _, by := range grains {
+		if parts := w.findBy(by, s); parts != nil {
+			return way{parts, by}, true
+		}
+	}
+	return way{}, false
+}
+
+func (w *Watched) findBy(by grain, s search) []leaf {
+	other := s.other
+	left := slices.DeleteFunc(slices.Sorted(maps.Keys(other.elements)), func(key string) bool { return s.reached[key] })
 	pieces, sources := other.pieces(by), w.sources(by)
 	if by == byNumbers {
 		other.fix(pieces)
@@ -187,30 +265,30 @@ func (w *Watched) refersBy(by grain, other *Watched, here, there func(key []byte
 	pivot, keys := 0, make(map[string][]string) // the piece that tells most keys apart
 	for i, p := range pieces {
 		values := make(map[string][]string)
-		for _, key := range slices.Sorted(maps.Keys(other.elements)) {
+		for _, key := range left {
 			values[key[p.at:][:p.bytes]] = append(values[key[p.at:][:p.bytes]], key)
 		}
 		if len(values) > len(keys) {
 			pivot, keys = i, values
 		}
 	}
-	if len(keys) < FewElements {
-		return ""
+	if len(keys) < s.least {
+		return nil
 	}
 	var elements, pairs []led
 	for _, key := range slices.Sorted(maps.Keys(w.elements)) {
 		e := w.elements[key]
-		if len(elements) == mostReferring || !here([]byte(key)) {
+		if len(elements) == mostReferring || !s.here([]byte(key)) {
 			continue
 		}
-		from := led{key: key, value: string(e.values[len(e.values)-1].value)}
+		from := led{key: key, value: string(e.last())}
 		elements = append(elements, from)
 		tried := make(map[string]bool)
-		for _, s := range sources {
-			if s.bytes != pieces[pivot].bytes {
+		for _, l := range sources {
+			if l.bytes != pieces[pivot].bytes {
 				continue
 			}
-			for _, to := range keys[s.of(key, from.value)] {
+			for _, to := range keys[l.of(key, from.value)] {
 				if !tried[to] && !(w == other && to == key) {
 					pairs = append(pairs, led{key, from.value, to})
 				}
@@ -219,7 +297,10 @@ func (w *Watched) refersBy(by grain, other *Watched, here, there func(key []byte
 		}
 	}
 	if by != byBytes {
-		return w.refersAs(choose(pieces, sources, pivot, pairs, by), by, other, elements, there)
+		if chosen := choose(pieces, sources, pivot, pairs, by); w.leads(way{chosen, by}, s, elements) {
+			return chosen
+		}
+		return nil
 	}
 	for i, p := range pieces {
 		if i == pivot || p.bytes != 2 {
@@ -233,36 +314,29 @@ func (w *Watched) refersBy(by grain, other *Watched, here, there func(key []byte
 			at++
 		}
 		chosen := choose(slices.Replace(slices.Clone(pieces), i, i+1, first, second), sources, at, slices.Clone(pairs), by)
-		if text := w.refersAs(chosen, by, other, elements, there); text != "" {
-			return text
+		if w.leads(way{chosen, by}, s, elements) {
+			return chosen
 		}
 	}
-	return ""
+	return nil
 }
 
-// refersAs returns the reference that is made of these parts, if it leads nine in ten elements to one of the other map.
-func (w *Watched) refersAs(chosen []leaf, by grain, other *Watched, elements []led, there func(key []byte) bool) string {
-	if !isPlausible(chosen) {
-		return ""
-	}
-	text := join(chosen, by != byMembers)
-	r, err := CompileReference(text, w.Key, w.Value)
-	if err != nil || r.Bytes() != other.Key.Bytes {
-		return ""
+// leads reports whether a way leads nine in ten elements to one of the other map that no way has reached yet.
+func (w *Watched) leads(y way, s search, elements []led) bool {
+	r, err := CompileReference(y.String(), w.Key, w.Value)
+	if err != nil || r.Bytes() != s.other.Key.Bytes || !isPlausible(y.parts) {
+		return false
 	}
 	right, referred := 0, make(map[string]bool)
 	for _, from := range elements {
 		to := r.Append(nil, []byte(from.key), []byte(from.value))
 		small := len(to) == 4 && (bytes.HasPrefix(to, []byte{0, 0}) || bytes.HasSuffix(to, []byte{0, 0})) // as an index
-		if !small && !(w == other && string(to) == from.key) && there(to) {
+		if !small && !(w == s.other && string(to) == from.key) && !s.reached[string(to)] && s.there(to) {
 			right++
 			referred[string(to)] = true
 		}
 	}
-	if len(referred) < FewElements || 10*right < 9*len(elements) || len(referred) == right && w.beganApart(other, r) {
-		return ""
-	}
-	return text
+	return len(referred) >= s.least && 10*right >= 9*len(elements) && !(len(referred) == right && w.beganApart(s.other, r))
 }
 
 // beganApart reports whether programs add the elements of both maps, and most of those that r leads to began at another time. If each
@@ -346,9 +420,12 @@ func choose(pieces, sources []leaf, pivot int, pairs []led, by grain) []leaf {
 		is := func(s leaf, of led) bool { return s.of(of.key, of.value) == of.to[p.at:][:p.bytes] }
 		zeros := string(make([]byte, p.bytes)) // other fixed bytes may only be those of what has come so far
 		most, best := 0, 0
-		constants := []leaf{{name: "0x" + hex.EncodeToString([]byte(zeros)), bytes: p.bytes, fixed: zeros}}
+		constants := []leaf{fixedLeaf(zeros)}
+		if p.bytes == 1 && i != pivot { // it can say what kind of key this is
+			p.fixed = commonest(pairs, p.at)
+		}
 		if p.fixed != "" && p.fixed != zeros {
-			constants = append(constants, leaf{name: "0x" + hex.EncodeToString([]byte(p.fixed)), bytes: p.bytes, fixed: p.fixed})
+			constants = append(constants, fixedLeaf(p.fixed))
 		}
 		for _, s := range append(slices.Clone(sources), constants...) {
 			if s.bytes != p.bytes || p.name == "" && s.fixed == "" {
@@ -377,6 +454,15 @@ func choose(pieces, sources []leaf, pivot int, pairs []led, by grain) []leaf {
 		pairs = slices.DeleteFunc(pairs, func(of led) bool { return !is(chosen[i], of) })
 	}
 	return chosen
+}
+
+// commonest returns the byte that most keys of the other map have at a place.
+func commonest(pairs []led, at int) string {
+	var count [256]int
+	for _, of := range pairs {
+		count[of.to[at]]++
+	}
+	return string([]byte{byte(slices.Index(count[:], slices.Max(count[:])))})
 }
 
 // join returns the text of a reference: value[8:10] and value[10:12] are value[8:12].

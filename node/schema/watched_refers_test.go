@@ -53,11 +53,11 @@ func TestRefersTo(t *testing.T) {
 		all := func(w *Watched) func([]byte) bool {
 			return func(key []byte) bool { return w.elements[string(key)] != nil }
 		}
-		if got := connections.RefersTo(reverse, all(connections), all(reverse)); got != c.want {
+		if got := lines(connections.RefersTo(reverse, all(connections), all(reverse))); got != c.want {
 			t.Errorf("connections refer to %q, want %q", got, c.want)
 		}
 		for _, other := range []struct{ from, to *Watched }{{connections, settings}, {reverse, settings}, {settings, reverse}, {settings, settings}, {connections, connections}, {reverse, connections}} {
-			if got := other.from.RefersTo(other.to, all(other.from), all(other.to)); got != "" {
+			if got := lines(other.from.RefersTo(other.to, all(other.from), all(other.to))); got != "" {
 				t.Errorf("typed %v: %d bytes refer to %d: %q", c.typed, other.from.Key.Bytes, other.to.Key.Bytes, got)
 			}
 		}
@@ -100,7 +100,7 @@ func TestRefersToPrefix(t *testing.T) {
 		all := func(w *Watched) func([]byte) bool {
 			return func(key []byte) bool { return w.elements[string(key)] != nil }
 		}
-		if got := [2]string{v6.RefersTo(v4, all(v6), all(v4)), v4.RefersTo(v6, all(v4), all(v6))}; got != want {
+		if got := [2]string{lines(v6.RefersTo(v4, all(v6), all(v4))), lines(v4.RefersTo(v6, all(v4), all(v6)))}; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
@@ -136,11 +136,57 @@ func TestRefersToBytes(t *testing.T) {
 		all := func(w *Watched) func([]byte) bool {
 			return func(key []byte) bool { return w.elements[string(key)] != nil }
 		}
-		if got := connections.RefersTo(reverse, all(connections), all(reverse)); got != c.want {
+		if got := lines(connections.RefersTo(reverse, all(connections), all(reverse))); got != c.want {
 			t.Errorf("%s: connections refer to %q, want %q", name, got, c.want)
 		}
-		if got := reverse.RefersTo(connections, all(reverse), all(connections)); got != "" {
+		if got := lines(reverse.RefersTo(connections, all(reverse), all(connections))); got != "" {
 			t.Errorf("%s: the reverse entries refer to %q, without the port of the client", name, got)
+		}
+	}
+}
+
+func lines(texts []string) string { return strings.Join(texts, "\n") }
+
+// TestRefersToHalves: a binding has one element for each direction, in one map. A byte of the key tells them apart. The
+// connections say who began them in a member of the same name, and some keep the port of the client.
+func TestRefersToHalves(t *testing.T) {
+	member := func(name string, at, bytes int) layout.Field {
+		return layout.Field{Name: name, Offset: 8 * at, Layout: number("__u", bytes)}
+	}
+	order := binary.BigEndian
+	for _, c := range []struct {
+		typed   bool
+		in, out byte
+		want    string
+	}{
+		{true, 0, 1, "0x00+key.protocol+key.port+key.address\n0x01+key.protocol+value.client_port+value.client"},
+		{true, 2, 3, "0x02+key.protocol+key.port+key.address\n0x03+key.protocol+value.client_port+value.client"},
+		{false, 0, 1, "0x00+key[6:7]+key[4:6]+key[0:4]\n0x01+key[6:7]+value[4:6]+value[0:4]"},
+	} {
+		structOf := func(fields ...layout.Field) Type {
+			if !c.typed {
+				return Type{Bytes: 8}
+			}
+			return Type{Bytes: 8, Layout: layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: fields}}
+		}
+		connections := &Watched{Key: structOf(member("address", 0, 4), member("port", 4, 2), member("protocol", 6, 1)),
+			Value: structOf(member("client", 0, 4), member("client_port", 4, 2), member("direction", 6, 1))}
+		bindings := &Watched{Key: structOf(member("direction", 0, 1), member("protocol", 1, 1), member("from_port", 2, 2), member("from", 4, 4)), Value: structOf(member("to", 0, 8))}
+		for i := range uint32(40) {
+			protocol, client, port, public := byte(6+11*(i%2)), 0x0a000002+i%7, uint16(30000+i*611), uint16(20000+i*37)
+			if i%3 == 0 {
+				public = port
+			}
+			connections.Add(append(order.AppendUint16(order.AppendUint32(nil, 0xc0000201), public), protocol, 0),
+				append(order.AppendUint16(order.AppendUint32(nil, client), port), c.out, 0), 1, time.Hour, time.Hour, busyHost())
+			bindings.Add(slices.Concat(order.AppendUint32(order.AppendUint16([]byte{c.in, protocol}, public), 0xc0000201),
+				order.AppendUint32(order.AppendUint16([]byte{c.out, protocol}, port), client)), make([]byte, 16), 2, time.Hour, time.Hour, busyHost())
+		}
+		all := func(w *Watched) func([]byte) bool {
+			return func(key []byte) bool { return w.elements[string(key)] != nil }
+		}
+		if got := lines(connections.RefersTo(bindings, all(connections), all(bindings))); got != c.want {
+			t.Errorf("got\n%s\nwant\n%s", got, c.want)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -16,6 +17,7 @@ type Round struct {
 	At   string // the number, as in Field.Name
 	From string // the lowest port, likewise or as a number; empty: not known
 	To   string // the highest one
+	Of   string // what of an element of the other map is the key of the one with the number; empty: there is only one
 }
 
 // InKey reports whether the port is in the keys of the other map: elements that lead answers back have it there.
@@ -24,34 +26,74 @@ func (r Round) InKey() bool { return strings.Contains(r.Port, "key") }
 // portBlock is the range of ports that one element gives out.
 type portBlock struct{ low, high uint64 }
 
-// GoesRound finds the number out of which new elements of the other map have their ports. holder is what of these makes up
-// the key of the element of w.
-func (w *Watched) GoesRound(other *Watched, holder string) (round Round, is bool) {
-	of, err := CompileReference(holder, other.Key, other.Value)
-	if err != nil || w.CPUs > 0 || other.CPUs > 0 {
-		return Round{}, false
-	}
+// GoesRound finds the number out of which new elements of the other map have their ports. here and there are as for
+// RefersTo. If the first and the last port cannot be told, From and To are empty.
+func (w *Watched) GoesRound(other *Watched, here, there func(key []byte) bool) (round Round, is bool) {
 	numbers := words("value", w.Value)
 	numbers = slices.DeleteFunc(numbers, func(of word) bool { // without types, the lower half of a longer one will do
 		return of.shared || of.number.Kind != layout.Int || of.bytes < 2 || of.bytes > 2 && !w.Value.Layout.Known()
 	})
-	key := func(key string, value []byte) string { return string(of.Append(nil, []byte(key), value)) }
-	for _, next := range numbers {
-		low, high := w.bounds(next, numbers)
-		if low == "" || high == "" {
-			continue
-		}
-		if port := w.portOfNext(next, other, key); port != "" {
-			return Round{Port: port, At: next.name, From: low, To: high}, true
+	growing := slices.DeleteFunc(slices.Clone(numbers), func(of word) bool { return !w.mayCountPorts(of) })
+	if len(growing) == 0 {
+		return Round{}, false
+	}
+	holder, is := other.find(search{other: w, here: there, there: here, least: 1}) // one subscriber will do: the ports prove it
+	if !is {
+		return Round{}, false
+	}
+	for _, next := range growing {
+		if port := w.portOfNext(next, other, holder.to); port != "" && round.From == "" {
+			round = Round{Port: port, At: next.name, Of: holder.String()}
+			round.From, round.To = w.bounds(next, numbers)
 		}
 	}
-	return Round{}, false
+	return round, round.Port != ""
+}
+
+// mayCountPorts reports whether a number was always a port, or one behind the last one, and grew in an element.
+func (w *Watched) mayCountPorts(of word) (grew bool) {
+	for _, numbers := range w.series(of, nil) {
+		for _, n := range numbers {
+			if n.n > 1<<16 {
+				return false
+			}
+			grew = grew || n.n > numbers[0].n
+		}
+	}
+	return grew
+}
+
+// nameOf returns the name of a member of the values, or else that of its bytes.
+func (w *Watched) nameOf(m code.Member) string {
+	for _, of := range words("value", w.Value) {
+		if of.at == m.At && of.bytes == m.Bytes {
+			return of.name
+		}
+	}
+	return m.String()
+}
+
+// Rounds returns the numbers that programs count up between two other members of the same element. The code tells neither Port nor Of.
+func (w *Watched) Rounds() (all []Round) {
+	for _, u := range w.Uses {
+		if u.Does == code.GoesBetween {
+			all = append(all, Round{At: w.nameOf(u.Member), From: w.nameOf(u.From), To: w.nameOf(u.To)})
+		}
+	}
+	return all
 }
 
 // bounds returns the members that are the first and the last port of a number: they never change, and the number is always
-// between them. Several elements have the same ports, or none in common.
+// between them. Several elements have the same ports, or none in common. The code of programs can tell them, too.
 func (w *Watched) bounds(next word, numbers []word) (low, high string) {
-	grew := 0
+	for _, u := range w.Uses {
+		if u.Does == code.GoesBetween && u.At == next.at {
+			return w.nameOf(u.From), w.nameOf(u.To)
+		}
+	}
+	if len(w.elements) < FewElements {
+		return "", ""
+	}
 	most, least := make(map[string]uint64), make(map[string]uint64) // of the number in each element
 	for key, e := range w.elements {
 		all := e.numbers(key, next)
@@ -59,12 +101,6 @@ func (w *Watched) bounds(next word, numbers []word) (low, high string) {
 		for _, n := range all {
 			least[key], most[key] = min(least[key], n.n), max(most[key], n.n)
 		}
-		if len(all) > 1 {
-			grew++
-		}
-	}
-	if grew < FewElements {
-		return "", ""
 	}
 	blocks := make(map[string]portBlock)
 	for _, of := range numbers {
@@ -101,7 +137,7 @@ func (w *Watched) bounds(next word, numbers []word) (low, high string) {
 		return cmp.Or(cmp.Compare(a.low, b.low), cmp.Compare(a.high, b.high))
 	})
 	for i, b := range all {
-		if b.high <= b.low || i > 0 && b != all[i-1] && b.low <= all[i-1].high {
+		if b.low == 0 || b.high <= b.low || i > 0 && b != all[i-1] && b.low <= all[i-1].high {
 			return "", ""
 		}
 	}

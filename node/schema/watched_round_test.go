@@ -5,12 +5,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // subscribers returns a NAT that has given each client a block of ports, and gives them out one after the other. The
 // elements that lead answers back have them.
-func subscribers(typed bool, clients, ports int) (blocks, reverse *Watched) {
+func subscribers(typed bool, clients, active, ports int) (blocks, reverse *Watched) {
 	member := func(name string, at, bytes int) layout.Field {
 		return layout.Field{Name: name, Offset: 8 * at, Layout: number("__u", bytes)}
 	}
@@ -43,7 +44,7 @@ func subscribers(typed bool, clients, ports int) (blocks, reverse *Watched) {
 			of.EndRead(true)
 		}
 		for range 2 { // connections begin before the next read
-			i := (step*7 + len(keys)/8) % clients
+			i := (step*7 + len(keys)/8) % active
 			keys = append(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(keys, 0xc0000201), uint16(1024+i*ports+given[i])), 6, 0)
 			values = append(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(values, uint32(0x0a000002+i)), uint16(30000+step*77)), 0, 0)
 			given[i]++
@@ -58,26 +59,38 @@ func TestGoesRound(t *testing.T) {
 		typed bool
 		want  Round
 	}{
-		{true, Round{"ntohs(key.port)", "value.next", "value.first", "value.last"}},
-		{false, Round{"ntohs(key[4:6])", "value[8:10]", "value[4:6]", "value[6:8]"}},
+		{true, Round{"ntohs(key.port)", "value.next", "value.first", "value.last", "value.client"}},
+		{false, Round{"ntohs(key[4:6])", "value[8:10]", "value[4:6]", "value[6:8]", "value[0:4]"}},
 	} {
-		blocks, reverse := subscribers(c.typed, 10, 1024)
-		all := func(w *Watched) func([]byte) bool {
-			return func(key []byte) bool { return w.elements[string(key)] != nil }
+		round := func(w, other *Watched) (Round, bool) {
+			all := func(w *Watched) func([]byte) bool {
+				return func(key []byte) bool { return w.elements[string(key)] != nil }
+			}
+			return w.GoesRound(other, all(w), all(other))
 		}
-		holder := reverse.RefersTo(blocks, all(reverse), all(blocks))
-		if got, is := blocks.GoesRound(reverse, holder); !is || got != c.want {
-			t.Errorf("typed %v: by %s, got %+v, want %+v", c.typed, holder, got, c.want)
+		for _, active := range []int{10, 1} {
+			blocks, reverse := subscribers(c.typed, 10, active, 1024)
+			if got, is := round(blocks, reverse); !is || got != c.want {
+				t.Errorf("typed %v, %d with traffic: got %+v, want %+v", c.typed, active, got, c.want)
+			}
+			if got, is := round(reverse, blocks); is {
+				t.Errorf("typed %v: reverse entries have numbers: %+v", c.typed, got)
+			}
+			for _, e := range blocks.elements {
+				e.values = e.values[:1]
+			}
+			if got, is := round(blocks, reverse); is {
+				t.Errorf("typed %v: nothing was given out, and yet: %+v", c.typed, got)
+			}
 		}
-		if got, is := reverse.GoesRound(blocks, "key[0:4]"); is {
-			t.Errorf("typed %v: reverse entries have numbers: %+v", c.typed, got)
+		// Any member of a single element can look like its first port. Only the code tells.
+		single, reverse := subscribers(c.typed, 1, 1, 1024)
+		if got, is := round(single, reverse); !is || got.At != c.want.At || got.From+got.To != "" {
+			t.Errorf("typed %v: of one subscriber, got %+v", c.typed, got)
 		}
-		idle, _ := subscribers(c.typed, 10, 1024)
-		for _, e := range idle.elements {
-			e.values = e.values[:1]
-		}
-		if got, is := idle.GoesRound(reverse, holder); is {
-			t.Errorf("typed %v: nothing was given out, and yet: %+v", c.typed, got)
+		single.Uses = []code.Use{{Member: code.Member{At: 8, Bytes: 4}, Does: code.GoesBetween, From: code.Member{At: 4, Bytes: 2}, To: code.Member{At: 6, Bytes: 2}}}
+		if got, _ := round(single, reverse); got != c.want {
+			t.Errorf("typed %v: with the code, got %+v, want %+v", c.typed, got, c.want)
 		}
 	}
 }
