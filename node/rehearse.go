@@ -119,7 +119,7 @@ func (n *Node) Rehearse(ctx context.Context, member string) ([]Rehearsal, error)
 	}
 	if err := n.call(ctx, func() {
 		for b := range n.withKernel() {
-			r.idle[b.Name] = !r.use(b)
+			r.idle[b.Name] = !r.use(b) && !r.isOfDaemon(b, r.order)
 		}
 	}); err != nil {
 		return nil, err

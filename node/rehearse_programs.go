@@ -20,6 +20,8 @@ type programs struct {
 	used    map[uint32]bool // kernel maps that programs use
 	others  bool            // they may use more, see addInner
 	unnamed []allocator
+	names   map[string]bool // of the kernel maps that programs use
+	folders map[string]bool // with the pin of a replicated map that programs use
 }
 
 // allocator is a queue or a number from which a program takes free ports or the like, and that no map names in Free.
@@ -30,7 +32,7 @@ type allocator struct {
 
 // String says what the program does.
 func (a allocator) String() string {
-	if a.round.Does == code.GoesRound {
+	if a.round.Does != code.Copies {
 		return fmt.Sprintf("program %s counts ports up in %s", a.program, a.target)
 	}
 	return fmt.Sprintf("program %s takes from the queue %s what is free", a.program, a.target)
@@ -38,8 +40,11 @@ func (a allocator) String() string {
 
 // option returns the option free for it, with a placeholder for the port.
 func (a allocator) option() string {
-	if a.round.Does == code.GoesRound {
-		return fmt.Sprintf("free: %s=PORT from %d to %d at %s", a.target, a.round.First, a.round.Last, a.round.Member)
+	switch u := a.round; u.Does {
+	case code.GoesRound:
+		return fmt.Sprintf("free: %s=PORT from %d to %d at %s", a.target, u.First, u.Last, u.Member)
+	case code.GoesBetween:
+		return fmt.Sprintf("free: %s=PORT from %s to %s at %s of KEY", a.target, u.From, u.To, u.Member)
 	}
 	return fmt.Sprintf("free: %s=PORT", a.target)
 }
@@ -51,9 +56,10 @@ func (n *inventory) readPrograms(ctx context.Context, targets []MapConfig) (p pr
 		return programs{err: err}
 	}
 	shared, named := make(map[uint32]bool), make(map[uint32]bool)
+	pins := make(map[uint32]string)
 	for _, c := range targets {
 		if d, err := n.kernel.Describe(c.Target); err == nil {
-			shared[d.ID] = true
+			shared[d.ID], pins[d.ID] = true, c.Target
 		}
 		lists, _ := c.freeParts()
 		for _, free := range lists {
@@ -62,12 +68,15 @@ func (n *inventory) readPrograms(ctx context.Context, targets []MapConfig) (p pr
 		}
 	}
 	sources := n.takenFrom(ctx, shared)
-	p.used = make(map[uint32]bool)
+	p.used, p.names, p.folders = make(map[uint32]bool), make(map[string]bool), make(map[string]bool)
 	for _, program := range loaded {
 		for _, m := range program.Maps {
-			p.used[m.ID] = true
+			p.used[m.ID], p.names[m.Name] = true, true
+			if pin := pins[m.ID]; path.IsAbs(pin) {
+				p.folders[path.Dir(pin)] = true
+			}
 			u, is := sources[m.ID]
-			number := m.Type == mapwatch.TypeArray && u.Does == code.GoesRound
+			number := m.Type == mapwatch.TypeArray && u.Does == code.GoesRound || u.Does == code.GoesBetween
 			if !is || named[m.ID] || !number && !mapwatch.IsFreeList(m.Type) {
 				continue
 			}
@@ -96,9 +105,10 @@ func (n *inventory) takenFrom(ctx context.Context, shared map[uint32]bool) map[u
 	from := make(map[uint32]code.Use)
 	for _, u := range uses {
 		switch {
-		case u.Does == code.Copies && shared[u.Map] && from[u.From.Map].Does != code.GoesRound:
+		case u.Does == code.Copies && shared[u.Map] && from[u.From.Map].Does <= code.Copies:
 			from[u.From.Map] = u
-		case u.Does == code.GoesRound && !shared[u.Map] && u.First >= lowestPort:
+		case u.Does == code.GoesRound && !shared[u.Map] && u.First >= lowestPort,
+			u.Does == code.GoesBetween: // also if it is replicated: daemons write their subscribers anew
 			from[u.Map] = u
 		}
 	}
@@ -188,4 +198,12 @@ func (p *programs) use(b *binding) bool {
 		return true
 	}
 	return slices.ContainsFunc(b.kernel.ids(), func(id uint32) bool { return p.used[id] })
+}
+
+// isOfDaemon reports whether a map that no program uses is one in which their daemon keeps its own books. Programs use a map
+// beside it and none of its name, so they are loaded, and not with another map in its place. It is no part of a connection.
+//
+// HAZARD: a program that is not loaded can have a map of its own there. Its entries then count as going on.
+func (p *programs) isOfDaemon(b *binding, all []MapConfig) bool {
+	return p.folders[path.Dir(b.Target)] && !p.names[b.shape.Name] && b.Keeps == "" && !b.keptIn(all) && b.Fields == "" && b.Deletes != DeletesNewest
 }

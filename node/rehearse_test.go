@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"path"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -89,6 +90,11 @@ func TestRehearse(t *testing.T) {
 			b.m.SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.Copies, From: code.Member{Map: ports.Shape().ID, Bytes: 4}})
 		}},
 		{want: "10 of 10 entries; 0 free", happen: func(_ *testing.T, _, b *rigNode) { addNumber(b, 1024, 65535) }},
+		{want: "10 of 10 entries; 0 free", happen: func(_ *testing.T, _, b *rigNode) { // a number for each subscriber
+			b.m.SetUses(inserts)
+			b.kernel.AddMap(mapwatch.Shape{Target: portsPin, KeyBytes: 4, ValueBytes: 8}).
+				SetUses(code.Use{Member: code.Member{At: 4, Bytes: 4}, Does: code.GoesBetween, From: code.Member{Bytes: 2}, To: code.Member{At: 2, Bytes: 2}})
+		}},
 	} {
 		t.Run(test.want, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -233,6 +239,29 @@ func TestRehearseConnections(t *testing.T) {
 		wantRehearsal(t, b.rehearse(t, "n0"), "10 of 10 connections")
 		b.kernel.Unload(reversePin)
 		wantRehearsal(t, b.rehearse(t, "n0"), "0 of 10 connections; 10 program reverse")
+	})
+}
+
+// TestRehearseDaemon: no program uses a map that is pinned beside one that they use. It is their daemon's, unless they use
+// another one of its name.
+func TestRehearseDaemon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		beside := path.Dir(rigPin) + "/connections"
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		start := func(i int) *rigNode {
+			c, kernel, m := r.prepare(i, mapwatch.Shape{})
+			kernel.AddMap(mapwatch.Shape{Target: beside, Name: "connections"})
+			c.Maps = append(c.Maps, MapConfig{Name: "connections", Target: beside})
+			return r.start(c, kernel, m)
+		}
+		a, b := start(0), start(1)
+		pass(5 * time.Second)
+		a.write(t, 1, 1)
+		pass(time.Second)
+		b.kernel.Unload(rigPin)
+		wantRehearsal(t, b.rehearse(t, "n0"), "1 of 1 entries")
+		b.kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/newer/flows", Name: b.m.Shape().Name})
+		wantRehearsal(t, b.rehearse(t, "n0"), "0 of 1 entries; 1 program flows")
 	})
 }
 
