@@ -120,6 +120,9 @@ func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, type
 		if !s.isScratch() {
 			watched[s] = w.add(study, opened...)
 		}
+		if !strings.HasSuffix(s.target, "/*") {
+			s.ports = readPortKeys(ctx, opened[0])
+		}
 	}
 	if untyped != nil && !typed {
 		return nil, untyped
@@ -136,6 +139,7 @@ func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, type
 		s := &all[i]
 		if m := watched[s]; m != nil {
 			s.err, s.slow = m.err, w.isSlow(m)
+			s.pool = s.ports.takenSince(context.WithoutCancel(ctx), m.kernel[0])
 		}
 		if s.unread = unread; s.Watched != nil {
 			s.Uses = usesOf(uses, s.ID)

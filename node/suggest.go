@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -23,7 +24,8 @@ type seen struct {
 	types string                // the object file that the types are from; empty: the map
 	has   func(key []byte) bool // at present
 	err   error                 // why it was not watched
-	pool  *schema.Pool          // what was seen of it if it is a queue; else nil
+	pool  *schema.Pool          // what was seen of it if it is a queue, or may be a map of free ports; else nil
+	ports portKeys              // that such a map had at first
 	put   []code.Use            // what programs do with that queue
 	slow  bool                  // it was read only a few times
 	// unread: why it is not known what programs do with its elements
@@ -39,6 +41,8 @@ type Proposal struct {
 	Because   map[string]string // why an option is set, by its name
 	Later     time.Duration     // the option expire, once every host has the others; 0: none
 	Questions []string          // what could not be told, and the observation that would answer it
+
+	unseen bool // its elements end by a bpf_timer, and nothing else in them shows a packet
 }
 
 const (
@@ -92,6 +96,7 @@ func propose(seen []seen) []Proposal {
 		}
 	}
 	for i := range all {
+		all[i].countReferences(&seen[i], all, seen)
 		if all[i].Timer != 0 && slices.ContainsFunc(all, func(p Proposal) bool { return p.keeps(all[i].Name) }) {
 			all[i].Timer = 0 // it would end elements that are in use because of others
 			all[i].ask("its elements end by a bpf_timer, and those of another map keep them: after a failover they go by expire")
@@ -99,6 +104,7 @@ func propose(seen []seen) []Proposal {
 	}
 	proposeFree(all, seen, free)
 	askTables(all, seen)
+	proposeOneActive(all)
 	for i := range all {
 		if p := &all[i]; p.Shared && p.Fields+p.Keeps+p.Free != "" { // else the agent refuses types
 			p.Types = seen[i].types
@@ -385,6 +391,7 @@ func (p *Proposal) options(s *seen, life schema.Life) {
 	switch {
 	case timer:
 		p.Timer = longest
+		p.unseen = !s.isEmpty() && life.Used+life.Busy == 0 && !life.Refreshed && !p.Advice.HasKind(schema.Local) && !p.Advice.HasKind(schema.Count)
 		p.set("timer", "its values have a bpf_timer: write your program's longest idle time")
 		p.ask("timer is a guess, and the agent's timer only deletes. If that of your program does more, such as one that sets a counter back, leave the map out: that would not happen after a failover")
 	case life.Timeout == 0:
@@ -438,6 +445,33 @@ func (p *Proposal) refer(to *Proposal, s, other *seen) {
 	}
 }
 
+// countReferences finds out whether programs count in the elements of p how many others keep them.
+func (p *Proposal) countReferences(s *seen, all []Proposal, seen []seen) {
+	var keepers []schema.Keeper
+	for i := range all {
+		for line := range strings.SplitSeq(all[i].Keeps, "\n") {
+			if key, is := strings.CutPrefix(line, p.Name+"="); is {
+				keepers = append(keepers, schema.Keeper{Watched: seen[i].Watched, Key: key})
+			}
+		}
+	}
+	if len(keepers) == 0 || s.Watched == nil || p.hasInner() {
+		return
+	}
+	if f, is := s.CountsReferences(keepers); is {
+		p.setField(s, f)
+	}
+}
+
+// setField adds a field, in place of those that have some of its bytes.
+func (p *Proposal) setField(s *seen, f schema.Advised) {
+	p.Advice.Fields = append(slices.DeleteFunc(slices.Clone(p.Advice.Fields), func(o schema.Advised) bool {
+		_, err := schema.Compile([]schema.Field{o.Field, f.Field}, s.Key, s.Value)
+		return err != nil
+	}), f)
+	p.takeFields()
+}
+
 // twin gives a map that was quiet the options of one that differs in the version of IP only, or has values of the same struct.
 func (p *Proposal) twin(of *Proposal, s, other *seen, all []Proposal) {
 	if s.Watched == nil || s.Globals || p.Name == of.Name || s.shape.Type != other.shape.Type || p.Advice.HostKeys {
@@ -455,7 +489,7 @@ func (p *Proposal) twin(of *Proposal, s, other *seen, all []Proposal) {
 		p.ask("it looks like the twin of %s, such as for another version of IP: run this again with such traffic", of.Name)
 		return
 	}
-	p.MapOptions, p.Because, p.Later = of.MapOptions, of.Because, of.Later
+	p.MapOptions, p.Because, p.Later = of.MapOptions, maps.Clone(of.Because), of.Later
 	p.Advice = schema.Advice{Fields: slices.Clone(of.Advice.Fields)}
 	for i := range p.Advice.Fields {
 		p.Advice.Fields[i].Sure, p.Advice.Fields[i].Reason = false, "as in "+of.Name

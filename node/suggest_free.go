@@ -61,8 +61,8 @@ func freeText(queue string, t schema.Taken) string {
 	return text
 }
 
-// proposeFree finds out of which elements of shared maps the ports come from a queue, or from a number that counts up. It
-// adds to lines, which has the option free so far, by the map whose elements have the ports.
+// proposeFree finds out of which elements of shared maps the ports come from a queue, a map of free ones, or a number that counts
+// up. It adds to lines, which has the option free so far, by the map whose elements have the ports.
 func proposeFree(all []Proposal, seen []seen, lines map[int][]string) {
 	for i := range seen {
 		if seen[i].pool == nil {
@@ -70,7 +70,7 @@ func proposeFree(all []Proposal, seen []seen, lines map[int][]string) {
 		}
 		best, taken := -1, schema.Taken{}
 		for j := range all {
-			if !all[j].Shared || !hasPlainKeys(seen[j].shape) || seen[j].shape.IsArray() {
+			if i == j || !all[j].Shared || !hasPlainKeys(seen[j].shape) || seen[j].shape.IsArray() {
 				continue
 			}
 			if t, is := seen[j].Takes(seen[i].pool); is && (best < 0 || t.Compare(taken) < 0) {
@@ -79,11 +79,13 @@ func proposeFree(all []Proposal, seen []seen, lines map[int][]string) {
 		}
 		p := &all[i]
 		switch {
+		case best < 0 && seen[i].Watched != nil: // any other map
 		case best < 0:
 			p.askFree(&seen[i], all, seen)
 		case len(taken.Unclear) > 0:
-			p.ask("new elements of %s have what was next in it, but those with %s were too few to tell. Run this again while more of them begin", all[best].Name, strings.Join(taken.Unclear, " or "))
+			p.ask("new elements of %s have what was free in it, but those with %s were too few to tell. Run this again while more of them begin", all[best].Name, strings.Join(taken.Unclear, " or "))
 		default:
+			p.Shared, p.Questions = false, nil
 			p.Why = "what is free: new elements of " + all[best].Name + " take it from there"
 			lines[best] = append(lines[best], freeText(p.Target, taken))
 			if mark := seen[i].marked(taken); mark != "" {

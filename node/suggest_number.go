@@ -84,13 +84,8 @@ func proposeNumbers(all []Proposal, seen []seen, lines map[int][]string) {
 		}
 		lines[best] = append(lines[best], line(round))
 		if p := &all[i]; p.Shared {
-			p.Advice.Fields = slices.DeleteFunc(slices.Clone(p.Advice.Fields), func(f schema.Advised) bool { // also a counter of which it is a part
-				_, err := schema.Compile([]schema.Field{f.Field, {Name: round.At, Kind: schema.Local}}, seen[i].Key, seen[i].Value)
-				return err != nil
-			})
-			p.Advice.Fields = append(p.Advice.Fields, schema.Advised{Field: schema.Field{Name: round.At, Kind: schema.Local, Initial: true},
+			p.setField(&seen[i], schema.Advised{Field: schema.Field{Name: round.At, Kind: schema.Local, Initial: true},
 				Reason: "it says which port is next: new elements of " + all[best].Name + " have it"})
-			p.takeFields()
 		}
 	}
 }

@@ -173,11 +173,12 @@ func (a Advice) HasKind(kind Kind) bool {
 // Advised is a Field, and why.
 type Advised struct {
 	Field
-	Reason string
-	Bytes  string // the name of a typed field by its bytes, such as value[8:16]
-	Sure   bool   // false: it is likely, and the source of the program must confirm it
-	ahead  bool   // it looks like a time, but nothing set it to the present
-	window bool   // it may be the beginning of a window instead of a time
+	Reason  string
+	Bytes   string // the name of a typed field by its bytes, such as value[8:16]
+	Sure    bool   // false: it is likely, and the source of the program must confirm it
+	ahead   bool   // it looks like a time, but nothing set it to the present
+	present bool   // changes set it to the present
+	window  bool   // it may be the beginning of a window instead of a time
 }
 
 // Of fewer than FewElements, what is true of all may be chance.

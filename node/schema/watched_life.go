@@ -13,6 +13,7 @@ type Life struct {
 	Born, Gone int
 	Used       int           // of these, programs changed nothing but Time and Local fields
 	Changed    int           // of these, programs changed other bytes
+	Busy       int           // of these, programs changed any bytes again and again, as each packet would
 	Counts     bool          // values have nothing but Time and Local fields
 	Timeout    time.Duration // the shortest time without use after which one went, or programs end one; 0: not known
 	Idle       time.Duration // the longest time since the last use, or the longest such timeout; 0: not known
@@ -45,6 +46,9 @@ func (w *Watched) Life(a Advice) Life {
 			alike := s.Value.Alike(e.values[i-1].value, e.values[i].value)
 			used, changed = used || alike, changed || !alike
 		}
+		if len(e.values) > mostVariants { // more than the states of a connection
+			l.Busy++
+		}
 		switch {
 		case changed:
 			l.Changed++
@@ -67,7 +71,8 @@ func (w *Watched) Life(a Advice) Life {
 // timeouts returns after how long programs take the Time fields of a for too old. Very short times are those of rate limits.
 func (w *Watched) timeouts(a Advice) (all []time.Duration) {
 	for _, of := range words("value", w.Value) {
-		if !slices.ContainsFunc(a.Fields, func(f Advised) bool { return f.Name == of.name && f.Kind == Time }) {
+		at := slices.IndexFunc(a.Fields, func(f Advised) bool { return f.Name == of.name && f.Kind == Time })
+		if at < 0 || a.Fields[at].present && w.testimony("value", of).ends { // what programs add is part of their clock
 			continue
 		}
 		for _, u := range w.Uses {

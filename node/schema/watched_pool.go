@@ -17,6 +17,21 @@ import (
 type Pool struct {
 	Bytes int
 	next  []front
+	isSet bool // it is a map whose keys are ports, and next is what was taken out of it for good
+}
+
+// Of the ports that were taken out of a map, mostOfSet are enough to compare.
+const mostOfSet = 64
+
+// PoolOf returns what is known of a map whose keys are ports: these were free at one moment of the monotonic clock, and no
+// longer at a later one.
+func PoolOf(taken []string, free, gone time.Duration) *Pool {
+	p := &Pool{isSet: true}
+	slices.Sort(taken)
+	for some := range slices.Chunk(taken, len(taken)/mostOfSet+1) {
+		p.Bytes, p.next = len(some[0]), append(p.next, front{some[0], int64(free), int64(free), int64(gone)})
+	}
+	return p
 }
 
 // front was seen next in a queue for the first and the last time at these moments of the monotonic clock, and another
@@ -68,12 +83,18 @@ func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
 	}
 	var gone []front
 	for _, f := range p.next {
-		if f.gone != 0 && (w.full == 0 || f.gone < w.full) {
+		if f.gone != 0 && (w.full == 0 || f.gone < w.full || p.isSet) {
 			gone = append(gone, f)
 		}
 	}
 	if len(gone) < leastHandedOut {
 		return t, false
+	}
+	if p.isSet { // the others have given their ports back
+		live := *w
+		live.elements = maps.Clone(w.elements)
+		maps.DeleteFunc(live.elements, func(_ string, e *element) bool { return e.gone })
+		w = &live
 	}
 	raw := !w.Key.Layout.Known() || !w.Value.Layout.Known()
 	sources := append(leaves("key", w.Key, raw), leaves("value", w.Value, raw)...)

@@ -51,7 +51,7 @@ func (w *Watched) judgeTime(of word, all [][]written, late int64) (_ *Advised, d
 			return nil, fmt.Sprintf("may count %s since this host booted, which was only a moment ago: try again in %s", u, youngHost*time.Second)
 		}
 		most = set + ahead
-		found = &Advised{Field: Field{Name: of.name, Kind: Time, Unit: text}, Reason: fmt.Sprintf("in %d elements, changes set it to this host's monotonic clock", set), Sure: true}
+		found = &Advised{Field: Field{Name: of.name, Kind: Time, Unit: text}, Reason: fmt.Sprintf("in %d elements, changes set it to this host's monotonic clock", set), Sure: true, present: ahead == 0}
 		if (text == "s" || text == "jiffies/256") && !repeats(all) {
 			found.Sure = false // connections can have numbers, and come at a steady rate
 		}

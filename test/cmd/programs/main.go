@@ -275,7 +275,7 @@ func (t *trial) program(ctx context.Context, name string) (row string, err error
 			if err := t.fit(ctx, host); err != nil {
 				return fmt.Errorf("%w; the agent said: %s", err, t.agents[host].log)
 			}
-			if err := t.role(ctx, host, []string{"takeover", "standby"}[host]); err != nil {
+			if err := t.role(ctx, host, maps, []string{"takeover", "standby"}[host]); err != nil {
 				return err
 			}
 			// Of different values that two hosts have at the start, those of the first agent win. That
@@ -299,7 +299,7 @@ func (t *trial) program(ctx context.Context, name string) (row string, err error
 	t.lab.Isolate(t.hosts[0])
 	defer t.lab.Rejoin(t.hosts[0])
 	_ = t.agents[0].Kill() // reported by Wait
-	if err := t.role(ctx, 1, "takeover"); err != nil {
+	if err := t.role(ctx, 1, maps, "takeover"); err != nil {
 		return "", err
 	}
 	after, err := t.resume(ctx, name, before)
@@ -311,9 +311,9 @@ func (t *trial) program(ctx context.Context, name string) (row string, err error
 	return fmt.Sprintf("%d of %d | %d | %d of %d | %d", min(after.On, after.After), after.Of, alone.On, after.New, after.Of, len(seen.Broken)), nil
 }
 
-// role does what keepalived does on a host of a pair, if the hosts are one.
-func (t *trial) role(ctx context.Context, host int, command string) error {
-	if !t.takeover {
+// role does what keepalived does on a host of a pair, if the configuration of the maps is for one.
+func (t *trial) role(ctx context.Context, host int, maps, command string) error {
+	if !strings.Contains(maps, "apply: takeover") {
 		return nil
 	}
 	_, err := t.do(ctx, host, "", "mapgossip "+command)

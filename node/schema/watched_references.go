@@ -1,0 +1,58 @@
+package schema
+
+import (
+	"slices"
+
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+// Keeper is a map whose elements lead to those of another one, by a text for CompileReference.
+type Keeper struct {
+	*Watched
+	Key string
+}
+
+// CountsReferences finds the number in the values of w that says how many elements of the keepers lead to each one. It must
+// be so in nine of ten elements that they lead to, and programs must count it down, too. A number that only grows counts
+// connections for people.
+func (w *Watched) CountsReferences(keepers []Keeper) (_ Advised, is bool) {
+	counts := make(map[string]uint64)
+	for _, k := range keepers {
+		r, err := CompileReference(k.Key, k.Watched.Key, k.Value)
+		if err != nil || k.InPart() || k.full != 0 {
+			return Advised{}, false
+		}
+		for key, e := range k.elements {
+			if to := string(r.Append(nil, []byte(key), e.last())); !e.gone && w.elements[to] != nil && !w.elements[to].gone {
+				counts[to]++
+			}
+		}
+	}
+	if len(counts) < FewElements || w.CPUs > 0 {
+		return Advised{}, false
+	}
+	for _, of := range words("value", w.Value) {
+		if of.shared || of.number.Kind != layout.Int || of.bytes < 4 || !w.Value.Layout.Known() && (w.inParts("value", of) || of.bytes > 4 && len(w.Uses) == 0) {
+			continue
+		}
+		right, several, fell := 0, 0, 0
+		for key, count := range counts {
+			numbers := w.elements[key].numbers(key, of)
+			last := numbers[len(numbers)-1].n
+			if last != count {
+				continue
+			}
+			if right++; count > 1 {
+				several++
+			}
+			if slices.ContainsFunc(numbers, func(n written) bool { return n.n > last }) {
+				fell++
+			}
+		}
+		if t := w.testimony("value", of); 10*right >= 9*len(counts) && (t.adds && t.subtracts || min(several, fell) >= FewElements) {
+			return Advised{Field: Field{Name: of.name, Kind: Local, References: true},
+				Reason: "it is the number of elements that keep this one. Programs must add to it atomically"}, true
+		}
+	}
+	return Advised{}, false
+}

@@ -1,0 +1,185 @@
+package node
+
+import (
+	"encoding/binary"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/schema"
+)
+
+// proposeAfter reads maps once a second from a moment on, and returns the proposals by name. The agent must take them, also with expire.
+func proposeAfter(t *testing.T, start time.Duration, reads int, maps ...*natMap) map[string]Proposal {
+	t.Helper()
+	var all []seen
+	for _, m := range maps {
+		for second := range time.Duration(reads) {
+			now := start + second*time.Second
+			keys, values, n := m.content(now)
+			m.Add(keys, values, n, now, now+time.Millisecond, &schema.Host{Booted: 1_700_000_000_000_000_000})
+			m.EndRead(true)
+			m.has = func(key []byte) bool {
+				at := strings.Index(string(keys), string(key))
+				return at >= 0 && at%len(key) == 0
+			}
+		}
+		all = append(all, m.seen)
+	}
+	byName, config := make(map[string]Proposal), Config{Node: "a", Cluster: "c"}
+	for _, p := range propose(all) {
+		if byName[p.Name] = p; p.Shared {
+			p.Expire = p.Later
+			config.Maps = append(config.Maps, p.MapConfig)
+		}
+	}
+	if err := config.Validate(); err != nil && strings.Contains(err.Error(), "map ") {
+		t.Errorf("the agent does not take it: %v", err)
+	}
+	return byName
+}
+
+// secondOf returns how many seconds a test has run that began after an hour.
+func secondOf(now time.Duration) uint32 { return uint32((now - time.Hour) / time.Second) }
+
+// TestProposeReferences: bindings count their connections. That is proposed only if the count also goes down.
+func TestProposeReferences(t *testing.T) {
+	const clients = 10
+	number := func(does code.Doing) code.Use {
+		return code.Use{Member: code.Member{At: 4, Bytes: 4}, Does: does, InPlace: true}
+	}
+	for name, c := range map[string]struct {
+		connections func(client, second uint32) uint32
+		more        uint32 // than these are counted
+		uses        []code.Use
+		want        bool
+	}{
+		"seen to fall":      {connections: func(client, second uint32) uint32 { return 1 + (client+second)%4 }, want: true},
+		"by the code":       {connections: func(_, _ uint32) uint32 { return 1 }, uses: []code.Use{number(code.Adds), number(code.Subtracts)}, want: true},
+		"always 1":          {connections: func(_, _ uint32) uint32 { return 1 }},
+		"all that began":    {connections: func(client, second uint32) uint32 { return 1 + (client+second)/4 }, uses: []code.Use{number(code.Adds)}},
+		"one for the owner": {connections: func(client, second uint32) uint32 { return 1 + (client+second)%4 }, more: 1, uses: []code.Use{number(code.Adds), number(code.Subtracts)}},
+	} {
+		connections := studiedMap("connections", mapwatch.Shape{KeyBytes: 8, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
+			for client := range uint32(clients) {
+				for i := range c.connections(client, secondOf(now)) {
+					keys = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(keys, 0x0a010102+client), 0xc6336401+i)
+					values, n = binary.NativeEndian.AppendUint64(values, uint64(now)-uint64(client)), n+1
+				}
+			}
+			return keys, values, n
+		})
+		bindings := studiedMap("bindings", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
+			for client := range uint32(clients) {
+				keys = binary.BigEndian.AppendUint32(keys, 0x0a010102+client)
+				values = binary.NativeEndian.AppendUint32(binary.BigEndian.AppendUint32(values, 0xcb007101+client), c.connections(client, secondOf(now))+c.more)
+			}
+			return keys, values, clients
+		})
+		bindings.Uses = c.uses
+		p := proposeAfter(t, time.Hour, 12, connections, bindings)["bindings"]
+		if !p.Shared || (p.Fields == "value[4:8]: local references") != c.want {
+			t.Errorf("%s: shared %v with %q", name, p.Shared, p.Fields)
+		}
+	}
+}
+
+// TestProposeOneActive: connections end by a bpf_timer. If nothing else in them shows a packet, only one host can be active.
+func TestProposeOneActive(t *testing.T) {
+	for _, counts := range []bool{false, true} {
+		table := func(name string, first uint32) *natMap {
+			return studiedMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 24}, func(now time.Duration) (keys, values []byte, n int) {
+				for i := range 5 + secondOf(now) {
+					keys, values, n = binary.BigEndian.AppendUint32(keys, first+i), append(values, make([]byte, 24)...), n+1
+					if counts && name == "connections" {
+						binary.NativeEndian.PutUint64(values[len(values)-24:], uint64(secondOf(now)*37))
+					}
+				}
+				return keys, values, n
+			})
+		}
+		connections := table("connections", 0x0a010102)
+		connections.Value.Layout = layout.Layout{Kind: layout.Struct, Bytes: 24, Fields: []layout.Field{
+			{Name: "packets", Layout: layout.Layout{Kind: layout.Int, Bytes: 8}},
+			{Name: "timer", Offset: 64, Layout: layout.Layout{Kind: layout.Kernel, Type: "struct bpf_timer", Bytes: 16}}}}
+		all := proposeAfter(t, time.Hour, 12, connections, table("bindings", 0x0a010102))
+		for name, p := range all {
+			if !p.Shared || (p.Apply == ApplyTakeover) == counts || all["connections"].Keeps == "" {
+				t.Errorf("counts %v: %s is shared (%v) as %s", counts, name, p.Shared, p.Text())
+			}
+		}
+	}
+}
+
+// TestProposeExpire: a program adds a constant to the kernel's clock, and stores that. It is no timeout if the result is the present.
+func TestProposeExpire(t *testing.T) {
+	for ahead, want := range map[time.Duration]time.Duration{0: usualExpire, 400 * time.Hour: 800 * time.Hour} {
+		m := studiedMap("connections", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
+			for i := range uint32(10) {
+				keys, values = binary.BigEndian.AppendUint32(keys, 0x0a010102+i), binary.NativeEndian.AppendUint64(values, uint64(now+ahead)-uint64(i))
+			}
+			return keys, values, 10
+		})
+		used := code.Member{Bytes: 8}
+		m.Uses = []code.Use{{Member: used, Does: code.StoresEnd, Unit: code.Unit{By: 1}, InPlace: true}, {Member: used, Does: code.TimesOut, After: 400 * time.Hour}}
+		if got := proposeAfter(t, time.Hour, 12, m)["connections"].Later; got != want {
+			t.Errorf("%v ahead: expire %v, want %v", ahead, got, want)
+		}
+	}
+}
+
+// TestProposeSets: a program takes ports at random out of a map that has many more than are watched.
+func TestProposeSets(t *testing.T) {
+	const first, ports, connections = 2000, 3000, 20
+	port := func(i uint32) uint32 { return first + i*1237%ports }
+	for name, c := range map[string]struct {
+		shape mapwatch.Shape
+		take  func(port uint32) mapwatch.Op
+		want  string
+	}{
+		"hash": {mapwatch.Shape{KeyBytes: 2, ValueBytes: 1}, func(port uint32) mapwatch.Op {
+			return mapwatch.Op{Key: binary.BigEndian.AppendUint16(nil, uint16(port)), Delete: true}
+		}, "key[4:6]"},
+		"array": {mapwatch.Shape{Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 1}, func(port uint32) mapwatch.Op {
+			return mapwatch.Op{Key: binary.NativeEndian.AppendUint32(nil, port), Value: []byte{1}}
+		}, "ntohs(key[4:6])+0x0000"},
+		"an array with the client of each port": {mapwatch.Shape{Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 4}, func(port uint32) mapwatch.Op {
+			return mapwatch.Op{Key: binary.NativeEndian.AppendUint32(nil, port), Value: []byte{10, 0, 0, 2}}
+		}, ""},
+		"ports of another table": {mapwatch.Shape{KeyBytes: 2, ValueBytes: 1}, func(port uint32) mapwatch.Op {
+			return mapwatch.Op{Key: binary.BigEndian.AppendUint16(nil, uint16(port+1)), Delete: true}
+		}, ""},
+	} {
+		c.shape.Target, c.shape.MaxEntries = "/sys/fs/bpf/nat/ports", first+ports
+		kernel := fake.NewKernel(nil)
+		kernel.AddMap(c.shape)
+		list, err := kernel.Open(c.shape.Target)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := uint16(0); i < ports && !c.shape.IsArray(); i++ {
+			list.Apply([]mapwatch.Op{{Key: binary.BigEndian.AppendUint16(nil, first+i), Value: []byte{1}}})
+		}
+		before := readPortKeys(t.Context(), list)
+		for i := range uint32(connections) {
+			list.Apply([]mapwatch.Op{c.take(port(i))})
+		}
+		set := studiedMap("ports", c.shape, func(time.Duration) (keys, values []byte, n int) { return nil, nil, 0 })
+		set.Uses, set.pool = []code.Use{inserts}, before.takenSince(t.Context(), list)
+		reverse := studiedMap("reverse", mapwatch.Shape{KeyBytes: 6, ValueBytes: 4}, func(now time.Duration) (keys, values []byte, n int) {
+			for i := uint32(0); i < connections && now > before.at; i++ {
+				keys = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(keys, 0xc0000201), uint16(port(i)))
+				values, n = binary.BigEndian.AppendUint32(values, 0x0a000002+i), n+1
+			}
+			return keys, values, n
+		})
+		all := proposeAfter(t, before.at, 2, set, reverse)
+		if got := strings.TrimPrefix(all["reverse"].Free, c.shape.Target+"="); got != c.want || c.want != "" && all["ports"].Shared {
+			t.Errorf("%s: free %q, want %q; the ports are shared: %v", name, got, c.want, all["ports"].Shared)
+		}
+	}
+}
