@@ -183,3 +183,41 @@ func TestProposeSets(t *testing.T) {
 		}
 	}
 }
+
+// TestProposeStates: the state of a connection only grows, as a counter does, but all elements go through the same few numbers.
+func TestProposeStates(t *testing.T) {
+	m := studiedMap("connections", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4}, func(now time.Duration) (keys, values []byte, n int) {
+		for i := range 1 + secondOf(now) {
+			state := []uint32{0, 20, 30, 31, 40, 41}[min((secondOf(now)-i)/2, 5)]
+			keys, values, n = binary.BigEndian.AppendUint32(keys, 0x0a010102+i), binary.NativeEndian.AppendUint32(values, state), n+1
+		}
+		return keys, values, n
+	})
+	if p := proposeAfter(t, time.Hour, 30, m)["connections"]; !p.Shared || p.Fields != "" {
+		t.Errorf("shared %v with %q", p.Shared, p.Fields)
+	}
+}
+
+// TestProposeSubscribers: connections lead to the subscribers that a daemon has written. If they kept these, a subscriber
+// without traffic would expire.
+func TestProposeSubscribers(t *testing.T) {
+	for _, daemon := range []bool{true, false} {
+		table := func(name string, value func(now time.Duration) uint64) *natMap {
+			return studiedMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
+				for i := range uint32(10) {
+					keys, values = binary.BigEndian.AppendUint32(keys, 0x0a010102+i), binary.NativeEndian.AppendUint64(values, value(now))
+				}
+				return keys, values, 10
+			})
+		}
+		connections := table("connections", func(now time.Duration) uint64 { return uint64(now) })
+		subscribers := table("subscribers", func(time.Duration) uint64 { return 7 })
+		connections.Uses, subscribers.Uses = []code.Use{inserts}, []code.Use{inserts}
+		if daemon {
+			subscribers.Uses = []code.Use{useOf(0, code.Reads)}
+		}
+		if all := proposeAfter(t, time.Hour, 12, connections, subscribers); !all["subscribers"].Shared || (all["connections"].Keeps == "") != daemon {
+			t.Errorf("daemon %v: subscribers are shared (%v), and kept by %q", daemon, all["subscribers"].Shared, all["connections"].Keeps)
+		}
+	}
+}

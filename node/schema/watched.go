@@ -367,7 +367,7 @@ func (w *Watched) judge(of word, all [][]written, guessed bool) (_ *Advised, dou
 	if identity {
 		return nil, ""
 	}
-	found := judgeCounter(of, all)
+	found := w.judgeCounter(of, all)
 	if found == nil || w.isWallTime(all, lateSlack) {
 		return nil, ""
 	}
@@ -478,15 +478,17 @@ func (w *Watched) judgeInterface(of word, all [][]written, guessed bool) (_ *Adv
 }
 
 // judgeCounter finds out whether a number counts packets or bytes: it only grows, in several
-// elements, several times, and further than a state would.
-func judgeCounter(of word, all [][]written) *Advised {
+// elements, several times, and further than a state would. States can also be far apart, but all elements
+// go through the same few.
+func (w *Watched) judgeCounter(of word, all [][]written) *Advised {
 	const furthestState = 16
 	if of.bytes < 4 {
 		return nil
 	}
-	grown := 0
+	grown, distinct := 0, make(map[uint64]bool)
 	for _, numbers := range all {
 		for i := 1; i < len(numbers); i++ {
+			distinct[numbers[i].n] = true
 			if numbers[i].n < numbers[i-1].n {
 				return nil
 			}
@@ -495,7 +497,7 @@ func judgeCounter(of word, all [][]written) *Advised {
 			grown++
 		}
 	}
-	if grown < FewElements {
+	if grown < FewElements || w.reads > furthestState && len(distinct) < furthestState {
 		return nil
 	}
 	found := &Advised{Field: Field{Name: of.name, Kind: Local}, Reason: fmt.Sprintf("it grew again and again in %d elements, as a counter of packets or bytes does", grown), Sure: false}
