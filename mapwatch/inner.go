@@ -101,10 +101,28 @@ func innerIDs(outer Target) ([]uint32, error) {
 		name, _ := describeType(info.mapType)
 		return nil, fmt.Errorf("%w: %s is no outer map but a %s: leave out %s", ErrType, outer, name, innerSuffix)
 	}
-	var ids []uint32
+	ids, err := readOuter(fd, int(info.keyBytes), int(info.maxEntries))
+	slices.Sort(ids)
+	return slices.Compact(ids), err
+}
+
+// An outer map for more than longOuter maps is read by one call if the kernel can do that: programs have arrays with a place for each port.
+const longOuter = 1024
+
+func readOuter(fd, keyBytes, maxEntries int) (ids []uint32, err error) {
+	if maxEntries > longOuter {
+		keys, values := make([]byte, maxEntries*keyBytes), make([]byte, maxEntries*4)
+		// Older kernels lack this call, or end it at the first empty place of an array with EINTR.
+		if n, err := bpfLookupBatch(fd, nil, make([]byte, max(4, keyBytes)), keys, values, maxEntries, 0); err == nil || errors.Is(err, unix.ENOENT) {
+			for id := range slices.Chunk(values[:n*4], 4) {
+				ids = append(ids, binary.NativeEndian.Uint32(id))
+			}
+			return ids, nil
+		}
+	}
 	var key []byte // nil: before the first one
-	next, value := make([]byte, info.keyBytes), make([]byte, 4)
-	for range info.maxEntries { // if a program deletes a key at the same time, the kernel begins again
+	next, value := make([]byte, keyBytes), make([]byte, 4)
+	for range maxEntries { // if a program deletes a key at the same time, the kernel begins again
 		if err := bpfElement(unix.BPF_MAP_GET_NEXT_KEY, fd, key, next, 0); errors.Is(err, unix.ENOENT) {
 			break
 		} else if err != nil {
@@ -118,6 +136,5 @@ func innerIDs(outer Target) ([]uint32, error) {
 		}
 		ids = append(ids, binary.NativeEndian.Uint32(value))
 	}
-	slices.Sort(ids)
-	return slices.Compact(ids), nil
+	return ids, nil
 }

@@ -139,7 +139,9 @@ func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, type
 		s := &all[i]
 		if m := watched[s]; m != nil {
 			s.err, s.slow = m.err, w.isSlow(m)
-			s.pool = s.ports.takenSince(context.WithoutCancel(ctx), m.kernel[0])
+			if life := m.Life(schema.Advice{}); life.Born+life.Gone > 0 || m.InPart() {
+				s.pool = s.ports.takenSince(context.WithoutCancel(ctx), m.kernel[0])
+			}
 		}
 		if s.unread = unread; s.Watched != nil {
 			s.Uses = usesOf(uses, s.ID)

@@ -50,8 +50,8 @@ func (s *state) load(frame, at, bytes int) value {
 	if frame >= len(s.stacks) { // of a function that has ended
 		return unknown
 	}
-	for _, has := range s.stacks[frame] {
-		if has.at <= at && at+bytes <= has.at+has.bytes {
+	for i := range s.stacks[frame] {
+		if has := &s.stacks[frame][i]; has.at <= at && at+bytes <= has.at+has.bytes {
 			return has.value.part(at-has.at, bytes, has.bytes)
 		}
 	}
@@ -76,19 +76,28 @@ func (s *state) store(frame, at, bytes int, v value) {
 	if frame >= len(s.stacks) {
 		return
 	}
-	var kept []slot
-	for _, has := range s.stacks[frame] {
-		if left := min(at-has.at, has.bytes); left > 0 {
-			kept = append(kept, slot{has.at, left, has.value.part(0, left, has.bytes)})
-		}
-		if right := min(has.at+has.bytes-at-bytes, has.bytes); right > 0 {
-			kept = append(kept, slot{has.at + has.bytes - right, right, has.value.part(has.bytes-right, right, has.bytes)})
-		}
+	stack := s.stacks[frame] // sorted, and without overlaps
+	from := 0
+	for from < len(stack) && stack[from].at+stack[from].bytes <= at {
+		from++
 	}
-	kept = append(kept, slot{at, bytes, v})
-	kept = slices.DeleteFunc(kept, func(s slot) bool { return s.value == unknown })
-	slices.SortFunc(kept, func(a, b slot) int { return a.at - b.at })
-	s.stacks[frame] = kept
+	to := from
+	for to < len(stack) && stack[to].at < at+bytes {
+		to++
+	}
+	var room [3]slot
+	now := room[:0]
+	if from < to && stack[from].at < at {
+		has := &stack[from]
+		now = append(now, slot{has.at, at - has.at, has.value.part(0, at-has.at, has.bytes)})
+	}
+	now = append(now, slot{at, bytes, v})
+	if from < to && stack[to-1].at+stack[to-1].bytes > at+bytes {
+		has := &stack[to-1]
+		right := has.at + has.bytes - at - bytes
+		now = append(now, slot{at + bytes, right, has.value.part(has.bytes-right, right, has.bytes)})
+	}
+	s.stacks[frame] = slices.Replace(stack, from, to, slices.DeleteFunc(now, func(s slot) bool { return s.value == unknown })...)
 }
 
 // called forgets what a call overwrites.

@@ -432,8 +432,8 @@ func choose(pieces, sources []leaf, pivot int, pairs []led, by grain) []leaf {
 				continue
 			}
 			right, rank := 0, 2
-			for _, of := range pairs {
-				if is(s, of) {
+			for j := 0; j < len(pairs) && right+len(pairs)-j >= most; j++ { // else another one is right more often
+				if is(s, pairs[j]) {
 					right++
 				}
 			}

@@ -27,13 +27,19 @@ func (r Round) InKey() bool { return strings.Contains(r.Port, "key") }
 type portBlock struct{ low, high uint64 }
 
 // GoesRound finds the number out of which new elements of the other map have their ports. here and there are as for
-// RefersTo. If the first and the last port cannot be told, From and To are empty.
+// RefersTo. If w has too few elements to tell the first and the last port, From and To are empty.
 func (w *Watched) GoesRound(other *Watched, here, there func(key []byte) bool) (round Round, is bool) {
 	numbers := words("value", w.Value)
 	numbers = slices.DeleteFunc(numbers, func(of word) bool { // without types, the lower half of a longer one will do
 		return of.shared || of.number.Kind != layout.Int || of.bytes < 2 || of.bytes > 2 && !w.Value.Layout.Known()
 	})
-	growing := slices.DeleteFunc(slices.Clone(numbers), func(of word) bool { return !w.mayCountPorts(of) })
+	growing := slices.DeleteFunc(slices.Clone(numbers), func(of word) bool {
+		if !w.mayCountPorts(of) {
+			return true
+		}
+		low, _ := w.bounds(of, numbers)
+		return low == "" && len(w.elements) >= FewElements
+	})
 	if len(growing) == 0 {
 		return Round{}, false
 	}
