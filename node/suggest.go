@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -41,8 +40,6 @@ type Proposal struct {
 	Because   map[string]string // why an option is set, by its name
 	Later     time.Duration     // the option expire, once every host has the others; 0: none
 	Questions []string          // what could not be told, and the observation that would answer it
-
-	unseen bool // its elements end by a bpf_timer, and nothing else in them shows a packet
 }
 
 const (
@@ -104,7 +101,6 @@ func propose(seen []seen) []Proposal {
 	}
 	proposeFree(all, seen, free)
 	askTables(all, seen)
-	proposeOneActive(all)
 	for i := range all {
 		if p := &all[i]; p.Shared && p.Fields+p.Keeps+p.Free != "" { // else the agent refuses types
 			p.Types = seen[i].types
@@ -380,7 +376,7 @@ func (p *Proposal) options(s *seen, life schema.Life) {
 	}
 	p.Deletes = DeletesNewest
 	p.set("deletes", "packets use its elements, so only the host that has these ends them")
-	if p.Fields != "" {
+	if slices.ContainsFunc(p.Advice.Fields, func(f schema.Advised) bool { return f.Kind != schema.Interface }) { // else only the timer shows a use
 		p.Refresh = usualRefresh
 		p.set("refresh", "at most a quarter of your program's shortest timeout")
 		if life.Timeout > 0 {
@@ -391,7 +387,6 @@ func (p *Proposal) options(s *seen, life schema.Life) {
 	switch {
 	case timer:
 		p.Timer = longest
-		p.unseen = !s.isEmpty() && life.Used+life.Busy == 0 && !life.Refreshed && !p.Advice.HasKind(schema.Local) && !p.Advice.HasKind(schema.Count)
 		p.set("timer", "its values have a bpf_timer: write your program's longest idle time")
 		p.ask("timer is a guess, and the agent's timer only deletes. If that of your program does more, such as one that sets a counter back, leave the map out: that would not happen after a failover")
 	case life.Timeout == 0:
@@ -438,9 +433,6 @@ func (p *Proposal) refer(to *Proposal, s, other *seen) {
 	}
 	for _, key := range keys {
 		p.Keeps = strings.TrimPrefix(p.Keeps+"\n"+to.Name+"="+key, "\n")
-	}
-	if !p.declaresUse() { // the agent refuses expire then
-		p.Later = 0
 	}
 	p.set("keeps", "while an element is in use, so is the one that it leads to")
 	for part := range strings.SplitSeq(strings.Join(keys, "+"), "+") {
@@ -495,7 +487,7 @@ func (p *Proposal) twin(of *Proposal, s, other *seen, all []Proposal) {
 		p.ask("it looks like the twin of %s, such as for another version of IP: run this again with such traffic", of.Name)
 		return
 	}
-	p.MapOptions, p.Because, p.Later = of.MapOptions, maps.Clone(of.Because), of.Later
+	p.MapOptions, p.Because, p.Later = of.MapOptions, of.Because, of.Later
 	p.Advice = schema.Advice{Fields: slices.Clone(of.Advice.Fields)}
 	for i := range p.Advice.Fields {
 		p.Advice.Fields[i].Sure, p.Advice.Fields[i].Reason = false, "as in "+of.Name

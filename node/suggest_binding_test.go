@@ -88,30 +88,24 @@ func TestProposeReferences(t *testing.T) {
 	}
 }
 
-// TestProposeOneActive: connections end by a bpf_timer. If nothing else in them shows a packet, only one host can be active.
-func TestProposeOneActive(t *testing.T) {
-	for _, counts := range []bool{false, true} {
-		table := func(name string, first uint32) *natMap {
-			return studiedMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 24}, func(now time.Duration) (keys, values []byte, n int) {
-				for i := range 5 + secondOf(now) {
-					keys, values, n = binary.BigEndian.AppendUint32(keys, first+i), append(values, make([]byte, 24)...), n+1
-					if counts && name == "connections" {
-						binary.NativeEndian.PutUint64(values[len(values)-24:], uint64(secondOf(now)*37))
-					}
-				}
-				return keys, values, n
-			})
-		}
-		connections := table("connections", 0x0a010102)
-		connections.Value.Layout = layout.Layout{Kind: layout.Struct, Bytes: 24, Fields: []layout.Field{
-			{Name: "packets", Layout: layout.Layout{Kind: layout.Int, Bytes: 8}},
-			{Name: "timer", Offset: 64, Layout: layout.Layout{Kind: layout.Kernel, Type: "struct bpf_timer", Bytes: 16}}}}
-		all := proposeAfter(t, time.Hour, 12, connections, table("bindings", 0x0a010102))
-		for name, p := range all {
-			if !p.Shared || (p.Apply == ApplyTakeover) == counts || all["connections"].Keeps == "" {
-				t.Errorf("counts %v: %s is shared (%v) as %s", counts, name, p.Shared, p.Text())
+// TestProposeTimerOnly: packets change nothing in a connection but its bpf_timer. It keeps its binding, and has nothing to refresh.
+func TestProposeTimerOnly(t *testing.T) {
+	table := func(name string) *natMap {
+		return studiedMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 24}, func(now time.Duration) (keys, values []byte, n int) {
+			for i := range 5 + secondOf(now) {
+				keys, values, n = binary.BigEndian.AppendUint32(keys, 0x0a010102+i), append(values, make([]byte, 24)...), n+1
 			}
-		}
+			return keys, values, n
+		})
+	}
+	connections := table("connections")
+	connections.Value.Layout = layout.Layout{Kind: layout.Struct, Bytes: 24, Fields: []layout.Field{
+		{Name: "ifindex", Layout: layout.Layout{Kind: layout.Int, Bytes: 4}},
+		{Name: "timer", Offset: 64, Layout: layout.Layout{Kind: layout.Kernel, Type: "struct bpf_timer", Bytes: 16}}}}
+	connections.Uses = []code.Use{{Member: code.Member{Bytes: 4}, Does: code.StoresInterface}}
+	p := proposeAfter(t, time.Hour, 12, connections, table("bindings"))["connections"]
+	if p.Fields == "" || p.Deletes != DeletesNewest || p.Timer == 0 || p.Keeps == "" || p.Later == 0 || p.Refresh != 0 {
+		t.Errorf("got %s with %q, and expire %v", p.Text(), p.Fields, p.Later)
 	}
 }
 

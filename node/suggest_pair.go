@@ -43,7 +43,7 @@ const ifOneActive = ". This configuration is right with one active host or with 
 // proves it: with two addresses, both hosts of a pair are active.
 func askTakeover(all []Proposal, shown string) {
 	for i := range all {
-		if p := &all[i]; shown != "" && p.Shared && p.Deletes == DeletesNewest && p.Apply == "" && !p.hasInner() {
+		if p := &all[i]; shown != "" && p.Shared && p.Deletes == DeletesNewest && !p.hasInner() {
 			p.ask("%s%s", shown, ifOneActive)
 			return
 		}
@@ -56,7 +56,7 @@ func ProposeTakeover(all []Proposal) {
 		p := &all[i]
 		p.Questions = slices.DeleteFunc(p.Questions, func(q string) bool { return strings.HasSuffix(q, ifOneActive) })
 		switch {
-		case !p.Shared, p.Apply == ApplyTakeover:
+		case !p.Shared:
 		case p.hasInner():
 			p.ask("maps in a map cannot have apply: takeover, so the host on standby has their elements at all times")
 		default:
@@ -65,16 +65,4 @@ func ProposeTakeover(all []Proposal) {
 			p.ask("let keepalived run 'mapgossip takeover' on the host that gets the address (docs/failover.md): until then, a host has no entries of others in its maps")
 		}
 	}
-}
-
-// proposeOneActive proposes the option apply if packets change nothing in the elements of a map but their timer. No agent
-// can see then that a connection has moved, so the timer of its old host would end it everywhere.
-func proposeOneActive(all []Proposal) {
-	at := slices.IndexFunc(all, func(p Proposal) bool { return p.Shared && p.unseen && p.Timer != 0 && !p.hasInner() })
-	if at < 0 {
-		return
-	}
-	ProposeTakeover(all)
-	all[at].set("apply", "only its bpf_timer shows that an element is in use, so only one host at a time can carry traffic")
-	all[at].ask("no packet was seen to change more than the bpf_timer. Without apply: takeover, the timers of the old host end connections that have moved. Leave apply out only if packets never start the timer anew, as with bans")
 }

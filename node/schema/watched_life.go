@@ -13,7 +13,6 @@ type Life struct {
 	Born, Gone int
 	Used       int           // of these, programs changed nothing but Time and Local fields
 	Changed    int           // of these, programs changed other bytes
-	Busy       int           // of these, programs changed any bytes again and again, as each packet would
 	Counts     bool          // values have nothing but Time and Local fields
 	Timeout    time.Duration // the shortest time without use after which one went, or programs end one; 0: not known
 	Idle       time.Duration // the longest time since the last use, or the longest such timeout; 0: not known
@@ -45,9 +44,6 @@ func (w *Watched) Life(a Advice) Life {
 		for i := 1; i < len(e.values); i++ {
 			alike := s.Value.Alike(e.values[i-1].value, e.values[i].value)
 			used, changed = used || alike, changed || !alike
-		}
-		if len(e.values) > mostVariants { // more than the states of a connection
-			l.Busy++
 		}
 		switch {
 		case changed:
