@@ -55,7 +55,7 @@ type portList interface {
 type freePorts struct {
 	mapwatch.Map // in host form
 	kernel       mapwatch.Kernel
-	target       string
+	target, at   string // see freeParts
 	port         portOf
 	turnedPort   portOf            // in the other byte order; its Reference is nil if it has none
 	list         portList          // nil: there is none at present
@@ -74,7 +74,7 @@ type freePorts struct {
 
 // withQueue returns m with a queue.
 func (n *inventory) withQueue(c MapConfig, m mapwatch.Map, p freeParts, port portOf) (mapwatch.Map, error) {
-	f := &freePorts{Map: m, kernel: n.kernel, target: p.target, port: port, held: make(map[string]string)}
+	f := &freePorts{Map: m, kernel: n.kernel, target: p.target, at: p.at, port: port, held: make(map[string]string)}
 	f.turnedPort, _ = c.compilePort(freeParts{port: c.otherOrder(p.port, m)}, m) // else there is no other one
 	if c.Timer != 0 {
 		f.timed = make(map[string]string)
@@ -86,13 +86,13 @@ func (n *inventory) withQueue(c MapConfig, m mapwatch.Map, p freeParts, port por
 }
 
 func (f *freePorts) open() error {
-	list, err := openList(f.kernel, f.target, f.Map.Shape())
+	list, err := openList(f.kernel, f.target, f.at, f.Map.Shape())
 	if err != nil {
 		return err
 	}
 	if has, want := f.port.Bytes(), list.Shape().ValueBytes; has != want {
 		list.Close()
-		return fmt.Errorf("%w: a port in %s has %d bytes, and the parts that make up a port have %d: add the padding, such as +0x0000, or leave parts out", ErrConfig, f.target, want, has)
+		return fmt.Errorf("%w: a port in %s has %d bytes, and the parts that make up a port have %d: add the padding, such as +0x0000, say where the port is, such as at value[0:2], or leave parts out", ErrConfig, f.target, want, has)
 	}
 	f.list, f.begun, f.proof = list, false, freeProof{known: make(map[string]bool)}
 	f.doubts = make(map[string]doubt)

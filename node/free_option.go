@@ -13,7 +13,7 @@ import (
 
 // freeParts are those of one line of MapOptions.Free:
 //
-//	QUEUE=PORT [when CONDITIONS]
+//	QUEUE=PORT [at BYTES] [when CONDITIONS]
 //	MAP=PORT from LOWEST [to HIGHEST] [at NUMBER] [of KEY] [when CONDITIONS]
 //
 // The second form is for a number that says which port is next.
@@ -21,7 +21,7 @@ type freeParts struct {
 	target   string // of the queue, or of the map with the number
 	port     string // what of an element is its port
 	from, to string // ports that the program gives out. Without to, it never begins again
-	at       string // where in its element the number is; "": it is all of the value
+	at       string // where in its element the number is, or in those of a queue the port; "": it is all of the value
 	of       string // what of an element is the key of the one with the number; "": an array has it at index 0
 	when     string // which elements have such a port; "": all
 }
@@ -68,7 +68,7 @@ func parseFree(line string) (p freeParts, err error) {
 		}
 		*to += word
 	}
-	if p.from == "" && p.to+p.at+p.of != "" {
+	if p.from == "" && p.to+p.of != "" {
 		return p, errors.New("say which ports your program gives out, such as from 1024 to 65535")
 	}
 	return p, nil

@@ -23,9 +23,12 @@ type portSet struct {
 	fresh  []string          // ports that have come into doubt since takeNext
 }
 
-// openList opens the list of free ports of a map.
-func openList(kernel mapwatch.Kernel, target string, of mapwatch.Shape) (portList, error) {
+// openList opens the list of free ports of a map. target and at are those of freeParts.
+func openList(kernel mapwatch.Kernel, target, at string, of mapwatch.Shape) (portList, error) {
 	list, err := kernel.FreeList(target)
+	if err == nil && at != "" {
+		list, err = portsAt(list, at)
+	}
 	switch {
 	case err == nil && list.Shape().Type == mapwatch.TypeStack:
 		return portStack{list}, nil
@@ -35,6 +38,9 @@ func openList(kernel mapwatch.Kernel, target string, of mapwatch.Shape) (portLis
 		return nil, err
 	}
 	wrong := fmt.Errorf("%w: %s is no list of ports: name the queue, stack, hash map or array from which your program takes free ones. If it has the number of the next port, say which ports there are, such as from 1024 to 65535", ErrConfig, target)
+	if at != "" {
+		return nil, wrong
+	}
 	m, err := kernel.Open(target)
 	if errors.Is(err, mapwatch.ErrType) {
 		return nil, wrong
