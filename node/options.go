@@ -76,8 +76,8 @@ type MapOptions struct {
 	// Expire is the age at which all members delete an entry that none of them has written or
 	// refreshed. It holds only where elements show that they are in use, and not before a Time field in them. 0: never.
 	Expire time.Duration
-	// Timer is for maps whose programs end each element by a bpf_timer in its value. Elements of other
-	// members get such a timer once they are in use here, and go when they have been idle for so long.
+	// Timer is for maps whose programs end each element by a bpf_timer in its value. That timer runs only
+	// where the element was used last. One that has moved goes when it has been idle for so long.
 	// 0: they get none.
 	Timer time.Duration
 	// Keeps says which elements of other maps an element refers to, one map a line: NAME=KEY. While
@@ -215,9 +215,9 @@ are in use (default: never)`,
 			name: "timer", value: "DURATION",
 			duration: &o.Timer, check: MapConfig.checkTimer,
 			help: `for programs that end each element by a bpf_timer in its value:
-an element of another host gets one when it is in use here, and
-goes when it has been idle for so long. Take your program's
-longest idle time (default: off)`,
+the timer runs only on the host that used the element last. One
+that has moved goes when it has been idle for so long. Take your
+program's longest idle time (default: off)`,
 			example: `- target: /sys/fs/bpf/nat/bindings
   deletes: newest
   timer: 5m           # for values with a bpf_timer: your program's longest idle time. Default: off`,

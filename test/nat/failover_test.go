@@ -87,7 +87,7 @@ func failover(n *network, h habits) {
 	}
 }
 
-// detour: one of the two connections of a binding passes b for some time. The timer of a ends it there, and counts
+// detour: one of the two connections of a binding passes b for some time, and then has the agent's timer, which does not count
 // the binding down. It must outlive the other one all the same.
 func detour(n *network, h habits) {
 	t := n.t

@@ -29,6 +29,7 @@ const (
 // habits are the settings of the NAT.
 type habits struct {
 	timers     bool // timers end connections; otherwise the daemon does
+	onlyTimer  bool // packets change nothing else; needs timers
 	sharePorts bool // needs timers
 	source     natSource
 	window     natWindow
@@ -66,7 +67,7 @@ func (g *gateway) load(h habits) {
 	t := g.t
 	spec, err := loadNat()
 	must(t, err)
-	settings := map[string]any{natVarUptimeNs: g.uptime, natVarSharePorts: h.sharePorts, natVarPortSource: h.source,
+	settings := map[string]any{natVarUptimeNs: g.uptime, natVarOnlyTimer: h.onlyTimer, natVarSharePorts: h.sharePorts, natVarPortSource: h.source,
 		natVarWindowKind: h.window, natVarWindowSeconds: h.seconds, natVarWindowPackets: h.seconds * limit}
 	if h.timers {
 		settings[natVarTimerNs] = idle

@@ -107,6 +107,7 @@ const (
 	natProgToOutside    = "to_outside"
 	natVarCollisions    = "collisions"
 	natVarLastStray     = "last_stray"
+	natVarOnlyTimer     = "only_timer"
 	natVarPortSource    = "port_source"
 	natVarSharePorts    = "share_ports"
 	natVarStrays        = "strays"
@@ -183,6 +184,7 @@ type natMapSpecs struct {
 type natVariableSpecs struct {
 	Collisions    *ebpf.VariableSpec `ebpf:"collisions"`
 	LastStray     *ebpf.VariableSpec `ebpf:"last_stray"`
+	OnlyTimer     *ebpf.VariableSpec `ebpf:"only_timer"`
 	PortSource    *ebpf.VariableSpec `ebpf:"port_source"`
 	SharePorts    *ebpf.VariableSpec `ebpf:"share_ports"`
 	Strays        *ebpf.VariableSpec `ebpf:"strays"`
@@ -242,6 +244,7 @@ func (m *natMaps) Close() error {
 type natVariables struct {
 	Collisions    *ebpf.Variable `ebpf:"collisions"`
 	LastStray     *ebpf.Variable `ebpf:"last_stray"`
+	OnlyTimer     *ebpf.Variable `ebpf:"only_timer"`
 	PortSource    *ebpf.Variable `ebpf:"port_source"`
 	SharePorts    *ebpf.Variable `ebpf:"share_ports"`
 	Strays        *ebpf.Variable `ebpf:"strays"`

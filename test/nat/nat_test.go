@@ -64,6 +64,17 @@ func variants() []variant {
     keeps: reverse=value.port
     timer: 8s`},
 
+		{"only the timer", failover, habits{timers: true, onlyTimer: true}, reverseMap + fromQueue + `
+  - target: PINS/connections
+    group: nat
+    fields:
+      value.last_seen: time
+      value.ifindex: interface
+    deletes: newest
+    keeps: reverse=value.port
+    timer: 8s
+    expire: 10s`},
+
 		{"bindings", failover, habits{timers: true, sharePorts: true}, threeTables},
 		{"references", detour, habits{timers: true, sharePorts: true}, threeTables},
 

@@ -44,6 +44,7 @@ enum window {
 
 const volatile __u64 uptime_ns; /* hosts of a test have one kernel: this sets their clocks apart */
 const volatile __u64 timer_ns;	/* a timer ends a connection that is idle for so long; 0: a daemon does */
+const volatile __u8 only_timer; /* packets change nothing else in a connection */
 const volatile __u8 share_ports;
 const volatile enum source port_source;
 const volatile enum window window_kind;
@@ -247,8 +248,10 @@ static __always_inline struct connection *begin_connection(const struct flow *fl
 
 static __always_inline void use(struct connection *connection)
 {
-	connection->last_seen = now();
-	__sync_fetch_and_add(&connection->packets, 1);
+	if (!only_timer) {
+		connection->last_seen = now();
+		__sync_fetch_and_add(&connection->packets, 1);
+	}
 	if (timer_ns)
 		bpf_timer_start(&connection->timer, timer_ns, 0); /* fails if no program has given it a callback */
 }
