@@ -33,17 +33,19 @@ type natKind struct {
 	name   string
 	tables int
 	timers bool // a timer in the session ends a connection, and no daemon
+	still  bool // packets change nothing but that timer
 	apart  bool // nothing says that the tables belong together, and no program ends a connection
 }
 
 var natKinds = []natKind{{name: "two tables", tables: 2}, {name: "three tables", tables: 3}, {name: "timers", tables: 2, timers: true},
-	{name: "without keeps", tables: 2, apart: true}}
+	{name: "only timers", tables: 2, timers: true, still: true}, {name: "without keeps", tables: 2, apart: true}}
 
 // timerOf says who started the timer of a session.
 type timerOf uint8
 
 const (
 	noTimer       timerOf = iota
+	stoppedTimer          // a packet makes it the agent's
 	programsTimer         // it ends all elements
 	agentsTimer           // it ends the session
 )
@@ -76,7 +78,7 @@ func (c *connection) boot(name string) *endpoint {
 	for i := range c.tables {
 		o := Options{Deletes: FateOwn, OneHost: true, Expire: connectionExpire, Beside: c.apart}
 		if i == 0 {
-			o.Refresh = connectionRefresh
+			o.Refresh, o.Timers = connectionRefresh, c.timers
 		} else if !c.apart {
 			o.Kept = 2 * connectionRefresh
 		}
@@ -98,7 +100,7 @@ func newConnection(kind natKind) *connection {
 		a.write(i, value("session."), c.now)
 	}
 	a.timer = programsTimer
-	a.packet(c.now)
+	c.packet()
 	c.turn(0)
 	c.scan(0)
 	c.tell(0)
@@ -116,11 +118,24 @@ func (h *endpoint) write(i int, content Content, now int64) {
 	h.records[i] = append(h.records[i], mapwatch.Change{Kind: kind, Key: connectionKey, Value: content.Value, Captured: now, Context: 1})
 }
 
-// packet changes the session in place.
-func (h *endpoint) packet(now int64) {
-	h.kernel[0] = h.kernel[0].Clone()
-	h.kernel[0].Value[7] = byte(now / connectionUnit)
-	h.used = now
+// packet changes the session in place, and starts its timer.
+func (c *connection) packet() {
+	h := c.hosts[c.carrier]
+	if !c.still {
+		h.kernel[0] = h.kernel[0].Clone()
+		h.kernel[0].Value[7] = byte(c.now / connectionUnit)
+	}
+	if h.used = c.now; h.timer == stoppedTimer {
+		h.timer = agentsTimer
+	}
+}
+
+// askTimer does what Node does in a scan, and before a lookup.
+func (c *connection) askTimer(h *endpoint) {
+	if h.kernel[0].Present && h.maps[0].AsksTimer(connectionKey, c.now) && h.timer > stoppedTimer {
+		h.used, h.timer = c.now, agentsTimer
+		h.maps[0].TimerRuns(connectionKey, c.now, c.now)
+	}
 }
 
 func (h *endpoint) isWhole() bool {
@@ -142,8 +157,8 @@ func (c *connection) carryOut(h *endpoint) {
 					used = append(used, e.Version)
 				}
 			}
-			if i == 0 && len(r.Used) > 0 && h.timer == noTimer {
-				h.timer = agentsTimer
+			if i == 0 && len(r.Used) > 0 && c.timers && h.timer <= stoppedTimer {
+				h.used, h.timer = c.now, agentsTimer
 			}
 			if len(r.Write) == 0 {
 				continue
@@ -153,6 +168,11 @@ func (c *connection) carryOut(h *endpoint) {
 				was := h.kernel[i]
 				if i == 0 && !was.Present {
 					h.used, h.timer = c.now, noTimer
+				}
+				if i == 0 && c.timers {
+					if h.timer = stoppedTimer; m.Owns(connectionKey) {
+						h.used, h.timer = c.now, agentsTimer
+					}
 				}
 				h.kernel[i] = Content{!op.Delete, slices.Clone(op.Value)}
 				if i == 0 && was.Present && !op.Delete { // the time of the last packet never goes back
@@ -164,15 +184,20 @@ func (c *connection) carryOut(h *endpoint) {
 		}
 	}
 	if len(used) > 0 && !c.apart {
-		for _, by := range used {
-			for _, m := range h.maps[1:] { // each leads to the next
-				if _, there := m.Keep(connectionKey, by, c.now, c.now); !there {
-					break
-				}
+		c.keep(h, used...)
+	}
+}
+
+// keep follows the references of the session.
+func (c *connection) keep(h *endpoint, used ...crdt.Version) {
+	for _, by := range used {
+		for _, m := range h.maps[1:] { // each leads to the next
+			if _, there := m.Keep(connectionKey, by, c.now, c.now); !there {
+				break
 			}
 		}
-		c.carryOut(h)
 	}
+	c.carryOut(h)
 }
 
 // turn lets an agent take all records, and do the lookups that are due.
@@ -186,6 +211,9 @@ func (c *connection) turn(host int) {
 			}
 			h.records[i] = nil
 			for _, key := range m.Unsettled.DueLookups(10, c.now) {
+				if i == 0 {
+					c.askTimer(h)
+				}
 				m.Unsettled.LookedUp(key, h.kernel[i].Clone(), c.now)
 			}
 		}
@@ -207,6 +235,12 @@ func (c *connection) scan(host int) {
 		if k := h.kernel[i]; k.Present {
 			m.Scanned(s, connectionKey, k.Value, 1, false, began, c.now)
 			m.Age(connectionKey, k.Value, 1, began, c.now, c.now)
+		}
+		if i == 0 && h.kernel[0].Present {
+			c.askTimer(h)
+			if _, used := m.InUseUntilTimer(connectionKey); used {
+				c.keep(h, crdt.Version{Time: crdt.Timestamp{Wall: c.now}, Member: h.name})
+			}
 		}
 		m.Unseen(s, c.now)
 		m.AgeUnseen(s, c.now, c.now)
@@ -246,7 +280,7 @@ var connectionSteps = []struct {
 	{"packet", func(c *connection) bool {
 		c.units++
 		c.now += connectionUnit - c.now%connectionUnit
-		c.hosts[c.carrier].packet(c.now)
+		c.packet()
 		return c.units <= connectionUnits
 	}},
 	{"move", func(c *connection) bool {
@@ -259,7 +293,7 @@ var connectionSteps = []struct {
 		if e, _ := c.hosts[c.carrier].maps[1].Store.Get(connectionKey); c.apart && e.Deleted {
 			return false
 		}
-		c.hosts[c.carrier].packet(c.now)
+		c.packet()
 		return true
 	}},
 	{"the other dies", func(c *connection) bool {
@@ -280,7 +314,7 @@ var connectionSteps = []struct {
 // clean lets a daemon or a timer run where the connection is idle.
 func (c *connection) clean(host int) bool {
 	h := c.hosts[host]
-	if !h.kernel[0].Present || c.now-h.used < int64(connectionIdle) || c.apart || c.timers && h.timer == noTimer {
+	if !h.kernel[0].Present || c.now-h.used < int64(connectionIdle) || c.apart || c.timers && h.timer <= stoppedTimer {
 		return false
 	}
 	for i := range h.kernel {
@@ -343,13 +377,13 @@ func (c *connection) fingerprint() string {
 	}
 	fmt.Fprint(&b, c.carrier, c.moves, c.units, c.died)
 	for _, h := range c.hosts {
-		fmt.Fprint(&b, "|", age(h.used), c.timers && h.timer == noTimer, c.timers && h.timer == agentsTimer)
+		fmt.Fprint(&b, "|", age(h.used), c.timers && h.timer <= stoppedTimer, c.timers && h.timer == agentsTimer)
 		for i, m := range h.maps {
 			e, known := m.Store.Get(connectionKey)
 			slot, _ := m.Store.Find(connectionKey)
 			other, _ := c.hosts[0].maps[i].Store.Get(connectionKey)
 			fmt.Fprint(&b, ";", h.kernel[i].Present, len(h.records[i]), e.Deleted, e.Version.Member, age(e.Version.Time.Wall), e.Compare(other), m.keys.prior(slot) == 0, age(m.keys.last(keptAnywhere, slot)), age(m.keys.last(usedHere, slot)), age(m.Uses.heard), age(m.Store.Progress().Complete(h.name)))
-			if c.apart {
+			if c.apart || c.timers {
 				fmt.Fprint(&b, age(m.Signs.last), age(m.Signs.beside))
 			}
 			if i == 0 && h.kernel[i].Present && known && !e.Deleted {

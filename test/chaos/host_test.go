@@ -47,6 +47,7 @@ type chaosHost struct {
 	binding *fake.Map
 	nat     *nat   // see nat_test.go; nil: the story has none
 	carries bool   // a packet of this host's flow has passed
+	forgot  bool   // an agent has ended, and what it knew is on no disk
 	begun   bool   // an agent has run here
 	wrong   bool   // the clock was wrong when the first one started: until the host boots, its times mean something else on others
 	addr    string // of the agent, or of the next one

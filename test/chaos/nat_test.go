@@ -395,7 +395,7 @@ func (c *chaosRun) checkNATs() error {
 				return fmt.Errorf("port twice: %s has %x", chaosID(h.index), port)
 			}
 		}
-		if len(free) != natPorts {
+		if len(free) != natPorts && !(c.standby && h.forgot) { // only that agent knew which ports it had taken out
 			return fmt.Errorf("port lost: %s has %d of %d", chaosID(h.index), len(free), natPorts)
 		}
 	}

@@ -290,6 +290,7 @@ func (c *chaosRun) bury(h *chaosHost, a *chaosAgent) error {
 		return nil
 	}
 	held := h.held
+	h.forgot = true
 	h.held, h.let = make(map[string]crdt.Entry), make(map[string]crdt.Version)
 	c.history.sunk(c.floor())
 	for key, e := range held {
