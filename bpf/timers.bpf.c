@@ -32,9 +32,10 @@ const volatile __u64 idle_ns = 1;
 const volatile __u8 sealed[VALUE_LIMIT / 4];
 
 enum command {
-	START, /* unless the element has a timer that was not stopped */
+	START,	 /* unless the element has a timer */
+	RESTART, /* with this program's callback, whatever it had */
 	STOP,
-	ASK, /* whether the timer runs; if so, START it anew, else STOP it */
+	ASK, /* whether the timer runs; if so, RESTART, else STOP */
 };
 
 /* An operation. After the head comes the key. */
@@ -49,7 +50,7 @@ struct head {
 /* What an element held when its timer last fired, and since when. */
 struct note {
 	__u64 content;
-	__u64 since_ns; /* 0: the timer was stopped */
+	__u64 since_ns;
 };
 
 struct {
@@ -80,7 +81,7 @@ static int fired(void *map, void *key, char *value)
 	__u64 idle = 0;
 
 	last = bpf_map_lookup_elem(&notes, key);
-	if (last && last->since_ns && last->content == now.content)
+	if (last && last->content == now.content)
 		idle = now.since_ns - last->since_ns;
 	else
 		bpf_map_update_elem(&notes, key, &now, BPF_ANY); /* if it fails, the element stays for longer */
@@ -93,33 +94,22 @@ static int fired(void *map, void *key, char *value)
 	return 0;
 }
 
-static __always_inline int is_stopped(const void *key)
-{
-	struct note *note = bpf_map_lookup_elem(&notes, key);
-
-	return note && !note->since_ns;
-}
-
 static __always_inline long command_timer(struct head *op, const void *key, struct bpf_timer *timer)
 {
 	long error = bpf_timer_init(timer, &target, CLOCK_MONOTONIC);
-	struct note stopped = {};
 
 	if (error == -EBUSY && op->command != START) {
 		error = bpf_timer_cancel(timer); /* it drops the callback, too */
 		op->ran = error == 1;
-	} else if (error == -EBUSY && is_stopped(key)) {
-		error = 0;
 	}
 	if (error < 0)
 		return error;
 	bpf_timer_set_callback(timer, fired);
-	if (op->command == STOP || (op->command == ASK && !op->ran)) {
-		if (!is_stopped(key)) /* if it fails, only the program can start the timer */
-			bpf_map_update_elem(&notes, key, &stopped, BPF_ANY);
+	if (op->command == ASK && !op->ran)
 		return 0;
-	}
 	bpf_map_delete_elem(&notes, key);
+	if (op->command == STOP)
+		return 0;
 	return bpf_timer_start(timer, 0, 0); /* the callback takes the first note */
 }
 

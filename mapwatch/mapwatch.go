@@ -380,14 +380,15 @@ type WindowOp struct {
 // HAZARD: a program starts a stopped timer in the very nanoseconds in which Running looks at it. That
 // fails, so only the next packet shows that the element is in use.
 type Timers interface {
-	// Start starts a timer in each element that has none, or a stopped one. It leaves others alone, and keys that
+	// Start starts a timer in each element that has none. It leaves others alone, and keys that
 	// the map does not have. After an error, which wraps ErrBusy or ErrGone, repeat it.
 	Start(keys [][]byte) error
-	// Stop gives each element a timer that does not run until a program or Start starts it. A callback of the
-	// program will not run any more. Errors are those of Start.
+	// Restart is Start also for elements that have a timer. As after Stop and Running, a callback of the program
+	// will not run any more.
+	Restart(keys [][]byte) error
+	// Stop gives each element a timer that does not run until a program or Restart starts it.
 	Stop(keys [][]byte) error
-	// Running returns the indexes of the keys whose timers run, also with an error. It does what Stop does, and then
-	// Start for these.
+	// Running returns the indexes of the keys whose timers run, also with an error. It restarts these, and stops the others.
 	Running(keys [][]byte) ([]int, error)
 	// Forget drops what the kernel notes about an element in use. Call it when the element was
 	// deleted: the notes have room for as many elements as the map.

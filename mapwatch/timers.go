@@ -88,12 +88,16 @@ type timerCommand byte
 
 const (
 	timerStart timerCommand = iota
+	timerRestart
 	timerStop
 	timerAsk
 )
 
 // Start implements Timers.
 func (t *hostTimers) Start(keys [][]byte) error { return t.command(timerStart, keys, nil) }
+
+// Restart implements Timers.
+func (t *hostTimers) Restart(keys [][]byte) error { return t.command(timerRestart, keys, nil) }
 
 // Stop implements Timers.
 func (t *hostTimers) Stop(keys [][]byte) error { return t.command(timerStop, keys, nil) }

@@ -130,12 +130,12 @@ func TestTimers(t *testing.T) {
 	}
 }
 
-// TestStoppedTimers: a stopped timer ends nothing, and shows whether a program has started it. Then, or after Start, the element goes.
+// TestStoppedTimers: a stopped timer ends nothing, and shows whether a program has started it. Then, or after Restart, the element goes.
 func TestStoppedTimers(t *testing.T) {
 	if !haveTimers(t) {
 		return
 	}
-	for _, by := range []string{"a packet", "Start"} {
+	for _, by := range []string{"a packet", "Restart"} {
 		t.Run(by, func(t *testing.T) {
 			m, _ := newTimerMap(t, ebpf.Hash)
 			packet := packets(t, m, "restarts")
@@ -156,7 +156,7 @@ func TestStoppedTimers(t *testing.T) {
 				}
 			}
 			insertTimed(t, m, keys[1])
-			if err := errors.Join(slow.Start(keys), quick.Stop(keys)); err != nil {
+			if err := errors.Join(slow.Start(keys), quick.Stop(keys), quick.Start(keys)); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(5 * timersIdle)
@@ -168,7 +168,7 @@ func TestStoppedTimers(t *testing.T) {
 				packet()
 				want(slow, 1)
 				want(quick, 1)
-			} else if err := quick.Start(keys); err != nil {
+			} else if err := quick.Restart(keys); err != nil {
 				t.Fatal(err)
 			}
 			for deadline := time.Now().Add(time.Minute); has(t, m, keys[1]); time.Sleep(time.Millisecond) {

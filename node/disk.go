@@ -238,9 +238,7 @@ func (n *inventory) writeMeta() {
 	kept := stateMeta{Known: n.cluster.Known(), Cluster: n.cluster.Identity(), Host: n.view.save(boot), Roles: n.roles, Maps: make(map[string]mapMeta, len(n.maps))}
 	for b := range n.stores() {
 		if _, wanted := n.target(strings.TrimSuffix(b.Name, countsSuffix)); wanted { // else it is leaving for good
-			meta := b.meta(boot)
-			meta.Signs = n.signsOf(b)
-			kept.Maps[b.Name] = meta
+			kept.Maps[b.Name] = b.meta(boot)
 		}
 	}
 	n.disk.writeMeta(kept, n.allLive())
@@ -256,7 +254,11 @@ func (b *binding) meta(boot string) mapMeta {
 	if b.stage != live || !b.Standby.Vouches() {
 		boot = "" // the contents of the kernel map are unknown
 	}
-	return mapMeta{Type: b.shape.Type, KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Since: b.since,
+	showedUse := ""
+	if b.Signs.Last() != 0 {
+		showedUse = b.signOptions()
+	}
+	return mapMeta{ShowedUse: showedUse, Type: b.shape.Type, KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Since: b.since,
 		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.shape.ID, Progress: b.Store.Progress().Report(),
 		Fields: b.fields, Configured: b.Fields, Types: b.Types, Counters: b.counters(), Standby: b.Standby.From(),
 		EvictedNone: b.shape.Evicts() && b.Backlog.Evicted() == 0}
@@ -304,7 +306,7 @@ type mapMeta struct {
 	// evicted by now from those that programs delete until then. Earlier releases did not say.
 	EvictedNone bool `json:"evicted_none,omitempty"`
 
-	Signs savedSigns `json:"signs,omitzero"`
+	ShowedUse string `json:"showed_use,omitempty"` // elements did, with these MapConfig.signOptions; empty: none has
 }
 
 // entriesOf returns the name of a map's entries in the directory. Maps of one name that follow
@@ -433,7 +435,9 @@ func (n *inventory) restore(b *binding, was mapMeta, saved *state.Saved, outdate
 		}
 	}
 	b.EndRestore()
-	n.recallSigns(b, was.Signs)
+	if was.ShowedUse == b.signOptions() {
+		b.Signs.RecallUse(n.kernel.Now())
+	}
 	if !was.EvictedNone {
 		b.Room.MayHaveEvicted()
 	}

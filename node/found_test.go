@@ -10,62 +10,58 @@ import (
 )
 
 // addBusyNAT starts an agent for a NAT that has a connection already.
-func (r *rig) addBusyNAT(t *testing.T) *natHost {
+func (r *rig) addBusyNAT(t *testing.T, expire time.Duration) *natHost {
 	c, h := r.prepareNAT(time.Hour)
-	c.Maps[1].Expire = time.Hour
+	c.Maps[1].Expire = expire
 	h.packet(t, 1)
 	h.rigNode = r.start(c, h.kernel, h.m)
 	return h
 }
 
-// TestEndOfFound: a connection is older than the first agent, and has had no packet since. Only one host had it, so that one ends it, and no
-// other.
+// TestEndOfFound: a connection is older than the first agent, and has had no packet since. Where its program ends it, no part comes
+// back, and the cluster stays in sync. The other hosts have it until it expires.
 func TestEndOfFound(t *testing.T) {
-	for _, cut := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-			a, b := r.addBusyNAT(t), r.addNAT(time.Hour)
-			pass(10 * time.Second)
-			b.collect(t, true)
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.addBusyNAT(t, time.Minute), r.addNAT(time.Hour)
+		pass(natTimeout + time.Second)
+		a.collect(t, true)
+		for second := range 30 {
 			pass(time.Second)
-			wantHalves(t, "after the clean-up of the other host", true, true, a, b)
-
-			if pass(natTimeout - 10*time.Second); cut {
-				r.net.Partition([]string{a.addr}, []string{b.addr})
-			}
-			a.collect(t, true)
-			pass(time.Second)
-			r.net.Heal()
-			for i := range 50 {
-				wantHalves(t, fmt.Sprintf("%d s after its own clean-up (cut: %t)", i, cut), false, false, a)
-				pass(time.Second)
-			}
-			wantHalves(t, "later", false, false, b)
-		})
-	}
+			wantHalves(t, fmt.Sprintf("%d s after its clean-up", second), false, false, a)
+		}
+		if s, err := a.Status(t.Context()); err != nil || !s.InSync {
+			t.Errorf("not in sync: %+v, %v", s, err)
+		}
+		pass(4 * time.Minute)
+		wantHalves(t, "after expire", false, false, a, b)
+	})
 }
 
-// TestEndOfFoundTwice: two agents start without state, and both hosts have an idle connection. Either may be its owner, so it ends when
-// both have ended it.
-func TestEndOfFoundTwice(t *testing.T) {
-	for first := range 2 {
+// TestEndOfFoundByAll: agents start without state, and all hosts have an idle connection. Any may be its owner, so it stays there,
+// whatever the clean-ups of the others do. With its next packet, all have it again.
+func TestEndOfFoundByAll(t *testing.T) {
+	for owner := range 3 {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-			hosts := []*natHost{r.addBusyNAT(t)}
-			pass(2 * time.Second)
-			hosts = append(hosts, r.addBusyNAT(t))
-			pass(natTimeout + time.Second)
-			for range 10 {
-				hosts[first].collect(t, true)
-				pass(10 * time.Second)
-				wantHalves(t, "when one host has ended it", true, true, hosts...)
+			var hosts []*natHost
+			for range 3 {
+				hosts = append(hosts, r.addBusyNAT(t, time.Hour))
+				pass(2 * time.Second)
 			}
-			for range 10 {
-				hosts[0].collect(t, true)
-				hosts[1].collect(t, true)
+			pass(natTimeout)
+			for range 5 {
+				for i, h := range hosts {
+					if i != owner {
+						h.collect(t, true)
+					}
+				}
 				pass(10 * time.Second)
+				wantHalves(t, "when the others have ended it", true, true, hosts[owner])
 			}
-			wantHalves(t, "when both have", false, false, hosts...)
+			hosts[owner].packet(t, 1)
+			pass(30 * time.Second)
+			wantHalves(t, "after a packet", true, true, hosts...)
 		})
 	}
 }

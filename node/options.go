@@ -427,7 +427,7 @@ func (c MapConfig) rules() reconcile.Options {
 		EvictDeletes: o.Evict == EvictDelete,
 		Refresh:      o.Refresh,
 		Expire:       o.Expire,
-		Timers:       o.Timer != 0,
+		Timer:        o.Timer,
 		Pair:         o.Apply == ApplyTakeover,
 		PerCPU:       o.PerCPU != "",
 		AnyCPU:       o.PerCPU == PerCPUAny || o.PerCPU == PerCPUSum,

@@ -122,7 +122,7 @@ func (b *binding) scansEvery() time.Duration {
 		interval = min(interval, b.Expire/4)
 	}
 	if b.Timer > 0 {
-		interval = min(interval, b.Timer/8)
+		interval = min(interval, b.Timer/reconcile.TimerScans)
 	}
 	return interval
 }

@@ -37,39 +37,9 @@ func (n *owner) hearBeside(b *binding) {
 	b.Signs.SetBeside(last)
 }
 
-// savedSigns is what an agent has seen of the use of a map. The next run goes on from there.
-type savedSigns struct {
-	Use      bool   `json:"use,omitempty"`       // elements have shown one
-	UnkeptBy string `json:"unkept_by,omitempty"` // these lines of Keeps left elements out; empty: none did
-}
-
-func (n *inventory) signsOf(b *binding) savedSigns {
-	s := savedSigns{Use: b.Signs.Last() != 0}
-	if b.Signs.Orphans(n.kernel.Now()) {
-		s.UnkeptBy = n.keepsOf(b.Name)
-	}
-	return s
-}
-
-func (n *inventory) recallSigns(b *binding, s savedSigns) {
-	if s.Use {
-		b.Signs.RecallUse(n.kernel.Now())
-	}
-	if s.UnkeptBy != "" && s.UnkeptBy == n.keepsOf(b.Name) {
-		b.RecallOrphans(n.kernel.Now())
-	}
-}
-
-// keepsOf returns the lines of Keeps of all maps that keep one.
-func (n *inventory) keepsOf(name string) string {
-	var lines []string
-	for _, keeper := range n.targets {
-		if keeper.keeps(name) {
-			lines = append(lines, keeper.Keeps)
-		}
-	}
-	slices.Sort(lines)
-	return strings.Join(lines, "\n")
+// signOptions returns the options on which it depends whether the use of an element gives it a new version.
+func (c MapConfig) signOptions() string {
+	return fmt.Sprintf("refresh=%s timer=%s fields=%s", c.Refresh, c.Timer, c.Fields)
 }
 
 // declaresUse reports whether the options say how an element shows a use.
@@ -105,7 +75,7 @@ func (b *binding) expireProblem(now int64) string {
 	case b.Signs.Holds():
 		return b.expireRefused()
 	case b.Signs.Orphans(now):
-		return "no connection keeps some elements that programs of this host wrote, so they would expire after a failover: if they belong to connections, add a line to keeps for them; if not, delete them"
+		return "no connection keeps some elements that programs of this host wrote, so they would expire after a failover or a restart: if they belong to connections, add a line to keeps for them; if not, delete them"
 	}
 	return ""
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -114,6 +115,24 @@ func TestExpireOfRewrittenElements(t *testing.T) {
 	})
 }
 
+// TestSignGoesWithItsOption: elements showed their use by refresh. Without that, they do not expire, whatever the last run saw.
+func TestSignGoesWithItsOption(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		a := r.addLastingNAT(MapOptions{}, MapOptions{Fields: "value[0:8]: local\nvalue[12:16]: local", Refresh: 15 * time.Second, Expire: time.Minute})
+		for i := range 40 {
+			if i == 15 {
+				a.agent.config.Maps = slices.Clone(a.agent.config.Maps)
+				a.agent.config.Maps[1].Refresh = 0
+				a.restart()
+			}
+			a.packet(t, 1)
+			pass(5 * time.Second)
+			wantHalves(t, "while packets flow", true, true, a.natHost)
+		}
+	})
+}
+
 // TestBanOutlivesExpire: an element says when it ends. It does not expire before, also if another member lets it.
 func TestBanOutlivesExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -176,18 +195,15 @@ func TestExpireIsRefused(t *testing.T) {
 }
 
 // TestExpireWithWrongKeeps: keeps leads to other elements than those of the connections. The host whose program wrote these does
-// not lose them, nor do the others, also after a restart. And the status says so before a failover.
+// not lose them, nor do the others, and the status says so before a failover.
 func TestExpireWithWrongKeeps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		flows := MapOptions{Fields: "value[0:8]: time\nvalue[12:16]: local", Refresh: 15 * time.Second, Expire: time.Minute, Keeps: "reverse=0x00000000+value[8:12]"}
-		lasting, b := r.addLastingNAT(MapOptions{}, flows), r.addNATWith(MapOptions{}, flows)
-		a := lasting.natHost
+		a, b := r.addNATWith(MapOptions{}, flows), r.addNATWith(MapOptions{}, flows)
 		pass(5 * time.Second)
-		for i := range 60 {
-			if a.packet(t, 1); i == 25 {
-				lasting.restart()
-			}
+		for range 60 {
+			a.packet(t, 1)
 			pass(5 * time.Second)
 			wantHalves(t, "while packets flow", true, true, a, b)
 		}

@@ -55,7 +55,9 @@ func (b *binding) tendTimers(r reconcile.Ready, active bool) {
 		op := &r.Write[i]
 		own, ok := m.hostKey(op.Key)
 		switch {
-		case !ok || op.Delete || op.Err != nil:
+		case !ok || op.Err != nil:
+		case op.Delete:
+			t.Forget(own)
 		case active:
 			t.due[string(own)] = true
 		case b.Apply == ApplyTakeover:
@@ -69,11 +71,12 @@ func (b *binding) tendTimers(r reconcile.Ready, active bool) {
 	if len(stop) > 0 {
 		_ = t.Stop(stop) // else the next scan does it, or takes the element for one in use
 	}
-	for _, slot := range r.Used {
-		if e, known := b.Store.At(slot); known {
-			if own, ok := m.hostKey(e.Key); ok {
-				t.due[string(own)] = true
-			}
+	for _, own := range b.hostKeys(r.Used) {
+		t.due[string(own)] = true
+	}
+	if adopted := b.hostKeys(r.Adopted); len(adopted) > 0 && t.Restart(adopted) != nil {
+		for _, own := range adopted { // only those can have failed that had no timer
+			t.due[string(own)] = true
 		}
 	}
 	if len(t.due) > 0 {
@@ -98,6 +101,18 @@ func (b *binding) tendTimers(r reconcile.Ready, active bool) {
 	}
 }
 
+// hostKeys returns the keys that some entries have in the kernel map.
+func (b *binding) hostKeys(slots []crdt.Slot) (keys [][]byte) {
+	for _, slot := range slots {
+		if e, known := b.Store.At(slot); known {
+			if own, ok := b.translation().hostKey(e.Key); ok {
+				keys = append(keys, own)
+			}
+		}
+	}
+	return keys
+}
+
 // askTimers finds the elements among some whose timers a program has started.
 func (n *observer) askTimers(b *binding, keys int, keyAt func(i int) []byte) {
 	m := b.translation()
@@ -109,7 +124,7 @@ func (n *observer) askTimers(b *binding, keys int, keyAt func(i int) []byte) {
 	var shared, host [][]byte
 	for i := range keys {
 		key := keyAt(i)
-		if !b.AsksTimer(key, wall) {
+		if !b.AsksTimer(key) {
 			continue
 		}
 		if own, ok := m.hostKey(key); ok {

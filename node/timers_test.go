@@ -132,10 +132,84 @@ func TestOnlyTimersShowUse(t *testing.T) {
 	}
 }
 
+// timersOnly are the options for a NAT whose packets change only timers.
+var timersOnly = MapOptions{Timer: natTimeout, Deletes: DeletesNewest, Keeps: natReverses}
+
+// beginTimed begins connection 1. The callback of its timer deletes both halves.
+func (h *natHost) beginTimed(t *testing.T) {
+	forward, reverse := natKeys(1)
+	h.packet(t, 1)
+	h.m.OnTimer(func(_, _ []byte) { _ = h.reverse.Remove(reverse, 0) })
+	if err := h.m.StartTimer(forward, natTimeout, true); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestLateNewsOfAMove: one packet comes to another host, and a later one to the owner, which hears of the move only then. The connection has its
+// whole time after the last packet, and no more than twice that.
+func TestLateNewsOfAMove(t *testing.T) {
+	for _, cut := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+			a, b := r.addLastingNAT(MapOptions{}, timersOnly), r.addLastingNAT(MapOptions{}, timersOnly)
+			pass(5 * time.Second)
+			a.beginTimed(t)
+			pass(2 * time.Second)
+			back := r.net.Heal
+			if cut {
+				r.net.Partition([]string{a.addr}, []string{b.addr})
+			} else {
+				a.agent.down(false)
+				back = a.up
+			}
+			forward, _ := natKeys(1)
+			err := b.m.StartTimer(forward, natTimeout, false)
+			pass(25 * time.Second)
+			if err := errors.Join(err, a.m.StartTimer(forward, natTimeout, false)); err != nil {
+				t.Fatal(err)
+			}
+			back()
+			for second := range int(natTimeout/time.Second) - 1 {
+				pass(time.Second)
+				wantHalves(t, fmt.Sprintf("%d s after the last packet (cut: %t)", second+1, cut), true, true, a.natHost)
+			}
+			pass(natTimeout)
+			if a.m.Len()+b.m.Len() > 0 {
+				t.Error("the connection outlives its timer")
+			}
+		})
+	}
+}
+
+// TestFirstStartLeavesTimers: a connection that is older than the agent keeps its program's callback, and does not expire while that timer runs.
+func TestFirstStartLeavesTimers(t *testing.T) {
+	for _, seconds := range []int{0, 200} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+			c, h := r.prepareNAT(time.Hour)
+			c.Maps[1].MapOptions = timersOnly
+			c.Maps[1].Expire = 3 * natTimeout
+			h.beginTimed(t)
+			h.rigNode = r.start(c, h.kernel, h.m)
+			forward, _ := natKeys(1)
+			for range seconds / 10 {
+				_ = h.m.StartTimer(forward, natTimeout, false)
+				pass(10 * time.Second)
+				wantHalves(t, "while packets flow", true, true, h)
+			}
+			if seconds == 0 {
+				pass(natTimeout + time.Second)
+				wantHalves(t, "after its time", false, false, h)
+			}
+		})
+	}
+}
+
 // busyTimers are those of a kernel without memory for them.
 type busyTimers struct{ mapwatch.Timers }
 
-func (busyTimers) Start([][]byte) error { return mapwatch.ErrBusy }
+func (busyTimers) Start([][]byte) error   { return mapwatch.ErrBusy }
+func (busyTimers) Restart([][]byte) error { return mapwatch.ErrBusy }
 
 // TestTimersWithoutMemory: while the kernel has no memory for timers, the agent remembers each element
 // in use once, and none that has ended.

@@ -103,10 +103,14 @@ func (t *timers) Close() error  { return nil }
 
 func (t *timers) Start(keys [][]byte) error {
 	return t.each(keys, func(_ int, key string) {
-		if has := t.h.m.timers[key]; has == nil || has.stopped {
+		if t.h.m.timers[key] == nil {
 			t.start(key)
 		}
 	})
+}
+
+func (t *timers) Restart(keys [][]byte) error {
+	return t.each(keys, func(_ int, key string) { t.start(key) })
 }
 
 func (t *timers) Stop(keys [][]byte) error {

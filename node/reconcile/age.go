@@ -122,7 +122,7 @@ func (m *Map) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall, no
 	if !m.renew(slot, e, version, now) {
 		return
 	}
-	m.out.Used = append(m.out.Used, slot)
+	m.out.used(slot, e.Version.Member != m.member)
 	m.keys.synced(slot) // it may have waited since ClocksMoved
 	if m.options.Copies {
 		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))

@@ -242,16 +242,17 @@ func TestNewestDeletes(t *testing.T) {
 	}
 }
 
-// TestDeletesOfFound: the member that found a connection at its start ends it, in all of its maps. Each real version wins over that.
+// TestDeletesOfFound: no agent knows which host uses what it found at its start. If a program deletes an
+// idle connection, that counts for all of its maps or for none, and is not undone: half a connection drops packets.
 func TestDeletesOfFound(t *testing.T) {
 	for name, test := range map[string]struct {
 		options Options
-		weak    bool
+		counts  bool
 	}{
-		"nothing shows use":       {Options{Deletes: FateOwn, OneHost: true}, false},
-		"times show use":          {Options{Deletes: FateOwn, OneHost: true, Refresh: 10 * time.Second}, true},
-		"kept by what shows it":   {Options{Deletes: FateOwn, OneHost: true, Kept: 20 * time.Second}, true},
-		"all deletes count there": {Options{Kept: 20 * time.Second}, false},
+		"nothing shows use":       {Options{Deletes: FateOwn}, true},
+		"times show use":          {Options{Deletes: FateOwn, Refresh: 10 * time.Second}, false},
+		"kept by what shows it":   {Options{Deletes: FateOwn, Kept: 20 * time.Second}, false},
+		"all deletes count there": {Options{Kept: 20 * time.Second}, true},
 	} {
 		m := newMap(test.options)
 		found := crdt.Version{Time: crdt.Found(agingStart), Member: "self"}
@@ -261,8 +262,8 @@ func TestDeletesOfFound(t *testing.T) {
 		now := agingStart + int64(time.Second)
 		m.Record(mapwatch.Change{Kind: mapwatch.Deleted, Key: number(1), Captured: now, Context: 1}, now, now)
 		m.settleAll(Content{}, now+int64(time.Second))
-		if e, known := m.Store.Get(number(1)); !known || !e.Deleted || (e.Version == found) != test.weak {
-			t.Errorf("%s: %+v, known %t", name, e, known)
+		if e, known := m.Store.Get(number(1)); !known || e.Deleted != test.counts || m.Counters.Undeleted > 0 {
+			t.Errorf("%s: %+v, known %t, %d undone", name, e, known, m.Counters.Undeleted)
 		}
 	}
 }

@@ -78,7 +78,9 @@ func (c *connection) boot(name string) *endpoint {
 	for i := range c.tables {
 		o := Options{Deletes: FateOwn, OneHost: true, Expire: connectionExpire, Beside: c.apart}
 		if i == 0 {
-			o.Refresh, o.Timers = connectionRefresh, c.timers
+			if o.Refresh = connectionRefresh; c.timers {
+				o.Timer = connectionIdle
+			}
 		} else if !c.apart {
 			o.Kept = 2 * connectionRefresh
 		}
@@ -132,7 +134,7 @@ func (c *connection) packet() {
 
 // askTimer does what Node does in a scan, and before a lookup.
 func (c *connection) askTimer(h *endpoint) {
-	if h.kernel[0].Present && h.maps[0].AsksTimer(connectionKey, c.now) && h.timer > stoppedTimer {
+	if h.kernel[0].Present && h.maps[0].AsksTimer(connectionKey) && h.timer > stoppedTimer {
 		h.used, h.timer = c.now, agentsTimer
 		h.maps[0].TimerRuns(connectionKey, c.now, c.now)
 	}
@@ -157,7 +159,7 @@ func (c *connection) carryOut(h *endpoint) {
 					used = append(used, e.Version)
 				}
 			}
-			if i == 0 && len(r.Used) > 0 && c.timers && h.timer <= stoppedTimer {
+			if i == 0 && c.timers && (len(r.Adopted) > 0 || len(r.Used) > 0 && h.timer == noTimer) {
 				h.used, h.timer = c.now, agentsTimer
 			}
 			if len(r.Write) == 0 {

@@ -96,15 +96,7 @@ func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version, now int64) boo
 // refuses reports whether e is the end of an entry that expired on another member, and must not expire here. The
 // others then get the entry again.
 func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, now int64) bool {
-	if !e.Deleted || cur.Deleted || e.Compare(cur) < 0 {
-		return false
-	}
-	if m.foundToo(slot, cur, e, now) {
-		cur.Version.Member = m.member
-		m.prolong(slot, cur, cur.Version.Time, now)
-		return true
-	}
-	if e.Version != cur.Version {
+	if !e.Deleted || cur.Deleted || e.Version != cur.Version {
 		return false
 	}
 	if !m.isKept(slot, cur, now) && !m.Uses.hidden() && !m.endsLater(cur, now) && !m.endsHere(slot, cur) {
@@ -119,8 +111,8 @@ func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, now int64) bool {
 // prolong gives an entry a new version, a step after some time, although no use of it is known.
 func (m *Map) prolong(slot crdt.Slot, e crdt.Entry, after crdt.Timestamp, now int64) {
 	if m.endsHere(slot, e) {
+		m.out.used(slot, !m.owns(e) && !m.options.Pair) // it may have no timer, or a stopped one
 		e.Version.Member = m.member
-		m.out.Used = append(m.out.Used, slot) // an element that came back after a reboot has no timer yet
 		if m.Uses.isOrphan(slot) {
 			m.Signs.orphaned = now
 		}
@@ -134,8 +126,7 @@ func (m *Map) endsHere(slot crdt.Slot, e crdt.Entry) bool {
 	if m.Standby.now || m.keys.waits(slot) || m.unbound {
 		return false
 	}
-	own := m.owns(e)
-	return m.options.Timers && m.Signs.last == 0 && (own || m.options.Pair) || own && m.options.Expire > 0 && m.Uses.isOrphan(slot)
+	return m.onlyTimers() && (e.Version.Member == m.member || m.options.Pair) || m.owns(e) && m.options.Expire > 0 && m.Uses.isOrphan(slot)
 }
 
 // isKept reports whether something that refers to an element is in use, or the element was made here a moment ago: if

@@ -61,7 +61,7 @@ type Options struct {
 	Refresh time.Duration // a new version at most this often if a program only uses an element; 0: none
 	Expire  time.Duration // delete entries that have had no new version for so long; 0: none
 	Kept    time.Duration // within this time, Keep is called for what something in use refers to here; 0: nothing refers to this map
-	Timers  bool          // a timer ends each element that is in use on this host
+	Timer   time.Duration // a timer ends each element of this host that is idle for so long, see timers.go; 0: none
 	Pair    bool          // unless this host is on standby, all elements are in use here
 	Beside  bool          // elements of other maps may be parts of the same connections, and nothing says which: see Signs
 }
@@ -116,12 +116,15 @@ func (m *Map) SetOptions(o Options) {
 	if m.options.Kept == 0 && !m.options.Beside {
 		m.Uses.heardFrom = 0
 	}
+	if o.Refresh == 0 && m.options.Refresh > 0 || o.Timer != m.options.Timer {
+		m.Signs.last = 0 // these were the signs
+	}
 	m.options, m.Values.refreshed = o, o.Refresh > 0
 }
 
 // mergeChange merges a version that a program may have caused, here or on another host.
 func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err error) {
-	if (m.options.Expire > 0 || m.options.Timers) && m.options.Kept == 0 && len(e.Value) > 0 {
+	if (m.options.Expire > 0 || m.options.Timer > 0) && m.options.Kept == 0 && len(e.Value) > 0 {
 		if slot, known := m.Store.Find(e.Key); known {
 			if cur, _ := m.Store.At(slot); len(e.Value) == len(cur.Value) && e.Compare(cur) > 0 {
 				m.Signs.note(slot, cur, e, now)
@@ -166,10 +169,15 @@ func (m *Map) fate(c Content, slot crdt.Slot, known bool) Fate {
 		return fate
 	}
 	e, _ := m.Store.At(slot)
-	if known && e.Version.Member == m.member {
-		return FateSpread
+	switch {
+	case !known || e.Version.Member != m.member:
+		return FateUndo
+	case e.Version.Time.Wall == 0 && (m.options.Refresh > 0 || m.options.Kept > 0 || m.options.Timer > 0):
+		// The agent found it at its start, and no host has used it since. Any of them may be the owner, so it stays on the
+		// others. To undo the delete would bring its elements back one by one, each time that the program ends it.
+		return FateStay
 	}
-	return FateUndo
+	return FateSpread
 }
 
 // Record takes one change that the kernel reported. wall is c.Captured as wall time. If the
@@ -340,19 +348,15 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	}
 	waiting, same, prior := false, e.Deleted, absence
 	found, stops := false, false
-	var was crdt.Version
 	how, held := endDeleted, fingerprint(0)
 	if known {
 		cur, _ := m.Store.At(slot)
 		if m.refuses(slot, cur, e, now) {
 			return slot, false, nil
 		}
-		if !e.Deleted && e.Version == cur.Version && m.endedFound(cur) {
-			return 0, false, crdt.ErrDeleted
-		}
 		waiting, same = m.keys.waits(slot), m.Values.holds(contentOf(cur), contentOf(e))
 		_, found = cur.Version.Time.FoundAt()
-		was, stops = cur.Version, m.losesTimer(cur, e)
+		stops = m.losesTimer(cur, e)
 		if m.options.ages() && e.Deleted {
 			how, held = m.endOf(slot, cur, e, now)
 		}
@@ -377,7 +381,6 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if err != nil || !won {
 		return slot, false, err
 	}
-	m.noteFound(slot, was, e.Version, now)
 	if found && !same {
 		m.Overruled++
 	}
@@ -387,6 +390,9 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		m.Counters.Remote++
 	}
 	m.changed(slot, from)
+	if stops {
+		m.takeBack(slot, e, now)
+	}
 	verdict := judge(k)
 	if verdict == verdictInSync {
 		return slot, true, nil
@@ -432,9 +438,6 @@ func (m *Map) Busy(slot crdt.Slot) bool {
 			return true
 		}
 		m.keys.synced(slot) // the kernel has nothing to delete
-	}
-	if e, _ := m.Store.At(slot); m.endedFound(e) {
-		return true
 	}
 	if m.restored.replaced() && !m.unbound {
 		return true // the new kernel map may hold the key, too

@@ -16,6 +16,7 @@ import (
 //	Unrecorded  report these local changes to followers: no record named their writer
 //	Write       write to the kernel, and call Written
 //	Used        programs of this host change these elements in place: they are in use here
+//	Adopted     likewise, and they were not this host's before: their timers may be stopped
 //
 // Slots name entries of the store. If a program writes a key again and again, its slot is
 // often in Save and Spread. The memory is the Map's, and valid until the next event.
@@ -27,6 +28,7 @@ type Ready struct {
 	Unrecorded []crdt.Slot
 	Write      []mapwatch.Op
 	Used       []crdt.Slot
+	Adopted    []crdt.Slot
 }
 
 // changed notes an entry that won. from is empty for a local change.
@@ -35,6 +37,15 @@ func (r *Ready) changed(slot crdt.Slot, from string) {
 		from = ""
 	}
 	r.Save, r.Spread, r.From = append(r.Save, slot), append(r.Spread, slot), from
+}
+
+// used notes an element that is in use here.
+func (r *Ready) used(slot crdt.Slot, adopted bool) {
+	if adopted {
+		r.Adopted = append(r.Adopted, slot)
+	} else {
+		r.Used = append(r.Used, slot)
+	}
 }
 
 // Ready returns what must be done, with at most limit writes, or false if nothing must. The
@@ -59,7 +70,7 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 		m.Backlog.restated = m.Backlog.restated[:0]
 	}
 	r := m.out
-	m.out = Ready{Lookup: r.Lookup, Save: r.Save[:0], Spread: r.Spread[:0], Unrecorded: r.Unrecorded[:0], Write: r.Write, Used: r.Used[:0]}
+	m.out = Ready{Lookup: r.Lookup, Save: r.Save[:0], Spread: r.Spread[:0], Unrecorded: r.Unrecorded[:0], Write: r.Write, Used: r.Used[:0], Adopted: r.Adopted[:0]}
 	return r, len(r.Save)+len(r.Unrecorded)+len(r.Write) > 0
 }
 

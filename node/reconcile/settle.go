@@ -233,11 +233,13 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	var since int64
 	before := absence // what other copies hold
 	inPlace := false  // a program changed an element that was there
+	adopted := false
 	if known {
 		since = m.keys.recent(slot).since
 		cur, _ := m.Store.At(slot)
 		before = m.Values.fingerprint(contentOf(cur))
-		inPlace = !cur.Deleted && u.lookup.Present && u.touched == 0
+		inPlace = (!cur.Deleted || u.held != 0) && u.lookup.Present && u.touched == 0
+		adopted = cur.Deleted || cur.Version.Member != m.member
 		if !m.keys.pending(slot) || cur.Version.Member == m.member || u.held != 0 { // the kernel had the entry, so the change came later
 			after = cur.Version.Time
 		}
@@ -262,7 +264,7 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 		m.Counters.SettleStamps++
 	}
 	if inPlace {
-		m.out.Used = append(m.out.Used, slot)
+		m.out.used(slot, adopted)
 	}
 	m.Backlog.has(slot, before)
 	r := m.keys.remember(slot, now)

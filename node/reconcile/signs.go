@@ -45,17 +45,6 @@ func (s *Signs) SetBeside(at int64) { s.beside = at }
 // RecallUse notes at some time (boot) that elements showed a use in an earlier run.
 func (s *Signs) RecallUse(now int64) { s.last = max(now, 1) }
 
-// RecallOrphans notes at some time (boot) that an earlier run had Orphans. Any element of this member may be one, until
-// something keeps it. Call it after EndRestore.
-func (m *Map) RecallOrphans(now int64) {
-	m.Signs.orphaned = max(now, 1)
-	for slot := range m.Store.Slots() {
-		if e, known := m.Store.At(slot); known && m.owns(e) {
-			m.Uses.inserted(slot, contentOf(e), m.Signs.orphaned)
-		}
-	}
-}
-
 // Holds reports whether entries stay that are old enough to expire, because no element shows a use.
 func (s *Signs) Holds() bool {
 	return s.held && s.lacking() && (!s.declared() || s.options.Beside && s.beside != 0)
@@ -74,7 +63,7 @@ func (s *Signs) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 	}
 	onlyUse := s.values.untimed() && s.values.Same(was, is) || s.values.steady != nil && !was.Equal(is) && s.values.equalBy(s.values.steady, was, is)
 	if s.last == 0 && !onlyUse {
-		if s.options.Timers { // these end what is idle, so a guess gains nothing
+		if s.options.Timer > 0 { // these end what is idle, so a guess gains nothing
 			return
 		}
 		if s.changes == nil || len(s.changes) >= signElements {
@@ -90,7 +79,7 @@ func (s *Signs) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 
 // declared reports whether the configuration says how a use shows.
 func (s *Signs) declared() bool {
-	return s.values.steady != nil || s.options.Refresh > 0 || s.options.Timers
+	return s.values.steady != nil || s.options.Refresh > 0 || s.options.Timer > 0
 }
 
 // lacking reports whether entries expire, and nothing has shown that their age means anything.

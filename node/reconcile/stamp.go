@@ -62,12 +62,8 @@ func (s *Stamps) version(wall int64, after crdt.Timestamp) crdt.Version {
 // just started. So the end of a connection is newer than the entry that it ended, and no more than that.
 // Whoever has used the connection since wins.
 func (s *Stamps) ofChange(c Content, wall int64, after crdt.Timestamp) crdt.Version {
-	switch {
-	case c.Present || !s.options.connects():
-	case after.Wall != 0:
+	if !c.Present && s.options.connects() && after.Wall != 0 {
 		return crdt.Version{Time: after.Next(), Member: s.member}
-	case isFound(after) && s.options.Deletes == FateOwn:
-		return crdt.Version{Time: after, Member: s.member}
 	}
 	return s.version(wall, after)
 }

@@ -2,14 +2,22 @@ package reconcile
 
 import "github.com/mapgossip/mapgossip/crdt"
 
-// With Options.Timers, the timer of an element runs only on the host that owns it. The caller stops it with
+// With Options.Timer, the timer of an element runs only on the host that owns it. The caller stops it with
 // each write of Ready.Write. A program starts it again with the next packet, so a timer that runs on another host
 // shows a use, also where packets change nothing else.
 //
 // With Options.Pair, the role says where packets come, and none of this is needed.
+//
+// HAZARD: the first packet on another host comes less than one scan before the timer of the owner fires. The connection then ends.
+
+// The caller scans the map at least TimerScans times in each Options.Timer.
+const TimerScans = 8
 
 // movesTimers reports whether timers follow the owner.
-func (o *Options) movesTimers() bool { return o.Timers && !o.Pair }
+func (o *Options) movesTimers() bool { return o.Timer > 0 && !o.Pair }
+
+// onlyTimers reports whether packets may change nothing but timers. The owner then knows of no use.
+func (m *Map) onlyTimers() bool { return m.options.Timer > 0 && m.Signs.last == 0 }
 
 // Owns reports whether this member has written or used an element last.
 func (m *Map) Owns(key []byte) bool {
@@ -31,7 +39,7 @@ func (m *Map) losesTimer(cur, e crdt.Entry) bool {
 // InUseUntilTimer returns the slot of an element that counts as in use until its timer ends it, because nothing else
 // in this map has shown a use. The caller passes what it refers to to Keep, at each scan.
 func (m *Map) InUseUntilTimer(key []byte) (crdt.Slot, bool) {
-	if !m.options.Timers || m.Signs.last != 0 {
+	if !m.onlyTimers() {
 		return 0, false
 	}
 	slot, known := m.Store.Find(key)
@@ -39,38 +47,46 @@ func (m *Map) InUseUntilTimer(key []byte) (crdt.Slot, bool) {
 	return slot, known && !e.Deleted && m.endsHere(slot, e)
 }
 
-// AsksTimer reports whether it matters if the timer of an element runs. If it does run, call TimerRuns. wall is the present.
-func (m *Map) AsksTimer(key []byte, wall int64) bool {
+// takeBack answers e, which has just taken an element away from this member, if it is late: the members were cut, or this one was
+// down. Packets may have come here since, and the other host's timer would end the element too early. The timer here begins anew, so
+// it outlasts the last packet of both hosts.
+func (m *Map) takeBack(slot crdt.Slot, e crdt.Entry, now int64) {
+	wall := m.booted + now
+	if m.onlyTimers() && e.Version.Time.Wall != 0 && ageOf(e.Version, wall) > m.options.Timer/TimerScans && m.claim(slot, wall, now) {
+		m.out.used(slot, true)
+	}
+}
+
+// AsksTimer reports whether it matters if the timer of an element runs. If it does run, call TimerRuns.
+func (m *Map) AsksTimer(key []byte) bool {
 	slot, known := m.Store.Find(key)
 	if !known || !m.options.movesTimers() {
 		return false
 	}
 	e, _ := m.Store.At(slot)
 	u := m.Unsettled.find(key)
-	switch {
-	case e.Deleted:
+	if e.Deleted {
 		return u != nil && u.held != 0 && u.held != spared
-	case u != nil || m.keys.waits(slot):
-		return false
-	case e.Version.Time.Wall == 0: // to ask takes the timer from the program, so other signs come first
-		return ageOf(e.Version, wall) > lateRefreshes*m.options.Refresh
 	}
-	return e.Version.Member != m.member
+	return u == nil && !m.keys.waits(slot) && e.Version.Member != m.member
 }
 
-// TimerRuns makes this member the owner of an element of which AsksTimer has just said true. As in Keep, the new version
-// does not win over a write that is still on its way.
+// TimerRuns makes this member the owner of an element of which AsksTimer has just said true. wall is the present.
 func (m *Map) TimerRuns(key []byte, wall, now int64) {
 	slot, _ := m.Store.Find(key)
-	e, _ := m.Store.At(slot)
 	m.keys.advance(usedHere, slot, now)
-	if e.Deleted {
+	switch e, _ := m.Store.At(slot); {
+	case e.Deleted:
 		m.Unsettled.spare(key, m.Unsettled.find(key), now)
-		return
+	case m.restored != nil: // the packet may be long ago, so the version wins over no later write, see Keep
+		m.renew(slot, e, crdt.Version{Time: e.Version.Time.Next().Next(), Member: m.member}, now)
+	default:
+		m.claim(slot, wall, now)
 	}
-	after := e.Version.Time
-	if since := max(min(m.Store.Progress().Complete(m.member), wall), madeAt(e.Version)); since > after.Wall {
-		after = crdt.Timestamp{Wall: since}
-	}
-	m.renew(slot, e, crdt.Version{Time: after.Next().Next(), Member: m.member}, now)
+}
+
+// claim gives an entry a version of this member. That is a step after a stamp, so Signs takes it for no change.
+func (m *Map) claim(slot crdt.Slot, wall, now int64) bool {
+	e, _ := m.Store.At(slot)
+	return m.renew(slot, e, crdt.Version{Time: m.Stamps.Stamp(wall, e.Version.Time).Next(), Member: m.member}, now)
 }

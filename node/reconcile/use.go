@@ -43,7 +43,6 @@ const (
 	usedHere     useTime = iota // a program of this host used it, or one that refers to it
 	keptAnywhere                // a program of any host used one that refers to it
 	sameSince                   // if Values.untimed: the first of its equal sights
-	foundHere                   // the agent found it at its start, and so did another one, earlier
 	useTimes
 )
 
