@@ -92,7 +92,7 @@ func readProgram(id ebpf.ProgramID, of []uint32) (*loadedProgram, error) {
 }
 
 // ownOperations are the programs with which agents write to maps, by their names in the kernel.
-var ownOperations = []string{"write_in_place", "write_in_place_", "exchange", "start_timer", "add_in_window"}
+var ownOperations = []string{"write_in_place", "write_in_place_", "exchange", timersProgSetTimer, "add_in_window"}
 
 // Uses implements Kernel.
 func (h *Host) Uses(ctx context.Context, maps []uint32) ([]code.Use, error) {

@@ -30,6 +30,9 @@ func (n *Node) Unsaid(ctx context.Context) (differences []string, err error) {
 		for _, f := range lacks {
 			add("map %s: %s, and it has no field there: add %s: %s", b.Name, f.Reason, f.Name, f.String())
 		}
+		if _, value := b.kernel.Layouts(); hasTimer(value) && b.Timer == 0 {
+			add("map %s: its values have a bpf_timer. If that ends them, the old host ends connections that have moved, and the new one ends none: add timer", b.Name)
+		}
 		for _, f := range wrong {
 			add("map %s: programs use %s as a duration, which is no time: remove that field", b.Name, f)
 		}

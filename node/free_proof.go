@@ -51,7 +51,7 @@ func (f *freePorts) misnamed() error {
 	case p.turned > p.lacked/2:
 		return fmt.Errorf("free %s: the queue has the ports of elements in the other byte order: write %s instead of %s", f.target, f.turnedPort.text, f.port.text)
 	}
-	return fmt.Errorf("free %s: the queue had few or none of the ports that elements of other hosts use here: name its bytes in their order, or leave free out if each host has ports of its own", f.target)
+	return fmt.Errorf("free %s: the queue had few or none of the ports that elements of other hosts use here: name its bytes in their order, and where it has them (at), then let your program make a new queue. Or leave free out if each host has ports of its own", f.target)
 }
 
 // proveFree looks once for each queue.

@@ -36,6 +36,9 @@ type awaitedKey struct {
 	key []byte
 	by  crdt.Version
 	at  int64 // boot
+
+	from *binding
+	link *link // of from
 }
 
 // link is one line of Keeps: each element refers to one of another map, or of the same.
@@ -126,7 +129,7 @@ func (n *owner) keep(u use, wall, now int64) {
 		if u.by.Member == n.config.Node { // else that one may still be on its way
 			b.noteLed(l, there, to)
 			if !there && to.Expire > 0 {
-				to.awaited = append(to.awaited, awaitedKey{key, u.by, now})
+				to.awaited = append(to.awaited, awaitedKey{key, u.by, now, b, l})
 			}
 		}
 	}
@@ -135,8 +138,13 @@ func (n *owner) keep(u use, wall, now int64) {
 // keepAwaited keeps the awaited elements that a scan has had the time to find.
 func (n *owner) keepAwaited(b *binding, now int64) {
 	for ; len(b.awaited) > 0 && b.awaited[0].at+int64(tick) < b.readFrom; b.awaited = b.awaited[1:] {
-		if kept, there := b.Keep(b.awaited[0].key, b.awaited[0].by, n.wall(now), now); there && b.Keeps != "" {
-			n.used = append(n.used, use{usedElement{b, kept}, b.awaited[0].by})
+		a := b.awaited[0]
+		kept, there := b.Keep(a.key, a.by, n.wall(now), now)
+		if !there {
+			continue
+		}
+		if a.from.noteLed(a.link, true, b); b.Keeps != "" {
+			n.used = append(n.used, use{usedElement{b, kept}, a.by})
 		}
 	}
 }
@@ -159,8 +167,16 @@ func (n *owner) hear(now int64) {
 	}
 	for _, b := range n.maps {
 		b.Uses.Heard(at)
+		b.Uses.SetMisled(n.isMisled(b))
 		n.hearBeside(b)
 	}
+}
+
+// isMisled reports whether a line of Keeps for a map has led to none of its elements so far, although it was followed.
+func (n *owner) isMisled(b *binding) bool {
+	return slices.ContainsFunc(n.maps, func(keeper *binding) bool {
+		return slices.ContainsFunc(keeper.links, func(l link) bool { return l.to == b.Name && l.vain > 0 })
+	})
 }
 
 // noteLed notes whether a use of an element led to one of the other map.
@@ -175,7 +191,7 @@ func (b *binding) noteLed(l *link, there bool, to *binding) {
 		l.vain = -1
 	case entries > 0:
 		if l.vain++; l.vain >= vainUses {
-			b.keepError = fmt.Errorf("keeps %s: elements in use lead to none there, so these may expire: name the parts in the order of its keys, with their padding (0x00)", l.to)
+			b.keepError = fmt.Errorf("keeps %s: elements in use lead to none there, so nothing expires there, and other hosts can end these: name the parts in the order of its keys, with their padding (0x00)", l.to)
 		}
 	}
 }
@@ -347,7 +363,7 @@ func (c Config) keepFaults() (faults []Fault) {
 			fault("keeps tells other members what is in use here, and direction=receive and events=delete keep updates from going out: leave one out")
 		}
 		if m.Expire > 0 && !m.showsUse(withProfiles(maps)) {
-			fault("expire would end connections in use, because nothing shows their use, here or in a map that keeps this one: name the time of the last packet (fields), or leave expire out")
+			fault("expire would end connections in use, because nothing shows their use, here or in a map that keeps this one: name the time of the last packet (fields) or the idle time of a bpf_timer (timer), or leave expire out")
 		}
 		for line := range strings.SplitSeq(m.Keeps, "\n") {
 			name, text, is := strings.Cut(line, "=")

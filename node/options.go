@@ -238,7 +238,8 @@ reverse=value.address+value.port+0x0000 (default: none)`,
 count them up: new connections get no port that one of another
 host uses. LIST is the pin of a queue, a stack, a hash map of
 free ports or an array of flags, and PORT made as KEY of keeps,
-such as free=/sys/fs/bpf/nat/ports=key.port. With the
+such as free=/sys/fs/bpf/nat/ports=key.port. If a queue has more
+than the port: free=PIN=key.port at value[0:2]. With the
 number of the next port:
 free=PIN=ntohs(key.port) from 1024 to 65535. If only some
 elements have one: free=PIN=key.port when key.l4proto=6

@@ -62,7 +62,7 @@ func (c MapConfig) showsUse(maps []MapConfig) bool {
 
 // expireRefused says why entries that are old enough stay, and what to do.
 func (c MapConfig) expireRefused() string {
-	advice := "name the time of the last packet (fields), let the map whose elements refer to these keep them (keeps), or leave expire out"
+	advice := "name the time of the last packet (fields) or the idle time of a bpf_timer (timer), let the map whose elements refer to these keep them (keeps), or leave expire out"
 	if c.declaresUse() {
 		advice = "let the map whose elements refer to these keep them (keeps); if they belong to no other map, give this one a group of its own"
 	}
@@ -86,6 +86,12 @@ func (c Config) Warnings() (warnings []string) {
 	for _, m := range maps {
 		if m.Expire > 0 && !m.showsUse(maps) {
 			warnings = append(warnings, fmt.Sprintf("map %s: %s", m.Name, m.expireRefused()))
+		}
+		switch {
+		case m.Timer > 0 && m.Keeps != "" && m.Expire == 0:
+			warnings = append(warnings, fmt.Sprintf("map %s: the timer of a connection that has moved ends only its element here, so what it keeps stays for ever, with its port: add expire=%s", m.Name, 2*m.Timer))
+		case m.Expire > 0 && m.Expire < m.Timer:
+			warnings = append(warnings, fmt.Sprintf("map %s: expire=%s is shorter than timer=%s, your program's longest idle time: write expire=%s, or a shorter timer", m.Name, m.Expire, m.Timer, 2*m.Timer))
 		}
 	}
 	return warnings

@@ -176,6 +176,9 @@ func TestExpireIsRefused(t *testing.T) {
 		{[]string{"a=id:1", "b=id:2,expire=1h,keeps=a=key"}, 2, 1},
 		{[]string{"a=id:1,keeps=b=key", "b=id:2,expire=1h,keeps=a=key"}, 2, 2},
 		{[]string{"a=id:1", "b=id:2,keeps=a=key", "timed=id:3,expire=1h,keeps=b=key"}, 0, 0},
+		{[]string{"a=id:1", "b=id:2,deletes=newest,timer=5m,expire=10m,keeps=a=key"}, 0, 0},
+		{[]string{"a=id:1", "b=id:2,deletes=newest,timer=5m,keeps=a=key"}, 1, 0}, // a would never be cleaned up
+		{[]string{"b=id:2,deletes=newest,timer=5m,expire=1m"}, 1, 0},
 	} {
 		c := DefaultConfig()
 		for _, text := range test.maps {
@@ -220,6 +223,29 @@ func TestExpireWithWrongKeeps(t *testing.T) {
 	})
 }
 
+// TestWrongKeepsOfFound: the same for a connection that is older than the agents, and moves.
+func TestWrongKeepsOfFound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		var hosts []*natHost
+		for i := range 2 {
+			c, h := r.prepareNAT(time.Hour)
+			if c.Maps[1].Keeps = "reverse=value[8:12]+0xc0000201"; i == 0 {
+				h.packet(t, 1)
+			}
+			h.rigNode = r.start(c, h.kernel, h.m)
+			hosts = append(hosts, h)
+		}
+		for _, at := range hosts {
+			for range 30 {
+				pass(5 * time.Second)
+				wantHalves(t, "while packets flow", true, true, hosts...)
+				at.packet(t, 1)
+			}
+		}
+	})
+}
+
 // TestExpireLeavesTimersAlone: packets change nothing but the timer of an element. Where that runs, it ends the connection,
 // and expire does not.
 func TestExpireLeavesTimersAlone(t *testing.T) {
@@ -258,7 +284,9 @@ func TestExpireLeavesTimersAlone(t *testing.T) {
 func TestKeptElementComesLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a := r.addNAT(time.Hour)
+		c, a := r.prepareNAT(time.Hour)
+		a.packet(t, 2) // so that the other map is not empty
+		a.rigNode = r.start(c, a.kernel, a.m)
 		pass(5 * time.Second)
 		forward, reverse := natKeys(1)
 		value := append(binary.NativeEndian.AppendUint64(nil, uint64(time.Since(a.booted))), append(reverse[4:8:8], 0, 0, 0, 0)...)

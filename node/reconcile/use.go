@@ -26,6 +26,7 @@ type Uses struct {
 	signs   *Signs
 
 	heardFrom, heard int64 // boot: from the one to the other, Map.Keep was called for all uses; 0: not yet
+	misled           bool  // see SetMisled
 }
 
 // A sight stands for what an element held when this member last read or wrote it; 0: that is not known.
@@ -158,17 +159,20 @@ func (u *Uses) Heard(at int64) {
 	u.heard = at
 }
 
+// SetMisled notes whether Keep may be called with wrong keys. Any element may be in use then.
+func (u *Uses) SetMisled(misled bool) { u.misled = misled }
+
 // mayExpire reports whether an element may expire that is old enough: nothing that refers to it, or may refer to it,
 // has been in use for that time. What was before the first Heard is not known.
 func (u *Uses) mayExpire(slot crdt.Slot) bool {
 	if u.options.Kept == 0 {
 		return !u.hidden()
 	}
-	return u.heardFrom != 0 && u.heard-max(u.keys.last(keptAnywhere, slot), u.heardFrom) >= int64(u.options.Expire)
+	return !u.misled && u.heardFrom != 0 && u.heard-max(u.keys.last(keptAnywhere, slot), u.heardFrom) >= int64(u.options.Expire)
 }
 
 // hidden reports whether any element may be in use without showing it.
-func (u *Uses) hidden() bool { return u.signs.hides(u.heardFrom, u.heard) }
+func (u *Uses) hidden() bool { return u.misled || u.signs.hides(u.heardFrom, u.heard) }
 
 // heardUntil returns until when (boot) it is known what is kept.
 func (u *Uses) heardUntil() int64 {
