@@ -126,8 +126,8 @@ enum hook {
 };
 
 /*
- * This value in watched is no slot. It marks a map that only the apply thread
- * writes, so that the programs learn that thread. ABI with mapwatch/host.go.
+ * This value in watched is no slot. It marks a map that only the agent writes,
+ * so that the programs learn its process. ABI with mapwatch/writer.go.
  */
 #define SLOT_OWN 0xffffffff
 
@@ -183,10 +183,20 @@ struct thread_info {
 	__u32 preempt_count; /* if it is longer, these are its low bytes */
 } __attribute__((preserve_access_index));
 
+struct upid {
+	int nr;
+} __attribute__((preserve_access_index));
+
+struct pid {
+	unsigned int level;
+	struct upid numbers[1]; /* one for each PID namespace, the innermost at level */
+} __attribute__((preserve_access_index));
+
 struct task_struct {
 	struct thread_info thread_info;
 	__u64 start_boottime; /* ns, CLOCK_BOOTTIME; from 5.5 */
 	struct task_struct *group_leader;
+	struct pid *thread_pid;
 	char comm[COMM_BYTES];
 	void *bpf_ctx; /* from 5.15: context of the running program; not all kinds have one */
 } __attribute__((preserve_access_index));
@@ -239,13 +249,17 @@ const volatile __u64 preempt_count_address = 0;
 /*
  * These change at run time.
  *
- * own_tid is the apply thread, which writes what other members changed, or 0
- * while it is unknown. own_start_ns is the start time of that thread: pinned
- * programs can outlive it, and the kernel can give its ID to another thread.
+ * own_tgid is the agent's process, or 0 while it is unknown. own_start_ns is its
+ * start time: pinned programs can outlive it, and the kernel can give its ID to
+ * another process. own_level is how deep its PID namespace is nested. own_tid is
+ * the thread of that process which now writes what other members changed, or 0.
+ * The thread sets it to what gettid(2) returns.
  *
  * reader_idle is not 0 while the reader blocks without a short timer.
  * name_writers is not 0 while records have to say who wrote.
  */
+volatile __u32 own_tgid;
+volatile __u32 own_level;
 volatile __u32 own_tid;
 volatile __u64 own_start_ns;
 volatile __u32 reader_idle;
@@ -428,7 +442,7 @@ static __always_inline enum source source(int count)
  *
  * The result is 0, unknown, for a hardirq or NMI, which can interrupt another
  * one; for the idle tasks, which all have ID 0; and for any thread while the
- * apply thread is unknown. On PREEMPT_RT a softirq is part of the thread that
+ * agent's process is unknown. On PREEMPT_RT a softirq is part of the thread that
  * serves it.
  */
 static __always_inline __u32 context(int count, __u64 pid_tgid)
@@ -437,28 +451,53 @@ static __always_inline __u32 context(int count, __u64 pid_tgid)
 		return 0;
 	if (count & SERVING_SOFTIRQ)
 		return RECORD_SOFTIRQ;
-	return own_tid && (__u32)pid_tgid ? RECORD_THREAD : 0;
+	return own_tgid && (__u32)pid_tgid ? RECORD_THREAD : 0;
 }
 
-static __always_inline __u64 current_start_ns(void)
+static __always_inline __u64 process_start_ns(void)
 {
 	struct task_struct *task = (void *)bpf_get_current_task();
 
-	return BPF_CORE_READ(task, start_boottime);
+	return BPF_CORE_READ(task, group_leader, start_boottime);
 }
 
-/* This order never combines an ID with the start time of another thread. */
-static __always_inline void learn_own(void)
+static __always_inline struct pid *current_pid(void)
 {
-	if (preempt_source == PREEMPT_NONE)
-		return;
-	own_tid = 0;
-	own_start_ns = current_start_ns();
-	own_tid = (__u32)bpf_get_current_pid_tgid();
+	struct task_struct *task = (void *)bpf_get_current_task();
+
+	return BPF_CORE_READ(task, thread_pid);
 }
 
 /*
- * Whether the apply thread makes the current write. Its ID alone does not prove
+ * What gettid(2) returns to the current thread, if it is one of the agent's: its
+ * ID in the agent's PID namespace (task_pid_vnr, kernel/pid.c).
+ */
+static __always_inline __u32 current_tid(__u64 pid_tgid)
+{
+	__u64 level = own_level;
+	struct upid *number;
+
+	if (!level)
+		return pid_tgid;
+	number = (void *)current_pid()->numbers + level * bpf_core_type_size(struct upid);
+	return BPF_CORE_READ(number, nr);
+}
+
+/* This order never combines an ID with the start time of another process. */
+static __always_inline void learn_own(void)
+{
+	struct pid *pid = current_pid();
+
+	if (preempt_source == PREEMPT_NONE)
+		return;
+	own_tgid = 0;
+	own_level = BPF_CORE_READ(pid, level);
+	own_start_ns = process_start_ns();
+	own_tgid = bpf_get_current_pid_tgid() >> 32;
+}
+
+/*
+ * Whether the agent makes the current write. Its thread alone does not prove
  * that: a program in an interrupt has the ID of the interrupted thread, and a
  * program that runs on behalf of send() has that of the sender. So there must
  * also be a map system call in progress on this CPU (bpf_prog_active above 0),
@@ -466,9 +505,13 @@ static __always_inline void learn_own(void)
  */
 static __always_inline bool is_own(__u64 pid_tgid)
 {
+	__u32 tid = own_tid;
+
 	if (preempt_source == PREEMPT_NONE) /* own writes cannot be recognised */
 		return false;
-	if (!own_tid || (__u32)pid_tgid != own_tid || current_start_ns() != own_start_ns)
+	if (!tid || !own_tgid || pid_tgid >> 32 != own_tgid)
+		return false;
+	if (current_tid(pid_tgid) != tid || process_start_ns() != own_start_ns)
 		return false;
 	return in_map_syscall() && !in_interrupt();
 }

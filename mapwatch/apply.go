@@ -45,21 +45,14 @@ func (m *hostMap) Apply(ops []Op) {
 	}
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	ran := false
-	if !m.closed {
-		m.host.onApplyThread(func() {
-			ran = true
-			m.applyOnThread(ops)
-		})
-	}
-	if !ran {
+	if m.closed || !m.host.writer.write(func() { m.applyAll(ops) }) {
 		for i := range ops {
 			ops[i].Err = errClosed(verbOf(ops[i]), m.shape)
 		}
 	}
 }
 
-func (m *hostMap) applyOnThread(ops []Op) {
+func (m *hostMap) applyAll(ops []Op) {
 	for len(ops) > 0 {
 		if ops[0].Err = m.checkSizes(ops[0]); ops[0].Err != nil {
 			ops = ops[1:]
@@ -94,7 +87,7 @@ func (m *hostMap) applyRun(ops []Op) {
 		m.applySingly(ops)
 		return
 	}
-	b := &m.host.batch
+	b := &m.host.writer.batch
 	b.fill(ops, m.zeros)
 	keyBytes, valueBytes := m.shape.KeyBytes, m.shape.ElementBytes()
 	tries := 0

@@ -25,6 +25,7 @@ type capture struct {
 	links      map[string]link.Link // by program
 	ring       *ring
 	ledger     *ledger // nil unless the capture can be pinned
+	writer     *writer // see writer.add; nil before
 	// firstMisses is the result of readMisses before the first map was watched.
 	firstMisses hookMisses
 	watching    map[uint32]uint32 // slots of the watched maps, by ID
@@ -305,6 +306,9 @@ const detachWait = time.Second
 // Close lets the kernel detach and unload everything that is not pinned. The
 // programs may run a little longer, but their records are no longer read.
 func (c *capture) Close() error {
+	if c.writer != nil {
+		c.writer.remove(c)
+	}
 	errs := []error{detach(c.links)}
 	c.links = nil
 	if c.ring != nil {

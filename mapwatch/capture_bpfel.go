@@ -77,7 +77,9 @@ const (
 	captureVarKeyLimit                          = "key_limit"
 	captureVarNameWriters                       = "name_writers"
 	captureVarNests                             = "nests"
+	captureVarOwnLevel                          = "own_level"
 	captureVarOwnStartNs                        = "own_start_ns"
+	captureVarOwnTgid                           = "own_tgid"
 	captureVarOwnTid                            = "own_tid"
 	captureVarPerCpuOffsetAddress               = "per_cpu_offset_address"
 	captureVarPlaces                            = "places"
@@ -204,7 +206,9 @@ type captureVariableSpecs struct {
 	KeyLimit            *ebpf.VariableSpec `ebpf:"key_limit"`
 	NameWriters         *ebpf.VariableSpec `ebpf:"name_writers"`
 	Nests               *ebpf.VariableSpec `ebpf:"nests"`
+	OwnLevel            *ebpf.VariableSpec `ebpf:"own_level"`
 	OwnStartNs          *ebpf.VariableSpec `ebpf:"own_start_ns"`
+	OwnTgid             *ebpf.VariableSpec `ebpf:"own_tgid"`
 	OwnTid              *ebpf.VariableSpec `ebpf:"own_tid"`
 	PerCpuOffsetAddress *ebpf.VariableSpec `ebpf:"per_cpu_offset_address"`
 	Places              *ebpf.VariableSpec `ebpf:"places"`
@@ -262,7 +266,9 @@ type captureVariables struct {
 	KeyLimit            *ebpf.Variable `ebpf:"key_limit"`
 	NameWriters         *ebpf.Variable `ebpf:"name_writers"`
 	Nests               *ebpf.Variable `ebpf:"nests"`
+	OwnLevel            *ebpf.Variable `ebpf:"own_level"`
 	OwnStartNs          *ebpf.Variable `ebpf:"own_start_ns"`
+	OwnTgid             *ebpf.Variable `ebpf:"own_tgid"`
 	OwnTid              *ebpf.Variable `ebpf:"own_tid"`
 	PerCpuOffsetAddress *ebpf.Variable `ebpf:"per_cpu_offset_address"`
 	Places              *ebpf.Variable `ebpf:"places"`

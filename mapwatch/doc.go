@@ -93,15 +93,15 @@
 // each CPU keeps some in reserve, and an overwrite needs room as well. Each
 // Apply can evict an element that is in use on this host.
 //
-// HAZARD: the hooks recognise our own writes by the one OS thread of the Host
-// that makes them, which must therefore never send a packet or run a program
-// that calls a map's functions. (The one of bpf/inplace.bpf.c only looks up.)
-// If a foreign fentry or fexit program writes a watched map from inside our
-// apply, the write counts as ours until the next scan.
+// HAZARD: the hooks recognise our own writes by the thread that is in Map.Apply
+// (writer.go), which must therefore not send a packet or run a program that calls
+// a map's functions. (The one of bpf/inplace.bpf.c only looks up.) If a foreign
+// fentry or fexit program writes a watched map from inside our apply, the write
+// counts as ours until the next scan.
 //
-// HAZARD: a pinned capture (Options.Pins) outlives our thread, and the kernel
-// may give the thread's ID to another one. The programs therefore also compare
-// the thread's start time, and Watch.Close makes them forget the thread.
+// HAZARD: a pinned capture (Options.Pins) outlives our process, and the kernel
+// may give the process's ID to another one. The programs therefore also compare
+// its start time, and Watch.Close makes them forget the process.
 //
 // HAZARD: a pinned capture knows maps by ID and does not keep them alive. The
 // kernel reuses an ID only after 2^31 other maps.
@@ -129,6 +129,6 @@
 // people, and decide nothing by them.
 //
 // HAZARD: PREEMPT_RT keeps the softirq depth outside the preempt count. It was
-// not measured whether a write in a softirq on the apply thread's CPU is
+// not measured whether a write in a softirq that interrupts Map.Apply is
 // recognised there.
 package mapwatch

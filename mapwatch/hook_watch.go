@@ -251,19 +251,12 @@ func (w *hookWatch) Close() error {
 }
 
 // leave returns a pinned capture to the kernel, where it continues without us.
-// No thread counts as ours until the next watch. leave waits for an Apply in
+// No write counts as ours until the next watch. leave waits for an Apply in
 // progress.
 func (w *hookWatch) leave() error {
-	forgot := false
-	var errs [2]error
-	forget := func() { errs[0], forgot = w.capture.forgetOwnThread(), true }
-	w.host.onApplyThread(forget)
-	if !forgot { // the Host is closed, so there are no applies
-		forget()
-	}
+	w.host.writer.remove(w.capture)
 	// Without a reader, no record needs to wake it or to name its writer.
-	errs[1] = errors.Join(w.capture.setReaderIdle(true), w.capture.setNameWriters(false))
-	err := errors.Join(errs[0], errs[1], w.capture.Close())
+	err := errors.Join(w.capture.forgetOwnProcess(), w.capture.setReaderIdle(true), w.capture.setNameWriters(false), w.capture.Close())
 	w.left.Store(true)
 	w.finish()
 	return errors.Join(err, w.pins.Close())

@@ -28,7 +28,7 @@ const lookupPerCPU = 5<<16 | 19<<8
 const insertsSingly = 256
 
 // inPlace writes elements of one map in place, by the program of
-// bpf/inplace.bpf.c. Only the apply thread uses it.
+// bpf/inplace.bpf.c. Only Apply uses it, within writer.write.
 type inPlace struct {
 	*operations
 	key, value, keep int // where op has them

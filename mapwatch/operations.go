@@ -31,7 +31,7 @@ type operations struct {
 	program    *ebpf.Program
 	memory     *ebpf.Memory // of the map ops
 
-	mu     sync.Mutex // held from the first put to the last get, unless one thread makes all calls
+	mu     sync.Mutex // held from the first put to the last get, unless the caller has a lock of its own
 	op     []byte     // one operation, as the program reads it
 	closed bool
 }

@@ -150,15 +150,40 @@ func TestOwnAppliesLeaveNoRecord(t *testing.T) {
 	}
 }
 
+// TestOwnThreadOnlyDuringApply: a program that embeds the agent writes a map, too. Its writes are
+// changes on the thread that has just applied, on another thread during an apply, and by another Host.
+func TestOwnThreadOnlyDuringApply(t *testing.T) {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	h := openTestHost(t)
+	m, opened := newTestMap(t, h, 4, 4, 8)
+	w := startTestWatch(t, h, Options{Mode: ModeFexit}, opened)
+	second := startTestWatch(t, h, Options{Mode: ModeFexit}, opened)
+
+	opened.Apply([]Op{{Key: key32(1), Value: key32(1)}})
+	must(t, m.Put(key32(2), key32(2)))
+	h.writer.write(func() {
+		written := make(chan error)
+		go func() { written <- m.Put(key32(3), key32(3)) }()
+		must(t, <-written)
+		must(t, m.Put(key32(4), key32(4)))
+	})
+	openTestMap(t, openTestHost(t), m).Apply([]Op{{Key: key32(5), Value: key32(5)}})
+
+	want := []string{"0 update 00000002=00000002", "0 update 00000003=00000003", "0 update 00000005=00000005"}
+	w.want("first watch", want...)
+	second.want("second watch", want...)
+}
+
 func TestProgramWritesAreChanges(t *testing.T) {
 	h := openTestHost(t)
 	objects := newWriters(t)
 	opened := openTestMap(t, h, objects.Target)
 	w := startTestWatch(t, h, Options{Mode: ModeFexit}, opened)
 
-	// On the apply thread, with its ID in the record, but not by a map's system
+	// On the thread that applies, with its ID in the record, but not by a map's system
 	// call: so the write is not ours.
-	h.onApplyThread(func() {
+	h.writer.write(func() {
 		runProgram(t, objects.RunWrite)
 		runProgram(t, objects.RunDelete)
 	})
@@ -175,8 +200,8 @@ func TestProgramWritesAreChanges(t *testing.T) {
 	w.changes = nil
 
 	// A softirq on behalf of a sender: a socket filter on loopback. Cgroup
-	// egress: in the sender's plain task context. Both run on the apply thread
-	// as well.
+	// egress: in the sender's plain task context. Both run on the thread that
+	// applies as well.
 	const packets = 200
 	receiver, sender := filteredSockets(t, objects.SocketWrite)
 	defer receiver.Close()
@@ -186,7 +211,7 @@ func TestProgramWritesAreChanges(t *testing.T) {
 	})
 	must(t, err)
 	defer egress.Close()
-	h.onApplyThread(func() {
+	h.writer.write(func() {
 		for range packets {
 			if _, err := sender.Write([]byte("x")); err != nil {
 				t.Error(err)
@@ -209,8 +234,8 @@ func TestProgramWritesAreChanges(t *testing.T) {
 }
 
 // TestSoftirqWritesDuringApply: packets arrive, and a socket filter runs, in a
-// softirq on the CPU where the apply thread is busy. So the filter always has
-// the apply thread's ID. Each of its writes must be captured or counted as
+// softirq on the CPU where a thread is busy with applies. So the filter often has
+// that thread's ID. Each of its writes must be captured or counted as
 // missed, and no apply may come back.
 func TestSoftirqWritesDuringApply(t *testing.T) {
 	const wanted = 3000
@@ -222,7 +247,8 @@ func TestSoftirqWritesDuringApply(t *testing.T) {
 	defer receiver.Close()
 	defer sender.Close()
 	deliverOn(t, 1)
-	h.onApplyThread(func() { pinThread(t, 1) })
+	runtime.LockOSThread() // not unlocked: the pinned thread ends with the test
+	pinThread(t, 1)
 
 	stop, stopped := make(chan struct{}), make(chan error)
 	go func() {
@@ -286,7 +312,7 @@ func TestSoftirqWritesDuringApply(t *testing.T) {
 }
 
 // TestWritesOfAnotherThreadDuringApply: two threads of this process, one of
-// them the apply thread, take turns on one CPU. The other thread's writes are
+// which applies, take turns on one CPU. The other thread's writes are
 // changes, even if it was preempted inside its map's system call.
 func TestWritesOfAnotherThreadDuringApply(t *testing.T) {
 	const writes = 5000
@@ -294,7 +320,8 @@ func TestWritesOfAnotherThreadDuringApply(t *testing.T) {
 	objects := newWriters(t)
 	opened := openTestMap(t, h, objects.Target)
 	w := startTestWatch(t, h, Options{Mode: ModeFexit}, opened)
-	h.onApplyThread(func() { pinThread(t, 1) })
+	runtime.LockOSThread() // not unlocked: the pinned thread ends with the test
+	pinThread(t, 1)
 	written := make(chan error)
 	go func() {
 		runtime.LockOSThread() // not unlocked: the pinned thread ends with the goroutine

@@ -118,7 +118,7 @@ func TestPinsTakeOver(t *testing.T) {
 					to = append(to, h.Now())
 					want = append(want, s.says[mode])
 				}
-				// Another Host has another thread, as another process would.
+				// Another Host stands for another process.
 				h2 := openTestHost(t)
 				again0, again1 := openTestMap(t, h2, m0), openTestMap(t, h2, m1)
 				begun := h.Now()
@@ -285,8 +285,8 @@ func TestPinsReplaced(t *testing.T) {
 	}
 }
 
-// TestPinsRecycledThread: a new thread with the ID of an old apply thread does
-// not count as ours.
+// TestPinsRecycledThread: a new process with the IDs of one that was killed during an
+// apply does not count as ours.
 func TestPinsRecycledThread(t *testing.T) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -294,14 +294,17 @@ func TestPinsRecycledThread(t *testing.T) {
 	h := openTestHost(t)
 	m, opened := newTestMap(t, h, 4, 4, 4)
 	w := startPinnedWatch(t, h, options, opened)
-	own := w.Watch.(*hookWatch).capture.collection.Variables[captureVarOwnTid]
-	must(t, own.Set(uint32(unix.Gettid())))
+	variables := w.Watch.(*hookWatch).capture.collection.Variables
+	must(t, variables[captureVarOwnTid].Set(uint32(unix.Gettid())))
+	must(t, variables[captureVarOwnStartNs].Set(uint64(1)))
 	must(t, m.Put(key32(1), key32(1)))
 	w.want("its ID", "0 update 00000001=00000001")
 	AbandonWatch(w.Watch)
 	must(t, m.Put(key32(2), key32(2)))
 	w = startPinnedWatch(t, h, options, opened)
 	w.want("nobody there", "0 update 00000002=00000002")
+	must(t, m.Put(key32(3), key32(3)))
+	w.want("the next watch", "0 update 00000003=00000003")
 }
 
 // Environment variables of the process that TestPinsKill kills.
@@ -334,8 +337,9 @@ func TestPinsKill(t *testing.T) {
 	dir := need.BPFFS(t)
 	h := openTestHost(t)
 	m, opened := newTestMap(t, h, 4, 4, 100)
-	for round := range 2 {
+	for round, namespaces := range []uintptr{0, unix.CLONE_NEWPID, 0} { // in a container, threads have other IDs
 		victim := exec.Command(os.Args[0], "-test.run=^TestPinsVictim$", "-test.v")
+		victim.SysProcAttr = &unix.SysProcAttr{Cloneflags: namespaces}
 		victim.Env = append(os.Environ(), pinsVictimDir+"="+dir, pinsVictimMap+"="+opened.Shape().Target)
 		victim.Stderr = os.Stderr
 		out, err := victim.StdoutPipe()

@@ -124,34 +124,33 @@ type wantRecord struct {
 
 // selfTest is one attempt on a private map.
 type selfTest struct {
-	capture       *capture
-	mapType       string // of m
-	slot          uint32
-	onApplyThread func(func())
-	m             *ebpf.Map
-	id            uint32 // of m
-	woken         bool   // a record woke the reader, and not all were read since
+	capture *capture
+	mapType string // of m
+	slot    uint32
+	m       *ebpf.Map
+	id      uint32 // of m
+	woken   bool   // a record woke the reader, and not all were read since
 }
 
 // errMissed: the kernel skipped a capture program during the attempt.
 var errMissed = errors.New("the kernel skipped a capture program")
 
 // selfTest tests attached programs on private maps. Changes must arrive
-// complete, failed operations must not arrive (ModeFexit), and writes of the
-// apply thread must be recognised as ours; the programs learn that thread here.
+// complete, failed operations must not arrive (ModeFexit), and writes of
+// c.writer must be recognised as ours; the programs learn this process here.
 //
 // Each map type has its own test. If it fails, maps of that type are left to
 // the scan. An error is returned only if no type is left: it wraps
 // ErrUnsupported and names the failed step. No other reader may use the ring.
 // Afterwards the reader is marked idle.
-func (c *capture) selfTest(slot uint32, onApplyThread func(func())) error {
+func (c *capture) selfTest(slot uint32) error {
 	for _, mapType := range slices.Clone(c.types) {
 		var err error
 		if (Shape{Type: mapType}).Evicts() {
-			err = c.testEviction(mapType, slot, onApplyThread)
+			err = c.testEviction(mapType, slot)
 		}
 		if err == nil {
-			err = c.test(mapType, slot, onApplyThread, (*selfTest).drain, (*selfTest).captures, (*selfTest).recognisesOwn)
+			err = c.test(mapType, slot, (*selfTest).drain, (*selfTest).captures, (*selfTest).recognisesOwn)
 		}
 		if err != nil {
 			if err := c.refuse(mapType, err); err != nil {
@@ -163,11 +162,11 @@ func (c *capture) selfTest(slot uint32, onApplyThread func(func())) error {
 }
 
 // selfTestTaken is selfTest for a capture that was taken over. Its ring may
-// hold records, or be full. So it only makes the programs learn the apply
-// thread, which shows that they run and use these maps.
-func (c *capture) selfTestTaken(slot uint32, onApplyThread func(func())) error {
+// hold records, or be full. So it only makes the programs learn this
+// process, which shows that they run and use these maps.
+func (c *capture) selfTestTaken(slot uint32) error {
 	for _, mapType := range c.types {
-		if err := c.test(mapType, slot, onApplyThread, (*selfTest).learnsOwn); err != nil {
+		if err := c.test(mapType, slot, (*selfTest).learnsOwn); err != nil {
 			return err
 		}
 	}
@@ -175,13 +174,13 @@ func (c *capture) selfTestTaken(slot uint32, onApplyThread func(func())) error {
 }
 
 // testEviction causes evictions. If there is no correct record of one,
-// evictions are left to the scan. The apply thread is unknown afterwards.
-func (c *capture) testEviction(mapType string, slot uint32, onApplyThread func(func())) error {
+// evictions are left to the scan. The programs do not know this process afterwards.
+func (c *capture) testEviction(mapType string, slot uint32) error {
 	h := hookNamed("lru_evict")
 	if !c.hooked(h) {
 		return nil
 	}
-	err := c.test(mapType, slot, onApplyThread, (*selfTest).drain, (*selfTest).evicts)
+	err := c.test(mapType, slot, (*selfTest).drain, (*selfTest).evicts)
 	if err == nil {
 		return nil
 	}
@@ -191,9 +190,9 @@ func (c *capture) testEviction(mapType string, slot uint32, onApplyThread func(f
 
 // test runs the steps, and repeats them if the kernel skipped a program at the
 // same time.
-func (c *capture) test(mapType string, slot uint32, onApplyThread func(func()), steps ...func(*selfTest) error) error {
+func (c *capture) test(mapType string, slot uint32, steps ...func(*selfTest) error) error {
 	for attempt := 1; ; attempt++ {
-		err := c.testOnce(mapType, slot, onApplyThread, steps)
+		err := c.testOnce(mapType, slot, steps)
 		if !errors.Is(err, errMissed) {
 			return err
 		}
@@ -203,7 +202,7 @@ func (c *capture) test(mapType string, slot uint32, onApplyThread func(func()), 
 	}
 }
 
-func (c *capture) testOnce(mapType string, slot uint32, onApplyThread func(func()), steps []func(*selfTest) error) (err error) {
+func (c *capture) testOnce(mapType string, slot uint32, steps []func(*selfTest) error) (err error) {
 	skips, err := c.readSkips()
 	if err != nil {
 		return fmt.Errorf("test the capture programs: %w: %w", err, ErrUnsupported)
@@ -217,7 +216,7 @@ func (c *capture) testOnce(mapType string, slot uint32, onApplyThread func(func(
 	if err != nil {
 		return fmt.Errorf("test the capture programs: %w: %w", err, ErrUnsupported)
 	}
-	if err := errors.Join(c.forgetOwnThread(), c.setReaderIdle(true), c.setNameWriters(false)); err != nil {
+	if err := errors.Join(c.forgetOwnProcess(), c.setReaderIdle(true), c.setNameWriters(false)); err != nil {
 		return fmt.Errorf("test the capture programs: %w: %w", err, ErrUnsupported)
 	}
 	if err := c.watch(id, slot); err != nil {
@@ -229,7 +228,7 @@ func (c *capture) testOnce(mapType string, slot uint32, onApplyThread func(func(
 		}
 	}()
 
-	t := &selfTest{capture: c, mapType: mapType, slot: slot, onApplyThread: onApplyThread, m: m, id: id}
+	t := &selfTest{capture: c, mapType: mapType, slot: slot, m: m, id: id}
 	for _, step := range steps {
 		if err = step(t); err != nil {
 			break
@@ -449,18 +448,18 @@ func (t *selfTest) evicts() error {
 // put writes to the private map.
 func (t *selfTest) put() error { return t.m.Put(t.bytes(t.testKey(4)), t.value(selfTestValue{4})) }
 
-// apply writes to the private map on the apply thread.
+// apply writes to the private map as Map.Apply does.
 func (t *selfTest) apply() error {
-	err := errors.New("the apply thread is gone: the Host is closed")
-	t.onApplyThread(func() { err = t.put() })
+	err := errors.New("the Host is closed")
+	t.capture.writer.write(func() { err = t.put() })
 	return err
 }
 
-// learnsOwn makes the programs learn the apply thread, and checks that they
-// then count its writes as ours. It leaves no record.
+// learnsOwn makes the programs learn this process, and checks that they
+// then count applies as ours. It leaves no record.
 func (t *selfTest) learnsOwn() error {
-	if err := t.capture.learnOwnThread(t.id, t.apply); err != nil {
-		return fmt.Errorf("step %q: %w", "write of the apply thread", err)
+	if err := t.capture.learnOwnProcess(t.id, t.put); err != nil {
+		return fmt.Errorf("step %q: %w", "first write of this process", err)
 	}
 	if err := t.capture.watch(t.id, t.slot); err != nil {
 		return err
@@ -482,7 +481,7 @@ func (t *selfTest) learnsOwn() error {
 	return nil
 }
 
-// recognisesOwn is learnsOwn, and checks that writes of another thread do not
+// recognisesOwn is learnsOwn, and checks that other writes of this process do not
 // count as ours.
 func (t *selfTest) recognisesOwn() error {
 	if err := t.learnsOwn(); err != nil {
@@ -492,10 +491,10 @@ func (t *selfTest) recognisesOwn() error {
 		return fmt.Errorf("step %q: not recognised as ours: %w", "own write", err)
 	}
 	if err := t.put(); err != nil {
-		return fmt.Errorf("step %q: %w", "write of another thread", err)
+		return fmt.Errorf("step %q: %w", "other write of this process", err)
 	}
 	if _, err := t.next(); err != nil {
-		return fmt.Errorf("step %q: %w", "write of another thread", err)
+		return fmt.Errorf("step %q: %w", "other write of this process", err)
 	}
 	return t.nothing()
 }

@@ -281,10 +281,10 @@ func TestProgramWritesOfTypes(t *testing.T) {
 			before := counters(t, objects.Written)
 			w := startTestWatch(t, h, Options{Mode: ModeFexit}, opened)
 
-			h.onApplyThread(func() { runProgram(t, objects.RunWrite) })
+			h.writer.write(func() { runProgram(t, objects.RunWrite) })
 			deleted := 0
 			if mapType != TypeArray {
-				h.onApplyThread(func() { runProgram(t, objects.RunDelete) })
+				h.writer.write(func() { runProgram(t, objects.RunDelete) })
 				deleted = 1
 			}
 			receiver, sender := filteredSockets(t, objects.SocketWrite)

@@ -156,7 +156,8 @@ func (h *Host) begin(c *capture, shapes []Shape, asked Mode) (err error) {
 	if err := c.findSilent(uint32(len(shapes))); err != nil {
 		return err
 	}
-	if err := c.selfTest(uint32(len(shapes)), h.onApplyThread); err != nil {
+	h.writer.add(c)
+	if err := c.selfTest(uint32(len(shapes))); err != nil {
 		return err
 	}
 	if asked != ModeAuto && len(c.refused) > 0 {
@@ -195,7 +196,8 @@ func (h *Host) takeOver(plan *capturePlan, set string, p *pins, options Options)
 	if options.Mode != ModeAuto && len(c.refused) > 0 {
 		return nil, errors.Join(typesRefused(c.refused), c.Close())
 	}
-	err = c.selfTestTaken(uint32(len(shapes)), h.onApplyThread)
+	h.writer.add(c)
+	err = c.selfTestTaken(uint32(len(shapes)))
 	if err == nil {
 		err = p.remove(set)
 	}

@@ -127,7 +127,7 @@ func (s *portSet) each(fn func(port string)) error {
 	return nil
 }
 
-// flush writes many ports by one call: each call wakes a thread.
+// flush writes many ports by one call.
 func (s *portSet) flush() error {
 	writes := s.writes
 	s.writes = nil

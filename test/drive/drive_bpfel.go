@@ -83,7 +83,9 @@ const (
 	driveVarKeyLimit                          = "key_limit"
 	driveVarNameWriters                       = "name_writers"
 	driveVarNests                             = "nests"
+	driveVarOwnLevel                          = "own_level"
 	driveVarOwnStartNs                        = "own_start_ns"
+	driveVarOwnTgid                           = "own_tgid"
 	driveVarOwnTid                            = "own_tid"
 	driveVarPerCpuOffsetAddress               = "per_cpu_offset_address"
 	driveVarPlaces                            = "places"
@@ -216,7 +218,9 @@ type driveVariableSpecs struct {
 	KeyLimit            *ebpf.VariableSpec `ebpf:"key_limit"`
 	NameWriters         *ebpf.VariableSpec `ebpf:"name_writers"`
 	Nests               *ebpf.VariableSpec `ebpf:"nests"`
+	OwnLevel            *ebpf.VariableSpec `ebpf:"own_level"`
 	OwnStartNs          *ebpf.VariableSpec `ebpf:"own_start_ns"`
+	OwnTgid             *ebpf.VariableSpec `ebpf:"own_tgid"`
 	OwnTid              *ebpf.VariableSpec `ebpf:"own_tid"`
 	PerCpuOffsetAddress *ebpf.VariableSpec `ebpf:"per_cpu_offset_address"`
 	Places              *ebpf.VariableSpec `ebpf:"places"`
@@ -280,7 +284,9 @@ type driveVariables struct {
 	KeyLimit            *ebpf.Variable `ebpf:"key_limit"`
 	NameWriters         *ebpf.Variable `ebpf:"name_writers"`
 	Nests               *ebpf.Variable `ebpf:"nests"`
+	OwnLevel            *ebpf.Variable `ebpf:"own_level"`
 	OwnStartNs          *ebpf.Variable `ebpf:"own_start_ns"`
+	OwnTgid             *ebpf.Variable `ebpf:"own_tgid"`
 	OwnTid              *ebpf.Variable `ebpf:"own_tid"`
 	PerCpuOffsetAddress *ebpf.Variable `ebpf:"per_cpu_offset_address"`
 	Places              *ebpf.Variable `ebpf:"places"`
