@@ -98,7 +98,7 @@ func Open(cfg Config, r Replica) (*Cluster, error) {
 	under := cfg.Transport
 	if under == nil {
 		var err error
-		if c.transport, err = transport.Open(cfg.Bind, len(cfg.Keyring) > 0, c.netLog, cfg.Logger); err != nil {
+		if c.transport, err = transport.Open(cfg.Bind, len(cfg.Keyring) > 0, c.takePacket, c.netLog, cfg.Logger); err != nil {
 			return nil, err
 		}
 		under = c.transport

@@ -9,8 +9,8 @@
 // other one, and memory is bounded by entries, members and constants.
 //
 // Start reading at Cluster. A file's name says which part it has: rumor_ sends changes,
-// receive.go takes what arrives, sync_ is anti-entropy, in_sync.go says who is in sync, member_ is membership, map_ is what
-// is known of each replicated map. Package wire has the messages, package transport the port.
+// packet.go and receive.go take what arrives, sync_ is anti-entropy, in_sync.go says who is in sync, member_ is
+// membership, map_ is what is known of each replicated map. Package wire has the messages, package transport the port.
 //
 // # Parts
 //

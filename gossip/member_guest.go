@@ -54,7 +54,7 @@ type translator struct {
 	memberlist.Transport
 	c       *Cluster
 	streams chan net.Conn
-	packets chan *memberlist.Packet // nil without encryption
+	packets chan *memberlist.Packet // those that takePacket left; nil if Transport.PacketCh has only such
 }
 
 var _ memberlist.NodeAwareTransport = (*translator)(nil)
@@ -62,9 +62,9 @@ var _ memberlist.NodeAwareTransport = (*translator)(nil)
 // translated wraps a transport. Close ends the goroutines that it starts.
 func (c *Cluster) translated(t memberlist.Transport) *translator {
 	x := &translator{Transport: t, c: c, streams: make(chan net.Conn)}
-	if c.keys != nil {
+	if c.transport == nil {
 		x.packets = make(chan *memberlist.Packet)
-		c.launch(x.openPackets)
+		c.launch(x.takePackets)
 	}
 	c.launch(func() {
 		for {
@@ -93,13 +93,16 @@ func (x *translator) PacketCh() <-chan *memberlist.Packet {
 	return x.packets
 }
 
-func (x *translator) openPackets() {
+// takePackets passes the packets of Config.Transport to takePacket. Package transport does that itself.
+func (x *translator) takePackets() {
 	for {
 		select {
 		case <-x.c.ctx.Done():
 			return
 		case p := <-x.Transport.PacketCh():
-			p.Buf = x.c.keys.openPacket(p.Buf)
+			if x.c.takePacket(p) {
+				continue
+			}
 			select {
 			case x.packets <- p:
 			case <-x.c.ctx.Done():

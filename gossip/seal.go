@@ -45,6 +45,7 @@ var errNotSealed = errors.New("not sealed by a member")
 type sealKey struct {
 	block cipher.Block
 	mask  [aes.BlockSize]byte // K1 of CMAC
+	first cipher.AEAD         // memberlist's encryption, inside the seal
 }
 
 // newSealKey derives it from a key of the keyring, with which memberlist encrypts.
@@ -53,7 +54,16 @@ func newSealKey(key []byte) (*sealKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newXAES(derived)
+	k, err := newXAES(derived)
+	if err != nil {
+		return nil, err
+	}
+	block, err := aes.NewCipher(key)
+	if err != nil {
+		return nil, err
+	}
+	k.first, err = cipher.NewGCM(block)
+	return k, err
 }
 
 // newXAES takes a key of 32 bytes.
@@ -164,6 +174,19 @@ func (k *keyring) openPacket(packet []byte) []byte {
 		return packet
 	}
 	return append(packet[:label:label], message...)
+}
+
+// decrypt returns what memberlist has encrypted in a packet behind its label; nil if no key fits.
+func (k *keyring) decrypt(message []byte, label string) []byte {
+	if len(message) < 1+sealNonce+sealTag || message[0] != 1 {
+		return nil
+	}
+	for _, key := range *k.seals.Load() {
+		if plain, err := key.first.Open(nil, message[1:][:sealNonce], message[1+sealNonce:], []byte(label)); err == nil {
+			return plain
+		}
+	}
+	return nil
 }
 
 // labelBytes returns how long the label is that a packet begins with.

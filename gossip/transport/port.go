@@ -75,7 +75,7 @@ func (t *Transport) WriteToAddress(b []byte, addr memberlist.Address) (time.Time
 	return t.WriteTo(b, addr.Addr)
 }
 
-// readLoop passes packets to memberlist until the transport is shut down.
+// readLoop passes packets on until the transport is shut down.
 func (t *Transport) readLoop() {
 	buffer := make([]byte, maxPacketBytes)
 	for {
@@ -90,6 +90,9 @@ func (t *Transport) readLoop() {
 		t.heardPacket(from.String(), p.Timestamp)
 		if t.encrypted {
 			disarm(p.Buf)
+		}
+		if t.take != nil && t.take(p) {
+			continue
 		}
 		select {
 		case t.packets <- p:

@@ -53,6 +53,7 @@ type Transport struct {
 	log     *slog.Logger
 	streams chan net.Conn
 	packets chan *memberlist.Packet
+	take    func(*memberlist.Packet) bool // see Open
 	mux     *yamux.Config
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -81,12 +82,16 @@ var _ memberlist.NodeAwareTransport = (*Transport)(nil)
 // Open binds the TCP and the UDP port. Port 0 takes a free one. encrypted says that members
 // encrypt: then packets in memberlist's old encryption are refused. logger is for
 // yamux. Errors: ErrAddressInUse.
-func Open(bind netip.AddrPort, encrypted bool, logger *log.Logger, l *slog.Logger) (*Transport, error) {
+//
+// take gets each packet on the goroutine that reads the port, and PacketCh only those for which it
+// returns false. It may change the packet, must not block, and may be nil.
+func Open(bind netip.AddrPort, encrypted bool, take func(*memberlist.Packet) bool, logger *log.Logger, l *slog.Logger) (*Transport, error) {
 	t := &Transport{
 		opened:    time.Now(),
 		log:       l,
 		bind:      bind.Addr(),
 		encrypted: encrypted,
+		take:      take,
 		streams:   make(chan net.Conn),
 		packets:   make(chan *memberlist.Packet),
 		slots:     make(chan struct{}, maxStreamsIn),
