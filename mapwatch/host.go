@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -38,7 +39,8 @@ func OpenHost() (*Host, error) {
 // bpf_ktime_get_boot_ns.
 func (h *Host) Now() int64 {
 	var ts unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
+	// Raw, see bpfWrite.
+	if _, _, err := unix.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_BOOTTIME, uintptr(unsafe.Pointer(&ts)), 0); err != 0 {
 		// Linux has this clock since 2.6.39. Only a seccomp filter can forbid
 		// the call, and the agent cannot work then.
 		panic(fmt.Sprintf("clock_gettime(CLOCK_BOOTTIME): %v", err))

@@ -197,13 +197,22 @@ func (r *ring) park(events []unix.EpollEvent, most time.Duration) (n int, err er
 	}
 	var waitErr error
 	err = conn.Read(func(uintptr) bool {
-		n, waitErr = unix.EpollWait(r.epoll, events, 0)
+		n, waitErr = r.ready(events)
 		return n != 0 || waitErr != nil
 	})
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return 0, nil
 	}
 	return n, errors.Join(err, waitErr)
+}
+
+// ready is epoll_wait without waiting. The call is raw, see bpfWrite.
+func (r *ring) ready(events []unix.EpollEvent) (int, error) {
+	n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(r.epoll), uintptr(unsafe.Pointer(&events[0])), uintptr(len(events)), 0, 0, 0)
+	if errno != 0 {
+		return 0, errno
+	}
+	return int(n), nil
 }
 
 // wake makes the current wait return, or the next one if there is none. Safe

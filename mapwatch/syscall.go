@@ -65,11 +65,25 @@ func bpfLookup(fd int, key, value []byte, flags uint64) error {
 }
 
 // bpfWrite deletes an element, or updates it with flags.
+//
+// The call is raw: the Go runtime does not learn of it. The first ordinary call
+// of an idle process wakes the runtime's monitor thread, which then wakes up
+// every 20 µs until the process is idle again (sysmon in runtime/proc.go). So
+// all calls on the way of a single change are raw. They are short and never wait.
 func bpfWrite(fd int, op Op, flags uint64) error {
-	if op.Delete {
-		return bpfElement(unix.BPF_MAP_DELETE_ELEM, fd, op.Key, nil, 0)
+	command, attr := uintptr(unix.BPF_MAP_DELETE_ELEM), elementAttr{fd: uint32(fd), key: unsafe.Pointer(unsafe.SliceData(op.Key))}
+	if !op.Delete {
+		command, attr.value, attr.flags = unix.BPF_MAP_UPDATE_ELEM, unsafe.Pointer(unsafe.SliceData(op.Value)), updateAny|flags
 	}
-	return bpfElement(unix.BPF_MAP_UPDATE_ELEM, fd, op.Key, op.Value, updateAny|flags)
+	for {
+		switch _, _, errno := unix.RawSyscall(unix.SYS_BPF, command, uintptr(unsafe.Pointer(&attr)), unsafe.Sizeof(attr)); errno {
+		case 0:
+			return nil
+		case unix.EINTR:
+		default:
+			return errno
+		}
+	}
 }
 
 type batchAttr struct {

@@ -67,7 +67,7 @@ func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
-	_, err = t.udp.WriteToUDPAddrPort(b, to)
+	err = writePacket(t.udp, b, to)
 	return time.Now(), err
 }
 
@@ -79,15 +79,15 @@ func (t *Transport) WriteToAddress(b []byte, addr memberlist.Address) (time.Time
 func (t *Transport) readLoop() {
 	buffer := make([]byte, maxPacketBytes)
 	for {
-		n, from, err := t.udp.ReadFromUDP(buffer)
+		n, from, err := readPacket(t.udp, buffer)
 		if err != nil && !t.outlasts("read a packet", err) {
 			return
 		}
 		if n <= 0 {
 			continue
 		}
-		p := &memberlist.Packet{Buf: bytes.Clone(buffer[:n]), From: from, Timestamp: time.Now()}
-		t.heardPacket(from.String(), p.Timestamp)
+		p := &memberlist.Packet{Buf: bytes.Clone(buffer[:n]), From: net.UDPAddrFromAddrPort(from), Timestamp: time.Now()}
+		t.heardPacket(p.From.String(), p.Timestamp)
 		if t.encrypted {
 			disarm(p.Buf)
 		}

@@ -1,0 +1,81 @@
+package transport
+
+import (
+	"encoding/binary"
+	"net"
+	"net/netip"
+	"os"
+	"strconv"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// The first ordinary system call of an idle Go process wakes the runtime's monitor thread, which then
+// wakes up every 20 µs until the process is idle again (sysmon in runtime/proc.go). That costs more than a
+// packet does. The calls here never block, so they are raw: the runtime does not learn of them.
+
+// readPacket is conn.ReadFromUDPAddrPort. A zone is a number.
+func readPacket(conn *net.UDPConn, b []byte) (n int, from netip.AddrPort, err error) {
+	var sender unix.RawSockaddrInet6 // has room for IPv4, too
+	size := uint32(unix.SizeofSockaddrInet6)
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return 0, from, err
+	}
+	var got uintptr
+	var errno unix.Errno
+	err = raw.Read(func(fd uintptr) bool {
+		got, _, errno = unix.RawSyscall6(unix.SYS_RECVFROM, fd, uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)), 0,
+			uintptr(unsafe.Pointer(&sender)), uintptr(unsafe.Pointer(&size)))
+		return errno != unix.EAGAIN
+	})
+	if err != nil {
+		return 0, from, err
+	}
+	if errno != 0 {
+		return 0, from, os.NewSyscallError("recvfrom", errno)
+	}
+	addr := netip.AddrFrom16(sender.Addr)
+	if sender.Family == unix.AF_INET {
+		addr = netip.AddrFrom4((*unix.RawSockaddrInet4)(unsafe.Pointer(&sender)).Addr)
+	} else if sender.Scope_id != 0 {
+		addr = addr.WithZone(strconv.Itoa(int(sender.Scope_id)))
+	}
+	return int(got), netip.AddrPortFrom(addr, swapPort(sender.Port)), nil
+}
+
+// writePacket is conn.WriteToUDPAddrPort.
+func writePacket(conn *net.UDPConn, b []byte, to netip.AddrPort) error {
+	var address unsafe.Pointer
+	var size uintptr
+	switch addr := to.Addr(); {
+	case addr.Is4(): // Linux takes that on a socket of both families, too
+		address, size = unsafe.Pointer(&unix.RawSockaddrInet4{Family: unix.AF_INET, Port: swapPort(to.Port()), Addr: addr.As4()}), unix.SizeofSockaddrInet4
+	case addr.Zone() == "" && !addr.Is4In6():
+		address, size = unsafe.Pointer(&unix.RawSockaddrInet6{Family: unix.AF_INET6, Port: swapPort(to.Port()), Addr: addr.As16()}), unix.SizeofSockaddrInet6
+	default:
+		_, err := conn.WriteToUDPAddrPort(b, to)
+		return err
+	}
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var errno unix.Errno
+	err = raw.Write(func(fd uintptr) bool {
+		_, _, errno = unix.RawSyscall6(unix.SYS_SENDTO, fd, uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)), 0, uintptr(address), size)
+		return errno != unix.EAGAIN
+	})
+	if errno != 0 && err == nil { // memberlist tells by Op and Net whom to blame
+		err = &net.OpError{Op: "write", Net: "udp", Source: conn.LocalAddr(), Addr: net.UDPAddrFromAddrPort(to), Err: os.NewSyscallError("sendto", errno)}
+	}
+	return err
+}
+
+// swapPort converts between the byte orders of the network and of this host.
+func swapPort(port uint16) uint16 {
+	var b [2]byte
+	binary.BigEndian.PutUint16(b[:], port)
+	return binary.NativeEndian.Uint16(b[:])
+}

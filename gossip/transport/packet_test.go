@@ -1,0 +1,47 @@
+package transport
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"testing"
+)
+
+// TestPackets: a packet arrives with the address of its sender, for each family of addresses and on a port of both.
+func TestPackets(t *testing.T) {
+	for _, test := range []struct{ bind, host string }{
+		{"127.0.0.1", "127.0.0.1"}, {"0.0.0.0", "127.0.0.1"}, {"0.0.0.0", "::ffff:127.0.0.1"}, {"::1", "::1"}, {"::", "::1"},
+	} {
+		t.Run(test.bind+" "+test.host, func(t *testing.T) {
+			host := netip.MustParseAddr(test.host)
+			probe, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(host, 0)))
+			if err != nil {
+				t.Skipf("this host lacks the address: %v", err)
+			}
+			probe.Close()
+			conn, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.ParseIP(test.bind)})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			own := netip.AddrPortFrom(host, conn.LocalAddr().(*net.UDPAddr).AddrPort().Port())
+			if err := writePacket(conn, []byte("packet"), own); err != nil {
+				t.Fatal(err)
+			}
+			b := make([]byte, maxPacketBytes)
+			n, from, err := readPacket(conn, b)
+			if err != nil || string(b[:n]) != "packet" || from.Addr().Unmap() != host.Unmap() || from.Port() != own.Port() {
+				t.Errorf("read %q from %v, %v; want a packet from %v", b[:n], from, err, own)
+			}
+
+			var refusal *net.OpError
+			if err := writePacket(conn, b, own); !errors.As(err, &refusal) || refusal.Op != "write" || refusal.Net != "udp" {
+				t.Errorf("a packet that is too long: %v", err)
+			}
+			conn.Close()
+			if _, _, err := readPacket(conn, b); !errors.Is(err, net.ErrClosed) {
+				t.Errorf("after Close: %v", err)
+			}
+		})
+	}
+}
