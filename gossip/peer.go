@@ -54,6 +54,7 @@ type peer struct {
 
 	flights flights
 	look    *time.Timer         // wakes spreader to look after flights
+	looking atomic.Bool         // look fires within patience, so sendNow need not set it
 	window  *semaphore.Weighted // of what is in flight of rumors
 	moves   atomic.Uint64       // odd while spreader moves slots between out and flights
 
@@ -82,7 +83,10 @@ func newPeer(c *courier, m wire.Meta, node memberlist.Node) *peer {
 	}
 	p.ctx, p.cancel = context.WithCancel(c.ctx)
 	p.spreader = worker{launch: c.launch, work: p.spread}
-	p.look = time.AfterFunc(resendAfter, p.spreader.wake)
+	p.look = time.AfterFunc(resendAfter, func() {
+		p.looking.Store(false)
+		p.spreader.wake()
+	})
 	p.merger = worker{launch: c.launch, work: func() { p.receiveFrom(p.in) }}
 	p.answerer = worker{launch: c.launch, work: func() { p.receiveFrom(p.asked) }}
 	p.announcer = worker{launch: c.launch, work: p.announce}

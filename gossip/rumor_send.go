@@ -73,7 +73,9 @@ func (p *peer) sendNow(local *localMap, slots []crdt.Slot) bool {
 		return false
 	}
 	p.sendBatch(batch, laneLocal, local)
-	p.look.Reset(p.patience())
+	if !p.looking.Swap(true) { // to move a timer wakes another thread of the runtime
+		p.look.Reset(p.patience())
+	}
 	return true
 }
 
@@ -102,7 +104,7 @@ func (p *peer) spread() {
 		p.offer(f.lane, f.local, f.slots, true)
 	}
 	if !lost.next.IsZero() {
-		p.look.Reset(time.Until(lost.next))
+		p.look.Reset(min(time.Until(lost.next), p.patience())) // soon enough for sendNow, too
 	}
 }
 

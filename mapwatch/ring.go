@@ -34,7 +34,8 @@ type ring struct {
 
 	mappings [2][]byte
 	epoll    int
-	parked   *os.File // epoll, for the Go runtime's own poller
+	parked   *os.File  // epoll, for the Go runtime's own poller
+	deadline time.Time // of parked
 	waker    int
 }
 
@@ -188,8 +189,12 @@ const parkFrom = 50 * time.Millisecond
 
 // park is epoll_wait by the runtime's own poller.
 func (r *ring) park(events []unix.EpollEvent, most time.Duration) (n int, err error) {
-	if err := r.parked.SetReadDeadline(time.Now().Add(most)); err != nil {
-		return 0, err
+	// To move a deadline wakes another thread of the runtime. So one stays that is early enough.
+	if now := time.Now(); r.deadline.Before(now) || r.deadline.Sub(now) > most {
+		r.deadline = now.Add(most)
+		if err := r.parked.SetReadDeadline(r.deadline); err != nil {
+			return 0, err
+		}
 	}
 	conn, err := r.parked.SyscallConn()
 	if err != nil {
