@@ -23,10 +23,13 @@ type hookWatch struct {
 	quit    chan struct{} // closed by Close
 	ended   chan struct{} // closed when the reading goroutine has returned
 
+	unreleased atomic.Int64                     // batches that were not released, also empty ones
+	take       atomic.Pointer[func(Batch) bool] // see TakeAtOnce
+
 	// For a watch with Options.Pins; see leave.
 	pins      *pins        // nil without Options.Pins
 	number    uint64       // of this watch in the ledger
-	unhandled atomic.Int64 // batches that were not released
+	unhandled atomic.Int64 // batches that were not released, except empty ones
 	left      atomic.Bool  // Close has returned the capture to the kernel
 
 	// barrier is the time of the last Barrier call.
@@ -49,7 +52,10 @@ type hookWatch struct {
 	shapes []Shape
 }
 
-var _ Watch = (*hookWatch)(nil)
+var (
+	_ Watch    = (*hookWatch)(nil)
+	_ Shortcut = (*hookWatch)(nil)
+)
 
 // startHookWatch owns c, grace and p from now on. c was made from plan. p is
 // nil unless c is pinned there.
@@ -81,6 +87,9 @@ func startHookWatch(h *Host, c *capture, plan *capturePlan, grace *gracePeriods,
 }
 
 func (w *hookWatch) Batches() <-chan Batch { return w.batches }
+
+// TakeAtOnce implements Shortcut.
+func (w *hookWatch) TakeAtOnce(take func(Batch) bool) { w.take.Store(&take) }
 
 // Mode implements Watch.
 func (w *hookWatch) Mode() Mode {

@@ -480,6 +480,18 @@ type Watch interface {
 	Close() error
 }
 
+// Shortcut is a Watch that can deliver a Batch without waking another goroutine.
+type Shortcut interface {
+	// TakeAtOnce makes the Watch offer a Batch to take, on its own goroutine, if
+	// records come one by one and all earlier batches were released. If take
+	// returns false, the Batch goes to Batches. take may call all methods of the
+	// Watch but Close, which waits for it.
+	//
+	// HAZARD: the Watch reads no records while take runs. If take stands still
+	// until the ring is full, records are dropped and a rescan follows.
+	TakeAtOnce(take func(Batch) bool)
+}
+
 // Batch is what was captured since the last one.
 type Batch struct {
 	Changes []Change

@@ -35,6 +35,10 @@ const (
 	// After graceAfter, a proof waits for a grace period as well: some CPU writes
 	// so much that no look finds it between two writes.
 	graceAfter = 20 * time.Millisecond
+
+	// Above fewChanges, a batch may be the start of a burst. It goes to the queue,
+	// so that the reader can go on reading.
+	fewChanges = 8
 )
 
 // ringLoop reads the ring of one hookWatch. Its fields belong to the goroutine
@@ -359,6 +363,10 @@ func (l *ringLoop) sendDue() bool {
 // send blocks while the queue is full. New records then wait in the ring.
 func (l *ringLoop) send() bool {
 	batch := l.take()
+	if l.shortcut(batch) {
+		l.sentUpto = batch.Upto
+		return true
+	}
 	select {
 	case l.watch.batches <- batch:
 		l.sentUpto = batch.Upto
@@ -370,6 +378,13 @@ func (l *ringLoop) send() bool {
 		l.offer(batch)
 		return false
 	}
+}
+
+// shortcut offers a batch to the function of TakeAtOnce, and reports whether that took it.
+func (l *ringLoop) shortcut(batch Batch) bool {
+	take := l.watch.take.Load()
+	few := l.idle && 0 < len(batch.Changes) && len(batch.Changes) <= fewChanges
+	return take != nil && few && l.watch.unreleased.Load() == 1 && (*take)(batch)
 }
 
 func (l *ringLoop) setIdle(idle bool) {
@@ -426,12 +441,15 @@ func (l *ringLoop) resume(finished bool) {
 // take returns the collected batch. With a pinned capture, the batch counts as
 // unhandled from now on, even if it is never sent.
 func (l *ringLoop) take() Batch {
-	empty := l.batch.empty()
-	batch := l.batch.take(l.upto)
-	if l.watch.pins != nil && !empty {
-		l.watch.unhandled.Add(1)
-		batch.OnRelease(l.watch.released)
+	w := l.watch
+	release := func() { w.unreleased.Add(-1) }
+	if w.pins != nil && !l.batch.empty() {
+		w.unhandled.Add(1)
+		release = func() { w.unreleased.Add(-1); w.released() }
 	}
+	w.unreleased.Add(1)
+	batch := l.batch.take(l.upto)
+	batch.OnRelease(release)
 	return batch
 }
 

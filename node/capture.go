@@ -98,7 +98,7 @@ func (n *inventory) withKernel() iter.Seq[*binding] {
 }
 
 // setWatch makes w, which captures these maps, the Watch of the Node. w may be nil.
-func (n *observer) setWatch(w mapwatch.Watch, maps []*binding) {
+func (n *owner) setWatch(w mapwatch.Watch, maps []*binding) {
 	n.watch, n.batches, n.watched, n.stale = w, nil, nil, ""
 	for _, b := range n.maps {
 		b.index = -1
@@ -107,6 +107,9 @@ func (n *observer) setWatch(w mapwatch.Watch, maps []*binding) {
 		return
 	}
 	n.batches = w.Batches()
+	if w, can := w.(mapwatch.Shortcut); can {
+		w.TakeAtOnce(func(batch mapwatch.Batch) bool { return n.tryTurn(func() { n.takeBatch(batch, applyLimit) }) })
+	}
 	if n.followed > 0 { // a new Watch records no names
 		w.NameWriters(true)
 	}

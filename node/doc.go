@@ -37,8 +37,9 @@
 //
 // # One turn of the owner
 //
-// One goroutine, the owner, does every merge and every apply. Other goroutines ask it
-// through loop.call. In each turn:
+// The owner does every merge and every apply, one turn at a time. Its goroutine waits for
+// events, and other goroutines ask it through loop.call. Between two turns, a goroutine that
+// brings a change makes the turn itself (owner.tryTurn). In each turn:
 //
 //  1. Something arrives: records, entries of another member, a part of a scan, or a tick.
 //  2. The reconcile.Map of that map takes it.

@@ -67,6 +67,7 @@ func New(config Config) (_ *Node, err error) {
 	n := &Node{stuck: make(chan struct{}), giving: make(chan struct{}, 1)}
 	n.config, n.elsewhere = config, elsewhere
 	n.log, n.kernel = config.Logger, config.Kernel
+	n.baton = make(chan struct{}, 1)
 	n.calls, n.done, n.closed = make(chan func(), callQueue), make(chan struct{}), make(chan struct{})
 	n.byName = make(map[string]*binding)
 	n.time, n.hlc, n.seed = newTimekeeper(config.MaxClockSkew), crdt.NewClock(config.MaxClockSkew), maphash.MakeSeed()

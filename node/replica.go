@@ -15,19 +15,24 @@ import (
 // itself.
 type replica struct{ n *owner }
 
-// on runs f with the map of that name on the owner.
+// on runs f with the map of that name on the owner: on this goroutine, if the owner is between two turns.
 func (r replica) on(ctx context.Context, name string, f func(*binding)) error {
 	known := false
-	err := r.n.call(ctx, func() {
+	event := func() {
 		if b := r.n.byName[name]; b != nil {
 			known = true
 			f(b)
 		}
-	})
-	if err == nil && !known {
-		err = fmt.Errorf("map %s is not replicated here", name)
 	}
-	return err
+	if ctx.Err() != nil || !r.n.tryTurn(event) {
+		if err := r.n.call(ctx, event); err != nil {
+			return err
+		}
+	}
+	if !known {
+		return fmt.Errorf("map %s is not replicated here", name)
+	}
+	return nil
 }
 
 // Merge merges entries of another member. It returns when those that won are on disk,

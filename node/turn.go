@@ -13,8 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// own is the owner goroutine. Each turn takes one event and carries out what the maps ask
-// for.
+// own is the owner goroutine. It waits for events, and makes a turn for each.
 func (n *owner) own(ctx context.Context) {
 	defer n.scans.Wait()
 	defer close(n.done)
@@ -23,46 +22,67 @@ func (n *owner) own(ctx context.Context) {
 	scanTick := max(min(tick, cmp.Or(n.config.ScanInterval, scanOnlyInterval)), minScanTick)
 	scanning := time.NewTimer(n.cluster.UntilBeat(scanTick))
 	defer scanning.Stop()
-	settling := time.NewTicker(settleTick)
-	defer settling.Stop()
-	settling.Stop()
-	settlingOn := false
+	n.settling = time.NewTicker(settleTick)
+	defer n.settling.Stop()
+	n.settling.Stop()
 	n.readClocks()
 	n.writeMeta() // saved entries cannot be read without it
 	n.reportLacking()
+	n.baton <- struct{}{}
+	defer func() { <-n.baton }() // no turn follows
 	for {
-		n.steps.Add(1)
+		var event func()
 		select {
 		case <-ctx.Done():
 			return
 		case batch, ok := <-n.batches:
-			if !ok {
-				n.batches = nil // the Node stops, or opens another Watch
-				continue
+			event = func() { n.takeBatch(batch, applyLimit) }
+			if !ok { // the Node stops, or opens another Watch
+				event = func() { n.batches = nil }
 			}
-			n.takeBatch(batch, applyLimit)
-		case f := <-n.calls:
-			f()
+		case event = <-n.calls:
 		case <-housekeeping.C:
 			housekeeping.Reset(n.cluster.UntilBeat(tick))
-			n.housekeep(ctx)
+			event = func() { n.housekeep(ctx) }
 		case <-scanning.C:
 			scanning.Reset(n.cluster.UntilBeat(scanTick))
-			n.scanDue(ctx)
-		case <-settling.C:
-			n.lookUpDue()
+			event = func() { n.scanDue(ctx) }
+		case <-n.settling.C:
+			event = n.lookUpDue
 		}
-		n.carryOut(applyLimit)
-		n.retry()
-		n.reportMissing()
-		if unsettled := n.unsettled(func(*binding) bool { return true }); unsettled != settlingOn {
-			if settlingOn = unsettled; settlingOn {
-				settling.Reset(settleTick)
-			} else {
-				settling.Stop()
-			}
+		<-n.baton
+		n.turn(event)
+	}
+}
+
+// tryTurn makes a turn on the caller's goroutine, so that a single change wakes no other one. It returns
+// false and does nothing during another turn, and while own does not run. event must not set n.batches.
+func (n *owner) tryTurn(event func()) bool {
+	select {
+	case <-n.baton:
+		n.turn(event)
+		return true
+	default:
+		return false
+	}
+}
+
+// turn takes one event and carries out what the maps ask for. The caller has taken the baton, and turn
+// puts it back.
+func (n *owner) turn(event func()) {
+	n.steps.Add(1)
+	event()
+	n.carryOut(applyLimit)
+	n.retry()
+	n.reportMissing()
+	if unsettled := n.unsettled(func(*binding) bool { return true }); unsettled != n.settlingOn {
+		if n.settlingOn = unsettled; unsettled {
+			n.settling.Reset(settleTick)
+		} else {
+			n.settling.Stop()
 		}
 	}
+	n.baton <- struct{}{}
 }
 
 // carryOut does what the maps ask for, whatever the event was, in this order: entries go to

@@ -57,7 +57,8 @@ func whereabouts() string {
 	stacks = stacks[:runtime.Stack(stacks, true)]
 	var found []string
 	for stack := range strings.SplitSeq(string(stacks), "\n\n") {
-		if !strings.Contains(stack, module+"node.(*owner).own(") && !strings.Contains(stack, module+"node.(*owner).run(") {
+		in := func(method string) bool { return strings.Contains(stack, module+"node.(*owner)."+method+"(") }
+		if !in("own") && !in("turn") && !in("run") {
 			continue
 		}
 		head, calls, _ := strings.Cut(stack, "\n")

@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -448,6 +450,45 @@ func uptoFollowsChanges(t *testing.T, s Subject) {
 	for n := 1; w.upto < written; n++ {
 		must(t, p.Update(s.key(4, 1), value(4, n)))
 		w.next(t)
+	}
+}
+
+// shortcutKeepsOrder: a single change takes the shortcut, unless it would overtake a batch.
+func shortcutKeepsOrder(t *testing.T, s Subject) {
+	const pause = 5 * time.Millisecond // longer than Options.Poll, so that each change comes alone
+	p, m := s.create(t, 4, 4, 4)
+	w := s.watch(t, mapwatch.Options{}, m)
+	shortcut, can := w.Watch.(sameWatch).Watch.(mapwatch.Shortcut)
+	if !can {
+		t.Fatal("a Watch with hooks has no shortcut")
+	}
+	must(t, p.Update(s.key(4, 1), value(4, 0)))
+	held := w.next(t)
+	var offered atomic.Int64
+	shortcut.TakeAtOnce(func(mapwatch.Batch) bool {
+		offered.Add(1)
+		return false
+	})
+	w.release = true
+	write := func() {
+		time.Sleep(pause)
+		before := len(w.changes)
+		must(t, p.Update(s.key(4, 1), value(4, 1)))
+		if w.sync(t); len(w.changes) == before && len(w.rescan) == 0 {
+			t.Fatal("a change that the shortcut refused is lost")
+		}
+	}
+	for range 5 {
+		write()
+	}
+	if n := offered.Load(); n > 0 {
+		t.Errorf("%d batches were offered before an earlier one was released", n)
+	}
+	held.Release()
+	for began := time.Now(); offered.Load() == 0; write() {
+		if time.Since(began) > patience {
+			t.Fatalf("no batch was offered in %v", patience)
+		}
 	}
 }
 

@@ -175,6 +175,7 @@ func recordTests() []test {
 		{"ChangesAreCaptured", whereHooked(changesAreCaptured), mapTypes()},
 		{"UptoCoversWhatIsThere", whereHooked(uptoCoversWhatIsThere), mapTypes()},
 		{"UptoFollowsChanges", uptoFollowsChanges, nil},
+		{"ShortcutKeepsOrder", whereHooked(shortcutKeepsOrder), []string{mapwatch.TypeHash}},
 		{"ThreadsHaveContexts", whereHooked(threadsHaveContexts), mapTypes()},
 		{"WritersAreNamed", whereHooked(writersAreNamed), mapTypes()},
 		{"FailuresChangeNothing", whereHooked(failuresChangeNothing), mapTypes()},

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -25,6 +26,9 @@ type watch struct {
 	quit    chan struct{}
 	ended   chan struct{}
 	once    sync.Once
+
+	take       atomic.Pointer[func(mapwatch.Batch) bool] // see TakeAtOnce
+	unreleased atomic.Int64                              // batches, also empty ones
 
 	// Guarded by k.mu.
 	left      bool // Close has returned
@@ -116,6 +120,9 @@ func (w *watch) run() {
 		default:
 		}
 		batch := w.drain()
+		if take := w.take.Load(); take != nil && len(batch.Changes) == 1 && w.unreleased.Load() == 1 && (*take)(batch) {
+			continue
+		}
 		select {
 		case w.batches <- batch:
 		case <-w.quit:
@@ -142,10 +149,13 @@ func (w *watch) drain() mapwatch.Batch {
 		}
 	}
 	batch := w.capture.takeLocked()
+	release := func() { w.unreleased.Add(-1) }
 	if w.capture.pins != "" && len(batch.Changes)+len(batch.Rescan) > 0 {
 		w.unhandled++
-		batch.OnRelease(w.released)
+		release = func() { w.unreleased.Add(-1); w.released() }
 	}
+	w.unreleased.Add(1)
+	batch.OnRelease(release)
 	return batch
 }
 
@@ -176,6 +186,9 @@ func (w *watch) Batches() <-chan mapwatch.Batch { return w.batches }
 func (w *watch) Barrier()                       { wake(w.barrier) }
 func (w *watch) Mode() mapwatch.Mode            { return w.best.mode }
 func (w *watch) Reason() string                 { return w.best.reason }
+
+// TakeAtOnce implements mapwatch.Shortcut.
+func (w *watch) TakeAtOnce(take func(mapwatch.Batch) bool) { w.take.Store(&take) }
 
 // Capture implements mapwatch.Watch.
 func (w *watch) Capture(mapIndex int) (mapwatch.Mode, string) {
