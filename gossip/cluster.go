@@ -142,6 +142,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 		close(c.ready)
 	}
 	c.greetLocked()
+	c.launch(c.runErrands)
 	c.launch(c.joinLoop)
 	c.launch(c.addressLoop)
 	c.launch(c.syncLoop)
