@@ -589,6 +589,50 @@ static __always_inline bool output(const struct record *record, __u64 body_bytes
 	return !bpf_ringbuf_output(&ring, (void *)record, sizeof(*record) + body_bytes, flags);
 }
 
+/* Writes the head of a record, without the flags that name the writer. */
+static __always_inline void fill_head(struct record *record, __u32 slot, __u64 pid_tgid, __u32 kind,
+				      __u32 key_bytes, __u32 value_bytes)
+{
+	int count;
+
+	record->captured_ns = bpf_ktime_get_boot_ns();
+	record->pid_tgid = pid_tgid;
+	record->slot = slot;
+	record->cpu = bpf_get_smp_processor_id();
+	record->key_bytes = key_bytes;
+	record->value_bytes = value_bytes;
+	record->kind = kind;
+	record->flags = read_preempt_count(&count) ? context(count, pid_tgid) : 0;
+}
+
+/*
+ * Builds the record of an update in the ring itself, which saves a copy. The
+ * verifier must know the size of a reservation, so key and value must be as long
+ * as their limits. Returns false if it wrote no record; submit can try then.
+ */
+static __always_inline bool submit_whole(const struct change *change, __u32 slot, __u64 pid_tgid)
+{
+	struct bpf_map *map = change->map;
+	struct record *record;
+	__u8 *bytes;
+
+	if (!map || change->kind != KIND_UPDATED || name_writers || map->key_size != key_limit ||
+	    map->value_size != value_limit || value_has_kernel_fields(map))
+		return false;
+	record = bpf_ringbuf_reserve(&ring, sizeof(*record) + key_limit + value_limit, 0);
+	if (!record)
+		return false;
+	bytes = (__u8 *)(record + 1);
+	if (bpf_probe_read_kernel(bytes, key_limit, change->key) ||
+	    bpf_probe_read_kernel(bytes + key_limit, value_limit, change->value)) {
+		bpf_ringbuf_discard(record, 0);
+		return false;
+	}
+	fill_head(record, slot, pid_tgid, KIND_UPDATED, key_limit, value_limit);
+	bpf_ringbuf_submit(record, wake_flags());
+	return true;
+}
+
 /* Writes a record to the ring. Returns false if it did not fit. */
 static __always_inline bool submit(const struct change *change, __u32 slot, __u32 place,
 				   __u64 pid_tgid)
@@ -597,7 +641,6 @@ static __always_inline bool submit(const struct change *change, __u32 slot, __u3
 	struct bpf_map *map = change->map;
 	__u32 kind = change->kind;
 	struct record *record;
-	bool count_known;
 	__u8 *bytes;
 	int count;
 
@@ -620,18 +663,10 @@ static __always_inline bool submit(const struct change *change, __u32 slot, __u3
 			kind = KIND_TOUCHED;
 	}
 
-	record->captured_ns = bpf_ktime_get_boot_ns();
-	record->pid_tgid = pid_tgid;
-	record->slot = slot;
-	record->cpu = bpf_get_smp_processor_id();
-	record->key_bytes = key_bytes;
-	record->value_bytes = value_bytes;
-	record->kind = kind;
-	count_known = read_preempt_count(&count);
-	record->flags = count_known ? context(count, pid_tgid) : 0;
+	fill_head(record, slot, pid_tgid, kind, key_bytes, value_bytes);
 	body_bytes = key_bytes + value_bytes;
 	if (name_writers) {
-		if (count_known)
+		if (read_preempt_count(&count))
 			record->flags |= source(count);
 		if (read_comm(bytes, body_bytes, key_limit + value_limit)) {
 			record->flags |= RECORD_NAMED;
@@ -683,7 +718,7 @@ static __always_inline void account(const struct change *change, __u32 place)
 		count(&counts->own);
 	} else if (change->failed) {
 		count(&counts->failed);
-	} else if (submit(change, slot, place, pid_tgid)) {
+	} else if (submit_whole(change, slot, pid_tgid) || submit(change, slot, place, pid_tgid)) {
 		count(&counts->captured);
 		if (change->catcher)
 			count(&counts->caught);
@@ -770,19 +805,21 @@ static __always_inline bool catcher(void *ctx, __u32 hook)
 static __always_inline int saw(struct bpf_map *map, __u32 hook, bool is_catcher, __u32 kind,
 			       void *key, void *value, bool failed)
 {
-	struct change change = {
+	struct change change;
+	__u32 id = map->id;
+
+	if (!may_be_watched(id))
+		return 0;
+	change = (struct change){
 		.map = map,
 		.key = key,
 		.value = value,
-		.map_id = map->id,
+		.map_id = id,
 		.hook = hook,
 		.kind = kind,
 		.failed = failed,
 		.catcher = is_catcher,
 	};
-
-	if (!may_be_watched(change.map_id))
-		return 0;
 	return changed(&change);
 }
 
