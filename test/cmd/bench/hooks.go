@@ -35,7 +35,7 @@ type hookState struct {
 
 func hookStates() []hookState {
 	return []hookState{
-		{}, {modeNothing, false}, {modeCopy, true},
+		{}, {modeNothing, false}, {modeTwo, false}, {modeCopy, true}, {modeLeast, true},
 		{mapwatch.ModeFexit, false}, {mapwatch.ModeFexit, true},
 		{mapwatch.ModeFentry, false}, {mapwatch.ModeFentry, true},
 	}
@@ -121,7 +121,7 @@ func measureHooks() (_ hookCosts, err error) {
 				return hookCosts{}, err
 			}
 			attach := watch
-			if s.mode == modeNothing || s.mode == modeCopy {
+			if isYardstick(s.mode) {
 				attach = attachLeast
 			}
 			detach = func() error { return nil }

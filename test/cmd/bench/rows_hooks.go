@@ -13,9 +13,10 @@ import (
 const (
 	hookKernel = "6.12" // of the guest
 
-	// 420 and 700 instructions for an update by a program, which takes 320 without hooks.
-	unwatchedGoal = 1.3
-	watchedGoal   = 2.2
+	// The kernel skips a program that is already running on the CPU, so an agent attaches two. What the
+	// least such pair takes is the kernel's share. The hooks may take this many instructions more.
+	unwatchedGoal = 10  // than modeTwo
+	watchedGoal   = 100 // than modeLeast
 )
 
 // hooksRow measures what the capture programs add to a program that writes a hash map, watched or
@@ -33,11 +34,11 @@ func hooksRow(*bench) ([]line, error) {
 		if s.mode == "" {
 			continue
 		}
-		what, goal := string(s.mode), unwatchedGoal
-		switch isLeast := s.mode == modeNothing || s.mode == modeCopy; {
-		case isLeast:
+		what, least, more := string(s.mode), hookState{modeTwo, false}, float64(unwatchedGoal)
+		switch {
+		case isYardstick(s.mode):
 		case s.watched:
-			what, goal = what+": this map is watched", watchedGoal
+			what, least, more = what+": this map is watched", hookState{modeLeast, true}, watchedGoal
 		default:
 			what += ": another map is watched"
 		}
@@ -50,7 +51,8 @@ func hooksRow(*bench) ([]line, error) {
 				ratio:     ratio(hooked, bare),
 			}
 			if s.mode == mapwatch.ModeFexit {
-				l.goal, l.met = fmt.Sprintf("<= %.1f", goal), hooked <= goal*bare
+				kernel := costs.of(way, least)
+				l.goal, l.met = fmt.Sprintf("%.0f for two programs + %.0f", kernel, more), hooked <= kernel+more
 			}
 			lines = append(lines, l)
 		}
