@@ -33,7 +33,8 @@
 // # Rumors
 //
 // Spread sends a few local changes at once, by packet, if the member has acknowledged all that
-// came before. A single change thus waits for no other goroutine.
+// came before. A single change thus waits for no other goroutine. On the other side, the reader of
+// the port takes the frame out of the packet, and one more goroutine merges it.
 //
 // All other changes are queued for each member that audience chooses. The queue holds the slot of
 // the key in the store, and the entry is read when it leaves. So the newest entry is sent, and
