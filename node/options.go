@@ -215,9 +215,9 @@ are in use (default: never)`,
 			name: "timer", value: "DURATION",
 			duration: &o.Timer, check: MapConfig.checkTimer,
 			help: `for programs that end each element by a bpf_timer in its value:
-the timer runs only on the host that used the element last. One
-that has moved goes when it has been idle for so long. Take your
-program's longest idle time (default: off)`,
+the timer runs only on the host that used the element last.
+One that has moved goes when it has been idle for so long.
+Take your program's longest idle time (default: off)`,
 			example: `- target: /sys/fs/bpf/nat/bindings
   deletes: newest
   timer: 5m           # for values with a bpf_timer: your program's longest idle time. Default: off`,
@@ -238,8 +238,8 @@ reverse=value.address+value.port+0x0000 (default: none)`,
 count them up: new connections get no port that one of another
 host uses. LIST is the pin of a queue, a stack, a hash map of
 free ports or an array of flags, and PORT made as KEY of keeps,
-such as free=/sys/fs/bpf/nat/ports=key.port. If a queue has more
-than the port: free=PIN=key.port at value[0:2]. With the
+such as free=/sys/fs/bpf/nat/ports=key.port. If a queue has
+more than the port: free=PIN=key.port at value[0:2]. With the
 number of the next port:
 free=PIN=ntohs(key.port) from 1024 to 65535. If only some
 elements have one: free=PIN=key.port when key.l4proto=6
