@@ -101,6 +101,7 @@ func propose(seen []seen) []Proposal {
 	}
 	proposeFree(all, seen, free)
 	askTables(all, seen)
+	askUnkept(all, seen)
 	for i := range all {
 		if p := &all[i]; p.Shared && p.Fields+p.Keeps+p.Free != "" { // else the agent refuses types
 			p.Types = seen[i].types
@@ -312,12 +313,14 @@ func (s *seen) propose() Proposal {
 		p.ask("nothing changed, so deletes, refresh and counters are not known: run this again under traffic, or for longer")
 	}
 	if life.Changed > 0 && len(p.Advice.Fields) == 0 {
-		p.ask("its elements change, and no byte was seen to be a time or a counter. If there is one, run this again for longer")
+		p.ask(noFields)
 	}
 	p.takeFields()
 	p.options(s, life)
 	return p
 }
+
+const noFields = "its elements change, and no byte was seen to be a time or a counter. If there is one, run this again for longer"
 
 // ofThisHost returns the member of a key that names a socket, a process or the like, or "".
 func ofThisHost(l layout.Layout) string {
@@ -409,64 +412,13 @@ func PerCPUFor(w *schema.Watched, a schema.Advice) PerCPU {
 	return PerCPUAny
 }
 
-// refer finds out whether the elements of p refer to those of another map, which then live as long.
-func (p *Proposal) refer(to *Proposal, s, other *seen) {
-	if !p.Shared || s.err != nil || other.Watched == nil || other.has == nil || !hasPlainKeys(other.shape) || !hasPlainKeys(s.shape) {
-		return
-	}
-	if p.Deletes != DeletesNewest { // nothing shows that its elements are in use
-		return
-	}
-	keys := s.RefersTo(other.Watched, s.has, other.has)
-	if len(keys) == 0 {
-		return
-	}
-	if !to.Shared {
-		to.Shared, to.Why, to.Questions = true, "state: elements of "+p.Name+" refer to it", nil
-		to.takeFields()
-	}
-	if s.isFilled() && len(other.Uses) > 0 && !other.isFilled() { // such as subscribers or servers
-		if other.Life(to.Advice).Born == 0 {
-			return // what is kept expires without connections
-		}
-		p.ask("a daemon adds the elements of %s. If they must stay without connections, as subscribers do, leave that line of keeps out: else they expire", to.Name)
-	}
-	for _, key := range keys {
-		p.Keeps = strings.TrimPrefix(p.Keeps+"\n"+to.Name+"="+key, "\n")
-	}
-	p.set("keeps", "while an element is in use, so is the one that it leads to")
-	for part := range strings.SplitSeq(strings.Join(keys, "+"), "+") {
-		if digits, fixed := strings.CutPrefix(part, "0x"); !fixed || strings.Trim(digits, "0") == "" || len(digits) == 2 { // one byte is the version or the like
-			continue
-		}
-		p.ask("%s in keeps was the same in all elements, such as the prefix of addresses. If your program has others, too, those lose a part when they are idle: leave keeps and expire out", part)
-	}
-}
-
-// countReferences finds out whether programs count in the elements of p how many others keep them.
-func (p *Proposal) countReferences(s *seen, all []Proposal, seen []seen) {
-	var keepers []schema.Keeper
-	for i := range all {
-		for line := range strings.SplitSeq(all[i].Keeps, "\n") {
-			if key, is := strings.CutPrefix(line, p.Name+"="); is {
-				keepers = append(keepers, schema.Keeper{Watched: seen[i].Watched, Key: key})
-			}
-		}
-	}
-	if len(keepers) == 0 || s.Watched == nil || p.hasInner() {
-		return
-	}
-	if f, is := s.CountsReferences(keepers); is {
-		p.setField(s, f)
-	}
-}
-
 // setField adds a field, in place of those that have some of its bytes.
 func (p *Proposal) setField(s *seen, f schema.Advised) {
 	p.Advice.Fields = append(slices.DeleteFunc(slices.Clone(p.Advice.Fields), func(o schema.Advised) bool {
 		_, err := schema.Compile([]schema.Field{o.Field, f.Field}, s.Key, s.Value)
 		return err != nil
 	}), f)
+	p.Questions = slices.DeleteFunc(p.Questions, func(q string) bool { return q == noFields })
 	p.takeFields()
 }
 

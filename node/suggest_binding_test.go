@@ -215,3 +215,23 @@ func TestProposeSubscribers(t *testing.T) {
 		}
 	}
 }
+
+// TestAskUnkept: the keys of the second table have an address that no connection has, so no line of keeps is found.
+func TestAskUnkept(t *testing.T) {
+	table := func(name string, address uint32, value func(now time.Duration) uint64) *natMap {
+		return studiedMap(name, mapwatch.Shape{KeyBytes: 6, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
+			for i := range 5 + secondOf(now) {
+				keys = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(keys, address), uint16(20000+i*37))
+				values, n = binary.NativeEndian.AppendUint64(values, value(now)), n+1
+			}
+			return keys, values, n
+		})
+	}
+	for public, asks := range map[uint32]bool{0xcb007101: true, 0x0a010102: false} {
+		p := proposeAfter(t, time.Hour, 12, table("connections", 0x0a010102, func(now time.Duration) uint64 { return uint64(now) }),
+			table("reverse", public, func(time.Duration) uint64 { return 7 }))["reverse"]
+		if strings.Contains(strings.Join(p.Questions, ""), "add a line of keeps") != asks {
+			t.Errorf("address %x: questions %q", public, p.Questions)
+		}
+	}
+}
