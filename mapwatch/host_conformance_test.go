@@ -248,3 +248,27 @@ func (p *program) Replace(t *testing.T) conformance.Program {
 	p.Unpin(t)
 	return newProgram(t, p.path, p.shape)
 }
+
+// TestInnerOfLongArray: an outer array with a place for each port is mostly empty.
+func TestInnerOfLongArray(t *testing.T) {
+	need.Root(t)
+	spec := &ebpf.MapSpec{Type: ebpf.Hash, KeySize: 4, ValueSize: 4, MaxEntries: 4}
+	outer, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.ArrayOfMaps, KeySize: 4, ValueSize: 4, MaxEntries: 2048, InnerMap: spec})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer outer.Close()
+	path := filepath.Join(need.BPFFS(t), "outer")
+	for _, port := range []uint32{0, 443, 2047} {
+		inner, err := ebpf.NewMap(spec)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(outer.Put(port, inner), inner.Close(), outer.Pin(path)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if inner, err := openHost(t).Inner(path + "/*"); err != nil || len(inner) != 3 {
+		t.Errorf("got %v and %v, want 3 maps", inner, err)
+	}
+}
