@@ -287,7 +287,7 @@ func (o *observer) Open(target string) (mapwatch.Map, error) {
 
 func (o *observer) FreeList(target string) (mapwatch.FreeList, error) {
 	l, err := o.Kernel.FreeList(target)
-	if err != nil {
+	if err != nil && !errors.Is(err, mapwatch.ErrType) { // else the agent opens it as a map of ports
 		o.missing[target] = err
 	}
 	return l, err
