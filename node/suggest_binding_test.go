@@ -210,7 +210,7 @@ func TestProposeSubscribers(t *testing.T) {
 		if daemon {
 			subscribers.Uses = []code.Use{useOf(0, code.Reads)}
 		}
-		if all := proposeAfter(t, time.Hour, 12, connections, subscribers); !all["subscribers"].Shared || (all["connections"].Keeps == "") != daemon {
+		if all := proposeAfter(t, time.Hour, 12, connections, subscribers); all["subscribers"].Shared == daemon || (all["connections"].Keeps == "") != daemon {
 			t.Errorf("daemon %v: subscribers are shared (%v), and kept by %q", daemon, all["subscribers"].Shared, all["connections"].Keeps)
 		}
 	}

@@ -19,15 +19,15 @@ func (p *Proposal) refer(to *Proposal, s, other *seen) {
 	if len(keys) == 0 {
 		return
 	}
-	if !to.Shared {
-		to.Shared, to.Why, to.Questions = true, "state: elements of "+p.Name+" refer to it", nil
-		to.takeFields()
-	}
 	if s.isFilled() && len(other.Uses) > 0 && !other.isFilled() { // such as subscribers or servers
 		if other.Life(to.Advice).Born == 0 {
 			return // what is kept expires without connections
 		}
 		p.ask("a daemon adds the elements of %s. If they must stay without connections, as subscribers do, leave that line of keeps out: else they expire", to.Name)
+	}
+	if !to.Shared {
+		to.Shared, to.Why, to.Questions = true, "state: elements of "+p.Name+" refer to it", nil
+		to.takeFields()
 	}
 	for _, key := range keys {
 		p.Keeps = strings.TrimPrefix(p.Keeps+"\n"+to.Name+"="+key, "\n")

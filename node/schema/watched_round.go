@@ -205,7 +205,11 @@ func (w *Watched) portOfNext(next word, other *Watched, holder func(key string, 
 		}
 	}
 	for at, ports := range has { // each once
-		if len(ports) < leastHandedOut || 10*len(ports) < 9*born {
+		distinct := make(map[uint64]bool) // each counter of packets passes a small number that all elements have
+		for p := range ports {
+			distinct[p.n] = true
+		}
+		if len(distinct) < leastHandedOut || 10*len(ports) < 9*born {
 			continue
 		}
 		if name := places[at/2].name; at%2 == 1 {

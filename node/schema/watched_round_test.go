@@ -94,3 +94,29 @@ func TestGoesRound(t *testing.T) {
 		}
 	}
 }
+
+// TestGoesRoundCounter: each connection counts its packets from 1, between two members that never change. Its other half has a
+// small number that is the same in all.
+func TestGoesRoundCounter(t *testing.T) {
+	out, in := &Watched{Key: Type{Bytes: 4}, Value: Type{Bytes: 6}}, &Watched{Key: Type{Bytes: 4}, Value: Type{Bytes: 6}}
+	for step := range 30 {
+		now := time.Hour + time.Duration(step)*time.Second
+		for i := range step + 1 {
+			client := binary.BigEndian.AppendUint32(nil, uint32(0x0a010102+i))
+			packets := binary.NativeEndian.AppendUint16(nil, uint16(2+5*(step-i)))
+			out.Add(client, binary.NativeEndian.AppendUint16(binary.NativeEndian.AppendUint16(packets, 2), 9000), 1, now, now+time.Millisecond, busyHost())
+			if i < step {
+				in.Add(binary.BigEndian.AppendUint32(nil, uint32(0xcb007101+i<<12)), binary.NativeEndian.AppendUint16(client, 5), 1, now, now+time.Millisecond, busyHost())
+			}
+		}
+		in.Add(nil, nil, 0, now, now+time.Millisecond, busyHost())
+		out.EndRead(true)
+		in.EndRead(true)
+	}
+	all := func(w *Watched) func([]byte) bool {
+		return func(key []byte) bool { return w.elements[string(key)] != nil }
+	}
+	if got, is := out.GoesRound(in, all(out), all(in)); is {
+		t.Errorf("got %+v", got)
+	}
+}
