@@ -52,9 +52,12 @@ func (p *pools) close() {
 	}
 }
 
-// text returns the option free for a queue.
+// freeText returns the option free for a queue.
 func freeText(queue string, t schema.Taken) string {
 	text := queue + "=" + t.Port
+	if t.At != "" {
+		text += " at " + t.At
+	}
 	if len(t.When) > 0 {
 		text += " when " + strings.Join(t.When, " and ")
 	}
@@ -73,7 +76,7 @@ func proposeFree(all []Proposal, seen []seen, lines map[int][]string) {
 			if i == j || !all[j].Shared || !hasPlainKeys(seen[j].shape) || seen[j].shape.IsArray() {
 				continue
 			}
-			if t, is := seen[j].Takes(seen[i].pool); is && (best < 0 || t.Compare(taken) < 0) {
+			if t, is := seen[j].takes(&seen[i]); is && (best < 0 || t.Compare(taken) < 0) {
 				best, taken = j, t
 			}
 		}
@@ -89,7 +92,7 @@ func proposeFree(all []Proposal, seen []seen, lines map[int][]string) {
 			p.Why = "what is free: new elements of " + all[best].Name + " take it from there"
 			lines[best] = append(lines[best], freeText(p.Target, taken))
 			if mark := seen[i].marked(taken); mark != "" {
-				p.ask("programs put something else than 0 into %s when they give a port back, so the agent does not find that port in it. Let your program make a new queue when this host has given up the traffic", mark)
+				p.ask("programs put something else than 0 into %s when they give a port back, so the agent does not find that port in it. Leave the zeros out of free, and say with 'at' where the port is (docs/free-ports.md)", mark)
 			}
 		}
 	}
@@ -107,6 +110,16 @@ func proposeFree(all []Proposal, seen []seen, lines map[int][]string) {
 		}
 		p.set("free", "its new elements have the next port from there, so it must not give out those that elements of other hosts use")
 	}
+}
+
+// takes finds out what of its elements programs take out of a list of free ports.
+func (s *seen) takes(list *seen) (t schema.Taken, is bool) {
+	if t, is = s.Takes(list.pool); !is || list.marked(t) != "" {
+		if beside, is := s.TakesBeside(list.pool); is {
+			return beside, true
+		}
+	}
+	return t, is
 }
 
 // marked returns where programs put something beside what they give back to a queue, or "".

@@ -147,12 +147,12 @@ func TestPropose(t *testing.T) {
 	}
 	want := []string{
 		"nat.bss | value[0:16]: local\nvalue[24:28]: local |  | 0s |  |  | 0s (1)",
-		"reverse (reverse) |  |  | 0s |  | /sys/fs/bpf/nat/free=key[4:6]+0x0000 | 0s (0)",
+		"reverse (reverse) |  |  | 0s |  | /sys/fs/bpf/nat/free=key[4:6] at value[0:2] | 0s (0)",
 		"connections (reverse) | value[0:8]: time | newest | 2s | reverse=value[8:12]+value[14:16] |  | 2h0m0s (0)",
 		"connections6 | value[0:8]: time | newest | 2s |  |  | 2h0m0s (1)",
 		"next_port |  |  | 0s |  |  | 0s (1)",
 		"events: ringbuf: it is a stream (0)",
-		"free: what is free: new elements of reverse take it from there (1)",
+		"free: what is free: new elements of reverse take it from there (0)",
 		"broken: it could not be read (1)",
 		"stats.bss: the global variables of a program (0)",
 		"config: settings, as far as can be seen: nothing changed (1)",

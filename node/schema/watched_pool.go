@@ -64,6 +64,7 @@ func (p *Pool) Moved() bool { return len(p.next) > 1 }
 // Taken is what programs take out of a queue for new elements.
 type Taken struct {
 	Port string   // what of an element it is: a text for CompileReference
+	At   string   // where it is in the elements of the queue; empty: it is all of them
 	When []string // which elements have something of that queue, such as key.protocol=6; none: all
 	// Unclear are other elements, which may have it or not.
 	Unclear []string
@@ -138,6 +139,28 @@ func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
 		}
 	}
 	return t, false
+}
+
+// TakesBeside is Takes for a queue that has something beside each port, such as how often it was used. Its elements must have
+// four bytes, and the port is the half that differs most.
+func (w *Watched) TakesBeside(p *Pool) (t Taken, is bool) {
+	if p.Bytes != 4 || p.IsEmpty() || p.isSet {
+		return t, false
+	}
+	halves, distinct := [2]Pool{{Bytes: 2}, {Bytes: 2}}, [2]map[string]bool{{}, {}}
+	for i := range halves {
+		for _, f := range p.next {
+			f.value = f.value[2*i:][:2]
+			halves[i].next, distinct[i][f.value] = append(halves[i].next, f), true
+		}
+	}
+	i := 0
+	if len(distinct[1]) > len(distinct[0]) {
+		i = 1
+	}
+	t, is = w.Takes(&halves[i])
+	t.At = code.Member{At: 2 * i, Bytes: 2}.String()
+	return t, is && len(distinct[i]) >= leastHandedOut
 }
 
 // portOf returns the reference that is right for most elements that began when something was taken.

@@ -181,3 +181,29 @@ func TestTakes(t *testing.T) {
 		}
 	}
 }
+
+// TestTakesBeside: a queue that has been in use for long says beside each port how often that was.
+func TestTakesBeside(t *testing.T) {
+	for _, fromQueue := range []bool{true, false} {
+		dice := rand.New(rand.NewPCG(3, 4))
+		p, others := newPooled(shuffled(dice, 1024, 9000)), shuffled(dice, 1024, 9000)
+		for range 30 {
+			p.watch()
+			port := take(p.queues[0])
+			if p.now += 700 * time.Millisecond; !fromQueue {
+				port = take(others)
+			}
+			p.add(6, port)
+		}
+		for i := range p.pools[0].next {
+			f := &p.pools[0].next[i]
+			f.value = string([]byte{byte(1 + i%3), 0}) + f.value[:2]
+		}
+		if _, is := p.Takes(p.pools[0]); is {
+			t.Error("no element has all four bytes")
+		}
+		if got, is := p.TakesBeside(p.pools[0]); is != fromQueue || is && got.Port+" at "+got.At != "ntohs(value[2:4]) at value[2:4]" {
+			t.Errorf("from the queue %v: got %+v, %v", fromQueue, got, is)
+		}
+	}
+}
