@@ -69,7 +69,7 @@ func askUnkept(all []Proposal, seen []seen) {
 			continue
 		}
 		if seen[i].Life(p.Advice).Born >= schema.FewElements {
-			p.ask("no element that packets use was seen to lead to its elements. If they are parts of connections, another host can delete them as idle: add a line of keeps to the map of the connections (docs/idle-entries.md)")
+			p.ask("no element that packets use was seen to lead to its elements. If they are parts of connections, another host can delete them as idle: add a line of keeps to the map of the connections (docs/connections.md)")
 		}
 	}
 }
