@@ -391,7 +391,8 @@ func (p *Proposal) options(s *seen, life schema.Life) {
 	case timer:
 		p.Timer = longest
 		p.set("timer", "its values have a bpf_timer: write your program's longest idle time")
-		p.ask("timer is a guess, and the agent's timer only deletes. If that of your program does more, such as one that sets a counter back, leave the map out: that would not happen after a failover")
+		p.ask("timer is a guess. Once a connection has moved, its timer only deletes the element, and the rest goes by expire. If your program's timer does not end the element, but sets a counter back, leave the map out")
+		longest *= 2
 	case life.Timeout == 0:
 		p.ask("no element ended for want of packets: run this again with a --for above the idle timeout of your program, which decides about refresh and expire")
 	}
