@@ -28,20 +28,29 @@ func (q portQueue) takeNext(f *freePorts) {
 	}
 }
 
+// turn stops when the ports come again that it put back first: programs often have far fewer than the queue has room for.
 func (q portQueue) turn(f *freePorts, ports int, passed func(port string)) {
+	first, again := make(map[string]bool), 0 // how many of these have come in a row: one can be there twice
 	for range ports {
 		next, err := f.pop(q)
-		if errors.Is(err, mapwatch.ErrNotFound) { // it is empty
-			f.turned += q.Shape().MaxEntries
-			break
-		} else if err != nil {
+		if err != nil && !errors.Is(err, mapwatch.ErrNotFound) {
 			f.err = err
 			return
 		}
-		f.turned++
-		if !f.pass(string(next), passed) {
-			f.push(string(next))
+		port := string(next)
+		if again++; !first[port] {
+			again = 0
 		}
+		if err == nil && !f.pass(port, passed) {
+			if f.push(port); len(first) < freeStep {
+				first[port] = true
+			}
+		}
+		if err != nil || again == freeStep/2 { // all have passed
+			f.turned += q.Shape().MaxEntries
+			break
+		}
+		f.turned++
 	}
 	f.endDoubts()
 }
