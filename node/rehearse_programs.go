@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"path"
 	"slices"
@@ -47,6 +48,35 @@ func (a allocator) option() string {
 		return fmt.Sprintf("free: %s=PORT from %s to %s at %s of KEY", a.target, u.From, u.To, u.Member)
 	}
 	return fmt.Sprintf("free: %s=PORT", a.target)
+}
+
+// obstacle returns the text of an Obstacle.
+func (a allocator) obstacle() string {
+	return fmt.Sprintf("new connections may get ports in use: %s. Add %s to the map that has an element for each port (docs/free-ports.md)", a, a.option())
+}
+
+// AddUnnamedFree adds to an agent's rehearsals the lists and numbers of free ports that only the code of programs shows. An agent
+// gives up the privilege to read that, and the caller may have it. configured and bound are the agent's maps. If the kernel
+// has others, it is not the agent's, and nothing is added. AddUnnamedFree reports whether it has added anything.
+func AddUnnamedFree(ctx context.Context, kernel mapwatch.Kernel, configured []MapConfig, bound []MapStatus, to []Rehearsal) (added bool) {
+	targets := slices.Clone(configured)
+	for _, m := range bound {
+		if d, err := kernel.Describe(m.Target); err == nil && d.ID == m.ID {
+			targets = append(targets, MapConfig{Name: m.Name, Target: m.Target})
+		} else if m.Bound && !strings.HasSuffix(m.Target, "*") {
+			return false
+		}
+	}
+	var here inventory
+	here.kernel, here.log = kernel, slog.New(slog.DiscardHandler)
+	for _, a := range here.readPrograms(ctx, targets).unnamed {
+		for i := range to {
+			if o := (Obstacle{Kind: ObstacleFree, Text: a.obstacle()}); !slices.Contains(to[i].Obstacles, o) {
+				to[i].Obstacles, to[i].OK, added = append(to[i].Obstacles, o), false, true
+			}
+		}
+	}
+	return added
 }
 
 // readPrograms does not need the owner.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"path"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -107,6 +108,29 @@ func TestRehearse(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestAddUnnamedFree: a command with more privileges than the agent adds what the code shows, once, and only of the agent's own kernel.
+func TestAddUnnamedFree(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, b := rehearsed(t, nil, mapwatch.Shape{})
+		hosts := []Rehearsal{b.rehearse(t, "n0")}
+		addNumber(b, 1024, 65535)
+		bound, err := b.Maps(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		elsewhere, named := slices.Clone(bound), slices.Clone(b.config.Maps)
+		elsewhere[0].ID++
+		named[0].Free = portsPin + "=key[0:4] from 1024 to 65535"
+		add := func(configured []MapConfig, bound []MapStatus) bool {
+			return AddUnnamedFree(t.Context(), b.kernel, configured, bound, hosts)
+		}
+		if add(b.config.Maps, elsewhere) || add(named, bound) || !add(b.config.Maps, bound) || add(b.config.Maps, bound) || hosts[0].OK {
+			t.Errorf("%+v", hosts)
+		}
+		wantRehearsal(t, hosts[0], "10 of 10 entries; 0 free")
+	})
 }
 
 // addQueue adds a queue with something in it to a host.

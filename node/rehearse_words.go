@@ -27,7 +27,7 @@ func (r *rehearsal) judge(t *tally) {
 		}
 	}
 	for _, a := range r.unnamed {
-		t.ends[cause{"", ObstacleFree, fmt.Sprintf("%s. Add %s", a, a.option())}] += 0
+		t.ends[cause{"", ObstacleFree, a.obstacle()}] += 0
 	}
 	t.Obstacles = make([]Obstacle, 0, len(t.ends))
 	for why, ends := range t.ends {
@@ -144,7 +144,7 @@ func (r *rehearsal) text(t *tally, why cause) string {
 		return fmt.Sprintf("map %s seems to have bytes that mean something else here: %s: add the option fields ('mapgossip suggest %s')", why.name, why.detail, target.Target)
 	case ObstacleFree:
 		if why.name == "" {
-			return fmt.Sprintf("new connections may get ports in use: %s to the map that has an element for each port (docs/free-ports.md)", why.detail)
+			return why.detail
 		}
 		return fmt.Sprintf("new connections may get what those in map %s use: %s", why.name, why.detail)
 	case ObstacleBehind:

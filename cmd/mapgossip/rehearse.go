@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -20,6 +22,9 @@ func runRehearse(ctx context.Context, c *call) error {
 	}
 	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("looking for the connections of the other hosts"))
 	a, err := c.agent.Rehearse(ctx, c.Arg(0))
+	if err == nil {
+		addUnnamedFree(ctx, c.agent, &a)
+	}
 	stop()
 	if err := show(c, a, err, func(r api.Rehearsals) { writeRehearsals(c.stdout, r.Hosts, c.palette) }); err != nil {
 		return err
@@ -28,6 +33,33 @@ func runRehearse(ctx context.Context, c *call) error {
 		return errNo
 	}
 	return nil
+}
+
+// addUnnamedFree adds what this process can tell from the code of programs. The agent may not read that. Without the privilege, or on
+// another host, it adds nothing.
+func addUnnamedFree(ctx context.Context, agent api.Client, a *api.Answer[api.Rehearsals]) {
+	kernel, err := mapwatch.OpenHost()
+	if err != nil {
+		return
+	}
+	defer kernel.Close()
+	config, errConfig := agent.Config(ctx)
+	bound, errMaps := agent.Maps(ctx)
+	if errConfig != nil || errMaps != nil {
+		return
+	}
+	var configured []node.MapConfig
+	for _, text := range config.Value.Maps {
+		m, err := node.ParseMap(text)
+		if err != nil { // the agent is of a later version
+			return
+		}
+		configured = append(configured, m)
+	}
+	if node.AddUnnamedFree(ctx, kernel, configured, bound.Value.Maps, a.Value.Hosts) {
+		text, _ := json.MarshalIndent(a.Value, "", "  ") // it was JSON before
+		a.JSON = append(text, '\n')
+	}
 }
 
 func writeRehearsals(w io.Writer, hosts []node.Rehearsal, p palette) {
