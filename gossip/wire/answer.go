@@ -455,12 +455,13 @@ func DecodeBucketChunk(body []byte, spec *Map, bucket int) (BucketChunk, error) 
 		return BucketChunk{}, err
 	}
 	if len(frame) > 0 {
-		f, err := Open(frame)
+		d := new(Decoder)
+		f, err := d.Open(frame)
 		if err != nil {
 			return BucketChunk{}, err
 		}
-		untyped := f.fields.left == batchFields-1
-		message, err := new(Decoder).Decode(f)
+		untyped := d.reader.left == batchFields-1
+		message, err := d.Decode(f)
 		if err != nil {
 			return BucketChunk{}, err
 		}

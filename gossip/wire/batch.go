@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"bytes"
 	"math/bits"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -28,8 +27,9 @@ type Batch struct {
 }
 
 // Decoder decodes messages. It uses the same memory for each batch. The zero Decoder is
-// ready to use.
+// ready to use, and must not be copied after that.
 type Decoder struct {
+	reader  reader
 	entries []crdt.Entry
 	origins []string
 	names   map[string]string // interned
@@ -92,7 +92,8 @@ func (d *Decoder) decodeBatch(r *reader) *Batch {
 	if cap(d.entries) < n {
 		d.entries = make([]crdt.Entry, n)
 	}
-	b.Entries = d.entries[:n]
+	d.entries = d.entries[:n]
+	b.Entries = d.entries
 	for i := range b.Entries {
 		at := int(who[i*width])
 		if width == 2 {
@@ -124,12 +125,14 @@ func (d *Decoder) decodeBatch(r *reader) *Batch {
 // Room for more than keepEntries entries is released after use.
 const keepEntries = 32 << 10
 
-// Forget releases the input of the last batch.
+// Forget releases the last input. Call it after each batch.
 func (d *Decoder) Forget() {
 	if cap(d.entries) > keepEntries {
 		d.entries = nil
 	}
-	clear(d.entries[:cap(d.entries)])
+	clear(d.entries)
+	d.entries = d.entries[:0]
+	d.reader.reset(nil)
 }
 
 // Memory for frames of more than keepColumns bytes is released after use.
@@ -151,7 +154,7 @@ type BatchWriter struct {
 	deleted []byte
 	keys    []byte
 	values  []byte
-	frame   []byte
+	frame   writer
 }
 
 // Reset begins a frame.
@@ -161,8 +164,8 @@ func (c *BatchWriter) Reset(sender string, spec *Map) {
 	}
 	clear(c.index)
 	clear(c.origins)
-	if cap(c.frame) > keepColumns {
-		c.frame, c.keys, c.values = nil, nil, nil
+	if c.frame.buf.Cap() > keepColumns {
+		c.frame, c.keys, c.values = writer{}, nil, nil
 	}
 	c.sender, c.spec = sender, spec
 	c.Size = batchOverhead(sender, spec)
@@ -239,7 +242,8 @@ func (c *BatchWriter) Encode(protocol int, seq uint64, stream bool, session Sess
 	if protocol == Protocol2 {
 		fields--
 	}
-	w := newFrameIn(c.frame, KindBatch, c.sender, fields, c.Size)
+	w := &c.frame
+	w.begin(KindBatch, c.sender, fields, c.Size)
 	w.uint(seq)
 	w.flag(stream)
 	w.uint(uint64(session))
@@ -259,8 +263,7 @@ func (c *BatchWriter) Encode(protocol int, seq uint64, stream bool, session Sess
 	w.blob(c.deleted)
 	w.blob(c.keys)
 	w.blob(c.values)
-	c.frame = w.finish()
-	return c.frame
+	return w.finish()
 }
 
 // originColumn writes the index of each entry's origin: one byte each, or two (big endian)
@@ -279,11 +282,4 @@ func (w *writer) originColumn(who []uint16, origins int) {
 		col = append(col, byte(at))
 	}
 	w.buf.Write(col)
-}
-
-// newFrameIn is newFrame in the given memory, if that is large enough.
-func newFrameIn(memory []byte, k Kind, sender string, fields, sizeHint int) *writer {
-	w := &writer{buf: *bytes.NewBuffer(memory[:0])}
-	w.begin(k, sender, fields, sizeHint)
-	return w
 }

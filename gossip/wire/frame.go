@@ -70,10 +70,14 @@ func newFrame(k Kind, sender string, fields, sizeHint int) *writer {
 	return w
 }
 
+// begin is newFrame in the memory of the last frame.
 func (w *writer) begin(k Kind, sender string, fields, sizeHint int) {
+	w.buf.Reset()
 	w.buf.Grow(sizeHint)
 	w.buf.Write([]byte{magic, version, byte(k), 0, 0, 0, 0, 0, 0, 0, 0})
-	w.enc = msgpack.NewEncoder(&w.buf)
+	if w.enc == nil {
+		w.enc = msgpack.NewEncoder(&w.buf)
+	}
 	w.array(fields + 1)
 	w.text(sender)
 }
@@ -112,12 +116,15 @@ type Frame struct {
 	Kind   Kind
 	Sender string // memberlist's name for it; nothing proves it
 	Bytes  int    // of the whole
-	fields *reader
+	body   []byte
 }
 
 // Open checks the header and the checksum of a frame. The error is ErrUnknownKind or wraps
 // ErrMalformed. With ErrUnknownKind, the Frame has its Kind.
-func Open(b []byte) (Frame, error) {
+func Open(b []byte) (Frame, error) { return new(Decoder).Open(b) }
+
+// Open is like the function Open, but uses the memory of d.
+func (d *Decoder) Open(b []byte) (Frame, error) {
 	if len(b) < headerBytes || b[0] != magic {
 		return Frame{}, fmt.Errorf("%w: no header", ErrMalformed)
 	}
@@ -127,21 +134,21 @@ func Open(b []byte) (Frame, error) {
 	if binary.BigEndian.Uint32(b[7:]) != frameSum(b) {
 		return Frame{}, fmt.Errorf("%w: checksum differs", ErrMalformed)
 	}
-	f := Frame{Kind: Kind(b[2]), Bytes: len(b)}
+	f := Frame{Kind: Kind(b[2]), Bytes: len(b), body: b[headerBytes:]}
 	if b[1] != version || f.Kind < KindBatch || f.Kind > KindWays {
 		return f, ErrUnknownKind
 	}
-	f.fields = newReader(b[headerBytes:])
-	f.fields.left = f.fields.array(64)
-	f.Sender = f.fields.text(maxNameBytes)
-	return f, f.fields.err
+	r := &d.reader
+	f.Sender = string(r.begin(f))
+	return f, r.err
 }
 
 // Decode returns the message in a frame: a *Batch, a State, an Ack and so on. It refers to
-// the bytes of the frame. A *Batch is valid until the decoder decodes the next one. Decode allocates at most a small multiple of the frame's length. The error
-// wraps ErrMalformed. Call it once for a frame.
+// the bytes of the frame. A *Batch is valid until the decoder decodes the next one. Decode allocates at
+// most a small multiple of the frame's length. The error wraps ErrMalformed.
 func (d *Decoder) Decode(f Frame) (message any, err error) {
-	r := f.fields
+	r := &d.reader
+	r.begin(f)
 	switch f.Kind {
 	case KindBatch:
 		message = d.decodeBatch(r)
@@ -186,7 +193,7 @@ func (d *Decoder) Decode(f Frame) (message any, err error) {
 // greater than the rest of the input is a fault, so that no announced length costs memory.
 type reader struct {
 	data  []byte
-	src   *bytes.Reader
+	src   bytes.Reader
 	dec   *msgpack.Decoder
 	left  int
 	marks int // of reports, so far
@@ -194,9 +201,25 @@ type reader struct {
 }
 
 func newReader(data []byte) *reader {
-	r := &reader{data: data, src: bytes.NewReader(data), left: 1}
-	r.dec = msgpack.NewDecoder(r.src)
+	r := new(reader)
+	r.reset(data)
 	return r
+}
+
+// reset makes data the input.
+func (r *reader) reset(data []byte) {
+	*r = reader{data: data, dec: r.dec, left: 1}
+	r.src.Reset(data)
+	if r.dec == nil {
+		r.dec = msgpack.NewDecoder(&r.src)
+	}
+}
+
+// begin makes the fields of a frame the input, and returns the sender before them.
+func (r *reader) begin(f Frame) (sender []byte) {
+	r.reset(f.body)
+	r.left = r.array(64)
+	return r.blob(maxNameBytes)
 }
 
 func (r *reader) fail(format string, args ...any) {
