@@ -90,6 +90,8 @@ func (r *trivial) Read(_ context.Context, _ string, fn func(*crdt.Store)) error 
 	return nil
 }
 
+func (r *trivial) Idle() bool { return true }
+
 func (r *trivial) Store(string) *crdt.Store { return r.store }
 
 func (r *trivial) Inspect(ctx context.Context, name string, fn func(*crdt.Store, func(crdt.Slot) (pending, evicted bool))) error {

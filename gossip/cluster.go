@@ -8,8 +8,10 @@ import (
 	"fmt"
 	"log"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/transport"
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -25,6 +27,8 @@ type Replica interface {
 	// (crdt.ErrDeleted), as tombstones that win over them, with keys of their own: they
 	// are sent to the member.
 	Merge(ctx context.Context, mapName string, from Sender, entries []crdt.Entry) (deleted []crdt.Entry, err error)
+	// Idle reports whether a Merge could begin at once. It does not block.
+	Idle() bool
 	// Read calls fn with the map's store. fn only reads, keeps nothing of the store,
 	// and returns within some milliseconds: merges wait for it.
 	Read(ctx context.Context, mapName string, fn func(*crdt.Store)) error
@@ -65,6 +69,9 @@ type Cluster struct {
 	refusedSenders refusedSenders
 	introductions  introductions
 
+	listPackets chan *memberlist.Packet // from readPackets to memberlist
+	readerAway  atomic.Bool             // readPackets merges, and no other goroutine reads
+
 	life    sync.Mutex    // held while a run begins or ends: memberlist must not leave after its end
 	fatal   chan error    // ends Run
 	hurry   chan struct{} // a token: join again at once
@@ -87,6 +94,8 @@ func Open(cfg Config, r Replica) (*Cluster, error) {
 		fatal:   make(chan error, 1),
 		hurry:   make(chan struct{}, 1),
 		telling: make(chan struct{}, 1),
+
+		listPackets: make(chan *memberlist.Packet),
 	}
 	if len(cfg.Keyring) > 0 {
 		var err error
@@ -95,16 +104,15 @@ func Open(cfg Config, r Replica) (*Cluster, error) {
 		}
 	}
 	c.netLog = log.New(&logBridge{cluster: c, log: cfg.Logger, now: time.Now}, "", 0)
-	under := cfg.Transport
-	if under == nil {
+	if c.under = cfg.Transport; c.under == nil {
 		var err error
-		if c.transport, err = transport.Open(cfg.Bind, len(cfg.Keyring) > 0, c.takePacket, c.netLog, cfg.Logger); err != nil {
+		if c.transport, err = transport.Open(cfg.Bind, len(cfg.Keyring) > 0, c.netLog, cfg.Logger); err != nil {
 			return nil, err
 		}
-		under = c.transport
+		c.under = c.transport
 	}
-	c.host, _ = under.(surroundings)
-	c.link = &link{NodeAwareTransport: c.translated(under)}
+	c.host, _ = c.under.(surroundings)
+	c.link = &link{NodeAwareTransport: c.translated(c.under)}
 	at, err := c.chooseAddress(transport.Choice{})
 	if err == nil {
 		c.found(at.Addr)
@@ -142,7 +150,6 @@ func (c *Cluster) Run(ctx context.Context) error {
 		close(c.ready)
 	}
 	c.greetLocked()
-	c.launch(c.runErrands)
 	c.launch(c.joinLoop)
 	c.launch(c.addressLoop)
 	c.launch(c.syncLoop)

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/transport"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
@@ -16,6 +17,7 @@ type courier struct {
 	*knowledge
 
 	replica   Replica
+	under     memberlist.Transport // transport, or Config.Transport
 	transport *transport.Transport // nil with Config.Transport
 	keys      *keyring             // nil without encryption
 	current   atomic.Pointer[run]  // see me
@@ -24,7 +26,6 @@ type courier struct {
 	ctx       context.Context // ends with Close
 	cancel    context.CancelFunc
 	wg        sync.WaitGroup // of launch
-	errands   chan func()    // to runErrands, while that waits
 	launching sync.Mutex     // held while ctx ends, and while a goroutine starts
 	running   atomic.Bool    // from Run to Close, but while the member moves: frames are handled
 	leaving   atomic.Bool    // Leave was called
@@ -40,7 +41,7 @@ type courier struct {
 }
 
 func newCourier(k *knowledge, r Replica) *courier {
-	c := &courier{knowledge: k, replica: r, errands: make(chan func()), rounds: rounds{soon: make(chan *peer, 256), filling: make(chan struct{}, 1)}}
+	c := &courier{knowledge: k, replica: r, rounds: rounds{soon: make(chan *peer, 256), filling: make(chan struct{}, 1)}}
 	c.writers.New = func() any { return new(wire.BatchWriter) }
 	c.decoders.New = func() any { return new(wire.Decoder) }
 	c.seq.Store(rand.Uint64() >> 16) // so that no acknowledgement of an earlier run fits
@@ -58,26 +59,5 @@ func (c *courier) launch(fn func()) {
 	defer c.launching.Unlock()
 	if c.ctx.Err() == nil {
 		c.wg.Go(fn)
-	}
-}
-
-// launchSoon is launch for short work that a change waits for. If runErrands is free, it does the work:
-// a new goroutine must first grow its stack, which takes as long as the merge of an entry.
-func (c *courier) launchSoon(fn func()) {
-	select {
-	case c.errands <- fn:
-	default:
-		c.launch(fn)
-	}
-}
-
-func (c *courier) runErrands() {
-	for {
-		select {
-		case fn := <-c.errands:
-			fn()
-		case <-c.ctx.Done():
-			return
-		}
 	}
 }

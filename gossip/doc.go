@@ -9,7 +9,7 @@
 // other one, and memory is bounded by entries, members and constants.
 //
 // Start reading at Cluster. A file's name says which part it has: rumor_ sends changes,
-// packet.go and receive.go take what arrives, sync_ is anti-entropy, in_sync.go says who is in sync, member_ is
+// packet.go has the packets, receive.go takes what arrives, sync_ is anti-entropy, in_sync.go says who is in sync, member_ is
 // membership, map_ is what is known of each replicated map. Package wire has the messages, package transport the port.
 //
 // # Parts
@@ -34,7 +34,7 @@
 //
 // Spread sends a few local changes at once, by packet, if the member has acknowledged all that
 // came before. A single change thus waits for no other goroutine. On the other side, the reader of
-// the port takes the frame out of the packet, and one more goroutine merges it.
+// packets merges it, unless the replica is busy.
 //
 // All other changes are queued for each member that audience chooses. The queue holds the slot of
 // the key in the store, and the entry is read when it leaves. So the newest entry is sent, and
@@ -123,7 +123,7 @@
 //
 // # Membership
 //
-// memberlist detects failures, encrypts, and carries packets and streams. Members of this version
+// memberlist detects failures, encrypts, and carries streams. Members of this version
 // seal most of that once more, so that a key lasts (seal.go). Each run of a member
 // has its own name there, node ID plus boot ID, so that a member that restarted is a new one
 // at once. Data are keyed by the node ID.
@@ -168,6 +168,9 @@
 //
 // HAZARD: nothing proves that a frame comes from the sender that it names, or that it is not
 // a replay. Keep the key, or without a keyring the port, from hosts that you do not trust.
+//
+// HAZARD: while the reader of packets merges, no goroutine reads packets. If the merge waits for a disk,
+// another reader starts with the next probe; until then, changes and acknowledgements wait.
 //
 // HAZARD: memberlist reports suspicions only in its log ("Suspect NAME has failed"). If that
 // line changes, suspects show as alive until they are dead.

@@ -54,7 +54,6 @@ type translator struct {
 	memberlist.Transport
 	c       *Cluster
 	streams chan net.Conn
-	packets chan *memberlist.Packet // those that takePacket left; nil if Transport.PacketCh has only such
 }
 
 var _ memberlist.NodeAwareTransport = (*translator)(nil)
@@ -62,16 +61,14 @@ var _ memberlist.NodeAwareTransport = (*translator)(nil)
 // translated wraps a transport. Close ends the goroutines that it starts.
 func (c *Cluster) translated(t memberlist.Transport) *translator {
 	x := &translator{Transport: t, c: c, streams: make(chan net.Conn)}
-	if c.transport == nil {
-		x.packets = make(chan *memberlist.Packet)
-		c.launch(x.takePackets)
-	}
+	c.launch(c.readPackets)
 	c.launch(func() {
 		for {
 			select {
 			case <-c.ctx.Done():
 				return
 			case conn := <-t.StreamCh():
+				c.relieveReader()
 				select {
 				case x.streams <- &translatedConn{Conn: c.keys.unsealing(conn), c: c, to: hearsEqual}:
 				case <-c.ctx.Done():
@@ -86,43 +83,11 @@ func (c *Cluster) translated(t memberlist.Transport) *translator {
 
 func (x *translator) StreamCh() <-chan net.Conn { return x.streams }
 
-func (x *translator) PacketCh() <-chan *memberlist.Packet {
-	if x.packets == nil {
-		return x.Transport.PacketCh()
-	}
-	return x.packets
-}
-
-// takePackets passes the packets of Config.Transport to takePacket. Package transport does that itself.
-func (x *translator) takePackets() {
-	for {
-		select {
-		case <-x.c.ctx.Done():
-			return
-		case p := <-x.Transport.PacketCh():
-			if x.c.takePacket(p) {
-				continue
-			}
-			select {
-			case x.packets <- p:
-			case <-x.c.ctx.Done():
-				return
-			}
-		}
-	}
-}
+func (x *translator) PacketCh() <-chan *memberlist.Packet { return x.c.listPackets }
 
 func (x *translator) WriteToAddress(b []byte, to memberlist.Address) (time.Time, error) {
-	if x.c.keys != nil && wire.KnowsGuests(to.Name) {
-		var err error
-		if b, err = x.c.keys.sealPacket(b); err != nil {
-			return time.Time{}, err
-		}
-	}
-	if aware, ok := x.Transport.(memberlist.NodeAwareTransport); ok {
-		return aware.WriteToAddress(b, to)
-	}
-	return x.WriteTo(b, to.Addr)
+	x.c.relieveReader()
+	return x.c.writePacket(b, to)
 }
 
 func (x *translator) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/transport"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -27,8 +28,6 @@ const (
 	probeInterval = time.Second
 	// After stateTimeout a push/pull goes without our digests; all of it may take 10 s.
 	stateTimeout = 2 * time.Second
-	// maxPacketBytes is more than any packet holds.
-	maxPacketBytes = 64 << 10
 )
 
 // listConfig returns memberlist's configuration for a run at an address; doc.go says why it
@@ -87,7 +86,7 @@ func (d *delegate) NodeMeta(int) []byte { return d.c.metaOf(d.r).Encode() }
 // NotifyMsg copies what may be a packet, because memberlist uses its buffer again. A
 // message of a stream has a buffer of its own (memberlist: readUserMsg).
 func (d *delegate) NotifyMsg(frame []byte) {
-	if len(frame) < maxPacketBytes {
+	if len(frame) < transport.MaxPacketBytes {
 		frame = bytes.Clone(frame)
 	}
 	d.c.deliver(frame)

@@ -2,25 +2,35 @@ package gossip
 
 import (
 	"bytes"
+	"fmt"
 	"log"
 	"net/netip"
+	"runtime"
+	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 )
 
-// packetOf returns the packet in which memberlist sends a frame.
-func packetOf(t *testing.T, frame []byte, cluster string, keys *keyring) (packet []byte) {
+// listener is a memberlist.Delegate that takes frames.
+type listener struct {
+	memberlist.Delegate
+	frames chan []byte
+}
+
+func (listener) NodeMeta(int) []byte             { return nil }
+func (listener) GetBroadcasts(int, int) [][]byte { return nil }
+func (l listener) NotifyMsg(frame []byte)        { l.frames <- bytes.Clone(frame) }
+
+// withMemberlist calls fn with a memberlist at addrA, the frames that it receives, and a port at addrB.
+func withMemberlist(t *testing.T, cluster string, keys *keyring, fn func(*memberlist.Memberlist, <-chan []byte, memberlist.Transport)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		network := simnet.New(1, lan)
-		network.SetFilter(func(_, _ string, sent []byte) bool {
-			packet = bytes.Clone(sent)
-			return false
-		})
-		from, err := network.Listen(addrA)
+		own, err := network.Listen(addrA)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -29,9 +39,10 @@ func packetOf(t *testing.T, frame []byte, cluster string, keys *keyring) (packet
 			t.Fatal(err)
 		}
 		defer other.Shutdown()
+		frames := make(chan []byte, 1)
 		config := memberlist.DefaultLANConfig()
-		config.Transport, config.Label, config.Logger = from, cluster, log.New(t.Output(), "", 0)
-		config.ProtocolVersion, config.EnableCompression = memberlistProtocol, false
+		config.Transport, config.Label, config.Logger = own, cluster, log.New(t.Output(), "", 0)
+		config.ProtocolVersion, config.EnableCompression, config.Delegate = memberlistProtocol, false, listener{frames: frames}
 		if keys != nil {
 			config.Keyring = keys.ring
 		}
@@ -40,12 +51,97 @@ func packetOf(t *testing.T, frame []byte, cluster string, keys *keyring) (packet
 			t.Fatal(err)
 		}
 		defer list.Shutdown()
+		fn(list, frames, other)
+	})
+}
+
+// packetOf returns the packet in which memberlist sends a frame.
+func packetOf(t *testing.T, frame []byte, cluster string, keys *keyring) (packet []byte) {
+	t.Helper()
+	withMemberlist(t, cluster, keys, func(list *memberlist.Memberlist, _ <-chan []byte, other memberlist.Transport) {
 		to := netip.MustParseAddrPort(addrB)
 		if err := list.SendBestEffort(&memberlist.Node{Addr: to.Addr().AsSlice(), Port: to.Port(), PMax: memberlistProtocol}, frame); err != nil {
-			t.Fatal(err)
+			t.Error(err)
+			return
 		}
+		packet = (<-other.PacketCh()).Buf
 	})
 	return packet
+}
+
+// TestPacketWith: memberlist, which reads the packets of earlier versions, finds the frame in ours.
+func TestPacketWith(t *testing.T) {
+	one, two := bytes.Repeat([]byte{1}, 16), bytes.Repeat([]byte{2}, 32)
+	first, _ := newKeyring([][]byte{one}, nil)
+	both, _ := newKeyring([][]byte{one, two}, nil)
+	frame := []byte("a frame")
+	for _, cluster := range []string{"c", strings.Repeat("c", memberlist.LabelMaxSize)} {
+		for theirs, ours := range map[*keyring]*keyring{nil: nil, first: both, both: first} {
+			withMemberlist(t, cluster, theirs, func(_ *memberlist.Memberlist, frames <-chan []byte, other memberlist.Transport) {
+				_, _ = other.WriteTo(packetWith(frame, cluster, ours), addrA)
+				select {
+				case got := <-frames:
+					if !bytes.Equal(got, frame) {
+						t.Errorf("memberlist found %q", got)
+					}
+				case <-time.After(time.Second):
+					t.Errorf("memberlist found no frame; keys: %t, a name of %d bytes", ours != nil, len(cluster))
+				}
+			})
+		}
+	}
+	if bytes.Equal(packetWith(frame, "c", first), packetWith(frame, "c", first)) {
+		t.Error("two packets have the same nonce")
+	}
+}
+
+// The reader of packets merges a single change itself. If that takes long, no probe fails for it, and
+// another goroutine reads on. Afterwards one of the two ends.
+func TestSlowMergeHoldsUpNoPackets(t *testing.T) {
+	for phase := time.Duration(0); phase < 2*probeInterval; phase += probeInterval / 4 {
+		t.Run(phase.String(), func(t *testing.T) { slowMerge(t, phase, false) })
+	}
+	t.Run("its own probe", func(t *testing.T) { slowMerge(t, 0, true) })
+}
+
+func slowMerge(t *testing.T, phase time.Duration, probes bool) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a := w.start("a", addrA, unsynced())
+		<-time.After(probeInterval / 3) // so that their probes are apart
+		b := w.start("b", addrB, unsynced(addrA))
+		within(t, 3*time.Second, "two members", w.sees(2))
+		within(t, 3*time.Second, "ready", ready(a, b))
+		<-time.After(5*time.Second + phase)
+		gate := make(chan struct{})
+		b.replica.mu.Lock()
+		b.block = gate
+		b.replica.mu.Unlock()
+		a.put("flows", key(0), value(0))
+		within(t, time.Second, "the merge has begun", func() bool { return !b.Idle() })
+		if p, began := b.peers()[0], time.Now(); probes && (b.ping(p.name, p.addr) != nil || time.Since(began) > 10*lan.Jitter) {
+			t.Error("the answer to a probe had to wait")
+		}
+
+		<-time.After(2 * probeInterval)
+		for i := range 10 { // their acknowledgements are packets
+			b.put("flows", key(1), value(i))
+			<-time.After(time.Second)
+		}
+		if n := b.Stats().RumorsResent; n > 0 {
+			t.Errorf("%d changes were sent again", n)
+		}
+		if a.logged.count("UDP probes failed")+b.logged.count("UDP probes failed") > 0 {
+			t.Error("a probe got no answer by packet")
+		}
+		close(gate)
+		within(t, time.Second, "equal", same("flows", a, b))
+		synctest.Wait()
+		stacks := make([]byte, 4<<20)
+		stacks = stacks[:runtime.Stack(stacks, true)]
+		if n := bytes.Count(stacks, fmt.Appendf(nil, ".readPackets(%p", b.Cluster)); n != 1 {
+			t.Errorf("%d goroutines read packets", n)
+		}
+	})
 }
 
 // TestFrameOf: a member finds the frame in what memberlist sends, and none in a packet that memberlist

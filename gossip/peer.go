@@ -87,7 +87,7 @@ func newPeer(c *courier, m wire.Meta, node memberlist.Node) *peer {
 		p.looking.Store(false)
 		p.spreader.wake()
 	})
-	p.merger = worker{launch: c.launchSoon, work: func() { p.receiveFrom(p.in) }}
+	p.merger = worker{launch: c.launch, work: func() { p.receiveFrom(p.in) }}
 	p.answerer = worker{launch: c.launch, work: func() { p.receiveFrom(p.asked) }}
 	p.announcer = worker{launch: c.launch, work: p.announce}
 	return p

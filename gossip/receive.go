@@ -23,23 +23,32 @@ type strangerFrame struct {
 	arrived time.Time
 }
 
-// deliver takes one frame from the network. Here a received entry begins its way. deliver
-// owns frame and never blocks.
+// deliver takes one frame from the network. It owns frame and never blocks.
 func (c *Cluster) deliver(frame []byte) {
+	if p, f := c.open(frame); p != nil {
+		c.discard(p.Node, f.Kind, p.accept(f))
+	}
+}
+
+// open returns a frame and the member that sent it. Here a received entry begins its way. If the frame
+// is of no member, open handles it and returns nil. It owns frame and never blocks.
+func (c *Cluster) open(frame []byte) (*peer, wire.Frame) {
 	if !c.running.Load() {
-		return
+		return nil, wire.Frame{}
 	}
 	c.counters.framesIn.Add(1)
 	c.counters.bytesIn.Add(uint64(len(frame)))
-	f, err := wire.Open(frame)
+	d := c.decoders.Get().(*wire.Decoder)
+	f, err := d.Open(frame)
+	c.putDecoder(d)
 	if err != nil {
 		c.discard("", f.Kind, err)
-		return
+		return nil, f
 	}
 	c.mu.Lock()
 	if f.Sender == c.members.self {
 		c.mu.Unlock()
-		return // a push/pull with ourselves
+		return nil, f // a push/pull with ourselves
 	}
 	if f.Kind == wire.KindInvite {
 		c.mu.Unlock()
@@ -48,7 +57,7 @@ func (c *Cluster) deliver(frame []byte) {
 		} else {
 			c.launch(func() { c.invited(message.(wire.Invite)) })
 		}
-		return
+		return nil, f
 	}
 	r := c.members.byName[f.Sender]
 	if r != nil {
@@ -57,16 +66,17 @@ func (c *Cluster) deliver(frame []byte) {
 	if r == nil || r.peer == nil {
 		c.shelveLocked(f)
 		c.mu.Unlock()
-		return
+		return nil, f
 	}
 	p := r.peer
 	if r.state == StateSuspect {
 		r.clear(c.cfg.Now())
 	}
 	c.mu.Unlock()
-	if err := p.accept(f); err != nil {
-		c.discard(p.Node, f.Kind, err)
+	if p.heard() {
+		p.requestExchange()
 	}
+	return p, f
 }
 
 // shelveLocked keeps the frame of a sender that is no member, for strangerWait.
@@ -106,12 +116,11 @@ func (c *courier) admitLocked(p *peer) {
 // accept handles acknowledgements at once, because they release credit, and queues the
 // rest. The caller passes the error to discard, without locks.
 func (p *peer) accept(f wire.Frame) error {
-	if p.heard() {
-		p.requestExchange()
-	}
 	switch f.Kind {
 	case wire.KindAck, wire.KindGoodbye:
-		message, err := new(wire.Decoder).Decode(f)
+		d := p.c.decoders.Get().(*wire.Decoder)
+		defer p.c.putDecoder(d)
+		message, err := d.Decode(f)
 		if err != nil {
 			return err
 		}
@@ -139,8 +148,17 @@ func (p *peer) accept(f wire.Frame) error {
 	return nil
 }
 
-// discard counts a frame that cannot be decoded. Do not hold a lock: a log may be slow.
+// putDecoder gives a decoder back to the pool.
+func (c *courier) putDecoder(d *wire.Decoder) {
+	d.Forget()
+	c.decoders.Put(d)
+}
+
+// discard counts a frame that cannot be decoded, unless err is nil. Do not hold a lock: a log may be slow.
 func (c *courier) discard(node string, k wire.Kind, err error) {
+	if err == nil {
+		return
+	}
 	if errors.Is(err, wire.ErrUnknownKind) {
 		c.counters.unknownFrames.Add(1)
 	} else {
@@ -156,21 +174,25 @@ type acks struct{ packet, stream []uint64 }
 // own, so that all else does not wait behind them.
 func (p *peer) receiveFrom(in *inbox) {
 	var done acks
-	d := p.c.decoders.Get().(*wire.Decoder)
 	for p.ctx.Err() == nil {
 		f, ok := in.take()
 		if !ok {
 			break
 		}
-		p.handle(f, d, &done)
+		p.handle(f, &done)
 		// Acknowledge half a window of stream frames, so that the member can go on sending.
 		if len(done.stream) >= 4 || len(done.packet) >= maxPackets/4 {
 			p.acknowledge(&done)
 		}
 	}
 	p.acknowledge(&done)
-	d.Forget()
-	p.c.decoders.Put(d)
+}
+
+// receive is receiveFrom for one frame that is in no inbox.
+func (p *peer) receive(f wire.Frame) {
+	var done acks
+	p.handle(f, &done)
+	p.acknowledge(&done)
 }
 
 func (p *peer) acknowledge(done *acks) {
@@ -184,7 +206,9 @@ func (p *peer) acknowledge(done *acks) {
 }
 
 // handle decodes one frame and passes its message on.
-func (p *peer) handle(f wire.Frame, d *wire.Decoder, done *acks) {
+func (p *peer) handle(f wire.Frame, done *acks) {
+	d := p.c.decoders.Get().(*wire.Decoder)
+	defer p.c.putDecoder(d)
 	message, err := d.Decode(f)
 	if err != nil {
 		p.c.discard(p.Node, f.Kind, err)

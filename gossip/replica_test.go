@@ -100,6 +100,12 @@ func (r *replica) Merge(ctx context.Context, name string, from Sender, entries [
 	return deleted, nil
 }
 
+func (r *replica) Idle() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.merging == 0 && r.busy.Load() == nil
+}
+
 func (r *replica) Learn(_ context.Context, name string, report crdt.Report, complete bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

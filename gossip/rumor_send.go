@@ -281,19 +281,6 @@ func (p *peer) giveUp() {
 		"member", p.Node, "addr", p.addr, "for", ackTimeout, "dropped", dropped)
 }
 
-// sendPacket does not block. The frame may get lost without an error.
-func (p *peer) sendPacket(frame []byte) error {
-	c := p.c
-	err := c.me().list.SendBestEffort(p.node, frame)
-	if err != nil {
-		c.counters.sendErrors.Add(1)
-		return err
-	}
-	c.counters.packetFramesOut.Add(1)
-	c.counters.packetBytesOut.Add(uint64(len(frame)))
-	return nil
-}
-
 // packetRoom returns how many bytes of a frame fit one packet to the member.
 func (p *peer) packetRoom() int {
 	packet := 1400

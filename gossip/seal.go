@@ -11,6 +11,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/gossip/transport"
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -174,6 +175,14 @@ func (k *keyring) openPacket(packet []byte) []byte {
 		return packet
 	}
 	return append(packet[:label:label], message...)
+}
+
+// encrypt appends a message to dst as memberlist encrypts it in a packet.
+func (k *keyring) encrypt(dst, message []byte, label string) []byte {
+	var nonce [sealNonce]byte
+	_, _ = rand.Read(nonce[:]) // never fails
+	dst = append(append(slices.Grow(dst, 1+sealNonce+len(message)+sealTag), 1), nonce[:]...)
+	return (*k.seals.Load())[0].first.Seal(dst, dst[len(dst)-sealNonce:], message, []byte(label))
 }
 
 // decrypt returns what memberlist has encrypted in a packet behind its label; nil if no key fits.

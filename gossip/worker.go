@@ -26,6 +26,17 @@ func (w *worker) wake() {
 	}
 }
 
+// claim reports whether the worker is idle. If so, the caller does some work in its place, and then calls
+// release.
+func (w *worker) claim() bool { return w.due.CompareAndSwap(0, 1) }
+
+// release has the work done if the worker was woken since claim.
+func (w *worker) release() {
+	if w.due.Add(-1) > 0 {
+		w.launch(w.run)
+	}
+}
+
 func (w *worker) run() {
 	for {
 		w.work()

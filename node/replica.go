@@ -49,6 +49,9 @@ func (r replica) Merge(ctx context.Context, name string, from gossip.Sender, ent
 	}
 }
 
+// Idle reports whether the owner is between two turns.
+func (r replica) Idle() bool { return len(r.n.baton) > 0 }
+
 // merge is one turn of Merge.
 func (n *owner) merge(b *binding, from gossip.Sender, entries []crdt.Entry) (deleted []crdt.Entry) {
 	n.readClocks()

@@ -5,6 +5,8 @@ import (
 	"net"
 	"net/netip"
 	"testing"
+
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // TestPackets: a packet arrives with the address of its sender, for each family of addresses and on a port of both.
@@ -16,7 +18,7 @@ func TestPackets(t *testing.T) {
 			host := netip.MustParseAddr(test.host)
 			probe, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(host, 0)))
 			if err != nil {
-				t.Skipf("this host lacks the address: %v", err)
+				need.Skip(t, "needs the address: "+err.Error())
 			}
 			probe.Close()
 			conn, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.ParseIP(test.bind)})
@@ -28,7 +30,7 @@ func TestPackets(t *testing.T) {
 			if err := writePacket(conn, []byte("packet"), own); err != nil {
 				t.Fatal(err)
 			}
-			b := make([]byte, maxPacketBytes)
+			b := make([]byte, MaxPacketBytes)
 			n, from, err := readPacket(conn, b)
 			if err != nil || string(b[:n]) != "packet" || from.Addr().Unmap() != host.Unmap() || from.Port() != own.Port() {
 				t.Errorf("read %q from %v, %v; want a packet from %v", b[:n], from, err, own)

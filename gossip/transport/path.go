@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"net/netip"
 	"os"
 	"sync/atomic"
 	"syscall"
@@ -89,9 +90,9 @@ func streamsOf(err error) Streams {
 }
 
 // heardPacket notes that a packet came, for Path.
-func (t *Transport) heardPacket(from string, at time.Time) {
+func (t *Transport) heardPacket(from netip.AddrPort, at time.Time) {
 	t.mu.Lock()
-	d := t.dialed[from]
+	d := t.dialed[string(from.AppendTo(make([]byte, 0, 64)))]
 	t.mu.Unlock()
 	if d != nil {
 		d.packet.Store(max(1, int64(at.Sub(t.opened))))

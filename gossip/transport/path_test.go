@@ -14,7 +14,7 @@ import (
 
 func open(t *testing.T, addr string) *Transport {
 	t.Helper()
-	port, err := Open(netip.MustParseAddrPort(addr), false, nil, log.New(io.Discard, "", 0), slog.New(slog.DiscardHandler))
+	port, err := Open(netip.MustParseAddrPort(addr), false, log.New(io.Discard, "", 0), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,8 +19,8 @@ import (
 var ErrAddressInUse = errors.New("address already in use")
 
 const (
-	// maxPacketBytes is more than any packet holds.
-	maxPacketBytes = 64 << 10
+	// MaxPacketBytes is more than any packet holds.
+	MaxPacketBytes = 64 << 10
 	// Past packetQueueBytes that wait in the kernel, packets are dropped. The kernel may allow less.
 	packetQueueBytes = 2 << 20
 )
@@ -75,32 +75,34 @@ func (t *Transport) WriteToAddress(b []byte, addr memberlist.Address) (time.Time
 	return t.WriteTo(b, addr.Addr)
 }
 
-// readLoop passes packets on until the transport is shut down.
-func (t *Transport) readLoop() {
-	buffer := make([]byte, maxPacketBytes)
+// PacketCh returns nil: packets come from Receive.
+func (t *Transport) PacketCh() <-chan *memberlist.Packet { return nil }
+
+// Receive waits for a packet, which the caller then owns. It returns false after Shutdown. Only one
+// goroutine at a time may call it.
+func (t *Transport) Receive() (memberlist.Packet, bool) {
 	for {
-		n, from, err := readPacket(t.udp, buffer)
+		n, from, err := readPacket(t.udp, t.packet)
 		if err != nil && !t.outlasts("read a packet", err) {
-			return
+			return memberlist.Packet{}, false
 		}
 		if n <= 0 {
 			continue
 		}
-		p := &memberlist.Packet{Buf: bytes.Clone(buffer[:n]), From: net.UDPAddrFromAddrPort(from), Timestamp: time.Now()}
-		t.heardPacket(p.From.String(), p.Timestamp)
+		sender := packetAddr{netip.AddrPortFrom(from.Addr().Unmap(), from.Port())}
+		p := memberlist.Packet{Buf: bytes.Clone(t.packet[:n]), From: sender, Timestamp: time.Now()}
+		t.heardPacket(sender.AddrPort, p.Timestamp)
 		if t.encrypted {
 			disarm(p.Buf)
 		}
-		if t.take != nil && t.take(p) {
-			continue
-		}
-		select {
-		case t.packets <- p:
-		case <-t.ctx.Done():
-			return
-		}
+		return p, true
 	}
 }
+
+// packetAddr is the net.Addr of a packet's sender.
+type packetAddr struct{ netip.AddrPort }
+
+func (packetAddr) Network() string { return "udp" }
 
 // outlasts reports whether the port is still open after an error, such as a lack of memory or of file
 // descriptors. If so, it warns and pauses first.

@@ -43,8 +43,8 @@ const (
 	warnEvery = 10 * time.Second
 )
 
-// Transport is a memberlist.Transport on one TCP and one UDP port. It is safe for concurrent
-// use.
+// Transport is a memberlist.Transport on one TCP and one UDP port, but its packets come from Receive.
+// It is safe for concurrent use.
 type Transport struct {
 	tcp     *net.TCPListener
 	udp     *net.UDPConn
@@ -52,8 +52,7 @@ type Transport struct {
 	bind    netip.Addr
 	log     *slog.Logger
 	streams chan net.Conn
-	packets chan *memberlist.Packet
-	take    func(*memberlist.Packet) bool // see Open
+	packet  []byte // memory of Receive
 	mux     *yamux.Config
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -82,18 +81,14 @@ var _ memberlist.NodeAwareTransport = (*Transport)(nil)
 // Open binds the TCP and the UDP port. Port 0 takes a free one. encrypted says that members
 // encrypt: then packets in memberlist's old encryption are refused. logger is for
 // yamux. Errors: ErrAddressInUse.
-//
-// take gets each packet on the goroutine that reads the port, and PacketCh only those for which it
-// returns false. It may change the packet, must not block, and may be nil.
-func Open(bind netip.AddrPort, encrypted bool, take func(*memberlist.Packet) bool, logger *log.Logger, l *slog.Logger) (*Transport, error) {
+func Open(bind netip.AddrPort, encrypted bool, logger *log.Logger, l *slog.Logger) (*Transport, error) {
 	t := &Transport{
 		opened:    time.Now(),
 		log:       l,
 		bind:      bind.Addr(),
 		encrypted: encrypted,
-		take:      take,
 		streams:   make(chan net.Conn),
-		packets:   make(chan *memberlist.Packet),
+		packet:    make([]byte, MaxPacketBytes),
 		slots:     make(chan struct{}, maxStreamsIn),
 		whole:     make(chan struct{}, maxWholeStreams),
 		dialed:    make(map[string]*dialer),
@@ -113,13 +108,11 @@ func Open(bind netip.AddrPort, encrypted bool, take func(*memberlist.Packet) boo
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.wg.Go(t.acceptLoop)
-	t.wg.Go(t.readLoop)
 	t.wg.Go(t.tidyLoop)
 	return t, nil
 }
 
-func (t *Transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
-func (t *Transport) StreamCh() <-chan net.Conn           { return t.streams }
+func (t *Transport) StreamCh() <-chan net.Conn { return t.streams }
 
 func (t *Transport) DialAddressTimeout(addr memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	return t.DialTimeout(addr.Addr, timeout)

@@ -34,6 +34,8 @@ func (r *replica) Merge(_ context.Context, _ string, _ gossip.Sender, entries []
 	return nil, nil
 }
 
+func (r *replica) Idle() bool { return true }
+
 func (r *replica) Learn(context.Context, string, crdt.Report, bool) error { return nil }
 
 func (r *replica) Read(_ context.Context, _ string, fn func(*crdt.Store)) error {
