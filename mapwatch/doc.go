@@ -10,7 +10,7 @@
 // kernel (Map.Apply), and a scan reads a whole map (Map.Scan). What we apply is
 // never captured.
 //
-// Start reading in mapwatch.go, which has the contracts. [Host] is the kernel
+// Start reading in mapwatch.go and change.go: the contracts. [Host] is the kernel
 // of this machine; package fake has one in memory; package conformance tests
 // that both keep the contracts.
 //

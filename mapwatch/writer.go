@@ -18,7 +18,7 @@ import (
 type writer struct {
 	mu       sync.Mutex // held during a write
 	closed   bool
-	captures []*capture // whose programs are told
+	captures []*capture // their programs get the ID of the thread
 	batch    applyBatch // memory for Apply
 }
 
