@@ -115,7 +115,7 @@ func (n *inventory) readUses(ctx context.Context) ([]code.Use, error) {
 // findUnshared returns what else the programs of the replicated maps need on another host: maps that are not
 // replicated, and queues or numbers of free ports that no map names. It does not need the owner.
 func (n *inventory) findUnshared(ctx context.Context, now configuredMaps, uses []code.Use) (found []string) {
-	known := slices.Clone(now.ids)
+	known, reader := slices.Clone(now.ids), programReader{n.kernel, n.log}
 	for _, pin := range now.leftOut {
 		if d, err := n.kernel.Describe(pin); err == nil {
 			known = append(known, d.ID)
@@ -135,11 +135,11 @@ func (n *inventory) findUnshared(ctx context.Context, now configuredMaps, uses [
 		}
 		known = append(known, u.Map)
 		if name := n.stateIn(u.Map, now.ids, ofAll); name != "" {
-			pin := n.pinOf(mapwatch.ProgramMap{ID: u.Map, Name: name}, now.targets)
+			pin := reader.pinOf(mapwatch.ProgramMap{ID: u.Map, Name: name}, now.targets)
 			found = append(found, fmt.Sprintf("map %s (%s) has state of the same programs, and is not replicated: 'mapgossip suggest' says why", name, pin))
 		}
 	}
-	for _, a := range n.readPrograms(ctx, now.targets).unnamed {
+	for _, a := range reader.read(ctx, now.targets).unnamed {
 		found = append(found, fmt.Sprintf("new connections may get ports in use: %s, and no map names it in free: 'mapgossip suggest' proposes that", a))
 	}
 	return found

@@ -348,7 +348,7 @@ func (m *translated) hasSum(element []byte, sum []uint64) bool {
 func (m *translated) exchange(ops []mapwatch.TallyOp) {
 	own, of := make([]mapwatch.TallyOp, 0, len(ops)), make([]int, 0, len(ops))
 	for i, op := range ops {
-		key, err := m.schema.Key.Host(nil, op.Key, nil, m.view.host.Load())
+		key, err := m.hostKey(op.Key)
 		if err != nil { // then there is no such element
 			ops[i].Err = errors.Join(mapwatch.ErrNotFound, err)
 			continue
@@ -364,7 +364,7 @@ func (m *translated) exchange(ops []mapwatch.TallyOp) {
 
 // forget is mapwatch.Tally.Forget for a key in shared form.
 func (m *translated) forget(key []byte) {
-	if key, err := m.schema.Key.Host(nil, key, nil, m.view.host.Load()); err == nil {
+	if key, err := m.hostKey(key); err == nil {
 		_ = m.tally.Forget(key) // the note goes when the kernel map does
 	}
 }

@@ -43,7 +43,7 @@ type portList interface {
 	Current() error
 	Close() error
 
-	// doubted is told of each port that comes into doubt.
+	// doubted gets each port that comes into doubt.
 	doubted(port string)
 	// takeNext takes out the ports in use that programs would get next.
 	takeNext(f *freePorts)

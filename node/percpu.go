@@ -60,7 +60,7 @@ func (v *variants) read(m *translated, element []byte) {
 }
 
 func (m *translated) contents(key []byte) ([]reconcile.Content, error) {
-	own, err := m.schema.Key.Host(nil, key, nil, m.view.host.Load())
+	own, err := m.hostKey(key)
 	if err != nil { // there is no such interface, so the key is not there
 		return []reconcile.Content{{}}, nil
 	}

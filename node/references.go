@@ -171,7 +171,7 @@ func (n *owner) recount(b *binding, from []keeperOf) {
 // there is none.
 func (b *binding) surplus(key string) (by int64, own []byte) {
 	m := b.translation()
-	own, err := m.schema.Key.Host(nil, []byte(key), nil, m.view.host.Load())
+	own, err := m.hostKey([]byte(key))
 	if err != nil {
 		return 0, nil
 	}

@@ -114,7 +114,7 @@ func (n *Node) Rehearse(ctx context.Context, member string) ([]Rehearsal, error)
 	if err := n.call(ctx, r.begin); err != nil {
 		return nil, err
 	}
-	if r.programs = n.readPrograms(ctx, r.order); r.programs.err != nil {
+	if r.programs = (programReader{n.kernel, n.log}).read(ctx, r.order); r.programs.err != nil {
 		n.log.Debug("a rehearsal does not know which maps programs use", "error", r.programs.err)
 	}
 	if err := n.call(ctx, func() {

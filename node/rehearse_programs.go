@@ -67,9 +67,8 @@ func AddUnnamedFree(ctx context.Context, kernel mapwatch.Kernel, configured []Ma
 			return false
 		}
 	}
-	var here inventory
-	here.kernel, here.log = kernel, slog.New(slog.DiscardHandler)
-	for _, a := range here.readPrograms(ctx, targets).unnamed {
+	here := programReader{kernel, slog.New(slog.DiscardHandler)}
+	for _, a := range here.read(ctx, targets).unnamed {
 		for i := range to {
 			if o := (Obstacle{Kind: ObstacleFree, Text: a.obstacle()}); !slices.Contains(to[i].Obstacles, o) {
 				to[i].Obstacles, to[i].OK, added = append(to[i].Obstacles, o), false, true
@@ -79,25 +78,30 @@ func AddUnnamedFree(ctx context.Context, kernel mapwatch.Kernel, configured []Ma
 	return added
 }
 
-// readPrograms does not need the owner.
-func (n *inventory) readPrograms(ctx context.Context, targets []MapConfig) (p programs) {
-	loaded, err := n.kernel.Programs()
+// programReader reads what the loaded programs do with maps. It does not need the owner.
+type programReader struct {
+	kernel mapwatch.Kernel
+	log    *slog.Logger
+}
+
+func (r programReader) read(ctx context.Context, targets []MapConfig) (p programs) {
+	loaded, err := r.kernel.Programs()
 	if err != nil {
 		return programs{err: err}
 	}
 	shared, named := make(map[uint32]bool), make(map[uint32]bool)
 	pins := make(map[uint32]string)
 	for _, c := range targets {
-		if d, err := n.kernel.Describe(c.Target); err == nil {
+		if d, err := r.kernel.Describe(c.Target); err == nil {
 			shared[d.ID], pins[d.ID] = true, c.Target
 		}
 		lists, _ := c.freeParts()
 		for _, free := range lists {
-			d, _ := n.kernel.Describe(free.target)
+			d, _ := r.kernel.Describe(free.target)
 			named[d.ID] = true
 		}
 	}
-	sources := n.takenFrom(ctx, shared)
+	sources := r.takenFrom(ctx, shared)
 	p.used, p.names, p.folders = make(map[uint32]bool), make(map[string]bool), make(map[string]bool)
 	for _, program := range loaded {
 		for _, m := range program.Maps {
@@ -111,13 +115,13 @@ func (n *inventory) readPrograms(ctx context.Context, targets []MapConfig) (p pr
 				continue
 			}
 			delete(sources, m.ID)
-			if target := n.pinOf(m, targets); number || n.hasNext(target) {
+			if target := r.pinOf(m, targets); number || r.hasNext(target) {
 				p.unnamed = append(p.unnamed, allocator{program.Name, target, u})
 			}
 		}
 	}
 	if slices.ContainsFunc(slices.Collect(maps.Keys(shared)), func(id uint32) bool { return !p.used[id] }) {
-		n.addInner(&p, loaded)
+		r.addInner(&p, loaded)
 	}
 	return p
 }
@@ -127,10 +131,10 @@ const lowestPort = 1024
 
 // takenFrom returns other maps out of which programs take something for elements of these, or in which they count ports
 // up. That is known from their code. If that cannot be read, there are none: a queue can have anything in it.
-func (n *inventory) takenFrom(ctx context.Context, shared map[uint32]bool) map[uint32]code.Use {
-	uses, err := n.kernel.Uses(ctx, slices.Collect(maps.Keys(shared)))
+func (r programReader) takenFrom(ctx context.Context, shared map[uint32]bool) map[uint32]code.Use {
+	uses, err := r.kernel.Uses(ctx, slices.Collect(maps.Keys(shared)))
 	if err != nil {
-		n.log.Debug("a rehearsal does not know what programs take out of queues", "error", err)
+		r.log.Debug("a rehearsal does not know what programs take out of queues", "error", err)
 	}
 	from := make(map[uint32]code.Use)
 	for _, u := range uses {
@@ -177,13 +181,13 @@ func (n *Node) unsaidTimes(ctx context.Context) (map[string]string, error) {
 }
 
 // addInner adds the maps in the outer maps that programs use.
-func (n *inventory) addInner(p *programs, loaded []mapwatch.Program) {
+func (r programReader) addInner(p *programs, loaded []mapwatch.Program) {
 	for _, program := range loaded {
 		for _, m := range program.Maps {
 			if !strings.HasSuffix(m.Type, "_of_maps") {
 				continue
 			}
-			inner, err := n.kernel.Inner(fmt.Sprintf("id:%d/*", m.ID))
+			inner, err := r.kernel.Inner(fmt.Sprintf("id:%d/*", m.ID))
 			p.others = p.others || err != nil
 			for _, target := range inner {
 				if t, err := mapwatch.ParseTarget(target); err == nil {
@@ -195,15 +199,15 @@ func (n *inventory) addInner(p *programs, loaded []mapwatch.Program) {
 }
 
 // pinOf returns a target for a map: its pin, if that is beside those of the others.
-func (n *inventory) pinOf(m mapwatch.ProgramMap, others []MapConfig) string {
+func (r programReader) pinOf(m mapwatch.ProgramMap, others []MapConfig) string {
 	for _, c := range others {
 		t, err := mapwatch.ParseTarget(c.Target)
 		if err != nil || t.Path == "" {
 			continue
 		}
-		pins, _ := n.kernel.Match(path.Dir(t.Path) + "/*")
+		pins, _ := r.kernel.Match(path.Dir(t.Path) + "/*")
 		for _, pin := range pins {
-			if d, err := n.kernel.Describe(pin); err == nil && d.ID == m.ID {
+			if d, err := r.kernel.Describe(pin); err == nil && d.ID == m.ID {
 				return pin
 			}
 		}
@@ -212,8 +216,8 @@ func (n *inventory) pinOf(m mapwatch.ProgramMap, others []MapConfig) string {
 }
 
 // hasNext reports whether there is something in a queue. One with events is mostly empty.
-func (n *inventory) hasNext(target string) bool {
-	list, err := n.kernel.FreeList(target)
+func (r programReader) hasNext(target string) bool {
+	list, err := r.kernel.FreeList(target)
 	if err != nil {
 		return false
 	}

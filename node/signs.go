@@ -89,7 +89,7 @@ func (c Config) Warnings() (warnings []string) {
 		}
 		switch {
 		case m.Timer > 0 && m.Keeps != "" && m.Expire == 0:
-			warnings = append(warnings, fmt.Sprintf("map %s: the timer of a connection that has moved ends only its element here, so what it keeps stays for ever, with its port: add expire=%s", m.Name, 2*m.Timer))
+			warnings = append(warnings, fmt.Sprintf("map %s: the timer of a connection that has moved ends only its element here, so what it keeps never ends, and its port is never free again: add expire=%s", m.Name, 2*m.Timer))
 		case m.Expire > 0 && m.Expire < m.Timer:
 			warnings = append(warnings, fmt.Sprintf("map %s: expire=%s is shorter than timer=%s, your program's longest idle time: write expire=%s, or a shorter timer", m.Name, m.Expire, m.Timer, 2*m.Timer))
 		}

@@ -53,9 +53,9 @@ func (b *binding) tendTimers(r reconcile.Ready, active bool) {
 	var stop [][]byte
 	for i := range r.Write {
 		op := &r.Write[i]
-		own, ok := m.hostKey(op.Key)
+		own, err := m.hostKey(op.Key)
 		switch {
-		case !ok || op.Err != nil:
+		case err != nil || op.Err != nil:
 		case op.Delete:
 			t.Forget(own)
 		case active:
@@ -90,7 +90,7 @@ func (b *binding) tendTimers(r reconcile.Ready, active bool) {
 	}
 	for _, slot := range r.Save {
 		if e, known := b.Store.At(slot); known && e.Deleted {
-			if own, ok := m.hostKey(e.Key); ok {
+			if own, err := m.hostKey(e.Key); err == nil {
 				t.Forget(own)
 				delete(t.due, string(own))
 			}
@@ -105,7 +105,7 @@ func (b *binding) tendTimers(r reconcile.Ready, active bool) {
 func (b *binding) hostKeys(slots []crdt.Slot) (keys [][]byte) {
 	for _, slot := range slots {
 		if e, known := b.Store.At(slot); known {
-			if own, ok := b.translation().hostKey(e.Key); ok {
+			if own, err := b.translation().hostKey(e.Key); err == nil {
 				keys = append(keys, own)
 			}
 		}
@@ -127,7 +127,7 @@ func (n *observer) askTimers(b *binding, keys int, keyAt func(i int) []byte) {
 		if !b.AsksTimer(key) {
 			continue
 		}
-		if own, ok := m.hostKey(key); ok {
+		if own, err := m.hostKey(key); err == nil {
 			shared, host = append(shared, key), append(host, own)
 		}
 	}

@@ -214,10 +214,9 @@ func (m *translated) sharedKey(key []byte) []byte {
 	return shared
 }
 
-// hostKey returns the key of an entry in the kernel map, or false if it can have none there.
-func (m *translated) hostKey(key []byte) ([]byte, bool) {
-	own, err := m.schema.Key.Host(nil, key, nil, m.view.host.Load())
-	return own, err == nil
+// hostKey returns the key of an entry in the kernel map, or why it can have none there.
+func (m *translated) hostKey(key []byte) ([]byte, error) {
+	return m.schema.Key.Host(nil, key, nil, m.view.host.Load())
 }
 
 // showKey returns the host form of a key for people: with the local fields of whoever wrote it, and
@@ -274,7 +273,7 @@ func (m *translated) Lookup(key []byte) ([]byte, error) {
 
 // unlisted implements hostMap: an element of an array that has counts only counts as absent.
 func (m *translated) unlisted(key, _ []byte) reconcile.Content {
-	own, err := m.schema.Key.Host(nil, key, nil, m.view.host.Load())
+	own, err := m.hostKey(key)
 	if err != nil || len(m.counters) == 0 {
 		return reconcile.Content{}
 	}
