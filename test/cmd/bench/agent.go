@@ -35,6 +35,8 @@ type AgentArgs struct {
 	ScanInterval time.Duration
 	Apply        node.Apply
 	Exchanges    bool // run as usual; else only when a row asks for one
+	StateDir     string
+	Keyring      [][]byte
 }
 
 // Start runs a Node and returns its address.
@@ -43,7 +45,7 @@ func (a *Agent) Start(args AgentArgs, address *string) (err error) {
 	config.Node = args.Node
 	config.Bind = netip.MustParseAddrPort("127.0.0.1:0")
 	config.Maps = []node.MapConfig{{Name: "bench", Target: args.Target, MapOptions: node.MapOptions{Apply: args.Apply, Fields: args.Fields, Refresh: args.Refresh}}}
-	config.ScanInterval = args.ScanInterval
+	config.ScanInterval, config.StateDir, config.Keyring = args.ScanInterval, args.StateDir, args.Keyring
 	if !args.Exchanges {
 		config.SyncInterval = rarely
 	}

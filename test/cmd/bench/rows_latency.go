@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"syscall"
@@ -40,6 +41,13 @@ type carried struct {
 func (c carried) String() string {
 	return fmt.Sprintf("p50 %s, p99 %s", ms(percentile(c.took, 50)), ms(percentile(c.took, 99)))
 }
+
+// times returns how many times as long as d it took, at a percentile.
+func (c carried) times(d carried, p int) string {
+	return ratio(float64(percentile(c.took, p)), float64(percentile(d.took, p)))
+}
+
+func (c carried) within(d carried, p int) bool { return percentile(c.took, p) <= percentile(d.took, p) }
 
 // carrier returns the flow as one. service is what writes there: Agent or PipeWriter.
 func (f *flow) carrier(service string, keys uint64) carrier {
@@ -106,41 +114,71 @@ func inTurn(changes uint64, carriers ...carrier) ([]carried, error) {
 	return all, nil
 }
 
-// withLatencies calls measure with the two agents, the bare pipe and conntrackd.
-func (b *bench) withLatencies(measure func(agents, pipe, conntrackd carried) []line) ([]line, error) {
-	p, f, err := b.flows()
-	if err != nil {
-		return nil, err
-	}
+// withLatencies measures the two agents, conntrackd and other carriers, and returns them in this order.
+func (b *bench) withLatencies(others ...carrier) ([]carried, error) {
 	t, err := startTracking()
 	defer t.close()
 	if err != nil {
 		return nil, err
 	}
-	all, err := inTurn(min(latencyChanges, b.entries/250), f.carrier("Agent", b.entries), p.carrier("PipeWriter", b.entries), t.carrier())
+	return inTurn(min(latencyChanges, b.entries/250), append([]carrier{b.agents.carrier("Agent", b.entries), t.carrier()}, others...)...)
+}
+
+// installedAgents starts two agents as they are installed: with state directories in folder, and a keyring.
+func installedAgents(folder string) (*flow, error) {
+	f, err := newFlow(latencyChanges)
 	if err != nil {
 		return nil, err
 	}
-	return measure(all[0], all[1], all[2]), nil
+	keyring := [][]byte{make([]byte, 32)}
+	err = f.writer.call("Agent.Start", AgentArgs{Node: "writer", Target: f.source.target(), Driven: true, ScanInterval: rarely,
+		StateDir: filepath.Join(folder, "writer"), Keyring: keyring}, &f.address)
+	if err == nil {
+		err = f.reader.call("Agent.Start", AgentArgs{Node: "reader", Target: f.target.target(), Join: f.address, ScanInterval: rarely,
+			StateDir: filepath.Join(folder, "reader"), Keyring: keyring}, new(string))
+	}
+	if err == nil {
+		err = f.awaitSync()
+	}
+	if err != nil {
+		return nil, errors.Join(err, f.close())
+	}
+	return f, nil
 }
 
-func latencyRow(b *bench) ([]line, error) {
-	return b.withLatencies(func(agents, pipe, conntrackd carried) []line {
-		p50, p99 := percentile(agents.took, 50), percentile(agents.took, 99)
-		wakes, pipeWakes := percentile(agents.wakes, 50), percentile(pipe.wakes, 50)
-		return []line{{
-			what: "one change on an idle pair", result: agents.String(), yardstick: "conntrackd: " + conntrackd.String(),
-			ratio: ratio(float64(p50), float64(percentile(conntrackd.took, 50))),
-			goal:  "as soon as conntrackd", met: p50 <= percentile(conntrackd.took, 50) && p99 <= percentile(conntrackd.took, 99),
-		}, {
-			what: "  beside the bare pipe", result: agents.String(), yardstick: pipe.String(),
-			ratio: ratio(float64(p50), float64(percentile(pipe.took, 50))),
-		}, {
-			what: "  threads that woke up", result: fmt.Sprintf("p50 %d", wakes), yardstick: fmt.Sprintf("bare pipe: p50 %d", pipeWakes),
-			ratio: ratio(float64(wakes), float64(pipeWakes)),
-			goal:  "the pipe's + 1", met: wakes <= pipeWakes+1,
-		}}
-	})
+func latencyRow(b *bench) (_ []line, err error) {
+	p, _, err := b.flows()
+	if err != nil {
+		return nil, err
+	}
+	folder, err := os.MkdirTemp("", "mapgossip-bench-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(folder)
+	f, err := installedAgents(folder)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, f.close()) }()
+	all, err := b.withLatencies(p.carrier("PipeWriter", b.entries), f.carrier("Agent", latencyChanges))
+	if err != nil {
+		return nil, err
+	}
+	agents, conntrackd, pipe, installed := all[0], all[1], all[2], all[3]
+	wakes, pipeWakes := percentile(agents.wakes, 50), percentile(pipe.wakes, 50)
+	return []line{{
+		what: "one change on an idle pair", result: agents.String(), yardstick: "conntrackd: " + conntrackd.String(), ratio: agents.times(conntrackd, 50),
+		goal: "as soon as conntrackd", met: agents.within(conntrackd, 50) && agents.within(conntrackd, 99),
+	}, {
+		what: "  beside the bare pipe", result: agents.String(), yardstick: pipe.String(), ratio: agents.times(pipe, 50),
+	}, {
+		what: "  with state directory and keyring", result: installed.String(), yardstick: "without: " + agents.String(), ratio: installed.times(agents, 50),
+	}, {
+		what: "  threads that woke up", result: fmt.Sprintf("p50 %d", wakes), yardstick: fmt.Sprintf("bare pipe: p50 %d", pipeWakes),
+		ratio: ratio(float64(wakes), float64(pipeWakes)),
+		goal:  "the pipe's + 1", met: wakes <= pipeWakes+1,
+	}}, nil
 }
 
 // busyRow is latencyRow while other processes compute on every core.
@@ -159,14 +197,15 @@ func busyRow(b *bench) (_ []line, err error) {
 			_ = c.Wait() // it was killed
 		}()
 	}
-	return b.withLatencies(func(agents, _, conntrackd carried) []line {
-		p99 := percentile(agents.took, 99)
-		return []line{{
-			what: "one change, every core busy", result: agents.String(), yardstick: "conntrackd: " + conntrackd.String(),
-			ratio: ratio(float64(p99), float64(percentile(conntrackd.took, 99))),
-			goal:  "p99 3 ms", met: p99 <= 3*time.Millisecond,
-		}}
-	})
+	all, err := b.withLatencies()
+	if err != nil {
+		return nil, err
+	}
+	agents, conntrackd := all[0], all[1]
+	return []line{{
+		what: "one change, every core busy", result: agents.String(), yardstick: "conntrackd: " + conntrackd.String(), ratio: agents.times(conntrackd, 99),
+		goal: "p99 3 ms", met: percentile(agents.took, 99) <= 3*time.Millisecond,
+	}}, nil
 }
 
 // percentile returns a percentile of what is sorted.
