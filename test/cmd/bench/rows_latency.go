@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -23,6 +24,8 @@ const (
 	latencyChanges = 300
 	latencyPause   = 25 * time.Millisecond // longer than an agent needs to become idle
 	latencyPoll    = 20 * time.Microsecond
+
+	preferredNice, highestNice = -10, -20
 )
 
 // carrier takes single changes from one host to another one.
@@ -114,28 +117,25 @@ func inTurn(changes uint64, carriers ...carrier) ([]carried, error) {
 	return all, nil
 }
 
-// withLatencies measures the two agents, conntrackd and other carriers, and returns them in this order.
-func (b *bench) withLatencies(others ...carrier) ([]carried, error) {
-	t, err := startTracking()
-	defer t.close()
-	if err != nil {
-		return nil, err
-	}
-	return inTurn(min(latencyChanges, b.entries/250), append([]carrier{b.agents.carrier("Agent", b.entries), t.carrier()}, others...)...)
-}
+// changes returns how many single changes a row measures.
+func (b *bench) changes() uint64 { return min(latencyChanges, b.entries/250) }
 
-// installedAgents starts two agents as they are installed: with state directories in folder, and a keyring.
-func installedAgents(folder string) (*flow, error) {
+// otherAgents starts two more agents, for latencyChanges keys. With a folder, they are as they are installed:
+// they have state directories there, and a keyring.
+func otherAgents(folder string) (*flow, error) {
 	f, err := newFlow(latencyChanges)
 	if err != nil {
 		return nil, err
 	}
-	keyring := [][]byte{make([]byte, 32)}
-	err = f.writer.call("Agent.Start", AgentArgs{Node: "writer", Target: f.source.target(), Driven: true, ScanInterval: rarely,
-		StateDir: filepath.Join(folder, "writer"), Keyring: keyring}, &f.address)
-	if err == nil {
-		err = f.reader.call("Agent.Start", AgentArgs{Node: "reader", Target: f.target.target(), Join: f.address, ScanInterval: rarely,
-			StateDir: filepath.Join(folder, "reader"), Keyring: keyring}, new(string))
+	writer := AgentArgs{Node: "writer", Target: f.source.target(), Driven: true, ScanInterval: rarely}
+	reader := AgentArgs{Node: "reader", Target: f.target.target(), ScanInterval: rarely}
+	for _, a := range []*AgentArgs{&writer, &reader} {
+		if folder != "" {
+			a.StateDir, a.Keyring = filepath.Join(folder, a.Node), [][]byte{make([]byte, 32)}
+		}
+	}
+	if err = f.writer.call("Agent.Start", writer, &reader.Join); err == nil {
+		err = f.reader.call("Agent.Start", reader, new(string))
 	}
 	if err == nil {
 		err = f.awaitSync()
@@ -147,7 +147,7 @@ func installedAgents(folder string) (*flow, error) {
 }
 
 func latencyRow(b *bench) (_ []line, err error) {
-	p, _, err := b.flows()
+	p, a, err := b.flows()
 	if err != nil {
 		return nil, err
 	}
@@ -156,12 +156,17 @@ func latencyRow(b *bench) (_ []line, err error) {
 		return nil, err
 	}
 	defer os.RemoveAll(folder)
-	f, err := installedAgents(folder)
+	f, err := otherAgents(folder)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, f.close()) }()
-	all, err := b.withLatencies(p.carrier("PipeWriter", b.entries), f.carrier("Agent", latencyChanges))
+	t, err := startTracking()
+	defer t.close()
+	if err != nil {
+		return nil, err
+	}
+	all, err := inTurn(b.changes(), a.carrier("Agent", b.entries), t.carrier(), p.carrier("PipeWriter", b.entries), f.carrier("Agent", latencyChanges))
 	if err != nil {
 		return nil, err
 	}
@@ -181,9 +186,19 @@ func latencyRow(b *bench) (_ []line, err error) {
 	}}, nil
 }
 
-// busyRow is latencyRow while other processes compute on every core.
+// busyRow is latencyRow while other processes compute on every core. conntrackd gives itself the highest
+// real-time priority, so the row also has agents that are preferred.
 func busyRow(b *bench) (_ []line, err error) {
 	if _, _, err := b.flows(); err != nil { // later rows use its figures
+		return nil, err
+	}
+	f, err := otherAgents("")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, f.close()) }()
+	preferred := f.carrier("Agent", latencyChanges)
+	if err := renice(preferredNice, preferred.pids...); err != nil {
 		return nil, err
 	}
 	for range runtime.NumCPU() {
@@ -197,15 +212,46 @@ func busyRow(b *bench) (_ []line, err error) {
 			_ = c.Wait() // it was killed
 		}()
 	}
-	all, err := b.withLatencies()
+	t, err := startTracking()
+	defer t.close()
 	if err != nil {
 		return nil, err
 	}
-	agents, conntrackd := all[0], all[1]
-	return []line{{
-		what: "one change, every core busy", result: agents.String(), yardstick: "conntrackd: " + conntrackd.String(), ratio: agents.times(conntrackd, 99),
-		goal: "p99 3 ms", met: percentile(agents.took, 99) <= 3*time.Millisecond,
-	}}, nil
+	// This process stands for packets, and these wait for no time slice.
+	if err := renice(highestNice, os.Getpid()); err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, renice(0, os.Getpid())) }()
+	all, err := inTurn(b.changes(), b.agents.carrier("Agent", b.entries), preferred, t.carrier())
+	if err != nil {
+		return nil, err
+	}
+	var lines []line
+	for i, what := range []string{"one change, every core busy", fmt.Sprintf("  agents with nice %d", preferredNice)} {
+		agents, conntrackd := all[i], all[2]
+		lines = append(lines, line{
+			what: what, result: agents.String(), yardstick: "conntrackd: " + conntrackd.String(), ratio: agents.times(conntrackd, 99),
+			goal: "p99 3 ms", met: percentile(agents.took, 99) <= 3*time.Millisecond,
+		})
+	}
+	return lines, nil
+}
+
+// renice sets the nice value of all threads of some processes.
+func renice(nice int, pids ...int) error {
+	for _, pid := range pids {
+		threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
+		if err != nil {
+			return err
+		}
+		for _, thread := range threads {
+			id, _ := strconv.Atoi(thread.Name()) // it is a number
+			if err := unix.Setpriority(unix.PRIO_PROCESS, id, nice); err != nil && err != unix.ESRCH {
+				return fmt.Errorf("give a thread the nice value %d: %w", nice, err)
+			}
+		}
+	}
+	return nil
 }
 
 // percentile returns a percentile of what is sorted.
