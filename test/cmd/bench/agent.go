@@ -108,6 +108,11 @@ func (a *Agent) Scan(_ None, report *node.ScanReport) (err error) {
 	return err
 }
 
+// Merge makes one cluster of the Node's and that of another member.
+func (a *Agent) Merge(address string, _ *None) error {
+	return a.node.Merge(context.Background(), address)
+}
+
 // TakeOver ends the standby of the Node's map.
 func (a *Agent) TakeOver(None, *None) error {
 	reports, err := a.node.SetRole(context.Background(), node.RoleActive)

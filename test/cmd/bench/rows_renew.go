@@ -26,7 +26,7 @@ func renewRow(b *bench) (_ []line, err error) {
 	}
 	defer func() { err = errors.Join(err, bare.close()) }()
 	for _, m := range []*kernelMap{f.source, bare} {
-		if err := m.replace(0, 0, b.entries); err != nil {
+		if err := m.update(0, b.entries); err != nil {
 			return nil, err
 		}
 	}
@@ -40,11 +40,11 @@ func renewRow(b *bench) (_ []line, err error) {
 		return nil, err
 	}
 	began, used := now(), processCPU()
-	if err := bare.replace(b.entries, b.entries, 2*b.entries); err != nil {
+	if err := bare.renew(b.entries); err != nil {
 		return nil, err
 	}
 	least, leastCPU := now()-began, processCPU()-used
-	if err := f.source.replace(b.entries, b.entries, 2*b.entries); err != nil {
+	if err := f.source.renew(b.entries); err != nil {
 		return nil, err
 	}
 	var took time.Duration
@@ -75,20 +75,34 @@ func renewRow(b *bench) (_ []line, err error) {
 	}}, nil
 }
 
-// replace deletes the driven writes before number gone, and makes those from first to end.
-func (k *kernelMap) replace(gone, first, end uint64) error {
-	keys, values := make([]key, 0, batchEntries), make([]value, 0, batchEntries)
-	for n := range gone {
-		key, _ := driven(n, 2*end)
-		if keys = append(keys, key); len(keys) == batchEntries || n == gone-1 {
+// renew replaces the first entries driven writes by as many later ones.
+func (k *kernelMap) renew(entries uint64) error {
+	if err := k.delete(0, entries); err != nil {
+		return err
+	}
+	return k.update(entries, 2*entries)
+}
+
+// delete deletes the keys of the driven writes from number first to end.
+func (k *kernelMap) delete(first, end uint64) error {
+	keys := make([]key, 0, batchEntries)
+	for n := first; n < end; n++ {
+		key, _ := driven(n, end)
+		if keys = append(keys, key); len(keys) == batchEntries || n == end-1 {
 			if _, err := k.m.BatchDelete(keys, nil); err != nil {
 				return fmt.Errorf("empty a map: %w", err)
 			}
 			keys = keys[:0]
 		}
 	}
+	return nil
+}
+
+// update makes the driven writes from number first to end, each to a key of its own.
+func (k *kernelMap) update(first, end uint64) error {
+	keys, values := make([]key, 0, batchEntries), make([]value, 0, batchEntries)
 	for n := first; n < end; n++ {
-		key, value := driven(n, 2*end)
+		key, value := driven(n, end)
 		keys, values = append(keys, key), append(values, value)
 		if len(keys) == batchEntries || n == end-1 {
 			if _, err := k.m.BatchUpdate(keys, values, nil); err != nil {
