@@ -86,16 +86,12 @@ func (s *Store) row(i uint32) row { return s.rows.at(i) }
 
 // entry returns row i as an Entry, without copying.
 func (s *Store) entry(i uint32) Entry {
-	r := s.row(i)
-	e := Entry{
-		Key:     r.key(s.keyBytes),
-		Version: Version{Time: r.time(), Member: s.members.names[r.member()]},
-		Deleted: r.deleted(),
-	}
-	if !e.Deleted {
-		e.Value = s.value(r)
-	}
+	e, _ := s.At(Slot(i))
 	return e
+}
+
+func (s *Store) version(r row) Version {
+	return Version{Time: r.time(), Member: s.members.names[r.member()]}
 }
 
 // value returns the memory of the row's value. The row must not be a tombstone.

@@ -115,7 +115,7 @@ func (s *Store) Merge(e Entry) (slot Slot, changed bool, err error) {
 		}
 		i = s.add(&e)
 		b.insert(tag, i)
-	} else if e.Compare(s.entry(i)) <= 0 {
+	} else if !s.beats(&e, i) {
 		return Slot(i), false, nil
 	}
 	var is lanes
@@ -130,17 +130,21 @@ func (s *Store) Merge(e Entry) (slot Slot, changed bool, err error) {
 	return Slot(i), true, nil
 }
 
+// beats reports whether e is greater than the entry in row i. The times nearly always decide that.
+func (s *Store) beats(e *Entry, i uint32) bool {
+	if order := e.Version.Time.Compare(s.row(i).time()); order != 0 {
+		return order > 0
+	}
+	return e.Compare(s.entry(i)) > 0
+}
+
 // Reaches reports whether the store has an entry of e's key with the same wall time or a
 // later one. Such an e is taken even if its time lies in the future: the clocks of all
 // members may have been set back since, and whatever overwrites the older entries is
 // stamped just after them.
 func (s *Store) Reaches(e Entry) bool {
 	slot, known := s.Find(e.Key)
-	if !known {
-		return false
-	}
-	cur, _ := s.At(slot)
-	return e.Version.Time.Wall <= cur.Version.Time.Wall
+	return known && e.Version.Time.Wall <= s.VersionAt(slot).Time.Wall
 }
 
 // Get returns the entry of key, which may be a tombstone. It returns false if
@@ -166,12 +170,24 @@ func (s *Store) Find(key []byte) (Slot, bool) {
 
 // At returns the entry in a slot, under the rules of Get, or false if the slot
 // holds none.
-func (s *Store) At(slot Slot) (Entry, bool) {
-	if slot >= s.Slots() || s.row(uint32(slot)).unused() {
-		return Entry{}, false
+func (s *Store) At(slot Slot) (e Entry, ok bool) {
+	if slot >= s.Slots() {
+		return e, false
 	}
-	return s.entry(uint32(slot)), true
+	r := s.row(uint32(slot))
+	if r.unused() {
+		return e, false
+	}
+	// Field by field: an Entry is too large for registers, and each copy of it costs as much as all this.
+	e.Key, e.Version, e.Deleted = r.key(s.keyBytes), s.version(r), r.deleted()
+	if !e.Deleted {
+		e.Value = s.value(r)
+	}
+	return e, true
 }
+
+// VersionAt returns the version of the entry in a slot, which must hold one. It is faster than At.
+func (s *Store) VersionAt(slot Slot) Version { return s.version(s.row(uint32(slot))) }
 
 // Slots returns a number that is greater than every slot in use.
 func (s *Store) Slots() Slot { return Slot(s.rows.next) }

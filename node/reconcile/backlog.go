@@ -54,7 +54,9 @@ func (b *Backlog) take(ops []mapwatch.Op, limit int) []mapwatch.Op {
 			break
 		}
 		if e, known := b.store.At(slot); known {
-			ops = append(ops, mapwatch.Op{Key: e.Key, Value: e.Value, Delete: e.Deleted})
+			ops = append(ops, mapwatch.Op{})
+			op := &ops[len(ops)-1] // in place: to copy an Op takes longer than to fill it
+			op.Key, op.Value, op.Delete = e.Key, e.Value, e.Deleted
 			b.writing = append(b.writing, slot)
 		}
 	}

@@ -140,7 +140,10 @@ func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, er
 // changed notes an entry that won. from is empty for a local change.
 func (m *Map) changed(slot crdt.Slot, from string) {
 	m.out.changed(slot, from)
-	if e, _ := m.Store.At(slot); m.Room.lru && e.Deleted {
+	if !m.Room.lru {
+		return
+	}
+	if e, _ := m.Store.At(slot); e.Deleted {
 		m.Room.had(m.Room.elements() + 1)
 	}
 }
@@ -238,11 +241,12 @@ func (m *Map) recorded(c *mapwatch.Change, slot crdt.Slot, known, outlives bool,
 		m.Counters.Echoes++
 		return facts{holds: holdsUnknown}, nil
 	}
-	cur, _ := m.Store.At(slot)
-	if m.Values.normal != nil && got.Present && !m.keys.waits(slot) && m.Values.Same(got, contentOf(cur)) {
-		k.holds = holdsEntry
-		if m.options.Refresh > 0 && m.isDue(slot, cur, c.Captured, wall) {
-			k.holds = holdsDue
+	if m.Values.normal != nil && got.Present && !m.keys.waits(slot) {
+		if cur, _ := m.Store.At(slot); m.Values.Same(got, contentOf(cur)) {
+			k.holds = holdsEntry
+			if m.options.Refresh > 0 && m.isDue(slot, cur, c.Captured, wall) {
+				k.holds = holdsDue
+			}
 		}
 	}
 	// If nothing is in doubt, the other program wrote the same, and their order does not matter.
@@ -251,6 +255,7 @@ func (m *Map) recorded(c *mapwatch.Change, slot crdt.Slot, known, outlives bool,
 		if k.holds == holdsEntry {
 			k.holds = holdsDue
 		}
+		cur, _ := m.Store.At(slot)
 		crossed = []fingerprint{m.Values.fingerprint(contentOf(cur)), m.Values.fingerprint(got)}
 		if prior := m.keys.prior(slot); prior != 0 && !m.keys.is(slot, flagEvicted) { // the other write's content, if cur is not applied yet
 			crossed = append(crossed, prior)
@@ -266,14 +271,15 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 	var after crdt.Timestamp
 	before := absence // what other copies, or other CPUs, hold
 	if known {
-		cur, _ := m.Store.At(slot)
 		if m.options.Copies || m.options.PerCPU {
-			before = m.Values.fingerprint(contentOf(cur))
+			e, _ := m.Store.At(slot)
+			before = m.Values.fingerprint(contentOf(e))
 		}
+		cur := m.Store.VersionAt(slot)
 		// A write made after the kernel got the store's entry is newer than the entry,
 		// whatever clock stamped that. Any other write is concurrent and keeps its time.
-		if (!m.keys.pending(slot) || m.options.SendOnly || cur.Version.Member == m.member) && c.Captured >= m.keys.recent(slot).since {
-			after = cur.Version.Time
+		if (!m.keys.pending(slot) || m.options.SendOnly || cur.Member == m.member) && c.Captured >= m.keys.recent(slot).since {
+			after = cur.Time
 		}
 	}
 	v := m.Stamps.ofChange(got, wall, after)

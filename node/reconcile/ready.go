@@ -91,20 +91,20 @@ func (m *Map) Written(start, end, wall int64) {
 			m.Backlog.gainRoom(1)
 		}
 		m.Backlog.took(slot)
-		e, _ := m.Store.At(slot)
+		v := m.Store.VersionAt(slot)
 		fresh := m.keys.is(slot, flagFresh)
 		// The time of a connection's end says when that was last used.
-		if fresh && e.Version.Member != m.member && !(op.Delete && m.options.connects()) {
-			m.Lags.arrived(e.Version.Time.Wall, wall)
+		if fresh && v.Member != m.member && !(op.Delete && m.options.connects()) {
+			m.Lags.arrived(v.Time.Wall, wall)
 		}
 		if m.options.PerCPU {
 			m.keys.replace(slot, m.keys.prior(slot))
 		}
 		m.keys.synced(slot)
-		if m.options.Apart && !op.Delete && e.Version.Member != m.member {
+		if m.options.Apart && !op.Delete && v.Member != m.member {
 			m.evict(slot)
 		}
-		m.Uses.wrote(slot, e, Content{!op.Delete, op.Value})
+		m.Uses.wrote(slot, m.Store, Content{!op.Delete, op.Value})
 		r := m.keys.remember(slot, end)
 		r.applied = m.Values.fingerprint(Content{!op.Delete, op.Value})
 		r.applyStart, r.applyEnd = start, end

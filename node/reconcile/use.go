@@ -88,14 +88,13 @@ func (u *Uses) isOrphan(slot crdt.Slot) bool {
 // told notes that a version says all that is known of the use of an element.
 func (u *Uses) told(slot crdt.Slot) { u.keys.see(slot, u.keys.seen(slot)&^sightUntold) }
 
-// wrote notes that this member has written e to the kernel map, which then held kernel.
-func (u *Uses) wrote(slot crdt.Slot, e crdt.Entry, kernel Content) {
-	switch {
-	case u.options.Refresh == 0 || u.values.untimed() || !kernel.Present: // the element has local fields of its own
+// wrote notes that this member has written an entry of the store to the kernel map, which then held kernel.
+func (u *Uses) wrote(slot crdt.Slot, store *crdt.Store, kernel Content) {
+	if u.options.Refresh == 0 || u.values.untimed() || !kernel.Present { // the element has local fields of its own
 		u.keys.see(slot, 0)
-	case bytes.Equal(kernel.Value, e.Value):
+	} else if e, _ := store.At(slot); bytes.Equal(kernel.Value, e.Value) {
 		u.keys.see(slot, u.shows(kernel))
-	default:
+	} else {
 		u.keys.see(slot, u.shows(kernel)|u.keys.seen(slot)&sightUntold)
 	}
 }

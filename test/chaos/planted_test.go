@@ -20,8 +20,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name: "a tie is broken by arrival",
 		file: "../../crdt/store.go",
-		old:  "} else if e.Compare(s.entry(i)) <= 0 {",
-		new:  "} else if e.Version.Time.Compare(s.entry(i).Version.Time) < 0 {",
+		old:  "return e.Compare(s.entry(i)) > 0",
+		new:  "return true",
 	},
 	{
 		name: "an echo is stamped again",
@@ -44,7 +44,7 @@ var chaosPlants = []chaosPlant{
 	{
 		name: "a local write is not stamped above what it overwrote",
 		file: "../../node/reconcile/map.go",
-		old:  "c.Captured >= m.keys.recent(slot).since {\n\t\t\tafter = cur.Version.Time",
+		old:  "c.Captured >= m.keys.recent(slot).since {\n\t\t\tafter = cur.Time",
 		new:  "c.Captured >= m.keys.recent(slot).since {\n\t\t\t_ = cur",
 	},
 	{
