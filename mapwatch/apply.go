@@ -25,7 +25,8 @@ type applyBatch struct {
 // fill copies ops. Where a delete writes zeros, it gets them as its value.
 func (b *applyBatch) fill(ops []Op, zeros []byte) {
 	b.keys, b.values = b.keys[:0], b.values[:0]
-	for _, op := range ops {
+	for i := range ops {
+		op := &ops[i]
 		b.keys = append(b.keys, op.Key...)
 		if op.Delete {
 			b.values = append(b.values, zeros...)
@@ -54,7 +55,7 @@ func (m *hostMap) Apply(ops []Op) {
 
 func (m *hostMap) applyAll(ops []Op) {
 	for len(ops) > 0 {
-		if ops[0].Err = m.checkSizes(ops[0]); ops[0].Err != nil {
+		if ops[0].Err = m.checkSizes(&ops[0]); ops[0].Err != nil {
 			ops = ops[1:]
 			continue
 		}
@@ -72,14 +73,14 @@ func (m *hostMap) applyAll(ops []Op) {
 func (m *hostMap) runLength(ops []Op) int {
 	most := min(len(ops), applyOps, max(1, applyBytes/(m.shape.KeyBytes+m.shape.ElementBytes())))
 	n := 1
-	for n < most && m.updates(ops[n]) == m.updates(ops[0]) && (ops[n].Keep == nil) == (ops[0].Keep == nil) && m.checkSizes(ops[n]) == nil {
+	for n < most && m.updates(&ops[n]) == m.updates(&ops[0]) && (ops[n].Keep == nil) == (ops[0].Keep == nil) && m.checkSizes(&ops[n]) == nil {
 		n++
 	}
 	return n
 }
 
 // updates reports whether op is an update for the kernel.
-func (m *hostMap) updates(op Op) bool { return !op.Delete || m.shape.IsArray() }
+func (m *hostMap) updates(op *Op) bool { return !op.Delete || m.shape.IsArray() }
 
 // applyRun writes ops, which are all updates or all deletes, and sets each Err.
 func (m *hostMap) applyRun(ops []Op) {
@@ -94,7 +95,7 @@ func (m *hostMap) applyRun(ops []Op) {
 	for done := 0; done < len(ops); {
 		keys := b.keys[done*keyBytes:]
 		var values []byte
-		if m.updates(ops[0]) {
+		if m.updates(&ops[0]) {
 			values = b.values[done*valueBytes:]
 		}
 		n, err := m.writeBatch(m.m.FD(), keys, values, len(ops)-done, m.lock)
@@ -159,7 +160,7 @@ func (m *hostMap) applySingly(ops []Op) {
 
 // kernelOp returns op in the form that the kernel takes.
 func (m *hostMap) kernelOp(op Op) Op {
-	if op.Delete && m.updates(op) {
+	if op.Delete && m.updates(&op) {
 		op.Delete, op.Value = false, m.zeros
 	}
 	return op
@@ -167,7 +168,10 @@ func (m *hostMap) kernelOp(op Op) Op {
 
 // finish sets the results of op to the kernel's answer err.
 func (m *hostMap) finish(op *Op, err error) {
-	op.Err, op.Missing = m.outcome(*op, err), op.Delete && errors.Is(err, unix.ENOENT)
+	op.Err, op.Missing = nil, false
+	if err != nil {
+		op.Err, op.Missing = m.outcome(*op, err), op.Delete && errors.Is(err, unix.ENOENT)
+	}
 }
 
 // outcome returns the Err of op for the kernel's answer err.
@@ -178,16 +182,16 @@ func (m *hostMap) outcome(op Op, err error) error {
 	return m.explain(verbOf(op), err)
 }
 
-func (m *hostMap) checkSizes(op Op) error {
-	s := m.shape
+func (m *hostMap) checkSizes(op *Op) error {
+	s := &m.shape
 	valueBytes := s.ElementBytes()
 	if op.Keep != nil && (op.Delete || len(op.Keep) != valueBytes) {
-		return fmt.Errorf("%s map %s: %d bytes say what to keep of a value of %d", verbOf(op), s.Target, len(op.Keep), valueBytes)
+		return fmt.Errorf("%s map %s: %d bytes say what to keep of a value of %d", verbOf(*op), s.Target, len(op.Keep), valueBytes)
 	}
 	if len(op.Key) == s.KeyBytes && (op.Delete || len(op.Value) == valueBytes) {
 		return nil
 	}
-	return fmt.Errorf("%s map %s: key has %d bytes and value %d, this map has %d and %d", verbOf(op), s.Target, len(op.Key), len(op.Value), s.KeyBytes, valueBytes)
+	return fmt.Errorf("%s map %s: key has %d bytes and value %d, this map has %d and %d", verbOf(*op), s.Target, len(op.Key), len(op.Value), s.KeyBytes, valueBytes)
 }
 
 func verbOf(op Op) string {

@@ -76,13 +76,19 @@ func (b *batchBuilder) expect(ringBytes int) {
 // add copies the key and value of a record. r.slot is the index of its map. add
 // returns the copy of the key, or nil if the record has none.
 func (b *batchBuilder) add(r record) []byte {
-	change := Change{
-		Map: int(r.slot), Captured: r.captured, CPU: r.cpu, Context: r.context,
-		PID: uint32(r.pidTgid >> 32), Source: r.source,
+	if r.kind == recordDrained {
+		b.addDrained(int(r.slot))
+		return nil
 	}
-	// After the zero, there can be bytes of an earlier name (5.10).
-	comm, _, _ := bytes.Cut(r.comm, []byte{0})
-	copy(change.Comm[:], comm)
+	b.changes = append(b.changes, Change{})
+	change := &b.changes[len(b.changes)-1] // in place: to copy a Change takes longer than to fill it
+	change.Map, change.Captured, change.CPU, change.Context = int(r.slot), r.captured, r.cpu, r.context
+	change.PID, change.Source = uint32(r.pidTgid>>32), r.source
+	if r.comm != nil {
+		// After the zero, there can be bytes of an earlier name (5.10).
+		comm, _, _ := bytes.Cut(r.comm, []byte{0})
+		copy(change.Comm[:], comm)
+	}
 	switch r.kind {
 	case recordUpdated:
 		change.Kind = Updated
@@ -92,9 +98,6 @@ func (b *batchBuilder) add(r record) []byte {
 		change.Kind = Touched
 	case recordEvicted:
 		change.Kind = Evicted
-	case recordDrained:
-		b.addDrained(int(r.slot))
-		return nil
 	}
 	n := len(r.key) + len(r.value)
 	if len(b.slab) < n {
@@ -109,7 +112,6 @@ func (b *batchBuilder) add(r record) []byte {
 		change.Value = data[len(r.key):]
 	}
 	b.data += n
-	b.changes = append(b.changes, change)
 	return change.Key
 }
 

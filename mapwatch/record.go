@@ -55,17 +55,15 @@ type record struct {
 // decodeRecord decodes one record of bpf/capture.bpf.c. Numbers have the native
 // byte order, because the ring never leaves this host. decodeRecord returns an
 // error for bytes that the programs cannot have written.
-func decodeRecord(b []byte) (record, error) {
+func decodeRecord(b []byte) (r record, _ error) {
 	if len(b) < recordHeadBytes {
 		return record{}, fmt.Errorf("decode ring record: %d bytes are less than a head of %d", len(b), recordHeadBytes)
 	}
-	r := record{
-		captured: int64(binary.NativeEndian.Uint64(b[0:])),
-		pidTgid:  binary.NativeEndian.Uint64(b[8:]),
-		slot:     binary.NativeEndian.Uint32(b[16:]),
-		cpu:      binary.NativeEndian.Uint32(b[20:]),
-		kind:     recordKind(binary.NativeEndian.Uint32(b[32:])),
-	}
+	r.captured = int64(binary.NativeEndian.Uint64(b[0:]))
+	r.pidTgid = binary.NativeEndian.Uint64(b[8:])
+	r.slot = binary.NativeEndian.Uint32(b[16:])
+	r.cpu = binary.NativeEndian.Uint32(b[20:])
+	r.kind = recordKind(binary.NativeEndian.Uint32(b[32:]))
 	keyBytes := uint64(binary.NativeEndian.Uint32(b[24:]))
 	valueBytes := uint64(binary.NativeEndian.Uint32(b[28:]))
 	flags := binary.NativeEndian.Uint32(b[36:])
