@@ -18,20 +18,19 @@ import (
 type filler func(j *joiner, address string, entries uint64) (time.Duration, error)
 
 func takeoverRow(b *bench) ([]line, error) {
-	return b.fills("takeover by a member on standby", takeOver)
+	return b.fills("takeover by a member on standby", bareFill, takeOver)
 }
 
 func firstFillRow(b *bench) ([]line, error) {
-	return b.fills("the map of a member that joins", fillByJoin)
+	return b.fills("the map of a member that joins", bareFill, fillByJoin)
 }
 
 func refillRow(b *bench) ([]line, error) {
-	return b.fills("a full map has room again", refill)
+	return b.fills("a full map has room again", bareRefill, refill)
 }
 
 // fills measures the yardstick and a new agent in turn, flowRounds times, and compares their median times.
-// The yardstick writes the same elements to an empty map.
-func (b *bench) fills(what string, fill filler) (_ []line, err error) {
+func (b *bench) fills(what string, yardstick func(*kernelMap, uint64) (time.Duration, error), fill filler) (_ []line, err error) {
 	first, err := newJoiner(b.entries)
 	if err != nil {
 		return nil, err
@@ -49,7 +48,7 @@ func (b *bench) fills(what string, fill filler) (_ []line, err error) {
 	}
 	var bare, agent [flowRounds]time.Duration
 	for i := range flowRounds {
-		if bare[i], err = bareFill(b.entries); err != nil {
+		if bare[i], err = withMap(yardstick, b.entries); err != nil {
 			return nil, err
 		}
 		if agent[i], err = agentFill(fill, address, b.entries); err != nil {
@@ -69,16 +68,29 @@ func (b *bench) fills(what string, fill filler) (_ []line, err error) {
 	}}, nil
 }
 
-// bareFill returns how long batch updates take to fill a new map.
-func bareFill(entries uint64) (time.Duration, error) {
+// withMap runs a yardstick with a new map.
+func withMap(yardstick func(*kernelMap, uint64) (time.Duration, error), entries uint64) (time.Duration, error) {
 	m, err := newKernelMap(entries)
 	if err != nil {
 		return 0, err
 	}
-	began := now()
-	err = m.fill(entries)
-	took := now() - began
+	took, err := yardstick(m, entries)
 	return took, errors.Join(err, m.close())
+}
+
+// bareFill returns how long batch updates take to fill a map.
+func bareFill(m *kernelMap, entries uint64) (time.Duration, error) {
+	began := now()
+	err := m.fill(entries)
+	return now() - began, err
+}
+
+// bareRefill is bareFill for a map that had been full of other elements.
+func bareRefill(m *kernelMap, entries uint64) (time.Duration, error) {
+	if err := errors.Join(m.update(entries, 2*entries), m.delete(entries, 2*entries)); err != nil {
+		return 0, err
+	}
+	return bareFill(m, entries)
 }
 
 // agentFill runs fill with a new process and a new map, and checks each element.
