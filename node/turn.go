@@ -72,11 +72,11 @@ func (n *owner) tryTurn(event func()) bool {
 func (n *owner) turn(event func()) {
 	n.steps.Add(1)
 	event()
-	n.carryOut(applyLimit)
 	n.retry()
+	n.carryOut(applyLimit)
 	n.reportMissing()
-	if unsettled := n.unsettled(func(*binding) bool { return true }); unsettled != n.settlingOn {
-		if n.settlingOn = unsettled; unsettled {
+	if due := slices.ContainsFunc(n.maps, (*binding).needsTurn); due != n.settlingOn {
+		if n.settlingOn = due; due {
 			n.settling.Reset(settleTick)
 		} else {
 			n.settling.Stop()
@@ -139,6 +139,11 @@ func (n *owner) carryOutMap(b *binding, writes int) {
 	}
 }
 
+// needsTurn reports whether a map has keys to look up, or entries to write again.
+func (b *binding) needsTurn() bool {
+	return b.kernel != nil && (b.Unsettled.Len() > 0 || b.Backlog.Retrying())
+}
+
 // unsettled reports whether any of some maps has unsettled keys.
 func (n *inventory) unsettled(some func(*binding) bool) bool {
 	for _, b := range n.maps {
@@ -198,8 +203,10 @@ func (n *owner) settle(upto, now int64) {
 // retry lets the maps try again what their kernel maps refused, as far as these have room now.
 func (n *owner) retry() {
 	for b := range n.withKernel() {
-		if b.Backlog.Refused() > 0 {
-			b.Backlog.Retry(0, n.kernel.Now())
+		if b.Backlog.Retrying() {
+			mode, _ := n.captureOf(b)
+			recorded := mode == mapwatch.ModeFexit && b.stage == live && !b.lost && !b.recovering
+			b.Backlog.Retry(0, recorded, n.kernel.Now())
 		}
 	}
 }
@@ -266,7 +273,7 @@ func (n *owner) housekeep(ctx context.Context) {
 		n.tendReferences(b)
 		retention := max(2*b.scansEvery(), minRetention)
 		if b.kernel != nil {
-			b.Backlog.Retry(retryLeast, now)
+			b.Backlog.Retry(retryLeast, false, now)
 			b.DropEvicted(b.shape.MaxEntries)
 		}
 		if now-b.forgotAt > int64(retention)/4 {

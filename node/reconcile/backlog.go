@@ -12,7 +12,7 @@ import (
 // in it for one of these reasons:
 //
 //   - It is about to be written.
-//   - The kernel refused it. A lookup comes before the next attempt, see Retry.
+//   - The kernel refused it. Retry makes the next attempt.
 //   - The kernel evicted it.
 //   - It waits for Map.TakeOver, or until ClocksMoved is dealt with (WriteMoved).
 //   - This member never writes to the kernel map.
@@ -60,7 +60,7 @@ func (b *Backlog) take(ops []mapwatch.Op, limit int) []mapwatch.Op {
 			b.writing = append(b.writing, slot)
 		}
 	}
-	if b.full() {
+	if b.full() && slices.ContainsFunc(ops, func(op mapwatch.Op) bool { return op.Delete }) {
 		b.deletesFirst(ops)
 	}
 	return ops
@@ -122,19 +122,25 @@ func (b *Backlog) mayRetry(slot crdt.Slot) bool {
 	return !b.options.SendOnly && b.keys.waits(slot) && !b.keys.is(slot, flagWrite|flagEvicted) && !b.HoldsBack(slot)
 }
 
-// retryWindow is how many keys Retry may make unsettled at a time.
+// retryWindow is how many keys Retry may make unsettled, or queue to be written, at a time.
 const retryWindow = 8 << 10
 
 // Retry schedules lookups of keys whose write failed or was put off. Settling such a key queues its
 // entry again, unless a program has written the key. Keys take turns.
 //
+// recorded means that hooks report each write of a program with its value, and no record is known to be
+// lost. Then Retry queues a new element for a full map at once. If a program has just inserted the key, its
+// record decides, as after a first write. A lookup would take several times as long as the write.
+//
 // The kernel sets the pace. Each element that leaves a full map makes room for one entry, and each
 // entry that the kernel takes after all is followed by two more. One that a full map refuses ends
 // that. Call Retry after each event with least 0, and now and then with a few keys that it tries in
 // any case: nothing reports that another reason for a refusal is gone.
-func (b *Backlog) Retry(least int, now int64) {
+func (b *Backlog) Retry(least int, recorded bool, now int64) {
 	b.tries = max(b.tries, least)
 	limit := min(b.tries, max(least, retryWindow-b.unsettled.Len()))
+	// Records do not tell all that a key has in several copies, or on several CPUs.
+	atOnce := recorded && b.full() && !b.options.Copies && !b.options.PerCPU
 	for range b.retries.Len() {
 		if limit <= 0 {
 			return
@@ -144,16 +150,30 @@ func (b *Backlog) Retry(least int, now int64) {
 		if !b.mayRetry(slot) {
 			continue
 		}
-		b.postpone(slot)
-		e, _ := b.store.At(slot)
-		if b.unsettled.find(e.Key) == nil {
-			b.unsettled.add(e.Key, now)
+		if b.retry(slot, atOnce, now) {
 			b.tries--
 			limit--
 		}
 	}
 	b.tries = 0 // all are being tried
 }
+
+// retry is Retry for one key. atOnce lets a new element skip the lookup. It returns false if the key is being
+// tried already.
+func (b *Backlog) retry(slot crdt.Slot, atOnce bool, now int64) bool {
+	e, _ := b.store.At(slot)
+	settled := b.unsettled.find(e.Key) == nil
+	if settled && atOnce && b.keys.is(slot, flagFailed) && b.keys.prior(slot) == absence {
+		b.write(slot)
+		return true
+	}
+	b.postpone(slot)
+	b.unsettled.add(e.Key, now)
+	return settled
+}
+
+// Retrying reports whether Retry has more to try, even with least 0.
+func (b *Backlog) Retrying() bool { return b.tries > 0 && b.keys.failed > 0 }
 
 // gainRoom notes that the kernel is likely to take so many of the entries that it refused.
 func (b *Backlog) gainRoom(entries int) {

@@ -371,6 +371,14 @@ func (w *world) steps() []step {
 			w.m.Unsettled.add([]byte(w.key), w.now) // as retry does once it comes to this key
 			return nil
 		}})
+		if w.refused && !w.story.touched && !w.story.copies {
+			steps = append(steps, step{"retry at once", func(w *world) error {
+				w.m.keys.unset(slot, flagRetry)
+				w.m.Backlog.retry(slot, true, w.now)
+				w.due()
+				return nil
+			}})
+		}
 	}
 	if len(w.ring) > 0 {
 		steps = append(steps, step{fmt.Sprintf("process %d", w.ring[0]), func(w *world) error {

@@ -159,7 +159,7 @@ func TestMapCounters(t *testing.T) {
 				}
 				m.Settle(now+1, now+1, asItIs)
 			case 9:
-				m.Backlog.Retry(10, now)
+				m.Backlog.Retry(10, dice.IntN(2) == 0, now)
 				if dice.IntN(10) == 0 {
 					m.keys.forget(now - int64(time.Second))
 				}
@@ -194,7 +194,7 @@ func TestRetryTurns(t *testing.T) {
 	lookups := map[string]int{}
 	for range 30 {
 		now += int64(time.Second)
-		m.Backlog.Retry(10, now)
+		m.Backlog.Retry(10, false, now)
 		for _, key := range m.Unsettled.DueLookups(1000, now+lookupDelay) {
 			lookups[key]++
 			m.Unsettled.LookedUp(key, Content{}, now)
@@ -205,6 +205,35 @@ func TestRetryTurns(t *testing.T) {
 	for i := range 100 {
 		if n := lookups[string(number(i))]; n != 3 {
 			t.Errorf("key %d was looked at %d times, want 3", i, n)
+		}
+	}
+}
+
+// TestRetryAtOnce: a new element for a full map needs no lookup if records tell of every write.
+func TestRetryAtOnce(t *testing.T) {
+	for name, c := range map[string]struct {
+		options  Options
+		refusal  error
+		recorded bool
+		atOnce   bool
+	}{
+		"full":                 {refusal: mapwatch.ErrFull, recorded: true, atOnce: true},
+		"records may be lost":  {refusal: mapwatch.ErrFull},
+		"another reason":       {refusal: mapwatch.ErrBusy, recorded: true},
+		"a value for each CPU": {options: Options{PerCPU: true}, refusal: mapwatch.ErrFull, recorded: true},
+		"copies":               {options: Options{Copies: true}, refusal: mapwatch.ErrFull, recorded: true},
+	} {
+		m := newMap(c.options)
+		now := int64(time.Hour)
+		if _, _, err := m.Receive(remoteEntry(1, now), "other", false, now); err != nil {
+			t.Fatal(err)
+		}
+		m.takeWrites(1)
+		m.out.Write[0].Err = c.refusal
+		m.Written(now, now, now)
+		m.Backlog.Retry(1, c.recorded, now)
+		if writes, lookups := m.Backlog.writes.Len(), m.Unsettled.Len(); writes+lookups != 1 || (writes == 1) != c.atOnce {
+			t.Errorf("%s: %d writes and %d lookups; want a write at once: %v", name, writes, lookups, c.atOnce)
 		}
 	}
 }
