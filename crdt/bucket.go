@@ -223,7 +223,7 @@ func (s *Store) PartSlots(i int, wanted []bool) iter.Seq[Slot] {
 			if n < len(found) && at < len(s.buckets[i].cells)-1 {
 				continue
 			}
-			s.prefetchSlots(found[:n])
+			s.PrefetchSlots(found[:n])
 			for _, slot := range found[:n] {
 				if !s.obsolete(s.row(uint32(slot))) && !yield(slot) {
 					return

@@ -299,12 +299,11 @@ func (s *Store) readTagged(b *bucket, tag uint32) byte {
 	}
 }
 
-// prefetchSlots reads the heads and keys of the rows in slots, as Prefetch does.
-func (s *Store) prefetchSlots(slots []Slot) {
+// PrefetchSlots is Prefetch for the entries in some slots, before At reads them. Each must be below Slots.
+func (s *Store) PrefetchSlots(slots []Slot) {
 	var read byte
 	for _, slot := range slots {
-		r := s.row(uint32(slot))
-		read += r[0] + r[rowHead+s.keyBytes-1]
+		read += s.row(uint32(slot)).read()
 	}
 	s.prefetched = read
 }

@@ -13,6 +13,10 @@ import (
 // milliseconds of hashing.
 const readEntries = 4096
 
+// After each prefetchSlots entries, ship loads the memory of the next ones. The entries of a bucket
+// lie far apart.
+const prefetchSlots = 64
+
 // read is Replica.Read of the session's map.
 func (s *session) read(what string, fn func(*crdt.Store)) error {
 	if err := s.local.use(func() error { return s.peer.c.replica.Read(s.ctx, s.local.Name, fn) }); err != nil {
@@ -77,8 +81,13 @@ func (s *session) ship(slots []crdt.Slot) error {
 		}
 		batch.Reset(c.me().name, &s.local.Map)
 		err := s.read("entries to ship", func(store *crdt.Store) {
-			for len(slots) > 0 && batch.AddSlot(store, slots[0], bulkBytes) {
-				slots = slots[1:]
+			for i := 0; len(slots) > 0; i, slots = i+1, slots[1:] {
+				if i%prefetchSlots == 0 {
+					store.PrefetchSlots(slots[:min(len(slots), prefetchSlots)])
+				}
+				if !batch.AddSlot(store, slots[0], bulkBytes) {
+					return
+				}
 			}
 		})
 		if err != nil || len(batch.Slots) == 0 {
