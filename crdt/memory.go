@@ -261,14 +261,18 @@ const prefetchKeys = 64
 // Call it with 64 to 256 keys, right before they are merged or looked up. With
 // many more, the first ones have left the caches again. Prefetch does not read
 // values of more than 64 bytes.
-func (s *Store) Prefetch(keys [][]byte) {
+//
+// It returns the slots that it has read, so that the caller can load what it keeps
+// beside them. Rarely, one is of another key. They are valid until the next call.
+func (s *Store) Prefetch(keys [][]byte) []Slot {
+	s.likely = s.likely[:0]
 	var buckets [prefetchKeys]*bucket
 	var tags [prefetchKeys]uint32
 	var sums [prefetchKeys]*uint64
 	var read byte
 	for len(keys) > 0 {
 		n := min(len(keys), prefetchKeys)
-		// Three loops, because a processor looks only a few instructions ahead:
+		// Several loops, because a processor looks only a few instructions ahead:
 		// there must be no hashing between two reads.
 		for i, key := range keys[:n] {
 			at, tag := s.place(key)
@@ -279,22 +283,26 @@ func (s *Store) Prefetch(keys [][]byte) {
 			read += byte(b.cell(b.first(tags[i]))) + byte(*sums[i])
 		}
 		for i, b := range buckets[:n] {
-			read += s.readTagged(b, tags[i])
+			if row, found := b.tagged(tags[i]); found {
+				s.likely = append(s.likely, Slot(row))
+			}
 		}
 		keys = keys[n:]
 	}
-	s.prefetched = read
+	s.PrefetchSlots(s.likely)
+	s.prefetched += read
+	return s.likely
 }
 
-// readTagged reads the first row in b whose key has this tag. This is nearly
+// tagged returns the first row in b whose key has this tag. This is nearly
 // always the row of the key.
-func (s *Store) readTagged(b *bucket, tag uint32) byte {
+func (b *bucket) tagged(tag uint32) (row uint32, found bool) {
 	for at := b.first(tag); ; at = b.next(at) {
 		switch cell := b.cell(at); {
 		case cell == 0:
-			return 0
+			return 0, false
 		case uint32(cell>>32) == tag:
-			return s.row(uint32(cell) - 1).read()
+			return uint32(cell) - 1, true
 		}
 	}
 }

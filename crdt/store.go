@@ -52,6 +52,7 @@ type Store struct {
 	refused     uint64
 
 	scratch    []byte // holds an encoding while it is hashed
+	likely     []Slot // what Prefetch returned
 	prefetched byte   // keeps the compiler from removing the reads of Prefetch
 }
 

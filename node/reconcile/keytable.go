@@ -23,6 +23,8 @@ type keyTable struct {
 	failed  int // of these: the kernel refused the last write
 	evicted int // of these: the kernel evicted the entry
 	aging   int // of these: the key is in Backlog.aging
+
+	prefetched uint64 // keeps the compiler from removing the reads of prefetch
 }
 
 // keyPage has pageKeys slots. An array that is nil counts as all zeros.
@@ -82,6 +84,16 @@ func (t *keyTable) makePage(slot crdt.Slot) *keyPage {
 		t.pages = append(t.pages, keyPage{})
 	}
 	return &t.pages[i]
+}
+
+// prefetch loads the memory that a change of these keys needs, as crdt.Store.Prefetch does.
+func (t *keyTable) prefetch(slots []crdt.Slot) {
+	var read uint64
+	for _, slot := range slots {
+		r := t.recent(slot)
+		read += uint64(r.applied) + uint64(r.context) + uint64(t.cell(slot))
+	}
+	t.prefetched = read
 }
 
 // recent returns what is remembered of a key; the zero value if nothing is.

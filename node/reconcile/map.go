@@ -151,14 +151,14 @@ func (m *Map) changed(slot crdt.Slot, from string) {
 // PrefetchKeys is how many keys Prefetch loads at most.
 const PrefetchKeys = 128
 
-// Prefetch loads the memory that the store needs for the next keys, key(0) to key(n-1), at
+// Prefetch loads the memory that the Map needs for the next keys, key(0) to key(n-1), at
 // most PrefetchKeys. The CPU then waits once for all of them, not once a key.
 func (m *Map) Prefetch(n int, key func(i int) []byte) {
 	m.next = m.next[:0]
 	for i := range min(n, PrefetchKeys) {
 		m.next = append(m.next, key(i))
 	}
-	m.Store.Prefetch(m.next)
+	m.keys.prefetch(m.Store.Prefetch(m.next))
 	clear(m.next)
 }
 
