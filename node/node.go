@@ -28,8 +28,8 @@ var (
 const (
 	tick         = time.Second           // between two rounds of housekeeping
 	settleTick   = 2 * time.Millisecond  // between two rounds of lookups while keys are unsettled
-	applyLimit   = 4096                  // writes given to the kernel at a time
-	mergeLimit   = 4096                  // remote entries merged in one turn of the owner
+	applyLimit   = 1024                  // writes given to the kernel at a time
+	mergeLimit   = 512                   // remote entries merged in one turn of the owner; more leave the CPU's cache before they are written
 	lookupLimit  = 1024                  // keys of a map looked up in one turn of the owner
 	retryLeast   = 256                   // refused writes of a map tried again in each tick, even if it seems to have no room
 	minRetention = 30 * time.Second      // a quiet key is remembered at least this long, see reconcile.Map.Forget
