@@ -52,13 +52,17 @@ const (
 
 func hookWays() []hookWay { return []hookWay{wayCall, wayBatch, wayProgram} }
 
-// hookCosts are the times of one update.
+// hookCosts are the times of one update, in a guest whose clock advances with its instructions.
 type hookCosts struct {
-	NS      map[string]float64 // nanoseconds, by name of a way and a state
-	Dropped uint64             // records that found the ring full
+	NS            map[string]float64 // nanoseconds, by name of a way and a state
+	InstructionNS float64            // nanoseconds of one instruction
+	Dropped       uint64             // records that found the ring full
 }
 
-func (c hookCosts) of(way hookWay, s hookState) float64 { return c.NS[costName(way, s)] }
+// of returns the instructions of one update.
+func (c hookCosts) of(way hookWay, s hookState) float64 {
+	return c.NS[costName(way, s)] / c.InstructionNS
+}
 
 func costName(way hookWay, s hookState) string {
 	return fmt.Sprintf("%s, %s, watched %v", way, s.mode, s.watched)
@@ -97,6 +101,9 @@ func measureHooks() (_ hookCosts, err error) {
 		defer writers[i].program.Close()
 	}
 	costs := hookCosts{NS: make(map[string]float64)}
+	if costs.InstructionNS, err = timeInstruction(); err != nil {
+		return hookCosts{}, err
+	}
 	watch := func(mode mapwatch.Mode) (detach func() error, err error) {
 		watch, err := host.Watch(opened[:1], mapwatch.Options{Mode: mode})
 		if err != nil {
@@ -144,6 +151,32 @@ func measureHooks() (_ hookCosts, err error) {
 		}
 	}
 	return costs, nil
+}
+
+// timeInstruction returns the nanoseconds of one instruction. They depend on the frequency that the
+// guest assumes for its clock. So it times two programs that differ by a known number of additions.
+func timeInstruction() (float64, error) {
+	const additions = 20_000
+	var least [2]time.Duration
+	for i, n := range []int{0, additions} {
+		program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SocketFilter, License: "GPL", Instructions: slices.Concat(
+			asm.Instructions{asm.Mov.Imm(asm.R0, 0)},
+			slices.Repeat(asm.Instructions{asm.Add.Imm(asm.R0, 1)}, n),
+			asm.Instructions{asm.Return()},
+		)})
+		if err != nil {
+			return 0, fmt.Errorf("load a program that adds: %w", err)
+		}
+		defer program.Close()
+		samples := make([]time.Duration, 20)
+		for j := range samples {
+			if _, samples[j], err = program.Benchmark(make([]byte, 64), 8, nil); err != nil {
+				return 0, fmt.Errorf("run a program that adds: %w", err)
+			}
+		}
+		least[i] = slices.Min(samples)
+	}
+	return float64(least[1]-least[0]) / additions, nil
 }
 
 // awaitDetached returns when the kernel has no program of a trampoline any more.
@@ -239,10 +272,10 @@ func (w *hookWriter) time(way hookWay) ([]float64, error) {
 		if err != nil {
 			return nil, fmt.Errorf("update a map by %s: %w", way, err)
 		}
-		if took == 0 {
-			took = (now() - began) / hookUpdates
-		}
 		samples[i] = float64(took)
+		if took == 0 {
+			samples[i] = float64(now()-began) / hookUpdates
+		}
 	}
 	return samples, nil
 }

@@ -25,7 +25,6 @@ func hooksRow(*bench) ([]line, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	var costs hookCosts
-	// Its nanoseconds are instructions.
 	if err := inGuest(ctx, lab.HostConfig{Kernel: hookKernel, ByInstructions: true}, roleHooks, &costs); err != nil {
 		return nil, err
 	}
