@@ -17,7 +17,7 @@ import (
 
 // hook is one kernel function that the capture attaches to.
 type hook struct {
-	number   int    // enum hook in bpf/capture.bpf.c
+	number   int    // enum hook in bpf/capture_record.h
 	name     string // start of the names of its programs in the capture object
 	function string // in kernel/bpf/hashtab.c, arraymap.c or lpm_trie.c
 	types    []string
@@ -28,7 +28,7 @@ type hook struct {
 	since    uint32 // LINUX_VERSION_CODE of the first kernel with this operation
 }
 
-// hookCount is HOOKS in bpf/capture.bpf.c.
+// hookCount is HOOKS in bpf/capture_record.h.
 const hookCount = 18
 
 // hooks returns all hooks. The index of a hook is its number.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// recordHeadBytes is the size of struct record in bpf/capture.bpf.c. After it
+// recordHeadBytes is the size of struct record in bpf/capture_record.h. After it
 // come the key, the value and, with recordNamed, the name of the process.
 const recordHeadBytes = 40
 
@@ -28,7 +28,7 @@ const (
 // the CPU. Thread IDs are below 2^22 (PID_MAX_LIMIT).
 const softirqContext Context = 1 << 31
 
-// recordKind is enum kind in bpf/capture.bpf.c.
+// recordKind is enum kind in bpf/capture_record.h.
 type recordKind uint32
 
 const (
@@ -52,7 +52,7 @@ type record struct {
 	comm       []byte // commBytes long, or nil
 }
 
-// decodeRecord decodes one record of bpf/capture.bpf.c. Numbers have the native
+// decodeRecord decodes one record of bpf/capture_record.h. Numbers have the native
 // byte order, because the ring never leaves this host. decodeRecord returns an
 // error for bytes that the programs cannot have written.
 func decodeRecord(b []byte) (r record, _ error) {

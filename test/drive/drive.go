@@ -24,8 +24,8 @@ const (
 	runWrites       = 256  // DRIVE_RUN in bpf/drive.bpf.c: writes in one run of the program
 	keyLimit        = 64   // DRIVE_KEY_BYTES
 	valueLimit      = 1024 // DRIVE_VALUE_BYTES
-	recordHeadBytes = 40   // struct record in bpf/capture.bpf.c
-	commBytes       = 16   // COMM_BYTES there
+	recordHeadBytes = 40   // struct record in bpf/capture_record.h
+	commBytes       = 16   // COMM_BYTES in bpf/capture_writer.h
 
 	defaultRingBytes = 8 << 20
 	packetBytes      = 64 // of the shortest Ethernet frame
