@@ -86,6 +86,28 @@ struct htab_elem {
 	char key[];
 } __attribute__((preserve_access_index));
 
+/*
+ * The arguments and results of the most frequent calls, as a trampoline passes
+ * them. With BPF_PROG, a program would load and save them all before it knows
+ * whether it needs any. Only fexit has ret.
+ *
+ * The functions return int up to 6.3 and long from 6.4. For an int, the upper
+ * half of the register is undefined, so the result is always read as int.
+ */
+struct update_call {
+	struct bpf_map *map;
+	void *key;
+	void *value;
+	__u64 flags;
+	__u64 ret;
+};
+
+struct delete_call {
+	struct bpf_map *map;
+	void *key;
+	__u64 ret;
+};
+
 /* A setting: not 0 if the kernel has no recursion guard. */
 const volatile __u32 nests = 0;
 
@@ -206,11 +228,8 @@ static __always_inline void account(const struct change *change, __u32 place)
 	}
 }
 
-/*
- * Handles a change of a map that may be watched. Not inlined, because it is
- * most of the code of every program.
- */
-static __attribute__((noinline)) int changed(const struct change *change)
+/* Handles a change of a map that may be watched. */
+static __always_inline int handle(const struct change *change)
 {
 	__u32 hook = change->hook, place = 2 * hook, *in_use = NULL;
 	struct busy *using = bpf_map_lookup_elem(&busy, &hook);
@@ -236,6 +255,32 @@ static __attribute__((noinline)) int changed(const struct change *change)
 	if (in_use)
 		*in_use = 0;
 	return 0;
+}
+
+/*
+ * handle is most of the code, so programs call it through one of the next two
+ * functions. A program then saves no registers for a map that is not watched.
+ */
+static __attribute__((noinline)) int changed(const struct change *change)
+{
+	return handle(change);
+}
+
+/*
+ * changed for the most frequent case, an update that the first program sees. The
+ * compiler leaves out what only the other cases need.
+ */
+static __attribute__((noinline)) int updated(const struct update_call *call, __u32 hook, __u32 id)
+{
+	return handle(&(struct change){
+		.map = call->map,
+		.key = call->key,
+		.value = call->value,
+		.map_id = id,
+		.hook = hook,
+		.kind = KIND_UPDATED,
+		.failed = (int)call->ret,
+	});
 }
 
 static __always_inline bool may_be_watched(__u32 id)
@@ -302,39 +347,48 @@ static __always_inline int saw(struct bpf_map *map, __u32 hook, bool is_catcher,
 	return changed(&change);
 }
 
+static __always_inline int saw_update(const struct update_call *call, __u32 hook, bool is_catcher)
+{
+	__u32 id;
+
+	if (is_catcher)
+		return saw(call->map, hook, true, KIND_UPDATED, call->key, call->value,
+			   (int)call->ret);
+	id = call->map->id;
+	return may_be_watched(id) ? updated(call, hook, id) : 0;
+}
+
 /*
  * The programs of one function. HOOK is its number. name begins the names of
  * the programs: NAME_fexit, NAME_fexit_catcher and, for updates, NAME_fentry
  * and NAME_fentry_catcher.
- *
- * The functions return int up to 6.3 and long from 6.4. For an int, the upper
- * half of the register is undefined, so the result is always read as int.
  */
 #define UPDATE_PROGRAM(program, section, turn, HOOK, is_catcher)                                   \
 	SEC(section)                                                                               \
-	int BPF_PROG(program, struct bpf_map *map, void *key, void *value, __u64 flags, int ret)   \
+	int program(struct update_call *call)                                                      \
 	{                                                                                          \
-		if (!turn(ctx, HOOK))                                                              \
+		if (!turn(call, HOOK))                                                             \
 			return 0;                                                                  \
-		return saw(map, HOOK, is_catcher, KIND_UPDATED, key, value, ret);                  \
+		return saw_update(call, HOOK, is_catcher);                                         \
 	}
 
 #define DELETE_PROGRAM(program, section, turn, HOOK, is_catcher)                                   \
 	SEC(section)                                                                               \
-	int BPF_PROG(program, struct bpf_map *map, void *key, int ret)                             \
+	int program(struct delete_call *call)                                                      \
 	{                                                                                          \
-		if (!turn(ctx, HOOK))                                                              \
+		if (!turn(call, HOOK))                                                             \
 			return 0;                                                                  \
-		return saw(map, HOOK, is_catcher, KIND_DELETED, key, NULL, ret);                   \
+		return saw(call->map, HOOK, is_catcher, KIND_DELETED, call->key, NULL,             \
+			   (int)call->ret);                                                        \
 	}
 
 #define TOUCH_PROGRAM(program, section, turn, HOOK, is_catcher)                                    \
 	SEC(section)                                                                               \
-	int BPF_PROG(program, struct bpf_map *map, void *key)                                      \
+	int program(struct update_call *call)                                                      \
 	{                                                                                          \
-		if (!turn(ctx, HOOK))                                                              \
+		if (!turn(call, HOOK))                                                             \
 			return 0;                                                                  \
-		return saw(map, HOOK, is_catcher, KIND_TOUCHED, key, NULL, false);                 \
+		return saw(call->map, HOOK, is_catcher, KIND_TOUCHED, call->key, NULL, false);     \
 	}
 
 #define UPDATE_HOOK(name, HOOK, function)                                                          \

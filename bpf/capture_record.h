@@ -273,6 +273,7 @@ static __always_inline bool submit(const struct change *change, __u32 slot, __u3
 
 	if (map && kind != KIND_DRAINED)
 		key_bytes = map->key_size;
+	barrier_var(key_bytes); /* or the compiler compares one copy and uses another */
 	if (key_bytes > key_limit)
 		return false;
 	if (key_bytes && bpf_probe_read_kernel(bytes, key_bytes, change->key))

@@ -52,8 +52,8 @@ struct {
 static long drive_write(__u32 index, void *context)
 {
 	__u64 n = drive_next;
+	struct update_call call = {.map = (void *)&driven, .key = drive_key, .value = drive_value};
 	__u32 i;
-	long ret;
 
 	if (n >= drive_stop)
 		return 1;
@@ -61,9 +61,8 @@ static long drive_write(__u32 index, void *context)
 	for (i = 0; i < DRIVE_VALUE_BYTES / 8 && i * 8 < drive_value_bytes; i++)
 		drive_value[i] = n;
 
-	ret = bpf_map_update_elem(&driven, drive_key, drive_value, BPF_ANY);
-	saw((struct bpf_map *)&driven, HOOK_HASH_UPDATE, false, KIND_UPDATED, drive_key,
-	    drive_value, ret);
+	call.ret = bpf_map_update_elem(&driven, drive_key, drive_value, BPF_ANY);
+	saw_update(&call, HOOK_HASH_UPDATE, false);
 	drive_next = n + 1;
 	return 0;
 }
