@@ -91,6 +91,10 @@ const volatile __u64 key_limit = 8;   /* longest key that fits scratch, bytes */
 const volatile __u64 value_limit = 8; /* longest value that fits scratch, bytes */
 const volatile __u64 wake_bytes = 0;  /* above this many unread bytes, wake the reader */
 
+/* Updates with a key and a value of these sizes take the short way, submit_whole. */
+const volatile __u64 whole_key_bytes = 8;
+const volatile __u64 whole_value_bytes = 8;
+
 /*
  * These change at run time.
  *
@@ -99,6 +103,10 @@ const volatile __u64 wake_bytes = 0;  /* above this many unread bytes, wake the 
  */
 volatile __u32 reader_idle;
 volatile __u32 name_writers;
+
+/* The IDs of maps that passed is_whole, by their low bits. */
+#define WHOLE_PLACES 256
+volatile __u32 whole_ids[WHOLE_PLACES];
 
 struct {
 	__uint(type, BPF_MAP_TYPE_RINGBUF);
@@ -217,40 +225,60 @@ static __always_inline void fill_head(struct record *record, __u32 slot, __u64 p
 {
 	int count;
 
-	record->captured_ns = bpf_ktime_get_boot_ns();
 	record->pid_tgid = pid_tgid;
 	record->slot = slot;
-	record->cpu = bpf_get_smp_processor_id();
 	record->key_bytes = key_bytes;
 	record->value_bytes = value_bytes;
 	record->kind = kind;
+	record->captured_ns = bpf_ktime_get_boot_ns();
+	record->cpu = bpf_get_smp_processor_id();
 	record->flags = read_preempt_count(&count) ? context(count, pid_tgid) : 0;
 }
 
 /*
+ * Whether submit_whole can copy the elements of a map. That never changes, so a
+ * yes is remembered: on x86, each read of a field of the map takes 8
+ * instructions.
+ */
+static __always_inline bool is_whole(struct bpf_map *map, __u32 id)
+{
+	volatile __u32 *known = &whole_ids[id % WHOLE_PLACES];
+
+	if (*known == id)
+		return true;
+	if (map->key_size != whole_key_bytes || map->value_size != whole_value_bytes ||
+	    value_has_kernel_fields(map))
+		return false;
+	*known = id;
+	return true;
+}
+
+/*
  * Builds the record of an update in the ring itself, which saves a copy. The
- * verifier must know the size of a reservation, so key and value must be as long
- * as their limits. Returns false if it wrote no record; submit can try then.
+ * verifier must know the size of a reservation, so this works for one size of
+ * key and value only. Returns false if it wrote no record; submit can try then.
  */
 static __always_inline bool submit_whole(const struct change *change, __u32 slot, __u64 pid_tgid)
 {
-	struct bpf_map *map = change->map;
+	__u64 key_bytes, value_bytes;
 	struct record *record;
 	__u8 *bytes;
 
-	if (!map || change->kind != KIND_UPDATED || name_writers || map->key_size != key_limit ||
-	    map->value_size != value_limit || value_has_kernel_fields(map))
+	if (!change->map || change->kind != KIND_UPDATED || name_writers ||
+	    !is_whole(change->map, change->map_id))
 		return false;
-	record = bpf_ringbuf_reserve(&ring, sizeof(*record) + key_limit + value_limit, 0);
+	key_bytes = whole_key_bytes;
+	value_bytes = whole_value_bytes;
+	record = bpf_ringbuf_reserve(&ring, sizeof(*record) + key_bytes + value_bytes, 0);
 	if (!record)
 		return false;
+	fill_head(record, slot, pid_tgid, KIND_UPDATED, key_bytes, value_bytes);
 	bytes = (__u8 *)(record + 1);
-	if (bpf_probe_read_kernel(bytes, key_limit, change->key) ||
-	    bpf_probe_read_kernel(bytes + key_limit, value_limit, change->value)) {
+	if (bpf_probe_read_kernel(bytes, key_bytes, change->key) ||
+	    bpf_probe_read_kernel(bytes + key_bytes, value_bytes, change->value)) {
 		bpf_ringbuf_discard(record, 0);
 		return false;
 	}
-	fill_head(record, slot, pid_tgid, KIND_UPDATED, key_limit, value_limit);
 	bpf_ringbuf_submit(record, wake_flags());
 	return true;
 }

@@ -217,8 +217,22 @@ func limitsFor(shapes []Shape, ringBytes int) captureLimits {
 	return limits
 }
 
+// wholeShape returns the shape whose updates the programs record fastest (submit_whole in
+// bpf/capture_record.h): the largest one within the limits. The last shape is the self-test's, which
+// is chosen only if no other fits.
+func wholeShape(shapes []Shape, limits captureLimits) Shape {
+	fit := slices.DeleteFunc(slices.Clone(shapes[:len(shapes)-1]), func(s Shape) bool {
+		return s.KeyBytes > limits.key || s.ValueBytes > limits.value
+	})
+	if len(fit) == 0 {
+		return shapes[len(shapes)-1]
+	}
+	return slices.MaxFunc(fit, func(a, b Shape) int { return a.KeyBytes + a.ValueBytes - b.KeyBytes - b.ValueBytes })
+}
+
 func sizeCapture(spec *ebpf.CollectionSpec, shapes []Shape, ringBytes int) error {
 	limits := limitsFor(shapes, ringBytes)
+	whole := wholeShape(shapes, limits)
 	spec.Maps[captureMapRing].MaxEntries = uint32(ringBytes)
 	spec.Maps[captureMapWatched].MaxEntries = uint32(len(shapes)) + 1 // one more for Replace
 	spec.Maps[captureMapCounters].MaxEntries = uint32(len(shapes))
@@ -226,6 +240,8 @@ func sizeCapture(spec *ebpf.CollectionSpec, shapes []Shape, ringBytes int) error
 	return errors.Join(
 		setVariable(spec, captureVarKeyLimit, uint64(limits.key)),
 		setVariable(spec, captureVarValueLimit, uint64(limits.value)),
+		setVariable(spec, captureVarWholeKeyBytes, uint64(whole.KeyBytes)),
+		setVariable(spec, captureVarWholeValueBytes, uint64(whole.ValueBytes)),
 		setVariable(spec, captureVarWakeBytes, uint64(ringBytes/2)),
 	)
 }

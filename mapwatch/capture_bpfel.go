@@ -89,6 +89,9 @@ const (
 	captureVarReaderIdle                        = "reader_idle"
 	captureVarValueLimit                        = "value_limit"
 	captureVarWakeBytes                         = "wake_bytes"
+	captureVarWholeIds                          = "whole_ids"
+	captureVarWholeKeyBytes                     = "whole_key_bytes"
+	captureVarWholeValueBytes                   = "whole_value_bytes"
 )
 
 // loadCapture returns the embedded CollectionSpec for capture.
@@ -218,6 +221,9 @@ type captureVariableSpecs struct {
 	ReaderIdle          *ebpf.VariableSpec `ebpf:"reader_idle"`
 	ValueLimit          *ebpf.VariableSpec `ebpf:"value_limit"`
 	WakeBytes           *ebpf.VariableSpec `ebpf:"wake_bytes"`
+	WholeIds            *ebpf.VariableSpec `ebpf:"whole_ids"`
+	WholeKeyBytes       *ebpf.VariableSpec `ebpf:"whole_key_bytes"`
+	WholeValueBytes     *ebpf.VariableSpec `ebpf:"whole_value_bytes"`
 }
 
 // captureObjects contains all objects after they have been loaded into the kernel.
@@ -278,6 +284,9 @@ type captureVariables struct {
 	ReaderIdle          *ebpf.Variable `ebpf:"reader_idle"`
 	ValueLimit          *ebpf.Variable `ebpf:"value_limit"`
 	WakeBytes           *ebpf.Variable `ebpf:"wake_bytes"`
+	WholeIds            *ebpf.Variable `ebpf:"whole_ids"`
+	WholeKeyBytes       *ebpf.Variable `ebpf:"whole_key_bytes"`
+	WholeValueBytes     *ebpf.Variable `ebpf:"whole_value_bytes"`
 }
 
 // capturePrograms contains all programs after they have been loaded into the kernel.

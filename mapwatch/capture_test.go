@@ -34,6 +34,27 @@ func TestLimitsFor(t *testing.T) {
 	}
 }
 
+func TestWholeShape(t *testing.T) {
+	small, longKey, longValue := Shape{KeyBytes: 4, ValueBytes: 4}, Shape{KeyBytes: 40, ValueBytes: 8}, Shape{KeyBytes: 4, ValueBytes: 64}
+	huge := Shape{KeyBytes: 4, ValueBytes: scratchLimitBytes}
+	for _, test := range []struct {
+		name    string
+		watched []Shape
+		want    Shape
+	}{
+		{"no map", nil, selfTestShape()},
+		{"smaller than the self-test's", []Shape{small}, small},
+		{"the largest", []Shape{longKey, longValue, small}, longValue},
+		{"the largest that fits a record", []Shape{huge, small}, small},
+		{"none fits", []Shape{huge}, selfTestShape()},
+	} {
+		shapes := append(test.watched, selfTestShape())
+		if got := wholeShape(shapes, limitsFor(shapes, 1<<20)); got != test.want {
+			t.Errorf("%s: got %+v, want %+v", test.name, got, test.want)
+		}
+	}
+}
+
 // stuckLink is a link that the kernel does not detach.
 type stuckLink struct {
 	link.Link

@@ -127,6 +127,8 @@ func (h *Host) loadLocked(m mapwatch.Map, ringBytes int) error {
 		spec.Variables[driveVarDriveValueBytes].Set(uint32(shape.ValueBytes)),
 		spec.Variables[driveVarKeyLimit].Set(uint64(shape.KeyBytes)),
 		spec.Variables[driveVarValueLimit].Set(uint64(shape.ValueBytes)),
+		spec.Variables[driveVarWholeKeyBytes].Set(uint64(shape.KeyBytes)),
+		spec.Variables[driveVarWholeValueBytes].Set(uint64(shape.ValueBytes)),
 		spec.Variables[driveVarWakeBytes].Set(uint64(ringBytes/2)),
 		spec.Variables[driveVarReaderIdle].Set(uint32(1)),
 	)

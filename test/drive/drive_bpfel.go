@@ -95,6 +95,9 @@ const (
 	driveVarReaderIdle                        = "reader_idle"
 	driveVarValueLimit                        = "value_limit"
 	driveVarWakeBytes                         = "wake_bytes"
+	driveVarWholeIds                          = "whole_ids"
+	driveVarWholeKeyBytes                     = "whole_key_bytes"
+	driveVarWholeValueBytes                   = "whole_value_bytes"
 )
 
 // loadDrive returns the embedded CollectionSpec for drive.
@@ -230,6 +233,9 @@ type driveVariableSpecs struct {
 	ReaderIdle          *ebpf.VariableSpec `ebpf:"reader_idle"`
 	ValueLimit          *ebpf.VariableSpec `ebpf:"value_limit"`
 	WakeBytes           *ebpf.VariableSpec `ebpf:"wake_bytes"`
+	WholeIds            *ebpf.VariableSpec `ebpf:"whole_ids"`
+	WholeKeyBytes       *ebpf.VariableSpec `ebpf:"whole_key_bytes"`
+	WholeValueBytes     *ebpf.VariableSpec `ebpf:"whole_value_bytes"`
 }
 
 // driveObjects contains all objects after they have been loaded into the kernel.
@@ -296,6 +302,9 @@ type driveVariables struct {
 	ReaderIdle          *ebpf.Variable `ebpf:"reader_idle"`
 	ValueLimit          *ebpf.Variable `ebpf:"value_limit"`
 	WakeBytes           *ebpf.Variable `ebpf:"wake_bytes"`
+	WholeIds            *ebpf.Variable `ebpf:"whole_ids"`
+	WholeKeyBytes       *ebpf.Variable `ebpf:"whole_key_bytes"`
+	WholeValueBytes     *ebpf.Variable `ebpf:"whole_value_bytes"`
 }
 
 // drivePrograms contains all programs after they have been loaded into the kernel.
