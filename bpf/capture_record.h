@@ -150,11 +150,9 @@ struct change {
  */
 static __always_inline __u32 context(int count, __u64 pid_tgid)
 {
-	if (count & HARDIRQ_MASK)
-		return 0;
-	if (count & SERVING_SOFTIRQ)
-		return RECORD_SOFTIRQ;
-	return own_tgid && (__u32)pid_tgid ? RECORD_THREAD : 0;
+	if (count & SERVING_MASK)
+		return count & HARDIRQ_MASK ? 0 : RECORD_SOFTIRQ;
+	return (__u32)pid_tgid && own_tgid ? RECORD_THREAD : 0;
 }
 
 /*
@@ -223,8 +221,6 @@ static __always_inline bool output(const struct record *record, __u64 body_bytes
 static __always_inline void fill_head(struct record *record, __u32 slot, __u64 pid_tgid, __u32 kind,
 				      __u32 key_bytes, __u32 value_bytes)
 {
-	int count;
-
 	record->pid_tgid = pid_tgid;
 	record->slot = slot;
 	record->key_bytes = key_bytes;
@@ -232,7 +228,7 @@ static __always_inline void fill_head(struct record *record, __u32 slot, __u64 p
 	record->kind = kind;
 	record->captured_ns = bpf_ktime_get_boot_ns();
 	record->cpu = bpf_get_smp_processor_id();
-	record->flags = read_preempt_count(&count) ? context(count, pid_tgid) : 0;
+	record->flags = context(preempt_count(), pid_tgid);
 }
 
 /*
@@ -292,7 +288,6 @@ static __always_inline bool submit(const struct change *change, __u32 slot, __u3
 	__u32 kind = change->kind;
 	struct record *record;
 	__u8 *bytes;
-	int count;
 
 	record = bpf_map_lookup_elem(&scratch, &place);
 	if (!record)
@@ -317,8 +312,7 @@ static __always_inline bool submit(const struct change *change, __u32 slot, __u3
 	fill_head(record, slot, pid_tgid, kind, key_bytes, value_bytes);
 	body_bytes = key_bytes + value_bytes;
 	if (name_writers) {
-		if (read_preempt_count(&count))
-			record->flags |= source(count);
+		record->flags |= source(preempt_count());
 		if (read_comm(bytes, body_bytes, key_limit + value_limit)) {
 			record->flags |= RECORD_NAMED;
 			body_bytes += COMM_BYTES;

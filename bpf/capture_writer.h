@@ -50,6 +50,9 @@ enum preempt_source {
 #define INTERRUPT_MASK (HARDIRQ_MASK | SOFTIRQ_MASK)
 #define SERVING_MASK (HARDIRQ_MASK | SERVING_SOFTIRQ)
 
+/* A count that could not be read. It looks like a hardirq, so no write is taken for ours. */
+#define COUNT_UNKNOWN -1
+
 /* The fields of the kernel's structs that the programs read. */
 struct pcpu_hot {
 	int preempt_count;
@@ -137,30 +140,25 @@ static __always_inline bool in_map_syscall(void)
 	return *(int *)bpf_this_cpu_ptr(&bpf_prog_active) > 0;
 }
 
-/* Reads the preempt count. Returns false if it cannot. */
-static __always_inline bool read_preempt_count(int *count)
+/* Returns the preempt count, or COUNT_UNKNOWN. */
+static __always_inline int preempt_count(void)
 {
-	if (preempt_source == PREEMPT_VARIABLE)
-		*count = *(int *)bpf_this_cpu_ptr(&__preempt_count);
-	else if (preempt_source == PREEMPT_PCPU_HOT)
-		*count = ((struct pcpu_hot *)bpf_this_cpu_ptr(&pcpu_hot))->preempt_count;
-	else if (preempt_source == PREEMPT_TASK) {
-		struct task_struct *task = (void *)bpf_get_current_task();
-
-		return !bpf_core_read(count, sizeof(*count), &task->thread_info.preempt_count);
-	} else if (preempt_source == PREEMPT_ADDRESS) {
-		return read_per_cpu(preempt_count_address, count);
-	} else {
-		return false;
-	}
-	return true;
-}
-
-static __always_inline bool in_interrupt(void)
-{
+	__u32 from = preempt_source;
 	int count;
 
-	return !read_preempt_count(&count) || count & INTERRUPT_MASK;
+	if (from == PREEMPT_VARIABLE)
+		return *(int *)bpf_this_cpu_ptr(&__preempt_count);
+	if (from == PREEMPT_PCPU_HOT)
+		return ((struct pcpu_hot *)bpf_this_cpu_ptr(&pcpu_hot))->preempt_count;
+	if (from == PREEMPT_TASK) {
+		struct task_struct *task = (void *)bpf_get_current_task();
+
+		if (!bpf_core_read(&count, sizeof(count), &task->thread_info.preempt_count))
+			return count;
+	}
+	if (from == PREEMPT_ADDRESS && read_per_cpu(preempt_count_address, &count))
+		return count;
+	return COUNT_UNKNOWN;
 }
 
 /*
@@ -188,6 +186,8 @@ static __always_inline bool in_program(void)
  */
 static __always_inline enum source source(int count)
 {
+	if (count == COUNT_UNKNOWN)
+		return SOURCE_UNKNOWN;
 	if (count & SERVING_MASK)
 		return SOURCE_INTERRUPT;
 	return in_map_syscall() && !in_program() ? SOURCE_SYSCALL : SOURCE_PROGRAM;
@@ -246,13 +246,13 @@ static __always_inline bool is_own(__u64 pid_tgid)
 {
 	__u32 tid = own_tid;
 
-	if (preempt_source == PREEMPT_NONE) /* own writes cannot be recognised */
-		return false;
 	if (!tid || !own_tgid || pid_tgid >> 32 != own_tgid)
+		return false;
+	if (preempt_source == PREEMPT_NONE) /* own writes cannot be recognised */
 		return false;
 	if (current_tid(pid_tgid) != tid || process_start_ns() != own_start_ns)
 		return false;
-	return in_map_syscall() && !in_interrupt();
+	return in_map_syscall() && !(preempt_count() & INTERRUPT_MASK);
 }
 
 /* Reads COMM_BYTES, the name of the current process, to body + at. */
