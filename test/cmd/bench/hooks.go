@@ -35,7 +35,7 @@ type hookState struct {
 
 func hookStates() []hookState {
 	return []hookState{
-		{}, {modeNothing, false}, {modeTwo, false}, {modeCopy, true}, {modeLeast, true},
+		{}, {modeNothing, false}, {modeTwo, false}, {modeLeast, false}, {modeLeast, true},
 		{mapwatch.ModeFexit, false}, {mapwatch.ModeFexit, true},
 		{mapwatch.ModeFentry, false}, {mapwatch.ModeFentry, true},
 	}
@@ -129,7 +129,7 @@ func measureHooks() (_ hookCosts, err error) {
 			}
 			attach := watch
 			if isYardstick(s.mode) {
-				attach = attachLeast
+				attach = func(mode mapwatch.Mode) (func() error, error) { return attachLeast(mode, opened[0].Shape().ID) }
 			}
 			detach = func() error { return nil }
 			next, err := attach(s.mode)

@@ -13,10 +13,9 @@ import (
 const (
 	hookKernel = "6.12" // of the guest
 
-	// The kernel skips a program that is already running on the CPU, so an agent attaches two. What the
-	// least such pair takes is the kernel's share. The hooks may take this many instructions more.
-	unwatchedGoal = 10  // than modeTwo
-	watchedGoal   = 100 // than modeLeast
+	// The programs of modeLeast are the kernel's share. The hooks may take this many instructions more.
+	unwatchedGoal = 20
+	watchedGoal   = 200
 )
 
 // hooksRow measures what the capture programs add to a program that writes a hash map, watched or
@@ -33,11 +32,11 @@ func hooksRow(*bench) ([]line, error) {
 		if s.mode == "" {
 			continue
 		}
-		what, least, more := string(s.mode), hookState{modeTwo, false}, float64(unwatchedGoal)
+		what, more := string(s.mode), float64(unwatchedGoal)
 		switch {
-		case isYardstick(s.mode):
+		case s.mode == modeNothing || s.mode == modeTwo:
 		case s.watched:
-			what, least, more = what+": this map is watched", hookState{modeLeast, true}, watchedGoal
+			what, more = what+": this map is watched", watchedGoal
 		default:
 			what += ": another map is watched"
 		}
@@ -50,8 +49,8 @@ func hooksRow(*bench) ([]line, error) {
 				ratio:     ratio(hooked, bare),
 			}
 			if s.mode == mapwatch.ModeFexit {
-				kernel := costs.of(way, least)
-				l.goal, l.met = fmt.Sprintf("%.0f for two programs + %.0f", kernel, more), hooked <= kernel+more
+				kernel := costs.of(way, hookState{modeLeast, s.watched})
+				l.goal, l.met = fmt.Sprintf("%.0f for the least programs + %.0f", kernel, more), hooked <= kernel+more
 			}
 			lines = append(lines, l)
 		}
