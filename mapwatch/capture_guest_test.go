@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -107,6 +108,29 @@ func TestCaptureSharedPlace(t *testing.T) {
 		must(t, m.Put(key32(uint32(i)), key32(7)))
 	}
 	w.want("writes", "0 update 00000000=00000007", "1 update 00000001=00000007")
+}
+
+// TestCaptureSelfTests: this kernel's verifier accepts the programs for each type of map, and they
+// pass the self-test. Not all kernels have hooks for tries; TestCaptureTypes has those.
+func TestCaptureSelfTests(t *testing.T) {
+	h := openTestHost(t)
+	var maps []Map
+	for _, mapType := range append(typesHere(t), TypePerCPUHash, TypeLRUPerCPUHash, TypePerCPUArray) {
+		if mapType != TypeLPMTrie {
+			_, opened := newTypedMap(t, h, mapType, 1000)
+			maps = append(maps, opened)
+		}
+	}
+	for _, mode := range []Mode{ModeFexit, ModeFentry} {
+		w, err := h.Watch(maps, Options{Mode: mode})
+		must(t, err)
+		for i, m := range maps {
+			if got, reason := w.Capture(i); got != mode || strings.Contains(reason, "by the scan only") {
+				t.Errorf("%s by %s: captured by %s: %s", m.Shape().Type, mode, got, reason)
+			}
+		}
+		must(t, w.Close())
+	}
 }
 
 // hasLookupAndDelete reports whether the kernel has the operation for hash maps
