@@ -22,7 +22,7 @@ const (
 	ksymPcpuHot      = "pcpu_hot"
 )
 
-// enum preempt_source in bpf/capture.bpf.c.
+// enum preempt_source in bpf/capture_writer.h.
 const (
 	preemptVariable uint32 = 1
 	preemptPcpuHot  uint32 = 2
