@@ -197,6 +197,9 @@ func (c *Cluster) Close() error {
 	c.launching.Unlock()
 	c.life.Lock()
 	err := c.me().list.Shutdown()
+	if c.transport != nil { // after a move that failed, no memberlist has it
+		err = errors.Join(err, c.transport.Shutdown())
+	}
 	c.life.Unlock()
 	c.wg.Wait()
 	if err != nil {

@@ -34,7 +34,7 @@
 //
 // Spread sends a few local changes at once, by packet, if the member has acknowledged all that
 // came before. A single change thus waits for no other goroutine. On the other side, the reader of
-// packets merges it, unless the replica is busy.
+// packets merges it, unless the replica is busy or a burst has begun.
 //
 // All other changes are queued for each member that audience chooses. The queue holds the slot of
 // the key in the store, and the entry is read when it leaves. So the newest entry is sent, and
@@ -170,7 +170,7 @@
 // a replay. Keep the key, or without a keyring the port, from hosts that you do not trust.
 //
 // HAZARD: while the reader of packets merges, no goroutine reads packets. If the merge waits for a disk,
-// another reader starts with the next probe; until then, changes and acknowledgements wait.
+// another reader starts with the next probe; until then, the changes and acknowledgements of all members wait.
 //
 // HAZARD: memberlist reports suspicions only in its log ("Suspect NAME has failed"). If that
 // line changes, suspects show as alive until they are dead.

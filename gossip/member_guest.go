@@ -95,6 +95,7 @@ func (x *translator) DialTimeout(addr string, timeout time.Duration) (net.Conn, 
 }
 
 func (x *translator) DialAddressTimeout(to memberlist.Address, timeout time.Duration) (conn net.Conn, err error) {
+	x.c.relieveReader()
 	if aware, ok := x.Transport.(memberlist.NodeAwareTransport); ok {
 		conn, err = aware.DialAddressTimeout(to, timeout)
 	} else {

@@ -22,9 +22,11 @@ const (
 )
 
 // readPackets delivers the frames of packets, and passes other packets on to memberlist. It merges a
-// batch itself if that has to wait for nothing, so that a single change wakes no other goroutine. It ends
+// batch itself if no other merge is in progress, so that a single change wakes no other goroutine. It ends
 // with Close, or if relieveReader has replaced it.
 func (c *Cluster) readPackets() {
+	// After a merge, it only reads for as long as that took. So no packet waits behind a burst of merges.
+	var rested time.Time
 	for {
 		packet, open := c.nextPacket()
 		if !open {
@@ -41,24 +43,26 @@ func (c *Cluster) readPackets() {
 			}
 			continue
 		}
+		now := time.Now()
 		switch p, f := c.open(frame); {
 		case p == nil:
-		case f.Kind == wire.KindBatch && c.replica.Idle() && p.merger.claim():
+		case f.Kind == wire.KindBatch && !now.Before(rested) && c.replica.Idle() && p.merger.claim():
 			c.readerAway.Store(true)
 			p.receive(f)
 			p.merger.release()
 			if !c.readerAway.Swap(false) {
 				return
 			}
+			rested = now.Add(2 * time.Since(now))
 		default:
 			c.discard(p.Node, f.Kind, p.accept(f))
 		}
 	}
 }
 
-// relieveReader starts another readPackets if the present one merges. A merge can wait long for a disk, and
-// probes must not. So it is called when memberlist sends a packet, such as a probe, and when a stream
-// arrives: that is how another member repeats a probe that got no answer.
+// relieveReader starts another readPackets if the present one merges. A merge can wait long, for a disk or
+// for a stream, and probes must not. So it is called when memberlist sends a packet or opens a stream, and
+// when a stream arrives: that is how another member repeats a probe that got no answer.
 func (c *Cluster) relieveReader() {
 	if c.readerAway.Swap(false) {
 		c.launch(c.readPackets)

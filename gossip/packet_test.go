@@ -4,15 +4,22 @@ import (
 	"bytes"
 	"fmt"
 	"log"
+	"log/slog"
+	"net"
 	"net/netip"
+	"os"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/gossip/transport"
+	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
 // listener is a memberlist.Delegate that takes frames.
@@ -142,6 +149,77 @@ func slowMerge(t *testing.T, phase time.Duration, probes bool) {
 			t.Errorf("%d goroutines read packets", n)
 		}
 	})
+}
+
+// The reader of packets leaves a burst to another goroutine, so a probe waits for one merge at most.
+func TestProbeOvertakesMerges(t *testing.T) {
+	const merge = 10 * time.Millisecond
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, b := w.start("a", addrA, unsynced()), w.start("b", addrB, unsynced(addrA))
+		within(t, 3*time.Second, "ready", ready(a, b))
+		<-time.After(20 * time.Second)
+		b.replica.mu.Lock()
+		b.slow = merge
+		b.replica.mu.Unlock()
+		for i := range 60 {
+			a.put("flows", key(i), value(i))
+			<-time.After(2 * coalesce)
+		}
+		p, began := a.peers()[0], time.Now()
+		if err := a.ping(p.name, p.addr); err != nil || time.Since(began) > merge {
+			t.Errorf("a probe took %v: %v", time.Since(began), err)
+		}
+	})
+}
+
+// hangingDials is a port whose dials get no answer once hang is set.
+type hangingDials struct {
+	memberlist.Transport
+	hang *atomic.Bool
+}
+
+func (h hangingDials) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+	if h.hang.Load() {
+		time.Sleep(timeout)
+		return nil, os.ErrDeadlineExceeded
+	}
+	return h.Transport.DialTimeout(addr, timeout)
+}
+
+// A merge can send by stream. If that hangs, changes of other members do not wait for it.
+func TestHangingDialHoldsUpNoPackets(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		var hang atomic.Bool
+		a, c := w.start("a", addrA, unsynced()), w.start("c", addrC, unsynced(addrA))
+		b := w.start("b", addrB, func(cfg *Config) { unsynced(addrA)(cfg); cfg.Transport = hangingDials{cfg.Transport, &hang} })
+		within(t, 3*time.Second, "ready", ready(a, b, c))
+		<-time.After(20*time.Second + probeInterval/10)
+		hang.Store(true)
+		var batch wire.BatchWriter
+		batch.Reset(a.me().name, &flows)
+		batch.AddEntry(0, crdt.Entry{Key: key(0), Value: value(0), Version: crdt.Version{Member: "a"}}, bulkBytes)
+		frame := batch.Encode(wire.Protocol, 1, true, 0) // it asks for an acknowledgement by stream
+		if _, err := a.writePacket(packetWith(frame, a.cfg.Cluster, nil), memberlist.Address{Addr: addrB}); err != nil {
+			t.Fatal(err)
+		}
+		<-time.After(10 * lan.Jitter)
+		c.put("flows", key(1), value(1))
+		within(t, 20*time.Millisecond, "b has both", func() bool { return b.replica.len("flows") == 2 })
+	})
+}
+
+func TestCloseAfterFailedMove(t *testing.T) {
+	cfg := DefaultConfig()
+	cfg.Node, cfg.Version, cfg.Bind, cfg.Logger = "a", "test", netip.MustParseAddrPort("127.0.0.1:0"), slog.New(slog.DiscardHandler)
+	c, err := Open(cfg, newReplica("a", nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.move(transport.Choice{}) // no address
+	<-c.fatal
+	if err := c.Close(); err != nil { // it waits for the reader of packets
+		t.Error(err)
+	}
 }
 
 // TestFrameOf: a member finds the frame in what memberlist sends, and none in a packet that memberlist
