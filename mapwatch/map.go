@@ -3,6 +3,7 @@
 package mapwatch
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"sync"
@@ -73,11 +74,23 @@ func (m *hostMap) Lookup(key []byte) ([]byte, error) {
 	case err == nil && !m.shape.absent(value):
 		return value, nil
 	case err == nil, errors.Is(err, unix.ENOENT):
-		return nil, fmt.Errorf("look up key %x in map %s: %w", cut(key), m.shape.Target, ErrNotFound)
+		return nil, &missingKey{bytes.Clone(cut(key)), m.shape.Target}
 	default:
 		return nil, m.explain("look up key in", err)
 	}
 }
+
+// missingKey is the ErrNotFound of Lookup. Its text is made on demand, because that takes longer than the lookup.
+type missingKey struct {
+	key    []byte
+	target string
+}
+
+func (e *missingKey) Error() string {
+	return fmt.Sprintf("look up key %x in map %s: %v", e.key, e.target, ErrNotFound)
+}
+
+func (*missingKey) Unwrap() error { return ErrNotFound }
 
 // read copies the value of key, or returns ENOENT. Hold m.mu.
 func (m *hostMap) read(key, value []byte) error {
