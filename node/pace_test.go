@@ -1,6 +1,8 @@
 package node
 
 import (
+	"bytes"
+	"errors"
 	"math"
 	"testing"
 	"testing/synctest"
@@ -8,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
 
 // Entries that a kernel refuses wait. The tests hold that they follow as fast as the kernel takes
@@ -127,4 +130,44 @@ func TestInterfaceOfMany(t *testing.T) {
 		b.interfaces.Store(map[string]int{"eth0": 7, "wan0": 9})
 		hasSoon(t, b.rigNode, "all flows", func() bool { return b.m.Len() == many })
 	})
+}
+
+// TestRetryKeepsNewerInsert: a program makes room in a full map, and inserts a key whose entry waits for
+// that room. Its value wins, even if no record has it.
+func TestRetryKeepsNewerInsert(t *testing.T) {
+	for name, c := range map[string]struct {
+		valueBytes int
+		dropped    bool
+	}{"recorded": {8, false}, "too long for a record": {40_000, false}, "record dropped": {8, true}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+				a := r.start(r.prepare(0, mapwatch.Shape{ValueBytes: c.valueBytes}))
+				b := r.start(r.prepare(1, mapwatch.Shape{ValueBytes: c.valueBytes, MaxEntries: 1}))
+				older, newer := bytes.Repeat([]byte{1}, c.valueBytes), bytes.Repeat([]byte{2}, c.valueBytes)
+				pass(5 * time.Second)
+				err := b.m.Write(number(1), older, 0)
+				pass(time.Second)
+				err = errors.Join(err, a.m.Write(number(2), older, 0))
+				pass(time.Minute + tick/3)
+				if n := b.state(t).PendingApply; err != nil || n != 1 {
+					t.Fatalf("%d entries wait for room: %v", n, err)
+				}
+				err = b.m.Remove(number(1), 0)
+				b.m.Stall(1, time.Millisecond) // the insert is not in the batch of the delete
+				if c.dropped {
+					b.m.Lose(1, fake.Dropped)
+				}
+				if err = errors.Join(err, b.m.Write(number(2), newer, 0)); err != nil {
+					t.Fatal(err)
+				}
+				pass(3 * time.Minute)
+				for i, m := range []*fake.Map{a.m, b.m} {
+					if got, _ := m.Get(number(2)); !bytes.Equal(got, newer) {
+						t.Errorf("host %d has %.8x", i, got)
+					}
+				}
+			})
+		})
+	}
 }

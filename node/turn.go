@@ -204,9 +204,7 @@ func (n *owner) settle(upto, now int64) {
 func (n *owner) retry() {
 	for b := range n.withKernel() {
 		if b.Backlog.Retrying() {
-			mode, _ := n.captureOf(b)
-			recorded := mode == mapwatch.ModeFexit && b.stage == live && !b.lost && !b.recovering
-			b.Backlog.Retry(0, recorded, n.kernel.Now())
+			b.Backlog.Retry(0, n.kernel.Now())
 		}
 	}
 }
@@ -273,7 +271,7 @@ func (n *owner) housekeep(ctx context.Context) {
 		n.tendReferences(b)
 		retention := max(2*b.scansEvery(), minRetention)
 		if b.kernel != nil {
-			b.Backlog.Retry(retryLeast, false, now)
+			b.Backlog.Retry(retryLeast, now)
 			b.DropEvicted(b.shape.MaxEntries)
 		}
 		if now-b.forgotAt > int64(retention)/4 {

@@ -22,6 +22,7 @@ type Backlog struct {
 	keys      *keyTable
 	standby   *Standby
 	unsettled *Unsettled
+	out       *Ready
 
 	writes   crdt.Queue  // keys whose entry must be written
 	retries  crdt.Queue  // keys to look up before their entry is written again
@@ -122,25 +123,22 @@ func (b *Backlog) mayRetry(slot crdt.Slot) bool {
 	return !b.options.SendOnly && b.keys.waits(slot) && !b.keys.is(slot, flagWrite|flagEvicted) && !b.HoldsBack(slot)
 }
 
-// retryWindow is how many keys Retry may make unsettled, or queue to be written, at a time.
+// retryWindow is how many keys Retry may make unsettled, or have looked up, at a time.
 const retryWindow = 8 << 10
 
 // Retry schedules lookups of keys whose write failed or was put off. Settling such a key queues its
 // entry again, unless a program has written the key. Keys take turns.
 //
-// recorded means that hooks report each write of a program with its value, and no record is known to be
-// lost. Then Retry queues a new element for a full map at once. If a program has just inserted the key, its
-// record decides, as after a first write. A lookup would take several times as long as the write.
+// A new element for a full map need not be settled, which would take several times as long as the write. Its
+// key goes to Ready.Lookup, and Confirm queues the entry if the kernel map still lacks the key.
 //
 // The kernel sets the pace. Each element that leaves a full map makes room for one entry, and each
 // entry that the kernel takes after all is followed by two more. One that a full map refuses ends
 // that. Call Retry after each event with least 0, and now and then with a few keys that it tries in
 // any case: nothing reports that another reason for a refusal is gone.
-func (b *Backlog) Retry(least int, recorded bool, now int64) {
+func (b *Backlog) Retry(least int, now int64) {
 	b.tries = max(b.tries, least)
 	limit := min(b.tries, max(least, retryWindow-b.unsettled.Len()))
-	// Records do not tell all that a key has in several copies, or on several CPUs.
-	atOnce := recorded && b.full() && !b.options.Copies && !b.options.PerCPU
 	for range b.retries.Len() {
 		if limit <= 0 {
 			return
@@ -150,7 +148,7 @@ func (b *Backlog) Retry(least int, recorded bool, now int64) {
 		if !b.mayRetry(slot) {
 			continue
 		}
-		if b.retry(slot, atOnce, now) {
+		if b.retry(slot, now) {
 			b.tries--
 			limit--
 		}
@@ -158,18 +156,24 @@ func (b *Backlog) Retry(least int, recorded bool, now int64) {
 	b.tries = 0 // all are being tried
 }
 
-// retry is Retry for one key. atOnce lets a new element skip the lookup. It returns false if the key is being
-// tried already.
-func (b *Backlog) retry(slot crdt.Slot, atOnce bool, now int64) bool {
-	e, _ := b.store.At(slot)
-	settled := b.unsettled.find(e.Key) == nil
-	if settled && atOnce && b.keys.is(slot, flagFailed) && b.keys.prior(slot) == absence {
-		b.write(slot)
-		return true
-	}
+// retry is Retry for one key. It returns false if the key is being tried already.
+func (b *Backlog) retry(slot crdt.Slot, now int64) bool {
 	b.postpone(slot)
-	b.unsettled.add(e.Key, now)
-	return settled
+	switch e, _ := b.store.At(slot); {
+	case b.unsettled.find(e.Key) != nil:
+		return false
+	case b.lacksRoom(slot):
+		b.out.Lookup = append(b.out.Lookup, slot)
+	default:
+		b.unsettled.add(e.Key, now)
+	}
+	return true
+}
+
+// lacksRoom reports whether a full map has refused an entry as a new element. It is false for a map with
+// several copies of a key, or a value for each CPU: one lookup does not tell all of these.
+func (b *Backlog) lacksRoom(slot crdt.Slot) bool {
+	return b.full() && b.keys.is(slot, flagFailed) && b.keys.prior(slot) == absence && !b.options.Copies && !b.options.PerCPU
 }
 
 // Retrying reports whether Retry has more to try, even with least 0.

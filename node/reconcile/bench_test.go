@@ -140,7 +140,7 @@ func BenchmarkIdle(b *testing.B) {
 	})
 	b.Run("retry", func(b *testing.B) {
 		for b.Loop() {
-			m.Backlog.Retry(256, false, 1)
+			m.Backlog.Retry(256, 1)
 		}
 	})
 	b.Run("forget", func(b *testing.B) {

@@ -371,10 +371,9 @@ func (w *world) steps() []step {
 			w.m.Unsettled.add([]byte(w.key), w.now) // as retry does once it comes to this key
 			return nil
 		}})
-		if w.refused && !w.story.touched && !w.story.copies {
+		if w.m.Backlog.lacksRoom(slot) {
 			steps = append(steps, step{"retry at once", func(w *world) error {
-				w.m.keys.unset(slot, flagRetry)
-				w.m.Backlog.retry(slot, true, w.now)
+				w.m.Confirm(slot, w.read(), w.now)
 				w.due()
 				return nil
 			}})

@@ -159,7 +159,7 @@ func TestMapCounters(t *testing.T) {
 				}
 				m.Settle(now+1, now+1, asItIs)
 			case 9:
-				m.Backlog.Retry(10, dice.IntN(2) == 0, now)
+				m.Backlog.Retry(10, now)
 				if dice.IntN(10) == 0 {
 					m.keys.forget(now - int64(time.Second))
 				}
@@ -176,12 +176,18 @@ func TestMapCounters(t *testing.T) {
 // TestRetryTurns: entries that the kernel goes on refusing are all looked at
 // again in turn, a limited number at a time.
 func TestRetryTurns(t *testing.T) {
+	for _, refusal := range []error{mapwatch.ErrFull, mapwatch.ErrBusy} {
+		t.Run(refusal.Error(), func(t *testing.T) { retryTurns(t, refusal) })
+	}
+}
+
+func retryTurns(t *testing.T, refusal error) {
 	m := newMap(Options{})
 	now := int64(time.Hour)
 	refuse := func() {
 		m.takeWrites(1000)
 		for i := range m.out.Write {
-			m.out.Write[i].Err = mapwatch.ErrFull
+			m.out.Write[i].Err = refusal
 		}
 		m.Written(now, now, now)
 	}
@@ -194,7 +200,13 @@ func TestRetryTurns(t *testing.T) {
 	lookups := map[string]int{}
 	for range 30 {
 		now += int64(time.Second)
-		m.Backlog.Retry(10, false, now)
+		m.Backlog.Retry(10, now)
+		for _, slot := range m.out.Lookup {
+			e, _ := m.Store.At(slot)
+			lookups[string(e.Key)]++
+			m.Confirm(slot, Content{}, now)
+		}
+		m.out.Lookup = nil
 		for _, key := range m.Unsettled.DueLookups(1000, now+lookupDelay) {
 			lookups[key]++
 			m.Unsettled.LookedUp(key, Content{}, now)
@@ -209,19 +221,20 @@ func TestRetryTurns(t *testing.T) {
 	}
 }
 
-// TestRetryAtOnce: a new element for a full map needs no lookup if records tell of every write.
+// TestRetryAtOnce: a new element for a full map is written after one lookup, unless a program has inserted
+// the key.
 func TestRetryAtOnce(t *testing.T) {
 	for name, c := range map[string]struct {
-		options  Options
-		refusal  error
-		recorded bool
-		atOnce   bool
+		options Options
+		refusal error
+		kernel  Content
+		atOnce  bool
 	}{
-		"full":                 {refusal: mapwatch.ErrFull, recorded: true, atOnce: true},
-		"records may be lost":  {refusal: mapwatch.ErrFull},
-		"another reason":       {refusal: mapwatch.ErrBusy, recorded: true},
-		"a value for each CPU": {options: Options{PerCPU: true}, refusal: mapwatch.ErrFull, recorded: true},
-		"copies":               {options: Options{Copies: true}, refusal: mapwatch.ErrFull, recorded: true},
+		"full":                 {refusal: mapwatch.ErrFull, atOnce: true},
+		"inserted":             {refusal: mapwatch.ErrFull, kernel: contentOf(remoteEntry(2, 1))},
+		"another reason":       {refusal: mapwatch.ErrBusy},
+		"a value for each CPU": {options: Options{PerCPU: true}, refusal: mapwatch.ErrFull},
+		"copies":               {options: Options{Copies: true}, refusal: mapwatch.ErrFull},
 	} {
 		m := newMap(c.options)
 		now := int64(time.Hour)
@@ -231,9 +244,12 @@ func TestRetryAtOnce(t *testing.T) {
 		m.takeWrites(1)
 		m.out.Write[0].Err = c.refusal
 		m.Written(now, now, now)
-		m.Backlog.Retry(1, c.recorded, now)
-		if writes, lookups := m.Backlog.writes.Len(), m.Unsettled.Len(); writes+lookups != 1 || (writes == 1) != c.atOnce {
-			t.Errorf("%s: %d writes and %d lookups; want a write at once: %v", name, writes, lookups, c.atOnce)
+		m.Backlog.Retry(1, now)
+		for _, slot := range m.out.Lookup {
+			m.Confirm(slot, c.kernel, now)
+		}
+		if writes, unsettled := m.Backlog.writes.Len(), m.Unsettled.Len(); writes+unsettled != 1 || (writes == 1) != c.atOnce {
+			t.Errorf("%s: %d writes and %d unsettled keys; want a write at once: %v", name, writes, unsettled, c.atOnce)
 		}
 	}
 }

@@ -15,9 +15,18 @@ import (
 // If the kernel still holds older content, the entry is saved with a Standing that says so.
 // Without it, the next run would take that content for a change that a program made while
 // the agent was down.
+//
+// For a key that a full map refused, see Backlog.Retry.
 func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64) {
 	e, known := m.Store.At(slot)
 	u := m.Unsettled.find(e.Key)
+	if known && u == nil && m.Backlog.lacksRoom(slot) {
+		if kernel.Present { // a program has inserted it, and its record may be lost or lack the value
+			m.Unsettled.add(e.Key, now)
+		} else {
+			m.Backlog.write(slot)
+		}
+	}
 	if !known || u == nil || u.touched != 0 {
 		return
 	}
