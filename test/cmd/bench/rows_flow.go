@@ -50,6 +50,7 @@ func agentsRow(b *bench) ([]line, error) {
 		lines = append(lines, line{
 			what: "two agents, " + l.what + " keys", result: l.agents.figures(b.entries), yardstick: l.pipe.figures(b.entries), ratio: fmt.Sprintf("%.2f", share),
 			goal: fmt.Sprintf("%.1f of the pipe, none lost", l.goal), met: share >= l.goal && dropped == 0,
+			why: "an agent merges and writes in turn; the kernel's writes alone take the CPU time of the pipe",
 		}, line{
 			what: "  CPU of both ends", result: each(l.agents.cpu(), b.entries) + " µs/entry",
 			yardstick: each(l.pipe.cpu(), b.entries) + " µs/entry", ratio: ratio(float64(l.agents.cpu()), float64(l.pipe.cpu())),

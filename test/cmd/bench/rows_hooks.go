@@ -51,6 +51,9 @@ func hooksRow(*bench) ([]line, error) {
 			if s.mode == mapwatch.ModeFexit {
 				kernel := costs.of(way, hookState{modeLeast, s.watched})
 				l.goal, l.met = fmt.Sprintf("%.0f for the least programs + %.0f", kernel, more), hooked <= kernel+more
+				if way == wayProgram {
+					l.why = "the least programs do only what the kernel forces on any capture"
+				}
 			}
 			lines = append(lines, l)
 		}

@@ -175,6 +175,7 @@ func latencyRow(b *bench) (_ []line, err error) {
 	return []line{{
 		what: "one change on an idle pair", result: agents.String(), yardstick: "conntrackd: " + conntrackd.String(), ratio: agents.times(conntrackd, 50),
 		goal: "as soon as conntrackd", met: agents.within(conntrackd, 50) && agents.within(conntrackd, 99),
+		why: "the kernel alone, as in the bare pipe, takes about as long as conntrackd; a turn on each host comes on top",
 	}, {
 		what: "  beside the bare pipe", result: agents.String(), yardstick: pipe.String(), ratio: agents.times(pipe, 50),
 	}, {
@@ -234,6 +235,7 @@ func busyRow(b *bench) (_ []line, err error) {
 			goal: "p99 3 ms", met: percentile(agents.took, 99) <= 3*time.Millisecond,
 		})
 	}
+	lines[0].why = "a thread that wakes up can wait for the next tick of the scheduler; conntrackd has real-time priority"
 	return lines, nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -18,19 +19,21 @@ import (
 type filler func(j *joiner, address string, entries uint64) (time.Duration, error)
 
 func takeoverRow(b *bench) ([]line, error) {
-	return b.fills("takeover by a member on standby", bareFill, takeOver)
+	return b.fills("takeover by a member on standby", "", bareFill, takeOver)
 }
 
 func firstFillRow(b *bench) ([]line, error) {
-	return b.fills("the map of a member that joins", bareFill, fillByJoin)
+	return b.fills("the map of a member that joins",
+		"the member also merges each entry into fresh memory, and does that between two batches", bareFill, fillByJoin)
 }
 
 func refillRow(b *bench) ([]line, error) {
-	return b.fills("a full map has room again", bareRefill, refill)
+	return b.fills("a full map has room again",
+		"the kernel has no batch that only inserts, so the agent and the yardstick look each key up first", bareRefill, refill)
 }
 
 // fills measures the yardstick and a new agent in turn, flowRounds times, and compares their median times.
-func (b *bench) fills(what string, yardstick func(*kernelMap, uint64) (time.Duration, error), fill filler) (_ []line, err error) {
+func (b *bench) fills(what, why string, yardstick func(*kernelMap, uint64) (time.Duration, error), fill filler) (_ []line, err error) {
 	first, err := newJoiner(b.entries)
 	if err != nil {
 		return nil, err
@@ -61,10 +64,11 @@ func (b *bench) fills(what string, yardstick func(*kernelMap, uint64) (time.Dura
 	return []line{{
 		what:      what,
 		result:    fmt.Sprintf("%s, %.2f s until the kernel map is full", rate(b.entries, took), took.Seconds()),
-		yardstick: fmt.Sprintf("bare batch updates: %.2f s", least.Seconds()),
+		yardstick: fmt.Sprintf("bare system calls: %.2f s", least.Seconds()),
 		ratio:     ratio(least.Seconds(), took.Seconds()),
 		goal:      "0.6 of their rate",
 		met:       least.Seconds() >= 0.6*took.Seconds(),
+		why:       why,
 	}}, nil
 }
 
@@ -85,12 +89,33 @@ func bareFill(m *kernelMap, entries uint64) (time.Duration, error) {
 	return now() - began, err
 }
 
-// bareRefill is bareFill for a map that had been full of other elements.
+// bareRefill is bareFill for a map that had been full of other elements. It looks each key up first: a program
+// may have inserted it since.
 func bareRefill(m *kernelMap, entries uint64) (time.Duration, error) {
 	if err := errors.Join(m.update(entries, 2*entries), m.delete(entries, 2*entries)); err != nil {
 		return 0, err
 	}
-	return bareFill(m, entries)
+	began := now()
+	var k key
+	var v value
+	attr := struct {
+		fd         uint64
+		key, value unsafe.Pointer
+	}{uint64(m.m.FD()), unsafe.Pointer(&k), unsafe.Pointer(&v)}
+	for first := uint64(0); first < entries; first += batchEntries {
+		end := min(first+batchEntries, entries)
+		for n := first; n < end; n++ {
+			k, _ = driven(n, entries)
+			// The library would take as long again to make an error.
+			if _, _, err := unix.RawSyscall(unix.SYS_BPF, unix.BPF_MAP_LOOKUP_ELEM, uintptr(unsafe.Pointer(&attr)), unsafe.Sizeof(attr)); err != unix.ENOENT {
+				return 0, fmt.Errorf("look up a key that is not there: %w", err)
+			}
+		}
+		if err := m.update(first, end); err != nil {
+			return 0, err
+		}
+	}
+	return now() - began, nil
 }
 
 // agentFill runs fill with a new process and a new map, and checks each element.

@@ -17,6 +17,7 @@ var errRows = errors.New("some rows could not be measured")
 type line struct {
 	what, result, yardstick, ratio, goal string
 	met                                  bool
+	why                                  string // the goal is this one, or is missed; may be empty
 }
 
 // row measures one or more lines.
@@ -71,6 +72,9 @@ func measure(ctx context.Context, o options, out io.Writer) error {
 		lines, err := r.measure(b)
 		for _, l := range lines {
 			fmt.Fprintf(out, format, l.what, l.result, dash(l.yardstick), dash(l.ratio), dash(l.goal), l.verdict())
+			if l.why != "" {
+				fmt.Fprintf(out, "    %s\n", l.why)
+			}
 		}
 		if err != nil {
 			failed = true
