@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// appendRecord writes a record as bpf/capture.bpf.c does.
+// appendRecord writes a record as bpf/capture_record.h does.
 func appendRecord(b []byte, r record) []byte {
 	b = binary.NativeEndian.AppendUint64(b, uint64(r.captured))
 	b = binary.NativeEndian.AppendUint64(b, r.pidTgid)

@@ -22,10 +22,9 @@ import (
 
 const (
 	latencyChanges = 300
+	busyChanges    = 1000                  // about one in a hundred is late, so the p99 of fewer is chance
 	latencyPause   = 25 * time.Millisecond // longer than an agent needs to become idle
 	latencyPoll    = 20 * time.Microsecond
-
-	preferredNice, highestNice = -10, -20
 )
 
 // carrier takes single changes from one host to another one.
@@ -117,23 +116,15 @@ func inTurn(changes uint64, carriers ...carrier) ([]carried, error) {
 	return all, nil
 }
 
-// changes returns how many single changes a row measures.
-func (b *bench) changes() uint64 { return min(latencyChanges, b.entries/250) }
-
-// otherAgents starts two more agents, for latencyChanges keys. With a folder, they are as they are installed:
-// they have state directories there, and a keyring.
-func otherAgents(folder string) (*flow, error) {
+// installedAgents starts two agents as they are installed: with state directories in folder, and a keyring.
+func installedAgents(folder string) (*flow, error) {
 	f, err := newFlow(latencyChanges)
 	if err != nil {
 		return nil, err
 	}
-	writer := AgentArgs{Node: "writer", Target: f.source.target(), Driven: true, ScanInterval: rarely}
-	reader := AgentArgs{Node: "reader", Target: f.target.target(), ScanInterval: rarely}
-	for _, a := range []*AgentArgs{&writer, &reader} {
-		if folder != "" {
-			a.StateDir, a.Keyring = filepath.Join(folder, a.Node), [][]byte{make([]byte, 32)}
-		}
-	}
+	keyring := [][]byte{make([]byte, 32)}
+	writer := AgentArgs{Node: "writer", Target: f.source.target(), Driven: true, ScanInterval: rarely, StateDir: filepath.Join(folder, "writer"), Keyring: keyring}
+	reader := AgentArgs{Node: "reader", Target: f.target.target(), ScanInterval: rarely, StateDir: filepath.Join(folder, "reader"), Keyring: keyring}
 	if err = f.writer.call("Agent.Start", writer, &reader.Join); err == nil {
 		err = f.reader.call("Agent.Start", reader, new(string))
 	}
@@ -156,7 +147,7 @@ func latencyRow(b *bench) (_ []line, err error) {
 		return nil, err
 	}
 	defer os.RemoveAll(folder)
-	f, err := otherAgents(folder)
+	f, err := installedAgents(folder)
 	if err != nil {
 		return nil, err
 	}
@@ -166,7 +157,7 @@ func latencyRow(b *bench) (_ []line, err error) {
 	if err != nil {
 		return nil, err
 	}
-	all, err := inTurn(b.changes(), a.carrier("Agent", b.entries), t.carrier(), p.carrier("PipeWriter", b.entries), f.carrier("Agent", latencyChanges))
+	all, err := inTurn(min(latencyChanges, b.entries/250), a.carrier("Agent", b.entries), t.carrier(), p.carrier("PipeWriter", b.entries), f.carrier("Agent", latencyChanges))
 	if err != nil {
 		return nil, err
 	}
@@ -187,19 +178,10 @@ func latencyRow(b *bench) (_ []line, err error) {
 	}}, nil
 }
 
-// busyRow is latencyRow while other processes compute on every core. conntrackd gives itself the highest
-// real-time priority, so the row also has agents that are preferred.
+// busyRow is latencyRow while other processes compute on every core.
 func busyRow(b *bench) (_ []line, err error) {
-	if _, _, err := b.flows(); err != nil { // later rows use its figures
-		return nil, err
-	}
-	f, err := otherAgents("")
+	_, f, err := b.flows() // before the cores are busy: later rows use its figures
 	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, f.close()) }()
-	preferred := f.carrier("Agent", latencyChanges)
-	if err := renice(preferredNice, preferred.pids...); err != nil {
 		return nil, err
 	}
 	for range runtime.NumCPU() {
@@ -219,38 +201,33 @@ func busyRow(b *bench) (_ []line, err error) {
 		return nil, err
 	}
 	// This process stands for packets, and these wait for no time slice.
-	if err := renice(highestNice, os.Getpid()); err != nil {
+	if err := schedule(unix.SchedAttr{Nice: -10, Runtime: uint64(600 * time.Microsecond)}); err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, renice(0, os.Getpid())) }()
-	all, err := inTurn(b.changes(), b.agents.carrier("Agent", b.entries), preferred, t.carrier())
+	defer func() { err = errors.Join(err, schedule(unix.SchedAttr{})) }()
+	all, err := inTurn(min(busyChanges, b.entries/250), f.carrier("Agent", b.entries), t.carrier())
 	if err != nil {
 		return nil, err
 	}
-	var lines []line
-	for i, what := range []string{"one change, every core busy", fmt.Sprintf("  agents with nice %d", preferredNice)} {
-		agents, conntrackd := all[i], all[2]
-		lines = append(lines, line{
-			what: what, result: agents.String(), yardstick: "conntrackd: " + conntrackd.String(), ratio: agents.times(conntrackd, 99),
-			goal: "p99 3 ms", met: percentile(agents.took, 99) <= 3*time.Millisecond,
-		})
-	}
-	lines[0].why = "a thread that wakes up can wait for the next tick of the scheduler; conntrackd has real-time priority"
-	return lines, nil
+	agents, conntrackd := all[0], all[1]
+	return []line{{
+		what: "one change, every core busy", result: agents.String(), yardstick: "conntrackd: " + conntrackd.String(), ratio: agents.times(conntrackd, 99),
+		goal: "p99 3 ms", met: percentile(agents.took, 99) <= 3*time.Millisecond,
+		why: "a thread that wakes up can wait for the next tick of the scheduler; conntrackd has real-time priority",
+	}}, nil
 }
 
-// renice sets the nice value of all threads of some processes.
-func renice(nice int, pids ...int) error {
-	for _, pid := range pids {
-		threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
-		if err != nil {
-			return err
-		}
-		for _, thread := range threads {
-			id, _ := strconv.Atoi(thread.Name()) // it is a number
-			if err := unix.Setpriority(unix.PRIO_PROCESS, id, nice); err != nil && err != unix.ESRCH {
-				return fmt.Errorf("give a thread the nice value %d: %w", nice, err)
-			}
+// schedule sets priority and time slice of all threads of this process. A thread with a shorter slice
+// than the running one preempts it (Linux 6.12).
+func schedule(attr unix.SchedAttr) error {
+	threads, err := os.ReadDir("/proc/self/task")
+	if err != nil {
+		return err
+	}
+	for _, thread := range threads {
+		id, _ := strconv.Atoi(thread.Name()) // it is a number
+		if err := unix.SchedSetAttr(id, &attr, 0); err != nil && err != unix.ESRCH {
+			return fmt.Errorf("set the priority of a thread: %w", err)
 		}
 	}
 	return nil
