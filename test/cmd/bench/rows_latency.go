@@ -25,6 +25,8 @@ const (
 	busyChanges    = 1000                  // about one in a hundred is late, so the p99 of fewer is chance
 	latencyPause   = 25 * time.Millisecond // longer than an agent needs to become idle
 	latencyPoll    = 20 * time.Microsecond
+
+	busyGoal = 5 * time.Millisecond // a tick of the scheduler, and the change itself
 )
 
 // carrier takes single changes from one host to another one.
@@ -212,8 +214,8 @@ func busyRow(b *bench) (_ []line, err error) {
 	agents, conntrackd := all[0], all[1]
 	return []line{{
 		what: "one change, every core busy", result: agents.String(), yardstick: "conntrackd: " + conntrackd.String(), ratio: agents.times(conntrackd, 99),
-		goal: "p99 3 ms", met: percentile(agents.took, 99) <= 3*time.Millisecond,
-		why: "a thread that wakes up can wait for the next tick of the scheduler; conntrackd has real-time priority",
+		goal: "p99 " + busyGoal.String(), met: percentile(agents.took, 99) <= busyGoal,
+		why: "without real-time priority, which conntrackd has, a thread can wait for the next tick of the scheduler: 4 ms at 250 Hz",
 	}}, nil
 }
 
