@@ -162,5 +162,6 @@ func (k refusedType) try() Cell {
 	if !errors.Is(err, mapwatch.ErrType) || !found {
 		return cell(Unknown, err.Error())
 	}
+	reason, _, _ = strings.Cut(reason, "; ") // the advice after it names the map, whose ID differs in each run
 	return cell(Refused, reason)
 }
