@@ -12,7 +12,7 @@ import (
 // in it for one of these reasons:
 //
 //   - It is about to be written.
-//   - The kernel refused it. Retry makes the next attempt.
+//   - The kernel refused it. A lookup comes before the next attempt, see Retry.
 //   - The kernel evicted it.
 //   - It waits for Map.TakeOver, or until ClocksMoved is dealt with (WriteMoved).
 //   - This member never writes to the kernel map.
