@@ -112,7 +112,7 @@ func Open(cfg Config, r Replica) (*Cluster, error) {
 		c.under = c.transport
 	}
 	c.host, _ = c.under.(surroundings)
-	c.link = &link{NodeAwareTransport: c.translated(c.under)}
+	c.link = &link{NodeAwareTransport: c.translated()}
 	at, err := c.chooseAddress(transport.Choice{})
 	if err == nil {
 		c.found(at.Addr)

@@ -58,16 +58,16 @@ type translator struct {
 
 var _ memberlist.NodeAwareTransport = (*translator)(nil)
 
-// translated wraps a transport. Close ends the goroutines that it starts.
-func (c *Cluster) translated(t memberlist.Transport) *translator {
-	x := &translator{Transport: t, c: c, streams: make(chan net.Conn)}
+// translated wraps c.under. Close ends the goroutines that it starts.
+func (c *Cluster) translated() *translator {
+	x := &translator{Transport: c.under, c: c, streams: make(chan net.Conn)}
 	c.launch(c.readPackets)
 	c.launch(func() {
 		for {
 			select {
 			case <-c.ctx.Done():
 				return
-			case conn := <-t.StreamCh():
+			case conn := <-c.under.StreamCh():
 				c.relieveReader()
 				select {
 				case x.streams <- &translatedConn{Conn: c.keys.unsealing(conn), c: c, to: hearsEqual}:

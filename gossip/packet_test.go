@@ -8,7 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"runtime"
+	"runtime/pprof"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -111,6 +111,14 @@ func TestSlowMergeHoldsUpNoPackets(t *testing.T) {
 	t.Run("its own probe", func(t *testing.T) { slowMerge(t, 0, true) })
 }
 
+// calling returns how many goroutines wait within a method of a receiver.
+func calling(method string, receiver any) int {
+	synctest.Wait()
+	var stacks bytes.Buffer
+	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // a Buffer never fails
+	return bytes.Count(stacks.Bytes(), fmt.Appendf(nil, ".%s(%p", method, receiver))
+}
+
 func slowMerge(t *testing.T, phase time.Duration, probes bool) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a := w.start("a", addrA, unsynced())
@@ -125,6 +133,9 @@ func slowMerge(t *testing.T, phase time.Duration, probes bool) {
 		b.replica.mu.Unlock()
 		a.put("flows", key(0), value(0))
 		within(t, time.Second, "the merge has begun", func() bool { return !b.Idle() })
+		if calling("receive", b.peers()[0]) != 1 {
+			t.Error("the reader has left the merge to another goroutine")
+		}
 		if p, began := b.peers()[0], time.Now(); probes && (b.ping(p.name, p.addr) != nil || time.Since(began) > 10*lan.Jitter) {
 			t.Error("the answer to a probe had to wait")
 		}
@@ -142,10 +153,7 @@ func slowMerge(t *testing.T, phase time.Duration, probes bool) {
 		}
 		close(gate)
 		within(t, time.Second, "equal", same("flows", a, b))
-		synctest.Wait()
-		stacks := make([]byte, 4<<20)
-		stacks = stacks[:runtime.Stack(stacks, true)]
-		if n := bytes.Count(stacks, fmt.Appendf(nil, ".readPackets(%p", b.Cluster)); n != 1 {
+		if n := calling("readPackets", b.Cluster); n != 1 {
 			t.Errorf("%d goroutines read packets", n)
 		}
 	})
