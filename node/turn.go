@@ -29,11 +29,11 @@ func (n *owner) own(ctx context.Context) {
 	n.writeMeta() // saved entries cannot be read without it
 	n.reportLacking()
 	n.baton <- struct{}{}
-	defer func() { <-n.baton }() // no turn follows
 	for {
 		var event func()
 		select {
 		case <-ctx.Done():
+			<-n.baton // no turn follows. Not deferred: a turn that panics has it
 			return
 		case batch, ok := <-n.batches:
 			event = func() { n.takeBatch(batch, applyLimit) }
