@@ -45,18 +45,19 @@ func readPacket(conn *net.UDPConn, b []byte) (n int, from netip.AddrPort, err er
 	return int(got), netip.AddrPortFrom(addr, swapPort(sender.Port)), nil
 }
 
-// writePacket is conn.WriteToUDPAddrPort.
+// writePacket is conn.WriteToUDPAddrPort, but fails if the socket's buffer is full. Packets for one dead
+// host can fill that, and the caller may be the owner of the maps.
 func writePacket(conn *net.UDPConn, b []byte, to netip.AddrPort) error {
 	var address unsafe.Pointer
 	var size uintptr
-	switch addr := to.Addr(); {
-	case addr.Is4(): // Linux takes that on a socket of both families, too
+	if addr := to.Addr().Unmap(); addr.Is4() { // Linux takes that on a socket of both families, too
 		address, size = unsafe.Pointer(&unix.RawSockaddrInet4{Family: unix.AF_INET, Port: swapPort(to.Port()), Addr: addr.As4()}), unix.SizeofSockaddrInet4
-	case addr.Zone() == "" && !addr.Is4In6():
-		address, size = unsafe.Pointer(&unix.RawSockaddrInet6{Family: unix.AF_INET6, Port: swapPort(to.Port()), Addr: addr.As16()}), unix.SizeofSockaddrInet6
-	default:
-		_, err := conn.WriteToUDPAddrPort(b, to)
-		return err
+	} else {
+		zone, err := zoneIndex(addr.Zone())
+		if err != nil {
+			return err
+		}
+		address, size = unsafe.Pointer(&unix.RawSockaddrInet6{Family: unix.AF_INET6, Port: swapPort(to.Port()), Addr: addr.As16(), Scope_id: zone}), unix.SizeofSockaddrInet6
 	}
 	raw, err := conn.SyscallConn()
 	if err != nil {
@@ -65,12 +66,27 @@ func writePacket(conn *net.UDPConn, b []byte, to netip.AddrPort) error {
 	var errno unix.Errno
 	err = raw.Write(func(fd uintptr) bool {
 		_, _, errno = unix.RawSyscall6(unix.SYS_SENDTO, fd, uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)), 0, uintptr(address), size)
-		return errno != unix.EAGAIN
+		return true
 	})
 	if errno != 0 && err == nil { // memberlist tells by Op and Net whom to blame
 		err = &net.OpError{Op: "write", Net: "udp", Source: conn.LocalAddr(), Addr: net.UDPAddrFromAddrPort(to), Err: os.NewSyscallError("sendto", errno)}
 	}
 	return err
+}
+
+// zoneIndex returns the number of the interface that the zone of an address names; 0: none.
+func zoneIndex(zone string) (uint32, error) {
+	if zone == "" {
+		return 0, nil
+	}
+	if index, err := strconv.ParseUint(zone, 10, 32); err == nil { // as readPacket has it
+		return uint32(index), nil
+	}
+	i, err := net.InterfaceByName(zone)
+	if err != nil {
+		return 0, err
+	}
+	return uint32(i.Index), nil
 }
 
 // swapPort converts between the byte orders of the network and of this host.

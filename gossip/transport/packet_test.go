@@ -12,7 +12,7 @@ import (
 // TestPackets: a packet arrives with the address of its sender, for each family of addresses and on a port of both.
 func TestPackets(t *testing.T) {
 	for _, test := range []struct{ bind, host string }{
-		{"127.0.0.1", "127.0.0.1"}, {"0.0.0.0", "127.0.0.1"}, {"0.0.0.0", "::ffff:127.0.0.1"}, {"::1", "::1"}, {"::", "::1"},
+		{"127.0.0.1", "127.0.0.1"}, {"0.0.0.0", "127.0.0.1"}, {"0.0.0.0", "::ffff:127.0.0.1"}, {"::1", "::1"}, {"::", "::1"}, {"::", "::1%lo"}, {"::", "::1%1"},
 	} {
 		t.Run(test.bind+" "+test.host, func(t *testing.T) {
 			host := netip.MustParseAddr(test.host)
@@ -32,7 +32,7 @@ func TestPackets(t *testing.T) {
 			}
 			b := make([]byte, MaxPacketBytes)
 			n, from, err := readPacket(conn, b)
-			if err != nil || string(b[:n]) != "packet" || from.Addr().Unmap() != host.Unmap() || from.Port() != own.Port() {
+			if err != nil || string(b[:n]) != "packet" || from.Addr().Unmap() != host.Unmap().WithZone("") || from.Port() != own.Port() {
 				t.Errorf("read %q from %v, %v; want a packet from %v", b[:n], from, err, own)
 			}
 
