@@ -181,7 +181,7 @@ func (p *peer) askHoldings() error {
 		missing[t.Name] = t.Missing
 		equal := false
 		if err := m.use(func() error {
-			ours, _, err := c.digest(p.ctx, t.Name)
+			ours, err := c.digest(p.ctx, t.Name)
 			equal = ours == t.Digest
 			return err
 		}); err != nil && !errors.Is(err, errDropped) {
@@ -209,7 +209,7 @@ func (c *courier) holdings(ctx context.Context) (wire.Holdings, error) {
 	var h wire.Holdings
 	for _, m := range c.maps.all() {
 		if err := m.use(func() error {
-			digest, _, err := c.digest(ctx, m.Name)
+			digest, err := c.digest(ctx, m.Name)
 			h.Maps = append(h.Maps, wire.Holding{Name: m.Name, Digest: digest})
 			return err
 		}); err != nil && !errors.Is(err, errDropped) {

@@ -167,11 +167,11 @@ func (k *knowledge) Taking(mapName string) (alive map[string]int64, left map[str
 	m := k.maps.find(mapName)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	alive, left = make(map[string]int64), make(map[string]time.Time)
+	alive, left = make(map[string]int64, len(k.members.byName)), make(map[string]time.Time)
 	if m == nil {
 		return alive, left
 	}
-	living := k.members.living()
+	gone := k.members.latestGone()
 	for _, r := range k.members.byName {
 		switch {
 		case r.self || r.Node == k.cfg.Node:
@@ -179,7 +179,7 @@ func (k *knowledge) Taking(mapName string) (alive map[string]int64, left map[str
 			alive[r.Node] = max(alive[r.Node], r.heard)
 		case r.peer != nil && r.reported && !slices.Contains(r.lacking, m.Name):
 			left[r.Node] = now
-		case r.state == StateLeft && !living[r.Node] && left[r.Node].Before(r.since):
+		case r.state == StateLeft && gone[r.Node] != nil && left[r.Node].Before(r.since):
 			left[r.Node] = r.since
 		}
 	}

@@ -118,11 +118,18 @@ func (m *members) living() map[string]bool {
 
 // latestGone returns the latest run of each node ID that has no living member.
 func (m *members) latestGone() map[string]*member {
-	living := m.living()
 	latest := make(map[string]*member)
 	for _, r := range m.byName {
-		if o := latest[r.Node]; !living[r.Node] && (o == nil || o.since.Before(r.since)) {
+		if r.gone() && (latest[r.Node] == nil || latest[r.Node].since.Before(r.since)) {
 			latest[r.Node] = r
+		}
+	}
+	if len(latest) == 0 { // as nearly always, and each answer to another member comes here
+		return latest
+	}
+	for _, r := range m.byName {
+		if !r.gone() {
+			delete(latest, r.Node)
 		}
 	}
 	return latest

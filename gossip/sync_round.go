@@ -310,7 +310,7 @@ func (p *peer) compareDigests(ctx context.Context, theirs wire.State, asked int6
 			if err := c.replica.Learn(ctx, t.Name, t.Progress, false); err != nil {
 				return fmt.Errorf("progress: %w", err)
 			}
-			digest, progress, err := c.digest(ctx, t.Name)
+			digest, progress, err := c.digestAndProgress(ctx, t.Name)
 			if err != nil {
 				return fmt.Errorf("digest: %w", err)
 			}
@@ -347,8 +347,14 @@ func (p *peer) compareDigests(ctx context.Context, theirs wire.State, asked int6
 	return differ, ours, nil
 }
 
-// digest returns the digest of a map and the Progress at that moment.
-func (c *courier) digest(ctx context.Context, mapName string) (d crdt.Digest, progress crdt.Report, err error) {
+// digest returns the digest of a map.
+func (c *courier) digest(ctx context.Context, mapName string) (d crdt.Digest, err error) {
+	err = c.replica.Read(ctx, mapName, func(s *crdt.Store) { d = s.Digest() })
+	return d, err
+}
+
+// digestAndProgress also returns the Progress at that moment, which grows with the members.
+func (c *courier) digestAndProgress(ctx context.Context, mapName string) (d crdt.Digest, progress crdt.Report, err error) {
 	err = c.replica.Read(ctx, mapName, func(s *crdt.Store) { d, progress = s.Digest(), s.Progress().Report() })
 	return d, progress, err
 }
@@ -370,7 +376,7 @@ func (c *courier) state(ctx context.Context) (s wire.State, changes uint64) {
 	for i := range s.Maps {
 		m := &s.Maps[i]
 		err := all[i].use(func() (err error) {
-			m.Digest, m.Progress, err = c.digest(ctx, m.Name)
+			m.Digest, m.Progress, err = c.digestAndProgress(ctx, m.Name)
 			return err
 		})
 		m.Known = err == nil
