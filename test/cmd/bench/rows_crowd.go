@@ -23,23 +23,25 @@ type crowdCost struct {
 	idle  float64       // of one agent after that, in percent of a core
 }
 
-// crowdRow measures clusters of real agents on this machine.
+// crowdRow measures clusters of real agents on this machine. Many processes evict each other from the
+// caches, whether they are one cluster or not. So the yardstick for 60 members is four clusters of 15.
 func crowdRow(*bench) ([]line, error) {
-	var costs [3]crowdCost
-	for i, agents := range [...]int{2, 15, 60} {
+	var costs [4]crowdCost
+	for i, c := range [...]struct{ clusters, members int }{{1, 2}, {1, 15}, {4, 15}, {1, 60}} {
 		var err error
-		if costs[i], err = crowd(agents); err != nil {
-			return nil, fmt.Errorf("%d agents: %w", agents, err)
+		if costs[i], err = crowd(c.clusters, c.members); err != nil {
+			return nil, fmt.Errorf("%d times %d agents: %w", c.clusters, c.members, err)
 		}
 	}
-	pair, some, many := costs[0], costs[1], costs[2]
+	pair, some, apart, many := costs[0], costs[1], costs[2], costs[3]
 	share := func(c crowdCost) string { return fmt.Sprintf("%.2f %% of a core", c.idle) }
 	return []line{{
 		what: "idle agent among 15", result: share(some), yardstick: "of 2: " + share(pair), ratio: ratio(some.idle, pair.idle),
 		goal: "0.4 %", met: some.idle <= 0.4,
 	}, {
-		what: "idle agent among 60", result: share(many), yardstick: "among 15: " + share(some), ratio: ratio(many.idle, some.idle),
-		goal: "no more than among 15", met: many.idle <= some.idle,
+		what: "idle agent among 60", result: share(many), yardstick: "in four clusters of 15: " + share(apart), ratio: ratio(many.idle, apart.idle),
+		goal: "0.4 %, no more than among 15", met: many.idle <= min(0.4, apart.idle),
+		why: "in each round an agent asks up to 16 others what they hold; among 15 there are only 14",
 	}, {
 		what: "60 agents start at once", result: fmt.Sprintf("all in sync after %.1f s", many.start.Seconds()),
 		yardstick: fmt.Sprintf("15 agents: %.1f s", some.start.Seconds()), ratio: ratio(many.start.Seconds(), some.start.Seconds()),
@@ -47,7 +49,9 @@ func crowdRow(*bench) ([]line, error) {
 	}}, nil
 }
 
-func crowd(agents int) (c crowdCost, err error) {
+// crowd measures so many clusters of so many members each. Agent i is in cluster i%clusters.
+func crowd(clusters, members int) (c crowdCost, err error) {
+	agents := clusters * members
 	all, maps := make([]*process, agents), make([]*kernelMap, agents)
 	each := func(first int, do func(i int) error) error {
 		errs := make([]error, agents)
@@ -74,17 +78,19 @@ func crowd(agents int) (c crowdCost, err error) {
 	}
 	addresses := make([]string, agents)
 	start := func(i int) error {
-		args := AgentArgs{Node: fmt.Sprintf("lb-%d", i), Target: maps[i].target(), Join: addresses[0], ScanInterval: usualScans, Exchanges: true}
+		args := AgentArgs{Node: fmt.Sprintf("lb-%d", i), Target: maps[i].target(), Join: addresses[i%clusters], ScanInterval: usualScans, Exchanges: true}
 		return all[i].call("Agent.Start", args, &addresses[i])
 	}
 	began := now()
-	if err := start(0); err != nil {
+	for seed := range clusters {
+		if err := start(seed); err != nil {
+			return c, err
+		}
+	}
+	if err := each(clusters, start); err != nil {
 		return c, err
 	}
-	if err := each(1, start); err != nil {
-		return c, err
-	}
-	if err := awaitCrowd(all); err != nil {
+	if err := awaitCrowd(all, members); err != nil {
 		return c, err
 	}
 	c.start = now() - began
@@ -99,14 +105,14 @@ func crowd(agents int) (c crowdCost, err error) {
 	return c, err
 }
 
-// awaitCrowd returns when each agent, one after the other, says that all are in sync.
-func awaitCrowd(all []*process) error {
+// awaitCrowd returns when each agent, one after the other, says that so many members are in sync.
+func awaitCrowd(all []*process, members int) error {
 	for i, began := 0, now(); i < len(all); {
 		var s node.Status
 		switch err := all[i].call("Agent.Status", None{}, &s); {
 		case err != nil:
 			return err
-		case s.InSync && len(s.Members) == len(all):
+		case s.InSync && len(s.Members) == members:
 			i++
 		case now()-began > crowdPatience:
 			return fmt.Errorf("%s sees %d members after %v, and is not in sync", s.Node, len(s.Members), crowdPatience)
