@@ -114,6 +114,16 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 
 // fetch gets the programs of others that rows need, while there is a network.
 func fetch(ctx context.Context, o options) error {
+	for row, kernels := range map[string][]string{"hooks": {hookKernel}, "wakes": wakesKernels()} {
+		if !o.run.MatchString(row) {
+			continue
+		}
+		for _, kernel := range kernels {
+			if err := withGuest(ctx, lab.HostConfig{Kernel: kernel}, func(*lab.Host) error { return nil }); err != nil {
+				return err
+			}
+		}
+	}
 	if o.run.MatchString("redis") {
 		if err := lab.Install(ctx, os.Stderr, redisProgram); err != nil {
 			return err

@@ -14,7 +14,7 @@ import (
 func wakesRow(*bench) (lines []line, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	for _, kernel := range []string{"5.10", "6.1", "6.12", "6.18", "newest"} {
+	for _, kernel := range wakesKernels() {
 		var c wakesCosts
 		// Grace periods are to interrupt CPUs as often as on real hosts.
 		host := lab.HostConfig{Kernel: kernel, Words: "rcupdate.rcu_expedited=0"}
@@ -38,3 +38,5 @@ func wakesRow(*bench) (lines []line, err error) {
 	}
 	return lines, nil
 }
+
+func wakesKernels() []string { return []string{"5.10", "6.1", "6.12", "6.18", "newest"} }
