@@ -13,9 +13,9 @@ import (
 const (
 	hookKernel = "6.12" // of the guest
 
-	// The programs of modeLeast are the kernel's share. The hooks may take this many instructions more.
-	unwatchedGoal = 20
-	watchedGoal   = 200
+	// The programs of modeLeast are the kernel's share. The hooks may take this many times as much.
+	unwatchedGoal = 1.05
+	watchedGoal   = 1.15
 )
 
 // hooksRow measures what the capture programs add to a program that writes a hash map, watched or
@@ -32,11 +32,11 @@ func hooksRow(*bench) ([]line, error) {
 		if s.mode == "" {
 			continue
 		}
-		what, more := string(s.mode), float64(unwatchedGoal)
+		what, times := string(s.mode), unwatchedGoal
 		switch {
 		case s.mode == modeNothing || s.mode == modeTwo:
 		case s.watched:
-			what, more = what+": this map is watched", watchedGoal
+			what, times = what+": this map is watched", watchedGoal
 		default:
 			what += ": another map is watched"
 		}
@@ -50,7 +50,7 @@ func hooksRow(*bench) ([]line, error) {
 			}
 			if s.mode == mapwatch.ModeFexit {
 				kernel := costs.of(way, hookState{modeLeast, s.watched})
-				l.goal, l.met = fmt.Sprintf("%.0f for the least programs + %.0f", kernel, more), hooked <= kernel+more
+				l.goal, l.met = fmt.Sprintf("%.2f times the least programs: %.0f", times, times*kernel), hooked <= times*kernel
 				if way == wayProgram {
 					l.why = "the least programs do only what the kernel forces on any capture"
 				}
