@@ -38,7 +38,8 @@ type flow struct {
 	source, target *kernelMap
 	address        string // of the writing agent
 	written        uint64
-	fresh, known   passage // of new keys, and of the same ones once more
+	arrival        *arrival // in target; nil: none is watched
+	fresh, known   passage  // of new keys, and of the same ones once more
 }
 
 // passage is what it took to send a change of each key from one map to the other.
@@ -50,7 +51,7 @@ func (f *flow) close() error {
 	if f == nil {
 		return nil
 	}
-	return errors.Join(f.pair.close(), f.source.close(), f.target.close())
+	return errors.Join(f.pair.close(), f.endCarrier(), f.source.close(), f.target.close())
 }
 
 func (b *bench) close() error { return errors.Join(b.pipe.close(), b.agents.close()) }

@@ -86,6 +86,15 @@ func now() time.Duration {
 	return time.Duration(ts.Nano())
 }
 
+// wallAhead returns how far the wall clock is ahead of now. A pause between the two readings makes it
+// too small, so it takes the largest of three.
+func wallAhead() (ahead time.Duration) {
+	for range 3 {
+		ahead = max(ahead, time.Duration(time.Now().UnixNano())-now())
+	}
+	return ahead
+}
+
 // processCPU returns the user and system time of this process so far.
 func processCPU() time.Duration {
 	var usage unix.Rusage

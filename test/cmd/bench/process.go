@@ -14,6 +14,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/pprof"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -121,6 +122,19 @@ func (p *process) call(method string, args, reply any) error {
 func (p *process) usage() (u Usage, err error) {
 	err = p.call("Process.Usage", None{}, &u)
 	return u, err
+}
+
+// setRealTime gives all threads of the process the lowest real-time priority. New threads inherit it.
+func (p *process) setRealTime() error {
+	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", p.command.Process.Pid))
+	for _, thread := range threads {
+		id, _ := strconv.Atoi(thread.Name()) // it is a number
+		err = errors.Join(err, unix.SchedSetAttr(id, &unix.SchedAttr{Policy: unix.SCHED_RR, Priority: 1}, 0))
+	}
+	if err != nil {
+		return fmt.Errorf("give a process real-time priority: %w", err)
+	}
+	return nil
 }
 
 // close ends the process and waits for it.

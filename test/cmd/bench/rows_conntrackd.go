@@ -19,6 +19,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/test/lab"
@@ -69,7 +71,8 @@ type tracking struct {
 	daemons []*exec.Cmd
 	packets *net.UDPConn
 	sent    uint32
-	counts  *os.File // of the kernel's tracker there
+	counts  *os.File        // of the kernel's tracker there
+	flows   *netlink.Handle // likewise
 }
 
 // conntrackdCommand returns the command for the machine's conntrackd. If there is none, it unpacks
@@ -105,6 +108,7 @@ func startTracking() (t *tracking, err error) {
 		"ip address add 10.99.0.1/24 dev here", "ip link set here up",
 		there + "ip address add 10.99.0.2/24 dev there", there + "ip link set there up",
 		"ip route add 100.64.0.0/10 via 10.99.0.2", // new flows go there, where nobody answers
+		there + "sh -c { echo 1 >/proc/sys/net/netfilter/nf_conntrack_timestamp; }",
 		"nft add table inet bench",
 		"nft add chain inet bench output {type filter hook output priority 0;}",
 		"nft add rule inet bench output ct state new accept",
@@ -141,6 +145,14 @@ func startTracking() (t *tracking, err error) {
 	if t.counts, err = os.Open("/proc/" + pid + "/net/stat/nf_conntrack"); err != nil {
 		return t, err
 	}
+	namespace, err := netns.GetFromPid(t.other.Process.Pid)
+	if err != nil {
+		return t, err
+	}
+	defer namespace.Close()
+	if t.flows, err = netlink.NewHandleAt(namespace, unix.NETLINK_NETFILTER); err != nil {
+		return t, err
+	}
 	if t.packets, err = net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(10, 99, 0, 1)}); err != nil {
 		return t, err
 	}
@@ -162,12 +174,27 @@ func startTracking() (t *tracking, err error) {
 func (t *tracking) open(flows int) error {
 	for range flows {
 		t.sent++
-		to := netip.AddrFrom4([4]byte{100, 64 + byte(t.sent>>16), byte(t.sent >> 8), byte(t.sent)})
-		if _, err := t.packets.WriteToUDPAddrPort([]byte("flow"), netip.AddrPortFrom(to, 53)); err != nil {
+		if _, err := t.packets.WriteToUDPAddrPort([]byte("flow"), netip.AddrPortFrom(t.latest(), 53)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// latest returns where the latest flow goes.
+func (t *tracking) latest() netip.Addr {
+	return netip.AddrFrom4([4]byte{100, 64 + byte(t.sent>>16), byte(t.sent >> 8), byte(t.sent)})
+}
+
+// arrived returns when the kernel of the other namespace made the latest flow; 0: not yet.
+func (t *tracking) arrived() (time.Duration, error) {
+	flows, err := t.flows.ConntrackTableList(netlink.ConntrackTable, unix.AF_INET)
+	for _, f := range flows {
+		if f.Forward.DstIP.Equal(t.latest().AsSlice()) {
+			return time.Duration(f.TimeStart) - wallAhead(), nil
+		}
+	}
+	return 0, err
 }
 
 // found returns how many flows the kernel of the other namespace has.
@@ -195,9 +222,8 @@ func (t *tracking) has(flows int) func() (bool, error) {
 func (t *tracking) carrier() carrier {
 	return carrier{
 		pids: []int{t.daemons[0].Process.Pid, t.daemons[1].Process.Pid},
-		next: func() (func() error, func() (bool, error), error) {
-			have, err := t.found()
-			return func() error { return t.open(1) }, t.has(have + 1), err
+		next: func() (func() error, func() (time.Duration, error), error) {
+			return func() error { return t.open(1) }, t.arrived, nil
 		},
 	}
 }
@@ -224,6 +250,9 @@ func (t *tracking) close() {
 	}
 	if t.packets != nil {
 		_ = t.packets.Close()
+	}
+	if t.flows != nil {
+		t.flows.Close()
 	}
 	_ = t.counts.Close() // it may be nil
 	_ = os.RemoveAll(t.folder)

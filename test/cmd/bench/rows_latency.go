@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
-	"strconv"
 	"syscall"
 	"time"
 
@@ -21,19 +20,20 @@ import (
 )
 
 const (
-	latencyChanges = 300
-	busyChanges    = 1000                  // about one in a hundred is late, so the p99 of fewer is chance
+	latencyChanges = 1000                  // about one in a hundred is late, so the p99 of fewer is chance
 	latencyPause   = 25 * time.Millisecond // longer than an agent needs to become idle
-	latencyPoll    = 20 * time.Microsecond
 
-	busyGoal = 5 * time.Millisecond // a tick of the scheduler, and the change itself
+	// The kernel takes as long for the bare pipe as for conntrackd. So the agents' own work comes on top.
+	latencyGoal = 1.25
+	busyGoal    = 3 * time.Millisecond
 )
 
 // carrier takes single changes from one host to another one.
 type carrier struct {
 	pids []int // of both ends
-	// next prepares a change. This process then makes it, as a packet would, and looks for it.
-	next func() (change func() error, arrived func() (bool, error), err error)
+	// next prepares a change. This process then makes it, as a packet would. arrived returns
+	// when the other kernel had it; 0: not yet.
+	next func() (change func() error, arrived func() (time.Duration, error), err error)
 }
 
 // carried is how long each change took, and how many threads woke up for it: both sorted.
@@ -51,27 +51,44 @@ func (c carried) times(d carried, p int) string {
 	return ratio(float64(percentile(c.took, p)), float64(percentile(d.took, p)))
 }
 
-func (c carried) within(d carried, p int) bool { return percentile(c.took, p) <= percentile(d.took, p) }
+// within reports whether it took at most so many times as long as d, at a percentile.
+func (c carried) within(times float64, d carried, p int) bool {
+	return float64(percentile(c.took, p)) <= times*float64(percentile(d.took, p))
+}
 
 // carrier returns the flow as one. service is what writes there: Agent or PipeWriter.
 func (f *flow) carrier(service string, keys uint64) carrier {
 	return carrier{
 		pids: []int{f.writer.command.Process.Pid, f.reader.command.Process.Pid},
-		next: func() (func() error, func() (bool, error), error) {
+		next: func() (_ func() error, _ func() (time.Duration, error), err error) {
+			if f.arrival == nil {
+				if f.arrival, err = watchArrivals(f.target); err != nil {
+					return nil, nil, err
+				}
+			}
 			var id ebpf.ProgramID
 			if err := f.writer.call(service+".Arm", keys, &id); err != nil {
 				return nil, nil, err
 			}
+			if err := f.arrival.expect(driven(f.written, keys)); err != nil {
+				return nil, nil, err
+			}
 			program, err := ebpf.NewProgramFromID(id)
-			k, v := driven(f.written, keys)
 			f.written++
 			change := func() error {
 				defer program.Close()
 				return drive.Fire(program)
 			}
-			return change, func() (bool, error) { return f.target.has(k, v) }, err
+			return change, f.arrival.at, err
 		},
 	}
+}
+
+// endCarrier ends what a carrier has left, which would slow later rows down.
+func (f *flow) endCarrier() error {
+	err := f.arrival.close()
+	f.arrival = nil
+	return err
 }
 
 // carryOne measures one change. The clock starts before the change is made.
@@ -90,12 +107,19 @@ func (c carrier) carryOne() (took time.Duration, wakes uint64, err error) {
 	if err := change(); err != nil {
 		return 0, 0, err
 	}
-	seen, err := await(arrived, latencyPoll, patience)
+	time.Sleep(latencyPause) // what the change causes later counts, too
+	after, err := sleepsOf(c.pids...)
 	if err != nil {
 		return 0, 0, err
 	}
-	time.Sleep(latencyPause) // what the change causes later counts, too
-	after, err := sleepsOf(c.pids...)
+	var seen time.Duration
+	_, err = await(func() (_ bool, err error) {
+		seen, err = arrived()
+		return seen != 0, err
+	}, pollTime, patience)
+	if err == nil && (seen < start || seen > now()) {
+		err = fmt.Errorf("a change arrived %v after it was made: was the clock set?", seen-start)
+	}
 	return seen - start, after - before, err
 }
 
@@ -139,36 +163,65 @@ func installedAgents(folder string) (*flow, error) {
 	return f, nil
 }
 
-func latencyRow(b *bench) (_ []line, err error) {
+// latencies are the results of rows latency and busy.
+type latencies struct{ agents, installed, pipe, conntrackd carried }
+
+// latencies measures single changes while so many other processes compute. If there are any, the installed
+// agents have real-time priority.
+func (b *bench) latencies(computing int) (l latencies, err error) {
 	p, a, err := b.flows()
 	if err != nil {
-		return nil, err
+		return l, err
 	}
 	folder, err := os.MkdirTemp("", "mapgossip-bench-")
 	if err != nil {
-		return nil, err
+		return l, err
 	}
 	defer os.RemoveAll(folder)
 	f, err := installedAgents(folder)
 	if err != nil {
-		return nil, err
+		return l, err
 	}
-	defer func() { err = errors.Join(err, f.close()) }()
+	defer func() { err = errors.Join(err, f.close(), p.endCarrier(), a.endCarrier()) }()
 	t, err := startTracking()
 	defer t.close()
 	if err != nil {
-		return nil, err
+		return l, err
 	}
-	all, err := inTurn(min(latencyChanges, b.entries/250), a.carrier("Agent", b.entries), t.carrier(), p.carrier("PipeWriter", b.entries), f.carrier("Agent", latencyChanges))
+	if computing > 0 {
+		if err := errors.Join(f.writer.setRealTime(), f.reader.setRealTime()); err != nil {
+			return l, err
+		}
+	}
+	for range computing {
+		c := exec.Command("sh", "-c", "while :; do :; done")
+		c.Stderr, c.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Setsid: true, Pdeathsig: unix.SIGKILL} // as other services are
+		if err := c.Start(); err != nil {
+			return l, err
+		}
+		defer func() {
+			err = errors.Join(err, c.Process.Kill())
+			_ = c.Wait() // it was killed
+		}()
+	}
+	all, err := inTurn(min(latencyChanges, b.entries/250), a.carrier("Agent", b.entries), f.carrier("Agent", latencyChanges), p.carrier("PipeWriter", b.entries), t.carrier())
+	if err != nil {
+		return l, err
+	}
+	return latencies{all[0], all[1], all[2], all[3]}, nil
+}
+
+func latencyRow(b *bench) ([]line, error) {
+	l, err := b.latencies(0)
 	if err != nil {
 		return nil, err
 	}
-	agents, conntrackd, pipe, installed := all[0], all[1], all[2], all[3]
+	agents, installed, pipe, conntrackd := l.agents, l.installed, l.pipe, l.conntrackd
 	wakes, pipeWakes := percentile(agents.wakes, 50), percentile(pipe.wakes, 50)
 	return []line{{
 		what: "one change on an idle pair", result: agents.String(), yardstick: "conntrackd: " + conntrackd.String(), ratio: agents.times(conntrackd, 50),
-		goal: "as soon as conntrackd", met: agents.within(conntrackd, 50) && agents.within(conntrackd, 99),
-		why: "the kernel alone, as in the bare pipe, takes about as long as conntrackd; a turn on each host comes on top",
+		goal: fmt.Sprint(latencyGoal, " times, p50 and p99"), met: agents.within(latencyGoal, conntrackd, 50) && agents.within(latencyGoal, conntrackd, 99),
+		why: "the kernel's wake-ups and the packet, as in the bare pipe, take about as long as conntrackd; a turn on each host comes on top",
 	}, {
 		what: "  beside the bare pipe", result: agents.String(), yardstick: pipe.String(), ratio: agents.times(pipe, 50),
 	}, {
@@ -181,58 +234,18 @@ func latencyRow(b *bench) (_ []line, err error) {
 }
 
 // busyRow is latencyRow while other processes compute on every core.
-func busyRow(b *bench) (_ []line, err error) {
-	_, f, err := b.flows() // before the cores are busy: later rows use its figures
+func busyRow(b *bench) ([]line, error) {
+	l, err := b.latencies(runtime.NumCPU())
 	if err != nil {
 		return nil, err
 	}
-	for range runtime.NumCPU() {
-		c := exec.Command("sh", "-c", "while :; do :; done")
-		c.Stderr, c.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Pdeathsig: unix.SIGKILL}
-		if err := c.Start(); err != nil {
-			return nil, err
-		}
-		defer func() {
-			err = errors.Join(err, c.Process.Kill())
-			_ = c.Wait() // it was killed
-		}()
-	}
-	t, err := startTracking()
-	defer t.close()
-	if err != nil {
-		return nil, err
-	}
-	// This process stands for packets, and these wait for no time slice.
-	if err := schedule(unix.SchedAttr{Nice: -10, Runtime: uint64(600 * time.Microsecond)}); err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, schedule(unix.SchedAttr{})) }()
-	all, err := inTurn(min(busyChanges, b.entries/250), f.carrier("Agent", b.entries), t.carrier())
-	if err != nil {
-		return nil, err
-	}
-	agents, conntrackd := all[0], all[1]
 	return []line{{
-		what: "one change, every core busy", result: agents.String(), yardstick: "conntrackd: " + conntrackd.String(), ratio: agents.times(conntrackd, 99),
-		goal: "p99 " + busyGoal.String(), met: percentile(agents.took, 99) <= busyGoal,
-		why: "without real-time priority, which conntrackd has, a thread can wait for the next tick of the scheduler: 4 ms at 250 Hz",
+		what: "one change, every core busy", result: l.agents.String(), yardstick: "bare pipe: " + l.pipe.String(), ratio: l.agents.times(l.pipe, 99),
+		why: "without real-time priority, a thread can wait for the next tick of the scheduler: 4 ms at 250 Hz",
+	}, {
+		what: "  real-time, with state and keyring", result: l.installed.String(), yardstick: "conntrackd: " + l.conntrackd.String(), ratio: l.installed.times(l.conntrackd, 99),
+		goal: "p99 " + busyGoal.String(), met: percentile(l.installed.took, 99) <= busyGoal,
 	}}, nil
-}
-
-// schedule sets priority and time slice of all threads of this process. A thread with a shorter slice
-// than the running one preempts it (Linux 6.12).
-func schedule(attr unix.SchedAttr) error {
-	threads, err := os.ReadDir("/proc/self/task")
-	if err != nil {
-		return err
-	}
-	for _, thread := range threads {
-		id, _ := strconv.Atoi(thread.Name()) // it is a number
-		if err := unix.SchedSetAttr(id, &attr, 0); err != nil && err != unix.ESRCH {
-			return fmt.Errorf("set the priority of a thread: %w", err)
-		}
-	}
-	return nil
 }
 
 // percentile returns a percentile of what is sorted.
