@@ -23,6 +23,7 @@ expect() {
 restarted_since() { (($(unit NRestarts) > $1)) && echo yes; }
 unit() { systemctl show -p "$1" --value mapgossip; }
 of_process() { grep "^$1:" "/proc/$(unit MainPID)/status"; }
+policies() { ps -L -o cls= -p "$(unit MainPID)" | sort -u | xargs; }
 said() { journalctl --no-pager -o cat -u mapgossip; }
 setting() { sed -i "/^#\?$1:/d" /etc/mapgossip/agent.yaml && echo "$1: $2" >>/etc/mapgossip/agent.yaml; }
 write() { bpftool map update pinned "/sys/fs/bpf/$1" key "$2" 0 0 0 value "$2" 0 0 0 0 0 0 0; }
@@ -88,6 +89,14 @@ expect 'then it is tried again' '^yes$' restarted_since 1
 kill %2
 expect 'until the port is free' '^active$' unit ActiveState
 expect 'what was written meanwhile is there' '^03000000 ' mapgossip dump flows
+
+mkdir -p /etc/systemd/system/mapgossip.service.d
+cp real-time.conf /etc/systemd/system/mapgossip.service.d/test.conf # only_capabilities replaces it
+systemctl daemon-reload
+systemctl restart mapgossip
+expect 'with the drop-in of docs/operating.md, all threads have real-time priority' '^RR$' policies
+write flows 77
+expect 'and a write is captured' '^4d000000 ' mapgossip dump flows
 
 sed -i /^capture-pins:/d /etc/mapgossip/agent.yaml # captures that are pinned go on without
 only_capabilities CAP_BPF
