@@ -16,7 +16,7 @@ import (
 // TestTrieScanBesideAnOverwrite: while a key is overwritten, the kernel's walk
 // sometimes skips the keys after it (see scanTrie). A scan almost never does.
 func TestTrieScanBesideAnOverwrite(t *testing.T) {
-	const rounds, walks = 3_000, 10
+	const mostRounds, walks, enough = 30_000, 10, 200 // on busy cores the kernel misses few
 	m, raw := newTrie(t)
 	left, right := ipv4(32, 0), ipv4(32, 128)
 	value := []byte{1, 2, 3, 4}
@@ -40,9 +40,9 @@ func TestTrieScanBesideAnOverwrite(t *testing.T) {
 			}
 		}
 	}()
-	missedByKernel, missed := 0, 0
+	rounds, missedByKernel, missed := 0, 0, 0
 	next := make([]byte, len(left))
-	for range rounds {
+	for ; rounds < mostRounds && missedByKernel < enough; rounds++ {
 		for range walks {
 			if err := raw.NextKey(left, &next); err != nil {
 				missedByKernel++
@@ -62,8 +62,8 @@ func TestTrieScanBesideAnOverwrite(t *testing.T) {
 	close(stop)
 	<-stopped
 	t.Logf("of %d steps of the kernel %d missed a key, of %d scans %d", rounds*walks, missedByKernel, rounds, missed)
-	if missed*walks > missedByKernel {
-		t.Error("a scan misses keys as often as a step of the kernel")
+	if missed > 2+missedByKernel/walks/4 { // by chance, the kernel fails twice in a row
+		t.Error("a scan misses keys nearly as often as a step of the kernel")
 	}
 }
 
