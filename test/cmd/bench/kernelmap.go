@@ -6,11 +6,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"runtime"
 	"time"
 
 	"github.com/cilium/ebpf"
-	"golang.org/x/sys/unix"
 )
 
 const (
@@ -135,12 +133,6 @@ var errLate = errors.New("it did not arrive")
 
 // await looks at intervals and returns when something has arrived, or errLate.
 func await(arrived func() (bool, error), every, patience time.Duration) (time.Duration, error) {
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	// Without this, the kernel adds 50 µs to each sleep (prctl(2)).
-	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0)
-	defer func() { _ = unix.Prctl(unix.PR_SET_TIMERSLACK, 0, 0, 0, 0) }()
-	pause := unix.NsecToTimespec(int64(every))
 	for began := now(); ; {
 		found, err := arrived()
 		at := now()
@@ -150,7 +142,7 @@ func await(arrived func() (bool, error), every, patience time.Duration) (time.Du
 		if at-began > patience {
 			return at, fmt.Errorf("%w in %v", errLate, patience)
 		}
-		_ = unix.Nanosleep(&pause, nil)
+		time.Sleep(every)
 	}
 }
 
