@@ -61,7 +61,8 @@ func listenError(err error) error {
 // Port returns the bound port.
 func (t *Transport) Port() int { return t.tcp.Addr().(*net.TCPAddr).Port }
 
-// WriteTo sends a packet to addr, IP:port, and returns when it left.
+// WriteTo sends a packet to addr, IP:port, and returns when it left. On Linux it does not block: it
+// fails if the socket's buffer is full.
 func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
