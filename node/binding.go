@@ -277,7 +277,7 @@ func (n *owner) bindDue(ctx context.Context) {
 	n.importDue(ctx)
 }
 
-// ignoreReplaced makes takeBatch and scans ignore what happens to kernel maps that were replaced.
+// ignoreReplaced makes takeBatches and scans ignore what happens to kernel maps that were replaced.
 func (n *owner) ignoreReplaced() {
 	for _, b := range n.maps {
 		if b.kernel == nil {

@@ -108,7 +108,7 @@ func (n *owner) setWatch(w mapwatch.Watch, maps []*binding) {
 	}
 	n.batches = w.Batches()
 	if w, can := w.(mapwatch.Shortcut); can {
-		w.TakeAtOnce(func(batch mapwatch.Batch) bool { return n.tryTurn(func() { n.takeBatch(batch, applyLimit) }) })
+		w.TakeAtOnce(func(batch mapwatch.Batch) bool { return n.tryTurn(func() { n.takeBatches(applyLimit, batch) }) })
 	}
 	if n.followed > 0 { // a new Watch records no names
 		w.NameWriters(true)
@@ -204,7 +204,7 @@ func (n *owner) finishRewatch(ctx context.Context, w mapwatch.Watch, maps, befor
 	now := n.kernel.Now()
 	if n.batches != nil { // the last ones of the old Watch, which is closed
 		for batch := range n.batches {
-			n.takeBatch(batch, applyLimit)
+			n.takeBatches(applyLimit, batch)
 			n.steps.Add(1)
 		}
 		n.batches = nil

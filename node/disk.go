@@ -272,7 +272,7 @@ func (n *owner) takeLastChanges() {
 		return
 	}
 	for batch := range n.watch.Batches() {
-		n.takeBatch(batch, 0) // a write to the kernel would be captured as a program's
+		n.takeBatches(0, batch) // a write to the kernel would be captured as a program's
 	}
 }
 

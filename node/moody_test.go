@@ -20,6 +20,7 @@ type moody struct {
 	ending    atomic.Int64 // ns that a Watch captures on after Close
 	reading   atomic.Int64 // ns before each chunk of a Scan
 	writing   atomic.Int64 // ns before each Apply
+	written   atomic.Int64 // ns after it
 }
 
 type moodyWatch struct {
@@ -91,6 +92,7 @@ func (m *moodyMap) Scan(ctx context.Context, fn func(keys, values []byte, n int)
 func (m *moodyMap) Apply(ops []mapwatch.Op) {
 	time.Sleep(time.Duration(m.k.writing.Load()))
 	m.Map.Apply(ops)
+	time.Sleep(time.Duration(m.k.written.Load()))
 }
 
 const latePin = "/sys/fs/bpf/late"

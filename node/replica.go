@@ -16,7 +16,8 @@ import (
 type replica struct{ n *owner }
 
 // on runs f with the map of that name on the owner: on this goroutine, if the owner is between two turns.
-func (r replica) on(ctx context.Context, name string, f func(*binding)) error {
+// If it is busy, it runs first before f, unless that is nil.
+func (r replica) on(ctx context.Context, name string, first func(), f func(*binding)) error {
 	known := false
 	event := func() {
 		if b := r.n.byName[name]; b != nil {
@@ -25,7 +26,12 @@ func (r replica) on(ctx context.Context, name string, f func(*binding)) error {
 		}
 	}
 	if ctx.Err() != nil || !r.n.tryTurn(event) {
-		if err := r.n.call(ctx, event); err != nil {
+		if err := r.n.call(ctx, func() {
+			if first != nil {
+				first()
+			}
+			event()
+		}); err != nil {
 			return err
 		}
 	}
@@ -42,12 +48,17 @@ func (r replica) on(ctx context.Context, name string, f func(*binding)) error {
 func (r replica) Merge(ctx context.Context, name string, from gossip.Sender, entries []crdt.Entry) (deleted []crdt.Entry, err error) {
 	for {
 		some := entries[:min(len(entries), mergeLimit)]
-		err := r.on(ctx, name, func(b *binding) { deleted = append(deleted, r.n.merge(b, from, some)...) })
+		err := r.on(ctx, name, r.n.catchUp, func(b *binding) { deleted = append(deleted, r.n.merge(b, from, some)...) })
 		if entries = entries[len(some):]; err != nil || len(entries) == 0 {
 			return deleted, err
 		}
 	}
 }
+
+// catchUp takes the records that wait, before entries of other members are merged. Else an older entry
+// could be written over what a program has written since, and only its record would be left of that: a
+// kill loses the record.
+func (n *owner) catchUp() { n.takeBatches(applyLimit, n.queued()...) }
 
 // Idle reports whether the owner is between two turns.
 func (r replica) Idle() bool { return len(r.n.baton) > 0 }
@@ -89,12 +100,12 @@ func (n *owner) merge(b *binding, from gossip.Sender, entries []crdt.Entry) (del
 
 // Learn merges what another member reported of its progress. See crdt.Store.Learn.
 func (r replica) Learn(ctx context.Context, name string, report crdt.Report, complete bool) error {
-	return r.on(ctx, name, func(b *binding) { r.n.learn(b, report, complete) })
+	return r.on(ctx, name, nil, func(b *binding) { r.n.learn(b, report, complete) })
 }
 
 // Read calls fn with the store of a map. fn must not keep it.
 func (r replica) Read(ctx context.Context, name string, fn func(*crdt.Store)) error {
-	return r.on(ctx, name, func(b *binding) { fn(b.Store) })
+	return r.on(ctx, name, nil, func(b *binding) { fn(b.Store) })
 }
 
 // Store returns the store of a map that the owner spreads changes of. Other goroutines use Read.
@@ -102,7 +113,7 @@ func (r replica) Store(name string) *crdt.Store { return r.n.byName[name].Store 
 
 // Inspect is Read with a function that reports why the kernel map lacks an entry.
 func (r replica) Inspect(ctx context.Context, name string, fn func(*crdt.Store, func(crdt.Slot) (pending, evicted bool))) error {
-	return r.on(ctx, name, func(b *binding) { fn(b.Store, b.Backlog.Lacks) })
+	return r.on(ctx, name, nil, func(b *binding) { fn(b.Store, b.Backlog.Lacks) })
 }
 
 // Copy returns what this member has of a key.

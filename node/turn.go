@@ -36,7 +36,7 @@ func (n *owner) own(ctx context.Context) {
 			<-n.baton // no turn follows. Not deferred: a turn that panics has it
 			return
 		case batch, ok := <-n.batches:
-			event = func() { n.takeBatch(batch, applyLimit) }
+			event = func() { n.takeBatches(applyLimit, n.queued(batch)...) }
 			if !ok { // the Node stops, or opens another Watch
 				event = func() { n.batches = nil }
 			}
@@ -154,16 +154,48 @@ func (n *inventory) unsettled(some func(*binding) bool) bool {
 	return false
 }
 
-// takeBatch passes one batch of records to the maps, carries out what they ask for, see
-// carryOut, and releases the batch.
-func (n *owner) takeBatch(batch mapwatch.Batch, writes int) {
-	defer batch.Release()
+// queued appends the batches that wait for the owner, until all have about recordLimit changes. Only the owner
+// goroutine may call it: during a turn of another one, own can hold an earlier batch.
+func (n *owner) queued(batches ...mapwatch.Batch) []mapwatch.Batch {
+	changes := 0
+	for _, batch := range batches {
+		changes += len(batch.Changes)
+	}
+	for left := len(n.batches); left > 0 && changes < recordLimit; left-- {
+		batch := <-n.batches
+		batches, changes = append(batches, batch), changes+len(batch.Changes)
+	}
+	return batches
+}
+
+// takeBatches passes batches of records to the maps, carries out what they ask for, see
+// carryOut, and releases the batches.
+func (n *owner) takeBatches(writes int, batches ...mapwatch.Batch) {
+	if len(batches) == 0 {
+		return
+	}
 	n.readClocks()
 	if n.config.Host == nil { // else that may take long, and once a second will do
 		n.followClocks()
 	}
-	n.translateBatch(&batch)
-	now := n.kernel.Now()
+	now, first := n.kernel.Now(), int64(0)
+	for i := range batches {
+		batch := &batches[i]
+		n.translateBatch(batch)
+		if first == 0 && len(batch.Changes) > 0 {
+			first = batch.Changes[0].Captured
+		}
+		n.record(batch, first, now)
+	}
+	n.settle(n.upto, now)
+	n.carryOut(writes)
+	for i := range batches {
+		batches[i].Release()
+	}
+}
+
+// record passes one batch to the maps. first is when the first change of this turn was made (boot).
+func (n *owner) record(batch *mapwatch.Batch, first, now int64) {
 	following := n.followed > 0
 	for i := range batch.Changes {
 		c := &batch.Changes[i]
@@ -175,7 +207,7 @@ func (n *owner) takeBatch(batch mapwatch.Batch, writes int) {
 			b.Prefetch(len(batch.Changes)-i, func(j int) []byte { return batch.Changes[i+j].Key })
 		}
 		if c.Kind == mapwatch.Deleted && b.Keeps != "" {
-			n.keepShortLived(b, c.Key, batch.Changes[0].Captured, now)
+			n.keepShortLived(b, c.Key, first, now)
 		}
 		if slot, won := b.Record(*c, n.wall(c.Captured), now); won && following {
 			n.notice(b, slot, captured(c))
@@ -189,8 +221,6 @@ func (n *owner) takeBatch(batch mapwatch.Batch, writes int) {
 		n.watched[i].drained = true
 		n.watched[i].Unsettled.Drained(now)
 	}
-	n.settle(n.upto, now)
-	n.carryOut(writes)
 }
 
 // settle lets the maps settle keys: they have every change from before upto (boot).
@@ -210,7 +240,7 @@ func (n *owner) retry() {
 }
 
 // lookUpDue reads the unsettled keys that are due. Then it asks for a batch that covers
-// this moment; takeBatch settles the keys with it.
+// this moment; takeBatches settles the keys with it.
 func (n *owner) lookUpDue() {
 	for b := range n.withKernel() {
 		now := n.kernel.Now()

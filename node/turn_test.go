@@ -29,3 +29,41 @@ func TestPanicInTurn(t *testing.T) {
 		t.Errorf("the process ended with %q, want the panic", first)
 	}
 }
+
+// TestKillWhileBehind: an owner that is behind does not write an older entry of another member over what
+// a program has written since. After a kill, nothing would be left of that write.
+func TestKillWhileBehind(t *testing.T) {
+	for range 20 { // chance decides what an owner that was busy takes first
+		synctest.Test(t, killWhileBehind)
+	}
+}
+
+func killWhileBehind(t *testing.T) {
+	const keys = 20
+	r := newRig(t, 1, lan)
+	a, b := r.add(), r.prepareLasting(1)
+	kernel := &moody{Kernel: b.kernel}
+	b.config.Kernel = kernel
+	b.up()
+	pass(5300 * time.Millisecond) // nothing else is due until the next second
+	kernel.written.Store(int64(time.Second))
+	go func() { _ = b.call(t.Context(), func() { time.Sleep(300 * time.Millisecond) }) }() // synctest's clock
+	pass(time.Millisecond)
+	for key := range keys {
+		a.write(t, key, 1)
+	}
+	for key := range keys {
+		pass(10 * time.Millisecond) // a batch for each
+		b.write(t, key, 2)
+	}
+	pass(500 * time.Millisecond)
+	b.down(true)
+	kernel.written.Store(0)
+	b.up()
+	r.converge(t, time.Minute)
+	for key := range keys {
+		if value := a.m.Content()[string(number(key))]; value != string(number(2)) {
+			t.Fatalf("key %d is %x, want the later write, 2", key, value)
+		}
+	}
+}
