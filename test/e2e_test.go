@@ -358,12 +358,15 @@ func newCluster(t *testing.T, keyBytes, valueBytes, entries int, args string) *c
 		}
 		group.Wait()
 	})
+	if os.Getenv(stage.Programs) == "" { // else all hosts are in one emulated machine, see TestNative
+		args = "--sync-interval 1s " + args
+	}
 	for i := range shared.hosts {
 		join := ""
 		if i > 0 {
 			join = " --join " + shared.hosts[0].Name()
 		}
-		c.args[i] = "--map " + c.pin + " --sync-interval 1s --cluster " + clusterName(t) + join + " " + args
+		c.args[i] = "--map " + c.pin + " --cluster " + clusterName(t) + join + " " + args
 		c.start(i)
 	}
 	t.Cleanup(func() { // all at once: the agents' own cleanups then find them stopping

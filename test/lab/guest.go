@@ -59,6 +59,7 @@ func guestCommand(p plan, image guestImage, kilohertz int) *exec.Cmd {
 		// An emulated CPU that idles can miss the timer that drives a grace period. Then all
 		// that waits for one stands still, for up to a minute. This way no timer is needed.
 		"rcupdate.rcu_expedited=1",
+		"damon_stat.enabled=0", // from 6.17 a thread samples memory, which takes a tenth of an emulated machine
 	}, p.bootLine(), strings.Fields(p.Words), p.settings)
 	if kilohertz > 0 && p.Arch == "amd64" {
 		line = append(line, "tsc_early_khz="+strconv.Itoa(kilohertz))
