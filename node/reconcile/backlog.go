@@ -93,7 +93,11 @@ func (b *Backlog) next() (crdt.Slot, bool) {
 }
 
 // took notes that the kernel took an entry.
-func (b *Backlog) took(slot crdt.Slot) {
+func (b *Backlog) took(slot crdt.Slot, key []byte) {
+	if u := b.unsettled.find(key); u != nil && u.older != nil {
+		u.older = nil
+		b.restated = append(b.restated, slot)
+	}
 	if b.keys.is(slot, flagFailed) {
 		b.restated = append(b.restated, slot)
 		b.gainRoom(2) // it takes them again, so it will take more

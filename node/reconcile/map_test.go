@@ -232,3 +232,40 @@ func TestStandingUntilWritten(t *testing.T) {
 		t.Errorf("%d entries are saved after the write", len(r.Save))
 	}
 }
+
+// TestStandingAfterOverwrite: a write ends what the kernel held, also if the key stays unsettled. Else
+// the next run would take what was written for a program's change, should a later entry not get there.
+func TestStandingAfterOverwrite(t *testing.T) {
+	m := newMap(Options{})
+	now := int64(time.Hour)
+	receive := func(value int, at int64) (crdt.Slot, crdt.Entry) {
+		e := remoteEntry(1, at)
+		e.Value = number(value)
+		slot, won, err := m.Receive(e, "other", false, at)
+		if err != nil || !won {
+			t.Fatal(won, err)
+		}
+		return slot, e
+	}
+	slot, _ := receive(1, now)
+	m.Ready(10)
+	m.Written(now+2, now+3, now+3)
+	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(2), Captured: now + 1, Context: 1}, now+1, now+4)
+	m.Ready(10)
+	m.Confirm(slot, Content{true, number(1)}, now+4) // the agent has overwritten the program's write
+	m.Ready(10)
+
+	_, e := receive(3, now+5)
+	m.Ready(10)
+	if s := m.Backlog.Standing(slot, e); !s.Outlived {
+		t.Fatalf("before the write, the standing is %+v", s)
+	}
+	m.Written(now+6, now+7, now+7)
+	if r, _ := m.Ready(10); len(r.Save) != 1 {
+		t.Errorf("%d entries are saved after the write, want the one with its new standing", len(r.Save))
+	}
+	_, e = receive(4, now+8)
+	if s := m.Backlog.Standing(slot, e); s.Outlived {
+		t.Errorf("the kernel holds 3, and the standing is %+v", s)
+	}
+}

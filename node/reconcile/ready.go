@@ -90,7 +90,7 @@ func (m *Map) Written(start, end, wall int64) {
 		if op.Delete && !m.array && m.keys.prior(slot) != absence {
 			m.Backlog.gainRoom(1)
 		}
-		m.Backlog.took(slot)
+		m.Backlog.took(slot, op.Key)
 		v := m.Store.VersionAt(slot)
 		fresh := m.keys.is(slot, flagFresh)
 		// The time of a connection's end says when that was last used.
