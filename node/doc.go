@@ -116,7 +116,7 @@
 //
 // With Config.StateDir, entries, tombstones and the addresses of members survive a restart.
 // An entry is on disk before the kernel map or another member gets it, so kill -9 loses
-// nothing.
+// none. See the hazards below for changes that are no entries yet.
 //
 // If the kernel map is still the same, programs made all differences while the Node was
 // down. These changes get their versions at the start. Any other kernel map, after a reboot
@@ -169,6 +169,12 @@
 //
 // HAZARD: kill -9 while two programs on this host write the same key. The next run cannot tell
 // which write was the last, believes the kernel, and gives that write a new version.
+//
+// HAZARD: kill -9 after the Node has written over a program's later write, and before it has the
+// record of that. Nothing is left of the write. See catchUp.
+//
+// HAZARD: kill -9 within a second of a write of the Node, and a program puts back what was there before,
+// without a record that the Node has read. This looks as if the entry had never been applied, so it wins.
 //
 // HAZARD: wall clocks order concurrent writes of different members. A member whose clock is
 // behind loses conflicts, and entries of a member whose clock is ahead by more than
