@@ -26,7 +26,7 @@ const churnEntries = 16384
 // TestChurn lets a program on each host write without pause, while the test
 // cuts off each host in turn and kills its agent. After the writers have ended,
 // a key that only one host writes must hold that host's last write, and a shared
-// key must hold the last write of one of the hosts.
+// key must hold the last write of one of the hosts; but see lostAtKill.
 //
 // MAPGOSSIP_CHURN sets how hard the test is; parseChurn lists the words. Agents
 // must bear MAPGOSSIP_CHURN=60s,5000, though emulation may not reach that rate.
@@ -45,7 +45,7 @@ func TestChurn(t *testing.T) {
 	}
 	c := newCluster(t, 8, 16, churnEntries, "--state-dir "+stateDir+" --tombstone-min-age "+max(shape.cut/3, 5*time.Second).String())
 	t.Cleanup(shared.HealAll)
-	run := &churnRun{cluster: c}
+	run := &churnRun{cluster: c, stayed: make(map[string]string)}
 	if shape.trace {
 		run.trace = new(trace)
 		for i := range c.agents {
@@ -68,7 +68,7 @@ func TestChurn(t *testing.T) {
 	for i, w := range run.writers {
 		reports[i] = w.end(t)
 	}
-	states := run.settled(reports)
+	states := run.settled(reports, nil)
 	for i, r := range reports {
 		t.Logf("%s: %d writes, %.0f a second, %d of them deletes", shared.hosts[i].Name(), r.Writes, float64(r.Writes)/r.Seconds, r.Deletes)
 		run.add(i, states[i].Counters)
@@ -82,7 +82,7 @@ func TestChurn(t *testing.T) {
 			t.Errorf("%s has no floor", shared.hosts[i].Name())
 		}
 	}
-	run.check(t, reports)
+	run.check(t, reports, nil)
 }
 
 // cutOff takes a host off the network for some time.
@@ -154,7 +154,7 @@ func (r *churnRun) crash(i int, down time.Duration, pause pausePoint) {
 	if pause == onceMember {
 		pauseAll()
 	}
-	states := r.settled(reports)
+	states := r.settled(reports, reports[i].History)
 	t.Logf("%s's new agent stamped %d keys", h.Name(), states[i].Counters.Local)
 	for _, w := range r.writers {
 		w.resume(t)
@@ -178,8 +178,8 @@ func (r *churnRun) killQuiet(i int) {
 }
 
 // settled waits until the hosts agree, and checks what they agree on. The writers
-// must have stopped.
-func (r *churnRun) settled(reports [3]writerReport) [3]mapState {
+// must have stopped. killed is as for check.
+func (r *churnRun) settled(reports [3]writerReport, killed []string) [3]mapState {
 	begin := time.Now()
 	states := r.equal(-1)
 	for _, a := range r.agents {
@@ -191,16 +191,20 @@ func (r *churnRun) settled(reports [3]writerReport) [3]mapState {
 			r.t.Logf("stamped again: %s", line)
 		}
 	}
-	r.check(r.t, reports)
+	r.check(r.t, reports, killed)
 	if r.t.Failed() {
 		r.t.FailNow() // the first fault says most
 	}
 	return states
 }
 
-// check compares what the hosts' maps hold with what was written. It explains
-// the first keys that are wrong.
-func (r *churnRun) check(t *testing.T, reports [3]writerReport) {
+// A kill can lose the last write to a key that another host writes, too (docs/guarantees.md). An earlier
+// write of the same host may then stay. That is rare, so more than lostAtKill such keys are a fault.
+const lostAtKill = 3
+
+// check compares what the hosts' maps hold with what was written. It explains the first keys that are
+// wrong. killed is the history of the host whose agent was killed since the last check, if one was.
+func (r *churnRun) check(t *testing.T, reports [3]writerReport, killed []string) {
 	t.Helper()
 	kernel := r.dump(alpha)
 	// What each key may hold: "" for nothing.
@@ -213,16 +217,25 @@ func (r *churnRun) check(t *testing.T, reports [3]writerReport) {
 			t.Errorf("%s: %d own keys were not as their writer left them: %s", shared.hosts[i].Name(), report.Faults, strings.Join(report.Told, "\n"))
 		}
 	}
-	wrong := 0
+	wrong, lost := 0, 0
 	for key, values := range may {
-		if !slices.Contains(values, kernel[key]) {
-			wrong++
-			if wrong <= 10 {
-				t.Errorf("key %s holds %q, the last writes were %q", key, kernel[key], values)
-			}
-			if wrong <= 3 {
-				r.explain(t, key, reports)
-			}
+		value := kernel[key]
+		if stayed, has := r.stayed[key]; slices.Contains(values, value) || has && stayed == value {
+			continue
+		}
+		wrote := func(line string) bool { return strings.HasSuffix(line, " "+key+" "+value) }
+		if len(values) > 1 && lost < lostAtKill && slices.ContainsFunc(killed, wrote) {
+			lost++
+			r.stayed[key] = value
+			t.Logf("key %s holds %q, an earlier write of the host whose agent was killed", key, value)
+			continue
+		}
+		wrong++
+		if wrong <= 10 {
+			t.Errorf("key %s holds %q, the last writes were %q", key, value, values)
+		}
+		if wrong <= 3 {
+			r.explain(t, key, reports)
 		}
 	}
 	for key, value := range kernel {
@@ -336,6 +349,8 @@ type churnRun struct {
 	counters  [3]counters // of agents that were killed
 	notes     []string    // what the test did and when, for explain
 	trace     *trace      // nil: not asked for
+
+	stayed map[string]string // values by key, see lostAtKill
 }
 
 // watch lets things go on for some time, in which nobody must fail.
