@@ -8,7 +8,7 @@ import (
 
 // A Batch that reaches one of the first two bounds is sent.
 const (
-	batchChanges   = 4096
+	batchChanges   = 1024 // with more, sending falls behind in a burst: it gets a turn between two batches
 	batchDataBytes = 4 << 20
 	slabBytes      = 64 << 10 // smallest allocation for keys and values
 )

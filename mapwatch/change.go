@@ -41,7 +41,7 @@ type Options struct {
 	Mode      Mode          // default ModeAuto
 	RingBytes int           // default 8 MiB; a power of two, at least one page
 	Poll      time.Duration // longest time that a record waits for others to share its Batch; default 1 ms
-	Queue     int           // capacity of Batches; default 64
+	Queue     int           // capacity of Batches; default 256
 	Pins      string        // directory on a BPF file system for a capture that survives Close; empty: none
 }
 

@@ -16,7 +16,7 @@ import (
 const (
 	defaultRingBytes = 8 << 20
 	defaultPoll      = time.Millisecond
-	defaultQueue     = 64
+	defaultQueue     = 256
 )
 
 // Watch implements Kernel. This Host must have opened all maps, and no kernel

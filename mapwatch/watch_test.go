@@ -11,7 +11,7 @@ import (
 
 func TestOptionsDefaults(t *testing.T) {
 	got, err := Options{}.withDefaults()
-	want := Options{Mode: ModeAuto, RingBytes: 8 << 20, Poll: time.Millisecond, Queue: 64}
+	want := Options{Mode: ModeAuto, RingBytes: 8 << 20, Poll: time.Millisecond, Queue: 256}
 	if err != nil || got != want {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}

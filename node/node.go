@@ -29,7 +29,7 @@ const (
 	tick         = time.Second           // between two rounds of housekeeping
 	settleTick   = 2 * time.Millisecond  // between two rounds of lookups while keys are unsettled
 	applyLimit   = 1024                  // writes given to the kernel at a time
-	recordLimit  = 4096                  // records, from which on a turn of the owner takes no further batch
+	recordLimit  = 1024                  // records, from which on a turn of the owner takes no further batch
 	mergeLimit   = 512                   // remote entries merged in one turn of the owner; more leave the CPU's cache before they are written
 	lookupLimit  = 1024                  // keys of a map looked up in one turn of the owner
 	retryLeast   = 256                   // refused writes of a map tried again in each tick, even if it seems to have no room

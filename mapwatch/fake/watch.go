@@ -47,7 +47,7 @@ func (k *Kernel) Watch(maps []mapwatch.Map, options mapwatch.Options) (mapwatch.
 	w := &watch{
 		k:       k,
 		poll:    cmp.Or(options.Poll, time.Millisecond),
-		batches: make(chan mapwatch.Batch, cmp.Or(options.Queue, 64)),
+		batches: make(chan mapwatch.Batch, cmp.Or(options.Queue, 256)),
 		kick:    make(chan struct{}, 1),
 		barrier: make(chan struct{}, 1),
 		quit:    make(chan struct{}),
