@@ -15,6 +15,7 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
 	"github.com/cilium/ebpf/btf"
+	"github.com/cilium/ebpf/features"
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -101,6 +102,27 @@ func newCountedMap(t *testing.T, mapType ebpf.MapType, step int32) (m mapwatch.M
 	}
 }
 
+func linuxBefore(t *testing.T, major, minor uint32) bool {
+	t.Helper()
+	version, err := features.LinuxVersionCode()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return version < major<<16|minor<<8
+}
+
+// reachesAllCPUs reports whether programs can write each value of an element. If not, the map must say so.
+func reachesAllCPUs(t *testing.T, m mapwatch.Map) bool {
+	t.Helper()
+	if m.Shape().CPUs == 0 || !linuxBefore(t, 5, 19) {
+		return true
+	}
+	if err := m.InPlace(valueLayout(m)); !errors.Is(err, mapwatch.ErrUnsupported) {
+		t.Errorf("in place in a per-CPU map: %v, want ErrUnsupported", err)
+	}
+	return false
+}
+
 // TestKeepWhileAProgramCounts: nothing is lost of what a program adds to an
 // element while Apply writes the bytes around the counter, or the bits below it.
 func TestKeepWhileAProgramCounts(t *testing.T) {
@@ -109,6 +131,9 @@ func TestKeepWhileAProgramCounts(t *testing.T) {
 		for _, flagBits := range []int{0, 6} {
 			t.Run(fmt.Sprintf("%s/%d", mapType, flagBits), func(t *testing.T) {
 				m, count := newCountedMap(t, mapType, 1<<flagBits)
+				if !reachesAllCPUs(t, m) {
+					return
+				}
 				if err := m.InPlace(valueLayout(m)); err != nil {
 					t.Fatal(err)
 				}
@@ -158,7 +183,8 @@ func TestKeepWhileAProgramCounts(t *testing.T) {
 						t.Errorf("state %d and flags %#x, want %d and %#x", now, flags(counter), state, flags(state))
 					}
 				}
-				if packets != rounds*each {
+				lossy := flagBits > 0 && linuxBefore(t, 5, 12) // see write_in_place_5_10
+				if packets != rounds*each && !lossy {
 					t.Errorf("%d packets, want %d", packets, rounds*each)
 				}
 			})

@@ -57,6 +57,9 @@ func TestTally(t *testing.T) {
 	for _, mapType := range []ebpf.MapType{ebpf.Hash, ebpf.Array, ebpf.PerCPUHash, ebpf.PerCPUArray} {
 		t.Run(mapType.String(), func(t *testing.T) {
 			m, count := newCountedMap(t, mapType, 1)
+			if !reachesAllCPUs(t, m) {
+				return
+			}
 			write := []mapwatch.Op{{Key: make([]byte, 4), Value: append(make([]byte, m.Shape().ElementBytes()-1), 1)}}
 			if m.Apply(write); write[0].Err != nil {
 				t.Fatal(write[0].Err)

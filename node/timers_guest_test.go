@@ -15,6 +15,7 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/asm"
 	"github.com/cilium/ebpf/btf"
+	"github.com/cilium/ebpf/features"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
@@ -23,6 +24,10 @@ import (
 // TestKernelTimer: an element of another member gets a timer in this kernel once a program uses it,
 // and then goes on both. One that no program uses stays.
 func TestKernelTimer(t *testing.T) {
+	if errors.Is(features.HaveProgramHelper(ebpf.SchedCLS, asm.FnTimerInit), ebpf.ErrNotSupported) {
+		t.Log("this kernel has no timers in maps (before 5.15)")
+		return
+	}
 	pin := filepath.Join("/sys/fs/bpf", fmt.Sprintf("mapgossip_timer_%d", os.Getpid()))
 	u64 := &btf.Int{Name: "unsigned long long", Size: 8}
 	m, err := ebpf.NewMap(&ebpf.MapSpec{
@@ -33,10 +38,6 @@ func TestKernelTimer(t *testing.T) {
 			{Name: "packets", Type: u64, Offset: 128},
 		}},
 	})
-	if errors.Is(err, ebpf.ErrNotSupported) {
-		t.Log("this kernel has no timers in maps (before 5.15)")
-		return
-	}
 	must(t, err)
 	defer m.Close()
 	must(t, m.Pin(pin))

@@ -120,7 +120,7 @@ func applyKeeps(t *testing.T, s Subject) {
 	p, m := s.create(t, 5, valueBytes, keys)
 	if err := m.InPlace(layout.Layout{}); s.mapType == mapwatch.TypeLPMTrie {
 		wantError(t, "in a trie", err, mapwatch.ErrUnsupported)
-	} else if err != nil {
+	} else if err != nil && (m.Shape().CPUs == 0 || !errors.Is(err, mapwatch.ErrUnsupported)) { // per CPU: before Linux 5.19
 		t.Error(err)
 	}
 	twin := make(map[string]string)

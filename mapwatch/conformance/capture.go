@@ -33,7 +33,7 @@ func (s Subject) kind(fexit mapwatch.Kind) mapwatch.Kind {
 // ownAppliesDoNotComeBack applies to every mode.
 func ownAppliesDoNotComeBack(t *testing.T, s Subject) {
 	const entries = 500
-	p, m := s.create(t, 4, 4, entries)
+	p, m := s.create(t, 4, 4, entries+1) // in Linux 5.10, a full trie refuses also keys that it has
 	w := s.watch(t, mapwatch.Options{}, m)
 	fill(t, s, m, entries)
 	fill(t, s, m, entries)
