@@ -190,13 +190,15 @@ periodically) or auto, the best that this host allows (default {default})`,
 					c.ScanInterval = "30s, 1s where scan is the capture"
 				}
 			},
-			help:    `between comparisons of the whole map with the kernel, at least 10ms (default 30s, or 1s if capture is scan)`,
+			help: `between comparisons of the whole map with the kernel, at least 10ms
+(default 30s, or 1s if capture is scan)`,
 			example: `#scan-interval: 30s`,
 		},
 		{
 			name: "sync-interval", value: "DURATION", byDefault: written(node.DefaultSyncInterval),
 			duration: &config.SyncInterval, show: func(c *api.Config) { c.SyncInterval = config.SyncInterval.String() },
-			help:    `between exchanges with another member that repair what rumors missed, at least 10ms (default {default})`,
+			help: `between exchanges with another member that repair what rumors missed, at least 10ms
+(default {default})`,
 			example: `#sync-interval: {default}`,
 		},
 		{
