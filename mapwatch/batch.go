@@ -9,7 +9,7 @@ import (
 // A Batch that reaches one of the first two bounds is sent.
 const (
 	batchChanges   = 1024 // with more, sending falls behind in a burst: it gets a turn between two batches
-	batchDataBytes = 4 << 20
+	batchDataBytes = 1 << 20
 	slabBytes      = 64 << 10 // smallest allocation for keys and values
 )
 

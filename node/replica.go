@@ -16,7 +16,7 @@ import (
 type replica struct{ n *owner }
 
 // on runs f with the map of that name on the owner: on this goroutine, if the owner is between two turns.
-// If it is busy, it runs first before f, unless that is nil.
+// If the owner is busy, it calls first, which may be nil, and then f in the same turn.
 func (r replica) on(ctx context.Context, name string, first func(), f func(*binding)) error {
 	known := false
 	event := func() {
