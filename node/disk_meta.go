@@ -1,0 +1,84 @@
+package node
+
+import (
+	"encoding/json"
+	"log/slog"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/node/state"
+)
+
+// stateMeta is what the state directory has besides entries (state.Dir.Meta).
+type stateMeta struct {
+	Known   []string           `json:"known"`             // addresses of members
+	Cluster json.RawMessage    `json:"cluster,omitempty"` // gossip.Config.Identity; released versions have none
+	Maps    map[string]mapMeta `json:"maps"`
+	Host    *savedHost         `json:"host,omitempty"` // nil: no map has fields
+	Roles   roles              `json:"roles,omitzero"`
+}
+
+type mapMeta struct {
+	Type       string      `json:"type"`
+	KeyBytes   int         `json:"key_bytes"`
+	ValueBytes int         `json:"value_bytes"`
+	Since      int64       `json:"since"` // binding.since
+	Target     string      `json:"target"`
+	Entries    *string     `json:"entries"` // name of the map's entries in the directory; see entriesOf
+	Boot       string      `json:"boot"`    // the kernel's boot ID while it had this map; empty: the map was not read
+	ID         uint32      `json:"id"`      // of the kernel map
+	Progress   crdt.Report `json:"progress"`
+	Fields     string      `json:"fields,omitempty"`     // binding.fields
+	Configured string      `json:"configured,omitempty"` // MapOptions.Fields
+	Types      string      `json:"types,omitempty"`      // MapOptions.Types
+	Counters   int         `json:"counters,omitempty"`   // count fields
+
+	Standby crdt.Timestamp `json:"standby,omitzero"` // reconcile.Standby.From
+
+	// An LRU map had all of the entries. Else the next run cannot tell which ones the kernel had
+	// evicted by now from those that programs delete until then. Earlier releases did not say.
+	EvictedNone bool `json:"evicted_none,omitempty"`
+
+	ShowedUse string `json:"showed_use,omitempty"` // elements did, with these MapConfig.signOptions; empty: none has
+}
+
+// entriesOf returns the name of a map's entries in the directory. Maps of one name that follow
+// each other have their own. ok is false if nothing tells the entries of that map from those of
+// another one.
+//
+// The first release had no key for it: a map's entries had the map's name. The next one took that
+// for an empty name, and went on with it. There, only the size of its keys tells a map.
+func (kept stateMeta) entriesOf(name string) (entries string, ok bool) {
+	was := kept.Maps[name]
+	if was.Entries == nil {
+		return name, true
+	}
+	if *was.Entries == "" {
+		for other, o := range kept.Maps {
+			if other != name && o.Entries != nil && *o.Entries == "" && o.KeyBytes == was.KeyBytes {
+				return "", false
+			}
+		}
+	}
+	return *was.Entries, true
+}
+
+// encode returns the text for state.Dir.Meta.
+func (kept stateMeta) encode() ([]byte, error) {
+	return json.Marshal(kept)
+}
+
+// openStateDir is state.Open that also decodes the stateMeta.
+func openStateDir(files state.FS, id state.Identity, log *slog.Logger) (*state.Dir, *state.Saved, stateMeta, error) {
+	dir, saved, err := state.Open(files, id, log)
+	if err != nil {
+		return nil, nil, stateMeta{}, err
+	}
+	var kept stateMeta
+	if saved.Meta != nil {
+		if err := json.Unmarshal(saved.Meta, &kept); err != nil {
+			log.Error("started without the saved state: what it says of maps and members cannot be read", "error", err)
+			kept = stateMeta{}
+		}
+	}
+	return dir, saved, kept, nil
+}
