@@ -68,7 +68,20 @@ func (c HostConfig) bootLine() (words []string) {
 	if c.Lockdown != LockdownNone {
 		words = append(words, "lockdown="+string(c.Lockdown))
 	}
+	if c.timersNeedDebugSlabs() {
+		words = append(words, "slub_debug=F,kmalloc-*")
+	}
 	return words
+}
+
+// timersNeedDebugSlabs reports whether bpf_timer_init would always fail with ENOMEM in this guest.
+// Guests for amd64 have no cx16, and without it Linux 6.18 and later allocate a bpf_timer only from
+// slabs with debugging (kmalloc_nolock in mm/slub.c). Other guests must not get that debugging: it
+// makes everything slower, and they hung with it.
+func (c HostConfig) timersNeedDebugSlabs() bool {
+	var major, minor int
+	_, err := fmt.Sscanf(c.Kernel, "%d.%d", &major, &minor) // fails for kernels.Newest
+	return c.Arch == "amd64" && (err != nil || slices.Compare([]int{major, minor}, []int{6, 18}) >= 0)
 }
 
 // checkBoot checks that the kernel did what its command line says, because

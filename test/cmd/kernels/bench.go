@@ -120,23 +120,11 @@ func (b *bench) kernel(ctx context.Context, name string) (ways.Report, error) {
 	return ways.NewReport(name, release, preempt, cells), errors.Join(faults...)
 }
 
-// words returns words for the kernel's command line. Guests for amd64 have no
-// cx16, and without it Linux 6.18 and later allocate memory for a bpf_timer only
-// from slabs with debugging (kmalloc_nolock in mm/slub.c). Other kernels get no
-// words: this debugging makes everything slower, and guests hung with it.
-func words(series, arch string) string {
-	switch {
-	case arch != "amd64", series == "5.10", series == "6.1", series == "6.12":
-		return ""
-	}
-	return "slub_debug=F,kmalloc-*"
-}
-
 // guest boots a guest and runs the programs in it.
 func (b *bench) guest(ctx context.Context, name, preempt string) (release string, cells []ways.Cell, err error) {
 	series, arch := kernelOf(name)
 	config := lab.Config{
-		Hosts: []lab.HostConfig{{Name: "guest", Kernel: series, Arch: arch, Preempt: lab.Preempt(preempt), Words: words(series, arch), Parallel: true}}, Mode: lab.Guests,
+		Hosts: []lab.HostConfig{{Name: "guest", Kernel: series, Arch: arch, Preempt: lab.Preempt(preempt), Parallel: true}}, Mode: lab.Guests,
 		Files: b.files[arch], Progress: os.Stderr,
 	}
 	if arch == runtime.GOARCH {
