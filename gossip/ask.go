@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -50,7 +49,7 @@ func (w *waiting[T]) expect(p *peer) (nonce uint64, answer <-chan T) {
 	if w.asked == nil {
 		w.asked = make(map[uint64]asked[T])
 	}
-	nonce = rand.Uint64() | 1
+	nonce = p.c.random.Uint64() | 1
 	a := asked[T]{p, make(chan T, 1)}
 	w.asked[nonce] = a
 	return nonce, a.answer

@@ -3,7 +3,6 @@ package gossip
 import (
 	"cmp"
 	"context"
-	crand "crypto/rand"
 	"errors"
 	"fmt"
 	"log"
@@ -15,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/transport"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/random"
 )
 
 // Replica is the store as the network sees it. All methods must be safe for
@@ -106,7 +106,7 @@ func Open(cfg Config, r Replica) (*Cluster, error) {
 	c.netLog = log.New(&logBridge{cluster: c, log: cfg.Logger, now: time.Now}, "", 0)
 	if c.under = cfg.Transport; c.under == nil {
 		var err error
-		if c.transport, err = transport.Open(cfg.Bind, len(cfg.Keyring) > 0, c.netLog, cfg.Logger); err != nil {
+		if c.transport, err = transport.Open(cfg.Bind, len(cfg.Keyring) > 0, c.netLog, cfg.Logger, c.random); err != nil {
 			return nil, err
 		}
 		c.under = c.transport
@@ -129,10 +129,8 @@ func Open(cfg Config, r Replica) (*Cluster, error) {
 }
 
 // newBootID returns a random ID for one run of a member.
-func newBootID() string {
-	var b [wire.BootIDBytes / 2]byte
-	_, _ = crand.Read(b[:]) // never fails
-	return wire.NewBootID(b[:])
+func (c *Cluster) newBootID() string {
+	return wire.NewBootID(random.Bytes(c.random, wire.BootIDBytes/2))
 }
 
 // Run joins, spreads and syncs. It returns nil when ctx ends or Close is called, and

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"strconv"
@@ -108,6 +109,10 @@ type Config struct {
 	// while the host sleeps. Offsets of other members' clocks are measured by it, so that
 	// they stay right when this host's wall clock is set. Nil: the wall clock.
 	Boot func() int64
+	// Random is the source of IDs, of jitter and of the choice of members, but not of memberlist's
+	// own choices or of the nonces of encryption. The Cluster owns it. No two runs may get
+	// the same numbers. Nil: crypto/rand.
+	Random rand.Source
 
 	rejoin time.Duration // for tests: see rejoinEvery; 0: that
 }

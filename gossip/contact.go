@@ -217,7 +217,7 @@ func (s *contacts) found(r *member) {
 
 // pick returns addresses to join at, atMost of them: those whose last attempt is
 // longest ago. It marks them as busy.
-func (s *contacts) pick(from iter.Seq[netip.AddrPort], atMost int) []netip.AddrPort {
+func (s *contacts) pick(from iter.Seq[netip.AddrPort], atMost int, random *rand.Rand) []netip.AddrPort {
 	now := time.Now()
 	var due []netip.AddrPort
 	for addr := range from {
@@ -228,7 +228,7 @@ func (s *contacts) pick(from iter.Seq[netip.AddrPort], atMost int) []netip.AddrP
 		}
 		due = append(due, addr)
 	}
-	rand.Shuffle(len(due), func(i, j int) { due[i], due[j] = due[j], due[i] })
+	random.Shuffle(len(due), func(i, j int) { due[i], due[j] = due[j], due[i] })
 	slices.SortStableFunc(due, func(a, b netip.AddrPort) int {
 		return s.attempts[a].began.Compare(s.attempts[b].began)
 	})

@@ -2,7 +2,6 @@ package gossip
 
 import (
 	"context"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 
@@ -44,7 +43,7 @@ func newCourier(k *knowledge, r Replica) *courier {
 	c := &courier{knowledge: k, replica: r, rounds: rounds{soon: make(chan *peer, 256), filling: make(chan struct{}, 1)}}
 	c.writers.New = func() any { return new(wire.BatchWriter) }
 	c.decoders.New = func() any { return new(wire.Decoder) }
-	c.seq.Store(rand.Uint64() >> 16) // so that no acknowledgement of an earlier run fits
+	c.seq.Store(c.random.Uint64() >> 16) // so that no acknowledgement of an earlier run fits
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c
 }

@@ -97,7 +97,7 @@ func newSplit(t *testing.T, seed uint64) *split {
 	if dice.IntN(3) == 0 {
 		link.Loss = 0.05
 	}
-	s := &split{world: &world{t: t, net: simnet.New(seed, link)}, dice: dice}
+	s := &split{world: newSeededWorld(t, seed, link), dice: dice}
 	for i := range 3 + dice.IntN(8) {
 		s.addrs = append(s.addrs, fmt.Sprintf("10.0.0.%d:7946", i+1))
 	}

@@ -5,12 +5,12 @@ import (
 	"context"
 	"errors"
 	"math"
-	"math/rand/v2"
 	"path"
 	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/random"
 )
 
 // Here is the one definition of "in sync": if any host died now, another one could carry all of
@@ -136,7 +136,7 @@ func (p *peer) isOverdue() bool {
 // round, those first that were not asked for the longest time.
 func (c *Cluster) proofLoop() {
 	interval := max(c.cfg.SyncInterval, leastProof) / asksPerProof
-	for pause(c.ctx, c.UntilBeat(interval-interval/10+rand.N(interval/10))) {
+	for pause(c.ctx, c.UntilBeat(interval-interval/10+random.Duration(c.random, interval/10))) {
 		peers := c.peers()
 		slices.SortFunc(peers, func(a, b *peer) int { return cmp.Compare(a.proofAsked.Load(), b.proofAsked.Load()) })
 		for _, p := range peers[:min(len(peers), proofFanout)] {

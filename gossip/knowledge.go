@@ -2,21 +2,24 @@ package gossip
 
 import (
 	"log/slog"
+	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
 
 	"github.com/mapgossip/mapgossip/gossip/transport"
+	"github.com/mapgossip/mapgossip/internal/random"
 )
 
 // knowledge is all that this member knows of members, maps, seeds and its cluster, and what follows
 // from that. One mutex guards it, because news of one changes the others. It asks nobody, and starts
 // no goroutine: it wakes those who do.
 type knowledge struct {
-	cfg   Config
-	log   *slog.Logger
-	begun atomic.Bool   // Run was called
-	ready chan struct{} // closed once Ready is true
+	cfg    Config
+	log    *slog.Logger
+	random *rand.Rand    // of Config.Random; safe for concurrent use
+	begun  atomic.Bool   // Run was called
+	ready  chan struct{} // closed once Ready is true
 
 	membersChanged  chan struct{} // a token: membership changed, look for duplicates
 	news            chan struct{} // a token: memberlist has news to pass on
@@ -41,6 +44,7 @@ func newKnowledge(cfg Config) *knowledge {
 	k := &knowledge{
 		cfg:             cfg,
 		log:             cfg.Logger,
+		random:          random.New(cfg.Random),
 		ready:           make(chan struct{}),
 		membersChanged:  make(chan struct{}, 1),
 		news:            make(chan struct{}, 1),
@@ -49,7 +53,7 @@ func newKnowledge(cfg Config) *knowledge {
 		members:         members{byName: make(map[string]*member), duplicates: make(map[string]string)},
 	}
 	var nodes map[string]string
-	k.identity, nodes = newIdentity(cfg.Identity, len(cfg.Known))
+	k.identity, nodes = newIdentity(cfg.Identity, len(cfg.Known), k.random)
 	k.contacts = newContacts(cfg.Seeds, cfg.Known, nodes)
 	k.settleLocked() // no one else knows k yet
 	k.learnGoneLocked(savedMembers(cfg.Identity))

@@ -3,7 +3,6 @@ package gossip
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 )
 
 // A map is filled once this member has completed an exchange of it, in this run, with a
@@ -174,7 +173,7 @@ func (k *knowledge) fillers() []*peer {
 			filled = others
 		}
 		if len(filled) > 0 {
-			fillers = append(fillers, filled[rand.IntN(len(filled))])
+			fillers = append(fillers, filled[k.random.IntN(len(filled))])
 		}
 	}
 	return fillers

@@ -3,12 +3,12 @@ package gossip
 import (
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"net/netip"
 	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/transport"
+	"github.com/mapgossip/mapgossip/internal/random"
 )
 
 const (
@@ -38,9 +38,9 @@ const (
 func (c *Cluster) joinLoop() {
 	for wait := firstRetry; !c.leaving.Load(); {
 		c.joinRound()
-		next := wait/2 + rand.N(wait/2+1)
+		next := wait/2 + random.Duration(c.random, wait/2+1)
 		if c.metAll() || wait > retryMax {
-			next = c.cfg.rejoin + rand.N(c.cfg.rejoin)
+			next = c.cfg.rejoin + random.Duration(c.random, c.cfg.rejoin)
 		} else if wait *= 2; wait == 2*firstRetry {
 			wait = 500 * time.Millisecond
 		}
@@ -77,7 +77,7 @@ func (c *Cluster) joinRound() {
 			delete(c.contacts.attempts, addr)
 		}
 	}
-	tries := append(c.contacts.pick(maps.Keys(w.first), triesAtOnce), c.contacts.pick(maps.Keys(w.left), triesOfLeft)...)
+	tries := append(c.contacts.pick(maps.Keys(w.first), triesAtOnce, c.random), c.contacts.pick(maps.Keys(w.left), triesOfLeft, c.random)...)
 	c.mu.Unlock()
 
 	if !w.foreign {
@@ -202,7 +202,7 @@ func (c *Cluster) join(addr netip.AddrPort, d *seed) {
 		}
 		c.log.Debug("join failed", "addr", addr, "error", err)
 	}
-	cool := time.Now().Add(coolMin + rand.N(coolMax-coolMin))
+	cool := time.Now().Add(coolMin + random.Duration(c.random, coolMax-coolMin))
 	c.mu.Lock()
 	a := c.contacts.attempts[addr]
 	a.busy = false

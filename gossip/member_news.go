@@ -2,9 +2,10 @@ package gossip
 
 import (
 	"math"
-	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/mapgossip/mapgossip/internal/random"
 )
 
 const (
@@ -57,7 +58,7 @@ func (c *Cluster) timesToTell() int {
 // too busy to answer get fewer pings. It returns 1 at least.
 func (c *Cluster) pingSome(unanswered chan struct{}) int {
 	peers := c.peers()
-	rand.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
+	c.random.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
 	peers = peers[:min(len(peers), newsPings)]
 	for _, p := range peers {
 		select {
@@ -84,18 +85,18 @@ func (c *Cluster) compareNews() {
 			return
 		case <-c.memberMet:
 		}
-		wait := rand.N(newsFirst)
+		wait := random.Duration(c.random, newsFirst)
 		asked := make(map[string]bool, newsRounds)
 		for range newsRounds {
 			if !pause(c.ctx, wait) || c.leaving.Load() {
 				return
 			}
-			wait = newsMin + rand.N(newsMax-newsMin)
+			wait = newsMin + random.Duration(c.random, newsMax-newsMin)
 			peers := slices.DeleteFunc(c.peers(), func(p *peer) bool { return asked[p.addr] || p.isStalled() })
-			if len(peers) == 0 || len(peers)+len(asked) < 2 || rand.IntN(len(peers)) >= newsMembers {
+			if len(peers) == 0 || len(peers)+len(asked) < 2 || c.random.IntN(len(peers)) >= newsMembers {
 				continue // the news came from the only other one, or enough others ask
 			}
-			p := peers[rand.IntN(len(peers))]
+			p := peers[c.random.IntN(len(peers))]
 			asked[p.addr] = true
 			c.launch(func() { // it may hang for 20 s
 				if _, err := c.me().list.Join([]string{p.addr}); err != nil {

@@ -2,12 +2,12 @@ package gossip
 
 import (
 	"context"
-	crand "crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"slices"
@@ -16,6 +16,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/random"
 )
 
 // What identity.go decides is carried out here.
@@ -66,7 +67,7 @@ type savedIdentity struct {
 }
 
 // newIdentity takes what Cluster.Identity returned in an earlier run, if there was one.
-func newIdentity(saved []byte, known int) (identity, map[string]string) {
+func newIdentity(saved []byte, known int, r *rand.Rand) (identity, map[string]string) {
 	var s savedIdentity
 	if json.Unmarshal(saved, &s) == nil && wire.ValidClusterID(s.ID) && s.Stage <= wire.Formed {
 		reached := make(map[netip.AddrPort]string, len(s.Nodes))
@@ -77,9 +78,8 @@ func newIdentity(saved []byte, known int) (identity, map[string]string) {
 		}
 		return identity{Cluster: wire.Cluster{ID: s.ID, Stage: s.Stage}, former: s.Former, reached: reached, uniting: make(chan struct{}, 1)}, s.Nodes
 	}
-	var random [wire.ClusterIDBytes / 2]byte
-	_, _ = crand.Read(random[:]) // never fails
-	return identity{Cluster: wire.Cluster{ID: wire.NewClusterID(random[:])}, upgraded: known > 0, made: true, reached: make(map[netip.AddrPort]string), uniting: make(chan struct{}, 1)}, nil
+	id := wire.NewClusterID(random.Bytes(r, wire.ClusterIDBytes/2))
+	return identity{Cluster: wire.Cluster{ID: id}, upgraded: known > 0, made: true, reached: make(map[netip.AddrPort]string), uniting: make(chan struct{}, 1)}, nil
 }
 
 // found gives a new member that has no seeds the ID of the cluster that it begins. It is always

@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/test/raceproc"
 )
@@ -42,7 +41,7 @@ func TestBootstraps(t *testing.T) {
 	for seed := range uint64(12 / raceproc.Slower) {
 		synctest.Test(t, func(t *testing.T) {
 			model := newBootstrap(seed)
-			w := &world{t: t, net: simnet.New(seed, lan)}
+			w := newSeededWorld(t, seed, lan)
 			defer w.end()
 			addr := func(i int) string { return fmt.Sprintf("10.0.0.%d:7946", i+1) }
 			dice := rand.New(rand.NewPCG(seed, 12))
@@ -244,7 +243,7 @@ func TestTwoInvitations(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(20 / raceproc.Slower) {
 		synctest.Test(t, func(t *testing.T) {
-			w := &world{t: t, net: simnet.New(seed, lan)}
+			w := newSeededWorld(t, seed, lan)
 			defer w.end()
 			a, b := w.pair("a", addrA, "b", addrB)
 			c, d := w.pair("c", addrC, "d", addrD)

@@ -7,12 +7,14 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"net/netip"
 	"os"
 	"os/exec"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -94,10 +96,17 @@ type world struct {
 	t       *testing.T
 	net     *simnet.Network
 	members []*agent
+	seed    uint64
+	opened  atomic.Uint64 // members so far: each gets a random stream of its own
 }
 
 func newWorld(t *testing.T, link simnet.Link) *world {
-	return &world{t: t, net: simnet.New(1, link)}
+	return newSeededWorld(t, 1, link)
+}
+
+// newSeededWorld returns a world whose network and members draw their random numbers from seed.
+func newSeededWorld(t *testing.T, seed uint64, link simnet.Link) *world {
+	return &world{t: t, net: simnet.New(seed, link), seed: seed}
 }
 
 // start opens a member and runs it.
@@ -122,6 +131,7 @@ func (w *world) open(node, addr string, change func(*Config)) (*agent, error) {
 	cfg.Node, cfg.Version, cfg.Transport = node, "test", tr
 	cfg.Bind = netip.MustParseAddrPort(addr)
 	cfg.Maps = []Map{flows}
+	cfg.Random = rand.NewPCG(w.seed, w.opened.Add(1))
 	cfg.Logger = slog.New(slog.NewTextHandler(m.logged, &slog.HandlerOptions{Level: slog.LevelInfo}))
 	if change != nil {
 		change(&cfg)

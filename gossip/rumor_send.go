@@ -3,12 +3,12 @@ package gossip
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/random"
 )
 
 const (
@@ -149,7 +149,7 @@ func (p *peer) flush() (largest int) {
 		}
 		// The network refused: most likely the member just went away and
 		// memberlist does not know yet.
-		if !pause(p.ctx, backoff/2+rand.N(backoff)) {
+		if !pause(p.ctx, backoff/2+random.Duration(p.c.random, backoff)) {
 			return largest
 		}
 		backoff = min(2*backoff, 2*time.Second)

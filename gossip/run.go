@@ -43,7 +43,7 @@ func (l *link) Shutdown() error {
 
 // begin begins a run.
 func (c *Cluster) begin(at transport.Choice) error {
-	r := &run{Meta: wire.Meta{Protocol: wire.Protocol, Node: c.cfg.Node, BootID: newBootID(),
+	r := &run{Meta: wire.Meta{Protocol: wire.Protocol, Node: c.cfg.Node, BootID: c.newBootID(),
 		Start: c.started, Version: c.cfg.Version, Zone: c.cfg.Zone}}
 	r.name = r.Name()
 	c.mu.Lock()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/random"
 )
 
 const (
@@ -49,7 +49,7 @@ type rounds struct {
 func (c *courier) Sync(ctx context.Context) error {
 	peers := c.peers()
 	if len(peers)+1 > fullMesh {
-		rand.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
+		c.random.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
 		peers = peers[:syncFanout]
 	}
 	failures := make([]error, len(peers))
@@ -111,14 +111,14 @@ func (c *Cluster) syncLoop() {
 		if !c.isReady() || len(c.fillers()) > 0 {
 			interval = min(interval, eagerInterval)
 		}
-		if !pause(c.ctx, c.UntilBeat(interval-interval/10+rand.N(interval/5+1))) {
+		if !pause(c.ctx, c.UntilBeat(interval-interval/10+random.Duration(c.random, interval/5+1))) {
 			return
 		}
 		peers := c.peers()
 		if len(peers) == 0 {
 			continue
 		}
-		peers[rand.IntN(len(peers))].requestExchange()
+		peers[c.random.IntN(len(peers))].requestExchange()
 		for _, p := range c.fillers() {
 			p.requestExchange()
 		}

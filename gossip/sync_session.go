@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -203,7 +202,7 @@ func (s *session) unexpected(message wire.SyncMessage) error {
 // syncMap runs a session about one map with p, or waits for the one that p began. If this member
 // has run a complete one, it returns when that began (Config.Boot), for provedBySessions; else 0.
 func (p *peer) syncMap(ctx context.Context, m *localMap) (began int64, err error) {
-	s, present := p.openSession(wire.Session(rand.Uint64()|1), m, true, func(*session) bool { return false })
+	s, present := p.openSession(wire.Session(p.c.random.Uint64()|1), m, true, func(*session) bool { return false })
 	if !present {
 		p.c.counters.syncSessions.Add(1)
 		stop := context.AfterFunc(ctx, func() { s.cancel(ctx.Err()) })

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"math/rand/v2"
 	"slices"
 	"strings"
 
@@ -188,7 +187,7 @@ func oneKernelMap(a, b string, id uint32) error {
 // yet.
 func (n *inventory) addMap(c MapConfig, shape mapwatch.Shape, kernel hostMap) *binding {
 	b := &binding{MapConfig: c, shape: shape, kernel: kernel, capture: capture{index: -1},
-		entries: entriesName(c),
+		entries: n.entriesName(c),
 		Map:     reconcile.New(shape, n.rules(c), n.config.Node, n.hlc, n.seed)}
 	b.fields = b.translation().String()
 	if kernel != nil {
@@ -207,7 +206,9 @@ func (n *inventory) addMap(c MapConfig, shape mapwatch.Shape, kernel hostMap) *b
 }
 
 // entriesName returns a name for the entries of a map in the state directory.
-func entriesName(c MapConfig) string { return fmt.Sprintf("%s %016x", c.Name, rand.Uint64()) }
+func (n *inventory) entriesName(c MapConfig) string {
+	return fmt.Sprintf("%s %016x", c.Name, n.random.Uint64())
+}
 
 // addSaved adds bindings for absent maps that an earlier run had: the saved state tells
 // their type and sizes.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"net/netip"
 	"path"
 	"time"
@@ -65,6 +66,12 @@ type Config struct {
 	Transport gossip.Transport
 	Now       func() time.Time
 	Host      func(jiffies bool) (HostFacts, error) // jiffies: Hz and Jiffies are wanted
+
+	// Random is the source of the Node's IDs, of its jitter and of its choice of members. Tests
+	// set it; nil: crypto/rand. The Node owns the source and serializes its calls. No two Nodes
+	// may get the same numbers, not even two runs of one member, because the numbers tell runs
+	// apart. Encryption always uses crypto/rand, and memberlist has a source of its own.
+	Random rand.Source
 }
 
 // DefaultConfig returns a Config with all defaults. The caller must set Maps and Node.

@@ -67,7 +67,7 @@ func (n *inventory) addCounts(b *binding, counters int) {
 	c := MapConfig{Name: b.Name + countsSuffix}
 	b.sums = counts
 	b.counts = &binding{MapConfig: c, Map: counts.Map, shape: shape, fields: b.fields, stage: waiting,
-		capture: capture{index: -1}, entries: entriesName(c)}
+		capture: capture{index: -1}, entries: n.entriesName(c)}
 	n.byName[c.Name] = b.counts
 	b.setAuthor()
 }

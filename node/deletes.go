@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -142,7 +141,7 @@ func (n *owner) learn(b *binding, r crdt.Report, complete bool) {
 		// state is lost. Adopt it. If this host's clock is behind, both runs stamp changes
 		// just after it; the random part keeps their versions apart.
 		if has := min(m.Has, believed); m.Member == n.config.Node && has > n.promise {
-			n.promise = has + 1 + rand.Int64N(int64(time.Millisecond))
+			n.promise = has + 1 + n.random.Int64N(int64(time.Millisecond))
 		}
 	}
 	b.Store.Learn(r, complete, wall, b.Busy)

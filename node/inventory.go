@@ -3,6 +3,7 @@ package node
 import (
 	"hash/maphash"
 	"log/slog"
+	"math/rand/v2"
 	"sync/atomic"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -24,6 +25,7 @@ type inventory struct {
 	cluster *gossip.Cluster
 	hlc     *crdt.Clock  // shared by all maps
 	seed    maphash.Seed // shared by all maps
+	random  *rand.Rand   // of Config.Random; safe for concurrent use
 	disk    *diskState   // nil: there is no state directory
 
 	skipped  atomic.Pointer[[]string] // see Node.Skipped

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/random"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -67,7 +68,7 @@ func New(config Config) (_ *Node, err error) {
 	config.Maps = withKept(withProfiles(here))
 	n := &Node{stuck: make(chan struct{}), giving: make(chan struct{}, 1)}
 	n.config, n.elsewhere = config, elsewhere
-	n.log, n.kernel = config.Logger, config.Kernel
+	n.log, n.kernel, n.random = config.Logger, config.Kernel, random.New(config.Random)
 	n.baton = make(chan struct{}, 1)
 	n.calls, n.done, n.closed = make(chan func(), callQueue), make(chan struct{}), make(chan struct{})
 	n.byName = make(map[string]*binding)
@@ -140,6 +141,7 @@ func (n *owner) gossipConfig() gossip.Config {
 	}
 	c.SyncInterval, c.KeepKeyring = n.config.SyncInterval, n.config.KeepKeyring
 	c.Logger, c.Transport, c.Now, c.Boot = n.log, n.config.Transport, n.config.Now, n.kernel.Now
+	c.Random = n.random
 	for b := range n.stores() {
 		c.Maps = append(c.Maps, n.gossipMap(b))
 	}

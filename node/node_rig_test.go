@@ -5,7 +5,9 @@ import (
 	"encoding/binary"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"net/netip"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,9 +23,11 @@ const rigPin = "/sys/fs/bpf/flows"
 // rig is a cluster of real Nodes and memberlists on a simulated network, each
 // with a fake kernel, in virtual time.
 type rig struct {
-	t     *testing.T
-	net   *simnet.Network
-	nodes []*rigNode
+	t      *testing.T
+	net    *simnet.Network
+	nodes  []*rigNode
+	seed   uint64
+	opened atomic.Uint64 // Nodes so far: each gets a random stream of its own
 }
 
 type rigNode struct {
@@ -37,7 +41,7 @@ type rigNode struct {
 
 // newRig must run inside a synctest bubble.
 func newRig(t *testing.T, seed uint64, link simnet.Link) *rig {
-	r := &rig{t: t, net: simnet.New(seed, link)}
+	r := &rig{t: t, net: simnet.New(seed, link), seed: seed}
 	t.Cleanup(func() {
 		for _, n := range r.nodes {
 			n.stop()
@@ -82,6 +86,9 @@ func (r *rig) start(c Config, kernel *fake.Kernel, m *fake.Map) *rigNode {
 }
 
 func (r *rig) open(c Config) *Node {
+	if c.Random == nil {
+		c.Random = rand.NewPCG(r.seed, r.opened.Add(1))
+	}
 	node, err := New(c)
 	if err != nil {
 		r.t.Fatal(err)

@@ -21,8 +21,9 @@ const (
 
 // dialer dials one address, and keeps the session to it.
 type dialer struct {
-	addr string
-	lock chan struct{} // a mutex that can be waited for with a timeout: it holds a token while it is free
+	addr   string
+	random *rand.Rand
+	lock   chan struct{} // a mutex that can be waited for with a timeout: it holds a token while it is free
 
 	// Guarded by lock.
 	session   *yamux.Session
@@ -40,8 +41,8 @@ type dialer struct {
 
 var errRetired = errors.New("dialer is retired")
 
-func newDialer(addr string) *dialer {
-	d := &dialer{addr: addr, lock: make(chan struct{}, 1), backoff: redialMin, used: time.Now()}
+func newDialer(addr string, random *rand.Rand) *dialer {
+	d := &dialer{addr: addr, random: random, lock: make(chan struct{}, 1), backoff: redialMin, used: time.Now()}
 	d.lock <- struct{}{}
 	d.path.Store(&Path{})
 	return d
@@ -121,7 +122,7 @@ func (d *dialer) rest(ctx context.Context) {
 func (d *dialer) take(session *yamux.Session, conn *calledConn, err error) {
 	if err != nil {
 		d.lastFail = err
-		d.notYet = time.Now().Add(d.backoff/2 + rand.N(d.backoff))
+		d.notYet = time.Now().Add(d.backoff/2 + time.Duration(d.random.Int64N(int64(d.backoff))))
 		d.backoff = min(2*d.backoff, redialMax)
 		return
 	}

@@ -10,11 +10,13 @@ import (
 	"net/netip"
 	"testing"
 	"time"
+
+	"github.com/mapgossip/mapgossip/internal/random"
 )
 
 func open(t *testing.T, addr string) *Transport {
 	t.Helper()
-	port, err := Open(netip.MustParseAddrPort(addr), false, log.New(io.Discard, "", 0), slog.New(slog.DiscardHandler))
+	port, err := Open(netip.MustParseAddrPort(addr), false, log.New(io.Discard, "", 0), slog.New(slog.DiscardHandler), random.New(nil))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log"
 	"log/slog"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"sync"
@@ -51,6 +52,7 @@ type Transport struct {
 	opened  time.Time
 	bind    netip.Addr
 	log     *slog.Logger
+	random  *rand.Rand
 	streams chan net.Conn
 	packet  []byte // memory of Receive
 	mux     *yamux.Config
@@ -80,11 +82,12 @@ var _ memberlist.NodeAwareTransport = (*Transport)(nil)
 
 // Open binds the TCP and the UDP port. Port 0 takes a free one. encrypted says that members
 // encrypt: then packets in memberlist's old encryption are refused. logger is for
-// yamux. Errors: ErrAddressInUse.
-func Open(bind netip.AddrPort, encrypted bool, logger *log.Logger, l *slog.Logger) (*Transport, error) {
+// yamux. random spreads redials, and must be safe for concurrent use. Errors: ErrAddressInUse.
+func Open(bind netip.AddrPort, encrypted bool, logger *log.Logger, l *slog.Logger, random *rand.Rand) (*Transport, error) {
 	t := &Transport{
 		opened:    time.Now(),
 		log:       l,
+		random:    random,
 		bind:      bind.Addr(),
 		encrypted: encrypted,
 		streams:   make(chan net.Conn),
@@ -152,7 +155,7 @@ func (t *Transport) dialer(addr string) *dialer {
 	}
 	d := t.dialed[addr]
 	if d == nil {
-		d = newDialer(addr)
+		d = newDialer(addr, t.random)
 		t.dialed[addr] = d
 	}
 	return d
