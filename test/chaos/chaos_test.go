@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -14,6 +16,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/test/raceproc"
+	"github.com/mapgossip/mapgossip/test/seed"
 )
 
 // chaosFeatures says what stories may ask for. What is off is a limit that the
@@ -30,11 +33,20 @@ var chaosFeatures = struct {
 	remove:     true,
 }
 
+// TestMain trades memory for time: a story makes much garbage and keeps a few MB.
+func TestMain(m *testing.M) {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(800)
+	}
+	m.Run()
+}
+
 // TestChaos tells stories of clusters to which everything happens (see
 // chaosVerbs) and then ends, and holds the rules of chaosHistory and differ.
 //
 // MAPGOSSIP_CHAOS=N tells N stories, MAPGOSSIP_CHAOS=M-N those of seeds M to
-// N-1, and MAPGOSSIP_CHAOS_SEED=S that one, with its log. The first story that
+// N-1; both count from seed.Base, which MAPGOSSIP_SEED sets. MAPGOSSIP_CHAOS_SEED=S
+// tells the story of seed S, with its log. The first story that
 // breaks a rule ends the test; it is shortened for a while, and printed as a
 // transcript: put it into testdata, where TestChaosTranscripts finds it.
 func TestChaos(t *testing.T) {
@@ -47,6 +59,7 @@ func TestChaos(t *testing.T) {
 		return
 	}
 	first, end := chaosSeeds(t)
+	first, end = first+seed.Base(), end+seed.Base()
 	var next atomic.Uint64
 	next.Store(first)
 	var failed atomic.Bool
@@ -70,7 +83,7 @@ func chaosSeeds(t *testing.T) (first, end uint64) {
 	text := os.Getenv("MAPGOSSIP_CHAOS")
 	if text == "" {
 		if os.Getenv("MAPGOSSIP_EXHAUSTIVE") != "" {
-			return 0, 100 / raceproc.Slower
+			return 0, 200 / raceproc.Slower
 		}
 		return 0, 6
 	}
@@ -105,7 +118,7 @@ func TestChaosTranscripts(t *testing.T) {
 			if os.Getenv("MAPGOSSIP_CHAOS_SEED") != "" {
 				replayChaos(t, story)
 			} else if _, err := chaosBubble(t, story, false); err != nil {
-				t.Error(err)
+				t.Errorf("%v\n%s", err, chaosAgain("1", t.Name()))
 			}
 		})
 	}
@@ -122,6 +135,57 @@ func TestChaosTranscript(t *testing.T) {
 		if again.String() != story.String() {
 			t.Fatalf("seed %d: read\n%s\nwrote\n%s", seed, again, story)
 		}
+	}
+}
+
+// TestChaosSeedRepeats holds what the package comment promises of a seed.
+func TestChaosSeedRepeats(t *testing.T) {
+	tell := func(story chaosStory) (lines []string) {
+		synctest.Test(t, func(t *testing.T) {
+			told := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
+			if _, err := tellChaos(story, slog.New(slog.DiscardHandler), told); err != nil {
+				t.Fatal(err)
+			}
+		})
+		return lines
+	}
+	for seed := range uint64(50) {
+		if first, second := drawChaosStory(seed).String(), drawChaosStory(seed).String(); first != second {
+			t.Fatalf("seed %d drew\n%s\nand then\n%s", seed, first, second)
+		}
+	}
+	story, err := parseChaosStory(`
+		seed 1
+		members 2
+		keys 4
+		room 20
+		scan 2s
+		sync 1s
+		minAge 1h
+		forget 24h
+		link 1ms 2ms 0.05 0 0 0s
+		capture fexit fexit
+		---
+		0s burst member=0 ops=9 every_ms=3 first=0 keys=4 dice=1
+		1s kill member=1
+		2s start member=1
+		3s write member=1 key=2`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	first := tell(story)
+	if second := tell(story); !slices.Equal(first, second) {
+		t.Errorf("one seed gave other steps or IDs:\n%q\n%q", first, second)
+	}
+	story.seed++
+	names := make(map[string]bool)
+	for _, line := range append(first, tell(story)...) {
+		if _, name, ok := strings.Cut(line, " is "); ok {
+			names[name] = true
+		}
+	}
+	if len(names) != 6 {
+		t.Errorf("three runs of agents with each of two seeds have the names %v, want six", names)
 	}
 }
 
@@ -148,8 +212,14 @@ func replayChaos(t *testing.T, story chaosStory) {
 	}
 }
 
+// chaosAgain says how to tell a story again, with its log.
+func chaosAgain(seed, test string) string {
+	return fmt.Sprintf("The steps repeat, but the order of goroutines does not, so the failure may need many runs:\n"+
+		"MAPGOSSIP_CHAOS_SEED=%s go test ./test/chaos -run '%s' -count=100 -failfast", seed, test)
+}
+
 func reportChaos(t *testing.T, story chaosStory, err error) {
 	short, how := shortenChaos(t, story, err)
-	t.Errorf("seed %d: %v\nMAPGOSSIP_CHAOS_SEED=%d tells the whole story. Shortened to %d of %d steps:\n\n# %v\n%s",
-		story.seed, err, story.seed, len(short.steps), len(story.steps), how, short)
+	t.Errorf("seed %d: %v\n%s\nShortened to %d of %d steps:\n\n# %v\n%s",
+		story.seed, err, chaosAgain(fmt.Sprint(story.seed), "^TestChaos$"), len(short.steps), len(story.steps), how, short)
 }

@@ -5,4 +5,18 @@
 // A story is drawn from a seed (draw_test.go), told step by step (run_test.go), and judged
 // against what every program wrote (history_test.go). make chaos tells many; a story that
 // once went wrong is a file in testdata.
+//
+// # What a seed repeats
+//
+// A seed repeats the story: the cluster, its configuration, and each fault and write with
+// its virtual time. A seed also fixes the random numbers that the network and each agent get,
+// and so the IDs with which the members start.
+//
+// A seed does not repeat the run. The Go runtime picks the order of goroutines, of timers that
+// are due at the same instant, of the cases of a select and of map iteration, and it seeds
+// hash/maphash. memberlist draws from the global source of math/rand. So two runs differ
+// within their first virtual second: other packets are lost, and other members exchange.
+//
+// HAZARD: a story that failed can pass the next time, and the reverse. Every failure is real:
+// tell the story again with -count=100 -failfast.
 package chaos

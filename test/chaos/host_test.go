@@ -51,6 +51,7 @@ type chaosHost struct {
 	begun   bool   // an agent has run here
 	wrong   bool   // the clock was wrong when the first one started: until the host boots, its times mean something else on others
 	addr    string // of the agent, or of the next one
+	runs    int    // agents that were started
 	moves   int    // addresses left behind
 
 	agent  *chaosAgent   // nil: none runs
@@ -290,7 +291,7 @@ func (h *chaosHost) fieldValue(write []byte, counter uint32) []byte {
 }
 
 // writeOf is the number of the write in a value.
-func writeOf(value []byte) string { return string(value[:8]) }
+func writeOf[V string | []byte](value V) string { return string(value[:8]) }
 
 func (h *chaosHost) newAddr() {
 	h.addr = fmt.Sprintf("10.0.%d.%d:7946", h.moves, h.index+1)
@@ -334,6 +335,8 @@ func (h *chaosHost) start(s *chaosStory, net *simnet.Network, log *slog.Logger) 
 	c.Kernel, c.Transport, c.Now = a.gate, transport, h.clock.now
 	c.SyncInterval, c.ScanInterval = s.sync, s.scan
 	c.TombstoneMinAge, c.ForgetAfter = s.minAge, s.forget
+	c.Random = s.random(c.Node, h.runs)
+	h.runs++
 	c.Logger = log.With("on", c.Node)
 	for i := range s.members {
 		if i != h.index {
@@ -379,15 +382,23 @@ func (h *chaosHost) kill() *chaosAgent {
 // moment has: nobody else runs then. nil while the agent starts, and while its owner
 // stands still or once it fell: what it has merged may not be on its disk.
 func (h *chaosHost) store() *crdt.Store {
+	store, _ := h.storeAndStatus()
+	return store
+}
+
+// storeAndStatus also returns the status that store has to query, which is costly.
+func (h *chaosHost) storeAndStatus() (store *crdt.Store, status node.MapStatus) {
 	h.quiet()
-	if h.agent == nil || h.agent.gate.killed.Load() || h.agent.gate.standing.Load() || !h.agent.status().Bound {
-		return nil
+	if h.agent == nil || h.agent.gate.killed.Load() || h.agent.gate.standing.Load() {
+		return nil, status
 	}
-	var store *crdt.Store
+	if status = h.agent.status(); !status.Bound {
+		return nil, status
+	}
 	ctx, cancel := soon()
 	defer cancel()
 	_ = h.agent.node.Read(ctx, "flows", func(s *crdt.Store) { store = s })
-	return store
+	return store, status
 }
 
 // soon ends when no goroutine has anything to do at this moment.

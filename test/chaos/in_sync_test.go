@@ -16,11 +16,13 @@ type sight struct {
 	blind   bool      // a program wrote it, and only a scan may find that
 }
 
+func (s sight) same(o sight) bool { return s.present == o.present && s.value == o.value }
+
 // look takes note of what changed in the host's kernel map since the last glance.
 func (h *chaosHost) look() {
 	content, now := h.m.Content(), time.Now()
 	for key, value := range content {
-		value = writeOf([]byte(value)) // each host has times and counters of its own
+		value = writeOf(value) // each host has times and counters of its own
 		if s, known := h.sights[key]; !known || !s.present || s.value != value {
 			h.sights[key] = sight{value, true, now, h.blind[key]}
 			delete(h.blind, key)
@@ -46,12 +48,13 @@ func (c *chaosRun) honest() error {
 	for _, h := range c.hosts {
 		h.look()
 	}
+	disputed := c.disputed()
 	for _, h := range c.hosts {
 		if h.agent == nil || h.agent.leaving || h.agent.gate.killed.Load() {
 			continue
 		}
 		for _, other := range c.hosts {
-			key, lasts := c.longestDifference(h, other)
+			key, lasts := c.longestDifference(h, other, disputed)
 			lasts = min(lasts, time.Since(h.agent.began))
 			if other.agent != nil {
 				lasts = min(lasts, time.Since(other.agent.began))
@@ -87,12 +90,31 @@ func (h *chaosHost) tell(key string) string {
 	return text
 }
 
-// longestDifference returns the key at which the maps of two hosts have differed for the
+// disputed returns the keys at which the maps of any two hosts differ.
+func (c *chaosRun) disputed() map[string]bool {
+	keys, first := make(map[string]bool), c.hosts[0].sights
+	for _, h := range c.hosts[1:] {
+		for k, s := range h.sights {
+			if !s.same(first[k]) {
+				keys[k] = true
+			}
+		}
+		for k, s := range first {
+			if !s.same(h.sights[k]) {
+				keys[k] = true
+			}
+		}
+	}
+	return keys
+}
+
+// longestDifference returns the disputed key at which the maps of two hosts have differed for the
 // longest time, both unchanged.
-func (c *chaosRun) longestDifference(a, b *chaosHost) (key string, lasts time.Duration) {
-	compare := func(k string, s, o sight) {
-		if s.present == o.present && s.value == o.value {
-			return
+func (c *chaosRun) longestDifference(a, b *chaosHost, disputed map[string]bool) (key string, lasts time.Duration) {
+	for k := range disputed {
+		s, o := a.sights[k], b.sights[k]
+		if s.same(o) {
+			continue
 		}
 		since := s.since
 		if o.since.After(since) {
@@ -107,14 +129,6 @@ func (c *chaosRun) longestDifference(a, b *chaosHost) (key string, lasts time.Du
 		}
 		if d > lasts {
 			key, lasts = k, d
-		}
-	}
-	for k, s := range a.sights {
-		compare(k, s, b.sights[k])
-	}
-	for k, s := range b.sights {
-		if _, both := a.sights[k]; !both {
-			compare(k, s, sight{})
 		}
 	}
 	return key, lasts

@@ -43,6 +43,7 @@ func (c *chaosRun) settleIn(addr string) error {
 	config.Bind = netip.MustParseAddrPort(addr)
 	config.Maps = []node.MapConfig{{Name: "flows", Target: pin}}
 	config.Kernel, config.Transport, config.SyncInterval = n.kernel, transport, c.sync
+	config.Random = c.random(config.Node, 0)
 	config.Logger = c.log.With("on", config.Node)
 	m := n.kernel.AddMap(mapwatch.Shape{Target: pin, MaxEntries: c.room, ValueBytes: c.hosts[0].m.Shape().ValueBytes})
 	if addr == neighbourhood {

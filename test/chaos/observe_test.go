@@ -11,11 +11,11 @@ import (
 
 // observe takes what is new in a host's store.
 func (c *chaosRun) observe(h *chaosHost) error {
-	store := h.store()
+	store, status := h.storeAndStatus()
 	if store == nil {
 		return nil
 	}
-	if n := h.agent.status().Unsettled; n > c.keys*2+c.room*c.members {
+	if n := status.Unsettled; n > c.keys*2+c.room*c.members {
 		return fmt.Errorf("queues: %d unsettled keys", n)
 	}
 	digest := store.Digest()

@@ -201,7 +201,8 @@ func (c *chaosRun) glance() error {
 
 // meet takes note of which agents a host's agent takes for alive.
 func (c *chaosRun) meet(h *chaosHost) {
-	if h.store() == nil {
+	unmet := func(other *chaosHost) bool { return other.agent != nil && h.agent.met[other.agent].IsZero() }
+	if h.agent == nil || !slices.ContainsFunc(c.hosts, unmet) || h.store() == nil {
 		return
 	}
 	alive := make(map[string]bool)
@@ -209,8 +210,8 @@ func (c *chaosRun) meet(h *chaosHost) {
 		alive[m.Name] = m.State == gossip.StateAlive
 	}
 	for _, other := range c.hosts {
-		if a := other.agent; a != nil && alive[a.name] && h.agent.met[a].IsZero() {
-			h.agent.met[a] = time.Now()
+		if unmet(other) && alive[other.agent.name] {
+			h.agent.met[other.agent] = time.Now()
 		}
 	}
 }
@@ -233,6 +234,7 @@ func (c *chaosRun) start(h *chaosHost) error {
 	if err := h.start(&c.chaosStory, c.net, c.log); err != nil {
 		return fmt.Errorf("start: %s: %w", chaosID(h.index), err)
 	}
+	c.told("run %d of %s is %s", h.runs, chaosID(h.index), h.agent.name)
 	return nil
 }
 

@@ -2,7 +2,9 @@ package chaos
 
 import (
 	"bufio"
+	"crypto/sha256"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,11 +15,10 @@ import (
 )
 
 // chaosStory is what befalls a cluster: data, so that it can be printed, written
-// to a file, read again and shortened. Goroutines are not in it: a story that is
-// told twice has the same faults and writes at the same (virtual) times, and the
-// nodes' own dice fall differently.
+// to a file, read again and shortened. The package comment says what is the same
+// when a story is told twice.
 type chaosStory struct {
-	seed      uint64 // of what is not a step: the network's dice
+	seed      uint64 // of what is not a step: the random numbers of the network and of the agents
 	members   int
 	keys      int           // the programs use keys 0 to keys-1
 	room      int           // max_entries of each map, fillers included
@@ -38,6 +39,11 @@ type chaosStory struct {
 	standby   bool   // only one host at a time has the packets of the NAT
 	zones     int    // members are in so many zones in turn; 0: all in one
 	steps     []chaosStep
+}
+
+// random returns the Config.Random of one run of a member. No other run has the same numbers.
+func (s *chaosStory) random(member string, run int) rand.Source {
+	return rand.NewChaCha8(sha256.Sum256(fmt.Append(nil, s.seed, " ", member, " ", run)))
 }
 
 // has reports whether the story has a step with one of the verbs.
