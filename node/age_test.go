@@ -243,10 +243,8 @@ func expireWithoutFields(t *testing.T, minAge time.Duration) {
 	pass(5 * time.Second)
 	r.nodes[0].write(t, 1, 1)
 	r.nodes[2].write(t, 2, 2)
-	for range 5 { // so the members see that a use shows in this map
-		pass(10 * time.Second)
-		r.nodes[2].write(t, 2, 3)
-	}
+	pass(50 * time.Second)
+	r.nodes[2].write(t, 2, 3)
 	pass(30 * time.Second)
 	r.converge(t, 10*time.Second)
 	if content := r.nodes[0].m.Content(); len(content) != 1 || content[string(number(2))] != string(number(3)) {

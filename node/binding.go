@@ -67,6 +67,7 @@ type binding struct {
 	since        int64    // wall: when the map took the place of one of another shape; 0: it did not
 	next         hostMap  // while leaving: the map of another shape that takes this one's place; may be nil
 	frozen       bool     // the kernel map takes no writes from agents
+	bpfTimer     bool     // the values of the kernel map have a bpf_timer
 	refusal      error    // why the cluster refused the map when it was announced; nil: it did not
 	gone         error    // why the target does not lead to the kernel map; nil: it does
 	loggedError  string   // the latest error in the log, without digits
@@ -201,6 +202,9 @@ func (n *inventory) addMap(c MapConfig, shape mapwatch.Shape, kernel hostMap) *b
 	b.Stamps.SetImportTime(crdt.Found(n.config.Now().UnixNano()))
 	n.maps = append(n.maps, b)
 	n.byName[c.Name] = b
+	if kernel != nil {
+		n.findTimer(b)
+	}
 	n.addCounts(b, b.translation().counts())
 	return b
 }
@@ -326,6 +330,7 @@ func (n *owner) bindTo(ctx context.Context, b *binding, m hostMap, err error) {
 		b.validFrom, b.wasWatched = ignoreAll, false
 	}
 	m.instruct(b.Map)
+	n.findTimer(b)
 	b.setAuthor()
 	n.rebind(b)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 	"github.com/mapgossip/mapgossip/node/schema"
 )
@@ -216,18 +217,25 @@ func (n *owner) linksOf(b *binding) []link {
 	return b.links
 }
 
+// typesIn returns the types of a kernel map in host form: those of the file Types, or else the kernel's.
+func (c MapConfig) typesIn(m hostMap) (key, value layout.Layout, err error) {
+	host := m.watched()[0]
+	if c.Types != "" {
+		return fileTypes(c.Types, host.Shape())
+	}
+	key, value = host.Layouts()
+	return key, value, nil
+}
+
 // linksIn returns what Keeps says in a kernel map.
 func (c MapConfig) linksIn(m hostMap) (links []link, err error) {
 	if c.Keeps == "" {
 		return nil, nil
 	}
-	host := m.watched()[0]
-	shape := host.Shape()
-	key, value := host.Layouts()
-	if c.Types != "" {
-		if key, value, err = fileTypes(c.Types, shape); err != nil {
-			return nil, err
-		}
+	shape := m.watched()[0].Shape()
+	key, value, err := c.typesIn(m)
+	if err != nil {
+		return nil, err
 	}
 	var faults []error
 	for line := range strings.SplitSeq(c.Keeps, "\n") {
@@ -338,6 +346,7 @@ func (n *inventory) rules(c MapConfig) reconcile.Options {
 		o.Kept = 2 * cmp.Or(refresh, DefaultScanInterval)
 	}
 	o.Beside = n.hasBeside(c)
+	o.Connections = c.Expire > 0 && c.connectionSign(n.targets, n.isTimed) != ""
 	return o
 }
 

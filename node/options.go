@@ -74,7 +74,8 @@ type MapOptions struct {
 	// an element, it gets a new version at most this often. 0: with each change of a Time field.
 	Refresh time.Duration
 	// Expire is the age at which all members delete an entry that none of them has written or
-	// refreshed. It holds only where elements show that they are in use, and not before a Time field in them. 0: never.
+	// refreshed, but not before a Time field in it. Elements that seem to be connections stay until
+	// they show that they are in use, see docs/connections.md. 0: never.
 	Expire time.Duration
 	// Timer is for maps whose programs end each element by a bpf_timer in its value. That timer runs only
 	// where the element was used last. One that has moved goes when it has been idle for so long.
@@ -207,8 +208,8 @@ quarter of your program's shortest timeout (default: off)`,
 			name: "expire", value: "DURATION",
 			duration: &o.Expire, check: MapConfig.checkExpire,
 			help: `all members delete an entry that none of them has written or
-refreshed for so long. Refused until elements show that they
-are in use (default: never)`,
+refreshed for so long. Refused where elements seem to be
+connections and nothing shows their use (default: never)`,
 			example: `expire: 30m         # delete what no host has written or refreshed for so long. Default: never`,
 		},
 		{

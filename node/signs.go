@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -8,33 +9,85 @@ import (
 	"github.com/mapgossip/mapgossip/node/schema"
 )
 
-// MapOptions.Expire is refused where nothing shows that an element is in use. The configuration cannot tell that for
-// sure: a program may write its elements anew, or never change a time in them. So the agent starts, and goes by what it
-// sees: reconcile.Signs.
+// MapOptions.Expire deletes entries at their age, unless there is a sign that the elements are connections and nothing
+// shows their use. The configuration cannot tell that for sure: a program may write its elements anew, or never change a
+// time in them. So the agent starts, and goes by what it sees: reconcile.Signs.
+//
+// HAZARD: packets change no table of a NAT, and neither types nor options suggest connections. Its tables then look like
+// blocklists, and Expire ends connections at their age.
 
-// isBeside reports whether elements of two maps may be parts of one connection that expire each by itself.
-func (n *inventory) isBeside(c, other MapConfig) bool {
-	alone := func(c MapConfig) bool { return c.Expire > 0 && !c.keptIn(n.targets) }
+// isBeside reports whether elements of two of these maps may be parts of one connection that expire each by itself.
+func (c MapConfig) isBeside(other MapConfig, maps []MapConfig) bool {
+	alone := func(c MapConfig) bool { return c.Expire > 0 && !c.keptIn(maps) }
 	return c.Name != other.Name && c.Group == other.Group && alone(c) && alone(other)
 }
 
 // hasBeside reports whether there is such a map.
 func (n *inventory) hasBeside(c MapConfig) bool {
-	return slices.ContainsFunc(n.targets, func(other MapConfig) bool { return n.isBeside(c, other) })
+	return slices.ContainsFunc(n.targets, func(other MapConfig) bool { return c.isBeside(other, n.targets) })
 }
 
-// hearBeside tells a map when those beside it last showed a use.
+// changedBeside returns the map beside b whose elements changed last, or nil if none have.
+func (n *inventory) changedBeside(b *binding) (latest *binding) {
+	at := int64(0)
+	for _, other := range n.maps {
+		if other.Signs.Changed() > at && b.isBeside(other.MapConfig, n.targets) {
+			latest, at = other, other.Signs.Changed()
+		}
+	}
+	return latest
+}
+
+// hearBeside tells a map when those beside it last changed.
 func (n *owner) hearBeside(b *binding) {
 	if b.Expire == 0 || b.Signs.Last() != 0 {
 		return
 	}
-	last := int64(0)
-	for _, other := range n.maps {
-		if other.Signs.Last() > last && n.isBeside(b.MapConfig, other.MapConfig) {
-			last = other.Signs.Last()
+	at := int64(0)
+	if other := n.changedBeside(b); other != nil {
+		at = other.Signs.Changed()
+	}
+	b.Signs.SetBeside(at)
+}
+
+// connectionSign returns what suggests that the elements of c, one of maps, are connections, or "" if nothing does.
+// timed reports whether the values of a map are known to have a bpf_timer.
+func (c MapConfig) connectionSign(maps []MapConfig, timed func(name string) bool) string {
+	switch {
+	case timed(c.Name):
+		return "its values have a bpf_timer"
+	case c.Deletes == DeletesNewest:
+		return "it has deletes=newest"
+	case c.Apply == ApplyTakeover:
+		return "it has apply=takeover"
+	case c.Free != "":
+		return "it has free"
+	case c.Keeps != "" || c.keptIn(maps):
+		return "keeps links it to a map"
+	}
+	for _, other := range maps {
+		if (other.Timer > 0 || timed(other.Name)) && c.isBeside(other, maps) {
+			return fmt.Sprintf("the values of map %s have a bpf_timer", other.Name)
 		}
 	}
-	b.Signs.SetBeside(last)
+	return ""
+}
+
+// isTimed reports whether the values of a map are known to have a bpf_timer.
+func (n *inventory) isTimed(name string) bool {
+	b := n.byName[name]
+	return b != nil && b.bpfTimer
+}
+
+// findTimer notes whether the values of b's kernel map have a bpf_timer. The rules of the maps beside b depend on that, too.
+func (n *inventory) findTimer(b *binding) {
+	_, value, err := b.typesIn(b.kernel)
+	if timed := err == nil && hasTimer(value); timed != b.bpfTimer { // checkTarget has returned the error, if it matters
+		b.bpfTimer = timed
+		for _, b := range n.maps {
+			b.SetOptions(n.rules(b.MapConfig))
+		}
+	}
 }
 
 // signOptions returns the options on which it depends whether the use of an element gives it a new version.
@@ -61,19 +114,24 @@ func (c MapConfig) showsUse(maps []MapConfig) bool {
 }
 
 // expireRefused says why entries that are old enough stay, and what to do.
-func (c MapConfig) expireRefused() string {
+func (c MapConfig) expireRefused(sign string) string {
 	advice := "name the time of the last packet (fields) or the idle time of a bpf_timer (timer), let the map whose elements refer to these keep them (keeps), or leave expire out"
 	if c.declaresUse() {
-		advice = "let the map whose elements refer to these keep them (keeps); if they belong to no other map, give this one a group of its own"
+		advice = "let the map whose elements refer to these keep them (keeps)"
 	}
-	return fmt.Sprintf("expire=%s is refused until an element shows that it is in use, or live connections would end: %s", c.Expire, advice)
+	return fmt.Sprintf("expire=%s is refused until an element shows that it is in use, because %s, so live connections could end: %s; "+
+		"if this map holds no connections, give it a group of its own and no option for connections", c.Expire, sign, advice)
 }
 
-// expireProblem says why entries stay at some time (boot) that are old enough to expire, or returns "".
-func (b *binding) expireProblem(now int64) string {
-	switch {
-	case b.Signs.Holds():
-		return b.expireRefused()
+// expireProblem says why entries stay that are old enough to expire, or returns "".
+func (n *inventory) expireProblem(b *binding) string {
+	switch now := n.kernel.Now(); {
+	case b.Signs.Holds(now):
+		sign := b.connectionSign(n.targets, n.isTimed)
+		if other := n.changedBeside(b); other != nil {
+			sign = fmt.Sprintf("elements of map %s change", other.Name)
+		}
+		return b.expireRefused(cmp.Or(sign, "elements of another map changed"))
 	case b.Signs.Orphans(now):
 		return "no connection keeps some elements that programs of this host wrote, so they would expire after a failover or a restart: if they belong to connections, add a line to keeps for them; if not, delete them"
 	}
@@ -85,7 +143,9 @@ func (c Config) Warnings() (warnings []string) {
 	maps := withKept(withProfiles(c.Maps))
 	for _, m := range maps {
 		if m.Expire > 0 && !m.showsUse(maps) {
-			warnings = append(warnings, fmt.Sprintf("map %s: %s", m.Name, m.expireRefused()))
+			if sign := m.connectionSign(maps, func(string) bool { return false }); sign != "" {
+				warnings = append(warnings, fmt.Sprintf("map %s: %s", m.Name, m.expireRefused(sign)))
+			}
 		}
 		switch {
 		case m.Timer > 0 && m.Keeps != "" && m.Expire == 0:

@@ -84,7 +84,10 @@ func TestExpireWithoutKeeps(t *testing.T) {
 					t.Errorf("not ready: %q", why)
 				}
 				pass(4 * time.Minute)
-				wantHalves(t, "when all packets have ended", false, reverse.Fields == "", a, b)
+				wantHalves(t, "when all packets have ended", false, false, a, b)
+				if maps, _ := a.Maps(t.Context()); maps[0].Error != "" {
+					t.Errorf("at the end, the status says %q", maps[0].Error)
+				}
 			})
 		})
 	}
@@ -115,11 +118,11 @@ func TestExpireOfRewrittenElements(t *testing.T) {
 	})
 }
 
-// TestSignGoesWithItsOption: elements showed their use by refresh. Without that, they do not expire, whatever the last run saw.
+// TestSignGoesWithItsOption: connections showed their use by refresh. Without that, they do not expire, whatever the last run saw.
 func TestSignGoesWithItsOption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a := r.addLastingNAT(MapOptions{}, MapOptions{Fields: "value[0:8]: local\nvalue[12:16]: local", Refresh: 15 * time.Second, Expire: time.Minute})
+		a := r.addLastingNAT(MapOptions{}, MapOptions{Fields: "value[0:8]: local\nvalue[12:16]: local", Deletes: DeletesNewest, Refresh: 15 * time.Second, Expire: time.Minute})
 		for i := range 40 {
 			if i == 15 {
 				a.agent.config.Maps = slices.Clone(a.agent.config.Maps)
@@ -163,7 +166,7 @@ func TestBanOutlivesExpire(t *testing.T) {
 	})
 }
 
-// TestExpireIsRefused: the configuration alone says that nothing can show a use. A released option gets a warning, because
+// TestExpireIsRefused: the configuration alone says that elements are connections, and that nothing can show their use. A released option gets a warning, because
 // the agent must start, and the program may write its elements anew.
 func TestExpireIsRefused(t *testing.T) {
 	for _, test := range []struct {
@@ -171,7 +174,11 @@ func TestExpireIsRefused(t *testing.T) {
 		warnings, faults int
 	}{
 		{[]string{"a=id:1"}, 0, 0},
-		{[]string{"a=id:1,expire=1h"}, 1, 0},
+		{[]string{"a=id:1,expire=1h"}, 0, 0},
+		{[]string{"a=id:1,expire=1h", "b=id:2,expire=1h"}, 0, 0},
+		{[]string{"a=id:1,expire=1h,deletes=newest"}, 1, 0},
+		{[]string{"a=id:1,expire=1h,apply=takeover"}, 1, 0},
+		{[]string{"a=id:1,expire=1h", "b=id:2,deletes=newest,timer=5m,expire=10m"}, 1, 0},
 		{[]string{"a=id:1,expire=1h", "b=id:2,keeps=a=key"}, 1, 1}, // b has no expire
 		{[]string{"a=id:1", "b=id:2,expire=1h,keeps=a=key"}, 2, 1},
 		{[]string{"a=id:1,keeps=b=key", "b=id:2,expire=1h,keeps=a=key"}, 2, 2},

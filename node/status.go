@@ -297,7 +297,7 @@ func (n *observer) problem(b *binding) string {
 	case reason != nil:
 		return fmt.Sprintf("%d entries are not in the kernel map: %v", pending, reason)
 	}
-	return b.expireProblem(n.kernel.Now())
+	return n.expireProblem(b)
 }
 
 // Ready reports whether this member has what the cluster knows: every map is bound and
@@ -324,7 +324,7 @@ func (n *Node) Ready(ctx context.Context) (bool, []string) {
 			if n.patterns.ended[b.Name] {
 				continue
 			}
-			harmless[b.Name] = b.expireProblem(n.kernel.Now())
+			harmless[b.Name] = n.expireProblem(b)
 			unloaded[b.Name] = b.stage == waiting && errors.Is(b.gone, mapwatch.ErrNotFound)
 			switch {
 			case b.announcement == knownFromStart || b.stage != live || b.refusal != nil: // its status has the reason

@@ -148,7 +148,7 @@ func (h *endpoint) isWhole() bool {
 func (c *connection) carryOut(h *endpoint) {
 	var used []crdt.Version
 	for i, m := range h.maps {
-		m.Signs.SetBeside(h.maps[max(0, 1-i)].Signs.Last())
+		m.Signs.SetBeside(h.maps[max(0, 1-i)].Signs.Changed())
 		for r, more := m.Ready(10); more; r, more = m.Ready(10) {
 			c.now++
 			for _, slot := range r.Lookup {
@@ -386,7 +386,7 @@ func (c *connection) fingerprint() string {
 			other, _ := c.hosts[0].maps[i].Store.Get(connectionKey)
 			fmt.Fprint(&b, ";", h.kernel[i].Present, len(h.records[i]), e.Deleted, e.Version.Member, age(e.Version.Time.Wall), e.Compare(other), m.keys.prior(slot) == 0, age(m.keys.last(keptAnywhere, slot)), age(m.keys.last(usedHere, slot)), age(m.Uses.heard), age(m.Store.Progress().Complete(h.name)))
 			if c.apart || c.timers {
-				fmt.Fprint(&b, age(m.Signs.last), age(m.Signs.beside))
+				fmt.Fprint(&b, age(m.Signs.last), age(m.Signs.changed), age(m.Signs.beside))
 			}
 			if i == 0 && h.kernel[i].Present && known && !e.Deleted {
 				fmt.Fprint(&b, int(h.kernel[i].Value[7])-int(e.Value[7]))

@@ -34,7 +34,7 @@
 //	Backlog     the entries that the kernel map lacks, and which to write next
 //	Room        whether an LRU map can have evicted a key
 //	Uses        what programs of this host use, and what that keeps
-//	Signs       whether elements show a use at all
+//	Signs       whether elements may be connections that show no use
 //	Standby     whether this host only waits to take over
 //	Stamps      the times of local changes
 //	Lags        how long programs of this host wait for the writes of others

@@ -64,6 +64,8 @@ type Options struct {
 	Timer   time.Duration // a timer ends each element of this host that is idle for so long, see timers.go; 0: none
 	Pair    bool          // unless this host is on standby, all elements are in use here
 	Beside  bool          // elements of other maps may be parts of the same connections, and nothing says which: see Signs
+
+	Connections bool // options or types suggest that the elements are connections: see Signs
 }
 
 // Counters of a Map never decrease. The JSON names are a contract.

@@ -20,16 +20,17 @@ type changes struct {
 // At so many elements, Signs begins to count their changes anew.
 const signElements = 4096
 
-// Signs knows whether the elements of a map show that they are in use. Where they do not, as in the second table
-// of a NAT, the age of an entry says nothing, and Options.Expire would end live connections.
+// Signs knows whether the elements of a map show that they are in use, and whether they may be connections. If they may
+// be connections and show no use, as in the second table of a NAT, the age of an entry says nothing, and Options.Expire
+// would end live connections. Entries stay then. In every other map, such as a blocklist, they expire at their age.
 //
-// Until a map has shown a use, on any host, its entries expire only if the configuration says how a use would
-// show, and no map beside it has shown one for Options.Expire.
+// Elements may be connections if Options.Connections says so, or while elements of a map beside this one change.
 type Signs struct {
 	options *Options
 	values  *Values
 
 	last     int64 // boot: when an element last showed a use; 0: none has
+	changed  int64 // boot: when a program last changed an element; 0: none has
 	beside   int64 // boot: the same for the maps beside this one
 	changes  map[crdt.Slot]changes
 	orphaned int64 // boot: when an element was last prolonged that nothing keeps; 0: never
@@ -39,15 +40,20 @@ type Signs struct {
 // Last returns when (boot) an element last showed a use; 0: none has.
 func (s *Signs) Last() int64 { return s.last }
 
-// SetBeside takes the latest Last of the maps that Options.Beside stands for.
+// Changed returns when (boot) a program of any host last changed an element; 0: none has. One change proves no use,
+// but it is reason enough to spare the maps beside this one.
+func (s *Signs) Changed() int64 { return s.changed }
+
+// SetBeside takes the latest Changed of the maps that Options.Beside stands for.
 func (s *Signs) SetBeside(at int64) { s.beside = at }
 
 // RecallUse notes at some time (boot) that elements showed a use in an earlier run.
 func (s *Signs) RecallUse(now int64) { s.last = max(now, 1) }
 
-// Holds reports whether entries stay that are old enough to expire, because no element shows a use.
-func (s *Signs) Holds() bool {
-	return s.held && s.lacking() && (!s.declared() || s.options.Beside && s.beside != 0)
+// Holds reports whether entries stay at some time (boot) that are old enough to expire, because they may be connections
+// and show no use.
+func (s *Signs) Holds(now int64) bool {
+	return s.held && s.lacking() && (s.undeclared() || s.beside != 0 && s.besideInUse(s.beside, now))
 }
 
 // Orphans reports whether programs of this host have elements that nothing keeps, and that would have expired by now (boot).
@@ -58,8 +64,14 @@ func (s *Signs) Orphans(now int64) bool {
 // note sees whether e, which is newer than cur, shows a use.
 func (s *Signs) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 	was, is := contentOf(cur), contentOf(e)
-	if !was.Present || !is.Present || cur.Version.Time.Wall == 0 || was.Equal(is) && e.Version.Time.Logical > 0 {
-		return // no program made these: an agent found cur at its start, or e is a step after another version, as in Map.prolong
+	if !was.Present || !is.Present || e.Version.Time.Wall == 0 || was.Equal(is) && e.Version.Time.Logical > 0 {
+		return // no program made e: an agent found it at its start, or it is a step after another version, as in Map.prolong
+	}
+	if !was.Equal(is) || s.values.untimed() {
+		s.changed = now
+	}
+	if cur.Version.Time.Wall == 0 {
+		return // another host may have had cur, with other times
 	}
 	onlyUse := s.values.untimed() && s.values.Same(was, is) || s.values.steady != nil && !was.Equal(is) && s.values.equalBy(s.values.steady, was, is)
 	if s.last == 0 && !onlyUse {
@@ -77,16 +89,21 @@ func (s *Signs) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 	s.last, s.changes = now, nil
 }
 
-// declared reports whether the configuration says how a use shows.
-func (s *Signs) declared() bool {
-	return s.values.steady != nil || s.options.Refresh > 0 || s.options.Timer > 0
+// undeclared reports whether the elements are connections, and the configuration does not say how their use shows.
+func (s *Signs) undeclared() bool {
+	return s.options.Connections && s.values.steady == nil && s.options.Refresh == 0 && s.options.Timer == 0
+}
+
+// besideInUse reports whether a map beside this one that may have changed at one time (boot) counts as in use at another.
+func (s *Signs) besideInUse(changed, at int64) bool {
+	return s.options.Beside && time.Duration(at-changed) < s.options.Expire
 }
 
 // lacking reports whether entries expire, and nothing has shown that their age means anything.
 func (s *Signs) lacking() bool { return s.options.Expire > 0 && s.options.Kept == 0 && s.last == 0 }
 
 // hides reports whether any element may be in use, however old it is. All uses of the maps beside this one are
-// known from one time (boot) to the other; 0: not yet.
+// known from one time (boot) to the other; both 0: not yet.
 func (s *Signs) hides(from, until int64) bool {
-	return s.lacking() && (!s.declared() || s.options.Beside && (from == 0 || time.Duration(until-max(s.beside, from)) < s.options.Expire))
+	return s.lacking() && (s.undeclared() || s.besideInUse(max(s.beside, from), until))
 }

@@ -1,0 +1,152 @@
+package node
+
+import (
+	"encoding/binary"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+// wantFirstMapError checks the status of the first map: want is a part of its error, or "" for none.
+func wantFirstMapError(t *testing.T, want string, hosts ...*natHost) {
+	t.Helper()
+	for _, h := range hosts {
+		maps, err := h.Maps(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := maps[0].Error; !strings.Contains(got, want) || want == "" && got != "" {
+			t.Fatalf("the status of %s says %q, want %q", h.config.Node, got, want)
+		}
+	}
+}
+
+// TestBlocklistExpires: nothing suggests that the elements of a map are connections. They are deleted at their age on all
+// hosts, and the status has no error at any time, whatever happens in an unrelated map.
+func TestBlocklistExpires(t *testing.T) {
+	bans := MapOptions{Expire: time.Minute}
+	tracker := MapOptions{Fields: "value[0:8]: time\nvalue[12:16]: local", Deletes: DeletesNewest, Refresh: 15 * time.Second, Expire: time.Minute, Group: "tracker"}
+	for name, test := range map[string]struct {
+		other   MapOptions
+		changes bool // the other map's element gets another value with each write
+	}{
+		"beside a map that changes":            {MapOptions{}, true},
+		"beside a blocklist that renews a ban": {bans, false},
+		"beside connections of another group":  {tracker, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+				a, b := r.addNATWith(bans, test.other), r.addNATWith(bans, test.other)
+				pass(5 * time.Second)
+				other, banned := natKeys(1)
+				if err := a.reverse.Write(banned, other, 0); err != nil {
+					t.Fatal(err)
+				}
+				value := make([]byte, 16)
+				for age := 5 * time.Second; age <= 2*time.Minute; age += 5 * time.Second {
+					if test.changes {
+						binary.NativeEndian.PutUint64(value, uint64(time.Since(a.booted)))
+					}
+					if err := a.m.Write(other, value, 0); err != nil {
+						t.Fatal(err)
+					}
+					pass(5 * time.Second)
+					wantFirstMapError(t, "", a, b)
+					if age < bans.Expire {
+						wantHalves(t, "before expire", true, true, a, b)
+					} else if age > bans.Expire*5/4 { // a scan later
+						wantHalves(t, "after expire", true, false, a, b)
+					}
+				}
+			})
+		})
+	}
+}
+
+// TestBlocklistExpiresWhileDown: a ban expires while one agent is down. That agent lifts the ban when it returns, and does not renew it.
+func TestBlocklistExpiresWhileDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		bans := MapOptions{Expire: time.Minute}
+		a, b := r.addLastingNAT(bans, MapOptions{}), r.addNATWith(bans, MapOptions{})
+		pass(5 * time.Second)
+		value, banned := natKeys(1)
+		if err := a.reverse.Write(banned, value, 0); err != nil {
+			t.Fatal(err)
+		}
+		pass(5 * time.Second)
+		a.agent.down(false)
+		pass(90 * time.Second)
+		a.up()
+		pass(20 * time.Second)
+		wantHalves(t, "after expire", false, false, a.natHost, b)
+	})
+}
+
+// TestConnectionsDoNotExpire: packets change nothing in an element, and one sign says that it is a connection. It stays, and the
+// status names the sign.
+func TestConnectionsDoNotExpire(t *testing.T) {
+	timer := layout.Layout{Kind: layout.Kernel, Type: "struct bpf_timer", Bytes: 16}
+	plain := MapOptions{Expire: time.Minute}
+	for sign, test := range map[string]struct {
+		first, second MapOptions
+		timerIn       string
+	}{
+		"its values have a bpf_timer":              {first: plain, timerIn: "reverse"},
+		"it has deletes=newest":                    {first: MapOptions{Expire: time.Minute, Deletes: DeletesNewest}},
+		"the values of map flows have a bpf_timer": {first: plain, second: plain, timerIn: "flows"},
+	} {
+		t.Run(sign, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+				var hosts []*natHost
+				for range 2 {
+					c, h := r.prepareNAT(time.Hour)
+					c.Maps[0].MapOptions, c.Maps[1].MapOptions = test.first, test.second
+					switch test.timerIn {
+					case "reverse":
+						h.reverse.SetLayouts(layout.Layout{}, timer)
+					case "flows":
+						h.m.SetLayouts(layout.Layout{}, timer)
+					}
+					h.rigNode = r.start(c, h.kernel, h.m)
+					hosts = append(hosts, h)
+				}
+				pass(5 * time.Second)
+				hosts[0].packet(t, 1)
+				for range 36 {
+					pass(5 * time.Second)
+					wantHalves(t, "while the connection may be in use", true, true, hosts...)
+				}
+				wantFirstMapError(t, sign, hosts...)
+			})
+		})
+	}
+}
+
+// TestSlowConnectionWithoutFields: both tables of a NAT have expire and no other option, and the only connection has a packet
+// now and then. One change in the first table is enough to protect the second.
+func TestSlowConnectionWithoutFields(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		plain := MapOptions{Expire: time.Minute}
+		a, b := r.addNATWith(plain, plain), r.addNATWith(plain, plain)
+		pass(2 * time.Minute) // nothing expires in the first minute of an agent anyway
+		for range 6 {
+			a.packet(t, 1)
+			for range 8 {
+				pass(5 * time.Second)
+				wantHalves(t, "while packets flow", true, true, a, b)
+			}
+		}
+		wantFirstMapError(t, "elements of map flows change", a, b)
+		pass(3 * time.Minute)
+		wantHalves(t, "when the packets have ended", false, false, a, b)
+		wantFirstMapError(t, "", a, b)
+	})
+}
