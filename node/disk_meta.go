@@ -2,16 +2,26 @@ package node
 
 import (
 	"encoding/json"
+	"errors"
+	"fmt"
 	"log/slog"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/node/state"
 )
 
-// stateMeta is what the state directory has besides entries (state.Dir.Meta).
+// metaVersion is the version of stateMeta that this release writes, and the latest that it reads.
+// A new key needs no new version if an agent that ignores the key does no harm. Any other change
+// does, and the earlier versions must still open.
+const metaVersion = 1
+
+// stateMeta is what the state directory has besides entries (state.Dir.Meta). Every field that it
+// reaches names its key, and released keys stay: see stateKeys in package test.
 type stateMeta struct {
+	Version int `json:"version"` // 0: as version 1, from a release up to 7e80a18
+
 	Known   []string           `json:"known"`             // addresses of members
-	Cluster json.RawMessage    `json:"cluster,omitempty"` // gossip.Config.Identity; released versions have none
+	Cluster json.RawMessage    `json:"cluster,omitempty"` // gossip.Config.Identity; releases before 7e80a18 have none
 	Maps    map[string]mapMeta `json:"maps"`
 	Host    *savedHost         `json:"host,omitempty"` // nil: no map has fields
 	Roles   roles              `json:"roles,omitzero"`
@@ -64,12 +74,28 @@ func (kept stateMeta) entriesOf(name string) (entries string, ok bool) {
 
 // encode returns the text for state.Dir.Meta.
 func (kept stateMeta) encode() ([]byte, error) {
+	kept.Version = metaVersion
 	return json.Marshal(kept)
+}
+
+// checkMetaVersion refuses the text of a later version. It reads the version alone, because
+// other keys can have other types there.
+func checkMetaVersion(text []byte) error {
+	var head struct {
+		Version int `json:"version"`
+	}
+	if json.Unmarshal(text, &head) == nil && head.Version > metaVersion {
+		return state.LaterVersion("its JSON part has", head.Version, metaVersion)
+	}
+	return nil
 }
 
 // openStateDir is state.Open that also decodes the stateMeta.
 func openStateDir(files state.FS, id state.Identity, log *slog.Logger) (*state.Dir, *state.Saved, stateMeta, error) {
-	dir, saved, err := state.Open(files, id, log)
+	dir, saved, err := state.OpenChecked(files, id, log, checkMetaVersion)
+	if errors.Is(err, state.ErrLaterVersion) { // another start does not help
+		err = fmt.Errorf("%w: %w", ErrConfig, err)
+	}
 	if err != nil {
 		return nil, nil, stateMeta{}, err
 	}

@@ -50,14 +50,21 @@ type Dir struct {
 // journal from the start. No one else may use fs until Close.
 //
 // Open drops the torn end of a journal, which a power cut leaves, and logs a
-// warning. If files are damaged, or belong to another format version or
-// identity, it logs one error, renames them to *.bad in place of older ones,
-// and returns an empty Saved, as for an empty directory. If it cannot write, it
-// logs an error and the Dir is Broken from the start.
+// warning. If files are damaged, or belong to another identity, it logs one
+// error, renames them to *.bad in place of older ones, and returns an empty
+// Saved, as for an empty directory. If it cannot write, it logs an error and
+// the Dir is Broken from the start.
 //
-// The error wraps ErrLocked if another agent uses the directory. Any other
-// error means that the directory or a file in it cannot be read.
+// The error wraps ErrLocked if another agent uses the directory, and
+// ErrLaterVersion for a later format; no file is changed then. Any other error
+// means that the directory or a file in it cannot be read.
 func Open(fs FS, id Identity, log *slog.Logger) (*Dir, *Saved, error) {
+	return OpenChecked(fs, id, log, func([]byte) error { return nil })
+}
+
+// OpenChecked is Open, but passes Saved.Meta to check before it changes a file,
+// and fails with the error of check.
+func OpenChecked(fs FS, id Identity, log *slog.Logger, check func(meta []byte) error) (*Dir, *Saved, error) {
 	unlock, err := fs.Lock()
 	if err != nil {
 		return nil, nil, fmt.Errorf("open state: %w", err)
@@ -65,8 +72,11 @@ func Open(fs FS, id Identity, log *slog.Logger) (*Dir, *Saved, error) {
 	d := &Dir{fs: fs, id: id, log: log, unlock: unlock}
 	l := loader{fs: fs, id: id, log: log, saved: newSaved()}
 	d.journals, err = l.load()
+	if err == nil {
+		err = check(l.saved.Meta)
+	}
 	switch {
-	case errors.Is(err, errDamaged):
+	case errors.Is(err, errDamaged) && !errors.Is(err, ErrLaterVersion):
 		if aside := setAside(fs); aside != nil {
 			err = fmt.Errorf("%w; rename: %w", err, aside)
 		}

@@ -14,6 +14,17 @@ import (
 // then ignores the whole directory.
 var errDamaged = errors.New("cannot be used")
 
+// ErrLaterVersion means that a later release wrote the directory, in a format
+// that this one does not know.
+var ErrLaterVersion = errors.New("a later release wrote the state directory")
+
+// LaterVersion returns the error for a part of the state whose version is above
+// the known one. It wraps ErrLaterVersion.
+func LaterVersion(part string, version, known int) error {
+	return fmt.Errorf("%w: %s version %d, and this release reads version %d. Nothing was changed: install that release again, or empty the directory to get all entries from the other members",
+		ErrLaterVersion, part, version, known)
+}
+
 // A file is a sequence of frames:
 //
 //	4 bytes   n, little endian, 1 or more
@@ -186,17 +197,18 @@ func (w *writer) header(h header) {
 }
 
 // parseHeader decodes the payload of a file's first frame. The error wraps
-// errDamaged and says what to do.
+// errDamaged or ErrLaterVersion, and says what to do.
 func parseHeader(payload []byte) (h header, err error) {
 	b, ok := strings.CutPrefix(string(payload), string(kindHeader)+magic)
 	if !ok || len(b) < 2 {
 		return header{}, fmt.Errorf("not a file of mapgossip: %w", errDamaged)
 	}
 	fields := []byte(b)
-	if version := binary.LittleEndian.Uint16(fields); version != formatVersion {
-		return header{}, fmt.Errorf("format version %d, this release reads version %d; go back to the release that wrote it to use it: %w", version, formatVersion, errDamaged)
+	version := binary.LittleEndian.Uint16(fields)
+	if version > formatVersion {
+		return header{}, LaterVersion("its files have format", int(version), formatVersion)
 	}
-	if len(fields) < 28 {
+	if version != formatVersion || len(fields) < 28 {
 		return header{}, fmt.Errorf("not a file of mapgossip: %w", errDamaged)
 	}
 	h.file = fields[2]

@@ -1,6 +1,7 @@
 package state_test
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/mapgossip/mapgossip/node/state"
@@ -28,6 +29,9 @@ func FuzzOpen(f *testing.F) {
 		m.disk.Put(names[0], first)
 		m.disk.Put(names[1], second)
 		saved, err := m.open()
+		if errors.Is(err, state.ErrLaterVersion) {
+			return
+		}
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -62,6 +66,9 @@ func FuzzFrames(f *testing.F) {
 		m := newMember(t)
 		m.disk.Put("1.journal", state.Frames(payloads))
 		saved, err := m.open()
+		if errors.Is(err, state.ErrLaterVersion) {
+			return
+		}
 		if err != nil {
 			t.Fatal(err)
 		}

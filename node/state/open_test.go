@@ -3,6 +3,7 @@ package state_test
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -10,6 +11,23 @@ import (
 	"github.com/mapgossip/mapgossip/node/state"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
 )
+
+// TestLaterFormat: Open refuses files of a later format, and leaves them as they are.
+func TestLaterFormat(t *testing.T) {
+	good, m := newMember(t), newMember(t)
+	reopen(t, good)
+	good.story(nil)
+	for name, b := range good.disk.Files() {
+		m.disk.Put(name, state.Reseal(b, func(header []byte) { header[17]++ }))
+	}
+	before := m.disk.Files()
+	if _, err := m.open(); !errors.Is(err, state.ErrLaterVersion) || !strings.Contains(err.Error(), "format version 2") {
+		t.Errorf("Open: %v", err)
+	}
+	if after := m.disk.Files(); !reflect.DeepEqual(before, after) {
+		t.Errorf("the files were\n%q\nand are\n%q", before, after)
+	}
+}
 
 // TestForeignFiles: files of another member are renamed once, and one line says
 // why.
@@ -22,11 +40,6 @@ func TestForeignFiles(t *testing.T) {
 		change func(files map[string][]byte)
 		says   string
 	}{
-		{"a newer format", func(files map[string][]byte) {
-			for name, b := range files {
-				files[name] = state.Reseal(b, func(header []byte) { header[17]++ })
-			}
-		}, "format version 2"},
 		{"another node", func(files map[string][]byte) {
 			for name, b := range files {
 				files[name] = state.Reseal(b, func(header []byte) { header[46] = 'b' })

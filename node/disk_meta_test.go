@@ -1,0 +1,58 @@
+package node
+
+import (
+	"errors"
+	"log/slog"
+	"reflect"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/state"
+	"github.com/mapgossip/mapgossip/node/state/fakefs"
+)
+
+// TestMetaHasVersion: every release finds the version under this key.
+func TestMetaHasVersion(t *testing.T) {
+	text, err := stateMeta{}.encode()
+	if err != nil || !strings.HasPrefix(string(text), `{"version":1,`) {
+		t.Errorf("%s, %v", text, err)
+	}
+}
+
+// TestLaterMeta: a Node refuses the state of a later version, and changes no file.
+func TestLaterMeta(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _, _ := newRig(t, 1, simnet.Link{}).prepare(0, mapwatch.Shape{})
+		disk, id, log := fakefs.New(), state.Identity{Node: c.Node, Cluster: c.Cluster}, slog.New(slog.DiscardHandler)
+		dir, _, err := state.Open(disk.Mount(), id, log)
+		if err != nil {
+			t.Fatal(err)
+		}
+		dir.Append("flows", crdt.Entry{Key: []byte("key1"), Value: []byte("value"), Version: crdt.Version{Time: crdt.Timestamp{Wall: 1}, Member: c.Node}}, state.Applied)
+		dir.Meta([]byte(`{"maps":["of another type"],"version":2}`))
+		if err := dir.Close(); err != nil {
+			t.Fatal(err)
+		}
+		disk.Put("1.snapshot.tmp", []byte("unfinished"))
+		before := disk.Files()
+
+		c.StateFS = disk.Mount()
+		n, err := New(c)
+		if err == nil {
+			n.Close()
+		}
+		if !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "a later release") || !strings.Contains(err.Error(), "version 2") {
+			t.Errorf("New: %v", err)
+		}
+		if after := disk.Files(); !reflect.DeepEqual(before, after) {
+			t.Errorf("the files were\n%q\nand are\n%q", before, after)
+		}
+		if _, err := disk.Mount().Lock(); err != nil {
+			t.Errorf("the directory stays locked: %v", err)
+		}
+	})
+}
