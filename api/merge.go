@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+
+	"github.com/mapgossip/mapgossip/node"
 )
 
 // Merged answers POST /v1/clusters/SEED/merge. The JSON names are a contract.
@@ -17,6 +19,8 @@ type Merged struct {
 type merger interface {
 	Merge(ctx context.Context, seed string) error
 }
+
+var _ merger = (*node.Node)(nil)
 
 func (s *Server) merge(w http.ResponseWriter, r *http.Request) {
 	seed := r.PathValue("seed")

@@ -13,8 +13,20 @@ type Rehearsals struct {
 	Hosts []node.Rehearsal `json:"hosts"` // by node ID
 }
 
+// rehearser is a Node that can rehearse a failover.
+type rehearser interface {
+	Rehearse(ctx context.Context, member string) ([]node.Rehearsal, error)
+}
+
+var _ rehearser = (*node.Node)(nil)
+
 func (s *Server) rehearse(w http.ResponseWriter, r *http.Request) {
-	hosts, err := s.node.Rehearse(r.Context(), r.FormValue("member"))
+	n, can := s.node.(rehearser)
+	if !can {
+		answer(w, http.StatusNotImplemented, Error{"this agent does not rehearse failovers: its program must give api.NewServer a Node with the method Rehearse"})
+		return
+	}
+	hosts, err := n.Rehearse(r.Context(), r.FormValue("member"))
 	answerOr(w, Rehearsals{append([]node.Rehearsal{}, hosts...)}, err)
 }
 

@@ -19,6 +19,10 @@ import (
 
 // Node is the part of *node.Node that a Server needs. Methods with a context may wait
 // for the Node's goroutine or for other members.
+//
+// Node never gains a method. Two more methods of *node.Node are optional: without Rehearse,
+// /v1/rehearsal answers 501, and without Merge, /v1/clusters/SEED/merge answers 409. A wrapper
+// that embeds *node.Node has both.
 type Node interface {
 	Members() []node.Member
 	Maps(context.Context) ([]node.MapStatus, error)
@@ -39,7 +43,6 @@ type Node interface {
 	Views(context.Context) ([]node.View, error)
 	Copies(ctx context.Context, mapName string, key []byte) ([]node.Copy, error)
 	Diff(ctx context.Context, mapName, member string, fn func(node.Difference) error) error
-	Rehearse(ctx context.Context, member string) ([]node.Rehearsal, error)
 	Keys(context.Context) ([]node.MemberKeys, error)
 	InstallKey(ctx context.Context, key []byte) ([]node.MemberKeys, error)
 	UseKey(ctx context.Context, fingerprint string) ([]node.MemberKeys, error)

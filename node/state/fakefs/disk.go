@@ -1,9 +1,6 @@
 // Package fakefs is a state.FS in memory. A test can kill its process, cut its
 // power, fill it, make it fail and corrupt it. A Disk holds the files; a Mount
 // is the view of one process.
-//
-// Programs outside this module can rely only on what docs/embedding.md offers. Everything else
-// here may change with any release.
 package fakefs
 
 import (
