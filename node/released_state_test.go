@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -23,6 +24,7 @@ import (
 // commits whose agents used it one after the other, and how the last one ended. In each,
 // dump.ndjson is what that agent said of its entries ("dump --tombstones -o json") just before.
 // Who changes what is stored adds a directory that the last release wrote. None is ever removed.
+// testdata/write-state.sh wrote those of 7e80a18.
 const releasedStates = "testdata/state"
 
 // rebooted is a kernel that says it is another one.
@@ -34,8 +36,8 @@ type rebooted struct {
 func (k rebooted) Boot() string { return k.boot }
 
 // openReleased runs a Node on a copy of a state directory, until check returns. The maps in its
-// kernel are empty at first, unless fill changes that.
-func openReleased(t *testing.T, name string, dump []Entry, fill func(map[string]*fake.Map), check func(t *testing.T, n *rigNode, maps map[string]*fake.Map, log string)) {
+// kernel are empty at first, unless prepare changes that.
+func openReleased(t *testing.T, name string, dump []Entry, prepare func(*Config, *fake.Kernel, map[string]*fake.Map), check func(t *testing.T, n *rigNode, maps map[string]*fake.Map, log string)) {
 	t.Helper()
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS(filepath.Join(releasedStates, name))); err != nil {
@@ -66,14 +68,16 @@ func openReleased(t *testing.T, name string, dump []Entry, fill func(map[string]
 			inKernel[name] = kernel.AddMap(mapwatch.Shape{Target: target, Type: m.Type, KeyBytes: m.KeyBytes, ValueBytes: m.ValueBytes})
 			c.Maps = append(c.Maps, MapConfig{Name: name, Target: target, MapOptions: MapOptions{Fields: m.Configured, Types: m.Types}})
 		}
-		if fill != nil {
-			fill(inKernel)
+		if prepare != nil {
+			prepare(&c, kernel, inKernel)
 		}
 		later := time.Until(time.Unix(0, newest).Add(time.Minute))
 		c.Now = func() time.Time { return time.Now().Add(later) }
-		c.Host = func(bool) (HostFacts, error) { return HostFacts{Interfaces: map[string]int{"lo": 1}}, nil }
-		if meta.Host != nil {
+		if meta.Host != nil { // the same run of the kernel, so that times are those of the dump
 			c.Kernel = rebooted{kernel, meta.Host.Boot}
+			c.Host = func(bool) (HostFacts, error) {
+				return HostFacts{Monotonic: c.Now().Sub(time.Unix(0, meta.Host.Booted)), Interfaces: map[string]int{"lo": 1}}, nil
+			}
 		}
 		n := r.start(c, kernel, nil)
 		pass(10 * time.Second)
@@ -102,6 +106,23 @@ func metaOf(t *testing.T, dir string) (kept stateMeta) {
 	return kept
 }
 
+// releasedDump returns what the agent that wrote a directory said of its entries.
+func releasedDump(t *testing.T, name string) (dump []Entry) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(releasedStates, name, "dump.ndjson"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range bytes.Lines(text) {
+		var e Entry
+		if err := json.Unmarshal(line, &e); err != nil {
+			t.Fatal(err)
+		}
+		dump = append(dump, e)
+	}
+	return dump
+}
+
 // versionOf describes one line of a dump: all that makes an entry.
 func versionOf(e Entry) string {
 	if e.Found || e.Time.Unix() == 0 { // the first release did not say when it found an entry
@@ -114,23 +135,14 @@ func versionOf(e Entry) string {
 // fills the maps of a new kernel.
 func TestReleasedStates(t *testing.T) {
 	dirs, err := os.ReadDir(releasedStates)
-	if err != nil || len(dirs) < 6 {
+	if err != nil || len(dirs) < 8 {
 		t.Fatalf("%d directories in %s (%v)", len(dirs), releasedStates, err)
 	}
 	for _, dir := range dirs {
 		t.Run(dir.Name(), func(t *testing.T) {
-			text, err := os.ReadFile(filepath.Join(releasedStates, dir.Name(), "dump.ndjson"))
-			if err != nil {
-				t.Fatal(err)
-			}
-			var dump []Entry
+			dump := releasedDump(t, dir.Name())
 			want, content := make(map[string]string), make(map[string]string)
-			for line := range bytes.Lines(text) {
-				var e Entry
-				if err := json.Unmarshal(line, &e); err != nil {
-					t.Fatal(err)
-				}
-				dump = append(dump, e)
+			for _, e := range dump {
 				want[e.Map+" "+e.Key] = versionOf(e)
 				if !e.Deleted {
 					content[e.Map+" "+e.Key] = e.Value
@@ -173,11 +185,64 @@ func differences(got, want map[string]string) (all []string) {
 	return all
 }
 
+// TestReleasedRolesAndPorts: with the options that it had, a directory of 7e80a18 also gives back
+// the role of each map, the ports in use, and the member that is missing.
+func TestReleasedRolesAndPorts(t *testing.T) {
+	for name, inUse := range map[string]int{"7e80a18-killed": 2, "7e80a18-stopped": 3} {
+		t.Run(name, func(t *testing.T) {
+			var ports *fake.Map
+			var want [][]byte
+			openReleased(t, name, releasedDump(t, name), func(c *Config, kernel *fake.Kernel, _ map[string]*fake.Map) {
+				ports = kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/ports", Type: "queue", ValueBytes: 4, MaxEntries: 64})
+				for i := range 8 {
+					port := []byte{byte(1 + i), 4, 0, 0}
+					if err := ports.Push(port); err != nil {
+						t.Fatal(err)
+					}
+					if i >= inUse {
+						want = append(want, port)
+					}
+				}
+				for i := range c.Maps {
+					switch m := &c.Maps[i]; m.Name {
+					case "conns", "spare":
+						m.Apply = ApplyTakeover
+					case "reverse":
+						m.Free = "/sys/fs/bpf/ports=key[0:4]"
+					}
+				}
+			}, func(t *testing.T, n *rigNode, kernel map[string]*fake.Map, log string) {
+				status, err := n.Status(t.Context())
+				if err != nil {
+					t.Fatal(err)
+				}
+				roles := make(map[string]Role)
+				for _, m := range status.Maps {
+					roles[m.Name] = m.Role
+				}
+				if roles["conns"] != RoleActive || roles["spare"] != RoleStandby || kernel["conns"].Len() != 1 || kernel["spare"].Len() != 0 {
+					t.Errorf("the roles are %v; conns has %d elements, spare %d", roles, kernel["conns"].Len(), kernel["spare"].Len())
+				}
+				free := ports.Free()
+				if slices.SortFunc(free, bytes.Compare); !slices.EqualFunc(free, want, bytes.Equal) {
+					t.Errorf("the free ports are %x, want %x", free, want)
+				}
+				if !slices.ContainsFunc(status.Members, func(m Member) bool { return m.Node == "h2" && m.State == "dead" }) {
+					t.Errorf("h2 is not missed: %+v", status.Members)
+				}
+				if t.Failed() {
+					t.Log(log)
+				}
+			})
+		})
+	}
+}
+
 // TestMixedStates: the release after the first one took the directory of the first, and kept the
 // entries of all its maps under one name. Each map keeps what it has, and gets nothing of another.
 func TestMixedStates(t *testing.T) {
 	own := map[string]string{"allowed": "aaaaaaaa", "blocked": "bbbbbbbb"}
-	openReleased(t, "e4603e4-9fb8e93-two", nil, func(kernel map[string]*fake.Map) {
+	openReleased(t, "e4603e4-9fb8e93-two", nil, func(_ *Config, _ *fake.Kernel, kernel map[string]*fake.Map) {
 		for name, value := range own {
 			if err := kernel[name].Write([]byte("key1"), []byte(value), 0); err != nil {
 				t.Fatal(err)

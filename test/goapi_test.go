@@ -16,13 +16,14 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/mapgossip/mapgossip/test/upgrade"
 )
 
 // offered are the packages that docs/embedding.md promises to programs.
-var offered = []string{"", "node", "api", "mapwatch/fake"}
+var offered = []string{"", "node", "api", "mapwatch/fake", "state", "state/fakefs", "node/state/fakefs"}
 
 // checker type-checks the module from the files of one commit. Packages of other modules
 // come as today's build has them.
@@ -34,10 +35,15 @@ type checker struct {
 	others  types.Importer
 }
 
+// listExports returns a line for each package that the module needs: its path, and the file with its
+// types. Releases import ringbuf, which today only package drive does.
+var listExports = sync.OnceValues(func() ([]byte, error) {
+	return exec.Command("go", "list", "-export", "-deps", "-f", "{{.ImportPath}}\t{{.Export}}", module+"/api", module+"/test/drive").Output()
+})
+
 func newChecker(t testing.TB, files map[string]string) *checker {
 	t.Helper()
-	// Releases import ringbuf, which today only package drive does.
-	out, err := exec.Command("go", "list", "-export", "-deps", "-f", "{{.ImportPath}}\t{{.Export}}", module+"/api", module+"/test/drive").Output()
+	out, err := listExports()
 	if err != nil {
 		t.Fatalf("go list -export: %v", err)
 	}
@@ -96,8 +102,8 @@ func (c *checker) Import(importPath string) (*types.Package, error) {
 
 // api returns a line for each exported name of the offered packages, and for each name that
 // a program needs to use them: plain data in their signatures, with its constants, fields and
-// methods, and the errors that node.New names. Of an interface elsewhere, or a struct that hides
-// fields, it has the name only, because programs just pass it on.
+// methods, and the errors that node.New names. Of an interface it has all methods, because programs can
+// implement it. Of a struct elsewhere that hides fields, it has the name only.
 func (c *checker) api() []string {
 	c.t.Helper()
 	mapwatch, err := c.Import(module + "/mapwatch")
@@ -174,8 +180,39 @@ func TestGoAPI(t *testing.T) {
 	}
 	today := newNames(newChecker(t, read(t, func(path string) bool { return strings.HasSuffix(path, ".go") })).api())
 	for line := range strings.Lines(string(text)) {
-		if line = strings.TrimSpace(line); !today.have(line) {
+		if line = strings.TrimSpace(line); !today.have(line) && onPurpose[line] == "" {
 			t.Errorf("no longer there: %s", line)
+		}
+	}
+}
+
+// gainedEarlier are the methods that releases up to 7e80a18 added to offered interfaces. They stay:
+// programs of these releases call them, or embed the interface and pass them on. Add nothing here.
+var gainedEarlier = map[string][]string{
+	"mapwatch.Kernel": {"Match", "Inner", "Describe", "Uses", "Programs", "FreeList"},
+	"mapwatch.Map":    {"InPlace", "Tally", "Window", "Timers"},
+	"mapwatch.Watch":  {"Stale"},
+}
+
+// TestInterfacesGainNothing: what implements an offered interface of a release implements today's.
+func TestInterfacesGainNothing(t *testing.T) {
+	today := newChecker(t, read(t, func(path string) bool { return strings.HasSuffix(path, ".go") })).api()
+	method := regexp.MustCompile(`^method (\w+\.\w+)\.(\w+)\(`)
+	for _, commit := range upgrade.Releases() {
+		released, compared := newChecker(t, tree(t, commit)).api(), 0
+		for _, line := range today {
+			m := method.FindStringSubmatch(line)
+			if m == nil || !slices.Contains(released, "type "+m[1]+" interface") {
+				continue
+			}
+			compared++
+			had := func(l string) bool { return strings.HasPrefix(l, m[0]) } // TestReleased compares signatures
+			if !slices.ContainsFunc(released, had) && !slices.Contains(gainedEarlier[m[1]], m[2]) {
+				t.Errorf("%s has gained %s since %.7s, which breaks programs that implement it: declare another interface with that method, and ask for it by a type assertion", m[1], m[2], commit)
+			}
+		}
+		if compared == 0 {
+			t.Errorf("found no interface of %.7s", commit)
 		}
 	}
 }
@@ -184,7 +221,7 @@ func TestGoAPI(t *testing.T) {
 func TestNoOffer(t *testing.T) {
 	said := make(map[string]bool)
 	for file, text := range read(t, func(file string) bool {
-		return strings.HasSuffix(file, ".go") && !strings.HasSuffix(file, "_test.go") && !regexp.MustCompile(`^(test|cmd|deploy)/`).MatchString(file)
+		return strings.HasSuffix(file, ".go") && !strings.HasSuffix(file, "_test.go") && !notForPrograms.MatchString(file)
 	}) {
 		said[path.Dir(file)] = said[path.Dir(file)] || strings.Contains(text, "\n// Programs outside this module can rely only on what docs/embedding.md offers.")
 	}
@@ -206,6 +243,9 @@ func (l *apiList) add(format string, args ...any) { l.lines[fmt.Sprintf(format, 
 
 func (l *apiList) object(o types.Object) {
 	name := o.Pkg().Name() + "." + o.Name()
+	if _, is := o.(*types.TypeName); is {
+		l.add("package %q has %s", o.Pkg().Path(), o.Name()) // the other lines do not notice if a package moves
+	}
 	switch o := o.(type) {
 	case *types.Const:
 		l.add("const %s %s = %s", name, l.text(o.Type()), o.Val())
@@ -240,9 +280,6 @@ func (l *apiList) named(name string, t *types.Named) {
 		}
 	case *types.Interface:
 		l.add("type %s interface", name)
-		if !ours {
-			return
-		}
 		for method := range under.Methods() {
 			l.add("method %s.%s%s", name, method.Name(), strings.TrimPrefix(l.text(method.Type()), "func"))
 		}

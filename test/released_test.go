@@ -84,12 +84,16 @@ var promises = []struct {
 	{"state directory", func(_ testing.TB, files map[string]string) []string {
 		return strings.Split(golden(files, "format.txt"), "\n")
 	}},
+	{"keys of the state", stateKeys},
 }
+
+// notForPrograms matches the files of packages that other modules cannot import, or have no use for.
+var notForPrograms = regexp.MustCompile(`^(test|cmd|deploy)/|(^|/)(internal|testdata)/`)
 
 // packages returns what a program can import, also if it is not offered.
 func packages(_ testing.TB, files map[string]string) (lines []string) {
 	for file, text := range files {
-		if strings.HasSuffix(file, ".go") && !strings.HasSuffix(file, "_test.go") && !strings.Contains(text, "\npackage main\n") && !strings.HasPrefix(file, "test/") {
+		if strings.HasSuffix(file, ".go") && !strings.HasSuffix(file, "_test.go") && !strings.Contains(text, "\npackage main\n") && !notForPrograms.MatchString(file) {
 			lines = append(lines, "package "+path.Dir(file))
 		}
 	}
@@ -228,8 +232,7 @@ func columns(_ testing.TB, files map[string]string) (lines []string) {
 // onPurpose are the lines of released versions that are no longer there, each with the reason. A
 // wrong result can be corrected; CHANGELOG.md then says what a script has to know.
 var onPurpose = map[string]string{
-	"package state":        "it is node/state; a program needed it only to keep Config.StateFS elsewhere than on disk",
-	"package state/fakefs": "it is node/state/fakefs, for tests of this module",
+	"method api.Node.Rehearse(context.Context, string) ([]node.Rehearsal, error)": "7e80a18 added it, which broke each implementation; it is optional",
 
 	"agent: exit code 1  failed while running": "an address or a directory in use ended with 2, after which systemd never tried again",
 	"status: exit code 0  answered":            "it was 0 when hosts had different maps",
@@ -284,7 +287,7 @@ func TestReleased(t *testing.T) {
 					if names.have(line) {
 						continue
 					}
-					if onPurpose[line] == "" {
+					if onPurpose[line] == "" || strings.HasPrefix(line, "package ") { // a package can always stay
 						t.Errorf("%s: no longer there: %s", promise.what, line)
 					}
 					delete(unused, line)

@@ -1,0 +1,84 @@
+#!/bin/bash
+# Usage: write-state.sh MAPGOSSIP PREFIX
+#
+# Runs two agents of a released program, and copies the state directory of one to PREFIX-killed
+# and, after a restart, to PREFIX-stopped. Needs root and bpftool. TestReleasedStates reads the copies.
+set -euo pipefail
+[ -n "${PRIVATE:-}" ] || PRIVATE=1 exec unshare --mount --net bash "$0" "$@"
+program=$1 prefix=$2 work=$(mktemp -d)
+trap 'jobs -p | xargs -r kill; wait; rm -rf "$work"' EXIT
+mount -t bpf bpf /sys/fs/bpf
+ip link set lo up
+
+bytes() { fold -w2 <<<"$1" | sed 's/^/0x/' | xargs; }
+put() { xargs bpftool map update pinned "/sys/fs/bpf/$1" <<<"key $(bytes "$2") value $(bytes "$3")"; }
+delete() { xargs bpftool map delete pinned "/sys/fs/bpf/$1" <<<"key $(bytes "$2")"; }
+pop() { bpftool map dequeue pinned "/sys/fs/bpf/$1" >/dev/null; }
+ask() { "$program" "${@:2}" --http "unix:$work/$1.http"; }
+settle() { sleep 7 && ask h1 status --wait 5m >/dev/null; } # the agent saves the JSON part every 5 s
+start() {
+	"$program" agent --node "$1" --bind "127.0.0.${1#h}:7946" --join 127.0.0.1 --join 127.0.0.2 --config "$work/$1.yaml" \
+		--http "unix:$work/$1.http" --state-dir "$work/$1" --capture scan --scan-interval 200ms --sync-interval 1s &
+	until ask "$1" members >/dev/null 2>&1; do sleep 0.2; done
+}
+keep() { # ends h1 by a signal
+	mkdir -p "$prefix-$2"
+	for map in allowed conns flows reverse spare; do ask h1 dump "$map" --tombstones -o json; done >"$prefix-$2/dump.ndjson"
+	kill "-$1" "$h1"
+	wait "$h1" || [ "$1" = KILL ]
+	cp "$work"/h1/*.journal "$work"/h1/*.snapshot "$prefix-$2"
+}
+
+for h in h1 h2; do
+	mkdir "/sys/fs/bpf/$h"
+	for map in allowed:8 conns:8 spare:8 reverse:8 flows:24; do
+		bpftool map create "/sys/fs/bpf/$h/${map%:*}" type hash key 4 value "${map#*:}" entries 64 name "${map%:*}"
+	done
+	bpftool map create "/sys/fs/bpf/$h/ports" type queue key 0 value 4 entries 64 name ports
+	for port in 1 2 3 4 5 6 7 8; do bpftool map enqueue pinned "/sys/fs/bpf/$h/ports" value "$port" 4 0 0; done
+	cat >"$work/$h.yaml" <<END
+maps:
+  - target: /sys/fs/bpf/$h/allowed
+  - target: /sys/fs/bpf/$h/conns
+    apply: takeover
+  - target: /sys/fs/bpf/$h/spare
+    apply: takeover
+  - target: /sys/fs/bpf/$h/reverse
+    free: /sys/fs/bpf/$h/ports=key[0:4]
+  - target: /sys/fs/bpf/$h/flows
+    fields:
+      value[0:8]: count
+      value[8:12]: interface
+      value[12:16]: local
+      value[16:24]: time
+END
+done
+
+put h1/allowed 00010000 0100000000000001 # found by the first agent
+start h2
+start h1 && h1=$!
+ask h1 takeover conns
+ask h2 takeover spare
+settle
+put h1/allowed 10010000 0200000000000001
+put h2/allowed 10020000 0300000000000001
+put h2/allowed 10030000 0400000000000001
+put h1/conns 10010000 4100000000000004
+put h2/spare 10010000 5100000000000005
+put h1/flows 10010000 0500000000000000010000000000000000ca9a3b00000000
+pop h1/ports && put h1/reverse 01040000 6100000000000006
+settle
+delete h1/allowed 10030000
+put h2/flows 10010000 0b00000000000000010000000000000000ca9a3b00000000
+pop h2/ports && put h2/reverse 02040000 6200000000000006
+settle
+keep KILL killed
+
+put h1/allowed 20010000 0500000000000001 # while the agent is down
+start h1 && h1=$!
+settle
+delete h2/allowed 10010000
+put h1/flows 10010000 1000000000000000010000000000000000ca9a3b00000000
+pop h2/ports && put h2/reverse 03040000 6300000000000006
+settle
+keep TERM stopped
