@@ -40,13 +40,17 @@ func TestCommandsOfOlderAgent(t *testing.T) {
 		}
 		agent := exec.Command([]string{older, newer}[i], "agent", "--node", name, "--map", "flows="+pin, "--bind", bind, "--join", first,
 			"--http", "unix:"+socket, "--capture", "scan", "--scan-interval", "50ms", "--sync-interval", "300ms")
-		agent.Env = []string{}
+		log := new(strings.Builder)
+		agent.Env, agent.Stderr = []string{}, log
 		if err := need.Start(t, agent); err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() {
 			_ = agent.Process.Kill() // it may have ended
 			_ = agent.Wait()
+			if t.Failed() {
+				t.Logf("log of %s:\n%s", name, log)
+			}
 		})
 		kernel, sockets, agents = append(kernel, m), append(sockets, socket), append(agents, agent)
 	}
@@ -93,7 +97,7 @@ func TestCommandsOfOlderAgent(t *testing.T) {
 	if err := watch.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Error(err)
 	}
-	_ = watch.Wait() // the signal ends it
+	_ = wait(t, watch) // the signal ends it
 
 	eventually(t, "today's agent compares its map with that of the old one", func() error {
 		out, err := exec.CommandContext(t.Context(), newer, "diff", "flows", "a", "--exit-code", "--http", "unix:"+sockets[1]).CombinedOutput()
@@ -125,11 +129,14 @@ func TestCommandsOfOlderAgent(t *testing.T) {
 			return nil
 		})
 	}
-	if err := agents[0].Wait(); err != nil {
+	if err := wait(t, agents[0]); err != nil {
 		t.Errorf("the agent after leave: %v", err)
 	}
-	out, err := exec.CommandContext(t.Context(), newer, "remove", "a", "--http", "unix:"+sockets[1]).CombinedOutput()
-	if err != nil || !strings.Contains(string(out), "a is removed") {
-		t.Errorf("remove: %v\n%s", err, out)
-	}
+	eventually(t, "remove", func() error { // b refuses until it has learned that a is gone
+		out, err := exec.CommandContext(t.Context(), newer, "remove", "a", "--http", "unix:"+sockets[1]).CombinedOutput()
+		if err != nil || !strings.Contains(string(out), "a is removed") {
+			return fmt.Errorf("%v: %s", err, out)
+		}
+		return nil
+	})
 }

@@ -131,7 +131,7 @@ func TestPatternLetsGo(t *testing.T) {
 		if err := h.agent.Process.Signal([]syscall.Signal{syscall.SIGTERM, syscall.SIGKILL}[i]); err != nil {
 			t.Fatal(err)
 		}
-		_ = h.agent.Wait() // it was killed
+		_ = wait(t, h.agent) // it was killed
 		if err := h.globals.Put(uint32(0), uint64(10+i)); err != nil {
 			t.Fatal(err)
 		}

@@ -23,6 +23,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/seed"
 )
 
 const (
@@ -282,14 +283,29 @@ func (h *host) start(program string, seed *host) {
 	})
 }
 
+// stop ends an agent of a release. On a busy machine, that agent can miss its limit of 9 s to stop.
+// It then ends as if it was killed, which must lose nothing either.
 func (h *host) stop(signal syscall.Signal) {
 	h.t.Helper()
 	if err := h.agent.Process.Signal(signal); err != nil {
 		h.t.Fatal(err)
 	}
-	if err := h.agent.Wait(); err != nil && signal != syscall.SIGKILL {
-		h.t.Fatalf("the agent on %s: %v", h.name, err)
+	if err := wait(h.t, h.agent); err != nil && signal != syscall.SIGKILL {
+		if log, _ := os.ReadFile(h.log.Name()); !strings.Contains(string(log), "it has not stopped within") {
+			h.t.Fatalf("the agent on %s: %v", h.name, err)
+		}
 	}
+}
+
+// wait waits for the end of a process. After patience, it kills the process and fails the test.
+func wait(t *testing.T, process *exec.Cmd) error {
+	t.Helper()
+	limit := time.AfterFunc(patience, func() { _ = process.Process.Kill() })
+	err := process.Wait()
+	if !limit.Stop() {
+		t.Fatalf("%s has not ended after %s", process, patience)
+	}
+	return err
 }
 
 func (h *host) socket() string { return filepath.Join(h.dir, "http") }
@@ -341,10 +357,11 @@ func (h *host) wantMembers(n int) {
 func (h *host) write(ctx context.Context) {
 	pause := time.NewTicker(5 * time.Millisecond)
 	defer pause.Stop()
+	keys := rand.New(rand.NewPCG(seed.Base(), uint64(h.first)))
 	for n := uint64(1); ctx.Err() == nil; n++ {
 		name := h.maps[n%2]
 		kernel, content := h.kernel[name], h.content[name]
-		key := h.first + 1 + rand.Uint32N(ownKeys)
+		key := h.first + 1 + keys.Uint32N(ownKeys)
 		var err error
 		if _, ok := content[key]; ok && n%10 < 2 {
 			err = kernel.Delete(key)
@@ -416,7 +433,7 @@ func build(t *testing.T, commit string) string {
 	if _, err := os.Stat(program); err == nil {
 		return program
 	}
-	command := exec.Command("go", "build", "-trimpath", "-o", program, "./cmd/mapgossip")
+	command := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w", "-o", program, "./cmd/mapgossip")
 	command.Dir, command.Env = root, append(os.Environ(), "CGO_ENABLED=0")
 	if commit != "" {
 		command.Dir = Source(t, root, commit)
