@@ -108,3 +108,24 @@ func TestRoomOfLRU(t *testing.T) {
 		})
 	}
 }
+
+// TestEvictionAfterLookup: the kernel evicts a key that was looked up and is not settled yet. The
+// eviction counts without a scan, whether its record is ordered with that of the insertion or not.
+func TestEvictionAfterLookup(t *testing.T) {
+	for _, evicter := range []mapwatch.Context{1, 2} {
+		m := newMapOf(mapwatch.TypeLRUPerCPUHash, Options{PerCPU: true, AnyCPU: true})
+		now := int64(time.Hour)
+		m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(7), Captured: now, Context: 1}, now, now)
+		now += lookupDelay
+		for _, key := range m.Unsettled.DueLookups(1, now) {
+			m.Unsettled.LookedUp(key, Content{true, number(7)}, now)
+		}
+		now++
+		m.Record(mapwatch.Change{Kind: mapwatch.Evicted, Key: number(1), Captured: now, Context: evicter}, now, now)
+		m.Settle(now+1, now+1, asItIs)
+		m.settleAll(Content{}, now+int64(time.Second))
+		if evicted := m.Backlog.Evicted(); evicted != 1 || m.Unsettled.Len() > 0 {
+			t.Errorf("inserted by context 1, evicted by %d: %d keys count as evicted, %d are unsettled", evicter, evicted, m.Unsettled.Len())
+		}
+	}
+}

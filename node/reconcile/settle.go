@@ -72,6 +72,9 @@ func (m *Map) doubt(c *mapwatch.Change, k facts, now int64) {
 	switch {
 	case k.cause != byProgram:
 		u.told[byKernel], u.told[onStandby] = k.cause == byKernel, k.cause == onStandby
+		if u.lookup != nil { // it may have found the key before its removal
+			m.Unsettled.schedule(string(c.Key), u, now+lookupDelay)
+		}
 	case k.fate == FateUndo:
 		deleted := c.Kind != mapwatch.Updated
 		if deleted { // an earlier lookup may have found the key
