@@ -21,8 +21,8 @@ const (
 	// At the age of ripe, an arrival is judged. If a scan of all maps brought
 	// the change, it has ended by then.
 	ripe = 1500 * time.Millisecond
-	// After captureWait without a new way, every captured change has arrived: a
-	// scan that a record requests starts within a second.
+	// After captureWait without a new way, a scan that a record requests has
+	// ended: it starts within a second.
 	captureWait  = 4 * time.Second
 	scanInterval = time.Second // for the second round
 
@@ -113,8 +113,8 @@ func (c *trial) giveUp() {
 func (p *pair) rest(ctx context.Context, cells []*trial, sentinel *trial) error {
 	if p.interval != rarely {
 		for _, c := range cells {
-			if !c.Way.apart {
-				if err := p.until(ctx, "scanned: "+c.name, func() (bool, string) { return p.scanned(c) }); err != nil {
+			if !c.Way.apart { // the first scan to end may have begun before the change
+				if err := p.until(ctx, "scanned: "+c.name, func() (bool, string) { return p.delivered(2, c) }); err != nil {
 					return err
 				}
 			}
@@ -142,6 +142,13 @@ func (p *pair) rest(ctx context.Context, cells []*trial, sentinel *trial) error 
 		sentinel.again()
 	}
 	p.watch(ctx, cells, captureWait, nil)
+	// A record is not the end of the work: its key may wait for a lookup, and the entries of a
+	// burst for an exchange. A cell that is only late must not count as one that no hook saw.
+	late := slices.DeleteFunc(slices.Clone(cells), func(c *trial) bool { return c.done || !c.arrived.IsZero() || c.Way.apart })
+	if err := p.until(ctx, "delivered", func() (bool, string) { return p.delivered(0, late...) }); err != nil {
+		return err
+	}
+	p.watch(ctx, cells, 0, nil)
 	for _, c := range cells {
 		if !c.arrived.IsZero() {
 			p.judge(c)
@@ -150,21 +157,23 @@ func (p *pair) rest(ctx context.Context, cells []*trial, sentinel *trial) error 
 	return nil
 }
 
-// scanned reports whether a scan began and ended after the cell's map was changed, and the
-// other member has all that it found. The first scan to end may have begun before.
-func (p *pair) scanned(c *trial) (bool, string) {
-	ours, err := p.state(c)
-	if err != nil {
+// delivered reports whether the map of each cell has had so many scans since the way began, has no
+// unsettled key, and the other member has written all of its entries.
+func (p *pair) delivered(scans uint64, cells ...*trial) (bool, string) {
+	here, err := p.ours.node.Maps(context.Background())
+	there, err2 := p.theirs.node.Maps(context.Background())
+	if err := errors.Join(err, err2); err != nil {
 		return false, err.Error()
 	}
-	all, err := p.theirs.node.Maps(context.Background())
-	if err != nil {
-		return false, err.Error()
+	for _, c := range cells {
+		ours := here[slices.Index(p.maps, c.owner)]
+		theirs := there[slices.IndexFunc(there, func(m node.MapStatus) bool { return m.Name == ours.Name })]
+		if ours.Counters.Scans < c.before+scans || ours.Unsettled > 0 || theirs.PendingApply > 0 || ours.Digest != theirs.Digest {
+			return false, fmt.Sprintf("%s: %d scans, %d before; %d keys unsettled; %d entries wait on the other member; digests %s and %s",
+				c.name, ours.Counters.Scans, c.before, ours.Unsettled, theirs.PendingApply, ours.Digest, theirs.Digest)
+		}
 	}
-	theirs := all[slices.IndexFunc(all, func(m node.MapStatus) bool { return m.Name == ours.Name })]
-	return ours.Counters.Scans >= c.before+2 && ours.Unsettled == 0 && theirs.PendingApply == 0 && ours.Digest == theirs.Digest,
-		fmt.Sprintf("%d scans, %d before; %d keys unsettled; %d entries wait on the other member; digests %s and %s",
-			ours.Counters.Scans, c.before, ours.Unsettled, theirs.PendingApply, ours.Digest, theirs.Digest)
+	return true, ""
 }
 
 // tainted returns the cells to repeat: a scan of all maps may have found their
