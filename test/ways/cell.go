@@ -115,6 +115,24 @@ func NewReport(series, release string, preempt []string, cells [][]Cell) Report 
 	return r
 }
 
+// Only returns the report as a run with only these kinds of preemption would have made it.
+func (r Report) Only(preempt []string) Report {
+	if len(preempt) == 0 {
+		return r
+	}
+	runs := make([][]Cell, len(preempt))
+	for i, kind := range preempt {
+		for _, c := range r.Cells {
+			if c.Preempt == "" || c.Preempt == kind {
+				c.Preempt = ""
+				runs[i] = append(runs[i], c)
+			}
+		}
+	}
+	r.Preempt, r.Cells = preempt, NewReport(r.Series, r.Release, preempt, runs).Cells
+	return r
+}
+
 // ReadCells reads the output of command ways.
 func ReadCells(r io.Reader) ([]Cell, error) {
 	var cells []Cell

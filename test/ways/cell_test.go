@@ -85,3 +85,26 @@ func TestNewReport(t *testing.T) {
 		t.Errorf("on arm64: %s", r.label())
 	}
 }
+
+// TestOnly: a cell that depends on preemption equals that of a run with one kind.
+func TestOnly(t *testing.T) {
+	kinds := []string{"none", "full"}
+	same := Cell{Type: "hash", Way: "syscall update", Outcome: Captured}
+	runs := [][]Cell{
+		{same, {Type: "hash", Way: "syscall delete", Outcome: Captured}},
+		{same, {Type: "hash", Way: "syscall delete", Outcome: Scanned, WithinS: 30}},
+	}
+	both := NewReport("6.1", "", kinds, runs)
+	for i, kind := range kinds {
+		stored := both.Only([]string{kind}).Cells
+		if d := Compare(stored, runs[i]); d != nil {
+			t.Errorf("preempt=%s differs from itself: %q", kind, d)
+		}
+		if d := Compare(stored, runs[1-i]); len(d) != 1 {
+			t.Errorf("preempt=%s and the other kind: want one difference, got %q", kind, d)
+		}
+	}
+	if d := Compare(both.Only(kinds).Cells, both.Cells); d != nil {
+		t.Errorf("both kinds: %q", d)
+	}
+}
