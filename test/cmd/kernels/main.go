@@ -114,7 +114,7 @@ func compare(report ways.Report) error {
 	if err != nil {
 		return err
 	}
-	if differences := ways.Compare(was.Cells, report.Cells); len(differences) > 0 {
+	if differences := ways.Compare(was.Only(report.Preempt).Cells, report.Cells); len(differences) > 0 {
 		return fmt.Errorf("%d cells differ from %s (Linux %s there, %s here); if that is right, run make test-kernels:\n  %s",
 			len(differences), filepath.Join(ways.Folder, report.Series+".json"), was.Release, report.Release, strings.Join(differences, "\n  "))
 	}
