@@ -83,7 +83,7 @@ func (b *batchBuilder) add(r record) []byte {
 	b.changes = append(b.changes, Change{})
 	change := &b.changes[len(b.changes)-1] // in place: to copy a Change takes longer than to fill it
 	change.Map, change.Captured, change.CPU, change.Context = int(r.slot), r.captured, r.cpu, r.context
-	change.PID, change.Source = uint32(r.pidTgid>>32), r.source
+	change.PID, change.Source, change.Inherited = uint32(r.pidTgid>>32), r.source, r.inherited
 	if r.comm != nil {
 		// After the zero, there can be bytes of an earlier name (5.10).
 		comm, _, _ := bytes.Cut(r.comm, []byte{0})

@@ -16,8 +16,12 @@ const (
 //
 // With Pins, the capture survives the Watch and the process. The next Watch
 // with the same Pins continues where the last one stopped, and first delivers
-// the records that arrived in between. If something may be missing, a Batch
-// lists the maps in Rescan. It lists every map if
+// the records that arrived in between. A record stays in the ring, and takes
+// room there, until its Batch and all earlier ones are released. So the next
+// Watch delivers again what was not released, see Change.Inherited.
+//
+// If something may be missing, a Batch lists the maps in Rescan. It lists every
+// map if
 //   - there was no capture to take over, or it differs in its maps, their
 //     order, the mode, the ring size or the programs, which a release of
 //     mapgossip can change. The old capture ends after the new one has
@@ -135,7 +139,8 @@ type Batch struct {
 //
 // With Options.Pins, Release also says that the batch was handled: its changes
 // are saved where they survive this process, and its Rescan was done or will be
-// done in any case. Release may follow Watch.Close.
+// done in any case. Release may follow Watch.Close; it then counts only if all
+// batches are released before the next Watch begins.
 func (b *Batch) Release() {
 	if m := b.memory; m != nil {
 		b.Changes, b.memory = nil, nil
@@ -165,8 +170,16 @@ const (
 
 // Change is one captured change. The receiver owns Key and Value.
 type Change struct {
-	Map      int
-	Kind     Kind
+	Map  int
+	Kind Kind
+
+	// Inherited is set with Options.Pins if the change was made before an earlier
+	// Watch last delivered a record, or before its process last called Map.Apply.
+	// That process may have handled the change, or written over it. If the ring
+	// has dropped later records of the map, inherited ones are left out: what they
+	// say would not tell a later write of a program from one of that process.
+	Inherited bool
+
 	Key      []byte
 	Value    []byte
 	Captured int64 // when the kernel saw it (Kernel.Now)

@@ -31,6 +31,7 @@ type hookWatch struct {
 	number    uint64       // of this watch in the ledger
 	unhandled atomic.Int64 // batches that were not released, except empty ones
 	left      atomic.Bool  // Close has returned the capture to the kernel
+	held      uint64       // bytes that were read and were still in the ring then
 
 	// barrier is the time of the last Barrier call.
 	barrier atomic.Int64
@@ -78,9 +79,9 @@ func startHookWatch(h *Host, c *capture, plan *capturePlan, grace *gracePeriods,
 	w.lossesAt.Store(w.now())
 	loop := newRingLoop(w, slices.Clone(shapes), grace, options)
 	if p != nil {
-		var finished bool
-		w.number, finished = c.ledger.begin()
-		loop.resume(finished)
+		var from inheritance
+		w.number, from = c.ledger.begin()
+		loop.resume(from)
 	}
 	go loop.run()
 	return w
@@ -264,6 +265,9 @@ func (w *hookWatch) Close() error {
 // progress.
 func (w *hookWatch) leave() error {
 	w.host.writer.remove(w.capture)
+	ring := w.capture.ring
+	ring.hold.close()
+	w.held = ring.at - ring.released()
 	// Without a reader, no record needs to wake it or to name its writer.
 	err := errors.Join(w.capture.forgetOwnProcess(), w.capture.setReaderIdle(true), w.capture.setNameWriters(false), w.capture.Close())
 	w.left.Store(true)
@@ -281,6 +285,6 @@ func (w *hookWatch) released() {
 // is true.
 func (w *hookWatch) finish() {
 	if w.left.Load() && w.unhandled.Load() == 0 {
-		w.capture.ledger.finish(w.number)
+		w.capture.ledger.finish(w.number, w.held)
 	}
 }

@@ -37,7 +37,9 @@ func OpenHost() (*Host, error) {
 
 // Now returns CLOCK_BOOTTIME in nanoseconds, the clock of
 // bpf_ktime_get_boot_ns.
-func (h *Host) Now() int64 {
+func (h *Host) Now() int64 { return bootTime() }
+
+func bootTime() int64 {
 	var ts unix.Timespec
 	// Raw, see bpfWrite.
 	if _, _, err := unix.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_BOOTTIME, uintptr(unsafe.Pointer(&ts)), 0); err != 0 {

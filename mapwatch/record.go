@@ -47,6 +47,7 @@ type record struct {
 	slot, cpu  uint32
 	kind       recordKind
 	source     Source
+	inherited  bool // Change.Inherited; not in the ring
 	context    Context
 	key, value []byte
 	comm       []byte // commBytes long, or nil

@@ -29,8 +29,9 @@ type ring struct {
 	data     []byte  // the ring twice in a row, so that no record is split
 	mask     uint64
 
-	at   uint64 // *consumed
-	next uint64 // position after the record that peek returned
+	at   uint64    // position of the first record that was not read; *consumed, unless there is a hold
+	next uint64    // position after the record that peek returned
+	hold *ringHold // nil: skip releases a record at once
 
 	mappings [2][]byte
 	epoll    int
@@ -98,6 +99,9 @@ func (r *ring) epollAdd(fd int, events uint32) error {
 }
 
 func (r *ring) close() error {
+	if r.hold != nil {
+		r.hold.close()
+	}
 	var errs []error
 	for _, mapping := range r.mappings {
 		if mapping != nil {
@@ -119,8 +123,11 @@ func (r *ring) close() error {
 // end returns the position after the newest record.
 func (r *ring) end() uint64 { return atomic.LoadUint64(r.produced) }
 
-// available returns the number of bytes that were not read. Safe for concurrent
-// use.
+// released returns the position before which the kernel may reuse the ring.
+func (r *ring) released() uint64 { return atomic.LoadUint64(r.consumed) }
+
+// available returns the number of bytes that were not released. Safe for
+// concurrent use.
 func (r *ring) available() int {
 	consumed := atomic.LoadUint64(r.consumed) // read it first: it never passes produced
 	return int(atomic.LoadUint64(r.produced) - consumed)
@@ -147,10 +154,21 @@ func (r *ring) peek(end uint64) []byte {
 	return nil
 }
 
-// skip releases the record that peek returned.
+// skip passes the record that peek returned. Without a hold, it releases the
+// record.
 func (r *ring) skip() {
 	r.at = r.next
+	if r.hold == nil {
+		atomic.StoreUint64(r.consumed, r.at)
+	}
+}
+
+// startHold releases so many bytes unread. From then on, only r.hold releases
+// records.
+func (r *ring) startHold(handled uint64) {
+	r.at = min(r.at+handled, r.end())
 	atomic.StoreUint64(r.consumed, r.at)
+	r.hold = &ringHold{consumed: r.consumed}
 }
 
 // wait returns when the kernel wakes the reader, after wake, or after the time

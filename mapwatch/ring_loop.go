@@ -66,6 +66,13 @@ type ringLoop struct {
 
 	misses  hookMisses // that a rescan has answered; dropped likewise
 	dropped []uint64
+
+	// For a pinned capture.
+	inherited int64  // records up to this time are Change.Inherited
+	gaps      []bool // by map: the ring has dropped records that may follow inherited ones
+	newest    int64  // when the newest record that was read was captured
+	heldTo    uint64 // ring position up to which ring.hold has spans
+	dropsEnd  uint64 // ring position before which records may precede drops that the ledger lacks; 0: it has all
 }
 
 // proof moves upto forward. It waits until all writes are over that began before
@@ -89,6 +96,7 @@ func newRingLoop(w *hookWatch, shapes []Shape, grace *gracePeriods, options Opti
 		grace:   grace,
 		misses:  w.capture.firstMisses,
 		dropped: make([]uint64, len(shapes)),
+		gaps:    make([]bool, len(shapes)),
 		idleAt:  w.now(),
 		idle:    true, // as the self-test left it
 	}
@@ -107,6 +115,7 @@ func (l *ringLoop) run() {
 	defer l.grace.close()
 	defer l.closeInFlight()
 	defer l.handOver()
+	defer l.noteDrops()
 	for {
 		l.lookForGracePeriod()
 		l.startProof()
@@ -119,7 +128,12 @@ func (l *ringLoop) run() {
 		if l.watch.sinceLosses() >= lossInterval {
 			l.lookForLosses()
 		}
-		if !l.sendDue() || !l.wait() {
+		if !l.sendDue() {
+			return
+		}
+		l.releaseSkipped()
+		l.noteDrops()
+		if !l.wait() {
 			return
 		}
 	}
@@ -243,7 +257,7 @@ func (l *ringLoop) drain() bool {
 			l.batch.expect(int(end - l.ring.at))
 		}
 	}
-	if l.ring.available() > 0 { // the kernel wakes no reader that has unread records
+	if l.ring.end() > l.ring.at { // the kernel wakes no reader that has unread records
 		l.setIdle(false)
 	}
 	return !l.closing()
@@ -254,6 +268,7 @@ func (l *ringLoop) drain() bool {
 func (l *ringLoop) wait() bool {
 	deadline := l.poll
 	switch {
+	case l.ring.hold != nil && l.ring.available() > 0: // the kernel takes held records for unread, and wakes no one
 	case l.idle && l.idleAt < l.upto:
 		deadline = max(l.poll, provenWait)
 	case l.idle:
@@ -297,6 +312,10 @@ func (l *ringLoop) decode(sample []byte) {
 	if r.kind == recordUpdated && shape.IsArray() && isZero(r.value) {
 		r.kind, r.value = recordDeleted, nil
 	}
+	if r.inherited = r.captured <= l.inherited; r.inherited && l.gaps[r.slot] && r.kind != recordDrained {
+		return
+	}
+	l.newest = max(l.newest, r.captured)
 	shape.canonical(l.batch.add(r))
 }
 
@@ -337,6 +356,7 @@ func (l *ringLoop) lookForLosses() {
 		counts, err := l.watch.capture.readCounts(uint32(slot))
 		if err != nil || counts.Dropped > l.dropped[slot] {
 			l.batch.addRescan(slot)
+			l.dropsEnd = max(l.ring.end(), 1)
 		}
 		l.dropped[slot] = max(l.dropped[slot], counts.Dropped)
 	}
@@ -344,9 +364,18 @@ func (l *ringLoop) lookForLosses() {
 		for hook, missed := range l.misses {
 			ledger.set(ledgerMisses+hook, missed)
 		}
-		for slot, dropped := range l.dropped {
-			ledger.set(ledgerDropped+slot, dropped)
-		}
+	}
+}
+
+// noteDrops writes the dropped records to the ledger once the records before them
+// have left the ring. Until then, the next watch must know of the gap.
+func (l *ringLoop) noteDrops() {
+	if l.ring.hold == nil || l.dropsEnd == 0 || max(l.ring.released(), 1) < l.dropsEnd {
+		return
+	}
+	l.dropsEnd = 0
+	for slot, dropped := range l.dropped {
+		l.watch.capture.ledger.set(ledgerDropped+slot, dropped)
 	}
 }
 
@@ -388,6 +417,9 @@ func (l *ringLoop) shortcut(batch Batch) bool {
 }
 
 func (l *ringLoop) setIdle(idle bool) {
+	// For a reader that polls, each write to a ring that is half full makes an interrupt. That is of no
+	// use if the ring is full of held records, and wait polls in any case.
+	idle = idle || l.ring.at-l.ring.released() > l.ring.mask/4
 	if l.idle == idle {
 		return
 	}
@@ -422,18 +454,22 @@ func (l *ringLoop) closing() bool {
 }
 
 // resume prepares the loop of a pinned capture, before run. It reads from the
-// ledger which losses were answered. Unless the last watch finished, records or
-// requested rescans may be lost, so it requests a rescan of every map.
-func (l *ringLoop) resume(finished bool) {
+// ledger which losses were answered. Unless the last watch finished, requested
+// rescans may be lost, so it requests a rescan of every map.
+func (l *ringLoop) resume(from inheritance) {
 	ledger := l.watch.capture.ledger
+	l.ring.startHold(from.handled)
+	l.heldTo, l.inherited = l.ring.at, from.active
 	for hook := range l.misses {
 		l.misses[hook] = ledger.get(ledgerMisses + hook)
 	}
 	for slot := range l.dropped {
 		l.dropped[slot] = ledger.get(ledgerDropped + slot)
+		counts, err := l.watch.capture.readCounts(uint32(slot))
+		l.gaps[slot] = err != nil || counts.Dropped > l.dropped[slot]
 	}
 	l.watch.lossesAt.Store(0) // look at once
-	if !finished {
+	if !from.finished {
 		l.batch.addRescanAll()
 	}
 }
@@ -445,7 +481,11 @@ func (l *ringLoop) take() Batch {
 	release := func() { w.unreleased.Add(-1) }
 	if w.pins != nil && !l.batch.empty() {
 		w.unhandled.Add(1)
-		release = func() { w.unreleased.Add(-1); w.released() }
+		w.capture.ledger.noteActive(l.newest)
+		hold := l.ring.hold
+		span := hold.add(l.ring.at)
+		l.heldTo = l.ring.at
+		release = func() { hold.release(span); w.unreleased.Add(-1); w.released() }
 	}
 	w.unreleased.Add(1)
 	batch := l.batch.take(l.upto)
@@ -453,8 +493,16 @@ func (l *ringLoop) take() Batch {
 	return batch
 }
 
-// handOver sends the last batch of a pinned capture: its records are no longer
-// in the ring.
+// releaseSkipped releases the records that became part of no batch. The batch must
+// be empty.
+func (l *ringLoop) releaseSkipped() {
+	if hold := l.ring.hold; hold != nil && l.heldTo < l.ring.at {
+		l.heldTo = l.ring.at
+		hold.release(hold.add(l.ring.at))
+	}
+}
+
+// handOver sends the last batch of a pinned capture, so that the watch can finish.
 func (l *ringLoop) handOver() {
 	if l.watch.pins == nil || l.batch.empty() {
 		return

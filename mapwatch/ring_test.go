@@ -89,3 +89,31 @@ func TestRingWaits(t *testing.T) {
 		}
 	}
 }
+
+// TestRingHold: a record leaves a pinned ring when it and all earlier ones are released, and not
+// after the ring was closed.
+func TestRingHold(t *testing.T) {
+	r := newMemoryRing(t, 128)
+	for _, record := range []string{"handled", "first", "second", "third"} {
+		r.put(record, 0)
+	}
+	r.startHold(16)
+	var spans []*ringSpan
+	for _, want := range []string{"first", "second", "third"} {
+		if got := r.peek(r.end()); string(got) != want {
+			t.Fatalf("got record %q, want %q", got, want)
+		}
+		r.skip()
+		spans = append(spans, r.hold.add(r.at))
+	}
+	release := func(span int, want uint64) {
+		t.Helper()
+		if r.hold.release(spans[span]); r.released() != want {
+			t.Fatalf("after span %d, the ring is released up to %d, want %d", span, r.released(), want)
+		}
+	}
+	release(1, 16)
+	release(0, 48)
+	r.hold.close()
+	release(2, 48)
+}

@@ -38,6 +38,11 @@ func (w *writer) write(fn func()) bool {
 		defer w.announceLocked(0)
 	}
 	fn()
+	for _, c := range w.captures {
+		if c.ledger != nil {
+			c.ledger.noteActive(bootTime())
+		}
+	}
 	return true
 }
 

@@ -197,6 +197,8 @@ func pinTests() []test {
 		{"PinsRingFull", pinsRingFull, nil},
 		{"PinsUnreleased", pinsUnreleased, nil},
 		{"PinsKill", pinsKill, nil},
+		{"PinsKillUnreleased", pinsKillUnreleased, nil},
+		{"PinsKillThenOverflow", pinsKillThenOverflow, nil},
 		{"PinsReplaced", pinsReplaced, nil},
 		{"PinsHaveOneReader", pinsHaveOneReader, nil},
 		{"PinsAppliesOfNobody", pinsAppliesOfNobody, nil},

@@ -192,6 +192,66 @@ func pinsKill(t *testing.T, s Subject) {
 	w.wantRescan(t, "after a kill without pins")
 }
 
+// nextChanges receives batches until one has changes.
+func (w *watching) nextChanges(t *testing.T) mapwatch.Batch {
+	t.Helper()
+	for {
+		batch := w.next(t)
+		if len(batch.Changes) > 0 {
+			return batch
+		}
+		batch.Release()
+	}
+}
+
+// pinsKillUnreleased: the next watch begins at the first batch that was not released, and says which
+// changes the killed process may have handled or overwritten.
+func pinsKillUnreleased(t *testing.T, s Subject) {
+	p, m := s.create(t, 4, 4, 64)
+	options := mapwatch.Options{Pins: s.Pins(t)}
+	w := s.watch(t, options, m)
+	var want []mapwatch.Change
+	for key, release := range []bool{true, false, true} {
+		want = append(want, write(t, p, 0, key, 1))
+		if batch := w.nextChanges(t); release {
+			batch.Release()
+		}
+	}
+	want = append(want[1:], write(t, p, 0, 3, 1))
+	apply(t, m, update(numbered(4, 3), numbered(4, 2)))
+	s.Kill(t, w.Watch.(sameWatch).Watch)
+	want = append(want, write(t, p, 0, 4, 1))
+	m = s.open(t, p.Target())
+	w = s.pinned(t, options, m)
+	w.sync(t)
+	for i, c := range w.changes {
+		if c.Inherited != (i < 3) {
+			t.Errorf("change %d: Inherited is %t", i, c.Inherited)
+		}
+	}
+	w.wantChanges(t, "after a kill", want)
+	s.Kill(t, w.Watch.(sameWatch).Watch)
+	s.pinned(t, options, s.open(t, p.Target())).wantChanges(t, "all was released before a kill", nil)
+}
+
+// pinsKillThenOverflow: no inherited change comes if later ones were dropped.
+func pinsKillThenOverflow(t *testing.T, s Subject) {
+	p, m := s.create(t, 4, 4, 64)
+	options := mapwatch.Options{Pins: s.Pins(t), RingBytes: 4096}
+	w := s.watch(t, options, m)
+	write(t, p, 0, 1, 1)
+	w.nextChanges(t)
+	s.Kill(t, w.Watch.(sameWatch).Watch)
+	for i := range 200 {
+		write(t, p, 0, 2, i)
+	}
+	w = s.pinned(t, options, s.open(t, p.Target()))
+	w.wantRescan(t, "the ring was full", 0)
+	if len(w.changes) == 0 || !bytes.Equal(w.changes[0].Key, numbered(4, 2)) {
+		t.Errorf("changes are %+v, want only those after the kill", w.changes)
+	}
+}
+
 func pinsReplaced(t *testing.T, s Subject) {
 	p0, m0 := s.create(t, 4, 4, 64)
 	_, m1 := s.create(t, 4, 4, 64)

@@ -62,6 +62,13 @@ func (h *handle) Apply(ops []mapwatch.Op) {
 	for i := range ops {
 		ops[i].Err = h.apply(&ops[i])
 	}
+	h.k.mu.Lock()
+	defer h.k.mu.Unlock()
+	for _, c := range h.k.captures {
+		if c.watch != nil && !h.closed { // a process that is killed during an Apply leaves no note of it
+			c.active = c.read + len(c.records)
+		}
+	}
 }
 
 func (h *handle) apply(result *mapwatch.Op) error {

@@ -307,8 +307,8 @@ func (k *Kernel) Close() error {
 
 // Kill does what kill -9 does to a process that uses k. It closes every open
 // map, so nothing more is applied, and ends every watch, which loses what it
-// has read but not delivered. Captures with Options.Pins continue until their
-// ring is full. k itself survives: later calls of Open and Watch belong to the
+// has read. Captures with Options.Pins keep what was not released, and continue
+// until their ring is full. k itself survives: later calls of Open and Watch belong to the
 // next process.
 func (k *Kernel) Kill() {
 	k.mu.Lock()

@@ -75,9 +75,9 @@ func TestKillEndsAll(t *testing.T) {
 	})
 }
 
-// TestKillLosesWhatWasRead: the process loses records that it has read but not
-// handled. Those in the ring remain.
-func TestKillLosesWhatWasRead(t *testing.T) {
+// TestKillKeepsWhatWasRead: a pinned ring keeps the records that the process has
+// read but not handled.
+func TestKillKeepsWhatWasRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := fake.NewKernel(nil)
 		defer k.Close()
@@ -95,8 +95,8 @@ func TestKillLosesWhatWasRead(t *testing.T) {
 		write(t, owner, 4)
 		_, w = process(t, k, mapwatch.Options{Pins: "/p"})
 		batch := <-w.Batches()
-		if keys(batch) != "\x03\x04" || !slices.Equal(batch.Rescan, []int{0}) {
-			t.Errorf("changes of keys %x, rescan %v, want 3 and 4 and a rescan", keys(batch), batch.Rescan)
+		if keys(batch) != "\x01\x02\x03\x04" || !slices.Equal(batch.Rescan, []int{0}) {
+			t.Errorf("changes of keys %x, rescan %v, want 1 to 4 and a rescan", keys(batch), batch.Rescan)
 		}
 	})
 }

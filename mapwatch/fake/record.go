@@ -146,6 +146,7 @@ func (c *capture) loseLocked(slot int, loss Loss) {
 		return
 	case Dropped:
 		c.counts[slot].Dropped++
+		c.dropsEnd[slot] = c.read + len(c.records)
 		c.rescan[slot] = true
 	case Missed:
 		for i, mode := range c.modes {

@@ -148,11 +148,16 @@ func (w *watch) drain() mapwatch.Batch {
 		default:
 		}
 	}
-	batch := w.capture.takeLocked()
+	batch, held := w.capture.takeLocked()
 	release := func() { w.unreleased.Add(-1) }
-	if w.capture.pins != "" && len(batch.Changes)+len(batch.Rescan) > 0 {
+	switch {
+	case held == nil:
+	case len(batch.Changes)+len(batch.Rescan) > 0:
 		w.unhandled++
-		release = func() { w.unreleased.Add(-1); w.released() }
+		release = func() { w.unreleased.Add(-1); w.released(held) }
+	default:
+		held.released = true
+		w.capture.freeReleasedLocked()
 	}
 	w.unreleased.Add(1)
 	batch.OnRelease(release)
@@ -160,9 +165,12 @@ func (w *watch) drain() mapwatch.Batch {
 }
 
 // released is called for each batch that its receiver has handled.
-func (w *watch) released() {
+func (w *watch) released(held *span) {
 	w.k.mu.Lock()
 	defer w.k.mu.Unlock()
+	if held.released = true; w.capture.watch == w {
+		w.capture.freeReleasedLocked()
+	}
 	w.unhandled--
 	w.finishLocked()
 }
@@ -261,7 +269,7 @@ func (w *watch) Close() error {
 }
 
 // kill ends the watch as kill -9 does. Unhandled batches stay unhandled, and
-// records that were read but not received are lost.
+// only a pinned ring still has their records.
 func (w *watch) kill() {
 	w.once.Do(func() {
 		w.k.mu.Lock()
