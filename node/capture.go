@@ -86,6 +86,18 @@ func (n *owner) firstWatch() error {
 	return nil
 }
 
+// awaitReplay waits for the records that a pinned capture has from before this run. Until they are
+// handled, a scan cannot tell whether a program or the earlier run wrote what it finds.
+func (n *observer) awaitReplay(ctx context.Context) error {
+	if !n.replaying {
+		return nil
+	}
+	return n.waitUntil(ctx, func() bool {
+		n.barrier()
+		return !n.rewatching && (n.watch == nil || n.upto >= n.openedAt)
+	})
+}
+
 // withKernel returns the bindings that have a kernel map.
 func (n *inventory) withKernel() iter.Seq[*binding] {
 	return func(yield func(*binding) bool) {

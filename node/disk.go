@@ -28,7 +28,7 @@ const (
 )
 
 // diskState writes what must survive a restart. Only the owner changes its fields. It is nil without a
-// state directory: then save and close do nothing.
+// state directory: then save, endApply and close do nothing.
 type diskState struct {
 	dir  *state.Dir
 	node string // this member
@@ -92,7 +92,7 @@ func (d *diskState) flush() {
 
 // endApply writes that the kernel has what save has written. No write to the kernel is in flight.
 func (d *diskState) endApply(allLive bool) {
-	if d.applying {
+	if d != nil && d.applying {
 		d.applying = false
 		d.markApplied(allLive)
 		d.flush()
@@ -264,7 +264,7 @@ func (b *binding) meta(boot string) mapMeta {
 }
 
 // takeLastChanges processes the last records, if capture is pinned and goes on without this
-// Node. The next run would have to scan for those that were not released. Owner and cluster
+// Node. The next run would get those again that were not released, and scan. Owner and cluster
 // have ended; the next run finds the entries in the state directory.
 func (n *owner) takeLastChanges() {
 	if n.disk == nil || n.config.CapturePins == "" || n.cluster == nil || !n.allLive() {
@@ -373,6 +373,9 @@ func (n *inventory) restore(b *binding, was mapMeta, saved *state.Saved, outdate
 		}
 	}
 	b.EndRestore()
+	if n.config.CapturePins != "" && b.ExpectReplay(n.openedAt) {
+		n.replaying = true
+	}
 	if was.ShowedUse == b.signOptions() {
 		b.Signs.RecallUse(n.kernel.Now())
 	}

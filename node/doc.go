@@ -118,6 +118,9 @@
 // An entry is on disk before the kernel map or another member gets it, so kill -9 loses
 // none. See the hazards below for changes that are no entries yet.
 //
+// With Config.CapturePins, a record stays in the kernel's ring until its change is on disk. The
+// next run reads the ring before its first scan, see replay.go in package reconcile.
+//
 // If the kernel map is still the same, programs made all differences while the Node was
 // down. These changes get their versions at the start. Any other kernel map, after a reboot
 // or from a new loader, is filled from the entries. Without a state directory, the contents
@@ -171,10 +174,16 @@
 // which write was the last, believes the kernel, and gives that write a new version.
 //
 // HAZARD: kill -9 after the Node has written over a program's later write, and before it has the
-// record of that. Nothing is left of the write. See catchUp.
+// record of that. Unless a pinned ring has the record, nothing is left of the write. See catchUp.
 //
-// HAZARD: kill -9 within a second of a write of the Node, and a program puts back what was there before,
-// without a record that the Node has read. This looks as if the entry had never been applied, so it wins.
+// HAZARD: kill -9 between a write of the Node and its note on disk, and a program puts back what was there
+// before. Unless a pinned ring has the record, the entry seems never to have been applied, so it wins.
+//
+// HAZARD: the next run replays a record from just before a kill, and an entry of that key has a time from
+// a clock that is ahead. The clocks can then decide, although the change followed the entry's write.
+//
+// HAZARD: after such a record, a program puts back what was there before, without a record. This looks as
+// if the killed Node had written over the recorded change, so that change wins.
 //
 // HAZARD: wall clocks order concurrent writes of different members. A member whose clock is
 // behind loses conflicts, and entries of a member whose clock is ahead by more than

@@ -43,6 +43,7 @@ type inventory struct {
 
 	time        *timekeeper
 	loggedClock clockRelation // the latest one in the log
+	replaying   bool          // see awaitReplay; only New sets it
 	openedAt    int64         // boot: when New was called
 	promise     int64         // wall: this member stamps nothing older any more
 	view        *hostView     // for maps with fields

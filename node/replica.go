@@ -57,7 +57,7 @@ func (r replica) Merge(ctx context.Context, name string, from gossip.Sender, ent
 
 // catchUp takes the records that are queued, before entries of other members are merged. Else an older
 // entry could be written over what a program has written since, and only its record would be left of that:
-// a kill loses the record. Records that are still in the ring do not hold a merge back.
+// without pins, a kill loses the record. Records that are still in the ring do not hold a merge back.
 func (n *owner) catchUp() { n.takeBatches(applyLimit, n.queued()...) }
 
 // Idle reports whether the owner is between two turns.

@@ -322,6 +322,9 @@ func sleep(ctx context.Context, d time.Duration) error {
 // importMaps scans every kernel map for the first time, before the cluster runs. See
 // reconcile.Map.Scanned for what becomes of their contents.
 func (n *observer) importMaps(ctx context.Context) error {
+	if err := n.awaitReplay(ctx); err != nil {
+		return err
+	}
 	var maps []*binding
 	if err := n.call(ctx, func() { maps = slices.Collect(n.withKernel()) }); err != nil {
 		return err

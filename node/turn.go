@@ -104,6 +104,7 @@ func (n *owner) carryOut(writes int) {
 
 // carryOutMap is carryOut for one map.
 func (n *owner) carryOutMap(b *binding, writes int) {
+	wrote := false
 	for r, more := b.Ready(writes); more; r, more = b.Ready(writes) {
 		n.steps.Add(1)
 		if len(r.Lookup) > 0 {
@@ -131,11 +132,15 @@ func (n *owner) carryOutMap(b *binding, writes int) {
 			n.apply(b, r.Write)
 			end := n.kernel.Now()
 			b.Written(start, end, n.wall(end))
+			wrote = true
 		}
 		b.tendTimers(r, n.role(b.MapConfig) == RoleActive)
 		n.followPorts(b, r.Save)
 		n.noteNumbers(b, r.Save)
 		n.followReferences(b, r)
+	}
+	if wrote { // until the disk says so, the next run takes a program's undoing of a write for a write that was not made
+		n.disk.endApply(n.allLive())
 	}
 }
 

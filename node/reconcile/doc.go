@@ -38,7 +38,7 @@
 //	Standby     whether this host only waits to take over
 //	Stamps      the times of local changes
 //	Lags        how long programs of this host wait for the writes of others
-//	restored    what an earlier run left, for the first scan
+//	restored    what an earlier run left, for the first scan and for the records from before this run (replay.go)
 //
 // # Unsettled keys
 //

@@ -199,6 +199,9 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 	k, crossed := m.recorded(&c, slot, known, outlives, wall)
 	switch judge(k) {
 	case verdictStamp:
+		if known && m.replays(&c, slot) {
+			return m.replay(&c, slot, k.holds == holdsDue, crossed, wall, now)
+		}
 		return m.stampRecord(&c, slot, known, k.holds == holdsDue, crossed, wall, now)
 	case verdictLookup, verdictUndo:
 		m.doubt(&c, k, now)
@@ -271,12 +274,9 @@ func (m *Map) recorded(c *mapwatch.Change, slot crdt.Slot, known, outlives bool,
 func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, crossed []fingerprint, wall, now int64) (crdt.Slot, bool) {
 	got := Content{c.Kind == mapwatch.Updated, c.Value}
 	var after crdt.Timestamp
-	before := absence // what other copies, or other CPUs, hold
+	before := absence
 	if known {
-		if m.options.Copies || m.options.PerCPU {
-			e, _ := m.Store.At(slot)
-			before = m.Values.fingerprint(contentOf(e))
-		}
+		before = m.before(slot)
 		cur := m.Store.VersionAt(slot)
 		// A write made after the kernel got the store's entry is newer than the entry,
 		// whatever clock stamped that. Any other write is concurrent and keeps its time.
@@ -288,6 +288,21 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 	if r := m.keys.recent(slot); known && m.options.connects() && r.deleted && c.Captured < r.captured {
 		v.Time = crdt.Timestamp{} // the delete came later, although its version may be earlier
 	}
+	return m.mergeRecord(c, v, same, before, crossed, now)
+}
+
+// before returns what other copies, or other CPUs, hold of a known key that a program changes.
+func (m *Map) before(slot crdt.Slot) fingerprint {
+	if !m.options.Copies && !m.options.PerCPU {
+		return absence
+	}
+	e, _ := m.Store.At(slot)
+	return m.Values.fingerprint(contentOf(e))
+}
+
+// mergeRecord merges a recorded change with the version v. The other arguments are those of stampRecord.
+func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before fingerprint, crossed []fingerprint, now int64) (crdt.Slot, bool) {
+	got := Content{c.Kind == mapwatch.Updated, c.Value}
 	slot, won, err := m.mergeChange(crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present, Version: v}, now)
 	if err != nil { // a wrong size, which capture rules out
 		m.Unsettled.add(c.Key, now)

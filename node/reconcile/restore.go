@@ -37,6 +37,9 @@ type restored struct {
 	keys  map[crdt.Slot]Standing // entries that the kernel may not hold
 
 	moved []func(dst, value []byte) []byte // see BeginRestore
+
+	began   int64                       // boot: when this run began, see replay.go
+	written map[crdt.Slot][]fingerprint // by replayed key: unsettledKey.written; nil: there is no replay
 }
 
 // stayed reports whether the kernel map is still the one of the earlier run.

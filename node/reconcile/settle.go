@@ -38,7 +38,7 @@ func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64) {
 	f := m.Values.fingerprint(kernel)
 	crossed := slices.Contains(u.crossed, f)
 	u.older, u.crossed = nil, u.crossed[:0] // the kernel holds none of the others any more
-	if f == m.keys.recent(slot).applied || f == m.keys.prior(slot) {
+	if f == m.keys.recent(slot).applied || f == m.keys.prior(slot) || slices.Contains(u.written, f) {
 		// The agent wrote it there, or it was there before the entry. If it only crossed
 		// the entry, that is not certain: a program may have written the same again.
 		u.older, crossed = &kernel, true
@@ -189,6 +189,7 @@ func (m *Map) found(u *unsettledKey, slot crdt.Slot, known bool) facts {
 	if known {
 		e, _ = m.Store.At(slot)
 		entry, older = contentOf(e), append(older, m.keys.recent(slot).applied, m.keys.prior(slot))
+		older = append(older, u.written...)
 	}
 	if u.cpus != nil {
 		kernel, isOlder := m.newest(u, slot, known, entry, older)

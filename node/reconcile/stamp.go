@@ -68,6 +68,19 @@ func (s *Stamps) ofChange(c Content, wall int64, after crdt.Timestamp) crdt.Vers
 	return s.version(wall, after)
 }
 
+// ofReplay is ofChange for a change that an earlier run may have stamped already. The change gets the same
+// time again, where the clock would give it one after all stamps of that run.
+func (s *Stamps) ofReplay(c Content, wall int64, after crdt.Timestamp) crdt.Version {
+	t := crdt.Timestamp{Wall: wall}
+	if t.Compare(after) <= 0 {
+		t = after.Next()
+	}
+	if t.Compare(s.promised) <= 0 || !c.Present && s.options.connects() {
+		return s.ofChange(c, wall, after)
+	}
+	return crdt.Version{Time: t, Member: s.member}
+}
+
 // ofUse returns the version that says that this host has used an element. If the element has the time of
 // its last packet, the version has that, too. So of two hosts, the one that used it last becomes the owner,
 // whoever finds it first.

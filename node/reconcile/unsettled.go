@@ -46,6 +46,8 @@ type unsettledKey struct {
 	// crossed are the contents of changes made at the same time. Their records may not have
 	// the order of the writes.
 	crossed []fingerprint
+	// written are contents that an earlier run may have left in place of the entry, see replay.go.
+	written []fingerprint
 
 	findings *Findings // where Node.Scan counts the key; nil: no scan that a caller waits for found it
 }

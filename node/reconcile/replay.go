@@ -1,0 +1,60 @@
+package reconcile
+
+import (
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// A pinned capture outlives the agent, and keeps each record until its change is on disk. So a run begins with
+// records of the time before it, and gets all of them before its first scan.
+//
+// Most of these changes were made while no agent ran. They are newer than the saved entries, like any change
+// that follows a write. The others are replayed: the earlier run may have saved the change already, or written
+// an entry over it. Nothing is left of when that run wrote which key, so the clocks decide as between two
+// hosts, and a lookup shows what the kernel map needs. A second replay of a record changes nothing.
+
+// ExpectReplay announces that a pinned capture has records from before now (boot). Call it after
+// EndRestore. It reports whether the Map needs these records before its first scan.
+func (m *Map) ExpectReplay(now int64) bool {
+	if m.restored.stayed() {
+		m.restored.began, m.restored.written = now, make(map[crdt.Slot][]fingerprint)
+	}
+	return m.restored.stayed()
+}
+
+// replays reports whether a record of a known key is replayed. If the earlier run was killed between
+// saving an entry and writing it, its capture cannot tell.
+func (m *Map) replays(c *mapwatch.Change, slot crdt.Slot) bool {
+	r := m.restored
+	return r != nil && r.written != nil && (c.Inherited || c.Captured <= r.began && r.doubts(slot) && !m.options.SendOnly)
+}
+
+// replay is stampRecord for a record that is replayed.
+func (m *Map) replay(c *mapwatch.Change, slot crdt.Slot, same bool, crossed []fingerprint, wall, now int64) (_ crdt.Slot, won bool) {
+	r, got := m.restored, Content{c.Kind == mapwatch.Updated, c.Value}
+	cur, _ := m.Store.At(slot)
+	written, seen := r.written[slot]
+	if !seen {
+		written = append(written, m.Values.fingerprint(contentOf(cur)))
+		for _, older := range r.keys[slot].Older {
+			written = append(written, m.Values.fingerprint(older))
+		}
+	}
+	since := m.keys.recent(slot).since // not 0: an earlier record of the replay has made the entry
+	later := wall > cur.Version.Time.Wall || since != 0 && c.Captured >= since
+	if later {
+		_, won = m.mergeRecord(c, m.Stamps.ofReplay(got, wall, cur.Version.Time), same, m.before(slot), crossed, now)
+	}
+	m.Unsettled.again(c.Key, now)
+	u := m.Unsettled.add(c.Key, now)
+	switch f := m.Values.fingerprint(got); {
+	case later:
+	case r.doubts(slot) && cur.Version.Member != m.member: // the kernel may never have got the entry
+		written = append(written, f)
+	default: // if the kernel map still has the change, it followed the entry, whatever the clocks say
+		u.scanned = &scanRead{f, c.Captured}
+	}
+	r.written[slot], u.written, u.told[byProgram] = written, written, !got.Present
+	m.out.Lookup = append(m.out.Lookup, slot)
+	return slot, won
+}
