@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -23,16 +24,25 @@ import (
 // churnEntries is the size of the map in TestChurn.
 const churnEntries = 16384
 
+// churnPins is where the agents of TestChurn pin their capture.
+const churnPins = "/sys/fs/bpf/capture"
+
 // TestChurn lets a program on each host write without pause, while the test
 // cuts off each host in turn and kills its agent. After the writers have ended,
 // a key that only one host writes must hold that host's last write, and a shared
-// key must hold the last write of one of the hosts; but see lostAtKill.
+// key must hold the last write of one of the hosts. With --capture-pins there is no
+// exception. Without, there is one: see agentKill.explains.
 //
 // MAPGOSSIP_CHURN sets how hard the test is; parseChurn lists the words. Agents
 // must bear MAPGOSSIP_CHURN=60s,5000, though emulation may not reach that rate.
 // `make churn` repeats the test with few shared keys, many deletes, busy
 // processors and slow grace periods.
 func TestChurn(t *testing.T) {
+	t.Run("unpinned", func(t *testing.T) { churn(t, false) })
+	t.Run("pinned", func(t *testing.T) { churn(t, true) })
+}
+
+func churn(t *testing.T, pinned bool) {
 	shape, err := parseChurn(os.Getenv("MAPGOSSIP_CHURN"))
 	if err != nil {
 		t.Fatalf("MAPGOSSIP_CHURN: %v", err)
@@ -43,9 +53,20 @@ func TestChurn(t *testing.T) {
 	for _, h := range shared.hosts {
 		disk(t, h, "192m")
 	}
-	c := newCluster(t, 8, 16, churnEntries, "--state-dir "+stateDir+" --tombstone-min-age "+max(shape.cut/3, 5*time.Second).String())
+	args := "--state-dir " + stateDir + " --tombstone-min-age " + max(shape.cut/3, 5*time.Second).String()
+	if pinned {
+		args += " --capture-pins " + churnPins
+		t.Cleanup(func() { // else the hooks stay for later tests
+			for _, h := range shared.hosts {
+				if _, err := h.Do(context.Background(), "busybox", "rm", "-r", churnPins); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	c := newCluster(t, 8, 16, churnEntries, args)
 	t.Cleanup(shared.HealAll)
-	run := &churnRun{cluster: c, stayed: make(map[string]string)}
+	run := &churnRun{cluster: c, pinned: pinned, stayed: make(map[string]stayedValue)}
 	if shape.trace {
 		run.trace = new(trace)
 		for i := range c.agents {
@@ -120,12 +141,17 @@ func (r *churnRun) crash(i int, down time.Duration, pause pausePoint) {
 	t, h := r.t, shared.hosts[i]
 	r.add(i, r.last[i])
 	r.last[i] = counters{}
-	r.note(i, "about to kill the agent")
+	kill := agentKill{host: i, pinned: r.pinned}
+	for _, j := range []int{(i + 1) % 3, (i + 2) % 3, i} { // its own clock closest to the kill
+		kill.from[j] = r.note(j, "about to kill the agent of "+h.Name())
+	}
 	if pause == atKill {
 		r.killQuiet(i)
 	}
 	r.agents[i].kill(t)
-	r.note(i, "agent killed")
+	for _, j := range []int{i, (i + 1) % 3, (i + 2) % 3} {
+		kill.to[j] = r.note(j, "killed the agent of "+h.Name())
+	}
 	r.watch(t, down)
 	var reports [3]writerReport
 	pauseAll := func() {
@@ -154,7 +180,7 @@ func (r *churnRun) crash(i int, down time.Duration, pause pausePoint) {
 	if pause == onceMember {
 		pauseAll()
 	}
-	states := r.settled(reports, reports[i].History)
+	states := r.settled(reports, &kill)
 	t.Logf("%s's new agent stamped %d keys", h.Name(), states[i].Counters.Local)
 	for _, w := range r.writers {
 		w.resume(t)
@@ -178,8 +204,8 @@ func (r *churnRun) killQuiet(i int) {
 }
 
 // settled waits until the hosts agree, and checks what they agree on. The writers
-// must have stopped. killed is as for check.
-func (r *churnRun) settled(reports [3]writerReport, killed []string) [3]mapState {
+// must have stopped. kill is as for check.
+func (r *churnRun) settled(reports [3]writerReport, kill *agentKill) [3]mapState {
 	begin := time.Now()
 	states := r.equal(-1)
 	for _, a := range r.agents {
@@ -191,20 +217,26 @@ func (r *churnRun) settled(reports [3]writerReport, killed []string) [3]mapState
 			r.t.Logf("stamped again: %s", line)
 		}
 	}
-	r.check(r.t, reports, killed)
+	r.check(r.t, reports, kill)
 	if r.t.Failed() {
 		r.t.FailNow() // the first fault says most
 	}
 	return states
 }
 
-// A kill can lose the last write to a key that another host writes, too (docs/guarantees.md). An earlier
-// write of the same host may then stay. That is rare, so more than lostAtKill such keys are a fault.
+// It is rare that a kill loses a write, so more than lostAtKill keys are a fault, even if the kill
+// explains each of them.
 const lostAtKill = 3
 
+// stayedValue is what a key holds after a kill has lost a write, until a host writes the key again.
+type stayedValue struct {
+	value  string
+	writes [3][]keyWrite // the latest ones at that time
+}
+
 // check compares what the hosts' maps hold with what was written. It explains the first keys that are
-// wrong. killed is the history of the host whose agent was killed since the last check, if one was.
-func (r *churnRun) check(t *testing.T, reports [3]writerReport, killed []string) {
+// wrong. kill is nil unless an agent was killed since the last check.
+func (r *churnRun) check(t *testing.T, reports [3]writerReport, kill *agentKill) {
 	t.Helper()
 	kernel := r.dump(alpha)
 	// What each key may hold: "" for nothing.
@@ -220,14 +252,14 @@ func (r *churnRun) check(t *testing.T, reports [3]writerReport, killed []string)
 	wrong, lost := 0, 0
 	for key, values := range may {
 		value := kernel[key]
-		if stayed, has := r.stayed[key]; slices.Contains(values, value) || has && stayed == value {
+		found := stayedValue{value, [3][]keyWrite{reports[0].History[key], reports[1].History[key], reports[2].History[key]}}
+		if slices.Contains(values, value) || reflect.DeepEqual(r.stayed[key], found) {
 			continue
 		}
-		wrote := func(line string) bool { return strings.HasSuffix(line, " "+key+" "+value) }
-		if len(values) > 1 && lost < lostAtKill && slices.ContainsFunc(killed, wrote) {
+		if kill != nil && lost < lostAtKill && kill.explains(value, found.writes) {
 			lost++
-			r.stayed[key] = value
-			t.Logf("key %s holds %q, an earlier write of the host whose agent was killed", key, value)
+			r.stayed[key] = found
+			t.Logf("key %s holds %q, an earlier write of the host whose agent was killed; the latest writes were %v", key, value, found.writes)
 			continue
 		}
 		wrong++
@@ -268,7 +300,7 @@ type writerReport struct {
 	Seconds                 float64
 	Last                    map[string]string
 	Told                    []string
-	History                 []string
+	History                 map[string][]keyWrite
 }
 
 func startWriter(t *testing.T, h *lab.Host, pin string, number int, shape churnShape) *writer {
@@ -350,7 +382,8 @@ type churnRun struct {
 	notes     []string    // what the test did and when, for explain
 	trace     *trace      // nil: not asked for
 
-	stayed map[string]string // values by key, see lostAtKill
+	pinned bool                   // the agents have --capture-pins
+	stayed map[string]stayedValue // by key
 }
 
 // watch lets things go on for some time, in which nobody must fail.

@@ -36,10 +36,15 @@ func keepBusy(t *testing.T) {
 	}
 }
 
-// note keeps what the test does to a host, with the time by the host's clock.
-func (r *churnRun) note(i int, what string) {
+// note keeps what the test does to a host, with the time by the host's clock. It returns that time.
+func (r *churnRun) note(i int, what string) time.Time {
 	now := strings.TrimSpace(do(r.t, shared.hosts[i], "labmap now"))
 	r.notes = append(r.notes, fmt.Sprintf("%s  %-5s  %s", now, shared.hosts[i].Name(), what))
+	at, err := time.Parse(time.RFC3339Nano, now)
+	if err != nil {
+		r.t.Fatalf("read the clock of %s: %v", shared.hosts[i].Name(), err)
+	}
+	return at
 }
 
 // explain prints what there is to know of a key that is wrong: what each member
@@ -54,10 +59,8 @@ func (r *churnRun) explain(t *testing.T, key string, reports [3]writerReport) {
 	}
 	for i, report := range reports {
 		fmt.Fprintf(&b, "%s wrote, by its own clock:\n", shared.hosts[i].Name())
-		for _, line := range report.History {
-			if strings.Contains(line, " "+key+" ") {
-				fmt.Fprintln(&b, line)
-			}
+		for _, w := range report.History[key] {
+			fmt.Fprintf(&b, "%s %q\n", w.At.Format(time.RFC3339Nano), w.Value)
 		}
 	}
 	if r.trace != nil {

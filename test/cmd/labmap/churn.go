@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
@@ -21,10 +22,9 @@ const (
 	churnSays   = 5 * time.Second
 	churnBehind = 200 * time.Millisecond // a writer that is later than this does not catch up
 
-	sharedShare  = 4 // one of this many writes goes to a shared key
-	toldFaults   = 10
-	keptHistory  = 5000 // writes that the report lists at least
-	historyTrims = 2 * keptHistory
+	sharedShare = 4 // one of this many writes goes to a shared key
+	toldFaults  = 10
+	keptHistory = 4 // writes that the report lists for each key
 )
 
 // churnReport is printed by a churn as one line of JSON.
@@ -32,10 +32,17 @@ type churnReport struct {
 	Writes  int               `json:"writes"`  // acknowledged, deletes included
 	Deletes int               `json:"deletes"` // part of Writes: deletes that found the key
 	Seconds float64           `json:"seconds"`
-	Last    map[string]string `json:"last"`    // last acknowledged write: hex key to hex value, empty after a delete
-	Faults  int               `json:"faults"`  // own keys that were not as this churn had left them
-	Told    []string          `json:"told"`    // the first of these faults
-	History []string          `json:"history"` // latest writes: time, key and value, which is empty after a delete
+	Last    map[string]string `json:"last"`   // last acknowledged write: hex key to hex value, empty after a delete
+	Faults  int               `json:"faults"` // own keys that were not as this churn had left them
+	Told    []string          `json:"told"`   // the first of these faults
+
+	History map[string][]keyWrite `json:"history"` // by hex key: its latest writes, oldest first
+}
+
+// keyWrite is one acknowledged write.
+type keyWrite struct {
+	At    time.Time `json:"at"`
+	Value string    `json:"value"` // hex; empty for a delete
 }
 
 // churnPlan says what a churn writes.
@@ -71,7 +78,7 @@ func runChurn(out, progress io.Writer, m *ebpf.Map, plan churnPlan) error {
 	c := &churn{
 		churnPlan: plan, m: m,
 		random: rand.New(rand.NewPCG(uint64(plan.writer), 0)),
-		report: churnReport{Last: make(map[string]string)},
+		report: churnReport{Last: make(map[string]string), History: make(map[string][]keyWrite)},
 	}
 	for {
 		s, err := c.writeUntil(signals, progress)
@@ -157,10 +164,11 @@ func (c *churn) write() error {
 	}
 	c.report.Writes++
 	c.report.Last[name] = content
-	if len(c.report.History) == historyTrims {
-		c.report.History = append(c.report.History[:0], c.report.History[keptHistory:]...)
+	history := c.report.History[name]
+	if len(history) == keptHistory {
+		history = slices.Delete(history, 0, 1)
 	}
-	c.report.History = append(c.report.History, fmt.Sprintf("%s %s %s", time.Now().UTC().Format(time.RFC3339Nano), name, content))
+	c.report.History[name] = append(history, keyWrite{time.Now().UTC(), content})
 	return nil
 }
 
