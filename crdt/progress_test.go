@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/test/seed"
 )
 
 // world is a cluster without network and kernel: stores that exchange their
@@ -245,7 +246,7 @@ func (w *world) equal(t *testing.T, seed uint64) {
 // changes nothing. Each key ends with its newest change on every member.
 func TestCollectionIsInvisible(t *testing.T) {
 	collected := uint64(0)
-	for seed := range uint64(3000) {
+	for seed := range seed.Range(3000) {
 		w := newWorld(seed, 2+int(seed%4))
 		for range 150 {
 			w.step()

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
 // TestDecide: the whole table. Both sides of a meeting come to one result.
@@ -211,7 +212,7 @@ func (b *bootstrap) whole() bool {
 // TestBootstrapsNeverEndSplit: whatever the seeds, the order and the pauses.
 func TestBootstrapsNeverEndSplit(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(3000) {
+	for seed := range testseed.Range(3000) {
 		b := newBootstrap(seed)
 		for range b.dice.IntN(200) { // some are up for long before others
 			i := b.dice.IntN(len(b.hosts))

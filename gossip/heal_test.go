@@ -12,8 +12,10 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/test/raceproc"
+	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
 // healBound is how soon after the network is whole again everybody knows
@@ -32,13 +34,14 @@ func TestPartitionsHeal(t *testing.T) {
 		t.Logf("whole after %v (median), %v (90 of 100), %v (worst) of %d",
 			took[len(took)/2], took[len(took)*9/10], took[len(took)-1], len(took))
 	})
-	for seed := range took {
+	for i := range took {
+		seed := testseed.Base() + uint64(i)
 		t.Run(fmt.Sprint("dice ", seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				s := newSplit(t, uint64(seed))
+				s := newSplit(t, seed)
 				defer s.end()
-				took[seed] = s.tell(t)
+				took[i] = s.tell(t)
 			})
 		})
 	}

@@ -12,8 +12,10 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
 // TestEndlessMembersAreBounded: whoever has the key makes up members, which live or
@@ -117,11 +119,11 @@ func TestToldMapsAreBounded(t *testing.T) {
 			a.members.byName[m.Name()] = &member{Meta: m, name: m.Name(), state: StateAlive, peer: p, maps: map[string]wire.MapState{}}
 		}
 		a.Cluster.mu.Unlock()
-		peers := a.peers()
+		peers, dice := a.peers(), rand.New(rand.NewPCG(testseed.Base(), 0))
 		for _, p := range peers {
 			told := wire.State{Order: 1, Maps: []wire.MapState{{Map: flows}}}
 			for range wire.MaxMaps - 1 {
-				told.Maps = append(told.Maps, wire.MapState{Map: Map{Name: fmt.Sprintf("%x", rand.Uint64()), Type: "hash", KeyBytes: 1},
+				told.Maps = append(told.Maps, wire.MapState{Map: Map{Name: fmt.Sprintf("%x", dice.Uint64()), Type: "hash", KeyBytes: 1},
 					Progress: crdt.Report{Marks: append([]crdt.Mark(nil), marks...)}, Room: Room{MaxEntries: 1, Waiting: 1}})
 			}
 			p.learn(told)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/test/raceproc"
+	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
 // formed reports whether the members are one cluster that is formed.
@@ -38,7 +39,7 @@ func formed(members ...*agent) func() bool {
 // one host, on a network that is cut now and then.
 func TestBootstraps(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(12 / raceproc.Slower) {
+	for seed := range testseed.Range(12 / raceproc.Slower) {
 		synctest.Test(t, func(t *testing.T) {
 			model := newBootstrap(seed)
 			w := newSeededWorld(t, seed, lan)
@@ -241,7 +242,7 @@ func TestEqualNames(t *testing.T) {
 // of one to the other.
 func TestTwoInvitations(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(20 / raceproc.Slower) {
+	for seed := range testseed.Range(20 / raceproc.Slower) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newSeededWorld(t, seed, lan)
 			defer w.end()

@@ -21,10 +21,12 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/test/raceproc"
+	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
 // TestMain lets more tests run at a time than there are CPUs, because many wait for real members.
 func TestMain(m *testing.M) {
+	testseed.Rapid()
 	flag.Parse()
 	given := false
 	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "test.parallel" })

@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/mapgossip/mapgossip/test/seed"
 )
 
 // TestCanonical: two keys become equal if they have the same prefix. Keys of
@@ -66,7 +68,7 @@ func TestComparePrefixes(t *testing.T) {
 		keys = append(keys, append(binary.NativeEndian.AppendUint32(nil, uint32(k[0])), k[1:]...))
 	}
 	sorted := slices.Clone(keys)
-	rand.Shuffle(len(sorted), func(i, j int) { sorted[i], sorted[j] = sorted[j], sorted[i] })
+	rand.New(rand.NewPCG(seed.Base(), 0)).Shuffle(len(sorted), func(i, j int) { sorted[i], sorted[j] = sorted[j], sorted[i] })
 	slices.SortFunc(sorted, comparePrefixes)
 	for i, key := range sorted {
 		if !bytes.Equal(key, keys[i]) {

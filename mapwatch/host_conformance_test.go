@@ -18,6 +18,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/conformance"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/seed"
 )
 
 // subject returns this machine's kernel for the conformance suite.
@@ -28,6 +29,7 @@ func subject(t *testing.T) conformance.Subject {
 	h := openHost(t)
 	maps, pins := 0, 0
 	s := conformance.Subject{
+		Seed:   seed.Base(),
 		Kernel: h,
 		Create: func(t *testing.T, shape mapwatch.Shape) conformance.Program {
 			maps++

@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/seed"
 )
 
 const countedFields = `
@@ -42,7 +43,7 @@ func countedKey(i int) []byte { return binary.NativeEndian.AppendUint32(nil, uin
 // count is a program that counts a packet of 1500 bytes, on any CPU.
 func (l *lasting) count(t *testing.T, key int) {
 	t.Helper()
-	cpu := rand.Uint32N(uint32(max(l.m.Shape().CPUs, 1)))
+	cpu := rand.New(rand.NewPCG(seed.Base(), l.r.packets.Add(1))).Uint32N(uint32(max(l.m.Shape().CPUs, 1)))
 	if err := l.m.Add(countedKey(key), 0, 8, 1, cpu); err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/seed"
 )
 
 const numberPin = "/sys/fs/bpf/next_port"
@@ -260,7 +261,7 @@ func TestNumbersOfSubscribers(t *testing.T) {
 
 // TestPlaceOfNumber: if any port is free, the next one is, and so are as many as place says.
 func TestPlaceOfNumber(t *testing.T) {
-	for seed := range uint64(5000) {
+	for seed := range seed.Range(5000) {
 		dice := rand.New(rand.NewPCG(seed, 1))
 		low := dice.Uint64N(100)
 		r := portRange{low, low + dice.Uint64N(50)}

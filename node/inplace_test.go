@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/schema"
+	"github.com/mapgossip/mapgossip/test/seed"
 )
 
 // TestChangesInPlace: a program changes the state of connections through a pointer, while
@@ -95,9 +96,7 @@ func TestReplacedInPlace(t *testing.T) {
 // TestContents: whatever is inserted, deleted and moved between two readings of a map, each
 // element that changed is found. If nothing happens, none is.
 func TestContents(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	random := rand.New(rand.NewPCG(seed, 0))
+	random := rand.New(rand.NewPCG(seed.Base(), 0))
 	s, err := schema.Compile([]schema.Field{{Name: "value[8:16]", Kind: schema.Local}}, schema.Type{Bytes: 8}, schema.Type{Bytes: 16})
 	if err != nil {
 		t.Fatal(err)

@@ -28,6 +28,8 @@ type rig struct {
 	nodes  []*rigNode
 	seed   uint64
 	opened atomic.Uint64 // Nodes so far: each gets a random stream of its own
+
+	packets atomic.Uint64 // counted so far: each draws its CPU from a stream of its own
 }
 
 type rigNode struct {

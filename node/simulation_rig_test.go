@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"iter"
 	"math/rand/v2"
 	"os"
 	"strconv"
@@ -12,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/seed"
 )
 
 // simulation is a cluster of any size whose map has keys of 16 bytes.
@@ -137,12 +139,12 @@ func (s *simulation) rate(before, after totals) float64 {
 // wait for shall run.
 func long() bool { return os.Getenv("MAPGOSSIP_EXHAUSTIVE") != "" }
 
-// seeds returns how many random stories a test shall run: all if long, else a twelfth.
-func seeds(all uint64) uint64 {
+// seeds yields those of the random stories that a test shall run: all if long, else a twelfth.
+func seeds(all uint64) iter.Seq[uint64] {
 	if long() {
-		return all
+		return seed.Range(all)
 	}
-	return max(1, all/12)
+	return seed.Range(max(1, all/12))
 }
 
 // wanted is the cluster that MAPGOSSIP_SIMULATE asks for, MEMBERS or MEMBERS/ZONES; 0: none.

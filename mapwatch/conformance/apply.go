@@ -87,9 +87,7 @@ func applyKeepsOrder(t *testing.T, s Subject) {
 // applyFollowsTwin compares random ops, in random portions, with a Go map.
 func applyFollowsTwin(t *testing.T, s Subject) {
 	const keys, rounds = 200, 30
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	random := rand.New(rand.NewPCG(seed, 0))
+	random := rand.New(rand.NewPCG(s.Seed, 0))
 	_, m := s.create(t, 5, 9, keys)
 	twin := make(map[string]string)
 	for range rounds {
@@ -114,9 +112,7 @@ func applyFollowsTwin(t *testing.T, s Subject) {
 // applyKeeps compares random ops, some of which keep bytes and bits, with a Go map.
 func applyKeeps(t *testing.T, s Subject) {
 	const keys, rounds, valueBytes = 50, 100, 23
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	random := rand.New(rand.NewPCG(seed, 0))
+	random := rand.New(rand.NewPCG(s.Seed, 0))
 	p, m := s.create(t, 5, valueBytes, keys)
 	if err := m.InPlace(layout.Layout{}); s.mapType == mapwatch.TypeLPMTrie {
 		wantError(t, "in a trie", err, mapwatch.ErrUnsupported)

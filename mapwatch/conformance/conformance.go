@@ -17,6 +17,9 @@ import (
 type Subject struct {
 	Kernel mapwatch.Kernel
 
+	// Seed selects the random numbers of the suite.
+	Seed uint64
+
 	// Create makes an empty map with the Type, KeyBytes, ValueBytes and
 	// MaxEntries of shape, and pins it at a new path. An empty Type means
 	// mapwatch.TypeHash.

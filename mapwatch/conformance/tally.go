@@ -14,9 +14,7 @@ import (
 // deletes, and the Tally is opened again.
 func tallyFollowsTwin(t *testing.T, s Subject) {
 	const keys, rounds = 8, 1000
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	random := rand.New(rand.NewPCG(seed, 0))
+	random := rand.New(rand.NewPCG(s.Seed, 0))
 	p, m := s.create(t, 4, 16, keys)
 	m = unwrap(m)
 	shape := m.Shape()

@@ -13,9 +13,7 @@ import (
 // windowFollowsTwin adds to random counters, while a program overwrites and deletes elements.
 func windowFollowsTwin(t *testing.T, s Subject) {
 	const keys, rounds = 8, 500
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	random := rand.New(rand.NewPCG(seed, 0))
+	random := rand.New(rand.NewPCG(s.Seed, 0))
 	p, m := s.create(t, 4, 24, keys)
 	w, err := unwrap(m).Window(mapwatch.Counter{At: 0, Bytes: 8}, []mapwatch.Counter{{At: 8, Bytes: 8}, {At: 20, Bytes: 4}}, layout.Layout{})
 	if unwrap(m).InPlace(layout.Layout{}) != nil { // a trie; before Linux 5.19, also a per-CPU map

@@ -7,6 +7,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/conformance"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/seed"
 )
 
 func TestConformance(t *testing.T) {
@@ -34,6 +35,7 @@ func subject(t *testing.T) (conformance.Subject, *fake.Kernel) {
 	k.AddMap(mapwatch.Shape{Target: "/pins/queue", Type: "queue"})
 	maps, pins := 0, 0
 	return conformance.Subject{
+		Seed:   seed.Base(),
 		Kernel: k,
 		Create: func(t *testing.T, shape mapwatch.Shape) conformance.Program {
 			maps++

@@ -10,11 +10,12 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/seed"
 )
 
 // TestKeyTable compares the table with Go maps under random operations.
 func TestKeyTable(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range seed.Range(20) {
 		dice := rand.New(rand.NewPCG(seed, 1))
 		var table keyTable
 		times, used, priors := map[crdt.Slot]int64{}, map[crdt.Slot]int64{}, map[crdt.Slot]fingerprint{}
@@ -96,7 +97,7 @@ func (m *Map) recount() error {
 // TestMapCounters: after random records, remote entries, applies that fail,
 // lookups and retries the counters and queues are what a recount finds.
 func TestMapCounters(t *testing.T) {
-	for seed := range uint64(24) {
+	for seed := range seed.Range(24) {
 		dice := rand.New(rand.NewPCG(seed, 2))
 		options := Options{SendOnly: seed%4 == 2}
 		switch {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/seed"
 )
 
 // limiter is a host with a program that lets a client send limit packets in each window, in the
@@ -130,7 +131,7 @@ func kept(t *testing.T, random *rand.Rand, like limiter, cpus int, rates ...floa
 // TestWindow: programs on several hosts limit a client together as one host does that gets all of
 // its packets.
 func TestWindow(t *testing.T) {
-	seed := rand.Uint64()
+	seed := seed.Base()
 	random := rand.New(rand.NewPCG(seed, 0))
 	const limit = 200
 	for _, shares := range [][]float64{{.5, .5}, {.8, .2}, {.4, .3, .3}} {

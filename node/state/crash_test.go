@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/seed"
 )
 
 // TestKillAnywhere kills the process at each operation on the directory.
@@ -59,7 +60,7 @@ func TestKillAnywhere(t *testing.T) {
 func TestPowerCutAnywhere(t *testing.T) {
 	for n := 0; ; n++ {
 		done := false
-		for seed := range uint64(30) {
+		for seed := range seed.Range(30) {
 			m := newMember(t)
 			m.disk.KillAfter(n)
 			_, err := m.open()

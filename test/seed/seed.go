@@ -6,8 +6,8 @@
 //	fresh    new numbers in each test process, which prints its N
 //	N        the numbers of the run that printed N
 //
-// A test adds [Base] to its own seeds. A package that uses pgregory.net/rapid
-// calls [Rapid] in TestMain.
+// A test adds [Base] to its own seeds, or loops over [Range]. A package that uses
+// pgregory.net/rapid calls [Rapid] in TestMain.
 //
 // HAZARD: go test does not notice a variable that TestMain reads, and may show
 // a cached result. Pass -count=1 together with MAPGOSSIP_SEED.
@@ -16,6 +16,7 @@ package seed
 import (
 	"flag"
 	"fmt"
+	"iter"
 	"math/rand/v2"
 	"os"
 	"strconv"
@@ -39,6 +40,17 @@ var base = sync.OnceValue(func() uint64 {
 // Base returns the number that a test adds to its own seeds: 0 by default, and
 // the same throughout a process. It panics if MAPGOSSIP_SEED is malformed.
 func Base() uint64 { return base() }
+
+// Range yields the seeds of n stories, from [Base] on.
+func Range(n uint64) iter.Seq[uint64] {
+	return func(yield func(uint64) bool) {
+		for i := range n {
+			if !yield(Base() + i) {
+				return
+			}
+		}
+	}
+}
 
 func parse(text string) (uint64, error) {
 	switch text {
