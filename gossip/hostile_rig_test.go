@@ -1,3 +1,5 @@
+//go:build realtime
+
 package gossip
 
 import (
@@ -20,26 +22,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/yamux"
-	"github.com/mapgossip/mapgossip/gossip/wire"
-	"github.com/vmihailenco/msgpack/v5"
-)
 
-// Types of memberlist's messages (v0.7.0: net.go).
-const (
-	mlPing = iota
-	mlIndirectPing
-	mlAck
-	mlSuspect
-	mlAlive
-	mlDead
-	mlPushPull
-	mlCompound
-	mlUser
-	mlCompress
-	mlEncrypt
-	mlNack
-	mlCRC
-	mlErr
+	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
 // What package transport does with a connection.
@@ -71,17 +55,6 @@ func (s *siege) lap() bool {
 	}
 	return time.Now().Before(s.until)
 }
-
-// memberMessage is one of memberlist's.
-func memberMessage(kind byte, body any) []byte {
-	b, err := msgpack.Marshal(body)
-	if err != nil {
-		panic(err)
-	}
-	return append([]byte{kind}, b...)
-}
-
-func label() []byte { return append([]byte{0xf4, byte(len("mapgossip"))}, "mapgossip"...) }
 
 // sealedBy seals as memberlist does. version is written, whatever it means.
 func sealedBy(key, plain, more []byte, version byte) []byte {
@@ -240,20 +213,6 @@ func compound(parts ...[]byte) []byte {
 	return append(b, bytes.Join(parts, nil)...)
 }
 
-// alive is memberlist's message that a member lives.
-func aliveMessage(m wire.Meta, addr []byte, port int) []byte {
-	return memberMessage(mlAlive, map[string]any{"Incarnation": uint32(1), "Node": m.Name(), "Addr": addr, "Port": port,
-		"Meta": m.Encode(), "Vsn": []byte{1, 5, memberlistProtocol, wire.Protocol, wire.Protocol, wire.Protocol}})
-}
-
-func deadMessage(name string) []byte {
-	return memberMessage(mlDead, map[string]any{"Incarnation": uint32(9), "Node": name, "From": name})
-}
-
-func invented(n int) wire.Meta {
-	return wire.Meta{Protocol: wire.Protocol, Node: fmt.Sprintf("invented-%07d", n), BootID: fmt.Sprintf("%016d", n), Start: int64(n), Version: strings.Repeat("v", n%wire.MaxVersionBytes)}
-}
-
 // memory is what the process takes, in MiB.
 type memory struct{ live, peak, resident float64 }
 
@@ -290,14 +249,6 @@ func (g *gauge) read() memory {
 	close(g.stop)
 	<-g.done
 	return memory{live: liveHeap(), peak: float64(g.top.Load()) / (1 << 20), resident: residentPeak()}
-}
-
-func liveHeap() float64 {
-	runtime.GC()
-	runtime.GC() // what pools held
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return float64(m.HeapAlloc) / (1 << 20)
 }
 
 func residentPeak() float64 {

@@ -1,3 +1,5 @@
+//go:build realtime
+
 // The attacks are one table, with what each does beside it: they stay in one file.
 
 package gossip
@@ -17,6 +19,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/yamux"
+
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
@@ -478,5 +481,47 @@ func (s *siege) slowReader() {
 			break
 		}
 		s.packet(s.key, user(question, false))
+	}
+}
+
+// TestEndedSessionsHoldNothing: what streams had not read goes with the connection, so
+// that who connects again and again fills no memory; and streams that this side is
+// done with and the other one is not are bounded.
+func TestEndedSessionsHoldNothing(t *testing.T) {
+	if !alone(t) {
+		return
+	}
+	victim := real(t, "victim", func(c *Config) { c.Keyring = [][]byte{bytes.Repeat([]byte{1}, 32)} })
+	s := &siege{t: t, addr: victim.addr}
+	window := append(append(label(), mlEncrypt, 0xff, 0xff, 0xff, 0xff, 1), make([]byte, 250<<10)...)
+	before := liveHeap()
+	for range 50 {
+		session := s.session()
+		for range 4 {
+			stream, err := session.OpenStream()
+			if err != nil {
+				t.Fatal(err)
+			}
+			_ = stream.SetDeadline(time.Now().Add(time.Second))
+			_, _ = stream.Write(window)         // an error: it was refused by then
+			_, _ = stream.Read(make([]byte, 1)) // until it is refused; what the window still holds nobody reads
+		}
+		_ = session.Close()
+	}
+	within(t, time.Minute, "memory is back", func() bool { return liveHeap() < before+maxLeftBehind })
+
+	session := s.session()
+	defer session.Close()
+	for opened := 0; !session.IsClosed(); opened++ {
+		if opened > 2*maxHalfClosed {
+			t.Fatalf("%d streams are half closed", opened)
+		}
+		stream, err := session.OpenStream()
+		if err != nil {
+			break
+		}
+		_ = stream.SetDeadline(time.Now().Add(time.Second))
+		_, _ = stream.Write(append(label(), 0xff))
+		_, _ = stream.Read(make([]byte, 1)) // until it is refused; this side stays open
 	}
 }

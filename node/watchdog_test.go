@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/mapgossip/mapgossip/test/overdue"
 )
 
 // hang is how long something hangs in these tests. It ends, so that all
@@ -71,7 +73,7 @@ func TestSlowOwner(t *testing.T) {
 	})
 }
 
-// TestStopWhileStuck: Run returns within 10 s of its context's end whatever hangs.
+// TestStopWhileStuck: Run returns 9 s after its context's end whatever hangs.
 func TestStopWhileStuck(t *testing.T) {
 	for _, story := range []struct {
 		name    string
@@ -96,8 +98,8 @@ func TestStopWhileStuck(t *testing.T) {
 				story.trouble(a, kernel)
 				b.stop()
 				after, why := b.giveUp(t)
-				if after > leaveLimit {
-					t.Errorf("stopped after %v", after)
+				if after != 9*time.Second || !overdue.Is(1, why) {
+					t.Errorf("stopped after %v with %q, want 9s and words that say so", after, why)
 				}
 				if !strings.Contains(why, story.where) {
 					t.Errorf("reason %q, want it to name %s", why, story.where)

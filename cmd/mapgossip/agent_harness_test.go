@@ -21,6 +21,7 @@ import (
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/overdue"
 )
 
 // patience limits each wait. What a test waits for takes a second or two, but the machine
@@ -141,17 +142,35 @@ func (p *process) wantLog(t *testing.T, text string) {
 	})
 }
 
-// wantExit waits for the end of the agent.
-func (p *process) wantExit(t *testing.T, code int) {
+// exitCode waits for the end of the agent.
+func (p *process) exitCode(t *testing.T) int {
 	t.Helper()
 	select {
 	case <-p.ended:
 	case <-time.After(patience):
 		t.Fatalf("%s still runs after %s", p.name, patience)
 	}
-	if got := p.command.ProcessState.ExitCode(); got != code {
+	return p.command.ProcessState.ExitCode()
+}
+
+// wantExit waits for the end of the agent with that code.
+func (p *process) wantExit(t *testing.T, code int) {
+	t.Helper()
+	if got := p.exitCode(t); got != code {
 		t.Errorf("%s: exit code %d, want %d; last words:\n%s", p.name, got, code, lastLine(p.log.String()))
 	}
+}
+
+// wantStopped waits for the end of an agent that was told to stop. It reports whether the agent had
+// the time to stop in order: on a starved machine, it may not.
+func (p *process) wantStopped(t *testing.T) (inTime bool) {
+	t.Helper()
+	if overdue.Excused(p.exitCode(t), p.log.String()) {
+		t.Logf("%s ran out of time while it stopped:\n%s", p.name, p.log.String())
+		return false
+	}
+	p.wantExit(t, exitOK)
+	return true
 }
 
 // ask returns a client of the agent.

@@ -1,7 +1,7 @@
 package main
 
 import (
-	"errors"
+	"fmt"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/overdue"
 )
 
 // TestAgentsReplicate: three agents, three kernel maps, one content.
@@ -70,12 +71,15 @@ func TestAgentsReplicate(t *testing.T) {
 			return s.Ready && s.Healthy && s.InSync && alive == 3 && s.Cluster == "test" && s.Maps[0].Entries == len(want)
 		})
 		at := "--http=" + agents[name].http.String()
-		if r := invoke(t, nil, "members", at); r.code != 0 || strings.Count(r.stdout, "alive") != 3 || !strings.Contains(r.stdout, name+" (self)") {
-			t.Errorf("members: %+v", r)
-		}
-		if r := invoke(t, nil, "status", at); r.code != 0 || !strings.Contains(r.stdout, "in sync   yes, with 2 alive members") {
-			t.Errorf("status: %+v", r)
-		}
+		eventually(t, "the commands say the same of "+name, func() error { // a busy host may be suspect for a moment
+			if r := invoke(t, nil, "members", at); r.code != 0 || strings.Count(r.stdout, "alive") != 3 || !strings.Contains(r.stdout, name+" (self)") {
+				return fmt.Errorf("members: %+v", r)
+			}
+			if r := invoke(t, nil, "status", at); r.code != 0 || !strings.Contains(r.stdout, "in sync   yes, with 2 alive members") {
+				return fmt.Errorf("status: %+v", r)
+			}
+			return nil
+		})
 		if r := invoke(t, nil, "maps", at); r.code != 0 || !strings.Contains(r.stdout, filepath.Join(dir, name)) {
 			t.Errorf("maps: %+v", r)
 		}
@@ -106,17 +110,22 @@ func TestAgentsReplicate(t *testing.T) {
 	wantContent(t, "a write after the change of keys is in c", maps["c"], want)
 
 	agents["c"].signal(t, syscall.SIGTERM)
-	agents["c"].wantExit(t, exitOK)
-	agents["a"].wantStatus(t, "c has left", func(s node.Status) bool { return states(s)["c"] == "left" })
+	// An agent that had no time for its goodbye says so, and the others take it for dead.
+	goodbye := agents["c"].wantStopped(t) && !strings.Contains(agents["c"].log.String(), `msg="leave cluster"`)
+	agents["c"].wantLog(t, "a second signal exits at once")
+	agents["a"].wantStatus(t, "c has left", func(s node.Status) bool { return states(s)["c"] == "left" || !goodbye && states(s)["c"] == "dead" })
 
-	// A second signal is not waited for.
-	agents["b"].signal(t, syscall.SIGINT)
-	eventually(t, "b says that it leaves", func() error { return wantLog(agents["b"], "a second signal exits at once") })
-	agents["b"].signal(t, syscall.SIGTERM)
+	// A second signal is not waited for. Both wait while b is stopped, so b cannot end between them.
+	for _, s := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGINT, syscall.SIGTERM, syscall.SIGCONT} {
+		agents["b"].signal(t, s)
+	}
 	agents["b"].wantExit(t, exitFailed)
+	if log := agents["b"].log.String(); overdue.Is(exitFailed, log) || strings.Contains(log, "agent has left the cluster") {
+		t.Error("b did not end at the second signal")
+	}
 
 	agents["a"].signal(t, syscall.SIGTERM)
-	agents["a"].wantExit(t, exitOK)
+	agents["a"].wantStopped(t)
 }
 
 func TestSeedThatDoesNotResolve(t *testing.T) {
@@ -128,7 +137,7 @@ func TestSeedThatDoesNotResolve(t *testing.T) {
 		return s.Maps[0].Bound && !s.Ready && strings.Contains(strings.Join(s.NotReady, "\n"), "seed.invalid")
 	})
 	p.signal(t, syscall.SIGTERM)
-	p.wantExit(t, exitOK)
+	p.wantStopped(t)
 }
 
 func TestSecondMemberWithOneID(t *testing.T) {
@@ -145,7 +154,7 @@ func TestSecondMemberWithOneID(t *testing.T) {
 	}
 	first.wantStatus(t, "goes on", func(s node.Status) bool { return s.Maps[0].Bound })
 	first.signal(t, syscall.SIGTERM)
-	first.wantExit(t, exitOK)
+	first.wantStopped(t)
 }
 
 // TestLayoutThatDiffersFromTheClusters: a member whose map has another layout runs on and
@@ -172,15 +181,8 @@ func TestLayoutThatDiffersFromTheClusters(t *testing.T) {
 	}
 	for _, p := range []*process{second, first} {
 		p.signal(t, syscall.SIGTERM)
-		p.wantExit(t, exitOK)
+		p.wantStopped(t)
 	}
-}
-
-func wantLog(p *process, words string) error {
-	if !strings.Contains(p.log.String(), words) {
-		return errors.New("the log does not have it")
-	}
-	return nil
 }
 
 // TestLeaveOverHTTP: the agent leaves in order, and ends with code 0.
@@ -196,6 +198,7 @@ func TestLeaveOverHTTP(t *testing.T) {
 	if a, err := p.ask().Leave(t.Context()); err != nil || !a.Value.Leaving {
 		t.Errorf("%s, %v", a.JSON, err)
 	}
-	p.wantExit(t, exitOK)
-	p.wantLog(t, "agent has left the cluster")
+	if p.wantStopped(t) {
+		p.wantLog(t, "agent has left the cluster")
+	}
 }

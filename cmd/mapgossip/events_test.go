@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -82,6 +83,23 @@ func TestEvents(t *testing.T) {
 	}
 }
 
+// manualDeadline is a context whose deadline passes when the test closes passed.
+type manualDeadline struct {
+	context.Context
+	passed chan struct{}
+}
+
+func (d manualDeadline) Done() <-chan struct{} { return d.passed }
+
+func (d manualDeadline) Err() error {
+	select {
+	case <-d.passed:
+		return context.DeadlineExceeded
+	default:
+		return nil
+	}
+}
+
 // TestRunEvent: a program gets the event as arguments and as JSON. The agent sets no variable that the
 // program's own mapgossip commands would take for a flag, as 'get' does MAPGOSSIP_MEMBERS. One that
 // fails or hangs is reported with its output, and leaves no process behind.
@@ -102,10 +120,22 @@ func TestRunEvent(t *testing.T) {
 	if _, err = runEvent(t.Context(), "/nonexistent", what, patience); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("no program: %v", err)
 	}
+	// The limit passes before the program starts, or while it runs.
+	if _, err = runEvent(t.Context(), script("exec sleep 1000"), what, 50*time.Millisecond); err == nil || err.Error() != "killed after 50ms" && !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("a program that hangs: %v", err)
+	}
 	for _, wait := range []string{"wait", "exit 0"} { // the second leaves its child behind
 		pid := filepath.Join(t.TempDir(), "pid")
-		output, err = runEvent(t.Context(), script("sleep 1000 & echo $! >"+pid+"; echo waiting; "+wait), what, time.Second)
-		if output != "waiting\n" || err == nil || err.Error() != "killed after 1s" {
+		program := script("sleep 1000 & echo waiting; echo $! >" + pid + ".new; mv " + pid + ".new " + pid + "; " + wait)
+		limit, ended := manualDeadline{context.Background(), make(chan struct{})}, make(chan struct{})
+		go func() {
+			defer close(ended)
+			output, err = runEvent(limit, program, what, time.Hour)
+		}()
+		eventually(t, "the program has started its child", func() error { _, err := os.Stat(pid); return err })
+		close(limit.passed)
+		<-ended
+		if output != "waiting\n" || err == nil || err.Error() != "killed after 1h" {
 			t.Errorf("%s: %q, %v", wait, output, err)
 		}
 		text, _ := os.ReadFile(pid)

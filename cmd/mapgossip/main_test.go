@@ -16,6 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/overdue"
 )
 
 func TestInterruptible(t *testing.T) {
@@ -62,19 +63,37 @@ func TestInterruptibleThatHangs(t *testing.T) {
 				release := make(chan struct{})
 				begin := time.Now()
 				code := interruptible(signals, stderr, func(context.Context) int { <-release; return 0 })
-				if took := time.Since(begin); code != exitFailed || took > stopLimit {
+				if took := time.Since(begin); code != exitFailed || took > 10*time.Second {
 					t.Errorf("code %d after %v, want 1 within 10 s", code, took)
 				}
 				close(release)
 				stderr.Close()
 				reader.Close()
 				reading.Wait()
-				if read && (!strings.HasPrefix(text.String(), "mapgossip: something hangs") || !strings.Contains(text.String(), "TestInterruptibleThatHangs")) {
+				if read && (!strings.HasPrefix(text.String(), "mapgossip: something hangs") || !overdue.Is(code, text.String()) || !strings.Contains(text.String(), "TestInterruptibleThatHangs")) {
 					t.Errorf("last words %q", text.String())
 				}
 			})
 		})
 	}
+}
+
+// TestInterruptibleWaitsForTheNode: the program outwaits the 9 s that a Node may take to stop, so the
+// Node's result decides the exit code.
+func TestInterruptibleWaitsForTheNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		signals := make(chan os.Signal, 2)
+		signals <- syscall.SIGTERM
+		var stderr strings.Builder
+		code := interruptible(signals, &stderr, func(ctx context.Context) int {
+			<-ctx.Done()
+			time.Sleep(9 * time.Second)
+			return exitOK
+		})
+		if code != exitOK || stderr.Len() > 0 {
+			t.Errorf("code %d with %q, want 0 and silence", code, &stderr)
+		}
+	})
 }
 
 func TestExitCodes(t *testing.T) {

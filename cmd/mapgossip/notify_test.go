@@ -180,7 +180,7 @@ func TestServiceManager(t *testing.T) {
 	next("WATCHDOG=1")
 	p.signal(t, syscall.SIGTERM)
 	next("STOPPING=1")
-	p.wantExit(t, exitOK)
+	p.wantStopped(t)
 }
 
 // TestAbort: an agent that a watchdog aborts, or that panics, must not end with the code

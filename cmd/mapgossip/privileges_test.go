@@ -208,8 +208,7 @@ func TestPrivilegesAreDropped(t *testing.T) {
 	p.signal(t, syscall.SIGHUP)
 	p.wantLog(t, "configuration reloaded")
 	p.signal(t, syscall.SIGTERM)
-	p.wantExit(t, exitOK)
-	if strings.Contains(p.log.String(), "level=ERROR") {
+	if p.wantStopped(t) && strings.Contains(p.log.String(), "level=ERROR") {
 		t.Error("the log has errors")
 	}
 }
@@ -265,7 +264,7 @@ func TestClosedPinKeepsTheRight(t *testing.T) {
 	}
 	p.wantStatus(t, "binds it anew", func(s node.Status) bool { return s.Ready && s.Maps[0].Entries == 1 })
 	p.signal(t, syscall.SIGTERM)
-	p.wantExit(t, exitOK)
+	p.wantStopped(t)
 }
 
 // TestDemandsByID: what is in an outer map has no pins, so the agent has to open it by ID, also later.

@@ -84,7 +84,7 @@ func TestReload(t *testing.T) {
 	a.wantStatus(t, "has one map again", func(s node.Status) bool { return len(s.Maps) == 1 && s.Maps[0].Name == "flows" })
 	for _, p := range []*process{a, other} {
 		p.signal(t, syscall.SIGTERM)
-		p.wantExit(t, exitOK)
+		p.wantStopped(t)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -68,7 +69,9 @@ func TestSuggest(t *testing.T) {
 
 // TestSuggestPerCPU: for the rules of xdp-filter, which counts packets above them, suggest finds the
 // option and the field that its profile has.
-func TestSuggestPerCPU(t *testing.T) {
+func TestSuggestPerCPU(t *testing.T) { synctest.Test(t, suggestPerCPU) }
+
+func suggestPerCPU(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	m := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/filter_ipv4", Type: mapwatch.TypePerCPUHash, KeyBytes: 4})
 	stop, stopped := make(chan struct{}), make(chan struct{})

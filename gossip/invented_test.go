@@ -1,0 +1,62 @@
+package gossip
+
+import (
+	"fmt"
+	"runtime"
+	"strings"
+
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+// Types of memberlist's messages (v0.7.0: net.go).
+const (
+	mlPing = iota
+	mlIndirectPing
+	mlAck
+	mlSuspect
+	mlAlive
+	mlDead
+	mlPushPull
+	mlCompound
+	mlUser
+	mlCompress
+	mlEncrypt
+	mlNack
+	mlCRC
+	mlErr
+)
+
+// memberMessage is one of memberlist's.
+func memberMessage(kind byte, body any) []byte {
+	b, err := msgpack.Marshal(body)
+	if err != nil {
+		panic(err)
+	}
+	return append([]byte{kind}, b...)
+}
+
+// alive is memberlist's message that a member lives.
+func aliveMessage(m wire.Meta, addr []byte, port int) []byte {
+	return memberMessage(mlAlive, map[string]any{"Incarnation": uint32(1), "Node": m.Name(), "Addr": addr, "Port": port,
+		"Meta": m.Encode(), "Vsn": []byte{1, 5, memberlistProtocol, wire.Protocol, wire.Protocol, wire.Protocol}})
+}
+
+func deadMessage(name string) []byte {
+	return memberMessage(mlDead, map[string]any{"Incarnation": uint32(9), "Node": name, "From": name})
+}
+
+func invented(n int) wire.Meta {
+	return wire.Meta{Protocol: wire.Protocol, Node: fmt.Sprintf("invented-%07d", n), BootID: fmt.Sprintf("%016d", n), Start: int64(n), Version: strings.Repeat("v", n%wire.MaxVersionBytes)}
+}
+
+func liveHeap() float64 {
+	runtime.GC()
+	runtime.GC() // what pools held
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return float64(m.HeapAlloc) / (1 << 20)
+}
+
+func label() []byte { return append([]byte{0xf4, byte(len("mapgossip"))}, "mapgossip"...) }

@@ -1,0 +1,5 @@
+//go:build realtime
+
+package overdue
+
+const strict = true
