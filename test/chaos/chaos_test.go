@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -99,22 +100,11 @@ func chaosSeeds(t *testing.T) (first, end uint64) {
 	return first, end
 }
 
-// TestChaosTranscripts tells the stories that once went wrong.
+// TestChaosTranscripts tells the stories that once went wrong, and those that catch a planted bug.
 func TestChaosTranscripts(t *testing.T) {
-	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, file := range files {
-		t.Run(filepath.Base(file), func(t *testing.T) {
-			text, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			story, err := parseChaosStory(string(text))
-			if err != nil {
-				t.Fatal(err)
-			}
+	for _, name := range chaosTranscripts(t) {
+		t.Run(name, func(t *testing.T) {
+			story := loadChaosStory(t, name)
 			if os.Getenv("MAPGOSSIP_CHAOS_SEED") != "" {
 				replayChaos(t, story)
 			} else if _, err := chaosBubble(t, story, false); err != nil {
@@ -122,6 +112,31 @@ func TestChaosTranscripts(t *testing.T) {
 			}
 		})
 	}
+}
+
+// chaosTranscripts returns the names of the stories in testdata.
+func chaosTranscripts(t *testing.T) []string {
+	names, err := fs.Glob(os.DirFS("testdata"), "*.txt")
+	if err != nil || len(names) == 0 {
+		t.Fatalf("no stories in testdata: %v", err)
+	}
+	return names
+}
+
+// loadChaosStory returns the story of a seed, or of a file in testdata.
+func loadChaosStory(t *testing.T, name string) chaosStory {
+	if seed, err := strconv.ParseUint(name, 10, 64); err == nil {
+		return drawChaosStory(seed)
+	}
+	text, err := os.ReadFile(filepath.Join("testdata", name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	story, err := parseChaosStory(string(text))
+	if err != nil {
+		t.Fatalf("%s: %v", name, err)
+	}
+	return story
 }
 
 // TestChaosTranscript: a story is the same after it was written and read.

@@ -4,7 +4,8 @@
 //
 // A story is drawn from a seed (draw_test.go), told step by step (run_test.go), and judged
 // against what every program wrote (history_test.go). make chaos tells many; a story that
-// once went wrong is a file in testdata.
+// once went wrong is a file in testdata. Planted bugs (plants_test.go) show that the stories
+// can fail: each bug names a story that catches it, and the rule that the story then breaks.
 //
 // # What a seed repeats
 //

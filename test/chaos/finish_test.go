@@ -93,6 +93,7 @@ func (c *chaosRun) mend() error {
 		if h.agent != nil {
 			c.net.Resume(h.addr)
 			h.agent.gate.slow.Store(0)
+			h.agent.gate.linger.Store(0)
 			h.agent.gate.freeze(0, 0, 0)
 			h.agent.gate.fall(-1)
 			if !h.agent.leaving && h.agent.status().ID != h.m.Shape().ID {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -64,6 +65,9 @@ func (c *chaosRun) packets() error {
 	if !c.tracks {
 		return nil
 	}
+	if err := c.owners(); err != nil {
+		return err
+	}
 	for _, h := range c.hosts {
 		now := time.Since(h.booted)
 		for key, value := range h.flows.Content() {
@@ -101,6 +105,34 @@ func (c *chaosRun) packets() error {
 		}
 	}
 	return nil
+}
+
+// owners holds that only the host that carries a flow gives it versions: any other one would claim
+// a use that it never saw. The rule does not apply if agents restart, since they import the flows
+// of others that they find, or if clocks move, since agents then publish corrected times.
+func (c *chaosRun) owners() error {
+	if c.has("kill", "leave", "fall", "crash", "replace", "clock", "drift") {
+		return nil
+	}
+	var err error
+	for _, h := range c.hosts {
+		if h.runs > 1 { // an agent gave up
+			return nil
+		}
+		if h.store() == nil {
+			continue
+		}
+		ctx, cancel := soon()
+		_ = h.agent.node.Read(ctx, "conntrack", func(s *crdt.Store) {
+			for e := range s.All() {
+				if carrier := chaosID(int(binary.BigEndian.Uint64(e.Key))); !e.Deleted && e.Version.Member != carrier {
+					err = fmt.Errorf("flow claimed: %s has version %v of %s for the flow that %s carries", chaosID(h.index), e.Version.Time, e.Version.Member, carrier)
+				}
+			}
+		})
+		cancel()
+	}
+	return err
 }
 
 // tellFlow says what the host's agent knows of a flow.

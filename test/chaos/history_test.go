@@ -316,6 +316,8 @@ func (y *chaosHistory) judge(key string, k *chaosKey, final *crdt.Entry) error {
 		case final != nil && final.Version.Time.Wall < w.least:
 			return fmt.Errorf("lost: %s, and the key ends with version %v of %s, %v older", w, final.Version.Time, final.Version.Member,
 				time.Duration(w.least-final.Version.Time.Wall))
+		case final != nil && !final.Deleted && w.before != nil && final.Version == *w.before:
+			return fmt.Errorf("undone: %s, and the key ends with version %v of %s, which that replaced", w, final.Version.Time, final.Version.Member)
 		}
 	}
 	return nil

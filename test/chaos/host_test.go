@@ -147,6 +147,7 @@ type gate struct {
 	*fake.Kernel
 	killed atomic.Bool
 	slow   atomic.Int64 // how long an Apply takes
+	linger atomic.Int64 // how old a chunk of a scan is when the agent gets it
 
 	standing atomic.Bool // the owner does, in the middle of a turn
 
@@ -229,6 +230,13 @@ func (m *gatedMap) Lookup(key []byte) ([]byte, error) {
 	m.gate.step()
 	defer m.gate.step()
 	return m.Map.Lookup(key)
+}
+
+func (m *gatedMap) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
+	return m.Map.Scan(ctx, func(keys, values []byte, n int) error {
+		time.Sleep(time.Duration(m.gate.linger.Load()))
+		return fn(keys, values, n)
+	})
 }
 
 func (m *gatedMap) Apply(ops []mapwatch.Op) {

@@ -467,6 +467,10 @@ func (c *chaosRun) do(s chaosStep) error {
 		if h.agent != nil {
 			h.agent.gate.slow.Store(int64(ms(1)))
 		}
+	case "linger":
+		if h.agent != nil {
+			h.agent.gate.linger.Store(int64(ms(1)))
+		}
 	case "preempt":
 		h.m.Stall(arg(1), ms(2))
 		h.stall = max(h.stall, ms(2)) // a write of an earlier step may still stand

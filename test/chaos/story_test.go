@@ -108,6 +108,7 @@ var chaosVerbs = map[string][]string{
 	// Time, which stands still for one and goes on for the others.
 	"preempt": {"member", "writes", "ms"},          // the next writers, between write and record
 	"freeze":  {"member", "percent", "ms", "dice"}, // an agent's owner, before and after so many of its calls to the kernel, for up to ms
+	"linger":  {"member", "ms"},                    // an agent's scans, between reading a chunk and using it
 	"fall":    {"member", "calls"},                 // kill -9 in the middle of a step: before or after that call to the kernel
 }
 

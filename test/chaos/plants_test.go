@@ -1,0 +1,156 @@
+package chaos
+
+// chaosPlant is a bug that the stories must catch.
+type chaosPlant struct {
+	name           string
+	file, old, new string // new replaces old, which the file has once
+	story          string // known to catch the bug: a seed, or a file in testdata
+	rule           string // that the story then breaks
+}
+
+var chaosPlants = []chaosPlant{
+	{
+		name:  "a tie is broken by arrival",
+		file:  "../../crdt/store.go",
+		old:   "return e.Compare(s.entry(i)) > 0",
+		new:   "return true",
+		story: "two-writes-have-one-time.txt",
+		rule:  "went back",
+	},
+	{
+		name:  "an echo is stamped again",
+		file:  "../../node/reconcile/judge.go",
+		old:   "case k.holds == holdsOlder, k.cause == byKernel",
+		new:   "case k.holds == holdsOlder:\n\t\treturn verdictStamp\n\tcase k.cause == byKernel",
+		story: "kernel-refuses-a-newer-entry.txt",
+		rule:  "stamped again",
+	},
+	{
+		name:  "the clock is dragged by a bad peer",
+		file:  "../../crdt/clock.go",
+		old:   "if ahead := c.ahead(remote, physical); ahead > c.maxSkew {",
+		new:   "if ahead := c.ahead(remote, physical); ahead > 1000*c.maxSkew {",
+		story: "most-clocks-are-ahead.txt",
+		rule:  "dragged",
+	},
+	{
+		name:  "what a map held at the start is stamped as new",
+		file:  "../../node/reconcile/scan.go",
+		old:   "Version: m.Stamps.imported()})",
+		new:   "Version: crdt.Version{Time: m.Stamps.clock.Stamp(1e9*946684800+now, crdt.Timestamp{}), Member: m.member}})",
+		story: "restart-without-state.txt",
+		rule:  "stamped again",
+	},
+	{
+		name:  "a local write is not stamped above what it overwrote",
+		file:  "../../node/reconcile/map.go",
+		old:   "c.Captured >= m.keys.recent(slot).since {\n\t\t\tafter = cur.Time",
+		new:   "c.Captured >= m.keys.recent(slot).since {\n\t\t\t_ = cur",
+		story: "writes-replace-an-entry-from-the-future.txt",
+		rule:  "undone",
+	},
+	{
+		name:  "a tombstone is collected too early",
+		file:  "../../node/deletes.go",
+		old:   "floor := min(stable, reported-int64(age))",
+		new:   "_, floor := stable, reported-int64(age)",
+		story: "report-arrives-before-the-delete.txt",
+		rule:  "collected early",
+	},
+	{
+		name:  "an emptied replaced map is believed",
+		file:  "../../node/disk.go",
+		old:   "same := b.kernel != nil && was.ID == b.shape.ID && was.Boot != \"\"",
+		new:   "same := b.kernel != nil && was.Boot != \"\"",
+		story: "map-replaced-while-the-agent-is-down.txt",
+		rule:  "invented",
+	},
+	{
+		name:  "a scan overlooks what is missing",
+		file:  "../../node/reconcile/scan.go",
+		old:   "return r.active() < began",
+		new:   "return false && r.active() < began",
+		story: "changes-that-only-scans-find.txt",
+		rule:  "false green",
+	},
+	{
+		name:  "an idle scan overlooks a change in place",
+		file:  "../../node/scan.go",
+		old:   "left[0] != n.hashChunk(keys, values)",
+		new:   "left[0].keys != n.hashChunk(keys, values).keys",
+		story: "changes-that-only-scans-find.txt",
+		rule:  "false green",
+	},
+	{
+		name:  "an idle scan believes in a store that has changed",
+		file:  "../../node/scan.go",
+		old:   "b.equal != nil && b.equal.store == b.Store.Digest()",
+		new:   "b.equal != nil",
+		story: "changes-that-only-scans-find.txt",
+		rule:  "false green",
+	},
+	{
+		name:  "a late record counts as one of a later write than an apply",
+		file:  "../../node/reconcile/map.go",
+		old:   "if r.applyEnd < m.Unsettled.upto {",
+		new:   "if r.applyEnd < c.Captured {",
+		story: "records-come-after-later-writes.txt",
+		rule:  "stamped again",
+	},
+	{
+		name:  "a late record counts as one of a later write than another one",
+		file:  "../../node/reconcile/map.go",
+		old:   "if r.captured >= m.Unsettled.upto && r.captured != 0",
+		new:   "if r.captured >= c.Captured && r.captured != 0",
+		story: "records-come-after-later-writes.txt",
+		rule:  "stamped again",
+	},
+	{
+		name:  "a look is believed before all records of before have come",
+		file:  "../../node/reconcile/unsettled.go",
+		old:   "if u.lookupAt >= upto {",
+		new:   "if false && u.lookupAt >= upto {",
+		story: "lookup-sees-a-write-before-its-record.txt",
+		rule:  "stamped again",
+	},
+	{
+		name:  "what judges a late record is forgotten after a quiet time",
+		file:  "../../node/reconcile/settle.go",
+		old:   "m.keys.forget(min(before, m.Unsettled.upto))",
+		new:   "m.keys.forget(before)",
+		story: "record-later-than-its-key-is-remembered.txt",
+		rule:  "invented",
+	},
+	{
+		name:  "an element whose entry expired is deleted although it is in use",
+		file:  "../../node/reconcile/use.go",
+		old:   "return seen != u.shows(kernel) &&",
+		new:   "return false && seen != u.shows(kernel) &&",
+		story: "forgotten-while-in-use.txt",
+		rule:  "flow lost",
+	},
+	{
+		name:  "a host that got a refresh takes it for a use of its own",
+		file:  "../../node/reconcile/age.go",
+		old:   "if e.Deleted || r.active() >= at ||",
+		new:   "if e.Deleted || false && r.active() >= at ||",
+		story: "refresh-overtakes-a-scan.txt",
+		rule:  "flow claimed",
+	},
+	{
+		name:  "the use of an element says nothing about those that it refers to",
+		file:  "../../node/reconcile/keep.go",
+		old:   "usedAt := now - max(int64(ageOf(by, wall)), 0)",
+		new:   "usedAt := int64(0)",
+		story: "forgotten-while-in-use.txt",
+		rule:  "flow left",
+	},
+	{
+		name:  "the next run does not know where the kernel held something older",
+		file:  "../../node/reconcile/restore.go",
+		old:   "u != nil && u.older != nil {",
+		new:   "false && u.older != nil {",
+		story: "killed-before-the-older-content-was-replaced.txt",
+		rule:  "stamped again",
+	},
+}
