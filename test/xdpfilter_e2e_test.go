@@ -51,7 +51,7 @@ func TestXDPFilter(t *testing.T) {
 		if err := answers.Start(); err != nil {
 			t.Fatal(err)
 		}
-		log, err := asks(t.Context(), h, 5, addresses) // slow emulated hosts must keep up
+		log, err := asks(t.Context(), h, 50, addresses)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -90,7 +90,7 @@ func TestXDPFilter(t *testing.T) {
 				write(t, h, "/sys/class/net/eth0/queues/rx-0/rps_cpus", fmt.Sprint(1<<cpu))
 				eventually(t, fmt.Sprintf("CPU %d of %s drops packets", cpu, h.Name()), func() (bool, string) {
 					cpus := ruleOf(t, h, blocked[0])
-					return cpus[cpu]>>6 > before+5, fmt.Sprintf("%#x", cpus)
+					return cpus[cpu]>>6 > before+20, fmt.Sprintf("%#x", cpus)
 				})
 			}
 			now(blocked, "ignored")
