@@ -62,14 +62,17 @@ func (w *waiting[T]) forget(nonce uint64) {
 }
 
 // deliver passes an answer of p on. It drops an answer that p was not asked for, or that
-// came too late.
-func (w *waiting[T]) deliver(p *peer, nonce uint64, answer T) {
+// came too late, and returns false then.
+func (w *waiting[T]) deliver(p *peer, nonce uint64, answer T) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if a, ok := w.asked[nonce]; ok && a.peer == p {
-		delete(w.asked, nonce)
-		a.answer <- answer
+	a, ok := w.asked[nonce]
+	if !ok || a.peer != p {
+		return false
 	}
+	delete(w.asked, nonce)
+	a.answer <- answer
+	return true
 }
 
 // Answer is what one living member answered to an ask that went to all.

@@ -137,7 +137,8 @@
 // runs: each every 5 to 10 s, 16 at a time at most. It resolves names again each time, and
 // keeps their addresses while that fails. An address that answers and is no member is retried
 // every 15 to 20 s. A member that did not answer a probe is probed again each second, and
-// anything that it sends ends the suspicion.
+// anything that it sends ends the suspicion. A member that has answered late gets more time, and stays
+// a member for as long as it keeps sending (member_slow.go).
 //
 // Each cluster has an identity of its own, because an address can pass to a host of another one.
 // identity.go decides whether two clusters become one, and merge.go carries it out. Members tell
@@ -178,6 +179,9 @@
 // HAZARD: for some seconds memberlist takes a crashed member for alive, and it takes a member
 // for dead that it cannot reach. So membership only decides whom to talk to: nothing is
 // deleted or complete because a member is dead.
+//
+// HAZARD: a host is so overloaded that it takes over two minutes for its digests, or over 10 s for each
+// attempt to join. It stays behind until its load falls, and no member says that it is in sync.
 //
 // HAZARD: memberlist corrupts packets with more than 254 piggy-backed messages (its pull
 // request 239). This package adds none, and each frame has a checksum.

@@ -103,6 +103,9 @@ type member struct {
 	clock     int64         // its wall clock minus our boot clock
 	lastClock int64         // the same by the last answer alone
 	heard     int64         // Config.Boot when a frame or the answer to a probe came from it; 0: none yet
+
+	slack    time.Duration // see member_slow.go
+	unlisted bool          // memberlist has given it up, and departWhenSilent decides
 }
 
 // living returns the node IDs that have a living member.
@@ -302,9 +305,16 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 		return // it comes from an earlier run of this process, or is one that others still know
 	}
 	if old := c.members.byName[r.name]; old != nil {
+		if old.unlisted && old.peer != nil && old.addr == r.addr { // it has not departed
+			old.unlisted, old.cluster = false, r.cluster
+			wake(c.identityChanged)
+			return
+		}
 		if old.peer != nil {
 			old.peer.end()
 		}
+		r.slack = old.slack
+		r.wasLate() // the same process: it was given up too soon
 		r.reported, r.order, r.maps, r.foreign, r.lacking, r.parts = old.reported, old.order, old.maps, old.foreign, old.lacking, old.parts
 	}
 	c.members.byName[r.name] = r
@@ -355,18 +365,26 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 // depart notes that memberlist gave a member up, or that it left. It runs inside
 // memberlist's lock.
 func (c *Cluster) depart(run *run, name string) {
-	now := c.cfg.Now()
 	c.mu.Lock()
 	defer c.unlock()
 	r := c.members.byName[name]
-	if run.name != c.members.self || r == nil || r.gone() {
-		return
+	switch {
+	case run.name != c.members.self || r == nil || r.gone() || r.unlisted:
+	case r.peer == nil || r.peer.saidGoodbye() || r.overdue(c.cfg.Boot()):
+		c.giveUpLocked(r)
+	default:
+		r.unlisted = true
+		c.launch(func() { c.departWhenSilent(r) })
 	}
+}
+
+// giveUpLocked counts a member as dead, or as one that left if it said so.
+func (c *Cluster) giveUpLocked(r *member) {
 	state := StateDead
 	if r.self || r.peer != nil && r.peer.saidGoodbye() {
 		state = StateLeft
 	}
-	c.departLocked(r, state, now)
+	c.departLocked(r, state, c.cfg.Now())
 	wake(c.membersChanged)
 }
 
@@ -423,11 +441,7 @@ func (c *Cluster) probeSuspect(name string) {
 		}
 		p := r.peer
 		c.mu.Unlock()
-		c.launch(func() {
-			if _, _, err := p.askDigests(p.ctx); err != nil {
-				c.log.Debug("suspect does not send its digests", "member", p.Node, "error", err)
-			}
-		})
+		p.prober.wake()
 		if c.lives(name, p.addr) {
 			c.mu.Lock()
 			if r := c.members.byName[name]; r != nil {
@@ -438,6 +452,13 @@ func (c *Cluster) probeSuspect(name string) {
 		if !pause(c.ctx, time.Second) {
 			return
 		}
+	}
+}
+
+// probe is the work of prober. It asks once at a time, so that questions do not pile up at a busy host.
+func (p *peer) probe() {
+	if _, _, err := p.askDigests(p.ctx); err != nil {
+		p.c.log.Debug("suspect does not send its digests", "member", p.Node, "error", err)
 	}
 }
 

@@ -137,6 +137,8 @@ func (c *Cluster) wantedLocked(own map[netip.AddrPort]bool) wanted {
 			own[addr] = true
 		case r.peer != nil && r.cluster.ID != "" && r.cluster.ID != c.identity.ID:
 			w.first[addr] = nil // it does not know yet that the cluster's ID changed, or this member does not
+		case r.peer != nil && r.unlisted:
+			w.first[addr] = nil
 		case r.peer != nil:
 			members[addr] = true
 		}

@@ -37,7 +37,7 @@ type peer struct {
 	in     *inbox // entries that it sent
 	asked  *inbox // all else that it sent
 
-	spreader, merger, answerer, announcer worker // see spread, receiveFrom and announce
+	spreader, merger, answerer, announcer, prober worker // see spread, receiveFrom, announce and probe
 
 	// Only spreader uses these.
 	flushed  time.Time     // when out was last flushed
@@ -90,6 +90,7 @@ func newPeer(c *courier, m wire.Meta, node memberlist.Node) *peer {
 	p.merger = worker{launch: c.launch, work: func() { p.receiveFrom(p.in) }}
 	p.answerer = worker{launch: c.launch, work: func() { p.receiveFrom(p.asked) }}
 	p.announcer = worker{launch: c.launch, work: p.announce}
+	p.prober = worker{launch: c.launch, work: p.probe}
 	return p
 }
 

@@ -371,6 +371,13 @@ func (i *inbox) put(f wire.Frame) bool {
 	return true
 }
 
+// len returns how many frames wait.
+func (i *inbox) len() int {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return len(i.frames)
+}
+
 // take removes the oldest frame.
 func (i *inbox) take() (wire.Frame, bool) {
 	i.mu.Lock()

@@ -33,6 +33,7 @@ type replica struct {
 	failing error                         // what Merge returns, unless nil
 	reads   atomic.Int64                  // calls of Read
 	busy    atomic.Pointer[chan struct{}] // Read waits for it, as for an owner with a batch in hand, unless nil
+	lag     atomic.Int64                  // ns that Read and Learn wait for their turn
 	deaf    atomic.Pointer[chan struct{}] // View waits for it, unless nil
 }
 
@@ -100,21 +101,43 @@ func (r *replica) Merge(ctx context.Context, name string, from Sender, entries [
 	return deleted, nil
 }
 
+// setLag makes each call of Merge, Learn and Read wait.
+func (r *replica) setLag(d time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.slow = d
+	r.lag.Store(int64(d))
+}
+
+// awaitTurn waits for the lag. Like the event loop of a Node, it gives up when ctx ends.
+func (r *replica) awaitTurn(ctx context.Context) error {
+	if lag := time.Duration(r.lag.Load()); lag > 0 && !pause(ctx, lag) {
+		return ctx.Err()
+	}
+	return nil
+}
+
 func (r *replica) Idle() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.merging == 0 && r.busy.Load() == nil
 }
 
-func (r *replica) Learn(_ context.Context, name string, report crdt.Report, complete bool) error {
+func (r *replica) Learn(ctx context.Context, name string, report crdt.Report, complete bool) error {
+	if err := r.awaitTurn(ctx); err != nil {
+		return err
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.stores[name].Learn(report, complete, time.Now().UnixNano(), func(crdt.Slot) bool { return false })
 	return nil
 }
 
-func (r *replica) Read(_ context.Context, name string, fn func(*crdt.Store)) error {
+func (r *replica) Read(ctx context.Context, name string, fn func(*crdt.Store)) error {
 	r.reads.Add(1)
+	if err := r.awaitTurn(ctx); err != nil {
+		return err
+	}
 	if free := r.busy.Load(); free != nil {
 		<-*free
 	}

@@ -16,7 +16,7 @@ import (
 
 const (
 	exchangeWorkers = 4
-	// After answerTimeout and answerTrips round trips, asking a member for its digests
+	// After answerTimeout, answerTrips round trips and its slack, asking a member for its digests
 	// fails. That is short, because few members are asked at a time.
 	answerTimeout = 3 * time.Second
 	answerTrips   = 20
@@ -255,11 +255,13 @@ func (p *peer) askDigests(ctx context.Context) (differ []string, ready bool, err
 	if err := p.sendState(mine); err != nil {
 		return nil, false, err
 	}
-	timeout := answerTimeout + answerTrips*time.Duration(p.rtt.Load())
+	timeout := answerTimeout + answerTrips*time.Duration(p.rtt.Load()) + p.slack()
+	sent := time.Now()
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
 	case theirs := <-answer:
+		p.withMember(func(r *member) { r.answered(time.Since(sent)) })
 		c.mu.Lock()
 		p.knows = max(p.knows, changes)
 		c.fillAloneLocked()
@@ -416,7 +418,13 @@ func (p *peer) handleState(s wire.State) {
 	c := p.c
 	p.learn(s)
 	if s.Nonce != 0 && !s.Reply {
-		c.states.deliver(p, s.Nonce, s)
+		if !c.states.deliver(p, s.Nonce, s) {
+			p.withMember((*member).wasLate)
+		}
+		return
+	}
+	if !s.Reply && p.asked.len() > 0 { // this member is behind, and no member waits for this comparison
+		p.requestExchange()
 		return
 	}
 	differ, ours, err := p.compareDigests(p.ctx, s, 0)

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// After sessionIdle without progress a session ends and frees what it holds.
+	// After sessionIdle and the member's slack without progress, a session ends and frees what it holds.
 	sessionIdle = 30 * time.Second
 	// Above maxServing sessions that other members began, further ones are refused.
 	maxServing = 16
@@ -73,6 +73,7 @@ type session struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	window *semaphore.Weighted
+	limit  time.Duration // without progress
 	idle   *time.Timer
 	mail   chan wire.SyncMessage // from the other side
 	done   chan struct{}         // closed at the end
@@ -84,17 +85,18 @@ type session struct {
 // openSession registers a session about the map, or returns the present one.
 // takeOver says whether the present one must yield instead.
 func (p *peer) openSession(id wire.Session, m *localMap, ours bool, takeOver func(*session) bool) (s *session, present bool) {
+	limit := sessionIdle + p.slack()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	old := p.sessions[m]
 	if old != nil && !takeOver(old) {
 		return old, true
 	}
-	s = &session{id: id, peer: p, local: m, ours: ours, window: semaphore.NewWeighted(sessionWindow),
+	s = &session{id: id, peer: p, local: m, ours: ours, limit: limit, window: semaphore.NewWeighted(sessionWindow),
 		mail: make(chan wire.SyncMessage, maxMail), done: make(chan struct{})}
 	s.ctx, s.cancel = context.WithCancelCause(p.ctx)
-	s.idle = time.AfterFunc(sessionIdle, func() {
-		s.cancel(fmt.Errorf("no progress for %v", sessionIdle))
+	s.idle = time.AfterFunc(limit, func() {
+		s.cancel(fmt.Errorf("no progress for %v", limit))
 	})
 	p.sessions[m] = s
 	if old != nil {
@@ -165,7 +167,7 @@ func (p *peer) withSession(id wire.Session, fn func(*session)) {
 
 func (s *session) progress() {
 	if s.ctx.Err() == nil {
-		s.idle.Reset(sessionIdle)
+		s.idle.Reset(s.limit)
 	}
 }
 

@@ -1,0 +1,92 @@
+package gossip
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+)
+
+// overload is how a host is short of CPU.
+type overload struct {
+	lag   time.Duration // of each call of the replica
+	stall time.Duration // the process handles nothing from the network for so long, between short runs
+}
+
+// impose keeps a member overloaded until the returned function is called.
+func (o overload) impose(w *world, m *agent) (end func()) {
+	m.setLag(o.lag)
+	stop := make(chan struct{})
+	var group sync.WaitGroup
+	group.Go(func() {
+		for o.stall > 0 {
+			w.net.Stall(m.addr)
+			time.Sleep(o.stall)
+			w.net.Resume(m.addr)
+			select {
+			case <-stop:
+				return
+			case <-time.After(200 * time.Millisecond):
+			}
+		}
+	})
+	return func() {
+		close(stop)
+		group.Wait()
+		m.setLag(0)
+	}
+}
+
+// overloadedWorld returns two members and a third one that has been overloaded for a minute.
+func overloadedWorld(t *testing.T, w *world, o overload) (a, b, slow *agent, end func()) {
+	a, b, slow = w.start("a", addrA, nil), w.start("b", addrB, seeds(addrA)), w.start("c", addrC, seeds(addrA))
+	within(t, time.Minute, "members", w.sees(3))
+	within(t, time.Minute, "ready", ready(a, b, slow))
+	end = o.impose(w, slow)
+	time.Sleep(time.Minute)
+	return a, b, slow, end
+}
+
+// A member that stays overloaded gets what it missed, and the others get what only it has.
+func TestOverloadedMemberCatchesUp(t *testing.T) {
+	for _, o := range []overload{
+		{lag: 1500 * time.Millisecond},                         // its digests always come late
+		{lag: 8 * time.Second},                                 // and reports of others pile up there
+		{lag: 500 * time.Millisecond, stall: 4 * time.Second},  // memberlist gives it up again and again
+		{lag: 500 * time.Millisecond, stall: 8 * time.Second},  // and takes it back late
+		{lag: 1500 * time.Millisecond, stall: 2 * time.Second}, // both
+		{lag: 4 * time.Second, stall: 6 * time.Second},
+	} {
+		t.Run(fmt.Sprintf("lag=%v,stall=%v", o.lag, o.stall), func(t *testing.T) {
+			virtual(t, lan, func(t *testing.T, w *world) {
+				a, b, slow, end := overloadedWorld(t, w, o)
+				defer end()
+				a.fill("flows", 10, 1) // their rumors were lost
+				slow.fill("flows", 10, 2)
+				t.Log("after", within(t, time.Hour, "all have the entries of both sides", func() bool {
+					return a.len("flows") == 20 && b.len("flows") == 20 && slow.len("flows") == 20
+				}))
+			})
+		})
+	}
+}
+
+// The slack delays the verdict on a slow member that dies, but only by so much. A member that has recovered has
+// no slack left.
+func TestOverloadedMemberDies(t *testing.T) {
+	const prompt = 15 * time.Second // memberlist's own time
+	for _, test := range []struct{ rest, limit time.Duration }{{0, prompt + maxSlack}, {3 * time.Minute, prompt}} {
+		t.Run(fmt.Sprintf("rest=%v", test.rest), func(t *testing.T) {
+			virtual(t, lan, func(t *testing.T, w *world) {
+				a, _, slow, end := overloadedWorld(t, w, overload{lag: 4 * time.Second, stall: 4 * time.Second})
+				time.Sleep(2 * time.Minute)
+				end()
+				within(t, time.Minute, "a member", func() bool { return stateOf(a, "c") == StateAlive })
+				time.Sleep(test.rest)
+				w.net.Kill(slow.addr)
+				within(t, prompt, "no longer alive", func() bool { return stateOf(a, "c") != StateAlive })
+				within(t, test.limit, "dead", func() bool { return stateOf(a, "c") == StateDead })
+			})
+		})
+	}
+}
