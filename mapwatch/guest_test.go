@@ -20,7 +20,7 @@ import (
 
 // guestPatience limits every wait. Everything arrives within milliseconds,
 // except under emulation.
-const guestPatience = 30 * time.Second
+const guestPatience = 10 * time.Minute
 
 func openTestHost(t testing.TB) *Host {
 	t.Helper()

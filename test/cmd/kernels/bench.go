@@ -3,16 +3,20 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/mapgossip/mapgossip/test/lab"
@@ -34,10 +38,29 @@ const (
 // bench runs programs in guests.
 type bench struct {
 	preempt []string
-	folder  string
-	tests   bool
-	types   []string                     // empty: all
-	files   map[string]map[string]string // by architecture, as lab.Config.Files
+	table   bool
+	runs    []testRun
+	// The CPUs of a guest run at the same time, so that races are real. QEMU then crashes a kernel now and
+	// then (lab.HostConfig.Parallel), so in the gate they take turns.
+	parallel bool
+	slots    chan struct{}                // holds a token for each guest that runs
+	types    []string                     // empty: all
+	files    map[string]map[string]string // by architecture, as lab.Config.Files
+}
+
+func newBench(suites, preempt, types []string) (*bench, error) {
+	b := &bench{
+		preempt: preempt, types: types, slots: make(chan struct{}, together),
+		table: slices.Contains(suites, suiteTable), parallel: !slices.Contains(suites, suiteGate),
+	}
+	for _, suite := range suites {
+		runs, err := testRuns(suite)
+		if err != nil {
+			return nil, err
+		}
+		b.runs = append(b.runs, runs...)
+	}
+	return b, nil
 }
 
 // kernelOf returns the series and the architecture of a kernel by its name on
@@ -48,12 +71,14 @@ func kernelOf(name string) (series, arch string) {
 }
 
 // build builds the programs for the guests of each architecture.
-func (b *bench) build(ctx context.Context, kernels []string) error {
+func (b *bench) build(ctx context.Context, folder string, kernels []string) error {
 	b.files = make(map[string]map[string]string)
-	wanted := map[string][]string{"ways": {"/test/cmd/ways"}}
-	if b.tests {
-		wanted["mapwatch.test"] = []string{"/mapwatch", "test", "-tags", "guest"}
-		wanted["node.test"] = []string{"/node", "test", "-tags", "guest"}
+	wanted := map[string][]string{}
+	if b.table {
+		wanted["ways"] = []string{"/test/cmd/ways"}
+	}
+	for _, r := range b.runs {
+		wanted[r.pkg+".test"] = []string{"/" + r.pkg, "test", "-tags", "guest"}
 	}
 	for _, k := range kernels {
 		_, arch := kernelOf(k)
@@ -62,13 +87,13 @@ func (b *bench) build(ctx context.Context, kernels []string) error {
 		}
 		b.files[arch] = make(map[string]string)
 		for name, build := range wanted {
-			binary := filepath.Join(b.folder, name+"-"+arch)
+			binary := filepath.Join(folder, name+"-"+arch)
 			if err := lab.BuildFor(ctx, arch, binary, module+build[0], build[1:]...); err != nil {
 				return err
 			}
 			b.files[arch]["/lab/"+name] = binary
 		}
-		if !b.tests {
+		if len(b.runs) == 0 {
 			continue
 		}
 		for _, folder := range sources {
@@ -99,20 +124,32 @@ func (b *bench) kernel(ctx context.Context, name string) (ways.Report, error) {
 		cells   [][]ways.Cell
 		faults  []error
 	)
-	for _, p := range b.preempt {
-		r, found, err := b.guest(ctx, name, p)
-		if errors.Is(err, lab.ErrPreempt) {
-			fmt.Fprintf(os.Stderr, "%s: %v\n", name, err)
+	results := make([]struct {
+		release string
+		cells   []ways.Cell
+		err     error
+	}, len(b.preempt))
+	var group sync.WaitGroup
+	for i, p := range b.preempt {
+		r := &results[i]
+		group.Go(func() { r.release, r.cells, r.err = b.guest(ctx, name, p) })
+	}
+	group.Wait()
+	tried := false
+	for i, r := range results {
+		if errors.Is(r.err, lab.ErrPreempt) {
+			fmt.Fprintf(os.Stderr, "%s: %v\n", name, r.err)
 			continue
 		}
-		if err != nil {
-			faults = append(faults, fmt.Errorf("preempt=%s: %w", p, err))
+		tried = true
+		if r.err != nil {
+			faults = append(faults, fmt.Errorf("preempt=%s: %w", b.preempt[i], r.err))
 		}
-		if len(found) > 0 {
-			release, preempt, cells = r, append(preempt, p), append(cells, found)
+		if len(r.cells) > 0 {
+			release, preempt, cells = r.release, append(preempt, b.preempt[i]), append(cells, r.cells)
 		}
 	}
-	if len(preempt) == 0 && len(faults) == 0 { // this kernel has no choice of preemption
+	if !tried { // this kernel has no choice of preemption
 		r, found, err := b.guest(ctx, name, "")
 		release, cells = r, [][]ways.Cell{found}
 		faults = append(faults, err)
@@ -122,9 +159,11 @@ func (b *bench) kernel(ctx context.Context, name string) (ways.Report, error) {
 
 // guest boots a guest and runs the programs in it.
 func (b *bench) guest(ctx context.Context, name, preempt string) (release string, cells []ways.Cell, err error) {
+	b.slots <- struct{}{}
+	defer func() { <-b.slots }()
 	series, arch := kernelOf(name)
 	config := lab.Config{
-		Hosts: []lab.HostConfig{{Name: "guest", Kernel: series, Arch: arch, Preempt: lab.Preempt(preempt), Parallel: true}}, Mode: lab.Guests,
+		Hosts: []lab.HostConfig{{Name: "guest", Kernel: series, Arch: arch, Preempt: lab.Preempt(preempt), Parallel: b.parallel}}, Mode: lab.Guests,
 		Files: b.files[arch], Progress: os.Stderr,
 	}
 	if arch == runtime.GOARCH {
@@ -136,8 +175,17 @@ func (b *bench) guest(ctx context.Context, name, preempt string) (release string
 	}
 	defer func() { err = errors.Join(err, l.Close()) }()
 	h := l.Hosts()[0]
-	release = h.Kernel()
+	if b.table {
+		cells, err = b.measure(ctx, h, preempt)
+	}
+	for _, r := range b.runs {
+		err = errors.Join(err, r.in(ctx, h))
+	}
+	return h.Kernel(), cells, err
+}
 
+// measure runs command ways. It can return both cells and an error.
+func (b *bench) measure(ctx context.Context, h *lab.Host, preempt string) ([]ways.Cell, error) {
 	began := time.Now()
 	limited, cancel := context.WithTimeout(ctx, waysLimit)
 	defer cancel()
@@ -145,44 +193,46 @@ func (b *bench) guest(ctx context.Context, name, preempt string) (release string
 	c := h.Command(limited, "ways", "-types", strings.Join(b.types, ";"))
 	c.Stdout, c.Stderr = &out, &talk
 	failed := c.Run()
-	cells, err = ways.ReadCells(&out)
+	cells, err := ways.ReadCells(&out)
 	if failed = errors.Join(failed, err); failed != nil {
 		failed = fmt.Errorf("%w\n%s", failed, &talk)
 	}
 	for _, c := range ways.Unknowns(cells) {
 		failed = errors.Join(failed, fmt.Errorf("%s, %s: %s", c.Type, c.Way, c.Reason))
 	}
-	fmt.Fprintf(os.Stderr, "%s preempt=%s: %d cells in %.0f s\n", release, preempt, len(cells), time.Since(began).Seconds())
-	if b.tests {
-		failed = errors.Join(failed,
-			test(ctx, h, 50, "mapwatch.test", "-test.skip=WithoutBatches$"), // which no hook is in
-			test(ctx, h, 10, "node.test", "-test.run=^TestKernel"))
-	}
-	return release, cells, failed
+	fmt.Fprintf(os.Stderr, "%s preempt=%s: %d cells in %.0f s\n", h.Kernel(), preempt, len(cells), time.Since(began).Seconds())
+	return cells, failed
 }
 
-// test runs a test binary, in which at least so many tests must pass:
-// mapwatch's own tests, or the Node's tests of races, losses and echoes, whose
-// counts it prints.
-func test(ctx context.Context, h *lab.Host, least int, binary string, arguments ...string) error {
+// in runs the tests in a guest. It prints the time of each test as that ends, and all output after a failure.
+func (r testRun) in(ctx context.Context, h *lab.Host) error {
 	began := time.Now()
-	line := append([]string{binary, "-test.v", "-test.timeout=2h"}, arguments...)
+	line := []string{r.pkg + ".test", "-test.v", "-test.timeout=1h", "-test.run=" + r.run, "-test.skip=" + r.skip}
 	if strings.HasPrefix(h.Kernel(), "5.10.") {
 		// Programs and maps count against a limit that the tests do not raise.
 		line = append([]string{"sh", "-c", `ulimit -l unlimited; exec "$0" "$@"`}, line...)
 	}
 	c := h.Command(ctx, line...)
-	c.Dir, c.Env = "/lab/"+sources[0], []string{"MAPGOSSIP_NO_SKIP=1"}
-	out, err := c.CombinedOutput()
-	passed := strings.Count(string(out), "--- PASS")
-	if err != nil || strings.Contains(string(out), "--- SKIP") || passed < least {
-		return fmt.Errorf("%s: %d tests passed: %w\n%s", binary, passed, err, out)
-	}
-	fmt.Fprintf(os.Stderr, "%s %s: %d tests passed in %.0f s\n", h.Kernel(), binary, passed, time.Since(began).Seconds())
-	for _, line := range strings.Split(string(out), "\n") {
-		if strings.Contains(line, "guest_test.go:") {
-			fmt.Fprintln(os.Stderr, strings.TrimRight(line, "\r"))
+	c.Dir, c.Env = "/lab/"+sources[0], []string{"MAPGOSSIP_NO_SKIP=1", "MAPGOSSIP_SEED=" + os.Getenv("MAPGOSSIP_SEED")}
+	read, write := io.Pipe()
+	c.Stdout, c.Stderr = write, write
+	go func() { write.CloseWithError(c.Run()) }()
+	var out strings.Builder
+	var err error
+	for lines := bufio.NewReader(read); err == nil; {
+		var line string
+		line, err = lines.ReadString('\n')
+		out.WriteString(line)
+		if strings.HasPrefix(line, "--- ") || strings.Contains(line, "guest_test.go:") {
+			fmt.Fprint(os.Stderr, line)
 		}
 	}
+	if err == io.EOF {
+		err = r.verify(out.String())
+	}
+	if err != nil {
+		return fmt.Errorf("tests of %s: %w\n%s", r.pkg, err, &out)
+	}
+	fmt.Fprintf(os.Stderr, "%s: %d tests and subtests of %s passed in %.0f s\n", h.Kernel(), strings.Count(out.String(), "--- PASS"), r.pkg, time.Since(began).Seconds())
 	return nil
 }

@@ -1,9 +1,9 @@
-// Command kernels finds out what becomes of each kind of change to a map on
-// several kernels, and writes the tables in docs/kernels.md and in package
-// ways. For each kernel and each kind of preemption that it offers, it boots a
-// guest and runs command ways and mapwatch's own tests there.
+// Command kernels runs suites of tests on Debian's kernels, in one guest for each kernel and each kind of
+// preemption that the kernel offers. suite.go lists the suites.
 //
-// With -check it writes nothing. It fails and prints the differences if the
-// results are not those of the tables. It has the requirements of package lab,
-// and the working directory must be the module's root.
+// The suite "table" finds out what becomes of each kind of change to a map, and writes the tables in
+// docs/kernels.md and in package ways. With -check it writes nothing, and fails if the results differ from
+// the tables.
+//
+// The command has the requirements of package lab, and the working directory must be the module's root.
 package main

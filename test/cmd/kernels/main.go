@@ -50,9 +50,13 @@ func run(ctx context.Context) error {
 	kernels := flag.String("kernels", allKernels, "`series` of kernels, divided by spaces, with -arm64 for those of another architecture than this machine's")
 	preempt := flag.String("preempt", allPreempt, "`kinds` of preemption to try on each, divided by spaces")
 	check := flag.Bool("check", false, "compare with what was found before, and write nothing")
-	tests := flag.Bool("tests", true, "run mapwatch's tests too")
+	suites := flag.String("suites", suiteTable+" "+suiteHooks+" "+suiteConformance, "`names` of suites, divided by spaces; "+suiteGate+" is a sample of the last two")
 	types := flag.String("types", "", "names of map `types` to try, divided by spaces; results of others stay (default: all)")
 	flag.Parse()
+	b, err := newBench(strings.Fields(*suites), strings.Fields(*preempt), strings.Fields(*types))
+	if err != nil {
+		return err
+	}
 	all := strings.Fields(*kernels)
 	tools := programs
 	for _, k := range all {
@@ -67,19 +71,15 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer os.RemoveAll(folder)
-	b := &bench{preempt: strings.Fields(*preempt), folder: folder, tests: *tests, types: strings.Fields(*types)}
-	if err := b.build(ctx, all); err != nil {
+	if err := b.build(ctx, folder, all); err != nil {
 		return err
 	}
 	faults := make([]error, len(all))
 	var group sync.WaitGroup
-	slots := make(chan struct{}, together)
 	for i, s := range all {
 		group.Go(func() {
-			slots <- struct{}{}
-			defer func() { <-slots }()
 			report, err := b.kernel(ctx, s)
-			if before, missing := ways.ReadReport(root, s); len(b.types) > 0 && missing == nil {
+			if before, missing := ways.ReadReport(root, s); b.table && len(b.types) > 0 && missing == nil {
 				report = report.Update(before, b.types)
 			}
 			switch {
@@ -95,7 +95,7 @@ func run(ctx context.Context) error {
 		})
 	}
 	group.Wait()
-	if !*check {
+	if b.table && !*check {
 		faults = append(faults, ways.WriteTables(root))
 	} else if outdated, err := ways.Outdated(root); err != nil || len(outdated) > 0 {
 		faults = append(faults, err, fmt.Errorf("tables that are not those of %s: %q; run make test-kernels", ways.Folder, outdated))

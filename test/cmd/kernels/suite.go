@@ -1,0 +1,124 @@
+//go:build linux
+
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// The suites that a guest can run. All but suiteGate together have every test.
+const (
+	suiteTable       = "table"       // command ways
+	suiteHooks       = "hooks"       // the tests of mapwatch and the guest tests of node, but for conformanceTest
+	suiteConformance = "conformance" // conformanceTest
+	suiteGate        = "gate"        // every guest test, some with a sample of their subtests
+)
+
+const conformanceTest = "TestHostConformanceByHooks"
+
+// gateSamples are the subtests that suiteGate runs of tests that repeat their work for each map type and
+// capture mode, as patterns of -test.run.
+var gateSamples = map[string]string{
+	conformanceTest:         `^fexit$/Captured$|^Upto|^Own|^Failures|^Shortcut|^PinsKill|^PinsUnreleased/^hash$`,
+	"TestCatcherAccounting": `^hash$`,
+	"TestReplace":           `^hash$`,
+	"TestKernelRace":        `^lru_hash$/^fexit$/^cpus=0,1$`,
+	"TestKernelEcho":        `^fexit$`,
+}
+
+// testRun is one run of a package's test binary in a guest.
+type testRun struct {
+	pkg       string
+	run, skip string   // patterns; empty: none
+	must      []string // tests that must pass, and so must have run
+	sampled   []string // of these: a subtest must pass, too
+}
+
+// testRuns returns the runs of a suite; suiteTable has none.
+func testRuns(suite string) ([]testRun, error) {
+	var runs []testRun
+	for _, pkg := range []string{"mapwatch", "node"} {
+		tests, err := guestTests(filepath.Join(root, pkg))
+		if err != nil {
+			return nil, err
+		}
+		switch {
+		case suite == suiteGate:
+			runs = append(runs, sample(pkg, tests))
+		case suite == suiteHooks && pkg == "mapwatch":
+			tests = slices.DeleteFunc(tests, func(name string) bool { return name == conformanceTest })
+			runs = append(runs, testRun{pkg: pkg, skip: "WithoutBatches$|^" + conformanceTest + "$", must: tests}) // no hook is in the first
+		case suite == suiteHooks:
+			runs = append(runs, testRun{pkg: pkg, run: "^(" + strings.Join(tests, "|") + ")$", must: tests})
+		case suite == suiteConformance && pkg == "mapwatch":
+			runs = append(runs, testRun{pkg: pkg, run: "^" + conformanceTest + "$", must: []string{conformanceTest}})
+		case suite != suiteTable && suite != suiteConformance:
+			return nil, fmt.Errorf("there is no suite %q: use %s, %s, %s or %s", suite, suiteTable, suiteHooks, suiteConformance, suiteGate)
+		}
+	}
+	return runs, nil
+}
+
+// sample returns the run of suiteGate for the guest tests of a package.
+func sample(pkg string, tests []string) testRun {
+	r := testRun{pkg: pkg, must: tests}
+	var patterns []string
+	for _, name := range tests {
+		pattern := "^" + name + "$"
+		if subtests, sampled := gateSamples[name]; sampled {
+			pattern += "/(" + strings.ReplaceAll(subtests, "/", ")/(") + ")"
+			r.sampled = append(r.sampled, name)
+		}
+		patterns = append(patterns, pattern)
+	}
+	r.run = strings.Join(patterns, "|")
+	return r
+}
+
+var testFunc = regexp.MustCompile(`(?m)^func (Test\w+)\(t \*testing\.T\)`)
+
+// guestTests returns the tests in a folder that only guests run. A new one is thus in the gate by itself.
+func guestTests(folder string) ([]string, error) {
+	files, err := filepath.Glob(filepath.Join(folder, "*_guest_test.go"))
+	if err != nil {
+		return nil, err
+	}
+	var tests []string
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			return nil, err
+		}
+		for _, found := range testFunc.FindAllSubmatch(text, -1) {
+			tests = append(tests, string(found[1]))
+		}
+	}
+	if len(tests) == 0 {
+		return nil, fmt.Errorf("%s has no guest tests: run this command in the module's root", folder)
+	}
+	return tests, nil
+}
+
+// verify returns an error unless the output of -test.v shows that the run has tested what it was meant to.
+func (r testRun) verify(output string) error {
+	if strings.Contains(output, "--- SKIP") {
+		return fmt.Errorf("a test of %s was skipped", r.pkg)
+	}
+	for _, name := range r.must {
+		if !strings.Contains(output, "--- PASS: "+name+" (") {
+			return fmt.Errorf("%s did not pass", name)
+		}
+	}
+	for _, name := range r.sampled {
+		depth := strings.Count(gateSamples[name], "/") + 1
+		if !regexp.MustCompile(fmt.Sprintf(`--- PASS: %s(/[^/ ]+){%d}`, name, depth)).MatchString(output) {
+			return fmt.Errorf("the sample of %s has no subtest: correct gateSamples", name)
+		}
+	}
+	return nil
+}
