@@ -4,6 +4,7 @@ package api
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/mapgossip/mapgossip/api/fake"
 )
@@ -99,5 +101,26 @@ func TestFlood(t *testing.T) {
 	t.Logf("before %+v, under 1000 connections %+v, after %d requests %+v", before, under, clients*requests, after)
 	if after.heapBytes > before.heapBytes+4<<20 {
 		t.Errorf("heap grew from %d to %d bytes", before.heapBytes, after.heapBytes)
+	}
+}
+
+// eventually polls until holds returns nil. After patience it fails the test with the
+// last error.
+func eventually(t *testing.T, what string, holds func() error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	again := time.NewTicker(20 * time.Millisecond)
+	defer again.Stop()
+	for {
+		err := holds()
+		if err == nil {
+			return
+		}
+		select {
+		case <-again.C:
+		case <-ctx.Done():
+			t.Fatalf("%s: still not after %s: %v", what, patience, err)
+		}
 	}
 }

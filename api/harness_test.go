@@ -14,27 +14,6 @@ import (
 // may be busy, and the race detector is slow.
 const patience = 5 * time.Minute
 
-// eventually polls until holds returns nil. After patience it fails the test with the
-// last error.
-func eventually(t *testing.T, what string, holds func() error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	again := time.NewTicker(20 * time.Millisecond)
-	defer again.Stop()
-	for {
-		err := holds()
-		if err == nil {
-			return
-		}
-		select {
-		case <-again.C:
-		case <-ctx.Done():
-			t.Fatalf("%s: still not after %s: %v", what, patience, err)
-		}
-	}
-}
-
 // golden compares text with testdata/name. UPDATE_GOLDEN=1 writes the file instead; read
 // the difference before you commit it.
 func golden(t *testing.T, name, text string) {

@@ -2,11 +2,7 @@ package gossip
 
 import (
 	"encoding/binary"
-	"encoding/hex"
 	"hash/crc32"
-	"os"
-	"path/filepath"
-	"strings"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -36,30 +32,6 @@ func resum(frame []byte) {
 func bare(k wire.Kind, sender string, numbers ...byte) []byte {
 	body := []byte{0x90 | byte(1+len(numbers)), 0xd9, byte(len(sender))}
 	return sealed(byte(k), append(append(body, sender...), numbers...))
-}
-
-// samples is one frame of each kind: the golden files of package wire.
-func samples() map[string][]byte {
-	frames := make(map[string][]byte)
-	files, _ := filepath.Glob("wire/testdata/*.hex")
-	for _, file := range files {
-		name := strings.TrimSuffix(filepath.Base(file), ".hex")
-		if name == "meta" || strings.HasPrefix(name, "answer-") {
-			continue // no frames
-		}
-		dump, err := os.ReadFile(file)
-		if err != nil {
-			panic(err)
-		}
-		for line := range strings.Lines(string(dump)) {
-			b, err := hex.DecodeString(strings.ReplaceAll(line[10:58], " ", ""))
-			if err != nil {
-				panic(err)
-			}
-			frames[name] = append(frames[name], b...)
-		}
-	}
-	return frames
 }
 
 func sampleBatch() wire.Batch {

@@ -9,12 +9,14 @@ import (
 	"crypto/cipher"
 	crand "crypto/rand"
 	"encoding/binary"
+	"encoding/hex"
 	"fmt"
 	"io"
 	"log/slog"
 	"net"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -269,4 +271,28 @@ func (l *countingLog) Write(p []byte) (int, error) {
 
 func (l *countingLog) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{Level: slog.LevelDebug}))
+}
+
+// samples is one frame of each kind: the golden files of package wire.
+func samples() map[string][]byte {
+	frames := make(map[string][]byte)
+	files, _ := filepath.Glob("wire/testdata/*.hex")
+	for _, file := range files {
+		name := strings.TrimSuffix(filepath.Base(file), ".hex")
+		if name == "meta" || strings.HasPrefix(name, "answer-") {
+			continue // no frames
+		}
+		dump, err := os.ReadFile(file)
+		if err != nil {
+			panic(err)
+		}
+		for line := range strings.Lines(string(dump)) {
+			b, err := hex.DecodeString(strings.ReplaceAll(line[10:58], " ", ""))
+			if err != nil {
+				panic(err)
+			}
+			frames[name] = append(frames[name], b...)
+		}
+	}
+	return frames
 }
