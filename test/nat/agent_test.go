@@ -70,7 +70,9 @@ func (g *gateway) waitUntilInSync() {
 type mapState struct {
 	Name     string
 	Entries  int
-	Counters struct{ Scans int }
+	Capture  string
+	Reason   string `json:"capture_reason"`
+	Counters struct{ Scans, Captured int }
 }
 
 // maps asks the agent for its maps, by name.

@@ -71,6 +71,7 @@ func failover(n *network, h habits) {
 	n.droppedNothing()
 
 	if h.timers { // without an agent, nothing expires
+		b.checkCapture()
 		b.stopAgent()
 	}
 	silence(lasting)

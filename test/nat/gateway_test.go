@@ -51,6 +51,9 @@ type gateway struct {
 	program, folder string // of the agent
 	agent           *exec.Cmd
 	log             stage.Log
+
+	dead    bool
+	records int // the most that the agent has reported for one map
 }
 
 // now returns the time as programs on this host see it.
@@ -171,6 +174,8 @@ func (g *gateway) elements(m *ebpf.Map) int {
 // die lets the host lose power: nothing there runs or answers any more.
 func (g *gateway) die() {
 	g.t.Logf("%s dies", g.name)
+	g.checkCapture()
+	g.dead = true
 	g.ip("rule add blackhole") // of all that it forwards or sends
 	must(g.t, g.agent.Process.Kill())
 	g.stopDaemon()

@@ -3,6 +3,8 @@
 package nat
 
 import (
+	"flag"
+	"os"
 	"path/filepath"
 	"sync"
 	"testing"
@@ -10,6 +12,13 @@ import (
 
 	"github.com/mapgossip/mapgossip/test/lab"
 	"github.com/mapgossip/mapgossip/test/need"
+	"github.com/mapgossip/mapgossip/test/stage"
+)
+
+// TestNATInGuest sets these.
+var (
+	wantCapture = flag.String("capture", "", "`mode` by which each agent must capture each map (default: any)")
+	serial      = flag.Bool("serial", false, "run one variant at a time")
 )
 
 // Only a fault lets a wait take so long.
@@ -107,16 +116,28 @@ func variants() []variant {
 func TestNAT(t *testing.T) {
 	need.Root(t)
 	need.Kernel(t, 6, 6) // tcx
-	agent := filepath.Join(t.TempDir(), "mapgossip")
-	must(t, lab.Build(t.Context(), agent, "github.com/mapgossip/mapgossip/cmd/mapgossip"))
+	agent := filepath.Join(os.Getenv(stage.Programs), "mapgossip")
+	if os.Getenv(stage.Programs) == "" {
+		agent = filepath.Join(t.TempDir(), "mapgossip")
+		must(t, lab.Build(t.Context(), agent, "github.com/mapgossip/mapgossip/cmd/mapgossip"))
+	}
 
 	// Variants wait nearly all the time. t.Parallel would run only one for each CPU.
 	var all sync.WaitGroup
 	defer all.Wait()
 	for _, v := range variants() {
 		all.Go(func() {
-			t.Run(v.name, func(t *testing.T) { v.story(newNetwork(t, v.habits, agent, v.maps), v.habits) })
+			t.Run(v.name, func(t *testing.T) {
+				n := newNetwork(t, v.habits, agent, v.maps)
+				n.checkCapture()
+				v.story(n, v.habits)
+				n.checkCapture()
+				n.checkRecords()
+			})
 		})
+		if *serial {
+			all.Wait()
+		}
 	}
 }
 
