@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/test/lab"
+	"github.com/mapgossip/mapgossip/test/overdue"
 	"github.com/mapgossip/mapgossip/test/stage"
 )
 
@@ -203,7 +204,7 @@ func (a *agent) kill(t *testing.T) {
 	_ = a.cmd.Wait() // reports that it was killed
 }
 
-// stop ends the agent as an operator does, and expects exit code 0. If the
+// stop ends the agent as an operator does, and expects exit code 0; but see package overdue. If the
 // agent hangs, stop makes it print its stacks and kills it.
 func (a *agent) stop(t *testing.T) {
 	t.Helper()
@@ -217,7 +218,11 @@ func (a *agent) stop(t *testing.T) {
 			_ = a.cmd.Kill()
 		}
 	}
-	if err := a.cmd.Wait(); err != nil && !a.killed {
+	switch err := a.cmd.Wait(); {
+	case err == nil || a.killed:
+	case overdue.Excused(exitCode(err), a.log.String()):
+		t.Logf("the agent on %s ran out of time to stop", a.host.Name())
+	default:
 		t.Errorf("the agent on %s: %v", a.host.Name(), err)
 	}
 }

@@ -22,6 +22,8 @@ in_net() { local name=$1; shift; nsenter --net="/run/netns/$name" -- "$@"; }
 become_in_net() { local name=$1; shift; exec nsenter --net="/run/netns/$name" -- "$@"; }
 
 finish() {
+	# After a failure, the logs of the agents.
+	[ $? = 0 ] || [ -n "${WITHOUT:-}" ] || tail -n +1 "$work"/*.log >&2 || true
 	for name in inside outside fw-a fw-b; do
 		ip netns pids "$name.$$" 2>/dev/null | xargs -r kill -9 2>/dev/null || true
 		ip netns delete "$name.$$" 2>/dev/null || true

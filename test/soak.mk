@@ -1,0 +1,76 @@
+# The soak: every test that the gate leaves out, with fresh seeds. Each part is the target soak-PART, and is
+# meant to take at most 30 minutes on two idle cores. docs/contributing/testing.md says when to run which.
+
+PARTS ?= packages race sockets simulation explore chaos-1 chaos-2 planted fuzz \
+	hosts programs churn lab nat nat-fexit page release debian bench \
+	$(foreach suite,table hooks conformance,$(addprefix $(suite)-,$(KERNELS)))
+
+soak: ## PARTS="chaos-1 nat hooks-6.12": the long tests, with fresh seeds; by default all parts, which takes hours
+	@$(ROOT) true
+	@MAPGOSSIP_SEED=$${MAPGOSSIP_SEED:-fresh} .ci/stages -k $(addprefix soak-,$(PARTS))
+
+# sudo passes no variable on.
+ROOTTEST = $(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) MAPGOSSIP_SEED=$${MAPGOSSIP_SEED:-} $(GOTEST)
+
+soak-packages:
+	$(ROOTTEST) ./...
+
+soak-race: # but for three packages that only read files and run programs built without the detector
+	$(ROOTTEST) -race $$($(GO) list ./... | grep -vE '/test(/deploy|/upgrade)?$$')
+
+soak-sockets:
+	$(ROOTTEST) -tags realtime $$(git grep -l '^//go:build.* realtime' -- '*_test.go' | xargs dirname | sort -u | sed 's,^,./,')
+
+soak-simulation: # test-bench has the 100 members of TestSimulation
+	MAPGOSSIP_EXHAUSTIVE=1 $(GOTEST) -skip '^TestSimulation$$' ./node/...
+
+soak-explore: explore
+
+soak-chaos-1:
+	MAPGOSSIP_CHAOS=0-1000 $(GOTEST) -run '^TestChaos$$' ./test/chaos
+
+soak-chaos-2:
+	MAPGOSSIP_CHAOS=1000-2000 $(GOTEST) -run '^TestChaos$$' ./test/chaos
+
+soak-planted:
+	MAPGOSSIP_CHAOS_PLANTED=200 $(GOTEST) -v -run '^TestChaosPlanted$$' ./test/chaos
+
+soak-fuzz: FUZZ = 20s
+soak-fuzz: fuzz
+
+# Three emulated hosts. The part hosts has every test that no other part names.
+PROGRAM_HOSTS := ^Test(Balancers|Dnsdist|Gateways|Keepalived|XDPFilter)$$
+soak-hosts:
+	MAPGOSSIP_TRANSCRIPT= $(ROOTTEST) -tags e2e -skip '$(PROGRAM_HOSTS)|^TestChurn$$|^TestNative$$' ./test
+
+soak-programs:
+	$(ROOTTEST) -tags e2e -run '$(PROGRAM_HOSTS)' ./test
+
+soak-churn:
+	$(ROOTTEST) -tags e2e -run '^TestChurn$$' ./test
+
+soak-lab: test-lab demo
+	$(ROOTTEST) -tags e2e -run '^TestNative$$' ./test
+
+soak-nat: test-nat
+
+soak-nat-fexit:
+	$(ROOTTEST) -v -tags lab ./test/nat
+
+soak-page: test-page
+
+soak-release: reproducible test-chart
+
+soak-debian: test-host
+
+soak-bench: test-bench
+
+# One part for each suite of test/cmd/kernels and each kernel.
+soak-table-%:
+	$(GO) run ./test/cmd/kernels -check -suites table -kernels $*
+
+soak-hooks-%:
+	$(GO) run ./test/cmd/kernels -suites hooks -kernels $*
+
+soak-conformance-%:
+	$(GO) run ./test/cmd/kernels -suites conformance -kernels $*
