@@ -133,7 +133,7 @@ func (w *world) open(node, addr string, change func(*Config)) (*agent, error) {
 	cfg.Node, cfg.Version, cfg.Transport = node, "test", tr
 	cfg.Bind = netip.MustParseAddrPort(addr)
 	cfg.Maps = []Map{flows}
-	cfg.Random = rand.NewPCG(w.seed, w.opened.Add(1))
+	cfg.Random = rand.NewPCG(w.seed, testseed.Base()+w.opened.Add(1))
 	cfg.Logger = slog.New(slog.NewTextHandler(m.logged, &slog.HandlerOptions{Level: slog.LevelInfo}))
 	if change != nil {
 		change(&cfg)

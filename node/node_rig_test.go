@@ -16,6 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
 const rigPin = "/sys/fs/bpf/flows"
@@ -89,7 +90,7 @@ func (r *rig) start(c Config, kernel *fake.Kernel, m *fake.Map) *rigNode {
 
 func (r *rig) open(c Config) *Node {
 	if c.Random == nil {
-		c.Random = rand.NewPCG(r.seed, r.opened.Add(1))
+		c.Random = rand.NewPCG(r.seed, testseed.Base()+r.opened.Add(1))
 	}
 	node, err := New(c)
 	if err != nil {
