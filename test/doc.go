@@ -10,12 +10,14 @@
 // Package test/lab makes the hosts. Package test/stage puts the agent on them.
 // Package test/nat has end-to-end tests of a NAT, in namespaces of this machine.
 // Package test/need decides whether a test may be skipped on this machine.
+// Package test/seed fixes the seeds of tests, unless MAPGOSSIP_SEED asks for fresh ones.
+// Package test/overdue recognises an agent that ran out of time while it stopped.
 // Package test/drive captures changes where hosts refuse trampolines.
 // Package test/ways finds out what becomes of each kind of change to a map
 // (cmd/ways, in a guest), and cmd/kernels writes the results to
 // docs/kernels.md.
 //
-// Environment variables make some end-to-end tests longer than the gate needs:
+// Environment variables make some end-to-end tests longer than the soak needs:
 // MAPGOSSIP_CHURN for TestChurn (see parseChurn), MAPGOSSIP_BANS for TestDnsdist
 // and MAPGOSSIP_STANDBY for TestGateways.
 package test
