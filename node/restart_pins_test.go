@@ -25,6 +25,7 @@ const (
 	stepApply               // entries are on disk, and not in the kernel map yet
 	stepApplied             // entries are in the kernel map, and the disk does not say so yet
 	stepRelease             // a batch was handled, and not released yet
+	stepWatch               // the next agent has not taken over the capture yet
 	steps
 )
 
@@ -85,6 +86,7 @@ type stallingWatch struct {
 func (w *stallingWatch) Batches() <-chan mapwatch.Batch { return w.batches }
 
 func (k *stalling) Watch(maps []mapwatch.Map, options mapwatch.Options) (mapwatch.Watch, error) {
+	k.stall(stepWatch)
 	options.RingBytes = 64 << 10
 	inner, err := k.Kernel.Watch([]mapwatch.Map{maps[0].(*stallingMap).Map}, options)
 	if err != nil {
@@ -140,24 +142,26 @@ func (n *rigNode) wantValue(t *testing.T, key, value int) {
 // TestPinsKeepOverwrittenWrite: the agent puts an older entry over a write whose record it has not
 // handled, and is killed. Only the ring has that write.
 func TestPinsKeepOverwrittenWrite(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: 10 * time.Millisecond})
-		a := r.add()
-		b, kernel := r.startStalling(1, rigCapture)
-		pass(5300 * time.Millisecond)
-		kernel.set([steps]time.Duration{stepRead: time.Second})
-		a.write(t, 1, 1)
-		pass(time.Millisecond)
-		b.write(t, 1, 2)
-		pass(100 * time.Millisecond)
-		b.wantValue(t, 1, 1)
-		kernel.kill(b)
-		kernel.set([steps]time.Duration{})
-		b.up()
-		pass(5 * time.Second)
-		r.converge(t, time.Minute)
-		a.wantValue(t, 1, 2)
-	})
+	for _, takeOver := range []time.Duration{0, 2 * firstWatchWait} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1, simnet.Link{Delay: 10 * time.Millisecond})
+			a := r.add()
+			b, kernel := r.startStalling(1, rigCapture)
+			pass(5300 * time.Millisecond)
+			kernel.set([steps]time.Duration{stepRead: time.Second})
+			a.write(t, 1, 1)
+			pass(time.Millisecond)
+			b.write(t, 1, 2)
+			pass(100 * time.Millisecond)
+			b.wantValue(t, 1, 1)
+			kernel.kill(b)
+			kernel.set([steps]time.Duration{stepWatch: takeOver})
+			b.up()
+			pass(takeOver + 5*time.Second)
+			r.converge(t, time.Minute)
+			a.wantValue(t, 1, 2)
+		})
+	}
 }
 
 // TestKillAfterApply: a program deletes a key that the agent has just inserted, and the agent is killed
