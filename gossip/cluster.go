@@ -158,8 +158,9 @@ func (c *Cluster) Run(ctx context.Context) error {
 	c.launch(c.tellLoop)
 	c.launch(c.introduceToGuests)
 	for range exchangeWorkers {
-		c.launch(c.exchangeLoop)
+		c.launch(func() { c.exchangeLoop(c.rounds.soon) })
 	}
+	c.launch(func() { c.exchangeLoop(c.rounds.slow) })
 	c.mu.Unlock()
 
 	select {

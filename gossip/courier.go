@@ -40,7 +40,7 @@ type courier struct {
 }
 
 func newCourier(k *knowledge, r Replica) *courier {
-	c := &courier{knowledge: k, replica: r, rounds: rounds{soon: make(chan *peer, 256), filling: make(chan struct{}, 1)}}
+	c := &courier{knowledge: k, replica: r, rounds: rounds{soon: make(chan *peer, 256), slow: make(chan *peer, 256), filling: make(chan struct{}, 1)}}
 	c.writers.New = func() any { return new(wire.BatchWriter) }
 	c.decoders.New = func() any { return new(wire.Decoder) }
 	c.seq.Store(c.random.Uint64() >> 16) // so that no acknowledgement of an earlier run fits

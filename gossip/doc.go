@@ -187,7 +187,7 @@
 // request 239). This package adds none, and each frame has a checksum.
 //
 // HAZARD: a member can name up to a million fingerprints in one chunk, which costs some 50 MiB
-// while the session lasts. At most 4 sessions of our own run at once (4 more for each call of
+// while the session lasts. At most 5 sessions of our own run at once (4 more for each call of
 // Sync and Leave), and 16 of other members.
 //
 // HAZARD: memberlist allocates the announced length of a user message, up to 20 MiB, before it

@@ -104,8 +104,8 @@ type member struct {
 	lastClock int64         // the same by the last answer alone
 	heard     int64         // Config.Boot when a frame or the answer to a probe came from it; 0: none yet
 
-	slack    time.Duration // see member_slow.go
-	unlisted bool          // memberlist has given it up, and departWhenSilent decides
+	slack    *slack // that of its peer, or of its last one; nil: it had none
+	unlisted bool   // memberlist has given it up, and departWhenSilent decides
 }
 
 // living returns the node IDs that have a living member.
@@ -307,14 +307,16 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 	if old := c.members.byName[r.name]; old != nil {
 		if old.unlisted && old.peer != nil && old.addr == r.addr { // it has not departed
 			old.unlisted, old.cluster = false, r.cluster
+			c.maps.forgetRoutes()
 			wake(c.identityChanged)
 			return
 		}
 		if old.peer != nil {
 			old.peer.end()
 		}
-		r.slack = old.slack
-		r.wasLate() // the same process: it was given up too soon
+		if r.slack = old.slack; r.slack != nil { // the same process: it was given up too soon
+			r.slack.raise()
+		}
 		r.reported, r.order, r.maps, r.foreign, r.lacking, r.parts = old.reported, old.order, old.maps, old.foreign, old.lacking, old.parts
 	}
 	c.members.byName[r.name] = r
@@ -340,7 +342,8 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 		c.members.met = now
 	}
 	p := newPeer(c.courier, meta, *node)
-	r.peer = p
+	p.slack = cmp.Or(r.slack, p.slack)
+	r.peer, r.slack = p, p.slack
 	c.noteLocked(func() {
 		c.log.Info("member joined", "member", meta.Node, "addr", p.addr, "boot_id", meta.BootID, "version", meta.Version)
 	})
@@ -374,6 +377,7 @@ func (c *Cluster) depart(run *run, name string) {
 		c.giveUpLocked(r)
 	default:
 		r.unlisted = true
+		c.maps.forgetRoutes()
 		c.launch(func() { c.departWhenSilent(r) })
 	}
 }

@@ -1,41 +1,35 @@
 package gossip
 
-import "time"
+import (
+	"sync/atomic"
+	"time"
+)
 
-// An overloaded host answers late, and memberlist gives it up again and again. Under fixed timeouts no
-// exchange with such a host would ever end. So each member has a slack: how much longer than usual this
-// member waits for its digests, for the next step of a session, and before it counts as dead.
+// slack is how much longer than usual this member waits for another one: for its digests, for the next step
+// of a session, and before it counts as dead. An overloaded host answers late, and memberlist gives it up
+// again and again; under fixed timeouts no exchange with such a host would ever end.
 //
-// Only signs of life change the slack. Silence does not, so a prompt member that crashes or hangs is given
-// up as soon as ever, and holds up no exchange with the others.
+// Only signs of life change the slack. Silence does not, so a member that crashes or hangs gains none. To an
+// overloaded member, all others seem slow.
+//
+// It is safe for concurrent use. Of two changes at the same moment, one may be lost.
+type slack struct{ ns atomic.Int64 }
 
-// maxSlack bounds the slack, and with it how long a slow member that has died is taken for suspect.
+// maxSlack also bounds how long a slow member that has died is taken for suspect.
 const maxSlack = 2 * time.Minute
 
-// answered notes how long the member took to send its digests. The slack falls slowly, because the load of
-// a host varies.
-func (r *member) answered(took time.Duration) { r.slack = min(max(2*took, r.slack/2), maxSlack) }
+func (s *slack) get() time.Duration  { return time.Duration(s.ns.Load()) }
+func (s *slack) set(d time.Duration) { s.ns.Store(int64(min(d, maxSlack))) }
 
-// wasLate notes that the member answered, or came back, after this member had stopped waiting for it.
-func (r *member) wasLate() { r.slack = min(2*r.slack+answerTimeout, maxSlack) }
+// follow notes how long the member took to send its digests. The slack falls slowly, because the load of a
+// host varies.
+func (s *slack) follow(took time.Duration) { s.set(max(2*took, s.get()/2)) }
 
-// overdue reports whether the member has sent nothing for its slack. now is Config.Boot.
-func (r *member) overdue(now int64) bool { return time.Duration(now-r.heard) >= r.slack }
+// raise notes that the member answered, or came back, after this member had stopped waiting for it.
+func (s *slack) raise() { s.set(2*s.get() + answerTimeout) }
 
-// slack returns the slack of the member that p serves.
-func (p *peer) slack() (slack time.Duration) {
-	p.withMember(func(r *member) { slack = r.slack })
-	return slack
-}
-
-// withMember calls fn with the member that p serves, unless that member is gone.
-func (p *peer) withMember(fn func(*member)) {
-	p.c.mu.Lock()
-	defer p.c.mu.Unlock()
-	if r := p.c.members.of(p); r != nil {
-		fn(r)
-	}
-}
+// overdue reports whether a living member has sent nothing for its slack. now is Config.Boot.
+func (r *member) overdue(now int64) bool { return time.Duration(now-r.heard) >= r.peer.slack.get() }
 
 // departWhenSilent keeps a slow member that memberlist has given up, so that its rumors and sessions go on. It
 // returns when memberlist has taken the member back, or the member has departed.

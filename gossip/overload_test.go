@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -89,4 +90,46 @@ func TestOverloadedMemberDies(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Overloaded members, more of them than there are workers, delay no repair between the others.
+func TestOverloadedMembersDelayNobody(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, b := w.start("a", addrA, nil), w.start("b", addrB, seeds(addrA))
+		for i := range exchangeWorkers {
+			w.start(fmt.Sprint("slow", i), fmt.Sprintf("10.0.1.%d:7946", i+1), seeds(addrA))
+		}
+		within(t, time.Minute, "ready", ready(w.members...))
+		for _, m := range w.members[2:] {
+			defer overload{lag: 8 * time.Second}.impose(w, m)()
+		}
+		time.Sleep(3 * time.Minute)
+		for i := range 10 {
+			a.fill("flows", 10, i+1)
+			within(t, 2*DefaultConfig().SyncInterval, "b has what a has", same("flows", a, b))
+			time.Sleep(7 * time.Second)
+		}
+	})
+}
+
+// Changes reach a zone although the slow member that passed them on there has died, and is not given up yet.
+func TestOverloadedRelayDies(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a := w.start("a", addrA, func(c *Config) { c.Zone = "x" })
+		y := func(c *Config) { c.Zone, c.Seeds = "y", []string{addrA} }
+		relay, other := w.start("b", addrB, y), w.start("c", addrC, y)
+		within(t, time.Minute, "ready", ready(a, relay, other))
+		end := overload{lag: 8 * time.Second}.impose(w, relay)
+		within(t, time.Hour, "the relay has slack", func() bool {
+			return slices.ContainsFunc(a.peers(), func(p *peer) bool { return p.Node == "b" && p.slack.get() >= time.Minute })
+		})
+		w.net.Kill(relay.addr)
+		end()
+		time.Sleep(15 * time.Second)
+		a.put("flows", key(1), value(1))
+		within(t, 100*time.Millisecond, "the rumor arrives", same("flows", a, other))
+		if state := stateOf(a, "b"); state != StateSuspect {
+			t.Errorf("the relay is %s, want suspect", state)
+		}
+	})
 }

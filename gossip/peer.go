@@ -43,6 +43,7 @@ type peer struct {
 	flushed  time.Time     // when out was last flushed
 	coalesce time.Duration // until the next flush at least
 
+	slack      *slack        // passed on to the next peer of the member
 	rtt        atomic.Int64  // ns, 0: not known
 	tried      atomic.Int64  // Unix ns: when an exchange with it last began
 	proofAsked atomic.Int64  // Config.Boot when it was last asked what its maps hold; see in_sync.go
@@ -61,7 +62,7 @@ type peer struct {
 	mu       sync.Mutex
 	stalled  bool // it acknowledges nothing: nothing is queued until it is heard
 	missed   bool // rumors were dropped: anti-entropy is due
-	due      bool // an exchange is queued
+	due      exchangeState
 	goodbye  bool // it said that it leaves
 	sessions map[*localMap]*session
 }
@@ -73,6 +74,7 @@ func newPeer(c *courier, m wire.Meta, node memberlist.Node) *peer {
 		name:       m.Name(),
 		addr:       node.Address(),
 		node:       &node,
+		slack:      new(slack),
 		in:         newInbox(c.maps.inboxLimit(), &c.inboxBytes),
 		asked:      newInbox(c.maps.inboxLimit(), &c.inboxBytes),
 		exchanging: make(chan struct{}, 1),

@@ -72,7 +72,7 @@ func (c *courier) routeOf(m *localMap) route {
 				zone = c.cfg.Zone
 			}
 			zones[zone] = append(zones[zone], r.peer)
-			if r.filled(m) {
+			if r.filled(m) && !r.unlisted {
 				filled[zone] = append(filled[zone], r.peer)
 			}
 		}
@@ -90,7 +90,7 @@ func (c *courier) routeOf(m *localMap) route {
 	delete(zones, c.cfg.Zone)
 	for zone, peers := range zones {
 		if ready := filled[zone]; len(ready) > 0 {
-			peers = ready // the others pass nothing on yet
+			peers = ready // the others pass nothing on yet, or may be dead
 		}
 		slices.SortFunc(peers, func(a, b *peer) int { return cmp.Compare(a.name, b.name) })
 		to.local = append(to.local, peers[at%len(peers)]) // so the members of this zone tell different ones

@@ -37,7 +37,8 @@ var errNoDigests = errors.New("no answer")
 
 // rounds is when anti-entropy runs.
 type rounds struct {
-	soon     chan *peer    // exchanges that are due
+	soon     chan *peer    // exchanges that are due, for exchangeWorkers
+	slow     chan *peer    // those with slow members, for a worker of their own
 	filling  chan struct{} // holds a token while an exchange fills maps of this member
 	deferred atomic.Int32  // exchanges in a row that were put off because rumors were on their way
 	serving  atomic.Int32  // sessions that other members began
@@ -68,36 +69,61 @@ func (c *courier) Sync(ctx context.Context) error {
 	return errors.Join(failures...)
 }
 
-// requestExchange queues an exchange with the member unless one is queued. It never
-// blocks. If the queue is full, syncLoop comes back to it.
+// exchangeState is where the exchange is that requestExchange asked for.
+type exchangeState uint8
+
+const (
+	exchangeIdle exchangeState = iota
+	exchangeQueued
+	exchangeRunning
+	exchangeRepeated // it runs, and another one was requested since
+)
+
+// requestExchange has an exchange with the member begin after the call. It never blocks. If the
+// queue is full, syncLoop comes back to it. A member takes one worker at most.
 func (p *peer) requestExchange() {
+	queue := p.c.rounds.soon
+	if p.slack.get() > answerTimeout {
+		queue = p.c.rounds.slow
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.due {
-		return
-	}
-	select {
-	case p.c.rounds.soon <- p:
-		p.due = true
-	default:
+	switch p.due {
+	case exchangeRunning:
+		p.due = exchangeRepeated
+	case exchangeIdle:
+		select {
+		case queue <- p:
+			p.due = exchangeQueued
+		default:
+		}
 	}
 }
 
-func (c *Cluster) exchangeLoop() {
+// setDue returns the state before.
+func (p *peer) setDue(state exchangeState) (was exchangeState) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	was, p.due = p.due, state
+	return was
+}
+
+func (c *Cluster) exchangeLoop(queue <-chan *peer) {
 	for {
 		select {
 		case <-c.ctx.Done():
 			return
-		case p := <-c.rounds.soon:
-			p.mu.Lock()
-			p.due = false
-			p.mu.Unlock()
+		case p := <-queue:
 			if p.ctx.Err() != nil {
 				continue
 			}
+			p.setDue(exchangeRunning)
 			if err := p.exchange(c.ctx, c.isReady()); err != nil {
 				c.log.Debug("exchange not complete", "member", p.Node, "addr", p.addr, "error", err)
 				c.checkWayTo(p)
+			}
+			if p.setDue(exchangeIdle) == exchangeRepeated {
+				p.requestExchange()
 			}
 		}
 	}
@@ -255,13 +281,13 @@ func (p *peer) askDigests(ctx context.Context) (differ []string, ready bool, err
 	if err := p.sendState(mine); err != nil {
 		return nil, false, err
 	}
-	timeout := answerTimeout + answerTrips*time.Duration(p.rtt.Load()) + p.slack()
+	timeout := answerTimeout + answerTrips*time.Duration(p.rtt.Load()) + p.slack.get()
 	sent := time.Now()
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
 	case theirs := <-answer:
-		p.withMember(func(r *member) { r.answered(time.Since(sent)) })
+		p.slack.follow(time.Since(sent))
 		c.mu.Lock()
 		p.knows = max(p.knows, changes)
 		c.fillAloneLocked()
@@ -419,7 +445,7 @@ func (p *peer) handleState(s wire.State) {
 	p.learn(s)
 	if s.Nonce != 0 && !s.Reply {
 		if !c.states.deliver(p, s.Nonce, s) {
-			p.withMember((*member).wasLate)
+			p.slack.raise()
 		}
 		return
 	}

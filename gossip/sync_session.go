@@ -85,7 +85,7 @@ type session struct {
 // openSession registers a session about the map, or returns the present one.
 // takeOver says whether the present one must yield instead.
 func (p *peer) openSession(id wire.Session, m *localMap, ours bool, takeOver func(*session) bool) (s *session, present bool) {
-	limit := sessionIdle + p.slack()
+	limit := sessionIdle + p.slack.get()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	old := p.sessions[m]
