@@ -49,7 +49,7 @@ func (n *observer) openWatch(maps []*binding) (mapwatch.Watch, error) {
 
 // firstWatch starts capture. On an overloaded host the kernel can take minutes to attach
 // the hooks. Then firstWatch returns earlier, and scans find changes until the Watch is
-// open.
+// open; but see awaitReplay.
 func (n *owner) firstWatch() error {
 	maps := slices.Collect(n.withKernel())
 	type result struct {
@@ -71,7 +71,11 @@ func (n *owner) firstWatch() error {
 		return r.err
 	case <-timer.C:
 	}
-	n.log.Warn("the kernel is slow to attach the capture: until it has, changes are found by scans", "scan_interval", scanOnlyInterval)
+	if n.replaying {
+		n.log.Warn("the kernel is slow to attach the capture: this member joins once it has read the records in --capture-pins")
+	} else {
+		n.log.Warn("the kernel is slow to attach the capture: until it has, changes are found by scans", "scan_interval", scanOnlyInterval)
+	}
 	n.rewatching = true
 	for _, b := range maps {
 		b.index, b.scanInterval = -1, scanOnlyInterval
