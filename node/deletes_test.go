@@ -296,7 +296,7 @@ func TestRunsStampApart(t *testing.T) {
 	versions := make(map[crdt.Version]int)
 	for run := range 2 {
 		synctest.Test(t, func(t *testing.T) {
-			a := newRig(t, 1, simnet.Link{Delay: time.Millisecond}).add()
+			a := newRig(t, uint64(run), simnet.Link{Delay: time.Millisecond}).add() // each run has its own random source
 			pass(time.Second)
 			promised := crdt.Report{Marks: []crdt.Mark{{Member: "n0", Has: time.Now().Add(time.Minute).UnixNano()}}}
 			if err := a.call(t.Context(), func() { a.learn(a.maps[0], promised, false) }); err != nil {
