@@ -136,7 +136,7 @@ chaos: ## SEEDS=1000 stories of members that come, go, crash, part and drift; st
 
 TIMES ?= 30
 CHURN ?= shared=20 deletes=50 busy trace
-churn: ## TIMES=30 runs of TestChurn with every processor busy; ends at the first that fails (5 minutes a run)
+churn: ## TIMES=30 runs of TestChurn with every processor busy; ends at the first that fails (10 minutes a run)
 	MAPGOSSIP_CHURN='$(CHURN)' $(GO) test -count=$(TIMES) -failfast -v -timeout 24h -tags e2e -run '^TestChurn$$' ./test
 
 test-bench: # each benchmark once, and a small table of figures

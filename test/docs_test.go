@@ -99,7 +99,7 @@ func TestPages(t *testing.T) {
 	for _, text := range read(t, func(path string) bool { return strings.HasSuffix(path, "_test.go") }) {
 		tests.WriteString(text)
 	}
-	makefile := read(t, func(path string) bool { return path == "Makefile" })["Makefile"]
+	makefile := makefiles(t)
 	name := regexp.MustCompile("`((?:Test|Benchmark)[A-Z]\\w+)`")
 	target := regexp.MustCompile("(?:`|(?m:^))make ([a-z][a-z-]*)")
 	for path, text := range texts {
@@ -114,6 +114,28 @@ func TestPages(t *testing.T) {
 			}
 		}
 	}
+}
+
+// TestMakeNamesTests: go test passes if its pattern matches no test, so a renamed test would leave the gate.
+func TestMakeNamesTests(t *testing.T) {
+	tests := strings.Join(slices.Collect(maps.Values(read(t, func(path string) bool { return strings.HasSuffix(path, "_test.go") }))), "")
+	name := regexp.MustCompile(`\b(Test[A-Z]\w*)([$|)]?)`)
+	for _, found := range name.FindAllStringSubmatch(makefiles(t), -1) {
+		declared := "\nfunc " + found[1]
+		if found[2] != "" { // else a prefix will do
+			declared += "("
+		}
+		if !strings.Contains(tests, declared) {
+			t.Errorf("a make target names %s, which does not exist", found[1])
+		}
+	}
+}
+
+// makefiles returns the text of the Makefile with what it includes.
+func makefiles(t *testing.T) string {
+	t.Helper()
+	files := read(t, func(path string) bool { return path == "Makefile" || path == "test/soak.mk" })
+	return files["Makefile"] + files["test/soak.mk"]
 }
 
 // TestArchitecture: the files that docs/architecture.md names exist, and have what it says is in them.

@@ -38,10 +38,11 @@ soak-planted:
 soak-fuzz: FUZZ = 20s
 soak-fuzz: fuzz
 
-# Three emulated hosts. The part hosts has every test that no other part names.
-PROGRAM_HOSTS := ^Test(Balancers|Dnsdist|Gateways|Keepalived|XDPFilter)$$
+# Three emulated hosts. The part hosts has every test that no other part names. With the tag realtime,
+# an agent must stop in time (package overdue).
+PROGRAM_HOSTS := ^(TestBalancers|TestDnsdist|TestGateways|TestKeepalived|TestXDPFilter)$$
 soak-hosts:
-	MAPGOSSIP_TRANSCRIPT= $(ROOTTEST) -tags e2e -skip '$(PROGRAM_HOSTS)|^TestChurn$$|^TestNative$$' ./test
+	MAPGOSSIP_TRANSCRIPT= $(ROOTTEST) -tags e2e,realtime -skip '$(PROGRAM_HOSTS)|^TestChurn$$|^TestNative$$' ./test
 
 soak-programs:
 	$(ROOTTEST) -tags e2e -run '$(PROGRAM_HOSTS)' ./test

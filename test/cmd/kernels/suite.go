@@ -24,11 +24,14 @@ const conformanceTest = "TestHostConformanceByHooks"
 // gateSamples are the subtests that suiteGate runs of tests that repeat their work for each map type and
 // capture mode, as patterns of -test.run.
 var gateSamples = map[string]string{
-	conformanceTest:         `^fexit$/Captured$|^Upto|^Own|^Failures|^Shortcut|^PinsKill|^PinsUnreleased/^hash$`,
-	"TestCatcherAccounting": `^hash$`,
-	"TestReplace":           `^hash$`,
-	"TestKernelRace":        `^lru_hash$/^fexit$/^cpus=0,1$`,
-	"TestKernelEcho":        `^fexit$`,
+	conformanceTest:            `^fexit$/Captured$|^Upto|^Own|^Failures|^Shortcut|^PinsKill|^PinsUnreleased/^hash$`,
+	"TestCatcherAccounting":    `^hash$`,
+	"TestCaptureTypes":         `^(hash|array)$/^fexit$`,
+	"TestCaptureEvictions":     `^fexit$`,
+	"TestProgramWritesOfTypes": `^hash$`,
+	"TestReplace":              `^hash$`,
+	"TestKernelRace":           `^lru_hash$/^fexit$/^cpus=0,1$`,
+	"TestKernelEcho":           `^fexit$`,
 }
 
 // testRun is one run of a package's test binary in a guest.
