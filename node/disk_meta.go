@@ -49,6 +49,7 @@ type mapMeta struct {
 	EvictedNone bool `json:"evicted_none,omitempty"`
 
 	ShowedUse string `json:"showed_use,omitempty"` // elements did, with these MapConfig.signOptions; empty: none has
+	Changing  bool   `json:"changing,omitempty"`   // a program changed an element within Expire before this was saved
 }
 
 // entriesOf returns the name of a map's entries in the directory. Maps of one name that follow

@@ -2,6 +2,7 @@ package node
 
 import (
 	"encoding/binary"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -97,9 +98,9 @@ func TestConnectionsDoNotExpire(t *testing.T) {
 		first, second MapOptions
 		timerIn       string
 	}{
-		"its values have a bpf_timer":              {first: plain, timerIn: "reverse"},
-		"it has deletes=newest":                    {first: MapOptions{Expire: time.Minute, Deletes: DeletesNewest}},
-		"the values of map flows have a bpf_timer": {first: plain, second: plain, timerIn: "flows"},
+		"it has a bpf_timer":        {first: plain, timerIn: "reverse"},
+		"it has deletes=newest":     {first: MapOptions{Expire: time.Minute, Deletes: DeletesNewest}},
+		"map flows has a bpf_timer": {first: plain, second: plain, timerIn: "flows"},
 	} {
 		t.Run(sign, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -148,5 +149,130 @@ func TestSlowConnectionWithoutFields(t *testing.T) {
 		pass(3 * time.Minute)
 		wantHalves(t, "when the packets have ended", false, false, a, b)
 		wantFirstMapError(t, "", a, b)
+	})
+}
+
+// TestNeighbourWithoutExpire: only the second table of a NAT has expire. A named group links it to the first, which packets change.
+func TestNeighbourWithoutExpire(t *testing.T) {
+	const fields = "value[0:8]: time\nvalue[12:16]: local"
+	for name, c := range map[string]struct {
+		reverse, flows MapOptions
+		timer          bool
+	}{
+		"one group, deletes=newest": {MapOptions{Expire: time.Minute, Group: "nat"}, MapOptions{Group: "nat", Fields: fields, Deletes: DeletesNewest, Refresh: 15 * time.Second}, false},
+		"one group, changes alone":  {MapOptions{Expire: time.Minute, Group: "nat"}, MapOptions{Group: "nat"}, false},
+		"one group, bpf_timer":      {MapOptions{Expire: time.Minute, Group: "nat"}, MapOptions{Group: "nat"}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+				var hosts []*natHost
+				for range 2 {
+					config, h := r.prepareNAT(time.Hour)
+					config.Maps[0].MapOptions, config.Maps[1].MapOptions = c.reverse, c.flows
+					if c.timer {
+						h.m.SetLayouts(layout.Layout{}, layout.Layout{Kind: layout.Kernel, Type: "struct bpf_timer", Bytes: 16})
+					}
+					h.rigNode = r.start(config, h.kernel, h.m)
+					hosts = append(hosts, h)
+				}
+				pass(5 * time.Second)
+				for i := range 40 {
+					hosts[0].packet(t, 1)
+					pass(5 * time.Second)
+					wantHalves(t, fmt.Sprint("with packets, after ", 5*i+5, " s"), true, true, hosts...)
+				}
+			})
+		})
+	}
+}
+
+// TestSignInNeighbour: both tables have expire. Packets change only local fields of the first, whose deletes=newest protects the second, too.
+func TestSignInNeighbour(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		reverse, flows := MapOptions{Expire: time.Minute}, MapOptions{Expire: time.Minute, Deletes: DeletesNewest, Fields: "value[0:8]: local\nvalue[12:16]: local"}
+		a, b := r.addNATWith(reverse, flows), r.addNATWith(reverse, flows)
+		pass(5 * time.Second)
+		for i := range 40 {
+			a.packet(t, 1)
+			pass(5 * time.Second)
+			wantHalves(t, fmt.Sprint("with packets, after ", 5*i+5, " s"), true, true, a, b)
+		}
+	})
+}
+
+// TestRenewedBanInNeighbour: a ban in one blocklist gets another value more often than expire, just as the connection in
+// TestSlowConnectionWithoutFields does. The status of the other blocklist names the remedy, and the remedy works.
+func TestRenewedBanInNeighbour(t *testing.T) {
+	for group, problem := range map[string]string{"": "give it a group of its own", "own": ""} {
+		t.Run("group="+group, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+				a := r.addNATWith(MapOptions{Expire: time.Minute, Group: group}, MapOptions{Expire: time.Minute})
+				pass(5 * time.Second)
+				other, banned := natKeys(1)
+				if err := a.reverse.Write(banned, other, 0); err != nil {
+					t.Fatal(err)
+				}
+				for strikes := range byte(4) {
+					if err := a.m.Write(other, append(make([]byte, 15), strikes), 0); err != nil {
+						t.Fatal(err)
+					}
+					pass(50 * time.Second)
+				}
+				wantFirstMapError(t, problem, a)
+				wantHalves(t, "while the ban is renewed", true, problem != "", a)
+				pass(time.Minute)
+				wantHalves(t, "after the last renewal", false, false, a)
+			})
+		})
+	}
+}
+
+// TestRestartDoesNotExtendBan: the agent restarts shortly before a ban ends, and nothing changes in either of two blocklists.
+// Only a named group makes expire wait, and the status says so.
+func TestRestartDoesNotExtendBan(t *testing.T) {
+	for group, problem := range map[string]string{"": "", "bans": "waits until the agent has run"} {
+		t.Run("group="+group, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+				bans := MapOptions{Expire: 2 * time.Minute, Group: group}
+				a := r.addLastingNAT(bans, bans)
+				pass(5 * time.Second)
+				other, banned := natKeys(1)
+				if err := a.reverse.Write(banned, other, 0); err != nil {
+					t.Fatal(err)
+				}
+				pass(110 * time.Second)
+				a.restart()
+				pass(40 * time.Second)
+				wantFirstMapError(t, problem, a.natHost)
+				wantHalves(t, "after expire", false, problem != "", a.natHost)
+				pass(3 * time.Minute) // the wait, and the scans after it
+				wantFirstMapError(t, "", a.natHost)
+				wantHalves(t, "after the wait", false, false, a.natHost)
+			})
+		})
+	}
+}
+
+// TestRestartSparesConnectionWithoutFields: both tables of a NAT have expire and no other option. The agent restarts between
+// two packets, when the element of the second table is older than expire.
+func TestRestartSparesConnectionWithoutFields(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		plain := MapOptions{Expire: time.Minute}
+		a := r.addLastingNAT(plain, plain)
+		pass(5 * time.Second)
+		for i := range 10 {
+			a.packet(t, 1)
+			pass(15 * time.Second)
+			if i%3 == 2 {
+				a.restart()
+			}
+			pass(25 * time.Second)
+			wantHalves(t, "while packets flow", true, true, a.natHost)
+		}
 	})
 }

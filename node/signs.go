@@ -16,10 +16,14 @@ import (
 // HAZARD: packets change no table of a NAT, and neither types nor options suggest connections. Its tables then look like
 // blocklists, and Expire ends connections at their age.
 
-// isBeside reports whether elements of two of these maps may be parts of one connection that expire each by itself.
+// isBeside reports whether elements of two of these maps may be parts of one connection, and one part expires by itself.
+// A named group says that maps belong together. Without a name, only Expire in both maps suggests that.
 func (c MapConfig) isBeside(other MapConfig, maps []MapConfig) bool {
 	alone := func(c MapConfig) bool { return c.Expire > 0 && !c.keptIn(maps) }
-	return c.Name != other.Name && c.Group == other.Group && alone(c) && alone(other)
+	if c.Name == other.Name || c.Group != other.Group {
+		return false
+	}
+	return alone(c) && alone(other) || c.Group != "" && (alone(c) || alone(other))
 }
 
 // hasBeside reports whether there is such a map.
@@ -48,27 +52,41 @@ func (n *owner) hearBeside(b *binding) {
 		at = other.Signs.Changed()
 	}
 	b.Signs.SetBeside(at)
+	b.Signs.SetUnlinked(b.Group == "" && !slices.ContainsFunc(n.maps, func(other *binding) bool {
+		return !other.Signs.WasUnused() && b.isBeside(other.MapConfig, n.targets)
+	}))
 }
 
 // connectionSign returns what suggests that the elements of c, one of maps, are connections, or "" if nothing does.
 // timed reports whether the values of a map are known to have a bpf_timer.
 func (c MapConfig) connectionSign(maps []MapConfig, timed func(name string) bool) string {
-	switch {
-	case timed(c.Name):
-		return "its values have a bpf_timer"
-	case c.Deletes == DeletesNewest:
-		return "it has deletes=newest"
-	case c.Apply == ApplyTakeover:
-		return "it has apply=takeover"
-	case c.Free != "":
-		return "it has free"
-	case c.Keeps != "" || c.keptIn(maps):
-		return "keeps links it to a map"
+	if sign := c.ownSign(maps, timed); sign != "" {
+		return "it has " + sign
 	}
 	for _, other := range maps {
-		if (other.Timer > 0 || timed(other.Name)) && c.isBeside(other, maps) {
-			return fmt.Sprintf("the values of map %s have a bpf_timer", other.Name)
+		if !c.isBeside(other, maps) {
+			continue
 		}
+		if sign := other.ownSign(maps, timed); sign != "" {
+			return fmt.Sprintf("map %s has %s", other.Name, sign)
+		}
+	}
+	return ""
+}
+
+// ownSign is connectionSign without the maps beside c.
+func (c MapConfig) ownSign(maps []MapConfig, timed func(name string) bool) string {
+	switch {
+	case c.Timer > 0 || timed(c.Name):
+		return "a bpf_timer in its values"
+	case c.Deletes == DeletesNewest:
+		return "deletes=newest"
+	case c.Apply == ApplyTakeover:
+		return "apply=takeover"
+	case c.Free != "":
+		return "the option free"
+	case c.Keeps != "" || c.keptIn(maps):
+		return "a link by keeps"
 	}
 	return ""
 }
@@ -132,6 +150,9 @@ func (n *inventory) expireProblem(b *binding) string {
 			sign = fmt.Sprintf("elements of map %s change", other.Name)
 		}
 		return b.expireRefused(cmp.Or(sign, "elements of another map changed"))
+	case b.ExpireWaits(now):
+		return fmt.Sprintf("expire=%s waits until the agent has run for that long, because elements of this map may belong to connections in another map: "+
+			"if they do, let that map keep them (keeps); if this map holds no connections, give it a group of its own", b.Expire)
 	case b.Signs.Orphans(now):
 		return "no connection keeps some elements that programs of this host wrote, so they would expire after a failover or a restart: if they belong to connections, add a line to keeps for them; if not, delete them"
 	}

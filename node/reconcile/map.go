@@ -126,7 +126,7 @@ func (m *Map) SetOptions(o Options) {
 
 // mergeChange merges a version that a program may have caused, here or on another host.
 func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err error) {
-	if (m.options.Expire > 0 || m.options.Timer > 0) && m.options.Kept == 0 && len(e.Value) > 0 {
+	if (m.options.Expire > 0 || m.options.Timer > 0 || m.options.Beside) && m.options.Kept == 0 && len(e.Value) > 0 {
 		if slot, known := m.Store.Find(e.Key); known {
 			if cur, _ := m.Store.At(slot); len(e.Value) == len(cur.Value) && e.Compare(cur) > 0 {
 				m.Signs.note(slot, cur, e, now)

@@ -35,6 +35,8 @@ type Signs struct {
 	changes  map[crdt.Slot]changes
 	orphaned int64 // boot: when an element was last prolonged that nothing keeps; 0: never
 	held     bool  // an entry was old enough to expire, and stayed
+	unused   bool  // no element showed a use in the last run
+	unlinked bool  // see SetUnlinked
 }
 
 // Last returns when (boot) an element last showed a use; 0: none has.
@@ -49,6 +51,34 @@ func (s *Signs) SetBeside(at int64) { s.beside = at }
 
 // RecallUse notes at some time (boot) that elements showed a use in an earlier run.
 func (s *Signs) RecallUse(now int64) { s.last = max(now, 1) }
+
+// Changing reports whether a program has changed an element within Options.Expire, as far as uses are known.
+func (m *Map) Changing() bool {
+	return m.Signs.changed != 0 && m.Signs.besideInUse(m.Signs.changed, m.Uses.heard)
+}
+
+// RecallChange notes at some time (boot) that elements were changing when the last run ended.
+func (s *Signs) RecallChange(now int64) { s.changed = max(now, 1) }
+
+// RecallNoUse notes that no element showed a use in the last run.
+func (s *Signs) RecallNoUse() { s.unused = true }
+
+// WasUnused reports whether RecallNoUse was called.
+func (s *Signs) WasUnused() bool { return s.unused }
+
+// SetUnlinked says that no option links this map to the maps beside it, and that those showed no use in the last run.
+// Entries then expire without a wait after the start, unless Options.Connections is set.
+func (s *Signs) SetUnlinked(is bool) { s.unlinked = is }
+
+// waits reports whether the maps beside this one count as changed at the start, because what they did before is unknown.
+func (s *Signs) waits() bool { return !s.unlinked || s.options.Connections }
+
+// ExpireWaits reports whether entries stay at some time (boot) that are old enough to expire, because the agent has not
+// watched the maps beside this one for long enough.
+func (m *Map) ExpireWaits(now int64) bool {
+	s := &m.Signs
+	return s.held && s.lacking() && s.waits() && m.Uses.heardFrom != 0 && s.besideInUse(m.Uses.heardFrom, now)
+}
 
 // Holds reports whether entries stay at some time (boot) that are old enough to expire, because they may be connections
 // and show no use.
@@ -69,6 +99,9 @@ func (s *Signs) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 	}
 	if !was.Equal(is) || s.values.untimed() {
 		s.changed = now
+	}
+	if s.options.Expire == 0 && s.options.Timer == 0 {
+		return // only the maps beside this one ask
 	}
 	if cur.Version.Time.Wall == 0 {
 		return // another host may have had cur, with other times
@@ -105,5 +138,9 @@ func (s *Signs) lacking() bool { return s.options.Expire > 0 && s.options.Kept =
 // hides reports whether any element may be in use, however old it is. All uses of the maps beside this one are
 // known from one time (boot) to the other; both 0: not yet.
 func (s *Signs) hides(from, until int64) bool {
-	return s.lacking() && (s.undeclared() || s.besideInUse(max(s.beside, from), until))
+	changed := s.beside
+	if s.waits() {
+		changed = max(changed, from)
+	}
+	return s.lacking() && (s.undeclared() || (changed != 0 || until == 0) && s.besideInUse(changed, until))
 }
