@@ -73,9 +73,16 @@ test-hosts:
 test-chaos:
 	MAPGOSSIP_CHAOS=200 $(GOTEST) -run '^TestChaos$$' ./test/chaos
 
-CONCURRENT := ./api ./gossip/... ./mapwatch ./node
+CONCURRENT := ./node ./gossip/... ./mapwatch ./api
+# These tests have many members, entries or seeds, and take half of the detector's time. The gate runs them
+# without the detector, and the soak with it.
+LARGE := TestAbsentMapForgets TestBindingStories TestClockStepBeforeABacklog TestClocksAtRandom TestCopiesRandom \
+	TestCountsOfDeleted TestDeadStaysKnown TestEndOfFoundByAll TestExpireWithoutKeeps TestFailovers TestFutureTimes \
+	TestHostConformanceWithoutBatches TestIdleTrafficOfCrowd TestKilledWhileBinding TestLargeClusterPassesOn \
+	TestManyDeadAddresses TestNewcomerPassesNothingOn TestOnlyTimersShowUse TestRefusedFollowAtOnce TestReplacedMap \
+	TestReportOfTheFuture TestReturnAfterCollection TestSendForgets TestSimulation TestStallUnderLoad TestZones
 test-race:
-	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -race $(CONCURRENT)
+	@$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -race -skip "^($$(echo $(LARGE) | tr ' ' '|'))$$" $(CONCURRENT)
 
 test-hooks: # every test of the hooks in one guest; test/cmd/kernels/suite.go says of which ones only a sample
 	$(GO) run ./test/cmd/kernels -suites gate -kernels 6.12 -preempt full
