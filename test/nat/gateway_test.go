@@ -31,6 +31,7 @@ type habits struct {
 	timers     bool // timers end connections; otherwise the daemon does
 	onlyTimer  bool // packets change nothing else; needs timers
 	sharePorts bool // needs timers
+	standby    bool // one gateway is active at a time, first a
 	source     natSource
 	window     natWindow
 	seconds    uint64 // of a window

@@ -48,6 +48,9 @@ const reverseMap = `
 const fromQueue = `
     free: PINS/free_ports=key[0:2]`
 
+const onTakeover = `
+    apply: takeover`
+
 const threeTables = reverseMap + fromQueue + `
   - target: PINS/bindings
     group: nat
@@ -86,6 +89,10 @@ func variants() []variant {
 
 		{"bindings", failover, habits{timers: true, sharePorts: true}, threeTables},
 		{"references", detour, habits{timers: true, sharePorts: true}, threeTables},
+
+		{"takeover", takeover, habits{timers: true, standby: true}, reverseMap + fromQueue + onTakeover + connectionsMap + onTakeover + `
+    keeps: reverse=value.port
+    timer: 8s`},
 
 		{"cursor", failover, habits{source: natSourceCURSOR}, `
   - target: PINS/subscribers

@@ -125,6 +125,9 @@ func newNetwork(t *testing.T, h habits, agent, maps string) *network {
 		g.configure(agent, maps)
 		g.startAgent()
 	}
+	if h.standby {
+		n.a.command("takeover")
+	}
 	n.through(n.a)
 	for _, g := range n.gateways() {
 		g.waitUntilInSync()

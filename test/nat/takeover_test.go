@@ -1,0 +1,73 @@
+//go:build e2e
+
+package nat
+
+import (
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"time"
+)
+
+// takeover: one gateway is active, and the other one keeps the connections out of its kernel. The role moves on
+// purpose, and moves back when the active gateway dies. No connection ends, and no port is allocated twice.
+func takeover(n *network, h habits) {
+	t, a, b := n.t, n.a, n.b
+	n.serve()
+	lasting, ending := n.connect(40000, serverPorts()[0]), n.connect(40001, serverPorts()[0])
+	all := slices.Concat(lasting, ending)
+	work(t, all)
+	time.Sleep(expire + 3*time.Second) // for what packets do not change to expire, if nothing keeps it
+	n.have(h, all, a)
+	b.holds(len(all))
+	if elements := b.elements(b.Connections) + b.elements(b.Reverse); elements > 0 {
+		t.Fatalf("b has %d elements on standby", elements)
+	}
+
+	a.command("standby")
+	b.command("takeover")
+	n.through(b)
+	lasting = append(lasting, n.connect(40002, serverPorts()[0])...)
+	all = slices.Concat(lasting, ending)
+	work(t, all)
+	time.Sleep(idle + 2*time.Second) // for each timer that the NAT of a has started to fire
+	n.have(h, all, b)
+	a.holds(len(all))
+
+	silence(ending)
+	b.die()
+	a.command("takeover")
+	n.through(a)
+	for from := range uint16(8) {
+		lasting = append(lasting, n.connect(40010+from, serverPorts()[0])...)
+	}
+	work(t, lasting)
+	n.have(h, lasting, a)
+	work(t, lasting)
+
+	silence(lasting)
+	n.have(h, nil, a)
+	a.hasAllPorts()
+}
+
+// command runs a command of mapgossip with the gateway's agent, once that answers.
+func (g *gateway) command(name string) {
+	g.t.Helper()
+	eventually(g.t, "the agent on "+g.name+" answers", func() (bool, string) {
+		_, err := g.maps()
+		return err == nil, fmt.Sprint(err)
+	})
+	if out, err := exec.Command(g.program, name, "--http", "unix:"+filepath.Join(g.folder, "http")).CombinedOutput(); err != nil {
+		g.t.Fatalf("%s# mapgossip %s: %v\n%s", g.name, name, err, out)
+	}
+}
+
+// holds waits until the agent has the entries of so many connections.
+func (g *gateway) holds(connections int) {
+	g.t.Helper()
+	eventually(g.t, fmt.Sprint("the agent on ", g.name, " holds ", connections, " connections"), func() (bool, string) {
+		maps, err := g.maps()
+		return maps["connections"].Entries == connections && maps["reverse"].Entries == connections, fmt.Sprint(maps, err)
+	})
+}
