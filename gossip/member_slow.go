@@ -15,8 +15,12 @@ import (
 // It is safe for concurrent use. Of two changes at the same moment, one may be lost.
 type slack struct{ ns atomic.Int64 }
 
-// maxSlack also bounds how long a slow member that has died is taken for suspect.
-const maxSlack = 2 * time.Minute
+const (
+	// Above slowSlack, exchanges with the member wait for the worker of slow members. One stall does not lead there.
+	slowSlack = 4 * answerTimeout
+	// maxSlack also bounds how long a slow member that has died is taken for suspect.
+	maxSlack = 2 * time.Minute
+)
 
 func (s *slack) get() time.Duration  { return time.Duration(s.ns.Load()) }
 func (s *slack) set(d time.Duration) { s.ns.Store(int64(min(d, maxSlack))) }

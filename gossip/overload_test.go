@@ -92,18 +92,24 @@ func TestOverloadedMemberDies(t *testing.T) {
 	}
 }
 
-// Overloaded members, more of them than there are workers, delay no repair between the others.
+// amongOverloaded returns two healthy members of a cluster that has an overloaded member for each worker.
+func amongOverloaded(t *testing.T, w *world) (a, b *agent) {
+	a, b = w.start("a", addrA, nil), w.start("b", addrB, seeds(addrA))
+	for i := range exchangeWorkers {
+		w.start(fmt.Sprint("slow", i), fmt.Sprintf("10.0.1.%d:7946", i+1), seeds(addrA))
+	}
+	within(t, time.Minute, "ready", ready(w.members...))
+	for _, m := range w.members[2:] {
+		m.setLag(8 * time.Second)
+	}
+	time.Sleep(3 * time.Minute)
+	return a, b
+}
+
+// Overloaded members delay no repair between the others.
 func TestOverloadedMembersDelayNobody(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
-		a, b := w.start("a", addrA, nil), w.start("b", addrB, seeds(addrA))
-		for i := range exchangeWorkers {
-			w.start(fmt.Sprint("slow", i), fmt.Sprintf("10.0.1.%d:7946", i+1), seeds(addrA))
-		}
-		within(t, time.Minute, "ready", ready(w.members...))
-		for _, m := range w.members[2:] {
-			defer overload{lag: 8 * time.Second}.impose(w, m)()
-		}
-		time.Sleep(3 * time.Minute)
+		a, b := amongOverloaded(t, w)
 		for i := range 10 {
 			a.fill("flows", 10, i+1)
 			within(t, 2*DefaultConfig().SyncInterval, "b has what a has", same("flows", a, b))
@@ -130,6 +136,21 @@ func TestOverloadedRelayDies(t *testing.T) {
 		within(t, 100*time.Millisecond, "the rumor arrives", same("flows", a, other))
 		if state := stateOf(a, "b"); state != StateSuspect {
 			t.Errorf("the relay is %s, want suspect", state)
+		}
+	})
+}
+
+// A member that stalled once is not taken for one of the overloaded members, behind which it would wait.
+func TestOverloadedMembersDelayNoHealing(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, b := amongOverloaded(t, w)
+		for i := range 6 {
+			w.net.Stall(b.addr)
+			time.Sleep(20 * time.Second)
+			a.fill("flows", 10, i+1)
+			w.net.Resume(b.addr)
+			within(t, 30*time.Second, "b has what a has", same("flows", a, b))
+			time.Sleep(2 * time.Minute)
 		}
 	})
 }

@@ -83,7 +83,7 @@ const (
 // queue is full, syncLoop comes back to it. A member takes one worker at most.
 func (p *peer) requestExchange() {
 	queue := p.c.rounds.soon
-	if p.slack.get() > answerTimeout {
+	if p.slack.get() > slowSlack {
 		queue = p.c.rounds.slow
 	}
 	p.mu.Lock()
