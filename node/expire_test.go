@@ -276,3 +276,28 @@ func TestRestartSparesConnectionWithoutFields(t *testing.T) {
 		}
 	})
 }
+
+// A standby returns with a state from a quiet time, is filled, and takes over between two packets. That the first table
+// showed no use then says nothing of its connections now.
+func TestStandbyWithOldStateSparesConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reverse := MapOptions{Expire: time.Minute}
+		flows := MapOptions{Fields: "value[0:8]: time\nvalue[12:16]: local", Refresh: 15 * time.Second, Expire: time.Minute}
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.addLastingNAT(reverse, flows), r.addLastingNAT(reverse, flows)
+		pass(20 * time.Second)
+		b.agent.down(false)
+		for range 7 {
+			pass(30 * time.Second)
+			a.packet(t, 1)
+		}
+		pass(16 * time.Second)
+		b.up()
+		pass(2 * time.Second)
+		a.agent.down(true)
+		for i := range 25 {
+			pass(time.Second)
+			wantHalves(t, fmt.Sprint(19+i, " s after the last packet"), true, true, b.natHost)
+		}
+	})
+}

@@ -53,7 +53,7 @@ func (n *owner) hearBeside(b *binding) {
 	}
 	b.Signs.SetBeside(at)
 	b.Signs.SetUnlinked(b.Group == "" && !slices.ContainsFunc(n.maps, func(other *binding) bool {
-		return !other.Signs.WasUnused() && b.isBeside(other.MapConfig, n.targets)
+		return (other.declaresUse() || !other.Signs.WasUnused()) && b.isBeside(other.MapConfig, n.targets)
 	}))
 }
 

@@ -66,7 +66,7 @@ func (s *Signs) RecallNoUse() { s.unused = true }
 // WasUnused reports whether RecallNoUse was called.
 func (s *Signs) WasUnused() bool { return s.unused }
 
-// SetUnlinked says that no option links this map to the maps beside it, and that those showed no use in the last run.
+// SetUnlinked says that no option links this map to the maps beside it, and that those declare no use and showed none in the last run.
 // Entries then expire without a wait after the start, unless Options.Connections is set.
 func (s *Signs) SetUnlinked(is bool) { s.unlinked = is }
 
