@@ -98,6 +98,9 @@ func TestUptoWaitsForLateHooks(t *testing.T) {
 // time and can be preempted at any point.
 func TestUptoWaitsForStarvedWriters(t *testing.T) {
 	const rounds, writers = 100, 4
+	// The kernel is to starve the writers. With fewer processors than threads, Go's scheduler would starve the
+	// reader of the ring instead.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(writers + 2*runtime.NumCPU()))
 	h := openTestHost(t)
 	m, opened := newTestMap(t, h, 4, 4, writers)
 	w := startTestWatch(t, h, Options{Mode: ModeFexit}, opened)
@@ -124,29 +127,36 @@ func TestUptoWaitsForStarvedWriters(t *testing.T) {
 			}
 		})
 	}
+	scan := func() map[string]uint32 {
+		counts := make(map[string]uint32)
+		for n := range uint32(writers) {
+			counts[string(key32(n))] = lookupCount(t, opened, key32(n))
+		}
+		return counts
+	}
+	// What an agent would know: from records, and from a scan where the watch requests one. A starved writer
+	// can stay at a value whose record was missed for many rounds.
+	known := make(map[string]uint32)
+	learn := func(counts map[string]uint32) {
+		for key, count := range counts {
+			known[key] = max(known[key], count)
+		}
+	}
 	lost := 0
 	for round := range rounds {
-		saw := make(map[string]uint32)
-		for n := range uint32(writers) {
-			saw[string(key32(n))] = lookupCount(t, opened, key32(n))
-		}
+		saw := scan()
 		w.sync()
-		last := w.lastCounts()
+		learn(w.lastCounts())
+		if len(w.rescan) > 0 {
+			learn(scan())
+			lost++
+		}
 		for key, want := range saw {
-			if last[key] < want && len(w.rescan) == 0 {
-				t.Errorf("round %d: the look-up of %x saw %d, the last record is of %d", round, key, want, last[key])
+			if known[key] < want {
+				t.Errorf("round %d: the look-up of %x saw %d, records and scans only %d", round, key, want, known[key])
 			}
 		}
-		lost += len(w.rescan)
-		w.rescan = nil
-		// The next round needs the last record of each key.
-		kept := w.changes[:0:0]
-		for _, c := range w.changes {
-			if binary.BigEndian.Uint32(c.Value) == last[string(c.Key)] {
-				kept = append(kept, c)
-			}
-		}
-		w.changes = kept
+		w.changes, w.rescan = nil, nil
 	}
 	close(stop)
 	group.Wait()
