@@ -306,14 +306,32 @@ func (h *chaosHost) give(role node.Role) bool {
 		return false
 	}
 	if h.agent.role != role {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		defer cancel()
-		if _, err := h.agent.node.SetRole(ctx, role); err != nil {
+		if !h.agent.setRole(role) {
 			return false
 		}
 		h.agent.role = role
 	}
 	return true
+}
+
+// setRole reports whether the agent took the role. If the agent is killed in the middle of a takeover,
+// Node.SetRole does not return before the story ends.
+func (a *chaosAgent) setRole(role node.Role) bool {
+	done := make(chan error, 1)
+	go func() {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		_, err := a.node.SetRole(ctx, role)
+		done <- err
+	}()
+	for !a.gate.killed.Load() {
+		select {
+		case err := <-done:
+			return err == nil
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+	return false
 }
 
 // takeOver lets the packets of all connections come to a host on standby. Connections that it does not know yet end.
