@@ -112,6 +112,9 @@ func Open(cfg Config, r Replica) (*Cluster, error) {
 		c.under = c.transport
 	}
 	c.host, _ = c.under.(surroundings)
+	if r, ok := c.under.(resolver); ok {
+		c.contacts.lookup = r.LookupHost
+	}
 	c.link = &link{NodeAwareTransport: c.translated()}
 	at, err := c.chooseAddress(transport.Choice{})
 	if err == nil {

@@ -38,6 +38,11 @@ type contacts struct {
 	ways     map[string]*way             // to members, by name in memberlist
 }
 
+// resolver is a Config.Transport, of a test, that also resolves the names of seeds.
+type resolver interface {
+	LookupHost(ctx context.Context, host string) ([]netip.Addr, error)
+}
+
 // seed is a configured address of some members.
 type seed struct {
 	text      string // as it was configured
