@@ -82,6 +82,7 @@ func (n *inventory) withQueue(c MapConfig, m mapwatch.Map, p freeParts, port por
 	if f.err = f.open(); f.err != nil && !errors.Is(f.err, mapwatch.ErrNotFound) { // else it may come
 		return nil, f.err
 	}
+	f.proof.inherits = c.Apply == ApplyTakeover
 	return f, nil
 }
 
@@ -175,7 +176,7 @@ func (f *freePorts) use(port, key string, why portEvent) {
 		f.shared[port], f.sharers[d.key] = true, port
 	}
 	f.share(port, key)
-	if why == portFound {
+	if why == portFound || f.proof.inherits {
 		f.proof.known[port] = true
 	}
 	f.doubt(port, key, why)

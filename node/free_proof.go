@@ -26,6 +26,10 @@ type freeProof struct {
 	changes      uint64 // Counters.Local from which on there may be enough of these
 	done, failed bool   // failed: the agent leaves the queue alone
 
+	// inherits: an earlier run on standby may have taken out ports whose elements the kernel map never had. So until
+	// the map is filled, the port of each entry is known.
+	inherits bool
+
 	known       map[string]bool // ports that the queue had, or may have had before this run
 	had, lacked int             // how many ports of new elements the queue had, and how many it never had
 	turned      int             // how many of the latter it had in the other byte order
@@ -57,7 +61,28 @@ func (f *freePorts) misnamed() error {
 // proveFree looks once for each queue.
 func (n *owner) proveFree(b *binding) {
 	for _, f := range b.freePorts() {
+		n.endInheritance(b, f)
 		n.proveQueue(b, f)
+	}
+}
+
+// endInheritance ends freeProof.inherits once the store has the connections that began before this run.
+func (n *owner) endInheritance(b *binding, f *freePorts) {
+	if f.list == nil || !f.proof.inherits || b.stage != live {
+		return
+	}
+	if filled, _ := n.cluster.Filled(b.Name); !filled {
+		return
+	}
+	f.proof.inherits = false
+	t := b.translation()
+	for e := range b.Store.All() { // some may not be written yet
+		if e.Deleted {
+			continue
+		}
+		if port := f.port.in(t.showKey(e.Key), t.showValue(e.Value)); port != "" {
+			f.proof.known[port] = true
+		}
 	}
 }
 

@@ -26,18 +26,7 @@ func TestFreePortsAfterKillOnStandby(t *testing.T) {
 					keys = append(keys, a.connect(t, client))
 				}
 				pass(3 * time.Second)
-				free := b.ports.Free()
-				b.down(true)
-				for len(b.ports.Free()) > 0 { // the rig lets a killed agent stop in order
-					if _, err := b.ports.Pop(); err != nil {
-						t.Fatal(err)
-					}
-				}
-				for _, port := range free {
-					if err := b.ports.Push(port); err != nil {
-						t.Fatal(err)
-					}
-				}
+				killKeepingPorts(t, b)
 				if forgets {
 					b.disk = fakefs.New()
 				}
@@ -57,6 +46,60 @@ func TestFreePortsAfterKillOnStandby(t *testing.T) {
 				b.check(t, "when all has ended")
 			})
 		})
+	}
+}
+
+// killKeepingPorts kills an agent and leaves the queue as kill -9 does: the rig lets a killed agent stop in order.
+func killKeepingPorts(t *testing.T, r *router) {
+	free := r.ports.Free()
+	r.down(true)
+	for len(r.ports.Free()) > 0 {
+		if _, err := r.ports.Pop(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, port := range free {
+		if err := r.ports.Push(port); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// TestFreePortsAfterKillOnStandbyAndQuickReturn: the next agent is filled at once, and may take over before it has
+// polled its queue. It releases the ports that the killed agent had taken out all the same.
+func TestFreePortsAfterKillOnStandbyAndQuickReturn(t *testing.T) {
+	for _, role := range []Role{RoleStandby, RoleActive} {
+		for _, forgets := range []bool{false, true} {
+			t.Run(fmt.Sprint(role, ",forgets=", forgets), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+					set := func(c *Config) { c.Maps[0].Apply = ApplyTakeover }
+					a, b := r.addRouter(100, set), r.addRouter(100, set)
+					pass(5 * time.Second)
+					a.give(t, RoleActive)
+					var keys [][]byte
+					for client := range uint32(3 * freeVain) {
+						keys = append(keys, a.connect(t, client))
+					}
+					pass(3 * time.Second)
+					killKeepingPorts(t, b)
+					if forgets {
+						b.disk = fakefs.New()
+					}
+					b.up()
+					b.give(t, role)
+					pass(10 * time.Second)
+					if problem := b.state(t).Error; problem != "" {
+						t.Errorf("after the kill, the status says %q", problem)
+					}
+					for _, key := range keys {
+						a.end(t, key)
+					}
+					pass(10 * time.Second)
+					b.check(t, "when all has ended")
+				})
+			})
+		}
 	}
 }
 
