@@ -29,7 +29,7 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	case <-s.leaving:
 		answerHealth(w, false, []string{"leaving the cluster"})
 	default:
-		ok, reasons := s.node.Ready(r.Context())
+		ok, reasons := s.ready(r)
 		answerHealth(w, ok, reasons)
 	}
 }

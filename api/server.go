@@ -20,9 +20,9 @@ import (
 // Node is the part of *node.Node that a Server needs. Methods with a context may wait
 // for the Node's goroutine or for other members.
 //
-// Node never gains a method. Two more methods of *node.Node are optional: without Rehearse,
-// /v1/rehearsal answers 501, and without Merge, /v1/clusters/SEED/merge answers 409. A wrapper
-// that embeds *node.Node has both.
+// Node never gains a method. Three more methods of *node.Node are optional: without Rehearse,
+// /v1/rehearsal answers 501, without Merge, /v1/clusters/SEED/merge answers 409, and without
+// ReadyForRollout, /readyz?rollout answers as /readyz. A wrapper that embeds *node.Node has all.
 type Node interface {
 	Members() []node.Member
 	Maps(context.Context) ([]node.MapStatus, error)
@@ -70,6 +70,7 @@ const index = `mapgossip agent
 /index.txt                               this text
 /healthz                                 200, or 503 with what needs a human
 /readyz                                  200, or 503 with what is missing until the maps hold what the cluster knows
+/readyz?rollout                          the same, but 200 while entries wait for room, an interface or a clock: for roll-outs
 /fitz                                    200 if this host could carry the traffic of another one now, or 503 with the reasons
 /metrics                                 for Prometheus
 /v1/status                               all of it

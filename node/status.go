@@ -273,6 +273,21 @@ func (n *observer) problem(b *binding) string {
 	shape := b.hostShape()
 	entries, _ := b.Store.Len()
 	entries += b.countedOnly
+	switch fault := n.fault(b); {
+	case fault != "":
+		return fault
+	case len(b.futures) > 0:
+		return b.futures.sentence(n.wall(n.kernel.Now()), n.config.MaxClockSkew)
+	case b.Standby.On() && !shape.Evicts() && entries > shape.MaxEntries && b.kernel != nil:
+		return fmt.Sprintf("on standby, and too small for a takeover: there are %d entries and room for %d; make the map larger", entries, shape.MaxEntries)
+	case reason != nil:
+		return fmt.Sprintf("%d entries are not in the kernel map: %v", pending, reason)
+	}
+	return n.expireProblem(b)
+}
+
+// fault returns why the agent cannot serve a map as it is configured, or "".
+func (n *observer) fault(b *binding) string {
 	switch {
 	case b.gone != nil:
 		return b.gone.Error()
@@ -280,10 +295,6 @@ func (n *observer) problem(b *binding) string {
 		return b.refusal.Error()
 	case n.captureError != nil && b.kernel != nil:
 		return n.captureError.Error()
-	case len(b.futures) > 0:
-		return b.futures.sentence(n.wall(n.kernel.Now()), n.config.MaxClockSkew)
-	case b.Standby.On() && !shape.Evicts() && entries > shape.MaxEntries && b.kernel != nil:
-		return fmt.Sprintf("on standby, and too small for a takeover: there are %d entries and room for %d; make the map larger", entries, shape.MaxEntries)
 	case b.keepError != nil:
 		return b.keepError.Error()
 	case b.countError != nil:
@@ -294,10 +305,8 @@ func (n *observer) problem(b *binding) string {
 		return fmt.Sprintf("elements count too few or too many references: %v", b.references().err)
 	case b.freeError() != nil:
 		return b.freeError().Error()
-	case reason != nil:
-		return fmt.Sprintf("%d entries are not in the kernel map: %v", pending, reason)
 	}
-	return n.expireProblem(b)
+	return ""
 }
 
 // Ready reports whether this member has what the cluster knows: every map is bound and
@@ -305,27 +314,32 @@ func (n *observer) problem(b *binding) string {
 // If not, it returns the reasons. A map that no program has loaded since the start is not
 // waited for: there is nothing to fill, and a roll-out must go on. Status.InSync is false.
 func (n *Node) Ready(ctx context.Context) (bool, []string) {
+	return n.readyUnless(ctx, func(*binding) bool { return false })
+}
+
+// readyUnless is Ready without the problem of each map that excused names. excused runs in the event loop.
+func (n *Node) readyUnless(ctx context.Context, excused func(*binding) bool) (bool, []string) {
 	_, reasons := n.cluster.Ready()
 	maps, err := n.Maps(ctx)
 	if err != nil {
 		return false, append(reasons, err.Error())
 	}
 	var late []string
-	unloaded := make(map[string]bool)
+	skip := make(map[string]bool)       // maps that are not loaded, or excused
 	harmless := make(map[string]string) // the problem of a map with which it lacks nothing
 	if err := n.call(ctx, func() {
 		if n.watch == nil && n.rewatching {
 			reasons = append(reasons, "the kernel has not attached the capture yet")
 		}
 		for _, a := range n.absent {
-			unloaded[a.Name] = errors.Is(a.why, mapwatch.ErrNotFound)
+			skip[a.Name] = errors.Is(a.why, mapwatch.ErrNotFound)
 		}
 		for _, b := range n.maps {
 			if n.patterns.ended[b.Name] {
 				continue
 			}
 			harmless[b.Name] = n.expireProblem(b)
-			unloaded[b.Name] = b.stage == waiting && errors.Is(b.gone, mapwatch.ErrNotFound)
+			skip[b.Name] = b.stage == waiting && errors.Is(b.gone, mapwatch.ErrNotFound) || excused(b)
 			switch {
 			case b.announcement == knownFromStart || b.stage != live || b.refusal != nil: // its status has the reason
 			case b.announcement != announcedLate:
@@ -343,7 +357,7 @@ func (n *Node) Ready(ctx context.Context) (bool, []string) {
 		}
 	}
 	for _, m := range maps {
-		if unloaded[m.Name] {
+		if skip[m.Name] {
 			continue
 		}
 		if !m.Bound && m.Error == "" {
