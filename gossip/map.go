@@ -21,7 +21,7 @@ type localMap struct {
 	dropped bool         // see Drop; guarded by using
 
 	// knowledge.mu guards the rest.
-	filled   bool // see Filled
+	fillState
 	room     Room
 	missing  Missing
 	differed uint64 // Stats.Differences

@@ -3,18 +3,38 @@ package gossip
 import (
 	"context"
 	"fmt"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-// A map is filled once this member has completed an exchange of it, in this run, with a
-// member whose map was filled, or with any member if no living one has it filled. If no
-// other member has the map, it is filled once all living members have said so and know
-// that this member has it. So two members to which one map is added at the same time do
-// not both find that they are alone with it.
+// A map is filled once this member has all that a source had. A source is a member of the same cluster
+// whose map was filled before the exchange began.
+//
+// While no living member has the map filled, as after a restart of all, this member fills it without a
+// source. For that, a seed has answered, no address of a seed is untried, and this member has exchanged
+// the map with each living member that has it. Members without the map have said so, and know that this
+// member has it: two members to which one map is added at the same time do not both find that they are
+// alone with it.
+//
+// A map is filled for one cluster. A member that takes over the ID of another cluster fills its maps again.
+
+// founderWait is how long a member that took over a cluster ID waits for a source. The members that had
+// the ID before have the entries, and this member may not have met them yet.
+const founderWait = 10 * time.Second
+
+// fillState is how far a map is filled.
+type fillState struct {
+	filled    bool
+	exchanged map[string]bool // by member name: a whole exchange is over
+	sources   map[string]bool // by member name: each session that ends from now on fills the map
+	notBefore int64           // Config.Boot before which only a source fills the map
+}
 
 // Filled reports whether the map holds what the cluster knew of it when this member came
-// to have it; otherwise why not, in words. Once true it stays true. It says more than
-// Ready, which one exchange with one member makes true, whatever maps that member has.
-// Dead members that had the map are waited for, up to an hour: they may just be cut off.
+// to have it; otherwise why not, in words. It stays true until this member's cluster becomes a part of an
+// older one. It says more than Ready, which one exchange with any member makes true.
+// A dead member that had the map is waited for while it is missed: it may just be cut off.
 func (k *knowledge) Filled(mapName string) (bool, string) {
 	k.mu.Lock()
 	defer k.unlock()
@@ -30,67 +50,176 @@ func (k *knowledge) Filled(mapName string) (bool, string) {
 }
 
 // waitsForLocked returns what must happen before this member can call the map filled
-// without an exchange; empty for nothing.
+// without a source; empty for nothing. Of several members it names the first by node ID.
 func (k *knowledge) waitsForLocked(m *localMap) string {
 	if !k.isReady() {
 		return "no whole exchange with any member yet"
 	}
-	silent := ""
+	var source, unexchanged, silent, dead string
+	shared := false
 	for _, r := range k.members.byName {
 		switch {
 		case r.peer == nil:
+		case r.filled(m):
+			source = firstNode(source, r.Node)
 		case r.shares(m):
-			return "no whole exchange of the map with a member that has it yet"
+			if shared = true; !m.exchanged[r.name] {
+				unexchanged = firstNode(unexchanged, r.Node)
+			}
 		case r.peer.knows < m.added:
-			silent = fmt.Sprintf("member %s has not said yet whether it has the map", r.Node)
+			silent = firstNode(silent, r.Node)
 		}
 	}
-	if silent != "" {
-		return silent
+	switch {
+	case source != "":
+		return fmt.Sprintf("no whole exchange of the map with a ready member, such as %s, yet", source)
+	case unexchanged != "":
+		return fmt.Sprintf("no whole exchange of the map with member %s yet, and no member is ready", unexchanged)
+	case silent != "":
+		return fmt.Sprintf("member %s has not said yet whether it has the map", silent)
 	}
 	now := k.cfg.Now()
 	for node, r := range k.members.latestGone() {
-		if _, had := r.maps[m.Name]; node != k.cfg.Node && r.state == StateDead && now.Sub(r.since) <= keepGone && had && r.takes(m) {
-			return fmt.Sprintf("member %s, which has the map, is dead or cut off", node)
+		if node != k.cfg.Node && r.state == StateDead && now.Sub(r.since) <= keepGone && (r.filled(m) || !shared && r.shares(m)) {
+			dead = firstNode(dead, node)
 		}
+	}
+	if dead != "" {
+		return fmt.Sprintf("member %s, which has the map, is dead or cut off; if it is gone for good, run 'mapgossip remove %s'", dead, dead)
+	}
+	if seed := k.untriedSeedLocked(); seed != "" {
+		return fmt.Sprintf("no member is ready, and seed %s has not answered yet", seed)
+	}
+	if k.cfg.Boot() < m.notBefore {
+		return "this member has joined another cluster, and has met no ready member of that cluster yet"
 	}
 	return ""
 }
 
-// fillAloneLocked notes which maps no other member has.
+// firstNode returns the first of two node IDs. a may be empty.
+func firstNode(a, b string) string {
+	if a == "" {
+		return b
+	}
+	return min(a, b)
+}
+
+// fillAloneLocked fills the maps that wait for no member.
 func (k *knowledge) fillAloneLocked() {
 	if k.maps.allFilled() || !k.isReady() {
 		return
 	}
 	for _, m := range k.maps.all() {
-		if !m.filled && k.waitsForLocked(m) == "" {
-			m.fill()
+		if m.filled || k.waitsForLocked(m) != "" {
+			continue
 		}
-	}
-}
-
-func (m *localMap) fill() {
-	m.filled = true
-	m.route.Store(nil) // from now on this member passes on what others send of the map
-}
-
-// gotAll notes that all that the member had of the map a moment ago is here.
-func (p *peer) gotAll(m *localMap) {
-	c := p.c
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	r := c.members.of(p)
-	if m.filled || r == nil {
-		return
-	}
-	if !r.filled(m) {
-		for _, o := range c.members.byName {
-			if o.peer != nil && o.filled(m) {
-				return // that one knows more
+		m.setFill(fillState{filled: true})
+		for _, r := range k.members.byName {
+			if r.peer != nil && r.shares(m) {
+				r.peer.requestExchange() // that member waits for a source
 			}
 		}
 	}
-	m.fill()
+}
+
+// unfillLocked is called when this member takes over the ID of another cluster.
+func (k *knowledge) unfillLocked() {
+	for _, m := range k.maps.all() {
+		m.setFill(fillState{notBefore: k.cfg.Boot() + int64(founderWait)})
+	}
+}
+
+func (m *localMap) setFill(s fillState) {
+	m.fillState = s
+	m.route.Store(nil) // only a filled member passes on what others send of the map
+}
+
+// sharedCluster returns the cluster ID that this member and the other one both have; empty while
+// the IDs differ. Members of the first releases know no ID, and have ours.
+func (p *peer) sharedCluster() string {
+	c := p.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return p.sharedClusterLocked()
+}
+
+func (p *peer) sharedClusterLocked() string {
+	ours := p.c.identity.ID
+	if r := p.c.members.of(p); r == nil || r.cluster.ID != "" && r.cluster.ID != ours {
+		return ""
+	}
+	return ours
+}
+
+// answered notes what the member's answer shows of the maps that are not filled here. cluster is
+// sharedCluster as it was before the question, and equal reports whether the digests of a map are equal.
+func (p *peer) answered(theirs wire.State, cluster string, equal func(mapName string) bool) {
+	c := p.c
+	c.mu.Lock()
+	defer c.unlock()
+	if cluster == "" || cluster != p.sharedClusterLocked() {
+		return // the answer may be of another cluster
+	}
+	for _, t := range theirs.Maps {
+		switch m := c.maps.find(t.Name); {
+		case m == nil || m.filled || !m.SameShape(t.Map):
+		case equal(t.Name):
+			p.exchangedLocked(m, t.Filled)
+		case t.Filled && !p.inSession(m): // an open session began before the answer
+			m.sources = withName(m.sources, p.name)
+		}
+	}
+}
+
+// inSession reports whether a session about the map is open.
+func (p *peer) inSession(m *localMap) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.sessions[m] != nil
+}
+
+// gotAll notes that a session about the map is complete.
+func (p *peer) gotAll(m *localMap) {
+	c := p.c
+	c.mu.Lock()
+	defer c.unlock()
+	if !m.filled {
+		p.exchangedLocked(m, m.sources[p.name])
+	}
+}
+
+// exchangedLocked notes that all that the member had of the map a moment ago is here.
+func (p *peer) exchangedLocked(m *localMap, source bool) {
+	switch {
+	case source:
+		m.setFill(fillState{filled: true})
+	case !m.exchanged[p.name]:
+		m.exchanged = withName(m.exchanged, p.name)
+		p.c.fillAloneLocked()
+		if next := p.c.fillerLocked(m); next != nil {
+			next.requestExchange()
+		}
+	}
+}
+
+// hasFilled reports whether a member's report has a map filled that is not filled here.
+func (k *knowledge) hasFilled(theirs wire.State) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, t := range theirs.Maps {
+		if m := k.maps.find(t.Name); t.Filled && m != nil && !m.filled && m.SameShape(t.Map) {
+			return true
+		}
+	}
+	return false
+}
+
+func withName(set map[string]bool, name string) map[string]bool {
+	if set == nil {
+		set = make(map[string]bool)
+	}
+	set[name] = true
+	return set
 }
 
 // joins reports whether the member has not completed an exchange of the map yet.
@@ -149,32 +278,39 @@ func (p *peer) fillFrom(ctx context.Context, patience bool) error {
 	return p.syncMaps(ctx, late)
 }
 
-// fillers returns, for each map that this member is to be filled with, one living member
-// that has it: a filled one if there is one.
-func (k *knowledge) fillers() []*peer {
+// fillers returns, for each map that is not filled, the next member to exchange it with.
+func (k *knowledge) fillers() (fillers []*peer) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	var fillers []*peer
 	for _, m := range k.maps.all() {
-		if m.filled {
-			continue
-		}
-		var filled, others []*peer
-		for _, r := range k.members.byName {
-			switch {
-			case r.peer == nil || !r.shares(m):
-			case r.filled(m):
-				filled = append(filled, r.peer)
-			default:
-				others = append(others, r.peer)
-			}
-		}
-		if len(filled) == 0 {
-			filled = others
-		}
-		if len(filled) > 0 {
-			fillers = append(fillers, filled[k.random.IntN(len(filled))])
+		if p := k.fillerLocked(m); p != nil {
+			fillers = append(fillers, p)
 		}
 	}
 	return fillers
+}
+
+// fillerLocked returns a random living member that has the map filled, else one with which the map
+// is yet to be exchanged. It returns nil if there is none, or if the map is filled.
+func (k *knowledge) fillerLocked(m *localMap) *peer {
+	if m.filled {
+		return nil
+	}
+	var filled, others []*peer
+	for _, r := range k.members.byName {
+		switch {
+		case r.peer == nil || !r.takes(m):
+		case r.filled(m):
+			filled = append(filled, r.peer)
+		case !m.exchanged[r.name]:
+			others = append(others, r.peer)
+		}
+	}
+	if len(filled) == 0 {
+		filled = others
+	}
+	if len(filled) == 0 {
+		return nil
+	}
+	return filled[k.random.IntN(len(filled))]
 }

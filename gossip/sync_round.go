@@ -273,7 +273,7 @@ func (c *courier) moved() uint64 {
 // that differ, and whether p is ready.
 func (p *peer) askDigests(ctx context.Context) (differ []string, ready bool, err error) {
 	c := p.c
-	asked := c.cfg.Boot()
+	asked, cluster := c.cfg.Boot(), p.sharedCluster()
 	nonce, answer := c.states.expect(p)
 	defer c.states.forget(nonce)
 	mine, changes := c.state(ctx)
@@ -292,7 +292,12 @@ func (p *peer) askDigests(ctx context.Context) (differ []string, ready bool, err
 		p.knows = max(p.knows, changes)
 		c.fillAloneLocked()
 		c.unlock()
-		differ, _, err := p.compareDigests(ctx, theirs, asked)
+		differ, ours, err := p.compareDigests(ctx, theirs, asked)
+		if err == nil {
+			p.answered(theirs, cluster, func(name string) bool {
+				return !slices.Contains(differ, name) && slices.ContainsFunc(ours, func(m wire.MapState) bool { return m.Name == name })
+			})
+		}
 		if c.leaving.Load() { // the member must know that it has all of this one's entries
 			differ = c.unseen(differ, mine, theirs)
 		}
@@ -353,7 +358,6 @@ func (p *peer) compareDigests(ctx context.Context, theirs wire.State, asked int6
 		case err != nil:
 			return nil, nil, fmt.Errorf("map %s: %w", t.Name, err)
 		case equal:
-			p.gotAll(m)
 			if asked != 0 {
 				p.proved(t.Name, asked)
 			}
@@ -471,6 +475,9 @@ func (p *peer) handleState(s wire.State) {
 			c.launch(func() { _ = p.askHoldings() }) // proofLoop asks again
 		}
 	} else if len(differ) > 0 || err == nil && !c.isReady() {
+		p.requestExchange()
+	}
+	if err == nil && c.hasFilled(s) {
 		p.requestExchange()
 	}
 }

@@ -309,9 +309,10 @@ func (n *observer) fault(b *binding) string {
 	return ""
 }
 
-// Ready reports whether this member has what the cluster knows: every map is bound and
-// captured, the member has joined (or needs no other), and the first full exchange is over.
-// If not, it returns the reasons. A map that no program has loaded since the start is not
+// Ready reports whether this member has what the cluster knows: every map is bound, captured, and
+// filled from a member that was ready itself. If no member is ready, a seed has answered (or this member needs none),
+// and this member has exchanged with every living member.
+// If it is not ready, Ready returns the reasons. A map that no program has loaded since the start is not
 // waited for: there is nothing to fill, and a roll-out must go on. Status.InSync is false.
 func (n *Node) Ready(ctx context.Context) (bool, []string) {
 	return n.readyUnless(ctx, func(*binding) bool { return false })
@@ -319,12 +320,12 @@ func (n *Node) Ready(ctx context.Context) (bool, []string) {
 
 // readyUnless is Ready without the problem of each map that excused names. excused runs in the event loop.
 func (n *Node) readyUnless(ctx context.Context, excused func(*binding) bool) (bool, []string) {
-	_, reasons := n.cluster.Ready()
+	joined, reasons := n.cluster.Ready()
 	maps, err := n.Maps(ctx)
 	if err != nil {
 		return false, append(reasons, err.Error())
 	}
-	var late []string
+	var filling []string
 	skip := make(map[string]bool)       // maps that are not loaded, or excused
 	harmless := make(map[string]string) // the problem of a map with which it lacks nothing
 	if err := n.call(ctx, func() {
@@ -341,21 +342,25 @@ func (n *Node) readyUnless(ctx context.Context, excused func(*binding) bool) (bo
 			harmless[b.Name] = n.expireProblem(b)
 			skip[b.Name] = b.stage == waiting && errors.Is(b.gone, mapwatch.ErrNotFound) || excused(b)
 			switch {
-			case b.announcement == knownFromStart || b.stage != live || b.refusal != nil: // its status has the reason
-			case b.announcement != announcedLate:
+			case b.stage != live || b.refusal != nil: // its status has the reason
+			case b.announcement != knownFromStart && b.announcement != announcedLate:
 				reasons = append(reasons, fmt.Sprintf("map %s: it came late: the cluster is yet to be told of it", b.Name))
-			default:
-				late = append(late, b.Name)
+			case joined:
+				filling = append(filling, b.Name)
+				if b.counts != nil {
+					filling = append(filling, b.counts.Name)
+				}
 			}
 		}
 	}); err != nil {
 		return false, append(reasons, err.Error())
 	}
-	for _, name := range late {
+	for _, name := range filling {
 		if filled, why := n.cluster.Filled(name); !filled {
-			reasons = append(reasons, fmt.Sprintf("map %s: it came late: %s", name, why))
+			reasons = append(reasons, fmt.Sprintf("map %s: not filled: %s", strings.TrimSuffix(name, countsSuffix), why))
 		}
 	}
+	reasons = slices.Compact(reasons) // a map and its counts
 	for _, m := range maps {
 		if skip[m.Name] {
 			continue
