@@ -22,6 +22,9 @@ func advise(s node.Status, now time.Time) (advice []string) {
 	if len(s.Conflicts) > 0 {
 		add("resolve the conflict above: each member needs a --node and an address of its own")
 	}
+	if len(s.Splits) > 0 {
+		add("a seed leads to another cluster: give all hosts that belong together the same --join, or run 'mapgossip merge SEED'. To move only this host there, stop its agent and remove its --state-dir")
+	}
 	layouts := make(map[string]bool) // maps that have more than one
 	for _, m := range s.Maps {
 		if layouts[m.Name] = m.Layouts != ""; layouts[m.Name] {
@@ -114,10 +117,11 @@ func advise(s node.Status, now time.Time) (advice []string) {
 			add("%s has exchanged nothing for more than %s: read the logs of both agents, and check whether TCP passes to %s", m.Node, Rounded(syncWorry), m.Addr)
 		}
 	}
-	if strings.Contains(strings.Join(s.NotReady, "\n"), "is of another cluster") {
-		add("a seed leads to another cluster: 'mapgossip merge SEED' makes the two one. To move only this host there, stop its agent and remove its --state-dir")
-	}
-	if !s.Ready && len(advice) == 0 {
+	switch {
+	case s.Ready || len(advice) > 0:
+	case len(s.NotReady) > 0 && aliveOthers(s) > 0 && !slices.ContainsFunc(s.NotReady, func(why string) bool { return !strings.Contains(why, ": not filled: ") }):
+		add("nothing yet: this host is being filled; 'mapgossip status --wait 5m' waits for that")
+	default:
 		add("see above why it is not ready: a seed must be up, reachable by TCP and UDP, and have the same --cluster and --keyring")
 	}
 	if !s.InSync && exchanges && len(advice) == 0 {

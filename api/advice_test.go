@@ -65,7 +65,7 @@ func TestAdviseOfRenamedHost(t *testing.T) {
 
 // TestAdviseOfAnotherCluster: what a cut network needs is of no use there.
 func TestAdviseOfAnotherCluster(t *testing.T) {
-	s := node.Status{Encrypted: true, NotReady: []string{"no member reached yet of the seeds lb-9", "seed lb-9: 192.0.2.9:7946 (lb-9) is of another cluster: if …"}}
+	s := node.Status{Encrypted: true, NotReady: []string{"no member reached yet of the seeds lb-9"}, Splits: []string{"seed lb-9 leads to …"}}
 	if got := advise(s, fake.Now()); len(got) != 1 || !strings.Contains(got[0], "mapgossip merge") {
 		t.Errorf("advice %q", got)
 	}

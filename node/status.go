@@ -120,8 +120,9 @@ type Status struct {
 	NotReady      []string     `json:"not_ready"`
 	Healthy       bool         `json:"healthy"`
 	Unhealthy     []string     `json:"unhealthy"`
-	InSync        bool         `json:"in_sync"` // if any host died now, another one could carry all of its traffic: this member is ready, and every member that did not leave for good is in sync (Member.InSync)
+	InSync        bool         `json:"in_sync"` // if any host died now, another one could carry all of its traffic: this member is ready, no member is missed, every living member is in sync (Member.InSync), and Splits is empty
 	Conflicts     []string     `json:"conflicts"`
+	Splits        []string     `json:"splits"`          // seeds that lead from this cluster to another one, or from another one to this one, with the remedy
 	Skipped       []string     `json:"skipped"`         // pins that a pattern matches and that are not replicated, and why
 	Unshared      []string     `json:"unshared"`        // what the programs of these maps need on another host, and the configuration lacks. Only agents that may read programs know it
 	Refused       []string     `json:"refused"`         // hosts whose packets or streams were refused within the last minute, and why; senders can be forged
@@ -378,6 +379,11 @@ func (n *Node) readyUnless(ctx context.Context, excused func(*binding) bool) (bo
 // must fix.
 func (n *Node) Healthy(ctx context.Context) (bool, []string) {
 	reasons := n.cluster.Conflicts()
+	for _, split := range n.cluster.Splits() {
+		if split.Seed != "" && !split.Merging { // the seed of another host is a fault of that host
+			reasons = append(reasons, split.String())
+		}
+	}
 	if broken := n.stateError(); broken != "" {
 		reasons = append(reasons, broken)
 	}
@@ -462,7 +468,11 @@ func (n *Node) Status(ctx context.Context) (Status, error) {
 	}
 	s.Ready, s.NotReady = n.Ready(ctx)
 	s.NotReady = append([]string{}, s.NotReady...) // [] in JSON, not null
-	s.InSync = s.Ready && !slices.ContainsFunc(s.Members, func(m Member) bool { return !m.InSync && (m.Absent || m.State != gossip.StateLeft) })
+	s.Splits = []string{}
+	for _, split := range n.cluster.Splits() {
+		s.Splits = append(s.Splits, split.String())
+	}
+	s.InSync = s.Ready && len(s.Splits) == 0 && !slices.ContainsFunc(s.Members, func(m Member) bool { return !m.InSync && (m.Absent || m.State != gossip.StateLeft) })
 	s.Healthy, s.Unhealthy = n.Healthy(ctx)
 	s.Unhealthy = append([]string{}, s.Unhealthy...)
 	return s, nil

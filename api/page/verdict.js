@@ -10,7 +10,7 @@ export function verdict(s, now) {
   const behind = alive.filter(m => !m.in_sync).length;
   const because = s.members.flatMap(m => lagging(m, now));
   const seen = new Set();
-  for (const text of [...s.conflicts ?? [], ...s.not_ready ?? [], ...s.unhealthy ?? [], s.state_error]) {
+  for (const text of [...s.splits ?? [], ...s.conflicts ?? [], ...s.not_ready ?? [], ...s.unhealthy ?? [], s.state_error]) {
     if (text && !seen.has(text)) because.push(text);
     seen.add(text);
   }
@@ -19,7 +19,10 @@ export function verdict(s, now) {
   if (s.capture_reason) because.push(`captures by ${s.capture || 'nothing'}: ${s.capture_reason}`);
   const todo = s.advice ?? [];
   let headline = `In sync with ${count(alive.length, 'member')}`, tone = s.healthy ? 'good' : 'worry';
-  if (alive.length === 0) {
+  if (s.splits?.length) {
+    headline = 'Not in sync: a seed leads to another cluster';
+    tone = 'bad';
+  } else if (alive.length === 0) {
     headline = others.some(m => m.state !== 'left' || m.absent) ? 'Alone: no other member is alive' : 'Alone: no other member is known';
     tone = s.in_sync && s.healthy ? 'worry' : 'bad';
   } else if (!s.in_sync) {

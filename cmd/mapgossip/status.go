@@ -85,6 +85,7 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, p p
 	} else {
 		line("in sync", p.bad(verdict))
 	}
+	more(s.Splits)
 	more(lagging(s.Members, now))
 	line("ready", p.yesNo(s.Ready))
 	more(s.NotReady)
@@ -95,7 +96,7 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, p p
 			line("", p.bad(c))
 		}
 	}
-	reasons := without(without(s.Unhealthy, s.Conflicts), s.NotReady)
+	reasons := without(s.Unhealthy, slices.Concat(s.Conflicts, s.Splits, s.NotReady))
 	if !s.Healthy && len(reasons) == 0 {
 		line("healthy", p.bad("no")+", see above")
 	} else {
@@ -298,6 +299,8 @@ func syncVerdict(s node.Status, now time.Time) (verdict string) {
 		}
 	}
 	switch {
+	case len(s.Splits) > 0:
+		verdict = "no: a seed leads to another cluster"
 	case alive == 0:
 		verdict = "alone: no other member is alive"
 	case s.InSync:

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -63,9 +64,12 @@ func TestStatusOfTroubles(t *testing.T) {
 	local.Members = append([]node.Member{}, open.Members...)
 	local.Members[0].Addr = "127.0.0.1:7946"
 	filling := three(func(m *node.MapStatus) {})
-	filling.Ready, filling.InSync, filling.NotReady = false, false, []string{"no full exchange with any member yet"}
+	filling.Ready, filling.InSync, filling.NotReady = false, false, []string{"map flows: not filled: no whole exchange of the map with a ready member, such as lb-2, yet"}
 	filling.Maps[0].Entries = 2500
-	for name, s := range map[string]node.Status{"blind": blind, "mixed": mixed, "absent": absent, "paired": paired, "open": open, "local": local, "filling": filling} {
+	split := three(func(*node.MapStatus) {})
+	split.Splits = []string{gossip.Split{Seed: "lb.example", Node: "lb-9", Addr: "192.0.2.9:7946"}.String()}
+	split.Healthy, split.InSync, split.Unhealthy = false, false, split.Splits
+	for name, s := range map[string]node.Status{"split": split, "blind": blind, "mixed": mixed, "absent": absent, "paired": paired, "open": open, "local": local, "filling": filling} {
 		at := agentAt(t, answers{
 			"GET /v1/status":      answerOf(t, newMux(fake.Node{State: s}), "/v1/status"),
 			"GET /v1/convergence": text(t, api.Views{Members: []node.View{{Node: "lb-1", Self: true, Maps: []node.MapView{{Name: "flows", Entries: 1 << 30}}}, {Node: "lb-2", Maps: []node.MapView{{Name: "flows", Entries: 10000}, {Name: "acl", Entries: 3}}}}}),

@@ -79,6 +79,15 @@ groups:
           summary: "{{ $value }} conflicts in the cluster of mapgossip on {{ $labels.instance }}"
           description: "Two members have one node ID or one address, so others cannot tell them apart. `mapgossip status` names both. Give each host its own --node and --advertise."
 
+      - alert: MapgossipSplit
+        expr: mapgossip_splits > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A seed connects the cluster of mapgossip on {{ $labels.instance }} with another cluster"
+          description: "The two clusters have the same name and keys, and share no entries. `mapgossip status` names the seed and a member of the other cluster. If the hosts belong together, give all of them the same --join, or run `mapgossip merge SEED`. If not, correct --join, and give each cluster its own --cluster."
+
       - alert: MapgossipClockOff
         expr: abs(mapgossip_clock_offset_seconds) > 1
         for: 5m

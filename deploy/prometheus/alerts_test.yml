@@ -15,6 +15,7 @@ tests:
       - {series: 'mapgossip_members{job="mapgossip",instance="lb-1",state="dead"}', values: "1x120"}
       - {series: 'mapgossip_state_error{job="mapgossip",instance="lb-1"}', values: "0x120"}
       - {series: 'mapgossip_conflicts{job="mapgossip",instance="lb-1"}', values: "0x120"}
+      - {series: 'mapgossip_splits{job="mapgossip",instance="lb-1"}', values: "0x120"}
       - {series: 'mapgossip_clock_offset_seconds{job="mapgossip",instance="lb-1"}', values: "0.002x120"}
       - {series: 'mapgossip_encrypted{job="mapgossip",instance="lb-1"}', values: "0x120"}
       - {series: 'mapgossip_map_bound{job="mapgossip",instance="lb-1",map="flows"}', values: "1x120"}
@@ -45,6 +46,7 @@ tests:
       - {series: 'mapgossip_members{job="mapgossip",instance="lb-2",state="dead"}', values: "0x120"}
       - {series: 'mapgossip_state_error{job="mapgossip",instance="lb-2"}', values: "1x120"}
       - {series: 'mapgossip_conflicts{job="mapgossip",instance="lb-2"}', values: "2x120"}
+      - {series: 'mapgossip_splits{job="mapgossip",instance="lb-2"}', values: "1x120"}
       - {series: 'mapgossip_clock_offset_seconds{job="mapgossip",instance="lb-2"}', values: "-7x120"}
       - {series: 'mapgossip_encrypted{job="mapgossip",instance="lb-2"}', values: "1x120"}
       - {series: 'mapgossip_map_bound{job="mapgossip",instance="lb-2",map="acl"}', values: "0x120"}
@@ -99,6 +101,7 @@ tests:
           - {labels: '{alertname="MapgossipNotInSync",instance="lb-1"}', value: 1}
           - {labels: '{alertname="MapgossipMemberDead",instance="lb-1"}', value: 1}
           - {labels: '{alertname="MapgossipConflict",instance="lb-2"}', value: 1}
+          - {labels: '{alertname="MapgossipSplit",instance="lb-2"}', value: 1}
           - {labels: '{alertname="MapgossipClockOff",instance="lb-2"}', value: 1}
           - {labels: '{alertname="MapgossipFutureTimes",instance="lb-2",map="flows"}', value: 1}
           - {labels: '{alertname="MapgossipNotEncrypted",instance="lb-1"}', value: 1}
