@@ -245,9 +245,9 @@ func TestPageWords(t *testing.T) {
 // TestPageOfSplit: a seed that leads to another cluster is the headline, however well the members are.
 func TestPageOfSplit(t *testing.T) {
 	n := wellFake()
-	n.State.InSync, n.State.Splits = false, []string{"seed lb.example leads to lb-9"}
+	n.status.InSync, n.status.Splits = false, []string{"seed lb.example leads to lb-9"}
 	origin, _ := serveFake(t, n, "127.0.0.1:0")
 	p := openTab(t, chromium(t), screens()[0], origin)
 	p.says("#headline", "Not in sync: a seed leads to another cluster")
-	p.says("#because", n.State.Splits[0])
+	p.says("#because", n.status.Splits[0])
 }
