@@ -39,6 +39,7 @@ spec:
       annotations:
         # A new configuration restarts the agents, one at a time.
         mapgossip/config: "9fb59f6de2a9f788"
+        cluster-autoscaler.kubernetes.io/enable-ds-eviction: "true"
     spec:
       automountServiceAccountToken: false
       # The maps are the host's, and so is a member's address: it stays the same when the
@@ -87,14 +88,17 @@ spec:
               add: ["BPF","PERFMON"]
             seccompProfile:
               type: RuntimeDefault
-          # Ready: the maps here hold what the cluster knows. A map that no program has loaded
-          # yet is not waited for, so a node without the program does not stop a roll-out.
+          # Ready: the agent has what the cluster knows, so a roll-out may go on. Neither a full
+          # map nor one that no program has loaded yet is waited for.
           readinessProbe:
             httpGet:
               port: metrics
-              path: /readyz
+              path: /readyz?rollout
             periodSeconds: 5
             timeoutSeconds: 10
+            # An agent that was ready stays ready. A roll-out replaces all pods that are not ready
+            # at once, and many problems come to all nodes together.
+            failureThreshold: 2147483647
           # An agent that hangs ends by itself and says where. This is for one that cannot.
           # It does not ask /healthz: a restart repairs neither a full map nor a wrong clock.
           livenessProbe:
@@ -136,7 +140,8 @@ spec:
               - secret:
                   name: mapgossip-keyring
 ---
-# Members find each other by this name. It stands for the addresses of all of them.
+# Members find each other by this name. It stands for the addresses of all of them, and a dead
+# member that it no longer lists is not missed. A ClusterIP would not tell that.
 apiVersion: v1
 kind: Service
 metadata:
@@ -144,7 +149,8 @@ metadata:
   namespace: mapgossip
 spec:
   clusterIP: None
-  # A member is ready once it has joined, so others must find it before.
+  # A member is ready once it has joined, so others must find it before. And a node that is
+  # only down or cut off stays listed until it is deleted.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: mapgossip

@@ -164,18 +164,48 @@ monitoring: {enabled: true, labels: {release: prometheus}}
 	}
 }
 
+// TestAutoscalers: the cluster autoscaler evicts the agent unless the user says otherwise, and the
+// seed name lists exactly the pods that exist, which is how members learn of a removed node.
+func TestAutoscalers(t *testing.T) {
+	const evict = "cluster-autoscaler.kubernetes.io/enable-ds-eviction"
+	for values, want := range map[string]map[string]string{
+		"":                            {evict: "true"},
+		"podAnnotations: {team: net}": {evict: "true", "team": "net"},
+		"podAnnotations: {" + evict + ": 'false'}": {evict: "false"},
+		"podAnnotations: null":                     {}, // as 'helm upgrade --reuse-values' of an older release
+	} {
+		text, err := render(t, values)
+		if err != nil {
+			t.Fatalf("%s: %v", values, err)
+		}
+		all := objects(t, text)
+		have := all["DaemonSet"].(*apps.DaemonSet).Spec.Template.Annotations
+		if have["mapgossip/config"] == "" {
+			t.Errorf("%s: a new configuration would restart no agent: %v", values, have)
+		}
+		if delete(have, "mapgossip/config"); !maps.Equal(have, want) {
+			t.Errorf("%s: annotations %v, want %v", values, have, want)
+		}
+		if service := all["Service"].(*core.Service).Spec; service.ClusterIP != core.ClusterIPNone || !service.PublishNotReadyAddresses {
+			t.Errorf("%s: the Service does not list all pods: %+v", values, service)
+		}
+	}
+}
+
 // TestValues: Helm refuses values that would be ignored or that no agent can start with.
 func TestValues(t *testing.T) {
 	for values, want := range map[string]string{
-		"port: 7949":                         "port",
-		"ports: {members: 0}":                "members",
-		"ports: {gossip: 7949}":              "gossip",
-		"config: {maps: []}":                 "maps",
-		"config: {maps: [{name: flows}]}":    "target",
-		"config: {maps: /sys/fs/bpf/flows}":  "maps",
-		"capabilities: [cap_bpf]":            "capabilities",
-		"monitoring: {enabled: 'yes'}":       "enabled",
-		"monitoring: {prometheus: operator}": "prometheus",
+		"port: 7949":                            "port",
+		"ports: {members: 0}":                   "members",
+		"ports: {gossip: 7949}":                 "gossip",
+		"config: {maps: []}":                    "maps",
+		"config: {maps: [{name: flows}]}":       "target",
+		"config: {maps: /sys/fs/bpf/flows}":     "maps",
+		"capabilities: [cap_bpf]":               "capabilities",
+		"podAnnotations: {scrape: true}":        "scrape",
+		"podAnnotations: {mapgossip/config: x}": "mapgossip/config",
+		"monitoring: {enabled: 'yes'}":          "enabled",
+		"monitoring: {prometheus: operator}":    "prometheus",
 	} {
 		if _, err := render(t, values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want an error with %s", values, err, want)

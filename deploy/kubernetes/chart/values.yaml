@@ -17,12 +17,18 @@ ports:
   members: 7949
   metrics: 7948
 
-# Which nodes take part.
+# Which nodes take part. With this toleration the agent runs as long as its node does, also while
+# an autoscaler drains the node. The other members stop missing it when the Node is deleted.
 nodeSelector:
   kubernetes.io/os: linux
 tolerations:
   - operator: Exists
 affinity: {}
+
+# Yours are added to these. By default, the cluster autoscaler removes an empty node without
+# stopping the pods of DaemonSets. With this annotation the agent first hands over what others lack.
+podAnnotations:
+  cluster-autoscaler.kubernetes.io/enable-ds-eviction: "true"
 
 # system-node-critical keeps the agent on a node that runs out of memory or disk, and removes
 # other pods to make room for it. Some providers want a ResourceQuota for that.

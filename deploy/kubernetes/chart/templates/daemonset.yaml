@@ -20,6 +20,9 @@ spec:
       annotations:
         # A new configuration restarts the agents, one at a time.
         mapgossip/config: {{ include (print .Template.BasePath "/configmap.yaml") . | sha256sum | trunc 16 | quote }}
+        {{- with get .Values "podAnnotations" }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
     spec:
       automountServiceAccountToken: false
       {{- with .Values.imagePullSecrets }}
@@ -83,14 +86,17 @@ spec:
             appArmorProfile:
               {{- toYaml . | nindent 14 }}
             {{- end }}
-          # Ready: the maps here hold what the cluster knows. A map that no program has loaded
-          # yet is not waited for, so a node without the program does not stop a roll-out.
+          # Ready: the agent has what the cluster knows, so a roll-out may go on. Neither a full
+          # map nor one that no program has loaded yet is waited for.
           readinessProbe:
             httpGet:
               port: metrics
-              path: /readyz
+              path: /readyz?rollout
             periodSeconds: 5
             timeoutSeconds: 10
+            # An agent that was ready stays ready. A roll-out replaces all pods that are not ready
+            # at once, and many problems come to all nodes together.
+            failureThreshold: 2147483647
           # An agent that hangs ends by itself and says where. This is for one that cannot.
           # It does not ask /healthz: a restart repairs neither a full map nor a wrong clock.
           livenessProbe:

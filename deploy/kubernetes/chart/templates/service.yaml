@@ -1,4 +1,5 @@
-# Members find each other by this name. It stands for the addresses of all of them.
+# Members find each other by this name. It stands for the addresses of all of them, and a dead
+# member that it no longer lists is not missed. A ClusterIP would not tell that.
 apiVersion: v1
 kind: Service
 metadata:
@@ -6,7 +7,8 @@ metadata:
   namespace: {{ .Release.Namespace }}
 spec:
   clusterIP: None
-  # A member is ready once it has joined, so others must find it before.
+  # A member is ready once it has joined, so others must find it before. And a node that is
+  # only down or cut off stays listed until it is deleted.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: mapgossip
