@@ -104,8 +104,8 @@
 //
 // # Filling maps
 //
-// A map is filled once this member has completed an exchange of it in this run, or is alone
-// with it. Until then it does not pass on what it receives of the map. It runs one session at
+// A map is filled once this member has exchanged it with a member that had it filled; map_fill.go
+// has the rule for when none has. Until then a member does not pass on what it receives of the map. It runs one session at
 // a time for maps that are not filled, and the other members leave it to begin, so that each
 // entry comes once. Cluster.Add adds a map at run time, and announces it to all members at once.
 // Cluster.Drop hands a map over to two others and removes it.
