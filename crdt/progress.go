@@ -41,6 +41,16 @@ type Mark struct {
 	// Fence: 0 as long as tombstones wait for the member. Then: when it was
 	// last seen, or left if that was earlier.
 	Fence int64 `json:"Fence"`
+
+	// changed is the time of the first Update after the last change, see Report.Since; 0: there was none yet.
+	changed int64
+}
+
+// raise raises one of the times of the mark, and notes if that is a change.
+func (m *Mark) raise(field *int64, to int64) {
+	if to > *field {
+		*field, m.changed = to, 0
+	}
 }
 
 // Progress says how complete the stores of a map are. It decides when a
@@ -122,12 +132,15 @@ func (p *Progress) Learn(r Report, complete bool, now int64) {
 		theirs := &r.Marks[i]
 		m := p.mark(theirs.Member)
 		if told := min(theirs.Told, now); told > m.Told {
-			m.Stable, m.Told = theirs.Stable, told
+			m.Stable = theirs.Stable
+			m.raise(&m.Told, told)
 		}
 		// A clock that is ahead must not keep members alive that are gone.
-		m.Seen, m.Out, m.Fence = max(m.Seen, min(theirs.Seen, now)), max(m.Out, min(theirs.Out, now)), max(m.Fence, min(theirs.Fence, now))
+		m.raise(&m.Seen, min(theirs.Seen, now))
+		m.raise(&m.Out, min(theirs.Out, now))
+		m.raise(&m.Fence, min(theirs.Fence, now))
 		if complete {
-			m.Has = max(m.Has, min(theirs.Has, now))
+			m.raise(&m.Has, min(theirs.Has, now))
 		}
 	}
 	p.trim()
@@ -151,7 +164,7 @@ func (p *Progress) HasAll(r Report) bool {
 func (p *Progress) Update(self string, now, promise int64, heard map[string]int64, forget time.Duration, blocked bool) {
 	for name, at := range heard {
 		m := p.mark(name)
-		m.Seen = max(m.Seen, at)
+		m.raise(&m.Seen, at)
 	}
 	own := p.mark(self)
 	own.Seen = max(own.Seen, now)
@@ -167,12 +180,17 @@ func (p *Progress) Update(self string, now, promise int64, heard map[string]int6
 		if m.Out > 0 {
 			gone = min(gone, m.Out)
 		}
-		m.Fence = max(m.Fence, gone)
+		m.raise(&m.Fence, gone)
 	}
 	if !blocked {
 		own.Stable = stable
 	}
-	own.Told = max(now, own.Told+1)
+	own.raise(&own.Told, max(now, own.Told+1))
+	for i := range p.marks {
+		if m := &p.marks[i]; m.changed == 0 {
+			m.changed = max(now, own.Has) // no receipt is later, whatever the clock did
+		}
+	}
 	p.trim()
 }
 
@@ -191,7 +209,7 @@ func (p *Progress) ClampTimes(now int64) {
 // is seen again.
 func (p *Progress) Remove(member string, now int64) {
 	m := p.mark(member)
-	m.Out = max(m.Out, now)
+	m.raise(&m.Out, now)
 }
 
 // Knows reports whether the member ever took part.
