@@ -154,7 +154,12 @@ func (c Client) Leave(ctx context.Context) (Answer[Leaving], error) {
 
 // Remove makes the cluster count a member that is gone as one that left.
 func (c Client) Remove(ctx context.Context, member string) (Answer[Removed], error) {
-	return change[Removed](ctx, c, "/v1/members/"+url.PathEscape(member)+"/remove", "")
+	a, err := change[Removed](ctx, c, "/v1/members/"+url.PathEscape(member)+"/remove", "")
+	var r refusal
+	if errors.As(err, &r) { // the agent's words name the member, and the route adds nothing
+		err = errors.New(r.why)
+	}
+	return a, err
 }
 
 // Keys returns the fingerprints of the keys that each living member encrypts with.
@@ -365,7 +370,17 @@ func (e Endpoint) noAgent() error {
 // refused returns the error that the agent sent instead of an answer.
 func (e Endpoint) refused(path, why string) error {
 	path, _, _ = strings.Cut(path, "?")
-	return fmt.Errorf("ask agent at %s for %s: %s", e, path, Printable(why))
+	return refusal{e, path, Printable(why)}
+}
+
+// refusal is an error that the agent sent.
+type refusal struct {
+	at        Endpoint
+	path, why string
+}
+
+func (r refusal) Error() string {
+	return fmt.Sprintf("ask agent at %s for %s: %s", r.at, r.path, r.why)
 }
 
 // unreachable says why no answer came, and what to look at.

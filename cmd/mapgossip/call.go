@@ -90,11 +90,9 @@ func newCall(command string, env environment, stdout, stderr io.Writer) *call {
 		c.String("apply", string(node.ApplyNow), "")
 		c.String("program", "", "")
 		c.String("types", "", "")
-	case "remove":
-		c.takes = []string{"NODE"}
 	case "merge":
 		c.takes = []string{"HOST"}
-	case "keys", "rehearse", "report", "profiles", "takeover", "standby":
+	case "keys", "rehearse", "remove", "report", "profiles", "takeover", "standby":
 		c.more = true
 	case "completion":
 		c.takes = []string{"SHELL"}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/node"
@@ -91,12 +92,22 @@ func runLeave(ctx context.Context, c *call) error {
 	})
 }
 
-// runRemove makes the cluster count a member as one that left.
+// runRemove makes the cluster count members as ones that left. A name that fails does not stop the others.
 func runRemove(ctx context.Context, c *call) error {
-	a, err := c.agent.Remove(ctx, c.Arg(0))
-	return show(c, a, err, func(api.Removed) {
-		fmt.Fprintf(c.stdout, "%s is removed: it counts as one that left. If it comes back, it takes the cluster's state.\n", c.Arg(0))
-	})
+	if c.NArg() == 0 {
+		return usage(errors.New("remove takes one NODE or several; 'mapgossip remove --help' says which"))
+	}
+	var failures []error
+	for _, name := range c.Args() {
+		a, err := c.agent.Remove(ctx, name)
+		err = show(c, a, err, func(api.Removed) {
+			fmt.Fprintf(c.stdout, "%s is removed: it counts as one that left. If it comes back, it takes the cluster's state.\n", name)
+		})
+		if err != nil && !slices.ContainsFunc(failures, func(e error) bool { return e.Error() == err.Error() }) { // no agent: say it once
+			failures = append(failures, err)
+		}
+	}
+	return errors.Join(failures...)
 }
 
 // runMerge makes the agent's cluster and another one one cluster.

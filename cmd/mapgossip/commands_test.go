@@ -230,10 +230,14 @@ func TestRemove(t *testing.T) {
 	wantResult(t, invoke(t, nil, "remove", "lb-3", "--http", at),
 		result{0, "lb-3 is removed: it counts as one that left. If it comes back, it takes the cluster's state.\n", ""})
 	wantResult(t, invoke(t, nil, "remove", "lb-1", "--http", at),
-		result{1, "", "mapgossip: ask agent at " + at + " for /v1/members/lb-1/remove: remove member lb-1: member is alive\n"})
+		result{1, "", "mapgossip: remove member lb-1: member is alive\n"})
+	wantResult(t, invoke(t, nil, "remove", "lb-3", "lb-1", "lb-4", "--http", at), result{1,
+		"lb-3 is removed: it counts as one that left. If it comes back, it takes the cluster's state.\n" +
+			"lb-4 is removed: it counts as one that left. If it comes back, it takes the cluster's state.\n",
+		"mapgossip: remove member lb-1: member is alive\n"})
 	wantResult(t, invoke(t, nil, "remove", "--http", at),
-		result{2, "", "mapgossip: remove takes one argument, NODE; 'mapgossip remove --help' says which\n"})
+		result{2, "", "mapgossip: remove takes one NODE or several; 'mapgossip remove --help' says which\n"})
 	stopped := agentAt(t, newMux(fake.Node{Err: node.ErrStopped}))
-	wantResult(t, invoke(t, nil, "remove", "lb-3", "--http", stopped),
-		result{1, "", "mapgossip: ask agent at " + stopped + " for /v1/members/lb-3/remove: node has stopped\n"})
+	wantResult(t, invoke(t, nil, "remove", "lb-3", "lb-4", "--http", stopped),
+		result{1, "", "mapgossip: node has stopped\n"})
 }
