@@ -27,6 +27,7 @@ const (
 	AskRemove                        // count a member that is gone as one that left
 	AskHoldings                      // what its maps hold
 	AskRoster                        // that, its part in them, and who is gone
+	AskPast                          // the members that it has forgotten
 )
 
 // AnswerStatus says whether an ask succeeded.

@@ -34,6 +34,10 @@ func sampleRoster() Roster {
 	}
 }
 
+func samplePast() Past {
+	return Past{{ID: PastID("host-c"), Start: 1_700_000_000_000_000_000, Since: 1_700_000_001, Left: true}, {ID: PastID("host-d"), Removed: true}}
+}
+
 func sampleKeys() KeyState {
 	return KeyState{Keys: []string{"0011223344556677", "8899aabbccddeeff"}, Kept: true, Problem: "disk full"}
 }
@@ -53,7 +57,7 @@ func sampleBodies() map[string][]byte {
 	digests := newBody(1, 8*crdt.Buckets)
 	digests.blob(make([]byte, 8*crdt.Buckets))
 	return map[string][]byte{"held": sampleCopy().Encode(), "view": sampleView().Encode(), "keys": sampleKeys().Encode(), "bucket": w.body(), "buckets": digests.body(),
-		"holdings": sampleHoldings().Encode(), "roster": sampleRoster().Encode()}
+		"holdings": sampleHoldings().Encode(), "roster": sampleRoster().Encode(), "past": samplePast().Encode()}
 }
 
 var small = Map{Name: "flows", Type: "hash", KeyBytes: 2, ValueBytes: 3}
@@ -71,6 +75,8 @@ func decodeBody(name string, body []byte) (any, error) {
 		return DecodeHoldings(body)
 	case "roster":
 		return DecodeRoster(body)
+	case "past":
+		return DecodePast(body)
 	case "bucket":
 		return DecodeBucketChunk(body, &small, crdt.BucketOf([]byte("k1")))
 	}
@@ -79,7 +85,7 @@ func decodeBody(name string, body []byte) (any, error) {
 
 // Members of different versions ask each other: these bytes do not change.
 func TestAnswersRoundTrip(t *testing.T) {
-	want := map[string]any{"held": sampleCopy(), "view": sampleView(), "keys": sampleKeys(), "buckets": make([]uint64, crdt.Buckets), "holdings": sampleHoldings(), "roster": sampleRoster()}
+	want := map[string]any{"held": sampleCopy(), "view": sampleView(), "keys": sampleKeys(), "buckets": make([]uint64, crdt.Buckets), "holdings": sampleHoldings(), "roster": sampleRoster(), "past": samplePast()}
 	for name, body := range sampleBodies() {
 		wantGolden(t, "answer-"+name, body)
 		got, err := decodeBody(name, body)

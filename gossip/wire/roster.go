@@ -88,7 +88,8 @@ type Gone struct {
 	Addr  string // IP:port
 	State string // Dead or Left
 	Since time.Time
-	// Removed says that no one expects the member back: someone removed it, or it left for good.
+	// Removed says that no one expects the member back. With Left: someone removed it, or it left for good.
+	// With Dead: the name of a seed no longer lists it.
 	Removed bool
 }
 
@@ -98,14 +99,14 @@ func (g Gone) Outdates(o Gone) bool {
 	if g.BootID != o.BootID {
 		return o.Earlier(g.Meta)
 	}
-	rank := func(g Gone) int {
-		switch {
-		case g.Removed:
-			return 2
-		case g.State == Left:
-			return 1
+	rank := func(g Gone) (rank int) {
+		if g.Removed {
+			rank += 2
 		}
-		return 0
+		if g.State == Left {
+			rank++
+		}
+		return rank
 	}
 	return rank(g) > rank(o)
 }
