@@ -68,6 +68,7 @@ type Cluster struct {
 	host           surroundings // nil if the address cannot change
 	refusedSenders refusedSenders
 	introductions  introductions
+	calls          sync.Map // of *call, by the name in the address that it dials
 
 	listPackets chan *memberlist.Packet // from readPackets to memberlist
 	readerAway  atomic.Bool             // readPackets merges, and no other goroutine reads
@@ -118,7 +119,6 @@ func Open(cfg Config, r Replica) (*Cluster, error) {
 	c.link = &link{NodeAwareTransport: c.translated()}
 	at, err := c.chooseAddress(transport.Choice{})
 	if err == nil {
-		c.found(at.Addr)
 		err = c.begin(at)
 	}
 	if err != nil {

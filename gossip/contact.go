@@ -3,6 +3,7 @@ package gossip
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"iter"
 	"maps"
 	"math/rand/v2"
@@ -12,8 +13,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
 const (
@@ -49,19 +48,19 @@ type seed struct {
 	host      string // the name to resolve; empty if the seed is an IP address
 	port      uint16
 	addrs     []netip.AddrPort // by the last lookup that succeeded
+	stale     bool             // a later one failed
 	resolving bool
-	works     bool   // in the last round of joining: one address is a member, or all are this one
-	reached   bool   // it worked once
-	asked     bool   // an attempt to join there has ended, or it did not resolve
-	problem   string // why it is of no use; empty: nothing is known against it
+	tried     map[netip.AddrPort]bool // of addrs: an attempt to join there has ended, or a member was there
+	works     bool                    // in the last round of joining: one address leads to a member, or all lead to this one
+	reached   bool                    // it worked once
+	problem   string                  // why it is of no use; empty: nothing is known against it
 }
 
 // lostMember is what is known of an address at which a member was.
 type lostMember struct {
-	node    string    // empty: from Config.Known
-	since   time.Time // zero: from an earlier run
-	left    bool      // it said goodbye
-	awaited bool      // its cluster is not formed before it is back: it may have a seed that no other member knows
+	node  string    // empty: from Config.Known
+	since time.Time // zero: from an earlier run
+	left  bool      // it said goodbye
 }
 
 // attempt is what came of the attempts to join at one address.
@@ -69,7 +68,8 @@ type attempt struct {
 	busy      bool
 	began     time.Time // the last one
 	notBefore time.Time // the next one
-	fruitless int       // joins in a row after which it still was no member
+	fruitless int       // joins in a row after which no member had the address
+	self      bool      // in the last one, only this member answered
 	refused   int       // times in a row that something answered and refused us
 }
 
@@ -128,6 +128,19 @@ func (d *seed) setAddrs(addrs []netip.Addr) {
 	for _, a := range addrs {
 		d.addrs = append(d.addrs, netip.AddrPortFrom(a.Unmap(), d.port))
 	}
+	tried := make(map[netip.AddrPort]bool, len(d.addrs))
+	for _, addr := range d.addrs {
+		tried[addr] = d.tried[addr]
+	}
+	d.tried = tried
+}
+
+// resolved returns what the seed resolves to now. After a lookup that failed, its addresses are only remembered.
+func (d *seed) resolved() []netip.AddrPort {
+	if d.stale {
+		return nil
+	}
+	return d.addrs
 }
 
 // failing reports whether a seed is of no use.
@@ -135,22 +148,56 @@ func (s *contacts) failing() bool {
 	return slices.ContainsFunc(s.seeds, func(d *seed) bool { return d.problem != "" })
 }
 
-// askedAll reports whether an attempt to join at each seed has ended.
-func (s *contacts) askedAll() bool {
-	return !slices.ContainsFunc(s.seeds, func(d *seed) bool { return !d.reached && !d.asked })
+// seedAt returns the first seed that resolves to an address now; nil if none does.
+func (s *contacts) seedAt(addr netip.AddrPort) *seed {
+	for _, d := range s.seeds {
+		if _, has := d.tried[addr]; has && !d.stale {
+			return d
+		}
+	}
+	return nil
 }
 
-// dials reports whether an address is that of a seed or of a lost member.
-func (s *contacts) dials(text string) bool {
-	addr, err := netip.ParseAddrPort(text)
-	_, lost := s.lost[addr]
-	return err == nil && (lost || slices.ContainsFunc(s.seeds, func(d *seed) bool { return slices.Contains(d.addrs, addr) }))
+// tried notes that it is known who is at an address, or that nobody is.
+func (s *contacts) tried(addr netip.AddrPort) {
+	for _, d := range s.seeds {
+		if _, has := d.tried[addr]; has {
+			d.tried[addr] = true
+		}
+	}
 }
 
-// awaits reports whether a member is away that is awaited.
-func (s *contacts) awaits() bool {
-	for _, l := range s.lost {
-		if l.awaited {
+// untriedSeedLocked returns an address or name of a seed that may yet lead to more members: no attempt to join
+// there has ended in this run, or a merge with its cluster is under way. It is empty if there is none.
+func (k *knowledge) untriedSeedLocked() string {
+	for _, d := range k.contacts.seeds {
+		if d.tried == nil && !d.stale {
+			return d.text // the first lookup has not ended
+		}
+		for _, addr := range d.resolved() {
+			if !d.tried[addr] {
+				return addr.String()
+			}
+		}
+	}
+	for _, e := range k.encountersLocked() {
+		if e.merging {
+			return e.addr
+		}
+	}
+	return ""
+}
+
+// awaitsOtherLocked reports whether the first attempt at another address of the seeds, or a merge by way of
+// another address, is under way.
+func (k *knowledge) awaitsOtherLocked(than netip.AddrPort) bool {
+	for addr, a := range k.contacts.attempts {
+		if d := k.contacts.seedAt(addr); addr != than && a.busy && d != nil && !d.tried[addr] {
+			return true
+		}
+	}
+	for m, e := range k.encountersLocked() {
+		if e.merging && m.addr != than.String() {
 			return true
 		}
 	}
@@ -194,7 +241,7 @@ func (s *contacts) lose(r *member) {
 		return
 	}
 	left := r.state == StateLeft
-	s.lost[addr] = lostMember{r.Node, r.since, left, !left && r.cluster.Stage < wire.Formed && r.cluster.Members == 0}
+	s.lost[addr] = lostMember{r.Node, r.since, left}
 	if len(s.lost) > maxKnown {
 		order := s.lostAddrs()
 		delete(s.lost, order[len(order)-1])
@@ -205,7 +252,7 @@ func (s *contacts) lose(r *member) {
 func (s *contacts) dismiss(node string) {
 	for addr, l := range s.lost {
 		if l.node == node {
-			l.left, l.awaited = true, false
+			l.left = true
 			s.lost[addr] = l
 		}
 	}
@@ -267,7 +314,7 @@ func (k *knowledge) Known() []string {
 	return known[:min(len(known), maxKnown)]
 }
 
-// Unreached returns the seeds of which no address was a member yet in this run. A
+// Unreached returns the seeds of which no address has led to a member yet in this run. A
 // member there may have entries that no member here knows.
 func (k *knowledge) Unreached() (texts []string) {
 	k.mu.Lock()
@@ -313,12 +360,16 @@ func (c *Cluster) resolve(d *seed) {
 	defer cancel()
 	addrs, err := c.contacts.lookup(ctx, d.host)
 	c.mu.Lock()
-	d.resolving = false
+	if err == nil && len(addrs) == 0 {
+		err = fmt.Errorf("%s has no address yet", d.host)
+		d.setAddrs(nil)
+	}
+	d.resolving, d.stale = false, err != nil
 	if err == nil {
 		d.setAddrs(addrs)
 	}
 	works := d.works
-	d.asked = d.asked || err != nil
+	c.fillAloneLocked()
 	c.mu.Unlock()
 	if err != nil && !works && c.ctx.Err() == nil {
 		c.setProblem(d, "does not resolve: "+oneLine(err))

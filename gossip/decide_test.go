@@ -3,236 +3,234 @@ package gossip
 import (
 	"fmt"
 	"math/rand/v2"
+	"net/netip"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
-// TestDecide: the whole table. Both sides of a meeting come to one result.
-func TestDecide(t *testing.T) {
-	for _, c := range []struct {
-		ours, theirs wire.Stage
-		how          meeting
-		want         verdict // theirs has the smaller ID
+func hostAddr(i int) netip.AddrPort {
+	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)}), DefaultPort)
+}
+
+func hostAddrs(hosts ...int) (addrs []netip.AddrPort) {
+	for _, i := range hosts {
+		addrs = append(addrs, hostAddr(i))
+	}
+	return addrs
+}
+
+func TestBelongs(t *testing.T) {
+	for name, c := range map[string]struct {
+		callee      wire.Card
+		isNew, want bool
 	}{
-		{wire.Seeking, wire.Formed, seedLeads, join},
-		{wire.Seeking, wire.Alone, seedLeads, join},
-		{wire.Seeking, wire.Seeking, seedLeads, join},
-		{wire.Alone, wire.Seeking, seedLeads, invite},
-		{wire.Forming, wire.Forming, seedLeads, join},
-		{wire.Forming, wire.Alone, seedLeads, invite},
-		{wire.Formed, wire.Formed, seedLeads, apart},
-		{wire.Formed, wire.Alone, seedLeads, apart}, // it did not ask
-		{wire.Seeking, wire.Formed, stranger, apart},
-		{wire.Formed, wire.Formed, kin, join},
-		{wire.Formed, wire.Alone, kin, invite},
+		"a common address":           {callee: wire.Card{Seeds: hostAddrs(2, 3)}, want: true},
+		"seeds that lead each way":   {callee: wire.Card{Seeds: hostAddrs(0), Leads: []string{"caller"}}, want: true},
+		"a new caller":               {callee: wire.Card{Seeds: hostAddrs(3)}, isNew: true, want: true},
+		"a callee without seeds":     {callee: wire.Card{Seedless: true}, want: true},
+		"one seed alone":             {callee: wire.Card{Seeds: hostAddrs(3), Leads: []string{"another"}}},
+		"a callee that says nothing": {},
 	} {
-		ours, theirs := wire.Cluster{ID: "b", Stage: c.ours}, wire.Cluster{ID: "a", Stage: c.theirs}
-		if got := decide(ours, theirs, c.how); got != c.want {
-			t.Errorf("ours %d, theirs %d, %d: verdict %d, want %d", c.ours, c.theirs, c.how, got, c.want)
+		caller, callee := party{name: "caller", Card: wire.Card{Seeds: hostAddrs(1, 2), BySeed: true}}, party{Card: c.callee}
+		if got := belongs(caller, callee, c.isNew); got != c.want {
+			t.Errorf("%s: %v, want %v", name, got, c.want)
+		}
+		if caller.BySeed = false; belongs(caller, callee, c.isNew) {
+			t.Errorf("%s: a remembered address is an invitation", name)
 		}
 	}
-	clusters := []wire.Cluster{{}}
-	for _, id := range []string{"a", "b"} {
-		for stage := wire.Seeking; stage <= wire.Formed; stage++ {
-			clusters = append(clusters, wire.Cluster{ID: id, Stage: stage})
-		}
-	}
-	for _, a := range clusters {
-		for _, b := range clusters {
-			for how := stranger; how <= kin; how++ {
-				ab, ba := decide(a, b, how), decide(b, a, how)
-				if a.ID != "" && b.ID != "" && (ab == join && ba == join || ab == invite && ba == invite) {
-					t.Errorf("%v and %v, %d: verdicts %d and %d", a, b, how, ab, ba)
-				}
+}
+
+// TestRank: of two clusters, just one takes over the ID of the other one, and does not take it back.
+func TestRank(t *testing.T) {
+	now := time.Unix(1_800_000_000, 0)
+	older, younger := wire.NewClusterID(now, []byte{255, 255, 255}), wire.NewClusterID(now.Add(time.Second), []byte{0, 0, 0})
+	for s := wire.Seeking; s <= wire.Formed; s++ {
+		for o := wire.Seeking; o <= wire.Formed; o++ {
+			winner, loser := wire.Cluster{ID: older, Stage: s}, wire.Cluster{ID: younger, Stage: o}
+			if s == wire.Seeking && o != wire.Seeking {
+				winner, loser = loser, winner
+			}
+			after := adopt(loser, winner)
+			if !outranks(winner, loser) || outranks(loser, winner) || !outranks(after, loser) || after.Stage < loser.Stage ||
+				follow(loser, []wire.Cluster{after}).ID != winner.ID || follow(after, []wire.Cluster{loser}).ID != winner.ID {
+				t.Errorf("%v should outrank %v, which becomes %v", winner, loser, after)
 			}
 		}
 	}
 }
 
-// bootstrap is a model of hosts that start for the first time: what decide and settle see of a
-// cluster, without the network. Each step is one host's, and any number of steps of others may
-// come before its next one.
+// bootstrap is a model of hosts: what identity.go sees of them, without the network. Each step is one
+// host's, and any number of steps of others may come before its next one.
 type bootstrap struct {
 	dice  *rand.Rand
-	hosts []*founder
+	hosts []*founder // by address
+	boots int
 }
 
 type founder struct {
-	wire.Cluster
-	seeds   []int
-	up      bool
-	asked   map[int]bool
-	reached map[int]bool
-	knows   map[int]wire.Cluster // other members, as they were when last heard
+	party
+	seeds []int
+	up    bool
+	isNew bool
+	peers map[*founder]bool
 }
 
-// newBootstrap draws seeds. All lead, over other hosts, to one of them: so hosts that do not
-// know each other's clusters cannot each be complete.
+// newBootstrap draws seeds that say that all hosts belong together.
 func newBootstrap(seed uint64) *bootstrap {
 	b := &bootstrap{dice: rand.New(rand.NewPCG(seed, 11))}
 	n := 2 + b.dice.IntN(6)
-	shape := b.dice.IntN(5)
+	shape := b.dice.IntN(6)
 	for i := range n {
-		h := &founder{asked: make(map[int]bool), reached: make(map[int]bool), knows: make(map[int]wire.Cluster)}
-		h.ID = fmt.Sprintf("%016x", b.dice.Uint64())
+		var seeds []int
 		switch shape {
 		case 0: // all the same ones
 			for s := range min(n, 3) {
-				h.seeds = append(h.seeds, s)
+				seeds = append(seeds, s)
 			}
 		case 1: // all others
 			for s := range n {
-				h.seeds = append(h.seeds, s)
+				if s != i {
+					seeds = append(seeds, s)
+				}
 			}
 		case 2: // a ring
-			h.seeds = []int{(i + 1) % n}
+			seeds = []int{(i + 1) % n}
 		case 3: // a chain with a first host that has none
 			if i > 0 {
-				h.seeds = []int{i - 1}
+				seeds = []int{i - 1}
 			}
-		default: // some earlier one, and any others
+		case 4: // a tree
 			if i > 0 {
-				h.seeds = append(h.seeds, b.dice.IntN(i))
+				seeds = []int{b.dice.IntN(i)}
 			}
+		default: // the first host, and any others
+			seeds = []int{0}
 			for range b.dice.IntN(3) {
-				h.seeds = append(h.seeds, b.dice.IntN(n))
+				seeds = append(seeds, b.dice.IntN(n))
 			}
 		}
-		b.hosts = append(b.hosts, h)
+		b.hosts = append(b.hosts, b.boot(seeds))
 	}
 	return b
 }
 
-func (b *bootstrap) settle(i int) {
-	h := b.hosts[i]
-	all := true
-	for _, s := range h.seeds {
-		if _, member := h.knows[s]; member || s == i {
-			h.reached[s] = true
-		}
-		all = all && h.reached[s]
-	}
-	var others []wire.Cluster
-	names := []string{fmt.Sprint(i)}
-	for j, o := range h.knows {
-		others, names = append(others, o), append(names, fmt.Sprint(j))
-	}
-	h.Members = 0
-	if all {
-		h.Members = hashMembers(slices.Values(names))
-	}
-	h.Cluster = settle(h.Cluster, others, false)
+// boot returns a host with an empty disk and a new name. Its clock may be wrong.
+func (b *bootstrap) boot(seeds []int) *founder {
+	b.boots++
+	h := &founder{seeds: seeds, isNew: true}
+	h.name, h.peers = fmt.Sprint(b.boots), map[*founder]bool{h: true}
+	h.ID = wire.NewClusterID(time.Unix(b.dice.Int64N(1000), 0), []byte{0, 0, byte(b.boots)})
+	h.Card = wire.Card{Seeds: hostAddrs(seeds...), Seedless: len(seeds) == 0}
+	return h
 }
 
-// hears has a host learn that another one is of a cluster.
-func (b *bootstrap) hears(i, j int, c wire.Cluster) {
-	h := b.hosts[i]
-	if _, member := h.knows[j]; i != j && (member || decide(h.Cluster, c, stranger) == one) {
-		h.knows[j] = c
-	}
-}
-
-// exchange is a push/pull: each learns what the other one knows, unless they are apart.
-func (b *bootstrap) exchange(i, j int) {
-	for from, to := range map[int]int{i: j, j: i} {
-		known := map[int]wire.Cluster{from: b.hosts[from].Cluster}
-		for o, c := range b.hosts[from].knows {
-			known[o] = c
-		}
-		for o, c := range known {
-			b.hears(to, o, c)
-		}
-	}
-}
-
-// dial is one attempt at a seed, or at a member whose ID differs.
-func (b *bootstrap) dial(i, j int, how meeting) {
-	h, o := b.hosts[i], b.hosts[j]
-	if !o.up {
-		h.asked[j] = true
-		return
-	}
-	switch decide(h.Cluster, o.Cluster, how) {
-	case one:
-		b.exchange(i, j)
-	case join:
-		h.ID, h.Stage = o.ID, o.Stage
-	case invite:
-		asked := true
-		for _, s := range o.seeds {
-			asked = asked && (s == j || o.asked[s])
-		}
-		if asked && decide(o.Cluster, h.Cluster, how) == join {
-			o.ID, o.Stage = h.ID, h.Stage
-		}
-	}
-	h.asked[j] = true
-}
-
-func (b *bootstrap) step(i int) {
-	h := b.hosts[i]
-	if !h.up {
-		return
-	}
-	switch b.dice.IntN(4) {
-	case 0:
-		b.settle(i)
-	case 1:
-		if len(h.seeds) > 0 {
-			if s := h.seeds[b.dice.IntN(len(h.seeds))]; s != i {
-				b.dial(i, s, seedLeads)
-			}
-		}
-	default:
-		for j, c := range h.knows { // some member
-			if now := b.hosts[j].Cluster; b.dice.IntN(2) == 0 {
-				b.hears(i, j, now)
-			} else if c.ID != h.ID {
-				b.dial(i, j, kin)
-			} else {
-				b.exchange(i, j)
-			}
-			break
-		}
-	}
-}
-
-func (b *bootstrap) whole() bool {
+// replace puts another host at an address.
+func (b *bootstrap) replace(i int, seeds []int) {
 	for _, h := range b.hosts {
-		if h.ID != b.hosts[0].ID || h.Stage != wire.Formed || len(h.knows) != len(b.hosts)-1 {
-			return false
-		}
+		delete(h.peers, b.hosts[i])
 	}
-	return true
+	b.hosts[i] = b.boot(seeds)
+	b.hosts[i].up = true
 }
 
-// TestBootstrapsNeverEndSplit: whatever the seeds, the order and the pauses.
+// step has a host call a seed or any other address, or hear of its peers.
+func (b *bootstrap) step(h *founder) {
+	at := b.dice.IntN(len(b.hosts))
+	o, caller := b.hosts[at], h.party
+	caller.BySeed = slices.Contains(h.seeds, at)
+	switch {
+	case !h.up || !o.up || o == h:
+	case h.peers[o]:
+		h.Cluster = follow(h.Cluster, []wire.Cluster{o.Cluster})
+		for p := range o.peers {
+			h.peers[p] = h.peers[p] || p.ID == h.ID
+		}
+	case o.ID == h.ID || belongs(caller, o.party, h.isNew):
+		if outranks(o.Cluster, h.Cluster) {
+			h.Cluster = adopt(h.Cluster, o.Cluster)
+		} else {
+			o.Cluster = adopt(o.Cluster, h.Cluster)
+		}
+		h.peers[o], o.peers[h] = true, true
+	case caller.BySeed && !slices.Contains(h.Leads, o.name):
+		h.Leads = append(h.Leads, o.name)
+	}
+	h.isNew = h.isNew && !(caller.BySeed && o != h && h.peers[o])
+}
+
+func (b *bootstrap) steps(n int) {
+	for range n {
+		b.step(b.hosts[b.dice.IntN(len(b.hosts))])
+	}
+}
+
+// ends runs until each group is one cluster of its own, and fails if that does not happen.
+func (b *bootstrap) ends(t *testing.T, seed uint64, groups ...[]*founder) {
+	t.Helper()
+	right := func() bool {
+		for i, group := range groups {
+			for _, h := range group {
+				if h.ID != group[0].ID || i > 0 && h.ID == groups[0][0].ID || slices.ContainsFunc(group, func(o *founder) bool { return !h.peers[o] }) {
+					return false
+				}
+			}
+		}
+		return true
+	}
+	for range 1000 {
+		if b.steps(10 * len(b.hosts)); right() {
+			return
+		}
+	}
+	for i, h := range b.hosts {
+		t.Logf("%d: %v, seeds %v", i, h.Cluster, h.seeds)
+	}
+	t.Fatalf("seed %d: not %d clusters", seed, len(groups))
+}
+
+// TestBootstrapsNeverEndSplit: whatever the order of starts and the pauses.
 func TestBootstrapsNeverEndSplit(t *testing.T) {
 	t.Parallel()
 	for seed := range testseed.Range(3000) {
 		b := newBootstrap(seed)
-		for range b.dice.IntN(200) { // some are up for long before others
-			i := b.dice.IntN(len(b.hosts))
-			b.hosts[i].up = b.hosts[i].up || b.dice.IntN(10) == 0
-			for range b.dice.IntN(8) { // and the others stand still
-				b.step(i)
-			}
+		for _, i := range b.dice.Perm(len(b.hosts)) {
+			b.hosts[i].up = true
+			b.steps(b.dice.IntN(3) * b.dice.IntN(100))
 		}
+		b.ends(t, seed, b.hosts)
+	}
+}
+
+// TestReplacementsNeverEndSplit: hosts with the same seeds are replaced in any order, seeds included. A second
+// cluster inherits addresses, those of seeds too, and stays apart.
+func TestReplacementsNeverEndSplit(t *testing.T) {
+	t.Parallel()
+	for seed := range testseed.Range(500) {
+		b := &bootstrap{dice: rand.New(rand.NewPCG(seed, 13))}
+		ours, theirs := []int{0, 1}[:1+b.dice.IntN(2)], []int{7}
+		for range 6 {
+			b.hosts = append(b.hosts, b.boot(ours))
+		}
+		b.hosts = append(b.hosts, b.boot(theirs), b.boot(theirs))
 		for _, h := range b.hosts {
 			h.up = true
 		}
-		steps := 0
-		for ; !b.whole() && steps < 100_000; steps++ {
-			b.step(b.dice.IntN(len(b.hosts)))
+		for range 10 {
+			b.replace(b.dice.IntN(6), ours)
+			b.steps(b.dice.IntN(3) * b.dice.IntN(100))
 		}
-		if !b.whole() {
-			for i, h := range b.hosts {
-				t.Logf("%d: %v seeds %v knows %v", i, h.Cluster, h.seeds, h.knows)
-			}
-			t.Fatalf("seed %d: not one cluster after %d steps", seed, steps)
+		b.ends(t, seed, b.hosts[:6], b.hosts[6:])
+		for slices.ContainsFunc(b.hosts[2:6], func(h *founder) bool { return h.isNew }) {
+			b.steps(10)
 		}
+		b.replace(0, theirs)
+		b.replace(1, theirs)
+		b.steps(500)
+		b.ends(t, seed, b.hosts[2:6], slices.Concat(b.hosts[:2], b.hosts[6:]))
 	}
 }

@@ -52,9 +52,7 @@ func newKnowledge(cfg Config) *knowledge {
 		identityChanged: make(chan struct{}, 1),
 		members:         members{byName: make(map[string]*member), duplicates: make(map[string]string)},
 	}
-	var nodes map[string]string
-	k.identity, nodes = newIdentity(cfg.Identity, len(cfg.Known), k.random)
-	k.contacts = newContacts(cfg.Seeds, cfg.Known, nodes)
+	k.contacts = newContacts(cfg.Seeds, cfg.Known, k.loadIdentity())
 	k.settleLocked() // no one else knows k yet
 	k.learnGoneLocked(savedMembers(cfg.Identity))
 	k.maps.add(cfg.Maps...)

@@ -101,8 +101,12 @@ func (x *translator) DialAddressTimeout(to memberlist.Address, timeout time.Dura
 	} else {
 		conn, err = x.Transport.DialTimeout(to.Addr, timeout)
 	}
+	joining, _ := x.c.calls.Load(to.Name)
 	switch hears := x.c.hearingOf(to.Name); {
 	case err != nil:
+	case joining != nil:
+		a := joining.(*call)
+		conn = &translatedConn{Conn: conn, c: x.c, to: hearsEqual, call: a, card: a.card}
 	case hears != hearsAll:
 		conn = &translatedConn{Conn: conn, c: x.c, to: hears}
 	case x.c.keys != nil:
@@ -136,6 +140,7 @@ type pushPull struct {
 	Nodes        int
 	UserStateLen int
 	Join         bool
+	Card         []byte `msgpack:",omitempty"` // ours, see call.go; memberlist skips it
 	members      []listed
 	state        []byte // a frame
 }
@@ -258,6 +263,9 @@ type translatedConn struct {
 	c  *Cluster
 	to hearing   // the other side
 	in io.Reader // nil before the first Read
+
+	call *call  // nil unless this member calls
+	card []byte // goes with the pushPull that this member writes
 }
 
 func (t *translatedConn) Read(b []byte) (int, error) {
@@ -306,6 +314,7 @@ func (t *translatedConn) open() io.Reader {
 		if f, err := wire.Open(got.state); err == nil && wire.KnowsGuests(f.Sender) {
 			t.to = hearsAll
 		}
+		t.card = t.heard(&got)
 		return as(r.read)
 	}
 	t.to = hearsGuests
@@ -328,14 +337,14 @@ func (t *translatedConn) Write(b []byte) (int, error) {
 			}
 		}
 	}
-	if len(message) == 0 || message[0] != pushPullByte || t.to == hearsAll {
+	if len(message) == 0 || message[0] != pushPullByte || t.to == hearsAll && t.card == nil {
 		return t.Conn.Write(b)
 	}
 	list, err := readPushPull(bytes.NewReader(message[1:]))
 	if err != nil {
 		return 0, fmt.Errorf("translate a list of members: %w", err)
 	}
-	if !list.tell(t.to) {
+	if list.Card = t.card; !list.tell(t.to) && t.card == nil {
 		return t.Conn.Write(b)
 	}
 	message = list.encode()

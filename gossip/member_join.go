@@ -1,9 +1,11 @@
 package gossip
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,14 +25,11 @@ const (
 	triesAtOnce = 12
 	triesOfLeft = 4
 	// An address that answers and refuses us rests for coolMin to coolMax. So does one
-	// that lets us join fruitlessJoins times in a row and still is no member: it is this
-	// member, or a member by another address.
+	// that lets us join fruitlessJoins times in a row and still is no member: it is a
+	// virtual address, or another address of a member.
 	fruitlessJoins = 3
 	coolMin        = 15 * time.Second
 	coolMax        = 20 * time.Second
-	// The ID of another cluster may change while this member takes it over. After maxUnite
-	// attempts, the next round goes on.
-	maxUnite = 3
 )
 
 // joinLoop joins at the seeds, and where members were lost, for as long as this member
@@ -72,6 +71,8 @@ func (c *Cluster) joinRound() {
 	c.mu.Lock()
 	w := c.wantedLocked(own)
 	c.contacts.alone = c.contacts.alone || !w.foreign
+	c.settleLocked()
+	c.fillAloneLocked()
 	for addr, a := range c.contacts.attempts {
 		if _, still := w.first[addr]; !still && !w.left[addr] && !a.busy {
 			delete(c.contacts.attempts, addr)
@@ -83,7 +84,6 @@ func (c *Cluster) joinRound() {
 	if !w.foreign {
 		c.becomeReady()
 	}
-	c.logStrangers()
 	c.checkWays()
 	for _, d := range w.working {
 		c.setProblem(d, "")
@@ -100,13 +100,19 @@ func (c *Cluster) ownAddrs() map[netip.AddrPort]bool {
 		return own
 	}
 	c.mu.Lock()
-	addrs := c.contacts.addrs()
-	if addr, err := netip.ParseAddrPort(c.members.ownAddr()); err == nil {
+	addrs, advertised := c.contacts.addrs(), c.members.ownAddr()
+	if addr, err := netip.ParseAddrPort(advertised); err == nil {
 		addrs = append(addrs, addr)
 	}
 	c.mu.Unlock()
+	// The address of a service may be on each host, and still lead to others, as with IPVS.
+	host, _ := c.transport.HostAddrs() // without them, none is known to be a service's
+	service := func(addr netip.AddrPort) bool {
+		return !addr.Addr().IsLoopback() && addr.String() != advertised &&
+			slices.ContainsFunc(host, func(a transport.HostAddr) bool { return a.Addr() == addr.Addr() && a.Role == transport.Service })
+	}
 	for _, addr := range addrs {
-		if c.transport.Owns(addr) {
+		if c.transport.Owns(addr) && !service(addr) {
 			own[addr] = true
 		}
 	}
@@ -156,16 +162,17 @@ func (c *Cluster) wantedLocked(own map[netip.AddrPort]bool) wanted {
 	for _, d := range c.contacts.seeds {
 		ours, member := len(d.addrs) > 0, false
 		for _, addr := range d.addrs {
-			switch {
-			case own[addr]:
-				continue
-			case members[addr]:
-				member = true
-			default:
+			self, joined := own[addr], members[addr]
+			if self || joined {
+				d.tried[addr] = true
+			} else {
 				w.first[addr] = d
 				delete(w.left, addr)
+				if a := c.contacts.attempts[addr]; a != nil && a.fruitless > 0 { // a virtual address
+					self, joined = a.self && len(members) == 0, len(members) > 0
+				}
 			}
-			ours = false
+			ours, member = ours && self, member || joined
 		}
 		w.foreign = w.foreign || !ours
 		if d.works = ours || member; d.works {
@@ -173,7 +180,6 @@ func (c *Cluster) wantedLocked(own map[netip.AddrPort]bool) wanted {
 			w.working = append(w.working, d)
 		}
 	}
-	c.settleLocked()
 	if elsewhere.IsValid() {
 		w.first[elsewhere] = nil // this member behind a translation, or another one that advertises the same
 	}
@@ -184,19 +190,15 @@ func (c *Cluster) wantedLocked(own map[netip.AddrPort]bool) wanted {
 // member.
 func (c *Cluster) join(addr netip.AddrPort, d *seed) {
 	c.counters.joinAttempts.Add(1)
-	_, err := c.me().list.Join([]string{addr.String()})
-	other, differs := readForeign(err)
-	outcome := one
-	for range maxUnite {
-		if !differs {
-			break
-		}
-		if outcome = c.unite(addr, d != nil, other); outcome == apart || outcome == invite {
-			break
-		}
-		_, err = c.me().list.Join([]string{addr.String()})
-		other, differs = readForeign(err)
+	c.mu.Lock()
+	a, calls := c.contacts.attempts[addr], maxCalls
+	if a.self || d == nil {
+		calls = 2 // a round robin leads elsewhere in one of them
 	}
+	first := d != nil && !d.tried[addr]
+	c.mu.Unlock()
+	self, err := c.reach(addr, false, calls)
+	differs := errors.Is(err, errOtherCluster)
 	if err != nil {
 		c.counters.joinFailures.Add(1)
 		if why := whyRefused(err.Error()); why != "" { // of its answer
@@ -206,29 +208,42 @@ func (c *Cluster) join(addr netip.AddrPort, d *seed) {
 	}
 	cool := time.Now().Add(coolMin + random.Duration(c.random, coolMax-coolMin))
 	c.mu.Lock()
-	a := c.contacts.attempts[addr]
-	a.busy = false
-	if d != nil {
-		d.asked = true
+	here := meeting{addr: addr.String()}
+	e := c.identity.met[here]
+	if !differs && e.addr == here.addr { // behind a virtual address, that member may still be there
+		delete(c.identity.met, here)
 	}
+	// The next round makes this member ready, or lets it choose a cluster.
+	if self && !a.self && d != nil || first && c.identity.isNew && len(c.splitsLocked()) > 0 {
+		wake(c.hurry)
+	}
+	c.contacts.tried(addr)
+	a.busy, a.self = false, self
 	switch {
-	case differs && outcome != apart: // it follows, or is asked again
+	case differs:
+		if a.refused, a.fruitless = 0, 0; d == nil && !e.merging {
+			a.notBefore = cool
+		}
 	case err == nil: // and no member for as long as it is picked again
 		if a.refused, a.fruitless = 0, a.fruitless+1; a.fruitless >= fruitlessJoins {
 			a.notBefore = cool
+		}
+		if d != nil && !self {
+			d.reached = true
 		}
 	case refused(err):
 		a.refused, a.fruitless, a.notBefore = a.refused+1, 0, cool
 	default:
 		a.refused, a.fruitless = 0, 0
 	}
+	c.settleLocked()
+	c.fillAloneLocked()
 	strange := d == nil && a.refused == fruitlessJoins // a member that is just starting refuses once or twice
 	works := d != nil && d.works
 	c.mu.Unlock()
 	switch {
 	case c.ctx.Err() != nil || c.leaving.Load(): // it failed because this member ends
-	case differs && outcome != apart:
-	case differs && d != nil && !works:
+	case differs && d != nil && !works && !e.merging:
 		c.setProblem(d, fmt.Sprintf("%s is of another cluster: if the two are meant to be one, run 'mapgossip merge %s' here; if not, remove the seed", addr, d.text))
 	case differs:
 	case strange:

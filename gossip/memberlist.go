@@ -144,8 +144,9 @@ func speaksWithUs(node *memberlist.Node) error {
 }
 
 // NotifyMerge refuses a whole other cluster if one of its living members speaks another
-// protocol.
+// protocol, or if it has another ID.
 func (d *delegate) NotifyMerge(nodes []*memberlist.Node) error {
+	var living []party
 	for _, n := range nodes {
 		if n.State != memberlist.StateAlive {
 			continue
@@ -154,8 +155,13 @@ func (d *delegate) NotifyMerge(nodes []*memberlist.Node) error {
 			d.c.log.Warn("refused to merge with other members", "addr", n.Address(), "error", err)
 			return err
 		}
+		p, _ := listed{Name: n.Name, Meta: n.Meta}.party() // speaksWithUs decoded it, too
+		living = append(living, p)
 	}
-	return d.c.meet(nodes)
+	if _, foreign := d.c.foreign("", slices.Values(living)); foreign {
+		return errOtherCluster
+	}
+	return nil
 }
 
 func (d *delegate) NotifyJoin(node *memberlist.Node) {

@@ -16,18 +16,17 @@ import (
 	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
+func clusterOf(m *agent) wire.Cluster {
+	m.Cluster.mu.Lock()
+	defer m.Cluster.mu.Unlock()
+	return m.identity.Cluster
+}
+
 // formed reports whether the members are one cluster that is formed.
 func formed(members ...*agent) func() bool {
 	return func() bool {
 		for _, m := range members {
-			m.Cluster.mu.Lock()
-			c := m.identity.Cluster
-			m.Cluster.mu.Unlock()
-			first := members[0]
-			first.Cluster.mu.Lock()
-			id := first.identity.ID
-			first.Cluster.mu.Unlock()
-			if c.Stage != 3 || c.ID != id || alive(m) != len(members) {
+			if c := clusterOf(m); c.Stage != wire.Formed || c.ID != clusterOf(members[0]).ID || alive(m) != len(members) {
 				return false
 			}
 		}
@@ -320,44 +319,14 @@ func TestInvitationsDoNotPileUp(t *testing.T) {
 	}
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a := w.start("a", addrA, patient())
-		a.identity.uniting <- struct{}{}
 		synctest.Wait()
-		before := runtime.NumGoroutine()
+		before, ours := runtime.NumGoroutine(), clusterOf(a)
 		for range 10_000 {
-			a.deliver(wire.Invite{From: wire.Cluster{ID: "0123456789abcdef"}, To: wire.Cluster{ID: "123456789abcdef0"}, Addr: addrB}.Encode("b-0123456789abcdef"))
+			a.deliver(wire.Invite{From: wire.Cluster{ID: "0123456789abcdef"}, To: ours, Addr: addrB}.Encode("b-0123456789abcdef"))
 		}
 		synctest.Wait()
 		if n := runtime.NumGoroutine() - before; n > 100 {
 			t.Errorf("%d goroutines wait", n)
 		}
-		<-a.identity.uniting
-	})
-}
-
-// TestRemovedIsNotAwaited: a member that died before it had reached its seeds holds a cluster up, until
-// it is removed.
-func TestRemovedIsNotAwaited(t *testing.T) {
-	virtual(t, lan, func(t *testing.T, w *world) {
-		a := w.start("a", addrA, patient(addrB))
-		c := w.start("c", addrC, patient(addrA, "10.0.0.9:7946")) // there is no one
-		within(t, time.Minute, "a and c", w.sees(2))              // a asks its seed first
-		b := w.start("b", addrB, patient(addrA))
-		within(t, 10*time.Second, "three members", w.sees(3))
-		w.kill(c)
-		within(t, time.Minute, "two members", w.sees(2))
-		<-time.After(time.Minute)
-		if formed(a, b)() {
-			t.Error("the cluster is formed without a member that may have a seed of its own")
-		}
-		if err := a.Remove("c"); err != nil {
-			t.Fatal(err)
-		}
-		within(t, 10*time.Second, "b hears of it", func() bool { return stateOf(b, "c") == StateLeft })
-		b.Cluster.mu.Lock()
-		if b.contacts.awaits() {
-			t.Error("b waits for a member that was removed")
-		}
-		b.Cluster.mu.Unlock()
-		within(t, time.Minute, "formed", formed(a, b))
 	})
 }

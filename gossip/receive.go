@@ -51,12 +51,12 @@ func (c *Cluster) open(frame []byte) (*peer, wire.Frame) {
 		return nil, f // a push/pull with ourselves
 	}
 	if f.Kind == wire.KindInvite {
-		c.mu.Unlock()
-		if message, err := new(wire.Decoder).Decode(f); err != nil {
-			c.discard("", f.Kind, err)
-		} else {
-			c.launch(func() { c.invited(message.(wire.Invite)) })
+		message, err := new(wire.Decoder).Decode(f)
+		if err == nil {
+			c.invitedLocked(message.(wire.Invite))
 		}
+		c.mu.Unlock()
+		c.discard("", f.Kind, err)
 		return nil, f
 	}
 	r := c.members.byName[f.Sender]

@@ -278,6 +278,16 @@ func (t *Transport) Owns(addr netip.AddrPort) bool {
 	return err == nil && own
 }
 
+// HangUp has the next stream to addr go by a new connection.
+func (t *Transport) HangUp(addr string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if d := t.dialed[addr]; d != nil && !t.closed {
+		delete(t.dialed, addr)
+		t.wg.Go(d.close) // it may be dialing
+	}
+}
+
 // Redial has the next streams go by new connections: those of before come from an address that
 // this host no longer has.
 func (t *Transport) Redial() {

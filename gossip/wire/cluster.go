@@ -1,10 +1,10 @@
 package wire
 
 import (
-	"encoding/hex"
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 )
 
@@ -12,19 +12,18 @@ import (
 type Cluster struct {
 	ID    string // ClusterIDBytes long, hexadecimal; empty: the member is of a released version that knows none
 	Stage Stage
-	// Members is a hash of the IDs of all members that the member knows. 0: it has not reached
-	// each of its seeds yet, or the cluster is formed.
+	// Members is 0. Release 7e80a18 tells a hash of the members here while its cluster is Forming.
 	Members uint16
 }
 
-// Stage says how far a cluster has come. It only rises, but for a member that is alone.
+// Stage says how far a member has come. It only rises.
 type Stage uint8
 
 const (
-	Seeking Stage = iota // one member, which never had company and looks for its seeds
-	Alone                // one member, which never had company and has no other seed than itself
-	Forming              // several members, and not each has reached its seeds
-	Formed               // each member has reached each of its seeds once, and all know each other
+	Seeking Stage = iota // it never had company, and looks for its seeds
+	Alone                // it never had company, and has no other seed than itself or is about to join
+	Forming              // as Formed; only release 7e80a18 tells it, until all members have reached their seeds
+	Formed               // it has had company
 	stages
 )
 
@@ -34,9 +33,10 @@ const ClusterIDBytes = 16
 // clusterBytes is the length of a Cluster in Meta: "+", the ID, ".", the stage, and Members.
 const clusterBytes = 1 + ClusterIDBytes + 1 + 1 + 4
 
-// NewClusterID makes a Cluster.ID of random bytes, of which it uses ClusterIDBytes/2.
-func NewClusterID(random []byte) string {
-	return hex.EncodeToString(random)[:ClusterIDBytes]
+// NewClusterID makes a Cluster.ID of the time and of 3 random bytes. IDs sort by their age, in seconds.
+// Nearly all IDs of release 7e80a18, which are random, come first.
+func NewClusterID(now time.Time, random []byte) string {
+	return fmt.Sprintf("ff%08x%x", uint32(now.Unix()), random[:3])
 }
 
 // ValidClusterID reports whether text can be a Cluster.ID.

@@ -49,6 +49,7 @@ const (
 	KindAnswer                     // what came of it
 	KindInvite                     // take over the ID of another cluster
 	KindWays                       // which members the sender does not reach
+	KindCard                       // what the seeds of the sender are
 )
 
 var (
@@ -135,7 +136,7 @@ func (d *Decoder) Open(b []byte) (Frame, error) {
 		return Frame{}, fmt.Errorf("%w: checksum differs", ErrMalformed)
 	}
 	f := Frame{Kind: Kind(b[2]), Bytes: len(b), body: b[headerBytes:]}
-	if b[1] != version || f.Kind < KindBatch || f.Kind > KindWays {
+	if b[1] != version || f.Kind < KindBatch || f.Kind > KindCard {
 		return f, ErrUnknownKind
 	}
 	r := &d.reader
@@ -180,6 +181,8 @@ func (d *Decoder) Decode(f Frame) (message any, err error) {
 		message = decodeInvite(r)
 	case KindWays:
 		message = decodeWays(r)
+	case KindCard:
+		message = decodeCard(r)
 	case KindAnswer:
 		message = Answer{r.uint(), AnswerStatus(r.number(255)), Readable(r.text(maxReasonBytes)), r.blob(MaxFrameBytes)}
 	}

@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -72,6 +73,7 @@ func samples() map[string][]byte {
 		"answer":     Answer{Nonce: 5, Status: AnswerFailed, Reason: "no such map", Body: sampleBodies()["held"]}.Encode(sampleSender),
 		"invite":     Invite{From: Cluster{ID: "0123456789abcdef", Stage: Formed}, To: Cluster{ID: "fedcba9876543210", Stage: Alone, Members: 7}, Addr: "192.0.2.1:7946"}.Encode(sampleSender),
 		"metamember": Meta{Protocol: 1, Node: "host-a", BootID: "0123456789abcdef", Version: "v1.2.3", Cluster: Cluster{ID: "0123456789abcdef", Stage: Formed}}.Encode(),
+		"card":       Card{Seeds: []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:7946"), netip.MustParseAddrPort("[2001:db8::1]:1")}, Leads: []string{"host-b-0123456789abcdef"}, BySeed: true}.Encode(sampleSender),
 		"syncchunk":  SyncChunk{77, 3}.Encode(sampleSender),
 		"ways":       Ways{{Node: "host-b", Packets: true}, {Node: "host-c", Streams: true, Hears: true}}.Encode(sampleSender),
 		"meta":       Meta{Protocol: 1, Node: "host-a", BootID: "0123456789abcdef", Start: 1_700_000_000_000_000_000, Version: "v1.2.3"}.Encode(),

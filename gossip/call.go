@@ -1,0 +1,143 @@
+package gossip
+
+import (
+	"fmt"
+	"iter"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+
+	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+// A call is a join at an address at which any member may answer: a seed may be a virtual address, and the
+// address of a lost member may have passed to another host. memberlist does not say who answered, and has no
+// room for a card. So translatedConn adds the cards to the push/pull, and notes the answer.
+
+// call is one join. Only the goroutine that joins uses it.
+type call struct {
+	card    []byte // for the callee
+	callee  party  // who answered; of another cluster, if foreign
+	foreign bool
+}
+
+// A virtual address may lead back to the caller. After maxCalls such answers in a row, no other member is
+// behind it, or none for this caller.
+const maxCalls = 16
+
+// reach joins whoever is at addr, in up to so many calls. wanted: see unite. It reports whether only this
+// member itself answered. The error is errOtherCluster if the callee is of another cluster, and memberlist's
+// otherwise.
+func (c *Cluster) reach(addr netip.AddrPort, wanted bool, calls int) (self bool, err error) {
+	for range calls {
+		var a call
+		a, err = c.call(addr)
+		self = err == nil && a.callee.name == c.me().name
+		if a.foreign && err != nil {
+			if err = errOtherCluster; c.unite(addr, a.callee, wanted) {
+				continue // on the same connection, to the same member
+			}
+		}
+		if c.transport != nil && a.callee.addr != "" && a.callee.addr != addr.String() {
+			c.transport.HangUp(addr.String()) // a load balancer chooses a member for each connection
+		}
+		if !self || c.ctx.Err() != nil {
+			break
+		}
+	}
+	return self, err
+}
+
+// call joins once. The name in the address takes the call to translator.DialAddressTimeout.
+func (c *Cluster) call(addr netip.AddrPort) (call, error) {
+	own := c.ownAddrs()
+	c.mu.Lock()
+	var card wire.Card
+	if c.contacts.seedAt(addr) != nil {
+		card = c.partyLocked(own).Card
+		card.BySeed = true
+	}
+	c.mu.Unlock()
+	a := &call{card: card.Encode(c.me().name)}
+	name := fmt.Sprintf("call %p", a)
+	c.calls.Store(name, a)
+	defer c.calls.Delete(name)
+	_, err := c.me().list.Join([]string{name + "/" + addr.String()})
+	return *a, err
+}
+
+// partyLocked returns this member as others are to see it. own are its addresses.
+func (k *knowledge) partyLocked(own map[netip.AddrPort]bool) party {
+	p := party{name: k.members.self, Cluster: k.identity.Cluster, Card: wire.Card{Seedless: len(k.contacts.seeds) == 0}}
+	advertised, _ := netip.ParseAddrPort(k.members.ownAddr())
+	for _, d := range k.contacts.seeds {
+		for _, addr := range d.resolved() {
+			if own[addr] && addr != advertised && advertised.IsValid() {
+				p.Seeds = append(p.Seeds, advertised)
+			}
+			if !addr.Addr().IsLoopback() || advertised.Addr().IsLoopback() { // else each host has it
+				p.Seeds = append(p.Seeds, addr)
+			}
+		}
+	}
+	for m, e := range k.encountersLocked() {
+		if !m.called && e.bySeed {
+			p.Leads = append(p.Leads, e.name)
+		}
+	}
+	return p
+}
+
+// heard takes a push/pull before memberlist does. If another member joins, it returns the card for the
+// answer; nil if that member is of this cluster.
+func (t *translatedConn) heard(m *pushPull) (card []byte) {
+	if !m.Join {
+		return nil // memberlist's own, between members
+	}
+	state, _ := wire.Open(m.state) // without one, no member is the sender
+	other, foreign := t.c.foreign(state.Sender, m.living())
+	if foreign {
+		other.Card = cardOf(m.Card)
+		other.Seedless = other.Seedless || m.Card == nil && other.Stage == wire.Alone // it is its only seed
+	}
+	switch {
+	case t.call == nil && foreign:
+		return t.c.called(other, t.c.ownAddrs()).Encode("")
+	case t.call == nil:
+	case foreign:
+		t.call.callee, t.call.foreign = other, true
+	default:
+		if i := slices.IndexFunc(m.members, func(l listed) bool { return l.Name == state.Sender }); i >= 0 {
+			t.call.callee, _ = m.members[i].party()
+		}
+	}
+	return nil
+}
+
+// cardOf returns the zero Card if frame is none.
+func cardOf(frame []byte) (card wire.Card) {
+	if f, err := wire.Open(frame); err == nil {
+		message, _ := new(wire.Decoder).Decode(f)
+		card, _ = message.(wire.Card)
+	}
+	return card
+}
+
+func (l listed) party() (party, error) {
+	meta, err := wire.DecodeMeta(l.Meta)
+	addr := net.JoinHostPort(net.IP(l.Addr).String(), strconv.Itoa(int(l.Port)))
+	return party{name: l.Name, node: meta.Node, addr: addr, start: meta.Start, Cluster: meta.Cluster}, err
+}
+
+// living returns the members that the push/pull lists as alive.
+func (m *pushPull) living() iter.Seq[party] {
+	return func(yield func(party) bool) {
+		for _, l := range m.members {
+			if p, err := l.party(); err == nil && l.State == int(memberlist.StateAlive) && !yield(p) {
+				return
+			}
+		}
+	}
+}

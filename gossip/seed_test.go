@@ -1,0 +1,249 @@
+package gossip
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+const virtualAddr = "10.96.0.1:7946"
+
+// service is a name, and a load balancer for TCP at virtualAddr. Safe for concurrent use.
+type service struct {
+	mu     sync.Mutex
+	addrs  []string
+	sticky map[string]string // by caller; others get the next one of addrs
+	next   int
+}
+
+func (s *service) list(addrs ...string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.addrs = addrs
+}
+
+// as configures a member that sees the service, and has these seeds.
+func (s *service) as(seeds ...string) func(*Config) {
+	return func(c *Config) {
+		patient(seeds...)(c)
+		c.Transport = servedTransport{c.Transport.(memberlist.NodeAwareTransport), s, c.Bind.String()}
+	}
+}
+
+type servedTransport struct {
+	memberlist.NodeAwareTransport
+	s    *service
+	addr string
+}
+
+func (t servedTransport) LookupHost(_ context.Context, host string) (addrs []netip.Addr, err error) {
+	t.s.mu.Lock()
+	defer t.s.mu.Unlock()
+	for _, a := range t.s.addrs {
+		addrs = append(addrs, netip.MustParseAddrPort(a).Addr())
+	}
+	if len(addrs) == 0 {
+		return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
+	}
+	return addrs, nil
+}
+
+func (t servedTransport) DialAddressTimeout(to memberlist.Address, timeout time.Duration) (net.Conn, error) {
+	t.s.mu.Lock()
+	if to.Addr == virtualAddr && len(t.s.addrs) > 0 {
+		if to.Addr = t.s.sticky[t.addr]; to.Addr == "" {
+			t.s.next++
+			to.Addr = t.s.addrs[t.s.next%len(t.s.addrs)]
+		}
+	}
+	t.s.mu.Unlock()
+	return t.NodeAwareTransport.DialAddressTimeout(to, timeout)
+}
+
+// whole reports whether the members are one cluster with so many entries, and none complains of a seed.
+func whole(entries int, members ...*agent) func() bool {
+	return func() bool {
+		for _, m := range members {
+			if filled, _ := m.Filled("flows"); !filled || m.len("flows") != entries || len(m.Unreached())+len(m.Splits()) > 0 {
+				return false
+			}
+		}
+		return formed(members...)()
+	}
+}
+
+// TestSeedsRebuiltTogether: new hosts with new names and empty disks take the addresses of all seeds, and
+// are a cluster before the others reach them.
+func TestSeedsRebuiltTogether(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		config := patient(addrA, addrB)
+		a, b, c := w.start("a", addrA, config), w.start("b", addrB, config), w.start("c", addrC, config)
+		c.put("flows", key(1), value(1))
+		within(t, time.Minute, "one cluster", whole(1, a, b, c))
+		before := clusterOf(c)
+		w.kill(a, b)
+		w.net.Partition([]string{addrA, addrB}, []string{addrC})
+		<-time.After(5 * time.Second)
+		a, b = w.start("a2", addrA, config), w.start("b2", addrB, config)
+		a.put("flows", key(2), value(2))
+		within(t, time.Minute, "a second cluster", whole(1, a, b))
+		w.net.Heal()
+		within(t, time.Minute, "one cluster again", whole(2, a, b, c))
+		if now := clusterOf(a); now != before {
+			t.Errorf("the cluster is %v, and the older one was %v", now, before)
+		}
+	})
+}
+
+// TestPoolScaledToZero: the name lists nobody at first. New hosts start before the one with the data.
+func TestPoolScaledToZero(t *testing.T) {
+	for _, company := range []bool{true, false} {
+		t.Run(fmt.Sprint("company ", company), func(t *testing.T) {
+			virtual(t, lan, func(t *testing.T, w *world) {
+				var pool service
+				config := pool.as("pool.example")
+				a := w.start("a", addrA, config)
+				<-time.After(15 * time.Second)
+				if ready(a)() {
+					t.Error("ready, and the name lists nobody")
+				}
+				pool.list(addrA)
+				within(t, time.Minute, "ready", ready(a))
+				if company {
+					b := w.start("b", addrB, config)
+					within(t, time.Minute, "one cluster", whole(0, a, b))
+					w.kill(b)
+				}
+				before, saved := clusterOf(a), a.Identity()
+				w.kill(a)
+				pool.list(addrC, addrD)
+				<-time.After(5 * time.Second)
+				c, d := w.start("c", addrC, config), w.start("d", addrD, config)
+				c.put("flows", key(2), value(2))
+				within(t, time.Minute, "a second cluster", whole(1, c, d))
+				a = w.start("a", "10.0.0.9:7946", func(c *Config) { config(c); c.Identity = saved })
+				a.put("flows", key(1), value(1))
+				within(t, time.Minute, "one cluster", whole(2, a, c, d))
+				if now := clusterOf(c); now.ID != before.ID {
+					t.Errorf("the cluster is %v, and the older one was %v", now, before)
+				}
+			})
+		})
+	}
+}
+
+// TestEqualTextIsNotEnough: two clusters have the same name as their seed. One is scaled down until its name
+// lists nobody, and the other one inherits an address.
+func TestEqualTextIsNotEnough(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		var ours, theirs service
+		ours.list(addrA, addrB)
+		theirs.list(addrC)
+		a, b := w.start("a", addrA, ours.as("pool")), w.start("b", addrB, ours.as("pool"))
+		c := w.start("c", addrC, theirs.as("pool"))
+		within(t, time.Minute, "one cluster", whole(0, a, b))
+		w.kill(b)
+		ours.list()
+		theirs.list(addrB, addrC)
+		<-time.After(retryMax)
+		d := w.start("d", addrB, theirs.as("pool"))
+		<-time.After(90 * time.Second)
+		if alive(a) != 1 || !whole(0, c, d)() || len(a.Splits()) > 0 {
+			t.Errorf("%d and %d members; splits %v and %v", alive(a), alive(d), a.Splits(), d.Splits())
+		}
+	})
+}
+
+// TestSeedIntoAnotherCluster: both ends list it for as long as it lasts, although another address of the
+// seed works.
+func TestSeedIntoAnotherCluster(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		var name service
+		name.list(addrB)
+		a, b := w.start("a", addrA, name.as("peers")), w.start("b", addrB, patient(addrA))
+		c, d := w.pair("c", addrC, "d", addrD)
+		within(t, time.Minute, "one cluster", whole(0, a, b))
+		name.list(addrB, addrC)
+		within(t, time.Minute, "listed", func() bool { return len(a.Splits()) > 0 })
+		for range 9 {
+			for m, want := range map[*agent]Split{a: {Seed: "peers", Node: "c", Addr: addrC}, c: {Node: "a", Addr: addrA}} {
+				if got := m.Splits(); len(got) != 1 || got[0] != want || !strings.Contains(got[0].String(), "mapgossip merge "+want.Addr) {
+					t.Fatalf("%s lists %+v, want %+v", m.addr, got, want)
+				}
+			}
+			<-time.After(10 * time.Second)
+		}
+		name.list(addrB)
+		within(t, 2*retryMax, "the caller is content", whole(0, a, b))
+		within(t, 2*refusedFor, "the callee is content", whole(0, c, d))
+	})
+}
+
+// TestSeedsLeadToEachOther: two clusters without a common seed.
+func TestSeedsLeadToEachOther(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, b := w.pair("a", addrA, "b", addrB)
+		c, d := w.pair("c", addrC, "d", addrD)
+		b.put("flows", key(1), value(1))
+		d.put("flows", key(2), value(2))
+		for m, seed := range map[*agent]string{a: addrC, c: addrA} {
+			if err := m.SetSeeds([]string{seed}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		within(t, time.Minute, "one cluster", whole(2, a, b, c, d))
+	})
+}
+
+// TestVirtualAddress: the only seed is a load balancer, which may lead back to the caller.
+func TestVirtualAddress(t *testing.T) {
+	all := []string{addrA, addrB, addrC, addrD}
+	for name, c := range map[string]struct {
+		sticky map[string]string
+		cut    bool // at first, so that two clusters form
+	}{
+		"round robin":  {},
+		"two clusters": {cut: true},
+		"sticky":       {sticky: map[string]string{addrA: addrA, addrB: addrA, addrC: addrD, addrD: addrB}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, lan, func(t *testing.T, w *world) {
+				balancer := service{addrs: all, sticky: c.sticky}
+				if c.cut {
+					w.net.Partition(all[:2], all[2:])
+				}
+				for i, addr := range all {
+					w.start(fmt.Sprint("n", i), addr, balancer.as(virtualAddr)).put("flows", key(i), value(i))
+				}
+				if c.cut {
+					within(t, 10*time.Minute, "two clusters", w.sees(2))
+					w.net.Heal()
+				}
+				within(t, 5*time.Minute, "one cluster", whole(len(all), w.members...))
+			})
+		})
+	}
+}
+
+// TestFirstBehindVirtualAddress: the first host is ready, and the second one is not ready by itself.
+func TestFirstBehindVirtualAddress(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		balancer := service{addrs: []string{addrA}}
+		a := w.start("a", addrA, balancer.as(virtualAddr))
+		a.put("flows", key(1), value(1))
+		within(t, 5*time.Second, "ready", func() bool { return ready(a)() && len(a.Unreached()) == 0 })
+		balancer.list(addrB, addrB, addrB, addrB, addrB, addrB, addrB, addrA)
+		b := w.start("b", addrB, balancer.as(virtualAddr))
+		within(t, 5*time.Second, "ready", ready(b))
+		if b.len("flows") != 1 {
+			t.Error("ready without the entry of the first host")
+		}
+	})
+}
