@@ -97,6 +97,8 @@ type Config struct {
 	// SyncInterval is the time between two rounds of anti-entropy. Each is with one
 	// random member.
 	SyncInterval time.Duration
+	// ForgetAfter is how long a dead member is missed at most.
+	ForgetAfter time.Duration
 	// Maps are replicated from the start. Their names are unique. Cluster.Add adds more.
 	Maps []Map
 	// Logger must not be nil.
@@ -123,6 +125,7 @@ func DefaultConfig() Config {
 		Cluster:      "mapgossip",
 		Bind:         netip.AddrPortFrom(netip.IPv4Unspecified(), DefaultPort),
 		SyncInterval: 10 * time.Second,
+		ForgetAfter:  24 * time.Hour,
 		Logger:       slog.New(slog.DiscardHandler),
 		Now:          time.Now,
 	}

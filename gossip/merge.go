@@ -48,6 +48,7 @@ type savedIdentity struct {
 	Nodes  map[string]string `json:"nodes,omitempty"` // by address: the member that was there
 
 	Members []savedMember `json:"members,omitempty"` // see savedLocked
+	Past    []byte        `json:"past,omitempty"`    // see savedPastLocked
 }
 
 // loadIdentity takes what Identity returned in an earlier run, if there was one. It returns
