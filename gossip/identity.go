@@ -34,6 +34,12 @@ func belongs(caller, callee party, isNew bool) bool {
 	return caller.BySeed && (common || mutual || isNew)
 }
 
+// returns reports whether callee is the member that the caller remembers at that address, back without its
+// state. Only a member without seeds needs this: it calls nobody.
+func returns(callee party, remembered string) bool {
+	return callee.Seedless && callee.Stage < wire.Forming && callee.node == remembered
+}
+
 // outranks reports whether a's ID stays if a and b become one cluster: the smaller ID, which is the older
 // one. A member that is still seeking outranks no other kind, because its clock may be wrong.
 func outranks(a, b wire.Cluster) bool {

@@ -236,7 +236,8 @@ func (c *Cluster) unite(addr netip.AddrPort, callee party, wanted bool) (joins b
 	// A new member chooses one cluster, and only if its other seeds lead to none that it belongs to anyway.
 	isNew := c.identity.isNew && !c.awaitsOtherLocked(addr)
 	self.BySeed = bySeed || isNew && c.identity.upgraded // the earlier run accepted whoever was there
-	together := wanted || callee.ID == self.ID || belongs(self, callee, isNew) || slices.Contains(c.identity.former, callee.ID)
+	wasOne := callee.ID == self.ID || slices.Contains(c.identity.former, callee.ID) || returns(callee, c.contacts.lost[addr].node)
+	together := wanted || wasOne || belongs(self, callee, isNew)
 	c.contacts.tried(addr)
 	c.meetLocked(meeting{addr: addr.String()}, callee, bySeed, together)
 	if joins = together && (callee.ID == self.ID || outranks(callee.Cluster, self.Cluster)); joins {
