@@ -1,0 +1,129 @@
+package gossip
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+)
+
+// thin needs about a second for fillEntries.
+var thin = simnet.Link{Delay: time.Millisecond, Rate: 100 << 10}
+
+const fillEntries = 2000
+
+// fillWholly waits until the members are filled, and fails if one says so before it has want entries.
+func fillWholly(t *testing.T, limit time.Duration, want int, members ...*agent) {
+	t.Helper()
+	within(t, limit, "all are filled", func() bool {
+		all := true
+		for _, m := range members {
+			is, _ := m.Filled(flows.Name)
+			if have := m.replica.len(flows.Name); is && have < want {
+				t.Fatalf("%s is filled with %d of %d entries", m.cfg.Node, have, want)
+			}
+			all = all && is
+		}
+		return all
+	})
+}
+
+// Three empty members meet each other before the member with the entries answers.
+func TestNewcomersDoNotFillEachOther(t *testing.T) {
+	virtual(t, thin, func(t *testing.T, w *world) {
+		addrs := []string{addrA, "10.0.1.1:7946", "10.0.1.2:7946", "10.0.1.3:7946"}
+		a := w.start("a", addrA, nil)
+		a.replica.fill(flows.Name, fillEntries, 1)
+		<-time.After(time.Minute)
+		w.net.Stall(addrA)
+		time.AfterFunc(2*time.Second, func() { w.net.Resume(addrA) })
+		var newcomers []*agent
+		for i, addr := range addrs[1:] {
+			newcomers = append(newcomers, w.start(fmt.Sprint("n", i), addr, seeds(addrs...)))
+		}
+		fillWholly(t, 30*time.Second, fillEntries, newcomers...)
+	})
+}
+
+// No member is ready, and each has entries that no other one has.
+func TestStartOfAllFillsFromEveryMember(t *testing.T) {
+	virtual(t, thin, func(t *testing.T, w *world) {
+		const members, each = 5, fillEntries / 5
+		var addrs []string
+		for i := range members {
+			addrs = append(addrs, fmt.Sprintf("10.0.1.%d:7946", i+1))
+		}
+		for i, addr := range addrs {
+			m, err := w.open(fmt.Sprint("n", i), addr, seeds(addrs...))
+			if err != nil {
+				t.Fatal(err)
+			}
+			m.replica.fill(flows.Name, each, i)
+		}
+		for _, m := range w.members {
+			m.run()
+		}
+		fillWholly(t, founderWait, members*each, w.members...)
+	})
+}
+
+// The only ready member is cut off while two newcomers fill. They have each other, and wait all the same.
+func TestFillWaitsForLostSource(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		const manyEntries = 40_000 // more than a session has in flight
+		a := w.start("a", addrA, nil)
+		a.replica.fill(flows.Name, manyEntries, 1)
+		<-time.After(time.Minute)
+		b, c := w.start("b", addrB, seeds(addrA)), w.start("c", addrC, seeds(addrA))
+		b.replica.setLag(200 * time.Millisecond)
+		c.replica.setLag(200 * time.Millisecond)
+		within(t, 10*time.Second, "both have begun to fill", func() bool {
+			return b.replica.len(flows.Name) > 0 && c.replica.len(flows.Name) > 0 && w.sees(3)()
+		})
+		w.net.Partition([]string{addrA}, []string{addrB, addrC})
+		b.replica.setLag(0)
+		c.replica.setLag(0)
+		<-time.After(2 * time.Minute)
+		for _, m := range []*agent{b, c} {
+			if is, why := m.Filled(flows.Name); is || !strings.Contains(why, "member a, which has the map, is dead") {
+				t.Errorf("%s: filled %v with %d entries: %s", m.cfg.Node, is, m.replica.len(flows.Name), why)
+			}
+		}
+		w.net.Heal()
+		fillWholly(t, 2*time.Minute, manyEntries, b, c)
+	})
+}
+
+// A pool was scaled to zero. New hosts start first and are ready, and then the host with the entries returns.
+func TestYoungerClusterFillsAgain(t *testing.T) {
+	virtual(t, thin, func(t *testing.T, w *world) {
+		pool := seeds(addrA, addrB, addrC)
+		first := w.start("a", addrA, nil)
+		within(t, time.Minute, "the first host is filled", filled(flows.Name, first))
+		saved := first.Identity()
+		if err := first.Close(); err != nil {
+			t.Fatal(err)
+		}
+		<-time.After(time.Minute)
+		b, c := w.start("b", addrB, pool), w.start("c", addrC, pool)
+		within(t, time.Minute, "the new hosts are filled", filled(flows.Name, b, c))
+
+		a, err := w.open("a", addrA, func(c *Config) { pool(c); c.Identity = saved })
+		if err != nil {
+			t.Fatal(err)
+		}
+		a.replica.fill(flows.Name, fillEntries, 1)
+		a.run()
+		within(t, time.Minute, "the new hosts have the entries", func() bool {
+			for _, m := range []*agent{b, c} {
+				heard := stateOf(m, "a") != ""
+				if is, _ := m.Filled(flows.Name); heard && is && m.replica.len(flows.Name) < fillEntries {
+					t.Fatalf("%s knows a, and is filled with %d of %d entries", m.cfg.Node, m.replica.len(flows.Name), fillEntries)
+				}
+			}
+			return same(flows.Name, a, b, c)() && filled(flows.Name, a, b, c)()
+		})
+	})
+}
