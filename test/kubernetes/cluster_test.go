@@ -5,24 +5,32 @@ package kubernetes
 import (
 	"archive/tar"
 	"bytes"
+	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
-	"regexp"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 )
 
-// TestCluster follows deploy/kubernetes/README.md on a real API server, with a real kubelet and
-// containerd, in namespaces of this machine. testdata/cluster.sh has the steps. Only the cluster's
-// DNS is missing: a hosts file stands in for it.
+// TestCluster follows deploy/kubernetes/README.md on a real API server, with the cluster's DNS, and
+// with a kubelet and containerd for each node, in namespaces of this machine.
+// testdata/steps.sh has the steps. The autoscalers are not there: the steps do what they do.
 func TestCluster(t *testing.T) {
-	for _, program := range []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kubectl", "helm", "containerd", "ctr", "runc", "openssl", "bpftool", "ip", "unshare"} {
+	for _, program := range strings.Fields("etcd kube-apiserver kube-controller-manager kube-scheduler kubelet kubectl helm coredns " +
+		"containerd ctr runc openssl bpftool ip bridge unshare nsenter pgrep curl jq") {
 		if _, err := exec.LookPath(program); err != nil {
-			t.Fatalf("%v: Debian has etcd-server and containerd, conda-forge has kubernetes-server, kubernetes-node, kubernetes-client and kubernetes-helm", err)
+			t.Fatalf("%v: 'make soak-kubernetes' installs it and runs this test", err)
 		}
 	}
 	dir := t.TempDir()
@@ -34,31 +42,53 @@ func TestCluster(t *testing.T) {
 	writeImage(t, dir, "sandbox", "registry.example/sandbox:v0", sleeper, ".")
 	writeImage(t, dir, "mapgossip", "registry.example/mapgossip:v0", "./cmd/mapgossip", "../..")
 
-	script, err := os.ReadFile("testdata/cluster.sh")
-	if err != nil {
-		t.Fatal(err)
-	}
 	chart, err := filepath.Abs(folder)
 	if err != nil {
 		t.Fatal(err)
 	}
-	cluster := exec.CommandContext(t.Context(), "unshare", "--mount", "--net", "--pid", "--fork", "--mount-proc", "--uts", "--ipc", "--kill-child",
-		"bash", "-c", string(script), "cluster.sh", dir, chart)
-	out, err := cluster.CombinedOutput()
-	ok := 0
-	for line := range strings.SplitSeq(strings.TrimSpace(string(out)), "\n") {
-		if strings.HasPrefix(line, "FAILED") {
-			t.Error(line)
-		} else if strings.HasPrefix(line, "ok ") {
-			ok++
-		}
+	// Cgroups outlast the namespaces, so the test must live to remove them.
+	ctx, stop := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if deadline, has := t.Deadline(); has {
+		ctx, stop = context.WithDeadline(ctx, deadline.Add(-cleanupTime))
+		defer stop()
 	}
-	if want := len(regexp.MustCompile(`(?m)^expect `).FindAll(script, -1)); err != nil || ok != want {
-		t.Errorf("%d of %d steps, %v:\n%s", ok, want, err, out)
+	cgroup := "mapgossip-test-" + rand.Text()
+	defer removeCgroups(t, cgroup)
+	steps := exec.CommandContext(ctx, "unshare", "--mount", "--net", "--pid", "--fork", "--mount-proc", "--uts", "--ipc", "--kill-child",
+		"bash", "testdata/steps.sh", dir, chart, cgroup)
+	steps.Stdout = t.Output()
+	steps.Stderr = steps.Stdout
+	if err := steps.Run(); err != nil {
+		t.Error(err)
 		logs, _ := filepath.Glob(filepath.Join(dir, "*.log"))
 		for _, name := range logs {
 			text, _ := os.ReadFile(name)
-			t.Logf("%s:\n%s", filepath.Base(name), text[max(0, len(text)-4000):])
+			t.Logf("%s:\n%s", filepath.Base(name), text[max(0, len(text)-2000):])
+		}
+	}
+}
+
+// cleanupTime is how long killed processes may take to leave their cgroups.
+const cleanupTime = time.Minute
+
+// removeCgroups removes the cgroups that have the name in their path.
+func removeCgroups(t *testing.T, name string) {
+	var dirs []string
+	_ = filepath.WalkDir("/sys/fs/cgroup", func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.IsDir() && strings.Contains(path, name) { // those of others come and go
+			dirs = append(dirs, path)
+		}
+		return nil
+	})
+	end := time.Now().Add(cleanupTime)
+	for _, dir := range slices.Backward(dirs) {
+		err := syscall.Rmdir(dir)
+		for ; errors.Is(err, syscall.EBUSY) && time.Now().Before(end); err = syscall.Rmdir(dir) {
+			time.Sleep(100 * time.Millisecond)
+		}
+		if err != nil {
+			t.Errorf("remove cgroup %s: %v", dir, err)
 		}
 	}
 }

@@ -1,127 +1,118 @@
 # shellcheck shell=bash
-# cluster.sh DIR CHART: a Kubernetes of one node, and an operator who follows the README in CHART.
-# It runs in namespaces of its own, which end with it. Each line of the report begins with ok or
-# FAILED.
-dir=$1 folder=$2
-run() { "$@" >"$dir/${1##*/}.log" 2>&1 & }
-# until_ok COMMAND...: waits until it succeeds. The limit is for a fault.
-until_ok() { local end=$((SECONDS + 600)); until "$@" >/dev/null 2>&1; do ((SECONDS < end)) || return 1; sleep 0.5; done; }
-# expect NAME PATTERN COMMAND...: waits until it prints something like that.
+# A Kubernetes for steps.sh, which sets dir and cgroup: the control plane and the cluster's DNS at
+# 10.99.0.254, and functions that add and remove nodes. Node N has the address 10.99.0.N. All of it
+# runs in namespaces that end with the script.
+: "${dir:?}" "${cgroup:?}"
+
+run() { "$@" &>"$dir/$1.log" & }
+
+# expect NAME PATTERN COMMAND...: waits until the command prints something like that, or ends the
+# script. The limit is for a fault.
 expect() {
 	local name=$1 pattern=$2 out end=$((SECONDS + 600))
 	shift 2
-	while ((SECONDS < end)); do
-		out=$("$@" 2>&1)
-		if grep -Eq -e "$pattern" <<<"$out"; then
-			echo "ok $name"
-			return
-		fi
-		sleep 0.5
+	until out=$("$@" 2>&1) || true; grep -Eq -e "$pattern" <<<"$out"; do
+		((SECONDS < end)) || fail "$name: want $pattern, have: $out"
+		sleep 1
 	done
-	echo "FAILED $name: want $pattern, have: $(tail -n 20 <<<"$out" | tr '\n' '|')"
+	echo "ok ${SECONDS}s $name"
 }
 
-# What a node writes to, and the settings of the kernel that a kubelet wants, are this cluster's own.
-mount --make-rshared /
-for at in /var/lib /var/log /run; do mount -t tmpfs tmpfs $at; done
-mount -t bpf bpf /sys/fs/bpf
-for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
-	file=/run/$(basename "${setting%=*}")
-	echo "${setting#*=}" >"$file"
-	mount --bind "$file" "/proc/sys/${setting%=*}"
-done
-hostname node-1
-ip link set lo up
-ip link add eth0 type veth peer name eth1
-ip link set eth1 up
-ip address add 10.99.0.1/24 dev eth0
-ip link set eth0 up
-ip route add default via 10.99.0.254 # a kubelet looks for it
-printf '127.0.0.1 localhost\n10.99.0.1 node-1 mapgossip.mapgossip.svc\n' >/run/hosts
-mount --bind /run/hosts /etc/hosts
+# fail REASON: ends the script, with what the cluster has to say.
+fail() {
+	echo "FAILED $1"
+	kubectl get nodes,pods -A -o wide || true
+	for node in "${!inits[@]}"; do
+		on "$node" "$dir/mapgossip" status || true
+		on "$node" sh -c 'tail -n 20 /var/log/pods/*/*/*.log' || true
+	done
+	exit 1
+}
 
-mkdir -p /var/lib/pki /var/lib/cni
-cd /var/lib/pki || exit
+inits=() # the first process of each node
+
+# on N COMMAND...: runs the command on node N.
+on() { nsenter --target "${inits[$1]}" --mount --net --pid "${@:2}"; }
+
+# enter_cgroups NAME: moves this process into new cgroups, which the Go test removes.
+enter_cgroups() {
+	local controllers path parent file
+	if [ -e /sys/fs/cgroup/cgroup.procs ]; then # version 2: only the root has both processes and controllers to pass on
+		mkdir "/sys/fs/cgroup/$cgroup-$1"
+		echo 0 >"/sys/fs/cgroup/$cgroup-$1/cgroup.procs"
+		return
+	fi
+	while IFS=: read -r _ controllers path; do # version 1: below the present ones, whose limits go on applying
+		controllers=${controllers#name=}
+		parent=/sys/fs/cgroup/${controllers:-unified}$path
+		[ -d "$parent" ] || continue
+		mkdir "$parent/$cgroup-$1"
+		for file in cpuset.cpus cpuset.mems; do
+			if [ -e "$parent/$file" ]; then cat "$parent/$file" >"$parent/$cgroup-$1/$file"; fi
+		done
+		echo 0 >"$parent/$cgroup-$1/cgroup.procs"
+	done <<<"$(</proc/self/cgroup)"
+}
+
+# add_node N: boots a new machine.
+add_node() {
+	(
+		enter_cgroups "node-$1"
+		exec unshare --mount --net --pid --uts --ipc --cgroup --fork --mount-proc bash "$testdata/node.sh" "$dir" "node-$1" "10.99.0.$1"
+	) &>"$dir/node-$1.log" &
+	local starter=$!
+	until inits[$1]=$(pgrep --parent $starter --exact bash) && [ "$(readlink "/proc/${inits[$1]}/ns/net")" != "$(readlink /proc/self/ns/net)" ]; do
+		kill -0 $starter || fail "node-$1 does not boot"
+		sleep 0.1
+	done
+	ip link add "node-$1" up master switch type veth peer name eth0 netns "${inits[$1]}"
+	expect "node-$1 is ready" ' Ready ' kubectl get node "node-$1"
+}
+
+# power_off N: the machine vanishes. No process gets a signal, and no packet tells of it.
+power_off() {
+	ip link delete "node-$1"
+	kill -KILL "${inits[$1]}"
+	unset "inits[$1]"
+}
+
+testdata=$(dirname "$(realpath "${BASH_SOURCE[0]}")")
+ip link set lo up
+ip link add switch address 02:00:00:00:00:fe up type bridge
+ip address add 10.99.0.254/24 dev switch
+mkdir "$dir/control"
+mount -t tmpfs tmpfs "$dir/control"
+cd "$dir/control" || exit
+echo 'nameserver 10.99.0.254' >resolv.conf
+mount --bind resolv.conf /etc/resolv.conf
+
 openssl genrsa -out key 2048 2>/dev/null
 openssl rsa -in key -pubout -out key.pub 2>/dev/null
 echo 'secret,admin,admin,"system:masters"' >tokens.csv
-export KUBECONFIG=/var/lib/pki/kubeconfig HOME=/var/lib/pki
-cat >$KUBECONFIG <<-X
+export KUBECONFIG=$PWD/kubeconfig HOME=$PWD
+cat >"$KUBECONFIG" <<-X
 	apiVersion: v1
 	kind: Config
-	clusters: [{name: c, cluster: {server: "https://127.0.0.1:6443", insecure-skip-tls-verify: true}}]
+	clusters: [{name: c, cluster: {server: "https://10.99.0.254:6443", insecure-skip-tls-verify: true}}]
 	users: [{name: u, user: {token: secret}}]
-	contexts: [{name: x, context: {cluster: c, user: u}}]
+	contexts: [{name: x, context: {cluster: c, user: u, namespace: mapgossip}}]
 	current-context: x
 X
-run etcd --data-dir /var/lib/etcd --unsafe-no-fsync
-run kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir . --bind-address 127.0.0.1 --advertise-address 10.99.0.1 \
+run etcd --data-dir etcd --unsafe-no-fsync
+run kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir . --bind-address 10.99.0.254 --advertise-address 10.99.0.254 \
 	--service-cluster-ip-range 10.100.0.0/24 --service-account-issuer https://kubernetes.default.svc --service-account-signing-key-file key \
 	--service-account-key-file key.pub --token-auth-file tokens.csv --authorization-mode Node,RBAC --kubelet-preferred-address-types InternalIP --allow-privileged
-cat >containerd.toml <<-X
-	version = 2
-	[plugins."io.containerd.grpc.v1.cri"]
-	sandbox_image = "registry.example/sandbox:v0"
-	disable_apparmor = true
-	restrict_oom_score_adj = true
+expect 'the API server answers' '^ok$' kubectl get --raw /readyz
+run kube-controller-manager --kubeconfig "$KUBECONFIG" --service-account-private-key-file key --leader-elect=false --secure-port 0 --flex-volume-plugin-dir "$PWD/volume-plugins"
+run kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0
+cat >Corefile <<-X
+	.:53 {
+		bind 10.99.0.254
+		kubernetes cluster.local {
+			kubeconfig $KUBECONFIG x
+			ttl 30
+		}
+		cache 30
+	}
 X
-run containerd -c containerd.toml
-until_ok ctr version
-for image in sandbox mapgossip; do ctr -n k8s.io images import "$dir/$image.tar" >/dev/null; done
-until_ok kubectl get --raw /readyz
-run kube-controller-manager --kubeconfig $KUBECONFIG --service-account-private-key-file key --use-service-account-credentials --leader-elect=false --bind-address 127.0.0.1
-run kube-scheduler --kubeconfig $KUBECONFIG --leader-elect=false --bind-address 127.0.0.1
-cgroup=mapgossip-test-$RANDOM$RANDOM
-parents=/sys/fs/cgroup
-[ -e $parents/cgroup.procs ] || parents=$(echo $parents/*) # version 1: one for each controller
-for parent in $parents; do
-	mkdir "$parent/$cgroup"
-	for file in cpuset.cpus cpuset.mems; do [ -e "$parent/$file" ] && cat "$parent/$file" >"$parent/$cgroup/$file"; done
-done
-cat >kubelet.yaml <<-X
-	apiVersion: kubelet.config.k8s.io/v1beta1
-	kind: KubeletConfiguration
-	authentication: {anonymous: {enabled: true}, webhook: {enabled: false}}
-	authorization: {mode: AlwaysAllow}
-	cgroupDriver: cgroupfs
-	cgroupRoot: /$cgroup
-	failSwapOn: false
-	containerRuntimeEndpoint: unix:///run/containerd/containerd.sock
-	evictionHard: {memory.available: 1Mi}
-	makeIPTablesUtilChains: false
-	protectKernelDefaults: true
-X
-run kubelet --config kubelet.yaml --kubeconfig $KUBECONFIG --node-ip 10.99.0.1 --hostname-override node-1
-
-bpftool map create /sys/fs/bpf/flows type hash key 4 value 8 entries 1024 name flows
-write() { bpftool map update pinned /sys/fs/bpf/flows key "$1" 0 0 0 value "$1" 0 0 0 0 0 0 0; }
-ask="kubectl -n mapgossip exec daemonset/mapgossip -- /mapgossip"
-pod() { kubectl -n mapgossip get pods -o "jsonpath={.items[*]$1}"; }
-cd "$folder" || exit
-kubectl apply -f namespace.yaml >/dev/null
-"$dir/mapgossip" keygen >/var/lib/pki/keyring
-kubectl -n mapgossip create secret generic mapgossip-keyring --from-file=/var/lib/pki/keyring >/dev/null
-expect 'the chart is installed' 'STATUS: deployed' helm install mapgossip chart -n mapgossip \
-	--set image=registry.example/mapgossip:v0 --set 'config.maps[0].target=/sys/fs/bpf/flows'
-expect 'its pod becomes ready' '^true$' pod .status.containerStatuses[0].ready
-write 1
-expect 'and replicates' '^01000000 .*node-1' $ask dump flows
-expect 'encrypted' 'traffic +encrypted' $ask status
-expect 'the Service leads to it' '^10\.99\.0\.1$' kubectl -n mapgossip get endpoints mapgossip -o 'jsonpath={.subsets[*].addresses[*].ip}'
-
-before=$(pod .metadata.name)
-cat >/var/lib/pki/values.yaml <<-X
-	image: registry.example/mapgossip:v0
-	priorityClassName: system-node-critical
-	appArmorProfile: {type: Unconfined}
-	affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [node-1]}]}]}}}
-	config: {maps: [{target: /sys/fs/bpf/flows, fields: {"value[0:8]": count}}]}
-X
-expect 'other values are accepted' 'STATUS: deployed' helm upgrade mapgossip chart -n mapgossip -f /var/lib/pki/values.yaml
-expect 'and replace the pod' "^mapgossip-[a-z0-9]+ true 2000001000$" bash -c "set -- \$(kubectl -n mapgossip get pods -o 'jsonpath={.items[*].metadata.name} {.items[*].status.containerStatuses[0].ready} {.items[*].spec.priority}'); [ \$1 != $before ] && echo \$*"
-expect 'which can keep what counters need' '^tally_' ls /sys/fs/bpf/mapgossip
-expect 'it goes with its release' 'uninstalled' helm uninstall mapgossip -n mapgossip
-expect 'and leaves in order' '^$' pod .metadata.name
-jobs -p | xargs kill
-wait
-find /sys/fs/cgroup -depth -type d -path "*/$cgroup*" -exec rmdir {} + 2>/dev/null || true
+run coredns -conf Corefile
