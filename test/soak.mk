@@ -2,7 +2,7 @@
 # meant to take at most 30 minutes on two idle cores. docs/contributing/testing.md says when to run which.
 
 PARTS ?= packages race sockets simulation explore chaos-1 chaos-2 planted fuzz \
-	hosts programs churn lab nat nat-fexit page release debian bench \
+	hosts programs churn lab nat nat-fexit page release debian kubernetes bench \
 	$(foreach suite,table hooks conformance,$(addprefix $(suite)-,$(KERNELS)))
 
 soak: ## PARTS="chaos-1 nat hooks-6.12": the long tests, with fresh seeds; by default all parts, which takes hours
@@ -63,6 +63,18 @@ soak-page: test-page
 soak-release: reproducible test-chart
 
 soak-debian: test-host
+
+# Newer kubelets need a newer containerd than that of Debian 12.
+KUBERNETES ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/mapgossip/kubernetes-1.34
+soak-kubernetes:
+	@for tool in containerd:containerd runc:runc bpftool:bpftool ip:iproute2 pgrep:procps openssl:openssl curl:curl jq:jq; do \
+		command -v $${tool%%:*} >/dev/null || missing="$${missing:-} $${tool##*:}"; done; \
+	if [ -n "$${missing:-}" ]; then \
+		echo "installing$$missing: needed by the nodes of Kubernetes"; \
+		$(INSTALL) $$missing >/dev/null; fi
+	@test -x $(KUBERNETES)/bin/kubelet || { echo "installing Kubernetes from conda-forge into $(KUBERNETES), with micromamba"; \
+		micromamba create -y -q -p $(KUBERNETES) -c conda-forge kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 kubernetes-helm etcd coredns; }
+	$(ROOT) PATH="$(KUBERNETES)/bin:$$PATH" $(GO) -C test/kubernetes test -count=1 -timeout $(TIMEOUT) -v -tags cluster -run '^TestCluster$$'
 
 soak-bench: test-bench
 
