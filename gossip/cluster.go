@@ -52,6 +52,9 @@ type Replica interface {
 type Sender struct {
 	Node    string
 	Joining bool // it has not completed an exchange of the map yet in this run
+	// Merging: the receiver has taken over the ID of another cluster, and has yet to get that cluster's
+	// entries. No entry counts as deleted before.
+	Merging bool
 }
 
 // Cluster is this member's side of the network. All methods are safe for concurrent use.

@@ -160,6 +160,13 @@ func (k *knowledge) changeLocked(now wire.Cluster) {
 	wake(k.identityChanged)
 }
 
+// merging returns Sender.Merging: unfillLocked was called, and the map is not filled again.
+func (k *knowledge) merging(m *localMap) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return m.notBefore != 0
+}
+
 // openLocked reports whether a member lives that knows no IDs. It accepts all and passes their entries
 // on, so whoever it tells of is of this cluster.
 func (k *knowledge) openLocked() bool {

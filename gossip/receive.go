@@ -266,7 +266,7 @@ func (p *peer) merge(b *wire.Batch) {
 	}
 	var deleted []crdt.Entry
 	if err := m.use(func() (err error) {
-		deleted, err = c.replica.Merge(p.ctx, m.Name, Sender{p.Node, p.joins(m)}, b.Entries)
+		deleted, err = c.replica.Merge(p.ctx, m.Name, Sender{p.Node, p.joins(m), c.merging(m)}, b.Entries)
 		return err
 	}); err != nil {
 		incomplete()
