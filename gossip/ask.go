@@ -213,7 +213,9 @@ func (p *peer) reply(ctx context.Context, a wire.Ask) (body []byte, known bool, 
 	case wire.AskHoldings:
 		body, err = c.replyHoldings(ctx)
 	case wire.AskRoster:
-		body, err = c.replyRoster(ctx)
+		body, err = p.replyRoster(ctx)
+	case wire.AskPast:
+		body = c.replyPast()
 	default:
 		return nil, false, nil
 	}

@@ -137,6 +137,7 @@ func (p *peer) isOverdue() bool {
 func (c *Cluster) proofLoop() {
 	interval := max(c.cfg.SyncInterval, leastProof) / asksPerProof
 	for pause(c.ctx, c.UntilBeat(interval-interval/10+random.Duration(c.random, interval/10))) {
+		c.reviewGone()
 		peers := c.peers()
 		slices.SortFunc(peers, func(a, b *peer) int { return cmp.Compare(a.proofAsked.Load(), b.proofAsked.Load()) })
 		for _, p := range peers[:min(len(peers), proofFanout)] {
@@ -193,11 +194,12 @@ func (p *peer) askHoldings() error {
 			p.doubtEnded(t.Name)
 		}
 	}
+	p.askPast()
 	c.mu.Lock()
 	defer c.unlock()
-	c.learnGoneLocked(theirs.Gone)
+	disputed := c.learnGoneLocked(theirs.Gone)
 	if r := c.members.of(p); r != nil {
-		r.parts = p.parts(theirs)
+		r.parts, r.disputed = p.parts(theirs), disputed
 		r.missing, r.told, r.lacking, r.compared = missing, asked, theirs.Holdings.Lacking, c.cfg.Now()
 	}
 	return nil
@@ -452,8 +454,6 @@ func (n *Census) configure(r *member) map[string]bool {
 // lasts for proofAge.
 func (k *knowledge) judgeLocked(r *member, m *Member, census Census, proofAge time.Duration) {
 	if r.gone() {
-		// Who stopped in order has handed over. That is well while two others can replace each other.
-		m.Absent = !r.removed && (r.state == StateDead || census.Members < 2)
 		return
 	}
 	for name, takesPart := range census.configured[r] {

@@ -19,7 +19,7 @@ const (
 )
 
 const (
-	keepGone = time.Hour // how long members that are gone and not expected back are shown
+	keepGone = time.Hour // how long a map that only a dead member has waits for that member
 	maxGone  = 1024
 	// Above maxMembers living members, no more are taken in: a crdt.Progress remembers
 	// as many.
@@ -54,8 +54,8 @@ type Member struct {
 	// Unbacked says, by map name, why no other member could take over from this one: UnbackedStandby
 	// and so on.
 	Unbacked map[string]string
-	// Absent: it is gone and missed: it died, or it stopped and left this member alone. That ends
-	// when it is back or removed. Who left for good is not missed.
+	// Absent: it is gone and missed: it died and is expected back, or it was the last to go and left this
+	// member alone. See member_gone.go.
 	Absent bool
 }
 
@@ -64,6 +64,8 @@ type members struct {
 	self       string             // this member's name in memberlist
 	former     []string           // its latest earlier ones
 	byName     map[string]*member // by name in memberlist: each run of a node ID is a member of its own
+	past       pastMembers        // what remains of those that were forgotten
+	askedPast  bool               // another member has told its past members, see askPast
 	met        time.Time          // when the first other member was met
 	retiring   bool               // see Retire
 	duplicates map[string]string  // by node ID: why it is a duplicate
@@ -79,9 +81,12 @@ type member struct {
 	state string
 	since time.Time // when it came into that state
 
-	removed bool  // it is gone, and not expected back
-	forGood bool  // it lives, and said that it is about to leave for good
-	peer    *peer // nil unless it is alive or suspect
+	removed   bool      // it is gone, and not expected back
+	removedAt time.Time // when Remove was called; zero: never
+	listedBy  string    // the seed whose name listed its address last; empty: none did
+	forGood   bool      // it said that it is about to leave for good
+	peer      *peer     // nil unless it is alive or suspect
+	disputed  []Gone    // members that its last roster missed, and why they no longer count
 
 	cluster wire.Cluster // as it told last; Meta has it as it was at first
 
@@ -90,6 +95,7 @@ type member struct {
 	order    uint64                   // of its last report
 	maps     map[string]wire.MapState // as it reported them last, without their Progress
 	room     map[string]Room          // what it reported of the room in its maps; a new one with each report
+	receipts map[string]int64         // by map name: up to when it has this member's entries, see member_receipt.go
 	foreign  int                      // of maps: this member had none of the name then
 	lacking  []string                 // maps that its host has no kernel map of
 	parts    map[string]Part          // by map name, as it said last; nil: it is of a version that does not say
@@ -189,53 +195,24 @@ func (m *members) roomFor(name string, now time.Time) error {
 	return nil
 }
 
-// forget drops earlier runs of members after keepGone, and above maxGone the members that went first.
-// A member that is expected back stays before one that is not.
-func (m *members) forget(now time.Time) {
-	latest := m.latestGone()
-	var gone []*member
-	for name, r := range m.byName {
-		if !r.gone() || r.self {
-			continue
-		}
-		if now.Sub(r.since) > keepGone && latest[r.Node] != r {
-			delete(m.byName, name)
-			continue
-		}
-		gone = append(gone, r)
-	}
-	if len(gone) > maxGone {
-		absent := func(r *member) int {
-			if latest[r.Node] == r && !r.removed {
-				return 1
-			}
-			return 0
-		}
-		slices.SortFunc(gone, func(a, b *member) int { return cmp.Or(absent(a)-absent(b), a.since.Compare(b.since)) })
-		for _, r := range gone[:len(gone)-maxGone] {
-			delete(m.byName, r.name)
-		}
-	}
-}
-
 func (r *member) gone() bool { return r.state == StateDead || r.state == StateLeft }
 
-// Members returns this member and all others, also those that are gone: until they are back, or
-// for an hour if no one expects that. Of the runs of one node ID that are gone it returns just the
-// latest, and none if one lives. Sorted by node ID, the living first. The caller owns the slice.
+// Members returns this member and the other living ones, those that are gone and missed, and for some seconds
+// those that left. Of the runs of one node ID that are gone it returns just the latest, and none if one
+// lives. Sorted by node ID, the living first. The caller owns the slice.
 func (k *knowledge) Members() []Member {
 	own := k.cfg.Now().UnixNano() - k.cfg.Boot()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	list := make([]Member, 0, len(k.members.byName))
-	latest, census, proofAge := k.members.latestGone(), k.censusLocked(), k.proofAgeLocked()
+	shown, missed, census, proofAge := k.shownLocked(), k.missedLocked(), k.censusLocked(), k.proofAgeLocked()
 	for _, r := range k.members.byName {
-		if r.gone() && (latest[r.Node] != r || r.removed && k.cfg.Now().Sub(r.since) > keepGone) {
+		if r.gone() && shown[r.Node] != r {
 			continue // an earlier run, or one that no one misses
 		}
 		m := Member{
 			Node: r.Node, Name: r.name, Addr: r.addr, State: r.state, Self: r.self, BootID: r.BootID, Version: r.Version, Zone: r.Zone,
-			LastSync: r.compared, RTT: r.rtt, Room: r.room,
+			LastSync: r.compared, RTT: r.rtt, Room: r.room, Absent: missed[r.Node] == r,
 		}
 		k.judgeLocked(r, &m, census, proofAge)
 		if r.self {
@@ -319,8 +296,11 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 		}
 		r.reported, r.order, r.maps, r.foreign, r.lacking, r.parts = old.reported, old.order, old.maps, old.foreign, old.lacking, old.parts
 	}
+	for _, o := range c.members.byName {
+		r.inheritListing(o)
+	}
 	c.members.byName[r.name] = r
-	c.members.forget(now)
+	delete(c.members.past, wire.PastID(r.Node))
 	if r.self || c.closed {
 		return
 	}
@@ -347,9 +327,13 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 	c.noteLocked(func() {
 		c.log.Info("member joined", "member", meta.Node, "addr", p.addr, "boot_id", meta.BootID, "version", meta.Version)
 	})
+	c.reviewGoneLocked()
 	c.reviewLocked()
 	wake(c.identityChanged)
 	if c.running.Load() {
+		if r.listedBy == "" { // it may die before the next round of joining has seen it listed
+			c.launch(c.resolveSeeds)
+		}
 		c.admitLocked(p)
 		if !c.isReady() || run.name < r.name {
 			p.requestExchange()
@@ -407,6 +391,7 @@ func (k *knowledge) departLocked(r *member, state string, now time.Time) {
 	if !r.self && !k.members.living()[r.Node] { // else it lives elsewhere
 		k.contacts.lose(r)
 	}
+	k.reviewGoneLocked()
 	k.reviewLocked()
 	wake(k.identityChanged)
 }

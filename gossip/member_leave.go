@@ -273,8 +273,8 @@ func (c *courier) sayForGood(ctx context.Context) {
 	}
 }
 
-// Remove counts a member that is gone as one that left for good: here it is StateLeft
-// from now on, until it is back, and no one expects that. It does nothing about a member that is not
+// Remove counts a member that is gone as one that left for good: no one expects it back, not even a
+// member that it left alone. It does nothing about a member that is forgotten or was never
 // known, and returns ErrMemberAlive if it is alive or suspect.
 func (k *knowledge) Remove(node string) error {
 	k.mu.Lock()
@@ -285,8 +285,8 @@ func (k *knowledge) Remove(node string) error {
 		}
 	}
 	for _, r := range k.members.byName {
-		if r.Node == node && !r.removed {
-			r.state, r.removed = StateLeft, true
+		if r.Node == node && (!r.removed || r.state != StateLeft) {
+			r.state, r.removed, r.removedAt = StateLeft, true, k.cfg.Now()
 			args := []any{"member", r.Node, "addr", r.addr, "boot_id", r.BootID}
 			k.noteLocked(func() { k.log.Info("member removed: it is not expected back", args...) })
 		}

@@ -48,6 +48,7 @@ type peer struct {
 	tried      atomic.Int64  // Unix ns: when an exchange with it last began
 	proofAsked atomic.Int64  // Config.Boot when it was last asked what its maps hold; see in_sync.go
 	earlier    atomic.Bool   // it is of a version that does not know wire.AskRoster
+	askedPast  atomic.Bool   // see askPast
 	exchanging chan struct{} // holds a token while an exchange with it runs
 	asking     chan struct{} // holds a token for each ask of it that is under way
 	answering  atomic.Int32  // its asks that are being answered

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -12,7 +13,8 @@ import (
 )
 
 // Members tell each other two things that in_sync.go judges and that no digest shows: which part each
-// has in the maps, and who is gone. So a member that starts learns of one that died before.
+// has in the maps, and who is dead and awaited. So a member that starts learns of one that died before. A roster
+// names another member that is gone only to contradict the member that asks, see member_gone.go.
 
 type (
 	// Part is how a member takes part in one map of its configuration.
@@ -78,7 +80,8 @@ func (c *courier) replyHoldings(ctx context.Context) ([]byte, error) {
 	return h.Encode(), nil
 }
 
-func (c *courier) replyRoster(ctx context.Context) ([]byte, error) {
+func (p *peer) replyRoster(ctx context.Context) ([]byte, error) {
+	c := p.c
 	h, err := c.holdings(ctx)
 	if err != nil {
 		return nil, err
@@ -90,9 +93,66 @@ func (c *courier) replyRoster(ctx context.Context) ([]byte, error) {
 		s.Parts = append(s.Parts, part)
 	}
 	for _, r := range c.members.latestGone() {
-		s.Gone = append(s.Gone, r.asGone())
+		if c.awaitsLocked(r) {
+			s.Gone = append(s.Gone, r.asGone())
+		}
+	}
+	if r := c.members.of(p); r != nil {
+		s.Gone = slices.Concat(r.disputed, s.Gone)
 	}
 	return s.Encode(), nil
+}
+
+// askPast takes over the members that the cluster has forgotten, from the first member that can tell. Else one that
+// returns after all others were replaced would make them miss the members of its time.
+func (p *peer) askPast() {
+	c := p.c
+	c.mu.Lock()
+	asked := c.members.askedPast
+	c.mu.Unlock()
+	if asked || p.earlier.Load() || p.askedPast.Swap(true) {
+		return
+	}
+	body, err := p.ask(p.ctx, wire.AskPast, nil)
+	if err != nil {
+		p.askedPast.Store(errors.Is(err, errUnknownAsk))
+		return
+	}
+	past, err := wire.DecodePast(body)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err == nil && len(past) > 0 { // else that member may be new itself
+		c.members.askedPast = true
+		c.learnPastLocked(past)
+	}
+}
+
+// replyPast includes the members that are about to be forgotten.
+func (k *knowledge) replyPast() []byte {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	past := maps.Clone(k.members.past)
+	var recent wire.Past
+	for _, r := range k.members.latestGone() {
+		if !k.awaitsLocked(r) {
+			recent = append(recent, pastOf(r.asGone()))
+		}
+	}
+	past.add(recent...)
+	return past.list().Encode()
+}
+
+// learnPastLocked takes over past members, but for those that live.
+func (k *knowledge) learnPastLocked(past wire.Past) {
+	k.members.past.add(past...)
+	for _, r := range k.members.byName {
+		if !r.gone() {
+			delete(k.members.past, wire.PastID(r.Node))
+		} else if k.awaitsLocked(r) {
+			g := k.members.past.amend(r.asGone())
+			r.state, r.removed = g.State, g.Removed
+		}
+	}
 }
 
 func (r *member) asGone() Gone {
@@ -111,13 +171,15 @@ type savedMember struct {
 	State   string    `json:"state"`
 	Since   time.Time `json:"since"`
 	Removed bool      `json:"removed,omitempty"`
+	// ListedBy is member.listedBy.
+	ListedBy string `json:"listed_by,omitempty"`
 }
 
 // savedLocked returns what a later run must know of the others, so that it misses those that it does
 // not meet. The living ones count as dead from now on.
 func (k *knowledge) savedLocked() (saved []savedMember) {
 	add := func(r *member, state string, since time.Time) {
-		saved = append(saved, savedMember{r.Node, r.BootID, r.Start, r.Version, r.Zone, r.addr, state, since, r.removed})
+		saved = append(saved, savedMember{r.Node, r.BootID, r.Start, r.Version, r.Zone, r.addr, state, since, r.removed, r.listedBy})
 	}
 	for _, r := range k.members.latestGone() {
 		add(r, r.state, r.since)
@@ -131,44 +193,84 @@ func (k *knowledge) savedLocked() (saved []savedMember) {
 	return saved
 }
 
-// savedMembers reads what savedLocked returned in an earlier run.
-func savedMembers(identity []byte) (gone []Gone) {
+// restoreGoneLocked reads what savedLocked and savedPastLocked returned in an earlier run.
+func (k *knowledge) restoreGoneLocked(identity []byte) {
 	var s savedIdentity
-	_ = json.Unmarshal(identity, &s) // empty: there was none
-	for _, m := range s.Members[:min(len(s.Members), maxGone)] {
-		gone = append(gone, Gone{Meta: wire.Meta{Protocol: wire.Protocol, Node: m.Node, BootID: m.BootID, Start: m.Start, Version: m.Version, Zone: m.Zone},
-			Addr: m.Addr, State: m.State, Since: m.Since, Removed: m.Removed})
+	_ = json.Unmarshal(identity, &s)   // empty: there was none
+	past, _ := wire.DecodePast(s.Past) // releases saved none
+	k.members.past.add(past...)
+	for _, m := range s.Members {
+		if m.Node != k.cfg.Node {
+			meta := wire.Meta{Protocol: wire.Protocol, Node: m.Node, BootID: m.BootID, Start: m.Start, Version: m.Version, Zone: m.Zone}
+			k.addGoneLocked(Gone{Meta: meta, Addr: m.Addr, State: m.State, Since: m.Since, Removed: m.Removed}).listedBy = m.ListedBy
+		}
 	}
-	return gone
+	k.forgetMembersLocked()
 }
 
-// learnGoneLocked takes over what another member, or an earlier run of this one, knows of members that
-// are gone. What this member sees for itself counts more.
-func (k *knowledge) learnGoneLocked(gone []Gone) {
-	if len(gone) == 0 {
-		return
+// savedPastLocked returns the members that were forgotten, for a later run.
+func (k *knowledge) savedPastLocked() []byte {
+	if len(k.members.past) == 0 {
+		return nil
 	}
-	now, living, latest := k.cfg.Now(), k.members.living(), k.members.latestGone()
-	for _, g := range gone {
-		known := latest[g.Node]
-		if living[g.Node] || g.Node == k.cfg.Node || known != nil && !g.Outdates(known.asGone()) {
+	return k.members.past.list().Encode()
+}
+
+// addGoneLocked makes the record of a member that this run has not met.
+func (k *knowledge) addGoneLocked(g Gone) *member {
+	r := &member{Meta: g.Meta, name: g.Name(), addr: g.Addr, state: g.State, since: earliest(g.Since, k.cfg.Now()), removed: g.Removed,
+		maps: make(map[string]wire.MapState), equal: make(map[string]int64)}
+	k.members.byName[r.name] = r
+	if r.removed {
+		k.contacts.dismiss(r.Node)
+	}
+	return r
+}
+
+// learnGoneLocked takes over what another member knows of members that are gone. What this member sees for itself
+// counts more. It returns the members that the other one awaits, and that are known here to have left or to be removed.
+func (k *knowledge) learnGoneLocked(gone []Gone) (disputed []Gone) {
+	if len(gone) == 0 {
+		return nil
+	}
+	living, latest := k.members.living(), k.members.latestGone()
+	var past wire.Past
+	for _, theirs := range gone {
+		if living[theirs.Node] || theirs.Node == k.cfg.Node {
 			continue
 		}
-		if known != nil {
+		g, known := k.members.past.amend(theirs), latest[theirs.Node]
+		switch {
+		case known != nil && !g.Outdates(known.asGone()):
+			g = known.asGone()
+		case known != nil && known.name == g.Name():
+			known.state, known.removed = g.State, g.Removed
+		case known != nil:
 			delete(k.members.byName, known.name)
+			latest[g.Node] = k.addGoneLocked(g)
+			latest[g.Node].inheritListing(known)
+		case k.awaitsLocked(&member{state: g.State, since: g.Since, removed: g.Removed}):
+			latest[g.Node] = k.addGoneLocked(g)
+		default: // a released version names all that ever went
+			past = append(past, pastOf(g))
 		}
-		r := &member{Meta: g.Meta, name: g.Name(), addr: g.Addr, state: g.State, since: earliest(g.Since, now), removed: g.Removed,
-			maps: make(map[string]wire.MapState), equal: make(map[string]int64)}
-		if known != nil && known.name == r.name {
-			r = known
-			r.state, r.removed = g.State, g.Removed
-		}
-		k.members.byName[r.name], latest[r.Node] = r, r
-		if r.removed {
-			k.contacts.dismiss(r.Node)
+		if theirs.State == StateDead && !theirs.Removed && (g.State == StateLeft || g.Removed) {
+			disputed = append(disputed, g)
 		}
 	}
-	k.members.forget(now)
+	k.members.past.add(past...)
+	k.reviewGoneLocked()
+	return disputed
+}
+
+// savedMembers reads what savedLocked returned in an earlier run.
+func savedMembers(identity []byte) (gone []Gone) {
+	k := &knowledge{cfg: DefaultConfig(), members: members{byName: make(map[string]*member)}}
+	k.restoreGoneLocked(identity)
+	for _, r := range k.members.byName {
+		gone = append(gone, r.asGone())
+	}
+	return gone
 }
 
 func earliest(a, b time.Time) time.Time {

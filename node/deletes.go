@@ -129,6 +129,29 @@ func (n *owner) updateMapProgress(b *binding, wall int64, waits, crowded bool) {
 	b.Store.Collect(b.Busy)
 }
 
+// heldBackBy returns the member or the seed that keeps the tombstones of a map for too long; empty for none. A dead
+// member that no longer counts is not named: no one has to act, and Config.ForgetAfter ends the wait.
+func (n *Node) heldBackBy(b *binding, wall int64) string {
+	p := b.Store.Progress()
+	stable, _, last := p.Stable(wall, n.config.ForgetAfter)
+	if stable >= wall-int64(n.config.TombstoneMinAge+promiseLag+heldBackRounds*n.config.SyncInterval) {
+		return ""
+	}
+	if last == n.config.Node && len(n.unreachedSeeds) > 0 {
+		return "seed " + n.unreachedSeeds[0]
+	}
+	members := n.cluster.Members()
+	if slices.ContainsFunc(members, func(m gossip.Member) bool { return m.Node == last }) {
+		return last
+	}
+	for _, m := range members {
+		if m.Absent && p.WaitsFor(m.Node, wall, n.config.ForgetAfter) {
+			return m.Node
+		}
+	}
+	return ""
+}
+
 // learn merges what another member reported of its progress. See crdt.Store.Learn.
 func (n *owner) learn(b *binding, r crdt.Report, complete bool) {
 	wall := n.wall(n.kernel.Now())
@@ -155,12 +178,13 @@ func (n *owner) learn(b *binding, r crdt.Report, complete bool) {
 // state for every key that it did not change while it was absent.
 //
 // If the member is alive or suspect here, Remove changes nothing and returns
-// ErrMemberAlive. It also returns an error if the member never took part in a map.
+// ErrMemberAlive. It also returns an error if no member ever had that ID. A member that no longer
+// counts can be removed again.
 func (n *Node) Remove(ctx context.Context, member string) error {
 	if err := n.cluster.Remove(member); err != nil {
 		return fmt.Errorf("remove member %s: %w: stop its agent first", member, err)
 	}
-	known := slices.ContainsFunc(n.cluster.Members(), func(m gossip.Member) bool { return m.Node == member })
+	known := n.cluster.Knew(member)
 	if err := n.call(ctx, func() {
 		wall := n.wall(n.kernel.Now())
 		for b := range n.stores() {
@@ -174,7 +198,7 @@ func (n *Node) Remove(ctx context.Context, member string) error {
 		return err
 	}
 	if !known {
-		return fmt.Errorf("remove member %s: no member of that ID took part in a map of this member", member)
+		return n.noSuchMember(member)
 	}
 	var missed []string
 	for _, a := range n.cluster.RemoveAll(ctx, member) {
@@ -186,4 +210,21 @@ func (n *Node) Remove(ctx context.Context, member string) error {
 		return fmt.Errorf("member %s is removed here, and not on all: %s; remove it once more when they answer", member, strings.Join(missed, ", "))
 	}
 	return nil
+}
+
+// noSuchMember returns the error for a name that no member ever had.
+func (n *Node) noSuchMember(name string) error {
+	var all, missed []string
+	for _, m := range n.cluster.Members() {
+		if all = append(all, m.Node); m.Absent {
+			missed = append(missed, m.Node)
+		}
+	}
+	switch like := Similar(name, missed); {
+	case like != "":
+		return fmt.Errorf("no member is named %s: did you mean %s?", name, like)
+	case len(missed) > 0:
+		return fmt.Errorf("no member is named %s: the cluster misses %s", name, Some(missed))
+	}
+	return fmt.Errorf("no member is named %s: the members are %s", name, Some(all))
 }

@@ -331,13 +331,19 @@ func TestFrozenElsewhere(t *testing.T) {
 }
 
 // TestDeadStaysKnown: a member that died is missed by all, also by those that started later, until it
-// is back or removed. One that stopped in order is, too, unless it left for good.
+// is back or removed, or ForgetAfter has passed. One that stopped in order is not.
 func TestDeadStaysKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		start := func(i int) *lasting {
+			l := r.prepareLasting(i)
+			l.config.ForgetAfter = DefaultForgetAfter
+			l.up()
+			return l
+		}
 		var hosts []*lasting
 		for i := range 5 {
-			hosts = append(hosts, r.startLasting(i))
+			hosts = append(hosts, start(i))
 		}
 		r.wantSync(t, true, "", "")
 		hosts[2].down(true)
@@ -351,8 +357,8 @@ func TestDeadStaysKnown(t *testing.T) {
 			l.up()
 			pass(10 * time.Second)
 		}
-		pass(61 * time.Minute)     // what is forgotten after an hour is not this
-		fresh := r.startLasting(5) // has never seen them
+		pass(61 * time.Minute) // what is forgotten after an hour is not this
+		fresh := start(5)      // has never seen them
 		for _, l := range []*lasting{hosts[0], hosts[1], fresh} {
 			l.saysOf(t, "n2", "is dead")
 		}

@@ -139,7 +139,7 @@ func (n *owner) gossipConfig() gossip.Config {
 	if n.disk != nil {
 		c.Known, c.Identity = n.disk.known, n.disk.cluster
 	}
-	c.SyncInterval, c.KeepKeyring = n.config.SyncInterval, n.config.KeepKeyring
+	c.SyncInterval, c.ForgetAfter, c.KeepKeyring = n.config.SyncInterval, n.config.ForgetAfter, n.config.KeepKeyring
 	c.Logger, c.Transport, c.Now, c.Boot = n.log, n.config.Transport, n.config.Now, n.kernel.Now
 	c.Random = n.random
 	for b := range n.stores() {

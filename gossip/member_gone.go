@@ -1,0 +1,237 @@
+package gossip
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+// A member that is gone counts for as long as it is awaited: it is missed, listed, named in rosters, and
+// dialled. awaitsLocked is the one rule for that:
+//
+//	state  removed  what happened                                      awaited
+//	dead   no       it crashed, or is cut off                          for Config.ForgetAfter
+//	dead   yes      and the seed's name that listed it no longer does  no
+//	left   no       it stopped in order                                no
+//	left   yes      it left for good, or Remove was called             no
+//
+// One exception: a member that is alone misses the one that went last, unless that one is in the last row.
+//
+// A member that no longer counts is forgotten, but for a wire.PastMember. No roster names it. If another
+// member's roster still does, the next roster for that member contradicts it (roster.go). So a verdict
+// reaches all that need it, members of released versions too, and costs nothing afterwards.
+//
+// Only members that left stop holding tombstones back (Taking). A dead member that a name dropped may be
+// rebooting, and would bring back what it wrote last if the deletes of that were forgotten.
+
+// showLeft is how long a member that left is still listed and dialled, so that whoever stopped it sees the outcome.
+const showLeft = 20 * time.Second
+
+// awaitsLocked reports whether a member is dead and expected back.
+func (k *knowledge) awaitsLocked(r *member) bool {
+	return r.state == StateDead && !r.removed && k.cfg.Now().Sub(r.since) <= k.cfg.ForgetAfter
+}
+
+// missedLocked returns the members that are gone and still count, by node ID.
+func (k *knowledge) missedLocked() map[string]*member {
+	missed := k.members.latestGone()
+	last := k.lastPartnerLocked(missed)
+	maps.DeleteFunc(missed, func(_ string, r *member) bool { return r != last && !k.awaitsLocked(r) })
+	return missed
+}
+
+// lastPartnerLocked returns the member that left this one without redundancy; nil if this one is not alone, or is
+// meant to be. gone is members.latestGone.
+func (k *knowledge) lastPartnerLocked(gone map[string]*member) (last *member) {
+	for _, r := range k.members.byName {
+		switch {
+		case r.peer != nil && r.reported:
+			return nil
+		case gone[r.Node] != r || r.Node == k.cfg.Node || r.forGood && r.state == StateLeft:
+		case last == nil || cmp.Or(r.since.Compare(last.since), cmp.Compare(r.Node, last.Node)) > 0:
+			last = r
+		}
+	}
+	if last != nil && last.state == StateLeft && last.removed {
+		return nil
+	}
+	return last
+}
+
+// shownLocked returns the members that are gone and listed, by node ID: those that are missed, and those that just left.
+func (k *knowledge) shownLocked() map[string]*member {
+	shown, now := k.missedLocked(), k.cfg.Now()
+	for node, r := range k.members.latestGone() {
+		if r.state == StateLeft && r.goneFor(now) < showLeft {
+			shown[node] = r
+		}
+	}
+	return shown
+}
+
+// goneFor returns how long ago the member went, or was removed if that was later.
+func (r *member) goneFor(now time.Time) time.Duration {
+	return min(now.Sub(r.since), now.Sub(r.removedAt))
+}
+
+// reviewGoneLocked decides which members no longer count, and forgets them. It is called when members come
+// or go, after a lookup, and as time passes.
+func (k *knowledge) reviewGoneLocked() {
+	k.followNamesLocked()
+	k.forgetMembersLocked()
+	k.forgetAddressesLocked()
+}
+
+// reviewGone is reviewGoneLocked.
+func (k *knowledge) reviewGone() {
+	k.mu.Lock()
+	defer k.unlock()
+	k.reviewGoneLocked()
+}
+
+// followNamesLocked notes which seed's name lists each member, and removes the dead members that were listed and
+// are not any more. A name that has not resolved in this run proves nothing.
+func (k *knowledge) followNamesLocked() {
+	listing, resolved := make(map[netip.AddrPort]string), make(map[string]bool)
+	for _, d := range k.contacts.seeds {
+		if d.host == "" {
+			continue
+		}
+		for _, addr := range d.addrs {
+			listing[addr], resolved[d.text] = d.text, true
+		}
+	}
+	if len(listing) == 0 {
+		return
+	}
+	taken := make(map[string]bool) // a name that lists one of these means the living member
+	for _, r := range k.members.byName {
+		taken[r.addr] = taken[r.addr] || !r.gone()
+	}
+	latest := k.members.latestGone()
+	for _, r := range k.members.byName {
+		addr, _ := netip.ParseAddrPort(r.addr)
+		if name := listing[addr]; name != "" && (!r.gone() || !taken[r.addr]) {
+			r.listedBy = name
+		} else if resolved[r.listedBy] && latest[r.Node] == r && k.awaitsLocked(r) {
+			r.removed = true
+			args := []any{"member", r.Node, "addr", r.addr, "seed", r.listedBy}
+			k.noteLocked(func() {
+				k.log.Info("member is not expected back: it is dead, and the seed no longer lists it", args...)
+			})
+		}
+	}
+}
+
+// inheritListing notes that a name listed the member, if it listed another run of the member at that address. This run
+// may end before a lookup lists it again.
+func (r *member) inheritListing(o *member) {
+	if o.Node == r.Node && o.addr == r.addr {
+		r.listedBy = cmp.Or(r.listedBy, o.listedBy)
+	}
+}
+
+// forgetMembersLocked drops the records of members that do not count, once roomFor no longer needs them. Above maxGone it
+// drops those that went first; a member that is missed stays before one that is not.
+func (k *knowledge) forgetMembersLocked() {
+	now, latest, missed := k.cfg.Now(), k.members.latestGone(), k.missedLocked()
+	var gone []*member
+	for _, r := range k.members.byName {
+		if r.gone() && !r.self {
+			gone = append(gone, r)
+		}
+	}
+	counts := func(r *member) int {
+		if missed[r.Node] == r {
+			return 1
+		}
+		return 0
+	}
+	slices.SortFunc(gone, func(a, b *member) int { return cmp.Or(counts(a)-counts(b), a.since.Compare(b.since)) })
+	for i, r := range gone {
+		if len(gone)-i <= maxGone && (missed[r.Node] == r || r.goneFor(now) < reapTime) {
+			continue
+		}
+		delete(k.members.byName, r.name)
+		if latest[r.Node] == r {
+			k.members.past.add(pastOf(r.asGone()))
+		}
+	}
+}
+
+// forgetAddressesLocked stops dialling the members that are not shown. It keeps all addresses while they may be the only way back
+// into the cluster: this member is alone, or none of its seeds works.
+func (k *knowledge) forgetAddressesLocked() {
+	seeds := k.contacts.seeds
+	if len(k.members.peers()) == 0 || len(seeds) > 0 && !slices.ContainsFunc(seeds, func(d *seed) bool { return d.works }) {
+		return
+	}
+	now, shown, latest := k.cfg.Now(), k.shownLocked(), k.members.latestGone()
+	for addr, l := range k.contacts.lost {
+		_, past := k.members.past[wire.PastID(l.node)]
+		// An address of an earlier run may come without a member.
+		expired := min(now.Sub(l.since), now.Sub(k.members.met)) > k.cfg.ForgetAfter
+		if shown[l.node] == nil && (latest[l.node] != nil || past || expired) {
+			delete(k.contacts.lost, addr)
+		}
+	}
+}
+
+// Knew reports whether a node ID is that of a member, of one that is gone, or of one of the last 1024 that were forgotten.
+func (k *knowledge) Knew(node string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	_, past := k.members.past[wire.PastID(node)]
+	return past || k.members.living()[node] || k.members.latestGone()[node] != nil
+}
+
+// pastMembers are the last maxGone members that were forgotten, by wire.PastID.
+type pastMembers map[uint64]wire.PastMember
+
+func pastOf(g Gone) wire.PastMember {
+	return wire.PastMember{ID: wire.PastID(g.Node), Start: g.Start, Since: g.Since.Unix(), Left: g.State == StateLeft, Removed: g.Removed}
+}
+
+// add keeps the later run of each member, and of one run all that ended the wait for it.
+func (p *pastMembers) add(members ...wire.PastMember) {
+	if *p == nil {
+		*p = make(pastMembers)
+	}
+	past := *p
+	for _, m := range members {
+		known, is := past[m.ID]
+		switch {
+		case !is || m.Start > known.Start:
+			past[m.ID] = m
+		case m.Start == known.Start:
+			known.Left, known.Removed = known.Left || m.Left, known.Removed || m.Removed
+			past[m.ID] = known
+		}
+	}
+	if len(past) > maxGone {
+		for _, m := range past.list()[maxGone:] {
+			delete(past, m.ID)
+		}
+	}
+}
+
+// list returns the members, those first that went last.
+func (past pastMembers) list() wire.Past {
+	return slices.SortedFunc(maps.Values(past), func(a, b wire.PastMember) int {
+		return cmp.Or(cmp.Compare(b.Since, a.Since), cmp.Compare(a.ID, b.ID))
+	})
+}
+
+// amend returns g with what is known of that run of the member, or of a later one.
+func (past pastMembers) amend(g Gone) Gone {
+	if m, is := past[wire.PastID(g.Node)]; is && m.Start >= g.Start {
+		if g.Removed = g.Removed || m.Removed; m.Left {
+			g.State = StateLeft
+		}
+	}
+	return g
+}
