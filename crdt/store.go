@@ -97,9 +97,14 @@ type Slot uint32
 // timestamp is before 1970. The store is then unchanged. Merge copies what it
 // keeps, so the caller may reuse Key and Value. It does not allocate if e is
 // not newer, or if a value of a known member replaces a value.
-func (s *Store) Merge(e Entry) (slot Slot, changed bool, err error) {
-	if !s.fits(&e) {
-		return 0, false, s.misfit(e)
+func (s *Store) Merge(e Entry) (slot Slot, changed bool, err error) { return s.merge(&e, false) }
+
+// Readmit is Merge without ErrDeleted. It is for a key whose tombstone may not have meant a delete.
+func (s *Store) Readmit(e Entry) (slot Slot, changed bool, err error) { return s.merge(&e, true) }
+
+func (s *Store) merge(e *Entry, readmit bool) (slot Slot, changed bool, err error) {
+	if !s.fits(e) {
+		return 0, false, s.misfit(*e)
 	}
 	at, tag := s.place(e.Key)
 	b := &s.buckets[at]
@@ -109,25 +114,25 @@ func (s *Store) Merge(e Entry) (slot Slot, changed bool, err error) {
 			switch {
 			case e.Deleted:
 				return 0, false, nil
-			case s.progress.covers(e.Version):
+			case !readmit && s.progress.covers(e.Version):
 				s.refused++
 				return 0, false, ErrDeleted
 			}
 		}
-		i = s.add(&e)
+		i = s.add(e)
 		b.insert(tag, i)
-	} else if !s.beats(&e, i) {
+	} else if !s.beats(e, i) {
 		return Slot(i), false, nil
 	}
 	var is lanes
 	if e.Deleted && s.progress.below(e.Version.Time.Wall) {
 		s.uncollected = append(s.uncollected, Slot(i))
 	} else {
-		is = s.lanesOf(&e)
+		is = s.lanesOf(e)
 	}
 	r := s.row(i)
 	s.count(at, tag, is, r.lanes())
-	s.write(r, &e, is)
+	s.write(r, e, is)
 	return Slot(i), true, nil
 }
 

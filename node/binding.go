@@ -90,6 +90,7 @@ type binding struct {
 	scanState
 	keeping
 	futures  futures
+	asking   asking
 	reported gossip.Missing // to the cluster
 
 	followers   []*follower

@@ -346,7 +346,7 @@ func (n *owner) sweepOthers(ctx context.Context, b *binding) {
 				return n.callBound(ctx, b, m, rebinds, func() {
 					var left []mapwatch.Op
 					for key := range slices.Chunk(keys, m.shape.KeyBytes) {
-						if e, known := b.Store.Get(key); known && e.Deleted || !known && !evicts {
+						if e, known := b.Store.Get(key); (!known || reconcile.Dropped(e)) && !evicts || known && e.Deleted && !reconcile.Dropped(e) {
 							left = append(left, mapwatch.Op{Key: key, Delete: true})
 						}
 					}

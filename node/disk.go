@@ -260,7 +260,7 @@ func (b *binding) meta(boot string) mapMeta {
 	return mapMeta{ShowedUse: showedUse, Type: b.shape.Type, KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Since: b.since,
 		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.shape.ID, Progress: b.Store.Progress().Report(),
 		Fields: b.fields, Configured: b.Fields, Types: b.Types, Counters: b.counters(), Standby: b.Standby.From(),
-		Changing: b.Changing(), EvictedNone: b.shape.Evicts() && b.Backlog.Evicted() == 0}
+		Changing: b.Changing(), EvictedNone: b.shape.Evicts() && b.Backlog.Evicted() == 0, Horizon: b.Cache.Horizon()}
 }
 
 // takeLastChanges processes the last records, if capture is pinned and goes on without this
@@ -384,6 +384,7 @@ func (n *inventory) restore(b *binding, was mapMeta, saved *state.Saved, outdate
 	if was.Changing {
 		b.Signs.RecallChange(n.kernel.Now())
 	}
+	b.Cache.ResumeHorizon(was.Horizon)
 	if !was.EvictedNone {
 		b.Room.MayHaveEvicted()
 	}

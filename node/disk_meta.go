@@ -46,7 +46,8 @@ type mapMeta struct {
 
 	// An LRU map had all of the entries. Else the next run cannot tell which ones the kernel had
 	// evicted by now from those that programs delete until then. Earlier releases did not say.
-	EvictedNone bool `json:"evicted_none,omitempty"`
+	EvictedNone bool  `json:"evicted_none,omitempty"`
+	Horizon     int64 `json:"horizon,omitempty"` // reconcile.Cache.Horizon
 
 	ShowedUse string `json:"showed_use,omitempty"` // elements did, with these MapConfig.signOptions; empty: none has
 	Changing  bool   `json:"changing,omitempty"`   // a program changed an element within Expire before this was saved

@@ -124,7 +124,7 @@ func TestEvictedAreBounded(t *testing.T) {
 		pass(30 * time.Second)
 		r.agree(t, 10*time.Second)
 		s := a.state(t)
-		if s.Entries > 4*lruEntries || s.Entries < 2*lruEntries || s.Tombstones > lruEntries {
+		if s.Entries > 2*lruEntries || s.Entries < lruEntries || s.Tombstones > lruEntries {
 			t.Errorf("%d entries and %d tombstones of %d keys", s.Entries, s.Tombstones, 2*next)
 		}
 		if _, known := a.m.Get(number(next - 1)); !known {

@@ -18,7 +18,7 @@ import (
 type Missing struct {
 	Map     string `json:"map"`
 	Waiting int    `json:"waiting"` // the kernel did not take them, their time is too far ahead, or it is in doubt what the kernel has
-	Evicted int    `json:"evicted"` // from an LRU map, to make room
+	Evicted int    `json:"evicted"` // from an LRU map: recent ones, or those that a larger map of another member holds
 }
 
 func missing(known map[string]gossip.Missing) []Missing {
@@ -163,7 +163,12 @@ func (n *observer) missing(b *binding) gossip.Missing {
 	if b.Direction == DirectionSend {
 		return gossip.Missing{} // it holds what this host's programs write, and nothing else
 	}
-	m := gossip.Missing{Waiting: b.Backlog.Refused() + len(b.futures), Evicted: b.Backlog.Evicted()}
+	m := gossip.Missing{Waiting: b.Backlog.Refused() + len(b.futures)}
+	if recent, excess := b.Cache.Missing(); b.Standby.On() { // it evicts them when it takes over
+		m.Waiting, m.Evicted = m.Waiting+excess, recent
+	} else {
+		m.Evicted = max(recent, excess)
+	}
 	if n.upto == 0 || b.Unsettled.Len() > 0 && b.Unsettled.Doubt(n.kernel.Now()) > doubtLimit {
 		m.Waiting += b.Unsettled.Len()
 	}

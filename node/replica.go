@@ -83,7 +83,7 @@ func (n *owner) merge(b *binding, from gossip.Sender, entries []crdt.Entry) (del
 		}
 		slot, won, err := b.Receive(*e, from.Node, from.Joining, now)
 		if errors.Is(err, crdt.ErrDeleted) {
-			deleted = append(deleted, b.Stamps.TombstoneFor(*e, wall))
+			deleted = append(deleted, b.TombstoneFor(*e, wall))
 			continue
 		}
 		if err != nil {

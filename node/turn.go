@@ -73,6 +73,7 @@ func (n *owner) turn(event func()) {
 	n.steps.Add(1)
 	event()
 	n.retry()
+	n.maintainCaches()
 	n.carryOut(applyLimit)
 	n.reportMissing()
 	if due := slices.ContainsFunc(n.maps, (*binding).needsTurn); due != n.settlingOn {
@@ -118,6 +119,7 @@ func (n *owner) carryOutMap(b *binding, writes int) {
 		}
 		n.disk.save(b, r.Save, n.allLive())
 		b.endCounts(r.Save)
+		b.evictDropped(r.Save)
 		if len(r.Spread) > 0 {
 			n.cluster.Spread(b.Name, r.Spread, r.From)
 			if b.Keeps != "" {
@@ -307,8 +309,8 @@ func (n *owner) housekeep(ctx context.Context) {
 		retention := max(2*b.scansEvery(), minRetention)
 		if b.kernel != nil {
 			b.Backlog.Retry(retryLeast, now)
-			b.DropEvicted(b.shape.MaxEntries)
 		}
+		n.maintainCache(ctx, b, now)
 		if now-b.forgotAt > int64(retention)/4 {
 			b.forgotAt = now
 			b.Forget(now-int64(retention), now)

@@ -258,9 +258,10 @@ const (
 	MaxVersionBytes = 64
 	MaxZoneBytes    = 64
 	// mark begins each BootID. A version that understands more than the one before it, while it
-	// speaks the same Protocol, takes the next letter. The releases before this one have
-	// hexadecimal BootIDs.
-	mark = 'm'
+	// speaks the same Protocol, takes the next letter. The earliest releases have hexadecimal BootIDs.
+	mark       = markDrops
+	markGuests = 'm'
+	markDrops  = 'n'
 )
 
 // Meta describes one run of a member. memberlist carries it, at most 512 bytes.
@@ -286,7 +287,12 @@ func (m Meta) Name() string { return m.Node + "-" + m.BootID }
 // KnowsGuests reports whether the member of that name takes others into the cluster that speak
 // Protocol2: it is of this version or a later one.
 func KnowsGuests(name string) bool {
-	return len(name) > BootIDBytes && name[len(name)-BootIDBytes] >= mark
+	return len(name) > BootIDBytes && name[len(name)-BootIDBytes] >= markGuests
+}
+
+// KnowsDrops reports whether the member of that name tells the drop of an LRU map's entry from a delete.
+func KnowsDrops(name string) bool {
+	return len(name) > BootIDBytes && name[len(name)-BootIDBytes] >= markDrops
 }
 
 // Encode returns what memberlist carries.

@@ -55,6 +55,18 @@ func (m *Map) Evict(key []byte, cpu uint32) error {
 	return nil
 }
 
+// Use looks key up as a program does: an LRU hash map then evicts it last, and no capture
+// learns of it. Use reports whether the map has the key.
+func (m *Map) Use(key []byte) bool {
+	m.k.mu.Lock()
+	defer m.k.mu.Unlock()
+	_, there := m.values[string(key)]
+	if there && m.shape.Evicts() {
+		m.age.written(string(key))
+	}
+	return there
+}
+
 // evictLocked captures the eviction whether a program or an Apply caused it.
 func (m *Map) evictLocked(key string, cpu uint32) {
 	m.deleteLocked(key)

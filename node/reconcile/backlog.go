@@ -15,6 +15,7 @@ import (
 //   - The kernel refused it. A lookup comes before the next attempt, see Retry.
 //   - The kernel evicted it.
 //   - It waits for Map.TakeOver, or until ClocksMoved is dealt with (WriteMoved).
+//   - It is a drop, and the kernel map keeps the element.
 //   - This member never writes to the kernel map.
 type Backlog struct {
 	options   *Options
@@ -23,10 +24,10 @@ type Backlog struct {
 	standby   *Standby
 	unsettled *Unsettled
 	out       *Ready
+	lru       bool // the store can have drops
 
 	writes   crdt.Queue  // keys whose entry must be written
 	retries  crdt.Queue  // keys to look up before their entry is written again
-	aging    crdt.Queue  // evicted keys with an entry of this member, the earliest eviction first
 	writing  []crdt.Slot // what take returned last
 	restated []crdt.Slot // entries whose Standing changed: saved once nothing is left to write
 	refusal  error       // why the kernel refused a write, the latest reason
@@ -35,11 +36,17 @@ type Backlog struct {
 
 // clear forgets all entries.
 func (b *Backlog) clear() {
-	*b.keys, b.writes, b.retries, b.aging = keyTable{}, crdt.Queue{}, crdt.Queue{}, crdt.Queue{}
+	*b.keys, b.writes, b.retries = keyTable{}, crdt.Queue{}, crdt.Queue{}
 }
 
-// write queues the entry of a key that waits, to be written.
+// write queues the entry of a key that waits, to be written. Every write passes here, and no drop does.
 func (b *Backlog) write(slot crdt.Slot) {
+	if b.lru {
+		if e, _ := b.store.At(slot); Dropped(e) {
+			b.keep(slot)
+			return
+		}
+	}
 	if !b.options.SendOnly && b.keys.set(slot, flagWrite) {
 		b.writes.Push(slot)
 	}
@@ -193,46 +200,10 @@ func (b *Backlog) gainRoom(entries int) {
 // full reports whether entries wait because the kernel map had no room for the latest one.
 func (b *Backlog) full() bool { return b.keys.failed > 0 && errors.Is(b.refusal, mapwatch.ErrFull) }
 
-// evict notes that the kernel evicted a key's entry. own means that this member wrote it last.
-func (b *Backlog) evict(slot crdt.Slot, own bool) {
+// evict notes that the kernel evicted a key's entry.
+func (b *Backlog) evict(slot crdt.Slot) {
 	b.keys.wait(slot, absence)
-	if !b.keys.set(slot, flagEvicted) || !own {
-		return
-	}
-	if b.keys.set(slot, flagAging) {
-		b.aging.Push(slot)
-	} else { // its place in the queue is that of an earlier eviction
-		b.keys.set(slot, flagAgain)
-	}
-}
-
-// tidy forgets evicted keys that are back in the kernel's map, once there are many.
-func (b *Backlog) tidy(limit int) {
-	if b.aging.Len() <= 2*limit {
-		return
-	}
-	for range b.aging.Len() {
-		if slot := b.aging.Pop(); b.keys.is(slot, flagEvicted) {
-			b.aging.Push(slot)
-		} else {
-			b.keys.unset(slot, flagAging)
-		}
-	}
-}
-
-// earliest takes out the key that the kernel evicted first, or returns false if there are at most
-// limit. It may be back in the kernel's map.
-func (b *Backlog) earliest(limit int) (crdt.Slot, bool) {
-	for b.keys.aging > limit {
-		slot := b.aging.Pop()
-		b.keys.unset(slot, flagAging)
-		if !b.keys.unset(slot, flagAgain) {
-			return slot, true
-		}
-		b.keys.set(slot, flagAging)
-		b.aging.Push(slot)
-	}
-	return 0, false
+	b.keys.set(slot, flagEvicted)
 }
 
 // HoldsBack reports whether the entry in a slot waits for TakeOver.
@@ -261,7 +232,7 @@ func (b *Backlog) Evicted() int {
 	if b.options.Apart {
 		return 0
 	}
-	return b.keys.evicted
+	return b.keys.lost()
 }
 
 // Pending returns how many entries still wait to be written, without those of Held. If the
@@ -280,5 +251,5 @@ func (b *Backlog) Pending() (n int, reason error) {
 // to be written (pending), or the kernel evicted it. pending is always false if this member
 // never writes to the kernel map, or if the entry waits for TakeOver.
 func (b *Backlog) Lacks(slot crdt.Slot) (pending, evicted bool) {
-	return !b.options.SendOnly && b.keys.pending(slot) && !b.HoldsBack(slot), b.keys.is(slot, flagEvicted) && !b.options.Apart
+	return !b.options.SendOnly && b.keys.pending(slot) && !b.HoldsBack(slot), b.keys.is(slot, flagEvicted) && !b.keys.is(slot, flagKept) && !b.options.Apart
 }

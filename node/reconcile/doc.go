@@ -20,6 +20,7 @@
 //	Overwrites            a write is about to replace an element
 //	Written               the kernel took or refused writes
 //	ClocksMoved           times in the kernel map mean others
+//	Maintain              the entries of an LRU map have other ranks
 //	Settle                Record has every change from before some moment
 //
 // Start reading at Map.Record and Map.Receive in map.go.
@@ -33,6 +34,7 @@
 //	Unsettled   the keys to look up in the kernel, and when
 //	Backlog     the entries that the kernel map lacks, and which to write next
 //	Room        whether an LRU map can have evicted a key
+//	Cache       which entries an LRU map should have, and which are dropped from the store
 //	Uses        what programs of this host use, and what that keeps
 //	Signs       whether elements may be connections that show no use
 //	Standby     whether this host only waits to take over

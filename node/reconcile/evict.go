@@ -10,11 +10,7 @@ import (
 // An LRU map evicts keys to make room for others. That does not make the entry invalid: the
 // host that inserted it may still need it. So it stays in the store and on the other
 // members. This member does not write it again, because that would evict another key, until
-// a newer entry of the key comes.
-//
-// If every member evicted an entry, no program would ever delete it. So a member keeps only
-// the latest of its own evicted entries, as many as the kernel map has room for, and deletes
-// the earlier ones.
+// a newer entry of the key comes. cache.go has the exception, and drop.go the end of such entries.
 
 // removed returns what the record of an eviction tells, or that of any removal on standby.
 func (m *Map) removed(c *mapwatch.Change, slot crdt.Slot, known, standby bool) holding {
@@ -34,29 +30,8 @@ func (m *Map) removed(c *mapwatch.Change, slot crdt.Slot, known, standby bool) h
 // evict notes that the kernel evicted a key's entry.
 func (m *Map) evict(slot crdt.Slot) {
 	m.Room.had(m.Room.elements())
-	e, _ := m.Store.At(slot)
-	m.Backlog.evict(slot, e.Version.Member == m.member)
-}
-
-// DropEvicted deletes those of this member's evicted entries that the kernel evicted before the
-// latest limit ones. The deletes get the earliest possible stamp, so that a write of
-// another member that is still in flight is newer. FateStay does not apply to them:
-// without them the store would grow forever.
-func (m *Map) DropEvicted(limit int) {
-	m.Backlog.tidy(limit)
-	for slot, more := m.Backlog.earliest(limit); more; slot, more = m.Backlog.earliest(limit) {
-		e, known := m.Store.At(slot)
-		if !known || e.Deleted || e.Version.Member != m.member || !m.keys.is(slot, flagEvicted) || m.options.Updates == FateUndo {
-			continue
-		}
-		deleted := crdt.Entry{Key: e.Key, Deleted: true,
-			Version: m.Stamps.ofChange(Content{}, 0, e.Version.Time)}
-		if slot, won, err := m.Store.Merge(deleted); err == nil && won {
-			m.keys.synced(slot)
-			m.changed(slot, "")
-			m.out.Unrecorded = append(m.out.Unrecorded, slot)
-		}
-	}
+	m.Backlog.evict(slot)
+	m.Cache.evicted(slot)
 }
 
 // Room tells whether an LRU map can have evicted a key: it evicts nothing while it has few
@@ -92,13 +67,13 @@ func (r *Room) MayHaveEvicted() { r.had(math.MaxInt) }
 // elements returns how many elements the kernel map has, as far as the store knows, at most.
 func (r *Room) elements() int {
 	entries, _ := r.store.Len()
-	return entries - r.keys.evicted
+	return entries - r.keys.lost() + r.keys.kept
 }
 
 // expects reports whether elements counts a key.
 func (r *Room) expects(slot crdt.Slot, known bool) bool {
 	if !known || r.keys.is(slot, flagEvicted) {
-		return false
+		return known && r.keys.is(slot, flagKept)
 	}
 	e, _ := r.store.At(slot)
 	return !e.Deleted

@@ -16,13 +16,15 @@ const pageKeys = 256
 // A page is made when one of its keys needs it, and is dropped as a whole. So a key costs
 // 48 bytes while it or a neighbour was written recently, 8 more while an entry of the page
 // waits or waited recently, and a fraction of a byte otherwise. Uses adds 4 bytes for a
-// sight, and 8 for each useTime that a key of the page has. Pages hold no pointers.
+// sight, and 8 for each useTime that a key of the page has. An LRU map adds 8 bytes for a position.
+// Pages hold no pointers.
 type keyTable struct {
 	pages   []keyPage
 	waiting int // keys that wait: the kernel does not have their entry
 	failed  int // of these: the kernel refused the last write
 	evicted int // of these: the kernel evicted the entry
-	aging   int // of these: the key is in Backlog.aging
+	missed  int // of evicted: the entry is recent
+	kept    int // of evicted: the entry is a drop, and the kernel has the element
 
 	prefetched uint64 // keeps the compiler from removing the reads of prefetch
 }
@@ -37,6 +39,7 @@ type keyPage struct {
 	waiting int                    // how many keys in waits do wait
 	seen    *[pageKeys]sight
 	times   [useTimes]*[pageKeys]int64
+	order   *[pageKeys]position
 }
 
 // recent is what is remembered of a key while a record of it may still arrive. Times are
@@ -62,13 +65,13 @@ const (
 	flagRetry                              // the key is in Backlog.retries
 	flagFailed                             // the kernel refused the last write
 	flagEvicted                            // the kernel evicted the entry; do not write it again
-	flagAging                              // the key is in Backlog.aging
-	flagAgain                              // the kernel evicted the key again while it was there
+	flagMissed                             // with flagEvicted: the entry is recent
+	flagKept                               // with flagEvicted: the entry is a drop, and the kernel has the element
 	flagFresh                              // another member's entry that the kernel never had
 
-	allFlags = flagWrite | flagRetry | flagFailed | flagEvicted | flagAging | flagAgain | flagFresh
+	allFlags = flagWrite | flagRetry | flagFailed | flagEvicted | flagMissed | flagKept | flagFresh
 	// stayingFlags outlast the wait: they go when the key is taken from its queue.
-	stayingFlags = flagRetry | flagAging
+	stayingFlags = flagRetry
 )
 
 func (t *keyTable) page(slot crdt.Slot) *keyPage {
@@ -244,6 +247,18 @@ func (t *keyTable) advance(which useTime, slot crdt.Slot, at int64) {
 	*last = max(*last, at)
 }
 
+// position returns where a key of an LRU map is in the order of insertion, to read and write.
+func (t *keyTable) position(slot crdt.Slot) *position {
+	p := t.makePage(slot)
+	if p.order == nil {
+		p.order = new([pageKeys]position)
+	}
+	return &p.order[slot%pageKeys]
+}
+
+// lost returns how many entries with a value the kernel evicted.
+func (t *keyTable) lost() int { return t.evicted - t.kept }
+
 // clear forgets a key that does not wait. Its slot may become another key's.
 func (t *keyTable) clear(slot crdt.Slot) {
 	p := t.page(slot)
@@ -256,6 +271,9 @@ func (t *keyTable) clear(slot crdt.Slot) {
 	}
 	if p.older != nil {
 		p.older[slot%pageKeys] = 0
+	}
+	if p.order != nil {
+		p.order[slot%pageKeys] = position{}
 	}
 	for _, times := range p.times {
 		if times != nil {
@@ -271,20 +289,21 @@ func (t *keyTable) set(slot crdt.Slot, flag waitCell) bool {
 		return false
 	}
 	*cell |= flag
-	t.count(flag, *cell, 1)
+	t.count(flag, 1)
 	return true
 }
 
-// count updates the totals when flag was added to cell, or is about to be removed.
-func (t *keyTable) count(flag, cell waitCell, by int) {
+// count updates the totals when flag is set or cleared.
+func (t *keyTable) count(flag waitCell, by int) {
 	switch flag {
 	case flagFailed:
 		t.failed += by
 	case flagEvicted:
 		t.evicted += by
-	}
-	if aging := flagEvicted | flagAging; flag&aging != 0 && cell&aging == aging {
-		t.aging += by
+	case flagMissed:
+		t.missed += by
+	case flagKept:
+		t.kept += by
 	}
 }
 
@@ -294,8 +313,12 @@ func (t *keyTable) unset(slot crdt.Slot, flag waitCell) bool {
 		return false
 	}
 	cell := &t.page(slot).waits[slot%pageKeys]
-	t.count(flag, *cell, -1)
+	t.count(flag, -1)
 	*cell &^= flag
+	if flag == flagEvicted {
+		t.unset(slot, flagMissed)
+		t.unset(slot, flagKept)
+	}
 	return true
 }
 

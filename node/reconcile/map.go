@@ -20,6 +20,7 @@ type Map struct {
 	Unsettled Unsettled   // keys to look up
 	Backlog   Backlog     // entries that the kernel map lacks
 	Room      Room        // for elements in an LRU map
+	Cache     Cache       // which entries an LRU map should have
 	Uses      Uses        // of elements by programs of this host
 	Signs     Signs       // of use, on any host
 	Standby   Standby
@@ -101,13 +102,14 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	}
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
 	m.Standby = Standby{store: store, member: member}
-	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, standby: &m.Standby, unsettled: &m.Unsettled, out: &m.out}
+	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, standby: &m.Standby, unsettled: &m.Unsettled, out: &m.out, lru: shape.Evicts()}
 	m.Signs = Signs{options: &m.options, values: &m.Values}
 	m.Uses = Uses{options: &m.options, values: &m.Values, keys: &m.keys, signs: &m.Signs}
 	m.Unsettled.uses = &m.Uses
 	m.Unsettled.clear()
 	m.Room = Room{options: &m.options, store: store, keys: &m.keys, lru: shape.Evicts()}
 	m.Room.SetSize(shape)
+	m.Cache = Cache{options: &m.options, store: store, keys: &m.keys, room: &m.Room}
 	m.SetOptions(options)
 	return m
 }
@@ -145,9 +147,11 @@ func (m *Map) changed(slot crdt.Slot, from string) {
 	if !m.Room.lru {
 		return
 	}
-	if e, _ := m.Store.At(slot); e.Deleted {
+	e, _ := m.Store.At(slot)
+	if e.Deleted {
 		m.Room.had(m.Room.elements() + 1)
 	}
+	m.Cache.changed(slot, e, e.Version.Member == m.member)
 }
 
 // PrefetchKeys is how many keys Prefetch loads at most.
@@ -323,6 +327,7 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 		}
 		m.changed(slot, "")
 		m.Uses.inserted(slot, got, c.Captured)
+		m.Cache.wrote(slot, got)
 		r.since = c.Captured
 	}
 	if c.Captured >= r.captured {
@@ -365,7 +370,13 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if m.totals != nil {
 		return m.totals.receive(e, from)
 	}
+	if m.Room.lru && Dropped(e) {
+		return m.mergeDrop(e, from, now)
+	}
 	slot, known := m.Store.Find(e.Key)
+	if !known && m.readmits(e) {
+		return m.readmit(e, from)
+	}
 	if !known && joining && e.Version.Time.Wall == 0 && e.Version.Member == from && m.Store.Progress().MissedDeletes(from) {
 		return 0, false, crdt.ErrDeleted
 	}
@@ -376,6 +387,9 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		cur, _ := m.Store.At(slot)
 		if m.refuses(slot, cur, e, now) {
 			return slot, false, nil
+		}
+		if m.answersForDrop(cur, e) {
+			return m.mergeDrop(dropOf(e), from, now)
 		}
 		waiting, same = m.keys.waits(slot), m.Values.holds(contentOf(cur), contentOf(e))
 		_, found = cur.Version.Time.FoundAt()

@@ -9,59 +9,6 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestExpireCountsEvictions: of the own entries that the kernel evicted, as
-// many as it has room for are kept, and those that it evicted last.
-func TestExpireCountsEvictions(t *testing.T) {
-	const limit = 10
-	m := newMapOf(mapwatch.TypeLRUHash, Options{})
-	now := int64(time.Hour)
-	record := func(key int, kind mapwatch.Kind) {
-		t.Helper()
-		now += int64(time.Second)
-		c := mapwatch.Change{Kind: kind, Key: number(key), Captured: now, Context: 1}
-		if kind == mapwatch.Updated {
-			c.Value = number(int(now))
-		}
-		m.Record(c, now, now)
-	}
-	evicted := func(key int) bool {
-		slot, known := m.Store.Find(number(key))
-		return known && m.keys.is(slot, flagEvicted)
-	}
-	for i := range 2 * limit {
-		record(i, mapwatch.Updated)
-	}
-	for i := range limit {
-		record(i, mapwatch.Evicted)
-	}
-	for i := 5; i < limit; i++ { // five are back, and five others gone
-		record(i, mapwatch.Updated)
-		record(limit+i, mapwatch.Evicted)
-	}
-	m.spread()
-	m.DropEvicted(limit)
-	if expired := m.spread(); len(expired) != 0 {
-		t.Errorf("%d entries are deleted, though only %d were evicted", len(expired), m.keys.evicted)
-	}
-	record(0, mapwatch.Updated) // the one that went first is back, and goes again
-	record(0, mapwatch.Evicted)
-	record(5, mapwatch.Evicted)
-	m.spread()
-	m.DropEvicted(limit)
-	if expired := m.spread(); len(expired) != 1 || !evicted(0) || evicted(1) {
-		t.Errorf("%d entries are deleted; the one of the latest: %t, of the earliest: %t", len(expired), !evicted(0), !evicted(1))
-	}
-	for i := range 100 * limit { // and nothing grows of keys that are back
-		record(100+i, mapwatch.Updated)
-		record(100+i, mapwatch.Evicted)
-		record(100+i, mapwatch.Updated)
-		m.DropEvicted(limit)
-	}
-	if n := m.Backlog.aging.Len(); n > 2*limit || m.keys.aging != limit {
-		t.Errorf("%d slots in the queue, %d evicted", n, m.keys.aging)
-	}
-}
-
 // TestExpireUndoesNothing: a write of another member that is on its way is not
 // undone by the delete of what nobody needs.
 func TestExpireUndoesNothing(t *testing.T) {
@@ -71,7 +18,8 @@ func TestExpireUndoesNothing(t *testing.T) {
 	m.Record(mapwatch.Change{Kind: mapwatch.Evicted, Key: number(1), Captured: 2, Context: 1}, 2, 2)
 	m.Stamps.Promise(now - int64(5*time.Second))
 	m.spread()
-	m.DropEvicted(0)
+	e, _ := m.Store.Get(number(1))
+	m.Drop(e, now)
 	if expired := m.spread(); len(expired) != 1 {
 		t.Fatalf("%d expired", len(expired))
 	}

@@ -93,7 +93,8 @@ func TestDropEvictedConnection(t *testing.T) {
 		m.Settle(agingStart+1, agingStart+1, asItIs)
 	}
 	m.Stamps.Promise(agingStart + int64(time.Minute))
-	m.DropEvicted(0)
+	old, _ := m.Store.Get(number(1))
+	m.Drop(old, agingStart)
 	if e, _ := m.Store.Get(number(1)); !e.Deleted {
 		t.Fatalf("it is still there: %+v", e)
 	}

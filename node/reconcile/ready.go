@@ -101,6 +101,7 @@ func (m *Map) Written(start, end, wall int64) {
 			m.keys.replace(slot, m.keys.prior(slot))
 		}
 		m.keys.synced(slot)
+		m.Cache.wrote(slot, Content{Present: !op.Delete})
 		if m.options.Apart && !op.Delete && v.Member != m.member {
 			m.evict(slot)
 		}

@@ -106,6 +106,9 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	if err != nil || !won {
 		return err
 	}
+	if Dropped(e) {
+		m.Cache.noteDrop(e)
+	}
 	// What this member stamped was in the kernel already, unless an older write overtook it.
 	// A tombstone at or below the floor may have come from others, even if it has the version of
 	// an entry that this member had stamped. Of several copies, only one had it.
@@ -127,7 +130,10 @@ func (m *Map) EndRestore() {
 }
 
 // Imported notes that the first scan of the kernel map is over.
-func (m *Map) Imported() { m.restored = nil }
+func (m *Map) Imported() {
+	m.restored = nil
+	m.Cache.changes++
+}
 
 // Unbind notes that there is no kernel map.
 func (m *Map) Unbind() { m.unbound = true }
@@ -136,6 +142,7 @@ func (m *Map) Unbind() { m.unbound = true }
 // as for Stamps.SetImportTime.
 func (m *Map) Rebind(t crdt.Timestamp) {
 	m.Backlog.clear()
+	m.Cache.restart()
 	m.Unsettled.clear()
 	m.out.Lookup = m.out.Lookup[:0]
 	m.Stamps.SetImportTime(t)

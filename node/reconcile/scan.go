@@ -159,7 +159,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 				continue
 			}
 			e, _ := m.Store.At(slot)
-			if m.options.Apart && e.Version.Member != m.member {
+			if m.options.Apart && e.Version.Member != m.member && !e.Deleted {
 				m.evict(slot) // the other map has it
 				continue
 			}
@@ -188,7 +188,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 // or the next scan, will show.
 func (m *Map) missing(slot crdt.Slot, began int64) bool {
 	waits := m.keys.waits(slot) && m.keys.moved(slot) == 0 // of what waits since ClocksMoved, only the times are wrong
-	if e, known := m.Store.At(slot); !known || e.Deleted || waits {
+	if e, known := m.Store.At(slot); (!known || e.Deleted || waits) && !m.keys.is(slot, flagKept) {
 		return false
 	}
 	r := m.keys.recent(slot)

@@ -1,0 +1,126 @@
+package gossip
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+// RestartTime is how long a member that stopped in order is expected back.
+const RestartTime = time.Minute
+
+// Capacities describes the other members that have a map.
+type Capacities struct {
+	Living, Awaited Capacity // Awaited: they died and still count, or stopped within RestartTime
+	Before          int      // living members of this release or a later one whose node IDs sort before this member's
+}
+
+// Capacity describes some members that have a map.
+type Capacity struct {
+	Members int
+	Largest int  // max_entries
+	Earlier bool // one is of a release that takes the drop of an entry for a delete
+}
+
+// Capacities returns what the other members have reported of a map.
+func (k *knowledge) Capacities(mapName string) (c Capacities) {
+	m, now := k.maps.find(mapName), k.cfg.Now()
+	if m == nil {
+		return c
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	latest := k.members.latestGone()
+	for _, r := range k.members.byName {
+		if r.Node == k.cfg.Node || r.reported && !r.shares(m) {
+			continue
+		}
+		some := &c.Living
+		if r.gone() {
+			if some = &c.Awaited; latest[r.Node] != r || r.removed || r.state == StateLeft && now.Sub(r.since) > RestartTime {
+				continue
+			}
+		} else if wire.KnowsDrops(r.name) && r.Node < k.cfg.Node {
+			c.Before++
+		}
+		some.Members++
+		some.Largest = max(some.Largest, r.room[mapName].MaxEntries)
+		some.Earlier = some.Earlier || !wire.KnowsDrops(r.name)
+	}
+	return c
+}
+
+// Unheld returns those of some entries that each living member of an earlier release knows, and whose keys are not in
+// its kernel map. It reuses entries and ignores their values. It fails if such a member does not answer.
+func (c *courier) Unheld(ctx context.Context, mapName string, entries []crdt.Entry) ([]crdt.Entry, error) {
+	m := c.maps.find(mapName)
+	if m == nil {
+		return nil, errDropped
+	}
+	var earlier []*peer
+	c.mu.Lock()
+	for _, r := range c.members.byName {
+		if r.peer != nil && !wire.KnowsDrops(r.name) && (!r.reported || r.shares(m)) {
+			earlier = append(earlier, r.peer)
+		}
+	}
+	c.mu.Unlock()
+	var buckets [crdt.Buckets][]crdt.Entry
+	for _, e := range entries {
+		at := crdt.BucketOf(e.Key)
+		buckets[at] = append(buckets[at], e)
+	}
+	entries = entries[:0]
+	for at, some := range buckets[:] {
+		for _, p := range earlier {
+			var err error
+			if some, err = p.unheld(ctx, m, at, some); err != nil {
+				return nil, fmt.Errorf("ask %s for the elements of map %s: %w", p.Node, mapName, err)
+			}
+		}
+		entries = append(entries, some...)
+	}
+	return entries, nil
+}
+
+// unheld is Unheld for one member and the entries of one bucket.
+func (p *peer) unheld(ctx context.Context, m *localMap, bucket int, entries []crdt.Entry) (unheld []crdt.Entry, err error) {
+	x := Comparison{peer: p, local: m}
+	for from, more := crdt.Slot(0), true; more && len(entries) > 0; {
+		chunk, err := x.Bucket(ctx, bucket, from)
+		if err != nil {
+			return nil, err
+		}
+		from, more = chunk.Next, chunk.More
+		for i, theirs := range chunk.Entries {
+			at := slices.IndexFunc(entries, func(e crdt.Entry) bool { return e.Version == theirs.Version && slices.Equal(e.Key, theirs.Key) })
+			pending, absent := chunk.Lacks(i)
+			if at < 0 || pending {
+				continue
+			}
+			if !absent { // on standby, or if it only sends, the member lacks entries that it has not evicted
+				if absent, err = p.lacksElement(ctx, m, theirs.Key); err != nil {
+					return nil, err
+				}
+			}
+			if absent {
+				unheld = append(unheld, entries[at])
+			}
+		}
+	}
+	return unheld, nil
+}
+
+// lacksElement has the member look a key up in its kernel map.
+func (p *peer) lacksElement(ctx context.Context, m *localMap, key []byte) (bool, error) {
+	body, err := p.ask(ctx, wire.AskCopy, wire.EncodeCopyAsk(m.Name, key))
+	if err != nil {
+		return false, err
+	}
+	theirs, err := wire.DecodeCopy(body, key)
+	return theirs.Kernel.Read && !theirs.Kernel.Present && !theirs.Pending, err
+}

@@ -1,0 +1,349 @@
+package reconcile
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// An LRU map is a cache of the most recent entries. The rank of an entry is the number of entries that
+// are newer. Map.Maintain decides by rank, in parts of max_entries:
+//
+//	below 1/4   the entry is recent: if the kernel evicted it, the host is unfit
+//	below 9/10  if the kernel evicted it out of order, it is written again
+//	from 1/2    if a program of this host uses the element, it gets a new version
+//	from 3/2    if the kernel map lacks it, it is dropped: see drop.go
+//
+// The kernel evicts in the order of insertion, and that is not the order of the versions: anti-entropy
+// brings entries in any order, and a new version of the same value is not written. An entry was evicted
+// out of order if the kernel map has had more insertions since than there are newer entries.
+//
+// A lookup leaves no trace but one: the kernel spares the element. So an element counts as used once it has
+// outlasted max_entries insertions, and the kernel has evicted one that was inserted clearly later.
+//
+// HAZARD: the kernel also spares elements that were used long ago, in up to half of the map. They get new
+// versions, too, and these win over a write that another host makes during a partition.
+
+const (
+	rankSamples = 4096 // entries whose times stand for all
+	// A survey reads each slot. It is due after one change for so many slots.
+	slotsPerChange = 32
+	// How often one version is written again. The map may hold fewer entries than are written, so recent ones
+	// get the last word.
+	rewrites, recentRewrites = 1, 3
+)
+
+// Peers is what a Cache must know of the members that have the map, this one included.
+type Peers struct {
+	Filled  bool // this member has their entries
+	Living  int
+	Largest int  // max_entries of the largest map of a living member
+	Awaited int  // likewise of members that are expected back
+	Earlier bool // a member of a release that takes a drop for a delete is living, or expected back
+}
+
+// Cache ranks the entries of an LRU map, and knows in which order the kernel map got them.
+type Cache struct {
+	options *Options
+	store   *crdt.Store
+	keys    *keyTable
+	room    *Room
+
+	peers Peers
+
+	insertions uint32      // into the kernel map; it wraps around
+	evictedAt  uint32      // the latest position of an element that the kernel evicted
+	evictions  []crdt.Slot // since the last Maintain
+	credit     int         // new keys that have not paid for a new version of a used element yet
+
+	times    []int64 // a sample of the entries at the last survey, see recency; ascending
+	entries  int     // at the last survey
+	unranked int     // insertions of new keys since then
+	changes  int     // versions and evictions since then
+
+	horizon int64 // see Horizon
+	dropped int64 // see DroppedUpTo
+}
+
+// position is where a key is in the order of insertion. The zero position: it was there at the first scan, or never.
+type position struct {
+	at       uint32 // Cache.insertions when the element was last written
+	state    residence
+	rewrites uint8 // of the entry's version
+	own      bool  // this member made the last version with a value
+}
+
+// residence is how far an element has come in an LRU map.
+type residence uint8
+
+const (
+	unwritten residence = iota
+	written
+	inUse    // it has outlasted later elements
+	evicted  // and whether it is written again is still open
+	staysOut // until the entry gets a new version
+)
+
+// recency orders entries as their versions do. Entries that one agent found at its start have one version,
+// so their keys decide, in the same way on all members. Their recency is negative.
+func recency(e crdt.Entry) int64 {
+	if start, found := e.Version.Time.FoundAt(); found {
+		return -start/1e9*crdt.Buckets - int64(crdt.BucketOf(e.Key)) - 1
+	}
+	return e.Version.Time.Wall
+}
+
+// SetPeers replaces what is known of the members.
+func (c *Cache) SetPeers(p Peers) {
+	if p != c.peers {
+		c.peers = p
+		c.changes++
+	}
+}
+
+// restart notes that the order of the elements in the kernel map is unknown.
+func (c *Cache) restart() {
+	c.insertions, c.evictedAt, c.evictions = 0, 0, nil
+	c.changes++
+}
+
+// changed notes a new version.
+func (c *Cache) changed(slot crdt.Slot, e crdt.Entry, own bool) {
+	c.changes++
+	switch p := c.keys.position(slot); {
+	case Dropped(e):
+		c.noteDrop(e)
+	case e.Deleted:
+		*p = position{}
+	default:
+		p.rewrites, p.own = 0, own
+	}
+}
+
+// wrote notes that a program or this member wrote an element.
+func (c *Cache) wrote(slot crdt.Slot, content Content) {
+	if !c.room.lru || !content.Present {
+		return
+	}
+	p := c.keys.position(slot)
+	if p.state == unwritten {
+		c.unranked++
+		c.credit = min(c.credit+1, c.room.limit*max(c.peers.Living, 1))
+	}
+	if p.state != written && p.state != inUse {
+		c.insertions++
+	}
+	p.at, p.state = c.insertions, written
+}
+
+// evicted notes that the kernel evicted an element.
+func (c *Cache) evicted(slot crdt.Slot) {
+	c.changes++
+	p := c.keys.position(slot)
+	if p.state == written && int32(p.at-c.evictedAt) > 0 {
+		c.evictedAt = p.at
+	}
+	p.state = evicted
+	if !c.options.Apart {
+		c.evictions = append(c.evictions, slot)
+	}
+}
+
+// uses reports whether programs of this host use an element that the kernel map has.
+func (c *Cache) uses(slot crdt.Slot) bool {
+	p := c.keys.position(slot)
+	if int(c.insertions-p.at) >= c.room.limit && int(int32(c.evictedAt-p.at)) > c.room.limit/8 {
+		p.state = inUse
+	}
+	return p.state == inUse
+}
+
+// sample notes the times of some entries, of all in a small store.
+func (c *Cache) sample() {
+	c.entries, _ = c.store.Len()
+	c.times, c.unranked, c.changes = c.times[:0], 0, 0
+	step := crdt.Slot(c.entries/rankSamples) | 1 // odd: the two elements of a connection often alternate
+	for slot := crdt.Slot(0); slot < c.store.Slots(); slot += step {
+		if e, known := c.store.At(slot); known && !e.Deleted {
+			c.times = append(c.times, recency(e))
+		}
+	}
+	slices.Sort(c.times)
+}
+
+// cut returns the recency of the entry that had some rank at the last survey, math.MinInt64 if none had.
+func (c *Cache) cut(rank int) int64 {
+	if rank >= c.entries || len(c.times) == 0 {
+		return math.MinInt64
+	}
+	return c.times[len(c.times)-1-rank*len(c.times)/c.entries]
+}
+
+// rank returns about how many other entries are no older than e.
+func (c *Cache) rank(e crdt.Entry) int {
+	older, _ := slices.BinarySearch(c.times, recency(e))
+	if older == len(c.times) {
+		return c.unranked
+	}
+	return (len(c.times)-older-1)*c.entries/len(c.times) + c.unranked
+}
+
+// outOfOrder reports whether the kernel evicted an entry of some rank only because it got older ones later. Without
+// records, a delete can look like an eviction, and must not be undone. So the element must have been there for
+// some time, and the map must still be well filled.
+func (c *Cache) outOfOrder(p *position, rank int) bool {
+	since := int(c.insertions - p.at)
+	return since > rank+c.room.limit/16 && since >= c.room.limit/4 && c.room.elements() >= c.room.evictsFrom/2
+}
+
+// isRecent reports whether the kernel map must have an entry. The kernel gives elements that no program has
+// used yet only half of the map, less what the CPUs keep in reserve.
+func (c *Cache) isRecent(e crdt.Entry) bool {
+	recent := c.room.limit / 4
+	if c.room.evictsFrom > 0 {
+		recent = min(recent, c.room.evictsFrom/2)
+	}
+	cut := c.cut(max(recent, 1))
+	return cut == math.MinInt64 || e.Version.Time.Wall > max(cut, 0) // no one knows when found entries were used
+}
+
+// Missing returns how many recent entries the kernel evicted. excess is how many more entries the largest
+// map of another member holds than this one can.
+func (c *Cache) Missing() (recent, excess int) {
+	if !c.room.lru || c.options.Apart {
+		return 0, 0
+	}
+	entries, _ := c.store.Len()
+	return c.keys.missed, max(0, min(entries, c.peers.Largest)-c.room.limit)
+}
+
+// Due reports whether Map.Maintain has something to do that cannot wait for the next thorough call.
+func (c *Cache) Due() bool { return len(c.evictions) > 0 || c.isOutdated() }
+
+// isOutdated reports whether many entries have changed since the last survey.
+func (c *Cache) isOutdated() bool {
+	return c.changes > int(c.store.Slots())/slotsPerChange && c.hasOverflowed()
+}
+
+// hasOverflowed reports whether the kernel map has no room for all entries. Until then, ranks do not matter.
+func (c *Cache) hasOverflowed() bool {
+	entries, _ := c.store.Len()
+	return c.keys.evicted > 0 || entries > c.room.limit
+}
+
+// Maintain keeps the most recent entries of an LRU map in the kernel map, and the store within its bound. Call it
+// if Cache.Due says so, and once a second with thorough. Only then, or after many changes, does it read the whole store.
+func (m *Map) Maintain(thorough bool, now int64) {
+	c := &m.Cache
+	if !m.Room.evicts() || m.unbound || m.restored != nil {
+		return
+	}
+	if c.isOutdated() || thorough && c.changes > 0 && c.hasOverflowed() {
+		m.survey(now)
+	}
+	for _, slot := range c.evictions {
+		if e, known := m.Store.At(slot); known && !e.Deleted && m.keys.is(slot, flagEvicted) {
+			m.reviewEvicted(slot, e, now)
+		}
+	}
+	c.evictions = c.evictions[:0]
+}
+
+// survey ranks the entries, and does for each what its rank asks for.
+func (m *Map) survey(now int64) {
+	c := &m.Cache
+	c.sample()
+	if cut := c.cut(m.Room.limit); cut != math.MinInt64 {
+		c.horizon = max(c.horizon, cut, 1)
+	}
+	surplus, renewFrom, drops := m.surplus(), c.cut(m.Room.limit/2), 0
+	var used []crdt.Slot
+	for slot := range m.Store.Slots() {
+		e, known := m.Store.At(slot)
+		switch {
+		case !known:
+		case m.keys.is(slot, flagKept) || !e.Deleted && !m.keys.waits(slot) && recency(e) <= renewFrom:
+			if c.uses(slot) && m.mayRenew(slot, e) {
+				used = append(used, slot)
+			}
+		case e.Deleted:
+		case !c.peers.Earlier && surplus(slot, e):
+			if drops++; drops <= dropLimit { // they are changes, so another survey follows
+				m.Drop(e, now)
+			}
+		case m.keys.is(slot, flagEvicted) && !m.options.Apart:
+			m.reviewEvicted(slot, e, now)
+		}
+	}
+	m.renewUsed(used, now)
+}
+
+// reviewEvicted decides whether an evicted entry is written again, is missed, or is old.
+func (m *Map) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
+	c := &m.Cache
+	p := m.keys.position(slot)
+	if p.state == staysOut && !m.keys.is(slot, flagMissed) {
+		return // deletes of newer entries do not make it recent again
+	}
+	recent := c.isRecent(e)
+	if p.state != staysOut && c.peers.Filled && !m.options.SendOnly { // until the map is filled, ranks are too low
+		rank, limit := c.rank(e), m.Room.limit
+		wanted := recent && p.rewrites < recentRewrites || rank < limit-limit/10 && p.rewrites < rewrites
+		if wanted && e.Version.Time.Wall != 0 && c.outOfOrder(p, rank) {
+			p.rewrites++
+			m.keys.unset(slot, flagEvicted)
+			m.Unsettled.add(e.Key, now) // a lookup comes first: a program may have inserted the key since
+			m.Backlog.postpone(slot)
+			return
+		}
+		p.state = staysOut
+	}
+	if recent {
+		m.keys.set(slot, flagMissed)
+	} else {
+		m.keys.unset(slot, flagMissed)
+	}
+}
+
+// mayRenew reports whether an element that is in use here may get a new version for that reason alone. Where
+// a version names the owner, it must not make another one. Where versions say when an element was last used,
+// only a drop is undone.
+func (m *Map) mayRenew(slot crdt.Slot, e crdt.Entry) bool {
+	own := e.Version.Member == m.member || e.Deleted && m.keys.position(slot).own
+	switch {
+	case m.options.Updates != FateSpread || m.Standby.now || m.Unsettled.find(e.Key) != nil:
+		return false
+	case m.options.ages():
+		return own && e.Deleted
+	}
+	return own || m.options.Deletes != FateOwn
+}
+
+// renewUsed makes entries recent again whose elements are in use here, the oldest first. Other members then write
+// them again, which evicts others. So that this dies down, all members together renew at most one entry for each
+// new key.
+func (m *Map) renewUsed(slots []crdt.Slot, now int64) {
+	c := &m.Cache
+	price := max(c.peers.Living, 1)
+	wall := c.cut(m.Room.limit / 16) // not the present: a write that is on its way must win
+	if wall <= 0 || c.credit < price {
+		return
+	}
+	slices.SortFunc(slots, func(a, b crdt.Slot) int {
+		return cmp.Or(m.Store.VersionAt(a).Compare(m.Store.VersionAt(b)), cmp.Compare(a, b))
+	})
+	for _, slot := range slots[:min(len(slots), c.credit/price, dropLimit)] {
+		c.credit -= price
+		e, _ := m.Store.At(slot)
+		if !e.Deleted {
+			m.renew(slot, e, m.Stamps.version(wall, e.Version.Time), now)
+			continue
+		}
+		// The value was dropped. The lookup finds it as a change.
+		m.keys.synced(slot)
+		m.keys.remember(slot, now).applied = 0
+		m.Unsettled.add(e.Key, now)
+	}
+}

@@ -1,0 +1,156 @@
+package reconcile
+
+import (
+	"bytes"
+	"math"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// No program deletes an entry that every LRU map has evicted. So members drop the oldest entries from their
+// stores, whoever wrote them. A drop is a tombstone with the time of the entry and the member dropMember: all
+// members make the same one, and every later write wins over it.
+//
+// A drop is never written to a kernel map. If the element is there, it is kept: its key waits until the kernel
+// evicts it, a program changes it, or it turns out to be in use (cache.go). So no scan takes it for new.
+//
+// Members of earlier releases take a drop for a delete. With Peers.Earlier, Maintain drops nothing. The caller asks
+// these members about Surplus, and passes to Drop what their kernel maps lack.
+
+// dropMember is no node ID, and greater than each.
+const dropMember = "~dropped"
+
+// dropLimit is how many entries one survey drops, and how many it renews: some 20 ms.
+const dropLimit = 64 << 10
+
+// Dropped reports whether e is a tombstone that leaves the key's elements in the kernel maps.
+func Dropped(e crdt.Entry) bool { return e.Deleted && e.Version.Member == dropMember }
+
+// dropOf returns the drop of an entry. It shares the key.
+func dropOf(e crdt.Entry) crdt.Entry {
+	return crdt.Entry{Key: e.Key, Deleted: true, Version: crdt.Version{Time: e.Version.Time, Member: dropMember}}
+}
+
+// Capacity returns max_entries of the largest map. The store has less than twice as many entries.
+func (c *Cache) Capacity() int { return max(c.room.limit, c.peers.Largest, c.peers.Awaited) }
+
+// surplus returns a function that reports whether an entry is to be dropped. The member that wrote an entry
+// drops it first, so that not all members send the same drop.
+func (m *Map) surplus() func(crdt.Slot, crdt.Entry) bool {
+	c, capacity := &m.Cache, m.Cache.Capacity()
+	own, others := c.cut(capacity+capacity/2), c.cut(capacity+capacity*3/4)
+	if !c.peers.Filled || m.options.Updates == FateUndo {
+		own, others = math.MinInt64, math.MinInt64
+	}
+	return func(slot crdt.Slot, e crdt.Entry) bool {
+		cut := others
+		if e.Version.Member == m.member {
+			cut = own
+		}
+		return m.keys.prior(slot) == absence && recency(e) <= cut
+	}
+}
+
+// Surplus returns the entries that Maintain would drop without Peers.Earlier. They have no values.
+func (m *Map) Surplus() (entries []crdt.Entry) {
+	surplus := m.surplus()
+	for slot := range m.keys.all() {
+		if e, _ := m.Store.At(slot); !e.Deleted && surplus(slot, e) {
+			entries = append(entries, crdt.Entry{Key: bytes.Clone(e.Key), Version: e.Version})
+		}
+	}
+	return entries
+}
+
+// Drop drops an entry, unless its key has a newer one by now.
+func (m *Map) Drop(e crdt.Entry, now int64) {
+	if slot, won, _ := m.mergeDrop(dropOf(e), "", now); won {
+		m.out.Unrecorded = append(m.out.Unrecorded, slot)
+	}
+}
+
+// mergeDrop is Receive for a drop.
+func (m *Map) mergeDrop(e crdt.Entry, from string, now int64) (slot crdt.Slot, won bool, err error) {
+	kernel := absence
+	if slot, known := m.Store.Find(e.Key); known && !m.unbound {
+		if kernel = m.keys.prior(slot); kernel == 0 {
+			cur, _ := m.Store.At(slot)
+			kernel = m.Values.fingerprint(contentOf(cur))
+		}
+	}
+	if slot, won, err = m.mergeChange(e, now); !won {
+		return slot, false, err
+	}
+	m.changed(slot, from)
+	m.keys.wait(slot, kernel)
+	m.Backlog.keep(slot)
+	return slot, true, nil
+}
+
+// keep takes the place of the write of a drop. The key waits.
+func (b *Backlog) keep(slot crdt.Slot) {
+	kernel := b.keys.prior(slot)
+	if b.keys.synced(slot); kernel != absence {
+		b.keys.wait(slot, kernel)
+		b.keys.set(slot, flagEvicted)
+		b.keys.set(slot, flagKept)
+	}
+}
+
+// noteDrop notes a drop that the store has.
+func (c *Cache) noteDrop(e crdt.Entry) {
+	c.horizon, c.dropped = max(c.horizon, e.Version.Time.Wall, 1), max(c.dropped, madeAt(e.Version))
+}
+
+// DroppedUpTo returns the time (wall) of the newest entry that was dropped, 0 if none was. Tombstones up to that
+// time have no least age: they would take the room that the entries took.
+func (c *Cache) DroppedUpTo() int64 { return c.dropped }
+
+// Crowded reports whether drops keep the store above its bound.
+func (c *Cache) Crowded() bool {
+	entries, tombstones := c.store.Len()
+	return c.dropped > c.store.Progress().Floor() && entries+tombstones > 2*c.Capacity()
+}
+
+// Horizon returns the time (wall) up to which members may have dropped entries; 0: the map never overflowed.
+func (c *Cache) Horizon() int64 { return c.horizon }
+
+// ResumeHorizon takes the Horizon of an earlier run.
+func (c *Cache) ResumeHorizon(wall int64) { c.horizon = max(c.horizon, wall) }
+
+// mayHaveDropped reports whether an entry whose key the store has forgotten may have been dropped, not deleted.
+func (c *Cache) mayHaveDropped(e crdt.Entry) bool {
+	return c.horizon > 0 && e.Version.Time.Wall <= c.horizon
+}
+
+// TombstoneFor is Stamps.TombstoneFor, but answers with a drop where the key may not have been deleted.
+func (m *Map) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
+	tombstone := m.Stamps.TombstoneFor(e, wall)
+	if m.Cache.mayHaveDropped(e) {
+		e.Key = tombstone.Key
+		return dropOf(e)
+	}
+	return tombstone
+}
+
+// readmits reports whether an entry of an unknown key must not be answered with a tombstone: it may have been
+// dropped, and a member of an earlier release would delete its element.
+func (m *Map) readmits(e crdt.Entry) bool {
+	return m.Cache.peers.Earlier && !e.Deleted && m.Cache.mayHaveDropped(e) && e.Version.Time.Wall <= m.Store.Progress().Floor()
+}
+
+// readmit takes such an entry back. It is too old for this kernel map.
+func (m *Map) readmit(e crdt.Entry, from string) (slot crdt.Slot, won bool, err error) {
+	if slot, won, err = m.Store.Readmit(e); won {
+		m.changed(slot, from)
+		m.Backlog.evict(slot)
+		m.keys.position(slot).state = staysOut
+	}
+	return slot, won, err
+}
+
+// answersForDrop reports whether the tombstone e may be what a member of an earlier release answers to cur
+// after it has forgotten a drop.
+func (m *Map) answersForDrop(cur, e crdt.Entry) bool {
+	return e.Deleted && !cur.Deleted && e.Version == cur.Version && m.Cache.peers.Earlier && m.Cache.horizon > 0 && m.options.Expire == 0
+}
