@@ -229,6 +229,9 @@ func (r *rehearsal) measure(ctx context.Context, c MapConfig) error {
 				}
 			}
 			more = next < b.Store.Slots()
+			if b.shape.Evicts() { // the others are old
+				taken = min(taken, b.Cache.Capacity())
+			}
 			r.rooms[c.Name] = max(0, taken-b.shape.MaxEntries)
 		}); err != nil {
 			return err
@@ -318,7 +321,7 @@ func (r *rehearsal) turn(b *binding, next, end crdt.Slot) crdt.Slot {
 	r.looked = 0
 	for end = min(end, next+chunkSlots); next < end && r.looked < diffKeys; next++ {
 		e, known := b.Store.At(next)
-		if !known || e.Deleted {
+		if !known || e.Deleted || b.Cache.IsOld(next, e) {
 			continue
 		}
 		if t := r.tallies[e.Version.Member]; t != nil && !r.isCounted(b, next) {

@@ -219,6 +219,15 @@ func (c *Cache) Missing() (recent, excess int) {
 	return c.keys.missed, max(0, min(entries, c.peers.Largest)-c.room.limit)
 }
 
+// IsOld reports whether e, the entry in a slot, is too old to be missed in the kernel map.
+func (c *Cache) IsOld(slot crdt.Slot, e crdt.Entry) bool {
+	if !c.room.lru || c.options.Apart || c.keys.prior(slot) != absence {
+		return false
+	}
+	_, excess := c.Missing()
+	return recency(e) <= c.cut(c.Capacity()) || excess == 0 && c.keys.is(slot, flagEvicted) && !c.keys.is(slot, flagMissed)
+}
+
 // Due reports whether Map.Maintain has something to do that cannot wait for the next thorough call.
 func (c *Cache) Due() bool { return len(c.evictions) > 0 || c.isOutdated() }
 
