@@ -54,7 +54,7 @@ func newKnowledge(cfg Config) *knowledge {
 	}
 	k.contacts = newContacts(cfg.Seeds, cfg.Known, k.loadIdentity())
 	k.settleLocked() // no one else knows k yet
-	k.learnGoneLocked(savedMembers(cfg.Identity))
+	k.restoreGoneLocked(cfg.Identity)
 	k.maps.add(cfg.Maps...)
 	return k
 }

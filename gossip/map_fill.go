@@ -80,7 +80,7 @@ func (k *knowledge) waitsForLocked(m *localMap) string {
 	}
 	now := k.cfg.Now()
 	for node, r := range k.members.latestGone() {
-		if node != k.cfg.Node && r.state == StateDead && now.Sub(r.since) <= keepGone && (r.filled(m) || !shared && r.shares(m)) {
+		if node != k.cfg.Node && k.awaitsLocked(r) && now.Sub(r.since) <= keepGone && (r.filled(m) || !shared && r.shares(m)) {
 			dead = firstNode(dead, node)
 		}
 	}

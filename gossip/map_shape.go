@@ -100,6 +100,7 @@ func (p *peer) learn(s wire.State) {
 	before := r.maps
 	r.reported, r.order, r.lacking = true, s.Order, s.Lacking
 	c.keepMapsLocked(r, s.Maps)
+	r.noteReceipts(s.Maps, c.cfg.Node)
 	for _, ours := range c.maps.all() {
 		theirs, has := r.maps[ours.Name]
 		if !r.shares(ours) {

@@ -419,6 +419,9 @@ func (c *courier) state(ctx context.Context) (s wire.State, changes uint64) {
 // sendState sends a report of this member's maps. A guest (member_guest.go) is told to leave a map
 // alone that has another layout there: it would refuse its own one to all.
 func (p *peer) sendState(s wire.State) error {
+	for i := range s.Maps {
+		s.Maps[i].Progress = p.abridge(s.Maps[i].Name, s.Maps[i].Progress)
+	}
 	if p.Protocol == wire.Protocol2 {
 		p.c.mu.Lock()
 		if r := p.c.members.of(p); r != nil {

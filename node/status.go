@@ -255,11 +255,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 	if floor := p.Floor(); floor > 0 {
 		s.Floor = time.Unix(0, floor).UTC()
 	}
-	if stable, _, last := p.Stable(wall, n.config.ForgetAfter); stable < wall-int64(n.config.TombstoneMinAge+promiseLag+heldBackRounds*n.config.SyncInterval) {
-		if s.HeldBackBy = last; last == n.config.Node && len(n.unreachedSeeds) > 0 {
-			s.HeldBackBy = "seed " + n.unreachedSeeds[0]
-		}
-	}
+	s.HeldBackBy = n.heldBackBy(b, wall)
 	c := n.counts(b)
 	s.Counters = Counters{c.Captured, c.Own, c.Failed, c.Dropped, c.Missed, c.Caught, b.Store.Collected(), b.Store.Refused(), b.Counters}
 	s.PendingApply, _ = b.Backlog.Pending()
