@@ -46,6 +46,7 @@ type Store struct {
 	tombstones int
 
 	progress    Progress
+	merging     bool   // see SetMerging
 	uncollected []Slot // obsolete tombstones that still have a row
 	unused      int    // rows that belong to no key
 	collected   uint64
@@ -114,7 +115,7 @@ func (s *Store) merge(e *Entry, readmit bool) (slot Slot, changed bool, err erro
 			switch {
 			case e.Deleted:
 				return 0, false, nil
-			case !readmit && s.progress.covers(e.Version):
+			case !readmit && !s.merging && s.progress.covers(e.Version):
 				s.refused++
 				return 0, false, ErrDeleted
 			}
@@ -135,6 +136,10 @@ func (s *Store) merge(e *Entry, readmit bool) (slot Slot, changed bool, err erro
 	s.write(r, e, is)
 	return Slot(i), true, nil
 }
+
+// SetMerging says whether entries come from a cluster with another history. Merge then returns no
+// ErrDeleted: a member of this cluster may have the name of one there, and Progress never saw what that one wrote.
+func (s *Store) SetMerging(on bool) { s.merging = on }
 
 // beats reports whether e is greater than the entry in row i. The times nearly always decide that.
 func (s *Store) beats(e *Entry, i uint32) bool {

@@ -204,6 +204,9 @@ func (s *session) unexpected(message wire.SyncMessage) error {
 // syncMap runs a session about one map with p, or waits for the one that p began. If this member
 // has run a complete one, it returns when that began (Config.Boot), for provedBySessions; else 0.
 func (p *peer) syncMap(ctx context.Context, m *localMap) (began int64, err error) {
+	if p.sharedCluster() == "" {
+		return 0, errNotMerged
+	}
 	s, present := p.openSession(wire.Session(p.c.random.Uint64()|1), m, true, func(*session) bool { return false })
 	if !present {
 		p.c.counters.syncSessions.Add(1)
@@ -231,6 +234,9 @@ func (p *peer) syncMap(ctx context.Context, m *localMap) (began int64, err error
 	}
 }
 
+// errNotMerged: the member may still take entries of the other cluster for deleted, see Sender.Merging.
+var errNotMerged = errors.New("one of the two members does not have the new ID of the cluster yet")
+
 // handleSyncStart begins to serve a session. When both members began one about
 // the same map, the one of the smaller name goes on.
 func (p *peer) handleSyncStart(start wire.SyncStart) {
@@ -241,6 +247,10 @@ func (p *peer) handleSyncStart(start wire.SyncStart) {
 	m := c.exchanged(start.Map)
 	if m == nil {
 		refuse("map " + start.Map.Name + " is not exchanged with this member")
+		return
+	}
+	if p.sharedCluster() == "" {
+		refuse(errNotMerged.Error())
 		return
 	}
 	if c.rounds.serving.Add(1) > maxServing {

@@ -70,6 +70,8 @@ func (n *owner) merge(b *binding, from gossip.Sender, entries []crdt.Entry) (del
 	// If the clocks were set back, this member's own stamps may be ahead of them.
 	wall := max(n.wall(now), b.Stamps.Promised())
 	following := n.followed > 0
+	b.Store.SetMerging(from.Merging)
+	defer b.Store.SetMerging(false)
 	for i := range entries {
 		if i%reconcile.PrefetchKeys == 0 {
 			b.Prefetch(len(entries)-i, func(j int) []byte { return entries[i+j].Key })
