@@ -154,7 +154,11 @@ func (c *Cache) evicted(slot crdt.Slot) {
 // uses reports whether programs of this host use an element that the kernel map has.
 func (c *Cache) uses(slot crdt.Slot) bool {
 	p := c.keys.position(slot)
-	if int(c.insertions-p.at) >= c.room.limit && int(int32(c.evictedAt-p.at)) > c.room.limit/8 {
+	later := c.room.limit / 8
+	if c.room.evictsFrom > 0 { // the latest elements of a CPU join the order only when it inserts more
+		later = max(later, min(3*(c.room.limit-c.room.evictsFrom), c.room.limit))
+	}
+	if int(c.insertions-p.at) >= c.room.limit && int(int32(c.evictedAt-p.at)) > later {
 		p.state = inUse
 	}
 	return p.state == inUse
