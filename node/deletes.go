@@ -87,7 +87,7 @@ func (n *owner) updateProgress() {
 // crowded reports whether the map has too many tombstones to wait for absent members.
 func (b *binding) crowded() bool {
 	_, tombstones := b.Store.Len()
-	return tombstones > tombstoneLimit(b.shape.MaxEntries)
+	return tombstones > tombstoneLimit(b.shape.MaxEntries) || b.Cache.Crowded()
 }
 
 // updateMapProgress updates the Progress of one map and drops the tombstones that all members
