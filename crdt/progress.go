@@ -65,8 +65,9 @@ func (m *Mark) raise(field *int64, to int64) {
 // messages does not matter: times only grow, but for Stable, where the latest
 // report counts. A Progress is not safe for concurrent use.
 type Progress struct {
-	floor int64
-	marks []Mark // sorted by Member
+	floor  int64
+	origin int64  // see Report.Origin
+	marks  []Mark // sorted by Member
 }
 
 // Report is the Progress of one member as it sends it to others. Marks are
@@ -74,12 +75,21 @@ type Progress struct {
 type Report struct {
 	Floor int64  `json:"Floor"`
 	Marks []Mark `json:"Marks"`
+	// Origin is when the oldest store began empty whose entries this store has, in whole seconds. Mark.Has says
+	// nothing about earlier entries: a member of the same name may have stamped them, and lost its state. 0: the
+	// store is of a version that kept no origin, and Mark.Has counts from 1970.
+	Origin int64 `json:"Origin,omitempty"`
 }
 
 // Report returns a copy of the Progress.
 func (p *Progress) Report() Report {
-	return Report{Floor: p.floor, Marks: slices.Clone(p.marks)}
+	return Report{Floor: p.floor, Origin: p.origin, Marks: slices.Clone(p.marks)}
 }
+
+// Begin notes that the store is empty at now, whatever its member stamped before. Store.Resume undoes that.
+func (p *Progress) Begin(now int64) { p.origin = wholeSeconds(now) }
+
+func wholeSeconds(wall int64) int64 { return max(wall-wall%int64(time.Second), 0) }
 
 // Floor returns the time up to which no tombstone exists.
 func (p *Progress) Floor() int64 { return p.floor }
@@ -103,7 +113,7 @@ func (p *Progress) covers(v Version) bool {
 		return false
 	}
 	wall := v.Time.wall()
-	return wall <= p.floor && wall <= p.Has(v.Member)
+	return p.origin <= wall && wall <= p.floor && wall <= p.Has(v.Member)
 }
 
 // Complete returns the time up to which the store has the entries of all members that count, or
@@ -128,6 +138,9 @@ func (p *Progress) MissedDeletes(member string) bool {
 // now is the limit for all times: entries beyond it may have been refused.
 // Learn does not raise the floor; see HasAll.
 func (p *Progress) Learn(r Report, complete bool, now int64) {
+	if complete {
+		p.origin = min(p.origin, r.Origin)
+	}
 	for i := range r.Marks {
 		theirs := &r.Marks[i]
 		m := p.mark(theirs.Member)
@@ -162,6 +175,7 @@ func (p *Progress) HasAll(r Report) bool {
 // not heard for forget no longer counts. blocked keeps Stable of self where it
 // is: use it while there may be members that this one has not met yet.
 func (p *Progress) Update(self string, now, promise int64, heard map[string]int64, forget time.Duration, blocked bool) {
+	p.origin = min(p.origin, wholeSeconds(now)) // the clock may have been ahead
 	for name, at := range heard {
 		m := p.mark(name)
 		m.raise(&m.Seen, at)

@@ -20,7 +20,7 @@ func (r Report) Has(member string) int64 {
 // Since returns the report for a member that has the entries of the sender up to a time: without the marks that
 // have not changed since. r must come from Progress.Report, and is not changed.
 func (r Report) Since(has int64) Report {
-	since := Report{Floor: r.Floor}
+	since := Report{Floor: r.Floor, Origin: r.Origin}
 	for _, m := range r.Marks {
 		if m.changed == 0 || m.changed >= has {
 			since.Marks = append(since.Marks, m)

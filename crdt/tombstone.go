@@ -12,7 +12,7 @@ func (s *Store) Progress() *Progress { return &s.progress }
 // Resume restores the Progress of an earlier run. Merge the entries of that run
 // first: the restored Progress would refuse them. busy is as for RaiseFloor.
 func (s *Store) Resume(r Report, busy func(Slot) bool) {
-	s.progress = Progress{}
+	s.progress = Progress{origin: r.Origin}
 	for _, m := range r.Marks {
 		*s.progress.mark(m.Member) = m
 	}

@@ -200,13 +200,18 @@ func (n *inventory) addMap(c MapConfig, shape mapwatch.Shape, kernel hostMap) *b
 		b.stage = waiting
 		b.Unbind()
 	}
-	b.Stamps.SetImportTime(crdt.Found(n.config.Now().UnixNano()))
+	now := n.config.Now().UnixNano()
+	b.Stamps.SetImportTime(crdt.Found(now))
 	n.maps = append(n.maps, b)
 	n.byName[c.Name] = b
 	if kernel != nil {
 		n.findTimer(b)
 	}
 	n.addCounts(b, b.translation().counts())
+	b.Store.Progress().Begin(now)
+	if b.counts != nil {
+		b.counts.Store.Progress().Begin(now)
+	}
 	return b
 }
 

@@ -175,12 +175,24 @@ func decodeState(r *reader) State {
 	return s
 }
 
+// Released versions accept no more fields in a report. So Report.Origin travels as the mark of originMark, which is
+// no node ID. These versions wait for no member that was never seen, and keep the greatest Mark.Has of complete
+// reports: Has counts the seconds down from lastOrigin, so they keep the earliest origin, too.
+const (
+	originMark = "(origin)"
+	lastOrigin = math.MaxUint32
+)
+
 // report writes how far the members of a map are, as the sender knows it.
 func (w *writer) report(r crdt.Report) {
 	w.array(2)
 	w.int(r.Floor)
-	w.array(len(r.Marks))
-	for _, m := range r.Marks {
+	marks := r.Marks
+	if r.Origin != 0 {
+		marks = append([]crdt.Mark{{Member: originMark, Has: lastOrigin - min(r.Origin/1e9, lastOrigin-1)}}, marks...)
+	}
+	w.array(len(marks))
+	for _, m := range marks {
 		w.array(7)
 		w.text(m.Member)
 		for _, t := range []int64{m.Has, m.Stable, m.Told, m.Seen, m.Out, m.Fence} {
@@ -202,7 +214,11 @@ func (r *reader) report() (report crdt.Report) {
 				if m.Member == "" {
 					r.fail("mark of no member")
 				}
-				report.Marks = append(report.Marks, m)
+				if m.Member != originMark {
+					report.Marks = append(report.Marks, m)
+				} else if m.Has > 0 { // else a released version has the mark of an incomplete report only
+					report.Origin = max(lastOrigin-m.Has, 0) * 1e9
+				}
 			})
 		})
 	})

@@ -1,0 +1,41 @@
+package crdt_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// TestOrigin: a member that lost its state does not take the entries of its earlier run for deleted, until it has
+// had all entries of a store that is older than they are.
+func TestOrigin(t *testing.T) {
+	const hour = int64(time.Hour)
+	idle := func(crdt.Slot) bool { return false }
+	s := crdt.NewStore(1, 1)
+	key := byte(0)
+	refuses := func(stamped int64) bool {
+		key++
+		_, _, err := s.Merge(crdt.Entry{Key: []byte{key}, Value: []byte{1}, Version: crdt.Version{Time: crdt.Timestamp{Wall: stamped}, Member: "a"}})
+		return errors.Is(err, crdt.ErrDeleted)
+	}
+	want := func(when string, earlier bool) {
+		t.Helper()
+		if before, since := refuses(5*hour), refuses(11*hour); before != earlier || !since {
+			t.Errorf("%s: refuses an entry of the earlier run: %t, want %t; one of this run: %t, want true", when, before, earlier, since)
+		}
+	}
+	s.Progress().Begin(10 * hour)
+	s.Progress().Update("a", 13*hour, 13*hour, nil, time.Hour, false)
+	s.RaiseFloor(12*hour, idle)
+	want("alone", false)
+	s.Resume(s.Progress().Report(), idle)
+	want("after a restart", false)
+	s.Learn(crdt.Report{Origin: hour}, false, 13*hour, idle)
+	want("before the exchange with an older store", false)
+	s.Learn(crdt.Report{Origin: 9 * hour}, true, 13*hour, idle)
+	want("after an exchange with a store that is younger than the entry", false)
+	s.Learn(crdt.Report{Origin: hour}.Since(13*hour), true, 13*hour, idle)
+	want("after the exchange with an older store", true)
+}

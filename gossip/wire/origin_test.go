@@ -1,0 +1,24 @@
+package wire
+
+import (
+	"reflect"
+	"testing"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/vmihailenco/msgpack/v5"
+)
+
+// TestOriginTravels: the origin of a report arrives, and its mark is not among those of the members.
+func TestOriginTravels(t *testing.T) {
+	for _, origin := range []int64{0, 1e9, 1_800_000_000e9} {
+		sent := crdt.Report{Floor: 4, Origin: origin, Marks: []crdt.Mark{{Member: "host-a", Has: 5}}}
+		w := &writer{}
+		w.enc = msgpack.NewEncoder(&w.buf)
+		w.report(sent)
+		r := newReader(w.buf.Bytes())
+		r.left = 1
+		if got := r.report(); r.end() != nil || !reflect.DeepEqual(got, sent) {
+			t.Errorf("sent %+v, got %+v: %v", sent, got, r.end())
+		}
+	}
+}
