@@ -263,16 +263,6 @@ func (k *knowledge) learnGoneLocked(gone []Gone) (disputed []Gone) {
 	return disputed
 }
 
-// savedMembers reads what savedLocked returned in an earlier run.
-func savedMembers(identity []byte) (gone []Gone) {
-	k := &knowledge{cfg: DefaultConfig(), members: members{byName: make(map[string]*member)}}
-	k.restoreGoneLocked(identity)
-	for _, r := range k.members.byName {
-		gone = append(gone, r.asGone())
-	}
-	return gone
-}
-
 func earliest(a, b time.Time) time.Time {
 	if a.Before(b) {
 		return a
