@@ -36,7 +36,7 @@ func (s *session) bucketDigests() (digests []uint64, progress crdt.Report, total
 	if err == nil && len(digests) != crdt.Buckets {
 		err = fmt.Errorf("bucket digests: have %d, want %d", len(digests), crdt.Buckets)
 	}
-	return digests, progress, total, err
+	return digests, s.peer.abridge(s.local.Name, progress), total, err
 }
 
 // bucketsPerRead is how many buckets hold about readEntries of total.
