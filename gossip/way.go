@@ -61,6 +61,7 @@ type wayFacts struct {
 	hears     bool      // packets from there arrive, although none comes back
 	heard     bool      // anything from there arrives, although not all passes
 	theirs    *wire.Way // what it says of the way here; nil: it does not say
+	uncalled  bool      // no connection comes from its address
 	from      string    // its connections come from this address, and none from its own
 	refused   string    // why what its host sends is refused
 	reachedBy []string  // members that reach it
@@ -99,7 +100,7 @@ func (f wayFacts) judge() (w Way) {
 		return Way{Fault: OtherKey, Refused: f.refused}
 	case f.heard && f.from != "":
 		return Way{Fault: Translated, From: f.from}
-	case passes && !f.heard:
+	case passes && (!f.heard || f.uncalled && !f.hears): // its answers to this member's streams count as heard
 		return Way{Fault: Uncalled}
 	case passes:
 		return Way{Fault: NoPackets, Lost: f.lostPackets()}

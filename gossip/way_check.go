@@ -280,7 +280,7 @@ func (c *Cluster) Ways() (ways []Way) {
 		f := wayFacts{streams: w.path.Streams, segment: w.path.Segment, packets: w.packets.since.IsZero(), hears: c.hearsLocked(r, w)}
 		f.heard = f.hears || r.heard > max(w.packets.boot, w.streams.boot)
 		host, _ := netip.ParseAddrPort(r.addr)
-		if len(callers[host.Addr()]) == 0 && from.IsValid() {
+		if f.uncalled = len(callers[host.Addr()]) == 0; f.uncalled && from.IsValid() {
 			f.from = from.String()
 		}
 		f.refused = c.refusedSenders.why(host.Addr().String(), c.cfg.Now())

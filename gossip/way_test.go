@@ -33,6 +33,7 @@ func TestJudgeWay(t *testing.T) {
 		{"its address is translated", wayFacts{streams: transport.Silent, heard: true, from: "10.0.0.2"}, Way{Fault: Translated, From: "10.0.0.2"}},
 		{"its address is that of another member", wayFacts{streams: transport.Pass, heard: true, from: "10.0.0.2"}, Way{Fault: Translated, From: "10.0.0.2"}},
 		{"the address here is translated", wayFacts{streams: transport.Pass}, Way{Fault: Uncalled}},
+		{"the address here is translated, and it answers a join", wayFacts{streams: transport.Pass, heard: true, uncalled: true}, Way{Fault: Uncalled}},
 		{"another key", wayFacts{streams: transport.Pass, refused: otherKey}, Way{Fault: OtherKey, Refused: otherKey}},
 		{"a web server has its port", wayFacts{streams: transport.HTTP}, Way{Fault: SpeaksHTTP}},
 		{"a proxy has its port", wayFacts{streams: transport.TLS}, Way{Fault: SpeaksTLS}},
