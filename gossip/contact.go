@@ -369,8 +369,9 @@ func (c *Cluster) resolve(d *seed) {
 		d.setAddrs(addrs)
 	}
 	works := d.works
+	c.reviewGoneLocked()
 	c.fillAloneLocked()
-	c.mu.Unlock()
+	c.unlock()
 	if err != nil && !works && c.ctx.Err() == nil {
 		c.setProblem(d, "does not resolve: "+oneLine(err))
 	}

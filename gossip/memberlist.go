@@ -96,11 +96,11 @@ func (d *delegate) NotifyMsg(frame []byte) {
 // memberlist's queue is far too small for them.
 func (d *delegate) GetBroadcasts(int, int) [][]byte { return nil }
 
-func (d *delegate) LocalState(bool) []byte {
+func (d *delegate) LocalState(join bool) []byte {
 	ctx, cancel := context.WithTimeout(d.c.ctx, stateTimeout)
 	defer cancel()
 	s, _ := d.c.state(ctx)
-	return s.Encode(d.r.name)
+	return d.c.abridgeForAll(s, join).Encode(d.r.name)
 }
 
 func (d *delegate) MergeRemoteState(frame []byte, _ bool) { d.c.deliver(bytes.Clone(frame)) }

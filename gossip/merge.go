@@ -71,7 +71,7 @@ func (k *knowledge) Identity() []byte {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	s := savedIdentity{ID: k.identity.ID, Stage: k.identity.Stage, New: k.identity.isNew, Former: k.identity.former,
-		Nodes: make(map[string]string), Members: k.savedLocked()}
+		Nodes: make(map[string]string), Members: k.savedLocked(), Past: k.savedPastLocked()}
 	for addr, l := range k.contacts.lost {
 		if l.node != "" {
 			s.Nodes[addr.String()] = l.node

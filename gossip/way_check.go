@@ -71,13 +71,13 @@ func (s *contacts) wayOf(name string) *way {
 // awaitedLocked returns the members that should be reached: the living ones, and the latest run of
 // those that are lost.
 func (k *knowledge) awaitedLocked() (list []*member) {
-	latest := k.members.latestGone()
+	missed := k.missedLocked()
 	taken := map[string]bool{k.members.ownAddr(): true} // a host that came back under another name is there
 	for _, p := range k.members.peers() {
 		taken[p.addr] = true
 	}
 	for _, r := range k.members.byName {
-		if r.peer != nil && r.addr != k.members.ownAddr() || r.state == StateDead && latest[r.Node] == r && !taken[r.addr] {
+		if r.peer != nil && r.addr != k.members.ownAddr() || r.state == StateDead && missed[r.Node] == r && !taken[r.addr] {
 			list = append(list, r)
 		}
 	}
