@@ -172,7 +172,7 @@ func (c *Cluster) wantedLocked(own map[netip.AddrPort]bool) wanted {
 					self, joined = a.self && len(members) == 0, len(members) > 0
 				}
 			}
-			ours, member = ours && self, member || joined
+			ours, member = ours && self, member || joined || self && len(members) > 0
 		}
 		w.foreign = w.foreign || !ours
 		if d.works = ours || member; d.works {

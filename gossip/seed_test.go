@@ -247,3 +247,12 @@ func TestFirstBehindVirtualAddress(t *testing.T) {
 		}
 	})
 }
+
+// TestNameOfItselfAndADeadHost: the name leads to a member, which is this one. It holds no deletes back.
+func TestNameOfItselfAndADeadHost(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		name := service{addrs: []string{addrA, addrC}}
+		a, b := w.start("a", addrA, name.as("seeds")), w.start("b", addrB, name.as("seeds"))
+		within(t, time.Minute, "one cluster", whole(0, a, b))
+	})
+}
