@@ -141,9 +141,10 @@
 // a member for as long as it keeps sending (member_slow.go).
 //
 // Each cluster has an identity of its own, because an address can pass to a host of another one.
-// identity.go decides whether two clusters become one, and merge.go carries it out. Members tell
+// identity.go decides by the seeds whether two clusters become one, and merge.go carries it out. The seeds travel
+// in the push/pull of a join (call.go), and split.go lists those that lead to another cluster. Members tell
 // the identity in what memberlist carries of them, and accept only members that have it, whoever
-// speaks of these. Members of released versions know none and are accepted.
+// speaks of these. Members of the first two releases know none and are accepted.
 //
 // A member finds out at which address others reach it, and looks again each second (address.go).
 // In memberlist a name never changes its address. So a member whose address changes ends its
@@ -160,6 +161,9 @@
 // for the whole cluster, nor its push/pull, which is limited to 20 MiB and carries digests.
 //
 // # Hazards
+//
+// HAZARD: a name server lists an address that has passed to a host of another cluster, whose own seed name lists
+// that host. The seeds of the two clusters then have a common address, and the clusters become one.
 //
 // HAZARD: keys are changed only on living members. A member that is away while an old key is
 // removed cannot come back until its keyring is fixed.
