@@ -1,6 +1,8 @@
 package node
 
 import (
+	"fmt"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -8,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
 // caches is a rig whose nodes have LRU maps, and default options for tombstones.
@@ -90,7 +93,7 @@ func (c *caches) wantAtRest(maxEntries int) {
 // TestCachesOfPastHosts: hosts come, see flows and go, with or without a goodbye. The stores stay within their bound, and a
 // new host gets the latest flows.
 func TestCachesOfPastHosts(t *testing.T) {
-	for name, kill := range map[string]bool{"stopped": false} {
+	for name, kill := range map[string]bool{"stopped": false, "killed": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCaches(t)
@@ -296,4 +299,74 @@ func TestFullCachesAtFirstStart(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestCacheLaws: whatever happens to hosts whose programs only insert and look up, no kernel map loses an element but
+// by eviction. In the end the stores are equal and within their bound, and a host with the largest map is fit.
+func TestCacheLaws(t *testing.T) {
+	stories := uint64(1)
+	if long() {
+		stories = 100
+	}
+	for seed := range testseed.Range(stories) {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { cacheStory(t, rand.New(rand.NewPCG(seed, 0))) })
+		})
+	}
+}
+
+func cacheStory(t *testing.T, random *rand.Rand) {
+	c := newCaches(t)
+	var hosts []*lasting
+	for _, size := range []int{lruEntries, lruEntries, lruEntries / (1 + random.IntN(2))} {
+		l := c.host(size)
+		if random.IntN(3) == 0 {
+			l.kernel.LimitCapture(mapwatch.ModeScan, "no trampolines")
+		}
+		l.up()
+		hosts = append(hosts, l)
+	}
+	pass(3 * time.Second)
+	elements := make([]int, len(hosts))
+	useAndCheck := func() {
+		for i, l := range hosts {
+			for key := range 5 {
+				l.m.Use(number(10*i + key))
+			}
+			if l.m.Len() < elements[i] {
+				t.Fatalf("%s has %d elements, and had %d", l.config.Node, l.m.Len(), elements[i])
+			}
+			elements[i] = l.m.Len()
+		}
+	}
+	for range 8 {
+		at := random.IntN(len(hosts))
+		undo := func() {}
+		switch random.IntN(3) {
+		case 0:
+			hosts[at].down(random.IntN(2) == 0)
+			undo = hosts[at].up
+		case 1:
+			c.net.Partition([]string{hosts[at].addr}, []string{hosts[(at+1)%3].addr, hosts[(at+2)%3].addr})
+			undo = c.net.Heal
+		}
+		c.see(hosts[random.IntN(len(hosts))], random.IntN(3*lruEntries), useAndCheck)
+		pass(time.Duration(random.IntN(20)) * time.Second)
+		undo()
+		for range 1 + random.IntN(20) {
+			pass(200 * time.Millisecond)
+			useAndCheck()
+		}
+	}
+	pass(crowdedAge)
+	c.wantAtRest(lruEntries)
+	useAndCheck()
+	c.see(hosts[0], lruEntries/2, useAndCheck)
+	pass(5 * time.Second)
+	for _, l := range hosts[:2] {
+		s, err := l.Status(t.Context())
+		if err != nil || slices.ContainsFunc(s.Members, func(m Member) bool { return m.Self && !m.InSync }) {
+			t.Errorf("%s: %+v, %v", l.config.Node, s.Members, err)
+		}
+	}
 }

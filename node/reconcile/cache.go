@@ -28,8 +28,9 @@ import (
 
 const (
 	rankSamples = 4096 // entries whose times stand for all
-	// A survey reads each slot. It is due after one change for so many slots.
-	slotsPerChange = 32
+	// A survey reads each slot. It is due at once after one new value for so many entries, but for so many slots at
+	// least. Once a second, one change for so many slots is enough.
+	entriesPerValue, slotsPerValue, slotsPerChange = 12, 256, 1024
 	// How often one version is written again. The map may hold fewer entries than are written, so recent ones
 	// get the last word.
 	rewrites, recentRewrites = 1, 3
@@ -61,7 +62,9 @@ type Cache struct {
 	times    []int64 // a sample of the entries at the last survey, see recency; ascending
 	entries  int     // at the last survey
 	unranked int     // insertions of new keys since then
-	changes  int     // versions and evictions since then
+	values   int     // versions with a value since then
+	changes  int     // all versions and evictions since then
+	stale    bool    // a survey is due, however few these are
 
 	horizon int64 // see Horizon
 	dropped int64 // see DroppedUpTo
@@ -98,15 +101,13 @@ func recency(e crdt.Entry) int64 {
 // SetPeers replaces what is known of the members.
 func (c *Cache) SetPeers(p Peers) {
 	if p != c.peers {
-		c.peers = p
-		c.changes++
+		c.peers, c.stale = p, true
 	}
 }
 
 // restart notes that the order of the elements in the kernel map is unknown.
 func (c *Cache) restart() {
 	c.insertions, c.evictedAt, c.evictions = 0, 0, nil
-	c.changes++
 }
 
 // changed notes a new version.
@@ -119,6 +120,7 @@ func (c *Cache) changed(slot crdt.Slot, e crdt.Entry, own bool) {
 		*p = position{}
 	default:
 		p.rewrites, p.own = 0, own
+		c.values++
 	}
 }
 
@@ -167,7 +169,7 @@ func (c *Cache) uses(slot crdt.Slot) bool {
 // sample notes the times of some entries, of all in a small store.
 func (c *Cache) sample() {
 	c.entries, _ = c.store.Len()
-	c.times, c.unranked, c.changes = c.times[:0], 0, 0
+	c.times, c.unranked, c.values, c.changes, c.stale = c.times[:0], 0, 0, 0, false
 	step := crdt.Slot(c.entries/rankSamples) | 1 // odd: the two elements of a connection often alternate
 	for slot := crdt.Slot(0); slot < c.store.Slots(); slot += step {
 		if e, known := c.store.At(slot); known && !e.Deleted {
@@ -237,13 +239,14 @@ func (c *Cache) Due() bool { return len(c.evictions) > 0 || c.isOutdated() }
 
 // isOutdated reports whether many entries have changed since the last survey.
 func (c *Cache) isOutdated() bool {
-	return c.changes > int(c.store.Slots())/slotsPerChange && c.hasOverflowed()
+	entries, _ := c.store.Len()
+	return (c.stale || c.values > max(entries/entriesPerValue, int(c.store.Slots())/slotsPerValue)) && c.hasOverflowed()
 }
 
 // hasOverflowed reports whether the kernel map has no room for all entries. Until then, ranks do not matter.
 func (c *Cache) hasOverflowed() bool {
 	entries, _ := c.store.Len()
-	return c.keys.evicted > 0 || entries > c.room.limit
+	return c.room.evicts() && (c.keys.evicted > 0 || entries > c.room.limit)
 }
 
 // Maintain keeps the most recent entries of an LRU map in the kernel map, and the store within its bound. Call it
@@ -253,7 +256,8 @@ func (m *Map) Maintain(thorough bool, now int64) {
 	if !m.Room.evicts() || m.unbound || m.restored != nil {
 		return
 	}
-	if c.isOutdated() || thorough && c.changes > 0 && c.hasOverflowed() {
+	changed := c.changes > int(m.Store.Slots())/slotsPerChange || c.changes > 0 && m.keys.missed > 0
+	if c.isOutdated() || thorough && changed && c.hasOverflowed() {
 		m.survey(now)
 	}
 	for _, slot := range c.evictions {
@@ -283,13 +287,14 @@ func (m *Map) survey(now int64) {
 			}
 		case e.Deleted:
 		case !c.peers.Earlier && surplus(slot, e):
-			if drops++; drops <= dropLimit { // they are changes, so another survey follows
+			if drops++; drops <= dropLimit {
 				m.Drop(e, now)
 			}
 		case m.keys.is(slot, flagEvicted) && !m.options.Apart:
 			m.reviewEvicted(slot, e, now)
 		}
 	}
+	c.stale = drops > dropLimit
 	m.renewUsed(used, now)
 }
 

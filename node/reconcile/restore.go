@@ -130,10 +130,7 @@ func (m *Map) EndRestore() {
 }
 
 // Imported notes that the first scan of the kernel map is over.
-func (m *Map) Imported() {
-	m.restored = nil
-	m.Cache.changes++
-}
+func (m *Map) Imported() { m.restored, m.Cache.stale = nil, true }
 
 // Unbind notes that there is no kernel map.
 func (m *Map) Unbind() { m.unbound = true }

@@ -1,0 +1,88 @@
+package reconcile
+
+import (
+	"errors"
+	"hash/maphash"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// overflow lets a program insert keys into an LRU map, which evicts the oldest. It returns the most entries that the
+// store has had.
+func overflow(maxEntries, keys int) (m *Map, most int) {
+	m = New(mapwatch.Shape{Type: mapwatch.TypeLRUHash, KeyBytes: 8, ValueBytes: 8, MaxEntries: maxEntries}, Options{}, "self",
+		crdt.NewClock(time.Hour), maphash.MakeSeed())
+	m.Cache.SetPeers(Peers{Filled: true, Living: 1})
+	for key := range keys {
+		now := agingStart + int64(key)*1000
+		if key >= maxEntries {
+			m.Record(mapwatch.Change{Kind: mapwatch.Evicted, Key: number(key - maxEntries), Captured: now, Context: 1}, now, now)
+		}
+		m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(key), Value: number(key), Captured: now, Context: 1}, now, now)
+		if m.Cache.Due() {
+			m.Maintain(false, now)
+		}
+		m.spread()
+		if key%(maxEntries/4) == 0 {
+			m.Store.RaiseFloor(m.Cache.DroppedUpTo(), m.Busy)
+			m.Settle(now, now, asItIs)
+		}
+		entries, _ := m.Store.Len()
+		most = max(most, entries)
+	}
+	return m, most
+}
+
+// TestSampledRanks: in a store of more entries than the sample has, the newest stay, and none is missed or renewed.
+func TestSampledRanks(t *testing.T) {
+	const maxEntries, keys = 3 * rankSamples, 12 * rankSamples
+	m, most := overflow(maxEntries, keys)
+	if recent, _ := m.Cache.Missing(); most > 2*maxEntries || recent > 0 || m.Counters.Refreshed > 0 || m.Unsettled.Len() > 0 {
+		t.Errorf("up to %d entries, %d missed, %d renewed, %d unsettled", most, recent, m.Counters.Refreshed, m.Unsettled.Len())
+	}
+	for key := keys - maxEntries*5/4; key < keys; key++ {
+		if e, known := m.Store.Get(number(key)); !known || e.Deleted {
+			t.Fatalf("key %d of %d is dropped", key, keys)
+		}
+	}
+}
+
+// TestForgottenDrop: a member offers an entry whose drop is forgotten. The answer is a drop. Beside a member of an earlier
+// release there is none: the store takes the entry back, and the kernel map does not get it.
+func TestForgottenDrop(t *testing.T) {
+	m, _ := overflow(100, 400)
+	now := agingStart + int64(time.Second)
+	m.Store.Progress().Update("self", now, now, nil, time.Hour, false)
+	old := crdt.Entry{Key: number(0), Value: number(0), Version: crdt.Version{Time: crdt.Timestamp{Wall: agingStart}, Member: "self"}}
+	if _, _, err := m.Receive(old, "other", false, now); !errors.Is(err, crdt.ErrDeleted) || !Dropped(m.TombstoneFor(old, now)) {
+		t.Errorf("%v, answered by %+v", err, m.TombstoneFor(old, now))
+	}
+	m.Cache.SetPeers(Peers{Filled: true, Living: 2, Earlier: true})
+	if _, won, err := m.Receive(old, "other", false, now); !won || err != nil {
+		t.Errorf("not taken back: %v", err)
+	}
+	// Such a member answers likewise for a drop that it has forgotten.
+	held, _ := m.Store.Get(number(399))
+	if _, won, err := m.Receive(crdt.Entry{Key: number(399), Version: held.Version, Deleted: true}, "other", false, now); !won {
+		t.Errorf("the answer loses: %v", err)
+	}
+	if ops := m.apply(now); len(ops) > 0 {
+		t.Errorf("writes: %+v", ops)
+	}
+}
+
+// BenchmarkOverflow compares an insertion into a full LRU map, with its eviction and drop, to one into an empty map.
+func BenchmarkOverflow(b *testing.B) {
+	const keys = 1 << 19
+	for name, maxEntries := range map[string]int{"roomy": keys, "full": keys / 8} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				overflow(maxEntries, keys)
+			}
+			b.ReportMetric(float64(b.Elapsed())/float64(b.N*keys), "ns/key")
+		})
+	}
+}
