@@ -59,6 +59,10 @@ func (k *knowledge) loadIdentity() map[string]string {
 	if json.Unmarshal(k.cfg.Identity, &s) != nil || !wire.ValidClusterID(s.ID) || s.Stage > wire.Formed {
 		s = savedIdentity{ID: wire.NewClusterID(k.cfg.Now(), random.Bytes(k.random, 3))}
 		upgraded = len(k.cfg.Known) > 0
+	} else {
+		// The earlier run may have left entries although it was still seeking, or had not saved that it joined. So
+		// this member ranks by its age, and a younger cluster fills from it.
+		s.Stage = max(s.Stage, wire.Alone)
 	}
 	k.identity = identity{Cluster: wire.Cluster{ID: s.ID, Stage: s.Stage}, former: s.Former,
 		isNew: s.New || s.Stage < wire.Forming, upgraded: upgraded, met: make(map[meeting]encounter)}
