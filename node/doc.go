@@ -80,11 +80,9 @@
 //
 // A BPF_MAP_TYPE_LRU_HASH map evicts keys to make room. With EvictDelete, that deletes the
 // key on all members. With EvictLocal, the entry stays in the store and on the other
-// members, and this member does not write it again until it changes.
-//
-// If all members evicted an entry, no program would ever delete it. So each member keeps
-// only the latest of its own evicted entries, as many as max_entries, and deletes earlier
-// ones. A store thus has at most twice max_entries entries of each member.
+// members. If all members evicted an entry, no program would ever delete it. So members drop
+// the oldest entries, which deletes no element, and a store has fewer than twice max_entries
+// of the largest map. See cache.go and drop.go in package reconcile.
 //
 // # Active and standby
 //

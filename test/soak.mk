@@ -23,6 +23,7 @@ soak-sockets:
 
 soak-simulation: # test-bench has the 100 members of TestSimulation
 	MAPGOSSIP_EXHAUSTIVE=1 $(GOTEST) -skip '^TestSimulation$$' ./node/...
+	$(ROOT) MAPGOSSIP_EXHAUSTIVE=1 $(GOTEST) -run '^TestDropsBesideRelease$$' ./test/upgrade
 
 soak-explore: explore
 
