@@ -86,7 +86,7 @@ func advise(s node.Status, now time.Time) (advice []string) {
 				add("map %s: the kernel of %s lacks %d of the entries: 'mapgossip status' there says why", lost.Map, m.Node, lost.Waiting)
 			}
 			if lost.Evicted > 0 {
-				add("map %s: %s lacks %d of the entries: its map was full enough to evict them, or programs deleted them and capture missed it; load a larger map there, or set evict=delete on all members, so that they agree", lost.Map, m.Node, lost.Evicted)
+				add("map %s: %s lacks %d of the entries: its map evicted recent ones or is smaller than that of another member, or programs deleted them and capture missed it; load a larger map there, or set evict=delete on all members, so that they agree", lost.Map, m.Node, lost.Evicted)
 			}
 		}
 		for _, name := range m.Lacks {

@@ -47,7 +47,7 @@ func memberFamilies() []family {
 		})
 	}
 	return []family{
-		newFamily(prometheus.GaugeValue, "members", "Members by state as this one sees them, itself included; those that are gone for an hour.", []string{labelState},
+		newFamily(prometheus.GaugeValue, "members", "Members by state as this one sees them, itself included; of those that are gone, the ones that it misses or that have just left.", []string{labelState},
 			func(o *observed, one series) {
 				for _, state := range []string{"alive", "suspect", "dead", "left"} {
 					one(float64(o.states[state]), state)

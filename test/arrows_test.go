@@ -44,7 +44,7 @@ var bans = []struct {
 	{"gossip", module + "/node", nil, "gossip knows nothing of the Node"},
 	{"cmd/mapgossip", module + "/node/state", nil, "the program asks the Node, not the directory"},
 	{"gossip/wire", module, []string{module + "/crdt"}, "wire turns messages into bytes: it knows entries, and neither members nor sockets"},
-	{"gossip/wire", "net", nil, "wire has no socket"},
+	{"gossip/wire", "net", []string{"net/netip"}, "wire has no socket"},
 	{"gossip/wire", "github.com/hashicorp", nil, "wire knows nothing of memberlist"},
 	{"gossip/transport", module, nil, "the transport knows memberlist, nothing of entries or members"},
 	{"gossip", "github.com/cilium/ebpf", nil, "only mapwatch makes bpf(2) calls"},

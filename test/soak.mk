@@ -2,7 +2,7 @@
 # meant to take at most 30 minutes on two idle cores. docs/contributing/testing.md says when to run which.
 
 PARTS ?= packages race sockets simulation explore chaos-1 chaos-2 planted fuzz \
-	hosts programs churn lab nat nat-fexit page release debian kubernetes bench \
+	hosts programs scale churn lab nat nat-fexit page release debian kubernetes bench \
 	$(foreach suite,table hooks conformance,$(addprefix $(suite)-,$(KERNELS)))
 
 soak: ## PARTS="chaos-1 nat hooks-6.12": the long tests, with fresh seeds; by default all parts, which takes hours
@@ -29,9 +29,11 @@ soak-explore: explore
 
 soak-chaos-1:
 	MAPGOSSIP_CHAOS=0-1000 $(GOTEST) -run '^TestChaos$$' ./test/chaos
+	MAPGOSSIP_CHAOS=0-500 $(GOTEST) -run '^TestAutoscaler$$' ./test/chaos
 
 soak-chaos-2:
 	MAPGOSSIP_CHAOS=1000-2000 $(GOTEST) -run '^TestChaos$$' ./test/chaos
+	MAPGOSSIP_CHAOS=500-1000 $(GOTEST) -run '^TestAutoscaler$$' ./test/chaos
 
 soak-planted:
 	MAPGOSSIP_CHAOS_PLANTED=200 $(GOTEST) -v -run '^TestChaosPlanted$$' ./test/chaos
@@ -47,6 +49,9 @@ soak-hosts:
 
 soak-programs:
 	$(ROOTTEST) -tags e2e -run '$(PROGRAM_HOSTS)' ./test
+
+soak-scale:
+	$(ROOTTEST) -v -tags e2e ./test/scale
 
 soak-churn:
 	$(ROOTTEST) -tags e2e -run '^TestChurn$$' ./test

@@ -68,7 +68,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value }} members are dead for mapgossip on {{ $labels.instance }}"
-          description: "They went without leaving: crashed, or cut off. `mapgossip members` names them. Look whether their agents run, and whether TCP and UDP of --bind pass both ways. Deletes are remembered for them until --forget-after; one that is gone for good: `mapgossip remove MEMBER`."
+          description: "They went without leaving: crashed, or cut off. `mapgossip members` names them. Look whether their agents run, and whether TCP and UDP of --bind pass both ways. A member stops counting when the DNS name of a seed no longer lists it, at the latest after --forget-after; `mapgossip remove MEMBER` ends the wait at once."
 
       - alert: MapgossipConflict
         expr: mapgossip_conflicts > 0
