@@ -119,7 +119,8 @@
 // entries, and what other members reported. Equal digests and complete sessions raise that.
 // Once all members have a tombstone, all drop it. If a member still sends such a deleted entry,
 // it gets a tombstone back that wins over the entry, and deletes it there, too. Reports are
-// numbered, because streams overtake each other: only the latest one counts.
+// numbered, because streams overtake each other: only the latest one counts. A report leaves out
+// what its receiver has (member_receipt.go).
 //
 // # Membership
 //
@@ -133,12 +134,14 @@
 // protocol, so member_guest.go translates what they hear of membership.
 //
 // memberlist by itself does not heal a partition that lasted longer than some 15 to 40 s. So
-// this member retries all seeds, and the last 256 addresses of lost members, for as long as it
-// runs: each every 5 to 10 s, 16 at a time at most. It resolves names again each time, and
+// this member retries all seeds, and the last 256 addresses of lost members, for as long as these
+// count: each every 5 to 10 s, 16 at a time at most. It resolves names again each time, and
 // keeps their addresses while that fails. An address that answers and is no member is retried
 // every 15 to 20 s. A member that did not answer a probe is probed again each second, and
 // anything that it sends ends the suspicion. A member that has answered late gets more time, and stays
 // a member for as long as it keeps sending (member_slow.go).
+//
+// member_gone.go says for how long a member that is gone counts, and how it is forgotten.
 //
 // Each cluster has an identity of its own, because an address can pass to a host of another one.
 // identity.go decides by the seeds whether two clusters become one, and merge.go carries it out. The seeds travel
