@@ -50,13 +50,21 @@ func TestMain(m *testing.M) {
 // tells the story of seed S, with its log. The first story that
 // breaks a rule ends the test; it is shortened for a while, and printed as a
 // transcript: put it into testdata, where TestChaosTranscripts finds it.
-func TestChaos(t *testing.T) {
+func TestChaos(t *testing.T) { tellSeeds(t, drawChaosStory) }
+
+// TestAutoscaler tells stories of pools whose hosts an autoscaler replaces, and holds the law of
+// autoscaler_test.go. It takes the same variables as TestChaos.
+func TestAutoscaler(t *testing.T) { tellSeeds(t, drawAutoscaler) }
+
+// tellSeeds tells the stories that the environment asks for.
+func tellSeeds(t *testing.T, draw func(seed uint64) chaosStory) {
+	test := t.Name()
 	if text := os.Getenv("MAPGOSSIP_CHAOS_SEED"); text != "" {
 		seed, err := strconv.ParseUint(text, 10, 64)
 		if err != nil {
 			t.Fatalf("MAPGOSSIP_CHAOS_SEED=%q: %v", text, err)
 		}
-		replayChaos(t, drawChaosStory(seed))
+		replayChaos(t, draw(seed))
 		return
 	}
 	first, end := chaosSeeds(t)
@@ -69,9 +77,9 @@ func TestChaos(t *testing.T) {
 			t.Parallel()
 			for seed := next.Add(1) - 1; seed < end && !failed.Load(); seed = next.Add(1) - 1 {
 				t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-					story := drawChaosStory(seed)
+					story := draw(seed)
 					if _, err := chaosBubble(t, story, false); err != nil && failed.CompareAndSwap(false, true) {
-						reportChaos(t, story, err)
+						reportChaos(t, test, story, err)
 					}
 				})
 			}
@@ -142,13 +150,14 @@ func loadChaosStory(t *testing.T, name string) chaosStory {
 // TestChaosTranscript: a story is the same after it was written and read.
 func TestChaosTranscript(t *testing.T) {
 	for seed := range uint64(50) {
-		story := drawChaosStory(seed)
-		again, err := parseChaosStory(story.String())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if again.String() != story.String() {
-			t.Fatalf("seed %d: read\n%s\nwrote\n%s", seed, again, story)
+		for _, story := range []chaosStory{drawChaosStory(seed), drawAutoscaler(seed)} {
+			again, err := parseChaosStory(story.String())
+			if err != nil {
+				t.Fatal(err)
+			}
+			if again.String() != story.String() {
+				t.Fatalf("seed %d: read\n%s\nwrote\n%s", seed, again, story)
+			}
 		}
 	}
 }
@@ -233,8 +242,8 @@ func chaosAgain(seed, test string) string {
 		"MAPGOSSIP_CHAOS_SEED=%s go test ./test/chaos -run '%s' -count=100 -failfast", seed, test)
 }
 
-func reportChaos(t *testing.T, story chaosStory, err error) {
+func reportChaos(t *testing.T, test string, story chaosStory, err error) {
 	short, how := shortenChaos(t, story, err)
 	t.Errorf("seed %d: %v\n%s\nShortened to %d of %d steps:\n\n# %v\n%s",
-		story.seed, err, chaosAgain(fmt.Sprint(story.seed), "^TestChaos$"), len(short.steps), len(story.steps), how, short)
+		story.seed, err, chaosAgain(fmt.Sprint(story.seed), "^"+test+"$"), len(short.steps), len(story.steps), how, short)
 }

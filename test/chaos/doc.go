@@ -7,6 +7,9 @@
 // once went wrong is a file in testdata. Planted bugs (plants_test.go) show that the stories
 // can fail: each bug names a story that catches it, and the rule that the story then breaks.
 //
+// In stories of a second kind, an autoscaler replaces hosts, and nobody runs a command
+// (autoscaler_test.go). They have the same transcripts and plants.
+//
 // # What a seed repeats
 //
 // A seed repeats the story: the cluster, its configuration, and each fault and write with

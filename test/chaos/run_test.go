@@ -62,6 +62,9 @@ type chaosRun struct {
 // tellChaos tells a story, in a bubble of its own, and returns the first rule
 // that it broke. The error begins with the rule's name.
 func tellChaos(s chaosStory, log *slog.Logger, told func(string, ...any)) (took time.Duration, err error) {
+	if s.pool.kind != "" {
+		return tellAutoscaler(s, log, told)
+	}
 	c := &chaosRun{chaosStory: s, net: simnet.New(s.seed, s.link), history: newChaosHistory(), log: log, link: s.link, whole: true, told: told,
 		traffic: make(map[int]*chaosHost)}
 	for i := range s.members {

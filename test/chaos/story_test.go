@@ -28,16 +28,17 @@ type chaosStory struct {
 	forget    time.Duration // Config.ForgetAfter
 	link      simnet.Link   // when no step says otherwise
 	capture   []mapwatch.Mode
-	absent    []int  // members that no step of the beginning starts
-	disks     bool   // members have state directories
-	fields    bool   // values have a time and a counter, see fieldValue
-	tracks    bool   // there is a connection tracker, see flows_test.go
-	nat       string // who ends the connections of a NAT, see nat_test.go; empty: there is none
-	counts    bool   // the NAT counts ports up, and has no queue of free ones
-	list      string // natStack or natSet; "": free ports are in a queue
-	timerOnly bool   // packets change nothing in a session but its timer
-	standby   bool   // only one host at a time has the packets of the NAT
-	zones     int    // members are in so many zones in turn; 0: all in one
+	absent    []int     // members that no step of the beginning starts
+	disks     bool      // members have state directories
+	fields    bool      // values have a time and a counter, see fieldValue
+	tracks    bool      // there is a connection tracker, see flows_test.go
+	nat       string    // who ends the connections of a NAT, see nat_test.go; empty: there is none
+	counts    bool      // the NAT counts ports up, and has no queue of free ones
+	list      string    // natStack or natSet; "": free ports are in a queue
+	timerOnly bool      // packets change nothing in a session but its timer
+	standby   bool      // only one host at a time has the packets of the NAT
+	zones     int       // members are in so many zones in turn; 0: all in one
+	pool      poolStory // if it has a kind, an autoscaler tells the story: see autoscaler_test.go
 	steps     []chaosStep
 }
 
@@ -110,6 +111,14 @@ var chaosVerbs = map[string][]string{
 	"freeze":  {"member", "percent", "ms", "dice"}, // an agent's owner, before and after so many of its calls to the kernel, for up to ms
 	"linger":  {"member", "ms"},                    // an agent's scans, between reading a chunk and using it
 	"fall":    {"member", "calls"},                 // kill -9 in the middle of a step: before or after that call to the kernel
+
+	// The autoscaler, whose stories have no other steps. A member is a slot, which holds one host at a time.
+	"launch":    {"member", "name", "address", "disk"}, // each is launchKept or launchNew; the address also launchRecycled
+	"terminate": {"member", "goodbye"},
+	"put":       {"member", "entries"},    // its program writes new keys
+	"outage":    {"member", "kind", "ms"}, // of the name or the virtual address of its pool
+	"settle":    {"in_sync"},              // the story waits until each pool is one cluster with all entries; 1: and says so
+	"retire":    {"member", "goodbye"},    // terminate in a settled pool, which must soon be in sync again
 }
 
 func (s chaosStep) String() string {
@@ -143,6 +152,9 @@ func (s chaosStory) String() string {
 	}
 	if s.timerOnly {
 		b.WriteString("timerOnly true\n")
+	}
+	if p := s.pool; p.kind != "" {
+		fmt.Fprintf(&b, "pool %s\nseeds %d\nlag %s\nstrangers %d\n", p.kind, p.seeds, p.lag, p.strangers)
 	}
 	b.WriteString("---\n")
 	for _, step := range s.steps {
@@ -182,6 +194,7 @@ func (s *chaosStory) parseHead(name string, words []string) (err error) {
 	fields := map[string][]any{
 		"seed": {&s.seed}, "members": {&s.members}, "keys": {&s.keys}, "room": {&s.room},
 		"scan": {&s.scan}, "sync": {&s.sync}, "minAge": {&s.minAge}, "forget": {&s.forget}, "disks": {&s.disks}, "fields": {&s.fields}, "tracks": {&s.tracks}, "zones": {&s.zones}, "nat": {&s.nat}, "counts": {&s.counts}, "standby": {&s.standby}, "list": {&s.list}, "timerOnly": {&s.timerOnly},
+		"pool": {&s.pool.kind}, "seeds": {&s.pool.seeds}, "lag": {&s.pool.lag}, "strangers": {&s.pool.strangers},
 		"link": {&s.link.Delay, &s.link.Jitter, &s.link.Loss, &s.link.Duplicate, &s.link.Reorder, &s.link.Hold},
 	}
 	switch name {
