@@ -308,6 +308,16 @@ func (h *chaosHost) newAddr() {
 
 func chaosID(index int) string { return fmt.Sprintf("n%d", index) }
 
+// seedsOf returns the seeds of a host: the first address of each other host.
+func (s *chaosStory) seedsOf(index int) (seeds []string) {
+	for i := range s.members {
+		if i != index {
+			seeds = append(seeds, fmt.Sprintf("10.0.0.%d:7946", i+1))
+		}
+	}
+	return seeds
+}
+
 // start runs an agent.
 func (h *chaosHost) start(s *chaosStory, net *simnet.Network, log *slog.Logger) error {
 	transport, err := net.Listen(h.addr)
@@ -346,11 +356,7 @@ func (h *chaosHost) start(s *chaosStory, net *simnet.Network, log *slog.Logger) 
 	c.Random = s.random(c.Node, h.runs)
 	h.runs++
 	c.Logger = log.With("on", c.Node)
-	for i := range s.members {
-		if i != h.index {
-			c.Join = append(c.Join, fmt.Sprintf("10.0.0.%d:7946", i+1))
-		}
-	}
+	c.Join = s.seedsOf(h.index)
 	if chaosFeatures.disks && s.disks {
 		h.disk.use(&c, a)
 	}

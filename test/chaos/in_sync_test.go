@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
@@ -144,7 +145,8 @@ func counts(s node.Status, other *chaosHost) bool {
 	return false
 }
 
-// green lets time pass until all members say that they are in sync.
+// green lets time pass until all members say that they are in sync. If a seed leads to a neighbour, they
+// must say that instead, and nothing else may be wrong.
 func (c *chaosRun) green(within time.Duration) error {
 	for begin := time.Now(); ; {
 		odd := ""
@@ -152,8 +154,13 @@ func (c *chaosRun) green(within time.Duration) error {
 			ctx, cancel := soon()
 			status, err := h.agent.node.Status(ctx)
 			cancel()
-			if err != nil || !status.InSync {
-				odd = fmt.Sprintf("%s: %v, not ready %q", chaosID(h.index), err, status.NotReady)
+			right := status.InSync
+			if c.seedLeadsAway(h) {
+				missed := slices.ContainsFunc(status.Members, func(m node.Member) bool { return !m.InSync && m.State != gossip.StateLeft })
+				right = !status.InSync && !status.Healthy && len(status.Splits) > 0 && status.Ready && !missed
+			}
+			if err != nil || !right {
+				odd = fmt.Sprintf("%s: %v, in sync %t, splits %q, not ready %q", chaosID(h.index), err, status.InSync, status.Splits, status.NotReady)
 				for _, m := range status.Members {
 					odd += fmt.Sprintf("; %s %s %q", m.Name, m.State, m.WhyNot)
 				}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -22,6 +23,7 @@ import (
 const neighbourKey = 999_999
 
 type neighbour struct {
+	addr   string
 	kernel *fake.Kernel
 	node   *node.Node
 	stop   context.CancelFunc
@@ -37,7 +39,7 @@ func (c *chaosRun) settleIn(addr string) error {
 	if err != nil {
 		return err
 	}
-	n := &neighbour{kernel: fake.NewKernel(nil), ended: make(chan error, 1)}
+	n := &neighbour{addr: addr, kernel: fake.NewKernel(nil), ended: make(chan error, 1)}
 	config := node.DefaultConfig()
 	config.Node = fmt.Sprint("x", len(c.neighbours))
 	config.Bind = netip.MustParseAddrPort(addr)
@@ -76,6 +78,11 @@ func (c *chaosRun) inherit(h *chaosHost) error {
 	addr := h.addr
 	h.newAddr()
 	return c.settleIn(addr)
+}
+
+// seedLeadsAway reports whether a neighbour has the address of one of a host's seeds.
+func (c *chaosRun) seedLeadsAway(h *chaosHost) bool {
+	return slices.ContainsFunc(c.neighbours, func(n *neighbour) bool { return slices.Contains(c.seedsOf(h.index), n.addr) })
 }
 
 // apart returns an error if the two clusters have met.
