@@ -153,4 +153,20 @@ var chaosPlants = []chaosPlant{
 		story: "killed-before-the-older-content-was-replaced.txt",
 		rule:  "stamped again",
 	},
+	{
+		name:  "a member that takes over the ID of an older cluster stays ready",
+		file:  "../../gossip/merge.go",
+		old:   "\t\tk.unfillLocked()\n",
+		new:   "",
+		story: "pool-comes-back-from-zero.txt",
+		rule:  "false ready",
+	},
+	{
+		name:  "a remembered address is an invitation",
+		file:  "../../gossip/identity.go",
+		old:   "return caller.BySeed && (common",
+		new:   "return !caller.BySeed || (common",
+		story: "pools-inherit-addresses.txt",
+		rule:  "merged",
+	},
 }
