@@ -217,7 +217,7 @@ periodically) or auto, the best that this host allows (default {default})`,
 		{
 			name: "forget-after", value: "DURATION", byDefault: written(node.DefaultForgetAfter),
 			duration: &config.ForgetAfter, show: func(c *api.Config) { c.ForgetAfter = config.ForgetAfter.String() },
-			help: `after this time without a sign of a member, deletes no longer wait for it (default {default});
+			help: `a member dead for this long is not missed, and no delete waits for it (default {default});
 'mapgossip remove NODE' has the same effect at once`,
 			example: `#forget-after: {default}`,
 		},
