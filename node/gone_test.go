@@ -378,3 +378,29 @@ func TestPastMembersCostNothing(t *testing.T) {
 		}
 	}
 }
+
+// TestCountsOfForgotten: what a member counted stays in the sums once it is forgotten, also for a member that never met it.
+func TestCountsOfForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		start := func(i int) *lasting {
+			l := r.prepareCounting(i, "array")
+			l.config.ForgetAfter, l.config.SyncInterval = 2*time.Minute, 5*time.Second
+			l.up()
+			pass(5 * time.Second)
+			l.count(t, 1)
+			pass(5 * time.Second)
+			return l
+		}
+		first, killed, stopped := start(0), start(1), start(2)
+		killed.down(true)
+		stopped.down(false)
+		second := start(3)
+		pass(4 * time.Minute)
+		third := start(4)
+		wantCounted(t, []*lasting{first, second, third}, 1, counted(5, 5*1500, 0))
+		if s, err := third.Status(t.Context()); err != nil || len(s.Members) != 3 {
+			t.Errorf("members %+v: %v", s.Members, err)
+		}
+	})
+}
