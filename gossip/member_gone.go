@@ -23,7 +23,7 @@ import (
 //
 // A member that no longer counts is forgotten, but for a wire.PastMember. No roster names it. If another
 // member's roster still does, the next roster for that member contradicts it (roster.go). So a verdict
-// reaches all that need it, members of released versions too, and costs nothing afterwards.
+// reaches all that need it, and costs nothing afterwards.
 //
 // Only members that left stop holding tombstones back (Taking). A dead member that a name dropped may be
 // rebooting, and would bring back what it wrote last if the deletes of that were forgotten.

@@ -98,9 +98,15 @@ func (p *peer) replyRoster(ctx context.Context) ([]byte, error) {
 		}
 	}
 	if r := c.members.of(p); r != nil {
-		s.Gone = slices.Concat(r.disputed, s.Gone)
+		s.Gone = slices.Concat(r.objections(), s.Gone)
 	}
 	return s.Encode(), nil
+}
+
+// objections returns what contradicts the member's last roster. A released version is not told that a name dropped a dead
+// member: it would still not be in sync for an hour, and its Remove would no longer end that.
+func (r *member) objections() []Gone {
+	return slices.DeleteFunc(slices.Clone(r.disputed), func(g Gone) bool { return g.State == StateDead && !wire.KnowsPast(r.name) })
 }
 
 // askPast takes over the members that the cluster has forgotten, from the first member that can tell. Else one that
@@ -110,12 +116,12 @@ func (p *peer) askPast() {
 	c.mu.Lock()
 	asked := c.members.askedPast
 	c.mu.Unlock()
-	if asked || p.earlier.Load() || p.askedPast.Swap(true) {
+	if asked || !wire.KnowsPast(p.name) || p.askedPast.Swap(true) {
 		return
 	}
 	body, err := p.ask(p.ctx, wire.AskPast, nil)
 	if err != nil {
-		p.askedPast.Store(errors.Is(err, errUnknownAsk))
+		p.askedPast.Store(false)
 		return
 	}
 	past, err := wire.DecodePast(body)
