@@ -18,6 +18,8 @@ import (
 // alone with it.
 //
 // A map is filled for one cluster. A member that takes over the ID of another cluster fills its maps again.
+// Members may also have filled a map without a source, while the last host with the entries was down. When that
+// host returns, its store is older than theirs, and they wait for its entries.
 
 // founderWait is how long a member that took over a cluster ID waits for a source. The members that had
 // the ID before have the entries, and this member may not have met them yet.
@@ -28,12 +30,13 @@ type fillState struct {
 	filled    bool
 	exchanged map[string]bool // by member name: a whole exchange is over
 	sources   map[string]bool // by member name: each session that ends from now on fills the map
+	elders    map[string]bool // by member name: its store began before ours, and has other entries
 	notBefore int64           // Config.Boot before which only a source fills the map
 }
 
 // Filled reports whether the map holds what the cluster knew of it when this member came
-// to have it; otherwise why not, in words. It stays true until this member's cluster becomes a part of an
-// older one. It says more than Ready, which one exchange with any member makes true.
+// to have it; otherwise why not, in words. It stays true until this member meets an older
+// cluster or store. It says more than Ready, which one exchange with any member makes true.
 // A dead member that had the map is waited for while it is missed: it may just be cut off.
 func (k *knowledge) Filled(mapName string) (bool, string) {
 	k.mu.Lock()
@@ -43,10 +46,35 @@ func (k *knowledge) Filled(mapName string) (bool, string) {
 	switch {
 	case m == nil:
 		return false, fmt.Sprintf("map %s is not replicated here", mapName)
-	case m.filled:
-		return true, ""
+	case !m.filled:
+		return false, k.waitsForLocked(m)
 	}
-	return false, k.waitsForLocked(m)
+	if p := k.elderLocked(m); p != nil {
+		return false, fmt.Sprintf("no whole exchange of the map with member %s, which has older entries, yet", p.Node)
+	}
+	return true, ""
+}
+
+// elderLocked returns a living member of m.elders, nil if there is none.
+func (k *knowledge) elderLocked(m *localMap) *peer {
+	for name := range m.elders {
+		if r := k.members.byName[name]; r != nil && r.peer != nil && r.shares(m) {
+			return r.peer
+		}
+		delete(m.elders, name)
+	}
+	return nil
+}
+
+// noteElder notes whether the member is one of m.elders. The origins are crdt.Report.Origin.
+func (p *peer) noteElder(m *localMap, equal bool, ours, theirs int64) {
+	p.c.mu.Lock()
+	defer p.c.mu.Unlock()
+	if !equal && theirs != 0 && theirs < ours {
+		m.elders = withName(m.elders, p.name)
+	} else {
+		delete(m.elders, p.name)
+	}
 }
 
 // waitsForLocked returns what must happen before this member can call the map filled
@@ -113,7 +141,7 @@ func (k *knowledge) fillAloneLocked() {
 		if m.filled || k.waitsForLocked(m) != "" {
 			continue
 		}
-		m.setFill(fillState{filled: true})
+		m.setFill(fillState{filled: true, elders: m.elders})
 		for _, r := range k.members.byName {
 			if r.peer != nil && r.shares(m) {
 				r.peer.requestExchange() // that member waits for a source
@@ -183,6 +211,7 @@ func (p *peer) gotAll(m *localMap) {
 	c := p.c
 	c.mu.Lock()
 	defer c.unlock()
+	delete(m.elders, p.name)
 	if !m.filled {
 		p.exchangedLocked(m, m.sources[p.name])
 	}
@@ -192,7 +221,7 @@ func (p *peer) gotAll(m *localMap) {
 func (p *peer) exchangedLocked(m *localMap, source bool) {
 	switch {
 	case source:
-		m.setFill(fillState{filled: true})
+		m.setFill(fillState{filled: true, elders: m.elders})
 	case !m.exchanged[p.name]:
 		m.exchanged = withName(m.exchanged, p.name)
 		p.c.fillAloneLocked()
@@ -278,7 +307,7 @@ func (p *peer) fillFrom(ctx context.Context, patience bool) error {
 	return p.syncMaps(ctx, late)
 }
 
-// fillers returns, for each map that is not filled, the next member to exchange it with.
+// fillers returns, for each map that is missing entries, the next member to exchange it with.
 func (k *knowledge) fillers() (fillers []*peer) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -291,10 +320,10 @@ func (k *knowledge) fillers() (fillers []*peer) {
 }
 
 // fillerLocked returns a random living member that has the map filled, else one with which the map
-// is yet to be exchanged. It returns nil if there is none, or if the map is filled.
+// is yet to be exchanged. If the map is filled, it returns an elder. nil: there is none.
 func (k *knowledge) fillerLocked(m *localMap) *peer {
 	if m.filled {
-		return nil
+		return k.elderLocked(m)
 	}
 	var filled, others []*peer
 	for _, r := range k.members.byName {

@@ -127,3 +127,25 @@ func TestYoungerClusterFillsAgain(t *testing.T) {
 		})
 	})
 }
+
+// A host with older entries joins a cluster whose ID stays. The members wait for those entries.
+func TestOlderStoreIsWaitedFor(t *testing.T) {
+	virtual(t, thin, func(t *testing.T, w *world) {
+		begin := func(node, addr string, at time.Time, change func(*Config)) *agent {
+			m, err := w.open(node, addr, change)
+			if err != nil {
+				t.Fatal(err)
+			}
+			m.replica.stores[flows.Name].Progress().Begin(at.UnixNano())
+			return m
+		}
+		b := begin("b", addrB, time.Now(), nil)
+		b.run()
+		within(t, time.Minute, "b is filled", filled(flows.Name, b))
+		a := begin("a", addrA, time.Now().Add(-time.Hour), seeds(addrB))
+		a.replica.fill(flows.Name, fillEntries, 1)
+		a.run()
+		within(t, time.Minute, "b has compared its map with that of a", func() bool { return !seen(b, "a").LastSync.IsZero() })
+		fillWholly(t, time.Minute, fillEntries, a, b)
+	})
+}

@@ -348,7 +348,8 @@ func (p *peer) compareDigests(ctx context.Context, theirs wire.State, asked int6
 				return fmt.Errorf("digest: %w", err)
 			}
 			ours = append(ours, wire.MapState{Map: m.Map, Digest: digest, Progress: progress})
-			if equal = digest == t.Digest && progress.Floor == t.Progress.Floor; !equal {
+			equal = digest == t.Digest && progress.Floor == t.Progress.Floor
+			if p.noteElder(m, equal, progress.Origin, t.Progress.Origin); !equal {
 				return nil
 			}
 			return c.replica.Learn(ctx, t.Name, t.Progress, true)
