@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	// Only a fault lets a wait take so long. It is far less than --forget-after.
-	patience = 5 * time.Minute
+	// Only a fault lets a wait take so long. It is far less than --forget-after. Two members take some
+	// minutes to find 28 others dead.
+	patience = 15 * time.Minute
 
 	firstKeys   = 5000 // the first host writes these, each with its key as value
 	keysPerHost = 50   // that its program writes and deletes, from its number << 16 on
