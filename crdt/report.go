@@ -38,3 +38,18 @@ func (r Report) UpToFloor() Report {
 	}
 	return r
 }
+
+// dropMark is no node ID. Its Mark.Out is the time of the newest entry that any member has dropped. As a mark it is
+// saved and travels with the others, also through released versions: none waits for a member that was never seen.
+const dropMark = "(dropped)"
+
+// NoteDrop notes that the tombstone of an entry of some time meant no delete.
+func (p *Progress) NoteDrop(wall int64) { p.Remove(dropMark, wall) }
+
+// DroppedUpTo returns the latest time that any member gave to NoteDrop, 0 if none did.
+func (p *Progress) DroppedUpTo() int64 {
+	if m := p.find(dropMark); m != nil {
+		return m.Out
+	}
+	return 0
+}

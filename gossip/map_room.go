@@ -16,6 +16,7 @@ const RestartTime = time.Minute
 // Capacities describes the other members that have a map.
 type Capacities struct {
 	Living, Awaited Capacity // Awaited: they died and still count, or stopped within RestartTime
+	Dead            bool     // one of Awaited died
 	Before          int      // living members of this release or a later one whose node IDs sort before this member's
 }
 
@@ -44,6 +45,7 @@ func (k *knowledge) Capacities(mapName string) (c Capacities) {
 			if some = &c.Awaited; latest[r.Node] != r || r.removed || r.state == StateLeft && now.Sub(r.since) > RestartTime {
 				continue
 			}
+			c.Dead = c.Dead || r.state != StateLeft
 		} else if wire.KnowsDrops(r.name) && r.Node < k.cfg.Node {
 			c.Before++
 		}

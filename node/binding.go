@@ -91,6 +91,7 @@ type binding struct {
 	keeping
 	futures  futures
 	asking   asking
+	missedAt int64          // wall: when a member that has this LRU map was last dead
 	reported gossip.Missing // to the cluster
 
 	followers   []*follower

@@ -54,6 +54,10 @@ func (n *owner) maintainCache(ctx context.Context, b *binding, now int64) {
 	capacity := b.Cache.Capacity()
 	waits := (others.Awaited.Earlier || unmet) && entries < 2*capacity+tombstoneLimit(capacity)
 	peers.Earlier = others.Living.Earlier || waits
+	if others.Dead {
+		b.missedAt = n.wall(now)
+	}
+	peers.Unheard = b.Store.Progress().Complete(n.config.Node) < b.missedAt
 	b.Cache.SetPeers(peers)
 	b.Maintain(true, now)
 

@@ -299,7 +299,7 @@ func (x *expansion) movedAway(c MapConfig, at map[string]mapwatch.Description) b
 			return true
 		}
 		alone := n.cluster.Census().Members <= 1
-		shared := slices.ContainsFunc(b.Store.Progress().Report().Marks, func(m crdt.Mark) bool { return m.Member != n.config.Node })
+		shared := slices.ContainsFunc(b.Store.Progress().Report().Marks, func(m crdt.Mark) bool { return m.Member != n.config.Node && m.Seen > 0 })
 		if !n.othersHave(c.Name) && !(alone && shared) {
 			n.log.Info("the pin of a map has another name now", "map", c.Name, "pin", pin)
 			b.release(errWaiting, 0)

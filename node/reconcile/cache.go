@@ -23,8 +23,10 @@ import (
 // A lookup leaves no trace but one: the kernel spares the element. So an element counts as used once it has
 // outlasted max_entries insertions, and the kernel has evicted one that was inserted clearly later.
 //
+// A new version wins over the writes that this member lacks, so there is none while a member is missed.
+//
 // HAZARD: the kernel also spares elements that were used long ago, in up to half of the map. They get new
-// versions, too, and these win over a write that another host makes during a partition.
+// versions, too. These win over a write that another host makes before a partition is noticed.
 
 const (
 	rankSamples = 4096 // entries whose times stand for all
@@ -43,6 +45,7 @@ type Peers struct {
 	Largest int  // max_entries of the largest map of a living member
 	Awaited int  // likewise of members that are expected back
 	Earlier bool // a member of a release that takes a drop for a delete is living, or expected back
+	Unheard bool // a member may have made writes that this one lacks for longer than they travel
 }
 
 // Cache ranks the entries of an LRU map, and knows in which order the kernel map got them.
@@ -54,7 +57,7 @@ type Cache struct {
 
 	peers Peers
 
-	insertions uint32      // into the kernel map; it wraps around
+	insertions uint32      // into the kernel map, less deletes; it wraps around
 	evictedAt  uint32      // the latest position of an element that the kernel evicted
 	evictions  []crdt.Slot // since the last Maintain
 	credit     int         // new keys that have not paid for a new version of a used element yet
@@ -117,6 +120,9 @@ func (c *Cache) changed(slot crdt.Slot, e crdt.Entry, own bool) {
 	case Dropped(e):
 		c.noteDrop(e)
 	case e.Deleted:
+		if p.state == written || p.state == inUse { // what came and went has pushed nothing out
+			c.insertions--
+		}
 		*p = position{}
 	default:
 		p.rewrites, p.own = 0, own
@@ -153,6 +159,9 @@ func (c *Cache) evicted(slot crdt.Slot) {
 	}
 }
 
+// since returns how many elements the kernel map has gained since one was written, at least.
+func (c *Cache) since(p *position) int { return int(int32(c.insertions - p.at)) }
+
 // uses reports whether programs of this host use an element that the kernel map has.
 func (c *Cache) uses(slot crdt.Slot) bool {
 	p := c.keys.position(slot)
@@ -160,7 +169,7 @@ func (c *Cache) uses(slot crdt.Slot) bool {
 	if c.room.evictsFrom > 0 { // the latest elements of a CPU join the order only when it inserts more
 		later = max(later, min(3*(c.room.limit-c.room.evictsFrom), c.room.limit))
 	}
-	if int(c.insertions-p.at) >= c.room.limit && int(int32(c.evictedAt-p.at)) > later {
+	if c.since(p) >= c.room.limit && int(int32(c.evictedAt-p.at)) > later {
 		p.state = inUse
 	}
 	return p.state == inUse
@@ -200,7 +209,7 @@ func (c *Cache) rank(e crdt.Entry) int {
 // records, a delete can look like an eviction, and must not be undone. So the element must have been there for
 // some time, and the map must still be well filled.
 func (c *Cache) outOfOrder(p *position, rank int) bool {
-	since := int(c.insertions - p.at)
+	since := c.since(p)
 	return since > rank+c.room.limit/16 && since >= c.room.limit/4 && c.room.elements() >= c.room.evictsFrom/2
 }
 
@@ -346,7 +355,7 @@ func (m *Map) renewUsed(slots []crdt.Slot, now int64) {
 	c := &m.Cache
 	price := max(c.peers.Living, 1)
 	wall := c.cut(m.Room.limit / 16) // not the present: a write that is on its way must win
-	if wall <= 0 || c.credit < price {
+	if wall <= 0 || c.credit < price || c.peers.Unheard {
 		return
 	}
 	slices.SortFunc(slots, func(a, b crdt.Slot) int {

@@ -100,6 +100,7 @@ func (b *Backlog) keep(slot crdt.Slot) {
 // noteDrop notes a drop that the store has.
 func (c *Cache) noteDrop(e crdt.Entry) {
 	c.horizon, c.dropped = max(c.horizon, e.Version.Time.Wall, 1), max(c.dropped, madeAt(e.Version))
+	c.store.Progress().NoteDrop(max(e.Version.Time.Wall, 1))
 }
 
 // DroppedUpTo returns the time (wall) of the newest entry that was dropped, 0 if none was. Tombstones up to that
@@ -113,14 +114,16 @@ func (c *Cache) Crowded() bool {
 }
 
 // Horizon returns the time (wall) up to which members may have dropped entries; 0: the map never overflowed.
-func (c *Cache) Horizon() int64 { return c.horizon }
+// A member that came later knows that only from the others.
+func (c *Cache) Horizon() int64 { return max(c.horizon, c.store.Progress().DroppedUpTo()) }
 
 // ResumeHorizon takes the Horizon of an earlier run.
 func (c *Cache) ResumeHorizon(wall int64) { c.horizon = max(c.horizon, wall) }
 
 // mayHaveDropped reports whether an entry whose key the store has forgotten may have been dropped, not deleted.
 func (c *Cache) mayHaveDropped(e crdt.Entry) bool {
-	return c.horizon > 0 && e.Version.Time.Wall <= c.horizon
+	horizon := c.Horizon()
+	return horizon > 0 && e.Version.Time.Wall <= horizon
 }
 
 // TombstoneFor is Stamps.TombstoneFor, but answers with a drop where the key may not have been deleted.
@@ -152,5 +155,5 @@ func (m *Map) readmit(e crdt.Entry, from string) (slot crdt.Slot, won bool, err 
 // answersForDrop reports whether the tombstone e may be what a member of an earlier release answers to cur
 // after it has forgotten a drop.
 func (m *Map) answersForDrop(cur, e crdt.Entry) bool {
-	return e.Deleted && !cur.Deleted && e.Version == cur.Version && m.Cache.peers.Earlier && m.Cache.horizon > 0 && m.options.Expire == 0
+	return e.Deleted && !cur.Deleted && e.Version == cur.Version && m.Cache.peers.Earlier && m.Cache.Horizon() > 0 && m.options.Expire == 0
 }

@@ -1,0 +1,150 @@
+package node
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// wantValue fails unless the kernel maps of some hosts have a value at a key.
+func (c *caches) wantValue(key, value int, hosts ...*lasting) {
+	c.t.Helper()
+	for _, l := range hosts {
+		if got, _ := l.m.Get(number(key)); string(got) != string(number(value)) {
+			c.t.Errorf("%s has %x at key %d, want %x", l.config.Node, got, key, number(value))
+		}
+	}
+}
+
+// TestRestartWithKeptElement: the element of a dropped entry is no change that a program made while the agent was down.
+func TestRestartWithKeptElement(t *testing.T) {
+	for name, kill := range map[string]bool{"stopped": false, "killed": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCaches(t)
+				a, b := c.join(lruEntries), c.join(lruEntries)
+				c.see(a, 60)
+				use := func() {
+					for key := range 60 {
+						b.m.Use(number(key))
+					}
+				}
+				kept := -1
+				for i := 0; i < 60 && kept < 0; i++ {
+					c.see(a, 10, use)
+					for key := range 60 {
+						if e, err := b.Entry(t.Context(), "flows", number(key)); err == nil && e.Deleted {
+							kept = key
+						}
+					}
+				}
+				if kept < 0 {
+					t.Fatal("nothing kept")
+				}
+				pass(30 * time.Second)
+				b.down(kill)
+				a.write(t, kept, 4711)
+				pass(5 * time.Second)
+				b.up()
+				pass(20 * time.Second)
+				c.wantValue(kept, 4711, a, b)
+				if local := b.state(t).Counters.Local; local > 0 {
+					t.Errorf("%d local changes on a host whose program made none", local)
+				}
+			})
+		})
+	}
+}
+
+// TestNoRenewalOverUnseenWrite: a host that only looks an element up does not win over a write behind a partition.
+func TestNoRenewalOverUnseenWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCaches(t)
+		a, b := c.join(lruEntries), c.join(lruEntries)
+		c.see(a, 10)
+		c.net.Partition([]string{a.addr}, []string{b.addr})
+		pass(30 * time.Second)
+		b.write(t, 3, 4711)
+		if err := b.m.Remove(number(4), 0); err != nil {
+			t.Fatal(err)
+		}
+		use := func() {
+			a.m.Use(number(3))
+			a.m.Use(number(4))
+			b.m.Use(number(3))
+		}
+		c.see(a, 3*lruEntries/2, use)
+		c.net.Heal()
+		c.see(a, 3*lruEntries, use)
+		pass(20 * time.Second)
+		c.wantValue(3, 4711, b)
+		if _, there := b.m.Get(number(4)); there {
+			t.Error("the delete is undone")
+		}
+	})
+}
+
+// TestUnrecordedDeleteStays: without hooks, a delete in a full map looks like an eviction. Flows that came and went since
+// are no reason to write the entry again.
+func TestUnrecordedDeleteStays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCaches(t)
+		a, b := c.join(lruEntries), c.host(lruEntries)
+		b.kernel.LimitCapture(mapwatch.ModeScan, "no trampolines")
+		b.up()
+		pass(3 * time.Second)
+		c.see(a, 2*lruEntries)
+		ended := c.flows - 5
+		for range 5 {
+			c.see(a, 10)
+			for key := c.flows - 10; key < c.flows; key++ {
+				if err := a.m.Remove(number(key), 0); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		pass(time.Second)
+		if err := b.m.Remove(number(ended), 0); err != nil {
+			t.Fatal(err)
+		}
+		pass(DefaultScanInterval + 5*time.Second)
+		if _, there := b.m.Get(number(ended)); there {
+			t.Error("the delete is undone")
+		}
+	})
+}
+
+// TestReturnToNewHost: while an agent is down, its flows are dropped. It returns to a host that has seen no drop, and whose
+// map is not full.
+func TestReturnToNewHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCaches(t)
+		join := func(size int) *lasting {
+			l := c.host(size)
+			l.config.TombstoneMinAge = time.Minute
+			l.up()
+			pass(3 * time.Second)
+			return l
+		}
+		a, b := join(lruEntries), join(4*lruEntries)
+		c.see(b, 20)
+		pass(10 * time.Second)
+		b.down(false)
+		pass(2 * time.Minute)
+		c.see(a, 4*lruEntries)
+		pass(3 * time.Minute)
+		n := join(4 * lruEntries)
+		pass(30 * time.Second)
+		a.down(false)
+		b.config.Join = []string{n.addr}
+		b.up()
+		pass(40 * time.Second)
+		for key := range 20 {
+			if !b.m.Use(number(key)) {
+				t.Fatalf("element %d is deleted", key)
+			}
+		}
+	})
+}
