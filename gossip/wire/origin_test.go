@@ -22,3 +22,16 @@ func TestOriginTravels(t *testing.T) {
 		}
 	}
 }
+
+// TestSavedOriginMarkIsNotSent: a released version has saved the origin of a newer member as a mark. After its upgrade, that is
+// not the origin of its store: those who fill from it would take older entries that were deleted for new ones.
+func TestSavedOriginMarkIsNotSent(t *testing.T) {
+	w := &writer{}
+	w.enc = msgpack.NewEncoder(&w.buf)
+	w.report(crdt.Report{Marks: []crdt.Mark{{Member: originMark, Has: lastOrigin - 1_800_000_000}, {Member: "host-a", Has: 5}}})
+	r := newReader(w.buf.Bytes())
+	r.left = 1
+	if got := r.report(); r.end() != nil || got.Origin != 0 || len(got.Marks) != 1 {
+		t.Errorf("got %+v: %v", got, r.end())
+	}
+}

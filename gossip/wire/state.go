@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/vmihailenco/msgpack/v5"
@@ -188,6 +189,10 @@ func (w *writer) report(r crdt.Report) {
 	w.array(2)
 	w.int(r.Floor)
 	marks := r.Marks
+	isOrigin := func(m crdt.Mark) bool { return m.Member == originMark }
+	if slices.ContainsFunc(marks, isOrigin) { // a released version saved it: it is the origin of another store
+		marks = slices.DeleteFunc(slices.Clone(marks), isOrigin)
+	}
 	if r.Origin != 0 {
 		marks = append([]crdt.Mark{{Member: originMark, Has: lastOrigin - min(r.Origin/1e9, lastOrigin-1)}}, marks...)
 	}
