@@ -164,11 +164,12 @@ func (k *knowledge) changeLocked(now wire.Cluster) {
 	wake(k.identityChanged)
 }
 
-// merging returns Sender.Merging: unfillLocked was called, and the map is not filled again.
+// merging returns Sender.Merging: unfillLocked was called, and the map is not filled again. A member that was
+// just upgraded shares its history with whoever it meets, so it still refuses what was deleted.
 func (k *knowledge) merging(m *localMap) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return m.notBefore != 0
+	return m.notBefore != 0 && !k.identity.upgraded
 }
 
 // openLocked reports whether a member lives that knows no IDs. It accepts all and passes their entries
