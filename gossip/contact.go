@@ -61,6 +61,7 @@ type lostMember struct {
 	node  string    // empty: from Config.Known
 	since time.Time // zero: from an earlier run
 	left  bool      // it said goodbye
+	tried bool      // it is known who is there, or that nobody is
 }
 
 // attempt is what came of the attempts to join at one address.
@@ -165,6 +166,25 @@ func (s *contacts) tried(addr netip.AddrPort) {
 			d.tried[addr] = true
 		}
 	}
+	if l, has := s.lost[addr]; has {
+		l.tried = true
+		s.lost[addr] = l
+	}
+}
+
+// untriedMemberLocked returns a member of an earlier run that is awaited, and at whose address no attempt to join has ended
+// in this run. It is empty if there is none, or if a seed leads to other hosts: these know who lives.
+func (k *knowledge) untriedMemberLocked() (first string) {
+	if !k.contacts.alone {
+		return ""
+	}
+	for node, r := range k.members.latestGone() {
+		addr, _ := netip.ParseAddrPort(r.addr)
+		if l, has := k.contacts.lost[addr]; has && !l.tried && k.awaitsLocked(r) {
+			first = firstNode(first, node)
+		}
+	}
+	return first
 }
 
 // untriedSeedLocked returns an address or name of a seed that may yet lead to more members: no attempt to join
@@ -241,7 +261,7 @@ func (s *contacts) lose(r *member) {
 		return
 	}
 	left := r.state == StateLeft
-	s.lost[addr] = lostMember{r.Node, r.since, left}
+	s.lost[addr] = lostMember{node: r.Node, since: r.since, left: left, tried: true}
 	if len(s.lost) > maxKnown {
 		order := s.lostAddrs()
 		delete(s.lost, order[len(order)-1])

@@ -15,7 +15,7 @@ import (
 // source. For that, a seed has answered, no address of a seed is untried, and this member has exchanged
 // the map with each living member that has it. Members without the map have said so, and know that this
 // member has it: two members to which one map is added at the same time do not both find that they are
-// alone with it.
+// alone with it. A member that has no seed but itself also tries the members of its earlier run.
 //
 // A map is filled for one cluster. A member that takes over the ID of another cluster fills its maps again.
 // Members may also have filled a map without a source, while the last host with the entries was down. When that
@@ -108,7 +108,7 @@ func (k *knowledge) waitsForLocked(m *localMap) string {
 	}
 	now := k.cfg.Now()
 	for node, r := range k.members.latestGone() {
-		if node != k.cfg.Node && k.awaitsLocked(r) && now.Sub(r.since) <= keepGone && (r.filled(m) || !shared && r.shares(m)) {
+		if node != k.cfg.Node && k.hasOurIDLocked(r) && k.awaitsLocked(r) && now.Sub(r.since) <= keepGone && (r.filled(m) || !shared && r.shares(m)) {
 			dead = firstNode(dead, node)
 		}
 	}
@@ -117,6 +117,9 @@ func (k *knowledge) waitsForLocked(m *localMap) string {
 	}
 	if seed := k.untriedSeedLocked(); seed != "" {
 		return fmt.Sprintf("no member is ready, and seed %s has not answered yet", seed)
+	}
+	if node := k.untriedMemberLocked(); node != "" {
+		return fmt.Sprintf("member %s, which was there before the restart, has not answered yet", node)
 	}
 	if k.cfg.Boot() < m.notBefore {
 		return "this member has joined another cluster, and has met no ready member of that cluster yet"
@@ -172,11 +175,14 @@ func (p *peer) sharedCluster() string {
 }
 
 func (p *peer) sharedClusterLocked() string {
-	ours := p.c.identity.ID
-	if r := p.c.members.of(p); r == nil || r.cluster.ID != "" && r.cluster.ID != ours {
+	if r := p.c.members.of(p); r == nil || !p.c.hasOurIDLocked(r) {
 		return ""
 	}
-	return ours
+	return p.c.identity.ID
+}
+
+func (k *knowledge) hasOurIDLocked(r *member) bool {
+	return r.cluster.ID == "" || r.cluster.ID == k.identity.ID
 }
 
 // answered notes what the member's answer shows of the maps that are not filled here. cluster is

@@ -149,3 +149,46 @@ func TestOlderStoreIsWaitedFor(t *testing.T) {
 		fillWholly(t, time.Minute, fillEntries, a, b)
 	})
 }
+
+// The first host restarts with its state, while the others live and have written more. No seed leads it to them.
+func TestFirstHostFillsFromThoseItRemembers(t *testing.T) {
+	for name, own := range map[string][]string{"its own seed": {addrA}, "no seed": nil} {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, thin, func(t *testing.T, w *world) {
+				a, b := w.start("a", addrA, patient(own...)), w.start("b", addrB, patient(addrA))
+				within(t, time.Minute, "one cluster", whole(0, a, b))
+				w.kill(a)
+				b.replica.fill(flows.Name, fillEntries, 1)
+				<-time.After(time.Minute)
+				a = w.again(a, own...)
+				fillWholly(t, 30*time.Second, fillEntries, a)
+
+				w.kill(a, b) // a host that does not answer is tried once
+				fillWholly(t, 15*time.Second, 0, w.again(a, own...))
+			})
+		})
+	}
+}
+
+// A member of the younger cluster is dead when an older host returns that does not have the map.
+func TestMergeDoesNotWaitForTheDeadOfBefore(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		pool := patient(addrA, addrB, addrC, addrD)
+		first := w.start("a", addrA, patient())
+		saved := first.Identity()
+		w.kill(first)
+		<-time.After(2 * time.Second)
+		b, c, d := w.start("b", addrB, pool), w.start("c", addrC, pool), w.start("d", addrD, pool)
+		within(t, time.Minute, "filled", filled(flows.Name, b, c, d))
+		for _, m := range []*agent{b, c} { // they hear that d is filled
+			if err := m.Sync(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		w.kill(d)
+		within(t, time.Minute, "lost", func() bool { return stateOf(b, "d") == StateDead && stateOf(c, "d") == StateDead })
+		a := w.start("a", addrA, func(c *Config) { pool(c); c.Maps, c.Identity = nil, saved })
+		within(t, time.Minute, "one cluster", formed(a, b, c))
+		within(t, 2*founderWait, "filled again", filled(flows.Name, b, c))
+	})
+}

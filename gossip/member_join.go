@@ -153,6 +153,7 @@ func (c *Cluster) wantedLocked(own map[netip.AddrPort]bool) wanted {
 	for addr, l := range c.contacts.lost {
 		switch {
 		case members[addr] || own[addr] || living[l.node]:
+			c.contacts.tried(addr)
 		case l.left:
 			w.left[addr] = true
 		default:
