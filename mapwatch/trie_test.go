@@ -3,8 +3,10 @@
 package mapwatch_test
 
 import (
+	"context"
 	"encoding/binary"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/cilium/ebpf"
@@ -13,57 +15,39 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// TestTrieScanBesideAnOverwrite: while a key is overwritten, the kernel's walk
-// sometimes skips the keys after it (see scanTrie). A scan almost never does.
-func TestTrieScanBesideAnOverwrite(t *testing.T) {
-	const mostRounds, walks, enough = 30_000, 10, 200 // on busy cores the kernel misses few
+// pollHook is a context that calls a function each time it is polled.
+type pollHook struct {
+	context.Context
+	polled func()
+}
+
+func (c pollHook) Err() error {
+	c.polled()
+	return c.Context.Err()
+}
+
+// TestTrieScanReadsTwice: a scan passes a key that its first reading misses, as the kernel's walk does
+// beside an overwrite. A scan polls its context before each reading.
+func TestTrieScanReadsTwice(t *testing.T) {
 	m, raw := newTrie(t)
-	left, right := ipv4(32, 0), ipv4(32, 128)
-	value := []byte{1, 2, 3, 4}
-	for _, key := range [][]byte{left, right} {
-		if err := raw.Put(key, value); err != nil {
-			t.Fatal(err)
-		}
+	left, right, value := ipv4(32, 0), ipv4(32, 128), []byte{1, 2, 3, 4}
+	if err := raw.Put(left, value); err != nil {
+		t.Fatal(err)
 	}
-	stop, stopped := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(stopped)
-		for {
-			select {
-			case <-stop:
-				return
-			default:
-			}
-			if err := raw.Put(left, value); err != nil {
+	readings := 0
+	ctx := pollHook{t.Context(), func() {
+		if readings++; readings == 2 {
+			if err := raw.Put(right, value); err != nil {
 				t.Error(err)
-				return
 			}
 		}
-	}()
-	rounds, missedByKernel, missed := 0, 0, 0
-	next := make([]byte, len(left))
-	for ; rounds < mostRounds && missedByKernel < enough; rounds++ {
-		for range walks {
-			if err := raw.NextKey(left, &next); err != nil {
-				missedByKernel++
-			}
-		}
-		total := 0
-		if err := m.Scan(t.Context(), func(_, _ []byte, n int) error { total += n; return nil }); err != nil {
-			t.Fatal(err)
-		}
-		if total != 2 {
-			missed++
-		}
-		if _, err := m.Lookup(right); err != nil {
-			t.Fatal(err)
-		}
+	}}
+	var got []byte
+	if err := m.Scan(ctx, func(keys, _ []byte, _ int) error { got = append(got, keys...); return nil }); err != nil {
+		t.Fatal(err)
 	}
-	close(stop)
-	<-stopped
-	t.Logf("of %d steps of the kernel %d missed a key, of %d scans %d", rounds*walks, missedByKernel, rounds, missed)
-	if missed > 2+missedByKernel/walks/4 { // by chance, the kernel fails twice in a row
-		t.Error("a scan misses keys nearly as often as a step of the kernel")
+	if want := slices.Concat(left, right); !slices.Equal(got, want) {
+		t.Errorf("after %d readings the keys are %x, want %x", readings, got, want)
 	}
 }
 
