@@ -277,13 +277,18 @@ func (p *peer) knowsAll() bool {
 
 // SetRoom sets what this member reports of the room in its map. The report goes with the next
 // comparison of digests: all members have it within some SyncIntervals, in a large cluster
-// within minutes. Numbers are cut to 0 to math.MaxInt32. A map that this member does not have
+// within minutes. Another MaxEntries is announced at once. Numbers are cut to 0 to math.MaxInt32. A map that this member does not have
 // is ignored. SetRoom does not block.
 func (k *knowledge) SetRoom(mapName string, r Room) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if m := k.maps.find(mapName); m != nil {
+		before := m.room.MaxEntries
 		m.room = Room{MaxEntries: min(max(r.MaxEntries, 0), wire.MaxRoom), Waiting: min(max(r.Waiting, 0), wire.MaxRoom)}
+		if m.room.MaxEntries != before {
+			k.maps.changes++
+			k.announceLocked()
+		}
 	}
 }
 

@@ -24,6 +24,7 @@ type Capacities struct {
 type Capacity struct {
 	Members int
 	Largest int  // max_entries
+	Unknown bool // one has not reported its max_entries
 	Earlier bool // one is of a release that takes the drop of an entry for a delete
 }
 
@@ -51,6 +52,7 @@ func (k *knowledge) Capacities(mapName string) (c Capacities) {
 		}
 		some.Members++
 		some.Largest = max(some.Largest, r.room[mapName].MaxEntries)
+		some.Unknown = some.Unknown || r.room[mapName].MaxEntries == 0
 		some.Earlier = some.Earlier || !wire.KnowsDrops(r.name)
 	}
 	return c

@@ -33,10 +33,34 @@ type asking struct {
 // maintainCaches lets the LRU maps deal with the event of this iteration.
 func (n *owner) maintainCaches() {
 	for _, b := range n.maps {
+		if b.Cache.SurveyDue() { // the entries may be those of a member that has just joined
+			n.updatePeers(b, n.kernel.Now())
+		}
 		if b.Cache.Due() {
 			b.Maintain(false, n.kernel.Now())
 		}
 	}
+}
+
+// updatePeers tells an LRU map about the other members. waits: no member of an earlier release is to be asked now.
+func (n *owner) updatePeers(b *binding, now int64) (others gossip.Capacities, waits bool) {
+	others = n.cluster.Capacities(b.Name)
+	peers := reconcile.Peers{Living: others.Living.Members + 1, Largest: others.Living.Largest, Awaited: others.Awaited.Largest}
+	filled, _ := n.cluster.Filled(b.Name)
+	peers.Filled = filled && !others.Living.Unknown
+	// A member that cannot be asked may be of an earlier release, and have any of the elements. It holds
+	// drops back as it holds tombstones back: until there are too many.
+	unmet := n.disk != nil && len(n.disk.known) > others.Living.Members && now-n.openedAt < int64(gossip.RestartTime)
+	entries, _ := b.Store.Len()
+	capacity := b.Cache.Capacity()
+	waits = (others.Awaited.Earlier || unmet) && entries < 2*capacity+tombstoneLimit(capacity)
+	peers.Earlier = others.Living.Earlier || waits
+	if others.Dead {
+		b.missedAt = n.wall(now)
+	}
+	peers.Unheard = b.Store.Progress().Complete(n.config.Node) < b.missedAt
+	b.Cache.SetPeers(peers)
+	return others, waits
 }
 
 // maintainCache does each second what an LRU map needs.
@@ -44,21 +68,9 @@ func (n *owner) maintainCache(ctx context.Context, b *binding, now int64) {
 	if !b.shape.Evicts() {
 		return
 	}
-	others := n.cluster.Capacities(b.Name)
-	peers := reconcile.Peers{Living: others.Living.Members + 1, Largest: others.Living.Largest, Awaited: others.Awaited.Largest}
-	peers.Filled, _ = n.cluster.Filled(b.Name)
-	// A member that cannot be asked may be of an earlier release, and have any of the elements. It holds
-	// drops back as it holds tombstones back: until there are too many.
-	unmet := n.disk != nil && len(n.disk.known) > others.Living.Members && now-n.openedAt < int64(gossip.RestartTime)
+	others, waits := n.updatePeers(b, now)
 	entries, tombstones := b.Store.Len()
 	capacity := b.Cache.Capacity()
-	waits := (others.Awaited.Earlier || unmet) && entries < 2*capacity+tombstoneLimit(capacity)
-	peers.Earlier = others.Living.Earlier || waits
-	if others.Dead {
-		b.missedAt = n.wall(now)
-	}
-	peers.Unheard = b.Store.Progress().Complete(n.config.Node) < b.missedAt
-	b.Cache.SetPeers(peers)
 	b.Maintain(true, now)
 
 	switch a := &b.asking; {

@@ -148,3 +148,41 @@ func TestReturnToNewHost(t *testing.T) {
 		}
 	})
 }
+
+// TestSmallCacheBesideNewLargeOne: a member drops nothing by its own size while it does not know that of another member.
+func TestSmallCacheBesideNewLargeOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCaches(t)
+		small, large := c.join(lruEntries), c.host(5*lruEntries)
+		large.up()
+		for key := range 4 * lruEntries {
+			large.write(t, key, key)
+		}
+		pass(10 * time.Second)
+		if got := small.state(t).Entries; got != 4*lruEntries {
+			t.Errorf("the store has %d of the %d entries that the large map holds", got, 4*lruEntries)
+		}
+		c.wantSync(t, false, "n0", "evicted 300 of the entries")
+	})
+}
+
+// TestDropOfEntriesOfOneScan: the entries that one scan finds have one wall time. They are not dropped all together.
+func TestDropOfEntriesOfOneScan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCaches(t)
+		a, b := c.host(lruEntries), c.host(lruEntries)
+		for _, l := range []*lasting{a, b} {
+			l.config.Capture = mapwatch.ModeScan
+			l.up()
+		}
+		pass(5 * time.Second)
+		for key := range lruEntries {
+			a.write(t, key, key)
+			b.write(t, lruEntries+key, key)
+		}
+		pass(20 * time.Second)
+		if got := a.state(t).Entries; got <= lruEntries || got >= 2*lruEntries {
+			t.Errorf("the store has %d entries, want between one and two maps of %d", got, lruEntries)
+		}
+	})
+}

@@ -181,8 +181,8 @@ func TestFollowExpired(t *testing.T) {
 				}
 			}
 		}
-		if expired != 5 {
-			t.Errorf("%d deletes are told, want 5", expired)
+		if want := lruEntries/2 + 5; expired != want { // the store keeps one and a half times the map
+			t.Errorf("%d deletes are told, want %d", expired, want)
 		}
 		v.end(t)
 	})

@@ -28,6 +28,9 @@ func (n *owner) own(ctx context.Context) {
 	n.readClocks()
 	n.writeMeta() // saved entries cannot be read without it
 	n.reportLacking()
+	for _, b := range n.maps {
+		n.cluster.SetRoom(b.Name, b.room())
+	}
 	n.baton <- struct{}{}
 	for {
 		var event func()

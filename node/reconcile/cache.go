@@ -40,7 +40,7 @@ const (
 
 // Peers is what a Cache must know of the members that have the map, this one included.
 type Peers struct {
-	Filled  bool // this member has their entries
+	Filled  bool // this member has their entries, and knows the sizes of their maps
 	Living  int
 	Largest int  // max_entries of the largest map of a living member
 	Awaited int  // likewise of members that are expected back
@@ -196,6 +196,31 @@ func (c *Cache) cut(rank int) int64 {
 	return c.times[len(c.times)-1-rank*len(c.times)/c.entries]
 }
 
+// line divides the entries at a rank. The entries that one scan finds have one recency, so a line can pass through
+// them: their keys then decide, in the same way on all members.
+type line struct {
+	recency int64
+	buckets int // of the entries with that recency, those in so many buckets are behind the line
+}
+
+// lineAt returns the line behind which the entries from some rank on were at the last survey.
+func (c *Cache) lineAt(rank int) line {
+	cut := c.cut(rank)
+	if cut == math.MinInt64 {
+		return line{recency: cut}
+	}
+	first, _ := slices.BinarySearch(c.times, cut)
+	end, _ := slices.BinarySearch(c.times, cut+1)
+	behind := len(c.times) - rank*len(c.times)/c.entries - first
+	return line{cut, crdt.Buckets * behind / (end - first)}
+}
+
+// passed reports whether e is behind the line.
+func (l line) passed(e crdt.Entry) bool {
+	at := recency(e)
+	return at < l.recency || at == l.recency && crdt.BucketOf(e.Key) < l.buckets
+}
+
 // rank returns about how many other entries are no older than e.
 func (c *Cache) rank(e crdt.Entry) int {
 	older, _ := slices.BinarySearch(c.times, recency(e))
@@ -240,14 +265,14 @@ func (c *Cache) IsOld(slot crdt.Slot, e crdt.Entry) bool {
 		return false
 	}
 	_, excess := c.Missing()
-	return recency(e) <= c.cut(c.Capacity()) || excess == 0 && c.keys.is(slot, flagEvicted) && !c.keys.is(slot, flagMissed)
+	return c.lineAt(c.Capacity()).passed(e) || excess == 0 && c.keys.is(slot, flagEvicted) && !c.keys.is(slot, flagMissed)
 }
 
 // Due reports whether Map.Maintain has something to do that cannot wait for the next thorough call.
-func (c *Cache) Due() bool { return len(c.evictions) > 0 || c.isOutdated() }
+func (c *Cache) Due() bool { return len(c.evictions) > 0 || c.SurveyDue() }
 
-// isOutdated reports whether many entries have changed since the last survey.
-func (c *Cache) isOutdated() bool {
+// SurveyDue reports whether many entries have changed since the last survey. The next Map.Maintain then surveys the store.
+func (c *Cache) SurveyDue() bool {
 	entries, _ := c.store.Len()
 	return (c.stale || c.values > max(entries/entriesPerValue, int(c.store.Slots())/slotsPerValue)) && c.hasOverflowed()
 }
@@ -266,7 +291,7 @@ func (m *Map) Maintain(thorough bool, now int64) {
 		return
 	}
 	changed := c.changes > int(m.Store.Slots())/slotsPerChange || c.changes > 0 && m.keys.missed > 0
-	if c.isOutdated() || thorough && changed && c.hasOverflowed() {
+	if c.SurveyDue() || thorough && changed && c.hasOverflowed() {
 		m.survey(now)
 	}
 	for _, slot := range c.evictions {

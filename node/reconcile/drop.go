@@ -2,7 +2,6 @@ package reconcile
 
 import (
 	"bytes"
-	"math"
 
 	"github.com/mapgossip/mapgossip/crdt"
 )
@@ -38,16 +37,16 @@ func (c *Cache) Capacity() int { return max(c.room.limit, c.peers.Largest, c.pee
 // drops it first, so that not all members send the same drop.
 func (m *Map) surplus() func(crdt.Slot, crdt.Entry) bool {
 	c, capacity := &m.Cache, m.Cache.Capacity()
-	own, others := c.cut(capacity+capacity/2), c.cut(capacity+capacity*3/4)
+	own, others := c.lineAt(capacity+capacity/2), c.lineAt(capacity+capacity*3/4)
 	if !c.peers.Filled || m.options.Updates == FateUndo {
-		own, others = math.MinInt64, math.MinInt64
+		return func(crdt.Slot, crdt.Entry) bool { return false }
 	}
 	return func(slot crdt.Slot, e crdt.Entry) bool {
 		cut := others
 		if e.Version.Member == m.member {
 			cut = own
 		}
-		return m.keys.prior(slot) == absence && recency(e) <= cut
+		return m.keys.prior(slot) == absence && cut.passed(e)
 	}
 }
 
