@@ -66,11 +66,12 @@ func (k *knowledge) elderLocked(m *localMap) *peer {
 	return nil
 }
 
-// noteElder notes whether the member is one of m.elders. The origins are crdt.Report.Origin.
+// noteElder notes whether the member is one of m.elders. The origins are crdt.Report.Origin. A store
+// that a release began has none, and is the oldest. A member of a release tells none, however new its store is.
 func (p *peer) noteElder(m *localMap, equal bool, ours, theirs int64) {
 	p.c.mu.Lock()
 	defer p.c.mu.Unlock()
-	if !equal && theirs != 0 && theirs < ours {
+	if !equal && theirs < ours && (theirs != 0 || wire.KnowsDrops(p.name)) {
 		m.elders = withName(m.elders, p.name)
 	} else {
 		delete(m.elders, p.name)

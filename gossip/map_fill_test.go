@@ -130,24 +130,31 @@ func TestYoungerClusterFillsAgain(t *testing.T) {
 
 // A host with older entries joins a cluster whose ID stays. The members wait for those entries.
 func TestOlderStoreIsWaitedFor(t *testing.T) {
-	virtual(t, thin, func(t *testing.T, w *world) {
-		begin := func(node, addr string, at time.Time, change func(*Config)) *agent {
-			m, err := w.open(node, addr, change)
-			if err != nil {
-				t.Fatal(err)
-			}
-			m.replica.stores[flows.Name].Progress().Begin(at.UnixNano())
-			return m
-		}
-		b := begin("b", addrB, time.Now(), nil)
-		b.run()
-		within(t, time.Minute, "b is filled", filled(flows.Name, b))
-		a := begin("a", addrA, time.Now().Add(-time.Hour), seeds(addrB))
-		a.replica.fill(flows.Name, fillEntries, 1)
-		a.run()
-		within(t, time.Minute, "b has compared its map with that of a", func() bool { return !seen(b, "a").LastSync.IsZero() })
-		fillWholly(t, time.Minute, fillEntries, a, b)
-	})
+	for name, origin := range map[string]func() int64{
+		"an hour older":      func() int64 { return time.Now().Add(-time.Hour).UnixNano() },
+		"begun by a release": func() int64 { return 0 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, thin, func(t *testing.T, w *world) {
+				begin := func(node, addr string, at int64, change func(*Config)) *agent {
+					m, err := w.open(node, addr, change)
+					if err != nil {
+						t.Fatal(err)
+					}
+					m.replica.stores[flows.Name].Progress().Begin(at)
+					return m
+				}
+				b := begin("b", addrB, time.Now().UnixNano(), nil)
+				b.run()
+				within(t, time.Minute, "b is filled", filled(flows.Name, b))
+				a := begin("a", addrA, origin(), seeds(addrB))
+				a.replica.fill(flows.Name, fillEntries, 1)
+				a.run()
+				within(t, time.Minute, "b has compared its map with that of a", func() bool { return !seen(b, "a").LastSync.IsZero() })
+				fillWholly(t, time.Minute, fillEntries, a, b)
+			})
+		})
+	}
 }
 
 // The first host restarts with its state, while the others live and have written more. No seed leads it to them.
