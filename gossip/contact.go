@@ -172,15 +172,16 @@ func (s *contacts) tried(addr netip.AddrPort) {
 	}
 }
 
-// untriedMemberLocked returns a member of an earlier run that is awaited, and at whose address no attempt to join has ended
-// in this run. It is empty if there is none, or if a seed leads to other hosts: these know who lives.
+// untriedMemberLocked returns a member of an earlier run that has not left, and at whose address no attempt to join has ended
+// in this run. It is empty if there is none, or if a seed leads to other hosts: these know who lives. Config.ForgetAfter
+// does not count here: it may be this member that was away for so long.
 func (k *knowledge) untriedMemberLocked() (first string) {
 	if !k.contacts.alone {
 		return ""
 	}
 	for node, r := range k.members.latestGone() {
 		addr, _ := netip.ParseAddrPort(r.addr)
-		if l, has := k.contacts.lost[addr]; has && !l.tried && k.awaitsLocked(r) {
+		if l, has := k.contacts.lost[addr]; has && !l.tried && r.state == StateDead && !r.removed {
 			first = firstNode(first, node)
 		}
 	}

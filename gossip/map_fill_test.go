@@ -177,6 +177,20 @@ func TestFirstHostFillsFromThoseItRemembers(t *testing.T) {
 	}
 }
 
+// The first host was down for longer than it misses a member. That member lives all the same.
+func TestFirstHostFillsAfterLongAbsence(t *testing.T) {
+	virtual(t, thin, func(t *testing.T, w *world) {
+		a, b := w.start("a", addrA, patient()), w.start("b", addrB, patient(addrA))
+		within(t, time.Minute, "one cluster", whole(0, a, b))
+		known, identity := a.Known(), a.Identity()
+		w.kill(a)
+		b.replica.fill(flows.Name, fillEntries, 1)
+		<-time.After(3 * time.Minute)
+		a = w.start("a", addrA, func(c *Config) { patient()(c); c.Known, c.Identity, c.ForgetAfter = known, identity, time.Minute })
+		fillWholly(t, 30*time.Second, fillEntries, a)
+	})
+}
+
 // A member of the younger cluster is dead when an older host returns that does not have the map.
 func TestMergeDoesNotWaitForTheDeadOfBefore(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
