@@ -84,7 +84,7 @@ func (k *knowledge) waitsForLocked(m *localMap) string {
 	if !k.isReady() {
 		return "no whole exchange with any member yet"
 	}
-	var source, unexchanged, silent, dead string
+	var source, unexchanged, silent, dead, stopped string
 	shared := false
 	for _, r := range k.members.byName {
 		switch {
@@ -112,9 +112,15 @@ func (k *knowledge) waitsForLocked(m *localMap) string {
 		if node != k.cfg.Node && k.hasOurIDLocked(r) && k.awaitsLocked(r) && now.Sub(r.since) <= keepGone && (r.filled(m) || !shared && r.shares(m)) {
 			dead = firstNode(dead, node)
 		}
+		if node != k.cfg.Node && k.hasOurIDLocked(r) && r.state == StateLeft && !r.removed && !r.forGood && now.Sub(r.since) <= RestartTime && r.filled(m) {
+			stopped = firstNode(stopped, node)
+		}
 	}
 	if dead != "" {
 		return fmt.Sprintf("member %s, which has the map, is dead or cut off; if it is gone for good, run 'mapgossip remove %s'", dead, dead)
+	}
+	if stopped != "" {
+		return fmt.Sprintf("member %s, which has the map, has stopped before it had handed all over, and may be restarting", stopped)
 	}
 	if seed := k.untriedSeedLocked(); seed != "" {
 		return fmt.Sprintf("no member is ready, and seed %s has not answered yet", seed)

@@ -96,6 +96,35 @@ func TestFillWaitsForLostSource(t *testing.T) {
 	})
 }
 
+// The only ready member stops in order, and cannot hand all over. The newcomers wait for as long as a restart takes.
+func TestFillWaitsForRestartOfSource(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		const manyEntries = 100_000 // more than a hand-over gets through
+		a := w.start("a", addrA, nil)
+		a.replica.fill(flows.Name, manyEntries, 1)
+		<-time.After(time.Minute)
+		b, c := w.start("b", addrB, seeds(addrA)), w.start("c", addrC, seeds(addrA))
+		setLag := func(lag time.Duration) { b.replica.setLag(lag); c.replica.setLag(lag) }
+		setLag(200 * time.Millisecond)
+		within(t, time.Minute, "both have begun to fill", func() bool {
+			return b.replica.len(flows.Name) > 0 && c.replica.len(flows.Name) > 0 && w.sees(3)()
+		})
+		setLag(2 * time.Second)
+		if a.Leave(t.Context()) == nil {
+			t.Fatal("the hand-over is complete")
+		}
+		w.kill(a)
+		setLag(0)
+		<-time.After(RestartTime / 2)
+		for _, m := range []*agent{b, c} {
+			if is, why := m.Filled(flows.Name); is || !strings.Contains(why, "member a, which has the map, has stopped") {
+				t.Errorf("%s: filled %v with %d entries: %s", m.cfg.Node, is, m.replica.len(flows.Name), why)
+			}
+		}
+		within(t, RestartTime, "a is not waited for any more", filled(flows.Name, b, c))
+	})
+}
+
 // A pool was scaled to zero. New hosts start first and are ready, and then the host with the entries returns.
 func TestYoungerClusterFillsAgain(t *testing.T) {
 	virtual(t, thin, func(t *testing.T, w *world) {
