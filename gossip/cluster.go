@@ -136,7 +136,7 @@ func Open(cfg Config, r Replica) (*Cluster, error) {
 
 // newBootID returns a random ID for one run of a member.
 func (c *Cluster) newBootID() string {
-	return wire.NewBootID(random.Bytes(c.random, wire.BootIDBytes/2))
+	return wire.NewBootID(random.Bytes(c.random, 4), c.cfg.Origin)
 }
 
 // Run joins, spreads and syncs. It returns nil when ctx ends or Close is called, and

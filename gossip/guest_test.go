@@ -179,7 +179,7 @@ func (p *pipe) Write(b []byte) (int, error) { return p.out.Write(b) }
 // listOfGuest is a push/pull of a member of the first release that knows one of this version.
 func listOfGuest() []byte {
 	guest := wire.Meta{Protocol: wire.Protocol2, Node: "guest", BootID: "0123456789abcdef"}
-	member := wire.Meta{Protocol: wire.Protocol2, Node: "member", BootID: wire.NewBootID(make([]byte, 8))}
+	member := wire.Meta{Protocol: wire.Protocol2, Node: "member", BootID: wire.NewBootID(make([]byte, 4), 0)}
 	var list pushPull
 	for i, m := range []wire.Meta{guest, member} {
 		list.members = append(list.members, listed{Name: m.Name(), Addr: []byte{10, 0, 0, byte(i)}, Port: 7946, Meta: m.Encode(), Vsn: []byte{1, 5, 5, 2, 2, 2}})

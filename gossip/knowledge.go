@@ -56,6 +56,7 @@ func newKnowledge(cfg Config) *knowledge {
 	k.settleLocked() // no one else knows k yet
 	k.restoreGoneLocked(cfg.Identity)
 	k.maps.add(cfg.Maps...)
+	k.maps.origin = cfg.Origin
 	return k
 }
 

@@ -47,6 +47,7 @@ type localMaps struct {
 	changes uint64                 // how often set was replaced
 	lacking []string               // maps that this host has no kernel map of, sorted; never changed in place
 	parts   map[string]Part        // see SetParts; never changed in place
+	origin  int64                  // see noteOriginsLocked
 	reports uint64                 // that were made for other members
 	grouped atomic.Pointer[groups] // see SetGroups; nil: there are none
 }

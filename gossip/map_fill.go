@@ -19,7 +19,8 @@ import (
 //
 // A map is filled for one cluster. A member that takes over the ID of another cluster fills its maps again.
 // Members may also have filled a map without a source, while the last host with the entries was down. When that
-// host returns, its store is older than theirs, and they wait for its entries.
+// host returns, its store is older than theirs, and they wait for its entries. Its wire.Meta shows that at once, and
+// the first comparison shows which maps are concerned.
 
 // founderWait is how long a member that took over a cluster ID waits for a source. The members that had
 // the ID before have the entries, and this member may not have met them yet.
@@ -55,7 +56,7 @@ func (k *knowledge) Filled(mapName string) (bool, string) {
 	return true, ""
 }
 
-// elderLocked returns a living member of m.elders, nil if there is none.
+// elderLocked returns a living member that is or may be one of m.elders, nil if there is none.
 func (k *knowledge) elderLocked(m *localMap) *peer {
 	for name := range m.elders {
 		if r := k.members.byName[name]; r != nil && r.peer != nil && r.shares(m) {
@@ -63,7 +64,25 @@ func (k *knowledge) elderLocked(m *localMap) *peer {
 		}
 		delete(m.elders, name)
 	}
+	for _, r := range k.members.byName {
+		if r.mayBeElder && r.peer != nil {
+			return r.peer
+		}
+	}
 	return nil
+}
+
+// noteOriginsLocked keeps localMaps.origin at the least origin of this member's stores, and of other members' stores
+// of maps that this member does not take part in. A member that is no older than that makes no map unfilled.
+func (k *knowledge) noteOriginsLocked(ours, theirs []wire.MapState) {
+	for _, m := range ours {
+		k.maps.origin = min(k.maps.origin, m.Progress.Origin)
+	}
+	for _, m := range theirs {
+		if m.Known && k.exchanged(m.Map) == nil {
+			k.maps.origin = min(k.maps.origin, m.Progress.Origin)
+		}
+	}
 }
 
 // noteElder notes whether the member is one of m.elders. The origins are crdt.Report.Origin. A store

@@ -166,24 +166,54 @@ func TestOlderStoreIsWaitedFor(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			virtual(t, thin, func(t *testing.T, w *world) {
 				begin := func(node, addr string, at int64, change func(*Config)) *agent {
-					m, err := w.open(node, addr, change)
+					m, err := w.open(node, addr, func(c *Config) { change(c); c.Origin = at })
 					if err != nil {
 						t.Fatal(err)
 					}
 					m.replica.stores[flows.Name].Progress().Begin(at)
 					return m
 				}
-				b := begin("b", addrB, time.Now().UnixNano(), nil)
+				b := begin("b", addrB, time.Now().UnixNano(), seeds())
 				b.run()
 				within(t, time.Minute, "b is filled", filled(flows.Name, b))
 				a := begin("a", addrA, origin(), seeds(addrB))
 				a.replica.fill(flows.Name, fillEntries, 1)
 				a.run()
-				within(t, time.Minute, "b has compared its map with that of a", func() bool { return !seen(b, "a").LastSync.IsZero() })
+				within(t, time.Minute, "b has heard of a", func() bool { return seen(b, "a").State == StateAlive })
 				fillWholly(t, time.Minute, fillEntries, a, b)
 			})
 		})
 	}
+}
+
+// Restarts and new hosts make no other member unready, even one that has only a map that was added later.
+func TestKnownAgeLeavesMapsFilled(t *testing.T) {
+	virtual(t, thin, func(t *testing.T, w *world) {
+		later := flows
+		later.Name = "later"
+		old, now := time.Now().Add(-time.Hour).UnixNano(), time.Now().UnixNano()
+		start := func(node, addr string, origin int64, maps ...Map) *agent {
+			m, err := w.open(node, addr, func(c *Config) { c.Seeds, c.Origin, c.Maps = []string{addrB}, origin, maps })
+			if err != nil {
+				t.Fatal(err)
+			}
+			m.replica.stores[maps[0].Name].Progress().Begin(origin)
+			m.run()
+			return m
+		}
+		b := start("b", addrB, old, flows)
+		c, d := start("c", addrC, now, flows), start("d", addrD, now, later)
+		b.put(flows.Name, key(1), value(1))
+		<-time.After(time.Minute)
+		a := start("a", addrA, old, flows)
+		for range 2000 {
+			if !filled(flows.Name, b, c)() || !filled(later.Name, d)() {
+				t.Fatal("the arrival of a has made a map unfilled")
+			}
+			<-time.After(time.Millisecond)
+		}
+		within(t, 0, "a has arrived", func() bool { return alive(a) == 4 && alive(c) == 4 && alive(d) == 4 })
+	})
 }
 
 // The first host restarts with its state, while the others live and have written more. No seed leads it to them.

@@ -100,6 +100,8 @@ type member struct {
 	lacking  []string                 // maps that its host has no kernel map of
 	parts    map[string]Part          // by map name, as it said last; nil: it is of a version that does not say
 
+	mayBeElder bool // it has a store older than localMaps.origin, and no digests were compared yet
+
 	compared time.Time          // when its digests were last compared with ours
 	equal    map[string]int64   // by map name: its entries were equal to ours at some moment after this time (Config.Boot)
 	missing  map[string]Missing // by map name, as it said last; a new one with each answer
@@ -323,7 +325,7 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 	}
 	p := newPeer(c.courier, meta, *node)
 	p.slack = cmp.Or(r.slack, p.slack)
-	r.peer, r.slack = p, p.slack
+	r.peer, r.slack, r.mayBeElder = p, p.slack, meta.Origin() < c.maps.origin
 	c.noteLocked(func() {
 		c.log.Info("member joined", "member", meta.Node, "addr", p.addr, "boot_id", meta.BootID, "version", meta.Version)
 	})

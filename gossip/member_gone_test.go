@@ -57,7 +57,7 @@ func TestReleasedRosterRevivesNone(t *testing.T) {
 // TestReleasedHearsOnlyOfLeaving: release 7e80a18 cannot remove a member that it was told is dead and not expected back.
 func TestReleasedHearsOnlyOfLeaving(t *testing.T) {
 	disputed := []Gone{{State: StateDead, Removed: true}, {State: StateLeft}}
-	for bootID, want := range map[string]int{"m0123456789abcde": 1, wire.NewBootID(make([]byte, wire.BootIDBytes/2)): 2} {
+	for bootID, want := range map[string]int{"m0123456789abcde": 1, wire.NewBootID(make([]byte, 4), 0): 2} {
 		r := member{name: "b-" + bootID, disputed: disputed}
 		if got := r.objections(); len(got) != want || got[want-1].State != StateLeft {
 			t.Errorf("member %s is told %+v", r.name, got)

@@ -374,8 +374,9 @@ func (p *peer) compareDigests(ctx context.Context, theirs wire.State, asked int6
 			m.differed++
 		}
 	}
+	c.noteOriginsLocked(ours, theirs.Maps)
 	if r := c.members.of(p); r != nil {
-		r.compared = c.cfg.Now()
+		r.compared, r.mayBeElder = c.cfg.Now(), false
 	}
 	return differ, ours, nil
 }

@@ -141,8 +141,9 @@ func (n *owner) gossipConfig() gossip.Config {
 	}
 	c.SyncInterval, c.ForgetAfter, c.KeepKeyring = n.config.SyncInterval, n.config.ForgetAfter, n.config.KeepKeyring
 	c.Logger, c.Transport, c.Now, c.Boot = n.log, n.config.Transport, n.config.Now, n.kernel.Now
-	c.Random = n.random
+	c.Random, c.Origin = n.random, n.config.Now().UnixNano()
 	for b := range n.stores() {
+		c.Origin = min(c.Origin, b.Store.Progress().Report().Origin)
 		c.Maps = append(c.Maps, n.gossipMap(b))
 	}
 	return c

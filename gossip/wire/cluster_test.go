@@ -1,10 +1,28 @@
 package wire
 
 import (
+	"math"
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 )
+
+func TestOriginInBootID(t *testing.T) {
+	const origin = 1_800_000_000 * int64(time.Second)
+	for bootID, want := range map[string]int64{
+		NewBootID([]byte{1, 2, 3, 4}, origin+1): origin,
+		NewBootID([]byte{1, 2, 3, 4}, 0):        0,
+		"m000000000000001":                      math.MaxInt64, // release 7e80a18
+		"0000000000000001":                      math.MaxInt64, // earlier releases
+		"n0000000-0000001":                      math.MaxInt64,
+	} {
+		m, err := DecodeMeta(Meta{Protocol: Protocol, Node: "n", BootID: bootID}.Encode())
+		if err != nil || m.Origin() != want {
+			t.Errorf("boot ID %s: origin %d, want %d: %v", bootID, m.Origin(), want, err)
+		}
+	}
+}
 
 func TestClusterInVersion(t *testing.T) {
 	c := Cluster{ID: "0123456789abcdef", Stage: Formed, Members: 0xbeef}
@@ -17,7 +35,7 @@ func TestClusterInVersion(t *testing.T) {
 		"1+0123456789abcdeg.30000":      "1+0123456789abcdeg.30000",
 		strings.Repeat("v", 64-1) + "+": strings.Repeat("v", 41),
 	} {
-		m := Meta{Protocol: Protocol, Node: "n", BootID: NewBootID(make([]byte, 8)), Version: version, Cluster: c}
+		m := Meta{Protocol: Protocol, Node: "n", BootID: NewBootID(make([]byte, 4), 0), Version: version, Cluster: c}
 		got, err := DecodeMeta(m.Encode())
 		if err != nil || got.Cluster != c || got.Version != want {
 			t.Errorf("version %q: %+v, %v", version, got, err)

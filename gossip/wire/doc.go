@@ -36,6 +36,7 @@
 // A Meta always has five or six fields. There is room for more in its Version: up to 64 bytes of
 // printable text, which earlier members only show. Put a space and "name=value" behind the version
 // itself, cut the version if both do not fit, and take them apart in DecodeMeta. memberlist's
-// UpdateNode spreads a Meta that changed; Node and BootID must stay. An answer to a question (a new
-// AskKind) has room for all that need not be known before a member is let in.
+// UpdateNode spreads a Meta that changed; Node and BootID must stay. The BootID carries Meta.Origin, which never
+// changes. An answer to a question (a new AskKind) has room for all that need not be known before a
+// member is let in.
 package wire

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
+	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/vmihailenco/msgpack/v5"
@@ -296,9 +298,21 @@ type Meta struct {
 	Zone     string  // encoded only if there is one, as a sixth field
 }
 
-// NewBootID makes a BootID of random bytes, of which it uses BootIDBytes/2.
-func NewBootID(random []byte) string {
-	return string(mark) + hex.EncodeToString(random)[:BootIDBytes-1]
+// NewBootID makes a BootID of 4 random bytes and of Meta.Origin, because released versions accept no
+// more fields in Meta.
+func NewBootID(random []byte, origin int64) string {
+	return fmt.Sprintf("%c%.7s%08x", mark, hex.EncodeToString(random), uint32(origin/int64(time.Second)))
+}
+
+// Origin returns the least crdt.Report.Origin of the member's stores when it was opened. It is math.MaxInt64
+// for a member of a released version.
+func (m Meta) Origin() int64 {
+	if KnowsDrops(m.Name()) {
+		if seconds, err := strconv.ParseUint(m.BootID[len(m.BootID)/2:], 16, 32); err == nil {
+			return int64(seconds) * int64(time.Second)
+		}
+	}
+	return math.MaxInt64
 }
 
 // Name returns the name in memberlist. Each run has its own, so that a member that restarted
