@@ -256,6 +256,10 @@ type tappedKernel struct {
 
 	watch mapwatch.Watch // set when a Node was made
 
+	// A test holds counting while it makes operations that the counters must add up to. Watch.Stale
+	// writes private maps, and Counts.Missed would count these writes if the kernel skipped their hooks.
+	counting sync.Mutex
+
 	mu   sync.Mutex
 	last map[string]string // value by key; "" for a delete or a mere touch
 }
@@ -266,7 +270,7 @@ func (k *tappedKernel) Watch(maps []mapwatch.Map, options mapwatch.Options) (map
 		return nil, err
 	}
 	k.take()
-	tapped := &tappedWatch{Watch: w, passed: make(chan mapwatch.Batch), quit: make(chan struct{})}
+	tapped := &tappedWatch{Watch: w, counting: &k.counting, passed: make(chan mapwatch.Batch), quit: make(chan struct{})}
 	go func() {
 		defer close(tapped.passed)
 		for batch := range w.Batches() {
@@ -300,12 +304,21 @@ func (k *tappedKernel) take() map[string]string {
 
 type tappedWatch struct {
 	mapwatch.Watch
-	passed chan mapwatch.Batch
-	quit   chan struct{}
-	close  sync.Once
+	counting *sync.Mutex
+	passed   chan mapwatch.Batch
+	quit     chan struct{}
+	close    sync.Once
 }
 
 func (w *tappedWatch) Batches() <-chan mapwatch.Batch { return w.passed }
+
+func (w *tappedWatch) Stale() string {
+	if !w.counting.TryLock() {
+		return ""
+	}
+	defer w.counting.Unlock()
+	return w.Watch.Stale()
+}
 
 func (w *tappedWatch) Close() error {
 	w.close.Do(func() { close(w.quit) })

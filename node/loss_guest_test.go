@@ -56,6 +56,7 @@ func TestKernelInterrupted(t *testing.T) {
 	filter := p.packetWriter()
 	onCPU(t, 1)
 	deliverOn(t, 1)
+	p.records.counting.Lock()
 	stop := make(chan struct{})
 	var writers sync.WaitGroup
 	var calls atomic.Uint64
@@ -94,6 +95,7 @@ func TestKernelInterrupted(t *testing.T) {
 	close(stop)
 	writers.Wait()
 	filter.quiet()
+	p.records.counting.Unlock()
 	p.equal()
 	c := p.addsUp(operations{written: calls.Load() + filter.written(), refused: filter.refused()})
 	t.Logf("%d writes, %d packets: %+v", calls.Load(), filter.written(), c)

@@ -201,6 +201,7 @@ func (r *race) writeThere(dice *rand.Rand, stop <-chan struct{}) error {
 func (r *race) round() {
 	r.t.Helper()
 	r.records.take()
+	r.records.counting.Lock()
 	stop, stopped := make(chan struct{}), make(chan error, 1)
 	dice := rand.New(rand.NewPCG(raceSeed, uint64(r.races)))
 	go func() { stopped <- r.writeThere(dice, stop) }()
@@ -212,6 +213,7 @@ func (r *race) round() {
 	}
 	close(stop)
 	must(r.t, <-stopped)
+	r.records.counting.Unlock()
 	r.races += raceKeys * racePasses
 	r.operations += 2 * raceKeys * racePasses
 	r.check(r.equal())
