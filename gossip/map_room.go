@@ -17,6 +17,7 @@ const RestartTime = time.Minute
 type Capacities struct {
 	Living, Awaited Capacity // Awaited: they died and still count, or stopped within RestartTime
 	Dead            bool     // one of Awaited died
+	Nodes           []string // the IDs of Living and Awaited, sorted
 	Before          int      // living members of this release or a later one whose node IDs sort before this member's
 }
 
@@ -50,11 +51,13 @@ func (k *knowledge) Capacities(mapName string) (c Capacities) {
 		} else if wire.KnowsDrops(r.name) && r.Node < k.cfg.Node {
 			c.Before++
 		}
+		c.Nodes = append(c.Nodes, r.Node)
 		some.Members++
 		some.Largest = max(some.Largest, r.room[mapName].MaxEntries)
 		some.Unknown = some.Unknown || r.room[mapName].MaxEntries == 0
 		some.Earlier = some.Earlier || !wire.KnowsDrops(r.name)
 	}
+	slices.Sort(c.Nodes)
 	return c
 }
 

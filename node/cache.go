@@ -60,7 +60,25 @@ func (n *owner) updatePeers(b *binding, now int64) (others gossip.Capacities, wa
 	}
 	peers.Unheard = b.Store.Progress().Complete(n.config.Node) < b.missedAt
 	b.Cache.SetPeers(peers)
+	b.Cache.Owns = n.owners(b, others.Nodes)
 	return others, waits
+}
+
+// owners returns reconcile.Cache.Owns. members are those that are living or expected back, sorted.
+func (n *owner) owners(b *binding, members []string) func(member string) bool {
+	m, _ := b.kernel.(*copies)
+	switch {
+	case m != nil && slices.ContainsFunc(m.into.maps, func(one mapwatch.Map) bool { return !one.Shape().Evicts() }):
+		// A lookup leaves no trace in a hash map, and after a failover programs use the flows of the host that is gone.
+		return func(string) bool { return true }
+	case b.Free != "" || b.Keeps != "" || b.keptIn(n.targets) || b.Refresh > 0 || b.Timer > 0:
+		// The entry also holds a port, keeps other elements, or gets the refreshes. A drop would end that.
+		return func(member string) bool {
+			_, counts := slices.BinarySearch(members, member)
+			return counts
+		}
+	}
+	return nil
 }
 
 // maintainCache does each second what an LRU map needs.
@@ -118,25 +136,22 @@ func (n *owner) dropUnheld(ctx context.Context, b *binding) {
 	})
 }
 
-// evictDropped deletes dropped entries from those maps of into that cannot evict. Only the agent writes such a map,
-// so nothing else makes room there.
-func (b *binding) evictDropped(saved []crdt.Slot) {
+// evictDropped makes room in those maps of into that cannot evict: it removes the agent's copies of dropped entries.
+func (b *binding) evictDropped(dropped []crdt.Entry) {
 	m, is := b.kernel.(*copies)
-	if !is {
+	if !is || len(dropped) == 0 {
 		return
 	}
-	for i, one := range m.others {
-		if m.into.maps[i].Shape().Evicts() {
+	for i, one := range m.into.maps {
+		if one.Shape().Evicts() {
 			continue
 		}
 		var deletes []mapwatch.Op
-		for _, slot := range saved {
-			if e, known := b.Store.At(slot); known && reconcile.Dropped(e) {
+		for _, e := range dropped {
+			if m.hasCopy(one, e.Key, e.Value) { // else a program has changed the element
 				deletes = append(deletes, mapwatch.Op{Key: e.Key, Delete: true})
 			}
 		}
-		if len(deletes) > 0 {
-			one.Apply(deletes)
-		}
+		m.others[i].Apply(deletes)
 	}
 }

@@ -5,7 +5,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
 
 // wantValue fails unless the kernel maps of some hosts have a value at a key.
@@ -183,6 +185,94 @@ func TestDropOfEntriesOfOneScan(t *testing.T) {
 		pass(20 * time.Second)
 		if got := a.state(t).Entries; got <= lruEntries || got >= 2*lruEntries {
 			t.Errorf("the store has %d entries, want between one and two maps of %d", got, lruEntries)
+		}
+	})
+}
+
+// hashFallback starts one more host whose program looks for the flows of others in a map that cannot evict.
+func (c *caches) hashFallback() (*lasting, *fake.Map) {
+	l := c.host(lruEntries)
+	shape := mapwatch.Shape{Target: othersPin, Type: mapwatch.TypeHash, KeyBytes: len(number(0)), ValueBytes: len(number(0)), MaxEntries: lruEntries}
+	fallback := l.kernel.AddMap(shape)
+	l.config.Maps[0].Into = othersPin
+	l.up()
+	pass(3 * time.Second)
+	return l, fallback
+}
+
+// TestHashFallbackAfterFailover: lookups in a hash map leave no trace, so the flows of a dead host stay there.
+func TestHashFallbackAfterFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCaches(t)
+		a, _ := c.hashFallback()
+		b, fallback := c.hashFallback()
+		c.see(a, 10)
+		a.down(true)
+		c.see(b, 5*lruEntries)
+		for key := range 10 {
+			if _, there := fallback.Get(number(key)); !there {
+				t.Errorf("flow %d is deleted", key)
+			}
+		}
+	})
+}
+
+// TestHashFallbackGetsRoom: the agent removes its copies of the flows that their own host has evicted long ago. What a
+// program has changed is not its copy.
+func TestHashFallbackGetsRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCaches(t)
+		a, _ := c.hashFallback()
+		_, fallback := c.hashFallback()
+		c.see(a, 10)
+		if err := fallback.Poke(number(3), number(33)); err != nil {
+			t.Fatal(err)
+		}
+		c.see(a, 5*lruEntries, func() { a.m.Use(number(5)) })
+		for key := range 10 {
+			if _, there := fallback.Get(number(key)); there != (key == 3 || key == 5) {
+				t.Errorf("flow %d is there: %t", key, there)
+			}
+		}
+	})
+}
+
+// TestPortsOfLongLivedFlows: however many connections the active host's kernel spares, their ports are not free on standby.
+func TestPortsOfLongLivedFlows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		add := func() *router {
+			c, kernel, m := r.prepare(len(r.nodes), mapwatch.Shape{Type: mapwatch.TypeLRUHash, KeyBytes: 2, ValueBytes: 4, MaxEntries: lruEntries})
+			c.Maps[0].Free, c.Maps[0].Apply = portsPin+"=key+0x0000", ApplyTakeover
+			h := &router{lasting: r.prepareLastingOf(c, kernel, m), size: 5 * lruEntries, list: mapwatch.TypeQueue}
+			h.load()
+			h.up()
+			return h
+		}
+		active, standby := add(), add()
+		pass(5 * time.Second)
+		active.give(t, RoleActive)
+		var long [][]byte
+		for client := range uint32(lruEntries * 4 / 5) {
+			long = append(long, active.connect(t, client))
+		}
+		for range 3 * lruEntries / 10 {
+			for range 10 {
+				active.connect(t, 7)
+				time.Sleep(time.Microsecond)
+			}
+			pass(time.Second)
+			for _, key := range long {
+				active.m.Use(key)
+			}
+			for _, port := range standby.ports.Free() {
+				if _, inUse := active.m.Get(port[:2]); inUse {
+					t.Fatalf("port %x is in use, and free on standby", port[:2])
+				}
+			}
+		}
+		if s := standby.state(t); s.Entries > 5*lruEntries/2 {
+			t.Errorf("%d entries", s.Entries)
 		}
 	})
 }

@@ -292,22 +292,27 @@ func (m *copies) unlisted(key, entry []byte) reconcile.Content {
 	if len(entry) == 0 || len(m.into.maps) == 0 {
 		return reconcile.Content{}
 	}
-	value := entry
+	for _, one := range m.into.maps {
+		if !m.hasCopy(one, key, entry) {
+			return reconcile.Content{}
+		}
+	}
+	return reconcile.Content{Present: true, Value: entry}
+}
+
+// hasCopy reports whether a map of into holds what the agent writes there for a key and a value in shared form.
+func (m *copies) hasCopy(into mapwatch.Map, key, value []byte) bool {
 	if t := m.fields(); t != nil {
 		var err [2]error
 		host := t.view.host.Load()
 		key, err[0] = t.schema.Key.Host(nil, key, nil, host)
 		value, err[1] = t.schema.Value.Host(nil, value, nil, host)
 		if errors.Join(err[:]...) != nil {
-			return reconcile.Content{}
+			return false
 		}
 	}
-	for _, one := range m.into.maps {
-		if found, err := one.Lookup(key); err != nil || !bytes.HasPrefix(value, found) {
-			return reconcile.Content{}
-		}
-	}
-	return reconcile.Content{Present: true, Value: entry}
+	found, err := into.Lookup(key)
+	return err == nil && bytes.HasPrefix(value, found)
 }
 
 // instruct implements hostMap. reconcile also says which copy counts.

@@ -122,7 +122,7 @@ func (n *owner) carryOutMap(b *binding, writes int) {
 		}
 		n.disk.save(b, r.Save, n.allLive())
 		b.endCounts(r.Save)
-		b.evictDropped(r.Save)
+		b.evictDropped(r.Dropped)
 		if len(r.Spread) > 0 {
 			n.cluster.Spread(b.Name, r.Spread, r.From)
 			if b.Keeps != "" {

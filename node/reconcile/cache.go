@@ -50,6 +50,10 @@ type Peers struct {
 
 // Cache ranks the entries of an LRU map, and knows in which order the kernel map got them.
 type Cache struct {
+	// Owns reports whether the entries that another member wrote are left to that member, which alone knows whether its
+	// kernel map still has the elements. nil: none are.
+	Owns func(member string) bool
+
 	options *Options
 	store   *crdt.Store
 	keys    *keyTable

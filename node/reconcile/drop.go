@@ -34,7 +34,7 @@ func dropOf(e crdt.Entry) crdt.Entry {
 func (c *Cache) Capacity() int { return max(c.room.limit, c.peers.Largest, c.peers.Awaited) }
 
 // surplus returns a function that reports whether an entry is to be dropped. The member that wrote an entry
-// drops it first, so that not all members send the same drop.
+// drops it first, so that not all members send the same drop. See also Cache.Owns.
 func (m *Map) surplus() func(crdt.Slot, crdt.Entry) bool {
 	c, capacity := &m.Cache, m.Cache.Capacity()
 	own, others := c.lineAt(capacity+capacity/2), c.lineAt(capacity+capacity*3/4)
@@ -42,11 +42,13 @@ func (m *Map) surplus() func(crdt.Slot, crdt.Entry) bool {
 		return func(crdt.Slot, crdt.Entry) bool { return false }
 	}
 	return func(slot crdt.Slot, e crdt.Entry) bool {
-		cut := others
-		if e.Version.Member == m.member {
-			cut = own
+		if m.keys.prior(slot) != absence {
+			return false
 		}
-		return m.keys.prior(slot) == absence && cut.passed(e)
+		if e.Version.Member == m.member {
+			return own.passed(e)
+		}
+		return others.passed(e) && (c.Owns == nil || !c.Owns(e.Version.Member))
 	}
 }
 
@@ -71,14 +73,21 @@ func (m *Map) Drop(e crdt.Entry, now int64) {
 // mergeDrop is Receive for a drop.
 func (m *Map) mergeDrop(e crdt.Entry, from string, now int64) (slot crdt.Slot, won bool, err error) {
 	kernel := absence
+	var value []byte
 	if slot, known := m.Store.Find(e.Key); known && !m.unbound {
+		cur, _ := m.Store.At(slot)
 		if kernel = m.keys.prior(slot); kernel == 0 {
-			cur, _ := m.Store.At(slot)
 			kernel = m.Values.fingerprint(contentOf(cur))
+		}
+		if m.options.Apart && !cur.Deleted {
+			value = bytes.Clone(cur.Value)
 		}
 	}
 	if slot, won, err = m.mergeChange(e, now); !won {
 		return slot, false, err
+	}
+	if value != nil {
+		m.out.Dropped = append(m.out.Dropped, crdt.Entry{Key: bytes.Clone(e.Key), Value: value})
 	}
 	m.changed(slot, from)
 	m.keys.wait(slot, kernel)

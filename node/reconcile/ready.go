@@ -12,6 +12,7 @@ import (
 //
 //	Lookup      look these keys up in the kernel and give each to Confirm; call Ready again
 //	Save        write these entries to disk, each with its Standing
+//	Dropped     with Options.Apart: the store no longer has these keys and values; the other map may
 //	Spread      send these entries to all members but From; they are on disk now
 //	Unrecorded  report these local changes to followers: no record named their writer
 //	Write       write to the kernel, and call Written
@@ -23,6 +24,7 @@ import (
 type Ready struct {
 	Lookup     []crdt.Slot
 	Save       []crdt.Slot
+	Dropped    []crdt.Entry
 	Spread     []crdt.Slot
 	From       string // the member that sent the entries; empty for local changes
 	Unrecorded []crdt.Slot
