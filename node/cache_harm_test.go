@@ -276,3 +276,42 @@ func TestPortsOfLongLivedFlows(t *testing.T) {
 		}
 	})
 }
+
+// TestLongLivedFlowsBesideDeadMember: a dead member that still counts keeps no flow in use from the living ones.
+func TestLongLivedFlowsBesideDeadMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const long = 10
+		c := newCaches(t)
+		user, dead, other, standby := c.join(lruEntries), c.join(lruEntries), c.join(lruEntries), c.host(lruEntries)
+		standby.config.Maps[0].Apply = ApplyTakeover
+		standby.up()
+		c.see(dead, long)
+		dead.down(true)
+		pass(30 * time.Second)
+		use := func() {
+			for key := range long {
+				user.m.Use(number(key))
+			}
+		}
+		wantAll := func(l *lasting) {
+			t.Helper()
+			for key := range long {
+				if _, there := l.m.Get(number(key)); !there {
+					t.Fatalf("after %d flows, %s lacks flow %d", c.flows, l.config.Node, key)
+				}
+			}
+		}
+		c.see(user, 3*lruEntries/2, use)
+		c.see(user, 3*lruEntries, use, func() { wantAll(other) })
+		wantAll(c.join(lruEntries))
+		standby.give(t, RoleActive)
+		wantAll(standby)
+
+		c.see(user, 4*lruEntries)
+		pass(crowdedAge)
+		c.wantAtRest(lruEntries)
+		if e, err := other.Entry(t.Context(), "flows", number(0)); err == nil && e.Value != "" {
+			t.Errorf("the idle flow is still known: %+v", e)
+		}
+	})
+}

@@ -370,3 +370,68 @@ func cacheStory(t *testing.T, random *rand.Rand) {
 		}
 	}
 }
+
+// TestCachesOfChangingHosts: hosts come, see flows, restart, stop and crash around full maps, and one of them keeps a few
+// connections in use. No kernel map loses an element but by eviction, the stores stay within their bound, and each
+// new host gets the latest flows and those in use.
+func TestCachesOfChangingHosts(t *testing.T) {
+	stories := uint64(1)
+	if long() {
+		stories = 60
+	}
+	for seed := range testseed.Range(stories) {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { changingHostsStory(t, rand.New(rand.NewPCG(seed, 0))) })
+		})
+	}
+}
+
+func changingHostsStory(t *testing.T, random *rand.Rand) {
+	const inUse = 5
+	c := newCaches(t)
+	seed := c.join(lruEntries)
+	living := []*lasting{seed, c.join(lruEntries)}
+	c.see(living[random.IntN(2)], lruEntries/2)
+	elements := make(map[*lasting]int)
+	useAndCheck := func() {
+		for key := range inUse {
+			if !seed.m.Use(number(key)) {
+				t.Fatalf("after %d flows, the host that uses flow %d has lost it", c.flows, key)
+			}
+		}
+		for _, l := range living {
+			if entries := l.state(t).Entries; l.m.Len() < elements[l] || entries > 2*lruEntries {
+				t.Fatalf("%s has %d entries and %d elements, and had %d elements", l.config.Node, entries, l.m.Len(), elements[l])
+			}
+			elements[l] = l.m.Len()
+		}
+	}
+	useAndCheck()
+	for range 5 {
+		c.see(living[random.IntN(len(living))], lruEntries+random.IntN(lruEntries), useAndCheck)
+		at := 1 + random.IntN(len(living)-1)
+		living[at].down(random.IntN(2) == 0)
+		if random.IntN(3) == 0 {
+			c.see(seed, random.IntN(lruEntries), func() {
+				for key := range inUse {
+					seed.m.Use(number(key))
+				}
+			})
+			living[at].up()
+		} else {
+			living = slices.Delete(living, at, at+1)
+		}
+		pass(time.Duration(random.IntN(20)) * time.Second)
+		l := c.join(lruEntries)
+		living = append(living, l)
+		pass(2 * time.Second)
+		c.wantLatest(l, lruEntries*3/4)
+		for key := range inUse {
+			if _, there := l.m.Get(number(key)); !there {
+				t.Fatalf("after %d flows, %s lacks flow %d, which is in use", c.flows, l.config.Node, key)
+			}
+		}
+	}
+	pass(crowdedAge)
+	c.wantAtRest(lruEntries)
+}

@@ -23,7 +23,8 @@ import (
 // A lookup leaves no trace but one: the kernel spares the element. So an element counts as used once it has
 // outlasted max_entries insertions, and the kernel has evicted one that was inserted clearly later.
 //
-// A new version wins over the writes that this member lacks, so there is none while a member is missed.
+// A version with a new time wins over the writes that this member lacks. So while a member is missed, the new version
+// keeps its wall time, and only says that the entry is in use: see inUseStep.
 //
 // HAZARD: the kernel also spares elements that were used long ago, in up to half of the map. They get new
 // versions, too. These win over a write that another host makes before a partition is noticed.
@@ -36,6 +37,8 @@ const (
 	// How often one version is written again. The map may hold fewer entries than are written, so recent ones
 	// get the last word.
 	rewrites, recentRewrites = 1, 3
+	// From here on, the logical time of a version says that the entry is in use. No clock counts so far.
+	inUseFrom = 1 << 31
 )
 
 // Peers is what a Cache must know of the members that have the map, this one included.
@@ -67,6 +70,7 @@ type Cache struct {
 	credit     int         // new keys that have not paid for a new version of a used element yet
 
 	times    []int64 // a sample of the entries at the last survey, see recency; ascending
+	newest   int64   // wall: of the newest version with a value
 	entries  int     // at the last survey
 	unranked int     // insertions of new keys since then
 	values   int     // versions with a value since then
@@ -96,9 +100,29 @@ const (
 	staysOut // until the entry gets a new version
 )
 
-// recency orders entries as their versions do. Entries that one agent found at its start have one version,
+// inUseStep returns the time that follows t for an entry that is in use. It loses to each write that was made since t.
+func inUseStep(t crdt.Timestamp) crdt.Timestamp {
+	if t.Wall == 0 { // the logical time of a found entry is taken
+		t = crdt.Timestamp{Wall: 1}
+	}
+	t.Logical = max(t.Logical, inUseFrom)
+	return t.Next()
+}
+
+// saysInUse reports whether inUseStep made a time.
+func saysInUse(t crdt.Timestamp) bool { return t.Wall != 0 && t.Logical > inUseFrom }
+
+// recency orders entries as their versions do. A version of inUseStep counts from when this member first ranks it.
+//
+// Entries that one agent found at its start have one version,
 // so their keys decide, in the same way on all members. Their recency is negative.
-func recency(e crdt.Entry) int64 {
+func (c *Cache) recency(slot crdt.Slot, e crdt.Entry) int64 {
+	if saysInUse(e.Version.Time) {
+		if c.keys.last(rankedAt, slot) == 0 {
+			c.keys.advance(rankedAt, slot, c.newest)
+		}
+		return c.keys.last(rankedAt, slot)
+	}
 	if start, found := e.Version.Time.FoundAt(); found {
 		return -start/1e9*crdt.Buckets - int64(crdt.BucketOf(e.Key)) - 1
 	}
@@ -131,7 +155,14 @@ func (c *Cache) changed(slot crdt.Slot, e crdt.Entry, own bool) {
 	default:
 		p.rewrites, p.own = 0, own
 		c.values++
+		c.noteValue(slot, e)
 	}
+}
+
+// noteValue notes a version with a value that the store has.
+func (c *Cache) noteValue(slot crdt.Slot, e crdt.Entry) {
+	c.newest = max(c.newest, e.Version.Time.Wall)
+	c.keys.unrank(slot)
 }
 
 // wrote notes that a program or this member wrote an element.
@@ -186,7 +217,7 @@ func (c *Cache) sample() {
 	step := crdt.Slot(c.entries/rankSamples) | 1 // odd: the two elements of a connection often alternate
 	for slot := crdt.Slot(0); slot < c.store.Slots(); slot += step {
 		if e, known := c.store.At(slot); known && !e.Deleted {
-			c.times = append(c.times, recency(e))
+			c.times = append(c.times, c.recency(slot, e))
 		}
 	}
 	slices.Sort(c.times)
@@ -219,15 +250,15 @@ func (c *Cache) lineAt(rank int) line {
 	return line{cut, crdt.Buckets * behind / (end - first)}
 }
 
-// passed reports whether e is behind the line.
-func (l line) passed(e crdt.Entry) bool {
-	at := recency(e)
+// passed reports whether e, the entry in a slot, is behind a line.
+func (c *Cache) passed(l line, slot crdt.Slot, e crdt.Entry) bool {
+	at := c.recency(slot, e)
 	return at < l.recency || at == l.recency && crdt.BucketOf(e.Key) < l.buckets
 }
 
-// rank returns about how many other entries are no older than e.
-func (c *Cache) rank(e crdt.Entry) int {
-	older, _ := slices.BinarySearch(c.times, recency(e))
+// rank returns about how many other entries are no older than one with some recency.
+func (c *Cache) rank(recency int64) int {
+	older, _ := slices.BinarySearch(c.times, recency)
 	if older == len(c.times) {
 		return c.unranked
 	}
@@ -242,15 +273,15 @@ func (c *Cache) outOfOrder(p *position, rank int) bool {
 	return since > rank+c.room.limit/16 && since >= c.room.limit/4 && c.room.elements() >= c.room.evictsFrom/2
 }
 
-// isRecent reports whether the kernel map must have an entry. The kernel gives elements that no program has
-// used yet only half of the map, less what the CPUs keep in reserve.
-func (c *Cache) isRecent(e crdt.Entry) bool {
+// isRecent reports whether the kernel map must have an entry with some recency. The kernel gives elements that no
+// program has used yet only half of the map, less what the CPUs keep in reserve.
+func (c *Cache) isRecent(recency int64) bool {
 	recent := c.room.limit / 4
 	if c.room.evictsFrom > 0 {
 		recent = min(recent, c.room.evictsFrom/2)
 	}
 	cut := c.cut(max(recent, 1))
-	return cut == math.MinInt64 || e.Version.Time.Wall > max(cut, 0) // no one knows when found entries were used
+	return cut == math.MinInt64 || recency > max(cut, 0) // no one knows when found entries were used
 }
 
 // Missing returns how many recent entries the kernel evicted. excess is how many more entries the largest
@@ -269,7 +300,7 @@ func (c *Cache) IsOld(slot crdt.Slot, e crdt.Entry) bool {
 		return false
 	}
 	_, excess := c.Missing()
-	return c.lineAt(c.Capacity()).passed(e) || excess == 0 && c.keys.is(slot, flagEvicted) && !c.keys.is(slot, flagMissed)
+	return c.passed(c.lineAt(c.Capacity()), slot, e) || excess == 0 && c.keys.is(slot, flagEvicted) && !c.keys.is(slot, flagMissed)
 }
 
 // Due reports whether Map.Maintain has something to do that cannot wait for the next thorough call.
@@ -319,7 +350,7 @@ func (m *Map) survey(now int64) {
 		e, known := m.Store.At(slot)
 		switch {
 		case !known:
-		case m.keys.is(slot, flagKept) || !e.Deleted && !m.keys.waits(slot) && recency(e) <= renewFrom:
+		case m.keys.is(slot, flagKept) || !e.Deleted && !m.keys.waits(slot) && c.recency(slot, e) <= renewFrom:
 			if c.uses(slot) && m.mayRenew(slot, e) {
 				used = append(used, slot)
 			}
@@ -343,9 +374,10 @@ func (m *Map) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	if p.state == staysOut && !m.keys.is(slot, flagMissed) {
 		return // deletes of newer entries do not make it recent again
 	}
-	recent := c.isRecent(e)
+	recency := c.recency(slot, e)
+	recent := c.isRecent(recency)
 	if p.state != staysOut && c.peers.Filled && !m.options.SendOnly { // until the map is filled, ranks are too low
-		rank, limit := c.rank(e), m.Room.limit
+		rank, limit := c.rank(recency), m.Room.limit
 		wanted := recent && p.rewrites < recentRewrites || rank < limit-limit/10 && p.rewrites < rewrites
 		if wanted && e.Version.Time.Wall != 0 && c.outOfOrder(p, rank) {
 			p.rewrites++
@@ -371,6 +403,8 @@ func (m *Map) mayRenew(slot crdt.Slot, e crdt.Entry) bool {
 	switch {
 	case m.options.Updates != FateSpread || m.Standby.now || m.Unsettled.find(e.Key) != nil:
 		return false
+	case e.Deleted && m.Cache.peers.Unheard: // the lookup would give it a new time
+		return false
 	case m.options.ages():
 		return own && e.Deleted
 	}
@@ -384,22 +418,39 @@ func (m *Map) renewUsed(slots []crdt.Slot, now int64) {
 	c := &m.Cache
 	price := max(c.peers.Living, 1)
 	wall := c.cut(m.Room.limit / 16) // not the present: a write that is on its way must win
-	if wall <= 0 || c.credit < price || c.peers.Unheard {
+	if wall <= 0 || c.credit < price {
 		return
 	}
-	slices.SortFunc(slots, func(a, b crdt.Slot) int {
-		return cmp.Or(m.Store.VersionAt(a).Compare(m.Store.VersionAt(b)), cmp.Compare(a, b))
-	})
+	c.sortByRecency(slots)
 	for _, slot := range slots[:min(len(slots), c.credit/price, dropLimit)] {
 		c.credit -= price
 		e, _ := m.Store.At(slot)
-		if !e.Deleted {
+		switch {
+		case e.Deleted: // the value was dropped, and the lookup finds it as a change
+			m.keys.synced(slot)
+			m.keys.remember(slot, now).applied = 0
+			m.Unsettled.add(e.Key, now)
+		case c.peers.Unheard:
+			m.renew(slot, e, crdt.Version{Time: inUseStep(e.Version.Time), Member: m.member}, now)
+		default:
 			m.renew(slot, e, m.Stamps.version(wall, e.Version.Time), now)
-			continue
 		}
-		// The value was dropped. The lookup finds it as a change.
-		m.keys.synced(slot)
-		m.keys.remember(slot, now).applied = 0
-		m.Unsettled.add(e.Key, now)
+	}
+}
+
+// sortByRecency puts the slots of the most recent entries last.
+func (c *Cache) sortByRecency(slots []crdt.Slot) {
+	type ranked struct {
+		recency int64
+		slot    crdt.Slot
+	}
+	all := make([]ranked, len(slots))
+	for i, slot := range slots {
+		e, _ := c.store.At(slot)
+		all[i] = ranked{c.recency(slot, e), slot}
+	}
+	slices.SortFunc(all, func(a, b ranked) int { return cmp.Or(cmp.Compare(a.recency, b.recency), cmp.Compare(a.slot, b.slot)) })
+	for i := range all {
+		slots[i] = all[i].slot
 	}
 }

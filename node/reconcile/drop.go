@@ -46,9 +46,9 @@ func (m *Map) surplus() func(crdt.Slot, crdt.Entry) bool {
 			return false
 		}
 		if e.Version.Member == m.member {
-			return own.passed(e)
+			return c.passed(own, slot, e)
 		}
-		return others.passed(e) && (c.Owns == nil || !c.Owns(e.Version.Member))
+		return c.passed(others, slot, e) && (c.Owns == nil || !c.Owns(e.Version.Member))
 	}
 }
 

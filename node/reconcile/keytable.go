@@ -247,6 +247,13 @@ func (t *keyTable) advance(which useTime, slot crdt.Slot, at int64) {
 	*last = max(*last, at)
 }
 
+// unrank forgets the time rankedAt of an element.
+func (t *keyTable) unrank(slot crdt.Slot) {
+	if p := t.page(slot); p != nil && p.times[rankedAt] != nil {
+		p.times[rankedAt][slot%pageKeys] = 0
+	}
+}
+
 // position returns where a key of an LRU map is in the order of insertion, to read and write.
 func (t *keyTable) position(slot crdt.Slot) *position {
 	p := t.makePage(slot)

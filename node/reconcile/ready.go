@@ -95,8 +95,8 @@ func (m *Map) Written(start, end, wall int64) {
 		m.Backlog.took(slot, op.Key)
 		v := m.Store.VersionAt(slot)
 		fresh := m.keys.is(slot, flagFresh)
-		// The time of a connection's end says when that was last used.
-		if fresh && v.Member != m.member && !(op.Delete && m.options.connects()) {
+		// The time of a connection's end says when that was last used, and that of inUseStep when it was last written.
+		if fresh && v.Member != m.member && !saysInUse(v.Time) && !(op.Delete && m.options.connects()) {
 			m.Lags.arrived(v.Time.Wall, wall)
 		}
 		if m.options.PerCPU {

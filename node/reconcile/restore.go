@@ -109,6 +109,8 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	if Dropped(e) {
 		m.Cache.noteDrop(e)
 		s.Waiting = true // the kernel map may keep the element. Saved, this would make an earlier release delete it
+	} else if !e.Deleted {
+		m.Cache.noteValue(slot, e)
 	}
 	// What this member stamped was in the kernel already, unless an older write overtook it.
 	// A tombstone at or below the floor may have come from others, even if it has the version of

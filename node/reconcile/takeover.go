@@ -86,7 +86,7 @@ func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 		}
 	}
 	if m.Room.lru { // there may be more than the kernel map can hold, and it keeps the last ones
-		sortByTime(m.Store, slots)
+		m.Cache.sortByRecency(slots)
 	}
 	m.Standby.now = false
 	m.Standby.changes = append(m.Standby.changes, now)
@@ -95,23 +95,6 @@ func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 	}
 	m.Lags.restart(wall)
 	return slots
-}
-
-// sortByTime puts the slots of the newest entries last.
-func sortByTime(store *crdt.Store, slots []crdt.Slot) {
-	type timed struct {
-		time crdt.Timestamp
-		slot crdt.Slot
-	}
-	all := make([]timed, len(slots))
-	for i, slot := range slots {
-		e, _ := store.At(slot)
-		all[i] = timed{e.Version.Time, slot}
-	}
-	slices.SortFunc(all, func(a, b timed) int { return a.time.Compare(b.time) })
-	for i := range all {
-		slots[i] = all[i].slot
-	}
 }
 
 // Fill queues entries that TakeOver returned, to be written. Settling an unsettled key queues

@@ -44,6 +44,7 @@ const (
 	usedHere     useTime = iota // a program of this host used it, or one that refers to it
 	keptAnywhere                // a program of any host used one that refers to it
 	sameSince                   // if Values.untimed: the first of its equal sights
+	rankedAt                    // not boot but wall: see Cache.recency
 	useTimes
 )
 
