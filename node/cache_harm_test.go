@@ -315,3 +315,21 @@ func TestLongLivedFlowsBesideDeadMember(t *testing.T) {
 		}
 	})
 }
+
+// TestWriteOfDroppedKeyWhileDown: a program inserts a key again whose entry was dropped, while no agent runs.
+func TestWriteOfDroppedKeyWhileDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCaches(t)
+		a, b := c.join(lruEntries), c.join(lruEntries)
+		c.see(a, 7*lruEntries/4)
+		pass(time.Second)
+		if e, err := b.Entry(t.Context(), "flows", number(0)); err != nil || !e.Deleted {
+			t.Fatalf("no drop: %+v, %v", e, err)
+		}
+		b.down(false)
+		b.write(t, 0, 4711)
+		b.up()
+		pass(10 * time.Second)
+		c.wantValue(0, 4711, a, b)
+	})
+}

@@ -184,7 +184,7 @@ func (d *diskState) writeAll(ctx context.Context, maps iter.Seq[*binding]) error
 // standing returns what a snapshot says of the kernel's element for an entry.
 func (b *binding) standing(slot crdt.Slot, e crdt.Entry) reconcile.Standing {
 	if b.stage != live { // every entry waits until the first scan; that is not worth saving
-		return reconcile.Standing{}
+		return reconcile.Standing{Outlived: reconcile.Dropped(e)} // the kernel map may keep the element
 	}
 	s := b.Backlog.Standing(slot, e)
 	if pending, _ := b.Backlog.Lacks(slot); pending && !s.Outlived {

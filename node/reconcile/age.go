@@ -69,6 +69,12 @@ func (m *Map) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 	if e.Deleted && u != nil && u.held != 0 && u.held != spared && r.active() < at && m.Uses.revives(slot, u.held, kernel, at) {
 		m.Unsettled.spare(e.Key, u, now) // before a lookup deletes what it keeps
 	}
+	if m.keys.is(slot, flagKept) && m.options.Refresh > 0 && !m.Standby.now && u == nil && r.active() < at {
+		if is := m.Uses.shows(kernel); m.Uses.saw(slot, is, is, at) {
+			m.Uses.told(slot)
+			m.undoDrop(slot, e.Key, now)
+		}
+	}
 	if e.Deleted || r.active() >= at || u != nil {
 		return // the scan may have read it before the entry was there
 	}

@@ -44,6 +44,7 @@ func (b *Backlog) write(slot crdt.Slot) {
 	if b.lru {
 		if e, _ := b.store.At(slot); Dropped(e) {
 			b.keep(slot)
+			b.restated = append(b.restated, slot)
 			return
 		}
 	}

@@ -153,14 +153,15 @@ func (c *Cache) changed(slot crdt.Slot, e crdt.Entry, own bool) {
 		}
 		*p = position{}
 	default:
-		p.rewrites, p.own = 0, own
 		c.values++
-		c.noteValue(slot, e)
+		c.noteValue(slot, e, own)
 	}
 }
 
 // noteValue notes a version with a value that the store has.
-func (c *Cache) noteValue(slot crdt.Slot, e crdt.Entry) {
+func (c *Cache) noteValue(slot crdt.Slot, e crdt.Entry, own bool) {
+	p := c.keys.position(slot)
+	p.rewrites, p.own = 0, own
 	c.newest = max(c.newest, e.Version.Time.Wall)
 	c.keys.unrank(slot)
 }
@@ -426,10 +427,8 @@ func (m *Map) renewUsed(slots []crdt.Slot, now int64) {
 		c.credit -= price
 		e, _ := m.Store.At(slot)
 		switch {
-		case e.Deleted: // the value was dropped, and the lookup finds it as a change
-			m.keys.synced(slot)
-			m.keys.remember(slot, now).applied = 0
-			m.Unsettled.add(e.Key, now)
+		case e.Deleted:
+			m.undoDrop(slot, e.Key, now)
 		case c.peers.Unheard:
 			m.renew(slot, e, crdt.Version{Time: inUseStep(e.Version.Time), Member: m.member}, now)
 		default:

@@ -86,3 +86,45 @@ func BenchmarkOverflow(b *testing.B) {
 		})
 	}
 }
+
+// TestUseUndoesDrop: with Options.Refresh, the entry of a kept element comes back once packets change the element.
+func TestUseUndoesDrop(t *testing.T) {
+	m := newMapOf(mapwatch.TypeLRUHash, Options{Refresh: 10 * time.Second, OneHost: true})
+	m.Values.SetNormal(func(dst, v []byte) []byte { return append(dst, v...) }, func(dst, v []byte) []byte { return append(dst, v[:7]...) },
+		laterBy(agingStart, int64(time.Second)))
+	e := remoteEntry(1, agingStart)
+	for _, e := range []crdt.Entry{e, dropOf(e)} {
+		if _, won, err := m.Receive(e, "other", false, agingStart); !won {
+			t.Fatal(err)
+		}
+		m.apply(agingStart)
+	}
+	for i, lastPacket := range []int{1, 1, 25} {
+		now := agingStart + int64(i+1)*int64(10*time.Second)
+		m.scan(e.Key, number(lastPacket), now, now)
+		m.settleAll(Content{true, number(lastPacket)}, now+int64(time.Second))
+		if got, _ := m.Store.Get(e.Key); got.Deleted != (lastPacket == 1) {
+			t.Errorf("after scan %d: %+v", i, got)
+		}
+	}
+}
+
+// TestDropLeftToOwner: the old entries of another member stay for as long as it owns them.
+func TestDropLeftToOwner(t *testing.T) {
+	m, _ := overflow(100, 400)
+	now := agingStart + int64(time.Second)
+	m.StandBy(now, now)
+	old := remoteEntry(4711, agingStart+1)
+	for i := range 100 {
+		if _, won, err := m.Receive(remoteEntry(4711+i, old.Version.Time.Wall+int64(i)), "other", false, now); !won {
+			t.Fatal(err)
+		}
+	}
+	for _, owns := range []bool{true, false} {
+		m.Cache.Owns, m.Cache.stale = func(string) bool { return owns }, true
+		m.Maintain(true, now)
+		if e, known := m.Store.Get(old.Key); (known && !e.Deleted) != owns {
+			t.Errorf("owns %t: %+v", owns, e)
+		}
+	}
+}

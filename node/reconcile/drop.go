@@ -11,7 +11,7 @@ import (
 // members make the same one, and every later write wins over it.
 //
 // A drop is never written to a kernel map. If the element is there, it is kept: its key waits until the kernel
-// evicts it, a program changes it, or it turns out to be in use (cache.go). So no scan takes it for new.
+// evicts it, a program changes it, or it turns out to be in use (cache.go, age.go). So no scan takes it for new.
 //
 // Members of earlier releases take a drop for a delete. With Peers.Earlier, Maintain drops nothing. The caller asks
 // these members about Surplus, and passes to Drop what their kernel maps lack.
@@ -103,6 +103,13 @@ func (b *Backlog) keep(slot crdt.Slot) {
 		b.keys.set(slot, flagEvicted)
 		b.keys.set(slot, flagKept)
 	}
+}
+
+// undoDrop publishes a kept element again: a lookup finds it as a change.
+func (m *Map) undoDrop(slot crdt.Slot, key []byte, now int64) {
+	m.keys.synced(slot)
+	m.keys.remember(slot, now).applied = 0
+	m.Unsettled.add(key, now)
 }
 
 // noteDrop notes a drop that the store has.

@@ -10,7 +10,7 @@ import (
 // know it. The zero value: the entry, or it is about to be written.
 type Standing struct {
 	Waiting  bool      // the kernel refused the entry, or this member never writes to the kernel map
-	Outlived bool      // the kernel holds something older, because writes crossed
+	Outlived bool      // the kernel holds something older, because writes crossed; or it keeps the element of a drop
 	Older    []Content // what the kernel may hold instead of the entry
 }
 
@@ -18,6 +18,9 @@ type Standing struct {
 func (b *Backlog) Standing(slot crdt.Slot, e crdt.Entry) Standing {
 	if b.keys.is(slot, flagFailed) || b.options.SendOnly && b.keys.waits(slot) {
 		return Standing{Waiting: true}
+	}
+	if b.keys.is(slot, flagKept) {
+		return Standing{Outlived: true} // with Waiting or Older, an earlier release would delete the element
 	}
 	if u := b.unsettled.find(e.Key); u != nil && u.older != nil {
 		return Standing{Outlived: true, Older: []Content{*u.older}}
@@ -108,9 +111,9 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	}
 	if Dropped(e) {
 		m.Cache.noteDrop(e)
-		s.Waiting = true // the kernel map may keep the element. Saved, this would make an earlier release delete it
-	} else if !e.Deleted {
-		m.Cache.noteValue(slot, e)
+		s.Waiting = s.Waiting || s.Outlived // whatever the element holds, it is no change
+	} else if !e.Deleted && m.Room.lru {
+		m.Cache.noteValue(slot, e, e.Version.Member == m.member)
 	}
 	// What this member stamped was in the kernel already, unless an older write overtook it.
 	// A tombstone at or below the floor may have come from others, even if it has the version of

@@ -135,7 +135,7 @@ type Standing uint8
 const (
 	Applied  Standing = iota // the entry, or it is being written now
 	Waiting                  // something else: the kernel refused the entry
-	Outlived                 // an older entry, because two writes crossed; the caller appends that one next
+	Outlived                 // an older entry, because two writes crossed; the caller appends that one next, if it has it
 )
 
 // Append adds an entry that was merged to the journal, in memory until Flush.
