@@ -264,8 +264,15 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	if u.touched > since {
 		captured = u.touched
 	}
+	made := wall(captured)
+	if m.options.Refresh > 0 && u.lookup.Present {
+		// The lookup may be much later than the change. The entry has the packets since, so no scan takes them for a use.
+		if packet := m.Values.latest(u.lookup.Value); packet <= wall(now) {
+			made = max(made, packet)
+		}
+	}
 	slot, won, err := m.mergeChange(crdt.Entry{Key: key, Value: u.lookup.Value, Deleted: !u.lookup.Present,
-		Version: m.Stamps.ofChange(*u.lookup, wall(captured), after)}, now)
+		Version: m.Stamps.ofChange(*u.lookup, made, after)}, now)
 	if err != nil || !won {
 		return 0, false
 	}
