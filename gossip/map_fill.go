@@ -3,6 +3,7 @@ package gossip
 import (
 	"context"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -21,6 +22,9 @@ import (
 // Members may also have filled a map without a source, while the last host with the entries was down. When that
 // host returns, its store is older than theirs, and they wait for its entries. Its wire.Meta shows that at once, and
 // the first comparison shows which maps are concerned.
+//
+// A member whose map was filled may carry traffic. It does not wait for an older member that is unresponsive, as it does not
+// for a dead one: else one host behind a firewall would make all others unready indefinitely.
 
 // founderWait is how long a member that took over a cluster ID waits for a source. The members that had
 // the ID before have the entries, and this member may not have met them yet.
@@ -29,6 +33,7 @@ const founderWait = 10 * time.Second
 // fillState is how far a map is filled.
 type fillState struct {
 	filled    bool
+	refills   bool            // it was filled before this member took over another cluster ID
 	exchanged map[string]bool // by member name: a whole exchange is over
 	sources   map[string]bool // by member name: each session that ends from now on fills the map
 	elders    map[string]bool // by member name: its store began before ours, and has other entries
@@ -56,20 +61,29 @@ func (k *knowledge) Filled(mapName string) (bool, string) {
 	return true, ""
 }
 
-// elderLocked returns a living member that is or may be one of m.elders, nil if there is none.
+// elderLocked returns a responsive member that is or may be one of m.elders, nil if there is none.
 func (k *knowledge) elderLocked(m *localMap) *peer {
-	for name := range m.elders {
-		if r := k.members.byName[name]; r != nil && r.peer != nil && r.shares(m) {
-			return r.peer
-		}
-		delete(m.elders, name)
-	}
+	maps.DeleteFunc(m.elders, func(name string, _ bool) bool {
+		r := k.members.byName[name]
+		return r == nil || r.peer == nil || !r.shares(m)
+	})
 	for _, r := range k.members.byName {
-		if r.mayBeElder && r.peer != nil {
+		if r.peer != nil && (m.elders[r.name] || k.mayBeElderLocked(r)) && !r.peer.unresponsive() {
 			return r.peer
 		}
 	}
 	return nil
+}
+
+// mayBeElderLocked reports whether a member has an older store than any whose entries are here, and it is unknown of which map.
+func (k *knowledge) mayBeElderLocked(r *member) bool {
+	return r.uncompared && r.Origin() < k.maps.origin
+}
+
+// unresponsive reports whether the member has left a question for its digests unanswered for too long, and has answered none since.
+func (p *peer) unresponsive() bool {
+	asked := p.unanswered.Load()
+	return asked != 0 && time.Duration(p.c.cfg.Boot()-asked) > p.answerTimeout()
 }
 
 // noteOriginsLocked keeps localMaps.origin at the least origin of this member's stores, and of other members' stores
@@ -87,10 +101,11 @@ func (k *knowledge) noteOriginsLocked(ours, theirs []wire.MapState) {
 
 // noteElder notes whether the member is one of m.elders. The origins are crdt.Report.Origin. A store
 // that a release began has none, and is the oldest. A member of a release tells none, however new its store is.
-func (p *peer) noteElder(m *localMap, equal bool, ours, theirs int64) {
+// hasOther: the member has entries, and they differ from ours.
+func (p *peer) noteElder(m *localMap, hasOther bool, ours, theirs int64) {
 	p.c.mu.Lock()
 	defer p.c.mu.Unlock()
-	if !equal && theirs < ours && (theirs != 0 || wire.KnowsDrops(p.name)) {
+	if hasOther && theirs < ours && (theirs != 0 || wire.KnowsDrops(p.name)) {
 		m.elders = withName(m.elders, p.name)
 	} else {
 		delete(m.elders, p.name)
@@ -110,6 +125,7 @@ func (k *knowledge) waitsForLocked(m *localMap) string {
 		case r.peer == nil:
 		case r.filled(m):
 			source = firstNode(source, r.Node)
+		case m.refills && r.peer.unresponsive():
 		case r.shares(m):
 			if shared = true; !m.exchanged[r.name] {
 				unexchanged = firstNode(unexchanged, r.Node)
@@ -182,7 +198,7 @@ func (k *knowledge) fillAloneLocked() {
 // unfillLocked is called when this member takes over the ID of another cluster.
 func (k *knowledge) unfillLocked() {
 	for _, m := range k.maps.all() {
-		m.setFill(fillState{notBefore: k.cfg.Boot() + int64(founderWait)})
+		m.setFill(fillState{refills: m.filled || m.refills, notBefore: k.cfg.Boot() + int64(founderWait)})
 	}
 }
 

@@ -2,10 +2,14 @@ package gossip
 
 import (
 	"fmt"
+	"net"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 )
 
@@ -213,6 +217,121 @@ func TestKnownAgeLeavesMapsFilled(t *testing.T) {
 			<-time.After(time.Millisecond)
 		}
 		within(t, 0, "a has arrived", func() bool { return alive(a) == 4 && alive(c) == 4 && alive(d) == 4 })
+	})
+}
+
+// firewalled is a transport whose streams do not reach some addresses. Its packets do.
+type firewalled struct {
+	*simnet.Transport
+	blocked []string
+}
+
+func (f firewalled) DialAddressTimeout(addr memberlist.Address, timeout time.Duration) (net.Conn, error) {
+	return f.DialTimeout(addr.Addr, timeout)
+}
+
+func (f firewalled) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+	if slices.Contains(f.blocked, addr) {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.EHOSTUNREACH}
+	}
+	return f.Transport.DialTimeout(addr, timeout)
+}
+
+// openSince opens a member whose store began at origin, and whose streams do not reach the blocked addresses.
+func (w *world) openSince(origin time.Time, node, addr string, change func(*Config), blocked ...string) *agent {
+	m, err := w.open(node, addr, func(c *Config) {
+		change(c)
+		c.Origin, c.Transport = origin.UnixNano(), firewalled{c.Transport.(*simnet.Transport), blocked}
+	})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	m.replica.stores[flows.Name].Progress().Begin(origin.UnixNano())
+	return m
+}
+
+// unfilledFor returns for how much of the next while one of the members is not filled.
+func unfilledFor(while time.Duration, members ...*agent) (unfilled time.Duration) {
+	const step = 50 * time.Millisecond
+	for range while / step {
+		if <-time.After(step); !filled(flows.Name, members...)() {
+			unfilled += step
+		}
+	}
+	return unfilled
+}
+
+// A new host reaches one member, and not the other one. The first has all that the second has.
+func TestNewcomerNeedsOneSource(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, b := w.openSince(time.Now(), "a", addrA, seeds()), w.openSince(time.Now(), "b", addrB, seeds(addrA))
+		a.run()
+		b.run()
+		b.put(flows.Name, key(1), value(1))
+		<-time.After(10 * time.Second)
+		w.net.Partition([]string{addrB}, []string{addrC})
+		c := w.openSince(time.Now(), "c", addrC, seeds(addrA))
+		c.run()
+		fillWholly(t, time.Second, 1, c)
+	})
+}
+
+// A host was started before all others, or its clock is behind. A firewall lets it join, and passes no exchange. The
+// members that carry the traffic must not wait for it indefinitely.
+func TestOlderHostBehindFirewall(t *testing.T) {
+	for name, c := range map[string]struct {
+		inbound, restarted bool
+		limit              time.Duration
+	}{
+		"inbound":                {inbound: true, limit: answerTimeout + time.Second},
+		"outbound":               {limit: answerTimeout + time.Second},
+		"with an older identity": {inbound: true, restarted: true, limit: founderWait + 2*time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, lan, func(t *testing.T, w *world) {
+				pool, early := seeds(addrA, addrB, addrC), time.Now()
+				var identity []byte
+				if c.restarted {
+					first := w.start("c", addrC, pool)
+					identity = first.Identity()
+					w.kill(first)
+				}
+				<-time.After(5 * time.Second)
+				toC, fromC := []string(nil), []string{addrA, addrB}
+				if c.inbound {
+					toC, fromC = []string{addrC}, nil
+				}
+				a, b := w.openSince(time.Now(), "a", addrA, pool, toC...), w.openSince(time.Now(), "b", addrB, pool, toC...)
+				a.run()
+				b.run()
+				within(t, time.Minute, "the pair is filled", filled(flows.Name, a, b))
+				older := w.openSince(early, "c", addrC, func(c *Config) { pool(c); c.Identity = identity }, fromC...)
+				older.replica.fill(flows.Name, 1, 1)
+				older.run()
+				if unfilled := unfilledFor(time.Minute, a, b); unfilled > c.limit {
+					t.Errorf("the pair was not filled for %v", unfilled)
+				}
+				if stateOf(a, "c") == "" {
+					t.Error("a has not heard of c")
+				}
+			})
+		})
+	}
+}
+
+// An empty host has no entries to wait for, however old its store seems to be.
+func TestEmptyOlderStoreIsNotWaitedFor(t *testing.T) {
+	virtual(t, thin, func(t *testing.T, w *world) {
+		a := w.openSince(time.Now(), "a", addrA, seeds())
+		a.replica.fill(flows.Name, fillEntries, 1)
+		a.run()
+		within(t, time.Minute, "a is filled", filled(flows.Name, a))
+		b := w.openSince(time.Now().Add(-time.Hour), "b", addrB, seeds(addrA))
+		b.run()
+		if unfilled := unfilledFor(5*time.Second, a); unfilled > 100*time.Millisecond {
+			t.Errorf("a was not filled for %v", unfilled)
+		}
+		fillWholly(t, 0, fillEntries, b)
 	})
 }
 

@@ -100,7 +100,7 @@ type member struct {
 	lacking  []string                 // maps that its host has no kernel map of
 	parts    map[string]Part          // by map name, as it said last; nil: it is of a version that does not say
 
-	mayBeElder bool // it has a store older than localMaps.origin, and no digests were compared yet
+	uncompared bool // no digests were compared since it arrived
 
 	compared time.Time          // when its digests were last compared with ours
 	equal    map[string]int64   // by map name: its entries were equal to ours at some moment after this time (Config.Boot)
@@ -325,7 +325,7 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 	}
 	p := newPeer(c.courier, meta, *node)
 	p.slack = cmp.Or(r.slack, p.slack)
-	r.peer, r.slack, r.mayBeElder = p, p.slack, meta.Origin() < c.maps.origin
+	r.peer, r.slack, r.uncompared = p, p.slack, true
 	c.noteLocked(func() {
 		c.log.Info("member joined", "member", meta.Node, "addr", p.addr, "boot_id", meta.BootID, "version", meta.Version)
 	})
@@ -337,7 +337,7 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 			c.launch(c.resolveSeeds)
 		}
 		c.admitLocked(p)
-		if !c.isReady() || run.name < r.name {
+		if !c.isReady() || run.name < r.name || c.mayBeElderLocked(r) {
 			p.requestExchange()
 		}
 		if c.isReady() && !c.maps.allFilled() {

@@ -46,6 +46,7 @@ type peer struct {
 	slack      *slack        // passed on to the next peer of the member
 	rtt        atomic.Int64  // ns, 0: not known
 	tried      atomic.Int64  // Unix ns: when an exchange with it last began
+	unanswered atomic.Int64  // Config.Boot of the first question for its digests since its last answer; 0: none
 	proofAsked atomic.Int64  // Config.Boot when it was last asked what its maps hold; see in_sync.go
 	earlier    atomic.Bool   // it is of a version that does not know wire.AskRoster
 	askedPast  atomic.Bool   // see askPast

@@ -278,10 +278,11 @@ func (p *peer) askDigests(ctx context.Context) (differ []string, ready bool, err
 	defer c.states.forget(nonce)
 	mine, changes := c.state(ctx)
 	mine.Nonce, mine.Reply = nonce, true
+	p.unanswered.CompareAndSwap(0, c.cfg.Boot())
 	if err := p.sendState(mine); err != nil {
 		return nil, false, err
 	}
-	timeout := answerTimeout + answerTrips*time.Duration(p.rtt.Load()) + p.slack.get()
+	timeout := p.answerTimeout()
 	sent := time.Now()
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
@@ -307,6 +308,11 @@ func (p *peer) askDigests(ctx context.Context) (differ []string, ready bool, err
 	case <-ctx.Done():
 		return nil, false, ctx.Err()
 	}
+}
+
+// answerTimeout returns how long the member may take to send its digests.
+func (p *peer) answerTimeout() time.Duration {
+	return answerTimeout + answerTrips*time.Duration(p.rtt.Load()) + p.slack.get()
 }
 
 // unseen adds to differ the names of the common maps that the member did not find equal when it
@@ -349,7 +355,7 @@ func (p *peer) compareDigests(ctx context.Context, theirs wire.State, asked int6
 			}
 			ours = append(ours, wire.MapState{Map: m.Map, Digest: digest, Progress: progress})
 			equal = digest == t.Digest && progress.Floor == t.Progress.Floor
-			if p.noteElder(m, equal, progress.Origin, t.Progress.Origin); !equal {
+			if p.noteElder(m, !equal && t.Digest != (crdt.Digest{}), progress.Origin, t.Progress.Origin); !equal {
 				return nil
 			}
 			return c.replica.Learn(ctx, t.Name, t.Progress, true)
@@ -376,7 +382,7 @@ func (p *peer) compareDigests(ctx context.Context, theirs wire.State, asked int6
 	}
 	c.noteOriginsLocked(ours, theirs.Maps)
 	if r := c.members.of(p); r != nil {
-		r.compared, r.mayBeElder = c.cfg.Now(), false
+		r.compared, r.uncompared = c.cfg.Now(), false
 	}
 	return differ, ours, nil
 }
@@ -453,6 +459,7 @@ func (p *peer) handleState(s wire.State) {
 	c := p.c
 	p.learn(s)
 	if s.Nonce != 0 && !s.Reply {
+		p.unanswered.Store(0)
 		if !c.states.deliver(p, s.Nonce, s) {
 			p.slack.raise()
 		}
