@@ -128,3 +128,20 @@ func TestDropLeftToOwner(t *testing.T) {
 		}
 	}
 }
+
+// TestDroppedEntriesComeBack: a member returns with entries that were dropped meanwhile, and nothing proves that this
+// store had them. They push no element out of the full kernel map.
+func TestDroppedEntriesComeBack(t *testing.T) {
+	m, _ := overflow(100, 400)
+	now := agingStart + int64(time.Second)
+	old, inUse := remoteEntry(4711, agingStart+1), remoteEntry(4712, agingStart+1)
+	inUse.Version.Time = inUseStep(inUse.Version.Time)
+	for _, e := range []crdt.Entry{old, inUse} {
+		if _, won, err := m.Receive(e, "other", false, now); !won {
+			t.Fatal(err)
+		}
+	}
+	if ops := m.apply(now); len(ops) != 1 || string(ops[0].Key) != string(inUse.Key) {
+		t.Errorf("writes: %+v, want that of the entry in use", ops)
+	}
+}

@@ -48,9 +48,12 @@ func (m *Map) surplus() func(crdt.Slot, crdt.Entry) bool {
 		if e.Version.Member == m.member {
 			return c.passed(own, slot, e)
 		}
-		return c.passed(others, slot, e) && (c.Owns == nil || !c.Owns(e.Version.Member))
+		return c.passed(others, slot, e) && !c.leftTo(e.Version.Member)
 	}
 }
+
+// leftTo is Cache.Owns, which may be nil.
+func (c *Cache) leftTo(member string) bool { return c.Owns != nil && c.Owns(member) }
 
 // Surplus returns the entries that Maintain would drop without Peers.Earlier. They have no values.
 func (m *Map) Surplus() (entries []crdt.Entry) {
@@ -151,15 +154,25 @@ func (m *Map) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
 	return tombstone
 }
 
-// readmits reports whether an entry of an unknown key must not be answered with a tombstone: it may have been
-// dropped, and a member of an earlier release would delete its element.
+// readmits reports whether an entry of an unknown key may have been dropped, and goes to the store alone. A member
+// that returns brings many, and they would push the elements in use out of a full kernel map.
 func (m *Map) readmits(e crdt.Entry) bool {
-	return m.Cache.peers.Earlier && !e.Deleted && m.Cache.mayHaveDropped(e) && e.Version.Time.Wall <= m.Store.Progress().Floor()
+	c, t := &m.Cache, e.Version.Time
+	if e.Deleted || !c.mayHaveDropped(e) || t.Wall > m.Store.Progress().Floor() {
+		return false
+	}
+	entries, _ := m.Store.Len()
+	return c.peers.Earlier || entries >= m.Room.limit && t.Wall != 0 && !saysInUse(t) && !m.Standby.now && !c.leftTo(e.Version.Member)
 }
 
-// readmit takes such an entry back. It is too old for this kernel map.
+// readmit takes such an entry back. Beside a member of an earlier release it never returns crdt.ErrDeleted: at the
+// answer, that member would delete its element.
 func (m *Map) readmit(e crdt.Entry, from string) (slot crdt.Slot, won bool, err error) {
-	if slot, won, err = m.Store.Readmit(e); won {
+	merge := m.Store.Merge
+	if m.Cache.peers.Earlier {
+		merge = m.Store.Readmit
+	}
+	if slot, won, err = merge(e); won {
 		m.changed(slot, from)
 		m.Backlog.evict(slot)
 		m.keys.position(slot).state = staysOut
