@@ -202,6 +202,7 @@ func (p *peer) askHoldings() error {
 		r.parts, r.disputed = p.parts(theirs), disputed
 		r.missing, r.told, r.lacking, r.compared = missing, asked, theirs.Holdings.Lacking, c.cfg.Now()
 	}
+	c.fillAloneLocked()
 	return nil
 }
 

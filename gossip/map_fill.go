@@ -127,7 +127,7 @@ func (k *knowledge) waitsForLocked(m *localMap) string {
 			source = firstNode(source, r.Node)
 		case m.refills && r.peer.unresponsive():
 		case r.shares(m):
-			if shared = true; !m.exchanged[r.name] {
+			if shared = true; !m.exchanged[r.name] || r.told == 0 { // its roster may name a dead source
 				unexchanged = firstNode(unexchanged, r.Node)
 			}
 		case r.peer.knows < m.added:
@@ -144,10 +144,15 @@ func (k *knowledge) waitsForLocked(m *localMap) string {
 	}
 	now := k.cfg.Now()
 	for node, r := range k.members.latestGone() {
-		if node != k.cfg.Node && k.hasOurIDLocked(r) && k.awaitsLocked(r) && now.Sub(r.since) <= keepGone && (r.filled(m) || !shared && r.shares(m)) {
+		if node == k.cfg.Node || !k.hasOurIDLocked(r) {
+			continue
+		}
+		// Of a member that this run never met, only the age of its stores is known.
+		wasSource := r.filled(m) || !r.reported && r.Origin() < k.maps.origin
+		if k.awaitsLocked(r) && now.Sub(r.since) <= keepGone && (wasSource || !shared && r.shares(m)) {
 			dead = firstNode(dead, node)
 		}
-		if node != k.cfg.Node && k.hasOurIDLocked(r) && r.state == StateLeft && !r.removed && !r.forGood && now.Sub(r.since) <= RestartTime && r.filled(m) {
+		if r.state == StateLeft && !r.removed && !r.forGood && now.Sub(r.since) <= RestartTime && wasSource {
 			stopped = firstNode(stopped, node)
 		}
 	}

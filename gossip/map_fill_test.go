@@ -335,6 +335,39 @@ func TestEmptyOlderStoreIsNotWaitedFor(t *testing.T) {
 	})
 }
 
+// The only source is cut off while a newcomer fills. An agent that starts then has never met the source, and waits as well.
+func TestLateAgentWaitsForLostSource(t *testing.T) {
+	virtual(t, thin, func(t *testing.T, w *world) {
+		start := func(node, addr string, seeds ...string) *agent {
+			now := time.Now().UnixNano()
+			m, err := w.open(node, addr, func(c *Config) { c.Seeds, c.Origin = seeds, now })
+			if err != nil {
+				t.Fatal(err)
+			}
+			m.replica.stores[flows.Name].Progress().Begin(now)
+			m.run()
+			return m
+		}
+		a := start("a", addrA)
+		a.replica.fill(flows.Name, fillEntries, 1)
+		<-time.After(time.Minute)
+		within(t, time.Minute, "a is filled", filled(flows.Name, a))
+		b := start("b", addrB, addrA)
+		within(t, time.Minute, "b has begun", func() bool { return seen(b, "a").State == StateAlive && !seen(b, "a").LastSync.IsZero() })
+		w.net.Partition([]string{addrA}, []string{addrB, addrC})
+		<-time.After(time.Minute)
+		c := start("c", addrC, addrA, addrB)
+		<-time.After(time.Minute)
+		for _, m := range []*agent{b, c} {
+			if is, why := m.Filled(flows.Name); is || !strings.Contains(why, "member a, which has the map, is dead") {
+				t.Errorf("%s has %d entries, and is filled %t: %s", m.cfg.Node, m.len(flows.Name), is, why)
+			}
+		}
+		w.net.Heal()
+		fillWholly(t, time.Minute, fillEntries, b, c)
+	})
+}
+
 // The first host restarts with its state, while the others live and have written more. No seed leads it to them.
 func TestFirstHostFillsFromThoseItRemembers(t *testing.T) {
 	for name, own := range map[string][]string{"its own seed": {addrA}, "no seed": nil} {
