@@ -149,7 +149,8 @@ type gate struct {
 	slow   atomic.Int64 // how long an Apply takes
 	linger atomic.Int64 // how old a chunk of a scan is when the agent gets it
 
-	standing atomic.Bool // the owner does, in the middle of a turn
+	standing atomic.Bool  // the owner does, in the middle of a turn
+	thawed   atomic.Int64 // Unix ns: when the owner's latest stall ends
 
 	mu      sync.Mutex
 	dice    *rand.Rand // nil: nothing freezes
@@ -194,6 +195,9 @@ func (g *gate) step() {
 		g.left--
 	}
 	g.mu.Unlock()
+	if freeze > 0 {
+		g.thawed.Store(time.Now().Add(freeze).UnixNano())
+	}
 	g.standing.Store(freeze > 0)
 	time.Sleep(freeze)
 	g.standing.Store(false)
