@@ -372,6 +372,58 @@ func TestKeepsOnStandby(t *testing.T) {
 	})
 }
 
+// TestKeptEndsAfterKill: an agent is killed after the entry of a kept element has ended, and before it has deleted the
+// element. The next run deletes the element, unless the connection is in use on its host.
+func TestKeptEndsAfterKill(t *testing.T) {
+	for name, inUse := range map[string]bool{"idle": false, "in use": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+				a := r.addNAT(time.Hour)
+				c, b := r.prepareNAT(time.Hour)
+				agent := r.prepareLastingOf(c, b.kernel, b.m)
+				up := func() { agent.up(); b.rigNode = agent.rigNode }
+				up()
+				pass(5 * time.Second)
+				a.packet(t, 1)
+				pass(45 * time.Second)
+				agent.down(false) // the next run has not watched for long enough to delete the element at once
+				up()
+				forward, reverse := natKeys(1)
+				session, _ := b.m.Get(forward)
+				for begin, ended := time.Now(), false; !ended; pass(100 * time.Millisecond) {
+					e, err := b.Entry(t.Context(), "reverse", reverse)
+					if ended = e.Deleted; err != nil || time.Since(begin) > 5*time.Minute {
+						t.Fatalf("the entry does not expire: %+v, %v", e, err)
+					}
+				}
+				if _, there := b.has(1); !there {
+					t.Fatal("the element is deleted before the kill")
+				}
+				agent.down(true)
+				if inUse {
+					if err := b.m.Write(forward, session, 0); err != nil {
+						t.Fatal(err)
+					}
+					b.packet(t, 1)
+				}
+				up()
+				for range 60 {
+					if pass(5 * time.Second); inUse {
+						b.whole(t, "after the restart", 1)
+						b.packet(t, 1)
+					}
+				}
+				for _, h := range []*natHost{a, b} {
+					if forward, reverse := h.has(1); forward != inUse || reverse != inUse {
+						t.Errorf("%s has forward %t, reverse %t", h.config.Node, forward, reverse)
+					}
+				}
+			})
+		})
+	}
+}
+
 // TestKeepsAfterRestart: the agent of the host that carries a connection was down for longer than the
 // other members keep what they hear nothing of. The connection stays whole, and they get it again.
 func TestKeepsAfterRestart(t *testing.T) {

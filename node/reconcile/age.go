@@ -192,7 +192,7 @@ func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, h
 
 // deleteUnused makes a key unsettled whose entry has ended, so that a lookup shows whether a
 // program uses the element. held is as endOf returns it.
-func (m *Map) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how ending, now int64) {
+func (m *Map) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how ending, now int64) *unsettledKey {
 	m.keys.unset(slot, flagWrite) // of the entry that has ended
 	m.Unsettled.again(key, now)
 	u := m.Unsettled.add(key, now)
@@ -202,6 +202,7 @@ func (m *Map) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how end
 		u.endedAt = 0
 	}
 	m.Backlog.postpone(slot)
+	return u
 }
 
 // AgeUnseen deletes the entries that are too old and that the kernel map lacks: it evicted or

@@ -405,7 +405,10 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	var older *Content // if the write must wait: what the kernel may hold until then
 	u := m.Unsettled.find(e.Key)
 	if u != nil && (u.scanned != nil || u.touched != 0) {
-		k.holds, older = holdsUnknown, &Content{}
+		k.holds = holdsUnknown
+	}
+	if k.holds == holdsUnknown || held != 0 && m.options.Kept > 0 {
+		older = &Content{}
 		if known {
 			cur, _ := m.Store.At(slot)
 			*older = contentOf(cur).Clone()
@@ -444,7 +447,9 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		m.keys.set(slot, flagFresh)
 	}
 	if held != 0 {
-		m.deleteUnused(slot, e.Key, held, how, now)
+		if u = m.deleteUnused(slot, e.Key, held, how, now); m.options.Kept > 0 && u.older == nil && !waiting {
+			u.older = older // else the next run takes the element for a new one that nothing keeps, and such elements stay
+		}
 		return slot, true, nil
 	}
 	if m.options.SendOnly { // no write will set it

@@ -171,7 +171,7 @@ func (m *Map) assumeEmpty() {
 }
 
 // overwrite queues an entry, to be written over what the first scan read.
-func (m *Map) overwrite(slot crdt.Slot, kernel Content) {
+func (m *Map) overwrite(slot crdt.Slot, kernel Content, now int64) {
 	if m.options.Copies && !m.restored.stayed() {
 		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 		return
@@ -181,6 +181,11 @@ func (m *Map) overwrite(slot crdt.Slot, kernel Content) {
 		return
 	}
 	m.keys.wait(slot, m.Values.fingerprint(kernel))
+	if e, _ := m.Store.At(slot); e.Deleted && !Dropped(e) && m.options.Kept > 0 && m.restored.stayed() { // a connection in use may keep the element
+		older := kernel.Clone()
+		m.deleteUnused(slot, e.Key, m.Values.heldFingerprint(kernel), endUnclear, now).older = &older
+		return
+	}
 	m.writeRestored(slot)
 }
 

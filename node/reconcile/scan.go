@@ -92,7 +92,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 				m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 			}
 		case verdictWrite: // only the first scan knows what is older
-			m.overwrite(slot, kernel)
+			m.overwrite(slot, kernel, now)
 		}
 	}
 }
@@ -155,7 +155,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 				continue
 			}
 			if m.restored.hasOlder(slot, Content{}) {
-				m.overwrite(slot, Content{})
+				m.overwrite(slot, Content{}, now)
 				continue
 			}
 			e, _ := m.Store.At(slot)
