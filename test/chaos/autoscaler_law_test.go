@@ -78,8 +78,10 @@ func apartPool(p *pool) error {
 //
 // A host that comes back with an old disk is like one that was cut off: it may be ready, and fill others,
 // before it hears of later entries. So pool.data has only what that disk has, too.
+//
+// Stores that began empty in the same second have the same age, so neither of them has "the" data.
 func honestPool(p *pool) (filling bool, err error) {
-	now, holders, missing := time.Now(), make(map[string]time.Time), make(map[*slot]int)
+	now, holders, missing := time.Now(), make(map[string]*poolAgent), make(map[*slot]int)
 	for _, h := range p.running() {
 		if keys := h.agent.elements().missing(p.data); len(keys) > 0 {
 			missing[h], h.agent.holds = len(keys), time.Time{}
@@ -88,15 +90,18 @@ func honestPool(p *pool) (filling bool, err error) {
 		if h.agent.holds.IsZero() {
 			h.agent.holds = now
 		}
-		holders[h.agent.name] = h.agent.holds
+		holders[h.agent.name] = h.agent
 	}
 	for h, count := range missing {
 		for _, m := range h.agent.node.Members() {
 			if h.agent.met[m.Name].IsZero() {
 				h.agent.met[m.Name] = now
 			}
-			since, holds := holders[m.Name]
-			if !holds || !since.Before(h.agent.met[m.Name]) && now.Sub(since) <= chaosTold {
+			holder := holders[m.Name]
+			if holder == nil || !holder.holds.Before(h.agent.met[m.Name]) && now.Sub(holder.holds) <= chaosTold {
+				continue
+			}
+			if holder.founded && holder.began.Unix() == h.agent.began.Unix() {
 				continue
 			}
 			status, err := h.agent.status()

@@ -65,6 +65,9 @@ type poolAgent struct {
 	ended  chan struct{}
 	err    error // of Run, once it has ended
 
+	began   time.Time
+	founded bool // it began with an empty disk, while the pool had no data
+
 	holds time.Time            // since when the kernel map has pool.data; zero: it does not
 	met   map[string]time.Time // by the name of a run: when this agent first listed that member
 }
@@ -250,6 +253,7 @@ func (c *autoscaler) start(h *slot) error {
 		return fmt.Errorf("start: %s: %w", h.name, err)
 	}
 	a := &poolAgent{kernel: fake.NewKernel(nil), ended: make(chan struct{}), met: make(map[string]time.Time)}
+	a.began, a.founded = time.Now(), len(h.onDisk)+len(h.pool.settled) == 0
 	a.kernel.LimitCapture(c.capture[h.index], "story")
 	a.m = a.kernel.AddMap(mapwatch.Shape{Target: pin, MaxEntries: c.room})
 	config := node.DefaultConfig()
