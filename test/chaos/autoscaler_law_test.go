@@ -79,9 +79,9 @@ func apartPool(p *pool) error {
 // A host that comes back with an old disk is like one that was cut off: it may be ready, and fill others,
 // before it hears of later entries. So pool.data has only what that disk has, too.
 //
-// Stores that began empty in the same second have the same age, so neither of them has "the" data.
+// Age counts in seconds. So a host that started in the same second as the pool's founder is as old as the data.
 func honestPool(p *pool) (filling bool, err error) {
-	now, holders, missing := time.Now(), make(map[string]*poolAgent), make(map[*slot]int)
+	now, holders, missing := time.Now(), make(map[string]time.Time), make(map[*slot]int)
 	for _, h := range p.running() {
 		if keys := h.agent.elements().missing(p.data); len(keys) > 0 {
 			missing[h], h.agent.holds = len(keys), time.Time{}
@@ -90,18 +90,18 @@ func honestPool(p *pool) (filling bool, err error) {
 		if h.agent.holds.IsZero() {
 			h.agent.holds = now
 		}
-		holders[h.agent.name] = h.agent
+		holders[h.agent.name] = h.agent.holds
 	}
 	for h, count := range missing {
+		if h.agent.cofounder {
+			continue
+		}
 		for _, m := range h.agent.node.Members() {
 			if h.agent.met[m.Name].IsZero() {
 				h.agent.met[m.Name] = now
 			}
-			holder := holders[m.Name]
-			if holder == nil || !holder.holds.Before(h.agent.met[m.Name]) && now.Sub(holder.holds) <= chaosTold {
-				continue
-			}
-			if holder.founded && holder.began.Unix() == h.agent.began.Unix() {
+			since, holds := holders[m.Name]
+			if !holds || !since.Before(h.agent.met[m.Name]) && now.Sub(since) <= chaosTold {
 				continue
 			}
 			status, err := h.agent.status()

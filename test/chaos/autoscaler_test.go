@@ -65,8 +65,7 @@ type poolAgent struct {
 	ended  chan struct{}
 	err    error // of Run, once it has ended
 
-	began   time.Time
-	founded bool // it began with an empty disk, while the pool had no data
+	cofounder bool // it started in the second pool.founded
 
 	holds time.Time            // since when the kernel map has pool.data; zero: it does not
 	met   map[string]time.Time // by the name of a run: when this agent first listed that member
@@ -253,7 +252,10 @@ func (c *autoscaler) start(h *slot) error {
 		return fmt.Errorf("start: %s: %w", h.name, err)
 	}
 	a := &poolAgent{kernel: fake.NewKernel(nil), ended: make(chan struct{}), met: make(map[string]time.Time)}
-	a.began, a.founded = time.Now(), len(h.onDisk)+len(h.pool.settled) == 0
+	if len(h.pool.settled)+len(h.pool.running()) == 0 {
+		h.pool.founded = time.Now().Unix()
+	}
+	a.cofounder = time.Now().Unix() == h.pool.founded
 	a.kernel.LimitCapture(c.capture[h.index], "story")
 	a.m = a.kernel.AddMap(mapwatch.Shape{Target: pin, MaxEntries: c.room})
 	config := node.DefaultConfig()
