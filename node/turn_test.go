@@ -23,7 +23,7 @@ func TestPanicInTurn(t *testing.T) {
 		return
 	}
 	c := exec.Command(os.Args[0], "-test.run=^TestPanicInTurn$", "-test.timeout=1m")
-	c.Env = append(os.Environ(), child+"=1")
+	c.Env = append(os.Environ(), child+"=1", "MAPGOSSIP_SEED=") // with a seed, the child first prints that
 	out, _ := c.CombinedOutput()
 	if first, _, _ := strings.Cut(string(out), "\n"); !strings.HasPrefix(first, "panic: "+text) {
 		t.Errorf("the process ended with %q, want the panic", first)
