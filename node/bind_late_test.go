@@ -278,6 +278,40 @@ func TestReplacedBeforeScan(t *testing.T) {
 	})
 }
 
+// TestReplacedAndUnpinned: while another Watch is made, a loader pins another map, empties the old one, and
+// removes the pin. The old map is not believed again.
+func TestReplacedAndUnpinned(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.add(), r.add()
+		a.write(t, 1, 1)
+		r.converge(t, 10*time.Second)
+		if err := b.call(t.Context(), func() { b.rewatching = true }); err != nil {
+			t.Fatal(err)
+		}
+		old := b.m
+		b.replace(mapwatch.Shape{})
+		pass(2 * time.Second)
+		if err := old.Remove(number(1), 0); err != nil {
+			t.Fatal(err)
+		}
+		b.kernel.Unpin(rigPin)
+		pass(2 * time.Second)
+		if err := b.call(t.Context(), func() { b.rewatching, b.outdated = false, true }); err != nil {
+			t.Fatal(err)
+		}
+		pass(time.Minute)
+		if _, there := a.m.Get(number(1)); !there {
+			t.Fatal("the entry is deleted on the other host")
+		}
+		b.replace(mapwatch.Shape{})
+		pass(5 * time.Second)
+		if _, there := b.m.Get(number(1)); !there {
+			t.Error("the next map is not filled")
+		}
+	})
+}
+
 // TestReplacedForAMoment: while another Watch is made, a loader pins another map and takes that back.
 // The first scan of the map had just begun.
 func TestReplacedForAMoment(t *testing.T) {

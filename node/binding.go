@@ -25,6 +25,7 @@ import (
 //	importing               the first scan failed                                 bound
 //	bound, importing, live  the target leads to another such map                  bound
 //	bound, importing, live  the map cannot be captured                            waiting
+//	bound, importing, live  that other map is gone before it is bound             waiting
 //	any                     the target leads to a map of another type or size     leaving
 //	any                     the configuration no longer has the map               leaving
 //
@@ -272,7 +273,12 @@ func (n *owner) bindDue(ctx context.Context) {
 			n.bindTo(ctx, b, m, err)
 		} else if b.kernel != nil {
 			m, err := n.successor(b)
-			b.replaced = false
+			retired := b.replaced && m == nil && err != nil // its successor is gone again, and its loader may have emptied it
+			if b.replaced = false; retired {
+				b.release(fmt.Errorf("%w; %w", err, errWaiting), 0)
+				b.validFrom = ignoreAll
+				continue
+			}
 			if b.setGone(err); m != nil {
 				n.bindTo(ctx, b, m, nil)
 			}
@@ -295,8 +301,8 @@ func (n *owner) ignoreReplaced() {
 		if b.kernel == nil {
 			continue
 		}
-		m, _ := n.successor(b)
-		if b.replaced = m != nil; b.replaced {
+		m, gone := n.successor(b)
+		if b.replaced = m != nil || b.replaced && gone != nil; m != nil {
 			b.validFrom = ignoreAll
 			b.endScans() // the target may lead back to this map before another Watch is there
 			m.Close()
