@@ -154,11 +154,11 @@ var chaosPlants = []chaosPlant{
 		rule:  "stamped again",
 	},
 	{
-		name:  "a member that takes over the ID of an older cluster stays ready",
-		file:  "../../gossip/merge.go",
-		old:   "\t\tk.unfillLocked()\n",
-		new:   "",
-		story: "pool-comes-back-from-zero.txt",
+		name:  "a member that meets an older store stays ready",
+		file:  "../../gossip/map_fill.go",
+		old:   "if p := k.elderLocked(m); p != nil {",
+		new:   "if p := k.elderLocked(m); p != nil && false {",
+		story: "data-returns-to-hosts-that-gave-it-up.txt",
 		rule:  "false ready",
 	},
 	{
