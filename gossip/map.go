@@ -50,6 +50,8 @@ type localMaps struct {
 	origin  int64                  // see noteOriginsLocked
 	reports uint64                 // that were made for other members
 	grouped atomic.Pointer[groups] // see SetGroups; nil: there are none
+
+	filledBefore bool // an earlier run had all its maps filled
 }
 
 type mapSet struct {

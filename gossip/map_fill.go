@@ -147,8 +147,9 @@ func (k *knowledge) waitsForLocked(m *localMap) string {
 		if node == k.cfg.Node || !k.hasOurIDLocked(r) {
 			continue
 		}
-		// Of a member that this run never met, only the age of its stores is known.
-		wasSource := r.filled(m) || !r.reported && r.Origin() < k.maps.origin
+		// Of a member that this run never met, only the age of its stores is known. That tells nothing to a member that
+		// was filled before: the other one may just have started before its maps were loaded, or before they got this layout.
+		wasSource := r.filled(m) || !r.reported && !k.maps.filledBefore && r.Origin() < k.maps.origin
 		if k.awaitsLocked(r) && now.Sub(r.since) <= keepGone && (wasSource || !shared && r.shares(m)) {
 			dead = firstNode(dead, node)
 		}

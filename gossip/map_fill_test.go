@@ -368,6 +368,28 @@ func TestLateAgentWaitsForLostSource(t *testing.T) {
 	})
 }
 
+// The agents started before their maps were loaded, so their boot IDs are older than all stores. All hosts
+// go down, and one stays so. The others had all that it had.
+func TestRestartOfAllDoesNotWaitForEarlyAgent(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		pool, loaded := seeds(addrA, addrB, addrC), time.Now()
+		a := w.openSince(loaded.Add(-time.Minute), "a", addrA, pool)
+		a.replica.stores[flows.Name].Progress().Begin(loaded.UnixNano())
+		rest := []*agent{w.openSince(loaded, "b", addrB, pool), w.openSince(loaded, "c", addrC, pool)}
+		for _, m := range w.members {
+			m.run()
+		}
+		within(t, time.Minute, "all are filled", func() bool { return w.sees(3)() && filled(flows.Name, w.members...)() })
+		identities := [][]byte{rest[0].Identity(), rest[1].Identity()}
+		w.kill(a, rest[0], rest[1])
+		for i, m := range rest {
+			rest[i] = w.openSince(loaded, m.cfg.Node, m.addr, func(c *Config) { pool(c); c.Identity = identities[i] })
+			rest[i].run()
+		}
+		within(t, 30*time.Second, "the others are filled", filled(flows.Name, rest...))
+	})
+}
+
 // The first host restarts with its state, while the others live and have written more. No seed leads it to them.
 func TestFirstHostFillsFromThoseItRemembers(t *testing.T) {
 	for name, own := range map[string][]string{"its own seed": {addrA}, "no seed": nil} {

@@ -49,6 +49,7 @@ type savedIdentity struct {
 
 	Members []savedMember `json:"members,omitempty"` // see savedLocked
 	Past    []byte        `json:"past,omitempty"`    // see savedPastLocked
+	Filled  bool          `json:"filled,omitempty"`  // see localMaps.filledBefore
 }
 
 // loadIdentity takes what Identity returned in an earlier run, if there was one. It returns
@@ -76,6 +77,7 @@ func (k *knowledge) Identity() []byte {
 	defer k.mu.Unlock()
 	s := savedIdentity{ID: k.identity.ID, Stage: k.identity.Stage, New: k.identity.isNew, Former: k.identity.former,
 		Nodes: make(map[string]string), Members: k.savedLocked(), Past: k.savedPastLocked()}
+	s.Filled = k.maps.filledBefore || len(k.maps.all()) > 0 && k.maps.allFilled()
 	for addr, l := range k.contacts.lost {
 		if l.node != "" {
 			s.Nodes[addr.String()] = l.node

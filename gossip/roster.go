@@ -205,6 +205,7 @@ func (k *knowledge) restoreGoneLocked(identity []byte) {
 	_ = json.Unmarshal(identity, &s)   // empty: there was none
 	past, _ := wire.DecodePast(s.Past) // releases saved none
 	k.members.past.add(past...)
+	k.maps.filledBefore = s.Filled
 	for _, m := range s.Members {
 		if m.Node != k.cfg.Node {
 			meta := wire.Meta{Protocol: wire.Protocol, Node: m.Node, BootID: m.BootID, Start: m.Start, Version: m.Version, Zone: m.Zone}
