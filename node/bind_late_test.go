@@ -312,6 +312,42 @@ func TestReplacedAndUnpinned(t *testing.T) {
 	})
 }
 
+// TestReplacedAndRolledBack: likewise, but programs go on using the old map, and the loader pins it again. Their changes count.
+func TestReplacedAndRolledBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.add(), r.add()
+		a.write(t, 1, 1)
+		r.converge(t, 10*time.Second)
+		const aside = rigPin + "-old"
+		for _, step := range []func(){
+			func() {
+				b.rewatching = true
+				b.kernel.Move(rigPin, aside)
+				b.kernel.AddMap(mapwatch.Shape{Target: rigPin})
+			},
+			func() {
+				b.kernel.Unpin(rigPin)
+				b.rewatching, b.outdated = false, true
+			},
+			func() { b.write(t, 1, 2) },
+			func() { b.kernel.Move(aside, rigPin) },
+		} {
+			if err := b.call(t.Context(), step); err != nil {
+				t.Fatal(err)
+			}
+			pass(3 * time.Second)
+		}
+		b.write(t, 2, 2)
+		pass(2 * time.Second)
+		for key := 1; key <= 2; key++ {
+			if got, _ := a.m.Get(number(key)); string(got) != string(number(2)) {
+				t.Errorf("key %d is %x on the other host", key, got)
+			}
+		}
+	})
+}
+
 // TestReplacedForAMoment: while another Watch is made, a loader pins another map and takes that back.
 // The first scan of the map had just begun.
 func TestReplacedForAMoment(t *testing.T) {

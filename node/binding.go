@@ -25,7 +25,6 @@ import (
 //	importing               the first scan failed                                 bound
 //	bound, importing, live  the target leads to another such map                  bound
 //	bound, importing, live  the map cannot be captured                            waiting
-//	bound, importing, live  that other map is gone before it is bound             waiting
 //	any                     the target leads to a map of another type or size     leaving
 //	any                     the configuration no longer has the map               leaving
 //
@@ -273,11 +272,13 @@ func (n *owner) bindDue(ctx context.Context) {
 			n.bindTo(ctx, b, m, err)
 		} else if b.kernel != nil {
 			m, err := n.successor(b)
-			retired := b.replaced && m == nil && err != nil // its successor is gone again, and its loader may have emptied it
-			if b.replaced = false; retired {
-				b.release(fmt.Errorf("%w; %w", err, errWaiting), 0)
+			switch {
+			case !b.replaced || m != nil:
+				b.replaced = false
+			case err != nil: // its successor is gone again, and its loader may have emptied it
 				b.validFrom = ignoreAll
-				continue
+			default: // the target leads back to it. Another Watch takes its records again
+				b.replaced, n.outdated = false, n.outdated || b.validFrom == ignoreAll
 			}
 			if b.setGone(err); m != nil {
 				n.bindTo(ctx, b, m, nil)

@@ -24,7 +24,7 @@ const (
 type capture struct {
 	index        int             // in observer.watched, the first one; -1: the map is not captured
 	validFrom    int64           // boot: earlier records are of another kernel map
-	replaced     bool            // another kernel map takes the place of this one as soon as a Watch can capture it
+	replaced     bool            // another kernel map took the target of this one, which is ignored unless the target leads back to it
 	wasWatched   bool            // this kernel map has had a Watch
 	retired      mapwatch.Counts // sum of all Watches that have ended
 	scanInterval time.Duration
