@@ -45,6 +45,7 @@ func drawAutoscaler(seed uint64) chaosStory {
 		d.add(d.now, "put", slots[0], d.keys)
 	}
 	d.add(d.now, "settle", 0)
+	d.now += time.Second // age counts in seconds, and the data is older than the hosts that follow
 	for range 1 + d.IntN(4) {
 		d.now += d.pause()
 		d.scale(pools[0])

@@ -78,8 +78,6 @@ func apartPool(p *pool) error {
 //
 // A host that comes back with an old disk is like one that was cut off: it may be ready, and fill others,
 // before it hears of later entries. So pool.data has only what that disk has, too.
-//
-// Age counts in seconds. So a host that started in the same second as the pool's founder is as old as the data.
 func honestPool(p *pool) (filling bool, err error) {
 	now, holders, missing := time.Now(), make(map[string]time.Time), make(map[*slot]int)
 	for _, h := range p.running() {
@@ -93,9 +91,6 @@ func honestPool(p *pool) (filling bool, err error) {
 		holders[h.agent.name] = h.agent.holds
 	}
 	for h, count := range missing {
-		if h.agent.cofounder {
-			continue
-		}
 		for _, m := range h.agent.node.Members() {
 			if h.agent.met[m.Name].IsZero() {
 				h.agent.met[m.Name] = now

@@ -65,8 +65,6 @@ type poolAgent struct {
 	ended  chan struct{}
 	err    error // of Run, once it has ended
 
-	cofounder bool // it started in the second pool.founded
-
 	holds time.Time            // since when the kernel map has pool.data; zero: it does not
 	met   map[string]time.Time // by the name of a run: when this agent first listed that member
 }
@@ -252,10 +250,6 @@ func (c *autoscaler) start(h *slot) error {
 		return fmt.Errorf("start: %s: %w", h.name, err)
 	}
 	a := &poolAgent{kernel: fake.NewKernel(nil), ended: make(chan struct{}), met: make(map[string]time.Time)}
-	if len(h.pool.settled)+len(h.pool.running()) == 0 {
-		h.pool.founded = time.Now().Unix()
-	}
-	a.cofounder = time.Now().Unix() == h.pool.founded
 	a.kernel.LimitCapture(c.capture[h.index], "story")
 	a.m = a.kernel.AddMap(mapwatch.Shape{Target: pin, MaxEntries: c.room})
 	config := node.DefaultConfig()

@@ -191,7 +191,6 @@ type pool struct {
 	join      []string
 	directory *directory
 
-	founded int64  // Unix seconds: when a host last started in the pool while it had neither hosts nor data
 	written int    // keys so far
 	owed    keySet // entries that a running host or a kept disk has had ever since they were written
 	settled keySet // entries that all hosts had when the pool last settled
