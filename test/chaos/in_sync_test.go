@@ -74,7 +74,7 @@ func (c *chaosRun) honest() error {
 	return nil
 }
 
-// stands reports whether the host's agent stands still now and then, or has not had the time to
+// stands reports whether the host's agent stalls now and then, or has not had the time to
 // report what its first scan since then found.
 func (h *chaosHost) stands() bool {
 	return h.agent != nil && (h.agent.gate.frozen() || time.Since(time.Unix(0, h.agent.gate.thawed.Load())) <= chaosTold)
