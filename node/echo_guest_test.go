@@ -30,6 +30,7 @@ func TestKernelEcho(t *testing.T) {
 			filter := p.packetWriter()
 			deliverOn(t, 1)
 			onCPU(t, 1)
+			addsUp := p.startCounting()
 			done := make(chan error, 2)
 			local := func(cpu int, do func(n uint32) error) {
 				go func() {
@@ -69,7 +70,7 @@ func TestKernelEcho(t *testing.T) {
 			if echoes := p.echoes(writerThere); len(echoes) > 0 {
 				t.Errorf("%d applied values became local versions, such as %q", len(echoes), echoes[0])
 			}
-			c := p.addsUp(operations{echoLocalKeys + filter.written(), filter.refused()})
+			c := addsUp(operations{echoLocalKeys + filter.written(), filter.refused()})
 			t.Logf("%d applies, %d writes in softirqs: %+v", c.Applied, filter.written(), c)
 			if want := echoKeys + echoLocalKeys + int(filter.written()); len(content) != want {
 				t.Errorf("%d elements, want %d: local writes are lost", len(content), want)

@@ -36,15 +36,20 @@ const (
 // counters of the agent.
 type operations struct{ written, refused uint64 }
 
-// adds up: every operation on the map is in exactly one counter.
-func (p *kernelPair) addsUp(by operations) Counters {
-	p.t.Helper()
-	c := p.status(p.here).Counters
-	sum := c.Captured + c.Own + c.Failed + c.Missed + c.Dropped
-	if want := by.written + by.refused + c.Applied + c.ApplyErrors; sum != want {
-		p.t.Errorf("captured %d, own %d, failed %d, missed %d and dropped %d are %d; there were %d operations and %d applies", c.Captured, c.Own, c.Failed, c.Missed, c.Dropped, sum, by.written+by.refused, c.Applied+c.ApplyErrors)
+// startCounting pauses the agent's probe of its hooks, see tappedKernel.counting. addsUp ends the
+// pause, and checks that every operation on the map is in exactly one counter.
+func (p *kernelPair) startCounting() (addsUp func(operations) Counters) {
+	p.records.counting.Lock()
+	return func(by operations) Counters {
+		p.t.Helper()
+		defer p.records.counting.Unlock()
+		c := p.status(p.here).Counters
+		sum := c.Captured + c.Own + c.Failed + c.Missed + c.Dropped
+		if want := by.written + by.refused + c.Applied + c.ApplyErrors; sum != want {
+			p.t.Errorf("captured %d, own %d, failed %d, missed %d and dropped %d are %d; there were %d operations and %d applies", c.Captured, c.Own, c.Failed, c.Missed, c.Dropped, sum, by.written+by.refused, c.Applied+c.ApplyErrors)
+		}
+		return c
 	}
-	return c
 }
 
 // TestKernelInterrupted lets packets interrupt a writer on the CPU that the whole
@@ -56,7 +61,7 @@ func TestKernelInterrupted(t *testing.T) {
 	filter := p.packetWriter()
 	onCPU(t, 1)
 	deliverOn(t, 1)
-	p.records.counting.Lock()
+	addsUp := p.startCounting()
 	stop := make(chan struct{})
 	var writers sync.WaitGroup
 	var calls atomic.Uint64
@@ -95,9 +100,8 @@ func TestKernelInterrupted(t *testing.T) {
 	close(stop)
 	writers.Wait()
 	filter.quiet()
-	p.records.counting.Unlock()
 	p.equal()
-	c := p.addsUp(operations{written: calls.Load() + filter.written(), refused: filter.refused()})
+	c := addsUp(operations{written: calls.Load() + filter.written(), refused: filter.refused()})
 	t.Logf("%d writes, %d packets: %+v", calls.Load(), filter.written(), c)
 	for begin := time.Now(); c.Missed > 0 && p.status(p.here).Counters.Scans < 2; time.Sleep(settleTick) {
 		if time.Since(begin) > kernelPatience { // the first scan was the import
@@ -110,6 +114,7 @@ func TestKernelInterrupted(t *testing.T) {
 // room is counted, and found by the scan that this asks for.
 func TestKernelLossDropped(t *testing.T) {
 	p := newKernelPair(t, kernelMaps()[0], mapwatch.ModeFexit)
+	addsUp := p.startCounting()
 	release := make(chan struct{})
 	held := make(chan error, 1)
 	go func() { held <- p.here.call(t.Context(), func() { <-release }) }()
@@ -126,7 +131,7 @@ func TestKernelLossDropped(t *testing.T) {
 	close(release)
 	must(t, <-held)
 	content := p.equal()
-	c := p.addsUp(operations{written: writes})
+	c := addsUp(operations{written: writes})
 	t.Logf("%d writes: %+v", writes, c)
 	if c.Dropped == 0 || c.Scans < 2 {
 		t.Errorf("%d dropped, %d scans", c.Dropped, c.Scans)
