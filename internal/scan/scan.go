@@ -1,0 +1,102 @@
+package scan
+
+import (
+	"context"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/throttle"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// Map is the part of mapwatch.Map that a scan needs.
+type Map interface {
+	Shape() mapwatch.Shape
+	Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error
+}
+
+// Chunk is the elements of one read. Its memory is valid until the consumer returns.
+type Chunk struct {
+	Keys, Values []byte
+	Len          int
+	ReadAt       int64 // Reader.Now before the read; 0 without a clock
+
+	keyBytes, valueBytes int
+}
+
+// Key returns the key of element i.
+func (c *Chunk) Key(i int) []byte { return c.Keys[i*c.keyBytes:][:c.keyBytes] }
+
+// Value returns the value of element i. In a per-CPU map, it holds the values of all CPUs.
+func (c *Chunk) Value(i int) []byte { return c.Values[i*c.valueBytes:][:c.valueBytes] }
+
+// Rest returns how long to wait after a chunk that was read and consumed between two times.
+type Rest func(from, to int64) time.Duration
+
+// RestAfterEach rests for the cost of each chunk.
+func RestAfterEach(t throttle.Throttle) Rest {
+	return func(from, to int64) time.Duration { return t.Cost(time.Duration(to - from)) }
+}
+
+// RestWhenBehind rests only once the cost of all chunks exceeds the time since began by slack. So a
+// small map is read without a break. The result is for one scan.
+func RestWhenBehind(t throttle.Throttle, began int64, slack time.Duration) Rest {
+	paid := began
+	return func(from, to int64) time.Duration {
+		paid += int64(t.Cost(time.Duration(to - from)))
+		if debt := time.Duration(paid - to); debt >= slack {
+			return debt
+		}
+		return 0
+	}
+}
+
+// Reader reads maps. The zero Reader has no clock and never rests.
+type Reader struct {
+	Now  func() int64 // nanoseconds
+	Rest Rest         // needs Now; nil: no rests
+}
+
+// Read passes all elements of m to each consumer. It returns the first error of a consumer or of
+// the kernel, or the cause of the end of ctx.
+func (r Reader) Read(ctx context.Context, m Map, consumers ...func(Chunk) error) error {
+	shape := m.Shape()
+	c := Chunk{ReadAt: r.now(), keyBytes: shape.KeyBytes, valueBytes: shape.ElementBytes()}
+	return m.Scan(ctx, func(keys, values []byte, n int) error {
+		c.Keys, c.Values, c.Len = keys, values, n
+		for _, consume := range consumers {
+			if err := consume(c); err != nil {
+				return err
+			}
+		}
+		err := r.rest(ctx, c.ReadAt)
+		c.ReadAt = r.now()
+		return err
+	})
+}
+
+func (r Reader) now() int64 {
+	if r.Now == nil {
+		return 0
+	}
+	return r.Now()
+}
+
+func (r Reader) rest(ctx context.Context, from int64) error {
+	if r.Rest == nil {
+		return nil
+	}
+	if d := r.Rest(from, r.Now()); d > 0 {
+		return throttle.Sleep(ctx, d)
+	}
+	return context.Cause(ctx)
+}
+
+// Elements calls fn with each element of m, without rests. fn must not keep key or value.
+func Elements(ctx context.Context, m Map, fn func(key, value []byte)) error {
+	return Reader{}.Read(ctx, m, func(c Chunk) error {
+		for i := range c.Len {
+			fn(c.Key(i), c.Value(i))
+		}
+		return nil
+	})
+}
