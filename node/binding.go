@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -118,7 +119,7 @@ var (
 func (n *inventory) openMaps() error {
 	n.configured = n.config.Maps
 	for _, c := range n.configured {
-		if !c.isPattern() {
+		if !option.IsPattern(c) {
 			n.targets = append(n.targets, c)
 		}
 	}
@@ -140,7 +141,7 @@ func (n *inventory) openTargets(targets []MapConfig) error {
 		switch {
 		case err == nil:
 			n.addMap(c, m.Shape(), m)
-		case c.mayCome(err):
+		case mayCome(c, err):
 			n.absent = append(n.absent, absentMap{c, fmt.Errorf("%w; %w", err, errWaiting)})
 			n.log.Warn("map is not there yet", "map", c.Name, "error", err)
 		default:
@@ -151,14 +152,14 @@ func (n *inventory) openTargets(targets []MapConfig) error {
 }
 
 // mayCome reports whether the map may come later, after Open has failed with err.
-func (c MapConfig) mayCome(err error) bool {
+func mayCome(c MapConfig, err error) bool {
 	target, _ := mapwatch.ParseTarget(c.Target)
 	return errors.Is(err, mapwatch.ErrNotFound) && target.ID == 0 // no later map gets this ID
 }
 
-// fits returns an error if an option does not suit the type of the map.
-func (c MapConfig) fits(shape mapwatch.Shape) error {
-	if wrong := c.notWithCopies(); c.hasInner() && wrong != "" {
+// fitsShape returns an error if an option does not suit the type of the map.
+func fitsShape(c MapConfig, shape mapwatch.Shape) error {
+	if wrong := option.NotWithCopies(c.MapOptions); option.HasInner(c) && wrong != "" {
 		return fmt.Errorf("%w: %s is for a single map, and %s stands for several: leave one out", ErrConfig, wrong, c.Target)
 	}
 	if c.Evict != "" && !shape.Evicts() {
@@ -176,10 +177,10 @@ func (n *inventory) checkTarget(c MapConfig, m hostMap) error {
 			return oneKernelMap(name, c.Name, id)
 		}
 	}
-	if _, err := c.linksIn(m); err != nil {
+	if _, err := linksIn(c, m); err != nil {
 		return err
 	}
-	return c.fits(m.Shape())
+	return fitsShape(c, m.Shape())
 }
 
 func oneKernelMap(a, b string, id uint32) error {

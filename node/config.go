@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/state"
 )
@@ -88,17 +89,6 @@ func DefaultConfig() Config {
 	}
 }
 
-// Fault is one fault of a Config, and says where it is.
-type Fault struct {
-	Field  string // of Config, such as "Bind"
-	Map    int    // the index in Maps, if Field is "Maps"
-	Option string // of that map, by its name in ParseMap, or "name", "target", "types", or "fields." and the name of a field
-	Err    error
-}
-
-func (f Fault) Error() string { return f.Err.Error() }
-func (f Fault) Unwrap() error { return f.Err }
-
 // Validate returns all faults of the configuration as one error, errors.Join of values of
 // type Fault. It uses neither the kernel nor the network.
 func (c Config) Validate() error {
@@ -111,39 +101,39 @@ func (c Config) Validate() error {
 	}
 	names, targets := map[string]bool{}, map[string]string{}
 	for i, m := range c.Maps {
-		fault := func(option, format string, args ...any) {
-			faults = append(faults, Fault{Field: "Maps", Map: i, Option: option, Err: fmt.Errorf(format, args...)})
+		fault := func(name, format string, args ...any) {
+			faults = append(faults, Fault{Field: "Maps", Map: i, Option: name, Err: fmt.Errorf(format, args...)})
 		}
-		if !m.isPattern() {
-			if err := validName("map name", m.Name, maxMapName); err != nil {
+		if !option.IsPattern(m) {
+			if err := option.ValidName("map name", m.Name, option.MaxNameBytes); err != nil {
 				fault("name", "%w", err)
 			}
 		} else if m.Name != "" && m.Name != path.Base(m.Target) {
 			fault("name", "map %s: the pattern %s stands for several maps, which are named by their pins: leave the name out", m.Name, m.Target)
 		}
-		if names[m.Name] && !m.isPattern() {
+		if names[m.Name] && !option.IsPattern(m) {
 			fault("name", "map %s is configured twice: each map needs a NAME of its own", m.Name)
 		} else if other, twice := targets[m.Target]; twice {
 			fault("target", "maps %s and %s are one and the same target %s: replicate it under one name", other, m.Name, m.Target)
 		}
 		names[m.Name], targets[m.Target] = true, m.Name
-		for _, f := range m.faults() {
+		for _, f := range option.Faults(m) {
 			fault(f.Option, "map %s: %w", m.Name, f.Err)
 		}
 	}
 	for _, wrong := range c.keepFaults() {
 		faults = append(faults, wrong)
 	}
-	if err := validName("node ID", c.Node, 128); err != nil {
+	if err := option.ValidName("node ID", c.Node, 128); err != nil {
 		fault("Node", "%w", err)
 	} else if here, _ := c.split(); len(here) == 0 && len(c.Maps) > 0 {
 		fault("Maps", "no map is for this member, %s: members= names others for each", c.Node)
 	}
-	if err := validName("cluster name", c.Cluster, 128); err != nil {
+	if err := option.ValidName("cluster name", c.Cluster, 128); err != nil {
 		fault("Cluster", "%w", err)
 	}
 	if c.Zone != "" {
-		if err := validName("zone", c.Zone, 64); err != nil {
+		if err := option.ValidName("zone", c.Zone, 64); err != nil {
 			fault("Zone", "%w", err)
 		}
 	}
@@ -184,25 +174,25 @@ func (c Config) Validate() error {
 const (
 	minTombstoneAge = 5 * time.Second
 
-	maxMapName  = 64
 	minInterval = 10 * time.Millisecond
 )
 
-// validName returns an error if a name is empty, too long, or has characters that URLs,
-// logs or metrics would change.
-func validName(what, name string, limit int) error {
-	if name == "" {
-		return fmt.Errorf("%s is empty", what)
-	}
-	if len(name) > limit {
-		return fmt.Errorf("%s %q has %d bytes: at most %d are allowed", what, name, len(name), limit)
-	}
-	for _, r := range name {
-		switch {
-		case 'a' <= r && r <= 'z', 'A' <= r && r <= 'Z', '0' <= r && r <= '9', r == '-', r == '_', r == '.', r == ':':
-		default:
-			return fmt.Errorf("%s %q has the character %q: use letters, digits and . _ : -", what, name, r)
+// split returns the maps that are for this member, and those that are for others only.
+func (c Config) split() (here, elsewhere []MapConfig) {
+	for _, m := range c.Maps {
+		if option.IsFor(m.MapOptions, c.Node) {
+			here = append(here, m)
+		} else {
+			elsewhere = append(elsewhere, m)
 		}
 	}
-	return nil
+	return here, elsewhere
+}
+
+// InForce returns the maps that this member is to have, with the options that it gives them: also those of their
+// profiles, and those that follow from other maps whose elements refer to them (Keeps). elsewhere are the maps that
+// only other members are to have.
+func (c Config) InForce() (here, elsewhere []MapConfig) {
+	here, elsewhere = c.split()
+	return option.WithKept(option.WithProfiles(here)), elsewhere
 }

@@ -3,7 +3,6 @@ package node
 import (
 	"strings"
 	"testing"
-	"time"
 )
 
 // TestContradictions: options that make no sense together are refused, and the fault names
@@ -46,26 +45,5 @@ func TestContradictions(t *testing.T) {
 		if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%s: %v, want %q", test.options, err, test.want)
 		}
-	}
-}
-
-// TestSeveralValues: commas separate the values of an option that can be there several times, as in
-// the configuration file.
-func TestSeveralValues(t *testing.T) {
-	m, err := ParseMap("/sys/fs/bpf/lb/*,members=lb-1, lb-2,exclude=*_stats,*_tmp,evict=delete")
-	if err != nil || m.Members != "lb-1\nlb-2" || m.Exclude != "*_stats\n*_tmp" || m.Evict != EvictDelete {
-		t.Errorf("%+v, %v", m.MapOptions, err)
-	}
-	if _, err := ParseMap("/sys/fs/bpf/a,/sys/fs/bpf/b"); err == nil || !strings.Contains(err.Error(), "a comma separates options") {
-		t.Errorf("two paths in one text: %v", err)
-	}
-}
-
-// TestOptionsText: what Text says, ParseMap reads.
-func TestOptionsText(t *testing.T) {
-	o := MapOptions{Direction: DirectionReceive, Refresh: 20 * time.Second, Expire: 5 * time.Minute}
-	again, err := ParseMap("flows=" + rigPin + "," + o.Text())
-	if err != nil || again.Text() != o.Text() || again.Expire != o.Expire {
-		t.Errorf("%s: %+v, %v", o.Text(), again, err)
 	}
 }

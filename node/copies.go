@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -37,19 +38,6 @@ type copies struct {
 type group struct {
 	target string
 	maps   []mapwatch.Map
-}
-
-// hasCopies reports whether c describes several kernel maps.
-func (c MapConfig) hasCopies() bool { return c.Into != "" || c.hasInner() }
-
-// hasInner reports whether the target of c stands for the maps in an outer map. Without a name,
-// PIN/* is a pattern; if an outer map is pinned at PIN, inventory.expand gives it the name.
-func (c MapConfig) hasInner() bool { return isInner(c.Target) && !c.isPattern() }
-
-func isInner(target string) bool {
-	t, _ := mapwatch.ParseTarget(target)
-	_, inner := t.Outer()
-	return inner
 }
 
 // openCopies opens the maps that c describes. The error wraps mapwatch.ErrNotFound while one is
@@ -94,7 +82,7 @@ func (m *copies) open(c MapConfig) (err error) {
 
 func openGroup(kernel mapwatch.Kernel, target string) (group, error) {
 	targets, err := []string{target}, error(nil)
-	if isInner(target) {
+	if option.IsInner(target) {
 		targets, err = kernel.Inner(target)
 		switch {
 		case errors.Is(err, mapwatch.ErrNotMap):
@@ -129,7 +117,7 @@ func (g group) close() error {
 
 // current is mapwatch.Map.Current for all maps of g.
 func (g group) current(kernel mapwatch.Kernel) error {
-	if !isInner(g.target) {
+	if !option.IsInner(g.target) {
 		return g.maps[0].Current()
 	}
 	now, err := kernel.Inner(g.target)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -73,14 +74,14 @@ func (n *inventory) addCounts(b *binding, counters int) {
 }
 
 // checkCounters returns an error if a map cannot have so many count fields.
-func (c MapConfig) checkCounters(counters int, shape mapwatch.Shape) error {
+func checkCounters(c MapConfig, counters int, shape mapwatch.Shape) error {
 	switch {
 	case counters == 0 && c.PerCPU == PerCPUSum:
 		return fmt.Errorf("%w: percpu=%s adds up the counters of all CPUs and hosts: say which these are, by fields of the kind count", ErrConfig, PerCPUSum)
 	case counters == 0:
 	case shape.IsPerCPU() && c.PerCPU != PerCPUSum:
 		return fmt.Errorf("%w: with percpu=%s, each CPU's counters stay its own: make them local, or write percpu=%s", ErrConfig, c.PerCPU, PerCPUSum)
-	case c.hasCopies():
+	case option.HasCopies(c):
 		return fmt.Errorf("%w: count fields are for a single map, and %s stands for several or has into: make them local", ErrConfig, c.Target)
 	case counters > mapwatch.CountersLimit:
 		return fmt.Errorf("%w: the values have %d count fields, and at most %d are possible", ErrConfig, counters, mapwatch.CountersLimit)

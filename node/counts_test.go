@@ -424,7 +424,7 @@ func TestCheckCounters(t *testing.T) {
 		{perCPU, MapOptions{PerCPU: PerCPUSame}, 1, "make them local, or write percpu=sum"},
 		{perCPU, MapOptions{PerCPU: PerCPUAny}, 0, ""},
 	} {
-		err := MapConfig{MapOptions: test.options}.checkCounters(test.counters, test.shape)
+		err := checkCounters(MapConfig{MapOptions: test.options}, test.counters, test.shape)
 		if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%d counters in %s with %+v: %v, want %q", test.counters, test.shape.Type, test.options, err, test.want)
 		}

@@ -255,7 +255,7 @@ func (b *binding) meta(boot string) mapMeta {
 	}
 	showedUse := ""
 	if b.Signs.Last() != 0 {
-		showedUse = b.signOptions()
+		showedUse = signOptions(b.MapConfig)
 	}
 	return mapMeta{ShowedUse: showedUse, Type: b.shape.Type, KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Since: b.since,
 		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.shape.ID, Progress: b.Store.Progress().Report(),
@@ -376,7 +376,7 @@ func (n *inventory) restore(b *binding, was mapMeta, saved *state.Saved, outdate
 	if n.config.CapturePins != "" && b.ExpectReplay(n.openedAt) {
 		n.replaying = true
 	}
-	if was.ShowedUse == b.signOptions() {
+	if was.ShowedUse == signOptions(b.MapConfig) {
 		b.Signs.RecallUse(n.kernel.Now())
 	} else if was.ShowedUse == "" {
 		b.Signs.RecallNoUse()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -73,9 +74,9 @@ type freePorts struct {
 }
 
 // withQueue returns m with a queue.
-func (n *inventory) withQueue(c MapConfig, m mapwatch.Map, p freeParts, port portOf) (mapwatch.Map, error) {
-	f := &freePorts{Map: m, kernel: n.kernel, target: p.target, at: p.at, port: port, held: make(map[string]string)}
-	f.turnedPort, _ = c.compilePort(freeParts{port: c.otherOrder(p.port, m)}, m) // else there is no other one
+func (n *inventory) withQueue(c MapConfig, m mapwatch.Map, p option.Allocator, port portOf) (mapwatch.Map, error) {
+	f := &freePorts{Map: m, kernel: n.kernel, target: p.Target, at: p.At, port: port, held: make(map[string]string)}
+	f.turnedPort, _ = compilePort(c, option.Allocator{Port: otherOrder(c, p.Port, m)}, m) // else there is no other one
 	if c.Timer != 0 {
 		f.timed = make(map[string]string)
 	}

@@ -12,6 +12,7 @@ import (
 	"strconv"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/schema"
@@ -39,7 +40,7 @@ import (
 type numberPorts struct {
 	mapwatch.Map // in host form
 	kernel       mapwatch.Kernel
-	freeParts
+	option.Allocator
 	port   portOf
 	holder *schema.Reference // the key of the element with the number; nil: an array has it at index 0
 	list   mapwatch.Map      // has the numbers; nil: there is none at present
@@ -79,15 +80,15 @@ func numberIn(b []byte) uint64 {
 }
 
 // withNumber returns m with a number, or with many.
-func (n *inventory) withNumber(c MapConfig, m mapwatch.Map, p freeParts, port portOf) (mapwatch.Map, error) {
+func (n *inventory) withNumber(c MapConfig, m mapwatch.Map, p option.Allocator, port portOf) (mapwatch.Map, error) {
 	if size := port.Bytes(); size > 8 {
 		return nil, fmt.Errorf("%w: a port of %d bytes is no number: name only its own bytes", ErrConfig, size)
 	}
-	f := &numberPorts{Map: m, kernel: n.kernel, freeParts: p, port: port}
-	if p.of != "" {
-		key, value, err := c.types(m)
+	f := &numberPorts{Map: m, kernel: n.kernel, Allocator: p, port: port}
+	if p.Of != "" {
+		key, value, err := option.HostTypes(c, m)
 		if err == nil {
-			f.holder, err = schema.CompileReference(p.of, key, value)
+			f.holder, err = schema.CompileReference(p.Of, key, value)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrConfig, err)
@@ -101,18 +102,18 @@ func (n *inventory) withNumber(c MapConfig, m mapwatch.Map, p freeParts, port po
 
 // open opens the map that has the numbers.
 func (f *numberPorts) open(types string) error {
-	list, err := f.kernel.Open(f.target)
+	list, err := f.kernel.Open(f.Target)
 	if err != nil {
 		return err
 	}
 	shape := list.Shape()
 	key, value := list.Layouts()
-	if fromKey, fromValue, err := fileTypes(types, shape); types != "" && err == nil { // the file may lack this map
+	if fromKey, fromValue, err := option.FileTypes(types, shape); types != "" && err == nil { // the file may lack this map
 		key, value = fromKey, fromValue
 	}
 	if err := f.find(shape, key, value); err != nil {
 		list.Close()
-		return fmt.Errorf("%w: %s: %w", ErrConfig, f.target, err)
+		return fmt.Errorf("%w: %s: %w", ErrConfig, f.Target, err)
 	}
 	if f.number.Bytes < shape.ValueBytes {
 		if err := list.InPlace(value); err != nil { // else what the program writes beside it could get lost
@@ -120,7 +121,7 @@ func (f *numberPorts) open(types string) error {
 			return err
 		}
 	}
-	if f.to == "" && f.number.Bytes >= 4 && f.number.At%f.number.Bytes == 0 {
+	if f.To == "" && f.number.Bytes >= 4 && f.number.At%f.number.Bytes == 0 {
 		c := mapwatch.Counter(f.number)
 		if f.adder, err = list.Window(c, []mapwatch.Counter{c}, value); err != nil { // docs/free-ports.md says what then
 			f.adder = nil
@@ -139,12 +140,12 @@ func (f *numberPorts) find(shape mapwatch.Shape, key, value layout.Layout) error
 	case f.holder == nil && !shape.IsArray():
 		return errors.New("it has many elements: say which one has the number of a port, such as: of value.client")
 	case f.holder != nil && f.holder.Bytes() != shape.KeyBytes:
-		return fmt.Errorf("its keys have %d bytes, and %s has %d", shape.KeyBytes, f.of, f.holder.Bytes())
+		return fmt.Errorf("its keys have %d bytes, and %s has %d", shape.KeyBytes, f.Of, f.holder.Bytes())
 	}
 	in := func(text string) (*schema.Reference, error) {
 		return schema.CompileReference(text, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value})
 	}
-	number, err := in(cmp.Or(f.at, "value"))
+	number, err := in(cmp.Or(f.At, "value"))
 	if err != nil {
 		return err
 	}
@@ -153,7 +154,7 @@ func (f *numberPorts) find(shape mapwatch.Shape, key, value layout.Layout) error
 		return errors.New("say where in its values the number is, such as: at value.next_port")
 	}
 	f.number = schema.Counter{At: at, Bytes: size}
-	for i, text := range []string{f.from, cmp.Or(f.to, strconv.FormatUint(math.MaxUint64, 10))} {
+	for i, text := range []string{f.From, cmp.Or(f.To, strconv.FormatUint(math.MaxUint64, 10))} {
 		if f.ports[i].port, err = strconv.ParseUint(text, 10, 64); err == nil {
 			if port := f.ports[i].port; port != math.MaxUint64 && port>>(8*size) != 0 {
 				return fmt.Errorf("the number has %d bytes, so it never is %d: write ports that your program gives out", size, port)
@@ -364,7 +365,7 @@ func (n *owner) numbersStay(b *binding, f *numberPorts) error {
 				continue
 			}
 		}
-		return fmt.Errorf("map %s has the number of the next port, which each host needs for itself: leave that map out, or write there, in fields, %s: local initial", o.Name, cmp.Or(f.at, "value"))
+		return fmt.Errorf("map %s has the number of the next port, which each host needs for itself: leave that map out, or write there, in fields, %s: local initial", o.Name, cmp.Or(f.At, "value"))
 	}
 	return nil
 }
@@ -429,7 +430,7 @@ func (f *numberPorts) move(due map[string]bool, used map[string][]uint64, before
 			continue
 		}
 		if r.from>>(8*f.number.Bytes) != 0 {
-			f.err = fmt.Errorf("a connection has port %d, and %s can hold no higher one: if your program begins again after the highest port, say which one that is, such as from 1024 to 65535", r.from-1, f.target)
+			f.err = fmt.Errorf("a connection has port %d, and %s can hold no higher one: if your program begins again after the highest port, say which one that is, such as from 1024 to 65535", r.from-1, f.Target)
 			continue
 		}
 		f.proof.begun = false

@@ -57,5 +57,5 @@ func (n *owner) proveNumber(b *binding, f *numberPorts) {
 		return
 	}
 	p.done, p.failed = true, true
-	f.err = fmt.Errorf("%s has just given out %d ports, and elements have them in another byte order: write ntohs(key.port) instead of key.port, or the other way round", f.target, given)
+	f.err = fmt.Errorf("%s has just given out %d ports, and elements have them in another byte order: write ntohs(key.port) instead of key.port, or the other way round", f.Target, given)
 }

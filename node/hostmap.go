@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -33,7 +34,7 @@ type hostMap interface {
 
 // open opens what c describes.
 func (n *inventory) open(c MapConfig) (hostMap, error) {
-	if c.hasCopies() {
+	if option.HasCopies(c) {
 		return n.openCopies(c)
 	}
 	m, err := n.openOne(c.Target)
@@ -46,7 +47,7 @@ func (n *inventory) open(c MapConfig) (hostMap, error) {
 // openUntranslated is open without the fields of c, for a pattern: which of its options a map takes
 // depends on its type.
 func (n *inventory) openUntranslated(c MapConfig) (hostMap, error) {
-	if c.hasCopies() {
+	if option.HasCopies(c) {
 		return n.openCopies(c)
 	}
 	m, err := n.openOne(c.Target)
@@ -74,7 +75,7 @@ func (n *inventory) successor(b *binding) (hostMap, error) {
 	if !errors.Is(gone, mapwatch.ErrGone) {
 		return nil, gone
 	}
-	if b.hasCopies() {
+	if option.HasCopies(b.MapConfig) {
 		m, err := n.openCopies(b.MapConfig)
 		if err != nil {
 			gone = fmt.Errorf("%w; %w", gone, err)

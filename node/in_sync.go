@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/option"
 )
 
 // gossip/in_sync.go decides which member is in sync. Here its reasons become words, for
@@ -34,7 +35,7 @@ func missing(known map[string]gossip.Missing) []Missing {
 // out. Pins of others can be many, and have names that no map of ours can have.
 func (n *inventory) parts() (parts []gossip.Part) {
 	for _, c := range n.elsewhere {
-		if !c.isPattern() {
+		if !option.IsPattern(c) {
 			parts = append(parts, gossip.Part{Map: c.Name, Members: strings.Split(c.Members, "\n"), LeftOut: true})
 		}
 	}
@@ -51,7 +52,7 @@ func (n *inventory) parts() (parts []gossip.Part) {
 		parts = append(parts, part)
 	}
 	for _, p := range n.patterns.unshared {
-		if validName("map name", p.Map, maxMapName) == nil {
+		if option.ValidName("map name", p.Map, option.MaxNameBytes) == nil {
 			parts = append(parts, p)
 		}
 	}

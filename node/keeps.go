@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 	"github.com/mapgossip/mapgossip/node/schema"
@@ -212,28 +213,28 @@ func refer(r *schema.Reference, from hostMap, e crdt.Entry, to hostMap) (key []b
 func (n *owner) linksOf(b *binding) []link {
 	if b.made.keeps != b.Keeps || b.made.types != b.Types || b.made.kernel != b.kernel {
 		b.made.keeps, b.made.types, b.made.kernel = b.Keeps, b.Types, b.kernel
-		b.links, b.keepError = b.MapConfig.linksIn(b.kernel)
+		b.links, b.keepError = linksIn(b.MapConfig, b.kernel)
 	}
 	return b.links
 }
 
 // typesIn returns the types of a kernel map in host form: those of the file Types, or else the kernel's.
-func (c MapConfig) typesIn(m hostMap) (key, value layout.Layout, err error) {
+func typesIn(c MapConfig, m hostMap) (key, value layout.Layout, err error) {
 	host := m.watched()[0]
 	if c.Types != "" {
-		return fileTypes(c.Types, host.Shape())
+		return option.FileTypes(c.Types, host.Shape())
 	}
 	key, value = host.Layouts()
 	return key, value, nil
 }
 
 // linksIn returns what Keeps says in a kernel map.
-func (c MapConfig) linksIn(m hostMap) (links []link, err error) {
+func linksIn(c MapConfig, m hostMap) (links []link, err error) {
 	if c.Keeps == "" {
 		return nil, nil
 	}
 	shape := m.watched()[0].Shape()
-	key, value, err := c.typesIn(m)
+	key, value, err := typesIn(c, m)
 	if err != nil {
 		return nil, err
 	}
@@ -264,7 +265,7 @@ func (n *inventory) checkLinks(maps []MapConfig) error {
 		if c.Keeps == "" || kernels[c.Name] == nil {
 			continue
 		}
-		links, _ := c.linksIn(kernels[c.Name]) // checkTarget has returned its errors
+		links, _ := linksIn(c, kernels[c.Name]) // checkTarget has returned its errors
 		for i := range links {
 			if to := kernels[links[i].to]; to != nil {
 				if err := links[i].misfit(to); err != nil {
@@ -293,73 +294,32 @@ func (l *link) misfit(to hostMap) error {
 	return fmt.Errorf("keeps %s: these parts have %d bytes, and a key of %s has %d: %s", l.text, l.key.Bytes(), l.to, want, parts)
 }
 
-// keeps reports whether elements of c keep elements of the map of that name.
-func (c MapConfig) keeps(name string) bool {
-	return c.Keeps != "" && slices.ContainsFunc(strings.Split(c.Keeps, "\n"), func(line string) bool {
-		to, _, _ := strings.Cut(line, "=")
-		return strings.TrimSpace(to) == name
-	})
-}
-
-// keptIn reports whether elements of one of these maps keep those of c.
-func (c MapConfig) keptIn(maps []MapConfig) bool {
-	return slices.ContainsFunc(maps, func(keeper MapConfig) bool { return keeper.keeps(c.Name) })
-}
-
-// withKept gives the maps that others keep the options Deletes and Expire of those, unless they
-// have their own. So the elements of a connection end in the same way.
-func withKept(maps []MapConfig) []MapConfig {
-	for range maps { // what is kept may keep others
-		changed := false
-		for _, keeper := range maps {
-			if keeper.Keeps == "" {
-				continue
-			}
-			for i := range maps {
-				c := maps[i]
-				if c.isPattern() || !keeper.keeps(c.Name) {
-					continue
-				}
-				c.Deletes = cmp.Or(c.Deletes, keeper.Deletes)
-				c.Expire = cmp.Or(c.Expire, keeper.Expire)
-				if c != maps[i] && len(c.contradictions()) == 0 {
-					maps[i], changed = c, true
-				}
-			}
-		}
-		if !changed {
-			break
-		}
-	}
-	return maps
-}
-
 // rules returns the options of a map in the form that reconcile.Map takes.
 func (n *inventory) rules(c MapConfig) reconcile.Options {
-	o, refresh := c.rules(), time.Duration(0)
+	o, refresh := ownRules(c), time.Duration(0)
 	for _, keeper := range n.targets {
 		if keeper.Keeps != "" {
 			refresh = max(refresh, keeper.Refresh)
 		}
 	}
-	if c.keptIn(n.targets) {
+	if option.KeptIn(c, n.targets) {
 		o.Kept = 2 * cmp.Or(refresh, DefaultScanInterval)
 	}
 	o.Beside = n.hasBeside(c)
-	o.Connections = c.Expire > 0 && c.connectionSign(n.targets, n.isTimed) != ""
+	o.Connections = c.Expire > 0 && connectionSign(c, n.targets, n.isTimed) != ""
 	return o
 }
 
 // keepFaults returns what is wrong with the options Keeps of all maps.
 func (c Config) keepFaults() (faults []Fault) {
-	maps := withKept(slices.Clone(c.Maps))
-	patterns := slices.ContainsFunc(maps, MapConfig.isPattern)
+	maps := option.WithKept(slices.Clone(c.Maps))
+	patterns := slices.ContainsFunc(maps, option.IsPattern)
 	var names []string
 	for _, m := range maps {
 		names = append(names, m.Name)
 	}
 	for i, m := range maps {
-		if m.countsReferences() && !m.isPattern() && !m.keptIn(maps) {
+		if countsReferences(m) && !option.IsPattern(m) && !option.KeptIn(m, maps) {
 			faults = append(faults, Fault{Field: "Maps", Map: i, Option: "fields", Err: fmt.Errorf("map %s: it counts references: say in the map with the connections how they refer to it (keeps)", m.Name)})
 		}
 		if m.Keeps == "" {
@@ -371,13 +331,13 @@ func (c Config) keepFaults() (faults []Fault) {
 		if m.Direction == DirectionReceive || m.Events == EventsDelete {
 			fault("keeps tells other members what is in use here, and direction=receive and events=delete keep updates from going out: leave one out")
 		}
-		if m.Expire > 0 && !m.showsUse(withProfiles(maps)) {
+		if m.Expire > 0 && !showsUse(m, option.WithProfiles(maps)) {
 			fault("expire would end connections in use, because nothing shows their use, here or in a map that keeps this one: name the time of the last packet (fields) or the idle time of a bpf_timer (timer), or leave expire out")
 		}
 		for line := range strings.SplitSeq(m.Keeps, "\n") {
 			name, text, is := strings.Cut(line, "=")
 			name = strings.TrimSpace(name)
-			at := slices.IndexFunc(maps, func(o MapConfig) bool { return o.Name == name && !o.isPattern() })
+			at := slices.IndexFunc(maps, func(o MapConfig) bool { return o.Name == name && !option.IsPattern(o) })
 			switch err := schema.CheckReference(text); {
 			case !is:
 				fault("keeps %q: want the name of a map, and what of this one makes up its keys, such as reverse=value.address+key.port", line)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/random"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -18,7 +19,7 @@ import (
 // Errors of New and Run that callers may check for, besides those of mapwatch and gossip.
 var (
 	// ErrConfig: the configuration is wrong, by itself or for this cluster.
-	ErrConfig = errors.New("configuration")
+	ErrConfig = option.ErrConfig
 	// ErrStopped: the Node has stopped.
 	ErrStopped = errors.New("node has stopped")
 	// ErrStuck: the Node waits for something that hangs, such as a disk or a system call.
@@ -65,7 +66,7 @@ func New(config Config) (_ *Node, err error) {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
 	here, elsewhere := config.split()
-	config.Maps = withKept(withProfiles(here))
+	config.Maps = option.WithKept(option.WithProfiles(here))
 	n := &Node{stuck: make(chan struct{}), giving: make(chan struct{}, 1)}
 	n.config, n.elsewhere = config, elsewhere
 	n.log, n.kernel, n.random = config.Logger, config.Kernel, random.New(config.Random)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/profile"
 )
@@ -29,63 +30,12 @@ type patterns struct {
 	ended    map[string]bool   // maps without a pin here that no other living member has, by name
 }
 
-func (c MapConfig) isPattern() bool {
-	target, _ := mapwatch.ParseTarget(c.Target)
-	named := c.Name != "" && c.Name != path.Base(c.Target)
-	return target.IsPattern() && !(named && isInner(c.Target))
-}
-
 // nameOf returns the name of a map that a pattern found at this target.
 func nameOf(target string) string {
-	if isInner(target) { // PIN/*
+	if option.IsInner(target) { // PIN/*
 		target = path.Dir(target)
 	}
 	return path.Base(target)
-}
-
-// matches reports whether c is a pattern that matches the path of a pin, and does not exclude it.
-func (c MapConfig) matches(pin string) bool {
-	target, _ := mapwatch.ParseTarget(c.Target)
-	matches, _ := path.Match(target.Path, pin) // ParseTarget has checked the pattern
-	return matches && target.IsPattern() && c.excludes(pin) == ""
-}
-
-// excludes returns the line of Exclude that matches the path of a pin, or "".
-func (c MapConfig) excludes(pin string) string {
-	for line := range strings.SplitSeq(c.Exclude, "\n") {
-		of := path.Base(pin)
-		if strings.HasPrefix(line, "/") {
-			of = pin
-		}
-		if matches, _ := path.Match(line, of); matches { // checkExclude has checked it
-			return line
-		}
-	}
-	return ""
-}
-
-// checkExclude returns an error if Exclude cannot match a pin of the pattern.
-func (c MapConfig) checkExclude() error {
-	if !c.isPattern() {
-		return fmt.Errorf("exclude is for patterns, such as /sys/fs/bpf/lb/*, and %s is one map: leave exclude out", c.Target)
-	}
-	target, err := mapwatch.ParseTarget(c.Target)
-	if err != nil {
-		return nil // Validate has another fault for it
-	}
-	dir := path.Dir(target.Path)
-	for line := range strings.SplitSeq(c.Exclude, "\n") {
-		_, err := path.Match(line, "")
-		switch {
-		case line == "":
-			return errors.New("exclude: a pattern is empty: want one such as *_stats")
-		case err != nil:
-			return fmt.Errorf("exclude %q: a [ needs a ]", line)
-		case strings.Contains(line, "/") && path.Dir(line) != dir:
-			return fmt.Errorf("exclude %q: no pin of %s is there: want the last element of a path, such as *_stats, or a path in %s", line, c.Target, dir)
-		}
-	}
-	return nil
 }
 
 // expand returns the maps that the configuration stands for at present, in its order. A pattern
@@ -100,12 +50,12 @@ func (n *inventory) expand(configured []MapConfig, taken map[uint32]string) []Ma
 	x.found = patterns{unpinned: make(map[string]int64), skipped: make(map[string]string), intended: make(map[string]bool), ended: make(map[string]bool)}
 	x.found.bound, x.found.former = n.patterns.replaced(n.maps)
 	for _, c := range configured {
-		if !c.isPattern() { // it comes before those of patterns
+		if !option.IsPattern(c) { // it comes before those of patterns
 			x.names[c.Name], x.paths[c.Target] = c.Target, true
 		}
 	}
 	for _, c := range configured {
-		if c.isPattern() {
+		if option.IsPattern(c) {
 			x.match(c)
 		} else {
 			x.targets = append(x.targets, c)
@@ -125,7 +75,7 @@ func (n *inventory) expand(configured []MapConfig, taken map[uint32]string) []Ma
 	n.patterns = x.found
 	skipped := n.patterns.list(x.targets)
 	n.skipped.Store(&skipped)
-	return withKept(x.targets) // what a pattern stands for may be kept, too
+	return option.WithKept(x.targets) // what a pattern stands for may be kept, too
 }
 
 // expansion is one call of expand.
@@ -147,7 +97,7 @@ func (x *expansion) add(c MapConfig) {
 // match adds what one pattern stands for.
 func (x *expansion) match(c MapConfig) {
 	pins, err := x.n.kernel.Match(c.Target)
-	if len(pins) == 0 && isInner(c.Target) {
+	if len(pins) == 0 && option.IsInner(c.Target) {
 		if _, inner := x.n.kernel.Inner(c.Target); inner == nil {
 			pins = []string{c.Target}
 		} else if errors.Is(inner, mapwatch.ErrType) {
@@ -173,9 +123,9 @@ func (x *expansion) match(c MapConfig) {
 		if x.paths[pin] {
 			continue
 		}
-		if why := c.leaveOut(pin, at[pin], x.found.former); why != "" {
+		if why := leaveOut(c, pin, at[pin], x.found.former); why != "" {
 			x.found.skipped[pin], x.found.intended[pin] = why, true
-			x.found.unshared = append(x.found.unshared, gossip.Part{Map: nameOf(pin), LeftOut: true, Deaf: c.excludes(pin) == "" && at[pin].Frozen && !at[pin].Globals})
+			x.found.unshared = append(x.found.unshared, gossip.Part{Map: nameOf(pin), LeftOut: true, Deaf: option.Excludes(c, pin) == "" && at[pin].Frozen && !at[pin].Globals})
 			continue
 		}
 		m, err := x.mapAt(pin, c, known)
@@ -193,7 +143,7 @@ func (x *expansion) match(c MapConfig) {
 func (x *expansion) keepUnpinned(c MapConfig, pins []string, at map[string]mapwatch.Description) {
 	now := x.n.kernel.Now()
 	for _, before := range x.n.targets {
-		if !c.matches(before.Target) || x.paths[before.Target] || x.names[before.Name] != "" || slices.Contains(pins, before.Target) {
+		if !option.Matches(c, before.Target) || x.paths[before.Target] || x.names[before.Name] != "" || slices.Contains(pins, before.Target) {
 			continue
 		}
 		if x.movedAway(before, at) {
@@ -221,10 +171,10 @@ func (x *expansion) mapAt(pin string, c MapConfig, known profile.Profile) (MapCo
 	}
 	shape, err := x.examine(m)
 	if err == nil && c.Profile != "" {
-		m, err = m.with(known)
+		m, err = option.WithDefaults(m, known)
 	}
 	if err == nil && shape.IsPerCPU() {
-		err = m.checkPerCPU(shape)
+		err = checkPerCPU(m.MapOptions, shape)
 	}
 	if !shape.Evicts() {
 		m.Evict = "" // it is for the other maps of the pattern
@@ -237,8 +187,8 @@ func (x *expansion) mapAt(pin string, c MapConfig, known profile.Profile) (MapCo
 
 // leaveOut returns why a pin has no state that hosts share; "" if it may have. former is
 // patterns.former.
-func (c MapConfig) leaveOut(pin string, d mapwatch.Description, former map[uint32]string) string {
-	if line := c.excludes(pin); line != "" {
+func leaveOut(c MapConfig, pin string, d mapwatch.Description, former map[uint32]string) string {
+	if line := option.Excludes(c, pin); line != "" {
 		return "the configuration excludes " + line
 	}
 	switch was := former[d.ID]; {
@@ -353,7 +303,7 @@ func (x *expansion) examine(c MapConfig) (mapwatch.Shape, error) {
 	if b := x.n.byName[c.Name]; b != nil && b.Target == c.Target {
 		return b.shape, nil
 	}
-	if err := validName("map name", c.Name, maxMapName); err != nil {
+	if err := option.ValidName("map name", c.Name, option.MaxNameBytes); err != nil {
 		return mapwatch.Shape{}, fmt.Errorf("%w, or give it a --map NAME=%s of its own", err, c.Target)
 	}
 	m, err := x.n.openUntranslated(c)
@@ -407,10 +357,10 @@ func (n *inventory) expected(saved map[string]mapMeta) (targets []MapConfig) {
 			continue
 		}
 		for _, c := range n.configured {
-			if c.matches(was.Target) && nameOf(was.Target) == name {
+			if option.Matches(c, was.Target) && nameOf(was.Target) == name {
 				m := MapConfig{Name: name, Target: was.Target, MapOptions: c.MapOptions}
 				m.Exclude = ""
-				if m, err := m.withProfile(); err == nil {
+				if m, err := option.WithProfile(m); err == nil {
 					targets = append(targets, m)
 				}
 				break

@@ -14,17 +14,8 @@ import (
 // agent writes that value for all CPUs. Package reconcile decides what counts while the values
 // differ, in percpu.go.
 
-// PerCPU says what the values of the CPUs are in a per-CPU map.
-type PerCPU string
-
-const (
-	PerCPUSame PerCPU = "same" // one value for all CPUs, as rules and settings have
-	PerCPUAny  PerCPU = "any"  // what the program on one CPU writes is good for all, as with connections
-	PerCPUSum  PerCPU = "sum"  // like any, but for the Count fields: each CPU counts for itself
-)
-
 // checkPerCPU returns an error if the option percpu does not suit the type of the map.
-func (o MapOptions) checkPerCPU(shape mapwatch.Shape) error {
+func checkPerCPU(o MapOptions, shape mapwatch.Shape) error {
 	switch {
 	case shape.IsPerCPU() && o.PerCPU == "":
 		return fmt.Errorf("%w: in a map of type %s, each CPU has a value of its own: say what these are. percpu=%s: rules or settings, the same for all CPUs; percpu=%s: connections or the like, and what one CPU has is good for all; percpu=%s: counters",

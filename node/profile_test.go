@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -27,7 +28,7 @@ func TestProfile(t *testing.T) {
 		{"with other fields", MapConfig{Name: "qer_map", Target: "id:7", MapOptions: MapOptions{Fields: "value[0:8]: local\n"}}, "value[0:8]: local\n"},
 	} {
 		c.config.Profile = "eupf"
-		if got, err := c.config.withProfile(); err != nil || got.Fields != c.fields {
+		if got, err := option.WithProfile(c.config); err != nil || got.Fields != c.fields {
 			t.Errorf("%s: fields %q, %v; want %q", c.name, got.Fields, err, c.fields)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -54,12 +55,12 @@ type reference struct {
 }
 
 // openReferences returns nil if the map counts none.
-func (c MapConfig) openReferences(m *translated, value layout.Layout) (*references, error) {
+func openReferences(c MapConfig, m *translated, value layout.Layout) (*references, error) {
 	place := mapwatch.Counter(m.schema.Value.References())
 	if place.Bytes == 0 {
 		return nil, nil
 	}
-	if m.Map.Shape().CPUs > 0 || c.hasCopies() {
+	if m.Map.Shape().CPUs > 0 || option.HasCopies(c) {
 		return nil, fmt.Errorf("%w: references are for a map with one value for each key: leave the word out", ErrConfig)
 	}
 	w, err := m.Window(place, []mapwatch.Counter{place}, value)
@@ -70,7 +71,7 @@ func (c MapConfig) openReferences(m *translated, value layout.Layout) (*referenc
 }
 
 // countsReferences reports whether a field of the map does.
-func (c MapConfig) countsReferences() bool { return strings.Contains(c.Fields, ": local references") }
+func countsReferences(c MapConfig) bool { return strings.Contains(c.Fields, ": local references") }
 
 func (b *binding) references() *references {
 	if m := b.translation(); m != nil {
@@ -142,7 +143,7 @@ func (n *owner) tendReferences(b *binding) {
 	}
 	var from []keeperOf
 	for _, keeper := range n.maps {
-		if keeper.keeps(b.Name) && keeper.kernel != nil {
+		if option.KeepsMap(keeper.MapConfig, b.Name) && keeper.kernel != nil {
 			from = append(from, keeperOf{keeper, keeper.Keeps, keeper.kernel})
 		}
 	}
@@ -212,9 +213,9 @@ func (n *owner) lowerReferences(b *binding) {
 	now := n.kernel.Now()
 	known := now
 	for _, keeper := range n.targets {
-		if other := n.byName[keeper.Name]; keeper.keeps(b.Name) && (other == nil || other.stage != live || other.keepError != nil) {
+		if other := n.byName[keeper.Name]; option.KeepsMap(keeper, b.Name) && (other == nil || other.stage != live || other.keepError != nil) {
 			return
-		} else if keeper.keeps(b.Name) {
+		} else if option.KeepsMap(keeper, b.Name) {
 			known = min(known, other.readFrom)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -203,7 +204,7 @@ func (r *rehearsal) begin() {
 	rest := slices.Clone(r.n.targets)
 	for len(rest) > 0 {
 		first := max(0, slices.IndexFunc(rest, func(c MapConfig) bool { // 0: they refer to each other
-			return !slices.ContainsFunc(rest, func(o MapConfig) bool { return o.Name != c.Name && o.keeps(c.Name) })
+			return !slices.ContainsFunc(rest, func(o MapConfig) bool { return o.Name != c.Name && option.KeepsMap(o, c.Name) })
 		}))
 		r.order = append(r.order, rest[first])
 		rest = slices.Delete(rest, first, first+1)
@@ -309,7 +310,7 @@ func (r *rehearsal) stoodFor(c MapConfig) bool {
 			break
 		}
 		from, to := r.n.byName[keeper.Name], r.n.byName[c.Name]
-		if keeper.keeps(c.Name) && (from == nil || from.kernel == nil || to == nil) {
+		if option.KeepsMap(keeper, c.Name) && (from == nil || from.kernel == nil || to == nil) {
 			return true
 		}
 	}

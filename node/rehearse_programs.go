@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/node/schema"
@@ -95,9 +96,9 @@ func (r programReader) read(ctx context.Context, targets []MapConfig) (p program
 		if d, err := r.kernel.Describe(c.Target); err == nil {
 			shared[d.ID], pins[d.ID] = true, c.Target
 		}
-		lists, _ := c.freeParts()
+		lists, _ := option.ParseFree(c.Free)
 		for _, free := range lists {
-			d, _ := r.kernel.Describe(free.target)
+			d, _ := r.kernel.Describe(free.Target)
 			named[d.ID] = true
 		}
 	}
@@ -228,7 +229,7 @@ func (r programReader) hasNext(target string) bool {
 
 // use reports whether a program uses one of the kernel maps of b. If that cannot be told, it returns true.
 func (p *programs) use(b *binding) bool {
-	if p.err != nil || p.others || b.hasInner() { // programs use the outer map
+	if p.err != nil || p.others || option.HasInner(b.MapConfig) { // programs use the outer map
 		return true
 	}
 	return slices.ContainsFunc(b.kernel.ids(), func(id uint32) bool { return p.used[id] })
@@ -239,5 +240,5 @@ func (p *programs) use(b *binding) bool {
 //
 // HAZARD: a program that is not loaded can have a map of its own there. Its entries then count as going on.
 func (p *programs) isOfDaemon(b *binding, all []MapConfig) bool {
-	return p.folders[path.Dir(b.Target)] && !p.names[b.shape.Name] && b.Keeps == "" && !b.keptIn(all) && b.Fields == "" && b.Deletes != DeletesNewest
+	return p.folders[path.Dir(b.Target)] && !p.names[b.shape.Name] && b.Keeps == "" && !option.KeptIn(b.MapConfig, all) && b.Fields == "" && b.Deletes != DeletesNewest
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/schema"
 )
@@ -43,7 +44,7 @@ func (r *rehearsal) judge(t *tally) {
 func (r *rehearsal) countedWord() string {
 	related, alone := 0, 0
 	for _, c := range r.order {
-		if c.Keeps != "" || slices.ContainsFunc(r.order, func(o MapConfig) bool { return o.keeps(c.Name) }) {
+		if c.Keeps != "" || slices.ContainsFunc(r.order, func(o MapConfig) bool { return option.KeepsMap(o, c.Name) }) {
 			related++
 		} else {
 			alone++

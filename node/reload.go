@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/mapgossip/mapgossip/internal/option"
 )
 
 // After dropTimeout, a map that is dropped is no longer handed over to other members.
@@ -35,7 +37,7 @@ func (n *Node) Reload(ctx context.Context, c Config) error {
 		return fmt.Errorf("%w: %s cannot change while the agent runs: restart it, or leave that as it was", ErrConfig, strings.Join(names, ", "))
 	}
 	here, elsewhere := c.split()
-	c.Maps = withKept(withProfiles(here))
+	c.Maps = option.WithKept(option.WithProfiles(here))
 	var refused error
 	if err := n.waitUntil(ctx, func() bool {
 		if n.rewatching { // every kernel map must stay open
@@ -117,10 +119,10 @@ func (n *inventory) checkTargets(maps []MapConfig) (kept map[uint32]string, err 
 	var changed []MapConfig
 	for _, c := range maps {
 		b := n.byName[c.Name]
-		if c.isPattern() {
+		if option.IsPattern(c) {
 			continue
 		}
-		if b == nil || b.stage == leaving || !b.sameMap(c) {
+		if b == nil || b.stage == leaving || !sameMap(b.MapConfig, c) {
 			changed = append(changed, c)
 			continue
 		}
@@ -128,19 +130,19 @@ func (n *inventory) checkTargets(maps []MapConfig) (kept map[uint32]string, err 
 			for _, id := range b.kernel.ids() {
 				kept[id] = b.Name
 			}
-			if _, err := c.linksIn(b.kernel); err != nil {
+			if _, err := linksIn(c, b.kernel); err != nil {
 				faults = append(faults, fmt.Errorf("map %s: %w", c.Name, err))
 			}
 		}
-		if err := c.fits(b.shape); err != nil {
+		if err := fitsShape(c, b.shape); err != nil {
 			faults = append(faults, fmt.Errorf("map %s: %w", c.Name, err))
 		}
 	}
 	for _, c := range changed {
 		m, err := n.open(c)
 		if err == nil {
-			_, wrong := c.linksIn(m)
-			err = errors.Join(wrong, c.fits(m.Shape()))
+			_, wrong := linksIn(c, m)
+			err = errors.Join(wrong, fitsShape(c, m.Shape()))
 			for _, id := range m.ids() {
 				if kept[id] != "" {
 					err = oneKernelMap(kept[id], c.Name, id)
@@ -149,7 +151,7 @@ func (n *inventory) checkTargets(maps []MapConfig) (kept map[uint32]string, err 
 			}
 			m.Close()
 		}
-		if err != nil && !c.mayCome(err) {
+		if err != nil && !mayCome(c, err) {
 			faults = append(faults, fmt.Errorf("map %s: %w", c.Name, err))
 		}
 	}
@@ -214,7 +216,7 @@ func (n *inventory) target(name string) (MapConfig, bool) {
 }
 
 // sameMap reports whether c describes the same kernel map, translated in the same way.
-func (c MapConfig) sameMap(o MapConfig) bool {
+func sameMap(c MapConfig, o MapConfig) bool {
 	return c.Target == o.Target && c.Into == o.Into && c.Fields == o.Fields && c.Types == o.Types && (c.Refresh > 0) == (o.Refresh > 0) && c.Timer == o.Timer && c.Free == o.Free
 }
 
@@ -233,7 +235,7 @@ func (n *owner) reconfigure(b *binding, c MapConfig) {
 	}
 	b.MapConfig = c
 	n.assignRole(b)
-	same := before.sameMap(c)
+	same := sameMap(before, c)
 	if !same {
 		b.study, b.studied, b.needsFields = nil, false, ""
 	}
@@ -309,7 +311,7 @@ func (n *owner) forget(b *binding) {
 		f.end(b.gone)
 	}
 	switch c, wanted := n.target(b.Name); {
-	case wanted && b.next != nil && b.sameMap(c):
+	case wanted && b.next != nil && sameMap(b.MapConfig, c):
 		n.addLate(c, b.next).since = n.config.Now().UnixNano()
 	case wanted:
 		n.absent = append(n.absent, absentMap{c, errWaiting})

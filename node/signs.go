@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node/schema"
 )
 
@@ -18,8 +19,8 @@ import (
 
 // isBeside reports whether elements of two of these maps may be parts of one connection, and one part expires by itself.
 // A named group says that maps belong together. Without a name, only Expire in both maps suggests that.
-func (c MapConfig) isBeside(other MapConfig, maps []MapConfig) bool {
-	alone := func(c MapConfig) bool { return c.Expire > 0 && !c.keptIn(maps) }
+func isBeside(c MapConfig, other MapConfig, maps []MapConfig) bool {
+	alone := func(c MapConfig) bool { return c.Expire > 0 && !option.KeptIn(c, maps) }
 	if c.Name == other.Name || c.Group != other.Group {
 		return false
 	}
@@ -28,14 +29,14 @@ func (c MapConfig) isBeside(other MapConfig, maps []MapConfig) bool {
 
 // hasBeside reports whether there is such a map.
 func (n *inventory) hasBeside(c MapConfig) bool {
-	return slices.ContainsFunc(n.targets, func(other MapConfig) bool { return c.isBeside(other, n.targets) })
+	return slices.ContainsFunc(n.targets, func(other MapConfig) bool { return isBeside(c, other, n.targets) })
 }
 
 // changedBeside returns the map beside b whose elements changed last, or nil if none have.
 func (n *inventory) changedBeside(b *binding) (latest *binding) {
 	at := int64(0)
 	for _, other := range n.maps {
-		if other.Signs.Changed() > at && b.isBeside(other.MapConfig, n.targets) {
+		if other.Signs.Changed() > at && isBeside(b.MapConfig, other.MapConfig, n.targets) {
 			latest, at = other, other.Signs.Changed()
 		}
 	}
@@ -53,21 +54,21 @@ func (n *owner) hearBeside(b *binding) {
 	}
 	b.Signs.SetBeside(at)
 	b.Signs.SetUnlinked(b.Group == "" && !slices.ContainsFunc(n.maps, func(other *binding) bool {
-		return (other.declaresUse() || !other.Signs.WasUnused()) && b.isBeside(other.MapConfig, n.targets)
+		return (declaresUse(other.MapConfig) || !other.Signs.WasUnused()) && isBeside(b.MapConfig, other.MapConfig, n.targets)
 	}))
 }
 
 // connectionSign returns what suggests that the elements of c, one of maps, are connections, or "" if nothing does.
 // timed reports whether the values of a map are known to have a bpf_timer.
-func (c MapConfig) connectionSign(maps []MapConfig, timed func(name string) bool) string {
-	if sign := c.ownSign(maps, timed); sign != "" {
+func connectionSign(c MapConfig, maps []MapConfig, timed func(name string) bool) string {
+	if sign := ownSign(c, maps, timed); sign != "" {
 		return "it has " + sign
 	}
 	for _, other := range maps {
-		if !c.isBeside(other, maps) {
+		if !isBeside(c, other, maps) {
 			continue
 		}
-		if sign := other.ownSign(maps, timed); sign != "" {
+		if sign := ownSign(other, maps, timed); sign != "" {
 			return fmt.Sprintf("map %s has %s", other.Name, sign)
 		}
 	}
@@ -75,7 +76,7 @@ func (c MapConfig) connectionSign(maps []MapConfig, timed func(name string) bool
 }
 
 // ownSign is connectionSign without the maps beside c.
-func (c MapConfig) ownSign(maps []MapConfig, timed func(name string) bool) string {
+func ownSign(c MapConfig, maps []MapConfig, timed func(name string) bool) string {
 	switch {
 	case c.Timer > 0 || timed(c.Name):
 		return "a bpf_timer in its values"
@@ -85,7 +86,7 @@ func (c MapConfig) ownSign(maps []MapConfig, timed func(name string) bool) strin
 		return "apply=takeover"
 	case c.Free != "":
 		return "the option free"
-	case c.Keeps != "" || c.keptIn(maps):
+	case c.Keeps != "" || option.KeptIn(c, maps):
 		return "a link by keeps"
 	}
 	return ""
@@ -99,7 +100,7 @@ func (n *inventory) isTimed(name string) bool {
 
 // findTimer notes whether the values of b's kernel map have a bpf_timer. The rules of the maps beside b depend on that, too.
 func (n *inventory) findTimer(b *binding) {
-	_, value, err := b.typesIn(b.kernel)
+	_, value, err := typesIn(b.MapConfig, b.kernel)
 	if timed := err == nil && hasTimer(value); timed != b.bpfTimer { // checkTarget has returned the error, if it matters
 		b.bpfTimer = timed
 		for _, b := range n.maps {
@@ -109,32 +110,32 @@ func (n *inventory) findTimer(b *binding) {
 }
 
 // signOptions returns the options on which it depends whether the use of an element gives it a new version.
-func (c MapConfig) signOptions() string {
+func signOptions(c MapConfig) string {
 	return fmt.Sprintf("refresh=%s timer=%s fields=%s", c.Refresh, c.Timer, c.Fields)
 }
 
 // declaresUse reports whether the options say how an element shows a use.
-func (c MapConfig) declaresUse() bool {
+func declaresUse(c MapConfig) bool {
 	return c.Refresh > 0 || c.Timer > 0 || strings.Contains(c.Fields, ": "+string(schema.Time))
 }
 
 // showsUse reports whether c declares a use, or one of the maps that keep it, also through others.
-func (c MapConfig) showsUse(maps []MapConfig) bool {
+func showsUse(c MapConfig, maps []MapConfig) bool {
 	reached := []MapConfig{c}
 	for i := 0; i < len(reached); i++ {
 		for _, keeper := range maps {
-			if (keeper.Name == c.Name || keeper.keeps(reached[i].Name)) && !slices.Contains(reached, keeper) {
+			if (keeper.Name == c.Name || option.KeepsMap(keeper, reached[i].Name)) && !slices.Contains(reached, keeper) {
 				reached = append(reached, keeper)
 			}
 		}
 	}
-	return slices.ContainsFunc(reached, MapConfig.declaresUse)
+	return slices.ContainsFunc(reached, declaresUse)
 }
 
 // expireRefused says why entries that are old enough stay, and what to do.
-func (c MapConfig) expireRefused(sign string) string {
+func expireRefused(c MapConfig, sign string) string {
 	advice := "name the time of the last packet (fields) or the idle time of a bpf_timer (timer), let the map whose elements refer to these keep them (keeps), or leave expire out"
-	if c.declaresUse() {
+	if declaresUse(c) {
 		advice = "let the map whose elements refer to these keep them (keeps)"
 	}
 	return fmt.Sprintf("expire=%s is refused until an element shows that it is in use, because %s, so live connections could end: %s; "+
@@ -145,11 +146,11 @@ func (c MapConfig) expireRefused(sign string) string {
 func (n *inventory) expireProblem(b *binding) string {
 	switch now := n.kernel.Now(); {
 	case b.Signs.Holds(now):
-		sign := b.connectionSign(n.targets, n.isTimed)
+		sign := connectionSign(b.MapConfig, n.targets, n.isTimed)
 		if other := n.changedBeside(b); other != nil {
 			sign = fmt.Sprintf("elements of map %s change", other.Name)
 		}
-		return b.expireRefused(cmp.Or(sign, "elements of another map changed"))
+		return expireRefused(b.MapConfig, cmp.Or(sign, "elements of another map changed"))
 	case b.ExpireWaits(now):
 		return fmt.Sprintf("expire=%s waits until the agent has run for that long, because elements of this map may belong to connections in another map: "+
 			"if they do, let that map keep them (keeps); if this map holds no connections, give it a group of its own", b.Expire)
@@ -161,11 +162,11 @@ func (n *inventory) expireProblem(b *binding) string {
 
 // Warnings returns what the configuration does and may not be meant to do. The caller has validated c.
 func (c Config) Warnings() (warnings []string) {
-	maps := withKept(withProfiles(c.Maps))
+	maps := option.WithKept(option.WithProfiles(c.Maps))
 	for _, m := range maps {
-		if m.Expire > 0 && !m.showsUse(maps) {
-			if sign := m.connectionSign(maps, func(string) bool { return false }); sign != "" {
-				warnings = append(warnings, fmt.Sprintf("map %s: %s", m.Name, m.expireRefused(sign)))
+		if m.Expire > 0 && !showsUse(m, maps) {
+			if sign := connectionSign(m, maps, func(string) bool { return false }); sign != "" {
+				warnings = append(warnings, fmt.Sprintf("map %s: %s", m.Name, expireRefused(m, sign)))
 			}
 		}
 		switch {

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
@@ -63,7 +64,7 @@ func Study(ctx context.Context, kernel mapwatch.Kernel, target, types string, du
 	shape := m.Shape()
 	key, value := m.Layouts()
 	if types != "" {
-		if key, value, err = fileTypes(types, shape); err != nil {
+		if key, value, err = option.FileTypes(types, shape); err != nil {
 			return shape, nil, err
 		}
 	}
@@ -107,7 +108,7 @@ func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, type
 		}
 		key, value := opened[0].Layouts()
 		if types != "" {
-			if k, v, err := fileTypes(types, s.shape); err == nil {
+			if k, v, err := option.FileTypes(types, s.shape); err == nil {
 				key, value, s.types, typed = k, v, types, true
 			} else {
 				untyped = err
@@ -254,7 +255,7 @@ func (n *observer) studyOf(b *binding) *study {
 	shape := b.kernel.Shape()
 	key, value := b.kernel.Layouts()
 	if b.Types != "" {
-		if k, v, err := fileTypes(b.Types, shape); err == nil {
+		if k, v, err := option.FileTypes(b.Types, shape); err == nil {
 			key, value = k, v
 		}
 	}

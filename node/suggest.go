@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
@@ -94,7 +95,7 @@ func propose(seen []seen) []Proposal {
 	}
 	for i := range all {
 		all[i].countReferences(&seen[i], all, seen)
-		if all[i].Timer != 0 && slices.ContainsFunc(all, func(p Proposal) bool { return p.keeps(all[i].Name) }) {
+		if all[i].Timer != 0 && slices.ContainsFunc(all, func(p Proposal) bool { return option.KeepsMap(p.MapConfig, all[i].Name) }) {
 			all[i].Timer = 0 // it would end elements that are in use because of others
 			all[i].ask("its elements end by a bpf_timer, and those of another map keep them: after a failover they go by expire")
 		}
@@ -147,7 +148,7 @@ func inOrder(all []Proposal) (sorted []Proposal) {
 	rest := slices.Clone(all)
 	for len(rest) > 0 {
 		next := slices.IndexFunc(rest, func(p Proposal) bool {
-			return p.Shared && !slices.ContainsFunc(rest, func(o Proposal) bool { return o.Name != p.Name && p.keeps(o.Name) })
+			return p.Shared && !slices.ContainsFunc(rest, func(o Proposal) bool { return o.Name != p.Name && option.KeepsMap(p.MapConfig, o.Name) })
 		})
 		if next < 0 { // they refer to each other, or are not shared
 			next = max(0, slices.IndexFunc(rest, func(p Proposal) bool { return p.Shared }))
@@ -156,7 +157,7 @@ func inOrder(all []Proposal) (sorted []Proposal) {
 		rest = slices.Delete(rest, next, next+1)
 		group := ""
 		for i := range sorted {
-			if o := &sorted[i]; o.keeps(p.Name) || p.keeps(o.Name) {
+			if o := &sorted[i]; option.KeepsMap(o.MapConfig, p.Name) || option.KeepsMap(p.MapConfig, o.Name) {
 				was := cmp.Or(o.Group, o.Name)
 				if o.Group == "" {
 					o.set("group", togetherWhy)
@@ -383,7 +384,7 @@ func (p *Proposal) options(s *seen, life schema.Life) {
 		p.Refresh = usualRefresh
 		p.set("refresh", "at most a quarter of your program's shortest timeout")
 		if life.Timeout > 0 {
-			p.Refresh = min(usualRefresh, max(minRefresh, (life.Timeout/4).Truncate(time.Second)))
+			p.Refresh = min(usualRefresh, max(option.MinRefresh, (life.Timeout/4).Truncate(time.Second)))
 		}
 	}
 	longest := max(usualExpire, (2 * life.Idle).Truncate(time.Hour))

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/node/schema"
@@ -103,7 +104,7 @@ func proposeFree(all []Proposal, seen []seen, lines map[int][]string) {
 		}
 		p := &all[j]
 		p.Free = strings.Join(lines[j], "\n")
-		if err := p.checkFree(); err != nil {
+		if err := option.CheckFree(p.MapConfig); err != nil {
 			p.Free = ""
 			p.ask("its elements have ports that were free, and the option for that would be wrong: %v", err)
 			continue

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node/schema"
 )
 
@@ -51,7 +52,7 @@ func (p *Proposal) countReferences(s *seen, all []Proposal, seen []seen) {
 			}
 		}
 	}
-	if len(keepers) == 0 || s.Watched == nil || p.hasInner() {
+	if len(keepers) == 0 || s.Watched == nil || option.HasInner(p.MapConfig) {
 		return
 	}
 	if f, is := s.CountsReferences(keepers); is {
@@ -65,7 +66,7 @@ func askUnkept(all []Proposal, seen []seen) {
 	for i := range all {
 		p := &all[i]
 		if used < 0 || !p.Shared || p.Deletes != "" || !hasPlainKeys(seen[i].shape) || seen[i].shape.IsArray() ||
-			slices.ContainsFunc(all, func(o Proposal) bool { return o.keeps(p.Name) }) {
+			slices.ContainsFunc(all, func(o Proposal) bool { return option.KeepsMap(o.MapConfig, p.Name) }) {
 			continue
 		}
 		if seen[i].Life(p.Advice).Born >= schema.FewElements {

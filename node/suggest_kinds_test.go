@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
@@ -24,7 +25,7 @@ func suggested(t *testing.T, kernel mapwatch.Kernel) map[string]Proposal {
 	}
 	named := make(map[string]Proposal)
 	for _, p := range all {
-		if faults := p.faults(); p.Shared && len(faults) > 0 {
+		if faults := option.Faults(p.MapConfig); p.Shared && len(faults) > 0 {
 			t.Errorf("the agent does not take %s: %v", p.Name, faults)
 		}
 		named[p.Name] = p

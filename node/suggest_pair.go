@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/mapgossip/mapgossip/internal/option"
 )
 
 // pairShown returns what shows that only one of several hosts carries the traffic at a time, or "".
@@ -43,7 +45,7 @@ const ifOneActive = ". This configuration is right with one active host or with 
 // proves it: with two addresses, both hosts of a pair are active.
 func askTakeover(all []Proposal, shown string) {
 	for i := range all {
-		if p := &all[i]; shown != "" && p.Shared && p.Deletes == DeletesNewest && !p.hasInner() {
+		if p := &all[i]; shown != "" && p.Shared && p.Deletes == DeletesNewest && !option.HasInner(p.MapConfig) {
 			p.ask("%s%s", shown, ifOneActive)
 			return
 		}
@@ -57,7 +59,7 @@ func ProposeTakeover(all []Proposal) {
 		p.Questions = slices.DeleteFunc(p.Questions, func(q string) bool { return strings.HasSuffix(q, ifOneActive) })
 		switch {
 		case !p.Shared:
-		case p.hasInner():
+		case option.HasInner(p.MapConfig):
 			p.ask("maps in a map cannot have apply: takeover, so the host on standby has their elements at all times")
 		default:
 			p.Apply = ApplyTakeover

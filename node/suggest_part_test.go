@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
@@ -83,8 +84,8 @@ func TestTwinByStruct(t *testing.T) {
 func TestProposeTypes(t *testing.T) {
 	m := studiedMap("bans", mapwatch.Shape{KeyBytes: 8, ValueBytes: 16}, nil)
 	m.types, m.Uses = "nat.o", []code.Use{inserts}
-	if p := propose([]seen{m.seen})[0]; !p.Shared || len(p.faults()) > 0 {
-		t.Errorf("shared %v: %v", p.Shared, p.faults())
+	if p := propose([]seen{m.seen})[0]; !p.Shared || len(option.Faults(p.MapConfig)) > 0 {
+		t.Errorf("shared %v: %v", p.Shared, option.Faults(p.MapConfig))
 	}
 }
 

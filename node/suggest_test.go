@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
@@ -224,7 +225,7 @@ func TestProposedOptions(t *testing.T) {
 				m.EndRead(true)
 			}
 			p := propose([]seen{m.seen})[0]
-			if faults := p.faults(); !p.Shared || len(faults) > 0 {
+			if faults := option.Faults(p.MapConfig); !p.Shared || len(faults) > 0 {
 				t.Errorf("%s with %d fields: shared %v (%s) as %s: %v", of, len(fields), p.Shared, p.Why, p.Text(), faults)
 			}
 			if wants := len(fields) == 2 || fields[0].Name == "timer"; wants != (p.Timer > 0) && !shape.IsArray() {
@@ -258,7 +259,7 @@ func TestProposeLimits(t *testing.T) {
 			m.EndRead(true)
 		}
 		p := propose([]seen{m.seen})[0]
-		if faults := p.faults(); !p.Shared || len(faults) > 0 || p.Fields != "value[8:12]: count since value[0:8]" || p.PerCPU != want {
+		if faults := option.Faults(p.MapConfig); !p.Shared || len(faults) > 0 || p.Fields != "value[8:12]: count since value[0:8]" || p.PerCPU != want {
 			t.Errorf("%s: shared %v (%s) as %s with fields %s: %v", of, p.Shared, p.Why, p.Text(), p.Fields, faults)
 		}
 	}

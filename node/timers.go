@@ -2,8 +2,6 @@ package node
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -31,7 +29,7 @@ type timers struct {
 }
 
 // openTimers returns nil if c has no Timer.
-func (c MapConfig) openTimers(m mapwatch.Map, value layout.Layout) (*timers, error) {
+func openTimers(c MapConfig, m mapwatch.Map, value layout.Layout) (*timers, error) {
 	if c.Timer == 0 {
 		return nil, nil
 	}
@@ -158,22 +156,6 @@ func (n *observer) noteTimed(b *binding, keys int, keyAt func(i int) []byte) {
 func (b *binding) timerError() error {
 	if m := b.translation(); m != nil && m.timers != nil {
 		return cmp.Or(m.timers.err, m.timers.unasked)
-	}
-	return nil
-}
-
-// checkTimer returns what is wrong with Timer beside other options.
-func (o MapOptions) checkTimer() error {
-	switch {
-	case o.Timer == 0:
-	case o.Timer < expireRefreshes*o.Refresh:
-		return fmt.Errorf("timer %s: want at least %d times refresh, %s, or elements in use on another host would go", o.Timer, expireRefreshes, expireRefreshes*o.Refresh)
-	case o.Direction == DirectionSend:
-		return errors.New("timer is for elements that the agent writes, and with direction=send it never writes to this host's map: leave one out")
-	case o.Direction == DirectionReceive || o.Deletes == DeletesNone || o.Events == EventsUpdate:
-		return errors.New("timer makes the kernel delete what is idle, and direction=receive, deletes=none and events=update keep deletes from going out: leave one out")
-	case o.Deletes != DeletesNewest && o.Apply != ApplyTakeover:
-		return errors.New("timer: a connection that has moved to another host would end everywhere when its timer here does: write deletes=newest")
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
@@ -296,11 +297,11 @@ func TestTimerRefused(t *testing.T) {
 		func(o *MapOptions) { o.Into = "/sys/fs/bpf/other" },
 	} {
 		m := MapConfig{MapOptions: MapOptions{Timer: time.Minute, Deletes: DeletesNewest}}
-		if faults := m.contradictions(); len(faults) > 0 {
+		if faults := option.Contradictions(m); len(faults) > 0 {
 			t.Fatal(faults)
 		}
 		change(&m.MapOptions)
-		if len(m.contradictions()) == 0 {
+		if len(option.Contradictions(m)) == 0 {
 			t.Errorf("%s is not refused", m.Text())
 		}
 	}

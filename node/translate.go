@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 	"github.com/mapgossip/mapgossip/node/schema"
 )
@@ -35,7 +35,7 @@ type translated struct {
 // translate returns m with the fields of c. If it returns an error, m is closed.
 func (n *inventory) translate(c MapConfig, m mapwatch.Map) (hostMap, error) {
 	shape := m.Shape()
-	if err := c.checkPerCPU(shape); err != nil {
+	if err := checkPerCPU(c.MapOptions, shape); err != nil {
 		m.Close()
 		return nil, err
 	}
@@ -53,10 +53,10 @@ func (n *inventory) translate(c MapConfig, m mapwatch.Map) (hostMap, error) {
 	key, value := m.Layouts()
 	fields, err := schema.ParseFields(c.Fields)
 	if err == nil && c.Types != "" {
-		key, value, err = fileTypes(c.Types, shape)
+		key, value, err = option.FileTypes(c.Types, shape)
 	}
 	if err == nil {
-		err = c.fitsProfile(schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value})
+		err = option.FitsProfile(c, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value})
 	}
 	if err == nil {
 		t.schema, err = schema.Compile(fields, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value})
@@ -76,7 +76,7 @@ func (n *inventory) translate(c MapConfig, m mapwatch.Map) (hostMap, error) {
 		t.noInPlace = m.InPlace(value)
 	}
 	t.counters = t.schema.Value.Counters()
-	if err := c.checkCounters(len(t.counters), shape); err != nil {
+	if err := checkCounters(c, len(t.counters), shape); err != nil {
 		m.Close()
 		return nil, err
 	}
@@ -86,11 +86,11 @@ func (n *inventory) translate(c MapConfig, m mapwatch.Map) (hostMap, error) {
 			return nil, err
 		}
 	}
-	if t.timers, err = c.openTimers(m, value); err != nil {
+	if t.timers, err = openTimers(c, m, value); err != nil {
 		t.Close()
 		return nil, err
 	}
-	if t.references, err = c.openReferences(t, value); err != nil {
+	if t.references, err = openReferences(c, t, value); err != nil {
 		t.Close()
 		return nil, err
 	}
@@ -113,16 +113,6 @@ func (m *translated) Close() error {
 		err = errors.Join(err, m.references.Close())
 	}
 	return errors.Join(err, m.Map.Close())
-}
-
-// fileTypes returns the types that an object file has for a map.
-func fileTypes(file string, shape mapwatch.Shape) (key, value layout.Layout, err error) {
-	key, value, err = mapwatch.FileLayouts(file, shape.Name)
-	if err == nil && (key.Known() && key.Bytes != shape.KeyBytes || value.Known() && value.Bytes != shape.ValueBytes) {
-		err = fmt.Errorf("map %s of %s has keys of %d and values of %d bytes, and this one %d and %d: name the file that the map was loaded from",
-			shape.Name, file, key.Bytes, value.Bytes, shape.KeyBytes, shape.ValueBytes)
-	}
-	return key, value, err
 }
 
 // hostShape returns the shape of the kernel map as programs see it. Without a kernel map, it

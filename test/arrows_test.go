@@ -33,6 +33,7 @@ var bans = []struct {
 	{"node/reconcile", "context", nil, "reconcile never waits"},
 	{"node/schema", module, []string{module + "/mapwatch/layout", module + "/mapwatch/code"}, "schema translates bytes: it knows their types and what programs do with them, and neither maps nor entries"},
 	{"node/profile", module, []string{module + "/node/schema", module + "/node/profile"}, "a profile says what the bytes of maps mean, and opens none"},
+	{"internal/option", module, []string{module + "/mapwatch", module + "/node/schema", module + "/node/profile"}, "option parses and validates what the user wrote: it knows targets, fields and profiles, and no Node"},
 	{"node/schema", "net", nil, "schema has no socket: a host's interfaces are passed in"},
 	{"node/schema", "os", nil, "schema has no file"},
 	{"node/schema", "sync", nil, "schema has no goroutine"},

@@ -1,4 +1,4 @@
-package node
+package option
 
 import (
 	"cmp"
@@ -7,133 +7,25 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// MapConfig is one map to replicate, or a pattern that stands for several.
-type MapConfig struct {
-	Name   string // the same on all members; of no meaning for a pattern: each map is named by the last element of its path
-	Target string // on this host: a pin path, id:N, name:NAME or a pattern such as /sys/fs/bpf/lb/*, also for later maps
-	MapOptions
+// Get returns the option of that name as Set takes it, several values one a line; "": it is as by default.
+func (o *MapOptions) Get(name string) string {
+	for _, option := range o.options() {
+		switch {
+		case option.name != name || !option.set():
+		case option.duration != nil:
+			return option.duration.String()
+		case option.without || len(option.choices) == 0 || *option.text != option.choices[0]:
+			return *option.text
+		}
+	}
+	return ""
 }
 
-// Direction says which way changes of a map go.
-type Direction string
-
-const (
-	DirectionBoth    Direction = "both"
-	DirectionSend    Direction = "send"    // replicate local changes, and never write to this host's map
-	DirectionReceive Direction = "receive" // write the changes of others to this host's map, and undo local ones
-)
-
-// Events says which local changes of a map are replicated.
-type Events string
-
-const (
-	EventsAll    Events = "all"
-	EventsUpdate Events = "update" // a local delete stays local
-	EventsDelete Events = "delete" // a local update stays local
-)
-
-// Evict says what happens when an LRU map evicts a key to make room.
-type Evict string
-
-const (
-	EvictLocal  Evict = "local"  // the other members keep the key; this one writes it again when it changes
-	EvictDelete Evict = "delete" // all members delete the key
-)
-
-// Deletes says which local deletes count for the cluster. The agent undoes the others.
-type Deletes string
-
-const (
-	DeletesAll    Deletes = "all"
-	DeletesNewest Deletes = "newest" // those of entries whose newest version this member wrote
-	DeletesNone   Deletes = "none"
-)
-
-// Apply says when entries of other members are written to this host's map.
-type Apply string
-
-const (
-	ApplyNow      Apply = "now"
-	ApplyTakeover Apply = "takeover" // when this host takes over from another one, see Node.SetRole
-)
-
-// MapOptions are the options of one map. The zero value means both, all, local, all and now,
-// and that nothing is refreshed or expires.
-type MapOptions struct {
-	Direction Direction
-	Events    Events
-	Evict     Evict // for BPF_MAP_TYPE_LRU_HASH only
-	Deletes   Deletes
-	Apply     Apply
-
-	// Refresh is for maps with Fields. If programs change nothing but Time and Local fields of
-	// an element, it gets a new version at most this often. 0: with each change of a Time field.
-	Refresh time.Duration
-	// Expire is the age at which all members delete an entry that none of them has written or
-	// refreshed, but not before a Time field in it. Elements that seem to be connections stay until
-	// they show that they are in use, see docs/connections.md. 0: never.
-	Expire time.Duration
-	// Timer is for maps whose programs end each element by a bpf_timer in its value. That timer runs only
-	// where the element was used last. One that has moved goes when it has been idle for so long.
-	// 0: they get none.
-	Timer time.Duration
-	// Keeps says which elements of other maps an element refers to, one map a line: NAME=KEY. While
-	// the element is in use, they are, too. KEY is what makes up their key, joined by +: members or
-	// bytes of key and value as in Fields, and fixed bytes, such as value.address+key.port+0x0000.
-	// Maps that are named here have the same Deletes and Expire, unless they have their own.
-	// Empty: none.
-	Keeps string
-
-	// Free is for programs that take free ports, addresses or the like out of lists, one a line: LIST=PORT. LIST is
-	// its target. PORT is what of an element is in it while the element is not there, made up as a KEY of
-	// Keeps. The agent takes it out when it writes an element, and gives it back when it deletes one.
-	//
-	// For programs that count ports up, it is MAP=PORT from LOWEST [to HIGHEST] [at NUMBER] [of KEY]: the
-	// agent moves the number in MAP away from ports in use.
-	//
-	// After "when" come conditions on key and value, joined by "and", if only some elements have such a port.
-	// docs/free-ports.md has examples. Empty: there are none.
-	Free string
-
-	// PerCPU is for per-CPU maps, which need it, and for no others.
-	PerCPU PerCPU
-
-	// Into is the target of another map of this host: a pin path, or OUTER/* for the maps in an
-	// outer map. Every entry is written there, and to the map itself only over an older copy.
-	// Programs look there for what they do not find in the map, and do not write there. Its
-	// values may be the first bytes of the map's. For BPF_MAP_TYPE_LRU_HASH only. Empty: none.
-	Into string
-	// Group is a name that maps have in common if elements of later ones in the configuration
-	// refer to elements of earlier ones. Their entries arrive in that order. Empty: none.
-	Group string
-	// Exclude names pins that a pattern leaves out, one a line: the last element of their paths, or
-	// a whole path, with wildcards as in Target. Only for a pattern. Empty: none.
-	Exclude string
-	// Members are the members that are to have the map, one a line: node IDs, with wildcards as in
-	// path.Match. All others leave it out, so one configuration can serve all hosts, and no one misses
-	// it there. Empty: every member is to have the map.
-	Members string
-	// Profile names a program whose maps are known, see package profile. It sets Fields, and
-	// other options that are not set here. Empty: none.
-	Profile string
-
-	// Fields are the parts of key and value that do not mean the same on every host, one a
-	// line, such as "value.last_seen: time". They must be the same on all members. See
-	// schema.ParseFields.
-	Fields string
-	// Types is an object file (ELF, compiled with -g) with the types that Fields name members
-	// of. Empty: the map's own types, which take CAP_SYS_ADMIN or, since Linux 5.13, CAP_BPF and
-	// CAP_PERFMON to be read.
-	Types string
-}
-
-// option is one option of a map, here and in the configuration file. After a change of a text, write
+// row is one option of a map, here and in the configuration file. After a change of a text, write
 // the pages that have it anew, see docs/architecture.md.
-type option struct {
+type row struct {
 	name    string
 	value   string   // what stands for the value in lists of options, unless there are choices
 	choices []string // the first is the default
@@ -149,8 +41,8 @@ type option struct {
 }
 
 // options lists all options, in the order of the help.
-func (o *MapOptions) options() []option {
-	return []option{
+func (o *MapOptions) options() []row {
+	return []row{
 		{
 			name: "direction", choices: []string{"both", "send", "receive"},
 			text: (*string)(&o.Direction),
@@ -234,7 +126,7 @@ reverse=value.address+value.port+0x0000 (default: none)`,
 		},
 		{
 			name: "free", value: "LIST=PORT", several: true,
-			text: &o.Free, check: MapConfig.checkFree,
+			text: &o.Free, check: CheckFree,
 			help: `repeatable, for programs that take free ports out of a list or
 count them up: new connections get no port that one of another
 host uses. LIST is the pin of a queue, a stack, a hash map of
@@ -259,7 +151,7 @@ the map itself only over an older copy. A pin path or OUTER/*
 		},
 		{
 			name: "group", value: "NAME",
-			text: &o.Group, check: func(MapConfig) error { return validName("group name", o.Group, maxMapName) },
+			text: &o.Group, check: func(MapConfig) error { return ValidName("group name", o.Group, MaxNameBytes) },
 			help: `maps whose elements refer to each other. Name the map that the
 others refer to first: its updates arrive first, and its
 deletes last (default: none)`,
@@ -267,7 +159,7 @@ deletes last (default: none)`,
 		},
 		{
 			name: "profile", value: "NAME",
-			text: &o.Profile, check: func(MapConfig) error { return validName("profile name", o.Profile, maxMapName) },
+			text: &o.Profile, check: func(MapConfig) error { return ValidName("profile name", o.Profile, MaxNameBytes) },
 			help: `the fields and options of a known program; 'mapgossip profiles'
 lists them (default: none)`,
 			example: `- target: name:qer_map
@@ -296,10 +188,10 @@ have one configuration (default: all members)`,
 }
 
 // values returns what stands for the value of an option.
-func (o option) values() string { return cmp.Or(o.value, strings.Join(o.choices, "|")) }
+func (o row) values() string { return cmp.Or(o.value, strings.Join(o.choices, "|")) }
 
 // set reports whether the option has a value.
-func (o option) set() bool {
+func (o row) set() bool {
 	return o.text != nil && *o.text != "" || o.duration != nil && *o.duration != 0
 }
 
@@ -324,8 +216,8 @@ func Options() (all []Option) {
 	return all
 }
 
-// OptionNames returns the names that Set takes.
-func OptionNames() (names []string) {
+// Names returns the names that Set takes.
+func Names() (names []string) {
 	for _, o := range new(MapOptions).options() {
 		names = append(names, o.name)
 	}
@@ -413,42 +305,4 @@ func ParseMap(text string) (MapConfig, error) {
 		}
 	}
 	return m, nil
-}
-
-// rules returns the options in the form that reconcile.Map takes.
-func (c MapConfig) rules() reconcile.Options {
-	o := c.MapOptions
-	updates, deletes := o.fates()
-	return reconcile.Options{
-		Updates:      updates,
-		Deletes:      deletes,
-		OneHost:      o.Deletes == DeletesNewest || o.Apply == ApplyTakeover,
-		Copies:       c.hasCopies(),
-		Apart:        c.Into != "",
-		SendOnly:     o.Direction == DirectionSend,
-		EvictDeletes: o.Evict == EvictDelete,
-		Refresh:      o.Refresh,
-		Expire:       o.Expire,
-		Timer:        o.Timer,
-		Pair:         o.Apply == ApplyTakeover,
-		PerCPU:       o.PerCPU != "",
-		AnyCPU:       o.PerCPU == PerCPUAny || o.PerCPU == PerCPUSum,
-	}
-}
-
-// fates returns what becomes of the changes that programs of this host make.
-func (o MapOptions) fates() (updates, deletes reconcile.Fate) {
-	switch {
-	case o.Direction == DirectionReceive:
-		return reconcile.FateUndo, reconcile.FateUndo
-	case o.Events == EventsDelete:
-		return reconcile.FateStay, reconcile.FateSpread
-	case o.Events == EventsUpdate:
-		return reconcile.FateSpread, reconcile.FateStay
-	case o.Deletes == DeletesNone:
-		return reconcile.FateSpread, reconcile.FateUndo
-	case o.Deletes == DeletesNewest && o.Apply != ApplyTakeover: // else the active host ends what the other one wrote
-		return reconcile.FateSpread, reconcile.FateOwn
-	}
-	return reconcile.FateSpread, reconcile.FateSpread
 }

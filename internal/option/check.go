@@ -1,8 +1,9 @@
-package node
+package option
 
 import (
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -11,28 +12,83 @@ import (
 	"github.com/mapgossip/mapgossip/node/schema"
 )
 
+// ErrConfig means that the configuration is wrong, by itself or for this cluster.
+var ErrConfig = errors.New("configuration")
+
+// MaxNameBytes limits the names of maps, groups and profiles.
+const MaxNameBytes = 64
+
+// Fault is one fault of a Config, and says where it is.
+type Fault struct {
+	Field  string // of Config, such as "Bind"
+	Map    int    // the index in Maps, if Field is "Maps"
+	Option string // of that map, by its name in ParseMap, or "name", "target", "types", or "fields." and the name of a field
+	Err    error
+}
+
+func (f Fault) Error() string { return f.Err.Error() }
+
+func (f Fault) Unwrap() error { return f.Err }
+
+// ValidName returns an error if a name is empty, too long, or has characters that URLs,
+// logs or metrics would change.
+func ValidName(what, name string, limit int) error {
+	if name == "" {
+		return fmt.Errorf("%s is empty", what)
+	}
+	if len(name) > limit {
+		return fmt.Errorf("%s %q has %d bytes: at most %d are allowed", what, name, len(name), limit)
+	}
+	for _, r := range name {
+		switch {
+		case 'a' <= r && r <= 'z', 'A' <= r && r <= 'Z', '0' <= r && r <= '9', r == '-', r == '_', r == '.', r == ':':
+		default:
+			return fmt.Errorf("%s %q has the character %q: use letters, digits and . _ : -", what, name, r)
+		}
+	}
+	return nil
+}
+
+// checkMembers returns an error if Members has what cannot be a node ID.
+func (o MapOptions) checkMembers() error {
+	for line := range strings.SplitSeq(o.Members, "\n") {
+		if _, err := path.Match(line, ""); err != nil {
+			return fmt.Errorf("members %q: a [ needs a ]", line)
+		}
+		if err := ValidName("members", strings.Map(func(r rune) rune {
+			if strings.ContainsRune("*?[]^", r) {
+				return '-'
+			}
+			return r
+		}, line), 128); err != nil {
+			return fmt.Errorf("members %q: want a node ID, such as lb-1, or a pattern, such as lb-*", line)
+		}
+	}
+	return nil
+}
+
 const (
-	minRefresh      = 2 * time.Second // scans run twice as often
+	MinRefresh      = 2 * time.Second // scans run twice as often
 	minExpire       = 10 * time.Second
 	expireRefreshes = 3 // Expire is at least this many times Refresh
 )
 
-// faults returns what is wrong with the target, the options and the fields. Only Option and Err are
+// Faults returns what is wrong with the target, the options and the fields. Only Option and Err are
 // set.
-func (m MapConfig) faults() (faults []Fault) {
-	fault := func(option string, err error) {
+func Faults(m MapConfig) (faults []Fault) {
+	fault := func(name string, err error) {
 		if err != nil {
-			faults = append(faults, Fault{Option: option, Err: err})
+			faults = append(faults, Fault{Option: name, Err: err})
 		}
 	}
 	_, err := mapwatch.ParseTarget(m.Target)
 	fault("target", err)
-	known, err := m.withProfile()
+	known, err := WithProfile(m)
 	if err == nil {
 		m = known
 	}
 	fault("profile", err)
-	faults = append(faults, m.contradictions()...)
+	faults = append(faults, Contradictions(m)...)
 	if m.Types != "" && m.Fields == "" && m.Keeps == "" && m.Free == "" {
 		fault("types", fmt.Errorf("types %s: they are for fields, and there are none: add fields, or leave types out", m.Types))
 	}
@@ -44,8 +100,8 @@ func (m MapConfig) faults() (faults []Fault) {
 	return faults
 }
 
-// contradictions returns what is wrong with the options, each by itself and beside the others.
-func (m MapConfig) contradictions() (faults []Fault) {
+// Contradictions returns what is wrong with the options, each by itself and beside the others.
+func Contradictions(m MapConfig) (faults []Fault) {
 	for _, o := range m.options() {
 		var err error
 		switch {
@@ -106,8 +162,8 @@ func (m MapConfig) checkCPUs() error {
 
 func (m MapConfig) checkRefresh() error {
 	switch {
-	case m.Refresh < minRefresh:
-		return fmt.Errorf("refresh %s: want at least %s", m.Refresh, minRefresh)
+	case m.Refresh < MinRefresh:
+		return fmt.Errorf("refresh %s: want at least %s", m.Refresh, MinRefresh)
 	case m.Fields == "":
 		return errors.New("refresh is for elements of which only time and local fields change: say which these are (fields)")
 	case m.Direction == DirectionReceive || m.Events == EventsDelete:
@@ -137,14 +193,14 @@ func (m MapConfig) checkInto() error {
 	if _, inner := t.Outer(); !inner && (t.Path == "" || t.IsPattern()) {
 		return fmt.Errorf("into %s: want the path of a pin, or the maps in an outer map: PIN/* or name:NAME/*", m.Into)
 	}
-	if wrong := m.notWithCopies(); wrong != "" {
+	if wrong := NotWithCopies(m.MapOptions); wrong != "" {
 		return fmt.Errorf("into says where entries are written, and does not go with %s: leave one out", wrong)
 	}
 	return nil
 }
 
-// notWithCopies returns an option that several kernel maps cannot have as one, or "".
-func (o MapOptions) notWithCopies() string {
+// NotWithCopies returns an option that several kernel maps cannot have as one, or "".
+func NotWithCopies(o MapOptions) string {
 	switch {
 	case o.Direction == DirectionSend: // then old copies would stay
 		return "direction=send"
@@ -158,4 +214,44 @@ func (o MapOptions) notWithCopies() string {
 		return "free"
 	}
 	return ""
+}
+
+// checkExclude returns an error if Exclude cannot match a pin of the pattern.
+func (c MapConfig) checkExclude() error {
+	if !IsPattern(c) {
+		return fmt.Errorf("exclude is for patterns, such as /sys/fs/bpf/lb/*, and %s is one map: leave exclude out", c.Target)
+	}
+	target, err := mapwatch.ParseTarget(c.Target)
+	if err != nil {
+		return nil // Validate has another fault for it
+	}
+	dir := path.Dir(target.Path)
+	for line := range strings.SplitSeq(c.Exclude, "\n") {
+		_, err := path.Match(line, "")
+		switch {
+		case line == "":
+			return errors.New("exclude: a pattern is empty: want one such as *_stats")
+		case err != nil:
+			return fmt.Errorf("exclude %q: a [ needs a ]", line)
+		case strings.Contains(line, "/") && path.Dir(line) != dir:
+			return fmt.Errorf("exclude %q: no pin of %s is there: want the last element of a path, such as *_stats, or a path in %s", line, c.Target, dir)
+		}
+	}
+	return nil
+}
+
+// checkTimer returns what is wrong with Timer beside other options.
+func (o MapOptions) checkTimer() error {
+	switch {
+	case o.Timer == 0:
+	case o.Timer < expireRefreshes*o.Refresh:
+		return fmt.Errorf("timer %s: want at least %d times refresh, %s, or elements in use on another host would go", o.Timer, expireRefreshes, expireRefreshes*o.Refresh)
+	case o.Direction == DirectionSend:
+		return errors.New("timer is for elements that the agent writes, and with direction=send it never writes to this host's map: leave one out")
+	case o.Direction == DirectionReceive || o.Deletes == DeletesNone || o.Events == EventsUpdate:
+		return errors.New("timer makes the kernel delete what is idle, and direction=receive, deletes=none and events=update keep deletes from going out: leave one out")
+	case o.Deletes != DeletesNewest && o.Apply != ApplyTakeover:
+		return errors.New("timer: a connection that has moved to another host would end everywhere when its timer here does: write deletes=newest")
+	}
+	return nil
 }

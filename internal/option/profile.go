@@ -1,4 +1,4 @@
-package node
+package option
 
 import (
 	"fmt"
@@ -25,8 +25,8 @@ func (c MapConfig) known(p profile.Profile) (profile.Map, error) {
 	return m, err
 }
 
-// with returns c with the fields and options that p has for the map. Those of c win.
-func (c MapConfig) with(p profile.Profile) (MapConfig, error) {
+// WithDefaults returns c with the fields and options that p has for the map. Those of c win.
+func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
 	m, err := c.known(p)
 	if err != nil {
 		return c, err
@@ -47,30 +47,30 @@ func (c MapConfig) with(p profile.Profile) (MapConfig, error) {
 	return c, nil
 }
 
-// withProfile returns c with what its profile has for the map. A pattern stays as it is: each
+// WithProfile returns c with what its profile has for the map. A pattern stays as it is: each
 // map that it matches has its own.
-func (c MapConfig) withProfile() (MapConfig, error) {
-	if c.Profile == "" || c.isPattern() {
+func WithProfile(c MapConfig) (MapConfig, error) {
+	if c.Profile == "" || IsPattern(c) {
 		return c, nil
 	}
 	p, err := profile.Find(c.Profile)
 	if err != nil {
 		return c, err
 	}
-	return c.with(p)
+	return WithDefaults(c, p)
 }
 
-// withProfiles does it for all maps. Validate has found no fault in them.
-func withProfiles(maps []MapConfig) []MapConfig {
+// WithProfiles is WithProfile for all maps. Validate has found no fault in them.
+func WithProfiles(maps []MapConfig) []MapConfig {
 	all := make([]MapConfig, len(maps))
 	for i, c := range maps {
-		all[i], _ = c.withProfile()
+		all[i], _ = WithProfile(c)
 	}
 	return all
 }
 
-// fitsProfile returns an error if the fields of c are from a profile that does not fit the map.
-func (c MapConfig) fitsProfile(key, value schema.Type) error {
+// FitsProfile returns an error if the fields of c are from a profile that does not fit the map.
+func FitsProfile(c MapConfig, key, value schema.Type) error {
 	if c.Profile == "" {
 		return nil
 	}

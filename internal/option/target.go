@@ -1,0 +1,57 @@
+package option
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// HasCopies reports whether c describes several kernel maps.
+func HasCopies(c MapConfig) bool { return c.Into != "" || HasInner(c) }
+
+// HasInner reports whether the target of c stands for the maps in an outer map. Without a name,
+// PIN/* is a pattern; if an outer map is pinned at PIN, inventory.expand gives it the name.
+func HasInner(c MapConfig) bool { return IsInner(c.Target) && !IsPattern(c) }
+
+func IsInner(target string) bool {
+	t, _ := mapwatch.ParseTarget(target)
+	_, inner := t.Outer()
+	return inner
+}
+
+// IsFor reports whether a member is to have the map.
+func IsFor(o MapOptions, node string) bool {
+	return o.Members == "" || slices.ContainsFunc(strings.Split(o.Members, "\n"), func(line string) bool {
+		matches, _ := path.Match(line, node) // checkMembers has checked it
+		return matches
+	})
+}
+
+func IsPattern(c MapConfig) bool {
+	target, _ := mapwatch.ParseTarget(c.Target)
+	named := c.Name != "" && c.Name != path.Base(c.Target)
+	return target.IsPattern() && !(named && IsInner(c.Target))
+}
+
+// Matches reports whether c is a pattern that matches the path of a pin, and does not exclude it.
+func Matches(c MapConfig, pin string) bool {
+	target, _ := mapwatch.ParseTarget(c.Target)
+	matches, _ := path.Match(target.Path, pin) // ParseTarget has checked the pattern
+	return matches && target.IsPattern() && Excludes(c, pin) == ""
+}
+
+// Excludes returns the line of Exclude that matches the path of a pin, or "".
+func Excludes(c MapConfig, pin string) string {
+	for line := range strings.SplitSeq(c.Exclude, "\n") {
+		of := path.Base(pin)
+		if strings.HasPrefix(line, "/") {
+			of = pin
+		}
+		if matches, _ := path.Match(line, of); matches { // checkExclude has checked it
+			return line
+		}
+	}
+	return ""
+}

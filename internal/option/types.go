@@ -1,0 +1,31 @@
+package option
+
+import (
+	"fmt"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/schema"
+)
+
+// HostTypes returns the types of a kernel map in host form: those of the file Types, or else the kernel's.
+func HostTypes(m MapConfig, of mapwatch.Map) (key, value schema.Type, err error) {
+	shape := of.Shape()
+	key.Bytes, value.Bytes = shape.KeyBytes, shape.ValueBytes
+	if m.Types != "" {
+		key.Layout, value.Layout, err = FileTypes(m.Types, shape)
+	} else {
+		key.Layout, value.Layout = of.Layouts()
+	}
+	return key, value, err
+}
+
+// FileTypes returns the types that an object file has for a map.
+func FileTypes(file string, shape mapwatch.Shape) (key, value layout.Layout, err error) {
+	key, value, err = mapwatch.FileLayouts(file, shape.Name)
+	if err == nil && (key.Known() && key.Bytes != shape.KeyBytes || value.Known() && value.Bytes != shape.ValueBytes) {
+		err = fmt.Errorf("map %s of %s has keys of %d and values of %d bytes, and this one %d and %d: name the file that the map was loaded from",
+			shape.Name, file, key.Bytes, value.Bytes, shape.KeyBytes, shape.ValueBytes)
+	}
+	return key, value, err
+}
