@@ -1,49 +1,19 @@
 package node
 
 import (
-	"fmt"
 	"math"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sys/unix"
-
-	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // HostFacts is what programs on a host see of it. Fields of maps are translated by it.
-type HostFacts struct {
-	Monotonic   time.Duration  // CLOCK_MONOTONIC now: bpf_ktime_get_ns
-	Interfaces  map[string]int // the index of each network interface, by name
-	SecondNames map[string]int // likewise by second name (altname)
-	Hz          int            // jiffies a second; 0: not known
-	Jiffies     uint64         // now: bpf_jiffies64
-}
+type HostFacts = host.Facts
 
-// thisHost reads the facts of this host. Jiffies are read only if they are wanted, because
-// that takes a fifth of a second and CAP_BPF.
-func thisHost(jiffies bool) (f HostFacts, err error) {
-	if f.Interfaces, f.SecondNames, err = interfacesOfHost(); err != nil {
-		return f, fmt.Errorf("list network interfaces: %w", err)
-	}
-	if jiffies {
-		j, err := mapwatch.ReadJiffies()
-		f.Hz, f.Jiffies, f.Monotonic = j.Hz, j.Now, j.Monotonic
-		return f, err
-	}
-	f.Monotonic, err = readMonotonic()
-	return f, err
-}
-
-func readMonotonic() (time.Duration, error) {
-	var now unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
-		return 0, fmt.Errorf("read the monotonic clock: %w", err)
-	}
-	return time.Duration(now.Nano()), nil
-}
+var thisHost, readMonotonic = host.Read, host.Monotonic
 
 // hostView has the facts of this host that fields are translated by. It is safe for
 // concurrent use.

@@ -1,4 +1,4 @@
-package node
+package host
 
 import (
 	"maps"
@@ -19,7 +19,7 @@ func TestJiffiesInContainer(t *testing.T) {
 	need.Root(t)
 	need.BPF(t)
 	type result struct {
-		HostFacts
+		Facts
 		err error
 	}
 	done := make(chan result, 1)
@@ -30,7 +30,7 @@ func TestJiffiesInContainer(t *testing.T) {
 			func() error { return unix.Unshare(unix.CLONE_FS | unix.CLONE_NEWNS) },
 			func() error { return unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") },
 			func() error { return unix.Mount("/dev/null", "/proc/timer_list", "", unix.MS_BIND, "") },
-			func() (err error) { r.HostFacts, err = thisHost(true); return err },
+			func() (err error) { r.Facts, err = Read(true); return err },
 		} {
 			if r.err = step(); r.err != nil {
 				break
@@ -44,7 +44,7 @@ func TestJiffiesInContainer(t *testing.T) {
 	}
 	// Linux begins to count five minutes before the counter's lower half wraps.
 	if began := int64(r.Jiffies) - 1<<32 + 300*int64(r.Hz); r.Hz == 0 || began < 0 || float64(began) > r.Monotonic.Seconds()*float64(r.Hz)+1 {
-		t.Errorf("%+v, so the host had counted %d jiffies", r.HostFacts, began)
+		t.Errorf("%+v, so the host had counted %d jiffies", r.Facts, began)
 	}
 }
 
@@ -52,7 +52,7 @@ func TestJiffiesInContainer(t *testing.T) {
 func TestSecondNames(t *testing.T) {
 	need.Root(t)
 	type result struct {
-		HostFacts
+		Facts
 		said []byte
 		err  error
 	}
@@ -62,7 +62,7 @@ func TestSecondNames(t *testing.T) {
 		var r result
 		if r.err = unix.Unshare(unix.CLONE_NEWNET); r.err == nil {
 			if r.said, r.err = exec.Command("ip", "link", "property", "add", "dev", "lo", "altname", "wan0", "altname", "a-name-of-22-characters").CombinedOutput(); r.err == nil {
-				r.HostFacts, r.err = thisHost(false)
+				r.Facts, r.err = Read(false)
 			}
 		}
 		done <- r
@@ -85,13 +85,13 @@ func TestSlowClockReading(t *testing.T) {
 	var uptime time.Duration
 	booted := time.Unix(1_700_000_000, 0)
 	pause := func() time.Duration { uptime += 3 * time.Second; return uptime }
-	v := &hostView{monotonic: func() (time.Duration, error) { return pause(), nil }, now: func() time.Time { return booted.Add(pause()) }}
+	v := &View{monotonic: func() (time.Duration, error) { return pause(), nil }, now: func() time.Time { return booted.Add(pause()) }}
 	v.host.Store(&schema.Host{Booted: booted.UnixNano()})
-	if was := v.follow(); was != nil {
+	if was := v.FollowClocks(); was != nil {
 		t.Errorf("moved by %v", time.Duration(v.host.Load().Booted-was.Booted))
 	}
 	booted = booted.Add(time.Hour)
-	if v.follow() == nil {
+	if v.FollowClocks() == nil {
 		t.Error("the host was suspended for an hour, and that is not seen")
 	}
 }

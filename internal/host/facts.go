@@ -1,0 +1,53 @@
+package host
+
+import (
+	"fmt"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/internal/netif"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// Facts is what programs on a host see of it. Fields of maps are translated by it.
+type Facts struct {
+	Monotonic   time.Duration  // CLOCK_MONOTONIC now: bpf_ktime_get_ns
+	Interfaces  map[string]int // the index of each network interface, by name
+	SecondNames map[string]int // likewise by second name (altname)
+	Hz          int            // jiffies a second; 0: not known
+	Jiffies     uint64         // now: bpf_jiffies64
+}
+
+// Read returns the facts of this host. It reads jiffies only on request, because that takes a fifth
+// of a second and CAP_BPF.
+func Read(jiffies bool) (f Facts, err error) {
+	links, err := netif.List()
+	if err != nil {
+		return f, fmt.Errorf("list network interfaces: %w", err)
+	}
+	f.Interfaces, f.SecondNames = make(map[string]int), make(map[string]int)
+	for _, link := range links {
+		attrs := link.Attrs()
+		f.Interfaces[attrs.Name] = attrs.Index
+		for _, name := range attrs.AltNames {
+			f.SecondNames[name] = attrs.Index
+		}
+	}
+	if jiffies {
+		j, err := mapwatch.ReadJiffies()
+		f.Hz, f.Jiffies, f.Monotonic = j.Hz, j.Now, j.Monotonic
+		return f, err
+	}
+	f.Monotonic, err = Monotonic()
+	return f, err
+}
+
+// Monotonic returns CLOCK_MONOTONIC of this host.
+func Monotonic() (time.Duration, error) {
+	var now unix.Timespec
+	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
+		return 0, fmt.Errorf("read the monotonic clock: %w", err)
+	}
+	return time.Duration(now.Nano()), nil
+}

@@ -1,0 +1,237 @@
+package host
+
+import (
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mapgossip/mapgossip/node/schema"
+)
+
+const (
+	// The process can stall between two readings of clocks. So the quickest of clockReadings counts,
+	// or the first that took no more than clockReading.
+	clockReadings = 5
+	clockReading  = 10 * time.Microsecond
+	// The clocks count as moved if their offset changed by more than clocksApart. Each move makes work
+	// for all members, so smaller ones are ignored. NTP changes the rate of both clocks alike.
+	clocksApart = time.Second
+	// MaxEarlier is how many moves of the clocks a View remembers.
+	MaxEarlier = 50
+	// interfacesAgain is the least time between a reading of the interfaces and one for an unknown index.
+	// Until then, the index stays unknown; the next scan corrects that.
+	interfacesAgain = 100 * time.Millisecond
+)
+
+// View has the facts that are in force. It is safe for concurrent use, except that only the event loop may
+// call FollowClocks, Earlier, ForgetEarlier, Save and Resume.
+type View struct {
+	read      func(jiffies bool) (Facts, error)
+	monotonic func() (time.Duration, error)
+	now       func() time.Time
+	host      atomic.Pointer[schema.Host]
+	moved     atomic.Bool
+	earlier   []*schema.Host
+
+	mu     sync.Mutex
+	readAt time.Time // when the interfaces were last read
+}
+
+// NewView returns a View of the facts that read returns, or of this host if read is nil. now is the wall clock.
+func NewView(read func(jiffies bool) (Facts, error), now func() time.Time) *View {
+	if read == nil {
+		return &View{read: Read, monotonic: Monotonic, now: now}
+	}
+	return &View{read: read, now: now, monotonic: func() (time.Duration, error) {
+		f, err := read(false)
+		return f.Monotonic, err
+	}}
+}
+
+// Host returns the facts that are in force, or nil before Begin. The caller must not change them.
+func (v *View) Host() *schema.Host { return v.host.Load() }
+
+// Now returns the host's wall clock.
+func (v *View) Now() time.Time { return v.now() }
+
+// Monotonic returns the host's monotonic clock.
+func (v *View) Monotonic() (time.Duration, error) { return v.monotonic() }
+
+// Moved reports whether an interface has a new index that waits for TakeMoved.
+func (v *View) Moved() bool { return v.moved.Load() }
+
+// Earlier returns the facts that were in force before each move of the clocks, oldest first.
+func (v *View) Earlier() []*schema.Host { return v.earlier }
+
+// ForgetEarlier empties Earlier. Call it when no element has a time from before a move.
+func (v *View) ForgetEarlier() { v.earlier = nil }
+
+// booted returns the wall time at which the monotonic clock was 0. It may have been earlier, by took at
+// most.
+func (v *View) booted() (booted int64, took time.Duration, err error) {
+	took = math.MaxInt64
+	for range clockReadings {
+		before, err := v.monotonic()
+		if err != nil {
+			return 0, 0, err
+		}
+		wall := v.now()
+		after, err := v.monotonic()
+		if err != nil {
+			return 0, 0, err
+		}
+		if after-before < took {
+			took, booted = after-before, wall.Add(-before).UnixNano()
+		}
+		if took <= clockReading {
+			break
+		}
+	}
+	return booted, took, nil
+}
+
+// FollowClocks compares wall clock and monotonic clock. They move against each other when the host was
+// suspended, when a virtual machine was paused or restored, and when the clock was set. Then FollowClocks
+// puts the new offset in force, and returns the previous facts; else nil. The caller must call
+// reconcile.Map.ClocksMoved for all maps with times, in the same iteration of the event loop.
+func (v *View) FollowClocks() (was *schema.Host) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	was = v.host.Load()
+	if was == nil {
+		return nil
+	}
+	booted, took, err := v.booted()
+	if err != nil || time.Duration(booted-was.Booted).Abs() <= clocksApart+took {
+		return nil
+	}
+	next := *was
+	next.Booted = booted
+	v.host.Store(&next)
+	v.earlier = append(v.earlier, was)
+	v.earlier = v.earlier[max(0, len(v.earlier)-MaxEarlier):]
+	return was
+}
+
+// Begin reads the facts for the first time. Later calls only add the jiffies, on request.
+func (v *View) Begin(jiffies bool) error {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	host := v.host.Load()
+	if host != nil && (host.Hz != 0 || !jiffies) {
+		return nil
+	}
+	f, err := v.read(jiffies)
+	if err != nil {
+		return err
+	}
+	next := &schema.Host{}
+	if host != nil {
+		*next = *host
+	} else if next.Booted, _, err = v.booted(); err != nil {
+		return err
+	}
+	if next.Hz = f.Hz; f.Hz != 0 {
+		next.Jiffies = f.Jiffies - uint64(f.Monotonic.Seconds()*float64(f.Hz))
+	}
+	next.Interfaces, _ = next.Interfaces.Update(f.Interfaces, f.SecondNames)
+	v.host.Store(next)
+	v.readAt = v.now()
+	return nil
+}
+
+// ReadInterfaces reads the interfaces again, after Begin. The known ones stay in force if that fails, and until
+// TakeMoved if an interface has a new index.
+func (v *View) ReadInterfaces() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.readAt = v.now()
+	f, err := v.read(false)
+	if err != nil {
+		return
+	}
+	next := *v.host.Load()
+	known, moved := next.Interfaces.Update(f.Interfaces, f.SecondNames)
+	if moved {
+		v.moved.Store(true)
+		return
+	}
+	next.Interfaces = known
+	v.host.Store(&next)
+}
+
+// ReadUnknown calls ReadInterfaces for an index without a name, unless the interfaces were read a moment ago.
+func (v *View) ReadUnknown() {
+	v.mu.Lock()
+	since := v.now().Sub(v.readAt)
+	v.mu.Unlock()
+	if since < 0 || since >= interfacesAgain {
+		v.ReadInterfaces()
+	}
+}
+
+// TakeMoved puts new indexes of interfaces in force, and reports whether there were any. The caller must then
+// fill all maps with interface fields again, in the same iteration of the event loop.
+func (v *View) TakeMoved() bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if !v.moved.Load() {
+		return false
+	}
+	f, err := v.read(false)
+	if err != nil {
+		return false // the next tick tries again
+	}
+	next := *v.host.Load()
+	next.Interfaces, _ = next.Interfaces.Update(f.Interfaces, f.SecondNames)
+	v.host.Store(&next)
+	v.moved.Store(false)
+	return true
+}
+
+// Saved is what the state directory has of the host. It is valid until the host reboots.
+type Saved struct {
+	Boot       string         `json:"boot"`
+	Booted     int64          `json:"booted"`            // schema.Host.Booted
+	Interfaces map[string]int `json:"interfaces"`        // also those that are gone
+	Second     map[string]int `json:"second,omitempty"`  // their second names, likewise
+	Earlier    []int64        `json:"earlier,omitempty"` // Booted of View.Earlier
+	Hz         int            `json:"hz,omitempty"`
+	Jiffies    uint64         `json:"jiffies,omitempty"` // schema.Host.Jiffies
+}
+
+// Save returns what the next run of the agent must know, or nil before Begin. boot is the kernel's boot ID.
+func (v *View) Save(boot string) *Saved {
+	host := v.host.Load()
+	if host == nil {
+		return nil
+	}
+	saved := &Saved{Boot: boot, Booted: host.Booted, Hz: host.Hz, Jiffies: host.Jiffies}
+	saved.Interfaces, saved.Second = host.Interfaces.Indexes()
+	for _, was := range v.earlier {
+		saved.Earlier = append(saved.Earlier, was.Booted)
+	}
+	return saved
+}
+
+// Resume puts the facts of an earlier run in force, after Begin. It reports whether an interface has
+// got a new index since.
+func (v *View) Resume(saved Saved) (moved bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	next := *v.host.Load()
+	known, _ := schema.Interfaces{}.Update(saved.Interfaces, saved.Second)
+	known, moved = known.Update(next.Interfaces.Indexes())
+	next.Booted, next.Interfaces = saved.Booted, known
+	if next.Hz == saved.Hz { // another measurement can differ by one
+		next.Jiffies = saved.Jiffies
+	}
+	v.host.Store(&next)
+	for _, booted := range saved.Earlier {
+		was := next
+		was.Booted = booted
+		v.earlier = append(v.earlier, &was)
+	}
+	return moved
+}

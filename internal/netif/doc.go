@@ -1,0 +1,2 @@
+// Package netif lists the network interfaces of a Linux host.
+package netif
