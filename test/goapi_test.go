@@ -110,8 +110,9 @@ func (c *checker) api() []string {
 	if err != nil {
 		c.t.Fatalf("type-check: %v", err)
 	}
-	l := apiList{lines: make(map[string]bool), seen: make(map[*types.TypeName]bool),
+	l := apiList{lines: make(map[string]bool), seen: make(map[*types.TypeName]bool), moved: make(map[*types.TypeName]bool),
 		kernel: mapwatch.Scope().Lookup("Kernel").Type().Underlying().(*types.Interface)}
+	var exported []types.Object
 	for _, dir := range offered {
 		if !c.has(dir) {
 			continue // this commit did not have it yet
@@ -122,8 +123,27 @@ func (c *checker) api() []string {
 		}
 		for _, name := range p.Scope().Names() {
 			if token.IsExported(name) {
-				l.object(p.Scope().Lookup(name))
+				exported = append(exported, p.Scope().Lookup(name))
 			}
+		}
+	}
+	for _, o := range exported {
+		if alias, is := o.(*types.TypeName); is {
+			if t, is := types.Unalias(alias.Type()).(*types.Named); is && t.Obj().Pkg() != nil && within(t.Obj().Pkg().Path(), module+"/internal") {
+				l.moved[t.Obj()] = true
+			}
+		}
+	}
+	for _, o := range exported {
+		l.object(o)
+	}
+	if c.has("internal/schema") { // signatures lead there, and no longer to the names that programs use
+		names, err := c.Import(module + "/node/schema")
+		if err != nil {
+			c.t.Fatalf("type-check: %v", err)
+		}
+		for _, name := range []string{"Advice", "Advised", "Watched"} {
+			l.object(names.Scope().Lookup(name))
 		}
 	}
 	for len(l.needed) > 0 {
@@ -235,8 +255,9 @@ func TestNoOffer(t *testing.T) {
 type apiList struct {
 	lines  map[string]bool
 	seen   map[*types.TypeName]bool
-	needed []*types.TypeName // in signatures, and not listed yet
-	kernel *types.Interface  // mapwatch.Kernel
+	moved  map[*types.TypeName]bool // internal types with an alias in an offered package
+	needed []*types.TypeName        // in signatures, and not listed yet
+	kernel *types.Interface         // mapwatch.Kernel
 }
 
 func (l *apiList) add(format string, args ...any) { l.lines[fmt.Sprintf(format, args...)] = true }
@@ -265,7 +286,7 @@ func (l *apiList) object(o types.Object) {
 
 // named lists a type with its fields and methods.
 func (l *apiList) named(name string, t *types.Named) {
-	ours := isOffered(t.Obj().Pkg())
+	ours := l.isOffered(t.Obj())
 	switch under := t.Underlying().(type) {
 	case *types.Struct:
 		l.add("type %s struct", name)
@@ -313,8 +334,8 @@ func (l *apiList) ofKernel(method string) bool {
 // in a literal of the outer struct, so their lines differ.
 func (l *apiList) fields(kind, name string, of *types.Struct) {
 	for field := range of.Fields() {
-		named, _ := field.Type().(*types.Named)
-		if field.Exported() && (!field.Embedded() || named != nil && isOffered(named.Obj().Pkg())) {
+		named, _ := types.Unalias(field.Type()).(*types.Named)
+		if field.Exported() && (!field.Embedded() || named != nil && l.isOffered(named.Obj())) {
 			l.add("%s %s.%s %s", kind, name, field.Name(), l.text(field.Type()))
 		}
 		if inner, is := field.Type().Underlying().(*types.Struct); is && field.Embedded() {
@@ -323,8 +344,9 @@ func (l *apiList) fields(kind, name string, of *types.Struct) {
 	}
 }
 
-func isOffered(p *types.Package) bool {
-	return slices.Contains(offered, strings.TrimPrefix(strings.TrimPrefix(p.Path(), module), "/"))
+// isOffered reports whether an offered package declares a type, or has an alias of that internal type.
+func (l *apiList) isOffered(t *types.TypeName) bool {
+	return l.moved[t] || slices.Contains(offered, strings.TrimPrefix(strings.TrimPrefix(t.Pkg().Path(), module), "/"))
 }
 
 // text returns a type as programs write it, and notes which types of the module it needs.

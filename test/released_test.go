@@ -253,6 +253,7 @@ func newNames(lines []string) names {
 		n.lines[line] = true
 		if alias := regexp.MustCompile(`^type (\S+) = (\S+)$`).FindStringSubmatch(line); alias != nil {
 			n.aliases[alias[1]] = alias[2]
+			n.lines["type "+alias[2]+" = "+alias[2]] = true // what have makes of a released alias whose type has moved
 		}
 	}
 	return n

@@ -19,7 +19,7 @@ import (
 
 	"go.yaml.in/yaml/v4"
 
-	"github.com/mapgossip/mapgossip/node/schema"
+	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 //go:embed *.yaml

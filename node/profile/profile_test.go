@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // TestProfiles holds each profile against the struct that it describes, made from the places of

@@ -1,8 +1,9 @@
-package schema
+package sample
 
 import (
 	"slices"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -18,7 +19,7 @@ type Keeper struct {
 func (w *Watched) CountsReferences(keepers []Keeper) (_ Advised, is bool) {
 	counts := make(map[string]uint64)
 	for _, k := range keepers {
-		r, err := CompileReference(k.Key, k.Watched.Key, k.Value)
+		r, err := schema.CompileReference(k.Key, k.Watched.Key, k.Value)
 		if err != nil || k.InPart() || k.full != 0 {
 			return Advised{}, false
 		}
@@ -50,7 +51,7 @@ func (w *Watched) CountsReferences(keepers []Keeper) (_ Advised, is bool) {
 			}
 		}
 		if t := w.testimony("value", of); 10*right >= 9*len(counts) && (t.adds && t.subtracts || min(several, fell) >= FewElements) {
-			return Advised{Field: Field{Name: of.name, Kind: Local, References: true},
+			return Advised{Field: schema.Field{Name: of.name, Kind: schema.Local, References: true},
 				Reason: "it is the number of elements that keep this one. Programs must add to it atomically"}, true
 		}
 	}

@@ -1,4 +1,4 @@
-package schema
+package sample
 
 import (
 	"encoding/binary"
@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 // pooled is a map whose elements have a protocol, a client's port and a public one, and the queues beside it.
@@ -20,7 +22,7 @@ type pooled struct {
 }
 
 func newPooled(queues ...*[]uint16) *pooled {
-	p := &pooled{Watched: Watched{Key: Type{Bytes: 8}, Value: Type{Bytes: 8}}, dice: rand.New(rand.NewPCG(1, 2)), elements: make(map[string]string), now: time.Hour, queues: queues}
+	p := &pooled{Watched: Watched{Key: schema.Type{Bytes: 8}, Value: schema.Type{Bytes: 8}}, dice: rand.New(rand.NewPCG(1, 2)), elements: make(map[string]string), now: time.Hour, queues: queues}
 	for range queues {
 		p.pools = append(p.pools, &Pool{Bytes: 4})
 	}
@@ -54,7 +56,7 @@ func (p *pooled) watch() {
 	for key, value := range p.elements {
 		keys, values = append(keys, key...), append(values, value...)
 	}
-	p.Add(keys, values, len(p.elements), p.now+time.Millisecond, p.now+2*time.Millisecond, &Host{})
+	p.Add(keys, values, len(p.elements), p.now+time.Millisecond, p.now+2*time.Millisecond, &schema.Host{})
 	p.EndRead(true)
 }
 

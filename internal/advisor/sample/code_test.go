@@ -1,10 +1,11 @@
-package schema
+package sample
 
 import (
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
@@ -45,7 +46,7 @@ func TestAdviseUses(t *testing.T) {
 		"it was no time":      {now, []code.Use{use(8, 8, code.IsDuration, code.Unit{})}, "", false, "value[8:16] looks like a time, but"},
 		"something else, too": {now, []code.Use{use(8, 8, code.StoresOther, code.Unit{})}, "value[8:16]: time", false, ""},
 	} {
-		w := &Watched{Key: Type{Bytes: 4}, Value: Type{Bytes: 16}}
+		w := &Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 16}}
 		w.Add(nil, nil, 0, time.Hour, time.Hour, busyHost())
 		if test.write != nil {
 			w = watched(w.Value, busyHost(), time.Hour, 40, 12, test.write)
@@ -64,7 +65,7 @@ func TestAdviseUses(t *testing.T) {
 // TestInterfaceByName: each of these names makes an interface likely, and none makes it sure.
 func TestInterfaceByName(t *testing.T) {
 	for _, name := range []string{"ifindex", "out_if_idx", "oif", "ifindex_count", "if_index_len"} {
-		value := Type{Bytes: 8, Layout: layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: name, Layout: number("__u64", 8)}}}}
+		value := schema.Type{Bytes: 8, Layout: layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: name, Layout: number("__u64", 8)}}}}
 		got := watched(value, busyHost(), time.Hour, 10, 2, func(b []byte, _, _ int, _ time.Duration) { put(b, 1) }).Advise()
 		if len(got.Fields) != 1 || got.Fields[0].Sure {
 			t.Errorf("%s: %+v", name, got.Fields)

@@ -1,25 +1,27 @@
-package schema
+package sample
 
 import (
 	"encoding/binary"
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 // TestHandsOutTwo: new elements have the next port and the next address. Both numbers are shared, and only the rest stays
 // with each host.
 func TestHandsOutTwo(t *testing.T) {
-	cursors := Watched{Key: Type{Bytes: 4}, Value: Type{Bytes: 12}}
-	flows := Watched{Key: Type{Bytes: 4}, Value: Type{Bytes: 4}}
+	cursors := Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 12}}
+	flows := Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 4}}
 	var keys, values []byte
 	for i := range uint32(40) {
 		now := time.Hour + time.Duration(i)*time.Second
 		value := binary.NativeEndian.AppendUint32(nil, 20000+3*i)
 		value = append(binary.NativeEndian.AppendUint32(value, 300+7*i), "host"...)
-		cursors.Add(make([]byte, 4), value, 1, now, now+time.Millisecond, &Host{})
+		cursors.Add(make([]byte, 4), value, 1, now, now+time.Millisecond, &schema.Host{})
 		cursors.EndRead(true)
-		flows.Add(keys, values, len(keys)/4, now, now+time.Millisecond, &Host{})
+		flows.Add(keys, values, len(keys)/4, now, now+time.Millisecond, &schema.Host{})
 		flows.EndRead(true)
 		keys = binary.NativeEndian.AppendUint32(keys, i*i) // begins before the next read
 		values = binary.BigEndian.AppendUint16(values, uint16(20000+3*i))

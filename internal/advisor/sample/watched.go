@@ -1,4 +1,4 @@
-package schema
+package sample
 
 import (
 	"bytes"
@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
@@ -18,14 +19,14 @@ import (
 // Watched is what several reads of a map have shown. From that, Advise finds the fields that
 // the map needs. The zero Watched, with the types of the map, is ready to use.
 type Watched struct {
-	Key, Value Type
+	Key, Value schema.Type
 	CPUs       int        // of a per-CPU map: how many values an element has, each rounded up to 8 bytes; 0: it is no such map
 	NoCounts   bool       // the map cannot have Count fields
 	Uses       []code.Use // what programs do with the elements, if that is known
 	elements   map[string]*element
 	changes    int
 	born, gone int // elements that came and went between two reads
-	host       *Host
+	host       *schema.Host
 	until      int64      // monotonic: when the last read ended
 	reads      int        // that have ended, see EndRead
 	whole      bool       // the last of them had all elements of the map
@@ -63,7 +64,7 @@ const MostRead = MostWatched / 2
 
 // Add takes elements in host form, end to end, that were read between two moments of the
 // monotonic clock. It keeps nothing of keys and values.
-func (w *Watched) Add(keys, values []byte, n int, began, ended time.Duration, h *Host) {
+func (w *Watched) Add(keys, values []byte, n int, began, ended time.Duration, h *schema.Host) {
 	if w.elements == nil {
 		w.elements = make(map[string]*element)
 	}
@@ -137,11 +138,7 @@ func (w *Watched) Len() (elements, changes int) { return len(w.elements) / max(w
 // SameOnAllCPUs reports whether all CPUs had the same value for each key of a per-CPU map, but for the
 // fields of a.
 func (w *Watched) SameOnAllCPUs(a Advice) bool {
-	var fields []Field
-	for _, f := range a.Fields {
-		fields = append(fields, f.Field)
-	}
-	s, err := Compile(fields, w.Key, w.Value)
+	s, err := w.compile(a.Fields...)
 	if err != nil {
 		return false
 	}
@@ -157,6 +154,15 @@ func (w *Watched) SameOnAllCPUs(a Advice) bool {
 	return true
 }
 
+// compile finds advised fields in the types of the map.
+func (w *Watched) compile(advised ...Advised) (*schema.Schema, error) {
+	var fields []schema.Field
+	for _, f := range advised {
+		fields = append(fields, f.Field)
+	}
+	return schema.Compile(fields, w.Key, w.Value)
+}
+
 // Advice says which fields a map needs.
 type Advice struct {
 	Fields []Advised
@@ -166,13 +172,13 @@ type Advice struct {
 }
 
 // HasKind reports whether there are such fields.
-func (a Advice) HasKind(kind Kind) bool {
+func (a Advice) HasKind(kind schema.Kind) bool {
 	return slices.ContainsFunc(a.Fields, func(f Advised) bool { return f.Kind == kind })
 }
 
 // Advised is a Field, and why.
 type Advised struct {
-	Field
+	schema.Field
 	Reason  string
 	Bytes   string // the name of a typed field by its bytes, such as value[8:16]
 	Sure    bool   // false: it is likely, and the source of the program must confirm it
@@ -202,7 +208,7 @@ func (w *Watched) Advise() (a Advice) {
 	var silent []string // members that were 0 all the time
 	for _, p := range []struct {
 		name string
-		Type
+		schema.Type
 	}{{"key", w.Key}, {"value", w.Value}} {
 		if !p.Layout.Known() && p.Bytes > MostJudged {
 			a.Doubts = append(a.Doubts, fmt.Sprintf("%s[%d:%d]: not judged, because the types are not known", p.name, MostJudged, p.Bytes))
@@ -242,9 +248,9 @@ func (w *Watched) Advise() (a Advice) {
 			switch {
 			case doubt != "":
 				a.Doubts = append(a.Doubts, of.name+" "+doubt)
-			case p.name == "value" || found.Kind == Interface:
+			case p.name == "value" || found.Kind == schema.Interface:
 				a.Fields = append(a.Fields, *found)
-			case found.Kind == Time:
+			case found.Kind == schema.Time:
 				a.HostKeys = true
 				a.Doubts = append(a.Doubts, of.name+" is a time of this host's monotonic clock, in the key: no other host can use these elements, so do not replicate the map")
 			}
@@ -267,13 +273,13 @@ const MostJudged = 512
 
 // words returns the numbers of a type, in the order in which they are to be judged. Without a
 // layout, these are all aligned words of the first MostJudged bytes, the long ones first.
-func words(part string, t Type) (all []word) {
+func words(part string, t schema.Type) (all []word) {
 	if t.Layout.Known() {
 		return appendWords(nil, part, t.Layout, 0, false)
 	}
 	for _, size := range []int{8, 4, 2} {
 		for at := 0; at+size <= min(t.Bytes, MostJudged); at += size {
-			all = append(all, word{fmt.Sprintf("%s[%d:%d]", part, at, at+size), at, size, numberOf(size), false})
+			all = append(all, word{fmt.Sprintf("%s[%d:%d]", part, at, at+size), at, size, schema.NumberOf(size), false})
 		}
 	}
 	return all
@@ -387,7 +393,7 @@ func (w *Watched) judge(of word, all [][]written, guessed bool) (_ *Advised, dou
 // counted 4 GB. Without types, both look alike.
 func (w *Watched) widen(found *Advised, of word) {
 	at := of.at &^ 7
-	whole := word{name: fmt.Sprintf("value[%d:%d]", at, at+8), at: at, bytes: 8, number: numberOf(8)}
+	whole := word{name: fmt.Sprintf("value[%d:%d]", at, at+8), at: at, bytes: 8, number: schema.NumberOf(8)}
 	if of.bytes != 4 || at+8 > w.Value.Bytes || w.inParts("value", whole) {
 		return
 	}
@@ -436,13 +442,14 @@ func (w *Watched) judgeInterface(of word, all [][]written, guessed bool) (_ *Adv
 	elements, names := 0, make(map[uint64]string)
 	for _, numbers := range all {
 		for _, n := range numbers {
-			name, known := w.host.Interfaces.name(n.n)
+			if n.n == 0 {
+				continue
+			}
+			name, known := schema.InterfaceName(w.host, n.n)
 			if !known {
 				return nil, ""
 			}
-			if n.n != 0 {
-				names[n.n] = name.String()
-			}
+			names[n.n] = name
 		}
 		if numbers[0].n != 0 {
 			elements++
@@ -452,10 +459,11 @@ func (w *Watched) judgeInterface(of word, all [][]written, guessed bool) (_ *Adv
 		return nil, ""
 	}
 	chance := 1.0
+	indexes, _ := w.host.Interfaces.Indexes()
 	for index := range names {
 		below := 0
-		for other := range w.host.Interfaces.names {
-			if other <= index {
+		for _, other := range indexes {
+			if uint64(other) <= index {
 				below++
 			}
 		}
@@ -466,7 +474,7 @@ func (w *Watched) judgeInterface(of word, all [][]written, guessed bool) (_ *Adv
 		shown = append(shown, fmt.Sprintf("%d (%s)", index, names[index]))
 	}
 	values := strings.Join(shown[:min(len(shown), 4)], ", ")
-	found := &Advised{Field: Field{Name: of.name, Kind: Interface}, Reason: "its values are interfaces of this host: " + values}
+	found := &Advised{Field: schema.Field{Name: of.name, Kind: schema.Interface}, Reason: "its values are interfaces of this host: " + values}
 	switch named, rare := namesInterface(of.name), elements >= FewElements && chance < rareChance; {
 	case named || rare:
 		found.Sure = named && rare
@@ -500,7 +508,7 @@ func (w *Watched) judgeCounter(of word, all [][]written) *Advised {
 	if grown < FewElements || w.reads > furthestState && len(distinct) < furthestState {
 		return nil
 	}
-	found := &Advised{Field: Field{Name: of.name, Kind: Local}, Reason: fmt.Sprintf("it grew again and again in %d elements, as a counter of packets or bytes does", grown), Sure: false}
+	found := &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: fmt.Sprintf("it grew again and again in %d elements, as a counter of packets or bytes does", grown), Sure: false}
 	if flags := steadyBits(all); flags > 0 {
 		found.Bits = fmt.Sprintf("%d-%d", flags, 8*of.bytes-1)
 		found.Reason += asFlags
@@ -531,7 +539,7 @@ func steadyBits(all [][]written) int {
 // that tells which: one byte or an enum. It returns nothing if all elements are alike.
 func (w *Watched) judgeVariants(of word, all []word) (_ *Advised, doubt string) {
 	for _, by := range all {
-		if by.number.Kind != layout.Enum && by.bytes != 1 || overlap(by.at, by.bytes, of.at, of.bytes) {
+		if by.number.Kind != layout.Enum && by.bytes != 1 || schema.Overlap(by.at, by.bytes, of.at, of.bytes) {
 			continue
 		}
 		variant := func(e *element) uint64 {
@@ -577,7 +585,7 @@ func (w *Watched) judgeVariants(of word, all []word) (_ *Advised, doubt string) 
 // A member with more values than mostVariants does not tell variants of a union apart.
 const mostVariants = 8
 
-func (of *word) most() uint64 { return (&field{bytes: of.bytes}).most() }
+func (of *word) most() uint64 { return 1<<(8*of.bytes) - 1 }
 
 // text returns a number as a condition names it.
 func (of *word) text(n uint64) string {

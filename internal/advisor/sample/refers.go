@@ -1,4 +1,4 @@
-package schema
+package sample
 
 import (
 	"bytes"
@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
@@ -46,7 +47,7 @@ func (l leaf) of(key, value string) string {
 
 // leaves returns the members of a type, in their order. raw: its words of 2 bytes instead, and a
 // byte that is left over.
-func leaves(part string, t Type, raw bool) (all []leaf) {
+func leaves(part string, t schema.Type, raw bool) (all []leaf) {
 	if raw {
 		for at := 0; at < min(t.Bytes, MostJudged); at += 2 {
 			end := min(at+2, t.Bytes)
@@ -96,7 +97,7 @@ func (w *Watched) sources(by grain) (all []leaf) {
 	all = w.sources(byWords)
 	for _, p := range []struct {
 		name string
-		Type
+		schema.Type
 	}{{"key", w.Key}, {"value", w.Value}} {
 		for at := range min(p.Bytes, MostJudged) {
 			all = append(all, leaf{name: fmt.Sprintf("%s[%d:%d]", p.name, at, at+1), at: at, bytes: 1, value: p.name == "value"})
@@ -109,7 +110,7 @@ func (w *Watched) sources(by grain) (all []leaf) {
 }
 
 // cut returns the leaves of a type, in their order.
-func cut(part string, t Type, by grain) (all []leaf) {
+func cut(part string, t schema.Type, by grain) (all []leaf) {
 	if by == byOddWords && part == "key" && t.Bytes > 1 {
 		all = []leaf{{name: "key[0:1]", bytes: 1}}
 		for at := 1; at < t.Bytes; at += 2 {
@@ -323,7 +324,7 @@ func (w *Watched) findBy(by grain, s search) []leaf {
 
 // leads reports whether a way leads nine in ten elements to one of the other map that no way has reached yet.
 func (w *Watched) leads(y way, s search, elements []led) bool {
-	r, err := CompileReference(y.String(), w.Key, w.Value)
+	r, err := schema.CompileReference(y.String(), w.Key, w.Value)
 	if err != nil || r.Bytes() != s.other.Key.Bytes || !isPlausible(y.parts) {
 		return false
 	}
@@ -341,7 +342,7 @@ func (w *Watched) leads(y way, s search, elements []led) bool {
 
 // beganApart reports whether programs add the elements of both maps, and most of those that r leads to began at another time. If each
 // element leads to its own one, that is chance: TCP and UDP count through the same ports.
-func (w *Watched) beganApart(other *Watched, r *Reference) bool {
+func (w *Watched) beganApart(other *Watched, r *schema.Reference) bool {
 	inserts := func(u code.Use) bool { return u.Does == code.Inserts }
 	if !slices.ContainsFunc(w.Uses, inserts) || !slices.ContainsFunc(other.Uses, inserts) {
 		return false

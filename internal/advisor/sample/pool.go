@@ -1,4 +1,4 @@
-package schema
+package sample
 
 import (
 	"encoding/binary"
@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
@@ -116,17 +117,13 @@ func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
 			pieces = append(pieces, leaf{name: "value", at: at, bytes: size})
 		}
 		port := w.portOf(gone, pieces, sources, raw)
-		r, err := CompileReference(port, w.Key, w.Value)
+		r, err := schema.CompileReference(port, w.Key, w.Value)
 		if err != nil || r.Bytes() != p.Bytes {
 			continue
 		}
 		t = Taken{Port: port}
-		at := 0
-		for _, p := range r.pieces {
-			if p.fixed != nil {
-				t.Zeros = append(t.Zeros, code.Member{At: at, Bytes: p.size})
-			}
-			at += p.size
+		for _, fixed := range schema.FixedPlaces(r) {
+			t.Zeros = append(t.Zeros, code.Member{At: fixed.At, Bytes: fixed.Bytes})
 		}
 		if took := w.taking(gone, r); took != nil {
 			mirrors := w.mirrors(gone, took)
@@ -199,7 +196,7 @@ func (f *front) tookFor(e *element) bool {
 
 // taking returns the elements that have what was taken, or nil if that may be chance. More than half of these elements must
 // have begun while it was known to be free. Connections that end between two reads take something, too, and are never seen.
-func (w *Watched) taking(gone []front, r *Reference) map[*element]bool {
+func (w *Watched) taking(gone []front, r *schema.Reference) map[*element]bool {
 	has, took := make(map[string][]*element), make(map[*element]bool)
 	for key, e := range w.elements {
 		port := string(r.Append(nil, []byte(key), e.values[0].value))
@@ -251,7 +248,7 @@ func (w *Watched) mirrors(gone []front, took map[*element]bool) map[*element]boo
 
 // tellApart returns what elements that took something have in common, if others began at the same time that did not.
 // The first condition leaves out the mirrors.
-func (w *Watched) tellApart(took, mirrors map[*element]bool, port *Reference) (when, unclear []string) {
+func (w *Watched) tellApart(took, mirrors map[*element]bool, port *schema.Reference) (when, unclear []string) {
 	left := make(map[string]*element) // those that may have taken something
 	for key, e := range w.elements {
 		left[key] = e
@@ -289,7 +286,7 @@ func (w *Watched) tellApart(took, mirrors map[*element]bool, port *Reference) (w
 }
 
 // isPartOf reports whether a reference takes the first byte of a member.
-func (w *Watched) isPartOf(of word, r *Reference) bool {
+func (w *Watched) isPartOf(of word, r *schema.Reference) bool {
 	key, value := make([]byte, w.Key.Bytes), make([]byte, w.Value.Bytes)
 	without := string(r.Append(nil, key, value))
 	if strings.HasPrefix(of.name, "key") {
@@ -305,14 +302,14 @@ func (w *Watched) variants() []word {
 	var members []word
 	for _, part := range []struct {
 		name string
-		Type
+		schema.Type
 	}{{"key", w.Key}, {"value", w.Value}} {
 		if part.Layout.Known() {
 			members = append(members, words(part.name, part.Type)...)
 			continue
 		}
 		for at := range min(part.Bytes, MostJudged) {
-			members = append(members, word{name: fmt.Sprintf("%s[%d:%d]", part.name, at, at+1), at: at, bytes: 1, number: numberOf(1)})
+			members = append(members, word{name: fmt.Sprintf("%s[%d:%d]", part.name, at, at+1), at: at, bytes: 1, number: schema.NumberOf(1)})
 		}
 	}
 	return slices.DeleteFunc(members, func(of word) bool { return of.shared || of.bytes != 1 && of.number.Kind != layout.Enum })

@@ -1,10 +1,11 @@
-package schema
+package sample
 
 import (
 	"cmp"
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
@@ -26,11 +27,7 @@ const soon = 3 * time.Second
 // Life tells what has happened in a map with the fields of a.
 func (w *Watched) Life(a Advice) Life {
 	l := Life{Refreshed: w.refreshed(a), Born: w.born / max(w.CPUs, 1), Gone: w.gone / max(w.CPUs, 1)}
-	var fields []Field
-	for _, f := range a.Fields {
-		fields = append(fields, f.Field)
-	}
-	s, err := Compile(fields, w.Key, w.Value)
+	s, err := w.compile(a.Fields...)
 	if err != nil {
 		return l
 	}
@@ -39,7 +36,7 @@ func (w *Watched) Life(a Advice) Life {
 	}
 	l.Counts = len(w.elements) > 0
 	for _, e := range w.elements {
-		l.Counts = l.Counts && s.Value.Alike(e.values[len(e.values)-1].value, make([]byte, w.Value.Bytes))
+		l.Counts = l.Counts && s.Value.Alike(e.last(), make([]byte, w.Value.Bytes))
 		used, changed := false, false
 		for i := 1; i < len(e.values); i++ {
 			alike := s.Value.Alike(e.values[i-1].value, e.values[i].value)
@@ -51,7 +48,7 @@ func (w *Watched) Life(a Advice) Life {
 		case used:
 			l.Used++
 		}
-		last, known := w.lastUse(s, e.values[len(e.values)-1].value)
+		last, known := schema.LatestTime(&s.Value, e.last(), w.until)
 		if !known {
 			continue
 		}
@@ -67,7 +64,7 @@ func (w *Watched) Life(a Advice) Life {
 // timeouts returns after how long programs take the Time fields of a for too old. Very short times are those of rate limits.
 func (w *Watched) timeouts(a Advice) (all []time.Duration) {
 	for _, of := range words("value", w.Value) {
-		at := slices.IndexFunc(a.Fields, func(f Advised) bool { return f.Name == of.name && f.Kind == Time })
+		at := slices.IndexFunc(a.Fields, func(f Advised) bool { return f.Name == of.name && f.Kind == schema.Time })
 		if at < 0 || a.Fields[at].present && w.testimony("value", of).ends { // what programs add is part of their clock
 			continue
 		}
@@ -78,20 +75,4 @@ func (w *Watched) timeouts(a Advice) (all []time.Duration) {
 		}
 	}
 	return all
-}
-
-// lastUse returns the latest time in a value that has passed, as the monotonic clock showed it.
-func (w *Watched) lastUse(s *Schema, value []byte) (last int64, known bool) {
-	for i := range s.Value.fields {
-		f := &s.Value.fields[i]
-		if f.kind != Time || f.unit.ns == 0 || !f.applies(value) {
-			continue
-		}
-		n := f.number.Load(value[f.at:][:f.bytes])
-		if n == 0 || n > uint64(w.until)/f.unit.ns {
-			continue
-		}
-		last, known = max(last, int64(n*f.unit.ns)), true
-	}
-	return last, known
 }

@@ -1,4 +1,4 @@
-package schema
+package sample
 
 import (
 	"encoding/binary"
@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -17,11 +18,11 @@ func natTables(typed bool) (connections, reverse, settings *Watched) {
 	member := func(name string, at, bytes int) layout.Field {
 		return layout.Field{Name: name, Offset: 8 * at, Layout: number("__u", bytes)}
 	}
-	structOf := func(bytes int, fields ...layout.Field) Type {
+	structOf := func(bytes int, fields ...layout.Field) schema.Type {
 		if !typed {
-			return Type{Bytes: bytes}
+			return schema.Type{Bytes: bytes}
 		}
-		return Type{Bytes: bytes, Layout: layout.Layout{Kind: layout.Struct, Bytes: bytes, Fields: fields}}
+		return schema.Type{Bytes: bytes, Layout: layout.Layout{Kind: layout.Struct, Bytes: bytes, Fields: fields}}
 	}
 	connections = &Watched{Key: structOf(16, member("client", 0, 4), member("server", 4, 4), member("client_port", 8, 2), member("server_port", 10, 2), member("protocol", 12, 1)),
 		Value: structOf(16, member("last_seen", 0, 8), member("public_address", 8, 4), member("public_port", 12, 2))}
@@ -77,11 +78,11 @@ func TestRefersToPrefix(t *testing.T) {
 	address := func(name string, at int) layout.Field {
 		return layout.Field{Name: name, Offset: 8 * at, Layout: layout.Layout{Kind: layout.Array, Bytes: 16, Count: 16, Element: &octet}}
 	}
-	key := Type{Bytes: 40, Layout: of(layout.Struct, 40, member("version", 0, 1), member("protocol", 1, 1), member("source_port", 2, 2), member("port", 4, 2),
+	key := schema.Type{Bytes: 40, Layout: of(layout.Struct, 40, member("version", 0, 1), member("protocol", 1, 1), member("source_port", 2, 2), member("port", 4, 2),
 		layout.Field{Name: "address", Offset: 64, Layout: of(layout.Union, 32,
 			layout.Field{Name: "v4", Layout: of(layout.Struct, 8, member("source", 0, 4), member("destination", 4, 4))},
 			layout.Field{Name: "v6", Layout: of(layout.Struct, 32, address("source", 0), address("destination", 16))})})}
-	value := Type{Bytes: 20, Layout: of(layout.Struct, 20, member("port", 0, 2), address("address", 4))}
+	value := schema.Type{Bytes: 20, Layout: of(layout.Struct, 20, member("port", 0, 2), address("address", 4))}
 	random, order := rand.New(rand.NewPCG(1, 1)), binary.BigEndian
 	for prefix, want := range map[string][2]string{
 		"\x00\x64\xff\x9b\x00\x00\x00\x00\x00\x00\x00\x00": {"0x01+key[1:2]+key[4:6]+value[0:2]+0x0000+key[36:40]+value[4:20]+0x" + strings.Repeat("00", 12),
@@ -124,8 +125,8 @@ func TestRefersToBytes(t *testing.T) {
 			return append(order.AppendUint32(order.AppendUint16([]byte{protocol}, port), address), 0)
 		}, "key[0:1]+key[2:4]+value[0:4]+0x00"},
 	} {
-		connections := &Watched{Key: Type{Bytes: 8}, Value: Type{Bytes: 8}}
-		reverse := &Watched{Key: Type{Bytes: len(c.reverse(0, 0, 0))}, Value: Type{Bytes: 4}}
+		connections := &Watched{Key: schema.Type{Bytes: 8}, Value: schema.Type{Bytes: 8}}
+		reverse := &Watched{Key: schema.Type{Bytes: len(c.reverse(0, 0, 0))}, Value: schema.Type{Bytes: 4}}
 		random := rand.New(rand.NewPCG(1, 1))
 		for i := range uint32(40) {
 			protocol, state, port, address := byte(6+11*(i%2)), byte(1+i%3), uint16(30000+random.IntN(30000)), 0xc0000201+i%5
@@ -163,11 +164,11 @@ func TestRefersToHalves(t *testing.T) {
 		{true, 2, 3, "0x02+key.protocol+key.port+key.address\n0x03+key.protocol+value.client_port+value.client"},
 		{false, 0, 1, "0x00+key[6:7]+key[4:6]+key[0:4]\n0x01+key[6:7]+value[4:6]+value[0:4]"},
 	} {
-		structOf := func(fields ...layout.Field) Type {
+		structOf := func(fields ...layout.Field) schema.Type {
 			if !c.typed {
-				return Type{Bytes: 8}
+				return schema.Type{Bytes: 8}
 			}
-			return Type{Bytes: 8, Layout: layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: fields}}
+			return schema.Type{Bytes: 8, Layout: layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: fields}}
 		}
 		connections := &Watched{Key: structOf(member("address", 0, 4), member("port", 4, 2), member("protocol", 6, 1)),
 			Value: structOf(member("client", 0, 4), member("client_port", 4, 2), member("direction", 6, 1))}

@@ -1,4 +1,4 @@
-package schema
+package sample
 
 import (
 	"encoding/binary"
@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
@@ -44,7 +45,7 @@ func TestAdviseLimits(t *testing.T) {
 		{"packets, and the last one", typed, func(s *state, now time.Duration, random uint64) { *s = state{now, s.n + 1} }, "value.start: time\nvalue.packets: local", ""},
 		{"a map that cannot have counters", typed, limit(2 * time.Second), "value.start: time", "value.packets goes up and down"},
 	} {
-		w, random := &Watched{NoCounts: strings.Contains(c.name, "cannot"), Key: Type{Bytes: 4}, Value: Type{Bytes: 16, Layout: c.layout}}, rand.New(rand.NewPCG(1, 1))
+		w, random := &Watched{NoCounts: strings.Contains(c.name, "cannot"), Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 16, Layout: c.layout}}, rand.New(rand.NewPCG(1, 1))
 		all, next := make([]state, elements), uptime
 		for now := uptime; now < uptime+15*time.Second; now += time.Duration(random.Int64N(3e6)) {
 			c.packet(&all[random.IntN(elements)], now, random.Uint64())
@@ -72,7 +73,7 @@ func TestAdviseLimits(t *testing.T) {
 func TestAdviseFewClients(t *testing.T) {
 	counter := code.Member{At: 8, Bytes: 8}
 	for clients, want := range map[int]string{FewElements: "value[8:12]: count since value[0:8]", 1: "value[0:8]: time", 0: "value[0:8]: time"} {
-		w := &Watched{Key: Type{Bytes: 4}, Value: Type{Bytes: 16}, Uses: []code.Use{
+		w := &Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 16}, Uses: []code.Use{
 			{Member: code.Member{Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}, {Member: code.Member{Bytes: 8}, Does: code.ComparesClock, Unit: code.Unit{By: 1}},
 			{Member: counter, Does: code.Adds, InPlace: true}, {Member: counter, Does: code.StoresNever, InPlace: true}, {Member: counter, Does: code.Reads}}}
 		for now := time.Hour; now < time.Hour+20*time.Second; now += 700 * time.Millisecond {

@@ -1,4 +1,4 @@
-package schema
+package sample
 
 import (
 	"cmp"
@@ -12,8 +12,22 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
+
+// conn is struct conn { __u8 type; char flags:4; …; __u64 last_seen; __u32 ifindex; __u32 packets; }.
+var conn = schema.Type{Bytes: 24, Layout: layout.Layout{Kind: layout.Struct, Type: "struct conn", Bytes: 24, Fields: []layout.Field{
+	{Name: "type", Layout: layout.Layout{Kind: layout.Enum, Type: "enum kind", Bytes: 1, Names: []layout.Name{{Name: "DIRECT", Value: 0}, {Name: "NAT", Value: 1}}}},
+	{Name: "side", Offset: 8, Bits: 4, Layout: number("__u8", 1)},
+	{Name: "last_seen", Offset: 64, Layout: number("__u64", 8)},
+	{Name: "ifindex", Offset: 128, Layout: number("__u32", 4)},
+	{Name: "packets", Offset: 160, Layout: number("__u32", 4)},
+}}}
+
+func number(name string, size int) layout.Layout {
+	return layout.Layout{Kind: layout.Int, Type: name, Bytes: size}
+}
 
 // program writes the elements of a map as programs do, at a moment of the monotonic clock. key
 // tells the elements apart, and step counts its changes.
@@ -21,8 +35,8 @@ type program func(value []byte, key, step int, now time.Duration)
 
 // watched reads a map of n elements rounds times, once a second. In between, about half of the
 // elements change.
-func watched(value Type, h *Host, uptime time.Duration, n, rounds int, write program) *Watched {
-	w := &Watched{Key: Type{Bytes: 4}, Value: value}
+func watched(value schema.Type, h *schema.Host, uptime time.Duration, n, rounds int, write program) *Watched {
+	w := &Watched{Key: schema.Type{Bytes: 4}, Value: value}
 	random := rand.New(rand.NewPCG(1, 2))
 	keys, values, steps := make([]byte, 4*n), make([]byte, value.Bytes*n), make([]int, n)
 	now := uptime
@@ -53,8 +67,8 @@ func (a Advice) text() string {
 }
 
 // busyHost has been up for long, and has interfaces that came late.
-func busyHost() *Host {
-	h := &Host{Booted: 1_700_000_000_000_000_000, Hz: 250, Jiffies: 1<<32 - 300*250}
+func busyHost() *schema.Host {
+	h := &schema.Host{Booted: 1_700_000_000_000_000_000, Hz: 250, Jiffies: 1<<32 - 300*250}
 	h.Interfaces, _ = h.Interfaces.Update(map[string]int{"lo": 1, "eth0": 2, "eth1": 3, "veth7": 1041, "veth8": 1043}, nil)
 	return h
 }
@@ -128,7 +142,7 @@ func TestAdvise(t *testing.T) {
 		{"no interface", "ifindex", 4, func(b []byte, key, step int, now time.Duration) { put(b, uint64(1+key%7)) }, "", ""},
 		{"small number", untyped, 4, func(b []byte, key, step int, now time.Duration) { put(b[:4], uint64(1+key%2)) }, "", "value[0:4] may be an interface index"},
 	} {
-		value := Type{Bytes: 8}
+		value := schema.Type{Bytes: 8}
 		write := c.write
 		if c.member != untyped {
 			value.Layout = word(c.member, c.bytes)
@@ -149,7 +163,7 @@ func TestNameIsNotSure(t *testing.T) {
 		first, step int
 		sure        bool
 	}{{"ifindex", 1, 1, false}, {"exporter_ifindex", 1, 1, false}, {"oif", 2, 0, false}, {"ifindex", 1041, 2, true}, {"out", 1041, 2, false}} {
-		got := watched(Type{Bytes: 4, Layout: layout.Layout{Kind: layout.Struct, Bytes: 4, Fields: []layout.Field{{Name: c.member, Layout: number("__u32", 4)}}}}, busyHost(), time.Hour, 40, 3, func(b []byte, key, _ int, _ time.Duration) {
+		got := watched(schema.Type{Bytes: 4, Layout: layout.Layout{Kind: layout.Struct, Bytes: 4, Fields: []layout.Field{{Name: c.member, Layout: number("__u32", 4)}}}}, busyHost(), time.Hour, 40, 3, func(b []byte, key, _ int, _ time.Duration) {
 			put(b, uint64(c.first+key%2*c.step))
 		}).Advise()
 		if got.text() != "value."+c.member+": interface" || got.Fields[0].Sure != c.sure {
@@ -176,7 +190,7 @@ func TestAdviseLittle(t *testing.T) {
 // TestAdviseBirths: four bans that appear while it watches show that they end a day later, on a host
 // that was up for two minutes.
 func TestAdviseBirths(t *testing.T) {
-	w, uptime := &Watched{Key: Type{Bytes: 4}, Value: Type{Bytes: 8}}, 2*time.Minute
+	w, uptime := &Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 8}}, 2*time.Minute
 	var keys, values []byte
 	for ban := range uint32(5) {
 		w.Add(keys, values, int(ban), uptime, uptime, busyHost())
@@ -193,7 +207,7 @@ func TestAdviseBirths(t *testing.T) {
 // TestAdviseLong checks that of long values without types only the beginning is judged: all of it
 // would take minutes.
 func TestAdviseLong(t *testing.T) {
-	got := watched(Type{Bytes: 64 << 10}, busyHost(), time.Hour, 40, 12, func(b []byte, key, step int, now time.Duration) {
+	got := watched(schema.Type{Bytes: 64 << 10}, busyHost(), time.Hour, 40, 12, func(b []byte, key, step int, now time.Duration) {
 		put(b[8:16], uint64(now))
 		put(b[MostJudged:][:8], uint64(now))
 	}).Advise()
@@ -204,9 +218,9 @@ func TestAdviseLong(t *testing.T) {
 
 // TestAdviseKey checks that a key gets interfaces only.
 func TestAdviseKey(t *testing.T) {
-	key := Type{Bytes: 16, Layout: layout.Layout{Kind: layout.Struct, Bytes: 16, Fields: []layout.Field{
+	key := schema.Type{Bytes: 16, Layout: layout.Layout{Kind: layout.Struct, Bytes: 16, Fields: []layout.Field{
 		{Name: "ifindex", Layout: number("__u32", 4)}, {Name: "since", Offset: 64, Layout: number("__u64", 8)}}}}
-	w, now := &Watched{Key: key, Value: Type{Bytes: 1}}, time.Hour+1234567
+	w, now := &Watched{Key: key, Value: schema.Type{Bytes: 1}}, time.Hour+1234567
 	b := make([]byte, 16*20)
 	for i := range 20 {
 		put(b[16*i:][:4], uint64(1+i%3))
@@ -221,7 +235,7 @@ func TestAdviseKey(t *testing.T) {
 
 // TestAdviseUnion checks that a field of a union gets the condition that explains the bytes.
 func TestAdviseUnion(t *testing.T) {
-	value := Type{Bytes: 16, Layout: layout.Layout{Kind: layout.Struct, Bytes: 16, Fields: []layout.Field{
+	value := schema.Type{Bytes: 16, Layout: layout.Layout{Kind: layout.Struct, Bytes: 16, Fields: []layout.Field{
 		{Name: "type", Layout: layout.Layout{Kind: layout.Enum, Bytes: 4, Names: []layout.Name{{Name: "FLOW", Value: 0}, {Name: "LINK", Value: 1}, {Name: "BACK", Value: 2}}}},
 		{Offset: 64, Layout: layout.Layout{Kind: layout.Union, Bytes: 8, Fields: []layout.Field{
 			{Name: "last_seen", Layout: number("__u64", 8)}, {Name: "link", Layout: number("__u64", 8)}}}}}}}
@@ -266,7 +280,7 @@ func TestAdviseNoHarm(t *testing.T) {
 		habit := rapid.SampledFrom(names).Draw(t, "habit")
 		seed := rapid.Uint64().Draw(t, "seed")
 		uptime := time.Duration(rapid.Int64Range(int64(10*time.Second), int64(1000*24*time.Hour)).Draw(t, "uptime"))
-		value := Type{Bytes: 8}
+		value := schema.Type{Bytes: 8}
 		if rapid.Bool().Draw(t, "typed") {
 			value.Layout = layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: cmp.Or(habit, "x"), Layout: number("__u", size)}}}
 		}
@@ -274,7 +288,7 @@ func TestAdviseNoHarm(t *testing.T) {
 			put(b[:size], habits[habit](seed, size, key, step))
 		})
 		for _, f := range w.Advise().Fields {
-			if f.Kind != Local || habit != "packets" && habit != "bytes" && habit != "random" {
+			if f.Kind != schema.Local || habit != "packets" && habit != "bytes" && habit != "random" {
 				t.Fatalf("%s of %d bytes became %s: %s", habit, size, fmt.Sprint(f.Field), f.Reason)
 			}
 		}

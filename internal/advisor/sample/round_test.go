@@ -1,10 +1,11 @@
-package schema
+package sample
 
 import (
 	"encoding/binary"
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
@@ -15,11 +16,11 @@ func subscribers(typed bool, clients, active, ports int) (blocks, reverse *Watch
 	member := func(name string, at, bytes int) layout.Field {
 		return layout.Field{Name: name, Offset: 8 * at, Layout: number("__u", bytes)}
 	}
-	structOf := func(bytes int, fields ...layout.Field) Type {
+	structOf := func(bytes int, fields ...layout.Field) schema.Type {
 		if !typed {
-			return Type{Bytes: bytes}
+			return schema.Type{Bytes: bytes}
 		}
-		return Type{Bytes: bytes, Layout: layout.Layout{Kind: layout.Struct, Bytes: bytes, Fields: fields}}
+		return schema.Type{Bytes: bytes, Layout: layout.Layout{Kind: layout.Struct, Bytes: bytes, Fields: fields}}
 	}
 	blocks = &Watched{Key: structOf(4, member("client", 0, 4)),
 		Value: structOf(24, member("public", 0, 4), member("first", 4, 2), member("last", 6, 2), member("next", 8, 4), member("used", 12, 4), member("since", 16, 8))}
@@ -98,7 +99,7 @@ func TestGoesRound(t *testing.T) {
 // TestGoesRoundCounter: each connection counts its packets from 1, between two members that never change. Its other half has a
 // small number that is the same in all.
 func TestGoesRoundCounter(t *testing.T) {
-	out, in := &Watched{Key: Type{Bytes: 4}, Value: Type{Bytes: 6}}, &Watched{Key: Type{Bytes: 4}, Value: Type{Bytes: 6}}
+	out, in := &Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 6}}, &Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: 6}}
 	for step := range 30 {
 		now := time.Hour + time.Duration(step)*time.Second
 		for i := range step + 1 {

@@ -1,4 +1,4 @@
-package schema
+package sample
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
@@ -27,8 +28,8 @@ func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 		return nil, nil
 	}
 	var cursors []word
-	for _, of := range words("value", Type{Bytes: w.Value.Bytes}) {
-		if slices.ContainsFunc(cursors, func(c word) bool { return overlap(of.at, of.bytes, c.at, c.bytes) }) || w.inParts("value", of) {
+	for _, of := range words("value", schema.Type{Bytes: w.Value.Bytes}) {
+		if slices.ContainsFunc(cursors, func(c word) bool { return schema.Overlap(of.at, of.bytes, c.at, c.bytes) }) || w.inParts("value", of) {
 			continue
 		}
 		tried := 0
@@ -116,7 +117,7 @@ func (w *Watched) allBut(of []word) (fields []Advised) {
 	from := 0
 	for _, c := range append(of, word{at: w.Value.Bytes}) {
 		if from < c.at {
-			fields = append(fields, Advised{Field: Field{Name: fmt.Sprintf("value[%d:%d]", from, c.at), Kind: Local},
+			fields = append(fields, Advised{Field: schema.Field{Name: fmt.Sprintf("value[%d:%d]", from, c.at), Kind: schema.Local},
 				Reason: fmt.Sprintf("what is free next is in %s, and each host keeps the rest for itself", strings.Join(names, " and ")), Sure: true})
 		}
 		from = c.at + c.bytes

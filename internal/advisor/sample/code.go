@@ -1,4 +1,4 @@
-package schema
+package sample
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
@@ -29,7 +30,7 @@ type testimony struct {
 // testimony returns what the programs say of a word.
 func (w *Watched) testimony(part string, of word) (t testimony) {
 	for _, u := range w.Uses {
-		if u.Key != (part == "key") || !overlap(u.At, u.Bytes, of.at, of.bytes) {
+		if u.Key != (part == "key") || !schema.Overlap(u.At, u.Bytes, of.at, of.bytes) {
 			continue
 		}
 		t.again = t.again || u.InPlace && (u.Does == code.StoresNever || u.Does == code.StoresOther)
@@ -99,7 +100,7 @@ func (w *Watched) IsState() bool {
 // with each packet of a connection.
 func (w *Watched) refreshed(a Advice) bool {
 	return slices.ContainsFunc(words("value", w.Value), func(of word) bool {
-		return slices.ContainsFunc(a.Fields, func(f Advised) bool { return f.Name == of.name && f.Kind == Time }) && w.testimony("value", of).inPlace
+		return slices.ContainsFunc(a.Fields, func(f Advised) bool { return f.Name == of.name && f.Kind == schema.Time }) && w.testimony("value", of).inPlace
 	})
 }
 
@@ -121,11 +122,11 @@ func (w *Watched) hear(part string, of word, found *Advised, doubt string) (*Adv
 		return found, doubt
 	}
 	t := w.testimony(part, of)
-	seen := found != nil && found.Kind == Time
+	seen := found != nil && found.Kind == schema.Time
 	switch {
 	case t.packet && !t.others && len(t.clock) == 0:
-		if found == nil || found.Kind != Interface {
-			found = &Advised{Field: Field{Name: of.name, Kind: Interface}, Reason: "programs store the interface of a packet there"}
+		if found == nil || found.Kind != schema.Interface {
+			found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Interface}, Reason: "programs store the interface of a packet there"}
 		}
 		found.Sure = true
 		return found, ""
@@ -143,7 +144,7 @@ func (w *Watched) hear(part string, of word, found *Advised, doubt string) (*Adv
 			found.Sure = true
 			found.Reason += "; programs compare it with the clock"
 		case !seen && of.bytes >= 4:
-			found = (&Advised{Field: Field{Name: of.name, Kind: Time, Unit: text}, Reason: "programs compare it with this host's monotonic clock"}).possible(of)
+			found = (&Advised{Field: schema.Field{Name: of.name, Kind: schema.Time, Unit: text}, Reason: "programs compare it with this host's monotonic clock"}).possible(of)
 			return found, ""
 		}
 	case found != nil && found.ahead && t.others && part == "key":
@@ -155,10 +156,10 @@ func (w *Watched) hear(part string, of word, found *Advised, doubt string) (*Adv
 		found.Reason += ", but programs store other numbers there, too"
 	}
 	if found != nil && found.Bits != "" && t.adds && !t.reads { // the lowest bits are no flags: all packets were alike
-		found = &Advised{Field: Field{Name: of.name, Kind: Local}, Reason: strings.TrimSuffix(found.Reason, asFlags)}
+		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: strings.TrimSuffix(found.Reason, asFlags)}
 	}
 	if found == nil && doubt == "" && part == "value" && of.bytes >= 4 && t.adds && !t.subtracts && !t.again && !t.reads && !strings.Contains(strings.ToLower(of.name), "ref") {
-		found = &Advised{Field: Field{Name: of.name, Kind: Local}, Reason: "programs count there, and decide nothing by it"}
+		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: "programs count there, and decide nothing by it"}
 	}
 	return found, doubt
 }
@@ -170,18 +171,18 @@ func (w *Watched) hearClock(of word, t testimony, found *Advised) (*Advised, str
 	case t.others && found == nil, len(t.clock) > 1:
 		return nil, "gets the clock in some places of the programs, and something else in others: look up there when it is a time, and use when"
 	case !known:
-		return &Advised{Field: Field{Name: of.name, Kind: Local}, Reason: "programs store the clock there, in a unit that a time cannot have"}, ""
-	case found != nil && found.Kind == Time && found.Unit == text:
+		return &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: "programs store the clock there, in a unit that a time cannot have"}, ""
+	case found != nil && found.Kind == schema.Time && found.Unit == text:
 		found.Sure = !t.others
 		return found, ""
 	case t.ends && !t.clock[0].Jiffies && w.isFarAhead(of, t.clock[0].By): // such as the time of day
 		return found, ""
-	case found != nil && found.Kind != Local:
+	case found != nil && found.Kind != schema.Local:
 		found.Sure = false
 		found.Reason += ", but programs store the clock there"
 		return found, ""
 	}
-	is := &Advised{Field: Field{Name: of.name, Kind: Time, Unit: text}, Reason: "programs store this host's monotonic clock there", Sure: !t.others && slices.Contains(t.compares, t.clock[0])}
+	is := &Advised{Field: schema.Field{Name: of.name, Kind: schema.Time, Unit: text}, Reason: "programs store this host's monotonic clock there", Sure: !t.others && slices.Contains(t.compares, t.clock[0])}
 	if t.ends {
 		is.Reason = "programs store a moment there, by this host's monotonic clock"
 	}
@@ -209,27 +210,31 @@ const decades = int64(20 * 365 * 24 * time.Hour)
 
 // Compare compares the fields of a map with what programs do. lacks are times and interfaces that no field covers, and
 // wrong says of which times the programs make something else.
-func (w *Watched) Compare(fields []Field) (lacks []Advised, wrong []string) {
-	has, err := Compile(fields, w.Key, w.Value)
+func (w *Watched) Compare(fields []schema.Field) (lacks []Advised, wrong []string) {
+	has, err := schema.Compile(fields, w.Key, w.Value)
 	if err != nil {
 		return nil, nil
 	}
 	for _, f := range w.Advise().Fields {
-		is, err := Compile([]Field{f.Field}, w.Key, w.Value)
-		if err == nil && !f.window && (f.Kind == Time || f.Kind == Interface) && !slices.ContainsFunc(append(slices.Clone(is.Key.fields), is.Value.fields...), func(of field) bool {
-			part := &has.Value
-			if len(is.Key.fields) > 0 {
-				part = &has.Key
-			}
-			return slices.ContainsFunc(part.fields, func(o field) bool { return overlap(o.at, o.bytes, of.at, of.bytes) })
-		}) {
+		needs, err := w.compile(f)
+		if err != nil || f.window || f.Kind != schema.Time && f.Kind != schema.Interface {
+			continue
+		}
+		if !overlaps(&needs.Key, &has.Key) && !overlaps(&needs.Value, &has.Value) {
 			lacks = append(lacks, f)
 		}
 	}
-	for _, f := range has.Value.fields {
-		if t := w.testimony("value", word{at: f.at, bytes: f.bytes}); f.kind == Time && t.duration && len(t.clock) == 0 {
-			wrong = append(wrong, has.Value.describe(&f))
+	for _, f := range schema.Places(&has.Value) {
+		if t := w.testimony("value", word{at: f.At, bytes: f.Bytes}); f.Kind == schema.Time && t.duration && len(t.clock) == 0 {
+			wrong = append(wrong, f.Text)
 		}
 	}
 	return lacks, wrong
+}
+
+// overlaps reports whether a field of a has a byte in common with a field of b.
+func overlaps(a, b *schema.Part) bool {
+	return slices.ContainsFunc(schema.Places(a), func(f schema.Place) bool {
+		return slices.ContainsFunc(schema.Places(b), func(o schema.Place) bool { return schema.Overlap(f.At, f.Bytes, o.At, o.Bytes) })
+	})
 }

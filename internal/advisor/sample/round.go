@@ -1,4 +1,4 @@
-package schema
+package sample
 
 import (
 	"cmp"
@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
@@ -193,7 +194,7 @@ func (w *Watched) portOfNext(next word, other *Watched, holder func(key string, 
 		born++
 		for i, p := range places {
 			b := []byte(p.of(key, string(first.value)))
-			for order, n := range []uint64{uint64(b[0])<<8 | uint64(b[1]), numberOf(2).Load(b)} {
+			for order, n := range []uint64{uint64(b[0])<<8 | uint64(b[1]), schema.NumberOf(2).Load(b)} {
 				if n < low || n > high {
 					continue
 				}

@@ -1,4 +1,4 @@
-package schema
+package sample
 
 import (
 	"bytes"
@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -24,8 +25,8 @@ func (w *Watched) judgeLimits(a *Advice) {
 			if f.Name != of.name {
 				continue
 			}
-			counters = slices.DeleteFunc(counters, func(c word) bool { return overlap(c.at, c.bytes, of.at, of.bytes) })
-			if f.Kind == Time && f.When == nil {
+			counters = slices.DeleteFunc(counters, func(c word) bool { return schema.Overlap(c.at, c.bytes, of.at, of.bytes) })
+			if f.Kind == schema.Time && f.When == nil {
 				times = append(times, of)
 			}
 		}
@@ -48,7 +49,7 @@ func (w *Watched) judgeLimits(a *Advice) {
 			if same, next := w.beside(of, start); w.NoCounts || same.fell > 0 || min(same.grew, next.fell) < enough {
 				continue
 			}
-			f := Advised{Field: Field{Name: of.name, Kind: Count, Since: strings.TrimPrefix(start.name, "value.")},
+			f := Advised{Field: schema.Field{Name: of.name, Kind: schema.Count, Since: strings.TrimPrefix(start.name, "value.")},
 				Reason: fmt.Sprintf("it begins again with each new %s, as the counter of a limit by windows does", start.name)}
 			if typed {
 				f.Bytes = fmt.Sprintf("value[%d:%d]", of.at, of.at+of.bytes)

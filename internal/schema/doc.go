@@ -1,8 +1,5 @@
 // Package schema translates the keys and values of a map between hosts.
 //
-// Programs outside this module can rely only on what docs/embedding.md offers. Everything else
-// here may change with any release.
-//
 // Programs keep things in their maps that mean something on one host only: times of its
 // monotonic clock, interface indexes, counters. A [Schema] says which bytes these are. It
 // translates between two forms:
@@ -23,8 +20,9 @@
 // For this package, a Count is like a Local. The Node keeps the sums (node/counts.go).
 //
 // The package is pure: it has no clock, file or socket. A [Host] has what must be known of
-// this host. Start reading at Part in translate.go. [Watched] finds out which fields a map
-// needs, from what is seen of it.
+// this host. Start reading at Part in translate.go.
+//
+// Package node/schema has aliases of the types, so every exported method and field is public.
 //
 // # Equality
 //

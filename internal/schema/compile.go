@@ -163,12 +163,12 @@ func (p *Part) keepSince() error {
 		switch f := &p.fields[i]; {
 		case f.kind == Count && f.since != since:
 			return errors.New("some count fields begin again (since) and others do not, or at another time: make the others local")
-		case since.Bytes > 0 && overlap(f.at, f.bytes, since.At, since.Bytes) && (f.kind != Local || f.when != nil || f.mask != nil || f.at != since.At || f.bytes != since.Bytes):
+		case since.Bytes > 0 && Overlap(f.at, f.bytes, since.At, since.Bytes) && (f.kind != Local || f.when != nil || f.mask != nil || f.at != since.At || f.bytes != since.Bytes):
 			return fmt.Errorf("field %s: counters of this host count since then, and those of other hosts since another time: leave the field out", p.describe(f))
 		}
 	}
 	if since.Bytes > 0 && !slices.ContainsFunc(p.fields, func(f field) bool { return f.at == since.At }) {
-		p.fields = append(p.fields, field{kind: Local, at: since.At, bytes: since.Bytes, number: numberOf(since.Bytes)})
+		p.fields = append(p.fields, field{kind: Local, at: since.At, bytes: since.Bytes, number: NumberOf(since.Bytes)})
 	}
 	return nil
 }
@@ -180,10 +180,10 @@ func (p *Part) find(rest string) (layout.Part, error) {
 		if err != nil || from >= to || to > p.hostBytes {
 			return layout.Part{}, fmt.Errorf("%s is no range of bytes: the %s has %d bytes, so want [FROM:TO] with FROM < TO <= %d", rest, p.name, p.hostBytes, p.hostBytes)
 		}
-		return layout.Part{Offset: 8 * from, Layout: numberOf(to - from)}, nil
+		return layout.Part{Offset: 8 * from, Layout: NumberOf(to - from)}, nil
 	}
 	if rest == "" && !p.layout.Known() {
-		return layout.Part{Layout: numberOf(p.hostBytes)}, nil
+		return layout.Part{Layout: NumberOf(p.hostBytes)}, nil
 	}
 	if !p.layout.Known() {
 		return layout.Part{}, errNoTypes
@@ -205,8 +205,8 @@ func parseRange(text string) (from, to int, err error) {
 	return from, to, err
 }
 
-// numberOf returns the type of bytes that have none: a number if they can be one.
-func numberOf(size int) layout.Layout {
+// NumberOf returns the type of bytes that have none: a number if they can be one.
+func NumberOf(size int) layout.Layout {
 	l := layout.Layout{Kind: layout.Bytes, Bytes: size}
 	if size == 1 || size == 2 || size == 4 || size == 8 {
 		l.Kind = layout.Int
@@ -286,13 +286,13 @@ func (p *Part) finish() error {
 	for i := range p.fields {
 		f := &p.fields[i]
 		for j := range p.fields[:i] {
-			if o := &p.fields[j]; overlap(f.at, f.bytes, o.at, o.bytes) && !excludes(f.when, o.when) {
+			if o := &p.fields[j]; Overlap(f.at, f.bytes, o.at, o.bytes) && !excludes(f.when, o.when) {
 				return fmt.Errorf("fields %s and %s share bytes: leave one out, or give each a condition (when) on the same member that tells them apart", p.describe(o), p.describe(f))
 			}
 		}
 		for j := range p.fields {
 			for _, c := range p.fields[j].when {
-				if overlap(f.at, f.bytes, c.at, len(c.mask)) {
+				if Overlap(f.at, f.bytes, c.at, len(c.mask)) {
 					return fmt.Errorf("field %s: its condition looks at bytes of the field %s, which differ between hosts: choose another member", p.describe(&p.fields[j]), p.describe(f))
 				}
 			}
@@ -306,7 +306,8 @@ func (p *Part) finish() error {
 	return nil
 }
 
-func overlap(a, n, b, m int) bool { return a < b+m && b < a+n }
+// Overlap reports whether n bytes at a and m bytes at b have a byte in common.
+func Overlap(a, n, b, m int) bool { return a < b+m && b < a+n }
 
 // excludes reports whether no value meets both lists of conditions.
 func excludes(a, b []condition) bool {

@@ -1,9 +1,11 @@
-package schema
+package sample
 
 import (
 	"encoding/binary"
 	"testing"
 	"time"
+
+	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 // TestAdvisePorts: new connections come at a steady rate, from ports that count up. These grow like a clock that ticks as
@@ -11,8 +13,8 @@ import (
 func TestAdvisePorts(t *testing.T) {
 	const uptime = 20 * time.Minute
 	for _, rate := range []int{1, 2, 3, 4, 5, 8, 16, 25, 100, 250, 1000} { // a second
-		flows := &Watched{Key: Type{Bytes: 12}, Value: Type{Bytes: 24}}
-		clients := &Watched{Key: Type{Bytes: 8}, Value: Type{Bytes: 2}}
+		flows := &Watched{Key: schema.Type{Bytes: 12}, Value: schema.Type{Bytes: 24}}
+		clients := &Watched{Key: schema.Type{Bytes: 8}, Value: schema.Type{Bytes: 2}}
 		for read := range 14 {
 			now := uptime + time.Duration(read)*700*time.Millisecond
 			var keys, values, clientKeys, ports []byte

@@ -1,4 +1,4 @@
-package schema
+package sample
 
 import (
 	"cmp"
@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 const (
@@ -15,15 +17,6 @@ const (
 	// lateSlack is the same for a program that reads it once for many elements, as daemons and scripts do.
 	lateSlack = int64(time.Second)
 )
-
-// ticksAt returns what the monotonic clock shows at a moment, in a unit.
-func (h *Host) ticksAt(u unit, moment int64) uint64 {
-	moment = max(moment, 0)
-	if u.ns != 0 {
-		return uint64(moment) / u.ns
-	}
-	return (h.Jiffies + uint64(float64(moment)*float64(h.Hz)/float64(time.Second))) / u.jiffies
-}
 
 // youngHost is an uptime in seconds below which a number of them can be anything else.
 const youngHost = 300
@@ -39,19 +32,20 @@ func (w *Watched) judgeTime(of word, all [][]written, late int64) (_ *Advised, d
 	var found *Advised
 	most := FewElements - 1
 	for _, text := range []string{"", "us", "ms", "s", "jiffies", "jiffies/256"} {
-		u, _ := parseUnit(text)
-		if u.ns == 0 && w.host.Hz == 0 {
+		clock := schema.Monotonic(w.host, text)
+		if clock == nil {
 			continue
 		}
-		set, ahead := w.keepTime(all, of.most(), late, func(moment int64) uint64 { return w.host.ticksAt(u, moment) })
+		set, ahead := w.keepTime(all, of.most(), late, clock)
 		if set+ahead <= most {
 			continue
 		}
-		if w.host.ticksAt(u, w.until) < youngHost {
-			return nil, fmt.Sprintf("may count %s since this host booted, which was only a moment ago: try again in %s", u, youngHost*time.Second)
+		if clock(w.until) < youngHost {
+			unit := map[string]string{"": "ns", "jiffies": "jiffies/1"}[text]
+			return nil, fmt.Sprintf("may count %s since this host booted, which was only a moment ago: try again in %s", cmp.Or(unit, text), youngHost*time.Second)
 		}
 		most = set + ahead
-		found = &Advised{Field: Field{Name: of.name, Kind: Time, Unit: text}, Reason: fmt.Sprintf("in %d elements, changes set it to this host's monotonic clock", set), Sure: true, present: ahead == 0}
+		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Time, Unit: text}, Reason: fmt.Sprintf("in %d elements, changes set it to this host's monotonic clock", set), Sure: true, present: ahead == 0}
 		if (text == "s" || text == "jiffies/256") && !repeats(all) {
 			found.Sure = false // connections can have numbers, and come at a steady rate
 		}
@@ -64,7 +58,7 @@ func (w *Watched) judgeTime(of word, all [][]written, late int64) (_ *Advised, d
 		return found.possible(of), ""
 	}
 	if near := w.nearTime(of, all); near > 0 {
-		return &Advised{Field: Field{Name: of.name, Kind: Time}, Reason: fmt.Sprintf("in %d elements, it is near this host's monotonic clock", near), ahead: true}, ""
+		return &Advised{Field: schema.Field{Name: of.name, Kind: schema.Time}, Reason: fmt.Sprintf("in %d elements, it is near this host's monotonic clock", near), ahead: true}, ""
 	}
 	return nil, ""
 }
@@ -237,10 +231,9 @@ func (w *Watched) isWallTime(all [][]written, late int64) bool {
 
 // possible returns the advice to make the field local if it is too short for a time.
 func (a *Advised) possible(of word) *Advised {
-	p := newPart("value", Type{})
-	u, _ := parseUnit(a.Unit)
-	if p.fits(&field{kind: Time, unit: u, bytes: of.bytes, number: of.number}) != nil {
-		a.Kind, a.Unit = Local, ""
+	whole := []schema.Field{{Name: "value", Kind: schema.Time, Unit: a.Unit}}
+	if _, err := schema.Compile(whole, schema.Type{}, schema.Type{Bytes: of.bytes, Layout: of.number}); err != nil {
+		a.Kind, a.Unit = schema.Local, ""
 		a.Reason += ", and so few bytes begin again too soon to tell the moment"
 	}
 	return a

@@ -1,4 +1,4 @@
-package schema
+package sample
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -28,11 +29,11 @@ type member struct {
 }
 
 // drawMember returns a member that is a time, or that could be taken for one.
-func drawMember(random *rand.Rand, h *Host, uptime time.Duration) member {
+func drawMember(random *rand.Rand, h *schema.Host, uptime time.Duration) member {
 	units := []string{"", "us", "ms", "s", "jiffies", "jiffies/256"}
 	unit := units[random.IntN(len(units))]
-	u, _ := parseUnit(unit)
-	ticks := func(d time.Duration) uint64 { return h.ticksAt(u, int64(d)) }
+	ticks := func(d time.Duration) uint64 { return schema.Monotonic(h, unit)(int64(d)) }
+	unitNS := map[string]uint64{"us": 1e3, "ms": 1e6, "s": 1e9}[unit]
 	span := func(d time.Duration) uint64 { return ticks(time.Hour+d) - ticks(time.Hour) }
 	lives := []time.Duration{time.Second, 10 * time.Second, time.Minute, 20 * time.Minute, time.Hour, 24 * time.Hour}
 	life := lives[random.IntN(len(lives))]
@@ -67,7 +68,7 @@ func drawMember(random *rand.Rand, h *Host, uptime time.Duration) member {
 		{"checksum", "", func(f flow) uint64 { return (f.random + uint64(f.step)) * 0x9e3779b97f4a7c15 % (1 << 32) }},
 		{"port", "", func(f flow) uint64 { return 1024 + (f.random%100+uint64(f.nth))%64512 }},
 		{"bytes at a steady rate", "", func(f flow) uint64 { return 1e10 + f.random%1e12 + uint64(f.now-f.born) }},
-		{"wall time", "", func(f flow) uint64 { return uint64(h.Booted+int64(f.now)) / max(u.ns, 1) }},
+		{"wall time", "", func(f flow) uint64 { return uint64(h.Booted+int64(f.now)) / max(unitNS, 1) }},
 	}[random.IntN(22)]
 }
 
@@ -92,7 +93,7 @@ func madeUp(seed uint64) (_ *Watched, all []member, at map[string]member) {
 		places, all, size = append(places, size, size+bytes), append(all, m), size+bytes
 	}
 	t.Bytes = (size + 7) &^ 7
-	w := &Watched{Key: Type{Bytes: 4}, Value: Type{Bytes: t.Bytes}}
+	w := &Watched{Key: schema.Type{Bytes: 4}, Value: schema.Type{Bytes: t.Bytes}}
 	if typed {
 		w.Value.Layout = t
 	}
@@ -103,7 +104,7 @@ func madeUp(seed uint64) (_ *Watched, all []member, at map[string]member) {
 		flows[i].now = now
 		for m, of := range all {
 			b := values[i][places[2*m]:places[2*m+1]]
-			number("", len(b)).Store(b, of.next(flows[i])&((&field{bytes: len(b)}).most()))
+			number("", len(b)).Store(b, of.next(flows[i])&(&word{bytes: len(b)}).most())
 		}
 	}
 	begin := func(now time.Duration) {
@@ -148,9 +149,9 @@ func TestSureIsRight(t *testing.T) {
 		}
 		for _, f := range w.Advise().Fields {
 			switch m := at[cmp.Or(f.Bytes, f.Name)]; {
-			case f.Kind == Time && f.String() == m.is:
+			case f.Kind == schema.Time && f.String() == m.is:
 				found++
-			case f.Sure && f.Kind != Local:
+			case f.Sure && f.Kind != schema.Local:
 				t.Errorf("seed %d: sure that %s (%s) is %s: %s", seed, f.Name, m.habit, f.String(), f.Reason)
 			}
 		}

@@ -1,0 +1,70 @@
+package schema
+
+import "time"
+
+// The advisor needs to know more about compiled fields than programs do. These are functions,
+// because node/schema publishes every method of the types.
+
+// Place is where Compile found a field.
+type Place struct {
+	Kind      Kind
+	At, Bytes int    // in host form
+	Text      string // as in Schema.String
+}
+
+// Places returns the fields of a key or value, ordered by their place.
+func Places(p *Part) (all []Place) {
+	for i := range p.fields {
+		f := &p.fields[i]
+		all = append(all, Place{f.kind, f.at, f.bytes, p.describe(f)})
+	}
+	return all
+}
+
+// FixedPlaces returns the fixed bytes in the keys that a reference makes.
+func FixedPlaces(r *Reference) (all []Place) {
+	at := 0
+	for _, p := range r.pieces {
+		if p.fixed != nil {
+			all = append(all, Place{At: at, Bytes: p.size})
+		}
+		at += p.size
+	}
+	return all
+}
+
+// LatestTime returns the latest Time field of a value in host form that is not after now. Both are
+// nanoseconds of the monotonic clock. Fields that count jiffies are left out.
+func LatestTime(p *Part, value []byte, now int64) (latest int64, known bool) {
+	for i := range p.fields {
+		f := &p.fields[i]
+		if f.kind != Time || f.unit.ns == 0 || !f.applies(value) {
+			continue
+		}
+		if n := f.number.Load(value[f.at:][:f.bytes]); n != 0 && n <= uint64(now)/f.unit.ns {
+			latest, known = max(latest, int64(n*f.unit.ns)), true
+		}
+	}
+	return latest, known
+}
+
+// Monotonic returns a function that converts nanoseconds of the host's monotonic clock to a
+// Field.Unit. It returns nil if the unit is invalid, or needs jiffies that are not known.
+func Monotonic(h *Host, unit string) func(ns int64) uint64 {
+	u, err := parseUnit(unit)
+	if err != nil || u.ns == 0 && h.Hz == 0 {
+		return nil
+	}
+	return func(ns int64) uint64 {
+		if ns = max(ns, 0); u.ns != 0 {
+			return uint64(ns) / u.ns
+		}
+		return (h.Jiffies + uint64(float64(ns)*float64(h.Hz)/float64(time.Second))) / u.jiffies
+	}
+}
+
+// InterfaceName returns the name of the interface that has, or last had, an index.
+func InterfaceName(h *Host, index uint64) (name string, known bool) {
+	found, known := h.Interfaces.names[index]
+	return found.String(), known
+}
