@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -20,7 +21,7 @@ var (
 	// ErrUnknownKey: neither this member's store nor its kernel map has the key.
 	ErrUnknownKey = errors.New("unknown key")
 	// ErrKey: the text or the bytes are no key of the map.
-	ErrKey = errors.New("malformed key")
+	ErrKey = keytext.ErrKey
 	// ErrUnknownMember: no living member has that name, or it is this one.
 	ErrUnknownMember = errors.New("unknown member")
 )
@@ -155,7 +156,7 @@ func (p *printer) use(kernel hostMap) {
 // absent returns an Entry that has only a key.
 func (p *printer) absent(key []byte) Entry {
 	key = p.fields.showKey(key)
-	return Entry{Map: p.mapName, Key: hex.EncodeToString(key), KeyText: text(p.key, key)}
+	return Entry{Map: p.mapName, Key: hex.EncodeToString(key), KeyText: keytext.Format(p.key, key)}
 }
 
 func (p *printer) entry(c reconcile.Copy) Entry {
@@ -185,13 +186,5 @@ func (p *printer) kernelValue(found reconcile.Content) *KernelValue {
 // have it.
 func (p *printer) valueOf(value []byte) (inHex, byType string) {
 	value = p.fields.showValue(value)
-	return hex.EncodeToString(value), text(p.value, value)
-}
-
-// text formats b by its type. It returns "" if the type is unknown.
-func text(l layout.Layout, b []byte) string {
-	if !l.Known() {
-		return ""
-	}
-	return l.Format(b)
+	return hex.EncodeToString(value), keytext.Format(p.value, value)
 }

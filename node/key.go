@@ -1,282 +1,14 @@
 package node
 
 import (
-	"bytes"
 	"context"
-	"encoding/binary"
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"net/netip"
-	"slices"
-	"strconv"
-	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
-
-// Keys are the keys of a map that a text stands for. ParseKeys makes them. Mostly that is one
-// key. A text that leaves out fields stands for all keys that have the others, and a few texts
-// can be read in two ways. The zero Keys stand for none.
-type Keys struct {
-	readings []reading
-	by       layout.Layout
-}
-
-// reading is one way to read a text: keys that are equal to key in the bits of mask.
-type reading struct{ key, mask []byte }
-
-// ParseKeys reads what people type for a key, and everything that is printed of one: Entry.Key
-// and Entry.KeyText. by is the key's type; it may be unknown. These forms need no type:
-//
-//   - all bytes in hex, in memory order: 0a000001, 0x0a000001, 0a 00 00 01, 0a:00:00:01, and what
-//     bpftool takes: hex 0a 0 0 1, or key 10 0 0 1
-//   - for a key of 4, 16 or 6 bytes an IPv4, IPv6 or MAC address; also an IPv4 address for 16 bytes
-//   - an address and a prefix length: of an LPM trie, the key with that prefix; of another map, all
-//     keys within it
-//   - two times all bytes in hex, KEY/MASK: all keys with these bits
-//
-// All other texts are read by the type (layout.Layout.Parse). If they leave out fields of a
-// struct, they stand for all keys that have the others.
-//
-// 8080 is all bytes of a port in hex, and port 8080 is printed so. It has both readings, and so
-// has every text that is the hex of one key and the printed text of another. With 0x before it,
-// a text is hex only.
-//
-// In the key of an LPM trie, the bits after the prefix become 0. Errors wrap ErrKey.
-func ParseKeys(text string, shape mapwatch.Shape, by layout.Layout) (Keys, error) {
-	text = strings.TrimSpace(strings.ReplaceAll(text, "\u00a0", " "))
-	if !by.Known() && shape.IsArray() {
-		by = layout.Layout{Kind: layout.Int, Type: "index", Bytes: 4}
-	}
-	p := keyParser{bytes: shape.KeyBytes, trie: shape.Type == mapwatch.TypeLPMTrie}
-	err := p.parse(text, by)
-	if len(p.found) == 0 {
-		return Keys{}, err
-	}
-	for i, r := range p.found {
-		if isWhole(r.mask) {
-			p.found[i].key = shape.Canonical(r.key)
-		}
-	}
-	return Keys{p.found, by}, nil
-}
-
-// keyParser collects the readings of a text.
-type keyParser struct {
-	bytes int // of a key
-	trie  bool
-	found []reading
-}
-
-func (p *keyParser) parse(text string, by layout.Layout) error {
-	typed, mask, err := by.ParsePattern(text)
-	isTyped := by.Known() && err == nil && len(typed) == p.bytes
-	if digits, is := layout.Hex(text); is && len(digits) == p.bytes {
-		p.whole(digits)
-		if isTyped && isWhole(mask) && by.Format(typed) == text {
-			p.whole(typed)
-		}
-		return nil
-	}
-	if isTyped {
-		p.add(typed, mask)
-	}
-	p.masked(text)
-	p.octets(text)
-	p.address(text)
-	switch {
-	case !by.Known() && p.trie:
-		return fmt.Errorf("%w: want a prefix, such as 10.0.0.0/8, or %d bytes in hex; there are no types to read it by", ErrKey, p.bytes)
-	case !by.Known():
-		return fmt.Errorf("%w: want %d bytes in hex, or an address; there are no types to read it by: the map has none, or the agent may not read them", ErrKey, p.bytes)
-	case err == nil:
-		err = fmt.Errorf("it makes %d bytes", len(typed))
-	}
-	return fmt.Errorf("%w: %w; %d bytes in hex will do, too", ErrKey, err, p.bytes)
-}
-
-// add adds a reading, unless it is there.
-func (p *keyParser) add(key, mask []byte) {
-	if !slices.ContainsFunc(p.found, func(r reading) bool { return bytes.Equal(r.key, key) && bytes.Equal(r.mask, mask) }) {
-		p.found = append(p.found, reading{key, mask})
-	}
-}
-
-func (p *keyParser) whole(key []byte) { p.add(key, bytes.Repeat([]byte{0xff}, len(key))) }
-
-func isWhole(mask []byte) bool {
-	return !slices.ContainsFunc(mask, func(b byte) bool { return b != 0xff })
-}
-
-// masked reads KEY/MASK, as Keys.Texts writes it.
-func (p *keyParser) masked(text string) {
-	first, second, _ := strings.Cut(text, "/")
-	key, isKey := layout.Hex(first)
-	mask, isMask := layout.Hex(second)
-	if isKey && isMask && len(key) == p.bytes && len(mask) == p.bytes {
-		for i := range key {
-			key[i] &= mask[i]
-		}
-		p.add(key, mask)
-	}
-}
-
-// octets reads bytes one by one. "0a 0 0 1" is hex, and "key 10 0 0 1" decimal, as in bpftool.
-// Without such a word, digits that can be both have both readings.
-func (p *keyParser) octets(text string) {
-	word, rest, _ := strings.Cut(text, " ")
-	isKey := word == "key" || word == "key:"
-	if isKey {
-		text = strings.TrimSpace(rest)
-	}
-	after, isHex := strings.CutPrefix(text, "hex ")
-	isHex = isHex || word == "key:" // bpftool prints it so
-	if isHex {
-		text = strings.TrimSpace(after)
-	}
-	if !isHex {
-		if b, ok := decimals(text, p.bytes); ok {
-			if p.whole(b); isKey {
-				return
-			}
-		}
-	}
-	if b, ok := layout.Octets(text, p.bytes); ok {
-		p.whole(b)
-	} else if b, ok := layout.Hex(text); ok && len(b) == p.bytes {
-		p.whole(b)
-	}
-}
-
-// decimals reads that many numbers with blanks between them. 0x begins a hexadecimal one.
-func decimals(text string, count int) ([]byte, bool) {
-	words := strings.Fields(text)
-	if len(words) != count || count < 2 {
-		return nil, false
-	}
-	b := make([]byte, count)
-	for i, word := range words {
-		n, err := strconv.ParseUint(word, 0, 8)
-		if err != nil {
-			return nil, false
-		}
-		b[i] = byte(n)
-	}
-	return b, true
-}
-
-// address reads IP addresses, with or without a prefix length. Programs keep an IPv4 address in
-// 16 bytes as ::ffff:10.0.0.1, or in the first four.
-func (p *keyParser) address(text string) {
-	text = strings.NewReplacer("[", "", "]", "").Replace(text)
-	prefix, err := netip.ParsePrefix(text)
-	if err != nil {
-		address, err := netip.ParseAddr(text)
-		if err != nil || address.Zone() != "" {
-			return
-		}
-		prefix = netip.PrefixFrom(address, address.BitLen())
-	}
-	data, bits, b := p.bytes, prefix.Bits(), prefix.Addr().AsSlice()
-	if p.trie {
-		data -= 4
-	}
-	switch {
-	case data == len(b):
-		p.prefix(b, bits)
-	case data == 16 && len(b) == 4:
-		mapped := prefix.Addr().As16()
-		p.prefix(mapped[:], 96+bits)
-		if p.trie || bits < 32 {
-			p.prefix(append(b, make([]byte, 12)...), bits)
-		} else {
-			p.prefix(append(b, make([]byte, 12)...), 128)
-		}
-	}
-}
-
-// prefix adds the keys whose first bits are those of b. In an LPM trie, that is one key.
-func (p *keyParser) prefix(b []byte, bits int) {
-	if p.trie {
-		p.whole(append(binary.NativeEndian.AppendUint32(nil, uint32(bits)), b...))
-		return
-	}
-	mask := make([]byte, len(b))
-	for i := range bits {
-		mask[i/8] |= 0x80 >> (i % 8)
-	}
-	for i := range b {
-		b[i] &= mask[i]
-	}
-	p.add(b, mask)
-}
-
-// Match reports whether the text stands for that key.
-func (k Keys) Match(key []byte) bool {
-	return slices.ContainsFunc(k.readings, func(r reading) bool {
-		if len(key) != len(r.key) {
-			return false
-		}
-		for i := range key {
-			if (key[i]^r.key[i])&r.mask[i] != 0 {
-				return false
-			}
-		}
-		return true
-	})
-}
-
-// Exact returns the keys themselves: mostly one, more if the text can be read in several ways. It
-// returns nil if the text leaves bits open.
-func (k Keys) Exact() (keys [][]byte) {
-	for _, r := range k.readings {
-		if !isWhole(r.mask) {
-			return nil
-		}
-		keys = append(keys, r.key)
-	}
-	return keys
-}
-
-// Texts returns texts, one for each reading, that ParseKeys reads without types: 0x0a000001, or
-// 0x0a000000/0xff000000.
-func (k Keys) Texts() (texts []string) {
-	for _, r := range k.readings {
-		text := "0x" + hex.EncodeToString(r.key)
-		if !isWhole(r.mask) {
-			text += "/0x" + hex.EncodeToString(r.mask)
-		}
-		texts = append(texts, text)
-	}
-	return texts
-}
-
-// OneKey returns the key that a text stands for in a map. If there are several, it returns the one
-// that the map has; has reports that. ErrKey names them if the map has more than one of them.
-func (k Keys) OneKey(has func(key []byte) (bool, error)) ([]byte, error) {
-	exact := k.Exact()
-	if len(exact) == 1 {
-		return exact[0], nil
-	}
-	var there []string
-	one := k.readings[0].key
-	for _, key := range exact {
-		known, err := has(key)
-		if err != nil {
-			return nil, err
-		}
-		if known {
-			one = key
-			there = append(there, strings.TrimRight("0x"+hex.EncodeToString(key)+" "+text(k.by, key), " "))
-		}
-	}
-	if len(there) > 1 {
-		return nil, fmt.Errorf("%w: it can be %s, and the map has both: give the one that you mean with its 0x", ErrKey, strings.Join(there, " or "))
-	}
-	return one, nil
-}
 
 // ParseKey returns the key that a text stands for, see ParseKeys. Of several, it returns the one
 // that the map has. If the text leaves out fields, that is the key in which they are zero, or else
@@ -295,8 +27,6 @@ func (n *Node) ParseKey(ctx context.Context, mapName, text string) ([]byte, erro
 	}
 	p := printer{}
 	p.use(kernel)
-	keys, err := ParseKeys(text, shape, p.key)
-	var key []byte
 	has := func(key []byte) (bool, error) {
 		_, err := n.Entry(ctx, mapName, key)
 		if errors.Is(err, ErrUnknownKey) {
@@ -304,59 +34,26 @@ func (n *Node) ParseKey(ctx context.Context, mapName, text string) ([]byte, erro
 		}
 		return err == nil, err
 	}
-	if err == nil && keys.Exact() == nil {
-		key, err = n.onlyMatch(ctx, mapName, keys, has)
-	} else if err == nil {
-		key, err = keys.OneKey(has)
+	each := func(visit func(key []byte) error) error {
+		return n.Entries(ctx, mapName, false, func(some []Entry) error {
+			for _, e := range some {
+				key, _ := hex.DecodeString(e.Key) // the printer wrote it
+				if err := visit(key); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	var key []byte
+	keys, err := keytext.Parse(text, shape, p.key)
+	if err == nil {
+		key, err = keytext.Resolve(keys, has, each)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("key %q of map %s: %w", cutText(text), mapName, err)
 	}
 	return key, nil
-}
-
-// onlyMatch returns the key for a text that leaves bits open.
-func (n *Node) onlyMatch(ctx context.Context, mapName string, keys Keys, has func([]byte) (bool, error)) ([]byte, error) {
-	zero := keys.readings[0].key
-	if known, err := has(zero); known || err != nil {
-		return zero, err
-	}
-	const most = 3 // named in the error
-	var found []string
-	err := n.Entries(ctx, mapName, false, func(some []Entry) error {
-		for _, e := range some {
-			if key, err := hex.DecodeString(e.Key); err == nil && keys.Match(key) {
-				if found = append(found, e.Key); len(found) > most {
-					return errMany
-				}
-			}
-		}
-		return nil
-	})
-	switch {
-	case err != nil && !errors.Is(err, errMany):
-		return nil, err
-	case len(found) == 0:
-		return zero, nil
-	case len(found) == 1:
-		return hex.DecodeString(found[0])
-	case len(found) > most:
-		found[most] = "…"
-	}
-	return nil, fmt.Errorf("%w: several keys match it: %s; give more fields, or list them (/v1/maps/NAME/entries?key=KEY)", ErrKey, strings.Join(found, ", "))
-}
-
-var errMany = errors.New("more keys match than are asked for")
-
-// KeyOf reads the text of one key of that many bytes, see ParseKeys. by is the key's type; it may be
-// unknown. Of two readings it returns the bytes in hex, and fields that are left out are zero.
-// Errors wrap ErrKey.
-func KeyOf(text string, bytes int, by layout.Layout) ([]byte, error) {
-	keys, err := ParseKeys(text, mapwatch.Shape{KeyBytes: bytes}, by)
-	if err != nil {
-		return nil, err
-	}
-	return keys.readings[0].key, nil
 }
 
 // cutText shortens a user's text for an error message.

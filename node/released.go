@@ -1,6 +1,11 @@
 package node
 
-import "github.com/mapgossip/mapgossip/internal/option"
+import (
+	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
 
 // Released names whose definitions are in internal packages.
 
@@ -64,3 +69,25 @@ func OptionNames() []string { return option.Names() }
 // becomes the name. An option is NAME=VALUE, as MapOptions.Set takes them; one that can be there several times
 // is also NAME=VALUE,VALUE. Config.Validate checks the values.
 func ParseMap(text string) (MapConfig, error) { return option.ParseMap(text) }
+
+// Keys are the keys of a map that a text stands for: one key, or several if the text leaves out fields or
+// can be read in two ways. ParseKeys makes them. The zero Keys stand for none.
+type Keys = keytext.Keys
+
+// ParseKeys reads what people type for a key, and everything that is printed of one: Entry.Key and
+// Entry.KeyText. by is the key's type; it may be unknown. Errors wrap ErrKey. The forms are listed by
+// go doc github.com/mapgossip/mapgossip/internal/keytext.Parse.
+func ParseKeys(text string, shape mapwatch.Shape, by layout.Layout) (Keys, error) {
+	return keytext.Parse(text, shape, by)
+}
+
+// KeyOf reads the text of one key of that many bytes, see ParseKeys. by is the key's type; it may be
+// unknown. Of two readings it returns the bytes in hex, and fields that are left out are zero.
+// Errors wrap ErrKey.
+func KeyOf(text string, bytes int, by layout.Layout) ([]byte, error) {
+	keys, err := keytext.Parse(text, mapwatch.Shape{KeyBytes: bytes}, by)
+	if err != nil {
+		return nil, err
+	}
+	return keytext.First(keys), nil
+}
