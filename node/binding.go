@@ -87,6 +87,8 @@ type binding struct {
 	countError  error             // why the kernel map does not have all counts; nil: it has
 	counting    bool              // watchCounts is at work
 
+	on keyHooks
+
 	capture
 	scanState
 	keeping
@@ -214,6 +216,10 @@ func (n *inventory) addMap(c MapConfig, shape mapwatch.Shape, kernel hostMap) *b
 	if b.counts != nil {
 		b.counts.Store.Progress().Begin(now)
 	}
+	for _, f := range n.on.added {
+		f(b)
+	}
+	n.on.selectKeys(b)
 	return b
 }
 
@@ -284,10 +290,9 @@ func (n *owner) bindDue(ctx context.Context) {
 			if b.setGone(err); m != nil {
 				n.bindTo(ctx, b, m, nil)
 			}
-			n.holdAll(b)
-			b.freePorts().tend()
-			n.proveFree(b)
-			n.tendNumbers(b)
+			for _, f := range n.on.checked {
+				f(b)
+			}
 		}
 	}
 	if n.outdated || n.isStale() || n.captureError != nil && n.kernel.Now() >= n.rewatchAt {
@@ -346,7 +351,9 @@ func (n *owner) bindTo(ctx context.Context, b *binding, m hostMap, err error) {
 	}
 	m.instruct(b.Map)
 	n.findTimer(b)
-	b.setAuthor()
+	for _, f := range n.on.rebound {
+		f(b)
+	}
 	n.rebind(b)
 }
 

@@ -31,6 +31,12 @@ type asking struct {
 	left    int   // entries in the store after that
 }
 
+func (n *owner) subscribeCache(on *hooks) {
+	on.handled.add(n.maintainCaches)
+	on.saved.add(func(b *binding, r reconcile.Ready) { b.evictDropped(r.Dropped) })
+	on.maintain.add(n.maintainCache)
+}
+
 // maintainCaches lets the LRU maps deal with the event of this iteration.
 func (n *owner) maintainCaches() {
 	for _, b := range n.maps {

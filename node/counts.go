@@ -130,6 +130,25 @@ func (m *translated) counts() int {
 	return len(m.counters)
 }
 
+func (n *owner) subscribeCounts(on *hooks) {
+	on.rebound.add((*binding).setAuthor)
+	on.saved.add(func(b *binding, r reconcile.Ready) { b.endCounts(r.Save) })
+	on.writing.add(n.prepareCounts)
+	on.executed.add((*binding).touchCounts)
+	on.flushed.add(func(b *binding) {
+		if b.counts != nil {
+			n.exchangeCounts(b)
+		}
+	})
+	on.polling.add(n.watchCounts)
+	on.fault.add(func(b *binding) error {
+		if b.countError != nil {
+			return fmt.Errorf("the kernel map lacks counts of other hosts: %w", b.countError)
+		}
+		return nil
+	})
+}
+
 // exchangeCounts gives the kernel map what others have counted, and the others what programs of
 // this host have.
 func (n *owner) exchangeCounts(b *binding) {
@@ -195,31 +214,31 @@ func (b *binding) endCounts(slots []crdt.Slot) {
 	}
 }
 
-// apply writes to the kernel map. New elements get the counts of all hosts at the end of the turn.
-func (n *owner) apply(b *binding, ops []mapwatch.Op) {
-	if b.sums == nil {
-		b.kernel.Apply(ops)
+// prepareCounts runs before r.Write goes to the kernel map.
+func (n *owner) prepareCounts(b *binding, r reconcile.Ready) {
+	if b.sums == nil || b.shape.IsArray() {
 		return
 	}
 	t := b.translation()
-	touch := func() {
-		for i := range ops {
-			if !ops[i].Delete {
-				b.sums.Touch(ops[i].Key)
-			}
+	for i := range r.Write {
+		if r.Write[i].Delete {
+			t.forget(r.Write[i].Key)
 		}
 	}
-	if !b.shape.IsArray() {
-		for i := range ops {
-			if ops[i].Delete {
-				t.forget(ops[i].Key)
-			}
-		}
-		touch()
-		n.exchangeCounts(b) // forgets elements that a program has deleted, and that come back now
+	b.touchCounts(r)
+	n.exchangeCounts(b) // forgets elements that a program has deleted, and that come back now
+}
+
+// touchCounts makes the elements of r.Write get the counts of all hosts in the next exchange.
+func (b *binding) touchCounts(r reconcile.Ready) {
+	if b.sums == nil {
+		return
 	}
-	t.Apply(ops)
-	touch()
+	for i := range r.Write {
+		if !r.Write[i].Delete {
+			b.sums.Touch(r.Write[i].Key)
+		}
+	}
 }
 
 // watchCounts starts to read the counters of a map again and again.

@@ -36,7 +36,7 @@ func tombstoneLimit(maxEntries int) int { return max(64<<10, 2*maxEntries) }
 // collects the tombstones that all members have.
 func (n *owner) updateProgress() {
 	// An idle host has no records, and must promise, too. Whoever waits for a batch hears of it at once.
-	if n.kernel.Now()-n.upto >= int64(promiseLag) || slices.ContainsFunc(n.maps, func(b *binding) bool { return n.upto < b.validFrom || b.numberPorts() != nil }) {
+	if n.kernel.Now()-n.upto >= int64(promiseLag) || slices.ContainsFunc(n.maps, func(b *binding) bool { return n.upto < b.validFrom || n.on.wantsBarrier(b) }) {
 		n.barrier()
 	}
 	if !slices.ContainsFunc(n.maps, func(b *binding) bool { return b.kernel != nil }) {

@@ -89,9 +89,24 @@ func (n *Node) Follow(ctx context.Context, mapName string, fn func(Change) error
 	return nil
 }
 
+func (n *owner) subscribeFollowers(on *hooks) {
+	on.keys.add(func(b *binding, on *keyHooks) {
+		if len(b.followers) > 0 {
+			on.won.add(n.notice)
+		}
+	})
+	on.flushed.add((*binding).deliver)
+	on.removed.add(func(b *binding) {
+		for _, f := range b.followers {
+			f.end(b.gone)
+		}
+	})
+}
+
 // follow adds a follower of a map.
 func (n *observer) follow(b *binding, f *follower) {
 	b.followers = append(b.followers, f)
+	n.on.selectKeys(b)
 	if n.followed++; n.followed == 1 {
 		n.nameWriters()
 	}
@@ -103,6 +118,7 @@ func (n *observer) unfollow(b *binding, f *follower) {
 	if len(b.followers) == 0 {
 		b.followers, b.notices, b.noticeBytes = nil, nil, 0
 	}
+	n.on.selectKeys(b)
 	if n.followed--; n.followed == 0 {
 		n.nameWriters()
 	}

@@ -39,6 +39,8 @@ func (p *pace) rest(ctx context.Context, kernel mapwatch.Kernel, from int64) err
 	return ctx.Err()
 }
 
+func (n *observer) subscribeInPlace(on *hooks) { on.polling.add(n.watchInPlace) }
+
 // watchInPlace starts to look for changes in place, unless scans come as often.
 func (n *observer) watchInPlace(ctx context.Context, b *binding) {
 	if b.translation() == nil || b.comparing || b.stage != live || b.scanInterval <= inPlaceInterval {

@@ -28,6 +28,8 @@ type inventory struct {
 	random  *rand.Rand   // of Config.Random; safe for concurrent use
 	disk    *diskState   // nil: there is no state directory
 
+	on hooks // New fills them
+
 	skipped  atomic.Pointer[[]string] // see Node.Skipped
 	unshared atomic.Pointer[[]string] // see findUnshared; nil: not known
 

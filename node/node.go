@@ -102,6 +102,9 @@ func New(config Config) (_ *Node, err error) {
 	}
 	n.openedAt = n.kernel.Now()
 	n.promisedAt = n.openedAt
+	for _, f := range n.features() {
+		f.subscribe(&n.on)
+	}
 	if err := n.openMaps(); err != nil {
 		return nil, err
 	}

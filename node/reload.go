@@ -234,6 +234,7 @@ func (n *owner) reconfigure(b *binding, c MapConfig) {
 		n.writeMeta()
 	}
 	b.MapConfig = c
+	n.on.selectKeys(b)
 	n.assignRole(b)
 	same := sameMap(before, c)
 	if !same {
@@ -307,8 +308,8 @@ func (n *owner) forget(b *binding) {
 	n.outdated = n.outdated || b.index >= 0
 	b.kernel, b.validFrom = nil, ignoreAll
 	b.requested.end(b.gone)
-	for _, f := range b.followers {
-		f.end(b.gone)
+	for _, f := range n.on.removed {
+		f(b)
 	}
 	switch c, wanted := n.target(b.Name); {
 	case wanted && b.next != nil && sameMap(b.MapConfig, c):

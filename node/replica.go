@@ -69,7 +69,6 @@ func (n *owner) merge(b *binding, from gossip.Sender, entries []crdt.Entry) (del
 	now := n.kernel.Now()
 	// If the clocks were set back, this member's own stamps may be ahead of them.
 	wall := max(n.wall(now), b.Stamps.Promised())
-	following := n.followed > 0
 	b.Store.SetMerging(from.Merging)
 	defer b.Store.SetMerging(false)
 	for i := range entries {
@@ -92,8 +91,10 @@ func (n *owner) merge(b *binding, from gossip.Sender, entries []crdt.Entry) (del
 			n.log.Warn("refuse entry", "map", b.Name, "from", from.Node, "error", err)
 			continue
 		}
-		if won && following {
-			n.notice(b, slot, origin{from: from.Node})
+		if won {
+			for _, f := range b.on.won {
+				f(b, slot, origin{from: from.Node})
+			}
 		}
 	}
 	n.carryOut(applyLimit)

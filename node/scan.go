@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -57,8 +59,8 @@ type equality struct {
 // chunkHash has hashes of the keys and of the values of one chunk.
 type chunkHash struct{ keys, values uint64 }
 
-func (n *observer) hashChunk(keys, values []byte) chunkHash {
-	return chunkHash{maphash.Bytes(n.seed, keys), maphash.Bytes(n.seed, values)}
+func (n *observer) hashChunk(c scan.Chunk) chunkHash {
+	return chunkHash{maphash.Bytes(n.seed, c.Keys), maphash.Bytes(n.seed, c.Values)}
 }
 
 // errChanged ends the reading of a kernel map that is no longer equal to the store.
@@ -80,15 +82,13 @@ func (n *observer) unchanged(ctx context.Context, b *binding) (bool, error) {
 	}); err != nil || was == nil {
 		return false, err
 	}
-	left, at := was.chunks, began
-	err := kernel.Scan(ctx, func(keys, values []byte, _ int) error {
-		if len(left) == 0 || left[0] != n.hashChunk(keys, values) {
+	left := was.chunks
+	err := scan.Reader{Now: n.kernel.Now, Rest: restBetweenChunks()}.Read(ctx, kernel, func(c scan.Chunk) error {
+		if len(left) == 0 || left[0] != n.hashChunk(c) {
 			return errChanged
 		}
 		left = left[1:]
-		err := n.rest(ctx, at)
-		at = n.kernel.Now()
-		return err
+		return nil
 	})
 	if err != nil || len(left) > 0 {
 		return false, ctx.Err() // the scan that follows finds the reason
@@ -99,9 +99,9 @@ func (n *observer) unchanged(ctx context.Context, b *binding) (bool, error) {
 	})
 }
 
-// rest lets other work have the CPU after a chunk that was read from began on.
-func (n *observer) rest(ctx context.Context, began int64) error {
-	return sleep(ctx, min(scanRest*time.Duration(n.kernel.Now()-began), maxScanRest))
+// restBetweenChunks lets other work have the CPU during a scanCompare.
+func restBetweenChunks() scan.Rest {
+	return scan.RestAfterEach(throttle.Throttle{Factor: scanRest, MaxWork: maxScanRest / scanRest})
 }
 
 // outdated reports whether the latest scan began a scan interval ago, or earlier. A tenth
@@ -175,7 +175,7 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 	var s *reconcile.Scan
 	drained := false // this scan takes over b.drained
 	vouched := true
-	var study *study
+	var features []scanHooks
 	rebinds, began := uint64(0), int64(0)
 	var is equality
 	if err := n.call(ctx, func() {
@@ -193,7 +193,9 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 		b.scanBegan, b.equal, is.store = n.kernel.Now(), nil, b.Store.Digest()
 		began = b.scanBegan
 		s = b.BeginScan(began, report, drained)
-		study = n.beginStudy(b)
+		for _, f := range n.on.scanning {
+			features = append(features, f(b))
+		}
 	}); err != nil {
 		return err
 	}
@@ -206,34 +208,32 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 		return errReplaced
 	}
 	still := func(f func()) error { return n.callBound(ctx, b, kernel, rebinds, f) }
-	at := n.kernel.Now() // before the next chunk is read
-	first, elements := study != nil, 0
-	err = kernel.Scan(ctx, func(keys, values []byte, count int) error {
-		if first {
-			study.addFirst(ctx, keys, values, count, n.kernel.Now()-at)
-			first = false
+	reader, elements := scan.Reader{Now: n.kernel.Now}, 0
+	if purpose == scanCompare {
+		reader.Rest = restBetweenChunks()
+	}
+	err = reader.Read(ctx, kernel, func(c scan.Chunk) error {
+		for _, f := range features {
+			if f.read != nil {
+				f.read(ctx, c)
+			}
 		}
-		is.chunks = append(is.chunks, n.hashChunk(keys, values))
-		elements += count
-		err := still(func() {
+		is.chunks = append(is.chunks, n.hashChunk(c))
+		elements += c.Len
+		return still(func() {
 			now := n.kernel.Now()
-			b.Scanned(s, keys, values, count, purpose == scanImport, at, now)
+			b.Scanned(s, c.Keys, c.Values, c.Len, purpose == scanImport, c.ReadAt, now)
 			n.readClocks()
-			b.Age(keys, values, count, at, n.wall(at), now)
-			if b.Timer > 0 {
-				keyAt := func(i int) []byte { return keys[i*b.shape.KeyBytes:][:b.shape.KeyBytes] }
-				n.askTimers(b, count, keyAt)
-				n.noteTimed(b, count, keyAt)
+			b.Age(c.Keys, c.Values, c.Len, c.ReadAt, n.wall(c.ReadAt), now)
+			for _, f := range features {
+				if f.compared != nil {
+					f.compared(c)
+				}
 			}
 			if b.Unsettled.Settling() {
 				n.barrier()
 			}
 		})
-		if err == nil && purpose == scanCompare {
-			err = n.rest(ctx, at)
-		}
-		at = n.kernel.Now()
-		return err
 	})
 	if err != nil {
 		if replaced := still(func() {}); replaced != nil { // it was closed then, hence err
@@ -264,7 +264,11 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 		if !vouched && b.Standby.Vouches() {
 			n.writeMeta() // the next run can believe the kernel map
 		}
-		n.endStudy(b, study)
+		for _, f := range features {
+			if f.done != nil {
+				f.done()
+			}
+		}
 		if purpose == scanImport && b.stage != leaving {
 			n.finishImport(ctx, b)
 		}

@@ -292,16 +292,9 @@ func (n *observer) fault(b *binding) string {
 		return b.refusal.Error()
 	case n.captureError != nil && b.kernel != nil:
 		return n.captureError.Error()
-	case b.keepError != nil:
-		return b.keepError.Error()
-	case b.countError != nil:
-		return fmt.Sprintf("the kernel map lacks counts of other hosts: %v", b.countError)
-	case b.timerError() != nil:
-		return fmt.Sprintf("elements in use here may have no timer yet: %v", b.timerError())
-	case b.references() != nil && b.references().err != nil:
-		return fmt.Sprintf("elements count too few or too many references: %v", b.references().err)
-	case b.freeError() != nil:
-		return b.freeError().Error()
+	}
+	if err := n.on.firstFault(b); err != nil {
+		return err.Error()
 	}
 	return ""
 }

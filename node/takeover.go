@@ -122,7 +122,9 @@ func (n *Node) SetRole(ctx context.Context, role Role, names ...string) ([]RoleR
 			}
 			if now := n.kernel.Now(); role == RoleActive {
 				held[i] = maps[i].TakeOver(now, n.wall(now))
-				maps[i].freePorts().takenOver() // at first what new connections need
+				for _, f := range n.on.takenOver { // at first what new connections need
+					f(maps[i])
+				}
 			} else {
 				maps[i].StandBy(now, n.wall(now))
 			}
@@ -224,7 +226,9 @@ func (n *Node) reportFilled(b *binding, held []crdt.Slot, report *RoleReport) er
 			report.Error = "the map is not there; its entries are written as soon as it is"
 			return
 		}
-		b.freePorts().takenOver()
+		for _, f := range n.on.takenOver {
+			f(b)
+		}
 		b.lost = true // programs may have removed keys on standby without a record
 		for _, slot := range held {
 			if pending, _ := b.Backlog.Lacks(slot); !pending {

@@ -76,7 +76,9 @@ func (n *owner) turn(event func()) {
 	n.steps.Add(1)
 	event()
 	n.retry()
-	n.maintainCaches()
+	for _, f := range n.on.handled {
+		f()
+	}
 	n.carryOut(applyLimit)
 	n.reportMissing()
 	if due := slices.ContainsFunc(n.maps, (*binding).needsTurn); due != n.settlingOn {
@@ -95,14 +97,14 @@ func (n *owner) turn(event func()) {
 func (n *owner) carryOut(writes int) {
 	for _, b := range n.maps {
 		n.carryOutMap(b, writes)
-		if b.counts != nil {
-			n.exchangeCounts(b)
+		for _, f := range n.on.flushed {
+			f(b)
 		}
-		b.deliver()
 	}
-	if len(n.used) > 0 {
-		n.keepUsed()
-		n.carryOut(writes)
+	for _, f := range n.on.finished {
+		if f() {
+			n.carryOut(writes)
+		}
 	}
 }
 
@@ -121,32 +123,39 @@ func (n *owner) carryOutMap(b *binding, writes int) {
 			}
 		}
 		n.disk.save(b, r.Save, n.allLive())
-		b.endCounts(r.Save)
-		b.evictDropped(r.Dropped)
+		for _, f := range n.on.saved {
+			f(b, r)
+		}
 		if len(r.Spread) > 0 {
 			n.cluster.Spread(b.Name, r.Spread, r.From)
-			if b.Keeps != "" {
-				n.noteUsed(b, r.Spread)
+		}
+		for _, f := range b.on.won {
+			for _, slot := range r.Unrecorded {
+				f(b, slot, origin{})
 			}
 		}
-		for _, slot := range r.Unrecorded {
-			n.notice(b, slot, origin{})
-		}
 		if len(r.Write) > 0 {
-			start := n.kernel.Now()
-			n.apply(b, r.Write)
-			end := n.kernel.Now()
-			b.Written(start, end, n.wall(end))
+			n.apply(b, r)
 			wrote = true
 		}
-		b.tendTimers(r, n.role(b.MapConfig) == RoleActive)
-		n.followPorts(b, r.Save)
-		n.noteNumbers(b, r.Save)
-		n.followReferences(b, r)
+		for _, f := range n.on.executed {
+			f(b, r)
+		}
 	}
 	if wrote { // until the disk says so, the next run takes a program's undoing of a write for a write that was not made
 		n.disk.endApply(n.allLive())
 	}
+}
+
+// apply writes r.Write to the kernel map.
+func (n *owner) apply(b *binding, r reconcile.Ready) {
+	start := n.kernel.Now()
+	for _, f := range n.on.writing {
+		f(b, r)
+	}
+	b.kernel.Apply(r.Write)
+	end := n.kernel.Now()
+	b.Written(start, end, n.wall(end))
 }
 
 // needsTurn reports whether a map has keys to look up, or entries to write again.
@@ -206,7 +215,6 @@ func (n *owner) takeBatches(writes int, batches ...mapwatch.Batch) {
 
 // record passes one batch to the maps. first is when the first change of this turn was made (boot).
 func (n *owner) record(batch *mapwatch.Batch, first, now int64) {
-	following := n.followed > 0
 	for i := range batch.Changes {
 		c := &batch.Changes[i]
 		b := n.watched[c.Map]
@@ -216,11 +224,15 @@ func (n *owner) record(batch *mapwatch.Batch, first, now int64) {
 		if i%reconcile.PrefetchKeys == 0 { // with several maps, this helps the one that changes most
 			b.Prefetch(len(batch.Changes)-i, func(j int) []byte { return batch.Changes[i+j].Key })
 		}
-		if c.Kind == mapwatch.Deleted && b.Keeps != "" {
-			n.keepShortLived(b, c.Key, first, now)
+		if c.Kind == mapwatch.Deleted {
+			for _, f := range b.on.deleting {
+				f(b, c.Key, first, now)
+			}
 		}
-		if slot, won := b.Record(*c, n.wall(c.Captured), now); won && following {
-			n.notice(b, slot, captured(c))
+		if slot, won := b.Record(*c, n.wall(c.Captured), now); won {
+			for _, f := range b.on.won {
+				f(b, slot, captured(c))
+			}
 		}
 	}
 	n.upto = max(n.upto, batch.Upto)
@@ -249,13 +261,22 @@ func (n *owner) retry() {
 	}
 }
 
+// retryRefused tries some refused writes again, even if the kernel map seems to be full.
+func retryRefused(_ context.Context, b *binding, now int64) {
+	if b.kernel != nil {
+		b.Backlog.Retry(retryLeast, now)
+	}
+}
+
 // lookUpDue reads the unsettled keys that are due. Then it asks for a batch that covers
 // this moment; takeBatches settles the keys with it.
 func (n *owner) lookUpDue() {
 	for b := range n.withKernel() {
 		now := n.kernel.Now()
 		due := b.Unsettled.DueLookups(lookupLimit, now)
-		n.askTimers(b, len(due), func(i int) []byte { return []byte(due[i]) })
+		for _, f := range n.on.lookingUp {
+			f(b, due)
+		}
 		for _, key := range due {
 			at := n.kernel.Now()
 			if found, ok := n.lookUp(b, []byte(key)); ok {
@@ -303,17 +324,16 @@ func (n *owner) housekeep(ctx context.Context) {
 	now := n.kernel.Now()
 	n.writeMoved(now)
 	n.updateProgress()
-	n.hear(now)
+	for _, f := range n.on.tick {
+		f(now)
+	}
 	n.fillMoved(ctx)
 	n.bindDue(ctx)
 	for _, b := range n.maps {
-		n.keepAwaited(b, now)
-		n.tendReferences(b)
-		retention := max(2*b.scansEvery(), minRetention)
-		if b.kernel != nil {
-			b.Backlog.Retry(retryLeast, now)
+		for _, f := range n.on.maintain {
+			f(ctx, b, now)
 		}
-		n.maintainCache(ctx, b, now)
+		retention := max(2*b.scansEvery(), minRetention)
 		if now-b.forgotAt > int64(retention)/4 {
 			b.forgotAt = now
 			b.Forget(now-int64(retention), now)
@@ -328,7 +348,6 @@ func (n *owner) housekeep(ctx context.Context) {
 		if b.counts != nil {
 			b.counts.futures.forget(now-n.futureWindow(), n.wall(now)+int64(n.config.MaxClockSkew))
 		}
-		n.sweepOthers(ctx, b)
 		n.cluster.SetRoom(b.Name, b.room())
 		n.cluster.SetMissing(b.Name, n.missing(b)) // the cluster may not have known the map before
 	}
@@ -364,8 +383,9 @@ func (n *owner) scanDue(ctx context.Context) {
 		if b.kernel != nil && (b.requested != nil || b.lost || b.outdated(now)) {
 			n.startScan(ctx, b)
 		}
-		n.watchInPlace(ctx, b)
-		n.watchCounts(ctx, b)
+		for _, f := range n.on.polling {
+			f(ctx, b)
+		}
 	}
 }
 

@@ -76,8 +76,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "an idle scan overlooks a change in place",
 		file:  "../../node/scan.go",
-		old:   "left[0] != n.hashChunk(keys, values)",
-		new:   "left[0].keys != n.hashChunk(keys, values).keys",
+		old:   "left[0] != n.hashChunk(c)",
+		new:   "left[0].keys != n.hashChunk(c).keys",
 		story: "changes-that-only-scans-find.txt",
 		rule:  "false green",
 	},
