@@ -11,7 +11,6 @@ import (
 	"io/fs"
 	"maps"
 	"os"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -48,13 +47,6 @@ type loadedProgram struct {
 	code []byte
 }
 
-func bpfProgramInfo(fd int, info *programInfo) error {
-	attr := infoAttr{fd: uint32(fd), length: uint32(unsafe.Sizeof(*info)), info: unsafe.Pointer(info)}
-	_, err := bpfCall(unix.BPF_OBJ_GET_INFO_BY_FD, unsafe.Pointer(&attr), unsafe.Sizeof(attr))
-	runtime.KeepAlive(info)
-	return err
-}
-
 // readProgram returns a program that uses one of these maps, or nil.
 func readProgram(id ebpf.ProgramID, of []uint32) (*loadedProgram, error) {
 	program, err := ebpf.NewProgramFromID(id)
@@ -63,12 +55,12 @@ func readProgram(id ebpf.ProgramID, of []uint32) (*loadedProgram, error) {
 	}
 	defer program.Close()
 	var size programInfo
-	if err := bpfProgramInfo(program.FD(), &size); err != nil {
+	if err := bpfObjectInfo(program.FD(), &size); err != nil {
 		return nil, err
 	}
 	ids, p := make([]uint32, size.maps), loadedProgram{uses: make(map[uint32]code.Map)}
 	p.programInfo = programInfo{maps: size.maps, mapIDs: unsafe.Pointer(unsafe.SliceData(ids))}
-	if err := bpfProgramInfo(program.FD(), &p.programInfo); err != nil {
+	if err := bpfObjectInfo(program.FD(), &p.programInfo); err != nil {
 		return nil, err
 	}
 	ours := p.programType == uint32(ebpf.CGroupSKB) && slices.Contains(ownOperations, unix.ByteSliceToString(p.name[:]))
@@ -82,7 +74,7 @@ func readProgram(id ebpf.ProgramID, of []uint32) (*loadedProgram, error) {
 	}
 	p.code = make([]byte, size.codeBytes)
 	p.programInfo = programInfo{codeBytes: size.codeBytes, instructions: unsafe.Pointer(unsafe.SliceData(p.code))}
-	if err := bpfProgramInfo(program.FD(), &p.programInfo); err != nil {
+	if err := bpfObjectInfo(program.FD(), &p.programInfo); err != nil {
 		return nil, err
 	}
 	if p.instructions == nil || len(p.code) == 0 || code.IsBlinded(code.Decode(p.code)) {

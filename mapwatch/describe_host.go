@@ -24,23 +24,16 @@ func (h *Host) Describe(text string) (Description, error) {
 }
 
 func (t Target) describe() (Description, error) {
-	if t.Inner {
-		return Description{}, fmt.Errorf("%w: it stands for all maps in that one", ErrNotMap)
-	}
-	fd, _, err := t.open(0)
+	f, err := t.openHandle(0)
 	if err != nil {
 		return Description{}, err
 	}
-	defer unix.Close(fd)
-	info, err := bpfMapInfo(fd)
-	if err != nil {
-		return Description{}, fmt.Errorf("read its description: %w", err)
-	}
-	about, err := os.ReadFile(fmt.Sprintf("/proc/self/fdinfo/%d", fd)) // bpf_map_info does not say it
+	defer unix.Close(f.fd)
+	about, err := os.ReadFile(fmt.Sprintf("/proc/self/fdinfo/%d", f.fd)) // bpf_map_info does not say it
 	if err != nil {
 		return Description{}, fmt.Errorf("read whether it is frozen: %w", err)
 	}
-	return Description{ID: info.id, Globals: info.holdsGlobals(), Frozen: bytes.Contains(about, []byte("\nfrozen:\t1\n"))}, nil
+	return Description{ID: f.info.id, Globals: f.info.holdsGlobals(), Frozen: bytes.Contains(about, []byte("\nfrozen:\t1\n"))}, nil
 }
 
 // holdsGlobals reports whether the map is a data section of a program.
@@ -54,7 +47,7 @@ func (t Target) describe() (Description, error) {
 // too.
 func (i mapInfo) holdsGlobals() bool {
 	mapType, _ := describeType(i.mapType)
-	s := Shape{Type: mapType, MaxEntries: int(i.maxEntries), Name: unix.ByteSliceToString(i.name[:])}
+	s := i.shape("", mapType)
 	if i.valueType != 0 {
 		return s.IsArray() && i.keyType == 0
 	}

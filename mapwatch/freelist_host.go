@@ -27,35 +27,20 @@ func (h *Host) FreeList(text string) (FreeList, error) {
 }
 
 func (h *Host) openFreeList(target Target, text string) (*hostFreeList, error) {
-	if target.Inner {
-		return nil, fmt.Errorf("%w: it stands for all maps in that one", ErrNotMap)
-	}
-	fd, readOnly, err := target.open(0)
+	f, err := target.openHandle(0)
 	if err != nil {
 		return nil, err
 	}
-	info, err := bpfMapInfo(fd)
-	if err != nil {
-		unix.Close(fd)
-		return nil, fmt.Errorf("read its description: %w", err)
-	}
-	mapType, _ := describeType(info.mapType)
+	mapType, _ := describeType(f.info.mapType)
 	if !IsFreeList(mapType) {
-		unix.Close(fd)
+		unix.Close(f.fd)
 		return nil, fmt.Errorf("%w: want a queue or a stack, and its type is %s", ErrType, mapType)
 	}
-	m, err := ebpf.NewMapFromFD(fd)
+	m, err := ebpf.NewMapFromFD(f.fd)
 	if err != nil {
 		return nil, err
 	}
-	return &hostFreeList{&hostMap{host: h, target: target, readOnly: readOnly, m: m, shape: Shape{
-		Target:     text,
-		ID:         info.id,
-		Name:       unix.ByteSliceToString(info.name[:]),
-		Type:       mapType,
-		ValueBytes: int(info.valueBytes),
-		MaxEntries: int(info.maxEntries),
-	}}}, nil
+	return &hostFreeList{&hostMap{host: h, target: target, readOnly: f.readOnly, m: m, shape: f.info.shape(text, mapType)}}, nil
 }
 
 // Shape implements FreeList.

@@ -153,16 +153,8 @@ func hasTaskPreemptCount(kernel *btf.Spec) bool {
 
 // hasMember also searches anonymous structs and unions.
 func hasMember(in btf.Type, name string) bool {
-	var members []btf.Member
-	switch t := btf.UnderlyingType(in).(type) {
-	case *btf.Struct:
-		members = t.Members
-	case *btf.Union:
-		members = t.Members
-	}
-	return slices.ContainsFunc(members, func(m btf.Member) bool {
-		return m.Name == name || m.Name == "" && hasMember(m.Type, name)
-	})
+	_, found := offsetOf(in, name)
+	return found
 }
 
 // resolve turns references to the variables into typed ones, which

@@ -95,20 +95,11 @@ func (h *Host) Reopen(m Map) (Map, error) {
 // open opens the map that target leads to. Among maps with the same name it
 // ignores the one with the ID except.
 func (h *Host) open(target Target, text string, except uint32) (*hostMap, error) {
-	fd, readOnly, err := target.open(except)
+	f, err := target.openHandle(except)
 	if err != nil {
 		return nil, err
 	}
-	return h.newMap(target, text, fd, readOnly)
-}
-
-// newMap owns fd, also if it fails.
-func (h *Host) newMap(target Target, text string, fd int, readOnly bool) (*hostMap, error) {
-	info, err := bpfMapInfo(fd)
-	if err != nil {
-		unix.Close(fd)
-		return nil, fmt.Errorf("read its description: %w", err)
-	}
+	fd, info := f.fd, f.info
 	mapType, err := checkType(info.mapType)
 	if err != nil {
 		unix.Close(fd)
@@ -120,15 +111,7 @@ func (h *Host) newMap(target Target, text string, fd int, readOnly bool) (*hostM
 			return nil, err
 		}
 	}
-	shape := Shape{
-		Target:     text,
-		ID:         info.id,
-		Name:       unix.ByteSliceToString(info.name[:]),
-		Type:       mapType,
-		KeyBytes:   int(info.keyBytes),
-		ValueBytes: int(info.valueBytes),
-		MaxEntries: int(info.maxEntries),
-	}
+	shape := info.shape(text, mapType)
 	if shape.IsPerCPU() || shape.Evicts() {
 		cpus, err := ebpf.PossibleCPU()
 		if err != nil {
@@ -154,7 +137,7 @@ func (h *Host) newMap(target Target, text string, fd int, readOnly bool) (*hostM
 	opened := &hostMap{
 		host:       h,
 		target:     target,
-		readOnly:   readOnly,
+		readOnly:   f.readOnly,
 		lock:       lock,
 		key:        keyLayout,
 		value:      valueLayout,
@@ -178,6 +161,33 @@ func hasSpinLock(fd int, s Shape) bool {
 	key, value := make([]byte, s.KeyBytes), make([]byte, s.ElementBytes())
 	err := bpfLookup(fd, key, value, elemLock)
 	return err == nil || errors.Is(err, unix.ENOENT)
+}
+
+// mapHandle is an open map of any type.
+type mapHandle struct {
+	fd       int
+	readOnly bool
+	info     mapInfo
+}
+
+// openHandle is open, and reads the map's description. The caller closes fd.
+func (t Target) openHandle(except uint32) (f mapHandle, err error) {
+	if t.Inner {
+		return f, fmt.Errorf("%w: it stands for all maps in that one", ErrNotMap)
+	}
+	if f.fd, f.readOnly, err = t.open(except); err != nil {
+		return f, err
+	}
+	if f.info, err = bpfMapInfo(f.fd); err != nil {
+		unix.Close(f.fd)
+		return f, fmt.Errorf("read its description: %w", err)
+	}
+	return f, nil
+}
+
+func (i mapInfo) shape(target, mapType string) Shape {
+	return Shape{Target: target, ID: i.id, Name: unix.ByteSliceToString(i.name[:]), Type: mapType,
+		KeyBytes: int(i.keyBytes), ValueBytes: int(i.valueBytes), MaxEntries: int(i.maxEntries)}
 }
 
 // open returns a file descriptor of the map that the target leads to now.
@@ -231,15 +241,16 @@ func openName(name string, except uint32) (int, error) {
 // mapsNamed returns the IDs of all maps with that name.
 func mapsNamed(name string) ([]uint32, error) {
 	var ids []uint32
-	for id := uint32(0); ; {
-		next, err := bpfNextMapID(id)
+	for next := ebpf.MapID(0); ; {
+		var err error
+		next, err = ebpf.MapGetNextID(next)
 		if errors.Is(err, unix.ENOENT) {
 			return ids, nil
 		}
 		if err != nil {
 			return nil, explainID(err)
 		}
-		id = next
+		id := uint32(next)
 		fd, err := bpfMapByID(id)
 		if errors.Is(err, unix.ENOENT) {
 			continue // freed since

@@ -27,6 +27,7 @@ const packetBytes = 64
 // operations runs a program that carries out operations on the elements of one map, see
 // bpf/operations.h.
 type operations struct {
+	m          *hostMap
 	collection *ebpf.Collection
 	program    *ebpf.Program
 	memory     *ebpf.Memory // of the map ops
@@ -57,7 +58,7 @@ func openOperations(m *hostMap, spec *ebpf.CollectionSpec, program string, opByt
 		c.Close()
 		return nil, fmt.Errorf("share memory with the program: %w", err)
 	}
-	return &operations{collection: c, program: c.Programs[program], memory: memory, op: make([]byte, opBytes)}, nil
+	return &operations{m: m, collection: c, program: c.Programs[program], memory: memory, op: make([]byte, opBytes)}, nil
 }
 
 // put makes o.op the operation with this index.
@@ -87,6 +88,33 @@ func (o *operations) run(n int) error {
 	// The program ignores the packet, but the kernel needs one.
 	_, err = o.program.Run(&ebpf.RunOptions{Data: make([]byte, packetBytes), Repeat: uint32(n)})
 	return err
+}
+
+// counterPlaces returns the offsets and sizes of counters, as the programs take them.
+func counterPlaces(counters []Counter) (at, bytes [CountersLimit]uint32) {
+	for i, c := range counters {
+		at[i], bytes[i] = uint32(c.At), uint32(c.Bytes)
+	}
+	return at, bytes
+}
+
+// countInRuns locks o and passes ops to run, at most operationsAtOnce in each call. It stops at the first
+// error, and returns the operations of that call and all later ones.
+func countInRuns[Op TallyOp | WindowOp](o *operations, ops []Op, run func([]Op) error) (failed []Op, err error) {
+	o.m.mu.RLock()
+	defer o.m.mu.RUnlock()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.closed || o.m.closed {
+		return ops, errClosed("count in", o.m.shape)
+	}
+	for err = o.m.closedToUs(); err == nil && len(ops) > 0; {
+		n := min(len(ops), operationsAtOnce)
+		if err = run(ops[:n]); err == nil {
+			ops = ops[n:]
+		}
+	}
+	return ops, err
 }
 
 // Close implements Tally, Timers and Window. The notes of a Tally remain.

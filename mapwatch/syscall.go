@@ -154,7 +154,8 @@ type objectAttr struct {
 }
 
 // bpfObjectGet opens the object that is pinned at path. Like all descriptors
-// from bpf(2), this one is close-on-exec.
+// from bpf(2), this one is close-on-exec. The library's errors do not say
+// which object is pinned in place of a map, and it does not recognise "bpf_link".
 func bpfObjectGet(path string, flags uint32) (int, error) {
 	text, err := unix.BytePtrFromString(path)
 	if err != nil {
@@ -163,36 +164,18 @@ func bpfObjectGet(path string, flags uint32) (int, error) {
 	attr := objectAttr{path: unsafe.Pointer(text), flags: flags}
 	fd, err := bpfCall(unix.BPF_OBJ_GET, unsafe.Pointer(&attr), unsafe.Sizeof(attr))
 	runtime.KeepAlive(text)
-	if err != nil {
-		return -1, err
-	}
-	return int(fd), nil
+	return int(fd), err
 }
 
-type idAttr struct {
-	id    uint32 // where to start, or what to open
-	next  uint32
-	flags uint32
-}
-
+// bpfMapByID opens a map. ebpf.NewMapFromID would fail for a per-CPU map where sysfs is hidden, and a
+// search by name opens every map of the host.
 func bpfMapByID(id uint32) (int, error) {
-	attr := idAttr{id: id}
+	attr := struct{ id, _, flags uint32 }{id: id}
 	fd, err := bpfCall(unix.BPF_MAP_GET_FD_BY_ID, unsafe.Pointer(&attr), unsafe.Sizeof(attr))
-	if err != nil {
-		return -1, err
-	}
-	return int(fd), nil
+	return int(fd), err
 }
 
-// bpfNextMapID returns the next greater ID of a map, or ENOENT after the last
-// one.
-func bpfNextMapID(id uint32) (uint32, error) {
-	attr := idAttr{id: id}
-	_, err := bpfCall(unix.BPF_MAP_GET_NEXT_ID, unsafe.Pointer(&attr), unsafe.Sizeof(attr))
-	return attr.next, err
-}
-
-// mapInfo is the start of struct bpf_map_info.
+// mapInfo is the start of struct bpf_map_info. ebpf.MapInfo lacks the types of key and value.
 type mapInfo struct {
 	mapType    uint32
 	id         uint32
@@ -219,8 +202,13 @@ type infoAttr struct {
 // objects the bytes mean something else.
 func bpfMapInfo(fd int) (mapInfo, error) {
 	var info mapInfo
-	attr := infoAttr{fd: uint32(fd), length: uint32(unsafe.Sizeof(info)), info: unsafe.Pointer(&info)}
-	_, err := bpfCall(unix.BPF_OBJ_GET_INFO_BY_FD, unsafe.Pointer(&attr), unsafe.Sizeof(attr))
-	runtime.KeepAlive(&info)
+	err := bpfObjectInfo(fd, &info)
 	return info, err
+}
+
+func bpfObjectInfo[Info mapInfo | programInfo](fd int, info *Info) error {
+	attr := infoAttr{fd: uint32(fd), length: uint32(unsafe.Sizeof(*info)), info: unsafe.Pointer(info)}
+	_, err := bpfCall(unix.BPF_OBJ_GET_INFO_BY_FD, unsafe.Pointer(&attr), unsafe.Sizeof(attr))
+	runtime.KeepAlive(info)
+	return err
 }

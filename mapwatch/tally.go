@@ -29,7 +29,6 @@ const notesPrefix = "tally_"
 
 // hostTally runs the program of bpf/tally.bpf.c.
 type hostTally struct {
-	m        *hostMap
 	author   uint64
 	counters int
 	zeros    []byte // a new note
@@ -64,12 +63,9 @@ func openTally(m *hostMap, counters []Counter, value layout.Layout) (_ *hostTall
 	if err != nil {
 		return nil, fmt.Errorf("read the program: %w", err)
 	}
-	c := &hostTally{m: m, counters: len(counters), zeros: make([]byte, 8+8*len(counters))}
+	c := &hostTally{counters: len(counters), zeros: make([]byte, 8+8*len(counters))}
 	keyRoom := roundUp(s.KeyBytes)
-	var at, bytes [CountersLimit]uint32
-	for i, f := range counters {
-		at[i], bytes[i] = uint32(f.At), uint32(f.Bytes)
-	}
+	at, bytes := counterPlaces(counters)
 	err = errors.Join(
 		setVariable(spec, tallyVarKeyRoom, uint32(keyRoom)),
 		setVariable(spec, tallyVarLockAt, lockOf(value)),
@@ -184,27 +180,9 @@ func (c *hostTally) Author() uint64 { return c.author }
 
 // Exchange implements Tally.
 func (c *hostTally) Exchange(ops []TallyOp) {
-	c.m.mu.RLock()
-	defer c.m.mu.RUnlock()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var err error
-	if c.closed || c.m.closed {
-		err = errClosed("count in", c.m.shape)
-	} else {
-		err = c.m.closedToUs()
-	}
-	for len(ops) > 0 {
-		n := min(len(ops), operationsAtOnce)
-		if err == nil {
-			err = c.exchange(ops[:n])
-		}
-		if err != nil {
-			for i := range ops[:n] {
-				ops[i].Err = err
-			}
-		}
-		ops = ops[n:]
+	failed, err := countInRuns(c.operations, ops, c.exchange)
+	for i := range failed {
+		failed[i].Err = err
 	}
 }
 

@@ -17,8 +17,6 @@ import (
 
 // hostTimers runs the program of bpf/timers.bpf.c.
 type hostTimers struct {
-	m *hostMap
-
 	*operations
 }
 
@@ -80,7 +78,7 @@ func openTimers(m *hostMap, idle time.Duration, value layout.Layout) (*hostTimer
 	if err != nil {
 		return nil, explainNoInPlace(s, value, err)
 	}
-	return &hostTimers{m: m, operations: ops}, nil
+	return &hostTimers{operations: ops}, nil
 }
 
 // timerCommand is enum command of bpf/timers.bpf.c.

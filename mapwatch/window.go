@@ -21,7 +21,6 @@ const (
 
 // hostWindow runs the program of bpf/window.bpf.c.
 type hostWindow struct {
-	m       *hostMap
 	numbers int // where an operation has those of its counters
 
 	*operations
@@ -51,10 +50,7 @@ func openWindow(m *hostMap, since Counter, counters []Counter, value layout.Layo
 	if err != nil {
 		return nil, fmt.Errorf("read the program: %w", err)
 	}
-	var at, bytes [CountersLimit]uint32
-	for i, c := range counters {
-		at[i], bytes[i] = uint32(c.At), uint32(c.Bytes)
-	}
+	at, bytes := counterPlaces(counters)
 	keyRoom := roundUp(s.KeyBytes)
 	err = errors.Join(
 		setVariable(spec, windowVarKeyRoom, uint32(keyRoom)),
@@ -74,32 +70,14 @@ func openWindow(m *hostMap, since Counter, counters []Counter, value layout.Layo
 	if err != nil {
 		return nil, explainNoInPlace(s, value, err)
 	}
-	return &hostWindow{m: m, numbers: numbers, operations: ops}, nil
+	return &hostWindow{numbers: numbers, operations: ops}, nil
 }
 
 // Add implements Window.
 func (w *hostWindow) Add(ops []WindowOp) {
-	w.m.mu.RLock()
-	defer w.m.mu.RUnlock()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	var err error
-	if w.closed || w.m.closed {
-		err = errClosed("count in", w.m.shape)
-	} else {
-		err = w.m.closedToUs()
-	}
-	for len(ops) > 0 {
-		n := min(len(ops), operationsAtOnce)
-		if err == nil {
-			err = w.add(ops[:n])
-		}
-		if err != nil {
-			for i := range ops[:n] {
-				ops[i].Err = err
-			}
-		}
-		ops = ops[n:]
+	failed, err := countInRuns(w.operations, ops, w.add)
+	for i := range failed {
+		failed[i].Err = err
 	}
 }
 

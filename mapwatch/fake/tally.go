@@ -55,17 +55,10 @@ func (c *tally) Exchange(ops []mapwatch.TallyOp) {
 
 func (c *tally) exchangeLocked(op *mapwatch.TallyOp) error {
 	m := c.h.m
-	if err := c.h.goneLocked(); err != nil {
+	value, err := c.h.countedLocked(op.Key)
+	if err != nil {
 		return err
 	}
-	if m.faults.frozen {
-		return fmt.Errorf("count in map %s: %w", c.h.shape.Target, mapwatch.ErrFrozen)
-	}
-	value, there := m.values[string(op.Key)]
-	if !there && !m.shape.IsArray() {
-		return fmt.Errorf("count at key %x in map %s: %w", op.Key, c.h.shape.Target, mapwatch.ErrNotFound)
-	}
-	value = append(make([]byte, 0, m.shape.ElementBytes()), value...)[:m.shape.ElementBytes()]
 	note, old := m.notes.others[string(op.Key)]
 	if !old {
 		note = make([]uint64, len(c.counters))
@@ -88,4 +81,21 @@ func (c *tally) exchangeLocked(op *mapwatch.TallyOp) error {
 	}
 	m.storeLocked(string(op.Key), value)
 	return nil
+}
+
+// countedLocked returns a copy of the element that a Tally or a Window is about to change.
+func (h *handle) countedLocked(key []byte) ([]byte, error) {
+	if err := h.goneLocked(); err != nil {
+		return nil, err
+	}
+	if h.m.faults.frozen {
+		return nil, fmt.Errorf("count in map %s: %w", h.shape.Target, mapwatch.ErrFrozen)
+	}
+	value, there := h.m.values[string(key)]
+	if !there && !h.m.shape.IsArray() {
+		return nil, fmt.Errorf("count at key %x in map %s: %w", key, h.shape.Target, mapwatch.ErrNotFound)
+	}
+	element := make([]byte, h.m.shape.ElementBytes())
+	copy(element, value)
+	return element, nil
 }

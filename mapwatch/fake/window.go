@@ -39,17 +39,10 @@ func (w *window) Add(ops []mapwatch.WindowOp) {
 
 func (w *window) addLocked(op *mapwatch.WindowOp) error {
 	m := w.h.m
-	if err := w.h.goneLocked(); err != nil {
+	element, err := w.h.countedLocked(op.Key)
+	if err != nil {
 		return err
 	}
-	if m.faults.frozen {
-		return fmt.Errorf("count in map %s: %w", w.h.shape.Target, mapwatch.ErrFrozen)
-	}
-	element, there := m.values[string(op.Key)]
-	if !there && !m.shape.IsArray() {
-		return fmt.Errorf("count at key %x in map %s: %w", op.Key, w.h.shape.Target, mapwatch.ErrNotFound)
-	}
-	element = append(make([]byte, 0, m.shape.ElementBytes()), element...)[:m.shape.ElementBytes()]
 	value := m.shape.Slot(element, op.CPU)
 	if op.Since = uint64(binary.NativeEndian.Uint32(value[w.since.At:])); w.since.Bytes == 8 {
 		op.Since = binary.NativeEndian.Uint64(value[w.since.At:])
