@@ -18,10 +18,18 @@ type stillKernel struct {
 func (k stillKernel) Open(target string) (mapwatch.Map, error) {
 	m, err := k.Kernel.Open(target)
 	if err == nil && target == numberPin {
-		m = busyMap{m, k.stand}
+		m = stillMap{m, k.stand}
 	}
 	return m, err
 }
+
+type stillMap struct {
+	mapwatch.Map
+	stand func()
+}
+
+func (m stillMap) Lookup(key []byte) ([]byte, error) { m.stand(); return m.Map.Lookup(key) }
+func (m stillMap) Apply(ops []mapwatch.Op)           { m.stand(); m.Map.Apply(ops) }
 
 // TestNumberAfterStandstill: an agent that stood still for ten seconds as it looked at a number soon looks again.
 func TestNumberAfterStandstill(t *testing.T) {

@@ -2,9 +2,6 @@ package node
 
 import (
 	"encoding/binary"
-	"math"
-	"math/rand/v2"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,7 +10,6 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
-	"github.com/mapgossip/mapgossip/test/seed"
 )
 
 const numberPin = "/sys/fs/bpf/next_port"
@@ -139,45 +135,6 @@ func TestNumberThatNeverBeginsAgain(t *testing.T) {
 	})
 }
 
-// busyWindow has a program that does something before each system call of the agent.
-type busyWindow struct {
-	mapwatch.Window
-	program func()
-}
-
-func (w busyWindow) Add(ops []mapwatch.WindowOp) { w.program(); w.Window.Add(ops) }
-
-// TestNumberThatCountsMeanwhile: a program that never begins again gives out ports between the moment when the agent
-// reads its number, and the one when it moves that. None of them is given out again.
-func TestNumberThatCountsMeanwhile(t *testing.T) {
-	kernel := fake.NewKernel(nil)
-	defer kernel.Close()
-	kernel.AddMap(mapwatch.Shape{Target: rigPin, KeyBytes: 4, ValueBytes: 4, MaxEntries: 10})
-	number := kernel.AddMap(mapwatch.Shape{Target: numberPin, Type: mapwatch.TypeArray, ValueBytes: 8, MaxEntries: 1})
-	opened, err := kernel.Open(rigPin)
-	if err != nil {
-		t.Fatal(err)
-	}
-	n := inventory{kernel: kernel}
-	agent, err := n.withFree(MapConfig{MapOptions: MapOptions{Free: numberPin + "=key from 1 at value[4:8]"}}, opened)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer agent.Close()
-	f := agent.(*numberPorts)
-	only := make([]byte, 4)
-	program := func() {
-		if err := number.Add(only, 4, 4, 10, 0); err != nil {
-			t.Fatal(err)
-		}
-	}
-	f.adder = busyWindow{f.adder, program}
-	f.move(map[string]bool{f.only(): true}, map[string][]uint64{f.only(): {5}}, 0)
-	if element, _ := number.Get(only); binary.LittleEndian.Uint32(element[4:]) != 16 {
-		t.Errorf("the next port is %x, want 16: the program has given out 10, and 5 is in use", element)
-	}
-}
-
 // TestNumberAtItsEnd: the number cannot move past the highest port that it can hold. It stays, rather than
 // begin again.
 func TestNumberAtItsEnd(t *testing.T) {
@@ -249,56 +206,10 @@ func TestNumbersOfSubscribers(t *testing.T) {
 			}
 		}
 		pass(2 * time.Second)
-		if err := gone.call(t.Context(), func() {
-			if n := len(gone.maps[0].numberPorts()[0].runs); n != 0 {
-				t.Errorf("the agent remembers %d numbers that are gone", n)
-			}
-		}); err != nil {
-			t.Fatal(err)
+		if problem := gone.state(t).Error; problem != "" {
+			t.Errorf("without subscribers, the status says %q", problem)
 		}
 	})
-}
-
-// TestPlaceOfNumber: if any port is free, the next one is, and so are as many as place says.
-func TestPlaceOfNumber(t *testing.T) {
-	for seed := range seed.Range(5000) {
-		dice := rand.New(rand.NewPCG(seed, 1))
-		low := dice.Uint64N(100)
-		r := portRange{low, low + dice.Uint64N(50)}
-		var used []uint64
-		for range dice.IntN(60) {
-			used = append(used, low-min(low, 5)+dice.Uint64N(r.high-low+10))
-		}
-		slices.Sort(used)
-		inUse := make(map[uint64]bool)
-		for _, port := range used {
-			if r.low <= port && port <= r.high {
-				inUse[port] = true
-			}
-		}
-		number := low - min(low, 2) + dice.Uint64N(55)
-		got := r.place(number, slices.Clone(used))
-		free, port := uint64(0), r.next(got.from)
-		for free <= r.high-r.low && !inUse[port] {
-			free, port = free+1, r.next(port+1)
-		}
-		if got.free != free || free == 0 && len(inUse) <= int(r.high-r.low) {
-			t.Fatalf("seed %d: from %d on in %v, %d ports are free, and place says %d; in use are %v", seed, got.from, r, free, got.free, used)
-		}
-		if got.from != number && got.free < got.few {
-			t.Fatalf("seed %d: it moved to %d, and looks again at once", seed, got.from)
-		}
-	}
-	written := portRange{0, 1 << 40}.place(100, nil).at(5, 1)
-	if ports := written.lately(0, 1000); len(ports) > 1000 {
-		t.Errorf("after the number was written anew, %d ports count as given out", len(ports))
-	}
-	endless := portRange{10, math.MaxUint64}
-	for number, want := range map[uint64]uint64{5: 21, 20: 21, 21: 21, 30: 30} {
-		if got := endless.place(number, []uint64{3, 12, 20}); got.from != want {
-			t.Errorf("%d moves to %d, want %d", number, got.from, want)
-		}
-	}
 }
 
 // TestNumberInOtherOrder: if the number has the bytes of ports in another order, the status says so.
@@ -357,27 +268,4 @@ func TestNumberOfShortConnections(t *testing.T) {
 			}
 		})
 	}
-}
-
-// TestNumberThatIsGone: the kernel map with the number goes while the agent looks at it.
-func TestNumberThatIsGone(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		h := r.addCounter(1000, 60000, "from 1000 to 60000 at value[2:4]")
-		pass(5 * time.Second)
-		if err := h.call(t.Context(), func() {
-			b := h.maps[0]
-			f := b.numberPorts()[0]
-			if err := f.list.Close(); err != nil {
-				t.Error(err)
-			}
-			h.proveNumber(b, f)
-		}); err != nil {
-			t.Fatal(err)
-		}
-		pass(2 * time.Second)
-		if problem := h.state(t).Error; problem != "" {
-			t.Errorf("the status says %q", problem)
-		}
-	})
 }

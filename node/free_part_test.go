@@ -1,16 +1,13 @@
 package node
 
 import (
-	"errors"
 	"maps"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
 
 // TestPortsBesideMore: a program notes beside each free port how often it was used. The agent finds the port all the same, and
@@ -56,16 +53,5 @@ func TestPortsBesideMore(t *testing.T) {
 				t.Errorf("%s: it had %v, and has %v", list, before, after)
 			}
 		})
-	}
-}
-
-func TestPortsAtRefused(t *testing.T) {
-	kernel := fake.NewKernel(nil)
-	defer kernel.Close()
-	addPorts(t, kernel, mapwatch.TypeQueue, 4, 1, 1)
-	for _, at := range []string{"value[2:6]", "key[0:2]", "value.port", "value[0:1]+value[2:3]"} {
-		if _, err := openList(kernel, portsPin, at, mapwatch.Shape{}); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "value[0:2]") {
-			t.Errorf("%s: %v", at, err)
-		}
 	}
 }

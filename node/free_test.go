@@ -14,17 +14,22 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/portlist"
 )
 
-const portsPin = "/sys/fs/bpf/ports"
+const (
+	portsPin = portlist.Pin
+	freeOwn  = 20 // local connections that package ports needs for a validation
+	freeVain = 20 // ports that a list never had, before the status says so
+)
 
-var listTypes = []string{mapwatch.TypeQueue, mapwatch.TypeStack, mapwatch.TypeHash, mapwatch.TypeArray}
+var listTypes = portlist.Types()
 
 // router is a host with a NAT: it takes the port of each new connection out of a list, and puts it back
 // when the connection has ended.
 type router struct {
 	*lasting
-	ports programPorts
+	ports portlist.List
 	size  int    // of the list at first
 	list  string // its type
 }
@@ -47,7 +52,7 @@ func (r *rig) addRouterWith(list string, size int, options ...func(*Config)) *ro
 
 // load makes a list with all ports.
 func (h *router) load() {
-	h.ports = addPorts(h.r.t, h.kernel, h.list, 4, h.size, 2*h.size)
+	h.ports = portlist.Add(h.r.t, h.kernel, h.list, 4, h.size, 2*h.size)
 }
 
 // connect begins a connection. It fails if its port is in use.
@@ -92,8 +97,8 @@ func (h *router) check(t *testing.T, when string) {
 			t.Errorf("%s: %s has port %x %d times", when, h.config.Node, port, n)
 		}
 	}
-	if hash, is := h.ports.(portHash); is {
-		for port, value := range hash.m.Content() {
+	if hash, is := h.ports.(portlist.Hash); is {
+		for port, value := range hash.Map.Content() {
 			if value != "\x07" {
 				t.Errorf("%s: %s has port %x back with another value: %x", when, h.config.Node, port, value)
 			}

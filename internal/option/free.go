@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // Allocator is one line of MapOptions.Free:
@@ -16,19 +16,36 @@ import (
 //	QUEUE=PORT [at BYTES] [when CONDITIONS]
 //	MAP=PORT from LOWEST [to HIGHEST] [at NUMBER] [of KEY] [when CONDITIONS]
 //
-// The second form is for a number that says which port is next.
+// The first form is for a pool of free ports, the second for a port counter. Port, At and Of are references, and
+// When has conditions, as package schema compiles them once the types of the maps are known.
 type Allocator struct {
-	Target   string // of the queue, or of the map with the number
-	Port     string // what of an element is its port
-	From, To string // ports that the program gives out. Without to, it never begins again
-	At       string // where in its element the number is, or in those of a queue the port; "": it is all of the value
-	Of       string // what of an element is the key of the one with the number; "": an array has it at index 0
+	Target   string // of the pool, or of the map that has the counter
+	Port     string // the port of an element
+	From, To *Bound // the ports of a counter. From is nil for a pool; To is nil if the counter never wraps
+	At       string // where a value of Target has the counter or the port; "": the whole value
+	Of       string // in an element: the key of its counter; "": an array has the only counter at index 0
 	When     string // which elements have such a port; "": all
+}
+
+// Bound is the lowest or highest port of a counter.
+type Bound struct {
+	Port   uint64
+	Member string // if not empty, the port is in this member beside the counter
+}
+
+func parseBound(text string) *Bound {
+	if text == "" {
+		return nil
+	}
+	if port, err := strconv.ParseUint(text, 10, 64); err == nil {
+		return &Bound{Port: port}
+	}
+	return &Bound{Member: text}
 }
 
 // ParseFree parses MapOptions.Free, which is not empty.
 func ParseFree(text string) (all []Allocator, err error) {
-	known := make(map[[3]string]bool) // queues and numbers
+	known := make(map[[3]string]bool) // pools and counters
 	for line := range strings.SplitSeq(text, "\n") {
 		p, err := parseAllocator(line)
 		if err != nil {
@@ -56,7 +73,8 @@ func parseAllocator(line string) (p Allocator, err error) {
 		}
 	}
 	p.Target = strings.TrimSpace(line[:at])
-	words := map[string]*string{"from": &p.From, "to": &p.To, "at": &p.At, "of": &p.Of}
+	var low, high string
+	words := map[string]*string{"from": &low, "to": &high, "at": &p.At, "of": &p.Of}
 	to := &p.Port
 	for word := range strings.FieldsSeq(line[at+1:]) {
 		if next := words[word]; next != nil {
@@ -68,14 +86,14 @@ func parseAllocator(line string) (p Allocator, err error) {
 		}
 		*to += word
 	}
-	if p.From == "" && p.To+p.Of != "" {
+	if p.From, p.To = parseBound(low), parseBound(high); low == "" && high+p.Of != "" {
 		return p, errors.New("say which ports your program gives out, such as from 1024 to 65535")
 	}
 	return p, nil
 }
 
-// IsCounter reports whether the program counts up, and has no queue.
-func (p Allocator) IsCounter() bool { return p.From != "" }
+// IsCounter reports whether p is a port counter, and no pool.
+func (p Allocator) IsCounter() bool { return p.From != nil }
 
 // CheckFree returns what is wrong with Free beside other options.
 func CheckFree(m MapConfig) error {
@@ -106,15 +124,13 @@ func (m MapConfig) checkAllocator(p Allocator) error {
 			return fmt.Errorf("free %s: %w", p.Target, err)
 		}
 	}
-	for _, bound := range []string{p.From, p.To} {
-		if _, err := strconv.ParseUint(bound, 10, 64); bound != "" && err != nil && !strings.HasPrefix(bound, "value") {
-			return fmt.Errorf("free %s: %s: want a port, or the member that has it beside the number, such as value.first_port", p.Target, bound)
+	for _, bound := range []*Bound{p.From, p.To} {
+		if bound != nil && bound.Member != "" && !strings.HasPrefix(bound.Member, "value") {
+			return fmt.Errorf("free %s: %s: want a port, or the member that has it beside the number, such as value.first_port", p.Target, bound.Member)
 		}
 	}
-	if low, err := strconv.ParseUint(p.From, 10, 64); err == nil {
-		if high, err := strconv.ParseUint(p.To, 10, 64); err == nil && high < low {
-			return fmt.Errorf("free %s: %d is higher than %d: write the lowest port first", p.Target, low, high)
-		}
+	if p.To != nil && p.From.Member+p.To.Member == "" && p.To.Port < p.From.Port {
+		return fmt.Errorf("free %s: %d is higher than %d: write the lowest port first", p.Target, p.From.Port, p.To.Port)
 	}
 	return nil
 }

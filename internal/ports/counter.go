@@ -1,0 +1,397 @@
+package ports
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/throttle"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// counterMap is a kernel map with one port counter, or with many, such as one for each subscriber.
+//
+// Each host has its own counter, which knows nothing of the ports that connections of other hosts use. If the next
+// ports are in use, the agent moves the counter to the middle of the longest run of free ports. That leaves other
+// hosts, which count up behind it, space to continue. The position follows from the entries and the counter alone, so
+// it does not matter how the counter got there: by another host's connections, by a daemon that resets it at its
+// start, or by wrapping around.
+//
+// A counter that never wraps allocates each port once. It only moves up, past all ports in use.
+type counterMap struct {
+	kernel    mapwatch.Kernel
+	spec      option.Allocator
+	typesFile string
+	port      portField
+	capacity  int               // of the map whose elements use the ports
+	holder    *schema.Reference // in such an element: the key of its counter; nil: an array has the only one at index 0
+
+	counters   mapwatch.Map       // nil: it does not exist at present
+	field      schema.Counter     // where the counter is in a value
+	adder      mapwatch.Window    // moves a counter that never wraps; nil: the counter is overwritten instead
+	bounds     [2]portBound       // the lowest and the highest port
+	runs       map[string]freeRun // by key in counters
+	due        map[string]bool    // keys of the counters that may have to move
+	started    bool               // all entries were read since counters was opened
+	notBefore  int64              // boot: see throttle
+	validation counterValidation
+	err        error // why counters may lead to ports in use
+}
+
+// portBound is the lowest or highest port of a counter: a constant, or a member beside the counter.
+type portBound struct {
+	port   uint64
+	member *schema.Reference
+}
+
+func (b portBound) in(element []byte) uint64 {
+	if b.member == nil {
+		return b.port
+	}
+	return nativeUint(b.member.Append(nil, nil, element))
+}
+
+// nativeUint reads a number of up to 8 bytes.
+func nativeUint(b []byte) uint64 {
+	var all [8]byte
+	if binary.NativeEndian.Uint16([]byte{1, 0}) == 1 {
+		copy(all[:], b)
+	} else {
+		copy(all[max(0, 8-len(b)):], b)
+	}
+	return binary.NativeEndian.Uint64(all[:])
+}
+
+// addCounter opens c. types are those of the map whose elements use the ports.
+func (a *Allocators) addCounter(c *counterMap, types mapTypes) (err error) {
+	if size := c.port.Bytes(); size > 8 {
+		return fmt.Errorf("%w: a port of %d bytes is no number: name only its own bytes", option.ErrConfig, size)
+	}
+	if c.spec.Of != "" {
+		if c.holder, err = types.reference(c.spec.Of); err != nil {
+			return fmt.Errorf("%w: %w", option.ErrConfig, err)
+		}
+	}
+	if c.err = c.open(); c.err != nil && !errors.Is(c.err, mapwatch.ErrNotFound) { // else the map may appear later
+		return c.err
+	}
+	a.counters = slices.Insert(a.counters, 0, c)
+	return nil
+}
+
+func (c *counterMap) open() error {
+	m, err := c.kernel.Open(c.spec.Target)
+	if err != nil {
+		return err
+	}
+	types, err := typesOf(m, c.typesFile)
+	if err != nil { // the file may lack this map
+		types, _ = typesOf(m, "")
+	}
+	if err := c.compile(m.Shape(), types); err != nil {
+		m.Close()
+		return fmt.Errorf("%w: %s: %w", option.ErrConfig, c.spec.Target, err)
+	}
+	if c.field.Bytes < types.value.Bytes {
+		if err := m.InPlace(types.value.Layout); err != nil { // else what the program writes beside the counter could get lost
+			m.Close()
+			return err
+		}
+	}
+	if c.spec.To == nil && c.field.Bytes >= 4 && c.field.At%c.field.Bytes == 0 {
+		field := mapwatch.Counter(c.field)
+		if c.adder, err = m.Window(field, []mapwatch.Counter{field}, types.value.Layout); err != nil { // see docs/free-ports.md
+			c.adder = nil
+		}
+	}
+	c.counters, c.started, c.validation = m, false, counterValidation{}
+	c.runs, c.due = make(map[string]freeRun), make(map[string]bool)
+	return nil
+}
+
+// compile finds the counter and its bounds in the types of the map that has the counters.
+func (c *counterMap) compile(shape mapwatch.Shape, types mapTypes) error {
+	switch {
+	case shape.CPUs > 0:
+		return errors.New("it has a number for each CPU, so your program gives each CPU ports of its own: leave free out")
+	case c.holder == nil && !shape.IsArray():
+		return errors.New("it has many elements: say which one has the number of a port, such as: of value.client")
+	case c.holder != nil && c.holder.Bytes() != shape.KeyBytes:
+		return fmt.Errorf("its keys have %d bytes, and %s has %d", shape.KeyBytes, c.spec.Of, c.holder.Bytes())
+	}
+	field, err := types.reference(cmp.Or(c.spec.At, "value"))
+	if err != nil {
+		return err
+	}
+	at, size, ok := field.InValue()
+	if !ok || !slices.Contains([]int{1, 2, 4, 8}, size) {
+		return errors.New("say where in its values the number is, such as: at value.next_port")
+	}
+	c.field = schema.Counter{At: at, Bytes: size}
+	for i, bound := range []*option.Bound{c.spec.From, cmp.Or(c.spec.To, &option.Bound{Port: math.MaxUint64})} {
+		if c.bounds[i].port = bound.Port; bound.Member != "" {
+			if c.bounds[i].member, err = types.reference(bound.Member); err != nil {
+				return err
+			}
+		} else if bound.Port != math.MaxUint64 && bound.Port>>(8*size) != 0 {
+			return fmt.Errorf("the number has %d bytes, so it never is %d: write ports that your program gives out", size, bound.Port)
+		}
+	}
+	return nil
+}
+
+func (c *counterMap) close() (err error) {
+	if c.adder != nil {
+		err = c.adder.Close()
+	}
+	if c.counters != nil {
+		err = errors.Join(err, c.counters.Close())
+	}
+	c.counters, c.adder = nil, nil
+	return err
+}
+
+// onlyKey returns the key of the only counter, in an array.
+func (c *counterMap) onlyKey() string { return string(make([]byte, c.counters.Shape().KeyBytes)) }
+
+// element returns the value that has a counter, or nil.
+func (c *counterMap) element(key string) []byte {
+	value, err := c.counters.Lookup([]byte(key))
+	if shape := c.counters.Shape(); errors.Is(err, mapwatch.ErrNotFound) && shape.IsArray() { // it has zeros
+		return make([]byte, shape.ValueBytes)
+	}
+	return value
+}
+
+// eachElement calls fn with the key and the value of each counter.
+func (c *counterMap) eachElement(fn func(key string, element []byte)) error {
+	if c.holder == nil {
+		key := c.onlyKey()
+		fn(key, c.element(key))
+		return nil
+	}
+	return scan.Elements(context.Background(), c.counters, func(key, value []byte) { fn(string(key), value) })
+}
+
+func (c *counterMap) load(element []byte) uint64 {
+	return nativeUint(element[c.field.At:][:c.field.Bytes])
+}
+
+func (c *counterMap) store(element []byte, next uint64) {
+	switch to := element[c.field.At:]; c.field.Bytes {
+	case 1:
+		to[0] = byte(next)
+	case 2:
+		binary.NativeEndian.PutUint16(to, uint16(next))
+	case 4:
+		binary.NativeEndian.PutUint32(to, uint32(next))
+	default:
+		binary.NativeEndian.PutUint64(to, next)
+	}
+}
+
+// portOf returns the port of an entry, if it has one, and the key of the counter that allocates this port.
+func (c *counterMap) portOf(v view, e crdt.Entry) (counter string, port uint64, ok bool) {
+	key, value := v.HostKey(e.Key), v.HostValue(e.Value)
+	if !c.port.when.Holds(key, value) {
+		return "", 0, false
+	}
+	if c.holder == nil {
+		counter = c.onlyKey()
+	} else {
+		counter = string(c.holder.Append(nil, key, value))
+	}
+	return counter, nativeUint(c.port.Append(nil, key, value)), true
+}
+
+// follow moves the counters that would soon allocate the ports of changed remote entries.
+func (c *counterMap) follow(v view, changed []crdt.Slot) {
+	if c.counters == nil || !c.started || c.validation.failed {
+		return
+	}
+	for _, slot := range changed {
+		e, ok := v.Store.At(slot)
+		if !ok || e.Deleted || e.Version.Member == v.Self {
+			continue
+		}
+		key, port, ok := c.portOf(v, e)
+		if !ok {
+			continue
+		}
+		if r, known := c.runs[key]; !known {
+			c.due[key] = true
+		} else if ahead := r.distance(r.from, port); r.has(port) && ahead < r.free {
+			r.free = ahead
+			c.advance(key, r, c.element(key))
+		}
+	}
+	c.moveDue(v)
+}
+
+// maintain moves the counters that have come close to ports in use, or were reset.
+func (c *counterMap) maintain(v view) {
+	if c.validation.failed || !v.Live {
+		return
+	}
+	if c.counters != nil && errors.Is(c.counters.Current(), mapwatch.ErrGone) {
+		c.close() // before open, or two maps would have one name
+	}
+	if c.counters == nil {
+		if c.err = c.open(); c.err != nil {
+			return
+		}
+	}
+	c.err = nil
+	if name, ok := v.Replicates(c.counters.Shape().ID, c.field); ok { // one host's counter would lead the others to the same ports
+		c.err = fmt.Errorf("map %s has the number of the next port, which each host needs for itself: leave that map out, or write there, in fields, %s: local initial", name, cmp.Or(c.spec.At, "value"))
+		return
+	}
+	if !c.started {
+		for e := range v.entries() {
+			if key, _, ok := c.portOf(v, e); ok {
+				c.due[key] = true
+			}
+		}
+		if c.started = true; c.holder == nil {
+			c.due[c.onlyKey()] = true
+		}
+	}
+	began := c.kernel.Now()
+	if began < c.notBefore {
+		return
+	}
+	present := make(map[string]freeRun, len(c.runs))
+	c.err = c.eachElement(func(key string, element []byte) {
+		if r, known := c.runs[key]; known {
+			c.advance(key, r, element)
+			present[key] = c.runs[key]
+		}
+	})
+	if c.err == nil {
+		c.runs = present // without those of subscribers that are gone
+	}
+	if c.validate(v); !c.validation.failed {
+		c.moveDue(v)
+	}
+	c.throttle(began)
+}
+
+// throttle delays the next pass over the entries or counters by the cost of the pass that began at a boot time.
+func (c *counterMap) throttle(began int64) {
+	end, t := c.kernel.Now(), throttle.Throttle{Factor: cpuShare, MaxWork: tick}
+	c.notBefore = end + int64(t.Cost(time.Duration(end-began)))
+}
+
+// advance notes how far a program has counted. The counter is due if it is close to a port in use.
+func (c *counterMap) advance(key string, r freeRun, element []byte) {
+	if element != nil {
+		r = r.at(c.load(element), c.kernel.Now())
+	}
+	if c.runs[key] = r; r.free <= r.few || element == nil {
+		c.due[key] = true
+	}
+}
+
+// moveDue moves the counters that are due, unless that is throttled.
+func (c *counterMap) moveDue(v view) {
+	began := c.kernel.Now()
+	if len(c.due) == 0 || began < c.notBefore {
+		return
+	}
+	due, used := c.due, make(map[string][]uint64, len(c.due))
+	for e := range v.entries() {
+		if key, port, ok := c.portOf(v, e); ok && due[key] {
+			used[key] = append(used[key], port)
+		}
+	}
+	c.due = make(map[string]bool)
+	c.move(due, used, v.Watermark())
+	c.throttle(began)
+}
+
+// move moves counters away from ports in use. The counters that it moves stay due. used has, for each counter, the
+// ports of all connections that programs opened before the watermark.
+func (c *counterMap) move(due map[string]bool, used map[string][]uint64, watermark int64) {
+	var ops []mapwatch.Op
+	var adds []mapwatch.WindowOp
+	for key := range due {
+		element := c.element(key)
+		r, ok := c.place(key, element, used[key], watermark)
+		if !ok {
+			delete(c.runs, key)
+			continue
+		}
+		next := c.load(element)
+		if c.runs[key] = r; r.from == next {
+			continue
+		}
+		if r.from>>(8*c.field.Bytes) != 0 {
+			c.err = fmt.Errorf("a connection has port %d, and %s can hold no higher one: if your program begins again after the highest port, say which one that is, such as from 1024 to 65535", r.from-1, c.spec.Target)
+			continue
+		}
+		c.validation.started = false
+		if c.adder != nil { // a program that counts at the same time allocates no port twice
+			adds = append(adds, mapwatch.WindowOp{Key: []byte(key), Add: []uint64{r.from - next}, Counts: make([]uint64, 1)})
+			continue
+		}
+		op := mapwatch.Op{Key: []byte(key), Value: element}
+		if c.field.Bytes < len(element) {
+			op.Keep = bytes.Repeat([]byte{0xff}, len(element))
+			clear(op.Keep[c.field.At:][:c.field.Bytes])
+		}
+		c.store(element, r.from)
+		ops = append(ops, op)
+	}
+	if len(adds) > 0 {
+		c.adder.Add(adds)
+	}
+	for _, op := range adds {
+		c.due[string(op.Key)] = true
+		if op.Err != nil && !errors.Is(op.Err, mapwatch.ErrNotFound) { // else the subscriber is gone
+			c.err = op.Err
+		}
+	}
+	if len(ops) > 0 {
+		c.counters.Apply(ops)
+	}
+	for _, op := range ops {
+		c.due[string(op.Key)] = true // a program that does not count atomically may just have undone the write
+		c.err = cmp.Or(op.Err, c.err)
+	}
+}
+
+// place returns where a counter should be. ok is false if the counter is gone, or has no ports yet.
+func (c *counterMap) place(key string, element []byte, used []uint64, watermark int64) (r freeRun, ok bool) {
+	if element == nil {
+		return r, false
+	}
+	ports, next := portRange{c.bounds[0].in(element), c.bounds[1].in(element)}, c.load(element)
+	if ports.high < ports.low || ports.high == 0 {
+		return r, false
+	}
+	var last freeRun
+	if known, ok := c.runs[key]; ok && !ports.endless() {
+		last = known.at(next, c.kernel.Now())
+	}
+	slices.Sort(used)
+	r = ports.place(next, slices.Clone(used))
+	if recent := last.allocatedSince(watermark, c.capacity); len(recent) > 0 {
+		used = append(recent, used...)
+		slices.Sort(used)
+		if all := ports.place(next, used); all.free > 0 { // else the counter has wrapped around in that time
+			r = all
+		}
+	}
+	r.recent = last.recent
+	return r, true
+}

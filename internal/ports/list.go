@@ -1,0 +1,334 @@
+package ports
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// portList is the kernel map in which a program keeps its free ports: a portQueue, a portStack or a portSet.
+type portList interface {
+	Shape() mapwatch.Shape // a port is a value
+	Push(port []byte) error
+	Current() error
+	Close() error
+
+	// markedPending gets each port that becomes pending.
+	markedPending(port string)
+	// removeNext removes the ports in use that programs would allocate next.
+	removeNext(p *pool)
+	// rotate lets at least so many ports pass, and resolves pending ports. passed gets each port that passes.
+	rotate(p *pool, ports int, passed func(port string))
+}
+
+// openList opens the list of free ports of a map. target and at are those of option.Allocator.
+func openList(kernel mapwatch.Kernel, target, at string, of mapwatch.Shape) (portList, error) {
+	list, err := kernel.FreeList(target)
+	if err == nil && at != "" {
+		list, err = portsAt(list, at)
+	}
+	switch {
+	case err == nil && list.Shape().Type == mapwatch.TypeStack:
+		return portStack{list}, nil
+	case err == nil:
+		return portQueue{list}, nil
+	case !errors.Is(err, mapwatch.ErrType):
+		return nil, err
+	}
+	wrong := fmt.Errorf("%w: %s is no list of ports: name the queue, stack, hash map or array from which your program takes free ones. If it has the number of the next port, say which ports there are, such as from 1024 to 65535", option.ErrConfig, target)
+	if at != "" {
+		return nil, wrong
+	}
+	m, err := kernel.Open(target)
+	if errors.Is(err, mapwatch.ErrType) {
+		return nil, wrong
+	} else if err != nil {
+		return nil, err
+	}
+	shape := m.Shape()
+	if shape.Type != mapwatch.TypeHash && shape.Type != mapwatch.TypeArray || shape.MaxEntries == 1 || shape.ID == of.ID {
+		m.Close()
+		return nil, wrong
+	}
+	return &portSet{Map: m, values: make(map[string][]byte), usual: make([]byte, shape.ValueBytes)}, nil
+}
+
+// portQueue is a first-in, first-out portList.
+type portQueue struct{ mapwatch.FreeList }
+
+func (portQueue) markedPending(string) {}
+
+// removeNext continues until the next port is free. If the queues of two hosts had the same order at first, the
+// ports that the other host has just allocated come next.
+func (q portQueue) removeNext(p *pool) {
+	for len(p.pending) > 0 {
+		next, err := q.Next()
+		if err != nil || !p.mayBeInUse(string(next)) {
+			return
+		}
+		if next, err = p.pop(q); err != nil {
+			return
+		}
+		if !p.remove(string(next)) { // a program was faster
+			p.push(string(next))
+		}
+	}
+}
+
+// rotate stops when the ports that it pushed first come again: a queue often has far fewer ports than its capacity.
+func (q portQueue) rotate(p *pool, ports int, passed func(port string)) {
+	first, again := make(map[string]bool), 0 // again counts those of first that came in a row: a single one can be a duplicate
+	for range ports {
+		next, err := p.pop(q)
+		if err != nil && !errors.Is(err, mapwatch.ErrNotFound) {
+			p.err = err
+			return
+		}
+		port := string(next)
+		if again++; !first[port] {
+			again = 0
+		}
+		if err == nil && !p.pass(port, passed) {
+			if p.push(port); len(first) < batchSize {
+				first[port] = true
+			}
+		}
+		if err != nil || again == batchSize/2 { // all have passed
+			p.rotated += q.Shape().MaxEntries
+			break
+		}
+		p.rotated++
+	}
+	p.resolve()
+}
+
+// portStack is a last-in, first-out portList. It cannot be rotated: what the agent pushes comes next. So the agent
+// digs: it holds the free ports that lie above the pending ones, and then pushes them back in their order.
+//
+// The agent seldom digs deep. It releases ports in the order in which the other host's program did, so the two
+// stacks stay alike, and the port of a new connection there is near the top here.
+type portStack struct{ mapwatch.FreeList }
+
+func (portStack) markedPending(string) {}
+
+// dig pops ports while more returns true, and reports whether the stack was empty. It pushes back the ports for
+// which stays returns true.
+func (s portStack) dig(p *pool, more func(held int) bool, stays func(port string) bool) (empty bool) {
+	var held []string
+	for most := 2 * s.Shape().MaxEntries; most > 0 && more(len(held)); most-- { // programs push meanwhile
+		next, err := p.pop(s)
+		if empty = errors.Is(err, mapwatch.ErrNotFound); err != nil {
+			if !empty {
+				defer func() { p.err = err }() // push sets it, too
+			}
+			break
+		}
+		if stays(string(next)) {
+			held = append(held, string(next))
+		}
+	}
+	for _, port := range slices.Backward(held) {
+		p.push(port)
+	}
+	return empty
+}
+
+// removeNext digs past some free ports, because changes do not arrive in their exact order.
+func (s portStack) removeNext(p *pool) {
+	s.dig(p, func(held int) bool { return held < batchSize && len(p.pending) > 0 }, func(port string) bool { return !p.remove(port) })
+}
+
+// rotate always lets all ports pass.
+func (s portStack) rotate(p *pool, _ int, passed func(port string)) {
+	if s.dig(p, func(int) bool { return true }, func(port string) bool { return !p.pass(port, passed) }) {
+		p.rotated += s.Shape().MaxEntries
+		p.resolve()
+	}
+}
+
+// partList is a queue or stack whose elements have more than the port, such as a count of its uses. It shows only the
+// ports. The other bytes are pushed as they were popped, or as zeros if a program has popped the port.
+type partList struct {
+	mapwatch.FreeList
+	from, to int               // the bytes of the port
+	popped   map[string][]byte // elements, by port
+}
+
+// portsAt returns list with its ports at some bytes of the value. After an error, list is closed.
+func portsAt(list mapwatch.FreeList, at string) (mapwatch.FreeList, error) {
+	if r, err := schema.CompileReference(at, schema.Type{}, schema.Type{Bytes: list.Shape().ValueBytes}); err == nil {
+		if from, size, ok := r.InValue(); ok {
+			return &partList{list, from, from + size, make(map[string][]byte)}, nil
+		}
+	}
+	list.Close()
+	return nil, fmt.Errorf("%w: at %s: name the bytes of the port among the %d of an element there, such as value[0:2]", option.ErrConfig, at, list.Shape().ValueBytes)
+}
+
+func (l *partList) Shape() mapwatch.Shape {
+	shape := l.FreeList.Shape()
+	shape.ValueBytes = l.to - l.from
+	return shape
+}
+
+func (l *partList) Next() ([]byte, error) {
+	element, err := l.FreeList.Next()
+	if err != nil {
+		return nil, err
+	}
+	return element[l.from:l.to], nil
+}
+
+func (l *partList) Pop() ([]byte, error) {
+	element, err := l.FreeList.Pop()
+	if err != nil {
+		return nil, err
+	}
+	port := element[l.from:l.to]
+	l.popped[string(port)] = bytes.Clone(element)
+	return port, nil
+}
+
+func (l *partList) Push(port []byte) error {
+	element := l.popped[string(port)]
+	if delete(l.popped, string(port)); element == nil {
+		element = make([]byte, l.FreeList.Shape().ValueBytes)
+		copy(element[l.from:], port)
+	}
+	return l.FreeList.Push(element)
+}
+
+// portSet is a portList in a map whose keys are ports. A hash map has the free ports. An array has all ports, and the
+// free ones are zero. A set needs no rotation: the agent looks up each pending port.
+type portSet struct {
+	mapwatch.Map
+	values map[string][]byte // of a hash map: the values of the ports that the agent has removed
+	usual  []byte            // one such value, for the ports that an earlier run has removed
+	writes []mapwatch.Op     // until flush
+	fresh  []string          // ports that have become pending since removeNext
+}
+
+func (s *portSet) Shape() mapwatch.Shape {
+	shape := s.Map.Shape()
+	shape.KeyBytes, shape.ValueBytes = 0, shape.KeyBytes
+	return shape
+}
+
+// Push releases a port with the next flush.
+func (s *portSet) Push(port []byte) error {
+	op := mapwatch.Op{Key: bytes.Clone(port), Delete: s.Shape().IsArray()}
+	if !op.Delete {
+		if op.Value = s.values[string(port)]; op.Value == nil {
+			op.Value = s.usual
+		}
+		delete(s.values, string(port))
+	}
+	s.writes = append(s.writes, op)
+	return nil
+}
+
+func (s *portSet) Close() error { return errors.Join(s.flush(), s.Map.Close()) }
+
+func (s *portSet) markedPending(port string) { s.fresh = append(s.fresh, port) }
+
+func (s *portSet) removeNext(p *pool) {
+	slices.Sort(s.fresh)
+	inUse := slices.DeleteFunc(slices.Compact(s.fresh), func(port string) bool { return !p.mayBeInUse(port) })
+	s.take(p, inUse, func(port string) { p.remove(port) })
+}
+
+// rotate looks up the pending ports. The other ports pass only if the caller wants all.
+func (s *portSet) rotate(p *pool, ports int, passed func(port string)) {
+	if p.err = s.flush(); ports >= s.Shape().MaxEntries && p.err == nil {
+		p.err = s.each(func(port string) {
+			p.validation.known[port] = true
+			passed(port)
+		})
+	}
+	s.take(p, slices.Collect(maps.Keys(p.pending)), func(port string) { p.setAside(port, p.pending[port]) })
+	if p.err == nil {
+		p.rotated += s.Shape().MaxEntries
+		p.resolve()
+		p.err = cmp.Or(s.flush(), p.err)
+	}
+}
+
+// take marks ports as used, and calls took with those that were free.
+func (s *portSet) take(p *pool, ports []string, took func(port string)) {
+	s.fresh = nil
+	if err := s.flush(); err != nil {
+		p.err = err
+		return
+	}
+	var ops []mapwatch.Op
+	shape := s.Map.Shape()
+	used := append([]byte{1}, make([]byte, shape.ValueBytes-1)...) // all supported machines are little-endian
+	for _, port := range ports {
+		key := []byte(port)
+		switch value, err := s.Lookup(key); {
+		case !shape.IsArray() && err == nil:
+			s.values[port], s.usual = value, value
+			ops = append(ops, mapwatch.Op{Key: key, Delete: true})
+		case shape.IsArray() && errors.Is(err, mapwatch.ErrNotFound) && int64(binary.NativeEndian.Uint32(key)) < int64(shape.MaxEntries):
+			ops = append(ops, mapwatch.Op{Key: key, Value: used})
+		}
+	}
+	p.err = cmp.Or(s.write(ops), p.err)
+	for _, op := range ops {
+		if op.Err == nil && !op.Missing { // else a program was faster
+			port := string(op.Key)
+			p.validation.known[port] = true
+			took(port)
+		}
+	}
+}
+
+// each calls fn with each free port.
+func (s *portSet) each(fn func(port string)) error {
+	shape, present := s.Map.Shape(), make(map[string]bool)
+	err := scan.Elements(context.Background(), s.Map, func(key, value []byte) {
+		if len(present) == 0 {
+			s.usual = bytes.Clone(value)
+		}
+		present[string(key)] = true
+	})
+	if err != nil || !shape.IsArray() {
+		for port := range present {
+			fn(port)
+		}
+		return err
+	}
+	for i := range uint32(shape.MaxEntries) { // a scan leaves zeros out
+		if port := string(binary.NativeEndian.AppendUint32(nil, i)); !present[port] {
+			fn(port)
+		}
+	}
+	return nil
+}
+
+// flush writes the pushed ports in one batch.
+func (s *portSet) flush() error {
+	writes := s.writes
+	s.writes = nil
+	return s.write(writes)
+}
+
+func (s *portSet) write(ops []mapwatch.Op) error {
+	if len(ops) > 0 {
+		s.Apply(ops)
+	}
+	if at := slices.IndexFunc(ops, func(op mapwatch.Op) bool { return op.Err != nil }); at >= 0 {
+		return ops[at].Err
+	}
+	return nil
+}

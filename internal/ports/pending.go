@@ -1,0 +1,234 @@
+package ports
+
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/throttle"
+)
+
+// A port can be anywhere in a queue, and only the next one can be read. So the agent notes which ports are pending,
+// and rotates the queue: it pops ports, and pushes those again that are not pending. Programs always find free ports
+// meanwhile. Once the whole queue has passed, the agent knows whether the queue had a pending port.
+
+// pendingPort is a port in use that the list may still have, or a released port that the list may lack. It begins
+// with markPending, and ends with resolveRemoved, resolveAbsent or resolveFree.
+type pendingPort struct {
+	why     portEvent
+	key     string // of the element
+	from    int    // pool.rotated when the port became pending
+	aside   bool   // the port was popped, and stays out of the list until it is resolved
+	missing bool   // neither the list nor an element had the port after a whole rotation
+	twice   bool   // a program may have released the port before the agent removed it, so the list can have it twice
+}
+
+// portEvent is what last happened to the element of a pending port.
+type portEvent uint8
+
+const (
+	portWritten  portEvent = iota // the agent has written it, and it may have existed before
+	portInserted                  // the agent has inserted it, so the list should have the port
+	portFound                     // it existed before the agent started, so the list should not have the port
+	portReleased                  // it is gone, and the agent releases the port
+	portReturned                  // a program has deleted it and releases the port, which another element may use
+)
+
+// inUse reports whether the element exists.
+func (w pendingPort) inUse() bool { return w.why != portReleased && w.why != portReturned }
+
+// markPending makes a port pending, or replaces the reason why it is.
+func (p *pool) markPending(port, key string, why portEvent) {
+	was, pending := p.pending[port]
+	w := pendingPort{why: why, key: key, from: p.rotated, aside: was.aside}
+	w.twice = pending && w.inUse()
+	p.pending[port] = w
+	p.list.markedPending(port)
+}
+
+// mayBeInUse reports whether a port is pending and must not be allocated.
+func (p *pool) mayBeInUse(port string) bool {
+	w, pending := p.pending[port]
+	return pending && w.why != portReleased
+}
+
+// remove reports whether a popped port stays out of the list, because it may be in use.
+func (p *pool) remove(port string) bool {
+	switch w, pending := p.pending[port]; {
+	case !pending || w.why == portReleased:
+		return false
+	case w.twice || w.why == portReturned:
+		p.setAside(port, w)
+	default:
+		p.resolveRemoved(port)
+	}
+	return true
+}
+
+// pass reports whether a port that a rotation has popped stays out until it is resolved. So a port that the list had
+// twice comes back once.
+func (p *pool) pass(port string, passed func(port string)) bool {
+	passed(port)
+	w, pending := p.pending[port]
+	if pending {
+		p.setAside(port, w)
+	}
+	return pending
+}
+
+func (p *pool) setAside(port string, w pendingPort) {
+	w.aside = true
+	p.pending[port] = w
+}
+
+// rotateAll lets all ports pass. That resolves each pending port, unless neither the list nor an element has it.
+func (p *pool) rotateAll(passed func(port string)) {
+	p.list.rotate(p, p.list.Shape().MaxEntries, passed)
+}
+
+func ignorePort(string) {}
+
+// verify checks that the elements whose ports were removed still exist. If a program has deleted one, the program
+// may have released the port before the agent removed it.
+func (p *pool) verify() {
+	for port, key := range p.unverified {
+		if _, pending := p.pending[port]; !pending && p.lookupPort(key) != port {
+			p.markPending(port, key, portReleased)
+		}
+	}
+	clear(p.unverified)
+}
+
+// resolve resolves the ports that have been pending for a whole rotation.
+func (p *pool) resolve() {
+	unclear := make(map[string]pendingPort)
+	for port, w := range p.pending {
+		switch {
+		case p.rotated-w.from < p.list.Shape().MaxEntries:
+		case w.aside && w.inUse():
+			p.resolveRemoved(port)
+		case w.aside && !p.shared[port]:
+			p.resolveFree(port)
+		default:
+			unclear[port] = w
+		}
+	}
+	if len(unclear) > 0 {
+		p.resolveByScan(unclear)
+	}
+}
+
+// resolveByScan resolves ports about which the list says too little, by the elements that use them.
+func (p *pool) resolveByScan(ports map[string]pendingPort) {
+	err := p.eachPort(func(port, key string) {
+		if w, unclear := ports[port]; unclear && (!w.inUse() || w.key != key) {
+			if p.shared[port] = true; w.inUse() {
+				p.resolveAbsent(port, w)
+			}
+			delete(ports, port)
+			delete(p.pending, port)
+		}
+		p.share(port, key)
+	})
+	for port, w := range ports {
+		switch {
+		case err != nil || !w.missing && !w.aside && w.why != portFound && w.why != portReturned:
+			// A program may have just allocated the port, or be about to release it: wait for another rotation.
+			w.missing, w.from = err == nil, p.rotated
+			p.pending[port] = w
+		case w.inUse():
+			p.shared[port] = p.shared[port] || w.why != portFound
+			p.resolveAbsent(port, w)
+		case w.why == portReturned && !w.aside: // the program has allocated the port again
+			delete(p.pending, port)
+			delete(p.shared, port)
+		default:
+			p.resolveFree(port)
+		}
+	}
+	p.err = errors.Join(p.err, err)
+}
+
+// resolveRemoved resolves a port in use that has left the list. To be fast, it assumes that the element still
+// exists; verify checks that.
+func (p *pool) resolveRemoved(port string) {
+	w := p.pending[port]
+	delete(p.pending, port)
+	if p.unverified[port] = w.key; w.why == portInserted {
+		p.validation.hits++
+	}
+}
+
+// resolveAbsent resolves a port in use that the list did not have.
+func (p *pool) resolveAbsent(port string, w pendingPort) {
+	p.share(port, w.key)
+	p.countMiss(port, w)
+	delete(p.pending, port)
+}
+
+// resolveFree resolves a port that no element uses.
+func (p *pool) resolveFree(port string) {
+	p.push(port)
+	delete(p.pending, port)
+	delete(p.shared, port)
+}
+
+// While another host opens many connections, maintain is always some seconds behind. If that host dies, the list here
+// must be right sooner. The first sign of its death is that no more of its connections arrive. So when the pool
+// becomes idle, the agent sweeps the whole list at once.
+
+// idleAfter is how long no port becomes pending before a sweep. It is longer than maintain, during which none does either.
+const idleAfter = 2 * tick / cpuShare
+
+// idleSweep schedules the sweeps of an idle pool.
+type idleSweep struct {
+	timer    *time.Timer // nil until the first one is scheduled
+	pending  int         // how many ports were pending at the last check
+	throttle throttle.Throttle
+}
+
+// sweepThrottle allows bursts, so that an idle moment that was no failover does not delay the next sweep.
+func sweepThrottle() throttle.Throttle {
+	return throttle.Throttle{Factor: cpuShare, MaxWork: tick, Burst: cpuShare * tick}
+}
+
+// sweepWhenIdle restarts the timer if more ports are pending than before. Fewer than batchSize are left to maintain:
+// a new connection hardly gets one of them.
+func (p *pool) sweepWhenIdle(r Replica) {
+	s := &p.idle
+	more := len(p.pending) > s.pending
+	if s.pending = len(p.pending); !more || s.pending < batchSize {
+		return
+	}
+	wait := max(idleAfter, s.throttle.Delay(time.Now()))
+	if s.timer != nil {
+		s.timer.Reset(wait)
+		return
+	}
+	s.timer = time.AfterFunc(wait, func() {
+		r.Call(func() {
+			if began := time.Now(); s.throttle.Delay(began) == 0 {
+				p.sweep()
+				s.pending = len(p.pending)
+				s.throttle.Charge(began, time.Since(began))
+			}
+		})
+	})
+}
+
+// sweep sets the pending ports aside, and leaves it to maintain to resolve them. It stops when a port passes a second
+// time: if most ports are in use, that is much sooner than rotateAll stops.
+func (p *pool) sweep() {
+	if p.list == nil {
+		return
+	}
+	first, again := "", false
+	passed := func(port string) {
+		if _, pending := p.pending[port]; !pending {
+			again, first = again || port == first, cmp.Or(first, port)
+		}
+	}
+	for left := p.list.Shape().MaxEntries; left > 0 && !again && len(p.pending) > 0; left -= rotateStep {
+		p.list.rotate(p, min(rotateStep, left), passed)
+	}
+}

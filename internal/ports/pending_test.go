@@ -1,0 +1,240 @@
+package ports
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/portlist"
+	"github.com/mapgossip/mapgossip/test/seed"
+)
+
+// busyKernel, busyMap and busyList have a program that does something before each system call of the agent.
+type (
+	busyKernel struct {
+		mapwatch.Kernel
+		program func()
+	}
+	busyMap struct {
+		mapwatch.Map
+		program func()
+	}
+	busyList struct {
+		mapwatch.FreeList
+		program func()
+	}
+)
+
+func (k busyKernel) FreeList(target string) (mapwatch.FreeList, error) {
+	l, err := k.Kernel.FreeList(target)
+	return busyList{l, k.program}, err
+}
+
+func (k busyKernel) Open(target string) (mapwatch.Map, error) {
+	m, err := k.Kernel.Open(target)
+	return busyMap{m, k.program}, err
+}
+
+func (m busyMap) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
+	m.program()
+	return m.Map.Scan(ctx, fn)
+}
+
+func (m busyMap) Lookup(key []byte) ([]byte, error) { m.program(); return m.Map.Lookup(key) }
+func (m busyMap) Apply(ops []mapwatch.Op)           { m.program(); m.Map.Apply(ops) }
+func (l busyList) Next() ([]byte, error)            { l.program(); return l.FreeList.Next() }
+func (l busyList) Pop() ([]byte, error)             { l.program(); return l.FreeList.Pop() }
+func (l busyList) Push(port []byte) error           { l.program(); return l.FreeList.Push(port) }
+
+// TestFreePortsAtAnyMoment: two hosts with few ports carry traffic, and often give out the same one, also
+// while the agent works. Keys have the client, too. When all has ended, the queue has each port once.
+func TestFreePortsAtAnyMoment(t *testing.T) {
+	stories := uint64(200)
+	if os.Getenv("MAPGOSSIP_EXHAUSTIVE") != "" {
+		stories = 2400
+	}
+	for seed := range seed.Range(stories) {
+		synctest.Test(t, func(t *testing.T) { freePortsAtAnyMoment(t, seed) })
+	}
+}
+
+func freePortsAtAnyMoment(t *testing.T, seed uint64) {
+	const size = 20
+	dice := rand.New(rand.NewPCG(seed, 1))
+	kernel := fake.NewKernel(nil)
+	defer kernel.Close()
+	m := kernel.AddMap(mapwatch.Shape{Target: mapPin, KeyBytes: 4, ValueBytes: 4, MaxEntries: 10 * size})
+	ports := portlist.Add(t, kernel, portlist.Types()[seed%3], 2, size, size) // a program and the agent can both take a flag of an array
+	theirs := ports.Free()                                                    // what is free on the other host
+	clients := uint16(0)
+	connection := func(port []byte) (key []byte) {
+		clients++
+		return append(binary.LittleEndian.AppendUint16(nil, clients), port...)
+	}
+
+	// A connection of this host lasts longer than the agent takes to go round.
+	type own struct {
+		key   []byte
+		round int
+	}
+	var began []own
+	var taken []byte     // the port of a connection that is just beginning
+	var records []func() // what the agent has yet to learn of connections of this host
+	round, idle, last := 0, false, false
+	var agent *Allocators
+	program := func() {
+		if idle {
+			return
+		}
+		switch n := dice.IntN(12); {
+		case taken != nil:
+			key := connection(taken)
+			if err := m.Insert(key, key, 0); err != nil {
+				t.Fatal(err)
+			}
+			records = append(records, func() { agent.pools[0].share(string(key[2:]), string(key)) })
+			began, taken = append(began, own{key, round}), nil
+		case n == 0 && !last:
+			taken, _ = ports.Pop()
+		case n == 1 && len(began) > 0 && (began[0].round < round || last):
+			key := began[0].key
+			if err := errors.Join(m.Remove(key, 0), ports.Push(key[2:])); err != nil {
+				t.Errorf("seed %d: %v", seed, err)
+			}
+			records = append(records, func() { agent.pools[0].deleted(string(key)) })
+			began = began[1:]
+		}
+	}
+
+	start := func() {
+		opened, err := kernel.Open(mapPin)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if agent, err = Open(busyKernel{kernel, program}, busyMap{opened, program}, config(t, portlist.Pin + "=key[2:4]")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	start()
+	maintain := func() {
+		for len(records) > 0 {
+			records[0]()
+			records = records[1:]
+		}
+		agent.pools[0].maintain(tick)
+		round++
+	}
+	check := func() { // no port is free and in use
+		if taken != nil {
+			program()
+		}
+		idle = true
+		for maintain(); len(agent.pools[0].pending) > 0; {
+			maintain()
+		}
+		idle = false
+		for key := range m.Content() {
+			if slices.ContainsFunc(ports.Free(), func(port []byte) bool { return string(port) == key[2:] }) {
+				t.Errorf("seed %d: port %x is free and in use", seed, key[2:])
+			}
+		}
+	}
+	var others, late [][]byte // connections of the other host; late: this one has yet to learn that they have ended
+	hear := func() {
+		for _, key := range late {
+			agent.Apply([]mapwatch.Op{{Key: key, Delete: true}})
+		}
+		late = nil
+	}
+	for range 200 {
+		switch n := dice.IntN(20); {
+		case n < 6 && len(theirs) > 0:
+			at := dice.IntN(len(theirs))
+			key := connection(theirs[at])
+			theirs, others = slices.Delete(theirs, at, at+1), append(others, key)
+			agent.Apply([]mapwatch.Op{{Key: key, Value: key}})
+		case n < 12 && len(others) > 0:
+			at := dice.IntN(len(others))
+			theirs, late = append(theirs, others[at][2:]), append(late, others[at])
+			others = slices.Delete(others, at, at+1)
+			if dice.IntN(3) > 0 {
+				hear()
+			}
+		case n == 12:
+			maintain()
+		case n == 14 && dice.IntN(4) == 0:
+			check()
+		case n == 13 && dice.IntN(4) == 0:
+			if err := agent.Close(); err != nil {
+				t.Fatal(err)
+			}
+			if taken != nil {
+				program()
+			}
+			idle = true // an agent that starts takes what is out of the queue for right
+			start()
+			maintain()
+			idle = false
+		default:
+			program()
+		}
+	}
+	last, late = true, append(late, others...)
+	hear()
+	for len(began) > 0 || taken != nil {
+		program()
+	}
+	for range 3 { // what is missing is given back in the second round
+		maintain()
+	}
+	free := ports.Free()
+	slices.SortFunc(free, slices.Compare)
+	if len(free) != size || len(slices.CompactFunc(free, slices.Equal)) != size {
+		t.Errorf("seed %d: the queue has %x", seed, ports.Free())
+	}
+}
+
+// TestFreePortGivenBackEarly: a program ends a connection of another host before the agent has taken its port
+// out of the queue, which so has it twice. The connection begins again.
+func TestFreePortGivenBackEarly(t *testing.T) {
+	kernel := fake.NewKernel(nil)
+	defer kernel.Close()
+	m := kernel.AddMap(mapwatch.Shape{Target: mapPin, KeyBytes: 2, ValueBytes: 4, MaxEntries: 10})
+	ports := kernel.AddMap(mapwatch.Shape{Target: portlist.Pin, Type: mapwatch.TypeQueue, ValueBytes: 2, MaxEntries: 10})
+	push := func(port string) {
+		if err := ports.Push([]byte(port)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, port := range []string{"aa", "bb", "cc"} {
+		push(port)
+	}
+	opened, err := kernel.Open(mapPin)
+	if err != nil {
+		t.Fatal(err)
+	}
+	agent, err := Open(kernel, opened, config(t, portlist.Pin + "=key"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer agent.Close()
+	begin := func(port string) { agent.Apply([]mapwatch.Op{{Key: []byte(port), Value: make([]byte, 4)}}) }
+	begin("bb")
+	if err := m.Remove([]byte("bb"), 0); err != nil {
+		t.Fatal(err)
+	}
+	push("bb")
+	begin("bb")
+	begin("aa") // now bb is next
+	agent.pools[0].maintain(tick)
+	if free := ports.Free(); len(free) != 1 || string(free[0]) != "cc" {
+		t.Errorf("the queue has %s, want cc", free)
+	}
+}

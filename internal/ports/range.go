@@ -1,0 +1,114 @@
+package ports
+
+import (
+	"math"
+	"slices"
+)
+
+// portRange is the range of ports in which a counter wraps around. It decides where the counter should be, and has no
+// kernel, clock or map.
+type portRange struct{ low, high uint64 }
+
+// endless reports whether the counter never wraps.
+func (r portRange) endless() bool { return r.high == math.MaxUint64 }
+
+// has reports whether the counter allocates a port.
+func (r portRange) has(port uint64) bool { return port >= r.low && port <= r.high }
+
+// next returns the port that a counter allocates next.
+func (r portRange) next(counter uint64) uint64 {
+	if !r.has(counter) {
+		return r.low
+	}
+	return counter
+}
+
+// distance returns how many ports the program allocates between two values of the counter.
+func (r portRange) distance(from, to uint64) uint64 {
+	from, to = r.next(from), r.next(to)
+	if to >= from {
+		return to - from
+	}
+	return r.high - from + 1 + to - r.low
+}
+
+// place returns where a counter should be, and what is free from there on. used must be sorted, and is overwritten.
+func (r portRange) place(counter uint64, used []uint64) freeRun {
+	used = slices.DeleteFunc(slices.Compact(used), func(port uint64) bool { return !r.has(port) })
+	if r.endless() {
+		if len(used) > 0 {
+			counter = max(counter, used[len(used)-1]+1)
+		}
+		return freeRun{portRange: r, from: counter, free: math.MaxUint64, few: math.MaxUint64 / 2} // due again for each port that is not below
+	}
+	size := r.high - r.low + 1
+	if len(used) == 0 {
+		return freeRun{portRange: r, from: counter, free: size, few: (size + 3) / 4}
+	}
+	var longest, from uint64 // the longest run of free ports
+	ahead := r.distance(counter, used[0])
+	for i, port := range used {
+		ahead = min(ahead, r.distance(counter, port))
+		after := r.next(port + 1)
+		if free := r.distance(after, used[(i+1)%len(used)]); len(used) == 1 {
+			longest, from = size-1, after
+		} else if free > longest {
+			longest, from = free, after
+		}
+	}
+	few := (longest + 3) / 4
+	if ahead < few {
+		counter, ahead = from+longest/2, longest-longest/2
+		if counter > r.high {
+			counter = counter - r.high - 1 + r.low
+		}
+	}
+	return freeRun{portRange: r, from: counter, free: ahead, few: few}
+}
+
+// freeRun is what the agent knows of a counter since it last read all entries.
+type freeRun struct {
+	portRange
+	from uint64 // the counter at that time
+	free uint64 // so many ports from there on are free
+	few  uint64 // the counter is due when no more are left
+
+	recent []allocation // the agent may not know these connections yet
+}
+
+// maxRecent is how many allocations a counter remembers: one a second, for two scans of 30 s.
+const maxRecent = 60
+
+// allocation is a sequence of ports that a program has allocated.
+type allocation struct {
+	from, ports uint64
+	at          int64 // boot: when the agent noticed
+}
+
+// at returns what is known when the program has counted to a value.
+func (r freeRun) at(counter uint64, now int64) freeRun {
+	ports := r.distance(r.from, counter)
+	if ports > 0 && ports <= r.free && !r.endless() {
+		r.recent = append(r.recent[max(0, len(r.recent)-maxRecent):], allocation{r.from, ports, now})
+	}
+	r.free -= min(r.free, ports)
+	r.from = counter
+	return r
+}
+
+// allocatedSince returns the ports that were allocated after a boot time, and forgets earlier ones. It skips what
+// exceeds most, the capacity of the map: then a daemon has reset the counter.
+func (r *freeRun) allocatedSince(after int64, most int) (ports []uint64) {
+	r.recent = slices.DeleteFunc(r.recent, func(a allocation) bool { return a.at < after })
+	for _, a := range slices.Backward(r.recent) {
+		if a.ports > uint64(most-len(ports)) {
+			continue
+		}
+		port := r.next(a.from)
+		for range a.ports {
+			ports = append(ports, port)
+			port = r.next(port + 1)
+		}
+	}
+	return ports
+}

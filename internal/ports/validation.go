@@ -1,0 +1,170 @@
+package ports
+
+import (
+	"errors"
+	"fmt"
+	"math/bits"
+)
+
+// The option may name the bytes of a port in another order than the allocator has them. Then elements seem to use
+// ports that a list never had. So the agent remembers all ports that were in the list, and releases no others.
+//
+// If the list has nearly all numbers, it also has the wrong ports, and the agent removes them. But a program has
+// removed the port of each connection that it opened. So once there are minSamples local connections, the agent
+// checks whether the list still has their ports.
+
+const (
+	minSamples = 20 // local connections that a validation needs
+	minMisses  = 20 // ports that the list never had, before Problem reports them
+)
+
+// poolValidation finds out whether a list has the bytes that the option describes.
+type poolValidation struct {
+	from         int64  // wall: younger connections have removed their ports from this list
+	changes      uint64 // State.LocalChanges from which on there may be enough such connections
+	done, failed bool   // failed: the agent leaves the list alone
+
+	// inherits says that an earlier run on standby may have removed ports whose elements the kernel map never had.
+	// So until the map is filled, the port of each entry counts as known.
+	inherits bool
+
+	known        map[string]bool // ports that the list had, or may have had before this run
+	hits, misses int             // how many ports of new elements the list had, and how many it never had
+	swapped      int             // how many of the misses the list had in the other byte order
+}
+
+// countMiss counts the port of a new element if the list never had it.
+func (p *pool) countMiss(port string, w pendingPort) {
+	s := &p.validation
+	if w.why != portInserted || s.known[port] {
+		return
+	}
+	s.misses++
+	if value, err := p.Map.Lookup([]byte(w.key)); err == nil && p.swapped.Reference != nil && s.known[p.swapped.in([]byte(w.key), value)] {
+		s.swapped++
+	}
+}
+
+// problem says why the list may have ports in use, or returns nil.
+func (p *pool) problem() error {
+	switch s := &p.validation; {
+	case p.err != nil:
+		return fmt.Errorf("free: %w", p.err)
+	case s.misses < minMisses || s.misses <= s.hits:
+		return nil
+	case s.swapped > s.misses/2:
+		return fmt.Errorf("free %s: the queue has the ports of elements in the other byte order: write %s instead of %s", p.spec.Target, p.swapped.text, p.port.text)
+	}
+	return fmt.Errorf("free %s: the queue had few or none of the ports that elements of other hosts use here: name its bytes in their order, and where it has them (at), then let your program make a new queue. Or leave free out if each host has ports of its own", p.spec.Target)
+}
+
+// endInheritance clears poolValidation.inherits once the store has the connections from before this run.
+func (p *pool) endInheritance(v view) {
+	if p.list == nil || !p.validation.inherits || !v.Live || !v.Filled() {
+		return
+	}
+	p.validation.inherits = false
+	for e := range v.entries() { // some may not be written yet
+		if port := p.port.in(v.HostKey(e.Key), v.HostValue(e.Value)); port != "" {
+			p.validation.known[port] = true
+		}
+	}
+}
+
+// validate checks once for each list that the ports of local connections have left it.
+func (p *pool) validate(v view) {
+	s := &p.validation
+	if p.list == nil || !p.started || s.done {
+		return
+	}
+	if s.from == 0 {
+		s.from, s.changes = p.kernel.Now()+v.WallOffset, v.LocalChanges+minSamples
+	}
+	if v.LocalChanges < s.changes {
+		return
+	}
+	s.changes += v.LocalChanges        // for the next attempt, if most connections are gone already
+	samples := make(map[string]string) // keys, by port
+	for e := range v.entries() {
+		if e.Version.Member == v.Self && e.Version.Time.Wall > s.from {
+			key := string(v.HostKey(e.Key))
+			if port := p.lookupPort(key); port != "" {
+				samples[port] = key
+			}
+		}
+		if len(samples) >= 10*minSamples {
+			break
+		}
+	}
+	if len(samples) < minSamples {
+		return
+	}
+	s.done = true
+	listed := make(map[string]bool)
+	p.rotateAll(func(port string) {
+		if samples[port] != "" {
+			listed[port] = true
+		}
+	})
+	free := 0
+	for port := range listed {
+		if p.lookupPort(samples[port]) == port { // else the connection is gone
+			free++
+		}
+	}
+	if free > len(samples)/4 { // a few can be listed because two hosts have allocated them
+		s.failed = true
+		p.err = errors.Join(fmt.Errorf("%s still has the ports of connections that began here: if its bytes have another order, name them one by one, such as key[5:6]+key[4:5]", p.spec.Target), p.list.Close())
+		p.list = nil
+	}
+}
+
+// counterValidation finds out whether a port counter and the ports of elements have the same byte order. Between two
+// readings of the counter, programs of this host have allocated all ports from the first value to the second.
+type counterValidation struct {
+	started, done, failed bool   // failed: the agent leaves the counter alone
+	from                  uint64 // the first reading
+	changes               uint64 // State.LocalChanges at that time
+}
+
+// validate checks once whether elements have the ports that a map's only counter has allocated. It fails only if
+// elements have these ports in the other byte order: if there are none at all, the connections may be gone already.
+func (c *counterMap) validate(v view) {
+	s, r := &c.validation, c.runs[c.onlyKey()]
+	if r.high == 0 || c.holder != nil || s.done {
+		return
+	}
+	element := c.element(c.onlyKey())
+	if element == nil {
+		return
+	}
+	next := c.load(element)
+	allocated := r.distance(s.from, next)
+	if !s.started || allocated > 2*(v.LocalChanges-s.changes) { // or a daemon has reset the counter
+		*s = counterValidation{started: true, from: next, changes: v.LocalChanges}
+		return
+	}
+	if allocated < minSamples {
+		return
+	}
+	isAllocated := func(port uint64) bool { return r.has(port) && r.distance(s.from, port) < allocated }
+	swapped := uint64(0)
+	for e := range v.entries() {
+		if e.Version.Member != v.Self {
+			continue
+		}
+		switch _, port, ok := c.portOf(v, e); {
+		case ok && isAllocated(port):
+			s.done = true
+			return
+		case ok && isAllocated(bits.ReverseBytes64(port)>>(64-8*c.port.Bytes())):
+			swapped++
+		}
+	}
+	if swapped < allocated/2 {
+		s.started = false
+		return
+	}
+	s.done, s.failed = true, true
+	c.err = fmt.Errorf("%s has just given out %d ports, and elements have them in another byte order: write ntohs(key.port) instead of key.port, or the other way round", c.spec.Target, allocated)
+}
