@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -80,21 +81,19 @@ func (n *owner) features() []feature {
 			})
 		}),
 
-		featureFunc(func(on *hooks) { // ports
-			on.executed.add(func(b *binding, r reconcile.Ready) {
-				n.followPorts(b, r.Save)
-				n.noteNumbers(b, r.Save)
-			})
-			on.checked.add(func(b *binding) {
-				n.holdAll(b)
-				b.freePorts().tend()
-				n.proveFree(b)
-				n.tendNumbers(b)
-			})
-			on.takenOver.add(func(b *binding) { b.freePorts().takenOver() })
-			on.needsBarrier.add(func(b *binding) bool { return b.numberPorts() != nil })
-			on.fault.add((*binding).freeError)
-		}),
+		&portsFeature{
+			self: n.config.Node, wall: n.wall, withKernel: n.withKernel, call: n.call,
+			filled: func(name string) bool {
+				filled, _ := n.cluster.Filled(name)
+				return filled
+			},
+			watermark: func(b *binding) int64 {
+				if mode, _ := n.captureOf(b); mode == mapwatch.ModeScan {
+					return b.readFrom
+				}
+				return n.upto
+			},
+		},
 
 		featureFunc(func(on *hooks) { // references
 			on.executed.add(n.followReferences)

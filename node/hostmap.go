@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/ports"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -112,7 +113,7 @@ func (m plain) contents(key []byte) ([]reconcile.Content, error) {
 func (plain) unlisted(_, _ []byte) reconcile.Content { return reconcile.Content{} }
 func (plain) instruct(r *reconcile.Map)              { r.Values.SetNormal(nil, nil, nil) }
 func (plain) fields() *translated                    { return nil }
-func (m plain) watched() []mapwatch.Map              { return []mapwatch.Map{withoutFree(m.Map)} }
+func (m plain) watched() []mapwatch.Map              { return []mapwatch.Map{ports.Unwrap(m.Map)} }
 func (m plain) ids() []uint32                        { return []uint32{m.Shape().ID} }
 
 // translation returns how the keys and values of b are translated; nil: they are not, or there is

@@ -253,9 +253,8 @@ func (b natBench) failover(standby bool, kind string) (cost failoverCost) {
 	}
 	b.await(second, natAdopted-natLast)
 	b.must(second.waitUntil(b.Context(), func() bool {
-		return !slices.ContainsFunc(second.byName["reverse"].freePorts(), func(f *freePorts) bool {
-			return !f.begun || len(f.doubts) > 0
-		})
+		a := allocatorsOf(second.byName["reverse"])
+		return a == nil || a.Settled()
 	}))
 	time.Sleep(tick + rand.N(tick)) // a failover does not wait for the agent's second
 	for i, began := 0, time.Now(); i < natLast; i++ {

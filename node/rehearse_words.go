@@ -62,7 +62,7 @@ func (r *rehearsal) countedWord() string {
 // judgeMap adds what harms connections, and ends none of them at once.
 func (r *rehearsal) judgeMap(t *tally, b *binding) {
 	harms := func(kind, detail string) { t.ends[cause{b.Name, kind, detail}] += 0 }
-	if why := b.freeError(); why != nil {
+	if why := portsProblem(b); why != nil {
 		harms(ObstacleFree, why.Error())
 	}
 	if needs := cmp.Or(b.needsFields, r.unsaid[b.Name]); needs != "" {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/ports"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 	"github.com/mapgossip/mapgossip/node/schema"
@@ -39,12 +40,9 @@ func (n *inventory) translate(c MapConfig, m mapwatch.Map) (hostMap, error) {
 		m.Close()
 		return nil, err
 	}
-	if c.Free != "" {
-		var err error
-		if m, err = n.withFree(c, m); err != nil {
-			m.Close()
-			return nil, err
-		}
+	m, err := withAllocators(n.kernel, c, m)
+	if err != nil {
+		return nil, err
 	}
 	if c.Fields == "" && shape.CPUs == 0 && c.Timer == 0 {
 		return plain{m}, nil
@@ -175,7 +173,7 @@ func (m *translated) instruct(r *reconcile.Map) {
 }
 
 func (m *translated) fields() *translated     { return m }
-func (m *translated) watched() []mapwatch.Map { return []mapwatch.Map{withoutFree(m.Map)} }
+func (m *translated) watched() []mapwatch.Map { return []mapwatch.Map{ports.Unwrap(m.Map)} }
 func (m *translated) ids() []uint32           { return []uint32{m.Map.Shape().ID} }
 
 // Shape implements mapwatch.Map.

@@ -22,7 +22,7 @@ soak-sockets:
 	$(ROOTTEST) -tags realtime $$(git grep -l '^//go:build.* realtime' -- '*_test.go' | xargs dirname | sort -u | sed 's,^,./,')
 
 soak-simulation: # test-bench has the 100 members of TestSimulation
-	MAPGOSSIP_EXHAUSTIVE=1 $(GOTEST) -skip '^TestSimulation$$' ./node/...
+	MAPGOSSIP_EXHAUSTIVE=1 $(GOTEST) -skip '^TestSimulation$$' ./node/... ./internal/ports
 	$(ROOT) MAPGOSSIP_EXHAUSTIVE=1 $(GOTEST) -run '^TestDropsBesideRelease$$' ./test/upgrade
 
 soak-explore: explore

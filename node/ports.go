@@ -1,0 +1,127 @@
+package node
+
+import (
+	"context"
+	"iter"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/ports"
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// portsFeature connects package ports to the event loop.
+type portsFeature struct {
+	self       string
+	wall       func(boot int64) int64
+	filled     func(name string) bool
+	watermark  func(*binding) int64 // see ports.Replica
+	withKernel func() iter.Seq[*binding]
+	call       func(context.Context, func()) error
+}
+
+func (f *portsFeature) subscribe(on *hooks) {
+	on.executed.add(func(b *binding, r reconcile.Ready) {
+		if a := allocatorsOf(b); a != nil {
+			a.Follow(portsReplica{f, b, a}, r.Save)
+		}
+	})
+	on.checked.add(func(b *binding) {
+		if a := allocatorsOf(b); a != nil {
+			a.Maintain(portsReplica{f, b, a})
+		}
+	})
+	on.takenOver.add(func(b *binding) {
+		if a := allocatorsOf(b); a != nil {
+			a.Sweep()
+		}
+	})
+	on.needsBarrier.add(func(b *binding) bool {
+		a := allocatorsOf(b)
+		return a != nil && a.NeedsWatermark()
+	})
+	on.fault.add(portsProblem)
+}
+
+// withAllocators wraps m with the port allocators of c, if it has any. After an error, m is closed.
+func withAllocators(kernel mapwatch.Kernel, c MapConfig, m mapwatch.Map) (mapwatch.Map, error) {
+	if c.Free == "" {
+		return m, nil
+	}
+	allocators, _ := option.ParseFree(c.Free) // Validate has reported what is wrong
+	return ports.Open(kernel, m, ports.Config{Allocators: allocators, Types: c.Types, Timers: c.Timer != 0, Takeover: c.Apply == ApplyTakeover})
+}
+
+// allocatorsOf returns the port allocators of b's kernel map, or nil.
+func allocatorsOf(b *binding) (a *ports.Allocators) {
+	switch m := b.kernel.(type) {
+	case plain:
+		a, _ = m.Map.(*ports.Allocators)
+	case *translated:
+		a, _ = m.Map.(*ports.Allocators)
+	}
+	return a
+}
+
+// portsProblem says why programs may allocate ports that elements of b use, or returns nil.
+func portsProblem(b *binding) error {
+	if a := allocatorsOf(b); a != nil {
+		return a.Problem()
+	}
+	return nil
+}
+
+// portsReplica implements ports.Replica for one map.
+type portsReplica struct {
+	*portsFeature
+	b          *binding
+	allocators *ports.Allocators
+}
+
+func (r portsReplica) Snapshot() ports.State {
+	return ports.State{
+		Self: r.self, Store: r.b.Store, Live: r.b.stage == live, WallOffset: r.wall(0),
+		Standby: r.b.Standby.On(), Held: r.b.Backlog.Held(), LocalChanges: r.b.Counters.Local,
+	}
+}
+
+func (r portsReplica) Filled() bool                  { return r.filled(r.b.Name) }
+func (r portsReplica) Watermark() int64              { return r.watermark(r.b) }
+func (r portsReplica) HostKey(key []byte) []byte     { return r.b.translation().showKey(key) }
+func (r portsReplica) HostValue(value []byte) []byte { return r.b.translation().showValue(value) }
+
+func (r portsReplica) Waiting(slot crdt.Slot) (held, queued bool) {
+	if r.b.Backlog.HoldsBack(slot) {
+		return true, false
+	}
+	queued, _ = r.b.Backlog.Lacks(slot)
+	return false, queued
+}
+
+func (r portsReplica) Replicates(mapID uint32, field schema.Counter) (name string, ok bool) {
+	for b := range r.withKernel() {
+		if !slices.Contains(b.kernel.ids(), mapID) {
+			continue
+		}
+		t := b.translation()
+		if t == nil {
+			return b.Name, true
+		}
+		local := t.schema.Value.Keep(nil, make([]byte, t.schema.Value.Bytes()), nil)
+		if slices.ContainsFunc(local[field.At:][:field.Bytes], func(mask byte) bool { return mask != 0xff }) {
+			return b.Name, true
+		}
+	}
+	return "", false
+}
+
+func (r portsReplica) Call(f func()) {
+	_ = r.call(context.Background(), func() { // it fails only if the Node has stopped
+		if allocatorsOf(r.b) == r.allocators {
+			f()
+		}
+	})
+}
