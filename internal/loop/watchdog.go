@@ -1,0 +1,93 @@
+package loop
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"strings"
+	"time"
+)
+
+// ErrStuck means that the event loop waits for something that hangs.
+var ErrStuck = errors.New("node is stuck")
+
+const (
+	// After stuckTicks ticks of stuckTick without a step, Guard returns ErrStuck.
+	stuckTicks = 3
+	stuckTick  = 10 * time.Second
+	// If run has not returned stopLimit after the end of its context, Guard returns ErrStuck.
+	stopLimit = 9 * time.Second
+	// callPaths searches the first stackBytes of the goroutines' stacks.
+	stackBytes = 8 << 20
+)
+
+// Step tells the watchdog of progress. Each iteration is a step. An iteration can be long, and on
+// an overloaded host its work takes a thousand times longer than usual. So it should report each
+// batch and each system call.
+func (l *Loop) Step() { l.steps.Add(1) }
+
+// Guard calls run on another goroutine and returns its result. run must keep the event loop iterating
+// until ctx ends, and then return. If it fails at either, Guard returns ErrStuck and leaves it running.
+//
+// Guard counts its own ticks and not time: while the process or the machine is stalled, it does not
+// tick either. align may move a tick, so that the CPU wakes up once for several timers.
+func (l *Loop) Guard(ctx context.Context, run func(context.Context) error, align func(time.Duration) time.Duration) error {
+	ended := make(chan error, 1)
+	go l.guarded(ctx, run, ended)
+	next := time.NewTimer(align(stuckTick))
+	defer next.Stop()
+	stopping := ctx.Done()
+	var overdue <-chan time.Time
+	var seen uint64
+	for silent := 0; ; {
+		select {
+		case err := <-ended:
+			return err
+		case <-stopping:
+			stopping, overdue = nil, time.After(stopLimit)
+		case <-overdue:
+			return fmt.Errorf("%w: it has not stopped within %v: %s", ErrStuck, stopLimit, callPaths())
+		case <-next.C:
+			next.Reset(align(stuckTick))
+			if steps := l.steps.Load(); steps != seen {
+				seen, silent = steps, 0
+			} else if silent++; silent >= stuckTicks {
+				return fmt.Errorf("%w: its owner goroutine has made no progress for %v: %s", ErrStuck, stuckTicks*stuckTick, callPaths())
+			}
+		}
+	}
+}
+
+// guarded has a name so that callPaths finds its goroutine.
+func (l *Loop) guarded(ctx context.Context, run func(context.Context) error, ended chan<- error) {
+	ended <- run(ctx)
+}
+
+// callPaths names the functions that the event loop and the guarded goroutine are in, the outermost
+// first, and what they wait for. It also names those of other Loops in the process.
+func callPaths() string {
+	const module, self = "github.com/mapgossip/mapgossip/", "internal/loop."
+	stacks := make([]byte, stackBytes)
+	stacks = stacks[:runtime.Stack(stacks, true)]
+	shorten := strings.NewReplacer(self, "", "node.", "", "(*", "", ")", "")
+	var found []string
+	for stack := range strings.SplitSeq(string(stacks), "\n\n") {
+		in := func(method string) bool { return strings.Contains(stack, module+self+"(*Loop)."+method+"(") }
+		if !in("Run") && !in("iterate") && !in("guarded") {
+			continue
+		}
+		head, calls, _ := strings.Cut(stack, "\n")
+		_, state, _ := strings.Cut(head, " [") // goroutine 7 [select, 2 minutes]:
+		path := "[" + strings.TrimSuffix(state, ":")
+		for line := range strings.Lines(calls) {
+			call, ours := strings.CutPrefix(line, module)
+			if !ours || strings.Contains(call, ".func") || strings.Contains(call, "-range") {
+				continue // a library, or a closure of a function that is named anyway
+			}
+			path = shorten.Replace(call[:strings.LastIndexByte(call, '(')]) + " > " + path
+		}
+		found = append(found, path)
+	}
+	return strings.Join(found, "; ")
+}
