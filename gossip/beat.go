@@ -1,21 +1,17 @@
 package gossip
 
-import "time"
+import (
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
+)
 
 // An idle host wakes up whenever a timer fires, and hardly more if several fire at once. memberlist's
-// timers fire each probeInterval from the beginning of a run on. So all else that a member does again
+// timers fire each swim.ProbeInterval from the beginning of a run on. So all else that a member does again
 // and again waits for these moments, too: the beats.
 
 // UntilBeat returns how long to wait for the beat that is nearest to a time d from now. Times shorter than
 // between two beats stay as they are. It does not block.
 func (c *Cluster) UntilBeat(d time.Duration) time.Duration {
-	if d < probeInterval {
-		return d
-	}
-	since := time.Since(c.me().began)
-	at := (since + d).Round(probeInterval)
-	if at < since { // a Duration cannot say it
-		return d
-	}
-	return at - since
+	return swim.UntilTick(c.me().began, d)
 }

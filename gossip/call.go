@@ -8,13 +8,13 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
 // A call is a join at an address at which any member may answer: a seed may be a virtual address, and the
 // address of a lost member may have passed to another host. memberlist does not say who answered, and has no
-// room for a card. So translatedConn adds the cards to the push/pull, and notes the answer.
+// room for a card. So listEditor adds the cards to the push/pull, and notes the answer.
 
 // call is one join. Only the goroutine that joins uses it.
 type call struct {
@@ -64,7 +64,7 @@ func (c *Cluster) call(addr netip.AddrPort) (call, error) {
 	name := fmt.Sprintf("call %p", a)
 	c.calls.Store(name, a)
 	defer c.calls.Delete(name)
-	_, err := c.me().list.Join([]string{name + "/" + addr.String()})
+	_, err := c.me().list.Join([]string{swim.JoinTarget(name, addr.String())})
 	return *a, err
 }
 
@@ -92,12 +92,12 @@ func (k *knowledge) partyLocked(own map[netip.AddrPort]bool) party {
 
 // heard takes a push/pull before memberlist does. If another member joins, it returns the card for the
 // answer; nil if that member is of this cluster.
-func (t *translatedConn) heard(m *pushPull) (card []byte) {
+func (t *listEditor) heard(m *swim.PushPull) (card []byte) {
 	if !m.Join {
 		return nil // memberlist's own, between members
 	}
-	state, _ := wire.Open(m.state) // without one, no member is the sender
-	other, foreign := t.c.foreign(state.Sender, m.living())
+	state, _ := wire.Open(m.State) // without one, no member is the sender
+	other, foreign := t.c.foreign(state.Sender, livingParties(m))
 	if foreign {
 		other.Card = cardOf(m.Card)
 		other.Seedless = other.Seedless || m.Card == nil && other.Stage == wire.Alone // it is its only seed
@@ -109,8 +109,8 @@ func (t *translatedConn) heard(m *pushPull) (card []byte) {
 	case foreign:
 		t.call.callee, t.call.foreign = other, true
 	default:
-		if i := slices.IndexFunc(m.members, func(l listed) bool { return l.Name == state.Sender }); i >= 0 {
-			t.call.callee, _ = m.members[i].party()
+		if i := slices.IndexFunc(m.Members, func(l swim.Member) bool { return l.Name == state.Sender }); i >= 0 {
+			t.call.callee, _ = partyOf(m.Members[i])
 		}
 	}
 	return nil
@@ -125,17 +125,17 @@ func cardOf(frame []byte) (card wire.Card) {
 	return card
 }
 
-func (l listed) party() (party, error) {
+func partyOf(l swim.Member) (party, error) {
 	meta, err := wire.DecodeMeta(l.Meta)
 	addr := net.JoinHostPort(net.IP(l.Addr).String(), strconv.Itoa(int(l.Port)))
 	return party{name: l.Name, node: meta.Node, addr: addr, start: meta.Start, Cluster: meta.Cluster}, err
 }
 
-// living returns the members that the push/pull lists as alive.
-func (m *pushPull) living() iter.Seq[party] {
+// livingParties returns the members that the push/pull lists as alive.
+func livingParties(m *swim.PushPull) iter.Seq[party] {
 	return func(yield func(party) bool) {
-		for _, l := range m.members {
-			if p, err := l.party(); err == nil && l.State == int(memberlist.StateAlive) && !yield(p) {
+		for _, l := range m.Members {
+			if p, err := partyOf(l); err == nil && l.Alive() && !yield(p) {
 				return
 			}
 		}

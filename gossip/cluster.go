@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/transport"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/random"
@@ -103,9 +104,10 @@ func Open(cfg Config, r Replica) (*Cluster, error) {
 	}
 	if len(cfg.Keyring) > 0 {
 		var err error
-		if c.keys, err = newKeyring(cfg.Keyring, cfg.KeepKeyring); err != nil {
+		if c.keys, err = swim.NewKeyring(cfg.Keyring); err != nil {
 			return nil, fmt.Errorf("open cluster: keyring: %w", err)
 		}
+		c.keyring = &keyring{ring: c.keys, keep: cfg.KeepKeyring, kept: cfg.KeepKeyring != nil}
 	}
 	c.netLog = log.New(&logBridge{cluster: c, log: cfg.Logger, now: time.Now}, "", 0)
 	if c.under = cfg.Transport; c.under == nil {

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/transport"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
@@ -18,7 +19,8 @@ type courier struct {
 	replica   Replica
 	under     memberlist.Transport // transport, or Config.Transport
 	transport *transport.Transport // nil with Config.Transport
-	keys      *keyring             // nil without encryption
+	keys      *swim.Keyring        // nil without encryption
+	keyring   *keyring             // nil without encryption
 	current   atomic.Pointer[run]  // see me
 	counters  counters
 

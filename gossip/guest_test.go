@@ -2,8 +2,6 @@ package gossip
 
 import (
 	"bytes"
-	"crypto/aes"
-	"crypto/cipher"
 	"errors"
 	"fmt"
 	"io"
@@ -16,7 +14,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -66,7 +64,7 @@ func (w *world) release(protocol int, node, addr string, key []byte) *released {
 	r := &released{Meta: wire.Meta{Protocol: protocol, Node: node, BootID: "0123456789abcdef", Version: "v0"}}
 	ml := memberlist.DefaultLANConfig()
 	ml.Name, ml.Label, ml.Transport, ml.BindPort = r.Name(), DefaultConfig().Cluster, tr, 7946
-	ml.ProtocolVersion = memberlistProtocol
+	ml.ProtocolVersion = swim.Protocol
 	ml.DelegateProtocolMin, ml.DelegateProtocolMax, ml.DelegateProtocolVersion = uint8(protocol), uint8(protocol), uint8(protocol)
 	ml.Delegate, ml.Alive, ml.Merge = r, r, r
 	ml.EnableCompression, ml.GossipInterval, ml.PushPullInterval = false, 100*time.Millisecond, 10*time.Second
@@ -180,64 +178,28 @@ func (p *pipe) Write(b []byte) (int, error) { return p.out.Write(b) }
 func listOfGuest() []byte {
 	guest := wire.Meta{Protocol: wire.Protocol2, Node: "guest", BootID: "0123456789abcdef"}
 	member := wire.Meta{Protocol: wire.Protocol2, Node: "member", BootID: wire.NewBootID(make([]byte, 4), 0)}
-	var list pushPull
+	var list swim.PushPull
 	for i, m := range []wire.Meta{guest, member} {
-		list.members = append(list.members, listed{Name: m.Name(), Addr: []byte{10, 0, 0, byte(i)}, Port: 7946, Meta: m.Encode(), Vsn: []byte{1, 5, 5, 2, 2, 2}})
+		list.Members = append(list.Members, swim.Member{Name: m.Name(), Addr: []byte{10, 0, 0, byte(i)}, Port: 7946, Meta: m.Encode(), Vsn: []byte{1, 5, 5, 2, 2, 2}})
 	}
-	return list.encode()
+	return list.Encode()
 }
 
 // TestListOfStranger: where members encrypt, nothing is read in a list that is not encrypted. It
 // would have this member call whom it names.
 func TestListOfStranger(t *testing.T) {
-	keys, err := newKeyring([][]byte{bytes.Repeat([]byte{1}, 32)}, nil)
+	keys, err := swim.NewKeyring([][]byte{bytes.Repeat([]byte{1}, 32)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, keys := range []*keyring{nil, keys} {
+	for _, keys := range []*swim.Keyring{nil, keys} {
 		c := &Cluster{courier: &courier{knowledge: &knowledge{}, keys: keys}}
 		c.current.Store(new(run))
 		p := new(pipe)
 		p.in.Write(listOfGuest())
-		got, err := io.ReadAll(&translatedConn{Conn: p, c: c, to: hearsEqual})
+		got, err := io.ReadAll((&listEditor{c: c, to: hearsEqual}).intercept(p))
 		if err != nil || bytes.Equal(got, listOfGuest()) != (keys != nil) {
 			t.Errorf("encrypted: %v, read %q, %v", keys != nil, got, err)
-		}
-	}
-}
-
-// TestManyKeys: by one of several keys, any message can look like a list of members.
-func TestManyKeys(t *testing.T) {
-	one, two := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
-	keys, err := newKeyring([][]byte{one, two}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := &Cluster{courier: &courier{knowledge: &knowledge{}, keys: keys}}
-	c.current.Store(new(run))
-	// ambiguous returns the message, encrypted by one key, that looks like a list by the other one.
-	ambiguous := func(message, by, other []byte) []byte {
-		alone, _ := newKeyring([][]byte{other}, nil)
-		block, _ := aes.NewCipher(by)
-		aead, _ := cipher.NewGCM(block)
-		for {
-			sealed := (&seal{aeads: []cipher.AEAD{aead}}).close(message)
-			if alone.sealOf(sealed, "") != nil {
-				return sealed
-			}
-		}
-	}
-	for _, by := range [][]byte{one, two} {
-		other := map[byte][]byte{1: two, 2: one}[by[0]]
-		p := new(pipe)
-		message := ambiguous([]byte("\x08a change"), by, other)
-		if _, err := (&translatedConn{Conn: p, c: c, to: hearsEqual}).Write(message); err != nil || !bytes.Equal(p.out.Bytes(), message) {
-			t.Errorf("key %d: %x became %x, %v", by[0], message, p.out.Bytes(), err)
-		}
-		list := ambiguous(listOfGuest(), by, other)
-		p.in.Write(list)
-		if got, err := io.ReadAll(&translatedConn{Conn: p, c: c, to: hearsEqual}); err != nil || bytes.Equal(got, list) {
-			t.Errorf("key %d: a list was not translated: %v", by[0], err)
 		}
 	}
 }
@@ -246,12 +208,12 @@ func TestManyKeys(t *testing.T) {
 // which takes a byte each to send, and more than a hundred to keep.
 func TestListOfNothing(t *testing.T) {
 	p := new(pipe)
-	list := (&pushPull{}).encode()
+	list := (&swim.PushPull{}).Encode()
 	at := bytes.IndexByte(list, 'N') + len("Nodes")
 	p.in.Write(slices.Concat(list[:at], []byte{0xce, 0, 0x10, 0, 0}, list[at+1:], bytes.Repeat([]byte{0x80}, 1<<20)))
-	c := &Cluster{courier: new(courier)}
+	c := &Cluster{courier: &courier{knowledge: &knowledge{}}}
 	c.current.Store(new(run))
-	if got, err := io.ReadAll(&translatedConn{Conn: p, c: c, to: hearsEqual}); err == nil {
+	if got, err := io.ReadAll((&listEditor{c: c, to: hearsEqual}).intercept(p)); err == nil {
 		t.Errorf("memberlist is to read %d bytes", len(got))
 	}
 }

@@ -5,12 +5,12 @@ import (
 	"runtime"
 	"strings"
 
-	"github.com/vmihailenco/msgpack/v5"
-
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/vmihailenco/msgpack/v5"
 )
 
-// Types of memberlist's messages (v0.7.0: net.go).
+// Types of memberlist's messages (net.go).
 const (
 	mlPing = iota
 	mlIndirectPing
@@ -40,7 +40,7 @@ func memberMessage(kind byte, body any) []byte {
 // alive is memberlist's message that a member lives.
 func aliveMessage(m wire.Meta, addr []byte, port int) []byte {
 	return memberMessage(mlAlive, map[string]any{"Incarnation": uint32(1), "Node": m.Name(), "Addr": addr, "Port": port,
-		"Meta": m.Encode(), "Vsn": []byte{1, 5, memberlistProtocol, wire.Protocol, wire.Protocol, wire.Protocol}})
+		"Meta": m.Encode(), "Vsn": []byte{1, 5, swim.Protocol, wire.Protocol, wire.Protocol, wire.Protocol}})
 }
 
 func deadMessage(name string) []byte {

@@ -9,9 +9,8 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 
-	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -21,12 +20,10 @@ const maxInstalled = 16
 
 var errNoKeyring = errors.New("encryption is off, and cannot be turned on at run time; restart all members with a keyring")
 
-// keyring is the keys of this member. Safe for concurrent use.
+// keyring changes the keys of this member, and keeps them in a file. Safe for concurrent use.
 type keyring struct {
-	ring *memberlist.Keyring
+	ring *swim.Keyring
 	keep func(keys [][]byte) error // Config.KeepKeyring
-
-	seals atomic.Pointer[[]*sealKey] // one for each key of ring, in its order
 
 	mu   sync.Mutex // held while the ring changes, and until that is kept
 	kept bool       // the file has the keys
@@ -40,7 +37,7 @@ func Fingerprint(key []byte) string {
 
 // Encrypted is nil if this member has a keyring, else an error that says what to do.
 func (c *courier) Encrypted() error {
-	if c.keys == nil {
+	if c.keyring == nil {
 		return errNoKeyring
 	}
 	return nil
@@ -52,7 +49,7 @@ func (c *courier) Encrypted() error {
 // nothing. A cluster opened without keys cannot begin to encrypt, nor one with
 // keys end it: members that do and members that do not refuse each other.
 func (c *courier) SetKeyring(keys [][]byte) error {
-	if c.keys == nil {
+	if c.keyring == nil {
 		return errors.New("set keyring: encryption is off; restart all members with a keyring")
 	}
 	if len(keys) == 0 {
@@ -63,41 +60,17 @@ func (c *courier) SetKeyring(keys [][]byte) error {
 			return fmt.Errorf("set keyring: key %d: %w", i+1, err)
 		}
 	}
-	if err := c.keys.set(keys); err != nil {
+	if err := c.keyring.set(keys); err != nil {
 		return fmt.Errorf("set keyring: %w", err)
 	}
 	return nil
 }
 
-// newKeyring returns a keyring that encrypts with the first of the keys.
-func newKeyring(keys [][]byte, keep func(keys [][]byte) error) (*keyring, error) {
-	ring, err := memberlist.NewKeyring(keys, keys[0])
-	if err != nil {
-		return nil, err
-	}
-	k := &keyring{ring: ring, keep: keep, kept: keep != nil}
-	return k, k.deriveLocked()
-}
-
-func (k *keyring) set(keys [][]byte) (err error) {
+func (k *keyring) set(keys [][]byte) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	defer func() { err = errors.Join(err, k.deriveLocked()) }()
-	for _, key := range keys {
-		if err := k.ring.AddKey(bytes.Clone(key)); err != nil {
-			return err
-		}
-	}
-	if err := k.ring.UseKey(keys[0]); err != nil {
+	if err := k.ring.Set(keys); err != nil {
 		return err
-	}
-	for _, old := range k.ring.GetKeys() {
-		if slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, old) }) {
-			continue
-		}
-		if err := k.drop(old); err != nil {
-			return err
-		}
 	}
 	k.kept = k.keep != nil // they come from there
 	return nil
@@ -146,7 +119,7 @@ func (c *courier) RemoveKeyAll(ctx context.Context, fingerprint string) []Answer
 }
 
 func (c *courier) changeAll(ctx context.Context, kind wire.AskKind, what []byte) []Answer[KeyState] {
-	if c.keys == nil {
+	if c.keyring == nil {
 		return nil
 	}
 	return askAll(ctx, c, kind, wire.EncodeKeyAsk(what), wire.DecodeKeyState)
@@ -165,10 +138,10 @@ func (c *courier) replyKeys(by string, kind wire.AskKind, body []byte) ([]byte, 
 
 // changeKeys does what the member by asks for, and logs it.
 func (c *courier) changeKeys(by string, kind wire.AskKind, what []byte) KeyState {
-	if c.keys == nil {
+	if c.keyring == nil {
 		return KeyState{Problem: errNoKeyring.Error()}
 	}
-	s := c.keys.change(kind, what)
+	s := c.keyring.change(kind, what)
 	message, fingerprint := "", wire.Readable(string(what))
 	switch kind {
 	case wire.AskInstallKey:
@@ -201,12 +174,11 @@ func (k *keyring) change(kind wire.AskKind, what []byte) KeyState {
 	case wire.AskRemoveKey:
 		err = k.remove(string(what))
 	}
-	err = errors.Join(err, k.deriveLocked())
 	if kind != wire.AskKeys && err == nil {
 		k.kept = false
 		if k.keep != nil {
 			var keys [][]byte
-			for _, key := range k.ring.GetKeys() {
+			for _, key := range k.ring.Keys() {
 				keys = append(keys, bytes.Clone(key))
 			}
 			err = k.keep(keys)
@@ -217,7 +189,7 @@ func (k *keyring) change(kind wire.AskKind, what []byte) KeyState {
 	if err != nil {
 		s.Problem = err.Error()
 	}
-	for _, key := range k.ring.GetKeys() {
+	for _, key := range k.ring.Keys() {
 		s.Keys = append(s.Keys, Fingerprint(key))
 	}
 	return s
@@ -227,18 +199,18 @@ func (k *keyring) install(key []byte) error {
 	if err := CheckKey(key); err != nil {
 		return fmt.Errorf("install key: %w", err)
 	}
-	keys := k.ring.GetKeys()
+	keys := k.ring.Keys()
 	known := slices.ContainsFunc(keys, func(o []byte) bool { return bytes.Equal(o, key) })
 	if len(keys) >= maxInstalled && !known {
 		return fmt.Errorf("install key: the member has %d already; remove those that nobody encrypts with first", len(keys))
 	}
-	return k.ring.AddKey(bytes.Clone(key))
+	return k.ring.Add(key)
 }
 
 func (k *keyring) use(fingerprint string) error {
-	for _, key := range k.ring.GetKeys() {
+	for _, key := range k.ring.Keys() {
 		if Fingerprint(key) == fingerprint {
-			return k.ring.UseKey(key)
+			return k.ring.Use(key)
 		}
 	}
 	return fmt.Errorf("use key %s: the member does not have it; install it first", wire.Readable(fingerprint))
@@ -246,24 +218,14 @@ func (k *keyring) use(fingerprint string) error {
 
 // remove does nothing about a key that is not there.
 func (k *keyring) remove(fingerprint string) error {
-	for i, key := range k.ring.GetKeys() {
+	for i, key := range k.ring.Keys() {
 		switch {
 		case Fingerprint(key) != fingerprint:
 		case i == 0:
 			return fmt.Errorf("remove key %s: the member encrypts with it; use another one first", fingerprint)
 		default:
-			return k.drop(key)
+			return k.ring.Remove(key)
 		}
 	}
 	return nil
-}
-
-// drop takes a key out of the ring. memberlist's RemoveKey changes the slice that a
-// decryption may be reading; UseKey makes a new one first.
-func (k *keyring) drop(key []byte) error {
-	key = bytes.Clone(key)
-	if err := k.ring.UseKey(k.ring.GetPrimaryKey()); err != nil {
-		return err
-	}
-	return k.ring.RemoveKey(key)
 }

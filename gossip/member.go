@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -404,7 +405,7 @@ func (c *Cluster) suspect(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r := c.members.byName[name]
-	if r != nil && r.state == StateAlive && c.cfg.Boot()-r.heard >= int64(probeInterval) {
+	if r != nil && r.state == StateAlive && c.cfg.Boot()-r.heard >= int64(swim.ProbeInterval) {
 		r.state, r.since = StateSuspect, c.cfg.Now()
 		c.launch(func() { c.probeSuspect(name) })
 	}

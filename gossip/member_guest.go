@@ -1,20 +1,16 @@
 package gossip
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
-	"github.com/vmihailenco/msgpack/v5"
 )
 
 // Guests are members of the first release, which speak wire.Protocol2. Such a member takes another
@@ -32,13 +28,8 @@ import (
 // Guests and members of the next release do not see each other. What one of them writes reaches
 // the others by way of a member of this version.
 
-var (
-	// errUntranslated refuses news that a guest sent by packet.
-	errUntranslated = errors.New("heard from a member of an earlier version: asking the member itself")
-	// errNothingSaid ends a stream of a member that gave up before it wrote to it.
-	errNothingSaid = errors.New("the other side ended the stream and said nothing")
-	errLongList    = errors.New("more members than there can be")
-)
+// errUntranslated refuses news that a guest sent by packet.
+var errUntranslated = errors.New("heard from a member of an earlier version: asking the member itself")
 
 // hearing says of whom a member may be told.
 type hearing uint8
@@ -49,7 +40,7 @@ const (
 	hearsGuests         // it is a guest: also not of the release after its own
 )
 
-// translator is the transport as memberlist sees it. It also opens and closes the seals of seal.go.
+// translator is the transport as memberlist sees it. It also opens and closes the second seal of package swim.
 type translator struct {
 	memberlist.Transport
 	c       *Cluster
@@ -70,7 +61,7 @@ func (c *Cluster) translated() *translator {
 			case conn := <-c.under.StreamCh():
 				c.relieveReader()
 				select {
-				case x.streams <- &translatedConn{Conn: c.keys.unsealing(conn), c: c, to: hearsEqual}:
+				case x.streams <- (&listEditor{c: c, to: hearsEqual}).intercept(c.keys.OpenStream(conn)):
 				case <-c.ctx.Done():
 					_ = conn.Close()
 					return
@@ -106,11 +97,11 @@ func (x *translator) DialAddressTimeout(to memberlist.Address, timeout time.Dura
 	case err != nil:
 	case joining != nil:
 		a := joining.(*call)
-		conn = &translatedConn{Conn: conn, c: x.c, to: hearsEqual, call: a, card: a.card}
+		conn = (&listEditor{c: x.c, to: hearsEqual, call: a, card: a.card}).intercept(conn)
 	case hears != hearsAll:
-		conn = &translatedConn{Conn: conn, c: x.c, to: hears}
+		conn = (&listEditor{c: x.c, to: hears}).intercept(conn)
 	case x.c.keys != nil:
-		conn = &sealedConn{conn, x.c.keys}
+		conn = x.c.keys.SealStream(conn)
 	}
 	return conn, err
 }
@@ -128,96 +119,14 @@ func (k *knowledge) hearingOf(name string) hearing {
 	return hearsEqual
 }
 
-const (
-	pushPullByte = 6 // memberlist v0.7.0: net.go
-	maxPushPull  = 20 << 20
-	// A list has the members that live, and those that went lately.
-	maxListed = 2 * (maxMembers + maxGone)
-)
-
-// pushPull is memberlist's message with all that a member knows of membership.
-type pushPull struct {
-	Nodes        int
-	UserStateLen int
-	Join         bool
-	Card         []byte `msgpack:",omitempty"` // ours, see call.go; memberlist skips it
-	members      []listed
-	state        []byte // a frame
-}
-
-// listed is one member in a pushPull. Vsn has the lowest, the highest and the present version of
-// memberlist's protocol, then those of ours.
-type listed struct {
-	Name        string
-	Addr        []byte
-	Port        uint16
-	Meta        []byte
-	Incarnation uint32
-	State       int
-	Vsn         []byte
-}
-
-func (l *listed) speaks() byte {
-	if len(l.Vsn) != 6 {
-		return 0
-	}
-	return l.Vsn[5]
-}
-
-func (l *listed) speak(protocol byte) { l.Vsn = append(l.Vsn[:3:3], protocol, protocol, protocol) }
-
-// byteReader is what msgpack reads from without taking more than it needs.
-type byteReader interface {
-	io.Reader
-	io.ByteScanner
-}
-
-// readPushPull reads what follows the type of the message.
-func readPushPull(r byteReader) (m pushPull, err error) {
-	d := msgpack.NewDecoder(r)
-	if err := d.Decode(&m); err != nil {
-		return m, err
-	}
-	if m.Nodes < 0 || m.Nodes > maxListed || m.UserStateLen < 0 || m.UserStateLen > maxPushPull {
-		return m, fmt.Errorf("%w: push/pull of %d members and %d bytes", errLongList, m.Nodes, m.UserStateLen)
-	}
-	for range m.Nodes {
-		var l listed
-		if err := d.Decode(&l); err != nil {
-			return m, err
-		}
-		m.members = append(m.members, l)
-	}
-	state, err := io.ReadAll(io.LimitReader(r, int64(m.UserStateLen)))
-	if err == nil && len(state) < m.UserStateLen {
-		err = io.ErrUnexpectedEOF
-	}
-	m.state = state
-	return m, err
-}
-
-// encode returns the message with its type.
-func (m *pushPull) encode() []byte {
-	m.Nodes, m.UserStateLen = len(m.members), len(m.state)
-	var b bytes.Buffer
-	b.WriteByte(pushPullByte)
-	e := msgpack.NewEncoder(&b)
-	_ = e.Encode(m) // a bytes.Buffer never fails
-	for i := range m.members {
-		_ = e.Encode(&m.members[i])
-	}
-	b.Write(m.state)
-	return b.Bytes()
-}
-
-// tell removes the members of which the other side must not be told, and translates the others.
+// translateFor removes the members of which the other side must not be told, and translates the others.
 // It reports whether it changed anything.
-func (m *pushPull) tell(to hearing) (changed bool) {
+func translateFor(to hearing, m *swim.PushPull) (changed bool) {
 	if to == hearsAll {
 		return false
 	}
-	before := len(m.members)
-	m.members = slices.DeleteFunc(m.members, func(l listed) bool {
+	before := len(m.Members)
+	m.Members = slices.DeleteFunc(m.Members, func(l swim.Member) bool {
 		meta, err := wire.DecodeMeta(l.Meta)
 		guest := meta.Protocol == wire.Protocol2
 		if to == hearsEqual {
@@ -226,135 +135,73 @@ func (m *pushPull) tell(to hearing) (changed bool) {
 		return err != nil || !guest && !wire.KnowsGuests(l.Name)
 	})
 	if to == hearsEqual {
-		return len(m.members) < before
+		return len(m.Members) < before
 	}
-	for i := range m.members {
-		l := &m.members[i]
+	for i := range m.Members {
+		l := &m.Members[i]
 		meta, _ := wire.DecodeMeta(l.Meta) // it worked above
 		l.Meta = meta.EncodeForGuest()
-		l.speak(wire.Protocol2)
+		l.SetProtocol(wire.Protocol2)
 	}
-	m.state = nil // it is asked for it by a frame in its form
+	m.State = nil // it is asked for it by a frame in its form
 	return true
 }
 
-// hear translates what a guest sent. It returns the members of this version that it lists as
+// translateFromGuest translates what a guest sent. It returns the members of this version that it lists as
 // alive: they are asked themselves.
-func (m *pushPull) hear() (others []listed) {
-	m.members = slices.DeleteFunc(m.members, func(l listed) bool {
-		if wire.KnowsGuests(l.Name) && l.State == int(memberlist.StateAlive) {
+func translateFromGuest(m *swim.PushPull) (others []swim.Member) {
+	m.Members = slices.DeleteFunc(m.Members, func(l swim.Member) bool {
+		if wire.KnowsGuests(l.Name) && l.Alive() {
 			others = append(others, l)
 		}
 		meta, err := wire.DecodeMeta(l.Meta)
 		return err != nil || wire.KnowsGuests(l.Name) || meta.Protocol != wire.Protocol2
 	})
-	for i := range m.members {
-		l := &m.members[i]
+	for i := range m.Members {
+		l := &m.Members[i]
 		meta, _ := wire.DecodeMeta(l.Meta) // it worked above
 		l.Meta = meta.EncodeAsGuest()
-		l.speak(wire.Protocol)
+		l.SetProtocol(wire.Protocol)
 	}
 	return others
 }
 
-// translatedConn is a stream that may carry a pushPull, in each direction one.
-type translatedConn struct {
-	net.Conn
-	c  *Cluster
-	to hearing   // the other side
-	in io.Reader // nil before the first Read
+// A list has the members that live, and those that went lately.
+const maxListed = 2 * (maxMembers + maxGone)
 
-	call *call  // nil unless this member calls
-	card []byte // goes with the pushPull that this member writes
+// listEditor is the swim.Editor of one stream.
+type listEditor struct {
+	c    *Cluster
+	to   hearing // the other side
+	call *call   // nil unless this member calls
+	card []byte  // goes with the push/pull that this member writes
 }
 
-func (t *translatedConn) Read(b []byte) (int, error) {
-	if t.in == nil {
-		t.in = t.open()
-	}
-	return t.in.Read(b)
+// intercept returns the stream as memberlist is to use it.
+func (t *listEditor) intercept(conn net.Conn) net.Conn {
+	return &swim.Stream{Conn: conn, Cluster: t.c.cfg.Cluster, Keys: t.c.keys, MaxMembers: maxListed, Editor: t}
 }
 
-// open returns what memberlist is to read. What is no pushPull, or no good one, it does not touch.
-func (t *translatedConn) open() io.Reader {
-	r := record(t.Conn)
-	as := func(message []byte) io.Reader { return io.MultiReader(bytes.NewReader(message), r.Reader) }
-	_, err := r.Peek(1)
-	if errors.Is(err, io.EOF) { // memberlist would take it for a stream of another cluster
-		return &ending{err: errNothingSaid}
-	}
-	label := r.skipLabel()
-	var got pushPull
-	var sealed *seal
-	switch head, _ := r.Peek(1); {
-	case len(head) == 1 && head[0] == pushPullByte && t.c.keys == nil: // else memberlist refuses it
-		_, _ = r.ReadByte()
-		got, err = readPushPull(r)
-	case len(head) == 1 && head[0] == encryptByte && t.c.keys != nil:
-		head, _ = r.Peek(sealHeader + 1 + sealNonce + 1)
-		if sealed = t.c.keys.sealOf(head, t.c.cfg.Cluster); sealed == nil {
-			return as(r.read)
-		}
-		if _, err = io.CopyN(io.Discard, r, sealHeader+int64(binary.BigEndian.Uint32(head[1:]))); err == nil {
-			var plain []byte
-			if plain, err = sealed.open(r.read[label:]); err == nil {
-				got, err = readPushPull(bytes.NewReader(plain[1:]))
-			}
-		}
-	default:
-		return as(r.read)
-	}
-	if errors.Is(err, errLongList) { // memberlist would take it
-		return &ending{err: err}
-	}
-	if err != nil {
-		return as(r.read)
-	}
-	if !slices.ContainsFunc(got.members, func(l listed) bool { return l.speaks() == wire.Protocol2 }) {
-		if f, err := wire.Open(got.state); err == nil && wire.KnowsGuests(f.Sender) {
+func (t *listEditor) Inbound(m *swim.PushPull) (changed bool) {
+	if !slices.ContainsFunc(m.Members, func(l swim.Member) bool { return l.Protocol() == wire.Protocol2 }) {
+		if f, err := wire.Open(m.State); err == nil && wire.KnowsGuests(f.Sender) {
 			t.to = hearsAll
 		}
-		t.card = t.heard(&got)
-		return as(r.read)
+		t.card = t.heard(m)
+		return false
 	}
 	t.to = hearsGuests
-	for _, l := range got.hear() {
+	for _, l := range translateFromGuest(m) {
 		t.c.introduce(l.Name, l.Addr, l.Port, false)
 	}
-	message := got.encode()
-	if sealed != nil {
-		message = sealed.close(message)
-	}
-	return as(append(r.read[:label:label], message...))
+	return true
 }
 
-func (t *translatedConn) Write(b []byte) (int, error) {
-	message, sealed := b, (*seal)(nil)
-	if len(b) > 0 && b[0] == encryptByte && t.c.keys != nil {
-		if sealed = t.c.keys.sealOf(b, t.c.cfg.Cluster); sealed != nil {
-			if plain, err := sealed.open(b); err == nil {
-				message = plain
-			}
-		}
-	}
-	if len(message) == 0 || message[0] != pushPullByte || t.to == hearsAll && t.card == nil {
-		return t.Conn.Write(b)
-	}
-	list, err := readPushPull(bytes.NewReader(message[1:]))
-	if err != nil {
-		return 0, fmt.Errorf("translate a list of members: %w", err)
-	}
-	if list.Card = t.card; !list.tell(t.to) && t.card == nil {
-		return t.Conn.Write(b)
-	}
-	message = list.encode()
-	if sealed != nil {
-		message = sealed.close(message)
-	}
-	if _, err := t.Conn.Write(message); err != nil {
-		return 0, err
-	}
-	return len(b), nil
+func (t *listEditor) EditsOutbound() bool { return t.to != hearsAll || t.card != nil }
+
+func (t *listEditor) Outbound(m *swim.PushPull) (changed bool) {
+	m.Card = t.card
+	return translateFor(t.to, m) || t.card != nil
 }
 
 const (
@@ -377,10 +224,7 @@ func (c *Cluster) introduce(name string, ip []byte, port uint16, again bool) {
 	if !c.running.Load() || name == c.me().name { // before it runs, there may be no run yet
 		return
 	}
-	to := net.JoinHostPort(net.IP(ip).String(), fmt.Sprint(port))
-	if !strings.Contains(name, "/") { // else memberlist would cut it there
-		to = name + "/" + to
-	}
+	to := swim.JoinTarget(name, net.JoinHostPort(net.IP(ip).String(), fmt.Sprint(port)))
 	i := &c.introductions
 	i.mu.Lock()
 	defer i.mu.Unlock()

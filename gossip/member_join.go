@@ -6,9 +6,9 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/transport"
 	"github.com/mapgossip/mapgossip/internal/random"
 )
@@ -202,8 +202,8 @@ func (c *Cluster) join(addr netip.AddrPort, d *seed) {
 	differs := errors.Is(err, errOtherCluster)
 	if err != nil {
 		c.counters.joinFailures.Add(1)
-		if why := whyRefused(err.Error()); why != "" { // of its answer
-			c.refusedSenders.add(addr.Addr().String(), why, c.cfg.Now())
+		if refusal := swim.RefusalOf(err); refusal != swim.NotRefused { // of its answer
+			c.refusedSenders.add(addr.Addr().String(), whyRefused(refusal), c.cfg.Now())
 		}
 		c.log.Debug("join failed", "addr", addr, "error", err)
 	}
@@ -232,7 +232,7 @@ func (c *Cluster) join(addr netip.AddrPort, d *seed) {
 		if d != nil && !self {
 			d.reached = true
 		}
-	case refused(err):
+	case swim.Answered(err):
 		a.refused, a.fruitless, a.notBefore = a.refused+1, 0, cool
 	default:
 		a.refused, a.fruitless = 0, 0
@@ -267,7 +267,7 @@ func (c *Cluster) whyNoJoin(addr string, err error) string {
 	return joinFault(addr, streams, err)
 }
 
-// joinFault words why a join failed. memberlist passes on only the texts of errors.
+// joinFault words why a join failed.
 func joinFault(addr string, streams transport.Streams, err error) string {
 	const port = "members meet at the port of --bind, which is 7946 by default"
 	switch streams {
@@ -284,30 +284,13 @@ func joinFault(addr string, streams transport.Streams, err error) string {
 	case transport.Foreign:
 		return fmt.Sprintf("%s does not let this member join: the program there is no agent; %s", addr, port)
 	}
-	text := oneLine(err)
-	for _, known := range []struct{ text, why string }{
-		{"encryption is not configured", "it encrypts, and this member has no --keyring; give this one a copy"},
-		{"remote state is not encrypted", "it has no --keyring, and this member has one; give it a copy"},
-		{"no installed keys", "it has another --keyring; give both the same"},
-	} {
-		if strings.Contains(text, known.text) {
-			return fmt.Sprintf("%s does not let this member join: %s", addr, known.why)
-		}
+	switch swim.RefusalOf(err) {
+	case swim.Encrypted:
+		return addr + " does not let this member join: it encrypts, and this member has no --keyring; give this one a copy"
+	case swim.Unencrypted:
+		return addr + " does not let this member join: it has no --keyring, and this member has one; give it a copy"
+	case swim.OtherKey:
+		return addr + " does not let this member join: it has another --keyring; give both the same"
 	}
-	if _, cause, found := strings.Cut(text, "failed to join "+addr+": "); found {
-		text = cause
-	}
-	return fmt.Sprintf("%s does not let this member join; is it up, with the same cluster name and key? (%s)", addr, text)
-}
-
-// refused reports whether a join failed although something answered. memberlist passes
-// on only the text of the error.
-func refused(err error) bool {
-	text := err.Error()
-	for _, silence := range []string{"dial", "timeout", "deadline", "closed"} {
-		if strings.Contains(text, silence) {
-			return false
-		}
-	}
-	return true
+	return fmt.Sprintf("%s does not let this member join; is it up, with the same cluster name and key? (%s)", addr, swim.JoinCause(addr, oneLine(err)))
 }

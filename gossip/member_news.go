@@ -1,17 +1,16 @@
 package gossip
 
 import (
-	"math"
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/internal/random"
 )
 
 const (
-	// memberlist sends each piece of news newsTold*log10(members+1) times. This member pings
+	// memberlist sends each piece of news swim.RetransmitLimit times. This member pings
 	// newsPings others each newsPause until that has happened.
-	newsTold  = 4
 	newsPings = 3
 	newsPause = 100 * time.Millisecond
 
@@ -37,21 +36,17 @@ func (c *Cluster) tellNews() {
 			case <-c.ctx.Done():
 				return
 			}
-			left = c.timesToTell()
+			left = swim.RetransmitLimit(len(c.peers()) + 1)
 		}
 		if !pause(c.ctx, newsPause) {
 			return
 		}
 		select {
 		case <-c.news:
-			left = c.timesToTell()
+			left = swim.RetransmitLimit(len(c.peers()) + 1)
 		default:
 		}
 	}
-}
-
-func (c *Cluster) timesToTell() int {
-	return newsTold * int(math.Ceil(math.Log10(float64(len(c.peers())+2))))
 }
 
 // pingSome pings newsPings members. It waits only while unanswered is full, so that members that are

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 )
 
 // TestNewsTravelsAtOnce: what one member finds out about another one, all know well before memberlist
@@ -35,7 +37,7 @@ func TestNewsTravelsAtOnce(t *testing.T) {
 			took += within(t, 10*time.Second, "all members know", known(len(w.members)))
 		}
 		took /= gone
-		if took > probeInterval/2 {
+		if took > swim.ProbeInterval/2 {
 			t.Errorf("on average, news took %v to reach all members", took)
 		}
 	})

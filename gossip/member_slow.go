@@ -3,6 +3,8 @@ package gossip
 import (
 	"sync/atomic"
 	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 )
 
 // slack is how much longer than usual this member waits for another one: for its digests, for the next step
@@ -38,7 +40,7 @@ func (r *member) overdue(now int64) bool { return time.Duration(now-r.heard) >= 
 // departWhenSilent keeps a slow member that memberlist has given up, so that its rumors and sessions go on. It
 // returns when memberlist has taken the member back, or the member has departed.
 func (c *Cluster) departWhenSilent(r *member) {
-	for pause(c.ctx, probeInterval) {
+	for pause(c.ctx, swim.ProbeInterval) {
 		c.mu.Lock()
 		over := c.members.byName[r.name] != r || r.gone() || !r.unlisted
 		if !over && (r.overdue(c.cfg.Boot()) || r.peer.saidGoodbye()) {

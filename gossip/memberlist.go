@@ -16,28 +16,19 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/transport"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
-const (
-	// memberlistProtocol is the version of memberlist's own protocol that this member
-	// speaks. It is fixed, because one member out of range breaks every push/pull.
-	memberlistProtocol = 5
-	// A probe fails if no answer comes within probeInterval, or later.
-	probeInterval = time.Second
-	// After stateTimeout a push/pull goes without our digests; all of it may take 10 s.
-	stateTimeout = 2 * time.Second
-)
+// After stateTimeout a push/pull goes without our digests; all of it may take 10 s.
+const stateTimeout = 2 * time.Second
 
-// listConfig returns memberlist's configuration for a run at an address; doc.go says why it
-// differs from the defaults.
+// listConfig returns memberlist's configuration for a run at an address.
 func (c *Cluster) listConfig(r *run, at netip.Addr) *memberlist.Config {
-	ml := memberlist.DefaultLANConfig()
+	ml := swim.Config(c.cfg.Cluster, c.keys)
 	d := &delegate{c, r}
-	ml.Name = r.name
-	ml.Label = c.cfg.Cluster
-	ml.Transport = c.link
+	ml.Name, ml.Transport, ml.Logger = r.name, c.link, c.netLog
 	ml.AdvertiseAddr, ml.AdvertisePort = "", int(cmp.Or(c.cfg.Advertise.Port(), c.cfg.Bind.Port()))
 	if c.transport != nil {
 		ml.BindPort = c.transport.Port()
@@ -46,23 +37,8 @@ func (c *Cluster) listConfig(r *run, at netip.Addr) *memberlist.Config {
 	if at.IsValid() {
 		ml.AdvertiseAddr = at.String()
 	}
-	ml.ProtocolVersion = memberlistProtocol
 	ml.DelegateProtocolMin, ml.DelegateProtocolMax, ml.DelegateProtocolVersion = wire.Protocol, wire.Protocol, wire.Protocol
 	ml.Delegate, ml.Events, ml.Alive, ml.Merge, ml.Ping = d, d, d, d, d
-	ml.EnableCompression = false
-	ml.ProbeInterval = probeInterval
-	ml.GossipInterval, ml.RetransmitMult = 5*probeInterval, newsTold // see tellNews
-	ml.QueueCheckInterval = time.Hour                                // for metrics that nobody reads
-	ml.HandoffQueueDepth = 8192
-	// A push/pull finds members of which gossip informed only some. It carries
-	// digests, no maps. The interval grows with the cluster, threefold at 100 members.
-	ml.PushPullInterval = 10 * time.Second
-	ml.UDPBufferSize = 1200 // almost every tunnel has room for it
-	ml.LogOutput, ml.Logger = nil, c.netLog
-	if c.keys != nil {
-		ml.Keyring = c.keys.ring
-		ml.UDPBufferSize -= sealedBytes
-	}
 	return ml
 }
 
@@ -155,7 +131,7 @@ func (d *delegate) NotifyMerge(nodes []*memberlist.Node) error {
 			d.c.log.Warn("refused to merge with other members", "addr", n.Address(), "error", err)
 			return err
 		}
-		p, _ := listed{Name: n.Name, Meta: n.Meta}.party() // speaksWithUs decoded it, too
+		p, _ := partyOf(swim.Member{Name: n.Name, Meta: n.Meta}) // speaksWithUs decoded it, too
 		living = append(living, p)
 	}
 	if _, foreign := d.c.foreign("", slices.Values(living)); foreign {
@@ -227,6 +203,20 @@ func (d *delegate) NotifyPingComplete(node *memberlist.Node, rtt time.Duration, 
 	}
 }
 
+// observe acts on what memberlist reports only in its log.
+func (c *Cluster) observe(event swim.Event) {
+	if event.Suspect != "" {
+		c.suspect(event.Suspect)
+	}
+	if event.Refuted {
+		wake(c.news)
+		c.launch(c.introduceToGuests) // they do not understand the refutation
+	}
+	if event.Refusal != swim.NotRefused {
+		c.refusedSenders.add(event.From, whyRefused(event.Refusal), c.cfg.Now())
+	}
+}
+
 const (
 	repeatAfter = 10 * time.Second
 	maxTopics   = 256
@@ -249,42 +239,15 @@ type topic struct {
 	skipped int
 }
 
-// worthWarning reports whether a line means a fault outside this process.
-func worthWarning(line string) bool {
-	if strings.HasSuffix(line, errUntranslated.Error()) || strings.HasSuffix(line, errOtherCluster.Error()) ||
-		strings.Contains(line, errNothingSaid.Error()) {
-		return false // merge.go and member_guest.go see to that
-	}
-	for _, part := range []string{
-		"unacceptable label", "label header", "ecrypt", "ignoring alive message", "is incompatible",
-		"handler queue full", "UDP probes failed", "Too many pending", "invalid msgType", "not supported",
-		"without encryption", "exceeds limit", "larger than limit", "Conflicting address",
-		"Failed to decode", "failed to receive",
-	} {
-		if strings.Contains(line, part) {
-			return true
-		}
-	}
-	return false
-}
-
 func (b *logBridge) Write(p []byte) (int, error) {
 	line := strings.TrimSpace(string(p))
-	if rest, ok := strings.CutPrefix(line, "[INFO] memberlist: Suspect "); ok && b.cluster != nil {
-		// HAZARD: this is the only way to learn of a suspicion, see doc.go.
-		if name, _, ok := strings.Cut(rest, " has failed"); ok {
-			b.cluster.suspect(name)
-		}
-	}
-	if b.cluster != nil && strings.HasPrefix(line, "[WARN] memberlist: Refuting a ") {
-		wake(b.cluster.news)
-		b.cluster.launch(b.cluster.introduceToGuests) // they do not understand the refutation
-	}
+	event := swim.ParseLine(line)
 	if b.cluster != nil {
-		b.cluster.refusedSenders.note(line, b.cluster.cfg.Now())
+		b.cluster.observe(event)
 	}
 	level := slog.LevelDebug
-	if worthWarning(line) {
+	// merge.go and member_guest.go see to the members that the delegate refuses with these errors.
+	if event.Fault && !strings.HasSuffix(line, errUntranslated.Error()) && !strings.HasSuffix(line, errOtherCluster.Error()) {
 		level = slog.LevelWarn
 	}
 	if !b.log.Enabled(context.Background(), level) {
@@ -361,35 +324,14 @@ const (
 	otherCluster = "is of another cluster: is --cluster the same on both, and --join meant for this one?"
 )
 
-// whyRefused returns why a line of memberlist's says that something was refused; empty
-// for all other lines.
-//
-// HAZARD: the wording is that of memberlist v0.7.0 (net.go, security.go). If it changes,
-// refused senders are not reported; TestRecycledAddress notices.
-func whyRefused(line string) string {
-	switch {
-	case strings.Contains(line, "Decrypt packet failed"), strings.Contains(line, "no installed keys could decrypt"),
-		strings.Contains(line, "remote state is not encrypted"):
-		return otherKey
-	case strings.Contains(line, "remote state is encrypted"):
+func whyRefused(r swim.Refusal) string {
+	switch r {
+	case swim.Encrypted:
 		return encrypted
-	case strings.Contains(line, "with unacceptable label"):
+	case swim.OtherLabel:
 		return otherCluster
 	}
-	return ""
-}
-
-// note remembers the sender if a line of memberlist's says that something was refused.
-func (r *refusedSenders) note(line string, now time.Time) {
-	why := whyRefused(line)
-	_, from, named := strings.Cut(line, "from=")
-	if why == "" || !named {
-		return
-	}
-	if host, _, err := net.SplitHostPort(from); err == nil {
-		from = host
-	}
-	r.add(from, why, now)
+	return otherKey
 }
 
 func (r *refusedSenders) add(from, why string, now time.Time) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/random"
 )
@@ -289,7 +290,7 @@ func (p *peer) packetRoom() int {
 			packet = min(packet, segment) // the way loses larger ones
 		}
 	}
-	return min(1300, packet-2-len(p.c.cfg.Cluster)-40-sealedBytes)
+	return min(1300, packet-swim.PacketOverhead(p.c.cfg.Cluster))
 }
 
 // sendStream blocks until the network has taken the frame: up to 10 s for the connection

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/yamux"
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 )
 
 // acceptLoop accepts connections until the transport is shut down.
@@ -160,7 +161,7 @@ type countedConn struct {
 	ended   <-chan struct{} // the session's end
 	held    *atomic.Int64   // bytes past freeStreamBytes, all inbound streams
 	read    int64           // of this one
-	opening opening
+	opening swim.Opening
 	isWhole bool
 }
 
@@ -171,13 +172,11 @@ func (c *countedConn) Read(b []byte) (int, error) {
 	if over := min(int64(n), c.read-freeStreamBytes); over > 0 && c.held.Add(over) > maxHeldBytes {
 		return 0, errInboundBudget
 	}
-	if unwanted := c.opening.see(b[:n]); unwanted != nil {
+	if unwanted := c.opening.Inspect(b[:n]); unwanted != nil {
 		return 0, unwanted
 	}
-	if c.opening.length > 0 && c.read >= int64(c.opening.length) && !c.isWhole {
-		if !c.waitWhole() {
-			return 0, errBusy
-		}
+	if c.opening.Complete(c.read) && !c.isWhole && !c.waitWhole() {
+		return 0, errBusy
 	}
 	return n, err
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/yamux"
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 )
 
 const (
@@ -276,12 +277,12 @@ const pieceBytes = 32 << 10
 // the opening of what the other side answers, as countedConn does.
 type pieceConn struct {
 	net.Conn
-	opening opening
+	opening swim.Opening
 }
 
 func (c *pieceConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if unwanted := c.opening.see(b[:n]); unwanted != nil {
+	if unwanted := c.opening.Inspect(b[:n]); unwanted != nil {
 		return 0, unwanted
 	}
 	return n, err

@@ -21,7 +21,7 @@
 // Start reading at Open. port.go has the packets; accept.go has the way in of streams, dial.go the
 // way out.
 //
-// HAZARD: memberlist v0.7.0 decompresses a message to up to 40 MiB, and that cannot be turned
+// HAZARD: memberlist decompresses a message to up to 40 MiB, and that cannot be turned
 // off. Compressed streams in the clear are cut, and of encrypted ones 4 are decoded at a time,
 // so that anyone with the key can make some hundred MiB grow for a while, and no more.
 package transport

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 )
 
 // memberlist has a NetTransport for what this file does. That one allocates 64 KiB for each packet,
@@ -21,6 +22,8 @@ var ErrAddressInUse = errors.New("address already in use")
 const (
 	// MaxPacketBytes is more than any packet holds.
 	MaxPacketBytes = 64 << 10
+	// SealedByte begins an encrypted packet or stream that is sealed once more.
+	SealedByte = swim.SealedByte
 	// Past packetQueueBytes that wait in the kernel, packets are dropped. The kernel may allow less.
 	packetQueueBytes = 2 << 20
 )
@@ -94,7 +97,7 @@ func (t *Transport) Receive() (memberlist.Packet, bool) {
 		p := memberlist.Packet{Buf: bytes.Clone(t.packet[:n]), From: sender, Timestamp: time.Now()}
 		t.heardPacket(sender.AddrPort, p.Timestamp)
 		if t.encrypted {
-			disarm(p.Buf)
+			swim.Disarm(p.Buf)
 		}
 		return p, true
 	}

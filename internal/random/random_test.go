@@ -47,7 +47,7 @@ func TestWithoutSource(t *testing.T) {
 
 // TestNoOtherSource: node and gossip draw from Config.Random only, except for encryption.
 func TestNoOtherSource(t *testing.T) {
-	const root, encryption = "../..", "../../gossip/seal.go"
+	const root, encryption = "../..", "../../gossip/internal/swim/seal.go"
 	harmless := []string{"Rand", "Source", "New", "NewPCG", "NewChaCha8"}
 	check := func(file string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(file, ".go") || strings.HasSuffix(file, "_test.go") {

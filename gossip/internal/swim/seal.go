@@ -1,4 +1,4 @@
-package gossip
+package swim
 
 import (
 	"bytes"
@@ -12,9 +12,6 @@ import (
 	"io"
 	"net"
 	"slices"
-
-	"github.com/mapgossip/mapgossip/gossip/transport"
-	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
 // All members encrypt with one key, and memberlist takes a random nonce of 96 bits for each message.
@@ -26,18 +23,9 @@ import (
 // messages to a seed, whose version is not known.
 
 const (
-	// What memberlist v0.7.0 encrypts begins so (label.go, security.go).
-	labelByte   = 244   // a length byte and the cluster's name follow
-	encryptByte = 10    // of a stream: 4 bytes of length follow, then version, nonce and what is sealed
-	sealHeader  = 1 + 4 // where the version is
-	sealNonce   = 12
-	sealTag     = 16
-
 	sealedNonce = 24
 	// sealedBytes is how much longer a second seal makes a packet.
-	sealedBytes = 1 + sealedNonce + sealTag
-	// A stream has the length of the message behind transport.SealedByte.
-	sealedStreamHeader = 1 + 4
+	sealedBytes = 1 + sealedNonce + tagBytes
 )
 
 var errNotSealed = errors.New("not sealed by a member")
@@ -104,7 +92,7 @@ func (k *sealKey) of(nonce []byte) (cipher.AEAD, error) {
 
 // seal appends a nonce and the sealed message to header, which must not have room for them.
 func (k *sealKey) seal(header, message []byte) ([]byte, error) {
-	sealed := make([]byte, len(header)+sealedNonce, len(header)+sealedNonce+len(message)+sealTag)
+	sealed := make([]byte, len(header)+sealedNonce, len(header)+sealedNonce+len(message)+tagBytes)
 	copy(sealed, header)
 	nonce := sealed[len(header):]
 	_, _ = rand.Read(nonce) // never fails
@@ -117,7 +105,7 @@ func (k *sealKey) seal(header, message []byte) ([]byte, error) {
 
 // open returns the message behind a header and a nonce.
 func (k *sealKey) open(header, sealed []byte) ([]byte, error) {
-	if len(sealed) < sealedNonce+sealTag {
+	if len(sealed) < sealedNonce+tagBytes {
 		return nil, errNotSealed
 	}
 	aead, err := k.of(sealed)
@@ -127,27 +115,13 @@ func (k *sealKey) open(header, sealed []byte) ([]byte, error) {
 	return aead.Open(nil, sealed[12:sealedNonce], sealed[sealedNonce:], header)
 }
 
-// deriveLocked makes the seals that belong to the keys. The caller holds k.mu, or alone knows k.
-func (k *keyring) deriveLocked() error {
-	var seals []*sealKey
-	for _, key := range k.ring.GetKeys() {
-		s, err := newSealKey(key)
-		if err != nil {
-			return err
-		}
-		seals = append(seals, s)
-	}
-	k.seals.Store(&seals)
-	return nil
-}
-
 // seal seals with the key that encrypts.
-func (k *keyring) seal(header, message []byte) ([]byte, error) {
+func (k *Keyring) seal(header, message []byte) ([]byte, error) {
 	return (*k.seals.Load())[0].seal(header, message)
 }
 
 // open tries all keys.
-func (k *keyring) open(header, sealed []byte) ([]byte, error) {
+func (k *Keyring) open(header, sealed []byte) ([]byte, error) {
 	for _, key := range *k.seals.Load() {
 		if message, err := key.open(header, sealed); err == nil {
 			return message, nil
@@ -156,60 +130,54 @@ func (k *keyring) open(header, sealed []byte) ([]byte, error) {
 	return nil, errNotSealed
 }
 
-// sealPacket leaves the cluster's name in the clear, so that members of others can tell.
-func (k *keyring) sealPacket(packet []byte) ([]byte, error) {
+// SealPacket puts the second seal around a packet. It leaves the cluster's name in the clear, so that members of others can tell.
+func (k *Keyring) SealPacket(packet []byte) ([]byte, error) {
 	label := labelBytes(packet)
-	header := append(packet[:label:label], transport.SealedByte)
+	header := append(packet[:label:label], SealedByte)
 	return k.seal(header, packet[label:])
 }
 
-// openPacket returns what memberlist is to read. It leaves other packets as they are, and memberlist
+// OpenPacket returns what memberlist is to read. It leaves other packets as they are, and memberlist
 // refuses those that no member sealed.
-func (k *keyring) openPacket(packet []byte) []byte {
+func (k *Keyring) OpenPacket(packet []byte) []byte {
 	label := labelBytes(packet)
-	if label >= len(packet) || packet[label] != transport.SealedByte {
+	if label >= len(packet) || packet[label] != SealedByte {
 		return packet
 	}
 	message, err := k.open(packet[:label+1], packet[label+1:])
-	if err != nil || len(message) <= 1+sealNonce+sealTag || message[0] != 1 { // memberlist panics on some
+	if err != nil || len(message) <= encryptedBytes || message[0] != encryptVersion { // memberlist panics on some
 		return packet
 	}
 	return append(packet[:label:label], message...)
 }
 
 // encrypt appends a message to dst as memberlist encrypts it in a packet.
-func (k *keyring) encrypt(dst, message []byte, label string) []byte {
-	var nonce [sealNonce]byte
+func (k *Keyring) encrypt(dst, message []byte, label string) []byte {
+	var nonce [nonceBytes]byte
 	_, _ = rand.Read(nonce[:]) // never fails
-	dst = append(append(slices.Grow(dst, 1+sealNonce+len(message)+sealTag), 1), nonce[:]...)
-	return (*k.seals.Load())[0].first.Seal(dst, dst[len(dst)-sealNonce:], message, []byte(label))
+	dst = append(append(slices.Grow(dst, encryptedBytes+len(message)), encryptVersion), nonce[:]...)
+	return (*k.seals.Load())[0].first.Seal(dst, dst[len(dst)-nonceBytes:], message, []byte(label))
 }
 
 // decrypt returns what memberlist has encrypted in a packet behind its label; nil if no key fits.
-func (k *keyring) decrypt(message []byte, label string) []byte {
-	if len(message) < 1+sealNonce+sealTag || message[0] != 1 {
+func (k *Keyring) decrypt(message []byte, label string) []byte {
+	if len(message) < encryptedBytes || message[0] != encryptVersion {
 		return nil
 	}
 	for _, key := range *k.seals.Load() {
-		if plain, err := key.first.Open(nil, message[1:][:sealNonce], message[1+sealNonce:], []byte(label)); err == nil {
+		if plain, err := key.first.Open(nil, message[1:][:nonceBytes], message[1+nonceBytes:], []byte(label)); err == nil {
 			return plain
 		}
 	}
 	return nil
 }
 
-// labelBytes returns how long the label is that a packet begins with.
-func labelBytes(packet []byte) int {
-	if len(packet) < 2 || packet[0] != labelByte {
-		return 0
-	}
-	return min(len(packet), 2+int(packet[1]))
-}
+// SealStream returns a stream that puts the second seal around what memberlist writes.
+func (k *Keyring) SealStream(conn net.Conn) net.Conn { return &sealedConn{conn, k} }
 
-// sealedConn is a stream to a member of this version.
 type sealedConn struct {
 	net.Conn
-	keys *keyring
+	keys *Keyring
 }
 
 // Write gets each message as a whole, and the label before it.
@@ -217,7 +185,7 @@ func (s *sealedConn) Write(b []byte) (int, error) {
 	if len(b) == 0 || b[0] != encryptByte {
 		return s.Conn.Write(b)
 	}
-	header := binary.BigEndian.AppendUint32([]byte{transport.SealedByte}, uint32(sealedNonce+len(b)+sealTag))
+	header := binary.BigEndian.AppendUint32([]byte{SealedByte}, uint32(sealedNonce+len(b)+tagBytes))
 	sealed, err := s.keys.seal(header, b)
 	if err != nil {
 		return 0, err
@@ -228,21 +196,22 @@ func (s *sealedConn) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// openStream returns the message that memberlist encrypted; b has it behind its header.
-func (k *keyring) openStream(b []byte) ([]byte, error) {
-	message, err := k.open(b[:sealedStreamHeader], b[sealedStreamHeader:])
+// openMessage returns the message that memberlist encrypted; b has it behind its header.
+func (k *Keyring) openMessage(b []byte) ([]byte, error) {
+	message, err := k.open(b[:streamHeader], b[streamHeader:])
 	if err != nil {
 		return nil, err
 	}
-	if len(message) <= sealHeader+1+sealNonce+sealTag || message[0] != encryptByte || message[sealHeader] != 1 ||
-		int(binary.BigEndian.Uint32(message[1:])) != len(message)-sealHeader { // memberlist panics on some
+	if len(message) <= streamHeader+encryptedBytes || message[0] != encryptByte || message[streamHeader] != encryptVersion ||
+		int(binary.BigEndian.Uint32(message[1:])) != len(message)-streamHeader { // memberlist panics on some
 		return nil, errNotSealed
 	}
 	return message, nil
 }
 
-// unsealing returns a stream from another member without the second seal, as memberlist is to read it.
-func (k *keyring) unsealing(conn net.Conn) net.Conn {
+// OpenStream returns a stream from another member without the second seal, as memberlist is to read it.
+// k may be nil.
+func (k *Keyring) OpenStream(conn net.Conn) net.Conn {
 	if k == nil {
 		return conn
 	}
@@ -251,7 +220,7 @@ func (k *keyring) unsealing(conn net.Conn) net.Conn {
 
 type unsealedConn struct {
 	net.Conn
-	keys *keyring
+	keys *Keyring
 	in   io.Reader // nil before the first Read
 }
 
@@ -265,18 +234,18 @@ func (u *unsealedConn) Read(b []byte) (int, error) {
 		} else { // it has no second seal, or a wrong one: memberlist refuses that
 			message = r.read
 		}
-		u.in = io.MultiReader(bytes.NewReader(message), r.Reader)
+		u.in = r.replay(message)
 	}
 	return u.in.Read(b)
 }
 
 // readSealed reads a message with the second seal, and returns what memberlist encrypted.
-func (k *keyring) readSealed(r *recorder) ([]byte, error) {
+func (k *Keyring) readSealed(r *recorder) ([]byte, error) {
 	before := len(r.read)
-	if head, err := r.Peek(1); err != nil || head[0] != transport.SealedByte {
+	if head, err := r.Peek(1); err != nil || head[0] != SealedByte {
 		return nil, errNotSealed
 	}
-	head, err := r.Peek(sealedStreamHeader)
+	head, err := r.Peek(streamHeader)
 	if err != nil {
 		return nil, err
 	}
@@ -284,34 +253,34 @@ func (k *keyring) readSealed(r *recorder) ([]byte, error) {
 	if n > maxPushPull+1<<10 { // the seals
 		return nil, errNotSealed
 	}
-	if _, err := io.CopyN(io.Discard, r, sealedStreamHeader+n); err != nil {
+	if _, err := io.CopyN(io.Discard, r, streamHeader+n); err != nil {
 		return nil, err
 	}
-	return k.openStream(r.read[before:])
+	return k.openMessage(r.read[before:])
 }
 
-// seal is memberlist's encryption of a message in a stream.
-type seal struct {
-	aeads []cipher.AEAD // of the keys by which the message may be a pushPull; once it is open, its own first
+// streamCipher is memberlist's encryption of a message in a stream.
+type streamCipher struct {
+	aeads []cipher.AEAD // of the keys by which the message may be a push/pull; once it is open, its own first
 	label string
 }
 
-// sealOf returns the seal of an encrypted message that looks like a pushPull; nil for other messages.
+// pushPullCipher returns the cipher of an encrypted message that looks like a push/pull; nil for other messages.
 // It reads only the beginning of the message, and does not prove that it is genuine. By each key that
 // is not that of the message, one in 256 looks so.
-func (k *keyring) sealOf(message []byte, label string) *seal {
-	if len(message) < sealHeader+1+sealNonce+1 || message[sealHeader] != 1 || binary.BigEndian.Uint32(message[1:]) > maxPushPull {
+func (k *Keyring) pushPullCipher(message []byte, label string) *streamCipher {
+	if len(message) < streamHeader+1+nonceBytes+1 || message[streamHeader] != encryptVersion || binary.BigEndian.Uint32(message[1:]) > maxPushPull {
 		return nil
 	}
-	s := &seal{label: label}
+	s := &streamCipher{label: label}
 	for _, key := range k.ring.GetKeys() {
 		block, err := aes.NewCipher(key)
 		if err != nil {
 			continue
 		}
-		first := binary.BigEndian.AppendUint32(bytes.Clone(message[sealHeader+1:][:sealNonce]), 2) // GCM's first counter
+		first := binary.BigEndian.AppendUint32(bytes.Clone(message[streamHeader+1:][:nonceBytes]), 2) // GCM's first counter
 		block.Encrypt(first, first)
-		if first[0]^message[sealHeader+1+sealNonce] != pushPullByte {
+		if first[0]^message[streamHeader+1+nonceBytes] != pushPullByte {
 			continue
 		}
 		if aead, err := cipher.NewGCM(block); err == nil {
@@ -324,26 +293,26 @@ func (k *keyring) sealOf(message []byte, label string) *seal {
 	return s
 }
 
-// open returns the message if it is a genuine pushPull.
-func (s *seal) open(message []byte) ([]byte, error) {
-	if len(message) < sealHeader+1+sealNonce+1+sealTag {
-		return nil, wire.ErrMalformed
+// decrypt returns the message if it is a genuine push/pull.
+func (s *streamCipher) decrypt(message []byte) ([]byte, error) {
+	if len(message) < streamHeader+encryptedBytes+1 {
+		return nil, errNotSealed
 	}
-	header := append(message[:sealHeader:sealHeader], s.label...)
-	body := message[sealHeader+1:]
+	header := append(message[:streamHeader:streamHeader], s.label...)
+	body := message[streamHeader+1:]
 	for i, aead := range s.aeads {
-		if plain, err := aead.Open(nil, body[:sealNonce], body[sealNonce:], header); err == nil {
+		if plain, err := aead.Open(nil, body[:nonceBytes], body[nonceBytes:], header); err == nil {
 			s.aeads = s.aeads[i:]
 			return plain, nil
 		}
 	}
-	return nil, wire.ErrMalformed
+	return nil, errNotSealed
 }
 
-func (s *seal) close(message []byte) []byte {
-	header := binary.BigEndian.AppendUint32([]byte{encryptByte}, uint32(1+sealNonce+len(message)+sealTag))
-	nonce := make([]byte, sealNonce)
+func (s *streamCipher) encrypt(message []byte) []byte {
+	header := binary.BigEndian.AppendUint32([]byte{encryptByte}, uint32(encryptedBytes+len(message)))
+	nonce := make([]byte, nonceBytes)
 	_, _ = rand.Read(nonce) // never fails
-	sealed := append(append(bytes.Clone(header), 1), nonce...)
+	sealed := append(append(bytes.Clone(header), encryptVersion), nonce...)
 	return s.aeads[0].Seal(sealed, nonce, message, append(header, s.label...))
 }

@@ -1,17 +1,18 @@
-package gossip
+package swim
 
 import (
 	"bufio"
+	"bytes"
 	"io"
 )
 
-// ending keeps returning the first error of a stream: the transport ends some by an error.
-type ending struct {
+// stickyReader keeps returning the first error of a stream: the transport ends some by an error.
+type stickyReader struct {
 	io.Reader
 	err error
 }
 
-func (e *ending) Read(b []byte) (n int, err error) {
+func (e *stickyReader) Read(b []byte) (n int, err error) {
 	if e.err == nil {
 		n, e.err = e.Reader.Read(b)
 	}
@@ -24,7 +25,14 @@ type recorder struct {
 	read []byte
 }
 
-func record(r io.Reader) *recorder { return &recorder{Reader: bufio.NewReader(&ending{Reader: r})} }
+// replay returns a reader of message, and then of the rest of the stream.
+func (r *recorder) replay(message []byte) io.Reader {
+	return io.MultiReader(bytes.NewReader(message), r.Reader)
+}
+
+func record(r io.Reader) *recorder {
+	return &recorder{Reader: bufio.NewReader(&stickyReader{Reader: r})}
+}
 
 // skipLabel reads the label that a stream begins with, and returns how long it is.
 func (r *recorder) skipLabel() int {

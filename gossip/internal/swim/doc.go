@@ -1,0 +1,22 @@
+// Package swim holds all that depends on what hashicorp/memberlist, our implementation of the SWIM
+// protocol, does not promise in its API: the bytes of its packets and streams, when its timers fire,
+// and the text of its log lines and errors. Other packages use only memberlist's API.
+//
+// The package describes memberlist v0.7.0, and knows nothing of members, maps or entries. The tests in
+// contract_test.go run the real memberlist, and fail if an upgrade changes anything described here.
+// Members of earlier releases keep sending the old bytes, so a changed byte needs a second decoder,
+// not a new constant.
+//
+// Start reading at message.go, which has the layout of messages.
+//
+//	message.go   the layout, and the messages that must not reach memberlist
+//	packet.go    frames in packets, without memberlist's goroutines and queue
+//	pushpull.go  reading and editing the list of members in a stream
+//	keyring.go   keys that can change while memberlist uses them
+//	seal.go      memberlist's encryption, and a second seal around it
+//	config.go    settings and timers
+//	log.go       the meaning of log lines and errors
+//
+// HAZARD: memberlist reports a suspicion or a refused sender only in its log. If such a line
+// changes, suspects show as alive until they are dead, or refused senders are not reported.
+package swim

@@ -1,0 +1,101 @@
+package swim
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// A packet or a stream begins with a label, and one message follows (net.go, label.go, security.go):
+//
+//	label             labelByte, 1 byte of length, the cluster's name
+//	message           its type, and its body
+//	encrypted packet  encryptVersion, nonce, the message encrypted with AES-GCM, tag
+//	encrypted stream  encryptByte, 4 bytes of length, then the same as in a packet
+const (
+	pushPullByte = 6
+	userByte     = 8
+	compressByte = 9
+	encryptByte  = 10
+	checksumByte = 12
+	labelByte    = 244
+	// SealedByte is not memberlist's, which refuses it. It begins an encrypted message that has a second
+	// seal. In a stream, 4 bytes of length follow.
+	SealedByte = 0xe5
+
+	// No member writes version 0. memberlist panics on one with wrong padding, and on a stream whose
+	// message is empty.
+	encryptVersion = 1
+	streamHeader   = 1 + 4 // type and length
+	nonceBytes     = 12
+	tagBytes       = 16
+	encryptedBytes = 1 + nonceBytes + tagBytes // of an empty message
+
+	maxPushPull = 20 << 20 // memberlist refuses a longer encrypted message in a stream
+)
+
+var errUnwanted = errors.New("a message that no member sends")
+
+// labelBytes returns how many bytes at the beginning of b belong to a label.
+func labelBytes(b []byte) int {
+	switch {
+	case len(b) == 0 || b[0] != labelByte:
+		return 0
+	case len(b) == 1:
+		return 1
+	}
+	return min(len(b), 2+int(b[1]))
+}
+
+// Disarm changes the version of a packet that is encrypted by version 0 to one that does not
+// exist. memberlist then refuses the packet and logs its sender. Only for members that
+// encrypt.
+func Disarm(packet []byte) {
+	if b := packet[labelBytes(packet):]; len(b) > 0 && b[0] == 0 {
+		b[0] = 0xff
+	}
+}
+
+// Opening inspects the beginning of a stream while the stream is read. The zero value is ready to use.
+type Opening struct {
+	head   []byte
+	length int // of the whole stream; 0: not known yet; -1: it does not say
+}
+
+// maxOpening is label, type, length and version.
+const maxOpening = 2 + memberlist.LabelMaxSize + streamHeader + 1
+
+// Inspect takes the next bytes of the stream. After an error, memberlist must not read them: the
+// message would make it panic, or grow.
+func (o *Opening) Inspect(b []byte) error {
+	if o.length != 0 {
+		return nil
+	}
+	o.head = append(o.head, b[:min(len(b), maxOpening-len(o.head))]...)
+	label := labelBytes(o.head)
+	rest := o.head[label:]
+	if len(rest) == 0 {
+		return nil
+	}
+	switch rest[0] {
+	case compressByte: // some bytes of it become 40 MiB
+		return errUnwanted
+	case encryptByte, SealedByte:
+		if len(rest) <= streamHeader {
+			return nil
+		}
+		n := binary.BigEndian.Uint32(rest[1:])
+		if rest[0] == encryptByte && rest[streamHeader] != encryptVersion || n <= encryptedBytes {
+			return errUnwanted
+		}
+		o.length = label + streamHeader + int(n)
+	default:
+		o.length = -1
+	}
+	o.head = nil
+	return nil
+}
+
+// Complete reports whether the stream's message is encrypted, and ends within so many bytes.
+func (o *Opening) Complete(read int64) bool { return o.length > 0 && read >= int64(o.length) }

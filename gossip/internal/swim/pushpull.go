@@ -1,0 +1,207 @@
+package swim
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+
+	"github.com/hashicorp/memberlist"
+	"github.com/vmihailenco/msgpack/v5"
+)
+
+var (
+	// errNothingSaid ends a stream of a member that gave up before it wrote to it.
+	errNothingSaid = errors.New("the other side ended the stream and said nothing")
+	errLongList    = errors.New("more members than there can be")
+)
+
+// PushPull is memberlist's message with all that a member knows of membership.
+type PushPull struct {
+	Join    bool
+	Card    []byte // ours; memberlist skips it
+	Members []Member
+	State   []byte // of the sender's memberlist.Delegate
+}
+
+// pushPullHeader precedes the members and the state. The names of its fields are on the wire.
+type pushPullHeader struct {
+	Nodes        int
+	UserStateLen int
+	Join         bool
+	Card         []byte `msgpack:",omitempty"`
+}
+
+// Member is one member in a PushPull. The names of its fields are on the wire.
+type Member struct {
+	Name        string
+	Addr        []byte
+	Port        uint16
+	Meta        []byte
+	Incarnation uint32
+	State       int
+	Vsn         []byte // the lowest, the highest and the present version of memberlist's protocol, then of the delegate's
+}
+
+// Alive reports whether the sender takes the member for alive, and not for suspect.
+func (m *Member) Alive() bool { return m.State == int(memberlist.StateAlive) }
+
+// Protocol returns the present version of the delegate's protocol; 0 if the member names none.
+func (m *Member) Protocol() byte {
+	if len(m.Vsn) != 6 {
+		return 0
+	}
+	return m.Vsn[5]
+}
+
+// SetProtocol makes a version the only one that the member's delegate speaks.
+func (m *Member) SetProtocol(version byte) { m.Vsn = append(m.Vsn[:3:3], version, version, version) }
+
+// Encode returns the message with its type.
+func (m *PushPull) Encode() []byte {
+	var b bytes.Buffer
+	b.WriteByte(pushPullByte)
+	e := msgpack.NewEncoder(&b)
+	_ = e.Encode(&pushPullHeader{len(m.Members), len(m.State), m.Join, m.Card}) // a bytes.Buffer never fails
+	for i := range m.Members {
+		_ = e.Encode(&m.Members[i])
+	}
+	b.Write(m.State)
+	return b.Bytes()
+}
+
+// byteReader is what msgpack reads from without taking more than it needs.
+type byteReader interface {
+	io.Reader
+	io.ByteScanner
+}
+
+// readPushPull reads what follows the type of the message.
+func readPushPull(r byteReader, maxMembers int) (m PushPull, err error) {
+	d := msgpack.NewDecoder(r)
+	var h pushPullHeader
+	if err := d.Decode(&h); err != nil {
+		return m, err
+	}
+	if h.Nodes < 0 || h.Nodes > maxMembers || h.UserStateLen < 0 || h.UserStateLen > maxPushPull {
+		return m, fmt.Errorf("%w: push/pull of %d members and %d bytes", errLongList, h.Nodes, h.UserStateLen)
+	}
+	m.Join, m.Card = h.Join, h.Card
+	for range h.Nodes {
+		var member Member
+		if err := d.Decode(&member); err != nil {
+			return m, err
+		}
+		m.Members = append(m.Members, member)
+	}
+	m.State, err = io.ReadAll(io.LimitReader(r, int64(h.UserStateLen)))
+	if err == nil && len(m.State) < h.UserStateLen {
+		err = io.ErrUnexpectedEOF
+	}
+	return m, err
+}
+
+// Editor sees the push/pulls of one Stream, one in each direction at most, and may change them.
+type Editor interface {
+	// Inbound is called before memberlist reads the message.
+	Inbound(*PushPull) (changed bool)
+	// EditsOutbound reports whether Outbound is to be called.
+	EditsOutbound() bool
+	// Outbound is called before the message that memberlist wrote leaves.
+	Outbound(*PushPull) (changed bool)
+}
+
+// Stream is a connection for memberlist to use. It shows push/pulls to an Editor, and passes on all
+// other messages as they are, malformed ones too.
+type Stream struct {
+	net.Conn
+	Cluster    string
+	Keys       *Keyring // nil without encryption
+	MaxMembers int      // a longer list ends the stream
+	Editor     Editor
+
+	in io.Reader // nil before the first Read
+}
+
+func (s *Stream) Read(b []byte) (int, error) {
+	if s.in == nil {
+		s.in = s.open()
+	}
+	return s.in.Read(b)
+}
+
+// open returns what memberlist is to read.
+func (s *Stream) open() io.Reader {
+	r := record(s.Conn)
+	_, err := r.Peek(1)
+	if errors.Is(err, io.EOF) { // memberlist would take it for a stream of another cluster
+		return &stickyReader{err: errNothingSaid}
+	}
+	label := r.skipLabel()
+	var list PushPull
+	var cipher *streamCipher
+	switch head, _ := r.Peek(1); {
+	case len(head) == 1 && head[0] == pushPullByte && s.Keys == nil: // else memberlist refuses it
+		_, _ = r.ReadByte()
+		list, err = readPushPull(r, s.MaxMembers)
+	case len(head) == 1 && head[0] == encryptByte && s.Keys != nil:
+		head, _ = r.Peek(streamHeader + 1 + nonceBytes + 1)
+		if cipher = s.Keys.pushPullCipher(head, s.Cluster); cipher == nil {
+			return r.replay(r.read)
+		}
+		if _, err = io.CopyN(io.Discard, r, streamHeader+int64(binary.BigEndian.Uint32(head[1:]))); err == nil {
+			var plain []byte
+			if plain, err = cipher.decrypt(r.read[label:]); err == nil {
+				list, err = readPushPull(bytes.NewReader(plain[1:]), s.MaxMembers)
+			}
+		}
+	default:
+		return r.replay(r.read)
+	}
+	if errors.Is(err, errLongList) { // memberlist would take it
+		return &stickyReader{err: err}
+	}
+	if err != nil || !s.Editor.Inbound(&list) {
+		return r.replay(r.read)
+	}
+	message := list.Encode()
+	if cipher != nil {
+		message = cipher.encrypt(message)
+	}
+	return r.replay(append(r.read[:label:label], message...))
+}
+
+// Write gets each message as a whole, and the label before it.
+func (s *Stream) Write(b []byte) (int, error) {
+	if !s.Editor.EditsOutbound() {
+		return s.Conn.Write(b)
+	}
+	message, cipher := b, (*streamCipher)(nil)
+	if len(b) > 0 && b[0] == encryptByte && s.Keys != nil {
+		if cipher = s.Keys.pushPullCipher(b, s.Cluster); cipher != nil {
+			if plain, err := cipher.decrypt(b); err == nil {
+				message = plain
+			}
+		}
+	}
+	if len(message) == 0 || message[0] != pushPullByte {
+		return s.Conn.Write(b)
+	}
+	list, err := readPushPull(bytes.NewReader(message[1:]), s.MaxMembers)
+	if err != nil {
+		return 0, fmt.Errorf("translate a list of members: %w", err)
+	}
+	if !s.Editor.Outbound(&list) {
+		return s.Conn.Write(b)
+	}
+	message = list.Encode()
+	if cipher != nil {
+		message = cipher.encrypt(message)
+	}
+	if _, err := s.Conn.Write(message); err != nil {
+		return 0, err
+	}
+	return len(b), nil
+}

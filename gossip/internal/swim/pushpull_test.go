@@ -1,0 +1,60 @@
+package swim
+
+import (
+	"bytes"
+	"crypto/aes"
+	"crypto/cipher"
+	"io"
+	"net"
+	"testing"
+)
+
+// pipe is a stream: what a member sent, and what it gets.
+type pipe struct {
+	net.Conn
+	in, out bytes.Buffer
+}
+
+func (p *pipe) Read(b []byte) (int, error)  { return p.in.Read(b) }
+func (p *pipe) Write(b []byte) (int, error) { return p.out.Write(b) }
+
+// cardEditor adds a card to each push/pull, so that memberlist reads it as Encode writes it.
+type cardEditor struct{ in, out PushPull } // as they were before
+
+func (e *cardEditor) Inbound(m *PushPull) bool  { e.in, m.Card = *m, []byte("card"); return true }
+func (e *cardEditor) EditsOutbound() bool       { return true }
+func (e *cardEditor) Outbound(m *PushPull) bool { e.out, m.Card = *m, []byte("card"); return true }
+
+// TestManyKeys: by one of several keys, any message can look like a list of members.
+func TestManyKeys(t *testing.T) {
+	one, two := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
+	keys, err := NewKeyring([][]byte{one, two})
+	if err != nil {
+		t.Fatal(err)
+	}
+	// ambiguous returns the message, encrypted by one key, that looks like a list by the other one.
+	ambiguous := func(message, by, other []byte) []byte {
+		alone, _ := NewKeyring([][]byte{other})
+		block, _ := aes.NewCipher(by)
+		aead, _ := cipher.NewGCM(block)
+		for {
+			sealed := (&streamCipher{aeads: []cipher.AEAD{aead}}).encrypt(message)
+			if alone.pushPullCipher(sealed, "") != nil {
+				return sealed
+			}
+		}
+	}
+	for _, by := range [][]byte{one, two} {
+		other := map[byte][]byte{1: two, 2: one}[by[0]]
+		p := new(pipe)
+		message := ambiguous([]byte("\x08a change"), by, other)
+		if _, err := (&Stream{Conn: p, Keys: keys, MaxMembers: 1, Editor: new(cardEditor)}).Write(message); err != nil || !bytes.Equal(p.out.Bytes(), message) {
+			t.Errorf("key %d: %x became %x, %v", by[0], message, p.out.Bytes(), err)
+		}
+		list := ambiguous((&PushPull{Members: []Member{{Name: "a"}}}).Encode(), by, other)
+		p.in.Write(list)
+		if got, err := io.ReadAll(&Stream{Conn: p, Keys: keys, MaxMembers: 1, Editor: new(cardEditor)}); err != nil || bytes.Equal(got, list) {
+			t.Errorf("key %d: a list was not translated: %v", by[0], err)
+		}
+	}
+}
