@@ -61,15 +61,11 @@ func (b portBound) in(element []byte) uint64 {
 	return nativeUint(b.member.Append(nil, nil, element))
 }
 
-// nativeUint reads a number of up to 8 bytes.
+// nativeUint reads a number of up to 8 bytes. All supported machines are little-endian.
 func nativeUint(b []byte) uint64 {
 	var all [8]byte
-	if binary.NativeEndian.Uint16([]byte{1, 0}) == 1 {
-		copy(all[:], b)
-	} else {
-		copy(all[max(0, 8-len(b)):], b)
-	}
-	return binary.NativeEndian.Uint64(all[:])
+	copy(all[:], b)
+	return binary.LittleEndian.Uint64(all[:])
 }
 
 // addCounter opens c. types are those of the map whose elements use the ports.
@@ -185,19 +181,6 @@ func (c *counterMap) eachElement(fn func(key string, element []byte)) error {
 
 func (c *counterMap) load(element []byte) uint64 {
 	return nativeUint(element[c.field.At:][:c.field.Bytes])
-}
-
-func (c *counterMap) store(element []byte, next uint64) {
-	switch to := element[c.field.At:]; c.field.Bytes {
-	case 1:
-		to[0] = byte(next)
-	case 2:
-		binary.NativeEndian.PutUint16(to, uint16(next))
-	case 4:
-		binary.NativeEndian.PutUint32(to, uint32(next))
-	default:
-		binary.NativeEndian.PutUint64(to, next)
-	}
 }
 
 // portOf returns the port of an entry, if it has one, and the key of the counter that allocates this port.
@@ -349,7 +332,7 @@ func (c *counterMap) move(due map[string]bool, used map[string][]uint64, waterma
 			op.Keep = bytes.Repeat([]byte{0xff}, len(element))
 			clear(op.Keep[c.field.At:][:c.field.Bytes])
 		}
-		c.store(element, r.from)
+		copy(element[c.field.At:][:c.field.Bytes], binary.LittleEndian.AppendUint64(nil, r.from))
 		ops = append(ops, op)
 	}
 	if len(adds) > 0 {
