@@ -2,9 +2,9 @@ package api
 
 import (
 	"net/http"
-	"slices"
-	"strings"
+	"time"
 
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -16,28 +16,8 @@ import (
 // each of two on standby, must be able to take over. Nor does a map that only this host has,
 // unless the others probably have it under another name.
 func Fit(s node.Status) (fit bool, reasons []string) {
-	reasons = append([]string{}, s.NotReady...)
-	misnamed := slices.ContainsFunc(s.Maps, func(m node.MapStatus) bool { return m.Similar != "" })
-	living, differ := 0, []string(nil) // differ: maps in which all living members differ from this one
-	for _, m := range s.Members {
-		if m.Self || m.State != "alive" {
-			continue
-		}
-		misnamed = misnamed || len(m.Alone) > 0
-		if living++; living == 1 {
-			differ = slices.Clone(m.Differ)
-		}
-		differ = slices.DeleteFunc(differ, func(name string) bool { return !slices.Contains(m.Differ, name) })
-	}
-	for _, m := range s.Members {
-		if m.Self && (len(m.Lacks)+len(m.Missing) > 0 || len(m.Alone) > 0 && misnamed) {
-			reasons = append(reasons, "this host "+strings.Join(m.WhyNot, "; "))
-		}
-	}
-	if len(differ) > 0 {
-		reasons = append(reasons, "this host differs from all living members in "+strings.Join(differ, ", "))
-	}
-	return s.Ready && len(reasons) == 0, reasons
+	fit, reasons = finding.OfStatus(s, time.Time{}).Verdict(finding.Unfit)
+	return fit && s.Ready, append([]string{}, reasons...)
 }
 
 func (s *Server) fitz(w http.ResponseWriter, r *http.Request) {

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -36,7 +37,7 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) status(w http.ResponseWriter, r *http.Request) {
 	status, err := s.node.Status(r.Context())
-	answerOr(w, Status{status, append([]string{}, adviseAll(status, s.now())...)}, err)
+	answerOr(w, Status{status, append([]string{}, finding.Advice(status, s.now())...)}, err)
 }
 
 func (s *Server) members(w http.ResponseWriter, _ *http.Request) {

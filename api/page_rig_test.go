@@ -25,6 +25,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -92,7 +93,7 @@ func (a *agentFake) tell() Status {
 		c.Local += uint64(300*a.ticks + 40*(a.ticks%7) + 25*(a.ticks%3))
 		c.Applied += uint64(180*a.ticks + 30*(a.ticks%5))
 	}
-	return Status{s, advise(s, fake.Now())}
+	return Status{s, finding.Advice(s, fake.Now())}
 }
 
 // metrics returns lags of mostly up to 4 ms, some up to 250 ms.

@@ -13,6 +13,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -76,7 +77,7 @@ func TestPage(t *testing.T) {
 // advises checks that the page gives the same advice as 'mapgossip status'.
 func advises(p *tab, a *agentFake) {
 	p.t.Helper()
-	got, want := p.text("#todo li"), advise(a.status, fake.Now())
+	got, want := p.text("#todo li"), finding.Advice(a.status, fake.Now())
 	if !slices.Equal(got, want) {
 		p.t.Errorf("what to do:\n%s\nthe command says:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}

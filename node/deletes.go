@@ -9,6 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
 const (
@@ -220,11 +221,11 @@ func (n *Node) noSuchMember(name string) error {
 			missed = append(missed, m.Node)
 		}
 	}
-	switch like := Similar(name, missed); {
+	switch like := phrase.Similar(name, missed); {
 	case like != "":
 		return fmt.Errorf("no member is named %s: did you mean %s?", name, like)
 	case len(missed) > 0:
-		return fmt.Errorf("no member is named %s: the cluster misses %s", name, Some(missed))
+		return fmt.Errorf("no member is named %s: the cluster misses %s", name, phrase.Some(missed))
 	}
-	return fmt.Errorf("no member is named %s: the members are %s", name, Some(all))
+	return fmt.Errorf("no member is named %s: the members are %s", name, phrase.Some(all))
 }

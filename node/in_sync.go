@@ -9,23 +9,16 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
 // gossip/in_sync.go decides which member is in sync. Here its reasons become words, for
 // every command, page and metric alike.
 
-// Missing counts the entries that a kernel map of one member should hold and does not. The
-// JSON names are a contract.
-type Missing struct {
-	Map     string `json:"map"`
-	Waiting int    `json:"waiting"` // the kernel did not take them, their time is too far ahead, or it is in doubt what the kernel has
-	Evicted int    `json:"evicted"` // from an LRU map: recent ones, or those that a larger map of another member holds
-}
-
 func missing(known map[string]gossip.Missing) []Missing {
 	list := make([]Missing, 0, len(known))
 	for name, m := range known {
-		list = append(list, Missing{name, m.Waiting, m.Evicted})
+		list = append(list, Missing{Map: name, Waiting: m.Waiting, Evicted: m.Evicted})
 	}
 	slices.SortFunc(list, func(a, b Missing) int { return strings.Compare(a.Map, b.Map) })
 	return list
@@ -59,17 +52,10 @@ func (n *inventory) parts() (parts []gossip.Part) {
 	return parts
 }
 
-// Unbacked is a map that a member uses, and that no other member could take over. The JSON names are a
-// contract.
-type Unbacked struct {
-	Map string `json:"map"`
-	Why string `json:"why"` // standby: all members are; deaf: no other member keeps what this one's host writes
-}
-
 func unbacked(known map[string]string) []Unbacked {
 	list := make([]Unbacked, 0, len(known))
 	for name, why := range known {
-		list = append(list, Unbacked{name, why})
+		list = append(list, Unbacked{Map: name, Why: why})
 	}
 	slices.SortFunc(list, func(a, b Unbacked) int { return strings.Compare(a.Map, b.Map) })
 	return list
@@ -106,8 +92,8 @@ func whyNot(m gossip.Member, census gossip.Census) []string {
 			}
 		}
 		if slices.Sort(own); len(m.Alone) == 0 {
-			if like := Similar(name, own); like != "" {
-				add("has map %s, which may be map %s of %s under another name", like, name, Some(census.Owners[name]))
+			if like := phrase.Similar(name, own); like != "" {
+				add("has map %s, which may be map %s of %s under another name", like, name, phrase.Some(census.Owners[name]))
 			}
 		}
 	}
@@ -138,20 +124,6 @@ func whyNot(m gossip.Member, census gossip.Census) []string {
 		add("does not say what its kernel maps hold")
 	}
 	return reasons
-}
-
-// Some returns "a", "a and b" or, of many names, "a, b and 5 others".
-func Some(names []string) string {
-	switch n := len(names); {
-	case n == 0:
-		return ""
-	case n == 1:
-		return names[0]
-	case n <= 3:
-		return strings.Join(names[:n-1], ", ") + " and " + names[n-1]
-	default:
-		return fmt.Sprintf("%s, %s and %d others", names[0], names[1], n-2)
-	}
 }
 
 // A key that is written at this moment is in doubt, which takes some milliseconds. If the
@@ -199,42 +171,5 @@ func similarMap(name string, census gossip.Census) string {
 			candidates = append(candidates, other)
 		}
 	}
-	return Similar(name, candidates)
-}
-
-// Similar returns the candidate that text was probably meant to be, or "". It differs by at
-// most two letters, by fewer in a short word.
-func Similar(text string, candidates []string) string {
-	best, found := min(2, (len(text)+1)/3), ""
-	for _, c := range candidates {
-		if d := distance(text, c); d <= best && (found == "" || d < best) {
-			best, found = d, c
-		}
-	}
-	return found
-}
-
-// distance counts the letters to insert, delete, replace or swap with a neighbour to turn
-// a into b (optimal string alignment).
-func distance(a, b string) int {
-	before, row := make([]int, len(b)+1), make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := 1; i <= len(a); i++ {
-		next := make([]int, len(b)+1)
-		next[0] = i
-		for j := 1; j <= len(b); j++ {
-			cost := 1
-			if a[i-1] == b[j-1] {
-				cost = 0
-			}
-			next[j] = min(row[j]+1, next[j-1]+1, row[j-1]+cost)
-			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
-				next[j] = min(next[j], before[j-2]+1)
-			}
-		}
-		before, row = row, next
-	}
-	return row[len(b)]
+	return phrase.Similar(name, candidates)
 }

@@ -273,20 +273,6 @@ func TestBusyClusterIsInSync(t *testing.T) {
 	})
 }
 
-func TestDistance(t *testing.T) {
-	for _, test := range []struct {
-		a, b string
-		want int
-	}{
-		{"", "", 0}, {"", "ab", 2}, {"ab", "", 2}, {"same", "same", 0},
-		{"jion", "join", 1}, {"maps", "map", 1}, {"stat", "status", 2}, {"abc", "xyz", 3},
-	} {
-		if got := distance(test.a, test.b); got != test.want {
-			t.Errorf("distance(%q, %q) = %d, want %d", test.a, test.b, got, test.want)
-		}
-	}
-}
-
 // TestProgramNotLoaded: the directory of a pattern is empty on one host.
 func TestProgramNotLoaded(t *testing.T) {
 	for hosts := 2; hosts <= 3; hosts++ {

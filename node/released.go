@@ -3,6 +3,8 @@ package node
 import (
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
@@ -91,3 +93,42 @@ func KeyOf(text string, bytes int, by layout.Layout) ([]byte, error) {
 	}
 	return keytext.First(keys), nil
 }
+
+// The state of a member. The JSON names are a contract. The documentation of each field is at its definition:
+// go doc github.com/mapgossip/mapgossip/internal/status.
+type (
+	// Status is the state of this member and its view of the cluster.
+	Status = status.Status
+	// Member is one member of the cluster as this one sees it.
+	Member = status.Member
+	// Room says what the kernel map of one member can hold.
+	Room = status.Room
+	// Missing counts the entries that a kernel map of one member should hold and does not.
+	Missing = status.Missing
+	// Unbacked is a map that a member uses, and that no other member could take over.
+	Unbacked = status.Unbacked
+	// Way is what is wrong between this member and another one.
+	Way = status.Way
+	// MapStatus is the state of one map on this member.
+	MapStatus = status.MapStatus
+	// Counters of one map since the agent started. They never decrease.
+	Counters = status.Counters
+	// Role says what this host does with a map that has ApplyTakeover.
+	Role = status.Role
+)
+
+// The roles of a host.
+const (
+	RoleActive  = status.RoleActive  // it carries the traffic: the map is like any other
+	RoleStandby = status.RoleStandby // entries of other members wait until it is active
+)
+
+// Some returns "a", "a and b" or, of many names, "a, b and 5 others".
+//
+// Deprecated: it only formats messages of the command.
+func Some(names []string) string { return phrase.Some(names) }
+
+// Similar returns the candidate that text was probably meant to be, or "".
+//
+// Deprecated: it only serves messages of the command.
+func Similar(text string, candidates []string) string { return phrase.Similar(text, candidates) }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/schema"
 )
@@ -13,7 +14,7 @@ import (
 // kernel map, for a network interface, or for this host's clock to reach their timestamps. All
 // hosts tend to have these problems together, and no restart fixes them.
 func (n *Node) ReadyForRollout(ctx context.Context) (bool, []string) {
-	return n.readyUnless(ctx, n.onlyEntriesWait)
+	return finding.Of(n.facts(ctx)).Verdict(finding.BlocksRollout)
 }
 
 // onlyEntriesWait reports whether the agent serves the map as configured, and no write has

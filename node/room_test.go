@@ -27,9 +27,9 @@ func TestRoom(t *testing.T) {
 		}
 		for _, n := range r.nodes {
 			for _, o := range n.Members() {
-				want := Room{"flows", 65536, 0}
+				want := Room{Map: "flows", MaxEntries: 65536}
 				if o.Node == "n1" {
-					want = Room{"flows", 50, 30}
+					want = Room{Map: "flows", MaxEntries: 50, Waiting: 30}
 				}
 				if !o.Self && (len(o.Room) != 1 || o.Room[0] != want) {
 					t.Errorf("%s knows of %s: %+v, want %+v", n.config.Node, o.Node, o.Room, want)

@@ -10,15 +10,6 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Role says what this host does with a map that has ApplyTakeover. What that means for its
-// keys is in reconcile/takeover.go.
-type Role string
-
-const (
-	RoleActive  Role = "active"  // it carries the traffic: the map is like any other
-	RoleStandby Role = "standby" // entries of other members wait until it is active
-)
-
 // ErrNoTakeover: SetRole has no map to give a role to.
 var ErrNoTakeover = errors.New("apply=takeover is not set")
 

@@ -8,15 +8,6 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 )
 
-// Way is what is wrong between this member and another one: what passes, and what does not. The
-// JSON names are a contract.
-type Way struct {
-	Member string `json:"member"` // the other one
-	Addr   string `json:"addr"`   // at which this one dials it
-	Fault  string `json:"fault"`  // a word for programs, see gossip.Fault
-	Advice string `json:"advice"` // who does not reach whom, why, and what to do
-}
-
 // Ways returns what is wrong between this member and others, by node ID. It is empty if each
 // reaches each.
 func (n *Node) Ways() []Way {

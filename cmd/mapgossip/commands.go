@@ -8,8 +8,9 @@ import (
 	"io"
 	"strings"
 
-	"github.com/mapgossip/mapgossip/node"
 	"github.com/spf13/pflag"
+
+	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
 // command is one word after "mapgossip". Its flags are in newCall, those of the agent in
@@ -123,4 +124,4 @@ func unknownCommand(name string) error {
 }
 
 // closest returns the candidate that text was probably meant to be, or "".
-func closest(text string, candidates []string) string { return node.Similar(text, candidates) }
+func closest(text string, candidates []string) string { return phrase.Similar(text, candidates) }

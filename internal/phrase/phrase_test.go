@@ -1,9 +1,23 @@
-package api
+package phrase
 
 import (
 	"testing"
 	"time"
 )
+
+func TestDistance(t *testing.T) {
+	for _, test := range []struct {
+		a, b string
+		want int
+	}{
+		{"", "", 0}, {"", "ab", 2}, {"ab", "", 2}, {"same", "same", 0},
+		{"jion", "join", 1}, {"maps", "map", 1}, {"stat", "status", 2}, {"abc", "xyz", 3},
+	} {
+		if got := distance(test.a, test.b); got != test.want {
+			t.Errorf("distance(%q, %q) = %d, want %d", test.a, test.b, got, test.want)
+		}
+	}
+}
 
 func TestRounded(t *testing.T) {
 	for d, want := range map[time.Duration]string{

@@ -1,0 +1,38 @@
+package finding
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/status"
+)
+
+// Advice returns what an operator can do about the findings of a status, the most urgent first. If the member
+// is not ready or not in sync and no finding has a remedy, a line says whether waiting is enough.
+func Advice(s status.Status, now time.Time) []string {
+	var advice, later []string // later: what does not explain why this member is not ready
+	list := OfStatus(s, now)
+	for _, f := range list {
+		switch {
+		case f.Remedy == "":
+		case f.Kind == Encryption || f.Kind == Redundancy:
+			later = append(later, f.String())
+		case f.Severity&(Unhealthy|unready) == 0:
+			advice = append(advice, f.String())
+		case !slices.Contains(advice, f.Remedy): // the evidence stands above, under its verdict
+			advice = append(advice, f.Remedy)
+		}
+	}
+	filling := len(s.NotReady) > 0 && !slices.ContainsFunc(s.NotReady, func(why string) bool { return !strings.Contains(why, ": not filled: ") })
+	switch {
+	case len(advice) > 0:
+	case !s.Ready && filling && livingOthers(s) > 0:
+		advice = append(advice, "nothing yet: this host is being filled; 'mapgossip status --wait 5m' waits for that")
+	case !s.Ready:
+		advice = append(advice, "see above why it is not ready: a seed must be up, reachable by TCP and UDP, and have the same --cluster and --keyring")
+	case !s.InSync && len(list.OfKind(Redundancy)) == 0:
+		advice = append(advice, "nothing yet: the next exchange (--sync-interval) repairs differences; look again then")
+	}
+	return append(advice, later...)
+}

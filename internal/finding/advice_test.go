@@ -1,0 +1,139 @@
+package finding
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+var now = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
+
+// TestAdviseOfClocks: the clock that differs from most is wrong. With one other member,
+// nothing decides which one that is.
+func TestAdviseOfClocks(t *testing.T) {
+	other := func(name string, offsetMS float64) status.Member {
+		return status.Member{Node: name, State: "alive", InSync: true, LastSync: now, ClockOffsetMS: offsetMS, RTTMS: 1}
+	}
+	for _, test := range []struct {
+		name   string
+		own    float64
+		others []status.Member
+		want   []string
+	}{
+		{"all agree", 0, []status.Member{other("b", 2), other("c", -3)}, nil},
+		{"this one", 60000, []status.Member{other("b", -60000), other("c", -60100)}, []string{"this host's clock is off by +1m: fix it (NTP), else its changes win or lose wrongly"}},
+		{"one of the others", -10, []status.Member{other("b", 0), other("c", 60000), other("d", 10)}, []string{"the clock of c is off by +1m: fix it (NTP), else the one that is behind loses conflicts"}},
+		{"one of two", 2000, []status.Member{other("b", -2000)}, []string{"the clocks of this host and of b are 2s apart: fix the one that is wrong (NTP), else the one that is behind loses conflicts"}},
+	} {
+		s := status.Status{Ready: true, Healthy: true, InSync: true, Encrypted: true, ClockOffsetMS: test.own, Members: test.others}
+		if got := Advice(s, now); !slices.Equal(got, test.want) {
+			t.Errorf("%s: %q, want %q", test.name, got, test.want)
+		}
+	}
+}
+
+// TestAdviseNothingHeldBack: the advice to remove an absent member comes only if deletes
+// wait for it.
+func TestAdviseNothingHeldBack(t *testing.T) {
+	s := status.Status{Ready: true, Encrypted: true,
+		Members: []status.Member{{Node: "lb-2", State: "dead", Addr: "127.0.0.2:7946"}},
+		Maps:    []status.MapStatus{{Name: "flows", Bound: true, HeldBackBy: "lb-2"}},
+	}
+	if advice := strings.Join(Advice(s, time.Time{}), "\n"); strings.Contains(advice, "mapgossip remove") {
+		t.Errorf("no delete waits for lb-2, and the advice is: %s", advice)
+	}
+	s.Maps[0].Tombstones = 1
+	if advice := strings.Join(Advice(s, time.Time{}), "\n"); !strings.Contains(advice, "1 delete wait") {
+		t.Errorf("a delete waits for lb-2, and the advice is: %s", advice)
+	}
+}
+
+// TestAdviseOfRenamedHost: the old name of a host is not said to be down where the host lives.
+func TestAdviseOfRenamedHost(t *testing.T) {
+	s := status.Status{Ready: true, Encrypted: true, Members: []status.Member{
+		{Node: "fw-1", State: "alive", Self: true, InSync: true, Addr: "127.0.0.1:7946"},
+		{Node: "fw-2", State: "alive", InSync: true, Addr: "127.0.0.2:7946"},
+		{Node: "localhost", State: "dead", Addr: "127.0.0.2:7946"}}}
+	want := []string{"localhost has gone, and fw-2 is at its address 127.0.0.2:7946: if that is the same host under another name, or localhost is gone for good, 'mapgossip remove localhost'"}
+	if got := Advice(s, now); !slices.Equal(got, want) {
+		t.Errorf("advice %q, want %q", got, want)
+	}
+}
+
+// TestAdviseOfAnotherCluster: what a cut network needs is of no use there.
+func TestAdviseOfAnotherCluster(t *testing.T) {
+	s := status.Status{Encrypted: true, NotReady: []string{"no member reached yet of the seeds lb-9"}, Splits: []string{"seed lb-9 leads to …"}}
+	if got := Advice(s, now); len(got) != 1 || !strings.Contains(got[0], "mapgossip merge") {
+		t.Errorf("advice %q", got)
+	}
+}
+
+// TestAdviseOfFullMap: no program can add a connection, though the members are in sync.
+func TestAdviseOfFullMap(t *testing.T) {
+	for _, test := range []struct {
+		m    status.MapStatus
+		full bool
+	}{
+		{status.MapStatus{Type: mapwatch.TypeHash, Entries: 1000}, true},
+		{status.MapStatus{Type: mapwatch.TypePerCPUHash, Entries: 1000}, true},
+		{status.MapStatus{Type: mapwatch.TypeHash, Entries: 999}, false},
+		{status.MapStatus{Type: mapwatch.TypeLRUHash, Entries: 1000}, false},               // it makes room
+		{status.MapStatus{Type: mapwatch.TypeArray, Entries: 1000}, false},                 // it has all elements from the start
+		{status.MapStatus{Type: mapwatch.TypeHash, Entries: 1000, Held: 10}, false},        // so many are not in the kernel map
+		{status.MapStatus{Type: mapwatch.TypeHash, Entries: 1000, Error: "full"}, false},   // that says it
+		{status.MapStatus{Type: mapwatch.TypeHash, Entries: 1000, PendingApply: 1}, false}, // a writer makes room at this moment
+	} {
+		test.m.Name, test.m.Bound, test.m.MaxEntries = "flows", true, 1000
+		s := status.Status{Ready: true, InSync: true, Encrypted: true, Maps: []status.MapStatus{test.m}}
+		if got := strings.Join(Advice(s, now), "\n"); strings.Contains(got, "map flows is full") != test.full {
+			t.Errorf("%+v: %q", test.m, got)
+		}
+	}
+}
+
+// TestAdviseOfRefusingMember: an exchange does not repair what the kernel of another host refuses.
+func TestAdviseOfRefusingMember(t *testing.T) {
+	s := status.Status{Ready: true, Encrypted: true, Members: []status.Member{
+		{Node: "fw-1", State: "alive", Self: true, InSync: true},
+		{Node: "fw-2", State: "alive", LastSync: now, Missing: []status.Missing{{Map: "nat", Waiting: 3}}}}}
+	want := []string{"map nat: the kernel of fw-2 lacks 3 of the entries: 'mapgossip status' there says why"}
+	if got := Advice(s, now); !slices.Equal(got, want) {
+		t.Errorf("advice %q, want %q", got, want)
+	}
+	s.Members[1].Room = []status.Room{{Map: "nat", MaxEntries: 5, Waiting: 3}}
+	if got := Advice(s, now); len(got) != 1 || !strings.Contains(got[0], "load a larger map") {
+		t.Errorf("advice for a full map %q", got)
+	}
+}
+
+// TestAdviseFailover: each reason why no other host could carry the traffic has a way out, which names
+// the map and the host.
+func TestAdviseFailover(t *testing.T) {
+	for want, m := range map[string]status.Member{
+		"map flows: lb-2 has no map of this name":                                {State: "alive", Lacks: []string{"flows"}, Without: []string{"flows"}},
+		"map nat: no host is active: run 'mapgossip takeover'":                   {State: "alive", Unbacked: []status.Unbacked{{Map: "nat", Why: "standby"}}},
+		"map nat: no other member keeps what lb-2 writes":                        {State: "alive", Unbacked: []status.Unbacked{{Map: "nat", Why: "deaf"}}},
+		"lb-2 stopped in order and is expected back: start its agent":            {State: "left", Absent: true},
+		"lb-2 is expected back: if it is gone for good, 'mapgossip remove lb-2'": {State: "dead", Absent: true},
+	} {
+		m.Node = "lb-2"
+		advice := strings.Join(Advice(status.Status{Ready: true, Encrypted: true, Members: []status.Member{m}}, time.Time{}), "\n")
+		if !strings.Contains(advice, want) || strings.Contains(advice, "nothing yet") {
+			t.Errorf("%s\nwant: %s", advice, want)
+		}
+	}
+}
+
+// TestAdviseOfReturned: an agent that is back, and whose messages are refused, need not be started.
+func TestAdviseOfReturned(t *testing.T) {
+	s := status.Status{Ready: true, Encrypted: true, Members: []status.Member{{Node: "lb-2", State: "left", Absent: true}},
+		Ways: []status.Way{{Member: "lb-2", Fault: "key", Advice: "lb-2 does not talk to lb-1: …"}}}
+	want := []string{"lb-2 does not talk to lb-1: …", "lb-2 is expected back: if it is gone for good, 'mapgossip remove lb-2'"}
+	if got := Advice(s, time.Time{}); !slices.Equal(got, want) {
+		t.Errorf("advice %q, want %q", got, want)
+	}
+}

@@ -1,0 +1,17 @@
+// Package finding is the one list of what is known to be wrong with a host. Each Finding has a subject, a kind,
+// a severity, the evidence and the remedy.
+//
+// Of computes the findings about the agent and the cluster, and package audit those about the configuration
+// and the programs. Everything that a user sees selects from the list and renders it:
+//
+//	view                           selects                            renders
+//	/healthz, /readyz, /fitz       one Severity                       Evidence, see List.Verdict
+//	status, the page, the metrics  these verdicts, and OutOfSync      the same, and Advice
+//	agent --check                  the kinds of package audit         Finding.String
+//	rehearse                       Harmful and Suspect                an obstacle for each
+//
+// So a new finding needs one place, and its severity says which verdicts it decides. Findings about programs
+// have no other severity than Harmful or Suspect: they change no probe.
+//
+// The package is pure: it has no clock, and queries nothing. Start at Finding, then read Of in facts.go.
+package finding

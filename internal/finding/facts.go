@@ -1,0 +1,331 @@
+package finding
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+const (
+	maxClockOffset = time.Second     // a member whose clock is further behind loses conflicts
+	maxSyncAge     = 5 * time.Minute // since the last exchange with a living member
+
+	// unready is the severity of all that a member must wait for.
+	unready = NotReady | BlocksRollout | Unfit | OutOfSync
+)
+
+// Facts are what findings are computed from. Of ignores the verdicts in Status. A probe may leave out the
+// members, which decide only Unfit and OutOfSync.
+type Facts struct {
+	status.Status
+	Now time.Time
+
+	// Only the agent knows the other fields.
+	Err        error               // why the event loop has not answered
+	Waits      []string            // what the member waits for until it is filled
+	OwnSplits  []string            // of Status.Splits: those that a seed of this host causes
+	ClockFault string              // how this host's clock disagrees with most others
+	Readiness  map[string]Severity // by map name: which of NotReady and BlocksRollout the map causes while it has an error, or is not read
+}
+
+// OfStatus returns the findings that a status shows, which may be that of another release or implementation.
+func OfStatus(s status.Status, now time.Time) List {
+	return Of(Facts{Status: s, Now: now, Waits: s.NotReady})
+}
+
+// Of returns the findings about the agent and the cluster, the most urgent first.
+func Of(facts Facts) List {
+	c := collector{Facts: facts}
+	c.agent()
+	for _, m := range c.Maps {
+		c.localMap(m)
+	}
+	for _, line := range c.Unshared {
+		c.add(Finding{Kind: UnsharedMap, Severity: Harmful, Remedy: line})
+	}
+	c.members()
+	c.fitness()
+	if len(c.Members) > 0 && !c.Encrypted && isExposed(c.Members[0]) {
+		c.add(Finding{Kind: Encryption, Evidence: "traffic is not encrypted, and anyone who can send to this host can write into its maps",
+			Remedy: "give all members one --keyring ('mapgossip keygen')"})
+	}
+	c.redundancy()
+	return c.list
+}
+
+type collector struct {
+	Facts
+	list List
+}
+
+func (c *collector) add(f Finding) { c.list = append(c.list, f) }
+
+// agent adds the findings about this agent as a whole.
+func (c *collector) agent() {
+	for _, conflict := range c.Conflicts {
+		c.add(Finding{Kind: Conflict, Severity: Unhealthy, Evidence: conflict,
+			Remedy: "resolve the conflict above: each member needs a --node and an address of its own"})
+	}
+	for _, split := range c.Splits {
+		severity := OutOfSync
+		if slices.Contains(c.OwnSplits, split) {
+			severity |= Unhealthy
+		}
+		c.add(Finding{Kind: Split, Severity: severity, Evidence: split,
+			Remedy: "a seed leads to another cluster: give all hosts that belong together the same --join, or run 'mapgossip merge SEED'. To move only this host there, stop its agent and remove its --state-dir"})
+	}
+	if c.StateError != "" {
+		c.add(Finding{Kind: StateDir, Severity: Unhealthy, Evidence: c.StateError})
+	}
+	if c.ClockFault != "" {
+		c.add(Finding{Kind: Clock, Severity: Unhealthy, Evidence: c.ClockFault})
+	}
+	for _, why := range c.Waits {
+		c.add(Finding{Kind: Agent, Severity: unready, Evidence: why})
+	}
+	if c.Err != nil {
+		c.add(Finding{Kind: Agent, Severity: Unhealthy | unready, Evidence: c.Err.Error()})
+	}
+}
+
+// localMap adds the findings about one map of this host.
+func (c *collector) localMap(m status.MapStatus) {
+	subject := "map " + m.Name
+	note := func(kind Kind, evidence, remedy string) {
+		c.add(Finding{Map: m.Name, Kind: kind, Evidence: subject + evidence, Remedy: remedy})
+	}
+	if m.Layouts != "" {
+		note(Layout, ": "+m.Layouts, "this ends when all hosts have the new release")
+	}
+	severity := c.Readiness[m.Name]
+	if severity&NotReady != 0 {
+		severity |= Unfit | OutOfSync
+	}
+	switch {
+	case m.Error != "":
+		remedy := "fix the error above; the other members go on without this one"
+		if !m.Bound && strings.Contains(m.Error, mapwatch.ErrNotFound.Error()) {
+			remedy = "nothing is at " + m.Target + ": start the program that makes it, or fix the agent's --map; the agent finds it within a second"
+		} else if m.PendingApply > 0 {
+			remedy = "fix the error above; every second the agent retries the writes that failed"
+		}
+		c.add(Finding{Map: m.Name, Kind: MapFault, Severity: Unhealthy | severity, Evidence: subject + ": " + m.Error, Remedy: subject + ": " + remedy})
+	case !m.Bound:
+		c.add(Finding{Map: m.Name, Kind: Agent, Severity: severity, Evidence: subject + ": not read yet"})
+	case isFull(m):
+		note(Capacity, " is full: programs can add nothing to its "+phrase.Count(m.MaxEntries, "element"),
+			"load it with a greater max_entries on all members, and see whether they delete what has ended")
+	}
+	for _, o := range c.Members {
+		if m.Tombstones > 0 && o.Node == m.HeldBackBy && isSilent(o) {
+			note(Tombstones, fmt.Sprintf(": %s wait for %s", phrase.Count(m.Tombstones, "delete"), o.Node), removeIfGone(o))
+		}
+	}
+	if m.NeedsFields != "" {
+		c.add(Finding{Map: m.Name, Kind: MissingField, Severity: Harmful, Setting: m.NeedsFields,
+			Evidence: fmt.Sprintf("%s: some of its bytes seem to mean nothing on other hosts (%s)", subject, m.NeedsFields),
+			Remedy:   fmt.Sprintf("'mapgossip suggest %s' says why, and what to configure", m.Target)})
+	}
+	if n := m.Counters.FutureTimes; n > 0 {
+		entries := fmt.Sprintf("%d entries were", n)
+		if n == 1 {
+			entries = "1 entry was"
+		}
+		note(Clock, ": "+entries+" refused because of times too far in the future", "fix the clock of the member that sends them, or raise --max-clock-skew")
+	}
+}
+
+// members adds the findings about the clock, the reachability and the maps of each member.
+func (c *collector) members() {
+	// Only with two other members is it clear whose clock is wrong: the one that differs from most.
+	own, pair := milliseconds(c.ClockOffsetMS), livingOthers(c.Status) < 2
+	if pair {
+		own = 0
+	} else if own.Abs() >= maxClockOffset {
+		c.add(Finding{Kind: Clock, Evidence: "this host's clock is off by " + phrase.Signed(own), Remedy: "fix it (NTP), else its changes win or lose wrongly"})
+	}
+	for _, w := range c.Ways {
+		c.add(Finding{Member: w.Member, Kind: Reachability, Remedy: w.Advice})
+	}
+	living := make(map[string]string) // by address, to recognise a host that came back under another name
+	for _, m := range c.Members {
+		if m.State == gossip.StateAlive {
+			living[m.Addr] = m.Node
+		}
+	}
+	for _, m := range c.Members {
+		if !m.InSync && (m.Absent || m.State != gossip.StateLeft) {
+			c.add(Finding{Member: m.Node, Kind: Divergence, Severity: OutOfSync, Evidence: m.Node + " " + strings.Join(m.WhyNot, "; ")})
+		}
+		c.memberMaps(m)
+		note := func(kind Kind, evidence, remedy string) {
+			c.add(Finding{Member: m.Node, Kind: kind, Evidence: evidence, Remedy: remedy})
+		}
+		offset := milliseconds(m.ClockOffsetMS) + own
+		skewed := m.RTTMS > 0 && offset.Abs() >= maxClockOffset
+		switch {
+		case m.Self:
+		case isSilent(m) && living[m.Addr] != "":
+			note(Reachability, fmt.Sprintf("%s has gone, and %s is at its address %s", m.Node, living[m.Addr], m.Addr),
+				fmt.Sprintf("if that is the same host under another name, or %s is gone for good, 'mapgossip remove %s'", m.Node, m.Node))
+		case c.hasPathFault(m): // that says why the member is not reached
+		case isSilent(m):
+			note(Reachability, m.Node+" does not answer", fmt.Sprintf("is its host up, and do TCP and UDP pass both ways (%s)?", m.Addr))
+		case m.State != gossip.StateAlive:
+		case skewed && pair:
+			note(Clock, fmt.Sprintf("the clocks of this host and of %s are %s apart", m.Node, phrase.Rounded(offset.Abs())),
+				"fix the one that is wrong (NTP), else the one that is behind loses conflicts")
+		case skewed:
+			note(Clock, fmt.Sprintf("the clock of %s is off by %s", m.Node, phrase.Signed(offset)), "fix it (NTP), else the one that is behind loses conflicts")
+		case !m.InSync && !m.LastSync.IsZero() && c.Now.Sub(m.LastSync) > maxSyncAge:
+			note(Reachability, fmt.Sprintf("%s has exchanged nothing for more than %s", m.Node, phrase.Rounded(maxSyncAge)),
+				"read the logs of both agents, and check whether TCP passes to "+m.Addr)
+		}
+	}
+}
+
+// memberMaps adds the maps and entries that one member lacks.
+func (c *collector) memberMaps(m status.Member) {
+	note := func(name string, kind Kind, evidence, remedy string) {
+		c.add(Finding{Map: name, Member: m.Node, Kind: kind, Evidence: "map " + name + ": " + evidence, Remedy: remedy})
+	}
+	remote := !m.Self && m.State == gossip.StateAlive // localMap has the causes on this host
+	for _, name := range m.Alone {
+		note(name, Divergence, "only "+m.Node+" has it, so it is not replicated", "give it the same name in --map on all members")
+	}
+	for _, lost := range m.Missing {
+		full := slices.ContainsFunc(m.Room, func(r status.Room) bool { return r.Map == lost.Map && r.Waiting > 0 })
+		if lost.Waiting > 0 && !full && remote {
+			note(lost.Map, Divergence, fmt.Sprintf("the kernel of %s lacks %d of the entries", m.Node, lost.Waiting), "'mapgossip status' there says why")
+		}
+		if lost.Evicted > 0 {
+			note(lost.Map, Capacity, fmt.Sprintf("%s lacks %d of the entries", m.Node, lost.Evicted),
+				"its map evicted recent ones or is smaller than that of another member, or programs deleted them and capture missed it; load a larger map there, or set evict=delete on all members, so that they agree")
+		}
+	}
+	for _, name := range m.Lacks {
+		layouts := slices.ContainsFunc(c.Maps, func(o status.MapStatus) bool { return o.Name == name && o.Layouts != "" })
+		if remote && !layouts && !slices.Contains(m.Without, name) { // both have findings of their own
+			note(name, Divergence, m.Node+" has none, or one of another shape", "'mapgossip status' there says which; start the program that makes it there")
+		}
+	}
+	for _, r := range m.Room {
+		if r.Waiting > 0 && remote {
+			note(r.Map, Capacity, fmt.Sprintf("%s has no room for %d of the entries, its max_entries is %d", m.Node, r.Waiting, r.MaxEntries), "load a larger map there")
+		}
+	}
+}
+
+// fitness adds what the cluster holds against this host.
+//
+// That no other member could take over from this one does not count: the last host alive, and each of two on
+// standby, must be able to take over. Nor does a map that only this host has, unless the others probably have
+// it under another name.
+func (c *collector) fitness() {
+	misnamed := slices.ContainsFunc(c.Maps, func(m status.MapStatus) bool { return m.Similar != "" })
+	living, differ := 0, []string(nil) // differ: maps in which all living members differ from this one
+	for _, m := range c.Members {
+		if m.Self || m.State != gossip.StateAlive {
+			continue
+		}
+		misnamed = misnamed || len(m.Alone) > 0
+		if living++; living == 1 {
+			differ = slices.Clone(m.Differ)
+		}
+		differ = slices.DeleteFunc(differ, func(name string) bool { return !slices.Contains(m.Differ, name) })
+	}
+	for _, m := range c.Members {
+		if m.Self && (len(m.Lacks)+len(m.Missing) > 0 || len(m.Alone) > 0 && misnamed) {
+			c.add(Finding{Kind: Divergence, Severity: Unfit, Evidence: "this host " + strings.Join(m.WhyNot, "; ")})
+		}
+	}
+	if len(differ) > 0 {
+		c.add(Finding{Kind: Divergence, Severity: Unfit, Evidence: "this host differs from all living members in " + strings.Join(differ, ", ")})
+	}
+}
+
+// redundancy adds why no other host could carry the traffic of some host: members that are gone, maps that only
+// some members have, and roles.
+func (c *collector) redundancy() {
+	without, unkept := make(map[string][]string), make(map[string][]string) // members, by map name
+	inactive := make(map[string]bool)                                       // maps for which no host is active
+	for _, m := range c.Members {
+		for _, name := range m.Without {
+			without[name] = append(without[name], m.Node)
+		}
+		for _, u := range m.Unbacked {
+			if u.Why == gossip.UnbackedDeaf {
+				unkept[u.Map] = append(unkept[u.Map], m.Node)
+			} else {
+				inactive[u.Map] = true
+			}
+		}
+		if m.Absent && m.State == gossip.StateLeft && !c.hasPathFault(m) { // a fault shows that its agent runs
+			c.add(Finding{Member: m.Node, Kind: Redundancy, Evidence: m.Node + " stopped in order and is expected back", Remedy: "start its agent, or " + removeIfGone(m)})
+		} else if m.Absent {
+			c.add(Finding{Member: m.Node, Kind: Redundancy, Evidence: m.Node + " is expected back", Remedy: removeIfGone(m)})
+		}
+	}
+	note := func(name, evidence, remedy string) {
+		c.add(Finding{Map: name, Kind: Redundancy, Evidence: "map " + name + ": " + evidence, Remedy: remedy})
+	}
+	for _, name := range slices.Sorted(maps.Keys(without)) {
+		have := " have"
+		if len(without[name]) == 1 {
+			have = " has"
+		}
+		note(name, phrase.Some(without[name])+have+" no map of this name",
+			"load its program there, or give it the same name in --map on all members. If it is not for them, name those that are to have it: members=NODE in --map")
+	}
+	for _, name := range slices.Sorted(maps.Keys(unkept)) {
+		note(name, "no other member keeps what "+phrase.Some(unkept[name])+" writes",
+			"leave direction=send out there, and load no frozen map; or set direction=receive on a host that writes nothing")
+	}
+	for _, name := range slices.Sorted(maps.Keys(inactive)) {
+		note(name, "no host is active", "run 'mapgossip takeover' on the one that has the address, and see why keepalived did not")
+	}
+}
+
+func (c *collector) hasPathFault(m status.Member) bool {
+	return slices.ContainsFunc(c.Ways, func(w status.Way) bool { return w.Member == m.Node })
+}
+
+func removeIfGone(m status.Member) string {
+	return fmt.Sprintf("if it is gone for good, 'mapgossip remove %s'", m.Node)
+}
+
+// isSilent reports whether a member has stopped answering, without having left in order.
+func isSilent(m status.Member) bool {
+	return m.State == gossip.StateDead || m.State == gossip.StateSuspect
+}
+
+// isFull reports whether no program can add an element to a map, though the map lacks no entry.
+func isFull(m status.MapStatus) bool {
+	shape := mapwatch.Shape{Type: m.Type}
+	return !shape.IsArray() && !shape.Evicts() && m.PendingApply+m.Held == 0 && m.MaxEntries > 0 && m.Entries >= m.MaxEntries
+}
+
+// isExposed reports whether other hosts can send to a member's address.
+func isExposed(m status.Member) bool {
+	addr, err := netip.ParseAddrPort(m.Addr)
+	return err == nil && !addr.Addr().Unmap().IsLoopback()
+}
+
+func livingOthers(s status.Status) (n int) {
+	for _, m := range s.Members {
+		if !m.Self && m.State == gossip.StateAlive {
+			n++
+		}
+	}
+	return n
+}
+
+func milliseconds(ms float64) time.Duration { return time.Duration(ms * float64(time.Millisecond)) }

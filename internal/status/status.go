@@ -1,0 +1,161 @@
+// Package status is the state of one member as plain data: what /v1/status answers. The replicator fills it,
+// and findings, metrics and commands read it. Package node publishes the types as aliases, so their fields
+// and JSON names are a contract, and they get no methods.
+package status
+
+import (
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// Status is the state of this member and its view of the cluster. The JSON names are a
+// contract.
+type Status struct {
+	Node          string       `json:"node"`
+	Cluster       string       `json:"cluster"`
+	Version       string       `json:"version"`
+	Address       string       `json:"address"`      // IP:port at which the other members dial this one
+	AddressFrom   string       `json:"address_from"` // where that comes from, such as "the way to seed lb-1" or "--advertise"
+	Ways          []Way        `json:"ways"`         // what is wrong between this member and others
+	Started       time.Time    `json:"started"`
+	Capture       string       `json:"capture"`
+	CaptureReason string       `json:"capture_reason"` // why capture is not better
+	Ready         bool         `json:"ready"`
+	NotReady      []string     `json:"not_ready"`
+	Healthy       bool         `json:"healthy"`
+	Unhealthy     []string     `json:"unhealthy"`
+	InSync        bool         `json:"in_sync"` // if any host died now, another one could carry all of its traffic: this member is ready, no member is missed, every living member is in sync (Member.InSync), and Splits is empty
+	Conflicts     []string     `json:"conflicts"`
+	Splits        []string     `json:"splits"`          // seeds that lead from this cluster to another one, or from another one to this one, with the remedy
+	Skipped       []string     `json:"skipped"`         // pins that a pattern matches and that are not replicated, and why
+	Unshared      []string     `json:"unshared"`        // what the programs of these maps need on another host, and the configuration lacks. Only agents that may read programs know it
+	Refused       []string     `json:"refused"`         // hosts whose packets or streams were refused within the last minute, and why; senders can be forged
+	StateError    string       `json:"state_error"`     // why the state directory does not keep the state
+	Encrypted     bool         `json:"encrypted"`       // there is a keyring, so members encrypt what they send
+	ClockOffsetMS float64      `json:"clock_offset_ms"` // of this host's clock to the median of the other living members'; above 0 it is ahead
+	Members       []Member     `json:"members"`
+	Maps          []MapStatus  `json:"maps"`
+	Network       gossip.Stats `json:"network"`
+}
+
+// Member is one member of the cluster as this one sees it. The JSON names are a contract.
+type Member struct {
+	Node          string     `json:"node"`
+	Name          string     `json:"name"` // node ID and boot ID: unique to one run of an agent
+	Addr          string     `json:"addr"`
+	State         string     `json:"state"` // alive, suspect, dead or left
+	Self          bool       `json:"self"`
+	BootID        string     `json:"boot_id"`
+	Version       string     `json:"version"`
+	Zone          string     `json:"zone"`
+	InSync        bool       `json:"in_sync"`   // another member could carry all of its traffic, and it that of the others: see docs/guarantees.md
+	LastSync      time.Time  `json:"last_sync"` // zero: never
+	ClockOffsetMS float64    `json:"clock_offset_ms"`
+	RTTMS         float64    `json:"rtt_ms"`
+	WhyNot        []string   `json:"why_not"`  // in sync, in words that follow the member's name; empty if it is, or if it left for good
+	Differ        []string   `json:"differ"`   // maps whose entries are not those of this member
+	Lacks         []string   `json:"lacks"`    // maps that it is to have and lacks: there is no map at its target, one of another shape, or no target
+	Alone         []string   `json:"alone"`    // maps that no other living member is to have, probably because of a misspelled name
+	Without       []string   `json:"without"`  // of lacks: the maps that its configuration does not name, or that no pin under its patterns has
+	Unbacked      []Unbacked `json:"unbacked"` // maps of which no other member could take over from it; by map name
+	Absent        bool       `json:"absent"`   // it is gone and missed, until it is back or removed
+	Missing       []Missing  `json:"missing"`  // of its kernel maps that do not hold all entries, how many they lack; by map name
+	Room          []Room     `json:"room"`     // of its kernel maps that this member has, too, as it last reported; by map name
+}
+
+// Room says what the kernel map of one member can hold. Members may have maps of different
+// sizes. Entries that do not fit wait until there is room. The JSON names are a contract.
+type Room struct {
+	Map        string `json:"map"`
+	MaxEntries int    `json:"max_entries"`
+	Waiting    int    `json:"waiting"` // entries for which the kernel map had no room
+}
+
+// Missing counts the entries that a kernel map of one member should hold and does not. The
+// JSON names are a contract.
+type Missing struct {
+	Map     string `json:"map"`
+	Waiting int    `json:"waiting"` // the kernel did not take them, their time is too far ahead, or it is in doubt what the kernel has
+	Evicted int    `json:"evicted"` // from an LRU map: recent ones, or those that a larger map of another member holds
+}
+
+// Unbacked is a map that a member uses, and that no other member could take over. The JSON names are a
+// contract.
+type Unbacked struct {
+	Map string `json:"map"`
+	Why string `json:"why"` // standby: all members are; deaf: no other member keeps what this one's host writes
+}
+
+// Way is what is wrong between this member and another one: what passes, and what does not. The
+// JSON names are a contract.
+type Way struct {
+	Member string `json:"member"` // the other one
+	Addr   string `json:"addr"`   // at which this one dials it
+	Fault  string `json:"fault"`  // a word for programs, see gossip.Fault
+	Advice string `json:"advice"` // who does not reach whom, why, and what to do
+}
+
+// MapStatus is the state of one map on this member. The JSON names are a contract.
+type MapStatus struct {
+	Name          string           `json:"name"`
+	Members       int              `json:"members"`          // living members that have the map and take part, this one included
+	MembersAlive  int              `json:"members_alive"`    // all living members
+	Expected      int              `json:"members_expected"` // of these, the ones that are to have the map, by its option members
+	Similar       string           `json:"similar"`          // if this member is alone with the map: a name that others have and that was probably meant
+	Target        string           `json:"target"`
+	ID            uint32           `json:"id"`
+	Type          string           `json:"type"`
+	KeyBytes      int              `json:"key_bytes"`
+	ValueBytes    int              `json:"value_bytes"`
+	MaxEntries    int              `json:"max_entries"`
+	Fields        string           `json:"fields"`       // what does not mean the same on every host, by its place; empty: nothing
+	NeedsFields   string           `json:"needs_fields"` // fields that the map seems to need and does not have; 'mapgossip suggest' has the reasons
+	LocalReason   string           `json:"local_reason"` // why a program can lose changes of local fields while the agent writes their element; empty: it cannot
+	Capture       string           `json:"capture"`
+	CaptureReason string           `json:"capture_reason"` // why the map is not captured in a better way
+	Direction     option.Direction `json:"direction"`
+	Events        option.Events    `json:"events"`
+	Evict         option.Evict     `json:"evict"` // of lru_hash; empty for other types
+	Role          Role             `json:"role"`  // active or standby; empty: entries of other members are always applied
+	Held          int              `json:"held"`  // on standby: entries that a takeover would write to the kernel map
+	Entries       int              `json:"entries"`
+	Tombstones    int              `json:"tombstones"`
+	Floor         time.Time        `json:"floor"`        // deletes up to this time are forgotten, because all members have them; zero: none yet
+	HeldBackBy    string           `json:"held_back_by"` // the member that blocks the next tombstones, or a seed that never answered; empty: they are only too young
+	Digest        string           `json:"digest"`       // equal digests mean equal entries
+	PendingApply  int              `json:"pending_apply"`
+	Evicted       int              `json:"evicted"` // entries that the kernel evicted; they are not written here again
+	Bound         bool             `json:"bound"`
+	Error         string           `json:"error"`
+	Layouts       string           `json:"layouts"` // which members have which layout, in words; empty: all that have the map have the same
+	LastScan      time.Time        `json:"last_scan"`
+	Unsettled     int              `json:"unsettled"`
+	Doubt         float64          `json:"doubt_seconds"` // for how long unsettled keys have waited for the kernel or for their lookup
+	Counters      Counters         `json:"counters"`
+}
+
+// Counters of one map since the agent started. They never decrease.
+type Counters struct {
+	Captured uint64 `json:"captured"` // records of local changes
+	Own      uint64 `json:"own"`      // this member's own writes, recognised in the kernel
+	Failed   uint64 `json:"failed"`   // operations that failed and changed nothing
+	Dropped  uint64 `json:"dropped"`  // records lost because the ring was full
+	Missed   uint64 `json:"missed"`   // changes that no hook saw because the kernel skipped it, for all maps of the host
+	Caught   uint64 `json:"caught"`   // of captured: seen by the second program of a hook, because the kernel skipped the first
+
+	Collected uint64 `json:"collected"` // tombstones that all members had, and that were removed
+	Deleted   uint64 `json:"deleted"`   // entries of others that were refused because the key had been deleted
+	reconcile.Counters
+}
+
+// Role says what this host does with a map that has apply=takeover. What that means for its
+// keys is in node/reconcile/takeover.go.
+type Role string
+
+const (
+	RoleActive  Role = "active"  // it carries the traffic: the map is like any other
+	RoleStandby Role = "standby" // entries of other members wait until it is active
+)
