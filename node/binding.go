@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -92,7 +93,7 @@ type binding struct {
 	capture
 	scanState
 	keeping
-	futures  futures
+	futures  clock.Futures
 	asking   asking
 	missedAt int64          // wall: when a member that has this LRU map was last dead
 	reported gossip.Missing // to the cluster

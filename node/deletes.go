@@ -54,7 +54,7 @@ func (n *owner) updateProgress() {
 			lag = min(lag, crowdedAge)
 		}
 	}
-	if n.time.confirmed() {
+	if n.time.Confirmed() {
 		lag = 0
 	}
 	promise := min(wall, n.wall(n.upto)) - int64(max(promiseLag, lag))
@@ -62,7 +62,7 @@ func (n *owner) updateProgress() {
 		promise = n.promise
 	}
 	switch { // limit the harm of a clock that is ahead and will be set back
-	case n.time.confirmed():
+	case n.time.Confirmed():
 	case n.promise != 0:
 		promise = min(promise, n.promise+2*(boot-n.promisedAt))
 	case boot-n.openedAt < int64(lag):
@@ -116,7 +116,7 @@ func (n *owner) updateMapProgress(b *binding, wall int64, waits, crowded bool) {
 			}
 		}
 	}
-	if n.time.confirmed() {
+	if n.time.Confirmed() {
 		p.ClampTimes(wall)
 	}
 	p.Update(n.config.Node, wall, n.promise, heard, n.config.ForgetAfter, waits)
@@ -157,7 +157,7 @@ func (n *Node) heldBackBy(b *binding, wall int64) string {
 func (n *owner) learn(b *binding, r crdt.Report, complete bool) {
 	wall := n.wall(n.kernel.Now())
 	believed := wall + int64(maxPromise)
-	if n.time.confirmed() { // the earlier run cannot have promised more
+	if n.time.Confirmed() { // the earlier run cannot have promised more
 		believed = wall + int64(n.config.MaxClockSkew)
 	}
 	for _, m := range r.Marks {

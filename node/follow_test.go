@@ -16,6 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -412,7 +413,7 @@ func BenchmarkFollowCaptured(b *testing.B) {
 		b.Run(fmt.Sprintf("%d followers", followers), func(b *testing.B) {
 			bound := filledBinding(b)
 			n := &owner{}
-			n.kernel, n.time = fake.NewKernel(nil), newTimekeeper(time.Hour)
+			n.kernel, n.time = fake.NewKernel(nil), clock.NewTimekeeper(time.Hour)
 			n.config.Now = time.Now
 			n.readClocks()
 			n.maps = []*binding{bound}

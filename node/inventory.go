@@ -8,6 +8,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -43,10 +44,9 @@ type inventory struct {
 	absent     []absentMap // the others
 	roles      roles
 
-	time        *timekeeper
-	loggedClock clockRelation // the latest one in the log
-	replaying   bool          // see awaitReplay; only New sets it
-	openedAt    int64         // boot: when New was called
-	promise     int64         // wall: this member stamps nothing older any more
-	view        *hostView     // for maps with fields
+	time      *clock.Timekeeper
+	replaying bool      // see awaitReplay; only New sets it
+	openedAt  int64     // boot: when New was called
+	promise   int64     // wall: this member stamps nothing older any more
+	view      *hostView // for maps with fields
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/random"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -73,7 +74,7 @@ func New(config Config) (_ *Node, err error) {
 	n.baton = make(chan struct{}, 1)
 	n.calls, n.done, n.closed = make(chan func(), callQueue), make(chan struct{}), make(chan struct{})
 	n.byName = make(map[string]*binding)
-	n.time, n.hlc, n.seed = newTimekeeper(config.MaxClockSkew), crdt.NewClock(config.MaxClockSkew), maphash.MakeSeed()
+	n.time, n.hlc, n.seed = clock.NewTimekeeper(config.MaxClockSkew), crdt.NewClock(config.MaxClockSkew), maphash.MakeSeed()
 	if n.log == nil {
 		n.log = slog.New(slog.DiscardHandler)
 	}

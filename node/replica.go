@@ -79,7 +79,7 @@ func (n *owner) merge(b *binding, from gossip.Sender, entries []crdt.Entry) (del
 		if err := n.hlc.Observe(e.Version.Time, wall); err != nil && !b.Store.Reaches(*e) {
 			// Anti-entropy offers the entry again, until its time has come.
 			b.Counters.FutureTimes++
-			b.futures.add(e.Version.Member, now, e.Version.Time.Wall)
+			b.futures.Add(e.Version.Member, now, e.Version.Time.Wall)
 			continue
 		}
 		slot, won, err := b.Receive(*e, from.Node, from.Joining, now)

@@ -176,7 +176,7 @@ func (n *observer) problem(b *binding) string {
 	case fault != "":
 		return fault
 	case len(b.futures) > 0:
-		return b.futures.sentence(n.wall(n.kernel.Now()), n.config.MaxClockSkew)
+		return b.futures.Describe(n.wall(n.kernel.Now()), n.config.MaxClockSkew)
 	case b.Standby.On() && !shape.Evicts() && entries > shape.MaxEntries && b.kernel != nil:
 		return fmt.Sprintf("on standby, and too small for a takeover: there are %d entries and room for %d; make the map larger", entries, shape.MaxEntries)
 	case reason != nil:
@@ -230,7 +230,7 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 	var filling []string
 	f.Err = n.call(ctx, func() {
 		n.readClocks()
-		f.ClockOffsetMS, f.ClockFault = milliseconds(n.time.offset()), n.time.sentence()
+		f.ClockOffsetMS, f.ClockFault = milliseconds(n.time.Offset()), n.time.Describe()
 		f.Maps = n.mapStatuses()
 		if n.watch == nil && n.rewatching {
 			waits = append(waits, "the kernel has not attached the capture yet")

@@ -338,7 +338,7 @@ func (n *owner) housekeep(ctx context.Context) {
 			b.forgotAt = now
 			b.Forget(now-int64(retention), now)
 		}
-		b.futures.forget(now-n.futureWindow(), n.wall(now)+int64(n.config.MaxClockSkew))
+		b.futures.Forget(now-n.futureWindow(), n.wall(now)+int64(n.config.MaxClockSkew))
 		if b.stage != leaving { // drop has logged why
 			b.logProblem(n.log, n.problem(b))
 		}
@@ -346,7 +346,7 @@ func (n *owner) housekeep(ctx context.Context) {
 			b.Lags.Begin(n.wall(now))
 		}
 		if b.counts != nil {
-			b.counts.futures.forget(now-n.futureWindow(), n.wall(now)+int64(n.config.MaxClockSkew))
+			b.counts.futures.Forget(now-n.futureWindow(), n.wall(now)+int64(n.config.MaxClockSkew))
 		}
 		n.cluster.SetRoom(b.Name, b.room())
 		n.cluster.SetMissing(b.Name, n.missing(b)) // the cluster may not have known the map before

@@ -1,4 +1,4 @@
-package node
+package clock
 
 import (
 	"math"
@@ -10,16 +10,16 @@ import (
 	"pgregory.net/rapid"
 )
 
-// keeper is a timekeeper that allows 5 s, whose own clock is ahead of the true
+// keeper is a Timekeeper that allows 5 s, whose own clock is ahead of the true
 // time by own, and which heard clocks that are ahead by others; boot is 1000 s.
-func keeper(own time.Duration, others ...time.Duration) *timekeeper {
-	k := newTimekeeper(5 * time.Second)
+func keeper(own time.Duration, others ...time.Duration) *Timekeeper {
+	k := NewTimekeeper(5 * time.Second)
 	var clocks []int64
 	for _, o := range others {
 		clocks = append(clocks, trueTime+int64(o)-1000e9)
 	}
-	k.read(trueTime+int64(own), 1000e9, 1000e9)
-	k.setOthers(clocks, 0)
+	k.Read(trueTime+int64(own), 1000e9, 1000e9)
+	k.SetOthers(clocks, 0)
 	return k
 }
 
@@ -53,16 +53,16 @@ func TestTimekeeper(t *testing.T) {
 	} {
 		t.Run(c.what, func(t *testing.T) {
 			k := keeper(c.own, c.others...)
-			if got := time.Duration(k.wall(1000e9) - trueTime); got != c.want {
+			if got := time.Duration(k.Wall(1000e9) - trueTime); got != c.want {
 				t.Errorf("wall is %v ahead, want %v", got, c.want)
 			}
-			if got := k.wall(1000e9) - k.wall(990e9); got != 10e9 {
+			if got := k.Wall(1000e9) - k.Wall(990e9); got != 10e9 {
 				t.Errorf("10 s of the boot clock are %v", time.Duration(got))
 			}
-			if got := k.offset(); got != c.offset {
+			if got := k.Offset(); got != c.offset {
 				t.Errorf("offset %v, want %v", got, c.offset)
 			}
-			switch says := k.sentence(); {
+			switch says := k.Describe(); {
 			case c.says == "" && says != "":
 				t.Errorf("says %q", says)
 			case !strings.Contains(says, c.says):
@@ -79,20 +79,20 @@ func TestTimekeeper(t *testing.T) {
 // go on, is none.
 func TestTimekeeperStep(t *testing.T) {
 	k := keeper(0, 0, 0, 0)
-	k.read(trueTime+3600e9+1e9, 1001e9, 1001e9)
-	if got := k.wall(1001e9) - trueTime; got != 1e9 || k.offset() != time.Hour || k.sentence() == "" {
-		t.Errorf("after a step of an hour: %v, offset %v, %q", time.Duration(got), k.offset(), k.sentence())
+	k.Read(trueTime+3600e9+1e9, 1001e9, 1001e9)
+	if got := k.Wall(1001e9) - trueTime; got != 1e9 || k.Offset() != time.Hour || k.Describe() == "" {
+		t.Errorf("after a step of an hour: %v, offset %v, %q", time.Duration(got), k.Offset(), k.Describe())
 	}
-	if got := k.wall(1000e9) - trueTime; got != 0 {
+	if got := k.Wall(1000e9) - trueTime; got != 0 {
 		t.Errorf("a change from before the step is %v ahead", time.Duration(got))
 	}
-	k.read(trueTime+2e9, 1002e9, 1002e9)
-	if got := k.wall(1002e9) - trueTime; got != 2e9 || k.offset() != 0 || k.sentence() != "" {
-		t.Errorf("mended: %v, offset %v, %q", time.Duration(got), k.offset(), k.sentence())
+	k.Read(trueTime+2e9, 1002e9, 1002e9)
+	if got := k.Wall(1002e9) - trueTime; got != 2e9 || k.Offset() != 0 || k.Describe() != "" {
+		t.Errorf("mended: %v, offset %v, %q", time.Duration(got), k.Offset(), k.Describe())
 	}
-	k.read(trueTime+602e9, 1602e9, 1602e9)
-	if got := k.wall(1602e9) - trueTime; got != 602e9 || k.sentence() != "" {
-		t.Errorf("after ten minutes of sleep: %v, %q", time.Duration(got), k.sentence())
+	k.Read(trueTime+602e9, 1602e9, 1602e9)
+	if got := k.Wall(1602e9) - trueTime; got != 602e9 || k.Describe() != "" {
+		t.Errorf("after ten minutes of sleep: %v, %q", time.Duration(got), k.Describe())
 	}
 }
 
@@ -102,7 +102,7 @@ func TestTimekeeperAtTheBound(t *testing.T) {
 	changes := 0
 	for i := range int64(100) {
 		before := k.state.relation
-		k.read(trueTime+5e9+(i%2*2-1)*1e6, 1000e9, 1000e9)
+		k.Read(trueTime+5e9+(i%2*2-1)*1e6, 1000e9, 1000e9)
 		if k.state.relation != before {
 			changes++
 		}
@@ -110,7 +110,7 @@ func TestTimekeeperAtTheBound(t *testing.T) {
 	if changes != 1 {
 		t.Errorf("%d changes", changes)
 	}
-	if k.read(trueTime+4e9, 1000e9, 1000e9); k.state.relation != clockAgrees {
+	if k.Read(trueTime+4e9, 1000e9, 1000e9); k.state.relation != clockAgrees {
 		t.Error("a second nearer it still disagrees")
 	}
 }
@@ -121,18 +121,18 @@ func TestTimekeeperHearsFew(t *testing.T) {
 	k := keeper(0)
 	behind := func() []int64 { return []int64{trueTime - 3600e9 - 1000e9} }
 	for range fewPatience {
-		if k.setOthers(behind(), 2); k.wall(1000e9) != trueTime || k.sentence() != "" {
-			t.Fatalf("one of three clocks was believed: %q", k.sentence())
+		if k.SetOthers(behind(), 2); k.Wall(1000e9) != trueTime || k.Describe() != "" {
+			t.Fatalf("one of three clocks was believed: %q", k.Describe())
 		}
 	}
-	if k.setOthers(behind(), 2); k.wall(1000e9) != trueTime-3600e9 {
+	if k.SetOthers(behind(), 2); k.Wall(1000e9) != trueTime-3600e9 {
 		t.Error("one clock of three, and it will not be more, was never believed")
 	}
 	k = keeper(time.Hour, 0, 0)
-	if k.setOthers(nil, 2); k.wall(1000e9) != trueTime {
+	if k.SetOthers(nil, 2); k.Wall(1000e9) != trueTime {
 		t.Error("two members that come again made it believe its own clock")
 	}
-	if k.setOthers(nil, 0); k.wall(1000e9) != trueTime+3600e9 {
+	if k.SetOthers(nil, 0); k.Wall(1000e9) != trueTime+3600e9 {
 		t.Error("alone it does not believe its own clock")
 	}
 }
@@ -142,13 +142,13 @@ func TestTimekeeperLaws(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		clock := rapid.OneOf(rapid.Int64Range(0, 30), rapid.SampledFrom([]int64{math.MaxInt64, trueTime}))
 		skew := rapid.OneOf(rapid.Int64Range(1, 12), rapid.Just(int64(math.MaxInt64))).Draw(t, "skew")
-		k := newTimekeeper(time.Duration(skew))
+		k := NewTimekeeper(time.Duration(skew))
 		others := rapid.SliceOfN(clock, 0, 7).Draw(t, "others")
 		own, boot := clock.Draw(t, "own"), rapid.Int64Range(0, 20).Draw(t, "boot")
-		k.read(own, 0, 0)
-		k.setOthers(slices.Clone(others), 0) // measured when the boot clock was 0
+		k.Read(own, 0, 0)
+		k.SetOthers(slices.Clone(others), 0) // measured when the boot clock was 0
 		if own < math.MaxInt64 {
-			k.read(own+boot, boot, boot) // both clocks went on
+			k.Read(own+boot, boot, boot) // both clocks went on
 		}
 		off := func(clock int64) (ahead, behind int) {
 			for _, o := range others {
@@ -163,10 +163,10 @@ func TestTimekeeperLaws(t *testing.T) {
 		}
 
 		ahead, behind := off(own)
-		if disagrees := 2*(ahead+behind) > len(others); disagrees != (k.sentence() != "") {
-			t.Fatalf("ahead of %d and behind %d of %d: %q", ahead, behind, len(others), k.sentence())
+		if disagrees := 2*(ahead+behind) > len(others); disagrees != (k.Describe() != "") {
+			t.Fatalf("ahead of %d and behind %d of %d: %q", ahead, behind, len(others), k.Describe())
 		}
-		wall := k.wall(0)
+		wall := k.Wall(0)
 		if corrected := 2*ahead > len(others); corrected != (wall != own) {
 			t.Fatalf("ahead of %d of %d: wall %d, own clock %d", ahead, len(others), wall, own)
 		}
@@ -180,7 +180,7 @@ func TestTimekeeperLaws(t *testing.T) {
 			t.Fatalf("wall %d is nobody's clock", wall)
 		}
 		if len(others) > 0 {
-			median := own - int64(k.offset())
+			median := own - int64(k.Offset())
 			before, after := 0, 0
 			for _, o := range others {
 				if o < median {
@@ -191,7 +191,7 @@ func TestTimekeeperLaws(t *testing.T) {
 				}
 			}
 			if 2*before >= len(others) || 2*after > len(others) {
-				t.Fatalf("offset %v: %d are behind that and %d ahead, of %d", k.offset(), before, after, len(others))
+				t.Fatalf("offset %v: %d are behind that and %d ahead, of %d", k.Offset(), before, after, len(others))
 			}
 		}
 	})
@@ -201,14 +201,14 @@ func TestTimekeeperLaws(t *testing.T) {
 // not take that time for a difference of theirs.
 func TestTimekeeperHeldUp(t *testing.T) {
 	k := keeper(0, 0, 0)
-	want := k.wall(2000e9)
-	k.read(trueTime+1000e9, 2000e9, 2060e9) // the wall clock was read first, or last, or in between
-	k.read(trueTime+1060e9, 2000e9, 2060e9)
-	if got := k.wall(2000e9); got != want {
+	want := k.Wall(2000e9)
+	k.Read(trueTime+1000e9, 2000e9, 2060e9) // the wall clock was read first, or last, or in between
+	k.Read(trueTime+1060e9, 2000e9, 2060e9)
+	if got := k.Wall(2000e9); got != want {
 		t.Errorf("the clock moved by %v", time.Duration(got-want))
 	}
-	k.read(trueTime+1063e9, 2000e9, 2060e9) // it was set ahead, by 3 s at least
-	if got := time.Duration(k.wall(2000e9) - want); got != 3*time.Second {
+	k.Read(trueTime+1063e9, 2000e9, 2060e9) // it was set ahead, by 3 s at least
+	if got := time.Duration(k.Wall(2000e9) - want); got != 3*time.Second {
 		t.Errorf("the clock moved by %v, want 3s", got)
 	}
 }

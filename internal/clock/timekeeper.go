@@ -1,0 +1,176 @@
+package clock
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+	"sort"
+	"time"
+)
+
+// Timekeeper gives the time for the timestamps of local changes, and for deciding whether
+// another member's timestamp lies in the future. This is the host's wall clock. But if that is
+// ahead of more than half of the other members' clocks by more than the allowed skew, it is
+// the median of those, so that no stamp lies in the others' future. A clock that is behind
+// is not corrected: its stamps harm no other member.
+//
+// A Timekeeper stores each clock as its difference to
+// this host's boot clock, which runs while the host sleeps and which no program sets. So it
+// does not matter when a clock was measured. If this host's wall clock is set, the next
+// Read takes that into account.
+//
+// Wall uses the latest known offset, also for a moment before the clock was set. Setting a
+// clock usually corrects it, and if not, the other clocks show that. So no stamp lies in
+// the future, unless the key's previous entry does. With the offset of that moment, stamps
+// would lie in the future whenever the clock was set back.
+type Timekeeper struct {
+	skew   int64      // nanoseconds by which clocks may differ
+	own    int64      // this host's wall clock minus its boot clock
+	others []int64    // the other members' wall clocks minus this host's boot clock, ascending
+	state  comparison // of own and others
+	waited int        // calls of SetOthers that were ignored because too few clocks were known
+	logged relation   // the latest one in the log
+}
+
+// comparison compares this host's clock with those of the other members. To end a
+// disagreement, the clocks must be nearer by steadyShare than to begin it, so that a clock
+// at the limit does not switch back and forth.
+type comparison struct {
+	relation relation
+	ahead    int // others that own is ahead of by more than the skew
+	behind   int // others that own is behind by more than the skew
+}
+
+type relation uint8
+
+const (
+	clockAgrees relation = iota // with at least half of the others, or there are none
+	clockAhead                  // of more than half of the others
+	clockBehind                 // more than half of the others
+	clockApart                  // from more than half of the others, in both directions
+)
+
+const (
+	steadyShare = 10 // 1/10 of the skew
+	fewClocks   = 3  // wait for this many clocks if there are more members
+	fewPatience = 10 // but for this many ticks only, because some clocks may never be known
+)
+
+// NewTimekeeper returns a Timekeeper that allows clocks to differ by skew.
+func NewTimekeeper(skew time.Duration) *Timekeeper { return &Timekeeper{skew: int64(skew)} }
+
+// Read takes one reading of this host's wall clock, made between two readings of its boot
+// clock, all in nanoseconds. If the process stalled in between, these prove little, and
+// own changes no more than they prove.
+func (k *Timekeeper) Read(wall, before, after int64) {
+	k.own = min(max(k.own, wall-after), wall-before)
+	k.compare()
+}
+
+// SetOthers takes, once a tick, the wall clocks of the other living members, each minus this
+// host's boot clock. unknown is how many living members have an unknown clock. If very few
+// are known, SetOthers keeps the earlier ones for some ticks, because these few may be the wrong
+// ones. The Timekeeper owns the slice.
+func (k *Timekeeper) SetOthers(others []int64, unknown int) {
+	if len(others) < min(fewClocks, len(others)+unknown) && k.waited < fewPatience {
+		k.waited++
+		return
+	}
+	k.waited = 0
+	slices.Sort(others)
+	k.others = others
+	k.compare()
+}
+
+func (k *Timekeeper) compare() {
+	s := k.compareBy(k.skew)
+	if s.relation == clockAgrees && k.state.relation != clockAgrees {
+		s = k.compareBy(k.skew - k.skew/steadyShare)
+	}
+	k.state = s
+}
+
+// compareBy compares the clocks for a given skew. It subtracts clocks and adds nothing, so
+// no skew can overflow.
+func (k *Timekeeper) compareBy(skew int64) (s comparison) {
+	n := len(k.others)
+	s.ahead = sort.Search(n, func(i int) bool { return k.own-k.others[i] <= skew })
+	s.behind = n - sort.Search(n, func(i int) bool { return k.others[i]-k.own > skew })
+	switch {
+	case 2*s.ahead > n:
+		s.relation = clockAhead
+	case 2*s.behind > n:
+		s.relation = clockBehind
+	case 2*(s.ahead+s.behind) > n:
+		s.relation = clockApart
+	}
+	return s
+}
+
+// median returns the median of the other clocks, and of two the one that is behind. There
+// must be one.
+func (k *Timekeeper) median() int64 { return k.others[(len(k.others)-1)/2] }
+
+// Wall converts a time of the boot clock to the time for stamps, in nanoseconds since 1970.
+// It keeps the order of times until the next Read or SetOthers.
+func (k *Timekeeper) Wall(boot int64) int64 {
+	if k.state.relation == clockAhead {
+		return boot + k.median()
+	}
+	return boot + k.own
+}
+
+// Confirmed reports whether other clocks are known and agree with Wall.
+func (k *Timekeeper) Confirmed() bool {
+	return len(k.others) > 0 && (k.state.relation == clockAgrees || k.state.relation == clockAhead)
+}
+
+// Offset returns how far this host's clock is ahead of the median of the others. It is
+// negative if the clock is behind, and 0 if no other clock is known.
+func (k *Timekeeper) Offset() time.Duration {
+	if len(k.others) == 0 {
+		return 0
+	}
+	return time.Duration(k.own - k.median())
+}
+
+// Describe says how this host's clock disagrees with most others, what follows and what to
+// do. It is empty if the clock agrees.
+func (k *Timekeeper) Describe() string {
+	those, fix := fmt.Sprintf("those of %d of %d other members", max(k.state.ahead, k.state.behind), len(k.others)), "fix this host's clock (NTP)"
+	if len(k.others) == 1 {
+		those, fix = "that of the only other member", "fix the one that is wrong (NTP)"
+	}
+	skew, by := time.Duration(k.skew), k.Offset().Round(time.Millisecond).Abs()
+	switch k.state.relation {
+	case clockAhead:
+		return fmt.Sprintf("this host's clock is %v ahead of %s, where --max-clock-skew allows %v: changes are stamped with the other members' time instead; %s", by, those, skew, fix)
+	case clockBehind:
+		return fmt.Sprintf("this host's clock is %v behind %s, where --max-clock-skew allows %v: changes made here lose against older ones of theirs, and theirs are refused until their time has come here; %s", by, those, skew, fix)
+	case clockApart:
+		return fmt.Sprintf("this host's clock is ahead of those of %d and behind those of %d of %d other members, where --max-clock-skew allows %v: it is unknown which are right; fix the clocks (NTP)",
+			k.state.ahead, k.state.behind, len(k.others), skew)
+	}
+	return ""
+}
+
+// Others returns how many clocks of other members are known.
+func (k *Timekeeper) Others() int { return len(k.others) }
+
+// LogChange logs if this host's clock has begun or ceased to disagree with most others since the last call.
+func (k *Timekeeper) LogChange(log *slog.Logger) {
+	s := k.state
+	if s.relation == k.logged {
+		return
+	}
+	k.logged = s.relation
+	switch others := len(k.others); {
+	case s.relation != clockAgrees:
+		log.Error("clock disagrees with most other members", "offset", k.Offset(),
+			"ahead_of", s.ahead, "behind", s.behind, "members", others, "error", k.Describe())
+	case others == 0:
+		log.Info("clock has no other member's to be compared with")
+	default:
+		log.Info("clock agrees with the other members again", "offset", k.Offset(), "members", others)
+	}
+}
