@@ -77,9 +77,6 @@ type binding struct {
 	forgotAt     int64    // boot: when Forget was last called
 	entries      string   // name of the entries in the state directory
 	saved        *mapMeta // what the state directory had, until the first scan is over
-	study        *study   // of a map without fields; nil: not begun, in use by a scan, or over
-	studied      bool     // it is over
-	needsFields  string   // what it found
 
 	counts      *binding          // the store of the map's counts, see counts.go; nil: it has no count fields
 	sums        *reconcile.Counts // the Map of counts

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/mapgossip/mapgossip/internal/advisor"
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
@@ -24,13 +26,11 @@ func (n *Node) Unsaid(ctx context.Context) (differences []string, err error) {
 		if b.kernel == nil || b.Profile != "" {
 			continue
 		}
-		s := n.studyOf(b)
-		s.Uses = usesOf(uses, s.id)
-		lacks, wrong := s.compare()
+		lacks, wrong := n.sampling.newSampler(b).Compare(uses)
 		for _, f := range lacks {
 			add("map %s: %s, and it has no field there: add %s: %s", b.Name, f.Reason, f.Name, f.String())
 		}
-		if _, value := b.kernel.Layouts(); hasTimer(value) && b.Timer == 0 {
+		if _, value := b.kernel.Layouts(); sample.HasTimer(value) && b.Timer == 0 {
 			add("map %s: its values have a bpf_timer. If that ends them, the old host ends connections that have moved, and the new one ends none: add timer", b.Name)
 		}
 		for _, f := range wrong {
@@ -66,8 +66,8 @@ func (n *inventory) configuredMaps() configuredMaps {
 // settled is called after each scan of b. It reports whether that was the one after which programs are read: loaders
 // load them after their maps, so all maps have had some scans by then.
 func (n *inventory) settled(b *binding) bool {
-	b.here = min(b.here+1, studiedScans+1)
-	return b.here == studiedScans && !slices.ContainsFunc(n.maps, func(o *binding) bool { return o.stage == live && o.here < studiedScans })
+	b.here = min(b.here+1, advisor.SampledScans+1)
+	return b.here == advisor.SampledScans && !slices.ContainsFunc(n.maps, func(o *binding) bool { return o.stage == live && o.here < advisor.SampledScans })
 }
 
 // hearPrograms compares the configuration with what programs do. So the status also knows what it lacks if nothing happens
@@ -77,18 +77,17 @@ func (n *observer) hearPrograms(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	studies := make(map[*binding]*study)
+	samplers := make(map[*binding]*advisor.Sampler)
 	_ = n.call(ctx, func() {
 		for b := range n.withKernel() {
-			if b.lacksStudy() {
-				studies[b] = n.studyOf(b)
+			if n.sampling.pending(b) {
+				samplers[b] = n.sampling.newSampler(b)
 			}
 		}
 	})
-	for b, s := range studies {
-		s.Uses = usesOf(uses, s.id)
-		if s.setNeeds(s.surelyLacks()); s.needs != "" {
-			_ = n.call(ctx, func() { n.endStudy(b, s) })
+	for b, s := range samplers {
+		if missing := s.SurelyMissing(uses); missing != "" {
+			_ = n.call(ctx, func() { n.sampling.decide(b, missing) })
 		}
 	}
 }
@@ -148,7 +147,7 @@ func (n *inventory) findUnshared(ctx context.Context, now configuredMaps, uses [
 // stateIn returns the name of a kernel map if it has state beyond doubt: programs add elements, need what is in them, and
 // refresh them, end them by a timer, or make them of what replicated maps have.
 func (n *inventory) stateIn(id uint32, replicated []uint32, uses []code.Use) (name string) {
-	uses = usesOf(uses, id)
+	uses = sample.UsesOf(uses, id)
 	does := func(what func(u code.Use) bool) bool { return slices.ContainsFunc(uses, what) }
 	if !does(func(u code.Use) bool { return u.Does == code.Inserts }) || !does(func(u code.Use) bool { return u.Does == code.Reads && !u.Key }) {
 		return ""
@@ -159,17 +158,13 @@ func (n *inventory) stateIn(id uint32, replicated []uint32, uses []code.Use) (na
 	}
 	defer m.Close()
 	_, value := m.Layouts()
-	if m.Shape().IsArray() || countsForPeople(m.Shape().Name) {
+	if m.Shape().IsArray() || sample.IsStatistics(m.Shape().Name) {
 		return ""
 	}
-	if hasTimer(value) || does(func(u code.Use) bool {
+	if sample.HasTimer(value) || does(func(u code.Use) bool {
 		return u.Does == code.StoresClock && u.InPlace || u.Does == code.Copies && slices.Contains(replicated, u.From.Map)
 	}) {
 		return m.Shape().Name
 	}
 	return ""
-}
-
-func usesOf(all []code.Use, id uint32) []code.Use {
-	return slices.DeleteFunc(slices.Clone(all), func(u code.Use) bool { return u.Map != id })
 }

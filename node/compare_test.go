@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
@@ -121,7 +122,7 @@ func TestNeedsMoreFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, h, config, kernel, m := newRelease(t)
 		h.rigNode = r.start(config, kernel, m)
-		for flow := range 2 * studiedScans { // the agent reads maps that change
+		for flow := range 2 * advisor.SampledScans { // the agent reads maps that change
 			for i := range 5 {
 				if err := m.Write(number(5*flow+i), conntrack{}.bytes(), 0); err != nil {
 					t.Fatal(err)
@@ -162,7 +163,7 @@ func TestQuietHost(t *testing.T) {
 					}
 				}
 				h.rigNode = r.start(config, kernel, m)
-				pass(2 * studiedScans * DefaultScanInterval)
+				pass(2 * advisor.SampledScans * DefaultScanInterval)
 				check := func(when string, unshared int) {
 					t.Helper()
 					s, err := h.Status(t.Context())
@@ -180,7 +181,7 @@ func TestQuietHost(t *testing.T) {
 				for _, name := range []string{"doors", "bans"} {
 					kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/" + name}).SetUses(inserts, useOf(0, code.Reads), clock)
 				}
-				pass(2 * studiedScans * DefaultScanInterval)
+				pass(2 * advisor.SampledScans * DefaultScanInterval)
 				check("with another release of the program", 2)
 			})
 		})
@@ -220,7 +221,7 @@ func TestUnsharedAfterReload(t *testing.T) {
 		without := config.Maps
 		config.Maps = append(config.Maps[:1:1], MapConfig{Name: "reverse", Target: "id:2"})
 		reload()
-		scan(2 * studiedScans)
+		scan(2 * advisor.SampledScans)
 		check("with the map", 0)
 		config.Maps = without
 		reload()

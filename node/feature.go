@@ -26,9 +26,10 @@ func (f featureFunc) subscribe(on *hooks) { f(on) }
 // Times are on the boot clock.
 type hooks struct {
 	// The life of a map.
-	added   hook[func(b *binding)] // b is new; it may have no kernel map yet
-	rebound hook[func(b *binding)] // b has another kernel map
-	removed hook[func(b *binding)] // b is forgotten
+	added     hook[func(b *binding)] // b is new; it may have no kernel map yet
+	rebound   hook[func(b *binding)] // b has another kernel map
+	redefined hook[func(b *binding)] // a reload changed the target or the meaning of b, see sameMap
+	removed   hook[func(b *binding)] // b is forgotten
 	// takenOver runs when this host becomes active for b, and again when the entries that waited are written.
 	takenOver hook[func(b *binding)]
 	// keys selects the hooks that run for each key of b. It runs for a new map, after its options have

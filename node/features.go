@@ -12,24 +12,7 @@ import (
 // features lists all features. Their order is the order of their effects at each hook.
 func (n *owner) features() []feature {
 	return []feature{
-		featureFunc(func(on *hooks) { // sampling
-			on.scanning.add(func(b *binding) scanHooks {
-				study := n.beginStudy(b)
-				if study == nil {
-					return scanHooks{}
-				}
-				first := true
-				return scanHooks{
-					read: func(ctx context.Context, c scan.Chunk) {
-						if first {
-							study.addFirst(ctx, c.Keys, c.Values, c.Len, n.kernel.Now()-c.ReadAt)
-							first = false
-						}
-					},
-					done: func() { n.endStudy(b, study) },
-				}
-			})
-		}),
+		n.sampling,
 
 		featureFunc(func(on *hooks) { // keeps
 			on.keys.add(func(b *binding, on *keyHooks) {

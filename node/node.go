@@ -103,6 +103,7 @@ func New(config Config) (_ *Node, err error) {
 	}
 	n.openedAt = n.kernel.Now()
 	n.promisedAt = n.openedAt
+	n.sampling = newSampling(n.kernel, n.log, n.config)
 	for _, f := range n.features() {
 		f.subscribe(&n.on)
 	}

@@ -18,6 +18,7 @@ type observer struct {
 	captureError error                 // why there is no Watch
 	upto         int64                 // boot: every record from before it was processed
 	imported     bool                  // every map that was there at the start has been read
-	followed     int                   // followers of all maps together
-	used         []use                 // see keepUsed
+	sampling     *sampling
+	followed     int   // followers of all maps together
+	used         []use // see keepUsed
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path"
 	"slices"
 	"strings"
 
@@ -28,14 +27,6 @@ type patterns struct {
 	bound    map[string]uint32 // the kernel map that each map was last bound to, by name
 	former   map[uint32]string // pinned kernel maps that another one took the place of: the name of the map
 	ended    map[string]bool   // maps without a pin here that no other living member has, by name
-}
-
-// nameOf returns the name of a map that a pattern found at this target.
-func nameOf(target string) string {
-	if option.IsInner(target) { // PIN/*
-		target = path.Dir(target)
-	}
-	return path.Base(target)
 }
 
 // expand returns the maps that the configuration stands for at present, in its order. A pattern
@@ -125,7 +116,7 @@ func (x *expansion) match(c MapConfig) {
 		}
 		if why := leaveOut(c, pin, at[pin], x.found.former); why != "" {
 			x.found.skipped[pin], x.found.intended[pin] = why, true
-			x.found.unshared = append(x.found.unshared, gossip.Part{Map: nameOf(pin), LeftOut: true, Deaf: option.Excludes(c, pin) == "" && at[pin].Frozen && !at[pin].Globals})
+			x.found.unshared = append(x.found.unshared, gossip.Part{Map: option.NameOf(pin), LeftOut: true, Deaf: option.Excludes(c, pin) == "" && at[pin].Frozen && !at[pin].Globals})
 			continue
 		}
 		m, err := x.mapAt(pin, c, known)
@@ -164,7 +155,7 @@ func (x *expansion) keepUnpinned(c MapConfig, pins []string, at map[string]mapwa
 // mapAt returns the map that a pattern finds at a pin, or why it cannot be replicated. known is the
 // profile of the pattern.
 func (x *expansion) mapAt(pin string, c MapConfig, known profile.Profile) (MapConfig, error) {
-	m := MapConfig{Name: nameOf(pin), Target: pin, MapOptions: c.MapOptions}
+	m := MapConfig{Name: option.NameOf(pin), Target: pin, MapOptions: c.MapOptions}
 	m.Exclude = ""
 	if other, twice := x.names[m.Name]; twice {
 		return m, fmt.Errorf("the name %s is taken by %s: give one of them a --map NAME=TARGET of its own", m.Name, other)
@@ -196,7 +187,7 @@ func leaveOut(c MapConfig, pin string, d mapwatch.Description, former map[uint32
 		return "it has the global variables of a program, and each host has its own; a --map of its own replicates it all the same"
 	case d.Frozen:
 		return "it is frozen, so no agent can write to it"
-	case was != "" && was != nameOf(pin):
+	case was != "" && was != option.NameOf(pin):
 		return fmt.Sprintf("a loader has replaced this kernel map: map %s has another one now", was)
 	}
 	return ""
@@ -245,7 +236,7 @@ func (x *expansion) movedAway(c MapConfig, at map[string]mapwatch.Description) b
 		if d.ID != id {
 			continue
 		}
-		if _, known := n.target(nameOf(pin)); known {
+		if _, known := n.target(option.NameOf(pin)); known {
 			return true
 		}
 		alone := n.cluster.Census().Members <= 1
@@ -357,7 +348,7 @@ func (n *inventory) expected(saved map[string]mapMeta) (targets []MapConfig) {
 			continue
 		}
 		for _, c := range n.configured {
-			if option.Matches(c, was.Target) && nameOf(was.Target) == name {
+			if option.Matches(c, was.Target) && option.NameOf(was.Target) == name {
 				m := MapConfig{Name: name, Target: was.Target, MapOptions: c.MapOptions}
 				m.Exclude = ""
 				if m, err := option.WithProfile(m); err == nil {

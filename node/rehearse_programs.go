@@ -10,10 +10,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/advisor"
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // programs is what a rehearsal needs to know of the programs on this host.
@@ -127,9 +128,6 @@ func (r programReader) read(ctx context.Context, targets []MapConfig) (p program
 	return p
 }
 
-// Below lowestPort, a number that goes round is rather a place in a table.
-const lowestPort = 1024
-
 // takenFrom returns other maps out of which programs take something for elements of these, or in which they count ports
 // up. That is known from their code. If that cannot be read, there are none: a queue can have anything in it.
 func (r programReader) takenFrom(ctx context.Context, shared map[uint32]bool) map[uint32]code.Use {
@@ -142,7 +140,7 @@ func (r programReader) takenFrom(ctx context.Context, shared map[uint32]bool) ma
 		switch {
 		case u.Does == code.Copies && shared[u.Map] && from[u.From.Map].Does <= code.Copies:
 			from[u.From.Map] = u
-		case u.Does == code.GoesRound && !shared[u.Map] && u.First >= lowestPort,
+		case u.Does == code.GoesRound && !shared[u.Map] && u.First >= sample.LowestPort,
 			u.Does == code.GoesBetween: // also if it is replicated: daemons write their subscribers anew
 			from[u.Map] = u
 		}
@@ -153,30 +151,30 @@ func (r programReader) takenFrom(ctx context.Context, shared map[uint32]bool) ma
 // unsaidTimes returns the members of each map that programs compare with the clock, and that have no field. A host without traffic sees
 // them only in the code. If that cannot be read, there are none.
 func (n *Node) unsaidTimes(ctx context.Context) (map[string]string, error) {
-	studies, unsaid := make(map[string]*study), make(map[string]string)
+	samplers, unsaid := make(map[string]*advisor.Sampler), make(map[string]string)
 	var ids []uint32
 	if err := n.call(ctx, func() {
 		for b := range n.withKernel() {
 			if b.Profile == "" {
-				studies[b.Name] = n.studyOf(b)
-				ids = append(ids, studies[b.Name].id)
+				samplers[b.Name] = n.sampling.newSampler(b)
+				ids = append(ids, samplers[b.Name].ID)
 			}
 		}
 	}); err != nil {
 		return nil, err
 	}
 	uses, _ := n.kernel.Uses(ctx, ids) // takenFrom logs why not
-	for name, s := range studies {
-		if s.Uses = usesOf(uses, s.id); len(s.Uses) == 0 {
+	for name, s := range samplers {
+		own := sample.UsesOf(uses, s.ID)
+		if len(own) == 0 {
 			continue
 		}
-		lacks, _ := s.compare()
-		s.setNeeds(slices.DeleteFunc(lacks, func(f schema.Advised) bool {
-			return !slices.ContainsFunc(s.Uses, func(u code.Use) bool {
+		lacks, _ := s.Compare(own)
+		unsaid[name] = advisor.FieldsText(slices.DeleteFunc(lacks, func(f sample.Advised) bool {
+			return !slices.ContainsFunc(own, func(u code.Use) bool {
 				return u.Does == code.ComparesClock && u.Member.String() == cmp.Or(f.Bytes, f.Name)
 			})
 		}))
-		unsaid[name] = s.needs
 	}
 	return unsaid, nil
 }

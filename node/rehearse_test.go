@@ -92,7 +92,7 @@ func TestRehearse(t *testing.T) {
 		}},
 		{want: "10 of 10 entries; 0 free", happen: func(_ *testing.T, _, b *rigNode) { addNumber(b, 1024, 65535) }},
 		{want: "10 of 10 entries; 0 free", happen: func(_ *testing.T, _, b *rigNode) { // a number for each subscriber
-			b.m.SetUses(inserts)
+			b.m.SetUses(code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts})
 			b.kernel.AddMap(mapwatch.Shape{Target: portsPin, KeyBytes: 4, ValueBytes: 8}).
 				SetUses(code.Use{Member: code.Member{At: 4, Bytes: 4}, Does: code.GoesBetween, From: code.Member{Bytes: 2}, To: code.Member{At: 2, Bytes: 2}})
 		}},
@@ -145,7 +145,7 @@ func addQueue(t *testing.T, to *rigNode) *fake.Map {
 
 // addNumber adds a number that programs count up, from first to last and round again.
 func addNumber(to *rigNode, first, last uint16) {
-	to.m.SetUses(inserts)
+	to.m.SetUses(code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts})
 	to.kernel.AddMap(mapwatch.Shape{Target: portsPin, Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 4, MaxEntries: 1}).
 		SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.GoesRound, First: first, Last: last})
 }

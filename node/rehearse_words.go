@@ -65,7 +65,7 @@ func (r *rehearsal) judgeMap(t *tally, b *binding) {
 	if why := portsProblem(b); why != nil {
 		harms(ObstacleFree, why.Error())
 	}
-	if needs := cmp.Or(b.needsFields, r.unsaid[b.Name]); needs != "" {
+	if needs := cmp.Or(r.n.sampling.missing(b), r.unsaid[b.Name]); needs != "" {
 		harms(ObstacleFields, needs)
 	}
 	for i, vain := range r.links[b.Name] {

@@ -1,6 +1,11 @@
 package node
 
 import (
+	"context"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/advisor"
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
@@ -132,3 +137,26 @@ func Some(names []string) string { return phrase.Some(names) }
 //
 // Deprecated: it only serves messages of the command.
 func Similar(text string, candidates []string) string { return phrase.Similar(text, candidates) }
+
+// Proposal says what to do with a map: whether hosts should share it, with which options, and why.
+type Proposal = advisor.Proposal
+
+// Study reads a map of this host again and again, until some time has passed or ctx ends. What comes
+// back can tell which Fields the map needs. types is as MapOptions.Types. Study writes nothing.
+func Study(ctx context.Context, kernel mapwatch.Kernel, target, types string, duration time.Duration) (mapwatch.Shape, *sample.Watched, error) {
+	return advisor.Sample(ctx, kernel, target, types, duration)
+}
+
+// Suggest watches the maps of a program, as Study does one, and says which of them hosts should share, and
+// how. A target can be a directory with pins (/sys/fs/bpf/nat/) or a pattern.
+func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, types string, duration time.Duration) ([]Proposal, error) {
+	return advisor.Suggest(ctx, kernel, targets, types, duration)
+}
+
+// ProposeTakeover changes what Suggest has returned into proposals for hosts of which one at a time carries the traffic.
+func ProposeTakeover(all []Proposal) { advisor.ProposeTakeover(all) }
+
+// PerCPUFor returns the option percpu for a map that was watched and gets the fields of a.
+//
+// Deprecated: it was exported for the command suggest. Suggest returns the option.
+func PerCPUFor(w *sample.Watched, a sample.Advice) PerCPU { return advisor.PerCPUFor(w, a) }

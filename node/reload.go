@@ -238,7 +238,9 @@ func (n *owner) reconfigure(b *binding, c MapConfig) {
 	n.assignRole(b)
 	same := sameMap(before, c)
 	if !same {
-		b.study, b.studied, b.needsFields = nil, false, ""
+		for _, f := range n.on.redefined {
+			f(b)
+		}
 	}
 	switch {
 	case b.kernel == nil:

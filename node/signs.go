@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node/schema"
 )
@@ -101,7 +102,7 @@ func (n *inventory) isTimed(name string) bool {
 // findTimer notes whether the values of b's kernel map have a bpf_timer. The rules of the maps beside b depend on that, too.
 func (n *inventory) findTimer(b *binding) {
 	_, value, err := typesIn(b.MapConfig, b.kernel)
-	if timed := err == nil && hasTimer(value); timed != b.bpfTimer { // checkTarget has returned the error, if it matters
+	if timed := err == nil && sample.HasTimer(value); timed != b.bpfTimer { // checkTarget has returned the error, if it matters
 		b.bpfTimer = timed
 		for _, b := range n.maps {
 			b.SetOptions(n.rules(b.MapConfig))

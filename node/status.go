@@ -138,7 +138,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 	shape := b.hostShape()
 	s := MapStatus{
 		Name: b.Name, Target: b.Target, ID: shape.ID, Type: shape.Type,
-		Fields: b.fields, NeedsFields: b.needsFields, LocalReason: b.localReason(),
+		Fields: b.fields, NeedsFields: n.sampling.missing(b), LocalReason: b.localReason(),
 		KeyBytes: shape.KeyBytes, ValueBytes: shape.ValueBytes, MaxEntries: shape.MaxEntries,
 		Direction: cmp.Or(b.Direction, DirectionBoth), Events: cmp.Or(b.Events, EventsAll),
 		Digest: b.Store.Digest().String(), Bound: b.gone == nil && b.stage == live,

@@ -59,7 +59,7 @@ func (n *inventory) translate(c MapConfig, m mapwatch.Map) (hostMap, error) {
 	if err == nil {
 		t.schema, err = schema.Compile(fields, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value})
 	}
-	if err == nil && t.schema.Key.Has() && !hasPlainKeys(shape) {
+	if err == nil && t.schema.Key.Has() && !option.HasPlainKeys(shape) {
 		err = fmt.Errorf("the key of a map of type %s has no fields: it is an index or a prefix", shape.Type)
 	}
 	if err != nil {
@@ -94,9 +94,6 @@ func (n *inventory) translate(c MapConfig, m mapwatch.Map) (hostMap, error) {
 	}
 	return t, nil
 }
-
-// hasPlainKeys reports whether the keys of a map are neither indexes nor prefixes.
-func hasPlainKeys(s mapwatch.Shape) bool { return !s.IsArray() && s.Type != mapwatch.TypeLPMTrie }
 
 // Close implements mapwatch.Map.
 func (m *translated) Close() error {

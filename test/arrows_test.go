@@ -33,6 +33,7 @@ var bans = []struct {
 	{"node/reconcile", "context", nil, "reconcile never waits"},
 	{"node/schema", module, []string{module + "/internal/schema", module + "/internal/advisor/sample"}, "node/schema only hands on released names"},
 	{"internal/schema", module, []string{module + "/mapwatch/layout"}, "schema translates bytes: it knows their types, and neither programs, maps nor entries"},
+	{"internal/advisor", module + "/gossip", nil, "the advisor reads this host, and is handed what it needs of members"},
 	{"internal/advisor/sample", module, []string{module + "/internal/schema", module + "/mapwatch"}, "sample infers from what it is given: it knows fields, and mapwatch's plain types"},
 	{"internal/advisor/sample", "os", nil, "sample has no file"},
 	{"internal/advisor/sample", "sync", nil, "sample has no goroutine"},

@@ -11,9 +11,10 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/advisor"
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // How long suggest watches without --for. For several maps it also reads the programs, which takes up to half a second of
@@ -76,7 +77,7 @@ func suggest(ctx context.Context, c *call, kernel mapwatch.Kernel, targets []str
 	}
 	duration = cmp.Or(duration, watchOneMap)
 	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("watching "+target))
-	shape, watched, err := node.Study(ctx, kernel, target, c.text("types"), duration)
+	shape, watched, err := advisor.Sample(ctx, kernel, target, c.text("types"), duration)
 	stop()
 	if err != nil {
 		return err
@@ -92,7 +93,7 @@ func suggest(ctx context.Context, c *call, kernel mapwatch.Kernel, targets []str
 	return nil
 }
 
-func suggestionOf(target string, shape mapwatch.Shape, w *schema.Watched) suggestion {
+func suggestionOf(target string, shape mapwatch.Shape, w *sample.Watched) suggestion {
 	s := suggestion{Target: target, Name: shape.Name, Fields: []suggestedField{}, Doubts: []string{}}
 	s.Elements, s.Changes = w.Len()
 	advice := w.Advise()
@@ -100,12 +101,12 @@ func suggestionOf(target string, shape mapwatch.Shape, w *schema.Watched) sugges
 		s.Fields = append(s.Fields, suggestedField{f.Name, f.Bytes, f.String(), f.Sure, f.Reason})
 	}
 	s.Doubts = append(s.Doubts, advice.Doubts...)
-	s.PerCPU = node.PerCPUFor(w, advice)
+	s.PerCPU = advisor.PerCPUFor(w, advice)
 	if !shape.IsArray() && w.Life(advice).Used > 0 {
 		s.Doubts = append(s.Doubts, "packets use its elements, and another host could delete them as idle: add deletes and refresh (docs/idle-entries.md). For a directory, suggest proposes them, too")
 	}
 	switch {
-	case s.Elements < schema.FewElements:
+	case s.Elements < sample.FewElements:
 		s.Doubts = append(s.Doubts, fmt.Sprintf("%s cannot prove anything: try again when the program has more", api.Count(s.Elements, "element")))
 	case s.Changes == 0:
 		s.Doubts = append(s.Doubts, "nothing changed, so counters and most times look like any other number: try again under traffic, or for longer (--for 1m)")

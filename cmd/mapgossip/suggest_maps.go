@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -29,13 +30,13 @@ type mapSuggestion struct {
 // suggestMaps watches several maps and prints the part of a configuration file that shares them.
 func suggestMaps(ctx context.Context, c *call, kernel mapwatch.Kernel, targets []string, duration time.Duration, apply node.Apply) error {
 	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("watching "+strings.Join(targets, " ")))
-	proposals, err := node.Suggest(ctx, kernel, targets, c.text("types"), duration)
+	proposals, err := advisor.Suggest(ctx, kernel, targets, c.text("types"), duration)
 	stop()
 	if err != nil {
 		return err
 	}
 	if apply == node.ApplyTakeover {
-		node.ProposeTakeover(proposals)
+		advisor.ProposeTakeover(proposals)
 	}
 	if c.format == "json" {
 		var all struct {
@@ -69,7 +70,7 @@ func suggestMaps(ctx context.Context, c *call, kernel mapwatch.Kernel, targets [
 type mapOption struct{ name, value string }
 
 // optionsOf returns the options of a map in the order of the file.
-func optionsOf(p node.Proposal) (set []mapOption) {
+func optionsOf(p advisor.Proposal) (set []mapOption) {
 	for _, o := range []mapOption{
 		{"types", p.Types}, {"apply", string(p.Apply)}, {"group", p.Group}, {"percpu", string(p.PerCPU)}, {"deletes", string(p.Deletes)}, {"refresh", short(p.Refresh)}, {"timer", short(p.Timer)}, {"keeps", p.Keeps}, {"free", p.Free},
 	} {
@@ -91,7 +92,7 @@ func short(d time.Duration) string {
 // howOften is in the reason of a field. Without it, the configuration is the same from run to run.
 var howOften = regexp.MustCompile(`^in \d+ elements, | in \d+ elements`)
 
-func printProposals(c *call, proposals []node.Proposal) {
+func printProposals(c *call, proposals []advisor.Proposal) {
 	shared := 0
 	for _, p := range proposals {
 		if !p.Shared {

@@ -12,10 +12,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/internal/advisor"
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // TestSuggest: a map with times of this host gets a field for them, as a part of a configuration
@@ -117,23 +119,23 @@ func suggestPerCPU(t *testing.T) {
 
 // TestSuggestMaps: the agent takes what suggest prints for several maps as it is.
 func TestSuggestMaps(t *testing.T) {
-	connections := node.Proposal{Shared: true, Why: "state", Later: 2 * time.Hour, Because: map[string]string{"refresh": "why"}, Questions: []string{"no element ended"},
+	connections := advisor.Proposal{Shared: true, Why: "state", Later: 2 * time.Hour, Because: map[string]string{"refresh": "why"}, Questions: []string{"no element ended"},
 		MapConfig: node.MapConfig{Name: "connections", Target: "/sys/fs/bpf/nat/connections", MapOptions: node.MapOptions{
 			Fields: "value[0:8]: time", Apply: node.ApplyTakeover, Deletes: node.DeletesNewest, Refresh: 15 * time.Second, Keeps: "reverse=value[8:14]+0x0000\nbindings=key[0:4]"}}}
-	connections.Advice.Fields = []schema.Advised{{Field: schema.Field{Name: "value[0:8]", Kind: schema.Time}, Reason: "in 12 elements, changes set it", Sure: true}}
-	reverse := node.Proposal{Shared: true, Questions: connections.Questions, MapConfig: node.MapConfig{Name: "reverse", Target: "name:reverse"}}
-	bindings := node.Proposal{Shared: true, MapConfig: node.MapConfig{Name: "bindings", Target: "name:binding/*", MapOptions: node.MapOptions{PerCPU: node.PerCPUAny, Timer: 90 * time.Second, Types: "nat.o"}}}
+	connections.Advice.Fields = []sample.Advised{{Field: schema.Field{Name: "value[0:8]", Kind: schema.Time}, Reason: "in 12 elements, changes set it", Sure: true}}
+	reverse := advisor.Proposal{Shared: true, Questions: connections.Questions, MapConfig: node.MapConfig{Name: "reverse", Target: "name:reverse"}}
+	bindings := advisor.Proposal{Shared: true, MapConfig: node.MapConfig{Name: "bindings", Target: "name:binding/*", MapOptions: node.MapOptions{PerCPU: node.PerCPUAny, Timer: 90 * time.Second, Types: "nat.o"}}}
 	bindings.Fields = "value.packets: local"
-	bindings.Advice.Fields = []schema.Advised{{Field: schema.Field{Name: "value.packets", Kind: schema.Local}}}
-	settings := node.Proposal{Why: "settings", MapConfig: node.MapConfig{Name: "settings", Target: "/sys/fs/bpf/nat/settings"}}
-	drops := node.Proposal{Why: "statistics", MapConfig: node.MapConfig{Name: "drops", Target: "id:7"}}
+	bindings.Advice.Fields = []sample.Advised{{Field: schema.Field{Name: "value.packets", Kind: schema.Local}}}
+	settings := advisor.Proposal{Why: "settings", MapConfig: node.MapConfig{Name: "settings", Target: "/sys/fs/bpf/nat/settings"}}
+	drops := advisor.Proposal{Why: "statistics", MapConfig: node.MapConfig{Name: "drops", Target: "id:7"}}
 	var stdout, stderr bytes.Buffer
-	printProposals(newCall("suggest", nil, &stdout, &stderr), []node.Proposal{reverse, bindings, connections, settings, drops})
+	printProposals(newCall("suggest", nil, &stdout, &stderr), []advisor.Proposal{reverse, bindings, connections, settings, drops})
 	f := parseConfigFile("suggested.yaml", stdout.Bytes())
 	if len(f.faults) > 0 || len(f.maps) != 3 {
 		t.Fatalf("the agent takes it as %+v, faults %v:\n%s", f.maps, f.faults, &stdout)
 	}
-	for i, want := range []node.Proposal{reverse, bindings, connections} {
+	for i, want := range []advisor.Proposal{reverse, bindings, connections} {
 		if got := f.maps[i].MapConfig; got.Text() != want.Text() || got.Name != want.Name || got.Target != want.Target || strings.TrimSpace(got.Fields) != want.Fields || got.Types != want.Types {
 			t.Errorf("the agent takes it as %+v, want %+v:\n%s", got, want.MapConfig, &stdout)
 		}

@@ -55,3 +55,11 @@ func Excludes(c MapConfig, pin string) string {
 	}
 	return ""
 }
+
+// NameOf returns the name of a map that a pattern found at this target.
+func NameOf(target string) string {
+	if IsInner(target) { // PIN/*
+		target = path.Dir(target)
+	}
+	return path.Base(target)
+}

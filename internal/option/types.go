@@ -29,3 +29,6 @@ func FileTypes(file string, shape mapwatch.Shape) (key, value layout.Layout, err
 	}
 	return key, value, err
 }
+
+// HasPlainKeys reports whether the keys of a map are neither indexes nor prefixes.
+func HasPlainKeys(s mapwatch.Shape) bool { return !s.IsArray() && s.Type != mapwatch.TypeLPMTrie }

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/schema"
-	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -343,8 +342,7 @@ func (w *Watched) leads(y way, s search, elements []led) bool {
 // beganApart reports whether programs add the elements of both maps, and most of those that r leads to began at another time. If each
 // element leads to its own one, that is chance: TCP and UDP count through the same ports.
 func (w *Watched) beganApart(other *Watched, r *schema.Reference) bool {
-	inserts := func(u code.Use) bool { return u.Does == code.Inserts }
-	if !slices.ContainsFunc(w.Uses, inserts) || !slices.ContainsFunc(other.Uses, inserts) {
+	if !Inserts(w.Uses) || !Inserts(other.Uses) {
 		return false
 	}
 	born, apart := 0, 0

@@ -163,6 +163,12 @@ func (w *Watched) compile(advised ...Advised) (*schema.Schema, error) {
 	return schema.Compile(fields, w.Key, w.Value)
 }
 
+// Fits reports whether a map can have these fields together.
+func Fits(w *Watched, fields ...Advised) bool {
+	_, err := w.compile(fields...)
+	return err == nil
+}
+
 // Advice says which fields a map needs.
 type Advice struct {
 	Fields []Advised

@@ -1,4 +1,4 @@
-package node
+package advisor
 
 import (
 	"bytes"
@@ -8,14 +8,16 @@ import (
 	"math"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
-// A program can have its free ports in a map whose keys they are, see portSet. The first elements of such a map say
-// little: the program can take any of 60,000. So Suggest reads all of it before and after it watches the others.
+// A program can have its free ports as the keys of a map: a port set. The first elements of a port set say little,
+// because the program can allocate any of 60,000. So Suggest reads the whole set before and after it samples the other maps.
 
-// portKeys are the keys of a map that may be a portSet, at one moment.
+// portKeys are the keys of a map that may be a port set, at one moment.
 type portKeys struct {
 	has []bool        // by port; nil: it is no such map
 	at  time.Duration // monotonic: when the read ended
@@ -23,21 +25,21 @@ type portKeys struct {
 
 var errNoPorts = errors.New("these are no ports")
 
-// readPortKeys reads a map up to the first element that a portSet cannot have. In an array, that is anything but 1.
+// readPortKeys reads a map up to the first element that a port set cannot have. In an array, that is anything but 1.
 func readPortKeys(ctx context.Context, m mapwatch.Map) portKeys {
 	shape := m.Shape()
 	if shape.Type != mapwatch.TypeHash && shape.Type != mapwatch.TypeArray || shape.KeyBytes != 2 && shape.KeyBytes != 4 || shape.ValueBytes > 8 ||
-		shape.IsArray() && (shape.MaxEntries <= lowestPort || shape.MaxEntries > math.MaxUint16+1) {
+		shape.IsArray() && (shape.MaxEntries <= sample.LowestPort || shape.MaxEntries > math.MaxUint16+1) {
 		return portKeys{}
 	}
 	k := portKeys{has: make([]bool, math.MaxUint16+1)}
 	taken := binary.NativeEndian.AppendUint64(nil, 1)[:shape.ValueBytes]
-	err := m.Scan(ctx, func(keys, values []byte, n int) error {
-		for i := range n {
+	err := scan.Reader{}.Read(ctx, m, func(c scan.Chunk) error {
+		for i := range c.Len {
 			var key [4]byte
-			copy(key[:], keys[i*shape.KeyBytes:][:shape.KeyBytes])
+			copy(key[:], c.Key(i))
 			port := binary.NativeEndian.Uint32(key[:])
-			if port > math.MaxUint16 || shape.IsArray() && !bytes.Equal(values[i*shape.ValueBytes:][:shape.ValueBytes], taken) {
+			if port > math.MaxUint16 || shape.IsArray() && !bytes.Equal(c.Value(i), taken) {
 				return errNoPorts
 			}
 			k.has[port] = true
@@ -45,7 +47,7 @@ func readPortKeys(ctx context.Context, m mapwatch.Map) portKeys {
 		return nil
 	})
 	if err == nil {
-		k.at, err = readMonotonic()
+		k.at, err = host.Monotonic()
 	}
 	if err != nil {
 		return portKeys{}
@@ -53,8 +55,8 @@ func readPortKeys(ctx context.Context, m mapwatch.Map) portKeys {
 	return k
 }
 
-// takenSince returns what was free in a map when it had these keys, and no longer is; nil: it is no portSet.
-func (k portKeys) takenSince(ctx context.Context, m mapwatch.Map) *schema.Pool {
+// takenSince returns what was free in a map when it had these keys, and no longer is; nil: it is no port set.
+func (k portKeys) takenSince(ctx context.Context, m mapwatch.Map) *sample.Pool {
 	if k.has == nil {
 		return nil
 	}
@@ -68,5 +70,5 @@ func (k portKeys) takenSince(ctx context.Context, m mapwatch.Map) *schema.Pool {
 	if len(taken) == 0 {
 		return nil
 	}
-	return schema.PoolOf(taken, k.at, now.at)
+	return sample.PoolOf(taken, k.at, now.at)
 }

@@ -1,4 +1,4 @@
-package node
+package advisor
 
 import (
 	"encoding/binary"
@@ -6,20 +6,21 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // TestProposeNumbers: a NAT gives each client ports of its own, one after the other. The agent takes the option free that is
 // proposed for that, and each host keeps its own number of the next port.
 func TestProposeNumbers(t *testing.T) {
 	const clients, ports = 10, 512
-	blocks := studiedMap("subscribers", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, nil)
-	reverse := studiedMap("reverse", mapwatch.Shape{KeyBytes: 6, ValueBytes: 4}, nil)
+	blocks := sampledMap("subscribers", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, nil)
+	reverse := sampledMap("reverse", mapwatch.Shape{KeyBytes: 6, ValueBytes: 4}, nil)
 	var keys, values []byte
 	var given [clients]int
 	for step := range 60 {
-		now := time.Hour + time.Duration(step)*studyInterval
+		now := time.Hour + time.Duration(step)*readInterval
 		var names, elements []byte
 		for i := range clients {
 			first := 1024 + i*ports
@@ -40,20 +41,20 @@ func TestProposeNumbers(t *testing.T) {
 	for _, m := range []*natMap{blocks, reverse} {
 		m.has = func(key []byte) bool { return m == reverse || key[0] == 10 }
 	}
-	config := Config{Node: "a", Cluster: "c"}
-	for _, p := range propose([]seen{blocks.seen, reverse.seen}) {
+	var shared []option.MapConfig
+	for _, p := range propose([]observation{blocks.observation, reverse.observation}) {
 		if !p.Shared {
 			t.Fatalf("%s is not shared: %s", p.Name, p.Why)
 		}
-		config.Maps = append(config.Maps, p.MapConfig)
+		shared = append(shared, p.MapConfig)
 	}
-	if got, want := config.Maps[0].Fields, "value[0:2]: local initial"; got != want {
+	if got, want := shared[0].Fields, "value[0:2]: local initial"; got != want {
 		t.Errorf("the subscribers have fields %q, want %q", got, want)
 	}
-	if got, want := config.Maps[1].Free, "/sys/fs/bpf/nat/subscribers=ntohs(key[4:6]) from value[4:6] to value[6:8] at value[0:2] of value[0:4]"; got != want {
+	if got, want := shared[1].Free, "/sys/fs/bpf/nat/subscribers=ntohs(key[4:6]) from value[4:6] to value[6:8] at value[0:2] of value[0:4]"; got != want {
 		t.Errorf("the ports are from %q, want %q", got, want)
 	}
-	if err := config.Validate(); err != nil && strings.Contains(err.Error(), "map ") {
+	if err := Validate(shared); err != nil && strings.Contains(err.Error(), "map ") {
 		t.Errorf("the agent does not take it: %v", err)
 	}
 }

@@ -1,9 +1,11 @@
-package node
+package advisor
 
 import (
 	"net"
 	"strings"
 	"testing"
+
+	"github.com/mapgossip/mapgossip/internal/option"
 )
 
 // TestAskTakeover: the option apply is asked about only if something shows that one host at a time is active.
@@ -16,7 +18,7 @@ func TestAskTakeover(t *testing.T) {
 		t.Errorf("got %q", name)
 	}
 	for shown, want := range map[string]int{"": 0, "keepalived runs on this host": 1} {
-		all := []Proposal{{}, {Shared: true, MapConfig: MapConfig{MapOptions: MapOptions{Deletes: DeletesNewest}}}}
+		all := []Proposal{{}, {Shared: true, MapConfig: option.MapConfig{MapOptions: option.MapOptions{Deletes: option.DeletesNewest}}}}
 		if askTakeover(all, shown); len(all[0].Questions) != 0 || len(all[1].Questions) != want {
 			t.Errorf("%q: asked %q", shown, all[1].Questions)
 		}
@@ -26,15 +28,15 @@ func TestAskTakeover(t *testing.T) {
 // TestProposeTakeover: each shared map that can have the option gets it, and the question about it is answered.
 func TestProposeTakeover(t *testing.T) {
 	proposal := func(target string, shared bool) Proposal {
-		return Proposal{Shared: shared, Because: make(map[string]string), MapConfig: MapConfig{Target: target, MapOptions: MapOptions{Deletes: DeletesNewest}}}
+		return Proposal{Shared: shared, Because: make(map[string]string), MapConfig: option.MapConfig{Target: target, MapOptions: option.MapOptions{Deletes: option.DeletesNewest}}}
 	}
 	all := []Proposal{proposal("/sys/fs/bpf/flows", true), proposal("name:cores/*", true), proposal("/sys/fs/bpf/settings", false)}
 	askTakeover(all, "keepalived runs on this host")
 	ProposeTakeover(all)
 	for i, want := range []struct {
-		apply    Apply
+		apply    option.Apply
 		question string
-	}{{ApplyTakeover, "let keepalived run"}, {"", "maps in a map cannot"}, {}} {
+	}{{option.ApplyTakeover, "let keepalived run"}, {"", "maps in a map cannot"}, {}} {
 		if p := all[i]; p.Apply != want.apply || len(p.Questions) > 1 || !strings.HasPrefix(strings.Join(p.Questions, ""), want.question) {
 			t.Errorf("%s: apply %q, questions %q", p.Target, p.Apply, p.Questions)
 		}

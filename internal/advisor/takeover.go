@@ -1,4 +1,4 @@
-package node
+package advisor
 
 import (
 	"bytes"
@@ -11,8 +11,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 )
 
-// pairShown returns what shows that only one of several hosts carries the traffic at a time, or "".
-func pairShown() string {
+// signOfPair returns evidence that only one of several hosts carries the traffic at a time, or "".
+func signOfPair() string {
 	interfaces, _ := net.Interfaces()
 	if name := virtualRouter(interfaces); name != "" {
 		return "interface " + name + " is that of a virtual router (VRRP)"
@@ -41,12 +41,12 @@ func virtualRouter(interfaces []net.Interface) string {
 const ifOneActive = ". This configuration is right with one active host or with several. If only one at a time carries the traffic, " +
 	"run this again with --apply takeover: then the program on standby cannot delete what is in use (docs/failover.md)"
 
-// askTakeover asks whether the maps are for a pair with one active host, if something shows that. Nothing on one host
+// askTakeover asks whether the maps are for a pair with one active host, if there is evidence for that. Nothing on one host
 // proves it: with two addresses, both hosts of a pair are active.
-func askTakeover(all []Proposal, shown string) {
+func askTakeover(all []Proposal, evidence string) {
 	for i := range all {
-		if p := &all[i]; shown != "" && p.Shared && p.Deletes == DeletesNewest && !option.HasInner(p.MapConfig) {
-			p.ask("%s%s", shown, ifOneActive)
+		if p := &all[i]; evidence != "" && p.showsUse() && !option.HasInner(p.MapConfig) {
+			p.ask("%s%s", evidence, ifOneActive)
 			return
 		}
 	}
@@ -62,8 +62,8 @@ func ProposeTakeover(all []Proposal) {
 		case option.HasInner(p.MapConfig):
 			p.ask("maps in a map cannot have apply: takeover, so the host on standby has their elements at all times")
 		default:
-			p.Apply = ApplyTakeover
-			p.set("apply", "entries of other hosts wait in the agent until 'mapgossip takeover'")
+			p.Apply = option.ApplyTakeover
+			p.explain("apply", "entries of other hosts wait in the agent until 'mapgossip takeover'")
 			p.ask("let keepalived run 'mapgossip takeover' on the host that gets the address (docs/failover.md): until then, a host has no entries of others in its maps")
 		}
 	}

@@ -1,13 +1,12 @@
 package node
 
 import (
-	"errors"
-	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -37,7 +36,7 @@ func TestNeedsFields(t *testing.T) {
 					}
 					pass(time.Second + 1234567) // no clock shows whole seconds
 				}
-				pass(studiedScans * DefaultScanInterval)
+				pass(advisor.SampledScans * DefaultScanInterval)
 				if s := h.state(t); s.NeedsFields != c.want {
 					t.Errorf("it seems to need %q, want %q", s.NeedsFields, c.want)
 				}
@@ -47,20 +46,5 @@ func TestNeedsFields(t *testing.T) {
 				}
 			})
 		})
-	}
-}
-
-// closedPins has pins that this user may not read.
-type closedPins struct{ mapwatch.Kernel }
-
-func (closedPins) Match(string) ([]string, error) { return []string{"/sys/fs/bpf/nat/flows"}, nil }
-func (closedPins) Describe(target string) (mapwatch.Description, error) {
-	return mapwatch.Description{}, fmt.Errorf("open map %s: %w", target, mapwatch.ErrPermission)
-}
-
-// TestStudyClosedPins: to a user who may not read the pins of a directory, it is not empty.
-func TestStudyClosedPins(t *testing.T) {
-	if _, err := studied(closedPins{}, []string{"/sys/fs/bpf/nat/"}); !errors.Is(err, mapwatch.ErrPermission) {
-		t.Errorf("got %v, want %v", err, mapwatch.ErrPermission)
 	}
 }

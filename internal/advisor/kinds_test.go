@@ -1,4 +1,4 @@
-package node
+package advisor
 
 import (
 	"context"
@@ -8,12 +8,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // suggested returns the proposals for all maps of a kernel, by name.
@@ -116,7 +117,7 @@ func TestSuggestLargeArrays(t *testing.T) {
 func TestSuggestEmptyPerCPU(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows", Type: mapwatch.TypePerCPUHash, ValueBytes: 16}).SetUses(storesNow, inserts)
-	if p := suggested(t, kernel)["flows"]; p.PerCPU != PerCPUAny {
+	if p := suggested(t, kernel)["flows"]; p.PerCPU != option.PerCPUAny {
 		t.Errorf("percpu: %s", p.PerCPU)
 	}
 }
@@ -174,12 +175,12 @@ func TestSuggestIndex(t *testing.T) {
 
 // hostNumber returns the proposals for a NAT with one number for all ports. Its first port is 20000.
 func hostNumber(first uint32, uses ...code.Use) (next, reverse Proposal) {
-	number := studiedMap("next", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4, Type: mapwatch.TypeArray}, nil)
-	flows := studiedMap("reverse", mapwatch.Shape{KeyBytes: 6, ValueBytes: 4}, nil)
+	number := sampledMap("next", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4, Type: mapwatch.TypeArray}, nil)
+	flows := sampledMap("reverse", mapwatch.Shape{KeyBytes: 6, ValueBytes: 4}, nil)
 	number.Uses = uses
 	var keys, values []byte
 	for i := range uint32(30) {
-		now := time.Hour + time.Duration(i)*studyInterval
+		now := time.Hour + time.Duration(i)*readInterval
 		number.Add(make([]byte, 4), binary.NativeEndian.AppendUint32(nil, first+i), 1, now, now+time.Millisecond, &schema.Host{})
 		number.EndRead(true)
 		flows.Add(keys, values, int(i), now, now+time.Millisecond, &schema.Host{})
@@ -187,7 +188,7 @@ func hostNumber(first uint32, uses ...code.Use) (next, reverse Proposal) {
 		keys = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(keys, 0xc0000201), uint16(20000+i))
 		values = binary.BigEndian.AppendUint32(values, 0x0a000002+i%3)
 	}
-	for _, p := range propose([]seen{number.seen, flows.seen}) {
+	for _, p := range propose([]observation{number.observation, flows.observation}) {
 		if p.Name == "next" {
 			next = p
 		} else {
@@ -214,9 +215,9 @@ func TestProposeRange(t *testing.T) {
 // TestDue: maps that are quick to read are read each time, the others in turn, and all of them within the budget.
 func TestDue(t *testing.T) {
 	const intervals = 1000
-	all := []*watchedMap{{cost: 20 * studyBudget}, {cost: studyBudget / 100}, {cost: studyBudget}, {}, {err: mapwatch.ErrGone}, {cost: studyBudget}}
+	all := []*watchedMap{{cost: 20 * readBudget}, {cost: readBudget / 100}, {cost: readBudget}, {}, {err: mapwatch.ErrGone}, {cost: readBudget}}
 	for i, m := range all {
-		m.study = &study{}
+		m.Watched = &sample.Watched{}
 		m.Add(nil, nil, min(1, len(all)-1-i), 0, 0, nil) // the last one is empty
 	}
 	var spent time.Duration
@@ -227,7 +228,7 @@ func TestDue(t *testing.T) {
 			reads[slices.Index(all, m)]++
 		}
 	}
-	if want := []int{23, intervals, 470, intervals, 0, 50}; !slices.Equal(reads, want) || spent > intervals*studyBudget {
+	if want := []int{23, intervals, 470, intervals, 0, 50}; !slices.Equal(reads, want) || spent > intervals*readBudget {
 		t.Errorf("%v reads in %v, want %v", reads, spent, want)
 	}
 }
@@ -235,8 +236,8 @@ func TestDue(t *testing.T) {
 // TestSecondRead: the first read of a small map may have been disturbed, so the second one follows at once. That of a large one
 // waits for the budget.
 func TestSecondRead(t *testing.T) {
-	for took, want := range map[time.Duration]int{studyBudget / 2: 1, 3 * studyBudget: 0} {
-		m := &watchedMap{study: &study{}}
+	for took, want := range map[time.Duration]int{readBudget / 2: 1, 3 * readBudget: 0} {
+		m := &watchedMap{Watched: &sample.Watched{}}
 		if m.took(took); len(due([]*watchedMap{m})) != want {
 			t.Errorf("after a read of %v, want %d more at once", took, want)
 		}
@@ -257,11 +258,11 @@ func TestProposeDistance(t *testing.T) {
 
 // twoTables are the tables of a NAT, in which a connection has begun before each read. element returns the one of connection i
 // in table 0 or 1, if it has an age.
-func twoTables(element func(table, i, age int) (key, value []byte)) []seen {
+func twoTables(element func(table, i, age int) (key, value []byte)) []observation {
 	key, value := element(0, 0, 0)
-	var all []seen
+	var all []observation
 	for table, name := range []string{"out", "in"} {
-		m := studiedMap(name, mapwatch.Shape{KeyBytes: len(key), ValueBytes: len(value)}, nil)
+		m := sampledMap(name, mapwatch.Shape{KeyBytes: len(key), ValueBytes: len(value)}, nil)
 		m.has = func([]byte) bool { return true }
 		for read := range 40 {
 			var keys, values []byte
@@ -269,11 +270,11 @@ func twoTables(element func(table, i, age int) (key, value []byte)) []seen {
 				k, v := element(table, i, read-1-i)
 				keys, values = append(keys, k...), append(values, v...)
 			}
-			now := time.Hour + time.Duration(read)*studyInterval
+			now := time.Hour + time.Duration(read)*readInterval
 			m.Add(keys, values, len(keys)/len(key), now, now+time.Millisecond, &schema.Host{})
 			m.EndRead(true)
 		}
-		all = append(all, m.seen)
+		all = append(all, m.observation)
 	}
 	return all
 }
@@ -318,15 +319,15 @@ func TestProposeNumberPerProtocol(t *testing.T) {
 	all := twoTables(func(_, i, _ int) (key, value []byte) {
 		return binary.BigEndian.AppendUint16([]byte{[]byte{6, 17}[i%2], 0}, uint16(1024+i/2+i%2*5000)), make([]byte, 4)
 	})[:1]
-	numbers := studiedMap("numbers", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4, Type: mapwatch.TypeArray}, nil)
+	numbers := sampledMap("numbers", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4, Type: mapwatch.TypeArray}, nil)
 	numbers.Uses = []code.Use{{Member: code.Member{Bytes: 4}, Does: code.Adds, InPlace: true}, {Member: code.Member{Bytes: 4}, Does: code.Reads}}
 	for read := range uint32(40) {
-		now := time.Hour + time.Duration(read)*studyInterval
+		now := time.Hour + time.Duration(read)*readInterval
 		values := binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint32(nil, 7+(read+1)/2), 5007+read/2)
 		numbers.Add(binary.NativeEndian.AppendUint32(make([]byte, 4), 1), values, 2, now, now+time.Millisecond, &schema.Host{})
 		numbers.EndRead(true)
 	}
-	for _, p := range propose(append(all, numbers.seen)) {
+	for _, p := range propose(append(all, numbers.observation)) {
 		if !p.Shared {
 			t.Errorf("%s: %s", p.Name, p.Why)
 		}

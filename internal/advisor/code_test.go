@@ -1,11 +1,14 @@
-package node
+package advisor
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
@@ -21,7 +24,7 @@ func TestSuggestQuiet(t *testing.T) {
 	if err != nil || len(all) != 2 {
 		t.Fatalf("%d proposals, %v", len(all), err)
 	}
-	if p := all[0]; !p.Shared || p.Name != "flows" || p.Fields != "value[8:16]: time" || p.Deletes != DeletesNewest || p.Refresh != usualRefresh {
+	if p := all[0]; !p.Shared || p.Name != "flows" || p.Fields != "value[8:16]: time" || p.Deletes != option.DeletesNewest || p.Refresh != usualRefresh {
 		t.Errorf("flows: %+v", p)
 	}
 	if all[1].Shared {
@@ -47,5 +50,20 @@ func TestSuggestUnread(t *testing.T) {
 	}
 	if said := strings.Count(strings.Join(append(all[0].Questions, all[1].Questions...), "\n"), mapwatch.ErrPermission.Error()); said != 1 {
 		t.Errorf("said %d times: %q, %q", said, all[0].Questions, all[1].Questions)
+	}
+}
+
+// closedPins has pins that this user may not read.
+type closedPins struct{ mapwatch.Kernel }
+
+func (closedPins) Match(string) ([]string, error) { return []string{"/sys/fs/bpf/nat/flows"}, nil }
+func (closedPins) Describe(target string) (mapwatch.Description, error) {
+	return mapwatch.Description{}, fmt.Errorf("open map %s: %w", target, mapwatch.ErrPermission)
+}
+
+// TestStudyClosedPins: to a user who may not read the pins of a directory, it is not empty.
+func TestStudyClosedPins(t *testing.T) {
+	if _, err := expand(closedPins{}, []string{"/sys/fs/bpf/nat/"}); !errors.Is(err, mapwatch.ErrPermission) {
+		t.Errorf("got %v, want %v", err, mapwatch.ErrPermission)
 	}
 }

@@ -1,4 +1,4 @@
-package node
+package advisor
 
 import (
 	"encoding/binary"
@@ -6,17 +6,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // proposeAfter reads maps once a second from a moment on, and returns the proposals by name. The agent must take them, also with expire.
 func proposeAfter(t *testing.T, start time.Duration, reads int, maps ...*natMap) map[string]Proposal {
 	t.Helper()
-	var all []seen
+	var all []observation
 	for _, m := range maps {
 		for second := range time.Duration(reads) {
 			now := start + second*time.Second
@@ -28,16 +29,17 @@ func proposeAfter(t *testing.T, start time.Duration, reads int, maps ...*natMap)
 				return at >= 0 && at%len(key) == 0
 			}
 		}
-		all = append(all, m.seen)
+		all = append(all, m.observation)
 	}
-	byName, config := make(map[string]Proposal), Config{Node: "a", Cluster: "c"}
+	byName := make(map[string]Proposal)
+	var shared []option.MapConfig
 	for _, p := range propose(all) {
 		if byName[p.Name] = p; p.Shared {
 			p.Expire = p.Later
-			config.Maps = append(config.Maps, p.MapConfig)
+			shared = append(shared, p.MapConfig)
 		}
 	}
-	if err := config.Validate(); err != nil && strings.Contains(err.Error(), "map ") {
+	if err := Validate(shared); err != nil && strings.Contains(err.Error(), "map ") {
 		t.Errorf("the agent does not take it: %v", err)
 	}
 	return byName
@@ -64,7 +66,7 @@ func TestProposeReferences(t *testing.T) {
 		"all that began":    {connections: func(client, second uint32) uint32 { return 1 + (client+second)/4 }, uses: []code.Use{number(code.Adds)}},
 		"one for the owner": {connections: func(client, second uint32) uint32 { return 1 + (client+second)%4 }, more: 1, uses: []code.Use{number(code.Adds), number(code.Subtracts)}},
 	} {
-		connections := studiedMap("connections", mapwatch.Shape{KeyBytes: 8, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
+		connections := sampledMap("connections", mapwatch.Shape{KeyBytes: 8, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
 			for client := range uint32(clients) {
 				for i := range c.connections(client, secondOf(now)) {
 					keys = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(keys, 0x0a010102+client), 0xc6336401+i)
@@ -73,7 +75,7 @@ func TestProposeReferences(t *testing.T) {
 			}
 			return keys, values, n
 		})
-		bindings := studiedMap("bindings", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
+		bindings := sampledMap("bindings", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
 			for client := range uint32(clients) {
 				keys = binary.BigEndian.AppendUint32(keys, 0x0a010102+client)
 				values = binary.NativeEndian.AppendUint32(binary.BigEndian.AppendUint32(values, 0xcb007101+client), c.connections(client, secondOf(now))+c.more)
@@ -91,7 +93,7 @@ func TestProposeReferences(t *testing.T) {
 // TestProposeTimerOnly: packets change nothing in a connection but its bpf_timer. It keeps its binding, and has nothing to refresh.
 func TestProposeTimerOnly(t *testing.T) {
 	table := func(name string) *natMap {
-		return studiedMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 24}, func(now time.Duration) (keys, values []byte, n int) {
+		return sampledMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 24}, func(now time.Duration) (keys, values []byte, n int) {
 			for i := range 5 + secondOf(now) {
 				keys, values, n = binary.BigEndian.AppendUint32(keys, 0x0a010102+i), append(values, make([]byte, 24)...), n+1
 			}
@@ -104,7 +106,7 @@ func TestProposeTimerOnly(t *testing.T) {
 		{Name: "timer", Offset: 64, Layout: layout.Layout{Kind: layout.Kernel, Type: "struct bpf_timer", Bytes: 16}}}}
 	connections.Uses = []code.Use{{Member: code.Member{Bytes: 4}, Does: code.StoresInterface}}
 	p := proposeAfter(t, time.Hour, 12, connections, table("bindings"))["connections"]
-	if p.Fields == "" || p.Deletes != DeletesNewest || p.Timer == 0 || p.Keeps == "" || p.Later == 0 || p.Refresh != 0 {
+	if p.Fields == "" || p.Deletes != option.DeletesNewest || p.Timer == 0 || p.Keeps == "" || p.Later == 0 || p.Refresh != 0 {
 		t.Errorf("got %s with %q, and expire %v", p.Text(), p.Fields, p.Later)
 	}
 }
@@ -112,7 +114,7 @@ func TestProposeTimerOnly(t *testing.T) {
 // TestProposeExpire: a program adds a constant to the kernel's clock, and stores that. It is no timeout if the result is the present.
 func TestProposeExpire(t *testing.T) {
 	for ahead, want := range map[time.Duration]time.Duration{0: usualExpire, 400 * time.Hour: 800 * time.Hour} {
-		m := studiedMap("connections", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
+		m := sampledMap("connections", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
 			for i := range uint32(10) {
 				keys, values = binary.BigEndian.AppendUint32(keys, 0x0a010102+i), binary.NativeEndian.AppendUint64(values, uint64(now+ahead)-uint64(i))
 			}
@@ -162,9 +164,9 @@ func TestProposeSets(t *testing.T) {
 		for i := range uint32(connections) {
 			list.Apply([]mapwatch.Op{c.take(port(i))})
 		}
-		set := studiedMap("ports", c.shape, func(time.Duration) (keys, values []byte, n int) { return nil, nil, 0 })
+		set := sampledMap("ports", c.shape, func(time.Duration) (keys, values []byte, n int) { return nil, nil, 0 })
 		set.Uses, set.pool = []code.Use{inserts}, before.takenSince(t.Context(), list)
-		reverse := studiedMap("reverse", mapwatch.Shape{KeyBytes: 6, ValueBytes: 4}, func(now time.Duration) (keys, values []byte, n int) {
+		reverse := sampledMap("reverse", mapwatch.Shape{KeyBytes: 6, ValueBytes: 4}, func(now time.Duration) (keys, values []byte, n int) {
 			for i := uint32(0); i < connections && now > before.at; i++ {
 				keys = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(keys, 0xc0000201), uint16(port(i)))
 				values, n = binary.BigEndian.AppendUint32(values, 0x0a000002+i), n+1
@@ -180,7 +182,7 @@ func TestProposeSets(t *testing.T) {
 
 // TestProposeStates: the state of a connection only grows, as a counter does, but all elements go through the same few numbers.
 func TestProposeStates(t *testing.T) {
-	m := studiedMap("connections", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4}, func(now time.Duration) (keys, values []byte, n int) {
+	m := sampledMap("connections", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4}, func(now time.Duration) (keys, values []byte, n int) {
 		for i := range 1 + secondOf(now) {
 			state := []uint32{0, 20, 30, 31, 40, 41}[min((secondOf(now)-i)/2, 5)]
 			keys, values, n = binary.BigEndian.AppendUint32(keys, 0x0a010102+i), binary.NativeEndian.AppendUint32(values, state), n+1
@@ -197,7 +199,7 @@ func TestProposeStates(t *testing.T) {
 func TestProposeSubscribers(t *testing.T) {
 	for _, daemon := range []bool{true, false} {
 		table := func(name string, value func(now time.Duration) uint64) *natMap {
-			return studiedMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
+			return sampledMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
 				for i := range uint32(10) {
 					keys, values = binary.BigEndian.AppendUint32(keys, 0x0a010102+i), binary.NativeEndian.AppendUint64(values, value(now))
 				}
@@ -219,7 +221,7 @@ func TestProposeSubscribers(t *testing.T) {
 // TestAskUnkept: the keys of the second table have an address that no connection has, so no line of keeps is found.
 func TestAskUnkept(t *testing.T) {
 	table := func(name string, address uint32, value func(now time.Duration) uint64) *natMap {
-		return studiedMap(name, mapwatch.Shape{KeyBytes: 6, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
+		return sampledMap(name, mapwatch.Shape{KeyBytes: 6, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
 			for i := range 5 + secondOf(now) {
 				keys = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(keys, address), uint16(20000+i*37))
 				values, n = binary.NativeEndian.AppendUint64(values, value(now)), n+1

@@ -1,4 +1,4 @@
-package node
+package advisor
 
 import (
 	"encoding/binary"
@@ -6,17 +6,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // TestSuggestPart: of a large map, only a part is compared with the others, and suggest says so.
 func TestSuggestPart(t *testing.T) {
-	for elements, says := range map[int]bool{schema.MostRead / 2: false, 4 * schema.MostRead: true} {
+	for elements, says := range map[int]bool{sample.MostRead / 2: false, 4 * sample.MostRead: true} {
 		kernel := fake.NewKernel(nil)
 		m := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows", ValueBytes: 16})
 		m.SetUses(code.Use{Member: code.Member{At: 8, Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true})
@@ -40,11 +41,12 @@ func TestSuggestPart(t *testing.T) {
 // IP only.
 func TestTwinOfGlobals(t *testing.T) {
 	shape := mapwatch.Shape{KeyBytes: 4, ValueBytes: 28, Type: mapwatch.TypeArray}
-	four, six := studiedMap("nat4.bss", shape, nil), studiedMap("nat6.bss", shape, nil)
+	four, six := sampledMap("nat4.bss", shape, nil), sampledMap("nat6.bss", shape, nil)
 	four.Globals, six.Globals = true, true
-	of, p := four.propose(), six.propose()
-	of.Shared, of.Fields = true, "value[0:16]: local"
-	if p.twin(&of, &six.seen, &four.seen, nil); p.Shared {
+	of, p := classify(&four.observation), classify(&six.observation)
+	of.Shared = true
+	of.setField(sample.Advised{Field: schema.Field{Name: "value[0:16]", Kind: schema.Local}})
+	if p.copyTwin(of, nil); p.Shared {
 		t.Errorf("%s is shared with fields %s: %s", p.Name, p.Fields, p.Why)
 	}
 }
@@ -55,26 +57,29 @@ func TestTwinByStruct(t *testing.T) {
 	member := func(name string) layout.Layout {
 		return layout.Layout{Kind: layout.Struct, Type: "struct " + name, Bytes: 8, Fields: []layout.Field{{Name: name, Layout: layout.Layout{Kind: layout.Int, Bytes: 8}}}}
 	}
-	table := func(name, key string) *seen {
-		m := studiedMap(name, mapwatch.Shape{KeyBytes: 8, ValueBytes: 8}, nil)
+	table := func(name, key string) *observation {
+		m := sampledMap(name, mapwatch.Shape{KeyBytes: 8, ValueBytes: 8}, nil)
 		m.Key.Layout, m.Value.Layout = member(key), member("last_seen")
-		return &m.seen
+		return &m.observation
 	}
 	busy, unread := table("flows4", "flow"), table("unread", "flow")
 	unread.err = mapwatch.ErrGone
-	of := Proposal{Shared: true, MapConfig: MapConfig{Name: "flows4", MapOptions: MapOptions{Fields: "value.last_seen: time", Keeps: "reverse4=key.flow"}}}
-	all := []Proposal{of, {MapConfig: MapConfig{Name: "reverse4"}}, {MapConfig: MapConfig{Name: "reverse6"}}}
+	of := classify(busy)
+	of.Shared = true
+	of.setField(sample.Advised{Field: schema.Field{Name: "value.last_seen", Kind: schema.Time}})
+	of.addLink("reverse4", "key.flow")
+	all := []*candidate{of, classify(table("reverse4", "flow")), classify(table("reverse6", "flow"))}
 	for _, c := range []struct {
-		*seen
+		*observation
 		fields, keeps string
 	}{
-		{table("flows6", "flow"), of.Fields, "reverse6=key.flow"},
-		{table("fragments", "flow"), of.Fields, ""},
+		{table("flows6", "flow"), "value.last_seen: time", "reverse6=key.flow"},
+		{table("fragments", "flow"), "value.last_seen: time", ""},
 		{table("sockets", "cookie"), "", ""},
 		{unread, "", ""},
 	} {
-		p := c.propose()
-		if p.twin(&of, c.seen, busy, all); p.Shared != (c.fields != "") || p.Fields != c.fields || p.Keeps != c.keeps {
+		p := classify(c.observation)
+		if p.copyTwin(of, all); p.Shared != (c.fields != "") || p.Fields != c.fields || p.Keeps != c.keeps {
 			t.Errorf("%s: shared %v, fields %q, keeps %q", p.Name, p.Shared, p.Fields, p.Keeps)
 		}
 	}
@@ -82,16 +87,16 @@ func TestTwinByStruct(t *testing.T) {
 
 // TestProposeTypes: the agent refuses the option types for a map that names no member.
 func TestProposeTypes(t *testing.T) {
-	m := studiedMap("bans", mapwatch.Shape{KeyBytes: 8, ValueBytes: 16}, nil)
-	m.types, m.Uses = "nat.o", []code.Use{inserts}
-	if p := propose([]seen{m.seen})[0]; !p.Shared || len(option.Faults(p.MapConfig)) > 0 {
+	m := sampledMap("bans", mapwatch.Shape{KeyBytes: 8, ValueBytes: 16}, nil)
+	m.typesFile, m.Uses = "nat.o", []code.Use{inserts}
+	if p := propose([]observation{m.observation})[0]; !p.Shared || len(option.Faults(p.MapConfig)) > 0 {
 		t.Errorf("shared %v: %v", p.Shared, option.Faults(p.MapConfig))
 	}
 }
 
 // counting returns a map in whose 10 elements value has been read 20 times.
-func counting(name string, value func(now time.Duration) []byte, uses ...code.Use) seen {
-	m := studiedMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: len(value(0))}, nil)
+func counting(name string, value func(now time.Duration) []byte, uses ...code.Use) observation {
+	m := sampledMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: len(value(0))}, nil)
 	m.Uses = uses
 	for read := range time.Duration(20) {
 		now := time.Hour + read*700*time.Millisecond
@@ -102,7 +107,7 @@ func counting(name string, value func(now time.Duration) []byte, uses ...code.Us
 		m.Add(keys, values, 10, now, now+time.Millisecond, &schema.Host{Booted: 1_700_000_000_000_000_000})
 		m.EndRead(true)
 	}
-	return m.seen
+	return m.observation
 }
 
 // TestProposeBans: a daemon bans clients for a while, and programs count their packets. With deletes: newest, a host that still gets
@@ -112,14 +117,14 @@ func TestProposeBans(t *testing.T) {
 	adds, reads := code.Use{Member: counter, Does: code.Adds, InPlace: true}, code.Use{Member: counter, Does: code.Reads}
 	for name, c := range map[string]struct {
 		uses    []code.Use
-		deletes Deletes
+		deletes option.Deletes
 		asks    bool
 	}{
 		"a daemon adds them": {[]code.Use{adds, reads}, "", true},
-		"programs add them":  {[]code.Use{adds, reads, inserts}, DeletesNewest, false},
-		"that is not known":  {nil, DeletesNewest, true},
+		"programs add them":  {[]code.Use{adds, reads, inserts}, option.DeletesNewest, false},
+		"that is not known":  {nil, option.DeletesNewest, true},
 	} {
-		p := propose([]seen{counting("clients", func(now time.Duration) []byte {
+		p := propose([]observation{counting("clients", func(now time.Duration) []byte {
 			return binary.NativeEndian.AppendUint64(nil, uint64(max(0, now-59*time.Minute)/(17*time.Millisecond)))
 		}, c.uses...)})[0]
 		if !p.Shared || p.Fields != "value[0:8]: local" || p.Deletes != c.deletes || strings.Contains(strings.Join(p.Questions, ""), "bans") != c.asks {
@@ -131,10 +136,10 @@ func TestProposeBans(t *testing.T) {
 // TestTwinOfLimits: the code shows a time in the empty map for IPv6, and the traffic shows that it is the start of a window.
 func TestTwinOfLimits(t *testing.T) {
 	uses := []code.Use{inserts, {Member: code.Member{Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}}
-	six := studiedMap("clients_v6", mapwatch.Shape{KeyBytes: 16, ValueBytes: 16}, nil)
+	six := sampledMap("clients_v6", mapwatch.Shape{KeyBytes: 16, ValueBytes: 16}, nil)
 	six.Uses = uses
 	six.Add(nil, nil, 0, time.Hour, time.Hour, &schema.Host{})
-	for _, p := range propose([]seen{six.seen, counting("clients", func(now time.Duration) []byte {
+	for _, p := range propose([]observation{six.observation, counting("clients", func(now time.Duration) []byte {
 		age := (now + 123456789) % time.Second
 		return binary.NativeEndian.AppendUint64(binary.NativeEndian.AppendUint64(nil, uint64(now-age)), uint64(age/time.Millisecond))
 	}, uses...)}) {
@@ -146,11 +151,11 @@ func TestTwinOfLimits(t *testing.T) {
 
 // TestTwinWithoutFields: programs add elements to the empty map for IPv6, and only the traffic of IPv4 shows that they have a time.
 func TestTwinWithoutFields(t *testing.T) {
-	six := studiedMap("flows6", mapwatch.Shape{KeyBytes: 16, ValueBytes: 8}, nil)
+	six := sampledMap("flows6", mapwatch.Shape{KeyBytes: 16, ValueBytes: 8}, nil)
 	six.Uses = []code.Use{inserts}
 	six.Add(nil, nil, 0, time.Hour, time.Hour, &schema.Host{})
 	four := counting("flows4", func(now time.Duration) []byte { return binary.NativeEndian.AppendUint64(nil, uint64(now)) }, inserts)
-	for _, p := range propose([]seen{six.seen, four}) {
+	for _, p := range propose([]observation{six.observation, four}) {
 		if p.Fields != "value[0:8]: time" {
 			t.Errorf("%s: fields %q", p.Name, p.Fields)
 		}
@@ -159,9 +164,9 @@ func TestTwinWithoutFields(t *testing.T) {
 
 // TestAskTimer: the timer of the agent only deletes, and that of a program may also begin the next window of a limit.
 func TestAskTimer(t *testing.T) {
-	m := studiedMap("throttle", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, nil)
+	m := sampledMap("throttle", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, nil)
 	m.Uses, m.Value.Layout = []code.Use{inserts}, layout.Layout{Kind: layout.Struct, Type: "struct bpf_timer", Bytes: 16}
-	if p := m.propose(); p.Timer == 0 || !strings.Contains(strings.Join(p.Questions, ""), "sets a counter back") {
+	if p := classify(&m.observation); p.Timer == 0 || !strings.Contains(strings.Join(p.Questions, ""), "sets a counter back") {
 		t.Errorf("timer %v, questions %q", p.Timer, p.Questions)
 	}
 }

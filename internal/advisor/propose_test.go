@@ -1,4 +1,4 @@
-package node
+package advisor
 
 import (
 	"cmp"
@@ -11,23 +11,27 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
+
+// Validate checks maps as the agent does. Package node imports this one, so main_test.go sets it from outside.
+var Validate func([]option.MapConfig) error
 
 // natMap is one map of a made-up program, and what it has in it at a moment.
 type natMap struct {
-	seen
+	observation
 	content func(now time.Duration) (keys, values []byte, n int)
 }
 
-func studiedMap(name string, shape mapwatch.Shape, content func(now time.Duration) (keys, values []byte, n int)) *natMap {
+func sampledMap(name string, shape mapwatch.Shape, content func(now time.Duration) (keys, values []byte, n int)) *natMap {
 	shape.Type, shape.Name = cmp.Or(shape.Type, mapwatch.TypeHash), name
-	return &natMap{seen{target: "/sys/fs/bpf/nat/" + name, shape: shape, Watched: &schema.Watched{
+	return &natMap{observation{target: "/sys/fs/bpf/nat/" + name, shape: shape, Watched: &sample.Watched{
 		Key: schema.Type{Bytes: shape.KeyBytes}, Value: schema.Type{Bytes: shape.ValueBytes}}}, content}
 }
 
@@ -42,7 +46,7 @@ func TestPropose(t *testing.T) {
 		public uint16
 		used   time.Duration
 	}
-	free := &schema.Pool{Bytes: 4}
+	free := &sample.Pool{Bytes: 4}
 	begins := func(i int) time.Duration {
 		return uptime + time.Duration(i-12)*time.Second + time.Duration(300+i*7%100)*time.Millisecond + time.Duration(i)
 	}
@@ -56,7 +60,7 @@ func TestPropose(t *testing.T) {
 		}
 		return all
 	}
-	forward := studiedMap("connections", mapwatch.Shape{KeyBytes: 12, ValueBytes: 24}, func(now time.Duration) (keys, values []byte, n int) {
+	forward := sampledMap("connections", mapwatch.Shape{KeyBytes: 12, ValueBytes: 24}, func(now time.Duration) (keys, values []byte, n int) {
 		for _, c := range connections(now) {
 			keys = order.AppendUint16(order.AppendUint16(order.AppendUint32(order.AppendUint32(keys, c.client), 0x08080808), c.port), 443)
 			values = binary.NativeEndian.AppendUint64(values, uint64(c.used))
@@ -65,7 +69,7 @@ func TestPropose(t *testing.T) {
 		}
 		return keys, values, n
 	})
-	reverse := studiedMap("reverse", mapwatch.Shape{KeyBytes: 6, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
+	reverse := sampledMap("reverse", mapwatch.Shape{KeyBytes: 6, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
 		for _, c := range connections(now) {
 			keys = order.AppendUint16(order.AppendUint32(keys, 0xc0000201), c.public)
 			values, n = append(order.AppendUint16(order.AppendUint32(values, c.client), c.port), 0, 0), n+1
@@ -87,13 +91,13 @@ func TestPropose(t *testing.T) {
 		}
 	}
 	maps := []*natMap{
-		studiedMap("nat.bss", mapwatch.Shape{KeyBytes: 4, ValueBytes: 28, Type: mapwatch.TypeArray}, variables(20000, 3)),
-		studiedMap("stats.bss", mapwatch.Shape{KeyBytes: 4, ValueBytes: 28, Type: mapwatch.TypeArray}, variables(7, 1)), // counts connections
+		sampledMap("nat.bss", mapwatch.Shape{KeyBytes: 4, ValueBytes: 28, Type: mapwatch.TypeArray}, variables(20000, 3)),
+		sampledMap("stats.bss", mapwatch.Shape{KeyBytes: 4, ValueBytes: 28, Type: mapwatch.TypeArray}, variables(7, 1)), // counts connections
 		forward, reverse,
-		studiedMap("config", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8, Type: mapwatch.TypeArray}, constant(3, 8)),
-		studiedMap("servers", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, constant(3, 8)),
-		studiedMap("connections6", mapwatch.Shape{KeyBytes: 12, ValueBytes: 24}, constant(0, 0)),
-		studiedMap("next_port", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4, Type: mapwatch.TypeArray}, func(now time.Duration) (keys, values []byte, n int) {
+		sampledMap("config", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8, Type: mapwatch.TypeArray}, constant(3, 8)),
+		sampledMap("servers", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, constant(3, 8)),
+		sampledMap("connections6", mapwatch.Shape{KeyBytes: 12, ValueBytes: 24}, constant(0, 0)),
+		sampledMap("next_port", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4, Type: mapwatch.TypeArray}, func(now time.Duration) (keys, values []byte, n int) {
 			return make([]byte, 4), binary.NativeEndian.AppendUint32(nil, uint32(20000+3*((now-uptime)/time.Second+12))), 1
 		}),
 	}
@@ -118,18 +122,18 @@ func TestPropose(t *testing.T) {
 			}
 		}
 	}
-	all := []seen{
+	all := []observation{
 		{target: "/sys/fs/bpf/nat/events", err: fmt.Errorf("open map: %w: ringbuf: it is a stream", mapwatch.ErrType)},
 		{target: "/sys/fs/bpf/nat/free", err: fmt.Errorf("open map: %w: queue: its elements have no keys", mapwatch.ErrType), pool: free,
-			put: []code.Use{{Member: code.Member{At: 2, Bytes: 2}, Does: code.StoresOther}}},
+			queueUses: []code.Use{{Member: code.Member{At: 2, Bytes: 2}, Does: code.StoresOther}}},
 		{target: "/sys/fs/bpf/nat/broken", err: errors.New("no way")},
 	}
 	for _, m := range maps {
 		m.Globals = strings.HasSuffix(m.target, "bss")
-		all = append(all, m.seen)
+		all = append(all, m.observation)
 	}
 	var got []string
-	config := Config{Node: "a", Cluster: "c"}
+	var shared []option.MapConfig
 	const alternative = "'free: /sys/fs/bpf/nat/next_port=ntohs(key[4:6]) from LOWEST to HIGHEST at value[0:4]'"
 	for _, p := range propose(all) {
 		if p.Name == "next_port" && (len(p.Questions) != 1 || !strings.HasSuffix(p.Questions[0], alternative)) {
@@ -137,7 +141,7 @@ func TestPropose(t *testing.T) {
 		}
 		text := p.Name + ": " + p.Why
 		if p.Shared {
-			config.Maps = append(config.Maps, p.MapConfig)
+			shared = append(shared, p.MapConfig)
 			name := p.Name
 			if p.Group != "" {
 				name += " (" + p.Group + ")"
@@ -162,30 +166,30 @@ func TestPropose(t *testing.T) {
 	if !slices.Equal(got, want) {
 		t.Errorf("proposals\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
-	if err := config.Validate(); err != nil && strings.Contains(err.Error(), "map ") {
+	if err := Validate(shared); err != nil && strings.Contains(err.Error(), "map ") {
 		t.Errorf("the agent does not take it: %v", err)
 	}
 	member := func(name, of string) layout.Layout {
 		return layout.Layout{Kind: layout.Struct, Fields: []layout.Field{{Name: name, Layout: layout.Layout{Kind: layout.Kernel, Type: of}}}}
 	}
-	if !hasTimer(member("timer", "struct bpf_timer")) || hasTimer(member("lock", "struct bpf_spin_lock")) {
+	if !sample.HasTimer(member("timer", "struct bpf_timer")) || sample.HasTimer(member("lock", "struct bpf_spin_lock")) {
 		t.Error("a bpf_timer in a value is not found")
 	}
-	if ofThisHost(member("sock_cookie", "")) == "" || ofThisHost(member("rapid", "")) != "" {
+	if hostLocalMember(member("sock_cookie", "")) == "" || hostLocalMember(member("rapid", "")) != "" {
 		t.Error("socket cookies are not told from other keys")
 	}
-	if !countsForPeople("nat64_stats_map") || countsForPeople("v6_state_map") || countsForPeople("static") {
+	if !sample.IsStatistics("nat64_stats_map") || sample.IsStatistics("v6_state_map") || sample.IsStatistics("static") {
 		t.Error("statistics are not told from state")
 	}
 }
 
 // TestProposedNames: a program is often loaded once for each interface, so its maps have the same names.
 func TestProposedNames(t *testing.T) {
-	var all []seen
+	var all []observation
 	for _, target := range []string{"/sys/fs/bpf/eth0/maps/flows", "/sys/fs/bpf/eth1/maps/flows", "/sys/fs/bpf/eth2/maps/flows", "id:7", "id:8"} {
-		m := studiedMap("flows", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4}, nil)
+		m := sampledMap("flows", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4}, nil)
 		m.target = target
-		all = append(all, m.seen)
+		all = append(all, m.observation)
 	}
 	var got []string
 	for _, p := range propose(all) {
@@ -210,7 +214,7 @@ func TestProposedOptions(t *testing.T) {
 			if shape.IsPerCPU() {
 				shape.CPUs = 2
 			}
-			m := studiedMap("flows", shape, nil)
+			m := sampledMap("flows", shape, nil)
 			m.CPUs, m.Value.Layout = shape.CPUs, layout.Layout{Kind: layout.Struct, Bytes: 24, Fields: fields}
 			m.has = func([]byte) bool { return true }
 			for now := time.Hour; now < time.Hour+8*time.Second; now += time.Second {
@@ -224,7 +228,7 @@ func TestProposedOptions(t *testing.T) {
 				m.Add(keys, values, 10, now, now+time.Millisecond, &schema.Host{Booted: 1_700_000_000_000_000_000})
 				m.EndRead(true)
 			}
-			p := propose([]seen{m.seen})[0]
+			p := propose([]observation{m.observation})[0]
 			if faults := option.Faults(p.MapConfig); !p.Shared || len(faults) > 0 {
 				t.Errorf("%s with %d fields: shared %v (%s) as %s: %v", of, len(fields), p.Shared, p.Why, p.Text(), faults)
 			}
@@ -239,13 +243,13 @@ func TestProposedOptions(t *testing.T) {
 func TestProposeLimits(t *testing.T) {
 	for _, of := range []string{mapwatch.TypeHash, mapwatch.TypeLRUHash, mapwatch.TypePerCPUHash, mapwatch.TypeLRUPerCPUHash} {
 		shape := mapwatch.Shape{KeyBytes: 4, ValueBytes: 16, Type: of}
-		var want PerCPU
+		var want option.PerCPU
 		if shape.IsPerCPU() {
-			shape.CPUs, want = 2, PerCPUSum
+			shape.CPUs, want = 2, option.PerCPUSum
 		}
-		m := studiedMap("clients", shape, nil)
+		m := sampledMap("clients", shape, nil)
 		m.CPUs = shape.CPUs
-		for now := time.Hour; now < time.Hour+20*time.Second; now += studyInterval {
+		for now := time.Hour; now < time.Hour+20*time.Second; now += readInterval {
 			var keys, values []byte
 			for client := range uint32(10) {
 				keys = binary.NativeEndian.AppendUint32(keys, client*client)
@@ -258,7 +262,7 @@ func TestProposeLimits(t *testing.T) {
 			m.Add(keys, values, 10, now, now+time.Millisecond, &schema.Host{Booted: 1_700_000_000_000_000_000})
 			m.EndRead(true)
 		}
-		p := propose([]seen{m.seen})[0]
+		p := propose([]observation{m.observation})[0]
 		if faults := option.Faults(p.MapConfig); !p.Shared || len(faults) > 0 || p.Fields != "value[8:12]: count since value[0:8]" || p.PerCPU != want {
 			t.Errorf("%s: shared %v (%s) as %s with fields %s: %v", of, p.Shared, p.Why, p.Text(), p.Fields, faults)
 		}
@@ -270,8 +274,8 @@ func TestProposeLimits(t *testing.T) {
 func TestProposeRules(t *testing.T) {
 	for _, daemon := range []bool{false, true} {
 		used := code.Use{Member: code.Member{At: 8, Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}
-		connections := studiedMap("connections", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, nil)
-		forwards := studiedMap("forwards", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, nil)
+		connections := sampledMap("connections", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, nil)
+		forwards := sampledMap("forwards", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, nil)
 		connections.Uses, forwards.Uses = []code.Use{used}, []code.Use{used}
 		if !daemon {
 			connections.Uses = append(connections.Uses, code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Inserts})
@@ -289,9 +293,9 @@ func TestProposeRules(t *testing.T) {
 			forwards.Add(nil, nil, 0, now, now, host)
 			forwards.EndRead(true)
 		}
-		for _, p := range propose([]seen{connections.seen, forwards.seen}) {
+		for _, p := range propose([]observation{connections.observation, forwards.observation}) {
 			rules := p.Name == "forwards" && !daemon
-			if !p.Shared || p.Fields != "value[8:16]: time" || p.Refresh == 0 || (p.Deletes == DeletesNewest) == rules || (p.Later > 0) == rules {
+			if !p.Shared || p.Fields != "value[8:16]: time" || p.Refresh == 0 || (p.Deletes == option.DeletesNewest) == rules || (p.Later > 0) == rules {
 				t.Errorf("daemon %v, %s: shared %v, as %s with %q, later %v", daemon, p.Name, p.Shared, p.Text(), p.Fields, p.Later)
 			}
 		}
@@ -300,7 +304,7 @@ func TestProposeRules(t *testing.T) {
 
 // TestProposeUnused: elements have the time at which they began, and nothing shows whether packets set it anew.
 func TestProposeUnused(t *testing.T) {
-	m := studiedMap("flows", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, nil)
+	m := sampledMap("flows", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, nil)
 	var keys, values []byte
 	for flow := range uint32(20) {
 		now := time.Hour + time.Duration(flow)*time.Second
@@ -311,7 +315,7 @@ func TestProposeUnused(t *testing.T) {
 	}
 	asks := func(uses ...code.Use) bool {
 		m.Uses = uses
-		p := propose([]seen{m.seen})[0]
+		p := propose([]observation{m.observation})[0]
 		if p.Fields != "value[0:8]: time" || p.Deletes != "" {
 			t.Errorf("fields %q, deletes %q", p.Fields, p.Deletes)
 		}
@@ -332,4 +336,9 @@ func TestSuggestTypes(t *testing.T) {
 	if _, err := Suggest(t.Context(), kernel, []string{"/sys/fs/bpf/nat/flows"}, t.TempDir()+"/nat.o", time.Millisecond); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("without the file: %v", err)
 	}
+}
+
+// useOf is what a program does with a member of 8 bytes.
+func useOf(at int, does code.Doing) code.Use {
+	return code.Use{Member: code.Member{At: at, Bytes: 8}, Does: does, Unit: code.Unit{By: 1}}
 }

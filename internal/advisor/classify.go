@@ -1,0 +1,230 @@
+package advisor
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+const (
+	usualRefresh = 15 * time.Second // a quarter of the shortest timeouts that are usual
+	usualExpire  = 2 * time.Hour    // more than the longest ones
+)
+
+const ofEachCPU = "statistics or scratch space of each CPU"
+
+// classify decides about a map by itself.
+func classify(o *observation) *candidate {
+	c := &candidate{observation: o, Proposal: Proposal{Because: make(map[string]string)}}
+	c.Name, c.Target = option.NameOf(o.target), o.target
+	if t, err := mapwatch.ParseTarget(strings.TrimSuffix(o.target, "/*")); err == nil && t.Path == "" {
+		c.Name = cmp.Or(o.shape.Name, t.Name, "map")
+	}
+	switch {
+	case c.Globals:
+		c.Why = "the global variables of a program"
+	case c.isScratch():
+		c.Why = ofEachCPU
+	case c.Frozen:
+		c.Why = "settings that the loader has frozen"
+	case c.err != nil:
+		c.Why = "it could not be read"
+		if _, why, is := strings.Cut(c.err.Error(), mapwatch.ErrType.Error()+": "); is {
+			c.Why = why
+		} else {
+			c.ask("%v", c.err)
+		}
+	default:
+		c.Advice = c.Advise()
+		life := c.Life(c.Advice)
+		if c.Why, c.Shared = c.purpose(life); c.Shared {
+			c.askGaps(life)
+			c.takeFields()
+			c.proposePerCPU()
+			c.proposeLifetime(life)
+		}
+	}
+	return c
+}
+
+// purpose says what a map is for, and whether that is state. It asks if the evidence is weak.
+func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
+	elements, changes := c.Len()
+	windows := c.Advice.HasKind(schema.Count)
+	times := windows || c.Advice.HasKind(schema.Time)
+	written := c.IsState() && !c.shape.IsArray() // by programs, as their code shows
+	switch member := hostLocalMember(c.Key.Layout); {
+	case c.Advice.HostKeys:
+		return "its keys have times of this host", false
+	case member != "":
+		return "its keys are of this host: " + member, false
+	case elements == 0 && !times && !written && c.shape.IsArray() && c.shape.MaxEntries > longArray:
+		c.ask("of so long an array, only the first %d elements are read, and nothing was in these: share it if your program keeps state further back", sample.MostWatched)
+		return fmt.Sprintf("nothing was in its first %d elements", sample.MostWatched), false
+	case elements == 0 && !times && !written:
+		c.ask("nothing was in it: run this again while your program uses it")
+		return "nothing was in it", false
+	case c.shape.IsPerCPU() && life.Counts && !times:
+		return ofEachCPU, false
+	case life.Counts && !times && (c.shape.IsArray() || hintsAtStatistics(c.Name)):
+		return "statistics", false
+	case !times && sample.IsStatistics(c.Name):
+		if !c.shape.IsArray() {
+			c.ask("its name says that it has statistics. If your program decides by them, share it")
+		}
+		return "statistics, as its name says", false
+	case windows:
+		return "limits: its counters begin again with each window", true
+	case times && elements == 0:
+		return "state: programs keep times in it", true
+	case times:
+		return "state: its elements have times", true
+	case life.Born+life.Gone > 0:
+		return "state: elements came or went", true
+	case written:
+		return "state: programs add elements to it, or change them", true
+	case changes > 0 && len(c.Uses) > 0:
+		c.ask("programs only count in its elements, so these look like settings. If they are connections, bans or bindings of a daemon, run this again while some begin")
+		return "settings, as far as can be seen: programs only count in it", false
+	case changes == 0:
+		c.ask("nothing changed, so it looks like settings. If it has connections, bans or bindings, run this again while some begin")
+		return "settings, as far as can be seen: nothing changed", false
+	case c.shape.IsArray():
+		c.ask("its numbers change in place. If one says which port or address is free next, share the map, or connections of two hosts get the same one")
+		return "a few numbers that change in place", false
+	case life.Counts:
+		c.ask("it has nothing but counters: leave it out if they are statistics")
+		return "clients or connections, with counters", true
+	}
+	return "state: elements change", true
+}
+
+// askGaps asks for what the samples of a shared map do not show.
+func (c *candidate) askGaps(life sample.Life) {
+	if strings.HasPrefix(c.Target, "id:") {
+		c.ask("%s leads to it until this host boots: pin it, and name the pin", c.Target)
+	}
+	c.Questions = append(c.Questions, c.Advice.Doubts...)
+	if c.slow {
+		c.ask("it is large, so it was read only a few times, and fields may be missing: run this again for longer (--for 2m)")
+	}
+	switch _, changes := c.Len(); {
+	case changes > 0 || life.Born+life.Gone > 0:
+	case life.Refreshed:
+		c.ask("nothing changed, so what its elements refer to (keeps) is not known: run this again under traffic, or for longer")
+	default:
+		c.ask("nothing changed, so deletes, refresh and counters are not known: run this again under traffic, or for longer")
+	}
+	if life.Changed > 0 && len(c.Advice.Fields) == 0 {
+		c.ask(noFields)
+	}
+}
+
+const noFields = "its elements change, and no byte was seen to be a time or a counter. If there is one, run this again for longer"
+
+// setField adds a field, in place of those that have some of its bytes.
+func (c *candidate) setField(f sample.Advised) {
+	conflicts := func(o sample.Advised) bool { return !sample.Fits(c.Watched, o, f) }
+	c.Advice.Fields = append(slices.DeleteFunc(slices.Clone(c.Advice.Fields), conflicts), f)
+	c.Questions = slices.DeleteFunc(c.Questions, func(q string) bool { return q == noFields })
+	c.takeFields()
+}
+
+func (c *candidate) proposePerCPU() {
+	switch c.PerCPU = PerCPUFor(c.Watched, c.Advice); c.PerCPU {
+	case option.PerCPUSame:
+		c.explain("percpu", "all CPUs had the same value, so all get it")
+	case option.PerCPUSum:
+		c.explain("percpu", "each CPU counts a part")
+	case option.PerCPUAny:
+		c.explain("percpu", "CPUs have different values, and the one that changed last is right for all")
+		c.ask("it is a per-CPU map. If your program adds up what its CPUs have, make these bytes count, and write percpu: sum")
+	}
+}
+
+// PerCPUFor returns the option percpu for a sampled map that gets the fields of a, or "" if it is no per-CPU map.
+func PerCPUFor(w *sample.Watched, a sample.Advice) option.PerCPU {
+	switch {
+	case w.CPUs == 0:
+		return ""
+	case a.HasKind(schema.Count):
+		return option.PerCPUSum
+	case w.SameOnAllCPUs(a) && !sample.Inserts(w.Uses): // an insert writes the value of one CPU only
+		return option.PerCPUSame
+	}
+	return option.PerCPUAny
+}
+
+// proposeLifetime sets deletes, refresh, timer and expire from how elements are used and deleted.
+func (c *candidate) proposeLifetime(life sample.Life) {
+	timer := sample.HasTimer(c.Value.Layout)
+	if c.shape.IsArray() {
+		if c.Advice.HasKind(schema.Time) && (life.Used > 0 || life.Refreshed) {
+			c.Refresh = usualRefresh
+			c.explain("refresh", "packets change its times, so these are sent only now and then")
+		}
+		return
+	}
+	if life.Used == 0 && !life.Refreshed && !timer {
+		if len(c.Uses) == 0 && c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count) {
+			c.ask("no packet was seen to set its times anew, so deletes, refresh and keeps are not known. If packets do, another host can delete what is in use: run this as root, to read the programs, or for longer")
+		}
+		return
+	}
+	if !timer && !c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count) && !c.programsInsert() { // only counters show the packets
+		if len(c.Uses) > 0 {
+			c.ask("a daemon adds its elements, and programs only count in them, so they look like bans or rules: a delete on any host ends them. If the daemon ends those whose counters stand still, add 'deletes: newest' and refresh (docs/idle-entries.md)")
+			return
+		}
+		c.ask("only counters show that its elements are in use. If they are bans that a daemon ends while packets come, leave deletes and refresh out, or they never end")
+	}
+	c.Deletes = option.DeletesNewest
+	c.explain("deletes", "packets use its elements, so only the host that has these ends them")
+	if slices.ContainsFunc(c.Advice.Fields, func(f sample.Advised) bool { return f.Kind != schema.Interface }) { // else only the timer shows a use
+		c.Refresh = usualRefresh
+		c.explain("refresh", "at most a quarter of your program's shortest timeout")
+		if life.Timeout > 0 {
+			c.Refresh = min(usualRefresh, max(option.MinRefresh, (life.Timeout/4).Truncate(time.Second)))
+		}
+	}
+	longest := max(usualExpire, (2 * life.Idle).Truncate(time.Hour))
+	switch {
+	case timer:
+		c.Timer = longest
+		c.explain("timer", "its values have a bpf_timer: write your program's longest idle time")
+		c.ask("timer is a guess. Once a connection has moved, its timer only deletes the element, and the rest goes by expire. If your program's timer does not end the element, but sets a counter back, leave the map out")
+		longest *= 2
+	case life.Timeout == 0:
+		c.ask("no element ended for want of packets: run this again with a --for above the idle timeout of your program, which decides about refresh and expire")
+	}
+	c.Later = longest
+}
+
+// hostLocalMember returns the member of a key that names a socket, a process or the like, or "".
+func hostLocalMember(l layout.Layout) string {
+	for _, f := range l.Fields {
+		for word := range strings.SplitSeq(strings.ToLower(f.Name), "_") {
+			if slices.Contains([]string{"cookie", "pid", "tgid", "tid", "cgroup", "cgid", "netns", "inode", "ino", "sk", "sock", "cpu", "fd"}, word) {
+				return f.Name
+			}
+		}
+		if name := hostLocalMember(f.Layout); name != "" {
+			return name
+		}
+	}
+	return ""
+}
+
+// hintsAtStatistics reports whether a part of a name suggests statistics. It also matches "state", so it needs other evidence.
+func hintsAtStatistics(name string) bool {
+	name = strings.ToLower(name)
+	return slices.ContainsFunc([]string{"stat", "metric", "debug", "trace", "histogram"}, func(part string) bool { return strings.Contains(name, part) })
+}

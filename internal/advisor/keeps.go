@@ -1,0 +1,108 @@
+package advisor
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/option"
+)
+
+// link is one line of the option keeps.
+type link struct {
+	to  string // the name of a map
+	key string // a text for schema.CompileReference
+}
+
+func (c *candidate) addLink(to, key string) {
+	c.links = append(c.links, link{to, key})
+	c.Keeps = strings.TrimPrefix(c.Keeps+"\n"+to+"="+key, "\n")
+}
+
+// keeps reports whether elements of c keep those of another map.
+func (c *candidate) keeps(other *candidate) bool {
+	return slices.ContainsFunc(c.links, func(l link) bool { return l.to == other.Name })
+}
+
+// showsUse reports whether the map is shared, and its elements show that packets use them.
+func (p *Proposal) showsUse() bool { return p.Shared && p.Deletes == option.DeletesNewest }
+
+// proposeKeeps links elements that show their use to the elements that they refer to.
+func proposeKeeps(all []*candidate) {
+	for _, c := range all {
+		for _, to := range all {
+			if c.showsUse() && c.err == nil && option.HasPlainKeys(c.shape) && to.isTable() {
+				c.linkTo(to)
+			}
+		}
+	}
+	for _, c := range all {
+		if c.showsUse() && len(c.links) == 0 && len(all) > 1 && c.InPart() {
+			c.ask("only its first %d elements were compared with other maps, which can miss what they refer to (keeps): run this again when it has fewer", sample.MostRead)
+		}
+	}
+}
+
+// linkTo adds a link for each way in which the elements of c refer to those of another map, and shares that map.
+func (c *candidate) linkTo(to *candidate) {
+	keys := c.RefersTo(to.Watched, c.has, to.has)
+	if len(keys) == 0 {
+		return
+	}
+	if c.programsInsert() && len(to.Uses) > 0 && !to.programsInsert() { // such as subscribers or servers
+		if to.Life(to.Advice).Born == 0 {
+			return // a kept element expires without connections
+		}
+		c.ask("a daemon adds the elements of %s. If they must stay without connections, as subscribers do, leave that line of keeps out: else they expire", to.Name)
+	}
+	if !to.Shared {
+		to.Shared, to.Why, to.Questions = true, "state: elements of "+c.Name+" refer to it", nil
+		to.takeFields()
+	}
+	c.explain("keeps", "while an element is in use, so is the one that it leads to")
+	for _, key := range keys {
+		c.addLink(to.Name, key)
+		for part := range strings.SplitSeq(key, "+") {
+			if digits, fixed := strings.CutPrefix(part, "0x"); fixed && strings.Trim(digits, "0") != "" && len(digits) != 2 { // one byte is the version or the like
+				c.ask("%s in keeps was the same in all elements, such as the prefix of addresses. If your program has others, too, those lose a part when they are idle: leave keeps and expire out", part)
+			}
+		}
+	}
+}
+
+// proposeKept adjusts the maps that others keep: they may have a reference count, and must have no timer.
+func proposeKept(all []*candidate) {
+	for _, c := range all {
+		var keepers []sample.Keeper
+		for _, o := range all {
+			for _, l := range o.links {
+				if l.to == c.Name {
+					keepers = append(keepers, sample.Keeper{Watched: o.Watched, Key: l.key})
+				}
+			}
+		}
+		if len(keepers) == 0 || c.Watched == nil {
+			continue
+		}
+		if f, is := c.CountsReferences(keepers); is && !option.HasInner(c.MapConfig) {
+			c.setField(f)
+		}
+		if c.Timer != 0 {
+			c.Timer = 0 // it would delete elements that are in use because of others
+			c.ask("its elements end by a bpf_timer, and those of another map keep them: after a failover they go by expire")
+		}
+	}
+}
+
+// askUnkept warns of maps whose elements are inserted as connections are, show no use, and are kept by none.
+func askUnkept(all []*candidate) {
+	if !slices.ContainsFunc(all, (*candidate).showsUse) {
+		return
+	}
+	for _, c := range all {
+		kept := slices.ContainsFunc(all, func(o *candidate) bool { return o.keeps(c) })
+		if c.Shared && c.Deletes == "" && option.HasPlainKeys(c.shape) && !kept && c.Life(c.Advice).Born >= sample.FewElements {
+			c.ask("no element that packets use was seen to lead to its elements. If they are parts of connections, another host can delete them as idle: add a line of keeps to the map of the connections (docs/connections.md)")
+		}
+	}
+}

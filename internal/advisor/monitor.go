@@ -1,0 +1,155 @@
+package advisor
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+// TypedMap is the part of mapwatch.Map that says what its elements consist of.
+type TypedMap interface {
+	Shape() mapwatch.Shape
+	Layouts() (key, value layout.Layout)
+}
+
+// newSamples returns the empty samples of a map. If the object file types has no types for the map, it
+// returns an error, and samples with the map's own types.
+func newSamples(m TypedMap, types string) (_ *sample.Watched, err error) {
+	shape := m.Shape()
+	key, value := m.Layouts()
+	if types != "" {
+		var k, v layout.Layout
+		if k, v, err = option.FileTypes(types, shape); err == nil {
+			key, value = k, v
+		}
+	}
+	if !option.HasPlainKeys(shape) {
+		key = layout.Layout{Kind: layout.Bytes, Bytes: shape.KeyBytes}
+	}
+	return &sample.Watched{CPUs: shape.CPUs, NoCounts: shape.Type == mapwatch.TypeLPMTrie,
+		Key: schema.Type{Bytes: shape.KeyBytes, Layout: key}, Value: schema.Type{Bytes: shape.ValueBytes, Layout: value}}, err
+}
+
+// Sampler has the samples of a map that an agent replicates. It is not safe for concurrent use.
+type Sampler struct {
+	ID uint32 // of the kernel map, as in code.Use
+
+	samples *sample.Watched
+	view    *host.View
+	fields  []schema.Field // of the configuration
+	scans   int            // that found enough elements
+	missing string         // the fields that the map seems to need after these scans
+}
+
+// NewSampler returns a Sampler without samples. The Sampler owns view.
+func NewSampler(m TypedMap, id uint32, types string, fields []schema.Field, view *host.View) *Sampler {
+	samples, _ := newSamples(m, types) // the agent reports a wrong file when it binds the map
+	return &Sampler{ID: id, samples: samples, view: view, fields: fields}
+}
+
+// add takes n elements whose read began a while ago.
+func (s *Sampler) add(keys, values []byte, n int, ago time.Duration) error {
+	if err := s.view.Begin(false); err != nil {
+		return err
+	}
+	s.view.ReadInterfaces()
+	s.view.TakeMoved()
+	now, err := s.view.Monotonic()
+	if err == nil {
+		s.samples.Add(keys, values, n, now-ago, now, s.view.Host())
+	}
+	return err
+}
+
+// Compare compares the configured fields with the samples and with uses, which may include those of other
+// maps. The results are those of sample.Watched.Compare.
+func (s *Sampler) Compare(uses []code.Use) (missing []sample.Advised, wrong []string) {
+	if s.samples.Uses = sample.UsesOf(uses, s.ID); s.add(nil, nil, 0, 0) != nil {
+		return nil, nil
+	}
+	return s.samples.Compare(s.fields)
+}
+
+// SurelyMissing returns the fields that Compare misses beyond doubt, as FieldsText does.
+func (s *Sampler) SurelyMissing(uses []code.Use) string {
+	missing, _ := s.Compare(uses)
+	return FieldsText(slices.DeleteFunc(missing, func(f sample.Advised) bool { return !f.Sure }))
+}
+
+// FieldsText returns fields in one line, such as "value.last_seen: time, key.ifindex: interface".
+func FieldsText(fields []sample.Advised) string { return fieldsText(fields, ", ") }
+
+const (
+	sampledElements = 64 // of each scan
+	// SampledScans is after how many scans a map needs no fields, as far as an agent can see.
+	SampledScans = 5
+)
+
+// AddScan takes the first chunk of a scan, whose read began a while ago. If the last scan still shows no
+// missing field, AddScan reads the programs, which blocks for up to half a second.
+func (s *Sampler) AddScan(ctx context.Context, kernel mapwatch.Kernel, c scan.Chunk, ago time.Duration) {
+	if c.Len < sample.FewElements || s.add(c.Keys, c.Values, min(c.Len, sampledElements), ago) != nil {
+		return
+	}
+	s.scans, s.missing = s.scans+1, ""
+	if len(s.fields) == 0 {
+		s.missing = FieldsText(s.samples.Advise().Fields)
+	}
+	if s.scans == SampledScans && s.missing == "" {
+		uses, err := kernel.Uses(ctx, []uint32{s.ID})
+		if err != nil { // it takes privileges that most agents lack
+			uses = nil
+		}
+		s.missing = s.SurelyMissing(uses)
+	}
+}
+
+// Monitor decides once whether a replicated map needs more fields, from its first scans or from its programs.
+// The zero Monitor is pending. It belongs to the event loop, and lends its Sampler to one scan at a time.
+type Monitor struct {
+	idle    *Sampler // nil: none yet, a scan has it, or decided
+	decided bool
+	missing string
+}
+
+// Pending reports whether the decision is still open.
+func (m *Monitor) Pending() bool { return !m.decided }
+
+// Missing returns the fields that the map seems to need, as FieldsText does.
+func (m *Monitor) Missing() string { return m.missing }
+
+// Lend returns the Sampler of the earlier scans, or nil if the scan needs a new one.
+func (m *Monitor) Lend() *Sampler {
+	s := m.idle
+	m.idle = nil
+	return s
+}
+
+// Return takes a Sampler after a complete scan. It reports whether fields were found missing just now.
+func (m *Monitor) Return(s *Sampler) (found bool) {
+	if s.missing != "" || s.scans == SampledScans {
+		return m.Decide(s.missing)
+	}
+	if !m.decided {
+		m.idle = s
+	}
+	return false
+}
+
+// Decide ends the sampling, unless it has ended. It reports whether fields were found missing just now.
+func (m *Monitor) Decide(missing string) (found bool) {
+	if m.decided {
+		return false
+	}
+	*m = Monitor{decided: true, missing: missing}
+	return missing != ""
+}

@@ -1,0 +1,200 @@
+package advisor
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+)
+
+// Programs allocate ports from a free list (a queue or a set), from one counter for the host, or from a
+// counter for each subscriber. Each kind adds lines to the allocators of the map whose elements have the ports.
+
+// proposeFree sets the option free from the allocators that were found.
+func proposeFree(all []*candidate) {
+	for _, c := range all {
+		if len(c.allocators) == 0 {
+			continue
+		}
+		c.Free = strings.Join(c.allocators, "\n")
+		if err := option.CheckFree(c.MapConfig); err != nil {
+			c.Free, c.allocators = "", nil
+			c.ask("its elements have ports that were free, and the option for that would be wrong: %v", err)
+			continue
+		}
+		c.explain("free", "its new elements have the next port from there, so it must not give out those that elements of other hosts use")
+	}
+}
+
+// proposeFreeLists finds the shared map whose new elements take their ports from each free list.
+func proposeFreeLists(all []*candidate) {
+	for _, list := range all {
+		if list.pool == nil {
+			continue
+		}
+		var user *candidate
+		var taken sample.Taken
+		for _, c := range all {
+			if c == list || !c.Shared || !option.HasPlainKeys(c.shape) {
+				continue
+			}
+			if t, is := c.takesFrom(list.observation); is && (user == nil || t.Compare(taken) < 0) {
+				user, taken = c, t
+			}
+		}
+		switch {
+		case user == nil && list.Watched != nil: // an ordinary map
+		case user == nil:
+			list.askQueue(all)
+		case len(taken.Unclear) > 0:
+			list.ask("new elements of %s have what was free in it, but those with %s were too few to tell. Run this again while more of them begin", user.Name, strings.Join(taken.Unclear, " or "))
+		default:
+			list.Shared, list.Questions = false, nil
+			list.Why = "what is free: new elements of " + user.Name + " take it from there"
+			user.allocators = append(user.allocators, freeListText(list.Target, taken))
+			if mark := list.markBeside(taken); mark != "" {
+				list.ask("programs put something else than 0 into %s when they give a port back, so the agent does not find that port in it. Leave the zeros out of free, and say with 'at' where the port is (docs/free-ports.md)", mark)
+			}
+		}
+	}
+}
+
+// freeListText returns the line of the option free for a free list.
+func freeListText(target string, t sample.Taken) string {
+	text := target + "=" + t.Port
+	if t.At != "" {
+		text += " at " + t.At
+	}
+	if len(t.When) > 0 {
+		text += " when " + strings.Join(t.When, " and ")
+	}
+	return text
+}
+
+// takesFrom finds the part of new elements that programs take from a free list.
+func (o *observation) takesFrom(list *observation) (t sample.Taken, is bool) {
+	if t, is = o.Takes(list.pool); !is || list.markBeside(t) != "" {
+		if beside, is := o.TakesBeside(list.pool); is {
+			return beside, true
+		}
+	}
+	return t, is
+}
+
+// markBeside returns where programs store something beside a port that they release to a queue, or "".
+func (o *observation) markBeside(t sample.Taken) string {
+	for _, u := range o.queueUses {
+		inZeros := slices.ContainsFunc(t.Zeros, func(z code.Member) bool { return schema.Overlap(u.At, u.Bytes, z.At, z.Bytes) })
+		if inZeros && u.Does != code.StoresNever && u.Does != code.Reads {
+			return code.Member{At: u.At, Bytes: u.Bytes}.String()
+		}
+	}
+	return ""
+}
+
+// askQueue asks what a queue is for.
+func (c *candidate) askQueue(all []*candidate) {
+	what := "if it has free ports or the like, new connections get ports in use after a failover"
+	for _, o := range all {
+		for _, u := range o.uses() {
+			if u.Does == code.Copies && u.From.Map == c.ID && o.Shared {
+				what = fmt.Sprintf("programs take something from it that %s has in %s: if these are free ports, new connections get ports in use after a failover", o.Name, u.Member)
+			}
+		}
+	}
+	switch {
+	case c.pool.IsEmpty():
+		c.ask("%s. It was empty, as a queue for events is: run this again when it has some, and connections begin", what)
+	case !c.pool.Moved():
+		c.ask("%s. Nothing was taken from it: run this again while connections begin", what)
+	default:
+		c.ask("%s: add 'free: %s=PORT' to the map that has an element for each port (docs/free-ports.md)", what, c.Target)
+	}
+}
+
+// proposeHostCounters finds arrays and global variables with a port counter for the whole host. If the
+// programs show its range, the counter becomes an allocator. Otherwise its map is shared.
+func proposeHostCounters(all []*candidate) {
+	for _, c := range all {
+		if c.Shared && len(c.Advice.Fields) > 0 || c.Watched == nil || !c.shape.IsArray() {
+			continue
+		}
+		var user *candidate
+		var counters []sample.Round
+		for _, o := range all {
+			if o == c || !o.Shared || o.Watched == nil {
+				continue
+			}
+			found, rest := c.HandsOut(o.Watched)
+			if len(found) > 0 && (user == nil || found[0].InKey() && !counters[0].InKey()) {
+				user, counters, c.Advice = o, found, sample.Advice{Fields: rest}
+			}
+		}
+		if user == nil {
+			continue
+		}
+		c.Why, c.Questions = "it says what is free next: new elements of "+user.Name+" have its number", nil
+		// An array that was 0 at first looks as if an element had been inserted, so it can be shared by now.
+		if c.Shared = slices.ContainsFunc(counters, func(r sample.Round) bool { return r.From == "" }); !c.Shared {
+			for _, r := range counters {
+				user.allocators = append(user.allocators, counterText(c.Target, r))
+			}
+			continue
+		}
+		c.takeFields()
+		const onlyIf = "share it only if one host at a time carries the traffic, and start the agent there first. Else leave it out, and give "
+		for _, r := range counters {
+			if r.Port == "" {
+				c.ask(onlyIf + "each host ports of its own")
+				continue
+			}
+			c.ask(onlyIf+"%s this line, with the ports that your program goes round: 'free: %s'", user.Name, counterText(c.Target, sample.Round{Port: r.Port, At: r.At}))
+		}
+	}
+}
+
+// counterText returns the line of the option free for a port counter, with a placeholder for each unknown part.
+func counterText(target string, r sample.Round) string {
+	return fmt.Sprintf("%s=%s from %s to %s at %s", target, cmp.Or(r.Port, "PORT"), cmp.Or(r.From, "LOWEST"), cmp.Or(r.To, "HIGHEST"), r.At)
+}
+
+// proposeSubscriberCounters finds port counters that an element has beside its first and last port, as the
+// subscribers of a NAT do. Each host keeps its own counter, and the agent moves it past the ports of others. A
+// replicated counter would be right only for the host that wrote it last, and two hosts that start have two.
+func proposeSubscriberCounters(all []*candidate) {
+	for _, c := range all {
+		if !c.isTable() {
+			continue
+		}
+		var user *candidate
+		var counter sample.Round
+		for _, o := range all {
+			if o == c || !o.Shared || !o.isTable() {
+				continue
+			}
+			if r, is := c.GoesRound(o.Watched, c.has, o.has); is && (user == nil || r.InKey() && !counter.InKey()) {
+				user, counter = o, r
+			}
+		}
+		line := func(r sample.Round) string { return counterText(c.Target, r) + " of " + cmp.Or(r.Of, "KEY") }
+		switch {
+		case user == nil:
+			for _, r := range c.Rounds() {
+				c.ask("programs count %s up in each element, as for the ports of a subscriber, and too few connections began to tell more. Run this again while more begin, or new ones can get ports in use: it takes 'free: %s' (docs/free-ports.md)", r.At, line(r))
+			}
+		case counter.From == "":
+			c.ask("%s says which port is next, but the first and the last port are not known. Give %s this line, or new connections can get ports in use: 'free: %s' (docs/free-ports.md)", counter.At, user.Name, line(counter))
+		default:
+			user.allocators = append(user.allocators, line(counter))
+			if c.Shared {
+				c.setField(sample.Advised{Field: schema.Field{Name: counter.At, Kind: schema.Local, Initial: true},
+					Reason: "it says which port is next: new elements of " + user.Name + " have it"})
+			}
+		}
+	}
+}

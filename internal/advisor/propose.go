@@ -1,0 +1,189 @@
+package advisor
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+)
+
+// Proposal says what to do with a map. Package node has an alias, so exported fields and methods are public.
+type Proposal struct {
+	option.MapConfig                   // if Shared, what the agent needs to know of the map
+	Shared           bool              // hosts should share the map
+	Why              string            // or why not
+	Advice           sample.Advice     // behind Fields
+	Because          map[string]string // why an option is set, by its name
+	Later            time.Duration     // the option expire, once every host has the others; 0: none
+	Questions        []string          // what could not be decided, and the observation that would answer it
+}
+
+func (p *Proposal) ask(format string, args ...any) {
+	p.Questions = append(p.Questions, fmt.Sprintf(format, args...))
+}
+
+// explain notes why an option has its value.
+func (p *Proposal) explain(name, why string) { p.Because[name] = why }
+
+// takeFields sets the option fields from Advice.
+func (p *Proposal) takeFields() { p.Fields = fieldsText(p.Advice.Fields, "\n") }
+
+// fieldsText returns fields as the configuration has them.
+func fieldsText(fields []sample.Advised, separator string) string {
+	var texts []string
+	for _, f := range fields {
+		texts = append(texts, f.Name+": "+f.String())
+	}
+	return strings.Join(texts, separator)
+}
+
+// candidate is a proposal in the making, with its evidence.
+type candidate struct {
+	Proposal
+	*observation
+	links      []link   // the lines of Keeps
+	allocators []string // the lines of Free
+}
+
+// propose decides which maps of a program to share, and how. It is pure but for observation.has.
+// Each pass builds on the earlier ones.
+func propose(observed []observation) []Proposal {
+	var all []*candidate
+	for i := range observed {
+		all = append(all, classify(&observed[i]))
+	}
+	askUnreadCode(all)
+	proposeRules(all)
+	makeNamesUnique(all)
+	proposeHostCounters(all)
+	proposeKeeps(all)
+	proposeTwins(all)
+	proposeKept(all)
+	proposeFreeLists(all)
+	proposeSubscriberCounters(all)
+	proposeFree(all)
+	askLocalTables(all)
+	askUnkept(all)
+	var proposals []Proposal
+	for _, c := range inOrder(all) {
+		if c.Shared && (len(c.Advice.Fields) > 0 || len(c.links) > 0 || len(c.allocators) > 0) { // else the agent refuses types
+			c.Types = c.typesFile
+		}
+		proposals = append(proposals, c.Proposal)
+	}
+	return proposals
+}
+
+// askUnreadCode says why the programs could not be read, at the first map with a question. The reason is the same for all.
+func askUnreadCode(all []*candidate) {
+	for _, c := range all {
+		if c.codeErr != nil && len(c.Questions) > 0 {
+			c.ask("what programs do with the maps would answer more, but: %v", c.codeErr)
+			return
+		}
+	}
+}
+
+// proposeRules finds maps of rules, such as port forwards: programs insert the connections, and no element
+// of these maps. No rule expires for lack of packets, so a delete on any host is intended.
+func proposeRules(all []*candidate) {
+	programsInsert := false
+	var rules []*candidate
+	for _, c := range all {
+		switch {
+		case !c.Shared || len(c.Uses) == 0:
+		case c.programsInsert():
+			programsInsert = true
+		case c.Life(c.Advice).Born > 0:
+			return // a daemon inserts connections, and may insert others into the quiet maps
+		case c.Deletes == option.DeletesNewest:
+			rules = append(rules, c)
+		}
+	}
+	if !programsInsert {
+		return
+	}
+	for _, c := range rules {
+		c.Deletes, c.Later, c.Questions = "", 0, slices.Clone(c.Advice.Doubts)
+		c.Why = "rules: programs look them up, and add none"
+		if c.Refresh > 0 {
+			c.explain("refresh", "how often the time of a rule's last packet is sent")
+		}
+		c.ask("no program adds elements to it, so they look like rules. If a daemon adds connections there, run this again while some begin")
+	}
+}
+
+// makeNamesUnique renames the maps of a program that is loaded several times.
+func makeNamesUnique(all []*candidate) {
+	taken := make(map[string]bool)
+	for _, c := range all {
+		for dir := path.Dir(c.Target); taken[c.Name]; dir = path.Dir(dir) {
+			if id, is := strings.CutPrefix(c.Target, "id:"); is {
+				c.Name += "_" + id
+			} else {
+				c.Name = path.Base(dir) + "_" + c.Name
+			}
+		}
+		taken[c.Name] = true
+	}
+}
+
+// askLocalTables warns of maps that are not shared, although shared elements have their keys, such as the number of a server.
+func askLocalTables(all []*candidate) {
+	for _, c := range all {
+		if c.Shared || c.isScratch() || sample.IsStatistics(c.Name) {
+			continue
+		}
+		for _, u := range c.uses() {
+			from := slices.IndexFunc(all, func(o *candidate) bool { return o.ID == u.From.Map })
+			if u.Does == code.Copies && u.Key && u.Bytes == c.shape.KeyBytes && !u.From.Key && from >= 0 && all[from].Shared {
+				c.ask("elements of %s have its keys in %s. Give each key the same meaning on all hosts, or share this map, too: else connections get something else after a failover", all[from].Name, u.From)
+				break
+			}
+		}
+	}
+}
+
+// inOrder puts each kept map before the maps that keep it, and the maps that are not shared at the end.
+// Linked maps become a group.
+func inOrder(all []*candidate) (sorted []*candidate) {
+	const why = "elements of these maps refer to each other, so they arrive in this order"
+	rest := slices.Clone(all)
+	for len(rest) > 0 {
+		next := slices.IndexFunc(rest, func(c *candidate) bool {
+			return c.Shared && !slices.ContainsFunc(rest, func(o *candidate) bool { return o != c && c.keeps(o) })
+		})
+		if next < 0 { // the rest keep each other, or are not shared
+			next = max(0, slices.IndexFunc(rest, func(c *candidate) bool { return c.Shared }))
+		}
+		c := rest[next]
+		rest = slices.Delete(rest, next, next+1)
+		group := ""
+		for _, linked := range sorted {
+			if !linked.keeps(c) && !c.keeps(linked) {
+				continue
+			}
+			was := cmp.Or(linked.Group, linked.Name)
+			if linked.Group == "" {
+				linked.explain("group", why)
+			}
+			group = cmp.Or(group, was)
+			for _, o := range sorted {
+				if o.Group == was || o == linked {
+					o.Group = group
+				}
+			}
+		}
+		if c.Group = group; group != "" {
+			c.explain("group", why)
+		}
+		sorted = append(sorted, c)
+	}
+	return sorted
+}

@@ -1,0 +1,35 @@
+package sample
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+// LowestPort is the lowest start of a port counter. A counter that wraps to less is rather an index of a table.
+const LowestPort = 1024
+
+// UsesOf returns the uses of one map.
+func UsesOf(all []code.Use, id uint32) []code.Use {
+	return slices.DeleteFunc(slices.Clone(all), func(u code.Use) bool { return u.Map != id })
+}
+
+// Inserts reports whether one of the uses inserts elements.
+func Inserts(uses []code.Use) bool {
+	return slices.ContainsFunc(uses, func(u code.Use) bool { return u.Does == code.Inserts })
+}
+
+// HasTimer reports whether values of this type have a bpf_timer.
+func HasTimer(l layout.Layout) bool {
+	return l.Type == "struct bpf_timer" ||
+		slices.ContainsFunc(l.Fields, func(f layout.Field) bool { return HasTimer(f.Layout) })
+}
+
+// IsStatistics reports whether a word in the name of a map says that it has statistics.
+func IsStatistics(name string) bool {
+	return slices.ContainsFunc(strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return r < 'a' || r > 'z' }), func(word string) bool {
+		return slices.Contains([]string{"stats", "statistics", "metrics"}, word)
+	})
+}

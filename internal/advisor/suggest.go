@@ -1,0 +1,225 @@
+package advisor
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+)
+
+// observation is a map of a program, and what happened in it while it was sampled.
+type observation struct {
+	target string // for the configuration
+	shape  mapwatch.Shape
+	mapwatch.Description
+	*sample.Watched // nil: the map was not opened
+
+	has       func(key []byte) bool // at present
+	typesFile string                // the object file that the types are from; empty: the map
+	err       error                 // why the map was not sampled
+	slow      bool                  // the budget allowed only a few reads
+	codeErr   error                 // why the programs could not be read
+
+	pool      *sample.Pool // of a queue, or of a map that may be a set of free ports; else nil
+	queueUses []code.Use   // what programs do with that queue
+}
+
+// uses returns what programs do with the map, if that is known.
+func (o *observation) uses() []code.Use {
+	if o.Watched == nil {
+		return nil
+	}
+	return o.Uses
+}
+
+// programsInsert reports whether programs are known to insert elements.
+func (o *observation) programsInsert() bool { return sample.Inserts(o.Uses) }
+
+// isScratch reports whether the type of the map says that it has no state.
+func (o *observation) isScratch() bool { return o.shape.IsPerCPU() && o.shape.IsArray() }
+
+// isTable reports whether the map was opened, and its keys are neither indexes nor prefixes.
+func (o *observation) isTable() bool {
+	return o.Watched != nil && o.has != nil && option.HasPlainKeys(o.shape)
+}
+
+// Sample reads a map of this host again and again, until duration has passed or ctx ends. The result
+// shows which fields the map needs. types is as option.MapOptions.Types.
+func Sample(ctx context.Context, kernel mapwatch.Kernel, target, types string, duration time.Duration) (mapwatch.Shape, *sample.Watched, error) {
+	m, err := kernel.Open(target)
+	if err != nil {
+		return mapwatch.Shape{}, nil, err
+	}
+	defer m.Close()
+	samples, err := newSamples(m, types)
+	if err != nil {
+		return m.Shape(), nil, err
+	}
+	w := newWatcher()
+	watched := w.add(samples, m)
+	if err := w.run(ctx, duration); err != nil || watched.err != nil {
+		return m.Shape(), nil, cmp.Or(err, watched.err)
+	}
+	return m.Shape(), samples, nil
+}
+
+// Suggest samples the maps of a program, as Sample does one, and proposes which of them hosts should share,
+// and how. A target can be a directory with pins (/sys/fs/bpf/nat/) or a pattern. Kept maps come before those
+// that keep them, and maps that are not shared come last.
+func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, types string, duration time.Duration) ([]Proposal, error) {
+	targets, err := expand(kernel, targets)
+	if err != nil {
+		return nil, err
+	}
+	observed, err := observe(ctx, kernel, targets, types, duration)
+	if err != nil {
+		return nil, err
+	}
+	proposals := propose(observed)
+	askTakeover(proposals, signOfPair())
+	return proposals, nil
+}
+
+// observe samples maps, and meanwhile reads the programs that use them.
+func observe(ctx context.Context, kernel mapwatch.Kernel, targets []string, types string, duration time.Duration) ([]observation, error) {
+	all, w := make([]observation, len(targets)), newWatcher()
+	defer w.closeQueues()
+	watched, ports := make([]*watchedMap, len(all)), make([]portKeys, len(all))
+	var typesErr error // why the file has no types for a map
+	var ids []uint32   // of the maps that were opened
+	for i, target := range targets {
+		o := &all[i]
+		o.target = target
+		if o.Description, o.err = kernel.Describe(target); o.Frozen {
+			continue
+		}
+		var opened []mapwatch.Map
+		if opened, o.err = o.open(kernel); o.err != nil {
+			o.pool = w.addQueue(kernel, target)
+			continue
+		}
+		for _, m := range opened {
+			defer m.Close()
+		}
+		o.shape, ids = opened[0].Shape(), append(ids, o.ID)
+		o.has = func(key []byte) bool {
+			return slices.ContainsFunc(opened, func(m mapwatch.Map) bool { _, err := m.Lookup(key); return err == nil })
+		}
+		var err error
+		if o.Watched, err = newSamples(opened[0], types); err == nil {
+			o.typesFile = types
+		} else {
+			typesErr = err
+		}
+		if !o.isScratch() {
+			watched[i] = w.add(o.Watched, opened...)
+		}
+		if strings.HasSuffix(o.target, "/*") {
+			o.NoCounts = true
+		} else {
+			ports[i] = readPortKeys(ctx, opened[0])
+		}
+	}
+	if typesErr != nil && !slices.ContainsFunc(all, func(o observation) bool { return o.typesFile != "" }) {
+		return nil, typesErr
+	}
+	var reading sync.WaitGroup
+	var uses []code.Use
+	var codeErr error
+	reading.Go(func() { uses, codeErr = kernel.Uses(ctx, ids) })
+	err := w.run(ctx, duration)
+	if reading.Wait(); err != nil {
+		return nil, err
+	}
+	for i, m := range watched {
+		o := &all[i]
+		if m != nil {
+			o.err, o.slow = m.err, w.isSlow(m)
+			if life := m.Life(sample.Advice{}); life.Born+life.Gone > 0 || m.InPart() {
+				o.pool = ports[i].takenSince(context.WithoutCancel(ctx), m.kernel[0])
+			}
+		}
+		if o.codeErr = codeErr; o.Watched != nil {
+			o.Uses = sample.UsesOf(uses, o.ID)
+		} else if o.pool != nil {
+			o.queueUses = sample.UsesOf(uses, o.ID)
+		}
+	}
+	return all, nil
+}
+
+// open opens the map, or all of its inner maps. The target then ends in /*.
+func (o *observation) open(kernel mapwatch.Kernel) (all []mapwatch.Map, err error) {
+	m, err := kernel.Open(o.target)
+	if err == nil {
+		return []mapwatch.Map{m}, nil
+	}
+	if !errors.Is(err, mapwatch.ErrType) {
+		return nil, err
+	}
+	inner, _ := kernel.Inner(o.target + "/*")
+	for _, target := range inner {
+		if m, err = kernel.Open(target); err == nil { // else it was just deleted, or all are of a wrong type
+			all = append(all, m)
+		}
+	}
+	if len(inner) > 0 {
+		o.target += "/*"
+	}
+	if len(all) == 0 {
+		return nil, err
+	}
+	return all, nil
+}
+
+// expand returns the maps that targets stand for, in their order and each once.
+func expand(kernel mapwatch.Kernel, targets []string) (found []string, err error) {
+	known := make(map[uint32]bool)
+	for _, target := range targets {
+		if strings.HasSuffix(target, "/") {
+			target += "*"
+		}
+		parsed, err := mapwatch.ParseTarget(target)
+		if err != nil {
+			return nil, err
+		}
+		pins := []string{target}
+		if parsed.IsPattern() {
+			if pins, err = kernel.Match(target); err != nil {
+				return nil, err
+			}
+		}
+		before := len(known)
+		var denied error
+		for _, pin := range pins {
+			d, err := kernel.Describe(pin)
+			if errors.Is(err, mapwatch.ErrPermission) {
+				denied = err
+			}
+			switch {
+			case parsed.IsPattern() && err != nil: // a program or a link
+			case err != nil:
+				return nil, err
+			case !known[d.ID]:
+				known[d.ID] = true
+				found = append(found, pin)
+			}
+		}
+		if parsed.IsPattern() && len(known) == before {
+			if denied != nil {
+				return nil, denied
+			}
+			return nil, fmt.Errorf("%w: no map is pinned at %s, or only maps that were named before", mapwatch.ErrNotFound, target)
+		}
+	}
+	return found, nil
+}
