@@ -8,7 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/internal/metrics"
 )
 
 const maxScrapes = 4 // at once
@@ -23,7 +23,7 @@ func (s *Server) metrics() http.Handler {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, of)
 	}
 	registry.MustRegister(
-		node.NewCollector(s.node.Observe),
+		metrics.NewCollector(s.node.Observe),
 		collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 		gauge("mapgossip_http_connections", "Connections to the debug endpoint.",

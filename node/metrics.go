@@ -4,22 +4,15 @@ import (
 	"context"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/mapgossip/mapgossip/internal/metrics"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // observeTimeout is how long the Node's goroutine may take to answer a scrape. Prometheus
 // gives up after 10 s by default.
 const observeTimeout = 5 * time.Second
-
-// Observation is what a Node knows of itself at one moment, in numbers.
-type Observation struct {
-	// Status has only Version, Started, Encrypted, Members and Network if the Node's
-	// goroutine did not answer.
-	Status
-	Answered bool
-	Lags     map[string]reconcile.Lags // by map name; how late entries of other members were
-	Now      time.Time
-}
 
 // Observe returns what metrics report. It blocks for 5 s at most. Safe for concurrent use.
 func (n *Node) Observe(ctx context.Context) Observation {
@@ -46,3 +39,13 @@ func (n *Node) Observe(ctx context.Context) Observation {
 	}
 	return o
 }
+
+// Collector returns the metrics of the Node for a Prometheus registry. Their names begin with
+// mapgossip_ and stay; docs/reference.md lists them.
+//
+// It reads everything at once when it is scraped, and nothing between scrapes. If the Node
+// does not answer within 5 s, or does not run, mapgossip_up is 0 and the metrics of its maps
+// are left out. Counters start at 0 with the Node, and a series whose labels are known is
+// there from the start. The number of series is bounded by the configured maps and the
+// members of the cluster; no label comes from keys or values. Safe for concurrent use.
+func (n *Node) Collector() prometheus.Collector { return metrics.NewCollector(n.Observe) }

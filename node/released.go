@@ -4,9 +4,12 @@ import (
 	"context"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/internal/metrics"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/internal/status"
@@ -91,6 +94,8 @@ func ParseKeys(text string, shape mapwatch.Shape, by layout.Layout) (Keys, error
 // KeyOf reads the text of one key of that many bytes, see ParseKeys. by is the key's type; it may be
 // unknown. Of two readings it returns the bytes in hex, and fields that are left out are zero.
 // Errors wrap ErrKey.
+//
+// Deprecated: use ParseKeys, which returns all readings.
 func KeyOf(text string, bytes int, by layout.Layout) ([]byte, error) {
 	keys, err := keytext.Parse(text, mapwatch.Shape{KeyBytes: bytes}, by)
 	if err != nil {
@@ -160,3 +165,13 @@ func ProposeTakeover(all []Proposal) { advisor.ProposeTakeover(all) }
 //
 // Deprecated: it was exported for the command suggest. Suggest returns the option.
 func PerCPUFor(w *sample.Watched, a sample.Advice) PerCPU { return advisor.PerCPUFor(w, a) }
+
+// Observation is what a Node knows of itself at one moment, in numbers.
+type Observation = metrics.Observation
+
+// NewCollector returns a collector as Node.Collector does, of what observe returns.
+//
+// Deprecated: use Node.Collector.
+func NewCollector(observe func(context.Context) Observation) prometheus.Collector {
+	return metrics.NewCollector(observe)
+}

@@ -1,15 +1,17 @@
-package node
+package metrics
 
 import (
 	"slices"
 	"testing"
+
+	"github.com/mapgossip/mapgossip/internal/status"
 )
 
 // TestMetricsOfTwins: two runs of one node ID are one series, because a registry refuses
 // duplicates.
 func TestMetricsOfTwins(t *testing.T) {
 	dead, alive := "dead", "alive"
-	got, states := others([]Member{
+	got, states := others([]status.Member{
 		{Node: "a", Self: true, State: alive},
 		{Node: "b", Name: "b-1", State: dead}, {Node: "b", Name: "b-2", State: alive}, {Node: "b", Name: "b-3", State: alive},
 		{Node: "c", Name: "c-1", State: alive}, {Node: "c", Name: "c-2", State: dead},

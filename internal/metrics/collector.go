@@ -1,13 +1,17 @@
-package node
+package metrics
 
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// What metrics are called.
+// Names of metrics and labels.
 const (
 	prefix = "mapgossip_"
 
@@ -25,31 +29,32 @@ type family struct {
 	kind prometheus.ValueType
 	// report passes the value of each series to one, with label values in the order of desc.
 	report func(o *observed, one series)
-	// ofNode: report needs the answer of the Node's goroutine, and is left out without it.
-	ofNode bool
+	// needsLoop: report needs the answer of the event loop, and is left out without it.
+	needsLoop bool
 }
 
 // series receives the value of one series.
 type series func(value float64, labels ...string)
 
+// Observation is what a member knows of itself at one moment, in numbers.
+type Observation struct {
+	// Status has only Version, Started, Encrypted, Members and Network if the event loop
+	// did not answer.
+	status.Status
+	Answered bool
+	Lags     map[string]reconcile.Lags // by map name; how late entries of other members were
+	Now      time.Time
+}
+
 // observed is what one scrape found.
 type observed struct {
 	Observation
-	others []Member       // that did not leave, each node ID once
-	states map[string]int // members by state, this one included
+	others []status.Member // that did not leave, each node ID once
+	states map[string]int  // members by state, this one included
 }
 
-// Collector returns the metrics of the Node for a Prometheus registry. Their names begin with
-// mapgossip_ and stay; docs/reference.md lists them.
-//
-// It reads everything at once when it is scraped, and nothing between scrapes. If the Node
-// does not answer within 5 s, or does not run, mapgossip_up is 0 and the metrics of its maps
-// are left out. Counters start at 0 with the Node, and a series whose labels are known is
-// there from the start. The number of series is bounded by the configured maps and the
-// members of the cluster; no label comes from keys or values. Safe for concurrent use.
-func (n *Node) Collector() prometheus.Collector { return NewCollector(n.Observe) }
-
-// NewCollector returns a collector as Node.Collector does, of what observe returns.
+// NewCollector returns a collector that calls observe once in each scrape. It is safe for concurrent
+// use if observe is.
 func NewCollector(observe func(context.Context) Observation) prometheus.Collector {
 	return collector{observe,
 		slices.Concat(stateFamilies(), memberFamilies(), mapFamilies(), captureFamilies(), applyFamilies(), networkFamilies()),
@@ -75,7 +80,7 @@ func (c collector) Collect(metrics chan<- prometheus.Metric) {
 	o := &observed{Observation: c.observe(context.Background())}
 	o.others, o.states = others(o.Members)
 	for _, f := range c.families {
-		if f.ofNode && !o.Answered {
+		if f.needsLoop && !o.Answered {
 			continue
 		}
 		f.report(o, func(value float64, labels ...string) {
@@ -90,7 +95,7 @@ func (c collector) Collect(metrics chan<- prometheus.Metric) {
 
 // others returns the other members that did not leave, with each node ID once, and how
 // many members are in each state, including this one.
-func others(members []Member) (remaining []Member, states map[string]int) {
+func others(members []status.Member) (remaining []status.Member, states map[string]int) {
 	states = make(map[string]int)
 	places := make(map[string]int)
 	for _, m := range members {
@@ -115,9 +120,9 @@ func newFamily(kind prometheus.ValueType, name, help string, labels []string, re
 	return family{desc: prometheus.NewDesc(prefix+name, help, labels, nil), kind: kind, report: report}
 }
 
-// ofNode returns f as a family that needs the answer of the Node's goroutine.
-func ofNode(f family) family {
-	f.ofNode = true
+// needsLoop returns f as a family that needs the answer of the event loop.
+func needsLoop(f family) family {
+	f.needsLoop = true
 	return f
 }
 

@@ -1,4 +1,4 @@
-package node
+package metrics
 
 import (
 	"math"
@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/mapgossip/mapgossip/internal/status"
 )
 
 // stateFamilies are about this member as a whole.
@@ -20,26 +22,26 @@ func stateFamilies() []family {
 			func(o *observed) float64 { return truth(o.Encrypted) }),
 		gauge("start_time_seconds", "When the agent started, in seconds since 1970.",
 			func(o *observed) float64 { return float64(o.Started.UnixMilli()) / 1000 }),
-		ofNode(gauge("ready", "1 if the maps are bound and filled from a member that was ready (/readyz says why not).",
+		needsLoop(gauge("ready", "1 if the maps are bound and filled from a member that was ready (/readyz says why not).",
 			func(o *observed) float64 { return truth(o.Ready) })),
-		ofNode(gauge("healthy", "1 if nothing needs a human (/healthz says what does).",
+		needsLoop(gauge("healthy", "1 if nothing needs a human (/healthz says what does).",
 			func(o *observed) float64 { return truth(o.Healthy) })),
-		ofNode(gauge("in_sync", "1 if, had any host died now, another one could carry all of its traffic: this member is ready, every living one is in sync, none is missed, and no seed leads to another cluster.",
+		needsLoop(gauge("in_sync", "1 if, had any host died now, another one could carry all of its traffic: this member is ready, every living one is in sync, none is missed, and no seed leads to another cluster.",
 			func(o *observed) float64 { return truth(o.InSync) })),
-		ofNode(gauge("conflicts", "Node IDs and addresses that two members have.",
+		needsLoop(gauge("conflicts", "Node IDs and addresses that two members have.",
 			func(o *observed) float64 { return float64(len(o.Conflicts)) })),
-		ofNode(gauge("splits", "Seeds that lead from this cluster to another one, or from another one to this one.",
+		needsLoop(gauge("splits", "Seeds that lead from this cluster to another one, or from another one to this one.",
 			func(o *observed) float64 { return float64(len(o.Splits)) })),
-		ofNode(gauge("state_error", "1 if there is a state directory and it cannot be written at present.",
+		needsLoop(gauge("state_error", "1 if there is a state directory and it cannot be written at present.",
 			func(o *observed) float64 { return truth(o.StateError != "") })),
-		ofNode(gauge("clock_offset_seconds", "This host's clock minus the median of the other living members' clocks.",
+		needsLoop(gauge("clock_offset_seconds", "This host's clock minus the median of the other living members' clocks.",
 			func(o *observed) float64 { return o.ClockOffsetMS / 1000 })),
 	}
 }
 
 // memberFamilies are about the other members. Those that left are only counted by state.
 func memberFamilies() []family {
-	ofMember := func(name, help string, value func(o *observed, m Member) float64) family {
+	ofMember := func(name, help string, value func(o *observed, m status.Member) float64) family {
 		return newFamily(prometheus.GaugeValue, name, help, []string{labelMember}, func(o *observed, one series) {
 			for _, m := range o.others {
 				one(value(o, m), m.Node)
@@ -54,13 +56,13 @@ func memberFamilies() []family {
 				}
 			}),
 		ofMember("member_in_sync", "1 if the member is alive, has each map that it is to have, its entries are equal, its kernel maps hold them all, and another member could take over from it (mapgossip members says what is wrong).",
-			func(_ *observed, m Member) float64 { return truth(m.InSync) }),
+			func(_ *observed, m status.Member) float64 { return truth(m.InSync) }),
 		ofMember("member_last_sync_seconds", "Time since the last comparison or complete exchange with the member; +Inf: none yet.",
-			func(o *observed, m Member) float64 { return age(m.LastSync, o.Now) }),
+			func(o *observed, m status.Member) float64 { return age(m.LastSync, o.Now) }),
 		ofMember("member_clock_offset_seconds", "The member's clock minus this host's, by the last probe; 0 before the first.",
-			func(_ *observed, m Member) float64 { return m.ClockOffsetMS / 1000 }),
+			func(_ *observed, m status.Member) float64 { return m.ClockOffsetMS / 1000 }),
 		ofMember("member_rtt_seconds", "Round-trip time of the last probe of the member; 0 before the first.",
-			func(_ *observed, m Member) float64 { return m.RTTMS / 1000 }),
+			func(_ *observed, m status.Member) float64 { return m.RTTMS / 1000 }),
 	}
 }
 
@@ -73,8 +75,8 @@ func age(at, now time.Time) float64 {
 }
 
 // mapFamily returns a family with one series for each map.
-func mapFamily(kind prometheus.ValueType, name, help string, value func(o *observed, m MapStatus) float64) family {
-	return ofNode(newFamily(kind, name, help, []string{labelMap}, func(o *observed, one series) {
+func mapFamily(kind prometheus.ValueType, name, help string, value func(o *observed, m status.MapStatus) float64) family {
+	return needsLoop(newFamily(kind, name, help, []string{labelMap}, func(o *observed, one series) {
 		for _, m := range o.Maps {
 			one(value(o, m), m.Name)
 		}
@@ -82,65 +84,65 @@ func mapFamily(kind prometheus.ValueType, name, help string, value func(o *obser
 }
 
 // mapCounter returns a family of one of the Counters.
-func mapCounter(name, help string, count func(c Counters) uint64) family {
-	return mapFamily(prometheus.CounterValue, name, help, func(_ *observed, m MapStatus) float64 { return float64(count(m.Counters)) })
+func mapCounter(name, help string, count func(c status.Counters) uint64) family {
+	return mapFamily(prometheus.CounterValue, name, help, func(_ *observed, m status.MapStatus) float64 { return float64(count(m.Counters)) })
 }
 
 // mapFamilies are about what the maps hold.
 func mapFamilies() []family {
-	ofMap := func(name, help string, value func(m MapStatus) float64) family {
-		return mapFamily(prometheus.GaugeValue, name, help, func(_ *observed, m MapStatus) float64 { return value(m) })
+	ofMap := func(name, help string, value func(m status.MapStatus) float64) family {
+		return mapFamily(prometheus.GaugeValue, name, help, func(_ *observed, m status.MapStatus) float64 { return value(m) })
 	}
 	return []family{
-		ofNode(newFamily(prometheus.GaugeValue, "map_info", "1; how the map is replicated is in the labels.", []string{labelMap, "type", "capture", labelDirection},
+		needsLoop(newFamily(prometheus.GaugeValue, "map_info", "1; how the map is replicated is in the labels.", []string{labelMap, "type", "capture", labelDirection},
 			func(o *observed, one series) {
 				for _, m := range o.Maps {
 					one(1, m.Name, m.Type, m.Capture, string(m.Direction))
 				}
 			})),
 		ofMap("map_bound", "1 if the kernel map is there and was read.",
-			func(m MapStatus) float64 { return truth(m.Bound) }),
+			func(m status.MapStatus) float64 { return truth(m.Bound) }),
 		ofMap("map_members", "Living members that have the map, this one included.",
-			func(m MapStatus) float64 { return float64(m.Members) }),
+			func(m status.MapStatus) float64 { return float64(m.Members) }),
 		ofMap("map_error", "1 if something is wrong with the map (mapgossip maps says what).",
-			func(m MapStatus) float64 { return truth(m.Error != "") }),
+			func(m status.MapStatus) float64 { return truth(m.Error != "") }),
 		ofMap("map_layouts_differ", "1 if living members have maps of this name with different types or sizes (mapgossip maps lists them).",
-			func(m MapStatus) float64 { return truth(m.Layouts != "") }),
+			func(m status.MapStatus) float64 { return truth(m.Layouts != "") }),
 		ofMap("map_entries", "Entries that this member knows, without tombstones.",
-			func(m MapStatus) float64 { return float64(m.Entries) }),
+			func(m status.MapStatus) float64 { return float64(m.Entries) }),
 		ofMap("map_max_entries", "Entries that the kernel map can hold.",
-			func(m MapStatus) float64 { return float64(m.MaxEntries) }),
+			func(m status.MapStatus) float64 { return float64(m.MaxEntries) }),
 		ofMap("map_tombstones", "Deletes that this member remembers.",
-			func(m MapStatus) float64 { return float64(m.Tombstones) }),
+			func(m status.MapStatus) float64 { return float64(m.Tombstones) }),
 		ofMap("map_tombstones_held_back", "1 if deletes are remembered longer than necessary because they wait for a member or a seed.",
-			func(m MapStatus) float64 { return truth(m.HeldBackBy != "") }),
+			func(m status.MapStatus) float64 { return truth(m.HeldBackBy != "") }),
 		ofMap("map_pending_apply", "Entries that the kernel map lacks: in flight, or refused because the map is full or frozen.",
-			func(m MapStatus) float64 { return float64(m.PendingApply) }),
+			func(m status.MapStatus) float64 { return float64(m.PendingApply) }),
 		ofMap("map_standby", "1 if the map is on standby: entries of other members wait for a takeover (apply=takeover).",
-			func(m MapStatus) float64 { return truth(m.Role == RoleStandby) }),
+			func(m status.MapStatus) float64 { return truth(m.Role == status.RoleStandby) }),
 		ofMap("map_held", "Entries that a takeover would write to the kernel map.",
-			func(m MapStatus) float64 { return float64(m.Held) }),
+			func(m status.MapStatus) float64 { return float64(m.Held) }),
 		ofMap("map_evicted", "Entries that the kernel evicted to make room (LRU) and that are not written here again.",
-			func(m MapStatus) float64 { return float64(m.Evicted) }),
+			func(m status.MapStatus) float64 { return float64(m.Evicted) }),
 		ofMap("map_unsettled", "Keys that are being looked up because the order of their changes is in doubt.",
-			func(m MapStatus) float64 { return float64(m.Unsettled) }),
+			func(m status.MapStatus) float64 { return float64(m.Unsettled) }),
 		ofMap("map_doubt_seconds", "For how long keys have been in doubt: since the kernel last told all changes, or since their lookup was due; 0 if none is.",
-			func(m MapStatus) float64 { return m.Doubt }),
+			func(m status.MapStatus) float64 { return m.Doubt }),
 		mapFamily(prometheus.GaugeValue, "last_scan_seconds", "Time since the kernel map was last compared as a whole; +Inf: never yet.",
-			func(o *observed, m MapStatus) float64 { return age(m.LastScan, o.Now) }),
-		ofNode(newFamily(prometheus.GaugeValue, "map_room_waiting", "Entries that the other member's kernel map had no room for, by its last report.", []string{labelMap, labelMember},
+			func(o *observed, m status.MapStatus) float64 { return age(m.LastScan, o.Now) }),
+		needsLoop(newFamily(prometheus.GaugeValue, "map_room_waiting", "Entries that the other member's kernel map had no room for, by its last report.", []string{labelMap, labelMember},
 			func(o *observed, one series) {
 				for _, m := range o.Maps {
 					for _, other := range o.others {
 						waiting := 0
-						if i := slices.IndexFunc(other.Room, func(r Room) bool { return r.Map == m.Name }); i >= 0 {
+						if i := slices.IndexFunc(other.Room, func(r status.Room) bool { return r.Map == m.Name }); i >= 0 {
 							waiting = other.Room[i].Waiting
 						}
 						one(float64(waiting), m.Name, other.Node)
 					}
 				}
 			})),
-		ofNode(newFamily(prometheus.CounterValue, "differences_found_total", "Comparisons with another member that found the map to differ.", []string{labelMap},
+		needsLoop(newFamily(prometheus.CounterValue, "differences_found_total", "Comparisons with another member that found the map to differ.", []string{labelMap},
 			func(o *observed, one series) {
 				for _, m := range o.Maps {
 					one(float64(o.Network.Differences[m.Name]), m.Name)
@@ -153,37 +155,37 @@ func mapFamilies() []family {
 func captureFamilies() []family {
 	return []family{
 		mapCounter("captured_total", "Records of local changes.",
-			func(c Counters) uint64 { return c.Captured }),
+			func(c status.Counters) uint64 { return c.Captured }),
 		mapCounter("capture_own_total", "Writes of this agent, recognised in the kernel and not taken for local changes.",
-			func(c Counters) uint64 { return c.Own }),
+			func(c status.Counters) uint64 { return c.Own }),
 		mapCounter("capture_failed_total", "Operations of others on the map that failed and changed nothing.",
-			func(c Counters) uint64 { return c.Failed }),
+			func(c status.Counters) uint64 { return c.Failed }),
 		mapCounter("capture_dropped_total", "Records lost because the ring buffer was full; a scan finds the changes.",
-			func(c Counters) uint64 { return c.Dropped }),
+			func(c status.Counters) uint64 { return c.Dropped }),
 		mapCounter("capture_missed_total", "Changes that no hook saw because the kernel skipped it, all maps of that type on the host together; a scan finds them.",
-			func(c Counters) uint64 { return c.Missed }),
+			func(c status.Counters) uint64 { return c.Missed }),
 		mapCounter("capture_caught_total", "Of captured: by the second program of a hook, because the first was skipped.",
-			func(c Counters) uint64 { return c.Caught }),
+			func(c status.Counters) uint64 { return c.Caught }),
 		mapCounter("local_changes_total", "Local changes that became entries.",
-			func(c Counters) uint64 { return c.Local }),
+			func(c status.Counters) uint64 { return c.Local }),
 		mapCounter("echoes_total", "Writes of this agent that came back as records and were recognised by their content.",
-			func(c Counters) uint64 { return c.Echoes }),
+			func(c status.Counters) uint64 { return c.Echoes }),
 		mapCounter("scans_total", "Comparisons of the whole kernel map.",
-			func(c Counters) uint64 { return c.Scans }),
+			func(c status.Counters) uint64 { return c.Scans }),
 		mapCounter("scan_found_total", "Keys that a scan found to differ, confirmed by a lookup.",
-			func(c Counters) uint64 { return c.ScanFound }),
+			func(c status.Counters) uint64 { return c.ScanFound }),
 		mapCounter("settled_total", "Keys that were looked up because the order of their changes was in doubt.",
-			func(c Counters) uint64 { return c.Settled }),
+			func(c status.Counters) uint64 { return c.Settled }),
 		mapCounter("settle_writes_total", "Of settled: older writes of this agent that were overwritten.",
-			func(c Counters) uint64 { return c.SettleWrites }),
+			func(c status.Counters) uint64 { return c.SettleWrites }),
 		mapCounter("settle_stamps_total", "Of settled: local changes without a record.",
-			func(c Counters) uint64 { return c.SettleStamps }),
+			func(c status.Counters) uint64 { return c.SettleStamps }),
 		mapCounter("refreshed_total", "New versions of elements that a program of this host uses but does not change (refresh).",
-			func(c Counters) uint64 { return c.Refreshed }),
+			func(c status.Counters) uint64 { return c.Refreshed }),
 		mapCounter("undeleted_total", "Local deletes that do not count for the cluster and were undone (deletes).",
-			func(c Counters) uint64 { return c.Undeleted }),
+			func(c status.Counters) uint64 { return c.Undeleted }),
 		mapCounter("evictions_total", "Keys that the kernel evicted to make room (LRU).",
-			func(c Counters) uint64 { return c.Evicted }),
+			func(c status.Counters) uint64 { return c.Evicted }),
 	}
 }
 
@@ -191,24 +193,24 @@ func captureFamilies() []family {
 func applyFamilies() []family {
 	return []family{
 		mapCounter("remote_changes_total", "Entries of other members that were newer than what this one had.",
-			func(c Counters) uint64 { return c.Remote }),
+			func(c status.Counters) uint64 { return c.Remote }),
 		mapCounter("applied_total", "Writes that the kernel took.",
-			func(c Counters) uint64 { return c.Applied }),
+			func(c status.Counters) uint64 { return c.Applied }),
 		mapCounter("apply_errors_total", "Writes that the kernel refused; the agent retries them.",
-			func(c Counters) uint64 { return c.ApplyErrors }),
+			func(c status.Counters) uint64 { return c.ApplyErrors }),
 		mapCounter("future_times_refused_total", "Entries of other members that had to wait because their time was too far ahead (--max-clock-skew).",
-			func(c Counters) uint64 { return c.FutureTimes }),
+			func(c status.Counters) uint64 { return c.FutureTimes }),
 		mapCounter("deleted_refused_total", "Entries of other members that were refused because they had been deleted.",
-			func(c Counters) uint64 { return c.Deleted }),
+			func(c status.Counters) uint64 { return c.Deleted }),
 		mapCounter("expired_total", "Entries deleted because no member had written or refreshed them for long (expire).",
-			func(c Counters) uint64 { return c.Expired }),
+			func(c status.Counters) uint64 { return c.Expired }),
 		mapCounter("tombstones_collected_total", "Deletes that all members had and that were forgotten.",
-			func(c Counters) uint64 { return c.Collected }),
+			func(c status.Counters) uint64 { return c.Collected }),
 	}
 }
 
 // networkFamilies are about what went between this member and the others. They need no
-// answer of the Node's goroutine.
+// answer of the event loop.
 func networkFamilies() []family {
 	counter := func(name, help string, count func(o *observed) uint64) family {
 		return newFamily(prometheus.CounterValue, name, help, nil, func(o *observed, one series) { one(float64(count(o))) })
