@@ -59,7 +59,7 @@ const (
 // binding is one configured map with the kernel map that its target leads to. Only the
 // owner uses it.
 type binding struct {
-	MapConfig
+	option.Parsed
 	*reconcile.Map
 	kernel       hostMap        // nil while waiting
 	shape        mapwatch.Shape // in shared form, see translated
@@ -103,7 +103,7 @@ type binding struct {
 // absentMap is a configured map of unknown type and sizes: its target has never led to a
 // map.
 type absentMap struct {
-	MapConfig
+	option.Parsed
 	why error
 }
 
@@ -117,19 +117,18 @@ var (
 // openMaps opens every configured map, those of patterns last. A map that is not there yet is
 // no error. The error joins those of all other maps.
 func (n *inventory) openMaps() error {
-	n.configured = n.config.Maps
 	for _, c := range n.configured {
-		if !option.IsPattern(c) {
+		if !option.IsPattern(c.MapConfig) {
 			n.targets = append(n.targets, c)
 		}
 	}
 	err := n.openTargets(n.targets)
 	explicit := n.targets
 	n.targets = n.expand(n.configured, n.kernelMaps())
-	return errors.Join(err, n.openTargets(slices.DeleteFunc(slices.Clone(n.targets), func(c MapConfig) bool { return slices.Contains(explicit, c) })))
+	return errors.Join(err, n.openTargets(slices.DeleteFunc(slices.Clone(n.targets), func(c option.Parsed) bool { return slices.ContainsFunc(explicit, c.Equal) })))
 }
 
-func (n *inventory) openTargets(targets []MapConfig) error {
+func (n *inventory) openTargets(targets option.Set) error {
 	var faults []error
 	for _, c := range targets {
 		m, err := n.open(c)
@@ -152,14 +151,14 @@ func (n *inventory) openTargets(targets []MapConfig) error {
 }
 
 // mayCome reports whether the map may come later, after Open has failed with err.
-func mayCome(c MapConfig, err error) bool {
+func mayCome(c option.Parsed, err error) bool {
 	target, _ := mapwatch.ParseTarget(c.Target)
 	return errors.Is(err, mapwatch.ErrNotFound) && target.ID == 0 // no later map gets this ID
 }
 
 // fitsShape returns an error if an option does not suit the type of the map.
-func fitsShape(c MapConfig, shape mapwatch.Shape) error {
-	if wrong := option.NotWithCopies(c.MapOptions); option.HasInner(c) && wrong != "" {
+func fitsShape(c option.Parsed, shape mapwatch.Shape) error {
+	if wrong := option.NotWithCopies(c.MapOptions); option.HasInner(c.MapConfig) && wrong != "" {
 		return fmt.Errorf("%w: %s is for a single map, and %s stands for several: leave one out", ErrConfig, wrong, c.Target)
 	}
 	if c.Evict != "" && !shape.Evicts() {
@@ -170,7 +169,7 @@ func fitsShape(c MapConfig, shape mapwatch.Shape) error {
 
 // checkTarget returns an error if m cannot be the map that c describes: another name has it
 // already, or an option does not suit its type.
-func (n *inventory) checkTarget(c MapConfig, m hostMap) error {
+func (n *inventory) checkTarget(c option.Parsed, m hostMap) error {
 	taken := n.kernelMaps()
 	for _, id := range m.ids() {
 		if name := taken[id]; name != "" && name != c.Name {
@@ -189,9 +188,9 @@ func oneKernelMap(a, b string, id uint32) error {
 
 // addMap adds the binding of a map of that shape. kernel is nil if there is no kernel map
 // yet.
-func (n *inventory) addMap(c MapConfig, shape mapwatch.Shape, kernel hostMap) *binding {
-	b := &binding{MapConfig: c, shape: shape, kernel: kernel, capture: capture{index: -1},
-		entries: n.entriesName(c),
+func (n *inventory) addMap(c option.Parsed, shape mapwatch.Shape, kernel hostMap) *binding {
+	b := &binding{Parsed: c, shape: shape, kernel: kernel, capture: capture{index: -1},
+		entries: n.entriesName(c.MapConfig),
 		Map:     reconcile.New(shape, n.rules(c), n.config.Node, n.hlc, n.seed)}
 	b.fields = b.translation().String()
 	if kernel != nil {
@@ -236,7 +235,7 @@ func (n *inventory) addSaved(saved map[string]mapMeta) {
 			absent = append(absent, a)
 			continue
 		}
-		b := n.addMap(a.MapConfig, mapwatch.Shape{Target: a.Target, Type: was.Type, KeyBytes: was.KeyBytes, ValueBytes: was.ValueBytes}, nil)
+		b := n.addMap(a.Parsed, mapwatch.Shape{Target: a.Target, Type: was.Type, KeyBytes: was.KeyBytes, ValueBytes: was.ValueBytes}, nil)
 		b.gone, b.fields = a.why, was.Fields
 		n.addCounts(b, was.Counters)
 	}
@@ -250,16 +249,16 @@ func (n *owner) bindDue(ctx context.Context) {
 		n.ignoreReplaced()
 		return
 	}
-	if targets := n.expand(n.configured, n.kernelMaps()); !slices.Equal(targets, n.targets) {
+	if targets := n.expand(n.configured, n.kernelMaps()); !slices.EqualFunc(targets, n.targets, option.Parsed.Equal) {
 		n.setTargets(ctx, targets)
 	}
 	n.followPins(ctx)
 	absent := n.absent[:0]
 	for _, a := range n.absent {
-		m, err := n.open(a.MapConfig)
+		m, err := n.open(a.Parsed)
 		if err == nil {
-			if err = n.checkTarget(a.MapConfig, m); err == nil {
-				n.addLate(a.MapConfig, m)
+			if err = n.checkTarget(a.Parsed, m); err == nil {
+				n.addLate(a.Parsed, m)
 				continue
 			}
 			m.Close()
@@ -273,7 +272,7 @@ func (n *owner) bindDue(ctx context.Context) {
 			continue
 		}
 		if b.kernel == nil && n.kernel.Now() >= b.retryAt {
-			m, err := n.open(b.MapConfig)
+			m, err := n.open(b.Parsed)
 			n.bindTo(ctx, b, m, err)
 		} else if b.kernel != nil {
 			m, err := n.successor(b)
@@ -319,7 +318,7 @@ func (n *owner) ignoreReplaced() {
 // its place. err is the error of opening m.
 func (n *owner) bindTo(ctx context.Context, b *binding, m hostMap, err error) {
 	if err == nil {
-		if err = n.checkTarget(b.MapConfig, m); err != nil {
+		if err = n.checkTarget(b.Parsed, m); err != nil {
 			m.Close()
 		}
 	}

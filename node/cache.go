@@ -7,7 +7,6 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -78,8 +77,7 @@ func (n *owner) owners(b *binding, members []string) func(member string) bool {
 	case m != nil && slices.ContainsFunc(m.into.maps, func(one mapwatch.Map) bool { return !one.Shape().Evicts() }):
 		// A lookup leaves no trace in a hash map, and after a failover programs use the flows of the host that is gone.
 		return func(string) bool { return true }
-	case b.Free != "" || b.Keeps != "" || option.KeptIn(b.MapConfig, n.targets) || b.Refresh > 0 || b.Timer > 0:
-		// The entry also holds a port, keeps other elements, or gets the refreshes. A drop would end that.
+	case n.targets.NeedsEntries(&b.Parsed):
 		return func(member string) bool {
 			_, counts := slices.BinarySearch(members, member)
 			return counts

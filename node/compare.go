@@ -49,7 +49,7 @@ type configuredMaps struct {
 
 // configuredMaps is for the owner, or before Run.
 func (n *inventory) configuredMaps() configuredMaps {
-	now := configuredMaps{targets: slices.Clone(n.targets), leftOut: slices.Collect(maps.Keys(n.patterns.intended))}
+	now := configuredMaps{targets: n.targets.Configs(), leftOut: slices.Collect(maps.Keys(n.patterns.intended))}
 	for _, b := range n.maps {
 		if b.kernel != nil && b.stage != leaving {
 			now.ids = append(now.ids, b.kernel.ids()...)

@@ -121,12 +121,12 @@ func (c Config) Validate() error {
 			fault(f.Option, "map %s: %w", m.Name, f.Err)
 		}
 	}
-	for _, wrong := range c.keepFaults() {
+	for _, wrong := range option.LinkFaults(c.Maps) {
 		faults = append(faults, wrong)
 	}
 	if err := option.ValidName("node ID", c.Node, 128); err != nil {
 		fault("Node", "%w", err)
-	} else if here, _ := c.split(); len(here) == 0 && len(c.Maps) > 0 {
+	} else if here, _ := option.InForce(c.Maps, c.Node); len(here) == 0 && len(c.Maps) > 0 {
 		fault("Maps", "no map is for this member, %s: members= names others for each", c.Node)
 	}
 	if err := option.ValidName("cluster name", c.Cluster, 128); err != nil {
@@ -177,22 +177,13 @@ const (
 	minInterval = 10 * time.Millisecond
 )
 
-// split returns the maps that are for this member, and those that are for others only.
-func (c Config) split() (here, elsewhere []MapConfig) {
-	for _, m := range c.Maps {
-		if option.IsFor(m.MapOptions, c.Node) {
-			here = append(here, m)
-		} else {
-			elsewhere = append(elsewhere, m)
-		}
-	}
-	return here, elsewhere
-}
-
 // InForce returns the maps that this member is to have, with the options that it gives them: also those of their
 // profiles, and those that follow from other maps whose elements refer to them (Keeps). elsewhere are the maps that
 // only other members are to have.
 func (c Config) InForce() (here, elsewhere []MapConfig) {
-	here, elsewhere = c.split()
-	return option.WithKept(option.WithProfiles(here)), elsewhere
+	own, others := option.InForce(c.Maps, c.Node)
+	return own.Configs(), others.Configs()
 }
+
+// Warnings returns what the configuration does and may not be meant to do. The caller has validated c.
+func (c Config) Warnings() []string { return option.Warnings(c.Maps) }

@@ -42,9 +42,9 @@ type group struct {
 
 // openCopies opens the maps that c describes. The error wraps mapwatch.ErrNotFound while one is
 // missing.
-func (n *inventory) openCopies(c MapConfig) (hostMap, error) {
+func (n *inventory) openCopies(c option.Parsed) (hostMap, error) {
 	m := &copies{kernel: n.kernel}
-	err := m.open(c)
+	err := m.open(c.MapConfig)
 	if err == nil {
 		err = m.fit()
 	}

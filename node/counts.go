@@ -67,7 +67,7 @@ func (n *inventory) addCounts(b *binding, counters int) {
 	shape.MaxEntries = b.shape.MaxEntries
 	c := MapConfig{Name: b.Name + countsSuffix}
 	b.sums = counts
-	b.counts = &binding{MapConfig: c, Map: counts.Map, shape: shape, fields: b.fields, stage: waiting,
+	b.counts = &binding{Parsed: option.Parse(c), Map: counts.Map, shape: shape, fields: b.fields, stage: waiting,
 		capture: capture{index: -1}, entries: n.entriesName(c)}
 	n.byName[c.Name] = b.counts
 	b.setAuthor()

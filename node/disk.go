@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 	"github.com/mapgossip/mapgossip/node/state"
@@ -255,7 +256,7 @@ func (b *binding) meta(boot string) mapMeta {
 	}
 	showedUse := ""
 	if b.Signs.Last() != 0 {
-		showedUse = signOptions(b.MapConfig)
+		showedUse = option.ActivityOptions(b.MapConfig)
 	}
 	return mapMeta{ShowedUse: showedUse, Type: b.shape.Type, KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Since: b.since,
 		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.shape.ID, Progress: b.Store.Progress().Report(),
@@ -301,7 +302,7 @@ func (n *inventory) openState() error {
 	files := n.config.StateFS
 	if files == nil {
 		if n.config.StateDir == "" {
-			if slices.ContainsFunc(n.configured, func(c MapConfig) bool { return c.Apply == ApplyTakeover }) {
+			if slices.ContainsFunc(n.configured, func(c option.Parsed) bool { return c.Apply == ApplyTakeover }) {
 				n.log.Warn("without state-dir, maps with apply=takeover are on standby after each restart of the agent")
 			}
 			return nil
@@ -376,7 +377,7 @@ func (n *inventory) restore(b *binding, was mapMeta, saved *state.Saved, outdate
 	if n.config.CapturePins != "" && b.ExpectReplay(n.openedAt) {
 		n.replaying = true
 	}
-	if was.ShowedUse == signOptions(b.MapConfig) {
+	if was.ShowedUse == option.ActivityOptions(b.MapConfig) {
 		b.Signs.RecallUse(n.kernel.Now())
 	} else if was.ShowedUse == "" {
 		b.Signs.RecallNoUse()

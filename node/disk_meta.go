@@ -49,7 +49,7 @@ type mapMeta struct {
 	EvictedNone bool  `json:"evicted_none,omitempty"`
 	Horizon     int64 `json:"horizon,omitempty"` // reconcile.Cache.Horizon
 
-	ShowedUse string `json:"showed_use,omitempty"` // elements did, with these MapConfig.signOptions; empty: none has
+	ShowedUse string `json:"showed_use,omitempty"` // elements did, with these option.ActivityOptions; empty: none has
 	Changing  bool   `json:"changing,omitempty"`   // a program changed an element within Expire before this was saved
 }
 

@@ -34,8 +34,8 @@ type hostMap interface {
 }
 
 // open opens what c describes.
-func (n *inventory) open(c MapConfig) (hostMap, error) {
-	if option.HasCopies(c) {
+func (n *inventory) open(c option.Parsed) (hostMap, error) {
+	if option.HasCopies(c.MapConfig) {
 		return n.openCopies(c)
 	}
 	m, err := n.openOne(c.Target)
@@ -47,8 +47,8 @@ func (n *inventory) open(c MapConfig) (hostMap, error) {
 
 // openUntranslated is open without the fields of c, for a pattern: which of its options a map takes
 // depends on its type.
-func (n *inventory) openUntranslated(c MapConfig) (hostMap, error) {
-	if option.HasCopies(c) {
+func (n *inventory) openUntranslated(c option.Parsed) (hostMap, error) {
+	if option.HasCopies(c.MapConfig) {
 		return n.openCopies(c)
 	}
 	m, err := n.openOne(c.Target)
@@ -77,7 +77,7 @@ func (n *inventory) successor(b *binding) (hostMap, error) {
 		return nil, gone
 	}
 	if option.HasCopies(b.MapConfig) {
-		m, err := n.openCopies(b.MapConfig)
+		m, err := n.openCopies(b.Parsed)
 		if err != nil {
 			gone = fmt.Errorf("%w; %w", gone, err)
 		}
@@ -87,7 +87,7 @@ func (n *inventory) successor(b *binding) (hostMap, error) {
 	if err != nil {
 		return nil, gone
 	}
-	m, err := n.translate(b.MapConfig, found)
+	m, err := n.translate(b.Parsed, found)
 	if err != nil {
 		return nil, fmt.Errorf("%w; %w", gone, err)
 	}

@@ -28,8 +28,8 @@ func missing(known map[string]gossip.Missing) []Missing {
 // out. Pins of others can be many, and have names that no map of ours can have.
 func (n *inventory) parts() (parts []gossip.Part) {
 	for _, c := range n.elsewhere {
-		if !option.IsPattern(c) {
-			parts = append(parts, gossip.Part{Map: c.Name, Members: strings.Split(c.Members, "\n"), LeftOut: true})
+		if !option.IsPattern(c.MapConfig) {
+			parts = append(parts, gossip.Part{Map: c.Name, Members: c.MemberPatterns, LeftOut: true})
 		}
 	}
 	for _, c := range n.targets {
@@ -37,11 +37,8 @@ func (n *inventory) parts() (parts []gossip.Part) {
 			continue
 		}
 		b := n.byName[c.Name]
-		part := gossip.Part{Map: c.Name, Role: string(n.role(c)),
+		part := gossip.Part{Map: c.Name, Members: c.MemberPatterns, Role: string(n.role(c.MapConfig)),
 			Deaf: c.Direction == DirectionSend || b != nil && b.frozen, Mute: c.Direction == DirectionReceive}
-		if c.Members != "" {
-			part.Members = strings.Split(c.Members, "\n")
-		}
 		parts = append(parts, part)
 	}
 	for _, p := range n.patterns.unshared {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -385,7 +386,7 @@ func (l *lasting) saysOf(t *testing.T, member, why string) {
 // TestPartsBeginWithMaps: pins that are left out take no room from maps, and no other member refuses
 // their names.
 func TestPartsBeginWithMaps(t *testing.T) {
-	n := &inventory{targets: []MapConfig{{Name: "flows"}}, patterns: patterns{unshared: []gossip.Part{{Map: "a copy", LeftOut: true}, {Map: "stats", LeftOut: true}}}}
+	n := &inventory{targets: option.ParseAll([]MapConfig{{Name: "flows"}}), patterns: patterns{unshared: []gossip.Part{{Map: "a copy", LeftOut: true}, {Map: "stats", LeftOut: true}}}}
 	var names []string
 	for _, p := range n.parts() {
 		names = append(names, p.Map)

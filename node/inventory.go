@@ -9,6 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/clock"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -35,11 +36,11 @@ type inventory struct {
 	unshared atomic.Pointer[[]string] // see findUnshared; nil: not known
 
 	// After New, only the owner uses the following fields.
-	configured []MapConfig // may have patterns
+	configured option.Set // may have patterns
 	patterns   patterns
-	targets    []MapConfig // what configured stands for, in the same order
-	elsewhere  []MapConfig // the maps that only other members are to have
-	maps       []*binding  // those whose type and sizes are known, and those that are leaving
+	targets    option.Set // what configured stands for, in the same order
+	elsewhere  option.Set // the maps that only other members are to have
+	maps       []*binding // those whose type and sizes are known, and those that are leaving
 	byName     map[string]*binding
 	absent     []absentMap // the others
 	roles      roles

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -160,7 +159,7 @@ func (n *owner) hear(now int64) {
 		switch {
 		case keeper.Unsettled.Reviving() && keeper.Keeps != "":
 			return
-		case keeper.Keeps == "" && keeper.Refresh == 0 && !n.hasBeside(keeper.MapConfig):
+		case keeper.Keeps == "" && keeper.Refresh == 0 && !n.targets.HasBeside(&keeper.Parsed):
 		case keeper.readFrom == 0: // its first scan is not over
 			return
 		default:
@@ -213,13 +212,13 @@ func refer(r *schema.Reference, from hostMap, e crdt.Entry, to hostMap) (key []b
 func (n *owner) linksOf(b *binding) []link {
 	if b.made.keeps != b.Keeps || b.made.types != b.Types || b.made.kernel != b.kernel {
 		b.made.keeps, b.made.types, b.made.kernel = b.Keeps, b.Types, b.kernel
-		b.links, b.keepError = linksIn(b.MapConfig, b.kernel)
+		b.links, b.keepError = linksIn(b.Parsed, b.kernel)
 	}
 	return b.links
 }
 
 // typesIn returns the types of a kernel map in host form: those of the file Types, or else the kernel's.
-func typesIn(c MapConfig, m hostMap) (key, value layout.Layout, err error) {
+func typesIn(c option.Parsed, m hostMap) (key, value layout.Layout, err error) {
 	host := m.watched()[0]
 	if c.Types != "" {
 		return option.FileTypes(c.Types, host.Shape())
@@ -229,7 +228,7 @@ func typesIn(c MapConfig, m hostMap) (key, value layout.Layout, err error) {
 }
 
 // linksIn returns what Keeps says in a kernel map.
-func linksIn(c MapConfig, m hostMap) (links []link, err error) {
+func linksIn(c option.Parsed, m hostMap) (links []link, err error) {
 	if c.Keeps == "" {
 		return nil, nil
 	}
@@ -239,21 +238,20 @@ func linksIn(c MapConfig, m hostMap) (links []link, err error) {
 		return nil, err
 	}
 	var faults []error
-	for line := range strings.SplitSeq(c.Keeps, "\n") {
-		to, text, _ := strings.Cut(line, "=")
-		r, err := schema.CompileReference(text, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value})
+	for _, l := range c.Links {
+		r, err := schema.CompileReference(l.Key, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value})
 		if err != nil {
-			faults = append(faults, fmt.Errorf("%w: keeps %s: %w", ErrConfig, line, err))
+			faults = append(faults, fmt.Errorf("%w: keeps %s: %w", ErrConfig, l.Line, err))
 			continue
 		}
-		links = append(links, link{text: line, to: strings.TrimSpace(to), key: r})
+		links = append(links, link{text: l.Line, to: l.Map, key: r})
 	}
 	return links, errors.Join(faults...)
 }
 
 // checkLinks returns an error for each line of Keeps whose parts do not make up a key of the other map.
 // If one of the two kernel maps is not bound yet, the status says so later.
-func (n *inventory) checkLinks(maps []MapConfig) error {
+func (n *inventory) checkLinks(maps option.Set) error {
 	kernels := make(map[string]hostMap)
 	for _, c := range maps {
 		if b := n.byName[c.Name]; b != nil && b.kernel != nil && b.Target == c.Target {
@@ -295,62 +293,6 @@ func (l *link) misfit(to hostMap) error {
 }
 
 // rules returns the options of a map in the form that reconcile.Map takes.
-func (n *inventory) rules(c MapConfig) reconcile.Options {
-	o, refresh := ownRules(c), time.Duration(0)
-	for _, keeper := range n.targets {
-		if keeper.Keeps != "" {
-			refresh = max(refresh, keeper.Refresh)
-		}
-	}
-	if option.KeptIn(c, n.targets) {
-		o.Kept = 2 * cmp.Or(refresh, DefaultScanInterval)
-	}
-	o.Beside = n.hasBeside(c)
-	o.Connections = c.Expire > 0 && connectionSign(c, n.targets, n.isTimed) != ""
-	return o
-}
-
-// keepFaults returns what is wrong with the options Keeps of all maps.
-func (c Config) keepFaults() (faults []Fault) {
-	maps := option.WithKept(slices.Clone(c.Maps))
-	patterns := slices.ContainsFunc(maps, option.IsPattern)
-	var names []string
-	for _, m := range maps {
-		names = append(names, m.Name)
-	}
-	for i, m := range maps {
-		if countsReferences(m) && !option.IsPattern(m) && !option.KeptIn(m, maps) {
-			faults = append(faults, Fault{Field: "Maps", Map: i, Option: "fields", Err: fmt.Errorf("map %s: it counts references: say in the map with the connections how they refer to it (keeps)", m.Name)})
-		}
-		if m.Keeps == "" {
-			continue
-		}
-		fault := func(format string, args ...any) {
-			faults = append(faults, Fault{Field: "Maps", Map: i, Option: "keeps", Err: fmt.Errorf("map %s: "+format, append([]any{m.Name}, args...)...)})
-		}
-		if m.Direction == DirectionReceive || m.Events == EventsDelete {
-			fault("keeps tells other members what is in use here, and direction=receive and events=delete keep updates from going out: leave one out")
-		}
-		if m.Expire > 0 && !showsUse(m, option.WithProfiles(maps)) {
-			fault("expire would end connections in use, because nothing shows their use, here or in a map that keeps this one: name the time of the last packet (fields) or the idle time of a bpf_timer (timer), or leave expire out")
-		}
-		for line := range strings.SplitSeq(m.Keeps, "\n") {
-			name, text, is := strings.Cut(line, "=")
-			name = strings.TrimSpace(name)
-			at := slices.IndexFunc(maps, func(o MapConfig) bool { return o.Name == name && !option.IsPattern(o) })
-			switch err := schema.CheckReference(text); {
-			case !is:
-				fault("keeps %q: want the name of a map, and what of this one makes up its keys, such as reverse=value.address+key.port", line)
-			case err != nil:
-				fault("keeps %s: %w", line, err)
-			case at < 0 && !patterns:
-				fault("keeps %s: there is no map %s in this configuration: add it, or write the name of one that is there: %s", line, name, strings.Join(names, ", "))
-			case at >= 0 && maps[at].Timer != 0:
-				fault("keeps %s: timer would end elements there that are in use because of those here: leave it out there", line)
-			case at >= 0 && maps[at].Expire != 0 && (m.Expire == 0 || maps[at].Expire < m.Expire):
-				fault("keeps %s: expire is %s there and %s here, so a connection would lose a part of itself: leave it out there", line, maps[at].Expire, cmp.Or(m.Expire.String(), "0s"))
-			}
-		}
-	}
-	return faults
+func (n *inventory) rules(c option.Parsed) reconcile.Options {
+	return n.targets.Rules(&c, DefaultScanInterval, n.isTimed)
 }

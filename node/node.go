@@ -66,10 +66,10 @@ func New(config Config) (_ *Node, err error) {
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	here, elsewhere := config.split()
-	config.Maps = option.WithKept(option.WithProfiles(here))
+	here, elsewhere := option.InForce(config.Maps, config.Node)
+	config.Maps = here.Configs()
 	n := &Node{stuck: make(chan struct{}), giving: make(chan struct{}, 1)}
-	n.config, n.elsewhere = config, elsewhere
+	n.config, n.configured, n.elsewhere = config, here, elsewhere
 	n.log, n.kernel, n.random = config.Logger, config.Kernel, random.New(config.Random)
 	n.baton = make(chan struct{}, 1)
 	n.calls, n.done, n.closed = make(chan func(), callQueue), make(chan struct{}), make(chan struct{})

@@ -36,17 +36,17 @@ type patterns struct {
 //
 // A pin that is left out or cannot be replicated is skipped and reported. taken has the names of
 // maps, by kernel map.
-func (n *inventory) expand(configured []MapConfig, taken map[uint32]string) []MapConfig {
+func (n *inventory) expand(configured option.Set, taken map[uint32]string) option.Set {
 	x := expansion{n: n, taken: taken, names: make(map[string]string), paths: make(map[string]bool), pinned: make(map[uint32]bool)}
 	x.found = patterns{unpinned: make(map[string]int64), skipped: make(map[string]string), intended: make(map[string]bool), ended: make(map[string]bool)}
 	x.found.bound, x.found.former = n.patterns.replaced(n.maps)
 	for _, c := range configured {
-		if !option.IsPattern(c) { // it comes before those of patterns
+		if !option.IsPattern(c.MapConfig) { // it comes before those of patterns
 			x.names[c.Name], x.paths[c.Target] = c.Target, true
 		}
 	}
 	for _, c := range configured {
-		if option.IsPattern(c) {
+		if option.IsPattern(c.MapConfig) {
 			x.match(c)
 		} else {
 			x.targets = append(x.targets, c)
@@ -66,7 +66,7 @@ func (n *inventory) expand(configured []MapConfig, taken map[uint32]string) []Ma
 	n.patterns = x.found
 	skipped := n.patterns.list(x.targets)
 	n.skipped.Store(&skipped)
-	return option.WithKept(x.targets) // what a pattern stands for may be kept, too
+	return x.targets.Inherit() // what a pattern stands for may be kept, too
 }
 
 // expansion is one call of expand.
@@ -77,16 +77,16 @@ type expansion struct {
 	paths   map[string]bool   // all of these targets
 	pinned  map[uint32]bool   // kernel maps that have a pin
 	found   patterns
-	targets []MapConfig
+	targets option.Set
 }
 
-func (x *expansion) add(c MapConfig) {
+func (x *expansion) add(c option.Parsed) {
 	x.names[c.Name], x.paths[c.Target] = c.Target, true
 	x.targets = append(x.targets, c)
 }
 
 // match adds what one pattern stands for.
-func (x *expansion) match(c MapConfig) {
+func (x *expansion) match(c option.Parsed) {
 	pins, err := x.n.kernel.Match(c.Target)
 	if len(pins) == 0 && option.IsInner(c.Target) {
 		if _, inner := x.n.kernel.Inner(c.Target); inner == nil {
@@ -126,12 +126,12 @@ func (x *expansion) match(c MapConfig) {
 		}
 		x.add(m)
 	}
-	slices.SortFunc(x.targets[first:], func(a, b MapConfig) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(x.targets[first:], func(a, b option.Parsed) int { return strings.Compare(a.Name, b.Name) })
 }
 
 // keepUnpinned adds the maps that a pattern found earlier and that have no pin now. pins are those that
 // it matches, at the kernel maps there.
-func (x *expansion) keepUnpinned(c MapConfig, pins []string, at map[string]mapwatch.Description) {
+func (x *expansion) keepUnpinned(c option.Parsed, pins []string, at map[string]mapwatch.Description) {
 	now := x.n.kernel.Now()
 	for _, before := range x.n.targets {
 		if !option.Matches(c, before.Target) || x.paths[before.Target] || x.names[before.Name] != "" || slices.Contains(pins, before.Target) {
@@ -154,15 +154,15 @@ func (x *expansion) keepUnpinned(c MapConfig, pins []string, at map[string]mapwa
 
 // mapAt returns the map that a pattern finds at a pin, or why it cannot be replicated. known is the
 // profile of the pattern.
-func (x *expansion) mapAt(pin string, c MapConfig, known profile.Profile) (MapConfig, error) {
-	m := MapConfig{Name: option.NameOf(pin), Target: pin, MapOptions: c.MapOptions}
-	m.Exclude = ""
+func (x *expansion) mapAt(pin string, c option.Parsed, known profile.Profile) (option.Parsed, error) {
+	m := option.MapAt(c, option.NameOf(pin), pin)
 	if other, twice := x.names[m.Name]; twice {
 		return m, fmt.Errorf("the name %s is taken by %s: give one of them a --map NAME=TARGET of its own", m.Name, other)
 	}
 	shape, err := x.examine(m)
 	if err == nil && c.Profile != "" {
-		m, err = option.WithDefaults(m, known)
+		m.MapConfig, err = option.WithDefaults(m.MapConfig, known)
+		m = option.Parse(m.MapConfig)
 	}
 	if err == nil && shape.IsPerCPU() {
 		err = checkPerCPU(m.MapOptions, shape)
@@ -178,7 +178,7 @@ func (x *expansion) mapAt(pin string, c MapConfig, known profile.Profile) (MapCo
 
 // leaveOut returns why a pin has no state that hosts share; "" if it may have. former is
 // patterns.former.
-func leaveOut(c MapConfig, pin string, d mapwatch.Description, former map[uint32]string) string {
+func leaveOut(c option.Parsed, pin string, d mapwatch.Description, former map[uint32]string) string {
 	if line := option.Excludes(c, pin); line != "" {
 		return "the configuration excludes " + line
 	}
@@ -225,7 +225,7 @@ func (p patterns) replaced(all []*binding) (bound map[string]uint32, former map[
 // It is the second if there is a map of the other name already, or if no other member has this
 // map. While this member is alone, it is the second if no other one ever took part in the map.
 // movedAway returns true if nothing is left of this map.
-func (x *expansion) movedAway(c MapConfig, at map[string]mapwatch.Description) bool {
+func (x *expansion) movedAway(c option.Parsed, at map[string]mapwatch.Description) bool {
 	n := x.n
 	b := n.byName[c.Name]
 	if b == nil || b.kernel == nil || b.stage == leaving {
@@ -290,7 +290,7 @@ func (n *owner) withdraw(ctx context.Context, b *binding) {
 
 // examine returns the shape of a map that a pattern found, or an error if it cannot be
 // replicated.
-func (x *expansion) examine(c MapConfig) (mapwatch.Shape, error) {
+func (x *expansion) examine(c option.Parsed) (mapwatch.Shape, error) {
 	if b := x.n.byName[c.Name]; b != nil && b.Target == c.Target {
 		return b.shape, nil
 	}
@@ -338,7 +338,7 @@ func (n *inventory) kernelMaps() map[uint32]string {
 // expected returns the maps of an earlier run that a pattern stands for and whose pins are not
 // there yet: after a boot, agents often start before loaders. What patterns leave out by now is
 // forgotten.
-func (n *inventory) expected(saved map[string]mapMeta) (targets []MapConfig) {
+func (n *inventory) expected(saved map[string]mapMeta) (targets option.Set) {
 	for _, name := range slices.Sorted(maps.Keys(saved)) {
 		was := saved[name]
 		if b := n.byName[name]; b != nil && b.kernel != nil && was.Boot == n.kernel.Boot() && was.ID != b.shape.ID {
@@ -349,10 +349,8 @@ func (n *inventory) expected(saved map[string]mapMeta) (targets []MapConfig) {
 		}
 		for _, c := range n.configured {
 			if option.Matches(c, was.Target) && option.NameOf(was.Target) == name {
-				m := MapConfig{Name: name, Target: was.Target, MapOptions: c.MapOptions}
-				m.Exclude = ""
-				if m, err := option.WithProfile(m); err == nil {
-					targets = append(targets, m)
+				if m, err := option.WithProfile(option.MapAt(c, name, was.Target).MapConfig); err == nil {
+					targets = append(targets, option.Parse(m))
 				}
 				break
 			}
@@ -371,7 +369,7 @@ func (n *Node) Skipped() []string {
 }
 
 // list returns what Skipped does. targets are the maps that are replicated.
-func (p patterns) list(targets []MapConfig) []string {
+func (p patterns) list(targets option.Set) []string {
 	list := []string{}
 	for pin, why := range p.skipped {
 		list = append(list, pin+": "+why)

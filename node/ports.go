@@ -47,12 +47,11 @@ func (f *portsFeature) subscribe(on *hooks) {
 }
 
 // withAllocators wraps m with the port allocators of c, if it has any. After an error, m is closed.
-func withAllocators(kernel mapwatch.Kernel, c MapConfig, m mapwatch.Map) (mapwatch.Map, error) {
-	if c.Free == "" {
+func withAllocators(kernel mapwatch.Kernel, c option.Parsed, m mapwatch.Map) (mapwatch.Map, error) {
+	if len(c.Allocators) == 0 {
 		return m, nil
 	}
-	allocators, _ := option.ParseFree(c.Free) // Validate has reported what is wrong
-	return ports.Open(kernel, m, ports.Config{Allocators: allocators, Types: c.Types, Timers: c.Timer != 0, Takeover: c.Apply == ApplyTakeover})
+	return ports.Open(kernel, m, ports.Config{Allocators: c.Allocators, Types: c.Types, Timers: c.Timer != 0, Takeover: c.Apply == ApplyTakeover})
 }
 
 // allocatorsOf returns the port allocators of b's kernel map, or nil.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -69,9 +68,6 @@ func openReferences(c MapConfig, m *translated, value layout.Layout) (*reference
 	}
 	return &references{Window: w, place: place}, nil
 }
-
-// countsReferences reports whether a field of the map does.
-func countsReferences(c MapConfig) bool { return strings.Contains(c.Fields, ": local references") }
 
 func (b *binding) references() *references {
 	if m := b.translation(); m != nil {
@@ -143,7 +139,7 @@ func (n *owner) tendReferences(b *binding) {
 	}
 	var from []keeperOf
 	for _, keeper := range n.maps {
-		if option.KeepsMap(keeper.MapConfig, b.Name) && keeper.kernel != nil {
+		if keeper.KeepsMap(b.Name) && keeper.kernel != nil {
 			from = append(from, keeperOf{keeper, keeper.Keeps, keeper.kernel})
 		}
 	}
@@ -213,9 +209,9 @@ func (n *owner) lowerReferences(b *binding) {
 	now := n.kernel.Now()
 	known := now
 	for _, keeper := range n.targets {
-		if other := n.byName[keeper.Name]; option.KeepsMap(keeper, b.Name) && (other == nil || other.stage != live || other.keepError != nil) {
+		if other := n.byName[keeper.Name]; keeper.KeepsMap(b.Name) && (other == nil || other.stage != live || other.keepError != nil) {
 			return
-		} else if option.KeepsMap(keeper, b.Name) {
+		} else if keeper.KeepsMap(b.Name) {
 			known = min(known, other.readFrom)
 		}
 	}

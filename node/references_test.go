@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
@@ -116,7 +117,7 @@ func TestReferences(t *testing.T) {
 func TestReferencesNeedKeeps(t *testing.T) {
 	c := DefaultConfig()
 	c.Maps = []MapConfig{{Name: "bindings", Target: bindingsPin, MapOptions: MapOptions{Fields: "value[4:8]: local references"}}}
-	if faults := c.keepFaults(); len(faults) != 1 || !strings.Contains(faults[0].Err.Error(), "(keeps)") {
+	if faults := option.LinkFaults(c.Maps); len(faults) != 1 || !strings.Contains(faults[0].Err.Error(), "(keeps)") {
 		t.Error(faults)
 	}
 }

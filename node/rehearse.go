@@ -201,7 +201,7 @@ func (r *rehearsal) hosts(name string) (hosts []*tally, err error) {
 // begin puts the maps in their order: before one whose elements others refer to come those others. So each
 // connection is met at its beginning, and counted once.
 func (r *rehearsal) begin() {
-	rest := slices.Clone(r.n.targets)
+	rest := r.n.targets.Configs()
 	for len(rest) > 0 {
 		first := max(0, slices.IndexFunc(rest, func(c MapConfig) bool { // 0: they refer to each other
 			return !slices.ContainsFunc(rest, func(o MapConfig) bool { return o.Name != c.Name && option.KeepsMap(o, c.Name) })

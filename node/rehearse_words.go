@@ -18,7 +18,7 @@ import (
 func (r *rehearsal) judge(t *tally) {
 	t.Counted = r.countedWord()
 	for name, entries := range t.unknown {
-		if target, _ := r.n.target(name); !r.stoodFor(target) {
+		if target, _ := r.n.target(name); !r.stoodFor(target.MapConfig) {
 			t.add(cause{name, ObstacleMap, ""}, entries)
 		}
 	}

@@ -36,14 +36,13 @@ func (n *Node) Reload(ctx context.Context, c Config) error {
 	if names := n.config.needsRestart(c); len(names) > 0 {
 		return fmt.Errorf("%w: %s cannot change while the agent runs: restart it, or leave that as it was", ErrConfig, strings.Join(names, ", "))
 	}
-	here, elsewhere := c.split()
-	c.Maps = option.WithKept(option.WithProfiles(here))
+	here, elsewhere := option.InForce(c.Maps, c.Node)
 	var refused error
 	if err := n.waitUntil(ctx, func() bool {
 		if n.rewatching { // every kernel map must stay open
 			return false
 		}
-		if refused = n.reload(ctx, c); refused == nil {
+		if refused = n.reload(ctx, c, here); refused == nil {
 			n.elsewhere = elsewhere
 		}
 		return true
@@ -83,10 +82,10 @@ func (c Config) needsRestart(o Config) (names []string) {
 	return names
 }
 
-// reload is Reload for a valid configuration, on the owner. All that can fail comes first.
-func (n *owner) reload(ctx context.Context, c Config) error {
-	taken, err := n.checkTargets(c.Maps)
-	if err := errors.Join(err, n.checkLinks(c.Maps)); err != nil {
+// reload is Reload for a valid configuration, on the owner. maps are those of c in force. All that can fail comes first.
+func (n *owner) reload(ctx context.Context, c Config, maps option.Set) error {
+	taken, err := n.checkTargets(maps)
+	if err := errors.Join(err, n.checkLinks(maps)); err != nil {
 		return err
 	}
 	if len(c.Keyring) > 0 {
@@ -97,8 +96,8 @@ func (n *owner) reload(ctx context.Context, c Config) error {
 	if err := n.cluster.SetSeeds(c.Join); err != nil { // Validate has read them
 		return err
 	}
-	n.configured = c.Maps
-	n.setTargets(ctx, n.expand(c.Maps, taken))
+	n.configured = maps
+	n.setTargets(ctx, n.expand(maps, taken))
 	if n.unshared.Swap(new([]string)) != nil { // they may have it now
 		ctx = context.WithoutCancel(ctx)
 		n.scans.Go(func() {
@@ -113,16 +112,16 @@ func (n *owner) reload(ctx context.Context, c Config) error {
 // checkTargets returns an error for each map that is new or leads elsewhere now, and cannot be
 // replicated. A map that is not there yet is no error. It ignores patterns, and returns the names
 // of the others by kernel map.
-func (n *inventory) checkTargets(maps []MapConfig) (kept map[uint32]string, err error) {
+func (n *inventory) checkTargets(maps option.Set) (kept map[uint32]string, err error) {
 	var faults []error
 	kept = make(map[uint32]string)
-	var changed []MapConfig
+	var changed option.Set
 	for _, c := range maps {
 		b := n.byName[c.Name]
-		if option.IsPattern(c) {
+		if option.IsPattern(c.MapConfig) {
 			continue
 		}
-		if b == nil || b.stage == leaving || !sameMap(b.MapConfig, c) {
+		if b == nil || b.stage == leaving || !b.SameMap(c) {
 			changed = append(changed, c)
 			continue
 		}
@@ -159,7 +158,7 @@ func (n *inventory) checkTargets(maps []MapConfig) (kept map[uint32]string, err 
 }
 
 // setTargets makes these maps the ones that this member replicates.
-func (n *owner) setTargets(ctx context.Context, targets []MapConfig) {
+func (n *owner) setTargets(ctx context.Context, targets option.Set) {
 	n.targets = targets
 	n.cluster.SetGroups(groupsOf(targets))
 	for _, b := range n.maps {
@@ -190,7 +189,7 @@ func (n *owner) setTargets(ctx context.Context, targets []MapConfig) {
 }
 
 // groupsOf returns the names of the maps in each group (MapOptions.Group).
-func groupsOf(targets []MapConfig) (groups [][]string) {
+func groupsOf(targets option.Set) (groups [][]string) {
 	index := make(map[string]int)
 	for _, c := range targets {
 		if c.Group == "" {
@@ -207,36 +206,31 @@ func groupsOf(targets []MapConfig) (groups [][]string) {
 }
 
 // target returns the configuration of a map; false if this member is not to replicate it.
-func (n *inventory) target(name string) (MapConfig, bool) {
-	i := slices.IndexFunc(n.targets, func(c MapConfig) bool { return c.Name == name })
+func (n *inventory) target(name string) (option.Parsed, bool) {
+	i := slices.IndexFunc(n.targets, func(c option.Parsed) bool { return c.Name == name })
 	if i < 0 {
-		return MapConfig{}, false
+		return option.Parsed{}, false
 	}
 	return n.targets[i], true
 }
 
-// sameMap reports whether c describes the same kernel map, translated in the same way.
-func sameMap(c MapConfig, o MapConfig) bool {
-	return c.Target == o.Target && c.Into == o.Into && c.Fields == o.Fields && c.Types == o.Types && (c.Refresh > 0) == (o.Refresh > 0) && c.Timer == o.Timer && c.Free == o.Free
-}
-
 // reconfigure gives a map another target or other options.
-func (n *owner) reconfigure(b *binding, c MapConfig) {
+func (n *owner) reconfigure(b *binding, c option.Parsed) {
 	b.SetOptions(n.rules(c)) // they also depend on other maps
-	if b.MapConfig == c {
+	if b.Equal(c) {
 		return
 	}
 	n.log.Info("map has another configuration", "map", b.Name, "target", c.Target)
-	before, waited := b.MapConfig, b.Standby.On()
+	before, waited := b.Parsed, b.Standby.On()
 	if before.Apply != ApplyTakeover && c.Apply == ApplyTakeover && !slices.ContainsFunc(n.maps, func(b *binding) bool { return b.Standby.On() }) {
 		n.roles = n.roles.give(b.Name, RoleActive) // this host carries the traffic
 		n.roles.Boot = n.kernel.Boot()
 		n.writeMeta()
 	}
-	b.MapConfig = c
+	b.Parsed = c
 	n.on.selectKeys(b)
 	n.assignRole(b)
-	same := sameMap(before, c)
+	same := before.SameMap(c)
 	if !same {
 		for _, f := range n.on.redefined {
 			f(b)
@@ -314,7 +308,7 @@ func (n *owner) forget(b *binding) {
 		f(b)
 	}
 	switch c, wanted := n.target(b.Name); {
-	case wanted && b.next != nil && sameMap(b.MapConfig, c):
+	case wanted && b.next != nil && b.SameMap(c):
 		n.addLate(c, b.next).since = n.config.Now().UnixNano()
 	case wanted:
 		n.absent = append(n.absent, absentMap{c, errWaiting})
@@ -328,7 +322,7 @@ func (n *owner) forget(b *binding) {
 }
 
 // addLate adds a binding for a map that came while the Node runs.
-func (n *owner) addLate(c MapConfig, m hostMap) *binding {
+func (n *owner) addLate(c option.Parsed, m hostMap) *binding {
 	b := n.addMap(c, m.Shape(), m)
 	b.announcement, n.outdated = unannounced, true
 	n.assignRole(b)

@@ -25,7 +25,7 @@ const otherPin = "/sys/fs/bpf/other"
 func (n *rigNode) reload(t *testing.T, change func(*Config)) {
 	t.Helper()
 	c := n.config
-	if err := n.call(t.Context(), func() { c.Maps = slices.Clone(n.configured) }); err != nil {
+	if err := n.call(t.Context(), func() { c.Maps = n.configured.Configs() }); err != nil {
 		t.Fatal(err)
 	}
 	change(&c)

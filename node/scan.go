@@ -75,7 +75,8 @@ func (n *observer) unchanged(ctx context.Context, b *binding) (bool, error) {
 	var rebinds uint64
 	began := n.kernel.Now()
 	if err := n.call(ctx, func() {
-		more := b.drained || !b.Standby.Vouches() || b.Refresh > 0 || b.Expire > 0 || b.Timer > 0 // to do than to compare
+		_, ages := b.ScanLimit()
+		more := b.drained || !b.Standby.Vouches() || ages // to do than to compare
 		if b.equal != nil && b.equal.store == b.Store.Digest() && !more {
 			was, kernel, rebinds = b.equal, b.kernel, b.rebinds
 		}
@@ -111,20 +112,10 @@ func (b *binding) outdated(now int64) bool {
 	return now-b.scanBegan >= int64(interval-interval/10)
 }
 
-// scansEvery returns the time between two scans. Refresh, Expire and Timer need them more often:
-// only a scan finds what a program changes in place.
+// scansEvery returns the time between two scans.
 func (b *binding) scansEvery() time.Duration {
-	interval := b.scanInterval
-	if b.Refresh > 0 {
-		interval = min(interval, b.Refresh/2)
-	}
-	if b.Expire > 0 {
-		interval = min(interval, b.Expire/4)
-	}
-	if b.Timer > 0 {
-		interval = min(interval, b.Timer/reconcile.TimerScans)
-	}
-	return interval
+	limit, _ := b.ScanLimit()
+	return min(b.scanInterval, limit)
 }
 
 // startScan starts a scan of a live map, unless one is running.

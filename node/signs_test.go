@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
 
@@ -198,7 +199,7 @@ func TestExpireIsRefused(t *testing.T) {
 			}
 			c.Maps = append(c.Maps, m)
 		}
-		if warnings, faults := c.Warnings(), c.keepFaults(); len(warnings) != test.warnings || len(faults) != test.faults {
+		if warnings, faults := c.Warnings(), option.LinkFaults(c.Maps); len(warnings) != test.warnings || len(faults) != test.faults {
 			t.Errorf("%v: %q and %v, want %d and %d", test.maps, warnings, faults, test.warnings, test.faults)
 		}
 	}

@@ -108,7 +108,7 @@ func (n *Node) mapStatuses() (maps []MapStatus) {
 		for _, absent := range n.absent {
 			if absent.Name == c.Name {
 				s := absent.status()
-				s.Role = n.role(c)
+				s.Role = n.role(c.MapConfig)
 				maps = append(maps, s)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/option"
 )
 
 // ErrNoTakeover: SetRole has no map to give a role to.
@@ -165,7 +166,7 @@ func (n *Node) withRoles(names []string) ([]string, error) {
 	if len(names) > 0 {
 		return slices.DeleteFunc(have, func(name string) bool { return !slices.Contains(names, name) }), nil
 	}
-	if len(have) == 0 && !slices.ContainsFunc(n.configured, func(c MapConfig) bool { return c.Apply == ApplyTakeover }) {
+	if len(have) == 0 && !slices.ContainsFunc(n.configured, func(c option.Parsed) bool { return c.Apply == ApplyTakeover }) {
 		return nil, fmt.Errorf("no map has a role: %w, so entries of other hosts are always applied", ErrNoTakeover)
 	}
 	return have, nil

@@ -34,7 +34,7 @@ type translated struct {
 }
 
 // translate returns m with the fields of c. If it returns an error, m is closed.
-func (n *inventory) translate(c MapConfig, m mapwatch.Map) (hostMap, error) {
+func (n *inventory) translate(c option.Parsed, m mapwatch.Map) (hostMap, error) {
 	shape := m.Shape()
 	if err := checkPerCPU(c.MapOptions, shape); err != nil {
 		m.Close()
@@ -44,20 +44,20 @@ func (n *inventory) translate(c MapConfig, m mapwatch.Map) (hostMap, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c.Fields == "" && shape.CPUs == 0 && c.Timer == 0 {
+	if !c.NeedsSchema() && shape.CPUs == 0 {
 		return plain{m}, nil
 	}
 	t := &translated{Map: m, view: n.view, now: n.kernel.Now, keepsLater: c.Refresh > 0}
 	key, value := m.Layouts()
-	fields, err := schema.ParseFields(c.Fields)
+	err = c.Err
 	if err == nil && c.Types != "" {
 		key, value, err = option.FileTypes(c.Types, shape)
 	}
 	if err == nil {
-		err = option.FitsProfile(c, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value})
+		err = option.FitsProfile(c.MapConfig, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value})
 	}
 	if err == nil {
-		t.schema, err = schema.Compile(fields, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value})
+		t.schema, err = schema.Compile(c.FieldList, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value})
 	}
 	if err == nil && t.schema.Key.Has() && !option.HasPlainKeys(shape) {
 		err = fmt.Errorf("the key of a map of type %s has no fields: it is an index or a prefix", shape.Type)
@@ -74,7 +74,7 @@ func (n *inventory) translate(c MapConfig, m mapwatch.Map) (hostMap, error) {
 		t.noInPlace = m.InPlace(value)
 	}
 	t.counters = t.schema.Value.Counters()
-	if err := checkCounters(c, len(t.counters), shape); err != nil {
+	if err := checkCounters(c.MapConfig, len(t.counters), shape); err != nil {
 		m.Close()
 		return nil, err
 	}
@@ -84,11 +84,11 @@ func (n *inventory) translate(c MapConfig, m mapwatch.Map) (hostMap, error) {
 			return nil, err
 		}
 	}
-	if t.timers, err = openTimers(c, m, value); err != nil {
+	if t.timers, err = openTimers(c.MapConfig, m, value); err != nil {
 		t.Close()
 		return nil, err
 	}
-	if t.references, err = openReferences(c, t, value); err != nil {
+	if t.references, err = openReferences(c.MapConfig, t, value); err != nil {
 		t.Close()
 		return nil, err
 	}
@@ -417,13 +417,13 @@ func (m *translated) change(c *mapwatch.Change, memory []byte) (_ []byte, stays 
 // translateBatch brings the records of maps with fields into shared form, and leaves out those
 // that stay on this host.
 func (n *observer) translateBatch(batch *mapwatch.Batch) {
-	if !slices.ContainsFunc(n.watched, func(b *binding) bool { return b.Fields != "" }) {
+	if !slices.ContainsFunc(n.watched, func(b *binding) bool { return b.HasFields() }) {
 		return
 	}
 	memory, kept := n.translation[:0], batch.Changes[:0]
 	for _, c := range batch.Changes {
 		stays := false
-		if b := n.watched[c.Map]; b.Fields != "" {
+		if b := n.watched[c.Map]; b.HasFields() {
 			t := b.translation()
 			if stays = t == nil; !stays {
 				memory, stays = t.change(&c, memory)
@@ -449,7 +449,7 @@ func (n *owner) fillMoved(ctx context.Context) {
 	}
 	for _, b := range n.maps {
 		if b.hasInterfaces() && b.stage != leaving {
-			m, err := n.open(b.MapConfig) // another handle, so that a running scan ends
+			m, err := n.open(b.Parsed) // another handle, so that a running scan ends
 			n.bindTo(ctx, b, m, err)
 		}
 	}

@@ -51,7 +51,7 @@ func ValidName(what, name string, limit int) error {
 
 // checkMembers returns an error if Members has what cannot be a node ID.
 func (o MapOptions) checkMembers() error {
-	for line := range strings.SplitSeq(o.Members, "\n") {
+	for _, line := range values(o.Members) {
 		if _, err := path.Match(line, ""); err != nil {
 			return fmt.Errorf("members %q: a [ needs a ]", line)
 		}
@@ -226,7 +226,7 @@ func (c MapConfig) checkExclude() error {
 		return nil // Validate has another fault for it
 	}
 	dir := path.Dir(target.Path)
-	for line := range strings.SplitSeq(c.Exclude, "\n") {
+	for _, line := range values(c.Exclude) {
 		_, err := path.Match(line, "")
 		switch {
 		case line == "":
@@ -254,4 +254,78 @@ func (o MapOptions) checkTimer() error {
 		return errors.New("timer: a connection that has moved to another host would end everywhere when its timer here does: write deletes=newest")
 	}
 	return nil
+}
+
+// LinkFaults returns what is wrong with the links between maps, by their index in maps.
+func LinkFaults(maps []MapConfig) (faults []Fault) {
+	s := ParseAll(maps).Inherit()
+	patterns := slices.ContainsFunc(maps, IsPattern)
+	var names []string
+	for _, m := range s {
+		names = append(names, m.Name)
+	}
+	for i, m := range s {
+		counts := slices.ContainsFunc(m.FieldList, func(f schema.Field) bool { return f.References })
+		if counts && !IsPattern(m.MapConfig) && !s.IsKept(m.Name) {
+			faults = append(faults, Fault{Field: "Maps", Map: i, Option: "fields", Err: fmt.Errorf("map %s: it counts references: say in the map with the connections how they refer to it (keeps)", m.Name)})
+		}
+		if len(m.Links) == 0 {
+			continue
+		}
+		fault := func(format string, args ...any) {
+			faults = append(faults, Fault{Field: "Maps", Map: i, Option: "keeps", Err: fmt.Errorf("map %s: "+format, append([]any{m.Name}, args...)...)})
+		}
+		if m.Direction == DirectionReceive || m.Events == EventsDelete {
+			fault("keeps tells other members what is in use here, and direction=receive and events=delete keep updates from going out: leave one out")
+		}
+		if m.Expire > 0 && !s.withProfiles().showsActivity(m) {
+			fault("expire would end connections in use, because nothing shows their use, here or in a map that keeps this one: name the time of the last packet (fields) or the idle time of a bpf_timer (timer), or leave expire out")
+		}
+		for _, l := range m.Links {
+			at := slices.IndexFunc(maps, func(o MapConfig) bool { return o.Name == l.Map && !IsPattern(o) })
+			switch err := schema.CheckReference(l.Key); {
+			case l.malformed:
+				fault("keeps %q: want the name of a map, and what of this one makes up its keys, such as reverse=value.address+key.port", l.Line)
+			case err != nil:
+				fault("keeps %s: %w", l.Line, err)
+			case at < 0 && !patterns:
+				fault("keeps %s: there is no map %s in this configuration: add it, or write the name of one that is there: %s", l.Line, l.Map, strings.Join(names, ", "))
+			case at >= 0 && s[at].Timer != 0:
+				fault("keeps %s: timer would end elements there that are in use because of those here: leave it out there", l.Line)
+			case at >= 0 && s[at].Expire != 0 && (m.Expire == 0 || s[at].Expire < m.Expire):
+				fault("keeps %s: expire is %s there and %s here, so a connection would lose a part of itself: leave it out there", l.Line, s[at].Expire, m.Expire)
+			}
+		}
+	}
+	return faults
+}
+
+// Warnings returns what valid maps do and may not be meant to do.
+func Warnings(maps []MapConfig) (warnings []string) {
+	s := ParseAll(maps).withProfiles().Inherit()
+	for _, m := range s {
+		if m.Expire > 0 && !s.showsActivity(m) {
+			if evidence := s.ConnectionEvidence(&m, func(string) bool { return false }); evidence != "" {
+				warnings = append(warnings, fmt.Sprintf("map %s: %s", m.Name, ExpireRefused(&m, evidence)))
+			}
+		}
+		switch {
+		case m.Timer > 0 && len(m.Links) > 0 && m.Expire == 0:
+			warnings = append(warnings, fmt.Sprintf("map %s: the timer of a connection that has moved ends only its element here, so what it keeps never ends, and its port is never free again: add expire=%s", m.Name, 2*m.Timer))
+		case m.Expire > 0 && m.Expire < m.Timer:
+			warnings = append(warnings, fmt.Sprintf("map %s: expire=%s is shorter than timer=%s, your program's longest idle time: write expire=%s, or a shorter timer", m.Name, m.Expire, m.Timer, 2*m.Timer))
+		}
+	}
+	return warnings
+}
+
+// ExpireRefused says why entries of p stay although they are old enough, and what to do. evidence is
+// what suggests that its elements are connections.
+func ExpireRefused(p *Parsed, evidence string) string {
+	advice := "name the time of the last packet (fields) or the idle time of a bpf_timer (timer), let the map whose elements refer to these keep them (keeps), or leave expire out"
+	if p.DeclaresActivity() {
+		advice = "let the map whose elements refer to these keep them (keeps)"
+	}
+	return fmt.Sprintf("expire=%s is refused until an element shows that it is in use, because %s, so live connections could end: %s; "+
+		"if this map holds no connections, give it a group of its own and no option for connections", p.Expire, evidence, advice)
 }

@@ -3,9 +3,14 @@
 // MapConfig and MapOptions are what the user writes. Package node releases both as aliases, so they
 // must gain no exported method or field by accident: what only the product needs is a function here.
 //
+// Parse turns the options that are text (Keeps, Free, Fields, Members, Exclude) into typed values, once.
+// No other package searches that text. A Set has the parsed maps of one member, and answers what depends
+// on several options or several maps, so that its callers need no conditions on single options.
+//
 // The package opens no kernel map and no socket. It reads only the object file that the option
 // Types names, in FileTypes.
 //
 // Start at the table in table.go. One row gives an option its name, help, example and check, on the
-// command line and in the configuration file.
+// command line and in the configuration file. The checks are in check.go, and what follows from
+// the options is in parsed.go.
 package option

@@ -3,6 +3,7 @@ package option
 import (
 	"fmt"
 	"path"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/profile"
@@ -60,13 +61,15 @@ func WithProfile(c MapConfig) (MapConfig, error) {
 	return WithDefaults(c, p)
 }
 
-// WithProfiles is WithProfile for all maps. Validate has found no fault in them.
-func WithProfiles(maps []MapConfig) []MapConfig {
-	all := make([]MapConfig, len(maps))
-	for i, c := range maps {
-		all[i], _ = WithProfile(c)
+// withProfiles returns a copy of s with WithProfile applied to each map. Faults reports the errors.
+func (s Set) withProfiles() Set {
+	s = slices.Clone(s)
+	for i := range s {
+		if c, _ := WithProfile(s[i].MapConfig); c != s[i].MapConfig {
+			s[i] = Parse(c)
+		}
 	}
-	return all
+	return s
 }
 
 // FitsProfile returns an error if the fields of c are from a profile that does not fit the map.

@@ -21,12 +21,19 @@ func IsInner(target string) bool {
 	return inner
 }
 
-// IsFor reports whether a member is to have the map.
-func IsFor(o MapOptions, node string) bool {
-	return o.Members == "" || slices.ContainsFunc(strings.Split(o.Members, "\n"), func(line string) bool {
-		matches, _ := path.Match(line, node) // checkMembers has checked it
+// isFor reports whether the member with this node ID is to have the map.
+func (p Parsed) isFor(node string) bool {
+	return len(p.MemberPatterns) == 0 || slices.ContainsFunc(p.MemberPatterns, func(pattern string) bool {
+		matches, _ := path.Match(pattern, node) // checkMembers has checked it
 		return matches
 	})
+}
+
+// MapAt returns the map that a pattern stands for at one target.
+func MapAt(pattern Parsed, name, target string) Parsed {
+	m := pattern
+	m.Name, m.Target, m.Exclude, m.excluded = name, target, "", nil
+	return m
 }
 
 func IsPattern(c MapConfig) bool {
@@ -36,15 +43,15 @@ func IsPattern(c MapConfig) bool {
 }
 
 // Matches reports whether c is a pattern that matches the path of a pin, and does not exclude it.
-func Matches(c MapConfig, pin string) bool {
+func Matches(c Parsed, pin string) bool {
 	target, _ := mapwatch.ParseTarget(c.Target)
 	matches, _ := path.Match(target.Path, pin) // ParseTarget has checked the pattern
 	return matches && target.IsPattern() && Excludes(c, pin) == ""
 }
 
 // Excludes returns the line of Exclude that matches the path of a pin, or "".
-func Excludes(c MapConfig, pin string) string {
-	for line := range strings.SplitSeq(c.Exclude, "\n") {
+func Excludes(c Parsed, pin string) string {
+	for _, line := range c.excluded {
 		of := path.Base(pin)
 		if strings.HasPrefix(line, "/") {
 			of = pin

@@ -1,0 +1,301 @@
+package option
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// Parsed is a MapConfig whose text options have been parsed. The product reads the typed fields. The text
+// remains to be shown, compared and saved. Copies share the slices, which nothing changes.
+type Parsed struct {
+	MapConfig
+
+	Links          []Link         // Keeps
+	Allocators     []Allocator    // Free
+	FieldList      []schema.Field // Fields
+	MemberPatterns []string       // Members
+	excluded       []string       // Exclude
+
+	Err error // why Free or Fields cannot be parsed; nil if Faults has found nothing
+}
+
+// Link is one line of MapOptions.Keeps: each element refers to an element of another map, or of the same map.
+type Link struct {
+	Line string // as the user wrote it
+	Map  string // the name of the map that is referred to
+	Key  string // what makes up a key of that map, for schema.CompileReference
+
+	malformed bool // the line has no =
+}
+
+// Parse parses the text options of c. It accepts any text: Faults and LinkFaults validate.
+func Parse(c MapConfig) Parsed {
+	p := Parsed{MapConfig: c, MemberPatterns: values(c.Members), excluded: values(c.Exclude)}
+	for _, line := range values(c.Keeps) {
+		name, key, found := strings.Cut(line, "=")
+		p.Links = append(p.Links, Link{line, strings.TrimSpace(name), key, !found})
+	}
+	p.FieldList, p.Err = schema.ParseFields(c.Fields)
+	if c.Free != "" {
+		var err error
+		p.Allocators, err = ParseFree(c.Free)
+		p.Err = cmp.Or(err, p.Err)
+	}
+	return p
+}
+
+// values returns the values of a repeatable option; nil if it is not set.
+func values(text string) []string {
+	if text == "" {
+		return nil
+	}
+	return strings.Split(text, "\n")
+}
+
+// Equal reports whether p and o have the same configuration.
+func (p Parsed) Equal(o Parsed) bool { return p.MapConfig == o.MapConfig }
+
+// SameMap reports whether p and o describe the same kernel map, translated in the same way.
+func (p Parsed) SameMap(o Parsed) bool {
+	return p.Target == o.Target && p.Into == o.Into && p.Fields == o.Fields && p.Types == o.Types &&
+		(p.Refresh > 0) == (o.Refresh > 0) && p.Timer == o.Timer && p.Free == o.Free
+}
+
+// KeepsMap reports whether elements of p keep elements of the named map.
+func (p *Parsed) KeepsMap(name string) bool {
+	return slices.ContainsFunc(p.Links, func(l Link) bool { return l.Map == name })
+}
+
+// HasFields reports whether the option Fields is set.
+func (p *Parsed) HasFields() bool { return p.Fields != "" }
+
+// NeedsSchema reports whether the agent must know what is inside the elements: their fields, or their bpf_timer.
+func (p *Parsed) NeedsSchema() bool { return p.HasFields() || p.Timer != 0 }
+
+// ScanLimit returns the longest time between two scans that the options allow, and false if they set no limit.
+// Only a scan finds what a program changes in place, and what has become idle.
+func (p *Parsed) ScanLimit() (limit time.Duration, limited bool) {
+	limit = math.MaxInt64
+	if p.Refresh > 0 {
+		limit = p.Refresh / 2
+	}
+	if p.Expire > 0 {
+		limit = min(limit, p.Expire/4)
+	}
+	if p.Timer > 0 {
+		limit = min(limit, p.Timer/reconcile.TimerScans)
+	}
+	return limit, limit < math.MaxInt64
+}
+
+// DeclaresActivity reports whether the options say how an element shows that it is in use.
+func (p *Parsed) DeclaresActivity() bool {
+	return p.Refresh > 0 || p.Timer > 0 || slices.ContainsFunc(p.FieldList, func(f schema.Field) bool { return f.Kind == schema.Time })
+}
+
+// ActivityOptions returns the options that decide whether the use of an element gives it a new version.
+// State directories hold this text, so its format must not change.
+func ActivityOptions(c MapConfig) string {
+	return fmt.Sprintf("refresh=%s timer=%s fields=%s", c.Refresh, c.Timer, c.Fields)
+}
+
+// Set is the maps of one member, in the order of the configuration. Its methods say what follows for
+// one map from the options of the others.
+type Set []Parsed
+
+// ParseAll parses each of maps as it is.
+func ParseAll(maps []MapConfig) (s Set) {
+	for _, c := range maps {
+		s = append(s, Parse(c))
+	}
+	return s
+}
+
+// InForce returns the maps that the member with this node ID is to have, with the options that profiles and
+// links give them. elsewhere are the maps that only other members are to have.
+func InForce(maps []MapConfig, node string) (here, elsewhere Set) {
+	for _, p := range ParseAll(maps) {
+		if p.isFor(node) {
+			here = append(here, p)
+		} else {
+			elsewhere = append(elsewhere, p)
+		}
+	}
+	return here.withProfiles().Inherit(), elsewhere
+}
+
+// Configs returns the configuration of each map.
+func (s Set) Configs() (maps []MapConfig) {
+	for i := range s {
+		maps = append(maps, s[i].MapConfig)
+	}
+	return maps
+}
+
+// Inherit gives each kept map the options Deletes and Expire of its keepers, unless it has its own. So all
+// elements of a connection end in the same way. It changes s, and returns it.
+func (s Set) Inherit() Set {
+	for range s { // a kept map may keep others
+		changed := false
+		for _, keeper := range s {
+			for i := range s {
+				c := s[i].MapConfig
+				if !keeper.KeepsMap(c.Name) || IsPattern(c) {
+					continue
+				}
+				c.Deletes = cmp.Or(c.Deletes, keeper.Deletes)
+				c.Expire = cmp.Or(c.Expire, keeper.Expire)
+				if c != s[i].MapConfig && len(Contradictions(c)) == 0 {
+					s[i].MapConfig, changed = c, true
+				}
+			}
+		}
+		if !changed {
+			break
+		}
+	}
+	return s
+}
+
+// IsKept reports whether elements of some map keep elements of the named map.
+func (s Set) IsKept(name string) bool {
+	for i := range s {
+		if s[i].KeepsMap(name) {
+			return true
+		}
+	}
+	return false
+}
+
+// IsLinked reports whether p keeps elements, or has elements that are kept.
+func (s Set) IsLinked(p *Parsed) bool { return len(p.Links) > 0 || s.IsKept(p.Name) }
+
+// NeedsEntries reports whether an entry of p does more than hold a value: it holds a port, keeps other
+// elements, or gets refreshes. To drop the entry from a cache would end that.
+func (s Set) NeedsEntries(p *Parsed) bool {
+	return len(p.Allocators) > 0 || s.IsLinked(p) || p.Refresh > 0 || p.Timer > 0
+}
+
+// AreBeside reports whether elements of two maps may be parts of one connection, and one part expires by itself.
+// A named group says that maps belong together. Without a name, only Expire in both maps suggests that.
+func (s Set) AreBeside(a, b *Parsed) bool {
+	alone := func(p *Parsed) bool { return p.Expire > 0 && !s.IsKept(p.Name) }
+	if a.Name == b.Name || a.Group != b.Group {
+		return false
+	}
+	return alone(a) && alone(b) || a.Group != "" && (alone(a) || alone(b))
+}
+
+// HasBeside reports whether some map is beside p, see AreBeside.
+func (s Set) HasBeside(p *Parsed) bool {
+	for i := range s {
+		if s.AreBeside(p, &s[i]) {
+			return true
+		}
+	}
+	return false
+}
+
+// ConnectionEvidence returns what suggests that the elements of p are connections, or "" if nothing does.
+// hasTimer reports whether the values of the named map are known to have a bpf_timer.
+func (s Set) ConnectionEvidence(p *Parsed, hasTimer func(name string) bool) string {
+	if evidence := s.ownEvidence(p, hasTimer); evidence != "" {
+		return "it has " + evidence
+	}
+	for i := range s {
+		if other := &s[i]; s.AreBeside(p, other) {
+			if evidence := s.ownEvidence(other, hasTimer); evidence != "" {
+				return fmt.Sprintf("map %s has %s", other.Name, evidence)
+			}
+		}
+	}
+	return ""
+}
+
+// ownEvidence is ConnectionEvidence without the maps beside p.
+func (s Set) ownEvidence(p *Parsed, hasTimer func(name string) bool) string {
+	switch {
+	case p.Timer > 0 || hasTimer(p.Name):
+		return "a bpf_timer in its values"
+	case p.Deletes == DeletesNewest:
+		return "deletes=newest"
+	case p.Apply == ApplyTakeover:
+		return "apply=takeover"
+	case len(p.Allocators) > 0:
+		return "the option free"
+	case s.IsLinked(p):
+		return "a link by keeps"
+	}
+	return ""
+}
+
+// showsActivity reports whether p declares activity, or a map that keeps it, also through other maps.
+func (s Set) showsActivity(p Parsed) bool {
+	reached := []Parsed{p}
+	for i := 0; i < len(reached); i++ {
+		if reached[i].DeclaresActivity() {
+			return true
+		}
+		for _, keeper := range s {
+			if (keeper.Name == p.Name || keeper.KeepsMap(reached[i].Name)) && !slices.ContainsFunc(reached, keeper.Equal) {
+				reached = append(reached, keeper)
+			}
+		}
+	}
+	return false
+}
+
+// Rules returns the options of p in the form that reconcile.Map takes. Keepers without Refresh report a use
+// once in scanInterval. hasTimer is that of ConnectionEvidence.
+func (s Set) Rules(p *Parsed, scanInterval time.Duration, hasTimer func(name string) bool) reconcile.Options {
+	o := reconcile.Options{
+		OneHost:      p.Deletes == DeletesNewest || p.Apply == ApplyTakeover,
+		Copies:       HasCopies(p.MapConfig),
+		Apart:        p.Into != "",
+		SendOnly:     p.Direction == DirectionSend,
+		EvictDeletes: p.Evict == EvictDelete,
+		Refresh:      p.Refresh,
+		Expire:       p.Expire,
+		Timer:        p.Timer,
+		Pair:         p.Apply == ApplyTakeover,
+		PerCPU:       p.PerCPU != "",
+		AnyCPU:       p.PerCPU == PerCPUAny || p.PerCPU == PerCPUSum,
+		Beside:       s.HasBeside(p),
+		Connections:  p.Expire > 0 && s.ConnectionEvidence(p, hasTimer) != "",
+	}
+	o.Updates, o.Deletes = p.policies()
+	if s.IsKept(p.Name) {
+		var refresh time.Duration
+		for i := range s {
+			if len(s[i].Links) > 0 {
+				refresh = max(refresh, s[i].Refresh)
+			}
+		}
+		o.Kept = 2 * cmp.Or(refresh, scanInterval)
+	}
+	return o
+}
+
+// policies returns what becomes of the changes that programs of this host make.
+func (o MapOptions) policies() (updates, deletes reconcile.Fate) {
+	switch {
+	case o.Direction == DirectionReceive:
+		return reconcile.FateUndo, reconcile.FateUndo
+	case o.Events == EventsDelete:
+		return reconcile.FateStay, reconcile.FateSpread
+	case o.Events == EventsUpdate:
+		return reconcile.FateSpread, reconcile.FateStay
+	case o.Deletes == DeletesNone:
+		return reconcile.FateSpread, reconcile.FateUndo
+	case o.Deletes == DeletesNewest && o.Apply != ApplyTakeover: // else the active host ends what the other one wrote
+		return reconcile.FateSpread, reconcile.FateOwn
+	}
+	return reconcile.FateSpread, reconcile.FateSpread
+}
