@@ -69,7 +69,6 @@ type binding struct {
 	since        int64    // wall: when the map took the place of one of another shape; 0: it did not
 	next         hostMap  // while leaving: the map of another shape that takes this one's place; may be nil
 	frozen       bool     // the kernel map takes no writes from agents
-	bpfTimer     bool     // the values of the kernel map have a bpf_timer
 	refusal      error    // why the cluster refused the map when it was announced; nil: it did not
 	gone         error    // why the target does not lead to the kernel map; nil: it does
 	loggedError  string   // the latest error in the log, without digits
@@ -89,7 +88,6 @@ type binding struct {
 
 	capture
 	scanState
-	keeping
 	futures  clock.Futures
 	asking   asking
 	missedAt int64          // wall: when a member that has this LRU map was last dead
@@ -191,7 +189,7 @@ func oneKernelMap(a, b string, id uint32) error {
 func (n *inventory) addMap(c option.Parsed, shape mapwatch.Shape, kernel hostMap) *binding {
 	b := &binding{Parsed: c, shape: shape, kernel: kernel, capture: capture{index: -1},
 		entries: n.entriesName(c.MapConfig),
-		Map:     reconcile.New(shape, n.rules(c), n.config.Node, n.hlc, n.seed)}
+		Map:     reconcile.New(shape, n.activity.rules(&c), n.config.Node, n.hlc, n.seed)}
 	b.fields = b.translation().String()
 	if kernel != nil {
 		kernel.instruct(b.Map)
@@ -205,9 +203,6 @@ func (n *inventory) addMap(c option.Parsed, shape mapwatch.Shape, kernel hostMap
 	b.Stamps.SetImportTime(crdt.Found(now))
 	n.maps = append(n.maps, b)
 	n.byName[c.Name] = b
-	if kernel != nil {
-		n.findTimer(b)
-	}
 	n.addCounts(b, b.translation().counts())
 	b.Store.Progress().Begin(now)
 	if b.counts != nil {
@@ -347,7 +342,6 @@ func (n *owner) bindTo(ctx context.Context, b *binding, m hostMap, err error) {
 		b.validFrom, b.wasWatched = ignoreAll, false
 	}
 	m.instruct(b.Map)
-	n.findTimer(b)
 	for _, f := range n.on.rebound {
 		f(b)
 	}

@@ -2,67 +2,33 @@ package node
 
 import (
 	"context"
-	"fmt"
 
-	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // features lists all features. Their order is the order of their effects at each hook.
 func (n *owner) features() []feature {
+	view := mapView{
+		self:    n.config.Node,
+		maps:    func() []*binding { return n.maps },
+		targets: func() option.Set { return n.targets },
+		now:     n.kernel.Now,
+		wall:    n.wall,
+	}
+	n.activity = newActivity(view)
+	n.keeps = newKeeps(view, n.activity)
 	return []feature{
 		n.sampling,
 
-		featureFunc(func(on *hooks) { // keeps
-			on.keys.add(func(b *binding, on *keyHooks) {
-				if b.Keeps != "" {
-					on.deleting.add(n.keepShortLived)
-				}
-			})
-			on.saved.add(func(b *binding, r reconcile.Ready) {
-				if b.Keeps != "" {
-					n.noteUsed(b, r.Spread)
-				}
-			})
-			on.finished.add(func() bool {
-				if len(n.used) == 0 {
-					return false
-				}
-				n.keepUsed()
-				return true
-			})
-			on.tick.add(n.hear)
-			on.maintain.add(func(_ context.Context, b *binding, now int64) { n.keepAwaited(b, now) })
-			on.fault.add(func(b *binding) error { return b.keepError })
-		}),
+		n.activity,
+		n.keeps,
 
 		featureFunc(n.subscribeInPlace),
 		featureFunc(n.subscribeCounts),
 
-		featureFunc(func(on *hooks) { // timers
-			on.executed.add(func(b *binding, r reconcile.Ready) { b.tendTimers(r, n.role(b.MapConfig) == RoleActive) })
-			on.lookingUp.add(func(b *binding, keys []string) {
-				n.askTimers(b, len(keys), func(i int) []byte { return []byte(keys[i]) })
-			})
-			on.scanning.add(func(b *binding) scanHooks {
-				return scanHooks{compared: func(c scan.Chunk) {
-					if b.Timer > 0 {
-						n.askTimers(b, c.Len, c.Key)
-						n.noteTimed(b, c.Len, c.Key)
-					}
-				}}
-			})
-			on.fault.add(func(b *binding) error { // that of references comes before that of ports
-				if err := b.timerError(); err != nil {
-					return fmt.Errorf("elements in use here may have no timer yet: %w", err)
-				}
-				if r := b.references(); r != nil && r.err != nil {
-					return fmt.Errorf("elements count too few or too many references: %w", r.err)
-				}
-				return nil
-			})
-		}),
+		&timers{view, n.keeps, func(b *binding) bool { return n.role(b.MapConfig) == RoleActive }},
+		featureFunc(func(on *hooks) { on.fault.add(referencesFault) }), // reported before a fault of ports
 
 		&portsFeature{
 			self: n.config.Node, wall: n.wall, withKernel: n.withKernel, call: n.call,
@@ -78,10 +44,7 @@ func (n *owner) features() []feature {
 			},
 		},
 
-		featureFunc(func(on *hooks) { // references
-			on.executed.add(n.followReferences)
-			on.maintain.add(func(_ context.Context, b *binding, _ int64) { n.tendReferences(b) })
-		}),
+		&referenceCounter{view, n.keeps},
 
 		featureFunc(func(on *hooks) { on.maintain.add(retryRefused) }),
 		featureFunc(n.subscribeCache),
@@ -90,4 +53,13 @@ func (n *owner) features() []feature {
 			on.maintain.add(func(ctx context.Context, b *binding, _ int64) { n.sweepOthers(ctx, b) })
 		}),
 	}
+}
+
+// mapView is what the features that work across maps see of the Node. Only the event loop calls its functions.
+type mapView struct {
+	self    string            // the node ID
+	maps    func() []*binding // also those that are leaving
+	targets func() option.Set // the maps that this member is to have, also the absent ones
+	now     func() int64      // boot
+	wall    func(boot int64) int64
 }

@@ -44,6 +44,8 @@ type inventory struct {
 	byName     map[string]*binding
 	absent     []absentMap // the others
 	roles      roles
+	keeps      *keeps
+	activity   *activity
 
 	time      *clock.Timekeeper
 	replaying bool      // see awaitReplay; only New sets it

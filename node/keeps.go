@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,43 +10,45 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/node/reconcile"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // A NAT has two or three tables, and the packets of a connection change one of them or none.
-// With MapOptions.Keeps, an element that a program writes or uses keeps the ones that it refers to,
+// With MapOptions.Keeps, an element that a program writes or uses keeps the elements that it refers to,
 // whichever host that is on: see reconcile.Map.Keep.
-//
-// The owner notes each entry that got a new version (noteUsed), and follows its references once the
-// turn is over (keepUsed). So maps without Keeps cost nothing.
 
-// keeping is what MapOptions.Keeps makes of one map.
-type keeping struct {
-	links []link
-	made  struct { // from these
-		keeps, types string
-		kernel       hostMap
+// keeps is the feature that follows links between maps. It notes each entry that got a new version, and follows
+// its links at the end of the iteration. So maps without links cost nothing.
+type keeps struct {
+	view     mapView
+	activity *activity
+
+	maps   []*linkedMap // every map, in the order of the Node's
+	byName map[string]*linkedMap
+	used   []use // see keepUsed
+}
+
+// linkedMap is what keeps knows of one map, which may have links, be their target, or neither.
+type linkedMap struct {
+	b       *binding
+	awaited []awaitedKey // the oldest first
+	err     error        // nil: the links are right
+
+	links      []link // see compiled
+	generation int    // how often they were compiled
+	source     struct {
+		links  []option.Link
+		types  string
+		kernel hostMap
 	}
-	keepError error        // nil: the links are right
-	awaited   []awaitedKey // of this map, the oldest first
 }
 
-// awaitedKey is one that an element of this host has led to, before there was an entry. A program writes them one after the other.
-type awaitedKey struct {
-	key []byte
-	by  crdt.Version
-	at  int64 // boot
-
-	from *binding
-	link *link // of from
-}
-
-// link is one line of Keeps: each element refers to one of another map, or of the same.
+// link is an option.Link, compiled for one kernel map.
 type link struct {
 	text string // the line
-	to   string // name of that map
+	to   string // name of the map that it leads to
 	key  *schema.Reference
 	vain int // how many uses led to no element there; -1: one did
 }
@@ -54,145 +57,226 @@ type link struct {
 // that, a mistake in Keeps would show only when connections in use lose a part of themselves.
 const vainUses = 100
 
-// usedElement is an element that a program uses.
-type usedElement struct {
-	b    *binding
+// awaitedKey is a key that an element of this host has led to, before there was an entry. A program writes the
+// elements of a connection one after the other.
+type awaitedKey struct {
+	key []byte
+	by  crdt.Version
+	at  int64 // boot
+
+	from *linkedMap
+	link *link // of from
+}
+
+// linkedElement is an element of a map that has links.
+type linkedElement struct {
+	m    *linkedMap
 	slot crdt.Slot
 }
 
 // use is an element, and the version that shows its use: its own, or that of an element that refers
 // to it.
 type use struct {
-	usedElement
+	linkedElement
 	by crdt.Version
 }
 
-// noteUsed notes entries that won.
-func (n *owner) noteUsed(b *binding, slots []crdt.Slot) {
-	for _, slot := range slots {
+func newKeeps(view mapView, a *activity) *keeps {
+	return &keeps{view: view, activity: a, byName: make(map[string]*linkedMap)}
+}
+
+func (k *keeps) subscribe(on *hooks) {
+	on.added.add(func(b *binding) {
+		m := &linkedMap{b: b}
+		k.maps, k.byName[b.Name] = append(k.maps, m), m
+	})
+	on.removed.add(func(b *binding) {
+		k.maps = slices.DeleteFunc(k.maps, func(m *linkedMap) bool { return m.b == b })
+		delete(k.byName, b.Name)
+	})
+	on.keys.add(func(b *binding, on *keyHooks) {
+		if m := k.keeper(b); m != nil {
+			on.deleting.add(func(_ *binding, key []byte, first, now int64) { k.keepShortLived(m, key, first, now) })
+		}
+	})
+	on.saved.add(k.noteUsed)
+	on.finished.add(k.keepUsed)
+	on.tick.add(k.advanceWatermark)
+	on.maintain.add(k.keepAwaited)
+	on.fault.add(func(b *binding) error {
+		if m := k.byName[b.Name]; m != nil {
+			return m.err
+		}
+		return nil
+	})
+}
+
+// keeper returns the state of a map that has links, and nil for other maps.
+func (k *keeps) keeper(b *binding) *linkedMap {
+	if len(b.Links) == 0 {
+		return nil
+	}
+	return k.byName[b.Name]
+}
+
+// linksOf returns the links of a map; nil if it has none, or no kernel map.
+func (k *keeps) linksOf(b *binding) []link {
+	if m := k.keeper(b); m != nil && b.kernel != nil {
+		return m.compiled()
+	}
+	return nil
+}
+
+// noteUsed notes the entries that won.
+func (k *keeps) noteUsed(b *binding, r reconcile.Ready) {
+	m := k.keeper(b)
+	if m == nil {
+		return
+	}
+	for _, slot := range r.Spread {
 		if e, known := b.Store.At(slot); known && !e.Deleted {
-			n.used = append(n.used, use{usedElement{b, slot}, e.Version})
+			k.used = append(k.used, use{linkedElement{m, slot}, e.Version})
 		}
 	}
 }
 
-// keepShortLived follows the references of an element that a program has deleted, if that came after some time (boot), and so in this
-// turn: noteUsed will not see it. What it refers to has then been part of a connection, and can expire.
-func (n *owner) keepShortLived(b *binding, key []byte, after, now int64) {
-	slot, known := b.Store.Find(key)
-	if e, _ := b.Store.At(slot); known && e.Version.Member == n.config.Node && e.Version.Time.Wall >= n.wall(after) {
-		n.keep(use{usedElement{b, slot}, e.Version}, n.wall(now), now)
+// noteTimed notes a use of the scanned elements that show no use until their timer ends them.
+func (k *keeps) noteTimed(b *binding, c scan.Chunk) {
+	m := k.keeper(b)
+	if m == nil {
+		return
 	}
-}
-
-// keepUsed follows the references of the noted entries, and those of the elements that they lead to,
-// each once for a version: they may go in circles. carryOut must come next, and may note others. That
-// ends: what has just got a version gets no other.
-func (n *owner) keepUsed() {
-	now := n.kernel.Now()
-	wall := n.wall(now)
-	followed := make(map[usedElement]crdt.Version)
-	for i := 0; i < len(n.used); i++ {
-		if u := n.used[i]; u.by.Compare(followed[u.usedElement]) > 0 {
-			followed[u.usedElement] = u.by
-			n.keep(u, wall, now)
+	by := crdt.Version{Time: crdt.Timestamp{Wall: k.view.wall(k.view.now())}, Member: k.view.self}
+	for i := range c.Len {
+		if slot, used := b.InUseUntilTimer(c.Key(i)); used {
+			k.used = append(k.used, use{linkedElement{m, slot}, by})
 		}
 	}
-	n.used = n.used[:0]
 }
 
-// keep follows the references of one element, and notes those of the elements that keep others.
-func (n *owner) keep(u use, wall, now int64) {
-	b := u.b
+// keepShortLived follows the links of an element that a program has deleted, if it was written after some time (boot), and so in
+// this iteration: noteUsed will not see it. What it refers to has then been part of a connection, and can expire.
+func (k *keeps) keepShortLived(m *linkedMap, key []byte, after, now int64) {
+	slot, known := m.b.Store.Find(key)
+	if e, _ := m.b.Store.At(slot); known && e.Version.Member == k.view.self && e.Version.Time.Wall >= k.view.wall(after) {
+		k.keep(use{linkedElement{m, slot}, e.Version}, k.view.wall(now), now)
+	}
+}
+
+// keepUsed follows the links of the noted entries, and those of the elements that they lead to,
+// each once for a version: they may go in circles. It reports whether there were any. The event loop then executes
+// what follows, which may note others. That ends: what has just got a version gets no other.
+func (k *keeps) keepUsed() bool {
+	if len(k.used) == 0 {
+		return false
+	}
+	now := k.view.now()
+	wall := k.view.wall(now)
+	followed := make(map[linkedElement]crdt.Version)
+	for i := 0; i < len(k.used); i++ {
+		if u := k.used[i]; u.by.Compare(followed[u.linkedElement]) > 0 {
+			followed[u.linkedElement] = u.by
+			k.keep(u, wall, now)
+		}
+	}
+	k.used = k.used[:0]
+	return true
+}
+
+// keep follows the links of one element, and notes the kept elements that keep others.
+func (k *keeps) keep(u use, wall, now int64) {
+	m, b := u.m, u.m.b
 	if b.kernel == nil {
 		return
 	}
-	links := n.linksOf(b)
+	links := m.compiled()
 	for i := range links {
 		l := &links[i]
 		e, known := b.Store.At(u.slot) // anew each time: Keep may merge into this map, too
 		if !known || e.Deleted {
 			return
 		}
-		to := n.byName[l.to]
-		if to == nil || to.kernel == nil {
+		to := k.byName[l.to]
+		if to == nil || to.b.kernel == nil {
 			continue
 		}
-		key, fits := refer(l.key, b.kernel, e, to.kernel)
+		key, fits := refer(l.key, b.kernel, e, to.b.kernel)
 		if !fits {
-			b.keepError = l.misfit(to.kernel)
+			m.err = l.misfit(to.b.kernel)
 			continue
 		}
-		kept, there := to.Keep(key, u.by, wall, now)
-		if there && to.Keeps != "" {
-			n.used = append(n.used, use{usedElement{to, kept}, u.by})
-		}
-		if u.by.Member == n.config.Node { // else that one may still be on its way
-			b.noteLed(l, there, to)
-			if !there && to.Expire > 0 {
-				to.awaited = append(to.awaited, awaitedKey{key, u.by, now, b, l})
+		there := k.keepKey(to, key, u.by, wall, now)
+		if u.by.Member == k.view.self { // else the other entry may still be on its way
+			m.noteLed(l, there, to.b)
+			if !there && to.b.Expire > 0 {
+				to.awaited = append(to.awaited, awaitedKey{key, u.by, now, m, l})
 			}
 		}
 	}
 }
 
+// keepKey keeps one element, and notes it if it keeps others. It returns false if there is no such entry.
+func (k *keeps) keepKey(m *linkedMap, key []byte, by crdt.Version, wall, now int64) bool {
+	slot, there := m.b.Keep(key, by, wall, now)
+	if there && len(m.b.Links) > 0 {
+		k.used = append(k.used, use{linkedElement{m, slot}, by})
+	}
+	return there
+}
+
 // keepAwaited keeps the awaited elements that a scan has had the time to find.
-func (n *owner) keepAwaited(b *binding, now int64) {
-	for ; len(b.awaited) > 0 && b.awaited[0].at+int64(tick) < b.readFrom; b.awaited = b.awaited[1:] {
-		a := b.awaited[0]
-		kept, there := b.Keep(a.key, a.by, n.wall(now), now)
-		if !there {
-			continue
-		}
-		if a.from.noteLed(a.link, true, b); b.Keeps != "" {
-			n.used = append(n.used, use{usedElement{b, kept}, a.by})
+func (k *keeps) keepAwaited(_ context.Context, b *binding, now int64) {
+	for m := k.byName[b.Name]; len(m.awaited) > 0 && m.awaited[0].at+int64(tick) < b.readFrom; m.awaited = m.awaited[1:] {
+		if a := m.awaited[0]; k.keepKey(m, a.key, a.by, k.view.wall(now), now) {
+			a.from.noteLed(a.link, true, b)
 		}
 	}
 }
 
-// hear tells the maps up to when each use of elements is known. Only a scan finds what a program uses in
-// place, and gives it a version once in each Refresh. All maps wait for all of these: an element can keep
+// advanceWatermark tells the maps up to when each use of elements is known. Only a scan finds what a program uses in
+// place, and gives it a version once in each Refresh. All maps wait for all of these scans: an element can keep
 // another one through a third.
-func (n *owner) hear(now int64) {
+func (k *keeps) advanceWatermark(now int64) {
 	at := now
-	for keeper := range n.withKernel() {
-		switch {
-		case keeper.Unsettled.Reviving() && keeper.Keeps != "":
+	for _, m := range k.maps {
+		switch b, linked := m.b, len(m.b.Links) > 0; {
+		case b.kernel == nil:
+		case linked && b.Unsettled.Reviving():
 			return
-		case keeper.Keeps == "" && keeper.Refresh == 0 && !n.targets.HasBeside(&keeper.Parsed):
-		case keeper.readFrom == 0: // its first scan is not over
+		case !linked && b.Refresh == 0 && !k.view.targets().HasBeside(&b.Parsed):
+		case b.readFrom == 0: // its first scan is not over
 			return
 		default:
-			at = min(at, keeper.readFrom-int64(keeper.Refresh))
+			at = min(at, b.readFrom-int64(b.Refresh))
 		}
 	}
-	for _, b := range n.maps {
-		b.Uses.Heard(at)
-		b.Uses.SetMisled(n.isMisled(b))
-		n.hearBeside(b)
+	for _, m := range k.maps {
+		m.b.Uses.Heard(at)
+		m.b.Uses.SetMisled(k.isMisled(m.b.Name))
+		k.activity.updateBeside(m.b)
 	}
 }
 
-// isMisled reports whether a line of Keeps for a map has led to none of its elements so far, although it was followed.
-func (n *owner) isMisled(b *binding) bool {
-	return slices.ContainsFunc(n.maps, func(keeper *binding) bool {
-		return slices.ContainsFunc(keeper.links, func(l link) bool { return l.to == b.Name && l.vain > 0 })
+// isMisled reports whether a link to the named map has led to none of its elements so far, although it was followed.
+func (k *keeps) isMisled(name string) bool {
+	return slices.ContainsFunc(k.maps, func(keeper *linkedMap) bool {
+		return slices.ContainsFunc(keeper.links, func(l link) bool { return l.to == name && l.vain > 0 })
 	})
 }
 
 // noteLed notes whether a use of an element led to one of the other map.
-func (b *binding) noteLed(l *link, there bool, to *binding) {
+func (m *linkedMap) noteLed(l *link, there bool, to *binding) {
 	entries, _ := to.Store.Len()
 	switch {
 	case l.vain < 0:
 	case there:
 		if l.vain >= vainUses {
-			b.keepError = nil
+			m.err = nil
 		}
 		l.vain = -1
 	case entries > 0:
 		if l.vain++; l.vain >= vainUses {
-			b.keepError = fmt.Errorf("keeps %s: elements in use lead to none there, so nothing expires there, and other hosts can end these: name the parts in the order of its keys, with their padding (0x00)", l.to)
+			m.err = fmt.Errorf("keeps %s: elements in use lead to none there, so nothing expires there, and other hosts can end these: name the parts in the order of its keys, with their padding (0x00)", l.to)
 		}
 	}
 }
@@ -207,39 +291,29 @@ func refer(r *schema.Reference, from hostMap, e crdt.Entry, to hostMap) (key []b
 	return to.fields().sharedKey(key), true
 }
 
-// linksOf returns the links of a map. It makes them anew if the kernel map or the configuration is
-// another one.
-func (n *owner) linksOf(b *binding) []link {
-	if b.made.keeps != b.Keeps || b.made.types != b.Types || b.made.kernel != b.kernel {
-		b.made.keeps, b.made.types, b.made.kernel = b.Keeps, b.Types, b.kernel
-		b.links, b.keepError = linksIn(b.Parsed, b.kernel)
+// compiled returns the links of a map that has a kernel map. It compiles them again if the kernel map or the
+// configuration has changed.
+func (m *linkedMap) compiled() []link {
+	if b, s := m.b, &m.source; s.kernel != b.kernel || s.types != b.Types || !slices.Equal(s.links, b.Links) {
+		s.links, s.types, s.kernel = b.Links, b.Types, b.kernel
+		m.links, m.err = linksIn(b.Parsed, b.kernel)
+		m.generation++
 	}
-	return b.links
+	return m.links
 }
 
-// typesIn returns the types of a kernel map in host form: those of the file Types, or else the kernel's.
-func typesIn(c option.Parsed, m hostMap) (key, value layout.Layout, err error) {
-	host := m.watched()[0]
-	if c.Types != "" {
-		return option.FileTypes(c.Types, host.Shape())
-	}
-	key, value = host.Layouts()
-	return key, value, nil
-}
-
-// linksIn returns what Keeps says in a kernel map.
+// linksIn compiles the links of c for a kernel map.
 func linksIn(c option.Parsed, m hostMap) (links []link, err error) {
-	if c.Keeps == "" {
+	if len(c.Links) == 0 {
 		return nil, nil
 	}
-	shape := m.watched()[0].Shape()
-	key, value, err := typesIn(c, m)
+	key, value, err := option.HostTypes(c.MapConfig, m.watched()[0])
 	if err != nil {
 		return nil, err
 	}
 	var faults []error
 	for _, l := range c.Links {
-		r, err := schema.CompileReference(l.Key, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value})
+		r, err := schema.CompileReference(l.Key, key, value)
 		if err != nil {
 			faults = append(faults, fmt.Errorf("%w: keeps %s: %w", ErrConfig, l.Line, err))
 			continue
@@ -249,18 +323,18 @@ func linksIn(c option.Parsed, m hostMap) (links []link, err error) {
 	return links, errors.Join(faults...)
 }
 
-// checkLinks returns an error for each line of Keeps whose parts do not make up a key of the other map.
+// check returns an error for each link of maps whose parts do not make up a key of the other map.
 // If one of the two kernel maps is not bound yet, the status says so later.
-func (n *inventory) checkLinks(maps option.Set) error {
+func (k *keeps) check(maps option.Set) error {
 	kernels := make(map[string]hostMap)
 	for _, c := range maps {
-		if b := n.byName[c.Name]; b != nil && b.kernel != nil && b.Target == c.Target {
-			kernels[c.Name] = b.kernel
+		if m := k.byName[c.Name]; m != nil && m.b.kernel != nil && m.b.Target == c.Target {
+			kernels[c.Name] = m.b.kernel
 		}
 	}
 	var faults []error
 	for _, c := range maps {
-		if c.Keeps == "" || kernels[c.Name] == nil {
+		if kernels[c.Name] == nil {
 			continue
 		}
 		links, _ := linksIn(c, kernels[c.Name]) // checkTarget has returned its errors
@@ -290,9 +364,4 @@ func (l *link) misfit(to hostMap) error {
 		parts = fmt.Sprintf("name what is its %s, and write 0x00 for each byte of padding", strings.Join(members, ", "))
 	}
 	return fmt.Errorf("keeps %s: these parts have %d bytes, and a key of %s has %d: %s", l.text, l.key.Bytes(), l.to, want, parts)
-}
-
-// rules returns the options of a map in the form that reconcile.Map takes.
-func (n *inventory) rules(c option.Parsed) reconcile.Options {
-	return n.targets.Rules(&c, DefaultScanInterval, n.isTimed)
 }

@@ -110,7 +110,7 @@ func New(config Config) (_ *Node, err error) {
 	if err := n.openMaps(); err != nil {
 		return nil, err
 	}
-	if err := n.checkLinks(n.targets); err != nil {
+	if err := n.keeps.check(n.targets); err != nil {
 		return nil, err
 	}
 	if err := n.openState(); err != nil {

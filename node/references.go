@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -21,8 +22,19 @@ import (
 // Too few references end live connections, and too many only keep a port until Expire. So the agent raises a count at once.
 // It lowers one only after a connection has ended, and once a scan has shown that programs have begun no other one.
 
-// referencesLimit is how many counts one turn looks at for no event of its own.
+// referencesLimit is how many counts one iteration looks at for no event of its own.
 const referencesLimit = 4096
+
+// referenceCounter is the feature that does this.
+type referenceCounter struct {
+	view  mapView
+	keeps *keeps
+}
+
+func (c *referenceCounter) subscribe(on *hooks) {
+	on.executed.add(c.follow)
+	on.maintain.add(c.maintain)
+}
 
 // references are the counts in the elements of one kernel map.
 type references struct {
@@ -42,14 +54,13 @@ type excess struct{ by, since int64 }
 
 // keeperOf is a map that keeps another one, as it was configured and bound.
 type keeperOf struct {
-	b      *binding
-	keeps  string
-	kernel hostMap
+	m          *linkedMap
+	generation int // of its links
 }
 
 // reference is what one line of Keeps makes of one element.
 type reference struct {
-	usedElement
+	linkedElement
 	link int
 }
 
@@ -69,49 +80,62 @@ func openReferences(c MapConfig, m *translated, value layout.Layout) (*reference
 	return &references{Window: w, place: place}, nil
 }
 
-func (b *binding) references() *references {
+// referencesOf returns nil if b counts no references, or has no kernel map.
+func referencesOf(b *binding) *references {
 	if m := b.translation(); m != nil {
 		return m.references
 	}
 	return nil
 }
 
-// followReferences corrects the counts that r may have made wrong, once that is carried out.
-func (n *owner) followReferences(b *binding, r reconcile.Ready) {
-	if own := b.references(); own != nil && own.from != nil {
+// referencesFault says why the counts of a map may be wrong.
+func referencesFault(b *binding) error {
+	if r := referencesOf(b); r != nil && r.err != nil {
+		return fmt.Errorf("elements count too few or too many references: %w", r.err)
+	}
+	return nil
+}
+
+// follow corrects the counts that r may have made wrong, once that is carried out.
+func (c *referenceCounter) follow(b *binding, r reconcile.Ready) {
+	if own := referencesOf(b); own != nil && own.from != nil {
 		before := len(own.due)
 		for _, op := range r.Write {
 			own.due = append(own.due, string(op.Key))
 		}
-		n.correctReferences(b, len(own.due)-before)
+		raiseCounts(b, len(own.due)-before)
 	}
-	if b.Keeps == "" || b.kernel == nil {
+	keeper := c.keeps.keeper(b)
+	if keeper == nil || b.kernel == nil {
 		return
 	}
-	for i, l := range n.linksOf(b) {
-		to := n.byName[l.to]
-		if to == nil || to.references() == nil || !slices.Contains(to.references().from, keeperOf{b, b.Keeps, b.kernel}) {
+	for i, l := range keeper.compiled() {
+		to := c.keeps.byName[l.to]
+		if to == nil {
 			continue
 		}
-		refs := to.references()
+		refs := referencesOf(to.b)
+		if refs == nil || !slices.Contains(refs.from, keeperOf{keeper, keeper.generation}) {
+			continue
+		}
 		before := len(refs.due)
 		for _, slot := range r.Save {
-			refs.note(to, reference{usedElement{b, slot}, i})
+			refs.note(to.b, reference{linkedElement{keeper, slot}, i})
 		}
 		for _, op := range r.Write { // it may undo a delete for which a program has counted down
 			if slot, known := b.Store.Find(op.Key); known && !op.Delete {
-				refs.due = append(refs.due, refs.keyOf[reference{usedElement{b, slot}, i}])
+				refs.due = append(refs.due, refs.keyOf[reference{linkedElement{keeper, slot}, i}])
 			}
 		}
-		n.correctReferences(to, len(refs.due)-before)
+		raiseCounts(to.b, len(refs.due)-before)
 	}
 }
 
 // note follows an entry that has changed.
 func (r *references) note(to *binding, ref reference) {
 	is := ""
-	if e, known := ref.b.Store.At(ref.slot); known && !e.Deleted {
-		key, _ := refer(ref.b.links[ref.link].key, ref.b.kernel, e, to.kernel)
+	if e, known := ref.m.b.Store.At(ref.slot); known && !e.Deleted {
+		key, _ := refer(ref.m.links[ref.link].key, ref.m.b.kernel, e, to.kernel)
 		is = string(key)
 	}
 	was := r.keyOf[ref]
@@ -131,34 +155,34 @@ func (r *references) note(to *binding, ref reference) {
 	}
 }
 
-// tendReferences does each second what no event asks for.
-func (n *owner) tendReferences(b *binding) {
-	r := b.references()
+// maintain does each second what no event asks for.
+func (c *referenceCounter) maintain(_ context.Context, b *binding, _ int64) {
+	r := referencesOf(b)
 	if r == nil {
 		return
 	}
 	var from []keeperOf
-	for _, keeper := range n.maps {
-		if keeper.KeepsMap(b.Name) && keeper.kernel != nil {
-			from = append(from, keeperOf{keeper, keeper.Keeps, keeper.kernel})
+	for _, keeper := range c.keeps.maps {
+		if keeper.b.KeepsMap(b.Name) && keeper.b.kernel != nil {
+			keeper.compiled()
+			from = append(from, keeperOf{keeper, keeper.generation})
 		}
 	}
 	if !slices.Equal(from, r.from) {
-		n.recount(b, from)
+		r.recount(b, from)
 	}
-	n.correctReferences(b, referencesLimit)
-	n.lowerReferences(b)
+	raiseCounts(b, referencesLimit)
+	c.lowerCounts(b)
 }
 
 // recount counts all references anew.
-func (n *owner) recount(b *binding, from []keeperOf) {
-	r := b.references()
+func (r *references) recount(b *binding, from []keeperOf) {
 	r.from, r.due = from, nil
 	r.keyOf, r.counts, r.ended = make(map[reference]string), make(map[string]int), make(map[string]excess)
 	for _, keeper := range from {
-		for i, l := range n.linksOf(keeper.b) {
-			for slot := crdt.Slot(0); l.to == b.Name && slot < keeper.b.Store.Slots(); slot++ {
-				r.note(b, reference{usedElement{keeper.b, slot}, i})
+		for i, l := range keeper.m.links {
+			for slot := crdt.Slot(0); l.to == b.Name && slot < keeper.m.b.Store.Slots(); slot++ {
+				r.note(b, reference{linkedElement{keeper.m, slot}, i})
 			}
 		}
 	}
@@ -166,7 +190,7 @@ func (n *owner) recount(b *binding, from []keeperOf) {
 
 // surplus returns by how much the count in an element is too high, and the element's key in the kernel map; 0 if
 // there is none.
-func (b *binding) surplus(key string) (by int64, own []byte) {
+func surplus(b *binding, key string) (by int64, own []byte) {
 	m := b.translation()
 	own, err := m.hostKey([]byte(key))
 	if err != nil {
@@ -182,9 +206,9 @@ func (b *binding) surplus(key string) (by int64, own []byte) {
 	return int64(count)<<unused>>unused - int64(r.counts[key]), own
 }
 
-// correctReferences raises the counts that are too low, of so many of the latest keys that are due.
-func (n *owner) correctReferences(b *binding, keys int) {
-	r := b.references()
+// raiseCounts raises the counts that are too low, of so many of the latest keys that are due.
+func raiseCounts(b *binding, keys int) {
+	r := referencesOf(b)
 	from := max(0, len(r.due)-keys)
 	slices.Sort(r.due[from:])
 	var ops []mapwatch.WindowOp
@@ -192,7 +216,7 @@ func (n *owner) correctReferences(b *binding, keys int) {
 		if r.counts[key] == 0 {
 			continue
 		}
-		if by, own := b.surplus(key); by < 0 {
+		if by, own := surplus(b, key); by < 0 {
 			ops = append(ops, addOp(own, -by))
 		}
 		if _, waits := r.ended[key]; waits {
@@ -203,17 +227,20 @@ func (n *owner) correctReferences(b *binding, keys int) {
 	r.add(ops)
 }
 
-// lowerReferences lowers the counts that were too high before the latest scans of the keepers began, and still are.
-func (n *owner) lowerReferences(b *binding) {
-	r := b.references()
-	now := n.kernel.Now()
+// lowerCounts lowers the counts that were too high before the latest scans of the keepers began, and still are.
+func (c *referenceCounter) lowerCounts(b *binding) {
+	r := referencesOf(b)
+	now := c.view.now()
 	known := now
-	for _, keeper := range n.targets {
-		if other := n.byName[keeper.Name]; keeper.KeepsMap(b.Name) && (other == nil || other.stage != live || other.keepError != nil) {
-			return
-		} else if keeper.KeepsMap(b.Name) {
-			known = min(known, other.readFrom)
+	for _, keeper := range c.view.targets() {
+		if !keeper.KeepsMap(b.Name) {
+			continue
 		}
+		m := c.keeps.byName[keeper.Name]
+		if m == nil || m.b.stage != live || m.err != nil {
+			return
+		}
+		known = min(known, m.b.readFrom)
 	}
 	var ops []mapwatch.WindowOp
 	left := referencesLimit
@@ -225,7 +252,7 @@ func (n *owner) lowerReferences(b *binding) {
 			break
 		}
 		delete(r.ended, key)
-		if by, own := b.surplus(key); by > 0 && was.since == 0 {
+		if by, own := surplus(b, key); by > 0 && was.since == 0 {
 			r.ended[key] = excess{by, now}
 		} else if by > 0 {
 			ops = append(ops, addOp(own, -min(by, was.by))) // the rest may be connections that have begun since

@@ -384,7 +384,7 @@ func (r *rehearsal) follow(t *tally, from piece) (broken cause) {
 	if from.b.Keeps == "" || from.b.kernel == nil {
 		return cause{}
 	}
-	links := r.n.linksOf(from.b)
+	links := r.n.keeps.linksOf(from.b)
 	for i := range links {
 		to := r.n.byName[links[i].to]
 		if to == nil || to.kernel == nil {

@@ -69,7 +69,7 @@ func (r *rehearsal) judgeMap(t *tally, b *binding) {
 		harms(ObstacleFields, needs)
 	}
 	for i, vain := range r.links[b.Name] {
-		if links := r.n.linksOf(b); vain >= schema.FewElements && i < len(links) && links[i].vain >= 0 {
+		if links := r.n.keeps.linksOf(b); vain >= schema.FewElements && i < len(links) && links[i].vain >= 0 {
 			harms(ObstacleKeeps, links[i].text)
 		}
 	}

@@ -85,7 +85,7 @@ func (c Config) needsRestart(o Config) (names []string) {
 // reload is Reload for a valid configuration, on the owner. maps are those of c in force. All that can fail comes first.
 func (n *owner) reload(ctx context.Context, c Config, maps option.Set) error {
 	taken, err := n.checkTargets(maps)
-	if err := errors.Join(err, n.checkLinks(maps)); err != nil {
+	if err := errors.Join(err, n.keeps.check(maps)); err != nil {
 		return err
 	}
 	if len(c.Keyring) > 0 {
@@ -216,7 +216,7 @@ func (n *inventory) target(name string) (option.Parsed, bool) {
 
 // reconfigure gives a map another target or other options.
 func (n *owner) reconfigure(b *binding, c option.Parsed) {
-	b.SetOptions(n.rules(c)) // they also depend on other maps
+	b.SetOptions(n.activity.rules(&c)) // they also depend on other maps
 	if b.Equal(c) {
 		return
 	}

@@ -182,7 +182,7 @@ func (n *observer) problem(b *binding) string {
 	case reason != nil:
 		return fmt.Sprintf("%d entries are not in the kernel map: %v", pending, reason)
 	}
-	return n.expireProblem(b)
+	return n.activity.expireProblem(b)
 }
 
 // fault returns why the agent cannot serve a map as it is configured, or "".
@@ -271,7 +271,7 @@ func (n *Node) readiness(b *binding) finding.Severity {
 	switch problem := n.problem(b); {
 	case b.stage == waiting && errors.Is(b.gone, mapwatch.ErrNotFound): // there is nothing to fill
 		return 0
-	case problem != "" && problem == n.expireProblem(b): // the map lacks no entry
+	case problem != "" && problem == n.activity.expireProblem(b): // the map lacks no entry
 		return 0
 	case n.onlyEntriesWait(b):
 		return finding.NotReady

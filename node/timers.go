@@ -2,8 +2,10 @@ package node
 
 import (
 	"cmp"
+	"fmt"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -13,23 +15,47 @@ import (
 // connection must not end it. So with MapOptions.Timer, the agent stops the timer of each element that it writes. It runs again
 // when the packets come here:
 //
-//   - when a program of this host starts it, which a scan then sees (askTimers),
+//   - when a program of this host starts it, which a scan then sees (poll),
 //   - when a program of this host changes the element in place,
 //   - with ApplyTakeover, when this host carries all traffic.
 //
 // The kernel knows which timers run, so nothing has to be remembered. What a timer does is in mapwatch.Timers.
 
-// timers are those of the elements of one kernel map.
+// timers is the feature that does this.
 type timers struct {
+	view   mapView
+	keeps  *keeps
+	active func(b *binding) bool // this host carries all traffic of the map
+}
+
+func (f *timers) subscribe(on *hooks) {
+	on.executed.add(f.follow)
+	on.lookingUp.add(func(b *binding, keys []string) {
+		f.poll(b, len(keys), func(i int) []byte { return []byte(keys[i]) })
+	})
+	on.scanning.add(func(b *binding) scanHooks {
+		if timersOf(b) == nil {
+			return scanHooks{}
+		}
+		return scanHooks{compared: func(c scan.Chunk) {
+			f.poll(b, c.Len, c.Key)
+			f.keeps.noteTimed(b, c)
+		}}
+	})
+	on.fault.add(f.fault)
+}
+
+// mapTimers are the timers of the elements of one kernel map.
+type mapTimers struct {
 	mapwatch.Timers
 	due map[string]bool // keys, in host form
 	err error           // why these have no timer yet
 
-	unasked error // why the latest askTimers may have missed a use
+	unasked error // why the latest poll may have missed a use
 }
 
 // openTimers returns nil if c has no Timer.
-func openTimers(c MapConfig, m mapwatch.Map, value layout.Layout) (*timers, error) {
+func openTimers(c MapConfig, m mapwatch.Map, value layout.Layout) (*mapTimers, error) {
 	if c.Timer == 0 {
 		return nil, nil
 	}
@@ -37,17 +63,25 @@ func openTimers(c MapConfig, m mapwatch.Map, value layout.Layout) (*timers, erro
 	if err != nil {
 		return nil, err
 	}
-	return &timers{Timers: t, due: make(map[string]bool)}, nil
+	return &mapTimers{Timers: t, due: make(map[string]bool)}, nil
 }
 
-// tendTimers stops and starts timers after r was carried out. Those that the kernel has no
-// memory for stay due. active: this host carries all traffic.
-func (b *binding) tendTimers(r reconcile.Ready, active bool) {
-	m := b.translation()
-	if m == nil || m.timers == nil {
+// timersOf returns nil if the agent manages no timers in b, or b has no kernel map.
+func timersOf(b *binding) *mapTimers {
+	if m := b.translation(); m != nil {
+		return m.timers
+	}
+	return nil
+}
+
+// follow stops and starts timers after r was carried out. Those that the kernel has no
+// memory for stay due.
+func (f *timers) follow(b *binding, r reconcile.Ready) {
+	t := timersOf(b)
+	if t == nil {
 		return
 	}
-	t := m.timers
+	m, active := b.translation(), f.active(b)
 	var stop [][]byte
 	for i := range r.Write {
 		op := &r.Write[i]
@@ -69,10 +103,10 @@ func (b *binding) tendTimers(r reconcile.Ready, active bool) {
 	if len(stop) > 0 {
 		_ = t.Stop(stop) // else the next scan does it, or takes the element for one in use
 	}
-	for _, own := range b.hostKeys(r.Used) {
+	for _, own := range hostKeysOf(b, r.Used) {
 		t.due[string(own)] = true
 	}
-	if adopted := b.hostKeys(r.Adopted); len(adopted) > 0 && t.Restart(adopted) != nil {
+	if adopted := hostKeysOf(b, r.Adopted); len(adopted) > 0 && t.Restart(adopted) != nil {
 		for _, own := range adopted { // only those can have failed that had no timer
 			t.due[string(own)] = true
 		}
@@ -99,8 +133,8 @@ func (b *binding) tendTimers(r reconcile.Ready, active bool) {
 	}
 }
 
-// hostKeys returns the keys that some entries have in the kernel map.
-func (b *binding) hostKeys(slots []crdt.Slot) (keys [][]byte) {
+// hostKeysOf returns the keys that some entries have in the kernel map.
+func hostKeysOf(b *binding, slots []crdt.Slot) (keys [][]byte) {
 	for _, slot := range slots {
 		if e, known := b.Store.At(slot); known {
 			if own, err := b.translation().hostKey(e.Key); err == nil {
@@ -111,14 +145,14 @@ func (b *binding) hostKeys(slots []crdt.Slot) (keys [][]byte) {
 	return keys
 }
 
-// askTimers finds the elements among some whose timers a program has started.
-func (n *observer) askTimers(b *binding, keys int, keyAt func(i int) []byte) {
+// poll finds the elements among some whose timers a program has started.
+func (f *timers) poll(b *binding, keys int, keyAt func(i int) []byte) {
 	m := b.translation()
 	if m == nil || m.timers == nil {
 		return
 	}
-	now := n.kernel.Now()
-	wall := n.wall(now)
+	now := f.view.now()
+	wall := f.view.wall(now)
 	var shared, host [][]byte
 	for i := range keys {
 		key := keyAt(i)
@@ -139,23 +173,12 @@ func (n *observer) askTimers(b *binding, keys int, keyAt func(i int) []byte) {
 	m.timers.unasked = err
 }
 
-// noteTimed notes a use of the elements among some that show none until their timer ends them.
-func (n *observer) noteTimed(b *binding, keys int, keyAt func(i int) []byte) {
-	if b.Keeps == "" {
-		return
-	}
-	by := crdt.Version{Time: crdt.Timestamp{Wall: n.wall(n.kernel.Now())}, Member: n.config.Node}
-	for i := range keys {
-		if slot, used := b.InUseUntilTimer(keyAt(i)); used {
-			n.used = append(n.used, use{usedElement{b, slot}, by})
+// fault says why elements have no timer that should have one.
+func (*timers) fault(b *binding) error {
+	if t := timersOf(b); t != nil {
+		if err := cmp.Or(t.err, t.unasked); err != nil {
+			return fmt.Errorf("elements in use here may have no timer yet: %w", err)
 		}
-	}
-}
-
-// timerError says why elements have no timer that should have one.
-func (b *binding) timerError() error {
-	if m := b.translation(); m != nil && m.timers != nil {
-		return cmp.Or(m.timers.err, m.timers.unasked)
 	}
 	return nil
 }

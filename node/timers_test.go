@@ -221,7 +221,7 @@ func TestTimersWithoutMemory(t *testing.T) {
 		pass(5 * time.Second)
 		a.packet(t, 1)
 		pass(time.Second)
-		var of *timers
+		var of *mapTimers
 		due := func(want int) {
 			t.Helper()
 			if err := b.call(t.Context(), func() {

@@ -29,7 +29,7 @@ type translated struct {
 	tally        mapwatch.Tally                    // nil: there are no counters
 	overwrites   func(key, value []byte, at int64) // reconcile.Map.Overwrites; nil: Apply tells nobody
 	now          func() int64                      // boot
-	timers       *timers                           // nil: the agent starts none
+	timers       *mapTimers                        // nil: the agent starts none
 	references   *references                       // nil: the elements count none
 }
 
