@@ -104,7 +104,7 @@ func TestAddErrors(t *testing.T) {
 			if err := m.Add(huge); err != nil {
 				t.Fatal(err)
 			}
-			if p, want := m.peers()[0], maxInboxBytes+3*MaxEntryBytes; p.in.limit != want || p.asked.limit != want {
+			if p, want := m.roster.peers()[0], maxInboxBytes+3*MaxEntryBytes; p.in.limit != want || p.asked.limit != want {
 				t.Errorf("%d and %d bytes may wait", p.in.limit, p.asked.limit)
 			}
 		}
@@ -118,7 +118,7 @@ func TestAddErrors(t *testing.T) {
 		if err := a.Add(Map{Name: "one more", KeyBytes: 1}); err == nil || !strings.Contains(err.Error(), "at most 1024") {
 			t.Errorf("one map too many: %v", err)
 		}
-		within(t, 3*time.Second, "b knows all", func() bool { return a.peers()[0].knowsAll() })
+		within(t, 3*time.Second, "b knows all", func() bool { return a.reports.knowsAll(a.roster.peers()[0]) })
 		if err := a.Close(); err != nil {
 			t.Error(err)
 		}

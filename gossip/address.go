@@ -22,10 +22,10 @@ type Address struct {
 // Address returns where other members dial this one. Before Run it resolves the names of the
 // seeds, for a second at most.
 func (c *Cluster) Address() Address {
-	c.findAddress()
+	c.address.findAddress()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return Address{c.members.ownAddr(), c.address.Why}
+	return Address{c.members.ownAddr(), c.address.choice.Why}
 }
 
 // lookInterval is between two looks at the addresses of this host.
@@ -52,99 +52,118 @@ func (c Config) configured() (transport.Choice, bool) {
 	return transport.Choice{}, false
 }
 
+// addressWatcher chooses the address at which others reach this member, and follows its changes.
+type addressWatcher struct {
+	*env
+	mu       *guard
+	life     *lifecycle
+	net      *endpoint
+	members  *members
+	contacts *contacts
+	resolver *resolver
+
+	host surroundings           // nil if the address cannot change
+	move func(transport.Choice) // begins a run at another address
+
+	// mu guards the rest.
+	choice    transport.Choice
+	lost      bool   // the host does not have that address at present, and no other one
+	movedFrom string // the address before, until another member is reached from the present one
+}
+
 // chooseAddress returns the address that others are to dial by all that is known now. present is
 // the choice until now, or zero.
-func (c *Cluster) chooseAddress(present transport.Choice) (transport.Choice, error) {
-	if at, ok := c.cfg.configured(); ok || c.host == nil {
+func (aw *addressWatcher) chooseAddress(present transport.Choice) (transport.Choice, error) {
+	if at, ok := aw.cfg.configured(); ok || aw.host == nil {
 		return at, nil
 	}
-	addrs, err := c.host.HostAddrs()
+	addrs, err := aw.host.HostAddrs()
 	if err != nil {
 		return present, fmt.Errorf("find the address at which others reach this host: %w", err)
 	}
-	return transport.Choose(addrs, c.witnesses(), present), nil
+	return transport.Choose(addrs, aw.witnesses(), present), nil
 }
 
 // findAddress makes sure that a member that has not run yet begins where its seeds lead to.
-func (c *Cluster) findAddress() {
-	if c.host == nil || c.begun.Load() {
+func (aw *addressWatcher) findAddress() {
+	if aw.host == nil || aw.life.begun.Load() {
 		return
 	}
-	c.resolveSeeds()
-	if at, err := c.chooseAddress(c.present()); err == nil {
-		c.follow(at)
+	aw.resolver.resolveSeeds()
+	if at, err := aw.chooseAddress(aw.present()); err == nil {
+		aw.follow(at)
 	}
 }
 
-func (k *knowledge) present() transport.Choice {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.address
+func (aw *addressWatcher) present() transport.Choice {
+	aw.mu.Lock()
+	defer aw.mu.Unlock()
+	return aw.choice
 }
 
 // addressLoop follows the address of this host. A change counts once two looks in a row have seen
 // it, because an address may go for a moment only, as when its lease is renewed.
-func (c *Cluster) addressLoop() {
-	if c.host == nil {
+func (aw *addressWatcher) addressLoop() {
+	if aw.host == nil {
 		return
 	}
-	had := c.has(c.present().Addr)
-	for last := (transport.Choice{}); pause(c.ctx, c.UntilBeat(lookInterval)); {
-		at, err := c.chooseAddress(c.present())
+	had := aw.has(aw.present().Addr)
+	for last := (transport.Choice{}); pause(aw.life.ctx, aw.net.untilBeat(lookInterval)); {
+		at, err := aw.chooseAddress(aw.present())
 		if err != nil {
-			c.log.Debug("address not checked", "error", err)
+			aw.log.Debug("address not checked", "error", err)
 			continue
 		}
 		// One from the configuration may be translated on the way, and never have been here.
-		if at.Basis == transport.Configured && had && !c.has(at.Addr) {
+		if at.Basis == transport.Configured && had && !aw.has(at.Addr) {
 			at.Basis = transport.Nowhere
 		}
 		if at.Addr == last.Addr && at.Basis == last.Basis {
-			c.follow(at)
+			aw.follow(at)
 		}
 		last = at
 	}
 }
 
 // has reports whether this host can use an address at present.
-func (c *Cluster) has(addr netip.Addr) bool {
-	addrs, err := c.host.HostAddrs()
+func (aw *addressWatcher) has(addr netip.Addr) bool {
+	addrs, err := aw.host.HostAddrs()
 	return err != nil || slices.ContainsFunc(addrs, func(a transport.HostAddr) bool { return a.Addr() == addr })
 }
 
 // follow takes over what addressLoop has found. A member without any address stays what it is,
 // because its own one may come back.
-func (c *Cluster) follow(at transport.Choice) {
-	c.mu.Lock()
-	lost, own := at.Basis == transport.Nowhere && c.address.Basis != transport.Nowhere, c.members.ownAddr()
-	moves := !lost && at.Addr != c.address.Addr
+func (aw *addressWatcher) follow(at transport.Choice) {
+	aw.mu.Lock()
+	lost, own := at.Basis == transport.Nowhere && aw.choice.Basis != transport.Nowhere, aw.members.ownAddr()
+	moves := !lost && at.Addr != aw.choice.Addr
 	switch {
 	case moves:
-	case lost && !c.lost:
-		c.noteLocked(func() {
-			c.log.Warn("no member can reach this one: its host has lost the address, or the link to the network", "addr", own)
+	case lost && !aw.lost:
+		aw.mu.afterUnlock(func() {
+			aw.log.Warn("no member can reach this one: its host has lost the address, or the link to the network", "addr", own)
 		})
 	case !lost:
-		c.address = at
-		if c.lost {
-			c.noteLocked(func() { c.log.Info("this host has its address again", "addr", own) })
-			wake(c.hurry)
+		aw.choice = at
+		if aw.lost {
+			aw.mu.afterUnlock(func() { aw.log.Info("this host has its address again", "addr", own) })
+			wake(aw.contacts.hurry)
 		}
 	}
-	c.lost = lost
-	c.unlock()
+	aw.lost = lost
+	aw.mu.Unlock()
 	if moves {
-		c.move(at)
+		aw.move(at)
 	}
 }
 
 // strayLocked returns why no member reaches this one at present; empty if nothing is known against it.
-func (k *knowledge) strayLocked() string {
-	switch own := k.members.ownAddr(); {
-	case k.lost:
+func (aw *addressWatcher) strayLocked() string {
+	switch own := aw.members.ownAddr(); {
+	case aw.lost:
 		return fmt.Sprintf("no member can reach this one: its host has lost the address %s, or the link to the network, and has no other one", own)
-	case k.movedFrom != "":
-		return fmt.Sprintf("the address of this host changed from %s to %s: no other member reached from there yet", k.movedFrom, own)
+	case aw.movedFrom != "":
+		return fmt.Sprintf("the address of this host changed from %s to %s: no other member reached from there yet", aw.movedFrom, own)
 	}
 	return ""
 }
@@ -156,30 +175,30 @@ const maxWitnesses = 16
 var elsewhere = [...]netip.Addr{netip.AddrFrom4([4]byte{192, 0, 2, 1}), netip.AddrFrom16([16]byte{0x20, 0x01, 0x0d, 0xb8, 15: 1})}
 
 // witnesses returns what shows at which address others reach this host.
-func (c *Cluster) witnesses() (seen []transport.Witness) {
+func (aw *addressWatcher) witnesses() (seen []transport.Witness) {
 	type contact struct {
 		name string
 		addr netip.Addr
 	}
 	var seeds, members []contact
-	c.mu.Lock()
-	for _, d := range c.contacts.seeds {
+	aw.mu.Lock()
+	for _, d := range aw.contacts.seeds {
 		for _, addr := range d.addrs {
 			seeds = append(seeds, contact{d.text, addr.Addr()})
 		}
 	}
-	for _, p := range c.members.peers() {
+	for _, p := range aw.members.peers() {
 		if addr, err := netip.ParseAddrPort(p.addr); err == nil {
 			members = append(members, contact{p.Node, addr.Addr()})
 		}
 	}
-	for _, addr := range c.contacts.lostAddrs() {
-		members = append(members, contact{cmp.Or(c.contacts.lost[addr].node, addr.String()), addr.Addr()})
+	for _, addr := range aw.contacts.lostAddrs() {
+		members = append(members, contact{cmp.Or(aw.contacts.lost[addr].node, addr.String()), addr.Addr()})
 	}
-	c.mu.Unlock()
+	aw.mu.Unlock()
 
 	way := func(basis transport.Basis, what string, to contact) {
-		from, own, err := c.host.Way(to.addr)
+		from, own, err := aw.host.Way(to.addr)
 		switch {
 		case err != nil: // no route at present
 		case !own:
@@ -191,7 +210,7 @@ func (c *Cluster) witnesses() (seen []transport.Witness) {
 	for _, d := range seeds {
 		way(transport.ToSeed, "the way to seed ", d)
 	}
-	reached := c.host.ReachedAt()
+	reached := aw.host.ReachedAt()
 	for _, m := range members[:min(len(members), maxWitnesses)] {
 		way(transport.ToMember, "the way to member ", m)
 		for _, at := range slices.Compact(slices.SortedFunc(slices.Values(reached[m.addr]), netip.Addr.Compare)) {

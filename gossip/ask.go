@@ -30,6 +30,21 @@ var (
 	errMemberGone = errors.New("no answer: the member is gone")
 )
 
+// queries asks other members, and answers them.
+type queries struct {
+	*env
+	life    *lifecycle
+	net     *endpoint
+	replica Replica
+	maps    *localMaps
+	roster  *roster
+	reports *reports
+	proofs  *proofs
+
+	keyring *keyring // nil without encryption
+	answers waiting[wire.Answer]
+}
+
 // waiting pairs answers with what was asked, by nonce. Safe for concurrent use; the zero
 // value is ready to use.
 type waiting[T any] struct {
@@ -49,7 +64,7 @@ func (w *waiting[T]) expect(p *peer) (nonce uint64, answer <-chan T) {
 	if w.asked == nil {
 		w.asked = make(map[uint64]asked[T])
 	}
-	nonce = p.c.random.Uint64() | 1
+	nonce = p.random.Uint64() | 1
 	a := asked[T]{p, make(chan T, 1)}
 	w.asked[nonce] = a
 	return nonce, a.answer
@@ -84,8 +99,7 @@ type Answer[T any] struct {
 
 // ask asks p and returns the body of its answer. It returns within askTimeout, or with
 // the cause of ctx's end.
-func (p *peer) ask(ctx context.Context, kind wire.AskKind, body []byte) ([]byte, error) {
-	c := p.c
+func (q *queries) ask(ctx context.Context, p *peer, kind wire.AskKind, body []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, askTimeout, errNoAnswer)
 	defer cancel()
 	select {
@@ -95,15 +109,15 @@ func (p *peer) ask(ctx context.Context, kind wire.AskKind, body []byte) ([]byte,
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
-	nonce, answer := c.answers.expect(p)
+	nonce, answer := q.answers.expect(p)
 	over := make(chan struct{})
 	defer func() {
 		close(over)
-		c.answers.forget(nonce)
+		q.answers.forget(nonce)
 	}()
 	send := p.senderOf(kind, body)
 	sent := make(chan error, 1)
-	c.launch(func() { // a connection may take longer than askTimeout
+	q.life.launch(func() { // a connection may take longer than askTimeout
 		defer func() { <-p.asking }()
 		sent <- send(wire.Ask{Nonce: nonce, Kind: kind, Body: body})
 		<-over
@@ -140,15 +154,15 @@ func answerError(a wire.Answer) error {
 
 // askAll asks all other living members at the same time. The answers are sorted by
 // node ID.
-func askAll[T any](ctx context.Context, c *courier, kind wire.AskKind, body []byte, decode func([]byte) (T, error)) []Answer[T] {
-	peers := c.peers()
+func askAll[T any](ctx context.Context, q *queries, kind wire.AskKind, body []byte, decode func([]byte) (T, error)) []Answer[T] {
+	peers := q.roster.peers()
 	slices.SortFunc(peers, func(a, b *peer) int { return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.name, b.name)) })
 	answers := make([]Answer[T], len(peers))
 	var group sync.WaitGroup
 	for i, p := range peers {
 		group.Go(func() {
 			answers[i].Node = p.Node
-			got, err := p.ask(ctx, kind, body)
+			got, err := q.ask(ctx, p, kind, body)
 			if err == nil {
 				answers[i].Value, err = decode(got)
 			}
@@ -160,18 +174,18 @@ func askAll[T any](ctx context.Context, c *courier, kind wire.AskKind, body []by
 }
 
 // handleAsk answers in a goroutine of its own, so that nothing else of p waits for it.
-func (p *peer) handleAsk(a wire.Ask) {
+func (q *queries) handleAsk(p *peer, a wire.Ask) {
 	if p.answering.Add(1) > maxAnswering {
 		p.answering.Add(-1)
 		_ = p.sendMessage(wire.Answer{Nonce: a.Nonce, Status: wire.AnswerBusy}) // counted; it times out otherwise
 		return
 	}
-	p.c.launch(func() {
+	q.life.launch(func() {
 		defer p.answering.Add(-1)
 		ctx, cancel := context.WithTimeoutCause(p.ctx, askTimeout, errors.New("it took too long"))
 		defer cancel()
 		reply := wire.Answer{Nonce: a.Nonce}
-		body, known, err := p.reply(ctx, a)
+		body, known, err := q.reply(ctx, p, a)
 		switch {
 		case !known:
 			reply.Status = wire.AnswerUnknown
@@ -195,27 +209,26 @@ func (p *peer) senderOf(kind wire.AskKind, body []byte) func(message) error {
 }
 
 // reply answers an ask of p; known is false for a kind that this version does not know.
-func (p *peer) reply(ctx context.Context, a wire.Ask) (body []byte, known bool, err error) {
-	c := p.c
+func (q *queries) reply(ctx context.Context, p *peer, a wire.Ask) (body []byte, known bool, err error) {
 	switch a.Kind {
 	case wire.AskCopy:
-		body, err = c.replyCopy(ctx, a.Body)
+		body, err = q.replyCopy(ctx, a.Body)
 	case wire.AskView:
-		body, err = c.replyView(ctx)
+		body, err = q.replyView(ctx)
 	case wire.AskKeys, wire.AskInstallKey, wire.AskUseKey, wire.AskRemoveKey:
-		body, err = c.replyKeys(p.Node, a.Kind, a.Body)
+		body, err = q.replyKeys(p.Node, a.Kind, a.Body)
 	case wire.AskBuckets:
-		body, err = p.replyBuckets(ctx, a.Body)
+		body, err = q.replyBuckets(ctx, p, a.Body)
 	case wire.AskBucket:
-		body, err = c.replyBucket(ctx, p.Protocol, a.Body)
+		body, err = q.replyBucket(ctx, p.Protocol, a.Body)
 	case wire.AskRemove:
-		body, err = c.replyRemove(p, a.Body)
+		body, err = q.replyRemove(p, a.Body)
 	case wire.AskHoldings:
-		body, err = c.replyHoldings(ctx)
+		body, err = q.replyHoldings(ctx)
 	case wire.AskRoster:
-		body, err = p.replyRoster(ctx)
+		body, err = q.replyRoster(ctx, p)
 	case wire.AskPast:
-		body = c.replyPast()
+		body = q.roster.replyPast()
 	default:
 		return nil, false, nil
 	}
@@ -225,16 +238,16 @@ func (p *peer) reply(ctx context.Context, a wire.Ask) (body []byte, known bool, 
 // Copies asks the other living members for their copies of a key, all at the same time.
 // The answers are sorted by node ID. Values have the sizes that the members sent, which
 // need not be the map's.
-func (c *courier) Copies(ctx context.Context, mapName string, key []byte) []Answer[Copy] {
-	return askAll(ctx, c, wire.AskCopy, wire.EncodeCopyAsk(mapName, key), func(b []byte) (Copy, error) { return wire.DecodeCopy(b, key) })
+func (c *Cluster) Copies(ctx context.Context, mapName string, key []byte) []Answer[Copy] {
+	return askAll(ctx, c.queries, wire.AskCopy, wire.EncodeCopyAsk(mapName, key), func(b []byte) (Copy, error) { return wire.DecodeCopy(b, key) })
 }
 
-func (c *courier) replyCopy(ctx context.Context, body []byte) ([]byte, error) {
+func (q *queries) replyCopy(ctx context.Context, body []byte) ([]byte, error) {
 	name, key, err := wire.DecodeCopyAsk(body)
 	if err != nil {
 		return nil, err
 	}
-	own, err := c.replica.Copy(ctx, name, key)
+	own, err := q.replica.Copy(ctx, name, key)
 	if err != nil {
 		return nil, err
 	}
@@ -242,13 +255,15 @@ func (c *courier) replyCopy(ctx context.Context, body []byte) ([]byte, error) {
 }
 
 // View returns this member's view of its maps and of the other members.
-func (c *courier) View(ctx context.Context) (View, error) {
-	maps, err := c.replica.View(ctx)
+func (c *Cluster) View(ctx context.Context) (View, error) { return c.queries.view(ctx) }
+
+func (q *queries) view(ctx context.Context) (View, error) {
+	maps, err := q.replica.View(ctx)
 	if err != nil {
 		return View{}, err
 	}
 	v := View{Maps: maps}
-	for _, m := range c.Members() {
+	for _, m := range q.proofs.verdicts() {
 		if !m.Self && len(v.Members) < wire.MaxViewed {
 			v.Members = append(v.Members, wire.MemberView{Node: m.Node, State: m.State, InSync: m.InSync, LastSync: m.LastSync})
 		}
@@ -258,12 +273,12 @@ func (c *courier) View(ctx context.Context) (View, error) {
 
 // Views asks the other living members for their views, all at the same time. The
 // answers are sorted by node ID.
-func (c *courier) Views(ctx context.Context) []Answer[View] {
-	return askAll(ctx, c, wire.AskView, nil, wire.DecodeView)
+func (c *Cluster) Views(ctx context.Context) []Answer[View] {
+	return askAll(ctx, c.queries, wire.AskView, nil, wire.DecodeView)
 }
 
-func (c *courier) replyView(ctx context.Context) ([]byte, error) {
-	v, err := c.View(ctx)
+func (q *queries) replyView(ctx context.Context) ([]byte, error) {
+	v, err := q.view(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -279,15 +294,16 @@ type Comparison struct {
 	// Missing counts the entries that the member's kernel map lacks.
 	Missing Missing
 
-	peer  *peer
-	local *localMap
+	queries *queries
+	peer    *peer
+	local   *localMap
 }
 
 // Compare begins to compare a map with that of a living member. found is false if
 // there is no such member, or no such map here.
-func (c *courier) Compare(ctx context.Context, mapName, node string) (x *Comparison, found bool, err error) {
+func (c *Cluster) Compare(ctx context.Context, mapName, node string) (x *Comparison, found bool, err error) {
 	var p *peer
-	for _, q := range c.peers() {
+	for _, q := range c.roster.peers() {
 		if q.Node == node && (p == nil || p.Earlier(q.Meta)) {
 			p = q
 		}
@@ -296,7 +312,7 @@ func (c *courier) Compare(ctx context.Context, mapName, node string) (x *Compari
 	if p == nil || m == nil {
 		return nil, false, nil
 	}
-	if err := p.askHoldings(); err != nil {
+	if err := c.queries.askHoldings(p); err != nil {
 		return nil, true, err
 	}
 	c.mu.Lock()
@@ -305,7 +321,7 @@ func (c *courier) Compare(ctx context.Context, mapName, node string) (x *Compari
 		lost = r.missing[mapName]
 	}
 	c.mu.Unlock()
-	body, err := p.ask(ctx, wire.AskBuckets, wire.EncodeBucketsAsk(p.Protocol, m.Map))
+	body, err := c.queries.ask(ctx, p, wire.AskBuckets, wire.EncodeBucketsAsk(p.Protocol, m.Map))
 	if err != nil {
 		return nil, true, err
 	}
@@ -313,13 +329,13 @@ func (c *courier) Compare(ctx context.Context, mapName, node string) (x *Compari
 	if err != nil {
 		return nil, true, err
 	}
-	return &Comparison{digests, lost, p, m}, true, nil
+	return &Comparison{digests, lost, c.queries, p, m}, true, nil
 }
 
 // Bucket returns the entries of one bucket from a slot on, 0 at first, at most 1 MiB
 // of them or one. An entry that is there all the time comes once.
 func (x *Comparison) Bucket(ctx context.Context, bucket int, from crdt.Slot) (BucketChunk, error) {
-	body, err := x.peer.ask(ctx, wire.AskBucket, wire.EncodeBucketAsk(x.local.Name, bucket, from))
+	body, err := x.queries.ask(ctx, x.peer, wire.AskBucket, wire.EncodeBucketAsk(x.local.Name, bucket, from))
 	if err != nil {
 		return BucketChunk{}, err
 	}
@@ -330,16 +346,15 @@ func (x *Comparison) Bucket(ctx context.Context, bucket int, from crdt.Slot) (Bu
 	return b, err
 }
 
-func (p *peer) replyBuckets(ctx context.Context, body []byte) ([]byte, error) {
-	c := p.c
+func (q *queries) replyBuckets(ctx context.Context, p *peer, body []byte) ([]byte, error) {
 	asked, err := wire.DecodeBucketsAsk(body)
 	if err != nil {
 		return nil, err
 	}
 	if p.Protocol == wire.Protocol2 {
-		asked.Type = p.typeOf(asked.Name)
+		asked.Type = q.reports.typeOf(p, asked.Name)
 	}
-	m := c.maps.find(asked.Name)
+	m := q.maps.find(asked.Name)
 	if m == nil {
 		return nil, fmt.Errorf("map %s is not replicated there", wire.Readable(asked.Name))
 	}
@@ -348,27 +363,27 @@ func (p *peer) replyBuckets(ctx context.Context, body []byte) ([]byte, error) {
 	}
 	var digests []uint64
 	if err := m.use(func() error {
-		return c.replica.Read(ctx, m.Name, func(s *crdt.Store) { digests = s.BucketDigests() })
+		return q.replica.Read(ctx, m.Name, func(s *crdt.Store) { digests = s.BucketDigests() })
 	}); err != nil {
 		return nil, err
 	}
 	return wire.EncodeBuckets(digests), nil
 }
 
-func (c *courier) replyBucket(ctx context.Context, protocol int, body []byte) ([]byte, error) {
+func (q *queries) replyBucket(ctx context.Context, protocol int, body []byte) ([]byte, error) {
 	name, bucket, from, err := wire.DecodeBucketAsk(body)
 	if err != nil {
 		return nil, err
 	}
-	m := c.maps.find(name)
+	m := q.maps.find(name)
 	if m == nil {
 		return nil, fmt.Errorf("map %s is not replicated there", wire.Readable(name))
 	}
-	batch := c.writers.Get().(*wire.BatchWriter)
-	defer c.writers.Put(batch)
+	batch := q.writers.Get().(*wire.BatchWriter)
+	defer q.writers.Put(batch)
 	chunk := wire.BucketChunk{Next: from}
 	read := func(s *crdt.Store, lacks func(crdt.Slot) (pending, evicted bool)) {
-		batch.Reset(c.me().name, &m.Map)
+		batch.Reset(q.net.me().name, &m.Map)
 		chunk.Floor = s.Progress().Floor()
 		var slots []crdt.Slot
 		for slot := range s.BucketSlots(bucket) {
@@ -389,7 +404,7 @@ func (c *courier) replyBucket(ctx context.Context, protocol int, body []byte) ([
 			}
 		}
 	}
-	if err := m.use(func() error { return c.replica.Inspect(ctx, name, read) }); err != nil {
+	if err := m.use(func() error { return q.replica.Inspect(ctx, name, read) }); err != nil {
 		return nil, err
 	}
 	var frame []byte

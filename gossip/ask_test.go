@@ -51,7 +51,7 @@ func TestRemove(t *testing.T) {
 // peerOf is how m sees another member.
 func peerOf(t *testing.T, m *agent, node string) *peer {
 	t.Helper()
-	for _, p := range m.peers() {
+	for _, p := range m.roster.peers() {
 		if p.Node == node {
 			return p
 		}
@@ -134,7 +134,7 @@ func TestNoAnswer(t *testing.T) {
 		if views[0].Err == nil || !strings.HasPrefix(views[0].Err.Error(), "no answer") || views[1].Err != nil {
 			t.Errorf("%+v", views)
 		}
-		if n := len(a.answers.asked); n != 0 {
+		if n := len(a.queries.answers.asked); n != 0 {
 			t.Errorf("%d asks are not forgotten", n)
 		}
 	})
@@ -144,13 +144,13 @@ func TestUnknownKindIsAnswered(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, _, _ := w.three(nil)
 		begin := time.Now()
-		if _, err := peerOf(t, a, "b").ask(context.Background(), 200, []byte{1}); err == nil || !strings.Contains(err.Error(), "update it") {
+		if _, err := a.queries.ask(context.Background(), peerOf(t, a, "b"), 200, []byte{1}); err == nil || !strings.Contains(err.Error(), "update it") {
 			t.Error(err)
 		}
 		if took := time.Since(begin); took > 20*time.Millisecond {
 			t.Errorf("took %v", took)
 		}
-		if _, err := peerOf(t, a, "b").ask(context.Background(), wire.AskCopy, []byte{0xc1}); err == nil || !strings.Contains(err.Error(), "malformed") {
+		if _, err := a.queries.ask(context.Background(), peerOf(t, a, "b"), wire.AskCopy, []byte{0xc1}); err == nil || !strings.Contains(err.Error(), "malformed") {
 			t.Errorf("a malformed body: %v", err)
 		}
 	})
@@ -164,15 +164,15 @@ func TestAsksAreBounded(t *testing.T) {
 		free := make(chan struct{})
 		b.deaf.Store(&free)
 		p := peerOf(t, a, "b")
-		nonce, refused := a.answers.expect(p)
+		nonce, refused := a.queries.answers.expect(p)
 		for i := range maxAnswering { // an honest member sends no more
-			if err := p.sendStream(wire.Ask{Nonce: uint64(1000 + i), Kind: wire.AskView}.Encode(a.me().name)); err != nil {
+			if err := p.sendStream(wire.Ask{Nonce: uint64(1000 + i), Kind: wire.AskView}.Encode(a.net.me().name)); err != nil {
 				t.Fatal(err)
 			}
 		}
 		begin := time.Now()
 		for range 100 {
-			if err := p.sendStream(wire.Ask{Nonce: nonce, Kind: wire.AskView}.Encode(a.me().name)); err != nil {
+			if err := p.sendStream(wire.Ask{Nonce: nonce, Kind: wire.AskView}.Encode(a.net.me().name)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -183,7 +183,7 @@ func TestAsksAreBounded(t *testing.T) {
 		if n := peerOf(t, b, "a").answering.Load(); n != maxAnswering {
 			t.Errorf("%d are being answered", n)
 		}
-		if _, err := peerOf(t, c, "b").ask(context.Background(), wire.AskKeys, nil); err != nil {
+		if _, err := c.queries.ask(context.Background(), peerOf(t, c, "b"), wire.AskKeys, nil); err != nil {
 			t.Errorf("another member: %v", err)
 		}
 		b.deaf.Store(nil)
@@ -195,7 +195,7 @@ func TestAsksAreBounded(t *testing.T) {
 		many := make(chan error)
 		for range 50 { // as many as want to
 			go func() {
-				_, err := p.ask(context.Background(), wire.AskView, nil)
+				_, err := a.queries.ask(context.Background(), p, wire.AskView, nil)
 				many <- err
 			}()
 		}
@@ -213,22 +213,22 @@ func TestStrangersAndForeignAnswers(t *testing.T) {
 		a, b, c := w.three(nil)
 		before := b.Stats().StreamFramesOut
 		stranger := "x-0123456789abcdef"
-		b.deliver(wire.Ask{Nonce: 5, Kind: wire.AskView}.Encode(stranger))
+		b.receiver.deliver(wire.Ask{Nonce: 5, Kind: wire.AskView}.Encode(stranger))
 		<-time.After(2 * strangerWait)
-		b.deliver(wire.Ask{Nonce: 6, Kind: wire.AskView}.Encode(stranger)) // puts the first away
+		b.receiver.deliver(wire.Ask{Nonce: 6, Kind: wire.AskView}.Encode(stranger)) // puts the first away
 		<-time.After(time.Millisecond)
 		if n := b.Stats(); n.StrangerFrames != 1 || n.StreamFramesOut-before > 20 {
 			t.Errorf("%+v", n)
 		}
-		nonce, got := a.answers.expect(peerOf(t, a, "b"))
-		if err := peerOf(t, c, "a").sendStream(wire.Answer{Nonce: nonce}.Encode(c.me().name)); err != nil {
+		nonce, got := a.queries.answers.expect(peerOf(t, a, "b"))
+		if err := peerOf(t, c, "a").sendStream(wire.Answer{Nonce: nonce}.Encode(c.net.me().name)); err != nil {
 			t.Fatal(err)
 		}
 		<-time.After(time.Second)
 		if len(got) != 0 {
 			t.Error("an answer of another member was taken")
 		}
-		a.answers.forget(nonce)
+		a.queries.answers.forget(nonce)
 	})
 }
 

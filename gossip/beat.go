@@ -12,6 +12,6 @@ import (
 
 // UntilBeat returns how long to wait for the beat that is nearest to a time d from now. Times shorter than
 // between two beats stay as they are. It does not block.
-func (c *Cluster) UntilBeat(d time.Duration) time.Duration {
-	return swim.UntilTick(c.me().began, d)
-}
+func (c *Cluster) UntilBeat(d time.Duration) time.Duration { return c.net.untilBeat(d) }
+
+func (e *endpoint) untilBeat(d time.Duration) time.Duration { return swim.UntilTick(e.me().began, d) }

@@ -10,8 +10,8 @@ import (
 // TestUntilBeat: waits end at the nearest beat, but for short ones.
 func TestUntilBeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := Cluster{courier: &courier{}}
-		c.current.Store(&run{began: time.Now()})
+		c := Cluster{net: new(endpoint)}
+		c.net.current.Store(&run{began: time.Now()})
 		time.Sleep(10*time.Second + 300*time.Millisecond)
 		for _, test := range []struct{ d, want time.Duration }{
 			{0, 0},

@@ -24,7 +24,7 @@ func TestCrossedSessionsRefused(t *testing.T) {
 		within(t, 3*time.Second, "ready", ready(a, b))
 		<-time.After(5 * time.Second)
 		a.fill("flows", 10, 1)
-		b.rounds.serving.Store(maxServing)
+		b.antiEntropy.rounds.serving.Store(maxServing)
 		var wg sync.WaitGroup
 		for _, m := range []*agent{a, b} {
 			wg.Go(func() {
@@ -46,8 +46,8 @@ func TestRefusedExchangesAreSpaced(t *testing.T) {
 		within(t, 3*time.Second, "ready", ready(a, b))
 		<-time.After(5 * time.Second)
 		a.fill("flows", 10, 1) // a difference, as after dropped rumors
-		b.rounds.serving.Store(maxServing)
-		a.peers()[0].setMissed(true)
+		b.antiEntropy.rounds.serving.Store(maxServing)
+		a.roster.peers()[0].setMissed(true)
 		rounds := a.Stats().SyncRounds
 		for i := range 5000 {
 			a.put("flows", key(i%10), value(i))
@@ -119,7 +119,7 @@ func TestSyncIsPutOff(t *testing.T) {
 		}()
 		before := a.Stats().SyncSessions
 		for i := range maxDeferred + 1 {
-			if err := a.peers()[0].exchange(t.Context(), true); err != nil {
+			if err := a.antiEntropy.exchange(t.Context(), a.roster.peers()[0], true); err != nil {
 				t.Error(err)
 			}
 			if sessions := a.Stats().SyncSessions - before; sessions > 0 != (i == maxDeferred) {

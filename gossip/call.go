@@ -30,20 +30,20 @@ const maxCalls = 16
 // reach joins whoever is at addr, in up to so many calls. wanted: see unite. It reports whether only this
 // member itself answered. The error is errOtherCluster if the callee is of another cluster, and memberlist's
 // otherwise.
-func (c *Cluster) reach(addr netip.AddrPort, wanted bool, calls int) (self bool, err error) {
+func (u *unifier) reach(addr netip.AddrPort, wanted bool, calls int) (self bool, err error) {
 	for range calls {
 		var a call
-		a, err = c.call(addr)
-		self = err == nil && a.callee.name == c.me().name
+		a, err = u.call(addr)
+		self = err == nil && a.callee.name == u.net.me().name
 		if a.foreign && err != nil {
-			if err = errOtherCluster; c.unite(addr, a.callee, wanted) {
+			if err = errOtherCluster; u.unite(addr, a.callee, wanted) {
 				continue // on the same connection, to the same member
 			}
 		}
-		if c.transport != nil && a.callee.addr != "" && a.callee.addr != addr.String() {
-			c.transport.HangUp(addr.String()) // a load balancer chooses a member for each connection
+		if u.net.transport != nil && a.callee.addr != "" && a.callee.addr != addr.String() {
+			u.net.transport.HangUp(addr.String()) // a load balancer chooses a member for each connection
 		}
-		if !self || c.ctx.Err() != nil {
+		if !self || u.life.ctx.Err() != nil {
 			break
 		}
 	}
@@ -51,28 +51,28 @@ func (c *Cluster) reach(addr netip.AddrPort, wanted bool, calls int) (self bool,
 }
 
 // call joins once. The name in the address takes the call to translator.DialAddressTimeout.
-func (c *Cluster) call(addr netip.AddrPort) (call, error) {
-	own := c.ownAddrs()
-	c.mu.Lock()
+func (u *unifier) call(addr netip.AddrPort) (call, error) {
+	own := u.resolver.ownAddrs()
+	u.mu.Lock()
 	var card wire.Card
-	if c.contacts.seedAt(addr) != nil {
-		card = c.partyLocked(own).Card
+	if u.contacts.seedAt(addr) != nil {
+		card = u.identity.partyLocked(own).Card
 		card.BySeed = true
 	}
-	c.mu.Unlock()
-	a := &call{card: card.Encode(c.me().name)}
+	u.mu.Unlock()
+	a := &call{card: card.Encode(u.net.me().name)}
 	name := fmt.Sprintf("call %p", a)
-	c.calls.Store(name, a)
-	defer c.calls.Delete(name)
-	_, err := c.me().list.Join([]string{swim.JoinTarget(name, addr.String())})
+	u.calls.Store(name, a)
+	defer u.calls.Delete(name)
+	_, err := u.net.me().list.Join([]string{swim.JoinTarget(name, addr.String())})
 	return *a, err
 }
 
 // partyLocked returns this member as others are to see it. own are its addresses.
-func (k *knowledge) partyLocked(own map[netip.AddrPort]bool) party {
-	p := party{name: k.members.self, Cluster: k.identity.Cluster, Card: wire.Card{Seedless: len(k.contacts.seeds) == 0}}
-	advertised, _ := netip.ParseAddrPort(k.members.ownAddr())
-	for _, d := range k.contacts.seeds {
+func (id *identity) partyLocked(own map[netip.AddrPort]bool) party {
+	p := party{name: id.members.self, Cluster: id.Cluster, Card: wire.Card{Seedless: len(id.contacts.seeds) == 0}}
+	advertised, _ := netip.ParseAddrPort(id.members.ownAddr())
+	for _, d := range id.contacts.seeds {
 		for _, addr := range d.resolved() {
 			if own[addr] && addr != advertised && advertised.IsValid() {
 				p.Seeds = append(p.Seeds, advertised)
@@ -82,7 +82,7 @@ func (k *knowledge) partyLocked(own map[netip.AddrPort]bool) party {
 			}
 		}
 	}
-	for m, e := range k.encountersLocked() {
+	for m, e := range id.encountersLocked() {
 		if !m.called && e.bySeed {
 			p.Leads = append(p.Leads, e.name)
 		}
@@ -97,14 +97,14 @@ func (t *listEditor) heard(m *swim.PushPull) (card []byte) {
 		return nil // memberlist's own, between members
 	}
 	state, _ := wire.Open(m.State) // without one, no member is the sender
-	other, foreign := t.c.foreign(state.Sender, livingParties(m))
+	other, foreign := t.c.identity.foreign(state.Sender, livingParties(m))
 	if foreign {
 		other.Card = cardOf(m.Card)
 		other.Seedless = other.Seedless || m.Card == nil && other.Stage == wire.Alone // it is its only seed
 	}
 	switch {
 	case t.call == nil && foreign:
-		return t.c.called(other, t.c.ownAddrs()).Encode("")
+		return t.c.unifier.called(other, t.c.resolver.ownAddrs()).Encode("")
 	case t.call == nil:
 	case foreign:
 		t.call.callee, t.call.foreign = other, true

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -60,27 +59,90 @@ type Sender struct {
 
 // Cluster is this member's side of the network. All methods are safe for concurrent use.
 //
-// It is three layers, and each uses only what is below it. Cluster itself finds other members, and
-// keeps itself among them. A courier carries entries and questions between this member and the others.
-// At the bottom is what this member knows.
+// It is made of parts, each of which holds only the parts that it uses. doc.go lists them. Cluster
+// itself connects them, and handles the events that concern many: a run begins, a member arrives, this one leaves.
 type Cluster struct {
-	*courier
+	*env
+	mu   *guard
+	life *lifecycle
+	net  *endpoint
 
-	netLog         *log.Logger // of memberlist and yamux
-	started        int64       // wire.Meta.Start
-	link           *link
-	host           surroundings // nil if the address cannot change
-	refusedSenders refusedSenders
-	introductions  introductions
-	calls          sync.Map // of *call, by the name in the address that it dials
+	members  *members
+	maps     *localMaps
+	contacts *contacts
+	identity *identity
 
-	listPackets chan *memberlist.Packet // from readPackets to memberlist
-	readerAway  atomic.Bool             // readPackets merges, and no other goroutine reads
+	readiness   *readiness
+	roster      *roster
+	reports     *reports
+	proofs      *proofs
+	resolver    *resolver
+	unifier     *unifier
+	paths       *pathChecker
+	joiner      *joiner
+	address     *addressWatcher
+	detector    *detector
+	broadcaster *broadcaster
+	introducer  *introducer
+	receiver    *receiver
 
-	life    sync.Mutex    // held while a run begins or ends: memberlist must not leave after its end
-	fatal   chan error    // ends Run
-	hurry   chan struct{} // a token: join again at once
-	telling chan struct{} // has a value while the others are told what this member says of the cluster
+	queries     *queries
+	antiEntropy *antiEntropy
+	dispatcher  *dispatcher
+
+	netLog   *log.Logger // of memberlist and yamux
+	started  int64       // wire.Meta.Start
+	link     *link
+	changing sync.Mutex // held while a run begins or ends: memberlist must not leave after its end
+}
+
+// newCluster returns a member without a port, which knows only what an earlier run has left. A part uses
+// only parts that are made before it.
+func newCluster(cfg Config, replica Replica) *Cluster {
+	token := func() chan struct{} { return make(chan struct{}, 1) }
+	e, mu := &env{cfg: cfg, log: cfg.Logger, random: random.New(cfg.Random)}, new(guard)
+	e.writers.New = func() any { return new(wire.BatchWriter) }
+	life := &lifecycle{fatal: make(chan error, 1)}
+	life.ctx, life.cancel = context.WithCancel(context.Background())
+	net := &endpoint{life: life}
+
+	members := &members{env: e, changed: token(), updates: token(), arrivals: token(), byName: make(map[string]*member), duplicates: make(map[string]string)}
+	maps := &localMaps{env: e, origin: cfg.Origin}
+	identity := &identity{env: e, mu: mu, members: members, maps: maps, changed: token(), met: make(map[meeting]encounter)}
+	contacts := newContacts(cfg.Seeds, cfg.Known, identity.load())
+	identity.contacts = contacts
+
+	c := &Cluster{env: e, mu: mu, life: life, net: net, members: members, maps: maps, contacts: contacts, identity: identity, started: cfg.Now().UnixNano()}
+	c.readiness = &readiness{env: e, mu: mu, members: members, maps: maps, contacts: contacts, identity: identity, ready: make(chan struct{})}
+	c.roster = &roster{env: e, mu: mu, members: members, maps: maps, contacts: contacts, identity: identity, readiness: c.readiness}
+	c.reports = &reports{env: e, mu: mu, members: members, maps: maps, readiness: c.readiness}
+	c.proofs = &proofs{env: e, mu: mu, members: members, maps: maps, readiness: c.readiness, roster: c.roster}
+
+	c.resolver = &resolver{env: e, mu: mu, life: life, net: net, members: members, contacts: contacts, readiness: c.readiness, roster: c.roster, lookup: lookupHost}
+	c.unifier = &unifier{env: e, mu: mu, life: life, net: net, members: members, contacts: contacts, identity: identity, resolver: c.resolver, telling: token()}
+	c.paths = &pathChecker{env: e, mu: mu, life: life, net: net, members: members, ways: make(map[string]*way)}
+	c.joiner = &joiner{env: e, mu: mu, life: life, net: net, members: members, contacts: contacts, identity: identity,
+		readiness: c.readiness, resolver: c.resolver, unifier: c.unifier, paths: c.paths}
+	c.address = &addressWatcher{env: e, mu: mu, life: life, net: net, members: members, contacts: contacts, resolver: c.resolver, move: c.move}
+	c.detector = &detector{env: e, mu: mu, life: life, net: net, members: members, maps: maps, readiness: c.readiness, roster: c.roster}
+	c.broadcaster = &broadcaster{env: e, life: life, net: net, members: members, roster: c.roster}
+	c.introducer = &introducer{env: e, life: life, net: net, roster: c.roster}
+
+	rounds := &rounds{soon: make(chan *peer, 256), slow: make(chan *peer, 256), filling: token()}
+	c.queries = &queries{env: e, life: life, net: net, replica: replica, maps: maps, roster: c.roster, reports: c.reports, proofs: c.proofs}
+	c.antiEntropy = &antiEntropy{env: e, life: life, net: net, replica: replica, maps: maps, rounds: rounds,
+		readiness: c.readiness, roster: c.roster, reports: c.reports, proofs: c.proofs, queries: c.queries, paths: c.paths}
+	c.dispatcher = &dispatcher{env: e, life: life, net: net, replica: replica, maps: maps, rounds: rounds,
+		readiness: c.readiness, reports: c.reports, queries: c.queries, antiEntropy: c.antiEntropy, paths: c.paths}
+	c.dispatcher.decoders.New = func() any { return new(wire.Decoder) }
+	c.receiver = &receiver{env: e, mu: mu, life: life, net: net, replica: replica, members: members,
+		unifier: c.unifier, dispatcher: c.dispatcher, listPackets: make(chan *memberlist.Packet)}
+
+	identity.settleLocked() // no one else knows c yet
+	c.roster.restoreGoneLocked(cfg.Identity)
+	maps.add(cfg.Maps...)
+	e.seq.Store(e.random.Uint64() >> 16) // so that no acknowledgement of an earlier run fits
+	return c
 }
 
 // Open binds the address and prepares the member. It sends nothing before Run, but
@@ -93,43 +155,35 @@ func Open(cfg Config, r Replica) (*Cluster, error) {
 		cfg.Boot = func() int64 { return cfg.Now().UnixNano() }
 	}
 	cfg.rejoin = cmp.Or(cfg.rejoin, rejoinEvery)
-	c := &Cluster{
-		courier: newCourier(newKnowledge(cfg), r),
-		started: cfg.Now().UnixNano(),
-		fatal:   make(chan error, 1),
-		hurry:   make(chan struct{}, 1),
-		telling: make(chan struct{}, 1),
-
-		listPackets: make(chan *memberlist.Packet),
-	}
+	c := newCluster(cfg, r)
 	if len(cfg.Keyring) > 0 {
 		var err error
-		if c.keys, err = swim.NewKeyring(cfg.Keyring); err != nil {
+		if c.net.keys, err = swim.NewKeyring(cfg.Keyring); err != nil {
 			return nil, fmt.Errorf("open cluster: keyring: %w", err)
 		}
-		c.keyring = &keyring{ring: c.keys, keep: cfg.KeepKeyring, kept: cfg.KeepKeyring != nil}
+		c.queries.keyring = &keyring{ring: c.net.keys, keep: cfg.KeepKeyring, kept: cfg.KeepKeyring != nil}
 	}
 	c.netLog = log.New(&logBridge{cluster: c, log: cfg.Logger, now: time.Now}, "", 0)
-	if c.under = cfg.Transport; c.under == nil {
+	if c.net.under = cfg.Transport; c.net.under == nil {
 		var err error
-		if c.transport, err = transport.Open(cfg.Bind, len(cfg.Keyring) > 0, c.netLog, cfg.Logger, c.random); err != nil {
+		if c.net.transport, err = transport.Open(cfg.Bind, len(cfg.Keyring) > 0, c.netLog, cfg.Logger, c.random); err != nil {
 			return nil, err
 		}
-		c.under = c.transport
+		c.net.under = c.net.transport
 	}
-	c.host, _ = c.under.(surroundings)
-	if r, ok := c.under.(resolver); ok {
-		c.contacts.lookup = r.LookupHost
+	c.address.host, _ = c.net.under.(surroundings)
+	if r, ok := c.net.under.(hostLookup); ok {
+		c.resolver.lookup = r.LookupHost
 	}
 	c.link = &link{NodeAwareTransport: c.translated()}
-	at, err := c.chooseAddress(transport.Choice{})
+	at, err := c.address.chooseAddress(transport.Choice{})
 	if err == nil {
 		err = c.begin(at)
 	}
 	if err != nil {
-		c.cancel()
-		if c.transport != nil {
-			_ = c.transport.Shutdown() // it may be closed already
+		c.life.cancel()
+		if c.net.transport != nil {
+			_ = c.net.transport.Shutdown() // it may be closed already
 		}
 		return nil, fmt.Errorf("open cluster on %s: %w", cfg.Bind, err)
 	}
@@ -146,46 +200,43 @@ func (c *Cluster) newBootID() string {
 // and was there first. After Run has returned, this member stays in the cluster until
 // Close, so that Leave can hand over. Call it once.
 func (c *Cluster) Run(ctx context.Context) error {
-	c.findAddress()
+	c.address.findAddress()
 	c.mu.Lock()
-	if c.closed || !c.begun.CompareAndSwap(false, true) {
+	if c.life.closed || !c.life.begun.CompareAndSwap(false, true) {
 		c.mu.Unlock()
 		return errors.New("run cluster: it was run or closed before")
 	}
 	if len(c.contacts.seeds) == 0 {
-		close(c.ready)
+		close(c.readiness.ready)
 	}
 	c.greetLocked()
-	c.launch(c.joinLoop)
-	c.launch(c.addressLoop)
-	c.launch(c.syncLoop)
-	c.launch(c.proofLoop)
-	c.launch(c.duplicatesLoop)
-	c.launch(c.tellNews)
-	c.launch(c.compareNews)
-	c.launch(c.tellLoop)
-	c.launch(c.introduceToGuests)
-	for range exchangeWorkers {
-		c.launch(func() { c.exchangeLoop(c.rounds.soon) })
-	}
-	c.launch(func() { c.exchangeLoop(c.rounds.slow) })
+	c.life.launch(c.joiner.joinLoop)
+	c.life.launch(c.address.addressLoop)
+	c.life.launch(c.antiEntropy.syncLoop)
+	c.life.launch(c.antiEntropy.proofLoop)
+	c.life.launch(c.detector.duplicatesLoop)
+	c.life.launch(c.broadcaster.tellNews)
+	c.life.launch(c.broadcaster.compareNews)
+	c.life.launch(c.unifier.tellLoop)
+	c.life.launch(c.introducer.introduceToGuests)
+	c.antiEntropy.startWorkers()
 	c.mu.Unlock()
 
 	select {
 	case <-ctx.Done():
 		return nil
-	case <-c.ctx.Done():
+	case <-c.life.ctx.Done():
 		return nil
-	case err := <-c.fatal:
+	case err := <-c.life.fatal:
 		return err
 	}
 }
 
 // greetLocked begins to handle frames. Members that are known already are asked what they have.
 func (c *Cluster) greetLocked() {
-	c.running.Store(true)
-	wake(c.identityChanged) // it may have, while this run began
-	c.fillAloneLocked()
+	c.life.running.Store(true)
+	wake(c.identity.changed) // it may have, while this run began
+	c.readiness.fillAloneLocked()
 	for _, p := range c.members.peers() {
 		p.announcer.wake()
 		p.requestExchange()
@@ -196,19 +247,17 @@ func (c *Cluster) greetLocked() {
 // Leave came before. It waits for all goroutines. Idempotent.
 func (c *Cluster) Close() error {
 	c.mu.Lock()
-	c.closed = true
-	c.running.Store(false)
+	c.life.closed = true
+	c.life.running.Store(false)
 	c.mu.Unlock()
-	c.launching.Lock()
-	c.cancel()
-	c.launching.Unlock()
-	c.life.Lock()
-	err := c.me().list.Shutdown()
-	if c.transport != nil { // after a move that failed, no memberlist has it
-		err = errors.Join(err, c.transport.Shutdown())
+	c.life.stop()
+	c.changing.Lock()
+	err := c.net.me().list.Shutdown()
+	if c.net.transport != nil { // after a move that failed, no memberlist has it
+		err = errors.Join(err, c.net.transport.Shutdown())
 	}
-	c.life.Unlock()
-	c.wg.Wait()
+	c.changing.Unlock()
+	c.life.wg.Wait()
 	if err != nil {
 		return fmt.Errorf("close cluster: %w", err)
 	}

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/transport"
 )
 
 const (
@@ -27,18 +29,17 @@ const (
 )
 
 // contacts is where this member looks for others: at the configured seeds, and at the
-// addresses of lost members. knowledge.mu guards it, but for lookup, which does not change.
+// addresses of lost members. The caller of its methods holds the guard.
 type contacts struct {
-	lookup   func(ctx context.Context, host string) ([]netip.Addr, error)
-	seeds    []*seed // in the order of the configuration
-	alone    bool    // there is no seed but this member
+	hurry    chan struct{} // a token: join again at once; needs no lock
+	seeds    []*seed       // in the order of the configuration
+	alone    bool          // there is no seed but this member
 	lost     map[netip.AddrPort]lostMember
 	attempts map[netip.AddrPort]*attempt // to join
-	ways     map[string]*way             // to members, by name in memberlist
 }
 
-// resolver is a Config.Transport, of a test, that also resolves the names of seeds.
-type resolver interface {
+// hostLookup is a Config.Transport, of a test, that also resolves the names of seeds.
+type hostLookup interface {
 	LookupHost(ctx context.Context, host string) ([]netip.Addr, error)
 }
 
@@ -75,11 +76,8 @@ type attempt struct {
 }
 
 // newContacts takes what Config.Validate accepted.
-func newContacts(texts, known []string, nodes map[string]string) contacts {
-	s := contacts{lost: make(map[netip.AddrPort]lostMember), attempts: make(map[netip.AddrPort]*attempt), ways: make(map[string]*way)}
-	s.lookup = func(ctx context.Context, host string) ([]netip.Addr, error) {
-		return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
-	}
+func newContacts(texts, known []string, nodes map[string]string) *contacts {
+	s := &contacts{hurry: make(chan struct{}, 1), lost: make(map[netip.AddrPort]lostMember), attempts: make(map[netip.AddrPort]*attempt)}
 	s.setSeeds(texts)
 	for _, text := range known[:min(len(known), maxKnown)] {
 		addr, _ := netip.ParseAddrPort(text)
@@ -114,13 +112,13 @@ func (s *contacts) setSeeds(texts []string) {
 // the new ones. Members that are known already stay members. A member that waits for its first
 // exchange and has no seeds any more is ready. An error names all seeds with a fault, and
 // changes nothing.
-func (k *knowledge) SetSeeds(texts []string) error {
+func (c *Cluster) SetSeeds(texts []string) error {
 	if err := CheckSeeds(texts); err != nil {
 		return err
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.contacts.setSeeds(texts)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.contacts.setSeeds(texts)
 	return nil
 }
 
@@ -170,59 +168,6 @@ func (s *contacts) tried(addr netip.AddrPort) {
 		l.tried = true
 		s.lost[addr] = l
 	}
-}
-
-// untriedMemberLocked returns a member of an earlier run that has not left, and at whose address no attempt to join has ended
-// in this run. It is empty if there is none, or if a seed leads to other hosts: these know who lives. Config.ForgetAfter
-// does not count here: it may be this member that was away for so long.
-func (k *knowledge) untriedMemberLocked() (first string) {
-	if !k.contacts.alone {
-		return ""
-	}
-	for node, r := range k.members.latestGone() {
-		addr, _ := netip.ParseAddrPort(r.addr)
-		if l, has := k.contacts.lost[addr]; has && !l.tried && r.state == StateDead && !r.removed {
-			first = firstNode(first, node)
-		}
-	}
-	return first
-}
-
-// untriedSeedLocked returns an address or name of a seed that may yet lead to more members: no attempt to join
-// there has ended in this run, or a merge with its cluster is under way. It is empty if there is none.
-func (k *knowledge) untriedSeedLocked() string {
-	for _, d := range k.contacts.seeds {
-		if d.tried == nil && !d.stale {
-			return d.text // the first lookup has not ended
-		}
-		for _, addr := range d.resolved() {
-			if !d.tried[addr] {
-				return addr.String()
-			}
-		}
-	}
-	for _, e := range k.encountersLocked() {
-		if e.merging {
-			return e.addr
-		}
-	}
-	return ""
-}
-
-// awaitsOtherLocked reports whether the first attempt at another address of the seeds, or a merge by way of
-// another address, is under way.
-func (k *knowledge) awaitsOtherLocked(than netip.AddrPort) bool {
-	for addr, a := range k.contacts.attempts {
-		if d := k.contacts.seedAt(addr); addr != than && a.busy && d != nil && !d.tried[addr] {
-			return true
-		}
-	}
-	for m, e := range k.encountersLocked() {
-		if e.merging && m.addr != than.String() {
-			return true
-		}
-	}
-	return false
 }
 
 // lostAddrs returns the addresses of lost members, the latest first; those that left
@@ -315,19 +260,19 @@ func (s *contacts) pick(from iter.Seq[netip.AddrPort], atMost int, random *rand.
 // Known returns the addresses, IP:port, of the living members, then of those that were
 // lost and of those that left, the latest first: at most 256, without this member's
 // own. A later run takes them as Config.Known. The caller owns the slice.
-func (k *knowledge) Known() []string {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	own := k.members.ownAddr()
-	known := make([]string, 0, len(k.members.byName))
-	for _, p := range k.members.peers() {
+func (c *Cluster) Known() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	own := c.members.ownAddr()
+	known := make([]string, 0, len(c.members.byName))
+	for _, p := range c.members.peers() {
 		if p.addr != own {
 			known = append(known, p.addr)
 		}
 	}
 	slices.Sort(known)
 	known = slices.Compact(known)
-	for _, addr := range k.contacts.lostAddrs() {
+	for _, addr := range c.contacts.lostAddrs() {
 		if text := addr.String(); text != own && !slices.Contains(known, text) {
 			known = append(known, text)
 		}
@@ -337,10 +282,10 @@ func (k *knowledge) Known() []string {
 
 // Unreached returns the seeds of which no address has led to a member yet in this run. A
 // member there may have entries that no member here knows.
-func (k *knowledge) Unreached() (texts []string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, d := range k.contacts.seeds {
+func (c *Cluster) Unreached() (texts []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, d := range c.contacts.seeds {
 		if !d.reached {
 			texts = append(texts, d.text)
 		}
@@ -348,23 +293,63 @@ func (k *knowledge) Unreached() (texts []string) {
 	return texts
 }
 
+// resolver finds the addresses of the seeds, and which addresses of contacts are this member's.
+type resolver struct {
+	*env
+	mu        *guard
+	life      *lifecycle
+	net       *endpoint
+	members   *members
+	contacts  *contacts
+	readiness *readiness
+	roster    *roster
+
+	lookup func(ctx context.Context, host string) ([]netip.Addr, error)
+}
+
+// ownAddrs returns which addresses of contacts are this member's.
+func (rs *resolver) ownAddrs() map[netip.AddrPort]bool {
+	own := make(map[netip.AddrPort]bool)
+	if rs.net.transport == nil {
+		return own
+	}
+	rs.mu.Lock()
+	addrs, advertised := rs.contacts.addrs(), rs.members.ownAddr()
+	if addr, err := netip.ParseAddrPort(advertised); err == nil {
+		addrs = append(addrs, addr)
+	}
+	rs.mu.Unlock()
+	// The address of a service may be on each host, and still lead to others, as with IPVS.
+	host, _ := rs.net.transport.HostAddrs() // without them, none is known to be a service's
+	service := func(addr netip.AddrPort) bool {
+		return !addr.Addr().IsLoopback() && addr.String() != advertised &&
+			slices.ContainsFunc(host, func(a transport.HostAddr) bool { return a.Addr() == addr.Addr() && a.Role == transport.Service })
+	}
+	for _, addr := range addrs {
+		if rs.net.transport.Owns(addr) && !service(addr) {
+			own[addr] = true
+		}
+	}
+	return own
+}
+
 // resolveSeeds resolves the names of all seeds again. A name keeps its addresses while
 // its lookup takes long or fails. It returns after lookupWait at the latest.
-func (c *Cluster) resolveSeeds() {
+func (rs *resolver) resolveSeeds() {
 	var lookups sync.WaitGroup
-	c.mu.Lock()
-	for _, d := range c.contacts.seeds {
-		if d.host == "" || d.resolving || c.closed {
+	rs.mu.Lock()
+	for _, d := range rs.contacts.seeds {
+		if d.host == "" || d.resolving || rs.life.closed {
 			continue
 		}
 		d.resolving = true
 		lookups.Add(1)
-		c.launch(func() {
+		rs.life.launch(func() {
 			defer lookups.Done()
-			c.resolve(d)
+			rs.resolve(d)
 		})
 	}
-	c.mu.Unlock()
+	rs.mu.Unlock()
 	done := make(chan struct{})
 	go func() { lookups.Wait(); close(done) }() // ends with the lookups
 	timer := time.NewTimer(lookupWait)
@@ -372,15 +357,15 @@ func (c *Cluster) resolveSeeds() {
 	select {
 	case <-done:
 	case <-timer.C:
-	case <-c.ctx.Done():
+	case <-rs.life.ctx.Done():
 	}
 }
 
-func (c *Cluster) resolve(d *seed) {
-	ctx, cancel := context.WithTimeout(c.ctx, lookupTimeout)
+func (rs *resolver) resolve(d *seed) {
+	ctx, cancel := context.WithTimeout(rs.life.ctx, lookupTimeout)
 	defer cancel()
-	addrs, err := c.contacts.lookup(ctx, d.host)
-	c.mu.Lock()
+	addrs, err := rs.lookup(ctx, d.host)
+	rs.mu.Lock()
 	if err == nil && len(addrs) == 0 {
 		err = fmt.Errorf("%s has no address yet", d.host)
 		d.setAddrs(nil)
@@ -390,28 +375,32 @@ func (c *Cluster) resolve(d *seed) {
 		d.setAddrs(addrs)
 	}
 	works := d.works
-	c.reviewGoneLocked()
-	c.fillAloneLocked()
-	c.unlock()
-	if err != nil && !works && c.ctx.Err() == nil {
-		c.setProblem(d, "does not resolve: "+oneLine(err))
+	rs.roster.reviewGoneLocked()
+	rs.readiness.fillAloneLocked()
+	rs.mu.Unlock()
+	if err != nil && !works && rs.life.ctx.Err() == nil {
+		rs.setProblem(d, "does not resolve: "+oneLine(err))
 	}
 }
 
 // setProblem notes why a seed is of no use, empty for none. It logs the first reason
 // and each change.
-func (k *knowledge) setProblem(d *seed, why string) {
-	k.mu.Lock()
+func (rs *resolver) setProblem(d *seed, why string) {
+	rs.mu.Lock()
 	before := d.problem
 	d.problem = why
-	k.mu.Unlock()
+	rs.mu.Unlock()
 	switch {
 	case why == "" && before != "":
-		k.log.Info("seed works", "seed", d.text)
+		rs.log.Info("seed works", "seed", d.text)
 	case why != "" && withoutDigits(why) != withoutDigits(before): // ports change each time
-		k.log.Warn("seed does not work; it is retried", "seed", d.text, "error", why)
+		rs.log.Warn("seed does not work; it is retried", "seed", d.text, "error", why)
 	}
 }
 
 // oneLine joins the lines of an error: memberlist writes lists.
 func oneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }
+
+func lookupHost(ctx context.Context, host string) ([]netip.Addr, error) {
+	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+}

@@ -28,7 +28,7 @@ func TestIdleTrafficOfCrowd(t *testing.T) {
 // TestDueWays: a round checks few ways, also if nearly all are in doubt, and each way has its turn.
 func TestDueWays(t *testing.T) {
 	const members, well = 60, 10
-	s := contacts{ways: make(map[string]*way)}
+	s := pathChecker{ways: make(map[string]*way)}
 	var awaited []*member
 	for i := range members {
 		r := &member{name: fmt.Sprint(i), state: StateAlive}

@@ -8,27 +8,55 @@
 // stop. Rumors make this fast, and anti-entropy makes it certain. A slow member delays no
 // other one, and memory is bounded by entries, members and constants.
 //
-// Start reading at Cluster. A file's name says which part it has: rumor_ sends changes,
-// packet.go has the packets, receive.go takes what arrives, sync_ is anti-entropy, in_sync.go says who is in sync, member_ is
-// membership, map_ is what is known of each replicated map. Package wire has the messages, package transport the port.
+// Start reading at newCluster, which connects the parts. A file's name says what it is about: rumor_ sends
+// changes, receive.go takes what arrives, sync_ is anti-entropy, in_sync.go says who is in sync, member_ is
+// membership, map_ is what is known of each replicated map. Package wire has the messages, package transport
+// the port, and package internal/swim all that depends on memberlist's internals.
 //
 // # Parts
 //
-// A Cluster is three layers. Each uses only those below it:
+// A Cluster is made of parts. Each part has a field for each other part that it uses, and uses only parts
+// that are listed before it. All may use env, which has the configuration, the log and the counters.
 //
-//	Cluster    finds other members, and keeps itself among them
-//	courier    carries rumors, anti-entropy and questions
-//	knowledge  all that is known, behind one mutex
+//	lifecycle       running, leaving or closed; the goroutines
+//	endpoint        the port, the keys, and the present run of memberlist
 //
-// What is known has four parts:
+// The state of membership has one mutex, the guard, because an update of one part changes the others:
 //
-//	members    what is known of each member, and a peer for each living one
-//	localMaps  what is known of each replicated map of this member
-//	contacts   seeds, and addresses of lost members: where to join
-//	identity   what tells this cluster from others
+//	members         what is known of each member, and a peer for each living one
+//	localMaps       what is known of each replicated map of this member
+//	contacts        seeds, and addresses of lost members: where to join
+//	identity        what tells this cluster from others
 //
-// A peer serves one living member for the courier: it has the queues, what is in flight, and the
-// sessions.
+// These parts decide. They take the guard, and neither send nor wait:
+//
+//	readiness       whether this member is ready, and each map filled
+//	roster          which members live, and for how long those count that are gone
+//	reports         what members report of their maps, and who gets rumors
+//	proofs          who is in sync
+//
+// These parts keep this member among the others:
+//
+//	resolver        resolves the seeds
+//	unifier         joins at one address, and makes two clusters one
+//	pathChecker     finds out why a member is not reached
+//	joiner          decides where to join, and when
+//	addressWatcher  follows the address of this host; a callback has Cluster begin a new run
+//	detector        finds members that are suspect, gone or duplicates
+//	broadcaster     spreads membership updates
+//	introducer      does so for members of the first release
+//
+// These parts replicate. They have neither the guard nor members, and call the parts that decide:
+//
+//	peer            sends to one living member: rumors, what is in flight, and the open sessions
+//	queries         asks other members, and answers them
+//	antiEntropy     compares digests, and runs sessions
+//	dispatcher      decodes the frames of a member, and passes each message on
+//
+// The receiver finds the member that sent a frame, and calls the dispatcher.
+//
+// A method whose name ends in Locked needs the guard, and so do those of members, contacts and localMaps
+// unless they say otherwise. memberlist's lock is taken before the guard, and the locks of a peer after it.
 //
 // # Rumors
 //
@@ -125,7 +153,7 @@
 // # Membership
 //
 // memberlist detects failures, encrypts, and carries streams. Members of this version
-// seal most of that once more, so that a key lasts (seal.go). Each run of a member
+// seal most of that once more, so that a key lasts (package swim). Each run of a member
 // has its own name there, node ID plus boot ID, so that a member that restarted is a new one
 // at once. Data are keyed by the node ID.
 //
@@ -157,11 +185,9 @@
 // Gossip about membership now and then misses a member. So a member that meets another one
 // compares all that it knows of membership with up to three others in the next seconds.
 //
-// These settings differ from memberlist's defaults. The label is the cluster's name. There is
-// no compression, because small binary entries gain less than it costs. Gossip runs every
-// 5 seconds, because tellNews spreads what is new. The hand-off queue is longer, because its
-// overflow drops suspicions along with rumors. Entries do not use its broadcast queue, which moves some 75 small entries a second
-// for the whole cluster, nor its push/pull, which is limited to 20 MiB and carries digests.
+// swim.Config says which settings differ from memberlist's defaults, and why. Entries do not use memberlist's
+// broadcast queue, which moves some 75 small entries a second for the whole cluster, nor its push/pull,
+// which is limited to 20 MiB and carries digests.
 //
 // # Hazards
 //
@@ -179,9 +205,6 @@
 //
 // HAZARD: while the reader of packets merges, no goroutine reads packets. If the merge waits for a disk,
 // another reader starts with the next probe; until then, the changes and acknowledgements of all members wait.
-//
-// HAZARD: memberlist reports suspicions only in its log ("Suspect NAME has failed"). If that
-// line changes, suspects show as alive until they are dead.
 //
 // HAZARD: for some seconds memberlist takes a crashed member for alive, and it takes a member
 // for dead that it cannot reach. So membership only decides whom to talk to: nothing is

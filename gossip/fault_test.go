@@ -48,7 +48,7 @@ func TestRumorsTakeStreamsWherePacketsVanish(t *testing.T) {
 		}
 		t.Log("equal in", within(t, time.Second, "equal", same("flows", a, b)))
 		w.net.SetFilter(nil)
-		within(t, time.Second, "idle", func() bool { return a.peers()[0].idle() })
+		within(t, time.Second, "idle", func() bool { return a.roster.peers()[0].idle() })
 	})
 }
 
@@ -57,20 +57,20 @@ func TestFramesOfNoUse(t *testing.T) {
 		a := w.start("a", addrA, nil)
 		b := w.start("b", addrB, seeds(addrA))
 		within(t, 3*time.Second, "ready", ready(a, b))
-		to := a.peers()[0].node
+		to := a.roster.peers()[0].node
 		wrong := sampleBatch() // another key size
 		unknown := sampleBatch()
 		unknown.Name = "nobody's"
-		body := wire.Goodbye{}.Encode(a.me().name)
-		broken := encodeBatch(sampleBatch(), a.me().name)
+		body := wire.Goodbye{}.Encode(a.net.me().name)
+		broken := encodeBatch(sampleBatch(), a.net.me().name)
 		broken[len(broken)-1] ^= 1
 		for _, frame := range [][]byte{
-			bare(99, a.me().name), // a kind of a later version
-			encodeBatch(wrong, a.me().name), encodeBatch(unknown, a.me().name),
+			bare(99, a.net.me().name), // a kind of a later version
+			encodeBatch(wrong, a.net.me().name), encodeBatch(unknown, a.net.me().name),
 			encodeBatch(sampleBatch(), sampleSender), // of a stranger
 			broken, broken[:20], body[:5], {0}, sealed(byte(wire.KindState), body[frameHeaderBytes:]),
 		} {
-			if err := a.me().list.SendReliable(to, frame); err != nil {
+			if err := a.net.me().list.SendReliable(to, frame); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -79,7 +79,7 @@ func TestFramesOfNoUse(t *testing.T) {
 			return s.UnknownFrames == 1 && s.ShapeRefused == 1 && s.UnknownMaps == 1 && s.Malformed == 5
 		})
 		<-time.After(2 * strangerWait)
-		if err := a.me().list.SendReliable(to, encodeBatch(sampleBatch(), sampleSender)); err != nil {
+		if err := a.net.me().list.SendReliable(to, encodeBatch(sampleBatch(), sampleSender)); err != nil {
 			t.Fatal(err)
 		}
 		within(t, time.Second, "the stranger's frame is dropped", func() bool { return b.Stats().StrangerFrames == 1 })

@@ -82,7 +82,7 @@ func TestLostStreamFrame(t *testing.T) {
 			a.put("flows", key(i%100), value(i))
 			<-time.After(100 * time.Millisecond)
 		}
-		for _, p := range a.peers() {
+		for _, p := range a.roster.peers() {
 			if !p.window.TryAcquire(rumorWindow) {
 				t.Errorf("frames to %s still hold credit", p.Node)
 			}
@@ -97,9 +97,9 @@ func TestLostStreamFrame(t *testing.T) {
 // TestResentIsNotIdle: what was not acknowledged waits once more. A member that leaves must not take it
 // for delivered in between.
 func TestResentIsNotIdle(t *testing.T) {
-	c := newCourier(newKnowledge(DefaultConfig()), nil)
-	p := newPeer(c, invented(1), memberlist.Node{Addr: net.IPv4(10, 0, 0, 1)})
-	p.spreader.launch = func(func()) {} // this test does its work
+	c := newCluster(DefaultConfig(), nil)
+	p := c.dispatcher.newPeer(invented(1), memberlist.Node{Addr: net.IPv4(10, 0, 0, 1)})
+	p.spreader.launch = func(func()) bool { return false } // this test does its work
 	local := &localMap{Map: flows}
 	begin := func(seq uint64) {
 		p.flights.begin(seq, &flight{sent: time.Now().Add(-time.Second), local: local, slots: []crdt.Slot{1}})
@@ -136,7 +136,7 @@ func TestSingleChangeLeavesAtOnce(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, b := w.start("a", addrA, unsynced()), w.start("b", addrB, unsynced(addrA))
 		within(t, 3*time.Second, "ready", ready(a, b))
-		p := a.peers()[0]
+		p := a.roster.peers()[0]
 		for i := range 20 {
 			within(t, 10*time.Second, "idle", p.idle)
 			reads, sent := a.reads.Load(), a.Stats().RumorsSent

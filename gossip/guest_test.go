@@ -121,7 +121,7 @@ func TestReleasedMembers(t *testing.T) {
 						t.Fatal(err)
 					}
 					defer func() { _ = liar.Shutdown() }()
-					lie := memberMessage(mlDead, map[string]any{"Incarnation": uint32(9), "Node": x.me().name, "From": first.Name()})
+					lie := memberMessage(mlDead, map[string]any{"Incarnation": uint32(9), "Node": x.net.me().name, "From": first.Name()})
 					if _, err := liar.WriteTo(append(label(), lie...), addrA); err != nil {
 						t.Fatal(err)
 					}
@@ -157,7 +157,7 @@ func TestIntroduceAgain(t *testing.T) {
 		for range 20 {
 			told := first.told.Load()
 			for _, again := range []bool{false, true, false} {
-				x.introduce(at.Name, at.Addr, at.Port, again)
+				x.introducer.introduce(at.Name, at.Addr, at.Port, again)
 			}
 			within(t, 5*time.Second, "first hears of x again", func() bool { return first.told.Load() > told })
 			<-time.After(time.Second)
@@ -193,8 +193,9 @@ func TestListOfStranger(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, keys := range []*swim.Keyring{nil, keys} {
-		c := &Cluster{courier: &courier{knowledge: &knowledge{}, keys: keys}}
-		c.current.Store(new(run))
+		c := newCluster(DefaultConfig(), nil)
+		c.net.keys = keys
+		c.net.current.Store(new(run))
 		p := new(pipe)
 		p.in.Write(listOfGuest())
 		got, err := io.ReadAll((&listEditor{c: c, to: hearsEqual}).intercept(p))
@@ -211,8 +212,8 @@ func TestListOfNothing(t *testing.T) {
 	list := (&swim.PushPull{}).Encode()
 	at := bytes.IndexByte(list, 'N') + len("Nodes")
 	p.in.Write(slices.Concat(list[:at], []byte{0xce, 0, 0x10, 0, 0}, list[at+1:], bytes.Repeat([]byte{0x80}, 1<<20)))
-	c := &Cluster{courier: &courier{knowledge: &knowledge{}}}
-	c.current.Store(new(run))
+	c := newCluster(DefaultConfig(), nil)
+	c.net.current.Store(new(run))
 	if got, err := io.ReadAll((&listEditor{c: c, to: hearsEqual}).intercept(p)); err == nil {
 		t.Errorf("memberlist is to read %d bytes", len(got))
 	}
@@ -242,12 +243,12 @@ func TestNothingSaid(t *testing.T) {
 
 // TestNewsBeforeTheFirstRun: the port is open, and memberlist takes messages, before it has begun.
 func TestNewsBeforeTheFirstRun(t *testing.T) {
-	c := &Cluster{courier: newCourier(newKnowledge(DefaultConfig()), nil)}
+	c := newCluster(DefaultConfig(), nil)
 	d := &delegate{c, new(run)}
 	if err := d.NotifyAlive(&memberlist.Node{Name: "a-0123456789abcdef", DCur: wire.Protocol2}); !errors.Is(err, errUntranslated) {
 		t.Error(err)
 	}
-	if c.ping("a-0123456789abcdef", "127.0.0.1:7946") == nil {
+	if c.net.ping("a-0123456789abcdef", "127.0.0.1:7946") == nil {
 		t.Error("a member was asked without a run")
 	}
 }

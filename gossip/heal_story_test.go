@@ -137,7 +137,7 @@ func (w *world) startNamed(n *names, node, addr string, change func(*Config)) *a
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	m.contacts.lookup = n.lookup
+	m.resolver.lookup = n.lookup
 	m.run()
 	return m
 }

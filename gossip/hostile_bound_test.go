@@ -51,7 +51,7 @@ func TestEndlessMembersAreBounded(t *testing.T) {
 			<-time.After(2 * time.Millisecond)
 			top = max(top, records())
 		}
-		taken := len(a.me().list.Members())
+		taken := len(a.net.me().list.Members())
 		t.Logf("%d members were made up; %d records at most, memberlist has %d alive", names, top, taken)
 		if top > maxGone+16 {
 			t.Errorf("%d records of members that never were", top)
@@ -74,7 +74,7 @@ func TestEndlessMembersAreBounded(t *testing.T) {
 // TestLivingMembersAreBounded: more than maxMembers are not taken in, and those that
 // are known already still are.
 func TestLivingMembersAreBounded(t *testing.T) {
-	c := &Cluster{courier: &courier{knowledge: newKnowledge(DefaultConfig())}}
+	c := newCluster(DefaultConfig(), nil)
 	for i := range maxMembers - 1 {
 		c.members.byName[invented(i).Name()] = &member{state: StateAlive}
 	}
@@ -82,7 +82,7 @@ func TestLivingMembersAreBounded(t *testing.T) {
 		m := invented(i)
 		return &memberlist.Node{Name: m.Name(), Addr: net.IPv4(10, 0, 0, 1), Meta: m.Encode()}
 	}
-	d := &delegate{c, c.me()}
+	d := &delegate{c, c.net.me()}
 	if err := d.NotifyAlive(node(maxMembers)); err != nil {
 		t.Errorf("the last one: %v", err)
 	}
@@ -115,18 +115,18 @@ func TestToldMapsAreBounded(t *testing.T) {
 		a.Cluster.mu.Lock()
 		for n := range members {
 			m := invented(n)
-			p := newPeer(a.courier, m, memberlist.Node{Name: m.Name(), Addr: net.IPv4(10, 0, 0, 1)})
+			p := a.dispatcher.newPeer(m, memberlist.Node{Name: m.Name(), Addr: net.IPv4(10, 0, 0, 1)})
 			a.members.byName[m.Name()] = &member{Meta: m, name: m.Name(), state: StateAlive, peer: p, maps: map[string]wire.MapState{}}
 		}
 		a.Cluster.mu.Unlock()
-		peers, dice := a.peers(), rand.New(rand.NewPCG(testseed.Base(), 0))
+		peers, dice := a.roster.peers(), rand.New(rand.NewPCG(testseed.Base(), 0))
 		for _, p := range peers {
 			told := wire.State{Order: 1, Maps: []wire.MapState{{Map: flows}}}
 			for range wire.MaxMaps - 1 {
 				told.Maps = append(told.Maps, wire.MapState{Map: Map{Name: fmt.Sprintf("%x", dice.Uint64()), Type: "hash", KeyBytes: 1},
 					Progress: crdt.Report{Marks: append([]crdt.Mark(nil), marks...)}, Room: Room{MaxEntries: 1, Waiting: 1}})
 			}
-			p.learn(told)
+			a.reports.learn(p, told)
 		}
 		grown := liveHeap() - before
 		kept := 0
@@ -210,19 +210,19 @@ func TestStrangersFramesAreLoggedUnlocked(t *testing.T) {
 	log := &lockedLog{t: t}
 	cfg := DefaultConfig()
 	cfg.Logger = slog.New(log)
-	c := &Cluster{courier: newCourier(newKnowledge(cfg), nil)}
+	c := newCluster(cfg, nil)
 	log.cluster = c
 	m := invented(1)
-	p := newPeer(c.courier, m, memberlist.Node{Addr: net.IPv4(10, 0, 0, 1)})
+	p := c.dispatcher.newPeer(m, memberlist.Node{Addr: net.IPv4(10, 0, 0, 1)})
 	defer p.cancel()
-	c.running.Store(true)
+	c.life.running.Store(true)
 	for _, k := range []wire.Kind{wire.KindAck, wire.KindGoodbye} {
-		c.deliver(bare(k, m.Name(), 1, 2))
+		c.receiver.deliver(bare(k, m.Name(), 1, 2))
 	}
 	c.mu.Lock()
-	c.admitLocked(p)
-	c.unlock()
-	if log.lines != 2 || c.counters.malformed.Load() != 2 || len(c.members.strangers) != 0 {
-		t.Errorf("%d lines, %d malformed frames, %d strangers; want 2, 2, 0", log.lines, c.counters.malformed.Load(), len(c.members.strangers))
+	c.receiver.admitLocked(p)
+	c.mu.Unlock()
+	if log.lines != 2 || c.counters.malformed.Load() != 2 || len(c.receiver.strangers) != 0 {
+		t.Errorf("%d lines, %d malformed frames, %d strangers; want 2, 2, 0", log.lines, c.counters.malformed.Load(), len(c.receiver.strangers))
 	}
 }

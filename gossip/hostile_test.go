@@ -158,7 +158,7 @@ func noise(n int) []byte {
 
 func (s *siege) strangePackets() {
 	other := noise(32)
-	frames := framesOf(s.honest.me().name)
+	frames := framesOf(s.honest.net.me().name)
 	for s.lap() {
 		s.packet(nil, noise(1+rand.IntN(1400)))
 		s.packet(nil, noise(60_000))
@@ -178,7 +178,7 @@ func (s *siege) strangePackets() {
 func (s *siege) strangeStreams() {
 	other := noise(32)
 	var session *yamux.Session
-	frames := framesOf(s.honest.me().name)
+	frames := framesOf(s.honest.net.me().name)
 	for s.lap() {
 		s.stream(&session, noise(1+rand.IntN(5000)))
 		s.stream(&session, append(label(), mlEncrypt, 1, 0x3f, 0xff, 0xff, 1)) // 20 MiB announced
@@ -237,7 +237,7 @@ func (s *siege) spoiledFrames(inStream bool) {
 		}
 		return s.lap()
 	}
-	frames := framesOf(s.bad.me().name)
+	frames := framesOf(s.bad.net.me().name)
 	for s.lap() {
 		for _, frame := range frames {
 			if inStream || len(frame) < 30_000 {
@@ -252,7 +252,7 @@ func (s *siege) spoiledFrames(inStream bool) {
 
 func (s *siege) replays() {
 	var session *yamux.Session
-	frames := framesOf(s.bad.me().name)
+	frames := framesOf(s.bad.net.me().name)
 	for s.lap() {
 		for _, frame := range frames {
 			for range 20 {
@@ -271,7 +271,7 @@ func (s *siege) replays() {
 func (s *siege) unknownSessions() {
 	digests := make([]uint64, crdt.Buckets)
 	for s.lap() {
-		id, name := wire.Session(rand.Uint64()), s.bad.me().name
+		id, name := wire.Session(rand.Uint64()), s.bad.net.me().name
 		for i := range digests {
 			digests[i] = rand.Uint64()
 		}
@@ -301,7 +301,7 @@ func (s *siege) endlessStates() {
 				Known: true, Room: Room{MaxEntries: rand.IntN(wire.MaxRoom), Waiting: 1}, Progress: crdt.Report{Marks: marks}}
 			told.Maps = append(told.Maps, m)
 		}
-		s.stream(&session, streamBytes(s.key, user(told.Encode(s.bad.me().name), true), 1))
+		s.stream(&session, streamBytes(s.key, user(told.Encode(s.bad.net.me().name), true), 1))
 	}
 }
 
@@ -311,7 +311,7 @@ func (s *siege) inventedSenders() {
 	large := make([]byte, 60<<10)
 	for s.lap() {
 		name := invented(s.tried).Name()
-		for _, frame := range framesOf(s.bad.me().name[:8] + name[len(name)-16:]) {
+		for _, frame := range framesOf(s.bad.net.me().name[:8] + name[len(name)-16:]) {
 			s.packet(s.key, user(frame, false))
 		}
 		s.stream(&session, streamBytes(s.key, user(sealed(byte(wire.KindState), append(append([]byte{0x97, 0xb8}, name[len(name)-24:]...), large...)), true), 1))
@@ -369,7 +369,7 @@ func (s *siege) buried() bool {
 func (s *siege) memberlistMessages() {
 	var session *yamux.Session
 	messages := [][]byte{
-		memberMessage(mlPing, map[string]any{"SeqNo": 1, "Node": s.victim.me().name, "SourceAddr": []byte{127, 0, 0, 1}, "SourcePort": 9, "SourceNode": "x"}),
+		memberMessage(mlPing, map[string]any{"SeqNo": 1, "Node": s.victim.net.me().name, "SourceAddr": []byte{127, 0, 0, 1}, "SourcePort": 9, "SourceNode": "x"}),
 		memberMessage(mlAck, map[string]any{"SeqNo": 1, "Payload": noise(100)}), memberMessage(mlNack, map[string]any{"SeqNo": 1}),
 		memberMessage(mlSuspect, map[string]any{"Incarnation": 1, "Node": "nobody", "From": "x"}), deadMessage("nobody"),
 		memberMessage(mlPushPull, map[string]any{"Nodes": 1 << 20, "UserStateLen": 20 << 20, "Join": true}),
@@ -467,7 +467,7 @@ func (s *siege) lyingEncryption() {
 
 // slowReader asks for much and reads nothing.
 func (s *siege) slowReader() {
-	question := wire.State{Reply: true, Nonce: 1, Order: 1}.Encode(s.bad.me().name)
+	question := wire.State{Reply: true, Nonce: 1, Order: 1}.Encode(s.bad.net.me().name)
 	join := memberMessage(mlPushPull, map[string]any{"Nodes": 0, "UserStateLen": 0, "Join": true})
 	session := s.session()
 	for s.lap() && s.tried < 2000 {

@@ -79,7 +79,7 @@ func TestRestartAtOnce(t *testing.T) {
 			begin := time.Now()
 			b = w.start("b", addrB, patient(addrA))
 			for _, m := range []*agent{a, c} {
-				within(t, 3*time.Second, "the new run", func() bool { return bootOf(m, "b") == b.me().BootID })
+				within(t, 3*time.Second, "the new run", func() bool { return bootOf(m, "b") == b.net.me().BootID })
 				within(t, time.Second, "the earlier run's end", func() bool { return len(m.Members()) == 3 })
 				talk(t, 3*time.Second, &n, b, m)
 				talk(t, 3*time.Second, &n, m, b)
@@ -277,7 +277,7 @@ func TestRestartAfterClockWasSetBack(t *testing.T) {
 		<-time.After(time.Minute)
 		for _, m := range met {
 			if n := alive(m); n != 2+len(met) {
-				t.Errorf("%s takes %d members for alive, want %d", m.me().Node, n, 2+len(met))
+				t.Errorf("%s takes %d members for alive, want %d", m.net.me().Node, n, 2+len(met))
 			}
 		}
 	})

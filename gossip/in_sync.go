@@ -1,16 +1,12 @@
 package gossip
 
 import (
-	"cmp"
-	"context"
-	"errors"
 	"math"
 	"path"
 	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
-	"github.com/mapgossip/mapgossip/internal/random"
 )
 
 // Here is the one definition of "in sync": if any host died now, another one could carry all of
@@ -45,17 +41,27 @@ const (
 	proofFanout = 16
 )
 
-// proofAgeLocked returns how long a proof lasts. In a cluster of more than proofFanout
+// proofs keeps the evidence that other members are in sync.
+type proofs struct {
+	*env
+	mu        *guard
+	members   *members
+	maps      *localMaps
+	readiness *readiness
+	roster    *roster
+}
+
+// proofAge returns how long a proof lasts. In a cluster of more than proofFanout
 // members, proofs last for several rounds.
-func (k *knowledge) proofAgeLocked() time.Duration {
+func (m *members) proofAge() time.Duration {
 	living := 0
-	for _, r := range k.members.byName {
+	for _, r := range m.byName {
 		if !r.gone() {
 			living++
 		}
 	}
 	rounds := (living + proofFanout - 1) / proofFanout
-	return time.Duration(rounds) * max(k.cfg.SyncInterval, leastProof)
+	return time.Duration(rounds) * max(m.cfg.SyncInterval, leastProof)
 }
 
 // unproven returns for how long nothing has proved that the member's entries of the map are equal to
@@ -78,156 +84,87 @@ func (r *member) silent(now int64) time.Duration {
 
 // proved notes that the member's entries of a map were equal to ours at some moment after
 // since (Config.Boot).
-func (p *peer) proved(mapName string, since int64) {
-	c := p.c
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if r, m := c.members.of(p), c.maps.find(mapName); r != nil && m != nil && r.shares(m) {
+func (pr *proofs) proved(p *peer, mapName string, since int64) {
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	if r, m := pr.members.of(p), pr.maps.find(mapName); r != nil && m != nil && r.shares(m) {
 		r.equal[mapName] = max(r.equal[mapName], since)
 	}
 }
 
 // doubtEnded forgets the proof about a map of the member, if its last answer was that entries
 // wait there.
-func (p *peer) doubtEnded(mapName string) {
-	c := p.c
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if r := c.members.of(p); r != nil && r.missing[mapName].Waiting > 0 {
+func (pr *proofs) doubtEnded(p *peer, mapName string) {
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	if r := pr.members.of(p); r != nil && r.missing[mapName].Waiting > 0 {
 		delete(r.equal, mapName)
 	}
 }
 
-// provedBySessions notes that sessions about some maps are complete, with when each began
-// (Config.Boot). A session proves nothing if one side refused entries, because the clocks differ.
-//
-// It is for many maps at once, because the member tells of all that it has.
-func (p *peer) provedBySessions(complete map[*localMap]int64) {
-	if len(complete) == 0 || p.askHoldings() != nil {
-		return
-	}
-	c := p.c
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	r := c.members.of(p)
+// provedAll notes that sessions about some maps are complete, with when each began (Config.Boot). The
+// member must have told since what its maps hold: a session proves nothing if one side refused entries,
+// because the clocks differ.
+func (pr *proofs) provedAll(p *peer, complete map[*localMap]int64) {
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	r := pr.members.of(p)
 	for m, began := range complete {
-		if r != nil && r.shares(m) && c.maps.find(m.Name) == m && r.missing[m.Name].Waiting+m.missing.Waiting == 0 {
+		if r != nil && r.shares(m) && pr.maps.find(m.Name) == m && r.missing[m.Name].Waiting+m.missing.Waiting == 0 {
 			r.equal[m.Name] = max(r.equal[m.Name], began)
 		}
 	}
 }
 
 // isOverdue reports whether a third of a proof's time has passed without another one.
-func (p *peer) isOverdue() bool {
-	c := p.c
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	r := c.members.of(p)
+func (pr *proofs) isOverdue(p *peer) bool {
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	r := pr.members.of(p)
 	if r == nil || r.state != StateAlive {
 		return false
 	}
-	patience, now := c.proofAgeLocked()/asksPerProof, c.cfg.Boot()
-	return r.silent(now) > patience || slices.ContainsFunc(c.maps.all(), func(m *localMap) bool {
+	patience, now := pr.members.proofAge()/asksPerProof, pr.cfg.Boot()
+	return r.silent(now) > patience || slices.ContainsFunc(pr.maps.all(), func(m *localMap) bool {
 		return r.shares(m) && r.unproven(m, now) > patience
 	})
 }
 
-// proofLoop asks the other members what their maps hold: up to proofFanout of them in one
-// round, those first that were not asked for the longest time.
-func (c *Cluster) proofLoop() {
-	interval := max(c.cfg.SyncInterval, leastProof) / asksPerProof
-	for pause(c.ctx, c.UntilBeat(interval-interval/10+random.Duration(c.random, interval/10))) {
-		c.reviewGone()
-		peers := c.peers()
-		slices.SortFunc(peers, func(a, b *peer) int { return cmp.Compare(a.proofAsked.Load(), b.proofAsked.Load()) })
-		for _, p := range peers[:min(len(peers), proofFanout)] {
-			p.proofAsked.Store(c.cfg.Boot())
-			c.launch(func() {
-				if err := p.askHoldings(); err != nil {
-					c.log.Debug("member does not say what its maps hold", "member", p.Node, "error", err)
-				} else if p.isOverdue() { // its entries differ
-					p.requestExchange()
-				}
-			})
-		}
-	}
-}
-
-// askHoldings asks the member what its maps hold, and compares that with this member's. If
-// it has been silent, it may get no packets: then question and answer go by stream.
-func (p *peer) askHoldings() error {
-	c := p.c
-	asked := c.cfg.Boot()
-	missing := make(map[string]Missing)
-	theirs, err := p.askRoster()
-	if errors.Is(err, errUnknownAsk) { // the first release: its report of the room has to do
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if r := c.members.of(p); r != nil {
-			for name, room := range r.room {
-				missing[name] = Missing{Waiting: room.Waiting}
-			}
-			r.missing, r.told = missing, asked
-		}
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	for _, t := range theirs.Holdings.Maps {
-		m := c.maps.find(t.Name)
-		if m == nil {
-			continue
-		}
-		missing[t.Name] = t.Missing
-		equal := false
-		if err := m.use(func() error {
-			ours, err := c.digest(p.ctx, t.Name)
-			equal = ours == t.Digest
-			return err
-		}); err != nil && !errors.Is(err, errDropped) {
-			return err
-		}
-		if equal {
-			p.proved(t.Name, asked)
-		} else if t.Missing.Waiting == 0 {
-			p.doubtEnded(t.Name)
-		}
-	}
-	p.askPast()
-	c.mu.Lock()
-	defer c.unlock()
-	disputed := c.learnGoneLocked(theirs.Gone)
-	if r := c.members.of(p); r != nil {
+// noteRoster takes over the member's answer to a query that began at asked (Config.Boot).
+func (pr *proofs) noteRoster(p *peer, theirs wire.Roster, missing map[string]Missing, asked int64) {
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	disputed := pr.roster.learnGoneLocked(theirs.Gone)
+	if r := pr.members.of(p); r != nil {
 		r.parts, r.disputed = p.parts(theirs), disputed
-		r.missing, r.told, r.lacking, r.compared = missing, asked, theirs.Holdings.Lacking, c.cfg.Now()
+		r.missing, r.told, r.lacking, r.compared = missing, asked, theirs.Holdings.Lacking, pr.cfg.Now()
 	}
-	c.fillAloneLocked()
-	return nil
+	pr.readiness.fillAloneLocked()
 }
 
-// holdings returns what the maps of this member hold. It reads the digests first: what is
-// missing in a kernel map is known once an entry is in its digest.
-func (c *courier) holdings(ctx context.Context) (wire.Holdings, error) {
-	var h wire.Holdings
-	for _, m := range c.maps.all() {
-		if err := m.use(func() error {
-			digest, err := c.digest(ctx, m.Name)
-			h.Maps = append(h.Maps, wire.Holding{Name: m.Name, Digest: digest})
-			return err
-		}); err != nil && !errors.Is(err, errDropped) {
-			return wire.Holdings{}, err
+// noteRooms is noteRoster for a member of the first release: its report of the room has to do.
+func (pr *proofs) noteRooms(p *peer, asked int64) {
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	if r := pr.members.of(p); r != nil {
+		missing := make(map[string]Missing)
+		for name, room := range r.room {
+			missing[name] = Missing{Waiting: room.Waiting}
 		}
+		r.missing, r.told = missing, asked
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	h.Lacking = c.maps.lacking
+}
+
+// addMissing adds to h what is missing in the kernel maps of this host.
+func (pr *proofs) addMissing(h *wire.Holdings) {
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	h.Lacking = pr.maps.lacking
 	for i := range h.Maps {
-		if m := c.maps.find(h.Maps[i].Name); m != nil {
+		if m := pr.maps.find(h.Maps[i].Name); m != nil {
 			h.Maps[i].Missing = m.missing
 		}
 	}
-	return h, nil
 }
 
 // Missing counts the entries that a kernel map should hold and does not.
@@ -236,12 +173,12 @@ type Missing = wire.Missing
 // SetMissing sets what this member reports to be missing in its kernel map. Other members
 // learn it when they next ask, see proofLoop. Numbers are cut to 0 to math.MaxInt32. A
 // map that this member does not have is ignored. SetMissing does not block.
-func (k *knowledge) SetMissing(mapName string, m Missing) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if local := k.maps.find(mapName); local != nil {
+func (c *Cluster) SetMissing(mapName string, m Missing) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if local := c.maps.find(mapName); local != nil {
 		if local.missing.Waiting > 0 && m.Waiting <= 0 {
-			for _, r := range k.members.byName {
+			for _, r := range c.members.byName {
 				delete(r.equal, mapName)
 			}
 		}
@@ -271,17 +208,17 @@ type Census struct {
 type holders struct{ all, standby, keeping int }
 
 // Census counts this member and the other living ones.
-func (k *knowledge) Census() Census {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.censusLocked()
+func (c *Cluster) Census() Census {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.proofs.censusLocked()
 }
 
-func (k *knowledge) censusLocked() Census {
-	n := Census{own: &k.maps, Should: make(map[string]int), Have: make(map[string]int), Expected: make(map[string]int),
+func (pr *proofs) censusLocked() Census {
+	n := Census{own: pr.maps, Should: make(map[string]int), Have: make(map[string]int), Expected: make(map[string]int),
 		Owners: make(map[string][]string), configured: make(map[*member]map[string]bool), holders: make(map[string]holders),
 		without: make(map[*member][]string), misnamed: make(map[string]bool)}
-	for _, r := range k.members.byName {
+	for _, r := range pr.members.byName {
 		if !r.self && (r.peer == nil || !r.reported) {
 			continue
 		}
@@ -453,7 +390,7 @@ func (n *Census) configure(r *member) map[string]bool {
 
 // judgeLocked sets InSync of a living member, and what keeps it from being in sync. A proof
 // lasts for proofAge.
-func (k *knowledge) judgeLocked(r *member, m *Member, census Census, proofAge time.Duration) {
+func (pr *proofs) judgeLocked(r *member, m *Member, census Census, proofAge time.Duration) {
 	if r.gone() {
 		return
 	}
@@ -479,9 +416,9 @@ func (k *knowledge) judgeLocked(r *member, m *Member, census Census, proofAge ti
 	slices.Sort(m.Without)
 	slices.Sort(m.Alone)
 	slices.Sort(m.Lacks)
-	now := k.cfg.Boot()
+	now := pr.cfg.Boot()
 	m.Missing = make(map[string]Missing)
-	for _, ours := range k.maps.all() {
+	for _, ours := range pr.maps.all() {
 		missing := r.missing[ours.Name]
 		if r.self {
 			missing = ours.missing

@@ -67,7 +67,7 @@ func TestSeedNames(t *testing.T) {
 		}
 		var fail atomic.Bool
 		fail.Store(true)
-		b.contacts.lookup = func(_ context.Context, host string) ([]netip.Addr, error) {
+		b.resolver.lookup = func(_ context.Context, host string) ([]netip.Addr, error) {
 			if host == "gone.example" || fail.Load() {
 				return nil, fmt.Errorf("lookup %s: no such host", host)
 			}

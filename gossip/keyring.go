@@ -36,8 +36,8 @@ func Fingerprint(key []byte) string {
 }
 
 // Encrypted is nil if this member has a keyring, else an error that says what to do.
-func (c *courier) Encrypted() error {
-	if c.keyring == nil {
+func (c *Cluster) Encrypted() error {
+	if c.queries.keyring == nil {
 		return errNoKeyring
 	}
 	return nil
@@ -48,8 +48,8 @@ func (c *courier) Encrypted() error {
 // one, old first; then new first; then the new one alone. An error changes
 // nothing. A cluster opened without keys cannot begin to encrypt, nor one with
 // keys end it: members that do and members that do not refuse each other.
-func (c *courier) SetKeyring(keys [][]byte) error {
-	if c.keyring == nil {
+func (c *Cluster) SetKeyring(keys [][]byte) error {
+	if c.queries.keyring == nil {
 		return errors.New("set keyring: encryption is off; restart all members with a keyring")
 	}
 	if len(keys) == 0 {
@@ -60,7 +60,7 @@ func (c *courier) SetKeyring(keys [][]byte) error {
 			return fmt.Errorf("set keyring: key %d: %w", i+1, err)
 		}
 	}
-	if err := c.keyring.set(keys); err != nil {
+	if err := c.queries.keyring.set(keys); err != nil {
 		return fmt.Errorf("set keyring: %w", err)
 	}
 	return nil
@@ -77,55 +77,55 @@ func (k *keyring) set(keys [][]byte) error {
 }
 
 // Keys returns the keys of this member.
-func (c *courier) Keys() KeyState { return c.changeKeys(c.cfg.Node, wire.AskKeys, nil) }
+func (c *Cluster) Keys() KeyState { return c.queries.changeKeys(c.cfg.Node, wire.AskKeys, nil) }
 
 // AllKeys asks the other living members for their keys, all at the same time. The
 // answers are sorted by node ID.
-func (c *courier) AllKeys(ctx context.Context) []Answer[KeyState] {
-	return askAll(ctx, c, wire.AskKeys, nil, wire.DecodeKeyState)
+func (c *Cluster) AllKeys(ctx context.Context) []Answer[KeyState] {
+	return askAll(ctx, c.queries, wire.AskKeys, nil, wire.DecodeKeyState)
 }
 
 // InstallKey gives this member a key of 16, 24 or 32 bytes to decrypt with, UseKey makes
 // it encrypt with one that it has, and RemoveKey removes one with which it does not
 // encrypt. If nothing is left to change, the keys are only kept once more.
-func (c *courier) InstallKey(key []byte) KeyState {
-	return c.changeKeys(c.cfg.Node, wire.AskInstallKey, key)
+func (c *Cluster) InstallKey(key []byte) KeyState {
+	return c.queries.changeKeys(c.cfg.Node, wire.AskInstallKey, key)
 }
 
 // UseKey: see InstallKey.
-func (c *courier) UseKey(fingerprint string) KeyState {
-	return c.changeKeys(c.cfg.Node, wire.AskUseKey, []byte(fingerprint))
+func (c *Cluster) UseKey(fingerprint string) KeyState {
+	return c.queries.changeKeys(c.cfg.Node, wire.AskUseKey, []byte(fingerprint))
 }
 
 // RemoveKey: see InstallKey.
-func (c *courier) RemoveKey(fingerprint string) KeyState {
-	return c.changeKeys(c.cfg.Node, wire.AskRemoveKey, []byte(fingerprint))
+func (c *Cluster) RemoveKey(fingerprint string) KeyState {
+	return c.queries.changeKeys(c.cfg.Node, wire.AskRemoveKey, []byte(fingerprint))
 }
 
 // InstallKeyAll asks the other living members for what InstallKey does, all at the same
 // time. The key is sent only if the messages between members are encrypted.
-func (c *courier) InstallKeyAll(ctx context.Context, key []byte) []Answer[KeyState] {
-	return c.changeAll(ctx, wire.AskInstallKey, key)
+func (c *Cluster) InstallKeyAll(ctx context.Context, key []byte) []Answer[KeyState] {
+	return c.queries.changeAll(ctx, wire.AskInstallKey, key)
 }
 
 // UseKeyAll is UseKey of the others.
-func (c *courier) UseKeyAll(ctx context.Context, fingerprint string) []Answer[KeyState] {
-	return c.changeAll(ctx, wire.AskUseKey, []byte(fingerprint))
+func (c *Cluster) UseKeyAll(ctx context.Context, fingerprint string) []Answer[KeyState] {
+	return c.queries.changeAll(ctx, wire.AskUseKey, []byte(fingerprint))
 }
 
 // RemoveKeyAll is RemoveKey of the others.
-func (c *courier) RemoveKeyAll(ctx context.Context, fingerprint string) []Answer[KeyState] {
-	return c.changeAll(ctx, wire.AskRemoveKey, []byte(fingerprint))
+func (c *Cluster) RemoveKeyAll(ctx context.Context, fingerprint string) []Answer[KeyState] {
+	return c.queries.changeAll(ctx, wire.AskRemoveKey, []byte(fingerprint))
 }
 
-func (c *courier) changeAll(ctx context.Context, kind wire.AskKind, what []byte) []Answer[KeyState] {
-	if c.keyring == nil {
+func (q *queries) changeAll(ctx context.Context, kind wire.AskKind, what []byte) []Answer[KeyState] {
+	if q.keyring == nil {
 		return nil
 	}
-	return askAll(ctx, c, kind, wire.EncodeKeyAsk(what), wire.DecodeKeyState)
+	return askAll(ctx, q, kind, wire.EncodeKeyAsk(what), wire.DecodeKeyState)
 }
 
-func (c *courier) replyKeys(by string, kind wire.AskKind, body []byte) ([]byte, error) {
+func (q *queries) replyKeys(by string, kind wire.AskKind, body []byte) ([]byte, error) {
 	var what []byte
 	if kind != wire.AskKeys {
 		var err error
@@ -133,15 +133,15 @@ func (c *courier) replyKeys(by string, kind wire.AskKind, body []byte) ([]byte, 
 			return nil, err
 		}
 	}
-	return c.changeKeys(by, kind, what).Encode(), nil
+	return q.changeKeys(by, kind, what).Encode(), nil
 }
 
 // changeKeys does what the member by asks for, and logs it.
-func (c *courier) changeKeys(by string, kind wire.AskKind, what []byte) KeyState {
-	if c.keyring == nil {
+func (q *queries) changeKeys(by string, kind wire.AskKind, what []byte) KeyState {
+	if q.keyring == nil {
 		return KeyState{Problem: errNoKeyring.Error()}
 	}
-	s := c.keyring.change(kind, what)
+	s := q.keyring.change(kind, what)
 	message, fingerprint := "", wire.Readable(string(what))
 	switch kind {
 	case wire.AskInstallKey:
@@ -154,9 +154,9 @@ func (c *courier) changeKeys(by string, kind wire.AskKind, what []byte) KeyState
 		return s
 	}
 	if s.Problem != "" {
-		c.log.Warn(message, "by", by, "key", fingerprint, "error", s.Problem)
+		q.log.Warn(message, "by", by, "key", fingerprint, "error", s.Problem)
 	} else {
-		c.log.Info(message, "by", by, "key", fingerprint)
+		q.log.Info(message, "by", by, "key", fingerprint)
 	}
 	return s
 }

@@ -54,12 +54,15 @@ func TestLacking(t *testing.T) {
 
 // TestLackingOfNew: a member that has just joined has not said yet which maps it has.
 func TestLackingOfNew(t *testing.T) {
-	k := &knowledge{cfg: Config{Boot: func() int64 { return 0 }}, members: members{byName: map[string]*member{
+	cfg := DefaultConfig()
+	cfg.Boot = func() int64 { return 0 }
+	k := newCluster(cfg, nil)
+	k.members.byName = map[string]*member{
 		"a": {state: StateAlive, peer: new(peer), reported: true, maps: map[string]wire.MapState{"flows": {Map: flows}}},
 		"b": {state: StateAlive, peer: new(peer)},
-	}}}
+	}
 	var m Member
-	if k.judgeLocked(k.members.byName["b"], &m, k.censusLocked(), time.Minute); m.InSync || len(m.Lacks) > 0 {
+	if k.proofs.judgeLocked(k.members.byName["b"], &m, k.proofs.censusLocked(), time.Minute); m.InSync || len(m.Lacks) > 0 {
 		t.Errorf("in sync: %v, lacks %q", m.InSync, m.Lacks)
 	}
 }

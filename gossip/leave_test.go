@@ -36,7 +36,7 @@ func TestLeaveInTime(t *testing.T) {
 		{"given up on", 4, func(w *world) {
 			w.each(w.net.Stall)
 			w.members[0].put("flows", key(1), value(1))
-			within(w.t, 20*time.Second, "given up on", func() bool { return len(w.members[0].heirs()) == 0 })
+			within(w.t, 20*time.Second, "given up on", func() bool { return len(w.members[0].roster.heirs()) == 0 })
 		}, 1, 4 * time.Second, "no"},
 		{"cut off", 4, func(w *world) { w.net.Partition([]string{addrA}, []string{addrB, addrC, addrD}) }, 1, 10 * time.Second, "no"},
 	} {

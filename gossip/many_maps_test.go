@@ -41,7 +41,7 @@ func TestProofOfDroppedMap(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, b := w.start("a", addrA, unsynced()), w.start("b", addrB, unsynced(addrA))
 		within(t, 3*time.Second, "ready", ready(a, b))
-		p, old, began := a.peers()[0], a.maps.find("flows"), a.cfg.Boot()
+		p, old, began := a.roster.peers()[0], a.maps.find("flows"), a.cfg.Boot()
 		if err := a.Drop(t.Context(), "flows"); err != nil {
 			t.Fatal(err)
 		}
@@ -49,9 +49,9 @@ func TestProofOfDroppedMap(t *testing.T) {
 		if err := a.Add(flows); err != nil {
 			t.Fatal(err)
 		}
-		p.provedBySessions(map[*localMap]int64{old: began})
-		a.mu.Lock()
-		defer a.mu.Unlock()
+		a.proofs.provedAll(p, map[*localMap]int64{old: began})
+		a.Cluster.mu.Lock()
+		defer a.Cluster.mu.Unlock()
 		if at, proved := a.members.of(p).equal["flows"]; proved && at <= began {
 			t.Error("the new map counts as equal")
 		}

@@ -15,12 +15,12 @@ import (
 type localMap struct {
 	Map                         // does not change
 	added uint64                // localMaps.changes when it was added; does not change
-	route atomic.Pointer[route] // nil: to be worked out; stored with knowledge.mu held
+	route atomic.Pointer[route] // nil: to be worked out; stored with the guard held
 
 	using   sync.RWMutex // held for reading while the Replica is asked about the map
 	dropped bool         // see Drop; guarded by using
 
-	// knowledge.mu guards the rest.
+	// The guard protects the rest.
 	fillState
 	room     Room
 	missing  Missing
@@ -40,14 +40,16 @@ func (m *localMap) use(fn func() error) error {
 	return fn()
 }
 
-// localMaps is the maps of this member. They are found without a lock. knowledge.mu guards
+// localMaps is the maps of this member. They are found without a lock. The guard protects
 // the rest.
 type localMaps struct {
+	*env
+
 	set     atomic.Pointer[mapSet] // replaced by each map that is added or dropped; nil: none yet
 	changes uint64                 // how often set was replaced
 	lacking []string               // maps that this host has no kernel map of, sorted; never changed in place
 	parts   map[string]Part        // see SetParts; never changed in place
-	origin  int64                  // see noteOriginsLocked
+	origin  int64                  // see noteOrigins
 	reports uint64                 // that were made for other members
 	grouped atomic.Pointer[groups] // see SetGroups; nil: there are none
 
@@ -130,29 +132,29 @@ func (s *localMaps) forgetRoutes() {
 // whose map of that name has another shape have no part in it (Layouts). The Replica must
 // know the map before Add is called. Add returns an error if the name is taken, the map is
 // invalid, there are too many, or after Close. It does not block, and may be called before Run.
-func (k *knowledge) Add(m Map) error {
-	k.mu.Lock()
-	defer k.unlock()
-	if k.closed {
+func (c *Cluster) Add(m Map) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.life.closed {
 		return fmt.Errorf("add map %s: the cluster is closed", m.Name)
 	}
-	shapes := make([]Map, 0, len(k.maps.all())+1)
-	for _, o := range k.maps.all() {
+	shapes := make([]Map, 0, len(c.maps.all())+1)
+	for _, o := range c.maps.all() {
 		shapes = append(shapes, o.Map)
 	}
 	if err := errors.Join(validateMaps(append(shapes, m))...); err != nil {
 		return fmt.Errorf("add map %s: %w", m.Name, err)
 	}
-	k.maps.add(m)
-	for _, p := range k.members.peers() {
-		p.in.raise(k.maps.inboxLimit())
-		p.asked.raise(k.maps.inboxLimit())
+	c.maps.add(m)
+	for _, p := range c.members.peers() {
+		p.in.raise(c.maps.inboxLimit())
+		p.asked.raise(c.maps.inboxLimit())
 	}
-	for _, r := range k.members.byName {
+	for _, r := range c.members.byName {
 		delete(r.equal, m.Name) // that was another map of this name
 	}
-	k.reviewLocked()
-	k.announceLocked()
+	c.readiness.reviewLocked()
+	c.members.announceMaps()
 	return nil
 }
 
@@ -169,7 +171,7 @@ const (
 // nothing about a map that this member does not have.
 //
 // The Replica must answer until Drop returns.
-func (c *courier) Drop(ctx context.Context, mapName string) error {
+func (c *Cluster) Drop(ctx context.Context, mapName string) error {
 	m := c.maps.find(mapName)
 	if m == nil {
 		return nil
@@ -180,9 +182,9 @@ func (c *courier) Drop(ctx context.Context, mapName string) error {
 	for _, p := range c.members.peers() {
 		p.endSession(m)
 	}
-	c.reviewLocked()
-	c.announceLocked()
-	c.unlock()
+	c.readiness.reviewLocked()
+	c.members.announceMaps()
+	c.mu.Unlock()
 	m.using.Lock() // waits for those that ask the Replica
 	m.dropped = true
 	m.using.Unlock()
@@ -190,13 +192,13 @@ func (c *courier) Drop(ctx context.Context, mapName string) error {
 }
 
 // handOverMap is the first part of Drop.
-func (c *courier) handOverMap(ctx context.Context, m *localMap) error {
+func (c *Cluster) handOverMap(ctx context.Context, m *localMap) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // more members have been asked than need to answer
 	var heirs []*peer
 	c.mu.Lock()
 	for _, r := range c.members.byName {
-		if r.peer != nil && r.shares(m) && !r.peer.isStalled() && c.running.Load() {
+		if r.peer != nil && r.shares(m) && !r.peer.isStalled() && c.life.running.Load() {
 			heirs = append(heirs, r.peer)
 		}
 	}
@@ -205,16 +207,16 @@ func (c *courier) handOverMap(ctx context.Context, m *localMap) error {
 	answers := make(chan error, len(heirs))
 	slots := make(chan struct{}, dropAsked)
 	for _, p := range heirs {
-		c.launch(func() {
+		c.life.launch(func() {
 			select {
 			case slots <- struct{}{}:
 			case <-ctx.Done():
 				return
 			}
 			defer func() { <-slots }()
-			_, err := p.syncMap(ctx, m) // perhaps one that had begun before the last changes
+			_, err := c.antiEntropy.syncMap(ctx, p, m) // perhaps one that had begun before the last changes
 			if err == nil {
-				_, err = p.syncMap(ctx, m)
+				_, err = c.antiEntropy.syncMap(ctx, p, m)
 			}
 			answers <- err
 		})
@@ -230,7 +232,7 @@ func (c *courier) handOverMap(ctx context.Context, m *localMap) error {
 			}
 		case <-ctx.Done():
 			asked = len(heirs)
-		case <-c.ctx.Done():
+		case <-c.life.ctx.Done():
 			asked = len(heirs)
 		}
 	}
@@ -240,57 +242,26 @@ func (c *courier) handOverMap(ctx context.Context, m *localMap) error {
 	return nil
 }
 
-// announceLocked announces the maps of this member to all others.
-func (k *knowledge) announceLocked() {
-	for _, p := range k.members.peers() {
+// announceMaps announces the maps of this member to all others.
+func (m *members) announceMaps() {
+	for _, p := range m.peers() {
 		p.announcer.wake()
 	}
-}
-
-// announce is the work of announcer. It announces the maps of this member to another one, again
-// and again until it answers. Each member has a worker for it, so that one that hangs delays
-// no other.
-func (p *peer) announce() {
-	for wait := eagerInterval; p.c.running.Load() && !p.knowsAll(); {
-		differ, _, err := p.askDigests(p.ctx)
-		if err == nil {
-			if len(differ) > 0 {
-				p.requestExchange()
-			}
-			continue
-		}
-		p.c.log.Debug("maps not announced", "member", p.Node, "addr", p.addr, "error", err)
-		if p.knowsAll() {
-			return // it answered, and only the digests could not be compared
-		}
-		if !pause(p.ctx, wait) {
-			return
-		}
-		wait = min(2*wait, retryMax)
-	}
-}
-
-// knowsAll reports whether the member has answered since all maps were announced to it.
-func (p *peer) knowsAll() bool {
-	c := p.c
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return p.knows == c.maps.changes
 }
 
 // SetRoom sets what this member reports of the room in its map. The report goes with the next
 // comparison of digests: all members have it within some SyncIntervals, in a large cluster
 // within minutes. Another MaxEntries is announced at once. Numbers are cut to 0 to math.MaxInt32. A map that this member does not have
 // is ignored. SetRoom does not block.
-func (k *knowledge) SetRoom(mapName string, r Room) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if m := k.maps.find(mapName); m != nil {
+func (c *Cluster) SetRoom(mapName string, r Room) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if m := c.maps.find(mapName); m != nil {
 		before := m.room.MaxEntries
 		m.room = Room{MaxEntries: min(max(r.MaxEntries, 0), wire.MaxRoom), Waiting: min(max(r.Waiting, 0), wire.MaxRoom)}
 		if m.room.MaxEntries != before {
-			k.maps.changes++
-			k.announceLocked()
+			c.maps.changes++
+			c.members.announceMaps()
 		}
 	}
 }
@@ -298,9 +269,9 @@ func (k *knowledge) SetRoom(mapName string, r Room) {
 // SetLacking names the maps that this member should have and of which its host has no
 // kernel map at present. The report goes where that of SetRoom goes. At most
 // 1024, in any order; the caller keeps the slice. It does not block.
-func (k *knowledge) SetLacking(mapNames []string) {
+func (c *Cluster) SetLacking(mapNames []string) {
 	names := slices.Sorted(slices.Values(mapNames))
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.maps.lacking = names[:min(len(names), wire.MaxMaps)]
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.maps.lacking = names[:min(len(names), wire.MaxMaps)]
 }

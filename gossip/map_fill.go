@@ -1,9 +1,10 @@
 package gossip
 
 import (
-	"context"
 	"fmt"
 	"maps"
+	"net/netip"
+	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -40,35 +41,100 @@ type fillState struct {
 	notBefore int64           // Config.Boot before which only a source fills the map
 }
 
+// readiness decides when this member is ready, and when each of its maps is filled.
+type readiness struct {
+	*env
+	mu       *guard
+	members  *members
+	maps     *localMaps
+	contacts *contacts
+	identity *identity
+
+	ready chan struct{} // closed once Cluster.Ready is true
+}
+
+// Ready reports whether this member joined and completed a first exchange with
+// one member, or has no seeds; otherwise the reasons in words. Once true it stays true, but
+// while this host has lost its address, and until another member is reached from a new one.
+func (c *Cluster) Ready() (bool, []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if why := c.address.strayLocked(); why != "" {
+		return false, []string{why}
+	}
+	if c.readiness.isReady() {
+		return true, nil
+	}
+	if !c.life.begun.Load() && !c.life.closed {
+		return false, []string{"not running yet"}
+	}
+	if len(c.members.peers()) > 0 { // else it was a member that has gone again
+		return false, []string{"joined, but the first exchange with a member is not complete"}
+	}
+	var seeds []string
+	for _, s := range c.contacts.seeds {
+		seeds = append(seeds, s.text)
+	}
+	reasons := []string{"no member reached yet of the seeds " + strings.Join(seeds, ", ")}
+	for _, s := range c.contacts.seeds {
+		if s.problem != "" {
+			reasons = append(reasons, "seed "+s.text+": "+s.problem)
+		}
+	}
+	return false, reasons
+}
+
+func (rd *readiness) becomeReady() {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
+	if rd.isReady() {
+		return
+	}
+	close(rd.ready)
+	rd.fillAloneLocked()
+	if !rd.maps.allFilled() {
+		rd.members.announceMaps() // members that were not asked yet may have them
+	}
+}
+
+func (rd *readiness) isReady() bool {
+	select {
+	case <-rd.ready:
+		return true
+	default:
+		return false
+	}
+}
+
 // Filled reports whether the map holds what the cluster knew of it when this member came
 // to have it; otherwise why not, in words. It stays true until this member meets an older
 // cluster or store. It says more than Ready, which one exchange with any member makes true.
 // A dead member that had the map is waited for while it is missed: it may just be cut off.
-func (k *knowledge) Filled(mapName string) (bool, string) {
-	k.mu.Lock()
-	defer k.unlock()
-	k.fillAloneLocked()
-	m := k.maps.find(mapName)
+func (c *Cluster) Filled(mapName string) (bool, string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.readiness.fillAloneLocked()
+	m := c.maps.find(mapName)
 	switch {
 	case m == nil:
 		return false, fmt.Sprintf("map %s is not replicated here", mapName)
 	case !m.filled:
-		return false, k.waitsForLocked(m)
+		return false, c.readiness.waitsForLocked(m)
 	}
-	if p := k.elderLocked(m); p != nil {
+	if p := c.readiness.elderLocked(m); p != nil {
 		return false, fmt.Sprintf("no whole exchange of the map with member %s, which has older entries, yet", p.Node)
 	}
 	return true, ""
 }
 
 // elderLocked returns a responsive member that is or may be one of m.elders, nil if there is none.
-func (k *knowledge) elderLocked(m *localMap) *peer {
+func (rd *readiness) elderLocked(m *localMap) *peer {
 	maps.DeleteFunc(m.elders, func(name string, _ bool) bool {
-		r := k.members.byName[name]
+		r := rd.members.byName[name]
 		return r == nil || r.peer == nil || !r.shares(m)
 	})
-	for _, r := range k.members.byName {
-		if r.peer != nil && (m.elders[r.name] || k.mayBeElderLocked(r)) && !r.peer.unresponsive() {
+	for _, r := range rd.members.byName {
+		if r.peer != nil && (m.elders[r.name] || rd.mayBeElderLocked(r)) && !r.peer.unresponsive() {
 			return r.peer
 		}
 	}
@@ -76,25 +142,25 @@ func (k *knowledge) elderLocked(m *localMap) *peer {
 }
 
 // mayBeElderLocked reports whether a member has an older store than any whose entries are here, and it is unknown of which map.
-func (k *knowledge) mayBeElderLocked(r *member) bool {
-	return r.uncompared && r.Origin() < k.maps.origin
+func (rd *readiness) mayBeElderLocked(r *member) bool {
+	return r.uncompared && r.Origin() < rd.maps.origin
 }
 
 // unresponsive reports whether the member has left a question for its digests unanswered for too long, and has answered none since.
 func (p *peer) unresponsive() bool {
 	asked := p.unanswered.Load()
-	return asked != 0 && time.Duration(p.c.cfg.Boot()-asked) > p.answerTimeout()
+	return asked != 0 && time.Duration(p.cfg.Boot()-asked) > p.answerTimeout()
 }
 
-// noteOriginsLocked keeps localMaps.origin at the least origin of this member's stores, and of other members' stores
+// noteOrigins keeps localMaps.origin at the least origin of this member's stores, and of other members' stores
 // of maps that this member does not take part in. A member that is no older than that makes no map unfilled.
-func (k *knowledge) noteOriginsLocked(ours, theirs []wire.MapState) {
+func (s *localMaps) noteOrigins(ours, theirs []wire.MapState) {
 	for _, m := range ours {
-		k.maps.origin = min(k.maps.origin, m.Progress.Origin)
+		s.origin = min(s.origin, m.Progress.Origin)
 	}
 	for _, m := range theirs {
-		if m.Known && k.exchanged(m.Map) == nil {
-			k.maps.origin = min(k.maps.origin, m.Progress.Origin)
+		if m.Known && s.exchanged(m.Map) == nil {
+			s.origin = min(s.origin, m.Progress.Origin)
 		}
 	}
 }
@@ -102,9 +168,9 @@ func (k *knowledge) noteOriginsLocked(ours, theirs []wire.MapState) {
 // noteElder notes whether the member is one of m.elders. The origins are crdt.Report.Origin. A store
 // that a release began has none, and is the oldest. A member of a release tells none, however new its store is.
 // hasOther: the member has entries, and they differ from ours.
-func (p *peer) noteElder(m *localMap, hasOther bool, ours, theirs int64) {
-	p.c.mu.Lock()
-	defer p.c.mu.Unlock()
+func (rd *readiness) noteElder(p *peer, m *localMap, hasOther bool, ours, theirs int64) {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
 	if hasOther && theirs < ours && (theirs != 0 || wire.KnowsDrops(p.name)) {
 		m.elders = withName(m.elders, p.name)
 	} else {
@@ -114,13 +180,13 @@ func (p *peer) noteElder(m *localMap, hasOther bool, ours, theirs int64) {
 
 // waitsForLocked returns what must happen before this member can call the map filled
 // without a source; empty for nothing. Of several members it names the first by node ID.
-func (k *knowledge) waitsForLocked(m *localMap) string {
-	if !k.isReady() {
+func (rd *readiness) waitsForLocked(m *localMap) string {
+	if !rd.isReady() {
 		return "no whole exchange with any member yet"
 	}
 	var source, unexchanged, silent, dead, stopped string
 	shared := false
-	for _, r := range k.members.byName {
+	for _, r := range rd.members.byName {
 		switch {
 		case r.peer == nil:
 		case r.filled(m):
@@ -142,15 +208,15 @@ func (k *knowledge) waitsForLocked(m *localMap) string {
 	case silent != "":
 		return fmt.Sprintf("member %s has not said yet whether it has the map", silent)
 	}
-	now := k.cfg.Now()
-	for node, r := range k.members.latestGone() {
-		if node == k.cfg.Node || !k.hasOurIDLocked(r) {
+	now := rd.cfg.Now()
+	for node, r := range rd.members.latestGone() {
+		if node == rd.cfg.Node || !rd.identity.hasOurIDLocked(r) {
 			continue
 		}
 		// Of a member that this run never met, only the age of its stores is known. That tells nothing to a member that
 		// was filled before: the other one may just have started before its maps were loaded, or before they got this layout.
-		wasSource := r.filled(m) || !r.reported && !k.maps.filledBefore && r.Origin() < k.maps.origin
-		if k.awaitsLocked(r) && now.Sub(r.since) <= keepGone && (wasSource || !shared && r.shares(m)) {
+		wasSource := r.filled(m) || !r.reported && !rd.maps.filledBefore && r.Origin() < rd.maps.origin
+		if rd.members.awaits(r) && now.Sub(r.since) <= keepGone && (wasSource || !shared && r.shares(m)) {
 			dead = firstNode(dead, node)
 		}
 		if r.state == StateLeft && !r.removed && !r.forGood && now.Sub(r.since) <= RestartTime && wasSource {
@@ -163,13 +229,13 @@ func (k *knowledge) waitsForLocked(m *localMap) string {
 	if stopped != "" {
 		return fmt.Sprintf("member %s, which has the map, has stopped before it had handed all over, and may be restarting", stopped)
 	}
-	if seed := k.untriedSeedLocked(); seed != "" {
+	if seed := rd.identity.untriedSeedLocked(); seed != "" {
 		return fmt.Sprintf("no member is ready, and seed %s has not answered yet", seed)
 	}
-	if node := k.untriedMemberLocked(); node != "" {
+	if node := rd.untriedMemberLocked(); node != "" {
 		return fmt.Sprintf("member %s, which was there before the restart, has not answered yet", node)
 	}
-	if k.cfg.Boot() < m.notBefore {
+	if rd.cfg.Boot() < m.notBefore {
 		return "this member has joined another cluster, and has met no ready member of that cluster yet"
 	}
 	return ""
@@ -184,16 +250,16 @@ func firstNode(a, b string) string {
 }
 
 // fillAloneLocked fills the maps that wait for no member.
-func (k *knowledge) fillAloneLocked() {
-	if k.maps.allFilled() || !k.isReady() {
+func (rd *readiness) fillAloneLocked() {
+	if rd.maps.allFilled() || !rd.isReady() {
 		return
 	}
-	for _, m := range k.maps.all() {
-		if m.filled || k.waitsForLocked(m) != "" {
+	for _, m := range rd.maps.all() {
+		if m.filled || rd.waitsForLocked(m) != "" {
 			continue
 		}
 		m.setFill(fillState{filled: true, elders: m.elders})
-		for _, r := range k.members.byName {
+		for _, r := range rd.members.byName {
 			if r.peer != nil && r.shares(m) {
 				r.peer.requestExchange() // that member waits for a source
 			}
@@ -201,10 +267,10 @@ func (k *knowledge) fillAloneLocked() {
 	}
 }
 
-// unfillLocked is called when this member takes over the ID of another cluster.
-func (k *knowledge) unfillLocked() {
-	for _, m := range k.maps.all() {
-		m.setFill(fillState{refills: m.filled || m.refills, notBefore: k.cfg.Boot() + int64(founderWait)})
+// unfill is called when this member takes over the ID of another cluster.
+func (s *localMaps) unfill() {
+	for _, m := range s.all() {
+		m.setFill(fillState{refills: m.filled || m.refills, notBefore: s.cfg.Boot() + int64(founderWait)})
 	}
 }
 
@@ -215,38 +281,36 @@ func (m *localMap) setFill(s fillState) {
 
 // sharedCluster returns the cluster ID that this member and the other one both have; empty while
 // the IDs differ. Members of the first releases know no ID, and have ours.
-func (p *peer) sharedCluster() string {
-	c := p.c
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return p.sharedClusterLocked()
+func (rd *readiness) sharedCluster(p *peer) string {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
+	return rd.sharedClusterLocked(p)
 }
 
-func (p *peer) sharedClusterLocked() string {
-	if r := p.c.members.of(p); r == nil || !p.c.hasOurIDLocked(r) {
+func (rd *readiness) sharedClusterLocked(p *peer) string {
+	if r := rd.members.of(p); r == nil || !rd.identity.hasOurIDLocked(r) {
 		return ""
 	}
-	return p.c.identity.ID
+	return rd.identity.ID
 }
 
-func (k *knowledge) hasOurIDLocked(r *member) bool {
-	return r.cluster.ID == "" || r.cluster.ID == k.identity.ID
+func (id *identity) hasOurIDLocked(r *member) bool {
+	return r.cluster.ID == "" || r.cluster.ID == id.ID
 }
 
 // answered notes what the member's answer shows of the maps that are not filled here. cluster is
 // sharedCluster as it was before the question, and equal reports whether the digests of a map are equal.
-func (p *peer) answered(theirs wire.State, cluster string, equal func(mapName string) bool) {
-	c := p.c
-	c.mu.Lock()
-	defer c.unlock()
-	if cluster == "" || cluster != p.sharedClusterLocked() {
+func (rd *readiness) answered(p *peer, theirs wire.State, cluster string, equal func(mapName string) bool) {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
+	if cluster == "" || cluster != rd.sharedClusterLocked(p) {
 		return // the answer may be of another cluster
 	}
 	for _, t := range theirs.Maps {
-		switch m := c.maps.find(t.Name); {
+		switch m := rd.maps.find(t.Name); {
 		case m == nil || m.filled || !m.SameShape(t.Map):
 		case equal(t.Name):
-			p.exchangedLocked(m, t.Filled)
+			rd.exchangedLocked(p, m, t.Filled)
 		case t.Filled && !p.inSession(m): // an open session began before the answer
 			m.sources = withName(m.sources, p.name)
 		}
@@ -261,36 +325,35 @@ func (p *peer) inSession(m *localMap) bool {
 }
 
 // gotAll notes that a session about the map is complete.
-func (p *peer) gotAll(m *localMap) {
-	c := p.c
-	c.mu.Lock()
-	defer c.unlock()
+func (rd *readiness) gotAll(p *peer, m *localMap) {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
 	delete(m.elders, p.name)
 	if !m.filled {
-		p.exchangedLocked(m, m.sources[p.name])
+		rd.exchangedLocked(p, m, m.sources[p.name])
 	}
 }
 
 // exchangedLocked notes that all that the member had of the map a moment ago is here.
-func (p *peer) exchangedLocked(m *localMap, source bool) {
+func (rd *readiness) exchangedLocked(p *peer, m *localMap, source bool) {
 	switch {
 	case source:
 		m.setFill(fillState{filled: true, elders: m.elders})
 	case !m.exchanged[p.name]:
 		m.exchanged = withName(m.exchanged, p.name)
-		p.c.fillAloneLocked()
-		if next := p.c.fillerLocked(m); next != nil {
+		rd.fillAloneLocked()
+		if next := rd.fillerLocked(m); next != nil {
 			next.requestExchange()
 		}
 	}
 }
 
 // hasFilled reports whether a member's report has a map filled that is not filled here.
-func (k *knowledge) hasFilled(theirs wire.State) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (rd *readiness) hasFilled(theirs wire.State) bool {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
 	for _, t := range theirs.Maps {
-		if m := k.maps.find(t.Name); t.Filled && m != nil && !m.filled && m.SameShape(t.Map) {
+		if m := rd.maps.find(t.Name); t.Filled && m != nil && !m.filled && m.SameShape(t.Map) {
 			return true
 		}
 	}
@@ -306,24 +369,22 @@ func withName(set map[string]bool, name string) map[string]bool {
 }
 
 // joins reports whether the member has not completed an exchange of the map yet.
-func (p *peer) joins(m *localMap) bool {
-	c := p.c
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	r := c.members.byName[p.name]
+func (rd *readiness) joins(p *peer, m *localMap) bool {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
+	r := rd.members.byName[p.name]
 	return r == nil || !r.filled(m)
 }
 
 // split sorts the names of maps that differ: late are those that this member is to be
 // filled with. With patience it leaves out the maps that the other member is to be filled
 // with: that one begins itself.
-func (p *peer) split(differ []string, patience bool) (late, rest []string) {
-	c := p.c
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	r := c.members.byName[p.name]
+func (rd *readiness) split(p *peer, differ []string, patience bool) (late, rest []string) {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
+	r := rd.members.byName[p.name]
 	for _, name := range differ {
-		switch m := c.maps.find(name); {
+		switch m := rd.maps.find(name); {
 		case m == nil: // dropped meanwhile
 		case !m.filled:
 			late = append(late, name)
@@ -335,38 +396,12 @@ func (p *peer) split(differ []string, patience bool) (late, rest []string) {
 	return late, rest
 }
 
-// fillFrom brings the maps that this member is to be filled with, from one member at a
-// time, because two would bring the same entries. While another one is at it, a call with
-// patience does nothing.
-func (p *peer) fillFrom(ctx context.Context, patience bool) error {
-	c := p.c
-	select {
-	case c.rounds.filling <- struct{}{}:
-	default:
-		if patience {
-			return nil
-		}
-		select {
-		case c.rounds.filling <- struct{}{}:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-	defer func() { <-c.rounds.filling }()
-	differ, _, err := p.askDigests(ctx) // another member may have brought them
-	if err != nil {
-		return err
-	}
-	late, _ := p.split(differ, patience)
-	return p.syncMaps(ctx, late)
-}
-
 // fillers returns, for each map that is missing entries, the next member to exchange it with.
-func (k *knowledge) fillers() (fillers []*peer) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, m := range k.maps.all() {
-		if p := k.fillerLocked(m); p != nil {
+func (rd *readiness) fillers() (fillers []*peer) {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
+	for _, m := range rd.maps.all() {
+		if p := rd.fillerLocked(m); p != nil {
 			fillers = append(fillers, p)
 		}
 	}
@@ -375,12 +410,12 @@ func (k *knowledge) fillers() (fillers []*peer) {
 
 // fillerLocked returns a random living member that has the map filled, else one with which the map
 // is yet to be exchanged. If the map is filled, it returns an elder. nil: there is none.
-func (k *knowledge) fillerLocked(m *localMap) *peer {
+func (rd *readiness) fillerLocked(m *localMap) *peer {
 	if m.filled {
-		return k.elderLocked(m)
+		return rd.elderLocked(m)
 	}
 	var filled, others []*peer
-	for _, r := range k.members.byName {
+	for _, r := range rd.members.byName {
 		switch {
 		case r.peer == nil || !r.takes(m):
 		case r.filled(m):
@@ -395,5 +430,35 @@ func (k *knowledge) fillerLocked(m *localMap) *peer {
 	if len(filled) == 0 {
 		return nil
 	}
-	return filled[k.random.IntN(len(filled))]
+	return filled[rd.random.IntN(len(filled))]
+}
+
+// reviewLocked is called after each change of the members and of their maps.
+func (rd *readiness) reviewLocked() {
+	rd.maps.forgetRoutes()
+	rd.fillAloneLocked()
+}
+
+// untriedMemberLocked returns a member of an earlier run that has not left, and at whose address no attempt to join has ended
+// in this run. It is empty if there is none, or if a seed leads to other hosts: these know who lives. Config.ForgetAfter
+// does not count here: it may be this member that was away for so long.
+func (rd *readiness) untriedMemberLocked() (first string) {
+	if !rd.contacts.alone {
+		return ""
+	}
+	for node, r := range rd.members.latestGone() {
+		addr, _ := netip.ParseAddrPort(r.addr)
+		if l, has := rd.contacts.lost[addr]; has && !l.tried && r.state == StateDead && !r.removed {
+			first = firstNode(first, node)
+		}
+	}
+	return first
+}
+
+// merging returns Sender.Merging: unfill was called, and the map is not filled again. A member that was
+// just upgraded shares its history with whoever it meets, so it still refuses what was deleted.
+func (rd *readiness) merging(m *localMap) bool {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
+	return m.notBefore != 0 && !rd.identity.upgraded
 }

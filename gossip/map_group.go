@@ -60,7 +60,7 @@ func (s *localMaps) groups() groups {
 //
 // HAZARD: if a connection breaks, entries are left to anti-entropy. Until the next exchange, an
 // element may lack the one that it refers to.
-func (k *knowledge) SetGroups(g [][]string) {
+func (c *Cluster) SetGroups(g [][]string) {
 	next := groups(g)
-	k.maps.grouped.Store(&next)
+	c.maps.grouped.Store(&next)
 }

@@ -30,40 +30,40 @@ type Capacity struct {
 }
 
 // Capacities returns what the other members have reported of a map.
-func (k *knowledge) Capacities(mapName string) (c Capacities) {
-	m, now := k.maps.find(mapName), k.cfg.Now()
+func (c *Cluster) Capacities(mapName string) (all Capacities) {
+	m, now := c.maps.find(mapName), c.cfg.Now()
 	if m == nil {
-		return c
+		return all
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	latest := k.members.latestGone()
-	for _, r := range k.members.byName {
-		if r.Node == k.cfg.Node || r.reported && !r.shares(m) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	latest := c.members.latestGone()
+	for _, r := range c.members.byName {
+		if r.Node == c.cfg.Node || r.reported && !r.shares(m) {
 			continue
 		}
-		some := &c.Living
+		some := &all.Living
 		if r.gone() {
-			if some = &c.Awaited; latest[r.Node] != r || r.removed || r.state == StateLeft && now.Sub(r.since) > RestartTime {
+			if some = &all.Awaited; latest[r.Node] != r || r.removed || r.state == StateLeft && now.Sub(r.since) > RestartTime {
 				continue
 			}
-			c.Dead = c.Dead || r.state != StateLeft
-		} else if wire.KnowsDrops(r.name) && r.Node < k.cfg.Node {
-			c.Before++
+			all.Dead = all.Dead || r.state != StateLeft
+		} else if wire.KnowsDrops(r.name) && r.Node < c.cfg.Node {
+			all.Before++
 		}
-		c.Nodes = append(c.Nodes, r.Node)
+		all.Nodes = append(all.Nodes, r.Node)
 		some.Members++
 		some.Largest = max(some.Largest, r.room[mapName].MaxEntries)
 		some.Unknown = some.Unknown || r.room[mapName].MaxEntries == 0
 		some.Earlier = some.Earlier || !wire.KnowsDrops(r.name)
 	}
-	slices.Sort(c.Nodes)
-	return c
+	slices.Sort(all.Nodes)
+	return all
 }
 
 // Unheld returns those of some entries that each living member of an earlier release knows, and whose keys are not in
 // its kernel map. It reuses entries and ignores their values. It fails if such a member does not answer.
-func (c *courier) Unheld(ctx context.Context, mapName string, entries []crdt.Entry) ([]crdt.Entry, error) {
+func (c *Cluster) Unheld(ctx context.Context, mapName string, entries []crdt.Entry) ([]crdt.Entry, error) {
 	m := c.maps.find(mapName)
 	if m == nil {
 		return nil, errDropped
@@ -85,7 +85,7 @@ func (c *courier) Unheld(ctx context.Context, mapName string, entries []crdt.Ent
 	for at, some := range buckets[:] {
 		for _, p := range earlier {
 			var err error
-			if some, err = p.unheld(ctx, m, at, some); err != nil {
+			if some, err = c.queries.unheld(ctx, p, m, at, some); err != nil {
 				return nil, fmt.Errorf("ask %s for the elements of map %s: %w", p.Node, mapName, err)
 			}
 		}
@@ -95,8 +95,8 @@ func (c *courier) Unheld(ctx context.Context, mapName string, entries []crdt.Ent
 }
 
 // unheld is Unheld for one member and the entries of one bucket.
-func (p *peer) unheld(ctx context.Context, m *localMap, bucket int, entries []crdt.Entry) (unheld []crdt.Entry, err error) {
-	x := Comparison{peer: p, local: m}
+func (q *queries) unheld(ctx context.Context, p *peer, m *localMap, bucket int, entries []crdt.Entry) (unheld []crdt.Entry, err error) {
+	x := Comparison{queries: q, peer: p, local: m}
 	for from, more := crdt.Slot(0), true; more && len(entries) > 0; {
 		chunk, err := x.Bucket(ctx, bucket, from)
 		if err != nil {
@@ -110,7 +110,7 @@ func (p *peer) unheld(ctx context.Context, m *localMap, bucket int, entries []cr
 				continue
 			}
 			if !absent { // on standby, or if it only sends, the member lacks entries that it has not evicted
-				if absent, err = p.lacksElement(ctx, m, theirs.Key); err != nil {
+				if absent, err = q.lacksElement(ctx, p, m, theirs.Key); err != nil {
 					return nil, err
 				}
 			}
@@ -123,8 +123,8 @@ func (p *peer) unheld(ctx context.Context, m *localMap, bucket int, entries []cr
 }
 
 // lacksElement has the member look a key up in its kernel map.
-func (p *peer) lacksElement(ctx context.Context, m *localMap, key []byte) (bool, error) {
-	body, err := p.ask(ctx, wire.AskCopy, wire.EncodeCopyAsk(m.Name, key))
+func (q *queries) lacksElement(ctx context.Context, p *peer, m *localMap, key []byte) (bool, error) {
+	body, err := q.ask(ctx, p, wire.AskCopy, wire.EncodeCopyAsk(m.Name, key))
 	if err != nil {
 		return false, err
 	}

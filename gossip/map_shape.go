@@ -5,9 +5,6 @@ import (
 	"maps"
 	"slices"
 	"time"
-
-	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
 // When a program's new release has another layout, hosts get it one after the other. So
@@ -51,10 +48,10 @@ type Layout struct {
 // Layouts returns the shapes that a map has on the living members, this one included, if
 // there is more than one. The oldest comes first, as far as that is known: Since is when a
 // member last saw its map take this shape after another one. 0: none did.
-func (k *knowledge) Layouts(mapName string) (layouts []Layout) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	ours := k.maps.find(mapName)
+func (c *Cluster) Layouts(mapName string) (layouts []Layout) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ours := c.maps.find(mapName)
 	if ours == nil {
 		return nil
 	}
@@ -69,8 +66,8 @@ func (k *knowledge) Layouts(mapName string) (layouts []Layout) {
 		}
 		l.Since, l.Members = max(l.Since, m.Since), append(l.Members, node)
 	}
-	add(k.cfg.Node, ours.Map)
-	for _, r := range k.members.byName {
+	add(c.cfg.Node, ours.Map)
+	for _, r := range c.members.byName {
 		if theirs, ok := r.maps[mapName]; ok && r.peer != nil {
 			add(r.Node, theirs.Map)
 		}
@@ -88,71 +85,9 @@ func (k *knowledge) Layouts(mapName string) (layouts []Layout) {
 	return layouts
 }
 
-// learn takes over a member's report of its maps.
-func (p *peer) learn(s wire.State) {
-	c := p.c
-	c.mu.Lock()
-	defer c.unlock()
-	r := c.members.of(p)
-	if r == nil || s.Order <= r.order {
-		return // it is late: the member has reported again since
-	}
-	before := r.maps
-	r.reported, r.order, r.lacking = true, s.Order, s.Lacking
-	c.keepMapsLocked(r, s.Maps)
-	r.noteReceipts(s.Maps, c.cfg.Node)
-	for _, ours := range c.maps.all() {
-		theirs, has := r.maps[ours.Name]
-		if !r.shares(ours) {
-			delete(r.equal, ours.Name)
-		}
-		if was, had := before[ours.Name]; has && !ours.SameShape(theirs.Map) && (!had || !was.SameShape(theirs.Map)) {
-			c.noteLocked(func() {
-				c.log.Warn("map has another layout on a member: each layout is replicated among the members that have it",
-					"map", ours.Name, "member", r.Node, "there", theirs.Shape(), "here", ours.Shape())
-			})
-		}
-	}
-	c.reviewLocked()
-}
-
-// reviewLocked is called after each change of the members and of their maps.
-func (k *knowledge) reviewLocked() {
-	k.maps.forgetRoutes()
-	k.fillAloneLocked()
-}
-
-// maxForeign bounds the maps that this member does not have and remembers, counted
-// for each member that reported one.
-const maxForeign = 64 << 10
-
-// keepMapsLocked notes the maps that a member reported. Of those that this member does
-// not have, it leaves out what there is no room for: when this member adds a map, it asks
-// all members anyway.
-func (k *knowledge) keepMapsLocked(r *member, reported []wire.MapState) {
-	room := maxForeign
-	for _, o := range k.members.byName {
-		if o != r {
-			room -= o.foreign
-		}
-	}
-	r.foreign, r.maps = 0, make(map[string]wire.MapState)
-	for _, m := range reported {
-		if k.maps.find(m.Name) == nil {
-			if r.foreign >= room {
-				continue
-			}
-			r.foreign++
-		}
-		m.Progress = crdt.Report{}
-		r.maps[m.Name] = m
-	}
-	r.room = r.rooms()
-}
-
 // exchanged returns this member's map of that name if it has that shape, else nil.
-func (k *knowledge) exchanged(theirs Map) *localMap {
-	if m := k.maps.find(theirs.Name); m != nil && m.SameShape(theirs) {
+func (s *localMaps) exchanged(theirs Map) *localMap {
+	if m := s.find(theirs.Name); m != nil && m.SameShape(theirs) {
 		return m
 	}
 	return nil
@@ -163,19 +98,19 @@ func (k *knowledge) exchanged(theirs Map) *localMap {
 // and those that do not any more, with the time of that: they left in order, or replicate no
 // such map now. A member that crashed counts as alive until that is noticed. Both are empty
 // for a map that this member does not have.
-func (k *knowledge) Taking(mapName string) (alive map[string]int64, left map[string]time.Time) {
-	now := k.cfg.Now()
-	m := k.maps.find(mapName)
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	alive, left = make(map[string]int64, len(k.members.byName)), make(map[string]time.Time)
+func (c *Cluster) Taking(mapName string) (alive map[string]int64, left map[string]time.Time) {
+	now := c.cfg.Now()
+	m := c.maps.find(mapName)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	alive, left = make(map[string]int64, len(c.members.byName)), make(map[string]time.Time)
 	if m == nil {
 		return alive, left
 	}
-	gone := k.members.latestGone()
-	for _, r := range k.members.byName {
+	gone := c.members.latestGone()
+	for _, r := range c.members.byName {
 		switch {
-		case r.self || r.Node == k.cfg.Node:
+		case r.self || r.Node == c.cfg.Node:
 		case r.peer != nil && r.shares(m):
 			alive[r.Node] = max(alive[r.Node], r.heard)
 		case r.peer != nil && r.reported && !slices.Contains(r.lacking, m.Name):

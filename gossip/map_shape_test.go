@@ -17,7 +17,7 @@ func (m *agent) change(t *testing.T, to Map) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
 	if err := m.Drop(ctx, to.Name); err != nil {
-		t.Errorf("%s: %v", m.me().Node, err)
+		t.Errorf("%s: %v", m.net.me().Node, err)
 	}
 	m.replica.create(to)
 	if err := m.Add(to); err != nil {
@@ -61,7 +61,7 @@ func TestLayoutChangesHostByHost(t *testing.T) {
 							within(t, 5*time.Second, "all tell", func() bool { return len(m.Layouts("flows")) == 2 })
 							l := m.Layouts("flows")
 							if len(l[0].Members) != len(old) || len(l[1].Members) != len(new) || l[0].Since != 0 || l[1].Since == 0 {
-								t.Errorf("%s: %+v", m.me().Node, l)
+								t.Errorf("%s: %+v", m.net.me().Node, l)
 							}
 						}
 					}
@@ -70,7 +70,7 @@ func TestLayoutChangesHostByHost(t *testing.T) {
 				for _, m := range w.members {
 					within(t, 5*time.Second, "one layout", func() bool { return layouts(m, "flows") == "" })
 					if n := m.logged.count("level=ERROR"); n > 0 || len(m.Conflicts()) > 0 {
-						t.Errorf("%s:\n%s", m.me().Node, m.logged)
+						t.Errorf("%s:\n%s", m.net.me().Node, m.logged)
 					}
 					if s := m.Stats(); s.MergeErrors+s.Malformed > 0 {
 						t.Errorf("%+v", s)

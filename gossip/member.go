@@ -60,8 +60,15 @@ type Member struct {
 	Absent bool
 }
 
-// members is all that is known of this member and the others. knowledge.mu guards it.
+// members is all that is known of this member and the others. The caller of its methods holds the guard.
 type members struct {
+	*env
+
+	// Each of these holds a token while its event is not handled. They need no lock.
+	changed  chan struct{} // membership changed: look for duplicates
+	updates  chan struct{} // memberlist has updates to pass on
+	arrivals chan struct{} // a member was met: make sure that others hear of it
+
 	self       string             // this member's name in memberlist
 	former     []string           // its latest earlier ones
 	byName     map[string]*member // by name in memberlist: each run of a node ID is a member of its own
@@ -70,7 +77,6 @@ type members struct {
 	met        time.Time          // when the first other member was met
 	retiring   bool               // see Retire
 	duplicates map[string]string  // by node ID: why it is a duplicate
-	strangers  []strangerFrame    // frames whose senders are not members yet
 }
 
 // member is what is known of one run of a member.
@@ -203,13 +209,16 @@ func (r *member) gone() bool { return r.state == StateDead || r.state == StateLe
 // Members returns this member and the other living ones, those that are gone and missed, and for some seconds
 // those that left. Of the runs of one node ID that are gone it returns just the latest, and none if one
 // lives. Sorted by node ID, the living first. The caller owns the slice.
-func (k *knowledge) Members() []Member {
-	own := k.cfg.Now().UnixNano() - k.cfg.Boot()
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	list := make([]Member, 0, len(k.members.byName))
-	shown, missed, census, proofAge := k.shownLocked(), k.missedLocked(), k.censusLocked(), k.proofAgeLocked()
-	for _, r := range k.members.byName {
+func (c *Cluster) Members() []Member { return c.proofs.verdicts() }
+
+// verdicts returns what Cluster.Members does.
+func (pr *proofs) verdicts() []Member {
+	own := pr.cfg.Now().UnixNano() - pr.cfg.Boot()
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	list := make([]Member, 0, len(pr.members.byName))
+	shown, missed, census, proofAge := pr.members.shown(), pr.members.missed(), pr.censusLocked(), pr.members.proofAge()
+	for _, r := range pr.members.byName {
 		if r.gone() && shown[r.Node] != r {
 			continue // an earlier run, or one that no one misses
 		}
@@ -217,9 +226,9 @@ func (k *knowledge) Members() []Member {
 			Node: r.Node, Name: r.name, Addr: r.addr, State: r.state, Self: r.self, BootID: r.BootID, Version: r.Version, Zone: r.Zone,
 			LastSync: r.compared, RTT: r.rtt, Room: r.room, Absent: missed[r.Node] == r,
 		}
-		k.judgeLocked(r, &m, census, proofAge)
+		pr.judgeLocked(r, &m, census, proofAge)
 		if r.self {
-			m.Room = k.maps.rooms()
+			m.Room = pr.maps.rooms()
 		}
 		if r.rtt != 0 {
 			m.ClockOffset = time.Duration(r.clock - own)
@@ -239,10 +248,10 @@ func rank(state string) int {
 // Clocks returns the wall clocks of the other living members, each minus this one's Config.Boot,
 // in no order, and how many of these members have not answered a probe yet. If there are none,
 // it returns the clocks of the dead ones.
-func (k *knowledge) Clocks() (clocks []int64, unknown int) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, r := range k.members.byName {
+func (c *Cluster) Clocks() (clocks []int64, unknown int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, r := range c.members.byName {
 		switch {
 		case r.self || r.gone():
 		case r.rtt == 0:
@@ -254,7 +263,7 @@ func (k *knowledge) Clocks() (clocks []int64, unknown int) {
 	if len(clocks) > 0 {
 		return clocks, unknown
 	}
-	for _, r := range k.members.latestGone() {
+	for _, r := range c.members.latestGone() {
 		if r.state == StateDead && r.rtt != 0 {
 			clocks = append(clocks, r.clock)
 		}
@@ -263,10 +272,10 @@ func (k *knowledge) Clocks() (clocks []int64, unknown int) {
 }
 
 // peers returns the other living members, in no order.
-func (k *knowledge) peers() []*peer {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.members.peers()
+func (ro *roster) peers() []*peer {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	return ro.members.peers()
 }
 
 // arrive notes a member that memberlist says is alive. It runs inside memberlist's
@@ -280,7 +289,7 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 	r := &member{Meta: meta, cluster: meta.Cluster, name: node.Name, addr: node.Address(), self: node.Name == run.name,
 		state: StateAlive, since: now, maps: make(map[string]wire.MapState), equal: make(map[string]int64)}
 	c.mu.Lock()
-	defer c.unlock()
+	defer c.mu.Unlock()
 	if run.name != c.members.self || slices.Contains(c.members.former, r.name) {
 		return // it comes from an earlier run of this process, or is one that others still know
 	}
@@ -288,7 +297,7 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 		if old.unlisted && old.peer != nil && old.addr == r.addr { // it has not departed
 			old.unlisted, old.cluster = false, r.cluster
 			c.maps.forgetRoutes()
-			wake(c.identityChanged)
+			wake(c.identity.changed)
 			return
 		}
 		if old.peer != nil {
@@ -304,110 +313,123 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 	}
 	c.members.byName[r.name] = r
 	delete(c.members.past, wire.PastID(r.Node))
-	if r.self || c.closed {
+	if r.self || c.life.closed {
 		return
 	}
 	c.contacts.found(r)
-	delete(c.contacts.ways, r.name) // what the last check showed is of the time when it was lost
-	c.refusedSenders.joined(node.Addr.String())
+	delete(c.paths.ways, r.name) // what the last check showed is of the time when it was lost
+	c.net.refused.joined(node.Addr.String())
 	if r.Node == run.Node && r.addr == c.members.ownAddr() {
-		c.departLocked(r, StateDead, now) // our own earlier run: no one else is at our address
+		c.roster.departLocked(r, StateDead, now) // our own earlier run: no one else is at our address
 		return
 	}
 	for _, o := range c.members.byName {
 		if o.rivals(r) { // it restarted
-			c.launch(func() { c.findRun(r.addr) })
+			c.life.launch(func() { c.detector.findRun(r.addr) })
 			break
 		}
 	}
-	c.movedFrom = ""
+	c.address.movedFrom = ""
 	if c.members.met.IsZero() {
 		c.members.met = now
 	}
-	p := newPeer(c.courier, meta, *node)
+	p := c.dispatcher.newPeer(meta, *node)
 	p.slack = cmp.Or(r.slack, p.slack)
 	r.peer, r.slack, r.uncompared = p, p.slack, true
-	c.noteLocked(func() {
+	c.mu.afterUnlock(func() {
 		c.log.Info("member joined", "member", meta.Node, "addr", p.addr, "boot_id", meta.BootID, "version", meta.Version)
 	})
-	c.reviewGoneLocked()
-	c.reviewLocked()
-	wake(c.identityChanged)
-	if c.running.Load() {
+	c.roster.reviewGoneLocked()
+	c.readiness.reviewLocked()
+	wake(c.identity.changed)
+	if c.life.running.Load() {
 		if r.listedBy == "" { // it may die before the next round of joining has seen it listed
-			c.launch(c.resolveSeeds)
+			c.life.launch(c.resolver.resolveSeeds)
 		}
-		c.admitLocked(p)
-		if !c.isReady() || run.name < r.name || c.mayBeElderLocked(r) {
+		c.receiver.admitLocked(p)
+		if !c.readiness.isReady() || run.name < r.name || c.readiness.mayBeElderLocked(r) {
 			p.requestExchange()
 		}
-		if c.isReady() && !c.maps.allFilled() {
+		if c.readiness.isReady() && !c.maps.allFilled() {
 			p.announcer.wake() // it may have what this member is to be filled with
 		}
 		if p.Protocol == wire.Protocol2 {
-			c.introduce(p.name, node.Addr, node.Port, true) // it may not know this member yet
+			c.introducer.introduce(p.name, node.Addr, node.Port, true) // it may not know this member yet
 		}
 	}
-	wake(c.membersChanged)
-	wake(c.memberMet)
+	wake(c.members.changed)
+	wake(c.members.arrivals)
+}
+
+// detector decides when a member is suspect or gone, from what memberlist reports and from probes of its
+// own. It also finds node IDs that two members use.
+type detector struct {
+	*env
+	mu        *guard
+	life      *lifecycle
+	net       *endpoint
+	members   *members
+	maps      *localMaps
+	readiness *readiness
+	roster    *roster
 }
 
 // depart notes that memberlist gave a member up, or that it left. It runs inside
 // memberlist's lock.
-func (c *Cluster) depart(run *run, name string) {
-	c.mu.Lock()
-	defer c.unlock()
-	r := c.members.byName[name]
+func (de *detector) depart(run *run, name string) {
+	de.mu.Lock()
+	defer de.mu.Unlock()
+	r := de.members.byName[name]
 	switch {
-	case run.name != c.members.self || r == nil || r.gone() || r.unlisted:
-	case r.peer == nil || r.peer.saidGoodbye() || r.overdue(c.cfg.Boot()):
-		c.giveUpLocked(r)
+	case run.name != de.members.self || r == nil || r.gone() || r.unlisted:
+	case r.peer == nil || r.peer.saidGoodbye() || r.overdue(de.cfg.Boot()):
+		de.giveUpLocked(r)
 	default:
 		r.unlisted = true
-		c.maps.forgetRoutes()
-		c.launch(func() { c.departWhenSilent(r) })
+		de.maps.forgetRoutes()
+		de.life.launch(func() { de.departWhenSilent(r) })
 	}
 }
 
 // giveUpLocked counts a member as dead, or as one that left if it said so.
-func (c *Cluster) giveUpLocked(r *member) {
+func (de *detector) giveUpLocked(r *member) {
 	state := StateDead
 	if r.self || r.peer != nil && r.peer.saidGoodbye() {
 		state = StateLeft
 	}
-	c.departLocked(r, state, c.cfg.Now())
-	wake(c.membersChanged)
+	de.roster.departLocked(r, state, de.cfg.Now())
+	wake(de.members.changed)
 }
 
-func (k *knowledge) departLocked(r *member, state string, now time.Time) {
+func (ro *roster) departLocked(r *member, state string, now time.Time) {
 	if r.peer != nil {
 		args := []any{"member", r.Node, "addr", r.addr, "boot_id", r.BootID}
 		if state == StateLeft {
-			k.noteLocked(func() { k.log.Info("member left", args...) })
+			ro.mu.afterUnlock(func() { ro.log.Info("member left", args...) })
 		} else {
-			k.noteLocked(func() { k.log.Warn("member lost", args...) })
+			ro.mu.afterUnlock(func() { ro.log.Warn("member lost", args...) })
 		}
 		r.peer.end()
 		r.peer = nil
 	}
 	r.state, r.since, r.removed = state, now, r.forGood && state == StateLeft
-	if !r.self && !k.members.living()[r.Node] { // else it lives elsewhere
-		k.contacts.lose(r)
+	if !r.self && !ro.members.living()[r.Node] { // else it lives elsewhere
+		ro.contacts.lose(r)
 	}
-	k.reviewGoneLocked()
-	k.reviewLocked()
-	wake(k.identityChanged)
+	ro.reviewGoneLocked()
+	ro.readiness.reviewLocked()
+	wake(ro.identity.changed)
 }
 
 // suspect notes that a member did not answer a probe. A member that sent something
 // during the probe is slow, not silent.
-func (c *Cluster) suspect(name string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	r := c.members.byName[name]
-	if r != nil && r.state == StateAlive && c.cfg.Boot()-r.heard >= int64(swim.ProbeInterval) {
-		r.state, r.since = StateSuspect, c.cfg.Now()
-		c.launch(func() { c.probeSuspect(name) })
+func (de *detector) suspect(name string) {
+	de.mu.Lock()
+	defer de.mu.Unlock()
+	r := de.members.byName[name]
+	if r != nil && r.state == StateAlive && de.cfg.Boot()-r.heard >= int64(swim.ProbeInterval) {
+		r.state, r.since = StateSuspect, de.cfg.Now()
+		de.life.launch(func() { de.probeSuspect(name) })
 	}
 }
 
@@ -423,34 +445,27 @@ func (r *member) clear(now time.Time) {
 // refutes the suspicion. A ping must be answered within half a second, which a busy
 // host may never manage. So the member is also asked for its digests, and anything
 // that it sends ends the suspicion.
-func (c *Cluster) probeSuspect(name string) {
+func (de *detector) probeSuspect(name string) {
 	for {
-		c.mu.Lock()
-		r := c.members.byName[name]
+		de.mu.Lock()
+		r := de.members.byName[name]
 		if r == nil || r.peer == nil || r.state != StateSuspect {
-			c.mu.Unlock()
+			de.mu.Unlock()
 			return
 		}
 		p := r.peer
-		c.mu.Unlock()
+		de.mu.Unlock()
 		p.prober.wake()
-		if c.lives(name, p.addr) {
-			c.mu.Lock()
-			if r := c.members.byName[name]; r != nil {
-				r.clear(c.cfg.Now())
+		if de.net.lives(name, p.addr) {
+			de.mu.Lock()
+			if r := de.members.byName[name]; r != nil {
+				r.clear(de.cfg.Now())
 			}
-			c.mu.Unlock()
+			de.mu.Unlock()
 		}
-		if !pause(c.ctx, time.Second) {
+		if !pause(de.life.ctx, time.Second) {
 			return
 		}
-	}
-}
-
-// probe is the work of prober. It asks once at a time, so that questions do not pile up at a busy host.
-func (p *peer) probe() {
-	if _, _, err := p.askDigests(p.ctx); err != nil {
-		p.c.log.Debug("suspect does not send its digests", "member", p.Node, "error", err)
 	}
 }
 
@@ -460,4 +475,15 @@ func wake(c chan struct{}) {
 	case c <- struct{}{}:
 	default:
 	}
+}
+
+// acceptsAll reports whether a member lives that knows no IDs. It accepts all and passes their entries
+// on, so whoever it tells of is of this cluster.
+func (m *members) acceptsAll() bool {
+	for _, r := range m.byName {
+		if r.peer != nil && r.cluster.ID == "" {
+			return true
+		}
+	}
+	return false
 }

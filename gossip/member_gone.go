@@ -11,7 +11,7 @@ import (
 )
 
 // A member that is gone counts for as long as it is awaited: it is missed, listed, named in rosters, and
-// dialled. awaitsLocked is the one rule for that:
+// dialled. awaits is the one rule for that:
 //
 //	state  removed  what happened                                      awaited
 //	dead   no       it crashed, or is cut off                          for Config.ForgetAfter
@@ -31,27 +31,27 @@ import (
 // showLeft is how long a member that left is still listed and dialled, so that whoever stopped it sees the outcome.
 const showLeft = 20 * time.Second
 
-// awaitsLocked reports whether a member is dead and expected back.
-func (k *knowledge) awaitsLocked(r *member) bool {
-	return r.state == StateDead && !r.removed && k.cfg.Now().Sub(r.since) <= k.cfg.ForgetAfter
+// awaits reports whether a member is dead and expected back.
+func (m *members) awaits(r *member) bool {
+	return r.state == StateDead && !r.removed && m.cfg.Now().Sub(r.since) <= m.cfg.ForgetAfter
 }
 
-// missedLocked returns the members that are gone and still count, by node ID.
-func (k *knowledge) missedLocked() map[string]*member {
-	missed := k.members.latestGone()
-	last := k.lastPartnerLocked(missed)
-	maps.DeleteFunc(missed, func(_ string, r *member) bool { return r != last && !k.awaitsLocked(r) })
+// missed returns the members that are gone and still count, by node ID.
+func (m *members) missed() map[string]*member {
+	missed := m.latestGone()
+	last := m.lastPartner(missed)
+	maps.DeleteFunc(missed, func(_ string, r *member) bool { return r != last && !m.awaits(r) })
 	return missed
 }
 
-// lastPartnerLocked returns the member that left this one without redundancy; nil if this one is not alone, or is
+// lastPartner returns the member that left this one without redundancy; nil if this one is not alone, or is
 // meant to be. gone is members.latestGone.
-func (k *knowledge) lastPartnerLocked(gone map[string]*member) (last *member) {
-	for _, r := range k.members.byName {
+func (m *members) lastPartner(gone map[string]*member) (last *member) {
+	for _, r := range m.byName {
 		switch {
 		case r.peer != nil && r.reported:
 			return nil
-		case gone[r.Node] != r || r.Node == k.cfg.Node || r.forGood && r.state == StateLeft:
+		case gone[r.Node] != r || r.Node == m.cfg.Node || r.forGood && r.state == StateLeft:
 		case last == nil || cmp.Or(r.since.Compare(last.since), cmp.Compare(r.Node, last.Node)) > 0:
 			last = r
 		}
@@ -62,10 +62,10 @@ func (k *knowledge) lastPartnerLocked(gone map[string]*member) (last *member) {
 	return last
 }
 
-// shownLocked returns the members that are gone and listed, by node ID: those that are missed, and those that just left.
-func (k *knowledge) shownLocked() map[string]*member {
-	shown, now := k.missedLocked(), k.cfg.Now()
-	for node, r := range k.members.latestGone() {
+// shown returns the members that are gone and listed, by node ID: those that are missed, and those that just left.
+func (m *members) shown() map[string]*member {
+	shown, now := m.missed(), m.cfg.Now()
+	for node, r := range m.latestGone() {
 		if r.state == StateLeft && r.goneFor(now) < showLeft {
 			shown[node] = r
 		}
@@ -80,24 +80,24 @@ func (r *member) goneFor(now time.Time) time.Duration {
 
 // reviewGoneLocked decides which members no longer count, and forgets them. It is called when members come
 // or go, after a lookup, and as time passes.
-func (k *knowledge) reviewGoneLocked() {
-	k.followNamesLocked()
-	k.forgetMembersLocked()
-	k.forgetAddressesLocked()
+func (ro *roster) reviewGoneLocked() {
+	ro.followNamesLocked()
+	ro.members.forgetGone()
+	ro.forgetAddressesLocked()
 }
 
 // reviewGone is reviewGoneLocked.
-func (k *knowledge) reviewGone() {
-	k.mu.Lock()
-	defer k.unlock()
-	k.reviewGoneLocked()
+func (ro *roster) reviewGone() {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	ro.reviewGoneLocked()
 }
 
 // followNamesLocked notes which seed's name lists each member, and removes the dead members that were listed and
 // are not any more. A name that has not resolved in this run proves nothing.
-func (k *knowledge) followNamesLocked() {
+func (ro *roster) followNamesLocked() {
 	listing, resolved := make(map[netip.AddrPort]string), make(map[string]bool)
-	for _, d := range k.contacts.seeds {
+	for _, d := range ro.contacts.seeds {
 		if d.host == "" {
 			continue
 		}
@@ -109,19 +109,19 @@ func (k *knowledge) followNamesLocked() {
 		return
 	}
 	taken := make(map[string]bool) // a name that lists one of these means the living member
-	for _, r := range k.members.byName {
+	for _, r := range ro.members.byName {
 		taken[r.addr] = taken[r.addr] || !r.gone()
 	}
-	latest := k.members.latestGone()
-	for _, r := range k.members.byName {
+	latest := ro.members.latestGone()
+	for _, r := range ro.members.byName {
 		addr, _ := netip.ParseAddrPort(r.addr)
 		if name := listing[addr]; name != "" && (!r.gone() || !taken[r.addr]) {
 			r.listedBy = name
-		} else if resolved[r.listedBy] && latest[r.Node] == r && k.awaitsLocked(r) {
+		} else if resolved[r.listedBy] && latest[r.Node] == r && ro.members.awaits(r) {
 			r.removed = true
 			args := []any{"member", r.Node, "addr", r.addr, "seed", r.listedBy}
-			k.noteLocked(func() {
-				k.log.Info("member is not expected back: it is dead, and the seed no longer lists it", args...)
+			ro.mu.afterUnlock(func() {
+				ro.log.Info("member is not expected back: it is dead, and the seed no longer lists it", args...)
 			})
 		}
 	}
@@ -135,12 +135,12 @@ func (r *member) inheritListing(o *member) {
 	}
 }
 
-// forgetMembersLocked drops the records of members that do not count, once roomFor no longer needs them. Above maxGone it
+// forgetGone drops the records of members that do not count, once roomFor no longer needs them. Above maxGone it
 // drops those that went first; a member that is missed stays before one that is not.
-func (k *knowledge) forgetMembersLocked() {
-	now, latest, missed := k.cfg.Now(), k.members.latestGone(), k.missedLocked()
+func (m *members) forgetGone() {
+	now, latest, missed := m.cfg.Now(), m.latestGone(), m.missed()
 	var gone []*member
-	for _, r := range k.members.byName {
+	for _, r := range m.byName {
 		if r.gone() && !r.self {
 			gone = append(gone, r)
 		}
@@ -156,37 +156,37 @@ func (k *knowledge) forgetMembersLocked() {
 		if len(gone)-i <= maxGone && (missed[r.Node] == r || r.goneFor(now) < reapTime) {
 			continue
 		}
-		delete(k.members.byName, r.name)
+		delete(m.byName, r.name)
 		if latest[r.Node] == r {
-			k.members.past.add(pastOf(r.asGone()))
+			m.past.add(pastOf(r.asGone()))
 		}
 	}
 }
 
 // forgetAddressesLocked stops dialling the members that are not shown. It keeps all addresses while they may be the only way back
 // into the cluster: this member is alone, or none of its seeds works.
-func (k *knowledge) forgetAddressesLocked() {
-	seeds := k.contacts.seeds
-	if len(k.members.peers()) == 0 || len(seeds) > 0 && !slices.ContainsFunc(seeds, func(d *seed) bool { return d.works }) {
+func (ro *roster) forgetAddressesLocked() {
+	seeds := ro.contacts.seeds
+	if len(ro.members.peers()) == 0 || len(seeds) > 0 && !slices.ContainsFunc(seeds, func(d *seed) bool { return d.works }) {
 		return
 	}
-	now, shown, latest := k.cfg.Now(), k.shownLocked(), k.members.latestGone()
-	for addr, l := range k.contacts.lost {
-		_, past := k.members.past[wire.PastID(l.node)]
+	now, shown, latest := ro.cfg.Now(), ro.members.shown(), ro.members.latestGone()
+	for addr, l := range ro.contacts.lost {
+		_, past := ro.members.past[wire.PastID(l.node)]
 		// An address of an earlier run may come without a member.
-		expired := min(now.Sub(l.since), now.Sub(k.members.met)) > k.cfg.ForgetAfter
+		expired := min(now.Sub(l.since), now.Sub(ro.members.met)) > ro.cfg.ForgetAfter
 		if shown[l.node] == nil && (latest[l.node] != nil || past || expired) {
-			delete(k.contacts.lost, addr)
+			delete(ro.contacts.lost, addr)
 		}
 	}
 }
 
 // Knew reports whether a node ID is that of a member, of one that is gone, or of one of the last 1024 that were forgotten.
-func (k *knowledge) Knew(node string) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	_, past := k.members.past[wire.PastID(node)]
-	return past || k.members.living()[node] || k.members.latestGone()[node] != nil
+func (c *Cluster) Knew(node string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, past := c.members.past[wire.PastID(node)]
+	return past || c.members.living()[node] || c.members.latestGone()[node] != nil
 }
 
 // pastMembers are the last maxGone members that were forgotten, by wire.PastID.

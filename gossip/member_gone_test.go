@@ -21,10 +21,10 @@ func TestReleasedRosterRevivesNone(t *testing.T) {
 		}
 		hear := func(roster ...Gone) (disputed, listed string) {
 			a.Cluster.mu.Lock()
-			for _, g := range a.learnGoneLocked(roster) {
+			for _, g := range a.roster.learnGoneLocked(roster) {
 				disputed += fmt.Sprintf("%s %s %v; ", g.Node, g.State, g.Removed)
 			}
-			a.unlock()
+			a.Cluster.mu.Unlock()
 			for _, m := range a.Members() {
 				if m.State != StateAlive {
 					listed += m.Node + "; "

@@ -51,18 +51,18 @@ var _ memberlist.NodeAwareTransport = (*translator)(nil)
 
 // translated wraps c.under. Close ends the goroutines that it starts.
 func (c *Cluster) translated() *translator {
-	x := &translator{Transport: c.under, c: c, streams: make(chan net.Conn)}
-	c.launch(c.readPackets)
-	c.launch(func() {
+	x := &translator{Transport: c.net.under, c: c, streams: make(chan net.Conn)}
+	c.life.launch(c.receiver.readPackets)
+	c.life.launch(func() {
 		for {
 			select {
-			case <-c.ctx.Done():
+			case <-c.life.ctx.Done():
 				return
-			case conn := <-c.under.StreamCh():
-				c.relieveReader()
+			case conn := <-c.net.under.StreamCh():
+				c.receiver.relieveReader()
 				select {
-				case x.streams <- (&listEditor{c: c, to: hearsEqual}).intercept(c.keys.OpenStream(conn)):
-				case <-c.ctx.Done():
+				case x.streams <- (&listEditor{c: c, to: hearsEqual}).intercept(c.net.keys.OpenStream(conn)):
+				case <-c.life.ctx.Done():
 					_ = conn.Close()
 					return
 				}
@@ -74,11 +74,11 @@ func (c *Cluster) translated() *translator {
 
 func (x *translator) StreamCh() <-chan net.Conn { return x.streams }
 
-func (x *translator) PacketCh() <-chan *memberlist.Packet { return x.c.listPackets }
+func (x *translator) PacketCh() <-chan *memberlist.Packet { return x.c.receiver.listPackets }
 
 func (x *translator) WriteToAddress(b []byte, to memberlist.Address) (time.Time, error) {
-	x.c.relieveReader()
-	return x.c.writePacket(b, to)
+	x.c.receiver.relieveReader()
+	return x.c.net.writePacket(b, to)
 }
 
 func (x *translator) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
@@ -86,34 +86,34 @@ func (x *translator) DialTimeout(addr string, timeout time.Duration) (net.Conn, 
 }
 
 func (x *translator) DialAddressTimeout(to memberlist.Address, timeout time.Duration) (conn net.Conn, err error) {
-	x.c.relieveReader()
+	x.c.receiver.relieveReader()
 	if aware, ok := x.Transport.(memberlist.NodeAwareTransport); ok {
 		conn, err = aware.DialAddressTimeout(to, timeout)
 	} else {
 		conn, err = x.Transport.DialTimeout(to.Addr, timeout)
 	}
-	joining, _ := x.c.calls.Load(to.Name)
-	switch hears := x.c.hearingOf(to.Name); {
+	joining, _ := x.c.unifier.calls.Load(to.Name)
+	switch hears := x.c.roster.hearingOf(to.Name); {
 	case err != nil:
 	case joining != nil:
 		a := joining.(*call)
 		conn = (&listEditor{c: x.c, to: hearsEqual, call: a, card: a.card}).intercept(conn)
 	case hears != hearsAll:
 		conn = (&listEditor{c: x.c, to: hears}).intercept(conn)
-	case x.c.keys != nil:
-		conn = x.c.keys.SealStream(conn)
+	case x.c.net.keys != nil:
+		conn = x.c.net.keys.SealStream(conn)
 	}
 	return conn, err
 }
 
 // hearingOf returns of whom the member of that name may be told.
-func (k *knowledge) hearingOf(name string) hearing {
+func (ro *roster) hearingOf(name string) hearing {
 	if wire.KnowsGuests(name) {
 		return hearsAll
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if r := k.members.byName[name]; r != nil && r.Protocol == wire.Protocol2 {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	if r := ro.members.byName[name]; r != nil && r.Protocol == wire.Protocol2 {
 		return hearsGuests
 	}
 	return hearsEqual
@@ -179,7 +179,7 @@ type listEditor struct {
 
 // intercept returns the stream as memberlist is to use it.
 func (t *listEditor) intercept(conn net.Conn) net.Conn {
-	return &swim.Stream{Conn: conn, Cluster: t.c.cfg.Cluster, Keys: t.c.keys, MaxMembers: maxListed, Editor: t}
+	return &swim.Stream{Conn: conn, Cluster: t.c.cfg.Cluster, Keys: t.c.net.keys, MaxMembers: maxListed, Editor: t}
 }
 
 func (t *listEditor) Inbound(m *swim.PushPull) (changed bool) {
@@ -192,7 +192,7 @@ func (t *listEditor) Inbound(m *swim.PushPull) (changed bool) {
 	}
 	t.to = hearsGuests
 	for _, l := range translateFromGuest(m) {
-		t.c.introduce(l.Name, l.Addr, l.Port, false)
+		t.c.introducer.introduce(l.Name, l.Addr, l.Port, false)
 	}
 	return true
 }
@@ -211,38 +211,42 @@ const (
 	introductionTries = 5
 )
 
-// introductions are the push/pulls of introduce that are under way. Safe for concurrent use.
-type introductions struct {
+// introducer runs the push/pulls that guests need instead of packets.
+type introducer struct {
+	*env
+	life   *lifecycle
+	net    *endpoint
+	roster *roster
+
 	mu  sync.Mutex
-	due map[string]bool // by member; true: also if it is a member already
+	due map[string]bool // under way, by member; true: also if it is a member already
 }
 
 // introduce compares all that this member knows of membership with another one. again: do so also
 // if that one is a member already. It does not block, and may be called with any lock held but
-// that of introductions.
-func (c *Cluster) introduce(name string, ip []byte, port uint16, again bool) {
-	if !c.running.Load() || name == c.me().name { // before it runs, there may be no run yet
+// the introducer's.
+func (in *introducer) introduce(name string, ip []byte, port uint16, again bool) {
+	if !in.life.running.Load() || name == in.net.me().name { // before it runs, there may be no run yet
 		return
 	}
 	to := swim.JoinTarget(name, net.JoinHostPort(net.IP(ip).String(), fmt.Sprint(port)))
-	i := &c.introductions
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	if before, busy := i.due[to]; busy {
-		i.due[to] = before || again
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if before, busy := in.due[to]; busy {
+		in.due[to] = before || again
 		return
 	}
-	if len(i.due) >= maxIntroductions {
+	if len(in.due) >= maxIntroductions {
 		return
 	}
-	if i.due == nil {
-		i.due = make(map[string]bool)
+	if in.due == nil {
+		in.due = make(map[string]bool)
 	}
-	i.due[to] = again
-	c.launch(func() {
-		for again, more := i.next(to, true); more && c.ctx.Err() == nil; again, more = i.next(to, false) {
-			if again || !c.isMember(name) {
-				c.pushPull(name, to)
+	in.due[to] = again
+	in.life.launch(func() {
+		for again, more := in.next(to, true); more && in.life.ctx.Err() == nil; again, more = in.next(to, false) {
+			if again || !in.roster.isMember(name) {
+				in.pushPull(name, to)
 			}
 		}
 	})
@@ -251,42 +255,42 @@ func (c *Cluster) introduce(name string, ip []byte, port uint16, again bool) {
 // next takes what is due for a member. If more is false, nothing is, and the next call of introduce
 // starts afresh. A call with again during a push/pull makes one more due, because its news may have
 // come too late for that one.
-func (i *introductions) next(to string, first bool) (again, more bool) {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	if again = i.due[to]; !again && !first {
-		delete(i.due, to)
+func (in *introducer) next(to string, first bool) (again, more bool) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if again = in.due[to]; !again && !first {
+		delete(in.due, to)
 		return false, false
 	}
-	i.due[to] = false
+	in.due[to] = false
 	return again, true
 }
 
-func (c *Cluster) pushPull(name, to string) {
+func (in *introducer) pushPull(name, to string) {
 	for range introductionTries {
-		_, err := c.me().list.Join([]string{to})
+		_, err := in.net.me().list.Join([]string{to})
 		if err == nil {
 			return
 		}
-		c.log.Debug("membership not compared", "member", name, "error", err)
-		if !pause(c.ctx, time.Second) {
+		in.log.Debug("membership not compared", "member", name, "error", err)
+		if !pause(in.life.ctx, time.Second) {
 			return
 		}
 	}
 }
 
-func (k *knowledge) isMember(name string) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	r := k.members.byName[name]
+func (ro *roster) isMember(name string) bool {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	r := ro.members.byName[name]
 	return r != nil && r.peer != nil
 }
 
 // introduceToGuests tells all guests that this member lives.
-func (c *Cluster) introduceToGuests() {
-	for _, p := range c.peers() {
+func (in *introducer) introduceToGuests() {
+	for _, p := range in.roster.peers() {
 		if p.Protocol == wire.Protocol2 {
-			c.introduce(p.name, p.node.Addr, p.node.Port, true)
+			in.introduce(p.name, p.node.Addr, p.node.Port, true)
 		}
 	}
 }

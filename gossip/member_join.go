@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
@@ -32,23 +31,38 @@ const (
 	coolMax        = 20 * time.Second
 )
 
+// joiner keeps this member in its cluster: it decides where to join, and when.
+type joiner struct {
+	*env
+	mu        *guard
+	life      *lifecycle
+	net       *endpoint
+	members   *members
+	contacts  *contacts
+	identity  *identity
+	readiness *readiness
+	resolver  *resolver
+	unifier   *unifier
+	paths     *pathChecker
+}
+
 // joinLoop joins at the seeds, and where members were lost, for as long as this member
 // runs. It is fast at first, so that members that start together meet at once.
-func (c *Cluster) joinLoop() {
-	for wait := firstRetry; !c.leaving.Load(); {
-		c.joinRound()
-		next := wait/2 + random.Duration(c.random, wait/2+1)
-		if c.metAll() || wait > retryMax {
-			next = c.cfg.rejoin + random.Duration(c.random, c.cfg.rejoin)
+func (j *joiner) joinLoop() {
+	for wait := firstRetry; !j.life.leaving.Load(); {
+		j.joinRound()
+		next := wait/2 + random.Duration(j.random, wait/2+1)
+		if j.metAll() || wait > retryMax {
+			next = j.cfg.rejoin + random.Duration(j.random, j.cfg.rejoin)
 		} else if wait *= 2; wait == 2*firstRetry {
 			wait = 500 * time.Millisecond
 		}
-		timer := time.NewTimer(c.UntilBeat(next))
+		timer := time.NewTimer(j.net.untilBeat(next))
 		select {
-		case <-c.ctx.Done():
+		case <-j.life.ctx.Done():
 			timer.Stop()
 			return
-		case <-c.hurry:
+		case <-j.contacts.hurry:
 			timer.Stop()
 			wait = firstRetry
 		case <-timer.C:
@@ -57,66 +71,40 @@ func (c *Cluster) joinLoop() {
 }
 
 // metAll reports whether there is no reason to hurry any more.
-func (k *knowledge) metAll() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return !k.contacts.failing() && (!k.members.met.IsZero() || k.contacts.alone && len(k.contacts.lost) == 0)
+func (j *joiner) metAll() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return !j.contacts.failing() && (!j.members.met.IsZero() || j.contacts.alone && len(j.contacts.lost) == 0)
 }
 
 // joinRound begins to join at some of the addresses that should be members and are
 // not. It does not wait for the outcome, so that one that hangs delays no other.
-func (c *Cluster) joinRound() {
-	c.resolveSeeds()
-	own := c.ownAddrs()
-	c.mu.Lock()
-	w := c.wantedLocked(own)
-	c.contacts.alone = c.contacts.alone || !w.foreign
-	c.settleLocked()
-	c.fillAloneLocked()
-	for addr, a := range c.contacts.attempts {
+func (j *joiner) joinRound() {
+	j.resolver.resolveSeeds()
+	own := j.resolver.ownAddrs()
+	j.mu.Lock()
+	w := j.wantedLocked(own)
+	j.contacts.alone = j.contacts.alone || !w.foreign
+	j.identity.settleLocked()
+	j.readiness.fillAloneLocked()
+	for addr, a := range j.contacts.attempts {
 		if _, still := w.first[addr]; !still && !w.left[addr] && !a.busy {
-			delete(c.contacts.attempts, addr)
+			delete(j.contacts.attempts, addr)
 		}
 	}
-	tries := append(c.contacts.pick(maps.Keys(w.first), triesAtOnce, c.random), c.contacts.pick(maps.Keys(w.left), triesOfLeft, c.random)...)
-	c.mu.Unlock()
+	tries := append(j.contacts.pick(maps.Keys(w.first), triesAtOnce, j.random), j.contacts.pick(maps.Keys(w.left), triesOfLeft, j.random)...)
+	j.mu.Unlock()
 
 	if !w.foreign {
-		c.becomeReady()
+		j.readiness.becomeReady()
 	}
-	c.checkWays()
+	j.paths.checkWays()
 	for _, d := range w.working {
-		c.setProblem(d, "")
+		j.resolver.setProblem(d, "")
 	}
 	for _, addr := range tries {
-		c.launch(func() { c.join(addr, w.first[addr]) })
+		j.life.launch(func() { j.join(addr, w.first[addr]) })
 	}
-}
-
-// ownAddrs returns which addresses of contacts are this member's.
-func (c *Cluster) ownAddrs() map[netip.AddrPort]bool {
-	own := make(map[netip.AddrPort]bool)
-	if c.transport == nil {
-		return own
-	}
-	c.mu.Lock()
-	addrs, advertised := c.contacts.addrs(), c.members.ownAddr()
-	if addr, err := netip.ParseAddrPort(advertised); err == nil {
-		addrs = append(addrs, addr)
-	}
-	c.mu.Unlock()
-	// The address of a service may be on each host, and still lead to others, as with IPVS.
-	host, _ := c.transport.HostAddrs() // without them, none is known to be a service's
-	service := func(addr netip.AddrPort) bool {
-		return !addr.Addr().IsLoopback() && addr.String() != advertised &&
-			slices.ContainsFunc(host, func(a transport.HostAddr) bool { return a.Addr() == addr.Addr() && a.Role == transport.Service })
-	}
-	for _, addr := range addrs {
-		if c.transport.Owns(addr) && !service(addr) {
-			own[addr] = true
-		}
-	}
-	return own
 }
 
 // wanted are the addresses that should be members and are not.
@@ -128,20 +116,20 @@ type wanted struct {
 }
 
 // wantedLocked also notes which seeds work. own are addresses of this member.
-func (c *Cluster) wantedLocked(own map[netip.AddrPort]bool) wanted {
+func (j *joiner) wantedLocked(own map[netip.AddrPort]bool) wanted {
 	w := wanted{first: make(map[netip.AddrPort]*seed), left: make(map[netip.AddrPort]bool)}
 	members := make(map[netip.AddrPort]bool)
 	var elsewhere netip.AddrPort // what we advertise, if it is not this host's
-	for _, r := range c.members.byName {
+	for _, r := range j.members.byName {
 		addr, err := netip.ParseAddrPort(r.addr)
 		switch {
 		case err != nil:
 		case r.self:
-			if c.transport != nil && !own[addr] {
+			if j.net.transport != nil && !own[addr] {
 				elsewhere = addr
 			}
 			own[addr] = true
-		case r.peer != nil && r.cluster.ID != "" && r.cluster.ID != c.identity.ID:
+		case r.peer != nil && r.cluster.ID != "" && r.cluster.ID != j.identity.ID:
 			w.first[addr] = nil // it does not know yet that the cluster's ID changed, or this member does not
 		case r.peer != nil && r.unlisted:
 			w.first[addr] = nil
@@ -149,18 +137,18 @@ func (c *Cluster) wantedLocked(own map[netip.AddrPort]bool) wanted {
 			members[addr] = true
 		}
 	}
-	living := c.members.living()
-	for addr, l := range c.contacts.lost {
+	living := j.members.living()
+	for addr, l := range j.contacts.lost {
 		switch {
 		case members[addr] || own[addr] || living[l.node]:
-			c.contacts.tried(addr)
+			j.contacts.tried(addr)
 		case l.left:
 			w.left[addr] = true
 		default:
 			w.first[addr] = nil
 		}
 	}
-	for _, d := range c.contacts.seeds {
+	for _, d := range j.contacts.seeds {
 		ours, member := len(d.addrs) > 0, false
 		for _, addr := range d.addrs {
 			self, joined := own[addr], members[addr]
@@ -169,7 +157,7 @@ func (c *Cluster) wantedLocked(own map[netip.AddrPort]bool) wanted {
 			} else {
 				w.first[addr] = d
 				delete(w.left, addr)
-				if a := c.contacts.attempts[addr]; a != nil && a.fruitless > 0 { // a virtual address
+				if a := j.contacts.attempts[addr]; a != nil && a.fruitless > 0 { // a virtual address
 					self, joined = a.self && len(members) == 0, len(members) > 0
 				}
 			}
@@ -189,36 +177,36 @@ func (c *Cluster) wantedLocked(own map[netip.AddrPort]bool) wanted {
 
 // join makes this member and the one at addr known to each other. d is nil for a lost
 // member.
-func (c *Cluster) join(addr netip.AddrPort, d *seed) {
-	c.counters.joinAttempts.Add(1)
-	c.mu.Lock()
-	a, calls := c.contacts.attempts[addr], maxCalls
+func (j *joiner) join(addr netip.AddrPort, d *seed) {
+	j.counters.joinAttempts.Add(1)
+	j.mu.Lock()
+	a, calls := j.contacts.attempts[addr], maxCalls
 	if a.self || d == nil {
 		calls = 2 // a round robin leads elsewhere in one of them
 	}
 	first := d != nil && !d.tried[addr]
-	c.mu.Unlock()
-	self, err := c.reach(addr, false, calls)
+	j.mu.Unlock()
+	self, err := j.unifier.reach(addr, false, calls)
 	differs := errors.Is(err, errOtherCluster)
 	if err != nil {
-		c.counters.joinFailures.Add(1)
+		j.counters.joinFailures.Add(1)
 		if refusal := swim.RefusalOf(err); refusal != swim.NotRefused { // of its answer
-			c.refusedSenders.add(addr.Addr().String(), whyRefused(refusal), c.cfg.Now())
+			j.net.refused.add(addr.Addr().String(), whyRefused(refusal), j.cfg.Now())
 		}
-		c.log.Debug("join failed", "addr", addr, "error", err)
+		j.log.Debug("join failed", "addr", addr, "error", err)
 	}
-	cool := time.Now().Add(coolMin + random.Duration(c.random, coolMax-coolMin))
-	c.mu.Lock()
+	cool := time.Now().Add(coolMin + random.Duration(j.random, coolMax-coolMin))
+	j.mu.Lock()
 	here := meeting{addr: addr.String()}
-	e := c.identity.met[here]
+	e := j.identity.met[here]
 	if !differs && e.addr == here.addr { // behind a virtual address, that member may still be there
-		delete(c.identity.met, here)
+		delete(j.identity.met, here)
 	}
 	// The next round makes this member ready, or lets it choose a cluster.
-	if self && !a.self && d != nil || first && c.identity.isNew && len(c.splitsLocked()) > 0 {
-		wake(c.hurry)
+	if self && !a.self && d != nil || first && j.identity.isNew && len(j.identity.splitsLocked()) > 0 {
+		wake(j.contacts.hurry)
 	}
-	c.contacts.tried(addr)
+	j.contacts.tried(addr)
 	a.busy, a.self = false, self
 	switch {
 	case differs:
@@ -237,32 +225,32 @@ func (c *Cluster) join(addr netip.AddrPort, d *seed) {
 	default:
 		a.refused, a.fruitless = 0, 0
 	}
-	c.settleLocked()
-	c.fillAloneLocked()
+	j.identity.settleLocked()
+	j.readiness.fillAloneLocked()
 	strange := d == nil && a.refused == fruitlessJoins // a member that is just starting refuses once or twice
 	works := d != nil && d.works
-	c.mu.Unlock()
+	j.mu.Unlock()
 	switch {
-	case c.ctx.Err() != nil || c.leaving.Load(): // it failed because this member ends
+	case j.life.ctx.Err() != nil || j.life.leaving.Load(): // it failed because this member ends
 	case differs && d != nil && !works && !e.merging:
-		c.setProblem(d, fmt.Sprintf("%s is of another cluster: if the two are meant to be one, run 'mapgossip merge %s' here; if not, remove the seed", addr, d.text))
+		j.resolver.setProblem(d, fmt.Sprintf("%s is of another cluster: if the two are meant to be one, run 'mapgossip merge %s' here; if not, remove the seed", addr, d.text))
 	case differs:
 	case strange:
-		c.log.Warn("the address of a lost member answers, but is no member: it has another cluster name or key, or is another program", "addr", addr, "error", oneLine(err))
+		j.log.Warn("the address of a lost member answers, but is no member: it has another cluster name or key, or is another program", "addr", addr, "error", oneLine(err))
 	case d == nil || works:
 	case err != nil:
-		c.setProblem(d, c.whyNoJoin(addr.String(), err))
+		j.resolver.setProblem(d, j.whyNoJoin(addr.String(), err))
 	default:
-		c.setProblem(d, "")
+		j.resolver.setProblem(d, "")
 	}
 }
 
 // whyNoJoin says why nobody could be joined at an address.
-func (c *Cluster) whyNoJoin(addr string, err error) string {
+func (j *joiner) whyNoJoin(addr string, err error) string {
 	var streams transport.Streams
-	if c.transport != nil {
-		c.transport.Check(addr, askTimeout)
-		streams = c.transport.Path(addr).Streams
+	if j.net.transport != nil {
+		j.net.transport.Check(addr, askTimeout)
+		streams = j.net.transport.Path(addr).Streams
 	}
 	return joinFault(addr, streams, err)
 }

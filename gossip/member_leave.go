@@ -31,7 +31,7 @@ const (
 // entries. Call Close next. Run may have ended before.
 func (c *Cluster) Leave(ctx context.Context) error {
 	c.mu.Lock()
-	closed := c.closed
+	closed := c.life.closed
 	c.mu.Unlock()
 	if closed {
 		return errors.New("leave cluster: it is closed")
@@ -39,20 +39,20 @@ func (c *Cluster) Leave(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, leaveLimit)
 	defer cancel()
 	c.beginLeave(ctx)
-	all := c.peers()
+	all := c.roster.peers()
 	c.announce(all)
 	var handed []*peer
 	want := 0
-	if c.running.Load() {
-		handed = c.handOver(ctx, c.heirs())
+	if c.life.running.Load() {
+		handed = c.handOver(ctx, c.roster.heirs())
 		want = min(2, staying(all))
 	}
 	c.sayForGood(ctx)
-	c.sayGoodbye(ctx, c.peers())
+	c.sayGoodbye(ctx, c.roster.peers())
 	if err := c.leaveList(ctx); err != nil {
 		return fmt.Errorf("leave cluster: %w", err)
 	}
-	if len(c.peers()) > 0 {
+	if len(c.roster.peers()) > 0 {
 		pause(ctx, linger)
 	}
 	if have := staying(handed); have < want {
@@ -68,18 +68,18 @@ func (c *Cluster) beginLeave(ctx context.Context) {
 	defer cancel()
 	for !c.settled() && pause(ctx, 5*time.Millisecond) {
 	}
-	c.leaving.Store(true)
+	c.life.leaving.Store(true)
 }
 
 // settled reports whether other members know this one at its address, or none ever will.
 func (c *Cluster) settled() bool {
-	if !c.life.TryLock() { // it is moving
+	if !c.changing.TryLock() { // it is moving
 		return false
 	}
-	defer c.life.Unlock()
+	defer c.changing.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.movedFrom == "" || c.lost
+	return c.address.movedFrom == "" || c.address.lost
 }
 
 // withoutEnd returns ctx without the last leaveEnd of it.
@@ -98,12 +98,12 @@ func (c *Cluster) leaveList(ctx context.Context) error {
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = max(min(timeout, time.Until(deadline)), time.Millisecond) // 0 would be no timeout
 	}
-	c.life.Lock()
-	defer c.life.Unlock()
-	if c.ctx.Err() != nil {
+	c.changing.Lock()
+	defer c.changing.Unlock()
+	if c.life.ctx.Err() != nil {
 		return errors.New("it is closed")
 	}
-	if err := c.me().list.Leave(timeout); err != nil {
+	if err := c.net.me().list.Leave(timeout); err != nil {
 		// Most likely the others leave too: then memberlist gossips to no member, and waits
 		// for its news to be sent. Goodbyes were said, and it goes on sending while this
 		// member lingers.
@@ -114,11 +114,11 @@ func (c *Cluster) leaveList(ctx context.Context) error {
 
 // heirs returns the members to hand over to: not those that leave too or are stalled, and
 // suspect ones last.
-func (k *knowledge) heirs() []*peer {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (ro *roster) heirs() []*peer {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
 	var heirs, suspect []*peer
-	for _, r := range k.members.byName {
+	for _, r := range ro.members.byName {
 		switch {
 		case r.peer == nil || r.peer.isStalled() || r.peer.saidGoodbye():
 		case r.state == StateSuspect:
@@ -132,8 +132,8 @@ func (k *knowledge) heirs() []*peer {
 
 // announce says goodbye early, so that members that leave at the same time hand over to
 // others.
-func (c *courier) announce(peers []*peer) {
-	frame := wire.Goodbye{}.Encode(c.me().name)
+func (c *Cluster) announce(peers []*peer) {
+	frame := wire.Goodbye{}.Encode(c.net.me().name)
 	for _, p := range peers {
 		_ = p.sendPacket(frame) // counted; it is said again
 	}
@@ -151,19 +151,19 @@ func staying(peers []*peer) (n int) {
 
 // handOver gives the members all that this one knows, and returns those that surely have
 // it. It does not wait for members that hang: Close ends that.
-func (c *courier) handOver(ctx context.Context, peers []*peer) (handed []*peer) {
+func (c *Cluster) handOver(ctx context.Context, peers []*peer) (handed []*peer) {
 	ctx, cancel := withoutEnd(ctx)
 	defer cancel()
 	rest, cancelRest := context.WithTimeout(ctx, handOverRest)
 	defer cancelRest()
 	done := make(chan *peer, len(peers)) // nil: it does not have all
 	for i, p := range peers {
-		c.launch(func() {
+		c.life.launch(func() {
 			ctx := ctx
 			if i >= handOverSyncs {
 				ctx = rest
 			}
-			if !p.drain(ctx) || i < handOverSyncs && p.lastExchange(ctx) != nil {
+			if !p.drain(ctx) || i < handOverSyncs && c.antiEntropy.lastExchange(ctx, p) != nil {
 				done <- nil
 				return
 			}
@@ -182,7 +182,7 @@ func (c *courier) handOver(ctx context.Context, peers []*peer) (handed []*peer) 
 			}
 		case <-patience.Done():
 			return handed
-		case <-c.ctx.Done():
+		case <-c.life.ctx.Done():
 			return handed
 		}
 	}
@@ -190,9 +190,9 @@ func (c *courier) handOver(ctx context.Context, peers []*peer) (handed []*peer) 
 }
 
 // lastExchange asks a silent member again and again until ctx ends: no later round will.
-func (p *peer) lastExchange(ctx context.Context) error {
+func (ae *antiEntropy) lastExchange(ctx context.Context, p *peer) error {
 	for {
-		if err := p.exchange(ctx, false); !errors.Is(err, errNoDigests) || p.saidGoodbye() {
+		if err := ae.exchange(ctx, p, false); !errors.Is(err, errNoDigests) || p.saidGoodbye() {
 			return err
 		}
 	}
@@ -215,15 +215,15 @@ func (p *peer) drain(ctx context.Context) bool {
 
 // sayGoodbye lets others tell an orderly leave from a crash. memberlist knows the
 // difference, but does not report it.
-func (c *courier) sayGoodbye(ctx context.Context, peers []*peer) {
-	frame := wire.Goodbye{}.Encode(c.me().name)
+func (c *Cluster) sayGoodbye(ctx context.Context, peers []*peer) {
+	frame := wire.Goodbye{}.Encode(c.net.me().name)
 	said := make(chan struct{}, len(peers))
 	want := 0
 	for i, p := range peers {
 		_ = p.sendPacket(frame) // counted
 		if i < fullMesh {
 			want++
-			c.launch(func() {
+			c.life.launch(func() {
 				_ = p.sendStream(frame) // counted
 				said <- struct{}{}
 			})
@@ -238,7 +238,7 @@ func (c *courier) sayGoodbye(ctx context.Context, peers []*peer) {
 			return
 		case <-ctx.Done():
 			return
-		case <-c.ctx.Done():
+		case <-c.life.ctx.Done():
 			return
 		}
 	}
@@ -249,15 +249,15 @@ var ErrMemberAlive = errors.New("member is alive")
 
 // Retire makes the next Leave one for good: the other members do not expect this one back. It does
 // not block.
-func (k *knowledge) Retire() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.members.retiring = true
+func (c *Cluster) Retire() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.members.retiring = true
 }
 
 // sayForGood tells the other members what Retire says. It waits for goodbyeLimit at most. Members of
 // released versions refuse it, and expect this one back.
-func (c *courier) sayForGood(ctx context.Context) {
+func (c *Cluster) sayForGood(ctx context.Context) {
 	c.mu.Lock()
 	retiring := c.members.retiring
 	c.mu.Unlock()
@@ -276,47 +276,52 @@ func (c *courier) sayForGood(ctx context.Context) {
 // Remove counts a member that is gone as one that left for good: no one expects it back, not even a
 // member that it left alone. It does nothing about a member that is forgotten or was never
 // known, and returns ErrMemberAlive if it is alive or suspect.
-func (k *knowledge) Remove(node string) error {
-	k.mu.Lock()
-	defer k.unlock()
-	for _, r := range k.members.byName {
+func (c *Cluster) Remove(node string) error { return c.roster.remove(node) }
+
+func (ro *roster) remove(node string) error {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	for _, r := range ro.members.byName {
 		if r.Node == node && !r.gone() {
 			return fmt.Errorf("%w at %s", ErrMemberAlive, r.addr)
 		}
 	}
-	for _, r := range k.members.byName {
+	for _, r := range ro.members.byName {
 		if r.Node == node && (!r.removed || r.state != StateLeft) {
-			r.state, r.removed, r.removedAt = StateLeft, true, k.cfg.Now()
+			r.state, r.removed, r.removedAt = StateLeft, true, ro.cfg.Now()
 			args := []any{"member", r.Node, "addr", r.addr, "boot_id", r.BootID}
-			k.noteLocked(func() { k.log.Info("member removed: it is not expected back", args...) })
+			ro.mu.afterUnlock(func() { ro.log.Info("member removed: it is not expected back", args...) })
 		}
 	}
-	k.contacts.dismiss(node)
-	k.reviewLocked()
+	ro.contacts.dismiss(node)
+	ro.readiness.reviewLocked()
 	return nil
 }
 
 // RemoveAll asks the other living members for what Remove does, all at the same
 // time. The answers are sorted by node ID.
-func (c *courier) RemoveAll(ctx context.Context, node string) []Answer[struct{}] {
-	return askAll(ctx, c, wire.AskRemove, wire.EncodeRemoveAsk(node), wire.DecodeNothing)
+func (c *Cluster) RemoveAll(ctx context.Context, node string) []Answer[struct{}] {
+	return askAll(ctx, c.queries, wire.AskRemove, wire.EncodeRemoveAsk(node), wire.DecodeNothing)
 }
 
-func (c *courier) replyRemove(p *peer, body []byte) ([]byte, error) {
+func (q *queries) replyRemove(p *peer, body []byte) ([]byte, error) {
 	node, err := wire.DecodeRemoveAsk(body)
 	if err != nil {
 		return nil, err
 	}
 	if node == p.Node { // see sayForGood
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if r := c.members.of(p); r != nil {
-			r.forGood = true
-		}
-		return wire.EncodeNothing(), nil
-	}
-	if err := c.Remove(node); err != nil {
+		q.roster.noteForGood(p)
+	} else if err := q.roster.remove(node); err != nil {
 		return nil, err
 	}
 	return wire.EncodeNothing(), nil
+}
+
+// noteForGood notes that the member is about to leave for good.
+func (ro *roster) noteForGood(p *peer) {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	if r := ro.members.of(p); r != nil {
+		r.forGood = true
+	}
 }

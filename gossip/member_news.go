@@ -24,26 +24,35 @@ const (
 	newsMembers = 16
 )
 
+// broadcaster speeds up the spread of membership updates.
+type broadcaster struct {
+	*env
+	life    *lifecycle
+	net     *endpoint
+	members *members
+	roster  *roster
+}
+
 // tellNews has news of membership travel at once. memberlist looks for some every 5 seconds only:
 // looking as often as news should travel was most of what an idle host woke up for. But
 // each ping carries news, too.
-func (c *Cluster) tellNews() {
+func (b *broadcaster) tellNews() {
 	unanswered := make(chan struct{}, 2*newsPings)
-	for left := 0; ; left -= c.pingSome(unanswered) {
+	for left := 0; ; left -= b.pingSome(unanswered) {
 		if left <= 0 {
 			select {
-			case <-c.news:
-			case <-c.ctx.Done():
+			case <-b.members.updates:
+			case <-b.life.ctx.Done():
 				return
 			}
-			left = swim.RetransmitLimit(len(c.peers()) + 1)
+			left = swim.RetransmitLimit(len(b.roster.peers()) + 1)
 		}
-		if !pause(c.ctx, newsPause) {
+		if !pause(b.life.ctx, newsPause) {
 			return
 		}
 		select {
-		case <-c.news:
-			left = swim.RetransmitLimit(len(c.peers()) + 1)
+		case <-b.members.updates:
+			left = swim.RetransmitLimit(len(b.roster.peers()) + 1)
 		default:
 		}
 	}
@@ -51,18 +60,18 @@ func (c *Cluster) tellNews() {
 
 // pingSome pings newsPings members. It waits only while unanswered is full, so that members that are
 // too busy to answer get fewer pings. It returns 1 at least.
-func (c *Cluster) pingSome(unanswered chan struct{}) int {
-	peers := c.peers()
-	c.random.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
+func (b *broadcaster) pingSome(unanswered chan struct{}) int {
+	peers := b.roster.peers()
+	b.random.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
 	peers = peers[:min(len(peers), newsPings)]
 	for _, p := range peers {
 		select {
 		case unanswered <- struct{}{}:
-		case <-c.ctx.Done():
+		case <-b.life.ctx.Done():
 			return 1
 		}
-		c.launch(func() {
-			_ = c.ping(p.name, p.addr) // memberlist goes on trying without it
+		b.life.launch(func() {
+			_ = b.net.ping(p.name, p.addr) // memberlist goes on trying without it
 			<-unanswered
 		})
 	}
@@ -73,29 +82,29 @@ func (c *Cluster) pingSome(unanswered chan struct{}) int {
 // of news a few times to random members and now and then misses one, which would learn
 // it only by a push/pull tens of seconds later. So a member that met another one soon
 // does a few more of these.
-func (c *Cluster) compareNews() {
+func (b *broadcaster) compareNews() {
 	for {
 		select {
-		case <-c.ctx.Done():
+		case <-b.life.ctx.Done():
 			return
-		case <-c.memberMet:
+		case <-b.members.arrivals:
 		}
-		wait := random.Duration(c.random, newsFirst)
+		wait := random.Duration(b.random, newsFirst)
 		asked := make(map[string]bool, newsRounds)
 		for range newsRounds {
-			if !pause(c.ctx, wait) || c.leaving.Load() {
+			if !pause(b.life.ctx, wait) || b.life.leaving.Load() {
 				return
 			}
-			wait = newsMin + random.Duration(c.random, newsMax-newsMin)
-			peers := slices.DeleteFunc(c.peers(), func(p *peer) bool { return asked[p.addr] || p.isStalled() })
-			if len(peers) == 0 || len(peers)+len(asked) < 2 || c.random.IntN(len(peers)) >= newsMembers {
+			wait = newsMin + random.Duration(b.random, newsMax-newsMin)
+			peers := slices.DeleteFunc(b.roster.peers(), func(p *peer) bool { return asked[p.addr] || p.isStalled() })
+			if len(peers) == 0 || len(peers)+len(asked) < 2 || b.random.IntN(len(peers)) >= newsMembers {
 				continue // the news came from the only other one, or enough others ask
 			}
-			p := peers[c.random.IntN(len(peers))]
+			p := peers[b.random.IntN(len(peers))]
 			asked[p.addr] = true
-			c.launch(func() { // it may hang for 20 s
-				if _, err := c.me().list.Join([]string{p.addr}); err != nil {
-					c.log.Debug("membership not compared", "member", p.Node, "addr", p.addr, "error", err)
+			b.life.launch(func() { // it may hang for 20 s
+				if _, err := b.net.me().list.Join([]string{p.addr}); err != nil {
+					b.log.Debug("membership not compared", "member", p.Node, "addr", p.addr, "error", err)
 				}
 			})
 		}

@@ -22,10 +22,10 @@ func (r *member) noteReceipts(reported []wire.MapState, self string) {
 }
 
 // abridge returns a report of this member without the marks that the member has.
-func (p *peer) abridge(mapName string, report crdt.Report) crdt.Report {
-	p.c.mu.Lock()
-	defer p.c.mu.Unlock()
-	if r := p.c.members.of(p); r != nil {
+func (re *reports) abridge(p *peer, mapName string, report crdt.Report) crdt.Report {
+	re.mu.Lock()
+	defer re.mu.Unlock()
+	if r := re.members.of(p); r != nil {
 		return report.Since(r.receipts[mapName])
 	}
 	return report
@@ -33,12 +33,12 @@ func (p *peer) abridge(mapName string, report crdt.Report) crdt.Report {
 
 // abridgeForAll leaves the marks out of s that all living members have, because memberlist does not say whom a push/pull
 // is with. That of a join is with a stranger, and an exchange follows.
-func (k *knowledge) abridgeForAll(s wire.State, join bool) wire.State {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (re *reports) abridgeForAll(s wire.State, join bool) wire.State {
+	re.mu.Lock()
+	defer re.mu.Unlock()
 	for i := range s.Maps {
 		m, has := &s.Maps[i], int64(math.MaxInt64)
-		for _, r := range k.members.byName {
+		for _, r := range re.members.byName {
 			if _, takes := r.maps[m.Name]; r.peer != nil && (takes || !r.reported) {
 				has = min(has, r.receipts[m.Name])
 			}

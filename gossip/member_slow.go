@@ -39,18 +39,18 @@ func (r *member) overdue(now int64) bool { return time.Duration(now-r.heard) >= 
 
 // departWhenSilent keeps a slow member that memberlist has given up, so that its rumors and sessions go on. It
 // returns when memberlist has taken the member back, or the member has departed.
-func (c *Cluster) departWhenSilent(r *member) {
-	for pause(c.ctx, swim.ProbeInterval) {
-		c.mu.Lock()
-		over := c.members.byName[r.name] != r || r.gone() || !r.unlisted
-		if !over && (r.overdue(c.cfg.Boot()) || r.peer.saidGoodbye()) {
-			c.giveUpLocked(r)
+func (de *detector) departWhenSilent(r *member) {
+	for pause(de.life.ctx, swim.ProbeInterval) {
+		de.mu.Lock()
+		over := de.members.byName[r.name] != r || r.gone() || !r.unlisted
+		if !over && (r.overdue(de.cfg.Boot()) || r.peer.saidGoodbye()) {
+			de.giveUpLocked(r)
 			over = true
 		}
-		c.unlock()
+		de.mu.Unlock()
 		if over {
 			return
 		}
-		c.suspect(r.name) // memberlist has stopped probing it
+		de.suspect(r.name) // memberlist has stopped probing it
 	}
 }

@@ -26,12 +26,12 @@ const stateTimeout = 2 * time.Second
 
 // listConfig returns memberlist's configuration for a run at an address.
 func (c *Cluster) listConfig(r *run, at netip.Addr) *memberlist.Config {
-	ml := swim.Config(c.cfg.Cluster, c.keys)
+	ml := swim.Config(c.cfg.Cluster, c.net.keys)
 	d := &delegate{c, r}
 	ml.Name, ml.Transport, ml.Logger = r.name, c.link, c.netLog
 	ml.AdvertiseAddr, ml.AdvertisePort = "", int(cmp.Or(c.cfg.Advertise.Port(), c.cfg.Bind.Port()))
-	if c.transport != nil {
-		ml.BindPort = c.transport.Port()
+	if c.net.transport != nil {
+		ml.BindPort = c.net.transport.Port()
 		ml.AdvertisePort = int(cmp.Or(c.cfg.Advertise.Port(), uint16(ml.BindPort)))
 	}
 	if at.IsValid() {
@@ -57,7 +57,7 @@ var (
 	_ memberlist.PingDelegate  = (*delegate)(nil)
 )
 
-func (d *delegate) NodeMeta(int) []byte { return d.c.metaOf(d.r).Encode() }
+func (d *delegate) NodeMeta(int) []byte { return d.c.identity.metaOf(d.r).Encode() }
 
 // NotifyMsg copies what may be a packet, because memberlist uses its buffer again. A
 // message of a stream has a buffer of its own (memberlist: readUserMsg).
@@ -65,7 +65,7 @@ func (d *delegate) NotifyMsg(frame []byte) {
 	if len(frame) < transport.MaxPacketBytes {
 		frame = bytes.Clone(frame)
 	}
-	d.c.deliver(frame)
+	d.c.receiver.deliver(frame)
 }
 
 // GetBroadcasts is empty: entries travel by messages of our own, because
@@ -73,19 +73,19 @@ func (d *delegate) NotifyMsg(frame []byte) {
 func (d *delegate) GetBroadcasts(int, int) [][]byte { return nil }
 
 func (d *delegate) LocalState(join bool) []byte {
-	ctx, cancel := context.WithTimeout(d.c.ctx, stateTimeout)
+	ctx, cancel := context.WithTimeout(d.c.life.ctx, stateTimeout)
 	defer cancel()
-	s, _ := d.c.state(ctx)
-	return d.c.abridgeForAll(s, join).Encode(d.r.name)
+	s, _ := d.c.antiEntropy.state(ctx)
+	return d.c.reports.abridgeForAll(s, join).Encode(d.r.name)
 }
 
-func (d *delegate) MergeRemoteState(frame []byte, _ bool) { d.c.deliver(bytes.Clone(frame)) }
+func (d *delegate) MergeRemoteState(frame []byte, _ bool) { d.c.receiver.deliver(bytes.Clone(frame)) }
 
 // NotifyAlive refuses members that this one cannot talk to. The cluster's name
 // is memberlist's label and was checked before.
 func (d *delegate) NotifyAlive(node *memberlist.Node) error {
 	if node.DCur == wire.Protocol2 {
-		d.c.introduce(node.Name, node.Addr, node.Port, !wire.KnowsGuests(node.Name))
+		d.c.introducer.introduce(node.Name, node.Addr, node.Port, !wire.KnowsGuests(node.Name))
 		return errUntranslated
 	}
 	if err := speaksWithUs(node); err != nil {
@@ -98,7 +98,7 @@ func (d *delegate) NotifyAlive(node *memberlist.Node) error {
 	if err := d.c.members.roomFor(node.Name, now); err != nil {
 		return err
 	}
-	return d.c.admitsLocked(node.Name, m.Cluster)
+	return d.c.identity.admitsLocked(node.Name, m.Cluster)
 }
 
 // speaksWithUs returns why this member cannot talk to another one; nil if it can.
@@ -134,35 +134,35 @@ func (d *delegate) NotifyMerge(nodes []*memberlist.Node) error {
 		p, _ := partyOf(swim.Member{Name: n.Name, Meta: n.Meta}) // speaksWithUs decoded it, too
 		living = append(living, p)
 	}
-	if _, foreign := d.c.foreign("", slices.Values(living)); foreign {
+	if _, foreign := d.c.identity.foreign("", slices.Values(living)); foreign {
 		return errOtherCluster
 	}
 	return nil
 }
 
 func (d *delegate) NotifyJoin(node *memberlist.Node) {
-	wake(d.c.news)
+	wake(d.c.members.updates)
 	d.c.arrive(d.r, node)
 }
 
 func (d *delegate) NotifyLeave(node *memberlist.Node) {
-	wake(d.c.news)
-	d.c.depart(d.r, node.Name)
+	wake(d.c.members.updates)
+	d.c.detector.depart(d.r, node.Name)
 }
 
 // NotifyUpdate takes what a member says of the cluster now.
 func (d *delegate) NotifyUpdate(node *memberlist.Node) {
-	wake(d.c.news)
+	wake(d.c.members.updates)
 	m, err := wire.DecodeMeta(node.Meta)
 	if err != nil {
 		return // refused by NotifyAlive before
 	}
 	d.c.mu.Lock()
-	defer d.c.unlock()
+	defer d.c.mu.Unlock()
 	if r := d.c.members.byName[node.Name]; r != nil && !r.self {
 		r.cluster = m.Cluster
-		if wake(d.c.identityChanged); m.Cluster.ID != d.c.identity.ID {
-			d.c.settleLocked() // what other members say comes right after this
+		if wake(d.c.identity.changed); m.Cluster.ID != d.c.identity.ID {
+			d.c.identity.settleLocked() // what other members say comes right after this
 		}
 	}
 }
@@ -206,14 +206,14 @@ func (d *delegate) NotifyPingComplete(node *memberlist.Node, rtt time.Duration, 
 // observe acts on what memberlist reports only in its log.
 func (c *Cluster) observe(event swim.Event) {
 	if event.Suspect != "" {
-		c.suspect(event.Suspect)
+		c.detector.suspect(event.Suspect)
 	}
 	if event.Refuted {
-		wake(c.news)
-		c.launch(c.introduceToGuests) // they do not understand the refutation
+		wake(c.members.updates)
+		c.life.launch(c.introducer.introduceToGuests) // they do not understand the refutation
 	}
 	if event.Refusal != swim.NotRefused {
-		c.refusedSenders.add(event.From, whyRefused(event.Refusal), c.cfg.Now())
+		c.net.refused.add(event.From, whyRefused(event.Refusal), c.cfg.Now())
 	}
 }
 
@@ -401,5 +401,5 @@ func (r *refusedSenders) sentences(now time.Time) []string {
 // cluster sends, and why it was refused: one sentence each, at most 64. Sender addresses of
 // packets can be forged. It does not block.
 func (c *Cluster) RefusedSenders() []string {
-	return append(c.refusedSenders.sentences(c.cfg.Now()), c.strangerSentences()...)
+	return append(c.net.refused.sentences(c.cfg.Now()), c.identity.strangerSentences()...)
 }

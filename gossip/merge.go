@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -29,8 +30,15 @@ const (
 var errOtherCluster = errors.New("it is of another cluster")
 
 // identity is what this member knows of its cluster, and of other clusters that it met.
-// knowledge.mu guards it.
 type identity struct {
+	*env
+	mu       *guard
+	members  *members
+	maps     *localMaps
+	contacts *contacts
+	changed  chan struct{} // a token: see what the members say of the cluster
+
+	// mu guards the rest.
 	wire.Cluster              // as this member sees it
 	told         wire.Cluster // as it told it last
 	former       []string     // IDs that the cluster had before, the latest last: absent members come back with one
@@ -47,43 +55,43 @@ type savedIdentity struct {
 	Former []string          `json:"former,omitempty"`
 	Nodes  map[string]string `json:"nodes,omitempty"` // by address: the member that was there
 
-	Members []savedMember `json:"members,omitempty"` // see savedLocked
-	Past    []byte        `json:"past,omitempty"`    // see savedPastLocked
+	Members []savedMember `json:"members,omitempty"` // see saved
+	Past    []byte        `json:"past,omitempty"`    // see savedPast
 	Filled  bool          `json:"filled,omitempty"`  // see localMaps.filledBefore
 }
 
-// loadIdentity takes what Identity returned in an earlier run, if there was one. It returns
+// load takes what Identity returned in an earlier run, if there was one. It returns
 // savedIdentity.Nodes.
-func (k *knowledge) loadIdentity() map[string]string {
+func (id *identity) load() map[string]string {
 	var s savedIdentity
 	upgraded := false
-	if json.Unmarshal(k.cfg.Identity, &s) != nil || !wire.ValidClusterID(s.ID) || s.Stage > wire.Formed {
-		s = savedIdentity{ID: wire.NewClusterID(k.cfg.Now(), random.Bytes(k.random, 3))}
-		upgraded = len(k.cfg.Known) > 0
+	if json.Unmarshal(id.cfg.Identity, &s) != nil || !wire.ValidClusterID(s.ID) || s.Stage > wire.Formed {
+		s = savedIdentity{ID: wire.NewClusterID(id.cfg.Now(), random.Bytes(id.random, 3))}
+		upgraded = len(id.cfg.Known) > 0
 	} else {
 		// The earlier run may have left entries although it was still seeking, or had not saved that it joined. So
 		// this member ranks by its age, and a younger cluster fills from it.
 		s.Stage = max(s.Stage, wire.Alone)
 	}
-	k.identity = identity{Cluster: wire.Cluster{ID: s.ID, Stage: s.Stage}, former: s.Former,
-		isNew: s.New || s.Stage < wire.Forming, upgraded: upgraded, met: make(map[meeting]encounter)}
+	id.Cluster, id.former = wire.Cluster{ID: s.ID, Stage: s.Stage}, s.Former
+	id.isNew, id.upgraded = s.New || s.Stage < wire.Forming, upgraded
 	return s.Nodes
 }
 
 // Identity returns what tells this member's cluster from others, and who is in it: Config.Identity of
 // a later run.
-func (k *knowledge) Identity() []byte {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	s := savedIdentity{ID: k.identity.ID, Stage: k.identity.Stage, New: k.identity.isNew, Former: k.identity.former,
-		Nodes: make(map[string]string), Members: k.savedLocked(), Past: k.savedPastLocked()}
-	s.Filled = k.maps.filledBefore || len(k.maps.all()) > 0 && k.maps.allFilled()
-	for addr, l := range k.contacts.lost {
+func (c *Cluster) Identity() []byte {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := savedIdentity{ID: c.identity.ID, Stage: c.identity.Stage, New: c.identity.isNew, Former: c.identity.former,
+		Nodes: make(map[string]string), Members: c.members.saved(), Past: c.members.savedPast()}
+	s.Filled = c.maps.filledBefore || len(c.maps.all()) > 0 && c.maps.allFilled()
+	for addr, l := range c.contacts.lost {
 		if l.node != "" {
 			s.Nodes[addr.String()] = l.node
 		}
 	}
-	for _, p := range k.members.peers() {
+	for _, p := range c.members.peers() {
 		s.Nodes[p.addr] = p.Node
 	}
 	text, _ := json.Marshal(s) // strings and numbers only
@@ -91,106 +99,102 @@ func (k *knowledge) Identity() []byte {
 }
 
 // metaOf is what memberlist tells the others of a run of this member from now on.
-func (k *knowledge) metaOf(r *run) wire.Meta {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (id *identity) metaOf(r *run) wire.Meta {
+	id.mu.Lock()
+	defer id.mu.Unlock()
 	m := r.Meta
-	k.identity.told = k.identity.Cluster
-	m.Cluster = k.identity.Cluster
+	id.told = id.Cluster
+	m.Cluster = id.Cluster
 	return m
 }
 
+// unifier joins at one address, and makes two clusters one if they belong together.
+type unifier struct {
+	*env
+	mu       *guard
+	life     *lifecycle
+	net      *endpoint
+	members  *members
+	contacts *contacts
+	identity *identity
+	resolver *resolver
+
+	calls   sync.Map      // of *call, by the name in the address that it dials
+	telling chan struct{} // has a value while the others are told what this member says of the cluster
+}
+
 // tellLoop settles what this member says of the cluster, and tells the others if that changed.
-func (c *Cluster) tellLoop() {
+func (u *unifier) tellLoop() {
 	for {
 		select {
-		case <-c.ctx.Done():
+		case <-u.life.ctx.Done():
 			return
-		case <-c.identityChanged:
+		case <-u.identity.changed:
 		}
-		if c.leaving.Load() {
+		if u.life.leaving.Load() {
 			return
 		}
-		c.mu.Lock()
-		c.settleLocked()
-		news, members := c.identity.Cluster != c.identity.told, len(c.members.byName)
-		c.mu.Unlock()
+		u.mu.Lock()
+		u.identity.settleLocked()
+		news, members := u.identity.Cluster != u.identity.told, len(u.members.byName)
+		u.mu.Unlock()
 		if news {
-			c.tell()
+			u.tell()
 		}
-		pause(c.ctx, tellPause+time.Duration(members)*tellEach)
+		pause(u.life.ctx, tellPause+time.Duration(members)*tellEach)
 	}
 }
 
 // tell has memberlist gossip what this member says of the cluster now.
-func (c *Cluster) tell() {
-	c.telling <- struct{}{} // else an older one could seem to be newer
-	defer func() { <-c.telling }()
-	_ = c.me().list.UpdateNode(1) // it does not wait until that has left
+func (u *unifier) tell() {
+	u.telling <- struct{}{} // else an older one could seem to be newer
+	defer func() { <-u.telling }()
+	_ = u.net.me().list.UpdateNode(1) // it does not wait until that has left
 }
 
 // settleLocked looks at what the members say of the cluster.
-func (k *knowledge) settleLocked() {
+func (id *identity) settleLocked() {
 	var peers []wire.Cluster
-	for _, r := range k.members.byName {
+	for _, r := range id.members.byName {
 		if r.peer != nil {
 			peers = append(peers, r.cluster)
 		}
 	}
-	now := k.identity.Cluster
-	if k.contacts.alone {
+	now := id.Cluster
+	if id.contacts.alone {
 		now.Stage = max(now.Stage, wire.Alone)
 	}
-	k.changeLocked(follow(now, peers))
-	maps.DeleteFunc(k.identity.met, k.overLocked)
-	if len(peers) > 0 && (k.contacts.alone || slices.ContainsFunc(k.contacts.seeds, func(d *seed) bool { return d.reached })) {
-		k.identity.isNew = false
+	id.changeLocked(follow(now, peers))
+	maps.DeleteFunc(id.met, id.overLocked)
+	if len(peers) > 0 && (id.contacts.alone || slices.ContainsFunc(id.contacts.seeds, func(d *seed) bool { return d.reached })) {
+		id.isNew = false
 	}
 }
 
 // changeLocked is the one place at which the ID changes.
-func (k *knowledge) changeLocked(now wire.Cluster) {
-	was := k.identity.Cluster
+func (id *identity) changeLocked(now wire.Cluster) {
+	was := id.Cluster
 	if now == was {
 		return
 	}
-	k.identity.Cluster = now
+	id.Cluster = now
 	if now.ID != was.ID {
 		if was.Stage >= wire.Forming {
-			former := append(slices.DeleteFunc(k.identity.former, func(id string) bool { return id == was.ID || id == now.ID }), was.ID)
-			k.identity.former = former[max(0, len(former)-maxFormerIDs):]
+			former := append(slices.DeleteFunc(id.former, func(other string) bool { return other == was.ID || other == now.ID }), was.ID)
+			id.former = former[max(0, len(former)-maxFormerIDs):]
 		}
-		k.unfillLocked()
-		wake(k.memberMet) // each member has yet to hear of those that it refused before
+		id.maps.unfill()
+		wake(id.members.arrivals) // each member has yet to hear of those that it refused before
 	}
-	wake(k.identityChanged)
-}
-
-// merging returns Sender.Merging: unfillLocked was called, and the map is not filled again. A member that was
-// just upgraded shares its history with whoever it meets, so it still refuses what was deleted.
-func (k *knowledge) merging(m *localMap) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return m.notBefore != 0 && !k.identity.upgraded
-}
-
-// openLocked reports whether a member lives that knows no IDs. It accepts all and passes their entries
-// on, so whoever it tells of is of this cluster.
-func (k *knowledge) openLocked() bool {
-	for _, r := range k.members.byName {
-		if r.peer != nil && r.cluster.ID == "" {
-			return true
-		}
-	}
-	return false
+	wake(id.changed)
 }
 
 // admitsLocked returns why another member is none of this cluster; nil if it is.
-func (k *knowledge) admitsLocked(name string, theirs wire.Cluster) error {
-	if r := k.members.byName[name]; name == k.members.self || r != nil && !r.gone() {
+func (id *identity) admitsLocked(name string, theirs wire.Cluster) error {
+	if r := id.members.byName[name]; name == id.members.self || r != nil && !r.gone() {
 		return nil // its ID changed: settleLocked and the next round of joining see to that
 	}
-	if theirs.ID != "" && theirs.ID != k.identity.ID && !k.openLocked() {
+	if theirs.ID != "" && theirs.ID != id.ID && !id.members.acceptsAll() {
 		return errOtherCluster
 	}
 	return nil
@@ -198,122 +202,124 @@ func (k *knowledge) admitsLocked(name string, theirs wire.Cluster) error {
 
 // foreign returns a member of another cluster, if the living members of which the member sender told are
 // one: sender itself, unless it knows no IDs.
-func (k *knowledge) foreign(sender string, living iter.Seq[party]) (other party, found bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (id *identity) foreign(sender string, living iter.Seq[party]) (other party, found bool) {
+	id.mu.Lock()
+	defer id.mu.Unlock()
 	for p := range living {
-		r := k.members.byName[p.name]
+		r := id.members.byName[p.name]
 		switch {
 		case p.ID == "":
-		case p.ID == k.identity.ID && p.node == k.cfg.Node: // an earlier run: the cluster may have another ID by now
-		case p.ID == k.identity.ID || r != nil && !r.gone():
+		case p.ID == id.ID && p.node == id.cfg.Node: // an earlier run: the cluster may have another ID by now
+		case p.ID == id.ID || r != nil && !r.gone():
 			return party{}, false // admitsLocked looks at each of the others
 		case !found || p.name == sender:
 			other, found = p, true
 		}
 	}
-	return other, found && !k.openLocked()
+	return other, found && !id.members.acceptsAll()
 }
 
 // called handles the join of a member of another cluster, and returns the card for the answer. The
 // caller alone knows whether it is new, and then calls again.
-func (c *Cluster) called(caller party, own map[netip.AddrPort]bool) wire.Card {
-	c.mu.Lock()
-	self := c.partyLocked(own)
-	belong, former := belongs(caller, self, false), slices.Contains(c.identity.former, caller.ID)
+func (u *unifier) called(caller party, own map[netip.AddrPort]bool) wire.Card {
+	u.mu.Lock()
+	self := u.identity.partyLocked(own)
+	belong, former := belongs(caller, self, false), slices.Contains(u.identity.former, caller.ID)
 	if caller.Stage >= wire.Forming { // a single host at the door is no cluster
-		c.meetLocked(meeting{addr: caller.addr, called: true}, caller, caller.BySeed, belong || former)
+		u.identity.meetLocked(meeting{addr: caller.addr, called: true}, caller, caller.BySeed, belong || former)
 	}
-	acts := (belong || former) && c.running.Load() && !c.leaving.Load()
+	acts := (belong || former) && u.life.running.Load() && !u.life.leaving.Load()
 	joins := acts && outranks(caller.Cluster, self.Cluster)
 	if joins {
-		c.changeLocked(adopt(self.Cluster, caller.Cluster))
+		u.identity.changeLocked(adopt(self.Cluster, caller.Cluster))
 	}
-	c.unlock()
+	u.mu.Unlock()
 	if joins {
-		c.log.Info("joins the cluster of a member that called", "addr", caller.addr)
-		c.tell() // before memberlist answers
+		u.log.Info("joins the cluster of a member that called", "addr", caller.addr)
+		u.tell() // before memberlist answers
 	} else if acts && !belong { // the caller cannot know
-		c.launch(func() { c.invite(caller) })
+		u.life.launch(func() { u.invite(caller) })
 	}
 	return self.Card
 }
 
 // unite does what follows from an answer of a member of another cluster. wanted: an operator wants the two
 // to be one. It reports whether this member has the other one's ID now, and is to call again.
-func (c *Cluster) unite(addr netip.AddrPort, callee party, wanted bool) (joins bool) {
-	own := c.ownAddrs()
-	c.mu.Lock()
-	c.settleLocked() // a seed may have led to a cluster just now
-	self := c.partyLocked(own)
-	bySeed := c.contacts.seedAt(addr) != nil
+func (u *unifier) unite(addr netip.AddrPort, callee party, wanted bool) (joins bool) {
+	own := u.resolver.ownAddrs()
+	u.mu.Lock()
+	u.identity.settleLocked() // a seed may have led to a cluster just now
+	self := u.identity.partyLocked(own)
+	bySeed := u.contacts.seedAt(addr) != nil
 	// A new member chooses one cluster, and only if its other seeds lead to none that it belongs to anyway.
-	isNew := c.identity.isNew && !c.awaitsOtherLocked(addr)
-	self.BySeed = bySeed || isNew && c.identity.upgraded // the earlier run accepted whoever was there
-	wasOne := callee.ID == self.ID || slices.Contains(c.identity.former, callee.ID) || returns(callee, c.contacts.lost[addr].node)
+	isNew := u.identity.isNew && !u.identity.awaitsOtherLocked(addr)
+	self.BySeed = bySeed || isNew && u.identity.upgraded // the earlier run accepted whoever was there
+	wasOne := callee.ID == self.ID || slices.Contains(u.identity.former, callee.ID) || returns(callee, u.contacts.lost[addr].node)
 	together := wanted || wasOne || belongs(self, callee, isNew)
-	c.contacts.tried(addr)
-	c.meetLocked(meeting{addr: addr.String()}, callee, bySeed, together)
+	u.contacts.tried(addr)
+	u.identity.meetLocked(meeting{addr: addr.String()}, callee, bySeed, together)
 	if joins = together && (callee.ID == self.ID || outranks(callee.Cluster, self.Cluster)); joins {
-		c.changeLocked(adopt(self.Cluster, callee.Cluster))
+		u.identity.changeLocked(adopt(self.Cluster, callee.Cluster))
 	}
-	c.unlock()
+	u.mu.Unlock()
 	switch {
 	case joins:
-		c.log.Info("joins the cluster of another member", "addr", addr)
-		c.tell()
+		u.log.Info("joins the cluster of another member", "addr", addr)
+		u.tell()
 	case together:
-		c.invite(callee)
+		u.invite(callee)
 	}
 	return joins
 }
 
 // invite asks a member to take over the ID of this cluster.
-func (c *Cluster) invite(p party) {
-	c.mu.Lock()
-	i := wire.Invite{From: c.identity.Cluster, To: p.Cluster, Addr: c.members.ownAddr()}
-	c.mu.Unlock()
+func (u *unifier) invite(p party) {
+	u.mu.Lock()
+	i := wire.Invite{From: u.identity.Cluster, To: p.Cluster, Addr: u.members.ownAddr()}
+	u.mu.Unlock()
 	i.From.Stage = max(i.From.Stage, p.Stage) // released versions rank by the stage first
 	addr, err := netip.ParseAddrPort(p.addr)
 	if err == nil {
-		err = c.me().list.SendReliable(&memberlist.Node{Addr: net.IP(addr.Addr().AsSlice()), Port: addr.Port()}, i.Encode(c.me().name))
+		err = u.net.me().list.SendReliable(&memberlist.Node{Addr: net.IP(addr.Addr().AsSlice()), Port: addr.Port()}, i.Encode(u.net.me().name))
 	}
 	if err != nil {
-		c.log.Debug("invitation not sent", "addr", p.addr, "error", err)
+		u.log.Debug("invitation not sent", "addr", p.addr, "error", err)
 	}
 }
 
 // invitedLocked takes over another ID, if the sender decided by what still holds. A member asks its own
 // seeds first: a host at an inherited address may be called by whoever knew the one before it.
-func (c *Cluster) invitedLocked(i wire.Invite) {
-	ours := c.identity.Cluster
-	if ours.ID != i.To.ID || ours.ID == i.From.ID || ours.Stage != i.To.Stage || c.identity.isNew && c.untriedSeedLocked() != "" {
+func (u *unifier) invitedLocked(i wire.Invite) {
+	ours := u.identity.Cluster
+	if ours.ID != i.To.ID || ours.ID == i.From.ID || ours.Stage != i.To.Stage || u.identity.isNew && u.identity.untriedSeedLocked() != "" {
 		return // who still means it asks again
 	}
-	c.changeLocked(adopt(ours, i.From))
-	c.launch(func() {
-		c.log.Info("joins the cluster of a member that called", "addr", i.Addr)
-		c.tell()
-		if _, err := c.me().list.Join([]string{i.Addr}); err != nil {
-			c.log.Debug("join failed", "addr", i.Addr, "error", err)
+	u.identity.changeLocked(adopt(ours, i.From))
+	u.life.launch(func() {
+		u.log.Info("joins the cluster of a member that called", "addr", i.Addr)
+		u.tell()
+		if _, err := u.net.me().list.Join([]string{i.Addr}); err != nil {
+			u.log.Debug("join failed", "addr", i.Addr, "error", err)
 		}
 	})
 }
 
 // Merge makes this member's cluster and the one of the member at seed, HOST[:PORT], one cluster.
-func (c *Cluster) Merge(ctx context.Context, text string) error {
+func (c *Cluster) Merge(ctx context.Context, seed string) error { return c.unifier.merge(ctx, seed) }
+
+func (u *unifier) merge(ctx context.Context, text string) error {
 	host, port, err := SplitSeed(text)
 	if err != nil {
 		return fmt.Errorf("seed %q: %w", text, err)
 	}
-	addrs, err := c.contacts.lookup(ctx, host)
+	addrs, err := u.resolver.lookup(ctx, host)
 	if err != nil {
 		return fmt.Errorf("merge with the cluster of %s: %w", text, err)
 	}
 	err = fmt.Errorf("%s has no address", host)
 	for _, a := range addrs {
 		for {
-			if _, err = c.reach(netip.AddrPortFrom(a.Unmap(), port), true, maxCalls); err == nil {
+			if _, err = u.reach(netip.AddrPortFrom(a.Unmap(), port), true, maxCalls); err == nil {
 				return nil
 			}
 			if !errors.Is(err, errOtherCluster) {

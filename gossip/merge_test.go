@@ -298,7 +298,7 @@ func TestNameOfAllHosts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			m.contacts.lookup = func(context.Context, string) (addrs []netip.Addr, err error) {
+			m.resolver.lookup = func(context.Context, string) (addrs []netip.Addr, err error) {
 				for _, a := range []string{addrA, addrB, addrC, addrD} {
 					addrs = append(addrs, netip.MustParseAddrPort(a).Addr())
 				}
@@ -322,7 +322,7 @@ func TestInvitationsDoNotPileUp(t *testing.T) {
 		synctest.Wait()
 		before, ours := runtime.NumGoroutine(), clusterOf(a)
 		for range 10_000 {
-			a.deliver(wire.Invite{From: wire.Cluster{ID: "0123456789abcdef"}, To: ours, Addr: addrB}.Encode("b-0123456789abcdef"))
+			a.receiver.deliver(wire.Invite{From: wire.Cluster{ID: "0123456789abcdef"}, To: ours, Addr: addrB}.Encode("b-0123456789abcdef"))
 		}
 		synctest.Wait()
 		if n := runtime.NumGoroutine() - before; n > 100 {

@@ -127,7 +127,7 @@ func TestOverloadedRelayDies(t *testing.T) {
 		within(t, time.Minute, "ready", ready(a, relay, other))
 		end := overload{lag: 8 * time.Second}.impose(w, relay)
 		within(t, time.Hour, "the relay has slack", func() bool {
-			return slices.ContainsFunc(a.peers(), func(p *peer) bool { return p.Node == "b" && p.slack.get() >= time.Minute })
+			return slices.ContainsFunc(a.roster.peers(), func(p *peer) bool { return p.Node == "b" && p.slack.get() >= time.Minute })
 		})
 		w.net.Kill(relay.addr)
 		end()

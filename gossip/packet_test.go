@@ -51,10 +51,10 @@ func slowMerge(t *testing.T, phase time.Duration, probes bool) {
 		b.replica.mu.Unlock()
 		a.put("flows", key(0), value(0))
 		within(t, time.Second, "the merge has begun", func() bool { return !b.Idle() })
-		if calling("receive", b.peers()[0]) != 1 {
+		if calling("receive", b.dispatcher) != 1 {
 			t.Error("the reader has left the merge to another goroutine")
 		}
-		if p, began := b.peers()[0], time.Now(); probes && (b.ping(p.name, p.addr) != nil || time.Since(began) > 10*lan.Jitter) {
+		if p, began := b.roster.peers()[0], time.Now(); probes && (b.net.ping(p.name, p.addr) != nil || time.Since(began) > 10*lan.Jitter) {
 			t.Error("the answer to a probe had to wait")
 		}
 
@@ -71,7 +71,7 @@ func slowMerge(t *testing.T, phase time.Duration, probes bool) {
 		}
 		close(gate)
 		within(t, time.Second, "equal", same("flows", a, b))
-		if n := calling("readPackets", b.Cluster); n != 1 {
+		if n := calling("readPackets", b.receiver); n != 1 {
 			t.Errorf("%d goroutines read packets", n)
 		}
 	})
@@ -91,8 +91,8 @@ func TestProbeOvertakesMerges(t *testing.T) {
 			a.put("flows", key(i), value(i))
 			<-time.After(2 * coalesce)
 		}
-		p, began := a.peers()[0], time.Now()
-		if err := a.ping(p.name, p.addr); err != nil || time.Since(began) > merge {
+		p, began := a.roster.peers()[0], time.Now()
+		if err := a.net.ping(p.name, p.addr); err != nil || time.Since(began) > merge {
 			t.Errorf("a probe took %v: %v", time.Since(began), err)
 		}
 	})
@@ -122,10 +122,10 @@ func TestHangingDialHoldsUpNoPackets(t *testing.T) {
 		<-time.After(20*time.Second + swim.ProbeInterval/10)
 		hang.Store(true)
 		var batch wire.BatchWriter
-		batch.Reset(a.me().name, &flows)
+		batch.Reset(a.net.me().name, &flows)
 		batch.AddEntry(0, crdt.Entry{Key: key(0), Value: value(0), Version: crdt.Version{Member: "a"}}, bulkBytes)
 		frame := batch.Encode(wire.Protocol, 1, true, 0) // it asks for an acknowledgement by stream
-		if _, err := a.writePacket(swim.PacketWith(frame, a.cfg.Cluster, nil), memberlist.Address{Addr: addrB}); err != nil {
+		if _, err := a.net.writePacket(swim.PacketWith(frame, a.cfg.Cluster, nil), memberlist.Address{Addr: addrB}); err != nil {
 			t.Fatal(err)
 		}
 		<-time.After(10 * lan.Jitter)
@@ -142,7 +142,7 @@ func TestCloseAfterFailedMove(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.move(transport.Choice{}) // no address
-	<-c.fatal
+	<-c.life.fatal
 	if err := c.Close(); err != nil { // it waits for the reader of packets
 		t.Error(err)
 	}

@@ -26,8 +26,13 @@ var errStalled = errors.New("the member acknowledges nothing")
 // peer is what serves one other member for as long as memberlist takes it for alive: its
 // queues, what is on its way to it, and the sessions with it.
 type peer struct {
+	*env
+	net     *endpoint
+	replica Replica
+	maps    *localMaps
+	rounds  *rounds
+
 	wire.Meta
-	c      *courier
 	name   string // in memberlist
 	addr   string
 	node   *memberlist.Node // our copy
@@ -53,7 +58,7 @@ type peer struct {
 	exchanging chan struct{} // holds a token while an exchange with it runs
 	asking     chan struct{} // holds a token for each ask of it that is under way
 	answering  atomic.Int32  // its asks that are being answered
-	knows      uint64        // localMaps.changes as of this member's latest report that it answered; guarded by knowledge.mu
+	knows      uint64        // localMaps.changes as of this member's latest report that it answered; under the guard
 
 	flights flights
 	look    *time.Timer         // wakes spreader to look after flights
@@ -69,32 +74,33 @@ type peer struct {
 	sessions map[*localMap]*session
 }
 
-func newPeer(c *courier, m wire.Meta, node memberlist.Node) *peer {
+func (di *dispatcher) newPeer(m wire.Meta, node memberlist.Node) *peer {
 	p := &peer{
+		env: di.env, net: di.net, replica: di.replica, maps: di.maps, rounds: di.rounds,
+
 		Meta:       m,
-		c:          c,
 		name:       m.Name(),
 		addr:       node.Address(),
 		node:       &node,
 		slack:      new(slack),
-		in:         newInbox(c.maps.inboxLimit(), &c.inboxBytes),
-		asked:      newInbox(c.maps.inboxLimit(), &c.inboxBytes),
+		in:         newInbox(di.maps.inboxLimit(), &di.inboxBytes),
+		asked:      newInbox(di.maps.inboxLimit(), &di.inboxBytes),
 		exchanging: make(chan struct{}, 1),
 		asking:     make(chan struct{}, maxAnswering),
 		flights:    flights{bySeq: make(map[uint64]*flight)},
 		window:     semaphore.NewWeighted(rumorWindow),
 		sessions:   make(map[*localMap]*session),
 	}
-	p.ctx, p.cancel = context.WithCancel(c.ctx)
-	p.spreader = worker{launch: c.launch, work: p.spread}
+	p.ctx, p.cancel = context.WithCancel(di.life.ctx)
+	p.spreader = worker{launch: di.life.launch, work: p.spread}
 	p.look = time.AfterFunc(resendAfter, func() {
 		p.looking.Store(false)
 		p.spreader.wake()
 	})
-	p.merger = worker{launch: c.launch, work: func() { p.receiveFrom(p.in) }}
-	p.answerer = worker{launch: c.launch, work: func() { p.receiveFrom(p.asked) }}
-	p.announcer = worker{launch: c.launch, work: p.announce}
-	p.prober = worker{launch: c.launch, work: p.probe}
+	p.merger = worker{launch: di.life.launch, work: func() { di.receiveFrom(p, p.in) }}
+	p.answerer = worker{launch: di.life.launch, work: func() { di.receiveFrom(p, p.asked) }}
+	p.announcer = worker{launch: di.life.launch, work: func() { di.antiEntropy.announce(p) }}
+	p.prober = worker{launch: di.life.launch, work: func() { di.antiEntropy.probe(p) }}
 	return p
 }
 
@@ -146,7 +152,7 @@ func (p *peer) isStalled() bool {
 // offer queues slots of a map. If the member is stalled, it drops and counts them.
 func (p *peer) offer(lane int, local *localMap, slots []crdt.Slot, resend bool) {
 	if p.isStalled() {
-		p.c.counters.rumorsDropped.Add(uint64(len(slots)))
+		p.counters.rumorsDropped.Add(uint64(len(slots)))
 		return
 	}
 	p.out.put(lane, local, slots, resend)

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
@@ -23,56 +24,70 @@ type strangerFrame struct {
 	arrived time.Time
 }
 
+// receiver reads packets, and finds the member that sent a frame.
+type receiver struct {
+	*env
+	mu         *guard
+	life       *lifecycle
+	net        *endpoint
+	replica    Replica
+	members    *members
+	unifier    *unifier
+	dispatcher *dispatcher
+
+	listPackets chan *memberlist.Packet // from readPackets to memberlist
+	readerAway  atomic.Bool             // readPackets merges, and no other goroutine reads
+	strangers   []strangerFrame         // frames whose senders are not members yet; guarded by mu
+}
+
 // deliver takes one frame from the network. It owns frame and never blocks.
-func (c *Cluster) deliver(frame []byte) {
-	if p, f := c.open(frame); p != nil {
-		c.discard(p.Node, f.Kind, p.accept(f))
+func (rc *receiver) deliver(frame []byte) {
+	if p, f := rc.open(frame); p != nil {
+		rc.dispatcher.discard(p.Node, f.Kind, rc.dispatcher.accept(p, f))
 	}
 }
 
 // open returns a frame and the member that sent it. Here a received entry begins its way. If the frame
 // is of no member, open handles it and returns nil. It owns frame and never blocks.
-func (c *Cluster) open(frame []byte) (*peer, wire.Frame) {
-	if !c.running.Load() {
+func (rc *receiver) open(frame []byte) (*peer, wire.Frame) {
+	if !rc.life.running.Load() {
 		return nil, wire.Frame{}
 	}
-	c.counters.framesIn.Add(1)
-	c.counters.bytesIn.Add(uint64(len(frame)))
-	d := c.decoders.Get().(*wire.Decoder)
-	f, err := d.Open(frame)
-	c.putDecoder(d)
+	rc.counters.framesIn.Add(1)
+	rc.counters.bytesIn.Add(uint64(len(frame)))
+	f, err := rc.dispatcher.openFrame(frame)
 	if err != nil {
-		c.discard("", f.Kind, err)
+		rc.dispatcher.discard("", f.Kind, err)
 		return nil, f
 	}
-	c.mu.Lock()
-	if f.Sender == c.members.self {
-		c.mu.Unlock()
+	rc.mu.Lock()
+	if f.Sender == rc.members.self {
+		rc.mu.Unlock()
 		return nil, f // a push/pull with ourselves
 	}
 	if f.Kind == wire.KindInvite {
 		message, err := new(wire.Decoder).Decode(f)
 		if err == nil {
-			c.invitedLocked(message.(wire.Invite))
+			rc.unifier.invitedLocked(message.(wire.Invite))
 		}
-		c.mu.Unlock()
-		c.discard("", f.Kind, err)
+		rc.mu.Unlock()
+		rc.dispatcher.discard("", f.Kind, err)
 		return nil, f
 	}
-	r := c.members.byName[f.Sender]
+	r := rc.members.byName[f.Sender]
 	if r != nil {
-		r.heard = c.cfg.Boot()
+		r.heard = rc.cfg.Boot()
 	}
 	if r == nil || r.peer == nil {
-		c.shelveLocked(f)
-		c.mu.Unlock()
+		rc.shelveLocked(f)
+		rc.mu.Unlock()
 		return nil, f
 	}
 	p := r.peer
 	if r.state == StateSuspect {
-		r.clear(c.cfg.Now())
+		r.clear(rc.cfg.Now())
 	}
-	c.mu.Unlock()
+	rc.mu.Unlock()
 	if p.heard() {
 		p.requestExchange()
 	}
@@ -80,46 +95,64 @@ func (c *Cluster) open(frame []byte) (*peer, wire.Frame) {
 }
 
 // shelveLocked keeps the frame of a sender that is no member, for strangerWait.
-func (c *courier) shelveLocked(f wire.Frame) {
+func (rc *receiver) shelveLocked(f wire.Frame) {
 	now := time.Now()
-	kept, size := c.members.strangers[:0], f.Bytes
-	for _, s := range c.members.strangers {
+	kept, size := rc.strangers[:0], f.Bytes
+	for _, s := range rc.strangers {
 		if now.Sub(s.arrived) < strangerWait {
 			kept = append(kept, s)
 			size += s.frame.Bytes
 		}
 	}
-	c.counters.strangerFrames.Add(uint64(len(c.members.strangers) - len(kept)))
-	clear(c.members.strangers[len(kept):])
-	c.members.strangers = kept
+	rc.counters.strangerFrames.Add(uint64(len(rc.strangers) - len(kept)))
+	clear(rc.strangers[len(kept):])
+	rc.strangers = kept
 	if len(kept) >= maxStrangers || size > maxStrangerBytes {
-		c.counters.strangerFrames.Add(1)
+		rc.counters.strangerFrames.Add(1)
 		return
 	}
-	c.members.strangers = append(c.members.strangers, strangerFrame{f, now})
+	rc.strangers = append(rc.strangers, strangerFrame{f, now})
 }
 
 // admitLocked delivers what a new member sent before it was known.
-func (c *courier) admitLocked(p *peer) {
-	kept := c.members.strangers[:0]
-	for _, s := range c.members.strangers {
+func (rc *receiver) admitLocked(p *peer) {
+	kept := rc.strangers[:0]
+	for _, s := range rc.strangers {
 		if s.frame.Sender != p.name {
 			kept = append(kept, s)
-		} else if err := p.accept(s.frame); err != nil {
-			c.noteLocked(func() { c.discard(p.Node, s.frame.Kind, err) })
+		} else if err := rc.dispatcher.accept(p, s.frame); err != nil {
+			rc.mu.afterUnlock(func() { rc.dispatcher.discard(p.Node, s.frame.Kind, err) })
 		}
 	}
-	clear(c.members.strangers[len(kept):])
-	c.members.strangers = kept
+	clear(rc.strangers[len(kept):])
+	rc.strangers = kept
+}
+
+// dispatcher decodes the frames of living members, and passes each message to the part that handles it.
+type dispatcher struct {
+	*env
+	life        *lifecycle
+	net         *endpoint
+	replica     Replica
+	maps        *localMaps
+	rounds      *rounds
+	readiness   *readiness
+	reports     *reports
+	queries     *queries
+	antiEntropy *antiEntropy
+	paths       *pathChecker
+
+	decoders   sync.Pool    // of *wire.Decoder
+	inboxBytes atomic.Int64 // that wait, see inbox
 }
 
 // accept handles acknowledgements at once, because they release credit, and queues the
 // rest. The caller passes the error to discard, without locks.
-func (p *peer) accept(f wire.Frame) error {
+func (di *dispatcher) accept(p *peer, f wire.Frame) error {
 	switch f.Kind {
 	case wire.KindAck, wire.KindGoodbye:
-		d := p.c.decoders.Get().(*wire.Decoder)
-		defer p.c.putDecoder(d)
+		d := di.decoders.Get().(*wire.Decoder)
+		defer di.putDecoder(d)
 		message, err := d.Decode(f)
 		if err != nil {
 			return err
@@ -141,30 +174,37 @@ func (p *peer) accept(f wire.Frame) error {
 			in, receiver = p.in, &p.merger
 		}
 		if !in.put(f) {
-			p.c.counters.inboxDropped.Add(1)
+			di.counters.inboxDropped.Add(1)
 		}
 		receiver.wake()
 	}
 	return nil
 }
 
+// openFrame checks a frame and reads its header.
+func (di *dispatcher) openFrame(frame []byte) (wire.Frame, error) {
+	d := di.decoders.Get().(*wire.Decoder)
+	defer di.putDecoder(d)
+	return d.Open(frame)
+}
+
 // putDecoder gives a decoder back to the pool.
-func (c *courier) putDecoder(d *wire.Decoder) {
+func (di *dispatcher) putDecoder(d *wire.Decoder) {
 	d.Forget()
-	c.decoders.Put(d)
+	di.decoders.Put(d)
 }
 
 // discard counts a frame that cannot be decoded, unless err is nil. Do not hold a lock: a log may be slow.
-func (c *courier) discard(node string, k wire.Kind, err error) {
+func (di *dispatcher) discard(node string, k wire.Kind, err error) {
 	if err == nil {
 		return
 	}
 	if errors.Is(err, wire.ErrUnknownKind) {
-		c.counters.unknownFrames.Add(1)
+		di.counters.unknownFrames.Add(1)
 	} else {
-		c.counters.malformed.Add(1)
+		di.counters.malformed.Add(1)
 	}
-	c.log.Debug("frame dropped", "member", node, "kind", int(k), "error", err)
+	di.log.Debug("frame dropped", "member", node, "kind", int(k), "error", err)
 }
 
 // acks are batches of one member that are merged and not acknowledged yet.
@@ -172,14 +212,14 @@ type acks struct{ packet, stream []uint64 }
 
 // receiveFrom handles the frames that wait in an inbox, in order. Entries have an inbox of their
 // own, so that all else does not wait behind them.
-func (p *peer) receiveFrom(in *inbox) {
+func (di *dispatcher) receiveFrom(p *peer, in *inbox) {
 	var done acks
 	for p.ctx.Err() == nil {
 		f, ok := in.take()
 		if !ok {
 			break
 		}
-		p.handle(f, &done)
+		di.handle(p, f, &done)
 		// Acknowledge half a window of stream frames, so that the member can go on sending.
 		if len(done.stream) >= 4 || len(done.packet) >= maxPackets/4 {
 			p.acknowledge(&done)
@@ -189,15 +229,15 @@ func (p *peer) receiveFrom(in *inbox) {
 }
 
 // receive is receiveFrom for one frame that is in no inbox.
-func (p *peer) receive(f wire.Frame) {
+func (di *dispatcher) receive(p *peer, f wire.Frame) {
 	var done acks
-	p.handle(f, &done)
+	di.handle(p, f, &done)
 	p.acknowledge(&done)
 }
 
 func (p *peer) acknowledge(done *acks) {
 	if len(done.packet) > 0 {
-		_ = p.sendPacket(wire.Ack(done.packet).Encode(p.c.me().name)) // counted; the sender sends again
+		_ = p.sendPacket(wire.Ack(done.packet).Encode(p.net.me().name)) // counted; the sender sends again
 	}
 	if len(done.stream) > 0 {
 		_ = p.sendMessage(wire.Ack(done.stream)) // counted; the sender gives up in time
@@ -206,17 +246,17 @@ func (p *peer) acknowledge(done *acks) {
 }
 
 // handle decodes one frame and passes its message on.
-func (p *peer) handle(f wire.Frame, done *acks) {
-	d := p.c.decoders.Get().(*wire.Decoder)
-	defer p.c.putDecoder(d)
+func (di *dispatcher) handle(p *peer, f wire.Frame, done *acks) {
+	d := di.decoders.Get().(*wire.Decoder)
+	defer di.putDecoder(d)
 	message, err := d.Decode(f)
 	if err != nil {
-		p.c.discard(p.Node, f.Kind, err)
+		di.discard(p.Node, f.Kind, err)
 		return
 	}
 	switch m := message.(type) {
 	case *wire.Batch:
-		p.merge(m)
+		di.merge(p, m)
 		switch {
 		case m.Seq == 0:
 		case m.Stream:
@@ -225,61 +265,60 @@ func (p *peer) handle(f wire.Frame, done *acks) {
 			done.packet = append(done.packet, m.Seq)
 		}
 	case wire.State:
-		p.handleState(m)
+		di.antiEntropy.handleState(p, m)
 	case wire.SyncStart:
-		p.handleSyncStart(m)
+		di.antiEntropy.handleSyncStart(p, m)
 	case wire.SyncRefuse:
 		p.withSession(m.Session, func(s *session) { s.cancel(errors.New("refused: " + m.Reason)) })
 	case wire.SyncMessage:
 		p.withSession(m.InSession(), func(s *session) { s.got(m) })
 	case wire.Ways:
-		p.learnWays(m)
+		di.paths.learnWays(p, m)
 	case wire.Ask:
-		p.handleAsk(m)
+		di.queries.handleAsk(p, m)
 	case wire.Answer:
-		p.c.answers.deliver(p, m.Nonce, m)
+		di.queries.answers.deliver(p, m.Nonce, m)
 	}
 }
 
 // merge passes a batch to the replica. A batch that cannot be merged is counted, and still
 // acknowledged, because sending it again would not help.
-func (p *peer) merge(b *wire.Batch) {
-	c := p.c
+func (di *dispatcher) merge(p *peer, b *wire.Batch) {
 	incomplete := func() { // without the batch, the session must not complete
 		if b.Session != 0 {
 			p.withSession(b.Session, func(s *session) { s.cancel(errors.New("a batch was not merged")) })
 		}
 	}
 	if p.Protocol == wire.Protocol2 {
-		b.Type = p.typeOf(b.Name)
+		b.Type = di.reports.typeOf(p, b.Name)
 	}
-	m := c.exchanged(b.Map)
+	m := di.maps.exchanged(b.Map)
 	if m == nil {
 		incomplete()
-		if c.maps.find(b.Name) == nil {
-			c.counters.unknownMaps.Add(1)
+		if di.maps.find(b.Name) == nil {
+			di.counters.unknownMaps.Add(1)
 			return
 		}
-		c.counters.shapeRefused.Add(1)
+		di.counters.shapeRefused.Add(1)
 		p.requestExchange() // tells both members the other one's shape
 		return
 	}
 	var deleted []crdt.Entry
 	if err := m.use(func() (err error) {
-		deleted, err = c.replica.Merge(p.ctx, m.Name, Sender{p.Node, p.joins(m), c.merging(m)}, b.Entries)
+		deleted, err = di.replica.Merge(p.ctx, m.Name, Sender{p.Node, di.readiness.joins(p, m), di.readiness.merging(m)}, b.Entries)
 		return err
 	}); err != nil {
 		incomplete()
 		if p.ctx.Err() == nil {
-			c.counters.mergeErrors.Add(1)
-			c.log.Debug("batch not merged", "map", m.Name, "member", p.Node, "error", err)
+			di.counters.mergeErrors.Add(1)
+			di.log.Debug("batch not merged", "map", m.Name, "member", p.Node, "error", err)
 		}
 		return
 	}
 	p.returnDeleted(m, deleted)
-	c.counters.entriesIn.Add(uint64(len(b.Entries)))
+	di.counters.entriesIn.Add(uint64(len(b.Entries)))
 	if b.Session != 0 {
-		c.counters.syncEntriesIn.Add(uint64(len(b.Entries)))
+		di.counters.syncEntriesIn.Add(uint64(len(b.Entries)))
 		p.withSession(b.Session, (*session).progress)
 	}
 }
@@ -290,11 +329,10 @@ func (p *peer) returnDeleted(m *localMap, deleted []crdt.Entry) {
 	if len(deleted) == 0 {
 		return
 	}
-	c := p.c
-	batch := c.writers.Get().(*wire.BatchWriter)
-	defer c.writers.Put(batch)
+	batch := p.writers.Get().(*wire.BatchWriter)
+	defer p.writers.Put(batch)
 	for len(deleted) > 0 {
-		batch.Reset(c.me().name, &m.Map)
+		batch.Reset(p.net.me().name, &m.Map)
 		for len(deleted) > 0 && batch.AddEntry(0, deleted[0], bulkBytes) {
 			deleted = deleted[1:]
 		}

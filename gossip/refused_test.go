@@ -35,7 +35,7 @@ func TestRefusedAsItJoins(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		w.start("a", addrA, func(c *Config) { patient()(c); c.Keyring = [][]byte{bytes.Repeat([]byte{1}, 32)} })
 		b := w.start("b", addrB, patient(addrA))
-		within(t, 10*time.Second, "b knows why", func() bool { return b.refusedSenders.why("10.0.0.1", b.cfg.Now()) == encrypted })
+		within(t, 10*time.Second, "b knows why", func() bool { return b.net.refused.why("10.0.0.1", b.cfg.Now()) == encrypted })
 	})
 }
 
@@ -53,12 +53,12 @@ func TestRefusedAfterItLeft(t *testing.T) {
 		}
 		w.kill(b)
 		within(t, time.Minute, "b has left", func() bool { return stateOf(a, "b") == StateLeft })
-		if got := a.backRefused(); len(got) != 0 {
+		if got := a.paths.backRefused(); len(got) != 0 {
 			t.Errorf("b is down, and a says %+v", got)
 		}
 		w.start("b", addrB, with(2))
 		want := []Way{{Node: "b", Addr: addrB, Fault: OtherKey, Refused: otherKey}}
-		within(t, time.Minute, "a says why b is not back", func() bool { return reflect.DeepEqual(a.backRefused(), want) })
+		within(t, time.Minute, "a says why b is not back", func() bool { return reflect.DeepEqual(a.paths.backRefused(), want) })
 	})
 }
 
@@ -69,15 +69,15 @@ func TestWayOfReturned(t *testing.T) {
 		within(t, time.Minute, "two members", w.sees(2))
 		w.net.Partition([]string{addrA}, []string{addrB})
 		within(t, time.Minute, "b is lost", func() bool { return stateOf(a, "b") == StateDead })
-		name := b.me().name
-		a.mu.Lock()
-		a.contacts.wayOf(name).checked = true
-		a.mu.Unlock()
+		name := b.net.me().name
+		a.Cluster.mu.Lock()
+		a.paths.wayOf(name).checked = true
+		a.Cluster.mu.Unlock()
 		w.net.Heal()
 		within(t, time.Minute, "b is back", func() bool { return stateOf(a, "b") == StateAlive })
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		if a.contacts.ways[name] != nil {
+		a.Cluster.mu.Lock()
+		defer a.Cluster.mu.Unlock()
+		if a.paths.ways[name] != nil {
 			t.Error("a keeps what was wrong while b was lost")
 		}
 	})

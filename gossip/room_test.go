@@ -74,13 +74,13 @@ func TestHostileStates(t *testing.T) {
 		within(t, time.Minute, "told", func() bool { return told(b, "a", "flows") == Room{MaxEntries: 1000, Waiting: 3} })
 		send := func(frame []byte) {
 			t.Helper()
-			if err := a.me().list.SendReliable(a.peers()[0].node, frame); err != nil {
+			if err := a.net.me().list.SendReliable(a.roster.peers()[0].node, frame); err != nil {
 				t.Fatal(err)
 			}
 		}
-		send(oneMap(a.me().name, 1<<40, 1, -5, 6))
+		send(oneMap(a.net.me().name, 1<<40, 1, -5, 6))
 		within(t, time.Second, "counted", func() bool { return b.Stats().Malformed == 1 })
-		send(oneMap(a.me().name, 1, 1, 5, 6)) // an old one, overtaken by newer ones
+		send(oneMap(a.net.me().name, 1, 1, 5, 6)) // an old one, overtaken by newer ones
 		<-time.After(time.Second)
 		if got := told(b, "a", "flows"); got != (Room{MaxEntries: 1000, Waiting: 3}) {
 			t.Errorf("b believes %+v", got)
@@ -88,7 +88,7 @@ func TestHostileStates(t *testing.T) {
 		a.put("flows", key(1), value(1))
 		within(t, 20*time.Millisecond, "spread", same("flows", a, b))
 		// Of a map that b does not have nothing is made.
-		send(oneMap(a.me().name, 1<<40, 1, 5, 6))
+		send(oneMap(a.net.me().name, 1<<40, 1, 5, 6))
 		within(t, time.Second, "taken", func() bool { return told(b, "a", "x") == Room{MaxEntries: 5, Waiting: 6} })
 		if ok, _ := b.Filled("x"); ok || len(b.Conflicts()) > 0 {
 			t.Errorf("filled with a map that is not here; conflicts %q", b.Conflicts())

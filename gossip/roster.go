@@ -2,9 +2,7 @@ package gossip
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
-	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -23,41 +21,30 @@ type (
 	Gone = wire.Gone
 )
 
+// roster says which members live, and keeps the records of those that are gone.
+type roster struct {
+	*env
+	mu        *guard
+	members   *members
+	maps      *localMaps
+	contacts  *contacts
+	identity  *identity
+	readiness *readiness
+}
+
 // SetParts sets how this member takes part in the maps of its configuration. Other members learn it
 // when they next ask, see proofLoop. Of more than 1024 maps, and of several parts in one map, the
 // first ones count. SetParts does not block.
-func (k *knowledge) SetParts(parts []Part) {
+func (c *Cluster) SetParts(parts []Part) {
 	byName := make(map[string]Part, len(parts))
 	for _, p := range parts {
 		if _, twice := byName[p.Map]; !twice && len(byName) < wire.MaxMaps {
 			byName[p.Map] = p
 		}
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.maps.parts = byName
-}
-
-// askRoster asks the member for its Roster. A member of a released version answers a part of it, or
-// errUnknownAsk.
-func (p *peer) askRoster() (wire.Roster, error) {
-	ask := wire.EncodeHoldingsAsk(p.isOverdue())
-	if !p.earlier.Load() {
-		body, err := p.ask(p.ctx, wire.AskRoster, ask)
-		if err == nil {
-			return wire.DecodeRoster(body)
-		}
-		if !errors.Is(err, errUnknownAsk) {
-			return wire.Roster{}, err
-		}
-		p.earlier.Store(true)
-	}
-	body, err := p.ask(p.ctx, wire.AskHoldings, ask)
-	if err != nil {
-		return wire.Roster{}, err
-	}
-	holdings, err := wire.DecodeHoldings(body)
-	return wire.Roster{Holdings: holdings}, err
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.maps.parts = byName
 }
 
 // parts returns member.parts by the member's answer.
@@ -72,35 +59,23 @@ func (p *peer) parts(theirs wire.Roster) map[string]Part {
 	return parts
 }
 
-func (c *courier) replyHoldings(ctx context.Context) ([]byte, error) {
-	h, err := c.holdings(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return h.Encode(), nil
-}
-
-func (p *peer) replyRoster(ctx context.Context) ([]byte, error) {
-	c := p.c
-	h, err := c.holdings(ctx)
-	if err != nil {
-		return nil, err
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// rosterFor returns this member's encoded wire.Roster for the member.
+func (ro *roster) rosterFor(p *peer, h wire.Holdings) []byte {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
 	s := wire.Roster{Holdings: h}
-	for _, part := range c.maps.parts {
+	for _, part := range ro.maps.parts {
 		s.Parts = append(s.Parts, part)
 	}
-	for _, r := range c.members.latestGone() {
-		if c.awaitsLocked(r) {
+	for _, r := range ro.members.latestGone() {
+		if ro.members.awaits(r) {
 			s.Gone = append(s.Gone, r.asGone())
 		}
 	}
-	if r := c.members.of(p); r != nil {
+	if r := ro.members.of(p); r != nil {
 		s.Gone = slices.Concat(r.objections(), s.Gone)
 	}
-	return s.Encode(), nil
+	return s.Encode()
 }
 
 // objections returns what contradicts the member's last roster. A released version is not told that a name dropped a dead
@@ -109,38 +84,29 @@ func (r *member) objections() []Gone {
 	return slices.DeleteFunc(slices.Clone(r.disputed), func(g Gone) bool { return g.State == StateDead && !wire.KnowsPast(r.name) })
 }
 
-// askPast takes over the members that the cluster has forgotten, from the first member that can tell. Else one that
-// returns after all others were replaced would make them miss the members of its time.
-func (p *peer) askPast() {
-	c := p.c
-	c.mu.Lock()
-	asked := c.members.askedPast
-	c.mu.Unlock()
-	if asked || !wire.KnowsPast(p.name) || p.askedPast.Swap(true) {
-		return
-	}
-	body, err := p.ask(p.ctx, wire.AskPast, nil)
-	if err != nil {
-		p.askedPast.Store(false)
-		return
-	}
-	past, err := wire.DecodePast(body)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if err == nil && len(past) > 0 { // else that member may be new itself
-		c.members.askedPast = true
-		c.learnPastLocked(past)
-	}
+// hasPast reports whether another member has told its past members.
+func (ro *roster) hasPast() bool {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	return ro.members.askedPast
+}
+
+// takePast takes over the past members that another member has told.
+func (ro *roster) takePast(past wire.Past) {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	ro.members.askedPast = true
+	ro.members.learnPast(past)
 }
 
 // replyPast includes the members that are about to be forgotten.
-func (k *knowledge) replyPast() []byte {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	past := maps.Clone(k.members.past)
+func (ro *roster) replyPast() []byte {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	past := maps.Clone(ro.members.past)
 	var recent wire.Past
-	for _, r := range k.members.latestGone() {
-		if !k.awaitsLocked(r) {
+	for _, r := range ro.members.latestGone() {
+		if !ro.members.awaits(r) {
 			recent = append(recent, pastOf(r.asGone()))
 		}
 	}
@@ -148,14 +114,14 @@ func (k *knowledge) replyPast() []byte {
 	return past.list().Encode()
 }
 
-// learnPastLocked takes over past members, but for those that live.
-func (k *knowledge) learnPastLocked(past wire.Past) {
-	k.members.past.add(past...)
-	for _, r := range k.members.byName {
+// learnPast takes over past members, but for those that live.
+func (m *members) learnPast(past wire.Past) {
+	m.past.add(past...)
+	for _, r := range m.byName {
 		if !r.gone() {
-			delete(k.members.past, wire.PastID(r.Node))
-		} else if k.awaitsLocked(r) {
-			g := k.members.past.amend(r.asGone())
+			delete(m.past, wire.PastID(r.Node))
+		} else if m.awaits(r) {
+			g := m.past.amend(r.asGone())
 			r.state, r.removed = g.State, g.Removed
 		}
 	}
@@ -181,83 +147,83 @@ type savedMember struct {
 	ListedBy string `json:"listed_by,omitempty"`
 }
 
-// savedLocked returns what a later run must know of the others, so that it misses those that it does
+// saved returns what a later run must know of the others, so that it misses those that it does
 // not meet. The living ones count as dead from now on.
-func (k *knowledge) savedLocked() (saved []savedMember) {
+func (m *members) saved() (saved []savedMember) {
 	add := func(r *member, state string, since time.Time) {
 		saved = append(saved, savedMember{r.Node, r.BootID, r.Start, r.Version, r.Zone, r.addr, state, since, r.removed, r.listedBy})
 	}
-	for _, r := range k.members.latestGone() {
+	for _, r := range m.latestGone() {
 		add(r, r.state, r.since)
 	}
-	for _, r := range k.members.byName {
-		if r.peer != nil && r.Node != k.cfg.Node {
-			add(r, StateDead, k.cfg.Now())
+	for _, r := range m.byName {
+		if r.peer != nil && r.Node != m.cfg.Node {
+			add(r, StateDead, m.cfg.Now())
 		}
 	}
 	slices.SortFunc(saved, func(a, b savedMember) int { return cmp.Compare(a.Node, b.Node) })
 	return saved
 }
 
-// restoreGoneLocked reads what savedLocked and savedPastLocked returned in an earlier run.
-func (k *knowledge) restoreGoneLocked(identity []byte) {
+// restoreGoneLocked reads what saved and savedPast returned in an earlier run.
+func (ro *roster) restoreGoneLocked(identity []byte) {
 	var s savedIdentity
 	_ = json.Unmarshal(identity, &s)   // empty: there was none
 	past, _ := wire.DecodePast(s.Past) // releases saved none
-	k.members.past.add(past...)
-	k.maps.filledBefore = s.Filled
+	ro.members.past.add(past...)
+	ro.maps.filledBefore = s.Filled
 	for _, m := range s.Members {
-		if m.Node != k.cfg.Node {
+		if m.Node != ro.cfg.Node {
 			meta := wire.Meta{Protocol: wire.Protocol, Node: m.Node, BootID: m.BootID, Start: m.Start, Version: m.Version, Zone: m.Zone}
-			k.addGoneLocked(Gone{Meta: meta, Addr: m.Addr, State: m.State, Since: m.Since, Removed: m.Removed}).listedBy = m.ListedBy
+			ro.addGoneLocked(Gone{Meta: meta, Addr: m.Addr, State: m.State, Since: m.Since, Removed: m.Removed}).listedBy = m.ListedBy
 		}
 	}
-	k.forgetMembersLocked()
+	ro.members.forgetGone()
 }
 
-// savedPastLocked returns the members that were forgotten, for a later run.
-func (k *knowledge) savedPastLocked() []byte {
-	if len(k.members.past) == 0 {
+// savedPast returns the members that were forgotten, for a later run.
+func (m *members) savedPast() []byte {
+	if len(m.past) == 0 {
 		return nil
 	}
-	return k.members.past.list().Encode()
+	return m.past.list().Encode()
 }
 
 // addGoneLocked makes the record of a member that this run has not met.
-func (k *knowledge) addGoneLocked(g Gone) *member {
-	r := &member{Meta: g.Meta, name: g.Name(), addr: g.Addr, state: g.State, since: earliest(g.Since, k.cfg.Now()), removed: g.Removed,
+func (ro *roster) addGoneLocked(g Gone) *member {
+	r := &member{Meta: g.Meta, name: g.Name(), addr: g.Addr, state: g.State, since: earliest(g.Since, ro.cfg.Now()), removed: g.Removed,
 		maps: make(map[string]wire.MapState), equal: make(map[string]int64)}
-	k.members.byName[r.name] = r
+	ro.members.byName[r.name] = r
 	if r.removed {
-		k.contacts.dismiss(r.Node)
+		ro.contacts.dismiss(r.Node)
 	}
 	return r
 }
 
 // learnGoneLocked takes over what another member knows of members that are gone. What this member sees for itself
 // counts more. It returns the members that the other one awaits, and that are known here to have left or to be removed.
-func (k *knowledge) learnGoneLocked(gone []Gone) (disputed []Gone) {
+func (ro *roster) learnGoneLocked(gone []Gone) (disputed []Gone) {
 	if len(gone) == 0 {
 		return nil
 	}
-	living, latest := k.members.living(), k.members.latestGone()
+	living, latest := ro.members.living(), ro.members.latestGone()
 	var past wire.Past
 	for _, theirs := range gone {
-		if living[theirs.Node] || theirs.Node == k.cfg.Node {
+		if living[theirs.Node] || theirs.Node == ro.cfg.Node {
 			continue
 		}
-		g, known := k.members.past.amend(theirs), latest[theirs.Node]
+		g, known := ro.members.past.amend(theirs), latest[theirs.Node]
 		switch {
 		case known != nil && !g.Outdates(known.asGone()):
 			g = known.asGone()
 		case known != nil && known.name == g.Name():
 			known.state, known.removed = g.State, g.Removed
 		case known != nil:
-			delete(k.members.byName, known.name)
-			latest[g.Node] = k.addGoneLocked(g)
+			delete(ro.members.byName, known.name)
+			latest[g.Node] = ro.addGoneLocked(g)
 			latest[g.Node].inheritListing(known)
-		case k.awaitsLocked(&member{state: g.State, since: g.Since, removed: g.Removed}):
-			latest[g.Node] = k.addGoneLocked(g)
+		case ro.members.awaits(&member{state: g.State, since: g.Since, removed: g.Removed}):
+			latest[g.Node] = ro.addGoneLocked(g)
 		default: // a released version names all that ever went
 			past = append(past, pastOf(g))
 		}
@@ -265,8 +231,8 @@ func (k *knowledge) learnGoneLocked(gone []Gone) (disputed []Gone) {
 			disputed = append(disputed, g)
 		}
 	}
-	k.members.past.add(past...)
-	k.reviewGoneLocked()
+	ro.members.past.add(past...)
+	ro.reviewGoneLocked()
 	return disputed
 }
 

@@ -58,18 +58,18 @@ func successors(members int) []int {
 
 // routeOf returns which members get changes in the map. It is worked out again after each
 // change of the members or of their maps.
-func (c *courier) routeOf(m *localMap) route {
+func (re *reports) routeOf(m *localMap) route {
 	if to := m.route.Load(); to != nil {
 		return *to
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	re.mu.Lock()
+	defer re.mu.Unlock()
 	zones, filled := make(map[string][]*peer), make(map[string][]*peer)
-	for _, r := range c.members.byName {
+	for _, r := range re.members.byName {
 		if r.peer != nil && r.takes(m) {
 			zone := r.Zone
 			if r.Protocol == wire.Protocol2 { // it knows no zones: members of each one tell it
-				zone = c.cfg.Zone
+				zone = re.cfg.Zone
 			}
 			zones[zone] = append(zones[zone], r.peer)
 			if r.filled(m) && !r.unlisted {
@@ -77,7 +77,7 @@ func (c *courier) routeOf(m *localMap) route {
 			}
 		}
 	}
-	own, at, small := audience(zones[c.cfg.Zone], c.me().name)
+	own, at, small := audience(zones[re.cfg.Zone], re.members.self)
 	to := route{local: slices.Clip(own), direct: make(map[string]bool)}
 	if m.filled {
 		to.passed = own
@@ -87,7 +87,7 @@ func (c *courier) routeOf(m *localMap) route {
 			to.direct[p.Node] = true
 		}
 	}
-	delete(zones, c.cfg.Zone)
+	delete(zones, re.cfg.Zone)
 	for zone, peers := range zones {
 		if ready := filled[zone]; len(ready) > 0 {
 			peers = ready // the others pass nothing on yet, or may be dead

@@ -35,12 +35,12 @@ const (
 // newest one is sent. It never blocks, and calls only Replica.Store. It ignores unknown maps. For
 // a member that acknowledges nothing, slots are dropped and counted, and anti-entropy brings the
 // entries.
-func (c *courier) Spread(mapName string, slots []crdt.Slot, from string) {
+func (c *Cluster) Spread(mapName string, slots []crdt.Slot, from string) {
 	local := c.maps.find(mapName)
-	if local == nil || len(slots) == 0 || !c.running.Load() {
+	if local == nil || len(slots) == 0 || !c.life.running.Load() {
 		return
 	}
-	to := c.routeOf(local)
+	to := c.reports.routeOf(local)
 	lane, peers := laneLocal, to.local
 	if from != "" {
 		lane, peers = laneForwarded, to.passed
@@ -63,10 +63,10 @@ func (p *peer) sendNow(local *localMap, slots []crdt.Slot) bool {
 	if !p.fitPacket(local, len(slots)) || !p.idle() || p.isStalled() {
 		return false
 	}
-	batch := p.c.writers.Get().(*wire.BatchWriter)
-	defer p.c.writers.Put(batch)
-	batch.Reset(p.c.me().name, &local.Map)
-	s := p.c.replica.Store(local.Name)
+	batch := p.writers.Get().(*wire.BatchWriter)
+	defer p.writers.Put(batch)
+	batch.Reset(p.net.me().name, &local.Map)
+	s := p.replica.Store(local.Name)
 	for _, slot := range slots {
 		batch.AddSlot(s, slot, bulkBytes)
 	}
@@ -101,7 +101,7 @@ func (p *peer) spread() {
 		p.setMissed(true)
 	}
 	for _, f := range lost.packets {
-		p.c.counters.rumorsResent.Add(uint64(len(f.slots)))
+		p.counters.rumorsResent.Add(uint64(len(f.slots)))
 		p.offer(f.lane, f.local, f.slots, true)
 	}
 	if !lost.next.IsZero() {
@@ -128,14 +128,14 @@ func pause(ctx context.Context, d time.Duration) bool {
 // flush sends up to flushFrames frames of what waits, and returns the size of the largest.
 // It returns early if the member is gone or stalled.
 func (p *peer) flush() (largest int) {
-	batch := p.c.writers.Get().(*wire.BatchWriter)
-	defer p.c.writers.Put(batch)
+	batch := p.writers.Get().(*wire.BatchWriter)
+	defer p.writers.Put(batch)
 	backoff := 100 * time.Millisecond
 	for range flushFrames {
 		if p.ctx.Err() != nil {
 			return largest
 		}
-		lane, queue, count, resend := p.out.next(p.c.maps.groups())
+		lane, queue, count, resend := p.out.next(p.maps.groups())
 		if queue.localMap == nil {
 			break
 		}
@@ -150,7 +150,7 @@ func (p *peer) flush() (largest int) {
 		}
 		// The network refused: most likely the member just went away and
 		// memberlist does not know yet.
-		if !pause(p.ctx, backoff/2+random.Duration(p.c.random, backoff)) {
+		if !pause(p.ctx, backoff/2+random.Duration(p.random, backoff)) {
 			return largest
 		}
 		backoff = min(2*backoff, 2*time.Second)
@@ -166,7 +166,7 @@ func (p *peer) flush() (largest int) {
 // send sends entries of one queue in one frame and returns its size. ok is false if that
 // failed, and they wait again, or if the member stalled.
 func (p *peer) send(batch *wire.BatchWriter, lane int, queue queueID, count int, resend bool) (size int, ok bool) {
-	c, local := p.c, queue.localMap
+	local := queue.localMap
 	small := !resend && p.fitPacket(local, count)
 	limit, weight := bulkBytes, int64(0)
 	if small {
@@ -174,7 +174,7 @@ func (p *peer) send(batch *wire.BatchWriter, lane int, queue queueID, count int,
 	} else {
 		// Get the credit first, so that the entries are read when they may leave. Get it
 		// for a full frame, because more may wait by then.
-		weight = frameWeight(max(frameEstimate(c.me().name, local, count), bulkBytes), rumorWindow)
+		weight = frameWeight(max(frameEstimate(p.net.me().name, local, count), bulkBytes), rumorWindow)
 		if !p.credit(weight) {
 			return 0, false
 		}
@@ -184,11 +184,11 @@ func (p *peer) send(batch *wire.BatchWriter, lane int, queue queueID, count int,
 			p.window.Release(weight)
 		}
 	}
-	batch.Reset(c.me().name, &local.Map)
+	batch.Reset(p.net.me().name, &local.Map)
 	err := local.use(func() error {
-		return c.replica.Read(p.ctx, local.Name, func(s *crdt.Store) {
+		return p.replica.Read(p.ctx, local.Name, func(s *crdt.Store) {
 			deleted := func(slot crdt.Slot) bool { e, known := s.At(slot); return known && e.Deleted }
-			p.out.take(lane, queue, c.maps.groups(), deleted, func(slot crdt.Slot) bool { return batch.AddSlot(s, slot, limit) })
+			p.out.take(lane, queue, p.maps.groups(), deleted, func(slot crdt.Slot) bool { return batch.AddSlot(s, slot, limit) })
 		})
 	})
 	if errors.Is(err, errDropped) {
@@ -214,7 +214,7 @@ func (p *peer) send(batch *wire.BatchWriter, lane int, queue queueID, count int,
 		p.window.Release(weight - used)
 		weight = used
 	}
-	seq := c.seq.Add(1)
+	seq := p.seq.Add(1)
 	frame := batch.Encode(p.Protocol, seq, true, 0)
 	p.flights.begin(seq, &flight{sent: time.Now(), release: release})
 	if p.sendStream(frame) != nil {
@@ -222,20 +222,20 @@ func (p *peer) send(batch *wire.BatchWriter, lane int, queue queueID, count int,
 		p.offer(lane, local, batch.Slots, true)
 		return 0, false
 	}
-	c.counters.rumorsSent.Add(uint64(len(batch.Slots)))
+	p.counters.rumorsSent.Add(uint64(len(batch.Slots)))
 	return batch.Size, true
 }
 
 // fitPacket reports whether so many rumors of a map can go by packet.
 func (p *peer) fitPacket(local *localMap, count int) bool {
-	return frameEstimate(p.c.me().name, local, count) <= p.packetRoom() && !p.flights.full() &&
-		!p.c.maps.groups().has(local.Name) // packets may overtake each other
+	return frameEstimate(p.net.me().name, local, count) <= p.packetRoom() && !p.flights.full() &&
+		!p.maps.groups().has(local.Name) // packets may overtake each other
 }
 
 // sendBatch sends a batch of rumors by packet. If that fails, it returns false, and they wait to go
 // by stream.
 func (p *peer) sendBatch(batch *wire.BatchWriter, lane int, local *localMap) bool {
-	seq := p.c.seq.Add(1)
+	seq := p.seq.Add(1)
 	frame := batch.Encode(p.Protocol, seq, false, 0)
 	p.flights.begin(seq, &flight{sent: time.Now(), local: local, lane: lane, slots: slices.Clone(batch.Slots)})
 	if p.sendPacket(frame) != nil {
@@ -243,7 +243,7 @@ func (p *peer) sendBatch(batch *wire.BatchWriter, lane int, local *localMap) boo
 		p.flights.end(seq, false, time.Now())
 		return false
 	}
-	p.c.counters.rumorsSent.Add(uint64(len(batch.Slots)))
+	p.counters.rumorsSent.Add(uint64(len(batch.Slots)))
 	return true
 }
 
@@ -274,36 +274,34 @@ func (p *peer) credit(weight int64) bool {
 
 // giveUp drops what waits for a member that acknowledges nothing.
 func (p *peer) giveUp() {
-	c := p.c
-	c.counters.stalls.Add(1)
+	p.counters.stalls.Add(1)
 	dropped := p.stall()
-	c.counters.rumorsDropped.Add(uint64(dropped))
-	c.log.Warn("member acknowledges nothing; changes for it wait for anti-entropy",
+	p.counters.rumorsDropped.Add(uint64(dropped))
+	p.log.Warn("member acknowledges nothing; changes for it wait for anti-entropy",
 		"member", p.Node, "addr", p.addr, "for", ackTimeout, "dropped", dropped)
 }
 
 // packetRoom returns how many bytes of a frame fit one packet to the member.
 func (p *peer) packetRoom() int {
 	packet := 1400
-	if p.c.transport != nil {
-		if segment := p.c.transport.Path(p.addr).Segment; segment > 0 {
+	if p.net.transport != nil {
+		if segment := p.net.transport.Path(p.addr).Segment; segment > 0 {
 			packet = min(packet, segment) // the way loses larger ones
 		}
 	}
-	return min(1300, packet-swim.PacketOverhead(p.c.cfg.Cluster))
+	return min(1300, packet-swim.PacketOverhead(p.cfg.Cluster))
 }
 
 // sendStream blocks until the network has taken the frame: up to 10 s for the connection
 // and 10 s for each write.
 func (p *peer) sendStream(frame []byte) error {
-	c := p.c
-	err := c.me().list.SendReliable(p.node, frame)
+	err := p.net.me().list.SendReliable(p.node, frame)
 	if err != nil {
-		c.counters.sendErrors.Add(1)
+		p.counters.sendErrors.Add(1)
 		return err
 	}
-	c.counters.streamFramesOut.Add(1)
-	c.counters.streamBytesOut.Add(uint64(len(frame)))
+	p.counters.streamFramesOut.Add(1)
+	p.counters.streamBytesOut.Add(uint64(len(frame)))
 	return nil
 }
 
@@ -311,12 +309,12 @@ func (p *peer) sendStream(frame []byte) error {
 type message interface{ Encode(sender string) []byte }
 
 // sendMessage is sendStream for a message.
-func (p *peer) sendMessage(m message) error { return p.sendStream(m.Encode(p.c.me().name)) }
+func (p *peer) sendMessage(m message) error { return p.sendStream(m.Encode(p.net.me().name)) }
 
 // sendOften sends a message that is sent again and again, so that it may get lost: by packet
 // if it fits one.
 func (p *peer) sendOften(m message) error {
-	if frame := m.Encode(p.c.me().name); len(frame) > p.packetRoom() {
+	if frame := m.Encode(p.net.me().name); len(frame) > p.packetRoom() {
 		return p.sendStream(frame)
 	} else {
 		return p.sendPacket(frame)

@@ -16,7 +16,7 @@ import (
 // outlive a run. Peers end with it, and with them what is in flight: anti-entropy with the new
 // peers brings what that would have brought.
 //
-// Cluster.life is held while one run takes the place of another one.
+// Cluster.changing is held while one run takes the place of another one.
 type run struct {
 	wire.Meta
 	name  string                 // in memberlist
@@ -47,35 +47,35 @@ func (c *Cluster) begin(at transport.Choice) error {
 		Start: c.started, Version: c.cfg.Version, Zone: c.cfg.Zone}}
 	r.name = r.Name()
 	c.mu.Lock()
-	c.members.self, c.address = r.name, at
+	c.members.self, c.address.choice = r.name, at
 	c.mu.Unlock()
 	var err error
 	if r.list, err = memberlist.Create(c.listConfig(r, at.Addr)); err != nil {
 		return err
 	}
 	r.began = time.Now()
-	c.current.Store(r)
+	c.net.current.Store(r)
 	return nil
 }
 
 // move ends the present run, and begins one at another address.
 func (c *Cluster) move(to transport.Choice) {
-	c.life.Lock()
-	defer c.life.Unlock()
-	if c.ctx.Err() != nil || c.leaving.Load() {
+	c.changing.Lock()
+	defer c.changing.Unlock()
+	if c.life.ctx.Err() != nil || c.life.leaving.Load() {
 		return
 	}
 	c.mu.Lock()
-	from, there := c.members.ownAddr(), c.address.Addr == to.Addr
-	ran := !there && c.running.Swap(false) // frames of the new run wait until it has begun
+	from, there := c.members.ownAddr(), c.address.choice.Addr == to.Addr
+	ran := !there && c.life.running.Swap(false) // frames of the new run wait until it has begun
 	c.mu.Unlock()
 	if there { // two callers of Address, before Run
 		return
 	}
-	if c.transport != nil {
-		c.transport.Redial()
+	if c.net.transport != nil {
+		c.net.transport.Redial()
 	}
-	old := c.me()
+	old := c.net.me()
 	if ran {
 		_ = old.list.Leave(listTimeout) // the others find out by themselves if they do not hear it
 	}
@@ -87,21 +87,18 @@ func (c *Cluster) move(to transport.Choice) {
 		err = c.begin(to)
 	}
 	if err != nil {
-		select {
-		case c.fatal <- fmt.Errorf("move to %s: %w", to.Addr, err):
-		default:
-		}
+		c.life.fail(fmt.Errorf("move to %s: %w", to.Addr, err))
 		return
 	}
 	c.mu.Lock()
-	defer c.unlock()
+	defer c.mu.Unlock()
 	own := c.members.ownAddr()
-	c.noteLocked(func() {
+	c.mu.afterUnlock(func() {
 		c.log.Info("address changed; other members dial the new one from now on", "addr", own, "addr_from", to.Why, "before", from)
 	})
-	if ran && !c.closed {
+	if ran && !c.life.closed {
 		c.greetLocked()
-		wake(c.hurry)
+		wake(c.contacts.hurry)
 	}
 }
 
@@ -110,7 +107,7 @@ func (c *Cluster) move(to transport.Choice) {
 func (c *Cluster) endPeers() {
 	now := c.cfg.Now()
 	c.mu.Lock()
-	defer c.unlock()
+	defer c.mu.Unlock()
 	own := c.members.ownAddr()
 	c.members.former = append(c.members.former, c.members.self)
 	c.members.former = c.members.former[max(0, len(c.members.former)-maxFormer):]
@@ -122,10 +119,10 @@ func (c *Cluster) endPeers() {
 		if r.peer == nil {
 			continue
 		}
-		c.movedFrom = own // before the next run can meet a member
+		c.address.movedFrom = own // before the next run can meet a member
 		r.peer.end()
 		r.peer, r.state, r.since = nil, StateDead, now
 		c.contacts.lose(r)
 	}
-	c.reviewLocked()
+	c.readiness.reviewLocked()
 }

@@ -12,7 +12,7 @@ import (
 func TestLateNewsOfEarlierRun(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, _ := w.pair("a", addrA, "b", addrB)
-		old := a.me()
+		old := a.net.me()
 		var b *memberlist.Node
 		for _, n := range old.list.Members() {
 			if n.Name != old.name {
@@ -26,16 +26,16 @@ func TestLateNewsOfEarlierRun(t *testing.T) {
 		a.link.kept.Store(false)
 		a.endPeers()
 		a.arrive(old, b)
-		if n := len(a.peers()); n != 0 {
+		if n := len(a.roster.peers()); n != 0 {
 			t.Errorf("%d members that no run looks after", n)
 		}
 		if ok, _ := a.Ready(); ok {
 			t.Error("ready before it has met a member")
 		}
-		if err := a.begin(a.present()); err != nil {
+		if err := a.begin(a.address.present()); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := a.me().list.Join([]string{addrB}); err != nil {
+		if _, err := a.net.me().list.Join([]string{addrB}); err != nil {
 			t.Fatal(err)
 		}
 		within(t, 10*time.Second, "ready", func() bool { return ready(a)() && alive(a) == 2 })

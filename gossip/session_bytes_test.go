@@ -102,7 +102,7 @@ func TestSessionBytes(t *testing.T) {
 		b.write(501, 504, 2)
 		tap.lines = nil
 		p, m := peerOf(t, a, "b"), a.maps.find("wide")
-		s, present := p.openSession(0x0123456789abcdef, m, true, func(*session) bool { return false })
+		s, present := a.antiEntropy.openSession(p, 0x0123456789abcdef, m, true, func(*session) bool { return false })
 		if present {
 			t.Fatal("another session is under way")
 		}

@@ -32,17 +32,17 @@ func (s Split) String() string {
 }
 
 // Splits returns the seeds that connect this cluster with another one. It does not block.
-func (k *knowledge) Splits() []Split {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.splitsLocked()
+func (c *Cluster) Splits() []Split {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.identity.splitsLocked()
 }
 
-func (k *knowledge) splitsLocked() (splits []Split) {
-	for m, e := range k.encountersLocked() {
+func (id *identity) splitsLocked() (splits []Split) {
+	for m, e := range id.encountersLocked() {
 		s := Split{Node: e.node, Addr: e.addr, Merging: e.merging}
 		if addr, _ := netip.ParseAddrPort(m.addr); e.bySeed && !m.called {
-			s.Seed = k.contacts.seedAt(addr).text
+			s.Seed = id.contacts.seedAt(addr).text
 		}
 		if e.bySeed || e.merging {
 			splits = append(splits, s)
@@ -75,10 +75,10 @@ type encounter struct {
 const reportAfter = 2
 
 // meetLocked notes a member of another cluster. It may note a log line.
-func (k *knowledge) meetLocked(m meeting, p party, bySeed, merging bool) {
-	now := k.cfg.Now()
-	before, known := k.identity.met[m]
-	if !known && m.called && len(k.identity.met) >= maxMet {
+func (id *identity) meetLocked(m meeting, p party, bySeed, merging bool) {
+	now := id.cfg.Now()
+	before, known := id.met[m]
+	if !known && m.called && len(id.met) >= maxMet {
 		return
 	}
 	p.Card = wire.Card{}
@@ -88,22 +88,22 @@ func (k *knowledge) meetLocked(m meeting, p party, bySeed, merging bool) {
 	}
 	if !merging {
 		if e.times++; e.times == reportAfter {
-			k.noteLocked(func() {
-				k.log.Warn("met another cluster of the same name; the two stay apart: 'mapgossip merge ADDR' makes them one, if that is meant", "member", p.node, "addr", p.addr)
+			id.mu.afterUnlock(func() {
+				id.log.Warn("met another cluster of the same name; the two stay apart: 'mapgossip merge ADDR' makes them one, if that is meant", "member", p.node, "addr", p.addr)
 			})
 		}
 	}
-	k.identity.met[m] = e
+	id.met[m] = e
 }
 
 // encountersLocked returns the encounters that are not over.
-func (k *knowledge) encountersLocked() iter.Seq2[meeting, encounter] {
+func (id *identity) encountersLocked() iter.Seq2[meeting, encounter] {
 	return func(yield func(meeting, encounter) bool) {
-		for m, e := range k.identity.met {
-			if addr, _ := netip.ParseAddrPort(m.addr); !m.called && k.contacts.seedAt(addr) == nil {
+		for m, e := range id.met {
+			if addr, _ := netip.ParseAddrPort(m.addr); !m.called && id.contacts.seedAt(addr) == nil {
 				e.bySeed = false // not any more
 			}
-			if !k.overLocked(m, e) && !yield(m, e) {
+			if !id.overLocked(m, e) && !yield(m, e) {
 				return
 			}
 		}
@@ -112,11 +112,11 @@ func (k *knowledge) encountersLocked() iter.Seq2[meeting, encounter] {
 
 // overLocked reports whether an encounter is old, or the two are one: the other member, or a later one at its
 // address, is a member here.
-func (k *knowledge) overLocked(_ meeting, e encounter) bool {
-	if k.cfg.Now().Sub(e.last) > refusedFor || e.ID == k.identity.ID && !e.merging {
+func (id *identity) overLocked(_ meeting, e encounter) bool {
+	if id.cfg.Now().Sub(e.last) > refusedFor || e.ID == id.ID && !e.merging {
 		return true
 	}
-	for _, r := range k.members.byName {
+	for _, r := range id.members.byName {
 		if r.addr == e.addr && !r.self && (r.name == e.name && !r.gone() || r.peer != nil && r.Start > e.start) {
 			return true
 		}
@@ -125,14 +125,51 @@ func (k *knowledge) overLocked(_ meeting, e encounter) bool {
 }
 
 // strangerSentences returns the same as RefusedSenders, of other clusters.
-func (k *knowledge) strangerSentences() (sentences []string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, e := range k.encountersLocked() {
+func (id *identity) strangerSentences() (sentences []string) {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	for _, e := range id.encountersLocked() {
 		if e.times >= reportAfter && !e.merging {
 			sentences = append(sentences, fmt.Sprintf("%s (%s) is of another cluster of the same name, and the two stay apart: if they are meant to be one, run 'mapgossip merge %s'", e.addr, e.node, e.addr))
 		}
 	}
 	slices.Sort(sentences)
 	return slices.Compact(sentences)
+}
+
+// untriedSeedLocked returns an address or name of a seed that may yet lead to more members: no attempt to join
+// there has ended in this run, or a merge with its cluster is under way. It is empty if there is none.
+func (id *identity) untriedSeedLocked() string {
+	for _, d := range id.contacts.seeds {
+		if d.tried == nil && !d.stale {
+			return d.text // the first lookup has not ended
+		}
+		for _, addr := range d.resolved() {
+			if !d.tried[addr] {
+				return addr.String()
+			}
+		}
+	}
+	for _, e := range id.encountersLocked() {
+		if e.merging {
+			return e.addr
+		}
+	}
+	return ""
+}
+
+// awaitsOtherLocked reports whether the first attempt at another address of the seeds, or a merge by way of
+// another address, is under way.
+func (id *identity) awaitsOtherLocked(than netip.AddrPort) bool {
+	for addr, a := range id.contacts.attempts {
+		if d := id.contacts.seedAt(addr); addr != than && a.busy && d != nil && !d.tried[addr] {
+			return true
+		}
+	}
+	for m, e := range id.encountersLocked() {
+		if e.merging && m.addr != than.String() {
+			return true
+		}
+	}
+	return false
 }

@@ -74,7 +74,7 @@ func (c *Cluster) Stats() Stats {
 		JoinAttempts: n.joinAttempts.Load(), JoinFailures: n.joinFailures.Load(),
 	}
 	var oldest time.Duration
-	for _, p := range c.peers() {
+	for _, p := range c.roster.peers() {
 		s.RumorsWaiting += p.out.len()
 		oldest = max(oldest, p.out.age(time.Now()))
 	}
@@ -85,8 +85,8 @@ func (c *Cluster) Stats() Stats {
 		s.Differences[m.Name] = m.differed
 	}
 	c.mu.Unlock()
-	if c.transport != nil {
-		t := c.transport.Stats()
+	if c.net.transport != nil {
+		t := c.net.transport.Stats()
 		s.SessionsIn, s.SessionsOut = t.SessionsIn, t.SessionsOut
 		s.BadConnections, s.RefusedConnections = t.BadConnections, t.RefusedConnections
 	}

@@ -168,7 +168,7 @@ func (s *session) answerParts(ask wire.SyncParts, total int) error {
 	}
 	for at := 0; at == 0 || at < len(slots); at += wire.FramePrints {
 		n := min(wire.FramePrints, len(slots)-at)
-		frame := wire.SyncPrints{Session: s.id, Chunk: ask.Chunk, Parts: differ, Total: len(slots), At: at, Prints: prints.Slice(at, at+n)}.Encode(s.peer.c.me().name)
+		frame := wire.SyncPrints{Session: s.id, Chunk: ask.Chunk, Parts: differ, Total: len(slots), At: at, Prints: prints.Slice(at, at+n)}.Encode(s.ae.net.me().name)
 		if err := s.peer.sendStream(frame); err != nil {
 			return err
 		}

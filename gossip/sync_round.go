@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,11 +45,29 @@ type rounds struct {
 	serving  atomic.Int32  // sessions that other members began
 }
 
+// antiEntropy compares maps with other members, and runs the sessions that make them equal.
+type antiEntropy struct {
+	*env
+	life      *lifecycle
+	net       *endpoint
+	replica   Replica
+	maps      *localMaps
+	rounds    *rounds
+	readiness *readiness
+	roster    *roster
+	reports   *reports
+	proofs    *proofs
+	queries   *queries
+	paths     *pathChecker
+
+	states waiting[wire.State] // digests that other members were asked for
+}
+
 // Sync runs anti-entropy now: with all living members in a cluster of up to 32, with 6
 // random ones in a larger one. It blocks until all are done or ctx ends. The error names
 // the members with which it failed.
-func (c *courier) Sync(ctx context.Context) error {
-	peers := c.peers()
+func (c *Cluster) Sync(ctx context.Context) error {
+	peers := c.roster.peers()
 	if len(peers)+1 > fullMesh {
 		c.random.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
 		peers = peers[:syncFanout]
@@ -60,7 +79,7 @@ func (c *courier) Sync(ctx context.Context) error {
 		wg.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
-			if err := p.exchange(ctx, false); err != nil {
+			if err := c.antiEntropy.exchange(ctx, p, false); err != nil {
 				failures[i] = fmt.Errorf("sync with %s: %w", p.Node, err)
 			}
 		})
@@ -82,9 +101,9 @@ const (
 // requestExchange has an exchange with the member begin after the call. It never blocks. If the
 // queue is full, syncLoop comes back to it. A member takes one worker at most.
 func (p *peer) requestExchange() {
-	queue := p.c.rounds.soon
+	queue := p.rounds.soon
 	if p.slack.get() > slowSlack {
-		queue = p.c.rounds.slow
+		queue = p.rounds.slow
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -108,19 +127,27 @@ func (p *peer) setDue(state exchangeState) (was exchangeState) {
 	return was
 }
 
-func (c *Cluster) exchangeLoop(queue <-chan *peer) {
+// startWorkers starts the goroutines that run the requested exchanges.
+func (ae *antiEntropy) startWorkers() {
+	for range exchangeWorkers {
+		ae.life.launch(func() { ae.exchangeLoop(ae.rounds.soon) })
+	}
+	ae.life.launch(func() { ae.exchangeLoop(ae.rounds.slow) })
+}
+
+func (ae *antiEntropy) exchangeLoop(queue <-chan *peer) {
 	for {
 		select {
-		case <-c.ctx.Done():
+		case <-ae.life.ctx.Done():
 			return
 		case p := <-queue:
 			if p.ctx.Err() != nil {
 				continue
 			}
 			p.setDue(exchangeRunning)
-			if err := p.exchange(c.ctx, c.isReady()); err != nil {
-				c.log.Debug("exchange not complete", "member", p.Node, "addr", p.addr, "error", err)
-				c.checkWayTo(p)
+			if err := ae.exchange(ae.life.ctx, p, ae.readiness.isReady()); err != nil {
+				ae.log.Debug("exchange not complete", "member", p.Node, "addr", p.addr, "error", err)
+				ae.paths.checkWayTo(p)
 			}
 			if p.setDue(exchangeIdle) == exchangeRepeated {
 				p.requestExchange()
@@ -131,21 +158,21 @@ func (c *Cluster) exchangeLoop(queue <-chan *peer) {
 
 // syncLoop requests exchanges each interval: with one random member, with the members for
 // which rumors were dropped, and with one member for each map that this one has to fill.
-func (c *Cluster) syncLoop() {
+func (ae *antiEntropy) syncLoop() {
 	for {
-		interval := c.cfg.SyncInterval
-		if !c.isReady() || len(c.fillers()) > 0 {
+		interval := ae.cfg.SyncInterval
+		if !ae.readiness.isReady() || len(ae.readiness.fillers()) > 0 {
 			interval = min(interval, eagerInterval)
 		}
-		if !pause(c.ctx, c.UntilBeat(interval-interval/10+random.Duration(c.random, interval/5+1))) {
+		if !pause(ae.life.ctx, ae.net.untilBeat(interval-interval/10+random.Duration(ae.random, interval/5+1))) {
 			return
 		}
-		peers := c.peers()
+		peers := ae.roster.peers()
 		if len(peers) == 0 {
 			continue
 		}
-		peers[c.random.IntN(len(peers))].requestExchange()
-		for _, p := range c.fillers() {
+		peers[ae.random.IntN(len(peers))].requestExchange()
+		for _, p := range ae.readiness.fillers() {
 			p.requestExchange()
 		}
 		for _, p := range peers {
@@ -164,8 +191,7 @@ func (c *Cluster) syncLoop() {
 // twice before entries are sent, so as not to repeat those that are on their way as rumors;
 // put it off while rumors come and go; and leave out what the other member has to fill,
 // because it begins an exchange for that itself.
-func (p *peer) exchange(ctx context.Context, patience bool) (err error) {
-	c := p.c
+func (ae *antiEntropy) exchange(ctx context.Context, p *peer, patience bool) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(p.ctx, cancel)()
@@ -175,19 +201,19 @@ func (p *peer) exchange(ctx context.Context, patience bool) (err error) {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	c.counters.syncRounds.Add(1)
+	ae.counters.syncRounds.Add(1)
 	p.tried.Store(time.Now().UnixNano())
 	missed := p.hasMissed()
 	p.setMissed(false)
 	defer func() {
 		if err != nil {
-			c.counters.syncFailed.Add(1)
+			ae.counters.syncFailed.Add(1)
 			if missed {
 				p.setMissed(true)
 			}
 		}
 	}()
-	differ, joined, err := p.askDigests(ctx)
+	differ, joined, err := ae.askDigests(ctx, p)
 	if err != nil {
 		return err
 	}
@@ -197,89 +223,90 @@ func (p *peer) exchange(ctx context.Context, patience bool) (err error) {
 		}
 		return nil
 	}
-	late, rest := p.split(differ, patience)
+	late, rest := ae.readiness.split(p, differ, patience)
 	if missed && len(late)+len(rest) < len(differ) {
 		p.setMissed(true)
 	}
 	var failed error
 	if len(late) > 0 {
-		failed = p.fillFrom(ctx, patience)
+		failed = ae.fillFrom(ctx, p, patience)
 	}
 	if patience && !missed && len(rest) > 0 {
-		moved := c.moved()
+		moved := ae.moved()
 		if !pause(ctx, onTheirWay+answerTrips/4*time.Duration(p.rtt.Load())) {
 			return ctx.Err()
 		}
-		if differ, _, err = p.askDigests(ctx); err != nil {
+		if differ, _, err = ae.askDigests(ctx, p); err != nil {
 			return err
 		}
-		_, rest = p.split(differ, patience)
+		_, rest = ae.readiness.split(p, differ, patience)
 		// While rumors come and go, digests differ even if nothing is missing.
-		if c.moved() != moved && !p.isOverdue() && c.rounds.deferred.Add(1) <= maxDeferred {
+		if ae.moved() != moved && !ae.proofs.isOverdue(p) && ae.rounds.deferred.Add(1) <= maxDeferred {
 			return failed
 		}
-		c.rounds.deferred.Store(0)
+		ae.rounds.deferred.Store(0)
 	}
-	if err := errors.Join(failed, p.syncMaps(ctx, rest)); err != nil {
+	if err := errors.Join(failed, ae.syncMaps(ctx, p, rest)); err != nil {
 		return err
 	}
-	if patience && len(rest) > 0 && p.isOverdue() {
+	if patience && len(rest) > 0 && ae.proofs.isOverdue(p) {
 		// The other member began the session, which proves something to that one only.
-		if err := p.syncMaps(ctx, rest); err != nil {
+		if err := ae.syncMaps(ctx, p, rest); err != nil {
 			return err
 		}
 	}
 	if len(late)+len(rest) > 0 {
-		if _, _, err := p.askDigests(ctx); err != nil {
+		if _, _, err := ae.askDigests(ctx, p); err != nil {
 			return err
 		}
 	}
-	c.becomeReady()
-	if p.isOverdue() { // at the start, or if the digests alone were equal
-		if err := p.askHoldings(); err != nil {
-			c.log.Debug("member does not say what its maps hold", "member", p.Node, "error", err)
+	ae.readiness.becomeReady()
+	if ae.proofs.isOverdue(p) { // at the start, or if the digests alone were equal
+		if err := ae.queries.askHoldings(p); err != nil {
+			ae.log.Debug("member does not say what its maps hold", "member", p.Node, "error", err)
 		}
 	}
 	return nil
 }
 
 // syncMaps runs a session about each of the maps, one after the other.
-func (p *peer) syncMaps(ctx context.Context, names []string) error {
-	p.c.maps.groups().sort(names)
+func (ae *antiEntropy) syncMaps(ctx context.Context, p *peer, names []string) error {
+	ae.maps.groups().sort(names)
 	complete := make(map[*localMap]int64)
 	var failures []error
 	for _, name := range names {
-		m := p.c.maps.find(name)
+		m := ae.maps.find(name)
 		if m == nil {
 			continue // dropped meanwhile
 		}
-		began, err := p.syncMap(ctx, m)
+		began, err := ae.syncMap(ctx, p, m)
 		if err != nil {
 			failures = append(failures, fmt.Errorf("map %s: %w", name, err))
 		} else if began != 0 {
 			complete[m] = began
 		}
 	}
-	p.provedBySessions(complete)
+	if len(complete) > 0 && ae.queries.askHoldings(p) == nil { // once, because the member tells of all its maps
+		ae.proofs.provedAll(p, complete)
+	}
 	return errors.Join(failures...)
 }
 
 // moved returns a number that changes whenever rumors are sent or entries arrive.
-func (c *courier) moved() uint64 {
-	return c.counters.rumorsSent.Load() + c.counters.entriesIn.Load()
+func (ae *antiEntropy) moved() uint64 {
+	return ae.counters.rumorsSent.Load() + ae.counters.entriesIn.Load()
 }
 
 // askDigests asks p for its digests, compares them, and returns the names of the maps
 // that differ, and whether p is ready.
-func (p *peer) askDigests(ctx context.Context) (differ []string, ready bool, err error) {
-	c := p.c
-	asked, cluster := c.cfg.Boot(), p.sharedCluster()
-	nonce, answer := c.states.expect(p)
-	defer c.states.forget(nonce)
-	mine, changes := c.state(ctx)
+func (ae *antiEntropy) askDigests(ctx context.Context, p *peer) (differ []string, ready bool, err error) {
+	asked, cluster := ae.cfg.Boot(), ae.readiness.sharedCluster(p)
+	nonce, answer := ae.states.expect(p)
+	defer ae.states.forget(nonce)
+	mine, changes := ae.state(ctx)
 	mine.Nonce, mine.Reply = nonce, true
-	p.unanswered.CompareAndSwap(0, c.cfg.Boot())
-	if err := p.sendState(mine); err != nil {
+	p.unanswered.CompareAndSwap(0, ae.cfg.Boot())
+	if err := ae.sendState(p, mine); err != nil {
 		return nil, false, err
 	}
 	timeout := p.answerTimeout()
@@ -289,18 +316,15 @@ func (p *peer) askDigests(ctx context.Context) (differ []string, ready bool, err
 	select {
 	case theirs := <-answer:
 		p.slack.follow(time.Since(sent))
-		c.mu.Lock()
-		p.knows = max(p.knows, changes)
-		c.fillAloneLocked()
-		c.unlock()
-		differ, ours, err := p.compareDigests(ctx, theirs, asked)
+		ae.reports.noteKnows(p, changes)
+		differ, ours, err := ae.compareDigests(ctx, p, theirs, asked)
 		if err == nil {
-			p.answered(theirs, cluster, func(name string) bool {
+			ae.readiness.answered(p, theirs, cluster, func(name string) bool {
 				return !slices.Contains(differ, name) && slices.ContainsFunc(ours, func(m wire.MapState) bool { return m.Name == name })
 			})
 		}
-		if c.leaving.Load() { // the member must know that it has all of this one's entries
-			differ = c.unseen(differ, mine, theirs)
+		if ae.life.leaving.Load() { // the member must know that it has all of this one's entries
+			differ = ae.unseen(differ, mine, theirs)
 		}
 		return differ, theirs.Ready, err
 	case <-timer.C:
@@ -317,12 +341,12 @@ func (p *peer) answerTimeout() time.Duration {
 
 // unseen adds to differ the names of the common maps that the member did not find equal when it
 // compared them with mine. theirs is its answer.
-func (c *courier) unseen(differ []string, mine, theirs wire.State) []string {
+func (ae *antiEntropy) unseen(differ []string, mine, theirs wire.State) []string {
 	for _, t := range theirs.Maps {
 		saw := slices.ContainsFunc(mine.Maps, func(m wire.MapState) bool {
 			return m.Name == t.Name && m.Digest == t.Digest && m.Progress.Floor == t.Progress.Floor
 		})
-		if !saw && c.exchanged(t.Map) != nil && !slices.Contains(differ, t.Name) {
+		if !saw && ae.maps.exchanged(t.Map) != nil && !slices.Contains(differ, t.Name) {
 			differ = append(differ, t.Name)
 		}
 	}
@@ -334,10 +358,9 @@ func (c *courier) unseen(differ []string, mine, theirs wire.State) []string {
 // its Progress first, which may raise the floor. It returns an error if one of the sides
 // has no digest. The member made its digests after asked (Config.Boot); 0: it is unknown when.
 // ours is what it compared with.
-func (p *peer) compareDigests(ctx context.Context, theirs wire.State, asked int64) (differ []string, ours []wire.MapState, err error) {
-	c := p.c
+func (ae *antiEntropy) compareDigests(ctx context.Context, p *peer, theirs wire.State, asked int64) (differ []string, ours []wire.MapState, err error) {
 	for _, t := range theirs.Maps {
-		m := c.exchanged(t.Map)
+		m := ae.maps.exchanged(t.Map)
 		if m == nil {
 			continue
 		}
@@ -346,19 +369,19 @@ func (p *peer) compareDigests(ctx context.Context, theirs wire.State, asked int6
 		}
 		equal := false
 		err := m.use(func() error {
-			if err := c.replica.Learn(ctx, t.Name, t.Progress, false); err != nil {
+			if err := ae.replica.Learn(ctx, t.Name, t.Progress, false); err != nil {
 				return fmt.Errorf("progress: %w", err)
 			}
-			digest, progress, err := c.digestAndProgress(ctx, t.Name)
+			digest, progress, err := ae.digestAndProgress(ctx, t.Name)
 			if err != nil {
 				return fmt.Errorf("digest: %w", err)
 			}
 			ours = append(ours, wire.MapState{Map: m.Map, Digest: digest, Progress: progress})
 			equal = digest == t.Digest && progress.Floor == t.Progress.Floor
-			if p.noteElder(m, !equal && t.Digest != (crdt.Digest{}), progress.Origin, t.Progress.Origin); !equal {
+			if ae.readiness.noteElder(p, m, !equal && t.Digest != (crdt.Digest{}), progress.Origin, t.Progress.Origin); !equal {
 				return nil
 			}
-			return c.replica.Learn(ctx, t.Name, t.Progress, true)
+			return ae.replica.Learn(ctx, t.Name, t.Progress, true)
 		})
 		switch {
 		case errors.Is(err, errDropped):
@@ -366,57 +389,39 @@ func (p *peer) compareDigests(ctx context.Context, theirs wire.State, asked int6
 			return nil, nil, fmt.Errorf("map %s: %w", t.Name, err)
 		case equal:
 			if asked != 0 {
-				p.proved(t.Name, asked)
+				ae.proofs.proved(p, t.Name, asked)
 			}
 		default:
 			differ = append(differ, t.Name)
 		}
 	}
-
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, name := range differ {
-		if m := c.maps.find(name); m != nil {
-			m.differed++
-		}
-	}
-	c.noteOriginsLocked(ours, theirs.Maps)
-	if r := c.members.of(p); r != nil {
-		r.compared, r.uncompared = c.cfg.Now(), false
-	}
+	ae.reports.noteCompared(p, differ, ours, theirs.Maps)
 	return differ, ours, nil
 }
 
 // digest returns the digest of a map.
-func (c *courier) digest(ctx context.Context, mapName string) (d crdt.Digest, err error) {
-	err = c.replica.Read(ctx, mapName, func(s *crdt.Store) { d = s.Digest() })
+func (q *queries) digest(ctx context.Context, mapName string) (d crdt.Digest, err error) {
+	err = q.replica.Read(ctx, mapName, func(s *crdt.Store) { d = s.Digest() })
 	return d, err
 }
 
 // digestAndProgress also returns the Progress at that moment, which grows with the members.
-func (c *courier) digestAndProgress(ctx context.Context, mapName string) (d crdt.Digest, progress crdt.Report, err error) {
-	err = c.replica.Read(ctx, mapName, func(s *crdt.Store) { d, progress = s.Digest(), s.Progress().Report() })
+func (ae *antiEntropy) digestAndProgress(ctx context.Context, mapName string) (d crdt.Digest, progress crdt.Report, err error) {
+	err = ae.replica.Read(ctx, mapName, func(s *crdt.Store) { d, progress = s.Digest(), s.Progress().Report() })
 	return d, progress, err
 }
 
 // state returns this member's report of its maps, and localMaps.changes as of that. It leaves
 // digests out before Run, and where the replica does not answer before ctx ends.
-func (c *courier) state(ctx context.Context) (s wire.State, changes uint64) {
-	c.mu.Lock()
-	c.maps.reports++
-	all, changes := c.maps.all(), c.maps.changes
-	s = wire.State{Order: c.maps.reports, Ready: c.isReady(), Maps: make([]wire.MapState, 0, len(all)), Lacking: c.maps.lacking}
-	for _, m := range all {
-		s.Maps = append(s.Maps, wire.MapState{Map: m.Map, Filled: m.filled, Room: m.room})
-	}
-	c.mu.Unlock()
-	if !c.running.Load() {
+func (ae *antiEntropy) state(ctx context.Context) (s wire.State, changes uint64) {
+	s, all, changes := ae.reports.own()
+	if !ae.life.running.Load() {
 		return s, changes
 	}
 	for i := range s.Maps {
 		m := &s.Maps[i]
 		err := all[i].use(func() (err error) {
-			m.Digest, m.Progress, err = c.digestAndProgress(ctx, m.Name)
+			m.Digest, m.Progress, err = ae.digestAndProgress(ctx, m.Name)
 			return err
 		})
 		m.Known = err == nil
@@ -426,41 +431,23 @@ func (c *courier) state(ctx context.Context) (s wire.State, changes uint64) {
 
 // sendState sends a report of this member's maps. A guest (member_guest.go) is told to leave a map
 // alone that has another layout there: it would refuse its own one to all.
-func (p *peer) sendState(s wire.State) error {
+func (ae *antiEntropy) sendState(p *peer, s wire.State) error {
 	for i := range s.Maps {
-		s.Maps[i].Progress = p.abridge(s.Maps[i].Name, s.Maps[i].Progress)
+		s.Maps[i].Progress = ae.reports.abridge(p, s.Maps[i].Name, s.Maps[i].Progress)
 	}
 	if p.Protocol == wire.Protocol2 {
-		p.c.mu.Lock()
-		if r := p.c.members.of(p); r != nil {
-			for i := range s.Maps {
-				theirs, has := r.maps[s.Maps[i].Name]
-				s.Maps[i].Refused = has && !theirs.SameShape(s.Maps[i].Map)
-			}
-		}
-		p.c.mu.Unlock()
+		ae.reports.markRefused(p, s.Maps)
 	}
-	return p.sendStream(s.EncodeFor(p.Protocol, p.c.me().name))
-}
-
-// typeOf returns the type that the member reported of its map, empty if it reported none.
-func (p *peer) typeOf(mapName string) string {
-	p.c.mu.Lock()
-	defer p.c.mu.Unlock()
-	if r := p.c.members.of(p); r != nil {
-		return r.maps[mapName].Type
-	}
-	return ""
+	return p.sendStream(s.EncodeFor(p.Protocol, ae.net.me().name))
 }
 
 // handleState takes a member's report of its maps: from a push/pull, or as a question or
 // an answer of askDigests.
-func (p *peer) handleState(s wire.State) {
-	c := p.c
-	p.learn(s)
+func (ae *antiEntropy) handleState(p *peer, s wire.State) {
+	ae.reports.learn(p, s)
 	if s.Nonce != 0 && !s.Reply {
 		p.unanswered.Store(0)
-		if !c.states.deliver(p, s.Nonce, s) {
+		if !ae.states.deliver(p, s.Nonce, s) {
 			p.slack.raise()
 		}
 		return
@@ -469,12 +456,12 @@ func (p *peer) handleState(s wire.State) {
 		p.requestExchange()
 		return
 	}
-	differ, ours, err := p.compareDigests(p.ctx, s, 0)
+	differ, ours, err := ae.compareDigests(p.ctx, p, s, 0)
 	if err != nil {
-		c.log.Debug("digests not compared", "member", p.Node, "error", err)
+		ae.log.Debug("digests not compared", "member", p.Node, "error", err)
 	}
 	if s.Reply {
-		mine, _ := c.state(p.ctx)
+		mine, _ := ae.state(p.ctx)
 		mine.Nonce = s.Nonce
 		for i := range mine.Maps { // the answer tells what was found
 			m := &mine.Maps[i]
@@ -482,14 +469,90 @@ func (p *peer) handleState(s wire.State) {
 				m.Digest, m.Progress = ours[at].Digest, ours[at].Progress
 			}
 		}
-		_ = p.sendState(mine) // counted; the member asks again
-		if err == nil && len(differ) == 0 && p.isOverdue() {
-			c.launch(func() { _ = p.askHoldings() }) // proofLoop asks again
+		_ = ae.sendState(p, mine) // counted; the member asks again
+		if err == nil && len(differ) == 0 && ae.proofs.isOverdue(p) {
+			ae.life.launch(func() { _ = ae.queries.askHoldings(p) }) // proofLoop asks again
 		}
-	} else if len(differ) > 0 || err == nil && !c.isReady() {
+	} else if len(differ) > 0 || err == nil && !ae.readiness.isReady() {
 		p.requestExchange()
 	}
-	if err == nil && c.hasFilled(s) {
+	if err == nil && ae.readiness.hasFilled(s) {
 		p.requestExchange()
+	}
+}
+
+// announce is the work of announcer. It announces the maps of this member to another one, again
+// and again until it answers. Each member has a worker for it, so that one that hangs delays
+// no other.
+func (ae *antiEntropy) announce(p *peer) {
+	for wait := eagerInterval; ae.life.running.Load() && !ae.reports.knowsAll(p); {
+		differ, _, err := ae.askDigests(p.ctx, p)
+		if err == nil {
+			if len(differ) > 0 {
+				p.requestExchange()
+			}
+			continue
+		}
+		ae.log.Debug("maps not announced", "member", p.Node, "addr", p.addr, "error", err)
+		if ae.reports.knowsAll(p) {
+			return // it answered, and only the digests could not be compared
+		}
+		if !pause(p.ctx, wait) {
+			return
+		}
+		wait = min(2*wait, retryMax)
+	}
+}
+
+// probe is the work of prober. It asks once at a time, so that questions do not pile up at a busy host.
+func (ae *antiEntropy) probe(p *peer) {
+	if _, _, err := ae.askDigests(p.ctx, p); err != nil {
+		ae.log.Debug("suspect does not send its digests", "member", p.Node, "error", err)
+	}
+}
+
+// fillFrom brings the maps that this member is to be filled with, from one member at a
+// time, because two would bring the same entries. While another one is at it, a call with
+// patience does nothing.
+func (ae *antiEntropy) fillFrom(ctx context.Context, p *peer, patience bool) error {
+	select {
+	case ae.rounds.filling <- struct{}{}:
+	default:
+		if patience {
+			return nil
+		}
+		select {
+		case ae.rounds.filling <- struct{}{}:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	defer func() { <-ae.rounds.filling }()
+	differ, _, err := ae.askDigests(ctx, p) // another member may have brought them
+	if err != nil {
+		return err
+	}
+	late, _ := ae.readiness.split(p, differ, patience)
+	return ae.syncMaps(ctx, p, late)
+}
+
+// proofLoop asks the other members what their maps hold: up to proofFanout of them in one
+// round, those first that were not asked for the longest time.
+func (ae *antiEntropy) proofLoop() {
+	interval := max(ae.cfg.SyncInterval, leastProof) / asksPerProof
+	for pause(ae.life.ctx, ae.net.untilBeat(interval-interval/10+random.Duration(ae.random, interval/10))) {
+		ae.roster.reviewGone()
+		peers := ae.roster.peers()
+		slices.SortFunc(peers, func(a, b *peer) int { return cmp.Compare(a.proofAsked.Load(), b.proofAsked.Load()) })
+		for _, p := range peers[:min(len(peers), proofFanout)] {
+			p.proofAsked.Store(ae.cfg.Boot())
+			ae.life.launch(func() {
+				if err := ae.queries.askHoldings(p); err != nil {
+					ae.log.Debug("member does not say what its maps hold", "member", p.Node, "error", err)
+				} else if ae.proofs.isOverdue(p) { // its entries differ
+					p.requestExchange()
+				}
+			})
+		}
 	}
 }

@@ -65,6 +65,7 @@ func (p phase) awaits() string {
 // session makes one map of two members equal. Entries travel in frames with credit. A
 // chunk, and the whole, ends once all its frames are acknowledged: then they are merged.
 type session struct {
+	ae     *antiEntropy
 	id     wire.Session
 	peer   *peer
 	local  *localMap
@@ -84,7 +85,7 @@ type session struct {
 
 // openSession registers a session about the map, or returns the present one.
 // takeOver says whether the present one must yield instead.
-func (p *peer) openSession(id wire.Session, m *localMap, ours bool, takeOver func(*session) bool) (s *session, present bool) {
+func (ae *antiEntropy) openSession(p *peer, id wire.Session, m *localMap, ours bool, takeOver func(*session) bool) (s *session, present bool) {
 	limit := sessionIdle + p.slack.get()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -92,7 +93,7 @@ func (p *peer) openSession(id wire.Session, m *localMap, ours bool, takeOver fun
 	if old != nil && !takeOver(old) {
 		return old, true
 	}
-	s = &session{id: id, peer: p, local: m, ours: ours, limit: limit, window: semaphore.NewWeighted(sessionWindow),
+	s = &session{ae: ae, id: id, peer: p, local: m, ours: ours, limit: limit, window: semaphore.NewWeighted(sessionWindow),
 		mail: make(chan wire.SyncMessage, maxMail), done: make(chan struct{})}
 	s.ctx, s.cancel = context.WithCancelCause(p.ctx)
 	s.idle = time.AfterFunc(limit, func() {
@@ -202,16 +203,16 @@ func (s *session) unexpected(message wire.SyncMessage) error {
 }
 
 // syncMap runs a session about one map with p, or waits for the one that p began. If this member
-// has run a complete one, it returns when that began (Config.Boot), for provedBySessions; else 0.
-func (p *peer) syncMap(ctx context.Context, m *localMap) (began int64, err error) {
-	if p.sharedCluster() == "" {
+// has run a complete one, it returns when that began (Config.Boot), for proofs.provedAll; else 0.
+func (ae *antiEntropy) syncMap(ctx context.Context, p *peer, m *localMap) (began int64, err error) {
+	if ae.readiness.sharedCluster(p) == "" {
 		return 0, errNotMerged
 	}
-	s, present := p.openSession(wire.Session(p.c.random.Uint64()|1), m, true, func(*session) bool { return false })
+	s, present := ae.openSession(p, wire.Session(ae.random.Uint64()|1), m, true, func(*session) bool { return false })
 	if !present {
-		p.c.counters.syncSessions.Add(1)
+		ae.counters.syncSessions.Add(1)
 		stop := context.AfterFunc(ctx, func() { s.cancel(ctx.Err()) })
-		at := p.c.cfg.Boot()
+		at := ae.cfg.Boot()
 		err := s.begin()
 		stop()
 		s.end(err)
@@ -239,48 +240,44 @@ var errNotMerged = errors.New("one of the two members does not have the new ID o
 
 // handleSyncStart begins to serve a session. When both members began one about
 // the same map, the one of the smaller name goes on.
-func (p *peer) handleSyncStart(start wire.SyncStart) {
-	c := p.c
+func (ae *antiEntropy) handleSyncStart(p *peer, start wire.SyncStart) {
 	refuse := func(reason string) {
 		_ = p.sendMessage(wire.SyncRefuse{Session: start.Session, Reason: reason}) // counted; it times out otherwise
 	}
-	m := c.exchanged(start.Map)
+	m := ae.maps.exchanged(start.Map)
 	if m == nil {
 		refuse("map " + start.Map.Name + " is not exchanged with this member")
 		return
 	}
-	if p.sharedCluster() == "" {
+	if ae.readiness.sharedCluster(p) == "" {
 		refuse(errNotMerged.Error())
 		return
 	}
-	if c.rounds.serving.Add(1) > maxServing {
-		c.rounds.serving.Add(-1)
+	if ae.rounds.serving.Add(1) > maxServing {
+		ae.rounds.serving.Add(-1)
 		refuse("too many sessions")
-		if p.name < c.me().name {
+		if p.name < ae.net.me().name {
 			p.endOurs(m) // the other side does not answer it: its own goes on
 		}
 		return
 	}
-	s, present := p.openSession(start.Session, m, false, func(old *session) bool {
-		return !old.ours || p.name < c.me().name
+	s, present := ae.openSession(p, start.Session, m, false, func(old *session) bool {
+		return !old.ours || p.name < ae.net.me().name
 	})
 	if present {
-		c.rounds.serving.Add(-1)
+		ae.rounds.serving.Add(-1)
 		return // it yields to ours
 	}
-	c.counters.syncSessions.Add(1)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.closed {
-		c.rounds.serving.Add(-1)
-		s.end(errors.New("closed"))
-		return
-	}
-	c.launch(func() {
-		defer c.rounds.serving.Add(-1)
+	ae.counters.syncSessions.Add(1)
+	serves := ae.life.launch(func() {
+		defer ae.rounds.serving.Add(-1)
 		s.theirs = start.Progress
 		s.end(s.serve(start.Digests))
 	})
+	if !serves {
+		ae.rounds.serving.Add(-1)
+		s.end(errors.New("closed"))
+	}
 }
 
 // begin is the side that begins the session.
@@ -373,9 +370,9 @@ func (s *session) serve(theirs []uint64) error {
 // complete notes that all that the other side had when the session began is here: what
 // each side sent is merged on the other one.
 func (s *session) complete() error {
-	if err := s.local.use(func() error { return s.peer.c.replica.Learn(s.ctx, s.local.Name, s.theirs, true) }); err != nil {
+	if err := s.local.use(func() error { return s.ae.replica.Learn(s.ctx, s.local.Name, s.theirs, true) }); err != nil {
 		return err
 	}
-	s.peer.gotAll(s.local)
+	s.ae.readiness.gotAll(s.peer, s.local)
 	return nil
 }

@@ -19,7 +19,7 @@ const prefetchSlots = 64
 
 // read is Replica.Read of the session's map.
 func (s *session) read(what string, fn func(*crdt.Store)) error {
-	if err := s.local.use(func() error { return s.peer.c.replica.Read(s.ctx, s.local.Name, fn) }); err != nil {
+	if err := s.local.use(func() error { return s.ae.replica.Read(s.ctx, s.local.Name, fn) }); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	return nil
@@ -36,7 +36,7 @@ func (s *session) bucketDigests() (digests []uint64, progress crdt.Report, total
 	if err == nil && len(digests) != crdt.Buckets {
 		err = fmt.Errorf("bucket digests: have %d, want %d", len(digests), crdt.Buckets)
 	}
-	return digests, s.peer.abridge(s.local.Name, progress), total, err
+	return digests, s.ae.reports.abridge(s.peer, s.local.Name, progress), total, err
 }
 
 // bucketsPerRead is how many buckets hold about readEntries of total.
@@ -71,15 +71,14 @@ func (s *session) shipBuckets(buckets []int, total int) error {
 
 // ship sends the entries in the slots, in as many frames as needed.
 func (s *session) ship(slots []crdt.Slot) error {
-	c := s.peer.c
-	batch := c.writers.Get().(*wire.BatchWriter)
-	defer c.writers.Put(batch)
+	batch := s.ae.writers.Get().(*wire.BatchWriter)
+	defer s.ae.writers.Put(batch)
 	for len(slots) > 0 {
-		weight := frameWeight(frameEstimate(c.me().name, s.local, len(slots)), sessionWindow)
+		weight := frameWeight(frameEstimate(s.ae.net.me().name, s.local, len(slots)), sessionWindow)
 		if err := s.window.Acquire(s.ctx, weight); err != nil {
 			return context.Cause(s.ctx)
 		}
-		batch.Reset(c.me().name, &s.local.Map)
+		batch.Reset(s.ae.net.me().name, &s.local.Map)
 		err := s.read("entries to ship", func(store *crdt.Store) {
 			for i := 0; len(slots) > 0; i, slots = i+1, slots[1:] {
 				if i%prefetchSlots == 0 {
@@ -97,7 +96,7 @@ func (s *session) ship(slots []crdt.Slot) error {
 			}
 			continue
 		}
-		seq := c.seq.Add(1)
+		seq := s.ae.seq.Add(1)
 		frame := batch.Encode(s.peer.Protocol, seq, true, s.id)
 		s.peer.flights.begin(seq, &flight{sent: time.Now(), session: s, release: func() {
 			s.window.Release(weight)
@@ -107,7 +106,7 @@ func (s *session) ship(slots []crdt.Slot) error {
 			s.peer.flights.end(seq, false, time.Now())
 			return err
 		}
-		c.counters.syncEntriesOut.Add(uint64(len(batch.Slots)))
+		s.ae.counters.syncEntriesOut.Add(uint64(len(batch.Slots)))
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 
 // way is what the last check of the way to a member showed. Each round of joining checks some
 // ways, because a member whose packets pass looks alive to memberlist, and entries that nobody
-// changes need no TCP. knowledge.mu guards it.
+// changes need no TCP. The guard protects it.
 type way struct {
 	busy     bool
 	began    time.Time // the last check
@@ -58,26 +58,37 @@ func believedFor(others int) time.Duration {
 	return 2 * retryMax * time.Duration((others+checksPerRound-1)/checksPerRound)
 }
 
+// pathChecker finds out why packets or streams do not reach a member.
+type pathChecker struct {
+	*env
+	mu      *guard
+	life    *lifecycle
+	net     *endpoint
+	members *members
+
+	ways map[string]*way // by name in memberlist; guarded by mu
+}
+
 // wayOf returns the way to a member of that name in memberlist.
-func (s *contacts) wayOf(name string) *way {
-	w := s.ways[name]
+func (pc *pathChecker) wayOf(name string) *way {
+	w := pc.ways[name]
 	if w == nil {
 		w = &way{}
-		s.ways[name] = w
+		pc.ways[name] = w
 	}
 	return w
 }
 
-// awaitedLocked returns the members that should be reached: the living ones, and the latest run of
+// awaited returns the members that should be reached: the living ones, and the latest run of
 // those that are lost.
-func (k *knowledge) awaitedLocked() (list []*member) {
-	missed := k.missedLocked()
-	taken := map[string]bool{k.members.ownAddr(): true} // a host that came back under another name is there
-	for _, p := range k.members.peers() {
+func (m *members) awaited() (list []*member) {
+	missed := m.missed()
+	taken := map[string]bool{m.ownAddr(): true} // a host that came back under another name is there
+	for _, p := range m.peers() {
 		taken[p.addr] = true
 	}
-	for _, r := range k.members.byName {
-		if r.peer != nil && r.addr != k.members.ownAddr() || r.state == StateDead && missed[r.Node] == r && !taken[r.addr] {
+	for _, r := range m.byName {
+		if r.peer != nil && r.addr != m.ownAddr() || r.state == StateDead && missed[r.Node] == r && !taken[r.addr] {
 			list = append(list, r)
 		}
 	}
@@ -85,34 +96,34 @@ func (k *knowledge) awaitedLocked() (list []*member) {
 }
 
 // checkWays checks the ways that are due. It does not wait.
-func (c *Cluster) checkWays() {
-	if c.transport == nil {
+func (pc *pathChecker) checkWays() {
+	if pc.net.transport == nil {
 		return
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	awaited := c.awaitedLocked()
-	for name := range c.contacts.ways {
-		if c.members.byName[name] == nil {
-			delete(c.contacts.ways, name)
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
+	awaited := pc.members.awaited()
+	for name := range pc.ways {
+		if pc.members.byName[name] == nil {
+			delete(pc.ways, name)
 		}
 	}
-	for _, r := range c.contacts.dueWays(awaited, c.cfg.Node) {
-		c.beginCheckLocked(awaited, r)
+	for _, r := range pc.dueWays(awaited, pc.cfg.Node) {
+		pc.beginCheckLocked(awaited, r)
 	}
 }
 
 // dueWays returns the members whose ways a round checks, those first whose last check is the longest
 // ago: up to fullMesh that are lost, checksPerRound whose way is in doubt, and as many others. self is
 // this member's node ID.
-func (s *contacts) dueWays(awaited []*member, self string) (due []*member) {
-	slices.SortFunc(awaited, func(a, b *member) int { return s.wayOf(a.name).began.Compare(s.wayOf(b.name).began) })
+func (pc *pathChecker) dueWays(awaited []*member, self string) (due []*member) {
+	slices.SortFunc(awaited, func(a, b *member) int { return pc.wayOf(a.name).began.Compare(pc.wayOf(b.name).began) })
 	lost, doubtful, others := fullMesh, checksPerRound, checksPerRound
 	for _, r := range awaited {
 		left := &others
 		if r.gone() {
 			left = &lost
-		} else if s.wayOf(r.name).inDoubt(self) {
+		} else if pc.wayOf(r.name).inDoubt(self) {
 			left = &doubtful
 		}
 		if *left > 0 {
@@ -124,49 +135,49 @@ func (s *contacts) dueWays(awaited []*member, self string) (due []*member) {
 }
 
 // checkWayTo finds out why something failed with a member. It does not wait.
-func (c *Cluster) checkWayTo(p *peer) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if r := c.members.of(p); r != nil && c.transport != nil {
-		c.beginCheckLocked(c.awaitedLocked(), r)
+func (pc *pathChecker) checkWayTo(p *peer) {
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
+	if r := pc.members.of(p); r != nil && pc.net.transport != nil {
+		pc.beginCheckLocked(pc.members.awaited(), r)
 	}
 }
 
 // beginCheckLocked tells a member what came of the checks before, and begins another one.
-func (c *Cluster) beginCheckLocked(awaited []*member, r *member) {
-	c.tellWaysLocked(awaited, r)
-	if w := c.contacts.wayOf(r.name); !w.busy {
+func (pc *pathChecker) beginCheckLocked(awaited []*member, r *member) {
+	pc.tellWaysLocked(awaited, r)
+	if w := pc.wayOf(r.name); !w.busy {
 		w.busy, w.began = true, time.Now()
-		c.launch(func() { c.checkWay(w, r.name, r.addr) })
+		pc.life.launch(func() { pc.checkWay(w, r.name, r.addr) })
 	}
 }
 
-func (c *Cluster) tellWaysLocked(awaited []*member, r *member) {
-	w := c.contacts.wayOf(r.name)
+func (pc *pathChecker) tellWaysLocked(awaited []*member, r *member) {
+	w := pc.wayOf(r.name)
 	if p := r.peer; p != nil && wire.KnowsGuests(r.name) {
-		ways, byStream := c.waysLocked(awaited, r), !w.packets.since.IsZero()
-		c.launch(func() { p.tellWays(ways, byStream) })
+		ways, byStream := pc.waysLocked(awaited, r), !w.packets.since.IsZero()
+		pc.life.launch(func() { p.tellWays(ways, byStream) })
 	}
 	w.reported = w.lapsed()
 }
 
-func (c *Cluster) checkWay(w *way, name, addr string) {
+func (pc *pathChecker) checkWay(w *way, name, addr string) {
 	answered := make(chan bool, 1)
-	c.launch(func() { answered <- c.lives(name, addr) })
-	c.transport.Check(addr, askTimeout)
-	path := c.transport.Path(addr)
+	pc.life.launch(func() { answered <- pc.net.lives(name, addr) })
+	pc.net.transport.Check(addr, askTimeout)
+	path := pc.net.transport.Path(addr)
 	packets, sure := false, true
 	select {
 	case packets = <-answered:
-	case <-c.ctx.Done():
+	case <-pc.life.ctx.Done():
 		return
 	}
-	began := lapse{time.Now(), c.cfg.Boot()} // what was under way before the pings got lost does not count as heard
+	began := lapse{time.Now(), pc.cfg.Boot()} // what was under way before the pings got lost does not count as heard
 	if path.Streams == transport.Pass && !packets {
-		packets, sure = c.passesPackets(name, addr)
+		packets, sure = pc.passesPackets(name, addr)
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
 	w.busy = false
 	if sure {
 		lapsed := w.lapsed()
@@ -174,9 +185,9 @@ func (c *Cluster) checkWay(w *way, name, addr string) {
 		// If the program is mute, its host has all that was sent: it may just stand still.
 		w.streams.note(path.Streams == transport.Pass || path.Streams == transport.Mute, began)
 		w.checked, w.path = true, path
-		if r := c.members.byName[name]; r != nil && lapsed && !w.lapsed() {
-			c.tellWaysLocked(c.awaitedLocked(), r)
-			c.launch(c.checkWays) // what was repaired here may be so for others, too
+		if r := pc.members.byName[name]; r != nil && lapsed && !w.lapsed() {
+			pc.tellWaysLocked(pc.members.awaited(), r)
+			pc.life.launch(pc.checkWays) // what was repaired here may be so for others, too
 		}
 	}
 }
@@ -184,16 +195,16 @@ func (c *Cluster) checkWay(w *way, name, addr string) {
 // passesPackets pings a member that answers streams. A lost ping says something of the way only if the
 // member was at work meanwhile: else it stood still, as a paused virtual machine or for lack of CPU,
 // and sure is false.
-func (c *Cluster) passesPackets(name, addr string) (passes, sure bool) {
+func (pc *pathChecker) passesPackets(name, addr string) (passes, sure bool) {
 	for range pingTries {
 		answered := make(chan error, 1)
-		c.launch(func() { answered <- c.ping(name, addr) })
-		c.transport.Check(addr, askTimeout)
+		pc.life.launch(func() { answered <- pc.net.ping(name, addr) })
+		pc.net.transport.Check(addr, askTimeout)
 		late := len(answered) > 0
 		var err error
 		select {
 		case err = <-answered:
-		case <-c.ctx.Done():
+		case <-pc.life.ctx.Done():
 			return false, false
 		}
 		silent := memberlist.NoPingResponseError{}
@@ -201,7 +212,7 @@ func (c *Cluster) passesPackets(name, addr string) (passes, sure bool) {
 		case err == nil:
 			return true, true
 		case !errors.As(err, &silent): // it did not even leave
-		case late || c.transport.Path(addr).Streams != transport.Pass:
+		case late || pc.net.transport.Path(addr).Streams != transport.Pass:
 			return false, false
 		}
 	}
@@ -209,13 +220,13 @@ func (c *Cluster) passesPackets(name, addr string) (passes, sure bool) {
 }
 
 // waysLocked returns what a member is told: the way to it first, then what else does not pass.
-func (c *Cluster) waysLocked(awaited []*member, to *member) (ways wire.Ways) {
+func (pc *pathChecker) waysLocked(awaited []*member, to *member) (ways wire.Ways) {
 	for _, r := range awaited {
-		w := c.contacts.ways[r.name]
+		w := pc.ways[r.name]
 		if w == nil || !w.checked || !w.lapsed() {
 			continue
 		}
-		way := wire.Way{Node: r.Node, Streams: w.streams.since.IsZero(), Packets: w.packets.since.IsZero(), Hears: c.hearsLocked(r, w)}
+		way := wire.Way{Node: r.Node, Streams: w.streams.since.IsZero(), Packets: w.packets.since.IsZero(), Hears: pc.hearsLocked(r, w)}
 		if r == to {
 			ways = slices.Insert(ways, 0, way)
 		} else {
@@ -226,14 +237,14 @@ func (c *Cluster) waysLocked(awaited []*member, to *member) (ways wire.Ways) {
 }
 
 // hearsLocked reports whether packets of a member arrive.
-func (c *Cluster) hearsLocked(r *member, w *way) bool {
-	return w.packets.since.IsZero() || c.transport.Path(r.addr).Packet.After(w.packets.since)
+func (pc *pathChecker) hearsLocked(r *member, w *way) bool {
+	return w.packets.since.IsZero() || pc.net.transport.Path(r.addr).Packet.After(w.packets.since)
 }
 
 // tellWays tells the member in one packet, and byStream, too, if it is in doubt whether that arrives.
 func (p *peer) tellWays(ways wire.Ways, byStream bool) {
-	frame := ways.Encode(p.c.me().name)
-	for ; len(frame) > p.packetRoom() && len(ways) > 1; frame = ways.Encode(p.c.me().name) {
+	frame := ways.Encode(p.net.me().name)
+	for ; len(frame) > p.packetRoom() && len(ways) > 1; frame = ways.Encode(p.net.me().name) {
 		ways = ways[:len(ways)/2]
 	}
 	_ = p.sendPacket(frame) // counted; the next round tells it again
@@ -243,55 +254,56 @@ func (p *peer) tellWays(ways wire.Ways, byStream bool) {
 }
 
 // learnWays takes what the member said of its ways.
-func (p *peer) learnWays(ways wire.Ways) {
-	c := p.c
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if r := c.members.of(p); r != nil {
-		w := c.contacts.wayOf(r.name)
+func (pc *pathChecker) learnWays(p *peer, ways wire.Ways) {
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
+	if r := pc.members.of(p); r != nil {
+		w := pc.wayOf(r.name)
 		w.told, w.toldAt = ways, time.Now()
 	}
 }
 
 // Ways returns what is wrong between this member and others, sorted by node ID. It is empty if
 // each reaches each, and while nothing is known yet. It does not block.
-func (c *Cluster) Ways() (ways []Way) {
-	if c.transport == nil {
+func (c *Cluster) Ways() []Way { return c.paths.faults() }
+
+func (pc *pathChecker) faults() (ways []Way) {
+	if pc.net.transport == nil {
 		return nil
 	}
-	ways = c.backRefused()
-	callers := c.transport.ReachedAt()
+	ways = pc.backRefused()
+	callers := pc.net.transport.ReachedAt()
 	now := time.Now()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	awaited := c.awaitedLocked()
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
+	awaited := pc.members.awaited()
 	from, toldFor := unknownCaller(callers, awaited), believedFor(len(awaited))
 	var tellers []*member // those that said lately whom they reach
 	for _, r := range awaited {
-		if w := c.contacts.ways[r.name]; r.peer != nil && w != nil && now.Sub(w.toldAt) < believedFor(1) {
+		if w := pc.ways[r.name]; r.peer != nil && w != nil && now.Sub(w.toldAt) < believedFor(1) {
 			tellers = append(tellers, r)
 		}
 	}
 	for _, r := range awaited {
-		w := c.contacts.ways[r.name]
+		w := pc.ways[r.name]
 		if w == nil || !w.checked {
 			continue
 		}
-		f := wayFacts{streams: w.path.Streams, segment: w.path.Segment, packets: w.packets.since.IsZero(), hears: c.hearsLocked(r, w)}
+		f := wayFacts{streams: w.path.Streams, segment: w.path.Segment, packets: w.packets.since.IsZero(), hears: pc.hearsLocked(r, w)}
 		f.heard = f.hears || r.heard > max(w.packets.boot, w.streams.boot)
 		host, _ := netip.ParseAddrPort(r.addr)
 		if f.uncalled = len(callers[host.Addr()]) == 0; f.uncalled && from.IsValid() {
 			f.from = from.String()
 		}
-		f.refused = c.refusedSenders.why(host.Addr().String(), c.cfg.Now())
+		f.refused = pc.net.refused.why(host.Addr().String(), pc.cfg.Now())
 		if now.Sub(w.toldAt) < toldFor {
 			f.theirs = &wire.Way{Streams: true, Packets: true, Hears: true}
-			if i := slices.IndexFunc(w.told, func(t wire.Way) bool { return t.Node == c.cfg.Node }); i >= 0 {
+			if i := slices.IndexFunc(w.told, func(t wire.Way) bool { return t.Node == pc.cfg.Node }); i >= 0 {
 				f.theirs = &w.told[i]
 			}
 		}
 		for _, o := range tellers {
-			third := c.contacts.ways[o.name]
+			third := pc.ways[o.name]
 			if !f.packets && o != r && third.toldAt.After(w.packets.since) &&
 				!slices.ContainsFunc(third.told, func(t wire.Way) bool { return t.Node == r.Node }) {
 				f.reachedBy = append(f.reachedBy, o.Node)
@@ -308,12 +320,12 @@ func (c *Cluster) Ways() (ways []Way) {
 }
 
 // backRefused returns the members that left in order, and whose hosts send again what is refused.
-func (c *Cluster) backRefused() (ways []Way) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, r := range c.members.latestGone() {
+func (pc *pathChecker) backRefused() (ways []Way) {
+	pc.mu.Lock()
+	defer pc.mu.Unlock()
+	for _, r := range pc.members.latestGone() {
 		host, _ := netip.ParseAddrPort(r.addr)
-		if why := c.refusedSenders.why(host.Addr().String(), c.cfg.Now()); why != "" && r.state == StateLeft && !r.removed {
+		if why := pc.net.refused.why(host.Addr().String(), pc.cfg.Now()); why != "" && r.state == StateLeft && !r.removed {
 			ways = append(ways, Way{Node: r.Node, Addr: r.addr, Fault: OtherKey, Refused: why})
 		}
 	}

@@ -5,7 +5,7 @@ import "sync/atomic"
 // worker does some work whenever it is woken, once at a time. It has a goroutine only while there
 // is work, so that thousands of idle members cost little.
 type worker struct {
-	launch func(func())
+	launch func(func()) bool
 	work   func()
 	due    atomic.Int32 // 0: idle, 1: at work, 2: at work, and woken since
 }

@@ -34,12 +34,12 @@ func (w *world) startZones(sizes map[string]int) {
 func (w *world) crossed() (n int) {
 	zones := make(map[string]string)
 	for _, m := range w.members {
-		zones[m.me().Node] = m.me().Zone
+		zones[m.net.me().Node] = m.net.me().Zone
 	}
 	for _, m := range w.members {
 		m.replica.mu.Lock()
 		for from, entries := range m.replica.got {
-			if zones[from] != m.me().Zone {
+			if zones[from] != m.net.me().Zone {
 				n += entries
 			}
 		}

@@ -1,0 +1,85 @@
+package gossip
+
+import (
+	"errors"
+	"net/netip"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
+	"github.com/mapgossip/mapgossip/gossip/transport"
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+// endpoint is this member on the network: its port, its keys and its present run. Open sets it up; from
+// then on it is safe for concurrent use.
+type endpoint struct {
+	life *lifecycle
+
+	under     memberlist.Transport // transport, or Config.Transport
+	transport *transport.Transport // nil with Config.Transport
+	keys      *swim.Keyring        // nil without encryption
+	current   atomic.Pointer[run]  // see me
+	refused   refusedSenders
+}
+
+// me returns the present run. A caller that uses it twice may see two.
+func (e *endpoint) me() *run { return e.current.Load() }
+
+// nextPacket waits for a packet. It returns false after Close.
+func (e *endpoint) nextPacket() (memberlist.Packet, bool) {
+	if e.transport != nil {
+		return e.transport.Receive()
+	}
+	select {
+	case p := <-e.under.PacketCh():
+		return *p, true
+	case <-e.life.ctx.Done():
+		return memberlist.Packet{}, false
+	}
+}
+
+// writePacket sends a packet in memberlist's form, with the second seal if the member can open that.
+func (e *endpoint) writePacket(packet []byte, to memberlist.Address) (sent time.Time, err error) {
+	if e.keys != nil && wire.KnowsGuests(to.Name) {
+		if packet, err = e.keys.SealPacket(packet); err != nil {
+			return sent, err
+		}
+	}
+	if aware, ok := e.under.(memberlist.NodeAwareTransport); ok {
+		return aware.WriteToAddress(packet, to)
+	}
+	return e.under.WriteTo(packet, to.Addr)
+}
+
+// lives pings a member, a few times if it does not answer.
+func (e *endpoint) lives(name, addr string) bool {
+	for range pingTries {
+		if e.ping(name, addr) == nil {
+			return true
+		}
+		if e.life.ctx.Err() != nil {
+			return false
+		}
+	}
+	return false
+}
+
+func (e *endpoint) ping(name, addr string) error {
+	to, err := netip.ParseAddrPort(addr)
+	if err != nil {
+		return err
+	}
+	run := e.me()
+	if run == nil { // memberlist can tell of members before the first run has begun
+		return errors.New("this member does not run yet")
+	}
+	_, err = run.list.Ping(name, pingAddr{to})
+	return err
+}
+
+// pingAddr is a net.Addr for memberlist.Ping, which uses the text only.
+type pingAddr struct{ netip.AddrPort }
+
+func (pingAddr) Network() string { return "udp" }
