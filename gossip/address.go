@@ -140,13 +140,11 @@ func (aw *addressWatcher) follow(at transport.Choice) {
 	switch {
 	case moves:
 	case lost && !aw.lost:
-		aw.mu.afterUnlock(func() {
-			aw.log.Warn("no member can reach this one: its host has lost the address, or the link to the network", "addr", own)
-		})
+		aw.mu.logLater(aw.log.Warn, "no member can reach this one: its host has lost the address, or the link to the network", "addr", own)
 	case !lost:
 		aw.choice = at
 		if aw.lost {
-			aw.mu.afterUnlock(func() { aw.log.Info("this host has its address again", "addr", own) })
+			aw.mu.logLater(aw.log.Info, "this host has its address again", "addr", own)
 			wake(aw.contacts.hurry)
 		}
 	}

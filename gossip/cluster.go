@@ -96,8 +96,7 @@ type Cluster struct {
 	changing sync.Mutex // held while a run begins or ends: memberlist must not leave after its end
 }
 
-// newCluster returns a member without a port, which knows only what an earlier run has left. A part uses
-// only parts that are made before it.
+// newCluster returns a member without a port, which knows only what an earlier run has left.
 func newCluster(cfg Config, replica Replica) *Cluster {
 	token := func() chan struct{} { return make(chan struct{}, 1) }
 	e, mu := &env{cfg: cfg, log: cfg.Logger, random: random.New(cfg.Random)}, new(guard)

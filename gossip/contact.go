@@ -173,11 +173,7 @@ func (s *contacts) tried(addr netip.AddrPort) {
 // lostAddrs returns the addresses of lost members, the latest first; those that left
 // come last.
 func (s *contacts) lostAddrs() []netip.AddrPort {
-	addrs := make([]netip.AddrPort, 0, len(s.lost))
-	for addr := range s.lost {
-		addrs = append(addrs, addr)
-	}
-	slices.SortFunc(addrs, func(a, b netip.AddrPort) int {
+	return slices.SortedFunc(maps.Keys(s.lost), func(a, b netip.AddrPort) int {
 		x, y := s.lost[a], s.lost[b]
 		if x.left != y.left {
 			if y.left {
@@ -187,7 +183,6 @@ func (s *contacts) lostAddrs() []netip.AddrPort {
 		}
 		return cmp.Or(y.since.Compare(x.since), a.Compare(b))
 	})
-	return addrs
 }
 
 // addrs returns the addresses of all seeds and lost members.
@@ -352,11 +347,9 @@ func (rs *resolver) resolveSeeds() {
 	rs.mu.Unlock()
 	done := make(chan struct{})
 	go func() { lookups.Wait(); close(done) }() // ends with the lookups
-	timer := time.NewTimer(lookupWait)
-	defer timer.Stop()
 	select {
 	case <-done:
-	case <-timer.C:
+	case <-time.After(lookupWait):
 	case <-rs.life.ctx.Done():
 	}
 }

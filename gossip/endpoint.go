@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"errors"
+	"net"
 	"net/netip"
 	"sync/atomic"
 	"time"
@@ -75,11 +76,6 @@ func (e *endpoint) ping(name, addr string) error {
 	if run == nil { // memberlist can tell of members before the first run has begun
 		return errors.New("this member does not run yet")
 	}
-	_, err = run.list.Ping(name, pingAddr{to})
+	_, err = run.list.Ping(name, net.UDPAddrFromAddrPort(to))
 	return err
 }
-
-// pingAddr is a net.Addr for memberlist.Ping, which uses the text only.
-type pingAddr struct{ netip.AddrPort }
-
-func (pingAddr) Network() string { return "udp" }

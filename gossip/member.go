@@ -336,9 +336,7 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 	p := c.dispatcher.newPeer(meta, *node)
 	p.slack = cmp.Or(r.slack, p.slack)
 	r.peer, r.slack, r.uncompared = p, p.slack, true
-	c.mu.afterUnlock(func() {
-		c.log.Info("member joined", "member", meta.Node, "addr", p.addr, "boot_id", meta.BootID, "version", meta.Version)
-	})
+	c.mu.logLater(c.log.Info, "member joined", "member", meta.Node, "addr", p.addr, "boot_id", meta.BootID, "version", meta.Version)
 	c.roster.reviewGoneLocked()
 	c.readiness.reviewLocked()
 	wake(c.identity.changed)
@@ -405,9 +403,9 @@ func (ro *roster) departLocked(r *member, state string, now time.Time) {
 	if r.peer != nil {
 		args := []any{"member", r.Node, "addr", r.addr, "boot_id", r.BootID}
 		if state == StateLeft {
-			ro.mu.afterUnlock(func() { ro.log.Info("member left", args...) })
+			ro.mu.logLater(ro.log.Info, "member left", args...)
 		} else {
-			ro.mu.afterUnlock(func() { ro.log.Warn("member lost", args...) })
+			ro.mu.logLater(ro.log.Warn, "member lost", args...)
 		}
 		r.peer.end()
 		r.peer = nil

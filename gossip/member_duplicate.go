@@ -21,13 +21,8 @@ const (
 
 // duplicatesLoop looks for duplicates each time membership changed.
 func (de *detector) duplicatesLoop() {
-	for {
-		select {
-		case <-de.life.ctx.Done():
-			return
-		case <-de.members.changed:
-			de.findDuplicates()
-		}
+	for de.life.await(de.members.changed) {
+		de.findDuplicates()
 	}
 }
 

@@ -119,10 +119,7 @@ func (ro *roster) followNamesLocked() {
 			r.listedBy = name
 		} else if resolved[r.listedBy] && latest[r.Node] == r && ro.members.awaits(r) {
 			r.removed = true
-			args := []any{"member", r.Node, "addr", r.addr, "seed", r.listedBy}
-			ro.mu.afterUnlock(func() {
-				ro.log.Info("member is not expected back: it is dead, and the seed no longer lists it", args...)
-			})
+			ro.mu.logLater(ro.log.Info, "member is not expected back: it is dead, and the seed no longer lists it", "member", r.Node, "addr", r.addr, "seed", r.listedBy)
 		}
 	}
 }

@@ -57,15 +57,12 @@ func (j *joiner) joinLoop() {
 		} else if wait *= 2; wait == 2*firstRetry {
 			wait = 500 * time.Millisecond
 		}
-		timer := time.NewTimer(j.net.untilBeat(next))
 		select {
 		case <-j.life.ctx.Done():
-			timer.Stop()
 			return
 		case <-j.contacts.hurry:
-			timer.Stop()
 			wait = firstRetry
-		case <-timer.C:
+		case <-time.After(j.net.untilBeat(next)):
 		}
 	}
 }

@@ -201,12 +201,7 @@ func (ae *antiEntropy) lastExchange(ctx context.Context, p *peer) error {
 // drain waits until the member has acknowledged all that this one had for it.
 func (p *peer) drain(ctx context.Context) bool {
 	for !p.idle() {
-		select {
-		case <-p.ctx.Done():
-			return false
-		default:
-		}
-		if p.isStalled() || !pause(ctx, 5*time.Millisecond) {
+		if p.ctx.Err() != nil || p.isStalled() || !pause(ctx, 5*time.Millisecond) {
 			return false
 		}
 	}
@@ -289,8 +284,7 @@ func (ro *roster) remove(node string) error {
 	for _, r := range ro.members.byName {
 		if r.Node == node && (!r.removed || r.state != StateLeft) {
 			r.state, r.removed, r.removedAt = StateLeft, true, ro.cfg.Now()
-			args := []any{"member", r.Node, "addr", r.addr, "boot_id", r.BootID}
-			ro.mu.afterUnlock(func() { ro.log.Info("member removed: it is not expected back", args...) })
+			ro.mu.logLater(ro.log.Info, "member removed: it is not expected back", "member", r.Node, "addr", r.addr, "boot_id", r.BootID)
 		}
 	}
 	ro.contacts.dismiss(node)

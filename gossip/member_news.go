@@ -40,9 +40,7 @@ func (b *broadcaster) tellNews() {
 	unanswered := make(chan struct{}, 2*newsPings)
 	for left := 0; ; left -= b.pingSome(unanswered) {
 		if left <= 0 {
-			select {
-			case <-b.members.updates:
-			case <-b.life.ctx.Done():
+			if !b.life.await(b.members.updates) {
 				return
 			}
 			left = swim.RetransmitLimit(len(b.roster.peers()) + 1)
@@ -83,12 +81,7 @@ func (b *broadcaster) pingSome(unanswered chan struct{}) int {
 // it only by a push/pull tens of seconds later. So a member that met another one soon
 // does a few more of these.
 func (b *broadcaster) compareNews() {
-	for {
-		select {
-		case <-b.life.ctx.Done():
-			return
-		case <-b.members.arrivals:
-		}
+	for b.life.await(b.members.arrivals) {
 		wait := random.Duration(b.random, newsFirst)
 		asked := make(map[string]bool, newsRounds)
 		for range newsRounds {

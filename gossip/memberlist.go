@@ -49,14 +49,6 @@ type delegate struct {
 	r *run
 }
 
-var (
-	_ memberlist.Delegate      = (*delegate)(nil)
-	_ memberlist.EventDelegate = (*delegate)(nil)
-	_ memberlist.AliveDelegate = (*delegate)(nil)
-	_ memberlist.MergeDelegate = (*delegate)(nil)
-	_ memberlist.PingDelegate  = (*delegate)(nil)
-)
-
 func (d *delegate) NodeMeta(int) []byte { return d.c.identity.metaOf(d.r).Encode() }
 
 // NotifyMsg copies what may be a packet, because memberlist uses its buffer again. A
@@ -257,13 +249,9 @@ func (b *logBridge) Write(p []byte) (int, error) {
 		b.log.Debug("network", "line", line)
 		return len(p), nil
 	}
-	skipped, ok := b.admit(line)
-	if !ok {
-		return len(p), nil
-	}
-	if skipped > 0 {
+	if skipped, due := b.admit(line); skipped > 0 {
 		b.log.Warn("network", "line", line, "repeated", skipped)
-	} else {
+	} else if due {
 		b.log.Warn("network", "line", line)
 	}
 	return len(p), nil
@@ -371,11 +359,7 @@ func (r *refusedSenders) joined(host string) {
 }
 
 func (r *refusedSenders) forgetLocked(now time.Time) {
-	for s, last := range r.senders {
-		if now.Sub(last) > refusedFor {
-			delete(r.senders, s)
-		}
-	}
+	maps.DeleteFunc(r.senders, func(_ refusedSender, last time.Time) bool { return now.Sub(last) > refusedFor })
 }
 
 // sentences returns who was refused in the last minute, sorted by host.
@@ -383,11 +367,7 @@ func (r *refusedSenders) sentences(now time.Time) []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.forgetLocked(now)
-	list := make([]refusedSender, 0, len(r.senders))
-	for s := range r.senders {
-		list = append(list, s)
-	}
-	slices.SortFunc(list, func(a, b refusedSender) int {
+	list := slices.SortedFunc(maps.Keys(r.senders), func(a, b refusedSender) int {
 		return cmp.Or(strings.Compare(a.host, b.host), strings.Compare(a.why, b.why))
 	})
 	sentences := make([]string, len(list))

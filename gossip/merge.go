@@ -125,15 +125,7 @@ type unifier struct {
 
 // tellLoop settles what this member says of the cluster, and tells the others if that changed.
 func (u *unifier) tellLoop() {
-	for {
-		select {
-		case <-u.life.ctx.Done():
-			return
-		case <-u.identity.changed:
-		}
-		if u.life.leaving.Load() {
-			return
-		}
+	for u.life.await(u.identity.changed) && !u.life.leaving.Load() {
 		u.mu.Lock()
 		u.identity.settleLocked()
 		news, members := u.identity.Cluster != u.identity.told, len(u.members.byName)

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"regexp"
 	"runtime/pprof"
 	"sync/atomic"
 	"testing"
@@ -29,12 +30,12 @@ func TestSlowMergeHoldsUpNoPackets(t *testing.T) {
 	t.Run("its own probe", func(t *testing.T) { slowMerge(t, 0, true) })
 }
 
-// calling returns how many goroutines wait within a method of a receiver.
-func calling(method string, receiver any) int {
+// calling returns how many goroutines wait within a method whose receiver or first argument is that pointer.
+func calling(method string, pointer any) int {
 	synctest.Wait()
 	var stacks bytes.Buffer
 	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // a Buffer never fails
-	return bytes.Count(stacks.Bytes(), fmt.Appendf(nil, ".%s(%p", method, receiver))
+	return len(regexp.MustCompile(fmt.Sprintf(`\.%s\((\S+, )?%p`, method, pointer)).FindAll(stacks.Bytes(), -1))
 }
 
 func slowMerge(t *testing.T, phase time.Duration, probes bool) {
@@ -51,7 +52,7 @@ func slowMerge(t *testing.T, phase time.Duration, probes bool) {
 		b.replica.mu.Unlock()
 		a.put("flows", key(0), value(0))
 		within(t, time.Second, "the merge has begun", func() bool { return !b.Idle() })
-		if calling("receive", b.dispatcher) != 1 {
+		if calling("receive", b.roster.peers()[0]) != 1 {
 			t.Error("the reader has left the merge to another goroutine")
 		}
 		if p, began := b.roster.peers()[0], time.Now(); probes && (b.net.ping(p.name, p.addr) != nil || time.Since(began) > 10*lan.Jitter) {

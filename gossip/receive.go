@@ -395,17 +395,15 @@ func (i *inbox) raise(limit int) {
 // put never blocks. It returns false if this inbox is full, or all together are.
 func (i *inbox) put(f wire.Frame) bool {
 	i.mu.Lock()
+	defer i.mu.Unlock()
 	if i.closed || len(i.frames) >= maxInbox || len(i.frames) > 0 && i.bytes+f.Bytes > i.limit {
-		i.mu.Unlock()
 		return false
 	}
 	if i.charge(f.Bytes + frameExtra) {
 		i.charge(-f.Bytes - frameExtra)
-		i.mu.Unlock()
 		return false
 	}
 	i.frames = append(i.frames, f)
-	i.mu.Unlock()
 	return true
 }
 

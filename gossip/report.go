@@ -14,7 +14,7 @@ type reports struct {
 	readiness *readiness
 }
 
-// ownReport returns this member's report without digests, the maps in it, and localMaps.changes as of that.
+// own returns this member's report without digests, the maps in it, and localMaps.changes as of that.
 func (re *reports) own() (s wire.State, all []*localMap, changes uint64) {
 	re.mu.Lock()
 	defer re.mu.Unlock()
@@ -72,10 +72,8 @@ func (re *reports) learn(p *peer, s wire.State) {
 			delete(r.equal, ours.Name)
 		}
 		if was, had := before[ours.Name]; has && !ours.SameShape(theirs.Map) && (!had || !was.SameShape(theirs.Map)) {
-			re.mu.afterUnlock(func() {
-				re.log.Warn("map has another layout on a member: each layout is replicated among the members that have it",
-					"map", ours.Name, "member", r.Node, "there", theirs.Shape(), "here", ours.Shape())
-			})
+			re.mu.logLater(re.log.Warn, "map has another layout on a member: each layout is replicated among the members that have it",
+				"map", ours.Name, "member", r.Node, "there", theirs.Shape(), "here", ours.Shape())
 		}
 	}
 	re.readiness.reviewLocked()

@@ -314,9 +314,9 @@ func (p *peer) sendMessage(m message) error { return p.sendStream(m.Encode(p.net
 // sendOften sends a message that is sent again and again, so that it may get lost: by packet
 // if it fits one.
 func (p *peer) sendOften(m message) error {
-	if frame := m.Encode(p.net.me().name); len(frame) > p.packetRoom() {
+	frame := m.Encode(p.net.me().name)
+	if len(frame) > p.packetRoom() {
 		return p.sendStream(frame)
-	} else {
-		return p.sendPacket(frame)
 	}
+	return p.sendPacket(frame)
 }

@@ -93,9 +93,7 @@ func (c *Cluster) move(to transport.Choice) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	own := c.members.ownAddr()
-	c.mu.afterUnlock(func() {
-		c.log.Info("address changed; other members dial the new one from now on", "addr", own, "addr_from", to.Why, "before", from)
-	})
+	c.mu.logLater(c.log.Info, "address changed; other members dial the new one from now on", "addr", own, "addr_from", to.Why, "before", from)
 	if ran && !c.life.closed {
 		c.greetLocked()
 		wake(c.contacts.hurry)

@@ -25,9 +25,13 @@ type guard struct {
 	deferred []func()
 }
 
-// afterUnlock has fn called when the holder unlocks. It is for log lines: a log may be slow, and its
-// receiver may call the Cluster.
+// afterUnlock has fn called when the holder unlocks.
 func (g *guard) afterUnlock(fn func()) { g.deferred = append(g.deferred, fn) }
+
+// logLater has a line written when the holder unlocks: a log may be slow, and its receiver may call the Cluster.
+func (g *guard) logLater(write func(string, ...any), message string, args ...any) {
+	g.afterUnlock(func() { write(message, args...) })
+}
 
 func (g *guard) Unlock() {
 	deferred := g.deferred
@@ -62,6 +66,16 @@ func (l *lifecycle) launch(fn func()) bool {
 	}
 	l.wg.Go(fn)
 	return true
+}
+
+// await waits for a token. It returns false after Close.
+func (l *lifecycle) await(token <-chan struct{}) bool {
+	select {
+	case <-token:
+		return true
+	case <-l.ctx.Done():
+		return false
+	}
 }
 
 // stop ends ctx, so that launch starts nothing more.

@@ -88,9 +88,7 @@ func (id *identity) meetLocked(m meeting, p party, bySeed, merging bool) {
 	}
 	if !merging {
 		if e.times++; e.times == reportAfter {
-			id.mu.afterUnlock(func() {
-				id.log.Warn("met another cluster of the same name; the two stay apart: 'mapgossip merge ADDR' makes them one, if that is meant", "member", p.node, "addr", p.addr)
-			})
+			id.mu.logLater(id.log.Warn, "met another cluster of the same name; the two stay apart: 'mapgossip merge ADDR' makes them one, if that is meant", "member", p.node, "addr", p.addr)
 		}
 	}
 	id.met[m] = e

@@ -168,8 +168,8 @@ func (s *session) answerParts(ask wire.SyncParts, total int) error {
 	}
 	for at := 0; at == 0 || at < len(slots); at += wire.FramePrints {
 		n := min(wire.FramePrints, len(slots)-at)
-		frame := wire.SyncPrints{Session: s.id, Chunk: ask.Chunk, Parts: differ, Total: len(slots), At: at, Prints: prints.Slice(at, at+n)}.Encode(s.ae.net.me().name)
-		if err := s.peer.sendStream(frame); err != nil {
+		some := wire.SyncPrints{Session: s.id, Chunk: ask.Chunk, Parts: differ, Total: len(slots), At: at, Prints: prints.Slice(at, at+n)}
+		if err := s.peer.sendMessage(some); err != nil {
 			return err
 		}
 	}

@@ -311,8 +311,6 @@ func (ae *antiEntropy) askDigests(ctx context.Context, p *peer) (differ []string
 	}
 	timeout := p.answerTimeout()
 	sent := time.Now()
-	timer := time.NewTimer(timeout)
-	defer timer.Stop()
 	select {
 	case theirs := <-answer:
 		p.slack.follow(time.Since(sent))
@@ -327,7 +325,7 @@ func (ae *antiEntropy) askDigests(ctx context.Context, p *peer) (differ []string
 			differ = ae.unseen(differ, mine, theirs)
 		}
 		return differ, theirs.Ready, err
-	case <-timer.C:
+	case <-time.After(timeout):
 		return nil, false, fmt.Errorf("%w within %v", errNoDigests, timeout)
 	case <-ctx.Done():
 		return nil, false, ctx.Err()

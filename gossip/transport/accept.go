@@ -183,13 +183,11 @@ func (c *countedConn) Read(b []byte) (int, error) {
 
 // waitWhole waits for a slot, at most connectTimeout.
 func (c *countedConn) waitWhole() bool {
-	timer := time.NewTimer(connectTimeout)
-	defer timer.Stop()
 	select {
 	case c.whole <- struct{}{}:
 		c.isWhole = true
 		return true
-	case <-timer.C:
+	case <-time.After(connectTimeout):
 	case <-c.ended:
 	}
 	return false

@@ -44,10 +44,12 @@ var errRetired = errors.New("dialer is retired")
 
 func newDialer(addr string, random *rand.Rand) *dialer {
 	d := &dialer{addr: addr, random: random, lock: make(chan struct{}, 1), backoff: redialMin, used: time.Now()}
-	d.lock <- struct{}{}
+	d.unlock()
 	d.path.Store(&Path{})
 	return d
 }
+
+func (d *dialer) unlock() { d.lock <- struct{}{} }
 
 // open returns a new stream. It blocks until ctx ends at most.
 func (d *dialer) open(ctx context.Context, t *Transport) (net.Conn, error) {
@@ -68,27 +70,26 @@ func (d *dialer) ready(ctx context.Context, t *Transport) (*yamux.Session, *call
 	case <-ctx.Done():
 		return nil, nil, late()
 	}
-	unlock := func() { d.lock <- struct{}{} }
 	now := time.Now()
 	d.used = now
 	switch {
 	case d.retired:
-		unlock()
+		d.unlock()
 		return nil, nil, errRetired
 	case d.session != nil && !d.session.IsClosed():
-		defer unlock()
+		defer d.unlock()
 		if !d.replacing && !now.Before(d.notYet) && flowOf(d.conn.Conn).stuck() {
 			d.replacing = true
 			go d.replace(t)
 		}
 		return d.session, d.conn, nil
 	case now.Before(d.notYet):
-		defer unlock()
+		defer d.unlock()
 		return nil, nil, d.lastFail
 	}
 	done := make(chan func() (*yamux.Session, *calledConn, error), 1)
 	go func() { // ends with the transport, or after connectTimeout
-		defer unlock()
+		defer d.unlock()
 		session, conn, err := d.dial(t)
 		d.take(session, conn, err)
 		done <- func() (*yamux.Session, *calledConn, error) { return session, conn, err }
@@ -112,7 +113,7 @@ func (d *dialer) rest(ctx context.Context) {
 	if d.session != nil && !d.session.IsClosed() { // another one could not be dialed
 		wait = 0
 	}
-	d.lock <- struct{}{}
+	d.unlock()
 	select {
 	case <-time.After(wait):
 	case <-ctx.Done():
@@ -136,7 +137,7 @@ func (d *dialer) take(session *yamux.Session, conn *calledConn, err error) {
 func (d *dialer) replace(t *Transport) {
 	session, conn, err := d.dial(t)
 	<-d.lock
-	defer func() { d.lock <- struct{}{} }()
+	defer d.unlock()
 	d.replacing = false
 	if err == nil && d.retired {
 		_ = session.Close()
@@ -239,7 +240,7 @@ func (d *dialer) closeIdle(now time.Time) bool {
 	default:
 		return false
 	}
-	defer func() { d.lock <- struct{}{} }()
+	defer d.unlock()
 	if now.Sub(d.used) < idleClose || d.session != nil && d.session.NumStreams() > 0 && !d.session.IsClosed() {
 		return false
 	}
@@ -256,13 +257,13 @@ func (d *dialer) alive() bool {
 	default:
 		return false // a dial is under way
 	}
-	defer func() { d.lock <- struct{}{} }()
+	defer d.unlock()
 	return d.session != nil && !d.session.IsClosed()
 }
 
 func (d *dialer) close() {
 	<-d.lock
-	defer func() { d.lock <- struct{}{} }()
+	defer d.unlock()
 	d.retired = true
 	if d.session != nil {
 		_ = d.session.Close()

@@ -84,11 +84,9 @@ func delivered(ctx context.Context, conn net.Conn) error {
 		case f.stuck():
 			return errVanish
 		}
-		timer := time.NewTimer(wait)
 		select {
-		case <-timer.C:
+		case <-time.After(wait):
 		case <-ctx.Done():
-			timer.Stop()
 			return &net.OpError{Op: "dial", Net: "tcp", Err: ctx.Err()}
 		}
 	}

@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"log"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -186,14 +188,7 @@ func (t *Transport) Shutdown() error {
 	t.mu.Lock()
 	already := t.closed
 	t.closed = true
-	dialed := make([]*dialer, 0, len(t.dialed))
-	for _, d := range t.dialed {
-		dialed = append(dialed, d)
-	}
-	inward := make([]net.Conn, 0, len(t.inward))
-	for conn := range t.inward {
-		inward = append(inward, conn)
-	}
+	dialed, inward := slices.Collect(maps.Values(t.dialed)), slices.Collect(maps.Keys(t.inward))
 	t.mu.Unlock()
 	if already {
 		return nil

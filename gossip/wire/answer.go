@@ -66,8 +66,7 @@ func (c Copy) Encode() []byte {
 
 // DecodeCopy decodes the copy of a key.
 func DecodeCopy(body, key []byte) (Copy, error) {
-	var c Copy
-	err := openBody(body, 10, func(r *reader) {
+	return readBody(body, 10, func(r *reader, c *Copy) {
 		c.Known = r.flag()
 		c.Entry.Deleted = r.flag()
 		c.Entry.Value = r.blob(MaxEntryBytes)
@@ -84,16 +83,12 @@ func DecodeCopy(body, key []byte) (Copy, error) {
 		if c.Known && !Printable(c.Entry.Version.Member) {
 			r.fail("origin %q", c.Entry.Version.Member)
 		}
+		if c.Known {
+			c.Entry.Key = key
+		} else {
+			c.Entry = crdt.Entry{}
+		}
 	})
-	if err != nil {
-		return Copy{}, err
-	}
-	if c.Known {
-		c.Entry.Key = key
-	} else {
-		c.Entry = crdt.Entry{}
-	}
-	return c, nil
 }
 
 // States of a member.
@@ -160,14 +155,10 @@ func (v View) Encode() []byte {
 // DecodeView is the reverse of View.Encode.
 func DecodeView(body []byte) (View, error) {
 	const most = 1 << 40
-	var v View
-	err := openBody(body, 2, func(r *reader) {
+	return readBody(body, 2, func(r *reader, v *View) {
 		r.list(MaxMaps, func() {
 			r.record(5, func() {
-				m := MapView{Name: r.name(MaxMapNameBytes)}
-				if digest := r.blob(len(m.Digest)); copy(m.Digest[:], digest) < len(m.Digest) {
-					r.fail("digest of %d bytes", len(digest))
-				}
+				m := MapView{Name: r.name(MaxMapNameBytes), Digest: r.digest()}
 				m.Entries, m.Tombstones, m.Pending = r.number(most), r.number(most), r.number(most)
 				v.Maps = append(v.Maps, m)
 			})
@@ -185,10 +176,6 @@ func DecodeView(body []byte) (View, error) {
 			})
 		})
 	})
-	if err != nil {
-		return View{}, err
-	}
-	return v, nil
 }
 
 // EncodeHoldingsAsk returns the body of an AskHoldings. stream: answer by stream, because
@@ -236,33 +223,22 @@ func (h Holdings) Encode() []byte {
 		w.number(m.Missing.Waiting)
 		w.number(m.Missing.Evicted)
 	}
-	w.array(len(h.Lacking))
-	for _, name := range h.Lacking {
-		w.text(name)
-	}
+	w.texts(h.Lacking)
 	return w.body()
 }
 
 // DecodeHoldings is the reverse of Holdings.Encode.
 func DecodeHoldings(body []byte) (Holdings, error) {
-	var h Holdings
-	err := openBody(body, 2, func(r *reader) {
+	return readBody(body, 2, func(r *reader, h *Holdings) {
 		r.list(MaxMaps, func() {
 			r.record(4, func() {
-				m := Holding{Name: r.name(MaxMapNameBytes)}
-				if digest := r.blob(len(m.Digest)); copy(m.Digest[:], digest) < len(m.Digest) {
-					r.fail("digest of %d bytes", len(digest))
-				}
+				m := Holding{Name: r.name(MaxMapNameBytes), Digest: r.digest()}
 				m.Missing = Missing{Waiting: r.number(MaxRoom), Evicted: r.number(MaxRoom)}
 				h.Maps = append(h.Maps, m)
 			})
 		})
 		r.list(MaxMaps, func() { h.Lacking = append(h.Lacking, r.name(MaxMapNameBytes)) })
 	})
-	if err != nil {
-		return Holdings{}, err
-	}
-	return h, nil
 }
 
 const (
@@ -297,18 +273,13 @@ func (s KeyState) Encode() []byte {
 	w := newBody(3, 32*len(s.Keys)+2*maxReasonBytes)
 	w.flag(s.Kept)
 	w.text(s.Problem[:min(len(s.Problem), maxReasonBytes)])
-	keys := s.Keys[:min(len(s.Keys), maxKeys)]
-	w.array(len(keys))
-	for _, k := range keys {
-		w.text(k)
-	}
+	w.texts(s.Keys[:min(len(s.Keys), maxKeys)])
 	return w.body()
 }
 
 // DecodeKeyState is the reverse of KeyState.Encode.
 func DecodeKeyState(body []byte) (KeyState, error) {
-	var s KeyState
-	err := openBody(body, 3, func(r *reader) {
+	return readBody(body, 3, func(r *reader, s *KeyState) {
 		s.Kept, s.Problem = r.flag(), Readable(r.text(maxReasonBytes))
 		r.list(maxKeys, func() {
 			k := r.text(2 * FingerprintBytes)
@@ -318,10 +289,6 @@ func DecodeKeyState(body []byte) (KeyState, error) {
 			s.Keys = append(s.Keys, k)
 		})
 	})
-	if err != nil {
-		return KeyState{}, err
-	}
-	return s, nil
 }
 
 // EncodeBucketsAsk returns the body of an AskBuckets for a member that speaks that protocol.
@@ -371,6 +338,13 @@ func (w *writer) digests(digests []uint64) {
 		packed = binary.BigEndian.AppendUint64(packed, d)
 	}
 	w.blob(packed)
+}
+
+func (r *reader) digest() (d crdt.Digest) {
+	if b := r.blob(len(d)); copy(d[:], b) < len(d) {
+		r.fail("digest of %d bytes", len(b))
+	}
+	return d
 }
 
 func (r *reader) digests() []uint64 {

@@ -87,15 +87,7 @@ func Readable(s string) string {
 
 // Printable reports whether s is valid text without control characters.
 func Printable(s string) bool {
-	if !utf8.ValidString(s) {
-		return false
-	}
-	for _, r := range s {
-		if !unicode.IsPrint(r) {
-			return false
-		}
-	}
-	return true
+	return utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) })
 }
 
 // name reads text that must be printable and not empty.
@@ -123,4 +115,13 @@ func openBody(body []byte, fields int, fn func(*reader)) error {
 	r := newReader(body)
 	r.record(fields, func() { fn(r) })
 	return r.end()
+}
+
+// readBody is openBody for a body that is one value. With an error it returns the zero value.
+func readBody[T any](body []byte, fields int, fn func(*reader, *T)) (T, error) {
+	var value, zero T
+	if err := openBody(body, fields, func(r *reader) { fn(r, &value) }); err != nil {
+		return zero, err
+	}
+	return value, nil
 }

@@ -254,10 +254,7 @@ func (c *BatchWriter) Encode(protocol int, seq uint64, stream bool, session Sess
 	} else {
 		w.shape(*c.spec)
 	}
-	w.array(len(c.origins))
-	for _, o := range c.origins {
-		w.text(o)
-	}
+	w.texts(c.origins)
 	w.blob(c.times)
 	w.originColumn(c.who, len(c.origins))
 	w.blob(c.deleted)

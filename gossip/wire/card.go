@@ -23,10 +23,7 @@ func (c Card) Encode(sender string) []byte {
 		w.text(addr.String())
 	}
 	w.flag(c.Seedless)
-	w.array(len(leads))
-	for _, name := range leads {
-		w.text(name)
-	}
+	w.texts(leads)
 	w.flag(c.BySeed)
 	return w.finish()
 }

@@ -92,6 +92,13 @@ func (w *writer) int(n int64)   { _ = w.enc.EncodeInt(n) }
 func (w *writer) number(n int)  { w.uint(uint64(n)) }
 func (w *writer) flag(set bool) { _ = w.enc.EncodeBool(set) }
 
+func (w *writer) texts(list []string) {
+	w.array(len(list))
+	for _, s := range list {
+		w.text(s)
+	}
+}
+
 // blob writes b. The encoder would write a nil b as nil, not as empty bytes.
 func (w *writer) blob(b []byte) {
 	_ = w.enc.EncodeBytesLen(len(b))

@@ -42,15 +42,12 @@ func (past Past) Encode() []byte {
 }
 
 // DecodePast is the reverse of Past.Encode.
-func DecodePast(body []byte) (past Past, err error) {
-	if err := openBody(body, 1, func(r *reader) {
+func DecodePast(body []byte) (Past, error) {
+	return readBody(body, 1, func(r *reader, past *Past) {
 		r.list(MaxGone, func() {
 			r.record(5, func() {
-				past = append(past, PastMember{ID: r.uint(), Start: r.int(), Since: r.int(), Left: r.flag(), Removed: r.flag()})
+				*past = append(*past, PastMember{ID: r.uint(), Start: r.int(), Since: r.int(), Left: r.flag(), Removed: r.flag()})
 			})
 		})
-	}); err != nil {
-		return nil, err
-	}
-	return past, nil
+	})
 }

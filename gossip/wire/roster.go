@@ -120,11 +120,7 @@ func (s Roster) Encode() []byte {
 	for _, p := range s.Parts {
 		w.array(2)
 		w.text(p.Map)
-		facts := p.facts()
-		w.array(len(facts))
-		for _, fact := range facts {
-			w.text(fact)
-		}
+		w.texts(p.facts())
 	}
 	gone := s.Gone[:min(len(s.Gone), MaxGone)]
 	w.array(len(gone))

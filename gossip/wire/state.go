@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/hex"
 	"fmt"
 	"math"
@@ -10,7 +11,6 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/vmihailenco/msgpack/v5"
 )
 
 const (
@@ -133,10 +133,7 @@ func (s State) EncodeFor(protocol int, sender string) []byte {
 		}
 		w.report(m.Progress)
 	}
-	w.array(len(s.Lacking))
-	for _, name := range s.Lacking {
-		w.text(name)
-	}
+	w.texts(s.Lacking)
 	return w.finish()
 }
 
@@ -332,13 +329,11 @@ func KnowsDrops(name string) bool {
 
 // Encode returns what memberlist carries.
 func (m Meta) Encode() []byte {
-	w := &writer{}
-	w.enc = msgpack.NewEncoder(&w.buf)
 	fields := 5
 	if m.Zone != "" {
 		fields = 6
 	}
-	w.array(fields)
+	w := newBody(fields, 0)
 	w.number(m.Protocol)
 	w.text(m.Node)
 	w.text(m.BootID)
@@ -393,11 +388,5 @@ func DecodeMeta(b []byte) (m Meta, err error) {
 
 // Earlier reports whether m started before o. It is a total order.
 func (m Meta) Earlier(o Meta) bool {
-	if m.Start != o.Start {
-		return m.Start < o.Start
-	}
-	if m.Node != o.Node {
-		return m.Node < o.Node
-	}
-	return m.BootID < o.BootID
+	return cmp.Or(cmp.Compare(m.Start, o.Start), cmp.Compare(m.Node, o.Node), cmp.Compare(m.BootID, o.BootID)) < 0
 }

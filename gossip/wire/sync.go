@@ -126,12 +126,8 @@ func (s SyncWant) Encode(sender string) []byte {
 
 func decodeSyncWant(r *reader) SyncWant {
 	s := SyncWant{Session: Session(r.uint()), Buckets: r.blob(bucketBitsBytes), Empty: r.blob(bucketBitsBytes), Progress: r.report()}
-	if r.end() != nil {
-		return SyncWant{}
-	}
-	if len(s.Buckets) != bucketBitsBytes || len(s.Empty) != bucketBitsBytes {
+	if r.end() == nil && (len(s.Buckets) != bucketBitsBytes || len(s.Empty) != bucketBitsBytes) {
 		r.fail("%d and %d bytes of buckets", len(s.Buckets), len(s.Empty))
-		return SyncWant{}
 	}
 	return s
 }
@@ -163,14 +159,10 @@ func (s SyncParts) Encode(sender string) []byte {
 func decodeSyncParts(r *reader) SyncParts {
 	s := SyncParts{Session: Session(r.uint()), Chunk: r.number(maxChunks), Buckets: r.blob(bucketBitsBytes),
 		Parts: r.number(crdt.MaxParts), Sums: r.blob(printBytes * MaxChunkParts)}
-	if r.end() != nil {
-		return SyncParts{}
-	}
 	n := len(s.Buckets.All())
-	if len(s.Buckets) != bucketBitsBytes || n == 0 || n > MaxChunkBuckets ||
-		s.Parts == 0 || s.Parts&(s.Parts-1) != 0 || len(s.Sums) != n*s.Parts*printBytes {
+	if r.end() == nil && (len(s.Buckets) != bucketBitsBytes || n == 0 || n > MaxChunkBuckets ||
+		s.Parts == 0 || s.Parts&(s.Parts-1) != 0 || len(s.Sums) != n*s.Parts*printBytes) {
 		r.fail("%d bytes of sums of %d parts of %d buckets", len(s.Sums), s.Parts, n)
-		return SyncParts{}
 	}
 	return s
 }
@@ -201,13 +193,9 @@ func (s SyncPrints) Encode(sender string) []byte {
 func decodeSyncPrints(r *reader) SyncPrints {
 	s := SyncPrints{Session: Session(r.uint()), Chunk: r.number(maxChunks), Parts: r.blob(MaxChunkParts / 8),
 		Total: r.number(MaxPrints), At: r.number(MaxPrints), Prints: r.blob(printBytes * FramePrints)}
-	if r.end() != nil {
-		return SyncPrints{}
-	}
-	if n := s.Prints.Len(); len(s.Prints)%printBytes != 0 || s.At%FramePrints != 0 ||
-		n != min(FramePrints, s.Total-s.At) || n == 0 && s.Total > 0 {
+	if n := s.Prints.Len(); r.end() == nil && (len(s.Prints)%printBytes != 0 || s.At%FramePrints != 0 ||
+		n != min(FramePrints, s.Total-s.At) || n == 0 && s.Total > 0) {
 		r.fail("%d bytes of fingerprints from %d of %d", len(s.Prints), s.At, s.Total)
-		return SyncPrints{}
 	}
 	return s
 }
@@ -268,12 +256,8 @@ func (s SyncLack) Encode(sender string) []byte {
 func decodeSyncLack(r *reader) SyncLack {
 	s := SyncLack{Session: Session(r.uint()), Chunk: r.number(maxChunks), Lacks: r.blob(MaxPrints / 8),
 		Newer: r.blob(hintBytes * FramePrints)}
-	if r.end() != nil {
-		return SyncLack{}
-	}
-	if len(s.Newer)%hintBytes != 0 {
+	if r.end() == nil && len(s.Newer)%hintBytes != 0 {
 		r.fail("%d bytes of hints", len(s.Newer))
-		return SyncLack{}
 	}
 	return s
 }

@@ -1,0 +1,36 @@
+package gossip
+
+import (
+	"reflect"
+	"slices"
+	"testing"
+)
+
+// TestParts holds what doc.go says of the parts of a Cluster: each uses only those before it and embeds
+// none, and those that replicate have no access to the state of membership but the maps.
+func TestParts(t *testing.T) {
+	types := func(parts ...any) (list []reflect.Type) {
+		for _, p := range parts {
+			list = append(list, reflect.TypeOf(p))
+		}
+		return list
+	}
+	guarded := types(&guard{}, &members{}, &contacts{}, &identity{})
+	replicating := types(&peer{}, &queries{}, &antiEntropy{}, &dispatcher{})
+	order := slices.Concat(types(&lifecycle{}, &endpoint{}, &localMaps{}), guarded,
+		types(&readiness{}, &roster{}, &reports{}, &proofs{}, &resolver{}, &unifier{}, &pathChecker{}, &joiner{},
+			&addressWatcher{}, &detector{}, &broadcaster{}, &introducer{}),
+		replicating, types(&receiver{}, &Cluster{}))
+	for i, part := range order {
+		for field := range part.Elem().Fields() {
+			switch used := slices.Index(order, field.Type); {
+			case used >= i:
+				t.Errorf("%v uses %v, which is not before it", part, field.Type)
+			case used >= 0 && field.Anonymous:
+				t.Errorf("%v embeds %v", part, field.Type)
+			case slices.Contains(replicating, part) && slices.Contains(guarded, field.Type):
+				t.Errorf("%v has %v: call a part that takes the guard", part, field.Type)
+			}
+		}
+	}
+}
