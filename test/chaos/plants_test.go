@@ -156,8 +156,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "a member that meets an older store stays ready",
 		file:  "../../gossip/map_fill.go",
-		old:   "if p := k.elderLocked(m); p != nil {",
-		new:   "if p := k.elderLocked(m); p != nil && false {",
+		old:   "if p := c.readiness.elderLocked(m); p != nil {",
+		new:   "if p := c.readiness.elderLocked(m); p != nil && false {",
 		story: "data-returns-to-hosts-that-gave-it-up.txt",
 		rule:  "false ready",
 	},
