@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
 )
@@ -154,13 +155,13 @@ func TestClocksMoveForever(t *testing.T) {
 			c.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 		})
 		pass(5 * time.Second)
-		for range 2 * mostEarlier {
+		for range 2 * host.MaxEarlier {
 			ahead.Add(int64(2 * time.Second))
 			pass(time.Second)
 		}
 		if err := a.call(t.Context(), func() {
-			if n := len(a.Node.view.earlier); n != mostEarlier {
-				t.Errorf("remembers %d moves of the clocks, want %d", n, mostEarlier)
+			if n := len(a.Node.view.Earlier()); n != host.MaxEarlier {
+				t.Errorf("remembers %d moves of the clocks, want %d", n, host.MaxEarlier)
 			}
 		}); err != nil {
 			t.Fatal(err)

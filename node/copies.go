@@ -292,7 +292,7 @@ func (m *copies) unlisted(key, entry []byte) reconcile.Content {
 func (m *copies) hasCopy(into mapwatch.Map, key, value []byte) bool {
 	if t := m.fields(); t != nil {
 		var err [2]error
-		host := t.view.host.Load()
+		host := t.view.Host()
 		key, err[0] = t.schema.Key.Host(nil, key, nil, host)
 		value, err[1] = t.schema.Value.Host(nil, value, nil, host)
 		if errors.Join(err[:]...) != nil {

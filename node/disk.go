@@ -235,7 +235,7 @@ func (n *inventory) writeMeta() {
 		return
 	}
 	boot := n.kernel.Boot()
-	kept := stateMeta{Known: n.cluster.Known(), Cluster: n.cluster.Identity(), Host: n.view.save(boot), Roles: n.roles, Maps: make(map[string]mapMeta, len(n.maps))}
+	kept := stateMeta{Known: n.cluster.Known(), Cluster: n.cluster.Identity(), Host: n.view.Save(boot), Roles: n.roles, Maps: make(map[string]mapMeta, len(n.maps))}
 	for b := range n.stores() {
 		if _, wanted := n.target(strings.TrimSuffix(b.Name, countsSuffix)); wanted { // else it is leaving for good
 			kept.Maps[b.Name] = b.meta(boot)
@@ -319,8 +319,8 @@ func (n *inventory) openState() error {
 		n.roles = kept.Roles
 	}
 	moved := false // an interface has, since the earlier run
-	if kept.Host != nil && kept.Host.Boot == n.kernel.Boot() && n.view.host.Load() != nil {
-		moved = n.view.resume(*kept.Host)
+	if kept.Host != nil && kept.Host.Boot == n.kernel.Boot() && n.view.Host() != nil {
+		moved = n.view.Resume(*kept.Host)
 	}
 	for _, c := range n.expected(kept.Maps) {
 		n.targets, n.absent = append(n.targets, c), append(n.absent, absentMap{c, errWaiting})

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/node/state"
 )
 
@@ -23,7 +24,7 @@ type stateMeta struct {
 	Known   []string           `json:"known"`             // addresses of members
 	Cluster json.RawMessage    `json:"cluster,omitempty"` // gossip.Config.Identity; releases before 7e80a18 have none
 	Maps    map[string]mapMeta `json:"maps"`
-	Host    *savedHost         `json:"host,omitempty"` // nil: no map has fields
+	Host    *host.Saved        `json:"host,omitempty"` // nil: no map has fields
 	Roles   roles              `json:"roles,omitzero"`
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/clock"
+	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -48,8 +49,9 @@ type inventory struct {
 	activity   *activity
 
 	time      *clock.Timekeeper
-	replaying bool      // see awaitReplay; only New sets it
-	openedAt  int64     // boot: when New was called
-	promise   int64     // wall: this member stamps nothing older any more
-	view      *hostView // for maps with fields
+	replaying bool       // see awaitReplay; only New sets it
+	openedAt  int64      // boot: when New was called
+	promise   int64      // wall: this member stamps nothing older any more
+	view      *host.View // for maps with fields
+	missedAt  int64      // boot: until then, this host may have missed something of others, see writeMoved
 }

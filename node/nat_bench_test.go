@@ -21,6 +21,7 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/test/need"
@@ -115,7 +116,7 @@ func natElements(connection int, port uint32, at time.Duration) (session, revers
 
 // fill writes connections to the two tables by bare batch updates, and returns how long these took.
 func (b natBench) fill(sessions, reverse *ebpf.Map, connections int) time.Duration {
-	now, err := readMonotonic()
+	now, err := host.Monotonic()
 	b.must(err)
 	keys, others, values := make([][natKeyBytes]byte, connections), make([][natKeyBytes]byte, connections), make([][natValueBytes]byte, connections)
 	for i := range keys {
@@ -239,7 +240,7 @@ func (b natBench) failover(standby bool, kind string) (cost failoverCost) {
 	second, stopSecond := b.start("second", nil, b.tables(apply, free), first.Members()[0].Addr)
 	defer stopSecond()
 	b.await(second, 0)
-	now, err := readMonotonic()
+	now, err := host.Monotonic()
 	b.must(err)
 	inUse := make(map[uint32]bool)
 	connect := func(i int) {

@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/clock"
+	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/random"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -85,10 +86,7 @@ func New(config Config) (_ *Node, err error) {
 		n.log.Warn(warning)
 	}
 	n.started = n.config.Now()
-	n.view = &hostView{read: config.Host, now: n.config.Now}
-	if n.view.read == nil {
-		n.view.read, n.view.monotonic = thisHost, readMonotonic
-	}
+	n.view = host.NewView(config.Host, n.config.Now)
 	defer func() {
 		if err != nil {
 			n.close()

@@ -44,7 +44,7 @@ func (v *variants) read(m *translated, element []byte) {
 		if i < 0 {
 			i, v.values = len(v.values), append(v.values, value)
 		} else {
-			m.schema.Value.KeepLater(v.values[i], value, nil, m.view.now().UnixNano(), m.view.host.Load(), nil)
+			m.schema.Value.KeepLater(v.values[i], value, nil, m.view.Now().UnixNano(), m.view.Host(), nil)
 		}
 		v.of = append(v.of, i)
 	}

@@ -499,7 +499,7 @@ func (b *binding) lacksInterface(e crdt.Entry) string {
 		return ""
 	}
 	t := b.translation()
-	host := t.view.host.Load()
+	host := t.view.Host()
 	_, inKey := t.schema.Key.Host(nil, e.Key, nil, host)
 	_, inValue := t.schema.Value.Host(nil, e.Value, nil, host)
 	why, is := strings.CutSuffix(sentence(cmp.Or(inKey, inValue)), ": the entry waits for it")
@@ -516,6 +516,6 @@ func (r *rehearsal) isOver(t *tally, of piece) bool {
 	if !is || t.member.ClockOffset > -time.Second {
 		return false
 	}
-	now := v.view.now().UnixNano() // by the clock of this host, also if others disagree
+	now := v.view.Now().UnixNano() // by the clock of this host, also if others disagree
 	return v.schema.Value.HasTime(of.entry.Value, now+int64(t.member.ClockOffset), now)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/metrics"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -175,3 +176,6 @@ type Observation = metrics.Observation
 func NewCollector(observe func(context.Context) Observation) prometheus.Collector {
 	return metrics.NewCollector(observe)
 }
+
+// HostFacts is what programs on a host see of it. Fields of maps are translated by it.
+type HostFacts = host.Facts

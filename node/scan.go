@@ -330,7 +330,7 @@ func (n *observer) importMaps(ctx context.Context) error {
 		}
 	}
 	return n.call(ctx, func() {
-		n.imported, n.view.missedAt = true, n.kernel.Now()
+		n.imported, n.missedAt = true, n.kernel.Now()
 		n.writeMeta() // the saved entries belong to these kernel maps now
 		n.followClocks()
 	})

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/ports"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -22,7 +23,7 @@ import (
 type translated struct {
 	mapwatch.Map // in host form
 	schema       *schema.Schema
-	view         *hostView
+	view         *host.View
 	keepsLater   bool  // Apply leaves later times as they are: they show that a program uses the element
 	noInPlace    error // see mapwatch.Map.InPlace; nil without local and count fields, too
 	counters     []schema.Counter
@@ -66,7 +67,7 @@ func (n *inventory) translate(c option.Parsed, m mapwatch.Map) (hostMap, error) 
 		m.Close()
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	if err := n.view.begin(t.schema.Value.HasJiffies()); err != nil {
+	if err := n.view.Begin(t.schema.Value.HasJiffies()); err != nil {
 		m.Close()
 		return nil, err
 	}
@@ -156,7 +157,7 @@ func (m *translated) instruct(r *reconcile.Map) {
 		r.Values.SetNormal(nil, nil, nil)
 		return
 	}
-	normal := func(dst, v []byte) []byte { return value.Normal(dst, v, m.view.host.Load()) }
+	normal := func(dst, v []byte) []byte { return value.Normal(dst, v, m.view.Host()) }
 	if !value.HasKind(schema.Time) {
 		r.Values.SetNormal(normal, nil, nil)
 		return
@@ -165,8 +166,8 @@ func (m *translated) instruct(r *reconcile.Map) {
 		m.overwrites = r.Overwrites
 	}
 	r.Values.SetNormal(normal,
-		func(dst, v []byte) []byte { return value.Steady(dst, v, m.view.host.Load()) },
-		func(a, b []byte) (int64, time.Duration) { return value.Later(a, b, m.view.host.Load()) })
+		func(dst, v []byte) []byte { return value.Steady(dst, v, m.view.Host()) },
+		func(a, b []byte) (int64, time.Duration) { return value.Later(a, b, m.view.Host()) })
 }
 
 func (m *translated) fields() *translated     { return m }
@@ -183,9 +184,9 @@ func (m *translated) Shape() mapwatch.Shape {
 // shared appends the shared form of a key or value. If it has an interface index that is not
 // known, shared reads the interfaces again. known is false if that does not help.
 func (m *translated) shared(p *schema.Part, dst, b []byte) (shared []byte, known bool) {
-	if shared, known = p.Shared(dst, b, m.view.host.Load()); !known {
-		m.view.readUnknown()
-		shared, known = p.Shared(dst, b, m.view.host.Load())
+	if shared, known = p.Shared(dst, b, m.view.Host()); !known {
+		m.view.ReadUnknown()
+		shared, known = p.Shared(dst, b, m.view.Host())
 	}
 	return shared, known
 }
@@ -201,7 +202,7 @@ func (m *translated) sharedKey(key []byte) []byte {
 
 // hostKey returns the key of an entry in the kernel map, or why it can have none there.
 func (m *translated) hostKey(key []byte) ([]byte, error) {
-	return m.schema.Key.Host(nil, key, nil, m.view.host.Load())
+	return m.schema.Key.Host(nil, key, nil, m.view.Host())
 }
 
 // showKey returns the host form of a key for people: with the local fields of whoever wrote it, and
@@ -210,7 +211,7 @@ func (m *translated) showKey(key []byte) []byte {
 	if m == nil {
 		return key
 	}
-	shown, _ := m.schema.Key.Host(nil, key, key, m.view.host.Load())
+	shown, _ := m.schema.Key.Host(nil, key, key, m.view.Host())
 	return shown
 }
 
@@ -219,7 +220,7 @@ func (m *translated) showValue(value []byte) []byte {
 	if m == nil {
 		return value
 	}
-	shown, _ := m.schema.Value.Host(nil, value, value, m.view.host.Load())
+	shown, _ := m.schema.Value.Host(nil, value, value, m.view.Host())
 	return shown
 }
 
@@ -238,7 +239,7 @@ func (m *translated) absent(value []byte) bool {
 	if !m.Map.Shape().IsArray() {
 		return false
 	}
-	normal := m.schema.Value.Normal(nil, value, m.view.host.Load())
+	normal := m.schema.Value.Normal(nil, value, m.view.Host())
 	return !slices.ContainsFunc(normal, func(b byte) bool { return b != 0 })
 }
 
@@ -319,7 +320,7 @@ func (m *translated) scan(ctx context.Context, takes func(key, value []byte) boo
 // Apply reads the element first. If a program makes another kind of value of it in between, the
 // element keeps the wrong bytes.
 func (m *translated) Apply(ops []mapwatch.Op) {
-	host, shape := m.view.host.Load(), m.Map.Shape()
+	host, shape := m.view.Host(), m.Map.Shape()
 	keepsLocal, depends := m.schema.Value.Keeps(), m.schema.Value.LocalDepends()
 	own, of := make([]mapwatch.Op, 0, len(ops)), make([]*mapwatch.Op, 0, len(ops))
 	memory := make([]byte, 0, len(ops)*(shape.KeyBytes+2*shape.ElementBytes()))
@@ -369,7 +370,7 @@ func (m *translated) Apply(ops []mapwatch.Op) {
 				to := shape.Slot(write.Value, cpu)
 				copy(to, value)
 				if m.keepsLater && present != nil {
-					m.schema.Value.KeepLater(to, present, entry, m.view.now().UnixNano(), host, m.view.earlier)
+					m.schema.Value.KeepLater(to, present, entry, m.view.Now().UnixNano(), host, m.view.Earlier())
 				}
 				if keepsLocal {
 					keep = m.schema.Value.Keep(keep[:0], entry, present)
@@ -404,7 +405,7 @@ func (m *translated) change(c *mapwatch.Change, memory []byte) (_ []byte, stays 
 	c.Key = memory[at:len(memory):len(memory)]
 	if c.Kind == mapwatch.Updated {
 		at = len(memory)
-		if memory, known = m.shared(&m.schema.Value, memory, c.Value); !known && m.view.moved.Load() {
+		if memory, known = m.shared(&m.schema.Value, memory, c.Value); !known && m.view.Moved() {
 			return memory, true
 		}
 		if c.Value = memory[at:len(memory):len(memory)]; m.absent(c.Value) {
@@ -443,8 +444,8 @@ func (n *owner) fillMoved(ctx context.Context) {
 	if !slices.ContainsFunc(n.maps, (*binding).hasInterfaces) {
 		return
 	}
-	n.view.readInterfaces()
-	if n.rewatching || !n.view.takeMoved() {
+	n.view.ReadInterfaces()
+	if n.rewatching || !n.view.TakeMoved() {
 		return
 	}
 	for _, b := range n.maps {
@@ -473,16 +474,14 @@ func (n *observer) followClocks() {
 	if !n.imported { // the first scan reads the kernel maps as the last run did
 		return
 	}
-	was := n.view.follow()
+	was := n.view.FollowClocks()
 	if was == nil {
 		return
 	}
-	host, now := n.view.host.Load(), n.kernel.Now()
+	host, now := n.view.Host(), n.kernel.Now()
 	by := time.Duration(host.Booted - was.Booted)
-	n.view.earlier = append(n.view.earlier, was)
-	n.view.earlier = n.view.earlier[max(0, len(n.view.earlier)-mostEarlier):]
 	if by > 0 {
-		n.view.missedAt = now
+		n.missedAt = now
 	}
 	// If the agent is killed before all entries are on disk, the next run takes the rest for changes of
 	// programs. Without this, it would correct some of them twice.
@@ -510,9 +509,9 @@ func (b *binding) writtenEarlier() (moved []func(dst, value []byte) []byte) {
 	if !is {
 		return nil
 	}
-	for _, was := range t.view.earlier {
+	for _, was := range t.view.Earlier() {
 		moved = append(moved, func(dst, value []byte) []byte {
-			return t.schema.Value.Reread(dst, value, was, t.view.host.Load())
+			return t.schema.Value.Reread(dst, value, was, t.view.Host())
 		})
 	}
 	return moved
@@ -520,7 +519,7 @@ func (b *binding) writtenEarlier() (moved []func(dst, value []byte) []byte) {
 
 // writeMoved writes the elements of other members again that have wrong times since the clocks moved.
 func (n *owner) writeMoved(now int64) {
-	if len(n.view.earlier) == 0 || now-n.view.missedAt < n.futureWindow() || !n.imported {
+	if len(n.view.Earlier()) == 0 || now-n.missedAt < n.futureWindow() || !n.imported {
 		return
 	}
 	left := false
@@ -530,6 +529,6 @@ func (n *owner) writeMoved(now int64) {
 		}
 	}
 	if !left {
-		n.view.earlier = nil
+		n.view.ForgetEarlier()
 	}
 }
