@@ -14,10 +14,9 @@ import (
 // the median of those, so that no stamp lies in the others' future. A clock that is behind
 // is not corrected: its stamps harm no other member.
 //
-// A Timekeeper stores each clock as its difference to
-// this host's boot clock, which runs while the host sleeps and which no program sets. So it
-// does not matter when a clock was measured. If this host's wall clock is set, the next
-// Read takes that into account.
+// A Timekeeper stores each clock as its difference to this host's boot clock, which runs while
+// the host sleeps and which no program sets. So it does not matter when a clock was measured.
+// If this host's wall clock is set, the next Read takes that into account.
 //
 // Wall uses the latest known offset, also for a moment before the clock was set. Setting a
 // clock usually corrects it, and if not, the other clocks show that. So no stamp lies in

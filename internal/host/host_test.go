@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/mapgossip/mapgossip/node/schema"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/mapgossip/mapgossip/node/schema"
+	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 const (
