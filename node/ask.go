@@ -143,11 +143,11 @@ func (n *observer) copyOf(ctx context.Context, mapName string, key []byte) (c go
 		key := shape.Canonical(key)
 		if slot, known := b.Store.Find(key); known {
 			ours := b.Copy(slot)
-			b.addSum(&ours)
+			b.counts.addSum(&ours)
 			c = gossip.Copy{Known: true, Entry: ours.Entry, Pending: ours.Pending, Evicted: ours.Evicted}
 		}
-		if b.hasOnlyCounts(key) {
-			c = gossip.Copy{Known: true, Entry: b.countedCopy(key).Entry}
+		if b.counts.hasNoEntry(key) {
+			c = gossip.Copy{Known: true, Entry: b.counts.copyOf(key).Entry}
 		}
 		if kernel != nil {
 			found, read := n.lookUpForDisplay(b, key)

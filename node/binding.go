@@ -77,25 +77,13 @@ type binding struct {
 	entries      string   // name of the entries in the state directory
 	saved        *mapMeta // what the state directory had, until the first scan is over
 
-	counts      *binding          // the store of the map's counts, see counts.go; nil: it has no count fields
-	sums        *reconcile.Counts // the Map of counts
-	countsKnown bool              // counts has what others had counted when this member last ran, or when it joined
-	countedOnly int               // elements with counts and no entry, when they were last read
-	countError  error             // why the kernel map does not have all counts; nil: it has
-	counting    bool              // watchCounts is at work
-
-	on keyHooks
+	counts *counts // nil: the map has no count fields
+	on     keyHooks
 
 	capture
 	scanState
 	futures  clock.Futures
-	asking   asking
-	missedAt int64          // wall: when a member that has this LRU map was last dead
 	reported gossip.Missing // to the cluster
-
-	followers   []*follower
-	notices     []notice // changes of this turn of the owner, for the followers
-	noticeBytes int      // of keys and values in notices
 }
 
 // absentMap is a configured map of unknown type and sizes: its target has never led to a
@@ -206,7 +194,7 @@ func (n *inventory) addMap(c option.Parsed, shape mapwatch.Shape, kernel hostMap
 	n.addCounts(b, b.translation().counts())
 	b.Store.Progress().Begin(now)
 	if b.counts != nil {
-		b.counts.Store.Progress().Begin(now)
+		b.counts.store.Store.Progress().Begin(now)
 	}
 	for _, f := range n.on.added {
 		f(b)
@@ -414,7 +402,7 @@ func (n *owner) importDue(ctx context.Context) {
 		case b.stage == bound:
 			b.stage = importing
 			kernel := b.kernel
-			n.scans.Go(func() {
+			n.loop.Go(func() {
 				err := n.scan(ctx, b, kernel, scanImport, nil)
 				if err == nil || errors.Is(err, errReplaced) {
 					return
@@ -439,9 +427,9 @@ func (n *observer) announce(ctx context.Context, b *binding) {
 	b.announcement = announcing
 	shapes := []gossip.Map{n.gossipMap(b)}
 	if b.counts != nil {
-		shapes = append(shapes, n.gossipMap(b.counts))
+		shapes = append(shapes, n.gossipMap(b.counts.store))
 	}
-	n.scans.Go(func() {
+	n.loop.Go(func() {
 		var refusal error
 		for _, shape := range shapes {
 			refusal = errors.Join(refusal, n.cluster.Add(shape))

@@ -2,11 +2,13 @@ package node
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -30,54 +32,83 @@ type asking struct {
 	left    int   // entries in the store after that
 }
 
-func (n *owner) subscribeCache(on *hooks) {
-	on.handled.add(n.maintainCaches)
-	on.saved.add(func(b *binding, r reconcile.Ready) { b.evictDropped(r.Dropped) })
-	on.maintain.add(n.maintainCache)
+// cachePeers is what cacheFeature asks the cluster.
+type cachePeers interface {
+	Capacities(name string) gossip.Capacities
+	Filled(name string) (bool, string)
+	Unheld(ctx context.Context, name string, entries []crdt.Entry) ([]crdt.Entry, error)
 }
 
-// maintainCaches lets the LRU maps deal with the event of this iteration.
-func (n *owner) maintainCaches() {
-	for _, b := range n.maps {
-		if b.Cache.SurveyDue() { // the entries may be those of a member that has just joined
-			n.updatePeers(b, n.kernel.Now())
-		}
-		if b.Cache.Due() {
-			b.Maintain(false, n.kernel.Now())
-		}
+// cacheFeature bounds the stores of LRU maps.
+type cacheFeature struct {
+	loop       *loop.Loop
+	log        *slog.Logger
+	self       string
+	now        func() int64
+	wall       func(boot int64) int64
+	cluster    func() cachePeers
+	unmet      func(living int, now int64) bool // members of the earlier run may be about to come back
+	linked     func(*binding) bool              // an entry stands for more than its element
+	raiseFloor func(b *binding, now int64)      // forgets the dropped entries that all members know of
+
+	maps map[*binding]*cacheState
+}
+
+// cacheState is about one LRU map.
+type cacheState struct {
+	asking   asking
+	missedAt int64 // wall: when a member that has this map was last dead
+}
+
+func (c *cacheFeature) subscribe(on *hooks) {
+	c.maps = make(map[*binding]*cacheState)
+	on.added.add(func(b *binding) { c.maps[b] = new(cacheState) })
+	on.removed.add(func(b *binding) { delete(c.maps, b) })
+	on.handled.add(c.react)
+	on.saved.add(evictDropped)
+	on.maintain.add(c.maintain)
+}
+
+// react lets an LRU map deal with the event of this iteration.
+func (c *cacheFeature) react(b *binding) {
+	if b.Cache.SurveyDue() { // the entries may be those of a member that has just joined
+		c.updatePeers(b, c.now())
+	}
+	if b.Cache.Due() {
+		b.Maintain(false, c.now())
 	}
 }
 
 // updatePeers tells an LRU map about the other members. waits: no member of an earlier release is to be asked now.
-func (n *owner) updatePeers(b *binding, now int64) (others gossip.Capacities, waits bool) {
-	others = n.cluster.Capacities(b.Name)
+func (c *cacheFeature) updatePeers(b *binding, now int64) (others gossip.Capacities, waits bool) {
+	others = c.cluster().Capacities(b.Name)
 	peers := reconcile.Peers{Living: others.Living.Members + 1, Largest: others.Living.Largest, Awaited: others.Awaited.Largest}
-	filled, _ := n.cluster.Filled(b.Name)
+	filled, _ := c.cluster().Filled(b.Name)
 	peers.Filled = filled && !others.Living.Unknown
 	// A member that cannot be asked may be of an earlier release, and have any of the elements. It holds
 	// drops back as it holds tombstones back: until there are too many.
-	unmet := n.disk != nil && len(n.disk.known) > others.Living.Members && now-n.openedAt < int64(gossip.RestartTime)
+	unmet := c.unmet(others.Living.Members, now)
 	entries, _ := b.Store.Len()
 	capacity := b.Cache.Capacity()
 	waits = (others.Awaited.Earlier || unmet) && entries < 2*capacity+tombstoneLimit(capacity)
 	peers.Earlier = others.Living.Earlier || waits
 	if others.Dead {
-		b.missedAt = n.wall(now)
+		c.maps[b].missedAt = c.wall(now)
 	}
-	peers.Unheard = b.Store.Progress().Complete(n.config.Node) < b.missedAt
+	peers.Unheard = b.Store.Progress().Complete(c.self) < c.maps[b].missedAt
 	b.Cache.SetPeers(peers)
-	b.Cache.Owns = n.owners(b, others.Nodes)
+	b.Cache.Owns = c.owners(b, others.Nodes)
 	return others, waits
 }
 
 // owners returns reconcile.Cache.Owns. members are those that are living or expected back, sorted.
-func (n *owner) owners(b *binding, members []string) func(member string) bool {
+func (c *cacheFeature) owners(b *binding, members []string) func(member string) bool {
 	m, _ := b.kernel.(*copies)
 	switch {
 	case m != nil && slices.ContainsFunc(m.into.maps, func(one mapwatch.Map) bool { return !one.Shape().Evicts() }):
 		// A lookup leaves no trace in a hash map, and after a failover programs use the flows of the host that is gone.
 		return func(string) bool { return true }
-	case n.targets.NeedsEntries(&b.Parsed):
+	case c.linked(b):
 		return func(member string) bool {
 			_, counts := slices.BinarySearch(members, member)
 			return counts
@@ -86,17 +117,17 @@ func (n *owner) owners(b *binding, members []string) func(member string) bool {
 	return nil
 }
 
-// maintainCache does each second what an LRU map needs.
-func (n *owner) maintainCache(ctx context.Context, b *binding, now int64) {
+// maintain does each second what an LRU map needs.
+func (c *cacheFeature) maintain(ctx context.Context, b *binding, now int64) {
 	if !b.shape.Evicts() {
 		return
 	}
-	others, waits := n.updatePeers(b, now)
+	others, waits := c.updatePeers(b, now)
 	entries, tombstones := b.Store.Len()
 	capacity := b.Cache.Capacity()
 	b.Maintain(true, now)
 
-	switch a := &b.asking; {
+	switch a := &c.maps[b].asking; {
 	case !others.Living.Earlier || waits || entries < 2*capacity-capacity/8:
 		a.due = 0
 	case a.due == 0:
@@ -104,47 +135,44 @@ func (n *owner) maintainCache(ctx context.Context, b *binding, now int64) {
 		fallthrough
 	default:
 		if !a.running && now >= a.due && (entries > a.left+capacity/8 || now-a.ended > int64(askAgain)) {
-			n.dropUnheld(ctx, b)
+			c.dropUnheld(ctx, b)
 		}
 	}
 
-	// Each step of the floor reads the whole store.
-	p := b.Store.Progress()
-	stable, _, _ := p.Stable(n.wall(now), n.config.ForgetAfter)
-	if floor := min(stable, b.Cache.DroppedUpTo()); floor > p.Floor() && tombstones > capacity/16 {
-		b.Store.RaiseFloor(floor, b.Busy)
-		b.Stamps.Promise(n.promise)
+	if tombstones > capacity/16 { // each step of the floor reads the whole store
+		c.raiseFloor(b, now)
 	}
 }
 
 // dropUnheld begins to drop the old entries that no member of an earlier release has in its kernel map. It does not block.
-func (n *owner) dropUnheld(ctx context.Context, b *binding) {
+func (c *cacheFeature) dropUnheld(ctx context.Context, b *binding) {
 	surplus := b.Surplus()
-	b.asking.running = true
-	n.scans.Go(func() {
-		unheld, err := n.cluster.Unheld(ctx, b.Name, surplus)
+	a := &c.maps[b].asking
+	a.running = true
+	c.loop.Go(func() {
+		unheld, err := c.cluster().Unheld(ctx, b.Name, surplus)
 		if err != nil {
-			n.log.Debug("old entries stay", "map", b.Name, "error", err)
+			c.log.Debug("old entries stay", "map", b.Name, "error", err)
 		}
 		for some := range slices.Chunk(unheld, mergeLimit) {
-			_ = n.call(ctx, func() { // it fails if the Node stops
-				now := n.kernel.Now()
+			_ = c.loop.Call(ctx, func() { // it fails if the Node stops
+				now := c.now()
 				for _, e := range some {
 					b.Drop(e, now)
 				}
 			})
 		}
-		_ = n.call(ctx, func() {
-			b.asking = asking{ended: n.kernel.Now()}
-			b.asking.left, _ = b.Store.Len()
+		_ = c.loop.Call(ctx, func() {
+			*a = asking{ended: c.now()}
+			a.left, _ = b.Store.Len()
 		})
 	})
 }
 
 // evictDropped makes room in those maps of into that cannot evict: it removes the agent's copies of dropped entries.
-func (b *binding) evictDropped(dropped []crdt.Entry) {
+func evictDropped(b *binding, r reconcile.Ready) {
 	m, is := b.kernel.(*copies)
-	if !is || len(dropped) == 0 {
+	if !is || len(r.Dropped) == 0 {
 		return
 	}
 	for i, one := range m.into.maps {
@@ -152,7 +180,7 @@ func (b *binding) evictDropped(dropped []crdt.Entry) {
 			continue
 		}
 		var deletes []mapwatch.Op
-		for _, e := range dropped {
+		for _, e := range r.Dropped {
 			if m.hasCopy(one, e.Key, e.Value) { // else a program has changed the element
 				deletes = append(deletes, mapwatch.Op{Key: e.Key, Delete: true})
 			}

@@ -80,7 +80,7 @@ func (n *owner) firstWatch() error {
 	for _, b := range maps {
 		b.index, b.scanInterval = -1, scanOnlyInterval
 	}
-	go func() { // not in n.scans, so that Close does not wait for the kernel
+	go func() { // not background work of the loop, so that Close does not wait for the kernel
 		r := <-opened
 		called := n.call(context.Background(), func() { n.finishRewatch(context.Background(), r.watch, maps, nil, r.err, r.err) })
 		if called != nil && r.watch != nil {
@@ -124,9 +124,9 @@ func (n *owner) setWatch(w mapwatch.Watch, maps []*binding) {
 	}
 	n.batches = w.Batches()
 	if w, can := w.(mapwatch.Shortcut); can {
-		w.TakeAtOnce(func(batch mapwatch.Batch) bool { return n.tryTurn(func() { n.takeBatches(applyLimit, batch) }) })
+		w.TakeAtOnce(func(batch mapwatch.Batch) bool { return n.loop.TryIterate(func() { n.takeBatches(applyLimit, batch) }) })
 	}
-	if n.followed > 0 { // a new Watch records no names
+	if n.naming { // a new Watch records no names
 		w.NameWriters(true)
 	}
 	named := make(map[string][]string) // names of maps, by how they are captured
@@ -157,6 +157,14 @@ func (n *owner) setWatch(w mapwatch.Watch, maps []*binding) {
 		} else {
 			log.Info("capture by " + string(mode))
 		}
+	}
+}
+
+// nameWriters says whether the Watch records the names of writers. If another Watch is being opened,
+// setWatch passes that on.
+func (n *observer) nameWriters(on bool) {
+	if n.naming = on; n.watch != nil && !n.rewatching {
+		n.watch.NameWriters(on)
 	}
 }
 
@@ -195,7 +203,7 @@ func (n *owner) rewatch(ctx context.Context) {
 			before = append(before, b)
 		}
 	}
-	n.scans.Go(func() {
+	n.loop.Go(func() {
 		if old != nil {
 			if err := old.Close(); err != nil { // only one Watch at a time can use Options.Pins
 				n.log.Warn("end the capture of before", "error", err)
@@ -221,7 +229,7 @@ func (n *owner) finishRewatch(ctx context.Context, w mapwatch.Watch, maps, befor
 	if n.batches != nil { // the last ones of the old Watch, which is closed
 		for batch := range n.batches {
 			n.takeBatches(applyLimit, batch)
-			n.steps.Add(1)
+			n.loop.Step()
 		}
 		n.batches = nil
 	}

@@ -6,10 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"log/slog"
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -31,7 +34,7 @@ type copies struct {
 	shape      mapwatch.Shape
 	kernel     mapwatch.Kernel
 	rules      *reconcile.Map // set when the maps are bound
-	swept      bool           // see sweepOthers
+	swept      bool           // see sweeper
 }
 
 // group is the maps that one target stands for.
@@ -319,35 +322,40 @@ func (m *copies) ids() (ids []uint32) {
 	return ids
 }
 
-// sweepOthers deletes what an earlier run has left in the other maps of b, and no entry stands for.
+// sweeper is the feature that deletes what an earlier run has left in the maps of Into, and no entry stands for.
 // It does so once, when the store has all that the cluster knows. Keys that no member knows stay in
 // an LRU map, which evicts them by itself: an agent that lost its state may be the last one.
-func (n *owner) sweepOthers(ctx context.Context, b *binding) {
+type sweeper struct {
+	loop   *loop.Loop
+	log    *slog.Logger
+	filled func(name string) bool
+}
+
+func (s sweeper) subscribe(on *hooks) { on.maintain.add(s.sweep) }
+
+func (s sweeper) sweep(ctx context.Context, b *binding, _ int64) {
 	m, is := b.kernel.(*copies)
-	if !is || m.swept || b.stage != live {
-		return
-	}
-	if filled, _ := n.cluster.Filled(b.Name); !filled {
+	if !is || m.swept || b.stage != live || !s.filled(b.Name) {
 		return
 	}
 	m.swept = true
-	rebinds := b.rebinds
-	n.scans.Go(func() {
+	bound := b.lease(s.loop)
+	s.loop.Go(func() {
 		for i, one := range m.others {
 			evicts := m.into.maps[i].Shape().Type == mapwatch.TypeLRUHash
-			err := one.Scan(ctx, func(keys, _ []byte, count int) error {
-				return n.callBound(ctx, b, m, rebinds, func() {
+			err := scan.Reader{}.Read(ctx, one, func(c scan.Chunk) error {
+				return bound.call(ctx, func() {
 					var left []mapwatch.Op
-					for key := range slices.Chunk(keys, m.shape.KeyBytes) {
-						if e, known := b.Store.Get(key); (!known || reconcile.Dropped(e)) && !evicts || known && e.Deleted && !reconcile.Dropped(e) {
-							left = append(left, mapwatch.Op{Key: key, Delete: true})
+					for i := range c.Len {
+						if e, known := b.Store.Get(c.Key(i)); (!known || reconcile.Dropped(e)) && !evicts || known && e.Deleted && !reconcile.Dropped(e) {
+							left = append(left, mapwatch.Op{Key: c.Key(i), Delete: true})
 						}
 					}
 					one.Apply(left)
 				})
 			})
 			if err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) && !errors.Is(err, errReplaced) {
-				n.log.Warn("old elements stay in a map", "map", b.Name, "into", m.into.target, "error", err)
+				s.log.Warn("old elements stay in a map", "map", b.Name, "into", m.into.target, "error", err)
 			}
 		}
 	})

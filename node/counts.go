@@ -5,39 +5,48 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"log/slog"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // A map with count fields has a second store: see reconcile.Counts. It is a binding without a
-// kernel map, binding.counts, which the other members know as a map of its own. Users see none of
+// kernel map, counts.store, which the other members know as a map of its own. Users see none of
 // that: their elements have the sums.
 //
 // The kernel map has the sums because of translated.exchange. It runs when others have counted, in
-// the same turn of the owner, and once a countInterval where programs of this host have.
+// the same iteration, and once a pollInterval where programs of this host have.
 
 // countsSuffix ends the names of these stores. No map that a user names has a slash.
 const countsSuffix = "/counts"
 
-const (
-	// countInterval is the time between the beginnings of two reads of a map's counters.
-	countInterval = time.Second
-	// One turn of the owner exchanges the counters of so many elements at a time.
-	exchangeLimit = 4096
-)
+// The counters of so many elements are exchanged at a time.
+const exchangeLimit = 4096
+
+// counts is the second store of one map. A nil *counts answers questions: it has nothing.
+type counts struct {
+	of    *binding          // the map
+	store *binding          // what the cluster and the state directory know
+	sums  *reconcile.Counts // of store
+
+	known bool  // store has what others had counted when this member last ran, or when it joined
+	only  int   // elements with counts and no entry, when they were last read
+	err   error // why the kernel map does not have all counts; nil: it has
+}
 
 // stores returns the bindings of all maps, and those of their counts.
 func (n *inventory) stores() iter.Seq[*binding] {
 	return func(yield func(*binding) bool) {
 		for _, b := range n.maps {
-			if !yield(b) || b.counts != nil && !yield(b.counts) {
+			if !yield(b) || b.counts != nil && !yield(b.counts.store) {
 				return
 			}
 		}
@@ -62,15 +71,14 @@ func (n *inventory) addCounts(b *binding, counters int) {
 	if counters == 0 {
 		return
 	}
-	counts := reconcile.NewCounts(b.shape.KeyBytes, counters, n.config.Node, n.hlc, n.seed)
+	sums := reconcile.NewCounts(b.shape.KeyBytes, counters, n.config.Node, n.hlc, n.seed)
 	shape := reconcile.CountsShape(b.shape.KeyBytes, counters)
 	shape.MaxEntries = b.shape.MaxEntries
 	c := MapConfig{Name: b.Name + countsSuffix}
-	b.sums = counts
-	b.counts = &binding{Parsed: option.Parse(c), Map: counts.Map, shape: shape, fields: b.fields, stage: waiting,
+	store := &binding{Parsed: option.Parse(c), Map: sums.Map, shape: shape, fields: b.fields, stage: waiting,
 		capture: capture{index: -1}, entries: n.entriesName(c)}
-	n.byName[c.Name] = b.counts
-	b.setAuthor()
+	n.byName[c.Name], b.counts = store, &counts{of: b, store: store, sums: sums}
+	b.counts.setAuthor()
 }
 
 // checkCounters returns an error if a map cannot have so many count fields.
@@ -105,18 +113,18 @@ func (n *inventory) openTally(t *translated, value layout.Layout) (mapwatch.Tall
 }
 
 // setAuthor tells the counts which kernel map there is.
-func (b *binding) setAuthor() {
-	if t := b.translation(); t != nil && b.sums != nil {
-		b.sums.SetAuthor(reconcile.AuthorOf(t.tally.Author()))
+func (c *counts) setAuthor() {
+	if t := c.of.translation(); t != nil {
+		c.sums.SetAuthor(reconcile.AuthorOf(t.tally.Author()))
 	}
 }
 
-// counters returns how many numbers members exchange for an element.
-func (b *binding) counters() int {
-	if b.counts == nil {
+// numbers returns how many numbers members exchange for an element.
+func (c *counts) numbers() int {
+	if c == nil {
 		return 0
 	}
-	return b.counts.shape.ValueBytes / 8
+	return c.store.shape.ValueBytes / 8
 }
 
 // counts returns how many numbers members exchange for an element.
@@ -130,64 +138,83 @@ func (m *translated) counts() int {
 	return len(m.counters)
 }
 
-func (n *owner) subscribeCounts(on *hooks) {
-	on.rebound.add((*binding).setAuthor)
-	on.saved.add(func(b *binding, r reconcile.Ready) { b.endCounts(r.Save) })
-	on.writing.add(n.prepareCounts)
-	on.executed.add((*binding).touchCounts)
+// countsFeature keeps the sums in the kernel maps.
+type countsFeature struct {
+	loop    *loop.Loop
+	log     *slog.Logger
+	now     func() int64
+	wall    func(boot int64) int64
+	filled  func(name string) bool
+	maps    iter.Seq[*binding]   // those with a kernel map
+	execute func(store *binding) // saves and sends the changes of a store
+}
+
+func (x *countsFeature) subscribe(on *hooks) {
+	ready := func(f func(*counts, reconcile.Ready)) func(*binding, reconcile.Ready) {
+		return func(b *binding, r reconcile.Ready) {
+			if b.counts != nil {
+				f(b.counts, r)
+			}
+		}
+	}
+	on.saved.add(ready((*counts).end))
+	on.writing.add(ready(x.prepare))
+	on.executed.add(ready((*counts).touch))
 	on.flushed.add(func(b *binding) {
 		if b.counts != nil {
-			n.exchangeCounts(b)
+			x.exchange(b.counts)
 		}
 	})
-	on.polling.add(n.watchCounts)
+	on.rebound.add(func(b *binding) {
+		if b.counts != nil {
+			b.counts.setAuthor()
+		}
+	})
+	on.polling.add(x.poll)
 	on.fault.add(func(b *binding) error {
-		if b.countError != nil {
-			return fmt.Errorf("the kernel map lacks counts of other hosts: %w", b.countError)
+		if b.counts != nil && b.counts.err != nil {
+			return fmt.Errorf("the kernel map lacks counts of other hosts: %w", b.counts.err)
 		}
 		return nil
 	})
 }
 
-// exchangeCounts gives the kernel map what others have counted, and the others what programs of
+// exchange gives the kernel map what others have counted, and the others what programs of
 // this host have.
-func (n *owner) exchangeCounts(b *binding) {
-	n.carryOutMap(b.counts, 0) // entries go to disk first
-	t := b.translation()
+func (x *countsFeature) exchange(c *counts) {
+	x.execute(c.store) // entries go to disk first
+	b, t := c.of, c.of.translation()
 	if t == nil {
 		return
 	}
-	if !b.countsKnown {
-		b.countsKnown, _ = n.cluster.Filled(b.counts.Name)
-	}
-	if !b.countsKnown { // the kernel map would lose for a moment what others have counted
+	if c.known = c.known || x.filled(c.store.Name); !c.known { // the kernel map would lose for a moment what others have counted
 		return
 	}
-	for ops := b.sums.Due(exchangeLimit); len(ops) > 0; ops = b.sums.Due(exchangeLimit) {
-		n.steps.Add(1)
+	for ops := c.sums.Due(exchangeLimit); len(ops) > 0; ops = c.sums.Due(exchangeLimit) {
+		x.loop.Step()
 		if b.Direction == DirectionSend { // the kernel map has what this host counts, and nothing else
 			for i := range ops {
 				clear(ops[i].Others)
 			}
 		}
 		t.exchange(ops)
-		wall := n.wall(n.kernel.Now())
-		b.countError = nil
+		wall := x.wall(x.now())
+		c.err = nil
 		for i := range ops {
 			switch op := &ops[i]; {
 			case errors.Is(op.Err, mapwatch.ErrNotFound): // it gets its sum once it is there
 				t.forget(op.Key)
 			case op.Err != nil:
-				b.countError = op.Err
+				c.err = op.Err
 			case b.Direction == DirectionReceive:
 				op.Err = errKept
 			}
-			b.sums.Exchanged(ops[i], wall)
+			c.sums.Exchanged(ops[i], wall)
 		}
-		n.carryOutMap(b.counts, 0)
+		x.execute(c.store)
 	}
-	if b.sums.FellBelowZero() {
-		n.log.Warn("programs on several hosts set a counter to zero at the same time, and each takes away what all have counted: if they count in windows, write since when, such as value.packets: count since start",
+	if c.sums.FellBelowZero() {
+		x.log.Warn("programs on several hosts set a counter to zero at the same time, and each takes away what all have counted: if they count in windows, write since when, such as value.packets: count since start",
 			"map", b.Name)
 	}
 }
@@ -195,151 +222,123 @@ func (n *owner) exchangeCounts(b *binding) {
 // errKept: what programs of this host have counted stays here.
 var errKept = errors.New("direction=receive")
 
-// endCounts deletes the counts of elements whose entry is a tombstone now. If a program has deleted
+// end deletes the counts of elements whose entry is a tombstone now. If a program has deleted
 // an element, a new one may be there already.
-func (b *binding) endCounts(slots []crdt.Slot) {
-	t := b.translation()
-	if b.sums == nil || b.shape.IsArray() {
+func (c *counts) end(r reconcile.Ready) {
+	b, t := c.of, c.of.translation()
+	if b.shape.IsArray() {
 		return
 	}
-	for _, slot := range slots {
+	for _, slot := range r.Save {
 		e, known := b.Store.At(slot)
 		if !known || !e.Deleted {
 			continue
 		}
-		b.sums.End(e.Key)
+		c.sums.End(e.Key)
 		if pending, _ := b.Backlog.Lacks(slot); t != nil && !pending {
 			t.forget(e.Key)
 		}
 	}
 }
 
-// prepareCounts runs before r.Write goes to the kernel map.
-func (n *owner) prepareCounts(b *binding, r reconcile.Ready) {
-	if b.sums == nil || b.shape.IsArray() {
+// prepare runs before r.Write goes to the kernel map.
+func (x *countsFeature) prepare(c *counts, r reconcile.Ready) {
+	if c.of.shape.IsArray() {
 		return
 	}
-	t := b.translation()
+	t := c.of.translation()
 	for i := range r.Write {
 		if r.Write[i].Delete {
 			t.forget(r.Write[i].Key)
 		}
 	}
-	b.touchCounts(r)
-	n.exchangeCounts(b) // forgets elements that a program has deleted, and that come back now
+	c.touch(r)
+	x.exchange(c) // forgets elements that a program has deleted, and that come back now
 }
 
-// touchCounts makes the elements of r.Write get the counts of all hosts in the next exchange.
-func (b *binding) touchCounts(r reconcile.Ready) {
-	if b.sums == nil {
-		return
-	}
+// touch makes the elements of r.Write get the counts of all hosts in the next exchange.
+func (c *counts) touch(r reconcile.Ready) {
 	for i := range r.Write {
 		if !r.Write[i].Delete {
-			b.sums.Touch(r.Write[i].Key)
+			c.sums.Touch(r.Write[i].Key)
 		}
 	}
 }
 
-// watchCounts starts to read the counters of a map again and again.
-func (n *observer) watchCounts(ctx context.Context, b *binding) {
-	t := b.translation()
-	if t.counts() == 0 || b.counting || b.stage != live {
-		return
+// poll reads the counters of a map again and again.
+func (x *countsFeature) poll(ctx context.Context, m lease) poller {
+	t := m.kernel.fields()
+	if t.counts() == 0 {
+		return nil
 	}
-	b.counting = true
-	rebinds := b.rebinds
-	reading, end := context.WithCancel(ctx)
 	if w := t.windows(); w != nil {
-		n.scans.Go(func() { n.watchWindows(reading, b, t, w, rebinds) })
+		x.loop.Go(func() { x.watchWindows(ctx, m, w) })
 	}
-	n.scans.Go(func() {
-		defer end()
-		var err error
-		for err == nil {
-			began := n.kernel.Now()
-			if err = n.readCounts(ctx, b, t, rebinds, false); err == nil {
-				err = sleep(ctx, countInterval-time.Duration(n.kernel.Now()-began))
-			}
-		}
-		_ = n.call(ctx, func() { b.counting = false })
-	})
+	return func(int) pollHooks { return readCounts(ctx, m, false) }
 }
 
-// readCounts finds the elements of which programs have changed the counters. Without hurry, it
-// rests as compare does.
-func (n *observer) readCounts(ctx context.Context, b *binding, t *translated, rebinds uint64, hurry bool) error {
-	at, shape, w := n.kernel.Now(), t.Map.Shape(), t.windows()
-	pace := pace{began: at}
+// readCounts finds the elements of which programs have changed the counters. For hurry, see windows.has.
+func readCounts(ctx context.Context, m lease, hurry bool) pollHooks {
+	c, t := m.b.counts, m.kernel.fields()
+	isArray, keyBytes, w := t.Map.Shape().IsArray(), t.Shape().KeyBytes, t.windows()
 	var keys []byte
-	type element struct{ key, value []byte } // in host form
-	var known []element                      // those whose key means something on other hosts
-	seen := make(map[string]struct{})        // of an array: a scan leaves out elements of zeros
-	if err := t.Map.Scan(ctx, func(hostKeys, values []byte, count int) error {
+	var known []int                   // elements of the chunk whose key means something on other hosts
+	seen := make(map[string]struct{}) // of an array: a scan leaves out elements of zeros
+	read := func(chunk scan.Chunk) error {
 		keys, known = keys[:0], known[:0]
-		for i := range count {
-			e := element{hostKeys[i*shape.KeyBytes:][:shape.KeyBytes], values[i*shape.ElementBytes():][:shape.ElementBytes()]}
-			if longer, is := t.shared(&t.schema.Key, keys, e.key); is {
-				keys, known = longer, append(known, e)
+		for i := range chunk.Len {
+			if longer, is := t.shared(&t.schema.Key, keys, chunk.Key(i)); is {
+				keys, known = longer, append(known, i)
 			}
 		}
-		if err := n.callBound(ctx, b, t, rebinds, func() {
-			for i, e := range known {
-				key := keys[i*b.shape.KeyBytes:][:b.shape.KeyBytes]
-				if w != nil && !w.has(e.key, e.value, hurry) || w == nil && !t.hasSum(e.value, b.sums.Sum(key)) {
-					b.sums.Read(key)
+		return m.call(ctx, func() {
+			for i, at := range known {
+				key, value := keys[i*keyBytes:][:keyBytes], chunk.Value(at)
+				if w != nil && !w.has(chunk.Key(at), value, hurry) || w == nil && !t.hasSum(value, c.sums.Sum(key)) {
+					c.sums.Read(key)
 				}
-				if shape.IsArray() {
+				if isArray {
 					seen[string(key)] = struct{}{}
 				}
 			}
-		}); err != nil || hurry {
-			return err
+		})
+	}
+	done := func() error {
+		if w != nil {
+			w.wasRead()
 		}
-		err := pace.rest(ctx, n.kernel, at)
-		at = n.kernel.Now()
-		return err
-	}); err != nil {
-		return err
-	}
-	if w != nil {
-		w.wasRead()
-	}
-	if !shape.IsArray() {
-		return nil
-	}
-	return n.callBound(ctx, b, t, rebinds, func() {
-		b.countedOnly = 0
-		for element := range b.sums.Elements() {
-			if _, is := seen[element]; !is {
-				b.sums.Read([]byte(element))
-			}
-			if b.hasOnlyCounts([]byte(element)) {
-				b.countedOnly++
-			}
+		if !isArray {
+			return nil
 		}
-	})
+		return m.call(ctx, func() {
+			c.only = 0
+			for element := range c.sums.Elements() {
+				if _, is := seen[element]; !is {
+					c.sums.Read([]byte(element))
+				}
+				if c.hasNoEntry([]byte(element)) {
+					c.only++
+				}
+			}
+		})
+	}
+	return pollHooks{read, done}
 }
 
-// flushCounts reads the counters of some maps once more.
-func (n *observer) flushCounts(ctx context.Context, some func(*binding) bool) error {
-	type counted struct {
-		*binding
-		kernel  *translated
-		rebinds uint64
-	}
-	var due []counted
-	if err := n.call(ctx, func() {
-		for b := range n.withKernel() {
+// flush reads the counters of some maps once more, without rests. It does not run on the event loop.
+func (x *countsFeature) flush(ctx context.Context, some func(*binding) bool) error {
+	var due []lease
+	if err := x.loop.Call(ctx, func() {
+		for b := range x.maps {
 			if b.counts != nil && some(b) {
-				due = append(due, counted{b, b.translation(), b.rebinds})
+				due = append(due, b.lease(x.loop))
 			}
 		}
 	}); err != nil {
 		return err
 	}
-	for _, c := range due {
-		if err := n.readCounts(ctx, c.binding, c.kernel, c.rebinds, true); err != nil && !errors.Is(err, errReplaced) {
+	for _, m := range due {
+		if err := readFor(ctx, scan.Reader{}, m.kernel.watched()[0], readCounts(ctx, m, true)); err != nil && !errors.Is(err, errReplaced) {
 			return err
 		}
 	}
@@ -391,20 +390,19 @@ func (m *translated) forget(key []byte) {
 
 // addSum puts the sum of what all hosts have counted into the value of a copy, which owns its
 // memory.
-func (b *binding) addSum(c *reconcile.Copy) {
-	t := b.translation()
-	if t == nil || b.sums == nil || c.Deleted {
+func (c *counts) addSum(to *reconcile.Copy) {
+	if c == nil || c.of.kernel == nil || to.Deleted {
 		return
 	}
-	sum := b.sums.Sum(c.Key)
+	t, sum := c.of.translation(), c.sums.Sum(to.Key)
 	if t.windows() != nil { // each host has a window of its own
 		sum = nil
 	}
 	for i, counter := range t.counters {
 		if sum == nil {
-			counter.Store(c.Value, 0)
+			counter.Store(to.Value, 0)
 		} else {
-			counter.Store(c.Value, sum[i])
+			counter.Store(to.Value, sum[i])
 		}
 	}
 }
@@ -412,18 +410,26 @@ func (b *binding) addSum(c *reconcile.Copy) {
 // An element of an array is there as soon as programs have counted in it. It has an entry of its
 // own only if other bytes of it are not zero.
 
-// hasOnlyCounts reports whether this is an element of an array that has counts and no entry.
-func (b *binding) hasOnlyCounts(element []byte) bool {
-	if b.sums == nil || !b.shape.IsArray() || b.sums.Sum(element) == nil {
+// hasNoEntry reports whether this is an element of an array that has counts and no entry.
+func (c *counts) hasNoEntry(element []byte) bool {
+	if c == nil || !c.of.shape.IsArray() || c.sums.Sum(element) == nil {
 		return false
 	}
-	e, known := b.Store.Get(element)
+	e, known := c.of.Store.Get(element)
 	return !known || e.Deleted
 }
 
-// countedCopy returns an entry for such an element: the sum, with the version of the latest count.
-func (b *binding) countedCopy(element []byte) reconcile.Copy {
-	c := reconcile.Copy{Entry: crdt.Entry{Key: element, Value: make([]byte, b.shape.ValueBytes), Version: b.sums.Latest(element)}}
-	b.addSum(&c)
-	return c
+// withoutEntry returns how many such elements there were when they were last read.
+func (c *counts) withoutEntry() int {
+	if c == nil {
+		return 0
+	}
+	return c.only
+}
+
+// copyOf returns an entry for such an element: the sum, with the version of the latest count.
+func (c *counts) copyOf(element []byte) reconcile.Copy {
+	made := reconcile.Copy{Entry: crdt.Entry{Key: element, Value: make([]byte, c.of.shape.ValueBytes), Version: c.sums.Latest(element)}}
+	c.addSum(&made)
+	return made
 }

@@ -79,7 +79,7 @@ func (n *owner) updateProgress() {
 		if (b.announcement == knownFromStart || b.announcement == announcedLate) && (b.stage == live || b.stage == waiting) {
 			n.updateMapProgress(b, wall, waits, mayDrop && b.crowded())
 			if b.counts != nil {
-				n.updateMapProgress(b.counts, wall, waits, mayDrop && b.counts.crowded())
+				n.updateMapProgress(b.counts.store, wall, waits, mayDrop && b.counts.store.crowded())
 			}
 		}
 	}
@@ -128,6 +128,16 @@ func (n *owner) updateMapProgress(b *binding, wall int64, waits, crowded bool) {
 		b.Stamps.Promise(n.promise)
 	}
 	b.Store.Collect(b.Busy)
+}
+
+// raiseFloorToDropped forgets the entries that were dropped from an LRU map, as far as all members have them.
+func (n *owner) raiseFloorToDropped(b *binding, now int64) {
+	p := b.Store.Progress()
+	stable, _, _ := p.Stable(n.wall(now), n.config.ForgetAfter)
+	if floor := min(stable, b.Cache.DroppedUpTo()); floor > p.Floor() {
+		b.Store.RaiseFloor(floor, b.Busy)
+		b.Stamps.Promise(n.promise)
+	}
 }
 
 // heldBackBy returns the member or the seed that keeps the tombstones of a map for too long; empty for none. A dead

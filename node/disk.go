@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -33,7 +35,7 @@ const (
 type diskState struct {
 	dir  *state.Dir
 	node string // this member
-	loop *loop
+	loop *loop.Loop
 	log  *slog.Logger
 
 	known   []string // addresses of members that the earlier run knew
@@ -122,11 +124,11 @@ func (d *diskState) sync(now time.Time) {
 		return
 	}
 	d.syncing = true
-	d.loop.scans.Go(func() {
+	d.loop.Go(func() {
 		if err := d.dir.Sync(); err != nil {
 			d.log.Error("state is not kept", "error", err)
 		}
-		_ = d.loop.call(context.Background(), func() { d.syncing = false })
+		_ = d.loop.Call(context.Background(), func() { d.syncing = false })
 	})
 }
 
@@ -142,11 +144,11 @@ func (d *diskState) snapshotDue(now time.Time) bool {
 // snapshot begins to write all entries of these maps anew. It does not block.
 func (d *diskState) snapshot(ctx context.Context, now time.Time, maps iter.Seq[*binding]) {
 	d.tried, d.snapping = now, true
-	d.loop.scans.Go(func() {
+	d.loop.Go(func() {
 		if err := d.writeAll(ctx, maps); err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) {
 			d.log.Error("snapshot of the state; it is tried again", "error", err)
 		}
-		_ = d.loop.call(context.Background(), func() { d.snapping = false })
+		_ = d.loop.Call(context.Background(), func() { d.snapping = false })
 	})
 }
 
@@ -156,7 +158,7 @@ func (d *diskState) writeAll(ctx context.Context, maps iter.Seq[*binding]) error
 	var err error
 	var all []*binding
 	var slots []crdt.Slot
-	if called := d.loop.call(ctx, func() {
+	if called := d.loop.Call(ctx, func() {
 		if s, err = d.dir.Begin(); err == nil {
 			for b := range maps {
 				all, slots = append(all, b), append(slots, b.Store.Slots())
@@ -168,7 +170,7 @@ func (d *diskState) writeAll(ctx context.Context, maps iter.Seq[*binding]) error
 	defer s.Abort()
 	for i, b := range all {
 		for from := crdt.Slot(0); from < slots[i]; from += snapshotSlots {
-			if err := d.loop.call(ctx, func() {
+			if err := d.loop.Call(ctx, func() {
 				for slot := from; slot < min(from+snapshotSlots, slots[i]); slot++ {
 					if e, known := b.Store.At(slot); known {
 						d.write(s.Add, b.entries, e, b.standing(slot, e))
@@ -210,6 +212,11 @@ func (n *inventory) allLive() bool {
 		}
 	}
 	return true
+}
+
+// unmet reports whether the earlier run knew more members than are living, and these may still be restarting.
+func (n *inventory) unmet(living int, now int64) bool {
+	return n.disk != nil && len(n.disk.known) > living && now-n.openedAt < int64(gossip.RestartTime)
 }
 
 // maintainState does each second what the state directory needs.
@@ -260,7 +267,7 @@ func (b *binding) meta(boot string) mapMeta {
 	}
 	return mapMeta{ShowedUse: showedUse, Type: b.shape.Type, KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Since: b.since,
 		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.shape.ID, Progress: b.Store.Progress().Report(),
-		Fields: b.fields, Configured: b.Fields, Types: b.Types, Counters: b.counters(), Standby: b.Standby.From(),
+		Fields: b.fields, Configured: b.Fields, Types: b.Types, Counters: b.counts.numbers(), Standby: b.Standby.From(),
 		Changing: b.Changing(), EvictedNone: b.shape.Evicts() && b.Backlog.Evicted() == 0, Horizon: b.Cache.Horizon()}
 }
 
@@ -313,7 +320,7 @@ func (n *inventory) openState() error {
 	if err != nil {
 		return stateFault(err)
 	}
-	n.disk = &diskState{dir: dir, node: n.config.Node, loop: &n.loop, log: n.log}
+	n.disk = &diskState{dir: dir, node: n.config.Node, loop: n.loop, log: n.log}
 	n.disk.known, n.disk.cluster = kept.Known, kept.Cluster
 	if kept.Roles.Boot == n.kernel.Boot() { // after a reboot, keepalived gives the roles anew
 		n.roles = kept.Roles
@@ -341,7 +348,9 @@ func (n *inventory) openState() error {
 		}
 	}
 	for _, b := range n.maps {
-		b.countsKnown = b.counts != nil && b.counts.saved != nil
+		if c := b.counts; c != nil {
+			c.known = c.store.saved != nil
+		}
 	}
 	return nil
 }

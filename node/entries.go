@@ -71,10 +71,10 @@ func (n *Node) Entries(ctx context.Context, mapName string, tombstones bool, fn 
 func (n *Node) entriesCounted(ctx context.Context, p *printer, fn func([]Entry) error) error {
 	var copies []reconcile.Copy
 	if err := n.withMap(ctx, p.mapName, func(b *binding) error {
-		if b.sums != nil {
-			for element := range b.sums.Elements() {
-				if b.hasOnlyCounts([]byte(element)) {
-					copies = append(copies, b.countedCopy([]byte(element)))
+		if b.counts != nil {
+			for element := range b.counts.sums.Elements() {
+				if b.counts.hasNoEntry([]byte(element)) {
+					copies = append(copies, b.counts.copyOf([]byte(element)))
 				}
 			}
 		}
@@ -119,7 +119,7 @@ func (b *binding) copyChunk(c *chunk, next, end crdt.Slot, tombstones bool) crdt
 			break
 		}
 		copied := b.AppendCopy(memory, next, e)
-		b.addSum(&copied)
+		b.counts.addSum(&copied)
 		c.entries = append(c.entries, copied)
 		memory = memory[:len(memory)+size]
 	}

@@ -116,7 +116,7 @@ func TestEntriesEnds(t *testing.T) {
 		}
 		if err := a.Entries(t.Context(), "flows", true, func([]Entry) error {
 			a.stop()
-			<-a.Node.done
+			<-a.loop.Done()
 			return nil
 		}); !errors.Is(err, ErrStopped) {
 			t.Error(err)

@@ -37,7 +37,7 @@ type hooks struct {
 	keys hook[func(b *binding, on *keyHooks)]
 
 	// Each iteration, in this order. saved, writing and executed run for each reconcile.Ready.
-	handled  hook[func()]                              // the event was passed to the maps
+	handled  hook[func(b *binding)]                    // the event was passed to the maps
 	saved    hook[func(b *binding, r reconcile.Ready)] // r.Save is on disk; nothing is sent or written yet
 	writing  hook[func(b *binding, r reconcile.Ready)] // r.Write, which is not empty, goes to the kernel next
 	executed hook[func(b *binding, r reconcile.Ready)] // all of r is done
@@ -54,9 +54,11 @@ type hooks struct {
 	needsBarrier hook[func(b *binding) bool]  // the capture watermark must advance each second, also without records
 
 	// Reads of kernel maps.
-	lookingUp hook[func(b *binding, keys []string)]       // these unsettled keys are looked up next
-	polling   hook[func(ctx context.Context, b *binding)] // scans that are due have been started
-	scanning  hook[func(b *binding) scanHooks]            // a scan begins
+	lookingUp hook[func(b *binding, keys []string)] // these unsettled keys are looked up next
+	scanning  hook[func(b *binding) scanHooks]      // a scan begins
+	// polling asks whether a feature wants to see the elements of a map every second; nil: not now. A poller
+	// serves until the map is bound anew or cannot be read, and then ctx ends.
+	polling hook[func(ctx context.Context, m lease) poller]
 }
 
 // keyHooks run for single keys, so each map has its own, and a map without them pays nothing.
@@ -72,6 +74,15 @@ type scanHooks struct {
 	read     func(ctx context.Context, c scan.Chunk) // beside the event loop, before compared
 	compared func(c scan.Chunk)                      // on the event loop, after c was compared with the store
 	done     func()                                  // on the event loop; not if the scan fails
+}
+
+// poller runs on the event loop before a read of hostMap.watched()[index].
+type poller func(index int) pollHooks
+
+// pollHooks are what a feature wants of one such read. They run beside the event loop. Chunks are in host form.
+type pollHooks struct {
+	read func(c scan.Chunk) error
+	done func() error // may be nil
 }
 
 // hook is the functions that subscribe to one point.

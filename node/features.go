@@ -1,8 +1,6 @@
 package node
 
 import (
-	"context"
-
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -18,14 +16,17 @@ func (n *owner) features() []feature {
 	}
 	n.activity = newActivity(view)
 	n.keeps = newKeeps(view, n.activity)
+	n.followers = &followers{loop: n.loop, now: n.kernel.Now, wall: n.wall, nameWriters: n.nameWriters}
+	n.counter = &countsFeature{loop: n.loop, log: n.log, now: n.kernel.Now, wall: n.wall, filled: n.filled, maps: n.withKernel(),
+		execute: func(store *binding) { n.carryOutMap(store, 0) }}
 	return []feature{
 		n.sampling,
 
 		n.activity,
 		n.keeps,
 
-		featureFunc(n.subscribeInPlace),
-		featureFunc(n.subscribeCounts),
+		n.counter, // before inPlace, which changes times in the chunks that both get
+		inPlace{now: n.kernel.Now},
 
 		&timers{view, n.keeps, func(b *binding) bool { return n.role(b.MapConfig) == RoleActive }},
 		featureFunc(func(on *hooks) { on.fault.add(referencesFault) }), // reported before a fault of ports
@@ -47,11 +48,11 @@ func (n *owner) features() []feature {
 		&referenceCounter{view, n.keeps},
 
 		featureFunc(func(on *hooks) { on.maintain.add(retryRefused) }),
-		featureFunc(n.subscribeCache),
-		featureFunc(n.subscribeFollowers),
-		featureFunc(func(on *hooks) {
-			on.maintain.add(func(ctx context.Context, b *binding, _ int64) { n.sweepOthers(ctx, b) })
-		}),
+		&cacheFeature{loop: n.loop, log: n.log, self: n.config.Node, now: n.kernel.Now, wall: n.wall,
+			cluster: func() cachePeers { return n.cluster }, unmet: n.unmet, raiseFloor: n.raiseFloorToDropped,
+			linked: func(b *binding) bool { return n.targets.NeedsEntries(&b.Parsed) }},
+		n.followers,
+		sweeper{loop: n.loop, log: n.log, filled: n.filled},
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -55,7 +56,7 @@ func (n *Node) Follow(ctx context.Context, mapName string, fn func(Change) error
 	var b *binding
 	if err := n.withMap(ctx, mapName, func(its *binding) error {
 		b = its
-		n.follow(b, f)
+		n.followers.add(b, f)
 		return nil
 	}); err != nil {
 		if ctx.Err() != nil {
@@ -64,7 +65,7 @@ func (n *Node) Follow(ctx context.Context, mapName string, fn func(Change) error
 		return err
 	}
 	defer func() {
-		_ = n.call(context.WithoutCancel(ctx), func() { n.unfollow(b, f) }) // ErrStopped: there is nothing to undo
+		_ = n.call(context.WithoutCancel(ctx), func() { n.followers.remove(b, f) }) // ErrStopped: there is nothing to undo
 	}()
 	p := printer{mapName: mapName}
 	for ctx.Err() == nil {
@@ -80,7 +81,7 @@ func (n *Node) Follow(ctx context.Context, mapName string, fn func(Change) error
 		select {
 		case <-f.wake:
 		case <-ctx.Done():
-		case <-n.done:
+		case <-n.loop.Done():
 			if f.empty() {
 				return ErrStopped
 			}
@@ -89,46 +90,67 @@ func (n *Node) Follow(ctx context.Context, mapName string, fn func(Change) error
 	return nil
 }
 
-func (n *owner) subscribeFollowers(on *hooks) {
+// followers is the feature that passes changes to the callers of Follow.
+type followers struct {
+	loop        *loop.Loop
+	now         func() int64
+	wall        func(boot int64) int64
+	nameWriters func(on bool)
+
+	on   *hooks
+	maps map[*binding]*feed // only those with followers
+}
+
+// feed is the followers of one map.
+type feed struct {
+	followers []*follower
+	notices   []notice // changes of this iteration
+	bytes     int      // of keys and values in notices
+}
+
+func (all *followers) subscribe(on *hooks) {
+	all.on, all.maps = on, make(map[*binding]*feed)
 	on.keys.add(func(b *binding, on *keyHooks) {
-		if len(b.followers) > 0 {
-			on.won.add(n.notice)
+		if to := all.maps[b]; to != nil {
+			on.won.add(func(b *binding, slot crdt.Slot, by origin) { all.notice(to, b, slot, by) })
 		}
 	})
-	on.flushed.add((*binding).deliver)
+	on.flushed.add(func(b *binding) {
+		if to := all.maps[b]; to != nil {
+			to.deliver(b)
+		}
+	})
 	on.removed.add(func(b *binding) {
-		for _, f := range b.followers {
-			f.end(b.gone)
+		if to := all.maps[b]; to != nil {
+			for _, f := range to.followers {
+				f.end(b.gone)
+			}
 		}
 	})
 }
 
-// follow adds a follower of a map.
-func (n *observer) follow(b *binding, f *follower) {
-	b.followers = append(b.followers, f)
-	n.on.selectKeys(b)
-	if n.followed++; n.followed == 1 {
-		n.nameWriters()
+// add adds a follower of a map.
+func (all *followers) add(b *binding, f *follower) {
+	if all.maps[b] == nil {
+		all.maps[b] = new(feed)
+		all.on.selectKeys(b)
+		if len(all.maps) == 1 {
+			all.nameWriters(true)
+		}
 	}
+	all.maps[b].followers = append(all.maps[b].followers, f)
 }
 
-// unfollow removes a follower that follow added.
-func (n *observer) unfollow(b *binding, f *follower) {
-	b.followers = slices.DeleteFunc(b.followers, func(other *follower) bool { return other == f })
-	if len(b.followers) == 0 {
-		b.followers, b.notices, b.noticeBytes = nil, nil, 0
+// remove undoes add.
+func (all *followers) remove(b *binding, f *follower) {
+	to := all.maps[b]
+	if to.followers = slices.DeleteFunc(to.followers, func(other *follower) bool { return other == f }); len(to.followers) > 0 {
+		return
 	}
-	n.on.selectKeys(b)
-	if n.followed--; n.followed == 0 {
-		n.nameWriters()
-	}
-}
-
-// nameWriters makes the Watch record the writers' names while there are followers. If
-// another Watch is being opened, setWatch does it later.
-func (n *observer) nameWriters() {
-	if n.watch != nil && !n.rewatching {
-		n.watch.NameWriters(n.followed > 0)
+	delete(all.maps, b)
+	all.on.selectKeys(b)
+	if len(all.maps) == 0 {
+		all.nameWriters(false)
 	}
 }
 
@@ -277,34 +299,31 @@ func (f *follower) empty() bool {
 	return f.head == len(f.queue)
 }
 
-// notice notes the entry in a slot, which has just won, if the map has followers. They get it at the
-// end of the owner's turn, when the kernel has the entry, or earlier if there are many.
-func (n *owner) notice(b *binding, slot crdt.Slot, by origin) {
-	if len(b.followers) == 0 {
-		return
+// notice notes the entry in a slot, which has just won. The followers get it at the end of the
+// iteration, when the kernel has the entry, or earlier if there are many.
+func (all *followers) notice(to *feed, b *binding, slot crdt.Slot, by origin) {
+	all.loop.Step()
+	if len(to.notices) >= followQueue || to.bytes >= followBytes {
+		to.deliver(b)
 	}
-	n.steps.Add(1)
-	if len(b.notices) >= followQueue || b.noticeBytes >= followBytes {
-		b.deliver()
-	}
-	x := notice{Copy: b.Copy(slot), origin: by, slot: slot, kernel: b.kernel, merged: n.wall(n.kernel.Now())}
-	b.addSum(&x.Copy)
-	b.notices = append(b.notices, x)
-	b.noticeBytes += x.bytes()
+	x := notice{Copy: b.Copy(slot), origin: by, slot: slot, kernel: b.kernel, merged: all.wall(all.now())}
+	b.counts.addSum(&x.Copy)
+	to.notices = append(to.notices, x)
+	to.bytes += x.bytes()
 }
 
-// deliver gives the notices of this turn to the followers.
-func (b *binding) deliver() {
-	if len(b.notices) == 0 {
+// deliver gives the notices to the followers.
+func (to *feed) deliver(b *binding) {
+	if len(to.notices) == 0 {
 		return
 	}
-	for i := range b.notices {
-		x := &b.notices[i]
+	for i := range to.notices {
+		x := &to.notices[i]
 		x.Pending, x.Evicted = b.Backlog.Lacks(x.slot)
 	}
-	for _, f := range b.followers {
-		f.put(b.notices)
+	for _, f := range to.followers {
+		f.put(to.notices)
 	}
-	clear(b.notices)
-	b.notices, b.noticeBytes = b.notices[:0], 0
+	clear(to.notices)
+	to.notices, to.bytes = to.notices[:0], 0
 }

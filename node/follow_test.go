@@ -17,6 +17,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/clock"
+	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -285,8 +286,8 @@ func TestFollowNobody(t *testing.T) {
 			pass(time.Second)
 			if err := a.call(t.Context(), func() {
 				for _, b := range a.maps {
-					if a.followed != 0 || b.followers != nil || b.notices != nil || b.noticeBytes != 0 {
-						t.Errorf("%s: %d follow; %d notices of %d bytes, room for %d", when, a.followed, len(b.notices), b.noticeBytes, cap(b.notices))
+					if len(a.followers.maps) != 0 || len(b.on.won) != 0 {
+						t.Errorf("%s: %d maps have followers and notices; %d hooks run for each change", when, len(a.followers.maps), len(b.on.won))
 					}
 				}
 			}); err != nil {
@@ -409,32 +410,35 @@ func TestFollowEnds(t *testing.T) {
 // BenchmarkFollowCaptured is what a follower costs the owner, and that none costs
 // nothing: batches of captured changes of a map with a million entries.
 func BenchmarkFollowCaptured(b *testing.B) {
-	for _, followers := range []int{0, 1, 8} {
-		b.Run(fmt.Sprintf("%d followers", followers), func(b *testing.B) {
+	for _, count := range []int{0, 1, 8} {
+		b.Run(fmt.Sprintf("%d followers", count), func(b *testing.B) {
 			bound := filledBinding(b)
 			n := &owner{}
 			n.kernel, n.time = fake.NewKernel(nil), clock.NewTimekeeper(time.Hour)
 			n.config.Now = time.Now
 			n.readClocks()
 			n.maps = []*binding{bound}
-			for range followers {
-				n.follow(bound, &follower{wake: make(chan struct{}, 1)})
+			all := &followers{loop: loop.New(), now: n.kernel.Now, wall: n.wall, nameWriters: func(bool) {}}
+			all.subscribe(&n.on)
+			for range count {
+				all.add(bound, &follower{wake: make(chan struct{}, 1)})
 			}
 			at, changes := 0, 0
 			value := make([]byte, 64)
 			b.ReportAllocs()
 			for b.Loop() {
-				following := n.followed > 0
 				for range 512 {
 					c := mapwatch.Change{Kind: mapwatch.Updated, Key: number(at), Value: value, Captured: n.kernel.Now()}
-					if slot, won := bound.Record(c, n.wall(c.Captured), c.Captured); won && following {
-						n.notice(bound, slot, captured(&c))
+					if slot, won := bound.Record(c, n.wall(c.Captured), c.Captured); won {
+						for _, f := range bound.on.won {
+							f(bound, slot, captured(&c))
+						}
 					}
 					at = (at + 1) % benchEntries
 					changes++
 				}
 				bound.Ready(0)
-				bound.deliver()
+				n.on.flushed[0](bound)
 			}
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(changes), "ns/change")
 		})

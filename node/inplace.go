@@ -3,10 +3,9 @@ package node
 import (
 	"context"
 	"hash/maphash"
-	"time"
 
+	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 	"github.com/mapgossip/mapgossip/node/schema"
 )
 
@@ -19,80 +18,33 @@ import (
 // of the time goes into cache misses at the elements (200 ns an element in both ways, on
 // Linux 6.18, with a program that changes all of them).
 
-const (
-	inPlaceInterval = time.Second // between the beginnings of two comparisons of a map
-	// A comparison takes inPlaceRest times as long as its work, once that is more than an interval.
-	// So it uses 3 % of one CPU.
-	inPlaceRest = 40
-)
+// inPlace is the feature that finds these changes.
+type inPlace struct{ now func() int64 }
 
-// pace lets one comparison rest. It counts the time of each part.
-type pace struct{ began, spent int64 }
+func (p inPlace) subscribe(on *hooks) { on.polling.add(p.poll) }
 
-// rest comes after a part that was read from some time (boot) on.
-func (p *pace) rest(ctx context.Context, kernel mapwatch.Kernel, from int64) error {
-	now := kernel.Now()
-	p.spent += min(now-from, int64(maxScanRest/inPlaceRest)) // more was not work, see maxScanRest
-	if due := p.began + inPlaceRest*p.spent; due-now >= int64(inPlaceInterval) {
-		return sleep(ctx, time.Duration(due-now))
+// poll passes the elements whose contents have changed to the map, like a scan, unless scans come as
+// often. It does not look for keys that are missing.
+func (p inPlace) poll(ctx context.Context, m lease) poller {
+	b, t := m.b, m.kernel.fields()
+	if b.scanInterval <= pollInterval {
+		return nil
 	}
-	return ctx.Err()
-}
-
-func (n *observer) subscribeInPlace(on *hooks) { on.polling.add(n.watchInPlace) }
-
-// watchInPlace starts to look for changes in place, unless scans come as often.
-func (n *observer) watchInPlace(ctx context.Context, b *binding) {
-	if b.translation() == nil || b.comparing || b.stage != live || b.scanInterval <= inPlaceInterval {
-		return
+	var last []contents
+	for _, one := range m.kernel.watched() {
+		last = append(last, contents{seed: maphash.MakeSeed(), part: &t.schema.Value, shape: one.Shape()})
 	}
-	b.comparing = true
-	kernel, rebinds := b.kernel, b.rebinds
-	maps := kernel.watched()
-	n.scans.Go(func() {
-		last := make([]contents, len(maps))
-		seed := maphash.MakeSeed()
-		var err error
-		for err == nil {
-			began := n.kernel.Now()
-			for i := range maps {
-				t := *kernel.fields()
-				t.Map = maps[i]
-				last[i].seed, last[i].part, last[i].shape = seed, &t.schema.Value, t.Map.Shape()
-				if err == nil {
-					err = n.compare(ctx, b, kernel, &t, rebinds, &last[i])
-				}
+	return func(index int) pollHooks {
+		s, before := b.BeginScan(p.now(), nil, false), &last[index]
+		before.begin()
+		var shared sharedChunk
+		return pollHooks{read: func(c scan.Chunk) error {
+			if shared.translate(t, c, before.changed); shared.count == 0 {
+				return nil
 			}
-			if err == nil {
-				err = sleep(ctx, inPlaceInterval-time.Duration(n.kernel.Now()-began))
-			}
-		}
-		_ = n.call(ctx, func() { b.comparing = false }) // if the map cannot be read, its next scan says why
-	})
-}
-
-// compare passes the elements of t whose contents have changed to the owner, like a scan. It does
-// not look for keys that are missing. t is kernel or a part of it.
-func (n *observer) compare(ctx context.Context, b *binding, kernel hostMap, t *translated, rebinds uint64, last *contents) error {
-	began := n.kernel.Now()
-	var s *reconcile.Scan
-	if err := n.callBound(ctx, b, kernel, rebinds, func() { s = b.BeginScan(began, nil, false) }); err != nil {
-		return err
+			return m.call(ctx, func() { b.Scanned(s, shared.keys, shared.values, shared.count, false, c.ReadAt, p.now()) })
+		}}
 	}
-	last.begin()
-	at, pace := began, pace{began: began}
-	return t.scan(ctx, last.changed, func(keys, values []byte, count int) error {
-		if count > 0 {
-			if err := n.callBound(ctx, b, kernel, rebinds, func() {
-				b.Scanned(s, keys, values, count, false, at, n.kernel.Now())
-			}); err != nil {
-				return err
-			}
-		}
-		err := pace.rest(ctx, n.kernel, at)
-		at = n.kernel.Now()
-		return err
-	})
 }
 
 // contents remembers what each element held when the map was last read, in 32 bytes an

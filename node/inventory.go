@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"hash/maphash"
 	"log/slog"
 	"math/rand/v2"
@@ -10,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -20,7 +22,7 @@ import (
 // One goroutine, the owner, uses the maps and all that belongs to them. Other goroutines run
 // something there through call.
 type inventory struct {
-	loop
+	loop *loop.Loop
 
 	config  Config
 	log     *slog.Logger
@@ -54,4 +56,18 @@ type inventory struct {
 	promise   int64      // wall: this member stamps nothing older any more
 	view      *host.View // for maps with fields
 	missedAt  int64      // boot: until then, this host may have missed something of others, see writeMoved
+}
+
+// call is loop.Loop.Call.
+func (n *inventory) call(ctx context.Context, f func()) error { return n.loop.Call(ctx, f) }
+
+// waitUntil is loop.Loop.WaitUntil.
+func (n *inventory) waitUntil(ctx context.Context, reached func() bool) error {
+	return n.loop.WaitUntil(ctx, reached)
+}
+
+// filled reports whether the store of a map has all that the cluster knows.
+func (n *inventory) filled(name string) bool {
+	filled, _ := n.cluster.Filled(name)
+	return filled
 }

@@ -126,7 +126,7 @@ func TestKernelLossDropped(t *testing.T) {
 		key := uint32(writes % lossKeys)
 		_, err := p.write(p.of.key(key), written{key, writerCall, writes}.value())
 		must(t, err)
-		p.here.steps.Add(1) // on a slow machine, the watchdog would end the Node that this test holds up
+		p.here.loop.Step() // on a slow machine, the watchdog would end the Node that this test holds up
 	}
 	close(release)
 	must(t, <-held)

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/mapgossip/mapgossip/internal/loop"
 )
 
 // TestObserveStuckOwner: an observation is over in time, and says what is missing.
@@ -15,7 +17,7 @@ func TestObserveStuckOwner(t *testing.T) {
 		stuck, held := make(chan struct{}), make(chan struct{})
 		go a.call(t.Context(), func() { close(held); <-stuck })
 		<-held
-		for range callQueue { // more than that the owner's queue does not take
+		for range loop.QueuedCalls { // more than that the owner's queue does not take
 			go a.call(t.Context(), func() {})
 		}
 		synctest.Wait()

@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/random"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -23,10 +24,10 @@ var (
 	// ErrConfig: the configuration is wrong, by itself or for this cluster.
 	ErrConfig = option.ErrConfig
 	// ErrStopped: the Node has stopped.
-	ErrStopped = errors.New("node has stopped")
+	ErrStopped = loop.ErrStopped
 	// ErrStuck: the Node waits for something that hangs, such as a disk or a system call.
 	// Only the end of the process releases what the Node has open.
-	ErrStuck = errors.New("node is stuck")
+	ErrStuck = loop.ErrStuck
 )
 
 const (
@@ -38,11 +39,10 @@ const (
 	lookupLimit  = 1024                  // keys of a map looked up in one turn of the owner
 	retryLeast   = 256                   // refused writes of a map tried again in each tick, even if it seems to have no room
 	minRetention = 30 * time.Second      // a quiet key is remembered at least this long, see reconcile.Map.Forget
-	leaveTimeout = 7 * time.Second       // to send the last changes and leave; closing must fit into stopLimit, too, and takes a second for the hooks alone
+	leaveTimeout = 7 * time.Second       // to send the last changes and leave; closing must fit into the limit of loop.Loop.Guard, too, and takes a second for the hooks alone
 	flushTimeout = 3 * time.Second       // of these, to read the kernel's last changes
 	refusedLeave = 2 * time.Second       // to leave a cluster that refuses this member
 	minScanTick  = 10 * time.Millisecond // between two checks whether a scan is due, at least
-	callQueue    = 16                    // calls that may wait for the owner
 )
 
 // Node keeps the maps of one host equal to those of the other members. All methods are safe
@@ -72,8 +72,7 @@ func New(config Config) (_ *Node, err error) {
 	n := &Node{stuck: make(chan struct{}), giving: make(chan struct{}, 1)}
 	n.config, n.configured, n.elsewhere = config, here, elsewhere
 	n.log, n.kernel, n.random = config.Logger, config.Kernel, random.New(config.Random)
-	n.baton = make(chan struct{}, 1)
-	n.calls, n.done, n.closed = make(chan func(), callQueue), make(chan struct{}), make(chan struct{})
+	n.loop, n.closed = loop.New(), make(chan struct{})
 	n.byName = make(map[string]*binding)
 	n.time, n.hlc, n.seed = clock.NewTimekeeper(config.MaxClockSkew), crdt.NewClock(config.MaxClockSkew), maphash.MakeSeed()
 	if n.log == nil {
@@ -164,9 +163,7 @@ func (n *Node) Run(ctx context.Context) error {
 	if !n.begun.CompareAndSwap(false, true) {
 		return ErrStopped
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- n.run(ctx) }()
-	err := n.guard(ctx, ended, n.cluster.UntilBeat)
+	err := n.loop.Guard(ctx, n.run, n.cluster.UntilBeat)
 	if errors.Is(err, ErrStuck) {
 		close(n.stuck)
 	}
@@ -239,7 +236,7 @@ func (n *owner) leave() {
 
 // flush merges every change that programs have made so far to some maps, from records and,
 // where changes may be missing, by a scan.
-func (n *observer) flush(ctx context.Context, some func(*binding) bool) error {
+func (n *owner) flush(ctx context.Context, some func(*binding) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	if err := n.waitUntil(ctx, func() bool { return !n.rewatching }); err != nil {
@@ -261,7 +258,7 @@ func (n *observer) flush(ctx context.Context, some func(*binding) bool) error {
 			return err
 		}
 	}
-	if err := n.flushCounts(ctx, some); err != nil {
+	if err := n.counter.flush(ctx, some); err != nil {
 		return err
 	}
 	target := n.kernel.Now()
@@ -297,13 +294,12 @@ func (n *owner) close() error {
 	defer close(n.closed)
 	var errs []error
 	if n.begun.CompareAndSwap(false, true) {
-		close(n.done) // there is no owner to do it
+		n.loop.Abandon()
 	}
 	if n.cluster != nil {
 		errs = append(errs, n.cluster.Close()) // ends Run if it is running
 	}
-	<-n.done
-	n.scans.Wait()
+	n.loop.Wait()
 	if n.watch != nil {
 		errs = append(errs, n.watch.Close())
 		n.takeLastChanges()

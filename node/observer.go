@@ -19,5 +19,5 @@ type observer struct {
 	upto         int64                 // boot: every record from before it was processed
 	imported     bool                  // every map that was there at the start has been read
 	sampling     *sampling
-	followed     int // followers of all maps together
+	naming       bool // see nameWriters
 }

@@ -14,7 +14,8 @@ type owner struct {
 	closing atomic.Bool   // close was called
 	closed  chan struct{} // closed when close has ended
 
-	baton chan struct{} // holds a token between two turns; whoever takes it makes the next one
+	followers *followers
+	counter   *countsFeature
 
 	// After New, only the owner uses the following fields.
 	settling       *time.Ticker // runs while keys are unsettled

@@ -280,7 +280,7 @@ func (n *owner) followPins(ctx context.Context) {
 func (n *owner) withdraw(ctx context.Context, b *binding) {
 	n.log.Info("no member has the map any more: its entries are kept for a while", "map", b.Name)
 	b.announcement = announcing
-	n.scans.Go(func() {
+	n.loop.Go(func() {
 		if err := n.dropFromCluster(ctx, b); err != nil {
 			n.log.Debug("a map without a pin was not handed over", "map", b.Name, "error", err)
 		}

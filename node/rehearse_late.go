@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/throttle"
 )
 
 // Of the entries that are not here yet, a rehearsal remembers this many of a map, and counts the others.
@@ -128,7 +129,7 @@ func (r *rehearsal) awaitLate(ctx context.Context) error {
 		if !left {
 			return nil
 		}
-		if err := sleep(ctx, wait); err != nil {
+		if err := throttle.Sleep(ctx, wait); err != nil {
 			return err
 		}
 	}

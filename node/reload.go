@@ -100,8 +100,8 @@ func (n *owner) reload(ctx context.Context, c Config, maps option.Set) error {
 	n.setTargets(ctx, n.expand(maps, taken))
 	if n.unshared.Swap(new([]string)) != nil { // they may have it now
 		ctx = context.WithoutCancel(ctx)
-		n.scans.Go(func() {
-			ctx, cancel := n.untilDone(ctx, time.Minute)
+		n.loop.Go(func() {
+			ctx, cancel := n.loop.WithTimeout(ctx, time.Minute)
 			defer cancel()
 			_, _ = n.readUses(ctx)
 		})
@@ -255,9 +255,9 @@ func (n *owner) drop(ctx context.Context, b *binding, why error) {
 	b.stage, b.gone = leaving, why
 	n.reportLacking()
 	n.log.Info("map is no longer replicated here", "map", b.Name, "why", why)
-	ctx = context.WithoutCancel(ctx) // of Reload's caller; n.done ends all that follows
-	n.scans.Go(func() {
-		handOver, cancel := n.untilDone(ctx, dropTimeout)
+	ctx = context.WithoutCancel(ctx) // of Reload's caller; the end of the loop ends all that follows
+	n.loop.Go(func() {
+		handOver, cancel := n.loop.WithTimeout(ctx, dropTimeout)
 		defer cancel()
 		if readable {
 			if err := n.flush(handOver, func(o *binding) bool { return o == b }); err != nil && !errors.Is(err, ErrStopped) {
@@ -285,7 +285,7 @@ func (n *owner) drop(ctx context.Context, b *binding, why error) {
 func (n *owner) dropFromCluster(ctx context.Context, b *binding) error {
 	err := n.cluster.Drop(ctx, b.Name)
 	if b.counts != nil {
-		err = errors.Join(err, n.cluster.Drop(ctx, b.counts.Name))
+		err = errors.Join(err, n.cluster.Drop(ctx, b.counts.store.Name))
 	}
 	return err
 }

@@ -25,7 +25,7 @@ func (r replica) on(ctx context.Context, name string, first func(), f func(*bind
 			f(b)
 		}
 	}
-	if ctx.Err() != nil || !r.n.tryTurn(event) {
+	if ctx.Err() != nil || !r.n.loop.TryIterate(event) {
 		if err := r.n.call(ctx, func() {
 			if first != nil {
 				first()
@@ -61,7 +61,7 @@ func (r replica) Merge(ctx context.Context, name string, from gossip.Sender, ent
 func (n *owner) catchUp() { n.takeBatches(applyLimit, n.queued()...) }
 
 // Idle reports whether the owner is between two turns.
-func (r replica) Idle() bool { return len(r.n.baton) > 0 }
+func (r replica) Idle() bool { return r.n.loop.Idle() }
 
 // merge is one turn of Merge.
 func (n *owner) merge(b *binding, from gossip.Sender, entries []crdt.Entry) (deleted []crdt.Entry) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -36,7 +37,7 @@ const (
 // scanState is about the scans of one binding.
 type scanState struct {
 	running    bool
-	comparing  bool         // watchInPlace is at work
+	polled     bool         // poll is at work
 	rebinds    uint64       // how often rebind was called; scans from before it end
 	lost       bool         // records were lost: scan again as soon as no scan is running
 	recovering bool         // the running scan is for lost records
@@ -71,20 +72,19 @@ var errChanged = errors.New("the kernel map has changed")
 // night: this takes them half the time of a scan.
 func (n *observer) unchanged(ctx context.Context, b *binding) (bool, error) {
 	var was *equality
-	var kernel hostMap
-	var rebinds uint64
+	var m lease
 	began := n.kernel.Now()
 	if err := n.call(ctx, func() {
 		_, ages := b.ScanLimit()
 		more := b.drained || !b.Standby.Vouches() || ages // to do than to compare
 		if b.equal != nil && b.equal.store == b.Store.Digest() && !more {
-			was, kernel, rebinds = b.equal, b.kernel, b.rebinds
+			was, m = b.equal, b.lease(n.loop)
 		}
 	}); err != nil || was == nil {
 		return false, err
 	}
 	left := was.chunks
-	err := scan.Reader{Now: n.kernel.Now, Rest: restBetweenChunks()}.Read(ctx, kernel, func(c scan.Chunk) error {
+	err := scan.Reader{Now: n.kernel.Now, Rest: restBetweenChunks()}.Read(ctx, m.kernel, func(c scan.Chunk) error {
 		if len(left) == 0 || left[0] != n.hashChunk(c) {
 			return errChanged
 		}
@@ -94,7 +94,7 @@ func (n *observer) unchanged(ctx context.Context, b *binding) (bool, error) {
 	if err != nil || len(left) > 0 {
 		return false, ctx.Err() // the scan that follows finds the reason
 	}
-	return true, n.callBound(ctx, b, kernel, rebinds, func() {
+	return true, m.call(ctx, func() {
 		b.scanBegan, b.readFrom = began, began
 		b.Counters.Scans++
 	})
@@ -128,7 +128,7 @@ func (n *observer) startScan(ctx context.Context, b *binding) {
 	if request != nil {
 		purpose, b.requested = scanRequested, nil
 	}
-	n.scans.Go(func() {
+	n.loop.Go(func() {
 		same, err := false, error(nil)
 		if purpose == scanCompare {
 			same, err = n.unchanged(ctx, b)
@@ -167,7 +167,8 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 	drained := false // this scan takes over b.drained
 	vouched := true
 	var features []scanHooks
-	rebinds, began := uint64(0), int64(0)
+	var m lease
+	var began int64
 	var is equality
 	if err := n.call(ctx, func() {
 		if kernel == nil {
@@ -180,7 +181,7 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 			kernel = nil // bound since this scan was due: only its first scan can tell whose the contents are
 			return
 		}
-		drained, b.drained, rebinds, vouched = b.drained, false, b.rebinds, b.Standby.Vouches()
+		drained, b.drained, m, vouched = b.drained, false, b.lease(n.loop), b.Standby.Vouches()
 		b.scanBegan, b.equal, is.store = n.kernel.Now(), nil, b.Store.Digest()
 		began = b.scanBegan
 		s = b.BeginScan(began, report, drained)
@@ -198,7 +199,7 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 	if kernel == nil {
 		return errReplaced
 	}
-	still := func(f func()) error { return n.callBound(ctx, b, kernel, rebinds, f) }
+	still := func(f func()) error { return m.call(ctx, f) }
 	reader, elements := scan.Reader{Now: n.kernel.Now}, 0
 	if purpose == scanCompare {
 		reader.Rest = restBetweenChunks()
@@ -266,12 +267,23 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 	})
 }
 
-// callBound runs f on the owner. It returns errReplaced if the map was bound anew since it had
-// this kernel map and count of rebinds, or is about to be (capture.replaced).
-func (n *observer) callBound(ctx context.Context, b *binding, kernel hostMap, rebinds uint64, f func()) error {
+// lease is a map as it was bound at one moment, for work beside the event loop.
+type lease struct {
+	loop    *loop.Loop
+	b       *binding
+	kernel  hostMap
+	rebinds uint64
+}
+
+// lease must be called on the event loop.
+func (b *binding) lease(l *loop.Loop) lease { return lease{l, b, b.kernel, b.rebinds} }
+
+// call runs f on the event loop. It returns errReplaced if the map was bound anew since the lease
+// began, or is about to be (capture.replaced).
+func (m lease) call(ctx context.Context, f func()) error {
 	replaced := false
-	err := n.call(ctx, func() {
-		if replaced = b.replaced || b.kernel != kernel || b.rebinds != rebinds; !replaced {
+	err := m.loop.Call(ctx, func() {
+		if replaced = m.b.replaced || m.b.kernel != m.kernel || m.b.rebinds != m.rebinds; !replaced {
 			f()
 		}
 	})
@@ -301,16 +313,6 @@ func (n *observer) finishImport(ctx context.Context, b *binding) {
 	n.log.Info("map bound", "map", b.Name, "target", b.Target, "id", b.shape.ID, "entries", entries)
 	if b.announcement == unannounced {
 		n.announce(ctx, b)
-	}
-}
-
-// sleep blocks for d. If ctx ends first, it returns the cause.
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
 	}
 }
 
@@ -392,7 +394,7 @@ func (n *Node) Scan(ctx context.Context, mapName string) (ScanReport, error) {
 	}
 	select {
 	case <-request.done:
-	case <-n.done:
+	case <-n.loop.Done():
 		return ScanReport{}, ErrStopped
 	case <-ctx.Done():
 		return ScanReport{}, fmt.Errorf("scan map %s: stopped waiting; the scan goes on: %w", mapName, context.Cause(ctx))

@@ -151,7 +151,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 		s.Evict = cmp.Or(b.Evict, EvictLocal)
 	}
 	s.Entries, s.Tombstones = b.Store.Len()
-	s.Entries += b.countedOnly
+	s.Entries += b.counts.withoutEntry()
 	wall, p := n.wall(n.kernel.Now()), b.Store.Progress()
 	if floor := p.Floor(); floor > 0 {
 		s.Floor = time.Unix(0, floor).UTC()
@@ -171,7 +171,7 @@ func (n *observer) problem(b *binding) string {
 	pending, reason := b.Backlog.Pending()
 	shape := b.hostShape()
 	entries, _ := b.Store.Len()
-	entries += b.countedOnly
+	entries += b.counts.withoutEntry()
 	switch fault := n.fault(b); {
 	case fault != "":
 		return fault
@@ -252,7 +252,7 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 			case joined:
 				filling = append(filling, b.Name)
 				if b.counts != nil {
-					filling = append(filling, b.counts.Name)
+					filling = append(filling, b.counts.store.Name)
 				}
 			}
 		}

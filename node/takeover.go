@@ -84,7 +84,7 @@ func (n *Node) SetRole(ctx context.Context, role Role, names ...string) ([]RoleR
 	select { // calls take turns, so that the last one counts
 	case n.giving <- struct{}{}:
 		defer func() { <-n.giving }()
-	case <-n.done:
+	case <-n.loop.Done():
 		return nil, ErrStopped
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)

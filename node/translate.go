@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/ports"
+	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 	"github.com/mapgossip/mapgossip/node/schema"
@@ -275,41 +276,44 @@ func (m *translated) unlisted(key, _ []byte) reconcile.Content {
 // host, because no interface has the index in it. If CPUs have different values, it passes an
 // element once with each of these.
 func (m *translated) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
-	return m.scan(ctx, func(_, _ []byte) bool { return true }, fn)
+	var shared sharedChunk
+	return scan.Reader{}.Read(ctx, m.Map, func(c scan.Chunk) error {
+		shared.translate(m, c, func(_, _ []byte) bool { return true })
+		return fn(shared.keys, shared.values, shared.count)
+	})
 }
 
-// scan is Scan of those elements of which takes returns true. It gets them in host form.
-func (m *translated) scan(ctx context.Context, takes func(key, value []byte) bool, fn func(keys, values []byte, n int) error) error {
-	var keys, values []byte
-	var variants variants
-	shape := m.Map.Shape()
-	elementBytes := shape.ElementBytes()
-	return m.Map.Scan(ctx, func(hostKeys, hostValues []byte, n int) error {
-		keys, values = keys[:0], values[:0]
-		count := 0
-		for i := range n {
-			key, value := hostKeys[i*shape.KeyBytes:][:shape.KeyBytes], hostValues[i*elementBytes:][:elementBytes]
-			if !takes(key, value) {
-				continue
-			}
-			variants.read(m, value)
-			for _, value := range variants.values {
-				longer, known := m.shared(&m.schema.Key, keys, key)
-				if !known {
-					break
-				}
-				at := len(values)
-				values, _ = m.shared(&m.schema.Value, values, value)
-				if len(variants.values) == 1 && m.absent(values[at:]) {
-					values = values[:at]
-					break
-				}
-				keys = longer
-				count++
-			}
+// sharedChunk is elements in shared form.
+type sharedChunk struct {
+	keys, values []byte
+	count        int
+	variants     variants
+}
+
+// translate replaces the elements by those of c for which takes returns true. It gets them in host form.
+func (s *sharedChunk) translate(m *translated, c scan.Chunk, takes func(key, value []byte) bool) {
+	s.keys, s.values, s.count = s.keys[:0], s.values[:0], 0
+	for i := range c.Len {
+		key, value := c.Key(i), c.Value(i)
+		if !takes(key, value) {
+			continue
 		}
-		return fn(keys, values, count)
-	})
+		s.variants.read(m, value)
+		for _, value := range s.variants.values {
+			longer, known := m.shared(&m.schema.Key, s.keys, key)
+			if !known {
+				break
+			}
+			at := len(s.values)
+			s.values, _ = m.shared(&m.schema.Value, s.values, value)
+			if len(s.variants.values) == 1 && m.absent(s.values[at:]) {
+				s.values = s.values[:at]
+				break
+			}
+			s.keys = longer
+			s.count++
+		}
+	}
 }
 
 // Apply implements mapwatch.Map. An element that is there keeps its local fields (see

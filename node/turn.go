@@ -15,8 +15,6 @@ import (
 
 // own is the owner goroutine. It waits for events, and makes a turn for each.
 func (n *owner) own(ctx context.Context) {
-	defer n.scans.Wait()
-	defer close(n.done)
 	housekeeping := time.NewTimer(n.cluster.UntilBeat(tick))
 	defer housekeeping.Stop()
 	scanTick := max(min(tick, cmp.Or(n.config.ScanInterval, scanOnlyInterval)), minScanTick)
@@ -31,19 +29,15 @@ func (n *owner) own(ctx context.Context) {
 	for _, b := range n.maps {
 		n.cluster.SetRoom(b.Name, b.room())
 	}
-	n.baton <- struct{}{}
-	for {
-		var event func()
+	n.loop.Run(func() (event func()) {
 		select {
 		case <-ctx.Done():
-			<-n.baton // no turn follows. Not deferred: a turn that panics has it
-			return
 		case batch, ok := <-n.batches:
 			event = func() { n.takeBatches(applyLimit, n.queued(batch)...) }
 			if !ok { // the Node stops, or opens another Watch
 				event = func() { n.batches = nil }
 			}
-		case event = <-n.calls:
+		case event = <-n.loop.Calls():
 		case <-housekeeping.C:
 			housekeeping.Reset(n.cluster.UntilBeat(tick))
 			event = func() { n.housekeep(ctx) }
@@ -53,31 +47,17 @@ func (n *owner) own(ctx context.Context) {
 		case <-n.settling.C:
 			event = n.lookUpDue
 		}
-		<-n.baton
-		n.turn(event)
-	}
+		return event
+	}, n.finishIteration)
 }
 
-// tryTurn makes a turn on the caller's goroutine, so that a single change wakes no other one. It returns
-// false and does nothing during another turn, and while own does not run. event must not set n.batches.
-func (n *owner) tryTurn(event func()) bool {
-	select {
-	case <-n.baton:
-		n.turn(event)
-		return true
-	default:
-		return false
-	}
-}
-
-// turn takes one event and carries out what the maps ask for. The caller has taken the baton, and turn
-// puts it back.
-func (n *owner) turn(event func()) {
-	n.steps.Add(1)
-	event()
+// finishIteration carries out what the maps ask for after an event.
+func (n *owner) finishIteration() {
 	n.retry()
-	for _, f := range n.on.handled {
-		f()
+	for _, b := range n.maps {
+		for _, f := range n.on.handled {
+			f(b)
+		}
 	}
 	n.carryOut(applyLimit)
 	n.reportMissing()
@@ -88,7 +68,6 @@ func (n *owner) turn(event func()) {
 			n.settling.Stop()
 		}
 	}
-	n.baton <- struct{}{}
 }
 
 // carryOut does what the maps ask for, whatever the event was, in this order: entries go to
@@ -112,7 +91,7 @@ func (n *owner) carryOut(writes int) {
 func (n *owner) carryOutMap(b *binding, writes int) {
 	wrote := false
 	for r, more := b.Ready(writes); more; r, more = b.Ready(writes) {
-		n.steps.Add(1)
+		n.loop.Step()
 		if len(r.Lookup) > 0 {
 			now := n.kernel.Now() // once: a system call for each key would take a fifth of the time
 			for _, slot := range r.Lookup {
@@ -299,7 +278,7 @@ func (n *owner) lookUpDue() {
 // first. It returns false if none of four are, or if the kernel returns an error. If the CPUs of
 // a per-CPU map have different values, it returns that of each.
 func (n *observer) lookUp(b *binding, key []byte) ([]reconcile.Content, bool) {
-	n.steps.Add(1)
+	n.loop.Step()
 	var last []reconcile.Content
 	for range 4 {
 		found, err := b.kernel.contents(key)
@@ -346,7 +325,7 @@ func (n *owner) housekeep(ctx context.Context) {
 			b.Lags.Begin(n.wall(now))
 		}
 		if b.counts != nil {
-			b.counts.futures.Forget(now-n.futureWindow(), n.wall(now)+int64(n.config.MaxClockSkew))
+			b.counts.store.futures.Forget(now-n.futureWindow(), n.wall(now)+int64(n.config.MaxClockSkew))
 		}
 		n.cluster.SetRoom(b.Name, b.room())
 		n.cluster.SetMissing(b.Name, n.missing(b)) // the cluster may not have known the map before
@@ -383,9 +362,7 @@ func (n *owner) scanDue(ctx context.Context) {
 		if b.kernel != nil && (b.requested != nil || b.lost || b.outdated(now)) {
 			n.startScan(ctx, b)
 		}
-		for _, f := range n.on.polling {
-			f(ctx, b)
-		}
+		n.startPolling(ctx, b)
 	}
 }
 

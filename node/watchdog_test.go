@@ -86,7 +86,7 @@ func TestStopWhileStuck(t *testing.T) {
 			pass(time.Second)
 		}, "moodyMap.Apply > [sleep"},
 		{"capture", func(_ *rigNode, kernel *moody) { kernel.ending.Store(int64(hang)) }, "owner.close > moodyWatch.Close > [sleep"},
-		{"scan", func(_ *rigNode, kernel *moody) { kernel.reading.Store(int64(hang)); pass(time.Minute) }, "owner.own > [sync.WaitGroup.Wait"},
+		{"scan", func(_ *rigNode, kernel *moody) { kernel.reading.Store(int64(hang)); pass(time.Minute) }, "Loop.Run > [sync.WaitGroup.Wait"},
 	} {
 		t.Run(story.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -15,7 +16,7 @@ import (
 
 // Elements in use get what other hosts count in steps, see reconcile.Window. That is for programs
 // that count in windows of a second or longer.
-const windowStep = countInterval / reconcile.WindowSteps
+const windowStep = pollInterval / reconcile.WindowSteps
 
 // After each step, a map rests at least this many times as long as it took.
 const windowRest = 3
@@ -180,25 +181,26 @@ func (w *windows) wasRead() {
 	w.read = true
 }
 
-// watchWindows does the steps of a map, and tells the other hosts once a countInterval what programs
+// watchWindows does the steps of a map, and tells the other hosts once a pollInterval what programs
 // of this one have counted.
-func (n *observer) watchWindows(ctx context.Context, b *binding, t *translated, w *windows, rebinds uint64) {
-	told := n.kernel.Now()
+func (x *countsFeature) watchWindows(ctx context.Context, m lease, w *windows) {
+	rest := throttle.Throttle{Factor: windowRest, MaxWork: pollInterval}
+	told := x.now()
 	for {
-		began := n.kernel.Now()
+		began := x.now()
 		keys := w.step()
-		if began-told >= int64(countInterval-windowStep/2) && len(keys) > 0 {
+		if began-told >= int64(pollInterval-windowStep/2) && len(keys) > 0 {
 			told = began
-			if n.callBound(ctx, b, t, rebinds, func() {
+			if m.call(ctx, func() {
 				for _, key := range keys {
-					b.sums.Read(t.sharedKey([]byte(key)))
+					m.b.counts.sums.Read(m.kernel.fields().sharedKey([]byte(key)))
 				}
 			}) != nil {
 				return
 			}
 		}
-		took := time.Duration(n.kernel.Now() - began)
-		if sleep(ctx, max(windowStep-took, windowRest*min(took, countInterval))) != nil {
+		took := time.Duration(x.now() - began)
+		if throttle.Sleep(ctx, max(windowStep-took, rest.Cost(took))) != nil {
 			return
 		}
 	}

@@ -109,7 +109,7 @@ func TestCountWindowsEnd(t *testing.T) {
 			l.m = l.kernel.AddMap(l.m.Shape())
 		}
 		pass(5 * time.Second)
-		stacks := make([]byte, stackBytes)
+		stacks := make([]byte, 8<<20)
 		stacks = stacks[:runtime.Stack(stacks, true)]
 		if n := bytes.Count(stacks, []byte(").watchWindows(")); n != 1 {
 			t.Errorf("%d goroutines look at the windows of one map", n)

@@ -1,0 +1,105 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/throttle"
+)
+
+// Programs change elements in place, and no hook sees that. For the features that must know of it (hooks.polling),
+// the scanner polls a map: it reads the kernel maps once a second, and all these features share the read.
+
+const (
+	pollInterval = time.Second // between the beginnings of two reads of a map
+	// A read takes pollRest times as long as its work, once that is more than an interval. So it uses
+	// 3 % of one CPU, and that much again for each further feature.
+	pollRest = 40
+)
+
+// startPolling starts to poll a live map, if a feature wants that.
+func (n *observer) startPolling(ctx context.Context, b *binding) {
+	if b.polled || b.stage != live || b.translation() == nil {
+		return
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	p := &poll{m: b.lease(n.loop), now: n.kernel.Now, wanted: n.on.polling, pollers: make([]poller, len(n.on.polling))}
+	if b.polled = p.join(ctx); !b.polled {
+		cancel()
+		return
+	}
+	n.loop.Go(func() {
+		defer cancel()
+		p.run(ctx)
+		_ = n.loop.Call(ctx, func() { b.polled = false })
+	})
+}
+
+// poll is the polling of one map.
+type poll struct {
+	m       lease
+	now     func() int64
+	wanted  hook[func(context.Context, lease) poller]
+	pollers []poller // one for each of wanted; nil: not so far
+}
+
+// join asks the features that have no poller yet, and reports whether any has one.
+func (p *poll) join(ctx context.Context) (some bool) {
+	for i, f := range p.wanted {
+		if p.pollers[i] == nil {
+			p.pollers[i] = f(ctx, p.m)
+		}
+		some = some || p.pollers[i] != nil
+	}
+	return some
+}
+
+// run polls until the map is bound anew or cannot be read. Then its next scan says why.
+func (p *poll) run(ctx context.Context) {
+	maps := p.m.kernel.watched()
+	for {
+		began := p.now()
+		for i, m := range maps {
+			if p.read(ctx, i, m) != nil {
+				return
+			}
+		}
+		if throttle.Sleep(ctx, pollInterval-time.Duration(p.now()-began)) != nil {
+			return
+		}
+	}
+}
+
+// read reads one of the watched maps.
+func (p *poll) read(ctx context.Context, index int, m scan.Map) error {
+	began := p.now()
+	var features []pollHooks
+	if err := p.m.call(ctx, func() {
+		p.join(ctx)
+		for _, begin := range p.pollers {
+			if begin != nil {
+				features = append(features, begin(index))
+			}
+		}
+	}); err != nil {
+		return err
+	}
+	share := throttle.Throttle{Factor: pollRest / len(features), MaxWork: maxScanRest / pollRest}
+	return readFor(ctx, scan.Reader{Now: p.now, Rest: scan.RestWhenBehind(share, began, pollInterval)}, m, features...)
+}
+
+// readFor reads a kernel map once for some features.
+func readFor(ctx context.Context, reader scan.Reader, m scan.Map, features ...pollHooks) error {
+	consumers := make([]func(scan.Chunk) error, len(features))
+	for i, f := range features {
+		consumers[i] = f.read
+	}
+	err := reader.Read(ctx, m, consumers...)
+	for _, f := range features {
+		if err == nil && f.done != nil {
+			err = f.done()
+		}
+	}
+	return err
+}
