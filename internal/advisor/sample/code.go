@@ -12,28 +12,28 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// testimony is what programs do with one number, as their instructions say.
-type testimony struct {
-	clock     []code.Unit // in which they store the clock there
-	ends      bool        // and something more, such as how long the element may live
-	compares  []code.Unit // in which they compare it with the clock
-	duration  bool
-	packet    bool // they store the interface of a packet
+// evidence is what the code of the programs does with one number.
+type evidence struct {
+	clock     []code.Unit // they store the clock, in these units
+	ends      bool        // they add to the clock that they store, as for an expiry
+	inPlace   bool        // they store the clock in existing elements
+	compares  []code.Unit // they compare the number with the clock, in these units
+	duration  bool        // they use the number as a duration
+	packet    bool        // they store the interface of a packet
+	others    bool        // they store something else
+	resets    bool        // they store something else, or zero, in existing elements
 	adds      bool
 	subtracts bool
-	others    bool // they store something else, too
-	inPlace   bool // they store the clock in elements that are there
-	again     bool // they set it to something else there
-	reads     bool // they need it for something else than to count
+	reads     bool // they read the number, and not only to count
 }
 
-// testimony returns what the programs say of a word.
-func (w *Watched) testimony(part string, of word) (t testimony) {
+// evidence collects the uses of a word.
+func (w *Watched) evidence(of word) (t evidence) {
 	for _, u := range w.Uses {
-		if u.Key != (part == "key") || !schema.Overlap(u.At, u.Bytes, of.at, of.bytes) {
+		if u.Key != of.inKey() || !schema.Overlap(u.At, u.Bytes, of.at, of.bytes) {
 			continue
 		}
-		t.again = t.again || u.InPlace && (u.Does == code.StoresNever || u.Does == code.StoresOther)
+		t.resets = t.resets || u.InPlace && (u.Does == code.StoresNever || u.Does == code.StoresOther)
 		if u.At != of.at || u.Bytes != of.bytes {
 			t.others = t.others || u.Does != code.StoresNever && u.Does <= code.Subtracts
 			t.reads = t.reads || u.Does == code.Reads
@@ -68,10 +68,10 @@ func (w *Watched) testimony(part string, of word) (t testimony) {
 }
 
 // inParts reports whether programs use the bytes of a word as several numbers.
-func (w *Watched) inParts(part string, of word) bool {
+func (w *Watched) inParts(of word) bool {
 	parts := false
 	for _, u := range w.Uses {
-		if u.Key != (part == "key") || u.At < of.at || u.At+u.Bytes > of.at+of.bytes || u.Does == code.StoresNever || u.Does >= code.Inserts {
+		if u.Key != of.inKey() || u.At < of.at || u.At+u.Bytes > of.at+of.bytes || u.Does == code.StoresNever || u.Does >= code.Inserts {
 			continue
 		}
 		if u.Bytes == of.bytes {
@@ -82,8 +82,8 @@ func (w *Watched) inParts(part string, of word) bool {
 	return parts
 }
 
-// IsState reports whether programs add elements, or change more in them than what they count for people. It is for
-// maps in which nothing was seen to change.
+// IsState reports whether programs insert elements, or change more in them than statistics. It is for
+// maps in which no change was sampled.
 func (w *Watched) IsState() bool {
 	return slices.ContainsFunc(w.Uses, func(u code.Use) bool {
 		switch u.Does {
@@ -96,15 +96,15 @@ func (w *Watched) IsState() bool {
 	})
 }
 
-// refreshed reports whether programs set one of these fields to the clock in elements that are there, as they do
+// refreshed reports whether programs set a Time field of a to the clock in existing elements, as they do
 // with each packet of a connection.
 func (w *Watched) refreshed(a Advice) bool {
 	return slices.ContainsFunc(words("value", w.Value), func(of word) bool {
-		return slices.ContainsFunc(a.Fields, func(f Advised) bool { return f.Name == of.name && f.Kind == schema.Time }) && w.testimony("value", of).inPlace
+		return slices.ContainsFunc(a.Fields, func(f Advised) bool { return f.Name == of.name && f.Kind == schema.Time }) && w.evidence(of).inPlace
 	})
 }
 
-// unitOf returns the text of a unit, if fields have it.
+// unitOf returns a unit as schema.Field.Unit, if fields can have it.
 func unitOf(u code.Unit) (text string, known bool) {
 	switch {
 	case u.Jiffies && u.By == 1:
@@ -116,12 +116,13 @@ func unitOf(u code.Unit) (text string, known bool) {
 	return text, known
 }
 
-// hear compares what was seen of a number with what the programs say. Where they differ, nothing is sure.
-func (w *Watched) hear(part string, of word, found *Advised, doubt string) (*Advised, string) {
+// weighCode corrects what the samples show of a number by the code of the programs. If the two disagree,
+// the result is not sure.
+func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised, string) {
 	if of.number.Kind != layout.Int || of.bytes < 2 {
-		return found, doubt
+		return found, question
 	}
-	t := w.testimony(part, of)
+	t := w.evidence(of)
 	seen := found != nil && found.Kind == schema.Time
 	switch {
 	case t.packet && !t.others && len(t.clock) == 0:
@@ -131,11 +132,11 @@ func (w *Watched) hear(part string, of word, found *Advised, doubt string) (*Adv
 		found.Sure = true
 		return found, ""
 	case len(t.clock) > 0:
-		return w.hearClock(of, t, found)
+		return w.weighClock(of, t, found)
 	case t.duration && seen:
 		return nil, "looks like a time, but programs use it as a duration: that is the same on all hosts"
 	case t.duration:
-		return found, doubt
+		return found, question
 	case len(t.compares) == 1 && (!t.others && !t.adds || of.bytes == 8 && !seen && !w.isFarAhead(of, 1)): // such as when the next packet may pass
 		text, known := unitOf(t.compares[0])
 		switch {
@@ -144,10 +145,10 @@ func (w *Watched) hear(part string, of word, found *Advised, doubt string) (*Adv
 			found.Sure = true
 			found.Reason += "; programs compare it with the clock"
 		case !seen && of.bytes >= 4:
-			found = (&Advised{Field: schema.Field{Name: of.name, Kind: schema.Time, Unit: text}, Reason: "programs compare it with this host's monotonic clock"}).possible(of)
+			found = (&Advised{Field: schema.Field{Name: of.name, Kind: schema.Time, Unit: text}, Reason: "programs compare it with this host's monotonic clock"}).orLocal(of)
 			return found, ""
 		}
-	case found != nil && found.ahead && t.others && part == "key":
+	case found != nil && found.ahead && t.others && of.inKey():
 		return nil, ""
 	case found != nil && found.ahead && t.others:
 		return nil, "looks like a moment, but programs store another number there: it is copied as it is"
@@ -158,14 +159,14 @@ func (w *Watched) hear(part string, of word, found *Advised, doubt string) (*Adv
 	if found != nil && found.Bits != "" && t.adds && !t.reads { // the lowest bits are no flags: all packets were alike
 		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: strings.TrimSuffix(found.Reason, asFlags)}
 	}
-	if found == nil && doubt == "" && part == "value" && of.bytes >= 4 && t.adds && !t.subtracts && !t.again && !t.reads && !strings.Contains(strings.ToLower(of.name), "ref") {
+	if found == nil && question == "" && !of.inKey() && of.bytes >= 4 && t.adds && !t.subtracts && !t.resets && !t.reads && !strings.Contains(strings.ToLower(of.name), "ref") {
 		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: "programs count there, and decide nothing by it"}
 	}
-	return found, doubt
+	return found, question
 }
 
-// hearClock is hear for a number that programs set to the clock.
-func (w *Watched) hearClock(of word, t testimony, found *Advised) (*Advised, string) {
+// weighClock is weighCode for a number that programs set to the clock.
+func (w *Watched) weighClock(of word, t evidence, found *Advised) (*Advised, string) {
 	text, known := unitOf(t.clock[0])
 	switch {
 	case t.others && found == nil, len(t.clock) > 1:
@@ -186,15 +187,16 @@ func (w *Watched) hearClock(of word, t testimony, found *Advised) (*Advised, str
 	if t.ends {
 		is.Reason = "programs store a moment there, by this host's monotonic clock"
 	}
-	return is.possible(of), ""
+	return is.orLocal(of), ""
 }
 
-// isFarAhead reports whether a number in units of so many ns was seen too far ahead of the clock to be a moment by it, and never nearer.
+// isFarAhead reports whether a number, in units of ns nanoseconds, was always too far ahead of the monotonic
+// clock to be one of its times.
 func (w *Watched) isFarAhead(of word, ns uint64) (far bool) {
 	for _, numbers := range w.series(of, nil) {
 		for _, n := range numbers {
 			switch {
-			case n.n == 0 || n.n >= min(of.most(), math.MaxInt64): // never
+			case n.n == 0 || n.n >= min(of.maxValue(), math.MaxInt64): // never
 			case n.n <= uint64(w.until+decades)/ns:
 				return false
 			default:
@@ -205,12 +207,12 @@ func (w *Watched) isFarAhead(of word, ns uint64) (far bool) {
 	return far
 }
 
-// decades ahead of the monotonic clock is the time of day, and no end of an element.
+// A number that is decades ahead of the monotonic clock is a wall time, and no expiry.
 const decades = int64(20 * 365 * 24 * time.Hour)
 
-// Compare compares the fields of a map with what programs do. lacks are times and interfaces that no field covers, and
-// wrong says of which times the programs make something else.
-func (w *Watched) Compare(fields []schema.Field) (lacks []Advised, wrong []string) {
+// Compare compares configured fields with the samples and the programs. missing are times and interfaces that no
+// field covers. wrong are Time fields that programs use as a duration.
+func (w *Watched) Compare(fields []schema.Field) (missing []Advised, wrong []string) {
 	has, err := schema.Compile(fields, w.Key, w.Value)
 	if err != nil {
 		return nil, nil
@@ -221,15 +223,15 @@ func (w *Watched) Compare(fields []schema.Field) (lacks []Advised, wrong []strin
 			continue
 		}
 		if !overlaps(&needs.Key, &has.Key) && !overlaps(&needs.Value, &has.Value) {
-			lacks = append(lacks, f)
+			missing = append(missing, f)
 		}
 	}
 	for _, f := range schema.Places(&has.Value) {
-		if t := w.testimony("value", word{at: f.At, bytes: f.Bytes}); f.Kind == schema.Time && t.duration && len(t.clock) == 0 {
+		if t := w.evidence(rawWord("value", f.At, f.Bytes)); f.Kind == schema.Time && t.duration && len(t.clock) == 0 {
 			wrong = append(wrong, f.Text)
 		}
 	}
-	return lacks, wrong
+	return missing, wrong
 }
 
 // overlaps reports whether a field of a has a byte in common with a field of b.

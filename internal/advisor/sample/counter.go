@@ -13,23 +13,23 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// leastHandedOut new elements must have a number from a cursor, and nine in ten of them.
-const leastHandedOut = 5
+// A port allocator counts as found if minAllocated new elements have its ports, and nine in ten of them.
+const minAllocated = 5
 
 const (
-	mostHandedOut = 4096                   // between two reads: of more, some are everywhere by chance
-	together      = 100 * time.Millisecond // maps are read one after the other
+	maxAllocated = 4096                   // ports between two reads; a wider range matches any element by chance
+	readSkew     = 100 * time.Millisecond // maps are read one after the other
 )
 
-// HandsOut finds the numbers in the values of w that say which port or address is free next: new elements of
-// the other map had them at that time. rest are fields for the other bytes, which each host keeps for itself.
+// HandsOut finds port counters in the values of w: new elements of the other map had the number that a counter
+// showed at that time. rest are Local fields for all other bytes. A counter can also allocate addresses.
 func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 	if w.CPUs > 0 || other.CPUs > 0 {
 		return nil, nil
 	}
-	var cursors []word
+	var counters []word
 	for _, of := range words("value", schema.Type{Bytes: w.Value.Bytes}) {
-		if slices.ContainsFunc(cursors, func(c word) bool { return schema.Overlap(of.at, of.bytes, c.at, c.bytes) }) || w.inParts("value", of) {
+		if slices.ContainsFunc(counters, func(c word) bool { return schema.Overlap(of.at, of.bytes, c.at, c.bytes) }) || w.inParts(of) {
 			continue
 		}
 		tried := 0
@@ -37,27 +37,27 @@ func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 			if len(w.elements[key].numbers(key, of)) <= FewElements {
 				continue
 			}
-			if tried++; tried > mostVariants { // it has counters of sessions or the like, and to try each takes seconds
+			if tried++; tried > maxVariants { // these count sessions or the like, and trying all takes seconds
 				break
 			}
 			round := Round{Port: w.portOfNext(of, other, func(string, []byte) string { return key }), At: of.name}
-			if t := w.testimony("value", of); round.Port == "" && !(t.adds && t.reads && other.followsAtDistance(w.elements[key].numbers(key, of))) {
+			if t := w.evidence(of); round.Port == "" && !(t.adds && t.reads && other.followsAtDistance(w.elements[key].numbers(key, of))) {
 				continue
 			}
 			if round.Port != "" && strings.Trim(key, "\x00") == "" { // the option free knows the first element only
 				round.From, round.To = w.ends(of, w.elements[key].numbers(key, of))
 			}
-			cursors, given = append(cursors, of), append(given, round)
+			counters, given = append(counters, of), append(given, round)
 			break
 		}
 	}
-	return given, w.allBut(cursors)
+	return given, w.allBut(counters)
 }
 
-// ends returns the first and the last port of a number, if programs tell them and the number was always between them.
-func (w *Watched) ends(of word, numbers []written) (from, to string) {
+// ends returns the first and the last port of a counter, if the programs show them and all samples were between them.
+func (w *Watched) ends(of word, numbers []timedNumber) (from, to string) {
 	for _, u := range w.Uses {
-		outside := func(n written) bool { return n.n != 0 && (n.n < uint64(u.First) || n.n > uint64(u.Last)+1) }
+		outside := func(n timedNumber) bool { return n.n != 0 && (n.n < uint64(u.First) || n.n > uint64(u.Last)+1) }
 		if u.Does == code.GoesRound && !u.Key && u.At == of.at && u.Bytes == of.bytes && !slices.ContainsFunc(numbers, outside) {
 			return fmt.Sprint(u.First), fmt.Sprint(u.Last)
 		}
@@ -65,12 +65,12 @@ func (w *Watched) ends(of word, numbers []written) (from, to string) {
 	return "", ""
 }
 
-// followsAtDistance reports whether new elements have ports that are always as far from a growing number. So it is if programs add
-// their lowest port to it.
-func (w *Watched) followsAtDistance(numbers []written) bool {
+// followsAtDistance reports whether the ports of new elements are at a constant distance from a counter, as when
+// programs add their lowest port to it.
+func (w *Watched) followsAtDistance(numbers []timedNumber) bool {
 	groups := []map[string]*element{w.elements}
-	for _, of := range w.variants() { // each protocol can have its own number
-		if byNumber := of.groups(w.elements); strings.HasPrefix(of.name, "key") && len(byNumber) > 1 && areProtocols(byNumber) {
+	for _, of := range w.variants() { // each protocol can have its own counter
+		if byNumber := of.groups(w.elements); of.inKey() && len(byNumber) > 1 && areProtocols(byNumber) {
 			groups = slices.AppendSeq(groups, maps.Values(byNumber))
 		}
 	}
@@ -78,17 +78,17 @@ func (w *Watched) followsAtDistance(numbers []written) bool {
 	return slices.ContainsFunc(groups, func(elements map[string]*element) bool { return followAtDistance(elements, places, numbers) })
 }
 
-func followAtDistance(elements map[string]*element, places []leaf, numbers []written) bool {
-	const mostBetween = 256 // two reads
+func followAtDistance(elements map[string]*element, places []leaf, numbers []timedNumber) bool {
+	const maxBetween = 256 // two reads
 	for _, place := range places {
 		for _, order := range []binary.ByteOrder{binary.BigEndian, binary.LittleEndian} {
-			born, most, ports := 0, 0, make(map[uint16]map[uint16]bool) // by their distance
+			inserted, most, ports := 0, 0, make(map[uint16]map[uint16]bool) // by their distance
 			for key, e := range elements {
 				low, high, known := between(numbers, e.values[0])
-				if !known || high-low > mostBetween {
+				if !known || high-low > maxBetween {
 					continue
 				}
-				born++
+				inserted++
 				port := order.Uint16([]byte(place.of(key, string(e.values[0].value))))
 				for n := range high - low + 1 {
 					distance := port - uint16(low+n)
@@ -99,7 +99,7 @@ func followAtDistance(elements map[string]*element, places []leaf, numbers []wri
 					most = max(most, len(ports[distance]))
 				}
 			}
-			if most >= leastHandedOut && 10*most >= 9*born {
+			if most >= minAllocated && 10*most >= 9*inserted {
 				return true
 			}
 		}
@@ -107,7 +107,7 @@ func followAtDistance(elements map[string]*element, places []leaf, numbers []wri
 	return false
 }
 
-// allBut returns fields that leave all bytes of a value but these to each host.
+// allBut returns Local fields for all bytes of a value but these words.
 func (w *Watched) allBut(of []word) (fields []Advised) {
 	slices.SortFunc(of, func(a, b word) int { return cmp.Compare(a.at, b.at) })
 	var names []string
@@ -117,7 +117,7 @@ func (w *Watched) allBut(of []word) (fields []Advised) {
 	from := 0
 	for _, c := range append(of, word{at: w.Value.Bytes}) {
 		if from < c.at {
-			fields = append(fields, Advised{Field: schema.Field{Name: fmt.Sprintf("value[%d:%d]", from, c.at), Kind: schema.Local},
+			fields = append(fields, Advised{Field: schema.Field{Name: byteRange("value", from, c.at-from), Kind: schema.Local},
 				Reason: fmt.Sprintf("what is free next is in %s, and each host keeps the rest for itself", strings.Join(names, " and ")), Sure: true})
 		}
 		from = c.at + c.bytes
@@ -125,14 +125,14 @@ func (w *Watched) allBut(of []word) (fields []Advised) {
 	return fields
 }
 
-// between returns the range in which a growing number was while an element was written.
-func between(numbers []written, e reading) (from, to uint64, known bool) {
+// between returns the range in which a counter was while an element was written.
+func between(numbers []timedNumber, e reading) (from, to uint64, known bool) {
 	if e.from == 0 {
 		return 0, 0, false
 	}
 	from = numbers[0].n
 	for _, n := range numbers {
-		if n.to <= e.from+int64(together) {
+		if n.to <= e.from+int64(readSkew) {
 			from = n.n
 		}
 		if n.to >= e.to {

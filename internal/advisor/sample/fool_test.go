@@ -104,7 +104,7 @@ func madeUp(seed uint64) (_ *Watched, all []member, at map[string]member) {
 		flows[i].now = now
 		for m, of := range all {
 			b := values[i][places[2*m]:places[2*m+1]]
-			number("", len(b)).Store(b, of.next(flows[i])&(&word{bytes: len(b)}).most())
+			number("", len(b)).Store(b, of.next(flows[i])&(&word{bytes: len(b)}).maxValue())
 		}
 	}
 	begin := func(now time.Duration) {

@@ -3,13 +3,12 @@ package sample
 import (
 	"math/bits"
 	"slices"
-	"strings"
 )
 
-// isIdentity reports whether a number of at most 4 bytes says which element it is, as ports and addresses do. Load
-// generators and resolvers count such numbers up at a steady rate, as a clock does.
-func (w *Watched) isIdentity(of word, all [][]written) bool {
-	return of.bytes <= 4 && (isSequence(all, of.bytes) || strings.HasPrefix(of.name, "value") && w.isInKey(of))
+// isIdentity reports whether a number of at most 4 bytes identifies its element, as ports and addresses do. Load
+// generators and resolvers increment such numbers at a steady rate, so they can look like a clock.
+func (w *Watched) isIdentity(of word, all [][]timedNumber) bool {
+	return of.bytes <= 4 && (isSequence(all, of.bytes) || !of.inKey() && w.isInKey(of))
 }
 
 // isInKey reports whether elements have a part of a word in their keys as well.
@@ -18,7 +17,7 @@ func (w *Watched) isInKey(of word) bool {
 		for in := 0; in+2 <= w.Key.Bytes; in += 2 {
 			same, distinct := true, make(map[string]bool)
 			for key, e := range w.elements {
-				part := string(e.values[len(e.values)-1].value[at:][:2])
+				part := string(e.last()[at:][:2])
 				if same = part == key[in:][:2]; !same {
 					break
 				}
@@ -32,9 +31,9 @@ func (w *Watched) isInKey(of word) bool {
 	return false
 }
 
-// isSequence reports whether each element has a number of its own that never changes, and these have the same
-// distance. A clock that is read for each new element has other distances.
-func isSequence(all [][]written, bytes int) bool {
+// isSequence reports whether each element has a constant number of its own, and the numbers are evenly spaced.
+// Readings of a clock for each new element are not.
+func isSequence(all [][]timedNumber, bytes int) bool {
 	for _, swap := range []bool{false, true} {
 		var numbers []uint64
 		for _, of := range all {

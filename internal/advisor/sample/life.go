@@ -9,24 +9,24 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// Life is how the elements of a map began, were used and ended while it was watched.
+// Life is how the elements of a map were inserted, used and deleted while it was sampled.
 type Life struct {
-	Born, Gone int
-	Used       int           // of these, programs changed nothing but Time and Local fields
-	Changed    int           // of these, programs changed other bytes
+	Born, Gone int           // elements that were inserted, and deleted
+	Used       int           // elements in which programs changed nothing but Time and Local fields
+	Changed    int           // elements in which programs changed other bytes
 	Counts     bool          // values have nothing but Time and Local fields
-	Timeout    time.Duration // the shortest time without use after which one went, or programs end one; 0: not known
+	Timeout    time.Duration // the shortest idle time after which an element was deleted, or the code deletes one; 0: not known
 	Idle       time.Duration // the longest time since the last use, or the longest such timeout; 0: not known
-	Refreshed  bool          // programs set a Time field to the clock in elements that are there, seen or not
+	Refreshed  bool          // programs set a Time field to the clock in existing elements, as their code shows
 }
 
-// Elements that go within soon after their last use were ended by that, such as by the last packet of
-// a connection.
+// An element that is deleted within soon after its last use did not time out: that use ended it, as the last
+// packet of a connection does.
 const soon = 3 * time.Second
 
-// Life tells what has happened in a map with the fields of a.
+// Life summarizes the samples, given the fields of a.
 func (w *Watched) Life(a Advice) Life {
-	l := Life{Refreshed: w.refreshed(a), Born: w.born / max(w.CPUs, 1), Gone: w.gone / max(w.CPUs, 1)}
+	l := Life{Refreshed: w.refreshed(a), Born: w.inserted / max(w.CPUs, 1), Gone: w.deleted / max(w.CPUs, 1)}
 	s, err := w.compile(a.Fields...)
 	if err != nil {
 		return l
@@ -54,18 +54,19 @@ func (w *Watched) Life(a Advice) Life {
 		}
 		idle := time.Duration(e.seen - last)
 		l.Idle = max(l.Idle, idle)
-		if e.gone && idle > soon && (l.Timeout == 0 || idle < l.Timeout) {
+		if e.deleted && idle > soon && (l.Timeout == 0 || idle < l.Timeout) {
 			l.Timeout = idle
 		}
 	}
 	return l
 }
 
-// timeouts returns after how long programs take the Time fields of a for too old. Very short times are those of rate limits.
+// timeouts returns after how long programs take the Time fields of a for expired. It leaves out very short times,
+// which belong to rate limits.
 func (w *Watched) timeouts(a Advice) (all []time.Duration) {
 	for _, of := range words("value", w.Value) {
 		at := slices.IndexFunc(a.Fields, func(f Advised) bool { return f.Name == of.name && f.Kind == schema.Time })
-		if at < 0 || a.Fields[at].present && w.testimony("value", of).ends { // what programs add is part of their clock
+		if at < 0 || a.Fields[at].present && w.evidence(of).ends { // what programs add is part of their clock
 			continue
 		}
 		for _, u := range w.Uses {

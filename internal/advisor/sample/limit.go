@@ -10,10 +10,10 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// judgeLimits finds the counters of programs that limit clients by windows: they grow while a time beside them
-// stays the same, and begin again with the next one. That time is then no Time field, but their Since.
-// Other numbers beside a time may be the tokens of a limit.
-func (w *Watched) judgeLimits(a *Advice) {
+// inferWindows finds the counters of rate limits with fixed windows: they grow while a time beside them stays
+// the same, and are reset with the next time. That time is then their Since, and no Time field.
+// Other numbers beside a time may be the tokens of a bucket.
+func (w *Watched) inferWindows(a *Advice) {
 	all := words("value", w.Value)
 	typed := w.Value.Layout.Known()
 	counters := slices.DeleteFunc(slices.Clone(all), func(of word) bool {
@@ -33,8 +33,8 @@ func (w *Watched) judgeLimits(a *Advice) {
 	}
 	if elements, changes := w.Len(); (changes == 0 || elements < FewElements) && len(times) > 0 {
 		for _, of := range counters {
-			if w.isSetBack(of) {
-				w.doubtWindow(a, of, times)
+			if w.isReset(of) {
+				w.questionWindow(a, of, times)
 				return
 			}
 		}
@@ -42,20 +42,20 @@ func (w *Watched) judgeLimits(a *Advice) {
 	for _, start := range times {
 		var found []Advised
 		for _, of := range counters {
-			enough := noChance
-			if w.isSetBack(of) {
+			enough := significant
+			if w.isReset(of) {
 				enough = FewElements
 			}
-			if same, next := w.beside(of, start); w.NoCounts || same.fell > 0 || min(same.grew, next.fell) < enough {
+			if same, next := w.movesBeside(of, start); w.NoCounts || same.fell > 0 || min(same.grew, next.fell) < enough {
 				continue
 			}
 			f := Advised{Field: schema.Field{Name: of.name, Kind: schema.Count, Since: strings.TrimPrefix(start.name, "value.")},
 				Reason: fmt.Sprintf("it begins again with each new %s, as the counter of a limit by windows does", start.name)}
 			if typed {
-				f.Bytes = fmt.Sprintf("value[%d:%d]", of.at, of.at+of.bytes)
+				f.Bytes = byteRange("value", of.at, of.bytes)
 			}
 			found = append(found, f)
-			a.Doubts = slices.DeleteFunc(a.Doubts, func(doubt string) bool { return strings.HasPrefix(doubt, of.name+" ") })
+			a.Doubts = slices.DeleteFunc(a.Doubts, func(question string) bool { return strings.HasPrefix(question, of.name+" ") })
 		}
 		if len(found) > 0 { // all counters of a map have the same Since
 			at := slices.IndexFunc(a.Fields, func(f Advised) bool { return f.Name == start.name })
@@ -67,41 +67,41 @@ func (w *Watched) judgeLimits(a *Advice) {
 		return
 	}
 	for _, of := range counters {
-		if _, next := w.beside(of, times[0]); min(next.grew, next.fell) >= noChance {
+		if _, next := w.movesBeside(of, times[0]); min(next.grew, next.fell) >= significant {
 			a.Doubts = append(a.Doubts, fmt.Sprintf("%s goes up and down: if a limit decides by it, make it and %s local, because hosts cannot share that", of.name, times[0].name))
 		}
 	}
 }
 
-// isSetBack reports whether programs count in a number, and set it back. Without types, it can be half of their counter.
-func (w *Watched) isSetBack(of word) bool {
-	t := w.testimony("value", of)
+// isReset reports whether programs increment a number and reset it. Without types, the word can be half of their counter.
+func (w *Watched) isReset(of word) bool {
+	t := w.evidence(of)
 	if !t.adds && !w.Value.Layout.Known() {
-		t = w.testimony("value", word{at: of.at &^ 7, bytes: 8})
+		t = w.evidence(rawWord("value", of.at&^7, 8))
 	}
-	return t.adds && !t.subtracts && t.again
+	return t.adds && !t.subtracts && t.resets
 }
 
-// What a number does in so many elements is not by chance.
-const noChance = 2 * FewElements
+// What a number does in significant elements is no coincidence.
+const significant = 2 * FewElements
 
 // moves says in how many elements a number grew and fell.
 type moves struct{ grew, fell int }
 
-// beside tells how a number changes while start stays the same, and with the next one. Numbers with the
-// highest bit may be half of a longer one: they have no moves.
-func (w *Watched) beside(of, start word) (same, next moves) {
+// movesBeside counts how a number moves while start stays the same, and when start changes. A number with the
+// highest bit set may be half of a longer one, and has no moves.
+func (w *Watched) movesBeside(of, start word) (same, next moves) {
 	for _, e := range w.elements {
 		var grew, fell [2]int // while start stays the same, and with the next one
 		for i := 1; i < len(e.values); i++ {
 			before, now := e.values[i-1].value, e.values[i].value
-			from, to := of.number.Load(before[of.at:][:of.bytes]), of.number.Load(now[of.at:][:of.bytes])
+			from, to := of.load(before), of.load(now)
 			at := 1
 			if bytes.Equal(before[start.at:][:start.bytes], now[start.at:][:start.bytes]) {
 				at = 0
 			}
 			switch {
-			case max(from, to) > of.most()/2:
+			case max(from, to) > of.maxValue()/2:
 				return moves{}, moves{}
 			case to > from:
 				grew[at] = 1
@@ -115,9 +115,9 @@ func (w *Watched) beside(of, start word) (same, next moves) {
 	return same, next
 }
 
-// doubtWindow doubts the times of a map that little changed in, if programs count in it and begin again. One of them may be
-// the beginning of a window. They stay times: as a copy, the clock of another host does more harm.
-func (w *Watched) doubtWindow(a *Advice, of word, times []word) {
+// questionWindow makes the times of a quiet map unsure, because programs reset a counter beside them: one may be the
+// start of a window. They stay times, because a copy of another host's clock does more harm.
+func (w *Watched) questionWindow(a *Advice, of word, times []word) {
 	for i, f := range a.Fields {
 		if slices.ContainsFunc(times, func(start word) bool { return f.Name == start.name }) {
 			a.Fields[i].Sure, a.Fields[i].window = false, true

@@ -2,7 +2,6 @@ package sample
 
 import (
 	"encoding/binary"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -13,48 +12,48 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// Pool is what was seen of a queue with free ports or the like: what was next in it, at some moments. Programs take
-// that for a new element, so the two can be compared.
+// Pool has the samples of a free list of ports or the like: which port was at its front, and when. Programs
+// allocate that port for a new element, so the two can be compared.
 type Pool struct {
 	Bytes int
 	next  []front
-	isSet bool // it is a map whose keys are ports, and next is what was taken out of it for good
+	isSet bool // the list is a map whose keys are ports, and next has ports that were allocated and not released
 }
 
-// Of the ports that were taken out of a map, mostOfSet are enough to compare.
-const mostOfSet = 64
+// maxOfSet of the ports that were allocated from a set are enough to compare.
+const maxOfSet = 64
 
-// PoolOf returns what is known of a map whose keys are ports: these were free at one moment of the monotonic clock, and no
-// longer at a later one.
-func PoolOf(taken []string, free, gone time.Duration) *Pool {
+// PoolOf returns the samples of a map whose keys are ports. The taken ports were free at one time of the monotonic
+// clock, and no longer at a later time.
+func PoolOf(taken []string, from, to time.Duration) *Pool {
 	p := &Pool{isSet: true}
 	slices.Sort(taken)
-	for some := range slices.Chunk(taken, len(taken)/mostOfSet+1) {
-		p.Bytes, p.next = len(some[0]), append(p.next, front{some[0], int64(free), int64(free), int64(gone)})
+	for some := range slices.Chunk(taken, len(taken)/maxOfSet+1) {
+		p.Bytes, p.next = len(some[0]), append(p.next, front{some[0], int64(from), int64(from), int64(to)})
 	}
 	return p
 }
 
-// front was seen next in a queue for the first and the last time at these moments of the monotonic clock, and another
-// one when it was gone (0: not yet).
+// front is a port at the front of a queue. It was sampled there from first to last, and another port at taken
+// (0: not yet). The times are of the monotonic clock.
 type front struct {
-	value             string
-	first, last, gone int64
+	value              string
+	first, last, taken int64
 }
 
-// See takes what is next in the queue, or nil if it is empty.
+// See adds a sample of the front of the queue, which is nil if the queue is empty.
 func (p *Pool) See(next []byte, at time.Duration) {
 	if i := len(p.next) - 1; i >= 0 {
 		if p.next[i].value == string(next) {
 			p.next[i].last = int64(at)
 			return
 		}
-		p.next[i].gone = int64(at)
+		p.next[i].taken = int64(at)
 	}
 	p.next = append(p.next, front{value: string(next), first: int64(at), last: int64(at)})
 }
 
-// IsEmpty reports whether the queue was empty at some moment: one with work to do is so most of the time.
+// IsEmpty reports whether the queue was ever empty, as a work queue is most of the time.
 func (p *Pool) IsEmpty() bool {
 	return slices.ContainsFunc(p.next, func(f front) bool { return f.value == "" })
 }
@@ -62,12 +61,12 @@ func (p *Pool) IsEmpty() bool {
 // Moved reports whether something was taken out of the queue.
 func (p *Pool) Moved() bool { return len(p.next) > 1 }
 
-// Taken is what programs take out of a queue for new elements.
+// Taken is what programs allocate from a free list for new elements.
 type Taken struct {
-	Port string   // what of an element it is: a text for CompileReference
-	At   string   // where it is in the elements of the queue; empty: it is all of them
-	When []string // which elements have something of that queue, such as key.protocol=6; none: all
-	// Unclear are other elements, which may have it or not.
+	Port string   // the part of an element that is the port: a text for schema.CompileReference
+	At   string   // where the port is in an element of the queue; empty: it is the whole element
+	When []string // which elements have a port of that queue, such as key.protocol=6; none: all
+	// Unclear are other elements, which may have such a port or not.
 	Unclear []string
 	// Zeros are the bytes in the queue that no part of an element is in.
 	Zeros []code.Member
@@ -75,27 +74,27 @@ type Taken struct {
 	twice bool // other elements have each port in another place, such as those for the other direction
 }
 
-// Takes finds out what of its elements programs take out of a queue. Unless that is beyond doubt, is is false.
+// Takes finds the part of new elements that programs allocate from a free list. is is false unless that is certain.
 //
-// Something that was next in the queue while the map had no element with it, and then has one, was free. So it is not
-// reported by what programs put into the queue for each new element.
+// A port counts only if it was at the front before the map had an element with it. So a queue into which
+// programs push a report of each new element is no free list.
 func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
 	if w.CPUs > 0 || p.IsEmpty() || w.InPart() || p.Bytes < 2 {
 		return t, false
 	}
-	var gone []front
+	var taken []front
 	for _, f := range p.next {
-		if f.gone != 0 && (w.full == 0 || f.gone < w.full || p.isSet) {
-			gone = append(gone, f)
+		if f.taken != 0 && (w.full == 0 || f.taken < w.full || p.isSet) {
+			taken = append(taken, f)
 		}
 	}
-	if len(gone) < leastHandedOut {
+	if len(taken) < minAllocated {
 		return t, false
 	}
-	if p.isSet { // the others have given their ports back
+	if p.isSet { // deleted elements have released their ports
 		live := *w
 		live.elements = maps.Clone(w.elements)
-		maps.DeleteFunc(live.elements, func(_ string, e *element) bool { return e.gone })
+		maps.DeleteFunc(live.elements, func(_ string, e *element) bool { return e.deleted })
 		w = &live
 	}
 	raw := !w.Key.Layout.Known() || !w.Value.Layout.Known()
@@ -116,7 +115,7 @@ func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
 		for at := 0; at < p.Bytes; at += size {
 			pieces = append(pieces, leaf{name: "value", at: at, bytes: size})
 		}
-		port := w.portOf(gone, pieces, sources, raw)
+		port := w.portOf(taken, pieces, sources, raw)
 		r, err := schema.CompileReference(port, w.Key, w.Value)
 		if err != nil || r.Bytes() != p.Bytes {
 			continue
@@ -125,21 +124,21 @@ func (w *Watched) Takes(p *Pool) (t Taken, is bool) {
 		for _, fixed := range schema.FixedPlaces(r) {
 			t.Zeros = append(t.Zeros, code.Member{At: fixed.At, Bytes: fixed.Bytes})
 		}
-		if took := w.taking(gone, r); took != nil {
-			mirrors := w.mirrors(gone, took)
+		if took := w.taking(taken, r); took != nil {
+			mirrors := w.mirrors(taken, took)
 			t.twice = 2*len(mirrors) > len(took)
 			if !t.twice {
 				mirrors = nil
 			}
-			t.When, t.Unclear = w.tellApart(took, mirrors, r)
+			t.When, t.Unclear = w.distinguish(took, mirrors, r)
 			return t, true
 		}
 	}
 	return t, false
 }
 
-// TakesBeside is Takes for a queue that has something beside each port, such as how often it was used. Its elements must have
-// four bytes, and the port is the half that differs most.
+// TakesBeside is Takes for a queue that has something beside each port, such as a count of its uses. Its elements must
+// have four bytes, and the port is the half with more distinct values.
 func (w *Watched) TakesBeside(p *Pool) (t Taken, is bool) {
 	if p.Bytes != 4 || p.IsEmpty() || p.isSet {
 		return t, false
@@ -157,11 +156,11 @@ func (w *Watched) TakesBeside(p *Pool) (t Taken, is bool) {
 	}
 	t, is = w.Takes(&halves[i])
 	t.At = code.Member{At: 2 * i, Bytes: 2}.String()
-	return t, is && len(distinct[i]) >= leastHandedOut
+	return t, is && len(distinct[i]) >= minAllocated
 }
 
-// portOf returns the reference that is right for most elements that began when something was taken.
-func (w *Watched) portOf(gone []front, pieces, sources []leaf, raw bool) string {
+// portOf returns the reference that is right for most elements that were inserted when a port was taken.
+func (w *Watched) portOf(taken []front, pieces, sources []leaf, raw bool) string {
 	by := byMembers
 	if raw {
 		by = byWords
@@ -169,49 +168,49 @@ func (w *Watched) portOf(gone []front, pieces, sources []leaf, raw bool) string 
 	pivot, most := 0, 0
 	for i, p := range pieces {
 		values := make(map[string]bool)
-		for _, f := range gone {
+		for _, f := range taken {
 			values[f.value[p.at:][:p.bytes]] = true
 		}
 		if len(values) > most {
 			pivot, most = i, len(values)
 		}
 	}
-	var pairs []led
+	var pairs []pair
 	for _, key := range slices.Sorted(maps.Keys(w.elements)) {
 		e := w.elements[key]
-		for _, f := range gone {
-			if f.tookFor(e) {
-				pairs = append(pairs, led{key, string(e.values[0].value), f.value})
+		for _, f := range taken {
+			if f.mayBeTakenFor(e) {
+				pairs = append(pairs, pair{key, string(e.values[0].value), f.value})
 			}
 		}
 	}
 	return join(choose(pieces, sources, pivot, pairs, by), raw)
 }
 
-// tookFor reports whether an element may have begun when f was taken: it was not there while f was free.
-func (f *front) tookFor(e *element) bool {
+// mayBeTakenFor reports whether an element may have been inserted when f was taken: it was absent while f was free.
+func (f *front) mayBeTakenFor(e *element) bool {
 	began := e.values[0]
-	return began.from >= f.first && began.to >= f.last && began.from <= f.gone+int64(together)
+	return began.from >= f.first && began.to >= f.last && began.from <= f.taken+int64(readSkew)
 }
 
-// taking returns the elements that have what was taken, or nil if that may be chance. More than half of these elements must
-// have begun while it was known to be free. Connections that end between two reads take something, too, and are never seen.
-func (w *Watched) taking(gone []front, r *schema.Reference) map[*element]bool {
+// taking returns the elements that have a taken port, or nil if that may be chance. More than half of them must have been
+// inserted while the port was known to be free. Connections that end between two reads take ports, too, and are never sampled.
+func (w *Watched) taking(taken []front, r *schema.Reference) map[*element]bool {
 	has, took := make(map[string][]*element), make(map[*element]bool)
 	for key, e := range w.elements {
 		port := string(r.Append(nil, []byte(key), e.values[0].value))
 		has[port] = append(has[port], e)
 	}
 	free, early, pairs := 0, 0, 0
-	for _, f := range gone {
+	for _, f := range taken {
 		for _, e := range w.elements {
-			if f.tookFor(e) {
+			if f.mayBeTakenFor(e) {
 				pairs++
 			}
 		}
 		found := false
 		for _, e := range has[f.value] {
-			if f.tookFor(e) {
+			if f.mayBeTakenFor(e) {
 				took[e], found = true, true
 			}
 		}
@@ -223,22 +222,22 @@ func (w *Watched) taking(gone []front, r *schema.Reference) map[*element]bool {
 		}
 	}
 	const ports, beyondChance = 1 << 16, 100
-	if free < leastHandedOut || free <= early || 10*(free+early) < 9*len(gone) && free*ports < beyondChance*pairs {
+	if free < minAllocated || free <= early || 10*(free+early) < 9*len(taken) && free*ports < beyondChance*pairs {
 		return nil
 	}
 	return took
 }
 
-// mirrors returns the elements that began with one that took something, and have that in another place.
-func (w *Watched) mirrors(gone []front, took map[*element]bool) map[*element]bool {
+// mirrors returns the elements that were inserted with one that took a port, and have that port in another place.
+func (w *Watched) mirrors(taken []front, took map[*element]bool) map[*element]bool {
 	all := make(map[*element]bool)
-	for _, f := range gone {
+	for _, f := range taken {
 		port := strings.Trim(f.value, "\x00")
 		swapped := []byte(port)
 		slices.Reverse(swapped)
 		for key, e := range w.elements {
 			has := key + string(e.values[0].value)
-			if len(port) > 1 && !took[e] && f.tookFor(e) && (strings.Contains(has, port) || strings.Contains(has, string(swapped))) {
+			if len(port) > 1 && !took[e] && f.mayBeTakenFor(e) && (strings.Contains(has, port) || strings.Contains(has, string(swapped))) {
 				all[e] = true
 			}
 		}
@@ -246,15 +245,13 @@ func (w *Watched) mirrors(gone []front, took map[*element]bool) map[*element]boo
 	return all
 }
 
-// tellApart returns what elements that took something have in common, if others began at the same time that did not.
-// The first condition leaves out the mirrors.
-func (w *Watched) tellApart(took, mirrors map[*element]bool, port *schema.Reference) (when, unclear []string) {
-	left := make(map[string]*element) // those that may have taken something
-	for key, e := range w.elements {
-		left[key] = e
-	}
-	members := slices.DeleteFunc(w.variants(), func(of word) bool { return w.isPartOf(of, port) }) // ports near each other come at the same time
-	for _, of := range members {
+// distinguish returns the conditions that separate elements that took a port from others that were inserted at
+// the same time. The first condition excludes the mirrors.
+func (w *Watched) distinguish(took, mirrors map[*element]bool, port *schema.Reference) (when, unclear []string) {
+	left := maps.Clone(w.elements) // those that may have taken a port
+
+	variants := slices.DeleteFunc(w.variants(), func(of word) bool { return w.isPartOf(of, port) }) // ports near each other come at the same time
+	for _, of := range variants {
 		if condition, without := of.against(left, took, mirrors); condition != "" {
 			when = append(when, condition)
 			maps.DeleteFunc(left, func(key string, _ *element) bool { return without[key] != nil })
@@ -263,9 +260,9 @@ func (w *Watched) tellApart(took, mirrors map[*element]bool, port *schema.Refere
 	}
 	for {
 		best, others := "", map[string]*element(nil)
-		for _, of := range members {
+		for _, of := range variants {
 			condition, without := of.condition(left, took)
-			if len(without) > 0 && strings.HasPrefix(of.name, "key") && areProtocols(of.groups(left)) { // others may only follow from it
+			if len(without) > 0 && of.inKey() && areProtocols(of.groups(left)) { // others may only follow from it
 				best, others = condition, without
 				break
 			}
@@ -279,7 +276,7 @@ func (w *Watched) tellApart(took, mirrors map[*element]bool, port *schema.Refere
 		when = append(when, best)
 		maps.DeleteFunc(left, func(key string, _ *element) bool { return others[key] != nil })
 	}
-	for _, of := range members {
+	for _, of := range variants {
 		unclear = append(unclear, of.unclear(left, took)...)
 	}
 	return when, unclear
@@ -289,7 +286,7 @@ func (w *Watched) tellApart(took, mirrors map[*element]bool, port *schema.Refere
 func (w *Watched) isPartOf(of word, r *schema.Reference) bool {
 	key, value := make([]byte, w.Key.Bytes), make([]byte, w.Value.Bytes)
 	without := string(r.Append(nil, key, value))
-	if strings.HasPrefix(of.name, "key") {
+	if of.inKey() {
 		key[of.at] = 1
 	} else {
 		value[of.at] = 1
@@ -297,40 +294,32 @@ func (w *Watched) isPartOf(of word, r *schema.Reference) bool {
 	return string(r.Append(nil, key, value)) != without
 }
 
-// variants returns the members that can say of which kind an element is.
+// variants returns the members that can be a discriminator: single bytes and enums.
 func (w *Watched) variants() []word {
-	var members []word
-	for _, part := range []struct {
-		name string
-		schema.Type
-	}{{"key", w.Key}, {"value", w.Value}} {
+	var variants []word
+	for _, part := range w.parts() {
 		if part.Layout.Known() {
-			members = append(members, words(part.name, part.Type)...)
+			variants = append(variants, words(part.name, part.Type)...)
 			continue
 		}
 		for at := range min(part.Bytes, MostJudged) {
-			members = append(members, word{name: fmt.Sprintf("%s[%d:%d]", part.name, at, at+1), at: at, bytes: 1, number: schema.NumberOf(1)})
+			variants = append(variants, rawWord(part.name, at, 1))
 		}
 	}
-	return slices.DeleteFunc(members, func(of word) bool { return of.shared || of.bytes != 1 && of.number.Kind != layout.Enum })
+	return slices.DeleteFunc(variants, func(of word) bool { return of.shared || of.bytes != 1 && of.number.Kind != layout.Enum })
 }
 
-// groups returns the elements for each number that a member has in them; nil: that changes.
+// groups returns the elements by the value of a member. It returns nil if the member changes, or has too many values.
 func (of *word) groups(elements map[string]*element) map[uint64]map[string]*element {
 	all := make(map[uint64]map[string]*element)
 	for key, e := range elements {
-		bytes := []byte(key)
-		if strings.HasPrefix(of.name, "value") {
-			bytes = e.values[0].value
+		numbers := e.numbers(key, *of)
+		if len(numbers) > 1 {
+			return nil
 		}
-		n := of.number.Load(bytes[of.at:][:of.bytes])
-		for _, r := range e.values {
-			if strings.HasPrefix(of.name, "value") && of.number.Load(r.value[of.at:][:of.bytes]) != n {
-				return nil
-			}
-		}
+		n := numbers[0].n
 		if all[n] == nil {
-			if len(all) == mostVariants {
+			if len(all) == maxVariants {
 				return nil
 			}
 			all[n] = make(map[string]*element)
@@ -340,8 +329,8 @@ func (of *word) groups(elements map[string]*element) map[uint64]map[string]*elem
 	return all
 }
 
-// began returns how many of the elements began while they were watched, and how many of these took something.
-func began(elements map[string]*element, took map[*element]bool) (all, taking int) {
+// countInserted returns how many of the elements were inserted while they were sampled, and how many took a port.
+func countInserted(elements map[string]*element, took map[*element]bool) (all, taking int) {
 	for _, e := range elements {
 		if e.values[0].from != 0 {
 			all++
@@ -353,15 +342,15 @@ func began(elements map[string]*element, took map[*element]bool) (all, taking in
 	return all, taking
 }
 
-// condition returns what a member is in all elements that took something, and those in which it is not. These are so
-// many that it is no chance that none of them took something.
+// condition returns the value that a member has in all elements that took a port, and the groups with other values
+// that are too large to have taken none by chance.
 func (of *word) condition(left map[string]*element, took map[*element]bool) (text string, without map[string]*element) {
 	groups := of.groups(left)
-	all, taking := began(left, took)
+	all, taking := countInserted(left, took)
 	without = make(map[string]*element)
 	var with []uint64
 	for _, n := range slices.Sorted(maps.Keys(groups)) {
-		group, here := began(groups[n], took)
+		group, here := countInserted(groups[n], took)
 		switch {
 		case here > 0:
 			with = append(with, n)
@@ -375,7 +364,7 @@ func (of *word) condition(left map[string]*element, took map[*element]bool) (tex
 	return of.name + "=" + of.text(with[0]), without
 }
 
-// chanceOfNone returns the chance that none of a group is drawn if some of all are.
+// chanceOfNone returns the probability that drawn of all elements include none of a group.
 func chanceOfNone(group, drawn, all int) float64 {
 	chance := 1.0
 	for i := range drawn {
@@ -384,11 +373,12 @@ func chanceOfNone(group, drawn, all int) float64 {
 	return chance
 }
 
-// against returns what a member is in all elements that took something and in hardly any mirror, and the elements in which it is not.
+// against returns the value that a member has in all elements that took a port and in few mirrors, and the elements
+// with other values.
 func (of *word) against(left map[string]*element, took, mirrors map[*element]bool) (text string, without map[string]*element) {
 	for n, group := range of.groups(left) {
-		_, taking := began(group, took)
-		if _, mirrored := began(group, mirrors); taking == len(took) && 2*mirrored < len(mirrors) {
+		_, taking := countInserted(group, took)
+		if _, mirrored := countInserted(group, mirrors); taking == len(took) && 2*mirrored < len(mirrors) {
 			without = maps.Clone(left)
 			maps.DeleteFunc(without, func(key string, _ *element) bool { return group[key] != nil })
 			return of.name + "=" + of.text(n), without
@@ -404,23 +394,23 @@ func areProtocols(groups map[uint64]map[string]*element) bool {
 	return !slices.ContainsFunc(slices.Collect(maps.Keys(groups)), func(n uint64) bool { return !slices.Contains(protocols, n) })
 }
 
-// unclear returns what a member is in elements of which none took anything, and which are too few to tell. It must be
-// the protocol: other members differ between any two elements.
+// unclear returns conditions for the groups that took no port, and are too small to decide. Only the protocol
+// counts: other members differ between any two elements.
 func (of *word) unclear(left map[string]*element, took map[*element]bool) (texts []string) {
 	groups := of.groups(left)
-	if !strings.HasPrefix(of.name, "key") || !areProtocols(groups) {
+	if !of.inKey() || !areProtocols(groups) {
 		return nil
 	}
 	for _, n := range slices.Sorted(maps.Keys(groups)) {
-		if _, here := began(groups[n], took); here == 0 {
+		if _, here := countInserted(groups[n], took); here == 0 {
 			texts = append(texts, of.name+"="+of.text(n))
 		}
 	}
 	return texts
 }
 
-// Compare orders two answers for one queue: the better one of two maps comes first. How many conditions were found depends on
-// the traffic, so that counts last.
+// Compare orders the results of two maps for one free list, the better one first. The number of conditions depends on
+// the traffic, so it counts last.
 func (t Taken) Compare(o Taken) int {
 	rank := func(t Taken) []int {
 		twice := 0

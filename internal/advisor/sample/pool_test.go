@@ -69,7 +69,7 @@ func take(q *[]uint16) (port uint16) {
 // The port is in the key of one of them, and the key of the other one has that of the client there.
 func TestTakesBothWays(t *testing.T) {
 	dice := rand.New(rand.NewPCG(3, 4))
-	for takes := leastHandedOut; takes < 20; takes++ {
+	for takes := minAllocated; takes < 20; takes++ {
 		p := newPooled(shuffled(dice, 1024, 9000), shuffled(dice, 1024, 9000))
 		for i := range takes + 1 {
 			p.watch()

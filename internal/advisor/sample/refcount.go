@@ -7,15 +7,15 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// Keeper is a map whose elements lead to those of another one, by a text for CompileReference.
+// Keeper is a map whose elements refer to those of another map. Key is a text for schema.CompileReference.
 type Keeper struct {
 	*Watched
 	Key string
 }
 
-// CountsReferences finds the number in the values of w that says how many elements of the keepers lead to each one. It must
-// be so in nine of ten elements that they lead to, and programs must count it down, too. A number that only grows counts
-// connections for people.
+// CountsReferences finds the reference count in the values of w: how many elements of the keepers refer to each element.
+// It must be right in nine of ten such elements, and programs must decrement it, too. A number that only
+// grows is a statistic.
 func (w *Watched) CountsReferences(keepers []Keeper) (_ Advised, is bool) {
 	counts := make(map[string]uint64)
 	for _, k := range keepers {
@@ -24,7 +24,7 @@ func (w *Watched) CountsReferences(keepers []Keeper) (_ Advised, is bool) {
 			return Advised{}, false
 		}
 		for key, e := range k.elements {
-			if to := string(r.Append(nil, []byte(key), e.last())); !e.gone && w.elements[to] != nil && !w.elements[to].gone {
+			if to := string(r.Append(nil, []byte(key), e.last())); !e.deleted && w.elements[to] != nil && !w.elements[to].deleted {
 				counts[to]++
 			}
 		}
@@ -33,7 +33,7 @@ func (w *Watched) CountsReferences(keepers []Keeper) (_ Advised, is bool) {
 		return Advised{}, false
 	}
 	for _, of := range words("value", w.Value) {
-		if of.shared || of.number.Kind != layout.Int || of.bytes < 4 || !w.Value.Layout.Known() && (w.inParts("value", of) || of.bytes > 4 && len(w.Uses) == 0) {
+		if of.shared || of.number.Kind != layout.Int || of.bytes < 4 || !w.Value.Layout.Known() && (w.inParts(of) || of.bytes > 4 && len(w.Uses) == 0) {
 			continue
 		}
 		right, several, fell := 0, 0, 0
@@ -46,11 +46,11 @@ func (w *Watched) CountsReferences(keepers []Keeper) (_ Advised, is bool) {
 			if right++; count > 1 {
 				several++
 			}
-			if slices.ContainsFunc(numbers, func(n written) bool { return n.n > last }) {
+			if slices.ContainsFunc(numbers, func(n timedNumber) bool { return n.n > last }) {
 				fell++
 			}
 		}
-		if t := w.testimony("value", of); 10*right >= 9*len(counts) && (t.adds && t.subtracts || min(several, fell) >= FewElements) {
+		if t := w.evidence(of); 10*right >= 9*len(counts) && (t.adds && t.subtracts || min(several, fell) >= FewElements) {
 			return Advised{Field: schema.Field{Name: of.name, Kind: schema.Local, References: true},
 				Reason: "it is the number of elements that keep this one. Programs must add to it atomically"}, true
 		}

@@ -3,7 +3,6 @@ package sample
 import (
 	"bytes"
 	"encoding/hex"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -12,17 +11,19 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// leaf is a part of a key or value that can be a part of another key, or fixed bytes.
+// leaf is a part of a key or value that can be a part of another map's key, or fixed bytes.
 type leaf struct {
 	name      string // as in a Reference; empty: padding
 	at, bytes int
 	value     bool   // of the value, not of the key
 	fixed     string // not empty: always these bytes
-	reversed  bool   // the other map has it in the order of the host, and this one in that of the network
+	reversed  bool   // this map has it in network byte order, and the other one in host byte order
 }
 
-// last returns the name of the member alone.
-func (l leaf) last() string { return l.name[strings.LastIndexByte(l.name, '.')+1:] }
+// rawLeaf returns a leaf that is named by its bytes.
+func rawLeaf(part string, at, bytes int) leaf {
+	return leaf{name: byteRange(part, at, bytes), at: at, bytes: bytes, value: part == "value"}
+}
 
 // follows reports whether the leaf is right behind o in the same key or value.
 func (l leaf) follows(o leaf) bool {
@@ -49,8 +50,7 @@ func (l leaf) of(key, value string) string {
 func leaves(part string, t schema.Type, raw bool) (all []leaf) {
 	if raw {
 		for at := 0; at < min(t.Bytes, MostJudged); at += 2 {
-			end := min(at+2, t.Bytes)
-			all = append(all, leaf{name: fmt.Sprintf("%s[%d:%d]", part, at, end), at: at, bytes: end - at, value: part == "value"})
+			all = append(all, rawLeaf(part, at, min(2, t.Bytes-at)))
 		}
 		return all
 	}
@@ -64,14 +64,7 @@ func appendLeaves(to []leaf, name string, l layout.Layout, at int, value bool) [
 		}
 		return append(to, leaf{name: name, at: at, bytes: l.Bytes, value: value})
 	}
-	for _, f := range l.Fields {
-		if f.Bits != 0 || f.Offset%8 != 0 {
-			continue
-		}
-		below := name
-		if f.Name != "" {
-			below += "." + f.Name
-		}
+	for below, f := range members(name, l) {
 		to = appendLeaves(to, below, f.Layout, at+f.Offset/8, value)
 	}
 	return to
@@ -88,20 +81,17 @@ const (
 	byNumbers        // members of at most 4 bytes, named by their bytes: some have a part of an address
 )
 
-// sources returns what of the elements of w can be in the keys of other maps.
+// sources returns the leaves of w that can be in the keys of other maps.
 func (w *Watched) sources(by grain) (all []leaf) {
 	if by != byBytes && by != byOddWords {
 		return append(cut("value", w.Value, by), cut("key", w.Key, by)...)
 	}
 	all = w.sources(byWords)
-	for _, p := range []struct {
-		name string
-		schema.Type
-	}{{"key", w.Key}, {"value", w.Value}} {
+	for _, p := range w.parts() {
 		for at := range min(p.Bytes, MostJudged) {
-			all = append(all, leaf{name: fmt.Sprintf("%s[%d:%d]", p.name, at, at+1), at: at, bytes: 1, value: p.name == "value"})
+			all = append(all, rawLeaf(p.name, at, 1))
 			if at%2 == 1 && at+2 <= p.Bytes {
-				all = append(all, leaf{name: fmt.Sprintf("%s[%d:%d]", p.name, at, at+2), at: at, bytes: 2, value: p.name == "value"})
+				all = append(all, rawLeaf(p.name, at, 2))
 			}
 		}
 	}
@@ -111,10 +101,9 @@ func (w *Watched) sources(by grain) (all []leaf) {
 // cut returns the leaves of a type, in their order.
 func cut(part string, t schema.Type, by grain) (all []leaf) {
 	if by == byOddWords && part == "key" && t.Bytes > 1 {
-		all = []leaf{{name: "key[0:1]", bytes: 1}}
+		all = []leaf{rawLeaf(part, 0, 1)}
 		for at := 1; at < t.Bytes; at += 2 {
-			end := min(at+2, t.Bytes)
-			all = append(all, leaf{name: fmt.Sprintf("key[%d:%d]", at, end), at: at, bytes: end - at})
+			all = append(all, rawLeaf(part, at, min(2, t.Bytes-at)))
 		}
 		return all
 	}
@@ -127,7 +116,7 @@ func cut(part string, t schema.Type, by grain) (all []leaf) {
 			size = 4
 		}
 		for at := l.at; at < l.at+l.bytes; at += size {
-			all = append(all, leaf{name: fmt.Sprintf("%s[%d:%d]", part, at, at+size), at: at, bytes: size, value: l.value})
+			all = append(all, rawLeaf(part, at, size))
 		}
 	}
 	return all
@@ -153,24 +142,24 @@ func (w *Watched) pieces(by grain) (all []leaf) {
 }
 
 const (
-	mostReferring = 128 // elements are enough
-	leastReferred = 4   // bytes of a key: shorter ones are anywhere by chance
+	maxReferring = 128 // elements are enough
+	minKeyBytes  = 4   // shorter keys match by chance
 )
 
-// led is an element, and the key of another map that it may refer to.
-type led struct{ key, value, to string }
+// pair is an element, and a key of another map that it may refer to.
+type pair struct{ key, value, to string }
 
-// way is how elements lead to those of another map: the parts of its keys, in their order.
-type way struct {
+// mapping makes the key of another map from an element: it has a source for each piece of that key.
+type mapping struct {
 	parts []leaf
 	by    grain
 }
 
-// String returns a text for CompileReference.
-func (y way) String() string { return join(y.parts, y.by != byMembers) }
+// String returns a text for schema.CompileReference.
+func (y mapping) String() string { return join(y.parts, y.by != byMembers) }
 
-// to returns the key that an element leads to.
-func (y way) to(key string, value []byte) string {
+// to returns the key that an element refers to.
+func (y mapping) to(key string, value []byte) string {
 	var to strings.Builder
 	for _, l := range y.parts {
 		to.WriteString(l.of(key, string(value)))
@@ -178,39 +167,39 @@ func (y way) to(key string, value []byte) string {
 	return to.String()
 }
 
-// search is for a way from the elements of one map to those of another one.
+// search is the search for a mapping from the elements of one map to the keys of another.
 type search struct {
 	other       *Watched
 	here, there func(key []byte) bool // whether the two maps have a key at present
-	least       int                   // a way must lead to so many different elements
-	reached     map[string]bool       // by ways that were found before
+	least       int                   // a mapping must reach so many different keys
+	reached     map[string]bool       // by mappings that were found before
 }
 
-// RefersTo finds what of the elements of w makes up the keys of another map, as the connections of a NAT
-// lead to the elements that lead answers back. here and there report whether the two maps have a key at
-// present. RefersTo returns sorted texts for CompileReference, each of which is right for nine in ten
+// RefersTo finds the parts of the elements of w that make up the keys of another map, as the connections of a NAT
+// refer to its reverse table. here and there report whether the two maps have a key at present.
+// RefersTo returns sorted texts for schema.CompileReference, each of which is right for nine in ten
 // elements. There are several if a binding has one element for each direction.
 func (w *Watched) RefersTo(other *Watched, here, there func(key []byte) bool) (texts []string) {
 	s := search{other, here, there, FewElements, make(map[string]bool)}
-	var ways []way
+	var mappings []mapping
 	for y, is := w.find(s); is; y, is = w.find(s) {
-		ways = append(ways, y)
+		mappings = append(mappings, y)
 		for key, e := range w.elements {
 			s.reached[y.to(key, e.last())] = true
 		}
 	}
-	for _, y := range ways {
-		w.fixKind(y, ways)
+	for _, y := range mappings {
+		w.fixKind(y, mappings)
 		texts = append(texts, y.String())
 	}
 	slices.Sort(texts)
 	return texts
 }
 
-// fixKind writes the byte that tells the ends of several ways apart as a fixed one, unless y takes it from a member of the key.
-// Other bytes say something else, such as who began the connection, and only happened to be the same in all elements.
-func (w *Watched) fixKind(y way, ways []way) {
-	only := func(y way, at int) (b byte, is bool) {
+// fixKind makes the byte that distinguishes the targets of several mappings a fixed one, unless y takes it from a member of
+// the key. Other sources, such as who began the connection, were the same in all elements by chance.
+func (w *Watched) fixKind(y mapping, mappings []mapping) {
+	only := func(y mapping, at int) (b byte, is bool) {
 		for key, e := range w.elements {
 			next := y.to(key, e.last())[at]
 			if is && next != b {
@@ -222,7 +211,7 @@ func (w *Watched) fixKind(y way, ways []way) {
 	}
 	at := 0
 	for i, l := range y.parts {
-		if b, is := only(y, at); is && l.bytes == 1 && (l.value || y.by != byMembers && y.by != byNumbers) && slices.ContainsFunc(ways, func(o way) bool {
+		if b, is := only(y, at); is && l.bytes == 1 && (l.value || y.by != byMembers && y.by != byNumbers) && slices.ContainsFunc(mappings, func(o mapping) bool {
 			other, is := only(o, at)
 			return is && other != b
 		}) {
@@ -236,23 +225,23 @@ func fixedLeaf(bytes string) leaf {
 	return leaf{name: "0x" + hex.EncodeToString([]byte(bytes)), bytes: len(bytes), fixed: bytes}
 }
 
-// find returns the first way that it finds.
-func (w *Watched) find(s search) (_ way, is bool) {
-	if s.other.Key.Bytes < leastReferred || w.CPUs > 0 || s.other.CPUs > 0 {
-		return way{}, false
+// find returns the first valid mapping, trying coarse grains first.
+func (w *Watched) find(s search) (_ mapping, is bool) {
+	if s.other.Key.Bytes < minKeyBytes || w.CPUs > 0 || s.other.CPUs > 0 {
+		return mapping{}, false
 	}
 	grains := []grain{byMembers, byNumbers}
 	if !w.Key.Layout.Known() || !w.Value.Layout.Known() || !s.other.Key.Layout.Known() {
-		if grains = []grain{byWords}; s.other.Key.Bytes > leastReferred { // single bytes of a short key are anywhere
+		if grains = []grain{byWords}; s.other.Key.Bytes > minKeyBytes { // single bytes of a short key match by chance
 			grains = append(grains, byBytes, byOddWords)
 		}
 	}
 	for _, by := range grains {
 		if parts := w.findBy(by, s); parts != nil {
-			return way{parts, by}, true
+			return mapping{parts, by}, true
 		}
 	}
-	return way{}, false
+	return mapping{}, false
 }
 
 func (w *Watched) findBy(by grain, s search) []leaf {
@@ -260,7 +249,7 @@ func (w *Watched) findBy(by grain, s search) []leaf {
 	left := slices.DeleteFunc(slices.Sorted(maps.Keys(other.elements)), func(key string) bool { return s.reached[key] })
 	pieces, sources := other.pieces(by), w.sources(by)
 	if by == byNumbers {
-		other.fix(pieces)
+		other.markConstant(pieces)
 	}
 	pivot, keys := 0, make(map[string][]string) // the piece that tells most keys apart
 	for i, p := range pieces {
@@ -275,13 +264,13 @@ func (w *Watched) findBy(by grain, s search) []leaf {
 	if len(keys) < s.least {
 		return nil
 	}
-	var elements, pairs []led
+	var elements, pairs []pair
 	for _, key := range slices.Sorted(maps.Keys(w.elements)) {
 		e := w.elements[key]
-		if len(elements) == mostReferring || !s.here([]byte(key)) {
+		if len(elements) == maxReferring || !s.here([]byte(key)) {
 			continue
 		}
-		from := led{key: key, value: string(e.last())}
+		from := pair{key: key, value: string(e.last())}
 		elements = append(elements, from)
 		tried := make(map[string]bool)
 		for _, l := range sources {
@@ -290,14 +279,14 @@ func (w *Watched) findBy(by grain, s search) []leaf {
 			}
 			for _, to := range keys[l.of(key, from.value)] {
 				if !tried[to] && !(w == other && to == key) {
-					pairs = append(pairs, led{key, from.value, to})
+					pairs = append(pairs, pair{key, from.value, to})
 				}
 				tried[to] = true
 			}
 		}
 	}
 	if by != byBytes {
-		if chosen := choose(pieces, sources, pivot, pairs, by); w.leads(way{chosen, by}, s, elements) {
+		if chosen := choose(pieces, sources, pivot, pairs, by); w.isValid(mapping{chosen, by}, s, elements) {
 			return chosen
 		}
 		return nil
@@ -306,23 +295,21 @@ func (w *Watched) findBy(by grain, s search) []leaf {
 		if i == pivot || p.bytes != 2 {
 			continue
 		}
-		first, second := p, p
-		first.name, first.bytes = fmt.Sprintf("key[%d:%d]", p.at, p.at+1), 1
-		second.name, second.at, second.bytes = fmt.Sprintf("key[%d:%d]", p.at+1, p.at+2), p.at+1, 1
+		first, second := rawLeaf("key", p.at, 1), rawLeaf("key", p.at+1, 1)
 		at := pivot
 		if i < pivot {
 			at++
 		}
 		chosen := choose(slices.Replace(slices.Clone(pieces), i, i+1, first, second), sources, at, slices.Clone(pairs), by)
-		if w.leads(way{chosen, by}, s, elements) {
+		if w.isValid(mapping{chosen, by}, s, elements) {
 			return chosen
 		}
 	}
 	return nil
 }
 
-// leads reports whether a way leads nine in ten elements to one of the other map that no way has reached yet.
-func (w *Watched) leads(y way, s search, elements []led) bool {
+// isValid reports whether a mapping takes nine in ten elements to a key of the other map that no earlier mapping reached.
+func (w *Watched) isValid(y mapping, s search, elements []pair) bool {
 	r, err := schema.CompileReference(y.String(), w.Key, w.Value)
 	if err != nil || r.Bytes() != s.other.Key.Bytes || !isPlausible(y.parts) {
 		return false
@@ -336,31 +323,31 @@ func (w *Watched) leads(y way, s search, elements []led) bool {
 			referred[string(to)] = true
 		}
 	}
-	return len(referred) >= s.least && 10*right >= 9*len(elements) && !(len(referred) == right && w.beganApart(s.other, r))
+	return len(referred) >= s.least && 10*right >= 9*len(elements) && !(len(referred) == right && w.insertedApart(s.other, r))
 }
 
-// beganApart reports whether programs add the elements of both maps, and most of those that r leads to began at another time. If each
-// element leads to its own one, that is chance: TCP and UDP count through the same ports.
-func (w *Watched) beganApart(other *Watched, r *schema.Reference) bool {
+// insertedApart reports whether programs insert the elements of both maps, and most pairs of r were inserted at different
+// times. A one-to-one mapping is then a coincidence: TCP and UDP count through the same ports.
+func (w *Watched) insertedApart(other *Watched, r *schema.Reference) bool {
 	if !Inserts(w.Uses) || !Inserts(other.Uses) {
 		return false
 	}
-	born, apart := 0, 0
+	inserted, apart := 0, 0
 	for key, e := range w.elements {
 		to := other.elements[string(r.Append(nil, []byte(key), e.values[0].value))]
 		if to == nil || e.values[0].from == 0 {
 			continue
 		}
-		born++
+		inserted++
 		if a, b := e.values[0], to.values[0]; max(a.from, b.from) > min(a.to, b.to)+int64(soon) {
 			apart++
 		}
 	}
-	return apart >= FewElements && 2*apart > born
+	return apart >= FewElements && 2*apart > inserted
 }
 
-// fix notes which pieces are the same in all keys of w.
-func (w *Watched) fix(pieces []leaf) {
+// markConstant notes which pieces are the same in all keys of w.
+func (w *Watched) markConstant(pieces []leaf) {
 	for i := range pieces {
 		p := &pieces[i]
 		same := make(map[string]bool)
@@ -373,9 +360,8 @@ func (w *Watched) fix(pieces []leaf) {
 	}
 }
 
-// isPlausible reports whether the fixed bytes of a reference are so for a reason: one byte says what kind of key it is,
-// and 12 are the prefix of an IPv6 address that has an IPv4 address at its end (RFC 6052). Others may only be those of
-// what has come so far.
+// isPlausible reports whether the fixed bytes of a reference have a reason: one byte is a discriminator, and 12 are the
+// prefix of an IPv6 address that ends in an IPv4 address (RFC 6052). Others may be constant only in the traffic so far.
 func isPlausible(chosen []leaf) bool {
 	for i, l := range chosen {
 		if l.bytes == 1 || strings.Trim(l.fixed, "\x00") == "" {
@@ -398,12 +384,9 @@ func isPlausible(chosen []leaf) bool {
 	return true
 }
 
-// InPart reports whether the map had more elements than were read. RefersTo can then miss a reference.
-func (w *Watched) InPart() bool { return w.reads > 0 && !w.whole }
-
-// choose returns what makes up each piece of the keys. It begins with the pivot, and takes the source that
-// is right for most pairs. Then it goes on with these pairs only.
-func choose(pieces, sources []leaf, pivot int, pairs []led, by grain) []leaf {
+// choose returns a source for each piece of the keys. It begins with the pivot, takes the source that is right
+// for most pairs, and continues with these pairs only.
+func choose(pieces, sources []leaf, pivot int, pairs []pair, by grain) []leaf {
 	chosen := make([]leaf, len(pieces))
 	order := []int{pivot}
 	for i := range pieces {
@@ -416,11 +399,11 @@ func choose(pieces, sources []leaf, pivot int, pairs []led, by grain) []leaf {
 			return nil
 		}
 		p := pieces[i]
-		is := func(s leaf, of led) bool { return s.of(of.key, of.value) == of.to[p.at:][:p.bytes] }
-		zeros := string(make([]byte, p.bytes)) // other fixed bytes may only be those of what has come so far
+		is := func(s leaf, of pair) bool { return s.of(of.key, of.value) == of.to[p.at:][:p.bytes] }
+		zeros := string(make([]byte, p.bytes)) // other fixed bytes may be constant only in the traffic so far
 		most, best := 0, 0
 		constants := []leaf{fixedLeaf(zeros)}
-		if p.bytes == 1 && i != pivot { // it can say what kind of key this is
+		if p.bytes == 1 && i != pivot { // it can be a discriminator
 			p.fixed = commonest(pairs, p.at)
 		}
 		if p.fixed != "" && p.fixed != zeros {
@@ -436,27 +419,27 @@ func choose(pieces, sources []leaf, pivot int, pairs []led, by grain) []leaf {
 					right++
 				}
 			}
-			switch { // of several that are right, take the one that is so for a reason
+			switch { // of several that are right, take the most plausible
 			case s.fixed != "" && s.fixed != zeros:
 				rank = 1
 			case s.fixed != "" && by != byMembers && by != byNumbers:
 				rank = 5
 			case s.fixed != "":
 				rank = 3
-			case by != byMembers && i > 0 && s.follows(chosen[i-1]), by == byMembers && s.last() == p.last():
+			case by != byMembers && i > 0 && s.follows(chosen[i-1]), by == byMembers && memberName(s.name) == memberName(p.name):
 				rank = 4
 			}
 			if right > most || right == most && rank > best {
 				chosen[i], most, best = s, right, rank
 			}
 		}
-		pairs = slices.DeleteFunc(pairs, func(of led) bool { return !is(chosen[i], of) })
+		pairs = slices.DeleteFunc(pairs, func(of pair) bool { return !is(chosen[i], of) })
 	}
 	return chosen
 }
 
 // commonest returns the byte that most keys of the other map have at a place.
-func commonest(pairs []led, at int) string {
+func commonest(pairs []pair, at int) string {
 	var count [256]int
 	for _, of := range pairs {
 		count[of.to[at]]++
@@ -475,7 +458,7 @@ func join(parts []leaf, raw bool) string {
 			names[last] += l.name[len("0x"):]
 		case raw && l.follows(before):
 			l.at, l.bytes = before.at, before.bytes+l.bytes
-			names[last] = fmt.Sprintf("%s[%d:%d]", l.name[:strings.IndexByte(l.name, '[')], l.at, l.at+l.bytes)
+			names[last] = byteRange(l.name[:strings.IndexByte(l.name, '[')], l.at, l.bytes)
 		default:
 			names = append(names, l.name)
 		}

@@ -11,24 +11,24 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// Round is a number that says which port is next, in an element that also has the first and the last one. So each
-// subscriber of a NAT can have ports of its own.
+// Round is a port counter: a number that says which port is next, and wraps from the last port to the first.
+// Each subscriber of a NAT can have one.
 type Round struct {
-	Port string // what of an element of the other map is its port: a text for CompileReference; empty: programs calculate it from the number
-	At   string // the number, as in Field.Name
+	Port string // the part of an element of the other map that is its port: a text for schema.CompileReference; empty: programs calculate it from the counter
+	At   string // the counter, as in Field.Name
 	From string // the lowest port, likewise or as a number; empty: not known
 	To   string // the highest one
-	Of   string // what of an element of the other map is the key of the one with the number; empty: there is only one
+	Of   string // the part of an element of the other map that is the key of the counter's element; empty: there is only one
 }
 
-// InKey reports whether the port is in the keys of the other map: elements that lead answers back have it there.
+// InKey reports whether the port is in the keys of the other map, as in a NAT's reverse table.
 func (r Round) InKey() bool { return strings.Contains(r.Port, "key") }
 
-// portBlock is the range of ports that one element gives out.
+// portBlock is the range of ports that one element allocates.
 type portBlock struct{ low, high uint64 }
 
-// GoesRound finds the number out of which new elements of the other map have their ports. here and there are as for
-// RefersTo. If w has too few elements to tell the first and the last port, From and To are empty.
+// GoesRound finds the port counter, in each element of w, from which new elements of the other map have their ports. here
+// and there are as for RefersTo. If w has too few elements to show the first and the last port, From and To are empty.
 func (w *Watched) GoesRound(other *Watched, here, there func(key []byte) bool) (round Round, is bool) {
 	numbers := words("value", w.Value)
 	numbers = slices.DeleteFunc(numbers, func(of word) bool { // without types, the lower half of a longer one will do
@@ -80,7 +80,7 @@ func (w *Watched) nameOf(m code.Member) string {
 	return m.String()
 }
 
-// Rounds returns the numbers that programs count up between two other members of the same element. The code tells neither Port nor Of.
+// Rounds returns the counters that programs increment between two other members of the same element. The code shows neither Port nor Of.
 func (w *Watched) Rounds() (all []Round) {
 	for _, u := range w.Uses {
 		if u.Does == code.GoesBetween {
@@ -90,8 +90,8 @@ func (w *Watched) Rounds() (all []Round) {
 	return all
 }
 
-// bounds returns the members that are the first and the last port of a number: they never change, and the number is always
-// between them. Several elements have the same ports, or none in common. The code of programs can tell them, too.
+// bounds returns the members that are the first and the last port of a counter, from the code or else from the samples:
+// they never change, the counter is always between them, and the ranges of two elements are equal or disjoint.
 func (w *Watched) bounds(next word, numbers []word) (low, high string) {
 	for _, u := range w.Uses {
 		if u.Does == code.GoesBetween && u.At == next.at {
@@ -101,7 +101,7 @@ func (w *Watched) bounds(next word, numbers []word) (low, high string) {
 	if len(w.elements) < FewElements {
 		return "", ""
 	}
-	most, least := make(map[string]uint64), make(map[string]uint64) // of the number in each element
+	most, least := make(map[string]uint64), make(map[string]uint64) // of the counter in each element
 	for key, e := range w.elements {
 		all := e.numbers(key, next)
 		least[key], most[key] = all[0].n, all[0].n
@@ -119,7 +119,7 @@ func (w *Watched) bounds(next word, numbers []word) (low, high string) {
 			all := e.numbers(key, of)
 			n := all[0].n
 			below = below && len(all) == 1 && n > 0 && n <= least[key]
-			above = above && len(all) == 1 && n < 1<<16 && n+1 >= most[key] // behind the last port, it begins again
+			above = above && len(all) == 1 && n < 1<<16 && n+1 >= most[key] // after the last port, the counter wraps
 			if n > blocks[key].low {
 				closer++
 			}
@@ -172,15 +172,15 @@ func (w *Watched) oftenChanges(p leaf) bool {
 	return 10*changed > len(w.elements)
 }
 
-// portOfNext returns what of new elements of the other map is the number that was next at that time, or "". holder returns
-// the key of the element that has their number.
+// portOfNext returns the part of new elements of the other map that equals the counter at their insertion, or "".
+// holder returns the key of the element that has their counter.
 func (w *Watched) portOfNext(next word, other *Watched, holder func(key string, value []byte) string) string {
 	type port struct {
 		holder string
 		n      uint64
 	}
 	places := other.ports()
-	born, has := 0, make([]map[port]bool, 2*len(places)) // in the order of the network, and in that of the host
+	inserted, has := 0, make([]map[port]bool, 2*len(places)) // in network and in host byte order
 	for key, e := range other.elements {
 		first := e.values[0]
 		from := holder(key, first.value)
@@ -188,10 +188,10 @@ func (w *Watched) portOfNext(next word, other *Watched, holder func(key string, 
 			continue
 		}
 		low, high, known := between(w.elements[from].numbers(from, next), first)
-		if !known || high >= 1<<16 || high-low > mostHandedOut {
+		if !known || high >= 1<<16 || high-low > maxAllocated {
 			continue
 		}
-		born++
+		inserted++
 		for i, p := range places {
 			b := []byte(p.of(key, string(first.value)))
 			for order, n := range []uint64{uint64(b[0])<<8 | uint64(b[1]), schema.NumberOf(2).Load(b)} {
@@ -206,18 +206,17 @@ func (w *Watched) portOfNext(next word, other *Watched, holder func(key string, 
 		}
 	}
 	for at, ports := range has { // each once
-		distinct := make(map[uint64]bool) // each counter of packets passes a small number that all elements have
+		distinct := make(map[uint64]bool) // every packet counter passes a small number that all elements have
 		for p := range ports {
 			distinct[p.n] = true
 		}
-		if len(distinct) < leastHandedOut || 10*len(ports) < 9*born {
+		if len(distinct) < minAllocated || 10*len(ports) < 9*inserted {
 			continue
 		}
-		if name := places[at/2].name; at%2 == 1 {
-			return name
-		} else {
-			return "ntohs(" + name + ")"
+		if at%2 == 0 {
+			return "ntohs(" + places[at/2].name + ")"
 		}
+		return places[at/2].name
 	}
 	return ""
 }

@@ -18,14 +18,14 @@ const (
 	lateSlack = int64(time.Second)
 )
 
-// youngHost is an uptime in seconds below which a number of them can be anything else.
+// Below an uptime of youngHost ticks, a time looks like any small number.
 const youngHost = 300
 
-// judgeTime finds out whether a number shows the monotonic clock, and in which unit.
+// inferTime decides whether a number shows the monotonic clock, and in which unit.
 //
-// It is sure only if changes set the number to the present. What is always as far ahead can also be the
-// clock of another host, unless it is said to be an end. What is near the clock can be a duration.
-func (w *Watched) judgeTime(of word, all [][]written, late int64) (_ *Advised, doubt string) {
+// It is sure only if changes set the number to the present. A number with a constant lead can also be the
+// clock of another host, unless its name says that it is an expiry. A number near the clock can be a duration.
+func (w *Watched) inferTime(of word, all [][]timedNumber, late int64) (_ *Advised, question string) {
 	if of.bytes < 4 {
 		return nil, ""
 	}
@@ -36,7 +36,7 @@ func (w *Watched) judgeTime(of word, all [][]written, late int64) (_ *Advised, d
 		if clock == nil {
 			continue
 		}
-		set, ahead := w.keepTime(all, of.most(), late, clock)
+		set, ahead := w.followClock(all, of.maxValue(), late, clock)
 		if set+ahead <= most {
 			continue
 		}
@@ -55,7 +55,7 @@ func (w *Watched) judgeTime(of word, all [][]written, late int64) (_ *Advised, d
 		}
 	}
 	if found != nil {
-		return found.possible(of), ""
+		return found.orLocal(of), ""
 	}
 	if near := w.nearTime(of, all); near > 0 {
 		return &Advised{Field: schema.Field{Name: of.name, Kind: schema.Time}, Reason: fmt.Sprintf("in %d elements, it is near this host's monotonic clock", near), ahead: true}, ""
@@ -64,7 +64,7 @@ func (w *Watched) judgeTime(of word, all [][]written, late int64) (_ *Advised, d
 }
 
 // repeats reports whether changes gave several elements the same number.
-func repeats(all [][]written) bool {
+func repeats(all [][]timedNumber) bool {
 	last := make(map[uint64]int)
 	for i, numbers := range all {
 		for _, n := range numbers {
@@ -79,7 +79,7 @@ func repeats(all [][]written) bool {
 
 // nearTime returns in how many elements a number of ns is near the clock, or 0 if it is no time. It is
 // for elements that were not seen to change.
-func (w *Watched) nearTime(of word, all [][]written) (near int) {
+func (w *Watched) nearTime(of word, all [][]timedNumber) (near int) {
 	if of.bytes < 8 {
 		return 0
 	}
@@ -97,7 +97,7 @@ func (w *Watched) nearTime(of word, all [][]written) (near int) {
 		default:
 			return 0
 		}
-		round = round && last.n%uint64(time.Millisecond) == 0 // as people give durations, and no clock is read
+		round = round && last.n%uint64(time.Millisecond) == 0 // configured durations are round, and readings of a clock are not
 		if last.from != 0 {
 			seen++
 		}
@@ -115,19 +115,18 @@ func (w *Watched) near(n uint64) bool {
 	return now > uint64(time.Minute) && n > now/2 && n < now+now/2
 }
 
-// namesEnd reports whether the name of a member says that it is a moment at which something ends.
+// namesEnd reports whether the name of a member says that it is an expiry.
 func namesEnd(name string) bool {
-	name = strings.ToLower(name[strings.LastIndexByte(name, '.')+1:])
+	name = strings.ToLower(memberName(name))
 	return slices.ContainsFunc([]string{"expir", "deadline", "until", "valid_to"}, func(part string) bool { return strings.Contains(name, part) })
 }
 
 const (
-	soonest  = int64(10 * time.Second)    // after the boot, programs begin to write times
-	farthest = int64(31 * 24 * time.Hour) // ahead, an element ends
+	soonest  = int64(10 * time.Second)    // the least uptime at which programs write times
+	farthest = int64(31 * 24 * time.Hour) // the longest timeout
 )
 
-// lead is by how many ticks numbers can have been ahead of a clock when they were written, if all
-// of them were as far ahead.
+// lead is the range of ticks by which numbers were ahead of a clock when they were written, if all had the same lead.
 type lead struct {
 	least, most int64
 	from, to    uint64 // the last moment before one of them, and the first one after one
@@ -142,17 +141,17 @@ func (l lead) with(o lead) lead {
 	return lead{max(l.least, o.least), min(l.most, o.most), max(l.from, o.from), min(l.to, o.to), l.numbers + o.numbers}
 }
 
-// follows reports whether the numbers went with the clock: one that stays the same does not.
+// follows reports whether the numbers advanced with the clock. A constant does not.
 func (l lead) follows() bool { return l.numbers > 0 && l.least <= l.most && l.from > l.to }
 
-// keepTime counts the elements whose numbers followed a clock: changes set the number to the
-// present, or always as far ahead of it, if they were written at most that late. One of the two is 0.
-// Both are if more than one in 20 elements did anything else.
-func (w *Watched) keepTime(all [][]written, most uint64, late int64, clock func(moment int64) uint64) (set, ahead int) {
+// followClock counts the elements whose numbers followed a clock: changes set the number to the present, or to
+// a constant lead, and were written at most that late. One of the two counts is 0. Both are 0 if more than
+// one in 20 elements did anything else.
+func (w *Watched) followClock(all [][]timedNumber, most uint64, late int64, clock func(moment int64) uint64) (set, ahead int) {
 	first, last := clock(min(soonest, w.until)), clock(w.until+farthest)
 	others := 0
 	var present lead
-	var few []lead // of elements that cannot be judged each by itself
+	var few []lead // of elements with too few changes to decide by themselves
 	for _, numbers := range all {
 		var own lead
 		var each []lead
@@ -198,14 +197,13 @@ func (w *Watched) keepTime(all [][]written, most uint64, late int64, clock func(
 	return 0, ahead
 }
 
-// mostAlike counts the leads that several numbers have in common: programs let elements of a kind
-// live for the same time.
-func mostAlike(leads []lead) (alike int) {
-	slices.SortFunc(leads, func(a, b lead) int { return cmp.Or(cmp.Compare(a.most, b.most), cmp.Compare(a.least, b.least)) })
-	for len(leads) > 0 {
+// mostAlike counts the leads that several numbers have in common: programs give all elements of a kind the same timeout.
+func mostAlike(isValid []lead) (alike int) {
+	slices.SortFunc(isValid, func(a, b lead) int { return cmp.Or(cmp.Compare(a.most, b.most), cmp.Compare(a.least, b.least)) })
+	for len(isValid) > 0 {
 		var common lead
-		for _, l := range leads {
-			if l.least > leads[0].most {
+		for _, l := range isValid {
+			if l.least > isValid[0].most {
 				break
 			}
 			common = common.with(l)
@@ -213,15 +211,15 @@ func mostAlike(leads []lead) (alike int) {
 		if common.numbers >= FewElements && common.follows() && common.most > 0 {
 			alike += common.numbers
 		}
-		leads = leads[common.numbers:]
+		isValid = isValid[common.numbers:]
 	}
 	return alike
 }
 
 // isWallTime reports whether a number shows the time of day, which is the same on all hosts.
-func (w *Watched) isWallTime(all [][]written, late int64) bool {
+func (w *Watched) isWallTime(all [][]timedNumber, late int64) bool {
 	for _, ns := range []uint64{1, 1e3, 1e6, 1e9} {
-		set, ahead := w.keepTime(all, math.MaxUint64, late, func(moment int64) uint64 { return uint64(w.host.Booted+moment) / ns })
+		set, ahead := w.followClock(all, math.MaxUint64, late, func(moment int64) uint64 { return uint64(w.host.Booted+moment) / ns })
 		if set+ahead > 0 {
 			return true
 		}
@@ -229,8 +227,8 @@ func (w *Watched) isWallTime(all [][]written, late int64) bool {
 	return false
 }
 
-// possible returns the advice to make the field local if it is too short for a time.
-func (a *Advised) possible(of word) *Advised {
+// orLocal makes a Time field Local if the word is too short for a time.
+func (a *Advised) orLocal(of word) *Advised {
 	whole := []schema.Field{{Name: "value", Kind: schema.Time, Unit: a.Unit}}
 	if _, err := schema.Compile(whole, schema.Type{}, schema.Type{Bytes: of.bytes, Layout: of.number}); err != nil {
 		a.Kind, a.Unit = schema.Local, ""

@@ -1,0 +1,376 @@
+package sample
+
+import (
+	"fmt"
+	"maps"
+	"math/bits"
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+// Advice says which fields a map needs.
+type Advice struct {
+	Fields []Advised
+	Doubts []string // open questions, each a sentence that begins with the name of the bytes
+	// HostKeys: keys have times of this host, so no other host can use the elements.
+	HostKeys bool
+}
+
+// HasKind reports whether there are such fields.
+func (a Advice) HasKind(kind schema.Kind) bool {
+	return slices.ContainsFunc(a.Fields, func(f Advised) bool { return f.Kind == kind })
+}
+
+// Advised is a Field, and why.
+type Advised struct {
+	schema.Field
+	Reason  string
+	Bytes   string // the name of a typed field by its bytes, such as value[8:16]
+	Sure    bool   // false: it is likely, and the source of the program must confirm it
+	ahead   bool   // it looks like a time, but nothing set it to the present
+	present bool   // changes set it to the present
+	window  bool   // it may be the beginning of a window instead of a time
+}
+
+// Of fewer than FewElements, what is true of all may be chance.
+const FewElements = 3
+
+// Advise infers the kind of every number in key and value. Numbers that are the same on all hosts get no
+// advice. A wrong time or interface does harm, so Advise wants several elements that agree and
+// none that objects.
+func (w *Watched) Advise() (a Advice) {
+	if w.host == nil || len(w.elements) == 0 && len(w.Uses) == 0 {
+		return a
+	}
+	var silent []string // members that were 0 all the time
+	for _, p := range w.parts() {
+		if !p.Layout.Known() && p.Bytes > MostJudged {
+			a.Doubts = append(a.Doubts, fmt.Sprintf("%s[%d:%d]: not judged, because the types are not known", p.name, MostJudged, p.Bytes))
+		}
+		taken := make([]bool, p.Bytes)
+		take := func(of word) { copy(taken[of.at:], slices.Repeat([]bool{true}, of.bytes)) }
+		all := words(p.name, p.Type)
+		for _, of := range all {
+			if slices.Contains(taken[of.at:][:of.bytes], true) || !p.Layout.Known() && w.inParts(of) {
+				continue
+			}
+			var found *Advised
+			var question string
+			if of.shared && p.name == "value" {
+				found, question = w.inferVariant(of, all)
+			}
+			if found == nil && question == "" {
+				found, question = w.infer(of, w.series(of, nil), !p.Layout.Known())
+			}
+			if !of.shared {
+				found, question = w.weighCode(of, found, question)
+			}
+			if found == nil && question == "" {
+				if !p.Layout.Known() && w.evidence(of).ends { // one number, such as the wall time: skip its halves
+					take(of)
+				}
+				if of.number.Kind == layout.Int && of.bytes >= 4 && p.Layout.Known() && w.isZero(of) {
+					silent = append(silent, of.name)
+				}
+				continue
+			}
+			take(of)
+			if found != nil && p.Layout.Known() {
+				found.Bytes = byteRange(p.name, of.at, of.bytes)
+			}
+			switch {
+			case question != "":
+				a.Doubts = append(a.Doubts, of.name+" "+question)
+			case p.name == "value" || found.Kind == schema.Interface:
+				a.Fields = append(a.Fields, *found)
+			case found.Kind == schema.Time:
+				a.HostKeys = true
+				a.Doubts = append(a.Doubts, of.name+" is a time of this host's monotonic clock, in the key: no other host can use these elements, so do not replicate the map")
+			}
+		}
+	}
+	w.inferWindows(&a)
+	if len(silent) > 0 && len(w.elements) > 0 {
+		a.Doubts = append(a.Doubts, strings.Join(silent, ", ")+": always 0 while watched, so not judged")
+	}
+	return a
+}
+
+// isZero reports whether a number was 0 in all elements.
+func (w *Watched) isZero(of word) bool {
+	return !slices.ContainsFunc(w.series(of, nil), func(numbers []timedNumber) bool { return len(numbers) > 1 || numbers[0].n != 0 })
+}
+
+// infer says what a number is, from its samples alone. Without a field or a question, the number seems to be the
+// same on every host. guessed means that the map has no types, so the bytes may be parts of several numbers.
+func (w *Watched) infer(of word, all [][]timedNumber, guessed bool) (_ *Advised, question string) {
+	if of.number.Kind != layout.Int || of.bytes < 2 {
+		return nil, ""
+	}
+	identity := w.isIdentity(of, all)
+	long, whole := false, !guessed || of.bytes < 8 // some need 8 bytes; all of these belong to one number
+	for _, numbers := range all {
+		for _, n := range numbers {
+			long = long || n.n>>32 != 0
+			whole = whole || n.n>>32 != numbers[0].n>>32
+		}
+	}
+	if (whole || long) && !identity {
+		if found, question := w.inferTime(of, all, slack); found != nil || question != "" {
+			return found, question
+		}
+	}
+	if !whole || w.isWallTime(all, slack) {
+		return nil, ""
+	}
+	if found, question := w.inferInterface(of, all, guessed); found != nil || question != "" {
+		return found, question
+	}
+	if identity {
+		return nil, ""
+	}
+	found := w.inferCounter(of, all)
+	if found == nil || w.isWallTime(all, lateSlack) {
+		return nil, ""
+	}
+	// A growing number can also be a clock that a slow program reads.
+	if late, _ := w.inferTime(of, all, lateSlack); late != nil && !late.ahead {
+		late.Sure = false
+		late.Reason += ", up to a second late"
+		return late, ""
+	}
+	if guessed {
+		w.widen(found, of)
+	}
+	return found, ""
+}
+
+// widen makes a counter of 4 bytes one of 8 if the other half was 0 in all elements, as an upper half is until
+// the counter passes 4 GB. Without types, both look alike.
+func (w *Watched) widen(found *Advised, of word) {
+	at := of.at &^ 7
+	whole := rawWord("value", at, 8)
+	if of.bytes != 4 || at+8 > w.Value.Bytes || w.inParts(whole) {
+		return
+	}
+	for _, e := range w.elements {
+		for _, r := range e.values {
+			if whole.load(r.value) != of.load(r.value) {
+				return
+			}
+		}
+	}
+	found.Name = whole.name
+	if first, _, some := strings.Cut(found.Bits, "-"); some {
+		found.Bits = first + "-63"
+	}
+	found.Reason += "; its upper half was always 0"
+}
+
+// namesInterface reports whether the name of a member says that it is an interface index:
+// ifindex, out_if_idx or oif, but not notif_index.
+func namesInterface(name string) bool {
+	name = strings.ToLower(memberName(name))
+	words := strings.Split(name, "_")
+	for i, word := range words {
+		switch word {
+		case "if", "iif", "oif":
+			if i+1 < len(words) && (strings.HasPrefix(words[i+1], "index") || strings.HasPrefix(words[i+1], "idx")) {
+				return true
+			}
+		default:
+			if !strings.HasPrefix(word, "notif") && (strings.Contains(word, "ifindex") || strings.Contains(word, "ifidx")) {
+				return true
+			}
+		}
+	}
+	return name == "iif" || name == "oif"
+}
+
+// Below the probability rareChance, a coincidence counts as evidence.
+const rareChance = 1e-3
+
+// inferInterface decides whether a number is an interface index: all of its values must be one. Most hosts
+// have interfaces 1, 2 and 3, and most programs have such numbers, so it also takes a fitting name or rare
+// indexes. It takes both to be sure, because the name fits an index of another machine as well.
+func (w *Watched) inferInterface(of word, all [][]timedNumber, guessed bool) (_ *Advised, question string) {
+	elements, names := 0, make(map[uint64]string)
+	for _, numbers := range all {
+		for _, n := range numbers {
+			if n.n == 0 {
+				continue
+			}
+			name, known := schema.InterfaceName(w.host, n.n)
+			if !known {
+				return nil, ""
+			}
+			names[n.n] = name
+		}
+		if numbers[0].n != 0 {
+			elements++
+		}
+	}
+	if len(names) == 0 {
+		return nil, ""
+	}
+	chance := 1.0
+	indexes, _ := w.host.Interfaces.Indexes()
+	for index := range names {
+		below := 0
+		for _, other := range indexes {
+			if uint64(other) <= index {
+				below++
+			}
+		}
+		chance *= float64(below) / float64(index)
+	}
+	var shown []string
+	for _, index := range slices.Sorted(maps.Keys(names)) {
+		shown = append(shown, fmt.Sprintf("%d (%s)", index, names[index]))
+	}
+	values := strings.Join(shown[:min(len(shown), 4)], ", ")
+	found := &Advised{Field: schema.Field{Name: of.name, Kind: schema.Interface}, Reason: "its values are interfaces of this host: " + values}
+	switch named, rare := namesInterface(of.name), elements >= FewElements && chance < rareChance; {
+	case named || rare:
+		found.Sure = named && rare
+		return found, ""
+	case guessed && of.bytes == 4 && elements == len(all) && elements >= FewElements:
+		return nil, "may be an interface index, or any small number: " + values + ". If your program stores one there, make it an interface"
+	}
+	return nil, ""
+}
+
+// inferCounter decides whether a number counts packets or bytes: it only grows, in several elements,
+// several times, and further than a state would. States can be far apart, too, but all elements pass
+// through the same few.
+func (w *Watched) inferCounter(of word, all [][]timedNumber) *Advised {
+	const maxState = 16
+	if of.bytes < 4 {
+		return nil
+	}
+	grown, distinct := 0, make(map[uint64]bool)
+	for _, numbers := range all {
+		for i := 1; i < len(numbers); i++ {
+			distinct[numbers[i].n] = true
+			if numbers[i].n < numbers[i-1].n {
+				return nil
+			}
+		}
+		if last := len(numbers) - 1; last >= FewElements && numbers[last].n-numbers[0].n >= maxState {
+			grown++
+		}
+	}
+	if grown < FewElements || w.reads > maxState && len(distinct) < maxState {
+		return nil
+	}
+	found := &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: fmt.Sprintf("it grew again and again in %d elements, as a counter of packets or bytes does", grown)}
+	if flags := steadyBits(all); flags > 0 {
+		found.Bits = fmt.Sprintf("%d-%d", flags, 8*of.bytes-1)
+		found.Reason += asFlags
+	}
+	return found
+}
+
+const asFlags = "; the bits below did not change, as flags"
+
+// steadyBits returns how many of the lowest bits never changed, unless they were 0 in all elements.
+// Some programs have flags there, and count above them.
+func steadyBits(all [][]timedNumber) int {
+	var changed, ever uint64
+	for _, numbers := range all {
+		for _, n := range numbers {
+			changed |= n.n ^ numbers[0].n
+			ever |= n.n
+		}
+	}
+	steady := bits.TrailingZeros64(changed)
+	if steady == 64 || ever&(1<<steady-1) == 0 {
+		return 0
+	}
+	return steady
+}
+
+// inferVariant finds a member of a union that is a field in some elements only, and its discriminator:
+// one byte or an enum. It returns nothing if all elements are alike.
+func (w *Watched) inferVariant(of word, all []word) (_ *Advised, question string) {
+	for _, by := range all {
+		if by.number.Kind != layout.Enum && by.bytes != 1 || schema.Overlap(by.at, by.bytes, of.at, of.bytes) {
+			continue
+		}
+		variant := func(e *element) uint64 { return by.load(e.last()) }
+		sizes := make(map[uint64]int)
+		for _, e := range w.elements {
+			sizes[variant(e)]++
+		}
+		if len(sizes) < 2 || len(sizes) > maxVariants {
+			continue
+		}
+		var found *Advised
+		var with, without, unknown []uint64
+		for _, v := range slices.Sorted(maps.Keys(sizes)) {
+			is, _ := w.infer(of, w.series(of, func(e *element) bool { return variant(e) == v }), false)
+			switch {
+			case is != nil && (found == nil || found.Kind == is.Kind && found.Unit == is.Unit):
+				found, with = is, append(with, v)
+			case is == nil && sizes[v] >= 2*FewElements:
+				without = append(without, v)
+			default:
+				unknown = append(unknown, v)
+			}
+		}
+		member := strings.TrimPrefix(by.name, "value.")
+		switch {
+		case found == nil || len(without) == 0:
+			continue
+		case len(with) == 1:
+			found.When = map[string]string{member: by.text(with[0])}
+		case len(without) == 1 && len(unknown) == 0:
+			found.When = map[string]string{member + "!": by.text(without[0])}
+		default:
+			question = fmt.Sprintf("looks like a field of kind %s in some elements only: look up in your program when it is one, and use when", found.Kind)
+			continue
+		}
+		return found, ""
+	}
+	return nil, question
+}
+
+// A member with more than maxVariants values is no discriminator.
+const maxVariants = 8
+
+// SameOnAllCPUs reports whether all CPUs had the same value for each key of a per-CPU map, but for the
+// fields of a.
+func (w *Watched) SameOnAllCPUs(a Advice) bool {
+	s, err := w.compile(a.Fields...)
+	if err != nil {
+		return false
+	}
+	first := make(map[string][]byte)
+	for id, e := range w.elements {
+		key, value := id[:w.Key.Bytes], e.last()
+		if before, there := first[key]; !there {
+			first[key] = value
+		} else if !s.Value.Alike(before, value) {
+			return false
+		}
+	}
+	return true
+}
+
+// compile finds advised fields in the types of the map.
+func (w *Watched) compile(advised ...Advised) (*schema.Schema, error) {
+	var fields []schema.Field
+	for _, f := range advised {
+		fields = append(fields, f.Field)
+	}
+	return schema.Compile(fields, w.Key, w.Value)
+}
+
+// Fits reports whether a map can have these fields together.
+func Fits(w *Watched, fields ...Advised) bool {
+	_, err := w.compile(fields...)
+	return err == nil
+}
