@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // judge finishes a Rehearsal: it adds what is known of maps as a whole, and puts the causes into words.
@@ -69,7 +69,7 @@ func (r *rehearsal) judgeMap(t *tally, b *binding) {
 		harms(ObstacleFields, needs)
 	}
 	for i, vain := range r.links[b.Name] {
-		if links := r.n.keeps.linksOf(b); vain >= schema.FewElements && i < len(links) && links[i].vain >= 0 {
+		if links := r.n.keeps.linksOf(b); vain >= sample.FewElements && i < len(links) && links[i].vain >= 0 {
 			harms(ObstacleKeeps, links[i].text)
 		}
 	}

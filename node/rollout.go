@@ -5,8 +5,8 @@ import (
 	"errors"
 
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // ReadyForRollout reports whether a roll-out that has started this agent may go on to the next

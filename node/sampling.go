@@ -10,7 +10,6 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/scan"
-	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -48,8 +47,7 @@ func (s *sampling) missing(b *binding) string { return s.monitor(b).Missing() }
 // newSampler returns a sampler of b, which has a kernel map.
 func (s *sampling) newSampler(b *binding) *advisor.Sampler {
 	id := b.kernel.watched()[0].Shape().ID // several kernel maps together have another ID
-	fields, _ := schema.ParseFields(b.Fields)
-	return advisor.NewSampler(b.kernel, id, b.Types, fields, s.newView())
+	return advisor.NewSampler(b.kernel, id, b.Types, b.FieldList, s.newView())
 }
 
 func (s *sampling) scanning(b *binding) scanHooks {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 
 	"github.com/mapgossip/mapgossip/node/profile"
@@ -37,8 +36,5 @@ func runProfiles(_ context.Context, c *call) error {
 		rows.write(c.stdout, "")
 		return nil
 	}
-	encoder := json.NewEncoder(c.stdout)
-	encoder.SetEscapeHTML(false)
-	encoder.SetIndent("", "  ")
-	return encoder.Encode(map[string]any{"profiles": all})
+	return c.printJSON(map[string]any{"profiles": all})
 }

@@ -43,6 +43,31 @@ type suggestedField struct {
 	Reason string `json:"reason"`
 }
 
+// suggestedFields returns the fields of some advice. The result is not nil.
+func suggestedFields(a sample.Advice) []suggestedField {
+	fields := []suggestedField{}
+	for _, f := range a.Fields {
+		fields = append(fields, suggestedField{f.Name, f.Bytes, f.String(), f.Sure, f.Reason})
+	}
+	return fields
+}
+
+// confidence begins the comment above a field.
+func (f suggestedField) confidence() string {
+	if f.Sure {
+		return "sure"
+	}
+	return "likely; look it up in the program"
+}
+
+// printJSON writes an indented answer to stdout.
+func (c *call) printJSON(answer any) error {
+	encoder := json.NewEncoder(c.stdout)
+	encoder.SetEscapeHTML(false)
+	encoder.SetIndent("", "  ")
+	return encoder.Encode(answer)
+}
+
 func runSuggest(ctx context.Context, c *call) error {
 	if c.NArg() == 0 && c.text("program") == "" {
 		return usage(errors.New("suggest takes the TARGET of a map, several of them, or --program; 'mapgossip suggest --help' says which"))
@@ -84,24 +109,17 @@ func suggest(ctx context.Context, c *call, kernel mapwatch.Kernel, targets []str
 	}
 	s := suggestionOf(target, shape, watched)
 	if c.format == "json" {
-		encoder := json.NewEncoder(c.stdout)
-		encoder.SetEscapeHTML(false)
-		encoder.SetIndent("", "  ")
-		return encoder.Encode(s)
+		return c.printJSON(s)
 	}
 	s.print(c)
 	return nil
 }
 
 func suggestionOf(target string, shape mapwatch.Shape, w *sample.Watched) suggestion {
-	s := suggestion{Target: target, Name: shape.Name, Fields: []suggestedField{}, Doubts: []string{}}
-	s.Elements, s.Changes = w.Len()
 	advice := w.Advise()
-	for _, f := range advice.Fields {
-		s.Fields = append(s.Fields, suggestedField{f.Name, f.Bytes, f.String(), f.Sure, f.Reason})
-	}
-	s.Doubts = append(s.Doubts, advice.Doubts...)
-	s.PerCPU = advisor.PerCPUFor(w, advice)
+	s := suggestion{Target: target, Name: shape.Name, PerCPU: advisor.PerCPUFor(w, advice),
+		Fields: suggestedFields(advice), Doubts: append([]string{}, advice.Doubts...)}
+	s.Elements, s.Changes = w.Len()
 	if !shape.IsArray() && w.Life(advice).Used > 0 {
 		s.Doubts = append(s.Doubts, "packets use its elements, and another host could delete them as idle: add deletes and refresh (docs/idle-entries.md). For a directory, suggest proposes them, too")
 	}
@@ -140,11 +158,7 @@ func (s suggestion) print(c *call) {
 			fmt.Fprintf(c.stdout, "    fields:\n")
 		}
 		for _, f := range s.Fields {
-			sure := "sure"
-			if !f.Sure {
-				sure = "likely; look it up in the program"
-			}
-			fmt.Fprintf(c.stdout, "      # %s: %s\n", sure, f.Reason)
+			fmt.Fprintf(c.stdout, "      # %s: %s\n", f.confidence(), f.Reason)
 			if f.Bytes != "" {
 				fmt.Fprintf(c.stdout, "      # without types: %s\n", f.Bytes)
 			}

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"path"
 	"regexp"
@@ -46,9 +45,7 @@ func suggestMaps(ctx context.Context, c *call, kernel mapwatch.Kernel, targets [
 			s := mapSuggestion{Target: p.Target, Name: p.Name, Shared: p.Shared, Why: p.Why, Fields: []suggestedField{},
 				Options: make(map[string]string), Later: make(map[string]string), Questions: append([]string{}, p.Questions...)}
 			if p.Shared {
-				for _, f := range p.Advice.Fields {
-					s.Fields = append(s.Fields, suggestedField{f.Name, f.Bytes, f.String(), f.Sure, f.Reason})
-				}
+				s.Fields = suggestedFields(p.Advice)
 				for _, o := range optionsOf(p) {
 					s.Options[o.name] = o.value
 				}
@@ -58,10 +55,7 @@ func suggestMaps(ctx context.Context, c *call, kernel mapwatch.Kernel, targets [
 			}
 			all.Maps = append(all.Maps, s)
 		}
-		encoder := json.NewEncoder(c.stdout)
-		encoder.SetEscapeHTML(false)
-		encoder.SetIndent("", "  ")
-		return encoder.Encode(all)
+		return c.printJSON(all)
 	}
 	printProposals(c, proposals)
 	return nil
@@ -108,12 +102,8 @@ func printProposals(c *call, proposals []advisor.Proposal) {
 		if len(p.Advice.Fields) > 0 {
 			fmt.Fprintln(c.stdout, "    fields:")
 		}
-		for _, f := range p.Advice.Fields {
-			sure := "sure"
-			if !f.Sure {
-				sure = "likely; look it up in the program"
-			}
-			fmt.Fprintf(c.stdout, "      # %s: %s\n      %s: %s\n", sure, howOften.ReplaceAllString(f.Reason, ""), f.Name, f.String())
+		for _, f := range suggestedFields(p.Advice) {
+			fmt.Fprintf(c.stdout, "      # %s: %s\n      %s: %s\n", f.confidence(), howOften.ReplaceAllString(f.Reason, ""), f.Name, f.Kind)
 		}
 		for _, o := range optionsOf(p) {
 			if why := p.Because[o.name]; why != "" {
@@ -144,13 +134,12 @@ func printProposals(c *call, proposals []advisor.Proposal) {
 	}
 	var questions []string
 	of := make(map[string][]string) // maps, by question
-	for _, p := range proposals {
-		for _, q := range p.Questions {
-			if of[q] == nil {
-				questions = append(questions, q)
-			}
-			of[q] = append(of[q], p.Name)
+	for _, f := range advisor.Findings(proposals) {
+		q := f.String()
+		if of[q] == nil {
+			questions = append(questions, q)
 		}
+		of[q] = append(of[q], f.Map)
 	}
 	for _, q := range questions {
 		fmt.Fprintf(c.stderr, "mapgossip: %s: %s\n", strings.Join(of[q], ", "), q)

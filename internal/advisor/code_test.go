@@ -67,3 +67,20 @@ func TestStudyClosedPins(t *testing.T) {
 		t.Errorf("got %v, want %v", err, mapwatch.ErrPermission)
 	}
 }
+
+// TestMonitorDecidesOnce: the first decision stays, and only it is reported. Until then, scans share one Sampler.
+func TestMonitorDecidesOnce(t *testing.T) {
+	var m Monitor
+	s := &Sampler{scans: SampledScans - 1}
+	if m.Return(s) || !m.Pending() || m.Lend() != s || m.Lend() != nil {
+		t.Fatalf("before the last scan: %+v", m)
+	}
+	const missing = "value[0:8]: time"
+	if !m.Decide(missing) || m.Decide("other") || m.Return(s) || m.Pending() || m.Lend() != nil || m.Missing() != missing {
+		t.Errorf("after the decision: %+v", m)
+	}
+	m = Monitor{}
+	if s.scans++; m.Return(s) || m.Pending() || m.Missing() != "" {
+		t.Errorf("after the last scan: %+v", m)
+	}
+}

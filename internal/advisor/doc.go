@@ -11,7 +11,7 @@
 // Package sample draws the conclusions from bytes; this package turns them into options.
 //
 // The agent accepts every proposed configuration. What cannot be decided becomes a question,
-// with the observation that would answer it.
+// with the observation that would answer it; [Findings] lists these.
 //
 // In a running agent, a [Monitor] samples the first scans of each map (monitor.go). Packages audit
 // and rehearsal use its [Sampler] to compare the configuration with the programs.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
@@ -22,6 +23,16 @@ type Proposal struct {
 	Because          map[string]string // why an option is set, by its name
 	Later            time.Duration     // the option expire, once every host has the others; 0: none
 	Questions        []string          // what could not be decided, and the observation that would answer it
+}
+
+// Findings returns the open questions of proposals, in their order.
+func Findings(all []Proposal) (list finding.List) {
+	for _, p := range all {
+		for _, q := range p.Questions {
+			list = append(list, finding.Finding{Map: p.Name, Kind: finding.Question, Severity: finding.Suspect, Evidence: q})
+		}
+	}
+	return list
 }
 
 func (p *Proposal) ask(format string, args ...any) {

@@ -74,6 +74,7 @@ const (
 	UnnamedAllocator                              // programs allocate ports from a map that free does not name
 	UnusedMap                                     // no program uses a replicated map
 	Expiry                                        // the option expire does not suit the other options
+	Question                                      // the samples of suggest leave something open; package advisor computes these
 )
 
 // List is findings in the order in which views show them.

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // ErrConfig means that the configuration is wrong, by itself or for this cluster.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mapgossip/mapgossip/node/schema"
+	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 // KeepsLocal reports whether Fields leave some bytes of the map to each host.

@@ -5,9 +5,9 @@ import (
 	"path"
 	"slices"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/profile"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // known returns what a profile knows of a map, by its name in the cluster or at its target.

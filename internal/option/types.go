@@ -3,9 +3,9 @@ package option
 import (
 	"fmt"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
 // HostTypes returns the types of a kernel map in host form: those of the file Types, or else the kernel's.
