@@ -51,7 +51,7 @@ func withAllocators(kernel mapwatch.Kernel, c option.Parsed, m mapwatch.Map) (ma
 	if len(c.Allocators) == 0 {
 		return m, nil
 	}
-	return ports.Open(kernel, m, ports.Config{Allocators: c.Allocators, Types: c.Types, Timers: c.Timer != 0, Takeover: c.Apply == ApplyTakeover})
+	return ports.Open(kernel, m, ports.Config{Allocators: c.Allocators, Types: c.Types, Timers: managesTimers(c.MapConfig), Takeover: c.Apply == ApplyTakeover})
 }
 
 // allocatorsOf returns the port allocators of b's kernel map, or nil.

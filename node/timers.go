@@ -54,9 +54,12 @@ type mapTimers struct {
 	unasked error // why the latest poll may have missed a use
 }
 
-// openTimers returns nil if c has no Timer.
+// managesTimers reports whether the agent stops and starts the timers in a map.
+func managesTimers(c MapConfig) bool { return c.Timer != 0 }
+
+// openTimers returns nil if the agent manages no timers in the map.
 func openTimers(c MapConfig, m mapwatch.Map, value layout.Layout) (*mapTimers, error) {
-	if c.Timer == 0 {
+	if !managesTimers(c) {
 		return nil, nil
 	}
 	t, err := m.Timers(c.Timer, value)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -116,7 +117,7 @@ func check(ctx context.Context, o agentOptions, stdout io.Writer) error {
 		}
 	}
 	for _, m := range elsewhere {
-		row("map", fmt.Sprintf("%s: for other members only: %s", m.Name, strings.Join(strings.Fields(m.Members), ", ")))
+		row("map", fmt.Sprintf("%s: for other members only: %s", m.Name, strings.Join(option.Parse(m).MemberPatterns, ", ")))
 	}
 	if err == nil { // New has checked the configuration
 		for _, text := range c.Warnings() {
@@ -210,26 +211,32 @@ func similarPin(target string) string {
 // optionsInForce says which options of a map are not as by default: those with one value in a line, and each of the
 // others in one of its own. The agent has said the rest of the map already.
 func optionsInForce(m node.MapConfig) (lines []string) {
-	var short []string
+	var single []string
 	for _, o := range node.Options() {
-		value := m.Get(o.Name)
-		if d, err := time.ParseDuration(value); err == nil && o.Value == "DURATION" {
-			value = written(d)
-		}
-		switch {
+		switch value := optionText(m, o.Name); {
 		case value == "" || slices.Contains([]string{"into", "profile", "members"}, o.Name):
 		case o.Several:
 			for line := range strings.SplitSeq(value, "\n") {
 				lines = append(lines, o.Name+" "+line)
 			}
 		default:
-			short = append(short, o.Name+" "+value)
+			single = append(single, o.Name+" "+value)
 		}
 	}
-	if len(short) > 0 {
-		lines = append([]string{strings.Join(short, ", ")}, lines...)
+	if len(single) > 0 {
+		lines = append([]string{strings.Join(single, ", ")}, lines...)
 	}
 	return lines
+}
+
+// optionText returns an option as people write it, several values one a line; "": it is as by default.
+func optionText(m node.MapConfig, name string) string {
+	value := m.Get(name)
+	isDuration := func(o node.Option) bool { return o.Name == name && o.Value == "DURATION" }
+	if d, err := time.ParseDuration(value); err == nil && slices.ContainsFunc(node.Options(), isDuration) {
+		return written(d)
+	}
+	return value
 }
 
 // checkNode makes the agent's Node and closes it. It returns what the Node saw of the

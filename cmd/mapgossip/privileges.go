@@ -14,6 +14,7 @@ import (
 	"kernel.org/pub/linux/libs/security/libcap/cap"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -42,7 +43,7 @@ func demandsOf(o agentOptions) (demands, error) {
 	if err != nil {
 		return demands{}, err
 	}
-	hasFields := func(m node.MapConfig) bool { return m.Fields != "" || m.Profile != "" }
+	hasFields := func(m node.MapConfig) bool { return len(option.Parse(m).FieldList) > 0 || m.Profile != "" }
 	d := demands{kernel: version, records: o.config.Capture != mapwatch.ModeScan || slices.ContainsFunc(o.config.Maps, hasFields)}
 	var files []string
 	var targets []string

@@ -65,11 +65,12 @@ type mapOption struct{ name, value string }
 
 // optionsOf returns the options of a map in the order of the file.
 func optionsOf(p advisor.Proposal) (set []mapOption) {
-	for _, o := range []mapOption{
-		{"types", p.Types}, {"apply", string(p.Apply)}, {"group", p.Group}, {"percpu", string(p.PerCPU)}, {"deletes", string(p.Deletes)}, {"refresh", short(p.Refresh)}, {"timer", short(p.Timer)}, {"keeps", p.Keeps}, {"free", p.Free},
-	} {
-		if o.value != "" {
-			set = append(set, o)
+	if p.Types != "" {
+		set = append(set, mapOption{"types", p.Types})
+	}
+	for _, name := range []string{"apply", "group", "percpu", "deletes", "refresh", "timer", "keeps", "free"} {
+		if value := optionText(p.MapConfig, name); value != "" {
+			set = append(set, mapOption{name, value})
 		}
 	}
 	return set

@@ -7,21 +7,6 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
-// KeepsLocal reports whether Fields leave some bytes of the map to each host.
-func (o *MapOptions) KeepsLocal() bool {
-	fields, err := schema.ParseFields(o.Fields)
-	return err == nil && slices.ContainsFunc(fields, func(f schema.Field) bool { return f.Kind == schema.Local })
-}
-
-// FreeTargets returns the targets of the queues and numbers that Free names.
-func (o *MapOptions) FreeTargets() (targets []string) {
-	all, _ := ParseFree(o.Free) // Validate finds what is wrong
-	for _, p := range all {
-		targets = append(targets, p.Target)
-	}
-	return targets
-}
-
 // MapConfig is one map to replicate, or a pattern that stands for several.
 type MapConfig struct {
 	Name   string // the same on all members; of no meaning for a pattern: each map is named by the last element of its path
@@ -150,3 +135,18 @@ const (
 	PerCPUAny  PerCPU = "any"  // what the program on one CPU writes is good for all, as with connections
 	PerCPUSum  PerCPU = "sum"  // like any, but for the Count fields: each CPU counts for itself
 )
+
+// KeepsLocal reports whether Fields leave some bytes of the map to each host.
+func (o *MapOptions) KeepsLocal() bool {
+	fields, err := schema.ParseFields(o.Fields)
+	return err == nil && slices.ContainsFunc(fields, func(f schema.Field) bool { return f.Kind == schema.Local })
+}
+
+// FreeTargets returns the targets of the queues and numbers that Free names.
+func (o *MapOptions) FreeTargets() (targets []string) {
+	all, _ := ParseFree(o.Free) // Validate finds what is wrong
+	for _, p := range all {
+		targets = append(targets, p.Target)
+	}
+	return targets
+}

@@ -12,9 +12,10 @@ import (
 func HasCopies(c MapConfig) bool { return c.Into != "" || HasInner(c) }
 
 // HasInner reports whether the target of c stands for the maps in an outer map. Without a name,
-// PIN/* is a pattern; if an outer map is pinned at PIN, inventory.expand gives it the name.
+// PIN/* is a pattern; if an outer map is pinned at PIN, the Node gives it the name.
 func HasInner(c MapConfig) bool { return IsInner(c.Target) && !IsPattern(c) }
 
+// IsInner reports whether a target stands for the maps in an outer map.
 func IsInner(target string) bool {
 	t, _ := mapwatch.ParseTarget(target)
 	_, inner := t.Outer()
@@ -36,6 +37,7 @@ func MapAt(pattern Parsed, name, target string) Parsed {
 	return m
 }
 
+// IsPattern reports whether c stands for several maps, each with a name of its own.
 func IsPattern(c MapConfig) bool {
 	target, _ := mapwatch.ParseTarget(c.Target)
 	named := c.Name != "" && c.Name != path.Base(c.Target)
