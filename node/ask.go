@@ -164,11 +164,11 @@ func (n *observer) copyOf(ctx context.Context, mapName string, key []byte) (c go
 	return c, shape, kernel, err
 }
 
-// thisMemberError is ErrUnknownMember for the name of this member, which is known all the same.
-type thisMemberError string
+// unknownMemberError is ErrUnknownMember with a text of its own.
+type unknownMemberError string
 
-func (e thisMemberError) Error() string        { return string(e) }
-func (e thisMemberError) Is(target error) bool { return target == ErrUnknownMember }
+func (e unknownMemberError) Error() string        { return string(e) }
+func (e unknownMemberError) Is(target error) bool { return target == ErrUnknownMember }
 
 // unknownMember returns the error for a member that Diff cannot compare with.
 func (n *Node) unknownMember(node string) error {
@@ -183,7 +183,7 @@ func (n *Node) unknownMember(node string) error {
 		there = "no other member is alive"
 	}
 	if node == n.config.Node {
-		return thisMemberError(fmt.Sprintf("compare with member %q: that is this one: name another; %s", node, there))
+		return unknownMemberError(fmt.Sprintf("compare with member %q: that is this one: name another; %s", node, there))
 	}
 	return fmt.Errorf("compare with member %q: %w: no living one has that name; %s", node, ErrUnknownMember, there)
 }

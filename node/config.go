@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/state"
@@ -186,4 +187,4 @@ func (c Config) InForce() (here, elsewhere []MapConfig) {
 }
 
 // Warnings returns what the configuration does and may not be meant to do. The caller has validated c.
-func (c Config) Warnings() []string { return option.Warnings(c.Maps) }
+func (c Config) Warnings() []string { return audit.Options(c.Maps).Lines() }

@@ -7,7 +7,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/mapgossip/mapgossip/internal/advisor"
+	"github.com/mapgossip/mapgossip/internal/advisor/audit"
+	"github.com/mapgossip/mapgossip/internal/advisor/rehearsal"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/metrics"
@@ -179,3 +182,44 @@ func NewCollector(observe func(context.Context) Observation) prometheus.Collecto
 
 // HostFacts is what programs on a host see of it. Fields of maps are translated by it.
 type HostFacts = host.Facts
+
+// The result of Node.Rehearse. The JSON names are a contract. The documentation of each field is at its definition:
+// go doc github.com/mapgossip/mapgossip/internal/advisor/rehearsal.
+type (
+	// Rehearsal says what would become of the connections of another host if that died now.
+	Rehearsal = rehearsal.Rehearsal
+	// Obstacle is a reason why connections would not go on.
+	Obstacle = rehearsal.Obstacle
+)
+
+// Kinds of obstacles. There are others, and more may come.
+const (
+	ObstacleMap       = rehearsal.KindMap       // this host lacks the map, or it has another layout
+	ObstacleProgram   = rehearsal.KindProgram   // no program on this host uses the map
+	ObstacleDirection = rehearsal.KindDirection // the map never gets entries of other hosts
+	ObstacleFrozen    = rehearsal.KindFrozen    // likewise, because its loader has frozen it
+	ObstacleStandby   = rehearsal.KindStandby   // nothing would make this host take over
+	ObstacleInterface = rehearsal.KindInterface // this host lacks a network interface
+	ObstacleRoom      = rehearsal.KindRoom      // the map is too small
+	ObstacleRefused   = rehearsal.KindRefused   // the kernel does not take the entries
+	ObstacleRemoved   = rehearsal.KindRemoved   // something on this host has removed them
+	ObstacleLate      = rehearsal.KindLate      // they are not here yet
+	ObstacleTime      = rehearsal.KindTime      // the clocks of the two hosts differ, so times in the entries are over here
+	ObstacleFields    = rehearsal.KindFields    // bytes of the map mean something else here
+	ObstacleFree      = rehearsal.KindFree      // new connections would get ports or the like that are in use
+	ObstacleBehind    = rehearsal.KindBehind    // the other host's latest changes may be missing
+	ObstacleKeeps     = rehearsal.KindKeeps     // the option keeps of the map leads nowhere
+)
+
+// AddUnnamedFree adds to an agent's rehearsals the allocators of ports that only the code of programs shows.
+// configured and bound are the agent's maps. It reports whether it has added anything.
+//
+// Deprecated: it only served the command.
+func AddUnnamedFree(ctx context.Context, kernel mapwatch.Kernel, configured []MapConfig, bound []MapStatus, to []Rehearsal) (added bool) {
+	setup, ok := audit.OfAgent(kernel, configured, bound)
+	if !ok {
+		return false
+	}
+	list, _ := audit.Run(ctx, setup) // without the privilege, there is nothing to add
+	return rehearsal.AddFindings(to, list.OfKind(finding.UnnamedAllocator), setup.Configs)
+}

@@ -103,7 +103,7 @@ func (n *owner) reload(ctx context.Context, c Config, maps option.Set) error {
 		n.loop.Go(func() {
 			ctx, cancel := n.loop.WithTimeout(ctx, time.Minute)
 			defer cancel()
-			_, _ = n.readUses(ctx)
+			n.auditUnshared(ctx)
 		})
 	}
 	return nil

@@ -10,7 +10,8 @@ import (
 const module = "github.com/mapgossip/mapgossip"
 
 // bans are the imports that are not allowed, each with the reason. A package is
-// given by its path in the module, an import by a prefix of its path.
+// given by its path in the module, an import by a prefix of its path. A ban also
+// holds for the packages below, unless the path ends in "/.".
 var bans = []struct {
 	in      string
 	imports string
@@ -33,7 +34,7 @@ var bans = []struct {
 	{"node/reconcile", "context", nil, "reconcile never waits"},
 	{"node/schema", module, []string{module + "/internal/schema", module + "/internal/advisor/sample"}, "node/schema only hands on released names"},
 	{"internal/schema", module, []string{module + "/mapwatch/layout"}, "schema translates bytes: it knows their types, and neither programs, maps nor entries"},
-	{"internal/advisor", module + "/gossip", nil, "the advisor reads this host, and is handed what it needs of members"},
+	{"internal/advisor/.", module + "/gossip", nil, "the advisor reads this host, and is handed what it needs of members"},
 	{"internal/advisor/sample", module, []string{module + "/internal/schema", module + "/mapwatch"}, "sample infers from what it is given: it knows fields, and mapwatch's plain types"},
 	{"internal/advisor/sample", "os", nil, "sample has no file"},
 	{"internal/advisor/sample", "sync", nil, "sample has no goroutine"},
@@ -60,6 +61,12 @@ var bans = []struct {
 	{"internal/clock", module, nil, "clock compares the readings that it is given"},
 	{"internal/keytext", module, []string{module + "/mapwatch"}, "keytext knows shapes and types, and opens no map"},
 	{"internal/metrics", module, []string{module + "/internal/status", module + "/node/reconcile"}, "metrics renders one observation, and queries nothing else"},
+	{"internal/advisor/rehearsal", module + "/node", nil, "a rehearsal sees the replicator only through its View"},
+	{"internal/advisor/audit", module + "/gossip", nil, "an audit is about one host, and knows no members"},
+	{"internal/phrase", module, nil, "phrase formats plain values"},
+	{"internal/status", module, []string{module + "/gossip", module + "/internal/option", module + "/node/reconcile"}, "status is plain data"},
+	{"internal/finding", module, []string{module + "/gossip", module + "/internal/phrase", module + "/internal/status", module + "/mapwatch"}, "finding judges the facts that it is given, and queries nothing"},
+	{"internal/finding", "context", nil, "finding never waits"},
 	{"internal/throttle", module, nil, "a throttle knows durations only"},
 	{"gossip", "github.com/cilium/ebpf", nil, "only mapwatch makes bpf(2) calls"},
 	{"node", "github.com/cilium/ebpf", nil, "only mapwatch makes bpf(2) calls"},
@@ -101,7 +108,7 @@ func TestArrows(t *testing.T) {
 				t.Errorf("%s imports %s: nothing depends on tests or programs", fields[0], imported)
 			}
 			for _, ban := range bans {
-				below := path == ban.in || strings.HasPrefix(path, ban.in+"/")
+				below := path == strings.TrimSuffix(ban.in, "/.") || strings.HasPrefix(path, ban.in+"/")
 				if below && within(imported, ban.imports) && !slices.ContainsFunc(ban.except, func(e string) bool { return within(imported, e) }) {
 					t.Errorf("%s imports %s: %s", fields[0], imported, ban.why)
 				}

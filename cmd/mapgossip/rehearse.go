@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/advisor/audit"
+	"github.com/mapgossip/mapgossip/internal/advisor/rehearsal"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -23,7 +25,7 @@ func runRehearse(ctx context.Context, c *call) error {
 	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("looking for the connections of the other hosts"))
 	a, err := c.agent.Rehearse(ctx, c.Arg(0))
 	if err == nil {
-		addUnnamedFree(ctx, c.agent, &a)
+		addAudit(ctx, c.agent, &a)
 	}
 	stop()
 	if err := show(c, a, err, func(r api.Rehearsals) { writeRehearsals(c.stdout, r.Hosts, c.palette) }); err != nil {
@@ -35,9 +37,9 @@ func runRehearse(ctx context.Context, c *call) error {
 	return nil
 }
 
-// addUnnamedFree adds what this process can tell from the code of programs. The agent may not read that. Without the privilege, or on
+// addAudit adds what this process can tell from the code of programs. The agent may not read that. Without the privilege, or on
 // another host, it adds nothing.
-func addUnnamedFree(ctx context.Context, agent api.Client, a *api.Answer[api.Rehearsals]) {
+func addAudit(ctx context.Context, agent api.Client, a *api.Answer[api.Rehearsals]) {
 	kernel, err := mapwatch.OpenHost()
 	if err != nil {
 		return
@@ -56,7 +58,12 @@ func addUnnamedFree(ctx context.Context, agent api.Client, a *api.Answer[api.Reh
 		}
 		configured = append(configured, m)
 	}
-	if node.AddUnnamedFree(ctx, kernel, configured, bound.Value.Maps, a.Value.Hosts) {
+	setup, ok := audit.OfAgent(kernel, configured, bound.Value.Maps)
+	if !ok {
+		return
+	}
+	findings, _ := audit.Run(ctx, setup)
+	if rehearsal.AddFindings(a.Value.Hosts, findings, setup.Configs) {
 		text, _ := json.MarshalIndent(a.Value, "", "  ") // it was JSON before
 		a.JSON = append(text, '\n')
 	}

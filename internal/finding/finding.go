@@ -1,6 +1,9 @@
 package finding
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // Finding is one fact about a host that an operator should know.
 type Finding struct {
@@ -113,8 +116,10 @@ func (l List) Verdict(s Severity) (ok bool, reasons []string) {
 // Lines returns each finding as String does.
 func (l List) Lines() []string { return l.each(Finding.String) }
 
-// Settings returns the Setting of each finding.
-func (l List) Settings() []string { return l.each(func(f Finding) string { return f.Setting }) }
+// Settings returns the settings of the findings in one line.
+func (l List) Settings() string {
+	return strings.Join(l.each(func(f Finding) string { return f.Setting }), ", ")
+}
 
 func (l List) each(text func(Finding) string) (texts []string) {
 	for _, f := range l {

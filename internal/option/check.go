@@ -300,20 +300,26 @@ func LinkFaults(maps []MapConfig) (faults []Fault) {
 	return faults
 }
 
+// Warning is something that the options of a map do and may not be meant to do.
+type Warning struct {
+	Map, Text string
+	Harmful   bool // it ends connections that the program would keep
+}
+
 // Warnings returns what valid maps do and may not be meant to do.
-func Warnings(maps []MapConfig) (warnings []string) {
+func Warnings(maps []MapConfig) (warnings []Warning) {
 	s := ParseAll(maps).withProfiles().Inherit()
 	for _, m := range s {
 		if m.Expire > 0 && !s.showsActivity(m) {
 			if evidence := s.ConnectionEvidence(&m, func(string) bool { return false }); evidence != "" {
-				warnings = append(warnings, fmt.Sprintf("map %s: %s", m.Name, ExpireRefused(&m, evidence)))
+				warnings = append(warnings, Warning{m.Name, ExpireRefused(&m, evidence), false})
 			}
 		}
 		switch {
 		case m.Timer > 0 && len(m.Links) > 0 && m.Expire == 0:
-			warnings = append(warnings, fmt.Sprintf("map %s: the timer of a connection that has moved ends only its element here, so what it keeps never ends, and its port is never free again: add expire=%s", m.Name, 2*m.Timer))
+			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("the timer of a connection that has moved ends only its element here, so what it keeps never ends, and its port is never free again: add expire=%s", 2*m.Timer), false})
 		case m.Expire > 0 && m.Expire < m.Timer:
-			warnings = append(warnings, fmt.Sprintf("map %s: expire=%s is shorter than timer=%s, your program's longest idle time: write expire=%s, or a shorter timer", m.Name, m.Expire, m.Timer, 2*m.Timer))
+			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("expire=%s is shorter than timer=%s, your program's longest idle time: write expire=%s, or a shorter timer", m.Expire, m.Timer, 2*m.Timer), true})
 		}
 	}
 	return warnings

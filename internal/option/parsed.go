@@ -76,6 +76,9 @@ func (p *Parsed) KeepsMap(name string) bool {
 // HasFields reports whether the option Fields is set.
 func (p *Parsed) HasFields() bool { return p.Fields != "" }
 
+// AdoptsTimers reports whether the option Timer is set.
+func (p *Parsed) AdoptsTimers() bool { return p.Timer != 0 }
+
 // NeedsSchema reports whether the agent must know what is inside the elements: their fields, or their bpf_timer.
 func (p *Parsed) NeedsSchema() bool { return p.HasFields() || p.Timer != 0 }
 

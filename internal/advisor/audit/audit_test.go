@@ -1,0 +1,158 @@
+package audit
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+const dir = "/sys/fs/bpf/nat/"
+
+// agent is a kernel with the map flows, and what an agent says of that map.
+type agent struct {
+	*fake.Kernel
+	flows      *fake.Map
+	configured []option.MapConfig
+	maps       []status.MapStatus
+	usesErr    error
+}
+
+func newAgent(mapType string) *agent {
+	a := &agent{Kernel: fake.NewKernel(nil), configured: []option.MapConfig{{Name: "flows", Target: dir + "flows"}}}
+	a.flows = a.AddMap(mapwatch.Shape{Target: dir + "flows", Type: mapType})
+	a.maps = []status.MapStatus{{Name: "flows", Target: dir + "flows", ID: a.flows.Shape().ID, Bound: true}}
+	return a
+}
+
+// Open knows the second map by its ID as well.
+func (a *agent) Open(target string) (mapwatch.Map, error) {
+	return a.Kernel.Open(strings.Replace(target, "id:2", dir+"reverse", 1))
+}
+
+func (a *agent) Uses(ctx context.Context, ids []uint32) ([]code.Use, error) {
+	if a.usesErr != nil {
+		return nil, a.usesErr
+	}
+	return a.Kernel.Uses(ctx, ids)
+}
+
+// addReverse adds a map that programs fill from flows.
+func (a *agent) addReverse() {
+	inserts := code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}
+	a.flows.SetUses(inserts)
+	a.AddMap(mapwatch.Shape{Target: dir + "reverse"}).SetUses(inserts, use(code.Reads),
+		code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Copies, From: code.Member{Map: a.flows.Shape().ID, Bytes: 4}})
+}
+
+// addCounter adds a port counter.
+func (a *agent) addCounter() {
+	a.flows.SetUses(use(code.Reads))
+	a.AddMap(mapwatch.Shape{Target: dir + "next", Type: mapwatch.TypeArray, ValueBytes: 4, MaxEntries: 1}).
+		SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.GoesRound, First: 1024, Last: 65535})
+}
+
+func (a *agent) audit(t *testing.T) (finding.List, error) {
+	t.Helper()
+	setup, ok := OfAgent(a, a.configured, a.maps)
+	if !ok {
+		t.Fatal("the kernel is not taken for the agent's")
+	}
+	return Run(t.Context(), setup)
+}
+
+func use(does code.Doing) code.Use {
+	return code.Use{Member: code.Member{Bytes: 8}, Does: does, Unit: code.Unit{By: 1}}
+}
+
+// TestRun: each difference is one finding, and a configuration that covers it has none.
+func TestRun(t *testing.T) {
+	clock := func(a *agent) { a.flows.SetUses(use(code.StoresClock), use(code.ComparesClock)) }
+	timer := func(a *agent) {
+		a.flows.SetLayouts(layout.Layout{}, layout.Layout{Kind: layout.Kernel, Type: "struct bpf_timer", Bytes: 8})
+	}
+	for name, test := range map[string]struct {
+		mapType  string
+		program  func(*agent)
+		options  option.MapOptions
+		pattern  bool
+		kind     finding.Kind // 0: there is no finding
+		severity finding.Severity
+		says     string
+	}{
+		"a time":                     {program: clock, kind: finding.MissingField, severity: finding.Harmful, says: "no field there: add value[0:8]: time"},
+		"a time with a field":        {program: clock, options: option.MapOptions{Fields: "value[0:8]: time"}},
+		"a time with a field of all": {program: clock, options: option.MapOptions{Fields: "value[0:8]: time"}, pattern: true},
+		"a time that is only stored": {program: func(a *agent) { a.flows.SetUses(use(code.StoresClock)) }, kind: finding.MissingField, severity: finding.Suspect},
+		"a duration": {program: func(a *agent) { a.flows.SetUses(use(code.IsDuration)) }, options: option.MapOptions{Fields: "value[0:8]: time"},
+			kind: finding.WrongField, severity: finding.Harmful, says: "remove that field"},
+		"a timer":                 {program: timer, kind: finding.MissingTimer, severity: finding.Suspect, says: "ends none: add timer"},
+		"a timer in an array":     {program: timer, mapType: mapwatch.TypeArray, kind: finding.MissingTimer},
+		"a timer with the option": {program: timer, options: option.MapOptions{Timer: time.Hour}},
+		"a second table":          {program: (*agent).addReverse, kind: finding.UnsharedMap, severity: finding.Harmful, says: "map reverse (" + dir + "reverse) has state"},
+		"an excluded table":       {program: (*agent).addReverse, options: option.MapOptions{Exclude: "reverse"}, pattern: true},
+		"a port counter":          {program: (*agent).addCounter, kind: finding.UnnamedAllocator, severity: finding.Harmful, says: "up in " + dir + "next, and no map names it in free: "},
+		"a named port counter":    {program: (*agent).addCounter, options: option.MapOptions{Free: dir + "next=key[0:4] from 1024 to 65535"}},
+		"no program":              {program: func(a *agent) { a.Unload(dir + "flows") }, kind: finding.UnusedMap},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := newAgent(test.mapType)
+			if test.pattern {
+				a.configured[0] = option.MapConfig{Target: dir + "*"}
+			}
+			a.configured[0].MapOptions = test.options
+			test.program(a)
+			list, err := a.audit(t)
+			if err != nil || len(list) != min(1, int(test.kind)) {
+				t.Fatalf("%+v, %v", list, err)
+			}
+			for _, f := range list {
+				if f.Kind != test.kind || f.Severity != test.severity || !strings.Contains(f.String(), test.says) {
+					t.Errorf("%+v: %s", f, f)
+				}
+			}
+		})
+	}
+}
+
+// TestRunWithoutPrivilege: it is still known which maps no program uses.
+func TestRunWithoutPrivilege(t *testing.T) {
+	a := newAgent("")
+	a.flows.SetUses(use(code.StoresClock))
+	a.usesErr = mapwatch.ErrPermission
+	a.Unload(dir + "flows")
+	if list, err := a.audit(t); !errors.Is(err, mapwatch.ErrPermission) || len(list) != 1 || list[0].Kind != finding.UnusedMap {
+		t.Errorf("%+v, %v", list, err)
+	}
+}
+
+// TestOfAgentElsewhere: a kernel that has another map at the target is that of another host.
+func TestOfAgentElsewhere(t *testing.T) {
+	a := newAgent("")
+	a.maps[0].ID++
+	if _, ok := OfAgent(a, a.configured, a.maps); ok {
+		t.Error("the kernel is taken for the agent's")
+	}
+}
+
+// TestOptions: of the warnings about expire, only the one that ends connections is harmful.
+func TestOptions(t *testing.T) {
+	list := Options([]option.MapConfig{
+		{Name: "early", Target: dir + "early", MapOptions: option.MapOptions{Timer: time.Hour, Expire: time.Minute}},
+		{Name: "never", Target: dir + "never", MapOptions: option.MapOptions{Timer: time.Hour, Keeps: "reverse=value"}},
+		{Name: "reverse", Target: dir + "reverse"}})
+	harmful := list.With(finding.Harmful | finding.Suspect).Lines()
+	if want := "map early: expire=1m0s is shorter than timer=1h0m0s, your program's longest idle time: write expire=2h0m0s, or a shorter timer"; len(list) != 2 || !slices.Equal(harmful, []string{want}) {
+		t.Errorf("%+v", list)
+	}
+}

@@ -1,0 +1,14 @@
+// Package audit compares the configuration with what the loaded programs do, and returns the differences as
+// findings: fields that are missing or wrong, maps with state that are not replicated, port allocators that no
+// map names, and replicated maps that no program uses.
+//
+// It is the only such comparison. agent --check prints its findings, a running agent keeps them for the
+// status, and a rehearsal takes them for obstacles. So these three cannot disagree about one program.
+//
+// An audit only reads, and does not use the event loop. Most findings need the code of the programs, which
+// takes privileges that an agent usually gives up. A command that has them audits for the agent, see OfAgent.
+//
+// Start at Run in audit.go. programs.go has the findings about which maps the programs use.
+//
+// HAZARD: the code cannot be read. Then Run returns an error, and the absence of findings proves nothing.
+package audit

@@ -1,0 +1,14 @@
+// Package rehearsal answers what would become of another host's connections if that host died now: whether
+// the programs of this host would find them.
+//
+// A rehearsal walks through the stores, looks each entry of the other host up in the kernel map of this host,
+// and follows the entry's links to other maps (the option keeps), so that a connection counts once. It queries
+// the other member for entries that have not arrived yet. Then it adds the findings of package audit, so that
+// it never says yes to a configuration in which --check finds a fault that costs connections.
+//
+// A rehearsal sees the replicator only through a View, and changes nothing. It reads in short iterations of
+// the event loop, so its result is no snapshot: an entry that changes meanwhile may count or not.
+//
+// Start at Run in rehearsal.go. walk.go counts connections, and obstacleTo there decides about one element.
+// late.go finds entries that are still to come, and obstacle.go has the texts.
+package rehearsal

@@ -1,0 +1,157 @@
+package rehearsal
+
+import (
+	"bytes"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/throttle"
+)
+
+const (
+	maxLate     = 64 << 10    // a rehearsal remembers so many late entries of a map, and only counts the rest
+	gracePeriod = time.Second // an entry that is in flight for longer is late
+)
+
+// lateEntries are the entries of one map that a member has written, and that have not arrived here.
+type lateEntries struct {
+	missing map[string]crdt.Entry // by key; zero once it is part of a counted connection
+	stale   map[string]crdt.Entry // by key; this member has an older version
+	more    int                   // missing ones beyond maxLate
+	oldest  int64                 // wall: when the first of them was written
+}
+
+// queryLate finds the late entries of each living member.
+func (r *run) queryLate(ctx context.Context) error {
+	for _, t := range r.tallies {
+		if t.State != gossip.StateAlive {
+			continue
+		}
+		for _, c := range r.order {
+			err := r.view.Differing(ctx, t.Host, c.Name, func(entries []crdt.Entry) error {
+				for chunk := range slices.Chunk(entries, chunkKeys) {
+					if err := r.readMap(ctx, c.Name, func(m *Map) { t.addLate(m, chunk) }); err != nil {
+						return err
+					}
+				}
+				return nil
+			})
+			if ctx.Err() != nil {
+				return context.Cause(ctx)
+			}
+			if err != nil { // if the replicator has stopped, the next read fails
+				t.note(cause{c.Name, KindBehind, err.Error()})
+			}
+		}
+	}
+	return nil
+}
+
+// lag reports whether e would win over what the store has for its key: over no live entry, or over an older one.
+func lag(s Store, e crdt.Entry) (missing, stale bool) {
+	slot, known := s.Find(e.Key)
+	if !known {
+		return true, false
+	}
+	have, _ := s.At(slot)
+	wins := e.Compare(have) > 0
+	return wins && have.Deleted, wins && !have.Deleted
+}
+
+func (t *tally) addLate(m *Map, entries []crdt.Entry) {
+	for _, e := range entries {
+		if e.Deleted || e.Version.Member != t.Host {
+			continue
+		}
+		missing, stale := lag(m.Store, e)
+		if !missing && !stale {
+			continue
+		}
+		late := t.late[m.Name]
+		if late == nil {
+			late = &lateEntries{missing: make(map[string]crdt.Entry), stale: make(map[string]crdt.Entry)}
+			t.late[m.Name] = late
+		}
+		e.Key, e.Value = bytes.Clone(e.Key), bytes.Clone(e.Value)
+		switch {
+		case len(late.missing)+len(late.stale) >= maxLate:
+			if missing {
+				late.more++
+			}
+		case missing:
+			late.missing[string(e.Key)] = e
+		default:
+			late.stale[string(e.Key)] = e
+		}
+	}
+}
+
+// awaitLate gives entries that are in flight the time to arrive.
+func (r *run) awaitLate(ctx context.Context) error {
+	for wait := gracePeriod / 64; wait < gracePeriod; wait *= 2 {
+		left := false
+		for _, t := range r.tallies {
+			for name, late := range t.late {
+				if err := r.readMap(ctx, name, late.removeArrived); err != nil {
+					return err
+				}
+				left = left || len(late.missing)+len(late.stale) > 0
+			}
+		}
+		if !left {
+			return nil
+		}
+		if err := throttle.Sleep(ctx, wait); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (l *lateEntries) removeArrived(m *Map) {
+	l.oldest = 0
+	for _, entries := range []map[string]crdt.Entry{l.missing, l.stale} {
+		for key, e := range entries {
+			if missing, stale := lag(m.Store, e); !missing && !stale {
+				delete(entries, key)
+			} else if at := writtenAt(e); l.oldest == 0 || at < l.oldest {
+				l.oldest = at
+			}
+		}
+	}
+}
+
+// writtenAt returns when an entry was written, or found by an agent (wall).
+func writtenAt(e crdt.Entry) int64 {
+	if at, found := e.Version.Time.FoundAt(); found {
+		return at
+	}
+	return e.Version.Time.Wall
+}
+
+// walkLate counts the connections that begin in a map with a late entry.
+func (r *run) walkLate(ctx context.Context, name string) error {
+	for _, t := range r.tallies {
+		late := t.late[name]
+		if late == nil {
+			continue
+		}
+		for keys := range slices.Chunk(slices.Collect(maps.Keys(late.missing)), chunkKeys) {
+			if err := r.readMap(ctx, name, func(m *Map) {
+				for _, key := range keys {
+					if e := late.missing[key]; e.Key != nil {
+						r.count(t, element{in: m, entry: e, late: true})
+					}
+				}
+			}); err != nil {
+				return err
+			}
+		}
+		t.add(cause{name, KindLate, ""}, late.more)
+	}
+	return nil
+}

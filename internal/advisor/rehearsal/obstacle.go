@@ -1,0 +1,217 @@
+package rehearsal
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// Obstacle is a reason why connections would not go on. The JSON names are a contract.
+type Obstacle struct {
+	Map  string `json:"map"`  // empty: it is about the whole host
+	Kind string `json:"kind"` // one of the Obstacle constants
+	Ends int    `json:"ends"` // connections that would end because of this. Each counts once. 0: not known, or it harms them later
+	Text string `json:"text"` // the cause, and the way out
+}
+
+// Kinds of obstacles. The values are a contract; more may come.
+const (
+	KindMap       = "map"       // this host lacks the map, or it has another layout
+	KindProgram   = "program"   // no program on this host uses the map
+	KindDirection = "direction" // the map never gets entries of other hosts
+	KindFrozen    = "frozen"    // likewise, because its loader has frozen it
+	KindStandby   = "standby"   // nothing would make this host take over
+	KindInterface = "interface" // this host lacks a network interface
+	KindRoom      = "room"      // the map is too small
+	KindRefused   = "refused"   // the kernel does not take the entries
+	KindRemoved   = "removed"   // something on this host has removed them
+	KindLate      = "late"      // they are not here yet
+	KindTime      = "time"      // the clocks of the two hosts differ, so times in the entries are over here
+	KindFields    = "fields"    // bytes of the map mean something else here
+	KindFree      = "free"      // new connections would get ports or the like that are in use
+	KindBehind    = "behind"    // the other host's latest changes may be missing
+	KindKeeps     = "keeps"     // the option keeps of the map leads nowhere
+	KindTimer     = "timer"     // values have a bpf_timer, and the map lacks the option timer
+	KindUnshared  = "unshared"  // programs keep state in a map that is not replicated
+	KindExpire    = "expire"    // the option expire ends connections that the program would keep
+	KindOther     = "other"     // a finding that has no kind of obstacle of its own
+)
+
+// cause is an Obstacle without its number and its text.
+type cause struct{ mapName, kind, detail string }
+
+// conclude adds what is known of each map as a whole, and puts the causes into words.
+func (r *run) conclude(t *tally) Rehearsal {
+	for name, entries := range t.unknown {
+		if !r.countedElsewhere(name) {
+			t.add(cause{name, KindMap, ""}, entries)
+		}
+	}
+	for _, c := range r.order {
+		if m := r.mapNamed(c.Name); m.Elements != nil {
+			r.noteMap(t, m)
+		}
+	}
+	t.Obstacles = make([]Obstacle, 0, len(t.ends))
+	for why, ends := range t.ends {
+		t.Obstacles = append(t.Obstacles, Obstacle{Map: why.mapName, Kind: why.kind, Ends: ends, Text: r.explain(t, why)})
+	}
+	addFindings(&t.Rehearsal, r.findings, r.host.Maps)
+	slices.SortFunc(t.Obstacles, func(a, b Obstacle) int {
+		return cmp.Or(cmp.Compare(b.Ends, a.Ends), strings.Compare(a.Map, b.Map), strings.Compare(a.Text, b.Text))
+	})
+	t.OK = len(t.Obstacles) == 0
+	return t.Rehearsal
+}
+
+// noteMap notes what harms the connections in a map, and ends none of them at once.
+func (r *run) noteMap(t *tally, m *Map) {
+	note := func(kind, detail string) { t.note(cause{m.Name, kind, detail}) }
+	if m.AllocatorFault != nil {
+		note(KindFree, m.AllocatorFault.Error())
+	}
+	if m.NeedsFields != "" {
+		note(KindFields, m.NeedsFields)
+	}
+	for i, link := range m.Compiled {
+		if link.Misfit != nil || r.dangling[linkID{m.Name, i}] >= sample.FewElements && !link.Resolved {
+			note(KindKeeps, link.Text)
+		}
+	}
+	if late := t.late[m.Name]; late != nil && len(late.stale) > 0 {
+		note(KindLate, fmt.Sprint(len(late.stale)))
+	}
+	if t.State != gossip.StateAlive {
+		return
+	}
+	// Entries that do not fit into the member's map are not the ones that its programs use.
+	if unsettled := t.member.Missing[m.Name].Waiting - t.member.Room[m.Name].Waiting; unsettled > 0 {
+		note(KindBehind, fmt.Sprintf("%d keys are in doubt there", unsettled))
+	}
+	if m.Direction != option.DirectionSend && t.member.Unbacked[m.Name] == gossip.UnbackedDeaf {
+		note(KindDirection, t.Host)
+	}
+}
+
+// AddFindings adds to each rehearsal an obstacle for each finding that can cost connections, unless the
+// rehearsal has that obstacle. configs has the targets of the maps. AddFindings reports whether it has added any.
+func AddFindings(to []Rehearsal, findings finding.List, configs option.Set) (added bool) {
+	for i := range to {
+		added = addFindings(&to[i], findings, configs) || added
+	}
+	return added
+}
+
+func addFindings(to *Rehearsal, findings finding.List, configs option.Set) (added bool) {
+	// Sampling and the code of programs can word the missing fields of one map differently.
+	sampled := make(map[string]bool)
+	for _, o := range to.Obstacles {
+		sampled[o.Map] = sampled[o.Map] || o.Kind == KindFields
+	}
+	findings = findings.With(finding.Harmful | finding.Suspect)
+	for _, f := range findings {
+		o := Obstacle{Map: f.Map, Text: f.String()}
+		switch f.Kind {
+		case finding.MissingField:
+			i := slices.IndexFunc(configs, func(c option.Parsed) bool { return c.Name == f.Map })
+			if sampled[f.Map] || i < 0 {
+				continue
+			}
+			fields := findings.OfMap(f.Map).OfKind(finding.MissingField).Settings()
+			o.Kind, o.Text = KindFields, missingFields(configs[i].MapConfig, fields)
+		case finding.UnnamedAllocator:
+			o.Kind, o.Text = KindFree, fmt.Sprintf("%s. Add %s to the map that has an element for each port (docs/free-ports.md)", f.Evidence, f.Setting)
+		case finding.WrongField:
+			o.Kind = KindFields
+		case finding.MissingTimer:
+			o.Kind = KindTimer
+		case finding.UnsharedMap:
+			o.Kind = KindUnshared
+		case finding.Expiry:
+			o.Kind = KindExpire
+		default:
+			o.Kind = KindOther
+		}
+		if !slices.Contains(to.Obstacles, o) {
+			to.Obstacles, to.OK, added = append(to.Obstacles, o), false, true
+		}
+	}
+	return added
+}
+
+func missingFields(c option.MapConfig, fields string) string {
+	return fmt.Sprintf("map %s seems to have bytes that mean something else here: %s: add the option fields ('mapgossip suggest %s')", c.Name, fields, c.Target)
+}
+
+// explain says what the cause is, and how to remove it.
+func (r *run) explain(t *tally, why cause) string {
+	here, m := r.host.Node, r.mapNamed(why.mapName)
+	switch why.kind {
+	case KindMap:
+		if m.Target == "" {
+			return fmt.Sprintf("%s has no map %s: load your program, and add the map to the configuration", here, m.Name)
+		}
+		if _, err := r.host.Kernel.Describe(m.Target); errors.Is(err, mapwatch.ErrNotFound) {
+			return fmt.Sprintf("%s has no map at %s: load your program", here, m.Target)
+		}
+		return fmt.Sprintf("map %s cannot be used here: %v", m.Name, cmp.Or(m.Unusable, errors.New("it was bound only during the rehearsal")))
+	case KindProgram:
+		return fmt.Sprintf("no program on %s uses map %s: load yours", here, m.Name)
+	case KindDirection:
+		if why.detail != "" {
+			return fmt.Sprintf("no other host keeps what %s writes to map %s: use direction=both", t.Host, m.Name)
+		}
+		return fmt.Sprintf("map %s gets no entries of other hosts here: use direction=both", m.Name)
+	case KindFrozen:
+		return fmt.Sprintf("map %s takes no entries here, because its loader has frozen it: leave that out of the loader, or the map out of the configuration", m.Name)
+	case KindStandby:
+		return fmt.Sprintf("map %s is on standby, and nothing has given %s a role since it booted: let keepalived run 'mapgossip takeover' when the address moves", m.Name, here)
+	case KindInterface:
+		remedy := "" // the detail has it
+		if missing, is := strings.CutPrefix(why.detail, "this host has no interface "); is && !strings.Contains(missing, "; ") {
+			name, inKeys := strings.CutSuffix(missing, inKeys)
+			if remedy = ": create it, or give the one in its place this second name: ip link property add dev NAME altname " + name; inKeys {
+				remedy = ": create it, or rename the one in its place: ip link set dev NAME name " + name
+			}
+		}
+		return fmt.Sprintf("map %s: %s%s", m.Name, why.detail, remedy)
+	case KindRoom:
+		return fmt.Sprintf("map %s has no room for them: it holds %d elements here and %d on %s: make it larger", m.Name, m.Shape.MaxEntries, t.member.Room[m.Name].MaxEntries, t.Host)
+	case KindRefused:
+		return fmt.Sprintf("map %s does not take them: %s", m.Name, why.detail)
+	case KindRemoved:
+		if m.Deletes == option.DeletesNewest || m.Deletes == option.DeletesNone {
+			return fmt.Sprintf("map %s lacks them for a moment: a program on %s deleted them, probably as idle, and the agent writes them again; if only one host carries traffic, apply=takeover keeps them from that program", m.Name, here)
+		}
+		return fmt.Sprintf("map %s has lost them: something on %s removed them; 'mapgossip scan %s' writes them again", m.Name, here, m.Name)
+	case KindLate:
+		since := ""
+		if late := t.late[m.Name]; late != nil && late.oldest > 0 {
+			since = " since " + time.Unix(0, late.oldest).UTC().Format(time.RFC3339)
+		}
+		if why.detail != "" {
+			return fmt.Sprintf("%s entries of map %s are older here than on %s%s: 'mapgossip status' says why", why.detail, m.Name, t.Host, since)
+		}
+		return fmt.Sprintf("they are not in map %s here yet%s: 'mapgossip status' says why", m.Name, since)
+	case KindTime:
+		return fmt.Sprintf("times in map %s are over here: the clock of %s is %v ahead of that of %s: set both (NTP)", m.Name, here, -t.member.ClockOffset.Round(time.Second), t.Host)
+	case KindFields:
+		return missingFields(m.MapConfig, why.detail)
+	case KindFree:
+		return fmt.Sprintf("new connections may get what those in map %s use: %s", m.Name, why.detail)
+	case KindBehind:
+		return fmt.Sprintf("the latest changes of %s to map %s may be missing here: %s", t.Host, m.Name, why.detail)
+	case KindKeeps:
+		return fmt.Sprintf("no element of map %s leads to another one by keeps=%s, so connections in use can lose a part: correct it", m.Name, why.detail)
+	}
+	return why.detail
+}

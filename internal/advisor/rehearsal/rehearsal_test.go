@@ -1,0 +1,295 @@
+package rehearsal
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
+)
+
+var errStopped = errors.New("stopped")
+
+// fakeView is the host "here", which has a map "flows" with entries of the host "there".
+type fakeView struct {
+	host     Host
+	maps     map[string]*fakeMap
+	there    gossip.Member
+	lacks    []string                // maps that this host lacks
+	sizes    map[string]int          // of the maps of there
+	remote   map[string][]crdt.Entry // what Differing passes
+	queryErr error
+	findings finding.List
+
+	reads      int
+	maxLookups int         // in one Read
+	beforeRead func() bool // false: the replicator has stopped
+}
+
+// fakeMap has an element for each entry, but for the exceptions. Its links lead to the key that is in the value.
+type fakeMap struct {
+	Map
+	*crdt.Store
+	absent, pending, evicted, old, passed map[uint32]bool // by key
+	keyErr, valueErr                      error
+	lookups                               int
+}
+
+func id(key []byte) uint32 { return binary.BigEndian.Uint32(key) }
+
+func (m *fakeMap) IsOld(_ crdt.Slot, e crdt.Entry) bool { return m.old[id(e.Key)] }
+func (m *fakeMap) Has(e crdt.Entry) bool                { m.lookups++; return !m.absent[id(e.Key)] }
+func (m *fakeMap) Translate(crdt.Entry) (_, _ error)    { return m.keyErr, m.valueErr }
+func (m *fakeMap) Refer(_ int, e crdt.Entry) ([]byte, bool) {
+	return e.Value, m.Compiled[0].Misfit == nil
+}
+func (m *fakeMap) PassedWithin(e crdt.Entry, _ time.Duration) bool { return m.passed[id(e.Key)] }
+func (m *fakeMap) Lacks(slot crdt.Slot) (pending, evicted bool) {
+	e, _ := m.At(slot)
+	return m.pending[id(e.Key)], m.evicted[id(e.Key)]
+}
+
+func (v *fakeView) Host(context.Context) (Host, error)          { return v.host, nil }
+func (v *fakeView) Audit(context.Context) (finding.List, error) { return v.findings, nil }
+func (v *fakeView) Members() []gossip.Member {
+	return []gossip.Member{{Node: "here", Self: true, Lacks: v.lacks}, v.there}
+}
+
+func (v *fakeView) Sizes(context.Context) map[string]map[string]int {
+	return map[string]map[string]int{"there": v.sizes}
+}
+
+func (v *fakeView) Differing(_ context.Context, _, name string, each func([]crdt.Entry) error) error {
+	return errors.Join(v.queryErr, each(v.remote[name]))
+}
+
+func (v *fakeView) Read(_ context.Context, f func(func(string) *Map)) error {
+	if v.reads++; v.beforeRead != nil && !v.beforeRead() {
+		return errStopped
+	}
+	f(func(name string) *Map {
+		if m := v.maps[name]; m != nil {
+			state := m.Map
+			return &state
+		}
+		return &Map{Parsed: option.Parse(option.MapConfig{Name: name}), Unusable: mapwatch.ErrNotFound}
+	})
+	for _, m := range v.maps {
+		v.maxLookups, m.lookups = max(v.maxLookups, m.lookups), 0
+	}
+	return nil
+}
+
+func entry(member string, key uint32, wall int64) crdt.Entry {
+	b := binary.BigEndian.AppendUint32(nil, key)
+	return crdt.Entry{Key: b, Value: b, Version: crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: member}}
+}
+
+func (m *fakeMap) merge(t *testing.T, e crdt.Entry) {
+	t.Helper()
+	if _, _, err := m.Merge(e); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// add adds a map with so many entries of there, whose elements keep those of another map unless keeps is "".
+func (v *fakeView) add(t *testing.T, name string, entries uint32, keeps string) *fakeMap {
+	c := option.MapConfig{Name: name, Target: "/sys/fs/bpf/" + name}
+	m := &fakeMap{Store: crdt.NewStore(4, 4)}
+	if keeps != "" {
+		c.Keeps = keeps + "=value"
+		m.Compiled = []Link{{Text: c.Keeps, To: keeps}}
+	}
+	m.Parsed, m.Map.Store, m.Elements, m.Shape.MaxEntries = option.Parse(c), m, m, 1<<20
+	for key := range entries {
+		m.merge(t, entry("there", key, 1))
+	}
+	v.maps[name], v.host.Maps = m, append(v.host.Maps, m.Parsed)
+	return m
+}
+
+func newView() *fakeView {
+	return &fakeView{host: Host{Node: "here", HasRole: true, Kernel: fake.NewKernel(nil)}, maps: make(map[string]*fakeMap),
+		there: gossip.Member{Node: "there", State: gossip.StateAlive}}
+}
+
+// summary runs a rehearsal, and returns a text such as "7 of 10 entries; 3 room flows".
+func (v *fakeView) summary(t *testing.T) (string, Rehearsal) {
+	t.Helper()
+	all, err := Run(t.Context(), v, []gossip.Member{v.there})
+	if err != nil || len(all) != 1 {
+		t.Fatalf("%+v, %v", all, err)
+	}
+	r := all[0]
+	text, ends := fmt.Sprintf("%d of %d %s", r.GoOn, r.Total, r.Counted), 0
+	if r.Takeover {
+		text += " after a takeover"
+	}
+	for _, o := range r.Obstacles {
+		text, ends = text+strings.TrimRight(fmt.Sprintf("; %d %s %s", o.Ends, o.Kind, o.Map), " "), ends+o.Ends
+	}
+	if r.GoOn+ends != r.Total || r.OK != (len(r.Obstacles) == 0) {
+		t.Errorf("the numbers do not add up: %+v", r)
+	}
+	return text, r
+}
+
+func keys(ids ...uint32) map[uint32]bool {
+	set := make(map[uint32]bool)
+	for _, id := range ids {
+		set[id] = true
+	}
+	return set
+}
+
+// TestObstacles: each state of a map has its obstacle, with the number of entries that it ends, and a remedy.
+func TestObstacles(t *testing.T) {
+	noInterface := errors.New("this host has no interface wan0: the entry waits for it")
+	for _, test := range []struct {
+		want, says string
+		change     func(v *fakeView, m *fakeMap)
+	}{
+		{"10 of 10 entries", "", func(*fakeView, *fakeMap) {}},
+		{"8 of 8 entries", "", func(_ *fakeView, m *fakeMap) { m.old, m.absent = keys(1, 2), keys(1, 2) }},
+		{"9 of 9 entries", "", func(_ *fakeView, m *fakeMap) { m.merge(t, entry("third", 1, 2)) }},
+		{"0 of 10 entries; 10 map flows", "here has no map at /sys/fs/bpf/flows", func(_ *fakeView, m *fakeMap) { m.Elements, m.Unusable = nil, mapwatch.ErrGone }},
+		{"10 of 17 entries; 7 map acl", "add the map to the configuration", func(v *fakeView, _ *fakeMap) {
+			v.lacks, v.sizes = []string{"acl"}, map[string]int{"acl": 7, "flows": 10}
+		}},
+		{"0 of 10 entries; 10 program flows", "no program on here uses", func(v *fakeView, _ *fakeMap) { v.findings = finding.List{{Map: "flows", Kind: finding.UnusedMap}} }},
+		{"0 of 10 entries; 10 direction flows", "gets no entries", func(_ *fakeView, m *fakeMap) { m.Direction = option.DirectionSend }},
+		{"10 of 10 entries; 0 direction flows", "no other host keeps", func(v *fakeView, _ *fakeMap) { v.there.Unbacked = map[string]string{"flows": gossip.UnbackedDeaf} }},
+		{"0 of 10 entries; 10 frozen flows", "frozen", func(_ *fakeView, m *fakeMap) { m.Frozen = true }},
+		{"0 of 10 entries; 10 interface flows", "altname wan0", func(_ *fakeView, m *fakeMap) { m.valueErr = noInterface }},
+		{"0 of 10 entries; 10 interface flows", "NAME name wan0", func(_ *fakeView, m *fakeMap) { m.keyErr = noInterface }},
+		{"9 of 10 entries; 1 time flows", "is 5s ahead", func(v *fakeView, m *fakeMap) { v.there.ClockOffset, m.passed = -5*time.Second, keys(1) }},
+		{"10 of 10 entries", "", func(v *fakeView, m *fakeMap) { v.there.ClockOffset, m.passed = 5*time.Second, keys(1) }},
+		{"0 of 10 entries; 10 standby flows", "keepalived", func(v *fakeView, m *fakeMap) { m.Standby, v.host.HasRole = true, false }},
+		{"10 of 10 entries after a takeover", "", func(_ *fakeView, m *fakeMap) { m.Standby, m.absent = true, keys(1) }},
+		{"8 of 10 entries after a takeover; 2 room flows", "holds 8 elements", func(_ *fakeView, m *fakeMap) {
+			m.Standby, m.absent, m.Shape.MaxEntries = true, keys(1, 2, 3), 8
+		}},
+		{"9 of 10 entries; 1 room flows", "larger", func(_ *fakeView, m *fakeMap) { m.absent, m.evicted = keys(1), keys(1) }},
+		{"9 of 10 entries; 1 room flows", "larger", func(_ *fakeView, m *fakeMap) { m.pending, m.Refusal = keys(1), mapwatch.ErrFull }},
+		{"9 of 10 entries; 1 refused flows", "no memory", func(_ *fakeView, m *fakeMap) { m.pending, m.Refusal = keys(1), errors.New("no memory") }},
+		{"9 of 10 entries; 1 late flows", "not in map flows here yet", func(_ *fakeView, m *fakeMap) { m.pending = keys(1) }},
+		{"9 of 10 entries; 1 removed flows", "mapgossip scan flows", func(_ *fakeView, m *fakeMap) { m.absent = keys(1) }},
+		{"10 of 11 entries; 1 late flows; 0 late flows", "since 1970-01-01T00:00:02Z", func(v *fakeView, _ *fakeMap) {
+			v.remote = map[string][]crdt.Entry{"flows": {entry("there", 0, 1), entry("there", 1, 2e9), entry("there", 10, 3e9), entry("third", 11, 1)}}
+		}},
+		{"10 of 10 entries; 0 behind flows", "timeout", func(v *fakeView, _ *fakeMap) { v.queryErr = errors.New("timeout") }},
+		{"10 of 10 entries", "", func(v *fakeView, _ *fakeMap) { v.queryErr, v.there.State = errors.New("timeout"), gossip.StateDead }},
+		{"10 of 10 entries; 0 behind flows", "2 keys are in doubt", func(v *fakeView, _ *fakeMap) {
+			v.there.Missing, v.there.Room = map[string]gossip.Missing{"flows": {Waiting: 5}}, map[string]gossip.Room{"flows": {Waiting: 3}}
+		}},
+		{"10 of 10 entries; 0 free flows", "no queue", func(_ *fakeView, m *fakeMap) { m.AllocatorFault = errors.New("no queue") }},
+		{"10 of 10 entries; 0 fields flows", "value: time", func(_ *fakeView, m *fakeMap) { m.NeedsFields = "value: time" }},
+	} {
+		t.Run(test.want, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				v := newView()
+				test.change(v, v.add(t, "flows", 10, ""))
+				if got, r := v.summary(t); got != test.want || test.says != "" && !strings.Contains(r.Obstacles[0].Text, test.says) {
+					t.Errorf("got %s; want %q in the first of %+v", got, test.says, r.Obstacles)
+				}
+			})
+		})
+	}
+}
+
+// TestLinks: the elements of a connection count once, in any order of the maps, and it ends with any of them.
+func TestLinks(t *testing.T) {
+	for want, build := range map[string]func(v *fakeView){
+		"5 of 5 connections": func(v *fakeView) { v.add(t, "reverse", 5, ""); v.add(t, "flows", 5, "reverse") },
+		"4 of 4 connections": func(v *fakeView) { v.add(t, "reverse", 4, "flows"); v.add(t, "flows", 4, "reverse") },
+		"7 of 7 connections and other entries": func(v *fakeView) {
+			v.add(t, "flows", 5, "reverse")
+			v.add(t, "reverse", 5, "")
+			v.add(t, "acl", 2, "")
+		},
+		"4 of 5 connections; 1 removed reverse": func(v *fakeView) { v.add(t, "flows", 5, "reverse"); v.add(t, "reverse", 5, "").absent = keys(3) },
+		"0 of 5 connections; 5 map reverse":     func(v *fakeView) { v.add(t, "flows", 5, "reverse") },
+		"5 of 5 connections; 0 keeps flows":     func(v *fakeView) { v.add(t, "flows", 5, "reverse"); v.add(t, "reverse", 0, "") },
+		"4 of 5 connections; 1 late reverse": func(v *fakeView) {
+			v.add(t, "flows", 5, "reverse")
+			v.add(t, "reverse", 4, "")
+			v.remote = map[string][]crdt.Entry{"reverse": {entry("there", 4, 1)}}
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			v := newView()
+			build(v)
+			if got, _ := v.summary(t); got != want {
+				t.Errorf("got %s, want %s", got, want)
+			}
+		})
+	}
+}
+
+// TestEntryInFlight: an entry that arrives within the grace period is not late.
+func TestEntryInFlight(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v, began := newView(), time.Now()
+		m := v.add(t, "flows", 1, "")
+		v.remote = map[string][]crdt.Entry{"flows": {entry("there", 1, 1)}}
+		v.beforeRead = func() bool {
+			if time.Since(began) > gracePeriod/4 {
+				m.merge(t, entry("there", 1, 1))
+			}
+			return true
+		}
+		if got, _ := v.summary(t); got != "2 of 2 entries" {
+			t.Error(got)
+		}
+	})
+}
+
+// TestShortReads: no iteration of the event loop looks up more than a chunk. Run fails wherever the replicator
+// stops, and ends wherever a reload removes the map.
+func TestShortReads(t *testing.T) {
+	v := newView()
+	m := v.add(t, "flows", 3*chunkSlots, "")
+	if _, r := v.summary(t); r.GoOn != 3*chunkSlots || v.maxLookups > chunkKeys {
+		t.Errorf("%d lookups at once: %+v", v.maxLookups, r)
+	}
+	for last := range v.reads {
+		v.reads, v.maps["flows"], v.beforeRead = 0, m, func() bool { return v.reads <= last }
+		if _, err := Run(t.Context(), v, []gossip.Member{v.there}); !errors.Is(err, errStopped) {
+			t.Errorf("stopped after %d reads: %v", last, err)
+		}
+		v.reads, v.beforeRead = 0, func() bool {
+			if v.reads > last {
+				delete(v.maps, "flows")
+			}
+			return v.reads < 100
+		}
+		v.summary(t)
+	}
+}
+
+// TestSelect: of several runs of a member, the living one counts. One that left for good counts only by name.
+func TestSelect(t *testing.T) {
+	members := []gossip.Member{{Node: "here", Self: true, State: gossip.StateAlive}, {Node: "c", State: gossip.StateLeft},
+		{Node: "b", State: gossip.StateDead, Absent: true}, {Node: "b", State: gossip.StateAlive}, {Node: "b", State: gossip.StateSuspect},
+		{Node: "a", State: gossip.StateDead, Absent: true}}
+	for name, want := range map[string]string{"": "a dead; b alive; ", "c": "c left; ", "d": "unknown member: the others are a, b", "here": "that is this host"} {
+		selected, err := Select(members, "here", name)
+		got := ""
+		for _, m := range selected {
+			got += m.Node + " " + m.State + "; "
+		}
+		if err == nil && got != want || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %q, %v; want %q", name, got, err, want)
+		}
+	}
+}

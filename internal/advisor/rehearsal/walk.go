@@ -1,0 +1,255 @@
+package rehearsal
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+const (
+	// One iteration of the event loop reads at most so many slots, and looks up about so many keys.
+	chunkSlots = 4096
+	chunkKeys  = 1024
+
+	// A connection has one to three elements. Longer chains of links are cut here.
+	maxElements = 8
+)
+
+// element is a part of a connection.
+type element struct {
+	in    *Map
+	slot  crdt.Slot
+	entry crdt.Entry
+	late  bool // the entry has not arrived yet, and has no slot
+}
+
+func (e element) same(o element) bool {
+	return e.in == o.in && e.late == o.late && (e.late && bytes.Equal(e.entry.Key, o.entry.Key) || !e.late && e.slot == o.slot)
+}
+
+// linkID is an index in Map.Compiled.
+type linkID struct {
+	mapName string
+	index   int
+}
+
+// measureOverflow finds out how many entries do not fit into each map on standby. Entries that this host
+// could not write in any case need no capacity.
+func (r *run) measureOverflow(ctx context.Context) error {
+	for _, c := range r.order {
+		needed := 0
+		for next, more := crdt.Slot(0), true; more; {
+			more = false
+			if err := r.readMap(ctx, c.Name, func(m *Map) {
+				if entries, _ := m.Store.Len(); !m.Standby || m.Elements == nil || entries <= m.Shape.MaxEntries {
+					return
+				}
+				for end := min(m.Store.Slots(), next+chunkSlots); next < end; next++ {
+					if e, known := m.Store.At(next); known && !e.Deleted && missingInterface(m, e) == "" {
+						needed++
+					}
+				}
+				more = next < m.Store.Slots()
+				if m.Shape.Evicts() { // the other entries are old
+					needed = min(needed, m.Capacity)
+				}
+				r.overflow[c.Name] = max(0, needed-m.Shape.MaxEntries)
+			}); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// walk counts the connections that begin in each map.
+func (r *run) walk(ctx context.Context) error {
+	for _, c := range r.order {
+		var next, end crdt.Slot
+		for begun := false; !begun || next < end; begun = true {
+			if err := r.read(ctx, func() {
+				m := r.mapNamed(c.Name)
+				if m.Store == nil { // also if a reload has removed the map meanwhile
+					end = 0
+					return
+				}
+				if !begun && !r.countedElsewhere(c.Name) {
+					end = m.Store.Slots()
+				}
+				next = r.walkChunk(m, next, end)
+			}); err != nil {
+				return err
+			}
+		}
+		if err := r.walkLate(ctx, c.Name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// countedElsewhere reports whether the connections of a map count with those of an earlier map that refers
+// to it. That is so if one of the two is missing: otherwise count finds out which elements belong together.
+func (r *run) countedElsewhere(name string) bool {
+	for _, from := range r.order {
+		if from.Name == name {
+			break
+		}
+		if from.KeepsMap(name) && (r.mapNamed(from.Name).Elements == nil || r.mapNamed(name).Store == nil) {
+			return true
+		}
+	}
+	return false
+}
+
+// walkChunk is one iteration of walk. It returns the slot at which to continue.
+func (r *run) walkChunk(m *Map, next, end crdt.Slot) crdt.Slot {
+	for end = min(end, next+chunkSlots); next < end && r.lookups < chunkKeys; next++ {
+		e, known := m.Store.At(next)
+		if !known || e.Deleted || m.Store.IsOld(next, e) {
+			continue
+		}
+		if t := r.tallies[e.Version.Member]; t != nil && !r.isCounted(m, next) {
+			r.count(t, element{in: m, slot: next, entry: e})
+		}
+	}
+	return next
+}
+
+func (r *run) isCounted(m *Map, slot crdt.Slot) bool {
+	bits := r.counted[m.Name]
+	return int(slot/64) < len(bits) && bits[slot/64]&(1<<(slot%64)) != 0
+}
+
+// setCounted notes that an element is part of a counted connection.
+func (r *run) setCounted(t *tally, e element) {
+	if e.late {
+		t.late[e.in.Name].missing[string(e.entry.Key)] = crdt.Entry{}
+		return
+	}
+	bits := r.counted[e.in.Name]
+	for int(e.slot/64) >= len(bits) {
+		bits = append(bits, 0)
+	}
+	bits[e.slot/64] |= 1 << (e.slot % 64)
+	r.counted[e.in.Name] = bits
+}
+
+// count counts the connection that begins with an element, under the first cause that would end it.
+func (r *run) count(t *tally, first element) {
+	r.path = append(r.path[:0], first)
+	var why cause
+	for i := 0; i < len(r.path); i++ {
+		r.setCounted(t, r.path[i])
+		if why.kind == "" {
+			why = r.obstacleTo(t, r.path[i])
+		}
+		if broken := r.follow(t, r.path[i]); why.kind == "" {
+			why = broken
+		}
+	}
+	t.add(why, 1)
+}
+
+// follow appends the elements to the path that from refers to. It returns a cause if their map is missing.
+func (r *run) follow(t *tally, from element) (broken cause) {
+	for i, link := range from.in.Compiled {
+		to := r.mapNamed(link.To)
+		if to.Elements == nil {
+			return cause{link.To, KindMap, ""}
+		}
+		key, fits := from.in.Elements.Refer(i, from.entry)
+		if !fits {
+			continue // see Link.Misfit
+		}
+		next := element{in: to}
+		var known bool
+		if next.slot, known = to.Store.Find(key); known {
+			next.entry, _ = to.Store.At(next.slot)
+		}
+		if late := t.late[to.Name]; (!known || next.entry.Deleted) && late != nil {
+			next.entry, next.late = late.missing[string(key)]
+			known = next.late && next.entry.Key != nil
+		}
+		switch id := (linkID{from.in.Name, i}); {
+		case known && !next.entry.Deleted:
+			r.dangling[id] = -1
+			if len(r.path) < maxElements && !slices.ContainsFunc(r.path, next.same) {
+				r.path = append(r.path, next)
+			}
+		case r.dangling[id] >= 0:
+			r.dangling[id]++
+		}
+	}
+	return cause{}
+}
+
+// obstacleTo returns why the programs of this host would not find an element, or a zero cause if they would.
+func (r *run) obstacleTo(t *tally, e element) cause {
+	m := e.in
+	switch {
+	case e.late:
+		return cause{m.Name, KindLate, ""}
+	case m.Unusable != nil:
+		return cause{m.Name, KindMap, ""}
+	case r.unused[m.Name]:
+		return cause{m.Name, KindProgram, ""}
+	case m.Direction == option.DirectionSend:
+		return cause{m.Name, KindDirection, ""}
+	case m.Frozen:
+		return cause{m.Name, KindFrozen, ""}
+	}
+	if why := missingInterface(m, e.entry); why != "" {
+		return cause{m.Name, KindInterface, why}
+	}
+	// A time can have passed by this host's clock, and not yet by the member's.
+	if ahead := -t.member.ClockOffset; ahead >= time.Second && m.Elements.PassedWithin(e.entry, ahead) {
+		return cause{m.Name, KindTime, ""}
+	}
+	r.lookups++
+	pending, evicted := m.Elements.Lacks(e.slot)
+	present := m.Elements.Has(e.entry)
+	full := cause{m.Name, KindRoom, ""}
+	switch {
+	case m.Standby && !r.host.HasRole:
+		return cause{m.Name, KindStandby, ""}
+	case m.Standby && !present && t.ends[full] < r.overflow[m.Name]:
+		return full
+	case m.Standby:
+		t.Takeover = t.Takeover || !present
+		return cause{}
+	case present && !pending:
+		return cause{}
+	case evicted, pending && errors.Is(m.Refusal, mapwatch.ErrFull):
+		return full
+	case pending && m.Refusal != nil:
+		return cause{m.Name, KindRefused, m.Refusal.Error()}
+	case pending:
+		return cause{m.Name, KindLate, ""}
+	}
+	return cause{m.Name, KindRemoved, ""}
+}
+
+// inKeys ends the result of missingInterface if an alternative name of an interface would not help.
+const inKeys = ", which is in keys"
+
+// missingInterface says which interface an entry names that this host lacks, or returns "".
+func missingInterface(m *Map, e crdt.Entry) string {
+	keyErr, valueErr := m.Elements.Translate(e)
+	if keyErr == nil && valueErr == nil {
+		return ""
+	}
+	why, waits := strings.CutSuffix(cmp.Or(keyErr, valueErr).Error(), ": the entry waits for it")
+	if waits && keyErr != nil {
+		why += inKeys
+	}
+	return why
+}

@@ -1,0 +1,100 @@
+package node
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+// standIn starts two hosts that are prepared alike. It returns the one that is to take over ten flows of n0.
+func standIn(t *testing.T, prepare func(*Config, *fake.Kernel, *fake.Map)) *rigNode {
+	r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+	for i := range 2 {
+		c, kernel, m := r.prepare(i, mapwatch.Shape{})
+		newFieldHost(&c, time.Hour, nil)
+		c.Maps[0].Fields = ""
+		prepare(&c, kernel, m)
+		r.start(c, kernel, m)
+	}
+	pass(5 * time.Second)
+	for i := range 10 {
+		r.nodes[0].write(t, i, i)
+	}
+	pass(time.Second)
+	return r.nodes[1]
+}
+
+// TestRehearseAgreesWithCheck: a fault that --check names, and that can cost connections, makes the rehearsal
+// say no. The probes do not change.
+func TestRehearseAgreesWithCheck(t *testing.T) {
+	inserts := code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}
+	timer := layout.Layout{Kind: layout.Kernel, Type: "struct bpf_timer", Bytes: 8}
+	for name, test := range map[string]struct {
+		options  MapOptions
+		value    layout.Layout
+		program  func(b *rigNode)
+		check    string // in a warning of --check
+		obstacle string
+	}{
+		"a time that only a daemon compares": {check: "add value[0:8]: time", obstacle: "0 fields flows",
+			program: func(b *rigNode) { b.m.SetUses(useOf(0, code.StoresClock)) }},
+		"an interface": {check: "add value[0:4]: interface", obstacle: "0 fields flows",
+			program: func(b *rigNode) { b.m.SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.StoresInterface}) }},
+		"a duration": {options: MapOptions{Fields: "value[0:8]: time"}, check: "as a duration", obstacle: "0 fields flows",
+			program: func(b *rigNode) { b.m.SetUses(useOf(0, code.IsDuration)) }},
+		"a bpf_timer": {value: timer, check: "add timer", obstacle: "0 timer flows"},
+		"another map with state": {check: "is not replicated", obstacle: "0 unshared reverse", program: func(b *rigNode) {
+			b.m.SetUses(inserts)
+			b.kernel.AddMap(mapwatch.Shape{Target: "id:2", Name: "reverse"}).SetUses(inserts, useOf(0, code.Reads),
+				code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Copies, From: code.Member{Map: b.m.Shape().ID, Bytes: 4}})
+		}},
+		"expire before the timer": {options: MapOptions{Deletes: DeletesNewest, Timer: time.Hour, Expire: time.Minute}, check: "is shorter than timer", obstacle: "0 expire flows"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := standIn(t, func(c *Config, _ *fake.Kernel, m *fake.Map) {
+					c.Maps[0].MapOptions = test.options
+					m.SetLayouts(layout.Layout{}, test.value)
+				})
+				if test.program != nil {
+					test.program(b)
+				}
+				var warnings []string
+				if err := b.call(t.Context(), func() { warnings, _ = b.Unsaid(t.Context()) }); err != nil {
+					t.Fatal(err)
+				}
+				if warnings = append(warnings, b.config.Warnings()...); len(warnings) != 1 || !strings.Contains(warnings[0], test.check) {
+					t.Fatalf("--check says %q", warnings)
+				}
+				wantRehearsal(t, b.rehearse(t, "n0"), "10 of 10 entries; "+test.obstacle)
+				if s, err := b.Status(t.Context()); err != nil || !s.Ready || !s.Healthy {
+					t.Errorf("%q, %v", slices.Concat(s.NotReady, s.Unhealthy), err)
+				}
+			})
+		})
+	}
+}
+
+// TestRehearseMisfit: keeps makes no keys of a map that came after the start. --check refuses that configuration.
+func TestRehearseMisfit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var kernels []*fake.Kernel
+		b := standIn(t, func(c *Config, kernel *fake.Kernel, _ *fake.Map) {
+			c.Maps[0].Keeps, kernels = "reverse=value[0:4]", append(kernels, kernel)
+			c.Maps = append(c.Maps, MapConfig{Name: "reverse", Target: reversePin})
+		})
+		for _, kernel := range kernels {
+			kernel.AddMap(mapwatch.Shape{Target: reversePin})
+		}
+		pass(5 * time.Second)
+		wantRehearsal(t, b.rehearse(t, "n0"), "10 of 10 connections; 0 keeps flows")
+	})
+}
