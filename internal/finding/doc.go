@@ -9,6 +9,7 @@
 //	status, the page, the metrics  these verdicts, and OutOfSync      the same, and Advice
 //	agent --check                  the kinds of package audit         Finding.String
 //	rehearse                       Harmful and Suspect                an obstacle for each
+//	suggest                        Question                           a comment for each
 //
 // So a new finding needs one place, and its severity says which verdicts it decides. Findings about programs
 // have no other severity than Harmful or Suspect: they change no probe.

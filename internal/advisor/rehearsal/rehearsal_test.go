@@ -293,3 +293,31 @@ func TestSelect(t *testing.T) {
 		}
 	}
 }
+
+// TestFindings: each finding that can cost connections is an obstacle, and the missing fields of a map are one.
+// A command that finds the same adds nothing.
+func TestFindings(t *testing.T) {
+	v := newView()
+	v.add(t, "flows", 10, "")
+	v.findings = finding.List{
+		{Map: "flows", Kind: finding.MissingField, Severity: finding.Harmful, Setting: "value.seen: time"},
+		{Map: "flows", Kind: finding.MissingField, Severity: finding.Suspect, Setting: "key.port: interface"},
+		{Map: "flows", Kind: finding.MissingTimer, Severity: finding.Suspect, Evidence: "timer"},
+		{Map: "flows", Kind: finding.Expiry, Evidence: "harmless"},
+		{Map: "reverse", Kind: finding.UnsharedMap, Severity: finding.Harmful, Evidence: "unshared"},
+		{Kind: finding.UnnamedAllocator, Severity: finding.Harmful, Evidence: "ports", Setting: "free: next=PORT"},
+	}
+	got, r := v.summary(t)
+	if want := "10 of 10 entries; 0 free; 0 fields flows; 0 timer flows; 0 unshared reverse"; got != want {
+		t.Fatalf("got %s, want %s", got, want)
+	}
+	if !strings.Contains(r.Obstacles[0].Text, "ports. Add free: next=PORT to") || !strings.Contains(r.Obstacles[1].Text, ": value.seen: time, key.port: interface: ") {
+		t.Errorf("%+v", r.Obstacles)
+	}
+	if hosts := []Rehearsal{r}; AddFindings(hosts, v.findings, v.host.Maps) {
+		t.Errorf("added twice: %+v", hosts)
+	}
+	if hosts := []Rehearsal{{OK: true}}; !AddFindings(hosts, v.findings, v.host.Maps) || hosts[0].OK || len(hosts[0].Obstacles) != 4 {
+		t.Errorf("%+v", hosts)
+	}
+}
