@@ -18,8 +18,9 @@ import (
 type slack struct{ ns atomic.Int64 }
 
 const (
-	// Above slowSlack, exchanges with the member wait for the worker of slow members. One stall does not lead there.
-	slowSlack = 4 * answerTimeout
+	// A member is slow if it had more than slowSlack when it was queried, and was late again. The slack alone
+	// does not show that: one stall raises it once for each query that was sent meanwhile.
+	slowSlack = 2 * answerTimeout
 	// maxSlack also bounds how long a slow member that has died is taken for suspect.
 	maxSlack = 2 * time.Minute
 )

@@ -154,3 +154,32 @@ func TestOverloadedMembersDelayNoHealing(t *testing.T) {
 		}
 	})
 }
+
+// All queries of one stall are answered late, and each answer raises the slack. The member is still not slow.
+func TestOneStallMakesNoSlowMember(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, b := amongOverloaded(t, w)
+		peers := a.roster.peers()
+		at := slices.IndexFunc(peers, func(p *peer) bool { return p.Node == "b" })
+		stalled := peers[at]
+		overloaded := slices.Delete(peers, at, at+1)
+		within(t, time.Hour, "the overloaded members are slow", func() bool {
+			return !slices.ContainsFunc(overloaded, func(p *peer) bool { return !p.slow.Load() })
+		})
+
+		w.net.Stall(b.addr)
+		var queries sync.WaitGroup
+		for range 5 { // at once: memberlist would give b up during a longer stall
+			queries.Go(func() { _, _, _ = a.antiEntropy.askDigests(t.Context(), stalled) })
+		}
+		queries.Wait()
+		for _, p := range overloaded {
+			p.requestExchange()
+		}
+		w.net.Resume(b.addr)
+		time.Sleep(time.Second)
+		a.fill("flows", 10, 1)
+		stalled.requestExchange()
+		within(t, time.Second, "b has what a has", same("flows", a, b))
+	})
+}

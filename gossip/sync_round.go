@@ -102,7 +102,7 @@ const (
 // queue is full, syncLoop comes back to it. A member takes one worker at most.
 func (p *peer) requestExchange() {
 	queue := p.rounds.soon
-	if p.slack.get() > slowSlack {
+	if p.slow.Load() {
 		queue = p.rounds.slow
 	}
 	p.mu.Lock()
@@ -309,11 +309,13 @@ func (ae *antiEntropy) askDigests(ctx context.Context, p *peer) (differ []string
 	if err := ae.sendState(p, mine); err != nil {
 		return nil, false, err
 	}
-	timeout := p.answerTimeout()
+	timeout, wasLate := p.answerTimeout(), p.slack.get() > slowSlack
 	sent := time.Now()
 	select {
 	case theirs := <-answer:
-		p.slack.follow(time.Since(sent))
+		took := time.Since(sent)
+		p.slack.follow(took)
+		p.slow.Store(wasLate && took > slowSlack)
 		ae.reports.noteKnows(p, changes)
 		differ, ours, err := ae.compareDigests(ctx, p, theirs, asked)
 		if err == nil {
@@ -326,6 +328,7 @@ func (ae *antiEntropy) askDigests(ctx context.Context, p *peer) (differ []string
 		}
 		return differ, theirs.Ready, err
 	case <-time.After(timeout):
+		p.slow.Store(wasLate)
 		return nil, false, fmt.Errorf("%w within %v", errNoDigests, timeout)
 	case <-ctx.Done():
 		return nil, false, ctx.Err()
