@@ -50,7 +50,7 @@ func (a *activity) findTimer(b *binding) {
 	if timed := err == nil && sample.HasTimer(value.Layout); timed != a.timed[b.Name] { // checkTarget has returned the error, if it matters
 		a.timed[b.Name] = timed
 		for _, b := range a.view.maps() {
-			b.SetOptions(a.rules(&b.Parsed))
+			b.state.SetOptions(a.rules(&b.Parsed))
 		}
 	}
 }
@@ -59,8 +59,8 @@ func (a *activity) findTimer(b *binding) {
 func (a *activity) changedBeside(b *binding) (latest *binding) {
 	at := int64(0)
 	for _, other := range a.view.maps() {
-		if other.Signs.Changed() > at && a.view.targets().AreBeside(&b.Parsed, &other.Parsed) {
-			latest, at = other, other.Signs.Changed()
+		if other.state.Signs.Changed() > at && a.view.targets().AreBeside(&b.Parsed, &other.Parsed) {
+			latest, at = other, other.state.Signs.Changed()
 		}
 	}
 	return latest
@@ -68,32 +68,32 @@ func (a *activity) changedBeside(b *binding) (latest *binding) {
 
 // updateBeside tells a map when the maps beside it last changed.
 func (a *activity) updateBeside(b *binding) {
-	if b.Expire == 0 || b.Signs.Last() != 0 {
+	if b.Expire == 0 || b.state.Signs.Last() != 0 {
 		return
 	}
 	at := int64(0)
 	if other := a.changedBeside(b); other != nil {
-		at = other.Signs.Changed()
+		at = other.state.Signs.Changed()
 	}
-	b.Signs.SetBeside(at)
-	b.Signs.SetUnlinked(b.Group == "" && !slices.ContainsFunc(a.view.maps(), func(other *binding) bool {
-		return (other.DeclaresActivity() || !other.Signs.WasUnused()) && a.view.targets().AreBeside(&b.Parsed, &other.Parsed)
+	b.state.Signs.SetBeside(at)
+	b.state.Signs.SetUnlinked(b.Group == "" && !slices.ContainsFunc(a.view.maps(), func(other *binding) bool {
+		return (other.DeclaresActivity() || !other.state.Signs.WasUnused()) && a.view.targets().AreBeside(&b.Parsed, &other.Parsed)
 	}))
 }
 
 // expireProblem says why entries stay that are old enough to expire, or returns "".
 func (a *activity) expireProblem(b *binding) string {
 	switch now := a.view.now(); {
-	case b.Signs.Holds(now):
+	case b.state.Signs.Holds(now):
 		evidence := a.view.targets().ConnectionEvidence(&b.Parsed, a.hasTimer)
 		if other := a.changedBeside(b); other != nil {
 			evidence = fmt.Sprintf("elements of map %s change", other.Name)
 		}
 		return option.ExpireRefused(&b.Parsed, cmp.Or(evidence, "elements of another map changed"))
-	case b.ExpireWaits(now):
+	case b.state.ExpireWaits(now):
 		return fmt.Sprintf("expire=%s waits until the agent has run for that long, because elements of this map may belong to connections in another map: "+
 			"if they do, let that map keep them (keeps); if this map holds no connections, give it a group of its own", b.Expire)
-	case b.Signs.Orphans(now):
+	case b.state.Signs.Orphans(now):
 		return "no connection keeps some elements that programs of this host wrote, so they would expire after a failover or a restart: if they belong to connections, add a line to keeps for them; if not, delete them"
 	}
 	return ""

@@ -61,7 +61,7 @@ func (n *Node) Copies(ctx context.Context, mapName string, key []byte) ([]Copy, 
 	if err != nil {
 		return nil, err
 	}
-	own, shape, kernel, err := n.copyOf(ctx, mapName, key)
+	own, shape, kernel, err := n.replicator.copyOf(ctx, mapName, key)
 	if err != nil {
 		return nil, err
 	}
@@ -122,7 +122,7 @@ func (p *printer) copy(key []byte, h gossip.Copy) *Entry {
 // sharedKey returns the form in which the store has a key that a user gave in host form. The
 // error wraps ErrKey if it has the wrong size.
 func (n *Node) sharedKey(ctx context.Context, mapName string, key []byte) (shared []byte, err error) {
-	err = n.withMap(ctx, mapName, func(b *binding) error {
+	err = n.maps.withMap(ctx, mapName, func(b *binding) error {
 		if want := b.hostShape().KeyBytes; len(key) != want {
 			return fmt.Errorf("key of map %s: %w: it has %d bytes, keys of this map have %d", mapName, ErrKey, len(key), want)
 		}
@@ -134,15 +134,15 @@ func (n *Node) sharedKey(ctx context.Context, mapName string, key []byte) (share
 
 // copyOf returns what this member has of a key and what its kernel map holds, both at the
 // same moment, while no write is in flight. kernel is nil if there is no kernel map.
-func (n *observer) copyOf(ctx context.Context, mapName string, key []byte) (c gossip.Copy, shape mapwatch.Shape, kernel hostMap, err error) {
-	err = n.withMap(ctx, mapName, func(b *binding) error {
+func (rp *replicator) copyOf(ctx context.Context, mapName string, key []byte) (c gossip.Copy, shape mapwatch.Shape, kernel hostMap, err error) {
+	err = rp.maps.withMap(ctx, mapName, func(b *binding) error {
 		shape, kernel = b.shape, b.kernel
 		if len(key) != shape.KeyBytes {
 			return fmt.Errorf("key of map %s: %w: it has %d bytes, keys of this map have %d", mapName, ErrKey, len(key), shape.KeyBytes)
 		}
 		key := shape.Canonical(key)
-		if slot, known := b.Store.Find(key); known {
-			ours := b.Copy(slot)
+		if slot, known := b.state.Store.Find(key); known {
+			ours := b.state.Copy(slot)
 			b.counts.addSum(&ours)
 			c = gossip.Copy{Known: true, Entry: ours.Entry, Pending: ours.Pending, Evicted: ours.Evicted}
 		}
@@ -150,7 +150,7 @@ func (n *observer) copyOf(ctx context.Context, mapName string, key []byte) (c go
 			c = gossip.Copy{Known: true, Entry: b.counts.copyOf(key).Entry}
 		}
 		if kernel != nil {
-			found, read := n.lookUpForDisplay(b, key)
+			found, read := rp.lookUpForDisplay(b, key)
 			if read && !found.Present {
 				found = kernel.unlisted(key, c.Entry.Value)
 				if b.Into != "" && len(c.Entry.Value) > 0 {

@@ -119,10 +119,10 @@ func TestDiff(t *testing.T) {
 		// What a store has without spreading it.
 		plant := func(n *rigNode, key int, wall time.Duration, value []byte) {
 			t.Helper()
-			if err := n.withMap(t.Context(), "flows", func(m *binding) error {
+			if err := n.maps.withMap(t.Context(), "flows", func(m *binding) error {
 				e := crdt.Entry{Key: number(key), Value: value, Deleted: value == nil,
 					Version: crdt.Version{Time: crdt.Timestamp{Wall: time.Now().Add(wall).UnixNano()}, Member: n.config.Node}}
-				_, _, err := m.Store.Merge(e)
+				_, _, err := m.state.Store.Merge(e)
 				return err
 			}); err != nil {
 				t.Fatal(err)
@@ -169,7 +169,7 @@ func TestDiff(t *testing.T) {
 func TestDiffLeavesForgottenTombstonesOut(t *testing.T) {
 	here := reconcile.Copy{Entry: crdt.Entry{Key: number(1), Deleted: true, Version: crdt.Version{Time: crdt.Timestamp{Wall: 50}, Member: "a"}}}
 	live := reconcile.Copy{Entry: crdt.Entry{Key: number(1), Value: number(2), Version: crdt.Version{Time: crdt.Timestamp{Wall: 40}, Member: "a"}}}
-	b := &binding{Map: &reconcile.Map{Store: crdt.NewStore(8, 8)}}
+	b := &binding{state: &reconcile.Map{Store: crdt.NewStore(8, 8)}}
 	for _, test := range []struct {
 		floor       int64
 		here, there *reconcile.Copy

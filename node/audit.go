@@ -2,28 +2,71 @@ package node
 
 import (
 	"context"
-	"maps"
+	"log/slog"
 	"slices"
+	"sync/atomic"
+	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
 // Unsaid compares the configuration with what the loaded programs do, and returns where they differ: fields that a
 // map lacks, and maps with state that these programs use and no member replicates. A new release of a program can
 // have both. Call it before Run. The error wraps mapwatch.ErrPermission if this process may not read programs.
 func (n *Node) Unsaid(ctx context.Context) (differences []string, err error) {
-	list, err := audit.Run(ctx, n.auditSetup())
+	list, err := audit.Run(ctx, n.auditor.setup())
 	return list.OfKind(finding.MissingField, finding.MissingTimer, finding.WrongField, finding.UnsharedMap, finding.UnnamedAllocator).Lines(), err
 }
 
-// auditSetup runs on the event loop, or before Run.
-func (n *observer) auditSetup() audit.Setup {
-	s := audit.Setup{Kernel: n.kernel, Log: n.log, Configs: slices.Clone(n.targets), LeftOut: slices.Collect(maps.Keys(n.patterns.intended))}
-	for b := range n.withKernel() {
+// auditor is the feature that compares the configuration with the loaded programs, for the status.
+type auditor struct {
+	loop     *loop.Loop
+	log      *slog.Logger
+	maps     *table
+	kernel   mapwatch.Kernel
+	sampling *sampling
+	leftOut  func() []string // pins that patterns leave out on purpose
+
+	unshared atomic.Pointer[[]string] // see auditUnshared; nil: not known
+}
+
+func (au *auditor) subscribe(on *hooks) {
+	on.scanned.add(func(b *binding) func(context.Context) {
+		if au.settled(b) {
+			return au.auditPrograms
+		}
+		return nil
+	})
+	on.reloaded.add(func(ctx context.Context) {
+		if au.unshared.Swap(new([]string)) != nil { // they may have it now
+			ctx = context.WithoutCancel(ctx)
+			au.loop.Go(func() {
+				ctx, cancel := au.loop.WithTimeout(ctx, time.Minute)
+				defer cancel()
+				au.auditUnshared(ctx)
+			})
+		}
+	})
+}
+
+// unsharedMaps returns what the latest audit says about maps that no member replicates. It does not block.
+func (au *auditor) unsharedMaps() []string {
+	if unshared := au.unshared.Load(); unshared != nil {
+		return append([]string{}, *unshared...)
+	}
+	return []string{}
+}
+
+// setup runs on the event loop, or before Run.
+func (au *auditor) setup() audit.Setup {
+	s := audit.Setup{Kernel: au.kernel, Log: au.log, Configs: slices.Clone(au.maps.targets), LeftOut: au.leftOut()}
+	for b := range au.maps.withKernel() {
 		if b.stage != leaving {
-			s.Maps = append(s.Maps, audit.NewMap(b.Parsed, b.kernel, b.kernel.ids(), n.sampling.newView()))
+			s.Maps = append(s.Maps, audit.NewMap(b.Parsed, b.kernel, b.kernel.ids(), au.sampling.newView()))
 		}
 	}
 	return s
@@ -31,19 +74,19 @@ func (n *observer) auditSetup() audit.Setup {
 
 // settled is called after each scan of b. It reports whether that was the one after which programs are read: loaders
 // load them after their maps, so all maps have had some scans by then.
-func (n *inventory) settled(b *binding) bool {
-	b.here = min(b.here+1, advisor.SampledScans+1)
-	return b.here == advisor.SampledScans && !slices.ContainsFunc(n.maps, func(o *binding) bool { return o.stage == live && o.here < advisor.SampledScans })
+func (au *auditor) settled(b *binding) bool {
+	b.scan.here = min(b.scan.here+1, advisor.SampledScans+1)
+	return b.scan.here == advisor.SampledScans && !slices.ContainsFunc(au.maps.all, func(o *binding) bool { return o.stage == live && o.scan.here < advisor.SampledScans })
 }
 
-// hearPrograms audits the programs for the status. So the status also names missing fields if nothing happens
+// auditPrograms audits the programs for the status. So the status also names missing fields if nothing happens
 // in the maps, whose samples are all that an agent without that privilege has.
-func (n *observer) hearPrograms(ctx context.Context) {
-	missing := n.auditUnshared(ctx).OfKind(finding.MissingField).With(finding.Harmful)
-	_ = n.call(ctx, func() {
-		for b := range n.withKernel() {
+func (au *auditor) auditPrograms(ctx context.Context) {
+	missing := au.auditUnshared(ctx).OfKind(finding.MissingField).With(finding.Harmful)
+	_ = au.loop.Call(ctx, func() {
+		for b := range au.maps.withKernel() {
 			if fields := missing.OfMap(b.Name).Settings(); fields != "" {
-				n.sampling.decide(b, fields)
+				au.sampling.decide(b, fields)
 			}
 		}
 	})
@@ -51,11 +94,11 @@ func (n *observer) hearPrograms(ctx context.Context) {
 
 // auditUnshared runs an audit, and notes for the status which other maps the programs need. It returns
 // nothing if the programs cannot be read.
-func (n *observer) auditUnshared(ctx context.Context) finding.List {
+func (au *auditor) auditUnshared(ctx context.Context) finding.List {
 	for {
 		var setup audit.Setup
 		var was *[]string
-		if n.call(ctx, func() { setup, was = n.auditSetup(), n.unshared.Load() }) != nil {
+		if au.loop.Call(ctx, func() { setup, was = au.setup(), au.unshared.Load() }) != nil {
 			return nil
 		}
 		list, err := audit.Run(ctx, setup)
@@ -63,7 +106,7 @@ func (n *observer) auditUnshared(ctx context.Context) finding.List {
 			return nil
 		}
 		unshared := list.OfKind(finding.UnsharedMap, finding.UnnamedAllocator).Lines()
-		if n.unshared.CompareAndSwap(was, &unshared) { // else Reload may have changed the configuration
+		if au.unshared.CompareAndSwap(was, &unshared) { // else Reload may have changed the configuration
 			return list
 		}
 	}

@@ -262,11 +262,11 @@ func TestReplacedBeforeScan(t *testing.T) {
 		a.write(t, 1, 1)
 		r.converge(t, 10*time.Second)
 		if err := b.call(t.Context(), func() {
-			b.startScan(t.Context(), b.byName["flows"])
+			b.scanner.start(t.Context(), b.maps.byName["flows"])
 			b.kernel.Unpin(rigPin)
 			b.m = b.kernel.AddMap(mapwatch.Shape{Target: rigPin})
 			b.write(t, 1, 1111)
-			b.bindDue(t.Context())
+			b.binder.bindDue(t.Context())
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -286,7 +286,7 @@ func TestReplacedAndUnpinned(t *testing.T) {
 		a, b := r.add(), r.add()
 		a.write(t, 1, 1)
 		r.converge(t, 10*time.Second)
-		if err := b.call(t.Context(), func() { b.rewatching = true }); err != nil {
+		if err := b.call(t.Context(), func() { b.capture.rewatching = true }); err != nil {
 			t.Fatal(err)
 		}
 		old := b.m
@@ -297,7 +297,7 @@ func TestReplacedAndUnpinned(t *testing.T) {
 		}
 		b.kernel.Unpin(rigPin)
 		pass(2 * time.Second)
-		if err := b.call(t.Context(), func() { b.rewatching, b.outdated = false, true }); err != nil {
+		if err := b.call(t.Context(), func() { b.capture.rewatching, b.capture.outdated = false, true }); err != nil {
 			t.Fatal(err)
 		}
 		pass(time.Minute)
@@ -322,13 +322,13 @@ func TestReplacedAndRolledBack(t *testing.T) {
 		const aside = rigPin + "-old"
 		for _, step := range []func(){
 			func() {
-				b.rewatching = true
+				b.capture.rewatching = true
 				b.kernel.Move(rigPin, aside)
 				b.kernel.AddMap(mapwatch.Shape{Target: rigPin})
 			},
 			func() {
 				b.kernel.Unpin(rigPin)
-				b.rewatching, b.outdated = false, true
+				b.capture.rewatching, b.capture.outdated = false, true
 			},
 			func() { b.write(t, 1, 2) },
 			func() { b.kernel.Move(aside, rigPin) },
@@ -359,17 +359,17 @@ func TestReplacedForAMoment(t *testing.T) {
 		const aside = rigPin + "-old"
 		for _, step := range []func(){
 			func() {
-				a.byName["flows"].stage = bound
-				a.importDue(t.Context())
-				a.rewatching = true
+				a.maps.byName["flows"].stage = bound
+				a.binder.importDue(t.Context())
+				a.capture.rewatching = true
 				a.kernel.Move(rigPin, aside)
 				a.kernel.AddMap(mapwatch.Shape{Target: rigPin})
-				a.ignoreReplaced()
+				a.binder.ignoreReplaced()
 			},
 			func() {
 				a.kernel.Unpin(rigPin)
 				a.kernel.Move(aside, rigPin)
-				a.rewatching, a.outdated = false, true
+				a.capture.rewatching, a.capture.outdated = false, true
 			},
 		} {
 			if err := a.call(t.Context(), step); err != nil {

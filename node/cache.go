@@ -71,11 +71,11 @@ func (c *cacheFeature) subscribe(on *hooks) {
 
 // react lets an LRU map deal with the event of this iteration.
 func (c *cacheFeature) react(b *binding) {
-	if b.Cache.SurveyDue() { // the entries may be those of a member that has just joined
+	if b.state.Cache.SurveyDue() { // the entries may be those of a member that has just joined
 		c.updatePeers(b, c.now())
 	}
-	if b.Cache.Due() {
-		b.Maintain(false, c.now())
+	if b.state.Cache.Due() {
+		b.state.Maintain(false, c.now())
 	}
 }
 
@@ -88,16 +88,16 @@ func (c *cacheFeature) updatePeers(b *binding, now int64) (others gossip.Capacit
 	// A member that cannot be asked may be of an earlier release, and have any of the elements. It holds
 	// drops back as it holds tombstones back: until there are too many.
 	unmet := c.unmet(others.Living.Members, now)
-	entries, _ := b.Store.Len()
-	capacity := b.Cache.Capacity()
+	entries, _ := b.state.Store.Len()
+	capacity := b.state.Cache.Capacity()
 	waits = (others.Awaited.Earlier || unmet) && entries < 2*capacity+tombstoneLimit(capacity)
 	peers.Earlier = others.Living.Earlier || waits
 	if others.Dead {
 		c.maps[b].missedAt = c.wall(now)
 	}
-	peers.Unheard = b.Store.Progress().Complete(c.self) < c.maps[b].missedAt
-	b.Cache.SetPeers(peers)
-	b.Cache.Owns = c.owners(b, others.Nodes)
+	peers.Unheard = b.state.Store.Progress().Complete(c.self) < c.maps[b].missedAt
+	b.state.Cache.SetPeers(peers)
+	b.state.Cache.Owns = c.owners(b, others.Nodes)
 	return others, waits
 }
 
@@ -123,9 +123,9 @@ func (c *cacheFeature) maintain(ctx context.Context, b *binding, now int64) {
 		return
 	}
 	others, waits := c.updatePeers(b, now)
-	entries, tombstones := b.Store.Len()
-	capacity := b.Cache.Capacity()
-	b.Maintain(true, now)
+	entries, tombstones := b.state.Store.Len()
+	capacity := b.state.Cache.Capacity()
+	b.state.Maintain(true, now)
 
 	switch a := &c.maps[b].asking; {
 	case !others.Living.Earlier || waits || entries < 2*capacity-capacity/8:
@@ -146,7 +146,7 @@ func (c *cacheFeature) maintain(ctx context.Context, b *binding, now int64) {
 
 // dropUnheld begins to drop the old entries that no member of an earlier release has in its kernel map. It does not block.
 func (c *cacheFeature) dropUnheld(ctx context.Context, b *binding) {
-	surplus := b.Surplus()
+	surplus := b.state.Surplus()
 	a := &c.maps[b].asking
 	a.running = true
 	c.loop.Go(func() {
@@ -158,13 +158,13 @@ func (c *cacheFeature) dropUnheld(ctx context.Context, b *binding) {
 			_ = c.loop.Call(ctx, func() { // it fails if the Node stops
 				now := c.now()
 				for _, e := range some {
-					b.Drop(e, now)
+					b.state.Drop(e, now)
 				}
 			})
 		}
 		_ = c.loop.Call(ctx, func() {
 			*a = asking{ended: c.now()}
-			a.left, _ = b.Store.Len()
+			a.left, _ = b.state.Store.Len()
 		})
 	})
 }

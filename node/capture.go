@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
+	"log/slog"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 const (
@@ -20,9 +22,118 @@ const (
 	firstWatchWait = 5 * time.Second
 )
 
+// capturer receives the records of what programs change in the kernel maps, and passes them to the maps. After
+// New, only the event loop uses it.
+type capturer struct {
+	loop      *loop.Loop
+	log       *slog.Logger
+	clock     *clocks
+	maps      *table
+	kernel    mapwatch.Kernel
+	mode      mapwatch.Mode // Config.Capture
+	pins      string        // Config.CapturePins
+	scanEvery time.Duration // Config.ScanInterval
+
+	take     func(writes int, batches ...mapwatch.Batch) // replicator.takeBatches
+	reopened func(context.Context)                       // runs before the first record of another Watch
+
+	watch       mapwatch.Watch        // nil: no kernel map is captured
+	batches     <-chan mapwatch.Batch // of watch; nil once it is closed
+	watched     []*binding            // the maps of watch, by mapwatch.Change.Map
+	upto        int64                 // see watermark
+	translation []byte                // memory for the keys and values of one batch
+	naming      bool                  // see nameWriters
+	replaying   bool                  // see awaitReplay; only New sets it
+
+	outdated   bool   // watch does not capture the present kernel maps: open another one
+	stale      string // why else another Watch takes the place of watch; see mapwatch.Watch.Stale
+	rewatching bool   // another Watch is being opened
+	err        error  // why there is no Watch
+	rewatchAt  int64  // boot: after err, open another Watch then
+}
+
+// watermark returns the boot time before which every record was processed; 0: no batch has come yet.
+func (cp *capturer) watermark() int64 { return cp.upto }
+
+// reached reports whether no record from before some time (boot) is still to come.
+func (cp *capturer) reached(at int64) bool { return cp.watch == nil || cp.upto >= at }
+
+// covers reports whether the records of b's present kernel map arrive.
+func (cp *capturer) covers(b *binding) bool {
+	return b.capture.index >= 0 && !cp.rewatching && cp.upto >= b.capture.validFrom
+}
+
+// reopening reports whether another Watch is being opened. Every kernel map must stay open meanwhile.
+func (cp *capturer) reopening() bool { return cp.rewatching }
+
+// attaching reports whether a Watch is being opened while there is none.
+func (cp *capturer) attaching() bool { return cp.watch == nil && cp.rewatching }
+
+// silent reports whether no record will come.
+func (cp *capturer) silent() bool { return cp.watch == nil || cp.batches == nil && cp.pins == "" }
+
+// fault returns why there is no Watch, or nil.
+func (cp *capturer) fault() error { return cp.err }
+
+// source returns the channel of batches. Only the goroutine of replicator.run may call it between iterations.
+func (cp *capturer) source() <-chan mapwatch.Batch { return cp.batches }
+
+// sourceClosed notes that the Node stops, or opens another Watch.
+func (cp *capturer) sourceClosed() { cp.batches = nil }
+
+// outdate asks for another Watch, because there are other kernel maps.
+func (cp *capturer) outdate() { cp.outdated = true }
+
+// renewIfDue begins to open another Watch if the present one no longer serves.
+func (cp *capturer) renewIfDue(ctx context.Context) {
+	if cp.outdated || cp.isStale() || cp.err != nil && cp.clock.now() >= cp.rewatchAt {
+		cp.outdated = false
+		cp.rewatch(ctx)
+	}
+}
+
+// advance keeps the watermark near the present: an idle host has no records. Whoever waits for a
+// batch gets it at once. needed reports whether a map needs a batch each second.
+func (cp *capturer) advance(lag time.Duration, needed func(*binding) bool) {
+	if cp.clock.now()-cp.upto >= int64(lag) || slices.ContainsFunc(cp.maps.all, func(b *binding) bool { return cp.upto < b.capture.validFrom || needed(b) }) {
+		cp.barrier()
+	}
+	if !slices.ContainsFunc(cp.maps.all, func(b *binding) bool { return b.kernel != nil }) {
+		cp.upto = cp.clock.now()
+	}
+}
+
+// describe returns how changes are captured on the whole, and why not in a better way.
+func (cp *capturer) describe() (mode, reason string) {
+	switch {
+	case cp.stale != "":
+		return string(mapwatch.ModeScan), cp.stale
+	case cp.watch != nil:
+		return string(cp.watch.Mode()), cp.watch.Reason()
+	case cp.err != nil:
+		return "", cp.err.Error()
+	}
+	return "", ""
+}
+
+// close ends the capture, after the event loop has ended. With drain, it processes the last records if capture
+// is pinned and goes on without this Node. Else the next run would get those again that were not released, and scan.
+func (cp *capturer) close(drain bool) error {
+	if cp.watch == nil {
+		return nil
+	}
+	err := cp.watch.Close()
+	if drain && cp.pins != "" {
+		for batch := range cp.watch.Batches() {
+			cp.take(0, batch) // a write to the kernel would be captured as a program's
+		}
+	}
+	return err
+}
+
 // capture is about the capture of one binding.
 type capture struct {
-	index        int             // in observer.watched, the first one; -1: the map is not captured
+	index        int             // in capturer.watched, the first one; -1: the map is not captured
 	validFrom    int64           // boot: earlier records are of another kernel map
 	replaced     bool            // another kernel map took the target of this one, which is ignored unless the target leads back to it
 	wasWatched   bool            // this kernel map has had a Watch
@@ -32,7 +143,7 @@ type capture struct {
 
 // openWatch starts to capture the kernel maps of these bindings. It returns nil if there
 // are none.
-func (n *observer) openWatch(maps []*binding) (mapwatch.Watch, error) {
+func (cp *capturer) openWatch(maps []*binding) (mapwatch.Watch, error) {
 	if len(maps) == 0 {
 		return nil, nil
 	}
@@ -40,7 +151,7 @@ func (n *observer) openWatch(maps []*binding) (mapwatch.Watch, error) {
 	for _, b := range maps {
 		handles = append(handles, b.kernel.watched()...)
 	}
-	w, err := n.kernel.Watch(handles, mapwatch.Options{Mode: n.config.Capture, Pins: n.config.CapturePins})
+	w, err := cp.kernel.Watch(handles, mapwatch.Options{Mode: cp.mode, Pins: cp.pins})
 	if err != nil {
 		return nil, fmt.Errorf("capture map changes: %w", err)
 	}
@@ -50,15 +161,16 @@ func (n *observer) openWatch(maps []*binding) (mapwatch.Watch, error) {
 // firstWatch starts capture. On an overloaded host the kernel can take minutes to attach
 // the hooks. Then firstWatch returns earlier, and scans find changes until the Watch is
 // open; but see awaitReplay.
-func (n *owner) firstWatch() error {
-	maps := slices.Collect(n.withKernel())
+func (cp *capturer) firstWatch(replaying bool) error {
+	cp.replaying = replaying
+	maps := slices.Collect(cp.maps.withKernel())
 	type result struct {
 		watch mapwatch.Watch
 		err   error
 	}
 	opened := make(chan result, 1)
 	go func() {
-		w, err := n.openWatch(maps)
+		w, err := cp.openWatch(maps)
 		opened <- result{w, err}
 	}()
 	timer := time.NewTimer(firstWatchWait)
@@ -66,23 +178,23 @@ func (n *owner) firstWatch() error {
 	select {
 	case r := <-opened:
 		if r.err == nil {
-			n.setWatch(r.watch, maps)
+			cp.setWatch(r.watch, maps)
 		}
 		return r.err
 	case <-timer.C:
 	}
-	if n.replaying {
-		n.log.Warn("the kernel is slow to attach the capture: this member joins once it has read the records in --capture-pins")
+	if cp.replaying {
+		cp.log.Warn("the kernel is slow to attach the capture: this member joins once it has read the records in --capture-pins")
 	} else {
-		n.log.Warn("the kernel is slow to attach the capture: until it has, changes are found by scans", "scan_interval", scanOnlyInterval)
+		cp.log.Warn("the kernel is slow to attach the capture: until it has, changes are found by scans", "scan_interval", scanOnlyInterval)
 	}
-	n.rewatching = true
+	cp.rewatching = true
 	for _, b := range maps {
-		b.index, b.scanInterval = -1, scanOnlyInterval
+		b.capture.index, b.capture.scanInterval = -1, scanOnlyInterval
 	}
 	go func() { // not background work of the loop, so that Close does not wait for the kernel
 		r := <-opened
-		called := n.call(context.Background(), func() { n.finishRewatch(context.Background(), r.watch, maps, nil, r.err, r.err) })
+		called := cp.loop.Call(context.Background(), func() { cp.finishRewatch(context.Background(), r.watch, maps, nil, r.err, r.err) })
 		if called != nil && r.watch != nil {
 			r.watch.Close()
 		}
@@ -92,66 +204,55 @@ func (n *owner) firstWatch() error {
 
 // awaitReplay waits for the records that a pinned capture has from before this run. Until they are
 // handled, a scan cannot tell whether a program or the earlier run wrote what it finds.
-func (n *observer) awaitReplay(ctx context.Context) error {
-	if !n.replaying {
+func (cp *capturer) awaitReplay(ctx context.Context) error {
+	if !cp.replaying {
 		return nil
 	}
-	return n.waitUntil(ctx, func() bool {
-		n.barrier()
-		return !n.rewatching && (n.watch == nil || n.upto >= n.openedAt)
+	return cp.loop.WaitUntil(ctx, func() bool {
+		cp.barrier()
+		return !cp.rewatching && cp.reached(cp.clock.openedAt)
 	})
 }
 
-// withKernel returns the bindings that have a kernel map.
-func (n *inventory) withKernel() iter.Seq[*binding] {
-	return func(yield func(*binding) bool) {
-		for _, b := range n.maps {
-			if b.kernel != nil && !yield(b) {
-				return
-			}
-		}
-	}
-}
-
 // setWatch makes w, which captures these maps, the Watch of the Node. w may be nil.
-func (n *owner) setWatch(w mapwatch.Watch, maps []*binding) {
-	n.watch, n.batches, n.watched, n.stale = w, nil, nil, ""
-	for _, b := range n.maps {
-		b.index = -1
+func (cp *capturer) setWatch(w mapwatch.Watch, maps []*binding) {
+	cp.watch, cp.batches, cp.watched, cp.stale = w, nil, nil, ""
+	for _, b := range cp.maps.all {
+		b.capture.index = -1
 	}
 	if w == nil {
 		return
 	}
-	n.batches = w.Batches()
+	cp.batches = w.Batches()
 	if w, can := w.(mapwatch.Shortcut); can {
-		w.TakeAtOnce(func(batch mapwatch.Batch) bool { return n.loop.TryIterate(func() { n.takeBatches(applyLimit, batch) }) })
+		w.TakeAtOnce(func(batch mapwatch.Batch) bool { return cp.loop.TryIterate(func() { cp.take(applyLimit, batch) }) })
 	}
-	if n.naming { // a new Watch records no names
+	if cp.naming { // a new Watch records no names
 		w.NameWriters(true)
 	}
 	named := make(map[string][]string) // names of maps, by how they are captured
 	for _, b := range maps {
-		i := len(n.watched)
-		b.index, b.wasWatched = i, true
+		i := len(cp.watched)
+		b.capture.index, b.capture.wasWatched = i, true
 		for range b.kernel.watched() {
-			n.watched = append(n.watched, b)
+			cp.watched = append(cp.watched, b)
 		}
-		if b.validFrom == ignoreAll {
-			b.validFrom = n.kernel.Now()
+		if b.capture.validFrom == ignoreAll {
+			b.capture.validFrom = cp.clock.now()
 		}
 		mode, reason := w.Capture(i)
-		b.NoValues = mode == mapwatch.ModeFentry
-		b.scanInterval = n.scanInterval(mode)
-		how := fmt.Sprint(mode, b.scanInterval, reason)
+		b.state.NoValues = mode == mapwatch.ModeFentry
+		b.capture.scanInterval = cp.scanInterval(mode)
+		how := fmt.Sprint(mode, b.capture.scanInterval, reason)
 		named[how] = append(named[how], b.Name)
 	}
 	for _, b := range maps {
-		mode, reason := w.Capture(b.index)
-		how := fmt.Sprint(mode, b.scanInterval, reason)
+		mode, reason := w.Capture(b.capture.index)
+		how := fmt.Sprint(mode, b.capture.scanInterval, reason)
 		if named[how][0] != b.Name {
 			continue
 		}
-		log := n.log.With("maps", strings.Join(named[how], ","), "scan_interval", b.scanInterval)
+		log := cp.log.With("maps", strings.Join(named[how], ","), "scan_interval", b.capture.scanInterval)
 		if reason != "" {
 			log.Warn("capture by "+string(mode), "why", reason)
 		} else {
@@ -162,59 +263,59 @@ func (n *owner) setWatch(w mapwatch.Watch, maps []*binding) {
 
 // nameWriters says whether the Watch records the names of writers. If another Watch is being opened,
 // setWatch passes that on.
-func (n *observer) nameWriters(on bool) {
-	if n.naming = on; n.watch != nil && !n.rewatching {
-		n.watch.NameWriters(on)
+func (cp *capturer) nameWriters(on bool) {
+	if cp.naming = on; cp.watch != nil && !cp.rewatching {
+		cp.watch.NameWriters(on)
 	}
 }
 
 // scanInterval returns the time between two scans of a map that is captured in this mode.
-func (n *observer) scanInterval(mode mapwatch.Mode) time.Duration {
+func (cp *capturer) scanInterval(mode mapwatch.Mode) time.Duration {
 	if mode == mapwatch.ModeScan {
-		return cmp.Or(n.config.ScanInterval, scanOnlyInterval)
+		return cmp.Or(cp.scanEvery, scanOnlyInterval)
 	}
-	return cmp.Or(n.config.ScanInterval, DefaultScanInterval)
+	return cmp.Or(cp.scanEvery, DefaultScanInterval)
 }
 
 // isStale reports whether another Watch must take the place of the present one, and logs
 // why.
-func (n *observer) isStale() bool {
-	if n.watch == nil {
+func (cp *capturer) isStale() bool {
+	if cp.watch == nil {
 		return false
 	}
-	if n.stale = n.watch.Stale(); n.stale != "" {
-		n.log.Warn("capture begins anew: until then, changes are found by scans", "why", n.stale)
+	if cp.stale = cp.watch.Stale(); cp.stale != "" {
+		cp.log.Warn("capture begins anew: until then, changes are found by scans", "why", cp.stale)
 	}
-	return n.stale != ""
+	return cp.stale != ""
 }
 
 // rewatch replaces the Watch by one of all kernel maps. It does not block: finishRewatch
 // gets the result. Until then, scans must find the changes. Only one rewatch may run at a
 // time.
-func (n *owner) rewatch(ctx context.Context) {
-	n.rewatching = true
-	for b := range n.withKernel() {
-		b.scanInterval = n.scanInterval(mapwatch.ModeScan)
+func (cp *capturer) rewatch(ctx context.Context) {
+	cp.rewatching = true
+	for b := range cp.maps.withKernel() {
+		b.capture.scanInterval = cp.scanInterval(mapwatch.ModeScan)
 	}
-	old, maps := n.watch, slices.Collect(n.withKernel())
+	old, maps := cp.watch, slices.Collect(cp.maps.withKernel())
 	var before []*binding
 	for _, b := range maps {
-		if b.wasWatched {
+		if b.capture.wasWatched {
 			before = append(before, b)
 		}
 	}
-	n.loop.Go(func() {
+	cp.loop.Go(func() {
 		if old != nil {
 			if err := old.Close(); err != nil { // only one Watch at a time can use Options.Pins
-				n.log.Warn("end the capture of before", "error", err)
+				cp.log.Warn("end the capture of before", "error", err)
 			}
 		}
-		w, err := n.openWatch(maps)
+		w, err := cp.openWatch(maps)
 		lost := err
 		if err != nil && 0 < len(before) && len(before) < len(maps) { // a map that is new may be the cause
-			w, err = n.openWatch(before)
+			w, err = cp.openWatch(before)
 		}
-		if called := n.call(context.Background(), func() { n.finishRewatch(ctx, w, maps, before, lost, err) }); called != nil && w != nil {
+		if called := cp.loop.Call(context.Background(), func() { cp.finishRewatch(ctx, w, maps, before, lost, err) }); called != nil && w != nil {
 			w.Close()
 		}
 	})
@@ -223,42 +324,42 @@ func (n *owner) rewatch(ctx context.Context) {
 // finishRewatch takes the result of rewatch. Without errors, w captures all of maps. If
 // lost is set, it captures before, the maps that had a Watch already. If err is set, there
 // is no Watch.
-func (n *owner) finishRewatch(ctx context.Context, w mapwatch.Watch, maps, before []*binding, lost, err error) {
-	n.rewatching = false
-	now := n.kernel.Now()
-	if n.batches != nil { // the last ones of the old Watch, which is closed
-		for batch := range n.batches {
-			n.takeBatches(applyLimit, batch)
-			n.loop.Step()
+func (cp *capturer) finishRewatch(ctx context.Context, w mapwatch.Watch, maps, before []*binding, lost, err error) {
+	cp.rewatching = false
+	now := cp.clock.now()
+	if cp.batches != nil { // the last ones of the old Watch, which is closed
+		for batch := range cp.batches {
+			cp.take(applyLimit, batch)
+			cp.loop.Step()
 		}
-		n.batches = nil
+		cp.batches = nil
 	}
-	for i, b := range n.watched {
-		b.retired = addCounts(b.retired, n.watch.Counts(i))
+	for i, b := range cp.watched {
+		b.capture.retired = addCounts(b.capture.retired, cp.watch.Counts(i))
 	}
 	if lost != nil {
-		n.log.Error("capture is in trouble", "error", lost)
+		cp.log.Error("capture is in trouble", "error", lost)
 	}
 	if err != nil { // perhaps not because of a map, so keep them all
-		n.rewatchAt = now + int64(watchAgain)
-		n.captureError = err
-		n.setWatch(nil, nil)
+		cp.rewatchAt = now + int64(watchAgain)
+		cp.err = err
+		cp.setWatch(nil, nil)
 		return
 	}
 	if lost != nil {
 		for _, b := range maps {
-			if !b.wasWatched {
+			if !b.capture.wasWatched {
 				b.release(lost, now+int64(time.Minute))
 			}
 		}
 		maps = before
 	}
-	n.captureError = nil
-	n.setWatch(w, maps)
+	cp.err = nil
+	cp.setWatch(w, maps)
 	for _, b := range maps {
-		b.lost = true // there was no capture in between
+		b.scan.lost = true // there was no capture in between
 	}
-	n.bindDue(ctx) // before the records of maps that have been replaced arrive
+	cp.reopened(ctx) // before the records of maps that have been replaced arrive
 }
 
 // release closes a kernel map that cannot be captured. The owner opens the target again at
@@ -266,49 +367,49 @@ func (n *owner) finishRewatch(ctx context.Context, w mapwatch.Watch, maps, befor
 func (b *binding) release(why error, until int64) {
 	b.gone = errors.Join(why, b.kernel.Close())
 	b.kernel, b.stage, b.retryAt = nil, waiting, until
-	b.Unbind()
-	b.requested.end(b.gone)
-	b.requested = nil
+	b.state.Unbind()
+	b.scan.requested.end(b.gone)
+	b.scan.requested = nil
 }
 
 // barrier asks the Watch for a batch that covers this moment. It does not block.
-func (n *observer) barrier() {
-	if n.watch != nil {
-		n.watch.Barrier()
+func (cp *capturer) barrier() {
+	if cp.watch != nil {
+		cp.watch.Barrier()
 	}
 }
 
 // recapture makes the Watch capture m in place of the kernel map of b. It returns false if that takes
 // another Watch, as with several kernel maps.
-func (n *observer) recapture(b *binding, m hostMap) bool {
-	if b.index < 0 || b.index+1 < len(n.watched) && n.watched[b.index+1] == b {
+func (cp *capturer) recapture(b *binding, m hostMap) bool {
+	if b.capture.index < 0 || b.capture.index+1 < len(cp.watched) && cp.watched[b.capture.index+1] == b {
 		return false
 	}
 	to := m.watched()
-	return len(to) == 1 && n.watch.Replace(b.index, to[0]) == nil
+	return len(to) == 1 && cp.watch.Replace(b.capture.index, to[0]) == nil
 }
 
-// captureOf returns how the changes of a map are captured, and why not in a better way.
-func (n *observer) captureOf(b *binding) (mapwatch.Mode, string) {
+// modeOf returns how the changes of a map are captured, and why not in a better way.
+func (cp *capturer) modeOf(b *binding) (mapwatch.Mode, string) {
 	switch {
-	case n.stale != "":
-		return mapwatch.ModeScan, n.stale
-	case b.index >= 0:
-		return n.watch.Capture(b.index)
-	case n.captureError != nil:
-		return "", n.captureError.Error()
+	case cp.stale != "":
+		return mapwatch.ModeScan, cp.stale
+	case b.capture.index >= 0:
+		return cp.watch.Capture(b.capture.index)
+	case cp.err != nil:
+		return "", cp.err.Error()
 	}
 	return "", ""
 }
 
 // counts returns the sum of all Watches that a map has had.
-func (n *observer) counts(b *binding) mapwatch.Counts {
-	if b.index < 0 {
-		return b.retired
+func (cp *capturer) counts(b *binding) mapwatch.Counts {
+	if b.capture.index < 0 {
+		return b.capture.retired
 	}
-	sum := b.retired
-	for i := b.index; i < len(n.watched) && n.watched[i] == b; i++ {
-		sum = addCounts(sum, n.watch.Counts(i))
+	sum := b.capture.retired
+	for i := b.capture.index; i < len(cp.watched) && cp.watched[i] == b; i++ {
+		sum = addCounts(sum, cp.watch.Counts(i))
 	}
 	return sum
 }
@@ -316,4 +417,72 @@ func (n *observer) counts(b *binding) mapwatch.Counts {
 func addCounts(a, b mapwatch.Counts) mapwatch.Counts {
 	return mapwatch.Counts{Captured: a.Captured + b.Captured, Own: a.Own + b.Own, Failed: a.Failed + b.Failed,
 		Dropped: a.Dropped + b.Dropped, Missed: a.Missed + b.Missed, Caught: a.Caught + b.Caught}
+}
+
+// queued appends the batches that wait for the owner, until all have about recordLimit changes. Only the owner
+// goroutine may call it: during a turn of another one, own can hold an earlier batch.
+func (cp *capturer) queued(batches ...mapwatch.Batch) []mapwatch.Batch {
+	changes := 0
+	for _, batch := range batches {
+		changes += len(batch.Changes)
+	}
+	for left := len(cp.batches); left > 0 && changes < recordLimit; left-- {
+		batch := <-cp.batches
+		batches, changes = append(batches, batch), changes+len(batch.Changes)
+	}
+	return batches
+}
+
+// record passes one batch to the maps. first is when the first change of this turn was made (boot).
+func (cp *capturer) record(batch *mapwatch.Batch, first, now int64) {
+	for i := range batch.Changes {
+		c := &batch.Changes[i]
+		b := cp.watched[c.Map]
+		if cp.upto < b.capture.validFrom {
+			continue // the record may be of the kernel map that was replaced
+		}
+		if i%reconcile.PrefetchKeys == 0 { // with several maps, this helps the one that changes most
+			b.state.Prefetch(len(batch.Changes)-i, func(j int) []byte { return batch.Changes[i+j].Key })
+		}
+		if c.Kind == mapwatch.Deleted {
+			for _, f := range b.on.deleting {
+				f(b, c.Key, first, now)
+			}
+		}
+		if slot, won := b.state.Record(*c, cp.clock.wall(c.Captured), now); won {
+			for _, f := range b.on.won {
+				f(b, slot, captured(c))
+			}
+		}
+	}
+	cp.upto = max(cp.upto, batch.Upto)
+	for _, i := range batch.Rescan {
+		cp.watched[i].scan.lost = true
+	}
+	for _, i := range batch.Drained {
+		cp.watched[i].scan.drained = true
+		cp.watched[i].state.Unsettled.Drained(now)
+	}
+}
+
+// translateBatch brings the records of maps with fields into shared form, and leaves out those
+// that stay on this host.
+func (cp *capturer) translateBatch(batch *mapwatch.Batch) {
+	if !slices.ContainsFunc(cp.watched, func(b *binding) bool { return b.HasFields() }) {
+		return
+	}
+	memory, kept := cp.translation[:0], batch.Changes[:0]
+	for _, c := range batch.Changes {
+		stays := false
+		if b := cp.watched[c.Map]; b.HasFields() {
+			t := b.translation()
+			if stays = t == nil; !stays {
+				memory, stays = t.change(&c, memory)
+			}
+		}
+		if !stays {
+			kept = append(kept, c)
+		}
+	}
+	cp.translation, batch.Changes = memory, kept
 }

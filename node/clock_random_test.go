@@ -116,7 +116,7 @@ func TestPromiseOfAMendedClock(t *testing.T) {
 					t.Errorf("its change is stamped %v ahead", got)
 				}
 				var promise int64
-				if err := n.call(t.Context(), func() { promise = n.promise }); err != nil {
+				if err := n.call(t.Context(), func() { promise = n.progress.promise }); err != nil {
 					t.Fatal(err)
 				}
 				if late := time.Duration(time.Now().UnixNano() - promise); late > DefaultTombstoneMinAge {

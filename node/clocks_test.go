@@ -160,7 +160,7 @@ func TestClocksMoveForever(t *testing.T) {
 			pass(time.Second)
 		}
 		if err := a.call(t.Context(), func() {
-			if n := len(a.Node.view.Earlier()); n != host.MaxEarlier {
+			if n := len(a.drift.view.Earlier()); n != host.MaxEarlier {
 				t.Errorf("remembers %d moves of the clocks, want %d", n, host.MaxEarlier)
 			}
 		}); err != nil {

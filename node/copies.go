@@ -45,8 +45,8 @@ type group struct {
 
 // openCopies opens the maps that c describes. The error wraps mapwatch.ErrNotFound while one is
 // missing.
-func (n *inventory) openCopies(c option.Parsed) (hostMap, error) {
-	m := &copies{kernel: n.kernel}
+func (o *opener) openCopies(c option.Parsed) (hostMap, error) {
+	m := &copies{kernel: o.kernel}
 	err := m.open(c.MapConfig)
 	if err == nil {
 		err = m.fit()
@@ -54,7 +54,7 @@ func (n *inventory) openCopies(c option.Parsed) (hostMap, error) {
 	add := func(to *[]hostMap, one mapwatch.Map) {
 		if err == nil {
 			var shared hostMap
-			shared, err = n.translate(c, one)
+			shared, err = o.translate(c, one)
 			*to = append(*to, shared)
 		}
 	}
@@ -347,7 +347,7 @@ func (s sweeper) sweep(ctx context.Context, b *binding, _ int64) {
 				return bound.call(ctx, func() {
 					var left []mapwatch.Op
 					for i := range c.Len {
-						if e, known := b.Store.Get(c.Key(i)); (!known || reconcile.Dropped(e)) && !evicts || known && e.Deleted && !reconcile.Dropped(e) {
+						if e, known := b.state.Store.Get(c.Key(i)); (!known || reconcile.Dropped(e)) && !evicts || known && e.Deleted && !reconcile.Dropped(e) {
 							left = append(left, mapwatch.Op{Key: c.Key(i), Delete: true})
 						}
 					}

@@ -42,17 +42,6 @@ type counts struct {
 	err   error // why the kernel map does not have all counts; nil: it has
 }
 
-// stores returns the bindings of all maps, and those of their counts.
-func (n *inventory) stores() iter.Seq[*binding] {
-	return func(yield func(*binding) bool) {
-		for _, b := range n.maps {
-			if !yield(b) || b.counts != nil && !yield(b.counts.store) {
-				return
-			}
-		}
-	}
-}
-
 // withoutCounts returns the names of maps as users know them. named: a map is there if only its
 // counts are.
 func withoutCounts(names []string, named bool) []string {
@@ -67,17 +56,17 @@ func withoutCounts(names []string, named bool) []string {
 }
 
 // addCounts adds the binding for the counts of b, whose values have so many counters.
-func (n *inventory) addCounts(b *binding, counters int) {
+func (bd *binder) addCounts(b *binding, counters int) {
 	if counters == 0 {
 		return
 	}
-	sums := reconcile.NewCounts(b.shape.KeyBytes, counters, n.config.Node, n.hlc, n.seed)
+	sums := reconcile.NewCounts(b.shape.KeyBytes, counters, bd.self, bd.hlc, bd.seed)
 	shape := reconcile.CountsShape(b.shape.KeyBytes, counters)
 	shape.MaxEntries = b.shape.MaxEntries
 	c := MapConfig{Name: b.Name + countsSuffix}
-	store := &binding{Parsed: option.Parse(c), Map: sums.Map, shape: shape, fields: b.fields, stage: waiting,
-		capture: capture{index: -1}, entries: n.entriesName(c)}
-	n.byName[c.Name], b.counts = store, &counts{of: b, store: store, sums: sums}
+	store := &binding{Parsed: option.Parse(c), state: sums.Map, shape: shape, fields: b.fields, stage: waiting,
+		capture: capture{index: -1}, entries: bd.entriesName(c)}
+	bd.maps.byName[c.Name], b.counts = store, &counts{of: b, store: store, sums: sums}
 	b.counts.setAuthor()
 }
 
@@ -98,7 +87,7 @@ func checkCounters(c MapConfig, counters int, shape mapwatch.Shape) error {
 }
 
 // openTally returns what exchanges the counters of a map.
-func (n *inventory) openTally(t *translated, value layout.Layout) (mapwatch.Tally, error) {
+func (o *opener) openTally(t *translated, value layout.Layout) (mapwatch.Tally, error) {
 	if t.noInPlace != nil { // then the agent would write the counters back
 		return nil, fmt.Errorf("count fields: %w", t.noInPlace)
 	}
@@ -107,7 +96,7 @@ func (n *inventory) openTally(t *translated, value layout.Layout) (mapwatch.Tall
 		places[i] = mapwatch.Counter(c)
 	}
 	if since := t.schema.Value.Since(); since.Bytes > 0 {
-		return openWindows(t, mapwatch.Counter(since), places, value, n.config.Node)
+		return openWindows(t, mapwatch.Counter(since), places, value, o.self)
 	}
 	return t.Map.Tally(places, value)
 }
@@ -171,6 +160,7 @@ func (x *countsFeature) subscribe(on *hooks) {
 		}
 	})
 	on.polling.add(x.poll)
+	on.flushing.add(x.flush)
 	on.fault.add(func(b *binding) error {
 		if b.counts != nil && b.counts.err != nil {
 			return fmt.Errorf("the kernel map lacks counts of other hosts: %w", b.counts.err)
@@ -230,12 +220,12 @@ func (c *counts) end(r reconcile.Ready) {
 		return
 	}
 	for _, slot := range r.Save {
-		e, known := b.Store.At(slot)
+		e, known := b.state.Store.At(slot)
 		if !known || !e.Deleted {
 			continue
 		}
 		c.sums.End(e.Key)
-		if pending, _ := b.Backlog.Lacks(slot); t != nil && !pending {
+		if pending, _ := b.state.Backlog.Lacks(slot); t != nil && !pending {
 			t.forget(e.Key)
 		}
 	}
@@ -415,7 +405,7 @@ func (c *counts) hasNoEntry(element []byte) bool {
 	if c == nil || !c.of.shape.IsArray() || c.sums.Sum(element) == nil {
 		return false
 	}
-	e, known := c.of.Store.Get(element)
+	e, known := c.of.state.Store.Get(element)
 	return !known || e.Deleted
 }
 

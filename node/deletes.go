@@ -3,6 +3,8 @@ package node
 import (
 	"context"
 	"fmt"
+	"log/slog"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -33,53 +35,81 @@ var ErrMemberAlive = gossip.ErrMemberAlive
 // Above this many tombstones of a map, absent members no longer block them.
 func tombstoneLimit(maxEntries int) int { return max(64<<10, 2*maxEntries) }
 
-// updateProgress promises the other members to stamp nothing older than some time, and
+// progress tracks what all members have, and collects the tombstones that none needs any more. After New, only the
+// event loop uses it.
+type progress struct {
+	log         *slog.Logger
+	clock       *clocks
+	maps        *table
+	cluster     *gossip.Cluster
+	capture     interface{ watermark() int64 }
+	random      *rand.Rand
+	self        string
+	minAge      time.Duration // Config.TombstoneMinAge
+	forgetAfter time.Duration
+
+	promise        int64    // wall: this member stamps nothing older any more
+	promisedAt     int64    // boot: when promise was last computed
+	unreachedSeeds []string // seeds that have not answered yet and block tombstones
+}
+
+// resume keeps the promise that the earlier run has made for a map.
+func (pr *progress) resume(b *binding) {
+	pr.promise = max(pr.promise, b.state.Store.Progress().Has(pr.self))
+	b.state.Stamps.Promise(pr.promise)
+}
+
+// leave notes that this member blocks no tombstone any more. Every change must have been merged.
+func (pr *progress) leave() {
+	pr.promise = max(pr.promise, pr.clock.wall(pr.clock.now()))
+	for b := range pr.maps.stores() {
+		p := b.state.Store.Progress()
+		p.Update(pr.self, pr.promise, pr.promise, nil, pr.forgetAfter, true)
+		b.state.Stamps.Promise(pr.promise)
+		p.Remove(pr.self, pr.promise)
+	}
+}
+
+// update promises the other members to stamp nothing older than some time, and
 // collects the tombstones that all members have.
-func (n *owner) updateProgress() {
-	// An idle host has no records, and must promise, too. Whoever waits for a batch hears of it at once.
-	if n.kernel.Now()-n.upto >= int64(promiseLag) || slices.ContainsFunc(n.maps, func(b *binding) bool { return n.upto < b.validFrom || n.on.wantsBarrier(b) }) {
-		n.barrier()
-	}
-	if !slices.ContainsFunc(n.maps, func(b *binding) bool { return b.kernel != nil }) {
-		n.upto = n.kernel.Now()
-	}
-	wall, boot := n.wall(n.kernel.Now()), n.kernel.Now()
+func (pr *progress) update() {
+	wall, boot := pr.clock.wall(pr.clock.now()), pr.clock.now()
 	// A promise holds even if this host's clock turns out to be wrong. So until another clock
 	// confirms it, promise no more than the floor needs.
-	lag := n.config.TombstoneMinAge
+	lag := pr.minAge
 	// Right after the start, every other member seems absent.
-	mayDrop := boot-n.openedAt >= int64(crowdedAge)
-	for _, b := range n.maps {
+	mayDrop := boot-pr.clock.openedAt >= int64(crowdedAge)
+	for _, b := range pr.maps.all {
 		if mayDrop && b.crowded() {
 			lag = min(lag, crowdedAge)
 		}
 	}
-	if n.time.Confirmed() {
+	if pr.clock.confirmed() {
 		lag = 0
 	}
-	promise := min(wall, n.wall(n.upto)) - int64(max(promiseLag, lag))
-	if n.upto == 0 { // the first batch of records is still to come
-		promise = n.promise
+	promise := min(wall, pr.clock.wall(pr.capture.watermark())) - int64(max(promiseLag, lag))
+	if pr.capture.watermark() == 0 { // the first batch of records is still to come
+		promise = pr.promise
 	}
 	switch { // limit the harm of a clock that is ahead and will be set back
-	case n.time.Confirmed():
-	case n.promise != 0:
-		promise = min(promise, n.promise+2*(boot-n.promisedAt))
-	case boot-n.openedAt < int64(lag):
+	case pr.clock.confirmed():
+	case pr.promise != 0:
+		promise = min(promise, pr.promise+2*(boot-pr.promisedAt))
+	case boot-pr.clock.openedAt < int64(lag):
 		promise = 0
 	}
-	n.promise, n.promisedAt = max(n.promise, promise, 0), boot
-	ready, _ := n.cluster.Ready()
-	n.unreachedSeeds = nil
-	if boot-n.openedAt < int64(n.config.ForgetAfter) {
-		n.unreachedSeeds = n.cluster.Unreached()
+	pr.promise, pr.promisedAt = max(pr.promise, promise, 0), boot
+	ready, _ := pr.cluster.Ready()
+	pr.unreachedSeeds = nil
+	if boot-pr.clock.openedAt < int64(pr.forgetAfter) {
+		pr.unreachedSeeds = pr.cluster.Unreached()
 	}
-	waits := !ready || len(n.unreachedSeeds) > 0
-	for _, b := range n.maps {
+	waits := !ready || len(pr.unreachedSeeds) > 0
+	for _, b := range pr.maps.all {
 		if (b.announcement == knownFromStart || b.announcement == announcedLate) && (b.stage == live || b.stage == waiting) {
-			n.updateMapProgress(b, wall, waits, mayDrop && b.crowded())
+			pr.updateMap(b, wall, waits, mayDrop && b.crowded())
 			if b.counts != nil {
-				n.updateMapProgress(b.counts.store, wall, waits, mayDrop && b.counts.store.crowded())
+				pr.updateMap(b.counts.store, wall, waits, mayDrop && b.counts.store.crowded())
 			}
 		}
 	}
@@ -87,76 +117,76 @@ func (n *owner) updateProgress() {
 
 // crowded reports whether the map has too many tombstones to wait for absent members.
 func (b *binding) crowded() bool {
-	_, tombstones := b.Store.Len()
-	return tombstones > tombstoneLimit(b.shape.MaxEntries) || b.Cache.Crowded()
+	_, tombstones := b.state.Store.Len()
+	return tombstones > tombstoneLimit(b.shape.MaxEntries) || b.state.Cache.Crowded()
 }
 
-// updateMapProgress updates the Progress of one map and drops the tombstones that all members
+// updateMap updates the Progress of one map and drops the tombstones that all members
 // have. waits: seeds that never answered block them. crowded: absent members do not.
-func (n *owner) updateMapProgress(b *binding, wall int64, waits, crowded bool) {
-	alive, left := n.cluster.Taking(b.Name)
-	p := b.Store.Progress()
+func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
+	alive, left := pr.cluster.Taking(b.Name)
+	p := b.state.Store.Progress()
 	for member, at := range left {
 		p.Remove(member, min(at.UnixNano(), wall)) // this host's clock may have been ahead
 	}
 	heard := make(map[string]int64, len(alive))
 	for member, at := range alive {
 		if at != 0 {
-			heard[member] = n.wall(at)
+			heard[member] = pr.clock.wall(at)
 		}
 	}
-	age := n.config.TombstoneMinAge
+	age := pr.minAge
 	if crowded {
 		age, waits = min(age, crowdedAge), false
 		for _, m := range p.Report().Marks {
-			if _, there := alive[m.Member]; m.Member != n.config.Node && p.WaitsFor(m.Member, wall, n.config.ForgetAfter) && !there {
-				n.log.Warn("too many deletes to wait for a member that is gone: when it is back, it takes the cluster's state",
+			if _, there := alive[m.Member]; m.Member != pr.self && p.WaitsFor(m.Member, wall, pr.forgetAfter) && !there {
+				pr.log.Warn("too many deletes to wait for a member that is gone: when it is back, it takes the cluster's state",
 					"map", b.Name, "member", m.Member)
 				p.Remove(m.Member, wall)
 			}
 		}
 	}
-	if n.time.Confirmed() {
+	if pr.clock.confirmed() {
 		p.ClampTimes(wall)
 	}
-	p.Update(n.config.Node, wall, n.promise, heard, n.config.ForgetAfter, waits)
-	b.Stamps.Promise(n.promise)
-	stable, reported, _ := p.Stable(wall, n.config.ForgetAfter)
+	p.Update(pr.self, wall, pr.promise, heard, pr.forgetAfter, waits)
+	b.state.Stamps.Promise(pr.promise)
+	stable, reported, _ := p.Stable(wall, pr.forgetAfter)
 	floor := min(stable, reported-int64(age))
 	if step := int64(min(age/floorSteps, maxFloorStep)); floor >= p.Floor()+step {
-		b.Store.RaiseFloor(floor, b.Busy)
-		b.Stamps.Promise(n.promise)
+		b.state.Store.RaiseFloor(floor, b.state.Busy)
+		b.state.Stamps.Promise(pr.promise)
 	}
-	b.Store.Collect(b.Busy)
+	b.state.Store.Collect(b.state.Busy)
 }
 
 // raiseFloorToDropped forgets the entries that were dropped from an LRU map, as far as all members have them.
-func (n *owner) raiseFloorToDropped(b *binding, now int64) {
-	p := b.Store.Progress()
-	stable, _, _ := p.Stable(n.wall(now), n.config.ForgetAfter)
-	if floor := min(stable, b.Cache.DroppedUpTo()); floor > p.Floor() {
-		b.Store.RaiseFloor(floor, b.Busy)
-		b.Stamps.Promise(n.promise)
+func (pr *progress) raiseFloorToDropped(b *binding, now int64) {
+	p := b.state.Store.Progress()
+	stable, _, _ := p.Stable(pr.clock.wall(now), pr.forgetAfter)
+	if floor := min(stable, b.state.Cache.DroppedUpTo()); floor > p.Floor() {
+		b.state.Store.RaiseFloor(floor, b.state.Busy)
+		b.state.Stamps.Promise(pr.promise)
 	}
 }
 
 // heldBackBy returns the member or the seed that keeps the tombstones of a map for too long; empty for none. A dead
 // member that no longer counts is not named: no one has to act, and Config.ForgetAfter ends the wait.
-func (n *Node) heldBackBy(b *binding, wall int64) string {
-	p := b.Store.Progress()
-	stable, _, last := p.Stable(wall, n.config.ForgetAfter)
-	if stable >= wall-int64(n.config.TombstoneMinAge+promiseLag+heldBackRounds*n.config.SyncInterval) {
+func (pr *progress) heldBackBy(b *binding, wall int64) string {
+	p := b.state.Store.Progress()
+	stable, _, last := p.Stable(wall, pr.forgetAfter)
+	if stable >= wall-int64(pr.minAge+promiseLag+heldBackRounds*pr.clock.syncInterval) {
 		return ""
 	}
-	if last == n.config.Node && len(n.unreachedSeeds) > 0 {
-		return "seed " + n.unreachedSeeds[0]
+	if last == pr.self && len(pr.unreachedSeeds) > 0 {
+		return "seed " + pr.unreachedSeeds[0]
 	}
-	members := n.cluster.Members()
+	members := pr.cluster.Members()
 	if slices.ContainsFunc(members, func(m gossip.Member) bool { return m.Node == last }) {
 		return last
 	}
 	for _, m := range members {
-		if m.Absent && p.WaitsFor(m.Node, wall, n.config.ForgetAfter) {
+		if m.Absent && p.WaitsFor(m.Node, wall, pr.forgetAfter) {
 			return m.Node
 		}
 	}
@@ -164,22 +194,22 @@ func (n *Node) heldBackBy(b *binding, wall int64) string {
 }
 
 // learn merges what another member reported of its progress. See crdt.Store.Learn.
-func (n *owner) learn(b *binding, r crdt.Report, complete bool) {
-	wall := n.wall(n.kernel.Now())
+func (pr *progress) learn(b *binding, r crdt.Report, complete bool) {
+	wall := pr.clock.wall(pr.clock.now())
 	believed := wall + int64(maxPromise)
-	if n.time.Confirmed() { // the earlier run cannot have promised more
-		believed = wall + int64(n.config.MaxClockSkew)
+	if pr.clock.confirmed() { // the earlier run cannot have promised more
+		believed = wall + int64(pr.clock.maxSkew)
 	}
 	for _, m := range r.Marks {
 		// Another member knows a later promise of this one: an earlier run made it, and its
 		// state is lost. Adopt it. If this host's clock is behind, both runs stamp changes
 		// just after it; the random part keeps their versions apart.
-		if has := min(m.Has, believed); m.Member == n.config.Node && has > n.promise {
-			n.promise = has + 1 + n.random.Int64N(int64(time.Millisecond))
+		if has := min(m.Has, believed); m.Member == pr.self && has > pr.promise {
+			pr.promise = has + 1 + pr.random.Int64N(int64(time.Millisecond))
 		}
 	}
-	b.Store.Learn(r, complete, wall, b.Busy)
-	b.Stamps.Promise(n.promise)
+	b.state.Store.Learn(r, complete, wall, b.state.Busy)
+	b.state.Stamps.Promise(pr.promise)
 }
 
 // Remove treats a member that is gone for good like one that left: it no longer blocks
@@ -196,10 +226,10 @@ func (n *Node) Remove(ctx context.Context, member string) error {
 		return fmt.Errorf("remove member %s: %w: stop its agent first", member, err)
 	}
 	known := n.cluster.Knew(member)
-	if err := n.call(ctx, func() {
-		wall := n.wall(n.kernel.Now())
-		for b := range n.stores() {
-			p := b.Store.Progress()
+	if err := n.loop.Call(ctx, func() {
+		wall := n.clock.wall(n.clock.now())
+		for b := range n.maps.stores() {
+			p := b.state.Store.Progress()
 			if p.Knows(member) {
 				known = true
 				p.Remove(member, wall)

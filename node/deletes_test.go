@@ -299,7 +299,7 @@ func TestRunsStampApart(t *testing.T) {
 			a := newRig(t, uint64(run), simnet.Link{Delay: time.Millisecond}).add() // each run has its own random source
 			pass(time.Second)
 			promised := crdt.Report{Marks: []crdt.Mark{{Member: "n0", Has: time.Now().Add(time.Minute).UnixNano()}}}
-			if err := a.call(t.Context(), func() { a.learn(a.maps[0], promised, false) }); err != nil {
+			if err := a.call(t.Context(), func() { a.progress.learn(a.maps.all[0], promised, false) }); err != nil {
 				t.Fatal(err)
 			}
 			a.write(t, 1, run)

@@ -29,7 +29,7 @@ const diffKeys = 1024
 // the end of ctx, or why the member did not answer within 3 s.
 func (n *Node) Diff(ctx context.Context, mapName, member string, fn func(Difference) error) error {
 	d := diff{n: n, mapName: mapName, fn: fn, p: printer{mapName: mapName}}
-	if err := n.withMap(ctx, mapName, func(*binding) error { return nil }); err != nil {
+	if err := n.maps.withMap(ctx, mapName, func(*binding) error { return nil }); err != nil {
 		return err
 	}
 	if member == n.config.Node {
@@ -43,9 +43,9 @@ func (n *Node) Diff(ctx context.Context, mapName, member string, fn func(Differe
 		return fmt.Errorf("compare map %s with member %s: %w", mapName, member, err)
 	}
 	var digests []uint64
-	if err := n.withMap(ctx, mapName, func(b *binding) error {
-		d.shape, digests = b.shape, b.Store.BucketDigests()
-		d.whole = n.missing(b) != (gossip.Missing{}) || x.Missing != (gossip.Missing{})
+	if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
+		d.shape, digests = b.shape, b.state.Store.BucketDigests()
+		d.whole = n.health.missing(b) != (gossip.Missing{}) || x.Missing != (gossip.Missing{})
 		return nil
 	}); err != nil {
 		return err
@@ -79,8 +79,8 @@ type differ struct{ here, there *reconcile.Copy }
 // this member has.
 func (d *diff) bucket(ctx context.Context, x *gossip.Comparison, member string, bucket int) error {
 	left := map[crdt.Slot]bool{} // of this member's store, not compared yet
-	if err := d.n.withMap(ctx, d.mapName, func(b *binding) error {
-		for slot := range b.Store.BucketSlots(bucket) {
+	if err := d.n.maps.withMap(ctx, d.mapName, func(b *binding) error {
+		for slot := range b.state.Store.BucketSlots(bucket) {
 			left[slot] = true
 		}
 		return nil
@@ -116,7 +116,7 @@ func (d *diff) bucket(ctx context.Context, x *gossip.Comparison, member string, 
 func (d *diff) turn(ctx context.Context, compare func(*binding)) error {
 	d.found = d.found[:0]
 	var kernel hostMap
-	if err := d.n.withMap(ctx, d.mapName, func(b *binding) error {
+	if err := d.n.maps.withMap(ctx, d.mapName, func(b *binding) error {
 		if b.shape.KeyBytes != d.shape.KeyBytes || b.shape.ValueBytes != d.shape.ValueBytes {
 			return errAnotherMap
 		}
@@ -142,16 +142,16 @@ func (d *diff) theirs(b *binding, chunk *gossip.BucketChunk, at int, left map[cr
 		e := chunk.Entries[i]
 		there := reconcile.Copy{Entry: e}
 		there.Pending, there.Evicted = chunk.Lacks(i)
-		slot, known := b.Store.Find(e.Key)
+		slot, known := b.state.Store.Find(e.Key)
 		if !known {
 			d.add(b, nil, &there)
 			continue
 		}
 		delete(left, slot)
-		ours, _ := b.Store.At(slot)
-		pending, evicted := b.Backlog.Lacks(slot)
+		ours, _ := b.state.Store.At(slot)
+		pending, evicted := b.state.Backlog.Lacks(slot)
 		if ours.Compare(e) != 0 || d.whole && (pending || evicted || there.Pending || there.Evicted) {
-			here := b.Copy(slot)
+			here := b.state.Copy(slot)
 			d.add(b, &here, &there)
 		}
 	}
@@ -165,12 +165,12 @@ func (d *diff) ours(b *binding, slots []crdt.Slot, bucket int) int {
 		if i == diffKeys || i > 0 && bytes > chunkBytes {
 			return i
 		}
-		e, known := b.Store.At(slot)
+		e, known := b.state.Store.At(slot)
 		if !known || crdt.BucketOf(e.Key) != bucket { // the key is gone, and the slot may be another key's
 			continue
 		}
 		bytes += len(e.Key) + len(e.Value)
-		here := b.Copy(slot)
+		here := b.state.Copy(slot)
 		d.add(b, &here, nil)
 	}
 	return len(slots)
@@ -179,7 +179,7 @@ func (d *diff) ours(b *binding, slots []crdt.Slot, bucket int) int {
 // add notes a difference, unless both sides have nothing. A tombstone that either member
 // has forgotten counts as nothing.
 func (d *diff) add(b *binding, here, there *reconcile.Copy) {
-	floor := max(d.floor, b.Store.Progress().Floor())
+	floor := max(d.floor, b.state.Store.Progress().Floor())
 	none := func(c *reconcile.Copy) bool { return c == nil || c.Deleted && c.Version.Time.Wall <= floor }
 	if !none(here) || !none(there) {
 		d.found = append(d.found, differ{here, there})

@@ -42,9 +42,9 @@ func (n *Node) Entries(ctx context.Context, mapName string, tombstones bool, fn 
 			return context.Cause(ctx)
 		}
 		var kernel hostMap
-		if err := n.withMap(ctx, mapName, func(b *binding) error {
+		if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
 			if !begun { // so that the loop ends even if the map grows faster than fn reads
-				end = b.Store.Slots()
+				end = b.state.Store.Slots()
 			}
 			kernel = b.kernel
 			next = b.copyChunk(&c, next, end, tombstones)
@@ -70,7 +70,7 @@ func (n *Node) Entries(ctx context.Context, mapName string, tombstones bool, fn 
 // entriesCounted is Entries for elements that have counts and no entry.
 func (n *Node) entriesCounted(ctx context.Context, p *printer, fn func([]Entry) error) error {
 	var copies []reconcile.Copy
-	if err := n.withMap(ctx, p.mapName, func(b *binding) error {
+	if err := n.maps.withMap(ctx, p.mapName, func(b *binding) error {
 		if b.counts != nil {
 			for element := range b.counts.sums.Elements() {
 				if b.counts.hasNoEntry([]byte(element)) {
@@ -94,8 +94,8 @@ func (n *Node) entriesCounted(ctx context.Context, p *printer, fn func([]Entry) 
 // not write to it, must keep nothing of it and must return within some milliseconds,
 // because the Node waits for it. ErrUnknownMap, ErrStopped, or the cause of ctx's end.
 func (n *Node) Read(ctx context.Context, mapName string, fn func(*crdt.Store)) error {
-	return n.withMap(ctx, mapName, func(b *binding) error {
-		fn(b.Store)
+	return n.maps.withMap(ctx, mapName, func(b *binding) error {
+		fn(b.state.Store)
 		return nil
 	})
 }
@@ -108,9 +108,9 @@ func (b *binding) copyChunk(c *chunk, next, end crdt.Slot, tombstones bool) crdt
 		c.memory = make([]byte, 0, max(most, min(chunkBytes, chunkSlots*most)))
 	}
 	c.entries = c.entries[:0]
-	memory, floor := c.memory, b.Store.Progress().Floor()
+	memory, floor := c.memory, b.state.Store.Progress().Floor()
 	for end = min(end, next+chunkSlots); next < end; next++ {
-		e, known := b.Store.At(next)
+		e, known := b.state.Store.At(next)
 		if !known || e.Deleted && (!tombstones || e.Version.Time.Wall <= floor) {
 			continue
 		}
@@ -118,7 +118,7 @@ func (b *binding) copyChunk(c *chunk, next, end crdt.Slot, tombstones bool) crdt
 		if len(memory)+size > cap(memory) {
 			break
 		}
-		copied := b.AppendCopy(memory, next, e)
+		copied := b.state.AppendCopy(memory, next, e)
 		b.counts.addSum(&copied)
 		c.entries = append(c.entries, copied)
 		memory = memory[:len(memory)+size]

@@ -27,7 +27,7 @@ func (n *rigNode) merge(t *testing.T, from, to, valueBytes int) {
 		copy(e.Value, number(i))
 		entries = append(entries, e)
 	}
-	if _, err := (replica{&n.owner}).Merge(t.Context(), "flows", gossip.Sender{Node: "other"}, entries); err != nil {
+	if _, err := (replica{n.replicator}).Merge(t.Context(), "flows", gossip.Sender{Node: "other"}, entries); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -126,7 +126,7 @@ func TestEntriesEnds(t *testing.T) {
 
 // newBinding is one of a map of that shape without a Node.
 func newBinding(shape mapwatch.Shape) *binding {
-	return &binding{shape: shape, Map: reconcile.New(shape, reconcile.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())}
+	return &binding{shape: shape, state: reconcile.New(shape, reconcile.Options{}, "self", crdt.NewClock(time.Hour), maphash.MakeSeed())}
 }
 
 const benchEntries = 1 << 20
@@ -138,13 +138,13 @@ func filledBinding(b *testing.B) *binding {
 	for i := range benchEntries {
 		e := otherEntry(i, 1)
 		e.Value = make([]byte, 64)
-		if _, _, err := m.Receive(e, "other", false, 1); err != nil {
+		if _, _, err := m.state.Receive(e, "other", false, 1); err != nil {
 			b.Fatal(err)
 		}
 	}
-	for r, more := m.Ready(applyLimit); more; r, more = m.Ready(applyLimit) {
+	for r, more := m.state.Ready(applyLimit); more; r, more = m.state.Ready(applyLimit) {
 		if len(r.Write) > 0 {
-			m.Written(1, 1, 1)
+			m.state.Written(1, 1, 1)
 		}
 	}
 	return m
@@ -163,27 +163,27 @@ func TestCopyChunk(t *testing.T) {
 				if e.Value = make([]byte, valueBytes); i%3 == 0 {
 					e.Value, e.Deleted = nil, true
 				}
-				if _, _, err := b.Receive(e, "other", false, 1); err != nil {
+				if _, _, err := b.state.Receive(e, "other", false, 1); err != nil {
 					t.Fatal(err)
 				}
 			}
-			b.Store.RaiseFloor(1000+int64(count)/2, func(crdt.Slot) bool { return true })
+			b.state.Store.RaiseFloor(1000+int64(count)/2, func(crdt.Slot) bool { return true })
 			want := 0
-			for e := range b.Store.All() { // without those that are buried
+			for e := range b.state.Store.All() { // without those that are buried
 				if e.Key != nil {
 					want++
 				}
 			}
 			var c chunk
 			got := 0
-			for next, end := crdt.Slot(0), b.Store.Slots(); next < end; {
+			for next, end := crdt.Slot(0), b.state.Store.Slots(); next < end; {
 				from, bytes := next, 0
 				if next = b.copyChunk(&c, next, end, true); next == from || next-from > chunkSlots {
 					t.Fatalf("from slot %d to %d", from, next)
 				}
 				for _, e := range c.entries {
 					bytes += len(e.Key) + len(e.Value)
-					if slot, known := b.Store.Find(e.Key); !known || slot < from || slot >= next {
+					if slot, known := b.state.Store.Find(e.Key); !known || slot < from || slot >= next {
 						t.Fatalf("key %x", e.Key)
 					}
 				}
@@ -203,7 +203,7 @@ func TestCopyChunk(t *testing.T) {
 func BenchmarkCopyChunk(b *testing.B) {
 	bound := filledBinding(b)
 	var c chunk
-	next, end := crdt.Slot(0), bound.Store.Slots()
+	next, end := crdt.Slot(0), bound.state.Store.Slots()
 	for b.Loop() {
 		if next = bound.copyChunk(&c, next, end, true); next == end {
 			next = 0

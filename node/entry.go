@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/keytext"
@@ -61,7 +60,7 @@ func (n *Node) Entry(ctx context.Context, mapName string, key []byte) (Entry, er
 	if err != nil {
 		return Entry{}, err
 	}
-	h, _, kernel, err := n.copyOf(ctx, mapName, key)
+	h, _, kernel, err := n.replicator.copyOf(ctx, mapName, key)
 	if err != nil {
 		return Entry{}, err
 	}
@@ -76,8 +75,8 @@ func (n *Node) Entry(ctx context.Context, mapName string, key []byte) (Entry, er
 
 // lookUpForDisplay is lookUp for a reader who only wants to see the value. If a program
 // overwrites the key all the time, it returns the latest read.
-func (n *observer) lookUpForDisplay(b *binding, key []byte) (reconcile.Content, bool) {
-	if found, ok := n.lookUp(b, key); ok {
+func (rp *replicator) lookUpForDisplay(b *binding, key []byte) (reconcile.Content, bool) {
+	if found, ok := rp.lookUp(b, key); ok {
 		return found[0], true
 	}
 	value, err := b.kernel.Lookup(key)
@@ -87,42 +86,13 @@ func (n *observer) lookUpForDisplay(b *binding, key []byte) (reconcile.Content, 
 	return reconcile.Content{Present: err == nil, Value: value}, true
 }
 
-// withMap runs f on the owner with the map of that name and returns its error. It returns
-// ErrUnknownMap if there is no such map, or if its type and sizes are still unknown.
-func (n *inventory) withMap(ctx context.Context, mapName string, f func(*binding) error) error {
-	var failed error
-	if err := n.call(ctx, func() {
-		if b := n.byName[mapName]; b != nil {
-			failed = f(b)
-		} else {
-			failed = n.unknownMap(mapName)
-		}
-	}); err != nil {
-		return err
-	}
-	return failed
-}
-
-func (n *inventory) unknownMap(mapName string) error {
-	for _, a := range n.absent {
-		if a.Name == mapName {
-			return fmt.Errorf("map %s: %w so far: %w", mapName, ErrUnknownMap, a.why)
-		}
-	}
-	names := make([]string, len(n.targets))
-	for i, c := range n.targets {
-		names[i] = c.Name
-	}
-	return fmt.Errorf("map %q: %w: this member replicates %s", mapName, ErrUnknownMap, strings.Join(names, ", "))
-}
-
 // Layouts returns the types of a map's key and value. A layout is zero if the map has no
 // BTF for it, or if there is no kernel map. Errors: ErrUnknownMap, ErrStopped, or the cause
 // of the end of ctx.
 func (n *Node) Layouts(ctx context.Context, mapName string) (key, value layout.Layout, err error) {
 	var p printer
 	var kernel hostMap
-	if err := n.withMap(ctx, mapName, func(b *binding) error {
+	if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
 		kernel = b.kernel
 		return nil
 	}); err != nil {

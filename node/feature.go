@@ -26,10 +26,11 @@ func (f featureFunc) subscribe(on *hooks) { f(on) }
 // Times are on the boot clock.
 type hooks struct {
 	// The life of a map.
-	added     hook[func(b *binding)] // b is new; it may have no kernel map yet
-	rebound   hook[func(b *binding)] // b has another kernel map
-	redefined hook[func(b *binding)] // a reload changed the target or the meaning of b, see sameMap
-	removed   hook[func(b *binding)] // b is forgotten
+	added     hook[func(b *binding)]          // b is new; it may have no kernel map yet
+	rebound   hook[func(b *binding)]          // b has another kernel map
+	redefined hook[func(b *binding)]          // a reload changed the target or the meaning of b, see sameMap
+	removed   hook[func(b *binding)]          // b is forgotten
+	reloaded  hook[func(ctx context.Context)] // another configuration is in force
 	// takenOver runs when this host becomes active for b, and again when the entries that waited are written.
 	takenOver hook[func(b *binding)]
 	// keys selects the hooks that run for each key of b. It runs for a new map, after its options have
@@ -56,6 +57,10 @@ type hooks struct {
 	// Reads of kernel maps.
 	lookingUp hook[func(b *binding, keys []string)] // these unsettled keys are looked up next
 	scanning  hook[func(b *binding) scanHooks]      // a scan begins
+	// scanned runs after each regular or requested scan that has succeeded. What it returns, unless nil, runs beside the event loop.
+	scanned hook[func(b *binding) func(context.Context)]
+	// flushing runs beside the event loop, and must merge what programs have changed in some maps so far.
+	flushing hook[func(ctx context.Context, some func(*binding) bool) error]
 	// polling asks whether a feature wants to see the elements of a map every second; nil: not now. A poller
 	// serves until the map is bound anew or cannot be read, and then ctx ends.
 	polling hook[func(ctx context.Context, m lease) poller]

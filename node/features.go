@@ -6,53 +6,58 @@ import (
 )
 
 // features lists all features. Their order is the order of their effects at each hook.
-func (n *owner) features() []feature {
+func (n *Node) features() []feature {
 	view := mapView{
 		self:    n.config.Node,
-		maps:    func() []*binding { return n.maps },
-		targets: func() option.Set { return n.targets },
-		now:     n.kernel.Now,
-		wall:    n.wall,
+		maps:    func() []*binding { return n.maps.all },
+		targets: func() option.Set { return n.maps.targets },
+		now:     n.clock.now,
+		wall:    n.clock.wall,
 	}
-	n.activity = newActivity(view)
-	n.keeps = newKeeps(view, n.activity)
-	n.followers = &followers{loop: n.loop, now: n.kernel.Now, wall: n.wall, nameWriters: n.nameWriters}
-	n.counter = &countsFeature{loop: n.loop, log: n.log, now: n.kernel.Now, wall: n.wall, filled: n.filled, maps: n.withKernel(),
-		execute: func(store *binding) { n.carryOutMap(store, 0) }}
+	filled := func(name string) bool {
+		filled, _ := n.cluster.Filled(name)
+		return filled
+	}
+	n.sampling = newSampling(n.kernel, n.log, n.config)
+	n.auditor = &auditor{loop: n.loop, log: n.log, maps: n.maps, kernel: n.kernel, sampling: n.sampling, leftOut: n.patterns.leftOut}
+	activity := newActivity(view)
+	n.keeps = newKeeps(view, activity)
+	n.followers = &followers{loop: n.loop, now: n.clock.now, wall: n.clock.wall, nameWriters: n.capture.nameWriters}
+	counts := &countsFeature{loop: n.loop, log: n.log, now: n.clock.now, wall: n.clock.wall, filled: filled, maps: n.maps.withKernel(),
+		execute: func(store *binding) { n.replicator.carryOutMap(store, 0) }}
+	n.binder.rules, n.binder.checkLinks, n.health.expireProblem = activity.rules, n.keeps.check, activity.expireProblem
 	return []feature{
 		n.sampling,
+		n.auditor,
 
-		n.activity,
+		activity,
 		n.keeps,
 
-		n.counter, // before inPlace, which changes times in the chunks that both get
-		inPlace{now: n.kernel.Now},
+		counts, // before inPlace, which changes times in the chunks that both get
+		inPlace{now: n.clock.now},
 
-		&timers{view, n.keeps, func(b *binding) bool { return n.role(b.MapConfig) == RoleActive }},
+		&timers{view, n.keeps, func(b *binding) bool { return n.maps.role(b.MapConfig) == RoleActive }},
 		featureFunc(func(on *hooks) { on.fault.add(referencesFault) }), // reported before a fault of ports
 
 		&portsFeature{
-			self: n.config.Node, wall: n.wall, withKernel: n.withKernel, call: n.call,
-			filled: func(name string) bool {
-				filled, _ := n.cluster.Filled(name)
-				return filled
-			},
+			self: n.config.Node, wall: n.clock.wall, withKernel: n.maps.withKernel, call: n.loop.Call,
+			filled: filled,
 			watermark: func(b *binding) int64 {
-				if mode, _ := n.captureOf(b); mode == mapwatch.ModeScan {
-					return b.readFrom
+				if mode, _ := n.capture.modeOf(b); mode == mapwatch.ModeScan {
+					return b.scan.readFrom
 				}
-				return n.upto
+				return n.capture.watermark()
 			},
 		},
 
 		&referenceCounter{view, n.keeps},
 
 		featureFunc(func(on *hooks) { on.maintain.add(retryRefused) }),
-		&cacheFeature{loop: n.loop, log: n.log, self: n.config.Node, now: n.kernel.Now, wall: n.wall,
-			cluster: func() cachePeers { return n.cluster }, unmet: n.unmet, raiseFloor: n.raiseFloorToDropped,
-			linked: func(b *binding) bool { return n.targets.NeedsEntries(&b.Parsed) }},
+		&cacheFeature{loop: n.loop, log: n.log, self: n.config.Node, now: n.clock.now, wall: n.clock.wall,
+			cluster: func() cachePeers { return n.cluster }, unmet: n.disk.unmet, raiseFloor: n.progress.raiseFloorToDropped,
+			linked: func(b *binding) bool { return n.maps.targets.NeedsEntries(&b.Parsed) }},
 		n.followers,
-		sweeper{loop: n.loop, log: n.log, filled: n.filled},
+		sweeper{loop: n.loop, log: n.log, filled: filled},
 	}
 }
 

@@ -54,7 +54,7 @@ type Writer struct {
 func (n *Node) Follow(ctx context.Context, mapName string, fn func(Change) error) error {
 	f := &follower{wake: make(chan struct{}, 1)}
 	var b *binding
-	if err := n.withMap(ctx, mapName, func(its *binding) error {
+	if err := n.maps.withMap(ctx, mapName, func(its *binding) error {
 		b = its
 		n.followers.add(b, f)
 		return nil
@@ -65,7 +65,7 @@ func (n *Node) Follow(ctx context.Context, mapName string, fn func(Change) error
 		return err
 	}
 	defer func() {
-		_ = n.call(context.WithoutCancel(ctx), func() { n.followers.remove(b, f) }) // ErrStopped: there is nothing to undo
+		_ = n.loop.Call(context.WithoutCancel(ctx), func() { n.followers.remove(b, f) }) // ErrStopped: there is nothing to undo
 	}()
 	p := printer{mapName: mapName}
 	for ctx.Err() == nil {
@@ -306,7 +306,7 @@ func (all *followers) notice(to *feed, b *binding, slot crdt.Slot, by origin) {
 	if len(to.notices) >= followQueue || to.bytes >= followBytes {
 		to.deliver(b)
 	}
-	x := notice{Copy: b.Copy(slot), origin: by, slot: slot, kernel: b.kernel, merged: all.wall(all.now())}
+	x := notice{Copy: b.state.Copy(slot), origin: by, slot: slot, kernel: b.kernel, merged: all.wall(all.now())}
 	b.counts.addSum(&x.Copy)
 	to.notices = append(to.notices, x)
 	to.bytes += x.bytes()
@@ -319,7 +319,7 @@ func (to *feed) deliver(b *binding) {
 	}
 	for i := range to.notices {
 		x := &to.notices[i]
-		x.Pending, x.Evicted = b.Backlog.Lacks(x.slot)
+		x.Pending, x.Evicted = b.state.Backlog.Lacks(x.slot)
 	}
 	for _, f := range to.followers {
 		f.put(to.notices)

@@ -115,7 +115,7 @@ func TestFollow(t *testing.T) {
 		}
 		// What lost is not told.
 		old := crdt.Entry{Key: number(1), Value: number(5), Version: crdt.Version{Time: crdt.Timestamp{Wall: 1}, Member: "n1"}}
-		if _, err := (replica{&a.owner}).Merge(t.Context(), "flows", gossip.Sender{Node: "n1"}, []crdt.Entry{old}); err != nil {
+		if _, err := (replica{a.replicator}).Merge(t.Context(), "flows", gossip.Sender{Node: "n1"}, []crdt.Entry{old}); err != nil {
 			t.Fatal(err)
 		}
 		pass(10 * time.Second)
@@ -285,7 +285,7 @@ func TestFollowNobody(t *testing.T) {
 			}
 			pass(time.Second)
 			if err := a.call(t.Context(), func() {
-				for _, b := range a.maps {
+				for _, b := range a.maps.all {
 					if len(a.followers.maps) != 0 || len(b.on.won) != 0 {
 						t.Errorf("%s: %d maps have followers and notices; %d hooks run for each change", when, len(a.followers.maps), len(b.on.won))
 					}
@@ -346,7 +346,7 @@ func TestFollowDuringRewatch(t *testing.T) {
 			if time.Since(began) > time.Minute {
 				t.Fatal("no other Watch is made")
 			}
-			if err := a.call(t.Context(), func() { rewatching = a.rewatching }); err != nil {
+			if err := a.call(t.Context(), func() { rewatching = a.capture.rewatching }); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -413,13 +413,11 @@ func BenchmarkFollowCaptured(b *testing.B) {
 	for _, count := range []int{0, 1, 8} {
 		b.Run(fmt.Sprintf("%d followers", count), func(b *testing.B) {
 			bound := filledBinding(b)
-			n := &owner{}
-			n.kernel, n.time = fake.NewKernel(nil), clock.NewTimekeeper(time.Hour)
-			n.config.Now = time.Now
-			n.readClocks()
-			n.maps = []*binding{bound}
-			all := &followers{loop: loop.New(), now: n.kernel.Now, wall: n.wall, nameWriters: func(bool) {}}
-			all.subscribe(&n.on)
+			clocks := &clocks{kernel: fake.NewKernel(nil), time: time.Now, keeper: clock.NewTimekeeper(time.Hour)}
+			clocks.read()
+			var on hooks
+			all := &followers{loop: loop.New(), now: clocks.now, wall: clocks.wall, nameWriters: func(bool) {}}
+			all.subscribe(&on)
 			for range count {
 				all.add(bound, &follower{wake: make(chan struct{}, 1)})
 			}
@@ -428,8 +426,8 @@ func BenchmarkFollowCaptured(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				for range 512 {
-					c := mapwatch.Change{Kind: mapwatch.Updated, Key: number(at), Value: value, Captured: n.kernel.Now()}
-					if slot, won := bound.Record(c, n.wall(c.Captured), c.Captured); won {
+					c := mapwatch.Change{Kind: mapwatch.Updated, Key: number(at), Value: value, Captured: clocks.now()}
+					if slot, won := bound.state.Record(c, clocks.wall(c.Captured), c.Captured); won {
 						for _, f := range bound.on.won {
 							f(bound, slot, captured(&c))
 						}
@@ -437,8 +435,8 @@ func BenchmarkFollowCaptured(b *testing.B) {
 					at = (at + 1) % benchEntries
 					changes++
 				}
-				bound.Ready(0)
-				n.on.flushed[0](bound)
+				bound.state.Ready(0)
+				on.flushed[0](bound)
 			}
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(changes), "ns/change")
 		})

@@ -145,7 +145,7 @@ func (p *kernelPair) start(c Config) *Node {
 	})
 	// An emulated kernel can take longer to attach hooks than New waits.
 	for captured := false; !captured; time.Sleep(time.Millisecond) {
-		must(p.t, n.call(p.t.Context(), func() { captured = n.watch != nil }))
+		must(p.t, n.call(p.t.Context(), func() { captured = n.capture.watch != nil }))
 	}
 	return n
 }
@@ -180,8 +180,8 @@ func (p *kernelPair) covered(n *Node) bool {
 	for begin := time.Now(); time.Since(begin) < kernelPatience; time.Sleep(time.Millisecond) {
 		covered, settled := false, false
 		must(p.t, n.call(p.t.Context(), func() {
-			n.watch.Barrier()
-			covered, settled = n.upto >= target, !n.unsettled(func(*binding) bool { return true }) && !n.maps[0].lost && !n.maps[0].running
+			n.capture.watch.Barrier()
+			covered, settled = n.capture.upto >= target, !n.maps.unsettled(func(*binding) bool { return true }) && !n.maps.all[0].scan.lost && !n.maps.all[0].scan.running
 		}))
 		if covered {
 			return settled
@@ -239,7 +239,7 @@ func difference(a, b map[string]string) string {
 func (p *kernelPair) echoes(there uint32) (echoes []crdtEntry) {
 	p.t.Helper()
 	must(p.t, p.here.call(p.t.Context(), func() {
-		for e := range p.here.maps[0].Store.All() {
+		for e := range p.here.maps.all[0].state.Store.All() {
 			if !e.Deleted && e.Version.Member == "here" && parseWritten(e.Value).writer == there {
 				echoes = append(echoes, crdtEntry{string(e.Key), string(e.Value)})
 			}

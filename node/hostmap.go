@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/ports"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -33,25 +34,32 @@ type hostMap interface {
 	ids() []uint32
 }
 
+// opener opens hostMaps.
+type opener struct {
+	kernel mapwatch.Kernel
+	view   *host.View
+	self   string
+}
+
 // open opens what c describes.
-func (n *inventory) open(c option.Parsed) (hostMap, error) {
+func (o *opener) open(c option.Parsed) (hostMap, error) {
 	if option.HasCopies(c.MapConfig) {
-		return n.openCopies(c)
+		return o.openCopies(c)
 	}
-	m, err := n.openOne(c.Target)
+	m, err := o.openOne(c.Target)
 	if err != nil {
 		return nil, err
 	}
-	return n.translate(c, m)
+	return o.translate(c, m)
 }
 
 // openUntranslated is open without the fields of c, for a pattern: which of its options a map takes
 // depends on its type.
-func (n *inventory) openUntranslated(c option.Parsed) (hostMap, error) {
+func (o *opener) openUntranslated(c option.Parsed) (hostMap, error) {
 	if option.HasCopies(c.MapConfig) {
-		return n.openCopies(c)
+		return o.openCopies(c)
 	}
-	m, err := n.openOne(c.Target)
+	m, err := o.openOne(c.Target)
 	if err != nil {
 		return nil, err
 	}
@@ -59,10 +67,10 @@ func (n *inventory) openUntranslated(c option.Parsed) (hostMap, error) {
 }
 
 // openOne opens one kernel map. The error for an outer map says how to replicate what is in it.
-func (n *inventory) openOne(target string) (mapwatch.Map, error) {
-	m, err := n.kernel.Open(target)
+func (o *opener) openOne(target string) (mapwatch.Map, error) {
+	m, err := o.kernel.Open(target)
 	if errors.Is(err, mapwatch.ErrType) {
-		if _, not := n.kernel.Inner(target + "/*"); not == nil {
+		if _, not := o.kernel.Inner(target + "/*"); not == nil {
 			err = fmt.Errorf("%w; to replicate the maps in it as one, write %s/*", err, target)
 		}
 	}
@@ -71,23 +79,23 @@ func (n *inventory) openOne(target string) (mapwatch.Map, error) {
 
 // successor opens the kernel map that replaced b's; nil if none did. The error says why the
 // target does not lead to b's kernel map.
-func (n *inventory) successor(b *binding) (hostMap, error) {
+func (o *opener) successor(b *binding) (hostMap, error) {
 	gone := b.kernel.Current()
 	if !errors.Is(gone, mapwatch.ErrGone) {
 		return nil, gone
 	}
 	if option.HasCopies(b.MapConfig) {
-		m, err := n.openCopies(b.Parsed)
+		m, err := o.openCopies(b.Parsed)
 		if err != nil {
 			gone = fmt.Errorf("%w; %w", gone, err)
 		}
 		return m, gone
 	}
-	found, err := n.kernel.Reopen(b.kernel.watched()[0])
+	found, err := o.kernel.Reopen(b.kernel.watched()[0])
 	if err != nil {
 		return nil, gone
 	}
-	m, err := n.translate(b.Parsed, found)
+	m, err := o.translate(b.Parsed, found)
 	if err != nil {
 		return nil, fmt.Errorf("%w; %w", gone, err)
 	}

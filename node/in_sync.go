@@ -26,22 +26,22 @@ func missing(known map[string]gossip.Missing) []Missing {
 
 // parts returns how this member takes part in the maps of its configuration, and last, what it leaves
 // out. Pins of others can be many, and have names that no map of ours can have.
-func (n *inventory) parts() (parts []gossip.Part) {
-	for _, c := range n.elsewhere {
+func (bd *binder) parts() (parts []gossip.Part) {
+	for _, c := range bd.maps.elsewhere {
 		if !option.IsPattern(c.MapConfig) {
 			parts = append(parts, gossip.Part{Map: c.Name, Members: c.MemberPatterns, LeftOut: true})
 		}
 	}
-	for _, c := range n.targets {
-		if n.patterns.ended[c.Name] {
+	for _, c := range bd.maps.targets {
+		if bd.patterns.hasEnded(c.Name) {
 			continue
 		}
-		b := n.byName[c.Name]
-		part := gossip.Part{Map: c.Name, Members: c.MemberPatterns, Role: string(n.role(c.MapConfig)),
+		b := bd.maps.byName[c.Name]
+		part := gossip.Part{Map: c.Name, Members: c.MemberPatterns, Role: string(bd.maps.role(c.MapConfig)),
 			Deaf: c.Direction == DirectionSend || b != nil && b.frozen, Mute: c.Direction == DirectionReceive}
 		parts = append(parts, part)
 	}
-	for _, p := range n.patterns.unshared {
+	for _, p := range bd.patterns.leftOutParts() {
 		if option.ValidName("map name", p.Map, option.MaxNameBytes) == nil {
 			parts = append(parts, p)
 		}
@@ -127,37 +127,6 @@ func whyNot(m gossip.Member, census gossip.Census) []string {
 // kernel has not told all changes for longer than doubtLimit, or this agent is behind by as much
 // with its lookups, the key counts as missing.
 const doubtLimit = time.Second
-
-// missing returns what a kernel map of this host should hold and does not.
-func (n *observer) missing(b *binding) gossip.Missing {
-	if b.Direction == DirectionSend {
-		return gossip.Missing{} // it holds what this host's programs write, and nothing else
-	}
-	m := gossip.Missing{Waiting: b.Backlog.Refused() + len(b.futures)}
-	if recent, excess := b.Cache.Missing(); b.Standby.On() { // it evicts them when it takes over
-		m.Waiting, m.Evicted = m.Waiting+excess, recent
-	} else {
-		m.Evicted = max(recent, excess)
-	}
-	if n.upto == 0 || b.Unsettled.Len() > 0 && b.Unsettled.Doubt(n.kernel.Now()) > doubtLimit {
-		m.Waiting += b.Unsettled.Len()
-	}
-	if b.stage == bound || b.stage == importing { // a new kernel map is filled once its changes are captured
-		waiting, _ := b.Backlog.Pending()
-		m.Waiting = max(m.Waiting, waiting)
-	}
-	return m
-}
-
-// reportMissing tells the cluster what changed of missing since the last call.
-func (n *owner) reportMissing() {
-	for _, b := range n.maps {
-		if m := n.missing(b); m != b.reported {
-			b.reported = m
-			n.cluster.SetMissing(b.Name, m)
-		}
-	}
-}
 
 // similarMap returns the map that a member probably meant by a name that other members lack: one that
 // not every member has, and that no fewer have.

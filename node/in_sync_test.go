@@ -386,7 +386,7 @@ func (l *lasting) saysOf(t *testing.T, member, why string) {
 // TestPartsBeginWithMaps: pins that are left out take no room from maps, and no other member refuses
 // their names.
 func TestPartsBeginWithMaps(t *testing.T) {
-	n := &inventory{targets: option.ParseAll([]MapConfig{{Name: "flows"}}), patterns: patterns{unshared: []gossip.Part{{Map: "a copy", LeftOut: true}, {Map: "stats", LeftOut: true}}}}
+	n := &binder{maps: &table{targets: option.ParseAll([]MapConfig{{Name: "flows"}})}, patterns: &matcher{found: patterns{unshared: []gossip.Part{{Map: "a copy", LeftOut: true}, {Map: "stats", LeftOut: true}}}}}
 	var names []string
 	for _, p := range n.parts() {
 		names = append(names, p.Map)

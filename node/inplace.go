@@ -27,7 +27,7 @@ func (p inPlace) subscribe(on *hooks) { on.polling.add(p.poll) }
 // often. It does not look for keys that are missing.
 func (p inPlace) poll(ctx context.Context, m lease) poller {
 	b, t := m.b, m.kernel.fields()
-	if b.scanInterval <= pollInterval {
+	if b.capture.scanInterval <= pollInterval {
 		return nil
 	}
 	var last []contents
@@ -35,14 +35,14 @@ func (p inPlace) poll(ctx context.Context, m lease) poller {
 		last = append(last, contents{seed: maphash.MakeSeed(), part: &t.schema.Value, shape: one.Shape()})
 	}
 	return func(index int) pollHooks {
-		s, before := b.BeginScan(p.now(), nil, false), &last[index]
+		s, before := b.state.BeginScan(p.now(), nil, false), &last[index]
 		before.begin()
 		var shared sharedChunk
 		return pollHooks{read: func(c scan.Chunk) error {
 			if shared.translate(t, c, before.changed); shared.count == 0 {
 				return nil
 			}
-			return m.call(ctx, func() { b.Scanned(s, shared.keys, shared.values, shared.count, false, c.ReadAt, p.now()) })
+			return m.call(ctx, func() { b.state.Scanned(s, shared.keys, shared.values, shared.count, false, c.ReadAt, p.now()) })
 		}}
 	}
 }

@@ -71,10 +71,10 @@ func TestReplacedInPlace(t *testing.T) {
 		}
 		pass(5 * time.Second)
 		if err := a.call(t.Context(), func() {
-			a.rewatching = true
+			a.capture.rewatching = true
 			a.kernel.Move(rigPin, rigPin+"-old")
 			a.kernel.AddMap(mapwatch.Shape{Target: rigPin, ValueBytes: 24})
-			a.ignoreReplaced()
+			a.binder.ignoreReplaced()
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -87,7 +87,7 @@ func TestReplacedInPlace(t *testing.T) {
 		if took := a.state(t).Counters.Local - before; took != 0 {
 			t.Errorf("%d changes of a map that was replaced were taken", took)
 		}
-		if err := a.call(t.Context(), func() { a.rewatching = false }); err != nil {
+		if err := a.call(t.Context(), func() { a.capture.rewatching = false }); err != nil {
 			t.Fatal(err)
 		}
 	})

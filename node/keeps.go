@@ -134,7 +134,7 @@ func (k *keeps) noteUsed(b *binding, r reconcile.Ready) {
 		return
 	}
 	for _, slot := range r.Spread {
-		if e, known := b.Store.At(slot); known && !e.Deleted {
+		if e, known := b.state.Store.At(slot); known && !e.Deleted {
 			k.used = append(k.used, use{linkedElement{m, slot}, e.Version})
 		}
 	}
@@ -148,7 +148,7 @@ func (k *keeps) noteTimed(b *binding, c scan.Chunk) {
 	}
 	by := crdt.Version{Time: crdt.Timestamp{Wall: k.view.wall(k.view.now())}, Member: k.view.self}
 	for i := range c.Len {
-		if slot, used := b.InUseUntilTimer(c.Key(i)); used {
+		if slot, used := b.state.InUseUntilTimer(c.Key(i)); used {
 			k.used = append(k.used, use{linkedElement{m, slot}, by})
 		}
 	}
@@ -157,8 +157,8 @@ func (k *keeps) noteTimed(b *binding, c scan.Chunk) {
 // keepShortLived follows the links of an element that a program has deleted, if it was written after some time (boot), and so in
 // this iteration: noteUsed will not see it. What it refers to has then been part of a connection, and can expire.
 func (k *keeps) keepShortLived(m *linkedMap, key []byte, after, now int64) {
-	slot, known := m.b.Store.Find(key)
-	if e, _ := m.b.Store.At(slot); known && e.Version.Member == k.view.self && e.Version.Time.Wall >= k.view.wall(after) {
+	slot, known := m.b.state.Store.Find(key)
+	if e, _ := m.b.state.Store.At(slot); known && e.Version.Member == k.view.self && e.Version.Time.Wall >= k.view.wall(after) {
 		k.keep(use{linkedElement{m, slot}, e.Version}, k.view.wall(now), now)
 	}
 }
@@ -192,7 +192,7 @@ func (k *keeps) keep(u use, wall, now int64) {
 	links := m.compiled()
 	for i := range links {
 		l := &links[i]
-		e, known := b.Store.At(u.slot) // anew each time: Keep may merge into this map, too
+		e, known := b.state.Store.At(u.slot) // anew each time: Keep may merge into this map, too
 		if !known || e.Deleted {
 			return
 		}
@@ -217,7 +217,7 @@ func (k *keeps) keep(u use, wall, now int64) {
 
 // keepKey keeps one element, and notes it if it keeps others. It returns false if there is no such entry.
 func (k *keeps) keepKey(m *linkedMap, key []byte, by crdt.Version, wall, now int64) bool {
-	slot, there := m.b.Keep(key, by, wall, now)
+	slot, there := m.b.state.Keep(key, by, wall, now)
 	if there && len(m.b.Links) > 0 {
 		k.used = append(k.used, use{linkedElement{m, slot}, by})
 	}
@@ -226,7 +226,7 @@ func (k *keeps) keepKey(m *linkedMap, key []byte, by crdt.Version, wall, now int
 
 // keepAwaited keeps the awaited elements that a scan has had the time to find.
 func (k *keeps) keepAwaited(_ context.Context, b *binding, now int64) {
-	for m := k.byName[b.Name]; len(m.awaited) > 0 && m.awaited[0].at+int64(tick) < b.readFrom; m.awaited = m.awaited[1:] {
+	for m := k.byName[b.Name]; len(m.awaited) > 0 && m.awaited[0].at+int64(tick) < b.scan.readFrom; m.awaited = m.awaited[1:] {
 		if a := m.awaited[0]; k.keepKey(m, a.key, a.by, k.view.wall(now), now) {
 			a.from.noteLed(a.link, true, b)
 		}
@@ -241,18 +241,18 @@ func (k *keeps) advanceWatermark(now int64) {
 	for _, m := range k.maps {
 		switch b, linked := m.b, len(m.b.Links) > 0; {
 		case b.kernel == nil:
-		case linked && b.Unsettled.Reviving():
+		case linked && b.state.Unsettled.Reviving():
 			return
 		case !linked && b.Refresh == 0 && !k.view.targets().HasBeside(&b.Parsed):
-		case b.readFrom == 0: // its first scan is not over
+		case b.scan.readFrom == 0: // its first scan is not over
 			return
 		default:
-			at = min(at, b.readFrom-int64(b.Refresh))
+			at = min(at, b.scan.readFrom-int64(b.Refresh))
 		}
 	}
 	for _, m := range k.maps {
-		m.b.Uses.Heard(at)
-		m.b.Uses.SetMisled(k.isMisled(m.b.Name))
+		m.b.state.Uses.Heard(at)
+		m.b.state.Uses.SetMisled(k.isMisled(m.b.Name))
 		k.activity.updateBeside(m.b)
 	}
 }
@@ -266,7 +266,7 @@ func (k *keeps) isMisled(name string) bool {
 
 // noteLed notes whether a use of an element led to one of the other map.
 func (m *linkedMap) noteLed(l *link, there bool, to *binding) {
-	entries, _ := to.Store.Len()
+	entries, _ := to.state.Store.Len()
 	switch {
 	case l.vain < 0:
 	case there:

@@ -471,7 +471,7 @@ func TestKeepsInPattern(t *testing.T) {
 		h.rigNode = r.start(c, h.kernel, h.m)
 		pass(time.Second)
 		if err := h.call(t.Context(), func() {
-			if m, known := h.target("reverse"); !known || m.Deletes != DeletesNewest || m.Expire != time.Minute {
+			if m, known := h.maps.target("reverse"); !known || m.Deletes != DeletesNewest || m.Expire != time.Minute {
 				t.Errorf("%t: %s", known, m.Text())
 			}
 		}); err != nil {

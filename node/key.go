@@ -19,7 +19,7 @@ import (
 func (n *Node) ParseKey(ctx context.Context, mapName, text string) ([]byte, error) {
 	var shape mapwatch.Shape
 	var kernel hostMap
-	if err := n.withMap(ctx, mapName, func(b *binding) error {
+	if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
 		shape, kernel = b.hostShape(), b.kernel
 		return nil
 	}); err != nil {

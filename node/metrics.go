@@ -18,15 +18,15 @@ const observeTimeout = 5 * time.Second
 func (n *Node) Observe(ctx context.Context) Observation {
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
-	o := Observation{Now: n.config.Now(), Status: Status{Version: n.config.Version, Started: n.started,
+	o := Observation{Now: n.clock.time(), Status: Status{Version: n.config.Version, Started: n.started,
 		Encrypted: len(n.config.Keyring) > 0, Members: n.Members(), Network: n.cluster.Stats()}}
 	lags := make(map[string]reconcile.Lags)
 	// This asks for little before Status asks for everything: a goroutine that is stuck while
 	// it holds the lock of its disk would hold up Status forever.
-	if err := n.call(ctx, func() {
-		for _, c := range n.targets {
-			if b := n.byName[c.Name]; b != nil {
-				lags[c.Name] = b.Lags
+	if err := n.loop.Call(ctx, func() {
+		for _, c := range n.maps.targets {
+			if b := n.maps.byName[c.Name]; b != nil {
+				lags[c.Name] = b.state.Lags
 			} else {
 				lags[c.Name] = reconcile.Lags{}
 			}

@@ -90,8 +90,8 @@ func (b natBench) await(n *Node, entries int) {
 	for began := time.Now(); ; time.Sleep(time.Millisecond) {
 		all := true
 		b.must(n.call(b.Context(), func() {
-			for _, m := range n.maps {
-				has, _ := m.Store.Len()
+			for _, m := range n.maps.all {
+				has, _ := m.state.Store.Len()
 				filled, _ := n.cluster.Filled(m.Name)
 				all = all && m.stage == live && filled && has >= entries
 			}
@@ -253,8 +253,8 @@ func (b natBench) failover(standby bool, kind string) (cost failoverCost) {
 		connect(i)
 	}
 	b.await(second, natAdopted-natLast)
-	b.must(second.waitUntil(b.Context(), func() bool {
-		a := allocatorsOf(second.byName["reverse"])
+	b.must(second.loop.WaitUntil(b.Context(), func() bool {
+		a := allocatorsOf(second.maps.byName["reverse"])
 		return a == nil || a.Settled()
 	}))
 	time.Sleep(tick + rand.N(tick)) // a failover does not wait for the agent's second

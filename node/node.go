@@ -4,15 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/maphash"
 	"log/slog"
+	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/internal/clock"
-	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/random"
@@ -48,11 +47,38 @@ const (
 // Node keeps the maps of one host equal to those of the other members. All methods are safe
 // for concurrent use.
 //
-// It answers what programs and people ask, and passes on what they order. The owner does the work.
+// It answers what programs and people ask, and passes on what they order. Its parts do the work.
 type Node struct {
-	owner
-
+	config  Config
+	log     *slog.Logger
+	kernel  mapwatch.Kernel
+	cluster *gossip.Cluster
 	started time.Time
+
+	// The parts, see assemble.
+	loop       *loop.Loop
+	clock      *clocks
+	maps       *table
+	disk       *stateDir
+	capture    *capturer
+	scanner    *scanner
+	patterns   *matcher
+	binder     *binder
+	progress   *progress
+	health     *health
+	drift      *hostDrift
+	replicator *replicator
+
+	// The features that the API asks, see features.
+	on        *hooks
+	keeps     *keeps
+	sampling  *sampling
+	auditor   *auditor
+	followers *followers
+
+	begun   atomic.Bool   // Run or Close was called
+	closing atomic.Bool   // close was called
+	closed  chan struct{} // closed when close has ended
 	stuck   chan struct{} // closed when Run has returned ErrStuck
 	giving  chan struct{} // has a value while SetRole gives roles
 }
@@ -69,85 +95,77 @@ func New(config Config) (_ *Node, err error) {
 	}
 	here, elsewhere := option.InForce(config.Maps, config.Node)
 	config.Maps = here.Configs()
-	n := &Node{stuck: make(chan struct{}), giving: make(chan struct{}, 1)}
-	n.config, n.configured, n.elsewhere = config, here, elsewhere
-	n.log, n.kernel, n.random = config.Logger, config.Kernel, random.New(config.Random)
-	n.loop, n.closed = loop.New(), make(chan struct{})
-	n.byName = make(map[string]*binding)
-	n.time, n.hlc, n.seed = clock.NewTimekeeper(config.MaxClockSkew), crdt.NewClock(config.MaxClockSkew), maphash.MakeSeed()
+	if config.Now == nil {
+		config.Now = time.Now
+	}
+	n := &Node{config: config, log: config.Logger, kernel: config.Kernel,
+		closed: make(chan struct{}), stuck: make(chan struct{}), giving: make(chan struct{}, 1)}
 	if n.log == nil {
 		n.log = slog.New(slog.DiscardHandler)
-	}
-	if n.config.Now == nil {
-		n.config.Now = time.Now
 	}
 	for _, warning := range config.Warnings() {
 		n.log.Warn(warning)
 	}
-	n.started = n.config.Now()
-	n.view = host.NewView(config.Host, n.config.Now)
+	n.started = config.Now()
+	if n.kernel == nil {
+		if n.kernel, err = mapwatch.OpenHost(); err != nil {
+			return nil, err
+		}
+	}
+	hlc, random := crdt.NewClock(config.MaxClockSkew), random.New(config.Random)
+	n.assemble(here, elsewhere, hlc, random)
 	defer func() {
 		if err != nil {
 			n.close()
 		}
 	}()
-	if n.kernel == nil {
-		host, err := mapwatch.OpenHost()
-		if err != nil {
-			return nil, err
-		}
-		n.kernel = host
-	}
-	n.openedAt = n.kernel.Now()
-	n.promisedAt = n.openedAt
-	n.sampling = newSampling(n.kernel, n.log, n.config)
 	for _, f := range n.features() {
-		f.subscribe(&n.on)
+		f.subscribe(n.on)
 	}
-	if err := n.openMaps(); err != nil {
+	if err := n.binder.openMaps(); err != nil {
 		return nil, err
 	}
-	if err := n.keeps.check(n.targets); err != nil {
+	if err := n.keeps.check(n.maps.targets); err != nil {
 		return nil, err
 	}
-	if err := n.openState(); err != nil {
+	if err := n.disk.open(config, restorer{n.binder.addSaved, n.progress.resume, hlc}); err != nil {
 		return nil, err
 	}
-	for _, b := range n.maps {
-		n.assignRole(b)
-		if b.saved != nil && n.roles.Boot != "" { // the host has not booted since
-			b.Standby.Resume(b.saved.Standby)
+	for _, b := range n.maps.all {
+		n.binder.assignRole(b)
+		if b.saved != nil && n.maps.roles.Boot != "" { // the host has not booted since
+			b.state.Standby.Resume(b.saved.Standby)
 		}
 	}
-	if err := n.firstWatch(); err != nil {
+	if err := n.capture.firstWatch(n.disk.replays); err != nil {
 		return nil, err
 	}
-	members := n.gossipConfig()
+	members := n.gossipConfig(random)
 	if err := members.Validate(); err != nil { // a map whose entries are too large, for example
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	if n.cluster, err = gossip.Open(members, replica{&n.owner}); err != nil {
+	cluster, err := gossip.Open(members, replica{n.replicator})
+	if err != nil {
 		return nil, err
 	}
-	n.cluster.SetGroups(groupsOf(n.targets))
-	n.reportLacking() // else members take absent maps for maps that this one no longer replicates
+	n.connect(cluster)
+	n.cluster.SetGroups(groupsOf(n.maps.targets))
+	n.binder.reportLacking() // else members take absent maps for maps that this one no longer replicates
 	return n, nil
 }
 
-func (n *owner) gossipConfig() gossip.Config {
+func (n *Node) gossipConfig(random *rand.Rand) gossip.Config {
 	c := gossip.DefaultConfig()
 	c.Node, c.Cluster, c.Version, c.Zone = n.config.Node, n.config.Cluster, n.config.Version, n.config.Zone
 	c.Bind, c.Advertise = n.config.Bind, n.config.Advertise
 	c.Seeds, c.Keyring = n.config.Join, n.config.Keyring
-	if n.disk != nil {
-		c.Known, c.Identity = n.disk.known, n.disk.cluster
-	}
+	c.Known, c.Identity = n.disk.known, n.disk.identity
 	c.SyncInterval, c.ForgetAfter, c.KeepKeyring = n.config.SyncInterval, n.config.ForgetAfter, n.config.KeepKeyring
 	c.Logger, c.Transport, c.Now, c.Boot = n.log, n.config.Transport, n.config.Now, n.kernel.Now
-	c.Random, c.Origin = n.random, n.config.Now().UnixNano()
-	for b := range n.stores() {
-		c.Origin = min(c.Origin, b.Store.Progress().Report().Origin)
-		c.Maps = append(c.Maps, n.gossipMap(b))
+	c.Random, c.Origin = random, n.clock.time().UnixNano()
+	for b := range n.maps.stores() {
+		c.Origin = min(c.Origin, b.state.Store.Progress().Report().Origin)
+		c.Maps = append(c.Maps, gossipMap(b))
 	}
 	return c
 }
@@ -170,11 +188,11 @@ func (n *Node) Run(ctx context.Context) error {
 	return err
 }
 
-func (n *owner) run(ctx context.Context) error {
+func (n *Node) run(ctx context.Context) error {
 	defer n.close()
 	running, stop := context.WithCancelCause(context.Background())
 	var group sync.WaitGroup
-	group.Go(func() { n.own(running) })
+	group.Go(func() { n.replicator.run(running) })
 	group.Go(func() {
 		// The cluster needs what the maps hold, so read them first.
 		if err := n.importMaps(running); err != nil {
@@ -205,6 +223,20 @@ func (n *owner) run(ctx context.Context) error {
 	return err
 }
 
+// importMaps reads the kernel maps that are there at the start.
+func (n *Node) importMaps(ctx context.Context) error {
+	if err := n.capture.awaitReplay(ctx); err != nil {
+		return err
+	}
+	if err := n.scanner.importMaps(ctx); err != nil {
+		return err
+	}
+	return n.loop.Call(ctx, func() {
+		n.maps.imported = true
+		n.drift.begin()
+	})
+}
+
 // UntilBeat returns how long to wait, instead of d, before a program asks this Node again that does so
 // all the time: the host's CPUs then wake up once for both. It does not block.
 func (n *Node) UntilBeat(d time.Duration) time.Duration { return n.cluster.UntilBeat(d) }
@@ -214,58 +246,16 @@ func (n *Node) UntilBeat(d time.Duration) time.Duration { return n.cluster.Until
 func (n *Node) Retire() { n.cluster.Retire() }
 
 // leave sends the last changes to the other members and leaves the cluster.
-func (n *owner) leave() {
+func (n *Node) leave() {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
-	if err := n.flush(ctx, func(b *binding) bool { return b.stage == live }); err != nil {
+	if err := n.scanner.flush(ctx, func(b *binding) bool { return b.stage == live }); err != nil {
 		n.log.Warn("the last changes may not be handed over", "error", err)
 	}
-	_ = n.call(ctx, func() { // the last exchange with another member sends this
-		n.promise = max(n.promise, n.wall(n.kernel.Now())) // flush has merged every change
-		for b := range n.stores() {
-			p := b.Store.Progress()
-			p.Update(n.config.Node, n.promise, n.promise, nil, n.config.ForgetAfter, true)
-			b.Stamps.Promise(n.promise)
-			p.Remove(n.config.Node, n.promise)
-		}
-	})
+	_ = n.loop.Call(ctx, n.progress.leave) // the last exchange with another member sends this
 	if err := n.cluster.Leave(ctx); err != nil {
 		n.log.Warn("leave cluster", "error", err)
 	}
-}
-
-// flush merges every change that programs have made so far to some maps, from records and,
-// where changes may be missing, by a scan.
-func (n *owner) flush(ctx context.Context, some func(*binding) bool) error {
-	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
-	defer cancel()
-	if err := n.waitUntil(ctx, func() bool { return !n.rewatching }); err != nil {
-		return err
-	}
-	var due []*binding
-	if err := n.call(ctx, func() {
-		for b := range n.withKernel() {
-			mode, _ := n.captureOf(b)
-			if some(b) && (b.lost || b.recovering || mode != mapwatch.ModeFexit && mode != mapwatch.ModeFentry) {
-				due = append(due, b)
-			}
-		}
-	}); err != nil {
-		return err
-	}
-	for _, b := range due {
-		if err := n.scan(ctx, b, nil, scanLast, nil); err != nil && !errors.Is(err, errReplaced) {
-			return err
-		}
-	}
-	if err := n.counter.flush(ctx, some); err != nil {
-		return err
-	}
-	target := n.kernel.Now()
-	return n.waitUntil(ctx, func() bool {
-		n.barrier()
-		return (n.watch == nil || n.upto >= target) && !n.unsettled(some)
-	})
 }
 
 // Close releases what New opened. After Run has returned, it does nothing. During Run it
@@ -286,7 +276,7 @@ func (n *Node) Close() error {
 	}
 }
 
-func (n *owner) close() error {
+func (n *Node) close() error {
 	if !n.closing.CompareAndSwap(false, true) {
 		<-n.closed
 		return nil
@@ -300,22 +290,20 @@ func (n *owner) close() error {
 		errs = append(errs, n.cluster.Close()) // ends Run if it is running
 	}
 	n.loop.Wait()
-	if n.watch != nil {
-		errs = append(errs, n.watch.Close())
-		n.takeLastChanges()
-	}
+	// The next run finds the entries of the last records in the state directory.
+	errs = append(errs, n.capture.close(n.disk.inUse() && n.cluster != nil && n.maps.allLive()))
 	if n.cluster != nil { // nil: New failed
-		n.writeMeta()
+		n.disk.writeMeta()
 	}
 	errs = append(errs, n.disk.close())
-	for _, b := range n.maps {
+	for _, b := range n.maps.all {
 		for _, m := range []hostMap{b.kernel, b.next} {
 			if m != nil {
 				errs = append(errs, m.Close())
 			}
 		}
 	}
-	if n.config.Kernel == nil && n.kernel != nil {
+	if n.config.Kernel == nil {
 		errs = append(errs, n.kernel.Close())
 	}
 	return errors.Join(errs...)

@@ -183,3 +183,6 @@ func (r *rig) converge(t *testing.T, within time.Duration) time.Duration {
 		}
 	}
 }
+
+// call runs f on the event loop.
+func (n *Node) call(ctx context.Context, f func()) error { return n.loop.Call(ctx, f) }

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
@@ -18,7 +21,34 @@ import (
 // A pattern takes maps with state that hosts share, and leaves out the rest: see leaveOut. What
 // it leaves out is not deleted anywhere, also if an earlier run or another member replicates it.
 
-// patterns is what the owner knows of the pins that patterns stand for.
+// matcher finds the maps that patterns stand for. After New, only the event loop uses it, but for skipped.
+type matcher struct {
+	log         *slog.Logger
+	clock       *clocks
+	maps        *table
+	cluster     *gossip.Cluster // nil during New
+	kernel      mapwatch.Kernel
+	opener      *opener
+	self        string
+	forgetAfter time.Duration
+
+	found   patterns
+	skipped atomic.Pointer[[]string] // see Node.Skipped
+}
+
+// hasEnded reports whether a map has no pin here, and no other living member has it.
+func (mt *matcher) hasEnded(name string) bool { return mt.found.ended[name] }
+
+// whySkipped returns why a pin that a pattern matches is not replicated, or "".
+func (mt *matcher) whySkipped(pin string) string { return mt.found.skipped[pin] }
+
+// leftOut returns the pins that patterns leave out on purpose.
+func (mt *matcher) leftOut() []string { return slices.Collect(maps.Keys(mt.found.intended)) }
+
+// leftOutParts returns how this member takes part in the maps that these pins would be.
+func (mt *matcher) leftOutParts() []gossip.Part { return mt.found.unshared }
+
+// patterns is what the matcher knows of the pins that patterns stand for.
 type patterns struct {
 	unpinned map[string]int64  // boot: since when there is no pin at the target of a map that a pattern found
 	skipped  map[string]string // why a pin that a pattern matches is not replicated, by path
@@ -36,10 +66,10 @@ type patterns struct {
 //
 // A pin that is left out or cannot be replicated is skipped and reported. taken has the names of
 // maps, by kernel map.
-func (n *inventory) expand(configured option.Set, taken map[uint32]string) option.Set {
-	x := expansion{n: n, taken: taken, names: make(map[string]string), paths: make(map[string]bool), pinned: make(map[uint32]bool)}
+func (mt *matcher) expand(configured option.Set, taken map[uint32]string) option.Set {
+	x := expansion{mt: mt, taken: taken, names: make(map[string]string), paths: make(map[string]bool), pinned: make(map[uint32]bool)}
 	x.found = patterns{unpinned: make(map[string]int64), skipped: make(map[string]string), intended: make(map[string]bool), ended: make(map[string]bool)}
-	x.found.bound, x.found.former = n.patterns.replaced(n.maps)
+	x.found.bound, x.found.former = mt.found.replaced(mt.maps.all)
 	for _, c := range configured {
 		if !option.IsPattern(c.MapConfig) { // it comes before those of patterns
 			x.names[c.Name], x.paths[c.Target] = c.Target, true
@@ -56,22 +86,22 @@ func (n *inventory) expand(configured option.Set, taken map[uint32]string) optio
 	for _, pin := range slices.Sorted(maps.Keys(x.found.skipped)) {
 		why := x.found.skipped[pin]
 		switch {
-		case n.patterns.skipped[pin] == why:
+		case mt.found.skipped[pin] == why:
 		case x.found.intended[pin]:
-			n.log.Info("a pattern leaves out a pin", "pin", pin, "why", why)
+			mt.log.Info("a pattern leaves out a pin", "pin", pin, "why", why)
 		default:
-			n.log.Warn("a pin is not replicated, though a pattern matches it", "pin", pin, "why", why)
+			mt.log.Warn("a pin is not replicated, though a pattern matches it", "pin", pin, "why", why)
 		}
 	}
-	n.patterns = x.found
-	skipped := n.patterns.list(x.targets)
-	n.skipped.Store(&skipped)
+	mt.found = x.found
+	skipped := mt.found.list(x.targets)
+	mt.skipped.Store(&skipped)
 	return x.targets.Inherit() // what a pattern stands for may be kept, too
 }
 
 // expansion is one call of expand.
 type expansion struct {
-	n       *inventory
+	mt      *matcher
 	taken   map[uint32]string // names of maps, by kernel map
 	names   map[string]string // targets of maps, by name
 	paths   map[string]bool   // all of these targets
@@ -87,9 +117,9 @@ func (x *expansion) add(c option.Parsed) {
 
 // match adds what one pattern stands for.
 func (x *expansion) match(c option.Parsed) {
-	pins, err := x.n.kernel.Match(c.Target)
+	pins, err := x.mt.kernel.Match(c.Target)
 	if len(pins) == 0 && option.IsInner(c.Target) {
-		if _, inner := x.n.kernel.Inner(c.Target); inner == nil {
+		if _, inner := x.mt.kernel.Inner(c.Target); inner == nil {
 			pins = []string{c.Target}
 		} else if errors.Is(inner, mapwatch.ErrType) {
 			err = inner
@@ -100,7 +130,7 @@ func (x *expansion) match(c option.Parsed) {
 	}
 	at := make(map[string]mapwatch.Description) // without pins that lead to no map
 	for _, pin := range pins {
-		if d, err := x.n.kernel.Describe(pin); err == nil {
+		if d, err := x.mt.kernel.Describe(pin); err == nil {
 			at[pin], x.pinned[d.ID] = d, true
 		}
 	}
@@ -132,21 +162,21 @@ func (x *expansion) match(c option.Parsed) {
 // keepUnpinned adds the maps that a pattern found earlier and that have no pin now. pins are those that
 // it matches, at the kernel maps there.
 func (x *expansion) keepUnpinned(c option.Parsed, pins []string, at map[string]mapwatch.Description) {
-	now := x.n.kernel.Now()
-	for _, before := range x.n.targets {
+	now := x.mt.clock.now()
+	for _, before := range x.mt.maps.targets {
 		if !option.Matches(c, before.Target) || x.paths[before.Target] || x.names[before.Name] != "" || slices.Contains(pins, before.Target) {
 			continue
 		}
 		if x.movedAway(before, at) {
 			continue
 		}
-		since, known := x.n.patterns.unpinned[before.Target]
+		since, known := x.mt.found.unpinned[before.Target]
 		if !known {
 			since = now
 		}
-		if now-since < int64(x.n.config.ForgetAfter) {
+		if now-since < int64(x.mt.forgetAfter) {
 			x.found.unpinned[before.Target] = since
-			x.found.ended[before.Name] = !x.n.othersHave(before.Name)
+			x.found.ended[before.Name] = !x.mt.othersHave(before.Name)
 			x.add(before)
 		}
 	}
@@ -226,8 +256,8 @@ func (p patterns) replaced(all []*binding) (bound map[string]uint32, former map[
 // map. While this member is alone, it is the second if no other one ever took part in the map.
 // movedAway returns true if nothing is left of this map.
 func (x *expansion) movedAway(c option.Parsed, at map[string]mapwatch.Description) bool {
-	n := x.n
-	b := n.byName[c.Name]
+	mt := x.mt
+	b := mt.maps.byName[c.Name]
 	if b == nil || b.kernel == nil || b.stage == leaving {
 		return false
 	}
@@ -236,15 +266,15 @@ func (x *expansion) movedAway(c option.Parsed, at map[string]mapwatch.Descriptio
 		if d.ID != id {
 			continue
 		}
-		if _, known := n.target(option.NameOf(pin)); known {
+		if _, known := mt.maps.target(option.NameOf(pin)); known {
 			return true
 		}
-		alone := n.cluster.Census().Members <= 1
-		shared := slices.ContainsFunc(b.Store.Progress().Report().Marks, func(m crdt.Mark) bool { return m.Member != n.config.Node && m.Seen > 0 })
-		if !n.othersHave(c.Name) && !(alone && shared) {
-			n.log.Info("the pin of a map has another name now", "map", c.Name, "pin", pin)
+		alone := mt.cluster.Census().Members <= 1
+		shared := slices.ContainsFunc(b.state.Store.Progress().Report().Marks, func(m crdt.Mark) bool { return m.Member != mt.self && m.Seen > 0 })
+		if !mt.othersHave(c.Name) && !(alone && shared) {
+			mt.log.Info("the pin of a map has another name now", "map", c.Name, "pin", pin)
 			b.release(errWaiting, 0)
-			b.validFrom = ignoreAll
+			b.capture.validFrom = ignoreAll
 			delete(x.taken, id)
 			delete(x.found.bound, c.Name)
 		}
@@ -255,49 +285,49 @@ func (x *expansion) movedAway(c option.Parsed, at map[string]mapwatch.Descriptio
 
 // othersHave reports whether another living member has a kernel map of that name. While this
 // host has one, too, it returns true.
-func (n *inventory) othersHave(name string) bool {
-	return n.cluster != nil && n.cluster.Census().Have[name] > 0
+func (mt *matcher) othersHave(name string) bool {
+	return mt.cluster != nil && mt.cluster.Census().Have[name] > 0
 }
 
 // followPins takes maps that have ended out of the cluster, where they would be missed: no
 // program on any host has them. Their entries stay, for a loader that pins the map again. Then,
 // or when another member has the map, the cluster gets it back.
-func (n *owner) followPins(ctx context.Context) {
-	ready, _ := n.cluster.Ready()
-	for _, b := range n.maps {
-		ended := n.patterns.ended[b.Name]
+func (bd *binder) followPins(ctx context.Context) {
+	ready, _ := bd.cluster.Ready()
+	for _, b := range bd.maps.all {
+		ended := bd.patterns.hasEnded(b.Name)
 		switch {
 		case b.stage == leaving:
 		case ended && ready && (b.announcement == knownFromStart || b.announcement == announcedLate):
-			n.withdraw(ctx, b)
+			bd.withdraw(ctx, b)
 		case !ended && b.announcement == withdrawn && (b.stage == live || b.stage == waiting):
-			n.announce(ctx, b)
+			bd.announce(ctx, b)
 		}
 	}
 }
 
 // withdraw takes a map out of the cluster, and keeps its entries.
-func (n *owner) withdraw(ctx context.Context, b *binding) {
-	n.log.Info("no member has the map any more: its entries are kept for a while", "map", b.Name)
+func (bd *binder) withdraw(ctx context.Context, b *binding) {
+	bd.log.Info("no member has the map any more: its entries are kept for a while", "map", b.Name)
 	b.announcement = announcing
-	n.loop.Go(func() {
-		if err := n.dropFromCluster(ctx, b); err != nil {
-			n.log.Debug("a map without a pin was not handed over", "map", b.Name, "error", err)
+	bd.loop.Go(func() {
+		if err := bd.dropFromCluster(ctx, b); err != nil {
+			bd.log.Debug("a map without a pin was not handed over", "map", b.Name, "error", err)
 		}
-		_ = n.call(ctx, func() { b.announcement = withdrawn })
+		_ = bd.loop.Call(ctx, func() { b.announcement = withdrawn })
 	})
 }
 
 // examine returns the shape of a map that a pattern found, or an error if it cannot be
 // replicated.
 func (x *expansion) examine(c option.Parsed) (mapwatch.Shape, error) {
-	if b := x.n.byName[c.Name]; b != nil && b.Target == c.Target {
+	if b := x.mt.maps.byName[c.Name]; b != nil && b.Target == c.Target {
 		return b.shape, nil
 	}
 	if err := option.ValidName("map name", c.Name, option.MaxNameBytes); err != nil {
 		return mapwatch.Shape{}, fmt.Errorf("%w, or give it a --map NAME=%s of its own", err, c.Target)
 	}
-	m, err := x.n.openUntranslated(c)
+	m, err := x.mt.opener.openUntranslated(c)
 	if err != nil {
 		return mapwatch.Shape{}, err
 	}
@@ -315,39 +345,28 @@ func (x *expansion) examine(c option.Parsed) (mapwatch.Shape, error) {
 }
 
 // examineBound is called for each kernel map that is bound.
-func (n *inventory) examineBound(b *binding) {
+func (bd *binder) examineBound(b *binding) {
 	c := b.MapConfig
-	d, err := n.kernel.Describe(c.Target)
+	d, err := bd.kernel.Describe(c.Target)
 	b.frozen = err == nil && d.Frozen
 	if err == nil && d.Globals && !c.KeepsLocal() {
-		n.log.Warn("map has the global variables of a program: those that one host writes replace those of the others", "map", c.Name, "target", c.Target)
+		bd.log.Warn("map has the global variables of a program: those that one host writes replace those of the others", "map", c.Name, "target", c.Target)
 	}
-}
-
-// kernelMaps returns the names of the maps, by kernel map.
-func (n *inventory) kernelMaps() map[uint32]string {
-	names := make(map[uint32]string)
-	for b := range n.withKernel() {
-		for _, id := range b.kernel.ids() {
-			names[id] = b.Name
-		}
-	}
-	return names
 }
 
 // expected returns the maps of an earlier run that a pattern stands for and whose pins are not
 // there yet: after a boot, agents often start before loaders. What patterns leave out by now is
 // forgotten.
-func (n *inventory) expected(saved map[string]mapMeta) (targets option.Set) {
+func (mt *matcher) expected(saved map[string]mapMeta) (targets option.Set) {
 	for _, name := range slices.Sorted(maps.Keys(saved)) {
 		was := saved[name]
-		if b := n.byName[name]; b != nil && b.kernel != nil && was.Boot == n.kernel.Boot() && was.ID != b.shape.ID {
-			n.patterns.former[was.ID] = name
+		if b := mt.maps.byName[name]; b != nil && b.kernel != nil && was.Boot == mt.kernel.Boot() && was.ID != b.shape.ID {
+			mt.found.former[was.ID] = name
 		}
-		if _, known := n.target(name); known || n.patterns.intended[was.Target] {
+		if _, known := mt.maps.target(name); known || mt.found.intended[was.Target] {
 			continue
 		}
-		for _, c := range n.configured {
+		for _, c := range mt.maps.configured {
 			if option.Matches(c, was.Target) && option.NameOf(was.Target) == name {
 				if m, err := option.WithProfile(option.MapAt(c, name, was.Target).MapConfig); err == nil {
 					targets = append(targets, option.Parse(m))
@@ -362,7 +381,7 @@ func (n *inventory) expected(saved map[string]mapMeta) (targets option.Set) {
 // Skipped returns the pins that patterns match and that are not replicated, each with the reason:
 // what a pattern leaves out on purpose, and what cannot be replicated.
 func (n *Node) Skipped() []string {
-	if list := n.skipped.Load(); list != nil {
+	if list := n.patterns.skipped.Load(); list != nil {
 		return slices.Clone(*list)
 	}
 	return []string{}

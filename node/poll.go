@@ -19,20 +19,20 @@ const (
 )
 
 // startPolling starts to poll a live map, if a feature wants that.
-func (n *observer) startPolling(ctx context.Context, b *binding) {
-	if b.polled || b.stage != live || b.translation() == nil {
+func (sc *scanner) startPolling(ctx context.Context, b *binding) {
+	if b.scan.polled || b.stage != live || b.translation() == nil {
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	p := &poll{m: b.lease(n.loop), now: n.kernel.Now, wanted: n.on.polling, pollers: make([]poller, len(n.on.polling))}
-	if b.polled = p.join(ctx); !b.polled {
+	p := &poll{m: b.lease(sc.loop), now: sc.clock.now, wanted: sc.on.polling, pollers: make([]poller, len(sc.on.polling))}
+	if b.scan.polled = p.join(ctx); !b.scan.polled {
 		cancel()
 		return
 	}
-	n.loop.Go(func() {
+	sc.loop.Go(func() {
 		defer cancel()
 		p.run(ctx)
-		_ = n.loop.Call(ctx, func() { b.polled = false })
+		_ = sc.loop.Call(ctx, func() { b.scan.polled = false })
 	})
 }
 

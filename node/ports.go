@@ -82,8 +82,8 @@ type portsReplica struct {
 
 func (r portsReplica) Snapshot() ports.State {
 	return ports.State{
-		Self: r.self, Store: r.b.Store, Live: r.b.stage == live, WallOffset: r.wall(0),
-		Standby: r.b.Standby.On(), Held: r.b.Backlog.Held(), LocalChanges: r.b.Counters.Local,
+		Self: r.self, Store: r.b.state.Store, Live: r.b.stage == live, WallOffset: r.wall(0),
+		Standby: r.b.state.Standby.On(), Held: r.b.state.Backlog.Held(), LocalChanges: r.b.state.Counters.Local,
 	}
 }
 
@@ -93,10 +93,10 @@ func (r portsReplica) HostKey(key []byte) []byte     { return r.b.translation().
 func (r portsReplica) HostValue(value []byte) []byte { return r.b.translation().showValue(value) }
 
 func (r portsReplica) Waiting(slot crdt.Slot) (held, queued bool) {
-	if r.b.Backlog.HoldsBack(slot) {
+	if r.b.state.Backlog.HoldsBack(slot) {
 		return true, false
 	}
-	queued, _ = r.b.Backlog.Lacks(slot)
+	queued, _ = r.b.state.Backlog.Lacks(slot)
 	return false, queued
 }
 

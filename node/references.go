@@ -123,7 +123,7 @@ func (c *referenceCounter) follow(b *binding, r reconcile.Ready) {
 			refs.note(to.b, reference{linkedElement{keeper, slot}, i})
 		}
 		for _, op := range r.Write { // it may undo a delete for which a program has counted down
-			if slot, known := b.Store.Find(op.Key); known && !op.Delete {
+			if slot, known := b.state.Store.Find(op.Key); known && !op.Delete {
 				refs.due = append(refs.due, refs.keyOf[reference{linkedElement{keeper, slot}, i}])
 			}
 		}
@@ -134,7 +134,7 @@ func (c *referenceCounter) follow(b *binding, r reconcile.Ready) {
 // note follows an entry that has changed.
 func (r *references) note(to *binding, ref reference) {
 	is := ""
-	if e, known := ref.m.b.Store.At(ref.slot); known && !e.Deleted {
+	if e, known := ref.m.b.state.Store.At(ref.slot); known && !e.Deleted {
 		key, _ := refer(ref.m.links[ref.link].key, ref.m.b.kernel, e, to.kernel)
 		is = string(key)
 	}
@@ -181,7 +181,7 @@ func (r *references) recount(b *binding, from []keeperOf) {
 	r.keyOf, r.counts, r.ended = make(map[reference]string), make(map[string]int), make(map[string]excess)
 	for _, keeper := range from {
 		for i, l := range keeper.m.links {
-			for slot := crdt.Slot(0); l.to == b.Name && slot < keeper.m.b.Store.Slots(); slot++ {
+			for slot := crdt.Slot(0); l.to == b.Name && slot < keeper.m.b.state.Store.Slots(); slot++ {
 				r.note(b, reference{linkedElement{keeper.m, slot}, i})
 			}
 		}
@@ -240,7 +240,7 @@ func (c *referenceCounter) lowerCounts(b *binding) {
 		if m == nil || m.b.stage != live || m.err != nil {
 			return
 		}
-		known = min(known, m.b.readFrom)
+		known = min(known, m.b.scan.readFrom)
 	}
 	var ops []mapwatch.WindowOp
 	left := referencesLimit

@@ -35,15 +35,15 @@ func (v rehearsalView) Members() []gossip.Member { return v.n.members() }
 
 func (v rehearsalView) Host(ctx context.Context) (h rehearsal.Host, err error) {
 	n, boot := v.n, v.n.kernel.Boot()
-	err = n.call(ctx, func() {
-		h = rehearsal.Host{Node: n.config.Node, Maps: slices.Clone(n.targets), HasRole: boot == "" || n.roles.Boot == boot, Kernel: n.kernel}
+	err = n.loop.Call(ctx, func() {
+		h = rehearsal.Host{Node: n.config.Node, Maps: slices.Clone(n.maps.targets), HasRole: boot == "" || n.maps.roles.Boot == boot, Kernel: n.kernel}
 	})
 	return h, err
 }
 
 func (v rehearsalView) Audit(ctx context.Context) (finding.List, error) {
 	var setup audit.Setup
-	if err := v.n.call(ctx, func() { setup = v.n.auditSetup() }); err != nil {
+	if err := v.n.loop.Call(ctx, func() { setup = v.n.auditor.setup() }); err != nil {
 		return nil, err
 	}
 	list, err := audit.Run(ctx, setup)
@@ -70,9 +70,9 @@ func (v rehearsalView) Differing(ctx context.Context, member, mapName string, ea
 		return err
 	}
 	var digests []uint64
-	err = v.n.call(ctx, func() {
-		if b := v.n.byName[mapName]; b != nil {
-			digests = b.Store.BucketDigests()
+	err = v.n.loop.Call(ctx, func() {
+		if b := v.n.maps.byName[mapName]; b != nil {
+			digests = b.state.Store.BucketDigests()
 		}
 	})
 	for bucket, digest := range digests {
@@ -86,32 +86,32 @@ func (v rehearsalView) Differing(ctx context.Context, member, mapName string, ea
 }
 
 func (v rehearsalView) Read(ctx context.Context, f func(lookup func(string) *rehearsal.Map)) error {
-	return v.n.call(ctx, func() { f(v.lookup) })
+	return v.n.loop.Call(ctx, func() { f(v.lookup) })
 }
 
 func (v rehearsalView) lookup(name string) *rehearsal.Map {
 	n, m := v.n, &rehearsal.Map{Unusable: errWaiting}
-	b := n.byName[name]
+	b := n.maps.byName[name]
 	if b == nil {
-		m.Parsed, _ = n.target(name)
-		if i := slices.IndexFunc(n.absent, func(a absentMap) bool { return a.Name == name }); i >= 0 {
-			m.Unusable = n.absent[i].why
+		m.Parsed, _ = n.maps.target(name)
+		if i := slices.IndexFunc(n.maps.absent, func(a absentMap) bool { return a.Name == name }); i >= 0 {
+			m.Unusable = n.maps.absent[i].why
 		}
 		m.Name = name
 		return m
 	}
-	view := &mapReader{Store: b.Store, b: b, links: n.keeps.linksOf(b)}
+	view := &mapReader{Store: b.state.Store, b: b, links: n.keeps.linksOf(b)}
 	m.Parsed, m.Store, m.Shape, m.Unusable = b.Parsed, view, b.shape, b.gone
 	if b.kernel == nil {
 		m.Unusable = cmp.Or(b.gone, errWaiting)
 		return m
 	}
-	m.Elements, m.Frozen, m.Standby, m.Capacity = view, b.frozen, b.Standby.On(), b.Cache.Capacity()
+	m.Elements, m.Frozen, m.Standby, m.Capacity = view, b.frozen, b.state.Standby.On(), b.state.Cache.Capacity()
 	m.AllocatorFault, m.NeedsFields = portsProblem(b), n.sampling.missing(b)
-	_, m.Refusal = b.Backlog.Pending()
+	_, m.Refusal = b.state.Backlog.Pending()
 	for _, l := range view.links {
 		link, to := rehearsal.Link{Text: l.text, To: l.to, Resolved: l.vain < 0}, hostMap(nil)
-		if other := n.byName[l.to]; other != nil && other.kernel != nil {
+		if other := n.maps.byName[l.to]; other != nil && other.kernel != nil {
 			to, link.Misfit = other.kernel, l.misfit(other.kernel)
 		}
 		m.Compiled, view.linked = append(m.Compiled, link), append(view.linked, to)
@@ -127,8 +127,10 @@ type mapReader struct {
 	linked []hostMap // that each link leads to
 }
 
-func (r *mapReader) IsOld(slot crdt.Slot, e crdt.Entry) bool      { return r.b.Cache.IsOld(slot, e) }
-func (r *mapReader) Lacks(slot crdt.Slot) (pending, evicted bool) { return r.b.Backlog.Lacks(slot) }
+func (r *mapReader) IsOld(slot crdt.Slot, e crdt.Entry) bool { return r.b.state.Cache.IsOld(slot, e) }
+func (r *mapReader) Lacks(slot crdt.Slot) (pending, evicted bool) {
+	return r.b.state.Backlog.Lacks(slot)
+}
 
 func (r *mapReader) Refer(link int, e crdt.Entry) (key []byte, fits bool) {
 	return refer(r.links[link].key, r.b.kernel, e, r.linked[link])

@@ -392,7 +392,7 @@ func TestRehearseLate(t *testing.T) {
 			for key := range 2 { // not spread yet
 				e := otherEntry(key+2, time.Now().UnixNano())
 				e.Version.Member = "n0"
-				if _, _, err := a.byName["flows"].Store.Merge(e); err != nil {
+				if _, _, err := a.maps.byName["flows"].state.Store.Merge(e); err != nil {
 					t.Error(err)
 				}
 			}

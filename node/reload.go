@@ -38,12 +38,12 @@ func (n *Node) Reload(ctx context.Context, c Config) error {
 	}
 	here, elsewhere := option.InForce(c.Maps, c.Node)
 	var refused error
-	if err := n.waitUntil(ctx, func() bool {
-		if n.rewatching { // every kernel map must stay open
+	if err := n.loop.WaitUntil(ctx, func() bool {
+		if n.capture.reopening() { // every kernel map must stay open
 			return false
 		}
-		if refused = n.reload(ctx, c, here); refused == nil {
-			n.elsewhere = elsewhere
+		if refused = n.binder.reload(ctx, c, here); refused == nil {
+			n.maps.elsewhere = elsewhere
 		}
 		return true
 	}); err != nil {
@@ -83,28 +83,23 @@ func (c Config) needsRestart(o Config) (names []string) {
 }
 
 // reload is Reload for a valid configuration, on the owner. maps are those of c in force. All that can fail comes first.
-func (n *owner) reload(ctx context.Context, c Config, maps option.Set) error {
-	taken, err := n.checkTargets(maps)
-	if err := errors.Join(err, n.keeps.check(maps)); err != nil {
+func (bd *binder) reload(ctx context.Context, c Config, maps option.Set) error {
+	taken, err := bd.checkTargets(maps)
+	if err := errors.Join(err, bd.checkLinks(maps)); err != nil {
 		return err
 	}
 	if len(c.Keyring) > 0 {
-		if err := n.cluster.SetKeyring(c.Keyring); err != nil {
+		if err := bd.cluster.SetKeyring(c.Keyring); err != nil {
 			return err
 		}
 	}
-	if err := n.cluster.SetSeeds(c.Join); err != nil { // Validate has read them
+	if err := bd.cluster.SetSeeds(c.Join); err != nil { // Validate has read them
 		return err
 	}
-	n.configured = maps
-	n.setTargets(ctx, n.expand(maps, taken))
-	if n.unshared.Swap(new([]string)) != nil { // they may have it now
-		ctx = context.WithoutCancel(ctx)
-		n.loop.Go(func() {
-			ctx, cancel := n.loop.WithTimeout(ctx, time.Minute)
-			defer cancel()
-			n.auditUnshared(ctx)
-		})
+	bd.maps.configured = maps
+	bd.setTargets(ctx, bd.patterns.expand(maps, taken))
+	for _, f := range bd.on.reloaded {
+		f(ctx)
 	}
 	return nil
 }
@@ -112,12 +107,12 @@ func (n *owner) reload(ctx context.Context, c Config, maps option.Set) error {
 // checkTargets returns an error for each map that is new or leads elsewhere now, and cannot be
 // replicated. A map that is not there yet is no error. It ignores patterns, and returns the names
 // of the others by kernel map.
-func (n *inventory) checkTargets(maps option.Set) (kept map[uint32]string, err error) {
+func (bd *binder) checkTargets(maps option.Set) (kept map[uint32]string, err error) {
 	var faults []error
 	kept = make(map[uint32]string)
 	var changed option.Set
 	for _, c := range maps {
-		b := n.byName[c.Name]
+		b := bd.maps.byName[c.Name]
 		if option.IsPattern(c.MapConfig) {
 			continue
 		}
@@ -138,7 +133,7 @@ func (n *inventory) checkTargets(maps option.Set) (kept map[uint32]string, err e
 		}
 	}
 	for _, c := range changed {
-		m, err := n.open(c)
+		m, err := bd.opener.open(c)
 		if err == nil {
 			_, wrong := linksIn(c, m)
 			err = errors.Join(wrong, fitsShape(c, m.Shape()))
@@ -158,34 +153,34 @@ func (n *inventory) checkTargets(maps option.Set) (kept map[uint32]string, err e
 }
 
 // setTargets makes these maps the ones that this member replicates.
-func (n *owner) setTargets(ctx context.Context, targets option.Set) {
-	n.targets = targets
-	n.cluster.SetGroups(groupsOf(targets))
-	for _, b := range n.maps {
+func (bd *binder) setTargets(ctx context.Context, targets option.Set) {
+	bd.maps.targets = targets
+	bd.cluster.SetGroups(groupsOf(targets))
+	for _, b := range bd.maps.all {
 		if b.stage == leaving {
 			continue
 		}
-		if c, wanted := n.target(b.Name); wanted {
-			n.reconfigure(b, c)
-		} else if why := n.patterns.skipped[b.Target]; why != "" {
-			n.drop(ctx, b, fmt.Errorf("patterns leave the map out: %s", why))
+		if c, wanted := bd.maps.target(b.Name); wanted {
+			bd.reconfigure(b, c)
+		} else if why := bd.patterns.whySkipped(b.Target); why != "" {
+			bd.drop(ctx, b, fmt.Errorf("patterns leave the map out: %s", why))
 		} else {
-			n.drop(ctx, b, errRemoved)
+			bd.drop(ctx, b, errRemoved)
 		}
 	}
-	before := n.absent
-	n.absent = nil
+	before := bd.maps.absent
+	bd.maps.absent = nil
 	for _, c := range targets {
-		if n.byName[c.Name] != nil {
+		if bd.maps.byName[c.Name] != nil {
 			continue
 		}
 		why := errWaiting
 		if i := slices.IndexFunc(before, func(a absentMap) bool { return a.Name == c.Name && a.Target == c.Target }); i >= 0 {
 			why = before[i].why
 		}
-		n.absent = append(n.absent, absentMap{c, why})
+		bd.maps.absent = append(bd.maps.absent, absentMap{c, why})
 	}
-	n.reportLacking()
+	bd.reportLacking()
 }
 
 // groupsOf returns the names of the maps in each group (MapOptions.Group).
@@ -205,34 +200,25 @@ func groupsOf(targets option.Set) (groups [][]string) {
 	return groups
 }
 
-// target returns the configuration of a map; false if this member is not to replicate it.
-func (n *inventory) target(name string) (option.Parsed, bool) {
-	i := slices.IndexFunc(n.targets, func(c option.Parsed) bool { return c.Name == name })
-	if i < 0 {
-		return option.Parsed{}, false
-	}
-	return n.targets[i], true
-}
-
 // reconfigure gives a map another target or other options.
-func (n *owner) reconfigure(b *binding, c option.Parsed) {
-	b.SetOptions(n.activity.rules(&c)) // they also depend on other maps
+func (bd *binder) reconfigure(b *binding, c option.Parsed) {
+	b.state.SetOptions(bd.rules(&c)) // they also depend on other maps
 	if b.Equal(c) {
 		return
 	}
-	n.log.Info("map has another configuration", "map", b.Name, "target", c.Target)
-	before, waited := b.Parsed, b.Standby.On()
-	if before.Apply != ApplyTakeover && c.Apply == ApplyTakeover && !slices.ContainsFunc(n.maps, func(b *binding) bool { return b.Standby.On() }) {
-		n.roles = n.roles.give(b.Name, RoleActive) // this host carries the traffic
-		n.roles.Boot = n.kernel.Boot()
-		n.writeMeta()
+	bd.log.Info("map has another configuration", "map", b.Name, "target", c.Target)
+	before, waited := b.Parsed, b.state.Standby.On()
+	if before.Apply != ApplyTakeover && c.Apply == ApplyTakeover && !slices.ContainsFunc(bd.maps.all, func(b *binding) bool { return b.state.Standby.On() }) {
+		bd.maps.roles = bd.maps.roles.give(b.Name, RoleActive) // this host carries the traffic
+		bd.maps.roles.Boot = bd.kernel.Boot()
+		bd.disk.writeMeta()
 	}
 	b.Parsed = c
-	n.on.selectKeys(b)
-	n.assignRole(b)
+	bd.on.selectKeys(b)
+	bd.assignRole(b)
 	same := before.SameMap(c)
 	if !same {
-		for _, f := range n.on.redefined {
+		for _, f := range bd.on.redefined {
 			f(b)
 		}
 	}
@@ -241,40 +227,40 @@ func (n *owner) reconfigure(b *binding, c option.Parsed) {
 		b.retryAt = 0
 	case !same: // bindDue opens the new target
 		b.release(errWaiting, 0)
-		b.validFrom = ignoreAll
-	case before.Direction != c.Direction || before.Events != c.Events || before.Evict != c.Evict || waited && !b.Standby.On():
+		b.capture.validFrom = ignoreAll
+	case before.Direction != c.Direction || before.Events != c.Events || before.Evict != c.Evict || waited && !b.state.Standby.On():
 		b.stage = bound // the kernel map came about by the options of before
-		n.rebind(b)
+		bd.rebind(b)
 	}
 }
 
 // drop begins to end the replication of a map. Until forget, the other members can get what
 // this one knows of it.
-func (n *owner) drop(ctx context.Context, b *binding, why error) {
+func (bd *binder) drop(ctx context.Context, b *binding, why error) {
 	readable := b.stage == live
 	b.stage, b.gone = leaving, why
-	n.reportLacking()
-	n.log.Info("map is no longer replicated here", "map", b.Name, "why", why)
+	bd.reportLacking()
+	bd.log.Info("map is no longer replicated here", "map", b.Name, "why", why)
 	ctx = context.WithoutCancel(ctx) // of Reload's caller; the end of the loop ends all that follows
-	n.loop.Go(func() {
-		handOver, cancel := n.loop.WithTimeout(ctx, dropTimeout)
+	bd.loop.Go(func() {
+		handOver, cancel := bd.loop.WithTimeout(ctx, dropTimeout)
 		defer cancel()
 		if readable {
-			if err := n.flush(handOver, func(o *binding) bool { return o == b }); err != nil && !errors.Is(err, ErrStopped) {
-				n.log.Warn("the last changes of a map may be lost", "map", b.Name, "error", err)
+			if err := bd.scanner.flush(handOver, func(o *binding) bool { return o == b }); err != nil && !errors.Is(err, ErrStopped) {
+				bd.log.Warn("the last changes of a map may be lost", "map", b.Name, "error", err)
 			}
 		}
-		if n.waitUntil(ctx, func() bool { return b.announcement != announcing }) != nil {
+		if bd.loop.WaitUntil(ctx, func() bool { return b.announcement != announcing }) != nil {
 			return
 		}
-		if err := n.dropFromCluster(handOver, b); err != nil {
-			n.log.Warn("a map was not handed over", "map", b.Name, "error", err)
+		if err := bd.dropFromCluster(handOver, b); err != nil {
+			bd.log.Warn("a map was not handed over", "map", b.Name, "error", err)
 		}
-		_ = n.waitUntil(ctx, func() bool {
-			if n.rewatching { // every kernel map must stay open
+		_ = bd.loop.WaitUntil(ctx, func() bool {
+			if bd.capture.reopening() { // every kernel map must stay open
 				return false
 			}
-			n.forget(b)
+			bd.forget(b)
 			return true
 		})
 	})
@@ -282,49 +268,52 @@ func (n *owner) drop(ctx context.Context, b *binding, why error) {
 
 // dropFromCluster hands a map over to other members, which then no longer count this one among
 // those that have it.
-func (n *owner) dropFromCluster(ctx context.Context, b *binding) error {
-	err := n.cluster.Drop(ctx, b.Name)
+func (bd *binder) dropFromCluster(ctx context.Context, b *binding) error {
+	err := bd.cluster.Drop(ctx, b.Name)
 	if b.counts != nil {
-		err = errors.Join(err, n.cluster.Drop(ctx, b.counts.store.Name))
+		err = errors.Join(err, bd.cluster.Drop(ctx, b.counts.store.Name))
 	}
 	return err
 }
 
 // forget removes a map that was dropped. If the configuration still has the map, it is bound
 // anew: to b.next, or as a map that comes late.
-func (n *owner) forget(b *binding) {
-	n.maps = slices.DeleteFunc(n.maps, func(o *binding) bool { return o == b })
-	delete(n.byName, b.Name)
-	delete(n.byName, b.Name+countsSuffix)
+func (bd *binder) forget(b *binding) {
+	bd.maps.all = slices.DeleteFunc(bd.maps.all, func(o *binding) bool { return o == b })
+	delete(bd.maps.byName, b.Name)
+	delete(bd.maps.byName, b.Name+countsSuffix)
 	if b.kernel != nil {
 		if err := b.kernel.Close(); err != nil {
-			n.log.Warn("close a map that was dropped", "map", b.Name, "error", err)
+			bd.log.Warn("close a map that was dropped", "map", b.Name, "error", err)
 		}
 	}
-	n.outdated = n.outdated || b.index >= 0
-	b.kernel, b.validFrom = nil, ignoreAll
-	b.requested.end(b.gone)
-	for _, f := range n.on.removed {
+	if b.capture.index >= 0 {
+		bd.capture.outdate()
+	}
+	b.kernel, b.capture.validFrom = nil, ignoreAll
+	b.scan.requested.end(b.gone)
+	for _, f := range bd.on.removed {
 		f(b)
 	}
-	switch c, wanted := n.target(b.Name); {
+	switch c, wanted := bd.maps.target(b.Name); {
 	case wanted && b.next != nil && b.SameMap(c):
-		n.addLate(c, b.next).since = n.config.Now().UnixNano()
+		bd.addLate(c, b.next).since = bd.clock.time().UnixNano()
 	case wanted:
-		n.absent = append(n.absent, absentMap{c, errWaiting})
+		bd.maps.absent = append(bd.maps.absent, absentMap{c, errWaiting})
 		fallthrough
 	default:
 		if b.next != nil {
 			b.next.Close()
 		}
 	}
-	n.writeMeta()
+	bd.disk.writeMeta()
 }
 
 // addLate adds a binding for a map that came while the Node runs.
-func (n *owner) addLate(c option.Parsed, m hostMap) *binding {
-	b := n.addMap(c, m.Shape(), m)
-	b.announcement, n.outdated = unannounced, true
-	n.assignRole(b)
+func (bd *binder) addLate(c option.Parsed, m hostMap) *binding {
+	b := bd.addMap(c, m.Shape(), m)
+	b.announcement = unannounced
+	bd.capture.outdate()
+	bd.assignRole(b)
 	return b
 }

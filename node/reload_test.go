@@ -25,7 +25,7 @@ const otherPin = "/sys/fs/bpf/other"
 func (n *rigNode) reload(t *testing.T, change func(*Config)) {
 	t.Helper()
 	c := n.config
-	if err := n.call(t.Context(), func() { c.Maps = n.configured.Configs() }); err != nil {
+	if err := n.call(t.Context(), func() { c.Maps = n.maps.configured.Configs() }); err != nil {
 		t.Fatal(err)
 	}
 	change(&c)
@@ -124,7 +124,7 @@ func TestReloadMaps(t *testing.T) {
 			}
 			a.reload(t, func(c *Config) { c.Maps = c.Maps[:1] })
 			until(t, "a lets it go", func() (gone bool) {
-				if err := a.call(t.Context(), func() { gone = len(a.maps) == 1 }); err != nil {
+				if err := a.call(t.Context(), func() { gone = len(a.maps.all) == 1 }); err != nil {
 					t.Fatal(err)
 				}
 				return gone
@@ -316,8 +316,8 @@ func TestReloadWithoutAlarm(t *testing.T) {
 		b := r.start(c, kernel, m)
 		pass(5 * time.Second)
 		if err := b.call(t.Context(), func() { // the hand-over takes a while
-			b.drop(t.Context(), b.byName["other"], errRemoved)
-			b.housekeep(t.Context())
+			b.binder.drop(t.Context(), b.maps.byName["other"], errRemoved)
+			b.replicator.housekeep(t.Context())
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -359,7 +359,7 @@ func TestReloadDuringScan(t *testing.T) {
 		pass(3 * time.Second)
 
 		held := &heldMap{resume: make(chan struct{})}
-		if err := b.call(t.Context(), func() { held.hostMap, b.maps[0].kernel = b.maps[0].kernel, held }); err != nil {
+		if err := b.call(t.Context(), func() { held.hostMap, b.maps.all[0].kernel = b.maps.all[0].kernel, held }); err != nil {
 			t.Fatal(err)
 		}
 		until(t, "a scan runs", held.held.Load)

@@ -13,20 +13,20 @@ import (
 // replica is the owner as package gossip sees it (gossip.Replica). The cluster's goroutines
 // call its methods, which run on the owner and block until it is done. Only Store is for the owner
 // itself.
-type replica struct{ n *owner }
+type replica struct{ rp *replicator }
 
 // on runs f with the map of that name on the owner: on this goroutine, if the owner is between two turns.
 // If the owner is busy, it calls first, which may be nil, and then f in the same turn.
 func (r replica) on(ctx context.Context, name string, first func(), f func(*binding)) error {
 	known := false
 	event := func() {
-		if b := r.n.byName[name]; b != nil {
+		if b := r.rp.maps.byName[name]; b != nil {
 			known = true
 			f(b)
 		}
 	}
-	if ctx.Err() != nil || !r.n.loop.TryIterate(event) {
-		if err := r.n.call(ctx, func() {
+	if ctx.Err() != nil || !r.rp.loop.TryIterate(event) {
+		if err := r.rp.loop.Call(ctx, func() {
 			if first != nil {
 				first()
 			}
@@ -48,7 +48,7 @@ func (r replica) on(ctx context.Context, name string, first func(), f func(*bind
 func (r replica) Merge(ctx context.Context, name string, from gossip.Sender, entries []crdt.Entry) (deleted []crdt.Entry, err error) {
 	for {
 		some := entries[:min(len(entries), mergeLimit)]
-		err := r.on(ctx, name, r.n.catchUp, func(b *binding) { deleted = append(deleted, r.n.merge(b, from, some)...) })
+		err := r.on(ctx, name, r.rp.catchUp, func(b *binding) { deleted = append(deleted, r.rp.merge(b, from, some)...) })
 		if entries = entries[len(some):]; err != nil || len(entries) == 0 {
 			return deleted, err
 		}
@@ -58,37 +58,37 @@ func (r replica) Merge(ctx context.Context, name string, from gossip.Sender, ent
 // catchUp takes the records that are queued, before entries of other members are merged. Else an older
 // entry could be written over what a program has written since, and only its record would be left of that:
 // without pins, a kill loses the record. Records that are still in the ring do not hold a merge back.
-func (n *owner) catchUp() { n.takeBatches(applyLimit, n.queued()...) }
+func (rp *replicator) catchUp() { rp.takeBatches(applyLimit, rp.capture.queued()...) }
 
 // Idle reports whether the owner is between two turns.
-func (r replica) Idle() bool { return r.n.loop.Idle() }
+func (r replica) Idle() bool { return r.rp.loop.Idle() }
 
 // merge is one turn of Merge.
-func (n *owner) merge(b *binding, from gossip.Sender, entries []crdt.Entry) (deleted []crdt.Entry) {
-	n.readClocks()
-	now := n.kernel.Now()
+func (rp *replicator) merge(b *binding, from gossip.Sender, entries []crdt.Entry) (deleted []crdt.Entry) {
+	rp.clock.read()
+	now := rp.clock.now()
 	// If the clocks were set back, this member's own stamps may be ahead of them.
-	wall := max(n.wall(now), b.Stamps.Promised())
-	b.Store.SetMerging(from.Merging)
-	defer b.Store.SetMerging(false)
+	wall := max(rp.clock.wall(now), b.state.Stamps.Promised())
+	b.state.Store.SetMerging(from.Merging)
+	defer b.state.Store.SetMerging(false)
 	for i := range entries {
 		if i%reconcile.PrefetchKeys == 0 {
-			b.Prefetch(len(entries)-i, func(j int) []byte { return entries[i+j].Key })
+			b.state.Prefetch(len(entries)-i, func(j int) []byte { return entries[i+j].Key })
 		}
 		e := &entries[i]
-		if err := n.hlc.Observe(e.Version.Time, wall); err != nil && !b.Store.Reaches(*e) {
+		if err := rp.hlc.Observe(e.Version.Time, wall); err != nil && !b.state.Store.Reaches(*e) {
 			// Anti-entropy offers the entry again, until its time has come.
-			b.Counters.FutureTimes++
+			b.state.Counters.FutureTimes++
 			b.futures.Add(e.Version.Member, now, e.Version.Time.Wall)
 			continue
 		}
-		slot, won, err := b.Receive(*e, from.Node, from.Joining, now)
+		slot, won, err := b.state.Receive(*e, from.Node, from.Joining, now)
 		if errors.Is(err, crdt.ErrDeleted) {
-			deleted = append(deleted, b.TombstoneFor(*e, wall))
+			deleted = append(deleted, b.state.TombstoneFor(*e, wall))
 			continue
 		}
 		if err != nil {
-			n.log.Warn("refuse entry", "map", b.Name, "from", from.Node, "error", err)
+			rp.log.Warn("refuse entry", "map", b.Name, "from", from.Node, "error", err)
 			continue
 		}
 		if won {
@@ -97,43 +97,43 @@ func (n *owner) merge(b *binding, from gossip.Sender, entries []crdt.Entry) (del
 			}
 		}
 	}
-	n.carryOut(applyLimit)
+	rp.carryOut(applyLimit)
 	return deleted
 }
 
 // Learn merges what another member reported of its progress. See crdt.Store.Learn.
 func (r replica) Learn(ctx context.Context, name string, report crdt.Report, complete bool) error {
-	return r.on(ctx, name, nil, func(b *binding) { r.n.learn(b, report, complete) })
+	return r.on(ctx, name, nil, func(b *binding) { r.rp.progress.learn(b, report, complete) })
 }
 
 // Read calls fn with the store of a map. fn must not keep it.
 func (r replica) Read(ctx context.Context, name string, fn func(*crdt.Store)) error {
-	return r.on(ctx, name, nil, func(b *binding) { fn(b.Store) })
+	return r.on(ctx, name, nil, func(b *binding) { fn(b.state.Store) })
 }
 
 // Store returns the store of a map that the owner spreads changes of. Other goroutines use Read.
-func (r replica) Store(name string) *crdt.Store { return r.n.byName[name].Store }
+func (r replica) Store(name string) *crdt.Store { return r.rp.maps.byName[name].state.Store }
 
 // Inspect is Read with a function that reports why the kernel map lacks an entry.
 func (r replica) Inspect(ctx context.Context, name string, fn func(*crdt.Store, func(crdt.Slot) (pending, evicted bool))) error {
-	return r.on(ctx, name, nil, func(b *binding) { fn(b.Store, b.Backlog.Lacks) })
+	return r.on(ctx, name, nil, func(b *binding) { fn(b.state.Store, b.state.Backlog.Lacks) })
 }
 
 // Copy returns what this member has of a key.
 func (r replica) Copy(ctx context.Context, name string, key []byte) (gossip.Copy, error) {
-	h, _, _, err := r.n.copyOf(ctx, name, key)
+	h, _, _, err := r.rp.copyOf(ctx, name, key)
 	return h, err
 }
 
 // View returns a summary of each map of known type and sizes, in the order of the
 // configuration.
 func (r replica) View(ctx context.Context) (maps []gossip.MapView, err error) {
-	err = r.n.call(ctx, func() {
-		for _, c := range r.n.targets {
-			if b := r.n.byName[c.Name]; b != nil {
-				v := gossip.MapView{Name: b.Name, Digest: b.Store.Digest()}
-				v.Entries, v.Tombstones = b.Store.Len()
-				v.Pending, _ = b.Backlog.Pending()
+	err = r.rp.loop.Call(ctx, func() {
+		for _, c := range r.rp.maps.targets {
+			if b := r.rp.maps.byName[c.Name]; b != nil {
+				v := gossip.MapView{Name: b.Name, Digest: b.state.Store.Digest()}
+				v.Entries, v.Tombstones = b.state.Store.Len()
+				v.Pending, _ = b.state.Backlog.Pending()
 				maps = append(maps, v)
 			}
 		}

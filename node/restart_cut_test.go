@@ -106,7 +106,7 @@ func TestRestartTwiceAfterKill(t *testing.T) {
 		pass(time.Second)
 		a.edit(func(dir *state.Dir) {
 			dir.AllApplied()
-			dir.Append(a.maps[0].entries, crdt.Entry{Key: number(1), Deleted: true,
+			dir.Append(a.maps.all[0].entries, crdt.Entry{Key: number(1), Deleted: true,
 				Version: crdt.Version{Time: crdt.Timestamp{Wall: time.Now().UnixNano()}, Member: "n9"}}, state.Applied)
 		})
 		a.upAndDown()
@@ -173,8 +173,8 @@ func TestRestartAmidToldDelete(t *testing.T) {
 		var version crdt.Version
 		var kept mapMeta
 		if err := a.call(t.Context(), func() {
-			b := a.maps[0]
-			e, _ := b.Store.Get(number(1))
+			b := a.maps.all[0]
+			e, _ := b.state.Store.Get(number(1))
 			version = e.Version
 			kept = mapMeta{Type: b.shape.Type, KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Entries: &b.entries,
 				Boot: a.kernel.Boot(), ID: b.shape.ID, Progress: crdt.Report{Floor: version.Time.Wall}}
@@ -189,7 +189,7 @@ func TestRestartAmidToldDelete(t *testing.T) {
 			}
 			dir.Meta(text)
 			dir.AllApplied()
-			dir.Append(a.maps[0].entries, crdt.Entry{Key: number(1), Deleted: true, Version: version}, state.Applied)
+			dir.Append(a.maps.all[0].entries, crdt.Entry{Key: number(1), Deleted: true, Version: version}, state.Applied)
 		})
 		a.up()
 		pass(5 * time.Second)
@@ -204,7 +204,7 @@ func TestRestartAmidToldDelete(t *testing.T) {
 func TestRestartWithStrangeState(t *testing.T) {
 	for name, write := range map[string]func(l *lasting, dir *state.Dir){
 		"entry of another shape": func(l *lasting, dir *state.Dir) {
-			dir.Append(l.maps[0].entries, crdt.Entry{Key: []byte("four"), Value: []byte("four"),
+			dir.Append(l.maps.all[0].entries, crdt.Entry{Key: []byte("four"), Value: []byte("four"),
 				Version: crdt.Version{Time: crdt.Timestamp{Wall: time.Now().UnixNano()}, Member: "n0"}}, state.Applied)
 		},
 		"note that is none": func(_ *lasting, dir *state.Dir) { dir.Meta([]byte("{")) },
@@ -248,7 +248,7 @@ func TestCrowdedStart(t *testing.T) {
 		a.up()
 		waits := func() (yes bool) {
 			if err := a.call(t.Context(), func() {
-				yes = a.maps[0].Store.Progress().WaitsFor("n1", time.Now().UnixNano(), a.config.ForgetAfter)
+				yes = a.maps.all[0].state.Store.Progress().WaitsFor("n1", time.Now().UnixNano(), a.config.ForgetAfter)
 			}); err != nil {
 				t.Fatal(err)
 			}

@@ -2,11 +2,8 @@ package node
 
 import (
 	"context"
-	"errors"
 
 	"github.com/mapgossip/mapgossip/internal/finding"
-	"github.com/mapgossip/mapgossip/internal/schema"
-	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
 // ReadyForRollout reports whether a roll-out that has started this agent may go on to the next
@@ -15,13 +12,4 @@ import (
 // hosts tend to have these problems together, and no restart fixes them.
 func (n *Node) ReadyForRollout(ctx context.Context) (bool, []string) {
 	return finding.Of(n.facts(ctx)).Verdict(finding.BlocksRollout)
-}
-
-// onlyEntriesWait reports whether the agent serves the map as configured, and no write has
-// failed for another reason than a full map or a missing interface.
-func (n *observer) onlyEntriesWait(b *binding) bool {
-	_, refusal := b.Backlog.Pending()
-	var missing *schema.MissingInterface
-	return b.stage == live && n.fault(b) == "" &&
-		(refusal == nil || errors.Is(refusal, mapwatch.ErrFull) || errors.As(refusal, &missing))
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -12,8 +13,31 @@ import (
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/internal/throttle"
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
+
+// scanner reads whole kernel maps, beside the event loop: at each interval, after records were lost, and each
+// second for features that poll (poll.go). Each read serves the map's store and every feature that wants its elements.
+type scanner struct {
+	loop    *loop.Loop
+	log     *slog.Logger
+	clock   *clocks
+	maps    *table
+	on      *hooks
+	seed    maphash.Seed
+	disk    metaWriter
+	capture interface {
+		barrier()
+		reached(at int64) bool
+		reopening() bool
+		modeOf(*binding) (mapwatch.Mode, string)
+	}
+	announce func(context.Context, *binding) // binder.announce
+}
+
+// metaWriter is the state directory, for the parts that change what stateMeta says.
+type metaWriter interface{ writeMeta() }
 
 // scanPurpose says why a map is scanned.
 type scanPurpose uint8
@@ -60,8 +84,8 @@ type equality struct {
 // chunkHash has hashes of the keys and of the values of one chunk.
 type chunkHash struct{ keys, values uint64 }
 
-func (n *observer) hashChunk(c scan.Chunk) chunkHash {
-	return chunkHash{maphash.Bytes(n.seed, c.Keys), maphash.Bytes(n.seed, c.Values)}
+func (sc *scanner) hashChunk(c scan.Chunk) chunkHash {
+	return chunkHash{maphash.Bytes(sc.seed, c.Keys), maphash.Bytes(sc.seed, c.Values)}
 }
 
 // errChanged ends the reading of a kernel map that is no longer equal to the store.
@@ -70,22 +94,22 @@ var errChanged = errors.New("the kernel map has changed")
 // unchanged reports whether the kernel map and the store are as a scan found them when they were
 // equal. It reads the kernel map up to the first chunk that has changed. Most maps are idle at
 // night: this takes them half the time of a scan.
-func (n *observer) unchanged(ctx context.Context, b *binding) (bool, error) {
+func (sc *scanner) unchanged(ctx context.Context, b *binding) (bool, error) {
 	var was *equality
 	var m lease
-	began := n.kernel.Now()
-	if err := n.call(ctx, func() {
+	began := sc.clock.now()
+	if err := sc.loop.Call(ctx, func() {
 		_, ages := b.ScanLimit()
-		more := b.drained || !b.Standby.Vouches() || ages // to do than to compare
-		if b.equal != nil && b.equal.store == b.Store.Digest() && !more {
-			was, m = b.equal, b.lease(n.loop)
+		more := b.scan.drained || !b.state.Standby.Vouches() || ages // to do than to compare
+		if b.scan.equal != nil && b.scan.equal.store == b.state.Store.Digest() && !more {
+			was, m = b.scan.equal, b.lease(sc.loop)
 		}
 	}); err != nil || was == nil {
 		return false, err
 	}
 	left := was.chunks
-	err := scan.Reader{Now: n.kernel.Now, Rest: restBetweenChunks()}.Read(ctx, m.kernel, func(c scan.Chunk) error {
-		if len(left) == 0 || left[0] != n.hashChunk(c) {
+	err := scan.Reader{Now: sc.clock.now, Rest: restBetweenChunks()}.Read(ctx, m.kernel, func(c scan.Chunk) error {
+		if len(left) == 0 || left[0] != sc.hashChunk(c) {
 			return errChanged
 		}
 		left = left[1:]
@@ -95,8 +119,8 @@ func (n *observer) unchanged(ctx context.Context, b *binding) (bool, error) {
 		return false, ctx.Err() // the scan that follows finds the reason
 	}
 	return true, m.call(ctx, func() {
-		b.scanBegan, b.readFrom = began, began
-		b.Counters.Scans++
+		b.scan.scanBegan, b.scan.readFrom = began, began
+		b.state.Counters.Scans++
 	})
 }
 
@@ -106,55 +130,59 @@ func restBetweenChunks() scan.Rest {
 }
 
 // outdated reports whether the latest scan began a scan interval ago, or earlier. A tenth
-// less will do: else a tick of scanDue that comes a little early would be left out.
+// less will do: else a tick of startDue that comes a little early would be left out.
 func (b *binding) outdated(now int64) bool {
 	interval := b.scansEvery()
-	return now-b.scanBegan >= int64(interval-interval/10)
+	return now-b.scan.scanBegan >= int64(interval-interval/10)
 }
 
 // scansEvery returns the time between two scans.
 func (b *binding) scansEvery() time.Duration {
 	limit, _ := b.ScanLimit()
-	return min(b.scanInterval, limit)
+	return min(b.capture.scanInterval, limit)
 }
 
-// startScan starts a scan of a live map, unless one is running.
-func (n *observer) startScan(ctx context.Context, b *binding) {
-	if b.running || b.replaced || b.stage != live {
+// start starts a scan of a live map, unless one is running.
+func (sc *scanner) start(ctx context.Context, b *binding) {
+	if b.scan.running || b.capture.replaced || b.stage != live {
 		return
 	}
-	b.running, b.recovering, b.lost = true, b.lost, false
-	purpose, request := scanCompare, b.requested
+	b.scan.running, b.scan.recovering, b.scan.lost = true, b.scan.lost, false
+	purpose, request := scanCompare, b.scan.requested
 	if request != nil {
-		purpose, b.requested = scanRequested, nil
+		purpose, b.scan.requested = scanRequested, nil
 	}
-	n.loop.Go(func() {
+	sc.loop.Go(func() {
 		same, err := false, error(nil)
 		if purpose == scanCompare {
-			same, err = n.unchanged(ctx, b)
+			same, err = sc.unchanged(ctx, b)
 		}
 		if !same && err == nil {
-			err = n.scan(ctx, b, nil, purpose, request.report())
+			err = sc.scan(ctx, b, nil, purpose, request.report())
 		}
 		if err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) && !errors.Is(err, errReplaced) {
-			n.log.Warn("scan map", "map", b.Name, "error", err)
+			sc.log.Warn("scan map", "map", b.Name, "error", err)
 		}
-		settled := false
-		_ = n.call(ctx, func() {
-			b.running, b.recovering = false, false
+		var later []func(context.Context)
+		_ = sc.loop.Call(ctx, func() {
+			b.scan.running, b.scan.recovering = false, false
 			if err == nil {
-				b.lastScan = n.config.Now()
-				settled = n.settled(b)
+				b.scan.lastScan = sc.clock.time()
+				for _, f := range sc.on.scanned {
+					if work := f(b); work != nil {
+						later = append(later, work)
+					}
+				}
 			} else {
-				b.lost = true
+				b.scan.lost = true
 			}
-			if b.requested != nil || b.outdated(n.kernel.Now()) {
-				n.startScan(ctx, b)
+			if b.scan.requested != nil || b.outdated(sc.clock.now()) {
+				sc.start(ctx, b)
 			}
 		})
 		request.end(err)
-		if settled {
-			n.hearPrograms(ctx)
+		for _, work := range later {
+			work(ctx)
 		}
 	})
 }
@@ -162,7 +190,7 @@ func (n *observer) startScan(ctx context.Context, b *binding) {
 // scan passes a kernel map to the owner, one chunk at a time, and then makes it find what
 // the kernel map lacks. It returns errReplaced if the map was bound anew meanwhile. kernel
 // nil means the present one. report may be nil.
-func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose scanPurpose, report *reconcile.Findings) (err error) {
+func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostMap, purpose scanPurpose, report *reconcile.Findings) (err error) {
 	var s *reconcile.Scan
 	drained := false // this scan takes over b.drained
 	vouched := true
@@ -170,7 +198,7 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 	var m lease
 	var began int64
 	var is equality
-	if err := n.call(ctx, func() {
+	if err := sc.loop.Call(ctx, func() {
 		if kernel == nil {
 			kernel = b.kernel
 		} else if kernel != b.kernel {
@@ -181,11 +209,11 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 			kernel = nil // bound since this scan was due: only its first scan can tell whose the contents are
 			return
 		}
-		drained, b.drained, m, vouched = b.drained, false, b.lease(n.loop), b.Standby.Vouches()
-		b.scanBegan, b.equal, is.store = n.kernel.Now(), nil, b.Store.Digest()
-		began = b.scanBegan
-		s = b.BeginScan(began, report, drained)
-		for _, f := range n.on.scanning {
+		drained, b.scan.drained, m, vouched = b.scan.drained, false, b.lease(sc.loop), b.state.Standby.Vouches()
+		b.scan.scanBegan, b.scan.equal, is.store = sc.clock.now(), nil, b.state.Store.Digest()
+		began = b.scan.scanBegan
+		s = b.state.BeginScan(began, report, drained)
+		for _, f := range sc.on.scanning {
 			features = append(features, f(b))
 		}
 	}); err != nil {
@@ -193,14 +221,14 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 	}
 	defer func() {
 		if err != nil && drained {
-			_ = n.call(ctx, func() { b.drained = b.drained || b.kernel == kernel })
+			_ = sc.loop.Call(ctx, func() { b.scan.drained = b.scan.drained || b.kernel == kernel })
 		}
 	}()
 	if kernel == nil {
 		return errReplaced
 	}
 	still := func(f func()) error { return m.call(ctx, f) }
-	reader, elements := scan.Reader{Now: n.kernel.Now}, 0
+	reader, elements := scan.Reader{Now: sc.clock.now}, 0
 	if purpose == scanCompare {
 		reader.Rest = restBetweenChunks()
 	}
@@ -210,20 +238,20 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 				f.read(ctx, c)
 			}
 		}
-		is.chunks = append(is.chunks, n.hashChunk(c))
+		is.chunks = append(is.chunks, sc.hashChunk(c))
 		elements += c.Len
 		return still(func() {
-			now := n.kernel.Now()
-			b.Scanned(s, c.Keys, c.Values, c.Len, purpose == scanImport, c.ReadAt, now)
-			n.readClocks()
-			b.Age(c.Keys, c.Values, c.Len, c.ReadAt, n.wall(c.ReadAt), now)
+			now := sc.clock.now()
+			b.state.Scanned(s, c.Keys, c.Values, c.Len, purpose == scanImport, c.ReadAt, now)
+			sc.clock.read()
+			b.state.Age(c.Keys, c.Values, c.Len, c.ReadAt, sc.clock.wall(c.ReadAt), now)
 			for _, f := range features {
 				if f.compared != nil {
 					f.compared(c)
 				}
 			}
-			if b.Unsettled.Settling() {
-				n.barrier()
+			if b.state.Unsettled.Settling() {
+				sc.capture.barrier()
 			}
 		})
 	})
@@ -234,27 +262,27 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 		return err
 	}
 	for done := false; !done; {
-		if err := still(func() { done = b.Unseen(s, n.kernel.Now()) }); err != nil {
+		if err := still(func() { done = b.state.Unseen(s, sc.clock.now()) }); err != nil {
 			return err
 		}
 	}
 	for done := false; !done; {
-		if err := still(func() { now := n.kernel.Now(); done = b.AgeUnseen(s, n.wall(now), now) }); err != nil {
+		if err := still(func() { now := sc.clock.now(); done = b.state.AgeUnseen(s, sc.clock.wall(now), now) }); err != nil {
 			return err
 		}
 	}
 	return still(func() {
-		b.readFrom = began
-		b.Counters.Scans++
-		entries, _ := b.Store.Len()
+		b.scan.readFrom = began
+		b.state.Counters.Scans++
+		entries, _ := b.state.Store.Len()
 		// After an import, some of what was read is overwritten now. Of several kernel maps, one can have
 		// twice what another lacks.
 		settled := purpose != scanImport && len(kernel.watched()) == 1
-		if settled && s.Equal() == entries && elements == entries && is.store == b.Store.Digest() {
-			b.equal = &is
+		if settled && s.Equal() == entries && elements == entries && is.store == b.state.Store.Digest() {
+			b.scan.equal = &is
 		}
-		if !vouched && b.Standby.Vouches() {
-			n.writeMeta() // the next run can believe the kernel map
+		if !vouched && b.state.Standby.Vouches() {
+			sc.disk.writeMeta() // the next run can believe the kernel map
 		}
 		for _, f := range features {
 			if f.done != nil {
@@ -262,7 +290,7 @@ func (n *observer) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 			}
 		}
 		if purpose == scanImport && b.stage != leaving {
-			n.finishImport(ctx, b)
+			sc.finishImport(ctx, b)
 		}
 	})
 }
@@ -276,14 +304,14 @@ type lease struct {
 }
 
 // lease must be called on the event loop.
-func (b *binding) lease(l *loop.Loop) lease { return lease{l, b, b.kernel, b.rebinds} }
+func (b *binding) lease(l *loop.Loop) lease { return lease{l, b, b.kernel, b.scan.rebinds} }
 
 // call runs f on the event loop. It returns errReplaced if the map was bound anew since the lease
 // began, or is about to be (capture.replaced).
 func (m lease) call(ctx context.Context, f func()) error {
 	replaced := false
 	err := m.loop.Call(ctx, func() {
-		if replaced = m.b.replaced || m.b.kernel != m.kernel || m.b.rebinds != m.rebinds; !replaced {
+		if replaced = m.b.capture.replaced || m.b.kernel != m.kernel || m.b.scan.rebinds != m.rebinds; !replaced {
 			f()
 		}
 	})
@@ -295,46 +323,106 @@ func (m lease) call(ctx context.Context, f func()) error {
 
 // endScans ends the scans that are running. The first one of a kernel map will begin anew.
 func (b *binding) endScans() {
-	b.rebinds++
-	b.equal = nil
+	b.scan.rebinds++
+	b.scan.equal = nil
 	if b.stage == importing {
 		b.stage = bound
 	}
 }
 
 // finishImport notes the end of the first scan of a kernel map.
-func (n *observer) finishImport(ctx context.Context, b *binding) {
-	b.stage, b.lastScan = live, n.config.Now()
-	b.Imported()
-	if n.imported {
-		n.writeMeta()
+func (sc *scanner) finishImport(ctx context.Context, b *binding) {
+	b.stage, b.scan.lastScan = live, sc.clock.time()
+	b.state.Imported()
+	if sc.maps.imported {
+		sc.disk.writeMeta()
 	}
-	entries, _ := b.Store.Len()
-	n.log.Info("map bound", "map", b.Name, "target", b.Target, "id", b.shape.ID, "entries", entries)
+	entries, _ := b.state.Store.Len()
+	sc.log.Info("map bound", "map", b.Name, "target", b.Target, "id", b.shape.ID, "entries", entries)
 	if b.announcement == unannounced {
-		n.announce(ctx, b)
+		sc.announce(ctx, b)
 	}
 }
 
 // importMaps scans every kernel map for the first time, before the cluster runs. See
 // reconcile.Map.Scanned for what becomes of their contents.
-func (n *observer) importMaps(ctx context.Context) error {
-	if err := n.awaitReplay(ctx); err != nil {
-		return err
-	}
+func (sc *scanner) importMaps(ctx context.Context) error {
 	var maps []*binding
-	if err := n.call(ctx, func() { maps = slices.Collect(n.withKernel()) }); err != nil {
+	if err := sc.loop.Call(ctx, func() { maps = slices.Collect(sc.maps.withKernel()) }); err != nil {
 		return err
 	}
 	for _, b := range maps {
-		if err := n.scan(ctx, b, nil, scanImport, nil); err != nil && !errors.Is(err, errReplaced) {
+		if err := sc.scan(ctx, b, nil, scanImport, nil); err != nil && !errors.Is(err, errReplaced) {
 			return err
 		}
 	}
-	return n.call(ctx, func() {
-		n.imported, n.missedAt = true, n.kernel.Now()
-		n.writeMeta() // the saved entries belong to these kernel maps now
-		n.followClocks()
+	return nil
+}
+
+// startImport starts the first scan of a kernel map that was bound after the start.
+func (sc *scanner) startImport(ctx context.Context, b *binding) {
+	b.stage = importing
+	kernel := b.kernel
+	sc.loop.Go(func() {
+		err := sc.scan(ctx, b, kernel, scanImport, nil)
+		if err == nil || errors.Is(err, errReplaced) {
+			return
+		}
+		if ctx.Err() == nil && !errors.Is(err, ErrStopped) {
+			sc.log.Warn("bind map; it is tried again", "map", b.Name, "error", err)
+		}
+		_ = sc.loop.Call(ctx, func() {
+			if b.kernel == kernel && b.stage == importing {
+				b.stage = bound
+			}
+		})
+	})
+}
+
+// startDue starts the scans that are due.
+func (sc *scanner) startDue(ctx context.Context) {
+	now := sc.clock.now()
+	for _, b := range sc.maps.all {
+		if b.kernel != nil && (b.scan.requested != nil || b.scan.lost || b.outdated(now)) {
+			sc.start(ctx, b)
+		}
+		sc.startPolling(ctx, b)
+	}
+}
+
+// flush merges every change that programs have made so far to some maps, from records and,
+// where changes may be missing, by a scan.
+func (sc *scanner) flush(ctx context.Context, some func(*binding) bool) error {
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	if err := sc.loop.WaitUntil(ctx, func() bool { return !sc.capture.reopening() }); err != nil {
+		return err
+	}
+	var due []*binding
+	if err := sc.loop.Call(ctx, func() {
+		for b := range sc.maps.withKernel() {
+			mode, _ := sc.capture.modeOf(b)
+			if some(b) && (b.scan.lost || b.scan.recovering || mode != mapwatch.ModeFexit && mode != mapwatch.ModeFentry) {
+				due = append(due, b)
+			}
+		}
+	}); err != nil {
+		return err
+	}
+	for _, b := range due {
+		if err := sc.scan(ctx, b, nil, scanLast, nil); err != nil && !errors.Is(err, errReplaced) {
+			return err
+		}
+	}
+	for _, f := range sc.on.flushing {
+		if err := f(ctx, some); err != nil {
+			return err
+		}
+	}
+	target := sc.clock.now()
+	return sc.loop.WaitUntil(ctx, func() bool {
+		sc.capture.barrier()
+		return sc.capture.reached(target) && !sc.maps.unsettled(some)
 	})
 }
 
@@ -375,18 +463,18 @@ func (a *scanRequest) end(err error) {
 // Errors: ErrUnknownMap, ErrStopped, the cause of the end of ctx, or why the kernel map
 // could not be read: there is none, it was replaced, or the kernel refused.
 func (n *Node) Scan(ctx context.Context, mapName string) (ScanReport, error) {
-	began := n.kernel.Now()
+	began := n.clock.now()
 	var b *binding
 	var request *scanRequest
-	err := n.withMap(ctx, mapName, func(its *binding) error {
+	err := n.maps.withMap(ctx, mapName, func(its *binding) error {
 		if b = its; b.kernel == nil {
 			return fmt.Errorf("scan map %s: it is not bound: %w", mapName, b.gone)
 		}
-		if b.requested == nil {
-			b.requested = &scanRequest{done: make(chan struct{})}
+		if b.scan.requested == nil {
+			b.scan.requested = &scanRequest{done: make(chan struct{})}
 		}
-		request = b.requested
-		n.startScan(context.WithoutCancel(ctx), b) // if one is running, its end starts the next
+		request = b.scan.requested
+		n.scanner.start(context.WithoutCancel(ctx), b) // if one is running, its end starts the next
 		return nil
 	})
 	if err != nil {
@@ -405,9 +493,9 @@ func (n *Node) Scan(ctx context.Context, mapName string) (ScanReport, error) {
 	f := &request.findings
 	var report ScanReport
 	open, since := -1, int64(0)
-	err = n.waitUntil(ctx, func() bool {
-		b.Backlog.Tally(f)
-		now := n.kernel.Now()
+	err = n.loop.WaitUntil(ctx, func() bool {
+		b.state.Backlog.Tally(f)
+		now := n.clock.now()
 		if f.Open != open {
 			open, since = f.Open, now
 		}

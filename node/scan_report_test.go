@@ -90,7 +90,7 @@ func TestScanWaits(t *testing.T) {
 		pass(5 * time.Second)
 		k.reading.Store(int64(100 * time.Millisecond))
 		for scanning := false; !scanning; pass(10 * time.Millisecond) {
-			if err := a.call(t.Context(), func() { scanning = a.maps[0].running }); err != nil {
+			if err := a.call(t.Context(), func() { scanning = a.maps.all[0].scan.running }); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -78,8 +78,8 @@ func rooms(known map[string]gossip.Room) []Room {
 // room returns what the other members get to know of the kernel map's size.
 func (b *binding) room() gossip.Room {
 	r := gossip.Room{MaxEntries: b.shape.MaxEntries}
-	if _, reason := b.Backlog.Pending(); errors.Is(reason, mapwatch.ErrFull) {
-		r.Waiting = b.Backlog.Refused()
+	if _, reason := b.state.Backlog.Pending(); errors.Is(reason, mapwatch.ErrFull) {
+		r.Waiting = b.state.Backlog.Refused()
 	}
 	return r
 }
@@ -92,23 +92,23 @@ func milliseconds(d time.Duration) float64 {
 // ErrStopped after Run has ended, or the cause of the end of ctx.
 func (n *Node) Maps(ctx context.Context) ([]MapStatus, error) {
 	var maps []MapStatus
-	err := n.call(ctx, func() { maps = n.mapStatuses() })
+	err := n.loop.Call(ctx, func() { maps = n.mapStatuses() })
 	n.addCensus(maps)
 	return maps, err
 }
 
 func (n *Node) mapStatuses() (maps []MapStatus) {
-	for _, c := range n.targets {
-		if n.patterns.ended[c.Name] {
+	for _, c := range n.maps.targets {
+		if n.patterns.hasEnded(c.Name) {
 			continue
 		}
-		if b := n.byName[c.Name]; b != nil {
+		if b := n.maps.byName[c.Name]; b != nil {
 			maps = append(maps, n.mapStatus(b))
 		}
-		for _, absent := range n.absent {
+		for _, absent := range n.maps.absent {
 			if absent.Name == c.Name {
 				s := absent.status()
-				s.Role = n.role(c.MapConfig)
+				s.Role = n.maps.role(c.MapConfig)
 				maps = append(maps, s)
 			}
 		}
@@ -141,64 +141,28 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 		Fields: b.fields, NeedsFields: n.sampling.missing(b), LocalReason: b.localReason(),
 		KeyBytes: shape.KeyBytes, ValueBytes: shape.ValueBytes, MaxEntries: shape.MaxEntries,
 		Direction: cmp.Or(b.Direction, DirectionBoth), Events: cmp.Or(b.Events, EventsAll),
-		Digest: b.Store.Digest().String(), Bound: b.gone == nil && b.stage == live,
-		Role: n.role(b.MapConfig), Held: b.Backlog.Held(), LastScan: b.lastScan, Unsettled: b.Unsettled.Len(), Doubt: b.Unsettled.Doubt(n.kernel.Now()).Seconds(), Evicted: b.Backlog.Evicted(),
+		Digest: b.state.Store.Digest().String(), Bound: b.gone == nil && b.stage == live,
+		Role: n.maps.role(b.MapConfig), Held: b.state.Backlog.Held(), LastScan: b.scan.lastScan, Unsettled: b.state.Unsettled.Len(), Doubt: b.state.Unsettled.Doubt(n.clock.now()).Seconds(), Evicted: b.state.Backlog.Evicted(),
 	}
 	s.Layouts = layoutsSentence(n.cluster.Layouts(b.Name))
-	mode, why := n.captureOf(b)
+	mode, why := n.capture.modeOf(b)
 	s.Capture, s.CaptureReason = string(mode), why
 	if b.shape.Evicts() {
 		s.Evict = cmp.Or(b.Evict, EvictLocal)
 	}
-	s.Entries, s.Tombstones = b.Store.Len()
+	s.Entries, s.Tombstones = b.state.Store.Len()
 	s.Entries += b.counts.withoutEntry()
-	wall, p := n.wall(n.kernel.Now()), b.Store.Progress()
+	wall, p := n.clock.wall(n.clock.now()), b.state.Store.Progress()
 	if floor := p.Floor(); floor > 0 {
 		s.Floor = time.Unix(0, floor).UTC()
 	}
-	s.HeldBackBy = n.heldBackBy(b, wall)
-	c := n.counts(b)
+	s.HeldBackBy = n.progress.heldBackBy(b, wall)
+	c := n.capture.counts(b)
 	s.Counters = Counters{Captured: c.Captured, Own: c.Own, Failed: c.Failed, Dropped: c.Dropped, Missed: c.Missed, Caught: c.Caught,
-		Collected: b.Store.Collected(), Deleted: b.Store.Refused(), Counters: b.Counters}
-	s.PendingApply, _ = b.Backlog.Pending()
-	s.Error = n.problem(b)
+		Collected: b.state.Store.Collected(), Deleted: b.state.Store.Refused(), Counters: b.state.Counters}
+	s.PendingApply, _ = b.state.Backlog.Pending()
+	s.Error = n.health.problem(b)
 	return s
-}
-
-// problem returns what is wrong with a map, or "". It is called each second, so it reads
-// no counts from the kernel.
-func (n *observer) problem(b *binding) string {
-	pending, reason := b.Backlog.Pending()
-	shape := b.hostShape()
-	entries, _ := b.Store.Len()
-	entries += b.counts.withoutEntry()
-	switch fault := n.fault(b); {
-	case fault != "":
-		return fault
-	case len(b.futures) > 0:
-		return b.futures.Describe(n.wall(n.kernel.Now()), n.config.MaxClockSkew)
-	case b.Standby.On() && !shape.Evicts() && entries > shape.MaxEntries && b.kernel != nil:
-		return fmt.Sprintf("on standby, and too small for a takeover: there are %d entries and room for %d; make the map larger", entries, shape.MaxEntries)
-	case reason != nil:
-		return fmt.Sprintf("%d entries are not in the kernel map: %v", pending, reason)
-	}
-	return n.activity.expireProblem(b)
-}
-
-// fault returns why the agent cannot serve a map as it is configured, or "".
-func (n *observer) fault(b *binding) string {
-	switch {
-	case b.gone != nil:
-		return b.gone.Error()
-	case b.refusal != nil:
-		return b.refusal.Error()
-	case n.captureError != nil && b.kernel != nil:
-		return n.captureError.Error()
-	}
-	if err := n.on.firstFault(b); err != nil {
-		return err.Error()
-	}
-	return ""
 }
 
 // Ready reports whether this member has what the cluster knows: every map is bound, captured, and
@@ -219,7 +183,7 @@ func (n *Node) Healthy(ctx context.Context) (bool, []string) {
 // facts returns what the probes need: the state of this member, without that of the others.
 func (n *Node) facts(ctx context.Context) finding.Facts {
 	f := finding.Facts{Readiness: make(map[string]finding.Severity)}
-	f.Conflicts, f.Splits, f.StateError = append([]string{}, n.cluster.Conflicts()...), []string{}, n.stateError()
+	f.Conflicts, f.Splits, f.StateError = append([]string{}, n.cluster.Conflicts()...), []string{}, n.disk.broken()
 	for _, split := range n.cluster.Splits() {
 		f.Splits = append(f.Splits, split.String())
 		if split.Seed != "" && !split.Merging { // the seed of another host is a fault of that host
@@ -228,23 +192,23 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 	}
 	joined, waits := n.cluster.Ready()
 	var filling []string
-	f.Err = n.call(ctx, func() {
-		n.readClocks()
-		f.ClockOffsetMS, f.ClockFault = milliseconds(n.time.Offset()), n.time.Describe()
+	f.Err = n.loop.Call(ctx, func() {
+		n.clock.read()
+		f.ClockOffsetMS, f.ClockFault = milliseconds(n.clock.keeper.Offset()), n.clock.keeper.Describe()
 		f.Maps = n.mapStatuses()
-		if n.watch == nil && n.rewatching {
+		if n.capture.attaching() {
 			waits = append(waits, "the kernel has not attached the capture yet")
 		}
-		for _, a := range n.absent {
+		for _, a := range n.maps.absent {
 			if !errors.Is(a.why, mapwatch.ErrNotFound) {
 				f.Readiness[a.Name] = finding.NotReady | finding.BlocksRollout
 			}
 		}
-		for _, b := range n.maps {
-			if n.patterns.ended[b.Name] {
+		for _, b := range n.maps.all {
+			if n.patterns.hasEnded(b.Name) {
 				continue
 			}
-			f.Readiness[b.Name] = n.readiness(b)
+			f.Readiness[b.Name] = n.health.readiness(b)
 			switch {
 			case b.stage != live || b.refusal != nil: // its status has the reason
 			case b.announcement != knownFromStart && b.announcement != announcedLate:
@@ -266,30 +230,6 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 	return f
 }
 
-// readiness returns which probes wait for a map that has a problem, or is not read yet.
-func (n *Node) readiness(b *binding) finding.Severity {
-	switch problem := n.problem(b); {
-	case b.stage == waiting && errors.Is(b.gone, mapwatch.ErrNotFound): // there is nothing to fill
-		return 0
-	case problem != "" && problem == n.activity.expireProblem(b): // the map lacks no entry
-		return 0
-	case n.onlyEntriesWait(b):
-		return finding.NotReady
-	}
-	return finding.NotReady | finding.BlocksRollout
-}
-
-// stateError returns why the state directory does not keep the state at present, or "".
-func (n *Node) stateError() string {
-	if n.disk == nil {
-		return ""
-	}
-	if err := n.disk.dir.Broken(); err != nil {
-		return err.Error()
-	}
-	return ""
-}
-
 // Status returns all of Maps, Members, Ready and Healthy, and more. It fails like Maps.
 func (n *Node) Status(ctx context.Context) (Status, error) {
 	facts := n.facts(ctx)
@@ -307,18 +247,9 @@ func (n *Node) Status(ctx context.Context) (Status, error) {
 		delete(s.Network.Differences, m.Name+countsSuffix)
 	}
 	s.Skipped, s.Ways = n.Skipped(), n.Ways()
-	s.Unshared = []string{}
-	if unshared := n.unshared.Load(); unshared != nil {
-		s.Unshared = append(s.Unshared, *unshared...)
-	}
-	if err := n.call(ctx, func() {
-		if n.stale != "" {
-			s.Capture, s.CaptureReason = string(mapwatch.ModeScan), n.stale
-		} else if n.watch != nil {
-			s.Capture, s.CaptureReason = string(n.watch.Mode()), n.watch.Reason()
-		} else if n.captureError != nil {
-			s.CaptureReason = n.captureError.Error()
-		}
+	s.Unshared = n.auditor.unsharedMaps()
+	if err := n.loop.Call(ctx, func() {
+		s.Capture, s.CaptureReason = n.capture.describe()
 	}); err != nil {
 		return Status{}, err
 	}

@@ -49,22 +49,14 @@ func (r roles) give(name string, role Role) roles {
 	return r
 }
 
-// role returns the role of a map, or "" if its entries are always applied.
-func (n *inventory) role(c MapConfig) Role {
-	if c.Apply != ApplyTakeover {
-		return ""
-	}
-	return n.roles.of(c.Name)
-}
-
 // assignRole gives a binding its role. If it was on standby, rebind must follow.
-func (n *inventory) assignRole(b *binding) {
-	now, wall := n.kernel.Now(), n.config.Now().UnixNano()
-	if n.role(b.MapConfig) == RoleStandby {
-		b.StandBy(now, wall)
-	} else if b.Standby.On() {
-		b.TakeOver(now, wall)
-		b.Standby.Filled(now)
+func (bd *binder) assignRole(b *binding) {
+	now, wall := bd.clock.now(), bd.clock.time().UnixNano()
+	if bd.maps.role(b.MapConfig) == RoleStandby {
+		b.state.StandBy(now, wall)
+	} else if b.state.Standby.On() {
+		b.state.TakeOver(now, wall)
+		b.state.Standby.Filled(now)
 	}
 }
 
@@ -91,7 +83,7 @@ func (n *Node) SetRole(ctx context.Context, role Role, names ...string) ([]RoleR
 	}
 	all := len(names) == 0
 	var unknown error
-	if err := n.call(ctx, func() { names, unknown = n.withRoles(names) }); err != nil || unknown != nil {
+	if err := n.loop.Call(ctx, func() { names, unknown = n.withRoles(names) }); err != nil || unknown != nil {
 		return nil, errors.Join(err, unknown)
 	}
 	if role == RoleStandby {
@@ -99,29 +91,29 @@ func (n *Node) SetRole(ctx context.Context, role Role, names ...string) ([]RoleR
 			n.log.Warn("the last changes may not be handed over", "error", err)
 		}
 	}
-	began := n.kernel.Now()
+	began := n.clock.now()
 	maps, held := make([]*binding, len(names)), make([][]crdt.Slot, len(names))
-	if err := n.call(ctx, func() {
-		n.readClocks()
+	if err := n.loop.Call(ctx, func() {
+		n.clock.read()
 		if all {
-			n.roles = roles{Active: role == RoleActive}
+			n.maps.roles = roles{Active: role == RoleActive}
 		}
-		n.roles.Boot = n.kernel.Boot()
+		n.maps.roles.Boot = n.kernel.Boot()
 		for i, name := range names {
-			n.roles = n.roles.give(name, role)
-			if maps[i] = n.byName[name]; maps[i] == nil {
+			n.maps.roles = n.maps.roles.give(name, role)
+			if maps[i] = n.maps.byName[name]; maps[i] == nil {
 				continue
 			}
-			if now := n.kernel.Now(); role == RoleActive {
-				held[i] = maps[i].TakeOver(now, n.wall(now))
+			if now := n.clock.now(); role == RoleActive {
+				held[i] = maps[i].state.TakeOver(now, n.clock.wall(now))
 				for _, f := range n.on.takenOver { // at first what new connections need
 					f(maps[i])
 				}
 			} else {
-				maps[i].StandBy(now, n.wall(now))
+				maps[i].state.StandBy(now, n.clock.wall(now))
 			}
 		}
-		n.writeMeta()
+		n.disk.writeMeta()
 	}); err != nil {
 		return nil, err
 	}
@@ -142,7 +134,7 @@ func (n *Node) SetRole(ctx context.Context, role Role, names ...string) ([]RoleR
 				return nil, err
 			}
 		}
-		reports[i].DurationMS = milliseconds(time.Duration(n.kernel.Now() - began))
+		reports[i].DurationMS = milliseconds(time.Duration(n.clock.now() - began))
 	}
 	return reports, nil
 }
@@ -151,14 +143,14 @@ func (n *Node) SetRole(ctx context.Context, role Role, names ...string) ([]RoleR
 // They are in the order of the configuration, in which those of a group must be filled.
 func (n *Node) withRoles(names []string) ([]string, error) {
 	var have []string
-	for _, c := range n.targets {
+	for _, c := range n.maps.targets {
 		if c.Apply == ApplyTakeover {
 			have = append(have, c.Name)
 		}
 	}
 	for _, name := range names {
-		if _, known := n.target(name); !known {
-			return nil, n.unknownMap(name)
+		if _, known := n.maps.target(name); !known {
+			return nil, n.maps.unknownMap(name)
 		} else if !slices.Contains(have, name) {
 			return nil, fmt.Errorf("map %s has no role: %w, so entries of other hosts are always applied", name, ErrNoTakeover)
 		}
@@ -166,7 +158,7 @@ func (n *Node) withRoles(names []string) ([]string, error) {
 	if len(names) > 0 {
 		return slices.DeleteFunc(have, func(name string) bool { return !slices.Contains(names, name) }), nil
 	}
-	if len(have) == 0 && !slices.ContainsFunc(n.configured, func(c option.Parsed) bool { return c.Apply == ApplyTakeover }) {
+	if len(have) == 0 && !slices.ContainsFunc(n.maps.configured, func(c option.Parsed) bool { return c.Apply == ApplyTakeover }) {
 		return nil, fmt.Errorf("no map has a role: %w, so entries of other hosts are always applied", ErrNoTakeover)
 	}
 	return have, nil
@@ -175,9 +167,9 @@ func (n *Node) withRoles(names []string) ([]string, error) {
 // lastChanges merges what programs have changed in active maps so far, also in place.
 func (n *Node) lastChanges(ctx context.Context, names []string) error {
 	var active []*binding
-	if err := n.call(ctx, func() {
+	if err := n.loop.Call(ctx, func() {
 		for _, name := range names {
-			if b := n.byName[name]; b != nil && b.stage == live && !b.Standby.On() {
+			if b := n.maps.byName[name]; b != nil && b.stage == live && !b.state.Standby.On() {
 				active = append(active, b)
 			}
 		}
@@ -185,22 +177,22 @@ func (n *Node) lastChanges(ctx context.Context, names []string) error {
 		return err
 	}
 	for _, b := range active {
-		if err := n.scan(ctx, b, nil, scanLast, nil); err != nil && !errors.Is(err, errReplaced) {
+		if err := n.scanner.scan(ctx, b, nil, scanLast, nil); err != nil && !errors.Is(err, errReplaced) {
 			return err
 		}
 	}
-	return n.flush(ctx, func(b *binding) bool { return slices.Contains(active, b) })
+	return n.scanner.flush(ctx, func(b *binding) bool { return slices.Contains(active, b) })
 }
 
 // fill writes the entries that waited for a takeover to the kernel map.
 func (n *Node) fill(b *binding, held []crdt.Slot) error {
 	ctx := context.Background() // the call that began the takeover may end, the takeover must not
 	for step := range slices.Chunk(held, fillStep) {
-		if err := n.call(ctx, func() { b.Backlog.Fill(step) }); err != nil {
+		if err := n.loop.Call(ctx, func() { b.state.Backlog.Fill(step) }); err != nil {
 			return err
 		}
 	}
-	return n.call(ctx, func() { b.Standby.Filled(n.kernel.Now()) })
+	return n.loop.Call(ctx, func() { b.state.Standby.Filled(n.clock.now()) })
 }
 
 // reportFilled waits until all keys of a map are settled after fill, and reports what it has. b is nil
@@ -209,11 +201,11 @@ func (n *Node) reportFilled(b *binding, held []crdt.Slot, report *RoleReport) er
 	ctx := context.Background()
 	if b != nil {
 		// Programs may have removed keys a moment before the takeover.
-		if err := n.flush(ctx, func(o *binding) bool { return o == b }); errors.Is(err, ErrStopped) {
+		if err := n.scanner.flush(ctx, func(o *binding) bool { return o == b }); errors.Is(err, ErrStopped) {
 			return err
 		}
 	}
-	return n.call(ctx, func() {
+	return n.loop.Call(ctx, func() {
 		if b == nil || b.kernel == nil {
 			report.Error = "the map is not there; its entries are written as soon as it is"
 			return
@@ -221,12 +213,12 @@ func (n *Node) reportFilled(b *binding, held []crdt.Slot, report *RoleReport) er
 		for _, f := range n.on.takenOver {
 			f(b)
 		}
-		b.lost = true // programs may have removed keys on standby without a record
+		b.scan.lost = true // programs may have removed keys on standby without a record
 		for _, slot := range held {
-			if pending, _ := b.Backlog.Lacks(slot); !pending {
+			if pending, _ := b.state.Backlog.Lacks(slot); !pending {
 				report.Written++
 			}
 		}
-		report.Error = n.problem(b)
+		report.Error = n.health.problem(b)
 	})
 }

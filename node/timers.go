@@ -96,7 +96,7 @@ func (f *timers) follow(b *binding, r reconcile.Ready) {
 		case active:
 			t.due[string(own)] = true
 		case b.Apply == ApplyTakeover:
-		case b.Owns(op.Key): // it came back after a reboot
+		case b.state.Owns(op.Key): // it came back after a reboot
 			t.due[string(own)] = true
 		default:
 			stop = append(stop, own)
@@ -124,7 +124,7 @@ func (f *timers) follow(b *binding, r reconcile.Ready) {
 		}
 	}
 	for _, slot := range r.Save {
-		if e, known := b.Store.At(slot); known && e.Deleted {
+		if e, known := b.state.Store.At(slot); known && e.Deleted {
 			if own, err := m.hostKey(e.Key); err == nil {
 				t.Forget(own)
 				delete(t.due, string(own))
@@ -139,7 +139,7 @@ func (f *timers) follow(b *binding, r reconcile.Ready) {
 // hostKeysOf returns the keys that some entries have in the kernel map.
 func hostKeysOf(b *binding, slots []crdt.Slot) (keys [][]byte) {
 	for _, slot := range slots {
-		if e, known := b.Store.At(slot); known {
+		if e, known := b.state.Store.At(slot); known {
 			if own, err := b.translation().hostKey(e.Key); err == nil {
 				keys = append(keys, own)
 			}
@@ -159,7 +159,7 @@ func (f *timers) poll(b *binding, keys int, keyAt func(i int) []byte) {
 	var shared, host [][]byte
 	for i := range keys {
 		key := keyAt(i)
-		if !b.AsksTimer(key) {
+		if !b.state.AsksTimer(key) {
 			continue
 		}
 		if own, err := m.hostKey(key); err == nil {
@@ -171,7 +171,7 @@ func (f *timers) poll(b *binding, keys int, keyAt func(i int) []byte) {
 	}
 	running, err := m.timers.Running(host)
 	for _, i := range running {
-		b.TimerRuns(shared[i], wall, now)
+		b.state.TimerRuns(shared[i], wall, now)
 	}
 	m.timers.unasked = err
 }

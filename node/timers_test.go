@@ -233,7 +233,7 @@ func TestTimersWithoutMemory(t *testing.T) {
 			}
 		}
 		if err := b.call(t.Context(), func() {
-			of = b.byName["flows"].translation().timers
+			of = b.maps.byName["flows"].translation().timers
 			of.Timers = busyTimers{of.Timers}
 		}); err != nil {
 			t.Fatal(err)

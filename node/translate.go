@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"hash/fnv"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/host"
@@ -36,20 +35,20 @@ type translated struct {
 }
 
 // translate returns m with the fields of c. If it returns an error, m is closed.
-func (n *inventory) translate(c option.Parsed, m mapwatch.Map) (hostMap, error) {
+func (o *opener) translate(c option.Parsed, m mapwatch.Map) (hostMap, error) {
 	shape := m.Shape()
 	if err := checkPerCPU(c.MapOptions, shape); err != nil {
 		m.Close()
 		return nil, err
 	}
-	m, err := withAllocators(n.kernel, c, m)
+	m, err := withAllocators(o.kernel, c, m)
 	if err != nil {
 		return nil, err
 	}
 	if !c.NeedsSchema() && shape.CPUs == 0 {
 		return plain{m}, nil
 	}
-	t := &translated{Map: m, view: n.view, now: n.kernel.Now, keepsLater: c.Refresh > 0}
+	t := &translated{Map: m, view: o.view, now: o.kernel.Now, keepsLater: c.Refresh > 0}
 	key, value := m.Layouts()
 	err = c.Err
 	if err == nil && c.Types != "" {
@@ -68,7 +67,7 @@ func (n *inventory) translate(c option.Parsed, m mapwatch.Map) (hostMap, error) 
 		m.Close()
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	if err := n.view.Begin(t.schema.Value.HasJiffies()); err != nil {
+	if err := o.view.Begin(t.schema.Value.HasJiffies()); err != nil {
 		m.Close()
 		return nil, err
 	}
@@ -81,7 +80,7 @@ func (n *inventory) translate(c option.Parsed, m mapwatch.Map) (hostMap, error) 
 		return nil, err
 	}
 	if len(t.counters) > 0 {
-		if t.tally, err = n.openTally(t, value); err != nil {
+		if t.tally, err = o.openTally(t, value); err != nil {
 			m.Close()
 			return nil, err
 		}
@@ -419,47 +418,6 @@ func (m *translated) change(c *mapwatch.Change, memory []byte) (_ []byte, stays 
 	return memory, false
 }
 
-// translateBatch brings the records of maps with fields into shared form, and leaves out those
-// that stay on this host.
-func (n *observer) translateBatch(batch *mapwatch.Batch) {
-	if !slices.ContainsFunc(n.watched, func(b *binding) bool { return b.HasFields() }) {
-		return
-	}
-	memory, kept := n.translation[:0], batch.Changes[:0]
-	for _, c := range batch.Changes {
-		stays := false
-		if b := n.watched[c.Map]; b.HasFields() {
-			t := b.translation()
-			if stays = t == nil; !stays {
-				memory, stays = t.change(&c, memory)
-			}
-		}
-		if !stays {
-			kept = append(kept, c)
-		}
-	}
-	n.translation, batch.Changes = memory, kept
-}
-
-// fillMoved fills the maps with interface fields again after an interface got another index:
-// they still have the old one. The entries of the store win, as with a new kernel map. Call
-// bindDue next.
-func (n *owner) fillMoved(ctx context.Context) {
-	if !slices.ContainsFunc(n.maps, (*binding).hasInterfaces) {
-		return
-	}
-	n.view.ReadInterfaces()
-	if n.rewatching || !n.view.TakeMoved() {
-		return
-	}
-	for _, b := range n.maps {
-		if b.hasInterfaces() && b.stage != leaving {
-			m, err := n.open(b.Parsed) // another handle, so that a running scan ends
-			n.bindTo(ctx, b, m, err)
-		}
-	}
-}
-
 // hasInterfaces reports whether the kernel map has interface fields.
 func (b *binding) hasInterfaces() bool {
 	t := b.translation()
@@ -470,40 +428,6 @@ func (b *binding) hasInterfaces() bool {
 func (b *binding) timed() (t *translated, is bool) {
 	t = b.translation()
 	return t, t != nil && t.schema.Value.HasKind(schema.Time)
-}
-
-// followClocks corrects times if the clocks of this host have moved against each other, see
-// reconcile.Map.ClocksMoved. Call it before records are translated.
-func (n *observer) followClocks() {
-	if !n.imported { // the first scan reads the kernel maps as the last run did
-		return
-	}
-	was := n.view.FollowClocks()
-	if was == nil {
-		return
-	}
-	host, now := n.view.Host(), n.kernel.Now()
-	by := time.Duration(host.Booted - was.Booted)
-	if by > 0 {
-		n.missedAt = now
-	}
-	// If the agent is killed before all entries are on disk, the next run takes the rest for changes of
-	// programs. Without this, it would correct some of them twice.
-	n.writeMeta()
-	var names []string
-	for _, b := range n.maps {
-		t, is := b.timed()
-		if !is {
-			continue
-		}
-		names = append(names, b.Name)
-		b.endScans() // they have read times as they were
-		b.ClocksMoved(func(dst, value []byte) []byte { return t.schema.Value.Reread(dst, value, was, host) }, now)
-	}
-	if len(names) > 0 {
-		n.log.Warn("the wall clock of this host has moved against its monotonic clock, because the host was suspended or paused, or the clock was set: times in maps are corrected",
-			"by", by.Round(time.Millisecond), "maps", strings.Join(names, " "))
-	}
 }
 
 // writtenEarlier returns what has become of values in the kernel map that were written before the
@@ -519,20 +443,4 @@ func (b *binding) writtenEarlier() (moved []func(dst, value []byte) []byte) {
 		})
 	}
 	return moved
-}
-
-// writeMoved writes the elements of other members again that have wrong times since the clocks moved.
-func (n *owner) writeMoved(now int64) {
-	if len(n.view.Earlier()) == 0 || now-n.missedAt < n.futureWindow() || !n.imported {
-		return
-	}
-	left := false
-	for _, b := range n.maps {
-		if _, is := b.timed(); is && (b.stage == bound || b.stage == importing || b.stage == live && b.Backlog.WriteMoved(fillStep, now) > 0) {
-			left = true
-		}
-	}
-	if !left {
-		n.view.ForgetEarlier()
-	}
 }

@@ -42,7 +42,7 @@ func TestStuckOwner(t *testing.T) {
 		if after < 30*time.Second || after > 40*time.Second {
 			t.Errorf("gave up after %v, want 30 to 40 s", after)
 		}
-		if want := "no progress for 30s"; !strings.Contains(why, want) || !strings.Contains(why, "owner.apply > moodyMap.Apply > [sleep") {
+		if want := "no progress for 30s"; !strings.Contains(why, want) || !strings.Contains(why, "replicator.apply > moodyMap.Apply > [sleep") {
 			t.Errorf("reason %q, want it to name Apply", why)
 		}
 		b.stop()
@@ -85,7 +85,7 @@ func TestStopWhileStuck(t *testing.T) {
 			a.write(t, 1, 1)
 			pass(time.Second)
 		}, "moodyMap.Apply > [sleep"},
-		{"capture", func(_ *rigNode, kernel *moody) { kernel.ending.Store(int64(hang)) }, "owner.close > moodyWatch.Close > [sleep"},
+		{"capture", func(_ *rigNode, kernel *moody) { kernel.ending.Store(int64(hang)) }, "Node.close > capturer.close > moodyWatch.Close > [sleep"},
 		{"scan", func(_ *rigNode, kernel *moody) { kernel.reading.Store(int64(hang)); pass(time.Minute) }, "Loop.Run > [sync.WaitGroup.Wait"},
 	} {
 		t.Run(story.name, func(t *testing.T) {

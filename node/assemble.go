@@ -1,0 +1,51 @@
+package node
+
+import (
+	"cmp"
+	"hash/maphash"
+	"math/rand/v2"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/clock"
+	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/internal/option"
+)
+
+// assemble makes the parts of a Node, the lowest first. It opens nothing. A part calls a higher one only through
+// a function that is set at the end.
+func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *rand.Rand) {
+	c, seed := &n.config, maphash.MakeSeed()
+	view := host.NewView(c.Host, c.Now)
+	opener := &opener{kernel: n.kernel, view: view, self: c.Node}
+
+	n.loop, n.on = loop.New(), new(hooks)
+	n.clock = &clocks{kernel: n.kernel, time: c.Now, keeper: clock.NewTimekeeper(c.MaxClockSkew),
+		openedAt: n.kernel.Now(), maxSkew: c.MaxClockSkew, syncInterval: c.SyncInterval}
+	n.maps = &table{loop: n.loop, configured: here, elsewhere: elsewhere, byName: make(map[string]*binding)}
+	n.disk = &stateDir{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, view: view, boot: n.kernel.Boot, self: c.Node}
+	n.capture = &capturer{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel,
+		mode: c.Capture, pins: c.CapturePins, scanEvery: c.ScanInterval}
+	n.scanner = &scanner{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, on: n.on, seed: seed, disk: n.disk, capture: n.capture}
+	n.patterns = &matcher{log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel, opener: opener, self: c.Node, forgetAfter: c.ForgetAfter}
+	n.binder = &binder{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, on: n.on, kernel: n.kernel,
+		opener: opener, patterns: n.patterns, disk: n.disk, capture: n.capture, scanner: n.scanner,
+		self: c.Node, hlc: hlc, seed: seed, random: random}
+	n.progress = &progress{log: n.log, clock: n.clock, maps: n.maps, capture: n.capture, random: random,
+		self: c.Node, minAge: c.TombstoneMinAge, forgetAfter: c.ForgetAfter, promisedAt: n.clock.openedAt}
+	n.health = &health{log: n.log, clock: n.clock, maps: n.maps, on: n.on, capture: n.capture, lossTold: c.StateDir != "" || c.StateFS != nil}
+	n.drift = &hostDrift{log: n.log, clock: n.clock, maps: n.maps, view: view, disk: n.disk, capture: n.capture, reopen: n.binder.reopen}
+	n.replicator = &replicator{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, on: n.on, hlc: hlc,
+		capture: n.capture, disk: n.disk, scanner: n.scanner, binder: n.binder, progress: n.progress, drift: n.drift, health: n.health,
+		scanTick: max(min(tick, cmp.Or(c.ScanInterval, scanOnlyInterval)), minScanTick), slowHost: c.Host != nil}
+
+	n.capture.take, n.capture.reopened = n.replicator.takeBatches, n.binder.bindDue
+	n.scanner.announce = n.binder.announce
+}
+
+// connect gives the parts the cluster, which can be opened only once the maps are known.
+func (n *Node) connect(c *gossip.Cluster) {
+	n.cluster, n.disk.cluster, n.patterns.cluster, n.binder.cluster = c, c, c, c
+	n.progress.cluster, n.health.cluster, n.replicator.cluster = c, c, c
+}

@@ -1,0 +1,372 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"log/slog"
+	"math"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// binder keeps the table equal to the configuration and to what the targets lead to: it opens kernel maps, binds
+// them, announces maps to the cluster, and drops them (reload.go). After New, only the event loop uses it.
+type binder struct {
+	loop     *loop.Loop
+	log      *slog.Logger
+	clock    *clocks
+	maps     *table
+	on       *hooks
+	cluster  *gossip.Cluster
+	kernel   mapwatch.Kernel
+	opener   *opener
+	patterns *matcher
+	disk     metaWriter
+	capture  interface {
+		reopening() bool
+		covers(*binding) bool
+		recapture(*binding, hostMap) bool
+		outdate()
+		renewIfDue(context.Context)
+	}
+	scanner interface {
+		startImport(context.Context, *binding)
+		flush(ctx context.Context, some func(*binding) bool) error
+	}
+	rules      func(*option.Parsed) reconcile.Options
+	checkLinks func(option.Set) error
+
+	self   string
+	hlc    *crdt.Clock  // shared by all maps
+	seed   maphash.Seed // shared by all maps
+	random *rand.Rand
+}
+
+// openMaps opens every configured map, those of patterns last. A map that is not there yet is
+// no error. The error joins those of all other maps.
+func (bd *binder) openMaps() error {
+	for _, c := range bd.maps.configured {
+		if !option.IsPattern(c.MapConfig) {
+			bd.maps.targets = append(bd.maps.targets, c)
+		}
+	}
+	err := bd.openTargets(bd.maps.targets)
+	explicit := bd.maps.targets
+	bd.maps.targets = bd.patterns.expand(bd.maps.configured, bd.maps.kernelMaps())
+	return errors.Join(err, bd.openTargets(slices.DeleteFunc(slices.Clone(bd.maps.targets), func(c option.Parsed) bool { return slices.ContainsFunc(explicit, c.Equal) })))
+}
+
+func (bd *binder) openTargets(targets option.Set) error {
+	var faults []error
+	for _, c := range targets {
+		m, err := bd.opener.open(c)
+		if err == nil {
+			if err = bd.checkTarget(c, m); err != nil {
+				m.Close()
+			}
+		}
+		switch {
+		case err == nil:
+			bd.addMap(c, m.Shape(), m)
+		case mayCome(c, err):
+			bd.maps.absent = append(bd.maps.absent, absentMap{c, fmt.Errorf("%w; %w", err, errWaiting)})
+			bd.log.Warn("map is not there yet", "map", c.Name, "error", err)
+		default:
+			faults = append(faults, fmt.Errorf("map %s: %w", c.Name, err))
+		}
+	}
+	return errors.Join(faults...)
+}
+
+// mayCome reports whether the map may come later, after Open has failed with err.
+func mayCome(c option.Parsed, err error) bool {
+	target, _ := mapwatch.ParseTarget(c.Target)
+	return errors.Is(err, mapwatch.ErrNotFound) && target.ID == 0 // no later map gets this ID
+}
+
+// fitsShape returns an error if an option does not suit the type of the map.
+func fitsShape(c option.Parsed, shape mapwatch.Shape) error {
+	if wrong := option.NotWithCopies(c.MapOptions); option.HasInner(c.MapConfig) && wrong != "" {
+		return fmt.Errorf("%w: %s is for a single map, and %s stands for several: leave one out", ErrConfig, wrong, c.Target)
+	}
+	if c.Evict != "" && !shape.Evicts() {
+		return fmt.Errorf("%w: evict=%s is for maps of type %s; this one is %s and never evicts a key", ErrConfig, c.Evict, mapwatch.TypeLRUHash, shape.Type)
+	}
+	return nil
+}
+
+// checkTarget returns an error if m cannot be the map that c describes: another name has it
+// already, or an option does not suit its type.
+func (bd *binder) checkTarget(c option.Parsed, m hostMap) error {
+	taken := bd.maps.kernelMaps()
+	for _, id := range m.ids() {
+		if name := taken[id]; name != "" && name != c.Name {
+			return oneKernelMap(name, c.Name, id)
+		}
+	}
+	if _, err := linksIn(c, m); err != nil {
+		return err
+	}
+	return fitsShape(c, m.Shape())
+}
+
+func oneKernelMap(a, b string, id uint32) error {
+	return fmt.Errorf("%w: maps %s and %s are one and the same kernel map %d: replicate it under one name", ErrConfig, a, b, id)
+}
+
+// addMap adds the binding of a map of that shape. kernel is nil if there is no kernel map
+// yet.
+func (bd *binder) addMap(c option.Parsed, shape mapwatch.Shape, kernel hostMap) *binding {
+	b := &binding{Parsed: c, shape: shape, kernel: kernel, capture: capture{index: -1},
+		entries: bd.entriesName(c.MapConfig),
+		state:   reconcile.New(shape, bd.rules(&c), bd.self, bd.hlc, bd.seed)}
+	b.fields = b.translation().String()
+	if kernel != nil {
+		kernel.instruct(b.state)
+		bd.examineBound(b)
+	}
+	if b.stage = bound; kernel == nil {
+		b.stage = waiting
+		b.state.Unbind()
+	}
+	now := bd.clock.time().UnixNano()
+	b.state.Stamps.SetImportTime(crdt.Found(now))
+	bd.maps.all = append(bd.maps.all, b)
+	bd.maps.byName[c.Name] = b
+	bd.addCounts(b, b.translation().counts())
+	b.state.Store.Progress().Begin(now)
+	if b.counts != nil {
+		b.counts.store.state.Store.Progress().Begin(now)
+	}
+	for _, f := range bd.on.added {
+		f(b)
+	}
+	bd.on.selectKeys(b)
+	return b
+}
+
+// entriesName returns a name for the entries of a map in the state directory.
+func (bd *binder) entriesName(c MapConfig) string {
+	return fmt.Sprintf("%s %016x", c.Name, bd.random.Uint64())
+}
+
+// addSaved adds bindings for absent maps that an earlier run had, also those of patterns: the saved state tells
+// their type and sizes.
+func (bd *binder) addSaved(saved map[string]mapMeta) {
+	for _, c := range bd.patterns.expected(saved) {
+		bd.maps.targets, bd.maps.absent = append(bd.maps.targets, c), append(bd.maps.absent, absentMap{c, errWaiting})
+	}
+	absent := bd.maps.absent[:0]
+	for _, a := range bd.maps.absent {
+		was, ok := saved[a.Name]
+		if !ok || was.Configured != a.Fields || was.Types != a.Types { // with other fields, the entries mean something else
+			absent = append(absent, a)
+			continue
+		}
+		b := bd.addMap(a.Parsed, mapwatch.Shape{Target: a.Target, Type: was.Type, KeyBytes: was.KeyBytes, ValueBytes: was.ValueBytes}, nil)
+		b.gone, b.fields = a.why, was.Fields
+		bd.addCounts(b, was.Counters)
+	}
+	bd.maps.absent = absent
+}
+
+// bindDue checks where all targets lead, and binds new kernel maps. While another Watch is
+// being opened, every kernel map stays open, because that Watch reads them.
+func (bd *binder) bindDue(ctx context.Context) {
+	if bd.capture.reopening() {
+		bd.ignoreReplaced()
+		return
+	}
+	if targets := bd.patterns.expand(bd.maps.configured, bd.maps.kernelMaps()); !slices.EqualFunc(targets, bd.maps.targets, option.Parsed.Equal) {
+		bd.setTargets(ctx, targets)
+	}
+	bd.followPins(ctx)
+	absent := bd.maps.absent[:0]
+	for _, a := range bd.maps.absent {
+		m, err := bd.opener.open(a.Parsed)
+		if err == nil {
+			if err = bd.checkTarget(a.Parsed, m); err == nil {
+				bd.addLate(a.Parsed, m)
+				continue
+			}
+			m.Close()
+		}
+		a.why = fmt.Errorf("%w; %w", err, errWaiting)
+		absent = append(absent, a)
+	}
+	bd.maps.absent = absent
+	for _, b := range bd.maps.all {
+		if b.stage == leaving {
+			continue
+		}
+		if b.kernel == nil && bd.clock.now() >= b.retryAt {
+			m, err := bd.opener.open(b.Parsed)
+			bd.bindTo(ctx, b, m, err)
+		} else if b.kernel != nil {
+			m, err := bd.opener.successor(b)
+			switch {
+			case !b.capture.replaced || m != nil:
+				b.capture.replaced = false
+			case err != nil: // its successor is gone again, and its loader may have emptied it
+				b.capture.validFrom = ignoreAll
+			default: // the target leads back to it. Another Watch takes its records again
+				if b.capture.replaced = false; b.capture.validFrom == ignoreAll {
+					bd.capture.outdate()
+				}
+			}
+			if b.setGone(err); m != nil {
+				bd.bindTo(ctx, b, m, nil)
+			}
+			for _, f := range bd.on.checked {
+				f(b)
+			}
+		}
+	}
+	bd.capture.renewIfDue(ctx)
+	bd.importDue(ctx)
+}
+
+// ignoreReplaced makes takeBatches and scans ignore what happens to kernel maps that were replaced.
+func (bd *binder) ignoreReplaced() {
+	for _, b := range bd.maps.all {
+		if b.kernel == nil {
+			continue
+		}
+		m, gone := bd.opener.successor(b)
+		if b.capture.replaced = m != nil || b.capture.replaced && gone != nil; m != nil {
+			b.capture.validFrom = ignoreAll
+			b.endScans() // the target may lead back to this map before another Watch is there
+			m.Close()
+		}
+	}
+}
+
+// bindTo makes m the kernel map of b. If m has another type, size or fields, b is dropped and m takes
+// its place. err is the error of opening m.
+func (bd *binder) bindTo(ctx context.Context, b *binding, m hostMap, err error) {
+	if err == nil {
+		if err = bd.checkTarget(b.Parsed, m); err != nil {
+			m.Close()
+		}
+	}
+	if err != nil {
+		b.gone = fmt.Errorf("%w; %w", err, errWaiting)
+		return
+	}
+	if is, was := layoutOf(m.Shape(), m.fields().String()), layoutOf(b.shape, b.fields); is != was {
+		b.next = m
+		bd.drop(ctx, b, fmt.Errorf("the map has another layout now: %s instead of %s", is, was))
+		return
+	}
+	old := b.kernel
+	fresh := !bd.capture.recapture(b, m)
+	if fresh {
+		bd.capture.outdate()
+	}
+	if old != nil {
+		if err := old.Close(); err != nil {
+			bd.log.Warn("close the map that was replaced", "map", b.Name, "error", err)
+		}
+	}
+	bd.examineBound(b)
+	bd.log.Info("map is bound anew", "map", b.Name, "target", b.Target, "id", m.Shape().ID, "before", b.shape.ID)
+	b.kernel, b.shape, b.stage, b.gone = m, m.Shape(), bound, nil
+	b.scan.drained, b.capture.validFrom = false, bd.clock.now()
+	if fresh { // until then, the Watch reports changes of the old kernel map
+		b.capture.validFrom, b.capture.wasWatched = ignoreAll, false
+	}
+	m.instruct(b.state)
+	for _, f := range bd.on.rebound {
+		f(b)
+	}
+	bd.rebind(b)
+}
+
+// rebind makes b take the contents of its kernel map as those of a new one. The first scan is
+// due.
+func (bd *binder) rebind(b *binding) {
+	bd.clock.read()
+	now := bd.clock.now()
+	b.saved, b.scan.equal, b.scan.here = nil, nil, 0
+	b.scan.rebinds++
+	// Keys that only the new kernel map has get the oldest time: the cluster may know better.
+	importTime := crdt.Found(bd.clock.wall(now))
+	if filled, _ := bd.cluster.Filled(b.Name); filled {
+		// The store has all that the cluster knows, so these keys are new.
+		importTime = b.state.Stamps.Stamp(bd.clock.wall(now), crdt.Timestamp{})
+	}
+	b.state.Room.SetSize(b.shape)
+	b.state.Rebind(importTime)
+}
+
+// With ignoreAll as capture.validFrom, every record is ignored.
+const ignoreAll = math.MaxInt64
+
+// importDue starts the first scan of kernel maps that were bound after the start and are
+// captured by now. Later it announces them to the cluster.
+func (bd *binder) importDue(ctx context.Context) {
+	for _, b := range bd.maps.all {
+		if !bd.capture.covers(b) || !bd.maps.imported {
+			continue
+		}
+		switch {
+		case b.stage == bound:
+			bd.scanner.startImport(ctx, b)
+		case b.stage == live && b.announcement == unannounced:
+			bd.announce(ctx, b)
+		}
+	}
+}
+
+// announce adds a map to the cluster that was not there at the start.
+func (bd *binder) announce(ctx context.Context, b *binding) {
+	b.announcement = announcing
+	shapes := []gossip.Map{gossipMap(b)}
+	if b.counts != nil {
+		shapes = append(shapes, gossipMap(b.counts.store))
+	}
+	bd.loop.Go(func() {
+		var refusal error
+		for _, shape := range shapes {
+			refusal = errors.Join(refusal, bd.cluster.Add(shape))
+		}
+		_ = bd.loop.Call(ctx, func() {
+			if b.refusal, b.announcement = refusal, announcedLate; refusal != nil {
+				b.announcement = unannounced // importDue tries again
+			}
+		})
+	})
+}
+
+// reopen binds b to another handle of its kernel map. So a running scan ends, and the store's entries win.
+func (bd *binder) reopen(ctx context.Context, b *binding) {
+	m, err := bd.opener.open(b.Parsed)
+	bd.bindTo(ctx, b, m, err)
+}
+
+// reportLacking tells the cluster which of the configured maps this host lacks, and how it takes part
+// in them.
+func (bd *binder) reportLacking() {
+	var names []string
+	for _, a := range bd.maps.absent {
+		if !bd.patterns.hasEnded(a.Name) {
+			names = append(names, a.Name)
+		}
+	}
+	for _, b := range bd.maps.all {
+		if _, wanted := bd.maps.target(b.Name); wanted && b.gone != nil && !(b.announcement == withdrawn && bd.patterns.hasEnded(b.Name)) {
+			names = append(names, b.Name)
+		}
+	}
+	bd.cluster.SetLacking(names)
+	bd.cluster.SetParts(bd.parts())
+}

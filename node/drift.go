@@ -1,0 +1,100 @@
+package node
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/host"
+)
+
+// hostDrift corrects the maps with fields when this host's interfaces get other indexes, or its clocks move against
+// each other. Only the event loop uses it.
+type hostDrift struct {
+	log     *slog.Logger
+	clock   *clocks
+	maps    *table
+	view    *host.View
+	disk    metaWriter
+	capture interface{ reopening() bool }
+	reopen  func(context.Context, *binding) // binder.reopen
+
+	missedAt int64 // boot: until then, this host may have missed something of others, see writeMoved
+}
+
+// begin is called once the maps that were there at the start have been read.
+func (hd *hostDrift) begin() {
+	hd.missedAt = hd.clock.now()
+	hd.disk.writeMeta() // the saved entries belong to these kernel maps now
+	hd.followClocks()
+}
+
+// fillMoved fills the maps with interface fields again after an interface got another index:
+// they still have the old one. The entries of the store win, as with a new kernel map. Call
+// bindDue next.
+func (hd *hostDrift) fillMoved(ctx context.Context) {
+	if !slices.ContainsFunc(hd.maps.all, (*binding).hasInterfaces) {
+		return
+	}
+	hd.view.ReadInterfaces()
+	if hd.capture.reopening() || !hd.view.TakeMoved() {
+		return
+	}
+	for _, b := range hd.maps.all {
+		if b.hasInterfaces() && b.stage != leaving {
+			hd.reopen(ctx, b)
+		}
+	}
+}
+
+// followClocks corrects times if the clocks of this host have moved against each other, see
+// reconcile.Map.ClocksMoved. Call it before records are translated.
+func (hd *hostDrift) followClocks() {
+	if !hd.maps.imported { // the first scan reads the kernel maps as the last run did
+		return
+	}
+	was := hd.view.FollowClocks()
+	if was == nil {
+		return
+	}
+	host, now := hd.view.Host(), hd.clock.now()
+	by := time.Duration(host.Booted - was.Booted)
+	if by > 0 {
+		hd.missedAt = now
+	}
+	// If the agent is killed before all entries are on disk, the next run takes the rest for changes of
+	// programs. Without this, it would correct some of them twice.
+	hd.disk.writeMeta()
+	var names []string
+	for _, b := range hd.maps.all {
+		t, is := b.timed()
+		if !is {
+			continue
+		}
+		names = append(names, b.Name)
+		b.endScans() // they have read times as they were
+		b.state.ClocksMoved(func(dst, value []byte) []byte { return t.schema.Value.Reread(dst, value, was, host) }, now)
+	}
+	if len(names) > 0 {
+		hd.log.Warn("the wall clock of this host has moved against its monotonic clock, because the host was suspended or paused, or the clock was set: times in maps are corrected",
+			"by", by.Round(time.Millisecond), "maps", strings.Join(names, " "))
+	}
+}
+
+// writeMoved writes the elements of other members again that have wrong times since the clocks moved.
+func (hd *hostDrift) writeMoved(now int64) {
+	if len(hd.view.Earlier()) == 0 || now-hd.missedAt < hd.clock.futureWindow() || !hd.maps.imported {
+		return
+	}
+	left := false
+	for _, b := range hd.maps.all {
+		if _, is := b.timed(); is && (b.stage == bound || b.stage == importing || b.stage == live && b.state.Backlog.WriteMoved(fillStep, now) > 0) {
+			left = true
+		}
+	}
+	if !left {
+		hd.view.ForgetEarlier()
+	}
+}

@@ -1,0 +1,138 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// health says what is wrong with a map: for the status, the log and the other members. Only the event loop uses it.
+type health struct {
+	log     *slog.Logger
+	clock   *clocks
+	maps    *table
+	on      *hooks
+	cluster *gossip.Cluster
+	capture interface {
+		watermark() int64
+		fault() error
+	}
+	expireProblem func(*binding) string // a problem with which the map lacks no entry
+
+	lossTold bool // see reportLoss; true from the start with a state directory
+}
+
+// problem returns what is wrong with a map, or "". It is called each second, so it reads
+// no counts from the kernel.
+func (h *health) problem(b *binding) string {
+	pending, reason := b.state.Backlog.Pending()
+	shape := b.hostShape()
+	entries, _ := b.state.Store.Len()
+	entries += b.counts.withoutEntry()
+	switch fault := h.fault(b); {
+	case fault != "":
+		return fault
+	case len(b.futures) > 0:
+		return b.futures.Describe(h.clock.wall(h.clock.now()), h.clock.maxSkew)
+	case b.state.Standby.On() && !shape.Evicts() && entries > shape.MaxEntries && b.kernel != nil:
+		return fmt.Sprintf("on standby, and too small for a takeover: there are %d entries and room for %d; make the map larger", entries, shape.MaxEntries)
+	case reason != nil:
+		return fmt.Sprintf("%d entries are not in the kernel map: %v", pending, reason)
+	}
+	return h.expireProblem(b)
+}
+
+// fault returns why the agent cannot serve a map as it is configured, or "".
+func (h *health) fault(b *binding) string {
+	switch {
+	case b.gone != nil:
+		return b.gone.Error()
+	case b.refusal != nil:
+		return b.refusal.Error()
+	case h.capture.fault() != nil && b.kernel != nil:
+		return h.capture.fault().Error()
+	}
+	if err := h.on.firstFault(b); err != nil {
+		return err.Error()
+	}
+	return ""
+}
+
+// readiness returns which probes wait for a map that has a problem, or is not read yet.
+func (h *health) readiness(b *binding) finding.Severity {
+	switch problem := h.problem(b); {
+	case b.stage == waiting && errors.Is(b.gone, mapwatch.ErrNotFound): // there is nothing to fill
+		return 0
+	case problem != "" && problem == h.expireProblem(b): // the map lacks no entry
+		return 0
+	case h.onlyEntriesWait(b):
+		return finding.NotReady
+	}
+	return finding.NotReady | finding.BlocksRollout
+}
+
+// onlyEntriesWait reports whether the agent serves the map as configured, and no write has
+// failed for another reason than a full map or a missing interface.
+func (h *health) onlyEntriesWait(b *binding) bool {
+	_, refusal := b.state.Backlog.Pending()
+	var missing *schema.MissingInterface
+	return b.stage == live && h.fault(b) == "" &&
+		(refusal == nil || errors.Is(refusal, mapwatch.ErrFull) || errors.As(refusal, &missing))
+}
+
+// missing returns what a kernel map of this host should hold and does not.
+func (h *health) missing(b *binding) gossip.Missing {
+	if b.Direction == DirectionSend {
+		return gossip.Missing{} // it holds what this host's programs write, and nothing else
+	}
+	m := gossip.Missing{Waiting: b.state.Backlog.Refused() + len(b.futures)}
+	if recent, excess := b.state.Cache.Missing(); b.state.Standby.On() { // it evicts them when it takes over
+		m.Waiting, m.Evicted = m.Waiting+excess, recent
+	} else {
+		m.Evicted = max(recent, excess)
+	}
+	if h.capture.watermark() == 0 || b.state.Unsettled.Len() > 0 && b.state.Unsettled.Doubt(h.clock.now()) > doubtLimit {
+		m.Waiting += b.state.Unsettled.Len()
+	}
+	if b.stage == bound || b.stage == importing { // a new kernel map is filled once its changes are captured
+		waiting, _ := b.state.Backlog.Pending()
+		m.Waiting = max(m.Waiting, waiting)
+	}
+	return m
+}
+
+// reportMissing tells the cluster what changed of missing since the last call.
+func (h *health) reportMissing() {
+	for _, b := range h.maps.all {
+		if m := h.missing(b); m != b.reported {
+			b.reported = m
+			h.cluster.SetMissing(b.Name, m)
+		}
+	}
+}
+
+// reportLoss logs once, after the first full exchange, what a start without saved versions lost.
+func (h *health) reportLoss() {
+	if h.lossTold {
+		return
+	}
+	lost, names := 0, []string(nil)
+	for _, b := range h.maps.all {
+		if filled, _ := h.cluster.Filled(b.Name); !filled {
+			return
+		}
+		if b.state.Overruled > 0 {
+			lost, names = lost+b.state.Overruled, append(names, b.Name)
+		}
+	}
+	if h.lossTold = len(h.maps.all) > 0; lost > 0 {
+		h.log.Warn("started without --state-dir: what other members had has replaced elements that were in the maps here; give --state-dir DIR, and a restart keeps them",
+			"elements", lost, "maps", strings.Join(names, " "))
+	}
+}

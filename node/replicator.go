@@ -1,0 +1,331 @@
+package node
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// replicator is what the event loop runs. It makes every merge and every apply, one iteration at a time, so the
+// kernel gets writes in the order of the merges. It calls features only through hooks.
+type replicator struct {
+	loop    *loop.Loop
+	log     *slog.Logger
+	clock   *clocks
+	maps    *table
+	on      *hooks
+	cluster *gossip.Cluster
+	hlc     *crdt.Clock
+
+	capture interface {
+		source() <-chan mapwatch.Batch
+		sourceClosed()
+		queued(...mapwatch.Batch) []mapwatch.Batch
+		translateBatch(*mapwatch.Batch)
+		record(batch *mapwatch.Batch, first, now int64)
+		watermark() int64
+		advance(lag time.Duration, needed func(*binding) bool)
+		barrier()
+		silent() bool
+	}
+	disk interface {
+		metaWriter
+		save(*binding, []crdt.Slot)
+		endApply()
+		maintain(context.Context)
+	}
+	scanner interface{ startDue(context.Context) }
+	binder  interface {
+		bindDue(context.Context)
+		reportLacking()
+	}
+	progress interface {
+		update()
+		learn(b *binding, r crdt.Report, complete bool)
+	}
+	drift interface {
+		followClocks()
+		writeMoved(now int64)
+		fillMoved(context.Context)
+	}
+	health interface {
+		problem(*binding) string
+		missing(*binding) gossip.Missing
+		reportMissing()
+		reportLoss()
+	}
+
+	scanTick time.Duration // between two checks whether a scan is due
+	slowHost bool          // Config.Host may take long to read the clocks
+
+	settling   *time.Ticker // runs while keys are unsettled
+	settlingOn bool
+}
+
+// run waits for events, and runs an iteration for each, until ctx ends.
+func (rp *replicator) run(ctx context.Context) {
+	housekeeping := time.NewTimer(rp.cluster.UntilBeat(tick))
+	defer housekeeping.Stop()
+	scanning := time.NewTimer(rp.cluster.UntilBeat(rp.scanTick))
+	defer scanning.Stop()
+	rp.settling = time.NewTicker(settleTick)
+	defer rp.settling.Stop()
+	rp.settling.Stop()
+	rp.clock.read()
+	rp.disk.writeMeta() // saved entries cannot be read without it
+	rp.binder.reportLacking()
+	for _, b := range rp.maps.all {
+		rp.cluster.SetRoom(b.Name, b.room())
+	}
+	rp.loop.Run(func() (event func()) {
+		select {
+		case <-ctx.Done():
+		case batch, ok := <-rp.capture.source():
+			event = func() { rp.takeBatches(applyLimit, rp.capture.queued(batch)...) }
+			if !ok {
+				event = rp.capture.sourceClosed
+			}
+		case event = <-rp.loop.Calls():
+		case <-housekeeping.C:
+			housekeeping.Reset(rp.cluster.UntilBeat(tick))
+			event = func() { rp.housekeep(ctx) }
+		case <-scanning.C:
+			scanning.Reset(rp.cluster.UntilBeat(rp.scanTick))
+			event = func() { rp.scanner.startDue(ctx) }
+		case <-rp.settling.C:
+			event = rp.lookUpDue
+		}
+		return event
+	}, rp.finishIteration)
+}
+
+// finishIteration carries out what the maps ask for after an event.
+func (rp *replicator) finishIteration() {
+	rp.retry()
+	for _, b := range rp.maps.all {
+		for _, f := range rp.on.handled {
+			f(b)
+		}
+	}
+	rp.carryOut(applyLimit)
+	rp.health.reportMissing()
+	if due := slices.ContainsFunc(rp.maps.all, (*binding).needsIteration); due != rp.settlingOn {
+		if rp.settlingOn = due; due {
+			rp.settling.Reset(settleTick)
+		} else {
+			rp.settling.Stop()
+		}
+	}
+}
+
+// carryOut does what the maps ask for, whatever the event was, in this order: entries go to
+// disk, then to the other members, then to the kernel, then to followers. See
+// reconcile.Ready. It hands at most so many writes at a time to the kernel; for 0, none.
+func (rp *replicator) carryOut(writes int) {
+	for _, b := range rp.maps.all {
+		rp.carryOutMap(b, writes)
+		for _, f := range rp.on.flushed {
+			f(b)
+		}
+	}
+	for _, f := range rp.on.finished {
+		if f() {
+			rp.carryOut(writes)
+		}
+	}
+}
+
+// carryOutMap is carryOut for one map.
+func (rp *replicator) carryOutMap(b *binding, writes int) {
+	wrote := false
+	for r, more := b.state.Ready(writes); more; r, more = b.state.Ready(writes) {
+		rp.loop.Step()
+		if len(r.Lookup) > 0 {
+			now := rp.clock.now() // once: a system call for each key would take a fifth of the time
+			for _, slot := range r.Lookup {
+				e, _ := b.state.Store.At(slot)
+				if found, ok := rp.lookUp(b, e.Key); ok && len(found) == 1 {
+					b.state.Confirm(slot, found[0], now)
+				}
+			}
+		}
+		rp.disk.save(b, r.Save)
+		for _, f := range rp.on.saved {
+			f(b, r)
+		}
+		if len(r.Spread) > 0 {
+			rp.cluster.Spread(b.Name, r.Spread, r.From)
+		}
+		for _, f := range b.on.won {
+			for _, slot := range r.Unrecorded {
+				f(b, slot, origin{})
+			}
+		}
+		if len(r.Write) > 0 {
+			rp.apply(b, r)
+			wrote = true
+		}
+		for _, f := range rp.on.executed {
+			f(b, r)
+		}
+	}
+	if wrote { // until the disk says so, the next run takes a program's undoing of a write for a write that was not made
+		rp.disk.endApply()
+	}
+}
+
+// apply writes r.Write to the kernel map.
+func (rp *replicator) apply(b *binding, r reconcile.Ready) {
+	start := rp.clock.now()
+	for _, f := range rp.on.writing {
+		f(b, r)
+	}
+	b.kernel.Apply(r.Write)
+	end := rp.clock.now()
+	b.state.Written(start, end, rp.clock.wall(end))
+}
+
+// takeBatches passes batches of records to the maps, carries out what they ask for, see
+// carryOut, and releases the batches.
+func (rp *replicator) takeBatches(writes int, batches ...mapwatch.Batch) {
+	if len(batches) == 0 {
+		return
+	}
+	rp.clock.read()
+	if !rp.slowHost { // else once a second will do
+		rp.drift.followClocks()
+	}
+	now, first := rp.clock.now(), int64(0)
+	for i := range batches {
+		batch := &batches[i]
+		rp.capture.translateBatch(batch)
+		if first == 0 && len(batch.Changes) > 0 {
+			first = batch.Changes[0].Captured
+		}
+		rp.capture.record(batch, first, now)
+	}
+	rp.settle(rp.capture.watermark(), now)
+	rp.carryOut(writes)
+	for i := range batches {
+		batches[i].Release()
+	}
+}
+
+// settle lets the maps settle keys: they have every change from before upto (boot).
+func (rp *replicator) settle(upto, now int64) {
+	for _, b := range rp.maps.all {
+		b.state.Settle(upto, now, rp.clock.wall)
+	}
+}
+
+// retry lets the maps try again what their kernel maps refused, as far as these have room now.
+func (rp *replicator) retry() {
+	for b := range rp.maps.withKernel() {
+		if b.state.Backlog.Retrying() {
+			b.state.Backlog.Retry(0, rp.clock.now())
+		}
+	}
+}
+
+// retryRefused tries some refused writes again, even if the kernel map seems to be full.
+func retryRefused(_ context.Context, b *binding, now int64) {
+	if b.kernel != nil {
+		b.state.Backlog.Retry(retryLeast, now)
+	}
+}
+
+// lookUpDue reads the unsettled keys that are due. Then it asks for a batch that covers
+// this moment; takeBatches settles the keys with it.
+func (rp *replicator) lookUpDue() {
+	for b := range rp.maps.withKernel() {
+		now := rp.clock.now()
+		due := b.state.Unsettled.DueLookups(lookupLimit, now)
+		for _, f := range rp.on.lookingUp {
+			f(b, due)
+		}
+		for _, key := range due {
+			at := rp.clock.now()
+			if found, ok := rp.lookUp(b, []byte(key)); ok {
+				b.state.Unsettled.LookedUp(key, found[0], at, found[1:]...)
+			} else {
+				b.state.Unsettled.Unreadable(key, at)
+			}
+		}
+	}
+	rp.capture.barrier()
+	if rp.capture.silent() {
+		rp.clock.read()
+		now := rp.clock.now()
+		rp.settle(now, now)
+	}
+}
+
+// lookUp reads a key until two reads in a row are equal, see the hazard of
+// mapwatch.Map.Lookup. What the kernel map is known to have held counts as the one before the
+// first. It returns false if none of four are, or if the kernel returns an error. If the CPUs of
+// a per-CPU map have different values, it returns that of each.
+func (rp *replicator) lookUp(b *binding, key []byte) ([]reconcile.Content, bool) {
+	rp.loop.Step()
+	var last []reconcile.Content
+	for range 4 {
+		found, err := b.kernel.contents(key)
+		if err != nil {
+			b.setGone(err)
+			return nil, false
+		}
+		if slices.EqualFunc(found, last, b.state.Values.Same) || last == nil && len(found) == 1 && b.state.Expects(key, found[0]) {
+			return found, true
+		}
+		last = found
+	}
+	return nil, false
+}
+
+// housekeep does each second what no event asks for: retries, clocks, tombstones, new
+// kernel maps, logs and the state directory.
+func (rp *replicator) housekeep(ctx context.Context) {
+	rp.clock.read()
+	rp.drift.followClocks()
+	rp.clock.compare(rp.cluster, rp.log)
+	now := rp.clock.now()
+	rp.drift.writeMoved(now)
+	rp.capture.advance(promiseLag, rp.on.wantsBarrier) // an idle host must promise, too
+	rp.progress.update()
+	for _, f := range rp.on.tick {
+		f(now)
+	}
+	rp.drift.fillMoved(ctx)
+	rp.binder.bindDue(ctx)
+	for _, b := range rp.maps.all {
+		for _, f := range rp.on.maintain {
+			f(ctx, b, now)
+		}
+		retention := max(2*b.scansEvery(), minRetention)
+		if now-b.forgotAt > int64(retention)/4 {
+			b.forgotAt = now
+			b.state.Forget(now-int64(retention), now)
+		}
+		b.futures.Forget(now-rp.clock.futureWindow(), rp.clock.wall(now)+int64(rp.clock.maxSkew))
+		if b.stage != leaving { // drop has logged why
+			b.logProblem(rp.log, rp.health.problem(b))
+		}
+		if filled, _ := rp.cluster.Filled(b.Name); filled && b.stage == live {
+			b.state.Lags.Begin(rp.clock.wall(now))
+		}
+		if b.counts != nil {
+			b.counts.store.futures.Forget(now-rp.clock.futureWindow(), rp.clock.wall(now)+int64(rp.clock.maxSkew))
+		}
+		rp.cluster.SetRoom(b.Name, b.room())
+		rp.cluster.SetMissing(b.Name, rp.health.missing(b)) // the cluster may not have known the map before
+	}
+	rp.binder.reportLacking()
+	rp.health.reportLoss()
+	rp.disk.maintain(ctx)
+}

@@ -1,0 +1,125 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/internal/option"
+)
+
+// table is the maps of this member. It is plain data, which every part reads on the event loop. The binder changes it.
+type table struct {
+	loop *loop.Loop
+
+	configured option.Set // may have patterns
+	targets    option.Set // what configured stands for, in the same order
+	elsewhere  option.Set // the maps that only other members are to have
+	all        []*binding // those whose type and sizes are known, and those that are leaving
+	byName     map[string]*binding
+	absent     []absentMap // the others
+	roles      roles
+	imported   bool // every map that was there at the start has been read
+}
+
+// withKernel returns the bindings that have a kernel map.
+func (tb *table) withKernel() iter.Seq[*binding] {
+	return func(yield func(*binding) bool) {
+		for _, b := range tb.all {
+			if b.kernel != nil && !yield(b) {
+				return
+			}
+		}
+	}
+}
+
+// stores returns the bindings of all maps, and those of their counts.
+func (tb *table) stores() iter.Seq[*binding] {
+	return func(yield func(*binding) bool) {
+		for _, b := range tb.all {
+			if !yield(b) || b.counts != nil && !yield(b.counts.store) {
+				return
+			}
+		}
+	}
+}
+
+// target returns the configuration of a map; false if this member is not to replicate it.
+func (tb *table) target(name string) (option.Parsed, bool) {
+	i := slices.IndexFunc(tb.targets, func(c option.Parsed) bool { return c.Name == name })
+	if i < 0 {
+		return option.Parsed{}, false
+	}
+	return tb.targets[i], true
+}
+
+// role returns the role of a map, or "" if its entries are always applied.
+func (tb *table) role(c MapConfig) Role {
+	if c.Apply != ApplyTakeover {
+		return ""
+	}
+	return tb.roles.of(c.Name)
+}
+
+// kernelMaps returns the names of the maps, by kernel map.
+func (tb *table) kernelMaps() map[uint32]string {
+	names := make(map[uint32]string)
+	for b := range tb.withKernel() {
+		for _, id := range b.kernel.ids() {
+			names[id] = b.Name
+		}
+	}
+	return names
+}
+
+// allLive reports whether the first scan of each kernel map is over.
+func (tb *table) allLive() bool {
+	for b := range tb.withKernel() {
+		if b.stage != live {
+			return false
+		}
+	}
+	return true
+}
+
+// unsettled reports whether any of some maps has unsettled keys.
+func (tb *table) unsettled(some func(*binding) bool) bool {
+	for _, b := range tb.all {
+		if b.kernel != nil && b.state.Unsettled.Len() > 0 && some(b) {
+			return true
+		}
+	}
+	return false
+}
+
+// withMap runs f on the owner with the map of that name and returns its error. It returns
+// ErrUnknownMap if there is no such map, or if its type and sizes are still unknown.
+func (tb *table) withMap(ctx context.Context, mapName string, f func(*binding) error) error {
+	var failed error
+	if err := tb.loop.Call(ctx, func() {
+		if b := tb.byName[mapName]; b != nil {
+			failed = f(b)
+		} else {
+			failed = tb.unknownMap(mapName)
+		}
+	}); err != nil {
+		return err
+	}
+	return failed
+}
+
+func (tb *table) unknownMap(mapName string) error {
+	for _, a := range tb.absent {
+		if a.Name == mapName {
+			return fmt.Errorf("map %s: %w so far: %w", mapName, ErrUnknownMap, a.why)
+		}
+	}
+	names := make([]string, len(tb.targets))
+	for i, c := range tb.targets {
+		names[i] = c.Name
+	}
+	return fmt.Errorf("map %q: %w: this member replicates %s", mapName, ErrUnknownMap, strings.Join(names, ", "))
+}
