@@ -46,7 +46,7 @@ func (a *activity) findTimer(b *binding) {
 	if b.kernel == nil {
 		return
 	}
-	_, value, err := option.HostTypes(b.MapConfig, b.kernel.watched()[0])
+	_, value, err := option.HostTypes(b.MapConfig, b.kernel.Watched()[0])
 	if timed := err == nil && sample.HasTimer(value.Layout); timed != a.timed[b.Name] { // checkTarget has returned the error, if it matters
 		a.timed[b.Name] = timed
 		for _, b := range a.view.maps() {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -114,7 +115,7 @@ func (p *printer) copy(key []byte, h gossip.Copy) *Entry {
 	}
 	if h.Kernel.Read {
 		e.Kernel = p.kernelValue(reconcile.Content{Present: h.Kernel.Present, Value: h.Kernel.Value})
-		e.Kernel.Alike = h.Known && !e.Deleted && h.Kernel.Present && p.fields.alike(h.Entry.Value, h.Kernel.Value)
+		e.Kernel.Alike = h.Known && !e.Deleted && h.Kernel.Present && p.fields.Alike(h.Entry.Value, h.Kernel.Value)
 	}
 	return &e
 }
@@ -126,7 +127,7 @@ func (n *Node) sharedKey(ctx context.Context, mapName string, key []byte) (share
 		if want := b.hostShape().KeyBytes; len(key) != want {
 			return fmt.Errorf("key of map %s: %w: it has %d bytes, keys of this map have %d", mapName, ErrKey, len(key), want)
 		}
-		shared = b.translation().sharedKey(b.shape.Canonical(key))
+		shared = b.translation().SharedKey(b.shape.Canonical(key))
 		return nil
 	})
 	return shared, err
@@ -134,7 +135,7 @@ func (n *Node) sharedKey(ctx context.Context, mapName string, key []byte) (share
 
 // copyOf returns what this member has of a key and what its kernel map holds, both at the
 // same moment, while no write is in flight. kernel is nil if there is no kernel map.
-func (rp *replicator) copyOf(ctx context.Context, mapName string, key []byte) (c gossip.Copy, shape mapwatch.Shape, kernel hostMap, err error) {
+func (rp *replicator) copyOf(ctx context.Context, mapName string, key []byte) (c gossip.Copy, shape mapwatch.Shape, kernel hostmap.Map, err error) {
 	err = rp.maps.withMap(ctx, mapName, func(b *binding) error {
 		shape, kernel = b.shape, b.kernel
 		if len(key) != shape.KeyBytes {
@@ -152,7 +153,7 @@ func (rp *replicator) copyOf(ctx context.Context, mapName string, key []byte) (c
 		if kernel != nil {
 			found, read := rp.lookUpForDisplay(b, key)
 			if read && !found.Present {
-				found = kernel.unlisted(key, c.Entry.Value)
+				found = kernel.Unlisted(key, c.Entry.Value)
 				if b.Into != "" && len(c.Entry.Value) > 0 {
 					c.Evicted = !found.Present && !c.Pending
 				}

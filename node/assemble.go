@@ -9,6 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
 )
@@ -18,7 +19,7 @@ import (
 func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *rand.Rand) {
 	c, seed := &n.config, maphash.MakeSeed()
 	view := host.NewView(c.Host, c.Now)
-	opener := &opener{kernel: n.kernel, view: view, self: c.Node}
+	opener := &hostmap.Opener{Kernel: n.kernel, View: view, Member: c.Node}
 
 	n.loop, n.on = loop.New(), new(hooks)
 	n.clock = &clocks{kernel: n.kernel, time: c.Now, keeper: clock.NewTimekeeper(c.MaxClockSkew),

@@ -66,7 +66,7 @@ func (au *auditor) setup() audit.Setup {
 	s := audit.Setup{Kernel: au.kernel, Log: au.log, Configs: slices.Clone(au.maps.targets), LeftOut: au.leftOut()}
 	for b := range au.maps.withKernel() {
 		if b.stage != leaving {
-			s.Maps = append(s.Maps, audit.NewMap(b.Parsed, b.kernel, b.kernel.ids(), au.sampling.newView()))
+			s.Maps = append(s.Maps, audit.NewMap(b.Parsed, b.kernel, b.kernel.IDs(), au.sampling.newView()))
 		}
 	}
 	return s

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -28,13 +29,13 @@ type binder struct {
 	on       *hooks
 	cluster  *gossip.Cluster
 	kernel   mapwatch.Kernel
-	opener   *opener
+	opener   *hostmap.Opener
 	patterns *matcher
 	disk     metaWriter
 	capture  interface {
 		reopening() bool
 		covers(*binding) bool
-		recapture(*binding, hostMap) bool
+		recapture(*binding, hostmap.Map) bool
 		outdate()
 		renewIfDue(context.Context)
 	}
@@ -68,7 +69,7 @@ func (bd *binder) openMaps() error {
 func (bd *binder) openTargets(targets option.Set) error {
 	var faults []error
 	for _, c := range targets {
-		m, err := bd.opener.open(c)
+		m, err := bd.opener.Open(c)
 		if err == nil {
 			if err = bd.checkTarget(c, m); err != nil {
 				m.Close()
@@ -106,9 +107,9 @@ func fitsShape(c option.Parsed, shape mapwatch.Shape) error {
 
 // checkTarget returns an error if m cannot be the map that c describes: another name has it
 // already, or an option does not suit its type.
-func (bd *binder) checkTarget(c option.Parsed, m hostMap) error {
+func (bd *binder) checkTarget(c option.Parsed, m hostmap.Map) error {
 	taken := bd.maps.kernelMaps()
-	for _, id := range m.ids() {
+	for _, id := range m.IDs() {
 		if name := taken[id]; name != "" && name != c.Name {
 			return oneKernelMap(name, c.Name, id)
 		}
@@ -125,13 +126,13 @@ func oneKernelMap(a, b string, id uint32) error {
 
 // addMap adds the binding of a map of that shape. kernel is nil if there is no kernel map
 // yet.
-func (bd *binder) addMap(c option.Parsed, shape mapwatch.Shape, kernel hostMap) *binding {
+func (bd *binder) addMap(c option.Parsed, shape mapwatch.Shape, kernel hostmap.Map) *binding {
 	b := &binding{Parsed: c, shape: shape, kernel: kernel, capture: capture{index: -1},
 		entries: bd.entriesName(c.MapConfig),
 		state:   reconcile.New(shape, bd.rules(&c), bd.self, bd.hlc, bd.seed)}
 	b.fields = b.translation().String()
 	if kernel != nil {
-		kernel.instruct(b.state)
+		kernel.Instruct(b.state)
 		bd.examineBound(b)
 	}
 	if b.stage = bound; kernel == nil {
@@ -142,7 +143,7 @@ func (bd *binder) addMap(c option.Parsed, shape mapwatch.Shape, kernel hostMap) 
 	b.state.Stamps.SetImportTime(crdt.Found(now))
 	bd.maps.all = append(bd.maps.all, b)
 	bd.maps.byName[c.Name] = b
-	bd.addCounts(b, b.translation().counts())
+	bd.addCounts(b, b.translation().Numbers())
 	b.state.Store.Progress().Begin(now)
 	if b.counts != nil {
 		b.counts.store.state.Store.Progress().Begin(now)
@@ -192,7 +193,7 @@ func (bd *binder) bindDue(ctx context.Context) {
 	bd.followPins(ctx)
 	absent := bd.maps.absent[:0]
 	for _, a := range bd.maps.absent {
-		m, err := bd.opener.open(a.Parsed)
+		m, err := bd.opener.Open(a.Parsed)
 		if err == nil {
 			if err = bd.checkTarget(a.Parsed, m); err == nil {
 				bd.addLate(a.Parsed, m)
@@ -209,10 +210,10 @@ func (bd *binder) bindDue(ctx context.Context) {
 			continue
 		}
 		if b.kernel == nil && bd.clock.now() >= b.retryAt {
-			m, err := bd.opener.open(b.Parsed)
+			m, err := bd.opener.Open(b.Parsed)
 			bd.bindTo(ctx, b, m, err)
 		} else if b.kernel != nil {
-			m, err := bd.opener.successor(b)
+			m, err := bd.opener.Successor(b.Parsed, b.kernel)
 			switch {
 			case !b.capture.replaced || m != nil:
 				b.capture.replaced = false
@@ -241,7 +242,7 @@ func (bd *binder) ignoreReplaced() {
 		if b.kernel == nil {
 			continue
 		}
-		m, gone := bd.opener.successor(b)
+		m, gone := bd.opener.Successor(b.Parsed, b.kernel)
 		if b.capture.replaced = m != nil || b.capture.replaced && gone != nil; m != nil {
 			b.capture.validFrom = ignoreAll
 			b.endScans() // the target may lead back to this map before another Watch is there
@@ -252,7 +253,7 @@ func (bd *binder) ignoreReplaced() {
 
 // bindTo makes m the kernel map of b. If m has another type, size or fields, b is dropped and m takes
 // its place. err is the error of opening m.
-func (bd *binder) bindTo(ctx context.Context, b *binding, m hostMap, err error) {
+func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err error) {
 	if err == nil {
 		if err = bd.checkTarget(b.Parsed, m); err != nil {
 			m.Close()
@@ -262,7 +263,7 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostMap, err error) 
 		b.gone = fmt.Errorf("%w; %w", err, errWaiting)
 		return
 	}
-	if is, was := layoutOf(m.Shape(), m.fields().String()), layoutOf(b.shape, b.fields); is != was {
+	if is, was := layoutOf(m.Shape(), m.Fields().String()), layoutOf(b.shape, b.fields); is != was {
 		b.next = m
 		bd.drop(ctx, b, fmt.Errorf("the map has another layout now: %s instead of %s", is, was))
 		return
@@ -284,7 +285,7 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostMap, err error) 
 	if fresh { // until then, the Watch reports changes of the old kernel map
 		b.capture.validFrom, b.capture.wasWatched = ignoreAll, false
 	}
-	m.instruct(b.state)
+	m.Instruct(b.state)
 	for _, f := range bd.on.rebound {
 		f(b)
 	}
@@ -349,7 +350,7 @@ func (bd *binder) announce(ctx context.Context, b *binding) {
 
 // reopen binds b to another handle of its kernel map. So a running scan ends, and the store's entries win.
 func (bd *binder) reopen(ctx context.Context, b *binding) {
-	m, err := bd.opener.open(b.Parsed)
+	m, err := bd.opener.Open(b.Parsed)
 	bd.bindTo(ctx, b, m, err)
 }
 

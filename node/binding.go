@@ -3,11 +3,13 @@ package node
 import (
 	"errors"
 	"fmt"
+	"hash/fnv"
 	"log/slog"
 	"strings"
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/clock"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -58,21 +60,21 @@ const (
 type binding struct {
 	option.Parsed
 	state        *reconcile.Map // the store, and what the kernel map needs
-	kernel       hostMap        // nil while waiting
-	shape        mapwatch.Shape // in shared form, see translated
-	fields       string         // as translated.String describes them
+	kernel       hostmap.Map    // nil while waiting
+	shape        mapwatch.Shape // in shared form, see hostmap.Translated
+	fields       string         // as hostmap.Translated.String describes them
 	stage        stage
 	announcement announcement
-	since        int64    // wall: when the map took the place of one of another shape; 0: it did not
-	next         hostMap  // while leaving: the map of another shape that takes this one's place; may be nil
-	frozen       bool     // the kernel map takes no writes from agents
-	refusal      error    // why the cluster refused the map when it was announced; nil: it did not
-	gone         error    // why the target does not lead to the kernel map; nil: it does
-	loggedError  string   // the latest error in the log, without digits
-	retryAt      int64    // boot: do not open the target earlier
-	forgotAt     int64    // boot: when Forget was last called
-	entries      string   // name of the entries in the state directory
-	saved        *mapMeta // what the state directory had, until the first scan is over
+	since        int64       // wall: when the map took the place of one of another shape; 0: it did not
+	next         hostmap.Map // while leaving: the map of another shape that takes this one's place; may be nil
+	frozen       bool        // the kernel map takes no writes from agents
+	refusal      error       // why the cluster refused the map when it was announced; nil: it did not
+	gone         error       // why the target does not lead to the kernel map; nil: it does
+	loggedError  string      // the latest error in the log, without digits
+	retryAt      int64       // boot: do not open the target earlier
+	forgotAt     int64       // boot: when Forget was last called
+	entries      string      // name of the entries in the state directory
+	saved        *mapMeta    // what the state directory had, until the first scan is over
 
 	counts *counts // nil: the map has no count fields
 	on     keyHooks
@@ -167,4 +169,45 @@ func (b *binding) setGone(err error) {
 	if err == nil || errors.Is(err, mapwatch.ErrGone) {
 		b.gone = err
 	}
+}
+
+// hostShape returns the shape of the kernel map as programs see it. Without a kernel map, it
+// is that of the store.
+func (b *binding) hostShape() mapwatch.Shape {
+	if b.kernel == nil {
+		return b.shape
+	}
+	shape := b.kernel.Shape()
+	host := b.kernel.Watched()[0].Shape()
+	shape.KeyBytes, shape.ValueBytes = host.KeyBytes, host.ValueBytes
+	return shape
+}
+
+// localReason says why a program can lose changes of local fields while this member writes
+// the kernel map; empty: it cannot.
+func (b *binding) localReason() string {
+	if err := b.translation().InPlaceError(); err != nil {
+		return err.Error()
+	}
+	return ""
+}
+
+// typeWithFields returns the type of a map as the cluster knows it. Members whose fields
+// differ have different types, so they do not exchange the map, and say so.
+func typeWithFields(mapType, fields string) string {
+	if fields == "" {
+		return mapType
+	}
+	sum := fnv.New32a()
+	sum.Write([]byte(fields))
+	return fmt.Sprintf("%s with fields %08x", mapType, sum.Sum32())
+}
+
+// translation returns how the keys and values of b are translated; nil: they are not, or there is
+// no kernel map.
+func (b *binding) translation() *hostmap.Translated {
+	if b.kernel == nil {
+		return nil
+	}
+	return b.kernel.Fields()
 }

@@ -8,8 +8,8 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
-	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -103,9 +103,9 @@ func (c *cacheFeature) updatePeers(b *binding, now int64) (others gossip.Capacit
 
 // owners returns reconcile.Cache.Owns. members are those that are living or expected back, sorted.
 func (c *cacheFeature) owners(b *binding, members []string) func(member string) bool {
-	m, _ := b.kernel.(*copies)
+	m, _ := b.kernel.(*hostmap.Copies)
 	switch {
-	case m != nil && slices.ContainsFunc(m.into.maps, func(one mapwatch.Map) bool { return !one.Shape().Evicts() }):
+	case m != nil && m.NeverEvictsInto():
 		// A lookup leaves no trace in a hash map, and after a failover programs use the flows of the host that is gone.
 		return func(string) bool { return true }
 	case c.linked(b):
@@ -169,22 +169,9 @@ func (c *cacheFeature) dropUnheld(ctx context.Context, b *binding) {
 	})
 }
 
-// evictDropped makes room in those maps of into that cannot evict: it removes the agent's copies of dropped entries.
+// evictDropped deletes the agent's copies of dropped entries from maps that cannot evict.
 func evictDropped(b *binding, r reconcile.Ready) {
-	m, is := b.kernel.(*copies)
-	if !is || len(r.Dropped) == 0 {
-		return
-	}
-	for i, one := range m.into.maps {
-		if one.Shape().Evicts() {
-			continue
-		}
-		var deletes []mapwatch.Op
-		for _, e := range r.Dropped {
-			if m.hasCopy(one, e.Key, e.Value) { // else a program has changed the element
-				deletes = append(deletes, mapwatch.Op{Key: e.Key, Delete: true})
-			}
-		}
-		m.others[i].Apply(deletes)
+	if m, is := b.kernel.(*hostmap.Copies); is && len(r.Dropped) > 0 {
+		m.Evict(r.Dropped)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -149,7 +150,7 @@ func (cp *capturer) openWatch(maps []*binding) (mapwatch.Watch, error) {
 	}
 	var handles []mapwatch.Map
 	for _, b := range maps {
-		handles = append(handles, b.kernel.watched()...)
+		handles = append(handles, b.kernel.Watched()...)
 	}
 	w, err := cp.kernel.Watch(handles, mapwatch.Options{Mode: cp.mode, Pins: cp.pins})
 	if err != nil {
@@ -234,7 +235,7 @@ func (cp *capturer) setWatch(w mapwatch.Watch, maps []*binding) {
 	for _, b := range maps {
 		i := len(cp.watched)
 		b.capture.index, b.capture.wasWatched = i, true
-		for range b.kernel.watched() {
+		for range b.kernel.Watched() {
 			cp.watched = append(cp.watched, b)
 		}
 		if b.capture.validFrom == ignoreAll {
@@ -381,11 +382,11 @@ func (cp *capturer) barrier() {
 
 // recapture makes the Watch capture m in place of the kernel map of b. It returns false if that takes
 // another Watch, as with several kernel maps.
-func (cp *capturer) recapture(b *binding, m hostMap) bool {
+func (cp *capturer) recapture(b *binding, m hostmap.Map) bool {
 	if b.capture.index < 0 || b.capture.index+1 < len(cp.watched) && cp.watched[b.capture.index+1] == b {
 		return false
 	}
-	to := m.watched()
+	to := m.Watched()
 	return len(to) == 1 && cp.watch.Replace(b.capture.index, to[0]) == nil
 }
 
@@ -477,7 +478,7 @@ func (cp *capturer) translateBatch(batch *mapwatch.Batch) {
 		if b := cp.watched[c.Map]; b.HasFields() {
 			t := b.translation()
 			if stays = t == nil; !stays {
-				memory, stays = t.change(&c, memory)
+				memory, stays = t.Change(&c, memory)
 			}
 		}
 		if !stays {

@@ -8,13 +8,15 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -22,7 +24,7 @@ import (
 // kernel map, counts.store, which the other members know as a map of its own. Users see none of
 // that: their elements have the sums.
 //
-// The kernel map has the sums because of translated.exchange. It runs when others have counted, in
+// The kernel map has the sums because of Translated.Exchange. It runs when others have counted, in
 // the same iteration, and once a pollInterval where programs of this host have.
 
 // countsSuffix ends the names of these stores. No map that a user names has a slash.
@@ -70,41 +72,10 @@ func (bd *binder) addCounts(b *binding, counters int) {
 	b.counts.setAuthor()
 }
 
-// checkCounters returns an error if a map cannot have so many count fields.
-func checkCounters(c MapConfig, counters int, shape mapwatch.Shape) error {
-	switch {
-	case counters == 0 && c.PerCPU == PerCPUSum:
-		return fmt.Errorf("%w: percpu=%s adds up the counters of all CPUs and hosts: say which these are, by fields of the kind count", ErrConfig, PerCPUSum)
-	case counters == 0:
-	case shape.IsPerCPU() && c.PerCPU != PerCPUSum:
-		return fmt.Errorf("%w: with percpu=%s, each CPU's counters stay its own: make them local, or write percpu=%s", ErrConfig, c.PerCPU, PerCPUSum)
-	case option.HasCopies(c):
-		return fmt.Errorf("%w: count fields are for a single map, and %s stands for several or has into: make them local", ErrConfig, c.Target)
-	case counters > mapwatch.CountersLimit:
-		return fmt.Errorf("%w: the values have %d count fields, and at most %d are possible", ErrConfig, counters, mapwatch.CountersLimit)
-	}
-	return nil
-}
-
-// openTally returns what exchanges the counters of a map.
-func (o *opener) openTally(t *translated, value layout.Layout) (mapwatch.Tally, error) {
-	if t.noInPlace != nil { // then the agent would write the counters back
-		return nil, fmt.Errorf("count fields: %w", t.noInPlace)
-	}
-	places := make([]mapwatch.Counter, len(t.counters))
-	for i, c := range t.counters {
-		places[i] = mapwatch.Counter(c)
-	}
-	if since := t.schema.Value.Since(); since.Bytes > 0 {
-		return openWindows(t, mapwatch.Counter(since), places, value, o.self)
-	}
-	return t.Map.Tally(places, value)
-}
-
 // setAuthor tells the counts which kernel map there is.
 func (c *counts) setAuthor() {
 	if t := c.of.translation(); t != nil {
-		c.sums.SetAuthor(reconcile.AuthorOf(t.tally.Author()))
+		c.sums.SetAuthor(reconcile.AuthorOf(t.Author()))
 	}
 }
 
@@ -114,17 +85,6 @@ func (c *counts) numbers() int {
 		return 0
 	}
 	return c.store.shape.ValueBytes / 8
-}
-
-// counts returns how many numbers members exchange for an element.
-func (m *translated) counts() int {
-	if m == nil {
-		return 0
-	}
-	if m.windows() != nil {
-		return 2 * len(m.counters)
-	}
-	return len(m.counters)
 }
 
 // countsFeature keeps the sums in the kernel maps.
@@ -187,13 +147,13 @@ func (x *countsFeature) exchange(c *counts) {
 				clear(ops[i].Others)
 			}
 		}
-		t.exchange(ops)
+		t.Exchange(ops)
 		wall := x.wall(x.now())
 		c.err = nil
 		for i := range ops {
 			switch op := &ops[i]; {
 			case errors.Is(op.Err, mapwatch.ErrNotFound): // it gets its sum once it is there
-				t.forget(op.Key)
+				t.Forget(op.Key)
 			case op.Err != nil:
 				c.err = op.Err
 			case b.Direction == DirectionReceive:
@@ -226,7 +186,7 @@ func (c *counts) end(r reconcile.Ready) {
 		}
 		c.sums.End(e.Key)
 		if pending, _ := b.state.Backlog.Lacks(slot); t != nil && !pending {
-			t.forget(e.Key)
+			t.Forget(e.Key)
 		}
 	}
 }
@@ -239,7 +199,7 @@ func (x *countsFeature) prepare(c *counts, r reconcile.Ready) {
 	t := c.of.translation()
 	for i := range r.Write {
 		if r.Write[i].Delete {
-			t.forget(r.Write[i].Key)
+			t.Forget(r.Write[i].Key)
 		}
 	}
 	c.touch(r)
@@ -257,34 +217,66 @@ func (c *counts) touch(r reconcile.Ready) {
 
 // poll reads the counters of a map again and again.
 func (x *countsFeature) poll(ctx context.Context, m lease) poller {
-	t := m.kernel.fields()
-	if t.counts() == 0 {
+	t := m.kernel.Fields()
+	if t.Numbers() == 0 {
 		return nil
 	}
-	if w := t.windows(); w != nil {
+	if w := t.Windows(); w != nil {
 		x.loop.Go(func() { x.watchWindows(ctx, m, w) })
 	}
 	return func(int) pollHooks { return readCounts(ctx, m, false) }
 }
 
-// readCounts finds the elements of which programs have changed the counters. For hurry, see windows.has.
+// Elements in use get what other hosts count in steps, see reconcile.Window. That is for programs
+// that count in windows of a second or longer.
+const windowStep = pollInterval / reconcile.WindowSteps
+
+// After each step, a map rests at least this many times as long as it took.
+const windowRest = 3
+
+// watchWindows does the steps of a map, and tells the other hosts once a pollInterval what programs
+// of this one have counted.
+func (x *countsFeature) watchWindows(ctx context.Context, m lease, w *hostmap.Windows) {
+	rest := throttle.Throttle{Factor: windowRest, MaxWork: pollInterval}
+	told := x.now()
+	for {
+		began := x.now()
+		keys := w.Step()
+		if began-told >= int64(pollInterval-windowStep/2) && len(keys) > 0 {
+			told = began
+			if m.call(ctx, func() {
+				for _, key := range keys {
+					m.b.counts.sums.Read(m.kernel.Fields().SharedKey([]byte(key)))
+				}
+			}) != nil {
+				return
+			}
+		}
+		took := time.Duration(x.now() - began)
+		if throttle.Sleep(ctx, max(windowStep-took, rest.Cost(took))) != nil {
+			return
+		}
+	}
+}
+
+// readCounts finds the elements of which programs have changed the counters. For hurry, see hostmap.Windows.Has.
 func readCounts(ctx context.Context, m lease, hurry bool) pollHooks {
-	c, t := m.b.counts, m.kernel.fields()
-	isArray, keyBytes, w := t.Map.Shape().IsArray(), t.Shape().KeyBytes, t.windows()
+	c, t := m.b.counts, m.kernel.Fields()
+	isArray, keyBytes, w := t.Map.Shape().IsArray(), t.Shape().KeyBytes, t.Windows()
 	var keys []byte
 	var known []int                   // elements of the chunk whose key means something on other hosts
 	seen := make(map[string]struct{}) // of an array: a scan leaves out elements of zeros
 	read := func(chunk scan.Chunk) error {
 		keys, known = keys[:0], known[:0]
 		for i := range chunk.Len {
-			if longer, is := t.shared(&t.schema.Key, keys, chunk.Key(i)); is {
+			if longer, is := t.AppendSharedKey(keys, chunk.Key(i)); is {
 				keys, known = longer, append(known, i)
 			}
 		}
 		return m.call(ctx, func() {
 			for i, at := range known {
 				key, value := keys[i*keyBytes:][:keyBytes], chunk.Value(at)
-				if w != nil && !w.has(chunk.Key(at), value, hurry) || w == nil && !t.hasSum(value, c.sums.Sum(key)) {
+				if w != nil && !w.Has(chunk.Key(at), value, hurry) || w == nil && !t.HasSum(value, c.sums.Sum(key)) {
 					c.sums.Read(key)
 				}
 				if isArray {
@@ -295,7 +287,7 @@ func readCounts(ctx context.Context, m lease, hurry bool) pollHooks {
 	}
 	done := func() error {
 		if w != nil {
-			w.wasRead()
+			w.WasRead()
 		}
 		if !isArray {
 			return nil
@@ -328,54 +320,11 @@ func (x *countsFeature) flush(ctx context.Context, some func(*binding) bool) err
 		return err
 	}
 	for _, m := range due {
-		if err := readFor(ctx, scan.Reader{}, m.kernel.watched()[0], readCounts(ctx, m, true)); err != nil && !errors.Is(err, errReplaced) {
+		if err := readFor(ctx, scan.Reader{}, m.kernel.Watched()[0], readCounts(ctx, m, true)); err != nil && !errors.Is(err, errReplaced) {
 			return err
 		}
 	}
 	return nil
-}
-
-// hasSum reports whether the counters of an element, in host form, have this sum; nil: 0.
-func (m *translated) hasSum(element []byte, sum []uint64) bool {
-	shape := m.Map.Shape()
-	for i, c := range m.counters {
-		left := uint64(0)
-		if sum != nil {
-			left = sum[i]
-		}
-		for cpu := range max(shape.CPUs, 1) {
-			left -= c.Load(shape.Slot(element, cpu))
-		}
-		if left != 0 && (c.Bytes == 8 || uint32(left) != 0) {
-			return false
-		}
-	}
-	return true
-}
-
-// exchange is mapwatch.Tally.Exchange for keys in shared form.
-func (m *translated) exchange(ops []mapwatch.TallyOp) {
-	own, of := make([]mapwatch.TallyOp, 0, len(ops)), make([]int, 0, len(ops))
-	for i, op := range ops {
-		key, err := m.hostKey(op.Key)
-		if err != nil { // then there is no such element
-			ops[i].Err = errors.Join(mapwatch.ErrNotFound, err)
-			continue
-		}
-		op.Key = key
-		own, of = append(own, op), append(of, i)
-	}
-	m.tally.Exchange(own)
-	for i, at := range of {
-		ops[at].Err = own[i].Err
-	}
-}
-
-// forget is mapwatch.Tally.Forget for a key in shared form.
-func (m *translated) forget(key []byte) {
-	if key, err := m.hostKey(key); err == nil {
-		_ = m.tally.Forget(key) // the note goes when the kernel map does
-	}
 }
 
 // addSum puts the sum of what all hosts have counted into the value of a copy, which owns its
@@ -384,17 +333,7 @@ func (c *counts) addSum(to *reconcile.Copy) {
 	if c == nil || c.of.kernel == nil || to.Deleted {
 		return
 	}
-	t, sum := c.of.translation(), c.sums.Sum(to.Key)
-	if t.windows() != nil { // each host has a window of its own
-		sum = nil
-	}
-	for i, counter := range t.counters {
-		if sum == nil {
-			counter.Store(to.Value, 0)
-		} else {
-			counter.Store(to.Value, sum[i])
-		}
-	}
+	c.of.translation().StoreSum(to.Value, c.sums.Sum(to.Key))
 }
 
 // An element of an array is there as soon as programs have counted in it. It has an entry of its

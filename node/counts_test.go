@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"math/rand/v2"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -405,28 +404,4 @@ func TestCountsExpire(t *testing.T) {
 			}
 		}
 	})
-}
-
-// TestCheckCounters: an agent refuses count fields that a map cannot have, and says what to do.
-func TestCheckCounters(t *testing.T) {
-	perCPU, plain := mapwatch.Shape{Type: mapwatch.TypePerCPUHash, CPUs: 2}, mapwatch.Shape{Type: mapwatch.TypeHash}
-	for _, test := range []struct {
-		shape    mapwatch.Shape
-		options  MapOptions
-		counters int
-		want     string // in the error
-	}{
-		{plain, MapOptions{}, mapwatch.CountersLimit, ""},
-		{plain, MapOptions{}, mapwatch.CountersLimit + 1, "at most 16"},
-		{plain, MapOptions{Into: "/sys/fs/bpf/into"}, 1, "make them local"},
-		{perCPU, MapOptions{PerCPU: PerCPUSum}, 1, ""},
-		{perCPU, MapOptions{PerCPU: PerCPUSum}, 0, "say which these are"},
-		{perCPU, MapOptions{PerCPU: PerCPUSame}, 1, "make them local, or write percpu=sum"},
-		{perCPU, MapOptions{PerCPU: PerCPUAny}, 0, ""},
-	} {
-		err := checkCounters(MapConfig{MapOptions: test.options}, test.counters, test.shape)
-		if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
-			t.Errorf("%d counters in %s with %+v: %v, want %q", test.counters, test.shape.Type, test.options, err, test.want)
-		}
-	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -115,7 +116,7 @@ func (d *diff) bucket(ctx context.Context, x *gossip.Comparison, member string, 
 // turn runs compare on the owner, and then calls fn with what it found.
 func (d *diff) turn(ctx context.Context, compare func(*binding)) error {
 	d.found = d.found[:0]
-	var kernel hostMap
+	var kernel hostmap.Map
 	if err := d.n.maps.withMap(ctx, d.mapName, func(b *binding) error {
 		if b.shape.KeyBytes != d.shape.KeyBytes || b.shape.ValueBytes != d.shape.ValueBytes {
 			return errAnotherMap

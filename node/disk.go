@@ -338,7 +338,7 @@ func (d *stateDir) open(config Config, with restorer) error {
 				continue
 			}
 			was.Entries = &entries
-			if err := d.restore(b, was, saved, moved && b.hasInterfaces(), config.CapturePins != "", with); err != nil {
+			if err := d.restore(b, was, saved, moved && b.translation().HasInterfaces(), config.CapturePins != "", with); err != nil {
 				return err
 			}
 		}
@@ -361,7 +361,7 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, outdated
 		return nil
 	}
 	same := b.kernel != nil && was.ID == b.shape.ID && was.Boot != "" && was.Boot == d.boot() && !outdated
-	b.state.BeginRestore(same, was.Progress.Floor, b.writtenEarlier()...)
+	b.state.BeginRestore(same, was.Progress.Floor, b.translation().WrittenEarlier()...)
 	b.entries, b.since = *was.Entries, was.Since
 	highest, misfits := crdt.Timestamp{}, 0
 	for e := range saved.Entries(b.entries) {

@@ -33,7 +33,7 @@
 //   - inventory has the maps with their stores, the state directory and the clocks.
 //
 // A binding is one map with its kernel map. Whether that has fields, copies or a value for each CPU,
-// only hostMap knows.
+// only hostmap.Map knows.
 //
 // # One turn of the owner
 //
@@ -96,7 +96,7 @@
 // # Fields
 //
 // With MapOptions.Fields, the store, the disk and the other members have keys and values in a
-// form that all hosts share, see package schema. Only hostMap knows of it: it wraps the kernel
+// form that all hosts share, see package schema. Only hostmap.Map knows of it: it wraps the kernel
 // map.
 //
 // A per-CPU map has one value a key there, too, see MapOptions.PerCPU and percpu.go.

@@ -35,7 +35,7 @@ func (hd *hostDrift) begin() {
 // they still have the old one. The entries of the store win, as with a new kernel map. Call
 // bindDue next.
 func (hd *hostDrift) fillMoved(ctx context.Context) {
-	if !slices.ContainsFunc(hd.maps.all, (*binding).hasInterfaces) {
+	if !slices.ContainsFunc(hd.maps.all, func(b *binding) bool { return b.translation().HasInterfaces() }) {
 		return
 	}
 	hd.view.ReadInterfaces()
@@ -43,7 +43,7 @@ func (hd *hostDrift) fillMoved(ctx context.Context) {
 		return
 	}
 	for _, b := range hd.maps.all {
-		if b.hasInterfaces() && b.stage != leaving {
+		if b.translation().HasInterfaces() && b.stage != leaving {
 			hd.reopen(ctx, b)
 		}
 	}
@@ -69,13 +69,13 @@ func (hd *hostDrift) followClocks() {
 	hd.disk.writeMeta()
 	var names []string
 	for _, b := range hd.maps.all {
-		t, is := b.timed()
-		if !is {
+		t := b.translation()
+		if !t.HasTimes() {
 			continue
 		}
 		names = append(names, b.Name)
 		b.endScans() // they have read times as they were
-		b.state.ClocksMoved(func(dst, value []byte) []byte { return t.schema.Value.Reread(dst, value, was, host) }, now)
+		b.state.ClocksMoved(func(dst, value []byte) []byte { return t.Schema().Value.Reread(dst, value, was, host) }, now)
 	}
 	if len(names) > 0 {
 		hd.log.Warn("the wall clock of this host has moved against its monotonic clock, because the host was suspended or paused, or the clock was set: times in maps are corrected",
@@ -90,7 +90,7 @@ func (hd *hostDrift) writeMoved(now int64) {
 	}
 	left := false
 	for _, b := range hd.maps.all {
-		if _, is := b.timed(); is && (b.stage == bound || b.stage == importing || b.stage == live && b.state.Backlog.WriteMoved(fillStep, now) > 0) {
+		if b.translation().HasTimes() && (b.stage == bound || b.stage == importing || b.stage == live && b.state.Backlog.WriteMoved(fillStep, now) > 0) {
 			left = true
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -41,7 +42,7 @@ func (n *Node) Entries(ctx context.Context, mapName string, tombstones bool, fn 
 		if ctx.Err() != nil { // call may still succeed then
 			return context.Cause(ctx)
 		}
-		var kernel hostMap
+		var kernel hostmap.Map
 		if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
 			if !begun { // so that the loop ends even if the map grows faster than fn reads
 				end = b.state.Store.Slots()

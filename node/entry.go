@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
@@ -91,7 +92,7 @@ func (rp *replicator) lookUpForDisplay(b *binding, key []byte) (reconcile.Conten
 // of the end of ctx.
 func (n *Node) Layouts(ctx context.Context, mapName string) (key, value layout.Layout, err error) {
 	var p printer
-	var kernel hostMap
+	var kernel hostmap.Map
 	if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
 		kernel = b.kernel
 		return nil
@@ -106,26 +107,26 @@ func (n *Node) Layouts(ctx context.Context, mapName string) (key, value layout.L
 // them, so it does not run on the owner. It is not safe for concurrent use.
 type printer struct {
 	mapName    string
-	kernel     hostMap // the map that key and value are of; nil: none
+	kernel     hostmap.Map // the map that key and value are of; nil: none
 	key, value layout.Layout
-	fields     *translated // of kernel
+	fields     *hostmap.Translated // of kernel
 }
 
 // use takes the types of kernel, which may be nil or closed.
-func (p *printer) use(kernel hostMap) {
+func (p *printer) use(kernel hostmap.Map) {
 	if kernel == p.kernel {
 		return
 	}
 	p.kernel, p.fields, p.key, p.value = kernel, nil, layout.Layout{}, layout.Layout{}
 	if kernel != nil {
-		p.fields = kernel.fields()
+		p.fields = kernel.Fields()
 		p.key, p.value = kernel.Layouts()
 	}
 }
 
 // absent returns an Entry that has only a key.
 func (p *printer) absent(key []byte) Entry {
-	key = p.fields.showKey(key)
+	key = p.fields.ShowKey(key)
 	return Entry{Map: p.mapName, Key: hex.EncodeToString(key), KeyText: keytext.Format(p.key, key)}
 }
 
@@ -155,6 +156,6 @@ func (p *printer) kernelValue(found reconcile.Content) *KernelValue {
 // valueOf returns a value of the store in hex and by its type, as this host's kernel map would
 // have it.
 func (p *printer) valueOf(value []byte) (inHex, byType string) {
-	value = p.fields.showValue(value)
+	value = p.fields.ShowValue(value)
 	return hex.EncodeToString(value), keytext.Format(p.value, value)
 }

@@ -81,7 +81,7 @@ type scanHooks struct {
 	done     func()                                  // on the event loop; not if the scan fails
 }
 
-// poller runs on the event loop before a read of hostMap.watched()[index].
+// poller runs on the event loop before a read of hostmap.Map.Watched()[index].
 type poller func(index int) pollHooks
 
 // pollHooks are what a feature wants of one such read. They run beside the event loop. Chunks are in host form.

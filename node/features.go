@@ -1,6 +1,7 @@
 package node
 
 import (
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -23,6 +24,7 @@ func (n *Node) features() []feature {
 	activity := newActivity(view)
 	n.keeps = newKeeps(view, activity)
 	n.followers = &followers{loop: n.loop, now: n.clock.now, wall: n.clock.wall, nameWriters: n.capture.nameWriters}
+	references := &referenceCounter{view, n.keeps, make(map[*binding]*references)}
 	counts := &countsFeature{loop: n.loop, log: n.log, now: n.clock.now, wall: n.clock.wall, filled: filled, maps: n.maps.withKernel(),
 		execute: func(store *binding) { n.replicator.carryOutMap(store, 0) }}
 	n.binder.rules, n.binder.checkLinks, n.health.expireProblem = activity.rules, n.keeps.check, activity.expireProblem
@@ -37,7 +39,7 @@ func (n *Node) features() []feature {
 		inPlace{now: n.clock.now},
 
 		&timers{view, n.keeps, func(b *binding) bool { return n.maps.role(b.MapConfig) == RoleActive }},
-		featureFunc(func(on *hooks) { on.fault.add(referencesFault) }), // reported before a fault of ports
+		featureFunc(func(on *hooks) { on.fault.add(references.fault) }), // reported before a fault of ports
 
 		&portsFeature{
 			self: n.config.Node, wall: n.clock.wall, withKernel: n.maps.withKernel, call: n.loop.Call,
@@ -50,14 +52,14 @@ func (n *Node) features() []feature {
 			},
 		},
 
-		&referenceCounter{view, n.keeps},
+		references,
 
 		featureFunc(func(on *hooks) { on.maintain.add(retryRefused) }),
 		&cacheFeature{loop: n.loop, log: n.log, self: n.config.Node, now: n.clock.now, wall: n.clock.wall,
 			cluster: func() cachePeers { return n.cluster }, unmet: n.disk.unmet, raiseFloor: n.progress.raiseFloorToDropped,
 			linked: func(b *binding) bool { return n.maps.targets.NeedsEntries(&b.Parsed) }},
 		n.followers,
-		sweeper{loop: n.loop, log: n.log, filled: filled},
+		sweeper{loop: n.loop, log: n.log, filled: filled, swept: make(map[*binding]*hostmap.Copies)},
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -207,8 +208,8 @@ type notice struct {
 	reconcile.Copy
 	origin
 	slot   crdt.Slot
-	kernel hostMap // the kernel map at that moment
-	merged int64   // wall: when it was merged
+	kernel hostmap.Map // the kernel map at that moment
+	merged int64       // wall: when it was merged
 }
 
 func (x *notice) bytes() int { return len(x.Key) + len(x.Value) }

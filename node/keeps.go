@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/internal/schema"
@@ -41,7 +42,7 @@ type linkedMap struct {
 	source     struct {
 		links  []option.Link
 		types  string
-		kernel hostMap
+		kernel hostmap.Map
 	}
 }
 
@@ -282,13 +283,13 @@ func (m *linkedMap) noteLed(l *link, there bool, to *binding) {
 }
 
 // refer returns the key of another map that e refers to, in the form of the stores.
-func refer(r *schema.Reference, from hostMap, e crdt.Entry, to hostMap) (key []byte, fits bool) {
-	t := from.fields()
-	key = r.Append(nil, t.showKey(e.Key), t.showValue(e.Value))
-	if len(key) != to.watched()[0].Shape().KeyBytes {
+func refer(r *schema.Reference, from hostmap.Map, e crdt.Entry, to hostmap.Map) (key []byte, fits bool) {
+	t := from.Fields()
+	key = r.Append(nil, t.ShowKey(e.Key), t.ShowValue(e.Value))
+	if len(key) != to.Watched()[0].Shape().KeyBytes {
 		return nil, false
 	}
-	return to.fields().sharedKey(key), true
+	return to.Fields().SharedKey(key), true
 }
 
 // compiled returns the links of a map that has a kernel map. It compiles them again if the kernel map or the
@@ -303,11 +304,11 @@ func (m *linkedMap) compiled() []link {
 }
 
 // linksIn compiles the links of c for a kernel map.
-func linksIn(c option.Parsed, m hostMap) (links []link, err error) {
+func linksIn(c option.Parsed, m hostmap.Map) (links []link, err error) {
 	if len(c.Links) == 0 {
 		return nil, nil
 	}
-	key, value, err := option.HostTypes(c.MapConfig, m.watched()[0])
+	key, value, err := option.HostTypes(c.MapConfig, m.Watched()[0])
 	if err != nil {
 		return nil, err
 	}
@@ -326,7 +327,7 @@ func linksIn(c option.Parsed, m hostMap) (links []link, err error) {
 // check returns an error for each link of maps whose parts do not make up a key of the other map.
 // If one of the two kernel maps is not bound yet, the status says so later.
 func (k *keeps) check(maps option.Set) error {
-	kernels := make(map[string]hostMap)
+	kernels := make(map[string]hostmap.Map)
 	for _, c := range maps {
 		if m := k.byName[c.Name]; m != nil && m.b.kernel != nil && m.b.Target == c.Target {
 			kernels[c.Name] = m.b.kernel
@@ -350,8 +351,8 @@ func (k *keeps) check(maps option.Set) error {
 }
 
 // misfit returns an error if the parts of a link have another size than the keys of the map.
-func (l *link) misfit(to hostMap) error {
-	want := to.watched()[0].Shape().KeyBytes
+func (l *link) misfit(to hostmap.Map) error {
+	want := to.Watched()[0].Shape().KeyBytes
 	if l.key.Bytes() == want {
 		return nil
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -18,7 +19,7 @@ import (
 // or the cause of the end of ctx.
 func (n *Node) ParseKey(ctx context.Context, mapName, text string) ([]byte, error) {
 	var shape mapwatch.Shape
-	var kernel hostMap
+	var kernel hostmap.Map
 	if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
 		shape, kernel = b.hostShape(), b.kernel
 		return nil

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/test/need"
@@ -254,7 +255,7 @@ func (b natBench) failover(standby bool, kind string) (cost failoverCost) {
 	}
 	b.await(second, natAdopted-natLast)
 	b.must(second.loop.WaitUntil(b.Context(), func() bool {
-		a := allocatorsOf(second.maps.byName["reverse"])
+		a := hostmap.Allocators(second.maps.byName["reverse"].kernel)
 		return a == nil || a.Settled()
 	}))
 	time.Sleep(tick + rand.N(tick)) // a failover does not wait for the agent's second

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/random"
@@ -297,7 +298,7 @@ func (n *Node) close() error {
 	}
 	errs = append(errs, n.disk.close())
 	for _, b := range n.maps.all {
-		for _, m := range []hostMap{b.kernel, b.next} {
+		for _, m := range []hostmap.Map{b.kernel, b.next} {
 			if m != nil {
 				errs = append(errs, m.Close())
 			}

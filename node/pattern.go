@@ -13,6 +13,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/profile"
@@ -28,7 +29,7 @@ type matcher struct {
 	maps        *table
 	cluster     *gossip.Cluster // nil during New
 	kernel      mapwatch.Kernel
-	opener      *opener
+	opener      *hostmap.Opener
 	self        string
 	forgetAfter time.Duration
 
@@ -195,7 +196,7 @@ func (x *expansion) mapAt(pin string, c option.Parsed, known profile.Profile) (o
 		m = option.Parse(m.MapConfig)
 	}
 	if err == nil && shape.IsPerCPU() {
-		err = checkPerCPU(m.MapOptions, shape)
+		err = hostmap.CheckPerCPU(m.MapOptions, shape)
 	}
 	if !shape.Evicts() {
 		m.Evict = "" // it is for the other maps of the pattern
@@ -327,12 +328,12 @@ func (x *expansion) examine(c option.Parsed) (mapwatch.Shape, error) {
 	if err := option.ValidName("map name", c.Name, option.MaxNameBytes); err != nil {
 		return mapwatch.Shape{}, fmt.Errorf("%w, or give it a --map NAME=%s of its own", err, c.Target)
 	}
-	m, err := x.mt.opener.openUntranslated(c)
+	m, err := x.mt.opener.OpenUntranslated(c)
 	if err != nil {
 		return mapwatch.Shape{}, err
 	}
 	defer m.Close()
-	ids := m.ids()
+	ids := m.IDs()
 	for _, id := range ids {
 		if other, twice := x.taken[id]; twice {
 			return m.Shape(), fmt.Errorf("it is kernel map %d, and so is map %s", id, other)

@@ -57,7 +57,7 @@ func (p *poll) join(ctx context.Context) (some bool) {
 
 // run polls until the map is bound anew or cannot be read. Then its next scan says why.
 func (p *poll) run(ctx context.Context) {
-	maps := p.m.kernel.watched()
+	maps := p.m.kernel.Watched()
 	for {
 		began := p.now()
 		for i, m := range maps {

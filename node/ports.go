@@ -6,10 +6,9 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/ports"
 	"github.com/mapgossip/mapgossip/internal/schema"
-	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -25,49 +24,30 @@ type portsFeature struct {
 
 func (f *portsFeature) subscribe(on *hooks) {
 	on.executed.add(func(b *binding, r reconcile.Ready) {
-		if a := allocatorsOf(b); a != nil {
+		if a := hostmap.Allocators(b.kernel); a != nil {
 			a.Follow(portsReplica{f, b, a}, r.Save)
 		}
 	})
 	on.checked.add(func(b *binding) {
-		if a := allocatorsOf(b); a != nil {
+		if a := hostmap.Allocators(b.kernel); a != nil {
 			a.Maintain(portsReplica{f, b, a})
 		}
 	})
 	on.takenOver.add(func(b *binding) {
-		if a := allocatorsOf(b); a != nil {
+		if a := hostmap.Allocators(b.kernel); a != nil {
 			a.Sweep()
 		}
 	})
 	on.needsBarrier.add(func(b *binding) bool {
-		a := allocatorsOf(b)
+		a := hostmap.Allocators(b.kernel)
 		return a != nil && a.NeedsWatermark()
 	})
 	on.fault.add(portsProblem)
 }
 
-// withAllocators wraps m with the port allocators of c, if it has any. After an error, m is closed.
-func withAllocators(kernel mapwatch.Kernel, c option.Parsed, m mapwatch.Map) (mapwatch.Map, error) {
-	if len(c.Allocators) == 0 {
-		return m, nil
-	}
-	return ports.Open(kernel, m, ports.Config{Allocators: c.Allocators, Types: c.Types, Timers: managesTimers(c.MapConfig), Takeover: c.Apply == ApplyTakeover})
-}
-
-// allocatorsOf returns the port allocators of b's kernel map, or nil.
-func allocatorsOf(b *binding) (a *ports.Allocators) {
-	switch m := b.kernel.(type) {
-	case plain:
-		a, _ = m.Map.(*ports.Allocators)
-	case *translated:
-		a, _ = m.Map.(*ports.Allocators)
-	}
-	return a
-}
-
 // portsProblem says why programs may allocate ports that elements of b use, or returns nil.
 func portsProblem(b *binding) error {
-	if a := allocatorsOf(b); a != nil {
+	if a := hostmap.Allocators(b.kernel); a != nil {
 		return a.Problem()
 	}
 	return nil
@@ -89,8 +69,8 @@ func (r portsReplica) Snapshot() ports.State {
 
 func (r portsReplica) Filled() bool                  { return r.filled(r.b.Name) }
 func (r portsReplica) Watermark() int64              { return r.watermark(r.b) }
-func (r portsReplica) HostKey(key []byte) []byte     { return r.b.translation().showKey(key) }
-func (r portsReplica) HostValue(value []byte) []byte { return r.b.translation().showValue(value) }
+func (r portsReplica) HostKey(key []byte) []byte     { return r.b.translation().ShowKey(key) }
+func (r portsReplica) HostValue(value []byte) []byte { return r.b.translation().ShowValue(value) }
 
 func (r portsReplica) Waiting(slot crdt.Slot) (held, queued bool) {
 	if r.b.state.Backlog.HoldsBack(slot) {
@@ -102,14 +82,14 @@ func (r portsReplica) Waiting(slot crdt.Slot) (held, queued bool) {
 
 func (r portsReplica) Replicates(mapID uint32, field schema.Counter) (name string, ok bool) {
 	for b := range r.withKernel() {
-		if !slices.Contains(b.kernel.ids(), mapID) {
+		if !slices.Contains(b.kernel.IDs(), mapID) {
 			continue
 		}
 		t := b.translation()
 		if t == nil {
 			return b.Name, true
 		}
-		local := t.schema.Value.Keep(nil, make([]byte, t.schema.Value.Bytes()), nil)
+		local := t.Schema().Value.Keep(nil, make([]byte, t.Schema().Value.Bytes()), nil)
 		if slices.ContainsFunc(local[field.At:][:field.Bytes], func(mask byte) bool { return mask != 0xff }) {
 			return b.Name, true
 		}
@@ -119,7 +99,7 @@ func (r portsReplica) Replicates(mapID uint32, field schema.Counter) (name strin
 
 func (r portsReplica) Call(f func()) {
 	_ = r.call(context.Background(), func() { // it fails only if the Node has stopped
-		if allocatorsOf(r.b) == r.allocators {
+		if hostmap.Allocators(r.b.kernel) == r.allocators {
 			f()
 		}
 	})

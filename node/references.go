@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -29,17 +29,18 @@ const referencesLimit = 4096
 type referenceCounter struct {
 	view  mapView
 	keeps *keeps
+	maps  map[*binding]*references
 }
 
 func (c *referenceCounter) subscribe(on *hooks) {
 	on.executed.add(c.follow)
 	on.maintain.add(c.maintain)
+	on.removed.add(func(b *binding) { delete(c.maps, b) })
 }
 
 // references are the counts in the elements of one kernel map.
 type references struct {
-	mapwatch.Window
-	place mapwatch.Counter
+	field *hostmap.References
 
 	from   []keeperOf           // what the rest is made of
 	keyOf  map[reference]string // in the form of the store
@@ -64,33 +65,21 @@ type reference struct {
 	link int
 }
 
-// openReferences returns nil if the map counts none.
-func openReferences(c MapConfig, m *translated, value layout.Layout) (*references, error) {
-	place := mapwatch.Counter(m.schema.Value.References())
-	if place.Bytes == 0 {
-		return nil, nil
+// of returns nil if b counts no references, or has no kernel map. Another kernel map begins with nothing.
+func (c *referenceCounter) of(b *binding) *references {
+	field := b.translation().References()
+	if field == nil {
+		return nil
 	}
-	if m.Map.Shape().CPUs > 0 || option.HasCopies(c) {
-		return nil, fmt.Errorf("%w: references are for a map with one value for each key: leave the word out", ErrConfig)
+	if r := c.maps[b]; r == nil || r.field != field {
+		c.maps[b] = &references{field: field}
 	}
-	w, err := m.Window(place, []mapwatch.Counter{place}, value)
-	if err != nil {
-		return nil, fmt.Errorf("count references: %w", err)
-	}
-	return &references{Window: w, place: place}, nil
+	return c.maps[b]
 }
 
-// referencesOf returns nil if b counts no references, or has no kernel map.
-func referencesOf(b *binding) *references {
-	if m := b.translation(); m != nil {
-		return m.references
-	}
-	return nil
-}
-
-// referencesFault says why the counts of a map may be wrong.
-func referencesFault(b *binding) error {
-	if r := referencesOf(b); r != nil && r.err != nil {
+// fault says why the counts of a map may be wrong.
+func (c *referenceCounter) fault(b *binding) error {
+	if r := c.of(b); r != nil && r.err != nil {
 		return fmt.Errorf("elements count too few or too many references: %w", r.err)
 	}
 	return nil
@@ -98,12 +87,12 @@ func referencesFault(b *binding) error {
 
 // follow corrects the counts that r may have made wrong, once that is carried out.
 func (c *referenceCounter) follow(b *binding, r reconcile.Ready) {
-	if own := referencesOf(b); own != nil && own.from != nil {
+	if own := c.of(b); own != nil && own.from != nil {
 		before := len(own.due)
 		for _, op := range r.Write {
 			own.due = append(own.due, string(op.Key))
 		}
-		raiseCounts(b, len(own.due)-before)
+		own.raise(b, len(own.due)-before)
 	}
 	keeper := c.keeps.keeper(b)
 	if keeper == nil || b.kernel == nil {
@@ -114,7 +103,7 @@ func (c *referenceCounter) follow(b *binding, r reconcile.Ready) {
 		if to == nil {
 			continue
 		}
-		refs := referencesOf(to.b)
+		refs := c.of(to.b)
 		if refs == nil || !slices.Contains(refs.from, keeperOf{keeper, keeper.generation}) {
 			continue
 		}
@@ -127,7 +116,7 @@ func (c *referenceCounter) follow(b *binding, r reconcile.Ready) {
 				refs.due = append(refs.due, refs.keyOf[reference{linkedElement{keeper, slot}, i}])
 			}
 		}
-		raiseCounts(to.b, len(refs.due)-before)
+		refs.raise(to.b, len(refs.due)-before)
 	}
 }
 
@@ -157,7 +146,7 @@ func (r *references) note(to *binding, ref reference) {
 
 // maintain does each second what no event asks for.
 func (c *referenceCounter) maintain(_ context.Context, b *binding, _ int64) {
-	r := referencesOf(b)
+	r := c.of(b)
 	if r == nil {
 		return
 	}
@@ -171,7 +160,7 @@ func (c *referenceCounter) maintain(_ context.Context, b *binding, _ int64) {
 	if !slices.Equal(from, r.from) {
 		r.recount(b, from)
 	}
-	raiseCounts(b, referencesLimit)
+	r.raise(b, referencesLimit)
 	c.lowerCounts(b)
 }
 
@@ -190,9 +179,9 @@ func (r *references) recount(b *binding, from []keeperOf) {
 
 // surplus returns by how much the count in an element is too high, and the element's key in the kernel map; 0 if
 // there is none.
-func surplus(b *binding, key string) (by int64, own []byte) {
+func (r *references) surplus(b *binding, key string) (by int64, own []byte) {
 	m := b.translation()
-	own, err := m.hostKey([]byte(key))
+	own, err := m.HostKey([]byte(key))
 	if err != nil {
 		return 0, nil
 	}
@@ -200,15 +189,13 @@ func surplus(b *binding, key string) (by int64, own []byte) {
 	if err != nil {
 		return 0, nil
 	}
-	r := m.references
 	// A program that has counted down too often has gone below zero.
-	count, unused := layout.Layout{Kind: layout.Int, Bytes: r.place.Bytes}.Load(value[r.place.At:]), 64-8*r.place.Bytes
+	count, unused := layout.Layout{Kind: layout.Int, Bytes: r.field.Place.Bytes}.Load(value[r.field.Place.At:]), 64-8*r.field.Place.Bytes
 	return int64(count)<<unused>>unused - int64(r.counts[key]), own
 }
 
-// raiseCounts raises the counts that are too low, of so many of the latest keys that are due.
-func raiseCounts(b *binding, keys int) {
-	r := referencesOf(b)
+// raise raises the counts that are too low, of so many of the latest keys that are due.
+func (r *references) raise(b *binding, keys int) {
 	from := max(0, len(r.due)-keys)
 	slices.Sort(r.due[from:])
 	var ops []mapwatch.WindowOp
@@ -216,7 +203,7 @@ func raiseCounts(b *binding, keys int) {
 		if r.counts[key] == 0 {
 			continue
 		}
-		if by, own := surplus(b, key); by < 0 {
+		if by, own := r.surplus(b, key); by < 0 {
 			ops = append(ops, addOp(own, -by))
 		}
 		if _, waits := r.ended[key]; waits {
@@ -229,7 +216,7 @@ func raiseCounts(b *binding, keys int) {
 
 // lowerCounts lowers the counts that were too high before the latest scans of the keepers began, and still are.
 func (c *referenceCounter) lowerCounts(b *binding) {
-	r := referencesOf(b)
+	r := c.of(b)
 	now := c.view.now()
 	known := now
 	for _, keeper := range c.view.targets() {
@@ -252,7 +239,7 @@ func (c *referenceCounter) lowerCounts(b *binding) {
 			break
 		}
 		delete(r.ended, key)
-		if by, own := surplus(b, key); by > 0 && was.since == 0 {
+		if by, own := r.surplus(b, key); by > 0 && was.since == 0 {
 			r.ended[key] = excess{by, now}
 		} else if by > 0 {
 			ops = append(ops, addOp(own, -min(by, was.by))) // the rest may be connections that have begun since
@@ -269,7 +256,7 @@ func (r *references) add(ops []mapwatch.WindowOp) {
 	if len(ops) == 0 {
 		return
 	}
-	r.Add(ops)
+	r.field.Add(ops)
 	r.err = nil
 	for _, op := range ops {
 		if !errors.Is(op.Err, mapwatch.ErrNotFound) { // else the element has just ended

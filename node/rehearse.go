@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/advisor/rehearsal"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -110,7 +111,7 @@ func (v rehearsalView) lookup(name string) *rehearsal.Map {
 	m.AllocatorFault, m.NeedsFields = portsProblem(b), n.sampling.missing(b)
 	_, m.Refusal = b.state.Backlog.Pending()
 	for _, l := range view.links {
-		link, to := rehearsal.Link{Text: l.text, To: l.to, Resolved: l.vain < 0}, hostMap(nil)
+		link, to := rehearsal.Link{Text: l.text, To: l.to, Resolved: l.vain < 0}, hostmap.Map(nil)
 		if other := n.maps.byName[l.to]; other != nil && other.kernel != nil {
 			to, link.Misfit = other.kernel, l.misfit(other.kernel)
 		}
@@ -124,7 +125,7 @@ type mapReader struct {
 	*crdt.Store
 	b      *binding
 	links  []link
-	linked []hostMap // that each link leads to
+	linked []hostmap.Map // that each link leads to
 }
 
 func (r *mapReader) IsOld(slot crdt.Slot, e crdt.Entry) bool { return r.b.state.Cache.IsOld(slot, e) }
@@ -137,24 +138,14 @@ func (r *mapReader) Refer(link int, e crdt.Entry) (key []byte, fits bool) {
 }
 
 func (r *mapReader) Has(e crdt.Entry) bool {
-	found, _ := r.b.kernel.contents(e.Key)
-	return slices.ContainsFunc(found, func(c reconcile.Content) bool { return c.Present }) || r.b.kernel.unlisted(e.Key, e.Value).Present
+	found, _ := r.b.kernel.Contents(e.Key)
+	return slices.ContainsFunc(found, func(c reconcile.Content) bool { return c.Present }) || r.b.kernel.Unlisted(e.Key, e.Value).Present
 }
 
 func (r *mapReader) Translate(e crdt.Entry) (keyErr, valueErr error) {
-	if t := r.b.translation(); r.b.hasInterfaces() { // only an interface can be missing
-		host := t.view.Host()
-		_, keyErr = t.schema.Key.Host(nil, e.Key, nil, host)
-		_, valueErr = t.schema.Value.Host(nil, e.Value, nil, host)
-	}
-	return keyErr, valueErr
+	return r.b.translation().Untranslatable(e.Key, e.Value)
 }
 
 func (r *mapReader) PassedWithin(e crdt.Entry, d time.Duration) bool {
-	t, timed := r.b.timed()
-	if !timed {
-		return false
-	}
-	now := t.view.Now().UnixNano() // by the clock of this host, also if others disagree
-	return t.schema.Value.HasTime(e.Value, now-int64(d), now)
+	return r.b.translation().HasTimeWithin(e.Value, d)
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 )
 
@@ -121,7 +122,7 @@ func (bd *binder) checkTargets(maps option.Set) (kept map[uint32]string, err err
 			continue
 		}
 		if b.kernel != nil {
-			for _, id := range b.kernel.ids() {
+			for _, id := range b.kernel.IDs() {
 				kept[id] = b.Name
 			}
 			if _, err := linksIn(c, b.kernel); err != nil {
@@ -133,11 +134,11 @@ func (bd *binder) checkTargets(maps option.Set) (kept map[uint32]string, err err
 		}
 	}
 	for _, c := range changed {
-		m, err := bd.opener.open(c)
+		m, err := bd.opener.Open(c)
 		if err == nil {
 			_, wrong := linksIn(c, m)
 			err = errors.Join(wrong, fitsShape(c, m.Shape()))
-			for _, id := range m.ids() {
+			for _, id := range m.IDs() {
 				if kept[id] != "" {
 					err = oneKernelMap(kept[id], c.Name, id)
 				}
@@ -310,7 +311,7 @@ func (bd *binder) forget(b *binding) {
 }
 
 // addLate adds a binding for a map that came while the Node runs.
-func (bd *binder) addLate(c option.Parsed, m hostMap) *binding {
+func (bd *binder) addLate(c option.Parsed, m hostmap.Map) *binding {
 	b := bd.addMap(c, m.Shape(), m)
 	b.announcement = unannounced
 	bd.capture.outdate()

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
@@ -333,7 +334,7 @@ func TestReloadWithoutAlarm(t *testing.T) {
 
 // heldMap is a kernel map whose first scan waits for resume.
 type heldMap struct {
-	hostMap
+	hostmap.Map
 	held   atomic.Bool
 	resume chan struct{}
 }
@@ -342,7 +343,7 @@ func (m *heldMap) Scan(ctx context.Context, fn func(keys, values []byte, n int) 
 	if m.held.CompareAndSwap(false, true) {
 		<-m.resume
 	}
-	return m.hostMap.Scan(ctx, fn)
+	return m.Map.Scan(ctx, fn)
 }
 
 // TestReloadDuringScan: a scan that began by the options of before does not take old contents
@@ -359,7 +360,7 @@ func TestReloadDuringScan(t *testing.T) {
 		pass(3 * time.Second)
 
 		held := &heldMap{resume: make(chan struct{})}
-		if err := b.call(t.Context(), func() { held.hostMap, b.maps.all[0].kernel = b.maps.all[0].kernel, held }); err != nil {
+		if err := b.call(t.Context(), func() { held.Map, b.maps.all[0].kernel = b.maps.all[0].kernel, held }); err != nil {
 			t.Fatal(err)
 		}
 		until(t, "a scan runs", held.held.Load)

@@ -275,7 +275,7 @@ func (rp *replicator) lookUp(b *binding, key []byte) ([]reconcile.Content, bool)
 	rp.loop.Step()
 	var last []reconcile.Content
 	for range 4 {
-		found, err := b.kernel.contents(key)
+		found, err := b.kernel.Contents(key)
 		if err != nil {
 			b.setGone(err)
 			return nil, false

@@ -46,7 +46,7 @@ func (s *sampling) missing(b *binding) string { return s.monitor(b).Missing() }
 
 // newSampler returns a sampler of b, which has a kernel map.
 func (s *sampling) newSampler(b *binding) *advisor.Sampler {
-	id := b.kernel.watched()[0].Shape().ID // several kernel maps together have another ID
+	id := b.kernel.Watched()[0].Shape().ID // several kernel maps together have another ID
 	return advisor.NewSampler(b.kernel, id, b.Types, b.FieldList, s.newView())
 }
 

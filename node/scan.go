@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/internal/throttle"
@@ -190,7 +191,7 @@ func (sc *scanner) start(ctx context.Context, b *binding) {
 // scan passes a kernel map to the owner, one chunk at a time, and then makes it find what
 // the kernel map lacks. It returns errReplaced if the map was bound anew meanwhile. kernel
 // nil means the present one. report may be nil.
-func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostMap, purpose scanPurpose, report *reconcile.Findings) (err error) {
+func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, purpose scanPurpose, report *reconcile.Findings) (err error) {
 	var s *reconcile.Scan
 	drained := false // this scan takes over b.drained
 	vouched := true
@@ -277,7 +278,7 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 		entries, _ := b.state.Store.Len()
 		// After an import, some of what was read is overwritten now. Of several kernel maps, one can have
 		// twice what another lacks.
-		settled := purpose != scanImport && len(kernel.watched()) == 1
+		settled := purpose != scanImport && len(kernel.Watched()) == 1
 		if settled && s.Equal() == entries && elements == entries && is.store == b.state.Store.Digest() {
 			b.scan.equal = &is
 		}
@@ -299,7 +300,7 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostMap, purpose
 type lease struct {
 	loop    *loop.Loop
 	b       *binding
-	kernel  hostMap
+	kernel  hostmap.Map
 	rebinds uint64
 }
 

@@ -68,7 +68,7 @@ func (tb *table) role(c MapConfig) Role {
 func (tb *table) kernelMaps() map[uint32]string {
 	names := make(map[uint32]string)
 	for b := range tb.withKernel() {
-		for _, id := range b.kernel.ids() {
+		for _, id := range b.kernel.IDs() {
 			names[id] = b.Name
 		}
 	}

@@ -6,8 +6,6 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/scan"
-	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -34,7 +32,7 @@ func (f *timers) subscribe(on *hooks) {
 		f.poll(b, len(keys), func(i int) []byte { return []byte(keys[i]) })
 	})
 	on.scanning.add(func(b *binding) scanHooks {
-		if timersOf(b) == nil {
+		if b.translation().ManagedTimers() == nil {
 			return scanHooks{}
 		}
 		return scanHooks{compared: func(c scan.Chunk) {
@@ -45,42 +43,10 @@ func (f *timers) subscribe(on *hooks) {
 	on.fault.add(f.fault)
 }
 
-// mapTimers are the timers of the elements of one kernel map.
-type mapTimers struct {
-	mapwatch.Timers
-	due map[string]bool // keys, in host form
-	err error           // why these have no timer yet
-
-	unasked error // why the latest poll may have missed a use
-}
-
-// managesTimers reports whether the agent stops and starts the timers in a map.
-func managesTimers(c MapConfig) bool { return c.Timer != 0 }
-
-// openTimers returns nil if the agent manages no timers in the map.
-func openTimers(c MapConfig, m mapwatch.Map, value layout.Layout) (*mapTimers, error) {
-	if !managesTimers(c) {
-		return nil, nil
-	}
-	t, err := m.Timers(c.Timer, value)
-	if err != nil {
-		return nil, err
-	}
-	return &mapTimers{Timers: t, due: make(map[string]bool)}, nil
-}
-
-// timersOf returns nil if the agent manages no timers in b, or b has no kernel map.
-func timersOf(b *binding) *mapTimers {
-	if m := b.translation(); m != nil {
-		return m.timers
-	}
-	return nil
-}
-
 // follow stops and starts timers after r was carried out. Those that the kernel has no
 // memory for stay due.
 func (f *timers) follow(b *binding, r reconcile.Ready) {
-	t := timersOf(b)
+	t := b.translation().ManagedTimers()
 	if t == nil {
 		return
 	}
@@ -88,51 +54,51 @@ func (f *timers) follow(b *binding, r reconcile.Ready) {
 	var stop [][]byte
 	for i := range r.Write {
 		op := &r.Write[i]
-		own, err := m.hostKey(op.Key)
+		own, err := m.HostKey(op.Key)
 		switch {
 		case err != nil || op.Err != nil:
 		case op.Delete:
 			t.Forget(own)
 		case active:
-			t.due[string(own)] = true
+			t.Due[string(own)] = true
 		case b.Apply == ApplyTakeover:
 		case b.state.Owns(op.Key): // it came back after a reboot
-			t.due[string(own)] = true
+			t.Due[string(own)] = true
 		default:
 			stop = append(stop, own)
-			delete(t.due, string(own))
+			delete(t.Due, string(own))
 		}
 	}
 	if len(stop) > 0 {
 		_ = t.Stop(stop) // else the next scan does it, or takes the element for one in use
 	}
 	for _, own := range hostKeysOf(b, r.Used) {
-		t.due[string(own)] = true
+		t.Due[string(own)] = true
 	}
 	if adopted := hostKeysOf(b, r.Adopted); len(adopted) > 0 && t.Restart(adopted) != nil {
 		for _, own := range adopted { // only those can have failed that had no timer
-			t.due[string(own)] = true
+			t.Due[string(own)] = true
 		}
 	}
-	if len(t.due) > 0 {
-		keys := make([][]byte, 0, len(t.due))
-		for key := range t.due {
+	if len(t.Due) > 0 {
+		keys := make([][]byte, 0, len(t.Due))
+		for key := range t.Due {
 			keys = append(keys, []byte(key))
 		}
-		if t.err = t.Start(keys); t.err == nil {
-			clear(t.due)
+		if t.Err = t.Start(keys); t.Err == nil {
+			clear(t.Due)
 		}
 	}
 	for _, slot := range r.Save {
 		if e, known := b.state.Store.At(slot); known && e.Deleted {
-			if own, err := m.hostKey(e.Key); err == nil {
+			if own, err := m.HostKey(e.Key); err == nil {
 				t.Forget(own)
-				delete(t.due, string(own))
+				delete(t.Due, string(own))
 			}
 		}
 	}
-	if len(t.due) == 0 {
-		t.err = nil
+	if len(t.Due) == 0 {
+		t.Err = nil
 	}
 }
 
@@ -140,7 +106,7 @@ func (f *timers) follow(b *binding, r reconcile.Ready) {
 func hostKeysOf(b *binding, slots []crdt.Slot) (keys [][]byte) {
 	for _, slot := range slots {
 		if e, known := b.state.Store.At(slot); known {
-			if own, err := b.translation().hostKey(e.Key); err == nil {
+			if own, err := b.translation().HostKey(e.Key); err == nil {
 				keys = append(keys, own)
 			}
 		}
@@ -151,7 +117,8 @@ func hostKeysOf(b *binding, slots []crdt.Slot) (keys [][]byte) {
 // poll finds the elements among some whose timers a program has started.
 func (f *timers) poll(b *binding, keys int, keyAt func(i int) []byte) {
 	m := b.translation()
-	if m == nil || m.timers == nil {
+	t := m.ManagedTimers()
+	if t == nil {
 		return
 	}
 	now := f.view.now()
@@ -162,24 +129,24 @@ func (f *timers) poll(b *binding, keys int, keyAt func(i int) []byte) {
 		if !b.state.AsksTimer(key) {
 			continue
 		}
-		if own, err := m.hostKey(key); err == nil {
+		if own, err := m.HostKey(key); err == nil {
 			shared, host = append(shared, key), append(host, own)
 		}
 	}
 	if len(host) == 0 {
 		return
 	}
-	running, err := m.timers.Running(host)
+	running, err := t.Running(host)
 	for _, i := range running {
 		b.state.TimerRuns(shared[i], wall, now)
 	}
-	m.timers.unasked = err
+	t.Unasked = err
 }
 
 // fault says why elements have no timer that should have one.
 func (*timers) fault(b *binding) error {
-	if t := timersOf(b); t != nil {
-		if err := cmp.Or(t.err, t.unasked); err != nil {
+	if t := b.translation().ManagedTimers(); t != nil {
+		if err := cmp.Or(t.Err, t.Unasked); err != nil {
 			return fmt.Errorf("elements in use here may have no timer yet: %w", err)
 		}
 	}

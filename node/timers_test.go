@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
@@ -221,19 +222,19 @@ func TestTimersWithoutMemory(t *testing.T) {
 		pass(5 * time.Second)
 		a.packet(t, 1)
 		pass(time.Second)
-		var of *mapTimers
+		var of *hostmap.Timers
 		due := func(want int) {
 			t.Helper()
 			if err := b.call(t.Context(), func() {
-				if len(of.due) != want || (of.err == nil) != (want == 0) {
-					t.Errorf("%d elements wait for a timer, want %d: %v", len(of.due), want, of.err)
+				if len(of.Due) != want || (of.Err == nil) != (want == 0) {
+					t.Errorf("%d elements wait for a timer, want %d: %v", len(of.Due), want, of.Err)
 				}
 			}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		if err := b.call(t.Context(), func() {
-			of = b.maps.byName["flows"].translation().timers
+			of = b.maps.byName["flows"].translation().ManagedTimers()
 			of.Timers = busyTimers{of.Timers}
 		}); err != nil {
 			t.Fatal(err)

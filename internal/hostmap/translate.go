@@ -1,11 +1,10 @@
-package node
+package hostmap
 
 import (
 	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"slices"
 	"time"
 
@@ -13,14 +12,14 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/ports"
 	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
-// translated is a kernel map with fields (MapOptions.Fields), or a per-CPU map. Only Layouts
+// Translated is a kernel map with fields (MapOptions.Fields), or a per-CPU map. Only Layouts
 // describes the host form.
-type translated struct {
+type Translated struct {
 	mapwatch.Map // in host form
 	schema       *schema.Schema
 	view         *host.View
@@ -30,25 +29,25 @@ type translated struct {
 	tally        mapwatch.Tally                    // nil: there are no counters
 	overwrites   func(key, value []byte, at int64) // reconcile.Map.Overwrites; nil: Apply tells nobody
 	now          func() int64                      // boot
-	timers       *mapTimers                        // nil: the agent starts none
-	references   *references                       // nil: the elements count none
+	timers       *Timers                           // nil: the agent starts none
+	references   *References                       // nil: the elements count none
 }
 
 // translate returns m with the fields of c. If it returns an error, m is closed.
-func (o *opener) translate(c option.Parsed, m mapwatch.Map) (hostMap, error) {
+func (o *Opener) translate(c option.Parsed, m mapwatch.Map) (Map, error) {
 	shape := m.Shape()
-	if err := checkPerCPU(c.MapOptions, shape); err != nil {
+	if err := CheckPerCPU(c.MapOptions, shape); err != nil {
 		m.Close()
 		return nil, err
 	}
-	m, err := withAllocators(o.kernel, c, m)
+	m, err := withAllocators(o.Kernel, c, m)
 	if err != nil {
 		return nil, err
 	}
 	if !c.NeedsSchema() && shape.CPUs == 0 {
 		return plain{m}, nil
 	}
-	t := &translated{Map: m, view: o.view, now: o.kernel.Now, keepsLater: c.Refresh > 0}
+	t := &Translated{Map: m, view: o.View, now: o.Kernel.Now, keepsLater: c.Refresh > 0}
 	key, value := m.Layouts()
 	err = c.Err
 	if err == nil && c.Types != "" {
@@ -65,9 +64,9 @@ func (o *opener) translate(c option.Parsed, m mapwatch.Map) (hostMap, error) {
 	}
 	if err != nil {
 		m.Close()
-		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
+		return nil, fmt.Errorf("%w: %w", option.ErrConfig, err)
 	}
-	if err := o.view.Begin(t.schema.Value.HasJiffies()); err != nil {
+	if err := o.View.Begin(t.schema.Value.HasJiffies()); err != nil {
 		m.Close()
 		return nil, err
 	}
@@ -97,7 +96,7 @@ func (o *opener) translate(c option.Parsed, m mapwatch.Map) (hostMap, error) {
 }
 
 // Close implements mapwatch.Map.
-func (m *translated) Close() error {
+func (m *Translated) Close() error {
 	var err error
 	if m.tally != nil {
 		err = m.tally.Close()
@@ -111,47 +110,15 @@ func (m *translated) Close() error {
 	return errors.Join(err, m.Map.Close())
 }
 
-// hostShape returns the shape of the kernel map as programs see it. Without a kernel map, it
-// is that of the store.
-func (b *binding) hostShape() mapwatch.Shape {
-	if b.kernel == nil {
-		return b.shape
-	}
-	shape := b.kernel.Shape()
-	host := b.kernel.watched()[0].Shape()
-	shape.KeyBytes, shape.ValueBytes = host.KeyBytes, host.ValueBytes
-	return shape
-}
-
 // String describes the fields of a map; empty: it has none.
-func (m *translated) String() string {
+func (m *Translated) String() string {
 	if m == nil {
 		return ""
 	}
 	return m.schema.String()
 }
 
-// localReason says why a program can lose changes of local fields while this member writes
-// the kernel map; empty: it cannot.
-func (b *binding) localReason() string {
-	if t := b.translation(); t != nil && t.noInPlace != nil {
-		return t.noInPlace.Error()
-	}
-	return ""
-}
-
-// typeWithFields returns the type of a map as the cluster knows it. Members whose fields
-// differ have different types, so they do not exchange the map, and say so.
-func typeWithFields(mapType, fields string) string {
-	if fields == "" {
-		return mapType
-	}
-	sum := fnv.New32a()
-	sum.Write([]byte(fields))
-	return fmt.Sprintf("%s with fields %08x", mapType, sum.Sum32())
-}
-
-func (m *translated) instruct(r *reconcile.Map) {
+func (m *Translated) Instruct(r *reconcile.Map) {
 	value := &m.schema.Value
 	if !value.Has() {
 		r.Values.SetNormal(nil, nil, nil)
@@ -170,12 +137,12 @@ func (m *translated) instruct(r *reconcile.Map) {
 		func(a, b []byte) (int64, time.Duration) { return value.Later(a, b, m.view.Host()) })
 }
 
-func (m *translated) fields() *translated     { return m }
-func (m *translated) watched() []mapwatch.Map { return []mapwatch.Map{ports.Unwrap(m.Map)} }
-func (m *translated) ids() []uint32           { return []uint32{m.Map.Shape().ID} }
+func (m *Translated) Fields() *Translated     { return m }
+func (m *Translated) Watched() []mapwatch.Map { return []mapwatch.Map{ports.Unwrap(m.Map)} }
+func (m *Translated) IDs() []uint32           { return []uint32{m.Map.Shape().ID} }
 
 // Shape implements mapwatch.Map.
-func (m *translated) Shape() mapwatch.Shape {
+func (m *Translated) Shape() mapwatch.Shape {
 	s := m.Map.Shape()
 	s.KeyBytes, s.ValueBytes, s.CPUs = m.schema.Key.Bytes(), m.schema.Value.Bytes(), 0
 	return s
@@ -183,7 +150,7 @@ func (m *translated) Shape() mapwatch.Shape {
 
 // shared appends the shared form of a key or value. If it has an interface index that is not
 // known, shared reads the interfaces again. known is false if that does not help.
-func (m *translated) shared(p *schema.Part, dst, b []byte) (shared []byte, known bool) {
+func (m *Translated) shared(p *schema.Part, dst, b []byte) (shared []byte, known bool) {
 	if shared, known = p.Shared(dst, b, m.view.Host()); !known {
 		m.view.ReadUnknown()
 		shared, known = p.Shared(dst, b, m.view.Host())
@@ -191,8 +158,8 @@ func (m *translated) shared(p *schema.Part, dst, b []byte) (shared []byte, known
 	return shared, known
 }
 
-// sharedKey returns the shared form of a key.
-func (m *translated) sharedKey(key []byte) []byte {
+// SharedKey returns the shared form of a key.
+func (m *Translated) SharedKey(key []byte) []byte {
 	if m == nil {
 		return key
 	}
@@ -200,14 +167,14 @@ func (m *translated) sharedKey(key []byte) []byte {
 	return shared
 }
 
-// hostKey returns the key of an entry in the kernel map, or why it can have none there.
-func (m *translated) hostKey(key []byte) ([]byte, error) {
+// HostKey returns the key of an entry in the kernel map, or why it can have none there.
+func (m *Translated) HostKey(key []byte) ([]byte, error) {
 	return m.schema.Key.Host(nil, key, nil, m.view.Host())
 }
 
-// showKey returns the host form of a key for people: with the local fields of whoever wrote it, and
+// ShowKey returns the host form of a key for people: with the local fields of whoever wrote it, and
 // index 0 for an interface that this host does not have.
-func (m *translated) showKey(key []byte) []byte {
+func (m *Translated) ShowKey(key []byte) []byte {
 	if m == nil {
 		return key
 	}
@@ -215,8 +182,8 @@ func (m *translated) showKey(key []byte) []byte {
 	return shown
 }
 
-// showValue is showKey for a value.
-func (m *translated) showValue(value []byte) []byte {
+// ShowValue is ShowKey for a value.
+func (m *Translated) ShowValue(value []byte) []byte {
 	if m == nil {
 		return value
 	}
@@ -224,18 +191,18 @@ func (m *translated) showValue(value []byte) []byte {
 	return shown
 }
 
-// alike reports whether two values, in shared form, differ in nothing but fields that may differ between
+// Alike reports whether two values, in shared form, differ in nothing but fields that may differ between
 // an entry and the kernel map.
-func (m *translated) alike(a, b []byte) bool {
+func (m *Translated) Alike(a, b []byte) bool {
 	if m == nil {
 		return bytes.Equal(a, b)
 	}
-	return m.schema.Value.Alike(m.showValue(a), m.showValue(b))
+	return m.schema.Value.Alike(m.ShowValue(a), m.ShowValue(b))
 }
 
 // absent reports whether an element with this value, in shared form, counts as absent: in an
 // array, one that is zero but for its local fields.
-func (m *translated) absent(value []byte) bool {
+func (m *Translated) absent(value []byte) bool {
 	if !m.Map.Shape().IsArray() {
 		return false
 	}
@@ -244,8 +211,8 @@ func (m *translated) absent(value []byte) bool {
 }
 
 // Lookup implements mapwatch.Map. If CPUs have different values, it returns one of these.
-func (m *translated) Lookup(key []byte) ([]byte, error) {
-	cpus, err := m.contents(key)
+func (m *Translated) Lookup(key []byte) ([]byte, error) {
+	cpus, err := m.Contents(key)
 	if err != nil {
 		return nil, err
 	}
@@ -257,9 +224,9 @@ func (m *translated) Lookup(key []byte) ([]byte, error) {
 	return nil, fmt.Errorf("look up key in map %s: %w", m.Map.Shape().Target, mapwatch.ErrNotFound)
 }
 
-// unlisted implements hostMap: an element of an array that has counts only counts as absent.
-func (m *translated) unlisted(key, _ []byte) reconcile.Content {
-	own, err := m.hostKey(key)
+// Unlisted implements Map: an element of an array that has counts only counts as absent.
+func (m *Translated) Unlisted(key, _ []byte) reconcile.Content {
+	own, err := m.HostKey(key)
 	if err != nil || len(m.counters) == 0 {
 		return reconcile.Content{}
 	}
@@ -274,7 +241,7 @@ func (m *translated) unlisted(key, _ []byte) reconcile.Content {
 // Scan implements mapwatch.Map. It leaves out elements whose key means nothing on another
 // host, because no interface has the index in it. If CPUs have different values, it passes an
 // element once with each of these.
-func (m *translated) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
+func (m *Translated) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
 	var shared sharedChunk
 	return scan.Reader{}.Read(ctx, m.Map, func(c scan.Chunk) error {
 		shared.translate(m, c, func(_, _ []byte) bool { return true })
@@ -290,7 +257,7 @@ type sharedChunk struct {
 }
 
 // translate replaces the elements by those of c for which takes returns true. It gets them in host form.
-func (s *sharedChunk) translate(m *translated, c scan.Chunk, takes func(key, value []byte) bool) {
+func (s *sharedChunk) translate(m *Translated, c scan.Chunk, takes func(key, value []byte) bool) {
 	s.keys, s.values, s.count = s.keys[:0], s.values[:0], 0
 	for i := range c.Len {
 		key, value := c.Key(i), c.Value(i)
@@ -322,7 +289,7 @@ func (s *sharedChunk) translate(m *translated, c scan.Chunk, takes func(key, val
 // HAZARD: which fields are local can depend on the rest of the value (schema.Field.When). Then
 // Apply reads the element first. If a program makes another kind of value of it in between, the
 // element keeps the wrong bytes.
-func (m *translated) Apply(ops []mapwatch.Op) {
+func (m *Translated) Apply(ops []mapwatch.Op) {
 	host, shape := m.view.Host(), m.Map.Shape()
 	keepsLocal, depends := m.schema.Value.Keeps(), m.schema.Value.LocalDepends()
 	own, of := make([]mapwatch.Op, 0, len(ops)), make([]*mapwatch.Op, 0, len(ops))
@@ -396,10 +363,10 @@ func (m *translated) Apply(ops []mapwatch.Op) {
 	}
 }
 
-// change translates a record. stays means that the key of the element means nothing on
+// Change translates a record. stays means that the key of the element means nothing on
 // another host, or that an interface has moved: then the map will be read again as a whole.
 // The new key and value lie in memory, which change returns.
-func (m *translated) change(c *mapwatch.Change, memory []byte) (_ []byte, stays bool) {
+func (m *Translated) Change(c *mapwatch.Change, memory []byte) (_ []byte, stays bool) {
 	at := len(memory)
 	memory, known := m.shared(&m.schema.Key, memory, c.Key)
 	if !known {
@@ -418,29 +385,58 @@ func (m *translated) change(c *mapwatch.Change, memory []byte) (_ []byte, stays 
 	return memory, false
 }
 
-// hasInterfaces reports whether the kernel map has interface fields.
-func (b *binding) hasInterfaces() bool {
-	t := b.translation()
-	return t != nil && (t.schema.Key.HasKind(schema.Interface) || t.schema.Value.HasKind(schema.Interface))
-}
+// Schema returns the compiled fields.
+func (m *Translated) Schema() *schema.Schema { return m.schema }
 
-// timed is translation, and whether values have times.
-func (b *binding) timed() (t *translated, is bool) {
-	t = b.translation()
-	return t, t != nil && t.schema.Value.HasKind(schema.Time)
-}
-
-// writtenEarlier returns what has become of values in the kernel map that were written before the
-// clocks moved, for each time that they did, see reconcile.Map.BeginRestore.
-func (b *binding) writtenEarlier() (moved []func(dst, value []byte) []byte) {
-	t, is := b.timed()
-	if !is {
+// InPlaceError says why a program can lose changes of local fields while the agent writes; nil: it cannot. m may be nil.
+func (m *Translated) InPlaceError() error {
+	if m == nil {
 		return nil
 	}
-	for _, was := range t.view.Earlier() {
-		moved = append(moved, func(dst, value []byte) []byte {
-			return t.schema.Value.Reread(dst, value, was, t.view.Host())
-		})
+	return m.noInPlace
+}
+
+// AppendSharedKey appends the shared form of a key. known is false if the key means nothing on another host.
+func (m *Translated) AppendSharedKey(dst, key []byte) (shared []byte, known bool) {
+	return m.shared(&m.schema.Key, dst, key)
+}
+
+// HasInterfaces reports whether there are interface fields. m may be nil.
+func (m *Translated) HasInterfaces() bool {
+	return m != nil && (m.schema.Key.HasKind(schema.Interface) || m.schema.Value.HasKind(schema.Interface))
+}
+
+// Untranslatable returns why a key and a value in shared form have no host form here. m may be nil.
+func (m *Translated) Untranslatable(key, value []byte) (keyErr, valueErr error) {
+	if m.HasInterfaces() { // only an interface can be missing
+		host := m.view.Host()
+		_, keyErr = m.schema.Key.Host(nil, key, nil, host)
+		_, valueErr = m.schema.Value.Host(nil, value, nil, host)
+	}
+	return keyErr, valueErr
+}
+
+// HasTimes reports whether values have time fields. m may be nil.
+func (m *Translated) HasTimes() bool { return m != nil && m.schema.Value.HasKind(schema.Time) }
+
+// HasTimeWithin reports whether a value in shared form has a time within the last d. It goes by the clock of this
+// host, also if others disagree. m may be nil.
+func (m *Translated) HasTimeWithin(value []byte, d time.Duration) bool {
+	if !m.HasTimes() {
+		return false
+	}
+	now := m.view.Now().UnixNano()
+	return m.schema.Value.HasTime(value, now-int64(d), now)
+}
+
+// WrittenEarlier returns what has become of values in the kernel map that were written before the
+// clocks moved, for each time that they did, see reconcile.Map.BeginRestore. m may be nil.
+func (m *Translated) WrittenEarlier() (moved []func(dst, value []byte) []byte) {
+	if !m.HasTimes() {
+		return nil
+	}
+	for _, was := range m.view.Earlier() {
+		moved = append(moved, func(dst, value []byte) []byte { return m.schema.Value.Reread(dst, value, was, m.view.Host()) })
 	}
 	return moved
 }

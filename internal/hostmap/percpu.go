@@ -1,10 +1,11 @@
-package node
+package hostmap
 
 import (
 	"errors"
 	"fmt"
 	"slices"
 
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -14,14 +15,14 @@ import (
 // agent writes that value for all CPUs. Package reconcile decides what counts while the values
 // differ, in percpu.go.
 
-// checkPerCPU returns an error if the option percpu does not suit the type of the map.
-func checkPerCPU(o MapOptions, shape mapwatch.Shape) error {
+// CheckPerCPU returns an error if the option percpu does not suit the type of the map.
+func CheckPerCPU(o option.MapOptions, shape mapwatch.Shape) error {
 	switch {
 	case shape.IsPerCPU() && o.PerCPU == "":
 		return fmt.Errorf("%w: in a map of type %s, each CPU has a value of its own: say what these are. percpu=%s: rules or settings, the same for all CPUs; percpu=%s: connections or the like, and what one CPU has is good for all; percpu=%s: counters",
-			ErrConfig, shape.Type, PerCPUSame, PerCPUAny, PerCPUSum)
+			option.ErrConfig, shape.Type, option.PerCPUSame, option.PerCPUAny, option.PerCPUSum)
 	case !shape.IsPerCPU() && o.PerCPU != "":
-		return fmt.Errorf("%w: percpu=%s is for per-CPU maps; this one is of type %s: leave it out", ErrConfig, o.PerCPU, shape.Type)
+		return fmt.Errorf("%w: percpu=%s is for per-CPU maps; this one is of type %s: leave it out", option.ErrConfig, o.PerCPU, shape.Type)
 	}
 	return nil
 }
@@ -35,7 +36,7 @@ type variants struct {
 }
 
 // read takes an element in host form. It sets times in it.
-func (v *variants) read(m *translated, element []byte) {
+func (v *variants) read(m *Translated, element []byte) {
 	v.values, v.of = v.values[:0], v.of[:0]
 	shape := m.Map.Shape()
 	for cpu := range max(shape.CPUs, 1) {
@@ -50,8 +51,8 @@ func (v *variants) read(m *translated, element []byte) {
 	}
 }
 
-func (m *translated) contents(key []byte) ([]reconcile.Content, error) {
-	own, err := m.hostKey(key)
+func (m *Translated) Contents(key []byte) ([]reconcile.Content, error) {
+	own, err := m.HostKey(key)
 	if err != nil { // there is no such interface, so the key is not there
 		return []reconcile.Content{{}}, nil
 	}

@@ -1,4 +1,4 @@
-package node
+package hostmap
 
 import (
 	"bytes"
@@ -6,19 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
-	"log/slog"
+	"iter"
 	"slices"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/option"
-	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// copies is several kernel maps that are one for the rest of the Node: the maps in an outer map,
+// Copies is several kernel maps that are one for their user: the maps in an outer map,
 // or one map and those that MapOptions.Into names, or both. A key can have a copy in each. Which
 // one counts, package reconcile decides: see its copies.go.
 //
@@ -26,15 +25,14 @@ import (
 // find in their own. The watched maps get only newer entries of keys that they have, so that no
 // program uses an older one. Without Into, every entry is written to all watched maps.
 //
-// Only the owner calls Lookup and Apply.
-type copies struct {
-	from, into group     // as the kernel opened them; into may be empty
-	shared     []hostMap // those of from
-	others     []hostMap // those of into, for Apply only
+// Only the event loop calls Lookup and Apply.
+type Copies struct {
+	from, into group // as the kernel opened them; into may be empty
+	shared     []Map // those of from
+	others     []Map // those of into, for Apply only
 	shape      mapwatch.Shape
 	kernel     mapwatch.Kernel
 	rules      *reconcile.Map // set when the maps are bound
-	swept      bool           // see sweeper
 }
 
 // group is the maps that one target stands for.
@@ -45,15 +43,15 @@ type group struct {
 
 // openCopies opens the maps that c describes. The error wraps mapwatch.ErrNotFound while one is
 // missing.
-func (o *opener) openCopies(c option.Parsed) (hostMap, error) {
-	m := &copies{kernel: o.kernel}
+func (o *Opener) openCopies(c option.Parsed) (Map, error) {
+	m := &Copies{kernel: o.Kernel}
 	err := m.open(c.MapConfig)
 	if err == nil {
 		err = m.fit()
 	}
-	add := func(to *[]hostMap, one mapwatch.Map) {
+	add := func(to *[]Map, one mapwatch.Map) {
 		if err == nil {
-			var shared hostMap
+			var shared Map
 			shared, err = o.translate(c, one)
 			*to = append(*to, shared)
 		}
@@ -73,7 +71,7 @@ func (o *opener) openCopies(c option.Parsed) (hostMap, error) {
 	return m, nil
 }
 
-func (m *copies) open(c MapConfig) (err error) {
+func (m *Copies) open(c option.MapConfig) (err error) {
 	if m.from, err = openGroup(m.kernel, c.Target); err != nil || c.Into == "" {
 		return err
 	}
@@ -136,7 +134,7 @@ func (g group) current(kernel mapwatch.Kernel) error {
 }
 
 // fit returns an error if the maps cannot be one. Otherwise it sets m.shape, in host form.
-func (m *copies) fit() error {
+func (m *Copies) fit() error {
 	id := fnv.New32a()
 	m.shape = m.from.maps[0].Shape()
 	m.shape.MaxEntries = 0
@@ -145,11 +143,11 @@ func (m *copies) fit() error {
 		s, is := one.Shape(), m.shape
 		if s.Type != mapwatch.TypeHash && s.Type != mapwatch.TypeLRUHash {
 			return fmt.Errorf("%w: maps %s: %s is of type %s, and only maps of type hash and lru_hash can be one: give each a name and a target of its own, id:NUMBER",
-				ErrConfig, m.from.target, s.Target, s.Type)
+				option.ErrConfig, m.from.target, s.Target, s.Type)
 		}
 		if s.Type != is.Type || s.KeyBytes != is.KeyBytes || s.ValueBytes != is.ValueBytes {
 			return fmt.Errorf("%w: maps %s: %s is a %s, %s a %s: only maps of one type and size can be one: give each a name and a target of its own, id:NUMBER",
-				ErrConfig, m.from.target, is.Target, layoutOf(is, ""), s.Target, layoutOf(s, ""))
+				option.ErrConfig, m.from.target, is.Target, describe(is), s.Target, describe(s))
 		}
 		m.shape.EvictsFrom = min(m.shape.EvictsFrom, s.EvictsFrom)
 		if m.shape.MaxEntries += s.MaxEntries; least == 0 || s.MaxEntries < least {
@@ -160,20 +158,20 @@ func (m *copies) fit() error {
 	if len(m.into.maps) == 0 {
 		m.shape.MaxEntries = least
 	} else if m.shape.Type != mapwatch.TypeLRUHash {
-		return fmt.Errorf("%w: into=%s is for maps of type lru_hash, which can lack an entry; %s is a %s: leave into out", ErrConfig, m.into.target, m.from.target, m.shape.Type)
+		return fmt.Errorf("%w: into=%s is for maps of type lru_hash, which can lack an entry; %s is a %s: leave into out", option.ErrConfig, m.into.target, m.from.target, m.shape.Type)
 	}
 	least = 0
 	for _, one := range m.into.maps {
 		s := one.Shape()
 		if s.Type != mapwatch.TypeHash && s.Type != mapwatch.TypeLRUHash || s.KeyBytes != m.shape.KeyBytes || s.ValueBytes > m.shape.ValueBytes {
 			return fmt.Errorf("%w: into=%s: %s is a %s, and the watched map a %s: want a hash or lru_hash with the same keys, and values that are the same or their first bytes",
-				ErrConfig, m.into.target, s.Target, layoutOf(s, ""), layoutOf(m.shape, ""))
+				option.ErrConfig, m.into.target, s.Target, describe(s), describe(m.shape))
 		}
 		if least == 0 || s.MaxEntries < least {
 			least = s.MaxEntries
 		}
 		if slices.ContainsFunc(m.from.maps, func(o mapwatch.Map) bool { return o.Shape().ID == s.ID }) {
-			return fmt.Errorf("%w: into=%s: %s leads to the same map of the kernel: name the one where programs look for what they do not find here", ErrConfig, m.into.target, m.from.target)
+			return fmt.Errorf("%w: into=%s: %s leads to the same map of the kernel: name the one where programs look for what they do not find here", option.ErrConfig, m.into.target, m.from.target)
 		}
 		fmt.Fprintln(id, s.ID)
 	}
@@ -188,13 +186,13 @@ func (m *copies) fit() error {
 
 // Shape implements mapwatch.Map. The ID stands for all maps. MaxEntries is how many entries have
 // room: without Into, each watched map must hold all.
-func (m *copies) Shape() mapwatch.Shape { return m.shape }
+func (m *Copies) Shape() mapwatch.Shape { return m.shape }
 
 // Layouts implements mapwatch.Map.
-func (m *copies) Layouts() (key, value layout.Layout) { return m.shared[0].Layouts() }
+func (m *Copies) Layouts() (key, value layout.Layout) { return m.shared[0].Layouts() }
 
 // Lookup implements mapwatch.Map: it returns the copy that counts.
-func (m *copies) Lookup(key []byte) ([]byte, error) {
+func (m *Copies) Lookup(key []byte) ([]byte, error) {
 	var found []reconcile.Content
 	var absent error
 	for _, one := range m.shared {
@@ -215,7 +213,7 @@ func (m *copies) Lookup(key []byte) ([]byte, error) {
 }
 
 // Scan implements mapwatch.Map. It passes each copy of a key.
-func (m *copies) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
+func (m *Copies) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
 	for _, one := range m.shared {
 		if err := one.Scan(ctx, fn); err != nil {
 			return err
@@ -226,7 +224,7 @@ func (m *copies) Scan(ctx context.Context, fn func(keys, values []byte, n int) e
 
 // Apply implements mapwatch.Map. The other maps come first: a program that no longer finds its
 // own copy finds the new one there.
-func (m *copies) Apply(ops []mapwatch.Op) {
+func (m *Copies) Apply(ops []mapwatch.Op) {
 	for i := range ops {
 		ops[i].Err = nil
 	}
@@ -250,7 +248,7 @@ func (m *copies) Apply(ops []mapwatch.Op) {
 }
 
 // needs reports whether an op must be applied to a watched map.
-func (m *copies) needs(one mapwatch.Map, op *mapwatch.Op) bool {
+func (m *Copies) needs(one mapwatch.Map, op *mapwatch.Op) bool {
 	if op.Delete {
 		return true
 	}
@@ -275,11 +273,11 @@ func applySome(m mapwatch.Map, ops []mapwatch.Op, some []int) {
 	}
 }
 
-func (m *copies) contents(key []byte) ([]reconcile.Content, error) { return plain{m}.contents(key) }
+func (m *Copies) Contents(key []byte) ([]reconcile.Content, error) { return plain{m}.Contents(key) }
 
-// unlisted implements hostMap: with Into, an entry need not be in the watched maps. It returns one that
+// Unlisted implements Map: with Into, an entry need not be in the watched maps. It returns one that
 // programs find in all others.
-func (m *copies) unlisted(key, entry []byte) reconcile.Content {
+func (m *Copies) Unlisted(key, entry []byte) reconcile.Content {
 	if len(entry) == 0 || len(m.into.maps) == 0 {
 		return reconcile.Content{}
 	}
@@ -292,8 +290,8 @@ func (m *copies) unlisted(key, entry []byte) reconcile.Content {
 }
 
 // hasCopy reports whether a map of into holds what the agent writes there for a key and a value in shared form.
-func (m *copies) hasCopy(into mapwatch.Map, key, value []byte) bool {
-	if t := m.fields(); t != nil {
+func (m *Copies) hasCopy(into mapwatch.Map, key, value []byte) bool {
+	if t := m.Fields(); t != nil {
 		var err [2]error
 		host := t.view.Host()
 		key, err[0] = t.schema.Key.Host(nil, key, nil, host)
@@ -306,81 +304,42 @@ func (m *copies) hasCopy(into mapwatch.Map, key, value []byte) bool {
 	return err == nil && bytes.HasPrefix(value, found)
 }
 
-// instruct implements hostMap. reconcile also says which copy counts.
-func (m *copies) instruct(r *reconcile.Map) {
+// Instruct implements Map. reconcile also says which copy counts.
+func (m *Copies) Instruct(r *reconcile.Map) {
 	m.rules = r
-	m.shared[0].instruct(r)
+	m.shared[0].Instruct(r)
 }
 
-func (m *copies) fields() *translated     { return m.shared[0].fields() }
-func (m *copies) watched() []mapwatch.Map { return m.from.maps }
+func (m *Copies) Fields() *Translated     { return m.shared[0].Fields() }
+func (m *Copies) Watched() []mapwatch.Map { return m.from.maps }
 
-func (m *copies) ids() (ids []uint32) {
+func (m *Copies) IDs() (ids []uint32) {
 	for _, one := range slices.Concat(m.from.maps, m.into.maps) {
 		ids = append(ids, one.Shape().ID)
 	}
 	return ids
 }
 
-// sweeper is the feature that deletes what an earlier run has left in the maps of Into, and no entry stands for.
-// It does so once, when the store has all that the cluster knows. Keys that no member knows stay in
-// an LRU map, which evicts them by itself: an agent that lost its state may be the last one.
-type sweeper struct {
-	loop   *loop.Loop
-	log    *slog.Logger
-	filled func(name string) bool
-}
-
-func (s sweeper) subscribe(on *hooks) { on.maintain.add(s.sweep) }
-
-func (s sweeper) sweep(ctx context.Context, b *binding, _ int64) {
-	m, is := b.kernel.(*copies)
-	if !is || m.swept || b.stage != live || !s.filled(b.Name) {
-		return
-	}
-	m.swept = true
-	bound := b.lease(s.loop)
-	s.loop.Go(func() {
-		for i, one := range m.others {
-			evicts := m.into.maps[i].Shape().Type == mapwatch.TypeLRUHash
-			err := scan.Reader{}.Read(ctx, one, func(c scan.Chunk) error {
-				return bound.call(ctx, func() {
-					var left []mapwatch.Op
-					for i := range c.Len {
-						if e, known := b.state.Store.Get(c.Key(i)); (!known || reconcile.Dropped(e)) && !evicts || known && e.Deleted && !reconcile.Dropped(e) {
-							left = append(left, mapwatch.Op{Key: c.Key(i), Delete: true})
-						}
-					}
-					one.Apply(left)
-				})
-			})
-			if err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) && !errors.Is(err, errReplaced) {
-				s.log.Warn("old elements stay in a map", "map", b.Name, "into", m.into.target, "error", err)
-			}
-		}
-	})
-}
-
 // InPlace implements mapwatch.Map. The translated maps of m do it for themselves.
-func (m *copies) InPlace(layout.Layout) error { return mapwatch.ErrUnsupported }
+func (m *Copies) InPlace(layout.Layout) error { return mapwatch.ErrUnsupported }
 
 // Tally implements mapwatch.Map.
-func (m *copies) Tally([]mapwatch.Counter, layout.Layout) (mapwatch.Tally, error) {
+func (m *Copies) Tally([]mapwatch.Counter, layout.Layout) (mapwatch.Tally, error) {
 	return nil, mapwatch.ErrUnsupported
 }
 
 // Window implements mapwatch.Map.
-func (m *copies) Window(mapwatch.Counter, []mapwatch.Counter, layout.Layout) (mapwatch.Window, error) {
+func (m *Copies) Window(mapwatch.Counter, []mapwatch.Counter, layout.Layout) (mapwatch.Window, error) {
 	return nil, mapwatch.ErrUnsupported
 }
 
 // Timers implements mapwatch.Map.
-func (m *copies) Timers(time.Duration, layout.Layout) (mapwatch.Timers, error) {
+func (m *Copies) Timers(time.Duration, layout.Layout) (mapwatch.Timers, error) {
 	return nil, mapwatch.ErrUnsupported
 }
 
 // Current implements mapwatch.Map.
-func (m *copies) Current() error {
+func (m *Copies) Current() error {
 	if err := m.from.current(m.kernel); err != nil || len(m.into.maps) == 0 {
 		return err
 	}
@@ -391,9 +350,9 @@ func (m *copies) Current() error {
 }
 
 // Close implements mapwatch.Map.
-func (m *copies) Close() error { return errors.Join(m.from.close(), m.into.close()) }
+func (m *Copies) Close() error { return errors.Join(m.from.close(), m.into.close()) }
 
-// otherMap is a map that the Node writes, and whose values it never reads. It takes values of the watched map, and
+// otherMap is a map that the agent writes, and whose values it never reads. It takes values of the watched map, and
 // keeps as many of their first bytes as it has room for.
 type otherMap struct {
 	mapwatch.Map
@@ -422,4 +381,42 @@ func (m *otherMap) Apply(ops []mapwatch.Op) {
 		}
 	}
 	m.Map.Apply(ops)
+}
+
+// NeverEvictsInto reports whether a map of Into cannot evict.
+func (m *Copies) NeverEvictsInto() bool {
+	return slices.ContainsFunc(m.into.maps, func(one mapwatch.Map) bool { return !one.Shape().Evicts() })
+}
+
+// Evict frees capacity in those maps of Into that cannot evict: it deletes the agent's copies of dropped entries.
+func (m *Copies) Evict(dropped []crdt.Entry) {
+	for i, one := range m.into.maps {
+		if one.Shape().Evicts() {
+			continue
+		}
+		var deletes []mapwatch.Op
+		for _, e := range dropped {
+			if m.hasCopy(one, e.Key, e.Value) { // else a program has changed the element
+				deletes = append(deletes, mapwatch.Op{Key: e.Key, Delete: true})
+			}
+		}
+		m.others[i].Apply(deletes)
+	}
+}
+
+// Into returns the maps that only the agent writes, in shared form, and whether each one evicts. Their scans
+// pass zeros as values.
+func (m *Copies) Into() iter.Seq2[mapwatch.Map, bool] {
+	return func(yield func(mapwatch.Map, bool) bool) {
+		for i, one := range m.others {
+			if !yield(one, m.into.maps[i].Shape().Type == mapwatch.TypeLRUHash) {
+				return
+			}
+		}
+	}
+}
+
+// describe names the layout of a map, for people.
+func describe(s mapwatch.Shape) string {
+	return fmt.Sprintf("%s, key %d bytes, value %d bytes", s.Type, s.KeyBytes, s.ValueBytes)
 }

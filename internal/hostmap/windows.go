@@ -1,33 +1,26 @@
-package node
+package hostmap
 
 import (
-	"context"
 	"hash/fnv"
 	"slices"
 	"sync"
-	"time"
 
-	"github.com/mapgossip/mapgossip/internal/throttle"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
-	"github.com/mapgossip/mapgossip/node/schema"
 )
 
-// Elements in use get what other hosts count in steps, see reconcile.Window. That is for programs
-// that count in windows of a second or longer.
-const windowStep = pollInterval / reconcile.WindowSteps
+// stepLimit is how many elements Step handles while it holds the mutex, for which the event loop may wait.
+const stepLimit = 512
 
-// After each step, a map rests at least this many times as long as it took.
-const windowRest = 3
-
-// windows is the mapwatch.Tally of a map whose programs begin to count again and again. Two hosts
+// Windows is the mapwatch.Tally of a map whose programs begin to count again and again. Two hosts
 // never have the same sums then, so it gives each element what its own window needs. For each
 // counter it exchanges two numbers, see reconcile.Window.Exchange.
 //
 // It needs no notes in the kernel. What the agent does not know after a restart goes with the window
 // that is running.
-type windows struct {
+type Windows struct {
 	kernel   mapwatch.Window
 	shape    mapwatch.Shape
 	since    schema.Counter
@@ -40,44 +33,44 @@ type windows struct {
 	read     bool                         // the map was read once, so an element without a Window is new
 }
 
-func openWindows(t *translated, since mapwatch.Counter, counters []mapwatch.Counter, value layout.Layout, member string) (*windows, error) {
+func openWindows(t *Translated, since mapwatch.Counter, counters []mapwatch.Counter, value layout.Layout, member string) (*Windows, error) {
 	kernel, err := t.Map.Window(since, counters, value)
 	if err != nil {
 		return nil, err
 	}
 	author := fnv.New64a()
 	author.Write([]byte(member))
-	return &windows{kernel: kernel, shape: t.Map.Shape(), since: schema.Counter(since), counters: t.counters, author: author.Sum64(),
+	return &Windows{kernel: kernel, shape: t.Map.Shape(), since: schema.Counter(since), counters: t.counters, author: author.Sum64(),
 		elements: make(map[string]*reconcile.Window), inUse: make(map[string]struct{})}, nil
 }
 
-// windows returns the Tally of a map whose programs begin to count again and again; nil: they do not.
-func (m *translated) windows() *windows {
-	w, _ := m.tally.(*windows)
+// Windows returns the Tally of a map whose programs begin to count again and again; nil: they do not.
+func (m *Translated) Windows() *Windows {
+	w, _ := m.tally.(*Windows)
 	return w
 }
 
 // Author implements mapwatch.Tally.
-func (w *windows) Author() uint64 { return w.author }
+func (w *Windows) Author() uint64 { return w.author }
 
 // Close implements mapwatch.Tally.
-func (w *windows) Close() error { return w.kernel.Close() }
+func (w *Windows) Close() error { return w.kernel.Close() }
 
 // Forget implements mapwatch.Tally.
-func (w *windows) Forget(key []byte) error {
+func (w *Windows) Forget(key []byte) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.forgetLocked(string(key))
 	return nil
 }
 
-func (w *windows) forgetLocked(key string) {
+func (w *Windows) forgetLocked(key string) {
 	delete(w.elements, key)
 	delete(w.inUse, key)
 }
 
 // Exchange implements mapwatch.Tally.
-func (w *windows) Exchange(ops []mapwatch.TallyOp) {
+func (w *Windows) Exchange(ops []mapwatch.TallyOp) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var idle []string
@@ -101,7 +94,7 @@ func (w *windows) Exchange(ops []mapwatch.TallyOp) {
 }
 
 // stepLocked does a step of some elements. It returns the errors, by key.
-func (w *windows) stepLocked(keys []string) (failed map[string]error) {
+func (w *Windows) stepLocked(keys []string) (failed map[string]error) {
 	cpus, n := max(w.shape.CPUs, 1), len(w.counters)
 	ops := make([]mapwatch.WindowOp, 0, cpus*len(keys))
 	numbers := make([]uint64, 2*n*cap(ops))
@@ -131,8 +124,8 @@ func (w *windows) stepLocked(keys []string) (failed map[string]error) {
 	return failed
 }
 
-// step does a step of all elements in use, and returns their keys.
-func (w *windows) step() []string {
+// Step does a step of all elements in use, and returns their keys.
+func (w *Windows) Step() []string {
 	w.mu.Lock()
 	var keys []string
 	for key := range w.inUse {
@@ -143,7 +136,7 @@ func (w *windows) step() []string {
 		}
 	}
 	w.mu.Unlock()
-	for some := range slices.Chunk(keys, exchangeLimit/8) { // the owner may wait for one of them
+	for some := range slices.Chunk(keys, stepLimit) {
 		w.mu.Lock()
 		some = slices.DeleteFunc(slices.Clone(some), func(key string) bool { return w.elements[key] == nil })
 		w.stepLocked(some)
@@ -152,9 +145,9 @@ func (w *windows) step() []string {
 	return keys
 }
 
-// has reports whether programs have not counted in an element, in host form, since its last step. Of
-// elements in use, watchWindows will know; in a hurry, they have.
-func (w *windows) has(key, element []byte, hurry bool) bool {
+// Has reports whether programs have not counted in an element, in host form, since its last step. Of
+// elements in use, Step will tell; in a hurry, they have.
+func (w *Windows) Has(key, element []byte, hurry bool) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if _, is := w.inUse[string(key)]; is {
@@ -174,34 +167,9 @@ func (w *windows) has(key, element []byte, hurry bool) bool {
 	return true
 }
 
-// wasRead notes that all elements have been read.
-func (w *windows) wasRead() {
+// WasRead notes that all elements have been read.
+func (w *Windows) WasRead() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.read = true
-}
-
-// watchWindows does the steps of a map, and tells the other hosts once a pollInterval what programs
-// of this one have counted.
-func (x *countsFeature) watchWindows(ctx context.Context, m lease, w *windows) {
-	rest := throttle.Throttle{Factor: windowRest, MaxWork: pollInterval}
-	told := x.now()
-	for {
-		began := x.now()
-		keys := w.step()
-		if began-told >= int64(pollInterval-windowStep/2) && len(keys) > 0 {
-			told = began
-			if m.call(ctx, func() {
-				for _, key := range keys {
-					m.b.counts.sums.Read(m.kernel.fields().sharedKey([]byte(key)))
-				}
-			}) != nil {
-				return
-			}
-		}
-		took := time.Duration(x.now() - began)
-		if throttle.Sleep(ctx, max(windowStep-took, rest.Cost(took))) != nil {
-			return
-		}
-	}
 }

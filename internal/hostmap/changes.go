@@ -1,0 +1,80 @@
+package hostmap
+
+import (
+	"hash/maphash"
+
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// Changes finds the elements that programs have changed in place, from one read of a kernel map to the next.
+// Times and local fields do not count.
+type Changes struct {
+	of     *Translated
+	last   contents
+	shared sharedChunk
+}
+
+// NewChanges returns the Changes of one of the watched maps. In its first read, every element has changed.
+func (m *Translated) NewChanges(watched mapwatch.Shape) *Changes {
+	return &Changes{of: m, last: contents{seed: maphash.MakeSeed(), part: &m.schema.Value, shape: watched}}
+}
+
+// Begin starts the next read.
+func (c *Changes) Begin() { c.last.begin() }
+
+// In returns the changed elements of the next chunk, in shared form. They are valid until the next call.
+func (c *Changes) In(chunk scan.Chunk) (keys, values []byte, n int) {
+	c.shared.translate(c.of, chunk, c.last.changed)
+	return c.shared.keys, c.shared.values, c.shared.count
+}
+
+// contents remembers what each element held when the map was last read, in 32 bytes an
+// element. If two hashes are equal by chance, the next scan finds the change.
+//
+// A map is read in the same order each time, but for the few elements of a bucket. So the
+// memory is read in order, too, which is several times as fast as a Go map.
+type contents struct {
+	seed        maphash.Seed
+	part        *schema.Part
+	shape       mapwatch.Shape
+	before, now []content // the last time, and this time
+	next        int       // where in before the next element should be
+	state       []byte    // memory for changed
+}
+
+// content has hashes of a key and its value.
+type content struct{ key, value uint64 }
+
+// contentsNear is how far from its place an element is searched for. One that is not found
+// is compared with the store. That happens to many once many others were deleted.
+const contentsNear = 32
+
+// begin starts to read the map again.
+func (c *contents) begin() {
+	c.before, c.now, c.next = c.now, c.before[:0], 0
+}
+
+// changed reports whether the next element, in host form, holds something else than the last
+// time.
+func (c *contents) changed(key, value []byte) bool {
+	c.state = c.state[:0]
+	for cpu := range max(c.shape.CPUs, 1) {
+		c.state = c.part.State(c.state, c.shape.Slot(value, cpu))
+	}
+	now := content{maphash.Bytes(c.seed, key), maphash.Bytes(c.seed, c.state)}
+	c.now = append(c.now, now)
+	for i := c.next; i < min(c.next+contentsNear, len(c.before)); i++ {
+		if c.before[i].key == now.key {
+			c.next = i + 1
+			return c.before[i].value != now.value
+		}
+	}
+	for i := c.next - 1; i >= max(0, c.next-contentsNear); i-- {
+		if c.before[i].key == now.key {
+			return c.before[i].value != now.value
+		}
+	}
+	return true
+}

@@ -1,0 +1,112 @@
+package hostmap
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+// checkCounters returns an error if a map cannot have so many count fields.
+func checkCounters(c option.MapConfig, counters int, shape mapwatch.Shape) error {
+	switch {
+	case counters == 0 && c.PerCPU == option.PerCPUSum:
+		return fmt.Errorf("%w: percpu=%s adds up the counters of all CPUs and hosts: say which these are, by fields of the kind count", option.ErrConfig, option.PerCPUSum)
+	case counters == 0:
+	case shape.IsPerCPU() && c.PerCPU != option.PerCPUSum:
+		return fmt.Errorf("%w: with percpu=%s, each CPU's counters stay its own: make them local, or write percpu=%s", option.ErrConfig, c.PerCPU, option.PerCPUSum)
+	case option.HasCopies(c):
+		return fmt.Errorf("%w: count fields are for a single map, and %s stands for several or has into: make them local", option.ErrConfig, c.Target)
+	case counters > mapwatch.CountersLimit:
+		return fmt.Errorf("%w: the values have %d count fields, and at most %d are possible", option.ErrConfig, counters, mapwatch.CountersLimit)
+	}
+	return nil
+}
+
+// openTally returns what exchanges the counters of a map.
+func (o *Opener) openTally(t *Translated, value layout.Layout) (mapwatch.Tally, error) {
+	if t.noInPlace != nil { // then the agent would write the counters back
+		return nil, fmt.Errorf("count fields: %w", t.noInPlace)
+	}
+	places := make([]mapwatch.Counter, len(t.counters))
+	for i, c := range t.counters {
+		places[i] = mapwatch.Counter(c)
+	}
+	if since := t.schema.Value.Since(); since.Bytes > 0 {
+		return openWindows(t, mapwatch.Counter(since), places, value, o.Member)
+	}
+	return t.Map.Tally(places, value)
+}
+
+// Numbers returns how many numbers members exchange for an element.
+func (m *Translated) Numbers() int {
+	if m == nil {
+		return 0
+	}
+	if m.Windows() != nil {
+		return 2 * len(m.counters)
+	}
+	return len(m.counters)
+}
+
+// HasSum reports whether the counters of an element, in host form, have this sum; nil: 0.
+func (m *Translated) HasSum(element []byte, sum []uint64) bool {
+	shape := m.Map.Shape()
+	for i, c := range m.counters {
+		left := uint64(0)
+		if sum != nil {
+			left = sum[i]
+		}
+		for cpu := range max(shape.CPUs, 1) {
+			left -= c.Load(shape.Slot(element, cpu))
+		}
+		if left != 0 && (c.Bytes == 8 || uint32(left) != 0) {
+			return false
+		}
+	}
+	return true
+}
+
+// Exchange is mapwatch.Tally.Exchange for keys in shared form.
+func (m *Translated) Exchange(ops []mapwatch.TallyOp) {
+	own, of := make([]mapwatch.TallyOp, 0, len(ops)), make([]int, 0, len(ops))
+	for i, op := range ops {
+		key, err := m.HostKey(op.Key)
+		if err != nil { // then there is no such element
+			ops[i].Err = errors.Join(mapwatch.ErrNotFound, err)
+			continue
+		}
+		op.Key = key
+		own, of = append(own, op), append(of, i)
+	}
+	m.tally.Exchange(own)
+	for i, at := range of {
+		ops[at].Err = own[i].Err
+	}
+}
+
+// Forget is mapwatch.Tally.Forget for a key in shared form.
+func (m *Translated) Forget(key []byte) {
+	if key, err := m.HostKey(key); err == nil {
+		_ = m.tally.Forget(key) // the note goes when the kernel map does
+	}
+}
+
+// Author identifies what this host counts, see mapwatch.Tally.Author. The map must have count fields.
+func (m *Translated) Author() uint64 { return m.tally.Author() }
+
+// StoreSum puts the sums of all hosts into the count fields of a value in shared form; nil: zeros.
+func (m *Translated) StoreSum(value []byte, sum []uint64) {
+	if m.Windows() != nil { // each host has a window of its own
+		sum = nil
+	}
+	for i, counter := range m.counters {
+		if sum == nil {
+			counter.Store(value, 0)
+		} else {
+			counter.Store(value, sum[i])
+		}
+	}
+}

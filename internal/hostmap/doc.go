@@ -1,0 +1,14 @@
+// Package hostmap presents the kernel maps behind one configured map as a single Map in shared form.
+//
+// The shared form is what the store, the disk and the other members have; the host form is what
+// programs see (package schema). There are three kinds of Map, and Opener.Open chooses:
+//
+//   - A plain map has bytes that mean the same on all hosts.
+//   - Translated has fields, or a value for each CPU. It also holds what its fields need in the
+//     kernel: counters, windows, timers and reference counts.
+//   - Copies makes several kernel maps one: those in an outer map, and those of the option Into.
+//
+// A Map promises what mapwatch.Map does, and its writes keep local fields. Scans may run on any
+// goroutine; everything that writes belongs to the caller's event loop. The package starts no
+// goroutine and does not decide which version wins. Start reading at Map and Opener.Open.
+package hostmap

@@ -1,0 +1,141 @@
+package hostmap
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/ports"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// Map is what a configured map is on this host. It reads and writes the shared form.
+type Map interface {
+	mapwatch.Map // in shared form
+
+	// Contents returns what the kernel holds for a key: one content, or that of each CPU if these
+	// differ. Errors are those of Lookup, but for ErrNotFound.
+	Contents(key []byte) ([]reconcile.Content, error)
+	// Unlisted returns what programs find for a key that is absent by Contents. entry is the value
+	// that the store has for it; empty: none.
+	Unlisted(key, entry []byte) reconcile.Content
+	// Instruct says to reconcile what of a value counts on this host.
+	Instruct(*reconcile.Map)
+	// Fields returns how keys and values are translated; nil: they are the same on all hosts.
+	Fields() *Translated
+	// Watched returns the kernel maps that programs write, in host form. All have the same fields.
+	Watched() []mapwatch.Map
+	// IDs returns the kernel's numbers of all kernel maps, also of those that only the agent writes.
+	IDs() []uint32
+}
+
+// Opener opens Maps.
+type Opener struct {
+	Kernel mapwatch.Kernel
+	View   *host.View
+	Member string // the node ID
+}
+
+// Open opens what c describes.
+func (o *Opener) Open(c option.Parsed) (Map, error) {
+	if option.HasCopies(c.MapConfig) {
+		return o.openCopies(c)
+	}
+	m, err := o.openOne(c.Target)
+	if err != nil {
+		return nil, err
+	}
+	return o.translate(c, m)
+}
+
+// OpenUntranslated is Open without the fields of c, for a pattern: which of its options a map takes
+// depends on its type.
+func (o *Opener) OpenUntranslated(c option.Parsed) (Map, error) {
+	if option.HasCopies(c.MapConfig) {
+		return o.openCopies(c)
+	}
+	m, err := o.openOne(c.Target)
+	if err != nil {
+		return nil, err
+	}
+	return plain{m}, nil
+}
+
+// openOne opens one kernel map. The error for an outer map says how to replicate what is in it.
+func (o *Opener) openOne(target string) (mapwatch.Map, error) {
+	m, err := o.Kernel.Open(target)
+	if errors.Is(err, mapwatch.ErrType) {
+		if _, not := o.Kernel.Inner(target + "/*"); not == nil {
+			err = fmt.Errorf("%w; to replicate the maps in it as one, write %s/*", err, target)
+		}
+	}
+	return m, err
+}
+
+// Successor opens the kernel map that replaced old, which c describes; nil if none did. The error says why the
+// target does not lead to old.
+func (o *Opener) Successor(c option.Parsed, old Map) (Map, error) {
+	gone := old.Current()
+	if !errors.Is(gone, mapwatch.ErrGone) {
+		return nil, gone
+	}
+	if option.HasCopies(c.MapConfig) {
+		m, err := o.openCopies(c)
+		if err != nil {
+			gone = fmt.Errorf("%w; %w", gone, err)
+		}
+		return m, gone
+	}
+	found, err := o.Kernel.Reopen(old.Watched()[0])
+	if err != nil {
+		return nil, gone
+	}
+	m, err := o.translate(c, found)
+	if err != nil {
+		return nil, fmt.Errorf("%w; %w", gone, err)
+	}
+	// Of two maps of one name, each looks like the successor of the other. The newer one has
+	// the higher ID.
+	if target, _ := mapwatch.ParseTarget(c.Target); target.Name != "" && m.Shape().ID < old.Shape().ID {
+		return nil, m.Close()
+	}
+	return m, gone
+}
+
+// plain is a kernel map whose bytes mean the same on all hosts.
+type plain struct{ mapwatch.Map }
+
+func (m plain) Contents(key []byte) ([]reconcile.Content, error) {
+	value, err := m.Lookup(key)
+	if err != nil && !errors.Is(err, mapwatch.ErrNotFound) {
+		return nil, err
+	}
+	return []reconcile.Content{{Present: err == nil, Value: value}}, nil
+}
+
+func (plain) Unlisted(_, _ []byte) reconcile.Content { return reconcile.Content{} }
+func (plain) Instruct(r *reconcile.Map)              { r.Values.SetNormal(nil, nil, nil) }
+func (plain) Fields() *Translated                    { return nil }
+func (m plain) Watched() []mapwatch.Map              { return []mapwatch.Map{ports.Unwrap(m.Map)} }
+func (m plain) IDs() []uint32                        { return []uint32{m.Shape().ID} }
+
+// Allocators returns the port allocators that follow the writes to m, or nil. m may be nil.
+func Allocators(m Map) (a *ports.Allocators) {
+	switch m := m.(type) {
+	case plain:
+		a, _ = m.Map.(*ports.Allocators)
+	case *Translated:
+		a, _ = m.Map.(*ports.Allocators)
+	}
+	return a
+}
+
+// withAllocators wraps m with the port allocators of c, if it has any. After an error, m is closed.
+func withAllocators(kernel mapwatch.Kernel, c option.Parsed, m mapwatch.Map) (mapwatch.Map, error) {
+	if len(c.Allocators) == 0 {
+		return m, nil
+	}
+	return ports.Open(kernel, m, ports.Config{Allocators: c.Allocators, Types: c.Types, Timers: managesTimers(c.MapConfig), Takeover: c.Apply == option.ApplyTakeover})
+}
