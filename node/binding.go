@@ -56,7 +56,7 @@ const (
 )
 
 // binding is one configured map with the kernel map that its target leads to. Only the
-// owner uses it.
+// event loop uses it.
 type binding struct {
 	option.Parsed
 	state        *reconcile.Map // the store, and what the kernel map needs

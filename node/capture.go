@@ -363,7 +363,7 @@ func (cp *capturer) finishRewatch(ctx context.Context, w mapwatch.Watch, maps, b
 	cp.reopened(ctx) // before the records of maps that have been replaced arrive
 }
 
-// release closes a kernel map that cannot be captured. The owner opens the target again at
+// release closes a kernel map that cannot be captured. The binder opens the target again at
 // until (boot) or later.
 func (b *binding) release(why error, until int64) {
 	b.gone = errors.Join(why, b.kernel.Close())
@@ -420,8 +420,8 @@ func addCounts(a, b mapwatch.Counts) mapwatch.Counts {
 		Dropped: a.Dropped + b.Dropped, Missed: a.Missed + b.Missed, Caught: a.Caught + b.Caught}
 }
 
-// queued appends the batches that wait for the owner, until all have about recordLimit changes. Only the owner
-// goroutine may call it: during a turn of another one, own can hold an earlier batch.
+// queued appends the batches that wait for the event loop, until all have about recordLimit changes. Only the goroutine
+// of replicator.run may call it: during an iteration on another one, run can hold an earlier batch.
 func (cp *capturer) queued(batches ...mapwatch.Batch) []mapwatch.Batch {
 	changes := 0
 	for _, batch := range batches {
@@ -434,7 +434,7 @@ func (cp *capturer) queued(batches ...mapwatch.Batch) []mapwatch.Batch {
 	return batches
 }
 
-// record passes one batch to the maps. first is when the first change of this turn was made (boot).
+// record passes one batch to the maps. first is when the first change of this iteration was made (boot).
 func (cp *capturer) record(batch *mapwatch.Batch, first, now int64) {
 	for i := range batch.Changes {
 		c := &batch.Changes[i]

@@ -13,14 +13,14 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// diffKeys is how many keys the owner compares in one turn.
+// diffKeys is how many keys the event loop compares in one iteration.
 const diffKeys = 1024
 
 // Diff calls fn with each key of which this member and another one have different entries, or
 // whose entry one of the two kernel maps lacks.
 // If one member has forgotten a tombstone (MapStatus.Floor) that the other still has, that
 // is no difference. Diff merges nothing. fn may keep the Difference and may block: the
-// owner does not wait for it, and memory does not grow with the map. Entry.Kernel is nil;
+// event loop does not wait for it, and memory does not grow with the map. Entry.Kernel is nil;
 // see Copies.
 //
 // This is no snapshot of one moment: a recent write may differ because it is still in
@@ -70,7 +70,7 @@ type diff struct {
 	p       printer
 	whole   bool     // a kernel map lacks entries: look at all
 	floor   int64    // of the other member
-	found   []differ // in this turn of the owner
+	found   []differ // in this iteration
 }
 
 // differ is one difference. here or there is nil if that member has no entry.
@@ -95,7 +95,7 @@ func (d *diff) bucket(ctx context.Context, x *gossip.Comparison, member string, 
 		}
 		d.floor, from, more = chunk.Floor, chunk.Next, chunk.More
 		for at := 0; at < len(chunk.Entries); at += diffKeys {
-			if err := d.turn(ctx, func(b *binding) { d.theirs(b, &chunk, at, left) }); err != nil {
+			if err := d.step(ctx, func(b *binding) { d.theirs(b, &chunk, at, left) }); err != nil {
 				return err
 			}
 		}
@@ -106,15 +106,15 @@ func (d *diff) bucket(ctx context.Context, x *gossip.Comparison, member string, 
 	}
 	slices.Sort(slots)
 	for len(slots) > 0 {
-		if err := d.turn(ctx, func(b *binding) { slots = slots[d.ours(b, slots, bucket):] }); err != nil {
+		if err := d.step(ctx, func(b *binding) { slots = slots[d.ours(b, slots, bucket):] }); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// turn runs compare on the owner, and then calls fn with what it found.
-func (d *diff) turn(ctx context.Context, compare func(*binding)) error {
+// step runs compare on the event loop, and then calls fn with what it found.
+func (d *diff) step(ctx context.Context, compare func(*binding)) error {
 	d.found = d.found[:0]
 	var kernel hostmap.Map
 	if err := d.n.maps.withMap(ctx, d.mapName, func(b *binding) error {
@@ -159,7 +159,7 @@ func (d *diff) theirs(b *binding, chunk *gossip.BucketChunk, at int, left map[cr
 }
 
 // ours takes slots whose keys the other member does not have. It returns how many it took
-// in this turn.
+// in this iteration.
 func (d *diff) ours(b *binding, slots []crdt.Slot, bucket int) int {
 	bytes := 0
 	for i, slot := range slots {

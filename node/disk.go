@@ -27,7 +27,7 @@ const (
 	metaInterval     = 5 * time.Second  // between two writes of stateMeta
 	snapshotInterval = time.Minute      // between two attempts at a snapshot
 	repairInterval   = 10 * time.Second // between two attempts at a snapshot while the state is not kept
-	snapshotSlots    = 4096             // slots written in one turn of the owner
+	snapshotSlots    = 4096             // slots written in one iteration
 )
 
 // stateDir writes what must survive a restart, and restores it. Only the event loop changes its fields.
@@ -146,7 +146,7 @@ func (d *stateDir) snapshot(ctx context.Context, now time.Time) {
 	})
 }
 
-// writeAll writes a snapshot, some entries in each turn of the owner. It does not run on the owner.
+// writeAll writes a snapshot, some entries in each iteration. It does not run on the event loop.
 func (d *stateDir) writeAll(ctx context.Context) error {
 	var s *state.Snapshot
 	var err error
@@ -204,7 +204,7 @@ func (d *stateDir) broken() string {
 // inUse reports whether there is a state directory.
 func (d *stateDir) inUse() bool { return d.dir != nil }
 
-// close closes the directory. The owner has ended.
+// close closes the directory. The event loop has ended.
 func (d *stateDir) close() error {
 	if d.dir == nil {
 		return nil

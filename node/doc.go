@@ -9,7 +9,7 @@
 // you read your write on another member at once, nor transactions, nor an order between
 // keys. Of two concurrent values of a key, one wins.
 //
-// To change the Node, start reading at own and carryOut in turn.go. To embed one, read
+// To change the Node, start reading at run and carryOut in replicator.go. To embed one, read
 // docs/embedding.md.
 //
 // # Words
@@ -25,30 +25,39 @@
 //
 // # Types
 //
-// A Node consists of four types. Each embeds the next one, and calls nothing of those above it:
+// Node answers what programs and people ask: status, entries, differences, changes, metrics. Its parts do
+// the work, and assemble.go connects them. Each part has its own state, and reaches the others through
+// small interfaces or functions. All of them read the table of maps and the clocks.
 //
-//   - Node answers what programs and people ask: status, entries, differences, changes, metrics.
-//   - owner replicates: it merges, writes to kernel maps, and binds new ones.
-//   - observer finds out what programs do to kernel maps, by capture, scans and lookups.
-//   - inventory has the maps with their stores, the state directory and the clocks.
+//   - replicator is what the event loop (package loop) runs: it merges, and writes to kernel maps.
+//   - binder opens kernel maps and follows their targets. matcher expands patterns for it.
+//   - capturer receives the records of what programs change.
+//   - scanner reads whole kernel maps, for the store and for features.
+//   - progress tracks what all members have, and collects tombstones.
+//   - stateDir saves and restores.
+//   - hostDrift corrects fields when interfaces or clocks of this host move.
+//   - health says what is wrong with a map.
 //
-// A binding is one map with its kernel map. Whether that has fields, copies or a value for each CPU,
-// only hostmap.Map knows.
+// A binding is one map: its options, its reconcile.Map and its kernel map. Whether the kernel map has fields,
+// copies or a value for each CPU, only package hostmap knows.
 //
-// # One turn of the owner
+// Everything else is a feature: counts, keeps, timers, ports, followers and more. A feature subscribes to
+// the hooks in feature.go, and features.go lists all features. The replicator names none of them.
 //
-// The owner does every merge and every apply, one turn at a time. Its goroutine waits for
-// events, and other goroutines ask it through loop.call. Between two turns, a goroutine that
-// brings a change makes the turn itself (owner.tryTurn). In each turn:
+// # One iteration of the event loop
 //
-//  1. Something arrives: records, entries of another member, a part of a scan, or a tick.
+// The event loop makes every merge and every apply, one iteration at a time. Its goroutine waits for
+// events, and other goroutines reach it through loop.Loop.Call. While its lock is free, a goroutine that
+// brings a change runs the iteration itself (loop.Loop.TryIterate). In each iteration:
+//
+//  1. Something arrives: records, entries of another member, a chunk of a scan, or a tick.
 //  2. The reconcile.Map of that map takes it.
-//  3. owner.carryOut does what reconcile.Map.Ready returns. It writes entries to disk, then
-//     sends them to the members, then writes to the kernel, then informs followers.
+//  3. replicator.carryOut does what reconcile.Map.Ready returns. It writes entries to disk, then
+//     sends them to the members, then writes to the kernel. Hooks run between these steps and after them.
 //
 // # Stages of a map
 //
-// The table at type stage in binding.go has them. The owner checks each second where the
+// The table at type stage in binding.go has them. The binder checks each second where the
 // configured targets lead, because loaders pin a new map at each start. A new kernel map is
 // filled from the store. Where the cluster knows a key, its entry wins over what the loader
 // wrote; other keys are new.
@@ -96,19 +105,19 @@
 // # Fields
 //
 // With MapOptions.Fields, the store, the disk and the other members have keys and values in a
-// form that all hosts share, see package schema. Only hostmap.Map knows of it: it wraps the kernel
+// form that all hosts share, see package schema. Only package hostmap knows of it: it wraps the kernel
 // map.
 //
-// A per-CPU map has one value a key there, too, see MapOptions.PerCPU and percpu.go.
+// A per-CPU map has one value a key there, too, see MapOptions.PerCPU.
 //
 // Counters (the kind count) have a second store, because all hosts add to them at the same time:
 // what each host has added, see reconcile.Counts and counts.go. Programs that count in windows (count
-// since) set them to zero again and again: see reconcile.Window and windows.go.
+// since) set them to zero again and again: see reconcile.Window and hostmap.Windows.
 //
 // # Several kernel maps
 //
 // A target such as OUTER/* and MapOptions.Into make several kernel maps one for the Node, see
-// copies.go. A key can have a copy in each.
+// hostmap.Copies. A key can have a copy in each.
 //
 // # Restarts
 //

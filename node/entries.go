@@ -8,14 +8,14 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// One turn of the owner copies entries until it reaches either limit, which takes some
+// One iteration copies entries until it reaches either limit, which takes some
 // hundred microseconds. A larger entry is copied alone.
 const (
 	chunkSlots = 4096    // slots of the store, used or not
 	chunkBytes = 1 << 20 // of keys and values
 )
 
-// chunk is what one turn copied. The next turn uses its memory again.
+// chunk is what one iteration copied. The next iteration uses its memory again.
 type chunk struct {
 	entries []reconcile.Copy
 	memory  []byte // of their keys and values
@@ -23,7 +23,7 @@ type chunk struct {
 
 // Entries calls fn with all entries of a map, some at a time: at most chunkSlots entries,
 // and at most chunkBytes of keys and values unless a single entry has more. tombstones
-// includes those. fn may keep the slice and may block: the owner does not wait for it, and
+// includes those. fn may keep the slice and may block: the event loop does not wait for it, and
 // memory does not grow with the map. Entry.Kernel is nil.
 //
 // This is no snapshot of one moment. An entry that exists all the time is passed once, as
@@ -101,7 +101,7 @@ func (n *Node) Read(ctx context.Context, mapName string, fn func(*crdt.Store)) e
 	})
 }
 
-// copyChunk copies entries from slot next on, until end or a limit of one turn. It returns
+// copyChunk copies entries from slot next on, until end or a limit of one iteration. It returns
 // the slot at which to continue.
 func (b *binding) copyChunk(c *chunk, next, end crdt.Slot, tombstones bool) crdt.Slot {
 	if c.memory == nil {

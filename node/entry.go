@@ -104,7 +104,7 @@ func (n *Node) Layouts(ctx context.Context, mapName string) (key, value layout.L
 }
 
 // printer turns entries of one map into their exported form. That takes longer than to copy
-// them, so it does not run on the owner. It is not safe for concurrent use.
+// them, so it does not run on the event loop. It is not safe for concurrent use.
 type printer struct {
 	mapName    string
 	kernel     hostmap.Map // the map that key and value are of; nil: none

@@ -202,7 +202,7 @@ const (
 	followBytes = 4 << 20 // of their keys and values
 )
 
-// notice is a change that won, on its way from the owner to the followers. They share its
+// notice is a change that won, on its way from the event loop to the followers. They share its
 // memory.
 type notice struct {
 	reconcile.Copy
@@ -214,7 +214,7 @@ type notice struct {
 
 func (x *notice) bytes() int { return len(x.Key) + len(x.Value) }
 
-// follower is the queue of one call of Follow. The owner adds changes without waiting. If
+// follower is the queue of one call of Follow. The event loop adds changes without waiting. If
 // the queue is full, the oldest ones are dropped.
 type follower struct {
 	wake chan struct{} // holds a token while something may be in the queue

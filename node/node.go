@@ -34,9 +34,9 @@ const (
 	tick         = time.Second           // between two rounds of housekeeping
 	settleTick   = 2 * time.Millisecond  // between two rounds of lookups while keys are unsettled
 	applyLimit   = 1024                  // writes given to the kernel at a time
-	recordLimit  = 1024                  // records, from which on a turn of the owner takes no further batch
-	mergeLimit   = 512                   // remote entries merged in one turn of the owner; more leave the CPU's cache before they are written
-	lookupLimit  = 1024                  // keys of a map looked up in one turn of the owner
+	recordLimit  = 1024                  // records, from which on an iteration takes no further batch
+	mergeLimit   = 512                   // remote entries merged in one iteration; more leave the CPU's cache before they are written
+	lookupLimit  = 1024                  // keys of a map looked up in one iteration
 	retryLeast   = 256                   // refused writes of a map tried again in each tick, even if it seems to have no room
 	minRetention = 30 * time.Second      // a quiet key is remembered at least this long, see reconcile.Map.Forget
 	leaveTimeout = 7 * time.Second       // to send the last changes and leave; closing must fit into the limit of loop.Loop.Guard, too, and takes a second for the hooks alone
@@ -175,7 +175,7 @@ func (n *Node) gossipConfig(random *rand.Rand) gossip.Config {
 // leaves the cluster and returns nil, within 10 s. It returns an error if it cannot go on:
 // gossip.ErrDuplicateNode. A second Run, or one after Close, returns ErrStopped.
 //
-// Run returns ErrStuck if the owner made no progress for 30 to 40 s, or if the Node has not
+// Run returns ErrStuck if the event loop made no progress for 30 to 40 s, or if the Node has not
 // stopped 9 s after the end of ctx. The goroutines that hang are still there then. Log
 // their stacks and end the process. With a state directory, no entry is lost.
 func (n *Node) Run(ctx context.Context) error {

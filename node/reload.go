@@ -83,7 +83,7 @@ func (c Config) needsRestart(o Config) (names []string) {
 	return names
 }
 
-// reload is Reload for a valid configuration, on the owner. maps are those of c in force. All that can fail comes first.
+// reload is Reload for a valid configuration, on the event loop. maps are those of c in force. All that can fail comes first.
 func (bd *binder) reload(ctx context.Context, c Config, maps option.Set) error {
 	taken, err := bd.checkTargets(maps)
 	if err := errors.Join(err, bd.checkLinks(maps)); err != nil {

@@ -10,13 +10,13 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// replica is the owner as package gossip sees it (gossip.Replica). The cluster's goroutines
-// call its methods, which run on the owner and block until it is done. Only Store is for the owner
+// replica is the replicator as package gossip sees it (gossip.Replica). The cluster's goroutines
+// call its methods, which run on the event loop and block until it is done. Only Store is for the event loop
 // itself.
 type replica struct{ rp *replicator }
 
-// on runs f with the map of that name on the owner: on this goroutine, if the owner is between two turns.
-// If the owner is busy, it calls first, which may be nil, and then f in the same turn.
+// on runs f with the map of that name on the event loop: on this goroutine, if the event loop is between two iterations.
+// If the event loop is busy, it calls first, which may be nil, and then f in the same iteration.
 func (r replica) on(ctx context.Context, name string, first func(), f func(*binding)) error {
 	known := false
 	event := func() {
@@ -42,7 +42,7 @@ func (r replica) on(ctx context.Context, name string, first func(), f func(*bind
 }
 
 // Merge merges entries of another member. It returns when those that won are on disk,
-// spread and applied; this slows down a member that sends too fast. It gives the owner back
+// spread and applied; this slows down a member that sends too fast. It releases the event loop
 // after each mergeLimit entries. Merge keeps no memory of entries. It returns tombstones
 // for entries that had been deleted.
 func (r replica) Merge(ctx context.Context, name string, from gossip.Sender, entries []crdt.Entry) (deleted []crdt.Entry, err error) {
@@ -60,10 +60,10 @@ func (r replica) Merge(ctx context.Context, name string, from gossip.Sender, ent
 // without pins, a kill loses the record. Records that are still in the ring do not hold a merge back.
 func (rp *replicator) catchUp() { rp.takeBatches(applyLimit, rp.capture.queued()...) }
 
-// Idle reports whether the owner is between two turns.
+// Idle reports whether the event loop is between two iterations.
 func (r replica) Idle() bool { return r.rp.loop.Idle() }
 
-// merge is one turn of Merge.
+// merge is one iteration of Merge.
 func (rp *replicator) merge(b *binding, from gossip.Sender, entries []crdt.Entry) (deleted []crdt.Entry) {
 	rp.clock.read()
 	now := rp.clock.now()
@@ -111,7 +111,7 @@ func (r replica) Read(ctx context.Context, name string, fn func(*crdt.Store)) er
 	return r.on(ctx, name, nil, func(b *binding) { fn(b.state.Store) })
 }
 
-// Store returns the store of a map that the owner spreads changes of. Other goroutines use Read.
+// Store returns the store of a map that the event loop spreads changes of. Other goroutines use Read.
 func (r replica) Store(name string) *crdt.Store { return r.rp.maps.byName[name].state.Store }
 
 // Inspect is Read with a function that reports why the kernel map lacks an entry.

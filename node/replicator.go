@@ -303,6 +303,9 @@ func (rp *replicator) housekeep(ctx context.Context) {
 	}
 	rp.drift.fillMoved(ctx)
 	rp.binder.bindDue(ctx)
+	for b := range rp.maps.stores() {
+		b.futures.Forget(now-rp.clock.futureWindow(), rp.clock.wall(now)+int64(rp.clock.maxSkew))
+	}
 	for _, b := range rp.maps.all {
 		for _, f := range rp.on.maintain {
 			f(ctx, b, now)
@@ -312,15 +315,11 @@ func (rp *replicator) housekeep(ctx context.Context) {
 			b.forgotAt = now
 			b.state.Forget(now-int64(retention), now)
 		}
-		b.futures.Forget(now-rp.clock.futureWindow(), rp.clock.wall(now)+int64(rp.clock.maxSkew))
 		if b.stage != leaving { // drop has logged why
 			b.logProblem(rp.log, rp.health.problem(b))
 		}
 		if filled, _ := rp.cluster.Filled(b.Name); filled && b.stage == live {
 			b.state.Lags.Begin(rp.clock.wall(now))
-		}
-		if b.counts != nil {
-			b.counts.store.futures.Forget(now-rp.clock.futureWindow(), rp.clock.wall(now)+int64(rp.clock.maxSkew))
 		}
 		rp.cluster.SetRoom(b.Name, b.room())
 		rp.cluster.SetMissing(b.Name, rp.health.missing(b)) // the cluster may not have known the map before

@@ -55,7 +55,7 @@ const (
 	// uses a quarter of one CPU.
 	scanRest = 3
 	// It rests for maxScanRest at most. A chunk that took longer was not work: the host or
-	// the owner stood still.
+	// the event loop was stalled.
 	maxScanRest = time.Second
 )
 
@@ -188,7 +188,7 @@ func (sc *scanner) start(ctx context.Context, b *binding) {
 	})
 }
 
-// scan passes a kernel map to the owner, one chunk at a time, and then makes it find what
+// scan passes a kernel map to the event loop, one chunk at a time, and then makes it find what
 // the kernel map lacks. It returns errReplaced if the map was bound anew meanwhile. kernel
 // nil means the present one. report may be nil.
 func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, purpose scanPurpose, report *reconcile.Findings) (err error) {

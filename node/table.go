@@ -95,7 +95,7 @@ func (tb *table) unsettled(some func(*binding) bool) bool {
 	return false
 }
 
-// withMap runs f on the owner with the map of that name and returns its error. It returns
+// withMap runs f on the event loop with the map of that name and returns its error. It returns
 // ErrUnknownMap if there is no such map, or if its type and sizes are still unknown.
 func (tb *table) withMap(ctx context.Context, mapName string, f func(*binding) error) error {
 	var failed error

@@ -14,7 +14,7 @@ import (
 // ErrNoTakeover: SetRole has no map to give a role to.
 var ErrNoTakeover = errors.New("apply=takeover is not set")
 
-// After each fillStep entries of a takeover, the owner does what else is due.
+// After each fillStep entries of a takeover, the event loop does what else is due.
 const fillStep = 64 << 10
 
 // RoleReport says what became of one map in SetRole. The JSON names are a contract.
