@@ -28,7 +28,7 @@ func TestNumberThatCountsMeanwhile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	agent, err := Open(kernel, opened, config(t, counterPin + "=key from 1 at value[4:8]"))
+	agent, err := Open(kernel, opened, config(t, counterPin+"=key from 1 at value[4:8]"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -118,7 +118,7 @@ func freePortsAtAnyMoment(t *testing.T, seed uint64) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if agent, err = Open(busyKernel{kernel, program}, busyMap{opened, program}, config(t, portlist.Pin + "=key[2:4]")); err != nil {
+		if agent, err = Open(busyKernel{kernel, program}, busyMap{opened, program}, config(t, portlist.Pin+"=key[2:4]")); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -220,7 +220,7 @@ func TestFreePortGivenBackEarly(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	agent, err := Open(kernel, opened, config(t, portlist.Pin + "=key"))
+	agent, err := Open(kernel, opened, config(t, portlist.Pin+"=key"))
 	if err != nil {
 		t.Fatal(err)
 	}
