@@ -84,7 +84,7 @@ LARGE := TestAbsentMapForgets TestBindingStories TestClockStepBeforeABacklog Tes
 test-race:
 	@$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -race -skip "^($$(echo $(LARGE) | tr ' ' '|'))$$" $(CONCURRENT)
 
-test-hooks: # every test of the hooks in one guest; test/cmd/kernels/suite.go says of which ones only a sample
+test-hooks: # every test of the hooks, in two guests of one core each; test/cmd/kernels/suite.go says of which ones only a sample
 	$(GO) run ./test/cmd/kernels -suites gate -kernels 6.12 -preempt full
 
 explore: ## every interleaving that can befall a key, over the real code (20 minutes of two CPUs)

@@ -41,7 +41,7 @@ type bench struct {
 	table   bool
 	runs    []testRun
 	// The CPUs of a guest run at the same time, so that races are real. QEMU then crashes a kernel now and
-	// then (lab.HostConfig.Parallel), so in the gate they take turns.
+	// then (lab.HostConfig.Parallel), so in the gate they take turns. A guest then uses one core, so two share the runs.
 	parallel bool
 	slots    chan struct{}                // holds a token for each guest that runs
 	types    []string                     // empty: all
@@ -132,7 +132,7 @@ func (b *bench) kernel(ctx context.Context, name string) (ways.Report, error) {
 	var group sync.WaitGroup
 	for i, p := range b.preempt {
 		r := &results[i]
-		group.Go(func() { r.release, r.cells, r.err = b.guest(ctx, name, p) })
+		group.Go(func() { r.release, r.cells, r.err = b.guests(ctx, name, p) })
 	}
 	group.Wait()
 	tried := false
@@ -150,15 +150,32 @@ func (b *bench) kernel(ctx context.Context, name string) (ways.Report, error) {
 		}
 	}
 	if !tried { // this kernel has no choice of preemption
-		r, found, err := b.guest(ctx, name, "")
+		r, found, err := b.guests(ctx, name, "")
 		release, cells = r, [][]ways.Cell{found}
 		faults = append(faults, err)
 	}
 	return ways.NewReport(name, release, preempt, cells), errors.Join(faults...)
 }
 
-// guest boots a guest and runs the programs in it.
-func (b *bench) guest(ctx context.Context, name, preempt string) (release string, cells []ways.Cell, err error) {
+// guests runs the programs on one kernel with one kind of preemption.
+func (b *bench) guests(ctx context.Context, name, preempt string) (release string, cells []ways.Cell, err error) {
+	runs := make(chan testRun, len(b.runs))
+	for _, r := range b.runs {
+		runs <- r
+	}
+	close(runs)
+	var second sync.WaitGroup
+	var secondErr error
+	if !b.parallel {
+		second.Go(func() { _, _, secondErr = b.guest(ctx, name, preempt, false, runs) })
+	}
+	release, cells, err = b.guest(ctx, name, preempt, b.table, runs)
+	second.Wait()
+	return release, cells, errors.Join(err, secondErr)
+}
+
+// guest boots a guest, measures the table if asked to, and takes runs until none is left.
+func (b *bench) guest(ctx context.Context, name, preempt string, table bool, runs <-chan testRun) (release string, cells []ways.Cell, err error) {
 	b.slots <- struct{}{}
 	defer func() { <-b.slots }()
 	series, arch := kernelOf(name)
@@ -175,10 +192,10 @@ func (b *bench) guest(ctx context.Context, name, preempt string) (release string
 	}
 	defer func() { err = errors.Join(err, l.Close()) }()
 	h := l.Hosts()[0]
-	if b.table {
+	if table {
 		cells, err = b.measure(ctx, h, preempt)
 	}
-	for _, r := range b.runs {
+	for r := range runs {
 		err = errors.Join(err, r.in(ctx, h))
 	}
 	return h.Kernel(), cells, err

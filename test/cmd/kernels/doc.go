@@ -1,5 +1,5 @@
 // Command kernels runs suites of tests on Debian's kernels, in one guest for each kernel and each kind of
-// preemption that the kernel offers. suite.go lists the suites.
+// preemption that the kernel offers; the suite "gate" takes two. suite.go lists the suites.
 //
 // The suite "table" finds out what becomes of each kind of change to a map, and writes the tables in
 // docs/kernels.md and in package ways. With -check it writes nothing, and fails if the results differ from

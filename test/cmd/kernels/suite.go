@@ -21,6 +21,9 @@ const (
 
 const conformanceTest = "TestHostConformanceByHooks"
 
+// gateRunTests is the number of tests in one run of suiteGate. With short runs, its guests end at about the same time.
+const gateRunTests = 3
+
 // gateSamples are the subtests that suiteGate runs of tests that repeat their work for each map type and
 // capture mode, as patterns of -test.run.
 var gateSamples = map[string]string{
@@ -52,7 +55,9 @@ func testRuns(suite string) ([]testRun, error) {
 		}
 		switch {
 		case suite == suiteGate:
-			runs = append(runs, sample(pkg, tests))
+			for some := range slices.Chunk(tests, gateRunTests) {
+				runs = append(runs, sample(pkg, some))
+			}
 		case suite == suiteHooks && pkg == "mapwatch":
 			tests = slices.DeleteFunc(tests, func(name string) bool { return name == conformanceTest })
 			runs = append(runs, testRun{pkg: pkg, skip: "WithoutBatches$|^" + conformanceTest + "$", must: tests}) // no hook is in the first
@@ -67,7 +72,7 @@ func testRuns(suite string) ([]testRun, error) {
 	return runs, nil
 }
 
-// sample returns the run of suiteGate for the guest tests of a package.
+// sample returns a run of suiteGate for guest tests of a package.
 func sample(pkg string, tests []string) testRun {
 	r := testRun{pkg: pkg, must: tests}
 	var patterns []string
