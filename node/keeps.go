@@ -100,6 +100,13 @@ func (k *keeps) subscribe(on *hooks) {
 			on.deleting.add(func(_ *binding, key []byte, first, now int64) { k.keepShortLived(m, key, first, now) })
 		}
 	})
+	on.reloaded.add(func(context.Context) {
+		for _, m := range k.maps {
+			if len(m.b.Links) == 0 {
+				m.compiled() // drops the earlier links and their error; nothing else compiles a map without links
+			}
+		}
+	})
 	on.saved.add(k.noteUsed)
 	on.finished.add(k.keepUsed)
 	on.tick.add(k.advanceWatermark)
@@ -292,8 +299,8 @@ func refer(r *schema.Reference, from hostmap.Map, e crdt.Entry, to hostmap.Map) 
 	return to.Fields().SharedKey(key), true
 }
 
-// compiled returns the links of a map that has a kernel map. It compiles them again if the kernel map or the
-// configuration has changed.
+// compiled returns the links of a map; a map with links must have a kernel map. It compiles them again if the
+// kernel map or the configuration has changed.
 func (m *linkedMap) compiled() []link {
 	if b, s := m.b, &m.source; s.kernel != b.kernel || s.types != b.Types || !slices.Equal(s.links, b.Links) {
 		s.links, s.types, s.kernel = b.Links, b.Types, b.kernel

@@ -537,6 +537,36 @@ func TestKeepsNothing(t *testing.T) {
 	})
 }
 
+// TestKeepsRemoved: a reload that removes the last link of a map also removes what was wrong with the link.
+func TestKeepsRemoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const wrong = "reverse=value[8:12]+0xc0000201"
+		r := newRig(t, 1, simnet.Link{})
+		c, h := r.prepareNAT(time.Hour)
+		h.rigNode = r.start(c, h.kernel, h.m)
+		pass(time.Second)
+		for round, keeps := range []string{wrong, "", wrong} {
+			c.Maps = slices.Clone(c.Maps)
+			c.Maps[1].Keeps = keeps
+			if err := h.Reload(t.Context(), c); err != nil {
+				t.Fatal(err)
+			}
+			for id := range uint32(vainUses) {
+				h.packet(t, uint32(round)*vainUses+id)
+			}
+			pass(2 * time.Second)
+			want := keeps == wrong
+			if maps, err := h.Maps(t.Context()); err != nil || strings.Contains(maps[1].Error, "lead to none there") != want {
+				t.Errorf("round %d, keeps %q: error of the map %q, %v", round, keeps, maps[1].Error, err)
+			}
+			var misled bool
+			if err := h.loop.Call(t.Context(), func() { misled = h.keeps.isMisled("reverse") }); err != nil || misled != want {
+				t.Errorf("round %d, keeps %q: expiry in the linked map is suspended: %t, %v", round, keeps, misled, err)
+			}
+		}
+	})
+}
+
 // TestKeepsFaults: what cannot be right is refused, and the error says how it can be.
 func TestKeepsFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
