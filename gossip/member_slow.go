@@ -15,7 +15,10 @@ import (
 // overloaded member, all others seem slow.
 //
 // It is safe for concurrent use. Of two changes at the same moment, one may be lost.
-type slack struct{ ns atomic.Int64 }
+type slack struct {
+	ns   atomic.Int64
+	slow atomic.Bool // the member's exchanges wait for the worker of slow members, see slowSlack
+}
 
 const (
 	// A member is slow if it had more than slowSlack when it was queried, and was late again. The slack alone

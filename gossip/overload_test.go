@@ -164,7 +164,7 @@ func TestOneStallMakesNoSlowMember(t *testing.T) {
 		stalled := peers[at]
 		overloaded := slices.Delete(peers, at, at+1)
 		within(t, time.Hour, "the overloaded members are slow", func() bool {
-			return !slices.ContainsFunc(overloaded, func(p *peer) bool { return !p.slow.Load() })
+			return !slices.ContainsFunc(overloaded, func(p *peer) bool { return !p.slack.slow.Load() })
 		})
 
 		w.net.Stall(b.addr)
@@ -180,6 +180,28 @@ func TestOneStallMakesNoSlowMember(t *testing.T) {
 		time.Sleep(time.Second)
 		a.fill("flows", 10, 1)
 		stalled.requestExchange()
+		within(t, time.Second, "b has what a has", same("flows", a, b))
+	})
+}
+
+// Overloaded members that were given up come back with their slack. They must not take all workers for that long.
+func TestOverloadedMembersReturnSlow(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, b := amongOverloaded(t, w)
+		within(t, time.Hour, "the overloaded members are slow", func() bool {
+			return !slices.ContainsFunc(a.roster.peers(), func(p *peer) bool { return p.Node != "b" && !p.slack.slow.Load() })
+		})
+		var overloaded []string
+		for _, m := range w.members[2:] {
+			overloaded = append(overloaded, m.addr)
+		}
+		w.net.Partition([]string{a.addr, b.addr}, overloaded)
+		within(t, time.Hour, "they are given up", func() bool { return len(a.roster.peers()) == 1 })
+		healthy := a.roster.peers()[0]
+		w.net.Heal()
+		within(t, time.Hour, "they are back", func() bool { return len(a.roster.peers()) == 1+len(overloaded) })
+		a.fill("flows", 10, 1)
+		healthy.requestExchange()
 		within(t, time.Second, "b has what a has", same("flows", a, b))
 	})
 }

@@ -49,7 +49,6 @@ type peer struct {
 	coalesce time.Duration // until the next flush at least
 
 	slack      *slack        // passed on to the next peer of the member
-	slow       atomic.Bool   // its exchanges wait for the worker of slow members, see slowSlack
 	rtt        atomic.Int64  // ns, 0: not known
 	tried      atomic.Int64  // Unix ns: when an exchange with it last began
 	unanswered atomic.Int64  // Config.Boot of the first question for its digests since its last answer; 0: none

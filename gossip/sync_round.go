@@ -102,7 +102,7 @@ const (
 // queue is full, syncLoop comes back to it. A member takes one worker at most.
 func (p *peer) requestExchange() {
 	queue := p.rounds.soon
-	if p.slow.Load() {
+	if p.slack.slow.Load() {
 		queue = p.rounds.slow
 	}
 	p.mu.Lock()
@@ -315,7 +315,7 @@ func (ae *antiEntropy) askDigests(ctx context.Context, p *peer) (differ []string
 	case theirs := <-answer:
 		took := time.Since(sent)
 		p.slack.follow(took)
-		p.slow.Store(wasLate && took > slowSlack)
+		p.slack.slow.Store(wasLate && took > slowSlack)
 		ae.reports.noteKnows(p, changes)
 		differ, ours, err := ae.compareDigests(ctx, p, theirs, asked)
 		if err == nil {
@@ -328,7 +328,7 @@ func (ae *antiEntropy) askDigests(ctx context.Context, p *peer) (differ []string
 		}
 		return differ, theirs.Ready, err
 	case <-time.After(timeout):
-		p.slow.Store(wasLate)
+		p.slack.slow.Store(wasLate)
 		return nil, false, fmt.Errorf("%w within %v", errNoDigests, timeout)
 	case <-ctx.Done():
 		return nil, false, ctx.Err()
