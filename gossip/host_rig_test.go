@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/netip"
 	"os"
@@ -81,6 +82,29 @@ func startHost(t *testing.T, name string) *host {
 	})
 	h.sh("ip link set lo up")
 	return h
+}
+
+// isolated is alone in a new network namespace, which has only loopback. No packet of the test reaches
+// another program or host.
+func isolated(t *testing.T) bool {
+	t.Helper()
+	need.Root(t)
+	if !aloneWith(t, &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}) {
+		return false
+	}
+	interfaces, err := net.Interfaces()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, i := range interfaces {
+		if i.Flags&net.FlagUp != 0 {
+			t.Fatalf("%s is up: this network namespace is not new", i.Name)
+		}
+	}
+	if out, err := exec.Command("ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
+		t.Fatalf("ip link set lo up: %v: %s", err, out)
+	}
+	return true
 }
 
 // order is what a host is to do.

@@ -296,3 +296,9 @@ func samples() map[string][]byte {
 	}
 	return frames
 }
+
+func noise(n int) []byte {
+	b := make([]byte, n)
+	_, _ = crand.Read(b)
+	return b
+}

@@ -1,4 +1,4 @@
-//go:build realtime
+//go:build linux && realtime
 
 // The attacks are one table, with what each does beside it: they stay in one file.
 
@@ -6,7 +6,6 @@ package gossip
 
 import (
 	"bytes"
-	crand "crypto/rand"
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
@@ -57,7 +56,7 @@ var attacks = []struct {
 // FuzzParseTimestamp in package crdt, FuzzOpen and FuzzFrames in package state,
 // FuzzDecodeRecord in package mapwatch.
 func TestHostilePeers(t *testing.T) {
-	if !alone(t) {
+	if !isolated(t) { // the victim contacts invented members, at random addresses and at ports of loopback
 		return
 	}
 	length := time.Second
@@ -149,12 +148,6 @@ const (
 	maxResidentGrowth = 1600
 	maxLeftBehind     = 16 // afterwards
 )
-
-func noise(n int) []byte {
-	b := make([]byte, n)
-	_, _ = crand.Read(b)
-	return b
-}
 
 func (s *siege) strangePackets() {
 	other := noise(32)

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -41,6 +42,12 @@ func TestMain(m *testing.M) {
 // this is that process.
 func alone(t *testing.T) bool {
 	t.Helper()
+	return aloneWith(t, nil)
+}
+
+// aloneWith is alone with attributes for the process.
+func aloneWith(t *testing.T, attributes *syscall.SysProcAttr) bool {
+	t.Helper()
 	const env = "MAPGOSSIP_TEST_ALONE"
 	if os.Getenv(env) == t.Name() {
 		return true
@@ -52,6 +59,7 @@ func alone(t *testing.T) bool {
 	}
 	c := exec.CommandContext(t.Context(), self, "-test.v", "-test.run=^"+t.Name()+"$")
 	c.Env = append(os.Environ(), env+"="+t.Name())
+	c.SysProcAttr = attributes
 	out, err := c.CombinedOutput()
 	if t.Logf("%s", out); err != nil {
 		t.Error(err)
