@@ -111,7 +111,7 @@ func golden(files map[string]string, name string) (all string) {
 }
 
 // asV1 returns a text with the paths of today. The first release had only /debug/, and each path
-// answers there, too: api.TestServer compares both.
+// answers there, too: TestHTTPAnswers in api compares both.
 func asV1(text string) string {
 	return regexp.MustCompile(`(?m)^(POST )?/debug/([a-oq-z])`).ReplaceAllString(text, "$1/v1/$2")
 }

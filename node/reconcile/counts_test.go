@@ -172,7 +172,7 @@ func TestCounts(t *testing.T) {
 				syncWith(other, h)
 				h.disk = make(map[string]crdt.Entry)
 				h.start(t)
-				syncWith(h, other) // owner.exchangeCounts waits for that
+				syncWith(h, other) // countsFeature.exchange of package node waits for that
 			},
 		})
 		for range 2 {
