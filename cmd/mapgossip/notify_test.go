@@ -201,7 +201,7 @@ func TestAbort(t *testing.T) {
 	if !ok || !status.Signaled() || status.Signal() != syscall.SIGABRT {
 		t.Errorf("ended as %v, want SIGABRT", p.command.ProcessState)
 	}
-	if !strings.Contains(p.log.String(), "node.(*owner).own(") {
+	if !strings.Contains(p.log.String(), "node.(*replicator).run(") {
 		t.Errorf("the last words have no goroutines: %q", lastLine(p.log.String()))
 	}
 }
