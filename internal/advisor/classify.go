@@ -61,7 +61,7 @@ func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
 	windows := c.Advice.HasKind(schema.Count)
 	times := windows || c.Advice.HasKind(schema.Time)
 	written := c.IsState() && !c.shape.IsArray() // by programs, as their code shows
-	switch member := hostLocalMember(c.Key.Layout); {
+	switch member := HostLocalMember(c.Key.Layout); {
 	case c.Advice.HostKeys:
 		return "its keys have times of this host", false
 	case member != "":
@@ -208,15 +208,15 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 	c.Later = longest
 }
 
-// hostLocalMember returns the member of a key that names a socket, a process or the like, or "".
-func hostLocalMember(l layout.Layout) string {
+// HostLocalMember returns the member of a key that names a socket, a process or the like, or "".
+func HostLocalMember(l layout.Layout) string {
 	for _, f := range l.Fields {
 		for word := range strings.SplitSeq(strings.ToLower(f.Name), "_") {
 			if slices.Contains([]string{"cookie", "pid", "tgid", "tid", "cgroup", "cgid", "netns", "inode", "ino", "sk", "sock", "cpu", "fd"}, word) {
 				return f.Name
 			}
 		}
-		if name := hostLocalMember(f.Layout); name != "" {
+		if name := HostLocalMember(f.Layout); name != "" {
 			return name
 		}
 	}

@@ -63,7 +63,7 @@ func (o *observation) isEmpty() bool {
 // isEmptyLike reports whether a map is empty, and its values are of the same named struct as those of another map.
 func (o *observation) isEmptyLike(other *observation) bool {
 	l := o.Value.Layout
-	return o.isEmpty() && hostLocalMember(o.Key.Layout) == "" && !o.shape.IsArray() &&
+	return o.isEmpty() && HostLocalMember(o.Key.Layout) == "" && !o.shape.IsArray() &&
 		l.Kind == layout.Struct && l.Type != "" && l.Type != "struct" && l.Type == other.Value.Layout.Type
 }
 

@@ -21,6 +21,7 @@ type Reader struct {
 	Program
 	tables []Map  // that the program uses
 	leads  []bool // to which instructions jumps lead
+	timer  tables // whose bpf_timer calls the function that is being followed
 	steps  int
 	done   func() bool // whether to end
 }
@@ -445,9 +446,14 @@ func (r *Reader) call(s *state, ins Instruction) {
 		if size := arguments[4]; size.isConstant() && size.n > 0 && size.n <= math.MaxUint16 {
 			r.read(r.load(s, arguments[3], 0, int(size.n)))
 		}
+	case has("delete_elem") && isMap:
+		r.note(member{of: to.of & r.timer, key: true, bytes: known.KeyBytes}, DeletesByTimer, Unit{}, false)
 	case has("delete_elem"), has("csum"), has("output"), has("printk"): // they change nothing on the stack
 	case name == "bpf_timer_set_callback" && arguments[2].kind == function && to.kind == valuePointer:
+		caller := r.timer
+		r.timer = to.of
 		r.callback(s, ins, arguments[2], value{kind: mapPointer, of: to.of, inner: to.inner}, value{kind: keyPointer, of: to.of, inner: to.inner}, value{kind: valuePointer, of: to.of, inner: to.inner})
+		r.timer = caller
 	case has("for_each") && arguments[2].kind == function && isMap:
 		r.callback(s, ins, arguments[2], to, value{kind: keyPointer, of: to.of, inner: to.inner}, value{kind: valuePointer, of: to.of, inner: to.inner}, arguments[3])
 	case name == "bpf_loop" && arguments[2].kind == function:

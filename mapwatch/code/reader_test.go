@@ -190,6 +190,34 @@ func TestReadTaken(t *testing.T) {
 	}
 }
 
+// TestReadTimer: only a delete in the callback of a timer, and in the timer's map, shows that the timer ends elements.
+func TestReadTimer(t *testing.T) {
+	remove, other := asm.FnMapDeleteElem.Call(), asm.LoadImm(asm.R1, 2, asm.DWord)
+	for name, test := range map[string]struct {
+		callback asm.Instructions
+		deletes  bool
+	}{
+		"ends the element":       {asm.Instructions{remove}, true},
+		"resets a counter":       {asm.Instructions{asm.StoreImm(asm.R3, 16, 0, asm.Word)}, false},
+		"deletes in another map": {asm.Instructions{other, remove}, false},
+	} {
+		own := asm.LoadImm(asm.R1, 1, asm.DWord)
+		callback := asm.Instruction{OpCode: asm.LoadImmOp(asm.DWord), Dst: asm.R2, Src: asm.PseudoFunc, Constant: -1}.WithReference("fired")
+		program := encode(t, slices.Concat(asm.Instructions{own, asm.FnMapLookupElem.Call(), asm.Mov.Reg(asm.R1, asm.R0), callback, asm.FnTimerSetCallback.Call(),
+			own, remove, asm.Return(), asm.Mov.Imm(asm.R0, 0).WithSymbol("fired")}, test.callback, asm.Instructions{asm.Return()}))
+		for i, ins := range program {
+			if ins.Op == uint8(asm.LoadImmOp(asm.DWord)) && ins.Dst == 1 {
+				program[i].Src = pseudoMap
+			}
+		}
+		var r Reader
+		r.Read(t.Context(), Program{Instructions: program, Call: call, Maps: map[uint32]Map{1: {ID: 7, KeyBytes: 4, ValueBytes: 24}, 2: {ID: 8, KeyBytes: 4, ValueBytes: 8}}})
+		if uses := r.Uses(); slices.ContainsFunc(uses, func(u Use) bool { return u.Does == DeletesByTimer }) != test.deletes {
+			t.Errorf("%s: %v", name, uses)
+		}
+	}
+}
+
 // TestReadLong: of the distance to a function, the kernel shows the lower half, or nothing since Linux 7.1.
 func TestReadLong(t *testing.T) {
 	const at = 40000

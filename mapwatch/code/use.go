@@ -45,6 +45,7 @@ const (
 	GoesRound                        // counts up from Use.First to Use.Last, and begins again
 	TimesOut                         // a time that counts as too old, or as over, Use.After after it was set
 	GoesBetween                      // as GoesRound, from the port in Use.From to that in Use.To of the same element
+	DeletesByTimer                   // elements, in the callback of a bpf_timer in the same map. The Member is the whole key
 )
 
 // Use is one way in which programs use a Member.
@@ -184,7 +185,7 @@ func (m Member) String() string {
 // String returns a text such as "value[8:16]: stores the clock in place".
 func (u Use) String() string {
 	text := fmt.Sprintf("%s: %s", u.Member, [...]string{"?", "stores the clock", "stores an end", "stores never", "stores the interface",
-		"stores something else", "adds", "subtracts", "compares with the clock", "is a duration", "reads", "inserts", "copies", "goes round", "times out", "goes round"}[u.Does])
+		"stores something else", "adds", "subtracts", "compares with the clock", "is a duration", "reads", "inserts", "copies", "goes round", "times out", "goes round", "deletes by a timer"}[u.Does])
 	switch {
 	case u.Does == Copies:
 		text += " " + u.From.String()

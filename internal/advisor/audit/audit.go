@@ -142,14 +142,15 @@ func Run(ctx context.Context, s Setup) (finding.List, error) {
 	var list finding.List
 	for _, m := range s.Maps {
 		if m.Profile == "" { // a profile was written from the source
-			list = append(list, m.compare(uses)...)
+			list = append(list, m.compare(uses, s.Configs.IsKept(m.Name))...)
 		}
 	}
 	return slices.Concat(list, s.unsharedMaps(ctx, replicated, uses), s.unnamedAllocators(programs, pins, uses), unused), nil
 }
 
-// compare compares the options of a map with what programs do with its elements.
-func (m Map) compare(uses []code.Use) (list finding.List) {
+// compare compares the options of a map with what programs do with its elements. kept is whether the option
+// keeps of some map leads to it.
+func (m Map) compare(uses []code.Use, kept bool) (list finding.List) {
 	add := func(kind finding.Kind, severity finding.Severity, evidence, remedy, setting string) {
 		list = append(list, finding.Finding{Map: m.Name, Kind: kind, Severity: severity, Evidence: "map " + m.Name + ": " + evidence, Remedy: remedy, Setting: setting})
 	}
@@ -162,9 +163,10 @@ func (m Map) compare(uses []code.Use) (list finding.List) {
 		add(finding.MissingField, severity, f.Reason+", and it has no field there", "add "+setting, setting)
 	}
 	if m.hasTimer && !m.AdoptsTimers() {
-		severity := finding.Suspect
-		if m.shape.IsArray() { // no timer can delete its elements
-			severity = 0
+		// The option is wrong for a timer that deletes nothing, and for elements that others keep.
+		var severity finding.Severity
+		if !kept && !m.shape.IsArray() && does(sample.UsesOf(uses, m.ids[0]), code.DeletesByTimer) {
+			severity = finding.Suspect
 		}
 		add(finding.MissingTimer, severity, "its values have a bpf_timer. If that ends them, the old host ends connections that have moved, and the new one ends none", "add timer", "")
 	}
@@ -172,4 +174,8 @@ func (m Map) compare(uses []code.Use) (list finding.List) {
 		add(finding.WrongField, finding.Harmful, fmt.Sprintf("programs use %s as a duration, which is no time", field), "remove that field", "")
 	}
 	return list
+}
+
+func does(uses []code.Use, what code.Doing) bool {
+	return slices.ContainsFunc(uses, func(u code.Use) bool { return u.Does == what })
 }

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -19,17 +20,23 @@ import (
 
 const dir = "/sys/fs/bpf/nat/"
 
+var (
+	timerValue     = layout.Layout{Kind: layout.Kernel, Type: "struct bpf_timer", Bytes: 8}
+	deletesByTimer = code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.DeletesByTimer}
+)
+
 // agent is a kernel with the map flows, and what an agent says of that map.
 type agent struct {
 	*fake.Kernel
 	flows      *fake.Map
 	configured []option.MapConfig
 	maps       []status.MapStatus
+	second     string // the pin of the map with ID 2
 	usesErr    error
 }
 
 func newAgent(mapType string) *agent {
-	a := &agent{Kernel: fake.NewKernel(nil), configured: []option.MapConfig{{Name: "flows", Target: dir + "flows"}}}
+	a := &agent{Kernel: fake.NewKernel(nil), second: dir + "reverse", configured: []option.MapConfig{{Name: "flows", Target: dir + "flows"}}}
 	a.flows = a.AddMap(mapwatch.Shape{Target: dir + "flows", Type: mapType})
 	a.maps = []status.MapStatus{{Name: "flows", Target: dir + "flows", ID: a.flows.Shape().ID, Bound: true}}
 	return a
@@ -37,7 +44,7 @@ func newAgent(mapType string) *agent {
 
 // Open knows the second map by its ID as well.
 func (a *agent) Open(target string) (mapwatch.Map, error) {
-	return a.Kernel.Open(strings.Replace(target, "id:2", dir+"reverse", 1))
+	return a.Kernel.Open(strings.Replace(target, "id:2", a.second, 1))
 }
 
 func (a *agent) Uses(ctx context.Context, ids []uint32) ([]code.Use, error) {
@@ -79,8 +86,10 @@ func use(does code.Doing) code.Use {
 func TestRun(t *testing.T) {
 	clock := func(a *agent) { a.flows.SetUses(use(code.StoresClock), use(code.ComparesClock)) }
 	timer := func(a *agent) {
-		a.flows.SetLayouts(layout.Layout{}, layout.Layout{Kind: layout.Kernel, Type: "struct bpf_timer", Bytes: 8})
+		a.flows.SetLayouts(layout.Layout{}, timerValue)
+		a.flows.SetUses(deletesByTimer)
 	}
+	otherTimer := func(a *agent) { a.flows.SetLayouts(layout.Layout{}, timerValue) }
 	for name, test := range map[string]struct {
 		mapType  string
 		program  func(*agent)
@@ -96,14 +105,15 @@ func TestRun(t *testing.T) {
 		"a time that is only stored": {program: func(a *agent) { a.flows.SetUses(use(code.StoresClock)) }, kind: finding.MissingField, severity: finding.Suspect},
 		"a duration": {program: func(a *agent) { a.flows.SetUses(use(code.IsDuration)) }, options: option.MapOptions{Fields: "value[0:8]: time"},
 			kind: finding.WrongField, severity: finding.Harmful, says: "remove that field"},
-		"a timer":                 {program: timer, kind: finding.MissingTimer, severity: finding.Suspect, says: "ends none: add timer"},
-		"a timer in an array":     {program: timer, mapType: mapwatch.TypeArray, kind: finding.MissingTimer},
-		"a timer with the option": {program: timer, options: option.MapOptions{Timer: time.Hour}},
-		"a second table":          {program: (*agent).addReverse, kind: finding.UnsharedMap, severity: finding.Harmful, says: "map reverse (" + dir + "reverse) has state"},
-		"an excluded table":       {program: (*agent).addReverse, options: option.MapOptions{Exclude: "reverse"}, pattern: true},
-		"a port counter":          {program: (*agent).addCounter, kind: finding.UnnamedAllocator, severity: finding.Harmful, says: "up in " + dir + "next, and no map names it in free: "},
-		"a named port counter":    {program: (*agent).addCounter, options: option.MapOptions{Free: dir + "next=key[0:4] from 1024 to 65535"}},
-		"no program":              {program: func(a *agent) { a.Unload(dir + "flows") }, kind: finding.UnusedMap},
+		"a timer":                      {program: timer, kind: finding.MissingTimer, severity: finding.Suspect, says: "ends none: add timer"},
+		"a timer that deletes nothing": {program: otherTimer, kind: finding.MissingTimer},
+		"a timer in an array":          {program: otherTimer, mapType: mapwatch.TypeArray, kind: finding.MissingTimer},
+		"a timer with the option":      {program: timer, options: option.MapOptions{Timer: time.Hour}},
+		"a second table":               {program: (*agent).addReverse, kind: finding.UnsharedMap, severity: finding.Harmful, says: "map reverse (" + dir + "reverse) has state"},
+		"an excluded table":            {program: (*agent).addReverse, options: option.MapOptions{Exclude: "reverse"}, pattern: true},
+		"a port counter":               {program: (*agent).addCounter, kind: finding.UnnamedAllocator, severity: finding.Harmful, says: "up in " + dir + "next, and no map names it in free: "},
+		"a named port counter":         {program: (*agent).addCounter, options: option.MapOptions{Free: dir + "next=key[0:4] from 1024 to 65535"}},
+		"no program":                   {program: func(a *agent) { a.Unload(dir + "flows") }, kind: finding.UnusedMap},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a := newAgent(test.mapType)
@@ -120,6 +130,63 @@ func TestRun(t *testing.T) {
 				if f.Kind != test.kind || f.Severity != test.severity || !strings.Contains(f.String(), test.says) {
 					t.Errorf("%+v: %s", f, f)
 				}
+			}
+		})
+	}
+}
+
+// TestRunKeptTimer: suggest gives no option timer to a map that another one keeps, so that costs no rehearsal.
+func TestRunKeptTimer(t *testing.T) {
+	a := newAgent("")
+	a.flows.SetLayouts(layout.Layout{}, timerValue)
+	a.flows.SetUses(deletesByTimer)
+	a.configured = append(a.configured, option.MapConfig{Name: "keeper", Target: dir + "keeper", MapOptions: option.MapOptions{Keeps: "flows=value"}})
+	a.maps = append(a.maps, status.MapStatus{Name: "keeper", Target: dir + "keeper"})
+	if list, err := a.audit(t); err != nil || len(list) != 1 || list[0].Kind != finding.MissingTimer || list[0].Severity != 0 {
+		t.Errorf("%+v, %v", list, err)
+	}
+}
+
+// TestRunUnshared: a map that the manual or suggest leaves out is named, and costs no rehearsal.
+func TestRunUnshared(t *testing.T) {
+	copies := code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Copies, From: code.Member{Map: 1, Bytes: 4}}
+	refreshes := use(code.StoresClock)
+	refreshes.InPlace = true
+	for name, test := range map[string]struct {
+		pin        string
+		shape      mapwatch.Shape
+		key, value layout.Layout
+		uses       []code.Use
+		severity   finding.Severity
+	}{
+		"connections with a timer":    {value: timerValue, uses: []code.Use{deletesByTimer}, severity: finding.Harmful},
+		"limits that a timer resets":  {value: timerValue, uses: []code.Use{use(code.Adds)}},
+		"connections with counters":   {uses: []code.Use{copies, use(code.Adds)}, severity: finding.Harmful},
+		"counters of each CPU":        {shape: mapwatch.Shape{Type: mapwatch.TypePerCPUHash, CPUs: 2}, uses: []code.Use{copies, use(code.Adds)}},
+		"connections of each CPU":     {shape: mapwatch.Shape{Type: mapwatch.TypePerCPUHash, CPUs: 2}, uses: []code.Use{refreshes, use(code.Adds)}, severity: finding.Harmful},
+		"sockets":                     {key: layout.Layout{Fields: []layout.Field{{Name: "cookie"}}}, uses: []code.Use{refreshes}},
+		"statistics with a long name": {pin: "per_client_stats", shape: mapwatch.Shape{Name: "per_client_stat"}, uses: []code.Use{refreshes}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := newAgent("")
+			a.flows.SetUses(use(code.Reads))
+			a.second = dir + cmp.Or(test.pin, "other")
+			test.shape.Target = a.second
+			m := a.AddMap(test.shape)
+			m.SetLayouts(test.key, test.value)
+			m.SetUses(append(test.uses, code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}, use(code.Reads))...)
+			list, err := a.audit(t)
+			if err != nil || len(list) != 1 || list[0].Kind != finding.UnsharedMap || list[0].Severity != test.severity {
+				t.Fatalf("%+v, %v", list, err)
+			}
+			// The setting settles the finding.
+			c, err := option.ParseMap(list[0].Setting)
+			if err != nil {
+				t.Fatal(err)
+			}
+			a.configured = append(a.configured, c)
+			if list, err := a.audit(t); err != nil || len(list) != 0 {
+				t.Errorf("%+v, %v", list, err)
 			}
 		})
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -85,34 +86,47 @@ func (s Setup) unsharedMaps(ctx context.Context, replicated []uint32, uses []cod
 			continue
 		}
 		known = append(known, id)
-		if name := s.stateIn(id, replicated, sample.UsesOf(all, id)); name != "" {
-			list = append(list, finding.Finding{Map: name, Kind: finding.UnsharedMap, Severity: finding.Harmful, Remedy: "'mapgossip suggest' says why",
-				Evidence: fmt.Sprintf("map %s (%s) has state of the same programs, and is not replicated", name, s.targetOf(id, name))})
+		if f, found := s.stateIn(id, replicated, sample.UsesOf(all, id)); found {
+			list = append(list, f)
 		}
 	}
 	return list
 }
 
-// stateIn returns the name of a kernel map if it has state beyond doubt: programs add elements and read them,
-// and they refresh them, end them by a timer, or fill them from replicated maps.
-func (s Setup) stateIn(id uint32, replicated []uint32, uses []code.Use) (name string) {
+// stateIn returns a finding if a kernel map has state: programs add elements and read them, and they refresh them,
+// have a timer in them, or fill them from replicated maps. If the map has a pin, the setting is a value of --map
+// that leaves the map out on purpose.
+func (s Setup) stateIn(id uint32, replicated []uint32, uses []code.Use) (f finding.Finding, found bool) {
 	if !sample.Inserts(uses) || !slices.ContainsFunc(uses, func(u code.Use) bool { return u.Does == code.Reads && !u.Key }) {
-		return ""
+		return f, false
 	}
 	m, err := s.Kernel.Open(fmt.Sprintf("id:%d", id))
 	if err != nil {
-		return ""
+		return f, false
 	}
 	defer m.Close()
-	if m.Shape().IsArray() || sample.IsStatistics(m.Shape().Name) {
-		return ""
+	shape := m.Shape()
+	key, value := m.Layouts()
+	refreshed := slices.ContainsFunc(uses, func(u code.Use) bool { return u.Does == code.StoresClock && u.InPlace })
+	filled := slices.ContainsFunc(uses, func(u code.Use) bool { return u.Does == code.Copies && slices.Contains(replicated, u.From.Map) })
+	if shape.Name == "" || shape.IsArray() || sample.IsStatistics(shape.Name) || !refreshed && !filled && !sample.HasTimer(value) {
+		return f, false
 	}
-	if _, value := m.Layouts(); sample.HasTimer(value) || slices.ContainsFunc(uses, func(u code.Use) bool {
-		return u.Does == code.StoresClock && u.InPlace || u.Does == code.Copies && slices.Contains(replicated, u.From.Map)
-	}) {
-		return m.Shape().Name
+	target := s.targetOf(id, shape.Name)
+	f = finding.Finding{Map: shape.Name, Kind: finding.UnsharedMap, Remedy: "'mapgossip suggest' says why",
+		Evidence: fmt.Sprintf("map %s (%s) has state of the same programs, and is not replicated", shape.Name, target)}
+	if path.IsAbs(target) {
+		f.Setting = target + "*,exclude=*"
 	}
-	return ""
+	switch expires := does(uses, code.DeletesByTimer); { // suggest advises to leave out all but the last
+	case advisor.HostLocalMember(key) != "":
+	case sample.IsStatistics(option.NameOf(target)): // the kernel cuts names after 15 bytes
+	case shape.IsPerCPU() && does(uses, code.Adds) && !refreshed && !expires: // counters
+	case !refreshed && !filled && !expires: // limits that a timer resets
+	default:
+		f.Severity = finding.Harmful
+	}
+	return f, true
 }
 
 // unnamedAllocators returns the queues and port counters from which programs allocate for elements of the

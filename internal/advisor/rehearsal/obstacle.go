@@ -136,6 +136,11 @@ func addFindings(to *Rehearsal, findings finding.List, configs option.Set) (adde
 			o.Kind = KindTimer
 		case finding.UnsharedMap:
 			o.Kind = KindUnshared
+			if f.Setting != "" {
+				o.Text += fmt.Sprintf(". If each host needs only its own elements, add --map '%s'", f.Setting)
+			} else {
+				o.Text += ". If each host needs only its own elements, pin the map and add --map 'PIN*,exclude=*'"
+			}
 		case finding.Expiry:
 			o.Kind = KindExpire
 		default:

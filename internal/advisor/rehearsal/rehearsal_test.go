@@ -304,7 +304,7 @@ func TestFindings(t *testing.T) {
 		{Map: "flows", Kind: finding.MissingField, Severity: finding.Suspect, Setting: "key.port: interface"},
 		{Map: "flows", Kind: finding.MissingTimer, Severity: finding.Suspect, Evidence: "timer"},
 		{Map: "flows", Kind: finding.Expiry, Evidence: "harmless"},
-		{Map: "reverse", Kind: finding.UnsharedMap, Severity: finding.Harmful, Evidence: "unshared"},
+		{Map: "reverse", Kind: finding.UnsharedMap, Severity: finding.Harmful, Evidence: "unshared", Setting: "/pins/reverse*,exclude=*"},
 		{Kind: finding.UnnamedAllocator, Severity: finding.Harmful, Evidence: "ports", Setting: "free: next=PORT"},
 	}
 	got, r := v.summary(t)
@@ -313,6 +313,9 @@ func TestFindings(t *testing.T) {
 	}
 	if !strings.Contains(r.Obstacles[0].Text, "ports. Add free: next=PORT to") || !strings.Contains(r.Obstacles[1].Text, ": value.seen: time, key.port: interface: ") {
 		t.Errorf("%+v", r.Obstacles)
+	}
+	if !strings.HasSuffix(r.Obstacles[3].Text, "--map '/pins/reverse*,exclude=*'") {
+		t.Errorf("no way to declare the map local: %s", r.Obstacles[3].Text)
 	}
 	if hosts := []Rehearsal{r}; AddFindings(hosts, v.findings, v.host.Maps) {
 		t.Errorf("added twice: %+v", hosts)
