@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor"
@@ -12,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
@@ -57,6 +59,9 @@ func OfAgent(kernel mapwatch.Kernel, configured []option.MapConfig, maps []statu
 			c.MapOptions = configured[i].MapOptions
 			c.Members = "" // the agent has the map
 		}
+		if c.Fields == "" && c.Profile == "" { // /v1/config has none
+			c.Fields = fieldsAt(m.Fields)
+		}
 		// Several kernel maps together have an ID that no kernel knows.
 		if d, err := kernel.Describe(m.Target); m.Bound && !option.HasCopies(c) && (err != nil || d.ID != m.ID) {
 			return Setup{}, false
@@ -85,6 +90,29 @@ func OfAgent(kernel mapwatch.Kernel, configured []option.MapConfig, maps []statu
 		}
 	}
 	return s, true
+}
+
+// fieldsAt returns an option Fields that covers the places in status.MapStatus.Fields. It keeps what an audit
+// compares: the bytes, times and interfaces. Of fields that share bytes, as in a union, it keeps the first.
+func fieldsAt(places string) string {
+	var lines []string
+	end := make(map[string]int) // of the latest field, in the key and in the value
+	for text := range strings.SplitSeq(places, ", ") {
+		var part, kind, unit string
+		var from, to int
+		if n, _ := fmt.Sscanf(strings.Replace(text, "[", " [", 1), "%s [%d:%d] %s %s", &part, &from, &to, &kind, &unit); n < 4 || to <= end[part] {
+			continue
+		}
+		from, end[part] = max(from, end[part]), to
+		switch schema.Kind(kind) {
+		case schema.Time:
+			kind += " " + unit
+		case schema.Count:
+			kind = string(schema.Local)
+		}
+		lines = append(lines, fmt.Sprintf("%s[%d:%d]: %s", part, from, to, kind))
+	}
+	return strings.Join(lines, "\n")
 }
 
 // idsAt returns the IDs of the kernel maps that a target leads to: none, one, or those in an outer map.

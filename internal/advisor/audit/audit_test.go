@@ -11,6 +11,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
@@ -200,6 +201,37 @@ func TestRunWithoutPrivilege(t *testing.T) {
 	a.Unload(dir + "flows")
 	if list, err := a.audit(t); !errors.Is(err, mapwatch.ErrPermission) || len(list) != 1 || list[0].Kind != finding.UnusedMap {
 		t.Errorf("%+v, %v", list, err)
+	}
+}
+
+// TestOfAgentFields: /v1/config has no fields. The status of a map has them, by their places.
+func TestOfAgentFields(t *testing.T) {
+	clock := []code.Use{use(code.StoresClock), use(code.ComparesClock)}
+	for _, test := range []struct {
+		fields string
+		uses   []code.Use
+		want   finding.Kind // 0: no finding
+	}{
+		{"value[0:8]: time", clock, 0},
+		{"value[0:8]: local bits 6-63 initial", clock, 0},
+		{"key[0:4]: interface\nvalue[0:8]: time jiffies/256", clock, 0},
+		{"key[0:4]: interface\nvalue[8:16]: count", clock, finding.MissingField},
+		{"value[8:12]: time s when value[12:13]=1\nvalue[8:12]: interface when value[12:13]=2", clock, finding.MissingField},
+		{"value[0:8]: time", []code.Use{use(code.IsDuration)}, finding.WrongField},
+	} {
+		parsed := option.Parse(option.MapConfig{MapOptions: option.MapOptions{Fields: test.fields}})
+		compiled, err := schema.Compile(parsed.FieldList, schema.Type{Bytes: 8}, schema.Type{Bytes: 16})
+		if err = errors.Join(parsed.Err, err); err != nil {
+			t.Fatal(err)
+		}
+		a := newAgent("")
+		m := a.AddMap(mapwatch.Shape{Target: dir + "wide", ValueBytes: 16})
+		m.SetUses(test.uses...)
+		a.maps = []status.MapStatus{{Name: "wide", Target: dir + "wide", ID: m.Shape().ID, Bound: true, Fields: compiled.String()}}
+		list, err := a.audit(t)
+		if err != nil || len(list) != min(1, int(test.want)) || len(list.OfKind(test.want)) != len(list) {
+			t.Errorf("%s: %+v, %v", compiled, list, err)
+		}
 	}
 }
 
