@@ -193,6 +193,16 @@ func TestRunUnshared(t *testing.T) {
 	}
 }
 
+// TestRunProfile: a map beside those of a profile is named, and costs no rehearsal.
+func TestRunProfile(t *testing.T) {
+	a := newAgent("")
+	a.configured[0].Profile = "katran"
+	a.addReverse()
+	if list, err := a.audit(t); err != nil || len(list) != 1 || list[0].Kind != finding.UnsharedMap || list[0].Severity != 0 {
+		t.Errorf("%+v, %v", list, err)
+	}
+}
+
 // TestRunWithoutPrivilege: it is still known which maps no program uses.
 func TestRunWithoutPrivilege(t *testing.T) {
 	a := newAgent("")
