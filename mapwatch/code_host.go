@@ -27,7 +27,7 @@ import (
 // programInfo is the start of struct bpf_prog_info.
 type programInfo struct {
 	programType  uint32
-	id           uint32
+	_            uint32 // id
 	tag          [unix.BPF_TAG_SIZE]byte
 	_            uint32 // jited_prog_len
 	codeBytes    uint32
