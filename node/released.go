@@ -209,6 +209,10 @@ const (
 	ObstacleFree      = rehearsal.KindFree      // new connections would get ports or the like that are in use
 	ObstacleBehind    = rehearsal.KindBehind    // the other host's latest changes may be missing
 	ObstacleKeeps     = rehearsal.KindKeeps     // the option keeps of the map leads nowhere
+	ObstacleTimer     = rehearsal.KindTimer     // a bpf_timer deletes elements, and the map lacks the option timer
+	ObstacleUnshared  = rehearsal.KindUnshared  // programs keep state in a map that is not replicated
+	ObstacleExpire    = rehearsal.KindExpire    // the option expire ends connections that the program would keep
+	ObstacleOther     = rehearsal.KindOther     // none of these
 )
 
 // AddUnnamedFree adds to an agent's rehearsals the allocators of ports that only the code of programs shows.

@@ -1,0 +1,61 @@
+package test
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// newExports are the names that node and api export besides those of testdata/api.txt. The next release
+// freezes each of them: what only our commands need belongs under internal/.
+var newExports = []string{
+	"node.Config.Random", "node.Status.Splits",
+	"node.ObstacleExpire", "node.ObstacleOther", "node.ObstacleTimer", "node.ObstacleUnshared",
+}
+
+// TestExports: node and api export the released names and newExports, also through aliases, and nothing else.
+func TestExports(t *testing.T) {
+	text, err := os.ReadFile("testdata/api.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	released := make(map[string]bool)
+	for line := range strings.Lines(string(text)) {
+		released[declared(line)] = true
+	}
+	today := newChecker(t, read(t, func(path string) bool { return strings.HasSuffix(path, ".go") })).api()
+	isOurs := func(name string) bool { return strings.HasPrefix(name, "node.") || strings.HasPrefix(name, "api.") }
+	aliasOf := make(map[string]string)
+	for alias, target := range newNames(today).aliases {
+		if isOurs(alias) && !released[target] {
+			aliasOf[target] = alias
+		}
+	}
+	var added []string
+	for _, line := range today {
+		name := goName.ReplaceAllStringFunc(declared(line), func(name string) string {
+			if alias, is := aliasOf[name]; is {
+				return alias
+			}
+			return name
+		})
+		if isOurs(name) && !released[name] && !slices.Contains(added, name) {
+			added = append(added, name)
+			if !slices.Contains(newExports, name) {
+				t.Errorf("%s is exported: move it under internal/, or add it to newExports if users need it", name)
+			}
+		}
+	}
+	for _, name := range newExports {
+		if !slices.Contains(added, name) {
+			t.Errorf("newExports has %s, which is released or gone: remove it there", name)
+		}
+	}
+}
+
+// declared returns the name that a line of testdata/api.txt declares, such as node.Config.Bind.
+func declared(line string) string {
+	name, _, _ := strings.Cut(strings.Fields(line)[1], "(")
+	return name
+}
