@@ -26,7 +26,7 @@ TIMEOUT := 60m
 # No result comes from Go's cache. Vet is a part of lint.
 GOTEST = $(GO) test -count=1 -vet=off -timeout $(TIMEOUT)
 
-.PHONY: help build install release generate demo test check soak test-packages test-hosts test-chaos test-race test-hooks explore test-lab test-nat test-kernels test-page test-host test-chart incidents example reproducible chaos churn fuzz test-bench lint generated tidy programs bench bench-parts
+.PHONY: help build install release generate demo test check soak test-packages test-large test-hosts test-chaos test-race test-hooks explore test-lab test-nat test-kernels test-page test-host test-chart incidents example reproducible chaos churn fuzz test-bench lint generated tidy programs bench bench-parts
 
 # Nothing computes beside an emulator: that starves its guests.
 .NOTPARALLEL:
@@ -58,12 +58,26 @@ test: ## the tests of the code, then three hosts with three kernels that keep a 
 	@$(ROOT) true # the stages then need no password
 	@.ci/stages test-packages test-hosts
 
-check: ## the gate, which CI runs: lint, 'make test', 200 chaos stories, the race detector, the hooks on a real kernel, the example
+check: ## the gate, which CI runs: lint, 'make test', large clusters, 200 chaos stories, the race detector, the hooks on a real kernel, the example
 	@$(ROOT) true
-	@MAPGOSSIP_SEED= .ci/stages lint tidy generated test test-chaos test-race test-hooks example
+	@MAPGOSSIP_SEED= .ci/stages lint tidy generated test test-large test-chaos test-race test-hooks example
 
+CONCURRENT := ./node ./gossip/... ./mapwatch ./api ./internal/...
+# These tests have many members, entries or seeds, and take half of their packages' time. The gate runs them
+# in a stage of their own without the race detector, and the soak with it.
+LARGE := TestAbsentMapForgets TestBindingStories TestClockStepBeforeABacklog TestClocksAtRandom TestCopiesRandom \
+	TestCountsOfDeleted TestDeadStaysKnown TestEndOfFoundByAll TestExpireWithoutKeeps TestFailovers TestFutureTimes \
+	TestHostConformanceWithoutBatches TestIdleTrafficOfCrowd TestKilledWhileBinding TestLargeClusterPassesOn \
+	TestManyDeadAddresses TestNewcomerPassesNothingOn TestOnlyTimersShowUse TestRefusedFollowAtOnce TestReplacedMap \
+	TestReportOfTheFuture TestReturnAfterCollection TestSendForgets TestSimulation TestStallUnderLoad TestZones
+LARGE_PATTERN := '^($(subst $() ,|,$(strip $(LARGE))))$$'
+
+# More packages at a time than cores: many tests wait for processes.
 test-packages:
-	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) ./...
+	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -p 4 -skip $(LARGE_PATTERN) ./...
+
+test-large:
+	@$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -p 4 -run $(LARGE_PATTERN) ./node ./gossip ./mapwatch
 
 # The tests of test/*_e2e_test.go that the gate runs.
 GATE_HOSTS := ^TestBurst$$/^fexit$$|^TestPartition$$
@@ -73,16 +87,8 @@ test-hosts:
 test-chaos:
 	MAPGOSSIP_CHAOS=200 $(GOTEST) -run '^TestChaos$$' ./test/chaos
 
-CONCURRENT := ./node ./gossip/... ./mapwatch ./api
-# These tests have many members, entries or seeds, and take half of the detector's time. The gate runs them
-# without the detector, and the soak with it.
-LARGE := TestAbsentMapForgets TestBindingStories TestClockStepBeforeABacklog TestClocksAtRandom TestCopiesRandom \
-	TestCountsOfDeleted TestDeadStaysKnown TestEndOfFoundByAll TestExpireWithoutKeeps TestFailovers TestFutureTimes \
-	TestHostConformanceWithoutBatches TestIdleTrafficOfCrowd TestKilledWhileBinding TestLargeClusterPassesOn \
-	TestManyDeadAddresses TestNewcomerPassesNothingOn TestOnlyTimersShowUse TestRefusedFollowAtOnce TestReplacedMap \
-	TestReportOfTheFuture TestReturnAfterCollection TestSendForgets TestSimulation TestStallUnderLoad TestZones
 test-race:
-	@$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -race -skip "^($$(echo $(LARGE) | tr ' ' '|'))$$" $(CONCURRENT)
+	@$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -race -skip $(LARGE_PATTERN) $(CONCURRENT)
 
 test-hooks: # every test of the hooks, in two guests of one core each; test/cmd/kernels/suite.go says of which ones only a sample
 	$(GO) run ./test/cmd/kernels -suites gate -kernels 6.12 -preempt full
