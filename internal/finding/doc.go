@@ -11,7 +11,7 @@
 //	rehearse                       Harmful and Suspect                an obstacle for each
 //	suggest                        Question                           a comment for each
 //
-// So a new finding needs one place, and its severity says which verdicts it decides. Findings about programs
+// The severity of a finding says which verdicts it decides. Findings about programs
 // have no other severity than Harmful or Suspect: they change no probe.
 //
 // The package is pure: it has no clock, and queries nothing. Start at Finding, then read Of in facts.go.
