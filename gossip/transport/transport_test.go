@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
 // TestInboundBytesAreBounded: streams that send without end are cut once they

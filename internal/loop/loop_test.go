@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
 // serve runs l until ctx ends, with an iteration for each call and each second.

@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/test/portlist"
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 

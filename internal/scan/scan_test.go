@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
 // slowMap has chunks of two elements, with keys of one byte and values of two. Each read takes some time.

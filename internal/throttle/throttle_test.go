@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
 func TestAStallCostsNoMoreThanMaxWork(t *testing.T) {

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 	"github.com/vmihailenco/msgpack/v5"
 )
 

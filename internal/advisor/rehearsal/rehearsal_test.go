@@ -16,6 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
 var errStopped = errors.New("stopped")
