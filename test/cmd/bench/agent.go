@@ -94,6 +94,16 @@ func (a *Agent) Status(_ None, s *node.Status) (err error) {
 	return err
 }
 
+// Applied counts the writes to the first kernel map. Unlike Status it takes one iteration of the event
+// loop, so a busy agent's count is fresh when the caller gets it.
+func (a *Agent) Applied(_ None, writes *uint64) error {
+	maps, err := a.node.Maps(context.Background())
+	if err == nil {
+		*writes = maps[0].Counters.Applied
+	}
+	return err
+}
+
 // Sync runs one exchange and sets took to its duration.
 func (a *Agent) Sync(_ None, took *time.Duration) error {
 	began := now()

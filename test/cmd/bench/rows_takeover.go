@@ -197,11 +197,10 @@ func awaitWrites(p *process, writes uint64) (time.Duration, error) {
 	var early uint64
 	var began time.Duration
 	end, err := await(func() (bool, error) {
-		var s node.Status
-		if err := p.call("Agent.Status", None{}, &s); err != nil {
+		var applied uint64
+		if err := p.call("Agent.Applied", None{}, &applied); err != nil {
 			return false, err
 		}
-		applied := s.Maps[0].Counters.Applied
 		if early == 0 && applied < writes {
 			early, began = applied, now()
 		}
