@@ -66,6 +66,8 @@ type Options struct {
 	Pair    bool          // unless this host is on standby, all elements are in use here
 	Beside  bool          // elements of other maps may be parts of the same connections, and nothing says which: see Signs
 
+	IdleTimeout time.Duration // delete entries whose owner is not alive and that no host has used for so long; 0: none
+
 	Connections bool // options or types suggest that the elements are connections: see Signs
 }
 
