@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -160,12 +161,13 @@ func TestProposeSets(t *testing.T) {
 		for i := uint16(0); i < ports && !c.shape.IsArray(); i++ {
 			list.Apply([]mapwatch.Op{{Key: binary.BigEndian.AppendUint16(nil, first+i), Value: []byte{1}}})
 		}
-		before := readPortKeys(t.Context(), list)
+		view := host.NewView(nil, time.Now)
+		before := readPortKeys(t.Context(), list, view)
 		for i := range uint32(connections) {
 			list.Apply([]mapwatch.Op{c.take(port(i))})
 		}
 		set := sampledMap("ports", c.shape, func(time.Duration) (keys, values []byte, n int) { return nil, nil, 0 })
-		set.Uses, set.pool = []code.Use{inserts}, before.takenSince(t.Context(), list)
+		set.Uses, set.pool = []code.Use{inserts}, before.takenSince(t.Context(), list, view)
 		reverse := sampledMap("reverse", mapwatch.Shape{KeyBytes: 6, ValueBytes: 4}, func(now time.Duration) (keys, values []byte, n int) {
 			for i := uint32(0); i < connections && now > before.at; i++ {
 				keys = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(keys, 0xc0000201), uint16(port(i)))

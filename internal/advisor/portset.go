@@ -26,7 +26,7 @@ type portKeys struct {
 var errNoPorts = errors.New("these are no ports")
 
 // readPortKeys reads a map up to the first element that a port set cannot have. In an array, that is anything but 1.
-func readPortKeys(ctx context.Context, m mapwatch.Map) portKeys {
+func readPortKeys(ctx context.Context, m mapwatch.Map, view *host.View) portKeys {
 	shape := m.Shape()
 	if shape.Type != mapwatch.TypeHash && shape.Type != mapwatch.TypeArray || shape.KeyBytes != 2 && shape.KeyBytes != 4 || shape.ValueBytes > 8 ||
 		shape.IsArray() && (shape.MaxEntries <= sample.LowestPort || shape.MaxEntries > math.MaxUint16+1) {
@@ -47,7 +47,7 @@ func readPortKeys(ctx context.Context, m mapwatch.Map) portKeys {
 		return nil
 	})
 	if err == nil {
-		k.at, err = host.Monotonic()
+		k.at, err = view.Monotonic()
 	}
 	if err != nil {
 		return portKeys{}
@@ -56,11 +56,11 @@ func readPortKeys(ctx context.Context, m mapwatch.Map) portKeys {
 }
 
 // takenSince returns what was free in a map when it had these keys, and no longer is; nil: it is no port set.
-func (k portKeys) takenSince(ctx context.Context, m mapwatch.Map) *sample.Pool {
+func (k portKeys) takenSince(ctx context.Context, m mapwatch.Map, view *host.View) *sample.Pool {
 	if k.has == nil {
 		return nil
 	}
-	now, shape := readPortKeys(ctx, m), m.Shape()
+	now, shape := readPortKeys(ctx, m, view), m.Shape()
 	var taken []string
 	for port, has := range now.has {
 		if has != k.has[port] && has == shape.IsArray() {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
@@ -64,7 +65,7 @@ func Sample(ctx context.Context, kernel mapwatch.Kernel, target, types string, d
 	if err != nil {
 		return m.Shape(), nil, err
 	}
-	w := newWatcher()
+	w := newWatcher(host.NewView(nil, time.Now))
 	watched := w.add(samples, m)
 	if err := w.run(ctx, duration); err != nil || watched.err != nil {
 		return m.Shape(), nil, cmp.Or(err, watched.err)
@@ -76,11 +77,16 @@ func Sample(ctx context.Context, kernel mapwatch.Kernel, target, types string, d
 // and how. A target can be a directory with pins (/sys/fs/bpf/nat/) or a pattern. Kept maps come before those
 // that keep them, and maps that are not shared come last.
 func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, types string, duration time.Duration) ([]Proposal, error) {
+	return SuggestOn(ctx, kernel, host.NewView(nil, time.Now), targets, types, duration)
+}
+
+// SuggestOn is Suggest for the host whose clocks and interfaces view shows, such as a simulated host.
+func SuggestOn(ctx context.Context, kernel mapwatch.Kernel, view *host.View, targets []string, types string, duration time.Duration) ([]Proposal, error) {
 	targets, err := expand(kernel, targets)
 	if err != nil {
 		return nil, err
 	}
-	observed, err := observe(ctx, kernel, targets, types, duration)
+	observed, err := observe(ctx, kernel, view, targets, types, duration)
 	if err != nil {
 		return nil, err
 	}
@@ -90,8 +96,8 @@ func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, type
 }
 
 // observe samples maps, and meanwhile reads the programs that use them.
-func observe(ctx context.Context, kernel mapwatch.Kernel, targets []string, types string, duration time.Duration) ([]observation, error) {
-	all, w := make([]observation, len(targets)), newWatcher()
+func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, targets []string, types string, duration time.Duration) ([]observation, error) {
+	all, w := make([]observation, len(targets)), newWatcher(view)
 	defer w.closeQueues()
 	watched, ports := make([]*watchedMap, len(all)), make([]portKeys, len(all))
 	var typesErr error // why the file has no types for a map
@@ -126,7 +132,7 @@ func observe(ctx context.Context, kernel mapwatch.Kernel, targets []string, type
 		if strings.HasSuffix(o.target, "/*") {
 			o.NoCounts = true
 		} else {
-			ports[i] = readPortKeys(ctx, opened[0])
+			ports[i] = readPortKeys(ctx, opened[0], view)
 		}
 	}
 	if typesErr != nil && !slices.ContainsFunc(all, func(o observation) bool { return o.typesFile != "" }) {
@@ -145,7 +151,7 @@ func observe(ctx context.Context, kernel mapwatch.Kernel, targets []string, type
 		if m != nil {
 			o.err, o.slow = m.err, w.isSlow(m)
 			if life := m.Life(sample.Advice{}); life.Born+life.Gone > 0 || m.InPart() {
-				o.pool = ports[i].takenSince(context.WithoutCancel(ctx), m.kernel[0])
+				o.pool = ports[i].takenSince(context.WithoutCancel(ctx), m.kernel[0], view)
 			}
 		}
 		if o.codeErr = codeErr; o.Watched != nil {

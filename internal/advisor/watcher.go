@@ -14,7 +14,6 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/host"
-	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -57,9 +56,9 @@ func (w *watcher) isSlow(m *watchedMap) bool {
 	return elements > 0 && m.reads < min(fewReads, w.intervals)
 }
 
-// newWatcher returns a watcher on this host.
-func newWatcher() *watcher {
-	w := &watcher{view: host.NewView(nil, time.Now)}
+// newWatcher returns a watcher on the host that view shows.
+func newWatcher(view *host.View) *watcher {
+	w := &watcher{view: view}
 	_ = w.view.Begin(true) // jiffies take a privilege: without it, run reads the other facts
 	return w
 }
@@ -90,7 +89,7 @@ func (w *watcher) pollQueues() {
 		} else if err != nil {
 			continue
 		}
-		if now, err := host.Monotonic(); err == nil {
+		if now, err := w.view.Monotonic(); err == nil {
 			q.See(next, now)
 		}
 	}
@@ -122,7 +121,7 @@ func (w *watcher) run(ctx context.Context, duration time.Duration) error {
 		for _, m := range due(w.maps) {
 			w.pollQueues()
 			before := threadTime()
-			m.err = m.read(ctx, w.view.Host())
+			m.err = m.read(ctx, w.view)
 			m.took(threadTime() - before)
 		}
 		if !slices.ContainsFunc(w.maps, func(m *watchedMap) bool { return m.err == nil }) ||
@@ -178,8 +177,9 @@ func threadTime() time.Duration {
 var errEnough = errors.New("these elements are enough")
 
 // read reads the first elements once. Of a key that several inner maps have, the first one counts.
-func (m *watchedMap) read(ctx context.Context, facts *schema.Host) error {
-	began, err := host.Monotonic()
+func (m *watchedMap) read(ctx context.Context, view *host.View) error {
+	facts := view.Host()
+	began, err := view.Monotonic()
 	if err != nil {
 		return err
 	}
@@ -188,7 +188,7 @@ func (m *watchedMap) read(ctx context.Context, facts *schema.Host) error {
 	for _, of := range m.kernel {
 		shape := of.Shape()
 		err = scanFirst(ctx, of, func(keys, values []byte, n int) error {
-			ended, err := host.Monotonic()
+			ended, err := view.Monotonic()
 			for i := 0; i < n && err == nil; i++ {
 				key := keys[i*shape.KeyBytes:][:shape.KeyBytes]
 				if had[string(key)] {
