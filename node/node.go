@@ -150,7 +150,7 @@ func New(config Config) (_ *Node, err error) {
 		return nil, err
 	}
 	n.connect(cluster)
-	n.cluster.SetGroups(groupsOf(n.maps.targets))
+	n.cluster.SetGroups(n.maps.targets.Groups())
 	n.binder.reportLacking() // else members take absent maps for maps that this one no longer replicates
 	return n, nil
 }

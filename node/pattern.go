@@ -204,6 +204,9 @@ func (x *expansion) mapAt(pin string, c option.Parsed, known profile.Profile) (o
 	if !shape.IsPerCPU() {
 		m.PerCPU = "" // likewise
 	}
+	if !option.HasPlainKeys(shape) {
+		m.IdleTimeout = 0 // likewise: arrays and tries have settings and routes
+	}
 	return m, err
 }
 

@@ -156,7 +156,7 @@ func (bd *binder) checkTargets(maps option.Set) (kept map[uint32]string, err err
 // setTargets makes these maps the ones that this member replicates.
 func (bd *binder) setTargets(ctx context.Context, targets option.Set) {
 	bd.maps.targets = targets
-	bd.cluster.SetGroups(groupsOf(targets))
+	bd.cluster.SetGroups(targets.Groups())
 	for _, b := range bd.maps.all {
 		if b.stage == leaving {
 			continue
@@ -182,23 +182,6 @@ func (bd *binder) setTargets(ctx context.Context, targets option.Set) {
 		bd.maps.absent = append(bd.maps.absent, absentMap{c, why})
 	}
 	bd.reportLacking()
-}
-
-// groupsOf returns the names of the maps in each group (MapOptions.Group).
-func groupsOf(targets option.Set) (groups [][]string) {
-	index := make(map[string]int)
-	for _, c := range targets {
-		if c.Group == "" {
-			continue
-		}
-		i, known := index[c.Group]
-		if !known {
-			i = len(groups)
-			index[c.Group], groups = i, append(groups, nil)
-		}
-		groups[i] = append(groups[i], c.Name)
-	}
-	return groups
 }
 
 // reconfigure gives a map another target or other options.

@@ -250,7 +250,7 @@ func (o MapOptions) checkTimer() error {
 		return errors.New("timer is for elements that the agent writes, and with direction=send it never writes to this host's map: leave one out")
 	case o.Direction == DirectionReceive || o.Deletes == DeletesNone || o.Events == EventsUpdate:
 		return errors.New("timer makes the kernel delete what is idle, and direction=receive, deletes=none and events=update keep deletes from going out: leave one out")
-	case o.Deletes != DeletesNewest && o.Apply != ApplyTakeover:
+	case o.Deletes != DeletesNewest && (o.Deletes != "" || o.IdleTimeout == 0) && o.Apply != ApplyTakeover:
 		return errors.New("timer: a connection that has moved to another host would end everywhere when its timer here does: write deletes=newest")
 	}
 	return nil
@@ -292,6 +292,8 @@ func LinkFaults(maps []MapConfig) (faults []Fault) {
 				fault("keeps %s: there is no map %s in this configuration: add it, or write the name of one that is there: %s", l.Line, l.Map, strings.Join(names, ", "))
 			case at >= 0 && s[at].Timer != 0:
 				fault("keeps %s: timer would end elements there that are in use because of those here: leave it out there", l.Line)
+			case at >= 0 && s[at].IdleTimeout != 0 && s[at].IdleTimeout < m.IdleTimeout:
+				fault("keeps %s: idle-timeout is %s in map %s and %s here, so a connection would lose a part of itself: leave it out in map %[3]s, which inherits it", l.Line, s[at].IdleTimeout, l.Map, m.IdleTimeout)
 			case at >= 0 && s[at].Expire != 0 && (m.Expire == 0 || s[at].Expire < m.Expire):
 				fault("keeps %s: expire is %s there and %s here, so a connection would lose a part of itself: leave it out there", l.Line, s[at].Expire, m.Expire)
 			}
@@ -316,7 +318,7 @@ func Warnings(maps []MapConfig) (warnings []Warning) {
 			}
 		}
 		switch {
-		case m.Timer > 0 && len(m.Links) > 0 && m.Expire == 0:
+		case m.Timer > 0 && len(m.Links) > 0 && m.Expire == 0 && m.IdleTimeout == 0:
 			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("the timer of a connection that has moved ends only its element here, so what it keeps never ends, and its port is never free again: add expire=%s", 2*m.Timer), false})
 		case m.Expire > 0 && m.Expire < m.Timer:
 			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("expire=%s is shorter than timer=%s, your program's longest idle time: write expire=%s, or a shorter timer", m.Expire, m.Timer, 2*m.Timer), true})

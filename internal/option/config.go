@@ -66,6 +66,10 @@ type MapOptions struct {
 	Deletes   Deletes
 	Apply     Apply
 
+	// IdleTimeout is the longest time for which the program keeps an idle connection. It implies DeletesNewest, Refresh
+	// if Fields can show a use, and Timer if a bpf_timer deletes its element. Entries whose owner is gone expire when no
+	// host has used them for this long. Options that are set override what is implied. 0: nothing is implied.
+	IdleTimeout time.Duration
 	// Refresh is for maps with Fields. If programs change nothing but Time and Local fields of
 	// an element, it gets a new version at most this often. 0: with each change of a Time field.
 	Refresh time.Duration
@@ -80,8 +84,8 @@ type MapOptions struct {
 	// Keeps says which elements of other maps an element refers to, one map a line: NAME=KEY. While
 	// the element is in use, they are, too. KEY is what makes up their key, joined by +: members or
 	// bytes of key and value as in Fields, and fixed bytes, such as value.address+key.port+0x0000.
-	// Maps that are named here have the same Deletes and Expire, unless they have their own.
-	// Empty: none.
+	// Maps that are named here have the same IdleTimeout, Deletes and Expire, unless they have their own,
+	// and their updates arrive first, as in a Group. Empty: none.
 	Keeps string
 
 	// Free is for programs that take free ports, addresses or the like out of lists, one a line: LIST=PORT. LIST is

@@ -12,5 +12,5 @@
 //
 // Start at the table in table.go. One row gives an option its name, help, example and check, on the
 // command line and in the configuration file. The checks are in check.go, and what follows from
-// the options is in parsed.go.
+// the options is in parsed.go and implied.go.
 package option

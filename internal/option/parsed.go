@@ -92,6 +92,9 @@ func (p *Parsed) ScanLimit() (limit time.Duration, limited bool) {
 	if p.Expire > 0 {
 		limit = min(limit, p.Expire/4)
 	}
+	if p.IdleTimeout > 0 {
+		limit = min(limit, p.IdleTimeout/4)
+	}
 	if p.Timer > 0 {
 		limit = min(limit, p.Timer/reconcile.TimerScans)
 	}
@@ -140,31 +143,6 @@ func (s Set) Configs() (maps []MapConfig) {
 		maps = append(maps, s[i].MapConfig)
 	}
 	return maps
-}
-
-// Inherit gives each kept map the options Deletes and Expire of its keepers, unless it has its own. So all
-// elements of a connection end in the same way. It changes s, and returns it.
-func (s Set) Inherit() Set {
-	for range s { // a kept map may keep others
-		changed := false
-		for _, keeper := range s {
-			for i := range s {
-				c := s[i].MapConfig
-				if !keeper.KeepsMap(c.Name) || IsPattern(c) {
-					continue
-				}
-				c.Deletes = cmp.Or(c.Deletes, keeper.Deletes)
-				c.Expire = cmp.Or(c.Expire, keeper.Expire)
-				if c != s[i].MapConfig && len(Contradictions(c)) == 0 {
-					s[i].MapConfig, changed = c, true
-				}
-			}
-		}
-		if !changed {
-			break
-		}
-	}
-	return s
 }
 
 // IsKept reports whether elements of some map keep elements of the named map.
@@ -227,6 +205,8 @@ func (s Set) ownEvidence(p *Parsed, hasTimer func(name string) bool) string {
 	switch {
 	case p.Timer > 0 || hasTimer(p.Name):
 		return "a bpf_timer in its values"
+	case p.IdleTimeout > 0:
+		return "idle-timeout"
 	case p.Deletes == DeletesNewest:
 		return "deletes=newest"
 	case p.Apply == ApplyTakeover:
@@ -264,6 +244,7 @@ func (s Set) Rules(p *Parsed, scanInterval time.Duration, hasTimer func(name str
 		Apart:        p.Into != "",
 		SendOnly:     p.Direction == DirectionSend,
 		EvictDeletes: p.Evict == EvictDelete,
+		IdleTimeout:  p.IdleTimeout,
 		Refresh:      p.Refresh,
 		Expire:       p.Expire,
 		Timer:        p.Timer,

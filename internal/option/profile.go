@@ -26,7 +26,8 @@ func (c MapConfig) known(p profile.Profile) (profile.Map, error) {
 	return m, err
 }
 
-// WithDefaults returns c with the fields and options that p has for the map. Those of c win.
+// WithDefaults returns c with the fields and options that p has for the map. Those of c win, also those
+// that its IdleTimeout implies.
 func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
 	m, err := c.known(p)
 	if err != nil {
@@ -39,7 +40,8 @@ func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
 	}
 	for _, o := range c.options() {
 		unset := o.text != nil && *o.text == "" || o.duration != nil && *o.duration == 0
-		if value, has := m.Options[o.name]; has && unset {
+		implied := c.IdleTimeout != 0 && (o.duration == &c.Refresh || o.duration == &c.Expire)
+		if value, has := m.Options[o.name]; has && unset && !implied {
 			if err := c.Set(o.name, value); err != nil {
 				return c, err
 			}

@@ -89,6 +89,15 @@ counters, which the agent adds up (needs count fields)`,
 			example: `percpu: same        # per-CPU maps need it. same: rules, which all CPUs have; any: connections`,
 		},
 		{
+			name: "idle-timeout", value: "DURATION",
+			duration: &o.IdleTimeout, check: MapConfig.checkIdleTimeout,
+			help: `the longest time for which your program keeps an idle
+connection. Only the host that used a connection last ends
+it, and it expires if that host is gone. Implies deletes,
+refresh and timer; set these only to override (default: off)`,
+			example: `idle-timeout: 30m   # the longest time for which your program keeps an idle connection. Default: off`,
+		},
+		{
 			name: "refresh", value: "DURATION",
 			duration: &o.Refresh, check: MapConfig.checkRefresh,
 			help: `for maps with fields: elements of which only time and local
@@ -154,7 +163,7 @@ the map itself only over an older copy. A pin path or OUTER/*
 			text: &o.Group, check: func(MapConfig) error { return ValidName("group name", o.Group, MaxNameBytes) },
 			help: `maps whose elements refer to each other. Name the map that the
 others refer to first: its updates arrive first, and its
-deletes last (default: none)`,
+deletes last. keeps implies that (default: none)`,
 			example: `group: nat          # maps of a group refer to each other: the one referred to comes first`,
 		},
 		{
