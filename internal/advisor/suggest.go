@@ -24,6 +24,7 @@ type observation struct {
 	mapwatch.Description
 	*sample.Watched // nil: the map was not opened
 
+	opened    []mapwatch.Map        // the map, or its inner maps
 	has       func(key []byte) bool // at present
 	typesFile string                // the object file that the types are from; empty: the map
 	err       error                 // why the map was not sampled
@@ -86,8 +87,9 @@ func SuggestOn(ctx context.Context, kernel mapwatch.Kernel, view *host.View, tar
 	if err != nil {
 		return nil, err
 	}
-	observed, err := observe(ctx, kernel, view, targets, types, duration)
-	if err != nil {
+	observed := make([]observation, len(targets))
+	defer closeAll(observed) // not earlier: propose looks up what elements refer to
+	if err := observe(ctx, kernel, view, observed, targets, types, duration); err != nil {
 		return nil, err
 	}
 	proposals := propose(observed)
@@ -95,9 +97,17 @@ func SuggestOn(ctx context.Context, kernel mapwatch.Kernel, view *host.View, tar
 	return proposals, nil
 }
 
-// observe samples maps, and meanwhile reads the programs that use them.
-func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, targets []string, types string, duration time.Duration) ([]observation, error) {
-	all, w := make([]observation, len(targets)), newWatcher(view)
+func closeAll(all []observation) {
+	for _, o := range all {
+		for _, m := range o.opened {
+			m.Close()
+		}
+	}
+}
+
+// observe samples each target into its element of all, and meanwhile reads the programs that use the maps. The maps stay open.
+func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, all []observation, targets []string, types string, duration time.Duration) error {
+	w := newWatcher(view)
 	defer w.closeQueues()
 	watched, ports := make([]*watchedMap, len(all)), make([]portKeys, len(all))
 	var typesErr error // why the file has no types for a map
@@ -113,10 +123,7 @@ func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, targe
 			o.pool = w.addQueue(kernel, target)
 			continue
 		}
-		for _, m := range opened {
-			defer m.Close()
-		}
-		o.shape, ids = opened[0].Shape(), append(ids, o.ID)
+		o.opened, o.shape, ids = opened, opened[0].Shape(), append(ids, o.ID)
 		o.has = func(key []byte) bool {
 			return slices.ContainsFunc(opened, func(m mapwatch.Map) bool { _, err := m.Lookup(key); return err == nil })
 		}
@@ -136,7 +143,7 @@ func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, targe
 		}
 	}
 	if typesErr != nil && !slices.ContainsFunc(all, func(o observation) bool { return o.typesFile != "" }) {
-		return nil, typesErr
+		return typesErr
 	}
 	var reading sync.WaitGroup
 	var uses []code.Use
@@ -144,7 +151,7 @@ func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, targe
 	reading.Go(func() { uses, codeErr = kernel.Uses(ctx, ids) })
 	err := w.run(ctx, duration)
 	if reading.Wait(); err != nil {
-		return nil, err
+		return err
 	}
 	for i, m := range watched {
 		o := &all[i]
@@ -160,7 +167,7 @@ func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, targe
 			o.queueUses = sample.UsesOf(uses, o.ID)
 		}
 	}
-	return all, nil
+	return nil
 }
 
 // open opens the map, or all of its inner maps. The target then ends in /*.
