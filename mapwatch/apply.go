@@ -54,12 +54,19 @@ func (m *hostMap) Apply(ops []Op) {
 }
 
 func (m *hostMap) applyAll(ops []Op) {
+	spreads := m.spreader != nil && m.spreader.thread.lock() == nil
+	if spreads {
+		defer m.spreader.thread.release()
+	}
 	for len(ops) > 0 {
 		if ops[0].Err = m.checkSizes(&ops[0]); ops[0].Err != nil {
 			ops = ops[1:]
 			continue
 		}
 		n := m.runLength(ops)
+		if spreads && !ops[0].Delete {
+			n = m.spreader.step(n)
+		}
 		if ops[0].Keep != nil {
 			m.applyKeeping(ops[:n])
 		} else {

@@ -63,7 +63,7 @@ func readProgram(id ebpf.ProgramID, of []uint32) (*loadedProgram, error) {
 	if err := bpfObjectInfo(program.FD(), &p.programInfo); err != nil {
 		return nil, err
 	}
-	ours := p.programType == uint32(ebpf.CGroupSKB) && slices.Contains(ownOperations, unix.ByteSliceToString(p.name[:]))
+	ours := isOwnProgram(ebpf.ProgramType(p.programType), unix.ByteSliceToString(p.name[:]))
 	if ours || !slices.ContainsFunc(ids, func(id uint32) bool { return slices.Contains(of, id) }) {
 		return nil, nil
 	}
@@ -85,6 +85,11 @@ func readProgram(id ebpf.ProgramID, of []uint32) (*loadedProgram, error) {
 
 // ownOperations are the programs with which agents write to maps, by their names in the kernel.
 var ownOperations = []string{"write_in_place", "write_in_place_", "exchange", timersProgSetTimer, "add_in_window"}
+
+// isOwnProgram reports whether agents load a program.
+func isOwnProgram(kind ebpf.ProgramType, name string) bool {
+	return kind == ebpf.CGroupSKB && slices.Contains(ownOperations, name) || kind == ebpf.Syscall && name == armedProgListArmed
+}
 
 // Uses implements Kernel.
 func (h *Host) Uses(ctx context.Context, maps []uint32) ([]code.Use, error) {

@@ -20,6 +20,14 @@ func WithoutBatches(m Map) { m.(*hostMap).noBatch.Store(true) }
 // no batch operations to read it, as before 5.13.
 func WithoutReadBatches(m Map) { m.(*hostMap).noReadBatch.Store(true) }
 
+// WithoutListCounts makes h assume that it cannot count the lists of LRU maps, as without CAP_PERFMON.
+func WithoutListCounts(h *Host) {
+	if lists := h.writer.lists; lists != nil {
+		h.writer.lists = nil
+		lists.objects.Close()
+	}
+}
+
 // Descriptor returns the file descriptor of an open map.
 func Descriptor(m Map) int { return m.(*hostMap).m.FD() }
 

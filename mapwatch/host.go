@@ -4,6 +4,7 @@ package mapwatch
 
 import (
 	"fmt"
+	"log/slog"
 	"os"
 	"strings"
 	"sync"
@@ -19,12 +20,15 @@ type Host struct {
 	// Trial is for a process that only finds out what would work: a Tally then leaves no notes. Set it
 	// before Open.
 	Trial bool
+	// Log gets warnings about what this kernel or these privileges leave undone; nil: none. Set it before Open.
+	Log *slog.Logger
 
 	inner innerLists
 	types typeReader
 	codes codeReader
 
 	lruScales func() bool // lruScales, asked once
+	listsOnce sync.Once   // see openListCounter
 }
 
 var _ Kernel = (*Host)(nil)
@@ -32,7 +36,22 @@ var _ Kernel = (*Host)(nil)
 // OpenHost does not ask the kernel for anything: Open and Watch show what the
 // kernel allows.
 func OpenHost() (*Host, error) {
-	return &Host{lruScales: sync.OnceValue(lruScales)}, nil
+	h := new(Host)
+	h.lruScales = sync.OnceValue(func() bool {
+		scales, err := lruScales()
+		if err != nil {
+			h.warn("cannot test when this kernel's LRU maps evict, so a delete in a small LRU map can count as an eviction and stay on the other hosts; "+
+				"allow sched_setaffinity (systemd: SystemCallFilter=sched_setaffinity) and the creation of maps (CAP_BPF)", "error", err)
+		}
+		return scales
+	})
+	return h, nil
+}
+
+func (h *Host) warn(message string, attributes ...any) {
+	if h.Log != nil {
+		h.Log.Warn(message, attributes...)
+	}
 }
 
 // Now returns CLOCK_BOOTTIME in nanoseconds, the clock of

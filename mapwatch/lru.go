@@ -4,10 +4,9 @@ package mapwatch
 
 import (
 	"encoding/binary"
-	"runtime"
+	"fmt"
 
 	"github.com/cilium/ebpf"
-	"golang.org/x/sys/unix"
 )
 
 // lruFreeTarget is LOCAL_FREE_TARGET in the kernel's bpf_lru_list.c.
@@ -42,48 +41,34 @@ func lruEvictsFrom(maxEntries, cpus int, ownLists, scaled bool) int {
 }
 
 // lruScales reports whether this kernel scales the target with the size of a map. No version says
-// so, because distributions have the change in older kernels, too. So it asks the kernel. It
-// returns false if it cannot.
-func lruScales() bool {
-	scales := make(chan bool)
-	go func() {
-		// Each CPU has lists of its own. The thread ends with the goroutine, as it never
-		// unlocks it.
-		runtime.LockOSThread()
-		scales <- stayOnCPU() == nil && evictsOne()
-	}()
-	return <-scales
-}
-
-// stayOnCPU keeps this thread on one CPU.
-func stayOnCPU() error {
-	var may, one unix.CPUSet
-	if err := unix.SchedGetaffinity(0, &may); err != nil {
-		return err
+// so, because distributions have the change in older kernels, too. So it asks the kernel.
+func lruScales() (bool, error) {
+	var thread pinnedThread // each CPU has lists of its own
+	if err := thread.lock(); err != nil {
+		return false, err
 	}
-	for cpu := 0; ; cpu++ {
-		if may.IsSet(cpu) {
-			one.Set(cpu)
-			return unix.SchedSetaffinity(0, &one)
-		}
+	defer thread.release()
+	if err := thread.stay(); err != nil {
+		return false, err
 	}
+	return evictsOne()
 }
 
 // evictsOne fills an LRU map with two elements for each CPU, and one more. A scaled target is 1, so
 // that one element is evicted. Else all of them are, or lruFreeTarget.
-func evictsOne() bool {
+func evictsOne() (bool, error) {
 	entries := uint32(2 * ebpf.MustPossibleCPU())
 	m, err := ebpf.NewMap(&ebpf.MapSpec{Name: "mapgossip_lru", Type: ebpf.LRUHash, KeySize: 4, ValueSize: 4, MaxEntries: entries})
 	if err != nil {
-		return false
+		return false, fmt.Errorf("create a map: %w", err)
 	}
 	defer m.Close()
 	left := uint32(0)
 	key, value := make([]byte, 4), make([]byte, 4)
 	for i := range entries + 1 {
 		binary.NativeEndian.PutUint32(key, i)
-		if m.Put(key, value) != nil {
-			return false
+		if err := m.Put(key, value); err != nil {
+			return false, fmt.Errorf("fill a map: %w", err)
 		}
 	}
 	for i := range entries + 1 {
@@ -92,5 +77,5 @@ func evictsOne() bool {
 			left++
 		}
 	}
-	return left == entries
+	return left == entries, nil
 }

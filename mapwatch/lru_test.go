@@ -25,11 +25,12 @@ import (
 func TestReadsLeaveTheLRUOrderAlone(t *testing.T) {
 	need.Root(t)
 	for _, lists := range []struct {
-		name  string
-		flags uint32
-	}{{"common", 0}, {"per CPU", unix.BPF_F_NO_COMMON_LRU}} {
+		name    string
+		mapType ebpf.MapType
+		flags   uint32
+	}{{"common", ebpf.LRUHash, 0}, {"per CPU", ebpf.LRUHash, unix.BPF_F_NO_COMMON_LRU}, {"per-CPU values", ebpf.LRUCPUHash, 0}} {
 		t.Run(lists.name, func(t *testing.T) {
-			untouched := evicted(t, lists.flags, func(mapwatch.Map, *ebpf.Map) {})
+			untouched := evicted(t, lists.mapType, lists.flags, func(mapwatch.Map, *ebpf.Map) {})
 			if len(untouched) < lruEntries/4 {
 				t.Fatalf("%d of the %d old elements were evicted, want most", len(untouched), lruEntries/2)
 			}
@@ -51,11 +52,11 @@ func TestReadsLeaveTheLRUOrderAlone(t *testing.T) {
 					}
 				},
 			} {
-				if got := evicted(t, lists.flags, read); !slices.Equal(got, untouched) {
+				if got := evicted(t, lists.mapType, lists.flags, read); !slices.Equal(got, untouched) {
 					t.Errorf("%s: %d old elements were evicted, without it %d; or others", name, len(got), len(untouched))
 				}
 			}
-			control := evicted(t, lists.flags, func(_ mapwatch.Map, m *ebpf.Map) {
+			control := evicted(t, lists.mapType, lists.flags, func(_ mapwatch.Map, m *ebpf.Map) {
 				for i := range uint32(lruEntries / 2) {
 					lookUpInProgram(t, m, lruKey(i))
 				}
@@ -138,14 +139,14 @@ func lruKey(i uint32) []byte { return binary.NativeEndian.AppendUint32(nil, i) }
 // evicted fills half of a new LRU map and calls read. Then it writes three
 // quarters of the map's size, and returns which of the first elements were
 // evicted.
-func evicted(t *testing.T, flags uint32, read func(m mapwatch.Map, raw *ebpf.Map)) []uint32 {
+func evicted(t *testing.T, mapType ebpf.MapType, flags uint32, read func(m mapwatch.Map, raw *ebpf.Map)) []uint32 {
 	t.Helper()
 	path := filepath.Join(need.BPFFS(t), "lru")
 	entries := uint32(lruEntries)
 	if flags&unix.BPF_F_NO_COMMON_LRU != 0 { // each CPU has its own share
 		entries *= uint32(ebpf.MustPossibleCPU())
 	}
-	pinMap(t, path, &ebpf.MapSpec{Type: ebpf.LRUHash, KeySize: 4, ValueSize: 4, MaxEntries: entries, Flags: flags})
+	pinMap(t, path, &ebpf.MapSpec{Type: mapType, KeySize: 4, ValueSize: 4, MaxEntries: entries, Flags: flags})
 	m, err := openHost(t).Open(path)
 	if err != nil {
 		t.Fatal(err)
@@ -156,10 +157,14 @@ func evicted(t *testing.T, flags uint32, read func(m mapwatch.Map, raw *ebpf.Map
 		t.Fatal(err)
 	}
 	defer raw.Close()
+	var value any = uint32(1)
+	if m.Shape().IsPerCPU() {
+		value = make([]uint32, m.Shape().CPUs)
+	}
 	write := func(from, to uint32) {
 		onOneCPU(t, func() { // each CPU has its own lists
 			for i := from; i < to; i++ {
-				if err := raw.Put(lruKey(i), lruKey(i)); err != nil {
+				if err := raw.Put(lruKey(i), value); err != nil {
 					t.Error(err)
 				}
 			}
@@ -170,8 +175,7 @@ func evicted(t *testing.T, flags uint32, read func(m mapwatch.Map, raw *ebpf.Map
 	write(lruEntries/2, lruEntries*5/4)
 	var gone []uint32
 	for i := range uint32(lruEntries / 2) {
-		var value uint32
-		if err := raw.Lookup(lruKey(i), &value); err != nil {
+		if !has(t, m, lruKey(i)) {
 			gone = append(gone, i)
 		}
 	}

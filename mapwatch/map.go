@@ -42,6 +42,8 @@ type hostMap struct {
 	inPlace   *inPlace
 	noInPlace error
 
+	spreader *spreader // nil unless each CPU has its own LRU list
+
 	// mu is held for reading during each bpf(2) call on m. Otherwise Close
 	// could release the file descriptor, and its number could get another
 	// meaning during the call.

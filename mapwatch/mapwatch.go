@@ -136,7 +136,8 @@ type Map interface {
 	//
 	// The hooks recognise these writes as ours, so they never come back as a
 	// Change. If an LRU hash map evicts a key to make room, that comes back as
-	// Evicted.
+	// Evicted. With Shape.ListEntries, Apply spreads updates over the lists of the
+	// reachable CPUs, those with the most free elements first.
 	Apply(ops []Op)
 
 	// InPlace returns nil if Apply leaves the bytes that Op.Keep names alone, also
@@ -209,6 +210,17 @@ type Shape struct {
 	// CPUs is not 0 for per-CPU types: how many values an element has, one for
 	// each possible CPU of this host. See Slot.
 	CPUs int
+	// ListEntries is not 0 for an LRU map with BPF_F_NO_COMMON_LRU: how many elements the list of each
+	// possible CPU holds. An insertion uses only the list of the CPU that it runs on. See Host.CPUs.
+	ListEntries int
+}
+
+// CPUs counts the CPUs of a host.
+type CPUs struct {
+	Possible  int   // per-CPU maps and lists are made for these
+	Online    int   // programs can run on these
+	Reachable int   // Map.Apply can insert on these: the cpuset and the affinity of the process allow them
+	Err       error // why the process cannot choose its CPU; Reachable is then 1
 }
 
 // ElementBytes returns the size of what Lookup, Scan and Apply have as the
@@ -389,6 +401,7 @@ type Timers interface {
 	// Stop gives each element a timer that does not run until a program or Restart starts it.
 	Stop(keys [][]byte) error
 	// Running returns the indexes of the keys whose timers run, also with an error. It restarts these, and stops the others.
+	// Like the methods above, it marks each of these elements of an LRU map as used.
 	Running(keys [][]byte) ([]int, error)
 	// Forget drops what the kernel notes about an element in use. Call it when the element was
 	// deleted: the notes have room for as many elements as the map.

@@ -122,7 +122,11 @@ func (h *Host) open(target Target, text string, except uint32) (*hostMap, error)
 			shape.CPUs = cpus
 		}
 		if shape.Evicts() {
-			shape.EvictsFrom = lruEvictsFrom(shape.MaxEntries, cpus, info.flags&unix.BPF_F_NO_COMMON_LRU != 0, h.lruScales())
+			ownLists := info.flags&unix.BPF_F_NO_COMMON_LRU != 0
+			shape.EvictsFrom = lruEvictsFrom(shape.MaxEntries, cpus, ownLists, h.lruScales())
+			if ownLists { // the kernel has rounded max_entries up to a multiple of cpus
+				shape.ListEntries = shape.MaxEntries / cpus
+			}
 		}
 	}
 	var lock uint64
@@ -147,6 +151,7 @@ func (h *Host) open(target Target, text string, except uint32) (*hostMap, error)
 		m:          m,
 		shape:      shape,
 	}
+	opened.spreader = newSpreader(opened)
 	if shape.IsArray() {
 		opened.zeros = make([]byte, shape.ElementBytes())
 	}

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
@@ -37,7 +36,7 @@ func (h *Host) Programs() ([]Program, error) {
 	var programs []Program
 	for _, r := range records { // those of one program follow each other
 		name := unix.ByteSliceToString(r.ProgramName[:])
-		if r.ProgramType == uint32(ebpf.CGroupSKB) && slices.Contains(ownOperations, name) {
+		if isOwnProgram(ebpf.ProgramType(r.ProgramType), name) {
 			continue
 		}
 		if len(programs) == 0 || programs[len(programs)-1].ID != r.Program {

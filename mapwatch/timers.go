@@ -18,6 +18,7 @@ import (
 // hostTimers runs the program of bpf/timers.bpf.c.
 type hostTimers struct {
 	*operations
+	armed *armedList // see Armed; nil: there is none
 }
 
 // Timers implements Map.
@@ -78,7 +79,14 @@ func openTimers(m *hostMap, idle time.Duration, value layout.Layout) (*hostTimer
 	if err != nil {
 		return nil, explainNoInPlace(s, value, err)
 	}
-	return &hostTimers{operations: ops}, nil
+	t := &hostTimers{operations: ops}
+	if s.Evicts() {
+		if t.armed, err = openArmed(m, timerAt); err != nil {
+			m.host.warn("cannot read timers without marking their elements as used, so a full LRU map evicts live connections before the idle entries of other hosts; "+
+				"use a kernel with BTF and no lockdown, or a map that never fills", "map", s.Target, "error", err)
+		}
+	}
+	return t, nil
 }
 
 // timerCommand is enum command of bpf/timers.bpf.c.

@@ -18,8 +18,9 @@ import (
 type writer struct {
 	mu       sync.Mutex // held during a write
 	closed   bool
-	captures []*capture // their programs get the ID of the thread
-	batch    applyBatch // memory for Apply
+	captures []*capture   // their programs get the ID of the thread
+	batch    applyBatch   // memory for Apply
+	lists    *listCounter // nil: no map has needed it, or it does not work
 }
 
 // write runs fn. The programs count the map system calls of fn as ours. After close, write returns
@@ -75,6 +76,21 @@ func (w *writer) close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.closed = true
+	if w.lists != nil {
+		w.lists.objects.Close()
+		w.lists = nil
+	}
+}
+
+// setLists hands c over to the writer, which closes it.
+func (w *writer) setLists(c *listCounter) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.closed {
+		c.objects.Close()
+		return
+	}
+	w.lists = c
 }
 
 // ownSlot is SLOT_OWN in bpf/capture.bpf.c. The programs take a process that writes a map with

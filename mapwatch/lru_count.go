@@ -1,0 +1,78 @@
+//go:build linux
+
+package mapwatch
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"unsafe"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+)
+
+// ABI with bpf/lists.bpf.c.
+const (
+	listsLimit   = 1024       // CPUS_LIMIT, and the bits of a unix.CPUSet
+	unknownCount = 0xffffffff // UNKNOWN
+)
+
+var errListsUnreadable = errors.New("the kernel's LRU lists are not as expected")
+
+// listCounter runs the program of bpf/lists.bpf.c. Only one goroutine at a time may use it.
+type listCounter struct {
+	objects listsObjects
+	memory  *ebpf.Memory
+	counts  []byte // 4 bytes for each CPU
+	args    [2]uint64
+}
+
+func openListCounter(cpus int) (*listCounter, error) {
+	makeRoom()
+	spec, err := loadLists()
+	if err != nil {
+		return nil, err
+	}
+	cpus = min(cpus, listsLimit)
+	if err := setVariable(spec, listsVarCpus, uint32(cpus)); err != nil {
+		return nil, err
+	}
+	c := &listCounter{counts: make([]byte, 4*cpus)}
+	if err := spec.LoadAndAssign(&c.objects, nil); err != nil {
+		return nil, err
+	}
+	if c.memory, err = c.objects.Counts.Memory(); err != nil {
+		c.objects.Close()
+		return nil, fmt.Errorf("share memory with the program: %w", err)
+	}
+	return c, nil
+}
+
+// testRunAttr is the start of the attributes of BPF_PROG_TEST_RUN.
+type testRunAttr struct {
+	fd, result   uint32
+	_            [4]uint64 // packets, repeat and duration
+	contextBytes uint32
+	_            uint32
+	context      unsafe.Pointer
+}
+
+// count reads the lists of m, and returns the CPU that the thread runs on. The call is raw, see bpfWrite.
+func (c *listCounter) count(m *hostMap) (cpu int, err error) {
+	c.args = [2]uint64{uint64(m.m.FD()), uint64(m.shape.ID)}
+	attr := testRunAttr{fd: uint32(c.objects.CountLists.FD()), contextBytes: uint32(unsafe.Sizeof(c.args)), context: unsafe.Pointer(&c.args)}
+	if _, _, errno := unix.RawSyscall(unix.SYS_BPF, unix.BPF_PROG_TEST_RUN, uintptr(unsafe.Pointer(&attr)), unsafe.Sizeof(attr)); errno != 0 {
+		return 0, errno
+	}
+	if attr.result == unknownCount {
+		return 0, errListsUnreadable
+	}
+	_, err = c.memory.ReadAt(c.counts, 0)
+	return int(attr.result), err
+}
+
+// elements returns how many elements the list of a CPU had at the last count, or unknownCount.
+func (c *listCounter) elements(cpu int) int {
+	return int(binary.NativeEndian.Uint32(c.counts[4*cpu:]))
+}

@@ -1,0 +1,106 @@
+//go:build linux
+
+package mapwatch
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/cilium/ebpf"
+)
+
+// ABI with bpf/armed.bpf.c.
+const armedKeyBytes = 512 // KEY_LIMIT
+
+// armedList runs the program of bpf/armed.bpf.c. It has a mutex of its own, so that a run delays no command of the timers.
+type armedList struct {
+	mu      sync.Mutex
+	closed  bool
+	objects armedObjects
+	memory  *ebpf.Memory // of the map hashes
+}
+
+func openArmed(m *hostMap, timerAt int) (*armedList, error) {
+	spec, err := loadArmed()
+	if err != nil {
+		return nil, err
+	}
+	s, target := m.shape, spec.Maps[armedMapTarget]
+	err = errors.Join(
+		setVariable(spec, armedVarKeyBytes, uint32(s.KeyBytes)),
+		setVariable(spec, armedVarTimerAt, uint32(timerAt)),
+	)
+	if err != nil {
+		return nil, err
+	}
+	spec.Maps[armedMapHashes].MaxEntries = uint32(s.MaxEntries)
+	target.Type, target.Flags = m.m.Type(), m.m.Flags()
+	target.KeySize, target.ValueSize, target.MaxEntries = uint32(s.KeyBytes), uint32(s.ValueBytes), uint32(s.MaxEntries)
+	l := new(armedList)
+	if err := spec.LoadAndAssign(&l.objects, &ebpf.CollectionOptions{MapReplacements: map[string]*ebpf.Map{armedMapTarget: m.m}}); err != nil {
+		return nil, err
+	}
+	if l.memory, err = l.objects.Hashes.Memory(); err != nil {
+		l.objects.Close()
+		return nil, fmt.Errorf("share memory with the program: %w", err)
+	}
+	return l, nil
+}
+
+// Armed reads the whole map, and returns a function that is false for the keys whose timers were stopped.
+// Running marks each element that it is asked about as used in an LRU map, and Armed marks none. Armed returns
+// nil if the map evicts nothing, or if this kernel does not allow the program.
+//
+// HAZARD: the read is one system call. A kernel without preemption runs no other task on that CPU meanwhile.
+func (t *hostTimers) Armed() (func(key []byte) bool, error) {
+	if t.armed == nil {
+		return nil, nil
+	}
+	hashes, err := t.armed.read()
+	if err != nil {
+		return nil, fmt.Errorf("read the timers of map %s: %w", t.m.shape.Target, err)
+	}
+	slices.Sort(hashes)
+	return func(key []byte) bool {
+		hash := uint64(0xcbf29ce484222325) // FNV-1a
+		for _, b := range key[:min(len(key), armedKeyBytes)] {
+			hash = (hash ^ uint64(b)) * 0x100000001b3
+		}
+		_, is := slices.BinarySearch(hashes, hash)
+		return is
+	}, nil
+}
+
+func (l *armedList) read() ([]uint64, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed {
+		return nil, ErrGone
+	}
+	listed, err := l.objects.ListArmed.Run(&ebpf.RunOptions{})
+	if err != nil || listed == 0 {
+		return nil, err
+	}
+	hashes, list := make([]uint64, listed), make([]byte, 8*int(listed))
+	if _, err := l.memory.ReadAt(list, 0); err != nil {
+		return nil, err
+	}
+	_, err = binary.Decode(list, binary.NativeEndian, hashes)
+	return hashes, err
+}
+
+// Close implements Timers.
+func (t *hostTimers) Close() error {
+	if l := t.armed; l != nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if !l.closed {
+			l.closed = true
+			l.objects.Close()
+		}
+	}
+	return t.operations.Close()
+}
