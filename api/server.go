@@ -20,8 +20,8 @@ import (
 // Node is the part of *node.Node that a Server needs. Methods with a context may wait
 // for the Node's goroutine or for other members.
 //
-// Node never gains a method. Three more methods of *node.Node are optional: without Rehearse,
-// /v1/rehearsal answers 501, without Merge, /v1/clusters/SEED/merge answers 409, and without
+// Node never gains a method. Four more methods of *node.Node are optional: without Rehearse or Handover,
+// their routes answer 501, without Merge, /v1/clusters/SEED/merge answers 409, and without
 // ReadyForRollout, /readyz?rollout answers as /readyz. A wrapper that embeds *node.Node has all.
 type Node interface {
 	Members() []node.Member
@@ -92,6 +92,7 @@ From this host only:
 POST /v1/maps/NAME/scan                  compare the kernel map with the store now
 POST /v1/roles/active?map=NAME           take over; without a map, with all that have apply=takeover
 POST /v1/roles/standby?map=NAME          go on standby
+POST /v1/members/NODE/handover           have that member fill its maps, and go on standby: a planned move
 POST /v1/sync                            anti-entropy with all members now
 POST /v1/leave                           leave the cluster and end, as SIGTERM does
 POST /v1/members/NODE/remove             count a member that is gone as one that left
@@ -214,6 +215,7 @@ func (s *Server) handler() http.Handler {
 
 	change("/v1/maps/{name}/scan", s.load.asking(long(s.scan)))
 	change("/v1/roles/{role}", long(s.setRole))
+	change("/v1/members/{node}/handover", long(s.handover))
 	change("/v1/sync", s.load.asking(long(s.sync)))
 	change("/v1/leave", s.leaveNow)
 	change("/v1/members/{node}/remove", timed(s.remove))

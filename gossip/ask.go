@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -41,8 +42,9 @@ type queries struct {
 	reports *reports
 	proofs  *proofs
 
-	keyring *keyring // nil without encryption
-	answers waiting[wire.Answer]
+	keyring  *keyring // nil without encryption
+	answers  waiting[wire.Answer]
+	handover atomic.Pointer[HandoverFunc] // see OnHandover
 }
 
 // waiting pairs answers with what was asked, by nonce. Safe for concurrent use; the zero
@@ -229,6 +231,8 @@ func (q *queries) reply(ctx context.Context, p *peer, a wire.Ask) (body []byte, 
 		body, err = q.replyRoster(ctx, p)
 	case wire.AskPast:
 		body = q.roster.replyPast()
+	case wire.AskHandover:
+		return q.replyHandover(ctx, p, a.Body)
 	default:
 		return nil, false, nil
 	}
@@ -302,13 +306,7 @@ type Comparison struct {
 // Compare begins to compare a map with that of a living member. found is false if
 // there is no such member, or no such map here.
 func (c *Cluster) Compare(ctx context.Context, mapName, node string) (x *Comparison, found bool, err error) {
-	var p *peer
-	for _, q := range c.roster.peers() {
-		if q.Node == node && (p == nil || p.Earlier(q.Meta)) {
-			p = q
-		}
-	}
-	m := c.maps.find(mapName)
+	p, m := c.latestPeer(node), c.maps.find(mapName)
 	if p == nil || m == nil {
 		return nil, false, nil
 	}

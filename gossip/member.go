@@ -40,6 +40,7 @@ type Member struct {
 	BootID      string
 	Version     string
 	Zone        string
+	Role        string          // wire.RoleActive if it is active for any map, else wire.RoleStandby; empty: it has no role, is gone, or does not say
 	InSync      bool            // see in_sync.go; the following fields say why not
 	LastSync    time.Time       // last comparison or complete exchange with it; zero: none
 	ClockOffset time.Duration   // its wall clock minus ours, by the last probe; 0: none yet
@@ -227,6 +228,11 @@ func (pr *proofs) verdicts() []Member {
 			LastSync: r.compared, RTT: r.rtt, Room: r.room, Absent: missed[r.Node] == r,
 		}
 		pr.judgeLocked(r, &m, census, proofAge)
+		for _, part := range census.parts(r) {
+			if part.Role != "" && m.Role != wire.RoleActive && !r.gone() {
+				m.Role = part.Role
+			}
+		}
 		if r.self {
 			m.Room = pr.maps.rooms()
 		}

@@ -40,6 +40,7 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 	n.replicator = &replicator{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, on: n.on, hlc: hlc,
 		capture: n.capture, disk: n.disk, scanner: n.scanner, binder: n.binder, progress: n.progress, drift: n.drift, health: n.health,
 		scanTick: max(min(tick, cmp.Or(c.ScanInterval, scanOnlyInterval)), minScanTick), slowHost: c.Host != nil}
+	n.handover = &handover{n: n}
 
 	n.capture.take, n.capture.reopened = n.replicator.takeBatches, n.binder.bindDue
 	n.scanner.announce = n.binder.announce
@@ -49,4 +50,5 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 func (n *Node) connect(c *gossip.Cluster) {
 	n.cluster, n.disk.cluster, n.patterns.cluster, n.binder.cluster = c, c, c, c
 	n.progress.cluster, n.health.cluster, n.replicator.cluster = c, c, c
+	c.OnHandover(n.handover.answer)
 }

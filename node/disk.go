@@ -263,7 +263,7 @@ func (b *binding) meta(boot string) mapMeta {
 		// its own, the next run would take what it lacks for deleted.
 		return *b.saved
 	}
-	if b.stage != live || !b.state.Standby.Vouches() {
+	if b.stage != live || !b.state.Standby.Vouches() && !b.state.Standby.Outgoing() {
 		boot = "" // the contents of the kernel map are unknown
 	}
 	showedUse := ""

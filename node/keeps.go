@@ -142,7 +142,7 @@ func (k *keeps) noteUsed(b *binding, r reconcile.Ready) {
 		return
 	}
 	for _, slot := range r.Spread {
-		if e, known := b.state.Store.At(slot); known && !e.Deleted {
+		if e, known := b.state.Store.At(slot); known && !e.Deleted && !b.state.Standby.IsRelease(e, r.From) {
 			k.used = append(k.used, use{linkedElement{m, slot}, e.Version})
 		}
 	}

@@ -76,6 +76,7 @@ type Node struct {
 	sampling  *sampling
 	auditor   *auditor
 	followers *followers
+	handover  *handover
 
 	begun   atomic.Bool   // Run or Close was called
 	closing atomic.Bool   // close was called
@@ -120,7 +121,7 @@ func New(config Config) (_ *Node, err error) {
 			n.close()
 		}
 	}()
-	for _, f := range n.features() {
+	for _, f := range append(n.features(), n.handover) {
 		f.subscribe(n.on)
 	}
 	if err := n.binder.openMaps(); err != nil {

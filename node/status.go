@@ -25,7 +25,7 @@ func (n *Node) Members() []Member {
 	for _, m := range known {
 		members = append(members, Member{
 			Node: m.Node, Name: m.Name, Addr: m.Addr, State: m.State, Self: m.Self,
-			BootID: m.BootID, Version: m.Version, Zone: m.Zone, InSync: m.InSync, LastSync: m.LastSync,
+			BootID: m.BootID, Version: m.Version, Zone: m.Zone, Role: Role(m.Role), InSync: m.InSync, LastSync: m.LastSync,
 			ClockOffsetMS: milliseconds(m.ClockOffset), RTTMS: milliseconds(m.RTT),
 			WhyNot: whyNot(m, census), Differ: append([]string{}, m.Differ...), Lacks: append([]string{}, m.Lacks...),
 			Alone: append([]string{}, m.Alone...), Missing: missing(m.Missing), Room: rooms(m.Room),
@@ -241,6 +241,7 @@ func (n *Node) Status(ctx context.Context) (Status, error) {
 	s.Address, s.AddressFrom = n.Address()
 	s.Encrypted, s.Refused = len(n.config.Keyring) > 0, n.cluster.RefusedSenders()
 	s.Members, s.Network = n.Members(), n.cluster.Stats()
+	s.Unjoined = len(n.config.Join)+len(n.cluster.Known()) == 0 && len(s.Members) == 1
 	n.addCensus(s.Maps)
 	for _, m := range s.Maps { // also one that the cluster does not know yet
 		s.Network.Differences[m.Name] += s.Network.Differences[m.Name+countsSuffix]
@@ -250,6 +251,7 @@ func (n *Node) Status(ctx context.Context) (Status, error) {
 	s.Unshared = n.auditor.unsharedMaps()
 	if err := n.loop.Call(ctx, func() {
 		s.Capture, s.CaptureReason = n.capture.describe()
+		s.HandoverTo, s.HandoverFrom = n.maps.roles.To, n.maps.roles.From
 	}); err != nil {
 		return Status{}, err
 	}

@@ -31,6 +31,31 @@ type roles struct {
 	Boot   string   `json:"boot"` // the kernel's boot ID; after a reboot, every map is on standby
 	Active bool     `json:"active"`
 	Except []string `json:"except,omitempty"` // these maps have the other role
+
+	// During a handover, all maps have one role.
+	To   string `json:"handover_to,omitempty"`   // on standby: this host hands over to that member
+	From string `json:"handover_from,omitempty"` // active: that member hands over to this host
+}
+
+// hostRole returns RoleActive if any map is active. Without maps, it returns the role of those to come.
+func (tb *table) hostRole() Role {
+	role := tb.roles.of("")
+	for _, c := range tb.targets {
+		if its := tb.role(c.MapConfig); its == RoleActive {
+			return its
+		} else if its != "" {
+			role = its
+		}
+	}
+	return role
+}
+
+// tellHandover passes this host's part in a handover to a map that has just got its role.
+func (r roles) tellHandover(b *binding) {
+	if b.Apply != ApplyTakeover || r.of(b.Name) != r.of("") {
+		r = roles{}
+	}
+	b.state.Standby.SetHandover(r.To, r.From != "")
 }
 
 func (r roles) of(name string) Role {
@@ -58,6 +83,7 @@ func (bd *binder) assignRole(b *binding) {
 		b.state.TakeOver(now, wall)
 		b.state.Standby.Filled(now)
 	}
+	bd.maps.roles.tellHandover(b)
 }
 
 // SetRole gives maps with ApplyTakeover a role. Without names, all of them get it, those that
@@ -68,11 +94,38 @@ func (bd *binder) assignRole(b *binding) {
 // member. If ctx ends before the role has changed, SetRole returns early. A takeover that has
 // begun goes on to its end.
 //
+// During a handover (see Handover), all maps get the role, whatever the names. RoleActive completes the
+// handover on the incoming member. On the outgoing member it undoes the handover, and waits some seconds at
+// most until the other member is on standby.
+//
 // Roles survive a restart of the Node if there is a state directory, but no reboot.
 //
 // Errors: ErrUnknownMap, ErrNoTakeover, ErrStopped, or the cause of the end of ctx. Then no
 // role has changed. What went wrong later is in the reports.
 func (n *Node) SetRole(ctx context.Context, role Role, names ...string) ([]RoleReport, error) {
+	var undone string
+	reports, err := n.changeRoles(ctx, roleChange{role: role, names: names, successor: &undone})
+	if err == nil && role == RoleActive && undone != "" {
+		if err := n.handover.recall(undone); err != nil {
+			n.log.Warn("the handover is undone here, and the other member may still be active", "member", undone, "error", err)
+		}
+	}
+	return reports, err
+}
+
+// roleChange is what changeRoles does.
+type roleChange struct {
+	role      Role
+	names     []string // none: all maps
+	to, from  string   // see roles
+	since     *uint64  // unless nil: fail if handover.changes is no longer this
+	successor *string  // unless nil: gets roles.To as it was before
+}
+
+var errRolesChanged = errors.New("another command has set the roles meanwhile")
+
+// changeRoles is SetRole without other members.
+func (n *Node) changeRoles(ctx context.Context, c roleChange) ([]RoleReport, error) {
 	select { // calls take turns, so that the last one counts
 	case n.giving <- struct{}{}:
 		defer func() { <-n.giving }()
@@ -81,12 +134,23 @@ func (n *Node) SetRole(ctx context.Context, role Role, names ...string) ([]RoleR
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
-	all := len(names) == 0
-	var unknown error
-	if err := n.loop.Call(ctx, func() { names, unknown = n.withRoles(names) }); err != nil || unknown != nil {
-		return nil, errors.Join(err, unknown)
+	role, all := c.role, len(c.names) == 0
+	var names []string
+	var refused error
+	handingOver := false
+	if err := n.loop.Call(ctx, func() {
+		handingOver = n.maps.roles.To != "" || n.maps.roles.From != ""
+		if names, refused = n.withRoles(c.names); refused == nil && handingOver {
+			all = true
+			names, refused = n.withRoles(nil)
+		}
+		if c.since != nil && *c.since != n.handover.changes {
+			refused = errRolesChanged
+		}
+	}); err != nil || refused != nil {
+		return nil, errors.Join(err, refused)
 	}
-	if role == RoleStandby {
+	if handingOver || role == RoleStandby && c.to == "" { // what programs did so far counts by the role that ends
 		if err := n.lastChanges(ctx, names); err != nil {
 			n.log.Warn("the last changes may not be handed over", "error", err)
 		}
@@ -95,8 +159,12 @@ func (n *Node) SetRole(ctx context.Context, role Role, names ...string) ([]RoleR
 	maps, held := make([]*binding, len(names)), make([][]crdt.Slot, len(names))
 	if err := n.loop.Call(ctx, func() {
 		n.clock.read()
+		n.handover.changes++
+		if c.successor != nil {
+			*c.successor = n.maps.roles.To
+		}
 		if all {
-			n.maps.roles = roles{Active: role == RoleActive}
+			n.maps.roles = roles{Active: role == RoleActive, To: c.to, From: c.from}
 		}
 		n.maps.roles.Boot = n.kernel.Boot()
 		for i, name := range names {
@@ -106,14 +174,17 @@ func (n *Node) SetRole(ctx context.Context, role Role, names ...string) ([]RoleR
 			}
 			if now := n.clock.now(); role == RoleActive {
 				held[i] = maps[i].state.TakeOver(now, n.clock.wall(now))
+				n.maps.roles.tellHandover(maps[i])
 				for _, f := range n.on.takenOver { // at first what new connections need
 					f(maps[i])
 				}
 			} else {
 				maps[i].state.StandBy(now, n.clock.wall(now))
+				n.maps.roles.tellHandover(maps[i])
 			}
 		}
 		n.disk.writeMeta()
+		n.binder.reportLacking()
 	}); err != nil {
 		return nil, err
 	}
@@ -169,7 +240,7 @@ func (n *Node) lastChanges(ctx context.Context, names []string) error {
 	var active []*binding
 	if err := n.loop.Call(ctx, func() {
 		for _, name := range names {
-			if b := n.maps.byName[name]; b != nil && b.stage == live && !b.state.Standby.On() {
+			if b := n.maps.byName[name]; b != nil && b.stage == live && !b.state.Standby.Idle() {
 				active = append(active, b)
 			}
 		}

@@ -22,10 +22,11 @@ const states = {alive: 'good', suspect: 'worry', dead: 'bad'};
 
 export function showMembers(members, now) {
   fill(byID('members').tBodies[0], members.map(m => {
-    if (m.self) return [m.node, {text: m.state, tone: states[m.state]}, 'this one', '', '', '', m.addr, m.version];
+    const name = m.role ? `${m.node} (${m.role})` : m.node;
+    if (m.self) return [name, {text: m.state, tone: states[m.state]}, 'this one', '', '', '', m.addr, m.version];
     const offset = Math.abs(m.clock_offset_ms) >= 500 ? 'number bad' : 'number';
     return [
-      m.node,
+      name,
       {text: m.state, tone: states[m.state] ?? ''},
       equality(m),
       {text: ago(m.last_sync, now), title: never(m.last_sync) ? '' : m.last_sync},

@@ -90,7 +90,7 @@ func newCall(command string, env environment, stdout, stderr io.Writer) *call {
 		c.String("apply", string(node.ApplyNow), "")
 		c.String("program", "", "")
 		c.String("types", "", "")
-	case "merge":
+	case "merge", "handover":
 		c.takes = []string{"HOST"}
 	case "keys", "rehearse", "remove", "report", "profiles", "takeover", "standby":
 		c.more = true

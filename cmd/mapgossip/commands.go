@@ -33,6 +33,7 @@ func commands() []command {
 		{"rehearse", runRehearse},
 		{"scan", runScan},
 		{"sync", runSync},
+		{"handover", runHandover},
 		{"takeover", runTakeover},
 		{"standby", runStandby},
 		{"remove", runRemove},

@@ -149,7 +149,7 @@ func argumentValues(ctx context.Context, agent api.Client, command string, argum
 		return mapNames(ctx, agent)
 	case n == 0 && (command == "get" || command == "dump" || command == "diff" || command == "scan"):
 		return mapNames(ctx, agent)
-	case command == "diff" && n == 1, command == "remove", command == "rehearse" && n == 0:
+	case command == "diff" && n == 1, command == "remove", n == 0 && (command == "rehearse" || command == "handover"):
 		return memberNames(ctx, agent)
 	}
 	return nil

@@ -384,10 +384,17 @@ func writeMembers(w io.Writer, members []node.Member, now time.Time, p palette) 
 	if zoned {
 		heading = append(heading, "ZONE")
 	}
+	roles := slices.ContainsFunc(members, func(m node.Member) bool { return m.Role != "" })
+	if roles {
+		heading = append(heading, "ROLE")
+	}
 	t := table{p.heading(heading...)}
 	add := func(m node.Member, cells ...string) {
 		if zoned {
 			cells = append(cells, cmp.Or(m.Zone, "-"))
+		}
+		if roles {
+			cells = append(cells, cmp.Or(string(m.Role), "-"))
 		}
 		t = append(t, cells)
 	}

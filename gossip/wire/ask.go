@@ -28,6 +28,7 @@ const (
 	AskHoldings                      // what its maps hold
 	AskRoster                        // that, its part in them, and who is gone
 	AskPast                          // the members that it has forgotten
+	AskHandover                      // take a step of a handover
 )
 
 // AnswerStatus says whether an ask succeeded.

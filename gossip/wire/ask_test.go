@@ -42,6 +42,12 @@ func sampleKeys() KeyState {
 	return KeyState{Keys: []string{"0011223344556677", "8899aabbccddeeff"}, Kept: true, Problem: "disk full"}
 }
 
+func sampleHandover() HandoverState {
+	return HandoverState{Role: RoleActive, To: "lb-3", From: "lb-1", Busy: true, Written: 70000, Faults: []string{"map flows: full"}}
+}
+
+func sampleHandoverAsk() HandoverAsk { return HandoverAsk{HandoverCheck, []string{"flows", "reverse"}} }
+
 // sampleBodies is one answer of each kind; the map of the bucket has keys of 2 and
 // values of 3 bytes, and the bucket is that of k1.
 func sampleBodies() map[string][]byte {
@@ -57,7 +63,8 @@ func sampleBodies() map[string][]byte {
 	digests := newBody(1, 8*crdt.Buckets)
 	digests.blob(make([]byte, 8*crdt.Buckets))
 	return map[string][]byte{"held": sampleCopy().Encode(), "view": sampleView().Encode(), "keys": sampleKeys().Encode(), "bucket": w.body(), "buckets": digests.body(),
-		"holdings": sampleHoldings().Encode(), "roster": sampleRoster().Encode(), "past": samplePast().Encode()}
+		"holdings": sampleHoldings().Encode(), "roster": sampleRoster().Encode(), "past": samplePast().Encode(),
+		"handover": sampleHandover().Encode(), "handover-ask": sampleHandoverAsk().Encode()}
 }
 
 var small = Map{Name: "flows", Type: "hash", KeyBytes: 2, ValueBytes: 3}
@@ -77,6 +84,10 @@ func decodeBody(name string, body []byte) (any, error) {
 		return DecodeRoster(body)
 	case "past":
 		return DecodePast(body)
+	case "handover":
+		return DecodeHandoverState(body)
+	case "handover-ask":
+		return DecodeHandoverAsk(body)
 	case "bucket":
 		return DecodeBucketChunk(body, &small, crdt.BucketOf([]byte("k1")))
 	}
@@ -85,7 +96,8 @@ func decodeBody(name string, body []byte) (any, error) {
 
 // Members of different versions ask each other: these bytes do not change.
 func TestAnswersRoundTrip(t *testing.T) {
-	want := map[string]any{"held": sampleCopy(), "view": sampleView(), "keys": sampleKeys(), "buckets": make([]uint64, crdt.Buckets), "holdings": sampleHoldings(), "roster": sampleRoster(), "past": samplePast()}
+	want := map[string]any{"held": sampleCopy(), "view": sampleView(), "keys": sampleKeys(), "buckets": make([]uint64, crdt.Buckets), "holdings": sampleHoldings(), "roster": sampleRoster(), "past": samplePast(),
+		"handover": sampleHandover(), "handover-ask": sampleHandoverAsk()}
 	for name, body := range sampleBodies() {
 		wantGolden(t, "answer-"+name, body)
 		got, err := decodeBody(name, body)

@@ -57,6 +57,7 @@ func Of(facts Facts) List {
 		c.add(Finding{Kind: Encryption, Evidence: "traffic is not encrypted, and anyone who can send to this host can write into its maps",
 			Remedy: "give all members one --keyring ('mapgossip keygen')"})
 	}
+	c.roles()
 	c.redundancy()
 	return c.list
 }

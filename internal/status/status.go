@@ -36,6 +36,9 @@ type Status struct {
 	StateError    string       `json:"state_error"`     // why the state directory does not keep the state
 	Encrypted     bool         `json:"encrypted"`       // there is a keyring, so members encrypt what they send
 	ClockOffsetMS float64      `json:"clock_offset_ms"` // of this host's clock to the median of the other living members'; above 0 it is ahead
+	Unjoined      bool         `json:"unjoined"`        // this member has no seed, and knows no other member
+	HandoverTo    string       `json:"handover_to"`     // this host has handed over to that member, which has not completed the handover
+	HandoverFrom  string       `json:"handover_from"`   // that member has handed over to this host, which has not completed the handover
 	Members       []Member     `json:"members"`
 	Maps          []MapStatus  `json:"maps"`
 	Network       gossip.Stats `json:"network"`
@@ -51,6 +54,7 @@ type Member struct {
 	BootID        string     `json:"boot_id"`
 	Version       string     `json:"version"`
 	Zone          string     `json:"zone"`
+	Role          Role       `json:"role"`      // active if it is active for any map, else standby; empty: it has no role, is gone, or does not say
 	InSync        bool       `json:"in_sync"`   // another member could carry all of its traffic, and it that of the others: see docs/guarantees.md
 	LastSync      time.Time  `json:"last_sync"` // zero: never
 	ClockOffsetMS float64    `json:"clock_offset_ms"`

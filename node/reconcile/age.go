@@ -176,7 +176,7 @@ func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, h
 		how = endUnclear
 	case e.Version == cur.Version:
 		how = endExpired
-	case m.options.connects() && !m.Standby.now && (cur.Version.Member == m.member || m.Uses.mayBeInUse(slot, now)): // it did not know of the use here
+	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || m.Uses.mayBeInUse(slot, now)): // it did not know of the use here
 		how = endUnclear
 	default:
 		return endDeleted, 0

@@ -123,10 +123,10 @@ func (m *Map) prolong(slot crdt.Slot, e crdt.Entry, after crdt.Timestamp, now in
 // endsHere reports whether an element is left to this host's program, because only that can know whether it is in use. Its
 // packets may change nothing but its timer, or something keeps it that the configuration does not know.
 func (m *Map) endsHere(slot crdt.Slot, e crdt.Entry) bool {
-	if m.Standby.now || m.keys.waits(slot) || m.unbound {
+	if m.Standby.Idle() || m.keys.waits(slot) || m.unbound {
 		return false
 	}
-	return m.onlyTimers() && (e.Version.Member == m.member || m.options.Pair) || m.owns(e) && m.options.Expire > 0 && m.Uses.isOrphan(slot)
+	return m.onlyTimers() && (e.Version.Member == m.member || m.options.Pair && m.Standby.alone()) || m.owns(e) && m.options.Expire > 0 && m.Uses.isOrphan(slot)
 }
 
 // isKept reports whether something that refers to an element is in use, or the element was made here a moment ago: if

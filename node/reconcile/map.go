@@ -172,7 +172,7 @@ func (m *Map) Prefetch(n int, key func(i int) []byte) {
 
 // fate returns what becomes of a local change to c. slot has the key's entry if that is known.
 func (m *Map) fate(c Content, slot crdt.Slot, known bool) Fate {
-	fate := m.options.Deletes
+	fate := m.Standby.deletes(m.options.Deletes)
 	if c.Present {
 		fate = m.options.Updates
 	}

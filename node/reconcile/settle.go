@@ -220,9 +220,8 @@ func (m *Map) found(u *unsettledKey, slot crdt.Slot, known bool) facts {
 	case lost && m.Room.mayHaveEvicted(u, k.waits):
 		k.cause = byKernel
 	}
-	// On standby, only a record tells of a change, see takeover.go.
-	if entry.Present && (m.Standby.now || u.told[onStandby]) && (u.touched == 0 || !kernel.Present) && m.Standby.inherited(e) {
-		k.cause = onStandby
+	if entry.Present {
+		k = m.Standby.explain(k, u, e, m.keys.prior(slot) == absence)
 	}
 	return k
 }

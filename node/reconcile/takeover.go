@@ -30,6 +30,10 @@ type Standby struct {
 	from    crdt.Timestamp // this member stamped later entries on standby
 	changes []int64        // boot: when the role changed, but for changes that Unsettled.upto has passed
 
+	// See handover.go. At most one of the two is set.
+	successor string // on standby: this host hands over to that member
+	incoming  bool   // active: another host hands over to this one
+
 	// After doubt (boot), the kernel map has every entry that waited. Until a scan that began
 	// later is over, a key that is missing may have been removed on standby. 0: no doubt.
 	doubt int64
@@ -37,6 +41,9 @@ type Standby struct {
 
 // at reports whether the map was on standby at some time (boot).
 func (s *Standby) at(captured int64) bool {
+	if s.Outgoing() { // also before this run began
+		return true
+	}
 	was := s.now
 	for _, change := range s.changes {
 		if captured < change {
@@ -53,11 +60,13 @@ func (s *Standby) pass(upto int64) {
 
 // StandBy puts the map on standby at now (boot), which is wall as wall time.
 func (m *Map) StandBy(now, wall int64) {
-	if m.Standby.now {
+	if m.Standby.Idle() {
 		return
 	}
+	if !m.Standby.now {
+		m.Standby.changes = append(m.Standby.changes, now)
+	}
 	m.Standby.now, m.Standby.doubt = true, math.MaxInt64
-	m.Standby.changes = append(m.Standby.changes, now)
 	m.Standby.from = crdt.Timestamp{Wall: wall}
 	for slot := range m.Store.Slots() { // a clock may have been ahead
 		if e, known := m.Store.At(slot); known && e.Version.Member == m.member && e.Version.Time.Compare(m.Standby.from) > 0 {
@@ -128,7 +137,7 @@ func (s *Standby) From() (from crdt.Timestamp) {
 
 // Resume continues the standby of an earlier run, whose From was from.
 func (s *Standby) Resume(from crdt.Timestamp) {
-	if s.now && from != (crdt.Timestamp{}) {
+	if s.Idle() && from != (crdt.Timestamp{}) {
 		s.from = from
 	}
 }
@@ -156,7 +165,22 @@ func (s *Standby) scanned(began int64) {
 // kernel map on standby.
 func (s *Standby) outlives(key []byte) bool {
 	e, known := s.store.Get(key)
-	return !known || s.inherited(e) // nor is it a delete if there is no entry
+	return !known || s.Outgoing() || s.inherited(e) // nor is it a delete if there is no entry
+}
+
+// explain corrects the facts of a lookup, if e, a live entry, may differ from the kernel map because of the standby.
+// removed means that the kernel map was known to lack the key.
+func (s *Standby) explain(k facts, u *unsettledKey, e crdt.Entry, removed bool) facts {
+	present := u.lookup.Present
+	switch {
+	case s.Outgoing() && !present:
+		k.cause = onStandby
+	case s.Outgoing() && removed: // a new connection, even if it has the value of the old one
+		k.holds = holdsChange
+	case (s.now || u.told[onStandby]) && (u.touched == 0 || !present) && s.inherited(e): // only a record tells of a change
+		k.cause = onStandby
+	}
+	return k
 }
 
 // inherited reports whether an entry is from another host, or from before the standby.

@@ -1,0 +1,276 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// A handover is a planned move from the outgoing host to the incoming one. This file has the command, which runs on the
+// outgoing host; handover_partner.go has what the two agents do for each other; node/reconcile/handover.go says what
+// happens to keys meanwhile.
+//
+// The outgoing host goes on standby in the last step, and an incoming host goes back on standby when it sees that
+// the other one is active and has given up. So whatever fails, a host is active.
+
+const (
+	handoverPoll  = 20 * time.Millisecond // between two queries whether the other member has finished a step
+	recallTimeout = 10 * time.Second      // to wait until the incoming host is on standby again; it follows later by itself
+)
+
+// HandoverReport is the result of Node.Handover. The JSON names are a contract.
+type HandoverReport struct {
+	From       string   `json:"from"` // this member, which is on standby now
+	To         string   `json:"to"`   // the member that is active now
+	Maps       []string `json:"maps"`
+	Written    int      `json:"written"` // elements that this call had written to the kernel maps of To
+	DurationMS float64  `json:"duration_ms"`
+}
+
+// Handover makes another member active in place of this one, for all maps with ApplyTakeover. It returns when the
+// kernel maps of that member have all that programs of this host have written so far, so that the address may move.
+//
+// This host may go on carrying the traffic: its changes still spread, and the other member's deletes count only for
+// what that member has used. SetRole(RoleActive) on the other member completes the handover, and on this member undoes
+// it. A second call for the same member is harmless.
+//
+// Each error says which host is active. Errors wrap ErrUnknownMember, ErrNoTakeover, ErrStopped or the cause of the end
+// of ctx, where one of these is the cause.
+func (n *Node) Handover(ctx context.Context, member string) (HandoverReport, error) {
+	h, began := n.handover, n.clock.now()
+	report := HandoverReport{From: n.config.Node, To: member}
+	var o offer
+	var refused error
+	if err := n.loop.Call(ctx, func() { o, refused = h.begin(member) }); err != nil {
+		return HandoverReport{}, err
+	} else if refused != nil {
+		return HandoverReport{}, refused
+	}
+	written, err := h.run(ctx, &o)
+	var now Role
+	if stopped := n.loop.Call(context.Background(), func() { h.offered, now = "", n.maps.hostRole() }); stopped != nil && err != nil {
+		return HandoverReport{}, fmt.Errorf("%w during the handover to %s: start the agent, and see in 'mapgossip members' which host is active", stopped, member)
+	}
+	if err != nil {
+		return HandoverReport{}, fmt.Errorf("%w. %s", err, h.abort(o, now))
+	}
+	n.cluster.RefreshMember(member)
+	report.Maps, report.Written, report.DurationMS = o.maps, written, milliseconds(time.Duration(n.clock.now()-began))
+	return report, nil
+}
+
+// offer is one call of Node.Handover.
+type offer struct {
+	to       string
+	maps     []string
+	changes  uint64 // handover.changes at its begin
+	repeated bool   // this host was outgoing already
+	filling  bool   // the other member was asked to fill its maps
+}
+
+// begin returns the offer to a member, or why there is none. It runs on the event loop.
+func (h *handover) begin(to string) (offer, error) {
+	n, r := h.n, h.n.maps.roles
+	names, err := n.withRoles(nil)
+	if err != nil {
+		return offer{}, fmt.Errorf("%w: move the address without a handover", err)
+	}
+	if err := h.checkMember(to); err != nil {
+		return offer{}, err
+	}
+	waiting := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return r.of(name) == RoleActive })
+	switch {
+	case h.offered != "":
+		err = fmt.Errorf("a handover to %s is running: wait for its end", h.offered)
+	case r.From != "":
+		err = fmt.Errorf("the handover from %s to this host is not complete: run 'mapgossip takeover' on the host that has the address", r.From)
+	case r.To == to:
+	case r.To != "":
+		err = fmt.Errorf("this host has handed over to %s: run 'mapgossip takeover' here first, if the address is still here", r.To)
+	case n.maps.hostRole() == RoleStandby:
+		err = fmt.Errorf("this host is not active: %s", h.whereToRun())
+	case len(waiting) > 0:
+		err = fmt.Errorf("this host is not active for %s, and a handover moves all maps: use 'mapgossip standby NAME' and 'mapgossip takeover NAME'", strings.Join(waiting, ", "))
+	}
+	if err != nil {
+		return offer{}, err
+	}
+	h.offered = to
+	return offer{to: to, maps: names, changes: h.changes, repeated: r.To == to}, nil
+}
+
+// checkMember returns an error unless another living member has that name.
+func (h *handover) checkMember(name string) error {
+	var others []string
+	state := ""
+	for _, m := range h.n.cluster.Members() {
+		if m.Node == name && state == "" {
+			state = m.State
+		}
+		if !m.Self && m.State == gossip.StateAlive {
+			others = append(others, m.Node)
+		}
+	}
+	choice := "name one of " + strings.Join(others, ", ")
+	if len(others) == 0 {
+		choice = "no other member is alive, so start the other host's agent and check 'join'"
+	}
+	switch {
+	case name == h.n.config.Node:
+		return unknownMemberError(fmt.Sprintf("%s is this host, and a handover goes to another one: %s", name, choice))
+	case state == "":
+		return unknownMemberError(fmt.Sprintf("no member is named %q: %s", name, choice))
+	case state == gossip.StateLeft:
+		return fmt.Errorf("the agent of %s has stopped: start it, and try again", name)
+	case state != gossip.StateAlive:
+		return fmt.Errorf("%s does not answer (%s): check its host, its agent and the network, and try again", name, state)
+	}
+	return nil
+}
+
+// whereToRun tells the user of a host on standby what to do.
+func (h *handover) whereToRun() string {
+	for _, m := range h.n.cluster.Members() {
+		if !m.Self && m.Role == wire.RoleActive {
+			return m.Node + " is active, so run the command there if the address is to move"
+		}
+	}
+	return "run the command on the active host, or 'mapgossip takeover' first if this host has the address"
+}
+
+// run takes the steps of a handover, and returns how many elements the other member has written.
+func (h *handover) run(ctx context.Context, o *offer) (written int, err error) {
+	n := h.n
+	if _, err := h.await(ctx, o.to, wire.HandoverAsk{Step: wire.HandoverPoll}); err != nil { // a step of an earlier call may still run
+		return 0, err
+	}
+	checked, err := h.publish(ctx, o, wire.HandoverAsk{Step: wire.HandoverCheck, Maps: o.maps})
+	if err != nil {
+		return 0, err
+	} else if len(checked.Faults) > 0 {
+		return 0, fmt.Errorf("%s is not fit to take over; 'mapgossip status' there says what to do. It reports: %s", o.to, strings.Join(checked.Faults, "; "))
+	}
+	steps := []wire.HandoverStep{wire.HandoverRefill}
+	if !o.repeated {
+		for _, name := range o.maps {
+			if err := h.transfer(ctx, name, reconcile.Claim); err != nil {
+				return 0, interrupted(err)
+			}
+		}
+		steps = []wire.HandoverStep{wire.HandoverFill, wire.HandoverRefill} // the second one brings what came during the first
+	}
+	for _, step := range steps {
+		o.filling = true
+		filled, err := h.publish(ctx, o, wire.HandoverAsk{Step: step})
+		if err != nil {
+			return 0, err
+		} else if len(filled.Faults) > 0 {
+			return 0, fmt.Errorf("%s could not fill its maps; 'mapgossip status' there says what to do. It reports: %s", o.to, strings.Join(filled.Faults, "; "))
+		} else if filled.Role != wire.RoleActive {
+			return 0, fmt.Errorf("%s went on standby during the handover: see whether its agent restarted, and try again", o.to)
+		}
+		written += filled.Written
+	}
+	if !o.repeated {
+		_, err = n.changeRoles(ctx, roleChange{role: RoleStandby, to: o.to, since: &o.changes})
+	}
+	return written, interrupted(err)
+}
+
+// publish merges the last changes of this host, and has the other member take a step, which begins with an exchange.
+func (h *handover) publish(ctx context.Context, o *offer, ask wire.HandoverAsk) (wire.HandoverState, error) {
+	// Under load, some keys are always unsettled. They follow, as all later changes do.
+	if err := h.n.lastChanges(ctx, o.maps); err != nil && (ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded)) {
+		return wire.HandoverState{}, interrupted(err)
+	}
+	return h.await(ctx, o.to, ask)
+}
+
+// await asks a member for a step, and returns the member's state at the end of the step.
+func (h *handover) await(ctx context.Context, member string, ask wire.HandoverAsk) (wire.HandoverState, error) {
+	for {
+		state, err := h.n.cluster.AskHandover(ctx, member, ask)
+		switch {
+		case ctx.Err() != nil:
+			return state, interrupted(context.Cause(ctx))
+		case errors.Is(err, gossip.ErrEarlierRelease):
+			return state, fmt.Errorf("%s runs an earlier release, which knows no handover: upgrade it, or run 'mapgossip standby' here and 'mapgossip takeover' there before the address moves", member)
+		case err != nil:
+			return state, fmt.Errorf("ask %s: %w; check its agent and the network, and try again", member, err)
+		case !state.Busy:
+			return state, nil
+		}
+		ask = wire.HandoverAsk{Step: wire.HandoverPoll}
+		select {
+		case <-time.After(handoverPoll):
+		case <-ctx.Done():
+		}
+	}
+}
+
+func interrupted(cause error) error {
+	if cause == nil {
+		return nil
+	}
+	return fmt.Errorf("the handover was interrupted: %w", cause)
+}
+
+// abort takes back what a failed offer has changed, and says which host is active. now is this host's role.
+func (h *handover) abort(o offer, now Role) string {
+	self := h.n.config.Node
+	switch active := now == RoleActive; {
+	case !active && o.repeated:
+		return fmt.Sprintf("The earlier handover made %s active, and %s stays on standby; 'mapgossip takeover' here undoes that", o.to, self)
+	case !active:
+		return fmt.Sprintf("Another command has put %s on standby; run 'mapgossip takeover' on the host that has the address", self)
+	case !o.filling:
+		return fmt.Sprintf("Nothing has changed: %s is still active", self)
+	case h.recall(o.to) != nil:
+		return fmt.Sprintf("%s is still active, so leave the address here; %s goes back on standby when it reaches %[1]s", self, o.to)
+	}
+	return fmt.Sprintf("%s is still active and %s is on standby, so leave the address here", self, o.to)
+}
+
+// recall puts the incoming member back on standby, now that this host stays active.
+func (h *handover) recall(member string) error {
+	ctx, cancel := h.n.loop.WithTimeout(context.Background(), recallTimeout)
+	defer cancel()
+	state, err := h.await(ctx, member, wire.HandoverAsk{Step: wire.HandoverPoll})
+	if err == nil && state.From == h.n.config.Node {
+		state, err = h.await(ctx, member, wire.HandoverAsk{Step: wire.HandoverUndo})
+	}
+	if err != nil {
+		return err
+	}
+	h.n.cluster.RefreshMember(member)
+	if state.Role == wire.RoleActive {
+		return fmt.Errorf("%s has taken over", member)
+	}
+	return nil
+}
+
+// transfer gives entries of a map another owner, some at a time.
+func (h *handover) transfer(ctx context.Context, name string, of func(*reconcile.Map) *reconcile.Transfer) error {
+	var b *binding
+	var t *reconcile.Transfer
+	for done := false; !done; {
+		if err := h.n.loop.Call(ctx, func() {
+			if t == nil {
+				if b = h.n.maps.byName[name]; b != nil {
+					t = of(b.state)
+				}
+			}
+			done = b == nil || b != h.n.maps.byName[name] || t.Step(h.n.clock.now())
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
+}

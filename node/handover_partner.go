@@ -1,0 +1,184 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// stepTimeout ends a step of a handover that hangs. The HTTP request of the command ends as soon.
+const stepTimeout = 10 * time.Minute
+
+// handover is the feature that takes the steps which the outgoing member asks for. During a handover, it also queries
+// the other member each second and follows its role, so no lost message or restart leaves the two in disagreement.
+//
+// Only the event loop uses the fields. The saved part of the state is in roles.
+type handover struct {
+	n *Node
+
+	changes   uint64             // how often the roles were set; a decision from before a change is void
+	offered   string             // the member for which Node.Handover runs
+	step      wire.HandoverState // Busy, Written and Faults of the latest step
+	following bool               // follow runs
+}
+
+func (h *handover) subscribe(on *hooks) {
+	on.tick.add(func(int64) {
+		if r := h.n.maps.roles; (r.To != "" || r.From != "") && !h.following {
+			h.following = true
+			changes := h.changes
+			h.background(func(ctx context.Context) { h.follow(ctx, r, changes) }, func() { h.following = false })
+		}
+	})
+	on.scanned.add(func(b *binding) func(context.Context) {
+		if !b.state.Standby.Outgoing() || b.state.Backlog.Held() == 0 {
+			return nil
+		}
+		name := b.Name
+		return func(ctx context.Context) { _ = h.transfer(ctx, name, reconcile.Release) } // the next scan tries again
+	})
+}
+
+// background runs work beside the event loop, and then done on the event loop.
+func (h *handover) background(work func(context.Context), done func()) {
+	h.n.loop.Go(func() {
+		ctx, cancel := h.n.loop.WithTimeout(context.Background(), stepTimeout)
+		defer cancel()
+		work(ctx)
+		_ = h.n.loop.Call(context.Background(), done) // fails only after the Node has stopped
+	})
+}
+
+// follow ends this host's part in a handover if the other member has ended its part. r are the roles after so many
+// changes.
+func (h *handover) follow(ctx context.Context, r roles, changes uint64) {
+	n, partner, step := h.n, r.To, wire.HandoverPoll
+	if r.From != "" {
+		partner, step = r.From, wire.HandoverAwait
+	}
+	theirs, err := n.cluster.AskHandover(ctx, partner, wire.HandoverAsk{Step: step})
+	if err != nil {
+		return
+	}
+	if ours := theirs.To == n.config.Node || theirs.From == n.config.Node; !ours && (theirs.Role == wire.RoleActive || theirs.To != "") {
+		if _, err := n.changeRoles(ctx, roleChange{role: RoleStandby, since: &changes}); err == nil {
+			n.log.Info("the handover is over", "active", partner)
+		}
+	}
+	n.cluster.RefreshMember(partner)
+}
+
+// answer is the gossip.HandoverFunc of this member.
+func (h *handover) answer(ctx context.Context, from string, ask wire.HandoverAsk) (state wire.HandoverState, refused error) {
+	err := h.n.loop.Call(ctx, func() {
+		refused = h.start(from, ask)
+		r := h.n.maps.roles
+		state = h.step
+		state.Role, state.To, state.From = string(h.n.maps.hostRole()), r.To, r.From
+		if h.offered != "" {
+			state.To = h.offered
+		}
+	})
+	return state, errors.Join(err, refused)
+}
+
+// start begins the step that a member asks for.
+func (h *handover) start(from string, ask wire.HandoverAsk) error {
+	n, r, changes := h.n, h.n.maps.roles, h.changes
+	change, active := roleChange{since: &changes}, n.maps.hostRole() == RoleActive
+	var work func(context.Context) (written int, faults []string)
+	switch ask.Step {
+	case wire.HandoverPoll:
+		return nil
+	case wire.HandoverAwait:
+		// This agent has lost its state, or got 'standby' before the other one got 'takeover'. Its host may have the traffic.
+		if active || r.To != "" || h.step.Busy {
+			return nil
+		}
+		change.role, change.to = RoleStandby, from
+	case wire.HandoverCheck:
+		faults := h.conflicts(from, ask.Maps)
+		work = func(ctx context.Context) (int, []string) { return 0, append(faults, h.unfit(ctx, from)...) }
+	case wire.HandoverFill, wire.HandoverRefill:
+		change.role, change.from = RoleActive, from
+		if ask.Step == wire.HandoverRefill && active {
+			change.from = r.From
+		}
+		work = func(ctx context.Context) (int, []string) {
+			if err := n.cluster.SyncWith(ctx, from); err != nil {
+				return 0, []string{exchangeFault(from, err)}
+			}
+			return h.change(ctx, change)
+		}
+	case wire.HandoverUndo:
+		if r.From != from {
+			return nil
+		}
+		change.role = RoleStandby
+	default:
+		return errors.New("its release does not know this step of a handover: upgrade it")
+	}
+	if h.step.Busy {
+		return errors.New("it is busy with another handover")
+	}
+	if work == nil {
+		work = func(ctx context.Context) (int, []string) { return h.change(ctx, change) }
+	}
+	h.step = wire.HandoverState{Busy: true}
+	var result wire.HandoverState
+	h.background(func(ctx context.Context) { result.Written, result.Faults = work(ctx) }, func() { h.step = result })
+	return nil
+}
+
+// change carries out a change of roles that another member has asked for.
+func (h *handover) change(ctx context.Context, c roleChange) (written int, faults []string) {
+	reports, err := h.n.changeRoles(ctx, c)
+	if err != nil {
+		return 0, []string{err.Error()}
+	}
+	for _, r := range reports {
+		if written += r.Written; r.Error != "" {
+			faults = append(faults, fmt.Sprintf("map %s: %s", r.Map, r.Error))
+		}
+	}
+	return written, faults
+}
+
+// conflicts returns what in this member's configuration and roles forbids a handover of these maps from a member.
+func (h *handover) conflicts(from string, names []string) (faults []string) {
+	for _, name := range names {
+		if c, known := h.n.maps.target(name); !known {
+			faults = append(faults, fmt.Sprintf("map %s is not in its configuration", name))
+		} else if c.Apply != ApplyTakeover {
+			faults = append(faults, fmt.Sprintf("map %s lacks apply=takeover", name))
+		}
+	}
+	r := h.n.maps.roles
+	if h.offered != "" || slices.ContainsFunc([]string{r.To, r.From}, func(partner string) bool { return partner != "" && partner != from }) {
+		faults = append(faults, "it takes part in another handover")
+	}
+	return faults
+}
+
+// unfit exchanges with a member, and returns the reasons that 'status --self' would give then.
+func (h *handover) unfit(ctx context.Context, from string) []string {
+	if err := h.n.cluster.SyncWith(ctx, from); err != nil {
+		return []string{exchangeFault(from, err)}
+	}
+	s, err := h.n.Status(ctx)
+	if err != nil {
+		return []string{err.Error()}
+	}
+	_, reasons := finding.OfStatus(s, time.Time{}).Verdict(finding.Unfit)
+	return reasons
+}
+
+func exchangeFault(member string, err error) string {
+	return fmt.Sprintf("the exchange with %s failed: %v", member, err)
+}

@@ -1,0 +1,259 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/finding"
+)
+
+// busyPair returns a pair whose first host is active and has the flows 0 to 3.
+func busyPair(t *testing.T, change func(*Config)) (pair, map[int]int) {
+	p, flows := newPair(t, change), make(map[int]int)
+	p.a.give(t, RoleActive)
+	for i := range 4 {
+		flows[i] = i
+		p.a.write(t, i, i)
+	}
+	p.inSync(t)
+	return p, flows
+}
+
+func (l *lasting) handOver(t *testing.T, to *lasting) HandoverReport {
+	t.Helper()
+	report, err := l.Handover(t.Context(), to.config.Node)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return report
+}
+
+// poke changes an element in place.
+func (l *lasting) poke(t *testing.T, key, value int) {
+	t.Helper()
+	if err := l.m.Poke(number(key), number(value)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// roles holds what both hosts say of the roles of both, and whether a handover is open.
+func (p pair) roles(t *testing.T, a, b Role, open bool) {
+	t.Helper()
+	want := map[string]Role{p.a.config.Node: a, p.b.config.Node: b}
+	for _, l := range []*lasting{p.a, p.b} {
+		s, err := l.Status(t.Context())
+		if err != nil || s.Maps[0].Role != want[s.Node] || (s.HandoverTo+s.HandoverFrom != "") != open {
+			t.Fatalf("%s is %s, hands over to %q and from %q: %v", s.Node, s.Maps[0].Role, s.HandoverTo, s.HandoverFrom, err)
+		}
+		for _, m := range s.Members {
+			if m.Role != want[m.Node] {
+				t.Fatalf("%s says that %s is %q, want %s", s.Node, m.Node, m.Role, want[m.Node])
+			}
+		}
+	}
+}
+
+// TestHandover moves the traffic there and back. Until the address moves, the cleanup of the new host harms nothing,
+// also if that host wrote the flows in its last turn. Afterwards the cleanup ends them.
+func TestHandover(t *testing.T) {
+	eachCapture(t, func(t *testing.T, mode func(*Config)) {
+		p, flows := busyPair(t, mode)
+		for move := range 2 {
+			from, to, base := p.a, p.b, 100*(move+1)
+			flows[base], flows[0] = 1, base
+			from.write(t, base, 1)
+			from.poke(t, 0, base)
+			from.handOver(t, to)
+			to.holds(t, flows)
+			if again := from.handOver(t, to); again.Written != 0 {
+				t.Fatalf("the repeated handover: %+v", again)
+			}
+			pass(2 * time.Second)
+			p.roles(t, RoleStandby, RoleActive, true)
+
+			flows[base+1], flows[1] = 1, base
+			from.write(t, base+1, 1)
+			from.poke(t, 1, base)
+			pass(time.Minute)
+			to.holds(t, flows)
+			for key := range flows {
+				to.end(t, key)
+			}
+			pass(time.Minute)
+			from.holds(t, flows)
+			to.holds(t, flows)
+
+			for key := range flows { // the address leaves, and the NAT removes all flows
+				from.end(t, key)
+			}
+			to.end(t, 2) // it is not scanned yet
+			to.give(t, RoleActive)
+			from.give(t, RoleStandby)
+			to.holds(t, flows)
+			pass(time.Minute)
+			p.roles(t, RoleStandby, RoleActive, false)
+			to.end(t, base)
+			delete(flows, base)
+			pass(time.Minute)
+			to.holds(t, flows)
+			if s := from.state(t); s.Entries != len(flows) {
+				t.Fatalf("%d entries, want %d", s.Entries, len(flows))
+			}
+			p.a, p.b = to, from
+		}
+	})
+}
+
+// TestHandoverWithoutFurtherCommand: a flow ends if the new host has used it, or if the programs of both hosts have removed it.
+func TestHandoverWithoutFurtherCommand(t *testing.T) {
+	eachCapture(t, func(t *testing.T, mode func(*Config)) {
+		p, _ := busyPair(t, mode)
+		p.a.handOver(t, p.b)
+		p.b.write(t, 0, 100)
+		p.a.end(t, 1, 2)
+		pass(2 * time.Minute)
+		p.a.write(t, 2, 2) // a new flow, just like the old one
+		pass(time.Minute)
+		p.b.holds(t, map[int]int{0: 100, 1: 1, 2: 2, 3: 3})
+		p.b.end(t, 0, 1, 2, 3)
+		pass(time.Minute)
+		p.a.holds(t, map[int]int{2: 2, 3: 3})
+		p.b.holds(t, map[int]int{2: 2, 3: 3})
+	})
+}
+
+// TestHandoverLasts: agents restart before the address moves, and programs go on meanwhile.
+func TestHandoverLasts(t *testing.T) {
+	eachCapture(t, func(t *testing.T, mode func(*Config)) {
+		p, flows := busyPair(t, mode)
+		p.a.handOver(t, p.b)
+		for i, l := range []*lasting{p.a, p.b, p.a, p.b} {
+			l.down(i < 2)
+			flows[10+i], flows[0] = 1, 10+i
+			p.a.write(t, 10+i, 1)
+			p.a.poke(t, 0, 10+i)
+			p.b.end(t, 1, 2)
+			pass(35 * time.Second)
+			l.up()
+			pass(time.Minute)
+			p.roles(t, RoleStandby, RoleActive, true)
+			p.a.holds(t, flows)
+			p.b.holds(t, flows)
+		}
+		p.a.give(t, RoleStandby) // says nothing of the address
+		pass(3 * time.Second)
+		p.roles(t, RoleStandby, RoleActive, true)
+	})
+}
+
+// TestHandoverUndone: takeover on the old host puts the new one back on standby, at once or when its agent is back.
+func TestHandoverUndone(t *testing.T) {
+	eachCapture(t, func(t *testing.T, mode func(*Config)) {
+		p, flows := busyPair(t, mode)
+		for i, down := range []bool{false, true} {
+			p.a.handOver(t, p.b)
+			p.b.end(t, 1)
+			flows[0] = 10 + i
+			p.a.poke(t, 0, 10+i)
+			if down {
+				p.b.down(true)
+			}
+			p.a.give(t, RoleActive)
+			if down {
+				p.b.up()
+			} else if role := p.b.state(t).Role; role != RoleStandby {
+				t.Fatalf("the other host is %s", role)
+			}
+			pass(time.Minute)
+			p.roles(t, RoleActive, RoleStandby, false)
+			p.a.holds(t, flows)
+		}
+	})
+}
+
+// TestHandoverInterrupted ends the command at each moment. It has then succeeded, or the old host is the active one.
+func TestHandoverInterrupted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, flows := busyPair(t, nil)
+		for limit := time.Millisecond; ; limit += limit/8 + 5*time.Millisecond {
+			ctx, cancel := context.WithTimeout(t.Context(), limit)
+			_, err := p.a.Handover(ctx, p.b.config.Node)
+			if cancel(); err == nil {
+				break
+			}
+			if !strings.Contains(err.Error(), p.a.config.Node+" is still active") || p.a.state(t).Role != RoleActive {
+				t.Fatalf("after %s: %v", limit, err)
+			}
+			pass(5 * time.Second)
+			p.roles(t, RoleActive, RoleStandby, false)
+		}
+		p.b.holds(t, flows)
+	})
+}
+
+func TestHandoverRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, flows := busyPair(t, nil)
+		a, b := p.a.config.Node, p.b.config.Node
+		refused := func(from *lasting, to, why string) error {
+			t.Helper()
+			_, err := from.Handover(t.Context(), to)
+			if err == nil || !strings.Contains(err.Error(), why) || p.a.state(t).Role != RoleActive {
+				t.Fatalf("to %s: %v, want %q", to, err, why)
+			}
+			p.b.holds(t, nil)
+			return err
+		}
+		if err := refused(p.a, "nobody", "name one of "+b); !errors.Is(err, ErrUnknownMember) {
+			t.Errorf("%v is no ErrUnknownMember", err)
+		}
+		refused(p.a, a, "is this host")
+		refused(p.b, a, "not active: "+a+" is active")
+
+		p.b.down(false)
+		refused(p.a, b, "has stopped")
+		p.b.config.Maps[0].Target += "-missing"
+		p.b.up()
+		pass(10 * time.Second)
+		refused(p.a, b, "not fit")
+		refused(p.a, b, "Nothing has changed")
+		p.b.down(true)
+		pass(time.Minute)
+		refused(p.a, b, "does not answer")
+		p.a.holds(t, flows)
+	})
+}
+
+// TestUnjoined: a host with apply=takeover is told about join, unless it has a seed or another host has joined it.
+func TestUnjoined(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		seed, other := r.prepareLasting(0), r.prepareLasting(1)
+		seed.config.Join = nil
+		seed.config.Maps[0].Apply, other.config.Maps[0].Apply = ApplyTakeover, ApplyTakeover
+		told := func(l *lasting, want bool) {
+			t.Helper()
+			pass(5 * time.Second)
+			s, err := l.Status(t.Context())
+			advice := finding.Advice(s, time.Now())
+			if got := slices.ContainsFunc(advice, func(line string) bool { return strings.Contains(line, "'join'") }); err != nil || got != want {
+				t.Fatalf("%s: %q, %v", s.Node, advice, err)
+			}
+		}
+		seed.up()
+		told(seed, true)
+		other.up()
+		told(seed, false)
+		told(other, false)
+		other.down(true)
+		seed.down(false)
+		seed.up()
+		told(seed, false)
+	})
+}
