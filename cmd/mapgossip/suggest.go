@@ -26,13 +26,16 @@ const (
 
 // suggestion is what suggest found out. The JSON names are a contract.
 type suggestion struct {
-	Target   string           `json:"target"`
-	Name     string           `json:"name"` // in the kernel
-	Elements int              `json:"elements"`
-	Changes  int              `json:"changes"`
-	PerCPU   node.PerCPU      `json:"percpu"` // the option of that name; empty: it is no per-CPU map
-	Fields   []suggestedField `json:"fields"`
-	Doubts   []string         `json:"doubts"` // what could not be told, and what to do
+	Target   string            `json:"target"`
+	Name     string            `json:"name"` // in the kernel
+	Elements int               `json:"elements"`
+	Changes  int               `json:"changes"`
+	PerCPU   node.PerCPU       `json:"percpu"` // the option of that name; empty: it is no per-CPU map
+	Fields   []suggestedField  `json:"fields"`
+	Options  map[string]string `json:"options"`
+	Doubts   []string          `json:"doubts"` // what could not be told, and what to do
+
+	proposal advisor.Proposal
 }
 
 type suggestedField struct {
@@ -116,13 +119,13 @@ func suggest(ctx context.Context, c *call, kernel mapwatch.Kernel, targets []str
 }
 
 func suggestionOf(target string, shape mapwatch.Shape, w *sample.Watched) suggestion {
-	advice := w.Advise()
-	s := suggestion{Target: target, Name: shape.Name, PerCPU: advisor.PerCPUFor(w, advice),
-		Fields: suggestedFields(advice), Doubts: append([]string{}, advice.Doubts...)}
-	s.Elements, s.Changes = w.Len()
-	if !shape.IsArray() && w.Life(advice).Used > 0 {
-		s.Doubts = append(s.Doubts, "packets use its elements, and another host could delete them as idle: add deletes and refresh (docs/idle-entries.md). For a directory, suggest proposes them, too")
+	p := advisor.ProposeOne(target, shape, w)
+	s := suggestion{Target: target, Name: shape.Name, PerCPU: p.PerCPU, Fields: suggestedFields(p.Advice), Options: make(map[string]string),
+		Doubts: append(append([]string{}, p.Advice.Doubts...), p.Questions...), proposal: p}
+	for _, o := range optionsOf(p) {
+		s.Options[o.name] = o.value
 	}
+	s.Elements, s.Changes = w.Len()
 	switch {
 	case s.Elements < sample.FewElements:
 		s.Doubts = append(s.Doubts, fmt.Sprintf("%s cannot prove anything: try again when the program has more", api.Count(s.Elements, "element")))
@@ -141,31 +144,32 @@ func (s suggestion) print(c *call) {
 	if len(s.Fields) == 0 {
 		fmt.Fprintf(c.stdout, "# no byte was seen to mean anything else on another host: no fields\n")
 	}
-	if len(s.Fields) > 0 || s.PerCPU != "" {
-		fmt.Fprintf(c.stdout, "maps:\n  - target: %s\n", s.Target)
-		if !strings.HasPrefix(s.Target, "/") {
-			fmt.Fprintf(c.stdout, "    name: %s\n", s.Name)
-		}
-		switch s.PerCPU {
-		case node.PerCPUSame:
-			fmt.Fprintf(c.stdout, "    percpu: same # likely: all CPUs had the same\n")
-		case node.PerCPUSum:
-			fmt.Fprintf(c.stdout, "    percpu: sum\n")
-		case node.PerCPUAny:
-			fmt.Fprintf(c.stdout, "    percpu: any # likely: CPUs had different values. If these are counters: sum, and below count instead of local\n")
-		}
-		if len(s.Fields) > 0 {
-			fmt.Fprintf(c.stdout, "    fields:\n")
-		}
-		for _, f := range s.Fields {
-			fmt.Fprintf(c.stdout, "      # %s: %s\n", f.confidence(), f.Reason)
-			if f.Bytes != "" {
-				fmt.Fprintf(c.stdout, "      # without types: %s\n", f.Bytes)
-			}
-			fmt.Fprintf(c.stdout, "      %s: %s\n", f.Name, f.Kind)
-		}
+	if s.proposal.Unconfirmed {
+		fmt.Fprintf(c.stdout, "# not shared: %s\n%s", s.proposal.Why, commented(s.section()))
+	} else if len(s.Fields) > 0 || len(s.Options) > 0 {
+		fmt.Fprint(c.stdout, s.section())
 	}
 	for _, doubt := range s.Doubts {
 		fmt.Fprintf(c.stderr, "mapgossip: %s\n", doubt)
 	}
+}
+
+// section returns the section maps of a configuration file.
+func (s suggestion) section() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "maps:\n  - target: %s\n", s.Target)
+	if !strings.HasPrefix(s.Target, "/") {
+		fmt.Fprintf(&b, "    name: %s\n", s.Name)
+	}
+	if len(s.Fields) > 0 {
+		fmt.Fprintf(&b, "    fields:\n")
+	}
+	for _, f := range s.Fields {
+		fmt.Fprintf(&b, "      # %s: %s\n", f.confidence(), f.Reason)
+		if f.Bytes != "" {
+			fmt.Fprintf(&b, "      # without types: %s\n", f.Bytes)
+		}
+		fmt.Fprintf(&b, "      %s: %s\n", f.Name, f.Kind)
+	}
+	return b.String() + optionLines(s.proposal)
 }

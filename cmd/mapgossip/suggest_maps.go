@@ -3,8 +3,10 @@ package main
 import (
 	"context"
 	"fmt"
+	"maps"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,7 +24,7 @@ type mapSuggestion struct {
 	Why       string            `json:"why"`
 	Fields    []suggestedField  `json:"fields"`
 	Options   map[string]string `json:"options"`
-	Later     map[string]string `json:"later"`     // options to add once every host has the others
+	Later     map[string]string `json:"later"`     // options that can do harm if they are wrong, to add once you have confirmed them
 	Questions []string          `json:"questions"` // what could not be told, and what to do
 }
 
@@ -49,9 +51,7 @@ func suggestMaps(ctx context.Context, c *call, kernel mapwatch.Kernel, targets [
 				for _, o := range optionsOf(p) {
 					s.Options[o.name] = o.value
 				}
-				if p.Later > 0 {
-					s.Later["expire"] = short(p.Later)
-				}
+				maps.Copy(s.Later, p.Withheld)
 			}
 			all.Maps = append(all.Maps, s)
 		}
@@ -68,7 +68,7 @@ func optionsOf(p advisor.Proposal) (set []mapOption) {
 	if p.Types != "" {
 		set = append(set, mapOption{"types", p.Types})
 	}
-	for _, name := range []string{"apply", "group", "percpu", "deletes", "refresh", "timer", "keeps", "free"} {
+	for _, name := range []string{"apply", "percpu", "idle-timeout", "deletes", "refresh", "timer", "keeps", "free"} {
 		if value := optionText(p.MapConfig, name); value != "" {
 			set = append(set, mapOption{name, value})
 		}
@@ -76,16 +76,51 @@ func optionsOf(p advisor.Proposal) (set []mapOption) {
 	return set
 }
 
-// short returns a duration as people write it, or "" for none.
-func short(d time.Duration) string {
-	if d == 0 {
-		return ""
-	}
-	return written(d)
-}
-
 // howOften is in the reason of a field. Without it, the configuration is the same from run to run.
 var howOften = regexp.MustCompile(`^in \d+ elements, | in \d+ elements`)
+
+// mapItem returns the item of a map in the section maps of a configuration file.
+func mapItem(p advisor.Proposal) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "  - target: %s\n", p.Target)
+	if p.Name != path.Base(p.Target) {
+		fmt.Fprintf(&b, "    name: %s\n", p.Name)
+	}
+	if len(p.Advice.Fields) > 0 {
+		fmt.Fprintln(&b, "    fields:")
+	}
+	for _, f := range suggestedFields(p.Advice) {
+		fmt.Fprintf(&b, "      # %s: %s\n      %s: %s\n", f.confidence(), howOften.ReplaceAllString(f.Reason, ""), f.Name, f.Kind)
+	}
+	return b.String() + optionLines(p)
+}
+
+// optionLines returns the lines of the options in such an item. Withheld options are comments.
+func optionLines(p advisor.Proposal) string {
+	var b strings.Builder
+	for _, o := range optionsOf(p) {
+		if why := p.Because[o.name]; why != "" {
+			fmt.Fprintf(&b, "    # %s\n", why)
+		}
+		value := o.value
+		if lines := strings.Split(value, "\n"); len(lines) > 1 {
+			value = `["` + strings.Join(lines, `", "`) + `"]`
+		}
+		fmt.Fprintf(&b, "    %s: %s\n", o.name, value)
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.Withheld)) {
+		fmt.Fprintf(&b, "    # %s:\n    # %s: %s\n", p.Because[name], name, p.Withheld[name])
+	}
+	return b.String()
+}
+
+// commented returns lines with a # before each.
+func commented(lines string) (text string) {
+	for line := range strings.Lines(lines) {
+		text += "#" + line
+	}
+	return text
+}
 
 func printProposals(c *call, proposals []advisor.Proposal) {
 	shared := 0
@@ -96,29 +131,7 @@ func printProposals(c *call, proposals []advisor.Proposal) {
 		if shared++; shared == 1 {
 			fmt.Fprintln(c.stdout, "maps:")
 		}
-		fmt.Fprintf(c.stdout, "  # %s\n  - target: %s\n", p.Why, p.Target)
-		if p.Name != path.Base(p.Target) {
-			fmt.Fprintf(c.stdout, "    name: %s\n", p.Name)
-		}
-		if len(p.Advice.Fields) > 0 {
-			fmt.Fprintln(c.stdout, "    fields:")
-		}
-		for _, f := range suggestedFields(p.Advice) {
-			fmt.Fprintf(c.stdout, "      # %s: %s\n      %s: %s\n", f.confidence(), howOften.ReplaceAllString(f.Reason, ""), f.Name, f.Kind)
-		}
-		for _, o := range optionsOf(p) {
-			if why := p.Because[o.name]; why != "" {
-				fmt.Fprintf(c.stdout, "    # %s\n", why)
-			}
-			value := o.value
-			if lines := strings.Split(value, "\n"); len(lines) > 1 {
-				value = `["` + strings.Join(lines, `", "`) + `"]`
-			}
-			fmt.Fprintf(c.stdout, "    %s: %s\n", o.name, value)
-		}
-		if p.Later > 0 {
-			fmt.Fprintf(c.stdout, "    # once every host has these options, and if your program keeps nothing idle for longer:\n    # expire: %s\n", short(p.Later))
-		}
+		fmt.Fprintf(c.stdout, "  # %s\n%s", p.Why, mapItem(p))
 	}
 	if shared == 0 {
 		fmt.Fprintf(c.stdout, "# %s watched, and none to share found\n", api.Count(len(proposals), "map"))
@@ -132,6 +145,9 @@ func printProposals(c *call, proposals []advisor.Proposal) {
 			target += " (" + p.Name + ")"
 		}
 		fmt.Fprintf(c.stdout, "#   %s: %s\n", target, p.Why)
+		if p.Unconfirmed {
+			fmt.Fprint(c.stdout, commented(mapItem(p)))
+		}
 	}
 	var questions []string
 	of := make(map[string][]string) // maps, by question

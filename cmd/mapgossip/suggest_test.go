@@ -44,8 +44,8 @@ func TestSuggest(t *testing.T) {
 		stdout   string
 		stderr   string
 	}{
-		{2, "table", `^# 2 elements and 0 changes of them seen\n# no byte was seen .*\n$`, `mapgossip: 2 elements cannot prove anything: try again when the program has more\n`},
-		{40, "table", `^# 40 elements .*\nmaps:\n  - target: /sys/fs/bpf/conntrack\n    fields:\n      # likely; .*\n      value\[8:16\]: time\n$`, `nothing changed.*--for 1m`},
+		{2, "table", `^# 2 elements and 0 changes of them seen\n# no byte was seen .*\nmaps:\n  - target: .*\n    # .*\n    deletes: newest\n$`, `mapgossip: 2 elements cannot prove anything: try again when the program has more\n`},
+		{40, "table", `^# 40 elements .*\nmaps:\n  - target: /sys/fs/bpf/conntrack\n    fields:\n      # likely; .*\n      value\[8:16\]: time\n    # .*\n    deletes: newest\n$`, `nothing changed.*--for 1m`},
 		{40, "json", `"name": "value\[8:16\]",\n      "kind": "time",\n      "sure": false,`, `^$`},
 	} {
 		fill(test.elements)
@@ -112,25 +112,27 @@ func suggestPerCPU(t *testing.T) {
 	if len(f.faults) > 0 || len(f.maps) != 1 || f.maps[0].PerCPU != "same" || f.maps[0].Fields != "value[0:8]: local bits 6-63\n" {
 		t.Errorf("the agent takes it as %+v, faults %v:\n%s%s", f.maps, f.faults, &stdout, &stderr)
 	}
-	if !strings.Contains(stderr.String(), "add deletes and refresh") {
-		t.Errorf("fields alone let other hosts delete what is in use: %s", &stderr)
+	if f.maps[0].Deletes != node.DeletesNewest {
+		t.Errorf("fields alone let other hosts delete what is in use: %s", &stdout)
 	}
 }
 
 // TestSuggestMaps: the agent takes what suggest prints for several maps as it is.
 func TestSuggestMaps(t *testing.T) {
-	connections := advisor.Proposal{Shared: true, Why: "state", Later: 2 * time.Hour, Because: map[string]string{"refresh": "why"}, Questions: []string{"no element ended"},
+	connections := advisor.Proposal{Shared: true, Why: "state", Withheld: map[string]string{"timer": "2h"}, Because: map[string]string{"refresh": "why"}, Questions: []string{"no element ended"},
 		MapConfig: node.MapConfig{Name: "connections", Target: "/sys/fs/bpf/nat/connections", MapOptions: node.MapOptions{
-			Fields: "value[0:8]: time", Apply: node.ApplyTakeover, Deletes: node.DeletesNewest, Refresh: 15 * time.Second, Keeps: "reverse=value[8:14]+0x0000\nbindings=key[0:4]"}}}
+			Fields: "value[0:8]: time", Apply: node.ApplyTakeover, IdleTimeout: time.Hour, Refresh: 15 * time.Second, Keeps: "reverse=value[8:14]+0x0000\nbindings=key[0:4]"}}}
 	connections.Advice.Fields = []sample.Advised{{Field: schema.Field{Name: "value[0:8]", Kind: schema.Time}, Reason: "in 12 elements, changes set it", Sure: true}}
 	reverse := advisor.Proposal{Shared: true, Questions: connections.Questions, MapConfig: node.MapConfig{Name: "reverse", Target: "name:reverse"}}
 	bindings := advisor.Proposal{Shared: true, MapConfig: node.MapConfig{Name: "bindings", Target: "name:binding/*", MapOptions: node.MapOptions{PerCPU: node.PerCPUAny, Timer: 90 * time.Second, Types: "nat.o"}}}
 	bindings.Fields = "value.packets: local"
 	bindings.Advice.Fields = []sample.Advised{{Field: schema.Field{Name: "value.packets", Kind: schema.Local}}}
 	settings := advisor.Proposal{Why: "settings", MapConfig: node.MapConfig{Name: "settings", Target: "/sys/fs/bpf/nat/settings"}}
+	sweeper := bindings
+	sweeper.Shared, sweeper.Unconfirmed = false, true
 	drops := advisor.Proposal{Why: "statistics", MapConfig: node.MapConfig{Name: "drops", Target: "id:7"}}
 	var stdout, stderr bytes.Buffer
-	printProposals(newCall("suggest", nil, &stdout, &stderr), []advisor.Proposal{reverse, bindings, connections, settings, drops})
+	printProposals(newCall("suggest", nil, &stdout, &stderr), []advisor.Proposal{reverse, bindings, connections, settings, drops, sweeper})
 	f := parseConfigFile("suggested.yaml", stdout.Bytes())
 	if len(f.faults) > 0 || len(f.maps) != 3 {
 		t.Fatalf("the agent takes it as %+v, faults %v:\n%s", f.maps, f.faults, &stdout)

@@ -15,7 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// proposeAfter reads maps once a second from a moment on, and returns the proposals by name. The agent must take them, also with expire.
+// proposeAfter reads maps once a second from a moment on, and returns the proposals by name. The agent must take them.
 func proposeAfter(t *testing.T, start time.Duration, reads int, maps ...*natMap) map[string]Proposal {
 	t.Helper()
 	var all []observation
@@ -36,7 +36,6 @@ func proposeAfter(t *testing.T, start time.Duration, reads int, maps ...*natMap)
 	var shared []option.MapConfig
 	for _, p := range propose(all) {
 		if byName[p.Name] = p; p.Shared {
-			p.Expire = p.Later
 			shared = append(shared, p.MapConfig)
 		}
 	}
@@ -49,7 +48,8 @@ func proposeAfter(t *testing.T, start time.Duration, reads int, maps ...*natMap)
 // secondOf returns how many seconds a test has run that began after an hour.
 func secondOf(now time.Duration) uint32 { return uint32((now - time.Hour) / time.Second) }
 
-// TestProposeReferences: bindings count their connections. That is proposed only if the count also goes down.
+// TestProposeReferences: bindings count their connections. That is proposed only if the count also goes down, and only as a
+// question: the agent would change the number on the active host.
 func TestProposeReferences(t *testing.T) {
 	const clients = 10
 	number := func(does code.Doing) code.Use {
@@ -83,9 +83,11 @@ func TestProposeReferences(t *testing.T) {
 			}
 			return keys, values, clients
 		})
-		bindings.Uses = c.uses
+		if bindings.Uses = c.uses; c.uses != nil {
+			bindings.Uses = append(c.uses, inserts)
+		}
 		p := proposeAfter(t, time.Hour, 12, connections, bindings)["bindings"]
-		if !p.Shared || (p.Fields == "value[4:8]: local references") != c.want {
+		if !p.Shared || (p.Fields == "value[4:8]: local initial") != c.want || strings.Contains(strings.Join(p.Questions, ""), "local references") != c.want {
 			t.Errorf("%s: shared %v with %q", name, p.Shared, p.Fields)
 		}
 	}
@@ -105,16 +107,16 @@ func TestProposeTimerOnly(t *testing.T) {
 	connections.Value.Layout = layout.Layout{Kind: layout.Struct, Bytes: 24, Fields: []layout.Field{
 		{Name: "ifindex", Layout: layout.Layout{Kind: layout.Int, Bytes: 4}},
 		{Name: "timer", Offset: 64, Layout: layout.Layout{Kind: layout.Kernel, Type: "struct bpf_timer", Bytes: 16}}}}
-	connections.Uses = []code.Use{{Member: code.Member{Bytes: 4}, Does: code.StoresInterface}}
+	connections.Uses = []code.Use{{Member: code.Member{Bytes: 4}, Does: code.StoresInterface}, deletesByTimer}
 	p := proposeAfter(t, time.Hour, 12, connections, table("bindings"))["connections"]
-	if p.Fields == "" || p.Deletes != option.DeletesNewest || p.Timer == 0 || p.Keeps == "" || p.Later == 0 || p.Refresh != 0 {
-		t.Errorf("got %s with %q, and expire %v", p.Text(), p.Fields, p.Later)
+	if p.Fields == "" || p.IdleTimeout == 0 || p.Timer == 0 || p.Keeps == "" || p.Refresh != 0 {
+		t.Errorf("got %s with %q", p.Text(), p.Fields)
 	}
 }
 
-// TestProposeExpire: a program adds a constant to the kernel's clock, and stores that. It is no timeout if the result is the present.
-func TestProposeExpire(t *testing.T) {
-	for ahead, want := range map[time.Duration]time.Duration{0: usualExpire, 400 * time.Hour: 800 * time.Hour} {
+// TestProposeTimeout: a program adds a constant to the kernel's clock, and stores that. It is no timeout if the result is the present.
+func TestProposeTimeout(t *testing.T) {
+	for ahead, want := range map[time.Duration]time.Duration{0: 2 * time.Hour, 400 * time.Hour: 400 * time.Hour} {
 		m := sampledMap("connections", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
 			for i := range uint32(10) {
 				keys, values = binary.BigEndian.AppendUint32(keys, 0x0a010102+i), binary.NativeEndian.AppendUint64(values, uint64(now+ahead)-uint64(i))
@@ -122,9 +124,9 @@ func TestProposeExpire(t *testing.T) {
 			return keys, values, 10
 		})
 		used := code.Member{Bytes: 8}
-		m.Uses = []code.Use{{Member: used, Does: code.StoresEnd, Unit: code.Unit{By: 1}, InPlace: true}, {Member: used, Does: code.TimesOut, After: 400 * time.Hour}}
-		if got := proposeAfter(t, time.Hour, 12, m)["connections"].Later; got != want {
-			t.Errorf("%v ahead: expire %v, want %v", ahead, got, want)
+		m.Uses = []code.Use{inserts, {Member: used, Does: code.StoresEnd, Unit: code.Unit{By: 1}, InPlace: true}, {Member: used, Does: code.TimesOut, After: 400 * time.Hour}}
+		if got := proposeAfter(t, time.Hour, 12, m)["connections"].IdleTimeout; got != want {
+			t.Errorf("%v ahead: idle-timeout %v, want %v", ahead, got, want)
 		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -14,20 +13,20 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-const (
-	usualRefresh = 15 * time.Second // a quarter of the shortest timeouts that are usual
-	usualExpire  = 2 * time.Hour    // more than the longest ones
-)
-
 const ofEachCPU = "statistics or scratch space of each CPU"
 
-// classify decides about a map by itself.
-func classify(o *observation) *candidate {
-	c := &candidate{observation: o, Proposal: Proposal{Because: make(map[string]string)}}
+func newCandidate(o *observation) *candidate {
+	c := &candidate{observation: o, Proposal: Proposal{Because: make(map[string]string), Withheld: make(map[string]string)}}
 	c.Name, c.Target = option.NameOf(o.target), o.target
 	if t, err := mapwatch.ParseTarget(strings.TrimSuffix(o.target, "/*")); err == nil && t.Path == "" {
 		c.Name = cmp.Or(o.shape.Name, t.Name, "map")
 	}
+	return c
+}
+
+// classify decides about a map by itself.
+func classify(o *observation) *candidate {
+	c := newCandidate(o)
 	switch {
 	case c.Globals:
 		c.Why = "the global variables of a program"
@@ -47,12 +46,28 @@ func classify(o *observation) *candidate {
 		life := c.Life(c.Advice)
 		if c.Why, c.Shared = c.purpose(life); c.Shared {
 			c.askGaps(life)
-			c.takeFields()
-			c.proposePerCPU()
-			c.proposeLifetime(life)
+			c.share(life)
 		}
 	}
 	return c
+}
+
+// share proposes the options that a shared map needs by itself.
+func (c *candidate) share(life sample.Life) {
+	c.Shared = true
+	c.takeFields()
+	c.proposePerCPU()
+	c.proposeLifetime(life)
+	c.withholdHarmful(life)
+}
+
+// ProposeOne returns the options for a sampled map that the user has chosen to share.
+func ProposeOne(target string, shape mapwatch.Shape, w *sample.Watched) Proposal {
+	c := newCandidate(&observation{target: target, shape: shape, Watched: w})
+	c.Advice = c.Advise()
+	c.share(c.Life(c.Advice))
+	c.keepSettings()
+	return c.Proposal
 }
 
 // purpose says what a map is for, and whether that is state. It asks if the evidence is weak.
@@ -121,7 +136,7 @@ func (c *candidate) askGaps(life sample.Life) {
 	case life.Refreshed:
 		c.ask("nothing changed, so what its elements refer to (keeps) is not known: run this again under traffic, or for longer")
 	default:
-		c.ask("nothing changed, so deletes, refresh and counters are not known: run this again under traffic, or for longer")
+		c.ask("nothing changed, so idle-timeout and counters are not known: run this again under traffic, or for longer")
 	}
 	if life.Changed > 0 && len(c.Advice.Fields) == 0 {
 		c.ask(noFields)
@@ -161,51 +176,6 @@ func PerCPUFor(w *sample.Watched, a sample.Advice) option.PerCPU {
 		return option.PerCPUSame
 	}
 	return option.PerCPUAny
-}
-
-// proposeLifetime sets deletes, refresh, timer and expire from how elements are used and deleted.
-func (c *candidate) proposeLifetime(life sample.Life) {
-	timer := sample.HasTimer(c.Value.Layout)
-	if c.shape.IsArray() {
-		if c.Advice.HasKind(schema.Time) && (life.Used > 0 || life.Refreshed) {
-			c.Refresh = usualRefresh
-			c.explain("refresh", "packets change its times, so these are sent only now and then")
-		}
-		return
-	}
-	if life.Used == 0 && !life.Refreshed && !timer {
-		if len(c.Uses) == 0 && c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count) {
-			c.ask("no packet was seen to set its times anew, so deletes, refresh and keeps are not known. If packets do, another host can delete what is in use: run this as root, to read the programs, or for longer")
-		}
-		return
-	}
-	if !timer && !c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count) && !c.programsInsert() { // only counters show the packets
-		if len(c.Uses) > 0 {
-			c.ask("a daemon adds its elements, and programs only count in them, so they look like bans or rules: a delete on any host ends them. If the daemon ends those whose counters stand still, add 'deletes: newest' and refresh (docs/idle-entries.md)")
-			return
-		}
-		c.ask("only counters show that its elements are in use. If they are bans that a daemon ends while packets come, leave deletes and refresh out, or they never end")
-	}
-	c.Deletes = option.DeletesNewest
-	c.explain("deletes", "packets use its elements, so only the host that has these ends them")
-	if slices.ContainsFunc(c.Advice.Fields, func(f sample.Advised) bool { return f.Kind != schema.Interface }) { // else only the timer shows a use
-		c.Refresh = usualRefresh
-		c.explain("refresh", "at most a quarter of your program's shortest timeout")
-		if life.Timeout > 0 {
-			c.Refresh = min(usualRefresh, max(option.MinRefresh, (life.Timeout/4).Truncate(time.Second)))
-		}
-	}
-	longest := max(usualExpire, (2 * life.Idle).Truncate(time.Hour))
-	switch {
-	case timer:
-		c.Timer = longest
-		c.explain("timer", "its values have a bpf_timer: write your program's longest idle time")
-		c.ask("timer is a guess. Once a connection has moved, its timer only deletes the element, and the rest goes by expire. If your program's timer does not end the element, but sets a counter back, leave the map out")
-		longest *= 2
-	case life.Timeout == 0:
-		c.ask("no element ended for want of packets: run this again with a --for above the idle timeout of your program, which decides about refresh and expire")
-	}
-	c.Later = longest
 }
 
 // HostLocalMember returns the member of a key that names a socket, a process or the like, or "".

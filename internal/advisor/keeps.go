@@ -25,13 +25,13 @@ func (c *candidate) keeps(other *candidate) bool {
 }
 
 // showsUse reports whether the map is shared, and its elements show that packets use them.
-func (p *Proposal) showsUse() bool { return p.Shared && p.Deletes == option.DeletesNewest }
+func (c *candidate) showsUse() bool { return c.Shared && c.used }
 
 // proposeKeeps links elements that show their use to the elements that they refer to.
 func proposeKeeps(all []*candidate) {
 	for _, c := range all {
 		for _, to := range all {
-			if c.showsUse() && c.err == nil && option.HasPlainKeys(c.shape) && to.isTable() {
+			if c.showsUse() && c.err == nil && option.HasPlainKeys(c.shape) && to.isTable() && !to.Unconfirmed {
 				c.linkTo(to)
 			}
 		}
@@ -49,22 +49,30 @@ func (c *candidate) linkTo(to *candidate) {
 	if len(keys) == 0 {
 		return
 	}
-	if c.programsInsert() && len(to.Uses) > 0 && !to.programsInsert() { // such as subscribers or servers
-		if to.Life(to.Advice).Born == 0 {
-			return // a kept element expires without connections
-		}
-		c.ask("a daemon adds the elements of %s. If they must stay without connections, as subscribers do, leave that line of keeps out: else they expire", to.Name)
+	// Kept elements expire with the connections, and those that a daemon writes, such as subscribers or servers, must stay.
+	life := to.Life(to.Advice)
+	switch byDaemon := len(to.Uses) > 0 && !to.programsInsert(); {
+	case byDaemon && life.Born == 0 && (c.programsInsert() || c.IdleTimeout > 0):
+		return
+	case byDaemon && c.programsInsert() && to.IdleTimeout == 0:
+		c.ask("its elements lead to those of %s, which a daemon adds. If those end with the connections, add 'keeps: %s=%s'", to.Name, to.Name, keys[0])
+		return
+	case len(to.Uses) == 0 && life.Born+life.Gone+life.Used+life.Changed == 0 && c.IdleTimeout > 0: // connections change nothing there
+		c.ask("its elements lead to those of %s, in which nothing changed. If those end with the connections, share that map, and add 'keeps: %s=%s'", to.Name, to.Name, keys[0])
+		return
 	}
 	if !to.Shared {
-		to.Shared, to.Why, to.Questions = true, "state: elements of "+c.Name+" refer to it", nil
-		to.takeFields()
+		to.Why, to.Questions = "state: elements of "+c.Name+" refer to it", nil
+		if to.share(life); !to.Shared {
+			return
+		}
 	}
 	c.explain("keeps", "while an element is in use, so is the one that it leads to")
 	for _, key := range keys {
 		c.addLink(to.Name, key)
 		for part := range strings.SplitSeq(key, "+") {
 			if digits, fixed := strings.CutPrefix(part, "0x"); fixed && strings.Trim(digits, "0") != "" && len(digits) != 2 { // one byte is the version or the like
-				c.ask("%s in keeps was the same in all elements, such as the prefix of addresses. If your program has others, too, those lose a part when they are idle: leave keeps and expire out", part)
+				c.ask("%s in keeps was the same in all elements, such as the prefix of addresses. If your program has others, too, those can lose a part in a failover: correct that line", part)
 			}
 		}
 	}
@@ -85,11 +93,14 @@ func proposeKept(all []*candidate) {
 			continue
 		}
 		if f, is := c.CountsReferences(keepers); is && !option.HasInner(c.MapConfig) {
+			// With the word references, the agent would change the number on the active host, too.
+			f.References, f.Initial, f.Reason = false, true, "it seems to be the number of elements that keep this one. If it is, and programs add to it atomically, write 'local references'"
 			c.setField(f)
+			c.ask("%s seems to count the connections that use an element. If it does, write 'local references' there, or a binding can be freed too early after a failover", f.Name)
 		}
-		if c.Timer != 0 {
+		if delete(c.Withheld, "timer"); c.Timer != 0 {
 			c.Timer = 0 // it would delete elements that are in use because of others
-			c.ask("its elements end by a bpf_timer, and those of another map keep them: after a failover they go by expire")
+			c.ask("its elements end by a bpf_timer, and those of another map keep them: after a failover they end by idle-timeout")
 		}
 	}
 }
@@ -101,8 +112,8 @@ func askUnkept(all []*candidate) {
 	}
 	for _, c := range all {
 		kept := slices.ContainsFunc(all, func(o *candidate) bool { return o.keeps(c) })
-		if c.Shared && c.Deletes == "" && option.HasPlainKeys(c.shape) && !kept && c.Life(c.Advice).Born >= sample.FewElements {
-			c.ask("no element that packets use was seen to lead to its elements. If they are parts of connections, another host can delete them as idle: add a line of keeps to the map of the connections (docs/connections.md)")
+		if c.Shared && !c.used && option.HasPlainKeys(c.shape) && !kept && c.Life(c.Advice).Born >= sample.FewElements {
+			c.ask("no element that packets use was seen to lead to its elements. If they are parts of connections, they do not move or end with these: add a line of keeps to the map of the connections (docs/connections.md)")
 		}
 	}
 }

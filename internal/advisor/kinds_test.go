@@ -126,8 +126,8 @@ func TestSuggestEmptyPerCPU(t *testing.T) {
 func TestSuggestArrayOfTimes(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/rates", Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 16}).SetUses(storesNow)
-	if p := suggested(t, kernel)["rates"]; p.Refresh == 0 || p.Deletes != "" || p.Later != 0 {
-		t.Errorf("%s, later %v", p.Text(), p.Later)
+	if p := suggested(t, kernel)["rates"]; p.Refresh == 0 || p.Deletes != "" || p.IdleTimeout != 0 {
+		t.Error(p.Text())
 	}
 }
 
@@ -137,9 +137,9 @@ func TestSuggestTimeout(t *testing.T) {
 	after := func(d time.Duration) code.Use {
 		return code.Use{Member: storesNow.Member, Does: code.TimesOut, After: d}
 	}
-	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows", ValueBytes: 16}).SetUses(storesNow, after(time.Millisecond), after(10*time.Second), after(24*time.Hour))
-	if p := suggested(t, kernel)["flows"]; p.Refresh != 2*time.Second || p.Later != 48*time.Hour {
-		t.Errorf("refresh %v, expire %v", p.Refresh, p.Later)
+	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows", ValueBytes: 16}).SetUses(inserts, storesNow, after(time.Millisecond), after(10*time.Second), after(24*time.Hour))
+	if p := suggested(t, kernel)["flows"]; p.Refresh != 2*time.Second || p.IdleTimeout != 24*time.Hour {
+		t.Errorf("refresh %v, idle-timeout %v", p.Refresh, p.IdleTimeout)
 	}
 }
 
@@ -207,7 +207,7 @@ func TestProposeRange(t *testing.T) {
 		t.Errorf("shared %v, questions %q, free: %s, want %s", next.Shared, next.Questions, reverse.Free, want)
 	}
 	round.Last = 15000
-	if next, reverse := hostNumber(20000, adds, round); !next.Shared || reverse.Free != "" {
+	if next, reverse := hostNumber(20000, adds, round); next.Shared || !next.Unconfirmed || reverse.Free != "" {
 		t.Errorf("shared %v, free: %s", next.Shared, reverse.Free)
 	}
 }
@@ -248,10 +248,10 @@ func TestSecondRead(t *testing.T) {
 // no program reads them.
 func TestProposeDistance(t *testing.T) {
 	adds, reads := code.Use{Member: code.Member{Bytes: 4}, Does: code.Adds, InPlace: true}, code.Use{Member: code.Member{Bytes: 4}, Does: code.Reads}
-	if next, reverse := hostNumber(3_000_007, adds, reads); !next.Shared || reverse.Free != "" || strings.Contains(strings.Join(next.Questions, ""), "free:") {
+	if next, reverse := hostNumber(3_000_007, adds, reads); next.Shared || !next.Unconfirmed || reverse.Free != "" || strings.Contains(strings.Join(next.Questions, ""), "free:") {
 		t.Errorf("%s: %q; free: %s", next.Why, next.Questions, reverse.Free)
 	}
-	if next, _ := hostNumber(3_000_007, adds); next.Shared {
+	if next, _ := hostNumber(3_000_007, adds); next.Shared || next.Unconfirmed {
 		t.Errorf("statistics are shared: %s", next.Why)
 	}
 }
@@ -328,7 +328,7 @@ func TestProposeNumberPerProtocol(t *testing.T) {
 		numbers.EndRead(true)
 	}
 	for _, p := range propose(append(all, numbers.observation)) {
-		if !p.Shared {
+		if counter := p.Name == "numbers"; p.Shared == counter || p.Unconfirmed != counter {
 			t.Errorf("%s: %s", p.Name, p.Why)
 		}
 	}

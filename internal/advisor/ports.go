@@ -54,7 +54,7 @@ func proposeFreeLists(all []*candidate) {
 		case len(taken.Unclear) > 0:
 			list.ask("new elements of %s have what was free in it, but those with %s were too few to tell. Run this again while more of them begin", user.Name, strings.Join(taken.Unclear, " or "))
 		default:
-			list.Shared, list.Questions = false, nil
+			list.Shared, list.Unconfirmed, list.Questions = false, false, nil
 			list.Why = "what is free: new elements of " + user.Name + " take it from there"
 			user.allocators = append(user.allocators, freeListText(list.Target, taken))
 			if mark := list.markBeside(taken); mark != "" {
@@ -118,7 +118,8 @@ func (c *candidate) askQueue(all []*candidate) {
 }
 
 // proposeHostCounters finds arrays and global variables with a port counter for the whole host. If the
-// programs show its range, the counter becomes an allocator. Otherwise its map is shared.
+// programs show its range, the counter becomes an allocator. Otherwise its map is withheld: in a shared counter,
+// a loader that starts on any host would reset the counter of the active host.
 func proposeHostCounters(all []*candidate) {
 	for _, c := range all {
 		if c.Shared && len(c.Advice.Fields) > 0 || c.Watched == nil || !c.shape.IsArray() {
@@ -140,20 +141,21 @@ func proposeHostCounters(all []*candidate) {
 		}
 		c.Why, c.Questions = "it says what is free next: new elements of "+user.Name+" have its number", nil
 		// An array that was 0 at first looks as if an element had been inserted, so it can be shared by now.
-		if c.Shared = slices.ContainsFunc(counters, func(r sample.Round) bool { return r.From == "" }); !c.Shared {
+		c.Shared = false
+		if c.Unconfirmed = slices.ContainsFunc(counters, func(r sample.Round) bool { return r.From == "" }); !c.Unconfirmed {
 			for _, r := range counters {
 				user.allocators = append(user.allocators, counterText(c.Target, r))
 			}
 			continue
 		}
 		c.takeFields()
-		const onlyIf = "share it only if one host at a time carries the traffic, and start the agent there first. Else leave it out, and give "
+		const orShare = ". Or uncomment the map, if one host at a time carries the traffic and no loader starts on another host meanwhile"
 		for _, r := range counters {
 			if r.Port == "" {
-				c.ask(onlyIf + "each host ports of its own")
+				c.ask("new connections can get ports in use after a failover: give each host ports of its own" + orShare)
 				continue
 			}
-			c.ask(onlyIf+"%s this line, with the ports that your program goes round: 'free: %s'", user.Name, counterText(c.Target, sample.Round{Port: r.Port, At: r.At}))
+			c.ask("new connections can get ports in use after a failover: give %s this line, with the ports that your program goes round: 'free: %s'"+orShare, user.Name, counterText(c.Target, sample.Round{Port: r.Port, At: r.At}))
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package advisor
 
 import (
-	"cmp"
 	"fmt"
 	"path"
 	"slices"
@@ -20,8 +19,10 @@ type Proposal struct {
 	Shared           bool              // hosts should share the map
 	Why              string            // or why not
 	Advice           sample.Advice     // behind Fields
-	Because          map[string]string // why an option is set, by its name
-	Later            time.Duration     // the option expire, once every host has the others; 0: none
+	Because          map[string]string // why an option is set or withheld, by its name
+	Withheld         map[string]string // options that can do harm if they are wrong, by name: the user confirms them
+	Unconfirmed      bool              // not Shared because that could do harm, but MapConfig says how to share the map
+	Later            time.Duration     // always 0: IdleTimeout has replaced the option expire
 	Questions        []string          // what could not be decided, and the observation that would answer it
 }
 
@@ -58,6 +59,7 @@ func fieldsText(fields []sample.Advised, separator string) string {
 type candidate struct {
 	Proposal
 	*observation
+	used       bool     // packets are known to change the elements, or to start their timers
 	links      []link   // the lines of Keeps
 	allocators []string // the lines of Free
 }
@@ -79,11 +81,13 @@ func propose(observed []observation) []Proposal {
 	proposeFreeLists(all)
 	proposeSubscriberCounters(all)
 	proposeFree(all)
+	shareTimeouts(all)
+	keepAllSettings(all)
 	askLocalTables(all)
 	askUnkept(all)
 	var proposals []Proposal
 	for _, c := range inOrder(all) {
-		if c.Shared && (len(c.Advice.Fields) > 0 || len(c.links) > 0 || len(c.allocators) > 0) { // else the agent refuses types
+		if (c.Shared || c.Unconfirmed) && (len(c.Advice.Fields) > 0 || len(c.links) > 0 || len(c.allocators) > 0) { // else the agent refuses types
 			c.Types = c.typesFile
 		}
 		proposals = append(proposals, c.Proposal)
@@ -102,7 +106,7 @@ func askUnreadCode(all []*candidate) {
 }
 
 // proposeRules finds maps of rules, such as port forwards: programs insert the connections, and no element
-// of these maps. No rule expires for lack of packets, so a delete on any host is intended.
+// of these maps. No rule expires for lack of packets, and none keeps other elements.
 func proposeRules(all []*candidate) {
 	programsInsert := false
 	var rules []*candidate
@@ -113,7 +117,7 @@ func proposeRules(all []*candidate) {
 			programsInsert = true
 		case c.Life(c.Advice).Born > 0:
 			return // a daemon inserts connections, and may insert others into the quiet maps
-		case c.Deletes == option.DeletesNewest:
+		case c.used && c.IdleTimeout == 0:
 			rules = append(rules, c)
 		}
 	}
@@ -121,7 +125,8 @@ func proposeRules(all []*candidate) {
 		return
 	}
 	for _, c := range rules {
-		c.Deletes, c.Later, c.Questions = "", 0, slices.Clone(c.Advice.Doubts)
+		c.used, c.Questions = false, slices.Clone(c.Advice.Doubts)
+		delete(c.Withheld, "idle-timeout")
 		c.Why = "rules: programs look them up, and add none"
 		if c.Refresh > 0 {
 			c.explain("refresh", "how often the time of a rule's last packet is sent")
@@ -162,9 +167,7 @@ func askLocalTables(all []*candidate) {
 }
 
 // inOrder puts each kept map before the maps that keep it, and the maps that are not shared at the end.
-// Linked maps become a group.
 func inOrder(all []*candidate) (sorted []*candidate) {
-	const why = "elements of these maps refer to each other, so they arrive in this order"
 	rest := slices.Clone(all)
 	for len(rest) > 0 {
 		next := slices.IndexFunc(rest, func(c *candidate) bool {
@@ -175,25 +178,6 @@ func inOrder(all []*candidate) (sorted []*candidate) {
 		}
 		c := rest[next]
 		rest = slices.Delete(rest, next, next+1)
-		group := ""
-		for _, linked := range sorted {
-			if !linked.keeps(c) && !c.keeps(linked) {
-				continue
-			}
-			was := cmp.Or(linked.Group, linked.Name)
-			if linked.Group == "" {
-				linked.explain("group", why)
-			}
-			group = cmp.Or(group, was)
-			for _, o := range sorted {
-				if o.Group == was || o == linked {
-					o.Group = group
-				}
-			}
-		}
-		if c.Group = group; group != "" {
-			c.explain("group", why)
-		}
 		sorted = append(sorted, c)
 	}
 	return sorted

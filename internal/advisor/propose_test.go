@@ -136,32 +136,28 @@ func TestPropose(t *testing.T) {
 	var shared []option.MapConfig
 	const alternative = "'free: /sys/fs/bpf/nat/next_port=ntohs(key[4:6]) from LOWEST to HIGHEST at value[0:4]'"
 	for _, p := range propose(all) {
-		if p.Name == "next_port" && (len(p.Questions) != 1 || !strings.HasSuffix(p.Questions[0], alternative)) {
+		if p.Name == "next_port" && (len(p.Questions) != 1 || !strings.Contains(p.Questions[0], alternative)) {
 			t.Errorf("of next_port it asks %q, want %s", p.Questions, alternative)
 		}
 		text := p.Name + ": " + p.Why
 		if p.Shared {
 			shared = append(shared, p.MapConfig)
-			name := p.Name
-			if p.Group != "" {
-				name += " (" + p.Group + ")"
-			}
-			text = strings.Join([]string{name, p.Fields, string(p.Deletes), p.Refresh.String(), p.Keeps, p.Free, p.Later.String()}, " | ")
+			text = strings.Join([]string{p.Name, p.Fields, p.IdleTimeout.String(), p.Keeps, p.Free, p.Group + string(p.Deletes), p.Refresh.String()}, " | ")
 		}
 		got = append(got, fmt.Sprintf("%s (%d)", text, len(p.Questions)))
 	}
 	want := []string{
-		"nat.bss | value[0:16]: local\nvalue[24:28]: local |  | 0s |  |  | 0s (1)",
-		"reverse (reverse) |  |  | 0s |  | /sys/fs/bpf/nat/free=key[4:6] at value[0:2] | 0s (0)",
-		"connections (reverse) | value[0:8]: time | newest | 2s | reverse=value[8:12]+value[14:16] |  | 2h0m0s (0)",
-		"connections6 | value[0:8]: time | newest | 2s |  |  | 2h0m0s (1)",
-		"next_port |  |  | 0s |  |  | 0s (1)",
+		"reverse |  | 8s |  | /sys/fs/bpf/nat/free=key[4:6] at value[0:2] |  | 0s (0)",
+		"connections | value[0:8]: time | 8s | reverse=value[8:12]+value[14:16] |  |  | 0s (0)",
+		"connections6 | value[0:8]: time | 8s |  |  |  | 0s (1)",
 		"events: ringbuf: it is a stream (0)",
 		"free: what is free: new elements of reverse take it from there (0)",
 		"broken: it could not be read (1)",
+		"nat.bss: it says what is free next: new elements of reverse have its number (1)",
 		"stats.bss: the global variables of a program (0)",
 		"config: settings, as far as can be seen: nothing changed (1)",
 		"servers: settings, as far as can be seen: nothing changed (1)",
+		"next_port: it says what is free next: new elements of reverse have its number (1)",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("proposals\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
@@ -217,6 +213,9 @@ func TestProposedOptions(t *testing.T) {
 			m := sampledMap("flows", shape, nil)
 			m.CPUs, m.Value.Layout = shape.CPUs, layout.Layout{Kind: layout.Struct, Bytes: 24, Fields: fields}
 			m.has = func([]byte) bool { return true }
+			if m.Uses = []code.Use{inserts}; sample.HasTimer(m.Value.Layout) {
+				m.Uses = append(m.Uses, deletesByTimer)
+			}
 			for now := time.Hour; now < time.Hour+8*time.Second; now += time.Second {
 				var keys, values []byte
 				for key := range uint64(10) {
@@ -263,14 +262,14 @@ func TestProposeLimits(t *testing.T) {
 			m.EndRead(true)
 		}
 		p := propose([]observation{m.observation})[0]
-		if faults := option.Faults(p.MapConfig); !p.Shared || len(faults) > 0 || p.Fields != "value[8:12]: count since value[0:8]" || p.PerCPU != want {
+		if faults := option.Faults(p.MapConfig); !p.Shared || len(faults) > 0 || !strings.HasPrefix(p.Fields, "value[8:12]: count since value[0:8]") || p.PerCPU != want {
 			t.Errorf("%s: shared %v (%s) as %s with fields %s: %v", of, p.Shared, p.Why, p.Text(), p.Fields, faults)
 		}
 	}
 }
 
-// TestProposeRules: people write the port forwards of a NAT whose program adds its connections itself. A delete of one
-// counts, whichever host used it last, and it does not expire. Where a daemon adds the connections, an empty map may be for them.
+// TestProposeRules: people write the port forwards of a NAT whose program adds its connections itself. Rules do not expire, and
+// neither does what a daemon adds, unless elements were seen to time out.
 func TestProposeRules(t *testing.T) {
 	for _, daemon := range []bool{false, true} {
 		used := code.Use{Member: code.Member{At: 8, Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}
@@ -294,9 +293,9 @@ func TestProposeRules(t *testing.T) {
 			forwards.EndRead(true)
 		}
 		for _, p := range propose([]observation{connections.observation, forwards.observation}) {
-			rules := p.Name == "forwards" && !daemon
-			if !p.Shared || p.Fields != "value[8:16]: time" || p.Refresh == 0 || (p.Deletes == option.DeletesNewest) == rules || (p.Later > 0) == rules {
-				t.Errorf("daemon %v, %s: shared %v, as %s with %q, later %v", daemon, p.Name, p.Shared, p.Text(), p.Fields, p.Later)
+			expires := p.Name == "connections" && !daemon
+			if !p.Shared || p.Fields != "value[8:16]: time" || (p.Refresh == 0) != expires || (p.Deletes == option.DeletesNewest) == expires || (p.IdleTimeout > 0) != expires {
+				t.Errorf("daemon %v, %s: shared %v, as %s with %q", daemon, p.Name, p.Shared, p.Text(), p.Fields)
 			}
 		}
 	}
@@ -316,7 +315,7 @@ func TestProposeUnused(t *testing.T) {
 	asks := func(uses ...code.Use) bool {
 		m.Uses = uses
 		p := propose([]observation{m.observation})[0]
-		if p.Fields != "value[0:8]: time" || p.Deletes != "" {
+		if p.Fields != "value[0:8]: time" || p.Deletes != option.DeletesNewest {
 			t.Errorf("fields %q, deletes %q", p.Fields, p.Deletes)
 		}
 		return slices.ContainsFunc(p.Questions, func(q string) bool { return strings.Contains(q, "run this as root") })

@@ -45,7 +45,7 @@ const ifOneActive = ". This configuration is right with one active host or with 
 // proves it: with two addresses, both hosts of a pair are active.
 func askTakeover(all []Proposal, evidence string) {
 	for i := range all {
-		if p := &all[i]; evidence != "" && p.showsUse() && !option.HasInner(p.MapConfig) {
+		if p := &all[i]; evidence != "" && p.Shared && (p.IdleTimeout > 0 || p.Refresh > 0) && !option.HasInner(p.MapConfig) {
 			p.ask("%s%s", evidence, ifOneActive)
 			return
 		}

@@ -4,6 +4,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/mapgossip/mapgossip/internal/option"
 )
@@ -18,7 +19,7 @@ func TestAskTakeover(t *testing.T) {
 		t.Errorf("got %q", name)
 	}
 	for shown, want := range map[string]int{"": 0, "keepalived runs on this host": 1} {
-		all := []Proposal{{}, {Shared: true, MapConfig: option.MapConfig{MapOptions: option.MapOptions{Deletes: option.DeletesNewest}}}}
+		all := []Proposal{{}, {Shared: true, MapConfig: option.MapConfig{MapOptions: option.MapOptions{IdleTimeout: time.Hour}}}}
 		if askTakeover(all, shown); len(all[0].Questions) != 0 || len(all[1].Questions) != want {
 			t.Errorf("%q: asked %q", shown, all[1].Questions)
 		}
@@ -28,7 +29,7 @@ func TestAskTakeover(t *testing.T) {
 // TestProposeTakeover: each shared map that can have the option gets it, and the question about it is answered.
 func TestProposeTakeover(t *testing.T) {
 	proposal := func(target string, shared bool) Proposal {
-		return Proposal{Shared: shared, Because: make(map[string]string), MapConfig: option.MapConfig{Target: target, MapOptions: option.MapOptions{Deletes: option.DeletesNewest}}}
+		return Proposal{Shared: shared, Because: make(map[string]string), MapConfig: option.MapConfig{Target: target, MapOptions: option.MapOptions{IdleTimeout: time.Hour}}}
 	}
 	all := []Proposal{proposal("/sys/fs/bpf/flows", true), proposal("name:cores/*", true), proposal("/sys/fs/bpf/settings", false)}
 	askTakeover(all, "keepalived runs on this host")

@@ -1,6 +1,7 @@
 package advisor
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -25,7 +26,7 @@ func proposeTwins(all []*candidate) {
 // copyTwin gives c the options of a map if the names differ only in the version of IP, or if c is empty
 // and has values of the same struct.
 func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
-	if c.Watched == nil || c.Globals || c == busy || c.shape.Type != busy.shape.Type || c.Advice.HostKeys {
+	if c.Watched == nil || c.Globals || c.Unconfirmed && !c.isEmpty() || c == busy || c.shape.Type != busy.shape.Type || c.Advice.HostKeys {
 		return
 	}
 	byVersion := withoutIPVersion(c.Name) == withoutIPVersion(busy.Name)
@@ -36,7 +37,8 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 		c.ask("it looks like the twin of %s, such as for another version of IP: run this again with such traffic", busy.Name)
 		return
 	}
-	c.MapOptions, c.Because, c.Later = busy.MapOptions, busy.Because, busy.Later
+	c.MapOptions, c.Because, c.Withheld = busy.MapOptions, maps.Clone(busy.Because), maps.Clone(busy.Withheld)
+	c.used, c.Unconfirmed = busy.used, false
 	c.Advice = sample.Advice{Fields: slices.Clone(busy.Advice.Fields)}
 	for i := range c.Advice.Fields {
 		c.Advice.Fields[i].Sure, c.Advice.Fields[i].Reason = false, "as in "+busy.Name
@@ -44,7 +46,9 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	c.Shared, c.Why, c.Questions = true, "state, as in "+busy.Name, nil
 	c.Keeps, c.links = "", nil
 	for _, l := range busy.links {
-		to := slices.IndexFunc(all, func(o *candidate) bool { return o.Name != l.to && withoutIPVersion(o.Name) == withoutIPVersion(l.to) })
+		to := slices.IndexFunc(all, func(o *candidate) bool {
+			return o.Name != l.to && !o.Unconfirmed && withoutIPVersion(o.Name) == withoutIPVersion(l.to)
+		})
 		if _, err := schema.CompileReference(l.key, c.Key, c.Value); err == nil && byVersion && to >= 0 && c.Key.Layout.Known() {
 			c.addLink(all[to].Name, l.key)
 		}

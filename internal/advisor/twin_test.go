@@ -110,24 +110,24 @@ func counting(name string, value func(now time.Duration) []byte, uses ...code.Us
 	return m.observation
 }
 
-// TestProposeBans: a daemon bans clients for a while, and programs count their packets. With deletes: newest, a host that still gets
+// TestProposeBans: a daemon bans clients for a while, and programs count their packets. With refresh, a host that still gets
 // such packets would undo the end of the ban.
 func TestProposeBans(t *testing.T) {
 	counter := code.Member{Bytes: 8}
 	adds, reads := code.Use{Member: counter, Does: code.Adds, InPlace: true}, code.Use{Member: counter, Does: code.Reads}
 	for name, c := range map[string]struct {
 		uses    []code.Use
-		deletes option.Deletes
+		refresh bool
 		asks    bool
 	}{
-		"a daemon adds them": {[]code.Use{adds, reads}, "", true},
-		"programs add them":  {[]code.Use{adds, reads, inserts}, option.DeletesNewest, false},
-		"that is not known":  {nil, option.DeletesNewest, true},
+		"a daemon adds them": {[]code.Use{adds, reads}, false, true},
+		"programs add them":  {[]code.Use{adds, reads, inserts}, true, false},
+		"that is not known":  {nil, true, false},
 	} {
 		p := propose([]observation{counting("clients", func(now time.Duration) []byte {
 			return binary.NativeEndian.AppendUint64(nil, uint64(max(0, now-59*time.Minute)/(17*time.Millisecond)))
 		}, c.uses...)})[0]
-		if !p.Shared || p.Fields != "value[0:8]: local" || p.Deletes != c.deletes || strings.Contains(strings.Join(p.Questions, ""), "bans") != c.asks {
+		if !p.Shared || p.Fields != "value[0:8]: local" || p.Deletes != option.DeletesNewest || (p.Refresh > 0) != c.refresh || strings.Contains(strings.Join(p.Questions, ""), "bans") != c.asks {
 			t.Errorf("%s: shared %v as %s with %q; asks %q", name, p.Shared, p.Text(), p.Fields, p.Questions)
 		}
 	}
@@ -159,14 +159,5 @@ func TestTwinWithoutFields(t *testing.T) {
 		if p.Fields != "value[0:8]: time" {
 			t.Errorf("%s: fields %q", p.Name, p.Fields)
 		}
-	}
-}
-
-// TestAskTimer: the timer of the agent only deletes, and that of a program may also begin the next window of a limit.
-func TestAskTimer(t *testing.T) {
-	m := sampledMap("throttle", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, nil)
-	m.Uses, m.Value.Layout = []code.Use{inserts}, layout.Layout{Kind: layout.Struct, Type: "struct bpf_timer", Bytes: 16}
-	if p := classify(&m.observation); p.Timer == 0 || !strings.Contains(strings.Join(p.Questions, ""), "sets a counter back") {
-		t.Errorf("timer %v, questions %q", p.Timer, p.Questions)
 	}
 }

@@ -45,7 +45,7 @@ func (s Set) Inherit() Set {
 		}
 	}
 	for i := range s {
-		s[i].imply()
+		s[i].imply(s.IsKept(s[i].Name))
 	}
 	return s
 }
@@ -61,19 +61,19 @@ func adopt(c *MapConfig, next MapConfig) bool {
 
 // imply sets the options that follow from IdleTimeout, unless they are set. A pattern stays as it is: each map
 // that it matches has its own type and profile.
-func (p *Parsed) imply() {
+func (p *Parsed) imply(kept bool) {
 	if p.IdleTimeout == 0 || IsPattern(p.MapConfig) {
 		return
 	}
 	p.Deletes = cmp.Or(p.Deletes, DeletesNewest)
-	if p.Refresh == 0 && slices.ContainsFunc(p.FieldList, showsPackets) {
+	// In a map that is only kept, a local number can be a reference count, which cleanups change on any host.
+	counters := !kept || len(p.Links) > 0
+	showsUse := func(f schema.Field) bool {
+		return strings.HasPrefix(f.Name, "value") && (f.Kind == schema.Time || counters && (f.Kind == schema.Local && !f.References || f.Since != ""))
+	}
+	if p.Refresh == 0 && slices.ContainsFunc(p.FieldList, showsUse) {
 		p.Refresh = RefreshFor(min(p.IdleTimeout, cmp.Or(p.Expire, p.IdleTimeout), cmp.Or(p.Timer, p.IdleTimeout)))
 	}
-}
-
-// showsPackets reports whether a change of the field alone shows that a program uses the element.
-func showsPackets(f schema.Field) bool {
-	return strings.HasPrefix(f.Name, "value") && (f.Kind == schema.Time || f.Kind == schema.Local && !f.References || f.Since != "")
 }
 
 func (m MapConfig) checkIdleTimeout() error {

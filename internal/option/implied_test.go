@@ -39,7 +39,7 @@ func TestIdleTimeoutImplies(t *testing.T) {
 		{[]string{"/a,idle-timeout=2h,timer=1h"}, "2h0m0s newest 0s"},
 		{[]string{"/a,idle-timeout=2h,apply=takeover,percpu=any"}, "2h0m0s newest 0s"},
 		{[]string{"/cali_v4_ct4,idle-timeout=20s,profile=calico"}, "20s newest 5s"},
-		{[]string{"/a; value[0:4]: local references", "/b,idle-timeout=1h,keeps=a=key" + seen}, "1h0m0s newest 0s"},
+		{[]string{"/a; value[0:4]: local initial", "/b,idle-timeout=1h,keeps=a=key" + seen}, "1h0m0s newest 0s"},
 		{[]string{"/a", "/b,keeps=a=key", "/c,idle-timeout=1m,keeps=b=key", "/d,idle-timeout=1h,keeps=b=key"}, "1h0m0s newest 0s"},
 		{[]string{"/a,idle-timeout=2h", "/b,idle-timeout=1h,deletes=all,keeps=a=key"}, "2h0m0s all 0s"},
 		{[]string{"/a,direction=receive", "/b,idle-timeout=1h,keeps=a=key"}, "0s  0s"},

@@ -44,6 +44,17 @@ func (r *Reader) noteTimeout(m member, ticks int64, unit Unit) {
 	}
 }
 
+// noteTimer notes after how long the bpf_timer in an element fires.
+func (r *Reader) noteTimer(timer, nanoseconds, flags value) {
+	var after time.Duration
+	if nanoseconds.isConstant() && flags.isConstant() && flags.n == 0 { // else it may be a moment (BPF_F_TIMER_ABS)
+		after = max(0, time.Duration(nanoseconds.n))
+	}
+	for _, m := range r.members(member{of: timer.of, key: true, bytes: r.table(timer).KeyBytes}) {
+		r.uses[Use{Member: m, Does: TimesOut, After: after}] = true
+	}
+}
+
 // members returns what a member is in each of the maps.
 func (r *Reader) members(m member) (all []Member) {
 	for i, t := range r.tables {

@@ -454,7 +454,12 @@ func (r *Reader) call(s *state, ins Instruction) {
 		r.timer = to.of
 		r.callback(s, ins, arguments[2], value{kind: mapPointer, of: to.of, inner: to.inner}, value{kind: keyPointer, of: to.of, inner: to.inner}, value{kind: valuePointer, of: to.of, inner: to.inner})
 		r.timer = caller
+	case name == "bpf_timer_start" && to.kind == valuePointer && r.timer == 0: // in a callback, it may be the period of a check
+		r.noteTimer(to, arguments[2], arguments[3])
 	case has("for_each") && arguments[2].kind == function && isMap:
+		caller := r.timer
+		r.timer = 0 // a timer that sweeps its own map ends other elements than its own
+		defer func() { r.timer = caller }()
 		r.callback(s, ins, arguments[2], to, value{kind: keyPointer, of: to.of, inner: to.inner}, value{kind: valuePointer, of: to.of, inner: to.inner}, arguments[3])
 	case name == "bpf_loop" && arguments[2].kind == function:
 		r.callback(s, ins, arguments[2], unknown, arguments[3])

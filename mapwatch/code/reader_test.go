@@ -197,8 +197,10 @@ func TestReadTimer(t *testing.T) {
 		callback asm.Instructions
 		deletes  bool
 	}{
-		"ends the element":       {asm.Instructions{remove}, true},
-		"resets a counter":       {asm.Instructions{asm.StoreImm(asm.R3, 16, 0, asm.Word)}, false},
+		"ends the element": {asm.Instructions{remove}, true},
+		"resets a counter": {asm.Instructions{asm.StoreImm(asm.R3, 16, 0, asm.Word)}, false},
+		"sweeps its own map": {asm.Instructions{asm.Instruction{OpCode: asm.LoadImmOp(asm.DWord), Dst: asm.R2, Src: asm.PseudoFunc, Constant: -1}.WithReference("each"),
+			asm.FnForEachMapElem.Call(), asm.Return(), remove.WithSymbol("each")}, false},
 		"deletes in another map": {asm.Instructions{other, remove}, false},
 	} {
 		own := asm.LoadImm(asm.R1, 1, asm.DWord)

@@ -43,7 +43,7 @@ const (
 	Inserts                          // elements. The Member is the whole key
 	Copies                           // what another map has, see Use.From; also to look for it. Of a queue, also what is made of that
 	GoesRound                        // counts up from Use.First to Use.Last, and begins again
-	TimesOut                         // a time that counts as too old, or as over, Use.After after it was set
+	TimesOut                         // a time that counts as too old, or as over, Use.After after it was set. Of the whole key: the bpf_timer fires then; 0: not constant
 	GoesBetween                      // as GoesRound, from the port in Use.From to that in Use.To of the same element
 	DeletesByTimer                   // elements, in the callback of a bpf_timer in the same map. The Member is the whole key
 )

@@ -17,8 +17,11 @@ func UsesOf(all []code.Use, id uint32) []code.Use {
 }
 
 // Inserts reports whether one of the uses inserts elements.
-func Inserts(uses []code.Use) bool {
-	return slices.ContainsFunc(uses, func(u code.Use) bool { return u.Does == code.Inserts })
+func Inserts(uses []code.Use) bool { return Does(uses, code.Inserts) }
+
+// Does reports whether one of the uses does that.
+func Does(uses []code.Use, what code.Doing) bool {
+	return slices.ContainsFunc(uses, func(u code.Use) bool { return u.Does == what })
 }
 
 // HasTimer reports whether values of this type have a bpf_timer.

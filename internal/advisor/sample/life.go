@@ -16,6 +16,7 @@ type Life struct {
 	Changed    int           // elements in which programs changed other bytes
 	Counts     bool          // values have nothing but Time and Local fields
 	Timeout    time.Duration // the shortest idle time after which an element was deleted, or the code deletes one; 0: not known
+	Longest    time.Duration // the longest such time, if the code or several elements show it; else 0
 	Idle       time.Duration // the longest time since the last use, or the longest such timeout; 0: not known
 	Refreshed  bool          // programs set a Time field to the clock in existing elements, as their code shows
 }
@@ -32,8 +33,9 @@ func (w *Watched) Life(a Advice) Life {
 		return l
 	}
 	for _, after := range w.timeouts(a) {
-		l.Timeout, l.Idle = min(cmp.Or(l.Timeout, after), after), max(l.Idle, after)
+		l.Timeout, l.Longest, l.Idle = min(cmp.Or(l.Timeout, after), after), max(l.Longest, after), max(l.Idle, after)
 	}
+	var timedOut []time.Duration
 	l.Counts = len(w.elements) > 0
 	for _, e := range w.elements {
 		l.Counts = l.Counts && s.Value.Alike(e.last(), make([]byte, w.Value.Bytes))
@@ -49,21 +51,48 @@ func (w *Watched) Life(a Advice) Life {
 			l.Used++
 		}
 		last, known := schema.LatestTime(&s.Value, e.last(), w.until)
-		if !known {
+		if !known && (len(e.values) <= FewElements || HasTimer(w.Value.Layout)) {
 			continue
+		} else if !known { // packets changed something else again and again
+			last = e.values[len(e.values)-1].from
 		}
 		idle := time.Duration(e.seen - last)
 		l.Idle = max(l.Idle, idle)
-		if e.deleted && idle > soon && (l.Timeout == 0 || idle < l.Timeout) {
-			l.Timeout = idle
+		if e.deleted && idle > soon {
+			l.Timeout, timedOut = min(cmp.Or(l.Timeout, idle), idle), append(timedOut, idle)
 		}
 	}
+	if len(timedOut) >= FewElements {
+		l.Longest = max(l.Longest, slices.Max(timedOut))
+	}
 	return l
+}
+
+// usualTimeout is the guess for a program's longest timeout: that of established TCP connections in most NATs.
+const usualTimeout = 2 * time.Hour
+
+// IdleTimeout returns the longest time for which the program keeps an idle element. It is a guess unless known: no
+// timeout was found, or some elements have outlived it.
+func (l Life) IdleTimeout() (timeout time.Duration, known bool) {
+	if l.Longest == 0 || l.Idle > l.Longest+l.Longest/2+soon {
+		return max(usualTimeout, (2 * l.Idle).Truncate(time.Hour)), false
+	}
+	return (l.Longest + time.Second - 1).Truncate(time.Second), true
 }
 
 // timeouts returns after how long programs take the Time fields of a for expired. It leaves out very short times,
 // which belong to rate limits.
 func (w *Watched) timeouts(a Advice) (all []time.Duration) {
+	if !a.HasKind(schema.Time) && Does(w.Uses, code.DeletesByTimer) { // else the timer may only say when to compare a time
+		for _, u := range w.Uses {
+			if u.Does == code.TimesOut && u.Key {
+				all = append(all, u.After)
+			}
+		}
+		if len(all) == 0 || slices.Min(all) == 0 || slices.Max(all) <= soon {
+			return nil
+		}
+	}
 	for _, of := range words("value", w.Value) {
 		at := slices.IndexFunc(a.Fields, func(f Advised) bool { return f.Name == of.name && f.Kind == schema.Time })
 		if at < 0 || a.Fields[at].present && w.evidence(of).ends { // what programs add is part of their clock

@@ -1,0 +1,58 @@
+package advisor
+
+import (
+	"slices"
+
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
+)
+
+// A wrong proposal may cost the failover, and must not harm the host that carries the traffic. The agent writes to that
+// host's maps what other hosts have written, and what some options tell it to. This file withholds the proposals by
+// which such a write could break what works.
+
+// withhold leaves a map out, and keeps its options as a proposal for the user to confirm.
+func (c *candidate) withhold(why string) {
+	c.Shared, c.Unconfirmed, c.Why = false, true, why
+}
+
+// withholdHarmful withholds a shared map in which the agent's writes could stop a timer, or mix the state of CPUs.
+func (c *candidate) withholdHarmful(life sample.Life) {
+	elements, _ := c.Len()
+	unexplained := len(c.Uses) > 0 || elements < sample.FewElements || c.shape.IsArray()
+	switch {
+	case sample.HasTimer(c.Value.Layout) && !c.timerDeletes() && life.Gone == 0 && unexplained:
+		c.withhold("its bpf_timer was not seen to delete its element")
+		c.ask("a write by the agent stops the bpf_timer in an element, so the map is left out. That is right for a timer that sweeps a table or resets a counter. If it ends a connection, uncomment the map")
+	case c.PerCPU != "" && c.PerCPU != option.PerCPUSum && c.ChangesShared(c.Advice):
+		c.withhold("programs keep state of each CPU in it")
+		c.ask("the agent would write one CPU's value to all CPUs, also on this host, so the map is left out. If that is right, as for connections, uncomment the map")
+	}
+}
+
+// keepSettings is for a shared map whose elements a loader has written, and in which programs change some bytes. The
+// other bytes may be settings of this host, so another host's must not replace them.
+func (c *candidate) keepSettings() {
+	life := c.Life(c.Advice)
+	if c.isEmpty() || c.programsInsert() || life.Born+life.Gone > 0 || !c.ChangesInPlace() {
+		return
+	}
+	settings := c.Unchanged(c.Advice)
+	for _, name := range settings {
+		c.setField(sample.Advised{Field: schema.Field{Name: name, Kind: schema.Local, Initial: true},
+			Reason: "it never changed, so it may be a setting of this host. Remove this line if it means the same on all hosts"})
+	}
+	if len(settings) > 0 {
+		c.ask("no element came or went, so it may mix settings of this host with state: each host keeps the bytes that never changed. If a daemon adds sessions there, run this again while some begin")
+	}
+}
+
+// keepAllSettings applies keepSettings to the shared maps that are no parts of connections.
+func keepAllSettings(all []*candidate) {
+	for _, c := range all {
+		if c.Shared && len(c.links) == 0 && !slices.ContainsFunc(all, func(o *candidate) bool { return o.keeps(c) }) {
+			c.keepSettings()
+		}
+	}
+}

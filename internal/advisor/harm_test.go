@@ -1,0 +1,119 @@
+package advisor
+
+import (
+	"encoding/binary"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+var (
+	deletesByTimer = code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.DeletesByTimer}
+	refreshes      = code.Use{Member: code.Member{Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}
+)
+
+// flowsOf returns a map in which an element begins each second and has packets for 5 s. It is deleted after
+// timeout(i) without one. The value is the time of the last packet, or else a count of packets.
+func flowsOf(name string, timed bool, timeout func(i uint32) time.Duration, uses ...code.Use) *natMap {
+	m := sampledMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
+		for i := range secondOf(now) + 1 {
+			begins := time.Hour + time.Duration(i)*time.Second
+			used := min(now, begins+5*time.Second)
+			value := uint64(used) - uint64(i)*1234
+			if !timed {
+				value = 1 + uint64(used-begins)/uint64(time.Millisecond)*uint64(i+3)/97
+			}
+			if now <= used+timeout(i) {
+				keys, values, n = binary.BigEndian.AppendUint32(keys, 0x0a010102+i), binary.NativeEndian.AppendUint64(values, value), n+1
+			}
+		}
+		return keys, values, n
+	})
+	m.Uses = uses
+	return m
+}
+
+// TestProposeLifetime: every map gets the owner's deletes, and only connections get a timeout.
+func TestProposeLifetime(t *testing.T) {
+	after := func(d time.Duration) func(uint32) time.Duration { return func(uint32) time.Duration { return d } }
+	never, reads := after(time.Hour), useOf(0, code.Reads)
+	counts := code.Use{Member: code.Member{Bytes: 8}, Does: code.Adds, InPlace: true}
+	quiet := sampledMap("quiet", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, func(time.Duration) (_, _ []byte, _ int) { return nil, nil, 0 })
+	quiet.Uses = []code.Use{inserts}
+	for name, c := range map[string]struct {
+		m    *natMap
+		want string // idle-timeout, deletes
+	}{
+		"the samples show the timeout": {flowsOf("flows", true, after(8*time.Second), inserts, refreshes), "9s "},
+		"counters show it":             {flowsOf("flows", false, after(8*time.Second), inserts, counts), "9s "},
+		"a daemon adds and ends them":  {flowsOf("flows", true, after(8*time.Second), refreshes), "9s "},
+		"no element ended":             {flowsOf("flows", true, never, inserts, refreshes), "2h0m0s "},
+		"the code is not known":        {flowsOf("flows", true, never), "2h0m0s "},
+		"others outlive the timeout": {flowsOf("flows", true, func(i uint32) time.Duration { return []time.Duration{8 * time.Second, time.Hour}[i%2] },
+			inserts, refreshes), "2h0m0s "},
+		"sessions of a daemon":   {flowsOf("sessions", true, never, refreshes), "0s newest"},
+		"a daemon's blocklist":   {flowsOf("clients", false, never, counts, reads), "0s newest"},
+		"a program's blocklist":  {flowsOf("clients", false, never, inserts, counts), "0s newest"},
+		"bans with the last hit": {flowsOf("banned_v4", true, never, inserts, refreshes), "0s newest"},
+		"an empty table":         {quiet, "0s newest"},
+	} {
+		for _, p := range proposeAfter(t, time.Hour, 30, c.m) {
+			if got := fmt.Sprint(p.IdleTimeout, " ", p.Deletes); !p.Shared || got != c.want || p.Expire != 0 {
+				t.Errorf("%s: shared %v as %s, want %s", name, p.Shared, p.Text(), c.want)
+			}
+		}
+	}
+}
+
+// TestProposeSettings: of a service's settings, programs change only whose turn it is. Each host keeps the other bytes.
+func TestProposeSettings(t *testing.T) {
+	turn := code.Member{At: 4, Bytes: 4}
+	for name, uses := range map[string][]code.Use{
+		"by the code":    {{Member: turn, Does: code.StoresOther, InPlace: true}, {Member: turn, Does: code.Reads}},
+		"by the samples": nil,
+	} {
+		m := sampledMap("services", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, func(now time.Duration) (keys, values []byte, n int) {
+			return []byte{80, 0, 0, 0}, []byte{3, 0, 0, 0, byte(secondOf(now) % 3), 0, 0, 0, 7, 0, 0, 0, 10, 0, 0, 1}, 1
+		})
+		m.Uses = uses
+		if p := proposeAfter(t, time.Hour, 12, m)["services"]; p.Fields != "value[0:4]: local initial\nvalue[8:16]: local initial" {
+			t.Errorf("%s: shared %v with %q", name, p.Shared, p.Fields)
+		}
+	}
+}
+
+// TestProposeTimers: the agent replaces a timer's callback only if that is known to delete its element.
+func TestProposeTimers(t *testing.T) {
+	starts := func(after time.Duration) code.Use {
+		return code.Use{Member: deletesByTimer.Member, Does: code.TimesOut, After: after}
+	}
+	for name, c := range map[string]struct {
+		uses []code.Use
+		want time.Duration // 0: the map is withheld
+	}{
+		"it sweeps or resets":      {[]code.Use{inserts, starts(time.Minute)}, 0},
+		"it deletes":               {[]code.Use{inserts, deletesByTimer, starts(30 * time.Second), starts(time.Minute)}, time.Minute},
+		"after a time that varies": {[]code.Use{inserts, deletesByTimer, starts(0), starts(time.Minute)}, 2 * time.Hour},
+	} {
+		m := sampledMap("timed", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, nil)
+		m.Uses, m.Value.Layout = c.uses, layout.Layout{Kind: layout.Struct, Type: "struct bpf_timer", Bytes: 16}
+		if p := classify(&m.observation); p.Timer != c.want || p.IdleTimeout != c.want || p.Shared != (c.want > 0) || p.Shared == p.Unconfirmed {
+			t.Errorf("%s: shared %v as %s", name, p.Shared, p.Text())
+		}
+	}
+}
+
+// TestProposeStateOfCPUs: the agent would overwrite what programs keep apart for each CPU.
+func TestProposeStateOfCPUs(t *testing.T) {
+	for tokens, shared := range map[code.Doing]bool{code.Subtracts: false, code.Reads: true} {
+		m := sampledMap("clients", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8, Type: mapwatch.TypePerCPUHash, CPUs: 2}, nil)
+		m.CPUs, m.Uses = 2, []code.Use{inserts, useOf(0, tokens)}
+		if p := classify(&m.observation); p.Shared != shared || p.Unconfirmed == shared {
+			t.Errorf("%v: shared %v: %s", m.Uses, p.Shared, p.Why)
+		}
+	}
+}

@@ -1,0 +1,155 @@
+package advisor
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+)
+
+// Every shared map gets the owner's deletes, so no cleanup on another host can end what the active host uses,
+// whichever fields are wrong. idle-timeout also lets entries expire once their owner is gone. That would lift bans
+// and end sessions, so a map gets idle-timeout only with evidence that its program deletes idle elements.
+
+const usualRefresh = 15 * time.Second // a quarter of the shortest timeouts that are usual
+
+// proposeLifetime sets idle-timeout, or else deletes and refresh, from how elements are used and deleted.
+func (c *candidate) proposeLifetime(life sample.Life) {
+	changing := life.Used > 0 || life.Refreshed // packets change times or counters
+	if c.shape.IsArray() {
+		if c.Advice.HasKind(schema.Time) && changing {
+			c.Refresh = usualRefresh
+			c.explain("refresh", "packets change its times, so these are sent only now and then")
+		}
+		return
+	}
+	timer := sample.HasTimer(c.Value.Layout)
+	c.used = changing || timer
+	timeout, known := life.IdleTimeout()
+	switch {
+	case c.endsIdle(life, known):
+		c.IdleTimeout = timeout
+		c.explainTimeout(known)
+	case changing || life.Born > 0 && life.Gone > 0:
+		c.Withheld["idle-timeout"] = durationText(timeout)
+		c.explain("idle-timeout", "only if your program deletes idle elements, and after how long: those of a host that is gone then expire")
+		fallthrough
+	default:
+		c.Deletes = option.DeletesNewest
+		c.explain("deletes", "only the host that wrote or used an element last may delete it. Elements outlive that host")
+	}
+	if changing && c.looksLikeBans() { // with refresh, a host that gets their packets would own them, and undo the daemon's delete
+		c.used = timer
+		c.ask("a daemon adds its elements, and programs only count in them, so they look like bans or rules. If the daemon ends those whose counters stand still, add idle-timeout (docs/idle-entries.md)")
+	} else if changing {
+		c.proposeRefresh(life)
+	}
+	if timer {
+		c.proposeTimer(timeout)
+	}
+	if !c.used && len(c.Uses) == 0 && c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count) {
+		c.ask("no packet was seen to set its times anew, so idle-timeout and keeps are not known: run this as root, to read the programs, or for longer")
+	}
+}
+
+// endsIdle reports whether there is evidence that the program deletes elements that packets no longer use. known is
+// whether its timeout is known.
+func (c *candidate) endsIdle(life sample.Life, known bool) bool {
+	byPackets := c.programsInsert() || len(c.Uses) == 0 && life.Born > 0
+	switch {
+	case known:
+		return byPackets || life.Gone > 0
+	case c.timerDeletes():
+		return true
+	case !c.used || !byPackets || hintsAtBans(c.Name):
+		return false
+	}
+	return c.Advice.HasKind(schema.Time) || c.Advice.HasKind(schema.Count) || life.Gone > 0 // bans have counters, too
+}
+
+// looksLikeBans reports whether a daemon adds the elements, and only counters show their packets.
+func (c *candidate) looksLikeBans() bool {
+	return c.IdleTimeout == 0 && len(c.Uses) > 0 && !c.programsInsert() && !c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count)
+}
+
+func (c *candidate) explainTimeout(known bool) {
+	if known {
+		c.explain("idle-timeout", "your program ended idle elements after this time. If it keeps others for longer, such as TCP connections, write that time")
+		return
+	}
+	c.explain("idle-timeout", "a guess: write the longest time for which your program keeps an idle connection")
+	c.ask("idle-timeout is a guess: write your program's longest timeout, or run this again with a --for above it. If the guess is too short, idle connections are lost in a failover. If it is too long, those of a dead host stay that long")
+}
+
+// proposeRefresh is for a map in which packets change fields. It sets refresh unless idle-timeout implies a fitting one.
+func (c *candidate) proposeRefresh(life sample.Life) {
+	refresh := usualRefresh
+	if life.Timeout > 0 {
+		refresh = min(usualRefresh, max(option.MinRefresh, (life.Timeout/4).Truncate(time.Second)))
+	}
+	switch {
+	case !slices.ContainsFunc(c.Advice.Fields, func(f sample.Advised) bool { return f.Kind != schema.Interface }):
+	case c.IdleTimeout == 0:
+		c.Refresh = refresh
+		c.explain("refresh", "packets change its times or counters, so these are sent only now and then")
+	case refresh < option.RefreshFor(c.IdleTimeout)/2: // samples of one timeout differ by seconds
+		c.Refresh = refresh
+		c.explain("refresh", "your program also has a short timeout: at most a quarter of that")
+	}
+}
+
+// timerDeletes reports whether the code shows that the bpf_timer in an element deletes that element.
+func (o *observation) timerDeletes() bool {
+	return sample.HasTimer(o.Value.Layout) && sample.Does(o.Uses, code.DeletesByTimer)
+}
+
+// proposeTimer is for values with a bpf_timer. With the option timer, the agent replaces the timer's callback by one that
+// deletes the element, so the option needs evidence that the program's callback does the same.
+func (c *candidate) proposeTimer(timeout time.Duration) {
+	switch {
+	case option.HasInner(c.MapConfig):
+	case c.timerDeletes():
+		c.Timer = timeout
+		c.explain("timer", "a bpf_timer deletes each element. idle-timeout implies this line only if the agent may read programs, and that of the systemd unit may not")
+	default:
+		c.Withheld["timer"] = durationText(timeout)
+		c.explain("timer", "only if the bpf_timer in an element deletes that element")
+	}
+}
+
+// shareTimeouts gives linked maps the longest idle-timeout among them, because their elements end together. Each map
+// states it, so that a wrong line of keeps takes the owner's deletes from none.
+func shareTimeouts(all []*candidate) {
+	for changed := true; changed; {
+		changed = false
+		for _, keeper := range all {
+			for _, kept := range all {
+				if !keeper.keeps(kept) || kept.IdleTimeout >= keeper.IdleTimeout {
+					continue
+				}
+				kept.IdleTimeout, kept.Deletes, changed = keeper.IdleTimeout, "", true
+				if kept.Refresh >= option.RefreshFor(kept.IdleTimeout) {
+					kept.Refresh = 0
+				}
+				delete(kept.Withheld, "idle-timeout")
+				kept.explain("idle-timeout", "the same as in "+keeper.Name+", whose elements keep these")
+			}
+		}
+	}
+}
+
+// durationText returns a duration as the configuration has it, such as 2h.
+func durationText(d time.Duration) string {
+	return strings.Replace(strings.Replace(d.String(), "m0s", "m", 1), "h0m", "h", 1)
+}
+
+// hintsAtBans reports whether a word in a name suggests a list of clients to block or to allow.
+func hintsAtBans(name string) bool {
+	return slices.ContainsFunc(strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return r < 'a' || r > 'z' }), func(word string) bool {
+		return slices.Contains([]string{"ban", "bans", "banned", "blocked", "blocklist", "blacklist", "deny", "denied", "denylist", "allowlist", "whitelist"}, word)
+	})
+}

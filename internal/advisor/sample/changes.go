@@ -1,0 +1,89 @@
+package sample
+
+import (
+	"slices"
+
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+// storesInPlace reports whether a use changes the value of an existing element.
+func storesInPlace(u code.Use) bool {
+	return !u.Key && (u.InPlace && u.Does <= code.Subtracts || u.Does == code.Adds || u.Does == code.Subtracts)
+}
+
+// ChangesInPlace reports whether programs change existing elements. If their code is not known, any change counts.
+func (w *Watched) ChangesInPlace() bool {
+	return slices.ContainsFunc(w.Uses, storesInPlace) || len(w.Uses) == 0 && w.changes > 0
+}
+
+// ChangesShared reports whether programs change, in existing elements, bytes that no field of a covers.
+func (w *Watched) ChangesShared(a Advice) bool {
+	covered := w.covered(a.Fields)
+	return len(w.Uses) == 0 && w.Life(a).Changed > 0 || slices.ContainsFunc(w.Uses, func(u code.Use) bool {
+		return storesInPlace(u) && u.At+u.Bytes <= len(covered) && slices.Contains(covered[u.At:][:u.Bytes], false)
+	})
+}
+
+// covered returns for each byte of a value whether it belongs to one of the fields, or to the kernel.
+func (w *Watched) covered(fields []Advised) []bool {
+	covered := make([]bool, w.Value.Bytes)
+	if s, err := w.compile(fields...); err == nil {
+		for _, p := range schema.Places(&s.Value) {
+			mark(covered, p.At, p.Bytes)
+		}
+	}
+	var markKernel func(l layout.Layout, at int)
+	markKernel = func(l layout.Layout, at int) {
+		if l.Kind == layout.Kernel {
+			mark(covered, at, l.Bytes)
+		}
+		for _, f := range l.Fields {
+			markKernel(f.Layout, at+f.Offset/8)
+		}
+	}
+	markKernel(w.Value.Layout, 0)
+	return covered
+}
+
+func mark(marks []bool, at, bytes int) {
+	for i := at; i < min(at+bytes, len(marks)); i++ {
+		marks[i] = true
+	}
+}
+
+// Unchanged returns the ranges of a value, such as value[4:16], that no sample saw change, that no program is known to
+// change, and that no field of a covers. An Interface field covers nothing here, because it can be a setting.
+func (w *Watched) Unchanged(a Advice) (names []string) {
+	state := w.covered(slices.DeleteFunc(slices.Clone(a.Fields), func(f Advised) bool { return f.Kind == schema.Interface }))
+	for _, u := range w.Uses {
+		if storesInPlace(u) {
+			mark(state, u.At, u.Bytes)
+		}
+	}
+	changed := make([]bool, len(state))
+	for _, e := range w.elements {
+		for _, r := range e.values[1:] {
+			for i, b := range r.value {
+				changed[i] = changed[i] || b != e.values[0].value[i]
+			}
+		}
+	}
+	for _, of := range words("value", w.Value) { // the upper bytes of a number seldom change
+		if (w.Value.Layout.Known() || of.bytes == 4) && slices.Contains(changed[of.at:][:of.bytes], true) {
+			mark(state, of.at, of.bytes)
+		}
+	}
+	from := 0
+	for i := range len(state) + 1 {
+		if i < len(state) && !state[i] && !changed[i] {
+			continue
+		}
+		if from < i {
+			names = append(names, byteRange("value", from, i-from))
+		}
+		from = i + 1
+	}
+	return names
+}
