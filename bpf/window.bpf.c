@@ -28,7 +28,7 @@ const volatile __u32 counter_bytes[COUNTERS_LIMIT]; /* 4 or 8 */
 struct head {
 	__u32 result;
 	__u32 cpu; /* whose value to take, in a per-CPU map */
-	__u64 since;
+	__u64 since; /* in: unless 0, add only to this window. Out: the window that was found */
 };
 
 enum result {
@@ -41,7 +41,7 @@ int add_in_window(struct __sk_buff *packet)
 {
 	struct head *op = next_operation();
 	char *key, *element;
-	__u64 *numbers;
+	__u64 *numbers, only, mask;
 	__u32 i;
 
 	if (!op)
@@ -56,14 +56,16 @@ int add_in_window(struct __sk_buff *packet)
 		op->result = RESULT_ABSENT;
 		return 1;
 	}
+	only = op->since;
 	if (lock_at != NO_LOCK)
 		bpf_spin_lock((struct bpf_spin_lock *)(element + lock_at));
 	if (since_bytes == 8)
 		op->since = *(volatile __u64 *)(element + since_at);
 	else
 		op->since = *(volatile __u32 *)(element + since_at);
+	mask = only && only != op->since ? 0 : ~0ULL;
 	for (i = 0; i < COUNTERS_LIMIT && i < counters; i++) {
-		__u64 add = numbers[2 * i];
+		__u64 add = numbers[2 * i] & mask;
 		char *counter = element + counter_at[i];
 
 		if (counter_bytes[i] == 8) {

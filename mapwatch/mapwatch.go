@@ -373,6 +373,7 @@ type WindowOp struct {
 	Key    []byte
 	CPU    int
 	Add    []uint64 // for each counter
+	Only   uint64   // unless 0, nothing is added if Since is another number
 	Since  uint64   // since when programs had counted, as they write it
 	Counts []uint64 // what each counter had; as long as Add
 	Err    error    // nil, or wraps ErrNotFound, ErrFrozen, ErrGone, ErrBusy

@@ -86,6 +86,7 @@ func (w *hostWindow) add(ops []WindowOp) error {
 	clear(w.op)
 	for i, op := range ops {
 		binary.NativeEndian.PutUint32(w.op[4:], uint32(op.CPU))
+		binary.NativeEndian.PutUint64(w.op[8:], op.Only)
 		copy(w.op[windowHead:], op.Key)
 		for j, add := range op.Add {
 			binary.NativeEndian.PutUint64(w.op[w.numbers+16*j:], add)

@@ -8,14 +8,11 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/scan"
-	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -42,6 +39,8 @@ type counts struct {
 	known bool  // store has what others had counted when this member last ran, or when it joined
 	only  int   // elements with counts and no entry, when they were last read
 	err   error // why the kernel map does not have all counts; nil: it has
+
+	clocks memberClocks // for windows
 }
 
 // withoutCounts returns the names of maps as users know them. named: a map is there if only its
@@ -93,6 +92,7 @@ type countsFeature struct {
 	log     *slog.Logger
 	now     func() int64
 	wall    func(boot int64) int64
+	clocks  func() memberClocks // safe for concurrent use
 	filled  func(name string) bool
 	maps    iter.Seq[*binding]   // those with a kernel map
 	execute func(store *binding) // saves and sends the changes of a store
@@ -147,8 +147,8 @@ func (x *countsFeature) exchange(c *counts) {
 				clear(ops[i].Others)
 			}
 		}
+		wall := x.wall(x.now()) // before the read: what an entry lacks is counted after its time
 		t.Exchange(ops)
-		wall := x.wall(x.now())
 		c.err = nil
 		for i := range ops {
 			switch op := &ops[i]; {
@@ -222,45 +222,16 @@ func (x *countsFeature) poll(ctx context.Context, m lease) poller {
 		return nil
 	}
 	if w := t.Windows(); w != nil {
+		c := m.b.counts
+		c.store.on = keyHooks{}
+		c.store.on.won.add(func(_ *binding, slot crdt.Slot, _ origin) { x.report(c, slot) })
 		x.loop.Go(func() { x.watchWindows(ctx, m, w) })
 	}
-	return func(int) pollHooks { return readCounts(ctx, m, false) }
+	return func(int) pollHooks { return readCounts(ctx, m) }
 }
 
-// Elements in use get what other hosts count in steps, see reconcile.Window. That is for programs
-// that count in windows of a second or longer.
-const windowStep = pollInterval / reconcile.WindowSteps
-
-// After each step, a map rests at least this many times as long as it took.
-const windowRest = 3
-
-// watchWindows does the steps of a map, and tells the other hosts once a pollInterval what programs
-// of this one have counted.
-func (x *countsFeature) watchWindows(ctx context.Context, m lease, w *hostmap.Windows) {
-	rest := throttle.Throttle{Factor: windowRest, MaxWork: pollInterval}
-	told := x.now()
-	for {
-		began := x.now()
-		keys := w.Step()
-		if began-told >= int64(pollInterval-windowStep/2) && len(keys) > 0 {
-			told = began
-			if m.call(ctx, func() {
-				for _, key := range keys {
-					m.b.counts.sums.Read(m.kernel.Fields().SharedKey([]byte(key)))
-				}
-			}) != nil {
-				return
-			}
-		}
-		took := time.Duration(x.now() - began)
-		if throttle.Sleep(ctx, max(windowStep-took, rest.Cost(took))) != nil {
-			return
-		}
-	}
-}
-
-// readCounts finds the elements of which programs have changed the counters. For hurry, see hostmap.Windows.Has.
-func readCounts(ctx context.Context, m lease, hurry bool) pollHooks {
+// readCounts finds the elements of which programs have changed the counters.
+func readCounts(ctx context.Context, m lease) pollHooks {
 	c, t := m.b.counts, m.kernel.Fields()
 	isArray, keyBytes, w := t.Map.Shape().IsArray(), t.Shape().KeyBytes, t.Windows()
 	var keys []byte
@@ -276,7 +247,7 @@ func readCounts(ctx context.Context, m lease, hurry bool) pollHooks {
 		return m.call(ctx, func() {
 			for i, at := range known {
 				key, value := keys[i*keyBytes:][:keyBytes], chunk.Value(at)
-				if w != nil && !w.Has(chunk.Key(at), value, hurry) || w == nil && !t.HasSum(value, c.sums.Sum(key)) {
+				if w != nil && !w.Has(chunk.Key(at), value) || w == nil && !t.HasSum(value, c.sums.Sum(key)) {
 					c.sums.Read(key)
 				}
 				if isArray {
@@ -286,9 +257,6 @@ func readCounts(ctx context.Context, m lease, hurry bool) pollHooks {
 		})
 	}
 	done := func() error {
-		if w != nil {
-			w.WasRead()
-		}
 		if !isArray {
 			return nil
 		}
@@ -320,7 +288,7 @@ func (x *countsFeature) flush(ctx context.Context, some func(*binding) bool) err
 		return err
 	}
 	for _, m := range due {
-		if err := readFor(ctx, scan.Reader{}, m.kernel.Watched()[0], readCounts(ctx, m, true)); err != nil && !errors.Is(err, errReplaced) {
+		if err := readFor(ctx, scan.Reader{}, m.kernel.Watched()[0], readCounts(ctx, m)); err != nil && !errors.Is(err, errReplaced) {
 			return err
 		}
 	}

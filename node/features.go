@@ -26,6 +26,7 @@ func (n *Node) features() []feature {
 	n.followers = &followers{loop: n.loop, now: n.clock.now, wall: n.clock.wall, nameWriters: n.capture.nameWriters}
 	references := &referenceCounter{view, n.keeps, make(map[*binding]*references)}
 	counts := &countsFeature{loop: n.loop, log: n.log, now: n.clock.now, wall: n.clock.wall, filled: filled, maps: n.maps.withKernel(),
+		clocks:  func() memberClocks { return measureClocks(n.cluster.Members(), n.clock) },
 		execute: func(store *binding) { n.replicator.carryOutMap(store, 0) }}
 	n.binder.rules, n.binder.checkLinks, n.health.expireProblem = activity.rules, n.keeps.check, activity.expireProblem
 	return []feature{

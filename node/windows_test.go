@@ -41,7 +41,7 @@ func (l *lasting) limit(t *testing.T, cpu int) bool {
 }
 
 // TestCountWindows: programs of three hosts count a client's packets in windows that begin at
-// different moments. Together they let through what one host would, also when agents restart and
+// different moments. Together they let through what one host would and at most a fifth more, also when agents restart and
 // after a network partition.
 func TestCountWindows(t *testing.T) {
 	for _, mapType := range []string{mapwatch.TypeLRUHash, mapwatch.TypePerCPUHash} {
@@ -72,8 +72,8 @@ func TestCountWindows(t *testing.T) {
 				check := func(when string) {
 					t.Helper()
 					const seconds = 20
-					if passed := flood(seconds); passed < 45*seconds || passed > 55*seconds {
-						t.Errorf("%s: %.1f packets a second pass, want 50", when, float64(passed)/seconds)
+					if passed := flood(seconds); passed < 50*seconds || passed > 60*seconds {
+						t.Errorf("%s: %.1f packets a second pass, want 50 to 60", when, float64(passed)/seconds)
 					}
 				}
 				flood(3)

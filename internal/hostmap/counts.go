@@ -35,7 +35,7 @@ func (o *Opener) openTally(t *Translated, value layout.Layout) (mapwatch.Tally, 
 		places[i] = mapwatch.Counter(c)
 	}
 	if since := t.schema.Value.Since(); since.Bytes > 0 {
-		return openWindows(t, mapwatch.Counter(since), places, value, o.Member)
+		return openWindows(t, mapwatch.Counter(since), places, value, o.Member, o.Kernel.Now)
 	}
 	return t.Map.Tally(places, value)
 }

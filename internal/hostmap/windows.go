@@ -1,6 +1,7 @@
 package hostmap
 
 import (
+	"cmp"
 	"hash/fnv"
 	"slices"
 	"sync"
@@ -10,9 +11,6 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
-
-// stepLimit is how many elements Step handles while it holds the mutex, for which the event loop may wait.
-const stepLimit = 512
 
 // Windows is the mapwatch.Tally of a map whose programs begin to count again and again. Two hosts
 // never have the same sums then, so it gives each element what its own window needs. For each
@@ -26,22 +24,22 @@ type Windows struct {
 	since    schema.Counter
 	counters []schema.Counter
 	author   uint64
+	now      func() int64 // the boot clock
 
 	mu       sync.Mutex
 	elements map[string]*reconcile.Window // by key, in host form
-	inUse    map[string]struct{}          // elements that need steps
-	read     bool                         // the map was read once, so an element without a Window is new
+	shared   map[string]*reconcile.Window // of these, the ones in which other hosts may be counting too
 }
 
-func openWindows(t *Translated, since mapwatch.Counter, counters []mapwatch.Counter, value layout.Layout, member string) (*Windows, error) {
+func openWindows(t *Translated, since mapwatch.Counter, counters []mapwatch.Counter, value layout.Layout, member string, now func() int64) (*Windows, error) {
 	kernel, err := t.Map.Window(since, counters, value)
 	if err != nil {
 		return nil, err
 	}
 	author := fnv.New64a()
 	author.Write([]byte(member))
-	return &Windows{kernel: kernel, shape: t.Map.Shape(), since: schema.Counter(since), counters: t.counters, author: author.Sum64(),
-		elements: make(map[string]*reconcile.Window), inUse: make(map[string]struct{})}, nil
+	return &Windows{kernel: kernel, shape: t.Map.Shape(), since: schema.Counter(since), counters: t.counters, author: author.Sum64(), now: now,
+		elements: make(map[string]*reconcile.Window), shared: make(map[string]*reconcile.Window)}, nil
 }
 
 // Windows returns the Tally of a map whose programs begin to count again and again; nil: they do not.
@@ -66,93 +64,106 @@ func (w *Windows) Forget(key []byte) error {
 
 func (w *Windows) forgetLocked(key string) {
 	delete(w.elements, key)
-	delete(w.inUse, key)
+	delete(w.shared, key)
 }
 
-// Exchange implements mapwatch.Tally.
+func (w *Windows) elementLocked(key []byte) *reconcile.Window {
+	e := w.elements[string(key)]
+	if e == nil {
+		e = reconcile.NewWindow(len(w.counters), max(w.shape.CPUs, 1))
+		w.elements[string(key)] = e
+	}
+	return e
+}
+
+// Report is reconcile.Window.Report for a key in host form. Exchange must follow.
+func (w *Windows) Report(key []byte, author reconcile.Author, at int64, totals []uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.elementLocked(key).Report(author, at, totals)
+}
+
+// Exchange implements mapwatch.Tally. It ignores Others, which does not say when the hosts counted: see Report.
 func (w *Windows) Exchange(ops []mapwatch.TallyOp) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	var idle []string
-	for _, op := range ops {
-		key := string(op.Key)
-		if w.elements[key] == nil {
-			w.elements[key] = reconcile.NewWindow(len(w.counters), max(w.shape.CPUs, 1), w.read)
-		}
-		if _, is := w.inUse[key]; !is {
-			idle = append(idle, key)
-		}
-	}
-	failed := w.stepLocked(idle)
+	all := make([]*mapwatch.TallyOp, len(ops))
 	for i := range ops {
-		op := &ops[i]
-		if op.Err = failed[string(op.Key)]; op.Err == nil {
-			w.elements[string(op.Key)].Exchange(op)
-			w.inUse[string(op.Key)] = struct{}{}
+		all[i] = &ops[i]
+	}
+	if due := w.readLocked(all); len(due) > 0 {
+		w.readLocked(due)
+	}
+	now := w.now()
+	for _, op := range ops {
+		if op.Err != nil {
+			continue
+		}
+		e := w.elements[string(op.Key)]
+		if e.Exchange(op.Own); e.Shared(now) {
+			w.shared[string(op.Key)] = e
 		}
 	}
 }
 
-// stepLocked does a step of some elements. It returns the errors, by key.
-func (w *Windows) stepLocked(keys []string) (failed map[string]error) {
+// readLocked reads elements, adds what was due, and sets each Err. It returns the elements for which more has become due.
+func (w *Windows) readLocked(elements []*mapwatch.TallyOp) (due []*mapwatch.TallyOp) {
 	cpus, n := max(w.shape.CPUs, 1), len(w.counters)
-	ops := make([]mapwatch.WindowOp, 0, cpus*len(keys))
-	numbers := make([]uint64, 2*n*cap(ops))
-	for _, key := range keys {
-		add, counts := numbers[:n*cpus], numbers[n*cpus:2*n*cpus]
-		numbers = numbers[2*n*cpus:]
-		w.elements[key].Next(add)
-		for cpu := range cpus {
-			ops = append(ops, mapwatch.WindowOp{Key: []byte(key), CPU: cpu, Add: add[cpu*n:][:n], Counts: counts[cpu*n:][:n]})
-		}
+	ops := make([]mapwatch.WindowOp, cpus*len(elements))
+	numbers := make([]uint64, 2*n*len(ops))
+	for i := range ops {
+		ops[i] = mapwatch.WindowOp{Key: elements[i/cpus].Key, Add: numbers[2*i*n:][:n], Counts: numbers[(2*i+1)*n:][:n]}
+	}
+	for i, e := range elements {
+		w.elementLocked(e.Key).Prepare(ops[i*cpus:][:cpus])
 	}
 	w.kernel.Add(ops)
-	for i, key := range keys {
-		element := w.elements[key]
-		for _, op := range ops[i*cpus:][:cpus] {
-			if op.Err == nil {
-				element.Stepped(op.CPU, op.Since, op.Counts, op.Add)
-				continue
-			}
-			if failed == nil {
-				failed = make(map[string]error)
-			}
-			failed[key] = op.Err
-			w.forgetLocked(key)
+	now := w.now()
+	for i, e := range elements {
+		results := ops[i*cpus:][:cpus]
+		e.Err = nil
+		for _, op := range results {
+			e.Err = cmp.Or(e.Err, op.Err)
+		}
+		if e.Err != nil {
+			w.forgetLocked(string(e.Key))
+		} else if w.elements[string(e.Key)].Read(results, now) {
+			due = append(due, e)
 		}
 	}
-	return failed
+	return due
 }
 
-// Step does a step of all elements in use, and returns their keys.
-func (w *Windows) Step() []string {
+// Urgent returns the keys, in host form, of the elements to read and publish next: at most limit of those in which
+// several hosts count.
+func (w *Windows) Urgent(limit int) (keys []string) {
+	type candidate struct {
+		key     string
+		urgency float64
+	}
 	w.mu.Lock()
-	var keys []string
-	for key := range w.inUse {
-		if w.elements[key].Idle() {
-			delete(w.inUse, key)
+	defer w.mu.Unlock()
+	now, all := w.now(), make([]candidate, 0, len(w.shared))
+	for key, e := range w.shared {
+		if e.Shared(now) {
+			all = append(all, candidate{key, e.Urgency(now)})
 		} else {
-			keys = append(keys, key)
+			delete(w.shared, key)
 		}
 	}
-	w.mu.Unlock()
-	for some := range slices.Chunk(keys, stepLimit) {
-		w.mu.Lock()
-		some = slices.DeleteFunc(slices.Clone(some), func(key string) bool { return w.elements[key] == nil })
-		w.stepLocked(some)
-		w.mu.Unlock()
+	slices.SortFunc(all, func(a, b candidate) int { return cmp.Compare(b.urgency, a.urgency) })
+	for _, c := range all[:min(limit, len(all))] {
+		w.shared[c.key].Polled(now)
+		keys = append(keys, c.key)
 	}
 	return keys
 }
 
-// Has reports whether programs have not counted in an element, in host form, since its last step. Of
-// elements in use, Step will tell; in a hurry, they have.
-func (w *Windows) Has(key, element []byte, hurry bool) bool {
+// Has reports whether all that programs have counted in an element, in host form, is published. If not, the
+// caller must have the element read and published.
+func (w *Windows) Has(key, element []byte) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if _, is := w.inUse[string(key)]; is {
-		return !hurry
-	}
 	e := w.elements[string(key)]
 	counts := make([]uint64, len(w.counters))
 	for cpu := range max(w.shape.CPUs, 1) {
@@ -161,15 +172,9 @@ func (w *Windows) Has(key, element []byte, hurry bool) bool {
 			counts[i] = c.Load(value)
 		}
 		if e != nil && !e.Has(cpu, w.since.Load(value), counts) || e == nil && slices.Max(counts) > 0 {
+			w.elementLocked(key).Polled(w.now())
 			return false
 		}
 	}
 	return true
-}
-
-// WasRead notes that all elements have been read.
-func (w *Windows) WasRead() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.read = true
 }

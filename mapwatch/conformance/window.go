@@ -49,6 +49,9 @@ func windowFollowsTwin(t *testing.T, s Subject) {
 			cpu := random.IntN(cpus)
 			add := []uint64{random.Uint64N(3), uint64(random.Uint32())}
 			op := []mapwatch.WindowOp{{Key: key, CPU: cpu, Add: add, Counts: make([]uint64, 2)}}
+			if twin[i] != nil { // any window, the running one, or another
+				op[0].Only = []uint64{0, twin[i][cpu].since, twin[i][cpu].since + 1}[random.IntN(3)]
+			}
 			w.Add(op)
 			if twin[i] == nil {
 				wantError(t, "for an element that is not there", op[0].Err, mapwatch.ErrNotFound)
@@ -59,7 +62,9 @@ func windowFollowsTwin(t *testing.T, s Subject) {
 			if got := (value{op[0].Since, op[0].Counts[0], op[0].Counts[1]}); got != *v {
 				t.Fatalf("element %d of CPU %d had %d, want %d", i, cpu, got, *v)
 			}
-			v.packets, v.bytes = v.packets+add[0], uint64(uint32(v.bytes+add[1]))
+			if op[0].Only == 0 || op[0].Only == v.since {
+				v.packets, v.bytes = v.packets+add[0], uint64(uint32(v.bytes+add[1]))
+			}
 		}
 	}
 

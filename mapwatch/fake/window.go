@@ -49,7 +49,9 @@ func (w *window) addLocked(op *mapwatch.WindowOp) error {
 	}
 	for i, c := range w.counters {
 		op.Counts[i] = addTo(value[c.At:][:c.Bytes], 0)
-		addTo(value[c.At:][:c.Bytes], op.Add[i])
+		if op.Only == 0 || op.Only == op.Since {
+			addTo(value[c.At:][:c.Bytes], op.Add[i])
+		}
 	}
 	m.storeLocked(string(op.Key), element)
 	return nil

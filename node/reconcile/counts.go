@@ -116,6 +116,12 @@ func numbers(value []byte) []uint64 {
 
 func elementOf(key []byte) []byte { return key[:len(key)-len(Author{})] }
 
+// SplitCounts returns the parts of an entry of a Counts. A tombstone has no totals.
+func SplitCounts(e crdt.Entry) (element []byte, author Author, totals []uint64) {
+	element = elementOf(e.Key)
+	return element, Author(e.Key[len(element):]), numbers(e.Value)
+}
+
 // merge merges an entry and keeps the sums.
 func (c *Counts) merge(e crdt.Entry) (crdt.Slot, bool, error) {
 	var before []uint64

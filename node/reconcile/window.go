@@ -1,162 +1,210 @@
 package reconcile
 
 import (
+	"math"
 	"slices"
+	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Some counters begin again: a program limits a client by what it counted since the client's window
-// began, and keeps that moment beside the counter. The windows of two hosts begin at different
-// moments, so there is no number that is right on both. What a program must see is what all hosts
-// have counted since its own window began.
+// Some programs limit a client by windows: the value has a counter and the start or end of the
+// window, and the program resets the counter with each window. Windows start at different moments
+// on each host, so no number is right on all hosts.
 //
-// So a Window adds to the counter what other hosts count, as they count it, and never takes anything
-// away: when the program begins again, the others' part goes with its own. What this host has
-// counted is the growth between two looks, and never falls either.
+// Each host publishes the total that its own programs have counted. A Window adds the growth of
+// other hosts' totals to the counter, under one rule: a count is added only if it was provably made
+// during the window that is running here. The window's length is unknown, so the proof has two parts:
 //
-// Counts of other hosts arrive once a second. If the element got them at once, a window of a second
-// would have all of them or none. So it gets them in WindowSteps steps, over the second that
-// follows. Then a limit holds for all hosts together, if windows take a second or longer.
+//   - The count was made after a read that found this window.
+//   - The count arrived before a later packet that the program counted in this window.
 //
-// HAZARD: a program that stops to count at its limit hides from other hosts how much more there
-// was. Then each host lets more through than its share.
+// So no counter exceeds what the client sent during its window, and a client that moves is never
+// counted twice. All other counts are dropped, which lets traffic through. The loss is a few times
+// the interval between reads, so elements in which several hosts count are read often (Urgency).
+//
+// HAZARD: a member's clock is set, and an entry of that member is delayed before a probe has measured
+// the new offset. A window can then get counts that are older than the window by the smaller of the
+// step and the delay.
 
-// WindowSteps is over how many calls of Next an element gets what other hosts have counted in a
-// second.
-const WindowSteps = 10
+// A host counts in an element if it has done so within activeSpan.
+const activeSpan = int64(3 * time.Second)
 
-// After so many steps without a packet, an element is idle.
-const windowIdle = 2 * WindowSteps
-
-// Window is about one element whose counters begin again.
+// Window decides what one element gets of other hosts' counts. Times are on the boot clock.
 type Window struct {
 	cpus    []windowCPU // one, if the map is not per-CPU
-	own     []uint64    // what programs of this host have counted, ever
-	given   []uint64    // what the element has got of what other hosts have counted, ever
-	due     []uint64    // what it is still to get
-	steps   int         // in which it gets that
-	idle    int         // steps since programs have counted
-	unread  bool        // the element may have counts from before this Window
-	unknown bool        // own does not have what was counted before this Window
+	reports []report    // the latest of each other host
+	own     []uint64    // what programs of this host have counted in all; nil: not known yet
+	fresh   []uint64    // what they have counted since the last Exchange
+	rate    []float64   // what they have counted in about the last second
+
+	readAt     int64 // 0: never
+	countedAt  int64 // of the last read that found new counts
+	reportedAt int64 // of the latest report
+	polledAt   int64 // see Polled
 }
 
-// windowCPU is what an element had after the last step, in the value of one CPU.
+// windowCPU is the window in the value of one CPU.
 type windowCPU struct {
-	since   uint64
-	counts  []uint64
-	counted []uint64  // by programs, in the last step
-	weight  float64   // how much programs have counted lately, beside the other CPUs
-	owed    []float64 // parts of a count that the CPU is still to get
+	since   uint64    // as the program writes it; 0: no window is running
+	foundAt int64     // of the first read with this since
+	counts  []uint64  // the counters after the last read
+	weight  float64   // how much programs have counted lately, relative to the other CPUs
+	arrived []float64 // counts of other hosts that arrived after the last read
+	waiting []float64 // those that arrived before it, and wait for a packet
+	due     []uint64  // those that a packet has followed
 }
 
-// NewWindow returns the Window of an element with so many counters, in the value of each of so many
-// CPUs. fresh: the element has got nothing from other hosts yet.
-func NewWindow(counters, cpus int, fresh bool) *Window {
-	w := &Window{
-		cpus:    make([]windowCPU, cpus),
-		own:     make([]uint64, counters),
-		given:   make([]uint64, counters),
-		due:     make([]uint64, counters),
-		unread:  !fresh,
-		unknown: true,
-	}
+// report is what one author had counted in all.
+type report struct {
+	author Author
+	at     int64 // whatever the author adds to totals is counted later
+	totals []uint64
+}
+
+// NewWindow returns the Window of an element with so many counters in the value of each of so many CPUs.
+func NewWindow(counters, cpus int) *Window {
+	w := &Window{cpus: make([]windowCPU, cpus), fresh: make([]uint64, counters), rate: make([]float64, counters)}
 	for i := range w.cpus {
-		w.cpus[i].counts, w.cpus[i].counted, w.cpus[i].owed = make([]uint64, counters), make([]uint64, counters), make([]float64, counters)
+		w.cpus[i] = windowCPU{counts: make([]uint64, counters), due: make([]uint64, counters),
+			arrived: make([]float64, counters), waiting: make([]float64, counters)}
 	}
 	return w
 }
 
-// Exchange does for a Window what mapwatch.Tally.Exchange does for other counters. op has two
-// numbers for each: first what was counted in all, and then, for all counters again, what that was
-// an entry before, about a second. The element gets at most twice that growth: more was counted while
-// this host did not hear of it, and belongs to windows that are over.
-func (w *Window) Exchange(op *mapwatch.TallyOp) {
-	n := len(w.own)
-	for i := range n {
-		if w.unknown {
-			w.own[i] += op.Own[i]
-		}
-		all, recent := op.Others[i], op.Others[i]-op.Others[n+i]
-		w.due[i] = min(all-w.given[i], 2*recent)
-		if int64(all-w.given[i]) < 0 || w.unknown && w.unread { // a member has lost its state; or this one has, and the element has got it
-			w.due[i] = 0
-		}
-		w.given[i] = all - w.due[i]
-		if w.due[i] > 0 {
-			w.steps = WindowSteps
-		}
-	}
-	w.unknown = false
-	if !slices.Equal(w.own, op.Own[:n]) {
-		copy(op.Own[n:], op.Own[:n])
-		copy(op.Own, w.own)
-	}
-}
-
-// Next sets what to add to the counters in the next step: to all of them for the first CPU, then for
-// the next. The CPUs get shares as programs have counted there: the packets of a client may all come
-// to one.
-func (w *Window) Next(add []uint64) {
-	weights := 0.0
-	for i := range w.cpus {
-		weights += w.cpus[i].weight
-	}
-	for i, due := range w.due {
-		step := due
-		if w.steps > 1 {
-			step = (due + uint64(w.steps) - 1) / uint64(w.steps)
-		}
-		w.due[i] -= step
-		w.given[i] += step
-		for cpu := range w.cpus {
-			c, share := &w.cpus[cpu], 1/float64(len(w.cpus))
-			if weights > 0 {
-				share = c.weight / weights
-			}
-			c.owed[i] += share * float64(step)
-			whole := uint64(c.owed[i])
-			add[cpu*len(w.own)+i] = whole
-			c.owed[i] -= float64(whole)
-		}
-	}
-	w.steps = max(0, w.steps-1)
-	w.idle++
-}
-
-// Stepped takes what the value of a CPU had just before it got what Next returned for it.
-func (w *Window) Stepped(cpu int, since uint64, counts, added []uint64) {
-	c := &w.cpus[cpu]
-	for i, now := range counts {
-		by := max(now, c.counted[i]) // what the old window got at its end is gone: about as much as before
-		switch {
-		case w.unread:
-			by = 0
-		case since == c.since || now >= c.counts[i]: // it may say when the last packet came
-			by = max(now, c.counts[i]) - c.counts[i] // programs that add without an atomic operation can undo what was added
-		}
-		w.own[i] += by
-		c.counted[i], c.counts[i] = by, now+added[i]
-		if by > 0 {
-			w.idle = 0
-		}
-	}
-	c.since = since
-	if cpu < len(w.cpus)-1 {
+// Report takes the totals of another host. at must not be later than the moment at which that host read
+// them. The Window keeps totals.
+//
+// The CPUs get shares as programs have counted there, because all packets of a client may come to one CPU.
+func (w *Window) Report(author Author, at int64, totals []uint64) {
+	w.reportedAt = max(w.reportedAt, at)
+	next := report{author, at, totals}
+	i := slices.IndexFunc(w.reports, func(r report) bool { return r.author == author })
+	if i < 0 {
+		w.reports = append(w.reports, next)
 		return
 	}
-	w.unread = false
-	for i := range w.cpus {
-		if c := &w.cpus[i]; w.idle == 0 {
-			c.weight += float64(c.counted[0]) - c.weight/WindowSteps
+	last, weights := w.reports[i], 0.0
+	w.reports[i] = next
+	for _, c := range w.cpus {
+		weights += c.weight
+	}
+	for _, c := range w.cpus {
+		if c.since == 0 || last.at < c.foundAt {
+			continue
+		}
+		share := 1 / float64(len(w.cpus))
+		if weights > 0 {
+			share = c.weight / weights
+		}
+		for j := range c.arrived {
+			c.arrived[j] += share * float64(max(0, int64(totals[j]-last.totals[j]))) // a total falls if its host loses its state
 		}
 	}
 }
 
-// Idle reports whether the element needs no steps: nothing is due, and no packets come.
-func (w *Window) Idle() bool { return w.steps == 0 && w.idle >= windowIdle }
+// Prepare fills in the operations that read the element and add what is due, one for each CPU.
+func (w *Window) Prepare(ops []mapwatch.WindowOp) {
+	for cpu, c := range w.cpus {
+		ops[cpu].CPU, ops[cpu].Only = cpu, c.since
+		copy(ops[cpu].Add, c.due)
+	}
+}
 
-// Has reports whether the value of a CPU is as the last step left it.
+// Read takes the results of these operations, which ended before now. It reports whether counts have become due.
+func (w *Window) Read(ops []mapwatch.WindowOp, now int64) (due bool) {
+	for i := range w.rate {
+		w.rate[i] *= max(0, 1-time.Duration(now-w.readAt).Seconds())
+	}
+	for cpu, op := range ops {
+		c, counted := &w.cpus[cpu], false
+		same := op.Since == c.since
+		for i, count := range op.Counts {
+			by := max(count, c.counts[i]) - c.counts[i] // an addition that is not atomic can undo the agent's
+			switch {
+			case w.readAt == 0: // the counter may include other hosts' counts
+				by = 0
+			case !same && count < c.counts[i]: // otherwise since may be the time of the last packet
+				by = count
+			}
+			if c.counts[i] = count; same {
+				c.counts[i] += op.Add[i]
+			}
+			w.fresh[i] += by
+			w.rate[i] += float64(by)
+			counted = counted || by > 0
+			if i == 0 && by > 0 {
+				w.weigh(cpu, by)
+			}
+		}
+		if counted {
+			w.countedAt = now
+		}
+		if same {
+			due = c.advance(counted) || due
+			continue
+		}
+		c.since, c.foundAt = op.Since, now
+		clear(c.arrived)
+		clear(c.waiting)
+		clear(c.due)
+	}
+	w.readAt = now
+	return due
+}
+
+// weigh notes that programs have counted on a CPU. Older counts lose a tenth of their weight.
+func (w *Window) weigh(cpu int, by uint64) {
+	for i := range w.cpus {
+		w.cpus[i].weight *= 0.9
+	}
+	w.cpus[cpu].weight += float64(by)
+}
+
+// advance moves other hosts' counts on after a read that found the same window, and reports whether any are due.
+func (c *windowCPU) advance(counted bool) (due bool) {
+	for i := range c.due {
+		if c.due[i] = 0; counted {
+			c.due[i] = uint64(c.waiting[i])
+		}
+		c.waiting[i] += c.arrived[i] - float64(c.due[i])
+		c.arrived[i] = 0
+		due = due || c.due[i] > 0
+	}
+	return due
+}
+
+// Exchange updates the numbers of this host's entry: for each counter the total, and then for each counter the total
+// of about a second before. Only members of earlier releases read the second half.
+func (w *Window) Exchange(entry []uint64) {
+	n := len(w.fresh)
+	if w.own == nil {
+		w.own = slices.Clone(entry[:n])
+	}
+	for i, by := range w.fresh {
+		w.own[i] += by
+	}
+	clear(w.fresh)
+	if slices.Equal(w.own, entry[:n]) {
+		return
+	}
+	for i, total := range w.own {
+		entry[i], entry[n+i] = total, total-min(total, uint64(math.Ceil(w.rate[i])))
+	}
+}
+
+// Shared reports whether programs of this host and of another host count in the element.
+func (w *Window) Shared(now int64) bool {
+	return min(w.countedAt, w.reportedAt) > max(0, now-activeSpan)
+}
+
+// Urgency estimates what programs have counted since the last call of Polled.
+func (w *Window) Urgency(now int64) float64 { return (w.rate[0] + 1) * float64(now-w.polledAt) }
+
+// Polled notes that the element is read and published next.
+func (w *Window) Polled(now int64) { w.polledAt = now }
+
+// Has reports whether the value of a CPU is as the last read left it, and its counts are published.
 func (w *Window) Has(cpu int, since uint64, counts []uint64) bool {
-	return w.cpus[cpu].since == since && slices.Equal(w.cpus[cpu].counts, counts)
+	return w.countedAt <= w.polledAt && w.cpus[cpu].since == since && slices.Equal(w.cpus[cpu].counts, counts)
 }
