@@ -105,6 +105,14 @@ func (p *Progress) Has(member string) int64 {
 	return 0
 }
 
+// Seen returns when a member last received something from this member; 0: never, or so long ago that it is forgotten.
+func (p *Progress) Seen(member string) int64 {
+	if m := p.find(member); m != nil {
+		return m.Seen
+	}
+	return 0
+}
+
 // covers reports whether the store had an entry with that version, or a newer
 // one of its key. If it has none now, the key was deleted and its tombstone
 // collected.

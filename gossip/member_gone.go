@@ -186,6 +186,17 @@ func (c *Cluster) Knew(node string) bool {
 	return past || c.members.living()[node] || c.members.latestGone()[node] != nil
 }
 
+// Dismissed reports whether a node ID is that of a member that is gone and not awaited. It is false for an unknown ID.
+func (c *Cluster) Dismissed(node string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r := c.members.latestGone()[node]; r != nil {
+		return !c.members.awaits(r)
+	}
+	_, past := c.members.past[wire.PastID(node)]
+	return past && !c.members.living()[node]
+}
+
 // pastMembers are the last maxGone members that were forgotten, by wire.PastID.
 type pastMembers map[uint64]wire.PastMember
 

@@ -52,6 +52,8 @@ type mapMeta struct {
 
 	ShowedUse string `json:"showed_use,omitempty"` // elements did, with these option.ActivityOptions; empty: none has
 	Changing  bool   `json:"changing,omitempty"`   // a program changed an element within Expire before this was saved
+
+	AgentTimers bool `json:"agent_timers,omitempty"` // reconcile.Remnants.Adopts
 }
 
 // entriesOf returns the name of a map's entries in the directory. Maps of one name that follow

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -35,6 +36,8 @@ func (n *Node) features() []feature {
 
 		activity,
 		n.keeps,
+		owners{clock: n.clock, cluster: func() *gossip.Cluster { return n.cluster }, forgetAfter: n.config.ForgetAfter},
+		&remnants{loop: n.loop, view: view, keeps: n.keeps},
 
 		counts, // before inPlace, which changes times in the chunks that both get
 		inPlace{now: n.clock.now},

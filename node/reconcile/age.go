@@ -29,7 +29,7 @@ import (
 
 // ages reports whether entries are refreshed, are kept or expire.
 func (o *Options) ages() bool {
-	return o.Refresh > 0 || o.Kept > 0 || o.Expire > 0 || o.movesTimers()
+	return o.Refresh > 0 || o.Kept > 0 || o.Expire > 0 || o.IdleTimeout > 0 || o.movesTimers()
 }
 
 // connects reports whether the elements are parts of connections: each has one owner, and a new version
@@ -97,9 +97,7 @@ func (m *Map) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 			return
 		}
 	}
-	if m.isOver(slot, e, wall) {
-		m.expire(e, now)
-	}
+	m.expire(slot, e, wall, now)
 }
 
 // isOver reports whether an entry expires at wall. One with a time that is still to come, such as a ban, does not.
@@ -145,12 +143,18 @@ func (m *Map) Overwrites(key, value []byte, at int64) {
 	}
 }
 
-// expire deletes an entry that is too old.
-func (m *Map) expire(e crdt.Entry, now int64) {
-	slot, won, err := m.Receive(crdt.Entry{Key: e.Key, Version: e.Version, Deleted: true}, "", false, now)
-	if err == nil && won {
+// expire deletes a live entry if it is too old at wall, or if implied expiry ends it. It reports whether one of these holds.
+func (m *Map) expire(slot crdt.Slot, e crdt.Entry, wall, now int64) bool {
+	v, ends := e.Version, m.isOver(slot, e, wall)
+	if !ends {
+		if v, ends = m.Remnants.end(slot, e, wall, now); !ends {
+			return false
+		}
+	}
+	if _, won, _ := m.Receive(crdt.Entry{Key: e.Key, Version: v, Deleted: true}, "", false, now); won {
 		m.out.Unrecorded = append(m.out.Unrecorded, slot)
 	}
+	return true
 }
 
 // ending says how a tombstone ends an entry.
@@ -159,6 +163,7 @@ type ending uint8
 const (
 	endDeleted ending = iota // a program deleted the key, or there was no entry to end
 	endExpired               // no member used the element: the tombstone has the version of the entry
+	endByProxy               // a member ended it for an absent owner, and may not know of a use here
 	endUnclear               // one of these, but perhaps a program of this host uses the element: give it time to
 )
 
@@ -178,6 +183,8 @@ func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, h
 		how = endExpired
 	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || m.Uses.mayBeInUse(slot, now)): // it did not know of the use here
 		how = endUnclear
+	case m.Owners.isAbsent(e.Version.Member):
+		how = endByProxy
 	default:
 		return endDeleted, 0
 	}
@@ -209,7 +216,7 @@ func (m *Map) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how end
 // refused them, they wait, or a program deletes them again and again. Call it once the scan has
 // read the whole map, until it returns true. wall is now as wall time.
 func (m *Map) AgeUnseen(s *Scan, wall, now int64) (done bool) {
-	if m.options.Expire == 0 || m.restored != nil {
+	if m.options.Expire == 0 && m.options.IdleTimeout == 0 || m.restored != nil {
 		return true
 	}
 	expired := 0
@@ -219,8 +226,7 @@ func (m *Map) AgeUnseen(s *Scan, wall, now int64) (done bool) {
 			if slot >= s.slots {
 				break
 			}
-			if e, known := m.Store.At(slot); known && !e.Deleted && (m.keys.waits(slot) || m.missing(slot, s.began)) && m.isOver(slot, e, wall) {
-				m.expire(e, now)
+			if e, known := m.Store.At(slot); known && !e.Deleted && (m.keys.waits(slot) || m.missing(slot, s.began)) && m.expire(slot, e, wall, now) {
 				expired++
 			}
 		}

@@ -49,7 +49,10 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 	}
 	e, _ := m.Store.At(slot)
 	if e.Deleted {
-		recent := m.options.Expire == 0 || ageOf(by, wall) < m.options.Expire
+		recent := ageOf(by, wall) < m.options.Expire
+		if m.options.Expire == 0 { // an owner that is back publishes the element itself, and so stays its owner
+			recent = by.Member == m.member || by.Member != e.Version.Member
+		}
 		if u := m.Unsettled.find(key); recent && u != nil && u.held != 0 && u.held != spared {
 			m.Unsettled.spare(key, u, now)
 		}
@@ -93,9 +96,12 @@ func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version, now int64) boo
 	return true
 }
 
-// refuses reports whether e is the end of an entry that expired on another member, and must not expire here. The
-// others then get the entry again.
-func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, now int64) bool {
+// refuses reports whether e, which the member from sent, ends an entry that must not end here: by proxy, or because it expired
+// on another member. The others then get the entry again.
+func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64) bool {
+	if from != "" && m.Owners.endsByProxy(cur, e, m.booted+now) && !m.unbound && (m.keys.prior(slot) != absence || m.restored != nil) {
+		return m.renew(slot, cur, m.Stamps.version(0, e.Version.Time), now)
+	}
 	if !e.Deleted || cur.Deleted || e.Version != cur.Version {
 		return false
 	}

@@ -247,12 +247,15 @@ func (t *keyTable) advance(which useTime, slot crdt.Slot, at int64) {
 	*last = max(*last, at)
 }
 
-// unrank forgets the time rankedAt of an element.
-func (t *keyTable) unrank(slot crdt.Slot) {
-	if p := t.page(slot); p != nil && p.times[rankedAt] != nil {
-		p.times[rankedAt][slot%pageKeys] = 0
+// reset forgets one of the times of an element.
+func (t *keyTable) reset(which useTime, slot crdt.Slot) {
+	if p := t.page(slot); p != nil && p.times[which] != nil {
+		p.times[which][slot%pageKeys] = 0
 	}
 }
+
+// unrank forgets the time rankedAt of an element.
+func (t *keyTable) unrank(slot crdt.Slot) { t.reset(rankedAt, slot) }
 
 // position returns where a key of an LRU map is in the order of insertion, to read and write.
 func (t *keyTable) position(slot crdt.Slot) *position {

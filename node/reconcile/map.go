@@ -23,6 +23,9 @@ type Map struct {
 	Cache     Cache       // which entries an LRU map should have
 	Uses      Uses        // of elements by programs of this host
 	Signs     Signs       // of use, on any host
+	Owners    Owners      // of the entries, and which of them are absent
+	Remnants  Remnants    // entries that no program will end
+	Undone    Undone      // deletes
 	Standby   Standby
 	Stamps    Stamps // of local changes
 	Counters  Counters
@@ -107,6 +110,9 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, standby: &m.Standby, unsettled: &m.Unsettled, out: &m.out, lru: shape.Evicts()}
 	m.Signs = Signs{options: &m.options, values: &m.Values}
 	m.Uses = Uses{options: &m.options, values: &m.Values, keys: &m.keys, signs: &m.Signs}
+	m.Owners = Owners{options: &m.options, store: store, keys: &m.keys, values: &m.Values, standby: &m.Standby, member: member}
+	m.Remnants = Remnants{options: &m.options, store: store, keys: &m.keys, owners: &m.Owners, out: &m.out, array: m.array}
+	m.Undone = Undone{options: &m.options, owners: &m.Owners}
 	m.Unsettled.uses = &m.Uses
 	m.Unsettled.clear()
 	m.Room = Room{options: &m.options, store: store, keys: &m.keys, lru: shape.Evicts()}
@@ -139,6 +145,8 @@ func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, er
 	}
 	if slot, won, err = m.Store.Merge(e); won && e.Deleted {
 		delete(m.Signs.changes, slot) // the next element is another connection
+		m.Remnants.ended(slot)
+		m.Undone.ended(slot)
 	}
 	return slot, won, err
 }
@@ -181,6 +189,7 @@ func (m *Map) fate(c Content, slot crdt.Slot, known bool) Fate {
 	}
 	e, _ := m.Store.At(slot)
 	switch {
+	case known && !e.Deleted && m.Owners.Presence(e.Version.Member).Gone:
 	case !known || e.Version.Member != m.member:
 		return FateUndo
 	case e.Version.Time.Wall == 0 && (m.options.Refresh > 0 || m.options.Kept > 0 || m.options.Timer > 0):
@@ -309,6 +318,9 @@ func (m *Map) before(slot crdt.Slot) fingerprint {
 // mergeRecord merges a recorded change with the version v. The other arguments are those of stampRecord.
 func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before fingerprint, crossed []fingerprint, now int64) (crdt.Slot, bool) {
 	got := Content{c.Kind == mapwatch.Updated, c.Value}
+	if !got.Present {
+		v = m.Remnants.deleting(c.Key, v)
+	}
 	slot, won, err := m.mergeChange(crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present, Version: v}, now)
 	if err != nil { // a wrong size, which capture rules out
 		m.Unsettled.add(c.Key, now)
@@ -387,7 +399,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	how, held := endDeleted, fingerprint(0)
 	if known {
 		cur, _ := m.Store.At(slot)
-		if m.refuses(slot, cur, e, now) {
+		if m.refuses(slot, cur, e, from, now) {
 			return slot, false, nil
 		}
 		if m.answersForDrop(cur, e) {
@@ -396,7 +408,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		waiting, same = m.keys.waits(slot), m.Values.holds(contentOf(cur), contentOf(e))
 		_, found = cur.Version.Time.FoundAt()
 		stops = m.losesTimer(cur, e)
-		if m.options.ages() && e.Deleted {
+		if e.Deleted && (m.options.ages() || m.Owners.isAbsent(e.Version.Member)) {
 			how, held = m.endOf(slot, cur, e, now)
 		}
 		if !waiting && e.Compare(cur) > 0 { // else prior is not used
@@ -426,7 +438,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if found && !same {
 		m.Overruled++
 	}
-	if how == endExpired {
+	if how == endExpired || from == "" && m.options.impliesExpiry() {
 		m.Counters.Expired++
 	} else {
 		m.Counters.Remote++
@@ -443,7 +455,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		m.keys.wait(slot, prior)
 	}
 	m.keys.unset(slot, flagEvicted)
-	if how == endExpired { // its stamp says nothing about a lag
+	if how == endExpired || how == endByProxy { // its stamp says nothing about a lag
 		m.keys.unset(slot, flagFresh)
 	} else {
 		m.keys.set(slot, flagFresh)

@@ -13,6 +13,7 @@ import (
 //	Lookup      look these keys up in the kernel and give each to Confirm; call Ready again
 //	Save        write these entries to disk, each with its Standing
 //	Dropped     with Options.Apart: the store no longer has these keys and values; the other map may
+//	TimedOut    the agent's timer may have ended these entries: release what they referred to
 //	Spread      send these entries to all members but From; they are on disk now
 //	Unrecorded  report these local changes to followers: no record named their writer
 //	Write       write to the kernel, and call Written
@@ -25,6 +26,7 @@ type Ready struct {
 	Lookup     []crdt.Slot
 	Save       []crdt.Slot
 	Dropped    []crdt.Entry
+	TimedOut   []crdt.Entry
 	Spread     []crdt.Slot
 	From       string // the member that sent the entries; empty for local changes
 	Unrecorded []crdt.Slot
@@ -103,6 +105,9 @@ func (m *Map) Written(start, end, wall int64) {
 			m.keys.replace(slot, m.keys.prior(slot))
 		}
 		m.keys.synced(slot)
+		if !op.Delete {
+			m.Remnants.adopt(slot)
+		}
 		m.Cache.wrote(slot, Content{Present: !op.Delete})
 		if m.options.Apart && !op.Delete && v.Member != m.member {
 			m.evict(slot)

@@ -166,6 +166,7 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 	case known: // the entry stays, even if it took a stamp to see that it is newer
 		if v == verdictUndo && !k.waits && !u.lookup.Present {
 			m.Counters.Undeleted++
+			m.Undone.note(slot, now)
 		}
 		m.Counters.SettleWrites++
 		if !k.waits || v == verdictKeep {
@@ -270,8 +271,11 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 			made = max(made, packet)
 		}
 	}
-	slot, won, err := m.mergeChange(crdt.Entry{Key: key, Value: u.lookup.Value, Deleted: !u.lookup.Present,
-		Version: m.Stamps.ofChange(*u.lookup, made, after)}, now)
+	v := m.Stamps.ofChange(*u.lookup, made, after)
+	if !u.lookup.Present {
+		v = m.Remnants.deleting(key, v)
+	}
+	slot, won, err := m.mergeChange(crdt.Entry{Key: key, Value: u.lookup.Value, Deleted: !u.lookup.Present, Version: v}, now)
 	if err != nil || !won {
 		return 0, false
 	}

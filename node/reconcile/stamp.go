@@ -103,9 +103,14 @@ func (s *Stamps) ofUse(e crdt.Entry, kernel Content, wall int64) crdt.Version {
 // The end of a connection that was idle for long is forgotten at once, because its time is that of the last use. So
 // a member that missed it learns of it by this answer only. A tombstone of the same version would say that e has
 // expired, and a member where the element was kept refuses that. If e is too young to expire, a program ended it.
+// That may have been without the owner, so the answer is by proxy, see owners.go.
 func (s *Stamps) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
 	v := e.Version
-	if s.options.connects() && v.Time.Wall != 0 && (s.options.Expire == 0 || ageOf(v, wall) < s.options.Expire) {
+	switch {
+	case v.Time.Wall == 0 || s.options.Expire > 0 && ageOf(v, wall) >= s.options.Expire:
+	case s.options.owned():
+		v = byProxy(v)
+	case s.options.connects():
 		v = crdt.Version{Time: v.Time.Next(), Member: s.member}
 	}
 	return crdt.Entry{Key: bytes.Clone(e.Key), Version: v, Deleted: true}

@@ -75,6 +75,7 @@ func (m *Map) AsksTimer(key []byte) bool {
 func (m *Map) TimerRuns(key []byte, wall, now int64) {
 	slot, _ := m.Store.Find(key)
 	m.keys.advance(usedHere, slot, now)
+	m.Remnants.adopt(slot)
 	switch e, _ := m.Store.At(slot); {
 	case e.Deleted:
 		m.Unsettled.spare(key, m.Unsettled.find(key), now)

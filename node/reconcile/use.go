@@ -45,6 +45,8 @@ const (
 	keptAnywhere                // a program of any host used one that refers to it
 	sameSince                   // if Values.untimed: the first of its equal sights
 	rankedAt                    // not boot but wall: see Cache.recency
+	adoptedAt                   // not 0: the agent gave it its timer, see Remnants
+	releasedAt                  // an element with such a timer that referred to it was deleted
 	useTimes
 )
 

@@ -1,0 +1,109 @@
+package reconcile
+
+import "github.com/mapgossip/mapgossip/crdt"
+
+// The owner of an entry is the member of its version. While the owner is a member, only its deletes count (FateOwn).
+// Without the owner, another member ends the entry by proxy: it makes the tombstone that the owner would have made,
+// one step after the entry and in the owner's name. It does so in three cases:
+//
+//   - A program deletes the element, and the owner is gone.
+//   - The owner has been absent for Options.IdleTimeout, and no other host has used the element.
+//   - A member offers an entry whose tombstone is collected, see Stamps.TombstoneFor.
+//
+// All members make the same tombstone, and any later use wins over it. The owner's program may still be forwarding, so
+// the owner refuses a tombstone in its name for an element that its kernel map has, and publishes the element again. It
+// needs no saved state for that. If the connection has ended after all, the owner's own cleanup ends the entry.
+//
+// HAZARD: an owner of an earlier release takes the tombstone for a delete. It keeps the element only if it sees a use.
+
+// Presence is what this member knows of another one. The zero value: the member is alive, or may be.
+type Presence struct {
+	AbsentSince int64 // boot: no member has heard from it since then; 0: it is alive
+	Gone        bool  // it is absent, and has left, was removed or is forgotten
+}
+
+// Owners decides which entries end without their owner.
+type Owners struct {
+	options *Options
+	store   *crdt.Store
+	keys    *keyTable
+	values  *Values
+	standby *Standby
+	member  string // this one
+
+	ask   func(member string) Presence // nil: all are alive
+	known map[string]Presence          // the answers of ask
+}
+
+// Update says how to find out the Presence of a member. Owners keeps each answer until the next Update.
+func (o *Owners) Update(ask func(member string) Presence) {
+	o.ask = ask
+	clear(o.known)
+}
+
+// Presence returns what is known of a member.
+func (o *Owners) Presence(member string) Presence {
+	if o.ask == nil || member == o.member || member == dropMember {
+		return Presence{}
+	}
+	p, known := o.known[member]
+	if !known {
+		if p = o.ask(member); o.known == nil {
+			o.known = make(map[string]Presence)
+		}
+		o.known[member] = p
+	}
+	return p
+}
+
+func (o *Owners) isAbsent(member string) bool {
+	return o.options.owned() && o.Presence(member).AbsentSince != 0
+}
+
+// owned reports whether entries have owners. Rules that a pair of hosts shares have none: whichever host is active
+// deletes a rule for good.
+func (o *Options) owned() bool {
+	return o.Deletes == FateOwn || o.IdleTimeout > 0 || o.OneHost && (o.Refresh > 0 || o.Kept > 0 || o.Timer > 0)
+}
+
+// impliesExpiry reports whether Options.IdleTimeout ends entries.
+func (o *Options) impliesExpiry() bool { return o.IdleTimeout > 0 && o.Expire == 0 }
+
+// byProxy returns the version of the tombstone that ends an entry in its owner's name.
+func byProxy(v crdt.Version) crdt.Version { return crdt.Version{Time: v.Time.Next(), Member: v.Member} }
+
+// endsByProxy reports whether e, another member's entry, ends cur without this member although the element is this
+// host's. wall is the present.
+func (o *Owners) endsByProxy(cur, e crdt.Entry, wall int64) bool {
+	if !e.Deleted || cur.Deleted || !o.options.owned() || e.Compare(cur) <= 0 {
+		return false
+	}
+	if o.options.Expire > 0 && ageOf(e.Version, wall) >= o.options.Expire {
+		return false // the entry expires here, too
+	}
+	switch {
+	case e.Version.Member != o.member && o.runsTimers():
+		return o.options.impliesExpiry() && o.isAbsent(e.Version.Member)
+	case e.Version.Member != o.member: // no later owner made it, so it is the TombstoneFor of an earlier release
+		return o.options.Deletes == FateOwn && cur.Version.Member == o.member && cur.Version.Time.Wall != 0 && e.Version.Time == cur.Version.Time.Next()
+	case e.Version == cur.Version: // the other member may have Options.Expire
+		return o.options.impliesExpiry() || cur.Version.Time.Wall == 0 && o.options.Expire == 0
+	}
+	return true
+}
+
+// runsTimers reports whether this host runs the timers of all elements, whoever owns them.
+func (o *Owners) runsTimers() bool { return o.options.Pair && o.options.Timer > 0 && !o.standby.now }
+
+// abandoned returns since when (boot) only implied expiry can end a live entry, or 0. An entry with a time that is still
+// to come at wall, such as a ban, is not abandoned.
+func (o *Owners) abandoned(slot crdt.Slot, e crdt.Entry, wall int64) int64 {
+	if !o.options.impliesExpiry() {
+		return 0
+	}
+	since := o.Presence(e.Version.Member).AbsentSince
+	if since == 0 || o.runsTimers() && !o.keys.waits(slot) || o.values.latest(e.Value) > wall {
+		return 0
+	}
+	return since
+}

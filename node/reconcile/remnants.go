@@ -1,0 +1,170 @@
+package reconcile
+
+import (
+	"bytes"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// Implied expiry ends two kinds of entries, which no program will end:
+//
+//   - Abandoned: the owner is absent, see owners.go.
+//   - Released: the agent's timer has deleted an element that referred to this one. The program's own callback would
+//     have deleted both. What a program's callback leaves is never released, so a wrong link cannot harm a host that
+//     has taken over no connection.
+//
+// Several connections can share a kept element, and an idle connection does not call Keep. So a kept entry ends only after a
+// survey has shown that no other entry refers to it. The caller makes a survey when WantsSurvey says so: it passes what each
+// IsRoot entry refers to to Refer, and then calls Surveyed.
+
+// Remnants decides when implied expiry ends an entry.
+type Remnants struct {
+	options *Options
+	store   *crdt.Store
+	keys    *keyTable
+	owners  *Owners
+	out     *Ready
+	array   bool
+
+	adopts   bool  // an element of this kernel map has had the agent's timer
+	wanted   bool  // an entry waits for a survey
+	surveyed int64 // boot: when the latest complete survey began
+}
+
+// end returns the version of the tombstone if implied expiry ends a live entry now (boot, and as wall time).
+func (r *Remnants) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v crdt.Version, ends bool) {
+	if !r.options.impliesExpiry() || r.array {
+		return v, false
+	}
+	timeout := r.options.IdleTimeout
+	if at := r.released(slot); at != 0 {
+		switch {
+		case r.owners.isAbsent(e.Version.Member):
+			return byProxy(e.Version), r.isUnreferred(slot, at)
+		case e.Version.Member == r.owners.member, r.options.Deletes == FateSpread && !r.owners.standby.now:
+			return crdt.Version{Time: e.Version.Time.Next(), Member: r.owners.member}, r.isUnreferred(slot, at)
+		}
+	}
+	since := r.owners.abandoned(slot, e, wall)
+	absent := time.Duration(now - since)
+	// The survey begins early, so that all elements of a connection end together.
+	if since == 0 || absent < timeout/2 || !r.isUnreferred(slot, since) {
+		return v, false
+	}
+	return byProxy(e.Version), absent >= timeout && ageOf(e.Version, wall) >= timeout
+}
+
+// isUnreferred reports whether a survey after some time (boot) has found no entry that refers to this one. If not, it wants another.
+func (r *Remnants) isUnreferred(slot crdt.Slot, after int64) bool {
+	if r.options.Kept == 0 || r.surveyed > max(after, r.keys.last(keptAnywhere, slot)) {
+		return true
+	}
+	r.wanted = true
+	return false
+}
+
+// released returns when (boot) an entry was released; 0 if it was not, or was used or kept since.
+func (r *Remnants) released(slot crdt.Slot) int64 {
+	if at := r.keys.last(releasedAt, slot); at >= max(r.keys.last(keptAnywhere, slot), r.keys.last(usedHere, slot)) {
+		return at
+	}
+	return 0
+}
+
+// adopt notes that the agent has given an element its own timer.
+func (r *Remnants) adopt(slot crdt.Slot) {
+	if r.options.Timer > 0 && r.options.impliesExpiry() {
+		r.keys.advance(adoptedAt, slot, 1)
+		r.adopts = true
+	}
+}
+
+// Adopts reports whether an element of this kernel map has had the agent's timer.
+func (r *Remnants) Adopts() bool { return r.adopts }
+
+// RecallAdopts takes an Adopts of the last run that was true. Any restored element may have the agent's timer then.
+func (r *Remnants) RecallAdopts() {
+	for slot := range r.store.Slots() {
+		if e, known := r.store.At(slot); known && !e.Deleted {
+			r.adopt(slot)
+		}
+	}
+}
+
+// deleting notes a local delete that counts, before it is merged. It returns the version of the tombstone, which is v unless
+// the owner is absent.
+func (r *Remnants) deleting(key []byte, v crdt.Version) crdt.Version {
+	if !r.options.OneHost || !r.options.owned() {
+		return v
+	}
+	slot, known := r.store.Find(key)
+	if !known {
+		return v
+	}
+	e, _ := r.store.At(slot)
+	if !e.Deleted && r.keys.last(adoptedAt, slot) != 0 {
+		r.out.TimedOut = append(r.out.TimedOut, crdt.Entry{Key: bytes.Clone(e.Key), Value: bytes.Clone(e.Value), Version: e.Version})
+	}
+	if r.owners.isAbsent(e.Version.Member) {
+		return byProxy(e.Version)
+	}
+	return v
+}
+
+// ended notes that the entry in a slot was deleted. The next element is of another connection.
+func (r *Remnants) ended(slot crdt.Slot) {
+	if r.options.IdleTimeout > 0 {
+		r.keys.reset(adoptedAt, slot)
+		r.keys.reset(releasedAt, slot)
+	}
+}
+
+// Release notes that an entry of Ready.TimedOut, or a released one, referred to key. It returns the key's entry and true if the
+// caller must release what that entry refers to.
+func (r *Remnants) Release(key []byte, now int64) (crdt.Entry, bool) {
+	slot, known := r.store.Find(key)
+	if !known || !r.options.impliesExpiry() || r.released(slot) != 0 {
+		return crdt.Entry{}, false
+	}
+	e, _ := r.store.At(slot)
+	if e.Deleted {
+		return crdt.Entry{}, false
+	}
+	r.keys.advance(releasedAt, slot, now)
+	r.wanted = true
+	return e, true
+}
+
+// WantsSurvey reports whether an entry has waited for a survey since the last call.
+func (r *Remnants) WantsSurvey() bool {
+	wanted := r.wanted
+	r.wanted = false
+	return wanted
+}
+
+// IsRoot returns the entry in a slot and true if it stays at wall, whatever refers to it.
+func (r *Remnants) IsRoot(slot crdt.Slot, wall int64) (crdt.Entry, bool) {
+	e, known := r.store.At(slot)
+	return e, known && !e.Deleted && r.released(slot) == 0 && r.owners.abandoned(slot, e, wall) == 0
+}
+
+// Refer notes that an entry that stays refers to key, in a survey that began at some time (boot). It returns the key's entry and
+// true if the caller must pass on what that entry refers to.
+func (r *Remnants) Refer(key []byte, began, wall, now int64) (crdt.Entry, bool) {
+	slot, known := r.store.Find(key)
+	if !known {
+		return crdt.Entry{}, false
+	}
+	e, root := r.IsRoot(slot, wall)
+	if e.Deleted {
+		return crdt.Entry{}, false
+	}
+	followed := root || r.keys.last(keptAnywhere, slot) >= began && r.released(slot) == 0
+	r.keys.reset(releasedAt, slot)
+	r.keys.advance(keptAnywhere, slot, now)
+	return e, !followed
+}
+
+// Surveyed notes that the survey is complete that began at some time (boot).
+func (r *Remnants) Surveyed(began int64) { r.surveyed = max(r.surveyed, began) }

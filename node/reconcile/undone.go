@@ -1,0 +1,73 @@
+package reconcile
+
+import (
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// Cleanups race, so the agent undoes a delete or two of many elements. Undoing counts from this many deletes of one element.
+const undoneDeletes = 3
+
+const (
+	// Undone counts the deletes of at most so many elements, and takes others when it has watched these for long enough.
+	undoneElements = 4096
+	// Undoing is reported for so long after the last delete. Some cleanups run only every few minutes.
+	undoingLasts = 10 * time.Minute
+)
+
+// Undone knows whether the agent keeps undoing the deletes of the same elements.
+type Undone struct {
+	options *Options
+	owners  *Owners
+
+	deletes map[crdt.Slot]changes
+	began   int64 // boot: when deletes was empty
+	latest  struct {
+		slot crdt.Slot
+		at   int64 // boot; 0: the agent keeps undoing no delete
+	}
+}
+
+// note counts an undone delete of the entry in a slot.
+func (u *Undone) note(slot crdt.Slot, now int64) {
+	if u.options.Deletes != FateOwn {
+		return
+	}
+	c, counted := u.deletes[slot]
+	if !counted {
+		full := len(u.deletes) >= undoneElements
+		if u.deletes == nil || full && time.Duration(now-u.began) > 2*undoneDeletes*undoingLasts {
+			u.deletes, u.began = make(map[crdt.Slot]changes), now
+		} else if full {
+			return
+		}
+		c.since = now
+	}
+	c.count++
+	u.deletes[slot] = c
+	// This host's times are up to two refreshes behind those of a living owner, so its cleanup is early by that much.
+	early := 2 * max(u.options.Refresh, u.options.Kept/2)
+	if c.count >= undoneDeletes && (u.owners.isAbsent(u.owners.store.VersionAt(slot).Member) || time.Duration(now-c.since) > early) {
+		u.latest.slot, u.latest.at = slot, now
+	}
+}
+
+// ended notes that the entry in a slot was deleted.
+func (u *Undone) ended(slot crdt.Slot) {
+	if len(u.deletes) == 0 {
+		return
+	}
+	if delete(u.deletes, slot); u.latest.slot == slot {
+		u.latest.at = 0
+	}
+}
+
+// Owner returns the owner of an element whose deletes the agent keeps undoing at some time (boot), or false.
+func (u *Undone) Owner(now int64) (member string, undoing bool) {
+	if u.latest.at == 0 || time.Duration(now-u.latest.at) > undoingLasts || u.options.Deletes != FateOwn {
+		return "", false
+	}
+	member = u.owners.store.VersionAt(u.latest.slot).Member
+	return member, member != u.owners.member && !u.owners.Presence(member).Gone
+}
