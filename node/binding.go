@@ -59,10 +59,11 @@ const (
 // event loop uses it.
 type binding struct {
 	option.Parsed
-	state        *reconcile.Map // the store, and what the kernel map needs
-	kernel       hostmap.Map    // nil while waiting
-	shape        mapwatch.Shape // in shared form, see hostmap.Translated
-	fields       string         // as hostmap.Translated.String describes them
+	state        *reconcile.Map   // the store, and what the kernel map needs
+	kernel       hostmap.Map      // nil while waiting
+	shape        mapwatch.Shape   // in shared form, see hostmap.Translated
+	capacity     hostmap.Capacity // see binder.measure
+	fields       string           // as hostmap.Translated.String describes them
 	stage        stage
 	announcement announcement
 	since        int64       // wall: when the map took the place of one of another shape; 0: it did not

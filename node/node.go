@@ -110,9 +110,11 @@ func New(config Config) (_ *Node, err error) {
 	}
 	n.started = config.Now()
 	if n.kernel == nil {
-		if n.kernel, err = mapwatch.OpenHost(); err != nil {
+		host, err := mapwatch.OpenHost()
+		if err != nil {
 			return nil, err
 		}
+		host.Log, n.kernel = n.log, host
 	}
 	hlc, random := crdt.NewClock(config.MaxClockSkew), random.New(config.Random)
 	n.assemble(here, elsewhere, hlc, random)

@@ -108,6 +108,7 @@ func (v rehearsalView) lookup(name string) *rehearsal.Map {
 		return m
 	}
 	m.Elements, m.Frozen, m.Standby, m.Capacity = view, b.frozen, b.state.Standby.On(), b.state.Cache.Capacity()
+	m.Writable, m.WritableReason = b.capacity.Writable, b.capacity.Reason
 	m.AllocatorFault, m.NeedsFields = portsProblem(b), n.sampling.missing(b)
 	_, m.Refusal = b.state.Backlog.Pending()
 	for _, l := range view.links {

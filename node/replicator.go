@@ -45,6 +45,7 @@ type replicator struct {
 	binder  interface {
 		bindDue(context.Context)
 		reportLacking()
+		measure(*binding) gossip.Room
 	}
 	progress interface {
 		update()
@@ -82,7 +83,7 @@ func (rp *replicator) run(ctx context.Context) {
 	rp.disk.writeMeta() // saved entries cannot be read without it
 	rp.binder.reportLacking()
 	for _, b := range rp.maps.all {
-		rp.cluster.SetRoom(b.Name, b.room())
+		rp.cluster.SetRoom(b.Name, rp.binder.measure(b))
 	}
 	rp.loop.Run(func() (event func()) {
 		select {
@@ -321,7 +322,7 @@ func (rp *replicator) housekeep(ctx context.Context) {
 		if filled, _ := rp.cluster.Filled(b.Name); filled && b.stage == live {
 			b.state.Lags.Begin(rp.clock.wall(now))
 		}
-		rp.cluster.SetRoom(b.Name, b.room())
+		rp.cluster.SetRoom(b.Name, rp.binder.measure(b))
 		rp.cluster.SetMissing(b.Name, rp.health.missing(b)) // the cluster may not have known the map before
 	}
 	rp.binder.reportLacking()

@@ -75,15 +75,6 @@ func rooms(known map[string]gossip.Room) []Room {
 	return list
 }
 
-// room returns what the other members get to know of the kernel map's size.
-func (b *binding) room() gossip.Room {
-	r := gossip.Room{MaxEntries: b.shape.MaxEntries}
-	if _, reason := b.state.Backlog.Pending(); errors.Is(reason, mapwatch.ErrFull) {
-		r.Waiting = b.state.Backlog.Refused()
-	}
-	return r
-}
-
 func milliseconds(d time.Duration) float64 {
 	return float64(d.Round(time.Microsecond)) / float64(time.Millisecond)
 }
@@ -138,7 +129,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 	shape := b.hostShape()
 	s := MapStatus{
 		Name: b.Name, Target: b.Target, ID: shape.ID, Type: shape.Type,
-		Fields: b.fields, NeedsFields: n.sampling.missing(b), LocalReason: b.localReason(),
+		Fields: b.fields, NeedsFields: n.sampling.missing(b), LocalReason: b.localReason(), CapacityReason: b.capacity.Reason,
 		KeyBytes: shape.KeyBytes, ValueBytes: shape.ValueBytes, MaxEntries: shape.MaxEntries,
 		Direction: cmp.Or(b.Direction, DirectionBoth), Events: cmp.Or(b.Events, EventsAll),
 		Digest: b.state.Store.Digest().String(), Bound: b.gone == nil && b.stage == live,

@@ -276,7 +276,7 @@ func (n *Node) reportFilled(b *binding, held []crdt.Slot, report *RoleReport) er
 			return err
 		}
 	}
-	return n.loop.Call(ctx, func() {
+	err := n.loop.Call(ctx, func() {
 		if b == nil || b.kernel == nil {
 			report.Error = "the map is not there; its entries are written as soon as it is"
 			return
@@ -292,4 +292,8 @@ func (n *Node) reportFilled(b *binding, held []crdt.Slot, report *RoleReport) er
 		}
 		report.Error = n.health.problem(b)
 	})
+	if err != nil {
+		return err
+	}
+	return n.discountEvicted(b, held, report)
 }

@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -29,18 +30,35 @@ type timers struct {
 func (f *timers) subscribe(on *hooks) {
 	on.executed.add(f.follow)
 	on.lookingUp.add(func(b *binding, keys []string) {
-		f.poll(b, len(keys), func(i int) []byte { return []byte(keys[i]) })
+		// A delete of these elements is due unless they are in use, so a mark in an LRU map does no harm.
+		f.poll(b, len(keys), func(i int) []byte { return []byte(keys[i]) }, func([]byte) bool { return true })
 	})
-	on.scanning.add(func(b *binding) scanHooks {
-		if b.translation().ManagedTimers() == nil {
-			return scanHooks{}
-		}
-		return scanHooks{compared: func(c scan.Chunk) {
-			f.poll(b, c.Len, c.Key)
-			f.keeps.noteTimed(b, c)
-		}}
-	})
+	on.scanning.add(f.scanning)
 	on.fault.add(f.fault)
+}
+
+// scanning polls the timers during a scan.
+func (f *timers) scanning(b *binding) scanHooks {
+	t := b.translation().ManagedTimers()
+	if t == nil {
+		return scanHooks{}
+	}
+	var armed func(key []byte) bool
+	var err error
+	hooks := scanHooks{compared: func(c scan.Chunk) {
+		if t.Unread = err; armed != nil {
+			f.poll(b, c.Len, c.Key, armed)
+		}
+		f.keeps.noteTimed(b, c)
+	}}
+	if b.Apply != ApplyTakeover { // else the role says where timers run
+		hooks.read = func(context.Context, scan.Chunk) {
+			if armed == nil && err == nil {
+				armed, err = t.Armed()
+			}
+		}
+	}
+	return hooks
 }
 
 // follow stops and starts timers after r was carried out. Those that the kernel has no
@@ -114,8 +132,8 @@ func hostKeysOf(b *binding, slots []crdt.Slot) (keys [][]byte) {
 	return keys
 }
 
-// poll finds the elements among some whose timers a program has started.
-func (f *timers) poll(b *binding, keys int, keyAt func(i int) []byte) {
+// poll finds the elements among some whose timers a program has started. It skips the keys, in host form, that are not armed.
+func (f *timers) poll(b *binding, keys int, keyAt func(i int) []byte, armed func(key []byte) bool) {
 	m := b.translation()
 	t := m.ManagedTimers()
 	if t == nil {
@@ -129,7 +147,7 @@ func (f *timers) poll(b *binding, keys int, keyAt func(i int) []byte) {
 		if !b.state.AsksTimer(key) {
 			continue
 		}
-		if own, err := m.HostKey(key); err == nil {
+		if own, err := m.HostKey(key); err == nil && armed(own) {
 			shared, host = append(shared, key), append(host, own)
 		}
 	}
@@ -146,7 +164,7 @@ func (f *timers) poll(b *binding, keys int, keyAt func(i int) []byte) {
 // fault says why elements have no timer that should have one.
 func (*timers) fault(b *binding) error {
 	if t := b.translation().ManagedTimers(); t != nil {
-		if err := cmp.Or(t.Err, t.Unasked); err != nil {
+		if err := cmp.Or(t.Err, t.Unasked, t.Unread); err != nil {
 			return fmt.Errorf("elements in use here may have no timer yet: %w", err)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
@@ -124,7 +126,7 @@ func check(ctx context.Context, o agentOptions, stdout io.Writer) error {
 			row("warning", text)
 		}
 	}
-	for _, text := range seen.unsaid {
+	for _, text := range append(seen.limited, seen.unsaid...) {
 		row("warning", text)
 	}
 	for i, text := range seen.skipped {
@@ -259,6 +261,11 @@ func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 	}
 	seen.address, seen.from = n.Address()
 	seen.skipped = n.Skipped()
+	for _, target := range slices.Sorted(maps.Keys(seen.maps)) {
+		if why := hostmap.CapacityOf(seen.maps[target], host).Reason; why != "" {
+			seen.limited = append(seen.limited, fmt.Sprintf("map %s: %s", target, why))
+		}
+	}
 	seen.unsaid, _ = n.Unsaid(ctx) // without the right to read programs, there is nothing to compare with
 	seen.watching.Wait()           // New returns without it if it takes long
 	return seen, errors.Join(seen.refused, n.Close())
@@ -275,6 +282,7 @@ type observer struct {
 	matched  map[string][]string       // by pattern
 	globals  map[string]bool           // targets of maps with global variables
 	skipped  []string                  // see node.Node.Skipped
+	limited  []string                  // maps into which the agent can insert fewer elements than max_entries, and why
 	unsaid   []string                  // see node.Node.Unsaid
 	inner    map[string][]string       // the maps in outer maps, by target
 	address  string                    // at which other members would dial this one

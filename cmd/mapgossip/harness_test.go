@@ -21,6 +21,7 @@ import (
 const asProgram = "MAPGOSSIP_TEST_AS_PROGRAM"
 
 func TestMain(m *testing.M) {
+	enterSandbox()
 	switch os.Getenv(asProgram) {
 	case "1":
 		main()

@@ -106,6 +106,9 @@ func (c *collector) localMap(m status.MapStatus) {
 	if m.Layouts != "" {
 		note(Layout, ": "+m.Layouts, "this ends when all hosts have the new release")
 	}
+	if m.CapacityReason != "" {
+		c.add(Finding{Map: m.Name, Kind: Capacity, Remedy: subject + ": " + m.CapacityReason})
+	}
 	severity := c.Readiness[m.Name]
 	if severity&NotReady != 0 {
 		severity |= Unfit | OutOfSync
@@ -246,6 +249,11 @@ func (c *collector) fitness() {
 	for _, m := range c.Members {
 		if m.Self && (len(m.Lacks)+len(m.Missing) > 0 || len(m.Alone) > 0 && misnamed) {
 			c.add(Finding{Kind: Divergence, Severity: Unfit, Evidence: "this host " + strings.Join(m.WhyNot, "; ")})
+		}
+		for _, own := range c.Maps {
+			if m.Self && own.CapacityReason != "" && slices.ContainsFunc(m.Missing, func(lost status.Missing) bool { return lost.Map == own.Name }) {
+				c.add(Finding{Map: own.Name, Kind: Capacity, Severity: Unfit, Evidence: "map " + own.Name + ": " + own.CapacityReason})
+			}
 		}
 	}
 	if len(differ) > 0 {

@@ -175,6 +175,7 @@ func (m *Copies) fit() error {
 		}
 		fmt.Fprintln(id, s.ID)
 	}
+	m.shape.ListEntries = m.shortestList()
 	m.shape.Target = m.from.target
 	m.shape.MaxEntries += least
 	if len(m.into.maps) > 0 {
@@ -182,6 +183,20 @@ func (m *Copies) fit() error {
 	}
 	m.shape.ID = id.Sum32() | 1<<31 // the kernel does not give out such IDs
 	return nil
+}
+
+// shortestList returns the least Shape.ListEntries of the maps that get every entry; 0: none has per-CPU lists.
+func (m *Copies) shortestList() (least int) {
+	written := m.into.maps
+	if len(written) == 0 {
+		written = m.from.maps
+	}
+	for _, one := range written {
+		if n := one.Shape().ListEntries; n > 0 && (least == 0 || n < least) {
+			least = n
+		}
+	}
+	return least
 }
 
 // Shape implements mapwatch.Map. The ID stands for all maps. MaxEntries is how many entries have

@@ -15,6 +15,20 @@ type Timers struct {
 	Err error           // why these have no timer yet
 
 	Unasked error // why the latest poll may have missed a use
+	Unread  error // why Armed failed for the latest scan
+}
+
+// Armed reads the whole map, and returns a function that is false for the keys, in host form, whose timers were
+// stopped. A scan asks only about the others, because Running marks the elements of an LRU map as used.
+func (t *Timers) Armed() (func(key []byte) bool, error) {
+	if reader, can := t.Timers.(interface {
+		Armed() (func(key []byte) bool, error)
+	}); can {
+		if armed, err := reader.Armed(); armed != nil || err != nil {
+			return armed, err
+		}
+	}
+	return func([]byte) bool { return true }, nil
 }
 
 // managesTimers reports whether the agent stops and starts the timers in a map.

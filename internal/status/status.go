@@ -104,41 +104,42 @@ type Way struct {
 
 // MapStatus is the state of one map on this member. The JSON names are a contract.
 type MapStatus struct {
-	Name          string           `json:"name"`
-	Members       int              `json:"members"`          // living members that have the map and take part, this one included
-	MembersAlive  int              `json:"members_alive"`    // all living members
-	Expected      int              `json:"members_expected"` // of these, the ones that are to have the map, by its option members
-	Similar       string           `json:"similar"`          // if this member is alone with the map: a name that others have and that was probably meant
-	Target        string           `json:"target"`
-	ID            uint32           `json:"id"`
-	Type          string           `json:"type"`
-	KeyBytes      int              `json:"key_bytes"`
-	ValueBytes    int              `json:"value_bytes"`
-	MaxEntries    int              `json:"max_entries"`
-	Fields        string           `json:"fields"`       // what does not mean the same on every host, by its place; empty: nothing
-	NeedsFields   string           `json:"needs_fields"` // fields that the map seems to need and does not have; 'mapgossip suggest' has the reasons
-	LocalReason   string           `json:"local_reason"` // why a program can lose changes of local fields while the agent writes their element; empty: it cannot
-	Capture       string           `json:"capture"`
-	CaptureReason string           `json:"capture_reason"` // why the map is not captured in a better way
-	Direction     option.Direction `json:"direction"`
-	Events        option.Events    `json:"events"`
-	Evict         option.Evict     `json:"evict"` // of lru_hash; empty for other types
-	Role          Role             `json:"role"`  // active or standby; empty: entries of other members are always applied
-	Held          int              `json:"held"`  // on standby: entries that a takeover would write to the kernel map
-	Entries       int              `json:"entries"`
-	Tombstones    int              `json:"tombstones"`
-	Floor         time.Time        `json:"floor"`        // deletes up to this time are forgotten, because all members have them; zero: none yet
-	HeldBackBy    string           `json:"held_back_by"` // the member that blocks the next tombstones, or a seed that never answered; empty: they are only too young
-	Digest        string           `json:"digest"`       // equal digests mean equal entries
-	PendingApply  int              `json:"pending_apply"`
-	Evicted       int              `json:"evicted"` // entries that the kernel evicted; they are not written here again
-	Bound         bool             `json:"bound"`
-	Error         string           `json:"error"`
-	Layouts       string           `json:"layouts"` // which members have which layout, in words; empty: all that have the map have the same
-	LastScan      time.Time        `json:"last_scan"`
-	Unsettled     int              `json:"unsettled"`
-	Doubt         float64          `json:"doubt_seconds"` // for how long unsettled keys have waited for the kernel or for their lookup
-	Counters      Counters         `json:"counters"`
+	Name           string           `json:"name"`
+	Members        int              `json:"members"`          // living members that have the map and take part, this one included
+	MembersAlive   int              `json:"members_alive"`    // all living members
+	Expected       int              `json:"members_expected"` // of these, the ones that are to have the map, by its option members
+	Similar        string           `json:"similar"`          // if this member is alone with the map: a name that others have and that was probably meant
+	Target         string           `json:"target"`
+	ID             uint32           `json:"id"`
+	Type           string           `json:"type"`
+	KeyBytes       int              `json:"key_bytes"`
+	ValueBytes     int              `json:"value_bytes"`
+	MaxEntries     int              `json:"max_entries"`
+	Fields         string           `json:"fields"`                    // what does not mean the same on every host, by its place; empty: nothing
+	NeedsFields    string           `json:"needs_fields"`              // fields that the map seems to need and does not have; 'mapgossip suggest' has the reasons
+	LocalReason    string           `json:"local_reason"`              // why a program can lose changes of local fields while the agent writes their element; empty: it cannot
+	CapacityReason string           `json:"capacity_reason,omitempty"` // why the agent can insert fewer elements than MaxEntries, and the remedy
+	Capture        string           `json:"capture"`
+	CaptureReason  string           `json:"capture_reason"` // why the map is not captured in a better way
+	Direction      option.Direction `json:"direction"`
+	Events         option.Events    `json:"events"`
+	Evict          option.Evict     `json:"evict"` // of lru_hash; empty for other types
+	Role           Role             `json:"role"`  // active or standby; empty: entries of other members are always applied
+	Held           int              `json:"held"`  // on standby: entries that a takeover would write to the kernel map
+	Entries        int              `json:"entries"`
+	Tombstones     int              `json:"tombstones"`
+	Floor          time.Time        `json:"floor"`        // deletes up to this time are forgotten, because all members have them; zero: none yet
+	HeldBackBy     string           `json:"held_back_by"` // the member that blocks the next tombstones, or a seed that never answered; empty: they are only too young
+	Digest         string           `json:"digest"`       // equal digests mean equal entries
+	PendingApply   int              `json:"pending_apply"`
+	Evicted        int              `json:"evicted"` // entries that the kernel evicted; they are not written here again
+	Bound          bool             `json:"bound"`
+	Error          string           `json:"error"`
+	Layouts        string           `json:"layouts"` // which members have which layout, in words; empty: all that have the map have the same
+	LastScan       time.Time        `json:"last_scan"`
+	Unsettled      int              `json:"unsettled"`
+	Doubt          float64          `json:"doubt_seconds"` // for how long unsettled keys have waited for the kernel or for their lookup
+	Counters       Counters         `json:"counters"`
 }
 
 // Counters of one map since the agent started. They never decrease.

@@ -72,6 +72,7 @@ type Cache struct {
 	times    []int64 // a sample of the entries at the last survey, see recency; ascending
 	newest   int64   // wall: of the newest version with a value
 	entries  int     // at the last survey
+	foreign  int     // those of them that other members wrote
 	unranked int     // insertions of new keys since then
 	values   int     // versions with a value since then
 	changes  int     // all versions and evictions since then
@@ -286,13 +287,19 @@ func (c *Cache) isRecent(recency int64) bool {
 }
 
 // Missing returns how many recent entries the kernel evicted. excess is how many more entries the largest
-// map of another member holds than this one can.
+// map of another member holds than this one can, or than this member can insert.
 func (c *Cache) Missing() (recent, excess int) {
 	if !c.room.lru || c.options.Apart {
 		return 0, 0
 	}
 	entries, _ := c.store.Len()
-	return c.keys.missed, max(0, min(entries, c.peers.Largest)-c.room.limit)
+	excess = max(0, min(entries, c.peers.Largest)-c.room.limit)
+	if c.room.writable < c.room.limit { // this host's programs insert on all CPUs, so only the other entries count
+		unwritten := c.keys.waiting - c.keys.evicted - c.keys.failed // as on standby
+		excess = max(excess, min(unwritten, c.peers.Largest)-c.room.writable,
+			min(min(c.foreign, c.peers.Largest)-c.room.writable, c.keys.lost()))
+	}
+	return c.keys.missed, excess
 }
 
 // IsOld reports whether e, the entry in a slot, is too old to be missed in the kernel map.
@@ -347,8 +354,12 @@ func (m *Map) survey(now int64) {
 	}
 	surplus, renewFrom, drops := m.surplus(), c.cut(m.Room.limit/2), 0
 	var used []crdt.Slot
+	c.foreign = 0
 	for slot := range m.Store.Slots() {
 		e, known := m.Store.At(slot)
+		if known && !e.Deleted && e.Version.Member != m.member {
+			c.foreign++
+		}
 		switch {
 		case !known:
 		case m.keys.is(slot, flagKept) || !e.Deleted && !m.keys.waits(slot) && c.recency(slot, e) <= renewFrom:

@@ -47,7 +47,8 @@ type Room struct {
 	keys    *keyTable
 
 	lru        bool   // the kernel evicts keys
-	limit      int    // see mapwatch.Shape.MaxEntries
+	limit      int    // how many elements the kernel map can hold
+	writable   int    // how many of them this member can insert
 	evictsFrom int    // see mapwatch.Shape.EvictsFrom
 	most       [2]int // elements since the last scan, and between that and the one before
 }
@@ -57,8 +58,12 @@ func (r *Room) evicts() bool { return r.lru && !r.options.EvictDeletes }
 
 // SetSize notes how many elements the kernel map can have. Call it when there is another one.
 func (r *Room) SetSize(shape mapwatch.Shape) {
-	r.limit, r.evictsFrom = shape.MaxEntries, shape.EvictsFrom
+	r.limit, r.writable, r.evictsFrom = shape.MaxEntries, shape.MaxEntries, shape.EvictsFrom
 }
+
+// SetCapacity corrects SetSize for an LRU map with a list for each CPU: programs can insert so many elements, and
+// this member so many of them.
+func (r *Room) SetCapacity(elements, writable int) { r.limit, r.writable = elements, writable }
 
 // MayHaveEvicted notes that an earlier run did not know each key that the kernel map has evicted.
 // What the first scan misses then counts as evicted.

@@ -190,6 +190,9 @@ func (r *run) explain(t *tally, why cause) string {
 		}
 		return fmt.Sprintf("map %s: %s%s", m.Name, why.detail, remedy)
 	case KindRoom:
+		if m.WritableReason != "" {
+			return fmt.Sprintf("map %s has no room for them: %s", m.Name, m.WritableReason)
+		}
 		return fmt.Sprintf("map %s has no room for them: it holds %d elements here and %d on %s: make it larger", m.Name, m.Shape.MaxEntries, t.member.Room[m.Name].MaxEntries, t.Host)
 	case KindRefused:
 		return fmt.Sprintf("map %s does not take them: %s", m.Name, why.detail)

@@ -54,8 +54,19 @@ type Map struct {
 	Refusal  error  // why the kernel has refused the pending entries
 	Compiled []Link // the lines of the option keeps, in this kernel map
 
+	Writable       int    // how many elements the agent can insert, if WritableReason is set
+	WritableReason string // why that is less than Shape.MaxEntries, and the remedy
+
 	AllocatorFault error  // why the option free does not work
 	NeedsFields    string // the fields that sampling has found to be missing
+}
+
+// limit returns how many elements the agent can insert.
+func (m *Map) limit() int {
+	if m.WritableReason != "" {
+		return m.Writable
+	}
+	return m.Shape.MaxEntries
 }
 
 // Link is one line of the option keeps.

@@ -49,7 +49,7 @@ func (r *run) measureOverflow(ctx context.Context) error {
 		for next, more := crdt.Slot(0), true; more; {
 			more = false
 			if err := r.readMap(ctx, c.Name, func(m *Map) {
-				if entries, _ := m.Store.Len(); !m.Standby || m.Elements == nil || entries <= m.Shape.MaxEntries {
+				if entries, _ := m.Store.Len(); !m.Standby || m.Elements == nil || entries <= m.limit() {
 					return
 				}
 				for end := min(m.Store.Slots(), next+chunkSlots); next < end; next++ {
@@ -61,7 +61,7 @@ func (r *run) measureOverflow(ctx context.Context) error {
 				if m.Shape.Evicts() { // the other entries are old
 					needed = min(needed, m.Capacity)
 				}
-				r.overflow[c.Name] = max(0, needed-m.Shape.MaxEntries)
+				r.overflow[c.Name] = max(0, needed-m.limit())
 			}); err != nil {
 				return err
 			}

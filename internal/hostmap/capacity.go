@@ -1,0 +1,44 @@
+package hostmap
+
+import (
+	"fmt"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// Capacity is how many elements a map can hold on this host. That is less than max_entries if each CPU has its
+// own LRU list (mapwatch.Shape.ListEntries), and some CPUs are offline or closed to the agent.
+type Capacity struct {
+	Elements int    // that programs can insert
+	Writable int    // that the agent can insert, at most Elements
+	Reason   string // why Writable is less than max_entries, and the remedy; empty: it is not
+}
+
+// CapacityOf returns the present capacity of a map. It makes system calls only for maps with per-CPU lists.
+func CapacityOf(s mapwatch.Shape, kernel mapwatch.Kernel) Capacity {
+	c := Capacity{Elements: s.MaxEntries, Writable: s.MaxEntries}
+	host, counts := kernel.(interface{ CPUs() mapwatch.CPUs })
+	if s.ListEntries == 0 || !counts {
+		return c
+	}
+	cpus := host.CPUs()
+	if cpus.Reachable >= cpus.Possible {
+		return c
+	}
+	if s.ListEntries*cpus.Possible == s.MaxEntries { // else the shape stands for maps of several sizes
+		c.Elements = s.ListEntries * cpus.Online
+	}
+	c.Writable = min(s.ListEntries*cpus.Reachable, c.Elements)
+	var cause string
+	switch {
+	case cpus.Err != nil:
+		cause = fmt.Sprintf("the agent cannot choose its CPU (%v): allow that call (systemd: SystemCallFilter=sched_setaffinity)", cpus.Err)
+	case cpus.Reachable < cpus.Online:
+		cause = fmt.Sprintf("the agent may use only %d of them: allow it all CPUs (CPUAffinity=, AllowedCPUs= or the container's cpuset)", cpus.Reachable)
+	default:
+		cause = fmt.Sprintf("only %d of them are online: size the map for these", cpus.Online)
+	}
+	c.Reason = fmt.Sprintf("the agent can insert only %d elements, because BPF_F_NO_COMMON_LRU gives %d to each of %d CPUs and %s, or load the map without that flag",
+		c.Writable, s.ListEntries, cpus.Possible, cause)
+	return c
+}

@@ -1,0 +1,83 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// measure updates the capacity of a map, which changes when CPUs go offline or a cpuset changes. It returns what
+// the other members get to know of the kernel map's size.
+func (bd *binder) measure(b *binding) gossip.Room {
+	capacity := hostmap.CapacityOf(b.shape, bd.kernel)
+	if b.Direction == DirectionSend { // the agent inserts nothing
+		capacity.Writable, capacity.Reason = capacity.Elements, ""
+	}
+	if capacity.Reason != b.capacity.Reason && capacity.Reason != "" {
+		bd.log.Warn("map holds fewer entries than its max_entries", "map", b.Name, "why", capacity.Reason)
+	}
+	b.capacity = capacity
+	b.state.Room.SetCapacity(capacity.Elements, capacity.Writable)
+	r := gossip.Room{MaxEntries: capacity.Elements}
+	if _, reason := b.state.Backlog.Pending(); errors.Is(reason, mapwatch.ErrFull) {
+		r.Waiting = b.state.Backlog.Refused()
+	}
+	return r
+}
+
+// discountEvicted corrects the report of a takeover into an LRU map. Such a map accepts every write and evicts
+// another element for it, so only a read shows how many of the held entries it has. b may be nil.
+func (n *Node) discountEvicted(b *binding, held []crdt.Slot, report *RoleReport) error {
+	ctx := context.Background()
+	var m lease
+	if err := n.loop.Call(ctx, func() {
+		if b == nil || b.kernel == nil || !b.shape.Evicts() || len(held) == 0 {
+			return
+		}
+		if entries, _ := b.state.Store.Len(); entries >= b.shape.EvictsFrom {
+			m = b.lease(n.loop)
+		}
+	}); err != nil || m.kernel == nil {
+		return err
+	}
+	held, present := slices.Sorted(slices.Values(held)), 0
+	err := scan.Reader{}.Read(ctx, m.kernel, func(c scan.Chunk) error {
+		return m.call(ctx, func() {
+			for i := range c.Len {
+				slot, known := b.state.Store.Find(c.Key(i))
+				if _, waited := slices.BinarySearch(held, slot); known && waited {
+					present++
+				}
+			}
+		})
+	})
+	if err == nil {
+		err = m.call(ctx, func() {
+			report.Written = min(report.Written, present)
+			entries, _ := b.state.Store.Len()
+			// Entries beyond the largest map of all members are old, and no host has them.
+			if needed := min(len(held), entries, b.state.Cache.Capacity()); needed > max(b.capacity.Writable, present) && report.Error == "" {
+				report.Error = fmt.Sprintf("the kernel evicted %d of %d entries: %s", needed-present, needed, b.tooSmall())
+			}
+		})
+	}
+	if err != nil && !errors.Is(err, ErrStopped) {
+		report.Error, err = fmt.Sprintf("cannot tell how many entries the kernel evicted: %v", err), nil
+	}
+	return err
+}
+
+// tooSmall says why a map holds no more entries, and the remedy.
+func (b *binding) tooSmall() string {
+	if b.capacity.Reason != "" {
+		return b.capacity.Reason
+	}
+	return fmt.Sprintf("max_entries is %d; make the map larger", b.shape.MaxEntries)
+}
