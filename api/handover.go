@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 
@@ -38,6 +39,8 @@ func (c Client) Handover(ctx context.Context, member string) (Answer[node.Handov
 	var r refusal
 	if errors.As(err, &r) { // the agent's words name the member, and the route adds nothing
 		err = errors.New(r.why)
+	} else if err != nil {
+		err = fmt.Errorf("%w\nleave the address where it is; when the agent answers, 'mapgossip members' shows which host is active", err)
 	}
 	return a, err
 }

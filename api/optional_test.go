@@ -18,6 +18,9 @@ func TestNodeWithoutOptionalMethods(t *testing.T) {
 	if _, err := c.Rehearse(t.Context(), ""); err == nil || !strings.Contains(err.Error(), "method Rehearse") {
 		t.Errorf("rehearse: %v", err)
 	}
+	if _, err := c.Handover(t.Context(), "lb-2"); err == nil || !strings.Contains(err.Error(), "method Handover") {
+		t.Errorf("handover: %v", err)
+	}
 	if _, err := c.Merge(t.Context(), "lb-2"); err == nil || !strings.Contains(err.Error(), "does not merge clusters") {
 		t.Errorf("merge: %v", err)
 	}

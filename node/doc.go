@@ -97,7 +97,7 @@
 //
 // With ApplyTakeover, a host has a role for a map, see Node.SetRole. On standby, entries of
 // other members wait in the store, and what leaves the kernel map is not deleted. Package
-// reconcile has the rules, in takeover.go.
+// reconcile has the rules, in takeover.go. Node.Handover is a planned move, see handover.go.
 //
 // HAZARD: after a takeover, and until a scan is over, a program deletes a key without a record.
 // The Node takes that for a removal on standby and writes the entry again.

@@ -30,7 +30,7 @@ type HandoverReport struct {
 	From       string   `json:"from"` // this member, which is on standby now
 	To         string   `json:"to"`   // the member that is active now
 	Maps       []string `json:"maps"`
-	Written    int      `json:"written"` // elements that this call had written to the kernel maps of To
+	Written    int      `json:"written"` // elements that had waited on To, and are in its kernel maps now
 	DurationMS float64  `json:"duration_ms"`
 }
 
@@ -61,6 +61,7 @@ func (n *Node) Handover(ctx context.Context, member string) (HandoverReport, err
 	if err != nil {
 		return HandoverReport{}, fmt.Errorf("%w. %s", err, h.abort(o, now))
 	}
+	_, _ = h.await(ctx, member, wire.HandoverAsk{Step: wire.HandoverDone}) // so that both show the new roles at once
 	n.cluster.RefreshMember(member)
 	report.Maps, report.Written, report.DurationMS = o.maps, written, milliseconds(time.Duration(n.clock.now()-began))
 	return report, nil

@@ -121,6 +121,8 @@ func (h *handover) start(from string, ask wire.HandoverAsk) error {
 			return nil
 		}
 		change.role = RoleStandby
+	case wire.HandoverDone:
+		work = func(context.Context) (int, []string) { return 0, nil }
 	default:
 		return errors.New("its release does not know this step of a handover: upgrade it")
 	}
@@ -132,7 +134,10 @@ func (h *handover) start(from string, ask wire.HandoverAsk) error {
 	}
 	h.step = wire.HandoverState{Busy: true}
 	var result wire.HandoverState
-	h.background(func(ctx context.Context) { result.Written, result.Faults = work(ctx) }, func() { h.step = result })
+	h.background(func(ctx context.Context) {
+		result.Written, result.Faults = work(ctx)
+		n.cluster.RefreshMember(from)
+	}, func() { h.step = result })
 	return nil
 }
 

@@ -74,7 +74,6 @@ func TestHandover(t *testing.T) {
 			if again := from.handOver(t, to); again.Written != 0 {
 				t.Fatalf("the repeated handover: %+v", again)
 			}
-			pass(2 * time.Second)
 			p.roles(t, RoleStandby, RoleActive, true)
 
 			flows[base+1], flows[1] = 1, base
@@ -167,8 +166,8 @@ func TestHandoverUndone(t *testing.T) {
 			p.a.give(t, RoleActive)
 			if down {
 				p.b.up()
-			} else if role := p.b.state(t).Role; role != RoleStandby {
-				t.Fatalf("the other host is %s", role)
+			} else {
+				p.roles(t, RoleActive, RoleStandby, false)
 			}
 			pass(time.Minute)
 			p.roles(t, RoleActive, RoleStandby, false)
@@ -255,5 +254,38 @@ func TestUnjoined(t *testing.T) {
 		seed.down(false)
 		seed.up()
 		told(seed, false)
+	})
+}
+
+// TestHandoverOfTimedFlows: the address moves long after the command, and later than flows expire. The flow in use stays
+// on both hosts and looks recent on the new one. Without a further command, the flow ends when its packets stop.
+func TestHandoverOfTimedFlows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newTrackers(t, func(*Config) {})
+		a.give(t, RoleActive)
+		a.packet(t, 1)
+		pass(5 * time.Second)
+		if _, err := a.Handover(t.Context(), b.config.Node); err != nil {
+			t.Fatal(err)
+		}
+		for _, carrier := range []*tracker{a, b, nil} {
+			for range 60 {
+				if carrier != nil {
+					if _, known := carrier.sees(1, 2); !known {
+						t.Fatalf("%s has lost the flow", carrier.config.Node)
+					}
+					carrier.packet(t, 1)
+				}
+				a.collect(t)
+				b.collect(t)
+				pass(5 * time.Second)
+			}
+			if carrier == a && b.deleted > 0 {
+				t.Fatal("the flow looked idle on the new host")
+			}
+		}
+		if n := a.state(t).Entries + len(a.m.Content()) + len(b.m.Content()); n > 0 {
+			t.Errorf("%d flows are left", n)
+		}
 	})
 }

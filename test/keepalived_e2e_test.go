@@ -51,9 +51,13 @@ func TestKeepalived(t *testing.T) {
 	beta.has(t, 0)
 
 	// A planned move. The program on alpha removes all connections when it loses the address.
-	do(t, alpha.host, "mapgossip standby")
+	do(t, alpha.host, "mapgossip handover %s", beta.host.Name())
+	beta.has(t, 1)
+	beta.flush(t) // its cleanup takes the connection for idle
+	echo(t, conn, "before the address moves")
 	alpha.stopKeepalived(t)
 	alpha.flush(t)
+	alpha.has(t, 0)
 	beta.becomes(t, "active")
 	echo(t, conn, "after a planned move")
 	beta.has(t, 1)
@@ -224,7 +228,6 @@ func (r *router) flush(t *testing.T) {
 	for key := range elements {
 		do(t, r.host, "labmap delete %s %s", connections, key)
 	}
-	r.has(t, 0)
 }
 
 // talkToItself gives a host a server at 10.88.0.1 and a client at 10.88.0.2 whose

@@ -115,6 +115,8 @@ func TestAnswersShown(t *testing.T) {
 			"map flows: 2 entries are not in the kernel map: map is full"},
 		{"takeover-none.txt", []string{"takeover"}, "POST /v1/roles/active", text(t, api.Roles{}), ""},
 		{"standby.txt", []string{"standby"}, "POST /v1/roles/standby", text(t, api.Roles{Maps: []node.RoleReport{{Map: "flows", Role: node.RoleStandby}}}), ""},
+		{"handover.txt", []string{"handover", "lb-2"}, "POST /v1/members/lb-2/handover",
+			text(t, node.HandoverReport{From: "lb-1", To: "lb-2", Maps: []string{"flows"}, Written: 1624, DurationMS: 116}), ""},
 		{"sync.txt", []string{"sync"}, "POST /v1/sync", `{"synced":true,"in_sync":true}` + "\n", ""},
 		{"sync-not.txt", []string{"sync"}, "POST /v1/sync", `{"synced":true,"in_sync":false}` + "\n", ""},
 		{"leave.txt", []string{"leave"}, "POST /v1/leave", `{"leaving":true}` + "\n", ""},
