@@ -50,7 +50,7 @@ func (p limiter) packet(t *testing.T, l *lasting, client int) (before, after tal
 	case "end":
 		ahead = uint64(p.window)
 	case "number":
-		key = countedKey(client + 8*int(time.Now().UnixNano()/int64(p.window)%8))
+		key = countedKey(client + 4*int(time.Now().UnixNano()/int64(p.window)%16))
 	}
 	if _, there := l.m.Get(key); !there {
 		if err := l.m.Write(key, make([]byte, 16), uint32(cpu)); err != nil {
@@ -140,14 +140,14 @@ func countThroughFaults(t *testing.T, p limiter, s uint64) {
 					from, _ := slices.BinarySearchFunc(c.sent, got.start, time.Time.Compare)
 					to, _ := slices.BinarySearchFunc(c.sent, got.start.Add(p.window), time.Time.Compare)
 					if got.packets > uint64(to-from) {
-						t.Fatalf("%s counts %d packets of client %d in the window that began %v ago; the client sent %d",
-							l.config.Node, got.packets, i, time.Since(got.start), to-from)
+						t.Fatalf("at %v, %s counts %d packets of client %d in the window that began %v ago; the client sent %d",
+							time.Now().UTC().Format(time.TimeOnly), l.config.Node, got.packets, i, time.Since(got.start), to-from)
 					}
 				}
 			}
 		}
 	}
-	for range 8 { // at most 72 s, in which no number of a window recurs
+	for range 8 { // over before the number of a window recurs
 		l := hosts[random.IntN(len(hosts))]
 		if takeover {
 			role := []Role{RoleActive, RoleActive, RoleStandby}[random.IntN(3)]
