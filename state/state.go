@@ -107,7 +107,7 @@ type Saved struct {
 	saved state.Saved
 }
 
-// SavedEntry is the greatest saved entry of a key. Do not write to Key, Value and Priors.
+// SavedEntry is the entry that the store held last for a key. Do not write to Key, Value and Priors.
 type SavedEntry struct {
 	crdt.Entry
 	Waiting bool      // the kernel did not hold the entry when it was written

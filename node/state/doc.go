@@ -1,7 +1,9 @@
 // Package state keeps on disk what a member must know after a restart: the
 // entries of its maps, tombstones included, and some data of the caller
 // ([Dir.Meta]). Of two entries of a key, the greater one counts
-// ([crdt.Entry.Compare]).
+// ([crdt.Entry.Compare]). But a tombstone does not count against an entry that
+// was appended after it: a store that has collected a tombstone can accept an
+// older entry, and the kernel map then holds that entry.
 //
 // Programs outside this module can rely only on what docs/embedding.md offers. Everything else
 // here may change with any release.

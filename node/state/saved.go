@@ -26,8 +26,8 @@ type Saved struct {
 	seed    maphash.Seed
 }
 
-// SavedEntry is the greatest saved entry of a key. Key, Value and Priors lie in
-// the Saved; do not write to them.
+// SavedEntry is the saved entry of a key that counts, see the package documentation.
+// Key, Value and Priors lie in the Saved; do not write to them.
 type SavedEntry struct {
 	crdt.Entry
 	Standing Standing
@@ -180,7 +180,14 @@ func (s *Saved) add(mapName string, e crdt.Entry, p place, journaled bool) {
 	}
 	old := m.keys[number]
 	loser := old &^ allFlags
-	switch e.Compare(s.at(old)) {
+	before := s.at(old)
+	order := e.Compare(before)
+	if journaled && before.Deleted && !e.Deleted && e.Version.Time != (crdt.Timestamp{}) {
+		// A journal has only entries that won, and priors, which have no time. So if e is the older one, the store
+		// had collected the tombstone. If the tombstone is the snapshot's and came later, the journal repeats it.
+		order = 1
+	}
+	switch order {
 	case 0: // only the standing is new
 		if old.standing() != p.standing() {
 			delete(m.priors, number)

@@ -70,6 +70,11 @@ func TestPriors(t *testing.T) {
 		{"1a", "2b 3c 4d 5e 6b", "b < a c d e"},
 		{"1a", "2b 2b", "b < a"},
 		{"5e", "2b", "e < b"},
+		{"3", "2b 3", " < b"}, // likewise a tombstone
+		{"3", "1a", "a < -"},  // the store had collected the tombstone, and then took an older entry
+		{"1a", "3 ! 2b !", "b < "},
+		{"", "3 1a 2", " < a"},
+		{"", "3 0a", " < a"}, // without a time, it is a prior
 		{"", "1a !", "a < "},
 		{"1a", "2b !", "b < "},
 		{"1a", "2b ! 3c", "c < b"},
