@@ -69,8 +69,8 @@
 // has the greatest one: observe first, and merge what was not refused.
 //
 // HAZARD: two members start with different values of a key, both found in their
-// maps ([Found]). The member that started first wins, which means little; any
-// real write or delete replaces both.
+// maps ([Found]). The earlier start is the greater version, which means little: the
+// caller must weigh the values, and give the better one the next version.
 //
 // HAZARD: a member stamps a change at or below a time that it promised
 // (Mark.Has), because its clock was set back and its Progress was lost. If the

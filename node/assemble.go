@@ -35,7 +35,7 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 		self: c.Node, hlc: hlc, seed: seed, random: random}
 	n.progress = &progress{log: n.log, clock: n.clock, maps: n.maps, capture: n.capture, random: random,
 		self: c.Node, minAge: c.TombstoneMinAge, forgetAfter: c.ForgetAfter, promisedAt: n.clock.openedAt}
-	n.health = &health{log: n.log, clock: n.clock, maps: n.maps, on: n.on, capture: n.capture, lossTold: c.StateDir != "" || c.StateFS != nil}
+	n.health = &health{clock: n.clock, maps: n.maps, on: n.on, capture: n.capture}
 	n.drift = &hostDrift{log: n.log, clock: n.clock, maps: n.maps, view: view, disk: n.disk, capture: n.capture, reopen: n.binder.reopen}
 	n.replicator = &replicator{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, on: n.on, hlc: hlc,
 		capture: n.capture, disk: n.disk, scanner: n.scanner, binder: n.binder, progress: n.progress, drift: n.drift, health: n.health,

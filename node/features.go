@@ -1,6 +1,8 @@
 package node
 
 import (
+	"context"
+
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -62,6 +64,8 @@ func (n *Node) features() []feature {
 		&cacheFeature{loop: n.loop, log: n.log, self: n.config.Node, now: n.clock.now, wall: n.clock.wall,
 			cluster: func() cachePeers { return n.cluster }, unmet: n.disk.unmet, raiseFloor: n.progress.raiseFloorToDropped,
 			linked: func(b *binding) bool { return n.maps.targets.NeedsEntries(&b.Parsed) }},
+		&foundFeature{log: n.log, now: n.clock.now, filled: filled, stateless: n.config.StateDir == "" && n.config.StateFS == nil,
+			scan: func(ctx context.Context, b *binding) { n.scanner.start(ctx, b) }},
 		n.followers,
 		sweeper{loop: n.loop, log: n.log, filled: filled, swept: make(map[*binding]*hostmap.Copies)},
 	}

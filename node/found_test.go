@@ -19,11 +19,14 @@ func (r *rig) addBusyNAT(t *testing.T, expire time.Duration) *natHost {
 }
 
 // TestEndOfFound: a connection is older than the first agent, and has had no packet since. Where its program ends it, no part comes
-// back, and the cluster stays in sync. The other hosts have it until it expires.
+// back, and the cluster stays in sync. It ends on the other hosts, too.
 func TestEndOfFound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, b := r.addBusyNAT(t, time.Minute), r.addNAT(time.Hour)
+		a := r.addBusyNAT(t, time.Hour)
+		c, b := r.prepareNAT(time.Hour)
+		c.Maps[1].Expire = time.Hour
+		b.rigNode = r.start(c, b.kernel, b.m)
 		pass(natTimeout + time.Second)
 		a.collect(t, true)
 		for second := range 30 {
@@ -33,8 +36,7 @@ func TestEndOfFound(t *testing.T) {
 		if s, err := a.Status(t.Context()); err != nil || !s.InSync {
 			t.Errorf("not in sync: %+v, %v", s, err)
 		}
-		pass(4 * time.Minute)
-		wantHalves(t, "after expire", false, false, a, b)
+		wantHalves(t, "30 s after its clean-up", false, false, a, b)
 	})
 }
 

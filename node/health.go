@@ -3,8 +3,6 @@ package node
 import (
 	"errors"
 	"fmt"
-	"log/slog"
-	"strings"
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/finding"
@@ -14,7 +12,6 @@ import (
 
 // health says what is wrong with a map: for the status, the log and the other members. Only the event loop uses it.
 type health struct {
-	log     *slog.Logger
 	clock   *clocks
 	maps    *table
 	on      *hooks
@@ -24,8 +21,6 @@ type health struct {
 		fault() error
 	}
 	expireProblem func(*binding) string // a problem with which the map lacks no entry
-
-	lossTold bool // see reportLoss; true from the start with a state directory
 }
 
 // problem returns what is wrong with a map, or "". It is called each second, so it reads
@@ -114,25 +109,5 @@ func (h *health) reportMissing() {
 			b.reported = m
 			h.cluster.SetMissing(b.Name, m)
 		}
-	}
-}
-
-// reportLoss logs once, after the first full exchange, what a start without saved versions lost.
-func (h *health) reportLoss() {
-	if h.lossTold {
-		return
-	}
-	lost, names := 0, []string(nil)
-	for _, b := range h.maps.all {
-		if filled, _ := h.cluster.Filled(b.Name); !filled {
-			return
-		}
-		if b.state.Overruled > 0 {
-			lost, names = lost+b.state.Overruled, append(names, b.Name)
-		}
-	}
-	if h.lossTold = len(h.maps.all) > 0; lost > 0 {
-		h.log.Warn("started without --state-dir: what other members had has replaced elements that were in the maps here; give --state-dir DIR, and a restart keeps them",
-			"elements", lost, "maps", strings.Join(names, " "))
 	}
 }

@@ -60,7 +60,6 @@ type replicator struct {
 		problem(*binding) string
 		missing(*binding) gossip.Missing
 		reportMissing()
-		reportLoss()
 	}
 
 	scanTick time.Duration // between two checks whether a scan is due
@@ -326,6 +325,5 @@ func (rp *replicator) housekeep(ctx context.Context) {
 		rp.cluster.SetMissing(b.Name, rp.health.missing(b)) // the cluster may not have known the map before
 	}
 	rp.binder.reportLacking()
-	rp.health.reportLoss()
 	rp.disk.maintain(ctx)
 }

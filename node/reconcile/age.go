@@ -116,7 +116,7 @@ func (m *Map) isDue(slot crdt.Slot, e crdt.Entry, at, wall int64) bool {
 	if age < 0 {
 		age = time.Duration(at - m.keys.recent(slot).since)
 	}
-	return age >= m.options.Refresh
+	return age >= m.options.Refresh || isFound(e.Version) // the first use makes the owner
 }
 
 // refresh gives an entry a new version because a program of this host uses the element.

@@ -242,17 +242,17 @@ func TestNewestDeletes(t *testing.T) {
 	}
 }
 
-// TestDeletesOfFound: no agent knows which host uses what it found at its start. If a program deletes an
-// idle connection, that counts for all of its maps or for none, and is not undone: half a connection drops packets.
+// TestDeletesOfFound: the delete of an element that this host has found counts. With owner's deletes its tombstone has a
+// found version, so that another host that has found the key can refuse it.
 func TestDeletesOfFound(t *testing.T) {
 	for name, test := range map[string]struct {
-		options Options
-		counts  bool
+		options   Options
+		refusable bool
 	}{
 		"nothing shows use":       {Options{Deletes: FateOwn}, true},
-		"times show use":          {Options{Deletes: FateOwn, Refresh: 10 * time.Second}, false},
-		"kept by what shows it":   {Options{Deletes: FateOwn, Kept: 20 * time.Second}, false},
-		"all deletes count there": {Options{Kept: 20 * time.Second}, true},
+		"times show use":          {Options{Deletes: FateOwn, Refresh: 10 * time.Second}, true},
+		"kept by what shows it":   {Options{Deletes: FateOwn, Kept: 20 * time.Second}, true},
+		"all deletes count there": {Options{Kept: 20 * time.Second}, false},
 	} {
 		m := newMap(test.options)
 		found := crdt.Version{Time: crdt.Found(agingStart), Member: "self"}
@@ -262,7 +262,7 @@ func TestDeletesOfFound(t *testing.T) {
 		now := agingStart + int64(time.Second)
 		m.Record(mapwatch.Change{Kind: mapwatch.Deleted, Key: number(1), Captured: now, Context: 1}, now, now)
 		m.settleAll(Content{}, now+int64(time.Second))
-		if e, known := m.Store.Get(number(1)); !known || e.Deleted != test.counts || m.Counters.Undeleted > 0 {
+		if e, known := m.Store.Get(number(1)); !known || !e.Deleted || isFound(e.Version) != test.refusable || m.Counters.Undeleted > 0 {
 			t.Errorf("%s: %+v, known %t, %d undone", name, e, known, m.Counters.Undeleted)
 		}
 	}

@@ -106,6 +106,9 @@ func (b *Backlog) took(slot crdt.Slot, key []byte) {
 		u.older = nil
 		b.restated = append(b.restated, slot)
 	}
+	if b.keys.foundToo(slot) {
+		b.restated = append(b.restated, slot)
+	}
 	if b.keys.is(slot, flagFailed) {
 		b.restated = append(b.restated, slot)
 		b.gainRoom(2) // it takes them again, so it will take more

@@ -37,6 +37,7 @@
 //	Cache       which entries an LRU map should have, and which are dropped from the store
 //	Uses        what programs of this host use, and what that keeps
 //	Signs       whether elements may be connections that show no use
+//	Found       whose the elements are that hosts had before their agents ran; it merges through the Map
 //	Standby     whether this host only waits to take over
 //	Stamps      the times of local changes
 //	Lags        how long programs of this host wait for the writes of others

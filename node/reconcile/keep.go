@@ -64,20 +64,23 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 	if here {
 		m.keys.advance(usedHere, slot, usedAt)
 	}
+	if isFound(by) { // that shows no use, so it makes no owner
+		return slot, true
+	}
 	moves := e.Version.Member != by.Member && (here || e.Version.Member == m.member && by.Compare(e.Version) > 0)
 	if !here {
 		often *= 2
 	}
 	written := madeAt(e.Version)
 	since := min(m.Store.Progress().Complete(m.member), by.Time.Wall)
-	old, found := time.Duration(since-written) >= often, e.Version.Time.Wall == 0
+	old, found := time.Duration(since-written) >= often, isFound(e.Version)
 	if !old && !moves && !(found && here) || m.keys.waits(slot) || m.Standby.now && m.Standby.inherited(e) || m.fate(contentOf(e), slot, true) != FateSpread {
 		return slot, true
 	}
 	// The next version is that of a delete whose host does not know of this use, see Stamps.ofChange.
 	next := crdt.Version{Time: e.Version.Time.Next().Next(), Member: by.Member}
 	if old || found {
-		next.Time = crdt.Timestamp{Wall: max(since, written)}
+		next.Time = crdt.Timestamp{Wall: max(since, written, e.Version.Time.Wall+1)}
 	}
 	m.renew(slot, e, next, now)
 	return slot, true

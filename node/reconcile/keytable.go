@@ -40,6 +40,7 @@ type keyPage struct {
 	seen    *[pageKeys]sight
 	times   [useTimes]*[pageKeys]int64
 	order   *[pageKeys]position
+	found   [pageKeys / 64]uint64 // see foundToo
 }
 
 // recent is what is remembered of a key while a record of it may still arrive. Times are
@@ -264,6 +265,19 @@ func (t *keyTable) position(slot crdt.Slot) *position {
 		p.order = new([pageKeys]position)
 	}
 	return &p.order[slot%pageKeys]
+}
+
+// foundToo reports whether this host has found a key whose entry another member has found, see Found.
+func (t *keyTable) foundToo(slot crdt.Slot) bool {
+	p := t.page(slot)
+	return p != nil && p.found[slot%pageKeys/64]&(1<<(slot%64)) != 0
+}
+
+// setFoundToo sets what foundToo returns.
+func (t *keyTable) setFoundToo(slot crdt.Slot, found bool) {
+	if found != t.foundToo(slot) {
+		t.makePage(slot).found[slot%pageKeys/64] ^= 1 << (slot % 64)
+	}
 }
 
 // lost returns how many entries with a value the kernel evicted.

@@ -26,12 +26,12 @@ type Map struct {
 	Owners    Owners      // of the entries, and which of them are absent
 	Remnants  Remnants    // entries that no program will end
 	Undone    Undone      // deletes
+	Found     Found       // elements from before the agents ran
 	Standby   Standby
 	Stamps    Stamps // of local changes
 	Counters  Counters
 	Lags      Lags
 	NoValues  bool // records of updates lack the value, so deletes are looked up, too
-	Overruled int  // elements that were there at the first start, and of which another member had something else
 
 	restored *restored // what an earlier run left, until the first scan is over; else nil
 	member   string
@@ -106,6 +106,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 		array:  shape.IsArray(),
 	}
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
+	m.Found = Found{m: m}
 	m.Standby = Standby{store: store, member: member}
 	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, standby: &m.Standby, unsettled: &m.Unsettled, out: &m.out, lru: shape.Evicts()}
 	m.Signs = Signs{options: &m.options, values: &m.Values}
@@ -154,6 +155,7 @@ func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, er
 // changed notes an entry that won. from is empty for a local change.
 func (m *Map) changed(slot crdt.Slot, from string) {
 	m.out.changed(slot, from)
+	m.Found.changed(slot)
 	if !m.Room.lru {
 		return
 	}
@@ -192,10 +194,6 @@ func (m *Map) fate(c Content, slot crdt.Slot, known bool) Fate {
 	case known && !e.Deleted && m.Owners.Presence(e.Version.Member).Gone:
 	case !known || e.Version.Member != m.member:
 		return FateUndo
-	case e.Version.Time.Wall == 0 && (m.options.Refresh > 0 || m.options.Kept > 0 || m.options.Timer > 0):
-		// The agent found it at its start, and no host has used it since. Any of them may be the owner, so it stays on the
-		// others. To undo the delete would bring its elements back one by one, each time that the program ends it.
-		return FateStay
 	}
 	return FateSpread
 }
@@ -395,18 +393,17 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		return 0, false, crdt.ErrDeleted
 	}
 	waiting, same, prior := false, e.Deleted, absence
-	found, stops := false, false
+	stops := false
 	how, held := endDeleted, fingerprint(0)
 	if known {
 		cur, _ := m.Store.At(slot)
-		if m.refuses(slot, cur, e, from, now) {
+		if m.Found.contests(slot, cur, e, from, joining, now) || m.refuses(slot, cur, e, from, now) {
 			return slot, false, nil
 		}
 		if m.answersForDrop(cur, e) {
 			return m.mergeDrop(dropOf(e), from, now)
 		}
 		waiting, same = m.keys.waits(slot), m.Values.holds(contentOf(cur), contentOf(e))
-		_, found = cur.Version.Time.FoundAt()
 		stops = m.losesTimer(cur, e)
 		if e.Deleted && (m.options.ages() || m.Owners.isAbsent(e.Version.Member)) {
 			how, held = m.endOf(slot, cur, e, now)
@@ -435,8 +432,8 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if err != nil || !won {
 		return slot, false, err
 	}
-	if found && !same {
-		m.Overruled++
+	if !known {
+		m.Found.adding(e)
 	}
 	if how == endExpired || from == "" && m.options.impliesExpiry() {
 		m.Counters.Expired++
@@ -485,25 +482,3 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 
 // sendsAll reports whether every local change becomes a version.
 func (o Options) sendsAll() bool { return o.Updates == FateSpread && o.Deletes != FateStay }
-
-// Busy reports whether a deleted key must stay in the store: the kernel map may still have
-// it, or be about to. If not, the Map forgets the key, and its slot may become another key's.
-func (m *Map) Busy(slot crdt.Slot) bool {
-	if prior := m.keys.prior(slot); prior != 0 {
-		if !m.options.SendOnly && !m.unbound || prior != absence {
-			return true
-		}
-		m.keys.synced(slot) // the kernel has nothing to delete
-	}
-	if m.restored.replaced() && !m.unbound {
-		return true // the new kernel map may hold the key, too
-	}
-	if m.restored.doubts(slot) {
-		return true // the first scan will show what the kernel has
-	}
-	if r := m.keys.recent(slot); !m.unbound && r.active() > m.Unsettled.upto {
-		return true // the record of an earlier write may still arrive
-	}
-	m.keys.clear(slot)
-	return false
-}

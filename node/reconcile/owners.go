@@ -70,7 +70,13 @@ func (o *Options) owned() bool {
 func (o *Options) impliesExpiry() bool { return o.IdleTimeout > 0 && o.Expire == 0 }
 
 // byProxy returns the version of the tombstone that ends an entry in its owner's name.
-func byProxy(v crdt.Version) crdt.Version { return crdt.Version{Time: v.Time.Next(), Member: v.Member} }
+// That of a found entry is a found version, so that each host that has found the key refuses it.
+func byProxy(v crdt.Version) crdt.Version {
+	if isFound(v) && v.Time.Wall != 0 {
+		v.Time.Logical += foundStep - 1
+	}
+	return crdt.Version{Time: v.Time.Next(), Member: v.Member}
+}
 
 // endsByProxy reports whether e, another member's entry, ends cur without this member although the element is this
 // host's. wall is the present.

@@ -10,7 +10,7 @@ import (
 // know it. The zero value: the entry, or it is about to be written.
 type Standing struct {
 	Waiting  bool      // the kernel refused the entry, or this member never writes to the kernel map
-	Outlived bool      // the kernel holds something older, because writes crossed; or it keeps the element of a drop
+	Outlived bool      // the kernel holds something older, because writes crossed; or it keeps the element of a drop; or see keyTable.foundToo
 	Older    []Content // what the kernel may hold instead of the entry
 }
 
@@ -25,7 +25,7 @@ func (b *Backlog) Standing(slot crdt.Slot, e crdt.Entry) Standing {
 	if u := b.unsettled.find(e.Key); u != nil && u.older != nil {
 		return Standing{Outlived: true, Older: []Content{*u.older}}
 	}
-	return Standing{}
+	return Standing{Outlived: b.keys.foundToo(slot) && !b.keys.waits(slot)} // without Older, earlier releases ignore it
 }
 
 // restored is what an earlier run left, until the first scan of the kernel map is over. Then it is nil, and
@@ -120,6 +120,7 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	// an entry that this member had stamped. Of several copies, only one had it.
 	learned := e.Deleted && e.Version.Time.Wall <= m.restored.floor
 	ours := e.Version.Member == m.member && !learned && !s.Outlived && !m.options.Copies
+	m.keys.setFoundToo(slot, m.restored.same && s.Outlived && !e.Deleted && isFound(e.Version))
 	if m.restored.same && (s.Waiting || len(s.Older) > 0 && !ours) {
 		m.restored.keys[slot] = s
 	}

@@ -53,6 +53,9 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 	}
 	s.findings.read(n)
 	s.elements += n
+	if importing {
+		m.Found.watched = at
+	}
 	kb, vb := len(keys)/n, len(values)/n
 	for i := range n {
 		if i%PrefetchKeys == 0 {
@@ -86,12 +89,14 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 			// The only error is a wrong size, which cannot happen here.
 			slot, won, _ := m.Store.Merge(crdt.Entry{Key: key, Value: kernel.Value, Version: m.Stamps.imported()})
 			if won {
+				m.Found.imported = true
 				m.out.Save, m.out.Unrecorded = append(m.out.Save, slot), append(m.out.Unrecorded, slot)
 			}
 			if won && m.options.Copies {
 				m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 			}
 		case verdictWrite: // only the first scan knows what is older
+			m.Found.restoring(slot, kernel)
 			m.overwrite(slot, kernel, now)
 		}
 	}
@@ -146,6 +151,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 			}
 			if m.restored.replaced() {
 				if m.keys.waits(slot) { // else it is written already
+					m.Found.restoring(slot, Content{})
 					m.writeRestored(slot)
 					unseen++
 				}

@@ -167,6 +167,7 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 		if v == verdictUndo && !k.waits && !u.lookup.Present {
 			m.Counters.Undeleted++
 			m.Undone.note(slot, now)
+			m.Found.deleted(slot)
 		}
 		m.Counters.SettleWrites++
 		if !k.waits || v == verdictKeep {
@@ -236,6 +237,28 @@ func (m *Map) Forget(before, now int64) {
 		}
 	}
 	m.keys.forget(min(before, m.Unsettled.upto))
+}
+
+// Busy reports whether a deleted key must stay in the store: the kernel map may still have
+// it, or be about to. If not, the Map forgets the key, and its slot may become another key's.
+func (m *Map) Busy(slot crdt.Slot) bool {
+	if prior := m.keys.prior(slot); prior != 0 {
+		if !m.options.SendOnly && !m.unbound || prior != absence {
+			return true
+		}
+		m.keys.synced(slot) // the kernel has nothing to delete
+	}
+	if m.restored.replaced() && !m.unbound {
+		return true // the new kernel map may hold the key, too
+	}
+	if m.restored.doubts(slot) {
+		return true // the first scan will show what the kernel has
+	}
+	if r := m.keys.recent(slot); !m.unbound && r.active() > m.Unsettled.upto {
+		return true // the record of an earlier write may still arrive
+	}
+	m.keys.clear(slot)
+	return false
 }
 
 // stampUnrecorded makes a version of a local change whose value a lookup read. It returns

@@ -62,10 +62,24 @@ func (s *Stamps) version(wall int64, after crdt.Timestamp) crdt.Version {
 // just started. So the end of a connection is newer than the entry that it ended, and no more than that.
 // Whoever has used the connection since wins.
 func (s *Stamps) ofChange(c Content, wall int64, after crdt.Timestamp) crdt.Version {
-	if !c.Present && s.options.connects() && after.Wall != 0 {
+	switch ended := (crdt.Version{Time: after}); {
+	case c.Present || after == (crdt.Timestamp{}):
+	case s.options.Deletes == FateOwn && isFound(ended):
+		return s.afterFound(ended)
+	case s.options.connects() && after.Wall != 0:
 		return crdt.Version{Time: after.Next(), Member: s.member}
 	}
 	return s.version(wall, after)
+}
+
+// afterFound returns a found version that is greater than v, which is one, too. No member has forgotten the deletes of its time
+// yet, and it loses to each write that this member may not have.
+func (s *Stamps) afterFound(v crdt.Version) crdt.Version {
+	t := crdt.Timestamp{Wall: max(madeAt(v), s.progress.Complete(s.member)+1, s.progress.Floor()+1), Logical: foundFrom}
+	if t.Wall == v.Time.Wall {
+		t.Logical = v.Time.Logical + foundStep
+	}
+	return crdt.Version{Time: t, Member: s.member}
 }
 
 // ofReplay is ofChange for a change that an earlier run may have stamped already. The change gets the same
@@ -75,7 +89,7 @@ func (s *Stamps) ofReplay(c Content, wall int64, after crdt.Timestamp) crdt.Vers
 	if t.Compare(after) <= 0 {
 		t = after.Next()
 	}
-	if t.Compare(s.promised) <= 0 || !c.Present && s.options.connects() {
+	if t.Compare(s.promised) <= 0 || !c.Present && (s.options.connects() || isFound(crdt.Version{Time: after})) {
 		return s.ofChange(c, wall, after)
 	}
 	return crdt.Version{Time: t, Member: s.member}
@@ -107,7 +121,7 @@ func (s *Stamps) ofUse(e crdt.Entry, kernel Content, wall int64) crdt.Version {
 func (s *Stamps) TombstoneFor(e crdt.Entry, wall int64) crdt.Entry {
 	v := e.Version
 	switch {
-	case v.Time.Wall == 0 || s.options.Expire > 0 && ageOf(v, wall) >= s.options.Expire:
+	case isFound(v) || s.options.Expire > 0 && ageOf(v, wall) >= s.options.Expire:
 	case s.options.owned():
 		v = byProxy(v)
 	case s.options.connects():

@@ -27,7 +27,7 @@ func (m *Map) Owns(key []byte) bool {
 
 // owns is Owns for an entry. Any host can have written what the agent found at its start.
 func (m *Map) owns(e crdt.Entry) bool {
-	return e.Version.Member == m.member && e.Version.Time.Wall != 0
+	return e.Version.Member == m.member && !isFound(e.Version)
 }
 
 // losesTimer reports whether e takes an element away from this member. Its timer must stop then, so e is written even if

@@ -1,0 +1,91 @@
+package reconcile
+
+import (
+	"cmp"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// Writers is a set of members whose programs change maps.
+type Writers map[string]bool
+
+// Add adds the members that have written or used a live entry of a store. Members with equal stores agree on that.
+func (w Writers) Add(store *crdt.Store) {
+	last := ""
+	for slot := range store.Slots() {
+		if e, known := store.At(slot); known && !e.Deleted && e.Version.Member != last && !isFound(e.Version) {
+			last = e.Version.Member
+			w[last] = true
+		}
+	}
+}
+
+// evidence is what decides between two found elements, the strongest first.
+type evidence uint8
+
+const (
+	byContent evidence = iota // the other element is a blank
+	byWrites                  // programs change this map on one of the two hosts only
+	byTraffic                 // likewise, for all maps
+	byBytes                   // as byContent, for fields that are smaller than a word
+	byTime                    // a later time. A loader may stamp its blanks, so this is weak
+	byName                    // none: the name of the member that sorts first
+)
+
+// weigh compares the value a of one member with the value b of another one. The order is positive if a wins. Both members
+// must get the same result, or they would outbid each other indefinitely: so weigh reads only what their stores hold.
+func weigh(values *Values, a, b []byte, memberA, memberB string, writers, anywhere Writers) (order int, by evidence) {
+	orders := [...]int{
+		byContent: fuller(a, b, false),
+		byWrites:  compareBools(writers[memberA], writers[memberB]),
+		byTraffic: compareBools(anywhere[memberA], anywhere[memberB]),
+		byBytes:   fuller(a, b, true),
+		byTime:    cmp.Compare(values.latest(a), values.latest(b)),
+		byName:    cmp.Compare(memberB, memberA),
+	}
+	for by, order := range orders {
+		if order != 0 {
+			return order, evidence(by)
+		}
+	}
+	return 0, byName
+}
+
+// fuller returns 1 if b is a blank of a: a has set all words of 4 bytes that b has set, and more. Words that both have set may
+// differ, as an ID or the time of loading does. It returns -1 if a is a blank of b, and else 0.
+//
+// With inWords, a word also counts as unset if it is the other word with some bytes zeroed. Two numbers can look like that by chance.
+func fuller(a, b []byte, inWords bool) int {
+	var moreA, moreB bool
+	for at := 0; at < min(len(a), len(b)); at += 4 {
+		var x, y [4]byte
+		copy(x[:], a[at:])
+		copy(y[:], b[at:])
+		if x != y {
+			moreA = moreA || y == [4]byte{} || inWords && zeroed(y, x)
+			moreB = moreB || x == [4]byte{} || inWords && zeroed(x, y)
+		}
+	}
+	return compareBools(moreA, moreB)
+}
+
+// zeroed reports whether part differs from whole only by bytes that are zero.
+func zeroed(part, whole [4]byte) bool {
+	for i, b := range part {
+		if b != 0 && b != whole[i] {
+			return false
+		}
+	}
+	return true
+}
+
+// compareBools orders false before true.
+func compareBools(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	}
+	return -1
+}

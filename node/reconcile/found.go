@@ -1,0 +1,282 @@
+package reconcile
+
+import (
+	"bytes"
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// An element that was in the kernel map before the first agent ran has no known age. It gets a found version, which
+// loses to every write and every use. Among found versions the earlier start is greater, but that order decides nothing:
+//
+//   - A member does not merge a found entry over another value that its host holds. It opens a dispute, watches its map,
+//     and compares the evidence (see weigh). If its element wins, it publishes the element with the next found version, and the
+//     other member has the dispute. Only versions decide in the stores, so members of earlier releases converge, too.
+//   - With FateOwn, the delete of a found element makes a tombstone with a found version. A member whose host has found
+//     the same key refuses that tombstone and publishes the element again. So the element ends when each host that found
+//     it has deleted it.
+//
+// HAZARD: a member of an earlier release neither disputes nor refuses. Its host loses a found element to a greater version.
+
+// observation is how long a member watches a kernel map before it gives up an element that it found. A host that carries
+// traffic shows a change in that time.
+const observation = int64(3 * time.Second)
+
+// A tombstone needs a wall time, or it would be forgotten at once; so does the version that answers it. These found
+// versions have a logical time that is a multiple of foundStep, from foundFrom and below twice that. Timestamp.Next
+// leads out of them.
+const foundFrom, foundStep = 1 << 28, 1 << 8
+
+// isFound reports whether v is a found version: no write and no use has shown whose the element is.
+func isFound(v crdt.Version) bool {
+	return v.Time.Wall == 0 || v.Time.Logical/foundFrom == 1 && v.Time.Logical%foundStep == 0
+}
+
+// Found decides about the elements that hosts had before their agents ran, and counts those that the agent changes.
+type Found struct {
+	m        *Map
+	watched  int64 // boot: when the first scan read its last element
+	imported bool  // the first scan gave an element a found version
+	disputes map[crdt.Slot]dispute
+	changes  Overrides
+}
+
+// dispute is a greater found entry of another member, which waits for Resolve. It is not saved: anti-entropy offers it again.
+type dispute struct {
+	rival  crdt.Entry
+	from   string // the member that sent it
+	opened int64  // boot
+	lost   bool   // Resolve is merging rival
+}
+
+// Overrides count the elements that a loader or a program put into the kernel map or left out, and that the agent changes.
+type Overrides struct {
+	Found    Override // at the first start
+	Replaced Override // in a kernel map that took the place of another one
+	Guessed  int      // of Found.Overwritten: no evidence decided, only the names of the members
+	Shared   int      // deleted here and added again, because another host has found them, too
+}
+
+// Override counts elements by what the agent does to them.
+type Override struct{ Overwritten, Deleted, Added int }
+
+// count counts an element that gives way to e.
+func (o *Override) count(e crdt.Entry) {
+	if e.Deleted {
+		o.Deleted++
+	} else {
+		o.Overwritten++
+	}
+}
+
+// Overrides returns the counts since the last call of Reported.
+func (f *Found) Overrides() Overrides { return f.changes }
+
+// Reported sets the Overrides to zero.
+func (f *Found) Reported() { f.changes = Overrides{} }
+
+// Disputes returns how many entries wait for Resolve.
+func (f *Found) Disputes() int { return len(f.disputes) }
+
+// here reports whether this host has found the element of cur, the entry in slot, and has not deleted it since.
+func (f *Found) here(slot crdt.Slot, cur crdt.Entry) bool {
+	m := f.m
+	return isFound(cur.Version) && !cur.Deleted && (cur.Version.Member == m.member || m.keys.foundToo(slot)) &&
+		m.keys.prior(slot) != absence && m.options.Updates == FateSpread
+}
+
+// changed notes that the key in slot has a new entry.
+func (f *Found) changed(slot crdt.Slot) {
+	if f.m.keys.foundToo(slot) {
+		e, _ := f.m.Store.At(slot)
+		f.m.keys.setFoundToo(slot, isFound(e.Version) && !e.Deleted)
+	}
+}
+
+// deleted notes that a program has deleted an element whose entry stays. The host no longer defends that element.
+func (f *Found) deleted(slot crdt.Slot) {
+	if f.m.keys.foundToo(slot) {
+		f.m.keys.setFoundToo(slot, false)
+		f.m.Backlog.restated = append(f.m.Backlog.restated, slot)
+		f.changes.Shared++
+	}
+}
+
+// predates reports whether an entry is from before this member watched its kernel map.
+func (f *Found) predates(e crdt.Entry) bool {
+	start, found := f.m.Stamps.importTime.FoundAt()
+	return found && e.Version.Time.Wall < start+int64(time.Second) // start is rounded down
+}
+
+// adding notes an entry of a key that the store does not know.
+func (f *Found) adding(e crdt.Entry) {
+	if f.imported && !e.Deleted && !f.m.options.SendOnly && f.predates(e) {
+		f.changes.Found.Added++
+	}
+}
+
+// restoring notes that the entry in slot is written over what the first scan read.
+func (f *Found) restoring(slot crdt.Slot, kernel Content) {
+	m := f.m
+	switch e, _ := m.Store.At(slot); {
+	case !m.restored.replaced() || m.options.SendOnly || Dropped(e) || m.Values.Same(kernel, contentOf(e)):
+	case kernel.Present:
+		f.changes.Replaced.count(e)
+	default:
+		f.changes.Replaced.Added++
+	}
+}
+
+// contests reports whether e must not be merged over cur, the entry in slot, at least not yet. Its other arguments are those of
+// Map.Receive.
+func (f *Found) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining bool, now int64) bool {
+	m := f.m
+	if !isFound(cur.Version) || e.Compare(cur) <= 0 || f.disputes[slot].lost {
+		return false
+	}
+	here := f.here(slot, cur)
+	switch {
+	case cur.Deleted:
+		if cur.Version.Member == m.member && cur.Version.Time.Wall != 0 && isFound(e.Version) && !e.Deleted {
+			f.changes.Shared++
+		}
+		return false
+	case !isFound(e.Version) && !(here && f.mayBeOutdated(e)):
+		if here && (joining || f.predates(e)) && !m.Owners.endsByProxy(cur, e, m.booted+now) {
+			f.count(cur, e)
+		}
+		return false
+	case e.Deleted:
+		return here && f.refuseDelete(slot, cur, e, from, now)
+	case m.Values.holds(contentOf(cur), contentOf(e)):
+		m.keys.setFoundToo(slot, here)
+		return false
+	case !here && (!f.Changing() || m.keys.waits(slot)): // a copy that no traffic can depend on
+		return false
+	case !slices.ContainsFunc(cur.Value, func(b byte) bool { return b != 0 }): // as most elements of an array: nothing to lose
+		if m.keys.setFoundToo(slot, false); here {
+			f.count(cur, e)
+		}
+		return false
+	case here && isFound(e.Version) && fuller(cur.Value, e.Value, false) > 0: // no observation can change that
+		f.publish(cur, f.next(e.Version), now)
+		return true
+	}
+	d, open := f.disputes[slot]
+	if !open || !bytes.Equal(d.rival.Key, e.Key) {
+		d = dispute{opened: now}
+	} else if e.Compare(d.rival) <= 0 {
+		return true
+	}
+	e.Key, e.Value = bytes.Clone(e.Key), bytes.Clone(e.Value)
+	d.rival, d.from = e, from
+	if f.disputes == nil {
+		f.disputes = make(map[crdt.Slot]dispute)
+	}
+	f.disputes[slot] = d
+	return true
+}
+
+// mayBeOutdated reports whether e, a write or a use, may be older than an element that this host has found. That happens if the agent
+// restarts without state while connections come and go. For tombstones, see Map.refuses and Map.endOf.
+func (f *Found) mayBeOutdated(e crdt.Entry) bool {
+	return f.m.options.OneHost && !e.Deleted && f.predates(e)
+}
+
+// Changing reports whether programs of this host have changed the map since the agent started.
+func (f *Found) Changing() bool { return f.m.Counters.Local+f.m.Counters.Refreshed > 0 }
+
+// count counts a found element that gives way to e, and reports whether that changes the element.
+func (f *Found) count(cur, e crdt.Entry) bool {
+	if f.m.options.SendOnly || f.m.Values.Same(contentOf(cur), contentOf(e)) {
+		return false
+	}
+	f.changes.Found.count(e)
+	return true
+}
+
+// refuseDelete answers e, a tombstone with a found version, by publishing the element that this host has found. It returns false if
+// e counts: the entry has expired, the map has no owners, or another host carries the traffic.
+func (f *Found) refuseDelete(slot crdt.Slot, cur, e crdt.Entry, from string, now int64) bool {
+	m := f.m
+	switch {
+	case from == "" && (e.Version == cur.Version || e.Version.Member == m.member): // this member ends it
+		return false
+	case e.Version == cur.Version && m.options.Expire > 0 && ageOf(cur.Version, m.booted+now) >= m.options.Expire:
+		return false
+	case !m.options.owned() || m.Standby.Idle():
+		f.count(cur, e)
+		return false
+	}
+	f.publish(cur, f.m.Stamps.afterFound(e.Version), now)
+	return true
+}
+
+// next returns this member's found version just after v. It still loses to all writes that v loses to.
+func (f *Found) next(v crdt.Version) crdt.Version {
+	if v.Time.Wall != 0 {
+		return f.m.Stamps.afterFound(v)
+	}
+	return crdt.Version{Time: v.Time.Next(), Member: f.m.member}
+}
+
+// publish gives cur another version, and sends it to all members.
+func (f *Found) publish(cur crdt.Entry, v crdt.Version, now int64) {
+	cur.Version = v
+	if slot, won, _ := f.m.mergeChange(cur, now); won { // the store had cur, so it fits
+		f.m.changed(slot, "")
+	}
+}
+
+// NeedsScan reports whether disputes wait for a scan that could begin now (boot).
+func (f *Found) NeedsScan(now int64) bool { return len(f.disputes) > 0 && now-f.watched >= observation }
+
+// Resolve decides the disputes that were open when a scan began (boot). NeedsScan was true then. Call it when that scan is over, and the changes
+// that it found have their versions. busy means that any map is Changing. anywhere has the Writers of the maps that all members have.
+// Resolve calls won for each entry of another member that it merges.
+func (f *Found) Resolve(began, now int64, busy bool, anywhere Writers, won func(slot crdt.Slot, from string)) {
+	m, writers := f.m, Writers{}
+	writers.Add(m.Store)
+	for slot, d := range f.disputes {
+		cur, known := m.Store.At(slot)
+		here := known && f.here(slot, cur)
+		switch {
+		case !known || !bytes.Equal(cur.Key, d.rival.Key) || d.rival.Compare(cur) <= 0: // a write or a use has decided
+		case d.opened > began || m.Unsettled.find(cur.Key) != nil:
+			continue
+		case cur.Deleted || !isFound(cur.Version):
+			f.merge(slot, d, now, won)
+		case isFound(d.rival.Version):
+			order, by := weigh(&m.Values, cur.Value, d.rival.Value, m.member, d.rival.Version.Member, writers, anywhere)
+			if order > 0 && (here || by <= byTraffic) {
+				f.publish(cur, f.next(d.rival.Version), now)
+				break
+			}
+			if here && f.count(cur, d.rival) && by == byName {
+				f.changes.Guessed++
+			}
+			m.keys.setFoundToo(slot, here && by != byContent) // a blank is no connection to defend
+			f.merge(slot, d, now, won)
+		case d.rival.Version.Member == m.member && busy && fuller(cur.Value, d.rival.Value, false) >= 0:
+			// The host still carries traffic, so a program has written the element since this member's last run.
+			f.publish(cur, m.Stamps.version(0, d.rival.Version.Time), now)
+		default:
+			f.count(cur, d.rival)
+			f.merge(slot, d, now, won)
+		}
+		delete(f.disputes, slot)
+	}
+	if len(f.disputes) == 0 {
+		f.disputes = nil
+	}
+}
+
+// merge merges the rival of a dispute.
+func (f *Found) merge(slot crdt.Slot, d dispute, now int64, won func(crdt.Slot, string)) {
+	f.disputes[slot] = dispute{lost: true}
+	if _, merged, _ := f.m.Receive(d.rival, d.from, false, now); merged { // anti-entropy repeats an error
+		won(slot, d.from)
+	}
+}
