@@ -97,16 +97,22 @@ func (m *Map) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 			return
 		}
 	}
-	m.expire(slot, e, wall, now)
+	if v, over := m.overAt(slot, e, wall, now); over {
+		m.expire(crdt.Entry{Key: e.Key, Version: v}, now)
+	}
 }
 
-// isOver reports whether an entry expires at wall. One with a time that is still to come, such as a ban, does not.
-func (m *Map) isOver(slot crdt.Slot, e crdt.Entry, wall int64) bool {
-	if m.options.Expire == 0 || ageOf(e.Version, wall) < m.options.Expire || m.Values.latest(e.Value) > wall {
-		return false
+// overAt reports whether a live entry expires at wall, and the version of its tombstone. An entry with a time that is still
+// to come, such as a ban, does not expire.
+func (m *Map) overAt(slot crdt.Slot, e crdt.Entry, wall, now int64) (crdt.Version, bool) {
+	if m.options.Expire == 0 {
+		return m.Remnants.end(slot, e, wall, now)
+	}
+	if ageOf(e.Version, wall) < m.options.Expire || m.Values.latest(e.Value) > wall {
+		return e.Version, false
 	}
 	m.Signs.held = m.Uses.hidden()
-	return m.Uses.mayExpire(slot)
+	return e.Version, m.Uses.mayExpire(slot)
 }
 
 // isDue reports whether a use at some time (boot, and as wall time) gives e a new version. If this host's clock is
@@ -143,18 +149,12 @@ func (m *Map) Overwrites(key, value []byte, at int64) {
 	}
 }
 
-// expire deletes a live entry if it is too old at wall, or if implied expiry ends it. It reports whether one of these holds.
-func (m *Map) expire(slot crdt.Slot, e crdt.Entry, wall, now int64) bool {
-	v, ends := e.Version, m.isOver(slot, e, wall)
-	if !ends {
-		if v, ends = m.Remnants.end(slot, e, wall, now); !ends {
-			return false
-		}
-	}
-	if _, won, _ := m.Receive(crdt.Entry{Key: e.Key, Version: v, Deleted: true}, "", false, now); won {
+// expire deletes an entry. e has the version that overAt returned.
+func (m *Map) expire(e crdt.Entry, now int64) {
+	slot, won, err := m.Receive(crdt.Entry{Key: e.Key, Version: e.Version, Deleted: true}, "", false, now)
+	if err == nil && won {
 		m.out.Unrecorded = append(m.out.Unrecorded, slot)
 	}
-	return true
 }
 
 // ending says how a tombstone ends an entry.
@@ -203,10 +203,14 @@ func (m *Map) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how end
 	m.keys.unset(slot, flagWrite) // of the entry that has ended
 	m.Unsettled.again(key, now)
 	u := m.Unsettled.add(key, now)
-	if u.held, u.endedAt = held, now; how == endUnclear {
+	u.held, u.endedAt = held, now
+	switch kept := m.keys.last(keptAnywhere, slot); {
+	case how == endUnclear:
 		m.Unsettled.schedule(string(key), u, now+int64(m.options.Refresh))
-	} else if m.options.Expire > 0 && m.Uses.mayExpire(slot) {
+	case m.options.Expire > 0 && m.Uses.mayExpire(slot):
 		u.endedAt = 0
+	case m.options.Expire > 0 && how == endExpired && kept != 0:
+		m.Unsettled.schedule(string(key), u, max(now+lookupDelay, kept+int64(m.options.Expire)))
 	}
 	m.Backlog.postpone(slot)
 	return u
@@ -226,8 +230,11 @@ func (m *Map) AgeUnseen(s *Scan, wall, now int64) (done bool) {
 			if slot >= s.slots {
 				break
 			}
-			if e, known := m.Store.At(slot); known && !e.Deleted && (m.keys.waits(slot) || m.missing(slot, s.began)) && m.expire(slot, e, wall, now) {
-				expired++
+			if e, known := m.Store.At(slot); known && !e.Deleted && (m.keys.waits(slot) || m.missing(slot, s.began)) {
+				if v, over := m.overAt(slot, e, wall, now); over {
+					m.expire(crdt.Entry{Key: e.Key, Version: v}, now)
+					expired++
+				}
 			}
 		}
 	}

@@ -144,11 +144,13 @@ func (m *Map) isKept(slot crdt.Slot, cur crdt.Entry, now int64) bool {
 	if m.options.Kept == 0 || cur.Version.Time.Wall == 0 {
 		return false
 	}
-	last := m.keys.last(keptAnywhere, slot)
-	if cur.Version.Member == m.member && m.options.Refresh == 0 { // else its version can be older: that of the last packet
-		last = max(last, m.keys.recent(slot).since)
+	within := func(at int64, d time.Duration) bool { return at != 0 && now-at < int64(cmp.Or(d, m.options.Kept)) }
+	if cur.Version.Member == m.member && m.options.Refresh == 0 && within(m.keys.recent(slot).since, m.options.Expire) {
+		return true // with Refresh, its version can be older: that of the last packet
 	}
-	return last != 0 && now-last < int64(cmp.Or(m.options.Expire, m.options.Kept))
+	// Versions lag behind uses, so others are always a little early. A refusal would add a whole Expire, and another one
+	// for each link. In the last third, the element waits for its time instead, see deleteUnused.
+	return within(m.keys.last(keptAnywhere, slot), m.options.Expire/3*2)
 }
 
 // endsLater reports whether an entry that expires has a time that is still to come.

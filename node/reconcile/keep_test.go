@@ -146,3 +146,33 @@ func TestDeletedElsewhereWhileKept(t *testing.T) {
 		}
 	}
 }
+
+// TestEarlyExpiryAddsNoTime: another member lets a kept element expire a little early. The element stays for its time and no longer,
+// unless it is kept again.
+func TestEarlyExpiryAddsNoTime(t *testing.T) {
+	for _, keptAgain := range []bool{false, true} {
+		m := newMap(Options{Expire: time.Minute, Kept: 10 * time.Second})
+		e := remoteEntry(1, agingStart)
+		m.Receive(e, "other", false, agingStart)
+		m.apply(agingStart)
+		at := func(second int) int64 { return agingStart + int64(second)*int64(time.Second) }
+		keep := func(now int64) {
+			m.Keep(e.Key, crdt.Version{Time: crdt.Timestamp{Wall: now}, Member: "other"}, now, now)
+		}
+		keep(at(10))
+		m.Receive(crdt.Entry{Key: e.Key, Version: e.Version, Deleted: true}, "other", false, at(60))
+		for second := 61; second <= 72; second++ {
+			if keptAgain && second == 65 {
+				keep(at(second))
+			}
+			m.Uses.Heard(at(second))
+			m.settleAll(Content{true, e.Value}, at(second))
+			if ops := m.apply(at(second)); len(ops) > 0 && (second < 70 || keptAgain) {
+				t.Fatalf("kept again %t: written after %d s: %v", keptAgain, second, ops)
+			}
+		}
+		if got, _ := m.Store.Get(e.Key); got.Deleted == keptAgain || m.keys.waiting > 0 {
+			t.Errorf("kept again %t: %+v, %d entries wait", keptAgain, got, m.keys.waiting)
+		}
+	}
+}
