@@ -35,7 +35,9 @@ func (a *activity) subscribe(on *hooks) {
 
 // rules returns the options of a map in the form that reconcile.Map takes.
 func (a *activity) rules(c *option.Parsed) reconcile.Options {
-	return a.view.targets().Rules(c, DefaultScanInterval, a.hasTimer)
+	o := a.view.targets().Rules(c, DefaultScanInterval, a.hasTimer)
+	o.HasTimer, o.Static = a.hasTimer(c.Name), !c.HasVolatileField()
+	return o
 }
 
 // hasTimer reports whether the values of the named map are known to have a bpf_timer.
@@ -89,7 +91,11 @@ func (a *activity) expireProblem(b *binding) string {
 		if other := a.changedBeside(b); other != nil {
 			evidence = fmt.Sprintf("elements of map %s change", other.Name)
 		}
-		return option.ExpireRefused(&b.Parsed, cmp.Or(evidence, "elements of another map changed"))
+		declared := b.Parsed
+		if b.state.Signs.Mute() { // these show no packet, so the advice must not rely on them
+			declared.Refresh, declared.FieldList = 0, nil
+		}
+		return option.ExpireRefused(&declared, cmp.Or(evidence, "elements of another map changed"))
 	case b.state.ExpireWaits(now):
 		return fmt.Sprintf("expire=%s waits until the agent has run for that long, because elements of this map may belong to connections in another map: "+
 			"if they do, let that map keep them (keeps); if this map holds no connections, give it a group of its own", b.Expire)

@@ -130,6 +130,55 @@ func TestConnectionsDoNotExpire(t *testing.T) {
 	}
 }
 
+// TestOptionsThatShowNoPacket: the options declare activity, but packets change only a bpf_timer. The program also writes the
+// element now and then. Neither table expires, and the status says what to write.
+func TestOptionsThatShowNoPacket(t *testing.T) {
+	for name, test := range map[string]struct {
+		fields   string
+		refresh  time.Duration
+		timer    time.Duration
+		hasTypes bool
+		want     string
+	}{
+		"refresh and a field in the key": {fields: "key[0:4]: interface", refresh: 15 * time.Second, want: "(timer)"},
+		"a local field":                  {fields: "value[12:16]: local", refresh: 15 * time.Second, hasTypes: true, want: "(timer)"},
+		"a time of birth":                {fields: "value[0:8]: time", hasTypes: true, want: "(timer)"},
+		"with the option timer":          {fields: "key[0:4]: interface", refresh: 15 * time.Second, timer: natTimeout},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+				c, h := r.prepareNAT(time.Hour)
+				c.Maps[1].MapOptions = MapOptions{Fields: test.fields, Refresh: test.refresh, Timer: test.timer, Deletes: DeletesNewest, Expire: time.Minute, Keeps: natReverses}
+				c.Host = func(bool) (HostFacts, error) {
+					return HostFacts{Monotonic: time.Since(h.booted), Interfaces: map[string]int{"eth0": 1}}, nil
+				}
+				if test.hasTypes {
+					h.m.SetLayouts(layout.Layout{}, layout.Layout{Kind: layout.Kernel, Type: "struct bpf_timer", Bytes: 16})
+				}
+				h.rigNode = r.start(c, h.kernel, h.m)
+				pass(5 * time.Second)
+				h.packet(t, 1)
+				forward, _ := natKeys(1)
+				value, _ := h.m.Get(forward)
+				for i := range 40 {
+					if i < 12 && i%3 == 0 && (test.hasTypes && test.refresh == 0 || test.timer > 0) {
+						if err := h.m.Write(forward, value, 0); err != nil {
+							t.Fatal(err)
+						}
+					}
+					_ = h.m.StartTimer(forward, natTimeout, true)
+					pass(5 * time.Second)
+					wantHalves(t, fmt.Sprint("with packets, after ", 5*i+5, " s"), true, true, h)
+				}
+				if maps, _ := h.Maps(t.Context()); !strings.Contains(maps[1].Error, test.want) {
+					t.Errorf("the status says %q", maps[1].Error)
+				}
+			})
+		})
+	}
+}
+
 // TestSlowConnectionWithoutFields: both tables of a NAT have expire and no other option, and the only connection has a packet
 // now and then. One change in the first table is enough to protect the second.
 func TestSlowConnectionWithoutFields(t *testing.T) {

@@ -260,7 +260,7 @@ func (k *keeps) advanceWatermark(now int64) {
 	}
 	for _, m := range k.maps {
 		m.b.state.Uses.Heard(at)
-		m.b.state.Uses.SetMisled(k.isMisled(m.b.Name))
+		m.b.state.Uses.SetMisled(k.isMisled(m.b.Name) || m.b.Expire > 0 && k.hasMuteKeeper(m))
 		k.activity.updateBeside(m.b)
 	}
 }
@@ -270,6 +270,22 @@ func (k *keeps) isMisled(name string) bool {
 	return slices.ContainsFunc(k.maps, func(keeper *linkedMap) bool {
 		return slices.ContainsFunc(keeper.links, func(l link) bool { return l.to == name && l.vain > 0 })
 	})
+}
+
+// hasMuteKeeper reports whether elements whose use does not show keep those of m, also through other maps.
+func (k *keeps) hasMuteKeeper(m *linkedMap) bool {
+	reached := []*linkedMap{m}
+	for i := 0; i < len(reached); i++ {
+		for _, keeper := range k.maps {
+			if keeper.b.KeepsMap(reached[i].b.Name) && !slices.Contains(reached, keeper) {
+				if keeper.b.state.Signs.Mute() {
+					return true
+				}
+				reached = append(reached, keeper)
+			}
+		}
+	}
+	return false
 }
 
 // noteLed notes whether a use of an element led to one of the other map.

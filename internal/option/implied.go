@@ -59,6 +59,13 @@ func adopt(c *MapConfig, next MapConfig) bool {
 	return true
 }
 
+// HasVolatileField reports whether the value has a field that packets can change without a new version.
+func (p *Parsed) HasVolatileField() bool {
+	return slices.ContainsFunc(p.FieldList, func(f schema.Field) bool {
+		return strings.HasPrefix(f.Name, "value") && (f.Kind == schema.Time || f.Kind == schema.Local || f.Kind == schema.Count)
+	})
+}
+
 // imply sets the options that follow from IdleTimeout, unless they are set. A pattern stays as it is: each map
 // that it matches has its own type and profile.
 func (p *Parsed) imply(kept bool) {

@@ -72,6 +72,8 @@ type Options struct {
 	IdleTimeout time.Duration // delete entries whose owner is not alive and that no host has used for so long; 0: none
 
 	Connections bool // options or types suggest that the elements are connections: see Signs
+	HasTimer    bool // the values have a bpf_timer
+	Static      bool // the values have no field in which Refresh could see a use
 }
 
 // Counters of a Map never decrease. The JSON names are a contract.

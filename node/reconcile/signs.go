@@ -106,9 +106,10 @@ func (s *Signs) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 	if cur.Version.Time.Wall == 0 {
 		return // another host may have had cur, with other times
 	}
-	onlyUse := s.values.untimed() && s.values.Same(was, is) || s.values.steady != nil && !was.Equal(is) && s.values.equalBy(s.values.steady, was, is)
+	timed := s.options.Timer > 0 || s.options.HasTimer // timers end what is idle, so a guess gains nothing
+	onlyUse := s.values.untimed() && s.values.Same(was, is) && !(timed && s.options.Static) || s.values.steady != nil && !was.Equal(is) && s.values.equalBy(s.values.steady, was, is)
 	if s.last == 0 && !onlyUse {
-		if s.options.Timer > 0 { // these end what is idle, so a guess gains nothing
+		if timed {
 			return
 		}
 		if s.changes == nil || len(s.changes) >= signElements {
@@ -123,9 +124,14 @@ func (s *Signs) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 }
 
 // undeclared reports whether the elements are connections, and the configuration does not say how their use shows.
+// Beside a bpf_timer, no field says so: packets may change only the timer.
 func (s *Signs) undeclared() bool {
-	return s.options.Connections && s.values.steady == nil && s.options.Refresh == 0 && s.options.Timer == 0
+	o := s.options
+	return o.Connections && o.Timer == 0 && (o.HasTimer || s.values.steady == nil && (o.Refresh == 0 || o.Static))
 }
+
+// Mute reports whether the elements are connections whose use does not show. What they keep must not expire either.
+func (s *Signs) Mute() bool { return s.lacking() && s.undeclared() }
 
 // besideInUse reports whether a map beside this one that may have changed at one time (boot) counts as in use at another.
 func (s *Signs) besideInUse(changed, at int64) bool {
