@@ -2,11 +2,13 @@ package node
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
 )
@@ -269,5 +271,40 @@ func TestProgramsTimerLeavesBinding(t *testing.T) {
 		if wantHalves(t, "after the timer", false, false, a.natHost); !hasBinding() {
 			t.Error("the binding is deleted")
 		}
+	})
+}
+
+// TestUndoneDeletesAreReported: the status says so if a cleanup deletes the same connection of another host again and again, and stays healthy.
+func TestUndoneDeletesAreReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		awaited := func(c *Config, _ *natHost) { c.ForgetAfter = time.Hour }
+		b, a := r.addOwnedNAT(ownersDeletes, awaited), r.addOwnedNAT(ownersDeletes, awaited)
+		cleanUp := func(times int, want string) {
+			t.Helper()
+			for range times {
+				b.end()
+				pass(2 * time.Second)
+			}
+			status, err := b.Status(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			list := finding.OfStatus(status, time.Now()).OfKind(finding.UndoneDeletes).OfMap("flows")
+			if got := strings.Join(list.Lines(), "\n"); !strings.Contains(got, want) || want == "" && got != "" || len(list.With(^finding.Severity(0))) > 0 {
+				t.Fatalf("the findings are %+v, want %q", list, want)
+			}
+		}
+		pass(5 * time.Second)
+		a.packet(t, 1)
+		pass(time.Second)
+		cleanUp(5, "") // a little earlier than the owner's
+		cleanUp(10, "name the time of the last packet")
+		a.agent.down(true)
+		cleanUp(15, "'mapgossip remove n1'")
+		if err := b.Remove(t.Context(), "n1"); err != nil {
+			t.Fatal(err)
+		}
+		cleanUp(2, "")
 	})
 }

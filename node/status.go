@@ -147,6 +147,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 	if floor := p.Floor(); floor > 0 {
 		s.Floor = time.Unix(0, floor).UTC()
 	}
+	s.UndoingFor = b.state.Undone.Owner(n.clock.now())
 	s.HeldBackBy = n.progress.heldBackBy(b, wall)
 	c := n.capture.counts(b)
 	s.Counters = Counters{Captured: c.Captured, Own: c.Own, Failed: c.Failed, Dropped: c.Dropped, Missed: c.Missed, Caught: c.Caught,

@@ -133,6 +133,9 @@ func (c *collector) localMap(m status.MapStatus) {
 			note(Tombstones, fmt.Sprintf(": %s wait for %s", phrase.Count(m.Tombstones, "delete"), o.Node), removeIfGone(o))
 		}
 	}
+	if m.UndoingFor != "" { // no severity: the agent does as configured, and to take this host out of service would not help
+		note(UndoneDeletes, fmt.Sprintf(": the agent keeps undoing this host's deletes (%d so far), because %s owns the elements", m.Counters.Undeleted, m.UndoingFor), c.undoneRemedy(m))
+	}
 	if m.NeedsFields != "" {
 		c.add(Finding{Map: m.Name, Kind: MissingField, Severity: Harmful, Setting: m.NeedsFields,
 			Evidence: fmt.Sprintf("%s: some of its bytes seem to mean nothing on other hosts (%s)", subject, m.NeedsFields),
@@ -145,6 +148,14 @@ func (c *collector) localMap(m status.MapStatus) {
 		}
 		note(Clock, ": "+entries+" refused because of times too far in the future", "fix the clock of the member that sends them, or raise --max-clock-skew")
 	}
+}
+
+// undoneRemedy says what ends the undoing of deletes in a map.
+func (c *collector) undoneRemedy(m status.MapStatus) string {
+	if slices.ContainsFunc(c.Members, func(o status.Member) bool { return o.Node == m.UndoingFor && o.State == gossip.StateAlive }) {
+		return fmt.Sprintf("if a cleanup takes them for idle, name the time of the last packet in fields ('mapgossip suggest %s'); to delete them, do so on %s", m.Target, m.UndoingFor)
+	}
+	return fmt.Sprintf("if %[1]s is gone for good, 'mapgossip remove %[1]s'; with idle-timeout, such connections end by themselves", m.UndoingFor)
 }
 
 // members adds the findings about the clock, the reachability and the maps of each member.

@@ -53,19 +53,20 @@ type Kind uint8
 
 // Kinds of findings about the agent and the cluster. Of computes them.
 const (
-	Agent        Kind = iota + 1 // the agent does not answer, or is not filled yet
-	Conflict                     // two members have one node ID or address
-	Split                        // a seed leads to another cluster
-	StateDir                     // the state directory cannot be written
-	Clock                        // clocks disagree
-	MapFault                     // a map of this host is not served as it is configured
-	Layout                       // members have different layouts of a map
-	Capacity                     // a map is full or too small
-	Tombstones                   // deletes wait for a member
-	Reachability                 // a member is not reached
-	Divergence                   // a member lacks maps or entries
-	Encryption                   // there is no keyring
-	Redundancy                   // no other member could take over
+	Agent         Kind = iota + 1 // the agent does not answer, or is not filled yet
+	Conflict                      // two members have one node ID or address
+	Split                         // a seed leads to another cluster
+	StateDir                      // the state directory cannot be written
+	Clock                         // clocks disagree
+	MapFault                      // a map of this host is not served as it is configured
+	Layout                        // members have different layouts of a map
+	Capacity                      // a map is full or too small
+	Tombstones                    // deletes wait for a member
+	Reachability                  // a member is not reached
+	Divergence                    // a member lacks maps or entries
+	Encryption                    // there is no keyring
+	UndoneDeletes                 // the agent keeps writing back what programs of this host delete
+	Redundancy                    // no other member could take over
 )
 
 // Kinds of findings about the configuration and the programs. Package audit computes them.

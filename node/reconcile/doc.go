@@ -38,6 +38,9 @@
 //	Uses        what programs of this host use, and what that keeps
 //	Signs       whether elements may be connections that show no use
 //	Found       whose the elements are that hosts had before their agents ran; it merges through the Map
+//	Owners      which owners are absent, and which tombstones were made without the owner
+//	Remnants    which entries implied expiry ends
+//	Undone      whether the agent keeps undoing the same deletes
 //	Standby     whether this host only waits to take over
 //	Stamps      the times of local changes
 //	Lags        how long programs of this host wait for the writes of others

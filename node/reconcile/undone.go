@@ -63,11 +63,14 @@ func (u *Undone) ended(slot crdt.Slot) {
 	}
 }
 
-// Owner returns the owner of an element whose deletes the agent keeps undoing at some time (boot), or false.
-func (u *Undone) Owner(now int64) (member string, undoing bool) {
+// Owner returns the owner of an element whose deletes the agent keeps undoing at some time (boot), or "".
+func (u *Undone) Owner(now int64) string {
 	if u.latest.at == 0 || time.Duration(now-u.latest.at) > undoingLasts || u.options.Deletes != FateOwn {
-		return "", false
+		return ""
 	}
-	member = u.owners.store.VersionAt(u.latest.slot).Member
-	return member, member != u.owners.member && !u.owners.Presence(member).Gone
+	member := u.owners.store.VersionAt(u.latest.slot).Member
+	if member == u.owners.member || u.owners.Presence(member).Gone {
+		return "" // the next delete counts
+	}
+	return member
 }
