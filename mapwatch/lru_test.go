@@ -42,6 +42,22 @@ func TestReadsLeaveTheLRUOrderAlone(t *testing.T) {
 						}
 					}
 				},
+				"a Window that adds nothing": func(m mapwatch.Map, _ *ebpf.Map) {
+					counter := mapwatch.Counter{Bytes: 4}
+					w, err := m.Window(counter, []mapwatch.Counter{counter}, valueLayout(m))
+					if err != nil {
+						t.Log(err) // per-CPU values before Linux 5.19
+						return
+					}
+					defer w.Close()
+					ops := make([]mapwatch.WindowOp, lruEntries/2)
+					for i := range ops {
+						ops[i] = mapwatch.WindowOp{Key: lruKey(uint32(i)), Add: []uint64{0}, Counts: []uint64{0}}
+					}
+					if w.Add(ops); ops[0].Err != nil || ops[0].Since != 1 || ops[0].Counts[0] != 1 {
+						t.Errorf("%+v", ops[0])
+					}
+				},
 				"Scan": func(m mapwatch.Map, _ *ebpf.Map) {
 					total := 0
 					if err := m.Scan(t.Context(), func(_, _ []byte, n int) error { total += n; return nil }); err != nil {
@@ -57,9 +73,7 @@ func TestReadsLeaveTheLRUOrderAlone(t *testing.T) {
 				}
 			}
 			control := evicted(t, lists.mapType, lists.flags, func(_ mapwatch.Map, m *ebpf.Map) {
-				for i := range uint32(lruEntries / 2) {
-					lookUpInProgram(t, m, lruKey(i))
-				}
+				lookUpInProgram(t, m, lruEntries/2)
 			})
 			t.Logf("%d of %d old elements were evicted, %d if a program had read them", len(untouched), lruEntries/2, len(control))
 			if len(control) >= len(untouched)/2 {
@@ -159,7 +173,7 @@ func evicted(t *testing.T, mapType ebpf.MapType, flags uint32, read func(m mapwa
 	defer raw.Close()
 	var value any = uint32(1)
 	if m.Shape().IsPerCPU() {
-		value = make([]uint32, m.Shape().CPUs)
+		value = slices.Repeat([]uint32{1}, m.Shape().CPUs)
 	}
 	write := func(from, to uint32) {
 		onOneCPU(t, func() { // each CPU has its own lists
@@ -219,17 +233,20 @@ func onCPU(t *testing.T, which int, fn func()) {
 	}
 }
 
-// lookUpInProgram runs a program that looks key up in m.
-func lookUpInProgram(t *testing.T, m *ebpf.Map, key []byte) {
+// lookUpInProgram runs a program that looks the first keys up in m.
+func lookUpInProgram(t *testing.T, m *ebpf.Map, keys int32) {
 	t.Helper()
 	prog, err := ebpf.NewProgram(&ebpf.ProgramSpec{
 		Type: ebpf.SocketFilter,
 		Instructions: asm.Instructions{
-			asm.StoreImm(asm.RFP, -4, int64(int32(binary.NativeEndian.Uint32(key))), asm.Word),
+			asm.Mov.Imm(asm.R6, 0),
+			asm.StoreMem(asm.RFP, -4, asm.R6, asm.Word).WithSymbol("next"),
 			asm.LoadMapPtr(asm.R1, m.FD()),
 			asm.Mov.Reg(asm.R2, asm.RFP),
 			asm.Add.Imm(asm.R2, -4),
 			asm.FnMapLookupElem.Call(),
+			asm.Add.Imm(asm.R6, 1),
+			asm.JLT.Imm(asm.R6, keys, "next"),
 			asm.Mov.Imm(asm.R0, 0),
 			asm.Return(),
 		},

@@ -3,9 +3,11 @@
 package mapwatch
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -21,7 +23,9 @@ const (
 
 // hostWindow runs the program of bpf/window.bpf.c.
 type hostWindow struct {
-	numbers int // where an operation has those of its counters
+	numbers  int // where an operation has those of its counters
+	since    Counter
+	counters []Counter
 
 	*operations
 }
@@ -50,7 +54,7 @@ func openWindow(m *hostMap, since Counter, counters []Counter, value layout.Layo
 	if err != nil {
 		return nil, fmt.Errorf("read the program: %w", err)
 	}
-	at, bytes := counterPlaces(counters)
+	at, sizes := counterPlaces(counters)
 	keyRoom := roundUp(s.KeyBytes)
 	err = errors.Join(
 		setVariable(spec, windowVarKeyRoom, uint32(keyRoom)),
@@ -60,7 +64,7 @@ func openWindow(m *hostMap, since Counter, counters []Counter, value layout.Layo
 		setVariable(spec, windowVarSinceBytes, uint32(since.Bytes)),
 		setVariable(spec, windowVarCounters, uint32(len(counters))),
 		spec.Variables[windowVarCounterAt].Set(at),
-		spec.Variables[windowVarCounterBytes].Set(bytes),
+		spec.Variables[windowVarCounterBytes].Set(sizes),
 	)
 	if err != nil {
 		return nil, err
@@ -70,15 +74,66 @@ func openWindow(m *hostMap, since Counter, counters []Counter, value layout.Layo
 	if err != nil {
 		return nil, explainNoInPlace(s, value, err)
 	}
-	return &hostWindow{numbers: numbers, operations: ops}, nil
+	return &hostWindow{numbers: numbers, since: since, counters: slices.Clone(counters), operations: ops}, nil
 }
 
 // Add implements Window.
 func (w *hostWindow) Add(ops []WindowOp) {
-	failed, err := countInRuns(w.operations, ops, w.add)
+	add := w.add
+	if w.m.shape.Evicts() {
+		add = w.addOrRead
+	}
+	failed, err := countInRuns(w.operations, ops, add)
 	for i := range failed {
 		failed[i].Err = err
 	}
+}
+
+// addOrRead is add for an LRU map. The program's lookup marks an element as used, so a system call
+// serves the operations that add nothing. LRU maps have no locks.
+func (w *hostWindow) addOrRead(ops []WindowOp) error {
+	var adding []WindowOp
+	var at []int
+	var key []byte // of value and missing
+	var missing error
+	value := make([]byte, w.m.shape.ElementBytes())
+	for i := range ops {
+		op := &ops[i]
+		if slices.ContainsFunc(op.Add, func(n uint64) bool { return n != 0 }) {
+			adding, at = append(adding, *op), append(at, i)
+			continue
+		}
+		if !bytes.Equal(key, op.Key) { // the operations for the CPUs of one element follow each other
+			if key, missing = op.Key, w.m.read(op.Key, value); missing != nil && !errors.Is(missing, unix.ENOENT) {
+				return w.m.explain("count in", missing)
+			}
+		}
+		if missing != nil || op.CPU >= max(w.m.shape.CPUs, 1) {
+			op.Err = w.errAbsent(op.Key)
+			continue
+		}
+		slot := w.m.shape.Slot(value, op.CPU)
+		op.Err, op.Since = nil, w.since.load(slot)
+		for j := range op.Counts {
+			op.Counts[j] = w.counters[j].load(slot)
+		}
+	}
+	if len(adding) == 0 {
+		return nil
+	}
+	err := w.add(adding)
+	for i, op := range adding {
+		ops[at[i]] = op
+	}
+	return err
+}
+
+func (c Counter) load(value []byte) uint64 {
+	return layout.Layout{Kind: layout.Int, Bytes: c.Bytes}.Load(value[c.At:])
+}
+
+func (w *hostWindow) errAbsent(key []byte) error {
+	return fmt.Errorf("count at key %x in map %s: %w", cut(key), w.m.shape.Target, ErrNotFound)
 }
 
 // add is Add for at most operationsAtOnce operations.
@@ -105,7 +160,7 @@ func (w *hostWindow) add(ops []WindowOp) error {
 		}
 		switch binary.NativeEndian.Uint32(w.op) {
 		case windowAbsent:
-			op.Err = fmt.Errorf("count at key %x in map %s: %w", cut(op.Key), w.m.shape.Target, ErrNotFound)
+			op.Err = w.errAbsent(op.Key)
 		case windowDone:
 			op.Err, op.Since = nil, binary.NativeEndian.Uint64(w.op[8:])
 			for j := range op.Counts {
