@@ -44,6 +44,9 @@
 // the process. They go when the map is gone and a process with CAP_SYS_ADMIN
 // opens another Tally there, or when the host boots.
 //
+// Apply moves its thread between CPUs for an LRU map with BPF_F_NO_COMMON_LRU, which takes
+// sched_setaffinity(2), and CAP_PERFMON to find the lists with free elements: see lru_spread.go.
+//
 // # Hazards
 //
 // HAZARD: records get lost (Counts), and some writes call no function that can

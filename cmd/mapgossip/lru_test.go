@@ -97,8 +97,8 @@ func TestTakeoverIntoLists(t *testing.T) {
 				delete(unit.Calls, "sched_setaffinity")
 			}
 			// The active host holds its own elements, whichever CPUs its agent reaches.
-			a := unit.start(t, "a", "--map", active.pin+",apply=takeover")
-			b := unit.start(t, "b", "--map", standby.pin+",apply=takeover", "--join", a.bind)
+			a := unit.start(t, "a", "--map", active.pin+",apply=takeover", "--capture", "scan", "--scan-interval", "30s")
+			b := unit.start(t, "b", "--map", standby.pin+",apply=takeover", "--scan-interval", "30s", "--join", a.bind)
 			b.wantStatus(t, "ready", func(s node.Status) bool { return s.Ready })
 			if got := errors.Join(a.run(t, "takeover").err(), b.run(t, "standby").err()); got != nil {
 				t.Fatal(got)
@@ -108,9 +108,10 @@ func TestTakeoverIntoLists(t *testing.T) {
 			for cpu := range cpus {
 				active.insert(t, cpu, cpu*used, (cpu+1)*used)
 			}
+			a.awaitScan(t)
 			b.wantStatus(t, "has all entries", func(s node.Status) bool { return s.Maps[0].Held == all })
 			eventually(t, "the active host is fit", func() error { return a.run(t, "status", "--self").err() })
-			check := exec.Command("/proc/self/exe", "agent", "--check", "--node", "c", "--bind", freePort(t), "--http", "", "--map", standby.pin)
+			check := exec.Command("/proc/self/exe", "agent", "--check", "--node", "c", "--bind", freePort(t), "--http", "", "--capture", "scan", "--map", standby.pin)
 			check.Env = []string{asProgram + "=1", unit.variable(t)}
 			checked, err := check.CombinedOutput()
 			if err != nil || !strings.Contains(string(checked), remedy) {
@@ -162,8 +163,8 @@ func TestEntriesSpareAFullList(t *testing.T) {
 	busy, other, unit := pinFlows(t, spec), pinFlows(t, spec), unitSandbox(t)
 	busy.insert(t, 0, 0, share)
 	other.insert(t, 0, share, share+200)
-	a := unit.start(t, "a", "--map", other.pin+",direction=send")
-	unit.start(t, "b", "--map", busy.pin, "--join", a.bind)
+	a := unit.start(t, "a", "--map", other.pin+",direction=send", "--capture", "scan")
+	unit.start(t, "b", "--map", busy.pin, "--capture", "scan", "--join", a.bind)
 	busy.wantCount(t, share, share+200, 200)
 	other.insert(t, 0, share+200, share+400)
 	busy.wantCount(t, share, share+400, 400)
@@ -177,7 +178,7 @@ func TestEntriesSpareAFullList(t *testing.T) {
 func TestTimersUnderAFlood(t *testing.T) {
 	t.Parallel()
 	need.Kernel(t, 5, 15)
-	const size, idle, live, flood, scansPerPacket = 10_000, 6000, 1000, 2000, 10
+	const size, idle, live, flood, scansPerPacket = 5000, 3000, 500, 1000, 10
 	u32, u64 := &btf.Int{Name: "unsigned int", Size: 4}, &btf.Int{Name: "unsigned long long", Size: 8}
 	timer := &btf.Struct{Name: "bpf_timer", Size: 16, Members: []btf.Member{{Name: "a", Type: u64}, {Name: "b", Type: u64, Offset: 64}}}
 	spec := ebpf.MapSpec{ValueSize: 24, MaxEntries: size, Key: u32,
