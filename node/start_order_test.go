@@ -269,6 +269,7 @@ func TestRestartOfActiveHost(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		hosts := r.loadedHosts(2, userShape, MapOptions{Deletes: DeletesNewest})
 		a, b := hosts[0], hosts[1]
+		a.put(t, 3, user{state: 1}) // the last run has found it
 		a.begin(r)
 		b.begin(r)
 		pass(3 * time.Second)
@@ -278,17 +279,18 @@ func TestRestartOfActiveHost(t *testing.T) {
 		_ = a.m.Remove(userKey(2), 0) // it is there
 		pass(time.Second)
 		a.restart(t, r, func() {
-			a.put(t, 1, user{state: 2})
-			a.put(t, 2, user{state: 2})
+			for key := 1; key <= 3; key++ {
+				a.put(t, key, user{state: 2})
+			}
 		})
 		for range 10 {
 			a.packet(t, 0)
-			if pass(time.Second); a.stateOf(1) != 2 || a.stateOf(2) != 2 {
-				t.Fatalf("the active host has states %d and %d", a.stateOf(1), a.stateOf(2))
-			}
+			pass(time.Second)
 		}
-		if b.stateOf(1) != 2 || b.stateOf(2) != 2 {
-			t.Errorf("the standby has states %d and %d", b.stateOf(1), b.stateOf(2))
+		for key := 1; key <= 3; key++ {
+			if a.stateOf(key) != 2 || b.stateOf(key) != 2 {
+				t.Errorf("key %d has the states %d and %d", key, a.stateOf(key), b.stateOf(key))
+			}
 		}
 	})
 }

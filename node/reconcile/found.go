@@ -214,9 +214,12 @@ func (f *Found) refuseDelete(slot crdt.Slot, cur, e crdt.Entry, from string, now
 	return true
 }
 
-// next returns this member's found version just after v. It still loses to all writes that v loses to.
+// next returns this member's version just after v. That is a found version if v is one, and loses to the writes since v.
 func (f *Found) next(v crdt.Version) crdt.Version {
-	if v.Time.Wall != 0 {
+	switch {
+	case !isFound(v):
+		return f.m.Stamps.version(0, v.Time)
+	case v.Time.Wall != 0:
 		return f.m.Stamps.afterFound(v)
 	}
 	return crdt.Version{Time: v.Time.Next(), Member: f.m.member}
@@ -248,6 +251,9 @@ func (f *Found) Resolve(began, now int64, busy bool, anywhere Writers, won func(
 			continue
 		case cur.Deleted || !isFound(cur.Version):
 			f.merge(slot, d, now, won)
+		case d.rival.Version.Member == m.member && busy && fuller(cur.Value, d.rival.Value, false) >= 0:
+			// The host still carries traffic, so a program has written the element since this member's last run.
+			f.publish(cur, f.next(d.rival.Version), now)
 		case isFound(d.rival.Version):
 			order, by := weigh(&m.Values, cur.Value, d.rival.Value, m.member, d.rival.Version.Member, writers, anywhere)
 			if order > 0 && (here || by <= byTraffic) {
@@ -259,9 +265,6 @@ func (f *Found) Resolve(began, now int64, busy bool, anywhere Writers, won func(
 			}
 			m.keys.setFoundToo(slot, here && by != byContent) // a blank is no connection to defend
 			f.merge(slot, d, now, won)
-		case d.rival.Version.Member == m.member && busy && fuller(cur.Value, d.rival.Value, false) >= 0:
-			// The host still carries traffic, so a program has written the element since this member's last run.
-			f.publish(cur, m.Stamps.version(0, d.rival.Version.Time), now)
 		default:
 			f.count(cur, d.rival)
 			f.merge(slot, d, now, won)
