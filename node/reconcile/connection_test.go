@@ -35,10 +35,12 @@ type natKind struct {
 	timers bool // a timer in the session ends a connection, and no daemon
 	still  bool // packets change nothing but that timer
 	apart  bool // nothing says that the tables belong together, and no program ends a connection
+	gone   bool // each member takes the other one for gone, and has IdleTimeout in place of Expire
 }
 
 var natKinds = []natKind{{name: "two tables", tables: 2}, {name: "three tables", tables: 3}, {name: "timers", tables: 2, timers: true},
-	{name: "only timers", tables: 2, timers: true, still: true}, {name: "without keeps", tables: 2, apart: true}}
+	{name: "only timers", tables: 2, timers: true, still: true}, {name: "without keeps", tables: 2, apart: true},
+	{name: "without the owner", tables: 2, gone: true}}
 
 // timerOf says who started the timer of a session.
 type timerOf uint8
@@ -84,7 +86,13 @@ func (c *connection) boot(name string) *endpoint {
 		} else if !c.apart {
 			o.Kept = 2 * connectionRefresh
 		}
+		if c.gone {
+			o.Expire, o.IdleTimeout = 0, connectionIdle
+		}
 		m := New(mapwatch.Shape{Type: mapwatch.TypeHash, KeyBytes: 8, ValueBytes: 8, MaxEntries: 2}, o, name, crdt.NewClock(time.Hour), maphash.MakeSeed())
+		if since := c.now; c.gone {
+			m.Owners.Update(func(string) Presence { return Presence{AbsentSince: since, Gone: true} })
+		}
 		if i == 0 || c.apart { // both tables have one type of value, and the time in the second stands still
 			m.Values.SetNormal(func(dst, v []byte) []byte { return append(dst, v...) }, func(dst, v []byte) []byte { return append(dst, v[:7]...) },
 				laterBy(0, connectionUnit))
@@ -301,7 +309,7 @@ var connectionSteps = []struct {
 	{"the other dies", func(c *connection) bool {
 		c.hosts[1-c.carrier] = c.boot(c.hosts[1-c.carrier].name)
 		c.died = !c.died
-		return c.died
+		return c.died && !c.gone // see the HAZARD in remnants.go
 	}},
 	{"clean a", func(c *connection) bool { return c.clean(0) }},
 	{"clean b", func(c *connection) bool { return c.clean(1) }},

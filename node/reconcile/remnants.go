@@ -17,6 +17,9 @@ import (
 // Several connections can share a kept element, and an idle connection does not call Keep. So a kept entry ends only after a
 // survey has shown that no other entry refers to it. The caller makes a survey when WantsSurvey says so: it passes what each
 // IsRoot entry refers to to Refer, and then calls Surveyed.
+//
+// HAZARD: an owner returns with empty maps and no state between the ends of two linked entries. It takes the kept entry for
+// its own, which then stays until a program deletes it or the owner is absent again.
 
 // Remnants decides when implied expiry ends an entry.
 type Remnants struct {
