@@ -11,7 +11,19 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/mapwatch"
 )
+
+const someScans = 10 * time.Second
+
+// withHooksAndScans runs a story in a bubble, with records of changes and without.
+func withHooksAndScans(t *testing.T, story func(t *testing.T, mode func(*Config))) {
+	for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeScan} {
+		t.Run(string(mode), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { story(t, func(c *Config) { c.Capture, c.ScanInterval = mode, 3*time.Second }) })
+		})
+	}
+}
 
 // busyPair returns a pair whose first host is active and has the flows 0 to 3.
 func busyPair(t *testing.T, change func(*Config)) (pair, map[int]int) {
@@ -62,7 +74,7 @@ func (p pair) roles(t *testing.T, a, b Role, open bool) {
 // TestHandover moves the traffic there and back. Until the address moves, the cleanup of the new host harms nothing,
 // also if that host wrote the flows in its last turn. Afterwards the cleanup ends them.
 func TestHandover(t *testing.T) {
-	eachCapture(t, func(t *testing.T, mode func(*Config)) {
+	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
 		p, flows := busyPair(t, mode)
 		for move := range 2 {
 			from, to, base := p.a, p.b, 100*(move+1)
@@ -79,12 +91,12 @@ func TestHandover(t *testing.T) {
 			flows[base+1], flows[1] = 1, base
 			from.write(t, base+1, 1)
 			from.poke(t, 1, base)
-			pass(time.Minute)
+			pass(someScans)
 			to.holds(t, flows)
 			for key := range flows {
 				to.end(t, key)
 			}
-			pass(time.Minute)
+			pass(someScans)
 			from.holds(t, flows)
 			to.holds(t, flows)
 
@@ -95,11 +107,11 @@ func TestHandover(t *testing.T) {
 			to.give(t, RoleActive)
 			from.give(t, RoleStandby)
 			to.holds(t, flows)
-			pass(time.Minute)
+			pass(someScans)
 			p.roles(t, RoleStandby, RoleActive, false)
 			to.end(t, base)
 			delete(flows, base)
-			pass(time.Minute)
+			pass(someScans)
 			to.holds(t, flows)
 			if s := from.state(t); s.Entries != len(flows) {
 				t.Fatalf("%d entries, want %d", s.Entries, len(flows))
@@ -111,17 +123,17 @@ func TestHandover(t *testing.T) {
 
 // TestHandoverWithoutFurtherCommand: a flow ends if the new host has used it, or if the programs of both hosts have removed it.
 func TestHandoverWithoutFurtherCommand(t *testing.T) {
-	eachCapture(t, func(t *testing.T, mode func(*Config)) {
+	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
 		p, _ := busyPair(t, mode)
 		p.a.handOver(t, p.b)
 		p.b.write(t, 0, 100)
 		p.a.end(t, 1, 2)
-		pass(2 * time.Minute)
+		pass(2 * someScans)
 		p.a.write(t, 2, 2) // a new flow, just like the old one
-		pass(time.Minute)
+		pass(someScans)
 		p.b.holds(t, map[int]int{0: 100, 1: 1, 2: 2, 3: 3})
 		p.b.end(t, 0, 1, 2, 3)
-		pass(time.Minute)
+		pass(someScans)
 		p.a.holds(t, map[int]int{2: 2, 3: 3})
 		p.b.holds(t, map[int]int{2: 2, 3: 3})
 	})
@@ -129,7 +141,7 @@ func TestHandoverWithoutFurtherCommand(t *testing.T) {
 
 // TestHandoverLasts: agents restart before the address moves, and programs go on meanwhile.
 func TestHandoverLasts(t *testing.T) {
-	eachCapture(t, func(t *testing.T, mode func(*Config)) {
+	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
 		p, flows := busyPair(t, mode)
 		p.a.handOver(t, p.b)
 		for i, l := range []*lasting{p.a, p.b, p.a, p.b} {
@@ -138,9 +150,9 @@ func TestHandoverLasts(t *testing.T) {
 			p.a.write(t, 10+i, 1)
 			p.a.poke(t, 0, 10+i)
 			p.b.end(t, 1, 2)
-			pass(35 * time.Second)
+			pass(someScans)
 			l.up()
-			pass(time.Minute)
+			pass(someScans)
 			p.roles(t, RoleStandby, RoleActive, true)
 			p.a.holds(t, flows)
 			p.b.holds(t, flows)
@@ -153,7 +165,7 @@ func TestHandoverLasts(t *testing.T) {
 
 // TestHandoverUndone: takeover on the old host puts the new one back on standby, at once or when its agent is back.
 func TestHandoverUndone(t *testing.T) {
-	eachCapture(t, func(t *testing.T, mode func(*Config)) {
+	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
 		p, flows := busyPair(t, mode)
 		for i, down := range []bool{false, true} {
 			p.a.handOver(t, p.b)
@@ -169,7 +181,7 @@ func TestHandoverUndone(t *testing.T) {
 			} else {
 				p.roles(t, RoleActive, RoleStandby, false)
 			}
-			pass(time.Minute)
+			pass(someScans)
 			p.roles(t, RoleActive, RoleStandby, false)
 			p.a.holds(t, flows)
 		}
@@ -286,6 +298,44 @@ func TestHandoverOfTimedFlows(t *testing.T) {
 		}
 		if n := a.state(t).Entries + len(a.m.Content()) + len(b.m.Content()); n > 0 {
 			t.Errorf("%d flows are left", n)
+		}
+	})
+}
+
+// TestHandoverKeepsSharedElements: two connections share an element, and one of them ends on the old host. That is no
+// use of the element by the new host, whose delete of it must not count.
+func TestHandoverKeepsSharedElements(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		add := func() *natHost {
+			c, h := r.prepareNAT(time.Hour)
+			c.Maps[0].Apply, c.Maps[1].Apply, c.Maps[1].Expire = ApplyTakeover, ApplyTakeover, 0
+			h.rigNode = r.start(c, h.kernel, h.m)
+			return h
+		}
+		a, b := add(), add()
+		pass(3 * time.Second)
+		if _, err := a.SetRole(t.Context(), RoleActive); err != nil {
+			t.Fatal(err)
+		}
+		a.packet(t, 1)
+		first, shared := natKeys(1)
+		second, _ := natKeys(2)
+		value, _ := a.m.Get(first)
+		err := a.m.Write(second, value, 0)
+		pass(someScans)
+		_, refused := a.Handover(t.Context(), b.config.Node)
+		err = errors.Join(err, refused, a.m.Remove(second, 0))
+		pass(time.Minute)
+		if err := errors.Join(err, b.m.Remove(second, 0), b.reverse.Remove(shared, 0)); err != nil {
+			t.Fatal(err)
+		}
+		pass(someScans)
+		for _, h := range []*natHost{a, b} {
+			forward, reverse := h.has(1)
+			if ended, _ := h.has(2); !forward || !reverse || ended {
+				t.Errorf("%s has the open connection: %t, the shared element: %t, the ended connection: %t", h.config.Node, forward, reverse, ended)
+			}
 		}
 	})
 }
