@@ -61,7 +61,7 @@ func (n *Node) Handover(ctx context.Context, member string) (HandoverReport, err
 	if err != nil {
 		return HandoverReport{}, fmt.Errorf("%w. %s", err, h.abort(o, now))
 	}
-	_, _ = h.await(ctx, member, wire.HandoverAsk{Step: wire.HandoverDone}) // so that both show the new roles at once
+	h.notify(ctx, member)
 	n.cluster.RefreshMember(member)
 	report.Maps, report.Written, report.DurationMS = o.maps, written, milliseconds(time.Duration(n.clock.now()-began))
 	return report, nil
@@ -257,6 +257,22 @@ func (h *handover) recall(member string) error {
 	return nil
 }
 
+// notify has a member query this one's role now, so that 'members' shows it there. Else the next regular query does.
+func (h *handover) notify(ctx context.Context, member string) {
+	_, _ = h.n.cluster.AskHandover(ctx, member, wire.HandoverAsk{Step: wire.HandoverNotify})
+}
+
+// notifyAll notifies the other members that have a role, and does not wait for them.
+func (h *handover) notifyAll() {
+	_ = h.n.loop.Call(context.Background(), func() { // fails only after the Node has stopped
+		for _, m := range h.n.cluster.Members() {
+			if !m.Self && m.Role != "" {
+				h.background(func(ctx context.Context) { h.notify(ctx, m.Node) }, func() {})
+			}
+		}
+	})
+}
+
 // transfer gives entries of a map another owner, some at a time.
 func (h *handover) transfer(ctx context.Context, name string, of func(*reconcile.Map) *reconcile.Transfer) error {
 	var b *binding
@@ -268,7 +284,8 @@ func (h *handover) transfer(ctx context.Context, name string, of func(*reconcile
 					t = of(b.state)
 				}
 			}
-			done = b == nil || b != h.n.maps.byName[name] || t.Step(h.n.clock.now())
+			now := h.n.clock.now()
+			done = b == nil || b != h.n.maps.byName[name] || t.Step(now, h.n.clock.wall(now))
 		}); err != nil {
 			return err
 		}

@@ -76,6 +76,9 @@ func (h *handover) follow(ctx context.Context, r roles, changes uint64) {
 
 // answer is the gossip.HandoverFunc of this member.
 func (h *handover) answer(ctx context.Context, from string, ask wire.HandoverAsk) (state wire.HandoverState, refused error) {
+	if ask.Step == wire.HandoverNotify {
+		h.n.cluster.RefreshMember(from)
+	}
 	err := h.n.loop.Call(ctx, func() {
 		refused = h.start(from, ask)
 		r := h.n.maps.roles
@@ -94,7 +97,7 @@ func (h *handover) start(from string, ask wire.HandoverAsk) error {
 	change, active := roleChange{since: &changes}, n.maps.hostRole() == RoleActive
 	var work func(context.Context) (written int, faults []string)
 	switch ask.Step {
-	case wire.HandoverPoll:
+	case wire.HandoverPoll, wire.HandoverNotify:
 		return nil
 	case wire.HandoverAwait:
 		// This agent has lost its state, or got 'standby' before the other one got 'takeover'. Its host may have the traffic.
@@ -121,8 +124,6 @@ func (h *handover) start(from string, ask wire.HandoverAsk) error {
 			return nil
 		}
 		change.role = RoleStandby
-	case wire.HandoverDone:
-		work = func(context.Context) (int, []string) { return 0, nil }
 	default:
 		return errors.New("its release does not know this step of a handover: upgrade it")
 	}

@@ -50,12 +50,14 @@ func (tb *table) hostRole() Role {
 	return role
 }
 
-// tellHandover passes this host's part in a handover to a map that has just got its role.
-func (r roles) tellHandover(b *binding) {
+// setHandover passes this host's part in a handover to a map that has just got its role.
+func (bd *binder) setHandover(b *binding) {
+	r := bd.maps.roles
 	if b.Apply != ApplyTakeover || r.of(b.Name) != r.of("") {
 		r = roles{}
 	}
 	b.state.Standby.SetHandover(r.To, r.From != "")
+	b.state.SetOptions(bd.rules(&b.Parsed))
 }
 
 func (r roles) of(name string) Role {
@@ -83,7 +85,7 @@ func (bd *binder) assignRole(b *binding) {
 		b.state.TakeOver(now, wall)
 		b.state.Standby.Filled(now)
 	}
-	bd.maps.roles.tellHandover(b)
+	bd.setHandover(b)
 }
 
 // SetRole gives maps with ApplyTakeover a role. Without names, all of them get it, those that
@@ -109,6 +111,9 @@ func (n *Node) SetRole(ctx context.Context, role Role, names ...string) ([]RoleR
 		if err := n.handover.recall(undone); err != nil {
 			n.log.Warn("the handover is undone here, and the other member may still be active", "member", undone, "error", err)
 		}
+	}
+	if err == nil {
+		n.handover.notifyAll()
 	}
 	return reports, err
 }
@@ -174,13 +179,13 @@ func (n *Node) changeRoles(ctx context.Context, c roleChange) ([]RoleReport, err
 			}
 			if now := n.clock.now(); role == RoleActive {
 				held[i] = maps[i].state.TakeOver(now, n.clock.wall(now))
-				n.maps.roles.tellHandover(maps[i])
+				n.binder.setHandover(maps[i])
 				for _, f := range n.on.takenOver { // at first what new connections need
 					f(maps[i])
 				}
 			} else {
 				maps[i].state.StandBy(now, n.clock.wall(now))
-				n.maps.roles.tellHandover(maps[i])
+				n.binder.setHandover(maps[i])
 			}
 		}
 		n.disk.writeMeta()

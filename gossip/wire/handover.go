@@ -8,8 +8,8 @@ const (
 // HandoverStep says what an AskHandover asks for. A member refuses a step that it does not know.
 type HandoverStep uint8
 
-// Steps of a handover. The outgoing member asks for all but HandoverAwait. All but the first two go on after the
-// answer, while HandoverState.Busy.
+// Steps of a handover. The outgoing member asks for all but HandoverAwait. Those from HandoverCheck to HandoverUndo
+// go on after the answer, while HandoverState.Busy.
 const (
 	HandoverPoll   HandoverStep = iota + 1 // only tell the state
 	HandoverAwait                          // likewise; the asking member is incoming
@@ -17,7 +17,7 @@ const (
 	HandoverFill                           // fill your maps, and be the incoming member
 	HandoverRefill                         // likewise, but stay as you are if you have taken over
 	HandoverUndo                           // if you are the incoming member, go on standby
-	HandoverDone                           // the asking member has gone on standby
+	HandoverNotify                         // the asking member has another role: query its Roster
 )
 
 // HandoverAsk is the body of an AskHandover.

@@ -16,7 +16,8 @@ import "github.com/mapgossip/mapgossip/crdt"
 const transferSlots = 16 << 10
 
 // SetHandover sets this host's part in a handover: it is on standby and hands over to the member successor, or it is
-// active and incoming. With "" and false there is no handover. Call it after Map.StandBy and Map.TakeOver.
+// active and incoming. With "" and false there is no handover. Call it after Map.StandBy and Map.TakeOver, and
+// then Map.SetOptions.
 func (s *Standby) SetHandover(successor string, incoming bool) {
 	s.successor, s.incoming = successor, incoming
 	if successor != "" {
@@ -33,10 +34,18 @@ func (s *Standby) Idle() bool { return s.now && !s.Outgoing() }
 // alone reports whether no other host of a pair carries traffic.
 func (s *Standby) alone() bool { return !s.now && !s.incoming }
 
-// deletes returns the fate of this host's deletes, given the configured one. On standby, that matters for the late
-// records of a handover that was undone.
+// adjust returns the options in force: a handover gives both hosts owner's deletes.
+func (s *Standby) adjust(o Options) Options {
+	if o.Deletes == FateSpread && (s.incoming || s.Outgoing()) {
+		o.Deletes = FateOwn
+	}
+	return o
+}
+
+// deletes returns the fate of this host's deletes, given that of the options. The two differ for the late records of
+// a handover that was undone.
 func (s *Standby) deletes(configured Fate) Fate {
-	if configured == FateSpread && !s.alone() {
+	if configured == FateSpread && s.now {
 		return FateOwn
 	}
 	return configured
@@ -60,7 +69,7 @@ type Transfer struct {
 // Claim returns the Transfer that makes this member the owner of every entry that its kernel map holds.
 func Claim(m *Map) *Transfer {
 	return &Transfer{m: m, owner: func(slot crdt.Slot, e crdt.Entry) string {
-		if m.keys.waits(slot) || e.Version.Member == m.member && e.Version.Time.Wall != 0 {
+		if m.keys.waits(slot) || e.Version.Member == m.member && !isFound(e.Version) {
 			return ""
 		}
 		return m.member
@@ -78,8 +87,8 @@ func Release(m *Map) *Transfer {
 	}}
 }
 
-// Step does a part of the work at now (boot), and returns true when all is done.
-func (t *Transfer) Step(now int64) (done bool) {
+// Step does a part of the work at now (boot), which is wall as wall time. It returns true when all is done.
+func (t *Transfer) Step(now, wall int64) (done bool) {
 	m := t.m
 	if m.options.Updates != FateSpread || m.unbound || m.restored != nil {
 		return true
@@ -91,8 +100,8 @@ func (t *Transfer) Step(now int64) (done bool) {
 		}
 		if owner := t.owner(t.next, e); owner != "" {
 			at := e.Version.Time.Next().Next() // as in Keep: any write that is still on its way wins
-			if e.Version.Time.Wall == 0 {
-				at = m.Stamps.Stamp(0, e.Version.Time)
+			if isFound(e.Version) {
+				at = m.Stamps.Stamp(wall, e.Version.Time)
 			}
 			m.renew(t.next, e, crdt.Version{Time: at, Member: owner}, now)
 		}

@@ -134,7 +134,7 @@ func (m *Map) SetOptions(o Options) {
 	if o.Refresh == 0 && m.options.Refresh > 0 || o.Timer != m.options.Timer {
 		m.Signs.last = 0 // these were the signs
 	}
-	m.options, m.Values.refreshed = o, o.Refresh > 0
+	m.options, m.Values.refreshed = m.Standby.adjust(o), o.Refresh > 0
 }
 
 // mergeChange merges a version that a program may have caused, here or on another host.
