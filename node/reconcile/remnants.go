@@ -7,19 +7,21 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Implied expiry ends two kinds of entries, which no program will end:
+// Implied expiry ends three kinds of entries, which no program will end:
 //
 //   - Abandoned: the owner is absent, see owners.go.
 //   - Released: the agent's timer has deleted an element that referred to this one. The program's own callback would
 //     have deleted both. What a program's callback leaves is never released, so a wrong link cannot harm a host that
 //     has taken over no connection.
+//   - Stranded: this member owns a kept element that only the agent has written on this host, and nothing refers to it. The agent
+//     has restored the element after a restart without state, or got it in a handover, when its connection had ended.
 //
 // Several connections can share a kept element, and an idle connection does not call Keep. So a kept entry ends only after a
 // survey has shown that no other entry refers to it. The caller makes a survey when WantsSurvey says so: it passes what each
 // IsRoot entry refers to to Refer, and then calls Surveyed.
 //
-// HAZARD: an owner returns with empty maps and no state between the ends of two linked entries. It takes the kept entry for
-// its own, which then stays until a program deletes it or the owner is absent again.
+// HAZARD: the agent restarts before a stranded entry ends, or packets can change the entry's map (Options.Refresh). The entry then stays
+// until a program deletes it or the owner is absent.
 
 // Remnants decides when implied expiry ends an entry.
 type Remnants struct {
@@ -49,6 +51,10 @@ func (r *Remnants) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v crdt.Ve
 			return crdt.Version{Time: e.Version.Time.Next(), Member: r.owners.member}, r.isUnreferred(slot, at)
 		}
 	}
+	if at := r.keys.last(copiedAt, slot); at != 0 && e.Version.Member == r.owners.member {
+		due := max(at, r.keys.last(keptAnywhere, slot)) + int64(timeout/2) // what refers to it has arrived by then
+		return byProxy(e.Version), now >= due && r.isUnreferred(slot, due)
+	}
 	since := r.owners.abandoned(slot, e, wall)
 	absent := time.Duration(now - since)
 	// The survey begins early, so that all elements of a connection end together.
@@ -73,6 +79,14 @@ func (r *Remnants) released(slot crdt.Slot) int64 {
 		return at
 	}
 	return 0
+}
+
+// written notes that the agent has written an element at some time (boot).
+func (r *Remnants) written(slot crdt.Slot, at int64) {
+	r.adopt(slot)
+	if r.options.Kept > 0 && r.options.Refresh == 0 && r.options.impliesExpiry() { // with Refresh, a program's write can go unnoticed
+		r.keys.advance(copiedAt, slot, at)
+	}
 }
 
 // adopt notes that the agent has given an element its own timer.
@@ -119,6 +133,7 @@ func (r *Remnants) deleting(key []byte, v crdt.Version) crdt.Version {
 func (r *Remnants) ended(slot crdt.Slot) {
 	if r.options.IdleTimeout > 0 {
 		r.keys.reset(adoptedAt, slot)
+		r.keys.reset(copiedAt, slot)
 		r.keys.reset(releasedAt, slot)
 	}
 }

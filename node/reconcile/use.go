@@ -46,6 +46,7 @@ const (
 	sameSince                   // if Values.untimed: the first of its equal sights
 	rankedAt                    // not boot but wall: see Cache.recency
 	adoptedAt                   // not 0: the agent gave it its timer, see Remnants
+	copiedAt                    // the agent wrote it, and no program of this host has since; see Remnants
 	releasedAt                  // an element with such a timer that referred to it was deleted
 	useTimes
 )
@@ -78,6 +79,7 @@ func (u *Uses) saw(slot crdt.Slot, is, unused sight, at int64) bool {
 // inserted notes that a program has written an element at some time (boot). If others keep such elements, nothing
 // else may ever show that it is this host's.
 func (u *Uses) inserted(slot crdt.Slot, c Content, at int64) {
+	u.keys.reset(copiedAt, slot)
 	if u.options.Kept > 0 && c.Present && u.keys.last(keptAnywhere, slot) == 0 {
 		u.keys.advance(usedHere, slot, at)
 	}

@@ -1,0 +1,37 @@
+package node
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/node/state/fakefs"
+)
+
+// TestStrandedElementEnds: an agent that restarts without state restores the reverse element of a connection that ended while
+// the agent was down. That element ends, unless a restored connection refers to it.
+func TestStrandedElementEnds(t *testing.T) {
+	for _, referred := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+			b, a := r.addOwnedNAT(idleTimeout), r.addOwnedNAT(idleTimeout)
+			pass(5 * time.Second)
+			a.packet(t, 1)
+			pass(time.Second)
+			forward, reverse := natKeys(1)
+			if !referred {
+				_ = a.m.Remove(forward, 0)
+				pass(time.Second)
+			}
+			a.agent.down(true)
+			_, _ = a.m.Remove(forward, 0), a.reverse.Remove(reverse, 0)
+			a.agent.disk = fakefs.New()
+			a.up()
+			pass(10 * time.Second)
+			wantHalves(t, "after the restart", referred, true, a.natHost, b.natHost)
+			pass(2 * natTimeout)
+			wantHalves(t, "two timeouts later", referred, referred, a.natHost, b.natHost)
+		})
+	}
+}
