@@ -308,3 +308,34 @@ func TestUndoneDeletesAreReported(t *testing.T) {
 		cleanUp(2, "")
 	})
 }
+
+// TestPortsWithoutOwner: a cleanup ends one connection of a host that has left, and implied expiry the other. Their ports are free, each
+// once, until the owner returns with both.
+func TestPortsWithoutOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		idle := func(c *Config) { c.Maps[0].IdleTimeout = 20 * time.Second }
+		b, a := r.addRouter(8, idle), r.addRouter(8, idle)
+		want := func(when string, connections int) {
+			t.Helper()
+			if b.check(t, when); b.m.Len() != connections {
+				t.Fatalf("%s: %d connections, want %d", when, b.m.Len(), connections)
+			}
+		}
+		pass(5 * time.Second)
+		key := a.connect(t, 1)
+		a.connect(t, 2)
+		pass(5 * time.Second)
+		a.down(false)
+		pass(3 * time.Second)
+		b.end(t, key)
+		pass(10 * time.Second)
+		want("after the cleanup", 1)
+		pass(27 * time.Second)
+		want("after twice the timeout", 0)
+		a.up()
+		pass(15 * time.Second)
+		want("after the owner's return", 2)
+		a.check(t, "after its return")
+	})
+}
