@@ -37,6 +37,11 @@ func (a *activity) subscribe(on *hooks) {
 func (a *activity) rules(c *option.Parsed) reconcile.Options {
 	o := a.view.targets().Rules(c, DefaultScanInterval, a.hasTimer)
 	o.HasTimer, o.Static = a.hasTimer(c.Name), !c.HasVolatileField()
+	for _, b := range a.view.maps() {
+		if b.Name == c.Name && c.ImpliedTimer() > 0 {
+			o.Timer = b.translation().TimerIdle()
+		}
+	}
 	return o
 }
 

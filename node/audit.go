@@ -66,7 +66,9 @@ func (au *auditor) setup() audit.Setup {
 	s := audit.Setup{Kernel: au.kernel, Log: au.log, Configs: slices.Clone(au.maps.targets), LeftOut: au.leftOut()}
 	for b := range au.maps.withKernel() {
 		if b.stage != leaving {
-			s.Maps = append(s.Maps, audit.NewMap(b.Parsed, b.kernel, b.kernel.IDs(), au.sampling.newView()))
+			c := b.Parsed
+			c.Timer = b.translation().TimerIdle() // it may be implied
+			s.Maps = append(s.Maps, audit.NewMap(c, b.kernel, b.kernel.IDs(), au.sampling.newView()))
 		}
 	}
 	return s

@@ -37,6 +37,7 @@ func (n *Node) features() []feature {
 		n.auditor,
 
 		activity,
+		newImpliedTimers(view, n.kernel, n.log, activity),
 		n.keeps,
 		owners{clock: n.clock, cluster: func() *gossip.Cluster { return n.cluster }, forgetAfter: n.config.ForgetAfter},
 		&remnants{loop: n.loop, view: view, keeps: n.keeps},

@@ -50,7 +50,7 @@ func TestRehearseAgreesWithCheck(t *testing.T) {
 			program: func(b *rigNode) { b.m.SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.StoresInterface}) }},
 		"a duration": {options: MapOptions{Fields: "value[0:8]: time"}, check: "as a duration", obstacle: "0 fields flows",
 			program: func(b *rigNode) { b.m.SetUses(useOf(0, code.IsDuration)) }},
-		"a bpf_timer": {value: timer, check: "add timer", obstacle: "0 timer flows",
+		"a bpf_timer": {value: timer, check: "add idle-timeout", obstacle: "0 timer flows",
 			program: func(b *rigNode) { b.m.SetUses(code.Use{Member: inserts.Member, Does: code.DeletesByTimer}) }},
 		"another map with state": {check: "is not replicated", obstacle: "0 unshared reverse", program: func(b *rigNode) {
 			b.m.SetUses(inserts)

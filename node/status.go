@@ -130,6 +130,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 	s := MapStatus{
 		Name: b.Name, Target: b.Target, ID: shape.ID, Type: shape.Type,
 		Fields: b.fields, NeedsFields: n.sampling.missing(b), LocalReason: b.localReason(), CapacityReason: b.capacity.Reason,
+		IdleTimeout: b.IdleTimeout.Seconds(), Timer: b.translation().TimerIdle().Seconds(),
 		KeyBytes: shape.KeyBytes, ValueBytes: shape.ValueBytes, MaxEntries: shape.MaxEntries,
 		Direction: cmp.Or(b.Direction, DirectionBoth), Events: cmp.Or(b.Events, EventsAll),
 		Digest: b.state.Store.Digest().String(), Bound: b.gone == nil && b.stage == live,

@@ -117,3 +117,22 @@ func TestProposeStateOfCPUs(t *testing.T) {
 		}
 	}
 }
+
+// TestProposeOneWay: an upload has no answers, so its reverse element looks idle, and lives as long as the forward one.
+func TestProposeOneWay(t *testing.T) {
+	forward := flowsOf("forward", true, func(i uint32) time.Duration { return 8 * time.Second }, inserts, refreshes)
+	reverse := sampledMap("reverse", forward.shape, func(now time.Duration) (keys, values []byte, n int) {
+		keys, _, n = forward.content(now)
+		for i := range n {
+			begins := time.Hour + time.Duration(binary.BigEndian.Uint32(keys[4*i:])-0x0a010102)*time.Second
+			values = binary.NativeEndian.AppendUint64(values, uint64(begins)-uint64(begins)%977)
+		}
+		return keys, values, n
+	})
+	reverse.Uses = forward.Uses
+	for name, p := range proposeAfter(t, time.Hour, 30, forward, reverse) {
+		if p.IdleTimeout != 9*time.Second {
+			t.Errorf("%s: %s", name, p.Text())
+		}
+	}
+}

@@ -82,7 +82,33 @@ func (c *candidate) explainTimeout(known bool) {
 		return
 	}
 	c.explain("idle-timeout", "a guess: write the longest time for which your program keeps an idle connection")
-	c.ask("idle-timeout is a guess: write your program's longest timeout, or run this again with a --for above it. If the guess is too short, idle connections are lost in a failover. If it is too long, those of a dead host stay that long")
+	c.ask(timeoutGuessed)
+}
+
+const timeoutGuessed = "idle-timeout is a guess: write your program's longest timeout, or run this again with a --for above it. If the guess is too short, idle connections are lost in a failover. If it is too long, those of a dead host stay that long"
+
+// reviseTimeouts finds the timeouts anew once the links are known: an element is not idle while one that keeps it is in use.
+func reviseTimeouts(all []*candidate) {
+	for _, c := range all {
+		for _, keeper := range all {
+			for _, l := range keeper.links {
+				if l.to == c.Name {
+					c.NoteKeeper(sample.Keeper{Watched: keeper.Watched, Key: l.key}, keeper.Advice)
+				}
+			}
+		}
+		if c.IdleTimeout == 0 {
+			continue
+		}
+		if timeout, known := c.Life(c.Advice).IdleTimeout(); known && timeout < c.IdleTimeout {
+			c.IdleTimeout, c.Timer = timeout, min(c.Timer, timeout)
+			if c.Refresh >= option.RefreshFor(timeout)/2 {
+				c.Refresh = 0
+			}
+			c.Questions = slices.DeleteFunc(c.Questions, func(q string) bool { return q == timeoutGuessed })
+			c.explainTimeout(true)
+		}
+	}
 }
 
 // proposeRefresh is for a map in which packets change fields. It sets refresh unless idle-timeout implies a fitting one.

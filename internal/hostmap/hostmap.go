@@ -132,10 +132,11 @@ func Allocators(m Map) (a *ports.Allocators) {
 	return a
 }
 
-// withAllocators wraps m with the port allocators of c, if it has any. After an error, m is closed.
-func withAllocators(kernel mapwatch.Kernel, c option.Parsed, m mapwatch.Map) (mapwatch.Map, error) {
+// withAllocators wraps m with the port allocators of c, if it has any. timers is whether the agent may manage
+// timers in m. After an error, m is closed.
+func withAllocators(kernel mapwatch.Kernel, c option.Parsed, m mapwatch.Map, timers bool) (mapwatch.Map, error) {
 	if len(c.Allocators) == 0 {
 		return m, nil
 	}
-	return ports.Open(kernel, m, ports.Config{Allocators: c.Allocators, Types: c.Types, Timers: managesTimers(c.MapConfig), Takeover: c.Apply == option.ApplyTakeover})
+	return ports.Open(kernel, m, ports.Config{Allocators: c.Allocators, Types: c.Types, Timers: timers, Takeover: c.Apply == option.ApplyTakeover})
 }

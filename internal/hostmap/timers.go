@@ -2,6 +2,8 @@ package hostmap
 
 import (
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -11,8 +13,9 @@ import (
 // Timers are the timers of the elements of one kernel map.
 type Timers struct {
 	mapwatch.Timers
-	Due map[string]bool // keys, in host form
-	Err error           // why these have no timer yet
+	Idle time.Duration   // after which a timer deletes an unchanged element
+	Due  map[string]bool // keys, in host form
+	Err  error           // why these have no timer yet
 
 	Unasked error // why the latest poll may have missed a use
 	Unread  error // why Armed failed for the latest scan
@@ -31,19 +34,60 @@ func (t *Timers) Armed() (func(key []byte) bool, error) {
 	return func([]byte) bool { return true }, nil
 }
 
-// managesTimers reports whether the agent stops and starts the timers in a map.
-func managesTimers(c option.MapConfig) bool { return c.Timer != 0 }
+// impliedTimerValue returns the type of the values if idle-timeout may imply the option timer for a map, and else nil.
+func impliedTimerValue(c option.Parsed, m mapwatch.Map) *layout.Layout {
+	if c.ImpliedTimer() == 0 || !option.HasPlainKeys(m.Shape()) {
+		return nil
+	}
+	if _, value, err := option.HostTypes(c.MapConfig, m); err == nil && hasTimer(value.Layout) {
+		return &value.Layout
+	}
+	return nil
+}
 
-// openTimers returns nil if the agent manages no timers in the map.
-func openTimers(c option.MapConfig, m mapwatch.Map, value layout.Layout) (*Timers, error) {
-	if !managesTimers(c) {
+func hasTimer(l layout.Layout) bool {
+	return l.Type == "struct bpf_timer" || slices.ContainsFunc(l.Fields, func(f layout.Field) bool { return hasTimer(f.Layout) })
+}
+
+// openTimers returns nil if idle is 0.
+func openTimers(idle time.Duration, m mapwatch.Map, value layout.Layout) (*Timers, error) {
+	if idle == 0 {
 		return nil, nil
 	}
-	t, err := m.Timers(c.Timer, value)
+	t, err := m.Timers(idle, value)
 	if err != nil {
 		return nil, err
 	}
-	return &Timers{Timers: t, Due: make(map[string]bool)}, nil
+	return &Timers{Timers: t, Idle: idle, Due: make(map[string]bool)}, nil
+}
+
+// MayImplyTimers reports whether the values have a bpf_timer that idle-timeout may make the agent manage. m may be nil.
+func (m *Translated) MayImplyTimers() bool { return m != nil && m.timedValue != nil }
+
+// ImplyTimers makes the agent manage the timers with this idle time; 0: no longer. MayImplyTimers must be true. After an
+// error, the timers are as before.
+func (m *Translated) ImplyTimers(idle time.Duration) error {
+	t, err := openTimers(idle, m.Map, *m.timedValue)
+	if err != nil {
+		return err
+	}
+	old := m.timers
+	if m.timers = t; old == nil {
+		return nil
+	}
+	if t != nil {
+		t.Due = old.Due
+	}
+	_ = old.Close() // timers that run keep their callback
+	return nil
+}
+
+// TimerIdle returns the idle time of the timers that the agent manages, or 0. m may be nil.
+func (m *Translated) TimerIdle() time.Duration {
+	if t := m.ManagedTimers(); t != nil {
+		return t.Idle
+	}
+	return 0
 }
 
 // ManagedTimers returns the timers that the agent stops and starts, or nil. m may be nil.

@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -30,6 +31,7 @@ type Translated struct {
 	overwrites   func(key, value []byte, at int64) // reconcile.Map.Overwrites; nil: Apply tells nobody
 	now          func() int64                      // boot
 	timers       *Timers                           // nil: the agent starts none
+	timedValue   *layout.Layout                    // see impliedTimerValue
 	references   *References                       // nil: the elements count none
 }
 
@@ -40,14 +42,15 @@ func (o *Opener) translate(c option.Parsed, m mapwatch.Map) (Map, error) {
 		m.Close()
 		return nil, err
 	}
-	m, err := withAllocators(o.Kernel, c, m)
+	timedValue := impliedTimerValue(c, m)
+	m, err := withAllocators(o.Kernel, c, m, c.AdoptsTimers() || timedValue != nil)
 	if err != nil {
 		return nil, err
 	}
-	if !c.NeedsSchema() && shape.CPUs == 0 {
+	if !c.NeedsSchema() && timedValue == nil && shape.CPUs == 0 {
 		return plain{m}, nil
 	}
-	t := &Translated{Map: m, view: o.View, now: o.Kernel.Now, keepsLater: c.Refresh > 0}
+	t := &Translated{Map: m, view: o.View, now: o.Kernel.Now, keepsLater: c.Refresh > 0, timedValue: timedValue}
 	key, value := m.Layouts()
 	err = c.Err
 	if err == nil && c.Types != "" {
@@ -84,7 +87,7 @@ func (o *Opener) translate(c option.Parsed, m mapwatch.Map) (Map, error) {
 			return nil, err
 		}
 	}
-	if t.timers, err = openTimers(c.MapConfig, m, value); err != nil {
+	if t.timers, err = openTimers(c.Timer, m, value); err != nil {
 		t.Close()
 		return nil, err
 	}

@@ -251,7 +251,7 @@ func (o MapOptions) checkTimer() error {
 	case o.Direction == DirectionReceive || o.Deletes == DeletesNone || o.Events == EventsUpdate:
 		return errors.New("timer makes the kernel delete what is idle, and direction=receive, deletes=none and events=update keep deletes from going out: leave one out")
 	case o.Deletes != DeletesNewest && (o.Deletes != "" || o.IdleTimeout == 0) && o.Apply != ApplyTakeover:
-		return errors.New("timer: a connection that has moved to another host would end everywhere when its timer here does: write deletes=newest")
+		return errors.New("timer: a connection that has moved to another host would end everywhere when its timer here does: add idle-timeout, or write deletes=newest")
 	}
 	return nil
 }
@@ -279,7 +279,7 @@ func LinkFaults(maps []MapConfig) (faults []Fault) {
 			fault("keeps tells other members what is in use here, and direction=receive and events=delete keep updates from going out: leave one out")
 		}
 		if m.Expire > 0 && !s.withProfiles().showsActivity(m) {
-			fault("expire would end connections in use, because nothing shows their use, here or in a map that keeps this one: name the time of the last packet (fields) or the idle time of a bpf_timer (timer), or leave expire out")
+			fault("expire would end connections in use, because nothing shows their use, here or in a map that keeps this one: name the time of the last packet (fields) or the idle time of a bpf_timer (timer), or write idle-timeout in place of expire")
 		}
 		for _, l := range m.Links {
 			at := slices.IndexFunc(maps, func(o MapConfig) bool { return o.Name == l.Map && !IsPattern(o) })
@@ -319,7 +319,11 @@ func Warnings(maps []MapConfig) (warnings []Warning) {
 		}
 		switch {
 		case m.Timer > 0 && len(m.Links) > 0 && m.Expire == 0 && m.IdleTimeout == 0:
-			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("the timer of a connection that has moved ends only its element here, so what it keeps never ends, and its port is never free again: add expire=%s", 2*m.Timer), false})
+			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("the timer of a connection that has moved ends only its element here, so what it keeps never ends, and its port is never free again: add idle-timeout=%s", m.Timer), false})
+		case m.Expire > 0 && m.Expire < m.IdleTimeout:
+			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("expire=%s is shorter than idle-timeout=%s, and also deletes on the owner's host: leave expire out", m.Expire, m.IdleTimeout), true})
+		case m.Timer > 0 && m.Timer < m.IdleTimeout:
+			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("timer=%s is shorter than idle-timeout=%s, so idle connections that have moved can end too early: write timer=%[2]s", m.Timer, m.IdleTimeout), false})
 		case m.Expire > 0 && m.Expire < m.Timer:
 			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("expire=%s is shorter than timer=%s, your program's longest idle time: write expire=%s, or a shorter timer", m.Expire, m.Timer, 2*m.Timer), true})
 		}
@@ -330,7 +334,7 @@ func Warnings(maps []MapConfig) (warnings []Warning) {
 // ExpireRefused says why entries of p stay although they are old enough, and what to do. evidence is
 // what suggests that its elements are connections.
 func ExpireRefused(p *Parsed, evidence string) string {
-	advice := "name the time of the last packet (fields) or the idle time of a bpf_timer (timer), let the map whose elements refer to these keep them (keeps), or leave expire out"
+	advice := "name the time of the last packet (fields) or the idle time of a bpf_timer (timer), let the map whose elements refer to these keep them (keeps), or write idle-timeout in place of expire"
 	if p.DeclaresActivity() {
 		advice = "let the map whose elements refer to these keep them (keeps)"
 	}

@@ -83,6 +83,15 @@ func (p *Parsed) imply(kept bool) {
 	}
 }
 
+// ImpliedTimer returns the option Timer that IdleTimeout implies if a bpf_timer deletes each element and no map keeps these. It
+// returns 0 if Timer is set, or would contradict another option.
+func (p *Parsed) ImpliedTimer() time.Duration {
+	if p.Timer != 0 || HasCopies(p.MapConfig) || p.Deletes != DeletesNewest && (p.Apply != ApplyTakeover || p.Deletes == DeletesNone) {
+		return 0
+	}
+	return p.IdleTimeout
+}
+
 func (m MapConfig) checkIdleTimeout() error {
 	conflict := func(other string) error {
 		return fmt.Errorf("idle-timeout lets only the owner of a connection end it, so the agent must send and write both updates and deletes, and %s prevents that: leave one out", other)

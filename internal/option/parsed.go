@@ -65,7 +65,7 @@ func (p Parsed) Equal(o Parsed) bool { return p.MapConfig == o.MapConfig }
 // SameMap reports whether p and o describe the same kernel map, translated in the same way.
 func (p Parsed) SameMap(o Parsed) bool {
 	return p.Target == o.Target && p.Into == o.Into && p.Fields == o.Fields && p.Types == o.Types &&
-		(p.Refresh > 0) == (o.Refresh > 0) && p.Timer == o.Timer && p.Free == o.Free
+		(p.Refresh > 0) == (o.Refresh > 0) && p.Timer == o.Timer && (p.ImpliedTimer() > 0) == (o.ImpliedTimer() > 0) && p.Free == o.Free
 }
 
 // KeepsMap reports whether elements of p keep elements of the named map.
@@ -92,8 +92,8 @@ func (p *Parsed) ScanLimit() (limit time.Duration, limited bool) {
 	if p.Expire > 0 {
 		limit = min(limit, p.Expire/4)
 	}
-	if p.IdleTimeout > 0 {
-		limit = min(limit, p.IdleTimeout/4)
+	if p.IdleTimeout > 0 { // it may imply Timer
+		limit = min(limit, p.IdleTimeout/reconcile.TimerScans)
 	}
 	if p.Timer > 0 {
 		limit = min(limit, p.Timer/reconcile.TimerScans)

@@ -48,7 +48,9 @@ func (r *Reader) noteTimeout(m member, ticks int64, unit Unit) {
 func (r *Reader) noteTimer(timer, nanoseconds, flags value) {
 	var after time.Duration
 	if nanoseconds.isConstant() && flags.isConstant() && flags.n == 0 { // else it may be a moment (BPF_F_TIMER_ABS)
-		after = max(0, time.Duration(nanoseconds.n))
+		if after = time.Duration(nanoseconds.n); after <= 0 { // the program ends the element at once
+			return
+		}
 	}
 	for _, m := range r.members(member{of: timer.of, key: true, bytes: r.table(timer).KeyBytes}) {
 		r.uses[Use{Member: m, Does: TimesOut, After: after}] = true

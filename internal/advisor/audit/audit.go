@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -75,7 +76,8 @@ func OfAgent(kernel mapwatch.Kernel, configured []option.MapConfig, maps []statu
 		}
 	}
 	s.Configs, _ = option.InForce(configs, "")
-	for _, c := range s.Configs {
+	for i, c := range s.Configs {
+		c.Timer = cmp.Or(c.Timer, time.Duration(maps[i].Timer*float64(time.Second))) // it may be implied
 		written := s.idsAt(c.Target)
 		if len(written) == 0 {
 			continue
@@ -190,20 +192,21 @@ func (m Map) compare(uses []code.Use, kept bool) (list finding.List) {
 		}
 		add(finding.MissingField, severity, f.Reason+", and it has no field there", "add "+setting, setting)
 	}
-	if m.hasTimer && !m.AdoptsTimers() {
-		// The option is wrong for a timer that deletes nothing, and for elements that others keep.
+	// The option timer is wrong for a timer that deletes nothing, and for elements that others keep.
+	ends := !kept && !m.shape.IsArray() && sample.Does(sample.UsesOf(uses, m.ids[0]), code.DeletesByTimer)
+	if m.hasTimer && !m.AdoptsTimers() && (ends || m.IdleTimeout == 0) {
 		var severity finding.Severity
-		if !kept && !m.shape.IsArray() && does(sample.UsesOf(uses, m.ids[0]), code.DeletesByTimer) {
+		if ends {
 			severity = finding.Suspect
 		}
-		add(finding.MissingTimer, severity, "its values have a bpf_timer. If that ends them, the old host ends connections that have moved, and the new one ends none", "add timer", "")
+		remedy := "add idle-timeout, and timer if the agent may not read programs"
+		if m.IdleTimeout > 0 {
+			remedy = "idle-timeout implies timer only if the agent may read programs: add timer=" + m.IdleTimeout.String()
+		}
+		add(finding.MissingTimer, severity, "its values have a bpf_timer. If that ends them, the old host ends connections that have moved, and the new one ends none", remedy, "")
 	}
 	for _, field := range wrong {
 		add(finding.WrongField, finding.Harmful, fmt.Sprintf("programs use %s as a duration, which is no time", field), "remove that field", "")
 	}
 	return list
-}
-
-func does(uses []code.Use, what code.Doing) bool {
-	return slices.ContainsFunc(uses, func(u code.Use) bool { return u.Does == what })
 }

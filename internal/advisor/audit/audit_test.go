@@ -106,7 +106,7 @@ func TestRun(t *testing.T) {
 		"a time that is only stored": {program: func(a *agent) { a.flows.SetUses(use(code.StoresClock)) }, kind: finding.MissingField, severity: finding.Suspect},
 		"a duration": {program: func(a *agent) { a.flows.SetUses(use(code.IsDuration)) }, options: option.MapOptions{Fields: "value[0:8]: time"},
 			kind: finding.WrongField, severity: finding.Harmful, says: "remove that field"},
-		"a timer":                      {program: timer, kind: finding.MissingTimer, severity: finding.Suspect, says: "ends none: add timer"},
+		"a timer":                      {program: timer, kind: finding.MissingTimer, severity: finding.Suspect, says: "ends none: add idle-timeout"},
 		"a timer that deletes nothing": {program: otherTimer, kind: finding.MissingTimer},
 		"a timer in an array":          {program: otherTimer, mapType: mapwatch.TypeArray, kind: finding.MissingTimer},
 		"a timer with the option":      {program: timer, options: option.MapOptions{Timer: time.Hour}},

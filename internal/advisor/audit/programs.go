@@ -118,11 +118,11 @@ func (s Setup) stateIn(id uint32, replicated []uint32, uses []code.Use) (f findi
 	if path.IsAbs(target) {
 		f.Setting = target + "*,exclude=*"
 	}
-	switch expires := does(uses, code.DeletesByTimer); { // suggest or the manual leaves out all but the last
+	switch expires := sample.Does(uses, code.DeletesByTimer); { // suggest or the manual leaves out all but the last
 	case !slices.ContainsFunc(s.Maps, func(m Map) bool { return m.Profile == "" }): // a profile was written from the source
 	case advisor.HostLocalMember(key) != "":
 	case sample.IsStatistics(option.NameOf(target)): // the kernel cuts names after 15 bytes
-	case shape.IsPerCPU() && does(uses, code.Adds) && !refreshed && !expires: // counters
+	case shape.IsPerCPU() && sample.Does(uses, code.Adds) && !refreshed && !expires: // counters
 	case !refreshed && !filled && !expires: // limits that a timer resets
 	default:
 		f.Severity = finding.Harmful

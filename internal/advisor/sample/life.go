@@ -56,7 +56,7 @@ func (w *Watched) Life(a Advice) Life {
 		} else if !known { // packets changed something else again and again
 			last = e.values[len(e.values)-1].from
 		}
-		idle := time.Duration(e.seen - last)
+		idle := time.Duration(e.seen - max(last, e.keptAt))
 		l.Idle = max(l.Idle, idle)
 		if e.deleted && idle > soon {
 			l.Timeout, timedOut = min(cmp.Or(l.Timeout, idle), idle), append(timedOut, idle)
@@ -66,6 +66,23 @@ func (w *Watched) Life(a Advice) Life {
 		l.Longest = max(l.Longest, slices.Max(timedOut))
 	}
 	return l
+}
+
+// NoteKeeper makes Life count a use of an element of k, whose fields are those of a, as a use of the element that it refers
+// to. Programs keep both directions of a connection while one has packets.
+func (w *Watched) NoteKeeper(k Keeper, a Advice) {
+	r, err := schema.CompileReference(k.Key, k.Watched.Key, k.Value)
+	s, wrong := k.compile(a.Fields...)
+	if err != nil || wrong != nil || k.CPUs > 0 {
+		return
+	}
+	for key, e := range k.elements {
+		if to := w.elements[string(r.Append(nil, []byte(key), e.last()))]; to != nil {
+			if last, known := schema.LatestTime(&s.Value, e.last(), k.until); known {
+				to.keptAt = max(to.keptAt, last)
+			}
+		}
+	}
 }
 
 // usualTimeout is the guess for a program's longest timeout: that of established TCP connections in most NATs.
