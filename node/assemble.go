@@ -40,7 +40,6 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 	n.replicator = &replicator{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, on: n.on, hlc: hlc,
 		capture: n.capture, disk: n.disk, scanner: n.scanner, binder: n.binder, progress: n.progress, drift: n.drift, health: n.health,
 		scanTick: max(min(tick, cmp.Or(c.ScanInterval, scanOnlyInterval)), minScanTick), slowHost: c.Host != nil}
-	n.handover = &handover{n: n}
 
 	n.capture.take, n.capture.reopened = n.replicator.takeBatches, n.binder.bindDue
 	n.scanner.announce = n.binder.announce

@@ -27,6 +27,7 @@ func (n *Node) features() []feature {
 	activity := newActivity(view)
 	n.keeps = newKeeps(view, activity)
 	n.followers = &followers{loop: n.loop, now: n.clock.now, wall: n.clock.wall, nameWriters: n.capture.nameWriters}
+	n.handover = &handover{n: n}
 	references := &referenceCounter{view, n.keeps, make(map[*binding]*references)}
 	counts := &countsFeature{loop: n.loop, log: n.log, now: n.clock.now, wall: n.clock.wall, filled: filled, maps: n.maps.withKernel(),
 		clocks:  func() memberClocks { return measureClocks(n.cluster.Members(), n.clock) },
@@ -68,6 +69,7 @@ func (n *Node) features() []feature {
 		&foundFeature{log: n.log, now: n.clock.now, filled: filled, stateless: n.config.StateDir == "" && n.config.StateFS == nil,
 			scan: func(ctx context.Context, b *binding) { n.scanner.start(ctx, b) }},
 		n.followers,
+		n.handover,
 		sweeper{loop: n.loop, log: n.log, filled: filled, swept: make(map[*binding]*hostmap.Copies)},
 	}
 }

@@ -123,7 +123,7 @@ func New(config Config) (_ *Node, err error) {
 			n.close()
 		}
 	}()
-	for _, f := range append(n.features(), n.handover) {
+	for _, f := range n.features() {
 		f.subscribe(n.on)
 	}
 	if err := n.binder.openMaps(); err != nil {
