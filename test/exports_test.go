@@ -12,7 +12,7 @@ import (
 var newExports = []string{
 	"api.Client.Handover", "node.Node.Handover", "node.Member.Role", "node.Status.HandoverFrom", "node.Status.HandoverTo", "node.Status.Unjoined",
 	"node.HandoverReport", "node.HandoverReport.DurationMS", "node.HandoverReport.From", "node.HandoverReport.Maps", "node.HandoverReport.To", "node.HandoverReport.Written",
-	"node.Config.Random", "node.Status.Splits",
+	"node.Config.Random", "node.MapStatus.CapacityReason", "node.Status.Splits",
 	"node.ObstacleExpire", "node.ObstacleOther", "node.ObstacleTimer", "node.ObstacleUnshared",
 }
 
