@@ -222,3 +222,30 @@ func TestSharedLimit(t *testing.T) {
 		}
 	}
 }
+
+// TestDelayedCountsOfFastClock: a client leaves a host whose clock is ahead, just as its window ends on the other host.
+// The counts that are still in flight carry times within the next window, and must not be added to that window.
+func TestDelayedCountsOfFastClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := limiter{mapwatch.TypeHash, time.Second, "end"}
+		hosts := p.hosts(newRig(t, 1, simnet.Link{Delay: 200 * time.Millisecond}), 2)
+		left, stays := hosts[0], hosts[1]
+		left.config.Now = func() time.Time { return time.Now().Add(3 * time.Second) }
+		left.up()
+		stays.up()
+		pass(10 * time.Second)
+		const perWindow, windows = 50, 6
+		for i := range perWindow * (windows + 1) {
+			if i < perWindow*windows {
+				p.packet(t, left, 1)
+			}
+			_, got := p.packet(t, stays, 1)
+			if own := uint64(i%perWindow + 1); i >= perWindow*windows && got.packets != own {
+				t.Fatalf("after the move, the counter is %d for %d packets", got.packets, own)
+			} else if i == perWindow*windows-1 && got.packets == own {
+				t.Fatal("before the move, the hosts shared no counts")
+			}
+			pass(p.window / perWindow)
+		}
+	})
+}

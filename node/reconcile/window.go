@@ -124,8 +124,10 @@ func (w *Window) Read(ops []mapwatch.WindowOp, now int64) (due bool) {
 			switch {
 			case w.readAt == 0: // the counter may include other hosts' counts
 				by = 0
-			case !same && count < c.counts[i]: // otherwise since may be the time of the last packet
+			case !same && count < c.counts[i]:
 				by = count
+			case !same: // since may be the time of the last packet. Or the last read found as much in its window
+				by = max(by, min(count, 1))
 			}
 			if c.counts[i] = count; same {
 				c.counts[i] += op.Add[i]

@@ -117,4 +117,6 @@ func TestWindowOwnCounts(t *testing.T) {
 	r.now += int64(time.Second)
 	r.since[0], r.counts[0] = 3, 5
 	want("if since may be the time of the last packet", 1006, 1005)
+	r.since[0] = 4
+	want("in a window with the same count", 1007, 1005)
 }
