@@ -227,9 +227,12 @@ func (f *Found) next(v crdt.Version) crdt.Version {
 
 // publish gives cur another version, and sends it to all members.
 func (f *Found) publish(cur crdt.Entry, v crdt.Version, now int64) {
+	m, adopted := f.m, cur.Version.Member != f.m.member
 	cur.Version = v
-	if slot, won, _ := f.m.mergeChange(cur, now); won { // the store had cur, so it fits
-		f.m.changed(slot, "")
+	if slot, won, _ := m.mergeChange(cur, now); won { // the store had cur, so it fits
+		if m.changed(slot, ""); adopted && m.options.movesTimers() { // its timer was stopped
+			m.out.used(slot, true)
+		}
 	}
 }
 
@@ -263,7 +266,8 @@ func (f *Found) Resolve(began, now int64, busy bool, anywhere Writers, won func(
 			if here && f.count(cur, d.rival) && by == byName {
 				f.changes.Guessed++
 			}
-			m.keys.setFoundToo(slot, here && by != byContent) // a blank is no connection to defend
+			// If a use has decided for another value, this host has no connection left to defend.
+			m.keys.setFoundToo(slot, here && (by > byTraffic || m.Values.Same(contentOf(cur), contentOf(d.rival))))
 			f.merge(slot, d, now, won)
 		default:
 			f.count(cur, d.rival)

@@ -37,14 +37,15 @@ func (m *Map) losesTimer(cur, e crdt.Entry) bool {
 }
 
 // InUseUntilTimer returns the slot of an element that counts as in use until its timer ends it, because nothing else
-// in this map has shown a use. The caller passes what it refers to to Keep, at each scan.
+// in this map has shown a use. The caller passes what it refers to to Keep, at each scan. A found element does not count: its timer
+// may run on a host that no longer has the packets.
 func (m *Map) InUseUntilTimer(key []byte) (crdt.Slot, bool) {
 	if !m.onlyTimers() {
 		return 0, false
 	}
 	slot, known := m.Store.Find(key)
 	e, _ := m.Store.At(slot)
-	return slot, known && !e.Deleted && m.endsHere(slot, e)
+	return slot, known && !e.Deleted && !isFound(e.Version) && m.endsHere(slot, e)
 }
 
 // takeBack answers e, which has just taken an element away from this member, if it is late: the members were cut, or this one was
