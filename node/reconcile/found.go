@@ -133,11 +133,17 @@ func (f *Found) restoring(slot crdt.Slot, kernel Content) {
 // Map.Receive.
 func (f *Found) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining bool, now int64) bool {
 	m := f.m
-	if !isFound(cur.Version) || e.Compare(cur) <= 0 || f.disputes[slot].lost {
+	if !isFound(cur.Version) && !isFound(e.Version) || e.Compare(cur) <= 0 || f.disputes[slot].lost {
 		return false
 	}
 	here := f.here(slot, cur)
 	switch {
+	case !isFound(cur.Version): // e was made without knowing that a use has decided
+		owner := !cur.Deleted && cur.Version.Member == m.member && m.keys.prior(slot) != absence
+		if owner {
+			f.publish(cur, m.Stamps.version(0, e.Version.Time), now)
+		}
+		return owner
 	case cur.Deleted:
 		if cur.Version.Member == m.member && cur.Version.Time.Wall != 0 && isFound(e.Version) && !e.Deleted {
 			f.changes.Shared++

@@ -64,7 +64,8 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 	if here {
 		m.keys.advance(usedHere, slot, usedAt)
 	}
-	if isFound(by) { // that shows no use, so it makes no owner
+	// A found version shows no use. And another member may have found another value than this one has.
+	if isFound(by) || isFound(e.Version) && !here && e.Version.Member != by.Member {
 		return slot, true
 	}
 	moves := e.Version.Member != by.Member && (here || e.Version.Member == m.member && by.Compare(e.Version) > 0)
