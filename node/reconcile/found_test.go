@@ -1,0 +1,41 @@
+package reconcile
+
+import (
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// TestFoundTombstoneAfterUse: another host deletes what it has found, before it has merged this host's use of the key.
+func TestFoundTombstoneAfterUse(t *testing.T) {
+	m, now := newMap(Options{Deletes: FateOwn, OneHost: true}), agingStart
+	m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(1), Value: number(1), Captured: now, Context: 1}, now, now)
+	ended := crdt.Version{Time: crdt.Timestamp{Wall: now + int64(time.Second), Logical: foundFrom}, Member: "other"}
+	m.Receive(crdt.Entry{Key: number(1), Version: ended, Deleted: true}, "other", false, now+int64(2*time.Second))
+	if e, _ := m.Store.Get(number(1)); e.Deleted || isFound(e.Version) || e.Version.Compare(ended) <= 0 {
+		t.Errorf("%+v", e)
+	}
+}
+
+// TestKeepOfFound: only a use on a host that has the value makes a found element a member's own.
+func TestKeepOfFound(t *testing.T) {
+	now := agingStart + int64(time.Minute)
+	used := crdt.Timestamp{Wall: now}
+	for by, decides := range map[crdt.Version]bool{
+		{Time: used, Member: "self"}:                    true,
+		{Time: used, Member: "other"}:                   false,
+		{Time: crdt.Found(agingStart), Member: "self"}:  false,
+		{Time: crdt.Found(agingStart), Member: "third"}: false,
+	} {
+		m := newMap(Options{Deletes: FateOwn, Kept: 20 * time.Second})
+		if _, _, err := m.Store.Merge(crdt.Entry{Key: number(1), Value: number(1), Version: crdt.Version{Time: crdt.Found(agingStart), Member: "self"}}); err != nil {
+			t.Fatal(err)
+		}
+		m.Keep(number(1), by, now, now)
+		if e, _ := m.Store.Get(number(1)); isFound(e.Version) == decides {
+			t.Errorf("kept by %+v: %+v", by, e.Version)
+		}
+	}
+}
