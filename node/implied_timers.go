@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
-	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
@@ -16,13 +15,13 @@ import (
 // the programs shows that. A timer can also sweep a table or reset a counter, and the agent's callback would break
 // both. So without that evidence, the agent leaves the timers alone.
 //
-// HAZARD: the program is loaded after the agent has written this host's own entries to a new map. These elements then
-// have no timer until the program starts one.
+// The command drops the capabilities for reading programs after its start. So the evidence outlasts the kernel map.
+//
+// HAZARD: a loader replaces the map with one of the same sizes, whose timers no longer delete. The agent manages these
+// until it restarts.
 
-const (
-	readProgramsLimit = 2 * time.Second // of the event loop; the next attempt goes on from there
-	rereadLimit       = time.Minute     // between two attempts
-)
+// rereadLimit is the longest time between two attempts to find the programs.
+const rereadLimit = time.Minute
 
 // impliedTimers is the feature that makes the agent manage such timers.
 type impliedTimers struct {
@@ -33,9 +32,9 @@ type impliedTimers struct {
 	maps   map[*binding]*timerEvidence
 }
 
-// timerEvidence is what is known of the timers in one kernel map.
+// timerEvidence is what is known of the timers in the kernel maps at one target.
 type timerEvidence struct {
-	of      *hostmap.Translated
+	target  string
 	deletes bool          // a timer deletes its element
 	hidden  bool          // this agent cannot read the programs or start timers
 	retryAt int64         // boot: loaders load programs after their maps
@@ -61,8 +60,8 @@ func (f *impliedTimers) update(ctx context.Context, b *binding, now int64) {
 		return
 	}
 	e := f.maps[b]
-	if e == nil || e.of != m {
-		e = &timerEvidence{of: m}
+	if e == nil || e.target != b.Target {
+		e = &timerEvidence{target: b.Target}
 		f.maps[b] = e
 	}
 	idle := b.ImpliedTimer()
@@ -72,7 +71,7 @@ func (f *impliedTimers) update(ctx context.Context, b *binding, now int64) {
 	if idle > 0 && !e.deletes && !e.hidden && now >= e.retryAt {
 		f.readPrograms(ctx, b, e, now)
 	}
-	if !e.deletes || e.hidden || idle == m.TimerIdle() {
+	if !e.deletes || idle == m.TimerIdle() {
 		return
 	}
 	if err := m.ImplyTimers(idle); err != nil {
@@ -81,9 +80,8 @@ func (f *impliedTimers) update(ctx context.Context, b *binding, now int64) {
 	f.apply(b)
 }
 
+// readPrograms can block for a second for each program that uses the map, the first time that it finds the program.
 func (f *impliedTimers) readPrograms(ctx context.Context, b *binding, e *timerEvidence, now int64) {
-	ctx, cancel := context.WithTimeout(ctx, readProgramsLimit)
-	defer cancel()
 	id := b.kernel.IDs()[0]
 	uses, err := f.kernel.Uses(ctx, []uint32{id})
 	if errors.Is(err, mapwatch.ErrPermission) || errors.Is(err, mapwatch.ErrUnsupported) {
@@ -95,7 +93,7 @@ func (f *impliedTimers) readPrograms(ctx context.Context, b *binding, e *timerEv
 }
 
 func (f *impliedTimers) giveUp(b *binding, e *timerEvidence, why error) {
-	e.hidden = true
+	e.hidden, e.deletes = true, false
 	f.log.Warn("the values of a map have a bpf_timer, and the agent leaves it alone", "map", b.Name, "why", why,
 		"todo", "if that timer deletes its element, add timer="+b.IdleTimeout.String())
 }

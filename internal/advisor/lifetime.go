@@ -140,7 +140,7 @@ func (c *candidate) proposeTimer(timeout time.Duration) {
 	case option.HasInner(c.MapConfig):
 	case c.timerDeletes():
 		c.Timer = timeout
-		c.explain("timer", "a bpf_timer deletes each element. idle-timeout implies this line only if the agent may read programs, and that of the systemd unit may not")
+		c.explain("timer", "a bpf_timer deletes each element. idle-timeout implies this line only if the agent can read the program at its start, and that of the systemd unit cannot")
 	default:
 		c.Withheld["timer"] = durationText(timeout)
 		c.explain("timer", "only if the bpf_timer in an element deletes that element")

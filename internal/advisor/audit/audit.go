@@ -201,7 +201,7 @@ func (m Map) compare(uses []code.Use, kept bool) (list finding.List) {
 		}
 		remedy := "add idle-timeout, and timer if the agent may not read programs"
 		if m.IdleTimeout > 0 {
-			remedy = "idle-timeout implies timer only if the agent may read programs: add timer=" + m.IdleTimeout.String()
+			remedy = "idle-timeout implies timer only if the agent can read the program at its start: add timer=" + m.IdleTimeout.String()
 		}
 		add(finding.MissingTimer, severity, "its values have a bpf_timer. If that ends them, the old host ends connections that have moved, and the new one ends none", remedy, "")
 	}
