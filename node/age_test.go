@@ -103,7 +103,8 @@ func TestFlowsLiveWhereTheyAreUsed(t *testing.T) {
 			t.Error("the standby has a flow that has ended on the host that carried it")
 		}
 
-		a.stop() // and b gets the packets of one flow
+		r.net.Kill(a.addr) // and b gets the packets of one flow
+		a.stop()
 		pairs(60, func(int) { b.packet(t, moves) }, b)
 		if _, known := b.sees(dies, 2); !known {
 			t.Error("b's collector deleted a flow of a, which may still use it")
