@@ -35,3 +35,26 @@ func TestStrandedElementEnds(t *testing.T) {
 		})
 	}
 }
+
+// TestWrongKeepsStrandsNothing: the agent has restored the reverse element of a connection in use, and keeps leads elsewhere.
+func TestWrongKeepsStrandsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		flows := idleTimeout
+		flows.Keeps = "reverse=0x00000000+value[8:12]"
+		_, a := r.addOwnedNAT(flows), r.addOwnedNAT(flows)
+		pass(5 * time.Second)
+		a.packet(t, 1)
+		pass(time.Second)
+		a.agent.down(true)
+		_, reverse := natKeys(1)
+		_, a.agent.disk = a.reverse.Remove(reverse, 0), fakefs.New()
+		a.up()
+		pass(5 * time.Second)
+		for range 15 {
+			a.packet(t, 1)
+			pass(5 * time.Second)
+			wantHalves(t, "while packets flow", true, true, a.natHost)
+		}
+	})
+}

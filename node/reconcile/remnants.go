@@ -14,7 +14,8 @@ import (
 //     have deleted both. What a program's callback leaves is never released, so a wrong link cannot harm a host that
 //     has taken over no connection.
 //   - Stranded: this member owns a kept element that only the agent has written on this host, and nothing refers to it. The agent
-//     has restored the element after a restart without state, or got it in a handover, when its connection had ended.
+//     has restored the element after a restart without state, or got it in a handover, when its connection had ended. While a link
+//     leads to no element, nothing is stranded.
 //
 // Several connections can share a kept element, and an idle connection does not call Keep. So a kept entry ends only after a
 // survey has shown that no other entry refers to it. The caller makes a survey when WantsSurvey says so: it passes what each
@@ -29,6 +30,7 @@ type Remnants struct {
 	store   *crdt.Store
 	keys    *keyTable
 	owners  *Owners
+	uses    *Uses
 	out     *Ready
 	array   bool
 
@@ -51,7 +53,7 @@ func (r *Remnants) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v crdt.Ve
 			return crdt.Version{Time: e.Version.Time.Next(), Member: r.owners.member}, r.isUnreferred(slot, at)
 		}
 	}
-	if at := r.keys.last(copiedAt, slot); at != 0 && e.Version.Member == r.owners.member {
+	if at := r.keys.last(copiedAt, slot); at != 0 && e.Version.Member == r.owners.member && !r.uses.misled {
 		due := max(at, r.keys.last(keptAnywhere, slot)) + int64(timeout/2) // what refers to it has arrived by then
 		return byProxy(e.Version), now >= due && r.isUnreferred(slot, due)
 	}
