@@ -12,7 +12,7 @@ import (
 const (
 	// An event is over, and is logged, when the agent has overridden no element for overrideQuiet. One that does not end is
 	// logged once in each overrideEvery.
-	overrideQuiet = int64(2 * time.Second)
+	overrideQuiet = int64(tick / 2)
 	overrideEvery = int64(time.Minute)
 )
 

@@ -154,9 +154,9 @@ func (k *keeps) noteTimed(b *binding, c scan.Chunk) {
 	if m == nil {
 		return
 	}
-	by := crdt.Version{Time: crdt.Timestamp{Wall: k.view.wall(k.view.now())}, Member: k.view.self}
+	wall := k.view.wall(k.view.now())
 	for i := range c.Len {
-		if slot, used := b.state.InUseUntilTimer(c.Key(i)); used {
+		if slot, by, used := b.state.InUseUntilTimer(c.Key(i), wall); used {
 			k.used = append(k.used, use{linkedElement{m, slot}, by})
 		}
 	}

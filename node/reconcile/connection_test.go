@@ -248,8 +248,8 @@ func (c *connection) scan(host int) {
 		}
 		if i == 0 && h.kernel[0].Present {
 			c.askTimer(h)
-			if _, used := m.InUseUntilTimer(connectionKey); used {
-				c.keep(h, crdt.Version{Time: crdt.Timestamp{Wall: c.now}, Member: h.name})
+			if _, by, used := m.InUseUntilTimer(connectionKey, c.now); used {
+				c.keep(h, by)
 			}
 		}
 		m.Unseen(s, c.now)

@@ -37,15 +37,18 @@ func (m *Map) losesTimer(cur, e crdt.Entry) bool {
 }
 
 // InUseUntilTimer returns the slot of an element that counts as in use until its timer ends it, because nothing else
-// in this map has shown a use. The caller passes what it refers to to Keep, at each scan. A found element does not count: its timer
-// may run on a host that no longer has the packets.
-func (m *Map) InUseUntilTimer(key []byte) (crdt.Slot, bool) {
+// in this map has shown a use. The caller passes what it refers to to Keep, at each scan, with the version by. For a found element
+// that is a found version, which makes no owner: its timer may run on a host that no longer has the packets. wall is the present.
+func (m *Map) InUseUntilTimer(key []byte, wall int64) (slot crdt.Slot, by crdt.Version, used bool) {
 	if !m.onlyTimers() {
-		return 0, false
+		return 0, by, false
 	}
 	slot, known := m.Store.Find(key)
 	e, _ := m.Store.At(slot)
-	return slot, known && !e.Deleted && !isFound(e.Version) && m.endsHere(slot, e)
+	if by = (crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: m.member}); isFound(e.Version) {
+		by.Time.Logical = foundFrom
+	}
+	return slot, by, known && !e.Deleted && m.endsHere(slot, e)
 }
 
 // takeBack answers e, which has just taken an element away from this member, if it is late: the members were cut, or this one was
