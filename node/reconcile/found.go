@@ -260,8 +260,9 @@ func (f *Found) Resolve(began, now int64, busy bool, anywhere Writers, won func(
 			continue
 		case cur.Deleted || !isFound(cur.Version):
 			f.merge(slot, d, now, won)
-		case d.rival.Version.Member == m.member && busy && fuller(cur.Value, d.rival.Value, false) >= 0:
-			// The host still carries traffic, so a program has written the element since this member's last run.
+		case d.rival.Version.Member == m.member && (busy || m.options.IdleTimeout > 0) && fuller(cur.Value, d.rival.Value, false) >= 0:
+			// A program has written the element since this member's last run: the host still carries traffic, or the map holds
+			// connections, which no loader writes, and which may all be idle while the agent watches.
 			f.publish(cur, f.next(d.rival.Version), now)
 		case isFound(d.rival.Version):
 			order, by := weigh(&m.Values, cur.Value, d.rival.Value, m.member, d.rival.Version.Member, writers, anywhere)
