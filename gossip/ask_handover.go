@@ -3,6 +3,7 @@ package gossip
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
@@ -63,6 +64,19 @@ func (c *Cluster) RefreshMember(node string) {
 	if p := c.latestPeer(node); p != nil {
 		_ = c.queries.askHoldings(p)
 	}
+}
+
+// ActiveFor returns the node IDs of the other living members that last said that they are active for one of the maps, sorted.
+func (c *Cluster) ActiveFor(maps []string) (nodes []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, r := range c.proofs.members.byName {
+		if !r.self && !r.gone() && slices.ContainsFunc(maps, func(name string) bool { return r.parts[name].Role == wire.RoleActive }) {
+			nodes = append(nodes, r.Node)
+		}
+	}
+	slices.Sort(nodes)
+	return nodes
 }
 
 // latestPeer returns the latest living run of a node ID, or nil.

@@ -70,10 +70,11 @@ func (n *Node) Handover(ctx context.Context, member string) (HandoverReport, err
 // offer is one call of Node.Handover.
 type offer struct {
 	to       string
-	maps     []string
-	changes  uint64 // handover.changes at its begin
-	repeated bool   // this host was outgoing already
-	filling  bool   // the other member was asked to fill its maps
+	maps     []string // with a role
+	all      []string // those without a role, too: they may have parts of the same connections
+	changes  uint64   // handover.changes at its begin
+	repeated bool     // this host was outgoing already
+	filling  bool     // the other member was asked to fill its maps
 }
 
 // begin returns the offer to a member, or why there is none. It runs on the event loop.
@@ -90,7 +91,7 @@ func (h *handover) begin(to string) (offer, error) {
 	switch {
 	case h.offered != "":
 		err = fmt.Errorf("a handover to %s is running: wait for its end", h.offered)
-	case r.From != "":
+	case r.From != "" && r.From != to:
 		err = fmt.Errorf("the handover from %s to this host is not complete: run 'mapgossip takeover' on the host that has the address", r.From)
 	case r.To == to:
 	case r.To != "":
@@ -104,7 +105,11 @@ func (h *handover) begin(to string) (offer, error) {
 		return offer{}, err
 	}
 	h.offered = to
-	return offer{to: to, maps: names, changes: h.changes, repeated: r.To == to}, nil
+	o := offer{to: to, maps: names, changes: h.changes, repeated: r.To == to}
+	for _, c := range n.maps.targets {
+		o.all = append(o.all, c.Name)
+	}
+	return o, nil
 }
 
 // checkMember returns an error unless another living member has that name.
@@ -152,6 +157,9 @@ func (h *handover) run(ctx context.Context, o *offer) (written int, err error) {
 	if _, err := h.await(ctx, o.to, wire.HandoverAsk{Step: wire.HandoverPoll}); err != nil { // a step of an earlier call may still run
 		return 0, err
 	}
+	if third := h.third(ctx, o.to, o.maps); third != "" {
+		return 0, fmt.Errorf("%s is active, too: run 'mapgossip standby' on the host that does not have the address", third)
+	}
 	checked, err := h.publish(ctx, o, wire.HandoverAsk{Step: wire.HandoverCheck, Maps: o.maps})
 	if err != nil {
 		return 0, err
@@ -188,7 +196,7 @@ func (h *handover) run(ctx context.Context, o *offer) (written int, err error) {
 // publish merges the last changes of this host, and has the other member take a step, which begins with an exchange.
 func (h *handover) publish(ctx context.Context, o *offer, ask wire.HandoverAsk) (wire.HandoverState, error) {
 	// Under load, some keys are always unsettled. They follow, as all later changes do.
-	if err := h.n.lastChanges(ctx, o.maps); err != nil && (ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded)) {
+	if err := h.n.lastChanges(ctx, o.all); err != nil && (ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded)) {
 		return wire.HandoverState{}, interrupted(err)
 	}
 	return h.await(ctx, o.to, ask)

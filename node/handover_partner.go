@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -33,7 +34,8 @@ func (h *handover) subscribe(on *hooks) {
 		if r := h.n.maps.roles; (r.To != "" || r.From != "") && !h.following {
 			h.following = true
 			changes := h.changes
-			h.background(func(ctx context.Context) { h.follow(ctx, r, changes) }, func() { h.following = false })
+			names, _ := h.n.withRoles(nil)
+			h.background(func(ctx context.Context) { h.follow(ctx, r, names, changes) }, func() { h.following = false })
 		}
 	})
 	on.scanned.add(func(b *binding) func(context.Context) {
@@ -55,23 +57,44 @@ func (h *handover) background(work func(context.Context), done func()) {
 	})
 }
 
-// follow ends this host's part in a handover if the other member has ended its part. r are the roles after so many
-// changes.
-func (h *handover) follow(ctx context.Context, r roles, changes uint64) {
+// follow ends this host's part in a handover if the other member has ended its part, or a third one has taken over. r
+// are the roles of the named maps after so many changes.
+func (h *handover) follow(ctx context.Context, r roles, names []string, changes uint64) {
 	n, partner, step := h.n, r.To, wire.HandoverPoll
 	if r.From != "" {
 		partner, step = r.From, wire.HandoverAwait
 	}
-	theirs, err := n.cluster.AskHandover(ctx, partner, wire.HandoverAsk{Step: step})
-	if err != nil {
-		return
+	active := h.third(ctx, partner, names)
+	if active == "" {
+		theirs, err := n.cluster.AskHandover(ctx, partner, wire.HandoverAsk{Step: step})
+		if err != nil {
+			return
+		}
+		if ours := theirs.To == n.config.Node || theirs.From == n.config.Node; !ours && (theirs.Role == wire.RoleActive || theirs.To != "") {
+			active = partner
+		}
 	}
-	if ours := theirs.To == n.config.Node || theirs.From == n.config.Node; !ours && (theirs.Role == wire.RoleActive || theirs.To != "") {
+	if active != "" {
 		if _, err := n.changeRoles(ctx, roleChange{role: RoleStandby, since: &changes}); err == nil {
-			n.log.Info("the handover is over", "active", partner)
+			n.log.Info("the handover is over", "active", active)
 		}
 	}
 	n.cluster.RefreshMember(partner)
+}
+
+// third returns a member other than partner that is active for one of the maps, or "". The known roles may be old, so
+// that member must confirm its role.
+func (h *handover) third(ctx context.Context, partner string, names []string) string {
+	for _, member := range h.n.cluster.ActiveFor(names) {
+		if member == partner {
+			continue
+		}
+		theirs, err := h.n.cluster.AskHandover(ctx, member, wire.HandoverAsk{Step: wire.HandoverPoll})
+		if err == nil && theirs.Role == wire.RoleActive || errors.Is(err, gossip.ErrEarlierRelease) {
+			return member
+		}
+	}
+	return ""
 }
 
 // answer is the gossip.HandoverFunc of this member.

@@ -339,3 +339,115 @@ func TestHandoverKeepsSharedElements(t *testing.T) {
 		}
 	})
 }
+
+// TestHandoverStraightBack: no takeover lies between two handovers, and the address may be on either host.
+func TestHandoverStraightBack(t *testing.T) {
+	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
+		p, flows := busyPair(t, mode)
+		p.a.handOver(t, p.b)
+		flows[10], flows[11] = 1, 1
+		p.a.write(t, 10, 1)
+		p.b.write(t, 11, 1)
+		p.b.handOver(t, p.a)
+		p.a.holds(t, flows)
+		p.a.end(t, 0, 11)
+		pass(someScans)
+		p.roles(t, RoleActive, RoleStandby, true)
+		p.a.holds(t, flows)
+		p.b.holds(t, flows)
+	})
+}
+
+// TestHandoverBesideThirdHost: the address goes to another host than the named one, whose cleanup must not count then.
+func TestHandoverBesideThirdHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, flows := busyPair(t, func(c *Config) { c.ScanInterval = 3 * time.Second })
+		third := p.a.r.prepareLasting(2)
+		third.config.Maps[0].Apply = ApplyTakeover
+		third.up()
+		pass(someScans)
+		p.a.handOver(t, p.b)
+		p.a.end(t, 0, 1)
+		third.give(t, RoleActive)
+		pass(someScans)
+		p.b.end(t, 0, 1)
+		pass(someScans)
+		third.holds(t, flows)
+		if a, b := p.a.state(t).Role, p.b.state(t).Role; a != RoleStandby || b != RoleStandby {
+			t.Fatalf("the hosts of the handover are %s and %s", a, b)
+		}
+		p.a.give(t, RoleActive)
+		if _, err := p.a.Handover(t.Context(), p.b.config.Node); err == nil || !strings.Contains(err.Error(), third.config.Node+" is active, too") {
+			t.Fatalf("with two active hosts: %v", err)
+		}
+	})
+}
+
+// TestHandoverSendsAllMaps: a connection may have a part in a map without a role.
+func TestHandoverSendsAllMaps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		add := func() *natHost {
+			c, h := r.prepareNAT(time.Hour)
+			c.Capture, c.Maps[1].MapOptions = mapwatch.ModeScan, MapOptions{Apply: ApplyTakeover}
+			h.rigNode = r.start(c, h.kernel, h.m)
+			return h
+		}
+		a, b := add(), add()
+		pass(3 * time.Second)
+		if _, err := a.SetRole(t.Context(), RoleActive); err != nil {
+			t.Fatal(err)
+		}
+		pass(3 * time.Second)
+		a.packet(t, 1)
+		_, err := a.Handover(t.Context(), b.config.Node)
+		if forward, reverse := b.has(1); err != nil || !forward || !reverse {
+			t.Fatalf("the new host has the halves: %t, %t; %v", forward, reverse, err)
+		}
+	})
+}
+
+// TestHandoverOfReusedKey: a flow ends on the old host, and another one takes its key. The new host's cleanup ends the
+// first flow before a scan has found the second.
+func TestHandoverOfReusedKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, flows := busyPair(t, func(c *Config) { c.Capture, c.ScanInterval = mapwatch.ModeScan, 3*time.Second })
+		p.a.handOver(t, p.b)
+		p.a.end(t, 0)
+		pass(someScans)
+		flows[0] = 100
+		p.a.write(t, 0, 100)
+		p.b.end(t, 0)
+		if _, err := p.b.Scan(t.Context(), "flows"); err != nil {
+			t.Fatal(err)
+		}
+		pass(someScans)
+		p.a.holds(t, flows)
+		p.b.holds(t, flows)
+	})
+}
+
+// TestHandoverOfLongLivedFlow: new flows fill an LRU map several times before the address moves. A flow that only lookups use
+// stays in the new host's map.
+func TestHandoverOfLongLivedFlow(t *testing.T) {
+	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
+		c := newCaches(t)
+		a, b := c.host(lruEntries), c.host(lruEntries)
+		for _, l := range []*lasting{a, b} {
+			l.config.Maps[0].Apply = ApplyTakeover
+			if mode(&l.config); l.config.Capture == mapwatch.ModeScan {
+				l.config.ScanInterval = 200 * time.Millisecond
+			}
+			l.up()
+		}
+		pass(3 * time.Second)
+		a.give(t, RoleActive)
+		c.see(a, 10)
+		a.handOver(t, b)
+		c.see(a, 4*lruEntries, func() { a.m.Use(number(0)) })
+		b.give(t, RoleActive)
+		if _, there := b.m.Get(number(0)); !there {
+			t.Fatal("the new host lacks the flow")
+		}
+	})
+}

@@ -48,6 +48,14 @@ func (b *Backlog) write(slot crdt.Slot) {
 			return
 		}
 	}
+	if b.standby.Outgoing() && b.keys.prior(slot) == absence {
+		// The incoming host has ended a released entry. If the kernel map has the key, that is a new connection.
+		if e, _ := b.store.At(slot); e.Deleted {
+			b.keys.synced(slot)
+			b.restated = append(b.restated, slot)
+			return
+		}
+	}
 	if !b.options.SendOnly && b.keys.set(slot, flagWrite) {
 		b.writes.Push(slot)
 	}

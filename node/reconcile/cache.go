@@ -186,14 +186,22 @@ func (c *Cache) wrote(slot crdt.Slot, content Content) {
 // evicted notes that the kernel evicted an element.
 func (c *Cache) evicted(slot crdt.Slot) {
 	c.changes++
+	c.left(slot)
+	if !c.options.Apart {
+		c.evictions = append(c.evictions, slot)
+	}
+}
+
+// left notes that an element has left an LRU map, and the kernel may have evicted it. On standby nothing else is known.
+func (c *Cache) left(slot crdt.Slot) {
+	if !c.room.lru {
+		return
+	}
 	p := c.keys.position(slot)
 	if p.state == written && int32(p.at-c.evictedAt) > 0 {
 		c.evictedAt = p.at
 	}
 	p.state = evicted
-	if !c.options.Apart {
-		c.evictions = append(c.evictions, slot)
-	}
 }
 
 // since returns how many elements the kernel map has gained since one was written, at least.
@@ -413,7 +421,7 @@ func (m *Map) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 func (m *Map) mayRenew(slot crdt.Slot, e crdt.Entry) bool {
 	own := e.Version.Member == m.member || e.Deleted && m.keys.position(slot).own
 	switch {
-	case m.options.Updates != FateSpread || m.Standby.now || m.Unsettled.find(e.Key) != nil:
+	case m.options.Updates != FateSpread || m.Standby.Idle() || m.Unsettled.find(e.Key) != nil:
 		return false
 	case e.Deleted && m.Cache.peers.Unheard: // the lookup would give it a new time
 		return false

@@ -17,6 +17,9 @@ func (m *Map) removed(c *mapwatch.Change, slot crdt.Slot, known, standby bool) h
 	if !known {
 		return holdsKnown // its insertion was not replicated
 	}
+	if m.Standby.Outgoing() && c.Kind == mapwatch.Evicted {
+		m.Cache.left(slot)
+	}
 	e, _ := m.Store.At(slot)
 	r := m.keys.recent(slot)
 	crossed := r.captured != 0 && r.captured >= m.Unsettled.upto && !r.context.Ordered(c.Context) ||

@@ -169,6 +169,9 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 			m.Undone.note(slot, now)
 			m.Found.deleted(slot)
 		}
+		if m.Standby.Outgoing() && v == verdictKeep && !u.lookup.Present {
+			m.Cache.left(slot)
+		}
 		m.Counters.SettleWrites++
 		if !k.waits || v == verdictKeep {
 			m.keys.wait(slot, m.Values.fingerprint(*u.lookup))
