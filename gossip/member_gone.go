@@ -197,6 +197,18 @@ func (c *Cluster) Dismissed(node string) bool {
 	return past && !c.members.living()[node]
 }
 
+// ExpectsEarlier reports whether a node ID is that of a member of an earlier release that is gone and may return: it is awaited,
+// or has stopped within the last two minutes.
+func (c *Cluster) ExpectsEarlier(node string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r := c.members.latestGone()[node]
+	if r == nil || r.removed || wire.KnowsDrops(r.name) {
+		return false
+	}
+	return c.members.awaits(r) || r.state == StateLeft && c.cfg.Now().Sub(r.since) < reapTime
+}
+
 // pastMembers are the last maxGone members that were forgotten, by wire.PastID.
 type pastMembers map[uint64]wire.PastMember
 

@@ -64,3 +64,26 @@ func TestReleasedHearsOnlyOfLeaving(t *testing.T) {
 		}
 	}
 }
+
+// TestExpectsEarlier: a member of an earlier release is expected back while it is awaited, and for a short time after a stop.
+func TestExpectsEarlier(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a := w.start("a", addrA, nil)
+		gone := func(node, bootID, state string, removed bool) Gone {
+			return Gone{Meta: wire.Meta{Protocol: wire.Protocol, Node: node, BootID: bootID, Start: 1}, Addr: addrC, State: state, Since: time.Now(), Removed: removed}
+		}
+		const earlier = "m0123456789abcde"
+		a.Cluster.mu.Lock()
+		a.roster.learnGoneLocked([]Gone{gone("dead", earlier, StateDead, false), gone("stopped", earlier, StateLeft, false),
+			gone("removed", earlier, StateLeft, true), gone("current", wire.NewBootID(make([]byte, 4), 0), StateDead, false)})
+		a.Cluster.mu.Unlock()
+		for _, stopped := range []bool{true, false} {
+			for node, want := range map[string]bool{"dead": true, "stopped": stopped, "removed": false, "current": false, "unknown": false} {
+				if got := a.ExpectsEarlier(node); got != want {
+					t.Errorf("ExpectsEarlier(%s) = %t, want %t", node, got, want)
+				}
+			}
+			<-time.After(reapTime + time.Second)
+		}
+	})
+}

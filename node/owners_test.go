@@ -177,6 +177,40 @@ func TestImpliedExpiry(t *testing.T) {
 	}
 }
 
+// TestOwnerReturnsChanged: the other host has ended an idle connection without its owner, which keeps the connection all the same.
+func TestOwnerReturnsChanged(t *testing.T) {
+	for _, how := range []string{"renamed", "killed and renamed", "before its pin", "without the option"} {
+		t.Run(how, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+				remembers := func(c *Config, _ *natHost) { c.ForgetAfter, c.TombstoneMinAge = 2*time.Hour, time.Hour }
+				flows := idleTimeout
+				if how == "without the option" {
+					flows = MapOptions{Fields: natFields}
+				}
+				b, a := r.addOwnedNAT(idleTimeout, remembers), r.addOwnedNAT(flows, remembers)
+				pass(5 * time.Second)
+				a.packet(t, 1)
+				pass(time.Second)
+				a.agent.down(how == "killed and renamed")
+				pass(2 * natTimeout)
+				wantHalves(t, "without the owner", false, false, b.natHost)
+				switch how {
+				case "renamed", "killed and renamed":
+					a.agent.config.Node, a.agent.disk = "other", fakefs.New()
+				case "before its pin":
+					a.kernel.Move(rigPin, rigPin+"-away")
+				}
+				a.up()
+				pass(5 * time.Second)
+				a.kernel.Move(rigPin+"-away", rigPin)
+				pass(natTimeout)
+				wantHalves(t, "after the owner's return", true, true, a.natHost, b.natHost)
+			})
+		})
+	}
+}
+
 // addSharingNAT adds a NAT whose connections all keep one binding, through their reverse elements.
 func (r *rig) addSharingNAT(flows MapOptions) (h lastingNAT, hasBinding func() bool, bind func()) {
 	const pin, client = "/sys/fs/bpf/clients", "host"

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
 )
 
@@ -26,6 +27,7 @@ func TestStrandedElementEnds(t *testing.T) {
 			}
 			a.agent.down(true)
 			_, _ = a.m.Remove(forward, 0), a.reverse.Remove(reverse, 0)
+			a.packet(t, 2)
 			a.agent.disk = fakefs.New()
 			a.up()
 			pass(10 * time.Second)
@@ -57,4 +59,44 @@ func TestWrongKeepsStrandsNothing(t *testing.T) {
 			wantHalves(t, "while packets flow", true, true, a.natHost)
 		}
 	})
+}
+
+// TestBindingOutlivesMovedConnection: the program deletes a connection that has moved to its host, and keeps the binding.
+func TestBindingOutlivesMovedConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		b, hasBinding, _ := r.addSharingNAT(idleTimeout)
+		a, _, bind := r.addSharingNAT(idleTimeout)
+		pass(5 * time.Second)
+		bind()
+		a.packet(t, 1)
+		pass(time.Second)
+		b.packet(t, 1)
+		pass(10 * time.Second)
+		b.end()
+		if pass(2 * natTimeout); !hasBinding() {
+			t.Error("the binding is deleted on its owner's host")
+		}
+	})
+}
+
+// TestRestoredPortForwardStays: the agent fills a new kernel map with an element that no connection refers to.
+func TestRestoredPortForwardStays(t *testing.T) {
+	for _, state := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+			b, a := r.addOwnedNAT(idleTimeout), r.addOwnedNAT(idleTimeout)
+			pass(5 * time.Second)
+			_, reverse := natKeys(1)
+			_ = a.reverse.Write(reverse, []byte("host"), 0)
+			pass(time.Second)
+			if a.agent.down(false); !state {
+				a.agent.disk = fakefs.New()
+			}
+			a.reverse = a.kernel.AddMap(mapwatch.Shape{Target: reversePin, KeyBytes: 8, ValueBytes: 4})
+			a.up()
+			pass(2 * natTimeout)
+			wantHalves(t, "two timeouts later", false, true, a.natHost, b.natHost)
+		})
+	}
 }

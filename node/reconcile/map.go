@@ -437,6 +437,9 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if !known {
 		m.Found.adding(e)
 	}
+	if !e.Deleted && e.Version.Member == m.member {
+		m.Remnants.received(slot, !known && m.Found.imported && madeAt(e.Version) > m.booted, m.Standby.IsRelease(e, from), now)
+	}
 	if how == endExpired || from == "" && m.options.impliesExpiry() {
 		m.Counters.Expired++
 	} else {

@@ -14,12 +14,14 @@ import "github.com/mapgossip/mapgossip/crdt"
 // the owner refuses a tombstone in its name for an element that its kernel map has, and publishes the element again. It
 // needs no saved state for that. If the connection has ended after all, the owner's own cleanup ends the entry.
 //
-// HAZARD: an owner of an earlier release takes the tombstone for a delete. It keeps the element only if it sees a use.
+// HAZARD: an owner of an earlier release takes the tombstone for a delete, and keeps the element only if it sees a use. So such a
+// member is not absent while it is expected back.
 
 // Presence is what this member knows of another one. The zero value: the member is alive, or may be.
 type Presence struct {
 	AbsentSince int64 // boot: no member has heard from it since then; 0: it is alive
 	Gone        bool  // it is absent, and has left, was removed or is forgotten
+	Unmet       bool  // it is not known to be alive or absent, because this agent has just started
 }
 
 // Owners decides which entries end without their owner.
@@ -81,13 +83,18 @@ func byProxy(v crdt.Version) crdt.Version {
 // endsByProxy reports whether e, another member's entry, ends cur without this member although the element is this
 // host's. wall is the present.
 func (o *Owners) endsByProxy(cur, e crdt.Entry, wall int64) bool {
-	if !e.Deleted || cur.Deleted || !o.options.owned() || e.Compare(cur) <= 0 {
+	if !e.Deleted || cur.Deleted || e.Compare(cur) <= 0 {
 		return false
 	}
 	if o.options.Expire > 0 && ageOf(e.Version, wall) >= o.options.Expire {
 		return false // the entry expires here, too
 	}
 	switch {
+	case !o.options.owned(): // the other member may have other options
+		return cur.Version.Member == o.member && e.Version == byProxy(cur.Version)
+	case e.Version.Member != o.member && cur.Version.Member == o.member && isFound(cur.Version) && o.options.connects():
+		p := o.Presence(e.Version.Member) // that may be this host's earlier name
+		return p.AbsentSince != 0 || p.Unmet
 	case e.Version.Member != o.member && o.runsTimers():
 		return o.options.impliesExpiry() && o.isAbsent(e.Version.Member)
 	case e.Version.Member != o.member: // no later owner made it, so it is the TombstoneFor of an earlier release
@@ -96,6 +103,12 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, wall int64) bool {
 		return o.options.impliesExpiry() || cur.Version.Time.Wall == 0 && o.options.Expire == 0
 	}
 	return true
+}
+
+// outlivesTombstone reports whether an element of a newly bound kernel map stays although its entry is e. A tombstone in this member's
+// name may have come by proxy while no map was bound. Or it is of the earlier kernel map, and the element is a new connection.
+func (o *Owners) outlivesTombstone(e crdt.Entry) bool {
+	return e.Deleted && e.Version.Member == o.member && o.options.connects() && o.options.Updates == FateSpread && !o.options.Copies
 }
 
 // runsTimers reports whether this host runs the timers of all elements, whoever owns them.

@@ -106,7 +106,7 @@ func (m *Map) Written(start, end, wall int64) {
 		}
 		m.keys.synced(slot)
 		if !op.Delete {
-			m.Remnants.written(slot, end)
+			m.Remnants.adopt(slot)
 		}
 		m.Cache.wrote(slot, Content{Present: !op.Delete})
 		if m.options.Apart && !op.Delete && v.Member != m.member {

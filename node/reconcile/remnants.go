@@ -13,9 +13,8 @@ import (
 //   - Released: the agent's timer has deleted an element that referred to this one. The program's own callback would
 //     have deleted both. What a program's callback leaves is never released, so a wrong link cannot harm a host that
 //     has taken over no connection.
-//   - Stranded: this member owns a kept element that only the agent has written on this host, and nothing refers to it. The agent
-//     has restored the element after a restart without state, or got it in a handover, when its connection had ended. While a link
-//     leads to no element, nothing is stranded.
+//   - Stranded: the owner's program has deleted a kept element, the agent has restored it, and nothing uses it or refers to it.
+//     See Remnants.received. While a link leads to no element, nothing is stranded.
 //
 // Several connections can share a kept element, and an idle connection does not call Keep. So a kept entry ends only after a
 // survey has shown that no other entry refers to it. The caller makes a survey when WantsSurvey says so: it passes what each
@@ -53,7 +52,7 @@ func (r *Remnants) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v crdt.Ve
 			return crdt.Version{Time: e.Version.Time.Next(), Member: r.owners.member}, r.isUnreferred(slot, at)
 		}
 	}
-	if at := r.keys.last(copiedAt, slot); at != 0 && e.Version.Member == r.owners.member && !r.uses.misled {
+	if at := r.keys.last(copiedAt, slot); at != 0 && at > r.keys.last(usedHere, slot) && e.Version.Member == r.owners.member && !r.uses.misled {
 		due := max(at, r.keys.last(keptAnywhere, slot)) + int64(timeout/2) // what refers to it has arrived by then
 		return byProxy(e.Version), now >= due && r.isUnreferred(slot, due)
 	}
@@ -83,10 +82,16 @@ func (r *Remnants) released(slot crdt.Slot) int64 {
 	return 0
 }
 
-// written notes that the agent has written an element at some time (boot).
-func (r *Remnants) written(slot crdt.Slot, at int64) {
-	r.adopt(slot)
-	if r.options.Kept > 0 && r.options.Refresh == 0 && r.options.impliesExpiry() { // with Refresh, a program's write can go unnoticed
+// received notes an entry of another member's store that has won at some time (boot). It may restore what its owner's program has deleted:
+//
+//   - missing: an earlier run has left no state, and has written the entry since this host booted. The kernel map has other elements, but
+//     not this one.
+//   - released: the outgoing host of a handover has removed the element. What no connection has ever kept, such as a port forward, stays.
+func (r *Remnants) received(slot crdt.Slot, missing, released bool, at int64) {
+	if r.options.Kept == 0 || r.options.Refresh > 0 || !r.options.impliesExpiry() { // with Refresh, a program's write can go unnoticed
+		return
+	}
+	if missing || released && r.keys.last(keptAnywhere, slot) != 0 {
 		r.keys.advance(copiedAt, slot, at)
 	}
 }

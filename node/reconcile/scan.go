@@ -96,6 +96,11 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 				m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 			}
 		case verdictWrite: // only the first scan knows what is older
+			if e, _ := m.Store.At(slot); m.restored.replaced() && m.Owners.outlivesTombstone(e) {
+				m.renew(slot, crdt.Entry{Key: key, Value: kernel.Value}, m.Stamps.version(0, e.Version.Time), now)
+				m.keys.synced(slot)
+				continue
+			}
 			m.Found.restoring(slot, kernel)
 			m.overwrite(slot, kernel, now)
 		}

@@ -46,7 +46,7 @@ const (
 	sameSince                   // if Values.untimed: the first of its equal sights
 	rankedAt                    // not boot but wall: see Cache.recency
 	adoptedAt                   // not 0: the agent gave it its timer, see Remnants
-	copiedAt                    // the agent wrote it, and no program of this host has since; see Remnants
+	copiedAt                    // the agent restored it after its owner's program had deleted it; see Remnants
 	releasedAt                  // an element with such a timer that referred to it was deleted
 	useTimes
 )
