@@ -13,7 +13,7 @@ import (
 //   - Released: the agent's timer has deleted an element that referred to this one. The program's own callback would
 //     have deleted both. What a program's callback leaves is never released, so a wrong link cannot harm a host that
 //     has taken over no connection.
-//   - Stranded: the owner's program has deleted a kept element, the agent has restored it, and nothing uses it or refers to it.
+//   - Stranded: the owner's program has deleted a kept element, the agent has restored it, and nothing refers to it.
 //     See Remnants.received. While a link leads to no element, nothing is stranded.
 //
 // Several connections can share a kept element, and an idle connection does not call Keep. So a kept entry ends only after a
@@ -52,7 +52,7 @@ func (r *Remnants) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v crdt.Ve
 			return crdt.Version{Time: e.Version.Time.Next(), Member: r.owners.member}, r.isUnreferred(slot, at)
 		}
 	}
-	if at := r.keys.last(copiedAt, slot); at != 0 && at > r.keys.last(usedHere, slot) && e.Version.Member == r.owners.member && !r.uses.misled {
+	if at := r.keys.last(copiedAt, slot); at != 0 && e.Version.Member == r.owners.member && !r.uses.misled {
 		due := max(at, r.keys.last(keptAnywhere, slot)) + int64(timeout/2) // what refers to it has arrived by then
 		return byProxy(e.Version), now >= due && r.isUnreferred(slot, due)
 	}
