@@ -74,8 +74,9 @@ func TestExpectsEarlier(t *testing.T) {
 		}
 		const earlier = "m0123456789abcde"
 		a.Cluster.mu.Lock()
-		a.roster.learnGoneLocked([]Gone{gone("dead", earlier, StateDead, false), gone("stopped", earlier, StateLeft, false),
+		a.roster.learnGoneLocked([]Gone{gone("dead", earlier, StateDead, false), gone("stopped", earlier, StateDead, false),
 			gone("removed", earlier, StateLeft, true), gone("current", wire.NewBootID(make([]byte, 4), 0), StateDead, false)})
+		a.roster.learnGoneLocked([]Gone{gone("stopped", earlier, StateLeft, false)}) // only a known member gets a record of that
 		a.Cluster.mu.Unlock()
 		for _, stopped := range []bool{true, false} {
 			for node, want := range map[string]bool{"dead": true, "stopped": stopped, "removed": false, "current": false, "unknown": false} {
