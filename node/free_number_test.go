@@ -226,6 +226,12 @@ func TestNumberInOtherOrder(t *testing.T) {
 			if problem := h.state(t).Error; !strings.Contains(problem, want) || want == "" && problem != "" {
 				t.Errorf("with %q, the status says %q", port, problem)
 			}
+			other := r.addCounter(1000, 60000, "", func(c *Config) { c.Maps[0].Free = "" }) // without its connection, the number stays anyway
+			pass(5 * time.Second)
+			if err := other.m.Insert(binary.BigEndian.AppendUint16(nil, 59000), make([]byte, 4), 0); err != nil {
+				t.Fatal(err)
+			}
+			pass(time.Second)
 			h.restart()
 			pass(2 * time.Second)
 			if element, _ := h.numbers.Get(make([]byte, 4)); (binary.LittleEndian.Uint16(element[2:]) == 1000) != (want != "") {

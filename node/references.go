@@ -21,6 +21,10 @@ import (
 //
 // Too few references end live connections, and too many only keep a port until Expire. So the agent raises a count at once.
 // It lowers one only after a connection has ended, and once a scan has shown that programs have begun no other one.
+//
+// The agent changes a count only in an adopted binding: the agent has written the binding or a connection that keeps it,
+// or another host has owned such a connection. Programs count all other references themselves, so a wrong field cannot
+// harm a host that has carried all traffic.
 
 // referencesLimit is how many counts one iteration looks at for no event of its own.
 const referencesLimit = 4096
@@ -40,7 +44,9 @@ func (c *referenceCounter) subscribe(on *hooks) {
 
 // references are the counts in the elements of one kernel map.
 type references struct {
-	field *hostmap.References
+	field   *hostmap.References
+	self    string          // the node ID
+	adopted map[string]bool // by the keys of bindings, in the form of the store
 
 	from   []keeperOf           // what the rest is made of
 	keyOf  map[reference]string // in the form of the store
@@ -72,7 +78,7 @@ func (c *referenceCounter) of(b *binding) *references {
 		return nil
 	}
 	if r := c.maps[b]; r == nil || r.field != field {
-		c.maps[b] = &references{field: field}
+		c.maps[b] = &references{field: field, self: c.view.self, adopted: make(map[string]bool)}
 	}
 	return c.maps[b]
 }
@@ -87,12 +93,8 @@ func (c *referenceCounter) fault(b *binding) error {
 
 // follow corrects the counts that r may have made wrong, once that is carried out.
 func (c *referenceCounter) follow(b *binding, r reconcile.Ready) {
-	if own := c.of(b); own != nil && own.from != nil {
-		before := len(own.due)
-		for _, op := range r.Write {
-			own.due = append(own.due, string(op.Key))
-		}
-		own.raise(b, len(own.due)-before)
+	if own := c.of(b); own != nil {
+		own.followBindings(b, r)
 	}
 	keeper := c.keeps.keeper(b)
 	if keeper == nil || b.kernel == nil {
@@ -108,16 +110,44 @@ func (c *referenceCounter) follow(b *binding, r reconcile.Ready) {
 			continue
 		}
 		before := len(refs.due)
+		adopt := func(op mapwatch.Op) {
+			if slot, known := b.state.Store.Find(op.Key); known {
+				if key := refs.keyOf[reference{linkedElement{keeper, slot}, i}]; key != "" {
+					refs.adopted[key], refs.due = true, append(refs.due, key)
+				}
+			}
+		}
+		for _, op := range r.Write {
+			if op.Delete { // no program counts down for it
+				adopt(op)
+			}
+		}
 		for _, slot := range r.Save {
 			refs.note(to.b, reference{linkedElement{keeper, slot}, i})
 		}
-		for _, op := range r.Write { // it may undo a delete for which a program has counted down
-			if slot, known := b.state.Store.Find(op.Key); known && !op.Delete {
-				refs.due = append(refs.due, refs.keyOf[reference{linkedElement{keeper, slot}, i}])
+		for _, op := range r.Write {
+			if !op.Delete { // it may undo a delete for which a program has counted down
+				adopt(op)
 			}
 		}
 		refs.raise(to.b, len(refs.due)-before)
 	}
+}
+
+// followBindings adopts the bindings that the agent has written, and forgets those that are gone.
+func (r *references) followBindings(b *binding, ready reconcile.Ready) {
+	for _, slot := range ready.Save {
+		if e, known := b.state.Store.At(slot); known && e.Deleted && r.counts[string(e.Key)] == 0 {
+			delete(r.adopted, string(e.Key))
+		}
+	}
+	before := len(r.due)
+	for _, op := range ready.Write {
+		if !op.Delete {
+			r.adopted[string(op.Key)], r.due = true, append(r.due, string(op.Key))
+		}
+	}
+	r.raise(b, len(r.due)-before)
 }
 
 // note follows an entry that has changed.
@@ -125,7 +155,9 @@ func (r *references) note(to *binding, ref reference) {
 	is := ""
 	if e, known := ref.m.b.state.Store.At(ref.slot); known && !e.Deleted {
 		key, _ := refer(ref.m.links[ref.link].key, ref.m.b.kernel, e, to.kernel)
-		is = string(key)
+		if is = string(key); is != "" && e.Version.Member != r.self && !r.adopted[is] {
+			r.adopted[is], r.due = true, append(r.due, is)
+		}
 	}
 	was := r.keyOf[ref]
 	if was == is {
@@ -178,8 +210,11 @@ func (r *references) recount(b *binding, from []keeperOf) {
 }
 
 // surplus returns by how much the count in an element is too high, and the element's key in the kernel map; 0 if
-// there is none.
+// there is none, or if it is not adopted.
 func (r *references) surplus(b *binding, key string) (by int64, own []byte) {
+	if !r.adopted[key] {
+		return 0, nil
+	}
 	m := b.translation()
 	own, err := m.HostKey([]byte(key))
 	if err != nil {
@@ -243,6 +278,8 @@ func (c *referenceCounter) lowerCounts(b *binding) {
 			r.ended[key] = excess{by, now}
 		} else if by > 0 {
 			ops = append(ops, addOp(own, -min(by, was.by))) // the rest may be connections that have begun since
+		} else if own == nil && r.counts[key] == 0 {
+			delete(r.adopted, key)
 		}
 	}
 	r.add(ops)

@@ -121,3 +121,23 @@ func TestReferencesNeedKeeps(t *testing.T) {
 		t.Error(faults)
 	}
 }
+
+// TestReferencesOfOneHostStay: the agent leaves a count alone while only connections of this host use the binding, so a wrong
+// field cannot harm the host that carries the traffic.
+func TestReferencesOfOneHostStay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.addBindingNAT(t, "", "value[4:8]: local references"), r.addBindingNAT(t, "", "value[4:8]: local references")
+		pass(5 * time.Second)
+		a.flow(t, time.Second, 1, 2, 3)
+		a.count(t, 5) // the number means something else
+		a.flow(t, 2*natTimeout+30*time.Second, 1, 2)
+		if a.references() != 7 || b.references() != 2 {
+			t.Errorf("after a connection has ended, the hosts count %d and %d, want 7 and 2", a.references(), b.references())
+		}
+		a.count(t, -6)
+		if a.flow(t, 5*time.Second, 1, 2, 4); a.references() != 2 {
+			t.Errorf("after a connection has begun, the active host counts %d, want 2", a.references())
+		}
+	})
+}

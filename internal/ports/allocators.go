@@ -127,6 +127,16 @@ func Unwrap(m mapwatch.Map) mapwatch.Map {
 	return m
 }
 
+// Apply implements mapwatch.Map.
+func (a *Allocators) Apply(ops []mapwatch.Op) {
+	a.Map.Apply(ops)
+	if slices.ContainsFunc(ops, func(op mapwatch.Op) bool { return !op.Delete && op.Err == nil }) {
+		for _, c := range a.counters {
+			c.adopt()
+		}
+	}
+}
+
 // Close implements mapwatch.Map.
 func (a *Allocators) Close() (err error) {
 	for _, c := range a.counters {

@@ -28,6 +28,9 @@ import (
 // start, or by wrapping around.
 //
 // A counter that never wraps allocates each port once. It only moves up, past all ports in use.
+//
+// While all connections are of this host, its program knows their ports, and the agent moves no counter. So a wrong
+// option cannot harm a host that has carried all traffic.
 type counterMap struct {
 	kernel    mapwatch.Kernel
 	spec      option.Allocator
@@ -43,6 +46,7 @@ type counterMap struct {
 	runs       map[string]freeRun // by key in counters
 	due        map[string]bool    // keys of the counters that may have to move
 	started    bool               // all entries were read since counters was opened
+	adopted    bool               // the agent has written an element, or has had an entry of another host
 	notBefore  int64              // boot: see throttle
 	validation counterValidation
 	err        error // why counters may lead to ports in use
@@ -197,6 +201,16 @@ func (c *counterMap) portOf(v view, e crdt.Entry) (counter string, port uint64, 
 	return counter, nativeUint(c.port.Append(nil, key, value)), true
 }
 
+// adopt notes that there are connections whose ports the programs of this host may not have allocated.
+func (c *counterMap) adopt() {
+	if !c.adopted {
+		c.adopted = true
+		for key := range c.runs {
+			c.due[key] = true
+		}
+	}
+}
+
 // follow moves the counters that would soon allocate the ports of changed remote entries.
 func (c *counterMap) follow(v view, changed []crdt.Slot) {
 	if c.counters == nil || !c.started || c.validation.failed {
@@ -211,6 +225,7 @@ func (c *counterMap) follow(v view, changed []crdt.Slot) {
 		if !ok {
 			continue
 		}
+		c.adopt()
 		if r, known := c.runs[key]; !known {
 			c.due[key] = true
 		} else if ahead := r.distance(r.from, port); r.has(port) && ahead < r.free {
@@ -242,7 +257,7 @@ func (c *counterMap) maintain(v view) {
 	if !c.started {
 		for e := range v.entries() {
 			if key, _, ok := c.portOf(v, e); ok {
-				c.due[key] = true
+				c.due[key], c.adopted = true, c.adopted || e.Version.Member != v.Self
 			}
 		}
 		if c.started = true; c.holder == nil {
@@ -292,9 +307,11 @@ func (c *counterMap) moveDue(v view) {
 		return
 	}
 	due, used := c.due, make(map[string][]uint64, len(c.due))
-	for e := range v.entries() {
-		if key, port, ok := c.portOf(v, e); ok && due[key] {
-			used[key] = append(used[key], port)
+	if c.adopted {
+		for e := range v.entries() {
+			if key, port, ok := c.portOf(v, e); ok && due[key] {
+				used[key] = append(used[key], port)
+			}
 		}
 	}
 	c.due = make(map[string]bool)
@@ -368,7 +385,7 @@ func (c *counterMap) place(key string, element []byte, used []uint64, watermark 
 	}
 	slices.Sort(used)
 	r = ports.place(next, slices.Clone(used))
-	if recent := last.allocatedSince(watermark, c.capacity); len(recent) > 0 {
+	if recent := last.allocatedSince(watermark, c.capacity); len(recent) > 0 && c.adopted {
 		used = append(recent, used...)
 		slices.Sort(used)
 		if all := ports.place(next, used); all.free > 0 { // else the counter has wrapped around in that time

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
@@ -120,5 +121,25 @@ func TestCountersOfGoneSubscribers(t *testing.T) {
 	h.maintain()
 	if n := len(h.counters[0].runs); n != 0 {
 		t.Errorf("the agent remembers %d counters that are gone", n)
+	}
+}
+
+// TestCounterOfOneHostStays: while all connections are of this host, the option may be wrong without harm.
+func TestCounterOfOneHostStays(t *testing.T) {
+	for name, adopt := range map[string]func(*host){
+		"an entry of another host": func(h *host) { h.state.Standby = true; h.receive(190) },
+		"a restored element":       func(h *host) { h.Apply([]mapwatch.Op{{Key: port(101), Value: port(101)}}) },
+	} {
+		h := newHost(t)
+		next := h.addCounter(100)
+		h.open(counterPin + "=key from 100 to 199")
+		h.merge(crdt.Entry{Key: port(101), Value: port(101)}, h.state.Self)
+		if h.maintain(); next() != 100 {
+			t.Errorf("before %s, the counter has moved to %d", name, next())
+		}
+		adopt(h)
+		if h.maintain(); next() == 100 {
+			t.Errorf("after %s, the counter has not moved", name)
+		}
 	}
 }
