@@ -267,6 +267,16 @@ func (f *codeFacts) program(p *loadedProgram) code.Program {
 	return to
 }
 
+// constantsIn returns the only value of an array if the array is frozen, or else "".
+func constantsIn(fd, valueBytes int) string {
+	about, _ := os.ReadFile("/proc/self/fdinfo/" + strconv.Itoa(fd))
+	value := make([]byte, valueBytes)
+	if !bytes.Contains(about, []byte("\nfrozen:\t1\n")) || bpfLookup(fd, make([]byte, 4), value, 0) != nil {
+		return ""
+	}
+	return string(value)
+}
+
 // codeMap returns what package code wants to know of a map.
 func codeMap(id uint32) (code.Map, error) {
 	fd, err := bpfMapByID(id)
@@ -277,6 +287,10 @@ func codeMap(id uint32) (code.Map, error) {
 	info, err := bpfMapInfo(fd)
 	m := code.Map{ID: id, KeyBytes: int(info.keyBytes), ValueBytes: int(info.valueBytes)}
 	switch ebpf.MapType(info.mapType) {
+	case ebpf.Array:
+		if info.flags&unix.BPF_F_RDONLY_PROG != 0 && info.maxEntries == 1 {
+			m.Constants = constantsIn(fd, m.ValueBytes)
+		}
 	case ebpf.PerCPUArray, ebpf.PerCPUHash, ebpf.LRUCPUHash:
 		m.PerCPU = true
 	case ebpf.ArrayOfMaps, ebpf.HashOfMaps:

@@ -44,10 +44,10 @@ func (r *Reader) noteTimeout(m member, ticks int64, unit Unit) {
 	}
 }
 
-// noteTimer notes after how long the bpf_timer in an element fires.
+// noteTimer notes after how long the bpf_timer in an element fires, at the latest.
 func (r *Reader) noteTimer(timer, nanoseconds, flags value) {
 	var after time.Duration
-	if nanoseconds.isConstant() && flags.isConstant() && flags.n == 0 { // else it may be a moment (BPF_F_TIMER_ABS)
+	if nanoseconds = nanoseconds.atMost(); nanoseconds.isConstant() && nanoseconds.n != some && flags.isConstant() && flags.n == 0 { // else it may be a moment (BPF_F_TIMER_ABS)
 		if after = time.Duration(nanoseconds.n); after <= 0 { // the program ends the element at once
 			return
 		}
@@ -130,7 +130,9 @@ func (r *Reader) put(m member, v value, inPlace bool) {
 		if v.n < 0 {
 			does = Subtracts
 		}
-		r.note(m, does, Unit{}, inPlace)
+		if r.note(m, does, Unit{}, inPlace); v.orZero && inPlace {
+			r.note(m, StoresNever, Unit{}, inPlace)
+		}
 	case v.clock != 1 || v.loose || v.shift > 0 || v.terms[0].sign < 0 || v.terms[1].sign < 0 || v.terms[0].member == m:
 		r.read(v)
 		r.note(m, StoresOther, Unit{}, inPlace)
@@ -140,6 +142,7 @@ func (r *Reader) put(m member, v value, inPlace bool) {
 		r.note(m, StoresEnd, v.unit, inPlace)
 		if v.terms[0].sign == 0 {
 			r.noteTimeout(m, v.atLeast().n, v.unit)
+			r.noteTimeout(m, v.atMost().n, v.unit)
 		}
 		for _, t := range v.terms {
 			if t.sign > 0 {
@@ -167,7 +170,14 @@ func (r *Reader) compare(s *state, ins Instruction) {
 	r.read(o)
 	a.shift, o.shift = 0, 0 // both are, or the constant is 0
 	r.markCompared(a, o, asm.JumpOp(ins.Op&opMask))
-	d := a.atLeast().plus(o.atLeast(), -1)
+	r.noteDifference(a.atLeast().plus(o.atLeast(), -1))
+	if a.most != 0 || o.most != 0 {
+		r.noteDifference(a.atMost().plus(o.atMost(), -1))
+	}
+}
+
+// noteDifference notes what the difference between the two sides of a comparison has to do with the clock.
+func (r *Reader) noteDifference(d value) {
 	if d.clock == -1 {
 		d = constant(0).plus(d, -1)
 	}

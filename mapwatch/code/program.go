@@ -28,6 +28,7 @@ type Map struct {
 	ID                   uint32
 	KeyBytes, ValueBytes int // of the inner maps, if it is a map in a map
 	PerCPU, Outer        bool
+	Constants            string // the value of a map that neither programs nor user space can write, such as .rodata
 }
 
 // Instruction is a struct bpf_insn. One with a constant of 8 bytes takes two.

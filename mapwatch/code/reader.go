@@ -264,7 +264,11 @@ func (r *Reader) wide(ins Instruction, upper int32, pc int) value {
 	case pseudoMap:
 		return value{kind: mapPointer, of: r.number(uint32(ins.Imm))}
 	case pseudoMapValue:
-		return value{kind: valuePointer, of: r.number(uint32(ins.Imm)), at: int(upper)}
+		p := value{kind: valuePointer, of: r.number(uint32(ins.Imm)), at: int(upper)}
+		if all := r.table(p).Constants; p.at >= 0 && p.at+8 <= len(all) {
+			p.n = max(0, constantIn([]byte(all[p.at:][:8])).n)
+		}
+		return p
 	case pseudoFunction:
 		return value{kind: function, at: pc + 1 + int(ins.Imm)}
 	}
@@ -331,6 +335,9 @@ func (r *Reader) calculate(dst, src value, ins Instruction) value {
 func (r *Reader) load(s *state, from value, off, bytes int) value {
 	at := from.at + off
 	if from.at == nowhere {
+		if from.kind == valuePointer && from.n > 0 && off == 0 && bytes == 8 { // compilers choose between the addresses of constants
+			return value{n: from.n, least: from.least, most: from.most}
+		}
 		return unknown
 	}
 	switch from.kind {
@@ -341,6 +348,9 @@ func (r *Reader) load(s *state, from value, off, bytes int) value {
 	case valuePointer:
 		if r.table(from).Outer && !from.inner {
 			return value{kind: mapPointer, of: from.of, inner: true}
+		}
+		if all := r.table(from).Constants; from.of&(from.of-1) == 0 && at >= 0 && at+bytes <= len(all) {
+			return constantIn([]byte(all[at:][:bytes]))
 		}
 		return loaded(member{from.of, false, at, bytes})
 	case keyPointer:

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 	"unicode"
 
 	"github.com/cilium/ebpf"
@@ -84,9 +85,11 @@ func TestRead(t *testing.T) {
 		"idle for too long": {asm.Instructions{clock, load(asm.R1, 0), asm.Sub.Reg(zero, asm.R1), asm.JGT.Imm(zero, 1e9, "end")},
 			"value[0:8]: compares with the clock\nvalue[0:8]: times out after 1s"},
 		"a timeout for each protocol": {asm.Instructions{clock, asm.Div.Imm(zero, 1e9), load(asm.R1, 0), asm.Sub.Reg(zero, asm.R1), asm.Mov.Imm(asm.R2, 3600), asm.JEq.Imm(asm.R3, 6, "set"), asm.Mov.Imm(asm.R2, 30),
-			asm.JGT.Reg(zero, asm.R2, "end").WithSymbol("set")}, "value[0:8]: compares with the clock, in ns/1000000000\nvalue[0:8]: times out after 30s"},
+			asm.JGT.Reg(zero, asm.R2, "end").WithSymbol("set")}, "value[0:8]: compares with the clock, in ns/1000000000\nvalue[0:8]: times out after 30s\nvalue[0:8]: times out after 1h0m0s"},
 		"a limit of its own": {asm.Instructions{clock, store(0), clock, load(asm.R1, 0), asm.Sub.Reg(zero, asm.R1), load(asm.R2, 8), asm.JGT.Reg(zero, asm.R2, "end")},
 			"value[0:8]: stores the clock (in place)\nvalue[8:16]: is a duration"},
+		"the next index, and 0 again": {asm.Instructions{load(zero, 8), asm.Add.Imm(zero, 1), asm.JLT.Imm(zero, 100, "set"), asm.Mov.Imm(zero, 0), store(8).WithSymbol("set")},
+			"value[8:16]: stores never (in place)\nvalue[8:16]: adds (in place)\nvalue[8:16]: reads"},
 		"packets": {asm.Instructions{load(zero, 8), asm.Add.Imm(zero, 1), store(8)}, "value[8:16]: adds (in place)"},
 		"a limit": {asm.Instructions{load(zero, 8), asm.Add.Imm(zero, 1), store(8), asm.JGT.Imm(zero, 100, "end")}, "value[8:16]: adds (in place)\nvalue[8:16]: reads"},
 		"a sequence number": {asm.Instructions{load(zero, 8), asm.StoreMem(asm.R1, 4, zero, asm.Word), asm.Add.Imm(zero, 1), store(8)},
@@ -217,6 +220,20 @@ func TestReadTimer(t *testing.T) {
 		if uses := r.Uses(); slices.ContainsFunc(uses, func(u Use) bool { return u.Does == DeletesByTimer }) != test.deletes {
 			t.Errorf("%s: %v", name, uses)
 		}
+	}
+}
+
+// TestReadTimeoutsInConstants: a program starts a timer with one of two timeouts in its .rodata.
+func TestReadTimeoutsInConstants(t *testing.T) {
+	program := encode(t, asm.Instructions{asm.LoadImm(asm.R1, 1, asm.DWord), asm.FnMapLookupElem.Call(), asm.LoadImm(asm.R6, 2, asm.DWord),
+		asm.JEq.Imm(asm.R7, 6, "load"), asm.LoadImm(asm.R6, 8<<32|2, asm.DWord), asm.LoadMem(asm.R2, asm.R6, 0, asm.DWord).WithSymbol("load"),
+		asm.Mov.Reg(asm.R1, asm.R0), asm.Mov.Imm(asm.R3, 0), asm.FnTimerStart.Call(), asm.Return()})
+	program[0].Src, program[3].Src, program[6].Src = pseudoMap, pseudoMapValue, pseudoMapValue
+	constants := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, uint64(time.Hour)), uint64(time.Minute))
+	var r Reader
+	r.Read(t.Context(), Program{Instructions: program, Call: call, Maps: map[uint32]Map{1: {ID: 7, KeyBytes: 4, ValueBytes: 24}, 2: {ID: 8, KeyBytes: 4, ValueBytes: 16, Constants: string(constants)}}})
+	if uses := r.Uses(); !slices.Contains(uses, Use{Member: Member{Map: 7, Key: true, Bytes: 4}, Does: TimesOut, After: time.Hour}) {
+		t.Errorf("%v, want a timer of 1h", uses)
 	}
 }
 

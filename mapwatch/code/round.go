@@ -27,7 +27,7 @@ type mark struct {
 
 // isOneMember reports whether v is a member and a constant.
 func (v value) isOneMember() bool {
-	return v.terms[0].sign == 1 && v == value{terms: [2]term{v.terms[0]}, n: v.n, restart: v.restart}
+	return v.terms[0].sign == 1 && v == value{terms: [2]term{v.terms[0]}, n: v.n, restart: v.restart, orZero: v.orZero}
 }
 
 // port returns the number that v is, or 0 if that can be no port.

@@ -2,6 +2,7 @@ package code
 
 import (
 	"cmp"
+	"encoding/binary"
 	"math"
 )
 
@@ -23,6 +24,7 @@ const (
 // value is what is known of a register or stack slot. The zero value is the number 0.
 //
 // A number is the sum of the clock, members and a constant. If loose, anything may come on top.
+// In a pointer to a positive constant of 8 bytes, n, least and most describe that constant.
 type value struct {
 	kind  kind
 	at    int    // of a pointer: how far behind the beginning
@@ -36,10 +38,12 @@ type value struct {
 	terms [2]term
 	n     int64
 	least int64 // if n is some: the least of these constants but 0; 0: not known
+	most  int64 // likewise, the greatest
 	loose bool
 	shift uint // by how many bits all of that is shifted to the left
 
 	restart restart // on some paths, a constant instead of all that
+	orZero  bool    // of a member that is counted up: on some paths, 0 instead
 	taken   tables  // of a loose number: the queues of whose elements it is made
 }
 
@@ -72,10 +76,17 @@ var unknown = value{loose: true}
 
 func constant(n int64) value { return value{n: n} }
 
+// constantIn returns the number in 1, 2, 4 or 8 bytes. All supported machines are little-endian.
+func constantIn(b []byte) value {
+	var all [8]byte
+	copy(all[:], b)
+	return constant(int64(binary.LittleEndian.Uint64(all[:])))
+}
+
 func loaded(m member) value { return value{terms: [2]term{{m, 1}}} }
 
 // isConstant reports whether v is a number without anything that changes.
-func (v value) isConstant() bool { return v == value{n: v.n, least: v.least} }
+func (v value) isConstant() bool { return v == value{n: v.n, least: v.least, most: v.most} }
 
 // isNever reports whether programs mean "never" by it.
 func (v value) isNever() bool {
@@ -112,7 +123,9 @@ func (v value) plus(o value, sign int) value {
 	case o.n == 0:
 	case v.n == some || o.n == some:
 		sum.n, sum.loose = some, sum.loose || sign < 0 || v.n < 0 || o.n < 0
-		sum.least = max(v.least, o.least)
+		if sum.least, sum.most = max(v.least, o.least), 0; v.n == 0 {
+			sum.most = o.most
+		}
 	default:
 		sum.n += int64(sign) * o.n
 	}
@@ -151,6 +164,7 @@ func (v value) with(t term) value {
 
 // moved returns a pointer that is n bytes further.
 func (v value) moved(n value) value {
+	v.n, v.least, v.most = 0, 0, 0
 	switch {
 	case v.kind == elementOf:
 		v.kind, v.at = valuePointer, 0
@@ -171,7 +185,7 @@ func (v value) divided(n uint64) value {
 	case v.clock != 1 || v.terms != [2]term{} || v.loose || v.shift > 0 || n == 0:
 		return unknown
 	}
-	v.unit.By, v.least = v.unit.By*n, 0
+	v.unit.By, v.least, v.most = v.unit.By*n, 0, 0
 	if v.n != some {
 		v.n /= int64(n)
 	}
@@ -181,9 +195,15 @@ func (v value) divided(n uint64) value {
 // or returns what is known if it is v or o. 0 can become anything: programs begin with it.
 func (v value) or(o value) value {
 	a, b := max(v.atLeast().n, 0), max(o.atLeast().n, 0)
-	taken := v.taken | o.taken
-	v.least, o.least, v.taken, o.taken = 0, 0, 0, 0
+	taken, most := v.taken|o.taken, max(v.atMost().n, o.atMost().n)
+	orZero := v.orZero || o.orZero || v == value{} || o == value{}
+	v.least, v.most, v.taken, v.orZero = 0, 0, 0, false
+	o.least, o.most, o.taken, o.orZero = 0, 0, 0, false
 	joined := v.orAny(o)
+	joined.orZero = orZero && joined.isOneMember() && joined.n > 0
+	if joined.n == some && most != some {
+		joined.most = most
+	}
 	if joined.loose {
 		joined.taken = taken
 	}
@@ -196,7 +216,15 @@ func (v value) or(o value) value {
 // atLeast returns v with the least of several constants.
 func (v value) atLeast() value {
 	if v.least != 0 {
-		v.n, v.least = v.least, 0
+		v.n, v.least, v.most = v.least, 0, 0
+	}
+	return v
+}
+
+// atMost returns v with the greatest of several constants.
+func (v value) atMost() value {
+	if v.most != 0 {
+		v.n, v.least, v.most = v.most, 0, 0
 	}
 	return v
 }
@@ -214,6 +242,11 @@ func (v value) orAny(o value) value {
 	case v.kind != number:
 		if v.at != o.at {
 			v.at, o.at = nowhere, nowhere
+		}
+		if min(v.n, o.n) == 0 {
+			v.n, o.n = 0, 0
+		} else if v.n != o.n {
+			v.n, o.n = some, some
 		}
 		v.of, o.of = v.of|o.of, v.of|o.of
 		v.inner, o.inner = v.inner || o.inner, v.inner || o.inner // an inner map, or a plain one in its place
