@@ -48,8 +48,7 @@ func proposeAfter(t *testing.T, start time.Duration, reads int, maps ...*natMap)
 // secondOf returns how many seconds a test has run that began after an hour.
 func secondOf(now time.Duration) uint32 { return uint32((now - time.Hour) / time.Second) }
 
-// TestProposeReferences: bindings count their connections. That is proposed only if the count also goes down, and only as a
-// question: the agent would change the number on the active host.
+// TestProposeReferences: bindings count their connections. That is proposed only if the count also goes down.
 func TestProposeReferences(t *testing.T) {
 	const clients = 10
 	number := func(does code.Doing) code.Use {
@@ -87,7 +86,7 @@ func TestProposeReferences(t *testing.T) {
 			bindings.Uses = append(c.uses, inserts)
 		}
 		p := proposeAfter(t, time.Hour, 12, connections, bindings)["bindings"]
-		if !p.Shared || (p.Fields == "value[4:8]: local initial") != c.want || strings.Contains(strings.Join(p.Questions, ""), "local references") != c.want {
+		if !p.Shared || (p.Fields == "value[4:8]: local references") != c.want {
 			t.Errorf("%s: shared %v with %q", name, p.Shared, p.Fields)
 		}
 	}

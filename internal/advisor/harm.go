@@ -31,6 +31,9 @@ func (c *candidate) withholdHarmful(life sample.Life) {
 	}
 }
 
+// manyRules is how many elements make a map a table of rules or sessions, if programs only set times and count in it.
+const manyRules = 10
+
 // keepSettings is for a shared map whose elements a loader has written, and in which programs change some bytes. The
 // other bytes may be settings of this host, so another host's must not replace them.
 func (c *candidate) keepSettings() {
@@ -39,6 +42,10 @@ func (c *candidate) keepSettings() {
 		return
 	}
 	settings := c.Unchanged(c.Advice)
+	ofHost := func(f sample.Advised) bool { return f.Kind == schema.Interface || f.Initial }
+	if elements, _ := c.Len(); elements >= manyRules*max(c.CPUs, 1) && !c.ChangesShared(c.Advice) && !slices.ContainsFunc(c.Advice.Fields, ofHost) {
+		settings = c.Common(c.Advice) // the rest belongs to each rule or session, and a daemon may edit it
+	}
 	for _, name := range settings {
 		c.setField(sample.Advised{Field: schema.Field{Name: name, Kind: schema.Local, Initial: true},
 			Reason: "it never changed, so it may be a setting of this host. Remove this line if it means the same on all hosts"})

@@ -136,3 +136,56 @@ func TestProposeOneWay(t *testing.T) {
 		}
 	}
 }
+
+// TestProposeRulesWithTimes: in many rules, packets only set a time. A daemon's edit of a rule must reach other hosts, so only
+// what all rules have in common stays on each host.
+func TestProposeRulesWithTimes(t *testing.T) {
+	m := sampledMap("forwards", mapwatch.Shape{KeyBytes: 4, ValueBytes: 20}, func(now time.Duration) (keys, values []byte, n int) {
+		for i := range uint32(manyRules) {
+			keys = binary.BigEndian.AppendUint32(keys, 8000+i)
+			values = append(binary.NativeEndian.AppendUint64(values, uint64(now)-uint64(i)), 10, 0, 0, byte(i), 0, 0, 0, 0, 192, 0, 2, 1)
+		}
+		return keys, values, manyRules
+	})
+	m.Uses = []code.Use{refreshes}
+	if p := proposeAfter(t, time.Hour, 12, m)["forwards"]; p.Fields != "value[0:8]: time\nvalue[16:20]: local initial" {
+		t.Errorf("shared %v with %q", p.Shared, p.Fields)
+	}
+}
+
+// TestProposeListsOfPeople: an operator deletes a rule on any host. Where a cleanup may delete, only the owner's deletes count.
+func TestProposeListsOfPeople(t *testing.T) {
+	for _, c := range []struct {
+		name         string
+		step         uint32 // between the values of elements
+		read, owners bool
+	}{{"blocklist", 0, true, false}, {"fw_rules", 77, true, false}, {"blocklist", 77, true, true}, {"blocklist", 0, false, true}, {"logins", 0, true, true}} {
+		m := sampledMap(c.name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 4}, func(now time.Duration) (keys, values []byte, n int) {
+			for i := range secondOf(now) + 1 {
+				keys, values, n = binary.BigEndian.AppendUint32(keys, 0x0a010102+i), binary.NativeEndian.AppendUint32(values, 1+i*c.step), n+1
+			}
+			return keys, values, n
+		})
+		m.codeRead = c.read
+		if p := proposeAfter(t, time.Hour, 12, m)[c.name]; !p.Shared || (p.Deletes != "") != c.owners {
+			t.Errorf("%+v: shared %v as %s", c, p.Shared, p.Text())
+		}
+	}
+}
+
+// TestProposeExpiries: packets store when an element expires, so its time is never older than the moment of its delete.
+func TestProposeExpiries(t *testing.T) {
+	const timeout = 8 * time.Second
+	uses := flowsOf("uses", true, func(uint32) time.Duration { return timeout })
+	m := sampledMap("flows", uses.shape, func(now time.Duration) (keys, values []byte, n int) {
+		keys, values, n = uses.content(now)
+		for i := range n {
+			binary.NativeEndian.PutUint64(values[8*i:], binary.NativeEndian.Uint64(values[8*i:])+uint64(timeout))
+		}
+		return keys, values, n
+	})
+	m.Uses = []code.Use{inserts, {Member: refreshes.Member, Does: code.StoresEnd, Unit: refreshes.Unit, InPlace: true}}
+	if p := proposeAfter(t, time.Hour, 30, m)["flows"]; p.IdleTimeout < timeout || p.IdleTimeout > timeout+2*time.Second {
+		t.Errorf("shared %v as %s", p.Shared, p.Text())
+	}
+}

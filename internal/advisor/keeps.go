@@ -93,10 +93,7 @@ func proposeKept(all []*candidate) {
 			continue
 		}
 		if f, is := c.CountsReferences(keepers); is && !option.HasInner(c.MapConfig) {
-			// With the word references, the agent would change the number on the active host, too.
-			f.References, f.Initial, f.Reason = false, true, "it seems to be the number of elements that keep this one. If it is, and programs add to it atomically, write 'local references'"
 			c.setField(f)
-			c.ask("%s seems to count the connections that use an element. If it does, write 'local references' there, or a binding can be freed too early after a failover", f.Name)
 		}
 		if delete(c.Withheld, "timer"); c.Timer != 0 {
 			c.Timer = 0 // it would delete elements that are in use because of others

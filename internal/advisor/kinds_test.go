@@ -212,6 +212,18 @@ func TestProposeRange(t *testing.T) {
 	}
 }
 
+// TestProposeEndless: a counter that programs only add to needs no range.
+func TestProposeEndless(t *testing.T) {
+	adds := code.Use{Member: code.Member{Bytes: 4}, Does: code.Adds, InPlace: true}
+	next, reverse := hostNumber(20000, adds)
+	if want := "/sys/fs/bpf/nat/next=ntohs(key[4:6]) from 0 at value[0:4]"; next.Shared || next.Unconfirmed || reverse.Free != want {
+		t.Errorf("shared %v, free: %s, want %s", next.Shared, reverse.Free, want)
+	}
+	if _, reverse := hostNumber(20000, adds, code.Use{Member: adds.Member, Does: code.StoresNever, InPlace: true}); reverse.Free != "" {
+		t.Errorf("a counter that wraps to 0 gets free: %s", reverse.Free)
+	}
+}
+
 // TestDue: maps that are quick to read are read each time, the others in turn, and all of them within the budget.
 func TestDue(t *testing.T) {
 	const intervals = 1000

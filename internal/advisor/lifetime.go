@@ -8,10 +8,11 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// Every shared map gets the owner's deletes, so no cleanup on another host can end what the active host uses,
+// Every map of connections gets the owner's deletes, so no cleanup on another host can end what the active host uses,
 // whichever fields are wrong. idle-timeout also lets entries expire once their owner is gone. That would lift bans
 // and end sessions, so a map gets idle-timeout only with evidence that its program deletes idle elements.
 
@@ -34,6 +35,7 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 	case c.endsIdle(life, known):
 		c.IdleTimeout = timeout
 		c.explainTimeout(known)
+	case c.isWrittenByPeople(): // they delete on any host
 	case changing || life.Born > 0 && life.Gone > 0:
 		c.Withheld["idle-timeout"] = durationText(timeout)
 		c.explain("idle-timeout", "only if your program deletes idle elements, and after how long: those of a host that is gone then expire")
@@ -69,6 +71,13 @@ func (c *candidate) endsIdle(life sample.Life, known bool) bool {
 		return false
 	}
 	return c.Advice.HasKind(schema.Time) || c.Advice.HasKind(schema.Count) || life.Gone > 0 // bans have counters, too
+}
+
+// isWrittenByPeople reports whether there is evidence for a list of rules that no cleanup ages: the code shows that
+// programs only read the map, and its name says so. A list of prefixes or bans must also have no place for a time that was missed.
+func (c *candidate) isWrittenByPeople() bool {
+	return c.codeRead && !c.programsInsert() && !c.ChangesInPlace() && len(c.Advice.Fields) == 0 && !sample.HasTimer(c.Value.Layout) &&
+		((c.shape.Type == mapwatch.TypeLPMTrie || hintsAtBans(c.Name)) && c.ValuesRepeat() || hasWord(c.Name, "rule", "rules", "acl", "routes", "config", "settings"))
 }
 
 // looksLikeBans reports whether a daemon adds the elements, and only counters show their packets.
@@ -175,7 +184,12 @@ func durationText(d time.Duration) string {
 
 // hintsAtBans reports whether a word in a name suggests a list of clients to block or to allow.
 func hintsAtBans(name string) bool {
+	return hasWord(name, "ban", "bans", "banned", "blocked", "blocklist", "blacklist", "deny", "denied", "denylist", "allowlist", "whitelist")
+}
+
+// hasWord reports whether a name has one of the words.
+func hasWord(name string, words ...string) bool {
 	return slices.ContainsFunc(strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return r < 'a' || r > 'z' }), func(word string) bool {
-		return slices.Contains([]string{"ban", "bans", "banned", "blocked", "blocklist", "blacklist", "deny", "denied", "denylist", "allowlist", "whitelist"}, word)
+		return slices.Contains(words, word)
 	})
 }

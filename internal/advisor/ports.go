@@ -118,7 +118,7 @@ func (c *candidate) askQueue(all []*candidate) {
 }
 
 // proposeHostCounters finds arrays and global variables with a port counter for the whole host. If the
-// programs show its range, the counter becomes an allocator. Otherwise its map is withheld: in a shared counter,
+// programs show its range, or that it never wraps, the counter becomes an allocator. Otherwise its map is withheld: in a shared counter,
 // a loader that starts on any host would reset the counter of the active host.
 func proposeHostCounters(all []*candidate) {
 	for _, c := range all {
@@ -162,6 +162,9 @@ func proposeHostCounters(all []*candidate) {
 
 // counterText returns the line of the option free for a port counter, with a placeholder for each unknown part.
 func counterText(target string, r sample.Round) string {
+	if r.From != "" && r.To == "" {
+		return fmt.Sprintf("%s=%s from %s at %s", target, r.Port, r.From, r.At)
+	}
 	return fmt.Sprintf("%s=%s from %s to %s at %s", target, cmp.Or(r.Port, "PORT"), cmp.Or(r.From, "LOWEST"), cmp.Or(r.To, "HIGHEST"), r.At)
 }
 

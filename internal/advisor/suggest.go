@@ -30,6 +30,7 @@ type observation struct {
 	err       error                 // why the map was not sampled
 	slow      bool                  // the budget allowed only a few reads
 	codeErr   error                 // why the programs could not be read
+	codeRead  bool                  // the programs were read
 
 	pool      *sample.Pool // of a queue, or of a map that may be a set of free ports; else nil
 	queueUses []code.Use   // what programs do with that queue
@@ -161,7 +162,7 @@ func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, all [
 				o.pool = ports[i].takenSince(context.WithoutCancel(ctx), m.kernel[0], view)
 			}
 		}
-		if o.codeErr = codeErr; o.Watched != nil {
+		if o.codeErr, o.codeRead = codeErr, codeErr == nil; o.Watched != nil {
 			o.Uses = sample.UsesOf(uses, o.ID)
 		} else if o.pool != nil {
 			o.queueUses = sample.UsesOf(uses, o.ID)

@@ -55,7 +55,36 @@ func mark(marks []bool, at, bytes int) {
 
 // Unchanged returns the ranges of a value, such as value[4:16], that no sample saw change, that no program is known to
 // change, and that no field of a covers. An Interface field covers nothing here, because it can be a setting.
-func (w *Watched) Unchanged(a Advice) (names []string) {
+func (w *Watched) Unchanged(a Advice) (names []string) { return w.unchanged(a, nil) }
+
+// Common is Unchanged for the words of 4 bytes that are the same in all elements, and not 0.
+func (w *Watched) Common(a Advice) (names []string) {
+	others := make([]bool, w.Value.Bytes)
+	for at := 0; at < w.Value.Bytes; at += 4 {
+		size := min(4, w.Value.Bytes-at)
+		if seen := w.distinct(at, size); len(seen) > 1 || seen[string(make([]byte, size))] {
+			mark(others, at, size)
+		}
+	}
+	return w.unchanged(a, others)
+}
+
+// ValuesRepeat reports whether the values cannot be times: they are too short, or each occurs in several elements on average.
+func (w *Watched) ValuesRepeat() bool {
+	return w.Value.Bytes < 4 || FewElements*len(w.distinct(0, w.Value.Bytes)) <= len(w.elements)
+}
+
+// distinct returns what the elements had last in some bytes of their values.
+func (w *Watched) distinct(at, bytes int) map[string]bool {
+	seen := make(map[string]bool)
+	for _, e := range w.elements {
+		seen[string(e.last()[at:][:bytes])] = true
+	}
+	return seen
+}
+
+// unchanged is Unchanged without the bytes that skip marks.
+func (w *Watched) unchanged(a Advice, skip []bool) (names []string) {
 	state := w.covered(slices.DeleteFunc(slices.Clone(a.Fields), func(f Advised) bool { return f.Kind == schema.Interface }))
 	for _, u := range w.Uses {
 		if storesInPlace(u) {
@@ -74,6 +103,9 @@ func (w *Watched) Unchanged(a Advice) (names []string) {
 		if (w.Value.Layout.Known() || of.bytes == 4) && slices.Contains(changed[of.at:][:of.bytes], true) {
 			mark(state, of.at, of.bytes)
 		}
+	}
+	for i, skipped := range skip {
+		state[i] = state[i] || skipped
 	}
 	from := 0
 	for i := range len(state) + 1 {

@@ -45,7 +45,9 @@ func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 				continue
 			}
 			if round.Port != "" && strings.Trim(key, "\x00") == "" { // the option free knows the first element only
-				round.From, round.To = w.ends(of, w.elements[key].numbers(key, of))
+				if round.From, round.To = w.ends(of, w.elements[key].numbers(key, of)); round.From != "" && round.To == "" {
+					round.Port = other.widePort(round.Port)
+				}
 			}
 			counters, given = append(counters, of), append(given, round)
 			break
@@ -55,6 +57,7 @@ func (w *Watched) HandsOut(other *Watched) (given []Round, rest []Advised) {
 }
 
 // ends returns the first and the last port of a counter, if the programs show them and all samples were between them.
+// A counter that programs only add to has no last port.
 func (w *Watched) ends(of word, numbers []timedNumber) (from, to string) {
 	for _, u := range w.Uses {
 		outside := func(n timedNumber) bool { return n.n != 0 && (n.n < uint64(u.First) || n.n > uint64(u.Last)+1) }
@@ -62,7 +65,44 @@ func (w *Watched) ends(of word, numbers []timedNumber) (from, to string) {
 			return fmt.Sprint(u.First), fmt.Sprint(u.Last)
 		}
 	}
+	if w.onlyGrows(of) {
+		return "0", ""
+	}
 	return "", ""
+}
+
+// widePort returns the 4 bytes whose lower half is a port, if the upper half is 0 in all elements: a counter that never
+// wraps will need them. It returns any other port as it is.
+func (w *Watched) widePort(port string) string {
+	part, bounds, _ := strings.Cut(port, "[")
+	var from, to int
+	if _, err := fmt.Sscanf(bounds, "%d:%d]", &from, &to); err != nil || part != "key" && part != "value" || from%4 != 0 || to != from+2 {
+		return port
+	}
+	for key, e := range w.elements {
+		bytes := string(e.last())
+		if part == "key" {
+			bytes = key
+		}
+		if !strings.HasPrefix(bytes[to:], "\x00\x00") {
+			return port
+		}
+	}
+	return byteRange(part, from, 4)
+}
+
+// onlyGrows reports whether the code shows that programs add to a number that is too wide to overflow soon, and store nothing else in it.
+func (w *Watched) onlyGrows(of word) bool {
+	adds := false
+	for _, u := range w.Uses {
+		if u.Key || !schema.Overlap(u.At, u.Bytes, of.at, of.bytes) || u.Does == code.Reads {
+			continue
+		}
+		if adds = u.Does == code.Adds && u.At == of.at && min(u.Bytes, of.bytes) >= 4; !adds {
+			return false
+		}
+	}
+	return adds
 }
 
 // followsAtDistance reports whether the ports of new elements are at a constant distance from a counter, as when

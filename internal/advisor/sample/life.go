@@ -50,7 +50,7 @@ func (w *Watched) Life(a Advice) Life {
 		case used:
 			l.Used++
 		}
-		last, known := schema.LatestTime(&s.Value, e.last(), w.until)
+		last, known := e.lastUse(&s.Value, w.until)
 		if !known && (len(e.values) <= FewElements || HasTimer(w.Value.Layout)) {
 			continue
 		} else if !known { // packets changed something else again and again
@@ -68,6 +68,16 @@ func (w *Watched) Life(a Advice) Life {
 	return l
 }
 
+// lastUse returns when programs last set a time of the element. A time that was in the future when it was read is an
+// expiry, so the moment of the change counts instead.
+func (e *element) lastUse(value *schema.Part, until int64) (last int64, known bool) {
+	last, known = schema.LatestTime(value, e.last(), until)
+	if r := e.values[len(e.values)-1]; known && r.from != 0 && last > r.to+int64(soon) {
+		return r.from, true
+	}
+	return last, known
+}
+
 // NoteKeeper makes Life count a use of an element of k, whose fields are those of a, as a use of the element that it refers
 // to. Programs keep both directions of a connection while one has packets.
 func (w *Watched) NoteKeeper(k Keeper, a Advice) {
@@ -78,7 +88,7 @@ func (w *Watched) NoteKeeper(k Keeper, a Advice) {
 	}
 	for key, e := range k.elements {
 		if to := w.elements[string(r.Append(nil, []byte(key), e.last()))]; to != nil {
-			if last, known := schema.LatestTime(&s.Value, e.last(), k.until); known {
+			if last, known := e.lastUse(&s.Value, k.until); known {
 				to.keptAt = max(to.keptAt, last)
 			}
 		}
@@ -103,11 +113,11 @@ func (w *Watched) timeouts(a Advice) (all []time.Duration) {
 	if !a.HasKind(schema.Time) && Does(w.Uses, code.DeletesByTimer) { // else the timer may only say when to compare a time
 		for _, u := range w.Uses {
 			if u.Does == code.TimesOut && u.Key {
-				all = append(all, u.After)
+				if u.After == 0 {
+					return nil
+				}
+				all = append(all, max(u.After, soon))
 			}
-		}
-		if len(all) == 0 || slices.Min(all) == 0 || slices.Max(all) <= soon {
-			return nil
 		}
 	}
 	for _, of := range words("value", w.Value) {

@@ -17,7 +17,7 @@ type Round struct {
 	Port string // the part of an element of the other map that is its port: a text for schema.CompileReference; empty: programs calculate it from the counter
 	At   string // the counter, as in Field.Name
 	From string // the lowest port, likewise or as a number; empty: not known
-	To   string // the highest one
+	To   string // the highest one; empty: the counter never wraps
 	Of   string // the part of an element of the other map that is the key of the counter's element; empty: there is only one
 }
 
