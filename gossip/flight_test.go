@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -138,7 +139,10 @@ func TestSingleChangeLeavesAtOnce(t *testing.T) {
 		within(t, 3*time.Second, "ready", ready(a, b))
 		p := a.roster.peers()[0]
 		for i := range 20 {
-			within(t, 10*time.Second, "idle", p.idle)
+			within(t, 10*time.Second, "idle", func() bool {
+				synctest.Wait() // anti-entropy reads through the owner, too
+				return p.idle()
+			})
 			reads, sent := a.reads.Load(), a.Stats().RumorsSent
 			a.put("flows", key(i), value(i))
 			if n := a.Stats().RumorsSent - sent; n != 1 || a.reads.Load() != reads {
