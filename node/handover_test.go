@@ -451,3 +451,24 @@ func TestHandoverOfLongLivedFlow(t *testing.T) {
 		}
 	})
 }
+
+// TestHandoverWhileAgentIsDown: the old host's program changes flows while its agent is down. The address moves, and the new
+// host changes one of them again. The old host's agent returns, and publishes only the other changes.
+func TestHandoverWhileAgentIsDown(t *testing.T) {
+	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
+		p, flows := busyPair(t, mode)
+		p.a.handOver(t, p.b)
+		pass(someScans)
+		p.a.down(true)
+		p.a.poke(t, 0, 100)
+		p.a.poke(t, 1, 100)
+		pass(time.Second)
+		p.b.give(t, RoleActive)
+		flows[0], flows[1] = 200, 100
+		p.b.write(t, 0, 200)
+		pass(someScans)
+		p.a.up()
+		pass(2 * someScans)
+		p.b.holds(t, flows)
+	})
+}

@@ -291,6 +291,11 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 		captured = u.touched
 	}
 	made := wall(captured)
+	if m.Standby.Outgoing() && inPlace && !adopted && captured <= m.Found.watched && m.options.Expire == 0 {
+		// The program made the change while the agent was down, and before the address moved. So any write of the incoming host
+		// is later. The version is two steps after the entry's, as in Keep. With Expire, such an old version would end the entry.
+		made, after = 0, after.Next()
+	}
 	if m.options.Refresh > 0 && u.lookup.Present {
 		// The lookup may be much later than the change. The entry has the packets since, so no scan takes them for a use.
 		if packet := m.Values.latest(u.lookup.Value); packet <= wall(now) {
