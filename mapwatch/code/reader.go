@@ -349,8 +349,8 @@ func (r *Reader) load(s *state, from value, off, bytes int) value {
 		if r.table(from).Outer && !from.inner {
 			return value{kind: mapPointer, of: from.of, inner: true}
 		}
-		if all := r.table(from).Constants; from.of&(from.of-1) == 0 && at >= 0 && at+bytes <= len(all) {
-			return constantIn([]byte(all[at:][:bytes]))
+		if all := r.table(from).Constants; from.of&(from.of-1) == 0 && at >= 0 && at+bytes <= len(all) && strings.Trim(all[at:][:bytes], "\x00") != "" {
+			return constantIn([]byte(all[at:][:bytes])) // but not 0, which would turn an end into the clock
 		}
 		return loaded(member{from.of, false, at, bytes})
 	case keyPointer:
