@@ -122,11 +122,11 @@ func TestSuggestEmptyPerCPU(t *testing.T) {
 	}
 }
 
-// TestSuggestArrayOfTimes: without refresh, each packet would be a change to replicate.
+// TestSuggestArrayOfTimes: without refresh, each packet would be a change to replicate. A cleanup on another host may write zeros.
 func TestSuggestArrayOfTimes(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/rates", Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 16}).SetUses(storesNow)
-	if p := suggested(t, kernel)["rates"]; p.Refresh == 0 || p.Deletes != "" || p.IdleTimeout != 0 {
+	if p := suggested(t, kernel)["rates"]; p.Refresh == 0 || p.Deletes != option.DeletesNewest || p.IdleTimeout != 0 {
 		t.Error(p.Text())
 	}
 }
