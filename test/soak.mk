@@ -1,7 +1,7 @@
 # The soak: every test that the gate leaves out, with fresh seeds. Each part is the target soak-PART, and is
 # meant to take at most 30 minutes on two idle cores. docs/contributing/testing.md says when to run which.
 
-PARTS ?= packages race sockets simulation explore chaos-1 chaos-2 planted fuzz \
+PARTS ?= packages race sockets simulation explore chaos-1 chaos-2 twins planted fuzz \
 	hosts programs scale churn lab nat nat-fexit page release debian kubernetes bench \
 	$(foreach suite,table hooks conformance,$(addprefix $(suite)-,$(KERNELS)))
 
@@ -34,6 +34,9 @@ soak-chaos-1:
 soak-chaos-2:
 	MAPGOSSIP_CHAOS=1000-2000 $(GOTEST) -run '^TestChaos$$' ./test/chaos
 	MAPGOSSIP_CHAOS=500-1000 $(GOTEST) -run '^TestAutoscaler$$' ./test/chaos
+
+soak-twins:
+	MAPGOSSIP_CHAOS=2000 $(GOTEST) -run '^TestTwins$$' ./test/chaos
 
 soak-planted:
 	MAPGOSSIP_CHAOS_PLANTED=200 $(GOTEST) -v -run '^TestChaosPlanted$$' ./test/chaos

@@ -10,6 +10,9 @@
 // In stories of a second kind, an autoscaler replaces hosts, and nobody runs a command
 // (autoscaler_test.go). They have the same transcripts and plants.
 //
+// In stories of a third kind, hosts run twins of a NAT, a firewall or a balancer, and the agents
+// have a configuration with mistakes (twin_test.go). The same twin without agents is the oracle.
+//
 // # What a seed repeats
 //
 // A seed repeats the story: the cluster, its configuration, and each fault and write with

@@ -45,14 +45,15 @@ type chaosHost struct {
 	flows   *fake.Map // see flows_test.go; nil: the story has none
 	reverse *fake.Map
 	binding *fake.Map
-	nat     *nat   // see nat_test.go; nil: the story has none
-	carries bool   // a packet of this host's flow has passed
-	forgot  bool   // an agent has ended, and what it knew is on no disk
-	begun   bool   // an agent has run here
-	wrong   bool   // the clock was wrong when the first one started: until the host boots, its times mean something else on others
-	addr    string // of the agent, or of the next one
-	runs    int    // agents that were started
-	moves   int    // addresses left behind
+	nat     *nat             // see nat_test.go; nil: the story has none
+	maps    []node.MapConfig // of a twin, in place of all others; see twin_test.go
+	carries bool             // a packet of this host's flow has passed
+	forgot  bool             // an agent has ended, and what it knew is on no disk
+	begun   bool             // an agent has run here
+	wrong   bool             // the clock was wrong when the first one started: until the host boots, its times mean something else on others
+	addr    string           // of the agent, or of the next one
+	runs    int              // agents that were started
+	moves   int              // addresses left behind
 
 	agent  *chaosAgent   // nil: none runs
 	wanted bool          // an agent is to run
@@ -350,7 +351,10 @@ func (h *chaosHost) start(s *chaosStory, net *simnet.Network, log *slog.Logger) 
 	if s.nat != "" {
 		c.Maps = append(c.Maps, natMaps(s, h.index)...)
 	}
-	if s.fields || s.tracks || s.nat != "" {
+	if h.maps != nil {
+		c.Maps = h.maps
+	}
+	if s.fields || s.tracks || s.nat != "" || h.maps != nil {
 		booted := h.booted
 		c.Host = func(bool) (node.HostFacts, error) { return node.HostFacts{Monotonic: time.Since(booted)}, nil }
 	}

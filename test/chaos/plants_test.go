@@ -169,4 +169,20 @@ var chaosPlants = []chaosPlant{
 		story: "pools-inherit-addresses.txt",
 		rule:  "merged",
 	},
+	{
+		name:  "the owner takes a delete that was made without it",
+		file:  "../../node/reconcile/keep.go",
+		old:   "if from != \"\" && m.Owners.endsByProxy(",
+		new:   "if false && m.Owners.endsByProxy(",
+		story: "twin-owner-returns-to-an-idle-connection.txt",
+		rule:  "connection harmed",
+	},
+	{
+		name:  "a restored element stays although nothing refers to it",
+		file:  "../../node/reconcile/remnants.go",
+		old:   "r.keys.last(copiedAt, slot); at != 0 &&",
+		new:   "r.keys.last(copiedAt, slot); false &&",
+		story: "twin-restart-strands-a-reverse-element.txt",
+		rule:  "connection left",
+	},
 }

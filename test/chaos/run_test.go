@@ -65,6 +65,9 @@ func tellChaos(s chaosStory, log *slog.Logger, told func(string, ...any)) (took 
 	if s.pool.kind != "" {
 		return tellAutoscaler(s, log, told)
 	}
+	if s.twin.kind != "" {
+		return 0, tellTwin(s, log, told)
+	}
 	c := &chaosRun{chaosStory: s, net: simnet.New(s.seed, s.link), history: newChaosHistory(), log: log, link: s.link, whole: true, told: told,
 		traffic: make(map[int]*chaosHost)}
 	for i := range s.members {

@@ -39,6 +39,7 @@ type chaosStory struct {
 	standby   bool      // only one host at a time has the packets of the NAT
 	zones     int       // members are in so many zones in turn; 0: all in one
 	pool      poolStory // if it has a kind, an autoscaler tells the story: see autoscaler_test.go
+	twin      twinStory // if it has a kind, the hosts run twins: see twin_test.go
 	steps     []chaosStep
 }
 
@@ -119,6 +120,14 @@ var chaosVerbs = map[string][]string{
 	"outage":    {"member", "kind", "ms"}, // of the name or the virtual address of its pool
 	"settle":    {"in_sync"},              // the story waits until each pool is one cluster with all entries; 1: and says so
 	"retire":    {"member", "goodbye"},    // terminate in a settled pool, which must soon be in sync again
+
+	// The twins, whose stories also have hangUp, start, kill, leave, remove, part and heal.
+	"falsify":  {"mistake", "dice"},       // the configuration of all hosts, before any agent starts
+	"send":     {"connection", "every_s"}, // its packets come to the active host from now on
+	"close":    {"connection"},            // the program deletes it; a later packet begins it again
+	"stray":    {"member", "connection"},  // one packet comes to another host
+	"handover": {"member"},                // from the active host to that one; the address does not move
+	"recall":   {},                        // a takeover on the active host undoes the handover
 }
 
 func (s chaosStep) String() string {
@@ -155,6 +164,9 @@ func (s chaosStory) String() string {
 	}
 	if p := s.pool; p.kind != "" {
 		fmt.Fprintf(&b, "pool %s\nseeds %d\nlag %s\nstrangers %d\n", p.kind, p.seeds, p.lag, p.strangers)
+	}
+	if t := s.twin; t.kind != "" {
+		fmt.Fprintf(&b, "twin %s %d %s\nstandby %t\n", t.kind, t.oldest, t.ending, s.standby)
 	}
 	b.WriteString("---\n")
 	for _, step := range s.steps {
@@ -195,6 +207,7 @@ func (s *chaosStory) parseHead(name string, words []string) (err error) {
 		"seed": {&s.seed}, "members": {&s.members}, "keys": {&s.keys}, "room": {&s.room},
 		"scan": {&s.scan}, "sync": {&s.sync}, "minAge": {&s.minAge}, "forget": {&s.forget}, "disks": {&s.disks}, "fields": {&s.fields}, "tracks": {&s.tracks}, "zones": {&s.zones}, "nat": {&s.nat}, "counts": {&s.counts}, "standby": {&s.standby}, "list": {&s.list}, "timerOnly": {&s.timerOnly},
 		"pool": {&s.pool.kind}, "seeds": {&s.pool.seeds}, "lag": {&s.pool.lag}, "strangers": {&s.pool.strangers},
+		"twin": {&s.twin.kind, &s.twin.oldest, &s.twin.ending},
 		"link": {&s.link.Delay, &s.link.Jitter, &s.link.Loss, &s.link.Duplicate, &s.link.Reorder, &s.link.Hold},
 	}
 	switch name {
