@@ -121,7 +121,7 @@ func (f *Found) adding(e crdt.Entry) {
 func (f *Found) restoring(slot crdt.Slot, kernel Content) {
 	m := f.m
 	switch e, _ := m.Store.At(slot); {
-	case !m.restored.replaced() || m.options.SendOnly || Dropped(e) || m.Values.Same(kernel, contentOf(e)):
+	case !m.restored.replaced() || m.options.SendOnly || Dropped(e) || m.Values.holds(kernel, contentOf(e)):
 	case kernel.Present:
 		f.changes.Replaced.count(e)
 	default:
@@ -196,7 +196,7 @@ func (f *Found) Changing() bool { return f.m.Counters.Local+f.m.Counters.Refresh
 
 // count counts a found element that gives way to e, and reports whether that changes the element.
 func (f *Found) count(cur, e crdt.Entry) bool {
-	if f.m.options.SendOnly || f.m.Values.Same(contentOf(cur), contentOf(e)) {
+	if f.m.options.SendOnly || f.m.Values.holds(contentOf(cur), contentOf(e)) {
 		return false
 	}
 	f.changes.Found.count(e)
@@ -274,7 +274,7 @@ func (f *Found) Resolve(began, now int64, busy bool, anywhere Writers, won func(
 				f.changes.Guessed++
 			}
 			// If a use has decided for another value, this host has no connection left to defend.
-			m.keys.setFoundToo(slot, here && (by > byTraffic || m.Values.Same(contentOf(cur), contentOf(d.rival))))
+			m.keys.setFoundToo(slot, here && (by > byTraffic || by != byContent && m.Values.Same(contentOf(cur), contentOf(d.rival))))
 			f.merge(slot, d, now, won)
 		default:
 			f.count(cur, d.rival)

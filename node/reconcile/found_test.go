@@ -39,3 +39,17 @@ func TestKeepOfFound(t *testing.T) {
 		}
 	}
 }
+
+// TestOverwrittenTimeIsCounted: a found element that differs from the winner only in a time is overwritten, so the log counts it.
+func TestOverwrittenTimeIsCounted(t *testing.T) {
+	m, now := newMap(Options{Refresh: time.Second}), agingStart
+	m.Values.SetNormal(func(dst, v []byte) []byte { return append(dst, v...) }, func(dst, v []byte) []byte { return append(dst, v[:7]...) },
+		func(_, _ []byte) (int64, time.Duration) { return 0, 0 })
+	if _, _, err := m.Store.Merge(crdt.Entry{Key: number(1), Value: number(2), Version: crdt.Version{Time: crdt.Found(now), Member: "self"}}); err != nil {
+		t.Fatal(err)
+	}
+	m.Receive(remoteEntry(1, now), "other", true, now)
+	if got := m.Found.Overrides().Found.Overwritten; got != 1 {
+		t.Errorf("%d elements count as overwritten, want 1", got)
+	}
+}
