@@ -30,6 +30,7 @@ type foundFeature struct {
 // foundMap is what foundFeature knows of one map. Times are boot.
 type foundMap struct {
 	resolved int64 // when the scan began after which Resolve was last called
+	withheld bool  // the withheld entries were logged
 
 	counted       reconcile.Overrides // and not logged yet
 	began, latest int64               // when the first and the latest of these were counted
@@ -42,33 +43,43 @@ func (f *foundFeature) subscribe(on *hooks) {
 	on.added.add(func(b *binding) { f.maps[b] = &foundMap{} })
 	on.removed.add(func(b *binding) { delete(f.maps, b) })
 	on.handled.add(func(b *binding) {
-		if b.state.Found.Disputes() > 0 && b.state.Unsettled.Len() == 0 {
+		if b.state.Found.Undecided() && b.state.Unsettled.Len() == 0 {
 			f.resolve(b)
 		}
 	})
 	on.maintain.add(func(ctx context.Context, b *binding, now int64) {
-		if b.state.Found.Disputes() > 0 {
+		if b.state.Found.Undecided() || b.state.Leftovers.Applies() {
 			f.resolve(b) // a busy map always has unsettled keys
 		}
-		if b.state.Found.NeedsScan(now) {
+		if b.state.Found.Undecided() && b.state.Found.Observed(now) {
 			f.scan(ctx, b)
 		}
 		f.report(b, now)
 	})
 }
 
-// resolve decides disputes, once after each scan.
+// resolve decides disputes and withheld entries, once after each scan.
 func (f *foundFeature) resolve(b *binding) {
 	m := f.maps[b]
-	if m == nil || m.resolved == b.scan.readFrom || b.stage != live || !b.state.Found.NeedsScan(b.scan.readFrom) {
+	if m == nil || m.resolved == b.scan.readFrom || b.stage != live || !b.state.Found.Observed(b.scan.readFrom) {
 		return
 	}
 	m.resolved = b.scan.readFrom
 	busy, anywhere := false, reconcile.Writers{}
+	matters := b.state.Found.Disputes()+b.state.Leftovers.Withheld() > 0 // Add reads a whole store
 	for other := range f.maps {
-		if busy = busy || other.state.Found.Changing(); other.Members == "" {
+		if busy = busy || other.state.Found.Changing(); matters && other.Members == "" {
 			anywhere.Add(other.state.Store)
 		}
+	}
+	b.state.Leftovers.Decide(busy, anywhere)
+	if held := b.state.Leftovers.Withheld(); held > 0 && !m.withheld {
+		m.withheld = true
+		f.log.Info("keeping old connections of other hosts out of the map, because this host carries traffic and those hosts show none; a packet on such a host replicates them",
+			"map", b.Name, "entries", held)
+	}
+	if b.state.Found.Disputes() == 0 {
+		return
 	}
 	b.state.Found.Resolve(m.resolved, f.now(), busy, anywhere, func(slot crdt.Slot, from string) {
 		for _, won := range b.on.won {
@@ -107,7 +118,8 @@ func (f *foundFeature) logFound(b *binding, o reconcile.Overrides) {
 	changed := o.Found.Overwritten + o.Found.Deleted
 	if changed == 0 {
 		if o.Found.Added > 0 {
-			f.log.Info("added entries of the cluster to a map that had elements before the agent started; to keep only this host's elements, delete the others now, while the agent runs",
+			f.log.Info("added entries of the cluster to a map that had elements before the agent started; "+
+				"to remove them from all hosts, delete them now, while the agent runs (with deletes=newest or idle-timeout: on the host that owns them)",
 				"map", b.Name, "added", o.Found.Added)
 		}
 		return

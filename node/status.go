@@ -208,6 +208,8 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 				waits = append(waits, fmt.Sprintf("map %s: it came late: the cluster is yet to be told of it", b.Name))
 			case b.state.Found.Disputes() > 0:
 				waits = append(waits, fmt.Sprintf("map %s: %d elements differ from those of other members; the agent checks whether programs use them", b.Name, b.state.Found.Disputes()))
+			case b.state.Leftovers.Undecided():
+				waits = append(waits, fmt.Sprintf("map %s: other hosts had connections before their agents ran; the agent checks which host carries the traffic", b.Name))
 			case joined:
 				filling = append(filling, b.Name)
 				if b.counts != nil {

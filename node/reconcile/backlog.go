@@ -15,6 +15,7 @@ import (
 //   - The kernel refused it. A lookup comes before the next attempt, see Retry.
 //   - The kernel evicted it.
 //   - It waits for Map.TakeOver, or until ClocksMoved is dealt with (WriteMoved).
+//   - It is withheld, see Leftovers.
 //   - It is a drop, and the kernel map keeps the element.
 //   - This member never writes to the kernel map.
 type Backlog struct {
@@ -23,6 +24,7 @@ type Backlog struct {
 	keys      *keyTable
 	standby   *Standby
 	unsettled *Unsettled
+	leftovers *Leftovers
 	out       *Ready
 	lru       bool // the store can have drops
 
@@ -48,8 +50,8 @@ func (b *Backlog) write(slot crdt.Slot) {
 			return
 		}
 	}
-	if b.standby.Outgoing() && b.keys.prior(slot) == absence {
-		// The incoming host has ended a released entry. If the kernel map has the key, that is a new connection.
+	if (b.standby.Outgoing() || b.keys.is(slot, flagWithheld)) && b.keys.prior(slot) == absence {
+		// Another host has ended a released or withheld entry. If the kernel map has the key, that is a new connection.
 		if e, _ := b.store.At(slot); e.Deleted {
 			b.keys.synced(slot)
 			b.restated = append(b.restated, slot)
@@ -101,7 +103,7 @@ func (b *Backlog) deletesFirst(ops []mapwatch.Op) {
 func (b *Backlog) next() (crdt.Slot, bool) {
 	for b.writes.Len() > 0 {
 		// The flag is gone if a local change won after the key was queued.
-		if slot := b.writes.Pop(); b.keys.unset(slot, flagWrite) && !b.HoldsBack(slot) {
+		if slot := b.writes.Pop(); b.keys.unset(slot, flagWrite) && !b.HoldsBack(slot) && !b.leftovers.withhold(slot) {
 			return slot, true
 		}
 	}
@@ -218,19 +220,19 @@ func (b *Backlog) evict(slot crdt.Slot) {
 	b.keys.set(slot, flagEvicted)
 }
 
-// HoldsBack reports whether the entry in a slot waits for TakeOver.
+// HoldsBack reports whether the entry in a slot waits for TakeOver, or is withheld.
 func (b *Backlog) HoldsBack(slot crdt.Slot) bool {
 	if !b.standby.now || !b.keys.waits(slot) {
-		return false
+		return b.keys.is(slot, flagWithheld)
 	}
 	e, known := b.store.At(slot)
 	return known && !e.Deleted
 }
 
-// Held returns how many entries wait for TakeOver.
+// Held returns how many entries wait for TakeOver, or are withheld.
 func (b *Backlog) Held() int {
 	if !b.standby.now {
-		return 0
+		return b.keys.withheld
 	}
 	return b.keys.waiting - b.keys.evicted - b.keys.failed
 }

@@ -242,10 +242,13 @@ func (f *Found) publish(cur crdt.Entry, v crdt.Version, now int64) {
 	}
 }
 
-// NeedsScan reports whether disputes wait for a scan that could begin now (boot).
-func (f *Found) NeedsScan(now int64) bool { return len(f.disputes) > 0 && now-f.watched >= observation }
+// Observed reports whether a scan that begins at some time (boot) comes after the observation.
+func (f *Found) Observed(at int64) bool { return at-f.watched >= observation }
 
-// Resolve decides the disputes that were open when a scan began (boot). NeedsScan was true then. Call it when that scan is over, and the changes
+// Undecided reports whether disputes or withheld entries wait for such a scan.
+func (f *Found) Undecided() bool { return len(f.disputes) > 0 || f.m.Leftovers.Undecided() }
+
+// Resolve decides the disputes that were open when a scan began (boot). Observed was true then. Call it when that scan is over, and the changes
 // that it found have their versions. busy means that any map is Changing. anywhere has the Writers of the maps that all members have.
 // Resolve calls won for each entry of another member that it merges.
 func (f *Found) Resolve(began, now int64, busy bool, anywhere Writers, won func(slot crdt.Slot, from string)) {

@@ -19,12 +19,13 @@ const pageKeys = 256
 // sight, and 8 for each useTime that a key of the page has. An LRU map adds 8 bytes for a position.
 // Pages hold no pointers.
 type keyTable struct {
-	pages   []keyPage
-	waiting int // keys that wait: the kernel does not have their entry
-	failed  int // of these: the kernel refused the last write
-	evicted int // of these: the kernel evicted the entry
-	missed  int // of evicted: the entry is recent
-	kept    int // of evicted: the entry is a drop, and the kernel has the element
+	pages    []keyPage
+	waiting  int // keys that wait: the kernel does not have their entry
+	failed   int // of these: the kernel refused the last write
+	evicted  int // of these: the kernel evicted the entry
+	withheld int // of these: see Leftovers
+	missed   int // of evicted: the entry is recent
+	kept     int // of evicted: the entry is a drop, and the kernel has the element
 
 	prefetched uint64 // keeps the compiler from removing the reads of prefetch
 }
@@ -62,15 +63,16 @@ func (r *recent) active() int64 { return max(r.applyEnd, r.since, r.captured) }
 type waitCell uint64
 
 const (
-	flagWrite   waitCell = 1 << (iota + 2) // the key is in Backlog.writes
-	flagRetry                              // the key is in Backlog.retries
-	flagFailed                             // the kernel refused the last write
-	flagEvicted                            // the kernel evicted the entry; do not write it again
-	flagMissed                             // with flagEvicted: the entry is recent
-	flagKept                               // with flagEvicted: the entry is a drop, and the kernel has the element
-	flagFresh                              // another member's entry that the kernel never had
+	flagWrite    waitCell = 1 << (iota + 2) // the key is in Backlog.writes
+	flagRetry                               // the key is in Backlog.retries
+	flagFailed                              // the kernel refused the last write
+	flagEvicted                             // the kernel evicted the entry; do not write it again
+	flagMissed                              // with flagEvicted: the entry is recent
+	flagKept                                // with flagEvicted: the entry is a drop, and the kernel has the element
+	flagFresh                               // another member's entry that the kernel never had
+	flagWithheld                            // see Leftovers
 
-	allFlags = flagWrite | flagRetry | flagFailed | flagEvicted | flagMissed | flagKept | flagFresh
+	allFlags = flagWrite | flagRetry | flagFailed | flagEvicted | flagMissed | flagKept | flagFresh | flagWithheld
 	// stayingFlags outlast the wait: they go when the key is taken from its queue.
 	stayingFlags = flagRetry
 )
@@ -183,6 +185,7 @@ func (t *keyTable) synced(slot crdt.Slot) {
 	}
 	t.unset(slot, flagFailed)
 	t.unset(slot, flagEvicted)
+	t.unset(slot, flagWithheld)
 	p := t.page(slot)
 	p.waits[slot%pageKeys] &= stayingFlags
 	if p.moved != nil {
@@ -312,7 +315,9 @@ func (t *keyTable) set(slot crdt.Slot, flag waitCell) bool {
 	if *cell&flag != 0 {
 		return false
 	}
-	*cell |= flag
+	if *cell |= flag; flag == flagEvicted || flag == flagWrite {
+		t.unset(slot, flagWithheld)
+	}
 	t.count(flag, 1)
 	return true
 }
@@ -324,6 +329,8 @@ func (t *keyTable) count(flag waitCell, by int) {
 		t.failed += by
 	case flagEvicted:
 		t.evicted += by
+	case flagWithheld:
+		t.withheld += by
 	case flagMissed:
 		t.missed += by
 	case flagKept:

@@ -27,6 +27,7 @@ type Map struct {
 	Remnants  Remnants    // entries that no program will end
 	Undone    Undone      // deletes
 	Found     Found       // elements from before the agents ran
+	Leftovers Leftovers   // of other hosts
 	Standby   Standby
 	Stamps    Stamps // of local changes
 	Counters  Counters
@@ -108,9 +109,9 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 		array:  shape.IsArray(),
 	}
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
-	m.Found = Found{m: m}
+	m.Found, m.Leftovers = Found{m: m}, Leftovers{m: m}
 	m.Standby = Standby{store: store, member: member}
-	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, standby: &m.Standby, unsettled: &m.Unsettled, out: &m.out, lru: shape.Evicts()}
+	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, standby: &m.Standby, unsettled: &m.Unsettled, leftovers: &m.Leftovers, out: &m.out, lru: shape.Evicts()}
 	m.Signs = Signs{options: &m.options, values: &m.Values}
 	m.Uses = Uses{options: &m.options, values: &m.Values, keys: &m.keys, signs: &m.Signs}
 	m.Owners = Owners{options: &m.options, store: store, keys: &m.keys, values: &m.Values, standby: &m.Standby, member: member}
@@ -402,6 +403,9 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		if m.Found.contests(slot, cur, e, from, joining, now) || m.refuses(slot, cur, e, from, now) {
 			return slot, false, nil
 		}
+		if m.Found.here(slot, cur) || m.owns(cur) && !cur.Deleted && !e.Deleted {
+			m.Remnants.replacing(cur, e, &m.Values)
+		}
 		if m.answersForDrop(cur, e) {
 			return m.mergeDrop(dropOf(e), from, now)
 		}
@@ -446,7 +450,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		m.Counters.Remote++
 	}
 	m.changed(slot, from)
-	if stops {
+	if stops && same { // another value is another connection
 		m.takeBack(slot, e, now)
 	}
 	verdict := judge(k)

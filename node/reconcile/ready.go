@@ -13,7 +13,7 @@ import (
 //	Lookup      look these keys up in the kernel and give each to Confirm; call Ready again
 //	Save        write these entries to disk, each with its Standing
 //	Dropped     with Options.Apart: the store no longer has these keys and values; the other map may
-//	TimedOut    the agent's timer may have ended these entries: release what they referred to
+//	TimedOut    the agent or its timer may have ended these entries: release what they referred to
 //	Spread      send these entries to all members but From; they are on disk now
 //	Unrecorded  report these local changes to followers: no record named their writer
 //	Write       write to the kernel, and call Written

@@ -12,7 +12,7 @@ import (
 //   - Abandoned: the owner is absent, see owners.go.
 //   - Released: the agent's timer has deleted an element that referred to this one. The program's own callback would
 //     have deleted both. What a program's callback leaves is never released, so a wrong link cannot harm a host that
-//     has taken over no connection.
+//     has taken over no connection. Or another member's entry has replaced an element of this host that referred to this one.
 //   - Stranded: the owner's program has deleted a kept element, the agent has restored it, and nothing refers to it.
 //     See Remnants.received. While a link leads to no element, nothing is stranded.
 //
@@ -46,9 +46,9 @@ func (r *Remnants) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v crdt.Ve
 	timeout := r.options.IdleTimeout
 	if at := r.released(slot); at != 0 {
 		switch {
-		case r.owners.isAbsent(e.Version.Member):
+		case r.owners.isAbsent(e.Version.Member), e.Version.Member == r.owners.member:
 			return byProxy(e.Version), r.isUnreferred(slot, at)
-		case e.Version.Member == r.owners.member, r.options.Deletes == FateSpread && !r.owners.standby.now:
+		case r.options.Deletes == FateSpread && !r.owners.standby.now:
 			return crdt.Version{Time: e.Version.Time.Next(), Member: r.owners.member}, r.isUnreferred(slot, at)
 		}
 	}
@@ -134,6 +134,14 @@ func (r *Remnants) deleting(key []byte, v crdt.Version) crdt.Version {
 		return byProxy(e.Version)
 	}
 	return v
+}
+
+// replacing notes that e is about to be merged with cur, whose element this host has found or owns. If e wins, no program will delete
+// what only that element referred to.
+func (r *Remnants) replacing(cur, e crdt.Entry, values *Values) {
+	if r.options.impliesExpiry() && e.Compare(cur) > 0 && !values.Same(contentOf(cur), contentOf(e)) {
+		r.out.TimedOut = append(r.out.TimedOut, crdt.Entry{Key: bytes.Clone(cur.Key), Value: bytes.Clone(cur.Value), Version: cur.Version})
+	}
 }
 
 // ended notes that the entry in a slot was deleted. The next element is of another connection.

@@ -19,21 +19,22 @@ func (o *Options) movesTimers() bool { return o.Timer > 0 && !o.Pair }
 // onlyTimers reports whether packets may change nothing but timers. The owner then knows of no use.
 func (m *Map) onlyTimers() bool { return m.options.Timer > 0 && m.Signs.last == 0 }
 
-// Owns reports whether this member has written or used an element last.
+// Owns reports whether this member has written, used or found an element last.
 func (m *Map) Owns(key []byte) bool {
 	e, known := m.Store.Get(key)
-	return known && m.owns(e)
+	return known && e.Version.Member == m.member
 }
 
-// owns is Owns for an entry. Any host can have written what the agent found at its start.
+// owns reports whether this member has written or used an element last. Any host can have written what the agent found at its start.
 func (m *Map) owns(e crdt.Entry) bool {
 	return e.Version.Member == m.member && !isFound(e.Version)
 }
 
 // losesTimer reports whether e takes an element away from this member. Its timer must stop then, so e is written even if
-// the kernel map holds the same.
+// the kernel map holds the same. But a found element may be a copy of e: the next scan sees whether its timer runs.
 func (m *Map) losesTimer(cur, e crdt.Entry) bool {
-	return m.options.movesTimers() && !e.Deleted && cur.Version.Member == m.member && e.Version.Member != m.member
+	return m.options.movesTimers() && !e.Deleted && cur.Version.Member == m.member && e.Version.Member != m.member &&
+		!(isFound(cur.Version) && !isFound(e.Version) && m.Values.holds(contentOf(cur), contentOf(e)))
 }
 
 // InUseUntilTimer returns the slot of an element that counts as in use until its timer ends it, because nothing else
