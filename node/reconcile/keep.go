@@ -51,7 +51,8 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 	if e.Deleted {
 		recent := ageOf(by, wall) < m.options.Expire
 		if m.options.Expire == 0 { // an owner that is back publishes the element itself, and so stays its owner
-			recent = by.Member == m.member || by.Member != e.Version.Member && !isFound(by)
+			// Another host's use does not vouch for a value that this host has only found.
+			recent = by.Member == m.member || by.Member != e.Version.Member && !isFound(by) && !isFound(e.Version)
 		}
 		if u := m.Unsettled.find(key); recent && u != nil && u.held != 0 && u.held != spared {
 			m.Unsettled.spare(key, u, now)

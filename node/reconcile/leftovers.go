@@ -1,6 +1,10 @@
 package reconcile
 
-import "github.com/mapgossip/mapgossip/crdt"
+import (
+	"maps"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
 
 // A host that carried the traffic earlier may still have those connections when its agent starts. So may a host whose agent
 // restarts without state. Such leftovers harm the host that carries the traffic now: its program has given their ports to other
@@ -15,7 +19,7 @@ import "github.com/mapgossip/mapgossip/crdt"
 // Leftovers decides which found entries of other members stay out of the kernel map.
 type Leftovers struct {
 	m         *Map
-	quiet     bool    // the agent has watched, and no program of this host has changed a map
+	quiet     bool    // the agent has watched, and this host carries no traffic
 	writers   Writers // members that have shown traffic
 	undecided bool    // an entry was withheld since the last Decide
 }
@@ -64,7 +68,11 @@ func (l *Leftovers) Decide(busy bool, writers Writers) {
 	if l.Withheld() == 0 {
 		return
 	}
-	l.writers = writers
+	if l.writers == nil {
+		l.writers = Writers{}
+	}
+	maps.Copy(l.writers, writers)
+	l.quiet = l.quiet || !l.writers[m.member] // a cleanup's deletes are no traffic
 	for slot := range m.keys.all() {
 		if m.keys.is(slot, flagWithheld) && !l.suspects(slot) {
 			m.Backlog.write(slot)

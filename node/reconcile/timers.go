@@ -31,10 +31,15 @@ func (m *Map) owns(e crdt.Entry) bool {
 }
 
 // losesTimer reports whether e takes an element away from this member. Its timer must stop then, so e is written even if
-// the kernel map holds the same. But a found element may be a copy of e: the next scan sees whether its timer runs.
-func (m *Map) losesTimer(cur, e crdt.Entry) bool {
+// the kernel map holds the same. A found element may be a mere copy of a late e: instead of takeBack, the next scan sees whether its timer runs.
+func (m *Map) losesTimer(cur, e crdt.Entry, now int64) bool {
 	return m.options.movesTimers() && !e.Deleted && cur.Version.Member == m.member && e.Version.Member != m.member &&
-		!(isFound(cur.Version) && !isFound(e.Version) && m.Values.holds(contentOf(cur), contentOf(e)))
+		!(isFound(cur.Version) && !isFound(e.Version) && m.options.isLate(e, m.booted+now) && m.Values.holds(contentOf(cur), contentOf(e)))
+}
+
+// isLate reports whether an entry that arrives at wall is older than a scan.
+func (o *Options) isLate(e crdt.Entry, wall int64) bool {
+	return e.Version.Time.Wall != 0 && ageOf(e.Version, wall) > o.Timer/TimerScans
 }
 
 // InUseUntilTimer returns the slot of an element that counts as in use until its timer ends it, because nothing else
@@ -57,7 +62,7 @@ func (m *Map) InUseUntilTimer(key []byte, wall int64) (slot crdt.Slot, by crdt.V
 // it outlasts the last packet of both hosts.
 func (m *Map) takeBack(slot crdt.Slot, e crdt.Entry, now int64) {
 	wall := m.booted + now
-	if m.onlyTimers() && e.Version.Time.Wall != 0 && ageOf(e.Version, wall) > m.options.Timer/TimerScans && m.claim(slot, wall, now) {
+	if m.onlyTimers() && m.options.isLate(e, wall) && m.claim(slot, wall, now) {
 		m.out.used(slot, true)
 	}
 }
