@@ -58,6 +58,11 @@ func TestAutoscaler(t *testing.T) { tellSeeds(t, drawAutoscaler) }
 
 // tellSeeds tells the stories that the environment asks for.
 func tellSeeds(t *testing.T, draw func(seed uint64) chaosStory) {
+	tellSeedsIf(t, draw, func(chaosStory) bool { return true })
+}
+
+// tellSeedsIf is tellSeeds for the stories that belong to a test. MAPGOSSIP_CHAOS_SEED tells any story.
+func tellSeedsIf(t *testing.T, draw func(seed uint64) chaosStory, belongs func(chaosStory) bool) {
 	test := t.Name()
 	if text := os.Getenv("MAPGOSSIP_CHAOS_SEED"); text != "" {
 		seed, err := strconv.ParseUint(text, 10, 64)
@@ -76,8 +81,11 @@ func tellSeeds(t *testing.T, draw func(seed uint64) chaosStory) {
 		t.Run("", func(t *testing.T) {
 			t.Parallel()
 			for seed := next.Add(1) - 1; seed < end && !failed.Load(); seed = next.Add(1) - 1 {
+				story := draw(seed)
+				if !belongs(story) {
+					continue
+				}
 				t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-					story := draw(seed)
 					if _, err := chaosBubble(t, story, false); err != nil && failed.CompareAndSwap(false, true) {
 						reportChaos(t, test, story, err)
 					}
