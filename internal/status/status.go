@@ -127,7 +127,7 @@ type MapStatus struct {
 	IdleTimeout    float64          `json:"idle_timeout_seconds"` // the option idle-timeout, also if it is inherited; 0: none
 	Timer          float64          `json:"timer_seconds"`        // the option timer, also if it is implied; 0: the agent leaves bpf_timers alone
 	Role           Role             `json:"role"`                 // active or standby; empty: entries of other members are always applied
-	Held           int              `json:"held"`                 // on standby: entries that a takeover would write to the kernel map
+	Held           int              `json:"held"`                 // on standby: entries that a takeover would write to the kernel map; else withheld ones
 	Entries        int              `json:"entries"`
 	Tombstones     int              `json:"tombstones"`
 	Floor          time.Time        `json:"floor"`        // deletes up to this time are forgotten, because all members have them; zero: none yet
