@@ -101,7 +101,7 @@ func (a *activity) expireProblem(b *binding) string {
 			declared.Refresh, declared.FieldList = 0, nil
 		}
 		return option.ExpireRefused(&declared, cmp.Or(evidence, "elements of another map changed"))
-	case b.state.ExpireWaits(now):
+	case b.state.Uses.ExpireWaits(now):
 		return fmt.Sprintf("expire=%s waits until the agent has run for that long, because elements of this map may belong to connections in another map: "+
 			"if they do, let that map keep them (keeps); if this map holds no connections, give it a group of its own", b.Expire)
 	case b.state.Signs.Orphans(now):

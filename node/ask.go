@@ -143,7 +143,7 @@ func (rp *replicator) copyOf(ctx context.Context, mapName string, key []byte) (c
 		}
 		key := shape.Canonical(key)
 		if slot, known := b.state.Store.Find(key); known {
-			ours := b.state.Copy(slot)
+			ours := b.state.Backlog.Copy(slot)
 			b.counts.addSum(&ours)
 			c = gossip.Copy{Known: true, Entry: ours.Entry, Pending: ours.Pending, Evicted: ours.Evicted}
 		}

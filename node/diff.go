@@ -152,7 +152,7 @@ func (d *diff) theirs(b *binding, chunk *gossip.BucketChunk, at int, left map[cr
 		ours, _ := b.state.Store.At(slot)
 		pending, evicted := b.state.Backlog.Lacks(slot)
 		if ours.Compare(e) != 0 || d.whole && (pending || evicted || there.Pending || there.Evicted) {
-			here := b.state.Copy(slot)
+			here := b.state.Backlog.Copy(slot)
 			d.add(b, &here, &there)
 		}
 	}
@@ -171,7 +171,7 @@ func (d *diff) ours(b *binding, slots []crdt.Slot, bucket int) int {
 			continue
 		}
 		bytes += len(e.Key) + len(e.Value)
-		here := b.state.Copy(slot)
+		here := b.state.Backlog.Copy(slot)
 		d.add(b, &here, nil)
 	}
 	return len(slots)

@@ -273,7 +273,7 @@ func (b *binding) meta(boot string) mapMeta {
 	return mapMeta{ShowedUse: showedUse, Type: b.shape.Type, KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Since: b.since,
 		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.shape.ID, Progress: b.state.Store.Progress().Report(),
 		Fields: b.fields, Configured: b.Fields, Types: b.Types, Counters: b.counts.numbers(), Standby: b.state.Standby.From(),
-		AgentTimers: b.state.Remnants.Adopts(), Changing: b.state.Changing(), EvictedNone: b.shape.Evicts() && b.state.Backlog.Evicted() == 0, Horizon: b.state.Cache.Horizon()}
+		AgentTimers: b.state.Remnants.Adopts(), Changing: b.state.Uses.Changing(), EvictedNone: b.shape.Evicts() && b.state.Backlog.Evicted() == 0, Horizon: b.state.Cache.Horizon()}
 }
 
 // CheckStateDir returns an error if a Node could not use the directory. It does not create

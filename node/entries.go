@@ -119,7 +119,7 @@ func (b *binding) copyChunk(c *chunk, next, end crdt.Slot, tombstones bool) crdt
 		if len(memory)+size > cap(memory) {
 			break
 		}
-		copied := b.state.AppendCopy(memory, next, e)
+		copied := b.state.Backlog.AppendCopy(memory, next, e)
 		b.counts.addSum(&copied)
 		c.entries = append(c.entries, copied)
 		memory = memory[:len(memory)+size]

@@ -307,7 +307,7 @@ func (all *followers) notice(to *feed, b *binding, slot crdt.Slot, by origin) {
 	if len(to.notices) >= followQueue || to.bytes >= followBytes {
 		to.deliver(b)
 	}
-	x := notice{Copy: b.state.Copy(slot), origin: by, slot: slot, kernel: b.kernel, merged: all.wall(all.now())}
+	x := notice{Copy: b.state.Backlog.Copy(slot), origin: by, slot: slot, kernel: b.kernel, merged: all.wall(all.now())}
 	b.counts.addSum(&x.Copy)
 	to.notices = append(to.notices, x)
 	to.bytes += x.bytes()

@@ -53,8 +53,8 @@ func (s *Signs) SetBeside(at int64) { s.beside = at }
 func (s *Signs) RecallUse(now int64) { s.last = max(now, 1) }
 
 // Changing reports whether a program has changed an element within Options.Expire, as far as uses are known.
-func (m *Map) Changing() bool {
-	return m.Signs.changed != 0 && m.Signs.besideInUse(m.Signs.changed, m.Uses.heard)
+func (u *Uses) Changing() bool {
+	return u.signs.changed != 0 && u.signs.besideInUse(u.signs.changed, u.heard)
 }
 
 // RecallChange notes at some time (boot) that elements were changing when the last run ended.
@@ -75,9 +75,9 @@ func (s *Signs) waits() bool { return !s.unlinked || s.options.Connections }
 
 // ExpireWaits reports whether entries stay at some time (boot) that are old enough to expire, because the agent has not
 // watched the maps beside this one for long enough.
-func (m *Map) ExpireWaits(now int64) bool {
-	s := &m.Signs
-	return s.held && s.lacking() && s.waits() && m.Uses.heardFrom != 0 && s.besideInUse(m.Uses.heardFrom, now)
+func (u *Uses) ExpireWaits(now int64) bool {
+	s := u.signs
+	return s.held && s.lacking() && s.waits() && u.heardFrom != 0 && s.besideInUse(u.heardFrom, now)
 }
 
 // Holds reports whether entries stay at some time (boot) that are old enough to expire, because they may be connections
