@@ -23,7 +23,8 @@ type foundFeature struct {
 	now       func() int64 // boot
 	scan      func(context.Context, *binding)
 	filled    func(name string) bool
-	stateless bool // there is no state directory
+	taking    func(name string) map[string]int64 // the other living members that have a map
+	stateless bool                               // there is no state directory
 	maps      map[*binding]*foundMap
 }
 
@@ -68,7 +69,7 @@ func (f *foundFeature) resolve(b *binding) {
 	busy, anywhere := false, reconcile.Writers{}
 	matters := b.state.Found.Disputes()+b.state.Leftovers.Withheld() > 0 // Add reads a whole store
 	for other := range f.maps {
-		if busy = busy || other.state.Found.Changing(); matters && other.Members == "" {
+		if busy = busy || other.state.Found.Changing(); matters && f.sharedByAll(b, other) {
 			anywhere.Add(other.state.Store)
 		}
 	}
@@ -86,6 +87,18 @@ func (f *foundFeature) resolve(b *binding) {
 			won(b, slot, origin{from: from})
 		}
 	})
+}
+
+// sharedByAll reports whether all living members of b have the map other, too. Only such a map is evidence: members that weigh
+// different evidence can outbid each other indefinitely.
+func (f *foundFeature) sharedByAll(b, other *binding) bool {
+	have := f.taking(other.Name)
+	for member := range f.taking(b.Name) {
+		if _, has := have[member]; !has {
+			return false
+		}
+	}
+	return true
 }
 
 // report logs the overrides of a map when their event is over.
@@ -136,7 +149,8 @@ func (f *foundFeature) logFound(b *binding, o reconcile.Overrides) {
 func (f *foundFeature) logReplaced(b *binding, o reconcile.Override) {
 	if o != (reconcile.Override{}) {
 		f.log.Warn("the map was replaced, and the agent has restored the cluster's entries in the new map; to keep the loader's contents, "+
-			"write and delete the elements in the pinned map now, and let the loader update that map instead of replacing it",
+			"write and delete the elements in the pinned map now (with deletes=newest or idle-timeout, delete on the host that owns them), "+
+			"and let the loader update that map instead of replacing it",
 			"map", b.Name, "added", o.Added, "overwritten", o.Overwritten, "deleted", o.Deleted)
 	}
 }
