@@ -80,7 +80,7 @@ func (f *timers) follow(b *binding, r reconcile.Ready) {
 		case active:
 			t.Due[string(own)] = true
 		case b.Apply == ApplyTakeover:
-		case b.state.Owns(op.Key): // it came back after a reboot
+		case b.state.Owners.Owns(op.Key): // it came back after a reboot
 			t.Due[string(own)] = true
 		default:
 			stop = append(stop, own)

@@ -21,7 +21,7 @@ const usualRefresh = 15 * time.Second // a quarter of the shortest timeouts that
 // proposeLifetime sets idle-timeout, or else deletes and refresh, from how elements are used and deleted.
 func (c *candidate) proposeLifetime(life sample.Life) {
 	changing := life.Used > 0 || life.Refreshed // packets change times or counters
-	if c.shape.IsArray() { // a cleanup deletes an element by writing zeros
+	if c.shape.IsArray() {                      // a cleanup deletes an element by writing zeros
 		c.Deletes = option.DeletesNewest
 		c.explain("deletes", "only the host that wrote or used an element last may set it to zeros")
 		if c.Advice.HasKind(schema.Time) && changing {

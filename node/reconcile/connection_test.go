@@ -180,7 +180,7 @@ func (c *connection) carryOut(h *endpoint) {
 					h.used, h.timer = c.now, noTimer
 				}
 				if i == 0 && c.timers {
-					if h.timer = stoppedTimer; m.Owns(connectionKey) {
+					if h.timer = stoppedTimer; m.Owners.Owns(connectionKey) {
 						h.used, h.timer = c.now, agentsTimer
 					}
 				}

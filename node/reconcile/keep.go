@@ -122,7 +122,7 @@ func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64)
 // prolong gives an entry a new version, a step after some time, although no use of it is known.
 func (m *Map) prolong(slot crdt.Slot, e crdt.Entry, after crdt.Timestamp, now int64) {
 	if m.endsHere(slot, e) {
-		m.out.used(slot, !m.owns(e) && !m.options.Pair) // it may have no timer, or a stopped one
+		m.out.used(slot, !m.Owners.owns(e) && !m.options.Pair) // it may have no timer, or a stopped one
 		e.Version.Member = m.member
 		if m.Uses.isOrphan(slot) {
 			m.Signs.orphaned = now
@@ -137,7 +137,7 @@ func (m *Map) endsHere(slot crdt.Slot, e crdt.Entry) bool {
 	if m.Standby.Idle() || m.keys.waits(slot) || m.unbound {
 		return false
 	}
-	return m.onlyTimers() && (e.Version.Member == m.member || m.options.Pair && m.Standby.alone()) || m.owns(e) && m.options.Expire > 0 && m.Uses.isOrphan(slot)
+	return m.onlyTimers() && (e.Version.Member == m.member || m.options.Pair && m.Standby.alone()) || m.Owners.owns(e) && m.options.Expire > 0 && m.Uses.isOrphan(slot)
 }
 
 // isKept reports whether something that refers to an element is in use, or the element was made here a moment ago: if

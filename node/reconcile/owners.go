@@ -58,6 +58,17 @@ func (o *Owners) Presence(member string) Presence {
 	return p
 }
 
+// Owns reports whether this member has written, used or found an element last.
+func (o *Owners) Owns(key []byte) bool {
+	e, known := o.store.Get(key)
+	return known && e.Version.Member == o.member
+}
+
+// owns reports whether this member has written or used an element last. Any host can have written what the agent found at its start.
+func (o *Owners) owns(e crdt.Entry) bool {
+	return e.Version.Member == o.member && !isFound(e.Version)
+}
+
 func (o *Owners) isAbsent(member string) bool {
 	return o.options.owned() && o.Presence(member).AbsentSince != 0
 }

@@ -19,17 +19,6 @@ func (o *Options) movesTimers() bool { return o.Timer > 0 && !o.Pair }
 // onlyTimers reports whether packets may change nothing but timers. The owner then knows of no use.
 func (m *Map) onlyTimers() bool { return m.options.Timer > 0 && m.Signs.last == 0 }
 
-// Owns reports whether this member has written, used or found an element last.
-func (m *Map) Owns(key []byte) bool {
-	e, known := m.Store.Get(key)
-	return known && e.Version.Member == m.member
-}
-
-// owns reports whether this member has written or used an element last. Any host can have written what the agent found at its start.
-func (m *Map) owns(e crdt.Entry) bool {
-	return e.Version.Member == m.member && !isFound(e.Version)
-}
-
 // losesTimer reports whether e takes an element away from this member. Its timer must stop then, so e is written even if
 // the kernel map holds the same. A found element may be a mere copy of a late e: instead of takeBack, the next scan sees whether its timer runs.
 func (m *Map) losesTimer(cur, e crdt.Entry, now int64) bool {
