@@ -86,7 +86,7 @@ func (h *health) missing(b *binding) gossip.Missing {
 	if b.Direction == DirectionSend {
 		return gossip.Missing{} // it holds what this host's programs write, and nothing else
 	}
-	m := gossip.Missing{Waiting: b.state.Backlog.Refused() + len(b.futures) + b.state.Found.Disputes()}
+	m := gossip.Missing{Waiting: b.state.Backlog.Refused() + len(b.futures) + b.state.Found.Disputes() + b.state.Leftovers.Withheld()}
 	if recent, excess := b.state.Cache.Missing(); b.state.Standby.On() { // it evicts them when it takes over
 		m.Waiting, m.Evicted = m.Waiting+excess, recent
 	} else {

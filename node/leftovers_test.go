@@ -34,11 +34,18 @@ func TestLeftovers(t *testing.T) {
 				if forward, reverse := b.has(2); !forward || !reverse {
 					t.Errorf("b has forward %t, reverse %t of a's idle connection", forward, reverse)
 				}
-				if s, err := a.Status(t.Context()); err != nil || !s.InSync {
-					t.Errorf("not in sync: %+v, %v", s, err)
+				wantInSync := func(want bool) {
+					t.Helper()
+					for _, h := range []*Node{a.Node, b.Node} {
+						if s, err := h.Status(t.Context()); err != nil || s.InSync != want || !s.Ready {
+							t.Errorf("want ready, and in sync %t: %+v, %v", want, s, err)
+						}
+					}
 				}
+				wantInSync(!c.withheld) // a failover to a would lose the connection
 				b.packet(t, 1)
 				pass(15 * time.Second)
+				wantInSync(true)
 				wantHalves(t, "after a packet", true, true, a.natHost, b.natHost)
 			})
 		})

@@ -133,6 +133,10 @@ func (c *collector) localMap(m status.MapStatus) {
 			note(Tombstones, fmt.Sprintf(": %s wait for %s", phrase.Count(m.Tombstones, "delete"), o.Node), removeIfGone(o))
 		}
 	}
+	if m.Held > 0 && m.Role != status.RoleStandby { // fitness has the severity
+		note(Divergence, ": the agent keeps "+phrase.Count(m.Held, "old element")+" of a host without traffic out of this map, because ports may conflict",
+			"this ends when that host uses or deletes the connections; if they are over, delete them there")
+	}
 	if m.UndoingFor != "" { // no severity: the agent does as configured, and to take this host out of service would not help
 		note(UndoneDeletes, fmt.Sprintf(": the agent keeps undoing this host's deletes (%d so far), because %s owns the elements", m.Counters.Undeleted, m.UndoingFor), c.undoneRemedy(m))
 	}

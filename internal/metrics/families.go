@@ -120,7 +120,7 @@ func mapFamilies() []family {
 			func(m status.MapStatus) float64 { return float64(m.PendingApply) }),
 		ofMap("map_standby", "1 if the map is on standby: entries of other members wait for a takeover (apply=takeover).",
 			func(m status.MapStatus) float64 { return truth(m.Role == status.RoleStandby) }),
-		ofMap("map_held", "Entries that a takeover would write to the kernel map.",
+		ofMap("map_held", "Entries that a takeover would write to the kernel map. On an active host: old connections of other hosts that the agent withholds.",
 			func(m status.MapStatus) float64 { return float64(m.Held) }),
 		ofMap("map_evicted", "Entries that the kernel evicted to make room (LRU) and that are not written here again.",
 			func(m status.MapStatus) float64 { return float64(m.Evicted) }),
