@@ -159,7 +159,7 @@ func TestProposeListsOfPeople(t *testing.T) {
 		name         string
 		step         uint32 // between the values of elements
 		read, owners bool
-	}{{"blocklist", 0, true, false}, {"fw_rules", 77, true, false}, {"blocklist", 77, true, true}, {"blocklist", 0, false, true}, {"logins", 0, true, true}} {
+	}{{"blocklist", 0, true, false}, {"fw_rules", 0, true, false}, {"fw_rules", 77, true, true}, {"blocklist", 77, true, true}, {"blocklist", 0, false, true}, {"logins", 0, true, true}} {
 		m := sampledMap(c.name, mapwatch.Shape{KeyBytes: 4, ValueBytes: 4}, func(now time.Duration) (keys, values []byte, n int) {
 			for i := range secondOf(now) + 1 {
 				keys, values, n = binary.BigEndian.AppendUint32(keys, 0x0a010102+i), binary.NativeEndian.AppendUint32(values, 1+i*c.step), n+1

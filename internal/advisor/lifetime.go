@@ -76,10 +76,10 @@ func (c *candidate) endsIdle(life sample.Life, known bool) bool {
 }
 
 // isWrittenByPeople reports whether there is evidence for a list of rules that no cleanup ages: the code shows that
-// programs only read the map, and its name says so. A list of prefixes or bans must also have no place for a time that was missed.
+// programs only read the map, its name or type says so, and its values have no place for a time that was missed.
 func (c *candidate) isWrittenByPeople() bool {
 	return c.codeRead && !c.programsInsert() && !c.ChangesInPlace() && len(c.Advice.Fields) == 0 && !sample.HasTimer(c.Value.Layout) &&
-		((c.shape.Type == mapwatch.TypeLPMTrie || hintsAtBans(c.Name)) && c.ValuesRepeat() || hasWord(c.Name, "rule", "rules", "acl", "routes", "config", "settings"))
+		c.ValuesRepeat() && (c.shape.Type == mapwatch.TypeLPMTrie || hintsAtBans(c.Name) || hasWord(c.Name, "rule", "rules", "acl", "routes", "config", "settings"))
 }
 
 // looksLikeBans reports whether a daemon adds the elements, and only counters show their packets.
