@@ -19,6 +19,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -236,7 +237,7 @@ func optionText(m node.MapConfig, name string) string {
 	value := m.Get(name)
 	isDuration := func(o node.Option) bool { return o.Name == name && o.Value == "DURATION" }
 	if d, err := time.ParseDuration(value); err == nil && slices.ContainsFunc(node.Options(), isDuration) {
-		return written(d)
+		return phrase.Duration(d)
 	}
 	return value
 }

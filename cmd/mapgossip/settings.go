@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -195,27 +196,27 @@ periodically) or auto, the best that this host allows (default {default})`,
 			example: `#scan-interval: 30s`,
 		},
 		{
-			name: "sync-interval", value: "DURATION", byDefault: written(node.DefaultSyncInterval),
+			name: "sync-interval", value: "DURATION", byDefault: phrase.Duration(node.DefaultSyncInterval),
 			duration: &config.SyncInterval, show: func(c *api.Config) { c.SyncInterval = config.SyncInterval.String() },
 			help: `between exchanges with another member that repair what rumors missed, at least 10ms
 (default {default})`,
 			example: `#sync-interval: {default}`,
 		},
 		{
-			name: "max-clock-skew", value: "DURATION", byDefault: written(node.DefaultMaxClockSkew),
+			name: "max-clock-skew", value: "DURATION", byDefault: phrase.Duration(node.DefaultMaxClockSkew),
 			duration: &config.MaxClockSkew, show: func(c *api.Config) { c.MaxClockSkew = config.MaxClockSkew.String() },
 			help:    `a change from further in the future than this has to wait (default {default})`,
 			example: `#max-clock-skew: {default}`,
 		},
 		{
-			section: "What lasts how long", name: "tombstone-min-age", value: "DURATION", byDefault: written(node.DefaultTombstoneMinAge),
+			section: "What lasts how long", name: "tombstone-min-age", value: "DURATION", byDefault: phrase.Duration(node.DefaultTombstoneMinAge),
 			duration: &config.TombstoneMinAge, show: func(c *api.Config) { c.TombstoneMinAge = config.TombstoneMinAge.String() },
 			help: `how long a delete is remembered at least; after that, until all members have it
 (default {default}). Give all members the same.`,
 			example: `#tombstone-min-age: {default}`,
 		},
 		{
-			name: "forget-after", value: "DURATION", byDefault: written(node.DefaultForgetAfter),
+			name: "forget-after", value: "DURATION", byDefault: phrase.Duration(node.DefaultForgetAfter),
 			duration: &config.ForgetAfter, show: func(c *api.Config) { c.ForgetAfter = config.ForgetAfter.String() },
 			help: `a member dead for this long is not missed, and no delete waits for it (default {default});
 'mapgossip remove NODE' has the same effect at once`,
@@ -287,9 +288,4 @@ func (s setting) define(flags *pflag.FlagSet) {
 	default:
 		flags.String(s.name, s.byDefault, "")
 	}
-}
-
-// written formats a duration as people write it: 1h, not 1h0m0s.
-func written(d time.Duration) string {
-	return strings.Replace(strings.Replace(d.String(), "m0s", "m", 1), "h0m", "h", 1)
 }

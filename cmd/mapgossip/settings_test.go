@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -98,10 +99,10 @@ func between(t *testing.T, path, begin, end, want string) {
 // TestWritten: a duration is as people write it, and means the same when it is read.
 func TestWritten(t *testing.T) {
 	for d, want := range map[time.Duration]string{2 * time.Hour: "2h", 90 * time.Minute: "1h30m", 10 * time.Minute: "10m", 90 * time.Second: "1m30s", time.Hour + 10*time.Second: "1h10s"} {
-		if got := written(d); got != want {
+		if got := phrase.Duration(d); got != want {
 			t.Errorf("%s is written %s, want %s", d, got, want)
 		}
-		if again, err := time.ParseDuration(written(d)); again != d || err != nil {
+		if again, err := time.ParseDuration(phrase.Duration(d)); again != d || err != nil {
 			t.Errorf("%s is read as %s, %v", d, again, err)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
@@ -39,7 +40,7 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 		c.explainTimeout(known)
 	case c.isWrittenByPeople(): // they delete on any host
 	case changing || life.Born > 0 && life.Gone > 0:
-		c.Withheld["idle-timeout"] = durationText(timeout)
+		c.Withheld["idle-timeout"] = phrase.Duration(timeout)
 		c.explain("idle-timeout", "only if your program deletes idle elements, and after how long: those of a host that is gone then expire")
 		fallthrough
 	default:
@@ -153,7 +154,7 @@ func (c *candidate) proposeTimer(timeout time.Duration) {
 		c.Timer = timeout
 		c.explain("timer", "a bpf_timer deletes each element. idle-timeout implies this line only if the agent can read the program at its start, and that of the systemd unit cannot")
 	default:
-		c.Withheld["timer"] = durationText(timeout)
+		c.Withheld["timer"] = phrase.Duration(timeout)
 		c.explain("timer", "only if the bpf_timer in an element deletes that element")
 	}
 }
@@ -177,11 +178,6 @@ func shareTimeouts(all []*candidate) {
 			}
 		}
 	}
-}
-
-// durationText returns a duration as the configuration has it, such as 2h.
-func durationText(d time.Duration) string {
-	return strings.Replace(strings.Replace(d.String(), "m0s", "m", 1), "h0m", "h", 1)
 }
 
 // hintsAtBans reports whether a word in a name suggests a list of clients to block or to allow.

@@ -114,3 +114,8 @@ func Signed(d time.Duration) string {
 	}
 	return Rounded(d)
 }
+
+// Duration formats a duration as people write it: 1h, not 1h0m0s.
+func Duration(d time.Duration) string {
+	return strings.Replace(strings.Replace(d.String(), "m0s", "m", 1), "h0m", "h", 1)
+}
