@@ -169,7 +169,7 @@ func (bd *binder) addSaved(saved map[string]mapMeta) {
 	absent := bd.maps.absent[:0]
 	for _, a := range bd.maps.absent {
 		was, ok := saved[a.Name]
-		if !ok || was.Configured != a.Fields || was.Types != a.Types { // with other fields, the entries mean something else
+		if !ok || !a.TranslatesAs(was.Configured) || was.Types != a.Types { // with other fields, the entries mean something else
 			absent = append(absent, a)
 			continue
 		}

@@ -164,7 +164,7 @@ func (m MapConfig) checkRefresh() error {
 	switch {
 	case m.Refresh < MinRefresh:
 		return fmt.Errorf("refresh %s: want at least %s", m.Refresh, MinRefresh)
-	case m.Fields == "":
+	case schema.Effective(m.Fields) == "":
 		return errors.New("refresh is for elements of which only time and local fields change: say which these are (fields)")
 	case m.Direction == DirectionReceive || m.Events == EventsDelete:
 		return errors.New("refresh tells other members what is in use here, and direction=receive and events=delete keep updates from going out: leave one out")

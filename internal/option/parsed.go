@@ -76,6 +76,11 @@ func (p *Parsed) KeepsMap(name string) bool {
 // HasFields reports whether the option Fields is set.
 func (p *Parsed) HasFields() bool { return p.Fields != "" }
 
+// TranslatesAs reports whether another text of the option Fields gives the entries the same meaning.
+func (p *Parsed) TranslatesAs(fields string) bool {
+	return schema.Effective(p.Fields) == schema.Effective(fields)
+}
+
 // AdoptsTimers reports whether the option Timer is set.
 func (p *Parsed) AdoptsTimers() bool { return p.Timer != 0 }
 
@@ -109,7 +114,7 @@ func (p *Parsed) DeclaresActivity() bool {
 // ActivityOptions returns the options that decide whether the use of an element gives it a new version.
 // State directories hold this text, so its format must not change.
 func ActivityOptions(c MapConfig) string {
-	return fmt.Sprintf("refresh=%s timer=%s fields=%s", c.Refresh, c.Timer, c.Fields)
+	return fmt.Sprintf("refresh=%s timer=%s fields=%s", c.Refresh, c.Timer, schema.Effective(c.Fields))
 }
 
 // Set is the maps of one member, in the order of the configuration. Its methods say what follows for

@@ -33,10 +33,12 @@ func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
 	if err != nil {
 		return c, err
 	}
-	if c.Fields == "" {
-		if c.Fields, err = m.PlacedFields(); err != nil {
+	if schema.Effective(c.Fields) == "" {
+		placed, err := m.PlacedFields()
+		if err != nil {
 			return c, err
 		}
+		c.Fields = placed + c.Fields
 	}
 	for _, o := range c.options() {
 		unset := o.text != nil && *o.text == "" || o.duration != nil && *o.duration == 0
@@ -87,7 +89,7 @@ func FitsProfile(c MapConfig, key, value schema.Type) error {
 	if err != nil {
 		return err
 	}
-	if placed, err := m.PlacedFields(); err != nil || placed != c.Fields {
+	if placed, err := m.PlacedFields(); err != nil || placed != schema.Effective(c.Fields) {
 		return err
 	}
 	if err := m.Fits(key, value); err != nil {

@@ -82,6 +82,14 @@ func (s *Schema) add(f Field) error {
 	if err != nil {
 		return err
 	}
+	if f.Kind == Same { // it translates nothing, so members need not agree on it
+		for name, value := range f.When {
+			if _, err := s.condition(p, name, value); err != nil {
+				return fmt.Errorf("when %s=%s: %w", name, value, err)
+			}
+		}
+		return nil
+	}
 	out := field{kind: f.Kind, initial: f.Initial, at: at.Offset / 8, bytes: at.Layout.Bytes, number: at.Layout}
 	out.unit, _ = parseUnit(f.Unit)
 	switch {

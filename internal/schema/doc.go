@@ -15,7 +15,7 @@
 //	Local      what the writer had        whatever this host's programs wrote
 //	Count      what the writer had        the sum of what the programs of all hosts have added
 //
-// All other bytes are the same in both forms.
+// All other bytes are the same in both forms. A field of the kind Same only says so: a Schema does not have it.
 //
 // For this package, a Count is like a Local. The Node keeps the sums (node/counts.go).
 //

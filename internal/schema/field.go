@@ -18,6 +18,7 @@ const (
 	Interface Kind = "interface" // the index of a network interface; 0: none
 	Local     Kind = "local"     // means nothing on another host: a change of it alone is no change
 	Count     Kind = "count"     // programs add to it; each host has the sum of what all hosts have added
+	Same      Kind = "same"      // means the same on every host, as bytes without a field do; it only answers a question of the advisor
 )
 
 // Field is a part of a map's key or value that does not mean the same on every host.
@@ -35,6 +36,9 @@ type Field struct {
 	// Initial: a new element begins with the bytes of the host that wrote the entry.
 	// Otherwise a Local field begins with zeros.
 	Initial bool
+	// Confirmed: a Local field is meant to be local, although programs send it or compare it with the clock.
+	// Like Same, it only answers a question of the advisor.
+	Confirmed bool
 	// References: a Local number says how many elements of other maps refer to this one.
 	References bool
 	// Since is the member of the value that says since when a Count has counted, if programs begin
@@ -64,11 +68,28 @@ func ParseFields(text string) (fields []Field, err error) {
 	return fields, errors.Join(faults...)
 }
 
+// Effective returns a text for ParseFields without what only answers questions of the advisor. Texts with the same
+// result translate a map in the same way.
+func Effective(text string) string {
+	var rest strings.Builder
+	for line := range strings.Lines(text) {
+		switch fields, err := ParseFields(line); {
+		case err != nil || len(fields) == 0:
+		case fields[0].Kind == Same:
+			continue
+		case fields[0].Confirmed:
+			line = strings.Replace(line, " confirmed", "", 1)
+		}
+		rest.WriteString(line)
+	}
+	return rest.String()
+}
+
 // ParseField reads the kind of a field from text:
 //
-//	time | time UNIT | interface | local | count, and then: when NAME=VALUE,NAME!=VALUE,…
+//	time | time UNIT | interface | local | count | same, and then: when NAME=VALUE,NAME!=VALUE,…
 //
-// After local there may be bits FROM-TO, and then initial; or references. After count there may be since NAME.
+// After local there may be bits FROM-TO, then initial, and then confirmed; or references. After count there may be since NAME.
 //
 // String is the reverse. The error says what is expected.
 func ParseField(name, text string) (Field, error) {
@@ -106,10 +127,13 @@ func ParseField(name, text string) (Field, error) {
 			if len(words) > 0 && words[0] == "initial" {
 				f.Initial, words = true, words[1:]
 			}
+			if len(words) > 0 && words[0] == "confirmed" {
+				f.Confirmed, words = true, words[1:]
+			}
 		}
 	}
 	if len(words) > 0 {
-		return Field{}, fmt.Errorf("field %s: unexpected %q in %q: want time [UNIT], interface, local [bits FROM-TO] [initial], local references or count [since NAME], and perhaps when NAME=VALUE", name, words[0], text)
+		return Field{}, fmt.Errorf("field %s: unexpected %q in %q: want time [UNIT], interface, local [bits FROM-TO] [initial] [confirmed], local references, count [since NAME] or same, and perhaps when NAME=VALUE", name, words[0], text)
 	}
 	if err := f.Check(); err != nil {
 		return Field{}, err
@@ -128,6 +152,9 @@ func (f Field) String() string {
 	}
 	if f.Initial {
 		text += " initial"
+	}
+	if f.Confirmed {
+		text += " confirmed"
 	}
 	if f.References {
 		text += " references"
@@ -149,9 +176,9 @@ func (f Field) Check() error {
 		return fmt.Errorf("field %s: want key or value, and a member or bytes of it, such as value.last_seen or value[8:16]", f.Name)
 	}
 	switch f.Kind {
-	case Time, Interface, Local, Count:
+	case Time, Interface, Local, Count, Same:
 	default:
-		return fmt.Errorf("field %s: kind %q: want time, interface, local or count", f.Name, f.Kind)
+		return fmt.Errorf("field %s: kind %q: want time, interface, local, count or same", f.Name, f.Kind)
 	}
 	if f.Unit != "" && f.Kind != Time {
 		return fmt.Errorf("field %s: unit %s: only a time has a unit", f.Name, f.Unit)
@@ -159,7 +186,10 @@ func (f Field) Check() error {
 	if f.Initial && f.Kind != Local {
 		return fmt.Errorf("field %s: initial is for local fields", f.Name)
 	}
-	if f.References && (f.Kind != Local || f.Initial || f.Bits != "" || len(f.When) > 0) {
+	if f.Confirmed && f.Kind != Local {
+		return fmt.Errorf("field %s: confirmed is for local fields", f.Name)
+	}
+	if f.References && (f.Kind != Local || f.Initial || f.Confirmed || f.Bits != "" || len(f.When) > 0) {
 		return fmt.Errorf("field %s: want local references, and nothing more", f.Name)
 	}
 	if f.Since != "" && f.Kind != Count {

@@ -21,6 +21,19 @@ func Places(p *Part) (all []Place) {
 	return all
 }
 
+// Locate returns where a field of any kind is, also one that Compile leaves out. The Place has no Text.
+func Locate(f Field, key, value Type) (Place, error) {
+	if err := f.Check(); err != nil {
+		return Place{}, err
+	}
+	p, rest := (&Schema{Key: newPart("key", key), Value: newPart("value", value)}).split(f.Name)
+	at, err := p.find(rest)
+	if at.Bits != 0 {
+		at.Layout.Bytes = (at.Offset%8 + at.Bits + 7) / 8
+	}
+	return Place{Kind: f.Kind, At: at.Offset / 8, Bytes: at.Layout.Bytes}, err
+}
+
 // FixedPlaces returns the fixed bytes in the keys that a reference makes.
 func FixedPlaces(r *Reference) (all []Place) {
 	at := 0

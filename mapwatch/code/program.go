@@ -39,11 +39,11 @@ type Instruction struct {
 }
 
 // IsBlinded reports whether the kernel has hidden the constants of a program, and with them which maps it uses: it
-// makes them with a register that only the kernel has (bpf_jit_blind_insn).
+// makes them with a register that only the kernel has (bpf_jit_blind_insn). That is 11, or 12 since Linux 7.3.
 func IsBlinded(all []Instruction) bool {
 	const hidden, move, xor = 11, uint8(asm.Mov), uint8(asm.Xor)
 	for i := 1; i < len(all); i++ {
-		if a, b := all[i-1], all[i]; a.Dst == hidden && b.Dst == hidden && a.Op&^7 == move && b.Op&^7 == xor {
+		if a, b := all[i-1], all[i]; a.Dst >= hidden && b.Dst == a.Dst && a.Op&^7 == move && b.Op&^7 == xor {
 			return true
 		}
 	}

@@ -262,9 +262,11 @@ func TestReadLong(t *testing.T) {
 
 // TestIsBlinded: with sysctl net.core.bpf_jit_harden=2, the kernel shows "r1 = 5" so.
 func TestIsBlinded(t *testing.T) {
-	blinded := encode(t, asm.Instructions{asm.Mov.Imm(11, 1^5), asm.Xor.Imm(11, 1), asm.Mov.Reg(asm.R1, 11), asm.Return()})
-	if !IsBlinded(blinded) || IsBlinded(blinded[1:]) {
-		t.Error("not seen, or seen in any program")
+	for _, hidden := range []asm.Register{11, 12} {
+		blinded := encode(t, asm.Instructions{asm.Mov.Imm(hidden, 1^5), asm.Xor.Imm(hidden, 1), asm.Mov.Reg(asm.R1, hidden), asm.Return()})
+		if !IsBlinded(blinded) || IsBlinded(blinded[1:]) {
+			t.Errorf("register %d: not seen, or seen in any program", hidden)
+		}
 	}
 }
 

@@ -46,7 +46,19 @@ const (
 	TimesOut                         // a time that counts as too old, or as over, Use.After after it was set. Of the whole key: the bpf_timer fires then; 0: not constant
 	GoesBetween                      // as GoesRound, from the port in Use.From to that in Use.To of the same element
 	DeletesByTimer                   // elements, in the callback of a bpf_timer in the same map. The Member is the whole key
+	Inert                            // nothing in the map can reach a packet or a decision. The Member is the whole key
+	InTurn                           // Use.From, which only user space writes, says whether programs use this map or another one. The Member is the whole key
 )
+
+// Affects reports whether the content of a map may change what happens to a packet. It is true unless uses prove the opposite.
+func Affects(uses []Use, id uint32) bool {
+	return !slices.ContainsFunc(uses, func(u Use) bool { return u.Map == id && u.Does == Inert })
+}
+
+// Writes reports whether programs insert elements into a map, or change them.
+func Writes(uses []Use, id uint32) bool {
+	return slices.ContainsFunc(uses, func(u Use) bool { return u.Map == id && (u.Does == Inserts || !u.Key && u.Does <= Subtracts) })
+}
 
 // Use is one way in which programs use a Member.
 type Use struct {
@@ -185,9 +197,10 @@ func (m Member) String() string {
 // String returns a text such as "value[8:16]: stores the clock in place".
 func (u Use) String() string {
 	text := fmt.Sprintf("%s: %s", u.Member, [...]string{"?", "stores the clock", "stores an end", "stores never", "stores the interface",
-		"stores something else", "adds", "subtracts", "compares with the clock", "is a duration", "reads", "inserts", "copies", "goes round", "times out", "goes round", "deletes by a timer"}[u.Does])
+		"stores something else", "adds", "subtracts", "compares with the clock", "is a duration", "reads", "inserts", "copies", "goes round", "times out", "goes round", "deletes by a timer",
+		"is inert", "is used in turn by"}[u.Does])
 	switch {
-	case u.Does == Copies:
+	case u.Does == Copies, u.Does == InTurn:
 		text += " " + u.From.String()
 	case u.Does == GoesRound:
 		text += fmt.Sprintf(" from %d to %d", u.First, u.Last)

@@ -33,6 +33,7 @@ const (
 	Interface = schema.Interface
 	Local     = schema.Local
 	Count     = schema.Count
+	Same      = schema.Same
 )
 
 // ParseFields reads fields, one a line: NAME: KIND, as for ParseField.

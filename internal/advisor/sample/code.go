@@ -218,11 +218,7 @@ func (w *Watched) Compare(fields []schema.Field) (missing []Advised, wrong []str
 		return nil, nil
 	}
 	for _, f := range w.Advise().Fields {
-		needs, err := w.compile(f)
-		if err != nil || f.window || f.Kind != schema.Time && f.Kind != schema.Interface {
-			continue
-		}
-		if !overlaps(&needs.Key, &has.Key) && !overlaps(&needs.Value, &has.Value) {
+		if !f.window && (f.Kind == schema.Time || f.Kind == schema.Interface) && !slices.ContainsFunc(fields, func(o schema.Field) bool { return overlap(w.locate(f.Field), w.locate(o)) }) {
 			missing = append(missing, f)
 		}
 	}
@@ -234,9 +230,22 @@ func (w *Watched) Compare(fields []schema.Field) (missing []Advised, wrong []str
 	return missing, wrong
 }
 
-// overlaps reports whether a field of a has a byte in common with a field of b.
-func overlaps(a, b *schema.Part) bool {
-	return slices.ContainsFunc(schema.Places(a), func(f schema.Place) bool {
-		return slices.ContainsFunc(schema.Places(b), func(o schema.Place) bool { return schema.Overlap(f.At, f.Bytes, o.At, o.Bytes) })
-	})
+// locate returns the bytes of a field, or none if the map cannot have it.
+func (w *Watched) locate(f schema.Field) code.Member {
+	p, _ := schema.Locate(f, w.Key, w.Value)
+	return code.Member{Key: strings.HasPrefix(f.Name, "key"), At: p.At, Bytes: p.Bytes}
+}
+
+// overlap reports whether two members of one map have a byte in common.
+func overlap(a, b code.Member) bool {
+	return a.Key == b.Key && schema.Overlap(a.At, a.Bytes, b.At, b.Bytes)
+}
+
+// Answers returns the lines of the option fields of which one settles a result of Compare, the likeliest first.
+func Answers(f Advised) []string {
+	lines := []string{f.Name + ": " + f.String()}
+	if f.Kind != schema.Same {
+		lines = append(lines, f.Name+": "+string(schema.Same))
+	}
+	return lines
 }
