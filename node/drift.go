@@ -13,6 +13,7 @@ import (
 // hostDrift corrects the maps with fields when this host's interfaces get other indexes, or its clocks move against
 // each other. Only the event loop uses it.
 type hostDrift struct {
+	self    string
 	log     *slog.Logger
 	clock   *clocks
 	maps    *table
@@ -85,16 +86,23 @@ func (hd *hostDrift) followClocks() {
 
 // writeMoved writes the elements of other members again that have wrong times since the clocks moved.
 func (hd *hostDrift) writeMoved(now int64) {
-	if len(hd.view.Earlier()) == 0 || now-hd.missedAt < hd.clock.futureWindow() || !hd.maps.imported {
+	if len(hd.view.Earlier()) == 0 || !hd.maps.imported {
 		return
 	}
 	left := false
 	for _, b := range hd.maps.all {
-		if b.translation().HasTimes() && (b.stage == bound || b.stage == importing || b.stage == live && b.state.Backlog.WriteMoved(fillStep, now) > 0) {
+		if b.translation().HasTimes() && (b.stage == bound || b.stage == importing || !hd.caughtUp(b, now) ||
+			b.stage == live && b.state.Backlog.WriteMoved(fillStep, now) > 0) {
 			left = true
 		}
 	}
 	if !left {
 		hd.view.ForgetEarlier()
 	}
+}
+
+// caughtUp reports whether the store has what other members wrote before missedAt. A dead member never confirms that,
+// so the wait also ends when anti-entropy should have reached every member.
+func (hd *hostDrift) caughtUp(b *binding, now int64) bool {
+	return b.state.Store.Progress().Complete(hd.self) >= hd.clock.wall(hd.missedAt) || now-hd.missedAt >= hd.clock.futureWindow()
 }
