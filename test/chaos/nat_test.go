@@ -384,7 +384,7 @@ func (c *chaosRun) natPackets() error {
 // givesOut says which host would give out a port in use; "" if none would.
 func (c *chaosRun) givesOut() string {
 	for _, h := range c.hosts {
-		if h.nat == nil {
+		if h.nat == nil || h.nat.counts && h.hasOnlyOwn("answers") {
 			continue
 		}
 		for key := range h.nat.answers.Content() {
@@ -394,6 +394,22 @@ func (c *chaosRun) givesOut() string {
 		}
 	}
 	return ""
+}
+
+// hasOnlyOwn reports whether the host wrote every entry of a map. Its agent then need not move a port counter: see
+// docs/free-ports.md.
+func (h *chaosHost) hasOnlyOwn(name string) bool {
+	if h.agent == nil {
+		return false
+	}
+	ctx, cancel := soon()
+	defer cancel()
+	foreign := false
+	err := h.agent.node.Entries(ctx, name, false, func(entries []node.Entry) error {
+		foreign = foreign || slices.ContainsFunc(entries, func(e node.Entry) bool { return e.Node != chaosID(h.index) })
+		return nil
+	})
+	return err == nil && !foreign
 }
 
 // checkNATs wants all connections gone, and all ports free.
