@@ -88,6 +88,7 @@ type (
 		HTTP            string        `json:"http"`
 		Join            []string      `json:"join"`
 		Keyring         Keyring       `json:"keyring"`
+		Local           []string      `json:"local"`
 		LogFormat       string        `json:"log-format"`
 		LogLevel        string        `json:"log-level"`
 		Maps            []string      `json:"map"`

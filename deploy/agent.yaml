@@ -41,6 +41,9 @@ maps:
 #  - target: /sys/fs/bpf/lb/*
 #    exclude: ["*_stats"]    # pins that a pattern leaves out. Global variables of programs are left out anyway
 
+# Maps of which each host needs only its own elements. 'mapgossip rehearse' does not ask about them.
+#local: [/sys/fs/bpf/route_cache, "name:lb.bss"]
+
 # Members to start from. A name stands for all its addresses. The same list suits all hosts.
 join: [lb-1.example, lb-2.example]
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"hash/maphash"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
@@ -24,7 +25,7 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 	n.loop, n.on = loop.New(), new(hooks)
 	n.clock = &clocks{kernel: n.kernel, time: c.Now, keeper: clock.NewTimekeeper(c.MaxClockSkew),
 		openedAt: n.kernel.Now(), maxSkew: c.MaxClockSkew, syncInterval: c.SyncInterval}
-	n.maps = &table{loop: n.loop, configured: here, elsewhere: elsewhere, byName: make(map[string]*binding)}
+	n.maps = &table{loop: n.loop, configured: here, elsewhere: elsewhere, local: slices.Clone(c.Local), byName: make(map[string]*binding)}
 	n.disk = &stateDir{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, view: view, boot: n.kernel.Boot, self: c.Node}
 	n.capture = &capturer{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, kernel: n.kernel,
 		mode: c.Capture, pins: c.CapturePins, scanEvery: c.ScanInterval}

@@ -63,7 +63,7 @@ func (au *auditor) unsharedMaps() []string {
 
 // setup runs on the event loop, or before Run.
 func (au *auditor) setup() audit.Setup {
-	s := audit.Setup{Kernel: au.kernel, Log: au.log, Configs: slices.Clone(au.maps.targets), LeftOut: au.leftOut()}
+	s := audit.Setup{Kernel: au.kernel, Log: au.log, Configs: slices.Clone(au.maps.targets), Local: au.maps.local, LeftOut: au.leftOut()}
 	for b := range au.maps.withKernel() {
 		if b.stage != leaving {
 			c := b.Parsed

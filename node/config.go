@@ -37,6 +37,8 @@ type Config struct {
 	Version string // of the program, for other members to see
 	Zone    string // where this host is, such as a data centre; at most 64 bytes; see gossip.Config
 
+	Local []string // maps of which each host needs only its own elements: pins or name:NAME, also as patterns
+
 	Bind      netip.AddrPort // for TCP and UDP
 	Advertise netip.AddrPort // the address that other members dial; zero: Bind, or if that is unspecified, see gossip.Cluster.Address
 	Join      []string       // seeds, HOST[:PORT]; the Node retries them forever
@@ -120,6 +122,11 @@ func (c Config) Validate() error {
 		names[m.Name], targets[m.Target] = true, m.Name
 		for _, f := range option.Faults(m) {
 			fault(f.Option, "map %s: %w", m.Name, f.Err)
+		}
+	}
+	for _, item := range c.Local {
+		if err := option.CheckLocal(item); err != nil {
+			fault("Local", "local map %q: %w", item, err)
 		}
 	}
 	for _, wrong := range option.LinkFaults(c.Maps) {

@@ -18,7 +18,7 @@ const dropTimeout = 10 * time.Second
 // errRemoved: the configuration no longer has the map.
 var errRemoved = errors.New("the map was taken out of the configuration")
 
-// Reload puts Maps, Join and Keyring of c in force while the Node runs. Everything else in c
+// Reload puts Maps, Local, Join and Keyring of c in force while the Node runs. Everything else in c
 // must be as New got it; Logger, KeepKeyring and what tests set are ignored. After an error,
 // what was in force stays in force. An error that wraps ErrConfig names what is wrong, or
 // which settings cannot change without a restart.
@@ -97,7 +97,7 @@ func (bd *binder) reload(ctx context.Context, c Config, maps option.Set) error {
 	if err := bd.cluster.SetSeeds(c.Join); err != nil { // Validate has read them
 		return err
 	}
-	bd.maps.configured = maps
+	bd.maps.configured, bd.maps.local = maps, slices.Clone(c.Local)
 	bd.setTargets(ctx, bd.patterns.expand(maps, taken))
 	for _, f := range bd.on.reloaded {
 		f(ctx)

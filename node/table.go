@@ -18,6 +18,7 @@ type table struct {
 	configured option.Set // may have patterns
 	targets    option.Set // what configured stands for, in the same order
 	elsewhere  option.Set // the maps that only other members are to have
+	local      option.Local
 	all        []*binding // those whose type and sizes are known, and those that are leaving
 	byName     map[string]*binding
 	absent     []absentMap // the others

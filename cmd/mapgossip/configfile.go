@@ -154,7 +154,8 @@ func (f *configFile) word(name string, line int, value *yaml.Node) (string, bool
 // list reads the values of a repeatable flag.
 func (f *configFile) list(key, value *yaml.Node) {
 	if value.Kind != yaml.SequenceNode {
-		f.fault(key.Line, "%s: want a list, such as %s: [%s]", key.Value, key.Value, cmp.Or(value.Value, "lb-1.example"))
+		example := map[string]string{"join": "lb-1.example", "local": "/sys/fs/bpf/route_cache"}[key.Value]
+		f.fault(key.Line, "%s: want a list, such as %s: [%s]", key.Value, key.Value, cmp.Or(value.Value, example))
 		return
 	}
 	for _, item := range value.Content {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -161,6 +162,18 @@ func (c *call) maps(flag string) (maps []node.MapConfig) {
 		c.faults = append(c.faults, errors.New("no map to replicate: give --map NAME=TARGET at least once, or --config FILE"))
 	}
 	return maps
+}
+
+// local returns the values of a flag that name maps.
+func (c *call) local(flag string) (items []string) {
+	for _, item := range c.list(flag) {
+		if err := option.CheckLocal(item); err != nil {
+			c.fault(flag, item, "%w", err)
+		} else {
+			items = append(items, item)
+		}
+	}
+	return items
 }
 
 // configOf returns the values in force, for /v1/config.

@@ -50,7 +50,7 @@ func (r *reloader) reload(ctx context.Context) {
 	}
 	next := r.options
 	next.config.Maps, next.config.Join, next.level = read.config.Maps, read.config.Join, read.level
-	next.onEvent = read.onEvent
+	next.onEvent, next.config.Local = read.onEvent, read.config.Local
 	restart := r.fixed(read)
 	if (read.keyring == "") == (next.keyring == "") {
 		next.keyring, next.config.Keyring = read.keyring, read.config.Keyring

@@ -86,6 +86,16 @@ maps:
 {options}`,
 		},
 		{
+			name: "local", value: "TARGET",
+			list: true, path: true, reloaded: true, read: func(c *call, s setting) { config.Local = c.local(s.name) },
+			show: func(c *api.Config) { c.Local = append([]string{}, config.Local...) },
+			help: `repeatable: a map of which each host needs only its own elements, such as a cache, so that
+'mapgossip rehearse' does not ask about the map. TARGET is a pin path or name:NAME, and can
+be a pattern. A map that --map names is replicated all the same.`,
+			example: `# Maps of which each host needs only its own elements. 'mapgossip rehearse' does not ask about them.
+#local: [/sys/fs/bpf/route_cache, "name:lb.bss"]`,
+		},
+		{
 			section: "Who takes part", name: "join", value: "HOST[:PORT][,HOST[:PORT]...]",
 			list: true, reloaded: true, read: func(c *call, s setting) { config.Join = c.seeds(s.name) },
 			show: func(c *api.Config) { c.Join = append([]string{}, config.Join...) },

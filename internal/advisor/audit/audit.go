@@ -26,7 +26,8 @@ type Setup struct {
 	Log     *slog.Logger
 	Configs option.Set // in force, with patterns expanded
 	Maps    []Map      // those of Configs that have a kernel map
-	LeftOut []string   // pins that patterns leave out on purpose
+	Local   option.Local
+	LeftOut []string // pins that patterns leave out on purpose
 }
 
 // Map is a replicated map. It does not keep its kernel maps open.

@@ -1,0 +1,49 @@
+package option
+
+import (
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// Local is the maps of which each host needs only its own elements. Each item is the path of a pin, or name:NAME for
+// all maps that the kernel knows by that name. Both can be patterns.
+type Local []string
+
+// CheckLocal returns why a text is no item of Local.
+func CheckLocal(item string) error {
+	name, byName := strings.CutPrefix(item, "name:")
+	switch {
+	case byName && strings.ContainsAny(name, "*?["):
+		if _, err := path.Match(name, ""); err != nil {
+			return errors.New("a [ needs a ]")
+		}
+		return nil
+	case !byName && !path.IsAbs(item): // an ID means another map after each load
+		return errors.New("want the path of a pin, such as /sys/fs/bpf/lb/cache, or name:NAME")
+	}
+	if _, err := mapwatch.ParseTarget(item); err != nil {
+		return fmt.Errorf("it names no map: %w", err)
+	}
+	return nil
+}
+
+// Pins returns the items that are paths.
+func (l Local) Pins() []string {
+	return slices.DeleteFunc(slices.Clone(l), func(item string) bool { return !path.IsAbs(item) })
+}
+
+// Has reports whether an item matches a map, by the kernel's name or by one of its pins.
+func (l Local) Has(name string, pins []string) bool {
+	return slices.ContainsFunc(l, func(item string) bool {
+		matches := func(text string) bool {
+			is, _ := path.Match(path.Clean(item), text) // CheckLocal has checked the pattern
+			return is
+		}
+		return matches("name:"+name) || slices.ContainsFunc(pins, matches)
+	})
+}
