@@ -68,8 +68,8 @@ static __always_inline void add_counters(__u64 *numbers, const char *element)
 
 /*
  * In a per-CPU map, what other hosts have added goes into the value of the CPU that
- * this program runs on. So programs may add there without an atomic operation: one
- * that interrupts this program has ended before it goes on.
+ * this program runs on. So programs that cannot be preempted may add there without
+ * an atomic operation: one that interrupts this program has ended before it goes on.
  */
 SEC("cgroup_skb/ingress")
 int exchange(struct __sk_buff *packet)

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/cilium/ebpf/btf"
 )
 
 // functionNames returns the functions of all hooks.
@@ -32,7 +34,7 @@ func TestSelectPrograms(t *testing.T) {
 					t.Fatal(err)
 				}
 				r := newCoverage(types)
-				r.findFunctions(kernel, 6<<16)
+				r.findFunctions(kernel)
 				if err := r.selectPrograms(spec, kernel, mode, catchers); err != nil {
 					t.Fatal(err)
 				}
@@ -66,7 +68,7 @@ func TestFindFunctions(t *testing.T) {
 	for i, h := range hooks() {
 		kernel := kernelWith(t, nil, slices.Delete(functionNames(), i, i+1))
 		r := newCoverage(allTypes)
-		r.findFunctions(kernel, 6<<16)
+		r.findFunctions(kernel)
 		for _, mapType := range allTypes {
 			concerned := slices.Contains(h.types, mapType)
 			switch err := r.refused[mapType]; {
@@ -87,12 +89,19 @@ func TestFindFunctions(t *testing.T) {
 
 // TestFindFunctionsBefore: an operation that the kernel lacks needs no hook.
 func TestFindFunctionsBefore(t *testing.T) {
-	names := slices.DeleteFunc(functionNames(), func(name string) bool { return name == "__htab_map_lookup_and_delete_elem" })
-	for version, want := range map[uint32]int{5<<16 | 10<<8: 0, 5<<16 | 14<<8: 1} {
+	integer := &btf.Int{Name: "int", Size: 4}
+	var functions []btf.Type
+	for _, name := range functionNames() {
+		if name != "__htab_map_lookup_and_delete_elem" {
+			functions = append(functions, &btf.Func{Name: name, Type: &btf.FuncProto{Return: integer}, Linkage: btf.StaticFunc})
+		}
+	}
+	for operation, want := range map[string]int{"map_delete_elem": 0, "map_lookup_and_delete_elem": 1} {
+		operations := &btf.Struct{Name: "bpf_map_ops", Size: 4, Members: []btf.Member{{Name: operation, Type: integer}}}
 		r := newCoverage(allTypes)
-		r.findFunctions(kernelWith(t, nil, names), version)
+		r.findFunctions(kernelOf(t, append(functions, operations)...))
 		if got := len(r.lacking[TypeHash]); got != want {
-			t.Errorf("version %#x: lacking %q", version, r.lacking)
+			t.Errorf("with %s: lacking %q", operation, r.lacking)
 		}
 	}
 }

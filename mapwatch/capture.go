@@ -50,9 +50,9 @@ type capturePlan struct {
 // will be watched, by slot. A pinnable capture has a ledger. Errors:
 // ErrPermission, ErrUnsupported.
 func planCapture(mode Mode, shapes []Shape, ringBytes int, pinnable bool) (*capturePlan, error) {
-	version, err := checkHost()
+	err := checkHost()
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("hook the kernel's map functions: %w", err)
 	}
 	p := &capturePlan{
 		mode: mode, cache: btf.NewCache(), ringBytes: ringBytes,
@@ -62,7 +62,7 @@ func planCapture(mode Mode, shapes []Shape, ringBytes int, pinnable bool) (*capt
 	if p.kernel, err = kernelTypes(p.cache); err != nil {
 		return nil, err
 	}
-	p.findFunctions(p.kernel, version)
+	p.findFunctions(p.kernel)
 	if err := p.err(); err != nil {
 		return nil, err
 	}

@@ -196,7 +196,7 @@ func readCodeFacts() (*codeFacts, error) {
 		}
 	}
 	if f.callBase == 0 {
-		return nil, fmt.Errorf("%w: %s hides the addresses of functions from this process: run with CAP_SYSLOG", ErrPermission, kallsymsPath)
+		return nil, fmt.Errorf("%w: %s hides the addresses of functions from this process: %s", ErrPermission, kallsymsPath, toSeeAddresses())
 	}
 	f.findInterfaces()
 	return f, nil

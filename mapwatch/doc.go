@@ -41,8 +41,8 @@
 //
 // So does a Tally: it pins its notes in the directory mapgossip of the file
 // system that has the map's pin (/sys/fs/bpf for id: and name:). They outlast
-// the process. They go when the map is gone and a process with CAP_SYS_ADMIN
-// opens another Tally there, or when the host boots.
+// the process. A Host that has opened a Tally there removes them when their
+// map is gone: see tally_sweep.go.
 //
 // Apply moves its thread between CPUs for an LRU map with BPF_F_NO_COMMON_LRU, which takes
 // sched_setaffinity(2), and CAP_PERFMON to find the lists with free elements: see lru_spread.go.
@@ -86,7 +86,8 @@
 // HAZARD: a timer or kptr belongs to the element, not to the key. An Apply that
 // deletes the element, or overwrites it without Op.Keep, cancels the timer and
 // releases the kptr, like any bpf_map_update_elem, and the program must set them
-// again.
+// again. If the value also has a bpf_spin_lock, an overwrite is made in place
+// (BPF_F_LOCK), and a hash map keeps the timer running.
 //
 // HAZARD: an LPM trie is full. Kernels before 6.13 and its stable relatives
 // then refuse even overwrites (seen on 5.10): Op.Err wraps ErrFull for a key

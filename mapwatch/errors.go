@@ -89,68 +89,7 @@ func pauseBusy(n int) {
 	time.Sleep(20 * time.Microsecond << (n * 3 / 2))
 }
 
-const (
-	lockdownPath = "/sys/kernel/security/lockdown"
-	btfPath      = "/sys/kernel/btf/vmlinux"
-)
-
-const (
-	// Before kernelFloor, Linux 5.10, programs cannot read variables of the
-	// kernel, so they cannot recognise our own writes.
-	kernelFloor = 5<<16 | 10<<8
-	// From memlockEnd, Linux 5.11, maps and programs count as memory of the
-	// control group and no longer against RLIMIT_MEMLOCK.
-	memlockEnd = 5<<16 | 11<<8
-)
-
-// checkHost returns the kernel's LINUX_VERSION_CODE, and an error if this host
-// cannot run hooks for a reason that shows without trying. Before Linux 5.11 it
-// raises RLIMIT_MEMLOCK of this process for the programs. Errors:
-// ErrPermission, ErrUnsupported.
-func checkHost() (uint32, error) {
-	version, err := features.LinuxVersionCode()
-	if err != nil {
-		return 0, fmt.Errorf("read the kernel's version: %w: %w", err, ErrUnsupported)
-	}
-	if version < memlockEnd {
-		if err := raiseMemlock(); err != nil {
-			return 0, fmt.Errorf("hook the kernel's map functions: kernel %d.%d counts maps and programs against RLIMIT_MEMLOCK, which cannot be raised (%w); run with CAP_SYS_RESOURCE, or use capture mode scan: %w",
-				version>>16, version>>8&0xff, err, ErrPermission)
-		}
-	}
-	lockdown, err := os.ReadFile(lockdownPath)
-	if err != nil {
-		// Without securityfs the mode is unknown. Loading the programs will
-		// show it.
-		lockdown = nil
-	}
-	return version, checkKernel(version, string(lockdown))
-}
-
-// raiseMemlock removes the limit, if there is one.
-func raiseMemlock() error {
-	var limit unix.Rlimit
-	if err := unix.Getrlimit(unix.RLIMIT_MEMLOCK, &limit); err != nil {
-		return err
-	}
-	if limit.Cur == unix.RLIM_INFINITY {
-		return nil
-	}
-	return unix.Setrlimit(unix.RLIMIT_MEMLOCK, &unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY})
-}
-
-// checkKernel is the part of checkHost that depends only on the kernel's
-// version and the content of /sys/kernel/security/lockdown.
-func checkKernel(version uint32, lockdown string) error {
-	if version < kernelFloor {
-		return fmt.Errorf("hook the kernel's map functions: kernel %d.%d does not let programs read its variables (5.10 does), so that our own writes cannot be told from those of others; use capture mode scan or a newer kernel: %w",
-			version>>16, version>>8&0xff, ErrUnsupported)
-	}
-	if strings.Contains(lockdown, "[confidentiality]") {
-		return fmt.Errorf("hook the kernel's map functions: the kernel is locked down for confidentiality (%s) and lets no BPF program read its memory; use capture mode scan, or boot with lockdown=integrity or none: %w", lockdownPath, ErrPermission)
-	}
-	return nil
-}
+const btfPath = "/sys/kernel/btf/vmlinux"
 
 // hasRecursionGuard reports whether the kernel skips a program that is already
 // running on the CPU, and counts that (Linux 5.12, struct bpf_prog_stats in
@@ -180,7 +119,7 @@ const arm64Trampolines = 6<<16 | 4<<8
 
 // explainRefusal turns an error of bpf(2) into a sentence.
 func explainRefusal(action string, err error) error {
-	version, _ := features.LinuxVersionCode() // checkHost could read it
+	version, _ := features.LinuxVersionCode() // it only refines the explanation
 	return explainRefusalOn(runtime.GOARCH, version, action, err)
 }
 

@@ -13,28 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestCheckKernel(t *testing.T) {
-	const v6_1, v5_10, v5_9 = 6<<16 | 1<<8 | 176, 5<<16 | 10<<8, 5<<16 | 9<<8 | 255
-	for _, test := range []struct {
-		version  uint32
-		lockdown string
-		want     error
-		says     string
-	}{
-		{v6_1, "[none] integrity confidentiality\n", nil, ""},
-		{v6_1, "none [integrity] confidentiality\n", nil, ""},
-		{v6_1, "", nil, ""},
-		{v5_10, "", nil, ""},
-		{v5_9, "", ErrUnsupported, "kernel 5.9 does not let"},
-		{v6_1, "none integrity [confidentiality]\n", ErrPermission, "lockdown=integrity"},
-	} {
-		err := checkKernel(test.version, test.lockdown)
-		if !errors.Is(err, test.want) || err != nil && !strings.Contains(err.Error(), test.says) {
-			t.Errorf("version %#x, lockdown %q: %v", test.version, test.lockdown, err)
-		}
-	}
-}
-
 func TestExplainRefusal(t *testing.T) {
 	for _, test := range []struct {
 		err  error

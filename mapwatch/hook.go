@@ -25,7 +25,7 @@ type hook struct {
 	before   bool   // ModeFentry uses fentry; otherwise both modes use fexit
 	alone    bool   // has no catcher
 	moves    bool   // the CPU can change during a call, see inFlight
-	since    uint32 // LINUX_VERSION_CODE of the first kernel with this operation
+	optional string // the member of struct bpf_map_ops for this operation, if old kernels lack the operation
 }
 
 // hookCount is HOOKS in bpf/capture_record.h.
@@ -41,7 +41,7 @@ func hooks() []hook {
 		{name: "lru_update", function: "htab_lru_map_update_elem", types: []string{TypeLRUHash}, before: true},
 		{name: "lru_delete", function: "htab_lru_map_delete_elem", types: lruDeletes},
 		{name: "lru_evict", function: "htab_lru_map_delete_node", types: lruDeletes, alone: true, lacking: "evictions"},
-		{name: "lookup_and_delete", function: "__htab_map_lookup_and_delete_elem", types: hashes, lacking: "deletes by lookup_and_delete", since: 5<<16 | 14<<8},
+		{name: "lookup_and_delete", function: "__htab_map_lookup_and_delete_elem", types: hashes, lacking: "deletes by lookup_and_delete", optional: "map_lookup_and_delete_elem"},
 		{name: "lookup_and_delete_batch", function: "__htab_map_lookup_and_delete_batch", types: hashes, alone: true, moves: true, lacking: "deletes by lookup_and_delete_batch"},
 		{name: "array_update", function: "array_map_update_elem", types: []string{TypeArray, TypePerCPUArray}, before: true},
 		{name: "lpm_update", function: "trie_update_elem", types: lpm, before: true},
@@ -87,6 +87,12 @@ func (h hook) catcher(mode Mode) string {
 		return ""
 	}
 	return h.program(mode) + "_catcher"
+}
+
+// isNeeded is false if the kernel does not have the hook's operation.
+func (h hook) isNeeded(kernel *btf.Spec) bool {
+	var operations *btf.Struct
+	return h.optional == "" || kernel.TypeByName("bpf_map_ops", &operations) != nil || hasMember(operations, h.optional)
 }
 
 // lacks returns a sentence for Watch.Reason.
@@ -172,8 +178,8 @@ func (r *coverage) clone() coverage {
 }
 
 // findFunctions looks for the hooks' functions in the kernel's BTF and notes in
-// r what is missing. version is the kernel's LINUX_VERSION_CODE.
-func (r *coverage) findFunctions(kernel *btf.Spec, version uint32) {
+// r what is missing.
+func (r *coverage) findFunctions(kernel *btf.Spec) {
 	for _, h := range hooksOf(r.types...) {
 		var function *btf.Func
 		err := kernel.TypeByName(h.function, &function)
@@ -183,7 +189,7 @@ func (r *coverage) findFunctions(kernel *btf.Spec, version uint32) {
 			for _, mapType := range h.types {
 				r.refuse(mapType, fmt.Errorf("hook kernel function %s: this kernel's BTF does not have it (%w), it was built or patched in another way than the kernels known here; use capture mode scan: %w", h.function, err, ErrUnsupported))
 			}
-		case version >= h.since:
+		case h.isNeeded(kernel):
 			r.lack(h, "this kernel's BTF has no function "+h.function)
 		}
 	}

@@ -26,6 +26,9 @@ type Host struct {
 	inner innerLists
 	types typeReader
 	codes codeReader
+	notes notesSweeper
+
+	warned sync.Map // the messages of warnOnce
 
 	lruScales func() bool // lruScales, asked once
 	listsOnce sync.Once   // see openListCounter
@@ -37,6 +40,7 @@ var _ Kernel = (*Host)(nil)
 // kernel allows.
 func OpenHost() (*Host, error) {
 	h := new(Host)
+	h.notes.host = h
 	h.lruScales = sync.OnceValue(func() bool {
 		scales, err := lruScales()
 		if err != nil {
@@ -51,6 +55,13 @@ func OpenHost() (*Host, error) {
 func (h *Host) warn(message string, attributes ...any) {
 	if h.Log != nil {
 		h.Log.Warn(message, attributes...)
+	}
+}
+
+// warnOnce is warn for a cause that is the same for all maps.
+func (h *Host) warnOnce(message string, attributes ...any) {
+	if _, again := h.warned.LoadOrStore(message, true); !again {
+		h.warn(message, attributes...)
 	}
 }
 
@@ -82,5 +93,6 @@ func (h *Host) Boot() string {
 // Apply returns ErrGone. Further calls do nothing.
 func (h *Host) Close() error {
 	h.writer.close()
+	h.notes.close()
 	return nil
 }

@@ -7,8 +7,8 @@ import (
 	"fmt"
 
 	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
 	"github.com/cilium/ebpf/btf"
-	"github.com/cilium/ebpf/features"
 )
 
 // inFlightImages is IMAGES in bpf/inflight.bpf.c.
@@ -38,7 +38,7 @@ func openInFlight(c *capture, cache *btf.Cache) (_ *inFlight, err error) {
 	if c.mode != ModeFexit || len(c.links) == 0 {
 		return nil, fmt.Errorf("look for writes in progress: only trampolines with fexit programs count them: %w", ErrUnsupported)
 	}
-	if version, err := features.LinuxVersionCode(); err == nil && version < lookupPerCPU {
+	if lacksHelper(asm.FnMapLookupPercpuElem) {
 		return nil, fmt.Errorf("look for writes in progress: programs can read the counts of all CPUs since Linux 5.19: %w", ErrUnsupported)
 	}
 	cpus, err := ebpf.PossibleCPU()

@@ -24,7 +24,7 @@ func TestInFlight(t *testing.T) {
 	m, opened := newTestMap(t, h, 4, 4, 4)
 	w := startTestWatch(t, h, Options{Mode: ModeFexit}, opened)
 	f, err := openInFlight(w.Watch.(*hookWatch).capture, nil)
-	if version, e := features.LinuxVersionCode(); e == nil && version < lookupPerCPU {
+	if version, e := features.LinuxVersionCode(); e == nil && version < 5<<16|19<<8 {
 		if !errors.Is(err, ErrUnsupported) {
 			t.Errorf("openInFlight: %v, want ErrUnsupported", err)
 		}

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/cilium/ebpf"
-	"github.com/cilium/ebpf/features"
+	"github.com/cilium/ebpf/asm"
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
@@ -17,10 +17,6 @@ import (
 
 // ABI with bpf/inplace.bpf.c.
 const inPlaceAbsent = 1 // RESULT_ABSENT
-
-// lookupPerCPU is the LINUX_VERSION_CODE of the first kernel with
-// bpf_map_lookup_percpu_elem.
-const lookupPerCPU = 5<<16 | 19<<8
 
 // Above insertsSingly new elements in one run, the map is being filled. They are
 // then inserted by a batch, which cannot leave out what a program has just
@@ -63,7 +59,9 @@ func openInPlace(m *hostMap, value layout.Layout) (*inPlace, error) {
 	case s.ValueBytes > operationValueBytes:
 		return nil, fmt.Errorf("%w: its values have %d bytes, and more than %d are too many", ErrUnsupported, s.ValueBytes, operationValueBytes)
 	}
-	makeRoom()
+	if err := prepareLoad(); err != nil {
+		return nil, err
+	}
 	spec, err := loadInplace()
 	if err != nil {
 		return nil, fmt.Errorf("read the program: %w", err)
@@ -104,9 +102,8 @@ func explainNoInPlace(s Shape, value layout.Layout, err error) error {
 	if missing, _ := missingCapabilities(); len(missing) > 0 && (refused || errors.Is(err, unix.EPERM)) {
 		return fmt.Errorf("%w: run with %s", ErrPermission, strings.Join(missing, " and "))
 	}
-	version, versionErr := features.LinuxVersionCode()
 	switch {
-	case s.CPUs > 0 && versionErr == nil && version < lookupPerCPU:
+	case s.CPUs > 0 && lacksHelper(asm.FnMapLookupPercpuElem):
 		return fmt.Errorf("%w: before Linux 5.19, programs cannot write the value of another CPU", ErrUnsupported)
 	case refused && !value.Known():
 		return fmt.Errorf("%w: its values may have a lock, a timer or a pointer of the kernel, and their types are not known: run with CAP_SYS_ADMIN or, since Linux 5.13, CAP_PERFMON, or name the object file that the map was loaded from (types): %w", ErrUnsupported, err)
@@ -114,13 +111,6 @@ func explainNoInPlace(s Shape, value layout.Layout, err error) error {
 		return errNoBPF()
 	}
 	return fmt.Errorf("%w: load the program: %w", ErrUnsupported, err)
-}
-
-// makeRoom raises RLIMIT_MEMLOCK if maps and programs count against it.
-func makeRoom() {
-	if version, err := features.LinuxVersionCode(); err == nil && version < memlockEnd {
-		_ = raiseMemlock() // if that fails and matters, the kernel has no memory for the program
-	}
 }
 
 // lockOf returns where a value has its bpf_spin_lock, or noLock.

@@ -28,7 +28,9 @@ const jiffiesWindow = 100 * time.Millisecond
 // A busy host can count late and then catch up, so that one window has too many jiffies or too
 // few. Therefore two in a row must agree.
 func ReadJiffies() (Jiffies, error) {
-	makeRoom()
+	if err := prepareLoad(); err != nil {
+		return Jiffies{}, fmt.Errorf("read jiffies: %w", err)
+	}
 	clocks, err := openClocks()
 	if err != nil {
 		return Jiffies{}, fmt.Errorf("read jiffies: %w", err)

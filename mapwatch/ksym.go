@@ -78,14 +78,14 @@ func findKsyms(kernel *btf.Spec, kallsyms ...string) (ksyms, error) {
 		found.ids[name] = id
 	}
 	if found.ids[ksymProgActive] == 0 {
-		var refused error // of the first file
+		var refused error // of the first file, unless a later one hides its addresses
 		for _, path := range kallsyms {
 			addresses, err := readKallsyms(path, ksymProgActive, ksymPreemptCount, ksymPerCPUOffset)
 			if err == nil {
 				found.addresses, refused = addresses, nil
 				break
 			}
-			if refused == nil {
+			if refused == nil || errors.Is(err, ErrPermission) {
 				refused = err
 			}
 		}
@@ -137,10 +137,26 @@ func readKallsyms(path string, names ...string) (map[string]uint64, error) {
 		case !there && name != ksymPreemptCount:
 			return nil, fmt.Errorf("find it in %s: %s is not there (CONFIG_KALLSYMS_ALL); use capture mode scan: %w", path, name, ErrUnsupported)
 		case there && address == 0:
-			return nil, fmt.Errorf("find it in %s: addresses are hidden from this process; run with CAP_SYSLOG, or use capture mode scan: %w", path, ErrPermission)
+			return nil, fmt.Errorf("find it in %s: addresses are hidden from this process; %s, or use capture mode scan: %w", path, toSeeAddresses(), ErrPermission)
 		}
 	}
 	return found, nil
+}
+
+// toSeeAddresses returns the remedy for addresses that kallsymsPath shows as zeros (kallsyms_show_value in the kernel).
+func toSeeAddresses() string {
+	if level, _ := os.ReadFile("/proc/sys/kernel/kptr_restrict"); strings.TrimSpace(string(level)) == "2" {
+		return "set the sysctl kernel.kptr_restrict to 1, because 2 hides them from root, too"
+	}
+	return "run with CAP_SYSLOG"
+}
+
+// HooksNeedAddresses reports whether a Watch with hooks reads /proc/kallsyms, which takes CAP_SYSLOG. That is so if
+// the kernel's BTF has no variables, as in most builds of Linux 5.10 and 5.11.
+func HooksNeedAddresses() bool {
+	kernel, err := btf.LoadKernelSpec()
+	var variable *btf.Var
+	return err == nil && kernel.TypeByName(ksymProgActive, &variable) != nil
 }
 
 // hasTaskPreemptCount reports whether the preempt count of this kernel lies in

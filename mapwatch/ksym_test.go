@@ -64,7 +64,7 @@ func TestFindKsyms(t *testing.T) {
 		{nil, all, preemptAddress, "", nil},
 		{[]string{ksymPreemptCount}, all, preemptVariable, "", nil},
 		{[]string{ksymPreemptCount}, "", 0, ksymProgActive, ErrUnsupported},
-		{nil, strings.ReplaceAll(all, "000000000002ffc0", "0000000000000000"), 0, "CAP_SYSLOG", ErrPermission},
+		{nil, strings.ReplaceAll(all, "000000000002ffc0", "0000000000000000"), 0, toSeeAddresses(), ErrPermission},
 		{nil, strings.ReplaceAll(all, "__per_cpu_offset", "other"), 0, "CONFIG_KALLSYMS_ALL", ErrUnsupported},
 		{nil, strings.ReplaceAll(all, "__preempt_count", "other"), 0, "none is there", ErrUnsupported},
 		{nil, "0x12 A bpf_prog_active\n", 0, "invalid syntax", ErrUnsupported},

@@ -43,6 +43,9 @@ func lruEvictsFrom(maxEntries, cpus int, ownLists, scaled bool) int {
 // lruScales reports whether this kernel scales the target with the size of a map. No version says
 // so, because distributions have the change in older kernels, too. So it asks the kernel.
 func lruScales() (bool, error) {
+	if err := prepareLoad(); err != nil {
+		return false, err
+	}
 	var thread pinnedThread // each CPU has lists of its own
 	if err := thread.lock(); err != nil {
 		return false, err

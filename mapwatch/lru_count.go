@@ -29,7 +29,9 @@ type listCounter struct {
 }
 
 func openListCounter(cpus int) (*listCounter, error) {
-	makeRoom()
+	if err := prepareKernelReads(); err != nil {
+		return nil, err
+	}
 	spec, err := loadLists()
 	if err != nil {
 		return nil, err

@@ -25,7 +25,7 @@ type hostMap struct {
 	zeros    []byte // what a delete writes into an array; nil for other types
 
 	key, value layout.Layout
-	hidden     bool // the map has types that this process may not read
+	noTypes    error // why the map's types could not be read; wraps EPERM if this process may not
 
 	// Apply calls these: bpfWriteBatch and bpfWrite, except in tests that
 	// simulate refusals.

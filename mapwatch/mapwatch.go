@@ -326,7 +326,8 @@ type Counter struct {
 //
 // HAZARD: in a map that is not per-CPU, a program adds without an atomic operation (counter++), and
 // without the value's bpf_spin_lock. What Exchange adds at the same moment can be lost, as what the
-// program adds on another CPU can.
+// program adds on another CPU can. In a per-CPU map that happens only if the kernel preempts the program
+// between its load and its store: in task context, or with PREEMPT_RT.
 //
 // HAZARD: a program deletes an element while Exchange adds to it, and the map reuses the memory
 // for another key. See Op.Keep.

@@ -39,6 +39,10 @@ func (h *Host) Open(text string) (Map, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open map %s: %w", text, err)
 	}
+	if m.noTypes != nil {
+		h.warnOnce("cannot read the types of a map, so its keys and values are shown as bytes; that takes CAP_SYS_ADMIN, "+
+			"or CAP_PERFMON since Linux 5.13, or the option types", "map", text, "error", m.noTypes)
+	}
 	return m, nil
 }
 
@@ -85,7 +89,7 @@ func (h *Host) Reopen(m Map) (Map, error) {
 		again.Close()
 		return nil, fmt.Errorf("open map %s again: %w: it still leads to map %d", old.shape.Target, ErrNotFound, old.shape.ID)
 	}
-	if again.hidden && again.shape.Type == old.shape.Type &&
+	if errors.Is(again.noTypes, unix.EPERM) && again.shape.Type == old.shape.Type &&
 		again.shape.KeyBytes == old.shape.KeyBytes && again.shape.ValueBytes == old.shape.ValueBytes {
 		again.key, again.value = old.key, old.value
 	}
@@ -106,7 +110,7 @@ func (h *Host) open(target Target, text string, except uint32) (*hostMap, error)
 		return nil, err
 	}
 	if mapType == TypeLPMTrie {
-		if err := checkTrieWalk(); err != nil {
+		if err := h.checkTrieWalk(); err != nil {
 			unix.Close(fd)
 			return nil, err
 		}
@@ -145,7 +149,7 @@ func (h *Host) open(target Target, text string, except uint32) (*hostMap, error)
 		lock:       lock,
 		key:        keyLayout,
 		value:      valueLayout,
-		hidden:     errors.Is(layoutErr, unix.EPERM),
+		noTypes:    layoutErr,
 		writeBatch: bpfWriteBatch,
 		write:      bpfWrite,
 		m:          m,

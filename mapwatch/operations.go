@@ -117,7 +117,7 @@ func countInRuns[Op TallyOp | WindowOp](o *operations, ops []Op, run func([]Op) 
 	return ops, err
 }
 
-// Close implements Tally, Timers and Window. The notes of a Tally remain.
+// Close implements Timers and Window.
 func (o *operations) Close() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -50,7 +50,9 @@ func (h *Host) Programs() ([]Program, error) {
 }
 
 func readUses() ([]byte, error) {
-	makeRoom()
+	if err := prepareKernelReads(); err != nil {
+		return nil, err
+	}
 	var programs programsObjects
 	if err := loadProgramsObjects(&programs, nil); err != nil {
 		return nil, err

@@ -197,6 +197,7 @@ func (l *ringLoop) lookForWrites() {
 	over, err := l.inFlight.over()
 	switch {
 	case err != nil:
+		l.watch.host.warn("cannot look for writes in progress any more, so the order of some changes is known late", "error", err)
 		l.closeInFlight()
 	case over:
 		l.proved(l.proof.began)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
@@ -32,6 +33,7 @@ type hostTally struct {
 	author   uint64
 	counters int
 	zeros    []byte // a new note
+	release  func() // see notesSweeper.hold
 
 	*operations
 }
@@ -58,7 +60,9 @@ func openTally(m *hostMap, counters []Counter, value layout.Layout) (_ *hostTall
 	case s.Evicts():
 		return nil, fmt.Errorf("%w: an LRU map evicts elements, and nothing tells that from a program that sets the counter to zero: use a hash map", ErrUnsupported)
 	}
-	makeRoom()
+	if err := prepareLoad(); err != nil {
+		return nil, err
+	}
 	spec, err := loadTally()
 	if err != nil {
 		return nil, fmt.Errorf("read the program: %w", err)
@@ -90,7 +94,18 @@ func openTally(m *hostMap, counters []Counter, value layout.Layout) (_ *hostTall
 	if err != nil {
 		return nil, explainNoInPlace(s, value, err)
 	}
+	if !m.host.Trial {
+		c.release = sync.OnceFunc(m.host.notes.hold(notesDir(m.target), s.ID))
+	}
 	return c, nil
+}
+
+// Close implements Tally. The notes remain as long as the map exists.
+func (c *hostTally) Close() error {
+	if c.release != nil {
+		c.release()
+	}
+	return c.operations.Close()
 }
 
 // notesDir returns the directory for the notes about a map: mapgossip, on the BPF file system on
@@ -106,8 +121,7 @@ func notesDir(t Target) string {
 	return filepath.Join(root, "mapgossip")
 }
 
-// openNotes opens the notes about a map, or makes them. It removes those about maps that no
-// longer exist, if this process may ask for that (CAP_SYS_ADMIN).
+// openNotes opens the notes about a map, or makes them.
 func openNotes(m *hostMap, shape *ebpf.MapSpec, counters []Counter) (notes *ebpf.Map, author uint64, err error) {
 	dir := notesDir(m.target)
 	failed := func(err error) error {
@@ -126,27 +140,17 @@ func openNotes(m *hostMap, shape *ebpf.MapSpec, counters []Counter) (notes *ebpf
 	}
 	for _, file := range files {
 		id, of, its, is := parseNotes(file.Name())
-		path := filepath.Join(dir, file.Name())
-		switch {
-		case !is:
-		case id != m.shape.ID:
-			if other, err := ebpf.NewMapFromID(ebpf.MapID(id)); err == nil {
-				other.Close()
-			} else if errors.Is(err, os.ErrNotExist) {
-				_ = os.Remove(path) // another agent may have done it
-			}
-		case notes == nil:
-			if its != places {
-				return nil, 0, fmt.Errorf("%w: until this host boots, the map keeps its count fields, because it holds the sums of all hosts: give it the fields of before, or load the map anew (%s has what is from other hosts)", ErrUnsupported, path)
-			}
-			if notes, err = ebpf.LoadPinnedMap(path, nil); err != nil {
-				return nil, 0, failed(err)
-			}
-			author = of
+		if !is || id != m.shape.ID {
+			continue
 		}
-	}
-	if notes != nil {
-		return notes, author, nil
+		path := filepath.Join(dir, file.Name())
+		if its != places {
+			return nil, 0, fmt.Errorf("%w: until this host boots, the map keeps its count fields, because it holds the sums of all hosts: give it the fields of before, or load the map anew (%s has what is from other hosts)", ErrUnsupported, path)
+		}
+		if notes, err = ebpf.LoadPinnedMap(path, nil); err != nil {
+			return nil, 0, failed(err)
+		}
+		return notes, of, nil
 	}
 	if notes, err = ebpf.NewMap(shape); err != nil {
 		return nil, 0, failed(err)

@@ -60,7 +60,9 @@ func openTimers(m *hostMap, idle time.Duration, value layout.Layout) (*hostTimer
 	case timerAt < 0:
 		return nil, fmt.Errorf("%w: its values have no struct bpf_timer: leave timer out", ErrUnsupported)
 	}
-	makeRoom()
+	if err := prepareLoad(); err != nil {
+		return nil, err
+	}
 	spec, err := loadTimers()
 	if err != nil {
 		return nil, fmt.Errorf("read the program: %w", err)

@@ -24,6 +24,9 @@ type armedList struct {
 }
 
 func openArmed(m *hostMap, timerAt int) (*armedList, error) {
+	if err := prepareKernelReads(); err != nil {
+		return nil, err
+	}
 	spec, err := loadArmed()
 	if err != nil {
 		return nil, err

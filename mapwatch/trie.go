@@ -4,6 +4,7 @@ package mapwatch
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -282,10 +283,13 @@ func (m *hostMap) readTrie(c *trieChunk, last []byte, budget *int) error {
 // All kernels before 6.13 have this bug, except stable releases with the fix
 // "bpf: Fix exact match conditions in trie_get_next_key()". So checkTrieWalk
 // tests a small trie instead of the version. If this process may not create
-// one, it assumes the fix.
-func checkTrieWalk() error {
+// one, it logs that and assumes the fix.
+func (h *Host) checkTrieWalk() error {
+	unprepared := prepareLoad()
 	m, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.LPMTrie, KeySize: prefixBytes + 1, ValueSize: 1, MaxEntries: 2, Flags: unix.BPF_F_NO_PREALLOC})
 	if err != nil {
+		h.warnOnce("cannot test how this kernel walks LPM tries: one from before 2025 confuses prefixes, so that scans miss elements; "+
+			"allow the creation of maps (CAP_BPF)", "error", cmp.Or(unprepared, err))
 		return nil
 	}
 	defer m.Close()

@@ -69,7 +69,9 @@ func typesByID(id uint32) (*btf.Spec, error) {
 
 // typesByProgram reads the types from the kernel's memory (bpf/typereader.bpf.c).
 func typesByProgram(m *ebpf.Map) (*btf.Spec, error) {
-	makeRoom()
+	if err := prepareKernelReads(); err != nil {
+		return nil, err
+	}
 	spec, err := loadTypereader()
 	if err != nil {
 		return nil, fmt.Errorf("read the program: %w", err)

@@ -49,7 +49,9 @@ func openWindow(m *hostMap, since Counter, counters []Counter, value layout.Layo
 	if s.Type == TypeLPMTrie {
 		return nil, fmt.Errorf("%w: in an LPM trie, a program that looks a prefix up may find a shorter one", ErrUnsupported)
 	}
-	makeRoom()
+	if err := prepareLoad(); err != nil {
+		return nil, err
+	}
 	spec, err := loadWindow()
 	if err != nil {
 		return nil, fmt.Errorf("read the program: %w", err)

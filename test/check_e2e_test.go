@@ -90,7 +90,8 @@ func TestCheckLockdown(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	checkCase{caps: "all", why: `hook the kernel's map functions: the kernel is locked down for confidentiality \(/sys/kernel/security/lockdown\) and lets no BPF program read its memory; use capture mode scan, or boot with lockdown=integrity or none: not permitted`}.run(t, l.Host("locked"))
+	do(t, l.Host("locked"), "busybox umount /sys/kernel/security") // a container has no securityfs
+	checkCase{caps: "all", why: `hook the kernel's map functions: the kernel is locked down for confidentiality and lets no BPF program read its memory; boot with lockdown=integrity or none: not permitted`}.run(t, l.Host("locked"))
 }
 
 func (c checkCase) run(t *testing.T, h *lab.Host) {

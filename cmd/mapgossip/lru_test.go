@@ -95,6 +95,7 @@ func TestTakeoverIntoLists(t *testing.T) {
 			active, standby, unit := pinFlows(t, spec), pinFlows(t, spec), unitSandbox(t)
 			if unit.OneCPU = name == "CPUAffinity"; name == "an older unit" {
 				delete(unit.Calls, "sched_setaffinity")
+				unit.EPERM = true
 			}
 			// The active host holds its own elements, whichever CPUs its agent reaches.
 			a := unit.start(t, "a", "--map", active.pin+",apply=takeover", "--capture", "scan", "--scan-interval", "30s")

@@ -19,18 +19,16 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// Versions before which a kernel requires more, as major<<8 | minor.
-const (
-	capBPFSince    = 5<<8 | 8  // before it, bpf(2) requires CAP_SYS_ADMIN
-	memlockUntil   = 5<<8 | 11 // before it, maps and programs count against RLIMIT_MEMLOCK
-	addressesUntil = 5<<8 | 12 // before it, capture looks addresses up in /proc/kallsyms
-)
+// Before memlockUntil, Linux 5.11, maps and programs may count against RLIMIT_MEMLOCK. On a kernel with
+// backports, the agent then keeps a capability that it does not use.
+const memlockUntil = 5<<8 | 11
 
 // demands is what a running agent needs of the kernel. It needs it for good, because it
 // opens and captures a map again when a program replaces it.
 type demands struct {
 	kernel  int      // major<<8 | minor
 	records bool     // capture may use hooks, or maps have fields: programs read their types and write them in place
+	symbols bool     // hooks look addresses up in /proc/kallsyms
 	byID    bool     // a target is id: or name:, or an outer map
 	closed  []string // files that this user cannot open without capabilities
 	foreign string   // the keyring, if it has another owner or group
@@ -45,6 +43,7 @@ func demandsOf(o agentOptions) (demands, error) {
 	}
 	hasFields := func(m node.MapConfig) bool { return len(option.Parse(m).FieldList) > 0 || m.Profile != "" }
 	d := demands{kernel: version, records: o.config.Capture != mapwatch.ModeScan || slices.ContainsFunc(o.config.Maps, hasFields)}
+	d.symbols = o.config.Capture != mapwatch.ModeScan && mapwatch.HooksNeedAddresses()
 	var files []string
 	var targets []string
 	for _, m := range o.config.Maps {
@@ -180,12 +179,12 @@ func (d demands) kept(has func(cap.Value) bool) []cap.Value {
 			kept = append(kept, v)
 		}
 	}
-	narrow := d.kernel >= capBPFSince && has(cap.BPF) && (has(cap.PERFMON) || !d.records)
-	keep(d.kernel >= capBPFSince, cap.BPF)
-	keep(d.kernel >= capBPFSince && d.records, cap.PERFMON)
+	narrow := has(cap.BPF) && (has(cap.PERFMON) || !d.records)
+	keep(true, cap.BPF)
+	keep(d.records, cap.PERFMON)
 	keep(d.byID || !narrow, cap.SYS_ADMIN)
 	keep(d.kernel < memlockUntil, cap.SYS_RESOURCE)
-	keep(d.kernel < addressesUntil && d.records, cap.SYSLOG)
+	keep(d.symbols, cap.SYSLOG)
 	keep(len(d.closed) > 0, cap.DAC_OVERRIDE)
 	keep(len(d.closed) > 0 && !has(cap.DAC_OVERRIDE), cap.DAC_READ_SEARCH)
 	keep(d.foreign != "", cap.CHOWN)

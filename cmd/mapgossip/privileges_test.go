@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 	"kernel.org/pub/linux/libs/security/libcap/cap"
 
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
 )
@@ -47,9 +48,10 @@ func TestKeptCapabilities(t *testing.T) {
 		"root, closed files":    {closed, root, "cap_bpf cap_dac_override cap_perfmon"},
 		"reader, closed files":  {closed, append(slices.Clone(few), cap.DAC_READ_SEARCH), "cap_bpf cap_dac_read_search cap_perfmon"},
 		"root, foreign keyring": {with(pins, func(d *demands) { d.foreign = "/etc/keyring" }), root, "cap_bpf cap_chown cap_perfmon"},
-		"root, 5.10":            {with(pins, func(d *demands) { d.kernel = 5<<8 | 10 }), root, "cap_bpf cap_perfmon cap_sys_resource cap_syslog"},
+		"root, 5.10":            {with(pins, func(d *demands) { d.kernel, d.symbols = 5<<8|10, true }), root, "cap_bpf cap_perfmon cap_sys_resource cap_syslog"},
 		"root, 5.10, scan":      {demands{kernel: 5<<8 | 10}, root, "cap_bpf cap_sys_resource"},
-		"root, 5.11":            {with(pins, func(d *demands) { d.kernel = 5<<8 | 11 }), root, "cap_bpf cap_perfmon cap_syslog"},
+		"root, 5.11":            {with(pins, func(d *demands) { d.kernel, d.symbols = 5<<8|11, true }), root, "cap_bpf cap_perfmon cap_syslog"},
+		"4.18 with backports":   {with(pins, func(d *demands) { d.kernel = 4<<8 | 18 }), few, "cap_bpf cap_perfmon"},
 		"root, 5.4":             {demands{kernel: 5<<8 | 4}, before58, "cap_sys_admin cap_sys_resource"},
 	} {
 		var names []string
@@ -176,7 +178,7 @@ func TestPrivilegesAreDropped(t *testing.T) {
 	if version < memlockUntil {
 		bits |= 1 << unix.CAP_SYS_RESOURCE
 	}
-	if version < addressesUntil {
+	if mapwatch.HooksNeedAddresses() {
 		bits |= 1 << unix.CAP_SYSLOG
 	}
 	labels := []string{"CapInh", "CapPrm", "CapEff", "CapAmb", "NoNewPrivs"}

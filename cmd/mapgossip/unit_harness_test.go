@@ -26,9 +26,13 @@ const inSandbox = "MAPGOSSIP_TEST_SANDBOX"
 
 // sandbox is what systemd does to the agent's process.
 type sandbox struct {
-	Calls        map[string]uint32 // the allowed system calls; others return EPERM
+	// Calls are the allowed system calls. Any other one crashes the agent with SIGSYS and a stack trace, so
+	// a test also notices a refusal that the agent would swallow.
+	Calls        map[string]uint32
+	EPERM        bool // other calls return EPERM instead, as under systemd
 	Capabilities []cap.Value
 	OneCPU       bool // as with CPUAffinity=
+	OldVersion   bool // uname(2) says Linux 2.6, as a kernel with backports names an old version
 }
 
 // unitSandbox returns the system call filter and the capabilities of the shipped unit.
@@ -145,6 +149,12 @@ func (s *sandbox) restrictThread() (err error) {
 	if s.OneCPU {
 		err = pinToCPU(0)
 	}
+	if s.OldVersion {
+		const uname26 = 0x20000 // UNAME26 of linux/personality.h
+		if _, _, errno := unix.RawSyscall(unix.SYS_PERSONALITY, uname26, 0, 0); errno != 0 {
+			err = errors.Join(err, errno)
+		}
+	}
 	for v := range cap.MaxBits() {
 		if !slices.Contains(s.Capabilities, v) {
 			err = errors.Join(err, unix.Prctl(unix.PR_CAPBSET_DROP, uintptr(v), 0, 0, 0))
@@ -156,7 +166,11 @@ func (s *sandbox) restrictThread() (err error) {
 			unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: number, Jf: 1},
 			unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW})
 	}
-	filter = append(filter, unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ERRNO | uint32(unix.EPERM)})
+	refusal := uint32(unix.SECCOMP_RET_TRAP)
+	if s.EPERM {
+		refusal = unix.SECCOMP_RET_ERRNO | uint32(unix.EPERM)
+	}
+	filter = append(filter, unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: refusal})
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	err = errors.Join(err, unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
 	if _, _, errno := unix.Syscall(unix.SYS_PRCTL, unix.PR_SET_SECCOMP, unix.SECCOMP_MODE_FILTER, uintptr(unsafe.Pointer(&program))); errno != 0 {

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestAddresses: on Linux 5.10 the unit gives the agent the addresses of the kernel that hooks need,
-// and no others. On later kernels it gives none.
+// TestAddresses: if the kernel's BTF has no variables, the unit gives the agent the addresses that hooks need,
+// and no others. On other kernels it gives none.
 func TestAddresses(t *testing.T) {
 	lines := setting(read(t, "deploy/systemd/mapgossip.service"), "ExecStartPre")
 	i := slices.IndexFunc(lines, func(line string) bool { return strings.Contains(line, "/proc/kallsyms") })
@@ -27,9 +27,9 @@ func TestAddresses(t *testing.T) {
 	const needed = "000000000001fb80 A __preempt_count\n000000000002ffc0 A bpf_prog_active\nffffffff9a329940 D __per_cpu_offset\n"
 	write("kallsyms", "ffffffff9a000000 T _text\n"+needed+"ffffffff9a329948 r __ksymtab___per_cpu_offset\n")
 	script := strings.TrimSuffix(strings.TrimPrefix(lines[i], "+-/bin/sh -c '"), "'")
-	script = strings.NewReplacer("/proc/kallsyms", dir+"/kallsyms", "/run/mapgossip", dir+"/run").Replace(script)
-	for release, want := range map[string]string{"5.10.0-46-amd64": needed, "5.11.22-generic": needed, "5.1.9": "", "5.15.0": "", "6.1.0": "", "15.10.1": ""} {
-		write("uname", "#!/bin/sh\necho "+release)
+	script = strings.NewReplacer("/proc/kallsyms", dir+"/kallsyms", "/run/mapgossip", dir+"/run", "/sys/kernel/btf", dir).Replace(script)
+	for names, want := range map[string]string{"int\x00bpf_prog\x00": needed, "int\x00bpf_prog_active_x\x00": needed, "int\x00bpf_prog_active\x00": ""} {
+		write("vmlinux", names)
 		if err := os.RemoveAll(dir + "/run"); err != nil {
 			t.Fatal(err)
 		}
@@ -37,12 +37,11 @@ func TestAddresses(t *testing.T) {
 			t.Fatal(err)
 		}
 		run := exec.Command("/bin/sh", "-c", script)
-		run.Env = []string{"PATH=" + dir + ":" + os.Getenv("PATH")}
 		if out, err := run.CombinedOutput(); err != nil || len(out) > 0 {
-			t.Errorf("on Linux %s: %v\n%s", release, err, out)
+			t.Errorf("with the names %q: %v\n%s", names, err, out)
 		}
 		if got, _ := os.ReadFile(dir + "/run/kallsyms"); string(got) != want {
-			t.Errorf("on Linux %s: %q, want %q", release, got, want)
+			t.Errorf("with the names %q: %q, want %q", names, got, want)
 		}
 	}
 }

@@ -1,0 +1,85 @@
+//go:build linux
+
+package mapwatch
+
+// What must hold before this process can create maps and load programs. Distributions backport BPF features
+// to kernels with old version numbers, so only a probe may refuse a kernel.
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
+	"github.com/cilium/ebpf/features"
+	"golang.org/x/sys/unix"
+)
+
+// From memlockEnd, Linux 5.11, maps and programs count as memory of the control group and no longer
+// against RLIMIT_MEMLOCK.
+const memlockEnd = 5<<16 | 11<<8
+
+// prepareLoad comes before each use of a map or program of our own. It returns an error only for an
+// obstacle that the load itself would misreport. Errors: ErrPermission.
+func prepareLoad() error {
+	_ = raiseMemlock() // if that fails and matters, the kernel has no memory for the program
+	// cilium/ebpf v0.22 opens each mount of a BPF file system as a directory, to look for a token. If one
+	// is a file, every creation fails until the process ends (findToken in internal/sys/token.go).
+	m, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Array, KeySize: 4, ValueSize: 4, MaxEntries: 1})
+	if errors.Is(err, unix.ENOTDIR) {
+		return fmt.Errorf("%w: no program can be loaded while a single pin is mounted; mount the pin's directory instead, such as /sys/fs/bpf, and start again (%w)", ErrPermission, err)
+	}
+	if err == nil {
+		m.Close()
+	}
+	return nil
+}
+
+// prepareKernelReads is prepareLoad for programs that read the kernel's memory. Errors: ErrPermission.
+func prepareKernelReads() error {
+	if err := prepareLoad(); err != nil {
+		return err
+	}
+	// Lockdown withdraws the first helper. The second one shows that the kernel is not just too old.
+	if lacksHelper(asm.FnProbeReadKernel) && !lacksHelper(asm.FnThisCpuPtr) {
+		return fmt.Errorf("the kernel is locked down for confidentiality and lets no BPF program read its memory; boot with lockdown=integrity or none: %w", ErrPermission)
+	}
+	return nil
+}
+
+// checkHost returns an error if this host cannot run hooks, for a reason that loading them would not
+// name. Errors: ErrPermission, ErrUnsupported.
+func checkHost() error {
+	// This helper came with the end of the limit; libbpf probes the same way (probe_memcg_account).
+	if err := raiseMemlock(); err != nil && features.HaveProgramHelper(ebpf.SocketFilter, asm.FnKtimeGetCoarseNs) != nil {
+		return fmt.Errorf("this kernel counts maps and programs against RLIMIT_MEMLOCK, which cannot be raised (%w); run with CAP_SYS_RESOURCE, or use capture mode scan: %w", err, ErrPermission)
+	}
+	if err := prepareKernelReads(); err != nil {
+		return err
+	}
+	if lacksHelper(asm.FnThisCpuPtr) {
+		return fmt.Errorf("this kernel does not let programs read its variables (Linux 5.10 with CONFIG_BPF_EVENTS does), so that our own writes cannot be told from those of others; use capture mode scan or a newer kernel: %w", ErrUnsupported)
+	}
+	return nil
+}
+
+// lacksHelper reports whether the kernel denies a helper to tracing programs. It is false if this
+// process may not find that out.
+func lacksHelper(helper asm.BuiltinFunc) bool {
+	return errors.Is(features.HaveProgramHelper(ebpf.RawTracepoint, helper), ebpf.ErrNotSupported)
+}
+
+// raiseMemlock removes RLIMIT_MEMLOCK of this process, if the kernel may count maps and programs against it.
+func raiseMemlock() error {
+	if version, err := features.LinuxVersionCode(); err == nil && version >= memlockEnd {
+		return nil
+	}
+	var limit unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_MEMLOCK, &limit); err != nil {
+		return err
+	}
+	if limit.Cur == unix.RLIM_INFINITY {
+		return nil
+	}
+	return unix.Setrlimit(unix.RLIMIT_MEMLOCK, &unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY})
+}
