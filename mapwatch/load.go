@@ -40,8 +40,10 @@ func prepareKernelReads() error {
 	if err := prepareLoad(); err != nil {
 		return err
 	}
-	// Lockdown withdraws the first helper. The second one shows that the kernel is not just too old.
-	if lacksHelper(asm.FnProbeReadKernel) && !lacksHelper(asm.FnThisCpuPtr) {
+	// Lockdown withdraws both helpers that read. The library then replaces the first by the second, so only
+	// the probe of the second is conclusive. A kernel that lacks the third helper, too, is just too old.
+	reads := features.HaveProgramHelper(ebpf.RawTracepoint, asm.FnProbeReadKernel) == nil
+	if !reads && lacksHelper(asm.FnProbeRead) && !lacksHelper(asm.FnThisCpuPtr) {
 		return fmt.Errorf("the kernel is locked down for confidentiality and lets no BPF program read its memory; boot with lockdown=integrity or none: %w", ErrPermission)
 	}
 	return nil
