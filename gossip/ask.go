@@ -45,6 +45,8 @@ type queries struct {
 	keyring  *keyring // nil without encryption
 	answers  waiting[wire.Answer]
 	handover atomic.Pointer[HandoverFunc] // see OnHandover
+
+	legacyNonces legacyNonces
 }
 
 // waiting pairs answers with what was asked, by nonce. Safe for concurrent use; the zero
@@ -59,17 +61,24 @@ type asked[T any] struct {
 	answer chan T // has room for one
 }
 
+func (p *peer) newNonce() uint64 { return p.random.Uint64() | 1 }
+
 // expect returns a new nonce for p, and where its answer arrives. forget ends it.
 func (w *waiting[T]) expect(p *peer) (nonce uint64, answer <-chan T) {
+	nonce = p.newNonce()
+	return nonce, w.expectNonce(p, nonce)
+}
+
+// expectNonce is expect for a given nonce.
+func (w *waiting[T]) expectNonce(p *peer, nonce uint64) <-chan T {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.asked == nil {
 		w.asked = make(map[uint64]asked[T])
 	}
-	nonce = p.random.Uint64() | 1
 	a := asked[T]{p, make(chan T, 1)}
 	w.asked[nonce] = a
-	return nonce, a.answer
+	return a.answer
 }
 
 func (w *waiting[T]) forget(nonce uint64) {
@@ -104,6 +113,10 @@ type Answer[T any] struct {
 func (q *queries) ask(ctx context.Context, p *peer, kind wire.AskKind, body []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, askTimeout, errNoAnswer)
 	defer cancel()
+	nonce, err := q.nonceFor(ctx, p, kind)
+	if err != nil {
+		return nil, err
+	}
 	select {
 	case p.asking <- struct{}{}:
 	case <-p.ctx.Done():
@@ -111,7 +124,7 @@ func (q *queries) ask(ctx context.Context, p *peer, kind wire.AskKind, body []by
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
-	nonce, answer := q.answers.expect(p)
+	answer := q.answers.expectNonce(p, nonce)
 	over := make(chan struct{})
 	defer func() {
 		close(over)
@@ -212,6 +225,9 @@ func (p *peer) senderOf(kind wire.AskKind, body []byte) func(message) error {
 
 // reply answers an ask of p; known is false for a kind that this version does not know.
 func (q *queries) reply(ctx context.Context, p *peer, a wire.Ask) (body []byte, known bool, err error) {
+	if err := q.admit(ctx, p, a); err != nil {
+		return nil, true, err
+	}
 	switch a.Kind {
 	case wire.AskCopy:
 		body, err = q.replyCopy(ctx, a.Body)
@@ -231,6 +247,8 @@ func (q *queries) reply(ctx context.Context, p *peer, a wire.Ask) (body []byte, 
 		body, err = q.replyRoster(ctx, p)
 	case wire.AskPast:
 		body = q.roster.replyPast()
+	case wire.AskTicket:
+		body = wire.EncodeTicket(p.tickets.issue(q.cfg.Boot()))
 	case wire.AskHandover:
 		return q.replyHandover(ctx, p, a.Body)
 	default:

@@ -49,7 +49,7 @@
 // These parts replicate. They have neither the guard nor members, and call the parts that decide:
 //
 //	peer            sends to one living member: rumors, what is in flight, and the open sessions
-//	queries         asks other members, and answers them
+//	queries         asks other members, and answers them; runs each command once (command.go)
 //	antiEntropy     compares digests, and runs sessions
 //	dispatcher      decodes the frames of a member, and passes each message on
 //

@@ -60,6 +60,9 @@ type peer struct {
 	answering  atomic.Int32  // its asks that are being answered
 	knows      uint64        // localMaps.changes as of this member's latest report that it answered; under the guard
 
+	tickets        tickets     // for its commands
+	refusedCommand atomic.Bool // see admit
+
 	flights flights
 	look    *time.Timer         // wakes spreader to look after flights
 	looking atomic.Bool         // look fires within patience, so sendNow need not set it

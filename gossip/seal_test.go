@@ -2,12 +2,15 @@ package gossip
 
 import (
 	"bytes"
+	"crypto/aes"
+	"crypto/cipher"
 	"net"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -77,4 +80,52 @@ func TestNoSealForReleasedMembers(t *testing.T) {
 	if wire.KnowsGuests("a-0123456789abcdef") {
 		t.Error("members of released versions do not open seals")
 	}
+}
+
+// TestStreamsAreAnswered: with the key, a probe by TCP keeps a member alive whose packets are lost.
+func TestStreamsAreAnswered(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a := w.start("a", addrA, withFirstKey())
+		b := w.start("b", addrB, func(c *Config) {
+			withFirstKey(addrA)(c)
+			c.Transport = noPackets{c.Transport.(memberlist.NodeAwareTransport)}
+		})
+		within(t, time.Minute, "two members", w.sees(2))
+		time.Sleep(time.Minute)
+		if !w.sees(2)() || a.logged.count("UDP probes failed") == 0 {
+			t.Errorf("%s\n%s", a.logged, b.logged)
+		}
+	})
+}
+
+type noPackets struct{ memberlist.NodeAwareTransport }
+
+func (noPackets) WriteToAddress([]byte, memberlist.Address) (time.Time, error) {
+	return time.Now(), nil
+}
+
+// TestNoCiphertextForStrangers: a host without the key cannot make a member encrypt for it.
+func TestNoCiphertextForStrangers(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		w.start("a", addrA, withFirstKey())
+		block, _ := aes.NewCipher(firstKey)
+		gcm, _ := cipher.NewGCM(block)
+		for name, message := range map[string][]byte{
+			"in the clear":  {0, 0x80},
+			"another key":   append([]byte{mlEncrypt, 0, 0, 0, 41, 1}, make([]byte, 40)...),
+			"another seal":  append([]byte{swim.SealedByte, 0, 0, 0, 80}, make([]byte, 80)...),
+			"cut short":     {mlEncrypt, 0, 0, 0, 41, 1, 2, 3},
+			"far too long":  {mlEncrypt, 0xff, 0xff, 0xff, 0xff, 1},
+			"a label alone": nil,
+		} {
+			answer := w.play(addrA, append(label(), message...))[0]
+			if len(answer) < 5+1+12 {
+				continue
+			}
+			header := append(answer[:5:5], DefaultConfig().Cluster...)
+			if plain, err := gcm.Open(nil, answer[6:18], answer[18:], header); err == nil {
+				t.Errorf("%s: the answer is %q under the cluster's key", name, plain)
+			}
+		}
+	})
 }

@@ -29,7 +29,30 @@ const (
 	AskRoster                        // that, its part in them, and who is gone
 	AskPast                          // the members that it has forgotten
 	AskHandover                      // take a step of a handover
+	AskTicket                        // the nonce for one command
 )
+
+// IsCommand reports whether an ask of this kind changes something. Between members that KnowsTickets, its nonce
+// is the answer to an AskTicket.
+func (k AskKind) IsCommand() bool {
+	switch k {
+	case AskInstallKey, AskUseKey, AskRemoveKey, AskRemove, AskHandover:
+		return true
+	}
+	return false
+}
+
+// EncodeTicket returns the body of the answer to an AskTicket.
+func EncodeTicket(nonce uint64) []byte {
+	w := newBody(1, 16)
+	w.uint(nonce)
+	return w.body()
+}
+
+// DecodeTicket is the reverse of EncodeTicket.
+func DecodeTicket(body []byte) (uint64, error) {
+	return readBody(body, 1, func(r *reader, nonce *uint64) { *nonce = r.uint() })
+}
 
 // AnswerStatus says whether an ask succeeded.
 type AnswerStatus uint8

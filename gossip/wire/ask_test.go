@@ -64,7 +64,7 @@ func sampleBodies() map[string][]byte {
 	digests.blob(make([]byte, 8*crdt.Buckets))
 	return map[string][]byte{"held": sampleCopy().Encode(), "view": sampleView().Encode(), "keys": sampleKeys().Encode(), "bucket": w.body(), "buckets": digests.body(),
 		"holdings": sampleHoldings().Encode(), "roster": sampleRoster().Encode(), "past": samplePast().Encode(),
-		"handover": sampleHandover().Encode(), "handover-ask": sampleHandoverAsk().Encode()}
+		"handover": sampleHandover().Encode(), "handover-ask": sampleHandoverAsk().Encode(), "ticket": EncodeTicket(1<<63 + 5)}
 }
 
 var small = Map{Name: "flows", Type: "hash", KeyBytes: 2, ValueBytes: 3}
@@ -82,6 +82,8 @@ func decodeBody(name string, body []byte) (any, error) {
 		return DecodeHoldings(body)
 	case "roster":
 		return DecodeRoster(body)
+	case "ticket":
+		return DecodeTicket(body)
 	case "past":
 		return DecodePast(body)
 	case "handover":
@@ -97,7 +99,7 @@ func decodeBody(name string, body []byte) (any, error) {
 // Members of different versions ask each other: these bytes do not change.
 func TestAnswersRoundTrip(t *testing.T) {
 	want := map[string]any{"held": sampleCopy(), "view": sampleView(), "keys": sampleKeys(), "buckets": make([]uint64, crdt.Buckets), "holdings": sampleHoldings(), "roster": sampleRoster(), "past": samplePast(),
-		"handover": sampleHandover(), "handover-ask": sampleHandoverAsk()}
+		"handover": sampleHandover(), "handover-ask": sampleHandoverAsk(), "ticket": uint64(1<<63 + 5)}
 	for name, body := range sampleBodies() {
 		wantGolden(t, "answer-"+name, body)
 		got, err := decodeBody(name, body)

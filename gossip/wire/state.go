@@ -279,9 +279,10 @@ const (
 	MaxZoneBytes    = 64
 	// mark begins each BootID. A version that understands more than the one before it, while it
 	// speaks the same Protocol, takes the next letter. The earliest releases have hexadecimal BootIDs.
-	mark       = markDrops
-	markGuests = 'm'
-	markDrops  = 'n'
+	mark        = markTickets
+	markGuests  = 'm'
+	markDrops   = 'n'
+	markTickets = 'o'
 )
 
 // Meta describes one run of a member. memberlist carries it, at most 512 bytes.
@@ -325,6 +326,11 @@ func KnowsGuests(name string) bool {
 // KnowsDrops reports whether the member of that name tells the drop of an LRU map's entry from a delete.
 func KnowsDrops(name string) bool {
 	return len(name) > BootIDBytes && name[len(name)-BootIDBytes] >= markDrops
+}
+
+// KnowsTickets reports whether the member of that name sends and accepts commands only with a ticket.
+func KnowsTickets(name string) bool {
+	return len(name) > BootIDBytes && name[len(name)-BootIDBytes] >= markTickets
 }
 
 // Encode returns what memberlist carries.

@@ -14,6 +14,7 @@ import (
 //	encrypted packet  encryptVersion, nonce, the message encrypted with AES-GCM, tag
 //	encrypted stream  encryptByte, 4 bytes of length, then the same as in a packet
 const (
+	ackByte      = 2
 	pushPullByte = 6
 	userByte     = 8
 	compressByte = 9

@@ -19,7 +19,7 @@ import (
 //
 // Between members of this version, a second seal hides what memberlist has encrypted. Its nonces have
 // 192 bits, which are enough for 2^80 messages: XAES-256-GCM, c2sp.org/XAES-256-GCM. Only memberlist's
-// seal is around what earlier versions get, around answers to a push/pull, and around the first
+// seal is around what earlier versions get, around answers in streams, and around the first
 // messages to a seed, whose version is not known.
 
 const (
@@ -210,7 +210,7 @@ func (k *Keyring) openMessage(b []byte) ([]byte, error) {
 }
 
 // OpenStream returns a stream from another member without the second seal, as memberlist is to read it.
-// k may be nil.
+// A sender without a key gets no answer that a key has encrypted. k may be nil.
 func (k *Keyring) OpenStream(conn net.Conn) net.Conn {
 	if k == nil {
 		return conn
@@ -220,14 +220,39 @@ func (k *Keyring) OpenStream(conn net.Conn) net.Conn {
 
 type unsealedConn struct {
 	net.Conn
-	keys *Keyring
-	in   io.Reader // nil before the first Read
+	keys  *Keyring
+	in    io.Reader // nil before the first Read
+	label string    // the cluster's name, as the sender gave it
+}
+
+// Write passes on memberlist's answers to a probe and to a push/pull, which it has decrypted. Its only other
+// answer is an encrypted error, which anyone could provoke until the key is worn out. Zeros take the place of
+// that: the sender still learns that this member encrypts, and with another key.
+func (u *unsealedConn) Write(b []byte) (int, error) {
+	if plain := u.keys.decryptStream(b, u.label); len(plain) > 0 && (plain[0] == ackByte || plain[0] == pushPullByte) {
+		return u.Conn.Write(b)
+	}
+	const length = encryptedBytes + 1
+	refusal := [streamHeader + length]byte{encryptByte, 0, 0, 0, length, encryptVersion}
+	if _, err := u.Conn.Write(refusal[:]); err != nil {
+		return 0, err
+	}
+	return len(b), nil
+}
+
+// decryptStream returns what memberlist has encrypted in a stream; nil if no key fits.
+func (k *Keyring) decryptStream(message []byte, label string) []byte {
+	if len(message) < streamHeader {
+		return nil
+	}
+	return k.decrypt(message[streamHeader:], string(message[:streamHeader])+label)
 }
 
 func (u *unsealedConn) Read(b []byte) (int, error) {
 	if u.in == nil {
 		r := record(u.Conn)
 		label := r.skipLabel()
+		u.label = string(r.read[min(2, label):])
 		message, err := u.keys.readSealed(r)
 		if err == nil {
 			message = append(r.read[:label:label], message...)
