@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -55,14 +56,6 @@ func suggestedFields(a sample.Advice) []suggestedField {
 	return fields
 }
 
-// confidence begins the comment above a field.
-func (f suggestedField) confidence() string {
-	if f.Sure {
-		return "sure"
-	}
-	return "likely; look it up in the program"
-}
-
 // printJSON writes an indented answer to stdout.
 func (c *call) printJSON(answer any) error {
 	encoder := json.NewEncoder(c.stdout)
@@ -92,12 +85,16 @@ func runSuggest(ctx context.Context, c *call) error {
 	return suggest(ctx, c, kernel, targets)
 }
 
-// suggest watches maps of this host. For one map, it prints the fields that it needs; for several, all
-// that the agent must know to share them.
+// suggest watches maps of this host, and prints a configuration file. A single map is taken for one that the user wants to share.
 func suggest(ctx context.Context, c *call, kernel mapwatch.Kernel, targets []string) error {
 	duration, apply := c.duration("for", 0), node.Apply(c.oneOf("apply", string(node.ApplyNow), string(node.ApplyTakeover)))
 	if err := errors.Join(c.faults...); err != nil {
 		return usage(err)
+	}
+	for i, target := range targets {
+		if info, err := os.Stat(target); err == nil && info.IsDir() && !strings.HasSuffix(target, "/") {
+			targets[i] += "/"
+		}
 	}
 	target := targets[0]
 	if len(targets) > 1 || c.text("program") != "" || apply == node.ApplyTakeover || strings.HasSuffix(target, "/") || strings.ContainsAny(target, "*?[") {
@@ -114,7 +111,12 @@ func suggest(ctx context.Context, c *call, kernel mapwatch.Kernel, targets []str
 	if c.format == "json" {
 		return c.printJSON(s)
 	}
-	s.print(c)
+	p := s.proposal
+	p.Questions = s.Doubts
+	if !p.Unconfirmed {
+		p.Why = fmt.Sprintf("%s and %s were seen", api.Count(s.Elements, "element"), api.Count(s.Changes, "change"))
+	}
+	printProposals(c, kernel, []advisor.Proposal{p})
 	return nil
 }
 
@@ -136,40 +138,4 @@ func suggestionOf(target string, shape mapwatch.Shape, w *sample.Watched) sugges
 		s.Doubts = append(s.Doubts, "the types of the map are not known, so fields are named by their bytes: --types FILE takes them from the object file that it was loaded from")
 	}
 	return s
-}
-
-// print writes a part of a configuration file to stdout, and the doubts to stderr.
-func (s suggestion) print(c *call) {
-	fmt.Fprintf(c.stdout, "# %s and %s of them seen\n", api.Count(s.Elements, "element"), api.Count(s.Changes, "change"))
-	if len(s.Fields) == 0 {
-		fmt.Fprintf(c.stdout, "# no byte was seen to mean anything else on another host: no fields\n")
-	}
-	if s.proposal.Unconfirmed {
-		fmt.Fprintf(c.stdout, "# not shared: %s\n%s", s.proposal.Why, commented(s.section()))
-	} else if len(s.Fields) > 0 || len(s.Options) > 0 {
-		fmt.Fprint(c.stdout, s.section())
-	}
-	for _, doubt := range s.Doubts {
-		fmt.Fprintf(c.stderr, "mapgossip: %s\n", doubt)
-	}
-}
-
-// section returns the section maps of a configuration file.
-func (s suggestion) section() string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "maps:\n  - target: %s\n", s.Target)
-	if !strings.HasPrefix(s.Target, "/") {
-		fmt.Fprintf(&b, "    name: %s\n", s.Name)
-	}
-	if len(s.Fields) > 0 {
-		fmt.Fprintf(&b, "    fields:\n")
-	}
-	for _, f := range s.Fields {
-		fmt.Fprintf(&b, "      # %s: %s\n", f.confidence(), f.Reason)
-		if f.Bytes != "" {
-			fmt.Fprintf(&b, "      # without types: %s\n", f.Bytes)
-		}
-		fmt.Fprintf(&b, "      %s: %s\n", f.Name, f.Kind)
-	}
-	return b.String() + optionLines(s.proposal)
 }

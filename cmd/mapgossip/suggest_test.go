@@ -3,8 +3,11 @@ package main
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
+	"io"
 	"math/rand/v2"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -44,8 +47,8 @@ func TestSuggest(t *testing.T) {
 		stdout   string
 		stderr   string
 	}{
-		{2, "table", `^# 2 elements and 0 changes of them seen\n# no byte was seen .*\nmaps:\n  - target: .*\n    # .*\n    deletes: newest\n$`, `mapgossip: 2 elements cannot prove anything: try again when the program has more\n`},
-		{40, "table", `^# 40 elements .*\nmaps:\n  - target: /sys/fs/bpf/conntrack\n    fields:\n      # likely; .*\n      value\[8:16\]: time\n    # .*\n    deletes: newest\n$`, `nothing changed.*--for 1m`},
+		{2, "table", `\nmaps:\n  # conntrack is shared \(2 elements and 0 changes were seen\)\.\n  # Question: 2 elements cannot prove anything.*\n(  #.*\n)*  - target: .*\n(    # .*\n)+    deletes: newest\n$`, `^mapgossip: the file has \d open questions?:`},
+		{40, "table", `(?s)Question: nothing changed.*--for 1m.*  - target: /sys/fs/bpf/conntrack\n    fields:\n      # This is likely.*'value\[8:16\]: same'.*\n      value\[8:16\]: time\n.*    deletes: newest\n$`, `open question`},
 		{40, "json", `"name": "value\[8:16\]",\n      "kind": "time",\n      "sure": false,`, `^$`},
 	} {
 		fill(test.elements)
@@ -127,12 +130,12 @@ func TestSuggestMaps(t *testing.T) {
 	bindings := advisor.Proposal{Shared: true, MapConfig: node.MapConfig{Name: "bindings", Target: "name:binding/*", MapOptions: node.MapOptions{PerCPU: node.PerCPUAny, Timer: 90 * time.Second, Types: "nat.o"}}}
 	bindings.Fields = "value.packets: local"
 	bindings.Advice.Fields = []sample.Advised{{Field: schema.Field{Name: "value.packets", Kind: schema.Local}}}
-	settings := advisor.Proposal{Why: "settings", MapConfig: node.MapConfig{Name: "settings", Target: "/sys/fs/bpf/nat/settings"}}
+	settings := advisor.Proposal{Why: "settings", Questions: []string{"nothing changed"}, MapConfig: node.MapConfig{Name: "settings", Target: "/sys/fs/bpf/nat/settings"}}
 	sweeper := bindings
-	sweeper.Shared, sweeper.Unconfirmed = false, true
+	sweeper.Name, sweeper.Target, sweeper.Shared, sweeper.Unconfirmed = "sweeper", "name:sweeper", false, true
 	drops := advisor.Proposal{Why: "statistics", MapConfig: node.MapConfig{Name: "drops", Target: "id:7"}}
 	var stdout, stderr bytes.Buffer
-	printProposals(newCall("suggest", nil, &stdout, &stderr), []advisor.Proposal{reverse, bindings, connections, settings, drops, sweeper})
+	printProposals(newCall("suggest", nil, &stdout, &stderr), fake.NewKernel(nil), []advisor.Proposal{reverse, bindings, connections, settings, drops, sweeper})
 	f := parseConfigFile("suggested.yaml", stdout.Bytes())
 	if len(f.faults) > 0 || len(f.maps) != 3 {
 		t.Fatalf("the agent takes it as %+v, faults %v:\n%s", f.maps, f.faults, &stdout)
@@ -142,7 +145,68 @@ func TestSuggestMaps(t *testing.T) {
 			t.Errorf("the agent takes it as %+v, want %+v:\n%s", got, want.MapConfig, &stdout)
 		}
 	}
-	if !strings.Contains(stdout.String(), "#   /sys/fs/bpf/nat/settings: settings\n#   id:7 (drops): statistics\n") || stderr.String() != "mapgossip: reverse, connections: no element ended\n" {
-		t.Errorf("stdout\n%s\nstderr\n%s", &stdout, &stderr)
+	for _, want := range []string{"  # settings is not shared (settings).\n  # Question: nothing changed.\n", "  # drops is not shared (statistics).\n"} {
+		if !strings.Contains(stdout.String(), want) {
+			t.Errorf("stdout lacks %q:\n%s", want, &stdout)
+		}
 	}
+	if !strings.Contains(stderr.String(), "3 open questions") {
+		t.Errorf("stderr: %s", &stderr)
+	}
+
+	// Each line that is left to the user works once its # is removed.
+	f = parseConfigFile("suggested.yaml", regexp.MustCompile(`(?m)^( *)#(\S|  )`).ReplaceAll(stdout.Bytes(), []byte("$1$2")))
+	var flags []string
+	for _, s := range f.settings {
+		flags = append(flags, s.flag)
+	}
+	if got := strings.Join(slices.Compact(flags), " "); len(f.faults) > 0 || len(f.maps) != 5 || f.maps[2].Timer != 2*time.Hour || got != "join keyring state-dir local" {
+		t.Errorf("uncommented, the file has %s, maps %+v, faults %v:\n%s", got, f.maps, f.faults, &stdout)
+	}
+}
+
+// TestSuggestTargets: a directory needs no slash, and no target in the file is a map's ID, which differs from host to host.
+func TestSuggestTargets(t *testing.T) {
+	directory := t.TempDir()
+	kernel := fake.NewKernel(nil)
+	var ids []string
+	for i, name := range []string{"flows", "twice", "twice"} {
+		target := fmt.Sprint(directory, "/", i)
+		kernel.AddMap(mapwatch.Shape{Target: target, Name: name})
+		d, err := kernel.Describe(target)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ids = append(ids, fmt.Sprint("id:", d.ID))
+	}
+	var stdout bytes.Buffer
+	c := newCall("suggest", nil, &stdout, io.Discard)
+	if err := c.parse([]string{directory, "--for", "10ms"}); err != nil {
+		t.Fatal(err)
+	}
+	if err := suggest(t.Context(), c, kernel, c.Args()); err != nil || strings.Count(stdout.String(), "target: "+directory) != 3 {
+		t.Errorf("%v:\n%s", err, &stdout)
+	}
+
+	stdout.Reset()
+	printProposals(c, namedMaps{kernel, map[string]string{ids[0]: directory + "/0", "name:flows": directory + "/0", ids[1]: directory + "/1"}}, []advisor.Proposal{
+		{Shared: true, MapConfig: node.MapConfig{Name: "flows", Target: ids[0], MapOptions: node.MapOptions{Free: ids[1] + "=key[0:2]"}}},
+		{Shared: true, MapConfig: node.MapConfig{Name: "twice", Target: ids[1]}}})
+	f := parseConfigFile("suggested.yaml", stdout.Bytes())
+	if len(f.faults) > 0 || f.maps[0].Target != "name:flows" || !strings.HasPrefix(f.maps[0].Free, "/sys/fs/bpf/twice=") || f.maps[1].Target != "/sys/fs/bpf/twice" ||
+		!strings.Contains(stdout.String(), "bpftool map pin id "+ids[1][len("id:"):]+" /sys/fs/bpf/twice\n") {
+		t.Errorf("maps %+v, faults %v:\n%s", f.maps, f.faults, &stdout)
+	}
+}
+
+// namedMaps is a kernel in which IDs and unique names lead to pinned maps.
+type namedMaps struct {
+	mapwatch.Kernel
+	pins map[string]string
+}
+
+func (k namedMaps) Open(target string) (mapwatch.Map, error) { return k.Kernel.Open(k.pins[target]) }
+
+func (k namedMaps) Describe(target string) (mapwatch.Description, error) {
+	return k.Kernel.Describe(k.pins[target])
 }
