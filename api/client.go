@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/selinux"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -352,7 +353,9 @@ func (c Client) dial(ctx context.Context) (net.Conn, Endpoint, error) {
 		if len(places) == 1 || ctx.Err() != nil {
 			return nil, at, at.unreachable(err)
 		}
-		if errors.Is(err, syscall.EACCES) {
+		if denial := at.denial(err); denial != nil {
+			wayOut = denial.Error()
+		} else if errors.Is(err, syscall.EACCES) {
 			wayOut = "the socket is for its owner and group (run as one of them, such as with sudo)"
 		}
 		tries = append(tries, fmt.Sprintf("%s: %v", at, innermost(err)))
@@ -383,10 +386,20 @@ func (r refusal) Error() string {
 	return fmt.Sprintf("ask agent at %s for %s: %s", r.at, r.path, r.why)
 }
 
+// denial explains an error of connect(2) that SELinux caused, and returns nil for any other.
+func (e Endpoint) denial(err error) error {
+	if e.Network == "unix" {
+		return selinux.FileDenial(err, e.Address, selinux.Write)
+	}
+	return selinux.Denial(err)
+}
+
 // unreachable says why no answer came, and what to look at.
 func (e Endpoint) unreachable(err error) error {
 	var timeout net.Error
-	switch {
+	switch denial := e.denial(err); {
+	case denial != nil:
+		return fmt.Errorf("ask agent at %s: %w", e, denial)
 	case errors.Is(err, context.Canceled):
 		return fmt.Errorf("ask agent at %s: interrupted", e)
 	case errors.As(err, &timeout) && timeout.Timeout():

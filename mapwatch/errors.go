@@ -15,6 +15,8 @@ import (
 	"github.com/cilium/ebpf/btf"
 	"github.com/cilium/ebpf/features"
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/internal/selinux"
 )
 
 // errNotSupp is ENOTSUPP, an internal error of the kernel that bpf(2) returns.
@@ -47,6 +49,9 @@ func (m *hostMap) explain(verb string, err error) error {
 func (m *hostMap) explainPermission(verb string) error {
 	s := m.shape
 	if m.readOnly {
+		if denial := selinux.FileDenial(unix.EACCES, m.target.Path, selinux.Read|selinux.Write); denial != nil {
+			return fmt.Errorf("%s map %s: %w: %w", verb, s.Target, ErrFrozen, denial)
+		}
 		return fmt.Errorf("%s map %s: %w: the file mode of the pin lets this process only read; change it with chmod or chown, or replicate with direction=send", verb, s.Target, ErrFrozen)
 	}
 	if info, err := m.m.Info(); err == nil && info.Frozen() {
@@ -119,6 +124,9 @@ const arm64Trampolines = 6<<16 | 4<<8
 
 // explainRefusal turns an error of bpf(2) into a sentence.
 func explainRefusal(action string, err error) error {
+	if denial := explainSELinux(err); denial != nil {
+		return fmt.Errorf("%s: %w", action, denial)
+	}
 	version, _ := features.LinuxVersionCode() // it only refines the explanation
 	return explainRefusalOn(runtime.GOARCH, version, action, err)
 }

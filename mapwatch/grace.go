@@ -71,6 +71,9 @@ func newGracePeriods() (*gracePeriods, error) {
 
 func explainNoGrace(err error) error {
 	const action = "wait for writers by an update of a map of maps"
+	if denial := explainSELinux(err); denial != nil {
+		return fmt.Errorf("%s: %w", action, denial)
+	}
 	if errors.Is(err, unix.EPERM) {
 		return fmt.Errorf("%s: %w", action, errNoBPF())
 	}

@@ -3,6 +3,7 @@
 package mapwatch
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -110,7 +111,7 @@ func explainNoInPlace(s Shape, value layout.Layout, err error) error {
 	case errors.Is(err, unix.EPERM):
 		return errNoBPF()
 	}
-	return fmt.Errorf("%w: load the program: %w", ErrUnsupported, err)
+	return cmp.Or(explainSELinux(err), fmt.Errorf("%w: load the program: %w", ErrUnsupported, err))
 }
 
 // lockOf returns where a value has its bpf_spin_lock, or noLock.

@@ -3,6 +3,7 @@
 package mapwatch
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -62,7 +63,7 @@ func openClocks() (*ebpf.Collection, error) {
 	case errors.Is(err, unix.EPERM):
 		return nil, errNoBPF()
 	case err != nil:
-		return nil, fmt.Errorf("%w: load the program: %w", ErrUnsupported, err)
+		return nil, cmp.Or(explainSELinux(err), fmt.Errorf("%w: load the program: %w", ErrUnsupported, err))
 	}
 	return c, nil
 }

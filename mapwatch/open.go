@@ -3,6 +3,7 @@
 package mapwatch
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,6 +14,8 @@ import (
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/internal/selinux"
 )
 
 // Open implements Kernel. A pin needs the right to read and write its file and,
@@ -54,9 +57,11 @@ func (h *Host) Match(pattern string) ([]string, error) {
 	}
 	dir, last := path.Split(target.Path)
 	files, err := os.ReadDir(dir)
-	switch {
+	switch denial := notPermitted(selinux.FileDenial(err, dir, selinux.Read)); {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ENOTDIR):
 		return nil, nil
+	case denial != nil:
+		return nil, fmt.Errorf("find maps %s: %w", pattern, denial)
 	case errors.Is(err, fs.ErrPermission):
 		return nil, fmt.Errorf("find maps %s: %w: this user may not list the directory; run as root, or change it with chmod or chown", pattern, ErrPermission)
 	case err != nil:
@@ -227,7 +232,7 @@ func explainID(err error) error {
 	case errors.Is(err, unix.ENOSYS):
 		return fmt.Errorf("%w: it has no bpf(2) (CONFIG_BPF_SYSCALL)", ErrUnsupported)
 	}
-	return err
+	return cmp.Or(explainSELinux(err), err)
 }
 
 func openName(name string, except uint32) (int, error) {
@@ -346,10 +351,11 @@ func explainPin(path string, err error) error {
 	case !errors.Is(err, unix.EACCES):
 		return err
 	}
+	denial := notPermitted(selinux.FileDenial(err, path, selinux.Read))
 	info, err := os.Stat(path)
 	switch {
 	case err != nil:
-		return fmt.Errorf("%w: a directory of the path is closed to this user; run as root, or open it with chmod or chown", ErrPermission)
+		return cmp.Or(denial, fmt.Errorf("%w: a directory of the path is closed to this user; run as root, or open it with chmod or chown", ErrPermission))
 	case info.IsDir():
 		return fmt.Errorf("%w: it is a directory; '%s/*' stands for all maps in it", ErrNotMap, strings.TrimSuffix(path, "/"))
 	case !onBPFFS(path):
@@ -357,7 +363,7 @@ func explainPin(path string, err error) error {
 	case !info.Mode().IsRegular():
 		return fmt.Errorf("%w: it is no pin (mode %s)", ErrNotMap, info.Mode())
 	}
-	return fmt.Errorf("%w: the pin's file mode is %s, this user may not read it; run as root, or change it with chmod or chown", ErrPermission, info.Mode())
+	return cmp.Or(denial, fmt.Errorf("%w: the pin's file mode is %s, this user may not read it; run as root, or change it with chmod or chown", ErrPermission, info.Mode()))
 }
 
 // hintMount returns a half sentence if the nearest existing directory of path

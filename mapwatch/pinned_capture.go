@@ -15,6 +15,8 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/internal/selinux"
 )
 
 // Each pinned capture is a directory of files, a set. Its name is setPrefix and
@@ -74,7 +76,7 @@ func makePins(dir string) error {
 		return explainPins(err)
 	}
 	if err := unix.Faccessat(unix.AT_FDCWD, dir, unix.R_OK|unix.W_OK|unix.X_OK, unix.AT_EACCESS); err != nil {
-		return explainPins(err)
+		return explainPins(&fs.PathError{Op: "access", Path: dir, Err: err})
 	}
 	return nil
 }
@@ -98,7 +100,12 @@ func lockPins(lock *os.File) error {
 }
 
 // explainPins adds to an error of the file system what the user can do.
-func explainPins(err error) error { return explainPinsUnder(apparmorProfile(), err) }
+func explainPins(err error) error {
+	if denial := notPermitted(selinux.PathDenial(err)); denial != nil {
+		return fmt.Errorf("%w: %w", err, denial)
+	}
+	return explainPinsUnder(apparmorProfile(), err)
+}
 
 // explainPinsUnder is explainPins for a process that is held to an AppArmor profile; "": to none.
 func explainPinsUnder(profile string, err error) error {

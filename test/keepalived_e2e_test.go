@@ -123,7 +123,7 @@ func newRouter(t *testing.T, i int) *router {
 		"labmap remove /sys/fs/bpf/firewall", "labmap remove "+connections)
 	for name, change := range map[string]*strings.Replacer{
 		"mapgossip.sh": strings.NewReplacer(),
-		"keepalived.conf": strings.NewReplacer("/etc/keepalived/", "/lab/", "192.0.2.100", gateway, "priority 100", fmt.Sprint("priority ", r.priority),
+		"keepalived.conf": strings.NewReplacer("/usr/libexec/keepalived/", "/lab/", "192.0.2.100", gateway, "priority 100", fmt.Sprint("priority ", r.priority),
 			"192.0.2.1 ", r.host.Addr().String()+" ", "192.0.2.2 ", r.peer.Addr().String()+" "),
 	} {
 		mode := os.FileMode(0o755)

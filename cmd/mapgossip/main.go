@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/selinux"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -146,6 +147,9 @@ func report(stderr io.Writer, err error) int {
 func sentences(err error) []string {
 	if err == nil {
 		return nil
+	}
+	if denial := selinux.PathDenial(err); denial != nil {
+		err = fmt.Errorf("%w: %w", err, denial)
 	}
 	return strings.Split(strings.TrimPrefix(err.Error(), node.ErrConfig.Error()+": "), "\n")
 }

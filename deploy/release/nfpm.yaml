@@ -29,6 +29,8 @@ contents:
   # The guides, and what other programs load: keepalived's files, alert rules, the dashboard.
   - {src: "${STAGE}/doc", dst: /usr/share/doc/mapgossip, type: tree, expand: true}
   - {src: "${STAGE}/share", dst: /usr/share/mapgossip, type: tree, expand: true}
+  # A second copy, because SELinux labels a file by its place: keepalived may run it only from here.
+  - {src: "${STAGE}/share/keepalived/mapgossip.sh", dst: /usr/libexec/keepalived/mapgossip.sh, expand: true, file_info: {mode: 0o755}}
   - {src: "${SOURCE}/cmd/mapgossip/completion/bash", dst: /usr/share/bash-completion/completions/mapgossip, expand: true, file_info: {mode: 0o644}}
   - {src: "${SOURCE}/cmd/mapgossip/completion/zsh", dst: /usr/share/zsh/vendor-completions/_mapgossip, packager: deb, expand: true, file_info: {mode: 0o644}}
   - {src: "${SOURCE}/cmd/mapgossip/completion/zsh", dst: /usr/share/zsh/site-functions/_mapgossip, packager: rpm, expand: true, file_info: {mode: 0o644}}

@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -27,6 +28,17 @@ func TestPackageGuides(t *testing.T) {
 	for _, name := range []string{"keepalived/keepalived.conf", "keepalived/mapgossip.sh", "prometheus/alerts.yml", "grafana/mapgossip.json"} {
 		if stat, err := os.Stat(filepath.Join(installed, "usr/share/mapgossip", name)); err != nil || (stat.Mode()&0o111 != 0) != strings.HasSuffix(name, ".sh") {
 			t.Errorf("%s: %v, %v", name, stat, err)
+		}
+	}
+	config, err := os.ReadFile(filepath.Join(installed, "usr/share/mapgossip/keepalived/keepalived.conf"))
+	scripts := regexp.MustCompile(`(?m)^ *(?:script|notify) "(\S+)`).FindAllSubmatch(config, -1)
+	if err != nil || len(scripts) != 2 {
+		t.Errorf("keepalived.conf runs %q: %v", scripts, err)
+	}
+	for _, found := range scripts { // SELinux labels a file by its place, and a link has the label of its target
+		script := string(found[1])
+		if stat, err := os.Lstat(filepath.Join(installed, script)); err != nil || stat.Mode() != 0o755 || filepath.Dir(script) != "/usr/libexec/keepalived" {
+			t.Errorf("keepalived.conf runs %s, want a program of the package in /usr/libexec/keepalived: %v", script, err)
 		}
 	}
 	doc, pages := filepath.Join(installed, "usr/share/doc/mapgossip"), 0

@@ -135,6 +135,7 @@ resources: {limits: {memory: 1Gi}}
 capabilities: [BPF, PERFMON, SYS_ADMIN]
 seccompProfile: {type: Unconfined}
 appArmorProfile: {type: Localhost, localhostProfile: mapgossip}
+seLinuxOptions: {type: mapgossip_t, level: s0}
 monitoring: {enabled: true, labels: {release: prometheus}}
 `)
 	if err != nil {
@@ -157,6 +158,9 @@ monitoring: {enabled: true, labels: {release: prometheus}}
 	}
 	if profile := container.SecurityContext.AppArmorProfile; profile == nil || *profile.LocalhostProfile != "mapgossip" {
 		t.Errorf("AppArmor profile %v", profile)
+	}
+	if options := container.SecurityContext.SELinuxOptions; options == nil || *options != (core.SELinuxOptions{Type: "mapgossip_t", Level: "s0"}) {
+		t.Errorf("SELinux options %v", options)
 	}
 	metrics := all["PodMonitor"].(*monitoring.PodMonitor).Spec.PodMetricsEndpoints[0].Port
 	if !slices.ContainsFunc(container.Ports, func(p core.ContainerPort) bool { return p.Name == *metrics && p.ContainerPort == 8001 }) {
@@ -204,6 +208,7 @@ func TestValues(t *testing.T) {
 		"capabilities: [cap_bpf]":               "capabilities",
 		"podAnnotations: {scrape: true}":        "scrape",
 		"podAnnotations: {mapgossip/config: x}": "mapgossip/config",
+		"seLinuxOptions: {domain: spc_t}":       "domain",
 		"monitoring: {enabled: 'yes'}":          "enabled",
 		"monitoring: {prometheus: operator}":    "prometheus",
 	} {

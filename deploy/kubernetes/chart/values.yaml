@@ -53,6 +53,10 @@ seccompProfile:
 # {type: Localhost, localhostProfile: NAME} with a profile of your own. Kubernetes 1.30 or later.
 appArmorProfile: {}
 
+# Empty: the runtime's domain, container_t, which may use neither maps nor the host's files. Nodes
+# that enforce SELinux (Red Hat, OpenShift) need {type: spc_t}, or a domain of your own.
+seLinuxOptions: {}
+
 # A PodMonitor and a PrometheusRule, for clusters with the Prometheus Operator. Labels are
 # those that your Prometheus selects them by.
 monitoring:

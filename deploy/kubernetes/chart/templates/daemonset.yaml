@@ -86,6 +86,10 @@ spec:
             appArmorProfile:
               {{- toYaml . | nindent 14 }}
             {{- end }}
+            {{- with get .Values "seLinuxOptions" }}
+            seLinuxOptions:
+              {{- toYaml . | nindent 14 }}
+            {{- end }}
           # Ready: the agent has what the cluster knows, so a roll-out may go on. Neither a full
           # map nor one that no program has loaded yet is waited for.
           readinessProbe:
