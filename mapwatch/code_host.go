@@ -288,10 +288,13 @@ func codeMap(id uint32) (code.Map, error) {
 	m := code.Map{ID: id, KeyBytes: int(info.keyBytes), ValueBytes: int(info.valueBytes)}
 	switch ebpf.MapType(info.mapType) {
 	case ebpf.Array:
+		m.Slots = int(info.maxEntries)
 		if info.flags&unix.BPF_F_RDONLY_PROG != 0 && info.maxEntries == 1 {
 			m.Constants = constantsIn(fd, m.ValueBytes)
 		}
-	case ebpf.PerCPUArray, ebpf.PerCPUHash, ebpf.LRUCPUHash:
+	case ebpf.PerCPUArray:
+		m.PerCPU, m.Slots = true, int(info.maxEntries)
+	case ebpf.PerCPUHash, ebpf.LRUCPUHash:
 		m.PerCPU = true
 	case ebpf.ArrayOfMaps, ebpf.HashOfMaps:
 		m.Outer, m.KeyBytes, m.ValueBytes = true, 0, 0

@@ -2,7 +2,6 @@ package advisor
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
@@ -80,7 +79,7 @@ func (c *candidate) endsIdle(life sample.Life, known bool) bool {
 // programs only read the map, its name or type says so, and its values have no place for a time that was missed.
 func (c *candidate) isWrittenByPeople() bool {
 	return c.codeRead && !c.programsInsert() && !c.ChangesInPlace() && len(c.Advice.Fields) == 0 && !sample.HasTimer(c.Value.Layout) &&
-		c.ValuesRepeat() && (c.shape.Type == mapwatch.TypeLPMTrie || hintsAtBans(c.Name) || hasWord(c.Name, "rule", "rules", "acl", "routes", "config", "settings"))
+		c.ValuesRepeat() && (c.shape.Type == mapwatch.TypeLPMTrie || hintsAtBans(c.Name) || sample.HasWord(c.Name, "rule", "rules", "acl", "routes", "config", "settings"))
 }
 
 // looksLikeBans reports whether a daemon adds the elements, and only counters show their packets.
@@ -182,12 +181,5 @@ func shareTimeouts(all []*candidate) {
 
 // hintsAtBans reports whether a word in a name suggests a list of clients to block or to allow.
 func hintsAtBans(name string) bool {
-	return hasWord(name, "ban", "bans", "banned", "blocked", "blocklist", "blacklist", "deny", "denied", "denylist", "allowlist", "whitelist")
-}
-
-// hasWord reports whether a name has one of the words.
-func hasWord(name string, words ...string) bool {
-	return slices.ContainsFunc(strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return r < 'a' || r > 'z' }), func(word string) bool {
-		return slices.Contains(words, word)
-	})
+	return sample.HasWord(name, "ban", "bans", "banned", "blocked", "blocklist", "blacklist", "deny", "denied", "denylist", "allowlist", "whitelist")
 }

@@ -90,7 +90,7 @@ func (o *observation) takesFrom(list *observation) (t sample.Taken, is bool) {
 func (o *observation) markBeside(t sample.Taken) string {
 	for _, u := range o.queueUses {
 		inZeros := slices.ContainsFunc(t.Zeros, func(z code.Member) bool { return schema.Overlap(u.At, u.Bytes, z.At, z.Bytes) })
-		if inZeros && u.Does != code.StoresNever && u.Does != code.Reads {
+		if inZeros && u.Does != code.StoresNever && u.Does != code.Reads && u.Does < code.Inert {
 			return code.Member{At: u.At, Bytes: u.Bytes}.String()
 		}
 	}

@@ -2,6 +2,7 @@ package host
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -12,11 +13,12 @@ import (
 
 // Facts is what programs on a host see of it. Fields of maps are translated by it.
 type Facts struct {
-	Monotonic   time.Duration  // CLOCK_MONOTONIC now: bpf_ktime_get_ns
-	Interfaces  map[string]int // the index of each network interface, by name
-	SecondNames map[string]int // likewise by second name (altname)
-	Hz          int            // jiffies a second; 0: not known
-	Jiffies     uint64         // now: bpf_jiffies64
+	Monotonic         time.Duration     // CLOCK_MONOTONIC now: bpf_ktime_get_ns
+	Interfaces        map[string]int    // the index of each network interface, by name
+	HardwareAddresses map[string]string // as in schema.Host
+	SecondNames       map[string]int    // likewise by second name (altname)
+	Hz                int               // jiffies a second; 0: not known
+	Jiffies           uint64            // now: bpf_jiffies64
 }
 
 // Read returns the facts of this host. It reads jiffies only on request, because that takes a fifth
@@ -27,9 +29,13 @@ func Read(jiffies bool) (f Facts, err error) {
 		return f, fmt.Errorf("list network interfaces: %w", err)
 	}
 	f.Interfaces, f.SecondNames = make(map[string]int), make(map[string]int)
+	f.HardwareAddresses = make(map[string]string)
 	for _, link := range links {
 		attrs := link.Attrs()
 		f.Interfaces[attrs.Name] = attrs.Index
+		if address := string(attrs.HardwareAddr); len(address) == 6 && strings.Trim(address, "\x00") != "" {
+			f.HardwareAddresses[address] = attrs.Name
+		}
 		for _, name := range attrs.AltNames {
 			f.SecondNames[name] = attrs.Index
 		}

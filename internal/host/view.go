@@ -136,6 +136,7 @@ func (v *View) Begin(jiffies bool) error {
 		next.Jiffies = f.Jiffies - uint64(f.Monotonic.Seconds()*float64(f.Hz))
 	}
 	next.Interfaces, _ = next.Interfaces.Update(f.Interfaces, f.SecondNames)
+	next.HardwareAddresses = f.HardwareAddresses
 	v.host.Store(next)
 	v.readAt = v.now()
 	return nil
@@ -157,7 +158,7 @@ func (v *View) ReadInterfaces() {
 		v.moved.Store(true)
 		return
 	}
-	next.Interfaces = known
+	next.Interfaces, next.HardwareAddresses = known, f.HardwareAddresses
 	v.host.Store(&next)
 }
 

@@ -19,6 +19,8 @@ type Host struct {
 	Jiffies uint64
 	// Interfaces of this host.
 	Interfaces Interfaces
+	// HardwareAddresses has the name of an interface for the 6 bytes of each Ethernet address.
+	HardwareAddresses map[string]string
 }
 
 // Interfaces has the names and indexes of a host's network interfaces, each once, and their second

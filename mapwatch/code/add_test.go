@@ -35,7 +35,7 @@ func TestAdd(t *testing.T) {
 	var all Reader
 	all.Add(&parts[0])
 	all.Add(&parts[1])
-	if got, want := all.Uses(), whole.Uses(); len(want) != 2 || !slices.Equal(got, want) {
+	if got, want := all.Uses(), whole.Uses(); len(want) != 3 || !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -79,26 +79,9 @@ func (r *Reader) linked(from, to member) (all []link) {
 	return all
 }
 
-// taken returns the queues of whose elements a number is made.
-func (r *Reader) taken(v value) tables {
-	for _, t := range v.terms {
-		if of := r.table(value{of: t.of}); t.of != 0 && of.KeyBytes == 0 && !of.Outer {
-			v.taken |= t.of
-		}
-	}
-	return v.taken
-}
-
-// put notes that a program stores v in m.
-func (r *Reader) put(m member, v value, inPlace bool) {
-	from := v.member()
-	if queues := r.taken(v); queues != 0 && from.of == 0 { // such as a port in the other byte order
-		for _, l := range r.linked(member{of: queues, bytes: r.table(value{of: queues}).ValueBytes}, m) {
-			if l.from.Map != l.to.Map {
-				r.uses[Use{Member: l.to, Does: Copies, From: l.from}] = true
-			}
-		}
-	}
+// put notes that a program stores v in m, and where its bytes come from.
+func (r *Reader) put(m member, v value, sources []set, inPlace bool) {
+	from, noted := v.member(), false
 	if from.bytes > m.bytes {
 		from.bytes = m.bytes
 	}
@@ -114,12 +97,11 @@ func (r *Reader) put(m member, v value, inPlace bool) {
 			}
 		}
 		r.read(v)
-		r.note(m, StoresOther, Unit{}, inPlace)
 	case v.isNever():
 		r.note(m, StoresNever, Unit{}, inPlace)
-	case from == packetInterface:
-		r.note(m, StoresInterface, Unit{}, inPlace)
+		noted = true
 	case from == m: // as it was
+		noted = true
 	case from.of != 0:
 		r.read(v)
 		for _, l := range r.linked(from, m) {
@@ -133,23 +115,36 @@ func (r *Reader) put(m member, v value, inPlace bool) {
 		if r.note(m, does, Unit{}, inPlace); v.orZero && inPlace {
 			r.note(m, StoresNever, Unit{}, inPlace)
 		}
-	case v.clock != 1 || v.loose || v.shift > 0 || v.terms[0].sign < 0 || v.terms[1].sign < 0 || v.terms[0].member == m:
+		noted = true
+	case v.clock == 1 && v.terms[0] == term{m, 1} && v.terms[1].sign == 0: // a sum of moments is no moment
+		sources = slices.Repeat([]set{r.sets.mix(sources...)[0]}, len(sources))
 		r.read(v)
-		r.note(m, StoresOther, Unit{}, inPlace)
-	case v.n == 0 && v.terms[0].sign == 0:
-		r.note(m, StoresClock, v.unit, inPlace)
+	case v.clock != 1 || v.loose || v.shift > 0 || v.terms[0].sign < 0 || v.terms[1].sign < 0:
+		r.read(v)
+	case v.terms[0].sign == 0:
+		r.noteTimeout(m, v.atLeast().n, v.unit)
+		r.noteTimeout(m, v.atMost().n, v.unit)
 	default:
-		r.note(m, StoresEnd, v.unit, inPlace)
-		if v.terms[0].sign == 0 {
-			r.noteTimeout(m, v.atLeast().n, v.unit)
-			r.noteTimeout(m, v.atMost().n, v.unit)
-		}
 		for _, t := range v.terms {
-			if t.sign > 0 {
-				r.note(t.member, IsDuration, Unit{}, false)
-			}
+			r.note(t.member, IsDuration, Unit{}, false)
 		}
 	}
+	for _, to := range r.members(m) {
+		r.fill(store{to, inPlace, noted}, r.ofMap(sources, m.of, to.Map))
+	}
+}
+
+// ofMap returns sources without those in the other maps of a set: what programs do with one of several maps stays in that map.
+func (r *Reader) ofMap(sources []set, of tables, id uint32) []set {
+	if of&(of-1) == 0 {
+		return sources
+	}
+	others := slices.DeleteFunc(r.members(member{of: of}), func(m Member) bool { return m.Map == id })
+	own := make([]set, len(sources))
+	for i, s := range sources {
+		own[i] = r.sets.of(r.sets.in(s, func(s source) bool { return !slices.Contains(others, Member{Map: s.of}) })...)
+	}
+	return own
 }
 
 // read notes that a program needs the members in v.
@@ -161,11 +156,12 @@ func (r *Reader) read(v value) {
 
 // compare notes what a jump compares with the clock.
 func (r *Reader) compare(s *state, ins Instruction) {
-	o := s.registers[ins.Src]
-	if ins.Op&register == 0 {
-		o = constant(int64(ins.Imm))
-	}
-	a := s.registers[ins.Dst]
+	first, second := s.operand(ins.Dst), r.second(s, ins)
+	both := append(first.from[:], second.from[:]...)
+	r.use(decides, both...)
+	r.meet(first.from, second.from, true)
+	s.branch = r.sets.changed(change{does: touches}, both...)
+	a, o := first.value, second.value
 	r.read(a)
 	r.read(o)
 	a.shift, o.shift = 0, 0 // both are, or the constant is 0
@@ -202,33 +198,32 @@ func (r *Reader) noteDifference(d value) {
 }
 
 // pass notes what is in a key or value that a program hands to the kernel.
-func (r *Reader) pass(s *state, from value, to member) {
-	part := func(at, bytes int) member { return member{to.of, to.key, at, bytes} }
+func (r *Reader) pass(s *state, from operand, to member) {
+	sources, end := r.sources(s, from, 0, to.bytes), 0
+	put := func(upTo int, v value) {
+		if upTo > end {
+			r.put(member{to.of, to.key, end, upTo - end}, v, sources[end:upTo], false)
+			end = upTo
+		}
+	}
 	switch {
 	case from.at == nowhere:
 	case from.kind == valuePointer, from.kind == keyPointer: // such as scratch space
-		for _, l := range r.linked(member{from.of, from.kind == keyPointer, from.at, to.bytes}, to) {
+		whole := member{from.of, from.kind == keyPointer, from.at, to.bytes}
+		for _, l := range r.linked(whole, to) {
 			r.links[l] = true
 		}
-		return
+		if whole == to {
+			put(to.bytes, loaded(to))
+		}
 	case from.kind == stackPointer && from.frame < len(s.stacks):
-		end := 0
 		for _, has := range s.stacks[from.frame] {
-			at := has.at - from.at
-			if at+has.bytes <= 0 || at >= to.bytes {
-				continue
+			if at := has.at - from.at; at+has.bytes > 0 && at < to.bytes {
+				put(at, unknown)
+				upTo := min(at+has.bytes, to.bytes)
+				put(upTo, has.value.part(end-at, upTo-end, has.bytes))
 			}
-			at, bytes := max(at, 0), min(at+has.bytes, to.bytes)-max(at, 0)
-			if at > end {
-				r.put(part(end, at-end), unknown, false)
-			}
-			r.put(part(at, bytes), has.value.part(from.at+at-has.at, bytes, has.bytes), false)
-			end = at + bytes
 		}
-		if end < to.bytes {
-			r.put(part(end, to.bytes-end), unknown, false)
-		}
-		return
 	}
-	r.put(to, unknown, false)
+	put(to.bytes, unknown)
 }

@@ -27,6 +27,7 @@ type Pointer struct {
 type Map struct {
 	ID                   uint32
 	KeyBytes, ValueBytes int // of the inner maps, if it is a map in a map
+	Slots                int // of an array, which always has all its keys; else 0
 	PerCPU, Outer        bool
 	Constants            string // the value of a map that neither programs nor user space can write, such as .rodata
 }

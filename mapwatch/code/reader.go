@@ -18,12 +18,19 @@ type Reader struct {
 	marks map[mark]bool
 	ends  map[link]bool // a member, and a port in the same map that programs compare it with
 
+	flows    map[flow]bool
+	stored   map[store]bool
+	meetings map[meeting]bool
+	shapes   map[uint32]Map // by ID
+
 	Program
-	tables []Map  // that the program uses
-	leads  []bool // to which instructions jumps lead
-	timer  tables // whose bpf_timer calls the function that is being followed
-	steps  int
-	done   func() bool // whether to end
+	sets    *sets
+	reached map[reached]bool
+	tables  []Map  // that the program uses
+	leads   []bool // to which instructions jumps lead
+	timer   tables // whose bpf_timer calls the function that is being followed
+	steps   int
+	done    func() bool // whether to end
 }
 
 const (
@@ -51,7 +58,8 @@ const (
 func (r *Reader) Read(ctx context.Context, p Program) bool {
 	r.begin()
 	r.Program, r.tables, r.steps, r.done = p, nil, 0, func() bool { return ctx.Err() != nil }
-	defer func() { r.Program, r.leads, r.done = Program{}, nil, nil }()
+	r.sets, r.reached = newSets(), make(map[reached]bool)
+	defer func() { r.Program, r.leads, r.done, r.sets, r.reached = Program{}, nil, nil, nil, nil }()
 	r.leads = make([]bool, len(p.Instructions)+1)
 	for pc, ins := range p.Instructions {
 		if class := asm.Class(ins.Op & 7); class != asm.JumpClass && class != asm.Jump32Class {
@@ -61,13 +69,24 @@ func (r *Reader) Read(ctx context.Context, p Program) bool {
 			r.leads[to] = true
 		}
 	}
-	s := &state{stacks: make([][]slot, 1)}
+	s := new(state)
 	for i := range s.registers {
 		s.registers[i] = unknown
 	}
 	s.registers[1] = value{kind: kernelPointer, in: p.Context}
-	s.registers[10] = value{kind: stackPointer}
-	r.run(0, s)
+	r.push(s)
+	if end := r.run(0, s); end != nil {
+		r.use(decides, end.from[0][:]...)
+	}
+	for f := range r.reached {
+		for _, from := range r.sets.in(f.from, nil) {
+			r.flows[flow{from, f.to}] = true
+		}
+	}
+	for _, m := range r.tables {
+		m.Constants = ""
+		r.shapes[m.ID] = m
+	}
 	return r.steps < mostSteps
 }
 
@@ -79,12 +98,17 @@ func (r *Reader) Add(o *Reader) {
 	maps.Copy(r.pairs, o.pairs)
 	maps.Copy(r.marks, o.marks)
 	maps.Copy(r.ends, o.ends)
+	maps.Copy(r.flows, o.flows)
+	maps.Copy(r.stored, o.stored)
+	maps.Copy(r.meetings, o.meetings)
+	maps.Copy(r.shapes, o.shapes)
 }
 
 func (r *Reader) begin() {
 	if r.uses == nil {
 		r.uses, r.links, r.pairs, r.marks = make(map[Use]bool), make(map[link]bool), make(map[link]bool), make(map[mark]bool)
-		r.ends = make(map[link]bool)
+		r.ends, r.shapes = make(map[link]bool), make(map[uint32]Map)
+		r.flows, r.stored, r.meetings = make(map[flow]bool), make(map[store]bool), make(map[meeting]bool)
 	}
 }
 
@@ -106,7 +130,7 @@ func (r *Reader) run(entry int, s *state) (end *state) {
 		}
 		if known := begins[pc]; known == nil {
 			begins[pc] = s.clone()
-		} else if !known.join(s) {
+		} else if !known.join(s, r.sets) {
 			return
 		}
 		if at, there := slices.BinarySearch(work, pc); !there {
@@ -135,7 +159,7 @@ func (r *Reader) run(entry int, s *state) (end *state) {
 				if end == nil {
 					end = s
 				} else {
-					end.join(s)
+					end.join(s, r.sets)
 				}
 				s = nil
 				continue
@@ -149,7 +173,7 @@ func (r *Reader) run(entry int, s *state) (end *state) {
 				case ins.Off != 0: // the kernel has the lower half of the distance there
 					to = int(uint16(pc + 1 + int(ins.Off)))
 				}
-				if s = r.enter(s, to, s.registers); s == nil {
+				if s = r.enter(s, to); s == nil {
 					continue
 				}
 			case op == asm.Call:
@@ -176,72 +200,102 @@ func (r *Reader) run(entry int, s *state) (end *state) {
 }
 
 // enter follows a function of the program. It returns what is known behind the call, or nil if the function does not return.
-func (r *Reader) enter(s *state, entry int, arguments [registers]value) *state {
+func (r *Reader) enter(s *state, entry int) *state {
 	if entry < 0 || entry >= len(r.Instructions) || len(s.stacks) == mostDepth {
-		s.called(unknown)
-		return s
+		r.steps = mostSteps
+		return nil
 	}
 	in := s.clone()
-	in.stacks = append(in.stacks, nil)
-	for i := range in.registers {
-		if in.registers[i] = unknown; i >= 1 && i <= 5 {
-			in.registers[i] = arguments[i]
+	for i := range uint8(registers) {
+		if i < 1 || i > 5 {
+			in.set(i, operand{value: unknown})
 		}
 	}
-	in.registers[10] = value{kind: stackPointer, frame: len(s.stacks)}
+	r.push(in)
 	end := r.run(entry, in)
 	if end == nil {
 		return nil
 	}
-	s.stacks = end.stacks[:len(s.stacks)]
-	s.called(end.registers[0])
+	s.stacks, s.sources = end.stacks[:len(s.stacks)], end.sources[:len(s.stacks)]
+	s.called(end.operand(0))
 	return s
+}
+
+// push begins the stack of a function.
+func (r *Reader) push(s *state) {
+	s.set(10, operand{value{kind: stackPointer, frame: len(s.stacks)}, lanes{r.sets.of(source{origin: toStack})}})
+	s.stacks, s.sources = append(s.stacks, nil), append(s.sources, [stackBytes]set{})
+}
+
+// second returns the second operand of an instruction that calculates or jumps.
+func (r *Reader) second(s *state, ins Instruction) operand {
+	if ins.Op&register == 0 {
+		return operand{constant(int64(ins.Imm)), r.sets.constant(int64(ins.Imm))}
+	}
+	return s.operand(ins.Src)
 }
 
 // step follows an instruction that calculates, loads or stores.
 func (r *Reader) step(s *state, ins Instruction, pc int) {
-	dst, src := &s.registers[ins.Dst], s.registers[ins.Src]
+	dst, src := s.operand(ins.Dst), s.operand(ins.Src)
 	bytes := [4]int{4, 2, 1, 8}[ins.Op&sizeMask>>3]
-	switch asm.Class(ins.Op & 7) {
+	switch class := asm.Class(ins.Op & 7); class {
 	case asm.ALUClass, asm.ALU64Class:
-		if ins.Op&register == 0 {
-			src = constant(int64(ins.Imm))
+		op := asm.ALUOp(ins.Op & opMask)
+		if src = r.second(s, ins); op == asm.Sub {
+			r.meet(dst.from, src.from, false)
 		}
-		before := *dst
-		if *dst = r.calculate(before, src, ins); *dst == unknown {
-			r.read(before)
-			r.read(src)
-			switch asm.ALUOp(ins.Op & opMask) {
-			case asm.Mov:
-			case asm.Swap: // it has one operand
-				dst.taken = r.taken(before)
-			default:
-				dst.taken = r.taken(before) | r.taken(src)
-			}
+		result := operand{r.calculate(dst.value, src.value, ins), r.sets.calculate(dst.from, src.from, src.value, ins)}
+		if result.value == unknown {
+			r.read(dst.value)
+			r.read(src.value)
 		}
+		if class == asm.ALUClass && op != asm.Swap {
+			clear(result.from[4:])
+		}
+		s.set(ins.Dst, result)
 	case asm.LdClass:
-		if ins.Op == uint8(asm.LoadImmOp(asm.DWord)) && pc+1 < len(r.Instructions) {
-			*dst = r.wide(ins, r.Instructions[pc+1].Imm, pc)
-			if after := pc + 2; dst.kind == number && after < len(r.Instructions) && r.isJiffies(ins, r.Instructions[after], dst.n) {
-				*dst = value{kind: kernelPointer, in: "jiffies"}
-			}
+		if ins.Op != uint8(asm.LoadImmOp(asm.DWord)) || pc+1 == len(r.Instructions) {
+			s.called(operand{unknown, r.sets.mix()}) // of a packet
 			return
 		}
-		s.called(unknown) // of a packet
+		v := r.wide(ins, r.Instructions[pc+1].Imm, pc)
+		if after := pc + 2; v.kind == number && after < len(r.Instructions) && r.isJiffies(ins, r.Instructions[after], v.n) {
+			v = value{kind: kernelPointer, in: "jiffies"}
+		}
+		if s.set(ins.Dst, operand{v, r.pointer(v.of)}); v.kind == number {
+			s.from[ins.Dst] = r.sets.constant(v.n)
+		}
 	case asm.LdXClass:
 		if array := s.registers[1]; array.kind == mapPointer && r.isIndex(pc) && (array.inner || !r.table(array).Outer) {
 			r.pass(s, src, member{of: array.of, key: true, bytes: bytes})
 		}
-		*dst = r.load(s, src, int(ins.Off), bytes)
+		s.set(ins.Dst, r.fetch(s, src, int(ins.Off), bytes))
 	case asm.StClass:
-		r.store(s, *dst, int(ins.Off), bytes, constant(int64(ins.Imm)))
+		from := r.sets.constant(int64(ins.Imm))
+		r.store(s, dst, int(ins.Off), constant(int64(ins.Imm)), from[:bytes])
 	case asm.StXClass:
 		if asm.Mode(ins.Op&modeMask) != asm.AtomicMode {
-			r.store(s, *dst, int(ins.Off), bytes, src)
+			r.store(s, dst, int(ins.Off), src.value, src.from[:bytes])
 			return
 		}
-		r.atomic(s, *dst, ins, bytes)
+		r.atomic(s, dst, ins, bytes)
 	}
+}
+
+// fetch returns all that is known of a number or pointer in memory.
+func (r *Reader) fetch(s *state, p operand, off, bytes int) (got operand) {
+	switch got.value = r.load(s, p.value, off, bytes); {
+	case p.kind == kernelPointer && got.clock == 1:
+		return r.clock(true)
+	case p.kind != stackPointer && got.kind != number: // a step of a look-up that the kernel has inlined
+		got.from = p.from
+	case p.kind == valuePointer && got.isConstant():
+		got.from = r.sets.constant(got.n)
+	default:
+		copy(got.from[:], r.sources(s, p, off, bytes))
+	}
+	return got
 }
 
 // isIndex reports whether an instruction loads the key of an array: with this one and the one before, the kernel begins what it puts in
@@ -360,9 +414,6 @@ func (r *Reader) load(s *state, from value, off, bytes int) value {
 		if from.in == "jiffies" {
 			return value{clock: 1, unit: Unit{Jiffies: true, By: 1}}
 		}
-		if r.Interfaces[place] {
-			return loaded(packetInterface)
-		}
 		if to := r.Pointers[place]; to != "" {
 			return value{kind: kernelPointer, in: to}
 		}
@@ -370,130 +421,39 @@ func (r *Reader) load(s *state, from value, off, bytes int) value {
 	return unknown
 }
 
-func (r *Reader) store(s *state, to value, off, bytes int, v value) {
-	at := to.at + off
-	switch {
-	case to.at == nowhere:
-	case to.kind == stackPointer:
-		s.store(to.frame, at, bytes, v)
-	case to.kind == valuePointer && (to.inner || !r.table(to).Outer):
-		r.put(member{to.of, false, at, bytes}, v, true)
-	case to.kind == number: // into a packet
-		r.read(v)
-	}
-}
-
 // atomic follows an instruction that changes memory in one step.
-func (r *Reader) atomic(s *state, to value, ins Instruction, bytes int) {
+func (r *Reader) atomic(s *state, to operand, ins Instruction, bytes int) {
 	const ( // <linux/bpf.h>: what it does, beside the operations of ALU instructions
-		add     = 0
 		fetches = 1
 		xchg    = 0xe1
 		cmpxchg = 0xf1
+		acquire = 0x100
+		release = 0x110
 	)
-	v, of, before := s.registers[ins.Src], member{to.of, false, to.at + int(ins.Off), bytes}, unknown
-	switch {
-	case to.kind != valuePointer || to.at == nowhere || r.table(to).Outer && !to.inner:
-		if to.kind == stackPointer && to.at != nowhere {
-			s.store(to.frame, of.at, bytes, unknown)
-		}
-	case ins.Imm&^fetches == add:
-		does := Adds
+	off, v := int(ins.Off), s.operand(ins.Src)
+	if ins.Imm == acquire {
+		s.set(ins.Dst, r.fetch(s, v, off, bytes))
+		return
+	}
+	before := r.fetch(s, to, off, bytes)
+	if ins.Imm != xchg && ins.Imm != cmpxchg && ins.Imm != release {
+		v.from = r.sets.calculate(before.from, v.from, v.value, Instruction{Op: uint8(ins.Imm &^ fetches)})
+		step := constant(1) // whatever is added, it is a count
 		if v.isConstant() && int32(v.n) < 0 {
-			does = Subtracts
+			step = constant(-1)
 		}
-		r.note(of, does, Unit{}, true)
-		before = loaded(of)
-	case ins.Imm == xchg, ins.Imm == cmpxchg:
-		r.put(of, v, true)
-	default:
-		r.put(of, unknown, true)
+		if v.value = unknown; asm.ALUOp(ins.Imm&^fetches) == asm.Add && before.member().of != 0 {
+			v.value = before.plus(step, 1)
+		}
 	}
-	switch {
+	if to.kind == stackPointer {
+		v.value = unknown
+	}
+	switch r.store(s, to, off, v.value, v.from[:bytes]); {
 	case ins.Imm == cmpxchg:
-		s.registers[0] = unknown
+		r.use(decides, append(before.from[:], s.from[0][:]...)...)
+		s.set(0, operand{unknown, before.from})
 	case ins.Imm&fetches != 0:
-		s.registers[ins.Src] = before
-	}
-}
-
-// call follows a call of a function of the kernel.
-func (r *Reader) call(s *state, ins Instruction) {
-	name, _, _ := strings.Cut(r.Call(ins.Imm), ".") // of several copies
-	arguments := s.registers
-	to := arguments[1]
-	known := r.table(to)
-	isMap := to.kind == mapPointer && (to.inner || !known.Outer)
-	result := unknown
-	switch has := func(part string) bool { return strings.Contains(name, part) }; {
-	case name == "bpf_ktime_get_ns", name == "bpf_ktime_get_boot_ns", name == "bpf_ktime_get_coarse_ns":
-		result = value{clock: 1, unit: Unit{By: 1}}
-	case has("ringbuf_reserve"): // for people
-		result = value{kind: kernelPointer}
-	case name == "bpf_jiffies64":
-		result = value{clock: 1, unit: Unit{Jiffies: true, By: 1}}
-	case strings.HasPrefix(name, "__htab_map_lookup_elem") && to.kind == mapPointer:
-		if isMap {
-			r.pass(s, arguments[2], member{of: to.of, key: true, bytes: known.KeyBytes})
-		}
-		result = value{kind: elementOf, of: to.of, inner: to.inner}
-	case has("lookup") && has("_elem") && to.kind == mapPointer:
-		if isMap {
-			r.pass(s, arguments[2], member{of: to.of, key: true, bytes: known.KeyBytes})
-			result = value{kind: valuePointer, of: to.of, inner: to.inner}
-		} else {
-			result = value{kind: mapPointer, of: to.of, inner: true}
-		}
-	case has("update_elem") && isMap:
-		r.note(member{of: to.of, key: true, bytes: known.KeyBytes}, Inserts, Unit{}, false)
-		r.pass(s, arguments[2], member{of: to.of, key: true, bytes: known.KeyBytes})
-		r.pass(s, arguments[3], member{of: to.of, bytes: known.ValueBytes})
-	case has("push_elem") && isMap:
-		r.pass(s, arguments[2], member{of: to.of, bytes: known.ValueBytes})
-	case (has("pop_elem") || has("peek_elem")) && isMap && arguments[2].kind == stackPointer && arguments[2].at != nowhere:
-		s.store(arguments[2].frame, arguments[2].at, known.ValueBytes, loaded(member{of: to.of, bytes: known.ValueBytes}))
-	case has("store_bytes"): // into a packet
-		if size := arguments[4]; size.isConstant() && size.n > 0 && size.n <= math.MaxUint16 {
-			r.read(r.load(s, arguments[3], 0, int(size.n)))
-		}
-	case has("delete_elem") && isMap:
-		r.note(member{of: to.of & r.timer, key: true, bytes: known.KeyBytes}, DeletesByTimer, Unit{}, false)
-	case has("delete_elem"), has("csum"), has("output"), has("printk"): // they change nothing on the stack
-	case name == "bpf_timer_set_callback" && arguments[2].kind == function && to.kind == valuePointer:
-		caller := r.timer
-		r.timer = to.of
-		r.callback(s, ins, arguments[2], value{kind: mapPointer, of: to.of, inner: to.inner}, value{kind: keyPointer, of: to.of, inner: to.inner}, value{kind: valuePointer, of: to.of, inner: to.inner})
-		r.timer = caller
-	case name == "bpf_timer_start" && to.kind == valuePointer && r.timer == 0: // in a callback, it may be the period of a check
-		r.noteTimer(to, arguments[2], arguments[3])
-	case has("for_each") && arguments[2].kind == function && isMap:
-		caller := r.timer
-		r.timer = 0 // a timer that sweeps its own map ends other elements than its own
-		defer func() { r.timer = caller }()
-		r.callback(s, ins, arguments[2], to, value{kind: keyPointer, of: to.of, inner: to.inner}, value{kind: valuePointer, of: to.of, inner: to.inner}, arguments[3])
-	case name == "bpf_loop" && arguments[2].kind == function:
-		r.callback(s, ins, arguments[2], unknown, arguments[3])
-	default: // it may write to what it gets a pointer to
-		for i := 1; i <= 5; i++ {
-			p := arguments[i]
-			if p.kind != stackPointer || p.at == nowhere {
-				continue
-			}
-			bytes := -p.at
-			if size := arguments[min(i+1, 5)]; i < 5 && size.isConstant() && size.n > 0 && size.n < int64(bytes) {
-				bytes = int(size.n)
-			}
-			s.store(p.frame, p.at, bytes, unknown)
-		}
-	}
-	s.called(result)
-}
-
-// callback follows a function that the kernel will call. It may write to the stack of its caller.
-func (r *Reader) callback(s *state, ins Instruction, f value, arguments ...value) {
-	var registers [registers]value
-	copy(registers[1:], arguments)
-	if end := r.enter(s.clone(), f.at, registers); end != nil {
-		s.join(end)
+		s.set(ins.Src, before)
 	}
 }

@@ -79,7 +79,7 @@ func TestRead(t *testing.T) {
 		"jiffies":          {asm.Instructions{asm.FnJiffies64.Call(), asm.RSh.Imm(zero, 8), store(0)}, "value[0:8]: stores the clock, in jiffies/256 (in place)"},
 		"how long it may live": {asm.Instructions{clock, load(asm.R1, 16), asm.Add.Reg(zero, asm.R1), store(8)},
 			"value[8:16]: stores an end (in place)\nvalue[16:24]: is a duration"},
-		"age":            {asm.Instructions{clock, load(asm.R1, 0), asm.Sub.Reg(zero, asm.R1), store(8)}, "value[8:16]: stores something else (in place)"},
+		"age":            {asm.Instructions{clock, load(asm.R1, 0), asm.Sub.Reg(zero, asm.R1), store(8)}, "value[0:8]: may be a time\nvalue[8:16]: stores something else (in place)"},
 		"a sum of times": {asm.Instructions{clock, load(asm.R1, 8), asm.Add.Reg(zero, asm.R1), store(8)}, "value[8:16]: stores something else (in place)"},
 		"cookie":         {asm.Instructions{clock, load(asm.R1, 0), asm.Xor.Reg(zero, asm.R1), store(8)}, "value[8:16]: stores something else (in place)"},
 		"idle for too long": {asm.Instructions{clock, load(asm.R1, 0), asm.Sub.Reg(zero, asm.R1), asm.JGT.Imm(zero, 1e9, "end")},
@@ -93,9 +93,9 @@ func TestRead(t *testing.T) {
 		"packets": {asm.Instructions{load(zero, 8), asm.Add.Imm(zero, 1), store(8)}, "value[8:16]: adds (in place)"},
 		"a limit": {asm.Instructions{load(zero, 8), asm.Add.Imm(zero, 1), store(8), asm.JGT.Imm(zero, 100, "end")}, "value[8:16]: adds (in place)\nvalue[8:16]: reads"},
 		"a sequence number": {asm.Instructions{load(zero, 8), asm.StoreMem(asm.R1, 4, zero, asm.Word), asm.Add.Imm(zero, 1), store(8)},
-			"value[8:16]: adds (in place)\nvalue[8:16]: reads"},
+			"value[8:16]: adds (in place)\nvalue[8:16]: reads\nvalue[8:16]: goes into packets"},
 		"a sequence number, by a helper": {asm.Instructions{load(zero, 8), asm.StoreMem(asm.RFP, -16, zero, asm.DWord), asm.Add.Imm(zero, 1), store(8),
-			asm.Mov.Reg(asm.R3, asm.RFP), asm.Add.Imm(asm.R3, -16), asm.Mov.Imm(asm.R4, 8), asm.FnSkbStoreBytes.Call()}, "value[8:16]: adds (in place)\nvalue[8:16]: reads"},
+			asm.Mov.Reg(asm.R3, asm.RFP), asm.Add.Imm(asm.R3, -16), asm.Mov.Imm(asm.R4, 8), asm.FnSkbStoreBytes.Call()}, "value[8:16]: adds (in place)\nvalue[8:16]: reads\nvalue[8:16]: goes into packets"},
 		"the next port": {asm.Instructions{load(zero, 8), asm.Add.Imm(zero, 1), store(8), asm.Add.Imm(zero, 1024), store(16)},
 			"value[8:16]: adds (in place)\nvalue[8:16]: reads\nvalue[16:24]: stores something else (in place)"},
 		"the next port, at once": {asm.Instructions{asm.Mov.Imm(zero, 1), atomic(asm.FetchAdd, zero), asm.JGT.Imm(zero, 1024, "end")},
@@ -109,9 +109,9 @@ func TestRead(t *testing.T) {
 		"ports of two bytes": {asm.Instructions{asm.LoadMem(zero, six, 8, asm.Half), asm.Add.Imm(zero, 1), asm.And.Imm(zero, 0xffff), asm.JGT.Imm(zero, 1023, "set"), asm.Mov.Imm(zero, 1024), asm.StoreMem(six, 8, zero, asm.Half).WithSymbol("set")},
 			"value[8:10]: stores something else (in place)\nvalue[8:10]: adds (in place)\nvalue[8:10]: goes round from 1024 to 65535"},
 		"ports of a subscriber": {asm.Instructions{asm.Mov.Imm(zero, 1), atomic(asm.AddAtomic, zero), load(zero, 8), asm.LoadMem(asm.R1, six, 2, asm.Half), asm.JLE.Reg(zero, asm.R1, "end"), asm.LoadMem(zero, six, 0, asm.Half), store(8)},
-			"value[8:16]: stores something else\nvalue[8:16]: adds (in place)\nvalue[8:16]: goes round from value[0:2] to value[2:4]"},
+			"value[8:16]: stores something else (in place)\nvalue[8:16]: adds (in place)\nvalue[8:16]: goes round from value[0:2] to value[2:4]"},
 		"tokens up to a limit": {asm.Instructions{asm.Mov.Imm(zero, 1), atomic(asm.AddAtomic, zero), load(zero, 8), asm.LoadMem(asm.R1, six, 2, asm.Half), asm.JLE.Reg(zero, asm.R1, "end"), asm.StoreMem(six, 8, asm.R1, asm.DWord)},
-			"value[8:16]: stores something else\nvalue[8:16]: adds (in place)"},
+			"value[8:16]: stores something else (in place)\nvalue[8:16]: adds (in place)"},
 		"ports with two ends": {asm.Instructions{load(zero, 8), asm.Add.Imm(zero, 1), asm.JGT.Imm(zero, 30000, "end"), asm.JLT.Imm(zero, 20000, "set"), asm.Mov.Imm(zero, 1024), store(8).WithSymbol("set")},
 			"value[8:16]: stores something else (in place)\nvalue[8:16]: adds (in place)"},
 		"in the map of this CPU, or in a spare one": {asm.Instructions{table(asm.R1, 2), asm.FnMapLookupElem.Call(), asm.JNE.Imm(zero, 0, "set"), table(zero, 1), asm.Mov.Reg(asm.R1, zero).WithSymbol("set"),
@@ -122,9 +122,9 @@ func TestRead(t *testing.T) {
 		"never, or now": {asm.Instructions{clock, load(asm.R1, 8), asm.JEq.Imm(asm.R1, 5, "set"), asm.Mov.Imm(zero, 0), store(0).WithSymbol("set")},
 			"value[0:8]: stores the clock (in place)"},
 		"now, or anything": {asm.Instructions{clock, load(asm.R1, 8), asm.JEq.Imm(asm.R1, 5, "set"), asm.Mov.Imm(zero, 7), store(0).WithSymbol("set")},
-			"value[0:8]: stores something else (in place)"},
+			"value[0:1]: stores something else (in place)\nvalue[0:8]: stores the clock (in place)"},
 		"the clock of another element": {asm.Instructions{clock, store(0), load(zero, 0), store(8)},
-			"value[0:8]: stores the clock (in place)\nvalue[8:16]: stores the clock"},
+			"value[0:8]: stores the clock (in place)\nvalue[8:16]: stores the clock (in place)"},
 		"a new element": {asm.Instructions{clock, asm.StoreMem(asm.RFP, -48, zero, asm.DWord), asm.Mov.Imm(zero, 0), asm.StoreMem(asm.RFP, -40, zero, asm.DWord), load(zero, 0),
 			asm.StoreMem(asm.RFP, -32, zero, asm.DWord), asm.Mov.Imm(zero, 3), asm.StoreMem(asm.RFP, -24, zero, asm.DWord), table(asm.R1, 1), asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, -8),
 			asm.Mov.Reg(asm.R3, asm.RFP), asm.Add.Imm(asm.R3, -48), asm.FnMapUpdateElem.Call()},
@@ -254,7 +254,7 @@ func TestReadLong(t *testing.T) {
 		}
 		var r Reader
 		whole := r.Read(t.Context(), Program{Instructions: program, Call: call, Maps: map[uint32]Map{1: {ID: 7, KeyBytes: 4, ValueBytes: 8}}})
-		if uses := r.Uses(); whole != known || known && (len(uses) != 1 || uses[0].Does != StoresClock) {
+		if uses := r.Uses(); whole != known || known && (len(uses) == 0 || uses[0].Does != StoresClock) {
 			t.Errorf("distance known %v: whole %v, uses %v", known, whole, uses)
 		}
 	}

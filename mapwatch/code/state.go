@@ -9,6 +9,29 @@ const registers = 16
 type state struct {
 	registers [registers]value
 	stacks    [][]slot
+
+	from    [registers]lanes
+	sources [][stackBytes]set // of each stack
+	branch  set               // what decided the latest jump
+}
+
+// stackBytes are those of a function, and some that the kernel adds for its loops.
+const stackBytes = 512 + 64
+
+func (s *state) operand(register uint8) operand {
+	return operand{s.registers[register], s.from[register]}
+}
+
+func (s *state) set(register uint8, o operand) {
+	s.registers[register], s.from[register] = o.value, o.from
+}
+
+// bytes returns the sources of a part of a stack, to be read or written.
+func (s *state) bytes(frame, at, bytes int) []set {
+	if frame >= len(s.sources) || at < -stackBytes || at >= 0 {
+		return nil
+	}
+	return s.sources[frame][stackBytes+at : stackBytes+min(at+bytes, 0)]
 }
 
 // slot is a number or pointer on a stack. at is negative, as the offset from the frame pointer.
@@ -18,7 +41,7 @@ type slot struct {
 }
 
 func (s *state) clone() *state {
-	c := &state{registers: s.registers, stacks: slices.Clone(s.stacks)}
+	c := &state{registers: s.registers, stacks: slices.Clone(s.stacks), from: s.from, sources: slices.Clone(s.sources), branch: s.branch}
 	for i := range c.stacks {
 		c.stacks[i] = slices.Clone(c.stacks[i])
 	}
@@ -26,12 +49,25 @@ func (s *state) clone() *state {
 }
 
 // join makes s what is known if it is s or o. It returns whether that is less than before.
-func (s *state) join(o *state) (less bool) {
+func (s *state) join(o *state, t *sets) (less bool) {
+	unite := func(to, from []set) {
+		for i, before := range to {
+			if from[i] != before {
+				to[i] = t.union(before, from[i])
+				less = less || to[i] != before
+			}
+		}
+	}
 	for i, v := range s.registers {
+		unite(s.from[i][:], o.from[i][:])
+		if w := o.registers[i]; v.kind == mapPointer && w.kind == mapPointer && v.of != w.of && s.branch == o.branch { // the jump chose the map
+			unite(s.from[i][:1], []set{s.branch})
+		}
 		s.registers[i] = v.or(o.registers[i])
 		less = less || s.registers[i] != v
 	}
 	for i := range s.stacks {
+		unite(s.sources[i][:], o.sources[i][:])
 		kept := s.stacks[i][:0]
 		for _, here := range s.stacks[i] {
 			joined := here.value.or(o.load(i, here.at, here.bytes))
@@ -68,7 +104,7 @@ func (v value) part(at, bytes, of int) value {
 		m.at, m.bytes = m.at+at, bytes
 		return loaded(m)
 	}
-	return value{loose: true, taken: v.taken}
+	return unknown
 }
 
 // store puts a value on a stack. What it covers in part keeps the rest.
@@ -101,9 +137,9 @@ func (s *state) store(frame, at, bytes int, v value) {
 }
 
 // called forgets what a call overwrites.
-func (s *state) called(result value) {
-	s.registers[0] = result
-	for i := 1; i <= 5; i++ {
-		s.registers[i] = unknown
+func (s *state) called(result operand) {
+	s.set(0, result)
+	for i := range uint8(5) {
+		s.set(i+1, operand{value: unknown})
 	}
 }

@@ -48,6 +48,11 @@ const (
 	DeletesByTimer                   // elements, in the callback of a bpf_timer in the same map. The Member is the whole key
 	Inert                            // nothing in the map can reach a packet or a decision. The Member is the whole key
 	InTurn                           // Use.From, which only user space writes, says whether programs use this map or another one. The Member is the whole key
+	Sends                            // it goes into packets
+	IsInterface                      // it goes to bpf_redirect or the like, or is compared with the index of an interface
+	MayBeTime                        // it is made of the clock, or meets the clock, in a way that is not clear
+	StoresUnknown                    // what a function of the kernel has made, or what came through a pointer that was lost
+	Escapes                          // user space wrote it, and it goes to a function that is not known, or through a pointer that was lost
 )
 
 // Affects reports whether the content of a map may change what happens to a packet. It is true unless uses prove the opposite.
@@ -77,25 +82,25 @@ type link struct{ from, to Member }
 
 // Uses returns what the programs that were read do, sorted and each once.
 func (r *Reader) Uses() []Use {
-	r.merge()
-	for links, rounds := joined(r.links), 0; rounds < 3; rounds++ { // from a scratch map, and from there to the next one
-		for _, l := range links {
-			r.follow(l)
-		}
-	}
+	all := slices.Concat(r.flowUses(), r.rounds(), r.blocks(), slices.Collect(maps.Keys(r.uses)))
 	for _, l := range joined(r.links) {
 		if l.from.Map != l.to.Map {
-			r.uses[Use{Member: l.to, Does: Copies, From: l.from}] = true
+			all = append(all, Use{Member: l.to, Does: Copies, From: l.from})
 		}
 	}
 	for p := range r.pairs { // an age is compared with the other one of the two
 		for _, of := range [][2]Member{{p.from, p.to}, {p.to, p.from}} {
-			if r.stores(of[0], StoresClock) {
-				r.uses[Use{Member: of[1], Does: IsDuration}] = true
+			if slices.ContainsFunc(all, func(u Use) bool { return u.Member == of[0] && u.Does == StoresClock }) {
+				all = append(all, Use{Member: of[1], Does: IsDuration})
 			}
 		}
 	}
-	return slices.SortedFunc(slices.Values(slices.AppendSeq(append(r.rounds(), r.blocks()...), maps.Keys(r.uses))), compareUses)
+	known := slices.DeleteFunc(slices.Clone(all), func(u Use) bool { return u.Does != ComparesClock && u.Does != IsDuration })
+	all = slices.DeleteFunc(all, func(u Use) bool {
+		return u.Does == MayBeTime && slices.ContainsFunc(known, func(o Use) bool { return u.within(o.Member) })
+	})
+	slices.SortFunc(all, compareUses)
+	return slices.Compact(all)
 }
 
 func compareUses(a, b Use) int {
@@ -115,26 +120,6 @@ func compareBool(a, b bool) int {
 		return -1
 	}
 	return 1
-}
-
-// merge puts numbers together that are stored in parts: compilers do so if the address may be odd.
-func (r *Reader) merge() {
-	for _, first := range slices.SortedFunc(maps.Keys(r.uses), compareUses) {
-		if !r.uses[first] || first.Does != StoresClock && first.Does != StoresEnd {
-			continue
-		}
-		whole := first
-		for bytes := 1; bytes <= 4 && whole.Bytes < 8; {
-			next := whole
-			next.At, next.Bytes, next.Unit.By = whole.At+whole.Bytes, bytes, first.Unit.By<<(8*whole.Bytes)
-			if bytes *= 2; r.uses[next] {
-				delete(r.uses, next)
-				whole.Bytes, bytes = whole.Bytes+next.Bytes, 1
-			}
-		}
-		delete(r.uses, first)
-		r.uses[whole] = true
-	}
 }
 
 // joined returns links that go on where another one ends as one.
@@ -159,23 +144,6 @@ func joined(links map[link]bool) (all []link) {
 	return all
 }
 
-// follow gives the member that another one is stored in the uses of that one.
-func (r *Reader) follow(l link) {
-	known := false
-	for u := range r.uses {
-		if !u.within(l.from) || u.Does > StoresOther {
-			continue
-		}
-		u.Map, u.Key, u.At = l.to.Map, l.to.Key, u.At-l.from.At+l.to.At
-		u.InPlace = false
-		r.uses[u] = true
-		known = true
-	}
-	if !known {
-		r.uses[Use{Member: l.to, Does: StoresOther}] = true
-	}
-}
-
 func (r *Reader) stores(m Member, does Doing) bool {
 	for u := range r.uses {
 		if u.Member == m && u.Does == does {
@@ -198,7 +166,7 @@ func (m Member) String() string {
 func (u Use) String() string {
 	text := fmt.Sprintf("%s: %s", u.Member, [...]string{"?", "stores the clock", "stores an end", "stores never", "stores the interface",
 		"stores something else", "adds", "subtracts", "compares with the clock", "is a duration", "reads", "inserts", "copies", "goes round", "times out", "goes round", "deletes by a timer",
-		"is inert", "is used in turn by"}[u.Does])
+		"is inert", "is used in turn by", "goes into packets", "is an interface", "may be a time", "stores something unknown", "escapes"}[u.Does])
 	switch {
 	case u.Does == Copies, u.Does == InTurn:
 		text += " " + u.From.String()

@@ -44,7 +44,6 @@ type value struct {
 
 	restart restart // on some paths, a constant instead of all that
 	orZero  bool    // of a member that is counted up: on some paths, 0 instead
-	taken   tables  // of a loose number: the queues of whose elements it is made
 }
 
 // tables is a set of maps, by their places in Reader.tables: compilers join what programs do with two of them.
@@ -68,9 +67,6 @@ const nowhere = math.MinInt32
 
 // some is a constant of several: all of them are positive, or 0.
 const some = math.MaxInt64
-
-// packetInterface stands for the index of the packet's interface, as if it were a member.
-var packetInterface = member{at: -1, bytes: 4}
 
 var unknown = value{loose: true}
 
@@ -195,17 +191,14 @@ func (v value) divided(n uint64) value {
 // or returns what is known if it is v or o. 0 can become anything: programs begin with it.
 func (v value) or(o value) value {
 	a, b := max(v.atLeast().n, 0), max(o.atLeast().n, 0)
-	taken, most := v.taken|o.taken, max(v.atMost().n, o.atMost().n)
+	most := max(v.atMost().n, o.atMost().n)
 	orZero := v.orZero || o.orZero || v == value{} || o == value{}
-	v.least, v.most, v.taken, v.orZero = 0, 0, 0, false
-	o.least, o.most, o.taken, o.orZero = 0, 0, 0, false
+	v.least, v.most, v.orZero = 0, 0, false
+	o.least, o.most, o.orZero = 0, 0, false
 	joined := v.orAny(o)
 	joined.orZero = orZero && joined.isOneMember() && joined.n > 0
 	if joined.n == some && most != some {
 		joined.most = most
-	}
-	if joined.loose {
-		joined.taken = taken
 	}
 	if least := min(cmp.Or(a, b), cmp.Or(b, a)); joined.n == some && least != some {
 		joined.least = least

@@ -32,6 +32,7 @@ type Advised struct {
 	Sure    bool   // false: it is likely, and the source of the program must confirm it
 	ahead   bool   // it looks like a time, but nothing set it to the present
 	present bool   // changes set it to the present
+	instead string // of a suspect: the other kind that settles it, if that is not same
 	window  bool   // it may be the beginning of a window instead of a time
 }
 

@@ -20,12 +20,21 @@ type evidence struct {
 	compares  []code.Unit // they compare the number with the clock, in these units
 	duration  bool        // they use the number as a duration
 	packet    bool        // they store the interface of a packet
+	index     bool        // they use the number as an interface
+	sent      bool        // they put it into packets
+	written   bool        // they store anything
 	others    bool        // they store something else
 	resets    bool        // they store something else, or zero, in existing elements
 	adds      bool
 	subtracts bool
 	reads     bool // they read the number, and not only to count
 }
+
+func isClock(u code.Use) bool {
+	return u.Does == code.StoresClock || u.Does == code.StoresEnd || u.Does == code.ComparesClock
+}
+
+func isIndex(u code.Use) bool { return u.Does == code.StoresInterface || u.Does == code.IsInterface }
 
 // evidence collects the uses of a word.
 func (w *Watched) evidence(of word) (t evidence) {
@@ -34,7 +43,9 @@ func (w *Watched) evidence(of word) (t evidence) {
 			continue
 		}
 		t.resets = t.resets || u.InPlace && (u.Does == code.StoresNever || u.Does == code.StoresOther)
-		if u.At != of.at || u.Bytes != of.bytes {
+		t.sent, t.written = t.sent || u.Does == code.Sends, t.written || u.Does <= code.Subtracts
+		widened := u.Bytes < of.bytes && u.Bytes >= 4 && (isClock(u) || isIndex(u))
+		if u.At != of.at || u.Bytes != of.bytes && !widened {
 			t.others = t.others || u.Does != code.StoresNever && u.Does <= code.Subtracts
 			t.reads = t.reads || u.Does == code.Reads
 			continue
@@ -54,6 +65,8 @@ func (w *Watched) evidence(of word) (t evidence) {
 			t.duration = true
 		case code.StoresInterface:
 			t.packet = true
+		case code.IsInterface:
+			t.index = true
 		case code.Adds:
 			t.adds = true
 		case code.Subtracts:
@@ -131,6 +144,8 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 		}
 		found.Sure = true
 		return found, ""
+	case t.index && len(t.clock) == 0:
+		return &Advised{Field: schema.Field{Name: of.name, Kind: schema.Interface}, Reason: "programs use it as the index of an interface", Sure: !t.others}, ""
 	case len(t.clock) > 0:
 		return w.weighClock(of, t, found)
 	case t.duration && seen:
@@ -156,10 +171,13 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 		found.Sure = false
 		found.Reason += ", but programs store other numbers there, too"
 	}
+	if found != nil && found.Kind == schema.Local && (t.sent || t.reads && t.others && !t.adds) { // such as a sequence number: no counter
+		return nil, ""
+	}
 	if found != nil && found.Bits != "" && t.adds && !t.reads { // the lowest bits are no flags: all packets were alike
 		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: strings.TrimSuffix(found.Reason, asFlags)}
 	}
-	if found == nil && question == "" && !of.inKey() && of.bytes >= 4 && t.adds && !t.subtracts && !t.resets && !t.reads && !strings.Contains(strings.ToLower(of.name), "ref") {
+	if found == nil && question == "" && !of.inKey() && of.bytes >= 4 && t.adds && !t.subtracts && !t.resets && !t.reads && !t.sent && !strings.Contains(strings.ToLower(of.name), "ref") {
 		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: "programs count there, and decide nothing by it"}
 	}
 	return found, question
@@ -209,43 +227,3 @@ func (w *Watched) isFarAhead(of word, ns uint64) (far bool) {
 
 // A number that is decades ahead of the monotonic clock is a wall time, and no expiry.
 const decades = int64(20 * 365 * 24 * time.Hour)
-
-// Compare compares configured fields with the samples and the programs. missing are times and interfaces that no
-// field covers. wrong are Time fields that programs use as a duration.
-func (w *Watched) Compare(fields []schema.Field) (missing []Advised, wrong []string) {
-	has, err := schema.Compile(fields, w.Key, w.Value)
-	if err != nil {
-		return nil, nil
-	}
-	for _, f := range w.Advise().Fields {
-		if !f.window && (f.Kind == schema.Time || f.Kind == schema.Interface) && !slices.ContainsFunc(fields, func(o schema.Field) bool { return overlap(w.locate(f.Field), w.locate(o)) }) {
-			missing = append(missing, f)
-		}
-	}
-	for _, f := range schema.Places(&has.Value) {
-		if t := w.evidence(rawWord("value", f.At, f.Bytes)); f.Kind == schema.Time && t.duration && len(t.clock) == 0 {
-			wrong = append(wrong, f.Text)
-		}
-	}
-	return missing, wrong
-}
-
-// locate returns the bytes of a field, or none if the map cannot have it.
-func (w *Watched) locate(f schema.Field) code.Member {
-	p, _ := schema.Locate(f, w.Key, w.Value)
-	return code.Member{Key: strings.HasPrefix(f.Name, "key"), At: p.At, Bytes: p.Bytes}
-}
-
-// overlap reports whether two members of one map have a byte in common.
-func overlap(a, b code.Member) bool {
-	return a.Key == b.Key && schema.Overlap(a.At, a.Bytes, b.At, b.Bytes)
-}
-
-// Answers returns the lines of the option fields of which one settles a result of Compare, the likeliest first.
-func Answers(f Advised) []string {
-	lines := []string{f.Name + ": " + f.String()}
-	if f.Kind != schema.Same {
-		lines = append(lines, f.Name+": "+string(schema.Same))
-	}
-	return lines
-}

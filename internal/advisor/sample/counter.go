@@ -95,7 +95,7 @@ func (w *Watched) widePort(port string) string {
 func (w *Watched) onlyGrows(of word) bool {
 	adds := false
 	for _, u := range w.Uses {
-		if u.Key || !schema.Overlap(u.At, u.Bytes, of.at, of.bytes) || u.Does == code.Reads {
+		if u.Key || !schema.Overlap(u.At, u.Bytes, of.at, of.bytes) || u.Does == code.Reads || u.Does >= code.Sends {
 			continue
 		}
 		if adds = u.Does == code.Adds && u.At == of.at && min(u.Bytes, of.bytes) >= 4; !adds {

@@ -31,8 +31,11 @@ func HasTimer(l layout.Layout) bool {
 }
 
 // IsStatistics reports whether a word in the name of a map says that it has statistics.
-func IsStatistics(name string) bool {
+func IsStatistics(name string) bool { return HasWord(name, "stats", "statistics", "metrics") }
+
+// HasWord reports whether a name has one of the words.
+func HasWord(name string, words ...string) bool {
 	return slices.ContainsFunc(strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return r < 'a' || r > 'z' }), func(word string) bool {
-		return slices.Contains([]string{"stats", "statistics", "metrics"}, word)
+		return slices.Contains(words, word)
 	})
 }

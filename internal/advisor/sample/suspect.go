@@ -1,0 +1,261 @@
+package sample
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+// Advise proposes a field only with good evidence. This file asks the opposite: which bytes may mean something else on
+// another host, with any evidence at all. Bytes that the code shows to come from packets or constants are not suspect.
+
+// Compare compares configured fields with the samples and the programs. missing are the suspect bytes: no field says what
+// they are, or the field is in doubt. Those that are not Sure are questions, which one of their Answers settles. wrong are
+// Time fields that programs use as a duration.
+func (w *Watched) Compare(fields []schema.Field) (missing []Advised, wrong []string) {
+	has, err := schema.Compile(fields, w.Key, w.Value)
+	if err != nil {
+		return nil, nil
+	}
+	var settled []code.Member
+	for _, f := range fields {
+		if settled = append(settled, w.locate(f)); f.Since != "" {
+			since := has.Value.Since()
+			settled = append(settled, code.Member{At: since.At, Bytes: since.Bytes})
+		}
+		if doubt, is := w.doubt(f); is {
+			missing = append(missing, doubt)
+		}
+	}
+	advised := slices.DeleteFunc(w.Advise().Fields, func(f Advised) bool { return f.Kind != schema.Time && f.Kind != schema.Interface })
+	for _, f := range slices.Concat(advised, w.suspectsByCode(), w.suspectsBySamples()) {
+		m := w.locate(f.Field)
+		if open := outside(m, settled); open.Bytes == 0 || open != m && f.Kind != schema.Same { // else it is a part of a number
+			continue
+		}
+		if settled = append(settled, m); !Fits(w, f) {
+			f.Field, f.Sure = schema.Field{Name: f.Name, Kind: schema.Same}, false
+		}
+		missing = append(missing, f)
+	}
+	for _, f := range schema.Places(&has.Value) {
+		if t := w.evidence(rawWord("value", f.At, f.Bytes)); f.Kind == schema.Time && t.duration && len(t.clock) == 0 {
+			wrong = append(wrong, f.Text)
+		}
+	}
+	return missing, wrong
+}
+
+// Answers returns the lines of the option fields of which one settles a result of Compare, the likeliest first. The line
+// takes the place of one with the same name.
+func Answers(f Advised) []string {
+	return slices.Compact([]string{f.Name + ": " + f.String(), f.Name + ": " + cmp.Or(f.instead, string(schema.Same))})
+}
+
+// locate returns the bytes of a field, or none if the map cannot have it.
+func (w *Watched) locate(f schema.Field) code.Member {
+	p, _ := schema.Locate(f, w.Key, w.Value)
+	return code.Member{Key: strings.HasPrefix(f.Name, "key"), At: p.At, Bytes: p.Bytes}
+}
+
+// outside returns m without the bytes at both ends that others have.
+func outside(m code.Member, others []code.Member) code.Member {
+	taken := func(at int) bool {
+		return slices.ContainsFunc(others, func(o code.Member) bool { return o.Key == m.Key && schema.Overlap(at, 1, o.At, o.Bytes) })
+	}
+	for m.Bytes > 0 && taken(m.At) {
+		m.At, m.Bytes = m.At+1, m.Bytes-1
+	}
+	for m.Bytes > 0 && taken(m.At+m.Bytes-1) {
+		m.Bytes--
+	}
+	return m
+}
+
+// suspect returns bytes that may be of a kind. They have the name of the member that begins with them, if they are no more than it.
+func (w *Watched) suspect(m code.Member, kind schema.Kind, reason string) Advised {
+	f := Advised{Field: schema.Field{Name: m.String(), Kind: kind}, Reason: reason}
+	for _, p := range w.parts() {
+		for _, of := range words(p.name, p.Type) {
+			if p.Layout.Known() && of.inKey() == m.Key && of.at == m.At && of.bytes >= m.Bytes && !of.shared {
+				f.Name, f.Bytes = of.name, byteRange(p.name, of.at, of.bytes)
+			}
+		}
+	}
+	return f
+}
+
+// doubt returns what speaks against a configured field.
+func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
+	m := w.locate(f)
+	t, other := w.evidence(rawWord("value", m.At, m.Bytes)), Advised{Field: schema.Field{Name: f.Name, Kind: schema.Same}}
+	if f.Kind == schema.Time && f.When == nil && len(t.clock) == 1 {
+		unit, known := unitOf(t.clock[0])
+		other.Kind, other.Unit, other.Reason = schema.Time, unit, "programs store the clock there in another unit"
+		return other, known && unit != strings.TrimSuffix(strings.TrimPrefix(f.Unit, "ns"), "/1")
+	}
+	if f.Kind != schema.Local || f.Confirmed || f.References {
+		return other, false
+	}
+	does := func(what ...code.Doing) bool {
+		return slices.ContainsFunc(w.Uses, func(u code.Use) bool {
+			return !u.Key && schema.Overlap(u.At, u.Bytes, m.At, m.Bytes) && slices.Contains(what, u.Does)
+		})
+	}
+	switch copied := f.Initial && !t.resets && !t.adds && !t.subtracts; { // then all hosts have what was written once
+	case does(code.ComparesClock, code.MayBeTime), does(code.StoresClock, code.StoresEnd) && t.reads:
+		other.Reason = "it is local, and programs decide by it as by a time"
+	case does(code.IsInterface):
+		other.Kind, other.Reason = schema.Interface, "it is local, and programs use it as the index of an interface"
+	case copied, f.Bits != "", does(code.GoesRound, code.GoesBetween): // flags, and what the option free moves
+		return other, false
+	case t.sent:
+		other.Reason = "it is local, and goes into packets"
+	case t.reads && !t.adds && !t.subtracts:
+		other.Reason = "it is local, and programs decide by it"
+	}
+	if !Fits(w, other) {
+		other.Kind = schema.Same
+	}
+	f.Confirmed = true
+	other.instead = f.String()
+	return other, other.Reason != ""
+}
+
+// suspectsByCode returns the bytes that the code of the programs shows to be of this host, or does not explain.
+func (w *Watched) suspectsByCode() (all []Advised) {
+	uses := slices.Clone(w.Uses)
+	slices.SortStableFunc(uses, func(a, b code.Use) int { return cmp.Compare(min(b.Bytes, 8), min(a.Bytes, 8)) }) // a number before its parts
+	for _, u := range uses {
+		var f Advised
+		switch unit, known := unitOf(u.Unit); {
+		case isClock(u) && known:
+			f = w.suspect(u.Member, schema.Time, "programs store this host's monotonic clock there, or compare it with that clock")
+			f.Unit = unit
+		case isClock(u), u.Does == code.MayBeTime:
+			f = w.suspect(u.Member, schema.Same, "programs calculate with it and this host's monotonic clock, so it may be a time")
+			if f.instead = "local confirmed"; u.Bytes == 8 && !isClock(u) {
+				f.Kind, f.instead = schema.Time, ""
+			}
+		case isIndex(u):
+			f = w.suspect(u.Member, schema.Interface, "programs store the index of an interface there, or use it as one")
+		case u.Does == code.StoresUnknown:
+			f = w.suspect(u.Member, schema.Same, "programs store something there that may be of this host, and the analysis cannot tell what")
+		case u.Does == code.Escapes:
+			f = w.suspect(u.Member, schema.Same, "programs pass it to the kernel, and the analysis cannot tell as what")
+			if u.Bytes <= 4 && u.Bytes > 1 {
+				f.Kind = schema.Interface
+			}
+		case u.Does == code.Adds && !u.Key && w.evidence(rawWord("value", u.At, u.Bytes)).sent:
+			f = w.suspect(u.Member, schema.Same, "it grows and goes into packets, as a sequence number does, and another host can be behind")
+			f.instead = "local confirmed"
+		default:
+			continue
+		}
+		if u.Key {
+			f.instead = ""
+		}
+		all = append(all, f)
+	}
+	return all
+}
+
+// suspectsBySamples returns the bytes that look like a time, an interface or a hardware address of this host.
+func (w *Watched) suspectsBySamples() (all []Advised) {
+	if w.host == nil {
+		return nil
+	}
+	for _, p := range w.parts() {
+		all = append(all, w.ownAddresses(p)...)
+		for _, of := range words(p.name, p.Type) {
+			if of.number.Kind != layout.Int || of.bytes < 2 || !p.Layout.Known() && w.inParts(of) {
+				continue
+			}
+			t, series := w.evidence(of), w.series(of, nil)
+			found, _ := w.infer(of, series, !p.Layout.Known())
+			switch {
+			case t.duration, of.inKey() && t.written:
+			case found != nil && (found.Kind == schema.Time || found.Kind == schema.Interface):
+				found.Sure = false
+				all = append(all, *found)
+			case !t.written && !t.sent:
+				all = append(all, w.resembles(of, series, t.reads)...)
+			}
+		}
+	}
+	return all
+}
+
+// resembles returns what a number may be that only user space writes. If programs read it, they would show an interface.
+func (w *Watched) resembles(of word, series [][]timedNumber, read bool) []Advised {
+	var numbers []uint64
+	for _, history := range series {
+		if n := history[len(history)-1].n; n != 0 && n < min(of.maxValue(), math.MaxInt64) {
+			numbers = append(numbers, n)
+		}
+	}
+	every := func(test func(n uint64) bool) bool {
+		return len(numbers) > 0 && !slices.ContainsFunc(numbers, func(n uint64) bool { return !test(n) })
+	}
+	as := func(kind schema.Kind, unit, reason string) []Advised {
+		return []Advised{{Field: schema.Field{Name: of.name, Kind: kind, Unit: unit}, Reason: "no program writes it, and " + reason}}
+	}
+	known := func(n uint64) bool { _, is := schema.InterfaceName(w.host, n); return is }
+	if namesInterface(of.name) || of.bytes == 4 && !read && !of.inKey() && every(known) && slices.Max(numbers) > 1 {
+		return as(schema.Interface, "", "it looks like the index of an interface")
+	}
+	if of.bytes < 4 {
+		return nil
+	}
+	const year = int64(365 * 24 * time.Hour)
+	for _, ns := range []uint64{1, 1e3, 1e6, 1e9} {
+		unit, _ := unitOf(code.Unit{By: ns})
+		between := func(from, to int64) bool {
+			return every(func(n uint64) bool { return n >= uint64(max(from, 0))/ns && n <= uint64(to)/ns })
+		}
+		switch now := w.until; {
+		case between(w.host.Booted-year, w.host.Booted+now+year): // the time of day
+			return nil
+		case ns == 1 && between(soonest, now+farthest) && !every(func(n uint64) bool { return n%uint64(time.Millisecond) == 0 }) &&
+			(of.number.Type != "" || slices.ContainsFunc(numbers, w.near)),
+			uint64(now)/ns >= youngHost && between(now-now/10, now+now/10):
+			return as(schema.Time, unit, "it is near this host's monotonic clock")
+		}
+	}
+	if namesEnd(of.name) || HasWord(memberName(of.name), "time", "timestamp", "tstamp", "ts", "seen", "created", "updated") {
+		return as(schema.Time, "", "its name says that it is a time")
+	}
+	return nil
+}
+
+// ownAddresses returns where elements have a hardware address of this host.
+func (w *Watched) ownAddresses(p part) (all []Advised) {
+	names := make(map[int]string) // of the interface, by the place of its address
+	for key, e := range w.elements {
+		in := e.last()
+		if p.name == "key" {
+			in = []byte(key)
+		}
+		for address, name := range w.host.HardwareAddresses {
+			if at := bytes.Index(in, []byte(address)); at >= 0 {
+				names[at] = max(names[at], name)
+			}
+		}
+	}
+	for _, at := range slices.Sorted(maps.Keys(names)) {
+		all = append(all, w.suspect(code.Member{Key: p.name == "key", At: at, Bytes: hardwareAddressBytes}, schema.Same,
+			fmt.Sprintf("it has the hardware address of %s, which is right on another host only if the address moves there", names[at])))
+	}
+	return all
+}
+
+const hardwareAddressBytes = 6

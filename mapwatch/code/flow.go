@@ -1,0 +1,329 @@
+package code
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+)
+
+// The flows of all programs are one graph, whose nodes are the bytes of maps. What a byte holds spreads along the
+// flows, and what it is used for spreads against them. So it does not matter through how many maps and programs a number goes.
+
+// fact is something that a byte holds, or is used for.
+type fact struct {
+	does    Doing
+	jiffies bool
+	by      float64 // as in source
+	scaled  bool    // between two maps. That is followed once, so that a cycle ends
+	table   uint32  // of InTurn
+}
+
+// Facts that are no Use.
+const (
+	configured Doing = math.MaxUint8 - iota // it holds what user space wrote
+	filled                                  // it is not always 0
+	decides                                 // it has an influence on what happens to a packet
+)
+
+// store is a Member that programs write at once.
+type store struct {
+	Member
+	inPlace bool
+	noted   bool // the exact values have said what is stored
+}
+
+// target is a byte of a store, or else a use.
+type target struct {
+	store
+	at  int
+	use fact
+}
+
+func (t target) place() place { return place{t.Map, t.Key, t.At + t.at} }
+
+// flow says that a source reaches a target.
+type flow struct {
+	from source
+	to   target
+}
+
+// meeting says that programs compare a byte of a map with another source, or subtract one from the other.
+type meeting struct {
+	of, with source
+	beside   place // another byte that is added to of
+	compares bool
+}
+
+// graph has the facts of all bytes.
+type graph struct {
+	flows      []flow
+	written    map[place]bool
+	holds, use map[place][]fact
+	grown      bool
+}
+
+func (g *graph) add(to map[place][]fact, p place, facts ...fact) {
+	for _, f := range facts {
+		if !slices.Contains(to[p], f) {
+			to[p], g.grown = append(to[p], f), true
+		}
+	}
+}
+
+func has(facts []fact, one ...Doing) bool {
+	return slices.ContainsFunc(facts, func(f fact) bool { return slices.Contains(one, f.does) })
+}
+
+func (g *graph) isTime(p place) bool { return has(g.holds[p], StoresClock, StoresEnd) }
+
+// brings returns what a source brings into a map. If settled, it is known which bytes are times.
+func (g *graph) brings(s source, into uint32, settled bool) (facts []fact) {
+	var held []fact
+	switch {
+	case s.origin == fromClock:
+		held = []fact{{does: StoresClock, jiffies: s.jiffies, by: 1}}
+	case s.origin == fromInterface:
+		held = []fact{{does: StoresInterface, by: 1}}
+	case s.origin == fromHost:
+		return []fact{{does: StoresUnknown}}
+	case s.origin != fromMap, s.of == inContext && !g.written[s.place]:
+		held = []fact{{does: StoresOther}}
+	default:
+		held = g.holds[s.place]
+	}
+	for _, f := range held {
+		isTime := f.does == StoresClock || f.does == StoresEnd || f.does == MayBeTime
+		switch {
+		case f.does == StoresUnknown:
+		case f.does == StoresInterface && (s.mixed || s.summed || s.by == 0 || s.origin == fromMap && s.by != 1):
+			f = fact{does: StoresUnknown}
+		case s.mixed:
+			continue
+		case f.does == StoresOther && (s.summed || s.lost): // such as what is added to a time
+			f.does = filled
+		case f.does == StoresOther, f.does == configured, f.does == filled:
+		case isTime && s.less != place{} && (!settled || g.isTime(s.less) || s.less.of == into): // an age
+			continue
+		case isTime && (f.does == MayBeTime || s.less != place{} || s.by == 0 || s.by != 1 && f.scaled):
+			f = fact{does: MayBeTime}
+		default:
+			if f.by, f.scaled = f.by*s.by, f.scaled || s.origin == fromMap && s.by != 1; s.summed {
+				f.does = StoresEnd
+			}
+		}
+		facts = append(facts, f)
+	}
+	return facts
+}
+
+// passBack notes that a source has the uses of what it reaches.
+func (g *graph) passBack(s source, uses ...fact) {
+	if s.origin != fromMap && s.origin != toElement {
+		return
+	}
+	for _, f := range uses {
+		switch g.add(g.use, s.place, fact{does: decides}); {
+		case s.origin == toElement:
+		case f.does == Sends, f.does == InTurn:
+			g.add(g.use, s.place, f)
+		case f.does == decides, s.mixed, s.summed && f.does != IsInterface:
+		case f.does == Escapes, s.by == 1 && !s.summed:
+			g.add(g.use, s.place, f)
+		case f.does == IsInterface:
+			g.add(g.use, s.place, fact{does: Escapes})
+		default:
+			g.add(g.use, s.place, fact{does: MayBeTime})
+		}
+	}
+}
+
+// meet notes that a byte is what it is compared with.
+func (g *graph) meet(m meeting, settled bool) {
+	for _, f := range g.brings(m.with, 0, settled) {
+		switch {
+		case f.does == StoresInterface && m.compares:
+			g.passBack(m.of, fact{does: IsInterface, by: f.by})
+		case f.does != StoresClock && f.does != StoresEnd && f.does != MayBeTime, !settled, g.isTime(m.beside):
+		case m.compares && f.does != MayBeTime && m.of.by != 0 && m.beside == place{} && m.of.less == place{}:
+			g.add(g.use, m.of.place, fact{does: ComparesClock, jiffies: f.jiffies, by: f.by / m.of.by})
+		default:
+			g.add(g.use, m.of.place, fact{does: MayBeTime})
+		}
+	}
+}
+
+// solve spreads all facts.
+func (r *Reader) solve() *graph {
+	g := &graph{flows: slices.Collect(maps.Keys(r.flows)), written: make(map[place]bool), holds: make(map[place][]fact), use: make(map[place][]fact)}
+	places := make(map[place]bool)
+	for s := range r.stored {
+		for i := range s.Bytes {
+			p := target{store: s, at: i}.place()
+			g.written[p], places[p] = true, true
+		}
+	}
+	for _, f := range g.flows {
+		if f.from.origin == fromMap {
+			places[f.from.place] = true
+		}
+	}
+	for p := range places {
+		if !g.written[p] && p.of != inContext {
+			g.add(g.holds, p, fact{does: configured}, fact{does: StoresOther})
+		}
+		for _, ends := range [][2]place{{p, {of: p.of, at: anyRead}}, {{of: p.of, at: anyWritten}, p}} {
+			if !p.key && places[ends[0]] && places[ends[1]] {
+				g.flows = append(g.flows, flow{source{origin: fromMap, place: ends[0], lost: true}, target{store: store{Member: Member{Map: p.of, At: ends[1].at, Bytes: 1}}}})
+			}
+		}
+	}
+	for _, settled := range []bool{false, true} {
+		for g.grown = true; g.grown; {
+			g.grown = false
+			for _, f := range g.flows {
+				if to := f.to.place(); f.to.Bytes == 0 {
+					g.passBack(f.from, f.to.use)
+				} else {
+					g.add(g.holds, to, g.brings(f.from, to.of, settled)...)
+					g.passBack(f.from, g.use[to]...)
+				}
+			}
+			for m := range r.meetings {
+				g.meet(m, settled)
+			}
+			g.spreadInterfaces(places)
+		}
+	}
+	return g
+}
+
+// spreadInterfaces notes that a setting which is used as an interface holds one, and that all keys of a map have an
+// interface where one key has.
+func (g *graph) spreadInterfaces(places map[place]bool) {
+	for p := range places {
+		for _, f := range g.use[p] {
+			if f.does == IsInterface && !g.written[p] {
+				g.add(g.holds, p, fact{does: StoresInterface, by: f.by})
+			}
+		}
+		for _, f := range g.holds[p] {
+			if f.does == StoresInterface && p.key {
+				g.add(g.use, p, fact{does: IsInterface, by: f.by})
+			}
+		}
+	}
+}
+
+// flowUses returns the uses that follow from the flows.
+func (r *Reader) flowUses() (all []Use) {
+	g := r.solve()
+	stored := make(map[store]map[place][]fact)
+	for s := range r.stored {
+		stored[s] = make(map[place][]fact)
+	}
+	for f := range r.flows {
+		to := f.to.place()
+		if f.to.Bytes == 0 || f.from.place == to {
+			continue
+		}
+		g.add(stored[f.to.store], to, g.brings(f.from, to.of, true)...)
+		if queue := r.shapes[f.from.of]; f.from.origin == fromMap && queue.ValueBytes > 0 && queue.KeyBytes == 0 && !queue.Outer && queue.ID != to.of {
+			g.add(stored[f.to.store], to, fact{does: Copies, table: queue.ID})
+		}
+	}
+	for s, facts := range stored {
+		markOthers(s, facts)
+		all = append(all, r.runs(facts, s.inPlace)...)
+	}
+	all = append(all, r.inert(g)...)
+	for p, facts := range g.use {
+		facts = slices.DeleteFunc(facts, func(f fact) bool {
+			return f.does == MayBeTime && g.isTime(p) || f.does == InTurn && g.written[p] || f.does == IsInterface && p.key ||
+				f.does == Escapes && !has(g.holds[p], configured) // what it holds is known
+		})
+		g.use[p] = append(facts, fact{does: decides})
+	}
+	return append(all, r.runs(g.use, false)...)
+}
+
+// markOthers gives StoresOther to the bytes of a store that are no part of a time or an interface.
+func markOthers(s store, facts map[place][]fact) {
+	for i := range s.Bytes {
+		p, special := target{store: s, at: i}.place(), false
+		for o := p; o.at >= p.at&^7 && !special; o.at-- { // the upper bytes of a number can be 0
+			special = has(facts[o], StoresClock, StoresEnd, StoresInterface)
+		}
+		other := !special || has(facts[p], StoresOther)
+		if facts[p] = slices.DeleteFunc(append([]fact{}, facts[p]...), func(f fact) bool { return f.does == StoresOther }); other && !s.noted {
+			facts[p] = append(facts[p], fact{does: StoresOther})
+		}
+	}
+}
+
+// runs returns a Use for each run of bytes that have a fact, as one number has it.
+func (r *Reader) runs(facts map[place][]fact, inPlace bool) (all []Use) {
+	at := func(p place, f fact, distance int) bool {
+		p.at, f.by = p.at+distance, f.by*weight(distance)
+		return p.at >= 0 && slices.Contains(facts[p], f)
+	}
+	isZero := func(p place) bool { return facts[p] != nil && len(facts[p]) == 0 }
+	for p, known := range facts {
+		for _, f := range known {
+			if f.does >= decides || p.of == inContext || p.at == presence || at(p, f, -1) {
+				continue
+			}
+			u := Use{Member: Member{p.of, p.key, p.at, 1}, Does: f.does, InPlace: inPlace}
+			for p.at >= 0 && at(p, f, u.Bytes) && (f.by == 0 || u.Bytes < 8) {
+				u.Bytes++
+			}
+			for f.by != 0 && u.Bytes < 8 && isZero(place{p.of, p.key, p.at + u.Bytes}) {
+				u.Bytes++
+			}
+			if p.at < 0 {
+				u.At, u.Bytes = 0, r.shapes[p.of].ValueBytes
+			}
+			switch by := math.Round(f.by); f.does {
+			case StoresClock, StoresEnd, ComparesClock:
+				if u.Unit = (Unit{f.jiffies, uint64(min(by, 1<<63))}); by == 0 || math.Abs(by-f.by) > by/1e6 {
+					u.Does, u.Unit = MayBeTime, Unit{}
+				}
+			case Copies:
+				u.From, u.InPlace = Member{Map: f.table, Bytes: r.shapes[f.table].ValueBytes}, false
+			case InTurn:
+				u.Member, u.From = Member{Map: f.table, Key: true, Bytes: r.shapes[f.table].KeyBytes}, u.Member
+			case StoresOther:
+				if p.at < 0 && has(known, MayBeTime, StoresUnknown) {
+					continue
+				}
+			}
+			all = append(all, u)
+		}
+	}
+	return all
+}
+
+// mostScratch is how many elements a per-CPU array can have, and still be too small for the state of connections.
+const mostScratch = 8
+
+// inert returns a Use for each map that decides nothing, or that is scratch space: a small per-CPU array in which
+// programs write all that decides, and write it without regard to what was there.
+func (r *Reader) inert(g *graph) (all []Use) {
+	affects := make(map[uint32]bool)
+	for p := range g.use {
+		m := r.shapes[p.of]
+		scratch := m.PerCPU && m.Slots > 0 && m.Slots <= mostScratch && (g.written[p] || g.written[place{of: p.of, at: anyWritten}] && p.at == anyRead)
+		affects[p.of] = affects[p.of] || !scratch && (m.Slots == 0 || p.at != presence)
+	}
+	for f := range r.flows {
+		if p := f.from.place; f.from.origin == fromMap && f.to.Bytes > 0 && p == f.to.place() && len(g.use[p]) > 0 {
+			affects[p.of] = true
+		}
+	}
+	for id, m := range r.shapes {
+		if !affects[id] && !m.Outer && m.ValueBytes > 0 {
+			all = append(all, Use{Member: Member{Map: id, Key: true, Bytes: cmp.Or(m.KeyBytes, 1)}, Does: Inert})
+		}
+	}
+	return all
+}
