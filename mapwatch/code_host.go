@@ -181,11 +181,12 @@ func readCodeFacts() (*codeFacts, error) {
 	}
 	defer file.Close()
 	for lines := bufio.NewScanner(file); lines.Scan(); {
-		if !bytes.Contains(lines.Bytes(), []byte("bpf")) && !bytes.Contains(lines.Bytes(), []byte("_elem")) { // most of 100,000
+		has := func(part string) bool { return bytes.Contains(lines.Bytes(), []byte(part)) }
+		if !has("bpf") && !has("_elem") && !has("map_redirect") { // most of 100,000
 			continue
 		}
 		fields := strings.Fields(lines.Text()) // address, type, name, perhaps a module
-		if len(fields) < 3 || !strings.Contains(fields[2], "bpf") && !strings.Contains(fields[2], "_elem") {
+		if len(fields) < 3 {
 			continue
 		}
 		if address, err := strconv.ParseUint(fields[0], 16, 64); err == nil && address != 0 {

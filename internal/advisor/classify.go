@@ -87,6 +87,9 @@ func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
 	case elements == 0 && !times && !written:
 		c.ask("nothing was in it: run this again while your program uses it")
 		return "nothing was in it", false
+	case c.shape.IsPerCPU() && life.Counts && !times && life.Born > 0 && len(c.Uses) > 0 && !c.programsInsert():
+		c.countEverywhere()
+		return "counters that a daemon makes for each session: programs count only where they find one", true
 	case c.shape.IsPerCPU() && life.Counts && !times:
 		return ofEachCPU, false
 	case life.Counts && !times && (c.shape.IsArray() || hintsAtStatistics(c.Name)):
@@ -120,6 +123,17 @@ func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
 		return "clients or connections, with counters", true
 	}
 	return "state: elements change", true
+}
+
+// countEverywhere makes the local counters count fields, if the map can have them.
+func (c *candidate) countEverywhere() {
+	counts := slices.Clone(c.Advice.Fields)
+	for i, f := range counts {
+		counts[i].Field, counts[i].Reason = schema.Field{Name: f.Name, Kind: schema.Count}, "programs count there, so each host has the sum of all"
+	}
+	if !c.NoCounts && c.shape.Type == mapwatch.TypePerCPUHash && sample.Fits(c.Watched, counts...) {
+		c.Advice.Fields = counts
+	}
 }
 
 // askGaps asks for what the samples of a shared map do not show.

@@ -54,7 +54,7 @@ func proposeFreeLists(all []*candidate) {
 		case len(taken.Unclear) > 0:
 			list.ask("new elements of %s have what was free in it, but those with %s were too few to tell. Run this again while more of them begin", user.Name, strings.Join(taken.Unclear, " or "))
 		default:
-			list.Shared, list.Unconfirmed, list.Questions = false, false, nil
+			list.Shared, list.Unconfirmed, list.Questions, list.allocates = false, false, nil, true
 			list.Why = "what is free: new elements of " + user.Name + " take it from there"
 			user.allocators = append(user.allocators, freeListText(list.Target, taken))
 			if mark := list.markBeside(taken); mark != "" {
@@ -141,7 +141,7 @@ func proposeHostCounters(all []*candidate) {
 		}
 		c.Why, c.Questions = "it says what is free next: new elements of "+user.Name+" have its number", nil
 		// An array that was 0 at first looks as if an element had been inserted, so it can be shared by now.
-		c.Shared = false
+		c.Shared, c.allocates = false, true
 		if c.Unconfirmed = slices.ContainsFunc(counters, func(r sample.Round) bool { return r.From == "" }); !c.Unconfirmed {
 			for _, r := range counters {
 				user.allocators = append(user.allocators, counterText(c.Target, r))
@@ -196,7 +196,7 @@ func proposeSubscriberCounters(all []*candidate) {
 			c.ask("%s says which port is next, but the first and the last port are not known. Give %s this line, or new connections can get ports in use: 'free: %s' (docs/free-ports.md)", counter.At, user.Name, line(counter))
 		default:
 			user.allocators = append(user.allocators, line(counter))
-			if c.Shared {
+			if c.allocates = true; c.Shared {
 				c.setField(sample.Advised{Field: schema.Field{Name: counter.At, Kind: schema.Local, Initial: true},
 					Reason: "it says which port is next: new elements of " + user.Name + " have it"})
 			}

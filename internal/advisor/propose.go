@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
@@ -61,6 +62,7 @@ type candidate struct {
 	*observation
 	used       bool     // packets are known to change the elements, or to start their timers
 	links      []link   // the lines of Keeps
+	allocates  bool     // it is named in the option free of another map
 	allocators []string // the lines of Free
 }
 
@@ -84,7 +86,8 @@ func propose(observed []observation) []Proposal {
 	proposeFree(all)
 	shareTimeouts(all)
 	keepAllSettings(all)
-	askLocalTables(all)
+	askUnshared(all)
+	askSuspects(all)
 	askUnkept(all)
 	var proposals []Proposal
 	for _, c := range inOrder(all) {
@@ -151,18 +154,48 @@ func makeNamesUnique(all []*candidate) {
 	}
 }
 
-// askLocalTables warns of maps that are not shared, although shared elements have their keys, such as the number of a server.
-func askLocalTables(all []*candidate) {
+// askUnshared asks about maps that are not shared, although the code shows that connections depend on them.
+func askUnshared(all []*candidate) {
+	named := func(id uint32) *candidate {
+		if at := slices.IndexFunc(all, func(o *candidate) bool { return o.ID == id }); at >= 0 {
+			return all[at]
+		}
+		return &candidate{Proposal: Proposal{Name: fmt.Sprint("id:", id)}}
+	}
 	for _, c := range all {
-		if c.Shared || c.isScratch() || sample.IsStatistics(c.Name) {
+		uses := c.uses()
+		if at := slices.IndexFunc(uses, func(u code.Use) bool { return u.Does == code.InTurn }); at >= 0 {
+			c.ask("programs use it or a second table, as %s in %s says. Connections survive a failover only while that is equal on all hosts, so let one daemon switch them all", uses[at].From, named(uses[at].From.Map).Name)
+		}
+		if c.Shared || c.Unconfirmed || c.allocates || c.isScratch() && !code.Writes(uses, c.ID) {
 			continue
 		}
-		for _, u := range c.uses() {
-			from := slices.IndexFunc(all, func(o *candidate) bool { return o.ID == u.From.Map })
-			if u.Does == code.Copies && u.Key && u.Bytes == c.shape.KeyBytes && !u.From.Key && from >= 0 && all[from].Shared {
-				c.ask("elements of %s have its keys in %s. Give each key the same meaning on all hosts, or share this map, too: else connections get something else after a failover", all[from].Name, u.From)
-				break
-			}
+		refers := slices.IndexFunc(uses, func(u code.Use) bool {
+			return u.Does == code.Copies && u.Key && u.Bytes == c.shape.KeyBytes && !u.From.Key && named(u.From.Map).Shared
+		})
+		switch affects := code.Affects(uses, c.ID); {
+		case refers >= 0 && affects && !c.isScratch():
+			c.ask("elements of %s have its keys in %s. Give each key the same meaning on all hosts, or share this map, too: else connections get something else after a failover", named(uses[refers].From.Map).Name, uses[refers].From)
+		case len(c.Questions) > 0:
+		case refers >= 0 && !c.shape.IsArray() && !c.programsInsert():
+			c.ask("programs count in it only where a daemon has made an element. If it makes one for each session, run this again while some begin: else those that move are not counted")
+		case affects && code.Writes(uses, c.ID):
+			c.ask("programs change it, and it has an influence on packets. If it says which port is next, give each host ports of its own. If connections need it, share it")
+		}
+	}
+}
+
+// askSuspects asks about the bytes that would keep a rehearsal from saying yes.
+func askSuspects(all []*candidate) {
+	for _, c := range all {
+		if !c.Shared || c.Watched == nil {
+			continue
+		}
+		fields, _ := schema.ParseFields(c.Fields)
+		suspects, _ := c.Compare(fields)
+		for _, f := range suspects {
+			c.Questions = slices.DeleteFunc(c.Questions, func(q string) bool { return strings.HasPrefix(q, f.Name+" ") })
+			c.ask("%s: %s. Write '%s'", f.Name, f.Reason, strings.Join(sample.Answers(f), "' or '"))
 		}
 	}
 }

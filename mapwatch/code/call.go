@@ -107,7 +107,11 @@ func (r *Reader) call(s *state, ins Instruction) {
 		for _, argument := range a[2 : packetArguments(name)+1] {
 			r.use(Sends, argument.from[:]...)
 		}
-	case has("output", "printk", "ringbuf_", "spin_", "bpf_timer_init", "bpf_timer_cancel", "rnd_u32", "prandom", "ktime_get_tai", "ktime_get_real", "rcu_read"):
+	case has("sk_lookup", "skc_lookup", "sk_assign"):
+		bytes, _ := length(a[3], mostPassed)
+		r.use(decides, r.sources(s, a[2], 0, bytes)...)
+		result.from = r.sets.number(source{origin: fromHost}, len(lanes{}))
+	case has("sk_release", "output", "printk", "ringbuf_", "spin_", "bpf_timer_init", "bpf_timer_cancel", "rnd_u32", "prandom", "ktime_get_tai", "ktime_get_real", "rcu_read"):
 	default:
 		result.from = r.sets.number(source{origin: fromHost}, len(lanes{}))
 		r.escape(s, a[1:], result.from[0])
@@ -122,7 +126,7 @@ func (r *Reader) clock(jiffies bool) operand {
 // element returns the arguments of a callback for an element: the map, the key and the value.
 func (r *Reader) element(of value) (arguments []operand) {
 	for _, k := range []kind{mapPointer, keyPointer, valuePointer} {
-		arguments = append(arguments, operand{value{kind: k, of: of.of, inner: of.inner}, r.pointer(of.of)})
+		arguments = append(arguments, r.pointer(value{kind: k, of: of.of, inner: of.inner}))
 	}
 	return arguments
 }
@@ -132,7 +136,7 @@ func (r *Reader) callMap(s *state, has func(...string) bool, a [6]operand, resul
 	to, known := a[1], r.table(a[1].value)
 	isMap := to.inner || !known.Outer
 	key, all := member{of: to.of, key: true, bytes: known.KeyBytes}, member{of: to.of, bytes: known.ValueBytes}
-	result.from = r.pointer(to.of)
+	result.from = r.pointer(value{of: to.of}).from
 	switch {
 	case has("lookup"):
 		if result.value = (value{kind: valuePointer, of: to.of, inner: to.inner}); has("__htab_map_lookup_elem") {

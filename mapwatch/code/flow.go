@@ -22,6 +22,7 @@ type fact struct {
 // Facts that are no Use.
 const (
 	configured Doing = math.MaxUint8 - iota // it holds what user space wrote
+	zero                                    // it is an upper byte of a number
 	filled                                  // it is not always 0
 	decides                                 // it has an influence on what happens to a packet
 )
@@ -232,31 +233,40 @@ func (r *Reader) flowUses() (all []Use) {
 			g.add(stored[f.to.store], to, fact{does: Copies, table: queue.ID})
 		}
 	}
+	numbers := map[bool]map[place][]fact{false: {}, true: {}} // compilers store one byte by byte if its address may be odd
 	for s, facts := range stored {
-		markOthers(s, facts)
+		g.takeNumbers(s, facts, numbers[s.inPlace])
 		all = append(all, r.runs(facts, s.inPlace)...)
 	}
-	all = append(all, r.inert(g)...)
+	all = slices.Concat(all, r.runs(numbers[false], false), r.runs(numbers[true], true), r.inert(g))
 	for p, facts := range g.use {
-		facts = slices.DeleteFunc(facts, func(f fact) bool {
+		g.use[p] = slices.DeleteFunc(facts, func(f fact) bool {
 			return f.does == MayBeTime && g.isTime(p) || f.does == InTurn && g.written[p] || f.does == IsInterface && p.key ||
 				f.does == Escapes && !has(g.holds[p], configured) // what it holds is known
 		})
-		g.use[p] = append(facts, fact{does: decides})
 	}
 	return append(all, r.runs(g.use, false)...)
 }
 
-// markOthers gives StoresOther to the bytes of a store that are no part of a time or an interface.
-func markOthers(s store, facts map[place][]fact) {
+// takeNumbers moves the times and interfaces of a store from its facts to numbers, and gives StoresOther to its other bytes.
+func (g *graph) takeNumbers(s store, facts, numbers map[place][]fact) {
+	end := 0 // of the latest number, whose upper bytes can be 0
 	for i := range s.Bytes {
-		p, special := target{store: s, at: i}.place(), false
-		for o := p; o.at >= p.at&^7 && !special; o.at-- { // the upper bytes of a number can be 0
-			special = has(facts[o], StoresClock, StoresEnd, StoresInterface)
+		p := target{store: s, at: i}.place()
+		known, other := facts[p], has(facts[p], StoresOther)
+		if facts[p] = nil; len(known) == 0 && p.at < end {
+			g.add(numbers, p, fact{does: zero})
 		}
-		other := !special || has(facts[p], StoresOther)
-		if facts[p] = slices.DeleteFunc(append([]fact{}, facts[p]...), func(f fact) bool { return f.does == StoresOther }); other && !s.noted {
-			facts[p] = append(facts[p], fact{does: StoresOther})
+		for _, f := range known {
+			if f.by != 0 {
+				g.add(numbers, p, f)
+				end = p.at&^7 + 8
+			} else if f.does != StoresOther {
+				g.add(facts, p, f)
+			}
+		}
+		if (other || p.at >= end) && !s.noted {
+			g.add(facts, p, fact{does: StoresOther})
 		}
 	}
 }
@@ -267,7 +277,6 @@ func (r *Reader) runs(facts map[place][]fact, inPlace bool) (all []Use) {
 		p.at, f.by = p.at+distance, f.by*weight(distance)
 		return p.at >= 0 && slices.Contains(facts[p], f)
 	}
-	isZero := func(p place) bool { return facts[p] != nil && len(facts[p]) == 0 }
 	for p, known := range facts {
 		for _, f := range known {
 			if f.does >= decides || p.of == inContext || p.at == presence || at(p, f, -1) {
@@ -277,7 +286,7 @@ func (r *Reader) runs(facts map[place][]fact, inPlace bool) (all []Use) {
 			for p.at >= 0 && at(p, f, u.Bytes) && (f.by == 0 || u.Bytes < 8) {
 				u.Bytes++
 			}
-			for f.by != 0 && u.Bytes < 8 && isZero(place{p.of, p.key, p.at + u.Bytes}) {
+			for f.by != 0 && u.Bytes < 8 && has(facts[place{p.of, p.key, p.at + u.Bytes}], zero) {
 				u.Bytes++
 			}
 			if p.at < 0 {
@@ -292,10 +301,6 @@ func (r *Reader) runs(facts map[place][]fact, inPlace bool) (all []Use) {
 				u.From, u.InPlace = Member{Map: f.table, Bytes: r.shapes[f.table].ValueBytes}, false
 			case InTurn:
 				u.Member, u.From = Member{Map: f.table, Key: true, Bytes: r.shapes[f.table].KeyBytes}, u.Member
-			case StoresOther:
-				if p.at < 0 && has(known, MayBeTime, StoresUnknown) {
-					continue
-				}
 			}
 			all = append(all, u)
 		}

@@ -1,7 +1,5 @@
 package code
 
-import "slices"
-
 // mostPassed is how many bytes a function of the kernel is taken to use, if their number is not known.
 const mostPassed = 64
 
@@ -67,24 +65,29 @@ func (r *Reader) meet(a, b lanes, compares bool) {
 	}
 }
 
-// pointer returns the lanes of a pointer into maps.
-func (r *Reader) pointer(to tables) lanes {
-	var all []source
-	for _, m := range r.members(member{of: to}) {
-		all = append(all, source{origin: toElement, place: place{of: m.Map, at: presence}})
+// pointer returns a pointer with its lanes. These still know where it leads when it has become one of several.
+func (r *Reader) pointer(p value) operand {
+	if p.kind == stackPointer {
+		return operand{p, lanes{r.sets.of(source{origin: toStack, frame: p.frame, off: p.at})}}
 	}
-	return lanes{r.sets.of(all...)}
+	var all []source
+	for _, m := range r.members(member{of: p.of}) {
+		all = append(all, source{origin: toElement, place: place{m.Map, p.kind == keyPointer, presence}, off: p.at})
+	}
+	return operand{p, lanes{r.sets.of(all...)}}
 }
 
-// leadsTo returns where a pointer may lead that is not known exactly. If to none of these, it leads into the packet.
-func (r *Reader) leadsTo(p operand) (maps []uint32, stack, kernel bool) {
-	for _, s := range r.sets.in(p.from[0], nil) {
-		if s.origin == toElement {
-			maps = append(maps, s.of)
-		}
-		stack, kernel = stack || s.origin == toStack, kernel || s.origin == fromHost && p.kind == number
+// isExact reports whether v is a pointer into a stack or an element, and its offset is known.
+func (v value) isExact() bool {
+	return v.at != nowhere && (v.kind == stackPointer || v.kind == valuePointer || v.kind == keyPointer)
+}
+
+// leadsTo returns the places in stacks and maps to which a pointer can lead. If to none, it leads into the packet or the kernel.
+func (r *Reader) leadsTo(p operand) []source {
+	if p.isExact() {
+		p = r.pointer(p.value)
 	}
-	return maps, stack, kernel
+	return r.sets.in(p.from[0], func(s source) bool { return s.origin >= toElement && p.kind != elementOf })
 }
 
 // through notes that the number decides where a pointer leads.
@@ -95,38 +98,42 @@ func (r *Reader) through(p operand) {
 // sources returns the sources of bytes in memory.
 func (r *Reader) sources(s *state, p operand, off, bytes int) []set {
 	r.through(p)
-	all, at := make([]set, bytes), p.at+off
-	switch exact := p.at != nowhere && at >= 0; {
-	case p.at != nowhere && p.kind == stackPointer:
-		copy(all, s.bytes(p.frame, at, bytes))
-	case exact && (p.kind == valuePointer || p.kind == keyPointer):
-		for _, m := range r.members(member{of: p.of}) {
-			for i := range all {
-				all[i] = r.sets.union(all[i], r.sets.of(source{origin: fromMap, place: place{m.Map, p.kind == keyPointer, at + i}, by: 1}))
-			}
-		}
-	case exact && p.kind == kernelPointer && r.Interfaces[Pointer{p.in, at}]:
+	all, places, some := make([]set, bytes), r.leadsTo(p), set(0)
+	byteOf := func(of uint32, key bool, at int) set {
+		return r.sets.of(source{origin: fromMap, place: place{of, key, at}, by: 1})
+	}
+	switch at := p.at + off; {
+	case p.kind == kernelPointer && r.Interfaces[Pointer{p.in, at}]:
 		index := r.sets.number(source{origin: fromInterface}, 4)
 		copy(all, index[:])
-	case exact && p.kind == kernelPointer && p.in == r.Context:
+	case p.kind == kernelPointer && p.in == r.Context && at >= 0:
 		for i := range all {
-			all[i] = r.sets.of(source{origin: fromMap, place: place{of: inContext, at: at + i}, by: 1})
+			all[i] = byteOf(inContext, false, at+i)
 		}
+	case len(places) > 0:
+	case p.isConstant() && p.n != 0, len(r.sets.in(p.from[0], func(s source) bool { return s.origin == fromHost })) > 0: // such as a socket
+		some = r.sets.of(source{origin: fromHost})
 	default:
-		maps, stack, kernel := r.leadsTo(p)
-		some := r.sets.of(source{})
-		if kernel || p.isConstant() && p.n != 0 { // such as the number of this CPU
-			some = r.sets.of(source{origin: fromHost})
-		}
-		for _, id := range maps {
-			some = r.sets.union(some, r.sets.of(source{origin: fromMap, place: place{of: id, at: anyRead}, by: 1}))
-		}
-		for i := 0; stack && i < len(s.sources); i++ {
-			if p.kind != stackPointer || p.frame == i {
-				some = r.sets.union(some, r.sets.changed(change{does: loses}, s.sources[i][:]...))
+		some = r.sets.of(source{})
+	}
+	for _, to := range places {
+		switch at := to.off + off; {
+		case to.origin == toStack && to.lost:
+			some = r.sets.union(some, r.sets.changed(change{does: loses}, s.bytes(to.frame, -stackBytes, stackBytes)...))
+		case to.origin == toStack:
+			for i, from := range s.bytes(to.frame, at, bytes) {
+				all[i] = r.sets.union(all[i], from)
+			}
+		case to.lost || at < 0:
+			some = r.sets.union(some, byteOf(to.of, false, anyRead))
+		default:
+			for i := range all {
+				all[i] = r.sets.union(all[i], byteOf(to.of, to.key, at+i))
 			}
 		}
-		return slices.Repeat([]set{some}, bytes)
+	}
+	for i := range all {
+		all[i] = r.sets.union(all[i], some)
 	}
 	return all
 }
@@ -134,32 +141,39 @@ func (r *Reader) sources(s *state, p operand, off, bytes int) []set {
 // store follows a store of bytes with these sources, of which v is what is known exactly.
 func (r *Reader) store(s *state, p operand, off int, v value, from []set) {
 	r.through(p)
-	switch at, exact := p.at+off, p.at != nowhere; {
-	case exact && p.kind == stackPointer:
+	switch at := p.at + off; {
+	case p.isExact() && p.kind == stackPointer:
 		s.store(p.frame, at, len(from), v)
 		copy(s.bytes(p.frame, at, len(from)), from)
-	case exact && at >= 0 && p.kind == valuePointer && (p.inner || !r.table(p.value).Outer):
+		return
+	case p.isExact() && at >= 0 && (p.inner || !r.table(p.value).Outer):
 		r.put(member{p.of, false, at, len(from)}, v, from, true)
-	case p.kind == kernelPointer && p.in == inEvent:
-	case exact && at >= 0 && p.kind == kernelPointer:
-		r.fill(store{Member: Member{Map: inContext, At: at, Bytes: len(from)}}, from)
+		return
+	case p.kind == kernelPointer && p.in != inEvent:
+		r.fill(store{Member: Member{Map: inContext, At: max(at, 0), Bytes: len(from)}}, from)
 		r.use(decides, from...)
-	default:
-		maps, stack, _ := r.leadsTo(p)
-		some := r.sets.changed(change{does: loses}, from...)
-		for _, id := range maps {
-			r.fill(store{Member: Member{Map: id, At: anyWritten, Bytes: 1}, inPlace: true, noted: true}, []set{some})
-		}
-		for i := 0; stack && i < len(s.sources); i++ {
-			for j, before := range s.sources[i] {
-				if p.kind != stackPointer || p.frame == i {
-					s.sources[i][j] = r.sets.union(before, some)
-				}
+	case p.kind == number && (len(r.leadsTo(p)) == 0 || len(r.sets.in(p.from[0], func(s source) bool { return s.of == inContext && !s.mixed })) > 0):
+		r.read(v)
+		r.use(Sends, from...)
+	}
+	some := r.sets.changed(change{does: loses}, from...)
+	for _, to := range r.leadsTo(p) { // each may keep what it has
+		switch at := to.off + off; {
+		case to.origin == toStack && to.lost:
+			all := s.bytes(to.frame, -stackBytes, stackBytes)
+			for i := range all {
+				all[i] = r.sets.union(all[i], some)
 			}
-		}
-		if p.kind == number {
-			r.read(v)
-			r.use(Sends, from...)
+		case to.origin == toStack:
+			s.store(to.frame, at, len(from), unknown)
+			all := s.bytes(to.frame, at, len(from))
+			for i := range all {
+				all[i] = r.sets.union(all[i], from[i])
+			}
+		case to.lost || at < 0:
+			r.fill(store{Member{Map: to.of, At: anyWritten, Bytes: 1}, true, true}, []set{some})
+		default:
+			r.fill(store{Member{to.of, false, at, len(from)}, true, v.isNever()}, from)
 		}
 	}
 }

@@ -45,13 +45,14 @@ const inContext = math.MaxUint32
 type source struct {
 	origin
 	place
-	jiffies  bool
-	by       float64 // what it was divided by; 0: not known. In the clock and an interface, byte i starts with 256^i
-	scalings uint8   // how often by has changed
-	summed   bool    // something was added
-	mixed    bool    // it only has an influence, as on a hash
-	lost     bool    // it came through a pointer that may lead elsewhere
-	less     place   // was subtracted from it
+	jiffies    bool
+	by         float64 // what it was divided by; 0: not known. In the clock and an interface, byte i starts with 256^i
+	scalings   uint8   // how often by or off has changed
+	summed     bool    // something was added
+	mixed      bool    // it only has an influence, as on a hash
+	lost       bool    // it came through a pointer that may lead elsewhere
+	less       place   // was subtracted from it
+	frame, off int     // of a pointer that is not lost: where it leads
 }
 
 // carried reports whether s is a byte of a map that still is what it was, but for its unit and what was added.
@@ -65,7 +66,7 @@ type change struct {
 }
 
 const (
-	sums    = iota // adds something, or subtracts change.less
+	sums    = iota // adds change.by, or something unknown, or subtracts change.less
 	scales         // divides by change.by
 	mixes          // leaves nothing of the number
 	touches        // carries into another byte
@@ -78,8 +79,10 @@ const mostScalings = 4
 // after returns what a change makes of s, if anything.
 func (s source) after(c change) (_ source, stays bool) {
 	switch {
+	case s.origin >= toElement && c.does == sums && c.by != 0 && !s.lost && s.scalings < mostScalings:
+		s.off, s.scalings = s.off+int(c.by), s.scalings+1
 	case s.origin >= toElement:
-		return s, c.does != touches
+		return source{origin: s.origin, place: s.place, frame: s.frame, lost: true}, c.does != touches
 	case s.origin == fromMap && (s.mixed || c.does == mixes || c.does == touches):
 		return source{origin: fromMap, place: s.place, mixed: true}, true
 	case c.does == touches:
@@ -250,7 +253,9 @@ func (t *sets) calculate(a, b lanes, operand value, ins Instruction) (l lanes) {
 		}
 		return l
 	case op == asm.Add:
-		each.does = sums
+		if each.does = sums; fixed && n == int64(int16(n)) { // it may move a pointer
+			each.by = float64(n)
+		}
 	case op == asm.Sub:
 		each.does = sums
 		switch less := t.in(b[0], func(s source) bool { return s.origin == fromClock || s.carried() }); {
@@ -272,7 +277,7 @@ func (t *sets) calculate(a, b lanes, operand value, ins Instruction) (l lanes) {
 		return t.mix(append(a[:], b[:]...)...)
 	}
 	carry := t.changed(change{does: touches}, b[:]...)
-	if each.by != 1 {
+	if each.does == sums || each.by != 1 {
 		carry = t.union(carry, t.changed(change{does: touches}, a[:]...))
 	}
 	for i := range l {

@@ -180,14 +180,14 @@ func (r *Reader) run(entry int, s *state) (end *state) {
 				r.call(s, ins)
 			default:
 				r.compare(s, ins)
-				dst := &s.registers[ins.Dst]
-				pointer, null := *dst, ins.Imm == 0 && ins.Op&register == 0 && class == asm.JumpClass && dst.kind != number
+				pointer := s.operand(ins.Dst)
+				null := ins.Imm == 0 && ins.Op&register == 0 && class == asm.JumpClass && pointer.kind != number
 				if null && op == asm.JEq {
-					*dst = value{}
+					s.set(ins.Dst, operand{})
 				}
 				reach(jumpTarget(pc, ins), s)
-				if *dst = pointer; null && op == asm.JNE {
-					*dst = value{}
+				if s.set(ins.Dst, pointer); null && op == asm.JNE {
+					s.set(ins.Dst, operand{})
 				}
 			}
 			if pc = next; pc >= 0 && pc < len(r.leads) && r.leads[pc] {
@@ -223,7 +223,7 @@ func (r *Reader) enter(s *state, entry int) *state {
 
 // push begins the stack of a function.
 func (r *Reader) push(s *state) {
-	s.set(10, operand{value{kind: stackPointer, frame: len(s.stacks)}, lanes{r.sets.of(source{origin: toStack})}})
+	s.set(10, r.pointer(value{kind: stackPointer, frame: len(s.stacks)}))
 	s.stacks, s.sources = append(s.stacks, nil), append(s.sources, [stackBytes]set{})
 }
 
@@ -253,6 +253,9 @@ func (r *Reader) step(s *state, ins Instruction, pc int) {
 		if class == asm.ALUClass && op != asm.Swap {
 			clear(result.from[4:])
 		}
+		if result.isExact() && op != asm.Mov {
+			result = r.pointer(result.value)
+		}
 		s.set(ins.Dst, result)
 	case asm.LdClass:
 		if ins.Op != uint8(asm.LoadImmOp(asm.DWord)) || pc+1 == len(r.Instructions) {
@@ -263,7 +266,7 @@ func (r *Reader) step(s *state, ins Instruction, pc int) {
 		if after := pc + 2; v.kind == number && after < len(r.Instructions) && r.isJiffies(ins, r.Instructions[after], v.n) {
 			v = value{kind: kernelPointer, in: "jiffies"}
 		}
-		if s.set(ins.Dst, operand{v, r.pointer(v.of)}); v.kind == number {
+		if s.set(ins.Dst, r.pointer(v)); v.kind == number {
 			s.from[ins.Dst] = r.sets.constant(v.n)
 		}
 	case asm.LdXClass:
@@ -289,7 +292,7 @@ func (r *Reader) fetch(s *state, p operand, off, bytes int) (got operand) {
 	case p.kind == kernelPointer && got.clock == 1:
 		return r.clock(true)
 	case p.kind != stackPointer && got.kind != number: // a step of a look-up that the kernel has inlined
-		got.from = p.from
+		return r.pointer(got.value)
 	case p.kind == valuePointer && got.isConstant():
 		got.from = r.sets.constant(got.n)
 	default:

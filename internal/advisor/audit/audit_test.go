@@ -225,8 +225,8 @@ func TestOfAgentFields(t *testing.T) {
 		want   finding.Kind // 0: no finding
 	}{
 		{"value[0:8]: time", clock, 0},
-		{"value[0:8]: local bits 6-63 initial", clock, 0},
-		{"key[0:4]: interface\nvalue[0:8]: time jiffies/256", clock, 0},
+		{"value[0:8]: local bits 6-63 initial", clock[:1], 0},
+		{"key[0:4]: interface\nvalue[0:8]: time jiffies/256", clock[1:], 0},
 		{"key[0:4]: interface\nvalue[8:16]: count", clock, finding.MissingField},
 		{"value[8:12]: time s when value[12:13]=1\nvalue[8:12]: interface when value[12:13]=2", clock, finding.MissingField},
 		{"value[0:8]: time", []code.Use{use(code.IsDuration)}, finding.WrongField},

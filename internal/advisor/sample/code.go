@@ -23,6 +23,7 @@ type evidence struct {
 	index     bool        // they use the number as an interface
 	sent      bool        // they put it into packets
 	written   bool        // they store anything
+	counts    bool        // they add or subtract, perhaps in more or fewer bytes
 	others    bool        // they store something else
 	resets    bool        // they store something else, or zero, in existing elements
 	adds      bool
@@ -44,6 +45,7 @@ func (w *Watched) evidence(of word) (t evidence) {
 		}
 		t.resets = t.resets || u.InPlace && (u.Does == code.StoresNever || u.Does == code.StoresOther)
 		t.sent, t.written = t.sent || u.Does == code.Sends, t.written || u.Does <= code.Subtracts
+		t.counts = t.counts || u.Does == code.Adds || u.Does == code.Subtracts
 		widened := u.Bytes < of.bytes && u.Bytes >= 4 && (isClock(u) || isIndex(u))
 		if u.At != of.at || u.Bytes != of.bytes && !widened {
 			t.others = t.others || u.Does != code.StoresNever && u.Does <= code.Subtracts
@@ -171,7 +173,7 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 		found.Sure = false
 		found.Reason += ", but programs store other numbers there, too"
 	}
-	if found != nil && found.Kind == schema.Local && (t.sent || t.reads && t.others && !t.adds) { // such as a sequence number: no counter
+	if found != nil && found.Kind == schema.Local && (t.sent || t.reads && t.others && !t.counts) { // such as a sequence number: no counter
 		return nil, ""
 	}
 	if found != nil && found.Bits != "" && t.adds && !t.reads { // the lowest bits are no flags: all packets were alike

@@ -111,7 +111,7 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 			return !u.Key && schema.Overlap(u.At, u.Bytes, m.At, m.Bytes) && slices.Contains(what, u.Does)
 		})
 	}
-	switch copied := f.Initial && !t.resets && !t.adds && !t.subtracts; { // then all hosts have what was written once
+	switch copied := f.Initial && !t.resets && !t.counts; { // then all hosts have what was written once
 	case does(code.ComparesClock, code.MayBeTime), does(code.StoresClock, code.StoresEnd) && t.reads:
 		other.Reason = "it is local, and programs decide by it as by a time"
 	case does(code.IsInterface):
@@ -120,7 +120,7 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 		return other, false
 	case t.sent:
 		other.Reason = "it is local, and goes into packets"
-	case t.reads && !t.adds && !t.subtracts:
+	case t.reads && !t.counts:
 		other.Reason = "it is local, and programs decide by it"
 	}
 	if !Fits(w, other) {
