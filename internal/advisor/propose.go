@@ -160,7 +160,7 @@ func askUnshared(all []*candidate) {
 		if at := slices.IndexFunc(all, func(o *candidate) bool { return o.ID == id }); at >= 0 {
 			return all[at]
 		}
-		return &candidate{Proposal: Proposal{Name: fmt.Sprint("id:", id)}}
+		return newCandidate(&observation{target: fmt.Sprint("id:", id)})
 	}
 	for _, c := range all {
 		uses := c.uses()

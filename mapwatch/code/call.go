@@ -73,7 +73,7 @@ func (r *Reader) call(s *state, ins Instruction) {
 		r.callback(s, a[2].at, result, a[3])
 	case ins.Imm == tailCall, has("tail_call"):
 		r.use(decides, append(a[2].from[:], a[3].from[:]...)...)
-	case has("redirect") && !has("sk_", "msg_"):
+	case has("redirect") && !has("bpf_sk_", "bpf_msg_"):
 		if r.use(decides, to.from[:]...); has("_map") { // a key may be an index, or the number of a port or CPU
 			r.use(Escapes, a[2].from[:]...)
 			break

@@ -22,8 +22,6 @@ type fact struct {
 // Facts that are no Use.
 const (
 	configured Doing = math.MaxUint8 - iota // it holds what user space wrote
-	zero                                    // it is an upper byte of a number
-	filled                                  // it is not always 0
 	decides                                 // it has an influence on what happens to a packet
 )
 
@@ -99,11 +97,9 @@ func (g *graph) brings(s source, into uint32, settled bool) (facts []fact) {
 		case f.does == StoresUnknown:
 		case f.does == StoresInterface && (s.mixed || s.summed || s.by == 0 || s.origin == fromMap && s.by != 1):
 			f = fact{does: StoresUnknown}
-		case s.mixed:
+		case s.mixed, f.does == StoresOther && (s.summed || s.lost): // such as what is added to a time
 			continue
-		case f.does == StoresOther && (s.summed || s.lost): // such as what is added to a time
-			f.does = filled
-		case f.does == StoresOther, f.does == configured, f.does == filled:
+		case f.does == StoresOther, f.does == configured:
 		case isTime && s.less != place{} && (!settled || g.isTime(s.less) || s.less.of == into): // an age
 			continue
 		case isTime && (f.does == MayBeTime || s.less != place{} || s.by == 0 || s.by != 1 && f.scaled):
@@ -254,9 +250,7 @@ func (g *graph) takeNumbers(s store, facts, numbers map[place][]fact) {
 	for i := range s.Bytes {
 		p := target{store: s, at: i}.place()
 		known, other := facts[p], has(facts[p], StoresOther)
-		if facts[p] = nil; len(known) == 0 && p.at < end {
-			g.add(numbers, p, fact{does: zero})
-		}
+		facts[p] = nil
 		for _, f := range known {
 			if f.by != 0 {
 				g.add(numbers, p, f)
@@ -286,8 +280,8 @@ func (r *Reader) runs(facts map[place][]fact, inPlace bool) (all []Use) {
 			for p.at >= 0 && at(p, f, u.Bytes) && (f.by == 0 || u.Bytes < 8) {
 				u.Bytes++
 			}
-			for f.by != 0 && u.Bytes < 8 && has(facts[place{p.of, p.key, p.at + u.Bytes}], zero) {
-				u.Bytes++
+			if f.by != 0 && u.Bytes > 4 { // a shift has made its upper bytes 0
+				u.Bytes = 8
 			}
 			if p.at < 0 {
 				u.At, u.Bytes = 0, r.shapes[p.of].ValueBytes

@@ -85,14 +85,13 @@ func (s source) after(c change) (_ source, stays bool) {
 		return source{origin: s.origin, place: s.place, frame: s.frame, lost: true}, c.does != touches
 	case s.origin == fromMap && (s.mixed || c.does == mixes || c.does == touches):
 		return source{origin: fromMap, place: s.place, mixed: true}, true
-	case c.does == touches:
+	case c.does == touches, s.origin == fromPacket && c.does != scales:
 		return s, false
 	case s.origin == fromClock && c.does == mixes: // as good as a random number
 		return s, false
 	case s.origin == fromInterface && c.does != scales, s.origin == fromHost:
 		return source{origin: fromHost}, true
 	case s.origin == fromPacket:
-		s.summed = s.summed || c.does == sums || c.does == loses
 	case c.does == sums && c.less != place{}:
 		s.summed, s.less = true, c.less
 	case c.does == sums:
