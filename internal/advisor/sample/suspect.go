@@ -226,7 +226,7 @@ func (w *Watched) resembles(of word, series [][]timedNumber, read bool) []Advise
 		case between(w.host.Booted-year, w.host.Booted+now+year): // the time of day
 			return nil
 		case ns == 1 && between(soonest, now+farthest) && !every(func(n uint64) bool { return n%uint64(time.Millisecond) == 0 }) &&
-			(of.number.Type != "" || slices.ContainsFunc(numbers, w.near)),
+			(of.number.Type != "" || w.near(slices.Max(numbers))),
 			uint64(now)/ns >= youngHost && between(now-now/10, now+now/10):
 			return as(schema.Time, unit, "it is near this host's monotonic clock")
 		}
