@@ -1,0 +1,64 @@
+package sample
+
+import (
+	"encoding/binary"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+)
+
+// TestSuspects: each suspect has two answers, and each answer settles it.
+func TestSuspects(t *testing.T) {
+	const now, address = time.Hour, "\x02\x11\x22\x33\x44\x55"
+	host := &schema.Host{Booted: 1_700_000_000_000_000_000, HardwareAddresses: map[string]string{address: "lan0"}}
+	host.Interfaces, _ = host.Interfaces.Update(map[string]int{"lo": 1, "lan0": 2}, nil)
+	uses := func(bytes int, all ...code.Doing) (uses []code.Use) {
+		for _, does := range all {
+			uses = append(uses, code.Use{Member: code.Member{Bytes: bytes}, Does: does, Unit: code.Unit{By: 1}})
+		}
+		return uses
+	}
+	for name, test := range map[string]struct {
+		uses   []code.Use
+		value  uint64
+		fields string
+		want   []string
+	}{
+		"from the packet":      {uses(4, code.StoresOther, code.Sends), 2, "", nil},
+		"a counter":            {uses(8, code.Adds), 0, "value[0:8]: local", nil},
+		"an end":               {uses(8, code.StoresEnd), 0, "", []string{"value[0:8]: time", "value[0:8]: same"}},
+		"a way out":            {uses(4, code.Reads, code.IsInterface), 0, "", []string{"value[0:4]: interface", "value[0:4]: same"}},
+		"not known":            {uses(8, code.StoresOther, code.StoresUnknown), 0, "", []string{"value[0:8]: same"}},
+		"a sequence number":    {uses(4, code.Adds, code.Sends), 0, "", []string{"value[0:4]: same", "value[0:4]: local confirmed"}},
+		"a local one":          {uses(4, code.Adds, code.Sends), 0, "value[0:4]: local", []string{"value[0:4]: same", "value[0:4]: local confirmed"}},
+		"a daemon's time":      {nil, uint64(now) - 1234567, "", []string{"value[0:8]: time", "value[0:8]: same"}},
+		"a daemon's wall time": {nil, uint64(host.Booted) + 1234567, "", nil},
+		"a daemon's interface": {nil, 2, "", []string{"value[0:4]: interface", "value[0:4]: same"}},
+		"our address":          {uses(8, code.StoresOther), binary.NativeEndian.Uint64([]byte(address + "\x00\x00")), "", []string{"value[0:6]: same"}},
+	} {
+		w := Watched{Key: schema.Type{Bytes: 1}, Value: schema.Type{Bytes: 8}, Uses: test.uses}
+		w.Add([]byte{1}, binary.NativeEndian.AppendUint64(nil, test.value), 1, now, now, host)
+		answers := func(text string) (all []string) {
+			fields, err := schema.ParseFields(text)
+			if _, wrong := schema.Compile(fields, w.Key, w.Value); err != nil || wrong != nil {
+				t.Fatalf("%s: %v, %v", name, err, wrong)
+			}
+			missing, _ := w.Compare(fields)
+			for _, f := range missing {
+				all = append(all, Answers(f)...)
+			}
+			return all
+		}
+		if got := answers(test.fields); !slices.Equal(got, test.want) {
+			t.Errorf("%s: got %q, want %q", name, got, test.want)
+		}
+		for _, line := range test.want {
+			if left := answers(line); left != nil {
+				t.Errorf("%s: %s leaves %q", name, line, left)
+			}
+		}
+	}
+}
