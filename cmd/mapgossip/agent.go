@@ -27,7 +27,7 @@ const stuckWords = 5 * time.Second
 func runAgent(ctx context.Context, c *call) error {
 	o, err := c.options()
 	if err != nil {
-		return err
+		return errors.Join(append(c.warnings, err)...) // a warning may name the cause
 	}
 	return o.run(ctx, c)
 }
@@ -44,6 +44,9 @@ func (o agentOptions) run(ctx context.Context, c *call) error {
 	level := new(slog.LevelVar)
 	level.Set(o.level)
 	log := newLogger(c.stderr, level, o.logFormat)
+	for _, warning := range c.warnings {
+		log.Warn(warning.Error())
+	}
 	if all, inFile := c.fromElsewhere(); len(inFile) > 0 {
 		log.Warn("the environment overrides settings of the configuration file: remove them from one of the two; the systemd unit takes the environment from /etc/mapgossip/mapgossip.env",
 			"file", o.file, "overridden", strings.Join(inFile, " "), "from_environment", strings.Join(all, " "))

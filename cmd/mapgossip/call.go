@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -49,6 +50,7 @@ type call struct {
 	key            bool            // the words after them are a key, see types.read
 	more           bool            // the command checks its arguments itself
 	faults         []error
+	warnings       []error // about the environment; the agent logs them
 
 	agent  api.Client    // asks the agent
 	format string        // table or json
@@ -110,7 +112,7 @@ func newCall(command string, env environment, stdout, stderr io.Writer) *call {
 
 // environmentName returns the variable that stands for a flag.
 func environmentName(flag string) string {
-	return "MAPGOSSIP_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+	return environmentPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
 // parse reads the command line, then the environment for flags that are not on it, then
@@ -133,23 +135,9 @@ func (c *call) parse(args []string) error {
 		}
 		return usage(c.explain(err))
 	}
-	c.VisitAll(func(f *pflag.Flag) {
-		value, ok := c.env[environmentName(f.Name)]
-		if !ok || f.Changed || (value == "" && f.Name != "http") {
-			return
-		}
-		c.fromEnv[f.Name] = true
-		list := []string{value}
-		if f.Value.Type() == "stringArray" {
-			list = strings.Fields(value)
-		}
-		for _, item := range list {
-			if err := c.Set(f.Name, item); err != nil {
-				c.fault(f.Name, item, "want true or false")
-			}
-		}
-	})
+	c.readEnvironment()
 	if c.Name() == "agent" { // options reads the other flags, and reports all faults together
+		c.warnUnknownVariables()
 		return usage(errors.Join(c.argumentsFit(), c.readFile()))
 	}
 	if http := c.Lookup("http"); http != nil && http.Changed { // else the client finds this host's agent
@@ -345,7 +333,7 @@ func (c *call) duration(flag string, fallback time.Duration) time.Duration {
 	if text == "" {
 		return fallback
 	}
-	d, err := time.ParseDuration(text)
+	d, err := phrase.ParseDuration(text)
 	if err != nil || d <= 0 {
 		c.fault(flag, text, "want a duration above zero with its unit, such as 500ms, 10s or 2m")
 		return fallback

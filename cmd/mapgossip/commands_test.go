@@ -132,6 +132,9 @@ func TestAnswersShown(t *testing.T) {
 		if test.stderr != "" {
 			code, stderr = 1, "mapgossip: "+test.stderr+"\n"
 		}
+		if strings.HasPrefix(test.asked, "POST /v1/keys/install") {
+			stderr = installNote + "\n"
+		}
 		args := append(test.args, "--http", at)
 		r := invoke(t, nil, args...)
 		golden(t, test.golden, r.stdout)

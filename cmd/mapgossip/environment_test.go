@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"strings"
 	"testing"
 )
@@ -21,5 +22,54 @@ func TestEnvironmentWins(t *testing.T) {
 		if n := strings.Count(r.stderr, "environment"); (n > 0) != (c.want != "") || !strings.Contains(r.stderr, c.want) {
 			t.Errorf("%q: %s\nwant %q", c.env, r.stderr, c.want)
 		}
+	}
+}
+
+// TestCommentsInEnvironment: systemd and docker pass a comment after a value on as part of it.
+func TestCommentsInEnvironment(t *testing.T) {
+	const flows = "/sys/fs/bpf/flows"
+	for _, join := range []string{"lb-1 lb-2 # the old pair", "lb-1 lb-2\t#old", "lb-1 lb-2# as systemd leaves it after quotes"} {
+		o, err := parseAgent(nil, environment{"MAPGOSSIP_MAP": flows + " # all flows", "MAPGOSSIP_JOIN": join})
+		if err != nil || !slices.Equal(o.config.Join, []string{"lb-1", "lb-2"}) || len(o.config.Maps) != 1 {
+			t.Errorf("%q: seeds %q, %d maps, %v", join, o.config.Join, len(o.config.Maps), err)
+		}
+	}
+	for name, value := range map[string]string{"STATE_DIR": "/var/lib/mapgossip # on the SSD", "CLUSTER": "edge #eu", "ZONE": "# none yet",
+		"SCAN_INTERVAL": "5s # often", "KEYRING": "/etc/keyring# quoted", "CHECK": "true # only", "CONFIG": "/etc/agent.yaml # main"} {
+		_, err := parseAgent(nil, environment{"MAPGOSSIP_MAP": flows, "MAPGOSSIP_" + name: value})
+		if got := sentences(err); len(got) != 1 || !strings.HasPrefix(got[0], "MAPGOSSIP_"+name) || !strings.Contains(got[0], "move the comment to a line of its own") {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	o, err := parseAgent([]string{"--state-dir", "/srv/a # b"}, environment{"MAPGOSSIP_MAP": flows, "MAPGOSSIP_STATE_DIR": "/x # y", "MAPGOSSIP_CAPTURE_PINS": "/sys/fs/bpf/a#4"})
+	if err != nil || o.config.StateDir != "/srv/a # b" || o.config.CapturePins != "/sys/fs/bpf/a#4" {
+		t.Errorf("values that are no comments: %q, %q, %v", o.config.StateDir, o.config.CapturePins, err)
+	}
+}
+
+func TestEnvironmentWarnings(t *testing.T) {
+	for variable, want := range map[string]string{
+		"MAPGOSSIP_KEY_RING=secret":        "MAPGOSSIP_KEY_RING is ignored: did you mean MAPGOSSIP_KEYRING?",
+		"MAPGOSSIP_KEYRING_FILE=secret":    "MAPGOSSIP_KEYRING_FILE is ignored: did you mean MAPGOSSIP_KEYRING?",
+		"mapgossip_keyring=secret":         "mapgossip_keyring is ignored: did you mean MAPGOSSIP_KEYRING?",
+		"MAPGOSIP_KEYRING=secret":          "MAPGOSIP_KEYRING is ignored: did you mean MAPGOSSIP_KEYRING?",
+		"MAPGOSSIP_STATEDIR=secret":        "MAPGOSSIP_STATEDIR is ignored: did you mean MAPGOSSIP_STATE_DIR?",
+		"MAPGOSSIP_PORT=tcp://10.0.0.1:80": "no setting of the agent: MAPGOSSIP_PORT;",
+		"MAPGOSSIP_JOIN=# none yet":        "MAPGOSSIP_JOIN: the comment",
+		`MAPGOSSIP_CLUSTER="edge"`:         "MAPGOSSIP_CLUSTER: the quotes are part of the value",
+		"MAPGOSSIP_ZONE=east ":             "MAPGOSSIP_ZONE: the white space around the value is part of it",
+		"MAPGOSSIP_OUTPUT=json":            "",
+		"MAPGOSSIP_ZONE=east":              "",
+		"KEYRING=secret":                   "",
+	} {
+		for _, maps := range [][]string{{"--map", "/nonexistent/flows"}, nil} { // without a map, the agent has no log yet
+			r := invoke(t, []string{variable}, append([]string{"agent", "--check", "--http", "", "--bind", freePort(t)}, maps...)...)
+			if !strings.Contains(r.stderr, want) || want == "" && strings.Contains(r.stderr, "MAPGOSSIP_") || strings.Contains(r.stderr, "secret") {
+				t.Errorf("%s: %s\nwant %q", variable, r.stderr, want)
+			}
+		}
+	}
+	if _, err := parseAgent([]string{"--map", "/sys/fs/bpf/flows"}, environment{"MAPGOSSIP_KEY_RING": "x", "MAPGOSSIP_SERVICE_HOST": "x"}); err != nil {
+		t.Errorf("unknown variables are refused: %v", err)
 	}
 }

@@ -25,8 +25,8 @@ const (
 	maxKeyringBytes   = 64 << 10 // far more than a rotation needs
 )
 
-// readKeyring reads base64 keys, one a line. It skips blank lines and lines that start
-// with #. The error holds all faults with their line numbers, and never a key.
+// readKeyring reads base64 keys, one a line. It skips blank lines, and comments from #
+// on. The error holds all faults with their line numbers, and never a key.
 func readKeyring(path string) ([][]byte, error) {
 	text, err := readText(path, maxKeyringBytes)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -43,8 +43,8 @@ func readKeyring(path string) ([][]byte, error) {
 	lines := bufio.NewScanner(bytes.NewReader(text))
 	lines.Buffer(nil, maxKeyringBytes+1)
 	for number := 1; lines.Scan(); number++ {
-		line := strings.Trim(lines.Text(), " \t\"'")
-		if line == "" || line[0] == '#' {
+		line, _ := cutComment(lines.Text())
+		if line == "" {
 			continue
 		}
 		key, err := api.ParseKey(line)
@@ -61,6 +61,15 @@ func readKeyring(path string) ([][]byte, error) {
 		return nil, errors.Join(faults...)
 	}
 	return keys, nil
+}
+
+// cutComment returns the key in a line of a keyring, without quotes, and what to write after it to keep its comment.
+func cutComment(line string) (key, after string) {
+	key, comment, found := strings.Cut(line, "#")
+	if found {
+		after = " #" + comment
+	}
+	return strings.Trim(key, " \t\"'"), after
 }
 
 // warnOpenKeyring logs a warning if every user of this host can read the keyring.
@@ -81,7 +90,7 @@ func runKeygen(_ context.Context, c *call) error {
 // keepKeyring writes the keys in force to the file, so that the next start has them. The
 // first key encrypts. A reader finds either all old keys or all new ones, also after a
 // crash. The file keeps its mode and owner; a symbolic link stays a link. Comments stay
-// if they are right above a key that stays, or in a paragraph before the first key.
+// if they are right above or after a key that stays, or in a paragraph before the first key.
 func keepKeyring(path string, keys [][]byte) error {
 	if err := rewriteKeyring(path, keys); err != nil {
 		return fmt.Errorf("write keyring %s: %w; the keys in force are not in the file: put them there yourself", path, explainKeep(err))
@@ -126,7 +135,7 @@ func rewriteKeyring(path string, keys [][]byte) (err error) {
 			os.Remove(file.Name())
 		}
 	}()
-	if _, err := file.Write(keyringText(old, keys)); err != nil {
+	if _, err := file.Write(keyringText(plain(old), keys)); err != nil {
 		return err
 	}
 	// Change the mode first: afterwards another user may own the file.
@@ -158,21 +167,21 @@ func rewriteKeyring(path string, keys [][]byte) (err error) {
 
 // keyringText returns a keyring with these keys, and the comments that old has for them.
 func keyringText(old []byte, keys [][]byte) []byte {
-	head, above := keyringComments(old)
+	head, above, after := keyringComments(old)
 	var text bytes.Buffer
 	text.WriteString(head)
 	for _, key := range keys {
 		line := base64.StdEncoding.EncodeToString(key)
 		text.WriteString(above[line])
-		text.WriteString(line + "\n")
+		text.WriteString(line + after[line] + "\n")
 	}
 	return text.Bytes()
 }
 
-// keyringComments returns the comments above each key, and head: everything before the
+// keyringComments returns the comments above and after each key, and head: everything before the
 // last blank line above the first key.
-func keyringComments(text []byte) (head string, above map[string]string) {
-	above = make(map[string]string)
+func keyringComments(text []byte) (head string, above, after map[string]string) {
+	above, after = make(map[string]string), make(map[string]string)
 	var comments []string
 	for line := range strings.Lines(string(text)) {
 		line = strings.TrimSpace(line)
@@ -189,8 +198,9 @@ func keyringComments(text []byte) (head string, above map[string]string) {
 				break
 			}
 		}
-		above[line] = strings.Join(own, "")
+		key, comment := cutComment(line)
+		above[key], after[key] = strings.Join(own, ""), comment
 		comments = nil
 	}
-	return head, above
+	return head, above, after
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
+const installNote = "The new key was sent encrypted with the old one. If that has leaked, make another key and put it into the files: see 'mapgossip keys --help'."
+
 // runKeys shows and changes the keys that all members encrypt with.
 func runKeys(ctx context.Context, c *call) error {
 	verb, argument, err := keysWords(c.Args())
@@ -34,6 +36,9 @@ func runKeys(ctx context.Context, c *call) error {
 	err = show(c, a, err, func(k api.Keys) { writeKeys(c.stdout, k.Members, verb != "list", c.palette) })
 	if err != nil || verb == "list" {
 		return err
+	}
+	if verb == "install" {
+		fmt.Fprintln(c.stderr, installNote)
 	}
 	return notDone(a.Value.Members)
 }

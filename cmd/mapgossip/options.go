@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"crypto/fips140"
 	"errors"
 	"log/slog"
 	"os"
@@ -109,6 +110,9 @@ func (c *call) keyring(flag string) [][]byte {
 	path := c.text(flag)
 	if path == "" {
 		return nil
+	}
+	if fips140.Enforced() {
+		c.fault(flag, path, "GODEBUG=fips140=only forbids AES-GCM as members use it: set fips140=on, or leave out the keyring and encrypt the network with IPsec")
 	}
 	keys, err := readKeyring(path)
 	if err != nil {

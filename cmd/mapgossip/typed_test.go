@@ -3,9 +3,12 @@ package main
 import (
 	"encoding/binary"
 	"log/slog"
+	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 	"unicode/utf16"
 
 	"github.com/mapgossip/mapgossip/test/need"
@@ -63,5 +66,49 @@ func TestOpenHTTPWarns(t *testing.T) {
 		if strings.Contains(r.stderr, "can read the content of all maps") != warns || warns && !strings.Contains(r.stderr, "--metrics") {
 			t.Errorf("%q: %s", address, r.stderr)
 		}
+	}
+}
+
+func TestDurationsTakeDays(t *testing.T) {
+	file := writeFile(t, "tombstone-min-age: 1d\nmaps: [{target: /sys/fs/bpf/flows, idle-timeout: 5d}]\n", 0o600)
+	o, err := parseAgent([]string{"--config", file, "--forget-after", "1d12h"}, environment{"MAPGOSSIP_MAX_CLOCK_SKEW": "0.5d"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c := o.config; c.TombstoneMinAge != 24*time.Hour || c.Maps[0].IdleTimeout != 120*time.Hour || c.ForgetAfter != 36*time.Hour || c.MaxClockSkew != 12*time.Hour {
+		t.Errorf("%+v", c)
+	}
+	if o, err = parseAgent([]string{"--map", "/sys/fs/bpf/flows,idle-timeout=2d"}, nil); err != nil || o.config.Maps[0].IdleTimeout != 48*time.Hour {
+		t.Errorf("%+v, %v", o.config.Maps, err)
+	}
+}
+
+// TestCommentAfterKey: the comment is no part of the key, and stays with it when the agent writes the file.
+func TestCommentAfterKey(t *testing.T) {
+	const one, two = "AAAAAAAAAAAAAAAAAAAAAA==", "AQEBAQEBAQEBAQEBAQEBAQ=="
+	path := writeFile(t, "\ufeff# old\r\n\""+one+"\"  # since May\r\n"+two+"#new\r\n", 0o600)
+	keys, err := readKeyring(path)
+	if err != nil || len(keys) != 2 {
+		t.Fatalf("%d keys, %v", len(keys), err)
+	}
+	if err := keepKeyring(path, [][]byte{keys[1], keys[0]}); err != nil {
+		t.Fatal(err)
+	}
+	if got, _ := os.ReadFile(path); string(got) != two+" #new\n# old\n"+one+" # since May\n" {
+		t.Errorf("%q", got)
+	}
+}
+
+// TestKeyringWithEnforcedFIPS: Go then refuses memberlist's use of AES-GCM. Another start does not help.
+func TestKeyringWithEnforcedFIPS(t *testing.T) {
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	agent := exec.CommandContext(t.Context(), self, "agent", "--check", "--map", "/nonexistent/flows", "--bind", freePort(t), "--http", "",
+		"--keyring", writeFile(t, "AAAAAAAAAAAAAAAAAAAAAA==\n", 0o600))
+	agent.Env = []string{asProgram + "=1", "GODEBUG=fips140=only"}
+	if out, _ := agent.CombinedOutput(); agent.ProcessState.ExitCode() != exitUsage || !strings.Contains(string(out), "fips140=on,") {
+		t.Errorf("%v: %s", agent.ProcessState, out)
 	}
 }

@@ -1,0 +1,86 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+)
+
+const environmentPrefix = "MAPGOSSIP_"
+
+// trailingComment matches a comment after a value. systemd and docker pass it on as part of the value; after
+// a closing quote, systemd drops the blank before the #.
+var trailingComment = regexp.MustCompile(`(?s)(^|\s+)#.*|#\s.*`)
+
+// readEnvironment takes the flags that are not on the command line from their variables.
+func (c *call) readEnvironment() {
+	c.VisitAll(func(f *pflag.Flag) {
+		name := environmentName(f.Name)
+		value, ok := c.env[name]
+		if !ok || f.Changed || (value == "" && f.Name != "http") {
+			return
+		}
+		c.fromEnv[f.Name] = true
+		comment, isList := trailingComment.FindString(value), f.Value.Type() == "stringArray"
+		bare := strings.TrimSpace(value)
+		switch {
+		case comment != "" && !isList: // a path may have a #, and a host may have its state there
+			c.fault(f.Name, value, "a comment counts as part of the value: move the comment to a line of its own, or give --%s if the # is meant", f.Name)
+			return
+		case comment != "":
+			value = strings.TrimSuffix(value, comment)
+			c.warn("%s: the comment %q is ignored: move it to a line of its own", name, strings.TrimSpace(comment))
+		case len(bare) > 1 && (bare[0] == '"' || bare[0] == '\'') && bare[len(bare)-1] == bare[0]:
+			c.warn("%s: the quotes are part of the value, as docker --env-file leaves them: remove them", name)
+		case bare != value && !isList:
+			c.warn("%s: the white space around the value is part of it: remove the white space", name)
+		}
+		list := []string{value}
+		if isList {
+			list = strings.Fields(value)
+		}
+		for _, item := range list {
+			if err := c.Set(f.Name, item); err != nil {
+				c.fault(f.Name, item, "want true or false")
+			}
+		}
+	})
+}
+
+// warnUnknownVariables warns of variables that look like settings of the agent. They are no fault:
+// Kubernetes sets some with the prefix. Their values may be secret.
+func (c *call) warnUnknownVariables() {
+	var known, short, unknown []string
+	c.VisitAll(func(f *pflag.Flag) {
+		name := environmentName(f.Name)
+		known, short = append(known, name), append(short, strings.TrimPrefix(name, environmentPrefix))
+	})
+	for _, name := range slices.Sorted(maps.Keys(c.env)) {
+		if slices.Contains(known, name) || name == environmentName("output") { // of the other commands
+			continue
+		}
+		meant := strings.TrimSuffix(strings.ToUpper(name), "_FILE")
+		rest, ours := strings.CutPrefix(meant, environmentPrefix)
+		guess := closest(meant, known)
+		if ours && closest(rest, short) == "" { // the prefix alone makes short names look alike
+			guess = ""
+		}
+		if guess != "" {
+			c.warn("%s is ignored: did you mean %s?", name, guess)
+		} else if ours {
+			unknown = append(unknown, name)
+		}
+	}
+	if len(unknown) > 0 {
+		c.warn("these variables are ignored, because they are no setting of the agent: %s; 'mapgossip agent --help' lists the settings", strings.Join(unknown, ", "))
+	}
+}
+
+// warn records what may be a mistake, and does not keep the agent from running.
+func (c *call) warn(format string, args ...any) {
+	c.warnings = append(c.warnings, fmt.Errorf(format, args...))
+}
