@@ -78,29 +78,31 @@ type (
 	// Config answers /v1/config: each flag of the agent and its value in force. It
 	// holds no key.
 	Config struct {
-		Advertise       string        `json:"advertise"`
-		Bind            string        `json:"bind"`
-		Capture         mapwatch.Mode `json:"capture"`
-		CapturePins     string        `json:"capture-pins"`
-		Cluster         string        `json:"cluster"`
-		File            string        `json:"config"`
-		ForgetAfter     string        `json:"forget-after"`
-		HTTP            string        `json:"http"`
-		Join            []string      `json:"join"`
-		Keyring         Keyring       `json:"keyring"`
-		Local           []string      `json:"local"`
-		LogFormat       string        `json:"log-format"`
-		LogLevel        string        `json:"log-level"`
-		Maps            []string      `json:"map"`
-		MaxClockSkew    string        `json:"max-clock-skew"`
-		Metrics         string        `json:"metrics"`
-		Node            string        `json:"node"`
-		OnEvent         string        `json:"on-event"`
-		ScanInterval    string        `json:"scan-interval"`
-		StateDir        string        `json:"state-dir"`
-		SyncInterval    string        `json:"sync-interval"`
-		TombstoneMinAge string        `json:"tombstone-min-age"`
-		Zone            string        `json:"zone"`
+		Advertise       string            `json:"advertise"`
+		Bind            string            `json:"bind"`
+		Capture         mapwatch.Mode     `json:"capture"`
+		CapturePins     string            `json:"capture-pins"`
+		Cluster         string            `json:"cluster"`
+		File            string            `json:"config"`
+		ForgetAfter     string            `json:"forget-after"`
+		HTTP            string            `json:"http"`
+		Join            []string          `json:"join"`
+		Keyring         Keyring           `json:"keyring"`
+		Local           []string          `json:"local"`
+		LogFormat       string            `json:"log-format"`
+		LogLevel        string            `json:"log-level"`
+		Maps            []string          `json:"map"`
+		MapFields       map[string]string `json:"map-fields,omitempty"` // the option fields, by target
+		MapTypes        map[string]string `json:"map-types,omitempty"`  // likewise
+		MaxClockSkew    string            `json:"max-clock-skew"`
+		Metrics         string            `json:"metrics"`
+		Node            string            `json:"node"`
+		OnEvent         string            `json:"on-event"`
+		ScanInterval    string            `json:"scan-interval"`
+		StateDir        string            `json:"state-dir"`
+		SyncInterval    string            `json:"sync-interval"`
+		TombstoneMinAge string            `json:"tombstone-min-age"`
+		Zone            string            `json:"zone"`
 	}
 	// Keyring is the value of --keyring.
 	Keyring struct {

@@ -48,6 +48,7 @@ func TestNames(t *testing.T) {
 		{"/v1/maps/NAME/watch, an event", node.Change{}},
 		{"/v1/maps/NAME/diff, a line", node.Difference{}},
 		{"/v1/rehearsal", Rehearsals{}},
+		{"/v1/survey", node.Survey{}},
 		{"/v1/convergence", Views{}},
 		{"/v1/keys", Keys{}},
 		{"POST /v1/maps/NAME/scan", node.ScanReport{}},

@@ -39,3 +39,25 @@ func (c Client) Rehearse(ctx context.Context, member string) (Answer[Rehearsals]
 	}
 	return ask[Rehearsals](ctx, c, http.MethodGet, withQuery("/v1/rehearsal", query), "", workTimeout)
 }
+
+// surveyor is a Node that can ask another member about its kernel maps.
+type surveyor interface {
+	Survey(ctx context.Context, member, pin, name string) (node.Survey, error)
+}
+
+var _ surveyor = (*node.Node)(nil)
+
+func (s *Server) survey(w http.ResponseWriter, r *http.Request) {
+	n, can := s.node.(surveyor)
+	if !can {
+		answer(w, http.StatusNotImplemented, Error{"this agent does not compare kernel maps: its program must give api.NewServer a Node with the method Survey"})
+		return
+	}
+	survey, err := n.Survey(r.Context(), r.FormValue("member"), r.FormValue("pin"), r.FormValue("name"))
+	answerOr(w, survey, err)
+}
+
+// Survey returns what node.Node.Survey of the agent returns.
+func (c Client) Survey(ctx context.Context, member, pin, name string) (Answer[node.Survey], error) {
+	return ask[node.Survey](ctx, c, http.MethodGet, withQuery("/v1/survey", url.Values{"member": {member}, "pin": {pin}, "name": {name}}), "", workTimeout)
+}

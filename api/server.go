@@ -20,7 +20,7 @@ import (
 // Node is the part of *node.Node that a Server needs. Methods with a context may wait
 // for the Node's goroutine or for other members.
 //
-// Node never gains a method. Four more methods of *node.Node are optional: without Rehearse or Handover,
+// Node never gains a method. Five more methods of *node.Node are optional: without Rehearse, Survey or Handover,
 // their routes answer 501, without Merge, /v1/clusters/SEED/merge answers 409, and without
 // ReadyForRollout, /readyz?rollout answers as /readyz. A wrapper that embeds *node.Node has all.
 type Node interface {
@@ -83,6 +83,7 @@ const index = `mapgossip agent
 /v1/maps/NAME/watch                      changes as they happen: server-sent events; ?key=KEY: only these
 /v1/maps/NAME/diff?member=NODE           keys of which that member has something else, one JSON object a line; &key=KEY: only these
 /v1/rehearsal?member=NODE                what this host would do if that member died now; without it: for each
+/v1/survey?member=NODE&pin=PIN           the digest of a kernel map of that member, for a rehearsal; or &name=NAME
 /v1/convergence                          what each member says of its maps and of the others
 /v1/keys                                 fingerprints of the keys that members encrypt with
 /v1/config                               what is in force
@@ -209,6 +210,7 @@ func (s *Server) handler() http.Handler {
 	get("/v1/maps/{name}/watch", s.watch)
 	get("/v1/maps/{name}/diff", s.diff)
 	get("/v1/rehearsal", s.load.asking(long(s.rehearse)))
+	get("/v1/survey", s.load.asking(long(s.survey)))
 	read("/v1/convergence", s.load.asking(s.convergence))
 	read("/v1/keys", s.load.asking(s.keys))
 	read("/v1/config", s.load.asking(s.configuration))

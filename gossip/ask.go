@@ -47,6 +47,7 @@ type queries struct {
 	handover atomic.Pointer[HandoverFunc] // see OnHandover
 
 	legacyNonces legacyNonces
+	surveys      surveys
 }
 
 // waiting pairs answers with what was asked, by nonce. Safe for concurrent use; the zero
@@ -249,6 +250,8 @@ func (q *queries) reply(ctx context.Context, p *peer, a wire.Ask) (body []byte, 
 		body = q.roster.replyPast()
 	case wire.AskTicket:
 		body = wire.EncodeTicket(p.tickets.issue(q.cfg.Boot()))
+	case wire.AskSurvey:
+		return q.replySurvey(ctx, p, a.Body)
 	case wire.AskHandover:
 		return q.replyHandover(ctx, p, a.Body)
 	default:

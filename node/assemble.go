@@ -2,12 +2,15 @@ package node
 
 import (
 	"cmp"
+	"context"
 	"hash/maphash"
 	"math/rand/v2"
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/advisor/audit"
+	"github.com/mapgossip/mapgossip/internal/advisor/rehearsal"
 	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
@@ -51,4 +54,5 @@ func (n *Node) connect(c *gossip.Cluster) {
 	n.cluster, n.disk.cluster, n.patterns.cluster, n.binder.cluster = c, c, c, c
 	n.progress.cluster, n.health.cluster, n.replicator.cluster = c, c, c
 	c.OnHandover(n.handover.answer)
+	c.OnSurvey(rehearsal.Answerer(func(ctx context.Context) (audit.Setup, error) { return n.auditor.current(ctx) }))
 }

@@ -18,8 +18,8 @@ import (
 // map lacks, and maps with state that these programs use and no member replicates. A new release of a program can
 // have both. Call it before Run. The error wraps mapwatch.ErrPermission if this process may not read programs.
 func (n *Node) Unsaid(ctx context.Context) (differences []string, err error) {
-	list, err := audit.Run(ctx, n.auditor.setup())
-	return list.OfKind(finding.MissingField, finding.MissingTimer, finding.WrongField, finding.UnsharedMap, finding.UnnamedAllocator).Lines(), err
+	r, err := audit.Run(ctx, n.auditor.setup())
+	return r.Findings.Lines(), err
 }
 
 // auditor is the feature that compares the configuration with the loaded programs, for the status.
@@ -29,7 +29,6 @@ type auditor struct {
 	maps     *table
 	kernel   mapwatch.Kernel
 	sampling *sampling
-	leftOut  func() []string // pins that patterns leave out on purpose
 
 	unshared atomic.Pointer[[]string] // see auditUnshared; nil: not known
 }
@@ -63,7 +62,7 @@ func (au *auditor) unsharedMaps() []string {
 
 // setup runs on the event loop, or before Run.
 func (au *auditor) setup() audit.Setup {
-	s := audit.Setup{Kernel: au.kernel, Log: au.log, Configs: slices.Clone(au.maps.targets), Local: au.maps.local, LeftOut: au.leftOut()}
+	s := audit.Setup{Kernel: au.kernel, Log: au.log, Configs: slices.Clone(au.maps.targets), Local: au.maps.local, Configured: au.maps.configured, NewView: au.sampling.newView}
 	for b := range au.maps.withKernel() {
 		if b.stage != leaving {
 			c := b.Parsed
@@ -72,6 +71,12 @@ func (au *auditor) setup() audit.Setup {
 		}
 	}
 	return s
+}
+
+// current is setup for other goroutines than the event loop.
+func (au *auditor) current(ctx context.Context) (s audit.Setup, err error) {
+	err = au.loop.Call(ctx, func() { s = au.setup() })
+	return s, err
 }
 
 // settled is called after each scan of b. It reports whether that was the one after which programs are read: loaders
@@ -94,8 +99,7 @@ func (au *auditor) auditPrograms(ctx context.Context) {
 	})
 }
 
-// auditUnshared runs an audit, and notes for the status which other maps the programs need. It returns
-// nothing if the programs cannot be read.
+// auditUnshared runs an audit, and notes for the status what the configuration lacks.
 func (au *auditor) auditUnshared(ctx context.Context) finding.List {
 	for {
 		var setup audit.Setup
@@ -103,11 +107,11 @@ func (au *auditor) auditUnshared(ctx context.Context) finding.List {
 		if au.loop.Call(ctx, func() { setup, was = au.setup(), au.unshared.Load() }) != nil {
 			return nil
 		}
-		list, err := audit.Run(ctx, setup)
-		if err != nil {
-			return nil
-		}
-		unshared := list.OfKind(finding.UnsharedMap, finding.UnnamedAllocator).Lines()
+		r, _ := audit.Run(ctx, setup)
+		list := r.Findings.Except(finding.Unreadable) // an agent gives that privilege up on purpose
+		unshared := slices.DeleteFunc(slices.Clone(list), func(f finding.Finding) bool {
+			return f.Kind == finding.MissingField && f.Severity == finding.Harmful // the status of the map has it
+		}).Lines()
 		if au.unshared.CompareAndSwap(was, &unshared) { // else Reload may have changed the configuration
 			return list
 		}

@@ -29,7 +29,7 @@ func newRelease(t *testing.T) (r *rig, h *fieldHost, config Config, kernel *fake
 	m.SetUses(useOf(0, code.StoresClock), useOf(0, code.ComparesClock), useOf(8, code.StoresClock), useOf(8, code.ComparesClock), useOf(16, code.IsDuration))
 	inserts, ofFlows := code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}, code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Copies, From: code.Member{Map: m.Shape().ID, Bytes: 4}}
 	kernel.AddMap(mapwatch.Shape{Target: "id:2", Name: "reverse"}).SetUses(inserts, ofFlows, useOf(0, code.Reads))
-	kernel.AddMap(mapwatch.Shape{Target: "id:4", Name: "traffic"}).SetUses(inserts, ofFlows, useOf(0, code.Adds)) // for people
+	kernel.AddMap(mapwatch.Shape{Target: "id:4", Name: "traffic"}).SetUses(inserts, ofFlows, useOf(0, code.Adds), useOf(0, code.Inert)) // for people
 	kernel.AddMap(mapwatch.Shape{Target: "id:3", Name: "settings"}).SetUses(useOf(0, code.Reads))
 	return r, h, config, kernel, m
 }
@@ -133,10 +133,15 @@ func TestNeedsMoreFields(t *testing.T) {
 		if s := h.state(t); s.NeedsFields != "value[8:16]: time" {
 			t.Errorf("it seems to need %q", s.NeedsFields)
 		}
-		if s, err := h.Status(t.Context()); err != nil || len(s.Unshared) != 1 || !strings.Contains(s.Unshared[0], "map reverse ") {
+		if s, err := h.Status(t.Context()); err != nil || len(s.Unshared) != 2 || !strings.Contains(s.Unshared[0], "as a duration") || !strings.Contains(s.Unshared[1], "map reverse ") {
 			t.Errorf("the status says %q, %v", s.Unshared, err)
 		}
 	})
+}
+
+// unsharedMaps counts the maps with state that a status names.
+func unsharedMaps(s Status) int {
+	return strings.Count(strings.Join(s.Unshared, "\n"), "is not replicated")
 }
 
 // TestQuietHost: an agent also reads the programs if nothing happens in its maps, or if their fields come from a profile. It
@@ -167,7 +172,7 @@ func TestQuietHost(t *testing.T) {
 				check := func(when string, unshared int) {
 					t.Helper()
 					s, err := h.Status(t.Context())
-					if err != nil || len(s.Unshared) != unshared || s.Maps[0].NeedsFields != test.needs {
+					if err != nil || unsharedMaps(s) != unshared || s.Maps[0].NeedsFields != test.needs {
 						t.Errorf("%s, the status says %q and that the map needs %q, %v", when, s.Unshared, s.Maps[0].NeedsFields, err)
 					}
 				}
@@ -182,7 +187,7 @@ func TestQuietHost(t *testing.T) {
 					kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/" + name}).SetUses(inserts, useOf(0, code.Reads), clock)
 				}
 				pass(2 * advisor.SampledScans * DefaultScanInterval)
-				check("with another release of the program", 2)
+				check("with another release of the program", 3) // programs still write to reverse
 			})
 		})
 	}
@@ -206,7 +211,7 @@ func TestUnsharedAfterReload(t *testing.T) {
 		}
 		check := func(when string, want int) {
 			t.Helper()
-			if s, err := h.Status(t.Context()); err != nil || len(s.Unshared) != want {
+			if s, err := h.Status(t.Context()); err != nil || unsharedMaps(s) != want {
 				t.Errorf("%s, the status says %q, %v", when, s.Unshared, err)
 			}
 		}

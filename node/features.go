@@ -23,7 +23,7 @@ func (n *Node) features() []feature {
 		return filled
 	}
 	n.sampling = newSampling(n.kernel, n.log, n.config)
-	n.auditor = &auditor{loop: n.loop, log: n.log, maps: n.maps, kernel: n.kernel, sampling: n.sampling, leftOut: n.patterns.leftOut}
+	n.auditor = &auditor{loop: n.loop, log: n.log, maps: n.maps, kernel: n.kernel, sampling: n.sampling}
 	activity := newActivity(view)
 	n.keeps = newKeeps(view, activity)
 	n.followers = &followers{loop: n.loop, now: n.clock.now, wall: n.clock.wall, nameWriters: n.capture.nameWriters}

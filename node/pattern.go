@@ -43,9 +43,6 @@ func (mt *matcher) hasEnded(name string) bool { return mt.found.ended[name] }
 // whySkipped returns why a pin that a pattern matches is not replicated, or "".
 func (mt *matcher) whySkipped(pin string) string { return mt.found.skipped[pin] }
 
-// leftOut returns the pins that patterns leave out on purpose.
-func (mt *matcher) leftOut() []string { return slices.Collect(maps.Keys(mt.found.intended)) }
-
 // leftOutParts returns how this member takes part in the maps that these pins would be.
 func (mt *matcher) leftOutParts() []gossip.Part { return mt.found.unshared }
 

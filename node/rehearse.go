@@ -10,7 +10,6 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/advisor/rehearsal"
-	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -29,6 +28,12 @@ func (n *Node) Rehearse(ctx context.Context, member string) ([]Rehearsal, error)
 	return rehearsal.Run(ctx, rehearsalView{n}, members)
 }
 
+// Survey asks a living member for the digest of its kernel map with this pin or name or, without both, which
+// maps it replicates and which of their bytes are suspect. It blocks while the member reads the map.
+func (n *Node) Survey(ctx context.Context, member, pin, name string) (Survey, error) {
+	return rehearsal.AskMember(ctx, n.cluster, member, pin, name)
+}
+
 // rehearsalView implements rehearsal.View.
 type rehearsalView struct{ n *Node }
 
@@ -42,16 +47,18 @@ func (v rehearsalView) Host(ctx context.Context) (h rehearsal.Host, err error) {
 	return h, err
 }
 
-func (v rehearsalView) Audit(ctx context.Context) (finding.List, error) {
-	var setup audit.Setup
-	if err := v.n.loop.Call(ctx, func() { setup = v.n.auditor.setup() }); err != nil {
+func (v rehearsalView) Audit(ctx context.Context) (*audit.Result, error) {
+	setup, err := v.n.auditor.current(ctx)
+	if err != nil {
 		return nil, err
 	}
-	list, err := audit.Run(ctx, setup)
-	if err != nil {
-		v.n.log.Debug("a rehearsal does not know what programs take out of queues", "error", err)
-	}
-	return append(list, audit.Options(setup.Configs.Configs())...), nil
+	r, _ := audit.Run(ctx, setup) // the findings say what cannot be read
+	r.Findings = append(r.Findings, audit.Options(setup.Configs.Configs())...)
+	return r, nil
+}
+
+func (v rehearsalView) Survey(ctx context.Context, member, pin, name string) (Survey, error) {
+	return v.n.Survey(ctx, member, pin, name)
 }
 
 func (v rehearsalView) Sizes(ctx context.Context) map[string]map[string]int {

@@ -32,8 +32,8 @@ func standIn(t *testing.T, prepare func(*Config, *fake.Kernel, *fake.Map)) *rigN
 	return r.nodes[1]
 }
 
-// TestRehearseAgreesWithCheck: a fault that --check names, and that can cost connections, makes the rehearsal
-// say no. The probes do not change.
+// TestRehearseAgreesWithCheck: a fault that --check names, and that can cost connections, keeps the rehearsal
+// from saying yes. The probes do not change.
 func TestRehearseAgreesWithCheck(t *testing.T) {
 	inserts := code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}
 	timer := layout.Layout{Kind: layout.Kernel, Type: "struct bpf_timer", Bytes: 8}
@@ -44,13 +44,13 @@ func TestRehearseAgreesWithCheck(t *testing.T) {
 		check    string // in a warning of --check
 		obstacle string
 	}{
-		"a time that only a daemon compares": {check: "add value[0:8]: time", obstacle: "0 fields flows",
+		"a time that only a daemon compares": {check: "add value[0:8]: time", obstacle: "? fields flows",
 			program: func(b *rigNode) { b.m.SetUses(useOf(0, code.StoresClock)) }},
 		"an interface": {check: "add value[0:4]: interface", obstacle: "0 fields flows",
 			program: func(b *rigNode) { b.m.SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.StoresInterface}) }},
 		"a duration": {options: MapOptions{Fields: "value[0:8]: time"}, check: "as a duration", obstacle: "0 fields flows",
 			program: func(b *rigNode) { b.m.SetUses(useOf(0, code.IsDuration)) }},
-		"a bpf_timer": {value: timer, check: "add idle-timeout", obstacle: "0 timer flows",
+		"a bpf_timer": {value: timer, check: "add idle-timeout", obstacle: "? timer flows",
 			program: func(b *rigNode) { b.m.SetUses(code.Use{Member: inserts.Member, Does: code.DeletesByTimer}) }},
 		"another map with state": {check: "is not replicated", obstacle: "0 unshared reverse", program: func(b *rigNode) {
 			b.m.SetUses(inserts)

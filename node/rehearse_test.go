@@ -30,7 +30,7 @@ func (n *rigNode) rehearse(t *testing.T, host string) Rehearsal {
 	for _, o := range r.Obstacles {
 		ends += o.Ends
 	}
-	if r.GoOn+ends != r.Total || r.OK != (len(r.Obstacles) == 0) {
+	if r.GoOn+ends != r.Total || r.OK != (len(r.Obstacles)+len(r.Questions) == 0) {
 		t.Fatalf("the numbers do not add up: %+v", r)
 	}
 	return r
@@ -46,8 +46,11 @@ func wantRehearsal(t *testing.T, r Rehearsal, want string) {
 	for _, o := range r.Obstacles {
 		got += strings.TrimRight(fmt.Sprintf("; %d %s %s", o.Ends, o.Kind, o.Map), " ")
 	}
+	for _, q := range r.Questions {
+		got += strings.TrimRight(fmt.Sprintf("; ? %s %s", q.Kind, q.Map), " ")
+	}
 	if got != want {
-		t.Errorf("got %s; want %s\n%+v", got, want, r.Obstacles)
+		t.Errorf("got %s; want %s\n%+v\n%+v", got, want, r.Obstacles, r.Questions)
 	}
 }
 
@@ -168,6 +171,14 @@ func TestRehearseNothing(t *testing.T) {
 				_, b := rehearsed(t, nil, mapwatch.Shape{})
 				happen(t, b)
 				pass(3 * time.Second)
+				if _, err := b.kernel.Describe(portsPin); err == nil { // nothing shows what the map is for
+					wantRehearsal(t, b.rehearse(t, "n0"), "10 of 10 entries; ? unshared ports")
+					c := b.config
+					c.Local = []string{portsPin}
+					if err := b.Reload(t.Context(), c); err != nil {
+						t.Fatal(err)
+					}
+				}
 				wantRehearsal(t, b.rehearse(t, "n0"), "10 of 10 entries")
 			})
 		})
@@ -285,7 +296,7 @@ func TestRehearseDaemon(t *testing.T) {
 		b.kernel.Unload(rigPin)
 		wantRehearsal(t, b.rehearse(t, "n0"), "1 of 1 entries")
 		b.kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/newer/flows", Name: b.m.Shape().Name})
-		wantRehearsal(t, b.rehearse(t, "n0"), "0 of 1 entries; 1 program flows")
+		wantRehearsal(t, b.rehearse(t, "n0"), "0 of 1 entries; 1 program flows; ? unshared flows")
 	})
 }
 
@@ -490,7 +501,7 @@ func TestRehearseUnsaidTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := rehearsed(t, nil, mapwatch.Shape{})
 		b.m.SetUses(code.Use{Member: code.Member{Bytes: 8}, Does: code.ComparesClock, Unit: code.Unit{By: 1}})
-		if r := b.rehearse(t, a.config.Node); r.OK || len(r.Obstacles) != 1 || !strings.Contains(r.Obstacles[0].Text, "value[0:8]: time") {
+		if r := b.rehearse(t, a.config.Node); r.OK || len(r.Questions) != 1 || !strings.Contains(r.Questions[0].Text, "value[0:8]: time") {
 			t.Errorf("%+v", r)
 		}
 	})

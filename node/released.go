@@ -190,6 +190,10 @@ type (
 	Rehearsal = rehearsal.Rehearsal
 	// Obstacle is a reason why connections would not go on.
 	Obstacle = rehearsal.Obstacle
+	// Question is a reason why a rehearsal cannot tell.
+	Question = rehearsal.Question
+	// Survey is the result of Node.Survey.
+	Survey = audit.Survey
 )
 
 // Kinds of obstacles. There are others, and more may come.
@@ -224,6 +228,6 @@ func AddUnnamedFree(ctx context.Context, kernel mapwatch.Kernel, configured []Ma
 	if !ok {
 		return false
 	}
-	list, _ := audit.Run(ctx, setup) // without the privilege, there is nothing to add
-	return rehearsal.AddFindings(to, list.OfKind(finding.UnnamedAllocator), setup.Configs)
+	r, _ := audit.Run(ctx, setup) // without the privilege, there is nothing to add
+	return rehearsal.AddFindings(to, r.Findings.OfKind(finding.UnnamedAllocator), setup.Configs)
 }

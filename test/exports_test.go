@@ -16,6 +16,10 @@ var newExports = []string{
 	"node.HandoverReport", "node.HandoverReport.DurationMS", "node.HandoverReport.From", "node.HandoverReport.Maps", "node.HandoverReport.To", "node.HandoverReport.Written",
 	"node.Config.Random", "node.MapStatus.CapacityReason", "node.Status.Splits",
 	"node.ObstacleExpire", "node.ObstacleOther", "node.ObstacleTimer", "node.ObstacleUnshared",
+	"node.Config.Local", "api.Config.Local", "api.Config.MapFields", "api.Config.MapTypes",
+	"node.Rehearsal.Questions", "node.Rehearsal.ReadCode", "node.Rehearsal.Verdict",
+	"node.Question", "node.Question.Kind", "node.Question.Map", "node.Question.Settings", "node.Question.Text",
+	"node.Survey", "node.Survey.Digest", "node.Survey.Shared", "node.Survey.Suspects",
 }
 
 // TestExports: node and api export the released names and newExports, also through aliases, and nothing else.

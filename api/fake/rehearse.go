@@ -10,8 +10,8 @@ import (
 // Rehearse knows lb-2, all of whose connections would go on, and lb-3.
 func (f Node) Rehearse(_ context.Context, member string) ([]node.Rehearsal, error) {
 	hosts := []node.Rehearsal{
-		{Host: "lb-2", State: "alive", Counted: "connections", Total: 812, GoOn: 812, OK: true, Obstacles: []node.Obstacle{}},
-		{Host: "lb-3", State: "alive", Counted: "connections", Total: 10, GoOn: 7, Takeover: true, Obstacles: []node.Obstacle{
+		{Host: "lb-2", State: "alive", Counted: "connections", Total: 812, GoOn: 812, OK: true, Obstacles: []node.Obstacle{}, Verdict: "yes", Questions: []node.Question{}, ReadCode: true},
+		{Host: "lb-3", State: "alive", Counted: "connections", Total: 10, GoOn: 7, Takeover: true, Verdict: "no", Questions: []node.Question{}, ReadCode: true, Obstacles: []node.Obstacle{
 			{Map: "flows", Kind: node.ObstacleRoom, Ends: 3, Text: "map flows has no room for them"}}},
 	}
 	for _, h := range hosts {

@@ -254,7 +254,7 @@ func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 	host.Trial = true
 	c.Logger = nil                     // the output has what it would log
 	c.StateDir, c.CapturePins = "", "" // New would change them
-	seen.Kernel = host
+	seen.Kernel, seen.host = host, host
 	c.Kernel = seen
 	n, err := node.New(c)
 	if err != nil {
@@ -267,8 +267,10 @@ func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 			seen.limited = append(seen.limited, fmt.Sprintf("map %s: %s", target, why))
 		}
 	}
-	seen.unsaid, _ = n.Unsaid(ctx) // without the right to read programs, there is nothing to compare with
-	seen.watching.Wait()           // New returns without it if it takes long
+	seen.watching.Wait() // New returns without it if it takes long
+	opened, missing := maps.Clone(seen.maps), maps.Clone(seen.missing)
+	seen.unsaid, _ = n.Unsaid(ctx)            // the lines say what cannot be read
+	seen.maps, seen.missing = opened, missing // the audit opens other maps, too
 	return seen, errors.Join(seen.refused, n.Close())
 }
 
@@ -276,6 +278,7 @@ func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 // it.
 type observer struct {
 	mapwatch.Kernel
+	host     *mapwatch.Host
 	watching sync.WaitGroup
 	refused  error                     // why Watch failed
 	maps     map[string]mapwatch.Shape // by target
@@ -290,6 +293,9 @@ type observer struct {
 	from     string                    // where that comes from
 	captures []string                  // mode and reason, and which maps unless all
 }
+
+// Callees passes on what the audit needs to follow tail calls.
+func (o *observer) Callees(array uint32) ([]uint32, error) { return o.host.Callees(array) }
 
 func (o *observer) Open(target string) (mapwatch.Map, error) {
 	m, err := o.Kernel.Open(target)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
 
@@ -17,7 +18,7 @@ import (
 )
 
 // runRehearse prints what would become of the connections of another host if that died now. It fails
-// unless all would go on.
+// unless the answer is yes.
 func runRehearse(ctx context.Context, c *call) error {
 	if c.NArg() > 1 {
 		return usage(errors.New("rehearse takes one argument at most, HOST; 'mapgossip rehearse --help' says which"))
@@ -37,9 +38,22 @@ func runRehearse(ctx context.Context, c *call) error {
 	return nil
 }
 
-// addAudit adds what this process can tell from the code of programs. The agent may not read that. Without the privilege, or on
-// another host, it adds nothing.
+// addAudit gives each rehearsal a verdict, and revises it by the code of programs if the agent may not read that.
 func addAudit(ctx context.Context, agent api.Client, a *api.Answer[api.Rehearsals]) {
+	hosts := a.Value.Hosts
+	if !slices.ContainsFunc(hosts, func(r node.Rehearsal) bool { return !r.ReadCode }) {
+		return
+	}
+	revise(ctx, agent, hosts)
+	for i := range hosts {
+		hosts[i].Complete()
+	}
+	text, _ := json.MarshalIndent(a.Value, "", "  ") // it was JSON before
+	a.JSON = append(text, '\n')
+}
+
+// revise audits the programs in this process. On another host than the agent's, the agent's questions stay.
+func revise(ctx context.Context, agent api.Client, hosts []node.Rehearsal) {
 	kernel, err := mapwatch.OpenHost()
 	if err != nil {
 		return
@@ -56,33 +70,42 @@ func addAudit(ctx context.Context, agent api.Client, a *api.Answer[api.Rehearsal
 		if err != nil { // the agent is of a later version
 			return
 		}
+		m.Fields, m.Types = config.Value.MapFields[m.Target], config.Value.MapTypes[m.Target]
 		configured = append(configured, m)
 	}
 	setup, ok := audit.OfAgent(kernel, configured, bound.Value.Maps)
-	if !ok {
+	if !ok || len(setup.Maps) == 0 {
 		return
 	}
-	findings, _ := audit.Run(ctx, setup)
-	if rehearsal.AddFindings(a.Value.Hosts, findings, setup.Configs) {
-		text, _ := json.MarshalIndent(a.Value, "", "  ") // it was JSON before
-		a.JSON = append(text, '\n')
+	setup.Local = config.Value.Local
+	result, err := audit.Run(ctx, setup)
+	if err != nil && os.Geteuid() != 0 { // the agent knows at least as much
+		return
+	}
+	for i, r := range hosts {
+		findings := rehearsal.Compare(ctx, result, r, func(ctx context.Context, pin, name string) (node.Survey, error) {
+			a, err := agent.Survey(ctx, r.Host, pin, name)
+			return a.Value, err
+		})
+		hosts[i].Revise(findings, setup.Configs)
+		hosts[i].ReadCode = result.ReadCode
 	}
 }
 
 func writeRehearsals(w io.Writer, hosts []node.Rehearsal, p palette) {
 	if len(hosts) == 0 {
-		fmt.Fprintln(w, p.bad("this agent knows no other host")+": does its --join name one?")
+		fmt.Fprintln(w, p.bad("no")+": this agent knows no other host: does its --join name one?")
 	}
 	for i, r := range hosts {
-		if i > 0 && len(hosts[i-1].Obstacles)+len(r.Obstacles) > 0 {
+		if i > 0 && !(hosts[i-1].OK && r.OK) {
 			fmt.Fprintln(w)
 		}
 		writeRehearsal(w, r, p)
 	}
 }
 
-// writeRehearsal prints the sentence that matters, and then what stands in the way: first how many
-// connections it would end.
+// writeRehearsal prints the verdict, then the obstacles with the number of connections that each would end, and then
+// the questions.
 func writeRehearsal(w io.Writer, r node.Rehearsal, p palette) {
 	paint := p.good
 	if !r.OK {
@@ -104,12 +127,15 @@ func writeRehearsal(w io.Writer, r node.Rehearsal, p palette) {
 	if r.GoOn == r.Total && !r.OK {
 		end = ", but:"
 	}
-	fmt.Fprintln(w, when+paint(result)+after+end)
+	fmt.Fprintln(w, paint(r.Verdict)+": "+when+result+after+end)
 	for _, o := range r.Obstacles {
 		ends := "-"
 		if o.Ends > 0 {
 			ends = fmt.Sprint(o.Ends)
 		}
 		fmt.Fprintf(w, "%*s  %s\n", max(7, len(fmt.Sprint(r.Total))+2), ends, o.Text)
+	}
+	for _, q := range r.Questions {
+		fmt.Fprintf(w, "%*s  %s\n", max(7, len(fmt.Sprint(r.Total))+2), "?", q.Text)
 	}
 }

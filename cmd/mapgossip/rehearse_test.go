@@ -12,12 +12,14 @@ import (
 // TestRehearsalsShown: first comes how many connections would go on, then what is in the way.
 func TestRehearsalsShown(t *testing.T) {
 	one := func(goOn int, obstacles ...node.Obstacle) node.Rehearsal {
-		return node.Rehearsal{Host: "lb-1", State: "alive", Counted: "connections", Total: 812, GoOn: goOn, OK: len(obstacles) == 0, Obstacles: obstacles}
+		return node.Rehearsal{Verdict: []string{"yes", "no"}[min(len(obstacles), 1)], Host: "lb-1", State: "alive", Counted: "connections", Total: 812, GoOn: goOn, OK: len(obstacles) == 0, Obstacles: obstacles}
 	}
 	standby, dead, none := one(812), one(812), one(0)
 	standby.Takeover = true
 	dead.State = "dead"
 	none.Total = 0
+	open := one(812)
+	open.OK, open.Verdict, open.Questions = false, "cannot tell", []node.Question{{Text: "map services is not replicated, and differs"}}
 	var shown strings.Builder
 	for _, hosts := range [][]node.Rehearsal{
 		{one(812)},
@@ -25,6 +27,7 @@ func TestRehearsalsShown(t *testing.T) {
 		{one(640, node.Obstacle{Ends: 172, Text: "map nat: this host has no interface wan1: create it"})},
 		{one(0, node.Obstacle{Ends: 812, Text: "no program on lb-2 uses map nat: load it"})},
 		{one(812, node.Obstacle{Text: "new connections may get ports in use"})},
+		{open},
 		{dead},
 		{none},
 		{one(812), one(812)},
@@ -39,7 +42,7 @@ func TestRehearsalsShown(t *testing.T) {
 
 func TestRehearse(t *testing.T) {
 	at := agentAt(t, newMux(fake.Node{}))
-	wantResult(t, invoke(t, nil, "rehearse", "lb-2", "--http", at), result{0, "If lb-2 died now, 812 of 812 connections would go on.\n", ""})
+	wantResult(t, invoke(t, nil, "rehearse", "lb-2", "--http", at), result{0, "yes: If lb-2 died now, 812 of 812 connections would go on.\n", ""})
 	if r := invoke(t, nil, "rehearse", "--http", at); r.code != 1 || !strings.Contains(r.stdout, "lb-2") || !strings.Contains(r.stdout, "lb-3") || r.stderr != "" {
 		t.Errorf("%+v", r)
 	}
@@ -47,7 +50,7 @@ func TestRehearse(t *testing.T) {
 		result{1, "", "mapgossip: ask agent at " + at + " for /v1/rehearsal: rehearse the end of \"lb-9\": unknown member\n"})
 	wantResult(t, invoke(t, nil, "rehearse", "lb-2", "lb-3", "--http", at),
 		result{2, "", "mapgossip: rehearse takes one argument at most, HOST; 'mapgossip rehearse --help' says which\n"})
-	answer := text(t, api.Rehearsals{Hosts: []node.Rehearsal{{Host: "a&b"}}})
+	answer := text(t, api.Rehearsals{Hosts: []node.Rehearsal{{Host: "a&b", Verdict: "no", ReadCode: true}}})
 	at = agentAt(t, answers{"GET /v1/rehearsal?member=a%26b": answer})
 	wantResult(t, invoke(t, nil, "rehearse", "a&b", "--http", at, "-o", "json"), result{1, answer, ""})
 }

@@ -59,8 +59,14 @@ types   an object file, compiled with -g, that has the types of the map. Needed 
 			section: "What to replicate", name: "map", value: "NAME=TARGET[,OPTION...]",
 			list: true, path: true, reloaded: true, read: func(c *call, s setting) { config.Maps = c.maps(s.name) },
 			show: func(c *api.Config) {
-				c.Maps = []string{}
+				c.Maps, c.MapFields, c.MapTypes = []string{}, make(map[string]string), make(map[string]string)
 				for _, m := range config.Maps {
+					if m.Fields != "" {
+						c.MapFields[m.Target] = m.Fields
+					}
+					if m.Types != "" {
+						c.MapTypes[m.Target] = m.Types
+					}
 					c.Maps = append(c.Maps, fmt.Sprintf("%s=%s,%s", m.Name, m.Target, m.Text()))
 				}
 			},

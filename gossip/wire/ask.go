@@ -30,6 +30,7 @@ const (
 	AskPast                          // the members that it has forgotten
 	AskHandover                      // take a step of a handover
 	AskTicket                        // the nonce for one command
+	AskSurvey                        // what its kernel maps hold, for a rehearsal
 )
 
 // IsCommand reports whether an ask of this kind changes something. Between members that KnowsTickets, its nonce

@@ -48,6 +48,13 @@ func sampleHandover() HandoverState {
 
 func sampleHandoverAsk() HandoverAsk { return HandoverAsk{HandoverCheck, []string{"flows", "reverse"}} }
 
+func sampleSurveyAsk() SurveyAsk { return SurveyAsk{7, "/sys/fs/bpf/lb/services", "services"} }
+
+func sampleSurvey() Survey {
+	return Survey{Shared: []string{"/sys/fs/bpf/lb/flows"}, Suspects: []SuspectBytes{{"flows", "it looks like a time", []string{"value.seen: time", "value.seen: same"}}},
+		Digest: KernelDigest{"hash", 70000, 1 << 63, []uint64{0, 1 << 40}}}
+}
+
 // sampleBodies is one answer of each kind; the map of the bucket has keys of 2 and
 // values of 3 bytes, and the bucket is that of k1.
 func sampleBodies() map[string][]byte {
@@ -64,7 +71,8 @@ func sampleBodies() map[string][]byte {
 	digests.blob(make([]byte, 8*crdt.Buckets))
 	return map[string][]byte{"held": sampleCopy().Encode(), "view": sampleView().Encode(), "keys": sampleKeys().Encode(), "bucket": w.body(), "buckets": digests.body(),
 		"holdings": sampleHoldings().Encode(), "roster": sampleRoster().Encode(), "past": samplePast().Encode(),
-		"handover": sampleHandover().Encode(), "handover-ask": sampleHandoverAsk().Encode(), "ticket": EncodeTicket(1<<63 + 5)}
+		"handover": sampleHandover().Encode(), "handover-ask": sampleHandoverAsk().Encode(), "ticket": EncodeTicket(1<<63 + 5),
+		"survey": sampleSurvey().Encode(), "survey-ask": sampleSurveyAsk().Encode()}
 }
 
 var small = Map{Name: "flows", Type: "hash", KeyBytes: 2, ValueBytes: 3}
@@ -88,6 +96,10 @@ func decodeBody(name string, body []byte) (any, error) {
 		return DecodePast(body)
 	case "handover":
 		return DecodeHandoverState(body)
+	case "survey":
+		return DecodeSurvey(body)
+	case "survey-ask":
+		return DecodeSurveyAsk(body)
 	case "handover-ask":
 		return DecodeHandoverAsk(body)
 	case "bucket":
@@ -99,7 +111,7 @@ func decodeBody(name string, body []byte) (any, error) {
 // Members of different versions ask each other: these bytes do not change.
 func TestAnswersRoundTrip(t *testing.T) {
 	want := map[string]any{"held": sampleCopy(), "view": sampleView(), "keys": sampleKeys(), "buckets": make([]uint64, crdt.Buckets), "holdings": sampleHoldings(), "roster": sampleRoster(), "past": samplePast(),
-		"handover": sampleHandover(), "handover-ask": sampleHandoverAsk(), "ticket": uint64(1<<63 + 5)}
+		"handover": sampleHandover(), "handover-ask": sampleHandoverAsk(), "ticket": uint64(1<<63 + 5), "survey": sampleSurvey(), "survey-ask": sampleSurveyAsk()}
 	for name, body := range sampleBodies() {
 		wantGolden(t, "answer-"+name, body)
 		got, err := decodeBody(name, body)

@@ -8,7 +8,7 @@
 //	/healthz, /readyz, /fitz       one Severity                       Evidence, see List.Verdict
 //	status, the page, the metrics  these verdicts, and OutOfSync      the same, and Advice
 //	agent --check                  the kinds of package audit         Finding.String
-//	rehearse                       Harmful and Suspect                an obstacle for each
+//	rehearse                       Harmful and Suspect                an obstacle or a question for each
 //	suggest                        Question                           a comment for each
 //
 // The severity of a finding says which verdicts it decides. Findings about programs

@@ -11,9 +11,10 @@ type Finding struct {
 	Map, Member string
 	Kind        Kind
 	Severity    Severity
-	Evidence    string // what was observed, in a sentence that names the subject
-	Remedy      string // what to do; empty if Evidence says so, or if waiting is enough
-	Setting     string // the line of configuration that settles the finding, if one is known
+	Evidence    string   // what was observed, in a sentence that names the subject
+	Remedy      string   // what to do; empty if Evidence says so, or if waiting is enough
+	Setting     string   // the line of configuration that settles the finding, if one is known
+	Answers     []string // of a question: each of these lines settles it
 }
 
 // String returns the evidence and the remedy in one line.
@@ -43,8 +44,8 @@ const (
 
 	// Harmful means that a failover costs connections, at once or later.
 	Harmful
-	// Suspect means that a failover may cost connections, and only the user knows. A rehearsal has two
-	// answers, and takes Suspect for Harmful.
+	// Suspect means that a failover may cost connections, and only the user knows. A rehearsal
+	// then answers "cannot tell".
 	Suspect
 )
 
@@ -79,6 +80,8 @@ const (
 	UnusedMap                                     // no program uses a replicated map
 	Expiry                                        // the option expire does not suit the other options
 	Question                                      // the samples of suggest leave something open; package advisor computes these
+	Unreadable                                    // the programs cannot be read, so that findings may be missing
+	Unanswered                                    // a member does not say what its maps hold
 )
 
 // List is findings in the order in which views show them.
@@ -92,6 +95,11 @@ func (l List) With(s Severity) List {
 // OfKind returns the findings of these kinds.
 func (l List) OfKind(kinds ...Kind) List {
 	return l.where(func(f Finding) bool { return slices.Contains(kinds, f.Kind) })
+}
+
+// Except returns the findings of all other kinds.
+func (l List) Except(kinds ...Kind) List {
+	return l.where(func(f Finding) bool { return !slices.Contains(kinds, f.Kind) })
 }
 
 // OfMap returns the findings about one map.

@@ -14,14 +14,20 @@ import (
 // all maps that the kernel knows by that name. Both can be patterns.
 type Local []string
 
+// Confirmed after an item says that the map is local although programs insert elements, as they do for sessions.
+const Confirmed = "=confirmed"
+
 // CheckLocal returns why a text is no item of Local.
 func CheckLocal(item string) error {
+	item = strings.TrimSuffix(item, Confirmed)
 	name, byName := strings.CutPrefix(item, "name:")
 	switch {
 	case byName && strings.ContainsAny(name, "*?["):
 		if _, err := path.Match(name, ""); err != nil {
 			return errors.New("a [ needs a ]")
 		}
+		return nil
+	case item == "name:": // maps without a name
 		return nil
 	case !byName && !path.IsAbs(item): // an ID means another map after each load
 		return errors.New("want the path of a pin, such as /sys/fs/bpf/lb/cache, or name:NAME")
@@ -41,9 +47,14 @@ func (l Local) Pins() []string {
 func (l Local) Has(name string, pins []string) bool {
 	return slices.ContainsFunc(l, func(item string) bool {
 		matches := func(text string) bool {
-			is, _ := path.Match(path.Clean(item), text) // CheckLocal has checked the pattern
+			is, _ := path.Match(path.Clean(strings.TrimSuffix(item, Confirmed)), text) // CheckLocal has checked the pattern
 			return is
 		}
 		return matches("name:"+name) || slices.ContainsFunc(pins, matches)
 	})
+}
+
+// Confirms is Has for the items that end in Confirmed.
+func (l Local) Confirms(name string, pins []string) bool {
+	return slices.ContainsFunc(l, func(item string) bool { return strings.HasSuffix(item, Confirmed) && Local{item}.Has(name, pins) })
 }

@@ -12,7 +12,7 @@ func TestLocal(t *testing.T) {
 			t.Errorf("%s: %v, want %t", item, err, has)
 		}
 	}
-	for _, item := range []string{"", "cache", "id:4", "name:", "name:[", "name:longer_than_the_kernel_keeps", "/sys/fs/bpf/lb/", "/sys/fs/*/cache"} {
+	for _, item := range []string{"", "cache", "id:4", "name:[", "name:longer_than_the_kernel_keeps", "/sys/fs/bpf/lb/", "/sys/fs/*/cache"} {
 		if CheckLocal(item) == nil {
 			t.Errorf("%q is taken", item)
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -22,12 +23,20 @@ import (
 
 // Setup is what an agent replicates at one moment.
 type Setup struct {
-	Kernel  mapwatch.Kernel
-	Log     *slog.Logger
-	Configs option.Set // in force, with patterns expanded
-	Maps    []Map      // those of Configs that have a kernel map
-	Local   option.Local
-	LeftOut []string // pins that patterns leave out on purpose
+	Kernel     mapwatch.Kernel
+	Log        *slog.Logger
+	Configs    option.Set // in force, with patterns expanded
+	Maps       []Map      // those of Configs that have a kernel map
+	Configured option.Set // with patterns
+	Local      option.Local
+	NewView    func() *host.View // nil: of this host
+}
+
+func (s Setup) view() *host.View {
+	if s.NewView == nil {
+		return host.NewView(nil, time.Now)
+	}
+	return s.NewView()
 }
 
 // Map is a replicated map. It does not keep its kernel maps open.
@@ -48,10 +57,10 @@ func NewMap(c option.Parsed, m advisor.TypedMap, ids []uint32, view *host.View) 
 
 // OfAgent returns the Setup of an agent in another process, from its configuration and the status of its maps.
 // ok is false if the kernel has other maps at these targets, and so is not the agent's.
-func OfAgent(kernel mapwatch.Kernel, configured []option.MapConfig, maps []status.MapStatus) (s Setup, ok bool) {
+func OfAgent(kernel mapwatch.Kernel, configured []option.MapConfig, bound []status.MapStatus) (s Setup, ok bool) {
 	s = Setup{Kernel: kernel, Log: slog.New(slog.DiscardHandler)}
 	var configs []option.MapConfig
-	for _, m := range maps {
+	for _, m := range bound {
 		i := slices.IndexFunc(configured, func(c option.MapConfig) bool { return c.Name == m.Name && !option.IsPattern(c) })
 		if i < 0 {
 			i = slices.IndexFunc(configured, func(c option.MapConfig) bool { return option.Matches(option.Parse(c), m.Target) })
@@ -61,7 +70,7 @@ func OfAgent(kernel mapwatch.Kernel, configured []option.MapConfig, maps []statu
 			c.MapOptions = configured[i].MapOptions
 			c.Members = "" // the agent has the map
 		}
-		if c.Fields == "" && c.Profile == "" { // /v1/config has none
+		if c.Fields == "" && c.Profile == "" { // /v1/config of an earlier release has none
 			c.Fields = fieldsAt(m.Fields)
 		}
 		// Several kernel maps together have an ID that no kernel knows.
@@ -71,14 +80,11 @@ func OfAgent(kernel mapwatch.Kernel, configured []option.MapConfig, maps []statu
 		configs = append(configs, c)
 	}
 	for _, c := range configured {
-		if option.IsPattern(c) {
-			pins, _ := kernel.Match(c.Target) // without them, the audit may name a map that was left out
-			s.LeftOut = append(s.LeftOut, pins...)
-		}
+		s.Configured = append(s.Configured, option.Parse(c))
 	}
 	s.Configs, _ = option.InForce(configs, "")
 	for i, c := range s.Configs {
-		c.Timer = cmp.Or(c.Timer, time.Duration(maps[i].Timer*float64(time.Second))) // it may be implied
+		c.Timer = cmp.Or(c.Timer, time.Duration(bound[i].Timer*float64(time.Second))) // it may be implied
 		written := s.idsAt(c.Target)
 		if len(written) == 0 {
 			continue
@@ -88,7 +94,7 @@ func OfAgent(kernel mapwatch.Kernel, configured []option.MapConfig, maps []statu
 			target = mapwatch.Target{ID: written[0]}.String()
 		}
 		if m, err := kernel.Open(target); err == nil { // else the agent's status says why
-			s.Maps = append(s.Maps, NewMap(c, m, append(written, s.idsAt(c.Into)...), host.NewView(nil, time.Now)))
+			s.Maps = append(s.Maps, NewMap(c, m, append(written, s.idsAt(c.Into)...), s.view()))
 			m.Close()
 		}
 	}
@@ -142,56 +148,111 @@ func Options(maps []option.MapConfig) (list finding.List) {
 	return list
 }
 
-// Run returns where the configuration and the programs differ. It can block for a second per program.
-//
-// The error says why the code of the programs cannot be read, and wraps mapwatch.ErrPermission if this process
-// may not. The list then has only findings of the kind UnusedMap, which need no code.
-func Run(ctx context.Context, s Setup) (finding.List, error) {
-	var replicated []uint32
-	for _, m := range s.Maps {
-		replicated = append(replicated, m.ids...)
+// Result is an audit of one host.
+type Result struct {
+	Findings finding.List
+	ReadCode bool // the code of the programs was read
+
+	setup  Setup
+	others []unshared // that are local, or may be equal on another host
+}
+
+// add adds a finding, unless another map of the same name has the same.
+func (r *Result) add(f finding.Finding) {
+	if !slices.ContainsFunc(r.Findings, func(o finding.Finding) bool { return o.Evidence == f.Evidence }) {
+		r.Findings = append(r.Findings, f)
 	}
-	pins := make(map[uint32]string) // the target of each configured map
+}
+
+// replicated returns the IDs of the replicated kernel maps, and the target of each configured map.
+func (s Setup) replicated() (ids []uint32, targets map[uint32]string) {
+	for _, m := range s.Maps {
+		ids = append(ids, m.ids...)
+	}
+	targets = make(map[uint32]string)
 	for _, c := range s.Configs {
-		if d, err := s.Kernel.Describe(c.Target); err == nil {
-			if pins[d.ID] = c.Target; !slices.Contains(replicated, d.ID) { // a reload has just added it
-				replicated = append(replicated, d.ID)
+		if d, err := s.Kernel.Describe(strings.TrimSuffix(c.Target, "/*")); err == nil {
+			if targets[d.ID] = c.Target; !slices.Contains(ids, d.ID) { // an outer map, or a reload has just added the map
+				ids = append(ids, d.ID)
 			}
 		}
 	}
-	var unused finding.List
-	programs, err := s.Kernel.Programs()
-	if err != nil {
-		s.Log.Debug("a rehearsal does not know which maps programs use", "error", err)
-	} else {
-		unused = s.unusedMaps(programs, pins)
-	}
-	uses, err := s.Kernel.Uses(ctx, replicated)
-	if err != nil {
-		return unused, err
-	}
-	var list finding.List
+	return ids, targets
+}
+
+// Run returns where the configuration and the programs differ. It can block for a second per program.
+//
+// The error says why the code of the programs cannot be read, and wraps mapwatch.ErrPermission if this process
+// may not. The result then has a finding of the kind Unreadable, unless the configuration leaves nothing open.
+func Run(ctx context.Context, s Setup) (*Result, error) {
+	replicated, targets := s.replicated()
+	programs, errPrograms := s.Kernel.Programs()
+	in := s.reachOf(programs, replicated)
+	uses, err := s.Kernel.Uses(ctx, slices.AppendSeq(slices.Clone(replicated), maps.Keys(in.maps)))
+	uses = in.withInner(uses, replicated)
+	r := &Result{setup: s, ReadCode: err == nil && errPrograms == nil}
 	for _, m := range s.Maps {
-		if m.Profile == "" { // a profile was written from the source
-			list = append(list, m.compare(uses, s.Configs.IsKept(m.Name))...)
+		if open, err := s.Kernel.Open(m.Target); err == nil { // else the status says why
+			m.sampler.Read(ctx, open)
+			open.Close()
+		}
+		r.Findings = append(r.Findings, m.compare(uses, s.Configs.IsKept(m.Name), err == nil)...)
+	}
+	allocators, ids := s.unnamedAllocators(programs, targets, uses)
+	r.account(in, replicated, ids, uses)
+	r.Findings = append(r.Findings, allocators...)
+	if errPrograms == nil {
+		r.Findings = append(r.Findings, s.unusedMaps(in, targets)...)
+	} else if !s.Local.Has("", nil) {
+		r.add(finding.Finding{Kind: finding.Unreadable, Severity: finding.Suspect, Answers: []string{localLine("name:*", false)},
+			Evidence: fmt.Sprintf("it is not known which other maps the programs use: %v", errPrograms),
+			Remedy:   asRoot + ", or add '" + localLine("name:*", false) + "' if the programs need no other map of another host"})
+	}
+	for _, m := range s.Maps {
+		if err != nil && !m.isVouchedFor() {
+			r.add(finding.Finding{Map: m.Name, Kind: finding.Unreadable, Severity: finding.Suspect, Answers: []string{vouch},
+				Evidence: fmt.Sprintf("map %s: it is not known what programs store in it: %v", m.Name, err),
+				Remedy:   asRoot + ", or add '" + vouch + "' to its fields if all its other bytes are the same on all hosts"})
 		}
 	}
-	return slices.Concat(list, s.unsharedMaps(ctx, replicated, uses), s.unnamedAllocators(programs, pins, uses), unused), nil
+	return r, cmp.Or(err, errPrograms)
+}
+
+const (
+	asRoot = "run 'mapgossip rehearse' as root on this host"
+	vouch  = "value: " + string(schema.Same)
+)
+
+// isVouchedFor reports whether the configuration says what all bytes of the values are.
+func (m Map) isVouchedFor() bool {
+	return slices.ContainsFunc(m.FieldList, func(f schema.Field) bool { return f.Name == "value" && f.Kind == schema.Same })
+}
+
+// suspectBytes returns a question about bytes of a map. Each of the answers settles it.
+func suspectBytes(mapName, evidence string, answers []string) finding.Finding {
+	return finding.Finding{Map: mapName, Kind: finding.MissingField, Severity: finding.Suspect, Evidence: "map " + mapName + ": " + evidence,
+		Remedy: "add " + strings.Join(answers, ", or "), Setting: answers[0], Answers: answers}
 }
 
 // compare compares the options of a map with what programs do with its elements. kept is whether the option
 // keeps of some map leads to it.
-func (m Map) compare(uses []code.Use, kept bool) (list finding.List) {
+func (m Map) compare(uses []code.Use, kept, readCode bool) (list finding.List) {
 	add := func(kind finding.Kind, severity finding.Severity, evidence, remedy, setting string) {
 		list = append(list, finding.Finding{Map: m.Name, Kind: kind, Severity: severity, Evidence: "map " + m.Name + ": " + evidence, Remedy: remedy, Setting: setting})
 	}
 	missing, wrong := m.sampler.Compare(uses)
 	for _, f := range missing {
-		severity, setting := finding.Suspect, f.Name+": "+f.String()
-		if f.Sure {
-			severity = finding.Harmful
+		found := suspectBytes(m.Name, f.Reason+", and it has no field there", sample.Answers(f))
+		if f.Sure && m.Profile == "" {
+			found.Severity = finding.Harmful
 		}
-		add(finding.MissingField, severity, f.Reason+", and it has no field there", "add "+setting, setting)
+		list = append(list, found)
+	}
+	if err := m.sampler.Check(); err != nil {
+		add(finding.WrongField, finding.Suspect, fmt.Sprintf("its fields cannot be compared with the programs: %v", err), "name them by their bytes", "")
+	}
+	if m.Profile != "" || !readCode { // a profile was written from the source
+		return list
 	}
 	// The option timer is wrong for a timer that deletes nothing, and for elements that others keep.
 	ends := !kept && !m.shape.IsArray() && sample.Does(sample.UsesOf(uses, m.ids[0]), code.DeletesByTimer)

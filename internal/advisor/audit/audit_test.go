@@ -34,6 +34,7 @@ type agent struct {
 	maps       []status.MapStatus
 	second     string // the pin of the map with ID 2
 	usesErr    error
+	local      option.Local
 }
 
 func newAgent(mapType string) *agent {
@@ -76,7 +77,9 @@ func (a *agent) audit(t *testing.T) (finding.List, error) {
 	if !ok {
 		t.Fatal("the kernel is not taken for the agent's")
 	}
-	return Run(t.Context(), setup)
+	setup.Local = a.local
+	r, err := Run(t.Context(), setup)
+	return r.Findings, err
 }
 
 func use(does code.Doing) code.Use {
@@ -116,7 +119,7 @@ func TestRun(t *testing.T) {
 		"an excluded table":               {program: (*agent).addReverse, options: option.MapOptions{Exclude: "reverse"}, pattern: true},
 		"a port counter":                  {program: (*agent).addCounter, kind: finding.UnnamedAllocator, severity: finding.Harmful, says: "up in " + dir + "next, and no map names it in free: "},
 		"a named port counter":            {program: (*agent).addCounter, options: option.MapOptions{Free: dir + "next=key[0:4] from 1024 to 65535"}},
-		"no program":                      {program: func(a *agent) { a.Unload(dir + "flows") }, kind: finding.UnusedMap},
+		"no program":                      {program: func(a *agent) { a.Unload(dir + "flows") }, kind: finding.UnusedMap, severity: finding.Harmful},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a := newAgent(test.mapType)
@@ -150,7 +153,7 @@ func TestRunKeptTimer(t *testing.T) {
 	}
 }
 
-// TestRunUnshared: a map that the manual or suggest leaves out is named, and costs no rehearsal.
+// TestRunUnshared: a map that the manual or suggest leaves out is a question, and one with connections an obstacle.
 func TestRunUnshared(t *testing.T) {
 	copies := code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Copies, From: code.Member{Map: 1, Bytes: 4}}
 	refreshes := use(code.StoresClock)
@@ -179,11 +182,16 @@ func TestRunUnshared(t *testing.T) {
 			m.SetLayouts(test.key, test.value)
 			m.SetUses(append(test.uses, code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts}, use(code.Reads))...)
 			list, err := a.audit(t)
-			if err != nil || len(list) != 1 || list[0].Kind != finding.UnsharedMap || list[0].Severity != test.severity {
+			if err != nil || len(list) != 1 || list[0].Kind != finding.UnsharedMap || list[0].Severity != cmp.Or(test.severity, finding.Suspect) {
 				t.Fatalf("%+v, %v", list, err)
 			}
-			// The setting settles the finding.
-			c, err := option.ParseMap(list[0].Setting)
+			// The setting settles the finding, and so does a pattern that excludes the map.
+			a.local = option.Local{strings.Trim(strings.TrimPrefix(list[0].Setting, "local: "), "[]")}
+			if list, err := a.audit(t); err != nil || len(list) != 0 {
+				t.Errorf("%+v, %v", list, err)
+			}
+			a.local = nil
+			c, err := option.ParseMap(a.second + "*,exclude=*")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -205,13 +213,13 @@ func TestRunProfile(t *testing.T) {
 	}
 }
 
-// TestRunWithoutPrivilege: it is still known which maps no program uses.
+// TestRunWithoutPrivilege: it is still known which maps no program uses, and the missing code is a question.
 func TestRunWithoutPrivilege(t *testing.T) {
 	a := newAgent("")
 	a.flows.SetUses(use(code.StoresClock))
 	a.usesErr = mapwatch.ErrPermission
 	a.Unload(dir + "flows")
-	if list, err := a.audit(t); !errors.Is(err, mapwatch.ErrPermission) || len(list) != 1 || list[0].Kind != finding.UnusedMap {
+	if list, err := a.audit(t); !errors.Is(err, mapwatch.ErrPermission) || len(list) != 2 || list[0].Kind != finding.UnusedMap || list[1].Kind != finding.Unreadable {
 		t.Errorf("%+v, %v", list, err)
 	}
 }

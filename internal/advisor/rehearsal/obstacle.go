@@ -65,11 +65,14 @@ func (r *run) conclude(t *tally) Rehearsal {
 	for why, ends := range t.ends {
 		t.Obstacles = append(t.Obstacles, Obstacle{Map: why.mapName, Kind: why.kind, Ends: ends, Text: r.explain(t, why)})
 	}
-	addFindings(&t.Rehearsal, r.findings, r.host.Maps)
+	if t.Total == 0 && !r.entries {
+		t.Questions = append(t.Questions, Question{Kind: KindEmpty, Settings: []string{},
+			Text: "no map has an entry, so nothing shows that the connections are in these maps: run this again under traffic"})
+	}
+	addFindings(&t.Rehearsal, t.findings, r.host.Maps)
 	slices.SortFunc(t.Obstacles, func(a, b Obstacle) int {
 		return cmp.Or(cmp.Compare(b.Ends, a.Ends), strings.Compare(a.Map, b.Map), strings.Compare(a.Text, b.Text))
 	})
-	t.OK = len(t.Obstacles) == 0
 	return t.Rehearsal
 }
 
@@ -102,8 +105,8 @@ func (r *run) noteMap(t *tally, m *Map) {
 	}
 }
 
-// AddFindings adds to each rehearsal an obstacle for each finding that can cost connections, unless the
-// rehearsal has that obstacle. configs has the targets of the maps. AddFindings reports whether it has added any.
+// AddFindings adds to each rehearsal an obstacle or a question for each finding that can cost connections, unless
+// the rehearsal has it. configs has the targets of the maps. AddFindings reports whether it has added any.
 func AddFindings(to []Rehearsal, findings finding.List, configs option.Set) (added bool) {
 	for i := range to {
 		added = addFindings(&to[i], findings, configs) || added
@@ -117,44 +120,45 @@ func addFindings(to *Rehearsal, findings finding.List, configs option.Set) (adde
 	for _, o := range to.Obstacles {
 		sampled[o.Map] = sampled[o.Map] || o.Kind == KindFields
 	}
-	findings = findings.With(finding.Harmful | finding.Suspect)
-	for _, f := range findings {
-		o := Obstacle{Map: f.Map, Text: f.String()}
+	harmful := findings.With(finding.Harmful)
+	for _, f := range harmful {
+		o := Obstacle{Map: f.Map, Kind: kindOf(f), Text: f.String()}
 		switch f.Kind {
 		case finding.MissingField:
 			i := slices.IndexFunc(configs, func(c option.Parsed) bool { return c.Name == f.Map })
-			if sampled[f.Map] || i < 0 {
+			if sampled[f.Map] {
+				continue
+			} else if i >= 0 {
+				o.Text = missingFields(configs[i].MapConfig, harmful.OfMap(f.Map).OfKind(finding.MissingField).Settings())
+			}
+		case finding.UnnamedAllocator:
+			o.Text = fmt.Sprintf("%s. Add %s to the map that has an element for each port (docs/free-ports.md)", f.Evidence, f.Setting)
+			if len(f.Answers) > 1 {
+				o.Text += ", or '" + f.Answers[1] + "' if the hosts cannot get the same port"
+			}
+		case finding.UnusedMap:
+			if slices.ContainsFunc(to.Obstacles, func(has Obstacle) bool { return has.Map == o.Map && (has.Kind == o.Kind || has.Kind == KindMap) }) {
 				continue
 			}
-			fields := findings.OfMap(f.Map).OfKind(finding.MissingField).Settings()
-			o.Kind, o.Text = KindFields, missingFields(configs[i].MapConfig, fields)
-		case finding.UnnamedAllocator:
-			o.Kind, o.Text = KindFree, fmt.Sprintf("%s. Add %s to the map that has an element for each port (docs/free-ports.md)", f.Evidence, f.Setting)
-		case finding.WrongField:
-			o.Kind = KindFields
-		case finding.MissingTimer:
-			o.Kind = KindTimer
-		case finding.UnsharedMap:
-			o.Kind = KindUnshared
-			if f.Setting != "" {
-				o.Text += fmt.Sprintf(". If each host needs only its own elements, add --map '%s'", f.Setting)
-			} else {
-				o.Text += ". If each host needs only its own elements, pin the map and add --map 'PIN*,exclude=*'"
-			}
-		case finding.Expiry:
-			o.Kind = KindExpire
-		default:
-			o.Kind = KindOther
 		}
 		if !slices.Contains(to.Obstacles, o) {
-			to.Obstacles, to.OK, added = append(to.Obstacles, o), false, true
+			to.Obstacles, added = append(to.Obstacles, o), true
 		}
+	}
+	for _, f := range findings.With(finding.Suspect) {
+		q := Question{Map: f.Map, Kind: kindOf(f), Text: f.String(), Settings: append([]string{}, f.Answers...)}
+		if !slices.ContainsFunc(to.Questions, func(has Question) bool { return has.Text == q.Text }) {
+			to.Questions, added = append(to.Questions, q), true
+		}
+	}
+	if added || to.Verdict != "" || to.Questions != nil { // else an earlier release has made the rehearsal
+		to.decide()
 	}
 	return added
 }
 
 func missingFields(c option.MapConfig, fields string) string {
-	return fmt.Sprintf("map %s seems to have bytes that mean something else here: %s: add the option fields ('mapgossip suggest %s')", c.Name, fields, c.Target)
+	return fmt.Sprintf("map %s seems to have bytes that mean something else here: %s: add the option fields ('mapgossip suggest %s'), with the kind same for bytes that mean the same on all hosts", c.Name, fields, c.Target)
 }
 
 // explain says what the cause is, and how to remove it.

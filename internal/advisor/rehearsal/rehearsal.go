@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 )
@@ -21,17 +22,22 @@ type Rehearsal struct {
 	Total     int        `json:"total"`     // that the other host has
 	GoOn      int        `json:"go_on"`     // of these, the ones that would go on here
 	Takeover  bool       `json:"takeover"`  // they would once this host has taken over: some maps are on standby
-	OK        bool       `json:"ok"`        // all would go on, and there are no obstacles
+	OK        bool       `json:"ok"`        // the verdict is yes
 	Obstacles []Obstacle `json:"obstacles"` // those that end most connections first
+
+	Verdict   string     `json:"verdict"` // no if there are obstacles, else cannot tell if there are questions, else yes
+	Questions []Question `json:"questions"`
+	ReadCode  bool       `json:"read_code"` // the code of the programs was read
 }
 
 // run is the state of one call of Run.
 type run struct {
-	view     View
-	host     Host
-	order    option.Set        // see linkOrder
-	tallies  map[string]*tally // by node ID
-	findings finding.List
+	view    View
+	host    Host
+	order   option.Set        // see linkOrder
+	tallies map[string]*tally // by node ID
+	audited *audit.Result
+	entries bool // some store has one
 
 	unused   map[string]bool     // maps that no program uses
 	overflow map[string]int      // by map on standby: how many entries a takeover could not write
@@ -48,10 +54,11 @@ type run struct {
 // tally is the Rehearsal of one member while it is being counted.
 type tally struct {
 	Rehearsal
-	member  gossip.Member
-	ends    map[cause]int           // how many connections each cause ends
-	late    map[string]*lateEntries // by map
-	unknown map[string]int          // by map that this host has never had: how many entries the member has
+	member   gossip.Member
+	findings finding.List
+	ends     map[cause]int           // how many connections each cause ends
+	late     map[string]*lateEntries // by map
+	unknown  map[string]int          // by map that this host has never had: how many entries the member has
 }
 
 // Select returns the member of that name or, without a name, all other members that live or are missed, by
@@ -95,17 +102,17 @@ func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehear
 		return nil, err
 	}
 	r.order = linkOrder(r.host.Maps)
-	if r.findings, err = view.Audit(ctx); err != nil {
+	if r.audited, err = view.Audit(ctx); err != nil {
 		return nil, err
 	}
-	for _, f := range r.findings.OfKind(finding.UnusedMap) {
+	for _, f := range r.audited.Findings.OfKind(finding.UnusedMap).With(finding.Harmful) {
 		r.unused[f.Map] = true
 	}
 	for _, m := range members {
-		r.tallies[m.Node] = &tally{Rehearsal: Rehearsal{Host: m.Node, State: m.State, Counted: unit(r.order)}, member: m,
+		r.tallies[m.Node] = &tally{Rehearsal: Rehearsal{Host: m.Node, State: m.State, Counted: unit(r.order), Questions: []Question{}, ReadCode: r.audited.ReadCode}, member: m,
 			ends: make(map[cause]int), late: make(map[string]*lateEntries), unknown: make(map[string]int)}
 	}
-	for _, step := range []func(context.Context) error{r.queryLate, r.awaitLate, r.queryUnknown, r.measureOverflow, r.walk} {
+	for _, step := range []func(context.Context) error{r.compare, r.queryLate, r.awaitLate, r.queryUnknown, r.measureOverflow, r.walk} {
 		if err := step(ctx); err != nil {
 			return nil, err
 		}
@@ -117,6 +124,16 @@ func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehear
 		}
 	}
 	return list, ctx.Err()
+}
+
+// compare completes the audit with each member.
+func (r *run) compare(ctx context.Context) error {
+	for _, t := range r.tallies {
+		t.findings = Compare(ctx, r.audited, t.Rehearsal, func(ctx context.Context, pin, name string) (audit.Survey, error) {
+			return r.view.Survey(ctx, t.Host, pin, name)
+		})
+	}
+	return nil
 }
 
 // read runs f in one iteration of the event loop. Only f may call mapNamed.

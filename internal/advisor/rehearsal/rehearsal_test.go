@@ -12,6 +12,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -23,14 +24,15 @@ var errStopped = errors.New("stopped")
 
 // fakeView is the host "here", which has a map "flows" with entries of the host "there".
 type fakeView struct {
-	host     Host
-	maps     map[string]*fakeMap
-	there    gossip.Member
-	lacks    []string                // maps that this host lacks
-	sizes    map[string]int          // of the maps of there
-	remote   map[string][]crdt.Entry // what Differing passes
-	queryErr error
-	findings finding.List
+	host      Host
+	maps      map[string]*fakeMap
+	there     gossip.Member
+	lacks     []string                // maps that this host lacks
+	sizes     map[string]int          // of the maps of there
+	remote    map[string][]crdt.Entry // what Differing passes
+	queryErr  error
+	surveyErr error
+	findings  finding.List
 
 	reads      int
 	maxLookups int         // in one Read
@@ -60,8 +62,13 @@ func (m *fakeMap) Lacks(slot crdt.Slot) (pending, evicted bool) {
 	return m.pending[id(e.Key)], m.evicted[id(e.Key)]
 }
 
-func (v *fakeView) Host(context.Context) (Host, error)          { return v.host, nil }
-func (v *fakeView) Audit(context.Context) (finding.List, error) { return v.findings, nil }
+func (v *fakeView) Host(context.Context) (Host, error) { return v.host, nil }
+func (v *fakeView) Audit(context.Context) (*audit.Result, error) {
+	return &audit.Result{Findings: v.findings, ReadCode: true}, nil
+}
+func (v *fakeView) Survey(context.Context, string, string, string) (audit.Survey, error) {
+	return audit.Survey{}, v.surveyErr
+}
 func (v *fakeView) Members() []gossip.Member {
 	return []gossip.Member{{Node: "here", Self: true, Lacks: v.lacks}, v.there}
 }
@@ -139,7 +146,10 @@ func (v *fakeView) summary(t *testing.T) (string, Rehearsal) {
 	for _, o := range r.Obstacles {
 		text, ends = text+strings.TrimRight(fmt.Sprintf("; %d %s %s", o.Ends, o.Kind, o.Map), " "), ends+o.Ends
 	}
-	if r.GoOn+ends != r.Total || r.OK != (len(r.Obstacles) == 0) {
+	for _, q := range r.Questions {
+		text += strings.TrimRight(fmt.Sprintf("; ? %s %s", q.Kind, q.Map), " ")
+	}
+	if r.GoOn+ends != r.Total || r.OK != (len(r.Obstacles)+len(r.Questions) == 0) || r.OK != (r.Verdict == Yes) || (r.Verdict == No) != (len(r.Obstacles) > 0) {
 		t.Errorf("the numbers do not add up: %+v", r)
 	}
 	return text, r
@@ -167,7 +177,9 @@ func TestObstacles(t *testing.T) {
 		{"10 of 17 entries; 7 map acl", "add the map to the configuration", func(v *fakeView, _ *fakeMap) {
 			v.lacks, v.sizes = []string{"acl"}, map[string]int{"acl": 7, "flows": 10}
 		}},
-		{"0 of 10 entries; 10 program flows", "no program on here uses", func(v *fakeView, _ *fakeMap) { v.findings = finding.List{{Map: "flows", Kind: finding.UnusedMap}} }},
+		{"0 of 10 entries; 10 program flows", "no program on here uses", func(v *fakeView, _ *fakeMap) {
+			v.findings = finding.List{{Map: "flows", Kind: finding.UnusedMap, Severity: finding.Harmful}}
+		}},
 		{"0 of 10 entries; 10 direction flows", "gets no entries", func(_ *fakeView, m *fakeMap) { m.Direction = option.DirectionSend }},
 		{"10 of 10 entries; 0 direction flows", "no other host keeps", func(v *fakeView, _ *fakeMap) { v.there.Unbacked = map[string]string{"flows": gossip.UnbackedDeaf} }},
 		{"0 of 10 entries; 10 frozen flows", "frozen", func(_ *fakeView, m *fakeMap) { m.Frozen = true }},
@@ -295,33 +307,53 @@ func TestSelect(t *testing.T) {
 	}
 }
 
-// TestFindings: each finding that can cost connections is an obstacle, and the missing fields of a map are one.
-// A command that finds the same adds nothing.
+// TestFindings: a harmful finding is an obstacle, and a suspect one a question. A command that finds the same adds nothing.
 func TestFindings(t *testing.T) {
 	v := newView()
 	v.add(t, "flows", 10, "")
 	v.findings = finding.List{
 		{Map: "flows", Kind: finding.MissingField, Severity: finding.Harmful, Setting: "value.seen: time"},
-		{Map: "flows", Kind: finding.MissingField, Severity: finding.Suspect, Setting: "key.port: interface"},
+		{Map: "flows", Kind: finding.MissingField, Severity: finding.Harmful, Setting: "key.port: interface"},
 		{Map: "flows", Kind: finding.MissingTimer, Severity: finding.Suspect, Evidence: "timer"},
 		{Map: "flows", Kind: finding.Expiry, Evidence: "harmless"},
-		{Map: "reverse", Kind: finding.UnsharedMap, Severity: finding.Harmful, Evidence: "unshared", Setting: "/pins/reverse*,exclude=*"},
+		{Map: "reverse", Kind: finding.UnsharedMap, Severity: finding.Harmful, Evidence: "unshared"},
 		{Kind: finding.UnnamedAllocator, Severity: finding.Harmful, Evidence: "ports", Setting: "free: next=PORT"},
+		{Kind: 200, Severity: finding.Suspect, Evidence: "a new kind"},
 	}
 	got, r := v.summary(t)
-	if want := "10 of 10 entries; 0 free; 0 fields flows; 0 timer flows; 0 unshared reverse"; got != want {
+	if want := "10 of 10 entries; 0 free; 0 fields flows; 0 unshared reverse; ? timer flows; ? other"; got != want {
 		t.Fatalf("got %s, want %s", got, want)
 	}
 	if !strings.Contains(r.Obstacles[0].Text, "ports. Add free: next=PORT to") || !strings.Contains(r.Obstacles[1].Text, ": value.seen: time, key.port: interface: ") {
 		t.Errorf("%+v", r.Obstacles)
 	}
-	if !strings.HasSuffix(r.Obstacles[3].Text, "--map '/pins/reverse*,exclude=*'") {
-		t.Errorf("no way to declare the map local: %s", r.Obstacles[3].Text)
-	}
 	if hosts := []Rehearsal{r}; AddFindings(hosts, v.findings, v.host.Maps) {
 		t.Errorf("added twice: %+v", hosts)
 	}
-	if hosts := []Rehearsal{{OK: true}}; !AddFindings(hosts, v.findings, v.host.Maps) || hosts[0].OK || len(hosts[0].Obstacles) != 4 {
+	if hosts := []Rehearsal{{OK: true}}; !AddFindings(hosts, v.findings, v.host.Maps) || hosts[0].OK || len(hosts[0].Obstacles) != 3 {
 		t.Errorf("%+v", hosts)
+	}
+}
+
+// TestNoEvidence: an empty list of obstacles is no yes.
+func TestNoEvidence(t *testing.T) {
+	for want, prepare := range map[string]func(*fakeView){
+		"0 of 0 entries; ? empty":  func(v *fakeView) { v.add(t, "flows", 0, "") },
+		"0 of 0 entries":           func(v *fakeView) { v.add(t, "flows", 0, "").merge(t, entry("here", 1, 1)) },
+		"1 of 1 entries; ? member": func(v *fakeView) { v.add(t, "flows", 1, ""); v.surveyErr = gossip.ErrEarlierRelease },
+		"0 of 0 entries; 0 program flows; ? empty": func(v *fakeView) {
+			v.add(t, "flows", 0, "")
+			v.findings = finding.List{{Map: "flows", Kind: finding.UnusedMap, Severity: finding.Harmful}}
+		},
+	} {
+		v := newView()
+		prepare(v)
+		if got, _ := v.summary(t); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+	earlier := Rehearsal{OK: true}
+	if earlier.Complete(); earlier.OK || earlier.Verdict != CannotTell {
+		t.Errorf("%+v", earlier)
 	}
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -20,7 +20,9 @@ type View interface {
 	// until f returns.
 	Read(ctx context.Context, f func(lookup func(name string) *Map)) error
 	// Audit compares the configuration with the loaded programs, as far as this process may read them.
-	Audit(ctx context.Context) (finding.List, error)
+	Audit(ctx context.Context) (*audit.Result, error)
+	// Survey is an audit.Ask for a member.
+	Survey(ctx context.Context, member, pin, name string) (audit.Survey, error)
 
 	// Members returns all known members, this one included.
 	Members() []gossip.Member

@@ -117,6 +117,7 @@ func (r *run) walkChunk(m *Map, next, end crdt.Slot) crdt.Slot {
 		if !known || e.Deleted || m.Store.IsOld(next, e) {
 			continue
 		}
+		r.entries = true
 		if t := r.tallies[e.Version.Member]; t != nil && !r.isCounted(m, next) {
 			r.count(t, element{in: m, slot: next, entry: e})
 		}

@@ -1,0 +1,34 @@
+package gossip
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/throttle"
+)
+
+// TestSurvey: a survey has no time limit, and ends when nobody waits for it.
+func TestSurvey(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, b, _ := w.three(nil)
+		if _, err := a.AskSurvey(t.Context(), "b", wire.SurveyAsk{}); !errors.Is(err, ErrEarlierRelease) {
+			t.Errorf("without an answerer: %v", err)
+		}
+		ended := make(chan error, 2)
+		b.OnSurvey(func(ctx context.Context, ask wire.SurveyAsk) (wire.Survey, error) {
+			err := throttle.Sleep(ctx, 10*surveyAbandoned)
+			ended <- err
+			return wire.Survey{Shared: []string{ask.Pin}}, err
+		})
+		if s, err := a.AskSurvey(t.Context(), "b", wire.SurveyAsk{Pin: "/pin"}); err != nil || len(s.Shared) != 1 || <-ended != nil {
+			t.Errorf("%+v, %v", s, err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), askTimeout)
+		defer cancel()
+		if _, err := a.AskSurvey(ctx, "b", wire.SurveyAsk{}); err == nil || <-ended == nil {
+			t.Errorf("an abandoned survey goes on: %v", err)
+		}
+	})
+}

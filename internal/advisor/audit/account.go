@@ -1,0 +1,248 @@
+package audit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/internal/advisor"
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+)
+
+// unshared is a map of the programs that is not replicated.
+type unshared struct {
+	mapwatch.ProgramMap
+	pins    []string
+	uses    []code.Use
+	local   bool // the configuration says so
+	filled  bool // programs insert elements, so the elements may be sessions
+	selects bool // it says which of two replicated tables programs use
+}
+
+// target names the map in the configuration.
+func (m unshared) target() string {
+	if len(m.pins) > 0 {
+		return m.pins[0]
+	}
+	return "name:" + m.Name
+}
+
+// title names the map for people.
+func (m unshared) title() string {
+	if len(m.pins) > 0 {
+		return option.NameOf(m.pins[0])
+	}
+	return m.Name
+}
+
+func (m unshared) open(kernel mapwatch.Kernel) (mapwatch.Map, error) {
+	if len(m.pins) > 0 {
+		return kernel.Open(m.pins[0])
+	}
+	return kernel.Open(mapwatch.Target{ID: m.ID}.String())
+}
+
+// hasElements reports whether the map's type has plain keys and values.
+func (m unshared) hasElements() bool {
+	return slices.Contains([]string{mapwatch.TypeHash, mapwatch.TypeLRUHash, mapwatch.TypeArray, mapwatch.TypeLPMTrie, mapwatch.TypeRHash,
+		mapwatch.TypePerCPUHash, mapwatch.TypeLRUPerCPUHash, mapwatch.TypePerCPUArray}, m.Type)
+}
+
+// isOutputOrCode reports whether programs only send to the map, or the map is a part of their code.
+func (m unshared) isOutputOrCode() bool {
+	return slices.Contains([]string{"ringbuf", "perf_event_array", "stack_trace", "prog_array", "insn_array"}, m.Type) ||
+		m.Type == mapwatch.TypeArray && (strings.Contains(m.Name, ".rodata") || strings.Contains(m.Name, ".kconfig"))
+}
+
+// question returns a finding about the map, with the lines that replicate it and that declare it local.
+func (m unshared) question(evidence string, args ...any) finding.Finding {
+	f := finding.Finding{Map: m.title(), Kind: finding.UnsharedMap, Severity: finding.Suspect,
+		Evidence: fmt.Sprintf("map %s (%s) ", m.title(), m.target()) + fmt.Sprintf(evidence, args...)}
+	f.Setting = localLine(m.target(), m.filled)
+	f.Remedy = "if each host needs only its own elements, add '" + f.Setting + "'"
+	if f.Answers = []string{f.Setting}; m.hasElements() || isOuter(m.ProgramMap) {
+		share := "target: " + m.target()
+		if isOuter(m.ProgramMap) {
+			share += "/*"
+		}
+		f.Answers, f.Remedy = append(f.Answers, share), f.Remedy+"; otherwise add '"+share+"' to the maps"
+	}
+	return f
+}
+
+func localLine(target string, confirmed bool) string {
+	if confirmed {
+		target += option.Confirmed
+	}
+	return "local: [" + target + "]"
+}
+
+// account notes why each map in the reach needs no replication, or else a finding. The result keeps the maps that
+// only another host can account for. uses is nil if the code cannot be read.
+func (r *Result) account(in reach, replicated, allocators []uint32, uses []code.Use) {
+	s, pins := r.setup, r.setup.pins()
+	known := slices.Concat(replicated, allocators)
+	for _, c := range s.Configs {
+		for _, named := range c.Allocators {
+			known = append(known, s.idsAt(named.Target)...)
+		}
+	}
+	profiled := !slices.ContainsFunc(s.Maps, func(m Map) bool { return m.Profile == "" }) // a profile was written from the source
+	isOther := func(id uint32) bool { return !slices.Contains(known, id) }
+	for _, pm := range in.sorted() {
+		m := unshared{ProgramMap: pm, pins: pins[pm.ID], uses: sample.UsesOf(uses, pm.ID)}
+		m.filled = m.hasElements() && !strings.HasSuffix(m.Type, "array") && sample.Inserts(m.uses)
+		m.selects = slices.ContainsFunc(uses, func(u code.Use) bool { return u.Does == code.InTurn && u.From.Map == m.ID && !isOther(u.Map) })
+		confirmed := s.Local.Confirms(m.Name, m.pins) || slices.ContainsFunc(m.pins, s.excludes)
+		m.local = confirmed || s.Local.Has(m.Name, m.pins) && !m.filled
+		inner := in.inner[m.ID]
+		switch {
+		case !isOther(m.ID), len(inner) > 0 && !slices.ContainsFunc(inner, isOther):
+		case m.Type == "prog_array" && in.hidden[m.ID] != nil && !m.local && r.ReadCode:
+			r.add(m.question("leads to programs that are not known: %v", in.hidden[m.ID]))
+		case m.isOutputOrCode(), !code.Affects(uses, m.ID):
+		case m.local, m.selects:
+			r.others = append(r.others, m)
+		case changesDecisions(m.uses):
+			f := m.question("is not replicated, and programs write to it and decide by it")
+			if !profiled && s.hasSessions(m, replicated) {
+				f = m.question("has state of the same programs, and is not replicated")
+				f.Severity = finding.Harmful
+			} else if profiled && m.filled {
+				f.Severity = 0
+			}
+			r.add(f)
+		case !m.hasElements():
+			r.add(m.question("is a %s, which cannot be compared with that of another host", m.Type))
+		default:
+			r.others = append(r.others, m)
+		}
+	}
+}
+
+// excludes reports whether a pattern in the configuration excludes a pin.
+func (s Setup) excludes(pin string) bool {
+	return slices.ContainsFunc(s.Configured, func(c option.Parsed) bool {
+		pins, _ := s.Kernel.Match(c.Target)
+		return option.IsPattern(c.MapConfig) && option.Excludes(c, pin) != "" && slices.Contains(pins, pin)
+	})
+}
+
+// isStatistic reports whether a use counts or notes the time in bytes that programs never read.
+func isStatistic(u code.Use, uses []code.Use) bool {
+	return !u.Key && (u.Does == code.Adds || u.Does == code.StoresClock) && !slices.ContainsFunc(uses, func(o code.Use) bool {
+		return !o.Key && o.Does > code.Subtracts && schema.Overlap(u.At, u.Bytes, o.At, o.Bytes)
+	})
+}
+
+// changesDecisions reports whether programs write more to a map than statistics. Such a map is not accounted for
+// by being equal, as two empty tables are.
+func changesDecisions(uses []code.Use) bool {
+	return slices.ContainsFunc(uses, func(u code.Use) bool { return code.Writes([]code.Use{u}, u.Map) && !isStatistic(u, uses) })
+}
+
+// Ask queries another member about the map with this pin or name or, without both, about the maps that it replicates.
+type Ask func(ctx context.Context, pin, name string) (Survey, error)
+
+// Compare returns the findings that take another member, and may read large maps on both hosts. A nil ask stands
+// for a member that is gone.
+func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list finding.List) {
+	if len(r.Findings.OfKind(finding.Unreadable)) > 0 { // the audit has to be repeated
+		return nil
+	}
+	var there Survey
+	if ask == nil {
+		ask = func(context.Context, string, string) (Survey, error) { return Survey{}, errors.New("it is not alive") }
+	} else if s, err := ask(ctx, "", ""); err != nil {
+		return finding.List{{Member: member, Kind: finding.Unanswered, Severity: finding.Suspect, Evidence: fmt.Sprintf("%s does not say what its maps hold: %v", member, err)}}
+	} else {
+		there = s
+	}
+	for _, s := range there.Suspects {
+		same := func(f finding.Finding) bool { return f.Map == s.Map && slices.ContainsFunc(f.Answers, s.has) }
+		if len(s.Settings) > 0 && !slices.ContainsFunc(r.Findings, same) {
+			f := suspectBytes(s.Map, "on "+member+", "+s.Evidence, s.Settings)
+			f.Member, list = member, append(list, f)
+		}
+	}
+	for _, m := range r.others {
+		if f, found := r.compare(ctx, m, member, slices.Contains(there.Shared, m.target()), ask); found {
+			f.Member = member
+			list = append(list, f)
+		}
+	}
+	return list
+}
+
+// compare returns a finding unless a map is equal on both hosts, or local on both.
+func (r *Result) compare(ctx context.Context, m unshared, member string, sharedThere bool, ask Ask) (f finding.Finding, found bool) {
+	if sharedThere {
+		f = m.question("is replicated on %s, and not here", member)
+		f.Setting, f.Answers, f.Remedy = "", []string{"target: " + m.target()}, "give both hosts the same configuration"
+		return f, true
+	}
+	if m.local && !m.selects {
+		return f, false
+	}
+	here, means, err := r.setup.read(ctx, m)
+	if err != nil {
+		return m.question("is not replicated, and cannot be read: %v", err), true
+	}
+	pin := ""
+	if len(m.pins) > 0 {
+		pin = m.pins[0]
+	}
+	there, err := ask(ctx, pin, m.Name)
+	if err != nil {
+		return m.question("is not replicated, and cannot be compared with that of %s: %v", member, err), true
+	}
+	why := means.difference(here, there.Digest)
+	if why == "" && here.Elements == 0 && !r.ReadCode {
+		return m.question("is not replicated, and is empty on both hosts; it is not known whether programs fill it"), true
+	}
+	if f = m.question("is not replicated, and differs from that of %s: %s", member, why); m.selects {
+		f.Severity, f.Setting, f.Answers = finding.Harmful, "", f.Answers[len(f.Answers)-1:]
+		f.Remedy = "it says which of two replicated tables programs use, so add '" + f.Answers[0] + "' to the maps"
+	}
+	return f, why != ""
+}
+
+// read returns the digest of a map, and what the code, the types and the elements say about its bytes.
+func (s Setup) read(ctx context.Context, of unshared) (Digest, meaning, error) {
+	m, err := of.open(s.Kernel)
+	if err != nil {
+		return Digest{}, meaning{}, err
+	}
+	defer m.Close()
+	means := meaning{valueBytes: m.Shape().ValueBytes, unread: make(map[int]bool), interfaces: make(map[int]bool)}
+	for _, u := range of.uses {
+		if isStatistic(u, of.uses) {
+			for word := (u.At + wordBytes - 1) / wordBytes; (word+1)*wordBytes <= u.At+u.Bytes; word++ {
+				means.unread[word] = true
+			}
+		}
+	}
+	sampler := advisor.NewSampler(m, of.ID, "", nil, s.view())
+	sampler.Read(ctx, m)
+	fields, _ := sampler.Compare(of.uses)
+	for _, f := range fields {
+		switch p, err := sampler.Locate(f.Field); {
+		case f.Kind != schema.Interface:
+		case err != nil || p.At%wordBytes != 0 || p.Bytes < wordBytes:
+			means.unaligned = true
+		case strings.HasPrefix(f.Name, "key"):
+			means.inKeys = true
+		default:
+			means.interfaces[p.At/wordBytes] = true
+		}
+	}
+	d, err := s.digest(ctx, m)
+	return d, means, err
+}

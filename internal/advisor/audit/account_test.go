@@ -1,0 +1,149 @@
+package audit
+
+import (
+	"context"
+	"encoding/binary"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+)
+
+func words(numbers ...uint32) (b []byte) {
+	for _, n := range numbers {
+		b = binary.NativeEndian.AppendUint32(b, n)
+	}
+	return b
+}
+
+// withSettings returns a host whose interface lan0 has an index, and whose programs use a map with one value or none.
+func withSettings(t *testing.T, lan0 int, value []byte, uses []code.Use) (*agent, Setup) {
+	a := newAgent("")
+	a.flows.SetUses(use(code.Reads))
+	m := a.AddMap(mapwatch.Shape{Target: dir + "settings", KeyBytes: 4, ValueBytes: 8})
+	if m.SetUses(uses...); value != nil {
+		if err := m.Write(words(1000), value, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s, _ := OfAgent(a, a.configured, a.maps)
+	s.NewView = func() *host.View {
+		return host.NewView(func(bool) (host.Facts, error) {
+			return host.Facts{Monotonic: time.Hour, Interfaces: map[string]int{"lan0": lan0, "wan0": 10 - lan0}}, nil
+		}, time.Now)
+	}
+	return a, s
+}
+
+// TestAccount: a map that is not replicated is equal, local or inert, or else it is a finding.
+func TestAccount(t *testing.T) {
+	first := func(does code.Doing) code.Use { return code.Use{Member: code.Member{Bytes: 4}, Does: does} }
+	reads, inserts := first(code.Reads), code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Inserts}
+	counts := code.Use{Member: code.Member{At: 4, Bytes: 4}, Does: code.Adds}
+	for name, test := range map[string]struct {
+		here, there             []byte
+		uses                    []code.Use
+		local                   string
+		shared, selects, hidden bool
+		want                    string // in the only finding; empty: there is none
+	}{
+		"equal":                 {here: words(100, 200), there: words(100, 200)},
+		"both empty":            {},
+		"another value":         {here: words(100, 200), there: words(100, 201), want: "value[4:8] differs"},
+		"empty here":            {there: words(100, 200), want: "0 elements here, 1 there"},
+		"declared local":        {there: words(100, 200), local: dir + "settings"},
+		"inert":                 {there: words(100, 200), uses: []code.Use{first(code.Inert)}},
+		"the same interface":    {here: words(3, 200), there: words(7, 200)},
+		"another interface":     {here: words(3, 200), there: words(3, 200), want: "means another interface there"},
+		"a small number":        {here: words(5, 200), there: words(5, 200)},
+		"statistics differ":     {here: words(100, 200), there: words(100, 201), uses: []code.Use{reads, counts}},
+		"settings beside them":  {here: words(100, 200), there: words(101, 201), uses: []code.Use{reads, counts}, want: "value[0:4] differs"},
+		"empty tables":          {uses: []code.Use{reads, inserts}, want: "settings=confirmed]"},
+		"local sessions":        {uses: []code.Use{reads, inserts}, local: dir + "*", want: "settings=confirmed]"},
+		"confirmed":             {uses: []code.Use{reads, inserts}, local: dir + "settings=confirmed"},
+		"shared there":          {shared: true, local: dir + "settings", want: "is replicated on there"},
+		"it selects a table":    {here: words(100, 0), there: words(101, 0), selects: true, local: dir + "settings", want: "which of two"},
+		"empty, without code":   {hidden: true, want: "not known whether programs fill it"},
+		"differs, without code": {here: words(100, 0), there: words(101, 0), hidden: true, want: "value[0:4] differs"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a, here := withSettings(t, 3, test.here, test.uses)
+			_, there := withSettings(t, 7, test.there, test.uses)
+			if test.local != "" {
+				here.Local = option.Local{test.local}
+			}
+			if test.shared {
+				there.Configs = append(there.Configs, option.Parse(option.MapConfig{Name: "settings", Target: dir + "settings"}))
+			}
+			if test.selects {
+				a.flows.SetUses(code.Use{Does: code.InTurn, From: code.Member{Map: 2, Bytes: 4}})
+			}
+			if test.hidden {
+				a.usesErr, here.Maps[0].Parsed = mapwatch.ErrPermission, option.Parse(option.MapConfig{Name: "flows", Target: dir + "flows", MapOptions: option.MapOptions{Fields: vouch}})
+			}
+			r, _ := Run(t.Context(), here)
+			list := append(r.Findings, r.Compare(t.Context(), "there", func(ctx context.Context, pin, name string) (Survey, error) {
+				return Answer(ctx, there, pin, name)
+			})...).With(finding.Harmful | finding.Suspect)
+			if len(list) != min(1, len(test.want)) || !strings.Contains(strings.Join(list.Lines(), ""), test.want) || test.selects != (len(list.With(finding.Harmful)) > 0) {
+				t.Errorf("%q", list.Lines())
+			}
+		})
+	}
+}
+
+// TestNamedForm: equal bytes that are an interface index must mean the same interface, and a host's own addresses may differ.
+func TestNamedForm(t *testing.T) {
+	digest := func(value []byte, id identity) Digest {
+		a, _ := withSettings(t, 3, value, nil)
+		m, _ := a.Open(dir + "settings")
+		d, err := digestOf(t.Context(), m, id)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return d
+	}
+	here := identity{map[uint32]string{3: "lan0"}, map[string]string{"abcdef": "lan0", "1234": "lan0"}}
+	there := identity{map[uint32]string{3: "wan0"}, map[string]string{"ghijkl": "lan0", "5678": "lan0", "9999": "wan0"}}
+	for _, test := range []struct {
+		here, there string
+		isInterface bool
+		want        string
+	}{
+		{string(words(3, 0)), string(words(3, 0)), true, "value[0:4] has an interface index that means another interface there"},
+		{"..abcdef", "..ghijkl", false, ""},
+		{"12344321", "56788765", false, ""},
+		{"1234....", "1234....", false, ""},
+		{"....1234", "....9999", false, "value[4:8] differs"},
+	} {
+		means := meaning{valueBytes: 8, interfaces: map[int]bool{0: test.isInterface}}
+		if got := means.difference(digest([]byte(test.here), here), digest([]byte(test.there), there)); got != test.want {
+			t.Errorf("%q and %q: %q", test.here, test.there, got)
+		}
+	}
+}
+
+// tailCalls has program 2 in the prog_array 10, and cannot read outer maps.
+type tailCalls struct{ mapwatch.Kernel }
+
+func (tailCalls) Callees(uint32) ([]uint32, error) { return []uint32{2}, nil }
+func (tailCalls) Inner(string) ([]string, error)   { return nil, mapwatch.ErrPermission }
+
+// TestReach: tail calls count in both directions, and unrelated programs do not count.
+func TestReach(t *testing.T) {
+	programs := []mapwatch.Program{
+		{ID: 1, Maps: []mapwatch.ProgramMap{{ID: 1}, {ID: 10, Type: "prog_array"}}},
+		{ID: 2, Maps: []mapwatch.ProgramMap{{ID: 2}}},
+		{ID: 3, Maps: []mapwatch.ProgramMap{{ID: 3, Type: "array_of_maps"}}},
+	}
+	for _, from := range []uint32{1, 2} {
+		if r := (Setup{Kernel: tailCalls{}}).reachOf(programs, []uint32{from}); len(r.maps) != 3 || r.maps[3].ID != 0 || !r.hidesInner {
+			t.Errorf("from %d: %+v", from, r)
+		}
+	}
+}

@@ -1,0 +1,127 @@
+package audit
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+)
+
+// tailCaller is a mapwatch.Kernel that knows which programs are in a prog_array.
+type tailCaller interface {
+	Callees(array uint32) ([]uint32, error)
+}
+
+// reach is the maps that packets meet together with the replicated maps: those of their programs, of the programs
+// that share a map with these, and of the programs before and after a tail call.
+type reach struct {
+	maps   map[uint32]mapwatch.ProgramMap
+	inner  map[uint32][]uint32 // by outer map
+	hidden map[uint32]error    // why it is not known what is in an outer map or a prog_array, also outside the reach
+
+	hidesInner bool     // some outer map of this host cannot be read
+	otherNames []string // of the maps of all programs, also outside the reach
+}
+
+func isOuter(m mapwatch.ProgramMap) bool { return strings.HasSuffix(m.Type, "_of_maps") }
+
+// reachOf returns the reach of some kernel maps.
+func (s Setup) reachOf(programs []mapwatch.Program, from []uint32) reach {
+	r := reach{maps: make(map[uint32]mapwatch.ProgramMap), inner: make(map[uint32][]uint32), hidden: make(map[uint32]error)}
+	callees, seen := make(map[uint32][]uint32), make(map[uint32]bool) // by prog_array; by map
+	calledBy := make(map[uint32][]uint32)                             // the prog_arrays that have a program
+	caller, knowsCalls := s.Kernel.(tailCaller)
+	for _, p := range programs {
+		for _, m := range p.Maps {
+			var err error
+			r.otherNames = append(r.otherNames, m.Name)
+			switch {
+			case seen[m.ID]:
+			case isOuter(m):
+				var inner []string
+				inner, err = s.Kernel.Inner(fmt.Sprintf("id:%d/*", m.ID))
+				r.inner[m.ID], r.hidesInner = idsOf(inner), r.hidesInner || err != nil
+
+			case m.Type == "prog_array" && knowsCalls:
+				callees[m.ID], err = caller.Callees(m.ID)
+				for _, id := range callees[m.ID] {
+					calledBy[id] = append(calledBy[id], m.ID)
+				}
+			}
+			if seen[m.ID] = true; err != nil {
+				r.hidden[m.ID] = err
+			}
+		}
+	}
+	reached := make(map[uint32]bool)
+	for _, id := range from {
+		reached[id] = true
+	}
+	isReached := func(id uint32) bool { return reached[id] }
+	for rest, before := slices.Clone(programs), -1; len(rest) != before; {
+		before = len(rest)
+		rest = slices.DeleteFunc(rest, func(p mapwatch.Program) bool {
+			if !slices.ContainsFunc(calledBy[p.ID], isReached) && !slices.ContainsFunc(p.Maps, func(m mapwatch.ProgramMap) bool {
+				return reached[m.ID] || slices.ContainsFunc(r.inner[m.ID], isReached)
+			}) {
+				return false
+			}
+			for _, m := range p.Maps {
+				reached[m.ID], r.maps[m.ID] = true, m
+			}
+			for _, array := range calledBy[p.ID] {
+				reached[array] = true
+			}
+			return true
+		})
+	}
+	return r
+}
+
+// sorted returns the maps by name.
+func (r reach) sorted() []mapwatch.ProgramMap {
+	return slices.SortedFunc(maps.Values(r.maps), func(a, b mapwatch.ProgramMap) int {
+		return cmp.Or(strings.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
+	})
+}
+
+// withInner returns uses, and each use of an outer map also as a use of those inner maps that are in of.
+func (r reach) withInner(uses []code.Use, of []uint32) []code.Use {
+	for _, u := range uses {
+		for _, id := range r.inner[u.Map] {
+			if u.Map = id; slices.Contains(of, id) {
+				uses = append(uses, u)
+			}
+		}
+	}
+	return uses
+}
+
+// pins returns the pins of kernel maps: those beside the pins in the configuration, and where loaders pin by default.
+func (s Setup) pins() map[uint32][]string {
+	targets := s.Local.Pins()
+	for _, c := range s.Configs {
+		targets = append(targets, strings.TrimSuffix(c.Target, "/*"))
+	}
+	var dirs []string
+	for _, target := range append(targets, "/sys/fs/bpf/*", "/sys/fs/bpf/tc/globals/*") {
+		if path.IsAbs(target) && !slices.Contains(dirs, path.Dir(target)) {
+			dirs = append(dirs, path.Dir(target))
+		}
+	}
+	byID := make(map[uint32][]string)
+	for _, dir := range dirs {
+		pins, _ := s.Kernel.Match(dir + "/*") // without its pin, a map goes by its name
+		for _, pin := range pins {
+			if d, err := s.Kernel.Describe(pin); err == nil {
+				byID[d.ID] = append(byID[d.ID], pin)
+			}
+		}
+	}
+	return byID
+}

@@ -1,0 +1,118 @@
+package rehearsal
+
+import (
+	"context"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/advisor/audit"
+	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/option"
+)
+
+// Values of Rehearsal.Verdict. They are a contract.
+const (
+	Yes        = "yes"
+	No         = "no"
+	CannotTell = "cannot tell"
+)
+
+// Question is a reason why a rehearsal cannot say yes, and no reason to say no. The JSON names are a contract.
+type Question struct {
+	Map      string   `json:"map"`      // empty: it is about the whole host
+	Kind     string   `json:"kind"`     // as of an Obstacle, or one of those below
+	Text     string   `json:"text"`     // the evidence, and what settles the question
+	Settings []string `json:"settings"` // each of these lines of the configuration settles it
+}
+
+// Kinds that only questions have. The values are a contract; more may come.
+const (
+	KindCode   = "code"   // the programs cannot be read
+	KindMember = "member" // the other member does not say what its maps hold
+	KindEmpty  = "empty"  // no map has an entry
+)
+
+// kindOf returns the kind of the obstacle or question for a finding.
+func kindOf(f finding.Finding) string {
+	switch f.Kind {
+	case finding.MissingField, finding.WrongField:
+		return KindFields
+	case finding.UnnamedAllocator:
+		return KindFree
+	case finding.MissingTimer:
+		return KindTimer
+	case finding.UnsharedMap:
+		return KindUnshared
+	case finding.UnusedMap:
+		return KindProgram
+	case finding.Expiry:
+		return KindExpire
+	case finding.Unreadable:
+		return KindCode
+	case finding.Unanswered:
+		return KindMember
+	}
+	return KindOther
+}
+
+// decide sets the verdict.
+func (r *Rehearsal) decide() {
+	switch {
+	case len(r.Obstacles) > 0:
+		r.Verdict = No
+	case len(r.Questions) > 0:
+		r.Verdict = CannotTell
+	default:
+		r.Verdict = Yes
+	}
+	r.OK = r.Verdict == Yes
+}
+
+// Complete gives the rehearsal of an agent of an earlier release a verdict. Its OK is no evidence.
+func (r *Rehearsal) Complete() {
+	if r.Verdict == "" {
+		r.Questions = append(r.Questions, Question{Kind: KindCode, Settings: []string{}, Text: "this agent is of an earlier release, which does not compare the maps of two hosts: update it"})
+		r.decide()
+	}
+}
+
+// Revise replaces the questions of an agent that cannot read programs by the findings of an audit that can.
+func (r *Rehearsal) Revise(findings finding.List, configs option.Set) {
+	r.Questions = slices.DeleteFunc(append([]Question{}, r.Questions...), func(q Question) bool { return q.Kind != KindEmpty })
+	addFindings(r, findings, configs)
+}
+
+// Compare returns the findings of an audit for one member, those that take the member included.
+func Compare(ctx context.Context, result *audit.Result, r Rehearsal, ask audit.Ask) finding.List {
+	if r.State != gossip.StateAlive && r.State != gossip.StateSuspect {
+		ask = nil
+	}
+	return slices.Concat(result.Findings, result.Compare(ctx, r.Host, ask))
+}
+
+// AskMember is an audit.Ask for one member of a cluster.
+func AskMember(ctx context.Context, c *gossip.Cluster, member, pin, name string) (audit.Survey, error) {
+	got, err := c.AskSurvey(ctx, member, wire.SurveyAsk{Pin: pin, Name: name})
+	s := audit.Survey{Shared: got.Shared, Digest: audit.Digest(got.Digest)}
+	for _, suspect := range got.Suspects {
+		s.Suspects = append(s.Suspects, audit.Suspect(suspect))
+	}
+	return s, err
+}
+
+// Answerer returns the other end of AskMember. setup returns what this member replicates at present.
+func Answerer(setup func(context.Context) (audit.Setup, error)) gossip.SurveyFunc {
+	return func(ctx context.Context, ask wire.SurveyAsk) (wire.Survey, error) {
+		s, err := setup(ctx)
+		if err != nil {
+			return wire.Survey{}, err
+		}
+		got, err := audit.Answer(ctx, s, ask.Pin, ask.Name)
+		answer := wire.Survey{Shared: got.Shared, Digest: wire.KernelDigest(got.Digest)}
+		for _, suspect := range got.Suspects {
+			answer.Suspects = append(answer.Suspects, wire.SuspectBytes(suspect))
+		}
+		return answer, err
+	}
+}

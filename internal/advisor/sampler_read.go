@@ -1,0 +1,34 @@
+package advisor
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// Read adds the first elements of a kernel map to the samples. A map that cannot be read adds none.
+func (s *Sampler) Read(ctx context.Context, m mapwatch.Map) {
+	began := time.Now()
+	if m.Shape().ValueBytes != s.samples.Value.Bytes || m.Shape().KeyBytes != s.samples.Key.Bytes || s.samples.Value.Bytes > sample.MostJudged {
+		return
+	}
+	_ = m.Scan(ctx, func(keys, values []byte, n int) error {
+		_ = s.add(keys, values, min(n, sample.MostRead), time.Since(began))
+		return io.EOF
+	})
+}
+
+// Locate returns where a field is in the elements of the map.
+func (s *Sampler) Locate(f schema.Field) (schema.Place, error) {
+	return schema.Locate(f, s.samples.Key, s.samples.Value)
+}
+
+// Check returns why Compare cannot compare the configured fields, or nil.
+func (s *Sampler) Check() error {
+	_, err := schema.Compile(s.fields, s.samples.Key, s.samples.Value)
+	return err
+}
