@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mapgossip/mapgossip/api"
-	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -333,7 +333,7 @@ func (c *call) duration(flag string, fallback time.Duration) time.Duration {
 	if text == "" {
 		return fallback
 	}
-	d, err := phrase.ParseDuration(text)
+	d, err := option.ParseDuration(text)
 	if err != nil || d <= 0 {
 		c.fault(flag, text, "want a duration above zero with its unit, such as 500ms, 10s or 2m")
 		return fallback

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
 // Get returns the option of that name as Set takes it, several values one a line; "": it is as by default.
@@ -245,7 +243,7 @@ func (o *MapOptions) Set(name, value string) error {
 			known = append(known, option.name+"="+option.values())
 			continue
 		case option.duration != nil:
-			d, err := phrase.ParseDuration(value)
+			d, err := ParseDuration(value)
 			if err != nil || d <= 0 {
 				return fmt.Errorf("%s %q: want a duration above zero with its unit, such as 20s or 5m; leave it out to turn it off", name, value)
 			}

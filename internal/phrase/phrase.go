@@ -1,5 +1,5 @@
 // Package phrase formats the parts of messages that several packages write: lists of names, counts and
-// durations. It also reads durations, and guesses which name a user meant. All functions are pure.
+// durations. It also guesses which name a user meant. All functions are pure.
 package phrase
 
 import (
