@@ -249,7 +249,7 @@ func (q *queries) reply(ctx context.Context, p *peer, a wire.Ask) (body []byte, 
 	case wire.AskPast:
 		body = q.roster.replyPast()
 	case wire.AskTicket:
-		body = wire.EncodeTicket(p.tickets.issue(q.cfg.Boot()))
+		body = wire.EncodeTicket(p.tickets.issue(p.newNonce(), q.cfg.Boot()))
 	case wire.AskSurvey:
 		return q.replySurvey(ctx, p, a.Body)
 	case wire.AskHandover:

@@ -2,8 +2,6 @@ package gossip
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -41,11 +39,8 @@ type ticket struct {
 	issued int64 // Config.Boot
 }
 
-// issue returns a new ticket. It does not come from Config.Random, which may repeat in the next run.
-func (t *tickets) issue(now int64) uint64 {
-	var random [8]byte
-	_, _ = rand.Read(random[:]) // never fails
-	nonce := binary.BigEndian.Uint64(random[:])
+// issue makes a new nonce a ticket, and returns it.
+func (t *tickets) issue(nonce uint64, now int64) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.unused = appendBounded(t.unused, ticket{nonce, now}, maxTickets)

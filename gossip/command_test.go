@@ -180,8 +180,8 @@ func TestMemoryOfCommandsIsBounded(t *testing.T) {
 	var issued tickets
 	var seen legacyNonces
 	var last uint64
-	for range 2 * maxLegacyNonces {
-		if last = issued.issue(0); !seen.add(last) {
+	for nonce := range uint64(2 * maxLegacyNonces) {
+		if last = issued.issue(nonce, 0); !seen.add(last) {
 			t.Fatalf("ticket %d came twice", last)
 		}
 	}
