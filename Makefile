@@ -136,7 +136,7 @@ reproducible: # a release is the same, byte for byte, from another place, cache 
 	$(GOTEST) -tags reproducible -run '^(TestReproducible|TestArm64Release)$$' ./test/deploy
 
 KERNELS ?= 5.10 6.1 6.12 6.18 newest 6.12-arm64 newest-arm64
-test-kernels: ## KERNELS="6.1 newest-arm64": every way to change every type of map, races, losses and mapwatch's tests on each, by each kind of preemption; writes the table in docs/kernels.md (about an hour a kernel)
+test-kernels: ## KERNELS="6.1 newest-arm64": every way to change every type of map, races, losses and mapwatch's tests on each, by each kind of preemption; writes the table in docs/contributing/kernel-matrix.md (about an hour a kernel)
 	$(GO) run ./test/cmd/kernels -kernels "$(KERNELS)"
 
 FUZZ ?= 5s

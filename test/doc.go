@@ -15,7 +15,7 @@
 // Package test/drive captures changes where hosts refuse trampolines.
 // Package test/ways finds out what becomes of each kind of change to a map
 // (cmd/ways, in a guest), and cmd/kernels writes the results to
-// docs/kernels.md.
+// docs/contributing/kernel-matrix.md.
 //
 // Environment variables make some end-to-end tests longer than the soak needs:
 // MAPGOSSIP_CHURN for TestChurn (see parseChurn), MAPGOSSIP_BANS for TestDnsdist

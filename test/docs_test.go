@@ -138,9 +138,9 @@ func makefiles(t *testing.T) string {
 	return files["Makefile"] + files["test/soak.mk"]
 }
 
-// TestArchitecture: the files that docs/architecture.md names exist, and have what it says is in them.
+// TestArchitecture: the files that docs/contributing/architecture.md names exist, and have what it says is in them.
 func TestArchitecture(t *testing.T) {
-	named := regexp.MustCompile("`([a-z_/.]+\\.(?:go|c))`(?:: ((?:`[\\w.]+`(?:, )?)+))?").FindAllStringSubmatch(pages(t)["docs/architecture.md"], -1)
+	named := regexp.MustCompile("`([a-z_/.]+\\.(?:go|c))`(?:: ((?:`[\\w.]+`(?:, )?)+))?").FindAllStringSubmatch(pages(t)["docs/contributing/architecture.md"], -1)
 	files := 0
 	for _, found := range named {
 		room, _, _ := strings.Cut(found[1], "/")
@@ -150,17 +150,17 @@ func TestArchitecture(t *testing.T) {
 		files++
 		text, err := os.ReadFile(filepath.Join("..", found[1]))
 		if err != nil {
-			t.Errorf("docs/architecture.md names a file that does not exist: %v", err)
+			t.Errorf("docs/contributing/architecture.md names a file that does not exist: %v", err)
 			continue
 		}
 		for _, name := range regexp.MustCompile("(\\w+)`").FindAllStringSubmatch(found[2], -1) {
 			if !regexp.MustCompile(`\b` + name[1] + `\b`).Match(text) {
-				t.Errorf("docs/architecture.md says that %s has %s, which is not there", found[1], name[1])
+				t.Errorf("docs/contributing/architecture.md says that %s has %s, which is not there", found[1], name[1])
 			}
 		}
 	}
 	if files < 50 {
-		t.Errorf("docs/architecture.md names %d files", files)
+		t.Errorf("docs/contributing/architecture.md names %d files", files)
 	}
 }
 

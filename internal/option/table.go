@@ -24,7 +24,7 @@ func (o *MapOptions) Get(name string) string {
 }
 
 // row is one option of a map, here and in the configuration file. After a change of a text, write
-// the pages that have it anew, see docs/architecture.md.
+// the pages that have it anew, see docs/contributing/architecture.md.
 type row struct {
 	name    string
 	value   string   // what stands for the value in lists of options, unless there are choices

@@ -18,7 +18,7 @@ import (
 const (
 	Folder     = "test/ways/testdata"
 	MatrixFile = "test/ways/KERNELS.md"
-	Page       = "docs/kernels.md"
+	Page       = "docs/contributing/kernel-matrix.md"
 )
 
 // The generated part of Page lies between these lines.
@@ -151,7 +151,7 @@ func tables(root string) (map[string]string, error) {
 	if !found || !ended {
 		return nil, fmt.Errorf("%s has no place for the table: want the lines %q and %q", Page, strings.TrimSpace(sectionBegin), strings.TrimSpace(sectionEnd))
 	}
-	section := Markdown(reports, "../"+MatrixFile)
+	section := Markdown(reports, "../../"+MatrixFile)
 	return map[string]string{
 		Page:       before + sectionBegin + "\n" + section + "\n" + sectionEnd + after,
 		MatrixFile: Matrix(reports),

@@ -56,7 +56,7 @@ func Matrix(reports []Report) string {
 	t := newTable(reports)
 	var b strings.Builder
 	b.WriteString("# Every way to change a map, on every kernel\n\n")
-	fmt.Fprintf(&b, "`make test-kernels` generates this file; [docs/kernels.md](../../docs/kernels.md) has the summary. It holds for %s.\n\n%s\n", t.kernels(), t.legend())
+	fmt.Fprintf(&b, "`make test-kernels` generates this file; [docs/contributing/kernel-matrix.md](../../docs/contributing/kernel-matrix.md) has the summary. It holds for %s.\n\n%s\n", t.kernels(), t.legend())
 	for _, mapType := range Types() {
 		cells := t.cellsOf(mapType)
 		var groups [][]string // kernels with equal results

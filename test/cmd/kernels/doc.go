@@ -2,7 +2,7 @@
 // preemption that the kernel offers; the suite "gate" takes two. suite.go lists the suites.
 //
 // The suite "table" finds out what becomes of each kind of change to a map, and writes the tables in
-// docs/kernels.md and in package ways. With -check it writes nothing, and fails if the results differ from
+// docs/contributing/kernel-matrix.md and in package ways. With -check it writes nothing, and fails if the results differ from
 // the tables.
 //
 // The command has the requirements of package lab, and the working directory must be the module's root.
