@@ -13,7 +13,6 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/mapwatch"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // changed starts one more node with a changed configuration.
@@ -45,7 +44,7 @@ func TestViewsAndHeld(t *testing.T) {
 			if v.Node != want || v.Self != (i == 0) || v.Error != "" || len(v.Maps) != 1 || len(v.Members) != 2 {
 				t.Fatalf("%+v", v)
 			}
-			if m := v.Maps[0]; m != (MapView{"flows", a.state(t).Digest, 1, 1, 0}) {
+			if m := v.Maps[0]; m != (MapView{Name: "flows", Digest: a.state(t).Digest, Entries: 1, Tombstones: 1}) {
 				t.Errorf("%s: %+v", want, m)
 			}
 			for _, m := range v.Members {
@@ -163,26 +162,6 @@ func TestDiff(t *testing.T) {
 			t.Error(err)
 		}
 	})
-}
-
-// A tombstone that one member has forgotten, by its floor, is no difference.
-func TestDiffLeavesForgottenTombstonesOut(t *testing.T) {
-	here := reconcile.Copy{Entry: crdt.Entry{Key: number(1), Deleted: true, Version: crdt.Version{Time: crdt.Timestamp{Wall: 50}, Member: "a"}}}
-	live := reconcile.Copy{Entry: crdt.Entry{Key: number(1), Value: number(2), Version: crdt.Version{Time: crdt.Timestamp{Wall: 40}, Member: "a"}}}
-	b := &binding{state: &reconcile.Map{Store: crdt.NewStore(8, 8)}}
-	for _, test := range []struct {
-		floor       int64
-		here, there *reconcile.Copy
-		told        bool
-	}{
-		{60, &here, nil, false}, {60, nil, &here, false}, {50, &here, nil, false}, {49, &here, nil, true},
-		{60, &here, &live, true}, {60, nil, &live, true},
-	} {
-		d := diff{floor: test.floor}
-		if d.add(b, test.here, test.there); (len(d.found) > 0) != test.told {
-			t.Errorf("%+v: %d told", test, len(d.found))
-		}
-	}
 }
 
 // The keys of three members are rotated while they write: nothing is lost, and

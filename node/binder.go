@@ -371,3 +371,28 @@ func (bd *binder) reportLacking() {
 	bd.cluster.SetLacking(names)
 	bd.cluster.SetParts(bd.parts())
 }
+
+// parts returns how this member takes part in the maps of its configuration, and last, what it leaves
+// out. Pins of others can be many, and have names that no map of ours can have.
+func (bd *binder) parts() (parts []gossip.Part) {
+	for _, c := range bd.maps.elsewhere {
+		if !option.IsPattern(c.MapConfig) {
+			parts = append(parts, gossip.Part{Map: c.Name, Members: c.MemberPatterns, LeftOut: true})
+		}
+	}
+	for _, c := range bd.maps.targets {
+		if bd.patterns.hasEnded(c.Name) {
+			continue
+		}
+		b := bd.maps.byName[c.Name]
+		part := gossip.Part{Map: c.Name, Members: c.MemberPatterns, Role: string(bd.maps.role(c.MapConfig)),
+			Deaf: c.Direction == DirectionSend || b != nil && b.frozen, Mute: c.Direction == DirectionReceive}
+		parts = append(parts, part)
+	}
+	for _, p := range bd.patterns.leftOutParts() {
+		if option.ValidName("map name", p.Map, option.MaxNameBytes) == nil {
+			parts = append(parts, p)
+		}
+	}
+	return parts
+}

@@ -452,7 +452,7 @@ func (cp *capturer) record(batch *mapwatch.Batch, first, now int64) {
 		}
 		if slot, won := b.state.Record(*c, cp.clock.wall(c.Captured), now); won {
 			for _, f := range b.on.won {
-				f(b, slot, captured(c))
+				f(b, slot, origin{captured: c})
 			}
 		}
 	}

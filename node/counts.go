@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"log/slog"
-	"slices"
-	"strings"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/loop"
@@ -23,9 +21,6 @@ import (
 //
 // The kernel map has the sums because of Translated.Exchange. It runs when others have counted, in
 // the same iteration, and once a pollInterval where programs of this host have.
-
-// countsSuffix ends the names of these stores. No map that a user names has a slash.
-const countsSuffix = "/counts"
 
 // The counters of so many elements are exchanged at a time.
 const exchangeLimit = 4096
@@ -43,19 +38,6 @@ type counts struct {
 	clocks memberClocks // for windows
 }
 
-// withoutCounts returns the names of maps as users know them. named: a map is there if only its
-// counts are.
-func withoutCounts(names []string, named bool) []string {
-	var of []string
-	for _, name := range names {
-		plain, counts := strings.CutSuffix(name, countsSuffix)
-		if (named || !counts) && !slices.Contains(of, plain) {
-			of = append(of, plain)
-		}
-	}
-	return of
-}
-
 // addCounts adds the binding for the counts of b, whose values have so many counters.
 func (bd *binder) addCounts(b *binding, counters int) {
 	if counters == 0 {
@@ -64,7 +46,7 @@ func (bd *binder) addCounts(b *binding, counters int) {
 	sums := reconcile.NewCounts(b.shape.KeyBytes, counters, bd.self, bd.hlc, bd.seed)
 	shape := reconcile.CountsShape(b.shape.KeyBytes, counters)
 	shape.MaxEntries = b.shape.MaxEntries
-	c := MapConfig{Name: b.Name + countsSuffix}
+	c := MapConfig{Name: b.Name + option.CountsSuffix}
 	store := &binding{Parsed: option.Parse(c), state: sums.Map, shape: shape, fields: b.fields, stage: waiting,
 		capture: capture{index: -1}, entries: bd.entriesName(c)}
 	bd.maps.byName[c.Name], b.counts = store, &counts{of: b, store: store, sums: sums}
@@ -295,9 +277,9 @@ func (x *countsFeature) flush(ctx context.Context, some func(*binding) bool) err
 	return nil
 }
 
-// addSum puts the sum of what all hosts have counted into the value of a copy, which owns its
+// AddSum puts the sum of what all hosts have counted into the value of a copy, which owns its
 // memory.
-func (c *counts) addSum(to *reconcile.Copy) {
+func (c *counts) AddSum(to *reconcile.Copy) {
 	if c == nil || c.of.kernel == nil || to.Deleted {
 		return
 	}
@@ -316,6 +298,19 @@ func (c *counts) hasNoEntry(element []byte) bool {
 	return !known || e.Deleted
 }
 
+// Entryless returns copyOf each such element.
+func (c *counts) Entryless() (copies []reconcile.Copy) {
+	if c == nil {
+		return nil
+	}
+	for element := range c.sums.Elements() {
+		if c.hasNoEntry([]byte(element)) {
+			copies = append(copies, c.copyOf([]byte(element)))
+		}
+	}
+	return copies
+}
+
 // withoutEntry returns how many such elements there were when they were last read.
 func (c *counts) withoutEntry() int {
 	if c == nil {
@@ -327,6 +322,6 @@ func (c *counts) withoutEntry() int {
 // copyOf returns an entry for such an element: the sum, with the version of the latest count.
 func (c *counts) copyOf(element []byte) reconcile.Copy {
 	made := reconcile.Copy{Entry: crdt.Entry{Key: element, Value: make([]byte, c.of.shape.ValueBytes), Version: c.sums.Latest(element)}}
-	c.addSum(&made)
+	c.AddSum(&made)
 	return made
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
 	"github.com/mapgossip/mapgossip/test/seed"
@@ -198,7 +199,7 @@ func TestCountsOfDeleted(t *testing.T) {
 				}
 				pass(5 * time.Minute) // tombstones go
 				for _, l := range hosts {
-					if n, tombstones := l.maps.byName["flows"+countsSuffix].state.Store.Len(); n > 3 || tombstones > 0 {
+					if n, tombstones := l.maps.byName["flows"+option.CountsSuffix].state.Store.Len(); n > 3 || tombstones > 0 {
 						t.Errorf("%s still has %d counts and %d deletes of counts", l.config.Node, n, tombstones)
 					}
 				}
@@ -399,7 +400,7 @@ func TestCountsExpire(t *testing.T) {
 		pass(5 * time.Minute)
 		wantCounted(t, hosts, 1, nil)
 		for _, l := range hosts {
-			if entries, _ := l.maps.byName["flows"+countsSuffix].state.Store.Len(); entries != 0 {
+			if entries, _ := l.maps.byName["flows"+option.CountsSuffix].state.Store.Len(); entries != 0 {
 				t.Errorf("%s still has %d counts", l.config.Node, entries)
 			}
 		}

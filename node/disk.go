@@ -242,7 +242,7 @@ func (d *stateDir) writeMeta() {
 	boot := d.boot()
 	kept := stateMeta{Known: d.cluster.Known(), Cluster: d.cluster.Identity(), Host: d.view.Save(boot), Roles: d.maps.roles, Maps: make(map[string]mapMeta, len(d.maps.all))}
 	for b := range d.maps.stores() {
-		if _, wanted := d.maps.target(strings.TrimSuffix(b.Name, countsSuffix)); wanted { // else it is leaving for good
+		if _, wanted := d.maps.target(strings.TrimSuffix(b.Name, option.CountsSuffix)); wanted { // else it is leaving for good
 			kept.Maps[b.Name] = b.meta(boot)
 		}
 	}

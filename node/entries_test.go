@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"hash/maphash"
 	"strings"
 	"testing"
@@ -13,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -39,7 +39,7 @@ func TestEntries(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		a := r.add()
 		pass(5 * time.Second)
-		const live, dead = 3*chunkSlots + 100, 500
+		const live, dead = 3*inspect.ChunkSlots + 100, 500
 		a.merge(t, 0, live, 8)
 		for i := range dead {
 			a.write(t, live+i, i)
@@ -52,7 +52,7 @@ func TestEntries(t *testing.T) {
 			seen := make(map[string]Entry)
 			chunks := 0
 			err := a.Entries(t.Context(), "flows", tombstones, func(some []Entry) error {
-				if len(some) == 0 || len(some) > chunkSlots {
+				if len(some) == 0 || len(some) > inspect.ChunkSlots {
 					t.Errorf("a chunk of %d", len(some))
 				}
 				for _, e := range some {
@@ -62,7 +62,7 @@ func TestEntries(t *testing.T) {
 					seen[e.Key] = e
 				}
 				// A map that grows faster than it is read.
-				a.merge(t, 100_000+chunks*chunkSlots, 100_000+(chunks+1)*chunkSlots, 8)
+				a.merge(t, 100_000+chunks*inspect.ChunkSlots, 100_000+(chunks+1)*inspect.ChunkSlots, 8)
 				if chunks++; chunks > 20 {
 					return errors.New("without end")
 				}
@@ -102,7 +102,7 @@ func TestEntriesEnds(t *testing.T) {
 		if err := a.Entries(t.Context(), "flow", true, none); !errors.Is(err, ErrUnknownMap) || !strings.Contains(err.Error(), "flows") {
 			t.Error(err)
 		}
-		a.merge(t, 0, 3*chunkSlots, 8)
+		a.merge(t, 0, 3*inspect.ChunkSlots, 8)
 		enough := errors.New("enough")
 		if err := a.Entries(t.Context(), "flows", true, func([]Entry) error { return enough }); err != enough {
 			t.Error(err)
@@ -148,66 +148,4 @@ func filledBinding(b *testing.B) *binding {
 		}
 	}
 	return m
-}
-
-// TestCopyChunk: what one turn of the owner copies is bounded, in slots and in
-// bytes, whatever the sizes; what was forgotten is left out.
-func TestCopyChunk(t *testing.T) {
-	for _, valueBytes := range []int{1, 8, 1000, chunkBytes / 3, 2 * chunkBytes} {
-		t.Run(fmt.Sprintf("%d bytes", valueBytes), func(t *testing.T) {
-			shape := mapwatch.Shape{KeyBytes: 8, ValueBytes: valueBytes}
-			b := newBinding(shape)
-			count := min(3*chunkSlots, 20<<20/valueBytes)
-			for i := range count {
-				e := otherEntry(i, int64(1000+i))
-				if e.Value = make([]byte, valueBytes); i%3 == 0 {
-					e.Value, e.Deleted = nil, true
-				}
-				if _, _, err := b.state.Receive(e, "other", false, 1); err != nil {
-					t.Fatal(err)
-				}
-			}
-			b.state.Store.RaiseFloor(1000+int64(count)/2, func(crdt.Slot) bool { return true })
-			want := 0
-			for e := range b.state.Store.All() { // without those that are buried
-				if e.Key != nil {
-					want++
-				}
-			}
-			var c chunk
-			got := 0
-			for next, end := crdt.Slot(0), b.state.Store.Slots(); next < end; {
-				from, bytes := next, 0
-				if next = b.copyChunk(&c, next, end, true); next == from || next-from > chunkSlots {
-					t.Fatalf("from slot %d to %d", from, next)
-				}
-				for _, e := range c.entries {
-					bytes += len(e.Key) + len(e.Value)
-					if slot, known := b.state.Store.Find(e.Key); !known || slot < from || slot >= next {
-						t.Fatalf("key %x", e.Key)
-					}
-				}
-				if bytes > chunkBytes && len(c.entries) > 1 {
-					t.Fatalf("%d entries with %d bytes", len(c.entries), bytes)
-				}
-				got += len(c.entries)
-			}
-			if got != want {
-				t.Errorf("%d entries, want %d", got, want)
-			}
-		})
-	}
-}
-
-// BenchmarkCopyChunk is what one turn of the owner takes in a store of a million.
-func BenchmarkCopyChunk(b *testing.B) {
-	bound := filledBinding(b)
-	var c chunk
-	next, end := crdt.Slot(0), bound.state.Store.Slots()
-	for b.Loop() {
-		if next = bound.copyChunk(&c, next, end, true); next == end {
-			next = 0
-		}
-	}
-	b.ReportMetric(float64(b.Elapsed().Microseconds())/float64(b.N), "µs/turn")
 }

@@ -40,7 +40,7 @@ func TestEntry(t *testing.T) {
 		if e.Map != "flows" || e.Key != hexOf(1) || e.Value != hexOf(11) || e.Deleted || e.Node != "n0" || e.Pending || e.Evicted || e.KeyText != "" || e.ValueText != "" {
 			t.Errorf("%+v", e)
 		}
-		if e.Kernel == nil || *e.Kernel != (KernelValue{true, hexOf(11), "", true}) {
+		if e.Kernel == nil || *e.Kernel != (KernelValue{Present: true, Value: hexOf(11), Alike: true}) {
 			t.Errorf("kernel: %+v", e.Kernel)
 		}
 		if own := a.entry(t, number(1)); !own.Time.Equal(e.Time) || own.Logical != e.Logical || e.Time.Location() != time.UTC {
@@ -60,7 +60,7 @@ func TestEntry(t *testing.T) {
 		a.m.Lose(1, fake.Silent)
 		a.write(t, 7, 77)
 		e = a.entry(t, number(7))
-		if e.Node != "" || e.Value != "" || e.Deleted || e.Kernel == nil || *e.Kernel != (KernelValue{true, hexOf(77), "", false}) {
+		if e.Node != "" || e.Value != "" || e.Deleted || e.Kernel == nil || *e.Kernel != (KernelValue{Present: true, Value: hexOf(77)}) {
 			t.Errorf("just in the kernel: %+v, %+v", e, e.Kernel)
 		}
 		a.m.Misread(1) // the bytes of another key, once

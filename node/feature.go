@@ -6,6 +6,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -116,4 +117,10 @@ func (on *hooks) firstFault(b *binding) error {
 // wantsBarrier reports whether any feature needs a barrier for a map.
 func (on *hooks) wantsBarrier(b *binding) bool {
 	return slices.ContainsFunc(on.needsBarrier, func(needs func(*binding) bool) bool { return needs(b) })
+}
+
+// origin is where a change comes from. It is zero for a local change that no hook saw.
+type origin struct {
+	from     string           // the member that sent it; empty for a local change
+	captured *mapwatch.Change // what a hook saw, valid during the call; nil: no hook did
 }

@@ -17,11 +17,18 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/clock"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
+
+// writer is who made a captured change, as in mapwatch.Change.
+type writer struct {
+	source   mapwatch.Source
+	pid, cpu uint32
+	comm     [16]byte
+}
 
 // viewer follows a map of a node from a goroutine of its own.
 type viewer struct {
@@ -98,7 +105,7 @@ func TestFollow(t *testing.T) {
 			if c.LagMS < 0 || c.LagMS > 10 || c.Lost != 0 || c.Pending || c.Kernel != nil {
 				t.Errorf("local change %d: %+v", i, c)
 			}
-			if want := (Writer{"syscall", 77, "bpftool", 3}); c.Writer == nil || *c.Writer != want {
+			if want := (Writer{Source: "syscall", PID: 77, Process: "bpftool", CPU: 3}); c.Writer == nil || *c.Writer != want {
 				t.Errorf("local change %d is by %+v, want %+v", i, c.Writer, want)
 			}
 		}
@@ -155,10 +162,6 @@ func TestFollowWhatNoHookSaw(t *testing.T) {
 			t.Fatalf("%+v", changes)
 		}
 		v.end(t)
-		lag := (&printer{}).change(notice{Copy: reconcile.Copy{Entry: otherEntry(1, 0)}, merged: time.Now().UnixNano()}, 0).LagMS
-		if lag != 0 {
-			t.Errorf("an entry of no known time is %f ms late", lag)
-		}
 	})
 }
 
@@ -218,7 +221,7 @@ func TestFollowSlowly(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		a := r.add()
 		pass(5 * time.Second)
-		const count = 3 * followQueue
+		const count = 3 * inspect.QueueChanges
 		held, letGo := make(chan struct{}), make(chan struct{})
 		var seen []int // the value of each change
 		var lost uint64
@@ -260,7 +263,7 @@ func TestFollowSlowly(t *testing.T) {
 		}
 		close(letGo)
 		synctest.Wait()
-		if len(seen)+int(lost) != count || len(seen) != followQueue+1 || seen[len(seen)-1] != count-1 {
+		if len(seen)+int(lost) != count || len(seen) != inspect.QueueChanges+1 || seen[len(seen)-1] != count-1 {
 			t.Errorf("%d changes and %d lost of %d", len(seen), lost, count)
 		}
 		stop()
@@ -315,7 +318,7 @@ func TestFollowNobody(t *testing.T) {
 		k.wrote(writer{source: mapwatch.SourceProgram, pid: 5, comm: [16]byte{'x'}})
 		a.write(t, 5000, 1)
 		pass(time.Second)
-		if changes := w.got(); len(changes) != 1 || changes[0].Writer == nil || *changes[0].Writer != (Writer{"program", 5, "x", 0}) {
+		if changes := w.got(); len(changes) != 1 || changes[0].Writer == nil || *changes[0].Writer != (Writer{Source: "program", PID: 5, Process: "x"}) {
 			t.Errorf("%+v", changes)
 		}
 		if changes := x.got(); len(changes) != 0 {
@@ -419,17 +422,18 @@ func BenchmarkFollowCaptured(b *testing.B) {
 			all := &followers{loop: loop.New(), now: clocks.now, wall: clocks.wall, nameWriters: func(bool) {}}
 			all.subscribe(&on)
 			for range count {
-				all.add(bound, &follower{wake: make(chan struct{}, 1)})
+				all.add(bound, inspect.NewFollower())
 			}
 			at, changes := 0, 0
 			value := make([]byte, 64)
+			var c mapwatch.Change // as in a batch, on the heap
 			b.ReportAllocs()
 			for b.Loop() {
 				for range 512 {
-					c := mapwatch.Change{Kind: mapwatch.Updated, Key: number(at), Value: value, Captured: clocks.now()}
+					c = mapwatch.Change{Kind: mapwatch.Updated, Key: number(at), Value: value, Captured: clocks.now()}
 					if slot, won := bound.state.Record(c, clocks.wall(c.Captured), c.Captured); won {
 						for _, f := range bound.on.won {
-							f(bound, slot, captured(&c))
+							f(bound, slot, origin{captured: &c})
 						}
 					}
 					at = (at + 1) % benchEntries

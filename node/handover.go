@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -63,7 +64,7 @@ func (n *Node) Handover(ctx context.Context, member string) (HandoverReport, err
 	}
 	h.notify(ctx, member)
 	n.cluster.RefreshMember(member)
-	report.Maps, report.Written, report.DurationMS = o.maps, written, milliseconds(time.Duration(n.clock.now()-began))
+	report.Maps, report.Written, report.DurationMS = o.maps, written, status.Milliseconds(time.Duration(n.clock.now()-began))
 	return report, nil
 }
 

@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/finding"
@@ -80,6 +81,11 @@ func (h *health) onlyEntriesWait(b *binding) bool {
 	return b.stage == live && h.fault(b) == "" &&
 		(refusal == nil || errors.Is(refusal, mapwatch.ErrFull) || errors.As(refusal, &missing))
 }
+
+// A key that is written at this moment is in doubt, which takes some milliseconds. If the
+// kernel has not told all changes for longer than doubtLimit, or this agent is behind by as much
+// with its lookups, the key counts as missing.
+const doubtLimit = time.Second
 
 // missing returns what a kernel map of this host should hold and does not.
 func (h *health) missing(b *binding) gossip.Missing {

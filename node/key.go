@@ -9,6 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // ParseKey returns the key that a text stands for, see ParseKeys. Of several, it returns the one
@@ -26,8 +27,10 @@ func (n *Node) ParseKey(ctx context.Context, mapName, text string) ([]byte, erro
 	}); err != nil {
 		return nil, err
 	}
-	p := printer{}
-	p.use(kernel)
+	var by layout.Layout
+	if kernel != nil {
+		by, _ = kernel.Layouts()
+	}
 	has := func(key []byte) (bool, error) {
 		_, err := n.Entry(ctx, mapName, key)
 		if errors.Is(err, ErrUnknownKey) {
@@ -38,7 +41,7 @@ func (n *Node) ParseKey(ctx context.Context, mapName, text string) ([]byte, erro
 	each := func(visit func(key []byte) error) error {
 		return n.Entries(ctx, mapName, false, func(some []Entry) error {
 			for _, e := range some {
-				key, _ := hex.DecodeString(e.Key) // the printer wrote it
+				key, _ := hex.DecodeString(e.Key) // Entries wrote it
 				if err := visit(key); err != nil {
 					return err
 				}
@@ -47,7 +50,7 @@ func (n *Node) ParseKey(ctx context.Context, mapName, text string) ([]byte, erro
 		})
 	}
 	var key []byte
-	keys, err := keytext.Parse(text, shape, p.key)
+	keys, err := keytext.Parse(text, shape, by)
 	if err == nil {
 		key, err = keytext.Resolve(keys, has, each)
 	}

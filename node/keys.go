@@ -9,6 +9,16 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 )
 
+// MemberKeys is what one member answered about the keys that members encrypt with. The JSON
+// names are a contract.
+type MemberKeys struct {
+	Node  string   `json:"node"`
+	Self  bool     `json:"self"`
+	Error string   `json:"error"` // why the member did not do it, or did not answer
+	Keys  []string `json:"keys"`  // fingerprints; the first key encrypts
+	Kept  bool     `json:"kept"`  // the keys are in the member's keyring file, so a restart keeps them
+}
+
 // To change the key without an interruption, call InstallKey with the new key, then UseKey,
 // then RemoveKey with the old one. These methods ask living members only. A member that is
 // absent during the change cannot join until its keyring has the new key.

@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/advisor/rehearsal"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -37,7 +38,7 @@ func (n *Node) Survey(ctx context.Context, member, pin, name string) (Survey, er
 // rehearsalView implements rehearsal.View.
 type rehearsalView struct{ n *Node }
 
-func (v rehearsalView) Members() []gossip.Member { return v.n.members() }
+func (v rehearsalView) Members() []gossip.Member { return inspect.FoldCounts(v.n.cluster.Members()) }
 
 func (v rehearsalView) Host(ctx context.Context) (h rehearsal.Host, err error) {
 	n, boot := v.n, v.n.kernel.Boot()

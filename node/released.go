@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/metrics"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -129,6 +130,35 @@ type (
 	Counters = status.Counters
 	// Role says what this host does with a map that has ApplyTakeover.
 	Role = status.Role
+)
+
+// What a member has of a map. The JSON names are a contract. The documentation of each field is at its definition:
+// go doc github.com/mapgossip/mapgossip/internal/inspect.
+type (
+	// Entry is what one member has of a key.
+	Entry = inspect.Entry
+	// KernelValue is what a kernel map holds for a key.
+	KernelValue = inspect.KernelValue
+	// Copy is one member's answer to Node.Copies.
+	Copy = inspect.Copy
+	// Difference is a key of which two members have different entries, or whose entry one of the two kernel maps lacks.
+	Difference = inspect.Difference
+	// Change is one change of a map, as it happens.
+	Change = inspect.Change
+	// Writer says who made a local change.
+	Writer = inspect.Writer
+	// View is what one member says of its maps and of the other members.
+	View = inspect.View
+	// MapView is one map of a View.
+	MapView = inspect.MapView
+	// MemberView is one other member of a View.
+	MemberView = inspect.MemberView
+)
+
+// Origins of a Change.
+const (
+	OriginLocal  = inspect.OriginLocal
+	OriginRemote = inspect.OriginRemote
 )
 
 // The roles of a host.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node/state"
@@ -56,7 +57,7 @@ func openReleased(t *testing.T, name string, dump []Entry, prepare func(*Config,
 			for _, mark := range m.Progress.Marks {
 				newest = max(newest, mark.Seen, mark.Has)
 			}
-			if strings.HasSuffix(name, countsSuffix) {
+			if strings.HasSuffix(name, option.CountsSuffix) {
 				continue
 			}
 			for _, e := range dump { // m has the size in shared form

@@ -265,7 +265,7 @@ func (bd *binder) dropFromCluster(ctx context.Context, b *binding) error {
 func (bd *binder) forget(b *binding) {
 	bd.maps.all = slices.DeleteFunc(bd.maps.all, func(o *binding) bool { return o == b })
 	delete(bd.maps.byName, b.Name)
-	delete(bd.maps.byName, b.Name+countsSuffix)
+	delete(bd.maps.byName, b.Name+option.CountsSuffix)
 	if b.kernel != nil {
 		if err := b.kernel.Close(); err != nil {
 			bd.log.Warn("close a map that was dropped", "map", b.Name, "error", err)

@@ -121,8 +121,8 @@ func (r replica) Inspect(ctx context.Context, name string, fn func(*crdt.Store, 
 
 // Copy returns what this member has of a key.
 func (r replica) Copy(ctx context.Context, name string, key []byte) (gossip.Copy, error) {
-	h, _, _, err := r.rp.copyOf(ctx, name, key)
-	return h, err
+	l, err := r.rp.copyOf(ctx, name, key)
+	return l.Own, err
 }
 
 // View returns a summary of each map of known type and sizes, in the order of the

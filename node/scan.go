@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -454,6 +455,16 @@ func (a *scanRequest) end(err error) {
 	}
 }
 
+// ScanReport is the result of Node.Scan. The JSON names are a contract.
+type ScanReport struct {
+	Map        string  `json:"map"`
+	Elements   int     `json:"elements"`    // in the kernel map
+	Differed   uint64  `json:"differed"`    // keys that differed from the store, in a second read too
+	Stamped    uint64  `json:"stamped"`     // of these: changes that no record had reported; they spread now
+	Written    uint64  `json:"written"`     // of these: entries written to the kernel map
+	DurationMS float64 `json:"duration_ms"` // since the request, with the scan that had to end first
+}
+
 // Scan compares a whole kernel map with the store. It blocks until every difference is
 // settled. If a scan is running, Scan waits for it and then starts another; callers that
 // wait at the same time share that one. If ctx ends, Scan returns and the scan goes on.
@@ -503,7 +514,7 @@ func (n *Node) Scan(ctx context.Context, mapName string) (ScanReport, error) {
 		report = ScanReport{
 			Map: mapName, Elements: f.Elements,
 			Differed: f.Differed, Stamped: f.Stamped, Written: f.Written,
-			DurationMS: milliseconds(time.Duration(now - began)),
+			DurationMS: status.Milliseconds(time.Duration(now - began)),
 		}
 		return open == 0 || now-since > int64(settleWait)
 	})

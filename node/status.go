@@ -9,8 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/inspect"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -20,63 +22,13 @@ const heldBackRounds = 3
 
 // Members returns all known members: this one first, then the others by node ID.
 func (n *Node) Members() []Member {
-	known, census := n.members(), n.cluster.Census()
-	members := make([]Member, 0, len(known))
-	for _, m := range known {
-		members = append(members, Member{
-			Node: m.Node, Name: m.Name, Addr: m.Addr, State: m.State, Self: m.Self,
-			BootID: m.BootID, Version: m.Version, Zone: m.Zone, Role: Role(m.Role), InSync: m.InSync, LastSync: m.LastSync,
-			ClockOffsetMS: milliseconds(m.ClockOffset), RTTMS: milliseconds(m.RTT),
-			WhyNot: whyNot(m, census), Differ: append([]string{}, m.Differ...), Lacks: append([]string{}, m.Lacks...),
-			Alone: append([]string{}, m.Alone...), Missing: missing(m.Missing), Room: rooms(m.Room),
-			Without: append([]string{}, m.Without...), Unbacked: unbacked(m.Unbacked), Absent: m.Absent,
-		})
-	}
-	slices.SortFunc(members, func(a, b Member) int {
-		if a.Self != b.Self {
-			if a.Self {
-				return -1
-			}
-			return 1
-		}
-		return strings.Compare(a.Name, b.Name)
-	})
-	return members
+	return inspect.Members(inspect.FoldCounts(n.cluster.Members()), n.cluster.Census())
 }
 
-// members returns the cluster's members, and takes a map and the store of its counts for one.
-func (n *Node) members() []gossip.Member {
-	known := n.cluster.Members()
-	for i := range known {
-		m := &known[i]
-		m.Differ = withoutCounts(m.Differ, true)
-		for _, names := range []*[]string{&m.Lacks, &m.Without, &m.Alone} {
-			if plain := withoutCounts(*names, false); len(plain) > 0 {
-				*names = plain // the map itself says it, too
-			} else {
-				*names = withoutCounts(*names, true)
-			}
-		}
-		for name := range m.Unbacked {
-			if strings.HasSuffix(name, countsSuffix) {
-				delete(m.Unbacked, name)
-			}
-		}
-	}
-	return known
-}
-
-func rooms(known map[string]gossip.Room) []Room {
-	list := make([]Room, 0, len(known))
-	for name, r := range known {
-		list = append(list, Room{Map: name, MaxEntries: r.MaxEntries, Waiting: r.Waiting})
-	}
-	slices.SortFunc(list, func(a, b Room) int { return strings.Compare(a.Map, b.Map) })
-	return list
-}
-
-func milliseconds(d time.Duration) float64 {
-	return float64(d.Round(time.Microsecond)) / float64(time.Millisecond)
+// Ways returns what is wrong between this member and others, by node ID. It is empty if each
+// reaches each.
+func (n *Node) Ways() []Way {
+	return inspect.Ways(n.cluster.Ways(), n.config.Node, n.cluster.Address().Addr)
 }
 
 // Maps returns the state of each map, in the order of the configuration. It returns
@@ -114,7 +66,7 @@ func (n *Node) addCensus(maps []MapStatus) {
 		m := &maps[i]
 		m.Members, m.MembersAlive, m.Expected = census.Have[m.Name], census.Members, census.Expected[m.Name]
 		if census.Should[m.Name] < m.Expected {
-			m.Similar = similarMap(m.Name, census)
+			m.Similar = inspect.SimilarMap(m.Name, census)
 		}
 	}
 }
@@ -187,7 +139,7 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 	var filling []string
 	f.Err = n.loop.Call(ctx, func() {
 		n.clock.read()
-		f.ClockOffsetMS, f.ClockFault = milliseconds(n.clock.keeper.Offset()), n.clock.keeper.Describe()
+		f.ClockOffsetMS, f.ClockFault = status.Milliseconds(n.clock.keeper.Offset()), n.clock.keeper.Describe()
 		f.Maps = n.mapStatuses()
 		if n.capture.attaching() {
 			waits = append(waits, "the kernel has not attached the capture yet")
@@ -220,7 +172,7 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 	})
 	for _, name := range filling {
 		if filled, why := n.cluster.Filled(name); !filled {
-			waits = append(waits, fmt.Sprintf("map %s: not filled: %s", strings.TrimSuffix(name, countsSuffix), why))
+			waits = append(waits, fmt.Sprintf("map %s: not filled: %s", strings.TrimSuffix(name, option.CountsSuffix), why))
 		}
 	}
 	f.Waits = slices.Compact(waits) // a map and its counts
@@ -241,8 +193,8 @@ func (n *Node) Status(ctx context.Context) (Status, error) {
 	s.Unjoined = len(n.config.Join)+len(n.cluster.Known()) == 0 && len(s.Members) == 1
 	n.addCensus(s.Maps)
 	for _, m := range s.Maps { // also one that the cluster does not know yet
-		s.Network.Differences[m.Name] += s.Network.Differences[m.Name+countsSuffix]
-		delete(s.Network.Differences, m.Name+countsSuffix)
+		s.Network.Differences[m.Name] += s.Network.Differences[m.Name+option.CountsSuffix]
+		delete(s.Network.Differences, m.Name+option.CountsSuffix)
 	}
 	s.Skipped, s.Ways = n.Skipped(), n.Ways()
 	s.Unshared = n.auditor.unsharedMaps()

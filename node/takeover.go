@@ -9,6 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/status"
 )
 
 // ErrNoTakeover: SetRole has no map to give a role to.
@@ -210,7 +211,7 @@ func (n *Node) changeRoles(ctx context.Context, c roleChange) ([]RoleReport, err
 				return nil, err
 			}
 		}
-		reports[i].DurationMS = milliseconds(time.Duration(n.clock.now() - began))
+		reports[i].DurationMS = status.Milliseconds(time.Duration(n.clock.now() - began))
 	}
 	return reports, nil
 }

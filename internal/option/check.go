@@ -30,6 +30,9 @@ func (f Fault) Error() string { return f.Err.Error() }
 
 func (f Fault) Unwrap() error { return f.Err }
 
+// CountsSuffix ends the name of the store that holds a map's counts. No valid name has a slash.
+const CountsSuffix = "/counts"
+
 // ValidName returns an error if a name is empty, too long, or has characters that URLs,
 // logs or metrics would change.
 func ValidName(what, name string, limit int) error {

@@ -167,3 +167,8 @@ const (
 	RoleActive  Role = "active"  // it carries the traffic: the map is like any other
 	RoleStandby Role = "standby" // entries of other members wait until it is active
 )
+
+// Milliseconds returns d as the JSON fields that end in _ms have it.
+func Milliseconds(d time.Duration) float64 {
+	return float64(d.Round(time.Microsecond)) / float64(time.Millisecond)
+}

@@ -1,8 +1,9 @@
-package node
+package inspect
 
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -13,40 +14,29 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
+// Difference is a key of which two members have different entries, or whose entry one of
+// the two kernel maps lacks (Entry.Pending, Entry.Evicted). The JSON names are a contract.
+type Difference struct {
+	Key     string `json:"key"`
+	KeyText string `json:"key_text"`
+	Here    *Entry `json:"here"`  // null: this member has none
+	There   *Entry `json:"there"` // null: the other member has none
+	Newer   string `json:"newer"` // here or there: the entry that will win; empty if they are the same
+}
+
+var errAnotherMap = errors.New("the map was replaced by one of another shape; compare again")
+
 // diffKeys is how many keys the event loop compares in one iteration.
 const diffKeys = 1024
 
-// Diff calls fn with each key of which this member and another one have different entries, or
-// whose entry one of the two kernel maps lacks.
-// If one member has forgotten a tombstone (MapStatus.Floor) that the other still has, that
-// is no difference. Diff merges nothing. fn may keep the Difference and may block: the
-// event loop does not wait for it, and memory does not grow with the map. Entry.Kernel is nil;
-// see Copies.
-//
-// This is no snapshot of one moment: a recent write may differ because it is still in
-// flight. Differences come in no particular order.
-//
-// Diff returns the error of fn, ErrUnknownMap, ErrUnknownMember, ErrStopped, the cause of
-// the end of ctx, or why the member did not answer within 3 s.
-func (n *Node) Diff(ctx context.Context, mapName, member string, fn func(Difference) error) error {
-	d := diff{n: n, mapName: mapName, fn: fn, p: printer{mapName: mapName}}
-	if err := n.maps.withMap(ctx, mapName, func(*binding) error { return nil }); err != nil {
-		return err
-	}
-	if member == n.config.Node {
-		return n.unknownMember(member)
-	}
-	x, found, err := n.cluster.Compare(ctx, mapName, member)
-	if !found {
-		return n.unknownMember(member)
-	}
-	if err != nil {
-		return fmt.Errorf("compare map %s with member %s: %w", mapName, member, err)
-	}
+// Diff calls fn with each difference between a map and that of the member which x compares it with;
+// node.Node.Diff has the contract.
+func Diff(ctx context.Context, from Source, x *gossip.Comparison, member string, fn func(Difference) error) error {
+	d := diff{from: from, fn: fn, p: printer{mapName: from.Name()}}
 	var digests []uint64
-	if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
-		d.shape, digests = b.shape, b.state.Store.BucketDigests()
-		d.whole = n.health.missing(b) != (gossip.Missing{}) || x.Missing != (gossip.Missing{})
+	if err := from.Read(ctx, func(m Map) error {
+		d.shape, digests = m.Shape, m.State.Store.BucketDigests()
+		d.whole = m.Incomplete || x.Missing != (gossip.Missing{})
 		return nil
 	}); err != nil {
 		return err
@@ -63,14 +53,13 @@ func (n *Node) Diff(ctx context.Context, mapName, member string, fn func(Differe
 
 // diff is one call of Diff.
 type diff struct {
-	n       *Node
-	mapName string
-	shape   mapwatch.Shape
-	fn      func(Difference) error
-	p       printer
-	whole   bool     // a kernel map lacks entries: look at all
-	floor   int64    // of the other member
-	found   []differ // in this iteration
+	from  Source
+	shape mapwatch.Shape
+	fn    func(Difference) error
+	p     printer
+	whole bool     // a kernel map lacks entries: look at all
+	floor int64    // of the other member
+	found []differ // in this iteration
 }
 
 // differ is one difference. here or there is nil if that member has no entry.
@@ -80,8 +69,8 @@ type differ struct{ here, there *reconcile.Copy }
 // this member has.
 func (d *diff) bucket(ctx context.Context, x *gossip.Comparison, member string, bucket int) error {
 	left := map[crdt.Slot]bool{} // of this member's store, not compared yet
-	if err := d.n.maps.withMap(ctx, d.mapName, func(b *binding) error {
-		for slot := range b.state.Store.BucketSlots(bucket) {
+	if err := d.from.Read(ctx, func(m Map) error {
+		for slot := range m.State.Store.BucketSlots(bucket) {
 			left[slot] = true
 		}
 		return nil
@@ -91,11 +80,11 @@ func (d *diff) bucket(ctx context.Context, x *gossip.Comparison, member string, 
 	for from, more := crdt.Slot(0), true; more; {
 		chunk, err := x.Bucket(ctx, bucket, from)
 		if err != nil {
-			return fmt.Errorf("compare map %s with member %s: %w", d.mapName, member, err)
+			return fmt.Errorf("compare map %s with member %s: %w", d.from.Name(), member, err)
 		}
 		d.floor, from, more = chunk.Floor, chunk.Next, chunk.More
 		for at := 0; at < len(chunk.Entries); at += diffKeys {
-			if err := d.step(ctx, func(b *binding) { d.theirs(b, &chunk, at, left) }); err != nil {
+			if err := d.step(ctx, func(m Map) { d.theirs(m, &chunk, at, left) }); err != nil {
 				return err
 			}
 		}
@@ -106,7 +95,7 @@ func (d *diff) bucket(ctx context.Context, x *gossip.Comparison, member string, 
 	}
 	slices.Sort(slots)
 	for len(slots) > 0 {
-		if err := d.step(ctx, func(b *binding) { slots = slots[d.ours(b, slots, bucket):] }); err != nil {
+		if err := d.step(ctx, func(m Map) { slots = slots[d.ours(m, slots, bucket):] }); err != nil {
 			return err
 		}
 	}
@@ -114,15 +103,15 @@ func (d *diff) bucket(ctx context.Context, x *gossip.Comparison, member string, 
 }
 
 // step runs compare on the event loop, and then calls fn with what it found.
-func (d *diff) step(ctx context.Context, compare func(*binding)) error {
+func (d *diff) step(ctx context.Context, compare func(Map)) error {
 	d.found = d.found[:0]
 	var kernel hostmap.Map
-	if err := d.n.maps.withMap(ctx, d.mapName, func(b *binding) error {
-		if b.shape.KeyBytes != d.shape.KeyBytes || b.shape.ValueBytes != d.shape.ValueBytes {
+	if err := d.from.Read(ctx, func(m Map) error {
+		if m.Shape.KeyBytes != d.shape.KeyBytes || m.Shape.ValueBytes != d.shape.ValueBytes {
 			return errAnotherMap
 		}
-		kernel = b.kernel
-		compare(b)
+		kernel = m.Kernel
+		compare(m)
 		return nil
 	}); err != nil {
 		return err
@@ -138,49 +127,49 @@ func (d *diff) step(ctx context.Context, compare func(*binding)) error {
 
 // theirs compares up to diffKeys entries of the other member, from chunk.Entries[at] on. It
 // removes their slots from left.
-func (d *diff) theirs(b *binding, chunk *gossip.BucketChunk, at int, left map[crdt.Slot]bool) {
+func (d *diff) theirs(m Map, chunk *gossip.BucketChunk, at int, left map[crdt.Slot]bool) {
 	for i := at; i < min(at+diffKeys, len(chunk.Entries)); i++ {
 		e := chunk.Entries[i]
 		there := reconcile.Copy{Entry: e}
 		there.Pending, there.Evicted = chunk.Lacks(i)
-		slot, known := b.state.Store.Find(e.Key)
+		slot, known := m.State.Store.Find(e.Key)
 		if !known {
-			d.add(b, nil, &there)
+			d.add(m, nil, &there)
 			continue
 		}
 		delete(left, slot)
-		ours, _ := b.state.Store.At(slot)
-		pending, evicted := b.state.Backlog.Lacks(slot)
+		ours, _ := m.State.Store.At(slot)
+		pending, evicted := m.State.Backlog.Lacks(slot)
 		if ours.Compare(e) != 0 || d.whole && (pending || evicted || there.Pending || there.Evicted) {
-			here := b.state.Backlog.Copy(slot)
-			d.add(b, &here, &there)
+			here := m.State.Backlog.Copy(slot)
+			d.add(m, &here, &there)
 		}
 	}
 }
 
 // ours takes slots whose keys the other member does not have. It returns how many it took
 // in this iteration.
-func (d *diff) ours(b *binding, slots []crdt.Slot, bucket int) int {
+func (d *diff) ours(m Map, slots []crdt.Slot, bucket int) int {
 	bytes := 0
 	for i, slot := range slots {
 		if i == diffKeys || i > 0 && bytes > chunkBytes {
 			return i
 		}
-		e, known := b.state.Store.At(slot)
+		e, known := m.State.Store.At(slot)
 		if !known || crdt.BucketOf(e.Key) != bucket { // the key is gone, and the slot may be another key's
 			continue
 		}
 		bytes += len(e.Key) + len(e.Value)
-		here := b.state.Backlog.Copy(slot)
-		d.add(b, &here, nil)
+		here := m.State.Backlog.Copy(slot)
+		d.add(m, &here, nil)
 	}
 	return len(slots)
 }
 
 // add notes a difference, unless both sides have nothing. A tombstone that either member
 // has forgotten counts as nothing.
-func (d *diff) add(b *binding, here, there *reconcile.Copy) {
-	floor := max(d.floor, b.state.Store.Progress().Floor())
+func (d *diff) add(m Map, here, there *reconcile.Copy) {
+	floor := max(d.floor, m.State.Store.Progress().Floor())
 	none := func(c *reconcile.Copy) bool { return c == nil || c.Deleted && c.Version.Time.Wall <= floor }
 	if !none(here) || !none(there) {
 		d.found = append(d.found, differ{here, there})

@@ -1,4 +1,4 @@
-package node
+package inspect
 
 import (
 	"fmt"
@@ -6,15 +6,15 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/status"
 )
 
-// Ways returns what is wrong between this member and others, by node ID. It is empty if each
-// reaches each.
-func (n *Node) Ways() []Way {
-	ways := []Way{}
-	own := n.cluster.Address().Addr
-	for _, w := range n.cluster.Ways() {
-		ways = append(ways, Way{Member: w.Node, Addr: w.Addr, Fault: string(w.Fault), Advice: wayAdvice(w, n.config.Node, own)})
+// Ways returns the faults between this member and others, each with its advice. self is this member's node ID,
+// and own its address.
+func Ways(known []gossip.Way, self, own string) []status.Way {
+	ways := []status.Way{}
+	for _, w := range known {
+		ways = append(ways, status.Way{Member: w.Node, Addr: w.Addr, Fault: string(w.Fault), Advice: wayAdvice(w, self, own)})
 	}
 	return ways
 }

@@ -1,12 +1,11 @@
-package node
+package inspect
 
 import (
 	"context"
 	"encoding/hex"
-	"errors"
-	"fmt"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -14,17 +13,30 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Errors of methods that take the name of a map, a key or a member.
-var (
-	// ErrUnknownMap: this member replicates no map of that name.
-	ErrUnknownMap = errors.New("unknown map")
-	// ErrUnknownKey: neither this member's store nor its kernel map has the key.
-	ErrUnknownKey = errors.New("unknown key")
-	// ErrKey: the text or the bytes are no key of the map.
-	ErrKey = keytext.ErrKey
-	// ErrUnknownMember: no living member has that name, or it is this one.
-	ErrUnknownMember = errors.New("unknown member")
-)
+// A Source is one replicated map.
+type Source interface {
+	Name() string
+	// Read calls f on the event loop, and returns the error of f or why it could not call f. f must not
+	// change the Map, and may keep only its Shape and Kernel.
+	Read(ctx context.Context, f func(Map) error) error
+}
+
+// A Map is the state of a Source during one iteration of the event loop.
+type Map struct {
+	State      *reconcile.Map
+	Shape      mapwatch.Shape // in shared form
+	Kernel     hostmap.Map    // nil: there is none
+	Counts     Counts
+	Incomplete bool // the kernel map is missing entries that it should hold
+}
+
+// Counts are the sums of a map's count fields, which are stored apart from its entries.
+type Counts interface {
+	// AddSum writes the sums into the value of a copy that owns its memory.
+	AddSum(to *reconcile.Copy)
+	// Entryless makes an entry for each element of an array that has nothing but counts.
+	Entryless() []reconcile.Copy
+}
 
 // Entry is what one member has of a key. The JSON names are a contract.
 type Entry struct {
@@ -49,58 +61,6 @@ type KernelValue struct {
 	Value     string `json:"value"`      // in hex
 	ValueText string `json:"value_text"` // as Entry.ValueText
 	Alike     bool   `json:"alike"`      // the entry has the same value, but for time, local and count fields, which may differ
-}
-
-// Entry returns what this member has of a key, and what its kernel map holds. It reads both
-// at the same moment, while no write is in flight. A tombstone is an entry, too.
-//
-// Errors: ErrUnknownMap, ErrKey if the key has the wrong size, ErrUnknownKey, ErrStopped,
-// or the cause of the end of ctx.
-func (n *Node) Entry(ctx context.Context, mapName string, key []byte) (Entry, error) {
-	key, err := n.sharedKey(ctx, mapName, key)
-	if err != nil {
-		return Entry{}, err
-	}
-	h, _, kernel, err := n.replicator.copyOf(ctx, mapName, key)
-	if err != nil {
-		return Entry{}, err
-	}
-	p := printer{mapName: mapName}
-	p.use(kernel)
-	e := p.copy(key, h)
-	if e == nil {
-		return Entry{}, fmt.Errorf("key %x of map %s: %w: neither this member nor its kernel map has it", key, mapName, ErrUnknownKey)
-	}
-	return *e, nil
-}
-
-// lookUpForDisplay is lookUp for a reader who only wants to see the value. If a program
-// overwrites the key all the time, it returns the latest read.
-func (rp *replicator) lookUpForDisplay(b *binding, key []byte) (reconcile.Content, bool) {
-	if found, ok := rp.lookUp(b, key); ok {
-		return found[0], true
-	}
-	value, err := b.kernel.Lookup(key)
-	if err != nil && !errors.Is(err, mapwatch.ErrNotFound) {
-		return reconcile.Content{}, false
-	}
-	return reconcile.Content{Present: err == nil, Value: value}, true
-}
-
-// Layouts returns the types of a map's key and value. A layout is zero if the map has no
-// BTF for it, or if there is no kernel map. Errors: ErrUnknownMap, ErrStopped, or the cause
-// of the end of ctx.
-func (n *Node) Layouts(ctx context.Context, mapName string) (key, value layout.Layout, err error) {
-	var p printer
-	var kernel hostmap.Map
-	if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
-		kernel = b.kernel
-		return nil
-	}); err != nil {
-		return layout.Layout{}, layout.Layout{}, err
-	}
-	p.use(kernel)
-	return p.key, p.value, nil
 }
 
 // printer turns entries of one map into their exported form. That takes longer than to copy
@@ -158,4 +118,20 @@ func (p *printer) kernelValue(found reconcile.Content) *KernelValue {
 func (p *printer) valueOf(value []byte) (inHex, byType string) {
 	value = p.fields.ShowValue(value)
 	return hex.EncodeToString(value), keytext.Format(p.value, value)
+}
+
+// copy returns the Entry for what a member has of a key; nil if it has nothing.
+func (p *printer) copy(key []byte, h gossip.Copy) *Entry {
+	if !h.Known && !h.Kernel.Present {
+		return nil
+	}
+	e := p.absent(key)
+	if h.Known {
+		e = p.entry(reconcile.Copy{Entry: h.Entry, Pending: h.Pending, Evicted: h.Evicted})
+	}
+	if h.Kernel.Read {
+		e.Kernel = p.kernelValue(reconcile.Content{Present: h.Kernel.Present, Value: h.Kernel.Value})
+		e.Kernel.Alike = h.Known && !e.Deleted && h.Kernel.Present && p.fields.Alike(h.Entry.Value, h.Kernel.Value)
+	}
+	return &e
 }

@@ -1,0 +1,65 @@
+package inspect
+
+import (
+	"fmt"
+
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// Copy is what one member has of a key. The JSON names are a contract.
+type Copy struct {
+	Node  string `json:"node"`
+	Self  bool   `json:"self"`
+	Error string `json:"error"` // why the member did not answer
+	Entry *Entry `json:"entry"` // null: the member does not have the key
+}
+
+// A Lookup is what this member has of a key, and what its kernel map holds, at one moment.
+type Lookup struct {
+	Map    string
+	Key    []byte         // in shared form
+	Shape  mapwatch.Shape // in shared form
+	Kernel hostmap.Map    // nil: there is none
+	Own    gossip.Copy
+}
+
+// Entry returns nil if neither the store nor the kernel map has the key.
+func (l Lookup) Entry() *Entry { return l.printer().copy(l.Key, l.Own) }
+
+// Copies returns the Copy of this member, whose node ID is self, and then one for each answer.
+func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy]) []Copy {
+	p := l.printer()
+	all := []Copy{{Node: self, Self: true, Entry: p.copy(l.Key, l.Own)}}
+	for _, a := range answers {
+		c, err := Copy{Node: a.Node}, a.Err
+		if err == nil {
+			err = fits(l.Shape, a.Value)
+		}
+		if err == nil {
+			c.Entry = p.copy(l.Key, a.Value)
+		} else {
+			c.Error = err.Error()
+		}
+		all = append(all, c)
+	}
+	return all
+}
+
+func (l Lookup) printer() *printer {
+	p := &printer{mapName: l.Map}
+	p.use(l.Kernel)
+	return p
+}
+
+// fits returns an error if what a member answered does not have the map's sizes.
+func fits(shape mapwatch.Shape, h gossip.Copy) error {
+	if e := h.Entry; h.Known && (e.Deleted && len(e.Value) > 0 || !e.Deleted && len(e.Value) != shape.ValueBytes) {
+		return fmt.Errorf("it has a value of %d bytes, this member's map has values of %d", len(e.Value), shape.ValueBytes)
+	}
+	if k := h.Kernel; k.Present && len(k.Value) != shape.ValueBytes {
+		return fmt.Errorf("its kernel map has a value of %d bytes, this member's has values of %d", len(k.Value), shape.ValueBytes)
+	}
+	return nil
+}

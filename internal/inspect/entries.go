@@ -1,0 +1,92 @@
+package inspect
+
+import (
+	"context"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// One iteration copies entries until it reaches either limit, which takes some
+// hundred microseconds. A larger entry is copied alone.
+const (
+	ChunkSlots = 4096    // slots of the store, used or not
+	chunkBytes = 1 << 20 // of keys and values
+)
+
+// chunk is what one iteration copied. The next iteration uses its memory again.
+type chunk struct {
+	entries []reconcile.Copy
+	memory  []byte // of their keys and values
+}
+
+// Entries calls fn with all entries of a map, one chunk at a time; node.Node.Entries has the contract.
+func Entries(ctx context.Context, from Source, tombstones bool, fn func([]Entry) error) error {
+	p := printer{mapName: from.Name()}
+	var kernel hostmap.Map
+	pass := func(copies []reconcile.Copy) error {
+		if len(copies) == 0 {
+			return nil
+		}
+		p.use(kernel)
+		entries := make([]Entry, len(copies))
+		for i := range copies {
+			entries[i] = p.entry(copies[i])
+		}
+		return fn(entries)
+	}
+	var c chunk
+	var next, end crdt.Slot
+	for begun := false; !begun || next < end; begun = true {
+		if ctx.Err() != nil { // Read may still succeed then
+			return context.Cause(ctx)
+		}
+		if err := from.Read(ctx, func(m Map) error {
+			if !begun { // so that the loop ends even if the map grows faster than fn reads
+				end = m.State.Store.Slots()
+			}
+			kernel, next = m.Kernel, c.fill(m, next, end, tombstones)
+			return nil
+		}); err != nil {
+			return err
+		}
+		if err := pass(c.entries); err != nil {
+			return err
+		}
+	}
+	var counted []reconcile.Copy
+	if err := from.Read(ctx, func(m Map) error {
+		kernel, counted = m.Kernel, m.Counts.Entryless()
+		return nil
+	}); err != nil {
+		return err
+	}
+	return pass(counted)
+}
+
+// fill copies entries from slot next on, until end or a limit of one iteration. It returns
+// the slot at which to continue.
+func (c *chunk) fill(m Map, next, end crdt.Slot, tombstones bool) crdt.Slot {
+	if c.memory == nil {
+		most := m.Shape.KeyBytes + m.Shape.ValueBytes
+		c.memory = make([]byte, 0, max(most, min(chunkBytes, ChunkSlots*most)))
+	}
+	c.entries = c.entries[:0]
+	memory, floor := c.memory, m.State.Store.Progress().Floor()
+	for end = min(end, next+ChunkSlots); next < end; next++ {
+		e, known := m.State.Store.At(next)
+		if !known || e.Deleted && (!tombstones || e.Version.Time.Wall <= floor) {
+			continue
+		}
+		size := len(e.Key) + len(e.Value)
+		if len(memory)+size > cap(memory) {
+			break
+		}
+		copied := m.State.Backlog.AppendCopy(memory, next, e)
+		m.Counts.AddSum(&copied)
+		c.entries = append(c.entries, copied)
+		memory = memory[:len(memory)+size]
+	}
+	return next
+}

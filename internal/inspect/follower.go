@@ -1,0 +1,130 @@
+package inspect
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/mapgossip/mapgossip/internal/loop"
+)
+
+// At most this much waits for a Follower. A larger change waits alone.
+const (
+	QueueChanges = 4096
+	queueBytes   = 4 << 20 // of keys and values
+)
+
+// A Follower is the queue of one reader of changes. The event loop adds changes without waiting. If
+// the queue is full, the oldest ones are dropped.
+type Follower struct {
+	wake chan struct{} // holds a token while something may be in the queue
+
+	mu    sync.Mutex
+	queue []Notice
+	head  int    // notices of queue before head were taken
+	bytes int    // of keys and values in queue
+	lost  uint64 // dropped since the last take
+	over  error  // why there will be no more changes; nil: there may be
+}
+
+// NewFollower returns an empty queue.
+func NewFollower() *Follower { return &Follower{wake: make(chan struct{}, 1)} }
+
+// Run calls fn with each change of the map in the queue. It returns nil when ctx ends, and the error of fn
+// at once. Once the queue is empty, it also returns why the Feed has ended, or loop.ErrStopped if stopped is closed.
+func (f *Follower) Run(ctx context.Context, mapName string, stopped <-chan struct{}, fn func(Change) error) error {
+	p := printer{mapName: mapName}
+	for ctx.Err() == nil {
+		if x, lost, ok := f.take(); ok {
+			if err := fn(p.change(x, lost)); err != nil {
+				return err
+			}
+			continue
+		}
+		if err := f.ended(); err != nil {
+			return fmt.Errorf("follow map %s: %w", mapName, err)
+		}
+		select {
+		case <-f.wake:
+		case <-ctx.Done():
+		case <-stopped:
+			if f.empty() {
+				return loop.ErrStopped
+			}
+		}
+	}
+	return nil
+}
+
+// end says why there will be no more changes.
+func (f *Follower) end(why error) {
+	f.mu.Lock()
+	f.over = why
+	f.mu.Unlock()
+	select {
+	case f.wake <- struct{}{}:
+	default:
+	}
+}
+
+// ended returns why no change will come any more, once the queue is empty.
+func (f *Follower) ended() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.head < len(f.queue) {
+		return nil
+	}
+	return f.over
+}
+
+// put appends notices, in order. It does not block.
+func (f *Follower) put(notices []Notice) {
+	f.mu.Lock()
+	for i := range notices {
+		x := &notices[i]
+		for n := len(f.queue) - f.head; n > 0 && (n == QueueChanges || f.bytes+x.bytes() > queueBytes); n-- {
+			f.popLocked()
+			f.lost++
+		}
+		if len(f.queue) == cap(f.queue) && f.head > len(f.queue)/2 {
+			n := copy(f.queue, f.queue[f.head:])
+			clear(f.queue[n:])
+			f.queue, f.head = f.queue[:n], 0
+		}
+		f.queue = append(f.queue, *x)
+		f.bytes += x.bytes()
+	}
+	f.mu.Unlock()
+	select {
+	case f.wake <- struct{}{}:
+	default:
+	}
+}
+
+// take removes the oldest notice, if there is one. lost is how many were dropped before it.
+func (f *Follower) take() (x Notice, lost uint64, ok bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.head == len(f.queue) {
+		return Notice{}, 0, false
+	}
+	lost, f.lost = f.lost, 0
+	return f.popLocked(), lost, true
+}
+
+// popLocked removes and returns the oldest notice. The queue must not be empty.
+func (f *Follower) popLocked() Notice {
+	x := f.queue[f.head]
+	f.queue[f.head] = Notice{}
+	f.bytes -= x.bytes()
+	if f.head++; f.head == len(f.queue) {
+		f.queue, f.head = f.queue[:0], 0
+	}
+	return x
+}
+
+func (f *Follower) empty() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.head == len(f.queue)
+}

@@ -1,0 +1,179 @@
+package inspect
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/status"
+)
+
+// Members returns the status of the known members, after FoldCounts: this one first, then the others by node ID.
+func Members(known []gossip.Member, census gossip.Census) []status.Member {
+	members := make([]status.Member, 0, len(known))
+	for _, m := range known {
+		members = append(members, status.Member{
+			Node: m.Node, Name: m.Name, Addr: m.Addr, State: m.State, Self: m.Self,
+			BootID: m.BootID, Version: m.Version, Zone: m.Zone, Role: status.Role(m.Role), InSync: m.InSync, LastSync: m.LastSync,
+			ClockOffsetMS: status.Milliseconds(m.ClockOffset), RTTMS: status.Milliseconds(m.RTT),
+			WhyNot: whyNot(m, census), Differ: append([]string{}, m.Differ...), Lacks: append([]string{}, m.Lacks...),
+			Alone: append([]string{}, m.Alone...), Missing: missing(m.Missing), Room: rooms(m.Room),
+			Without: append([]string{}, m.Without...), Unbacked: unbacked(m.Unbacked), Absent: m.Absent,
+		})
+	}
+	slices.SortFunc(members, func(a, b status.Member) int {
+		if a.Self != b.Self {
+			if a.Self {
+				return -1
+			}
+			return 1
+		}
+		return strings.Compare(a.Name, b.Name)
+	})
+	return members
+}
+
+// FoldCounts takes a map and the store of its counts for one map, as users do. It changes known, and returns it.
+func FoldCounts(known []gossip.Member) []gossip.Member {
+	for i := range known {
+		m := &known[i]
+		m.Differ = withoutCounts(m.Differ, true)
+		for _, names := range []*[]string{&m.Lacks, &m.Without, &m.Alone} {
+			if plain := withoutCounts(*names, false); len(plain) > 0 {
+				*names = plain // the map itself says it, too
+			} else {
+				*names = withoutCounts(*names, true)
+			}
+		}
+		for name := range m.Unbacked {
+			if strings.HasSuffix(name, option.CountsSuffix) {
+				delete(m.Unbacked, name)
+			}
+		}
+	}
+	return known
+}
+
+// withoutCounts returns the names of maps as users know them. named: a map is there if only its
+// counts are.
+func withoutCounts(names []string, named bool) []string {
+	var of []string
+	for _, name := range names {
+		plain, counts := strings.CutSuffix(name, option.CountsSuffix)
+		if (named || !counts) && !slices.Contains(of, plain) {
+			of = append(of, plain)
+		}
+	}
+	return of
+}
+
+func rooms(known map[string]gossip.Room) []status.Room {
+	list := make([]status.Room, 0, len(known))
+	for name, r := range known {
+		list = append(list, status.Room{Map: name, MaxEntries: r.MaxEntries, Waiting: r.Waiting})
+	}
+	slices.SortFunc(list, func(a, b status.Room) int { return strings.Compare(a.Map, b.Map) })
+	return list
+}
+
+func missing(known map[string]gossip.Missing) []status.Missing {
+	list := make([]status.Missing, 0, len(known))
+	for name, m := range known {
+		list = append(list, status.Missing{Map: name, Waiting: m.Waiting, Evicted: m.Evicted})
+	}
+	slices.SortFunc(list, func(a, b status.Missing) int { return strings.Compare(a.Map, b.Map) })
+	return list
+}
+
+func unbacked(known map[string]string) []status.Unbacked {
+	list := make([]status.Unbacked, 0, len(known))
+	for name, why := range known {
+		list = append(list, status.Unbacked{Map: name, Why: why})
+	}
+	slices.SortFunc(list, func(a, b status.Unbacked) int { return strings.Compare(a.Map, b.Map) })
+	return list
+}
+
+// gossip/in_sync.go decides which member is in sync. Here its reasons become words, for
+// every command, page and metric alike.
+
+// whyNot returns what keeps a member from being in sync. Each reason is a predicate: the
+// member's name goes before it.
+func whyNot(m gossip.Member, census gossip.Census) []string {
+	reasons := []string{}
+	add := func(format string, args ...any) { reasons = append(reasons, fmt.Sprintf(format, args...)) }
+	switch {
+	case m.InSync, m.State == gossip.StateLeft && !m.Absent:
+		return reasons
+	case m.State == gossip.StateLeft:
+		add("stopped, and is not back")
+	case m.State != gossip.StateAlive:
+		add("is %s", m.State)
+	}
+	for _, name := range m.Alone {
+		if like := SimilarMap(name, census); like != "" {
+			add("is alone with map %s (did you mean %s?)", name, like)
+		} else {
+			add("is alone with map %s", name)
+		}
+	}
+	if len(m.Lacks) > 0 {
+		add("lacks %s", strings.Join(m.Lacks, ", "))
+	}
+	for _, name := range m.Without {
+		var own []string // maps that this member has and another one lacks
+		for other, owners := range census.Owners {
+			if slices.Contains(owners, m.Node) && len(owners) < census.Expected[other] {
+				own = append(own, other)
+			}
+		}
+		if slices.Sort(own); len(m.Alone) == 0 {
+			if like := phrase.Similar(name, own); like != "" {
+				add("has map %s, which may be map %s of %s under another name", like, name, phrase.Some(census.Owners[name]))
+			}
+		}
+	}
+	for _, u := range unbacked(m.Unbacked) {
+		switch u.Why {
+		case gossip.UnbackedStandby:
+			add("is on standby with map %s, and no member is active", u.Map)
+		default:
+			add("writes to map %s what no other member keeps", u.Map)
+		}
+	}
+	for _, lost := range missing(m.Missing) {
+		if lost.Waiting > 0 {
+			add("lacks %d of the entries in map %s", lost.Waiting, lost.Map)
+		}
+		if lost.Evicted > 0 {
+			add("evicted %d of the entries in map %s", lost.Evicted, lost.Map)
+		}
+	}
+	if len(m.Differ) > 0 {
+		add("differs in %s", strings.Join(m.Differ, ", "))
+	}
+	switch {
+	case len(reasons) > 0:
+	case m.LastSync.IsZero():
+		add("has not exchanged anything yet")
+	default:
+		add("does not say what its kernel maps hold")
+	}
+	return reasons
+}
+
+// SimilarMap returns the map that a member probably meant by a name that other members lack: one that
+// not every member has, and that no fewer have.
+func SimilarMap(name string, census gossip.Census) string {
+	var candidates []string
+	for _, other := range slices.Sorted(maps.Keys(census.Should)) {
+		if !strings.HasSuffix(other, option.CountsSuffix) && other != name && census.Should[other] < census.Expected[other] && census.Should[other] >= census.Should[name] {
+			candidates = append(candidates, other)
+		}
+	}
+	return phrase.Similar(name, candidates)
+}

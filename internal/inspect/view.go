@@ -1,0 +1,49 @@
+package inspect
+
+import (
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip"
+)
+
+// View is what one member says of its maps and of the other members. The JSON names are a
+// contract.
+type View struct {
+	Node    string       `json:"node"`
+	Self    bool         `json:"self"`
+	Error   string       `json:"error"` // why the member did not answer; the rest is empty then
+	Maps    []MapView    `json:"maps"`
+	Members []MemberView `json:"members"` // all others that it knows
+}
+
+// MapView is one map of a View. The JSON names are a contract.
+type MapView struct {
+	Name         string `json:"name"`
+	Digest       string `json:"digest"` // equal digests mean equal entries
+	Entries      int    `json:"entries"`
+	Tombstones   int    `json:"tombstones"`
+	PendingApply int    `json:"pending_apply"`
+}
+
+// MemberView is one other member of a View. The JSON names are a contract.
+type MemberView struct {
+	Node     string    `json:"node"`
+	State    string    `json:"state"`
+	InSync   bool      `json:"in_sync"`
+	LastSync time.Time `json:"last_sync"` // zero: never
+}
+
+// ViewOf returns the View for a member's answer, or for the error that came instead.
+func ViewOf(node string, view gossip.View, err error) View {
+	v := View{Node: node, Maps: []MapView{}, Members: []MemberView{}}
+	if err != nil {
+		v.Error = err.Error()
+	}
+	for _, m := range view.Maps {
+		v.Maps = append(v.Maps, MapView{m.Name, m.Digest.String(), m.Entries, m.Tombstones, m.Pending})
+	}
+	for _, m := range view.Members {
+		v.Members = append(v.Members, MemberView(m))
+	}
+	return v
+}

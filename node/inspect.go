@@ -1,0 +1,262 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/inspect"
+	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// Errors of methods that take the name of a map, a key or a member.
+var (
+	// ErrUnknownMap: this member replicates no map of that name.
+	ErrUnknownMap = errors.New("unknown map")
+	// ErrUnknownKey: neither this member's store nor its kernel map has the key.
+	ErrUnknownKey = errors.New("unknown key")
+	// ErrKey: the text or the bytes are no key of the map.
+	ErrKey = keytext.ErrKey
+	// ErrUnknownMember: no living member has that name, or it is this one.
+	ErrUnknownMember = errors.New("unknown member")
+)
+
+// source is a map as package inspect reads it.
+type source struct {
+	n    *Node
+	name string
+}
+
+func (s source) Name() string { return s.name }
+
+func (s source) Read(ctx context.Context, f func(inspect.Map) error) error {
+	return s.n.maps.withMap(ctx, s.name, func(b *binding) error {
+		return f(inspect.Map{State: b.state, Shape: b.shape, Kernel: b.kernel, Counts: b.counts, Incomplete: s.n.health.missing(b) != gossip.Missing{}})
+	})
+}
+
+// Entries calls fn with all entries of a map, some at a time: at most 4,096 entries,
+// and at most 1 MiB of keys and values unless a single entry has more. tombstones
+// includes those. fn may keep the slice and may block: the event loop does not wait for it, and
+// memory does not grow with the map. Entry.Kernel is nil.
+//
+// This is no snapshot of one moment. An entry that exists all the time is passed once, as
+// it is at that moment. An entry that comes or goes during the call may be passed or not.
+//
+// Tombstones that all members have (MapStatus.Floor) are left out: some members still store
+// them and others do not.
+//
+// Entries returns the error of fn, ErrUnknownMap, ErrStopped, or the cause of the end of
+// ctx. Entries come in no particular order.
+func (n *Node) Entries(ctx context.Context, mapName string, tombstones bool, fn func([]Entry) error) error {
+	return inspect.Entries(ctx, source{n, mapName}, tombstones, fn)
+}
+
+// Read calls fn with the store of a map. Nothing changes the store while fn runs; fn must
+// not write to it, must keep nothing of it and must return within some milliseconds,
+// because the Node waits for it. ErrUnknownMap, ErrStopped, or the cause of ctx's end.
+func (n *Node) Read(ctx context.Context, mapName string, fn func(*crdt.Store)) error {
+	return n.maps.withMap(ctx, mapName, func(b *binding) error {
+		fn(b.state.Store)
+		return nil
+	})
+}
+
+// Layouts returns the types of a map's key and value. A layout is zero if the map has no
+// BTF for it, or if there is no kernel map. Errors: ErrUnknownMap, ErrStopped, or the cause
+// of the end of ctx.
+func (n *Node) Layouts(ctx context.Context, mapName string) (key, value layout.Layout, err error) {
+	var kernel hostmap.Map
+	err = n.maps.withMap(ctx, mapName, func(b *binding) error {
+		kernel = b.kernel
+		return nil
+	})
+	if err == nil && kernel != nil {
+		key, value = kernel.Layouts()
+	}
+	return key, value, err
+}
+
+// Entry returns what this member has of a key, and what its kernel map holds. It reads both
+// at the same moment, while no write is in flight. A tombstone is an entry, too.
+//
+// Errors: ErrUnknownMap, ErrKey if the key has the wrong size, ErrUnknownKey, ErrStopped,
+// or the cause of the end of ctx.
+func (n *Node) Entry(ctx context.Context, mapName string, key []byte) (Entry, error) {
+	l, err := n.lookUpHostKey(ctx, mapName, key)
+	if err != nil {
+		return Entry{}, err
+	}
+	e := l.Entry()
+	if e == nil {
+		return Entry{}, fmt.Errorf("key %x of map %s: %w: neither this member nor its kernel map has it", l.Key, mapName, ErrUnknownKey)
+	}
+	return *e, nil
+}
+
+// Copies asks all living members what they have of a key, and what their kernel maps hold.
+// This member comes first, then the others by node ID. A member that does not answer within
+// 3 s has an Error. It is no error if no member has the key.
+//
+// Errors: ErrUnknownMap, ErrKey if the key has the wrong size, ErrStopped, or the cause of
+// the end of ctx.
+func (n *Node) Copies(ctx context.Context, mapName string, key []byte) ([]Copy, error) {
+	l, err := n.lookUpHostKey(ctx, mapName, key)
+	if err != nil {
+		return nil, err
+	}
+	answers := n.cluster.Copies(ctx, mapName, l.Key)
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
+	return l.Copies(n.config.Node, answers), nil
+}
+
+// Held is the earlier name of Copies.
+//
+// Deprecated: use Copies.
+func (n *Node) Held(ctx context.Context, mapName string, key []byte) ([]Copy, error) {
+	return n.Copies(ctx, mapName, key)
+}
+
+// lookUpHostKey is copyOf for a key that a user gave in host form. The error wraps ErrKey if the key has the wrong size.
+func (n *Node) lookUpHostKey(ctx context.Context, mapName string, key []byte) (inspect.Lookup, error) {
+	var shared []byte
+	if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
+		if want := b.hostShape().KeyBytes; len(key) != want {
+			return fmt.Errorf("key of map %s: %w: it has %d bytes, keys of this map have %d", mapName, ErrKey, len(key), want)
+		}
+		shared = b.translation().SharedKey(b.shape.Canonical(key))
+		return nil
+	}); err != nil {
+		return inspect.Lookup{}, err
+	}
+	return n.replicator.copyOf(ctx, mapName, shared)
+}
+
+// copyOf returns what this member has of a key and what its kernel map holds, both at the
+// same moment, while no write is in flight.
+func (rp *replicator) copyOf(ctx context.Context, mapName string, key []byte) (inspect.Lookup, error) {
+	l := inspect.Lookup{Map: mapName, Key: key}
+	err := rp.maps.withMap(ctx, mapName, func(b *binding) error {
+		shape, kernel := b.shape, b.kernel
+		if len(key) != shape.KeyBytes {
+			return fmt.Errorf("key of map %s: %w: it has %d bytes, keys of this map have %d", mapName, ErrKey, len(key), shape.KeyBytes)
+		}
+		key := shape.Canonical(key)
+		var c gossip.Copy
+		if slot, known := b.state.Store.Find(key); known {
+			ours := b.state.Backlog.Copy(slot)
+			b.counts.AddSum(&ours)
+			c = gossip.Copy{Known: true, Entry: ours.Entry, Pending: ours.Pending, Evicted: ours.Evicted}
+		}
+		if b.counts.hasNoEntry(key) {
+			c = gossip.Copy{Known: true, Entry: b.counts.copyOf(key).Entry}
+		}
+		if kernel != nil {
+			found, read := rp.lookUpForDisplay(b, key)
+			if read && !found.Present {
+				found = kernel.Unlisted(key, c.Entry.Value)
+				if b.Into != "" && len(c.Entry.Value) > 0 {
+					c.Evicted = !found.Present && !c.Pending
+				}
+			}
+			c.Kernel = gossip.KernelValue{Read: read, Present: read && found.Present, Value: found.Value}
+		}
+		l.Shape, l.Kernel, l.Own = shape, kernel, c
+		return nil
+	})
+	return l, err
+}
+
+// lookUpForDisplay is lookUp for a reader who only wants to see the value. If a program
+// overwrites the key all the time, it returns the latest read.
+func (rp *replicator) lookUpForDisplay(b *binding, key []byte) (reconcile.Content, bool) {
+	if found, ok := rp.lookUp(b, key); ok {
+		return found[0], true
+	}
+	value, err := b.kernel.Lookup(key)
+	if err != nil && !errors.Is(err, mapwatch.ErrNotFound) {
+		return reconcile.Content{}, false
+	}
+	return reconcile.Content{Present: err == nil, Value: value}, true
+}
+
+// Views asks all living members for a summary of their maps and of the members that they
+// know. This member comes first, then the others by node ID. A member that does not answer
+// within 3 s has an Error. Views returns ErrStopped or the cause of the end of ctx.
+func (n *Node) Views(ctx context.Context) ([]View, error) {
+	own, err := n.cluster.View(ctx)
+	if err != nil {
+		return nil, err
+	}
+	views := []View{inspect.ViewOf(n.config.Node, own, nil)}
+	views[0].Self = true
+	for _, a := range n.cluster.Views(ctx) {
+		views = append(views, inspect.ViewOf(a.Node, a.Value, a.Err))
+	}
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
+	return views, nil
+}
+
+// Diff calls fn with each key of which this member and another one have different entries, or
+// whose entry one of the two kernel maps lacks.
+// If one member has forgotten a tombstone (MapStatus.Floor) that the other still has, that
+// is no difference. Diff merges nothing. fn may keep the Difference and may block: the
+// event loop does not wait for it, and memory does not grow with the map. Entry.Kernel is nil;
+// see Copies.
+//
+// This is no snapshot of one moment: a recent write may differ because it is still in
+// flight. Differences come in no particular order.
+//
+// Diff returns the error of fn, ErrUnknownMap, ErrUnknownMember, ErrStopped, the cause of
+// the end of ctx, or why the member did not answer within 3 s.
+func (n *Node) Diff(ctx context.Context, mapName, member string, fn func(Difference) error) error {
+	if err := n.maps.withMap(ctx, mapName, func(*binding) error { return nil }); err != nil {
+		return err
+	}
+	if member == n.config.Node {
+		return n.unknownMember(member)
+	}
+	x, found, err := n.cluster.Compare(ctx, mapName, member)
+	if !found {
+		return n.unknownMember(member)
+	}
+	if err != nil {
+		return fmt.Errorf("compare map %s with member %s: %w", mapName, member, err)
+	}
+	return inspect.Diff(ctx, source{n, mapName}, x, member, fn)
+}
+
+// unknownMemberError is ErrUnknownMember with a text of its own.
+type unknownMemberError string
+
+func (e unknownMemberError) Error() string        { return string(e) }
+func (e unknownMemberError) Is(target error) bool { return target == ErrUnknownMember }
+
+// unknownMember returns the error for a member that Diff cannot compare with.
+func (n *Node) unknownMember(node string) error {
+	var others []string
+	for _, m := range n.cluster.Members() {
+		if !m.Self && m.State == gossip.StateAlive {
+			others = append(others, m.Node)
+		}
+	}
+	there := "the others are " + strings.Join(others, ", ")
+	if len(others) == 0 {
+		there = "no other member is alive"
+	}
+	if node == n.config.Node {
+		return unknownMemberError(fmt.Sprintf("compare with member %q: that is this one: name another; %s", node, there))
+	}
+	return fmt.Errorf("compare with member %q: %w: no living one has that name; %s", node, ErrUnknownMember, there)
+}
