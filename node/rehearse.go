@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/advisor/rehearsal"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -45,6 +46,7 @@ func (v rehearsalView) Host(ctx context.Context) (h rehearsal.Host, err error) {
 	err = n.loop.Call(ctx, func() {
 		h = rehearsal.Host{Node: n.config.Node, Maps: slices.Clone(n.maps.targets), HasRole: boot == "" || n.maps.roles.Boot == boot, Kernel: n.kernel}
 	})
+	h.Findings = finding.Of(n.facts(ctx))
 	return h, err
 }
 

@@ -84,6 +84,10 @@ func TestRehearse(t *testing.T) {
 		{want: "0 of 10 entries; 10 map flows", happen: func(t *testing.T, _, b *rigNode) { b.kernel.Unpin(rigPin) }},
 		{want: "0 of 10 entries; 10 direction flows", config: func(c *Config) { c.Maps[0].Direction = DirectionSend }},
 		{want: "6 of 10 entries; 4 room flows", shape: mapwatch.Shape{MaxEntries: 6}},
+		{want: "9 of 9 entries; ? host flows", happen: func(t *testing.T, a, b *rigNode) { // a delete is refused: only the status knows
+			b.m.FailApply(1<<30, mapwatch.ErrPermission)
+			a.remove(t, 0, 1)
+		}},
 		{want: "0 of 10 entries; 10 standby flows", config: func(c *Config) { c.Maps[0].Apply = ApplyTakeover }},
 		{want: "10 of 10 entries after a takeover", config: func(c *Config) { c.Maps[0].Apply = ApplyTakeover },
 			happen: func(t *testing.T, _, b *rigNode) { b.give(t, RoleStandby) }},

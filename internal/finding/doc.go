@@ -9,6 +9,7 @@
 //	status, the page, the metrics  these verdicts, and OutOfSync      the same, and Advice
 //	agent --check                  the kinds of package audit         Finding.String
 //	rehearse                       Harmful and Suspect                an obstacle or a question for each
+//	                               Unhealthy and NotReady             a question for each, unless there are obstacles
 //	suggest                        Question                           a comment for each
 //
 // The severity of a finding says which verdicts it decides. Findings about programs

@@ -69,6 +69,12 @@ func (r *run) conclude(t *tally) Rehearsal {
 		t.Questions = append(t.Questions, Question{Kind: KindEmpty, Settings: []string{},
 			Text: "no map has an entry, so nothing shows that the connections are in these maps: run this again under traffic"})
 	}
+	if len(t.Obstacles) == 0 { // most faults of this host show as an obstacle, which says more
+		for _, f := range r.host.Findings.With(finding.Unhealthy | finding.NotReady) {
+			t.Questions = append(t.Questions, Question{Map: f.Map, Kind: KindHost, Settings: []string{},
+				Text: "this host is not healthy or not ready ('mapgossip status' says what to do): " + f.Evidence})
+		}
+	}
 	addFindings(&t.Rehearsal, t.findings, r.host.Maps)
 	slices.SortFunc(t.Obstacles, func(a, b Obstacle) int {
 		return cmp.Or(cmp.Compare(b.Ends, a.Ends), strings.Compare(a.Map, b.Map), strings.Compare(a.Text, b.Text))

@@ -31,6 +31,7 @@ const (
 	KindCode   = "code"   // the programs cannot be read
 	KindMember = "member" // the other member does not say what its maps hold
 	KindEmpty  = "empty"  // no map has an entry
+	KindHost   = "host"   // this host is not healthy or not ready
 )
 
 // kindOf returns the kind of the obstacle or question for a finding.
@@ -79,7 +80,7 @@ func (r *Rehearsal) Complete() {
 
 // Revise replaces the questions of an agent that cannot read programs by the findings of an audit that can.
 func (r *Rehearsal) Revise(findings finding.List, configs option.Set) {
-	r.Questions = slices.DeleteFunc(append([]Question{}, r.Questions...), func(q Question) bool { return q.Kind != KindEmpty })
+	r.Questions = slices.DeleteFunc(append([]Question{}, r.Questions...), func(q Question) bool { return q.Kind != KindEmpty && q.Kind != KindHost })
 	addFindings(r, findings, configs)
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -39,6 +40,8 @@ type Host struct {
 	Maps    option.Set // in force, with patterns expanded
 	HasRole bool       // something has given the host a role since it booted, and so is likely to order a takeover
 	Kernel  mapwatch.Kernel
+
+	Findings finding.List // about the agent, as its probes have them
 }
 
 // Map is the state of one map during one View.Read.
