@@ -95,10 +95,7 @@ func proposeKept(all []*candidate) {
 		if f, is := c.CountsReferences(keepers); is && !option.HasInner(c.MapConfig) {
 			c.setField(f)
 		}
-		if delete(c.Withheld, "timer"); c.Timer != 0 {
-			c.Timer = 0 // it would delete elements that are in use because of others
-			c.ask("its elements end by a bpf_timer, and those of another map keep them: after a failover they end by idle-timeout")
-		}
+		c.withdrawTimer()
 	}
 }
 

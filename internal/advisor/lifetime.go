@@ -183,3 +183,11 @@ func shareTimeouts(all []*candidate) {
 func hintsAtBans(name string) bool {
 	return sample.HasWord(name, "ban", "bans", "banned", "blocked", "blocklist", "blacklist", "deny", "denied", "denylist", "allowlist", "whitelist")
 }
+
+// withdrawTimer is for a kept map, in which the option would delete elements that are in use because of others.
+func (c *candidate) withdrawTimer() {
+	if delete(c.Withheld, "timer"); c.Timer != 0 {
+		c.Timer = 0
+		c.ask("its elements end by a bpf_timer, and those of another map keep them: after a failover they end by idle-timeout")
+	}
+}

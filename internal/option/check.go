@@ -211,7 +211,7 @@ func NotWithCopies(o MapOptions) string {
 		return "evict=delete"
 	case o.Apply == ApplyTakeover:
 		return "apply=takeover"
-	case o.Timer != 0:
+	case o.adoptsTimers():
 		return "timer"
 	case o.Free != "":
 		return "free"
@@ -239,22 +239,6 @@ func (c MapConfig) checkExclude() error {
 		case strings.Contains(line, "/") && path.Dir(line) != dir:
 			return fmt.Errorf("exclude %q: no pin of %s is there: want the last element of a path, such as *_stats, or a path in %s", line, c.Target, dir)
 		}
-	}
-	return nil
-}
-
-// checkTimer returns what is wrong with Timer beside other options.
-func (o MapOptions) checkTimer() error {
-	switch {
-	case o.Timer == 0:
-	case o.Timer < expireRefreshes*o.Refresh:
-		return fmt.Errorf("timer %s: want at least %d times refresh, %s, or elements in use on another host would go", o.Timer, expireRefreshes, expireRefreshes*o.Refresh)
-	case o.Direction == DirectionSend:
-		return errors.New("timer is for elements that the agent writes, and with direction=send it never writes to this host's map: leave one out")
-	case o.Direction == DirectionReceive || o.Deletes == DeletesNone || o.Events == EventsUpdate:
-		return errors.New("timer makes the kernel delete what is idle, and direction=receive, deletes=none and events=update keep deletes from going out: leave one out")
-	case o.Deletes != DeletesNewest && (o.Deletes != "" || o.IdleTimeout == 0) && o.Apply != ApplyTakeover:
-		return errors.New("timer: a connection that has moved to another host would end everywhere when its timer here does: add idle-timeout, or write deletes=newest")
 	}
 	return nil
 }
@@ -293,7 +277,7 @@ func LinkFaults(maps []MapConfig) (faults []Fault) {
 				fault("keeps %s: %w", l.Line, err)
 			case at < 0 && !patterns:
 				fault("keeps %s: there is no map %s in this configuration: add it, or write the name of one that is there: %s", l.Line, l.Map, strings.Join(names, ", "))
-			case at >= 0 && s[at].Timer != 0:
+			case at >= 0 && s[at].AdoptsTimers():
 				fault("keeps %s: timer would end elements there that are in use because of those here: leave it out there", l.Line)
 			case at >= 0 && s[at].IdleTimeout != 0 && s[at].IdleTimeout < m.IdleTimeout:
 				fault("keeps %s: idle-timeout is %s in map %s and %s here, so a connection would lose a part of itself: leave it out in map %[3]s, which inherits it", l.Line, s[at].IdleTimeout, l.Map, m.IdleTimeout)
@@ -303,44 +287,4 @@ func LinkFaults(maps []MapConfig) (faults []Fault) {
 		}
 	}
 	return faults
-}
-
-// Warning is something that the options of a map do and may not be meant to do.
-type Warning struct {
-	Map, Text string
-	Harmful   bool // it ends connections that the program would keep
-}
-
-// Warnings returns what valid maps do and may not be meant to do.
-func Warnings(maps []MapConfig) (warnings []Warning) {
-	s := ParseAll(maps).withProfiles().Inherit()
-	for _, m := range s {
-		if m.Expire > 0 && !s.showsActivity(m) {
-			if evidence := s.ConnectionEvidence(&m, func(string) bool { return false }); evidence != "" {
-				warnings = append(warnings, Warning{m.Name, ExpireRefused(&m, evidence), false})
-			}
-		}
-		switch {
-		case m.Timer > 0 && len(m.Links) > 0 && m.Expire == 0 && m.IdleTimeout == 0:
-			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("the timer of a connection that has moved ends only its element here, so what it keeps never ends, and its port is never free again: add idle-timeout=%s", m.Timer), false})
-		case m.Expire > 0 && m.Expire < m.IdleTimeout:
-			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("expire=%s is shorter than idle-timeout=%s, and also deletes on the owner's host: leave expire out", m.Expire, m.IdleTimeout), true})
-		case m.Timer > 0 && m.Timer < m.IdleTimeout:
-			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("timer=%s is shorter than idle-timeout=%s, so idle connections that have moved can end too early: write timer=%[2]s", m.Timer, m.IdleTimeout), false})
-		case m.Expire > 0 && m.Expire < m.Timer:
-			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("expire=%s is shorter than timer=%s, your program's longest idle time: write expire=%s, or a shorter timer", m.Expire, m.Timer, 2*m.Timer), true})
-		}
-	}
-	return warnings
-}
-
-// ExpireRefused says why entries of p stay although they are old enough, and what to do. evidence is
-// what suggests that its elements are connections.
-func ExpireRefused(p *Parsed, evidence string) string {
-	advice := "name the time of the last packet (fields) or the idle time of a bpf_timer (timer), let the map whose elements refer to these keep them (keeps), or write idle-timeout in place of expire"
-	if p.DeclaresActivity() {
-		advice = "let the map whose elements refer to these keep them (keeps)"
-	}
-	return fmt.Sprintf("expire=%s is refused until an element shows that it is in use, because %s, so live connections could end: %s; "+
-		"if this map holds no connections, give it a group of its own and no option for connections", p.Expire, evidence, advice)
 }

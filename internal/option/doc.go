@@ -12,5 +12,5 @@
 //
 // Start at the table in table.go. One row gives an option its name, help, example and check, on the
 // command line and in the configuration file. The checks are in check.go, and what follows from
-// the options is in parsed.go and implied.go.
+// the options is in parsed.go and implied.go. The options that end idle elements have both in lifetime.go.
 package option

@@ -2,23 +2,11 @@ package option
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
-
-// maxImpliedRefresh caps the refresh interval that IdleTimeout implies. IdleTimeout is the longest timeout of
-// a program, and the interval must suit the shortest: this is under a quarter of the 30 s that are usual for UDP.
-const maxImpliedRefresh = 7 * time.Second
-
-// RefreshFor returns the refresh interval for a program that has this timeout.
-func RefreshFor(timeout time.Duration) time.Duration {
-	return min(maxImpliedRefresh, max(MinRefresh, (timeout/4).Truncate(time.Second)))
-}
 
 // Inherit gives each map the options that it does not set itself and that follow from others. A kept map
 // gets Deletes, Expire and the longest IdleTimeout of its keepers, so all elements of a connection end in the
@@ -64,52 +52,6 @@ func (p *Parsed) HasVolatileField() bool {
 	return slices.ContainsFunc(p.FieldList, func(f schema.Field) bool {
 		return strings.HasPrefix(f.Name, "value") && (f.Kind == schema.Time || f.Kind == schema.Local || f.Kind == schema.Count)
 	})
-}
-
-// imply sets the options that follow from IdleTimeout, unless they are set. A pattern stays as it is: each map
-// that it matches has its own type and profile.
-func (p *Parsed) imply(kept bool) {
-	if p.IdleTimeout == 0 || IsPattern(p.MapConfig) {
-		return
-	}
-	p.Deletes = cmp.Or(p.Deletes, DeletesNewest)
-	// In a map that is only kept, a local number can be a reference count, which cleanups change on any host.
-	counters := !kept || len(p.Links) > 0
-	showsUse := func(f schema.Field) bool {
-		return strings.HasPrefix(f.Name, "value") && (f.Kind == schema.Time || counters && (f.Kind == schema.Local && !f.References || f.Since != ""))
-	}
-	if p.Refresh == 0 && slices.ContainsFunc(p.FieldList, showsUse) {
-		p.Refresh = RefreshFor(min(p.IdleTimeout, cmp.Or(p.Expire, p.IdleTimeout), cmp.Or(p.Timer, p.IdleTimeout)))
-	}
-}
-
-// ImpliedTimer returns the option Timer that IdleTimeout implies if a bpf_timer deletes each element and no map keeps these. It
-// returns 0 if Timer is set, or would contradict another option.
-func (p *Parsed) ImpliedTimer() time.Duration {
-	if p.Timer != 0 || HasCopies(p.MapConfig) || p.Deletes != DeletesNewest && (p.Apply != ApplyTakeover || p.Deletes == DeletesNone) {
-		return 0
-	}
-	return p.IdleTimeout
-}
-
-func (m MapConfig) checkIdleTimeout() error {
-	conflict := func(other string) error {
-		return fmt.Errorf("idle-timeout lets only the owner of a connection end it, so the agent must send and write both updates and deletes, and %s prevents that: leave one out", other)
-	}
-	switch {
-	case m.IdleTimeout < MinRefresh:
-		return fmt.Errorf("idle-timeout %s: want at least %s", m.IdleTimeout, MinRefresh)
-	case m.Direction == DirectionSend, m.Direction == DirectionReceive:
-		return conflict("direction=" + string(m.Direction))
-	case m.Events == EventsUpdate, m.Events == EventsDelete:
-		return conflict("events=" + string(m.Events))
-	case m.Evict == EvictDelete && m.Deletes == "":
-		return errors.New("idle-timeout lets only the owner of a connection end it, and evict=delete lets an eviction on any host end it: leave one out")
-	case m.Refresh > max(MinRefresh, m.IdleTimeout/expireRefreshes):
-		return fmt.Errorf("idle-timeout %s: want at least %d times refresh, %s, or connections in use would look idle on other hosts: leave refresh out, it is implied",
-			m.IdleTimeout, expireRefreshes, expireRefreshes*m.Refresh)
-	}
-	return nil
 }
 
 // Groups returns the names of the maps whose updates must arrive in order, each group in that order. Maps are in

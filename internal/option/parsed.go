@@ -3,13 +3,10 @@ package option
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/mapgossip/mapgossip/internal/schema"
-	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // Parsed is a MapConfig whose text options have been parsed. The product reads the typed fields. The text
@@ -65,7 +62,7 @@ func (p Parsed) Equal(o Parsed) bool { return p.MapConfig == o.MapConfig }
 // SameMap reports whether p and o describe the same kernel map, translated in the same way.
 func (p Parsed) SameMap(o Parsed) bool {
 	return p.Target == o.Target && p.Into == o.Into && p.Fields == o.Fields && p.Types == o.Types &&
-		(p.Refresh > 0) == (o.Refresh > 0) && p.Timer == o.Timer && (p.ImpliedTimer() > 0) == (o.ImpliedTimer() > 0) && p.Free == o.Free
+		(p.Refresh > 0) == (o.Refresh > 0) && p.sameTimers(&o) && p.Free == o.Free
 }
 
 // KeepsMap reports whether elements of p keep elements of the named map.
@@ -81,41 +78,8 @@ func (p *Parsed) TranslatesAs(fields string) bool {
 	return schema.Effective(p.Fields) == schema.Effective(fields)
 }
 
-// AdoptsTimers reports whether the option Timer is set.
-func (p *Parsed) AdoptsTimers() bool { return p.Timer != 0 }
-
 // NeedsSchema reports whether the agent must know what is inside the elements: their fields, or their bpf_timer.
-func (p *Parsed) NeedsSchema() bool { return p.HasFields() || p.Timer != 0 }
-
-// ScanLimit returns the longest time between two scans that the options allow, and false if they set no limit.
-// Only a scan finds what a program changes in place, and what has become idle.
-func (p *Parsed) ScanLimit() (limit time.Duration, limited bool) {
-	limit = math.MaxInt64
-	if p.Refresh > 0 {
-		limit = p.Refresh / 2
-	}
-	if p.Expire > 0 {
-		limit = min(limit, p.Expire/4)
-	}
-	if p.IdleTimeout > 0 { // it may imply Timer
-		limit = min(limit, p.IdleTimeout/reconcile.TimerScans)
-	}
-	if p.Timer > 0 {
-		limit = min(limit, p.Timer/reconcile.TimerScans)
-	}
-	return limit, limit < math.MaxInt64
-}
-
-// DeclaresActivity reports whether the options say how an element shows that it is in use.
-func (p *Parsed) DeclaresActivity() bool {
-	return p.Refresh > 0 || p.Timer > 0 || slices.ContainsFunc(p.FieldList, func(f schema.Field) bool { return f.Kind == schema.Time })
-}
-
-// ActivityOptions returns the options that decide whether the use of an element gives it a new version.
-// State directories hold this text, so its format must not change.
-func ActivityOptions(c MapConfig) string {
-	return fmt.Sprintf("refresh=%s timer=%s fields=%s", c.Refresh, c.Timer, schema.Effective(c.Fields))
-}
+func (p *Parsed) NeedsSchema() bool { return p.HasFields() || p.AdoptsTimers() }
 
 // Set is the maps of one member, in the order of the configuration. Its methods say what follows for
 // one map from the options of the others.
@@ -166,7 +130,7 @@ func (s Set) IsLinked(p *Parsed) bool { return len(p.Links) > 0 || s.IsKept(p.Na
 // NeedsEntries reports whether an entry of p does more than hold a value: it holds a port, keeps other
 // elements, or gets refreshes. To drop the entry from a cache would end that.
 func (s Set) NeedsEntries(p *Parsed) bool {
-	return len(p.Allocators) > 0 || s.IsLinked(p) || p.Refresh > 0 || p.Timer > 0
+	return len(p.Allocators) > 0 || s.IsLinked(p) || p.Refresh > 0 || p.AdoptsTimers()
 }
 
 // AreBeside reports whether elements of two maps may be parts of one connection, and one part expires by itself.
@@ -208,7 +172,7 @@ func (s Set) ConnectionEvidence(p *Parsed, hasTimer func(name string) bool) stri
 // ownEvidence is ConnectionEvidence without the maps beside p.
 func (s Set) ownEvidence(p *Parsed, hasTimer func(name string) bool) string {
 	switch {
-	case p.Timer > 0 || hasTimer(p.Name):
+	case p.AdoptsTimers() || hasTimer(p.Name):
 		return "a bpf_timer in its values"
 	case p.IdleTimeout > 0:
 		return "idle-timeout"
@@ -238,53 +202,4 @@ func (s Set) showsActivity(p Parsed) bool {
 		}
 	}
 	return false
-}
-
-// Rules returns the options of p in the form that reconcile.Map takes. Keepers without Refresh report a use
-// once in scanInterval. hasTimer is that of ConnectionEvidence.
-func (s Set) Rules(p *Parsed, scanInterval time.Duration, hasTimer func(name string) bool) reconcile.Options {
-	o := reconcile.Options{
-		OneHost:      p.Deletes == DeletesNewest || p.Apply == ApplyTakeover,
-		Copies:       HasCopies(p.MapConfig),
-		Apart:        p.Into != "",
-		SendOnly:     p.Direction == DirectionSend,
-		EvictDeletes: p.Evict == EvictDelete,
-		IdleTimeout:  p.IdleTimeout,
-		Refresh:      p.Refresh,
-		Expire:       p.Expire,
-		Timer:        p.Timer,
-		Pair:         p.Apply == ApplyTakeover,
-		PerCPU:       p.PerCPU != "",
-		AnyCPU:       p.PerCPU == PerCPUAny || p.PerCPU == PerCPUSum,
-		Beside:       s.HasBeside(p),
-		Connections:  p.Expire > 0 && s.ConnectionEvidence(p, hasTimer) != "",
-	}
-	o.Updates, o.Deletes = p.policies()
-	if s.IsKept(p.Name) {
-		var refresh time.Duration
-		for i := range s {
-			if len(s[i].Links) > 0 {
-				refresh = max(refresh, s[i].Refresh)
-			}
-		}
-		o.Kept = 2 * cmp.Or(refresh, scanInterval)
-	}
-	return o
-}
-
-// policies returns what becomes of the changes that programs of this host make.
-func (o MapOptions) policies() (updates, deletes reconcile.Fate) {
-	switch {
-	case o.Direction == DirectionReceive:
-		return reconcile.FateUndo, reconcile.FateUndo
-	case o.Events == EventsDelete:
-		return reconcile.FateStay, reconcile.FateSpread
-	case o.Events == EventsUpdate:
-		return reconcile.FateSpread, reconcile.FateStay
-	case o.Deletes == DeletesNone:
-		return reconcile.FateSpread, reconcile.FateUndo
-	case o.Deletes == DeletesNewest && o.Apply != ApplyTakeover: // else the active host ends what the other one wrote
-		return reconcile.FateSpread, reconcile.FateOwn
-	}
-	return reconcile.FateSpread, reconcile.FateSpread
 }

@@ -84,7 +84,9 @@ func OfAgent(kernel mapwatch.Kernel, configured []option.MapConfig, bound []stat
 	}
 	s.Configs, _ = option.InForce(configs, "")
 	for i, c := range s.Configs {
-		c.Timer = cmp.Or(c.Timer, time.Duration(bound[i].Timer*float64(time.Second))) // it may be implied
+		if !c.AdoptsTimers() { // it may be implied
+			c.Timer = time.Duration(bound[i].Timer * float64(time.Second))
+		}
 		written := s.idsAt(c.Target)
 		if len(written) == 0 {
 			continue

@@ -1,0 +1,216 @@
+package option
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// Four options say when an idle element ends: IdleTimeout, Refresh, Expire and Timer. This file has how they
+// must relate, and what follows from them.
+
+// maxImpliedRefresh caps the refresh interval that IdleTimeout implies. IdleTimeout is the longest timeout of
+// a program, and the interval must suit the shortest: this is under a quarter of the 30 s that are usual for UDP.
+const maxImpliedRefresh = 7 * time.Second
+
+// RefreshFor returns the refresh interval for a program that has this timeout.
+func RefreshFor(timeout time.Duration) time.Duration {
+	return min(maxImpliedRefresh, max(MinRefresh, (timeout/4).Truncate(time.Second)))
+}
+
+// imply sets the options that follow from IdleTimeout, unless they are set. A pattern stays as it is: each map
+// that it matches has its own type and profile.
+func (p *Parsed) imply(kept bool) {
+	if p.IdleTimeout == 0 || IsPattern(p.MapConfig) {
+		return
+	}
+	p.Deletes = cmp.Or(p.Deletes, DeletesNewest)
+	// In a map that is only kept, a local number can be a reference count, which cleanups change on any host.
+	counters := !kept || len(p.Links) > 0
+	showsUse := func(f schema.Field) bool {
+		return strings.HasPrefix(f.Name, "value") && (f.Kind == schema.Time || counters && (f.Kind == schema.Local && !f.References || f.Since != ""))
+	}
+	if p.Refresh == 0 && slices.ContainsFunc(p.FieldList, showsUse) {
+		p.Refresh = RefreshFor(min(p.IdleTimeout, cmp.Or(p.Expire, p.IdleTimeout), cmp.Or(p.Timer, p.IdleTimeout)))
+	}
+}
+
+// AdoptsTimers reports whether the option Timer is set.
+func (p *Parsed) AdoptsTimers() bool { return p.adoptsTimers() }
+
+func (o MapOptions) adoptsTimers() bool { return o.Timer != 0 }
+
+// ImpliedTimer returns the option Timer that IdleTimeout implies if a bpf_timer deletes each element and no map keeps these. It
+// returns 0 if Timer is set, or would contradict another option.
+func (p *Parsed) ImpliedTimer() time.Duration {
+	if p.Timer != 0 || HasCopies(p.MapConfig) || p.Deletes != DeletesNewest && (p.Apply != ApplyTakeover || p.Deletes == DeletesNone) {
+		return 0
+	}
+	return p.IdleTimeout
+}
+
+func (p *Parsed) sameTimers(o *Parsed) bool {
+	return p.Timer == o.Timer && (p.ImpliedTimer() > 0) == (o.ImpliedTimer() > 0)
+}
+
+// ScanLimit returns the longest time between two scans that the options allow, and false if they set no limit.
+// Only a scan finds what a program changes in place, and what has become idle.
+func (p *Parsed) ScanLimit() (limit time.Duration, limited bool) {
+	limit = math.MaxInt64
+	if p.Refresh > 0 {
+		limit = p.Refresh / 2
+	}
+	if p.Expire > 0 {
+		limit = min(limit, p.Expire/4)
+	}
+	if p.IdleTimeout > 0 { // it may imply Timer
+		limit = min(limit, p.IdleTimeout/reconcile.TimerScans)
+	}
+	if p.Timer > 0 {
+		limit = min(limit, p.Timer/reconcile.TimerScans)
+	}
+	return limit, limit < math.MaxInt64
+}
+
+// DeclaresActivity reports whether the options say how an element shows that it is in use.
+func (p *Parsed) DeclaresActivity() bool {
+	return p.Refresh > 0 || p.Timer > 0 || slices.ContainsFunc(p.FieldList, func(f schema.Field) bool { return f.Kind == schema.Time })
+}
+
+// ActivityOptions returns the options that decide whether the use of an element gives it a new version.
+// State directories hold this text, so its format must not change.
+func ActivityOptions(c MapConfig) string {
+	return fmt.Sprintf("refresh=%s timer=%s fields=%s", c.Refresh, c.Timer, schema.Effective(c.Fields))
+}
+
+// Rules returns the options of p in the form that reconcile.Map takes. Keepers without Refresh report a use
+// once in scanInterval. hasTimer is that of ConnectionEvidence.
+func (s Set) Rules(p *Parsed, scanInterval time.Duration, hasTimer func(name string) bool) reconcile.Options {
+	o := reconcile.Options{
+		OneHost:      p.Deletes == DeletesNewest || p.Apply == ApplyTakeover,
+		Copies:       HasCopies(p.MapConfig),
+		Apart:        p.Into != "",
+		SendOnly:     p.Direction == DirectionSend,
+		EvictDeletes: p.Evict == EvictDelete,
+		IdleTimeout:  p.IdleTimeout,
+		Refresh:      p.Refresh,
+		Expire:       p.Expire,
+		Timer:        p.Timer,
+		Pair:         p.Apply == ApplyTakeover,
+		PerCPU:       p.PerCPU != "",
+		AnyCPU:       p.PerCPU == PerCPUAny || p.PerCPU == PerCPUSum,
+		Beside:       s.HasBeside(p),
+		Connections:  p.Expire > 0 && s.ConnectionEvidence(p, hasTimer) != "",
+	}
+	o.Updates, o.Deletes = p.policies()
+	if s.IsKept(p.Name) {
+		var refresh time.Duration
+		for i := range s {
+			if len(s[i].Links) > 0 {
+				refresh = max(refresh, s[i].Refresh)
+			}
+		}
+		o.Kept = 2 * cmp.Or(refresh, scanInterval)
+	}
+	return o
+}
+
+// policies returns what becomes of the changes that programs of this host make.
+func (o MapOptions) policies() (updates, deletes reconcile.Fate) {
+	switch {
+	case o.Direction == DirectionReceive:
+		return reconcile.FateUndo, reconcile.FateUndo
+	case o.Events == EventsDelete:
+		return reconcile.FateStay, reconcile.FateSpread
+	case o.Events == EventsUpdate:
+		return reconcile.FateSpread, reconcile.FateStay
+	case o.Deletes == DeletesNone:
+		return reconcile.FateSpread, reconcile.FateUndo
+	case o.Deletes == DeletesNewest && o.Apply != ApplyTakeover: // else the active host ends what the other one wrote
+		return reconcile.FateSpread, reconcile.FateOwn
+	}
+	return reconcile.FateSpread, reconcile.FateSpread
+}
+
+func (m MapConfig) checkIdleTimeout() error {
+	conflict := func(other string) error {
+		return fmt.Errorf("idle-timeout lets only the owner of a connection end it, so the agent must send and write both updates and deletes, and %s prevents that: leave one out", other)
+	}
+	switch {
+	case m.IdleTimeout < MinRefresh:
+		return fmt.Errorf("idle-timeout %s: want at least %s", m.IdleTimeout, MinRefresh)
+	case m.Direction == DirectionSend, m.Direction == DirectionReceive:
+		return conflict("direction=" + string(m.Direction))
+	case m.Events == EventsUpdate, m.Events == EventsDelete:
+		return conflict("events=" + string(m.Events))
+	case m.Evict == EvictDelete && m.Deletes == "":
+		return errors.New("idle-timeout lets only the owner of a connection end it, and evict=delete lets an eviction on any host end it: leave one out")
+	case m.Refresh > max(MinRefresh, m.IdleTimeout/expireRefreshes):
+		return fmt.Errorf("idle-timeout %s: want at least %d times refresh, %s, or connections in use would look idle on other hosts: leave refresh out, it is implied",
+			m.IdleTimeout, expireRefreshes, expireRefreshes*m.Refresh)
+	}
+	return nil
+}
+
+// checkTimer returns what is wrong with Timer beside other options.
+func (o MapOptions) checkTimer() error {
+	switch {
+	case o.Timer == 0:
+	case o.Timer < expireRefreshes*o.Refresh:
+		return fmt.Errorf("timer %s: want at least %d times refresh, %s, or elements in use on another host would go", o.Timer, expireRefreshes, expireRefreshes*o.Refresh)
+	case o.Direction == DirectionSend:
+		return errors.New("timer is for elements that the agent writes, and with direction=send it never writes to this host's map: leave one out")
+	case o.Direction == DirectionReceive || o.Deletes == DeletesNone || o.Events == EventsUpdate:
+		return errors.New("timer makes the kernel delete what is idle, and direction=receive, deletes=none and events=update keep deletes from going out: leave one out")
+	case o.Deletes != DeletesNewest && (o.Deletes != "" || o.IdleTimeout == 0) && o.Apply != ApplyTakeover:
+		return errors.New("timer: a connection that has moved to another host would end everywhere when its timer here does: add idle-timeout, or write deletes=newest")
+	}
+	return nil
+}
+
+// Warning is something that the options of a map do and may not be meant to do.
+type Warning struct {
+	Map, Text string
+	Harmful   bool // it ends connections that the program would keep
+}
+
+// Warnings returns what valid maps do and may not be meant to do.
+func Warnings(maps []MapConfig) (warnings []Warning) {
+	s := ParseAll(maps).withProfiles().Inherit()
+	for _, m := range s {
+		if m.Expire > 0 && !s.showsActivity(m) {
+			if evidence := s.ConnectionEvidence(&m, func(string) bool { return false }); evidence != "" {
+				warnings = append(warnings, Warning{m.Name, ExpireRefused(&m, evidence), false})
+			}
+		}
+		switch {
+		case m.Timer > 0 && len(m.Links) > 0 && m.Expire == 0 && m.IdleTimeout == 0:
+			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("the timer of a connection that has moved ends only its element here, so what it keeps never ends, and its port is never free again: add idle-timeout=%s", m.Timer), false})
+		case m.Expire > 0 && m.Expire < m.IdleTimeout:
+			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("expire=%s is shorter than idle-timeout=%s, and also deletes on the owner's host: leave expire out", m.Expire, m.IdleTimeout), true})
+		case m.Timer > 0 && m.Timer < m.IdleTimeout:
+			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("timer=%s is shorter than idle-timeout=%s, so idle connections that have moved can end too early: write timer=%[2]s", m.Timer, m.IdleTimeout), false})
+		case m.Expire > 0 && m.Expire < m.Timer:
+			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("expire=%s is shorter than timer=%s, your program's longest idle time: write expire=%s, or a shorter timer", m.Expire, m.Timer, 2*m.Timer), true})
+		}
+	}
+	return warnings
+}
+
+// ExpireRefused says why entries of p stay although they are old enough, and what to do. evidence is
+// what suggests that its elements are connections.
+func ExpireRefused(p *Parsed, evidence string) string {
+	advice := "name the time of the last packet (fields) or the idle time of a bpf_timer (timer), let the map whose elements refer to these keep them (keeps), or write idle-timeout in place of expire"
+	if p.DeclaresActivity() {
+		advice = "let the map whose elements refer to these keep them (keeps)"
+	}
+	return fmt.Sprintf("expire=%s is refused until an element shows that it is in use, because %s, so live connections could end: %s; "+
+		"if this map holds no connections, give it a group of its own and no option for connections", p.Expire, evidence, advice)
+}
