@@ -417,23 +417,38 @@ func TestMovedConnection(t *testing.T) {
 		"packet, move, packet, scan a, a tells b, scan b, clean a, turn a, a tells b",
 		"move, packet, clean a, turn a, a tells b, packet, scan b", // b has stood still, and learns of the end before it sees the packets
 	} {
-		var steps []byte
-		for name := range strings.SplitSeq(story, ", ") {
-			for i := range connectionSteps {
-				if connectionSteps[i].name == name {
-					steps = append(steps, byte(i))
-				}
+		holdLaw(t, natKinds[0], story)
+	}
+}
+
+// TestConnectionWithoutOwner has the stories that are too long for the gate's exploration.
+func TestConnectionWithoutOwner(t *testing.T) {
+	for _, story := range []string{
+		"packet, scan a, packet, a tells b, scan b, packet, turn b", // b must not renew what a's cleanup is about to delete
+	} {
+		holdLaw(t, natKinds[len(natKinds)-1], story)
+	}
+}
+
+// holdLaw takes the named steps, and ends the packets.
+func holdLaw(t *testing.T, kind natKind, story string) {
+	t.Helper()
+	var steps []byte
+	for name := range strings.SplitSeq(story, ", ") {
+		for i := range connectionSteps {
+			if connectionSteps[i].name == name {
+				steps = append(steps, byte(i))
 			}
 		}
-		c, err := tellConnection(natKinds[0], steps)
-		if c == nil {
-			t.Errorf("impossible: %s", story)
-		} else if err == nil {
-			err = c.finish()
-		}
-		if err != nil {
-			t.Error(err)
-		}
+	}
+	c, err := tellConnection(kind, steps)
+	if c == nil {
+		t.Errorf("impossible: %s", story)
+	} else if err == nil {
+		err = c.finish()
+	}
+	if err != nil {
+		t.Errorf("%s: %v", story, err)
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 //     FateOwn undoes the deletes of all others.
 //   - They do not expire here, and this member refuses it if another one lets them expire.
 //   - They get a new version now and then, because other members may not know what belongs
-//     together.
+//     together. Without Options.Expire, only their owner gives them one.
 //   - An element whose entry has expired stays in the kernel map until Heard says that all uses
 //     since are known. So an agent that stood still sees first what is in use, and Keep brings the
 //     entry back.
@@ -76,6 +76,9 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 	written := madeAt(e.Version)
 	since := min(m.Store.Progress().Complete(m.member), by.Time.Wall)
 	old, found := time.Duration(since-written) >= often, isFound(e.Version)
+	if !here && m.options.Expire == 0 {
+		old = false // age ends nothing, and a version that its owner does not know would win over the owner's delete
+	}
 	if !old && !moves && !(found && here) || m.keys.waits(slot) || m.Standby.now && m.Standby.inherited(e) || m.fate(contentOf(e), slot, true) != FateSpread {
 		return slot, true
 	}
