@@ -26,7 +26,7 @@ TIMEOUT := 60m
 # No result comes from Go's cache. Vet is a part of lint.
 GOTEST = $(GO) test -count=1 -vet=off -timeout $(TIMEOUT)
 
-.PHONY: help build install release generate demo test check soak test-packages test-large test-hosts test-chaos test-race test-hooks explore test-lab test-nat test-kernels test-page test-host test-chart incidents example reproducible chaos churn fuzz test-bench lint generated tidy programs bench bench-parts
+.PHONY: help build install release generate demo test check soak test-packages test-large test-hosts test-chaos test-race test-hooks explore test-lab test-nat test-kernels test-page test-host test-chart incidents example example-tools test-tutorial reproducible chaos churn fuzz test-bench lint generated tidy programs bench bench-parts
 
 # Nothing computes beside an emulator: that starves its guests.
 .NOTPARALLEL:
@@ -111,7 +111,7 @@ test-page: # the page at / in a headless Chromium; MAPGOSSIP_SCREENSHOTS=DIR kee
 incidents: ## five things go wrong on three hosts, and are found by status and metrics; writes docs/incidents.md
 	MAPGOSSIP_TRANSCRIPT=$(CURDIR)/docs/incidents.md $(GOTEST) -tags e2e -run '^TestIncidents$$' ./test
 
-example: build ## a TCP connection outlives its firewall, in network namespaces of this machine
+example-tools:
 	@for tool in $(CLANG):$(CLANG) socat:socat bpftool:bpftool ip:iproute2; do \
 		command -v $${tool%%:*} >/dev/null || missing="$${missing:-} $${tool##*:}"; done; \
 	test -e /usr/include/bpf/bpf_helpers.h || missing="$${missing:-} libbpf-dev"; \
@@ -119,7 +119,12 @@ example: build ## a TCP connection outlives its firewall, in network namespaces 
 		echo "installing$$missing: needed by the example"; \
 		$(INSTALL) $$missing >/dev/null; fi; \
 	mountpoint -q /sys/fs/bpf || $(ROOT) mount -t bpf bpf /sys/fs/bpf
+
+example: build example-tools ## a TCP connection outlives its firewall, in network namespaces of this machine
 	@$(ROOT) CLANG=$(CLANG) WITHOUT=$${WITHOUT:-} examples/conntrack/run.sh bin/mapgossip
+
+test-tutorial: example-tools # the commands of docs/tutorial.md, in network namespaces of this machine
+	$(ROOT) CLANG=$(CLANG) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -tags e2e ./test/tutorial
 
 test-host: ## the systemd unit and the image on an emulated Debian, with systemd and Podman (fetches some 200 MB of Debian's packages, takes some 10 minutes)
 	@for tool in debootstrap:debootstrap cpio:cpio qemu-system-x86_64:qemu-system-x86; do \
