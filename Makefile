@@ -26,7 +26,7 @@ TIMEOUT := 60m
 # No result comes from Go's cache. Vet is a part of lint.
 GOTEST = $(GO) test -count=1 -vet=off -timeout $(TIMEOUT)
 
-.PHONY: help build install release generate demo test check soak test-packages test-large test-hosts test-chaos test-race test-hooks explore test-lab test-nat test-kernels test-page test-host test-chart incidents example example-tools test-tutorial reproducible chaos churn fuzz test-bench lint generated tidy programs bench bench-parts
+.PHONY: help build install release generate demo test check soak test-packages test-alerts test-large test-hosts test-chaos test-race test-hooks explore test-lab test-nat test-kernels test-page test-host test-chart incidents example example-tools test-tutorial reproducible chaos churn fuzz test-bench lint generated tidy programs bench bench-parts
 
 # Nothing computes beside an emulator: that starves its guests.
 .NOTPARALLEL:
@@ -58,9 +58,9 @@ test: ## the tests of the code, then three hosts with three kernels that keep a 
 	@$(ROOT) true # the stages then need no password
 	@.ci/stages test-packages test-hosts
 
-check: ## the gate, which CI runs: lint, 'make test', large clusters, 200 chaos stories, the race detector, the hooks on a real kernel, the example
+check: ## the gate, which CI runs: lint, 'make test', the alert rules, large clusters, 200 chaos stories, the race detector, the hooks on a real kernel, the example
 	@$(ROOT) true
-	@MAPGOSSIP_SEED= .ci/stages lint tidy generated test test-large test-chaos test-race test-hooks example
+	@MAPGOSSIP_SEED= .ci/stages lint tidy generated test test-alerts test-large test-chaos test-race test-hooks example
 
 CONCURRENT := ./node ./gossip/... ./mapwatch ./api ./internal/...
 # These tests have many members, entries or seeds, and take half of their packages' time. The gate runs them
@@ -75,6 +75,17 @@ LARGE_PATTERN := '^($(subst $() ,|,$(strip $(LARGE))))$$'
 # More packages at a time than cores: many tests wait for processes.
 test-packages:
 	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -p 4 -skip $(LARGE_PATTERN) ./...
+
+# The package is only unpacked: installing it would start a Prometheus server. Since Debian 13, promtool has its own.
+PROMTOOL_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/mapgossip/promtool
+test-alerts: export PATH := $(PATH):$(PROMTOOL_DIR)
+test-alerts:
+	@command -v promtool >/dev/null || { echo "fetching promtool from Debian into $(PROMTOOL_DIR): needed to test the alert rules"; \
+		$(ROOT) flock /tmp/mapgossip.install apt-get update -qq; \
+		dir=$$(mktemp -d); trap 'rm -rf "$$dir"' EXIT; chmod 755 "$$dir"; cd "$$dir"; \
+		apt-get download -qq promtool 2>/dev/null || apt-get download -qq prometheus; \
+		dpkg-deb --extract ./*.deb .; install -D usr/bin/promtool $(PROMTOOL_DIR)/promtool; }
+	promtool test rules deploy/prometheus/alerts_test.yml
 
 test-large:
 	@$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -p 4 -run $(LARGE_PATTERN) ./node ./gossip ./mapwatch

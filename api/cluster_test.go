@@ -19,6 +19,7 @@ import (
 // cluster is a few real Nodes on a simulated network, each with a fake kernel, in
 // virtual time.
 type cluster struct {
+	apply node.Apply // of the map flows
 	t     *testing.T
 	net   *simnet.Network
 	nodes []*clusterNode
@@ -48,7 +49,7 @@ func (c *cluster) add(maxEntries int, missing ...node.MapConfig) *clusterNode {
 	}
 	config := node.DefaultConfig()
 	config.Node, config.Bind = fmt.Sprintf("n%d", len(c.nodes)), netip.MustParseAddrPort(addr)
-	config.Maps = append([]node.MapConfig{{Name: "flows", Target: "/sys/fs/bpf/flows"}}, missing...)
+	config.Maps = append([]node.MapConfig{{Name: "flows", Target: "/sys/fs/bpf/flows", MapOptions: node.MapOptions{Apply: c.apply}}}, missing...)
 	config.Kernel, config.Transport = host, transport
 	config.SyncInterval, config.Logger = time.Second, slog.New(slog.DiscardHandler)
 	if len(c.nodes) > 0 {

@@ -203,7 +203,7 @@ func TestAlerts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	alerts := readAlerts(t)
+	alerts, byInstance := readAlerts(t), regexp.MustCompile(`\b(on|by) ?\([^)]*instance`)
 	for _, a := range alerts {
 		checkExpression(t, a.name, a.fields["expr"], known, used)
 		checkLegend(t, a.name, a.fields["summary"], a.fields["expr"], known)
@@ -217,6 +217,9 @@ func TestAlerts(t *testing.T) {
 		if a.fields["for"] == "" || !strings.Contains(a.fields["summary"], "{{ $labels.instance }}") || !strings.HasSuffix(a.fields["description"], ".") || len(a.fields["description"]) < 100 {
 			t.Errorf("alert %s: want for, a summary with the instance and a description with what to do: %q", a.name, a.fields)
 		}
+		if byInstance.MatchString(a.fields["expr"]) {
+			t.Errorf("alert %s: agents of two clusters can have the same instance: use ignoring or without", a.name)
+		}
 		if !strings.Contains(string(story), `alertname="`+a.name+`"`) {
 			t.Errorf("alert %s: no story in %s makes it fire", a.name, storyFile)
 		}
@@ -224,7 +227,8 @@ func TestAlerts(t *testing.T) {
 	if len(alerts) < 13 {
 		t.Errorf("%d alerts", len(alerts))
 	}
+	pod := regexp.MustCompile(`,pod="\w+"`) // only scrapes in Kubernetes add it
 	for _, m := range regexp.MustCompile(`series: '([^']*)'`).FindAllStringSubmatch(string(story), -1) {
-		checkExpression(t, storyFile, m[1], known, used)
+		checkExpression(t, storyFile, pod.ReplaceAllString(m[1], ""), known, used)
 	}
 }

@@ -190,3 +190,40 @@ func TestMetricsTell(t *testing.T) {
 		}
 	})
 }
+
+// TestMetricsOfTwoClusters: the metrics tell clusters of the same name apart, and each member says for its own
+// cluster whether a host is active.
+func TestMetricsOfTwoClusters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pair := func() []*clusterNode {
+			c := newCluster(t)
+			c.apply = node.ApplyTakeover
+			pass(time.Second)
+			return []*clusterNode{c.add(0), c.add(0)}
+		}
+		idle, busy := pair(), pair()
+		pass(5 * time.Second)
+		if _, err := busy[0].SetRole(t.Context(), node.RoleActive); err != nil {
+			t.Fatal(err)
+		}
+		pass(5 * time.Second)
+		var ids []string
+		var standby []float64
+		for _, n := range slices.Concat(idle, busy) {
+			all := scrape(t, n.Collector())
+			ids = slices.AppendSeq(ids, maps.Keys(all[prefix+"cluster_info"].series))
+			standby = append(standby, all[prefix+"map_all_standby"].series["flows"])
+		}
+		if len(ids) != 4 || ids[0] != ids[1] || ids[2] != ids[3] || ids[0] == ids[2] {
+			t.Errorf("cluster IDs %q, want one for each pair", ids)
+		}
+		if want := []float64{1, 1, 0, 0}; !slices.Equal(standby, want) {
+			t.Errorf("all on standby: %v, want %v", standby, want)
+		}
+		busy[0].stop()
+		pass(5 * time.Second)
+		if got := scrape(t, busy[1].Collector())[prefix+"map_all_standby"].series["flows"]; got != 1 {
+			t.Errorf("all on standby: %v after the active member has stopped", got)
+		}
+	})
+}

@@ -78,6 +78,14 @@ func (id *identity) load() map[string]string {
 	return s.Nodes
 }
 
+// ID returns the cluster ID, which all members of one cluster share. It changes when this cluster merges
+// into an older one. Safe for concurrent use.
+func (c *Cluster) ID() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.identity.ID
+}
+
 // Identity returns what tells this member's cluster from others, and who is in it: Config.Identity of
 // a later run.
 func (c *Cluster) Identity() []byte {

@@ -18,7 +18,7 @@ const observeTimeout = 5 * time.Second
 func (n *Node) Observe(ctx context.Context) Observation {
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
-	o := Observation{Now: n.clock.time(), Status: Status{Version: n.config.Version, Started: n.started,
+	o := Observation{Now: n.clock.time(), ClusterID: n.cluster.ID(), Status: Status{Version: n.config.Version, Started: n.started,
 		Encrypted: len(n.config.Keyring) > 0, Members: n.Members(), Network: n.cluster.Stats()}}
 	lags := make(map[string]reconcile.Lags)
 	// This asks for little before Status asks for everything: a goroutine that is stuck while

@@ -14,7 +14,7 @@ var newExports = []string{
 	"node.MapOptions.IdleTimeout", "node.MapStatus.IdleTimeout", "node.MapStatus.Timer", "node.MapStatus.UndoingFor", "node.Proposal.Unconfirmed", "node.Proposal.Withheld",
 	"node.Member.Role", "node.Status.HandoverFrom", "node.Status.HandoverTo", "node.Status.Unjoined",
 	"node.HandoverReport", "node.HandoverReport.DurationMS", "node.HandoverReport.From", "node.HandoverReport.Maps", "node.HandoverReport.To", "node.HandoverReport.Written",
-	"node.Config.Random", "node.MapStatus.CapacityReason", "node.Status.Splits",
+	"node.Config.Random", "node.Observation.ClusterID", "node.MapStatus.CapacityReason", "node.Status.Splits",
 	"node.ObstacleExpire", "node.ObstacleOther", "node.ObstacleTimer", "node.ObstacleUnshared",
 	"node.Config.Local", "api.Config.Local", "api.Config.MapFields", "api.Config.MapTypes",
 	"node.Rehearsal.Questions", "node.Rehearsal.ReadCode", "node.Rehearsal.Verdict",

@@ -7,6 +7,10 @@
 # That is the port of --metrics in deploy/agent.yaml. It has no authentication: let only
 # Prometheus reach it.
 #
+# One Prometheus may scrape several clusters, even with the same job and instance, as two releases
+# of the chart on one node have. So a rule keeps all labels of a target: it joins with "ignoring"
+# and sums with "without". Only agents of earlier releases are compared with all agents of their job.
+#
 # Severities: critical, hosts serve different data or none: wake somebody;
 # warning, they will if it goes on: within the day; info: to know.
 groups:
@@ -136,7 +140,7 @@ groups:
           description: "Entries pass only between hosts whose map has the same type and sizes. That is normal while a new release of your program comes to one host after the other; after an hour it has probably stopped half-way. `mapgossip maps` says which hosts have which layout. Bring the same release of the program to all of them."
 
       - alert: MapgossipMapAlone
-        expr: mapgossip_map_members < 2 and on (job, instance) mapgossip_members{state="alive"} > 1
+        expr: mapgossip_map_members < 2 and ignoring (map, state) mapgossip_members{state="alive"} > 1
         for: 5m
         labels:
           severity: critical
@@ -154,7 +158,7 @@ groups:
           description: "The kernel refuses to write them: the map is full or frozen, or they name a network interface that this host does not have. `mapgossip maps` has the error. They are kept, and go in when that ends. Load a full map with more max_entries, as many as on the largest member, or let the program delete what it does not need."
 
       - alert: MapgossipMapNearlyFull
-        expr: mapgossip_map_entries / mapgossip_map_max_entries > 0.9 and on (job, instance, map) mapgossip_map_info{type!~".*array|lru_.*"}
+        expr: mapgossip_map_entries / mapgossip_map_max_entries > 0.9 and ignoring (type, capture, direction) mapgossip_map_info{type!~".*array|lru_.*"}
         for: 5m
         labels:
           severity: warning
@@ -172,7 +176,8 @@ groups:
           description: "It is bound, but capture failed, or entries from the future wait. `mapgossip maps` has the sentence, and it says what to do."
 
       - alert: MapgossipNoActiveHost
-        expr: mapgossip_map_standby == 1 unless on (job, map) mapgossip_map_standby == 0
+        # The second part is for releases without all_standby.
+        expr: mapgossip_map_all_standby == 1 or (mapgossip_map_standby == 1 unless mapgossip_map_all_standby unless on (job, map) mapgossip_map_standby == 0)
         for: 1m
         labels:
           severity: critical
@@ -208,7 +213,8 @@ groups:
           description: "A scan finds them, within seconds and stamped later than they were made. Dropped ones found the ring full: give the agent more CPU. Missed ones were skipped by the kernel, which happens on preemptible kernels under load. If it stays so, a shorter --scan-interval makes them spread sooner."
 
       - alert: MapgossipScansOnly
-        expr: mapgossip_map_info{capture="scan"} and on (job, map) mapgossip_map_info{capture=~"fexit|fentry"}
+        # The last part is for releases without cluster_info.
+        expr: mapgossip_map_info{capture="scan"} * ignoring (map, type, capture, direction, cluster_id) group_left (cluster_id) mapgossip_cluster_info and on (cluster_id, map) mapgossip_map_info{capture=~"fexit|fentry"} * ignoring (map, type, capture, direction, cluster_id) group_left (cluster_id) mapgossip_cluster_info or (mapgossip_map_info{capture="scan"} unless ignoring (map, type, capture, direction, cluster_id) mapgossip_cluster_info and on (job, map) mapgossip_map_info{capture=~"fexit|fentry"})
         for: 10m
         labels:
           severity: warning
@@ -219,7 +225,7 @@ groups:
       # Spread
 
       - alert: MapgossipApplyLag
-        expr: histogram_quantile(0.99, sum by (job, instance, map, le) (rate(mapgossip_apply_lag_seconds_bucket[5m]))) > 2
+        expr: histogram_quantile(0.99, rate(mapgossip_apply_lag_seconds_bucket[5m])) > 2
         for: 10m
         labels:
           severity: warning
@@ -246,7 +252,7 @@ groups:
           description: "Anti-entropy is what mends all that rumors missed. It goes over TCP: look whether the port of --bind passes both ways between the hosts (a firewall that passes UDP alone looks like this), and into the log at --log-level debug."
 
       - alert: MapgossipForeignTraffic
-        expr: sum by (job, instance) (rate(mapgossip_frames_refused_total{reason=~"malformed|stranger"}[5m])) + sum by (job, instance) (rate(mapgossip_connections_refused_total{reason="protocol"}[5m])) > 1
+        expr: sum without (reason) (rate(mapgossip_frames_refused_total{reason=~"malformed|stranger"}[5m])) + sum without (reason) (rate(mapgossip_connections_refused_total{reason="protocol"}[5m])) > 1
         for: 10m
         labels:
           severity: warning

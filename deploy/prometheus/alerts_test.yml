@@ -1,10 +1,9 @@
-# promtool test rules deploy/prometheus/alerts_test.yml
-#
-# Two members. lb-1 is well, but does not encrypt, and sees that lb-2 is dead; lb-2
-# has every other trouble at once.
+# make test-alerts
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
+  # Two members. lb-1 is well, but does not encrypt, and sees that lb-2 is dead; lb-2
+  # has every other trouble at once.
   - interval: 1m
     input_series:
       - {series: 'up{job="mapgossip",instance="lb-1"}', values: "1x120"}
@@ -120,3 +119,94 @@ tests:
           - {labels: '{alertname="MapgossipRumorsOld",instance="lb-2"}', value: 1}
           - {labels: '{alertname="MapgossipSyncFails",instance="lb-2"}', value: 1}
           - {labels: '{alertname="MapgossipForeignTraffic",instance="lb-2"}', value: 1}
+
+  # Three clusters with the same job and map. In a, both hosts are on standby, and neither has hooks.
+  # In b, one host is active, and one has hooks. Of c, Prometheus scrapes only the standby.
+  - interval: 1m
+    input_series:
+      - {series: 'mapgossip_cluster_info{job="mapgossip",instance="a-1",cluster_id="a"}', values: "1x20"}
+      - {series: 'mapgossip_map_all_standby{job="mapgossip",instance="a-1",map="flows"}', values: "1x20"}
+      - {series: 'mapgossip_map_standby{job="mapgossip",instance="a-1",map="flows"}', values: "1x20"}
+      - {series: 'mapgossip_map_info{job="mapgossip",instance="a-1",map="flows",capture="scan"}', values: "1x20"}
+      - {series: 'mapgossip_cluster_info{job="mapgossip",instance="a-2",cluster_id="a"}', values: "1x20"}
+      - {series: 'mapgossip_map_all_standby{job="mapgossip",instance="a-2",map="flows"}', values: "1x20"}
+      - {series: 'mapgossip_map_standby{job="mapgossip",instance="a-2",map="flows"}', values: "1x20"}
+      - {series: 'mapgossip_map_info{job="mapgossip",instance="a-2",map="flows",capture="scan"}', values: "1x20"}
+
+      - {series: 'mapgossip_cluster_info{job="mapgossip",instance="b-1",cluster_id="b"}', values: "1x20"}
+      - {series: 'mapgossip_map_all_standby{job="mapgossip",instance="b-1",map="flows"}', values: "0x20"}
+      - {series: 'mapgossip_map_standby{job="mapgossip",instance="b-1",map="flows"}', values: "0x20"}
+      - {series: 'mapgossip_map_info{job="mapgossip",instance="b-1",map="flows",capture="fexit"}', values: "1x20"}
+      - {series: 'mapgossip_cluster_info{job="mapgossip",instance="b-2",cluster_id="b"}', values: "1x20"}
+      - {series: 'mapgossip_map_all_standby{job="mapgossip",instance="b-2",map="flows"}', values: "0x20"}
+      - {series: 'mapgossip_map_standby{job="mapgossip",instance="b-2",map="flows"}', values: "1x20"}
+      - {series: 'mapgossip_map_info{job="mapgossip",instance="b-2",map="flows",capture="scan"}', values: "1x20"}
+
+      - {series: 'mapgossip_cluster_info{job="mapgossip",instance="c-2",cluster_id="c"}', values: "1x20"}
+      - {series: 'mapgossip_map_all_standby{job="mapgossip",instance="c-2",map="flows"}', values: "0x20"}
+      - {series: 'mapgossip_map_standby{job="mapgossip",instance="c-2",map="flows"}', values: "1x20"}
+      - {series: 'mapgossip_map_info{job="mapgossip",instance="c-2",map="flows",capture="scan"}', values: "1x20"}
+    promql_expr_test:
+      - eval_time: 20m
+        expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="MapgossipNoActiveHost",instance="a-1"}', value: 1}
+          - {labels: '{alertname="MapgossipNoActiveHost",instance="a-2"}', value: 1}
+          - {labels: '{alertname="MapgossipScansOnly",instance="b-2"}', value: 1}
+
+  # Two releases of the chart on one node have the same job and instance. Pod a is its cluster's only member, is
+  # on standby, and gets its few entries late. Pod b is well. Each gets a little foreign traffic.
+  - interval: 1m
+    input_series:
+      - {series: 'mapgossip_cluster_info{job="mapgossip",instance="node-1",pod="a",cluster_id="a"}', values: "1x20"}
+      - {series: 'mapgossip_members{job="mapgossip",instance="node-1",pod="a",state="alive"}', values: "1x20"}
+      - {series: 'mapgossip_map_members{job="mapgossip",instance="node-1",pod="a",map="flows"}', values: "1x20"}
+      - {series: 'mapgossip_map_info{job="mapgossip",instance="node-1",pod="a",map="flows",type="lru_hash",capture="scan"}', values: "1x20"}
+      - {series: 'mapgossip_map_entries{job="mapgossip",instance="node-1",pod="a",map="flows"}', values: "1000x20"}
+      - {series: 'mapgossip_map_max_entries{job="mapgossip",instance="node-1",pod="a",map="flows"}', values: "1000x20"}
+      - {series: 'mapgossip_map_standby{job="mapgossip",instance="node-1",pod="a",map="flows"}', values: "1x20"}
+      - {series: 'mapgossip_map_all_standby{job="mapgossip",instance="node-1",pod="a",map="flows"}', values: "1x20"}
+      - {series: 'mapgossip_apply_lag_seconds_bucket{job="mapgossip",instance="node-1",pod="a",map="flows",le="2.048"}', values: "0x20"}
+      - {series: 'mapgossip_apply_lag_seconds_bucket{job="mapgossip",instance="node-1",pod="a",map="flows",le="4.096"}', values: "0+60x20"}
+      - {series: 'mapgossip_apply_lag_seconds_bucket{job="mapgossip",instance="node-1",pod="a",map="flows",le="+Inf"}', values: "0+60x20"}
+      - {series: 'mapgossip_frames_refused_total{job="mapgossip",instance="node-1",pod="a",reason="stranger"}', values: "0+40x20"}
+      - {series: 'mapgossip_connections_refused_total{job="mapgossip",instance="node-1",pod="a",reason="protocol"}', values: "0x20"}
+
+      - {series: 'mapgossip_cluster_info{job="mapgossip",instance="node-1",pod="b",cluster_id="b"}', values: "1x20"}
+      - {series: 'mapgossip_members{job="mapgossip",instance="node-1",pod="b",state="alive"}', values: "3x20"}
+      - {series: 'mapgossip_map_members{job="mapgossip",instance="node-1",pod="b",map="flows"}', values: "3x20"}
+      - {series: 'mapgossip_map_info{job="mapgossip",instance="node-1",pod="b",map="flows",type="hash",capture="fexit"}', values: "1x20"}
+      - {series: 'mapgossip_map_entries{job="mapgossip",instance="node-1",pod="b",map="flows"}', values: "10x20"}
+      - {series: 'mapgossip_map_max_entries{job="mapgossip",instance="node-1",pod="b",map="flows"}', values: "1000x20"}
+      - {series: 'mapgossip_map_standby{job="mapgossip",instance="node-1",pod="b",map="flows"}', values: "0x20"}
+      - {series: 'mapgossip_map_all_standby{job="mapgossip",instance="node-1",pod="b",map="flows"}', values: "0x20"}
+      - {series: 'mapgossip_apply_lag_seconds_bucket{job="mapgossip",instance="node-1",pod="b",map="flows",le="0.001"}', values: "0+60000x20"}
+      - {series: 'mapgossip_apply_lag_seconds_bucket{job="mapgossip",instance="node-1",pod="b",map="flows",le="2.048"}', values: "0+60000x20"}
+      - {series: 'mapgossip_apply_lag_seconds_bucket{job="mapgossip",instance="node-1",pod="b",map="flows",le="4.096"}', values: "0+60000x20"}
+      - {series: 'mapgossip_apply_lag_seconds_bucket{job="mapgossip",instance="node-1",pod="b",map="flows",le="+Inf"}', values: "0+60000x20"}
+      - {series: 'mapgossip_frames_refused_total{job="mapgossip",instance="node-1",pod="b",reason="stranger"}', values: "0+40x20"}
+      - {series: 'mapgossip_connections_refused_total{job="mapgossip",instance="node-1",pod="b",reason="protocol"}', values: "0x20"}
+    promql_expr_test:
+      - eval_time: 20m
+        expr: count by (alertname, pod) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="MapgossipNoActiveHost",pod="a"}', value: 1}
+          - {labels: '{alertname="MapgossipApplyLag",pod="a"}', value: 1}
+
+  # A pair during its upgrade, both on standby. The earlier release exports no cluster ID, and no all_standby.
+  - interval: 1m
+    input_series:
+      - {series: 'mapgossip_map_standby{job="mapgossip",instance="old-1",map="flows"}', values: "1x20"}
+      - {series: 'mapgossip_map_info{job="mapgossip",instance="old-1",map="flows",capture="scan"}', values: "1x20"}
+
+      - {series: 'mapgossip_cluster_info{job="mapgossip",instance="new-1",cluster_id="a"}', values: "1x20"}
+      - {series: 'mapgossip_map_all_standby{job="mapgossip",instance="new-1",map="flows"}', values: "1x20"}
+      - {series: 'mapgossip_map_standby{job="mapgossip",instance="new-1",map="flows"}', values: "1x20"}
+      - {series: 'mapgossip_map_info{job="mapgossip",instance="new-1",map="flows",capture="fexit"}', values: "1x20"}
+    promql_expr_test:
+      - eval_time: 20m
+        expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="MapgossipNoActiveHost",instance="new-1"}', value: 1}
+          - {labels: '{alertname="MapgossipNoActiveHost",instance="old-1"}', value: 1}
+          - {labels: '{alertname="MapgossipScansOnly",instance="old-1"}', value: 1}

@@ -44,6 +44,8 @@ type Observation struct {
 	Answered bool
 	Lags     map[string]reconcile.Lags // by map name; how late entries of other members were
 	Now      time.Time
+	// ClusterID is the same for all members of one cluster, and differs between clusters of the same name.
+	ClusterID string
 }
 
 // observed is what one scrape found.

@@ -16,6 +16,8 @@ func stateFamilies() []family {
 	return []family{
 		newFamily(prometheus.GaugeValue, "build_info", "1; the version of the agent and of the Go that built it are in the labels.", []string{"version", "go"},
 			func(o *observed, one series) { one(1, o.Version, runtime.Version()) }),
+		newFamily(prometheus.GaugeValue, "cluster_info", "1; the label is the same for all members of one cluster, and differs between clusters.", []string{"cluster_id"},
+			func(o *observed, one series) { one(1, o.ClusterID) }),
 		gauge("up", "1 if the agent answered this scrape within 5 s; 0 if it is stuck or stopping, and what its maps hold is left out.",
 			func(o *observed) float64 { return truth(o.Answered) }),
 		gauge("encrypted", "1 if members encrypt what they say to each other (--keyring).",
@@ -120,6 +122,12 @@ func mapFamilies() []family {
 			func(m status.MapStatus) float64 { return float64(m.PendingApply) }),
 		ofMap("map_standby", "1 if the map is on standby: entries of other members wait for a takeover (apply=takeover).",
 			func(m status.MapStatus) float64 { return truth(m.Role == status.RoleStandby) }),
+		mapFamily(prometheus.GaugeValue, "map_all_standby", "1 if this member and all other living members that have the map are on standby.",
+			func(o *observed, m status.MapStatus) float64 {
+				return truth(slices.ContainsFunc(o.Members, func(member status.Member) bool {
+					return member.Self && slices.Contains(member.Unbacked, status.Unbacked{Map: m.Name, Why: string(status.RoleStandby)})
+				}))
+			}),
 		ofMap("map_held", "Entries that a takeover would write to the kernel map. On an active host: old connections of other hosts that the agent withholds.",
 			func(m status.MapStatus) float64 { return float64(m.Held) }),
 		ofMap("map_evicted", "Entries that the kernel evicted to make room (LRU) and that are not written here again.",
