@@ -42,3 +42,49 @@ func l4Balancer() program {
 		connect: to("203.0.113.1:443"),
 	}
 }
+
+// hashBalancer is dorkamotorka/xdp-nat-loadbalancer: a hash chooses the server, and a table leads the answers back.
+func hashBalancer() program {
+	return program{
+		object: "xdp-hash-lb.o", out: "xdp_load_balancer", in: "xdp_load_balancer",
+		setup: func(h *host) error {
+			return errors.Join(routes(), h.put("backends", uint32(0), servers()[0]), h.put("backends", uint32(1), servers()[1]))
+		},
+		connect: to("203.0.113.1:8000"),
+	}
+}
+
+// scmlb is the balancer of terassyi/seccamp-xdp, a chain of tail calls without types. A connection has the number of its server, an
+// interface and the client's hardware address. The turn of the servers is in global variables.
+func scmlb() program {
+	return program{
+		object: "scmlb.o", out: "entrypoint", in: "lb_egress",
+		calls: []string{"count", "firewall", "dos_protector", "lb_ingress", "lb_egress"},
+		setup: func(h *host) error {
+			own := []byte{2, 0, 0, 0, 0, byte(device())}
+			faults := errors.Join(h.put("redirect_dev_map", device(), device()), h.put("upstream_info", uint32(0), fields(address("203.0.113.1"), uint16(device()), own)))
+			for i, s := range servers() {
+				id := uint32(i + 1)
+				faults = errors.Join(faults, h.put("rr_table", uint32(i), id), h.put("backend_info", id, fields(id, device(), 4, own, 2, s, s)))
+			}
+			return faults
+		},
+		connect: to("203.0.113.1:443"),
+	}
+}
+
+// tcBalancer is Hyunsuk-Bang/tc-loadbalancer: one table for both directions and both versions of IP, and a counter for the turn of the servers.
+func tcBalancer() program {
+	return program{
+		object: "tc-lb.o", out: "lb_tc", in: "lb_tc", padded: true,
+		setup: func(h *host) error {
+			faults := h.put("round_robin_pool_size", uint32(0), uint32(len(servers())))
+			for i, s := range servers() {
+				server := fields(s, 12, port(443), uint8(1), uint8(device()))
+				faults = errors.Join(faults, h.put("pool", fields(s, 12), server), h.put("round_robin_pool", uint32(i), server))
+			}
+			return faults
+		},
+		connect: to("203.0.113.1:443"), connect6: to6("[2001:db8:1::1]:443"),
+	}
+}

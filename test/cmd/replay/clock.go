@@ -33,23 +33,36 @@ func later(code asm.Instructions, ahead time.Duration) asm.Instructions {
 	clock := func(i asm.Instruction) bool {
 		return i.IsBuiltinCall() && (i.Constant == int64(asm.FnKtimeGetNs) || i.Constant == int64(asm.FnKtimeGetBootNs) || i.Constant == int64(asm.FnKtimeGetCoarseNs))
 	}
-	added := asm.Instructions{asm.LoadImm(asm.R1, int64(ahead), asm.DWord), asm.Add.Reg(asm.R0, asm.R1)} // a call leaves nothing in R1
-	var room int
-	for _, i := range added {
-		room += int(i.Size() / asm.InstructionSize)
-	}
+	return patched(code, func(i asm.Instruction) asm.Instructions {
+		if !clock(i) {
+			return asm.Instructions{i}
+		}
+		return asm.Instructions{i, asm.LoadImm(asm.R1, int64(ahead), asm.DWord), asm.Add.Reg(asm.R0, asm.R1)} // a call leaves nothing in R1
+	})
+}
+
+// redirecting returns the instructions of a program whose bpf_redirect fails for any interface but one. A test run
+// sends no packet, so the kernel would take any index.
+func redirecting(code asm.Instructions, device uint32) asm.Instructions {
+	const invalidFlags = 1 << 20
+	return patched(code, func(i asm.Instruction) asm.Instructions {
+		if !i.IsBuiltinCall() || i.Constant != int64(asm.FnRedirect) {
+			return asm.Instructions{i}
+		}
+		check := asm.Instruction{OpCode: asm.JEq.Imm32(asm.R1, 0, "").OpCode, Dst: asm.R1, Constant: int64(device), Offset: 1, Metadata: i.Metadata}
+		return asm.Instructions{check, asm.Mov.Imm(asm.R2, invalidFlags), asm.FnRedirect.Call()}
+	})
+}
+
+// patched replaces each instruction by what replace returns for it, and corrects the jumps. replace must leave jumps as they are.
+func patched(code asm.Instructions, replace func(asm.Instruction) asm.Instructions) (result asm.Instructions) {
 	// Jumps count in units of 8 bytes.
 	moved := make(map[int]int) // where an instruction was, and is
 	was, is := 0, 0
 	for _, i := range code {
 		moved[was] = is
-		size := int(i.Size() / asm.InstructionSize)
-		was, is = was+size, is+size
-		if clock(i) {
-			is += room
-		}
+		was, is = was+int(i.Size()/asm.InstructionSize), is+int(replace(i).Size()/asm.InstructionSize)
 	}
-	var result asm.Instructions
 	was = 0
 	for _, i := range code {
 		here := was
@@ -57,10 +70,7 @@ func later(code asm.Instructions, ahead time.Duration) asm.Instructions {
 		if op := i.OpCode.JumpOp(); i.OpCode.Class().IsJump() && op != asm.Call && op != asm.Exit && op != asm.InvalidJumpOp && i.Reference() == "" {
 			i.Offset = int16(moved[was+int(i.Offset)] - moved[here] - 1)
 		}
-		result = append(result, i)
-		if clock(i) {
-			result = append(result, added...)
-		}
+		result = append(result, replace(i)...)
 	}
 	return result
 }

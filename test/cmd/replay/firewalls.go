@@ -20,13 +20,14 @@ func autoXDP() program {
 			return errors.Join(h.put("tcp_whitelist", uint32(443), uint32(1)), h.put("xdp_runtime_cfg", uint32(0), fields(64, privateSources, 4)))
 		},
 		clean: func(h *host) error {
-			return h.with("tcp_ct4", func(m *ebpf.Map) error {
+			old := func(m *ebpf.Map) error {
 				return sweep(m, func(_, value []byte) bool {
 					return int64(now()-binary.NativeEndian.Uint64(value)&^halfOpen) > int64(5*time.Minute)
 				})
-			})
+			}
+			return errors.Join(h.with("tcp_ct4", old), h.with("tcp_ct6", old))
 		},
-		connect: to("203.0.113.1:443"),
+		connect: to("203.0.113.1:443"), connect6: to6("[2001:db8:1::1]:443"),
 	}
 }
 
@@ -56,9 +57,42 @@ func zfw() program {
 	return program{
 		object: "zfw-egress.o", out: "bpf_sk_splice6", answers: "zfw-ingress.o", in: "bpf_sk_splice",
 		setup: func(h *host) error {
-			const masquerade = true
-			return errors.Join(h.put("diag_map", device(), fields(12, masquerade, 2)),
+			const ipv6, masquerade = true, true
+			return errors.Join(h.put("diag_map", device(), fields(10, ipv6, 1, masquerade, 2)),
+				h.put("ifindex_ip6_map", device(), fields(16, address("2001:db8:2::1"), 9*16, uint8(1), 3)),
 				h.put("ifindex_ip_map", device(), fields(address("203.0.113.1"), 36+16, uint8(1), 3)))
 		},
+		connect6: to6("[2001:db8:1::1]:443"),
+	}
+}
+
+// netxfw is the host firewall netxfw/netxfw: a program for tc notes the connections that leave, and one for XDP lets their answers
+// in for an hour after the last packet. Both read their settings from global variables, which they copy from a map now and then.
+func netxfw() program {
+	entries := make(map[string]uint32)
+	for _, name := range []string{"static_blacklist", "dynamic_blacklist"} {
+		entries[name] = 65536
+	}
+	return program{
+		object: "netxfw.o", out: "tc_egress", in: "xdp_firewall", entries: entries,
+		setup: func(h *host) error {
+			const deny, tracking, timeout, version, copiedEvery = uint32(0), uint32(3), uint32(4), uint32(8), 1024
+			faults := errors.Join(h.put("global_config", deny, uint64(1)), h.put("global_config", tracking, uint64(1)),
+				h.put("global_config", timeout, uint64(time.Hour)), h.put("global_config", version, uint64(1)))
+			for range copiedEvery * ebpf.MustPossibleCPU() { // packets that the host has had before
+				_, err := pass(h.in, make([]byte, 64))
+				faults = errors.Join(faults, err)
+			}
+			return faults
+		},
+		connect6: to6("[2001:db8:1::1]:443"),
+	}
+}
+
+// tcpTracker is the firewall of shreeshjha/project-NC, in XDP: it follows the states of TCP, and an element says when it ends.
+func tcpTracker() program {
+	return program{
+		object: "tcp-tracker.o", out: "xdp_conntrack_prog", in: "xdp_conntrack_prog",
+		constants: func() map[string]any { return map[string]any{"conntrack_cfg": fields(4, device(), device())} },
 	}
 }

@@ -42,11 +42,12 @@ func katran() program {
 	const ring = 65537 // places for each service
 	return program{
 		object: "katran.o", out: "balancer_ingress", spread: true,
-		entries: map[string]uint32{"ch_rings": ring},
+		entries: map[string]uint32{"ch_rings": ring}, connect6: to6("[2001:db8:1::1]:443"),
 		setup: func(h *host) error {
 			var faults error
 			for _, protocol := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
-				faults = errors.Join(faults, h.put("vip_map", fields(address("203.0.113.1"), 12, port(443), protocol, 1), fields(8)))
+				faults = errors.Join(faults, h.put("vip_map", fields(address("203.0.113.1"), 12, port(443), protocol, 1), fields(8)),
+					h.put("vip_map", fields(address("2001:db8:1::1"), port(443), protocol, 1), fields(8)))
 			}
 			for i, s := range servers() {
 				faults = errors.Join(faults, h.put("reals", uint32(1+i), fields(s, 16)))

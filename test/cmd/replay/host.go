@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/cilium/ebpf"
@@ -43,10 +44,16 @@ type program struct {
 	clean   func(*host) error       // what its daemon does again and again
 	connect func(i int) flow        // connection i; by default, of one of 20 clients with one of 3 servers
 
+	constants func() map[string]any // instead of set, if they depend on the host
+	connect6  func(i int) flow      // connection i of IPv6; nil: replay has none for this program
+	outer     uint32                // the interface by which answers come; 0: the same as for clients
+	calls     []string              // the programs that its loader puts into the array calls_map, by their index
+
 	spread bool          // it has state for each CPU: the packets of a connection come to one CPU, and to another one on the other host
 	acks   bool          // it ends a connection only with the ACK after both FINs
 	every  time.Duration // how often clean runs; 0: every ten seconds
 	bare   bool          // it looks up the connection only for packets without PSH
+	padded bool          // it drops packets that end with a TCP header without options
 }
 
 func open(name string, p program) (*host, error) {
@@ -90,6 +97,9 @@ func load(name string, p program) error {
 	if err != nil {
 		return err
 	}
+	if p.constants != nil {
+		p.set = p.constants()
+	}
 	for m, n := range p.entries {
 		if spec.Maps[m] == nil {
 			return fmt.Errorf("%s has no map %s", p.object, m)
@@ -104,7 +114,7 @@ func load(name string, p program) error {
 			return err
 		}
 	}
-	called := false
+	called := len(p.calls) > 0
 	for _, m := range spec.Maps {
 		m.Pinning = ebpf.PinNone
 		called = called || m.Type == ebpf.ProgramArray && len(m.Contents) > 0
@@ -122,7 +132,10 @@ func load(name string, p program) error {
 		return err
 	}
 	for _, p := range spec.Programs {
-		p.Instructions = later(p.Instructions, ahead)
+		if p.Type == ebpf.UnspecifiedProgram { // its loader knows more names of sections
+			p.Type = ebpf.XDP
+		}
+		p.Instructions = redirecting(later(p.Instructions, ahead), device())
 	}
 	c, err := ebpf.NewCollection(spec)
 	if err != nil {
@@ -133,6 +146,11 @@ func load(name string, p program) error {
 		return err
 	}
 	defer c.Close()
+	for i, callee := range p.calls {
+		if err := c.Maps["calls_map"].Put(uint32(i), c.Programs[callee]); err != nil {
+			return err
+		}
+	}
 	directory := filepath.Join(bpffs, name)
 	if err := os.MkdirAll(directory, 0o700); err != nil {
 		return err
@@ -184,13 +202,13 @@ func (h *host) put(name string, key, value any) error {
 }
 
 // device returns the interface of the host's only network.
-func device() uint32 {
+var device = sync.OnceValue(func() uint32 {
 	d, err := net.InterfaceByName("eth0")
 	if err != nil {
 		panic(err) // all hosts have it
 	}
 	return uint32(d.Index)
-}
+})
 
 // packet is what a program has made of a packet.
 type packet struct {
@@ -211,13 +229,20 @@ func (p packet) String() string {
 }
 
 // pass puts a frame through a program, as if it came or went by the interface.
-func pass(p *ebpf.Program, frame []byte) (packet, error) {
+func pass(p *ebpf.Program, frame []byte) (packet, error) { return passBy(device(), p, frame) }
+
+// answer puts a frame of a server through the program.
+func (h *host) answer(frame []byte) (packet, error) {
+	return passBy(cmp.Or(h.outer, device()), h.in, frame)
+}
+
+func passBy(device uint32, p *ebpf.Program, frame []byte) (packet, error) {
 	options := ebpf.RunOptions{Data: frame, DataOut: make([]byte, len(frame)+256)}
 	if p.Type() == ebpf.XDP {
-		options.Context = struct{ Data, DataEnd, DataMeta, Ingress, Queue, Egress uint32 }{DataEnd: uint32(len(frame)), Ingress: device()}
+		options.Context = struct{ Data, DataEnd, DataMeta, Ingress, Queue, Egress uint32 }{DataEnd: uint32(len(frame)), Ingress: device}
 	} else {
 		var buffer [48]uint32 // struct __sk_buff
-		buffer[10] = device()
+		buffer[10] = device
 		options.Context = buffer
 	}
 	verdict, err := p.Run(&options)
@@ -232,6 +257,9 @@ func client(i int) netip.AddrPort {
 
 // flow returns connection i, as its client sees it.
 func (h *host) flow(i int) flow {
+	if i >= firstIPv6 {
+		return h.connect6(i)
+	}
 	if h.connect != nil {
 		return h.connect(i)
 	}
@@ -269,28 +297,28 @@ func (h *host) try(i int) (begun, error) {
 	}
 	for _, flags := range []byte{syn, ack, h.data()} {
 		var err error
-		if c.Out, err = pass(h.out, frame(f, flags, payload(flags))); err != nil {
+		if c.Out, err = pass(h.out, frame(f, flags, h.payload(flags))); err != nil {
 			return c, err
 		}
 		if h.in == nil {
-			if h.dropped(c.Out) {
+			if dropped(h.out, c.Out) {
 				return c, fmt.Errorf("connection %d does not work here: %v is dropped", i, f)
 			}
 			continue
 		}
 		outside, _ := parse(c.Out.Frame)
-		if c.In, err = pass(h.in, frame(outside.back(), flags|ack, payload(flags))); err != nil {
+		if c.In, err = h.answer(frame(outside.back(), flags|ack, h.payload(flags))); err != nil {
 			return c, err
 		}
-		if inside, _ := parse(c.In.Frame); inside != f.back() || h.dropped(c.Out) || h.dropped(c.In) {
+		if inside, _ := parse(c.In.Frame); inside != f.back() || dropped(h.out, c.Out) || dropped(h.in, c.In) {
 			return c, fmt.Errorf("connection %d does not work here: %v left as %v, and its answer as %v", i, f, c.Out, c.In)
 		}
 	}
 	return c, nil
 }
 
-func (h *host) dropped(p packet) bool {
-	if h.out.Type() == ebpf.XDP {
+func dropped(by *ebpf.Program, p packet) bool {
+	if by.Type() == ebpf.XDP {
 		return p.Verdict <= 1 // XDP_ABORTED, XDP_DROP
 	}
 	return p.Verdict == 2 // TC_ACT_SHOT
@@ -324,8 +352,8 @@ func isSecond() bool {
 	return err == nil && name == "other"
 }
 
-func payload(flags byte) string {
-	if flags&psh == 0 {
+func (h *host) payload(flags byte) string {
+	if flags&psh == 0 && !h.padded {
 		return ""
 	}
 	return "sixteen bytes ok"
@@ -337,7 +365,7 @@ func (h *host) use(c begun, serverFirst bool) string {
 		return err.Error()
 	}
 	client := func() string {
-		now, err := pass(h.out, frame(h.flow(c.Number), h.data(), payload(h.data())))
+		now, err := pass(h.out, frame(h.flow(c.Number), h.data(), h.payload(h.data())))
 		return compare("a packet of the client", c.Out, now, err)
 	}
 	server := func() string {
@@ -345,7 +373,7 @@ func (h *host) use(c begun, serverFirst bool) string {
 			return ""
 		}
 		outside, _ := parse(c.Out.Frame)
-		now, err := pass(h.in, frame(outside.back(), h.data(), payload(h.data())))
+		now, err := h.answer(frame(outside.back(), h.data(), h.payload(h.data())))
 		return compare("a packet of the server", c.In, now, err)
 	}
 	if serverFirst {
@@ -377,7 +405,7 @@ func (h *host) end(c begun) error {
 		return err
 	}
 	outside, _ := parse(c.Out.Frame)
-	_, err := pass(h.in, frame(outside.back(), fin|ack, ""))
+	_, err := h.answer(frame(outside.back(), fin|ack, ""))
 	if err == nil && h.acks {
 		_, err = pass(h.out, frame(f, ack, ""))
 	}

@@ -1,11 +1,14 @@
 // Command replay puts packets of made-up connections through a BPF program as people run it, on
 // a host that has no such traffic (BPF_PROG_TEST_RUN):
 //
-//	replay list                      print the programs that it knows, and their object files
-//	replay load bng                     load the program, and write what its daemon writes at its start
-//	replay traffic bng 50 > before      begin 50 connections and use them until SIGTERM, with short ones beside them
-//	replay daemon bng               do what its daemon does now and then
-//	replay resume bng < before          use them again, here or on another host, and count those that go on
+//	replay list                       print the programs that it knows, their object files, and "ipv6" if it has such traffic for them
+//	replay load bng                   load the program, and write what its daemon writes at its start
+//	replay traffic bng 50 > before    begin 50 connections and use them until SIGTERM, with short ones beside them
+//	replay daemon bng                 do what its daemon does now and then
+//	replay resume bng < before        use them again, here or on another host, and count those that go on
+//
+// traffic begins half of the connections at once, and the others after SIGUSR1. With the further argument "ipv6",
+// the others are of IPv6. It writes "begun" to stderr after each half.
 //
 // A connection goes on if its packets leave the program as they left it before: with the same
 // addresses and ports, to the same server, or not dropped, whatever the program does to them.
@@ -38,7 +41,11 @@ func main() {
 func run(args []string) error {
 	if len(args) == 1 && args[0] == "list" {
 		for _, name := range slices.Sorted(maps.Keys(programs())) {
-			fmt.Println(name, programs()[name].object)
+			if p := programs()[name]; p.connect6 != nil {
+				fmt.Println(name, p.object, "ipv6")
+			} else {
+				fmt.Println(name, p.object)
+			}
 		}
 		return nil
 	}
@@ -58,14 +65,15 @@ func run(args []string) error {
 	}
 	switch args[0] {
 	case "traffic":
-		if len(args) != 3 {
-			return errors.New("usage: replay traffic PROGRAM CONNECTIONS")
+		ipv6 := len(args) == 4 && args[3] == "ipv6" && p.connect6 != nil
+		if len(args) != 3 && !ipv6 {
+			return errors.New("usage: replay traffic PROGRAM CONNECTIONS [ipv6]")
 		}
 		count, err := strconv.Atoi(args[2])
 		if err != nil {
 			return err
 		}
-		r, err := h.traffic(count)
+		r, err := h.traffic(count, ipv6)
 		if err != nil {
 			return err
 		}
@@ -101,23 +109,31 @@ type begun struct {
 	In     packet `json:"in"`
 }
 
-// short is the number of the first connection that ends soon.
-const short = 10_000
+// Numbers of connections.
+const (
+	short     = 10_000 // the first one that ends soon
+	firstIPv6 = 40_000
+)
 
 // traffic begins connections, and uses each several times a second until SIGTERM. Others begin and
 // end beside them.
-func (h *host) traffic(count int) (report, error) {
+func (h *host) traffic(count int, ipv6 bool) (report, error) {
 	end := make(chan os.Signal, 1)
 	signal.Notify(end, syscall.SIGTERM, os.Interrupt)
+	more := make(chan os.Signal, 1)
+	signal.Notify(more, syscall.SIGUSR1)
+	wanted, base := count/2, 0
 	var r report
 	broken := make(map[int]bool)
 	for round := 0; ; round++ {
-		if len(r.Connections) < count && round%2 == 0 {
-			c, err := h.begin(len(r.Connections))
+		if len(r.Connections) < wanted {
+			c, err := h.begin(base + len(r.Connections))
 			if err != nil {
 				return r, err
 			}
-			r.Connections = append(r.Connections, c)
+			if r.Connections = append(r.Connections, c); len(r.Connections) == wanted {
+				fmt.Fprintln(os.Stderr, "begun")
+			}
 		}
 		if round%5 == 0 {
 			c, err := h.begin(short + round/5%20_000)
@@ -140,6 +156,10 @@ func (h *host) traffic(count int) (report, error) {
 		select {
 		case <-end:
 			return r, nil
+		case <-more:
+			if wanted = count; ipv6 {
+				base = firstIPv6
+			}
 		case <-time.After(100 * time.Millisecond):
 		}
 	}

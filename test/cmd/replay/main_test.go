@@ -31,6 +31,23 @@ func TestFrame(t *testing.T) {
 	}
 }
 
+// TestRedirecting: a packet that a program sends to another interface than the host's counts as dropped.
+func TestRedirecting(t *testing.T) {
+	need.BPF(t)
+	const aborted, redirected = 0, 4
+	code := asm.Instructions{asm.Mov.Imm(asm.R1, 7), asm.Mov.Imm(asm.R2, 0), asm.FnRedirect.Call(), asm.Return()}
+	for device, want := range map[uint32]uint32{7: redirected, 8: aborted} {
+		p, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.XDP, Instructions: redirecting(code, device), License: "GPL"})
+		if err != nil {
+			t.Fatalf("%+v", err)
+		}
+		defer p.Close()
+		if got, err := p.Run(&ebpf.RunOptions{Data: make([]byte, 64)}); err != nil || got != want {
+			t.Errorf("on a host with interface %d: verdict %d, %v; want %d", device, got, err, want)
+		}
+	}
+}
+
 // TestLater runs a program with jumps over the clock and back to it. It returns how often it has
 // read a time after so many hours, of two times.
 func TestLater(t *testing.T) {

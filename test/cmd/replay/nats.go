@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/binary"
 	"errors"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -125,4 +126,26 @@ func xdpNATClean(h *host, protocol string) error {
 		})
 	})
 	return errors.Join(faults, err)
+}
+
+// goNAT is the NAT for one inner host of terassyi/go-xdp-nat, in XDP: a table of the ports in use, and settings by interface index.
+// It tells the directions by the interface, so the loopback interface stands for the outer one.
+func goNAT() program {
+	const outer = uint32(1)
+	return program{
+		object: "go-xdp-nat.o", out: "nat_prog", in: "nat_prog", outer: outer, entries: map[string]uint32{"nat_table": 4096},
+		setup: func(h *host) error {
+			faults := errors.Join(routes(), h.put("if_addr_map", uint32(0), address("10.0.0.2")))
+			for i, index := range []uint32{device(), outer} {
+				faults = errors.Join(faults, h.put("if_index_map", uint32(i), index), h.put("if_redirect", index, device()),
+					h.put("if_addr_map", index, address([]string{"10.0.0.1", "203.0.113.1"}[i])), h.put("if_mac_map", index, []byte{2, 0, 0, 0, byte(i), byte(device())}))
+			}
+			return faults
+		},
+		connect: func(i int) flow {
+			f := to("198.51.100.2:443")(i)
+			f.From = netip.AddrPortFrom(netip.MustParseAddr("10.0.0.2"), f.From.Port())
+			return f
+		},
+	}
 }

@@ -28,6 +28,12 @@ func programs() map[string]program {
 		"einat":          einat(),
 		"eupf":           eupf(),
 		"fload-balancer": floadBalancer(),
+		"go-xdp-nat":     goNAT(),
+		"netxfw":         netxfw(),
+		"scmlb":          scmlb(),
+		"tc-lb":          tcBalancer(),
+		"tcp-tracker":    tcpTracker(),
+		"xdp-hash-lb":    hashBalancer(),
 		"gtp-guard":      gtpGuard(),
 		"ironcore-nat64": ironcore(),
 		"katran":         katran(),
@@ -89,6 +95,7 @@ func routes() error {
 	for command := range strings.Lines(`ip route replace default via 10.77.0.200 dev eth0
 		ip neigh replace 10.77.0.200 lladdr 02:00:00:00:02:00 dev eth0 nud permanent
 		busybox sysctl -w net.ipv4.ip_forward=1
+		busybox sysctl -w net.ipv4.conf.lo.forwarding=1
 		busybox sysctl -w net.ipv4.conf.eth0.forwarding=1`) {
 		if out, err := exec.Command(strings.Fields(command)[0], strings.Fields(command)[1:]...).CombinedOutput(); err != nil {
 			return fmt.Errorf("%s: %w: %s", command, err, out)
@@ -129,6 +136,15 @@ func bgo() program {
 func to(server string) func(int) flow {
 	return func(i int) flow {
 		return flow{unix.IPPROTO_TCP, client(i), netip.MustParseAddrPort(server)}
+	}
+}
+
+// to6 is to for IPv6.
+func to6(server string) func(int) flow {
+	return func(i int) flow {
+		f := to(server)(i)
+		f.From = netip.AddrPortFrom(netip.AddrFrom16([16]byte{0x20, 1, 0xd, 0xb8, 15: byte(2 + i%20)}), f.From.Port())
+		return f
 	}
 }
 
@@ -321,8 +337,7 @@ func ironcore() program {
 			})
 		},
 		connect: func(i int) flow {
-			f := to("[64:ff9b::c633:6402]:443")(i)
-			f.From = netip.AddrPortFrom(netip.AddrFrom16([16]byte{0x20, 1, 0xd, 0xb8, 15: byte(2 + i%20)}), f.From.Port())
+			f := to6("[64:ff9b::c633:6402]:443")(i)
 			if i%4 == 3 {
 				f.Protocol = unix.IPPROTO_UDP
 			}

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"io"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const suggestedFile = `#join: [a, b]
+maps:
+  # reverse is shared.
+  - target: /p/reverse
+  - target: /p/flows
+    fields:
+      value.last_seen: time
+      value.packets: local
+    idle-timeout: 2h
+    keeps: reverse=value.port
+    #timer: 5m
+  #- target: /p/sessions
+  #  # A sentence.
+  #  percpu: any
+#local:
+#  - /p/sessions
+`
+
+// TestAnswered: of the lines that rehearse offers, only true ones are taken.
+func TestAnswered(t *testing.T) {
+	r := rehearsal{Obstacles: []question{{Map: "sessions", Text: "add 'local: [/p/sessions=confirmed]'; otherwise add 'target: /p/sessions' to the maps"}},
+		Questions: []question{
+			{Map: "routes", Settings: []string{"target: /p/routes", "local: [/p/routes]"}},
+			{Map: "flows", Settings: []string{"value.port: interface", "value.port: same"}},
+			{Map: "flows", Settings: []string{"value[8:16]: same", "value[8:16]: time"}},
+			{Map: "flows", Settings: []string{"value.ifindex: same"}},
+			{Map: "flows", Settings: []string{"timer: DURATION"}},
+		}}
+	text, answers, err := answered(truth{state: "sessions", times: `flows value\[8:16\]`}, suggestedFile, suggestedFile, r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := parse(text)
+	if err != nil || answers != 5 || len(c.Maps) != 3 || !slices.Equal(c.Local, []string{"/p/routes"}) {
+		t.Fatalf("%d answers, %v:\n%s", answers, err, text)
+	}
+	flows := c.find("flows")
+	if len(flows.Fields) != 4 || flows.Fields["value.port"] != "same" || flows.Fields["value[8:16]"] != "time" ||
+		flows.Options["timer"].Value != "5m" || c.find("sessions").Options["percpu"].Value != "any" {
+		t.Errorf("answered:\n%s", text)
+	}
+}
+
+func TestRemovals(t *testing.T) {
+	var lines []string
+	for _, r := range removals(suggestedFile, 5) {
+		lines = append(lines, r.line)
+		if gone := r.line[strings.LastIndex(r.line, " ")+1:]; strings.Contains(r.config, gone) || !strings.Contains(r.config, "target") {
+			t.Errorf("without %s:\n%s", r.line, r.config)
+		}
+	}
+	if want := []string{"flows value.last_seen", "flows", "flows idle-timeout", "flows value.packets", "reverse"}; !slices.Equal(lines, want) {
+		t.Errorf("removed %q, want %q", lines, want)
+	}
+}
+
+// TestFigures: a yes is wrong if one connection is lost on either host, in any kind of run.
+func TestFigures(t *testing.T) {
+	all := outcome{Of: 2, On: 2, After: 2}
+	plain := variant{name: "plain"}
+	results := []result{
+		{trial: trial{program: "a", variant: variant{name: control}}, outcome: outcome{Of: 2}},
+		{trial: trial{program: "a", variant: plain}, outcome: all, verdict: yes},
+		{trial: trial{program: "a", variant: plain, removed: "x"}, outcome: outcome{Of: 2, On: 2, After: 1}, verdict: yes},
+		{trial: trial{program: "b", variant: plain}, outcome: all, verdict: "cannot tell"},
+		{trial: trial{program: "b", variant: plain, answering: true}, outcome: all, verdict: yes, answers: 3},
+		{trial: trial{program: "c", variant: plain}, outcome: outcome{Of: 2, On: 2, After: 2, Broken: []string{"one"}}, verdict: yes},
+	}
+	f := count(results)
+	if f.runs != 5 || f.wrongYes != 2 || f.unchanged != 3 || f.working != 2 || f.atOnce != 1 || f.answered != 2 || !slices.Equal(f.answers, []int{3}) {
+		t.Errorf("figures %+v", f)
+	}
+	if summarize(io.Discard, []string{"a", "b", "c"}, results) == nil || summarize(io.Discard, []string{"b"}, results[3:5]) != nil {
+		t.Error("the command must fail for a wrong yes, and only then")
+	}
+}

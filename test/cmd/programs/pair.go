@@ -1,0 +1,340 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/mapgossip/mapgossip/test/lab"
+	"github.com/mapgossip/mapgossip/test/stage"
+)
+
+// patience limits each wait. It is long enough for emulated hosts on a busy machine.
+const patience = 10 * time.Minute
+
+// The hosts of a pair.
+const active, standby = 0, 1
+
+// pair is two hosts, which make one run at a time.
+type pair struct {
+	settings
+	lab     *lab.Lab
+	hosts   [2]*lab.Host
+	uptimes [2]time.Duration
+	agents  [2]process
+}
+
+// process is a program that runs on a host.
+type process struct {
+	*lab.Cmd
+	out, log *stage.Log
+}
+
+// errRefused says that an agent has not taken its configuration.
+var errRefused = errors.New("the agent refuses the configuration")
+
+func openPair(ctx context.Context, s settings, folder string, files map[string]string) (*pair, error) {
+	l, err := stage.Open(ctx, folder, os.Stderr, files, stage.Host(1), lab.HostConfig{Name: "other", Kernel: stage.Host(1).Kernel})
+	if err != nil {
+		return nil, err
+	}
+	p := &pair{settings: s, lab: l, hosts: [2]*lab.Host(l.Hosts())}
+	// Without this, eth0 would have the same index on both hosts.
+	for command := range strings.Lines(fmt.Sprintf(`ip netns add away
+		ip link set eth0 netns away
+		ip link add taken index 2 type veth peer name taken2
+		ip -n away link set eth0 netns 1
+		ip netns delete away
+		ip address add %s/24 dev eth0
+		ip link set eth0 up`, p.hosts[standby].Addr())) {
+		if _, err := p.hosts[standby].Do(ctx, strings.Fields(command)...); err != nil {
+			return nil, errors.Join(err, l.Close())
+		}
+	}
+	return p, nil
+}
+
+// on returns a command on a host, which sees that it has been up for long.
+func (p *pair) on(ctx context.Context, host int, command string) process {
+	argv := strings.Fields(fmt.Sprintf("unshare --time --monotonic %.0[1]f --boottime %.0[1]f nsenter --time=/proc/self/ns/time_for_children %s", p.uptimes[host].Seconds(), command))
+	c := process{p.hosts[host].Command(ctx, argv...), new(stage.Log), new(stage.Log)}
+	c.Stdout, c.Stderr = c.out, c.log
+	return c
+}
+
+// do runs a command on a host to its end. It returns the output also if the command fails.
+func (p *pair) do(ctx context.Context, host int, input, command string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	c := p.on(ctx, host, command)
+	c.Stdin = strings.NewReader(input)
+	if err := c.Run(); err != nil {
+		return c.out.String(), fmt.Errorf("%s# %s: %w: %s", p.hosts[host].Name(), command, err, c.log)
+	}
+	return c.out.String(), nil
+}
+
+// loaded calls use while both hosts have the program and its daemon.
+func (p *pair) loaded(ctx context.Context, name string, v variant, use func() error) (err error) {
+	if p.uptimes = [2]time.Duration{400 * time.Hour, 3 * time.Hour}; v.standbyOlder {
+		p.uptimes = [2]time.Duration{3 * time.Hour, 400 * time.Hour}
+	}
+	for host := range p.hosts {
+		defer func() {
+			_, unloaded := p.do(context.WithoutCancel(ctx), host, "", fmt.Sprintf("busybox rm -rf %[1]s %[1]s_out %[1]s_in /lab/state", "/sys/fs/bpf/"+name))
+			err = errors.Join(err, unloaded)
+		}()
+		if _, err := p.do(ctx, host, "", "replay load "+name); err != nil {
+			return err
+		}
+		daemon := p.on(ctx, host, "replay daemon "+name)
+		if err := daemon.Start(); err != nil {
+			return err
+		}
+		defer daemon.end()
+	}
+	return use()
+}
+
+func (c process) end() {
+	_ = c.Kill() // fails if it has ended
+	_ = c.Wait() // reports that it was killed
+}
+
+// traffic lets connections go on at the active host until during returns, and returns what replay has printed. Half of the
+// connections have begun when during is called, and all when more has returned.
+func (p *pair) traffic(ctx context.Context, name string, ipv6 bool, during func(more func() error) error) (string, error) {
+	command := fmt.Sprint("replay traffic ", name, " ", p.connections)
+	if ipv6 {
+		command += " ipv6"
+	}
+	c := p.on(ctx, active, command)
+	if err := c.Start(); err != nil {
+		return "", err
+	}
+	begun := func(halves int) error {
+		for strings.Count(c.log.String(), "begun\n") < halves {
+			select {
+			case <-c.Done():
+				return io.ErrUnexpectedEOF
+			case <-time.After(200 * time.Millisecond):
+			}
+		}
+		return nil
+	}
+	err := begun(1)
+	if err == nil {
+		err = during(func() error { return errors.Join(c.Signal(syscall.SIGUSR1), begun(2)) })
+	}
+	_ = c.Signal(syscall.SIGTERM) // fails if it has ended, which Wait reports
+	if ended := c.Wait(); ended != nil {
+		err = fmt.Errorf("traffic of %s: %w: %s", name, ended, c.log)
+	}
+	return c.out.String(), err
+}
+
+// resume gives the connections of the active host to the standby.
+func (p *pair) resume(ctx context.Context, name, before string) (o outcome, err error) {
+	out, err := p.do(ctx, standby, before, "replay resume "+name)
+	if err != nil {
+		return o, err
+	}
+	err = errors.Join(json.Unmarshal([]byte(out), &o), json.Unmarshal([]byte(before), &o))
+	return o, err
+}
+
+// suggest returns what that command prints on the active host, and how the connections go on without agents.
+func (p *pair) suggest(ctx context.Context, name string, quiet bool) (text string, alone outcome, err error) {
+	command := fmt.Sprintf("mapgossip suggest /sys/fs/bpf/%s --for %v", name, p.watch)
+	if p.takeover {
+		command += " --apply takeover"
+	}
+	err = p.loaded(ctx, name, variant{standbyOlder: quiet}, func() error {
+		before, err := p.traffic(ctx, name, false, func(more func() error) (err error) {
+			if quiet {
+				return more()
+			}
+			begun := make(chan error)
+			go func() { begun <- errors.Join(pause(ctx, p.watch/3), more()) }()
+			text, err = p.do(ctx, active, "", command)
+			return errors.Join(err, <-begun)
+		})
+		switch {
+		case err != nil:
+		case quiet:
+			text, err = p.do(ctx, active, "", command)
+		default:
+			alone, err = p.resume(ctx, name, before)
+		}
+		return err
+	})
+	return text, alone, err
+}
+
+// failover makes a run, and fills in its result.
+func (p *pair) failover(ctx context.Context, r *result) error {
+	p.save(r.trial, "yaml", r.config)
+	err := p.loaded(ctx, r.program, r.variant, func() error {
+		defer p.stopAgents(r.trial)
+		before, err := p.traffic(ctx, r.program, r.ipv6, func(more func() error) error {
+			if err := p.startAgents(ctx, r.trial); err != nil {
+				return err
+			}
+			if err := more(); err != nil {
+				return err
+			}
+			return p.rehearse(ctx, r)
+		})
+		if err != nil {
+			return err
+		}
+		p.lab.Isolate(p.hosts[active])
+		defer p.lab.Rejoin(p.hosts[active])
+		p.agents[active].end()
+		if err := p.role(ctx, standby, r.config, "takeover"); err != nil {
+			return err
+		}
+		r.outcome, err = p.resume(ctx, r.program, before)
+		p.save(r.trial, "faults", strings.Join(append(r.Broken, r.Faults...), "\n"))
+		return err
+	})
+	if errors.Is(err, errRefused) {
+		r.verdict, r.outcome = refused, outcome{Of: p.connections}
+		return nil
+	}
+	return err
+}
+
+// rehearse asks the standby. If the run is one with answers, it restarts the agents with these until no question is left.
+func (p *pair) rehearse(ctx context.Context, r *result) error {
+	said, suggested := "", r.config
+	for round := 0; ; round++ {
+		if !r.answering || round > 0 { // the first questions need no wait
+			if err := pause(ctx, p.together); err != nil {
+				return err
+			}
+		} else if err := pause(ctx, p.together/3); err != nil {
+			return err
+		}
+		out, err := p.do(ctx, standby, "", "mapgossip rehearse -o json") // fails unless it says yes
+		said += out
+		p.save(r.trial, "rehearsal", said)
+		var answer struct{ Hosts []rehearsal }
+		if json.Unmarshal([]byte(out), &answer) != nil || len(answer.Hosts) != 1 {
+			return fmt.Errorf("rehearse printed %q: %w", out, err)
+		}
+		if r.verdict = answer.Hosts[0].Verdict; (r.verdict == yes) != (err == nil) {
+			return fmt.Errorf("rehearse said %q, and its exit code does not: %v", r.verdict, err)
+		}
+		const mostRounds = 3
+		if !r.answering || r.verdict == yes || round == mostRounds {
+			return nil
+		}
+		config, lines, err := answered(truths()[r.program], suggested, r.config, answer.Hosts[0])
+		if err != nil || lines == 0 {
+			return err
+		}
+		r.config, r.answers = config, r.answers+lines
+		p.save(r.trial, "yaml", r.config)
+		p.stopAgents(r.trial)
+		if err := p.startAgents(ctx, r.trial); err != nil {
+			return err
+		}
+	}
+}
+
+func (p *pair) startAgents(ctx context.Context, t trial) error {
+	order := []int{active, standby}
+	if t.standbyFirst {
+		order = []int{standby, active}
+	}
+	for _, host := range order {
+		if err := p.hosts[host].WriteFile(ctx, "/lab/agent.yaml", []byte(t.config), 0o600); err != nil {
+			return err
+		}
+		agent := p.on(context.WithoutCancel(ctx), host, "mapgossip agent --config /lab/agent.yaml --state-dir /lab/state --join "+p.hosts[order[0]].Name())
+		if err := agent.Start(); err != nil {
+			return err
+		}
+		p.agents[host] = agent
+		if err := p.serving(ctx, host); err != nil {
+			return err
+		}
+		// Hosts do not start their agents in the same second.
+		if err := pause(ctx, 2*time.Second); err != nil {
+			return err
+		}
+	}
+	return errors.Join(p.role(ctx, active, t.config, "takeover"), p.role(ctx, standby, t.config, "standby"))
+}
+
+// serving waits until the agent of a host answers. Whether the host could take over is for rehearse to say.
+func (p *pair) serving(ctx context.Context, host int) error {
+	agent := p.agents[host]
+	for deadline := time.Now().Add(patience); ; {
+		select {
+		case <-agent.Done():
+			const usage = 2
+			if exit := new(lab.ExitError); errors.As(agent.Wait(), &exit) && exit.Code == usage {
+				return errRefused
+			}
+			return fmt.Errorf("the agent ended: %s", agent.log)
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(time.Second):
+		}
+		if _, err := p.do(ctx, host, "", "mapgossip members"); err == nil || time.Now().After(deadline) {
+			return err
+		}
+	}
+}
+
+// stopAgents ends the agents, and keeps their logs.
+func (p *pair) stopAgents(t trial) {
+	for host, a := range p.agents {
+		if a.Cmd != nil {
+			a.end()
+			p.save(t, fmt.Sprint("agent", host), a.log.String())
+			p.agents[host] = process{}
+		}
+	}
+}
+
+// role does what keepalived does on a host of a pair, if the configuration is for one.
+func (p *pair) role(ctx context.Context, host int, config, command string) error {
+	if !strings.Contains(config, "apply: takeover") {
+		return nil
+	}
+	_, err := p.do(ctx, host, "", "mapgossip "+command)
+	return err
+}
+
+func pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+var notInFileName = regexp.MustCompile(`[^\w-]+`)
+
+// save keeps a text about a run for whoever wants to know why.
+func (p *pair) save(t trial, suffix, text string) {
+	if p.keep == "" {
+		return
+	}
+	file := filepath.Join(p.keep, notInFileName.ReplaceAllString(t.String(), ".")+"."+suffix)
+	if err := errors.Join(os.MkdirAll(p.keep, 0o755), os.WriteFile(file, []byte(text), 0o644)); err != nil {
+		fmt.Fprintln(os.Stderr, "programs:", err)
+	}
+}
