@@ -12,7 +12,7 @@ import (
 const (
 	// An ask waits so long for its survey, and is then repeated. So a survey has no time limit.
 	surveyPoll = askTimeout / 3
-	// A survey ends if no ask has come for so long.
+	// Each side gives a survey up if the other one is silent for so long.
 	surveyAbandoned = 4 * askTimeout
 	maxSurveys      = 16
 )
@@ -50,11 +50,15 @@ func (c *Cluster) AskSurvey(ctx context.Context, node string, ask wire.SurveyAsk
 	if p == nil {
 		return wire.Survey{}, ErrNotAlive
 	}
-	for ask.ID = p.random.Uint64(); ; {
+	ask.ID = p.random.Uint64()
+	for heard := time.Now(); ; {
 		body, err := c.queries.ask(ctx, p, wire.AskSurvey, ask.Encode())
-		if err != nil {
+		if errors.Is(err, errNoAnswer) && time.Since(heard) < surveyAbandoned { // a busy member misses a poll
+			continue
+		} else if err != nil {
 			return wire.Survey{}, err
 		}
+		heard = time.Now()
 		if s, err := wire.DecodeSurvey(body); err != nil || !s.Busy {
 			return s, err
 		}

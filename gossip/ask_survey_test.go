@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/throttle"
@@ -29,6 +30,19 @@ func TestSurvey(t *testing.T) {
 		defer cancel()
 		if _, err := a.AskSurvey(ctx, "b", wire.SurveyAsk{}); err == nil || <-ended == nil {
 			t.Errorf("an abandoned survey goes on: %v", err)
+		}
+	})
+}
+
+// TestSurveyOfBusyMember: a member may miss a poll.
+func TestSurveyOfBusyMember(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, b, _ := w.three(nil)
+		b.OnSurvey(func(context.Context, wire.SurveyAsk) (wire.Survey, error) { return wire.Survey{}, nil })
+		w.net.Stall(addrB)
+		time.AfterFunc(askTimeout+time.Second, func() { w.net.Resume(addrB) })
+		if _, err := a.AskSurvey(t.Context(), "b", wire.SurveyAsk{}); err != nil {
+			t.Error(err)
 		}
 	})
 }

@@ -203,29 +203,36 @@ func readCodeFacts() (*codeFacts, error) {
 	return f, nil
 }
 
-// findInterfaces finds out how programs get the index of an interface. Without the kernel's types, it finds nothing.
+// findInterfaces finds out how programs get the index of an interface, and a packet's metadata. Without the kernel's types, it finds nothing.
 func (f *codeFacts) findInterfaces() {
 	f.pointers, f.interfaces = make(map[code.Pointer]string), make(map[code.Pointer]bool)
 	kernel, err := btf.LoadKernelSpec()
 	if err != nil {
 		return
 	}
+	find := func(name, member string) (at int, found bool) {
+		var in *btf.Struct
+		if kernel.TypeByName(name, &in) != nil {
+			return 0, false
+		}
+		bits, found := offsetOf(in, member)
+		return bits / 8, found
+	}
 	for _, p := range []struct{ in, member, to string }{
 		{"xdp_buff", "rxq", "xdp_rxq_info"}, {"xdp_rxq_info", "dev", "net_device"}, {"sk_buff", "dev", "net_device"},
-		{"net_device", "ifindex", ""}, {"sk_buff", "skb_iif", ""},
+		{"net_device", "ifindex", ""}, {"sk_buff", "skb_iif", ""}, {"xdp_buff", "data_meta", code.Metadata},
 	} {
-		var in *btf.Struct
-		if kernel.TypeByName(p.in, &in) != nil {
-			continue
-		}
-		bits, found := offsetOf(in, p.member)
-		switch {
+		switch at, found := find(p.in, p.member); {
 		case !found:
 		case p.to == "":
-			f.interfaces[code.Pointer{In: p.in, At: bits / 8}] = true
+			f.interfaces[code.Pointer{In: p.in, At: at}] = true
 		default:
-			f.pointers[code.Pointer{In: p.in, At: bits / 8}] = p.to
+			f.pointers[code.Pointer{In: p.in, At: at}] = p.to
 		}
+	}
+	if at, found := find("bpf_skb_data_end", "data_meta"); found { // that struct is in the control buffer
+		buffer, _ := find("sk_buff", "cb")
+		f.pointers[code.Pointer{In: "sk_buff", At: buffer + at}] = code.Metadata
 	}
 }
 

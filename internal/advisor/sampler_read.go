@@ -27,6 +27,12 @@ func (s *Sampler) Locate(f schema.Field) (schema.Place, error) {
 	return schema.Locate(f, s.samples.Key, s.samples.Value)
 }
 
+// Refutes reports whether the programs of the latest Compare speak against a line of fields that samples on another host suggest.
+func (s *Sampler) Refutes(line string) bool {
+	fields, err := schema.ParseFields(line)
+	return err == nil && len(fields) == 1 && s.samples.Refutes(fields[0])
+}
+
 // Check returns why Compare cannot compare the configured fields, or nil.
 func (s *Sampler) Check() error {
 	_, err := schema.Compile(s.fields, s.samples.Key, s.samples.Value)

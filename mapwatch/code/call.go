@@ -89,7 +89,7 @@ func (r *Reader) call(s *state, ins Instruction) {
 		r.lookUpRoute(s, a[2])
 	case has("load_bytes"):
 		if bytes, known := length(a[4], 0); known {
-			r.store(s, a[3], 0, unknown, slices.Repeat(result.from[:1], bytes))
+			r.store(s, a[3], 0, unknown, slices.Repeat([]set{r.sets.of(source{inPacket: true})}, bytes))
 		}
 		r.use(decides, append(a[2].from[:], a[4].from[:]...)...)
 	case has("store_bytes"):

@@ -160,9 +160,14 @@ func (r *Reader) solve() *graph {
 			g.written[p], places[p] = true, true
 		}
 	}
+	// If a program takes an interface from the packet, an earlier one may have put it there.
+	byPacket := slices.ContainsFunc(g.flows, func(f flow) bool { return f.from == source{inPacket: true} && f.to.use.does == IsInterface })
 	for _, f := range g.flows {
 		if f.from.origin == fromMap {
 			places[f.from.place] = true
+		}
+		if byPacket && f.to.use.does == Sends {
+			g.passBack(f.from, fact{does: Escapes})
 		}
 	}
 	for p := range places {

@@ -11,10 +11,11 @@ import (
 // TestFlows reads programs that begin with pointers into three maps: connections in r6, settings in r7, and scratch space in r8.
 func TestFlows(t *testing.T) {
 	const flows, settings, scratch = asm.R6, asm.R7, asm.R8
-	names := map[uint32]string{1: "flows", 2: "settings", 3: "scratch", 4: "spare"}
+	names := map[uint32]string{1: "flows", 2: "settings", 3: "scratch", 4: "spare", 5: "constants"}
 	maps := map[uint32]Map{1: {ID: 1, KeyBytes: 4, ValueBytes: 16}, 2: {ID: 2, KeyBytes: 4, ValueBytes: 16, Slots: 1},
-		3: {ID: 3, KeyBytes: 4, ValueBytes: 16, Slots: 1, PerCPU: true}, 4: {ID: 4, KeyBytes: 4, ValueBytes: 16}}
-	zero, clock := asm.R0, asm.FnKtimeGetNs.Call()
+		3: {ID: 3, KeyBytes: 4, ValueBytes: 16, Slots: 1, PerCPU: true}, 4: {ID: 4, KeyBytes: 4, ValueBytes: 16},
+		5: {ID: 5, KeyBytes: 4, ValueBytes: 4, Slots: 1, Constants: "\x01\x00\x00\x00"}}
+	zero, clock, metadata := asm.R0, asm.FnKtimeGetNs.Call(), asm.LoadMem(asm.R9, asm.R1, 16, asm.DWord)
 	load := func(to, from asm.Register) asm.Instruction { return asm.LoadMem(to, from, 0, asm.Word) }
 	store := func(to asm.Register) asm.Instruction { return asm.StoreMem(to, 0, zero, asm.DWord) }
 	skip := func(by asm.Register, n int16) asm.Instruction {
@@ -44,6 +45,16 @@ func TestFlows(t *testing.T) {
 		"statistics":                        {[]asm.Instructions{{load(zero, scratch), asm.Add.Imm(zero, 1), asm.StoreMem(scratch, 0, zero, asm.Word)}}, "scratch key[0:4]: is inert", "packets"},
 		"a port counter for each CPU": {[]asm.Instructions{{load(zero, scratch), asm.Add.Imm(zero, 1), asm.StoreMem(scratch, 0, zero, asm.Word), asm.StoreMem(asm.R5, 0, zero, asm.Half)}},
 			"scratch value[0:4]: goes into packets", "scratch key[0:4]: is inert"},
+		"the clock in metadata": {[]asm.Instructions{{metadata, clock, store(asm.R9)}, {metadata, asm.LoadMem(zero, asm.R9, 0, asm.DWord), store(flows)}},
+			"flows value[0:8]: stores the clock (in place)", "stores something else"},
+		"a way out in metadata": {[]asm.Instructions{{metadata, load(zero, flows), store(asm.R9)}, {metadata, load(asm.R1, asm.R9), asm.FnRedirect.Call()}},
+			"flows value[0:4]: is an interface", "escapes"},
+		"a way out in the packet": {[]asm.Instructions{{load(zero, flows), store(asm.R5)}, {load(asm.R1, asm.R5), asm.FnRedirect.Call()}},
+			"flows value[0:4]: escapes", "is an interface"},
+		"a constant way out": {[]asm.Instructions{{load(zero, flows), store(asm.R5)}, {asm.Mov.Imm(asm.R1, 3), asm.FnRedirect.Call()}},
+			"flows value[0:4]: goes into packets", "escapes"},
+		"a constant whose branch the verifier has removed": {[]asm.Instructions{{asm.LoadMapValue(asm.R1, 5, 0), load(asm.R1, asm.R1)}},
+			"flows key[0:4]: is inert", "constants key[0:4]: is inert"},
 		"two tables in turn": {[]asm.Instructions{{load(zero, settings), asm.LoadMapPtr(asm.R1, 1), skip(zero, 2), asm.LoadMapPtr(asm.R1, 4), asm.FnMapLookupElem.Call()}},
 			"spare key[0:4]: is used in turn by value[0:4]", "scratch key[0:4]: is used in turn"},
 	} {
@@ -51,7 +62,8 @@ func TestFlows(t *testing.T) {
 		for _, body := range test.programs {
 			program := slices.Concat(asm.Instructions{asm.LoadMapValue(flows, 1, 0), asm.LoadMapValue(settings, 2, 0), asm.LoadMapValue(scratch, 3, 0)},
 				body, asm.Instructions{asm.Mov.Imm(zero, 0), asm.Return()})
-			if !r.Read(t.Context(), Program{Instructions: encode(t, program), Call: call, Maps: maps}) {
+			if !r.Read(t.Context(), Program{Instructions: encode(t, program), Call: call, Maps: maps,
+				Context: "xdp_buff", Pointers: map[Pointer]string{{"xdp_buff", 16}: Metadata}}) {
 				t.Fatalf("%s: not read whole", name)
 			}
 		}

@@ -114,7 +114,7 @@ func (r *Reader) sources(s *state, p operand, off, bytes int) []set {
 	case p.isConstant() && p.n != 0, len(r.sets.in(p.from[0], func(s source) bool { return s.origin == fromHost })) > 0: // such as a socket
 		some = r.sets.of(source{origin: fromHost})
 	default:
-		some = r.sets.of(source{})
+		some = r.sets.of(source{inPacket: true})
 	}
 	for _, to := range places {
 		switch at := to.off + off; {

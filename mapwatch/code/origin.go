@@ -41,11 +41,15 @@ const (
 // inContext stands for the context of a packet as if it were a map: programs pass numbers in it to tail calls.
 const inContext = math.MaxUint32
 
+// metadataAt is where the metadata of a packet counts as a part of its context, behind all members of that struct.
+const metadataAt = 1 << 12
+
 // source is one origin of a byte, and what was done on the way.
 type source struct {
 	origin
 	place
 	jiffies    bool
+	inPacket   bool    // it was loaded from the packet, so it is no constant
 	by         float64 // what it was divided by; 0: not known. In the clock and an interface, byte i starts with 256^i
 	scalings   uint8   // how often by or off has changed
 	summed     bool    // something was added

@@ -17,6 +17,9 @@ type Program struct {
 	Jiffies      func(address uint64) bool // whether the kernel counts them there
 }
 
+// Metadata, in Program.Pointers, is the bytes before a packet in which programs leave numbers for later programs.
+const Metadata = "metadata"
+
 // Pointer is a place in a struct of the kernel.
 type Pointer struct {
 	In string

@@ -288,6 +288,9 @@ func (r *Reader) step(s *state, ins Instruction, pc int) {
 
 // fetch returns all that is known of a number or pointer in memory.
 func (r *Reader) fetch(s *state, p operand, off, bytes int) (got operand) {
+	if p.kind == valuePointer && r.table(p.value).Constants != "" { // the verifier removes the jumps that a constant decides
+		r.use(decides, r.sources(s, p, off, bytes)...)
+	}
 	switch got.value = r.load(s, p.value, off, bytes); {
 	case p.kind == kernelPointer && got.clock == 1:
 		return r.clock(true)
@@ -417,7 +420,9 @@ func (r *Reader) load(s *state, from value, off, bytes int) value {
 		if from.in == "jiffies" {
 			return value{clock: 1, unit: Unit{Jiffies: true, By: 1}}
 		}
-		if to := r.Pointers[place]; to != "" {
+		if to := r.Pointers[place]; to == Metadata {
+			return value{kind: kernelPointer, in: from.in, at: metadataAt}
+		} else if to != "" {
 			return value{kind: kernelPointer, in: to}
 		}
 	}

@@ -55,10 +55,11 @@ func (m unshared) hasElements() bool {
 		mapwatch.TypePerCPUHash, mapwatch.TypeLRUPerCPUHash, mapwatch.TypePerCPUArray}, m.Type)
 }
 
-// isOutputOrCode reports whether programs only send to the map, or the map is a part of their code.
+// isOutputOrCode reports whether programs only send to the map, or the map is a part of their code. A loader
+// can set the variables in .rodata itself, so these are settings.
 func (m unshared) isOutputOrCode() bool {
 	return slices.Contains([]string{"ringbuf", "perf_event_array", "stack_trace", "prog_array", "insn_array"}, m.Type) ||
-		m.Type == mapwatch.TypeArray && (strings.Contains(m.Name, ".rodata") || strings.Contains(m.Name, ".kconfig"))
+		m.Type == mapwatch.TypeArray && (strings.Contains(m.Name, ".rodata.") || strings.Contains(m.Name, ".kconfig"))
 }
 
 // question returns a finding about the map, with the lines that replicate it and that declare it local.
@@ -100,8 +101,8 @@ func (r *Result) account(in reach, replicated, allocators []uint32, uses []code.
 		m := unshared{ProgramMap: pm, pins: pins[pm.ID], uses: sample.UsesOf(uses, pm.ID)}
 		m.filled = m.hasElements() && !strings.HasSuffix(m.Type, "array") && sample.Inserts(m.uses)
 		m.selects = slices.ContainsFunc(uses, func(u code.Use) bool { return u.Does == code.InTurn && u.From.Map == m.ID && !isOther(u.Map) })
-		confirmed := s.Local.Confirms(m.Name, m.pins) || slices.ContainsFunc(m.pins, s.excludes)
-		m.local = confirmed || s.Local.Has(m.Name, m.pins) && !m.filled
+		excluded := slices.ContainsFunc(m.pins, s.excludes)
+		m.local = s.Local.Confirms(m.Name, m.pins) || (excluded || s.Local.Has(m.Name, m.pins)) && !m.filled
 		inner := in.inner[m.ID]
 		switch {
 		case !isOther(m.ID), len(inner) > 0 && !slices.ContainsFunc(inner, isOther):
@@ -112,11 +113,9 @@ func (r *Result) account(in reach, replicated, allocators []uint32, uses []code.
 			r.others = append(r.others, m)
 		case changesDecisions(m.uses):
 			f := m.question("is not replicated, and programs write to it and decide by it")
-			if !profiled && s.hasSessions(m, replicated) {
+			if !profiled && !excluded && s.hasSessions(m, replicated) {
 				f = m.question("has state of the same programs, and is not replicated")
 				f.Severity = finding.Harmful
-			} else if profiled && m.filled {
-				f.Severity = 0
 			}
 			r.add(f)
 		case !m.hasElements():
@@ -167,7 +166,8 @@ func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list find
 	}
 	for _, s := range there.Suspects {
 		same := func(f finding.Finding) bool { return f.Map == s.Map && slices.ContainsFunc(f.Answers, s.has) }
-		if len(s.Settings) > 0 && !slices.ContainsFunc(r.Findings, same) {
+		refutes := func(m Map) bool { return m.Name == s.Map && m.sampler.Refutes(s.Settings[0]) }
+		if len(s.Settings) > 0 && !slices.ContainsFunc(r.Findings, same) && !slices.ContainsFunc(r.setup.Maps, refutes) {
 			f := suspectBytes(s.Map, "on "+member+", "+s.Evidence, s.Settings)
 			f.Member, list = member, append(list, f)
 		}

@@ -3,6 +3,7 @@ package audit
 import (
 	"context"
 	"encoding/binary"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -31,13 +32,31 @@ func withSettings(t *testing.T, lan0 int, value []byte, uses []code.Use) (*agent
 			t.Fatal(err)
 		}
 	}
+	return a, a.onHost(lan0)
+}
+
+// onHost returns the Setup of a on a host whose interface lan0 has an index.
+func (a *agent) onHost(lan0 int) Setup {
 	s, _ := OfAgent(a, a.configured, a.maps)
 	s.NewView = func() *host.View {
 		return host.NewView(func(bool) (host.Facts, error) {
-			return host.Facts{Monotonic: time.Hour, Interfaces: map[string]int{"lan0": lan0, "wan0": 10 - lan0}}, nil
+			return host.Facts{Monotonic: time.Hour, Interfaces: map[string]int{"lan0": lan0, "wan0": 10 - lan0},
+				HardwareAddresses: map[string]string{fmt.Sprint("card-", lan0): "lan0"}}, nil
 		}, time.Now)
 	}
-	return a, s
+	for i, m := range s.Maps {
+		open, _ := a.Open(m.Target)
+		s.Maps[i] = NewMap(m.Parsed, open, m.ids, s.view())
+	}
+	return s
+}
+
+// compareWith returns what keeps a rehearsal on one host from saying yes about another.
+func compareWith(t *testing.T, here, there Setup) finding.List {
+	r, _ := Run(t.Context(), here)
+	return append(r.Findings, r.Compare(t.Context(), "there", func(ctx context.Context, pin, name string) (Survey, error) {
+		return Answer(ctx, there, pin, name)
+	})...).With(finding.Harmful | finding.Suspect)
 }
 
 // TestAccount: a map that is not replicated is equal, local or inert, or else it is a finding.
@@ -52,24 +71,25 @@ func TestAccount(t *testing.T) {
 		shared, selects, hidden bool
 		want                    string // in the only finding; empty: there is none
 	}{
-		"equal":                 {here: words(100, 200), there: words(100, 200)},
-		"both empty":            {},
-		"another value":         {here: words(100, 200), there: words(100, 201), want: "value[4:8] differs"},
-		"empty here":            {there: words(100, 200), want: "0 elements here, 1 there"},
-		"declared local":        {there: words(100, 200), local: dir + "settings"},
-		"inert":                 {there: words(100, 200), uses: []code.Use{first(code.Inert)}},
-		"the same interface":    {here: words(3, 200), there: words(7, 200)},
-		"another interface":     {here: words(3, 200), there: words(3, 200), want: "means another interface there"},
-		"a small number":        {here: words(5, 200), there: words(5, 200)},
-		"statistics differ":     {here: words(100, 200), there: words(100, 201), uses: []code.Use{reads, counts}},
-		"settings beside them":  {here: words(100, 200), there: words(101, 201), uses: []code.Use{reads, counts}, want: "value[0:4] differs"},
-		"empty tables":          {uses: []code.Use{reads, inserts}, want: "settings=confirmed]"},
-		"local sessions":        {uses: []code.Use{reads, inserts}, local: dir + "*", want: "settings=confirmed]"},
-		"confirmed":             {uses: []code.Use{reads, inserts}, local: dir + "settings=confirmed"},
-		"shared there":          {shared: true, local: dir + "settings", want: "is replicated on there"},
-		"it selects a table":    {here: words(100, 0), there: words(101, 0), selects: true, local: dir + "settings", want: "which of two"},
-		"empty, without code":   {hidden: true, want: "not known whether programs fill it"},
-		"differs, without code": {here: words(100, 0), there: words(101, 0), hidden: true, want: "value[0:4] differs"},
+		"equal":                  {here: words(100, 200), there: words(100, 200)},
+		"both empty":             {},
+		"another value":          {here: words(100, 200), there: words(100, 201), want: "value[4:8] differs"},
+		"empty here":             {there: words(100, 200), want: "0 elements here, 1 there"},
+		"declared local":         {there: words(100, 200), local: dir + "settings"},
+		"inert":                  {there: words(100, 200), uses: []code.Use{first(code.Inert)}},
+		"the same interface":     {here: words(3, 200), there: words(7, 200)},
+		"another interface":      {here: words(3, 200), there: words(3, 200), want: "means another interface there"},
+		"own hardware addresses": {here: []byte("..card-3"), there: []byte("..card-7")},
+		"a small number":         {here: words(5, 200), there: words(5, 200)},
+		"statistics differ":      {here: words(100, 200), there: words(100, 201), uses: []code.Use{reads, counts}},
+		"settings beside them":   {here: words(100, 200), there: words(101, 201), uses: []code.Use{reads, counts}, want: "value[0:4] differs"},
+		"empty tables":           {uses: []code.Use{reads, inserts}, want: "settings=confirmed]"},
+		"local sessions":         {uses: []code.Use{reads, inserts}, local: dir + "*", want: "settings=confirmed]"},
+		"confirmed":              {uses: []code.Use{reads, inserts}, local: dir + "settings=confirmed"},
+		"shared there":           {shared: true, local: dir + "settings", want: "is replicated on there"},
+		"it selects a table":     {here: words(100, 0), there: words(101, 0), selects: true, local: dir + "settings", want: "which of two"},
+		"empty, without code":    {hidden: true, want: "not known whether programs fill it"},
+		"differs, without code":  {here: words(100, 0), there: words(101, 0), hidden: true, want: "value[0:4] differs"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, here := withSettings(t, 3, test.here, test.uses)
@@ -86,10 +106,7 @@ func TestAccount(t *testing.T) {
 			if test.hidden {
 				a.usesErr, here.Maps[0].Parsed = mapwatch.ErrPermission, option.Parse(option.MapConfig{Name: "flows", Target: dir + "flows", MapOptions: option.MapOptions{Fields: vouch}})
 			}
-			r, _ := Run(t.Context(), here)
-			list := append(r.Findings, r.Compare(t.Context(), "there", func(ctx context.Context, pin, name string) (Survey, error) {
-				return Answer(ctx, there, pin, name)
-			})...).With(finding.Harmful | finding.Suspect)
+			list := compareWith(t, here, there)
 			if len(list) != min(1, len(test.want)) || !strings.Contains(strings.Join(list.Lines(), ""), test.want) || test.selects != (len(list.With(finding.Harmful)) > 0) {
 				t.Errorf("%q", list.Lines())
 			}
@@ -97,33 +114,36 @@ func TestAccount(t *testing.T) {
 	}
 }
 
-// TestNamedForm: equal bytes that are an interface index must mean the same interface, and a host's own addresses may differ.
-func TestNamedForm(t *testing.T) {
-	digest := func(value []byte, id identity) Digest {
-		a, _ := withSettings(t, 3, value, nil)
-		m, _ := a.Open(dir + "settings")
-		d, err := digestOf(t.Context(), m, id)
-		if err != nil {
+// TestConstants: a loader sets the variables in .rodata, so they are settings. The compiler's literals are code.
+func TestConstants(t *testing.T) {
+	for name, want := range map[string]int{"nat.rodata": 1, ".rodata": 1, ".rodata.str1.1": 0, ".rodata.cst16": 0, "nat.kconfig": 0} {
+		var hosts []Setup
+		for secret := range uint32(2) {
+			a := newAgent("")
+			a.flows.SetUses(use(code.Reads))
+			m := a.AddMap(mapwatch.Shape{Target: dir + "constants", Name: name, Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 4, MaxEntries: 1})
+			if err := m.Write(words(0), words(1000+secret), 0); err != nil {
+				t.Fatal(err)
+			}
+			hosts = append(hosts, a.onHost(3))
+		}
+		if list := compareWith(t, hosts[0], hosts[1]); len(list) != want {
+			t.Errorf("%s: %q", name, list.Lines())
+		}
+	}
+}
+
+// TestGuessesOfAnother: an agent that may not read programs takes each small number for an interface index. The code decides.
+func TestGuessesOfAnother(t *testing.T) {
+	for does, want := range map[code.Doing]int{code.Reads: 0, code.StoresOther: 0, code.Inserts: 1} {
+		hosts := [2]*agent{newAgent(""), newAgent("")}
+		hosts[0].flows.SetUses(code.Use{Member: code.Member{Key: does == code.Inserts, Bytes: 4}, Does: does})
+		hosts[1].usesErr = mapwatch.ErrPermission
+		if err := hosts[1].flows.Write(words(0, 0), words(7, 0), 0); err != nil {
 			t.Fatal(err)
 		}
-		return d
-	}
-	here := identity{map[uint32]string{3: "lan0"}, map[string]string{"abcdef": "lan0", "1234": "lan0"}}
-	there := identity{map[uint32]string{3: "wan0"}, map[string]string{"ghijkl": "lan0", "5678": "lan0", "9999": "wan0"}}
-	for _, test := range []struct {
-		here, there string
-		isInterface bool
-		want        string
-	}{
-		{string(words(3, 0)), string(words(3, 0)), true, "value[0:4] has an interface index that means another interface there"},
-		{"..abcdef", "..ghijkl", false, ""},
-		{"12344321", "56788765", false, ""},
-		{"1234....", "1234....", false, ""},
-		{"....1234", "....9999", false, "value[4:8] differs"},
-	} {
-		means := meaning{valueBytes: 8, interfaces: map[int]bool{0: test.isInterface}}
-		if got := means.difference(digest([]byte(test.here), here), digest([]byte(test.there), there)); got != test.want {
-			t.Errorf("%q and %q: %q", test.here, test.there, got)
+		if list := compareWith(t, hosts[0].onHost(3), hosts[1].onHost(7)); len(list) != want {
+			t.Errorf("%v: %q", code.Use{Does: does}, list.Lines())
 		}
 	}
 }

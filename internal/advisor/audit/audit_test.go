@@ -116,7 +116,7 @@ func TestRun(t *testing.T) {
 		"a timer that is not implied":     {program: timer, options: option.MapOptions{IdleTimeout: time.Hour}, kind: finding.MissingTimer, severity: finding.Suspect, says: "add timer=1h"},
 		"another timer with idle-timeout": {program: otherTimer, options: option.MapOptions{IdleTimeout: time.Hour}},
 		"a second table":                  {program: (*agent).addReverse, kind: finding.UnsharedMap, severity: finding.Harmful, says: "map reverse (" + dir + "reverse) has state"},
-		"an excluded table":               {program: (*agent).addReverse, options: option.MapOptions{Exclude: "reverse"}, pattern: true},
+		"an excluded table":               {program: (*agent).addReverse, options: option.MapOptions{Exclude: "reverse"}, pattern: true, kind: finding.UnsharedMap, severity: finding.Suspect},
 		"a port counter":                  {program: (*agent).addCounter, kind: finding.UnnamedAllocator, severity: finding.Harmful, says: "up in " + dir + "next, and no map names it in free: "},
 		"a named port counter":            {program: (*agent).addCounter, options: option.MapOptions{Free: dir + "next=key[0:4] from 1024 to 65535"}},
 		"no program":                      {program: func(a *agent) { a.Unload(dir + "flows") }, kind: finding.UnusedMap, severity: finding.Harmful},
@@ -185,7 +185,7 @@ func TestRunUnshared(t *testing.T) {
 			if err != nil || len(list) != 1 || list[0].Kind != finding.UnsharedMap || list[0].Severity != cmp.Or(test.severity, finding.Suspect) {
 				t.Fatalf("%+v, %v", list, err)
 			}
-			// The setting settles the finding, and so does a pattern that excludes the map.
+			// The setting settles the finding. A pattern that excludes the map leaves a question.
 			a.local = option.Local{strings.Trim(strings.TrimPrefix(list[0].Setting, "local: "), "[]")}
 			if list, err := a.audit(t); err != nil || len(list) != 0 {
 				t.Errorf("%+v, %v", list, err)
@@ -196,19 +196,19 @@ func TestRunUnshared(t *testing.T) {
 				t.Fatal(err)
 			}
 			a.configured = append(a.configured, c)
-			if list, err := a.audit(t); err != nil || len(list) != 0 {
+			if list, err := a.audit(t); err != nil || len(list) != 1 || list[0].Severity != finding.Suspect {
 				t.Errorf("%+v, %v", list, err)
 			}
 		})
 	}
 }
 
-// TestRunProfile: a map beside those of a profile is named, and costs no rehearsal.
+// TestRunProfile: a map beside those of a profile is a question, and no obstacle.
 func TestRunProfile(t *testing.T) {
 	a := newAgent("")
 	a.configured[0].Profile = "katran"
 	a.addReverse()
-	if list, err := a.audit(t); err != nil || len(list) != 1 || list[0].Kind != finding.UnsharedMap || list[0].Severity != 0 {
+	if list, err := a.audit(t); err != nil || len(list) != 1 || list[0].Kind != finding.UnsharedMap || list[0].Severity != finding.Suspect {
 		t.Errorf("%+v, %v", list, err)
 	}
 }

@@ -16,9 +16,11 @@ import (
 // Digest describes the elements of a kernel map, so that two hosts can tell in which bytes their maps differ. Members
 // of different releases compare digests, so the computation never changes.
 //
-// An element has a raw form and a named form. In the named form, the host's own interface indexes and addresses
-// stand for the name of their interface. Sums has one row for the keys, and one for each column of the values. A row has
-// four sums over all elements, one for each form of the key and of the column.
+// An element has a raw form and a named form. In the named form, the host's own interface indexes and hardware addresses
+// stand for the name of their interface. Its IP addresses do not: a NAT with another address ends all connections.
+//
+// Sums has one row for the keys, and one for each column of the values. A row has four sums over all elements, one
+// for each form of the key and of the column.
 type Digest struct {
 	Shape      string   `json:"shape"`
 	Elements   int      `json:"elements"`
@@ -50,7 +52,7 @@ func (d Digest) rows() int { return len(d.Sums) / int(forms*forms) }
 // identity is what a host's settings may have of the host itself.
 type identity struct {
 	interfaces map[uint32]string // names by index
-	addresses  map[string]string // see host.Addresses
+	addresses  map[string]string // names by hardware address
 }
 
 // name returns the named form of a key or a value, in the memory of to.
@@ -68,18 +70,11 @@ func (id identity) name(to, b []byte) []byte {
 
 // find returns the interface whose address or index begins at a place in b, and how many bytes that has.
 func (id identity) find(b []byte, at int) (name string, n int) {
-	for _, n := range []int{16, 6, 4} {
-		if at+n <= len(b) && id.addresses[string(b[at:at+n])] != "" {
-			return "address of " + id.addresses[string(b[at:at+n])], n
-		}
+	const addressBytes = 6
+	if name := id.addresses[string(b[at:min(at+addressBytes, len(b))])]; name != "" {
+		return "address of " + name, addressBytes
 	}
-	if at%wordBytes != 0 {
-		return "", 0
-	}
-	if name := id.addresses[string([]byte{b[at+3], b[at+2], b[at+1], b[at]})]; name != "" { // in the host's byte order
-		return "address of " + name, wordBytes
-	}
-	if name := id.interfaces[binary.NativeEndian.Uint32(b[at:])]; name != "" {
+	if name := id.interfaces[binary.NativeEndian.Uint32(b[at:])]; name != "" && at%wordBytes == 0 {
 		return name, wordBytes
 	}
 	return "", 0

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/finding"
-	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -87,11 +86,10 @@ func (s Setup) openRelated(pin, name string) (mapwatch.Map, error) {
 // digest returns the Digest of a map of this host.
 func (s Setup) digest(ctx context.Context, m mapwatch.Map) (Digest, error) {
 	view := s.view()
-	addresses, err := host.Addresses()
-	if err = errors.Join(err, view.Begin(false)); err != nil {
+	if err := view.Begin(false); err != nil {
 		return Digest{}, err
 	}
-	id := identity{make(map[uint32]string), addresses}
+	id := identity{make(map[uint32]string), view.Host().HardwareAddresses}
 	indexes, _ := view.Host().Interfaces.Indexes()
 	for name, index := range indexes {
 		id.interfaces[uint32(index)] = name

@@ -183,7 +183,7 @@ func (w *Watched) suspectsBySamples() (all []Advised) {
 			t, series := w.evidence(of), w.series(of, nil)
 			found, _ := w.infer(of, series, !p.Layout.Known())
 			switch {
-			case t.duration, of.inKey() && t.written:
+			case t.isPortable(of):
 			case found != nil && (found.Kind == schema.Time || found.Kind == schema.Interface):
 				found.Sure = false
 				all = append(all, *found)
@@ -193,6 +193,18 @@ func (w *Watched) suspectsBySamples() (all []Advised) {
 		}
 	}
 	return all
+}
+
+// isPortable reports whether the code shows that a number means the same on all hosts, whatever it looks like.
+func (t evidence) isPortable(of word) bool { return t.duration || of.inKey() && t.written }
+
+// Refutes reports whether the code speaks against a field that only samples suggest. An index of an interface
+// that programs store or read is among the suspects by the code.
+func (w *Watched) Refutes(f schema.Field) bool {
+	m := w.locate(f)
+	of := rawWord(map[bool]string{false: "value", true: "key"}[m.Key], m.At, m.Bytes)
+	t := w.evidence(of)
+	return t.isPortable(of) || f.Kind == schema.Interface && !namesInterface(f.Name) && (t.others || t.counts || t.reads || t.sent)
 }
 
 // resembles returns what a number may be that only user space writes. If programs read it, they would show an interface.
@@ -207,7 +219,7 @@ func (w *Watched) resembles(of word, series [][]timedNumber, read bool) []Advise
 		return len(numbers) > 0 && !slices.ContainsFunc(numbers, func(n uint64) bool { return !test(n) })
 	}
 	as := func(kind schema.Kind, unit, reason string) []Advised {
-		return []Advised{{Field: schema.Field{Name: of.name, Kind: kind, Unit: unit}, Reason: "no program writes it, and " + reason}}
+		return []Advised{{Field: schema.Field{Name: of.name, Kind: kind, Unit: unit}, Reason: reason}}
 	}
 	known := func(n uint64) bool { _, is := schema.InterfaceName(w.host, n); return is }
 	if namesInterface(of.name) || of.bytes == 4 && !read && !of.inKey() && every(known) && slices.Max(numbers) > 1 {
@@ -231,7 +243,8 @@ func (w *Watched) resembles(of word, series [][]timedNumber, read bool) []Advise
 			return as(schema.Time, unit, "it is near this host's monotonic clock")
 		}
 	}
-	if namesEnd(of.name) || HasWord(memberName(of.name), "time", "timestamp", "tstamp", "ts", "seen", "created", "updated") {
+	named := namesEnd(of.name) || HasWord(memberName(of.name), "time", "timestamp", "tstamp", "ts", "seen", "created", "updated")
+	if named && len(w.Uses) > 0 { // without the code, all bytes are in question anyway
 		return as(schema.Time, "", "its name says that it is a time")
 	}
 	return nil
