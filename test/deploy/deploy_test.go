@@ -42,7 +42,8 @@ func build(t *testing.T, source, target string, env ...string) {
 func files(t *testing.T) map[string]string {
 	t.Helper()
 	texts := make(map[string]string)
-	for _, name := range []string{"README.md", "SECURITY.md", "docs/incidents.md", "docs/operating.md", "docs/troubleshooting.md"} {
+	for _, name := range []string{"README.md", "SECURITY.md", "docs/alternatives.md", "docs/deploy.md", "docs/failover.md", "docs/guarantees.md",
+		"docs/incidents.md", "docs/maps.md", "docs/operating.md", "docs/troubleshooting.md", "docs/tutorial.md"} {
 		texts[name] = read(t, name)
 	}
 	err := filepath.WalkDir(filepath.Join(root, "deploy"), func(path string, entry fs.DirEntry, err error) error {
