@@ -47,6 +47,9 @@ func proposeFreeLists(all []*candidate) {
 				user, taken = c, t
 			}
 		}
+		if user == nil && list.Watched == nil && !list.pool.IsEmpty() {
+			user, taken = list.takerByCode(all)
+		}
 		switch {
 		case user == nil && list.Watched != nil: // an ordinary map
 		case user == nil:
@@ -62,6 +65,26 @@ func proposeFreeLists(all []*candidate) {
 			}
 		}
 	}
+}
+
+// takerByCode returns the shared map whose keys have the ports of a queue, for when samples do not show it. The code must
+// leave no choice: the ports go to one place, and no other queue fills that place.
+func (c *candidate) takerByCode(all []*candidate) (user *candidate, t sample.Taken) {
+	for _, o := range all {
+		for _, u := range o.uses() {
+			if !o.Shared || u.Does != code.TakesPort || u.From.Map != c.ID {
+				continue
+			}
+			rival := func(r code.Use) bool { return r.Does == code.TakesPort && r.Member == u.Member && r != u }
+			if user != nil || !option.HasPlainKeys(o.shape) || slices.ContainsFunc(o.Uses, rival) {
+				return nil, sample.Taken{}
+			}
+			if user, t.Port = o, u.Member.String(); u.Swapped {
+				t.Port = "ntohs(" + t.Port + ")"
+			}
+		}
+	}
+	return user, t
 }
 
 // freeListText returns the line of the option free for a free list.

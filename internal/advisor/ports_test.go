@@ -6,9 +6,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
 // TestProposeNumbers: a NAT gives each client ports of its own, one after the other. The agent takes the option free that is
@@ -56,5 +58,29 @@ func TestProposeNumbers(t *testing.T) {
 	}
 	if err := Validate(shared); err != nil && strings.Contains(err.Error(), "map ") {
 		t.Errorf("the agent does not take it: %v", err)
+	}
+}
+
+// TestProposeQuietQueue: if no connection begins, the code says where the ports of a queue go, unless it has a choice.
+func TestProposeQuietQueue(t *testing.T) {
+	takes := func(at int, queue uint32) code.Use {
+		return code.Use{Member: code.Member{Key: true, At: at, Bytes: 2}, Does: code.TakesPort, From: code.Member{Map: queue, Bytes: 2}, Swapped: true}
+	}
+	for _, test := range []struct {
+		uses []code.Use
+		want string
+	}{
+		{[]code.Use{takes(4, 7)}, "/sys/fs/bpf/nat/free=ntohs(key[4:6])"},
+		{[]code.Use{takes(4, 7), takes(2, 7)}, ""},
+		{[]code.Use{takes(4, 7), takes(4, 8)}, ""},
+		{[]code.Use{takes(4, 8)}, ""},
+	} {
+		queue := observation{target: "/sys/fs/bpf/nat/free", Description: mapwatch.Description{ID: 7}, err: mapwatch.ErrType, pool: &sample.Pool{Bytes: 2}}
+		queue.pool.See([]byte{1, 2}, time.Hour)
+		reverse := sampledMap("reverse", mapwatch.Shape{KeyBytes: 6, ValueBytes: 4}, nil)
+		reverse.Uses = append(test.uses, code.Use{Member: code.Member{Key: true, Bytes: 6}, Does: code.Inserts})
+		if p := propose([]observation{queue, reverse.observation})[0]; p.Name != "reverse" || p.Free != test.want {
+			t.Errorf("%v: %s has free %q, want %q", test.uses, p.Name, p.Free, test.want)
+		}
 	}
 }

@@ -14,7 +14,7 @@ func TestFlows(t *testing.T) {
 	names := map[uint32]string{1: "flows", 2: "settings", 3: "scratch", 4: "spare", 5: "constants"}
 	maps := map[uint32]Map{1: {ID: 1, KeyBytes: 4, ValueBytes: 16}, 2: {ID: 2, KeyBytes: 4, ValueBytes: 16, Slots: 1},
 		3: {ID: 3, KeyBytes: 4, ValueBytes: 16, Slots: 1, PerCPU: true}, 4: {ID: 4, KeyBytes: 4, ValueBytes: 16},
-		5: {ID: 5, KeyBytes: 4, ValueBytes: 4, Slots: 1, Constants: "\x01\x00\x00\x00"}}
+		5: {ID: 5, KeyBytes: 4, ValueBytes: 4, Slots: 1, Constants: "\x01\x00\x00\x00"}, 6: {ID: 6, ValueBytes: 2}}
 	zero, clock, metadata := asm.R0, asm.FnKtimeGetNs.Call(), asm.LoadMem(asm.R9, asm.R1, 16, asm.DWord)
 	load := func(to, from asm.Register) asm.Instruction { return asm.LoadMem(to, from, 0, asm.Word) }
 	store := func(to asm.Register) asm.Instruction { return asm.StoreMem(to, 0, zero, asm.DWord) }
@@ -55,6 +55,9 @@ func TestFlows(t *testing.T) {
 			"flows value[0:4]: goes into packets", "escapes"},
 		"a constant whose branch the verifier has removed": {[]asm.Instructions{{asm.LoadMapValue(asm.R1, 5, 0), load(asm.R1, asm.R1)}},
 			"flows key[0:4]: is inert", "constants key[0:4]: is inert"},
+		"a port in network byte order": {[]asm.Instructions{{asm.LoadMapPtr(asm.R1, 6), asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, -8), asm.FnMapPopElem.Call(),
+			asm.LoadMem(zero, asm.RFP, -8, asm.Half), asm.HostTo(asm.BE, zero, asm.Half), asm.StoreMem(asm.RFP, -2, zero, asm.Half),
+			asm.LoadMapPtr(asm.R1, 1), asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, -4), asm.FnMapLookupElem.Call()}}, "flows key[2:4]: takes the port value[0:2] (swapped)", "key[0:2]: takes"},
 		"two tables in turn": {[]asm.Instructions{{load(zero, settings), asm.LoadMapPtr(asm.R1, 1), skip(zero, 2), asm.LoadMapPtr(asm.R1, 4), asm.FnMapLookupElem.Call()}},
 			"spare key[0:4]: is used in turn by value[0:4]", "scratch key[0:4]: is used in turn"},
 	} {

@@ -162,3 +162,21 @@ func (r *Reader) blocks() (all []Use) {
 	}
 	return all
 }
+
+// ports returns where keys have both bytes of a queue's element.
+func (r *Reader) ports() (all []Use) {
+	copied := make(map[[2]place]bool)
+	for f := range r.flows {
+		if s, queue := f.from, r.shapes[f.from.of]; s.carried() && s.by == 1 && !s.summed && f.to.Key && queue.KeyBytes == 0 && queue.ValueBytes == 2 {
+			copied[[2]place{s.place, f.to.place()}] = true
+		}
+	}
+	for c := range copied {
+		for _, step := range []int{1, -1} {
+			if from, to := c[0], c[1]; from.at == 0 && copied[[2]place{{of: from.of, at: 1}, {to.of, true, to.at + step}}] {
+				all = append(all, Use{Member: Member{to.of, true, min(to.at, to.at+step), 2}, Does: TakesPort, From: Member{Map: from.of, Bytes: 2}, Swapped: step < 0})
+			}
+		}
+	}
+	return all
+}

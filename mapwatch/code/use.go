@@ -53,6 +53,7 @@ const (
 	MayBeTime                        // it is made of the clock, or meets the clock, in a way that is not clear
 	StoresUnknown                    // what a function of the kernel has made, or what came through a pointer that was lost
 	Escapes                          // user space wrote it, and it goes to a function that is not known, or through a pointer that was lost
+	TakesPort                        // two bytes of the key are an element of the queue Use.From
 )
 
 // Affects reports whether the content of a map may change what happens to a packet. It is true unless uses prove the opposite.
@@ -71,6 +72,7 @@ type Use struct {
 	Does     Doing
 	Unit     Unit // of the clock
 	InPlace  bool // through the pointer that a look-up gave
+	Swapped  bool // of TakesPort: the two bytes change places
 	From, To Member
 
 	First, Last uint16
@@ -82,7 +84,7 @@ type link struct{ from, to Member }
 
 // Uses returns what the programs that were read do, sorted and each once.
 func (r *Reader) Uses() []Use {
-	all := slices.Concat(r.flowUses(), r.rounds(), r.blocks(), slices.Collect(maps.Keys(r.uses)))
+	all := slices.Concat(r.flowUses(), r.rounds(), r.blocks(), r.ports(), slices.Collect(maps.Keys(r.uses)))
 	for _, l := range joined(r.links) {
 		if l.from.Map != l.to.Map {
 			all = append(all, Use{Member: l.to, Does: Copies, From: l.from})
@@ -105,7 +107,7 @@ func (r *Reader) Uses() []Use {
 
 func compareUses(a, b Use) int {
 	return cmp.Or(compareMembers(a.Member, b.Member), cmp.Compare(a.Does, b.Does), compareBool(a.Unit.Jiffies, b.Unit.Jiffies),
-		cmp.Compare(a.Unit.By, b.Unit.By), compareBool(a.InPlace, b.InPlace), compareMembers(a.From, b.From), cmp.Compare(a.After, b.After))
+		cmp.Compare(a.Unit.By, b.Unit.By), compareBool(a.InPlace, b.InPlace), compareMembers(a.From, b.From), cmp.Compare(a.After, b.After), compareBool(a.Swapped, b.Swapped))
 }
 
 func compareMembers(a, b Member) int {
@@ -166,9 +168,9 @@ func (m Member) String() string {
 func (u Use) String() string {
 	text := fmt.Sprintf("%s: %s", u.Member, [...]string{"?", "stores the clock", "stores an end", "stores never", "stores the interface",
 		"stores something else", "adds", "subtracts", "compares with the clock", "is a duration", "reads", "inserts", "copies", "goes round", "times out", "goes round", "deletes by a timer",
-		"is inert", "is used in turn by", "goes into packets", "is an interface", "may be a time", "stores something unknown", "escapes"}[u.Does])
+		"is inert", "is used in turn by", "goes into packets", "is an interface", "may be a time", "stores something unknown", "escapes", "takes the port"}[u.Does])
 	switch {
-	case u.Does == Copies, u.Does == InTurn:
+	case u.Does == Copies, u.Does == InTurn, u.Does == TakesPort:
 		text += " " + u.From.String()
 	case u.Does == GoesRound:
 		text += fmt.Sprintf(" from %d to %d", u.First, u.Last)
@@ -180,6 +182,9 @@ func (u Use) String() string {
 		text += fmt.Sprintf(", in jiffies/%d", u.Unit.By)
 	case u.Unit.By > 1:
 		text += fmt.Sprintf(", in ns/%d", u.Unit.By)
+	}
+	if u.Swapped {
+		text += " (swapped)"
 	}
 	if u.InPlace {
 		text += " (in place)"

@@ -138,6 +138,8 @@ func (w *Watched) suspectsByCode() (all []Advised) {
 	for _, u := range uses {
 		var f Advised
 		switch unit, known := unitOf(u.Unit); {
+		case !u.Key && w.isPadding(u.Member):
+			continue
 		case isClock(u) && known:
 			f = w.suspect(u.Member, schema.Time, "programs store this host's monotonic clock there, or compare it with that clock")
 			f.Unit = unit
@@ -167,6 +169,15 @@ func (w *Watched) suspectsByCode() (all []Advised) {
 		all = append(all, f)
 	}
 	return all
+}
+
+// isPadding reports whether bytes of the value are between the members of its struct, and no program reads them.
+func (w *Watched) isPadding(m code.Member) bool {
+	covers := func(f layout.Field) bool {
+		return schema.Overlap(f.Offset/8, f.Layout.Bytes+min(f.Offset%8, 1), m.At, m.Bytes)
+	}
+	t := w.evidence(rawWord("value", m.At, m.Bytes))
+	return w.Value.Layout.Kind == layout.Struct && !slices.ContainsFunc(w.Value.Layout.Fields, covers) && !t.reads && !t.sent
 }
 
 // suspectsBySamples returns the bytes that look like a time, an interface or a hardware address of this host.
@@ -204,7 +215,8 @@ func (w *Watched) Refutes(f schema.Field) bool {
 	m := w.locate(f)
 	of := rawWord(map[bool]string{false: "value", true: "key"}[m.Key], m.At, m.Bytes)
 	t := w.evidence(of)
-	return t.isPortable(of) || f.Kind == schema.Interface && !namesInterface(f.Name) && (t.others || t.counts || t.reads || t.sent)
+	isAddress := m.Bytes == 4 && t.others && t.sent && !namesInterface(f.Name) // some look like a time in milliseconds
+	return t.isPortable(of) || isAddress || f.Kind == schema.Interface && !namesInterface(f.Name) && (t.others || t.counts || t.reads || t.sent)
 }
 
 // resembles returns what a number may be that only user space writes. If programs read it, they would show an interface.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
 // TestSuspects: each suspect has two answers, and each answer settles it.
@@ -59,6 +60,17 @@ func TestSuspects(t *testing.T) {
 			if left := answers(line); left != nil {
 				t.Errorf("%s: %s leaves %q", name, line, left)
 			}
+		}
+	}
+}
+
+// TestPadding: compilers leave what was on the stack between the members of a struct.
+func TestPadding(t *testing.T) {
+	for at, want := range map[int]int{0: 1, 4: 0} {
+		value := layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: "port", Layout: schema.NumberOf(4)}}}
+		w := Watched{Key: schema.Type{Bytes: 1}, Value: schema.Type{Bytes: 8, Layout: value}, Uses: []code.Use{{Member: code.Member{At: at, Bytes: 4}, Does: code.MayBeTime}}}
+		if missing, _ := w.Compare(nil); len(missing) != want {
+			t.Errorf("at %d: %+v", at, missing)
 		}
 	}
 }

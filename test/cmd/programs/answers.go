@@ -16,8 +16,8 @@ type rehearsal struct {
 }
 
 type question struct {
-	Map, Text string
-	Settings  []string // an obstacle has them only in its text
+	Map, Kind, Text string
+	Settings        []string // an obstacle has them only in its text
 }
 
 // truth is what somebody knows who has read a program's source. Each member is a regular expression for a whole name.
@@ -49,7 +49,7 @@ func truths() map[string]truth {
 		"ironcore-nat64": {state: `nat64_(v6_v4|v4_v6|alloc)_map`},
 		"katran":         {state: `lru_mapping|fallback_cache`, times: `lru_mapping value\[8:16\]`},
 		"knock-knock":    {state: `ip_tracking_map`},
-		"landscape":      {state: `nat4_.*(mapping|dyn|timer).*|nat6_conn.*`},
+		"landscape":      {state: `nat4_.*(mapping|dyn|timer|(tcp|udp)_free_ports).*|nat6_conn.*`},
 		"minecraft-xdp":  {state: `conntrack_map|player_connection_map`},
 		"nat64":          {state: `v6_state_map|v4_reversemap`},
 		"netronome-nat":  {state: `nat_flows_map`},
@@ -63,8 +63,8 @@ func truths() map[string]truth {
 		"xdp-forwarding": {state: `(tcp|udp|connection)_map`},
 		"xdp-hash-lb":    {state: `conntrack`},
 		"xdp-l4lb":       {state: `flow_table`},
-		"xdp-nat":        {state: `(inner2outer|outer2inner|state)_v4_.*`, times: `\w+2\w+ value\[48:56\]`},
-		"xdp-nat-lb":     {state: `conntrack|port_ownership`},
+		"xdp-nat":        {state: `(inner2outer|outer2inner|state|reserved_port)_v4_.*`, times: `\w+2\w+ value\[48:56\]`},
+		"xdp-nat-lb":     {state: `conntrack|port_ownership|free_ports`},
 		"xdp-natgw":      {state: `.*nat.*|.*port.*`},
 		"xdp-state-lb":   {state: `(forward|return)_.*`},
 		"yoq":            {state: `.*conntrack.*`},
@@ -79,7 +79,7 @@ func matches(name string, patterns ...string) bool {
 var quoted = regexp.MustCompile(`'((?:local|target): [^']+)'`)
 
 // answered returns a configuration with the true answer to each question, and how many it has given. To share a map, it takes
-// the item that suggest has left as a comment in suggested. A question without a true answer among its lines stays open.
+// the item that suggest has left as a comment in suggested, which is its output under traffic. A question without a true answer among its lines stays open.
 func answered(t truth, suggested, text string, r rehearsal) (changed string, answers int, err error) {
 	c, err := parse(text)
 	if err != nil {
@@ -94,6 +94,11 @@ func answered(t truth, suggested, text string, r rehearsal) (changed string, ans
 			q.Settings = append(q.Settings, line[1])
 		}
 		before := c.String()
+		for _, p := range proposed.Maps { // the obstacle leaves the place of the port to suggest
+			if q.Kind == "free" {
+				t.apply(&c, proposed, p.name(), "free: ")
+			}
+		}
 		for _, line := range q.Settings {
 			if t.apply(&c, proposed, q.Map, line) {
 				break

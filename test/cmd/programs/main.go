@@ -46,6 +46,7 @@ func main() {
 	flag.IntVar(&m.connections, "connections", 50, "`number` of connections")
 	flag.IntVar(&m.removals, "removals", 4, "`number` of lines of a working configuration to remove, one in each run")
 	flag.IntVar(&m.parallel, "parallel", 1, "`number` of runs at a time")
+	flag.StringVar(&m.capture, "capture", "auto", "the agents' `mode` of capture")
 	flag.StringVar(&m.maps, "maps", "", "`file` with a configuration to use instead of what suggest prints (default: none)")
 	flag.StringVar(&m.keep, "keep", "", "`folder` for the configurations, what rehearse said and the agents' logs (default: none)")
 	flag.BoolVar(&m.takeover, "takeover", false, "let the second host stand by until the first one dies, with suggest --apply takeover")
@@ -61,7 +62,7 @@ func main() {
 
 // settings are the flags.
 type settings struct {
-	objects, keep, maps             string
+	objects, keep, maps, capture    string
 	watch, together                 time.Duration
 	connections, removals, parallel int
 	takeover                        bool
@@ -178,7 +179,8 @@ func (m *measurement) program(ctx context.Context, name string, ipv6 bool) {
 			}
 			r := m.try(ctx, trial{program: name, variant: v, config: text})
 			if r.err == nil && r.verdict != yes {
-				r = m.try(ctx, trial{program: name, variant: v, config: text, answering: true})
+				busy, _ := suggested[false]() // the plain run reports the error
+				r = m.try(ctx, trial{program: name, variant: v, config: text, suggested: busy, answering: true})
 			}
 			if !v.standbyFirst || r.verdict != yes || !r.kept() {
 				return

@@ -215,7 +215,7 @@ func (p *pair) failover(ctx context.Context, r *result) error {
 
 // rehearse asks the standby. If the run is one with answers, it restarts the agents with these until no question is left.
 func (p *pair) rehearse(ctx context.Context, r *result) error {
-	said, suggested := "", r.config
+	said := ""
 	for round := 0; ; round++ {
 		if !r.answering || round > 0 { // the first questions need no wait
 			if err := pause(ctx, p.together); err != nil {
@@ -238,7 +238,7 @@ func (p *pair) rehearse(ctx context.Context, r *result) error {
 		if !r.answering || r.verdict == yes || round == mostRounds {
 			return nil
 		}
-		config, lines, err := answered(truths()[r.program], suggested, r.config, answer.Hosts[0])
+		config, lines, err := answered(truths()[r.program], r.suggested, r.config, answer.Hosts[0])
 		if err != nil || lines == 0 {
 			return err
 		}
@@ -260,12 +260,12 @@ func (p *pair) startAgents(ctx context.Context, t trial) error {
 		if err := p.hosts[host].WriteFile(ctx, "/lab/agent.yaml", []byte(t.config), 0o600); err != nil {
 			return err
 		}
-		agent := p.on(context.WithoutCancel(ctx), host, "mapgossip agent --config /lab/agent.yaml --state-dir /lab/state --join "+p.hosts[order[0]].Name())
+		agent := p.on(context.WithoutCancel(ctx), host, "mapgossip agent --config /lab/agent.yaml --state-dir /lab/state --capture "+p.capture+" --join "+p.hosts[order[0]].Name())
 		if err := agent.Start(); err != nil {
 			return err
 		}
 		p.agents[host] = agent
-		if err := p.serving(ctx, host); err != nil {
+		if err := p.serving(ctx, host, order[0]); err != nil {
 			return err
 		}
 		// Hosts do not start their agents in the same second.
@@ -276,8 +276,8 @@ func (p *pair) startAgents(ctx context.Context, t trial) error {
 	return errors.Join(p.role(ctx, active, t.config, "takeover"), p.role(ctx, standby, t.config, "standby"))
 }
 
-// serving waits until the agent of a host answers. Whether the host could take over is for rehearse to say.
-func (p *pair) serving(ctx context.Context, host int) error {
+// serving waits until the agent of a host answers, and knows the first host. Whether the host could take over is for rehearse to say.
+func (p *pair) serving(ctx context.Context, host, first int) error {
 	agent := p.agents[host]
 	for deadline := time.Now().Add(patience); ; {
 		select {
@@ -291,7 +291,8 @@ func (p *pair) serving(ctx context.Context, host int) error {
 			return ctx.Err()
 		case <-time.After(time.Second):
 		}
-		if _, err := p.do(ctx, host, "", "mapgossip members"); err == nil || time.Now().After(deadline) {
+		members, err := p.do(ctx, host, "", "mapgossip members")
+		if err == nil && strings.Contains(members, p.hosts[first].Name()) || time.Now().After(deadline) {
 			return err
 		}
 	}

@@ -22,6 +22,7 @@ type trial struct {
 	program string
 	variant
 	config    string
+	suggested string // what suggest printed under traffic, for answers
 	answering bool   // the questions of rehearse are answered before the failover
 	removed   string // the line that config lacks
 }
