@@ -40,7 +40,8 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 	n.progress = &progress{log: n.log, clock: n.clock, maps: n.maps, capture: n.capture, random: random,
 		self: c.Node, minAge: c.TombstoneMinAge, forgetAfter: c.ForgetAfter, promisedAt: n.clock.openedAt}
 	n.health = &health{clock: n.clock, maps: n.maps, on: n.on, capture: n.capture}
-	n.drift = &hostDrift{self: c.Node, log: n.log, clock: n.clock, maps: n.maps, view: view, disk: n.disk, capture: n.capture, reopen: n.binder.reopen}
+	n.drift = &hostDrift{self: c.Node, log: n.log, clock: n.clock, maps: n.maps, view: view, disk: n.disk, loop: n.loop,
+		carryOut: func(writes int) { n.replicator.carryOut(writes) }}
 	n.replicator = &replicator{loop: n.loop, log: n.log, clock: n.clock, maps: n.maps, on: n.on, hlc: hlc,
 		capture: n.capture, disk: n.disk, scanner: n.scanner, binder: n.binder, progress: n.progress, drift: n.drift, health: n.health,
 		scanTick: max(min(tick, cmp.Or(c.ScanInterval, scanOnlyInterval)), minScanTick), slowHost: c.Host != nil}

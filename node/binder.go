@@ -348,12 +348,6 @@ func (bd *binder) announce(ctx context.Context, b *binding) {
 	})
 }
 
-// reopen binds b to another handle of its kernel map. So a running scan ends, and the store's entries win.
-func (bd *binder) reopen(ctx context.Context, b *binding) {
-	m, err := bd.opener.Open(b.Parsed)
-	bd.bindTo(ctx, b, m, err)
-}
-
 // reportLacking tells the cluster which of the configured maps this host lacks, and how it takes part
 // in them.
 func (bd *binder) reportLacking() {

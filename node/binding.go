@@ -69,6 +69,7 @@ type binding struct {
 	since        int64       // wall: when the map took the place of one of another shape; 0: it did not
 	next         hostmap.Map // while leaving: the map of another shape that takes this one's place; may be nil
 	frozen       bool        // the kernel map takes no writes from agents
+	moving       bool        // its elements are being given other numbers, so that no saved names fit all of them
 	refusal      error       // why the cluster refused the map when it was announced; nil: it did not
 	gone         error       // why the target does not lead to the kernel map; nil: it does
 	loggedError  string      // the latest error in the log, without digits

@@ -263,7 +263,7 @@ func (b *binding) meta(boot string) mapMeta {
 		// its own, the next run would take what it lacks for deleted.
 		return *b.saved
 	}
-	if b.stage != live || !b.state.Standby.Vouches() && !b.state.Standby.Outgoing() {
+	if b.stage != live || b.moving || !b.state.Standby.Vouches() && !b.state.Standby.Outgoing() {
 		boot = "" // the contents of the kernel map are unknown
 	}
 	showedUse := ""
@@ -272,7 +272,7 @@ func (b *binding) meta(boot string) mapMeta {
 	}
 	return mapMeta{ShowedUse: showedUse, Type: b.shape.Type, KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Since: b.since,
 		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.shape.ID, Progress: b.state.Store.Progress().Report(),
-		Fields: b.fields, Configured: b.Fields, Types: b.Types, Counters: b.counts.numbers(), Standby: b.state.Standby.From(),
+		Fields: b.fields, Tables: b.translation().SaveTables(), Configured: b.Fields, Types: b.Types, Counters: b.counts.numbers(), Standby: b.state.Standby.From(),
 		AgentTimers: b.state.Remnants.Adopts(), Changing: b.state.Uses.Changing(), EvictedNone: b.shape.Evicts() && b.state.Backlog.Evicted() == 0, Horizon: b.state.Cache.Horizon()}
 }
 
@@ -324,9 +324,8 @@ func (d *stateDir) open(config Config, with restorer) error {
 	if kept.Roles.Boot == d.boot() { // after a reboot, keepalived gives the roles anew
 		d.maps.roles = kept.Roles
 	}
-	moved := false // an interface has, since the earlier run
 	if kept.Host != nil && kept.Host.Boot == d.boot() && d.view.Host() != nil {
-		moved = d.view.Resume(*kept.Host)
+		d.view.Resume(*kept.Host)
 	}
 	with.expect(kept.Maps)
 	for b := range d.maps.stores() {
@@ -338,7 +337,7 @@ func (d *stateDir) open(config Config, with restorer) error {
 				continue
 			}
 			was.Entries = &entries
-			if err := d.restore(b, was, saved, moved && b.translation().HasInterfaces(), config.CapturePins != "", with); err != nil {
+			if err := d.restore(b, was, saved, config.CapturePins != "", with); err != nil {
 				return err
 			}
 		}
@@ -351,16 +350,18 @@ func (d *stateDir) open(config Config, with restorer) error {
 	return nil
 }
 
-// restore gives the saved entries of one map to it. outdated means that the kernel map has
-// indexes of interfaces that have others by now, and pinned that capture went on without an agent.
-func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, outdated, pinned bool, with restorer) error {
+// restore gives the saved entries of one map to it. pinned means that capture went on without an agent.
+func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned bool, with restorer) error {
 	before := layoutOf(mapwatch.Shape{Type: was.Type, KeyBytes: was.KeyBytes, ValueBytes: was.ValueBytes}, was.Fields)
 	if now := layoutOf(b.shape, b.fields); now != before {
 		d.log.Warn("map has another layout since the agent last ran: its saved entries are dropped", "map", b.Name, "before", before, "now", now)
 		b.since = d.clock.time().UnixNano()
 		return nil
 	}
-	same := b.kernel != nil && was.ID == b.shape.ID && was.Boot != "" && was.Boot == d.boot() && !outdated
+	same := b.kernel != nil && was.ID == b.shape.ID && was.Boot != "" && was.Boot == d.boot()
+	if same {
+		b.translation().ResumeTables(was.Tables)
+	}
 	b.state.BeginRestore(same, was.Progress.Floor, b.translation().WrittenEarlier()...)
 	b.entries, b.since = *was.Entries, was.Since
 	highest, misfits := crdt.Timestamp{}, 0

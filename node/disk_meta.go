@@ -8,6 +8,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/node/state"
 )
 
@@ -42,6 +43,8 @@ type mapMeta struct {
 	Configured string      `json:"configured,omitempty"` // MapOptions.Fields
 	Types      string      `json:"types,omitempty"`      // MapOptions.Types
 	Counters   int         `json:"counters,omitempty"`   // count fields
+
+	Tables []hostmap.SavedTable `json:"tables,omitempty"` // by which the kernel map was read
 
 	Standby crdt.Timestamp `json:"standby,omitzero"` // reconcile.Standby.From
 

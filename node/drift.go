@@ -1,28 +1,30 @@
 package node
 
 import (
-	"context"
 	"log/slog"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/node/schema"
 )
 
-// hostDrift corrects the maps with fields when this host's interfaces get other indexes, or its clocks move against
+// hostDrift corrects the maps with fields when this host's interfaces or rows get other numbers, or its clocks move against
 // each other. Only the event loop uses it.
 type hostDrift struct {
-	self    string
-	log     *slog.Logger
-	clock   *clocks
-	maps    *table
-	view    *host.View
-	disk    metaWriter
-	capture interface{ reopening() bool }
-	reopen  func(context.Context, *binding) // binder.reopen
+	self     string
+	log      *slog.Logger
+	clock    *clocks
+	maps     *table
+	view     *host.View
+	disk     metaWriter
+	loop     *loop.Loop
+	carryOut func(writes int) // replicator.carryOut
 
 	missedAt int64 // boot: until then, this host may have missed something of others, see writeMoved
+	namesAt  int64 // wall: when the names in force were last found to be right; 0: not in this run
 }
 
 // begin is called once the maps that were there at the start have been read.
@@ -30,23 +32,52 @@ func (hd *hostDrift) begin() {
 	hd.missedAt = hd.clock.now()
 	hd.disk.writeMeta() // the saved entries belong to these kernel maps now
 	hd.followClocks()
+	hd.followNames()
 }
 
-// fillMoved fills the maps with interface fields again after an interface got another index:
-// they still have the old one. The entries of the store win, as with a new kernel map. Call
-// bindDue next.
-func (hd *hostDrift) fillMoved(ctx context.Context) {
-	if !slices.ContainsFunc(hd.maps.all, func(b *binding) bool { return b.translation().HasInterfaces() }) {
-		return
-	}
-	hd.view.ReadInterfaces()
-	if hd.capture.reopening() || !hd.view.TakeMoved() {
-		return
-	}
-	for _, b := range hd.maps.all {
-		if b.translation().HasInterfaces() && b.stage != leaving {
-			hd.reopen(ctx, b)
+// followNames reads the interfaces and tables that fields name, and rewrites the elements whose numbers have moved.
+func (hd *hostDrift) followNames() {
+	began, named := hd.clock.wall(hd.clock.now()), make(map[*binding]*schema.Host)
+	interfaces, importing := false, false
+	for b := range hd.maps.withKernel() {
+		if t := b.translation(); t.HasNames() && b.stage != leaving {
+			named[b] = t.Host()
+			interfaces, importing = interfaces || t.HasInterfaces(), importing || b.stage != live
 		}
+	}
+	if interfaces {
+		hd.view.ReadInterfaces()
+	}
+	// The first scan of a kernel map reads it by the names of before.
+	renamed, save := interfaces && !importing && hd.view.TakeMoved(), false
+	for _, b := range hd.maps.all {
+		if named[b] == nil {
+			continue
+		}
+		tables := b.translation().ReadTables()
+		moved := !importing && (tables.Moved || renamed && b.translation().HasInterfaces())
+		if moved {
+			b.endScans()
+			b.moving = true
+			hd.disk.writeMeta()
+			if err := hostmap.Move(b.kernel, named[b], b.state, hd.namesAt, hd.loop.Step); err != nil {
+				hd.log.Error("elements may have numbers that mean something else now", "map", b.Name, "error", err)
+			}
+		}
+		if moved || tables.Rows {
+			b.scan.lost, save = b.scan.lost || moved || tables.Unknown, true
+			b.state.Backlog.Retry(b.state.Backlog.Refused(), hd.clock.now())
+		}
+	}
+	if !importing {
+		hd.namesAt = began
+	}
+	if save {
+		hd.carryOut(applyLimit) // the next run reads the elements by the saved names
+		for b := range named {
+			b.moving = false
+		}
+		hd.disk.writeMeta()
 	}
 }
 

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -54,7 +55,7 @@ func (h *health) fault(b *binding) string {
 	case h.capture.fault() != nil && b.kernel != nil:
 		return h.capture.fault().Error()
 	}
-	if err := h.on.firstFault(b); err != nil {
+	if err := cmp.Or(b.translation().TableError(), h.on.firstFault(b)); err != nil {
 		return err.Error()
 	}
 	return ""
@@ -74,12 +75,11 @@ func (h *health) readiness(b *binding) finding.Severity {
 }
 
 // onlyEntriesWait reports whether the agent serves the map as configured, and no write has
-// failed for another reason than a full map or a missing interface.
+// failed for another reason than a full map or a missing name.
 func (h *health) onlyEntriesWait(b *binding) bool {
 	_, refusal := b.state.Backlog.Pending()
-	var missing *schema.MissingInterface
 	return b.stage == live && h.fault(b) == "" &&
-		(refusal == nil || errors.Is(refusal, mapwatch.ErrFull) || errors.As(refusal, &missing))
+		(refusal == nil || errors.Is(refusal, mapwatch.ErrFull) || schema.IsMissing(refusal))
 }
 
 // A key that is written at this moment is in doubt, which takes some milliseconds. If the

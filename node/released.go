@@ -234,6 +234,7 @@ const (
 	ObstacleFrozen    = rehearsal.KindFrozen    // likewise, because its loader has frozen it
 	ObstacleStandby   = rehearsal.KindStandby   // nothing would make this host take over
 	ObstacleInterface = rehearsal.KindInterface // this host lacks a network interface
+	ObstacleRow       = rehearsal.KindRow       // a table of this host lacks a row that entries name
 	ObstacleRoom      = rehearsal.KindRoom      // the map is too small
 	ObstacleRefused   = rehearsal.KindRefused   // the kernel does not take the entries
 	ObstacleRemoved   = rehearsal.KindRemoved   // something on this host has removed them

@@ -54,7 +54,7 @@ type replicator struct {
 	drift interface {
 		followClocks()
 		writeMoved(now int64)
-		fillMoved(context.Context)
+		followNames()
 	}
 	health interface {
 		problem(*binding) string
@@ -301,7 +301,7 @@ func (rp *replicator) housekeep(ctx context.Context) {
 	for _, f := range rp.on.tick {
 		f(now)
 	}
-	rp.drift.fillMoved(ctx)
+	rp.drift.followNames()
 	rp.binder.bindDue(ctx)
 	for b := range rp.maps.stores() {
 		b.futures.Forget(now-rp.clock.futureWindow(), rp.clock.wall(now)+int64(rp.clock.maxSkew))

@@ -15,7 +15,7 @@ var newExports = []string{
 	"node.Member.Role", "node.Status.HandoverFrom", "node.Status.HandoverTo", "node.Status.Unjoined",
 	"node.HandoverReport", "node.HandoverReport.DurationMS", "node.HandoverReport.From", "node.HandoverReport.Maps", "node.HandoverReport.To", "node.HandoverReport.Written",
 	"node.Config.Random", "node.Observation.ClusterID", "node.MapStatus.CapacityReason", "node.Status.Splits",
-	"node.ObstacleExpire", "node.ObstacleOther", "node.ObstacleTimer", "node.ObstacleUnshared",
+	"node.ObstacleExpire", "node.ObstacleOther", "node.ObstacleRow", "node.ObstacleTimer", "node.ObstacleUnshared",
 	"node.Config.Local", "api.Config.Local", "api.Config.MapFields", "api.Config.MapTypes",
 	"node.Rehearsal.Questions", "node.Rehearsal.ReadCode", "node.Rehearsal.Verdict",
 	"node.Question", "node.Question.Kind", "node.Question.Map", "node.Question.Settings", "node.Question.Text",

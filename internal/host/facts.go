@@ -2,12 +2,12 @@ package host
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/internal/netif"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -15,7 +15,7 @@ import (
 type Facts struct {
 	Monotonic         time.Duration     // CLOCK_MONOTONIC now: bpf_ktime_get_ns
 	Interfaces        map[string]int    // the index of each network interface, by name
-	HardwareAddresses map[string]string // as in schema.Host
+	HardwareAddresses map[string][]byte // likewise its hardware address
 	SecondNames       map[string]int    // likewise by second name (altname)
 	Hz                int               // jiffies a second; 0: not known
 	Jiffies           uint64            // now: bpf_jiffies64
@@ -29,13 +29,11 @@ func Read(jiffies bool) (f Facts, err error) {
 		return f, fmt.Errorf("list network interfaces: %w", err)
 	}
 	f.Interfaces, f.SecondNames = make(map[string]int), make(map[string]int)
-	f.HardwareAddresses = make(map[string]string)
+	f.HardwareAddresses = make(map[string][]byte)
 	for _, link := range links {
 		attrs := link.Attrs()
 		f.Interfaces[attrs.Name] = attrs.Index
-		if address := string(attrs.HardwareAddr); len(address) == 6 && strings.Trim(address, "\x00") != "" {
-			f.HardwareAddresses[address] = attrs.Name
-		}
+		f.HardwareAddresses[attrs.Name] = attrs.HardwareAddr
 		for _, name := range attrs.AltNames {
 			f.SecondNames[name] = attrs.Index
 		}
@@ -47,6 +45,17 @@ func Read(jiffies bool) (f Facts, err error) {
 	}
 	f.Monotonic, err = Monotonic()
 	return f, err
+}
+
+// ethernet returns schema.Host.HardwareAddresses.
+func (f Facts) ethernet() map[string]string {
+	names := make(map[string]string)
+	for name, address := range f.HardwareAddresses {
+		if schema.HardwareRow(name, address).Number != 0 {
+			names[string(address)] = max(names[string(address)], name)
+		}
+	}
+	return names
 }
 
 // Monotonic returns CLOCK_MONOTONIC of this host.

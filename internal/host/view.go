@@ -19,9 +19,9 @@ const (
 	clocksApart = time.Second
 	// MaxEarlier is how many moves of the clocks a View remembers.
 	MaxEarlier = 50
-	// interfacesAgain is the least time between a reading of the interfaces and one for an unknown index.
-	// Until then, the index stays unknown; the next scan corrects that.
-	interfacesAgain = 100 * time.Millisecond
+	// ReadAgain is the least time between a reading of names and one for a number that has none.
+	// Until then, the number stays unknown; the next scan corrects that.
+	ReadAgain = 100 * time.Millisecond
 )
 
 // View has the facts that are in force. It is safe for concurrent use, except that only the event loop may
@@ -136,7 +136,7 @@ func (v *View) Begin(jiffies bool) error {
 		next.Jiffies = f.Jiffies - uint64(f.Monotonic.Seconds()*float64(f.Hz))
 	}
 	next.Interfaces, _ = next.Interfaces.Update(f.Interfaces, f.SecondNames)
-	next.HardwareAddresses = f.HardwareAddresses
+	next.HardwareAddresses = f.ethernet()
 	v.host.Store(next)
 	v.readAt = v.now()
 	return nil
@@ -158,8 +158,14 @@ func (v *View) ReadInterfaces() {
 		v.moved.Store(true)
 		return
 	}
-	next.Interfaces, next.HardwareAddresses = known, f.HardwareAddresses
+	next.Interfaces, next.HardwareAddresses = known, f.ethernet()
 	v.host.Store(&next)
+}
+
+// HardwareAddresses reads the hardware address of each interface.
+func (v *View) HardwareAddresses() (map[string][]byte, error) {
+	f, err := v.read(false)
+	return f.HardwareAddresses, err
 }
 
 // ReadUnknown calls ReadInterfaces for an index without a name, unless the interfaces were read a moment ago.
@@ -167,13 +173,13 @@ func (v *View) ReadUnknown() {
 	v.mu.Lock()
 	since := v.now().Sub(v.readAt)
 	v.mu.Unlock()
-	if since < 0 || since >= interfacesAgain {
+	if since < 0 || since >= ReadAgain {
 		v.ReadInterfaces()
 	}
 }
 
 // TakeMoved puts new indexes of interfaces in force, and reports whether there were any. The caller must then
-// fill all maps with interface fields again, in the same iteration of the event loop.
+// call hostmap.Move for all maps with interface fields, in the same iteration of the event loop.
 func (v *View) TakeMoved() bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -216,14 +222,18 @@ func (v *View) Save(boot string) *Saved {
 	return saved
 }
 
-// Resume puts the facts of an earlier run in force, after Begin. It reports whether an interface has
-// got a new index since.
-func (v *View) Resume(saved Saved) (moved bool) {
+// Resume puts the facts of an earlier run in force, after Begin. If an interface has got a new index since,
+// that waits for TakeMoved.
+func (v *View) Resume(saved Saved) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	next := *v.host.Load()
 	known, _ := schema.Interfaces{}.Update(saved.Interfaces, saved.Second)
-	known, moved = known.Update(next.Interfaces.Indexes())
+	if present, moved := known.Update(next.Interfaces.Indexes()); moved {
+		v.moved.Store(true)
+	} else {
+		known = present
+	}
 	next.Booted, next.Interfaces = saved.Booted, known
 	if next.Hz == saved.Hz { // another measurement can differ by one
 		next.Jiffies = saved.Jiffies
@@ -234,5 +244,4 @@ func (v *View) Resume(saved Saved) (moved bool) {
 		was.Booted = booted
 		v.earlier = append(v.earlier, &was)
 	}
-	return moved
 }

@@ -52,7 +52,11 @@ func (o *Opener) openCopies(c option.Parsed) (Map, error) {
 	add := func(to *[]Map, one mapwatch.Map) {
 		if err == nil {
 			var shared Map
-			shared, err = o.translate(c, one)
+			var first *Translated
+			if len(m.shared) > 0 {
+				first = m.Fields()
+			}
+			shared, err = o.translate(c, one, first)
 			*to = append(*to, shared)
 		}
 	}
@@ -308,7 +312,7 @@ func (m *Copies) Unlisted(key, entry []byte) reconcile.Content {
 func (m *Copies) hasCopy(into mapwatch.Map, key, value []byte) bool {
 	if t := m.Fields(); t != nil {
 		var err [2]error
-		host := t.view.Host()
+		host := t.Host()
 		key, err[0] = t.schema.Key.Host(nil, key, nil, host)
 		value, err[1] = t.schema.Value.Host(nil, value, nil, host)
 		if errors.Join(err[:]...) != nil {

@@ -47,7 +47,7 @@ func (o *Opener) Open(c option.Parsed) (Map, error) {
 	if err != nil {
 		return nil, err
 	}
-	return o.translate(c, m)
+	return o.translate(c, m, nil)
 }
 
 // OpenUntranslated is Open without the fields of c, for a pattern: which of its options a map takes
@@ -92,7 +92,7 @@ func (o *Opener) Successor(c option.Parsed, old Map) (Map, error) {
 	if err != nil {
 		return nil, gone
 	}
-	m, err := o.translate(c, found)
+	m, err := o.translate(c, found, nil)
 	if err != nil {
 		return nil, fmt.Errorf("%w; %w", gone, err)
 	}

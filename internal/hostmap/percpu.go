@@ -53,7 +53,7 @@ func (v *variants) read(m *Translated, element []byte) {
 
 func (m *Translated) Contents(key []byte) ([]reconcile.Content, error) {
 	own, err := m.HostKey(key)
-	if err != nil { // there is no such interface, so the key is not there
+	if err != nil { // the name has no number here, so the key is not there
 		return []reconcile.Content{{}}, nil
 	}
 	element, err := m.Map.Lookup(own)
@@ -66,7 +66,7 @@ func (m *Translated) Contents(key []byte) ([]reconcile.Content, error) {
 	v.read(m, element)
 	different := make([]reconcile.Content, len(v.values))
 	for i, value := range v.values {
-		if value, _ = m.shared(&m.schema.Value, nil, value); !m.absent(value) {
+		if value, _ = m.appendSharedValue(nil, own, value); !m.absent(value) {
 			different[i] = reconcile.Content{Present: true, Value: value}
 		}
 	}

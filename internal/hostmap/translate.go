@@ -24,8 +24,9 @@ type Translated struct {
 	mapwatch.Map // in host form
 	schema       *schema.Schema
 	view         *host.View
-	keepsLater   bool  // Apply leaves later times as they are: they show that a program uses the element
-	noInPlace    error // see mapwatch.Map.InPlace; nil without local and count fields, too
+	tables       *tables // nil: no field needs one
+	keepsLater   bool    // Apply leaves later times as they are: they show that a program uses the element
+	noInPlace    error   // see mapwatch.Map.InPlace; nil without local and count fields, too
 	counters     []schema.Counter
 	tally        mapwatch.Tally                    // nil: there are no counters
 	overwrites   func(key, value []byte, at int64) // reconcile.Map.Overwrites; nil: Apply tells nobody
@@ -35,8 +36,9 @@ type Translated struct {
 	references   *References                       // nil: the elements count none
 }
 
-// translate returns m with the fields of c. If it returns an error, m is closed.
-func (o *Opener) translate(c option.Parsed, m mapwatch.Map) (Map, error) {
+// translate returns m with the fields of c. If it returns an error, m is closed. If first is not nil, it is another
+// kernel map behind c, whose tables m shares.
+func (o *Opener) translate(c option.Parsed, m mapwatch.Map, first *Translated) (Map, error) {
 	shape := m.Shape()
 	if err := CheckPerCPU(c.MapOptions, shape); err != nil {
 		m.Close()
@@ -60,7 +62,11 @@ func (o *Opener) translate(c option.Parsed, m mapwatch.Map) (Map, error) {
 		err = option.FitsProfile(c.MapConfig, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value})
 	}
 	if err == nil {
-		t.schema, err = schema.Compile(c.FieldList, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value})
+		t.schema, err = schema.CompileWithTables(c.FieldList, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value}, o.tableTypes(c, shape.ID))
+	}
+	if errors.Is(err, mapwatch.ErrNotFound) { // a table, which may come later
+		m.Close()
+		return nil, err
 	}
 	if err == nil && t.schema.Key.Has() && !option.HasPlainKeys(shape) {
 		err = fmt.Errorf("the key of a map of type %s has no fields: it is an index or a prefix", shape.Type)
@@ -70,6 +76,12 @@ func (o *Opener) translate(c option.Parsed, m mapwatch.Map) (Map, error) {
 		return nil, fmt.Errorf("%w: %w", option.ErrConfig, err)
 	}
 	if err := o.View.Begin(t.schema.Value.HasJiffies()); err != nil {
+		m.Close()
+		return nil, err
+	}
+	if first != nil {
+		t.tables = first.tables
+	} else if t.tables, err = o.readTables(t.schema); err != nil {
 		m.Close()
 		return nil, err
 	}
@@ -127,7 +139,7 @@ func (m *Translated) Instruct(r *reconcile.Map) {
 		r.Values.SetNormal(nil, nil, nil)
 		return
 	}
-	normal := func(dst, v []byte) []byte { return value.Normal(dst, v, m.view.Host()) }
+	normal := func(dst, v []byte) []byte { return value.Normal(dst, v, m.Host()) }
 	if !value.HasKind(schema.Time) {
 		r.Values.SetNormal(normal, nil, nil)
 		return
@@ -136,8 +148,8 @@ func (m *Translated) Instruct(r *reconcile.Map) {
 		m.overwrites = r.Overwrites
 	}
 	r.Values.SetNormal(normal,
-		func(dst, v []byte) []byte { return value.Steady(dst, v, m.view.Host()) },
-		func(a, b []byte) (int64, time.Duration) { return value.Later(a, b, m.view.Host()) })
+		func(dst, v []byte) []byte { return value.Steady(dst, v, m.Host()) },
+		func(a, b []byte) (int64, time.Duration) { return value.Later(a, b, m.Host()) })
 }
 
 func (m *Translated) Fields() *Translated     { return m }
@@ -151,12 +163,24 @@ func (m *Translated) Shape() mapwatch.Shape {
 	return s
 }
 
-// shared appends the shared form of a key or value. If it has an interface index that is not
-// known, shared reads the interfaces again. known is false if that does not help.
-func (m *Translated) shared(p *schema.Part, dst, b []byte) (shared []byte, known bool) {
-	if shared, known = p.Shared(dst, b, m.view.Host()); !known {
-		m.view.ReadUnknown()
-		shared, known = p.Shared(dst, b, m.view.Host())
+// Host returns the facts and tables that are in force.
+func (m *Translated) Host() *schema.Host { return m.tables.join(m.view.Host()) }
+
+// AppendSharedKey appends the shared form of a key. If the key has a number without a name, the names are read again.
+// known is false if that does not help: the key means nothing on another host.
+func (m *Translated) AppendSharedKey(dst, key []byte) (shared []byte, known bool) {
+	if shared, known = m.schema.Key.Shared(dst, key, m.Host()); !known {
+		m.readUnknown()
+		shared, known = m.schema.Key.Shared(dst, key, m.Host())
+	}
+	return shared, known
+}
+
+// appendSharedValue is AppendSharedKey for the value of the element with that key.
+func (m *Translated) appendSharedValue(dst, key, value []byte) (shared []byte, known bool) {
+	if shared, known = schema.SharedValue(m.schema, dst, key, value, m.Host()); !known {
+		m.readUnknown()
+		shared, known = schema.SharedValue(m.schema, dst, key, value, m.Host())
 	}
 	return shared, known
 }
@@ -166,22 +190,22 @@ func (m *Translated) SharedKey(key []byte) []byte {
 	if m == nil {
 		return key
 	}
-	shared, _ := m.shared(&m.schema.Key, nil, key)
+	shared, _ := m.AppendSharedKey(nil, key)
 	return shared
 }
 
 // HostKey returns the key of an entry in the kernel map, or why it can have none there.
 func (m *Translated) HostKey(key []byte) ([]byte, error) {
-	return m.schema.Key.Host(nil, key, nil, m.view.Host())
+	return m.schema.Key.Host(nil, key, nil, m.Host())
 }
 
 // ShowKey returns the host form of a key for people: with the local fields of whoever wrote it, and
-// index 0 for an interface that this host does not have.
+// zero for a name that this host cannot resolve.
 func (m *Translated) ShowKey(key []byte) []byte {
 	if m == nil {
 		return key
 	}
-	shown, _ := m.schema.Key.Host(nil, key, key, m.view.Host())
+	shown, _ := m.schema.Key.Host(nil, key, key, m.Host())
 	return shown
 }
 
@@ -190,7 +214,7 @@ func (m *Translated) ShowValue(value []byte) []byte {
 	if m == nil {
 		return value
 	}
-	shown, _ := m.schema.Value.Host(nil, value, value, m.view.Host())
+	shown, _ := m.schema.Value.Host(nil, value, value, m.Host())
 	return shown
 }
 
@@ -209,7 +233,7 @@ func (m *Translated) absent(value []byte) bool {
 	if !m.Map.Shape().IsArray() {
 		return false
 	}
-	normal := m.schema.Value.Normal(nil, value, m.view.Host())
+	normal := m.schema.Value.Normal(nil, value, m.Host())
 	return !slices.ContainsFunc(normal, func(b byte) bool { return b != 0 })
 }
 
@@ -237,12 +261,12 @@ func (m *Translated) Unlisted(key, _ []byte) reconcile.Content {
 	if err != nil {
 		return reconcile.Content{}
 	}
-	value, _ = m.shared(&m.schema.Value, nil, value)
+	value, _ = m.appendSharedValue(nil, own, value)
 	return reconcile.Content{Present: true, Value: value}
 }
 
 // Scan implements mapwatch.Map. It leaves out elements whose key means nothing on another
-// host, because no interface has the index in it. If CPUs have different values, it passes an
+// host, because a number in it has no name. If CPUs have different values, it passes an
 // element once with each of these.
 func (m *Translated) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
 	var shared sharedChunk
@@ -269,12 +293,12 @@ func (s *sharedChunk) translate(m *Translated, c scan.Chunk, takes func(key, val
 		}
 		s.variants.read(m, value)
 		for _, value := range s.variants.values {
-			longer, known := m.shared(&m.schema.Key, s.keys, key)
+			longer, known := m.AppendSharedKey(s.keys, key)
 			if !known {
 				break
 			}
 			at := len(s.values)
-			s.values, _ = m.shared(&m.schema.Value, s.values, value)
+			s.values, _ = m.appendSharedValue(s.values, key, value)
 			if len(s.variants.values) == 1 && m.absent(s.values[at:]) {
 				s.values = s.values[:at]
 				break
@@ -293,7 +317,7 @@ func (s *sharedChunk) translate(m *Translated, c scan.Chunk, takes func(key, val
 // Apply reads the element first. If a program makes another kind of value of it in between, the
 // element keeps the wrong bytes.
 func (m *Translated) Apply(ops []mapwatch.Op) {
-	host, shape := m.view.Host(), m.Map.Shape()
+	host, shape := m.Host(), m.Map.Shape()
 	keepsLocal, depends := m.schema.Value.Keeps(), m.schema.Value.LocalDepends()
 	own, of := make([]mapwatch.Op, 0, len(ops)), make([]*mapwatch.Op, 0, len(ops))
 	memory := make([]byte, 0, len(ops)*(shape.KeyBytes+2*shape.ElementBytes()))
@@ -351,10 +375,10 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 				}
 			}
 			if m.overwrites != nil && element != nil {
-				shared, _ = m.schema.Value.Shared(shared[:0], element, host)
+				shared, _ = schema.SharedValue(m.schema, shared[:0], write.Key, element, host)
 				m.overwrites(op.Key, shared, now)
 				if !bytes.Equal(write.Value, value) {
-					op.Value, _ = m.schema.Value.Shared(nil, write.Value, host)
+					op.Value, _ = schema.SharedValue(m.schema, nil, write.Key, write.Value, host)
 				}
 			}
 		}
@@ -370,15 +394,15 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 // another host, or that an interface has moved: then the map will be read again as a whole.
 // The new key and value lie in memory, which change returns.
 func (m *Translated) Change(c *mapwatch.Change, memory []byte) (_ []byte, stays bool) {
-	at := len(memory)
-	memory, known := m.shared(&m.schema.Key, memory, c.Key)
+	at, key := len(memory), c.Key
+	memory, known := m.AppendSharedKey(memory, key)
 	if !known {
 		return memory[:at], true
 	}
 	c.Key = memory[at:len(memory):len(memory)]
 	if c.Kind == mapwatch.Updated {
 		at = len(memory)
-		if memory, known = m.shared(&m.schema.Value, memory, c.Value); !known && m.view.Moved() {
+		if memory, known = m.appendSharedValue(memory, key, c.Value); !known && m.view.Moved() {
 			return memory, true
 		}
 		if c.Value = memory[at:len(memory):len(memory)]; m.absent(c.Value) {
@@ -399,20 +423,18 @@ func (m *Translated) InPlaceError() error {
 	return m.noInPlace
 }
 
-// AppendSharedKey appends the shared form of a key. known is false if the key means nothing on another host.
-func (m *Translated) AppendSharedKey(dst, key []byte) (shared []byte, known bool) {
-	return m.shared(&m.schema.Key, dst, key)
-}
-
 // HasInterfaces reports whether there are interface fields. m may be nil.
 func (m *Translated) HasInterfaces() bool {
 	return m != nil && (m.schema.Key.HasKind(schema.Interface) || m.schema.Value.HasKind(schema.Interface))
 }
 
+// HasNames reports whether names travel in place of some fields. m may be nil.
+func (m *Translated) HasNames() bool { return m != nil && schema.HasNames(m.schema) }
+
 // Untranslatable returns why a key and a value in shared form have no host form here. m may be nil.
 func (m *Translated) Untranslatable(key, value []byte) (keyErr, valueErr error) {
-	if m.HasInterfaces() { // only an interface can be missing
-		host := m.view.Host()
+	if m.HasNames() {
+		host := m.Host()
 		_, keyErr = m.schema.Key.Host(nil, key, nil, host)
 		_, valueErr = m.schema.Value.Host(nil, value, nil, host)
 	}
@@ -439,7 +461,7 @@ func (m *Translated) WrittenEarlier() (moved []func(dst, value []byte) []byte) {
 		return nil
 	}
 	for _, was := range m.view.Earlier() {
-		moved = append(moved, func(dst, value []byte) []byte { return m.schema.Value.Reread(dst, value, was, m.view.Host()) })
+		moved = append(moved, func(dst, value []byte) []byte { return m.schema.Value.Reread(dst, value, was, m.Host()) })
 	}
 	return moved
 }

@@ -16,6 +16,7 @@ import (
 // Schema has the fields of one map. It never changes.
 type Schema struct {
 	Key, Value Part
+	sources    []Source
 }
 
 // Type is the type of a map's keys or values.
@@ -26,11 +27,18 @@ type Type struct {
 
 // Compile finds the fields in a map's types. The error joins those of all fields. Each says
 // what is wrong with which one, and what is possible.
+//
+// The result describes a Number, and cannot translate it: see CompileWithTables.
 func Compile(fields []Field, key, value Type) (*Schema, error) {
+	return CompileWithTables(fields, key, value, nil)
+}
+
+// CompileWithTables is Compile with the types of the tables that Number fields name.
+func CompileWithTables(fields []Field, key, value Type, tables TableTypes) (*Schema, error) {
 	s := &Schema{Key: newPart("key", key), Value: newPart("value", value)}
 	var faults []error
 	for _, f := range fields {
-		if err := s.add(f); err != nil {
+		if err := s.add(f, tables); err != nil {
 			faults = append(faults, fmt.Errorf("field %s: %w", f.Name, err))
 		}
 	}
@@ -43,6 +51,11 @@ func Compile(fields []Field, key, value Type) (*Schema, error) {
 	for _, p := range []*Part{&s.Key, &s.Value} {
 		if err := p.finish(); err != nil {
 			return nil, err
+		}
+	}
+	for _, f := range s.Value.fields {
+		if err := s.Key.apartFrom(f.whenKey); err != nil {
+			return nil, fmt.Errorf("field %s: %w", s.Value.describe(&f), err)
 		}
 	}
 	return s, nil
@@ -73,7 +86,7 @@ func (s *Schema) split(name string) (p *Part, rest string) {
 	return nil, name
 }
 
-func (s *Schema) add(f Field) error {
+func (s *Schema) add(f Field, tables TableTypes) error {
 	if err := f.Check(); err != nil {
 		return err
 	}
@@ -128,15 +141,30 @@ func (s *Schema) add(f Field) error {
 		}
 	}
 	for name, value := range f.When {
-		c, err := s.condition(p, name, value)
+		tested, conditions := p, &out.when
+		if of, _ := s.split(strings.TrimSuffix(name, "!")); of == &s.Key && p == &s.Value && out.named() {
+			tested, conditions = of, &out.whenKey
+		}
+		c, err := s.condition(tested, name, value)
 		if err != nil {
 			return fmt.Errorf("when %s=%s: %w", name, value, err)
 		}
-		out.when = append(out.when, c)
+		*conditions = append(*conditions, c)
+		slices.SortFunc(*conditions, func(a, b condition) int {
+			return cmp.Or(cmp.Compare(a.at, b.at), bytes.Compare(a.mask, b.mask), bytes.Compare(a.want, b.want))
+		})
 	}
-	slices.SortFunc(out.when, func(a, b condition) int {
-		return cmp.Or(cmp.Compare(a.at, b.at), bytes.Compare(a.mask, b.mask), bytes.Compare(a.want, b.want))
-	})
+	if out.named() {
+		out.nameBytes = len(interfaceName{})
+	}
+	if f.Kind == Number || f.Kind == HardwareAddress {
+		if out.source, err = s.source(f, tables); err != nil {
+			return err
+		}
+		if out.from = s.sources[out.source]; out.from.name != nil {
+			out.nameBytes = out.from.name.Bytes()
+		}
+	}
 	p.fields = append(p.fields, out)
 	return nil
 }
@@ -229,10 +257,14 @@ const longestUptime = 10 * 365 * 24 * time.Hour
 func (p *Part) fits(f *field) error {
 	number := f.number.Kind == layout.Int || f.number.Kind == layout.Enum
 	switch {
-	case p.name == "key" && f.kind != Interface:
-		return fmt.Errorf("a key must name the same element on all hosts, and %s bytes do not: in a key, only interface is possible", f.kind)
+	case p.name == "key" && !f.named():
+		return fmt.Errorf("a key must name the same element on all hosts, and %s bytes do not: in a key, only interface, hardware address and number are possible", f.kind)
 	case f.kind == Interface && (!number || f.bytes < 2):
 		return fmt.Errorf("an interface index is a number of 2, 4 or 8 bytes; this is %s", f.describe())
+	case f.kind == Number && (!number || f.bytes > 8):
+		return fmt.Errorf("a number has 1, 2, 4 or 8 bytes; this is %s", f.describe())
+	case f.kind == HardwareAddress && f.bytes != hardwareBytes:
+		return fmt.Errorf("a hardware address has %d bytes; this is %s", hardwareBytes, f.describe())
 	case f.kind == Count && (!number || f.bytes < 4 || f.at%f.bytes != 0):
 		return fmt.Errorf("a counter is a number of 4 or 8 bytes at a multiple of its size, else programs cannot add to it atomically; this is %s at byte %d", f.describe(), f.at)
 	case f.kind == Time && (!number || f.bytes < 4):
@@ -251,8 +283,8 @@ func (f *field) describe() string {
 	return strings.TrimSpace(fmt.Sprintf("%s of %d bytes", cmp.Or(f.number.Type, f.number.Kind), f.bytes))
 }
 
-// condition finds the member that a condition names. It must be in the same part: a value
-// is translated without its key. With a name that ends in !, other values meet the condition.
+// condition finds the member that a condition names. It must be in the part p.
+// With a name that ends in !, other values meet the condition.
 func (s *Schema) condition(p *Part, name, value string) (condition, error) {
 	name, not := strings.CutSuffix(name, "!")
 	of, rest := s.split(name)
@@ -281,7 +313,7 @@ func (p *Part) finish() error {
 	p.sharedBytes = p.hostBytes
 	from := 0
 	for i := range p.fields {
-		if f := &p.fields[i]; f.kind != Interface {
+		if f := &p.fields[i]; !f.named() {
 			if f.at > from {
 				p.state = append(p.state, span{from, f.at})
 			}
@@ -294,21 +326,29 @@ func (p *Part) finish() error {
 	for i := range p.fields {
 		f := &p.fields[i]
 		for j := range p.fields[:i] {
-			if o := &p.fields[j]; Overlap(f.at, f.bytes, o.at, o.bytes) && !excludes(f.when, o.when) {
+			if o := &p.fields[j]; Overlap(f.at, f.bytes, o.at, o.bytes) && !excludes(f.when, o.when) && !excludes(f.whenKey, o.whenKey) {
 				return fmt.Errorf("fields %s and %s share bytes: leave one out, or give each a condition (when) on the same member that tells them apart", p.describe(o), p.describe(f))
 			}
 		}
-		for j := range p.fields {
-			for _, c := range p.fields[j].when {
-				if Overlap(f.at, f.bytes, c.at, len(c.mask)) {
-					return fmt.Errorf("field %s: its condition looks at bytes of the field %s, which differ between hosts: choose another member", p.describe(&p.fields[j]), p.describe(f))
-				}
-			}
+		if err := p.apartFrom(f.when); err != nil {
+			return fmt.Errorf("field %s: %w", p.describe(f), err)
 		}
 		f.slot = f.at
-		if f.kind == Interface || f.kind == Time && f.bytes < timeBytes {
+		if f.named() || f.kind == Time && f.bytes < timeBytes {
 			f.slot = p.sharedBytes
 			p.sharedBytes += f.slotBytes()
+		}
+	}
+	return nil
+}
+
+// apartFrom returns an error if a condition tests bytes of a field.
+func (p *Part) apartFrom(conditions []condition) error {
+	for i := range p.fields {
+		for _, c := range conditions {
+			if f := &p.fields[i]; Overlap(f.at, f.bytes, c.at, len(c.mask)) {
+				return fmt.Errorf("its condition looks at bytes of the field %s, which differ between hosts: choose another member", p.describe(f))
+			}
 		}
 	}
 	return nil
@@ -338,6 +378,9 @@ func (p *Part) describe(f *field) string {
 	if f.kind == Time {
 		text += " " + f.unit.String()
 	}
+	if f.from.name != nil { // where a host has its table is its own matter
+		text += fmt.Sprintf(" by %d bytes", f.nameBytes)
+	}
 	if f.mask != nil {
 		text += fmt.Sprintf(" bits %x", f.mask)
 	}
@@ -348,12 +391,15 @@ func (p *Part) describe(f *field) string {
 		text += fmt.Sprintf(" since [%d:%d]", f.since.At, f.since.At+f.since.Bytes)
 	}
 	separator := " when "
-	for _, c := range f.when {
-		equals := "="
+	for i, c := range slices.Concat(f.when, f.whenKey) {
+		tested, equals := p.name, "="
+		if i >= len(f.when) {
+			tested = "key"
+		}
 		if c.not {
 			equals = "!="
 		}
-		text += fmt.Sprintf("%s%s[%d:%d]%s%x", separator, p.name, c.at, c.at+len(c.mask), equals, c.want)
+		text += fmt.Sprintf("%s%s[%d:%d]%s%x", separator, tested, c.at, c.at+len(c.mask), equals, c.want)
 		if slices.ContainsFunc(c.mask, func(b byte) bool { return b != 0xff }) {
 			text += fmt.Sprintf("&%x", c.mask)
 		}

@@ -9,11 +9,13 @@
 //
 // The kinds of fields are:
 //
-//	           shared form                host form
-//	Time       wall time                  monotonic time of this host, in the unit of the field
-//	Interface  the name                   the index of the interface with that name here
-//	Local      what the writer had        whatever this host's programs wrote
-//	Count      what the writer had        the sum of what the programs of all hosts have added
+//	                 shared form                host form
+//	Time             wall time                  monotonic time of this host, in the unit of the field
+//	Interface        the name                   the index of the interface with that name here
+//	HardwareAddress  the name of its interface  the address of that interface here; other addresses are copied
+//	Number           the content of its row     the number of the row with that content in this host's table
+//	Local            what the writer had        whatever this host's programs wrote
+//	Count            what the writer had        the sum of what the programs of all hosts have added
 //
 // All other bytes are the same in both forms. A field of the kind Same only says so: a Schema does not have it.
 //
@@ -34,7 +36,7 @@
 // # Sizes
 //
 // A value in shared form begins with the bytes of the host form. A time of 8 bytes stays in
-// its place; interface names and shorter times follow at the end, and leave zeros. So every
+// its place; names (names.go) and shorter times follow at the end, and leave zeros. So every
 // value of a map has the same size, and a field with a condition (Field.When) leaves the
 // bytes alone where the condition does not hold.
 //

@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -14,11 +15,13 @@ type Kind string
 
 // Kinds of a Field.
 const (
-	Time      Kind = "time"      // a moment on the monotonic clock (bpf_ktime_get_ns); 0 and the greatest number mean never
-	Interface Kind = "interface" // the index of a network interface; 0: none
-	Local     Kind = "local"     // means nothing on another host: a change of it alone is no change
-	Count     Kind = "count"     // programs add to it; each host has the sum of what all hosts have added
-	Same      Kind = "same"      // means the same on every host, as bytes without a field do; it only answers a question of the advisor
+	Time            Kind = "time"             // a moment on the monotonic clock (bpf_ktime_get_ns); 0 and the greatest number mean never
+	Interface       Kind = "interface"        // the index of a network interface; 0: none
+	Number          Kind = "number"           // selects a row of a table that each host numbers for itself; 0: none
+	HardwareAddress Kind = "hardware address" // an Ethernet address, which may be that of an interface of this host
+	Local           Kind = "local"            // means nothing on another host: a change of it alone is no change
+	Count           Kind = "count"            // programs add to it; each host has the sum of what all hosts have added
+	Same            Kind = "same"             // means the same on every host, as bytes without a field do; it only answers a question of the advisor
 )
 
 // Field is a part of a map's key or value that does not mean the same on every host.
@@ -44,9 +47,13 @@ type Field struct {
 	// Since is the member of the value that says since when a Count has counted, if programs begin
 	// it again and again: start is short for value.start. Its bytes are Local. Empty: they do not.
 	Since string
+	// In is the target of the table of a Number. At is where a row has its number, and By what identifies the row on
+	// all hosts; both are as for CompileReference. An empty At is the key. Where selects the rows, as for CompileWhen.
+	In, At, By, Where string
 	// When restricts the field to values in which these members are equal to that, for
 	// unions: type is short for value.type in a field of the value. In a key likewise. With
-	// type! as the name, any other value meets the condition.
+	// type! as the name, any other value meets the condition. An Interface, Number or HardwareAddress in
+	// the value can also depend on the key.
 	When map[string]string
 }
 
@@ -87,8 +94,9 @@ func Effective(text string) string {
 
 // ParseField reads the kind of a field from text:
 //
-//	time | time UNIT | interface | local | count | same, and then: when NAME=VALUE,NAME!=VALUE,…
+//	time | time UNIT | interface | hardware address | number … | local | count | same, and then: when NAME=VALUE,NAME!=VALUE,…
 //
+// After number comes in TABLE, perhaps at BYTES, then by BYTES, and perhaps where CONDITION.
 // After local there may be bits FROM-TO, then initial, and then confirmed; or references. After count there may be since NAME.
 //
 // String is the reverse. The error says what is expected.
@@ -116,6 +124,10 @@ func ParseField(name, text string) (Field, error) {
 		switch {
 		case f.Kind == Time:
 			f.Unit, words = words[0], words[1:]
+		case f.Kind == "hardware" && words[0] == "address":
+			f.Kind, words = HardwareAddress, words[1:]
+		case f.Kind == Number:
+			words = f.parseTable(words)
 		case f.Kind == Count && len(words) > 1 && words[0] == "since":
 			f.Since, words = words[1], words[2:]
 		case f.Kind == Local && words[0] == "references":
@@ -133,7 +145,7 @@ func ParseField(name, text string) (Field, error) {
 		}
 	}
 	if len(words) > 0 {
-		return Field{}, fmt.Errorf("field %s: unexpected %q in %q: want time [UNIT], interface, local [bits FROM-TO] [initial] [confirmed], local references, count [since NAME] or same, and perhaps when NAME=VALUE", name, words[0], text)
+		return Field{}, fmt.Errorf("field %s: unexpected %q in %q: want time [UNIT], interface, hardware address, "+numberSyntax+", local [bits FROM-TO] [initial] [confirmed], local references, count [since NAME] or same, and perhaps when NAME=VALUE", name, words[0], text)
 	}
 	if err := f.Check(); err != nil {
 		return Field{}, err
@@ -141,9 +153,52 @@ func ParseField(name, text string) (Field, error) {
 	return f, nil
 }
 
+const numberSyntax = "number in TABLE [at BYTES] by BYTES [where CONDITION]"
+
+// parseTable reads the words after number, and returns those that are left.
+func (f *Field) parseTable(words []string) []string {
+	keywords := []string{"in", "at", "by", "where"}
+	for i, to := range []*string{&f.In, &f.At, &f.By, &f.Where} {
+		if len(words) < 2 || words[0] != keywords[i] {
+			continue
+		}
+		end := 2
+		for i > 0 && end < len(words) && !slices.Contains(keywords, words[end]) {
+			end++
+		}
+		*to, words = strings.Join(words[1:end], " "), words[end:]
+	}
+	return words
+}
+
+// table returns the text that parseTable reads.
+func (f Field) table() (text string) {
+	for _, part := range [][2]string{{" in ", f.In}, {" at ", f.At}, {" by ", f.By}, {" where ", f.Where}} {
+		if part[1] != "" {
+			text += part[0] + part[1]
+		}
+	}
+	return text
+}
+
+// checkTable returns an error if the field cannot name a table in any map.
+func (f Field) checkTable() error {
+	switch {
+	case f.Kind != Number && f.table() != "":
+		return errors.New("only a number has a table")
+	case f.Kind != Number:
+		return nil
+	case f.In == "" || f.By == "":
+		return errors.New("want " + numberSyntax + ", such as number in /sys/fs/bpf/lb/servers by value[0:6]")
+	case f.Where != "" && CheckWhen(f.Where) != nil:
+		return fmt.Errorf("where %s: want a member or bytes of the table's key or value, and what they are, such as key.slot=0", f.Where)
+	}
+	return errors.Join(CheckReference(cmp.Or(f.At, "key")), CheckReference(f.By))
+}
+
 // String returns the text that ParseField reads, without the name.
 func (f Field) String() string {
-	text := string(f.Kind)
+	text := string(f.Kind) + f.table()
 	if f.Unit != "" {
 		text += " " + f.Unit
 	}
@@ -176,9 +231,12 @@ func (f Field) Check() error {
 		return fmt.Errorf("field %s: want key or value, and a member or bytes of it, such as value.last_seen or value[8:16]", f.Name)
 	}
 	switch f.Kind {
-	case Time, Interface, Local, Count, Same:
+	case Time, Interface, Number, HardwareAddress, Local, Count, Same:
 	default:
-		return fmt.Errorf("field %s: kind %q: want time, interface, local, count or same", f.Name, f.Kind)
+		return fmt.Errorf("field %s: kind %q: want time, interface, hardware address, number, local, count or same", f.Name, f.Kind)
+	}
+	if err := f.checkTable(); err != nil {
+		return fmt.Errorf("field %s: %w", f.Name, err)
 	}
 	if f.Unit != "" && f.Kind != Time {
 		return fmt.Errorf("field %s: unit %s: only a time has a unit", f.Name, f.Unit)

@@ -21,6 +21,8 @@ type Host struct {
 	Interfaces Interfaces
 	// HardwareAddresses has the name of an interface for the 6 bytes of each Ethernet address.
 	HardwareAddresses map[string]string
+
+	tables []Table // see WithTables
 }
 
 // Interfaces has the names and indexes of a host's network interfaces, each once, and their second
@@ -124,6 +126,29 @@ func (i Interfaces) first(name interfaceName) interfaceName {
 		}
 	}
 	return name
+}
+
+// losesSecondName reports whether an index has a second name that it lacks in next.
+func (i Interfaces) losesSecondName(index uint64, next Interfaces) bool {
+	for name, of := range i.second {
+		if of == index && next.second[name] != index {
+			return true
+		}
+	}
+	return false
+}
+
+// index returns the index of the interface with a name, if that is no greater than most.
+func (i Interfaces) index(name interfaceName, most uint64, inKey bool) (uint64, error) {
+	first := i.first(name)
+	index, known := i.indexes[first]
+	switch {
+	case !known || index > most:
+		return 0, &MissingInterface{Name: name.String()}
+	case name != first && inKey: // Shared would make another key of the element
+		return 0, &MissingInterface{name.String(), first.String()}
+	}
+	return index, nil
 }
 
 // An index that no interface has ever had here, as far as is known, gets a name that none

@@ -213,6 +213,7 @@ func TestOtherBytesStay(t *testing.T) {
 func FuzzParseField(f *testing.F) {
 	for _, seed := range [][2]string{
 		{"value.last_seen", "time"}, {"value[8:16]", "time jiffies/256 when type=1,value[1:2]=0x3"}, {"key", "interface"},
+		{"value[8:12]", "number in /t at value.id by key[0:6]+key[8:10] where key.slot=0 when key[0:1]=4"}, {"value[0:6]", "hardware address"},
 		{"value.packets", "local initial"}, {"value.packets", "local bits 6-31 initial"}, {"value.side", "local"}, {"value.last_seen", "time when type!=NAT"}, {"value[0]", "local"}, {"value[:", "time s"}, {"value.a[9].b", "local when ="},
 	} {
 		f.Add(seed[0], seed[1])

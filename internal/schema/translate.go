@@ -39,6 +39,12 @@ type field struct {
 	slot      int           // in shared form
 	mask      []byte        // the bits that belong to the field; nil: all
 	when      []condition
+
+	// Only a field for which a name travels has these.
+	whenKey   []condition // on the key, for a field of the value
+	nameBytes int
+	source    int // index in Host.tables; an Interface has none
+	from      Source
 }
 
 // own returns which bits of a byte of the field belong to it.
@@ -69,8 +75,8 @@ func (c *condition) holds(b []byte) bool {
 const timeBytes = 8 // of a time in shared form, big endian
 
 func (f *field) slotBytes() int {
-	if f.kind == Interface {
-		return len(interfaceName{})
+	if f.named() {
+		return f.nameBytes
 	}
 	return timeBytes
 }
@@ -158,8 +164,13 @@ func (p *Part) HasJiffies() bool {
 func (p *Part) Bytes() int { return p.sharedBytes }
 
 // Shared appends the shared form of b, which is in host form. known is false if b has an
-// interface index that no interface of this host has: it gets a name that no host has.
+// number without a name on this host. An interface index then gets a name that no host has.
+// Fields that depend on the key need SharedValue.
 func (p *Part) Shared(dst, b []byte, h *Host) (shared []byte, known bool) {
+	return p.shared(dst, nil, b, h)
+}
+
+func (p *Part) shared(dst, key, b []byte, h *Host) (shared []byte, known bool) {
 	known = true
 	at := len(dst)
 	dst = append(dst, b...)
@@ -167,18 +178,14 @@ func (p *Part) Shared(dst, b []byte, h *Host) (shared []byte, known bool) {
 	shared = dst[at:]
 	for i := range p.fields {
 		f := &p.fields[i]
-		if f.kept() || !f.applies(b) {
-			continue
+		switch {
+		case f.kept() || !f.selects(key, b):
+		case f.kind == Time:
+			clear(shared[f.at:][:f.bytes])
+			binary.BigEndian.PutUint64(shared[f.slot:], h.clock(f.unit).shared(f.load(b), f.most()))
+		default:
+			known = p.writeName(f, shared, b, h) && known
 		}
-		number := f.number.Load(b[f.at:][:f.bytes])
-		clear(shared[f.at:][:f.bytes])
-		if f.kind == Time {
-			binary.BigEndian.PutUint64(shared[f.slot:], h.clock(f.unit).shared(number, f.most()))
-			continue
-		}
-		name, is := h.Interfaces.name(number)
-		copy(shared[f.slot:], name[:])
-		known = known && is
 	}
 	return dst, known
 }
@@ -186,8 +193,8 @@ func (p *Part) Shared(dst, b []byte, h *Host) (shared []byte, known bool) {
 // Host appends the host form of b, which is in shared form. present is what the kernel map
 // holds there now, in host form: its Local fields stay. nil: nothing.
 //
-// The error is a *MissingInterface if this host never had an interface of a name in b. The
-// index is 0 then, which is good enough to show, and not to write.
+// The error is a *MissingInterface or a *MissingRow if this host has no number for a name in b.
+// The result is then good enough to show, and not to write.
 func (p *Part) Host(dst, b, present []byte, h *Host) (host []byte, err error) {
 	at := len(dst)
 	dst = append(dst, b[:p.hostBytes]...)
@@ -200,18 +207,10 @@ func (p *Part) Host(dst, b, present []byte, h *Host) (host []byte, err error) {
 		switch f.kind {
 		case Time:
 			f.number.Store(to, h.clock(f.unit).host(binary.BigEndian.Uint64(b[f.slot:]), f.most()))
-		case Interface:
-			name := interfaceName(b[f.slot:])
-			first := h.Interfaces.first(name)
-			index, known := h.Interfaces.indexes[first]
-			switch {
-			case name == interfaceName{}:
-			case !known || index > f.most():
-				err, index = &MissingInterface{Name: name.String()}, 0
-			case name != first && p.name == "key": // Shared would make another key of the element
-				err, index = &MissingInterface{name.String(), first.String()}, 0
+		case Interface, Number, HardwareAddress:
+			if missing := p.writeNumber(f, dst[at:], b, h); missing != nil {
+				err = missing
 			}
-			f.number.Store(to, index)
 		case Local, Count:
 			stays := present != nil && f.applies(present)
 			for i := range to {
@@ -292,7 +291,7 @@ func (p *Part) Alike(a, b []byte) bool {
 	for i := range p.hostBytes {
 		differ := a[i] ^ b[i]
 		for j := 0; differ != 0 && j < len(p.fields); j++ {
-			if f := &p.fields[j]; f.kind != Interface && i >= f.at && i < f.at+f.bytes && f.applies(a) && f.applies(b) {
+			if f := &p.fields[j]; !f.named() && i >= f.at && i < f.at+f.bytes && f.applies(a) && f.applies(b) {
 				differ &^= f.own(i - f.at)
 			}
 		}
@@ -350,17 +349,15 @@ func (p *Part) Normal(dst, b []byte, h *Host) []byte {
 				clear(shared[f.slot:][:f.slotBytes()])
 			}
 			continue
+		case f.named():
+			p.normalName(f, shared, h)
 		case f.kept() || f.slot != f.at:
 			for j := range f.bytes {
 				shared[f.at+j] &^= f.own(j)
 			}
 		}
-		switch f.kind {
-		case Time:
+		if f.kind == Time {
 			binary.BigEndian.PutUint64(shared[f.slot:], h.clock(f.unit).host(binary.BigEndian.Uint64(b[f.slot:]), f.most()))
-		case Interface:
-			first := h.Interfaces.first(interfaceName(b[f.slot:]))
-			copy(shared[f.slot:], first[:])
 		}
 	}
 	return dst

@@ -20,6 +20,7 @@
 //	Overwrites            a write is about to replace an element
 //	Written               the kernel took or refused writes
 //	ClocksMoved           times in the kernel map mean others
+//	Renumbered            a number in an element means something else
 //	Maintain              the entries of an LRU map have other ranks
 //	Settle                Record has every change from before some moment
 //

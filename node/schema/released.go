@@ -29,11 +29,13 @@ type (
 
 // Kinds of a Field.
 const (
-	Time      = schema.Time
-	Interface = schema.Interface
-	Local     = schema.Local
-	Count     = schema.Count
-	Same      = schema.Same
+	Time            = schema.Time
+	Interface       = schema.Interface
+	Number          = schema.Number
+	HardwareAddress = schema.HardwareAddress
+	Local           = schema.Local
+	Count           = schema.Count
+	Same            = schema.Same
 )
 
 // ParseFields reads fields, one a line: NAME: KIND, as for ParseField.

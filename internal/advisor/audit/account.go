@@ -94,6 +94,11 @@ func (r *Result) account(in reach, replicated, allocators []uint32, uses []code.
 		for _, named := range c.Allocators {
 			known = append(known, s.idsAt(named.Target)...)
 		}
+		for _, f := range c.FieldList {
+			if f.Kind == schema.Number { // a rehearsal finds each entry's row in the table
+				known = append(known, s.idsAt(f.In)...)
+			}
+		}
 	}
 	profiled := !slices.ContainsFunc(s.Maps, func(m Map) bool { return m.Profile == "" }) // a profile was written from the source
 	isOther := func(id uint32) bool { return !slices.Contains(known, id) }

@@ -41,7 +41,7 @@ func (a *agent) onHost(lan0 int) Setup {
 	s.NewView = func() *host.View {
 		return host.NewView(func(bool) (host.Facts, error) {
 			return host.Facts{Monotonic: time.Hour, Interfaces: map[string]int{"lan0": lan0, "wan0": 10 - lan0},
-				HardwareAddresses: map[string]string{fmt.Sprint("card-", lan0): "lan0"}}, nil
+				HardwareAddresses: map[string][]byte{"lan0": fmt.Append(nil, "card-", lan0)}}, nil
 		}, time.Now)
 	}
 	for i, m := range s.Maps {
@@ -65,17 +65,18 @@ func TestAccount(t *testing.T) {
 	reads, inserts := first(code.Reads), code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Inserts}
 	counts := code.Use{Member: code.Member{At: 4, Bytes: 4}, Does: code.Adds}
 	for name, test := range map[string]struct {
-		here, there             []byte
-		uses                    []code.Use
-		local                   string
-		shared, selects, hidden bool
-		want                    string // in the only finding; empty: there is none
+		here, there                    []byte
+		uses                           []code.Use
+		local                          string
+		shared, selects, hidden, table bool
+		want                           string // in the only finding; empty: there is none
 	}{
 		"equal":                  {here: words(100, 200), there: words(100, 200)},
 		"both empty":             {},
 		"another value":          {here: words(100, 200), there: words(100, 201), want: "value[4:8] differs"},
 		"empty here":             {there: words(100, 200), want: "0 elements here, 1 there"},
 		"declared local":         {there: words(100, 200), local: dir + "settings"},
+		"the table of a number":  {here: words(100, 200), there: words(101, 200), table: true},
 		"inert":                  {there: words(100, 200), uses: []code.Use{first(code.Inert)}},
 		"the same interface":     {here: words(3, 200), there: words(7, 200)},
 		"another interface":      {here: words(3, 200), there: words(3, 200), want: "means another interface there"},
@@ -99,6 +100,9 @@ func TestAccount(t *testing.T) {
 			}
 			if test.shared {
 				there.Configs = append(there.Configs, option.Parse(option.MapConfig{Name: "settings", Target: dir + "settings"}))
+			}
+			if test.table {
+				here.Configs[0] = option.Parse(option.MapConfig{Name: "flows", Target: dir + "flows", MapOptions: option.MapOptions{Fields: "value[0:4]: number in " + dir + "settings by value"}})
 			}
 			if test.selects {
 				a.flows.SetUses(code.Use{Does: code.InTurn, From: code.Member{Map: 2, Bytes: 4}})

@@ -31,6 +31,7 @@ const (
 	KindFrozen    = "frozen"    // likewise, because its loader has frozen it
 	KindStandby   = "standby"   // nothing would make this host take over
 	KindInterface = "interface" // this host lacks a network interface
+	KindRow       = "row"       // a table of this host lacks a row that entries name
 	KindRoom      = "room"      // the map is too small
 	KindRefused   = "refused"   // the kernel does not take the entries
 	KindRemoved   = "removed"   // something on this host has removed them
@@ -190,6 +191,8 @@ func (r *run) explain(t *tally, why cause) string {
 		return fmt.Sprintf("map %s takes no entries here, because its loader has frozen it: leave that out of the loader, or the map out of the configuration", m.Name)
 	case KindStandby:
 		return fmt.Sprintf("map %s is on standby, and nothing has given %s a role since it booted: let keepalived run 'mapgossip takeover' when the address moves", m.Name, here)
+	case KindRow:
+		return fmt.Sprintf("map %s: %s: add that row on this host", m.Name, why.detail)
 	case KindInterface:
 		remedy := "" // the detail has it
 		if missing, is := strings.CutPrefix(why.detail, "this host has no interface "); is && !strings.Contains(missing, "; ") {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -53,8 +54,10 @@ func (r *run) measureOverflow(ctx context.Context) error {
 					return
 				}
 				for end := min(m.Store.Slots(), next+chunkSlots); next < end; next++ {
-					if e, known := m.Store.At(next); known && !e.Deleted && missingInterface(m, e) == "" {
-						needed++
+					if e, known := m.Store.At(next); known && !e.Deleted {
+						if _, why := missingName(m, e); why == "" {
+							needed++
+						}
 					}
 				}
 				more = next < m.Store.Slots()
@@ -208,8 +211,8 @@ func (r *run) obstacleTo(t *tally, e element) cause {
 	case m.Frozen:
 		return cause{m.Name, KindFrozen, ""}
 	}
-	if why := missingInterface(m, e.entry); why != "" {
-		return cause{m.Name, KindInterface, why}
+	if kind, why := missingName(m, e.entry); why != "" {
+		return cause{m.Name, kind, why}
 	}
 	// A time can have passed by this host's clock, and not yet by the member's.
 	if ahead := -t.member.ClockOffset; ahead >= time.Second && m.Elements.PassedWithin(e.entry, ahead) {
@@ -239,18 +242,21 @@ func (r *run) obstacleTo(t *tally, e element) cause {
 	return cause{m.Name, KindRemoved, ""}
 }
 
-// inKeys ends the result of missingInterface if an alternative name of an interface would not help.
+// inKeys ends the result of missingName if an alternative name of an interface would not help.
 const inKeys = ", which is in keys"
 
-// missingInterface says which interface an entry names that this host lacks, or returns "".
-func missingInterface(m *Map, e crdt.Entry) string {
+// missingName says which interface or row an entry names that this host lacks. why is empty if there is none.
+func missingName(m *Map, e crdt.Entry) (kind, why string) {
 	keyErr, valueErr := m.Elements.Translate(e)
 	if keyErr == nil && valueErr == nil {
-		return ""
+		return "", ""
 	}
 	why, waits := strings.CutSuffix(cmp.Or(keyErr, valueErr).Error(), ": the entry waits for it")
+	if errors.As(cmp.Or(keyErr, valueErr), new(*schema.MissingRow)) {
+		return KindRow, why
+	}
 	if waits && keyErr != nil {
 		why += inKeys
 	}
-	return why
+	return KindInterface, why
 }

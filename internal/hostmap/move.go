@@ -1,0 +1,88 @@
+package hostmap
+
+import (
+	"bytes"
+	"context"
+	"errors"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// Move gives the numbers in m their present names, after an interface or a row has moved. was is what
+// Translated.Host returned before that. Move reads all of m, and passes each element whose meaning has changed to
+// state, which queues the entries to be written again. It deletes the elements that these writes would not replace.
+//
+// No scan that began before may go on. since is as for reconcile.Map.Renumbered, and step is called after each chunk.
+func Move(m Map, was *schema.Host, state *reconcile.Map, since int64, step func()) error {
+	m.Fields().tables.move()
+	copies, several := m.(*Copies)
+	if !several {
+		return m.Fields().move(was, state, since, step)
+	}
+	var errs []error
+	for _, one := range copies.shared {
+		errs = append(errs, one.Fields().move(was, state, since, step))
+	}
+	for _, one := range copies.others {
+		errs = append(errs, one.Fields().move(was, state, since, step))
+	}
+	return errors.Join(errs...)
+}
+
+func (m *Translated) move(was *schema.Host, state *reconcile.Map, since int64, step func()) error {
+	is, shape := m.Host(), m.Map.Shape()
+	raw := m.Map
+	other, agentOnly := raw.(*otherMap)
+	if agentOnly {
+		raw = other.Map
+	}
+	var deletes []mapwatch.Op
+	var values variants
+	padded := make([]byte, shape.ElementBytes())
+	err := scan.Reader{}.Read(context.Background(), raw, func(c scan.Chunk) error {
+		step()
+		for i := range c.Len {
+			key := c.Key(i)
+			copy(padded, c.Value(i))
+			values.read(m, padded)
+			for _, value := range values.values {
+				moved, reused := schema.Moved(m.schema, key, value, was, is)
+				if !moved {
+					continue
+				}
+				element := m.renumbering(key, value, was, state.Store)
+				element.Reused, element.AgentOnly = reused, agentOnly
+				if state.Renumbered(element, since) {
+					deletes = append(deletes, mapwatch.Op{Key: bytes.Clone(key), Delete: true})
+				}
+			}
+		}
+		return nil
+	})
+	m.Map.Apply(deletes)
+	for _, op := range deletes {
+		if op.Err != nil {
+			return op.Err
+		}
+	}
+	return err
+}
+
+// renumbering compares an element with its entry.
+func (m *Translated) renumbering(key, value []byte, was *schema.Host, store *crdt.Store) (r reconcile.Renumbering) {
+	r.Key, _ = m.schema.Key.Shared(nil, key, was)
+	r.Value, _ = schema.SharedValue(m.schema, nil, key, value, was)
+	e, known := store.Get(r.Key)
+	if !known || e.Deleted {
+		return r
+	}
+	r.IsEntry = bytes.Equal(m.schema.Value.Steady(nil, r.Value, was), m.schema.Value.Steady(nil, e.Value, was))
+	keyErr, valueErr := m.Untranslatable(e.Key, e.Value)
+	next, _ := m.HostKey(e.Key)
+	r.Unresolved, r.NewKey = keyErr != nil || valueErr != nil, !bytes.Equal(next, key)
+	return r
+}

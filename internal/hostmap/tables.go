@@ -1,0 +1,242 @@
+package hostmap
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// tables has the rows that the fields of one map need. It opens a table's target for each read, so it follows a
+// table that is replaced. It is safe for concurrent use. A nil *tables has none.
+type tables struct {
+	kernel  mapwatch.Kernel
+	view    *host.View
+	sources []schema.Source
+	joined  atomic.Pointer[joined]
+
+	mu      sync.Mutex
+	inForce []schema.Table
+	rows    [][]byte // of each source as they were last read, see appendRow
+	inVain  time.Time // when a read for an unknown number last found the same rows
+	changes TableChanges
+	err     error // of the last read
+}
+
+// joined is the facts of the host with the tables in force.
+type joined struct{ facts, with *schema.Host }
+
+// TableChanges is what has happened to the tables of a map.
+type TableChanges struct {
+	Rows    bool // are others: entries may stop waiting, and the state directory is outdated
+	Unknown bool // an element had a number without a row; with Rows, the map must be scanned
+	Moved   bool // a number has lost its meaning: call Move
+}
+
+// tableTypes returns the types of the tables for the map with this ID.
+func (o *Opener) tableTypes(c option.Parsed, id uint32) schema.TableTypes {
+	return func(target string) (key, value schema.Type, err error) {
+		m, err := o.Kernel.Open(target)
+		if err != nil {
+			return key, value, err
+		}
+		defer m.Close()
+		if shape := m.Shape(); shape.ID == id || shape.IsPerCPU() {
+			return key, value, errors.New("a table is another map than this one, with one value for all CPUs")
+		}
+		if key, value, err = option.HostTypes(c.MapConfig, m); err != nil { // the file Types may lack the table
+			return option.HostTypes(option.MapConfig{}, m)
+		}
+		return key, value, nil
+	}
+}
+
+func (o *Opener) readTables(s *schema.Schema) (*tables, error) {
+	sources := schema.Sources(s)
+	if len(sources) == 0 {
+		return nil, nil
+	}
+	t := &tables{kernel: o.Kernel, view: o.View, sources: sources, inForce: make([]schema.Table, len(sources)), rows: make([][]byte, len(sources))}
+	t.readLocked()
+	return t, t.err
+}
+
+// join returns facts with the tables in force.
+func (t *tables) join(facts *schema.Host) *schema.Host {
+	if t == nil {
+		return facts
+	}
+	if j := t.joined.Load(); j != nil && j.facts == facts {
+		return j.with
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	j := &joined{facts, schema.WithTables(facts, t.inForce)}
+	t.joined.Store(j)
+	return j.with
+}
+
+// setLocked replaces one table.
+func (t *tables) setLocked(i int, table schema.Table) {
+	t.inForce = slices.Clone(t.inForce)
+	t.inForce[i], t.changes.Rows = table, true
+	t.joined.Store(nil)
+}
+
+// readLocked learns the present rows, and reports whether they are others. A table that cannot be read stays as it is.
+func (t *tables) readLocked() (changed bool) {
+	t.err = nil
+	for i := range t.sources {
+		rows, err := t.readSource(&t.sources[i], make([]byte, 0, len(t.rows[i])))
+		if err != nil {
+			t.err = fmt.Errorf("read table %s: %w", t.sources[i].Target, err)
+		} else if t.rows[i] == nil || !bytes.Equal(rows, t.rows[i]) {
+			table, moved := t.inForce[i].Learn(parseRows(rows))
+			t.setLocked(i, table)
+			t.rows[i], t.changes.Moved, changed = rows, t.changes.Moved || moved, true
+		}
+	}
+	return changed
+}
+
+func (t *tables) readSource(from *schema.Source, rows []byte) ([]byte, error) {
+	if from.Target == "" {
+		addresses, err := t.view.HardwareAddresses()
+		for _, name := range slices.Sorted(maps.Keys(addresses)) {
+			r := schema.HardwareRow(name, addresses[name])
+			rows = appendRow(rows, r.Number, []byte(r.Name))
+		}
+		return rows, err
+	}
+	m, err := t.kernel.Open(from.Target)
+	if err != nil {
+		return nil, err
+	}
+	defer m.Close()
+	if shape := m.Shape(); !from.Fits(shape.KeyBytes, shape.ElementBytes()) {
+		return nil, errors.New("it was replaced by a map with other sizes: correct the field, and reload the agent")
+	}
+	var name []byte
+	err = scan.Elements(context.Background(), m, func(key, value []byte) {
+		var number uint64
+		name, number = from.Read(name[:0], key, value)
+		rows = appendRow(rows, number, name)
+	})
+	return rows, err
+}
+
+// appendRow appends a number, the length of its name and the name. Most reads find the same rows again, and
+// this form can be compared without a string for each.
+func appendRow(rows []byte, number uint64, name []byte) []byte {
+	if number == 0 {
+		return rows
+	}
+	return append(append(binary.NativeEndian.AppendUint64(rows, number), byte(len(name))), name...)
+}
+
+func parseRows(rows []byte) (parsed []schema.Row) {
+	for text := string(rows); len(rows) > 0; {
+		end := 9 + int(rows[8])
+		parsed = append(parsed, schema.Row{Number: binary.NativeEndian.Uint64(rows), Name: text[9:end]})
+		rows, text = rows[end:], text[end:]
+	}
+	return parsed
+}
+
+// readUnknown reads the names again for a number that has none, unless that was in vain a moment ago.
+func (m *Translated) readUnknown() {
+	if m.HasInterfaces() {
+		m.view.ReadUnknown()
+	}
+	if t := m.tables; t != nil {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if since := m.view.Now().Sub(t.inVain); 0 <= since && since < host.ReadAgain {
+			t.changes.Unknown = true
+		} else if !t.readLocked() {
+			t.inVain = m.view.Now()
+		}
+	}
+}
+
+// ReadTables reads the tables again, and returns what has happened to them since the last call. Moved stays
+// true until Move. m may be nil.
+func (m *Translated) ReadTables() TableChanges {
+	if m == nil || m.tables == nil {
+		return TableChanges{}
+	}
+	t := m.tables
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.readLocked()
+	changes := t.changes
+	t.changes = TableChanges{Moved: changes.Moved}
+	return changes
+}
+
+// TableError returns why a table could not be read the last time. m may be nil.
+func (m *Translated) TableError() error {
+	if m == nil || m.tables == nil {
+		return nil
+	}
+	m.tables.mu.Lock()
+	defer m.tables.mu.Unlock()
+	return m.tables.err
+}
+
+// move gives the numbers their present names.
+func (t *tables) move() {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for i, rows := range t.rows {
+		t.setLocked(i, t.inForce[i].Move(parseRows(rows)))
+	}
+	t.changes = TableChanges{}
+}
+
+// SavedTable is what the state directory has of a table: the name of each number.
+type SavedTable map[uint64][]byte
+
+// SaveTables returns how numbers in the kernel map are read. m may be nil.
+func (m *Translated) SaveTables() (saved []SavedTable) {
+	if m == nil || m.tables == nil {
+		return nil
+	}
+	m.tables.mu.Lock()
+	defer m.tables.mu.Unlock()
+	for _, table := range m.tables.inForce {
+		saved = append(saved, table.Names())
+	}
+	return saved
+}
+
+// ResumeTables makes m read numbers as an earlier run did. ReadTables then says whether they have moved since.
+// m may be nil.
+func (m *Translated) ResumeTables(saved []SavedTable) {
+	if m == nil || m.tables == nil || len(saved) != len(m.tables.sources) {
+		return
+	}
+	t := m.tables
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for i, names := range saved {
+		table, moved := schema.RestoreTable(names).Learn(parseRows(t.rows[i]))
+		t.setLocked(i, table)
+		t.changes.Moved = t.changes.Moved || moved
+	}
+}

@@ -1,0 +1,169 @@
+package schema
+
+import (
+	"bytes"
+	"encoding/binary"
+	"slices"
+)
+
+// Interface, Number and HardwareAddress are one mechanism: a name travels, and each host resolves it to its
+// own number. The name has a slot at the end of the shared form. An empty slot means that there is no name.
+
+const hardwareBytes = 6
+
+// named reports whether a name travels in place of the field.
+func (f *field) named() bool { return f.kind.named() }
+
+func (k Kind) named() bool { return k == Interface || k == Number || k == HardwareAddress }
+
+// copies reports whether the bytes of the field travel as they are if its slot is empty. Otherwise they are zero.
+func (f *field) copies() bool { return f.kind == HardwareAddress || len(f.whenKey) > 0 }
+
+// HasNames reports whether names travel in place of some fields.
+func HasNames(s *Schema) bool {
+	named := func(f field) bool { return f.named() }
+	return slices.ContainsFunc(s.Key.fields, named) || slices.ContainsFunc(s.Value.fields, named)
+}
+
+func (f *field) load(b []byte) uint64 {
+	if f.kind == HardwareAddress {
+		return loadHardware(b[f.at:])
+	}
+	return f.number.Load(b[f.at:][:f.bytes])
+}
+
+func (f *field) store(b []byte, number uint64) {
+	if f.kind == HardwareAddress {
+		copy(b[f.at:], binary.BigEndian.AppendUint64(nil, number)[8-hardwareBytes:])
+		return
+	}
+	f.number.Store(b[f.at:][:f.bytes], number)
+}
+
+func loadHardware(b []byte) uint64 {
+	return uint64(binary.BigEndian.Uint16(b))<<32 | uint64(binary.BigEndian.Uint32(b[2:]))
+}
+
+func (h *Host) table(f *field) Table {
+	if f.source >= len(h.tables) {
+		return Table{}
+	}
+	return h.tables[f.source]
+}
+
+// selects reports whether an element in host form has the field. key is nil for a field of the key.
+func (f *field) selects(key, b []byte) bool {
+	return f.applies(b) && (len(f.whenKey) == 0 || key != nil && all(f.whenKey, key))
+}
+
+func (f *field) nameIn(shared []byte) []byte { return shared[f.slot:][:f.nameBytes] }
+
+// writeName puts the name for the number in b into shared, a copy of b. known is false if the number
+// should have a name and has none. A Number without a name becomes zero: it selects no row on any host.
+func (p *Part) writeName(f *field, shared, b []byte, h *Host) (known bool) {
+	number := f.load(b)
+	if f.kind == Interface {
+		name, known := h.Interfaces.name(number)
+		f.store(shared, 0)
+		copy(f.nameIn(shared), name[:])
+		return known
+	}
+	table := h.table(f)
+	name, known := table.names[number]
+	if known && p.name == "key" && table.numbers[name] != number { // two elements would have one key
+		name, known = "", false
+	}
+	copy(f.nameIn(shared), name)
+	if f.kind == HardwareAddress && !known {
+		return true // that of another machine
+	}
+	clear(shared[f.at:][:f.bytes])
+	return known || number == 0
+}
+
+// writeNumber puts this host's number for the name in shared into host, a copy of shared.
+func (p *Part) writeNumber(f *field, host, shared []byte, h *Host) (err error) {
+	name, number := f.nameIn(shared), uint64(0)
+	switch {
+	case isZero(name) && f.copies():
+		return nil
+	case isZero(name):
+	case f.kind == Interface:
+		number, err = h.Interfaces.index(interfaceName(name), f.most(), p.name == "key")
+	default:
+		table, known := h.table(f), false
+		number, known = table.numbers[string(name)]
+		// In a key, the number of a row that is gone still leads to its element.
+		if !known || number > f.most() || p.name == "key" && table.names[number] != string(name) {
+			number, err = 0, f.missing(name)
+		} else if p.name != "key" && table.gone[number] {
+			err = f.missing(name)
+		}
+	}
+	f.store(host, number)
+	return err
+}
+
+func (f *field) missing(name []byte) error {
+	if f.kind == HardwareAddress {
+		return &MissingInterface{Name: interfaceName(name).String()}
+	}
+	return &MissingRow{f.from.Target, f.from.content, bytes.Clone(name)}
+}
+
+// normalName replaces the name in shared by the one that this host reads back after it has written it.
+func (p *Part) normalName(f *field, shared []byte, h *Host) {
+	name := f.nameIn(shared)
+	if f.kind == HardwareAddress && isZero(name) { // another host may have copied an address of this one
+		p.writeName(f, shared, shared, h)
+		return
+	}
+	if !f.copies() || !isZero(name) {
+		clear(shared[f.at:][:f.bytes])
+	}
+	if f.kind == Interface {
+		first := h.Interfaces.first(interfaceName(name))
+		copy(name, first[:])
+	} else if table := h.table(f); table.aliases {
+		if number, known := table.numbers[string(name)]; known {
+			copy(name, table.names[number])
+		}
+	}
+}
+
+// nameOf returns the name that a number has on a host, or "".
+func (f *field) nameOf(number uint64, h *Host) string {
+	if f.kind != Interface {
+		return h.table(f).names[number]
+	}
+	if name, known := h.Interfaces.names[number]; known {
+		return string(name[:])
+	}
+	return ""
+}
+
+// Moved reports whether an element in host form has a number that has lost a name which it had for was.
+// reused means that such a number has another name for is, so a program may have written it since.
+func Moved(s *Schema, key, value []byte, was, is *Host) (moved, reused bool) {
+	check := func(p *Part, key, b []byte) {
+		for i := range p.fields {
+			if f := &p.fields[i]; f.named() && f.selects(key, b) {
+				number := f.load(b)
+				if before, now := f.nameOf(number, was), f.nameOf(number, is); before != "" && before != now {
+					moved, reused = true, reused || now != ""
+				}
+				moved = moved || f.kind == Interface && was.Interfaces.losesSecondName(number, is.Interfaces)
+			}
+		}
+	}
+	check(&s.Key, nil, key)
+	check(&s.Value, key, value)
+	return moved, reused
+}
+
+// SharedValue is Part.Shared for the value of the element with this key, both in host form. Fields can depend on the key.
+func SharedValue(s *Schema, dst, key, value []byte, h *Host) (shared []byte, known bool) {
+	return s.Value.shared(dst, key, value, h)
+}
+
+func isZero(b []byte) bool { return !slices.ContainsFunc(b, func(c byte) bool { return c != 0 }) }

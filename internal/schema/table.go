@@ -1,0 +1,225 @@
+package schema
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// A Row says which name a number has on this host. The name of a Number is the content of its row.
+type Row struct {
+	Number uint64
+	Name   string
+}
+
+// A Table resolves the names that travel in place of this host's numbers. It remembers rows that are gone,
+// because elements still have their numbers. The zero Table is empty. A Table never changes.
+//
+// Several numbers can have one name, and several names one number. Then each resolves to the same
+// partner for as long as that row exists.
+type Table struct {
+	names   map[uint64]string
+	numbers map[string]uint64
+	gone    map[uint64]bool
+	aliases bool // some number has several names
+}
+
+// maxGoneRows is how many rows a Table remembers after they are gone.
+const maxGoneRows = 1 << 16
+
+// Learn returns the table with the present rows, except that every known number keeps its name. moved means
+// that some number has lost its meaning: it has another name, or its name has another number. Such a number is
+// read as before and is not written, until Move.
+func (t Table) Learn(rows []Row) (next Table, moved bool) {
+	next, outdated := t.learn(rows)
+	return next, len(outdated) > 0
+}
+
+// Move returns the table with the present rows, in which numbers may have other names.
+func (t Table) Move(rows []Row) Table {
+	next, outdated := t.learn(rows)
+	for _, number := range outdated {
+		delete(next.names, number)
+	}
+	next, _ = next.learn(rows)
+	return next
+}
+
+func (t Table) learn(rows []Row) (next Table, outdated []uint64) {
+	rows = slices.DeleteFunc(slices.Clone(rows), func(r Row) bool { return r.Number == 0 }) // zero means none
+	slices.SortFunc(rows, func(a, b Row) int { return cmp.Or(cmp.Compare(a.Number, b.Number), strings.Compare(a.Name, b.Name)) })
+	next = Table{names: make(map[uint64]string, len(rows)), numbers: make(map[string]uint64, len(rows)), gone: make(map[uint64]bool)}
+	maps.Copy(next.names, t.names)
+	exists, numbers, names := make(map[Row]bool, len(rows)), make(map[uint64]bool, len(rows)), make(map[string]bool, len(rows))
+	for _, r := range rows {
+		exists[r], numbers[r.Number], names[r.Name] = true, true, true
+		if _, known := next.names[r.Number]; !known {
+			next.names[r.Number] = r.Name
+		}
+	}
+	for number, name := range next.names {
+		if !exists[Row{number, name}] {
+			if next.gone[number] = true; numbers[number] || names[name] {
+				outdated = append(outdated, number)
+			}
+		}
+	}
+	if len(next.gone) > maxGoneRows {
+		outdated = slices.Collect(maps.Keys(next.gone))
+	}
+	choose := func(r Row) {
+		if _, chosen := next.numbers[r.Name]; !chosen {
+			next.numbers[r.Name], next.aliases = r.Number, next.aliases || next.names[r.Number] != r.Name
+		}
+	}
+	for name, number := range t.numbers {
+		if next.names[number] == name || exists[Row{number, name}] && !next.gone[number] {
+			choose(Row{number, name})
+		}
+	}
+	for _, r := range rows {
+		if !next.gone[r.Number] {
+			choose(r)
+		}
+	}
+	for _, number := range slices.Sorted(maps.Keys(next.gone)) {
+		choose(Row{number, next.names[number]})
+	}
+	return next, outdated
+}
+
+// Names returns the name of each number, also of those that are gone, for RestoreTable.
+func (t Table) Names() map[uint64][]byte {
+	names := make(map[uint64][]byte, len(t.names))
+	for number, name := range t.names {
+		names[number] = []byte(name)
+	}
+	return names
+}
+
+// RestoreTable returns a table that reads numbers as an earlier one did.
+func RestoreTable(names map[uint64][]byte) Table {
+	var rows []Row
+	for number, name := range names {
+		rows = append(rows, Row{number, string(name)})
+	}
+	return Table{}.Move(rows)
+}
+
+// A Source says where the rows of a Table come from.
+type Source struct {
+	Target string // of the kernel map; empty: the rows are the hardware addresses of this host, see HardwareRow
+
+	text                 string // all of the field that says how rows are read
+	content              string // Field.By
+	number               *Reference
+	name                 *Reference // nil: the types of the map were not known
+	selected             When
+	keyBytes, valueBytes int
+}
+
+// TableTypes returns the types of the kernel map that a Number names.
+type TableTypes func(target string) (key, value Type, err error)
+
+// source returns the index of the Source for a field, which it adds if it is new.
+func (s *Schema) source(f Field, types TableTypes) (int, error) {
+	from := Source{Target: f.In, text: f.table(), content: f.By}
+	if i := slices.IndexFunc(s.sources, func(other Source) bool { return other.text == from.text }); i >= 0 {
+		return i, nil
+	}
+	if f.Kind == Number && types != nil {
+		key, value, err := types(f.In)
+		if err == nil {
+			err = from.compile(f, key, value)
+		}
+		if err != nil {
+			return 0, fmt.Errorf("table %s: %w", f.In, err)
+		}
+	}
+	s.sources = append(s.sources, from)
+	return len(s.sources) - 1, nil
+}
+
+// maxContentBytes limits the content of a row, which every entry carries.
+const maxContentBytes = 255
+
+func (s *Source) compile(f Field, key, value Type) (err error) {
+	at := cmp.Or(f.At, "key")
+	s.keyBytes, s.valueBytes = key.Bytes, value.Bytes
+	if s.number, err = CompileReference(at, key, value); err != nil {
+		return fmt.Errorf("at %w", err)
+	}
+	if size := s.number.Bytes(); !slices.Contains([]int{1, 2, 4, 8}, size) {
+		return fmt.Errorf("%s has %d bytes, and a number has 1, 2, 4 or 8: say where the rows have their number, such as at value[0:4]", at, size)
+	}
+	if s.name, err = CompileReference(f.By, key, value); err != nil {
+		return fmt.Errorf("by %w", err)
+	}
+	if s.name.Bytes() > maxContentBytes {
+		return fmt.Errorf("by %s has %d bytes, and %d is the limit: name only what identifies a row, such as its address and port", f.By, s.name.Bytes(), maxContentBytes)
+	}
+	if f.Where != "" {
+		s.selected, err = CompileWhen(f.Where, key, value)
+	}
+	return err
+}
+
+// Fits reports whether Read takes elements of these sizes.
+func (s *Source) Fits(keyBytes, valueBytes int) bool {
+	return keyBytes == s.keyBytes && valueBytes == s.valueBytes
+}
+
+// Read appends the name in an element of the kernel map to dst, and returns its number. If the element
+// is no row, the number is 0. An element whose content is all zeros is a free slot.
+func (s *Source) Read(dst, key, value []byte) (_ []byte, number uint64) {
+	if !s.selected.Holds(key, value) {
+		return dst, 0
+	}
+	at := len(dst)
+	dst = s.number.Append(dst, key, value)
+	number = NumberOf(len(dst) - at).Load(dst[at:])
+	if dst = s.name.Append(dst[:at], key, value); number == 0 || isZero(dst[at:]) {
+		return dst[:at], 0
+	}
+	return dst, number
+}
+
+// HardwareRow returns the Row for the address of an interface. Its Number is 0 if the address is no
+// Ethernet address, or the name is too long.
+func HardwareRow(name string, address []byte) Row {
+	var slot interfaceName
+	if len(address) != hardwareBytes || copy(slot[:], name) < len(name) {
+		return Row{}
+	}
+	return Row{loadHardware(address), string(slot[:])}
+}
+
+// Sources returns where the tables of a schema come from.
+func Sources(s *Schema) []Source { return s.sources }
+
+// WithTables returns a copy of h that has a Table for each of the Sources of one schema.
+func WithTables(h *Host, tables []Table) *Host {
+	with := *h
+	with.tables = tables
+	return &with
+}
+
+// MissingRow is the error for the content of a row that a table of this host does not have.
+type MissingRow struct {
+	Table, By string
+	Content   []byte
+}
+
+func (e *MissingRow) Error() string {
+	return fmt.Sprintf("table %s has no row with %s=0x%x: the entry waits for it", e.Table, e.By, e.Content)
+}
+
+// IsMissing reports whether err says that this host cannot resolve a name.
+func IsMissing(err error) bool {
+	var row *MissingRow
+	var link *MissingInterface
+	return errors.As(err, &row) || errors.As(err, &link)
+}

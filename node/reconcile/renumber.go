@@ -1,0 +1,43 @@
+package reconcile
+
+// A Renumbering is an element with a number, such as an interface index, that has lost its meaning on this host.
+type Renumbering struct {
+	Key, Value []byte // in shared form, as the element was read before
+
+	IsEntry    bool // that is the entry, but for times and local fields
+	Reused     bool // the number has another meaning now
+	Unresolved bool // a name in the entry has no number now
+	NewKey     bool // the entry belongs under another key of the kernel map now
+	AgentOnly  bool // no program writes the kernel map that has the element, see Options.Apart
+}
+
+// Renumbered queues the entry of an element to be written again, with this host's present numbers. That is no
+// new version. It reports whether the caller must delete the element before the next Ready, because no write
+// would replace it. The numbers last had their earlier meaning at since (wall).
+//
+// What a program of this host may have written with the present numbers stays as it is. So does what this host
+// owns and could not write again: its programs work as they would without an agent. The next scan
+// takes such an element for a change.
+//
+// HAZARD: a program writes a number that was just reused, and the agent has not read the table since. Other
+// hosts then have the earlier meaning until that read and the scan after it.
+func (m *Map) Renumbered(element Renumbering, since int64) (remove bool) {
+	slot, known := m.Store.Find(element.Key)
+	if !known || m.options.SendOnly {
+		return false
+	}
+	e, _ := m.Store.At(slot)
+	if !element.IsEntry && m.keys.pending(slot) && m.keys.prior(slot) == m.Values.fingerprint(Content{true, element.Value}) {
+		m.keys.wait(slot, absence) // the entry waits to replace the element
+		return true
+	}
+	if e.Deleted {
+		return false
+	}
+	own := e.Version.Member == m.member && !m.Standby.now
+	if !element.AgentOnly && (!element.IsEntry || own && (element.Unresolved || element.Reused && madeAt(e.Version) >= since)) {
+		return false
+	}
+	m.Backlog.writeCopies(slot, absence)
+	return element.Unresolved || element.NewKey || m.Backlog.HoldsBack(slot)
+}
