@@ -50,6 +50,11 @@ func demandsOf(o agentOptions) (demands, error) {
 		if targets = append(targets, m.Target); m.Into != "" {
 			targets = append(targets, m.Into)
 		}
+		for _, f := range option.Parse(m).FieldList {
+			if f.In != "" {
+				targets = append(targets, f.In)
+			}
+		}
 	}
 	for _, text := range targets {
 		target, err := mapwatch.ParseTarget(text)

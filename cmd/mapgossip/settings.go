@@ -50,9 +50,9 @@ whose items have target, name and the options of a map as keys. What the command
 environment sets is not taken from the file. (default: none)
 Only the file has these keys of a map:
 fields  what differs between hosts, such as value.last_seen: time. Kinds: time [UNIT],
-        interface, hardware address and number in TABLE by BYTES are translated, local [initial]
-        stays on each host, count is the sum of what the programs of all hosts add. All members
-        need the same fields.
+        interface, hardware address and number in TABLE by BYTES are translated,
+        local [initial] stays on each host, count is the sum of what the programs of all
+        hosts add. All members need the same fields.
 types   an object file, compiled with -g, that has the types of the map. Needed for names of
         fields if the agent cannot read the map's own types.`,
 		},
