@@ -95,7 +95,7 @@ POST /v1/roles/active?map=NAME           take over; without a map, with all that
 POST /v1/roles/standby?map=NAME          go on standby
 POST /v1/members/NODE/handover           have that member fill its maps, and go on standby: a planned move
 POST /v1/sync                            anti-entropy with all members now
-POST /v1/leave                           leave the cluster and end, as SIGTERM does
+POST /v1/leave                           leave the cluster for good and end; unlike after SIGTERM, no member misses this one
 POST /v1/members/NODE/remove             count a member that is gone as one that left
 POST /v1/clusters/HOST:PORT/merge        make this cluster and the one of that member one cluster
 POST /v1/keys/install                    give all members the key of the body, in base64
@@ -111,7 +111,7 @@ type Server struct {
 	probes  *http.Server // see RunProbes
 	node    Node
 	leaving <-chan struct{}        // closed: the agent is leaving, and not ready any more
-	leave   func()                 // makes the agent leave, as SIGTERM does
+	leave   func()                 // makes the agent leave the cluster and end
 	config  atomic.Pointer[Config] // without the number of keys, which changes
 	log     *slog.Logger
 	load    *load
@@ -120,7 +120,7 @@ type Server struct {
 }
 
 // NewServer returns a Server of n. From the moment leaving is closed, it says that the
-// agent is not ready. leave makes the agent leave the cluster, as SIGTERM does; it may
+// agent is not ready. leave makes the agent leave the cluster and end; it may
 // be called more than once.
 func NewServer(n Node, leaving <-chan struct{}, leave func(), config Config, now func() time.Time, log *slog.Logger) *Server {
 	ending, end := context.WithCancel(context.Background())

@@ -206,7 +206,7 @@ func (p limiter) passed(t *testing.T, hosts int, limit uint64, over float64, win
 	return times
 }
 
-// TestSharedLimit: hosts limit a client together as well as docs/fields.md says.
+// TestSharedLimit: hosts limit a client together as well as docs/contributing/benchmarks.md says.
 func TestSharedLimit(t *testing.T) {
 	for _, c := range []struct {
 		limiter

@@ -62,7 +62,7 @@ func (b natBench) pin(name string, kind ebpf.MapType, key, value, entries int) *
 	return m
 }
 
-// tables returns the configuration that docs/idle-entries.md recommends.
+// tables returns the configuration that docs/maps.md recommends.
 func (b natBench) tables(apply Apply, free string) []MapConfig {
 	return []MapConfig{
 		{Name: "reverse", Target: filepath.Join(b.dir, "reverse"), MapOptions: MapOptions{Apply: apply, Free: free}},

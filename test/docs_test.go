@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/mapgossip/mapgossip"
+	"github.com/mapgossip/mapgossip/test/upgrade"
 )
 
 var update = flag.Bool("update", false, "write docs/reference.md")
@@ -111,6 +112,31 @@ func TestPages(t *testing.T) {
 		for _, found := range target.FindAllStringSubmatch(text, -1) {
 			if !strings.Contains(makefile, "\n"+found[1]+":") {
 				t.Errorf("%s names 'make %s', which does not exist", path, found[1])
+			}
+		}
+	}
+}
+
+// TestNamedPages: each page that today's files name exists. So does each page that a release
+// names outside its Go comments, because its messages still send users there.
+func TestNamedPages(t *testing.T) {
+	texts := pages(t)
+	named := regexp.MustCompile(`\bdocs/[a-z/-]+\.md`)
+	check := func(version, path, text string) {
+		for _, page := range named.FindAllString(text, -1) {
+			if texts[page] == "" {
+				t.Errorf("%s of %s names %s, which does not exist", path, version, page)
+			}
+		}
+	}
+	for path, text := range read(t, func(path string) bool { return !strings.HasPrefix(path, "bin/") && !strings.HasPrefix(path, "dist/") }) {
+		check("today", path, text)
+	}
+	comment := regexp.MustCompile(`(?m)^\s*//.*`)
+	for _, commit := range upgrade.Releases() {
+		for path, text := range tree(t, commit) {
+			if filepath.Ext(path) != ".md" && !strings.HasPrefix(path, "test/") {
+				check(commit, path, comment.ReplaceAllString(text, ""))
 			}
 		}
 	}

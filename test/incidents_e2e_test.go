@@ -122,7 +122,10 @@ func (c *incidents) list() []incident {
 			story:  "Gamma's clock is set a minute ahead.",
 			befall: func() { do(t, h[gamma], "labmap clock 1m") },
 			look: func() {
-				c.until(gamma, "mapgossip status", `this host's clock is .* ahead of`, `this host's clock is off by \+(1m|5[89]s)`)
+				out := c.until(gamma, "mapgossip status", `this host's clock is .* ahead of`, `this host's clock is off by \+(1m|5[89]s)`)
+				if strings.Contains(out, "does not pass") {
+					t.Errorf("status blames the network for a wrong clock:\n%s", out)
+				}
 				c.say("The others see it as well:")
 				c.until(alpha, "mapgossip status", `the clock of gamma is off by \+`)
 				c.metrics(alpha, "mapgossip_member_clock_offset_seconds", `member_clock_offset_seconds\{member="gamma"\} (5[89]|6[012])`)
@@ -166,8 +169,8 @@ func (c *incidents) ask(host int, command string) string {
 }
 
 // until repeats a command until its output has a match for each pattern, and
-// puts that into the transcript.
-func (c *incidents) until(host int, command string, patterns ...string) {
+// puts that into the transcript. It returns what the transcript shows.
+func (c *incidents) until(host int, command string, patterns ...string) string {
 	c.t.Helper()
 	out := ""
 	eventually(c.t, "telling what is wrong", func() (bool, string) {
@@ -183,6 +186,7 @@ func (c *incidents) until(host int, command string, patterns ...string) {
 		out = whatDiffers(c.well[host], out)
 	}
 	c.say("```\n%s# %s\n%s```", shared.hosts[host].Name(), command, out)
+	return out
 }
 
 // metrics is until for the metrics that match names.

@@ -75,7 +75,7 @@ type MapOptions struct {
 	Refresh time.Duration
 	// Expire is the age at which all members delete an entry that none of them has written or
 	// refreshed, but not before a Time field in it. Elements that seem to be connections stay until
-	// they show that they are in use, see docs/connections.md. 0: never.
+	// they show that they are in use, see docs/maps.md. 0: never.
 	Expire time.Duration
 	// Timer is for maps whose programs end each element by a bpf_timer in its value. That timer runs only
 	// where the element was used last. One that has moved goes when it has been idle for so long.
@@ -96,7 +96,7 @@ type MapOptions struct {
 	// agent moves the number in MAP away from ports in use.
 	//
 	// After "when" come conditions on key and value, joined by "and", if only some elements have such a port.
-	// docs/free-ports.md has examples. Empty: there are none.
+	// docs/maps.md has examples. Empty: there are none.
 	Free string
 
 	// PerCPU is for per-CPU maps, which need it, and for no others.

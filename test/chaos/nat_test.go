@@ -397,7 +397,7 @@ func (c *chaosRun) givesOut() string {
 }
 
 // hasOnlyOwn reports whether the host wrote every entry of a map. Its agent then need not move a port counter: see
-// docs/free-ports.md.
+// docs/contributing/edge-cases.md.
 func (h *chaosHost) hasOnlyOwn(name string) bool {
 	if h.agent == nil {
 		return false
