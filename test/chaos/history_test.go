@@ -41,7 +41,8 @@ type chaosWrite struct {
 	// another one. If it is killed before, the next one believes the kernel, and may give
 	// the write that came last there a second version.
 	crossed time.Time
-	again   bool // it was
+	again   bool         // it was
+	first   crdt.Version // of a write that has its second version; a store that is behind still holds it
 }
 
 func (w chaosWrite) String() string {
@@ -148,7 +149,9 @@ func (y *chaosHistory) observe(host int, e crdt.Entry, horizon int64, doubtful b
 		case e.Version.Member != chaosID(w.host):
 			return fmt.Errorf("stamped again: %s, and %s has a version of it, %v", *w, e.Version.Member, e.Version.Time)
 		case !e.Deleted && w.seen && w.version != e.Version && w.again:
-			w.again = false
+			w.again, w.first = false, w.version
+		case !e.Deleted && w.seen && w.first == e.Version:
+			w.first = w.version
 		case !e.Deleted && w.seen && y.moved>>w.host&1 == 1 && w.version.Time.Wall == e.Version.Time.Wall:
 			// The same write, with its times taken anew: see reconcile.Map.ClocksMoved.
 		case !e.Deleted && w.seen && w.version != e.Version:
