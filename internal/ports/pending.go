@@ -154,6 +154,9 @@ func (p *pool) resolveByScan(ports map[string]pendingPort) {
 func (p *pool) resolveRemoved(port string) {
 	w := p.pending[port]
 	delete(p.pending, port)
+	if w.twice { // the list may have had only what a program released, because another element has the port
+		p.shared[port] = true
+	}
 	if p.unverified[port] = w.key; w.why == portInserted {
 		p.validation.hits++
 	}

@@ -101,3 +101,32 @@ func TestPoolValidation(t *testing.T) {
 		}
 	}
 }
+
+// TestSharedPortReleasedByCleanup: two connections have one port, and a cleanup releases it before the agent has found
+// that the list lacked it. The agent undoes the delete. The port stays in use when one connection ends.
+func TestSharedPortReleasedByCleanup(t *testing.T) {
+	for _, listType := range portlist.Types() {
+		synctest.Test(t, func(t *testing.T) {
+			h := newHost(t)
+			list := portlist.Add(t, h.kernel, listType, 4, 10, 10)
+			h.open(portlist.Pin + "=value")
+			h.maintain()
+			h.receive(3)
+			h.maintain()
+			second := crdt.Entry{Key: port(103), Value: port(3)}
+			h.merge(second, "other")
+			h.must(h.connections.Remove(second.Key, 0))
+			h.must(list.Push(port(3)))
+			h.merge(second, "other")
+			h.maintain()
+			h.receiveDelete(103)
+			h.maintain()
+			h.maintain()
+			wantFree(t, list, 10, 3)
+			h.receiveDelete(3)
+			h.maintain()
+			h.maintain()
+			wantFree(t, list, 10)
+		})
+	}
+}
