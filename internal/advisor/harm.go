@@ -42,7 +42,7 @@ func (c *candidate) keepSettings() {
 		return
 	}
 	settings := c.Unchanged(c.Advice)
-	ofHost := func(f sample.Advised) bool { return f.Kind == schema.Interface || f.Initial }
+	ofHost := func(f sample.Advised) bool { return schema.IsNamed(f.Kind) || f.Initial }
 	if elements, _ := c.Len(); elements >= manyRules*max(c.CPUs, 1) && !c.ChangesShared(c.Advice) && !slices.ContainsFunc(c.Advice.Fields, ofHost) {
 		settings = c.Common(c.Advice) // the rest belongs to each rule or session, and a daemon may edit it
 	}

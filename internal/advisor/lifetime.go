@@ -129,7 +129,7 @@ func (c *candidate) proposeRefresh(life sample.Life) {
 		refresh = min(usualRefresh, max(option.MinRefresh, (life.Timeout/4).Truncate(time.Second)))
 	}
 	switch {
-	case !slices.ContainsFunc(c.Advice.Fields, func(f sample.Advised) bool { return f.Kind != schema.Interface }):
+	case !slices.ContainsFunc(c.Advice.Fields, func(f sample.Advised) bool { return !schema.IsNamed(f.Kind) }):
 	case c.IdleTimeout == 0:
 		c.Refresh = refresh
 		c.explain("refresh", "packets change its times or counters, so these are sent only now and then")

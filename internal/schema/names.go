@@ -12,9 +12,10 @@ import (
 const hardwareBytes = 6
 
 // named reports whether a name travels in place of the field.
-func (f *field) named() bool { return f.kind.named() }
+func (f *field) named() bool { return IsNamed(f.kind) }
 
-func (k Kind) named() bool { return k == Interface || k == Number || k == HardwareAddress }
+// IsNamed reports whether a name travels in place of a field of that kind.
+func IsNamed(k Kind) bool { return k == Interface || k == Number || k == HardwareAddress }
 
 // copies reports whether the bytes of the field travel as they are if its slot is empty. Otherwise they are zero.
 func (f *field) copies() bool { return f.kind == HardwareAddress || len(f.whenKey) > 0 }

@@ -53,6 +53,13 @@ func (w *Watched) Advise() (a Advice) {
 		}
 		taken := make([]bool, p.Bytes)
 		take := func(of word) { copy(taken[of.at:], slices.Repeat([]bool{true}, of.bytes)) }
+		for _, own := range w.ownAddresses(p) {
+			if at := w.locate(own.Field); Fits(w, append(slices.Clone(a.Fields), own)...) {
+				own.Sure = true
+				a.Fields = append(a.Fields, own)
+				take(word{at: at.At, bytes: at.Bytes})
+			}
+		}
 		all := words(p.name, p.Type)
 		for _, of := range all {
 			if slices.Contains(taken[of.at:][:of.bytes], true) || !p.Layout.Known() && w.inParts(of) {

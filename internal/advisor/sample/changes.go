@@ -85,7 +85,7 @@ func (w *Watched) distinct(at, bytes int) map[string]bool {
 
 // unchanged is Unchanged without the bytes that skip marks.
 func (w *Watched) unchanged(a Advice, skip []bool) (names []string) {
-	state := w.covered(slices.DeleteFunc(slices.Clone(a.Fields), func(f Advised) bool { return f.Kind == schema.Interface }))
+	state := w.covered(slices.DeleteFunc(slices.Clone(a.Fields), func(f Advised) bool { return schema.IsNamed(f.Kind) }))
 	for _, u := range w.Uses {
 		if storesInPlace(u) {
 			mark(state, u.At, u.Bytes)

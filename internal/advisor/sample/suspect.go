@@ -277,8 +277,8 @@ func (w *Watched) ownAddresses(p part) (all []Advised) {
 		}
 	}
 	for _, at := range slices.Sorted(maps.Keys(names)) {
-		all = append(all, w.suspect(code.Member{Key: p.name == "key", At: at, Bytes: hardwareAddressBytes}, schema.Same,
-			fmt.Sprintf("it has the hardware address of %s, which is right on another host only if the address moves there", names[at])))
+		all = append(all, w.suspect(code.Member{Key: p.name == "key", At: at, Bytes: hardwareAddressBytes}, schema.HardwareAddress,
+			fmt.Sprintf("it has the hardware address of %s on this host", names[at])))
 	}
 	return all
 }

@@ -38,7 +38,7 @@ func TestSuspects(t *testing.T) {
 		"a daemon's time":      {nil, uint64(now) - 1234567, "", []string{"value[0:8]: time", "value[0:8]: same"}},
 		"a daemon's wall time": {nil, uint64(host.Booted) + 1234567, "", nil},
 		"a daemon's interface": {nil, 2, "", []string{"value[0:4]: interface", "value[0:4]: same"}},
-		"our address":          {uses(8, code.StoresOther), binary.NativeEndian.Uint64([]byte(address + "\x00\x00")), "", []string{"value[0:6]: same"}},
+		"our address":          {uses(8, code.StoresOther), binary.NativeEndian.Uint64([]byte(address + "\x00\x00")), "", []string{"value[0:6]: hardware address", "value[0:6]: same"}},
 	} {
 		w := Watched{Key: schema.Type{Bytes: 1}, Value: schema.Type{Bytes: 8}, Uses: test.uses}
 		w.Add([]byte{1}, binary.NativeEndian.AppendUint64(nil, test.value), 1, now, now, host)
