@@ -9,6 +9,8 @@ type Description struct {
 	Globals bool
 	// Frozen: user space can no longer write to the map (BPF_MAP_FREEZE).
 	Frozen bool
+	// ReadOnly is why this process may only read the map, and the remedy. It is empty if the process may write.
+	ReadOnly string
 }
 
 // sections are the data sections that loaders make maps of. Each can have a suffix

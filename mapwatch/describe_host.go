@@ -33,7 +33,11 @@ func (t Target) describe() (Description, error) {
 	if err != nil {
 		return Description{}, fmt.Errorf("read whether it is frozen: %w", err)
 	}
-	return Description{ID: f.info.id, Globals: f.info.holdsGlobals(), Frozen: bytes.Contains(about, []byte("\nfrozen:\t1\n"))}, nil
+	d := Description{ID: f.info.id, Globals: f.info.holdsGlobals(), Frozen: bytes.Contains(about, []byte("\nfrozen:\t1\n"))}
+	if f.readOnly {
+		d.ReadOnly = explainReadOnly(t.Path).Error()
+	}
+	return d, nil
 }
 
 // holdsGlobals reports whether the map is a data section of a program.

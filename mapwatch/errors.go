@@ -49,15 +49,20 @@ func (m *hostMap) explain(verb string, err error) error {
 func (m *hostMap) explainPermission(verb string) error {
 	s := m.shape
 	if m.readOnly {
-		if denial := selinux.FileDenial(unix.EACCES, m.target.Path, selinux.Read|selinux.Write); denial != nil {
-			return fmt.Errorf("%s map %s: %w: %w", verb, s.Target, ErrFrozen, denial)
-		}
-		return fmt.Errorf("%s map %s: %w: the file mode of the pin lets this process only read; change it with chmod or chown, or replicate with direction=send", verb, s.Target, ErrFrozen)
+		return fmt.Errorf("%s map %s: %w: %w", verb, s.Target, ErrFrozen, explainReadOnly(m.target.Path))
 	}
 	if info, err := m.m.Info(); err == nil && info.Frozen() {
 		return fmt.Errorf("%s map %s: %w by BPF_MAP_FREEZE, which cannot be undone: load a new map", verb, s.Target, ErrFrozen)
 	}
 	return fmt.Errorf("%s map %s: %w", verb, s.Target, errNoBPF())
+}
+
+// explainReadOnly explains why a pin could only be opened for reading.
+func explainReadOnly(pin string) error {
+	if denial := selinux.FileDenial(unix.EACCES, pin, selinux.Read|selinux.Write); denial != nil {
+		return denial
+	}
+	return errors.New("the file mode of the pin lets this process only read; change it with chmod or chown, or replicate with direction=send")
 }
 
 // errNoBPF explains why bpf(2) returns EPERM for every command.

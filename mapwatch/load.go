@@ -40,13 +40,7 @@ func prepareKernelReads() error {
 	if err := prepareLoad(); err != nil {
 		return err
 	}
-	// Lockdown withdraws both helpers that read. The library then replaces the first by the second, so only
-	// the probe of the second is conclusive. A kernel that lacks the third helper, too, is just too old.
-	reads := features.HaveProgramHelper(ebpf.RawTracepoint, asm.FnProbeReadKernel) == nil
-	if !reads && lacksHelper(asm.FnProbeRead) && !lacksHelper(asm.FnThisCpuPtr) {
-		return fmt.Errorf("the kernel is locked down for confidentiality and lets no BPF program read its memory; boot with lockdown=integrity or none: %w", ErrPermission)
-	}
-	return nil
+	return helperProbe(probeHelper).checkLockdown()
 }
 
 // checkHost returns an error if this host cannot run hooks, for a reason that loading them would not
@@ -56,10 +50,39 @@ func checkHost() error {
 	if err := raiseMemlock(); err != nil && features.HaveProgramHelper(ebpf.SocketFilter, asm.FnKtimeGetCoarseNs) != nil {
 		return fmt.Errorf("this kernel counts maps and programs against RLIMIT_MEMLOCK, which cannot be raised (%w); run with CAP_SYS_RESOURCE, or use capture mode scan: %w", err, ErrPermission)
 	}
-	if err := prepareKernelReads(); err != nil {
+	if err := prepareLoad(); err != nil {
 		return err
 	}
-	if lacksHelper(asm.FnThisCpuPtr) {
+	return helperProbe(probeHelper).checkHooks()
+}
+
+// helperProbe returns nil if tracing programs may call a helper, ebpf.ErrNotSupported if they may not, and
+// another error if this process may not find that out.
+type helperProbe func(asm.BuiltinFunc) error
+
+func probeHelper(helper asm.BuiltinFunc) error {
+	return features.HaveProgramHelper(ebpf.RawTracepoint, helper)
+}
+
+func (probe helperProbe) lacks(helper asm.BuiltinFunc) bool {
+	return errors.Is(probe(helper), ebpf.ErrNotSupported)
+}
+
+// checkLockdown recognises a lockdown, which withdraws both helpers that read. The library then replaces the first by
+// the second, so only the probe of the second is conclusive. A kernel that lacks the third helper, too, is just too old.
+func (probe helperProbe) checkLockdown() error {
+	if probe(asm.FnProbeReadKernel) != nil && probe.lacks(asm.FnProbeRead) && !probe.lacks(asm.FnThisCpuPtr) {
+		return fmt.Errorf("the kernel is locked down for confidentiality and lets no BPF program read its memory; boot with lockdown=integrity or none: %w", ErrPermission)
+	}
+	return nil
+}
+
+// checkHooks returns an error if the kernel lacks a helper that hooks need.
+func (probe helperProbe) checkHooks() error {
+	if err := probe.checkLockdown(); err != nil {
+		return err
+	}
+	if probe.lacks(asm.FnThisCpuPtr) {
 		return fmt.Errorf("this kernel does not let programs read its variables (Linux 5.10 with CONFIG_BPF_EVENTS does), so that our own writes cannot be told from those of others; use capture mode scan or a newer kernel: %w", ErrUnsupported)
 	}
 	return nil
@@ -67,9 +90,7 @@ func checkHost() error {
 
 // lacksHelper reports whether the kernel denies a helper to tracing programs. It is false if this
 // process may not find that out.
-func lacksHelper(helper asm.BuiltinFunc) bool {
-	return errors.Is(features.HaveProgramHelper(ebpf.RawTracepoint, helper), ebpf.ErrNotSupported)
-}
+func lacksHelper(helper asm.BuiltinFunc) bool { return helperProbe(probeHelper).lacks(helper) }
 
 // raiseMemlock removes RLIMIT_MEMLOCK of this process, if the kernel may count maps and programs against it.
 func raiseMemlock() error {

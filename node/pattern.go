@@ -349,7 +349,7 @@ func (x *expansion) examine(c option.Parsed) (mapwatch.Shape, error) {
 func (bd *binder) examineBound(b *binding) {
 	c := b.MapConfig
 	d, err := bd.kernel.Describe(c.Target)
-	b.frozen = err == nil && d.Frozen
+	b.frozen = err == nil && (d.Frozen || d.ReadOnly != "")
 	if err == nil && d.Globals && !c.KeepsLocal() {
 		bd.log.Warn("map has the global variables of a program: those that one host writes replace those of the others", "map", c.Name, "target", c.Target)
 	}

@@ -22,8 +22,8 @@ const (
 	checkNoBind  = `bind +0\.0\.0\.0:7946: not tried, because of what is before it`
 	checkHTTP    = `http +127\.0\.0\.1:7947: free`
 	checkMetrics = `metrics +off`
-	checkReady   = `result +ready to run; nothing was sent, nothing was changed`
-	checkWaits   = `result +the agent would start, and wait for 1 of 1 maps; nothing was sent, nothing was changed`
+	checkReady   = `result +ready to run, WITHOUT ENCRYPTION; nothing was sent, nothing was changed`
+	checkWaits   = `result +the agent would start, and wait for 1 of 1 maps, WITHOUT ENCRYPTION; nothing was sent, nothing was changed`
 	checkFails   = `result +the agent would not start: see the errors`
 	checkNoMap   = `map +check: the agent would wait for it: open map /sys/fs/bpf/check: not found: nothing is pinned there; has the program that owns the map been loaded\?`
 )

@@ -27,7 +27,7 @@ const stuckWords = 5 * time.Second
 func runAgent(ctx context.Context, c *call) error {
 	o, err := c.options()
 	if err != nil {
-		return errors.Join(append(c.warnings, err)...) // a warning may name the cause
+		return c.withWarnings(err)
 	}
 	return o.run(ctx, c)
 }
@@ -69,7 +69,7 @@ func (o agentOptions) run(ctx context.Context, c *call) error {
 		if o.rights, err = takeUnitRights(ctx, c.env["PATH"]); err != nil {
 			return err
 		}
-		return check(ctx, o, c.stdout)
+		return check(ctx, o, c.warnings, c.stdout)
 	}
 	if o.config.StateDir == "" {
 		log.Warn("no --state-dir: after a restart, older entries of other members replace what programs wrote while this agent was down; give --state-dir DIR")

@@ -138,7 +138,7 @@ func (c *call) parse(args []string) error {
 	c.readEnvironment()
 	if c.Name() == "agent" { // options reads the other flags, and reports all faults together
 		c.warnUnknownVariables()
-		return usage(errors.Join(c.argumentsFit(), c.readFile()))
+		return usage(c.withWarnings(errors.Join(c.argumentsFit(), c.readFile())))
 	}
 	if http := c.Lookup("http"); http != nil && http.Changed { // else the client finds this host's agent
 		at, err := api.ParseEndpoint(c.text("http"))

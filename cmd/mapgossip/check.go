@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"maps"
 	"net"
 	"net/netip"
@@ -29,7 +31,7 @@ const resolveTimeout = 5 * time.Second // for all seeds together
 // check does what the agent does before it sends anything, undoes it, and prints what it
 // found. The returned error holds every fault. A seed that does not resolve is no fault,
 // because the agent retries it.
-func check(ctx context.Context, o agentOptions, stdout io.Writer) error {
+func check(ctx context.Context, o agentOptions, ofEnvironment []error, stdout io.Writer) error {
 	c := o.config
 	for _, dir := range []*string{&c.StateDir, &c.CapturePins} {
 		if whole, err := filepath.Abs(*dir); err == nil && *dir != "" { // so "none" is seen to be a directory
@@ -38,8 +40,13 @@ func check(ctx context.Context, o agentOptions, stdout io.Writer) error {
 	}
 	rows := table{}
 	row := func(label, text string) { rows = append(rows, []string{label, text}) }
+	warnings := 0
+	warn := func(label, text string) { row(label, text); warnings++ }
 	if o.file != "" {
 		row("config", o.file)
+	}
+	for _, warning := range ofEnvironment {
+		warn("warning", warning.Error())
 	}
 
 	if o.rights != "" {
@@ -68,7 +75,7 @@ func check(ctx context.Context, o agentOptions, stdout io.Writer) error {
 		} else if pins, pattern := seen.matched[m.Target]; pattern {
 			pins = slices.DeleteFunc(slices.Clone(pins), func(pin string) bool {
 				_, opened := seen.maps[pin]
-				return !opened || slices.ContainsFunc(seen.skipped, func(text string) bool { return strings.HasPrefix(text, pin+": ") })
+				return !opened || seen.isSkipped(pin)
 			})
 			row("maps", fmt.Sprintf("%s: at present %s, and all later ones", m.Target, api.Count(len(pins), "map")))
 			for _, pin := range pins {
@@ -77,7 +84,7 @@ func check(ctx context.Context, o agentOptions, stdout io.Writer) error {
 		} else if shape, ok := seen.maps[m.Target]; ok {
 			row("map", fmt.Sprintf("%s: %s (%s)", m.Name, m.Target, shapeText(shape)))
 			if seen.globals[m.Target] && !m.KeepsLocal() {
-				row("", "warning: it has the global variables of a program: those that one host writes replace those of the others")
+				warn("", "warning: it has the global variables of a program: those that one host writes replace those of the others")
 			}
 		} else {
 			text := "see the errors"
@@ -103,7 +110,7 @@ func check(ctx context.Context, o agentOptions, stdout io.Writer) error {
 		}
 		for _, list := range m.FreeTargets() {
 			if why := seen.missing[list]; err == nil && why != nil {
-				row("", fmt.Sprintf("warning: new connections get ports in use until there is this queue or map: %v", why))
+				warn("", fmt.Sprintf("warning: new connections get ports in use until there is this queue or map: %v", why))
 			}
 		}
 		if m.Profile != "" {
@@ -124,11 +131,11 @@ func check(ctx context.Context, o agentOptions, stdout io.Writer) error {
 	}
 	if err == nil { // New has checked the configuration
 		for _, text := range c.Warnings() {
-			row("warning", text)
+			warn("warning", text)
 		}
 	}
-	for _, text := range append(seen.limited, seen.unsaid...) {
-		row("warning", text)
+	for _, text := range slices.Concat(seen.unwritable, seen.probes.texts(), seen.limited, seen.unsaid) {
+		warn("warning", text)
 	}
 	for i, text := range seen.skipped {
 		row([]string{"left out", ""}[min(i, 1)], text)
@@ -183,16 +190,40 @@ func check(ctx context.Context, o agentOptions, stdout io.Writer) error {
 			row(at.flag, at.String()+": free")
 		}
 	}
-	switch {
-	case len(faults) > 0:
+	if len(faults) > 0 {
 		row("result", "the agent would not start: see the errors")
-	case waiting > 0:
-		row("result", fmt.Sprintf("the agent would start, and wait for %d of %d maps; nothing was sent, nothing was changed", waiting, len(here)))
-	default:
-		row("result", "ready to run; nothing was sent, nothing was changed")
+	} else {
+		row("result", checkResult{maps: len(here), waiting: waiting, unwritable: len(seen.unwritable), warnings: warnings, encrypted: len(c.Keyring) > 0}.String())
 	}
 	rows.write(stdout, "")
 	return errors.Join(faults...)
+}
+
+// checkResult is the last line of --check for an agent that would start. People read only that line, so
+// it names each reservation.
+type checkResult struct {
+	maps, waiting, unwritable, warnings int
+	encrypted                           bool
+}
+
+func (r checkResult) String() string {
+	text := "ready to run"
+	if r.waiting+r.unwritable > 0 {
+		text = "the agent would start"
+	}
+	if r.waiting > 0 {
+		text += fmt.Sprintf(", and wait for %d of %d maps", r.waiting, r.maps)
+	}
+	if r.unwritable > 0 {
+		text += ", but cannot write to " + api.Count(r.unwritable, "map")
+	}
+	if !r.encrypted {
+		text += ", WITHOUT ENCRYPTION"
+	}
+	if r.warnings > 0 {
+		text += ", with " + api.Count(r.warnings, "warning") + " above"
+	}
+	return text + "; nothing was sent, nothing was changed"
 }
 
 // similarPin returns the pin beside a target that is not there which was probably meant, or "".
@@ -251,7 +282,7 @@ func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 		return seen, err
 	}
 	defer host.Close()
-	host.Trial = true
+	host.Trial, host.Log = true, slog.New(&seen.probes)
 	c.Logger = nil                     // the output has what it would log
 	c.StateDir, c.CapturePins = "", "" // New would change them
 	seen.Kernel, seen.host = host, host
@@ -268,6 +299,7 @@ func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 		}
 	}
 	seen.watching.Wait() // New returns without it if it takes long
+	seen.unwritable = seen.findUnwritable(c)
 	opened, missing := maps.Clone(seen.maps), maps.Clone(seen.missing)
 	seen.unsaid, _ = n.Unsaid(ctx)            // the lines say what cannot be read
 	seen.maps, seen.missing = opened, missing // the audit opens other maps, too
@@ -278,20 +310,78 @@ func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 // it.
 type observer struct {
 	mapwatch.Kernel
-	host     *mapwatch.Host
-	watching sync.WaitGroup
-	refused  error                     // why Watch failed
-	maps     map[string]mapwatch.Shape // by target
-	missing  map[string]error          // by target
-	matched  map[string][]string       // by pattern
-	globals  map[string]bool           // targets of maps with global variables
-	skipped  []string                  // see node.Node.Skipped
-	limited  []string                  // maps into which the agent can insert fewer elements than max_entries, and why
-	unsaid   []string                  // see node.Node.Unsaid
-	inner    map[string][]string       // the maps in outer maps, by target
-	address  string                    // at which other members would dial this one
-	from     string                    // where that comes from
-	captures []string                  // mode and reason, and which maps unless all
+	host       *mapwatch.Host
+	watching   sync.WaitGroup
+	refused    error                     // why Watch failed
+	maps       map[string]mapwatch.Shape // by target
+	missing    map[string]error          // by target
+	matched    map[string][]string       // by pattern
+	globals    map[string]bool           // targets of maps with global variables
+	skipped    []string                  // see node.Node.Skipped
+	limited    []string                  // maps into which the agent can insert fewer elements than max_entries, and why
+	unwritable []string                  // maps that would get entries of other members and take none, and why
+	probes     warningList               // what the host logs about probes that failed
+	unsaid     []string                  // see node.Node.Unsaid
+	inner      map[string][]string       // the maps in outer maps, by target
+	address    string                    // at which other members would dial this one
+	from       string                    // where that comes from
+	captures   []string                  // mode and reason, and which maps unless all
+}
+
+// findUnwritable returns a warning for each open map that entries of other members could not be written to.
+func (o *observer) findUnwritable(c node.Config) (warnings []string) {
+	here, _ := c.InForce()
+	seen := make(map[string]bool) // a map of its own wins over a pattern
+	slices.SortStableFunc(here, func(a, b node.MapConfig) int { return len(o.matched[a.Target]) - len(o.matched[b.Target]) })
+	for _, m := range here {
+		written := cmp.Or(m.Into, m.Target)
+		for _, target := range slices.Concat([]string{written}, o.matched[written], o.inner[written]) {
+			if _, opened := o.maps[target]; !opened || seen[target] || o.isSkipped(target) {
+				continue
+			}
+			seen[target] = true
+			switch d, err := o.host.Describe(target); {
+			case err != nil || m.Direction == node.DirectionSend:
+			case d.Frozen:
+				warnings = append(warnings, "cannot write to "+target+": its loader has frozen it; leave that out of the loader, or replicate with direction=send")
+			case d.ReadOnly != "":
+				warnings = append(warnings, "cannot write to "+target+": "+d.ReadOnly)
+			}
+		}
+	}
+	return warnings
+}
+
+// isSkipped reports whether a pattern matches the pin, and the agent leaves it out.
+func (o *observer) isSkipped(pin string) bool {
+	return slices.ContainsFunc(o.skipped, func(text string) bool { return strings.HasPrefix(text, pin+": ") })
+}
+
+// warningList is a slog.Handler that keeps warnings as lines of text. Safe for concurrent use.
+type warningList struct {
+	mu    sync.Mutex
+	lines []string
+}
+
+func (*warningList) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelWarn }
+func (l *warningList) WithAttrs([]slog.Attr) slog.Handler             { return l }
+func (l *warningList) WithGroup(string) slog.Handler                  { return l }
+
+func (l *warningList) Handle(_ context.Context, r slog.Record) error {
+	line := r.Message
+	for attribute := range r.Attrs {
+		line += fmt.Sprintf(" (%s: %s)", attribute.Key, attribute.Value)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.lines = append(l.lines, line)
+	return nil
+}
+
+func (l *warningList) texts() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.lines)
 }
 
 // Callees passes on what the audit needs to follow tail calls.

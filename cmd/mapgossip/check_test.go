@@ -244,3 +244,29 @@ func TestCheck(t *testing.T) {
 		t.Errorf("--capture fexit: %+v", r)
 	}
 }
+
+// TestCheckResult: the last line says that traffic would not be encrypted, and that there are warnings to read.
+func TestCheckResult(t *testing.T) {
+	t.Parallel()
+	pin, keyring := filepath.Join(need.BPFFS(t), "flows"), writeFile(t, invoke(t, nil, "keygen").stdout, 0o600)
+	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SocketFilter, License: "GPL", // a map without a program has a warning
+		Instructions: asm.Instructions{asm.LoadMapPtr(asm.R1, pinMap(t, pin, 8).FD()), asm.Mov.Imm(asm.R0, 0), asm.Return()}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer program.Close()
+	for _, c := range []struct {
+		env  []string
+		want string
+	}{
+		{[]string{"MAPGOSSIP_KEYRING=" + keyring}, `off\nresult +ready to run; nothing`},
+		{nil, `off\nresult +ready to run, WITHOUT ENCRYPTION; nothing`},
+		{[]string{"MAPGOSSIP_KEY_RING=" + keyring}, `(?s)warning +MAPGOSSIP_KEY_RING is ignored.*\nresult +ready to run, WITHOUT ENCRYPTION, with 1 warning above; nothing`},
+		{[]string{"MAPGOSSIP_KEYRING=" + keyring, "MAPGOSSIP_STATEDIR=x", "MAPGOSSIP_SONE=x"}, `result +ready to run, with 2 warnings above; nothing`},
+	} {
+		r := invoke(t, c.env, "agent", "--check", "--log-level", "error", "--node", "n", "--bind", freePort(t), "--http", "", "--capture", "scan", "--map", pin)
+		if r.code != exitOK || !regexp.MustCompile(c.want).MatchString(r.stdout) {
+			t.Errorf("%q: %+v\nwant %s", c.env, r, c.want)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"regexp"
@@ -29,8 +30,7 @@ func (c *call) readEnvironment() {
 		bare := strings.TrimSpace(value)
 		switch {
 		case comment != "" && !isList: // a path may have a #, and a host may have its state there
-			c.fault(f.Name, value, "a comment counts as part of the value: move the comment to a line of its own, or give --%s if the # is meant", f.Name)
-			return
+			c.warn("%s: the comment %q is part of the value: move the comment to a line of its own, or give --%s if the # is meant", name, strings.TrimSpace(comment), f.Name)
 		case comment != "":
 			value = strings.TrimSuffix(value, comment)
 			c.warn("%s: the comment %q is ignored: move it to a line of its own", name, strings.TrimSpace(comment))
@@ -83,4 +83,12 @@ func (c *call) warnUnknownVariables() {
 // warn records what may be a mistake, and does not keep the agent from running.
 func (c *call) warn(format string, args ...any) {
 	c.warnings = append(c.warnings, fmt.Errorf(format, args...))
+}
+
+// withWarnings puts the warnings before a fault, because one may name its cause. It returns nil for nil.
+func (c *call) withWarnings(fault error) error {
+	if fault == nil {
+		return nil
+	}
+	return errors.Join(append(slices.Clone(c.warnings), fault)...)
 }

@@ -34,14 +34,19 @@ func TestCommentsInEnvironment(t *testing.T) {
 			t.Errorf("%q: seeds %q, %d maps, %v", join, o.config.Join, len(o.config.Maps), err)
 		}
 	}
-	for name, value := range map[string]string{"STATE_DIR": "/var/lib/mapgossip # on the SSD", "CLUSTER": "edge #eu", "ZONE": "# none yet",
-		"SCAN_INTERVAL": "5s # often", "KEYRING": "/etc/keyring# quoted", "CHECK": "true # only", "CONFIG": "/etc/agent.yaml # main"} {
-		_, err := parseAgent(nil, environment{"MAPGOSSIP_MAP": flows, "MAPGOSSIP_" + name: value})
-		if got := sentences(err); len(got) != 1 || !strings.HasPrefix(got[0], "MAPGOSSIP_"+name) || !strings.Contains(got[0], "move the comment to a line of its own") {
-			t.Errorf("%s: %v", name, err)
+	for name, value := range map[string]string{"SCAN_INTERVAL": "5s # often", "KEYRING": "/etc/keyring# quoted", "CHECK": "true # only", "CONFIG": "/etc/agent.yaml # main"} {
+		r := invoke(t, []string{"MAPGOSSIP_MAP=" + flows, "MAPGOSSIP_" + name + "=" + value}, "agent")
+		if r.code != exitUsage || !strings.HasPrefix(r.stderr, "mapgossip: MAPGOSSIP_"+name+": the comment") || !strings.Contains(r.stderr, "move the comment to a line of its own") {
+			t.Errorf("%s: %+v", name, r)
 		}
 	}
-	o, err := parseAgent([]string{"--state-dir", "/srv/a # b"}, environment{"MAPGOSSIP_MAP": flows, "MAPGOSSIP_STATE_DIR": "/x # y", "MAPGOSSIP_CAPTURE_PINS": "/sys/fs/bpf/a#4"})
+	// An agent of a release ran with such a value, and has its state there.
+	const stateDir = "/var/lib/mapgossip # on the SSD"
+	o, err := parseAgent(nil, environment{"MAPGOSSIP_MAP": flows, "MAPGOSSIP_STATE_DIR": stateDir})
+	if err != nil || o.config.StateDir != stateDir {
+		t.Errorf("a path with a comment: %q, %v", o.config.StateDir, err)
+	}
+	o, err = parseAgent([]string{"--state-dir", "/srv/a # b"}, environment{"MAPGOSSIP_MAP": flows, "MAPGOSSIP_STATE_DIR": "/x # y", "MAPGOSSIP_CAPTURE_PINS": "/sys/fs/bpf/a#4"})
 	if err != nil || o.config.StateDir != "/srv/a # b" || o.config.CapturePins != "/sys/fs/bpf/a#4" {
 		t.Errorf("values that are no comments: %q, %q, %v", o.config.StateDir, o.config.CapturePins, err)
 	}
@@ -56,6 +61,7 @@ func TestEnvironmentWarnings(t *testing.T) {
 		"MAPGOSSIP_STATEDIR=secret":        "MAPGOSSIP_STATEDIR is ignored: did you mean MAPGOSSIP_STATE_DIR?",
 		"MAPGOSSIP_PORT=tcp://10.0.0.1:80": "no setting of the agent: MAPGOSSIP_PORT;",
 		"MAPGOSSIP_JOIN=# none yet":        "MAPGOSSIP_JOIN: the comment",
+		"MAPGOSSIP_STATE_DIR=none # SSD":   "is part of the value: move the comment",
 		`MAPGOSSIP_CLUSTER="edge"`:         "MAPGOSSIP_CLUSTER: the quotes are part of the value",
 		"MAPGOSSIP_ZONE=east ":             "MAPGOSSIP_ZONE: the white space around the value is part of it",
 		"MAPGOSSIP_OUTPUT=json":            "",
@@ -64,7 +70,7 @@ func TestEnvironmentWarnings(t *testing.T) {
 	} {
 		for _, maps := range [][]string{{"--map", "/nonexistent/flows"}, nil} { // without a map, the agent has no log yet
 			r := invoke(t, []string{variable}, append([]string{"agent", "--check", "--http", "", "--bind", freePort(t)}, maps...)...)
-			if !strings.Contains(r.stderr, want) || want == "" && strings.Contains(r.stderr, "MAPGOSSIP_") || strings.Contains(r.stderr, "secret") {
+			if !strings.Contains(r.stderr, want) || want == "" && strings.Contains(r.stderr, "MAPGOSSIP_") || strings.Contains(r.stdout+r.stderr, "secret") {
 				t.Errorf("%s: %s\nwant %q", variable, r.stderr, want)
 			}
 		}

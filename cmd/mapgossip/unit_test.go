@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -230,4 +231,69 @@ func TestOnePinMounted(t *testing.T) {
 			t.Errorf("%q: %v, want exit code %d\n%s", args, err, want, out)
 		}
 	}
+}
+
+// check returns the output of agent --check in the sandbox, which must end with exit code 0.
+func (s sandbox) check(t *testing.T, args ...string) string {
+	t.Helper()
+	program, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	check := exec.Command(program, append([]string{"agent", "--check", "--node", "a", "--bind", freePort(t), "--http", "", "--capture", "scan"}, args...)...)
+	check.Env = []string{asProgram + "=1", s.variable(t)}
+	out, err := check.Output()
+	if err != nil {
+		t.Errorf("%q: %v\n%s", args, err, out)
+	}
+	return string(out)
+}
+
+// TestCheckShowsFailedProbes: --check prints what the agent would log about a probe of the kernel.
+func TestCheckShowsFailedProbes(t *testing.T) {
+	t.Parallel()
+	unit, pin := unitSandbox(t), filepath.Join(need.BPFFS(t), "flows")
+	unit.EPERM = true
+	delete(unit.Calls, "sched_setaffinity")
+	pinSpec(t, pin, &ebpf.MapSpec{Type: ebpf.LRUHash, KeySize: 4, ValueSize: 8, MaxEntries: 256})
+	want := regexp.MustCompile(`(?s)\nwarning +cannot test when this kernel's LRU maps evict[^\n]*not permitted.*\nresult .*warnings above`)
+	if out := unit.check(t, "--map", pin); !want.MatchString(out) {
+		t.Errorf("%s\nwant %s", out, want)
+	}
+}
+
+// TestReadOnlyPin: if the agent may only read a map, by the pin's file mode or by SELinux, neither --check nor
+// the status of the active host says yes.
+func TestReadOnlyPin(t *testing.T) {
+	t.Parallel()
+	unit, dir := unitSandbox(t), need.BPFFS(t)
+	pin, writable := filepath.Join(dir, "flows"), filepath.Join(need.BPFFS(t), "flows")
+	for _, path := range []string{pin, writable} {
+		pinSpec(t, path, &ebpf.MapSpec{Type: ebpf.LRUHash, KeySize: 4, ValueSize: 8, MaxEntries: 1024})
+	}
+	if err := errors.Join(os.Chmod(pin, 0o400), pinMap(t, filepath.Join(dir, "frozen"), 8).Freeze()); err != nil {
+		t.Fatal(err)
+	}
+	const cannot = `.*\nresult +the agent would start, but cannot write to 1 map`
+	for target, want := range map[string]string{
+		pin:                       `warning +cannot write to \S+/flows: the file mode` + cannot,
+		dir + "/fl*":              `warning +cannot write to \S+/flows: the file mode` + cannot,
+		writable + ",into=" + pin: `warning +cannot write to ` + pin + cannot,
+		dir + "/frozen":           `warning +cannot write to \S+/frozen: its loader has frozen it` + cannot,
+		pin + ",direction=send":   `result +ready to run`,
+	} {
+		if out := unit.check(t, "--map", target); !regexp.MustCompile(`(?s)` + want).MatchString(out) {
+			t.Errorf("%s:\n%s\nwant %s", target, out, want)
+		}
+	}
+
+	active := unit.start(t, "a", "--map", writable+",apply=takeover")
+	unit.start(t, "b", "--map", pin+",apply=takeover", "--join", active.bind)
+	active.wantStatus(t, "ready", func(s node.Status) bool { return s.Ready && len(s.Members) == 2 })
+	if err := active.run(t, "takeover").err(); err != nil {
+		t.Fatal(err)
+	}
+	active.wantStatus(t, "the standby cannot take over", func(s node.Status) bool {
+		return !s.InSync && slices.Contains(s.Members[0].WhyNot, "writes to map flows what no other member keeps")
+	})
 }

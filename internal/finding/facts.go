@@ -311,7 +311,7 @@ func (c *collector) redundancy() {
 	}
 	for _, name := range slices.Sorted(maps.Keys(unkept)) {
 		note(name, "no other member keeps what "+phrase.Some(unkept[name])+" writes",
-			"leave direction=send out there, and load no frozen map; or set direction=receive on a host that writes nothing")
+			"leave direction=send out there, and see whether 'mapgossip agent --check' there can write to the map; or set direction=receive on a host that writes nothing")
 	}
 	for _, name := range slices.Sorted(maps.Keys(inactive)) {
 		note(name, "no host is active", "run 'mapgossip takeover' on the one that has the address, and see why keepalived did not")

@@ -188,7 +188,7 @@ func (r *run) explain(t *tally, why cause) string {
 		}
 		return fmt.Sprintf("map %s gets no entries of other hosts here: use direction=both", m.Name)
 	case KindFrozen:
-		return fmt.Sprintf("map %s takes no entries here, because its loader has frozen it: leave that out of the loader, or the map out of the configuration", m.Name)
+		return fmt.Sprintf("map %s takes no entries here, because its loader has frozen it or the agent may only read it: 'mapgossip agent --check' says which", m.Name)
 	case KindStandby:
 		return fmt.Sprintf("map %s is on standby, and nothing has given %s a role since it booted: let keepalived run 'mapgossip takeover' when the address moves", m.Name, here)
 	case KindRow:
