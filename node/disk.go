@@ -16,6 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -240,7 +241,7 @@ func (d *stateDir) writeMeta() {
 		return
 	}
 	boot := d.boot()
-	kept := stateMeta{Known: d.cluster.Known(), Cluster: d.cluster.Identity(), Host: d.view.Save(boot), Roles: d.maps.roles, Maps: make(map[string]mapMeta, len(d.maps.all))}
+	kept := stateMeta{Known: d.cluster.Known(), Cluster: d.cluster.Identity(), Host: d.view.Save(boot), NamesAt: d.maps.namesAt, Roles: d.maps.roles, Maps: make(map[string]mapMeta, len(d.maps.all))}
 	for b := range d.maps.stores() {
 		if _, wanted := d.maps.target(strings.TrimSuffix(b.Name, option.CountsSuffix)); wanted { // else it is leaving for good
 			kept.Maps[b.Name] = b.meta(boot)
@@ -266,13 +267,17 @@ func (b *binding) meta(boot string) mapMeta {
 	if b.stage != live || b.moving || !b.state.Standby.Vouches() && !b.state.Standby.Outgoing() {
 		boot = "" // the contents of the kernel map are unknown
 	}
+	var tables []hostmap.SavedTable
+	if !b.moving {
+		tables = b.translation().SaveTables()
+	}
 	showedUse := ""
 	if b.state.Signs.Last() != 0 {
 		showedUse = option.ActivityOptions(b.MapConfig)
 	}
 	return mapMeta{ShowedUse: showedUse, Type: b.shape.Type, KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Since: b.since,
 		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.shape.ID, Progress: b.state.Store.Progress().Report(),
-		Fields: b.fields, Tables: b.translation().SaveTables(), Configured: b.Fields, Types: b.Types, Counters: b.counts.numbers(), Standby: b.state.Standby.From(),
+		Fields: b.fields, Tables: tables, Configured: b.Fields, Types: b.Types, Counters: b.counts.numbers(), Standby: b.state.Standby.From(),
 		AgentTimers: b.state.Remnants.Adopts(), Changing: b.state.Uses.Changing(), EvictedNone: b.shape.Evicts() && b.state.Backlog.Evicted() == 0, Horizon: b.state.Cache.Horizon()}
 }
 
@@ -326,6 +331,12 @@ func (d *stateDir) open(config Config, with restorer) error {
 	}
 	if kept.Host != nil && kept.Host.Boot == d.boot() && d.view.Host() != nil {
 		d.view.Resume(*kept.Host)
+		d.maps.namesAt = kept.NamesAt
+		for b := range d.maps.withKernel() {
+			if was := kept.Maps[b.Name]; was.ID == b.shape.ID && was.Fields == b.fields {
+				b.translation().ResumeTables(was.Tables)
+			}
+		}
 	}
 	with.expect(kept.Maps)
 	for b := range d.maps.stores() {
@@ -359,9 +370,6 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 		return nil
 	}
 	same := b.kernel != nil && was.ID == b.shape.ID && was.Boot != "" && was.Boot == d.boot()
-	if same {
-		b.translation().ResumeTables(was.Tables)
-	}
 	b.state.BeginRestore(same, was.Progress.Floor, b.translation().WrittenEarlier()...)
 	b.entries, b.since = *was.Entries, was.Since
 	highest, misfits := crdt.Timestamp{}, 0

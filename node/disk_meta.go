@@ -25,7 +25,8 @@ type stateMeta struct {
 	Known   []string           `json:"known"`             // addresses of members
 	Cluster json.RawMessage    `json:"cluster,omitempty"` // gossip.Config.Identity; releases before 7e80a18 have none
 	Maps    map[string]mapMeta `json:"maps"`
-	Host    *host.Saved        `json:"host,omitempty"` // nil: no map has fields
+	Host    *host.Saved        `json:"host,omitempty"`     // nil: no map has fields
+	NamesAt int64              `json:"names_at,omitempty"` // table.namesAt
 	Roles   roles              `json:"roles,omitzero"`
 }
 

@@ -24,7 +24,6 @@ type hostDrift struct {
 	carryOut func(writes int) // replicator.carryOut
 
 	missedAt int64 // boot: until then, this host may have missed something of others, see writeMoved
-	namesAt  int64 // wall: when the names in force were last found to be right; 0: not in this run
 }
 
 // begin is called once the maps that were there at the start have been read.
@@ -60,7 +59,7 @@ func (hd *hostDrift) followNames() {
 			b.endScans()
 			b.moving = true
 			hd.disk.writeMeta()
-			if err := hostmap.Move(b.kernel, named[b], b.state, hd.namesAt, hd.loop.Step); err != nil {
+			if err := hostmap.Move(b.kernel, named[b], b.state, hd.maps.namesAt, hd.loop.Step); err != nil {
 				hd.log.Error("elements may have numbers that mean something else now", "map", b.Name, "error", err)
 			}
 		}
@@ -69,8 +68,8 @@ func (hd *hostDrift) followNames() {
 			b.state.Backlog.Retry(b.state.Backlog.Refused(), hd.clock.now())
 		}
 	}
-	if !importing {
-		hd.namesAt = began
+	if !importing && len(named) > 0 {
+		hd.maps.namesAt = began
 	}
 	if save {
 		hd.carryOut(applyLimit) // the next run reads the elements by the saved names

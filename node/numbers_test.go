@@ -428,3 +428,73 @@ func TestHardwareAddress(t *testing.T) {
 		}
 	})
 }
+
+// TestNumberWithoutRow: with a wrong table, all numbers become zero on other hosts. A rehearsal must not say yes.
+func TestNumberWithoutRow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := numberings(t, "value[0:4]: "+serverNumber)
+		if err := a.m.Write(number(1), pair32(77, 1), 0); err != nil {
+			t.Fatal(err)
+		}
+		pass(2 * time.Minute)
+		if value, _ := b.m.Get(number(1)); !bytes.Equal(value, pair32(0, 1)) {
+			t.Errorf("b has %x", value)
+		}
+		wantRehearsal(t, b.rehearse(t, "n0"), "0 of 1 entries; 1 row flows")
+		wantNoVersions(t, b)
+	})
+}
+
+// TestOwnerRenumberedWhileDown: the next run knows that its entries are older than the new numbers.
+func TestOwnerRenumberedWhileDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := connected(t)
+		a.down(false)
+		a.assign(102, 101, 103)
+		a.connect(3, 101)
+		a.up()
+		pass(2 * time.Minute)
+		wantServers(t, a, 101, 102, 103, 101)
+		wantServers(t, b, 101, 102, 103, 101)
+	})
+}
+
+// TestRenamedInterfaceKeepsElements: its index stays, so the connections of a host that has died go on here.
+func TestRenamedInterfaceKeepsElements(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{})
+		inValue := func(c *Config) { c.Maps[0].Fields = "value[12:16]: interface" }
+		a, b := r.addFieldHost(time.Hour, map[string]int{"wan0": 3}, inValue), r.addFieldHost(time.Hour, map[string]int{"wan0": 7}, inValue)
+		pass(5 * time.Second)
+		if err := a.m.Write(conntrackKey(1, 0), conntrack{ifindex: 3}.bytes(), 0); err != nil {
+			t.Fatal(err)
+		}
+		pass(3 * time.Second)
+		b.interfaces.Store(map[string]int{"uplink": 7})
+		pass(2 * time.Minute)
+		if got, known := b.sees(1, 0); !known || got.ifindex != 7 || b.state(t).Counters.Local != 0 {
+			t.Errorf("b has %+v (%v), and made %d versions", got, known, b.state(t).Counters.Local)
+		}
+	})
+}
+
+// TestRenumberingOnStandby: packets can come before the takeover, so the agent deletes no element of this host's own.
+func TestRenumberingOnStandby(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{})
+		h := r.prepareNumbering(r.prepareLasting(0), "value[0:4]: "+serverNumber, 101, 102)
+		h.config.Maps[0].Apply = ApplyTakeover
+		h.up()
+		pass(5 * time.Second)
+		h.connect(0, 101)
+		pass(3 * time.Second)
+		h.assign(102, 101)
+		pass(2 * time.Minute)
+		if h.m.Len() != 1 {
+			t.Error("the element was deleted")
+		}
+		h.give(t, RoleActive)
+		pass(3 * time.Second)
+		wantServers(t, h, 101)
+	})
+}

@@ -23,7 +23,8 @@ type table struct {
 	byName     map[string]*binding
 	absent     []absentMap // the others
 	roles      roles
-	imported   bool // every map that was there at the start has been read
+	namesAt    int64 // wall: when the interfaces and tables in force were last found to be right; 0: not known
+	imported   bool  // every map that was there at the start has been read
 }
 
 // withKernel returns the bindings that have a kernel map.

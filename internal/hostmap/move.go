@@ -50,12 +50,12 @@ func (m *Translated) move(was *schema.Host, state *reconcile.Map, since int64, s
 			copy(padded, c.Value(i))
 			values.read(m, padded)
 			for _, value := range values.values {
-				moved, reused := schema.Moved(m.schema, key, value, was, is)
+				moved, reused, row := schema.Moved(m.schema, key, value, was, is)
 				if !moved {
 					continue
 				}
 				element := m.renumbering(key, value, was, state.Store)
-				element.Reused, element.AgentOnly = reused, agentOnly
+				element.Reused, element.Row, element.AgentOnly = reused, row, agentOnly
 				if state.Renumbered(element, since) {
 					deletes = append(deletes, mapwatch.Op{Key: bytes.Clone(key), Delete: true})
 				}
@@ -76,6 +76,7 @@ func (m *Translated) move(was *schema.Host, state *reconcile.Map, since int64, s
 func (m *Translated) renumbering(key, value []byte, was *schema.Host, store *crdt.Store) (r reconcile.Renumbering) {
 	r.Key, _ = m.schema.Key.Shared(nil, key, was)
 	r.Value, _ = schema.SharedValue(m.schema, nil, key, value, was)
+	r.Now, _ = schema.SharedValue(m.schema, nil, key, value, m.Host())
 	e, known := store.Get(r.Key)
 	if !known || e.Deleted {
 		return r

@@ -436,7 +436,9 @@ func (m *Translated) Untranslatable(key, value []byte) (keyErr, valueErr error) 
 	if m.HasNames() {
 		host := m.Host()
 		_, keyErr = m.schema.Key.Host(nil, key, nil, host)
-		_, valueErr = m.schema.Value.Host(nil, value, nil, host)
+		if _, valueErr = m.schema.Value.Host(nil, value, nil, host); valueErr == nil {
+			valueErr = schema.Rowless(m.schema, value)
+		}
 	}
 	return keyErr, valueErr
 }

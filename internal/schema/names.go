@@ -60,7 +60,7 @@ func (f *field) selects(key, b []byte) bool {
 func (f *field) nameIn(shared []byte) []byte { return shared[f.slot:][:f.nameBytes] }
 
 // writeName puts the name for the number in b into shared, a copy of b. known is false if the number
-// should have a name and has none. A Number without a name becomes zero: it selects no row on any host.
+// should have a name and has none. A Number without a row gets the name noRow.
 func (p *Part) writeName(f *field, shared, b []byte, h *Host) (known bool) {
 	number := f.load(b)
 	if f.kind == Interface {
@@ -79,6 +79,9 @@ func (p *Part) writeName(f *field, shared, b []byte, h *Host) (known bool) {
 		return true // that of another machine
 	}
 	clear(shared[f.at:][:f.bytes])
+	if !known && number != 0 {
+		copy(f.nameIn(shared), bytes.Repeat([]byte{noRow}, f.nameBytes))
+	}
 	return known || number == 0
 }
 
@@ -88,7 +91,7 @@ func (p *Part) writeNumber(f *field, host, shared []byte, h *Host) (err error) {
 	switch {
 	case isZero(name) && f.copies():
 		return nil
-	case isZero(name):
+	case isZero(name), isNoRow(name):
 	case f.kind == Interface:
 		number, err = h.Interfaces.index(interfaceName(name), f.most(), p.name == "key")
 	default:
@@ -122,7 +125,9 @@ func (p *Part) normalName(f *field, shared []byte, h *Host) {
 	if !f.copies() || !isZero(name) {
 		clear(shared[f.at:][:f.bytes])
 	}
-	if f.kind == Interface {
+	if isNoRow(name) {
+		clear(name)
+	} else if f.kind == Interface {
 		first := h.Interfaces.first(interfaceName(name))
 		copy(name, first[:])
 	} else if table := h.table(f); table.aliases {
@@ -144,14 +149,15 @@ func (f *field) nameOf(number uint64, h *Host) string {
 }
 
 // Moved reports whether an element in host form has a number that has lost a name which it had for was.
-// reused means that such a number has another name for is, so a program may have written it since.
-func Moved(s *Schema, key, value []byte, was, is *Host) (moved, reused bool) {
+// reused means that such a number has another name for is, so a program may have written it since. row means that
+// such a number is a Number.
+func Moved(s *Schema, key, value []byte, was, is *Host) (moved, reused, row bool) {
 	check := func(p *Part, key, b []byte) {
 		for i := range p.fields {
 			if f := &p.fields[i]; f.named() && f.selects(key, b) {
 				number := f.load(b)
 				if before, now := f.nameOf(number, was), f.nameOf(number, is); before != "" && before != now {
-					moved, reused = true, reused || now != ""
+					moved, reused, row = true, reused || now != "", row || f.kind == Number
 				}
 				moved = moved || f.kind == Interface && was.Interfaces.losesSecondName(number, is.Interfaces)
 			}
@@ -159,12 +165,29 @@ func Moved(s *Schema, key, value []byte, was, is *Host) (moved, reused bool) {
 	}
 	check(&s.Key, nil, key)
 	check(&s.Value, key, value)
-	return moved, reused
+	return moved, reused, row
 }
 
 // SharedValue is Part.Shared for the value of the element with this key, both in host form. Fields can depend on the key.
 func SharedValue(s *Schema, dst, key, value []byte, h *Host) (shared []byte, known bool) {
 	return s.Value.shared(dst, key, value, h)
+}
+
+// noRow fills the name of a number that had no row on the host that wrote it. Other hosts write zero.
+const noRow = 0xff
+
+func isNoRow(name []byte) bool {
+	return !slices.ContainsFunc(name, func(c byte) bool { return c != noRow })
+}
+
+// Rowless returns an error if a value in shared form has a number that had no row on the host that wrote it.
+func Rowless(s *Schema, value []byte) error {
+	for i := range s.Value.fields {
+		if f := &s.Value.fields[i]; f.kind == Number && isNoRow(f.nameIn(value)) {
+			return &MissingRow{Table: f.from.Target}
+		}
+	}
+	return nil
 }
 
 func isZero(b []byte) bool { return !slices.ContainsFunc(b, func(c byte) bool { return c != 0 }) }

@@ -173,7 +173,7 @@ func (s *Source) Fits(keyBytes, valueBytes int) bool {
 }
 
 // Read appends the name in an element of the kernel map to dst, and returns its number. If the element
-// is no row, the number is 0. An element whose content is all zeros is a free slot.
+// is no row, the number is 0. An element whose content is all zeros or all ones is a free slot.
 func (s *Source) Read(dst, key, value []byte) (_ []byte, number uint64) {
 	if !s.selected.Holds(key, value) {
 		return dst, 0
@@ -181,7 +181,7 @@ func (s *Source) Read(dst, key, value []byte) (_ []byte, number uint64) {
 	at := len(dst)
 	dst = s.number.Append(dst, key, value)
 	number = NumberOf(len(dst) - at).Load(dst[at:])
-	if dst = s.name.Append(dst[:at], key, value); number == 0 || isZero(dst[at:]) {
+	if dst = s.name.Append(dst[:at], key, value); number == 0 || isZero(dst[at:]) || isNoRow(dst[at:]) {
 		return dst[:at], 0
 	}
 	return dst, number
@@ -210,10 +210,13 @@ func WithTables(h *Host, tables []Table) *Host {
 // MissingRow is the error for the content of a row that a table of this host does not have.
 type MissingRow struct {
 	Table, By string
-	Content   []byte
+	Content   []byte // nil: the host that wrote the entry had no row for its number
 }
 
 func (e *MissingRow) Error() string {
+	if e.Content == nil {
+		return fmt.Sprintf("their number had no row in table %s of the host that wrote them, so it is zero here: unless the row was removed, correct the field", e.Table)
+	}
 	return fmt.Sprintf("table %s has no row with %s=0x%x: the entry waits for it", e.Table, e.By, e.Content)
 }
 

@@ -3,8 +3,10 @@ package reconcile
 // A Renumbering is an element with a number, such as an interface index, that has lost its meaning on this host.
 type Renumbering struct {
 	Key, Value []byte // in shared form, as the element was read before
+	Now        []byte // the value as it is read now
 
 	IsEntry    bool // that is the entry, but for times and local fields
+	Row        bool // the number selects a row of a table
 	Reused     bool // the number has another meaning now
 	Unresolved bool // a name in the entry has no number now
 	NewKey     bool // the entry belongs under another key of the kernel map now
@@ -16,7 +18,7 @@ type Renumbering struct {
 // would replace it. The numbers last had their earlier meaning at since (wall).
 //
 // What a program of this host may have written with the present numbers stays as it is. So does what this host
-// owns and could not write again: its programs work as they would without an agent. The next scan
+// owns of a row that it no longer has: its programs work as they would without an agent. The next scan
 // takes such an element for a change.
 //
 // HAZARD: a program writes a number that was just reused, and the agent has not read the table since. Other
@@ -27,17 +29,23 @@ func (m *Map) Renumbered(element Renumbering, since int64) (remove bool) {
 		return false
 	}
 	e, _ := m.Store.At(slot)
+	// A renamed interface still works, and its elements with it. Another row is another server.
+	remove = element.Row && element.Unresolved || element.NewKey && !element.Unresolved
+	prior := absence
+	if !remove && !element.NewKey && !element.AgentOnly {
+		prior = m.Values.fingerprint(Content{true, element.Now})
+	}
 	if !element.IsEntry && m.keys.pending(slot) && m.keys.prior(slot) == m.Values.fingerprint(Content{true, element.Value}) {
-		m.keys.wait(slot, absence) // the entry waits to replace the element
-		return true
+		m.keys.wait(slot, prior) // the entry waits to replace the element
+		return remove
 	}
-	if e.Deleted {
+	own := e.Version.Member == m.member && !(m.Standby.now && m.Standby.inherited(e))
+	stays := !element.IsEntry || own && (element.Row && element.Unresolved || element.Reused && madeAt(e.Version) >= since)
+	if e.Deleted || stays && !element.AgentOnly {
 		return false
 	}
-	own := e.Version.Member == m.member && !m.Standby.now
-	if !element.AgentOnly && (!element.IsEntry || own && (element.Unresolved || element.Reused && madeAt(e.Version) >= since)) {
-		return false
-	}
-	m.Backlog.writeCopies(slot, absence)
-	return element.Unresolved || element.NewKey || m.Backlog.HoldsBack(slot)
+	m.keys.wait(slot, prior)
+	m.keys.unset(slot, flagEvicted)
+	m.Backlog.write(slot)
+	return remove
 }

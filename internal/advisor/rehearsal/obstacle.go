@@ -192,7 +192,7 @@ func (r *run) explain(t *tally, why cause) string {
 	case KindStandby:
 		return fmt.Sprintf("map %s is on standby, and nothing has given %s a role since it booted: let keepalived run 'mapgossip takeover' when the address moves", m.Name, here)
 	case KindRow:
-		return fmt.Sprintf("map %s: %s: add that row on this host", m.Name, why.detail)
+		return fmt.Sprintf("map %s: %s", m.Name, why.detail)
 	case KindInterface:
 		remedy := "" // the detail has it
 		if missing, is := strings.CutPrefix(why.detail, "this host has no interface "); is && !strings.Contains(missing, "; ") {

@@ -253,6 +253,9 @@ func missingName(m *Map, e crdt.Entry) (kind, why string) {
 	}
 	why, waits := strings.CutSuffix(cmp.Or(keyErr, valueErr).Error(), ": the entry waits for it")
 	if errors.As(cmp.Or(keyErr, valueErr), new(*schema.MissingRow)) {
+		if waits {
+			why += ": add that row on this host"
+		}
 		return KindRow, why
 	}
 	if waits && keyErr != nil {
