@@ -132,7 +132,7 @@ func (m *Map) SetOptions(o Options) {
 	if m.options.Kept == 0 && !m.options.Beside {
 		m.Uses.heardFrom = 0
 	}
-	if o.Refresh == 0 && m.options.Refresh > 0 || o.Timer != m.options.Timer {
+	if o.Refresh == 0 && m.options.Refresh > 0 || !o.sameTimers(&m.options) {
 		m.Signs.last = 0 // these were the signs
 	}
 	m.options, m.Values.refreshed = m.Standby.adjust(o), o.Refresh > 0
@@ -140,7 +140,7 @@ func (m *Map) SetOptions(o Options) {
 
 // mergeChange merges a version that a program may have caused, here or on another host.
 func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, err error) {
-	if (m.options.Expire > 0 || m.options.Timer > 0 || m.options.Beside) && m.options.Kept == 0 && len(e.Value) > 0 {
+	if (m.options.Expire > 0 || m.options.adoptsTimers() || m.options.Beside) && m.options.Kept == 0 && len(e.Value) > 0 {
 		if slot, known := m.Store.Find(e.Key); known {
 			if cur, _ := m.Store.At(slot); len(e.Value) == len(cur.Value) && e.Compare(cur) > 0 {
 				m.Signs.note(slot, cur, e, now)

@@ -76,7 +76,7 @@ func (o *Owners) isAbsent(member string) bool {
 // owned reports whether entries have owners. Rules that a pair of hosts shares have none: whichever host is active
 // deletes a rule for good.
 func (o *Options) owned() bool {
-	return o.Deletes == FateOwn || o.IdleTimeout > 0 || o.OneHost && (o.Refresh > 0 || o.Kept > 0 || o.Timer > 0)
+	return o.Deletes == FateOwn || o.IdleTimeout > 0 || o.OneHost && (o.Refresh > 0 || o.Kept > 0 || o.adoptsTimers())
 }
 
 // impliesExpiry reports whether Options.IdleTimeout ends entries.
@@ -123,7 +123,7 @@ func (o *Owners) outlivesTombstone(e crdt.Entry) bool {
 }
 
 // runsTimers reports whether this host runs the timers of all elements, whoever owns them.
-func (o *Owners) runsTimers() bool { return o.options.Pair && o.options.Timer > 0 && !o.standby.now }
+func (o *Owners) runsTimers() bool { return o.options.Pair && o.options.adoptsTimers() && !o.standby.now }
 
 // abandoned returns since when (boot) only implied expiry can end a live entry, or 0. An entry with a time that is still
 // to come at wall, such as a ban, is not abandoned.

@@ -98,7 +98,7 @@ func (r *Remnants) received(slot crdt.Slot, missing, released bool, at int64) {
 
 // adopt notes that the agent has given an element its own timer.
 func (r *Remnants) adopt(slot crdt.Slot) {
-	if r.options.Timer > 0 && r.options.impliesExpiry() {
+	if r.options.adoptsTimers() && r.options.impliesExpiry() {
 		r.keys.advance(adoptedAt, slot, 1)
 		r.adopts = true
 	}

@@ -100,13 +100,13 @@ func (s *Signs) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 	if !was.Equal(is) || s.values.untimed() {
 		s.changed = now
 	}
-	if s.options.Expire == 0 && s.options.Timer == 0 {
+	if s.options.Expire == 0 && !s.options.adoptsTimers() {
 		return // only the maps beside this one ask
 	}
 	if cur.Version.Time.Wall == 0 {
 		return // another host may have had cur, with other times
 	}
-	timed := s.options.Timer > 0 || s.options.HasTimer // timers end what is idle, so a guess gains nothing
+	timed := s.options.adoptsTimers() || s.options.HasTimer // timers end what is idle, so a guess gains nothing
 	onlyUse := s.values.untimed() && s.values.Same(was, is) && !(timed && s.options.Static) || s.values.steady != nil && !was.Equal(is) && s.values.equalBy(s.values.steady, was, is)
 	if s.last == 0 && !onlyUse {
 		if timed {
@@ -127,7 +127,7 @@ func (s *Signs) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 // Beside a bpf_timer, no field says so: packets may change only the timer.
 func (s *Signs) undeclared() bool {
 	o := s.options
-	return o.Connections && o.Timer == 0 && (o.HasTimer || s.values.steady == nil && (o.Refresh == 0 || o.Static))
+	return o.Connections && !o.adoptsTimers() && (o.HasTimer || s.values.steady == nil && (o.Refresh == 0 || o.Static))
 }
 
 // Mute reports whether the elements are connections whose use does not show. What they keep must not expire either.

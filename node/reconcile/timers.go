@@ -13,6 +13,11 @@ import "github.com/mapgossip/mapgossip/crdt"
 // The caller scans the map at least TimerScans times in each Options.Timer.
 const TimerScans = 8
 
+// adoptsTimers reports whether the agent starts timers.
+func (o *Options) adoptsTimers() bool { return o.Timer > 0 }
+
+func (o *Options) sameTimers(p *Options) bool { return o.Timer == p.Timer }
+
 // movesTimers reports whether timers follow the owner.
 func (o *Options) movesTimers() bool { return o.Timer > 0 && !o.Pair }
 
