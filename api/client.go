@@ -155,12 +155,7 @@ func (c Client) Leave(ctx context.Context) (Answer[Leaving], error) {
 
 // Remove makes the cluster count a member that is gone as one that left.
 func (c Client) Remove(ctx context.Context, member string) (Answer[Removed], error) {
-	a, err := change[Removed](ctx, c, "/v1/members/"+url.PathEscape(member)+"/remove", "")
-	var r refusal
-	if errors.As(err, &r) { // the agent's words name the member, and the route adds nothing
-		err = errors.New(r.why)
-	}
-	return a, err
+	return change[Removed](ctx, c, "/v1/members/"+url.PathEscape(member)+"/remove", "")
 }
 
 // Keys returns the fingerprints of the keys that each living member encrypts with.
@@ -311,13 +306,13 @@ func (c Client) send(ctx context.Context, method, path, body string) (*reply, er
 	}
 	var answer Error
 	if json.Unmarshal(text, &answer) != nil || answer.Error == "" {
-		answer.Error = response.Status
+		answer.Error = fmt.Sprintf("the agent at %s answered %s", at, response.Status)
 	}
 	if response.StatusCode == http.StatusNotFound && strings.HasPrefix(answer.Error, errNoPath.Error()) {
 		path, _, _ = strings.Cut(path, "?")
 		return nil, fmt.Errorf("ask agent at %s for %s: %w", at, path, errNoPath)
 	}
-	return nil, at.refused(path, answer.Error)
+	return nil, refusal(Printable(answer.Error))
 }
 
 // endOf returns err or, if ctx has ended, whether in time.
@@ -370,21 +365,10 @@ func (e Endpoint) noAgent() error {
 	return fmt.Errorf("ask agent at %s: what answers there is no mapgossip agent: is --http the address of one?", e)
 }
 
-// refused returns the error that the agent sent instead of an answer.
-func (e Endpoint) refused(path, why string) error {
-	path, _, _ = strings.Cut(path, "?")
-	return refusal{e, path, Printable(why)}
-}
+// refusal is an error that the agent sent. Its words name the subject, so the route would add nothing.
+type refusal string
 
-// refusal is an error that the agent sent.
-type refusal struct {
-	at        Endpoint
-	path, why string
-}
-
-func (r refusal) Error() string {
-	return fmt.Sprintf("ask agent at %s for %s: %s", r.at, r.path, r.why)
-}
+func (r refusal) Error() string { return string(r) }
 
 // denial explains an error of connect(2) that SELinux caused, and returns nil for any other.
 func (e Endpoint) denial(err error) error {

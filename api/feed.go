@@ -22,7 +22,6 @@ const (
 // goroutine may use it.
 type feed struct {
 	*reply
-	path   string
 	lines  *bufio.Reader
 	line   []byte // returned by next
 	stall  time.Duration
@@ -43,7 +42,7 @@ func (c Client) follow(ctx context.Context, path string, stall time.Duration) (*
 		return nil, err
 	}
 	return &feed{
-		reply: r, path: path, lines: bufio.NewReaderSize(r.Body, feedBytes),
+		reply: r, lines: bufio.NewReaderSize(r.Body, feedBytes),
 		stall: stall, timer: timer, ctx: ctx, cancel: cancel,
 	}, nil
 }
@@ -152,5 +151,5 @@ func (f *feed) failure(line []byte) error {
 	if json.Unmarshal(line, &last) != nil || last.Error == "" {
 		return f.from.noAgent()
 	}
-	return f.from.refused(f.path, last.Error)
+	return refusal(Printable(last.Error))
 }

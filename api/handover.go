@@ -36,10 +36,7 @@ func (s *Server) handover(w http.ResponseWriter, r *http.Request) {
 // node.Node.Handover. It takes up to 11 minutes. If ctx ends before the last step, the agent stays active.
 func (c Client) Handover(ctx context.Context, member string) (Answer[node.HandoverReport], error) {
 	a, err := ask[node.HandoverReport](ctx, c, http.MethodPost, "/v1/members/"+url.PathEscape(member)+"/handover", "", workTimeout)
-	var r refusal
-	if errors.As(err, &r) { // the agent's words name the member, and the route adds nothing
-		err = errors.New(r.why)
-	} else if err != nil {
+	if err != nil && !errors.As(err, new(refusal)) {
 		err = fmt.Errorf("%w\nleave the address where it is; when the agent answers, 'mapgossip members' shows which host is active", err)
 	}
 	return a, err

@@ -54,7 +54,7 @@ gamma         alive  -380ms  7.4ms
 `
 	const now = `alpha of cluster c, version devel, up 1m16s
 
-in sync   with 1 alive member, not with those that do not answer
+in sync   no: some members do not answer (in sync with 1 alive member)
           - gamma is dead, last exchange 11s ago
 ready     yes
 address   10.77.0.1:7946 (member gamma reaches this host there)
@@ -70,7 +70,7 @@ gamma         dead   -1m2.5s  1.2s
 what to do
   - gamma does not answer
 `
-	const want = `in sync   with 1 alive member, not with those that do not answer
+	const want = `in sync   no: some members do not answer (in sync with 1 alive member)
           - gamma is dead, last exchange 11s ago
 
 NODE          STATE  CLOCK    RTT

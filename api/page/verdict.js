@@ -30,7 +30,7 @@ export function verdict(s, now) {
     if (behind > 0) headline = `Not in sync with ${behind} of ${count(alive.length, 'alive member')}`;
     else if (!s.ready) headline = 'Not in sync: this member is not ready';
     else if (s.members.some(m => m.self && !m.in_sync)) headline = 'Not in sync: this member is not';
-    else headline = `In sync with ${count(alive.length, 'alive member')}, not with those that do not answer`;
+    else headline = 'Not in sync: some members do not answer';
   } else if (!s.healthy) {
     headline += ', but something needs you';
   }

@@ -83,9 +83,9 @@ func TestAskFaults(t *testing.T) {
 		{"unix:/nonexistent/s", "ask agent at ADDR: no such file or directory: " + hint},
 		{text(200, "<html>"), "ask agent at ADDR: what answers there is no mapgossip agent: is --http the address of one?"},
 		{text(404, `{"error":"no such path"}`), "ask agent at ADDR for /debug/maps: no such path: is it older than this program? Restart it then"},
-		{text(502, `[]`), "ask agent at ADDR for /v1/maps: 502 Bad Gateway"},
+		{text(502, `[]`), "the agent at ADDR answered 502 Bad Gateway"},
 		{text(200, `{"maps":7}`), "read answer of agent at ADDR: json: cannot unmarshal number into Go struct field Maps.maps of type []status.MapStatus: is it of another version?"},
-		{agentAt(t, newMux(fake.Node{Err: node.ErrStopped})), "ask agent at ADDR for /v1/maps: node has stopped"},
+		{agentAt(t, newMux(fake.Node{Err: node.ErrStopped})), "node has stopped"},
 		{agentAt(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })), "ask agent at ADDR: it hung up: is it just stopping?"},
 	} {
 		want := "mapgossip: " + strings.ReplaceAll(test.stderr, "ADDR", test.at) + "\n"

@@ -190,12 +190,12 @@ func TestCommandFaults(t *testing.T) {
 		{"keys install /nonexistent", 2, "read keyring /nonexistent: no such file or directory; copy that of another member, or make the first one with 'mapgossip keygen > FILE'"},
 		{"keys install " + two, 2, "keys install: " + two + " has 2 keys: give a file with the new one only"},
 		{"completion tcsh", 2, "completion for \"tcsh\": there is one for bash, zsh and fish"},
-		{"get nothing 00", 1, "ask agent at ADDR for /v1/maps/nothing/entries/00: no answer to GET /v1/maps/nothing/entries/00"},
-		{"diff flows lb-9", 1, "ask agent at ADDR for /v1/maps/flows/diff: no answer to GET /v1/maps/flows/diff?member=lb-9"},
-		{"watch nothing", 1, "ask agent at ADDR for /v1/maps/nothing/watch: no answer to GET /v1/maps/nothing/watch"},
+		{"get nothing 00", 1, "no answer to GET /v1/maps/nothing/entries/00"},
+		{"diff flows lb-9", 1, "no answer to GET /v1/maps/flows/diff?member=lb-9"},
+		{"watch nothing", 1, "no answer to GET /v1/maps/nothing/watch"},
 		{"watch /", 2, "open map: malformed target \"/\": a pin is a file, this path ends in a slash; '/*' stands for all maps there"},
-		{"dump nothing", 1, "ask agent at ADDR for /v1/maps/nothing/entries: no answer to GET /v1/maps/nothing/entries"},
-		{"dump flows -o json", 1, "ask agent at ADDR for /v1/maps/flows/entries: node has stopped"},
+		{"dump nothing", 1, "no answer to GET /v1/maps/nothing/entries"},
+		{"dump flows -o json", 1, "node has stopped"},
 		{"dump cut -o json", 1, "ask agent at ADDR: it hung up: is it just stopping?"},
 	} {
 		r := invoke(t, []string{"MAPGOSSIP_HTTP=" + at}, strings.Fields(test.args)...)
@@ -227,7 +227,7 @@ func TestMerge(t *testing.T) {
 		result{0, "this cluster and the one of lb-9:99 are one now: 'mapgossip members' lists all\n", ""})
 	at = agentAt(t, newMux(fake.Node{}))
 	wantResult(t, invoke(t, nil, "merge", "lb-9", "--http", at),
-		result{1, "", "mapgossip: ask agent at " + at + " for /v1/clusters/lb-9/merge: this agent does not merge clusters\n"})
+		result{1, "", "mapgossip: this agent does not merge clusters\n"})
 }
 
 func TestRemove(t *testing.T) {

@@ -47,7 +47,7 @@ func TestRehearse(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	wantResult(t, invoke(t, nil, "rehearse", "lb-9", "--http", at),
-		result{1, "", "mapgossip: ask agent at " + at + " for /v1/rehearsal: rehearse the end of \"lb-9\": unknown member\n"})
+		result{1, "", "mapgossip: rehearse the end of \"lb-9\": unknown member\n"})
 	wantResult(t, invoke(t, nil, "rehearse", "lb-2", "lb-3", "--http", at),
 		result{2, "", "mapgossip: rehearse takes one argument at most, HOST; 'mapgossip rehearse --help' says which\n"})
 	answer := text(t, api.Rehearsals{Hosts: []node.Rehearsal{{Host: "a&b", Verdict: "no", ReadCode: true}}})

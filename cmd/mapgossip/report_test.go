@@ -115,7 +115,7 @@ func TestReportWithoutAnswers(t *testing.T) {
 	}
 	at := agentAt(t, newMux(fake.Node{Err: node.ErrStopped}))
 	r := invoke(t, nil, "report", dir+"/stopped", "--http", at)
-	for _, want := range []string{"missing: ask agent at " + at + " for /v1/status: node has stopped", "missing: the journal has nothing of the unit mapgossip"} {
+	for _, want := range []string{"missing: node has stopped", "missing: the journal has nothing of the unit mapgossip"} {
 		if r.code != 0 || !strings.Contains(r.stdout, want) {
 			t.Errorf("%+v lacks %s", r, want)
 		}

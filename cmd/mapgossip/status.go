@@ -301,18 +301,20 @@ func syncVerdict(s node.Status, now time.Time) (verdict string) {
 	switch {
 	case len(s.Splits) > 0:
 		verdict = "no: a seed leads to another cluster"
+	case alive == 0 && s.InSync:
+		verdict = "yes, but alone: no other member is alive"
 	case alive == 0:
-		verdict = "alone: no other member is alive"
+		verdict = "no, and alone: no other member is alive"
 	case s.InSync:
 		verdict = fmt.Sprintf("yes, with %s, last exchange %s", api.Count(alive, "alive member"), ago(latest, now))
 	case behind > 0:
-		verdict = fmt.Sprintf("not with %d of %s", behind, api.Count(alive, "alive member"))
+		verdict = fmt.Sprintf("no: not with %d of %s", behind, api.Count(alive, "alive member"))
 	case !s.Ready:
 		verdict = "no: this member is not ready"
 	case !self:
-		verdict = "no: this member is not"
+		verdict = "no: this member is not in sync"
 	default:
-		verdict = fmt.Sprintf("with %s, not with those that do not answer", api.Count(alive, "alive member"))
+		verdict = fmt.Sprintf("no: some members do not answer (in sync with %s)", api.Count(alive, "alive member"))
 	}
 	return verdict
 }

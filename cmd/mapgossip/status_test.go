@@ -106,7 +106,7 @@ func TestStatusWaits(t *testing.T) {
 		t.Errorf("asked %d times: %+v", asked, r)
 	}
 	at = agentAt(t, newMux(fake.Node{State: fake.Sick()}))
-	if r := invoke(t, nil, "status", "--http", at, "--wait", "1ms"); r.code != 1 || r.stderr != "mapgossip: not in sync after 1ms\n" || !strings.Contains(r.stdout, "in sync   not") {
+	if r := invoke(t, nil, "status", "--http", at, "--wait", "1ms"); r.code != 1 || r.stderr != "mapgossip: not in sync after 1ms\n" || !strings.Contains(r.stdout, "in sync   no: ") {
 		t.Errorf("%+v", r)
 	}
 	wantResult(t, invoke(t, nil, "status", "--wait", "60"), result{2, "", "mapgossip: --wait \"60\": want a duration above zero with its unit, such as 500ms, 10s or 2m\n"})
