@@ -29,7 +29,7 @@ type tables struct {
 
 	mu      sync.Mutex
 	inForce []schema.Table
-	rows    [][]byte // of each source as they were last read, see appendRow
+	rows    [][]byte  // of each source as they were last read, see appendRow
 	inVain  time.Time // when a read for an unknown number last found the same rows
 	changes TableChanges
 	err     error // of the last read

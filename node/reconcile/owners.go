@@ -123,7 +123,9 @@ func (o *Owners) outlivesTombstone(e crdt.Entry) bool {
 }
 
 // runsTimers reports whether this host runs the timers of all elements, whoever owns them.
-func (o *Owners) runsTimers() bool { return o.options.Pair && o.options.adoptsTimers() && !o.standby.now }
+func (o *Owners) runsTimers() bool {
+	return o.options.Pair && o.options.adoptsTimers() && !o.standby.now
+}
 
 // abandoned returns since when (boot) only implied expiry can end a live entry, or 0. An entry with a time that is still
 // to come at wall, such as a ban, is not abandoned.
