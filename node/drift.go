@@ -8,7 +8,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
-	"github.com/mapgossip/mapgossip/node/schema"
+	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 // hostDrift corrects the maps with fields when this host's interfaces or rows get other numbers, or its clocks move against
@@ -49,11 +49,13 @@ func (hd *hostDrift) followNames() {
 	}
 	// The first scan of a kernel map reads it by the names of before.
 	renamed, save := interfaces && !importing && hd.view.TakeMoved(), false
+	confirmed := !importing && len(named) > 0 && !(interfaces && hd.view.Moved())
 	for _, b := range hd.maps.all {
 		if named[b] == nil {
 			continue
 		}
 		tables := b.translation().ReadTables()
+		confirmed = confirmed && b.translation().TableError() == nil
 		moved := !importing && (tables.Moved || renamed && b.translation().HasInterfaces())
 		if moved {
 			b.endScans()
@@ -68,7 +70,7 @@ func (hd *hostDrift) followNames() {
 			b.state.Backlog.Retry(b.state.Backlog.Refused(), hd.clock.now())
 		}
 	}
-	if !importing && len(named) > 0 {
+	if confirmed {
 		hd.maps.namesAt = began
 	}
 	if save {

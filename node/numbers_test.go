@@ -498,3 +498,18 @@ func TestRenumberingOnStandby(t *testing.T) {
 		wantServers(t, h, 101)
 	})
 }
+
+// TestRenumberedWhileUnreadable: a flow that began while the agent could not read the table may have the new numbers.
+func TestRenumberedWhileUnreadable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := connected(t)
+		a.kernel.Move(serversPin, serversPin+"_away")
+		a.assign(102, 101, 103)
+		a.connect(3, 102)
+		pass(5 * time.Second)
+		a.kernel.Move(serversPin+"_away", serversPin)
+		pass(2 * time.Minute)
+		wantServers(t, a, 101, 102, 103, 102)
+		wantServers(t, b, 101, 102, 103, 102)
+	})
+}
