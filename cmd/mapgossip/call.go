@@ -73,6 +73,7 @@ func newCall(command string, env environment, stdout, stderr io.Writer) *call {
 	case "status":
 		c.Bool("self", false, "")
 		c.String("wait", "", "")
+		c.Bool("wide", false, "")
 	case "get":
 		c.takes, c.key = []string{"NAME", "KEY"}, true
 		c.Bool("members", false, "")

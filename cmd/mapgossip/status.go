@@ -19,7 +19,7 @@ const statusPause = 500 * time.Millisecond
 func runMembers(ctx context.Context, c *call) error {
 	a, err := c.agent.Members(ctx)
 	return show(c, a, err, func(m api.Members) {
-		writeMembers(c.stdout, m.Members, a.Now, c.palette)
+		writeMembers(c.stdout, m.Members, a.Now, true, c.palette)
 		for _, text := range lagging(m.Members, a.Now) {
 			fmt.Fprintln(c.stdout, text)
 		}
@@ -39,7 +39,7 @@ func runStatus(ctx context.Context, c *call) error {
 	}
 	a, err := c.status(ctx, "waiting for all members to be in sync", func(s api.Status) bool { return s.InSync })
 	if err := show(c, a, err, func(s api.Status) {
-		writeStatus(c.stdout, s, filling(ctx, c.agent, s.Status), a.Now, c.palette)
+		writeStatus(c.stdout, s, filling(ctx, c.agent, s.Status), a.Now, c.text("wide") == "true", c.palette)
 	}); err != nil || a.Value.InSync {
 		return err
 	}
@@ -70,8 +70,8 @@ func (c *call) status(ctx context.Context, waiting string, good func(api.Status)
 }
 
 // writeStatus prints one member's view of the cluster on one screen: the verdict first,
-// then its reasons, then what to do.
-func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, p palette) {
+// then its reasons, then what to do. wide adds the details.
+func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wide bool, p palette) {
 	fmt.Fprintf(w, "%s of cluster %s, version %s, up %s\n\n", s.Node, s.Cluster, s.Version, api.Rounded(max(0, now.Sub(s.Started)).Truncate(time.Second)))
 	line := func(label, text string) { fmt.Fprintf(w, "%-8s  %s\n", label, text) }
 	more := func(texts []string) {
@@ -103,7 +103,7 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, p p
 		line("healthy", p.yesNo(s.Healthy))
 	}
 	more(reasons)
-	capture, others := captureWords(s.Status)
+	capture, others := captureWords(s.Status, wide)
 	line("capture", capture)
 	if missed := missedRuns(s.Maps); missed > 0 {
 		more([]string{fmt.Sprintf("the kernel skipped the hooks at %d changes since the start; scans found what changed", missed)})
@@ -137,9 +137,9 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, p p
 	}
 
 	fmt.Fprintln(w)
-	writeMapStates(w, s.Maps, now, p)
+	writeMapStates(w, s.Maps, now, wide, p)
 	fmt.Fprintln(w)
-	writeMembers(w, s.Members, now, p)
+	writeMembers(w, s.Members, now, wide, p)
 
 	if len(s.Advice) > 0 {
 		fmt.Fprintf(w, "\n%s\n", p.head("what to do"))
@@ -147,32 +147,6 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, p p
 			fmt.Fprintf(w, "  - %s\n", text)
 		}
 	}
-}
-
-// captureWords describe how changes are captured, and which maps are captured in another
-// way. They leave out a reason that the screen has already.
-func captureWords(s node.Status) (best string, others []string) {
-	above := strings.Join(slices.Concat(s.NotReady, s.Unhealthy), "\n")
-	why := func(reason string) string {
-		if reason != "" && strings.Contains(above, reason) {
-			return ", see above"
-		}
-		return because(reason)
-	}
-	best = cmp.Or(s.Capture, "none") + why(s.CaptureReason)
-	if s.Capture == "" && s.CaptureReason == "" {
-		best = "none: no map is there"
-	}
-	above += "\n" + s.CaptureReason
-	for _, m := range s.Maps {
-		if m.Capture != "" && m.Capture != s.Capture {
-			others = append(others, fmt.Sprintf("map %s: %s%s", m.Name, m.Capture, why(m.CaptureReason)))
-		}
-		if m.LocalReason != "" {
-			others = append(others, fmt.Sprintf("map %s: while the agent writes an element, changes of its local fields can get lost%s", m.Name, because(m.LocalReason)))
-		}
-	}
-	return best, others
 }
 
 // grouped joins lines that differ only in the map: "map a: why" and "map b: why" become
@@ -221,10 +195,13 @@ func groupedPins(texts []string) (lines []string) {
 	return lines
 }
 
-func writeMapStates(w io.Writer, maps []node.MapStatus, now time.Time, p palette) {
+func writeMapStates(w io.Writer, maps []node.MapStatus, now time.Time, wide bool, p palette) {
 	evicts := slices.ContainsFunc(maps, func(m node.MapStatus) bool { return m.Evict != "" })
 	row := func(name, members, entries, tombstones, pending, evicted, unsettled, lost, scan, digest string) []string {
-		if !evicts {
+		switch {
+		case !wide:
+			return []string{name, members, entries, pending}
+		case !evicts:
 			return []string{name, members, entries, tombstones, pending, unsettled, lost, scan, digest}
 		}
 		return []string{name, members, entries, tombstones, pending, evicted, unsettled, lost, scan, digest}
@@ -380,9 +357,13 @@ func fillWords(maps []node.MapStatus, views []node.View) (texts []string) {
 	return texts
 }
 
-func writeMembers(w io.Writer, members []node.Member, now time.Time, p palette) {
-	heading := []string{"NODE", "STATE", "ADDRESS", "IN SYNC", "LAST SYNC", "CLOCK", "RTT", "VERSION"}
-	zoned := slices.ContainsFunc(members, func(m node.Member) bool { return m.Zone != "" })
+func writeMembers(w io.Writer, members []node.Member, now time.Time, wide bool, p palette) {
+	heading := []string{"NODE", "STATE", "ADDRESS", "IN SYNC", "LAST SYNC"}
+	if wide {
+		heading = append(heading, "CLOCK", "RTT", "VERSION")
+	}
+	shown := len(heading)
+	zoned := wide && slices.ContainsFunc(members, func(m node.Member) bool { return m.Zone != "" })
 	if zoned {
 		heading = append(heading, "ZONE")
 	}
@@ -392,6 +373,7 @@ func writeMembers(w io.Writer, members []node.Member, now time.Time, p palette) 
 	}
 	t := table{p.heading(heading...)}
 	add := func(m node.Member, cells ...string) {
+		cells = cells[:shown]
 		if zoned {
 			cells = append(cells, cmp.Or(m.Zone, "-"))
 		}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"strings"
@@ -131,9 +132,44 @@ func TestStatusWithoutConvergence(t *testing.T) {
 func TestMembersShowZones(t *testing.T) {
 	for _, zone := range []string{"", "east"} {
 		var b strings.Builder
-		writeMembers(&b, []node.Member{{Node: "lb-1", Self: true, Zone: zone}, {Node: "lb-2"}}, time.Now(), false)
+		writeMembers(&b, []node.Member{{Node: "lb-1", Self: true, Zone: zone}, {Node: "lb-2"}}, time.Now(), true, false)
 		if shown := strings.Contains(b.String(), "ZONE") && strings.Contains(b.String(), "east"); shown != (zone != "") {
 			t.Errorf("zone %q:\n%s", zone, b.String())
+		}
+	}
+}
+
+// TestStatusWide: --wide adds the columns that status leaves out.
+func TestStatusWide(t *testing.T) {
+	r := invoke(t, nil, "status", "--wide", "--http", agentAt(t, newMux(fake.Node{State: fake.Sick()})))
+	golden(t, "status-wide.txt", r.stdout)
+	wantResult(t, r, result{1, r.stdout, ""})
+}
+
+// TestCaptureReason: status gives the cause, and --wide the rest. Neither advises the mode in use.
+func TestCaptureReason(t *testing.T) {
+	const both, details = "capture by fexit and fentry: ", " (details: --wide)"
+	for _, test := range []struct{ mode, reason, brief, wideEnd string }{
+		{"scan", both + "load the capture programs: the kernel answered EPERM although this process has CAP_BPF and CAP_PERFMON: this host's policy refuses trampolines " +
+			"(seccomp, an LSM, a user namespace or a hypervisor's policy); change the policy or use capture mode scan: not permitted",
+			"this host's policy refuses trampolines" + details, "policy); change the policy: not permitted"},
+		{"scan", both + "load the capture programs: the kernel answered EPERM and this process lacks CAP_PERFMON; grant what it lacks (or CAP_SYS_ADMIN), or use capture mode scan: not permitted",
+			"the kernel answered EPERM and this process lacks CAP_PERFMON" + details, "(or CAP_SYS_ADMIN): not permitted"},
+		{"scan", both + "read the kernel's type information: /sys/kernel/btf/vmlinux is not there: the kernel was built without CONFIG_DEBUG_INFO_BTF, or this container has no /sys; " +
+			"use capture mode scan or another kernel: not supported by this kernel",
+			"the kernel was built without CONFIG_DEBUG_INFO_BTF, or this container has no /sys" + details, "; use another kernel: not supported by this kernel"},
+		{"scan", both + "find it in /proc/kallsyms: permission denied; use capture mode scan: not supported by this kernel",
+			"find it in /proc/kallsyms: permission denied" + details, "permission denied: not supported by this kernel"},
+		{"scan", "capture mode scan was asked for", "capture mode scan was asked for", "was asked for"},
+		{"fentry", "capture by fexit: attach: this kernel has no trampolines; use capture mode scan", "this kernel has no trampolines" + details, "; use capture mode scan"},
+		{"", "attach: this kernel has no trampolines; use capture mode scan", "attach: this kernel has no trampolines; use capture mode scan", "; use capture mode scan"},
+	} {
+		s := node.Status{Capture: test.mode, CaptureReason: test.reason}
+		if got, _ := captureWords(s, false); got != cmp.Or(test.mode, "none")+", because "+test.brief {
+			t.Errorf("got %q, want the reason %q", got, test.brief)
+		}
+		if got, _ := captureWords(s, true); !strings.HasSuffix(got, test.wideEnd) {
+			t.Errorf("--wide: got %q, want the end %q", got, test.wideEnd)
 		}
 	}
 }
