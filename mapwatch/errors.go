@@ -62,7 +62,7 @@ func explainReadOnly(pin string) error {
 	if denial := selinux.FileDenial(unix.EACCES, pin, selinux.Read|selinux.Write); denial != nil {
 		return denial
 	}
-	return errors.New("the file mode of the pin lets this process only read; change it with chmod or chown, or replicate with direction=send")
+	return errors.New("the file mode of the pin lets this process only read; change it with chmod or chown and restart the agent, or replicate with direction=send")
 }
 
 // errNoBPF explains why bpf(2) returns EPERM for every command.

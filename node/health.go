@@ -37,6 +37,8 @@ func (h *health) problem(b *binding) string {
 		return fault
 	case len(b.futures) > 0:
 		return b.futures.Describe(h.clock.wall(h.clock.now()), h.clock.maxSkew)
+	case b.state.Standby.On() && b.frozen && b.kernel != nil: // on standby, no refused write shows it
+		return "on standby, and a takeover could write nothing: the map is frozen, or the agent may only read it; 'mapgossip agent --check' has the remedy"
 	case b.state.Standby.On() && !shape.Evicts() && entries > shape.MaxEntries && b.kernel != nil:
 		return fmt.Sprintf("on standby, and too small for a takeover: there are %d entries and room for %d; make the map larger", entries, shape.MaxEntries)
 	case reason != nil:

@@ -34,6 +34,13 @@ func TestReadyForRollout(t *testing.T) {
 		"too small for a takeover": {func(t *testing.T, r *rig) *rigNode {
 			return joins(t, r, mapwatch.Shape{MaxEntries: 2}, func(c *Config) { c.Maps[0].Apply = ApplyTakeover })
 		}, "too small", true},
+		"frozen on standby": {func(t *testing.T, r *rig) *rigNode {
+			r.add()
+			c, kernel, m := r.prepare(1, mapwatch.Shape{})
+			c.Maps[0].Apply = ApplyTakeover
+			m.Freeze()
+			return r.start(c, kernel, m)
+		}, "a takeover could write nothing", true},
 		"an interface that only another host has": {func(t *testing.T, r *rig) *rigNode {
 			a := r.addFieldHost(time.Hour, map[string]int{"veth1": 2})
 			if err := a.m.Write(conntrackKey(1, 2), conntrack{state: 1}.bytes(), 0); err != nil {
