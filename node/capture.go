@@ -51,6 +51,8 @@ type capturer struct {
 	rewatching bool   // another Watch is being opened
 	err        error  // why there is no Watch
 	rewatchAt  int64  // boot: after err, open another Watch then
+
+	refused chan error // gets the first Watch's mapwatch.ErrPermission if firstWatch has returned without it
 }
 
 // watermark returns the boot time before which every record was processed; 0: no batch has come yet.
@@ -161,7 +163,7 @@ func (cp *capturer) openWatch(maps []*binding) (mapwatch.Watch, error) {
 
 // firstWatch starts capture. On an overloaded host the kernel can take minutes to attach
 // the hooks. Then firstWatch returns earlier, and scans find changes until the Watch is
-// open; but see awaitReplay.
+// open; but see awaitReplay. A missing privilege then ends Run instead of New.
 func (cp *capturer) firstWatch(replaying bool) error {
 	cp.replaying = replaying
 	maps := slices.Collect(cp.maps.withKernel())
@@ -189,12 +191,16 @@ func (cp *capturer) firstWatch(replaying bool) error {
 	} else {
 		cp.log.Warn("the kernel is slow to attach the capture: until it has, changes are found by scans", "scan_interval", scanOnlyInterval)
 	}
-	cp.rewatching = true
+	cp.rewatching, cp.refused = true, make(chan error, 1)
 	for _, b := range maps {
 		b.capture.index, b.capture.scanInterval = -1, scanOnlyInterval
 	}
 	go func() { // not background work of the loop, so that Close does not wait for the kernel
 		r := <-opened
+		if errors.Is(r.err, mapwatch.ErrPermission) { // other faults can come from the load, and pass
+			cp.refused <- r.err
+			return
+		}
 		called := cp.loop.Call(context.Background(), func() { cp.finishRewatch(context.Background(), r.watch, maps, nil, r.err, r.err) })
 		if called != nil && r.watch != nil {
 			r.watch.Close()

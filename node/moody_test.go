@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -14,6 +15,8 @@ import (
 type moody struct {
 	mapwatch.Kernel
 	refuse    atomic.Bool  // every Watch
+	refusal   error        // for that; nil: errMoody
+	refusing  atomic.Int64 // ns that a refusal takes
 	noReplace atomic.Bool  // a Watch follows no map
 	making    atomic.Int64 // ns before a Watch captures
 	beginning atomic.Int64 // ns that a Watch takes once it captures
@@ -55,7 +58,8 @@ func (k *moody) Reopen(old mapwatch.Map) (mapwatch.Map, error) {
 
 func (k *moody) Watch(maps []mapwatch.Map, options mapwatch.Options) (mapwatch.Watch, error) {
 	if k.refuse.Load() {
-		return nil, errMoody
+		time.Sleep(time.Duration(k.refusing.Load()))
+		return nil, cmp.Or(k.refusal, errMoody)
 	}
 	var inner []mapwatch.Map
 	for _, m := range maps {

@@ -176,7 +176,8 @@ func (n *Node) gossipConfig(random *rand.Rand) gossip.Config {
 
 // Run replicates until ctx ends. Then it sends the last changes to the other members,
 // leaves the cluster and returns nil, within 10 s. It returns an error if it cannot go on:
-// gossip.ErrDuplicateNode. A second Run, or one after Close, returns ErrStopped.
+// gossip.ErrDuplicateNode, or mapwatch.ErrPermission if the kernel refused the capture too late for New. A
+// second Run, or one after Close, returns ErrStopped.
 //
 // Run returns ErrStuck if the event loop made no progress for 30 to 40 s, or if the Node has not
 // stopped 9 s after the end of ctx. The goroutines that hang are still there then. Log
@@ -210,6 +211,9 @@ func (n *Node) run(ctx context.Context) error {
 	case <-ctx.Done():
 		n.leave()
 		stop(nil)
+	case err := <-n.capture.refused:
+		n.leave()
+		stop(err)
 	case <-running.Done():
 	}
 	group.Wait()

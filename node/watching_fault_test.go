@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -40,6 +41,39 @@ func TestNoCaptureForAWhile(t *testing.T) {
 			t.Error("a delete during that time is undone")
 		}
 	})
+}
+
+// TestSlowRefusalAtStart: a missing privilege ends the Node, however long the kernel takes to refuse. After
+// another slow failure, the Node tries again.
+func TestSlowRefusalAtStart(t *testing.T) {
+	for refusal, ends := range map[error]bool{mapwatch.ErrPermission: true, mapwatch.ErrUnsupported: false} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+			a := r.add()
+			c, kernel, m := r.prepare(1, mapwatch.Shape{})
+			k := &moody{Kernel: kernel, refusal: refusal}
+			k.refuse.Store(true)
+			k.refusing.Store(int64(4 * firstWatchWait))
+			c.Kernel = k
+			b := r.start(c, kernel, m)
+			pass(3*firstWatchWait - time.Millisecond)
+			b.write(t, 1, 1)
+			k.refuse.Store(false)
+			pass(time.Minute)
+			a.wantValue(t, 1, 1)
+			select {
+			case err := <-b.ended:
+				r.nodes = without(r.nodes, b)
+				if !ends || !errors.Is(err, refusal) {
+					t.Errorf("after %q, Run returned %v", refusal, err)
+				}
+			default:
+				if healthy, why := b.Healthy(t.Context()); ends || !healthy {
+					t.Errorf("after %q, the Node runs; healthy: %t %v", refusal, healthy, why)
+				}
+			}
+		})
+	}
 }
 
 // TestLeaveDuringScan: what a scan that is under way has yet to find is handed
