@@ -26,7 +26,7 @@ TIMEOUT := 60m
 # No result comes from Go's cache. Vet is a part of lint.
 GOTEST = $(GO) test -count=1 -vet=off -timeout $(TIMEOUT)
 
-.PHONY: help build install release generate demo test check soak test-packages test-alerts test-large test-hosts test-chaos test-race test-hooks explore test-lab test-nat test-kernels test-page test-host test-chart incidents example example-tools test-tutorial reproducible chaos churn fuzz test-bench lint generated tidy programs bench bench-parts
+.PHONY: help build install release generate demo test check soak test-packages test-alerts test-large test-hosts test-chaos test-race test-hooks explore test-lab test-nat test-kernels test-page debian-tools test-host test-selinux test-chart incidents example example-tools test-tutorial reproducible chaos churn fuzz test-bench lint generated tidy programs bench bench-parts
 
 # Nothing computes beside an emulator: that starves its guests.
 .NOTPARALLEL:
@@ -137,13 +137,18 @@ example: build example-tools ## a TCP connection outlives its firewall, in netwo
 test-tutorial: example-tools # the commands of docs/tutorial.md, in network namespaces of this machine
 	$(ROOT) CLANG=$(CLANG) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -tags e2e ./test/tutorial
 
-test-host: ## the systemd unit and the image on an emulated Debian, with systemd and Podman (fetches some 200 MB of Debian's packages, takes some 10 minutes)
-	@for tool in debootstrap:debootstrap cpio:cpio qemu-system-x86_64:qemu-system-x86; do \
+debian-tools:
+	@for tool in debootstrap:debootstrap cpio:cpio mke2fs:e2fsprogs qemu-system-x86_64:qemu-system-x86; do \
 		command -v $${tool%%:*} >/dev/null || missing="$${missing:-} $${tool##*:}"; done; \
 	if [ -n "$${missing:-}" ]; then \
 		echo "installing$$missing: needed to make and to run a Debian host"; \
 		$(INSTALL) $$missing >/dev/null; fi
+
+test-host: debian-tools ## the systemd unit and the image on an emulated Debian, with systemd and Podman (fetches some 200 MB of Debian's packages, takes some 10 minutes)
 	$(ROOT) $(GOTEST) -v -tags host -run '^TestHost' ./test/deploy
+
+test-selinux: debian-tools # the unit and keepalived's files on an emulated Debian that enforces SELinux
+	$(ROOT) $(GOTEST) -v -tags host -run '^TestSELinux$$' ./test/deploy
 
 test-chart: # the Helm chart gives what Kubernetes knows, and the manifest beside it
 	$(GO) -C test/kubernetes test -timeout $(TIMEOUT) .

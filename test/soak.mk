@@ -2,7 +2,7 @@
 # meant to take at most 30 minutes on two idle cores. docs/contributing/testing.md says when to run which.
 
 PARTS ?= packages race sockets simulation explore chaos-1 chaos-2 twins planted fuzz \
-	hosts programs scale churn lab nat nat-fexit tutorial page release debian kubernetes bench \
+	hosts programs scale churn lab nat nat-fexit tutorial page release debian selinux kubernetes bench \
 	$(foreach suite,table hooks conformance,$(addprefix $(suite)-,$(KERNELS)))
 
 soak: ## PARTS="chaos-1 nat hooks-6.12": the long tests, with fresh seeds; by default all parts, which takes hours
@@ -74,6 +74,8 @@ soak-page: test-page
 soak-release: reproducible test-chart
 
 soak-debian: test-host
+
+soak-selinux: test-selinux
 
 # Newer kubelets need a newer containerd than that of Debian 12.
 KUBERNETES ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/mapgossip/kubernetes-1.34

@@ -45,16 +45,7 @@ func TestHost(t *testing.T) {
 	shell(t, "sh", "-c", "cd $1 && rm -rf usr/share/doc usr/share/locale usr/share/man var/cache/apt var/lib/apt/lists etc/systemd/system/getty.target.wants", "sh", debian)
 	home := filepath.Join(debian, "root")
 	build(t, root, filepath.Join(home, "mapgossip"))
-	put := func(name, text string, mode fs.FileMode) {
-		t.Helper()
-		name = filepath.Join(debian, name)
-		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(name, []byte(text), mode); err != nil {
-			t.Fatal(err)
-		}
-	}
+	put := writerBelow(t, debian)
 	put("init", read(t, "test/deploy/testdata/init.sh"), 0o755)
 	steps := 0
 	for _, name := range []string{"host.sh", "package.sh"} {
@@ -93,7 +84,7 @@ func TestHost(t *testing.T) {
 
 	initramfs, console, report := filepath.Join(dir, "initramfs"), filepath.Join(dir, "console"), filepath.Join(dir, "report")
 	shell(t, "sh", "-c", "cd $1 && find . -xdev | cpio -o -H newc --quiet >$2", "sh", debian, initramfs)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Hour) // it takes some minutes, on a machine with nothing else to do
+	ctx, cancel := beforeDeadline(t)
 	defer cancel()
 	t.Log("booting it")
 	machine := exec.CommandContext(ctx, lab.Emulator("amd64"), "-machine", "q35", "-cpu", "max,-cx16", "-accel", "tcg,thread=multi", "-smp", "2", "-m", "4096",
@@ -118,6 +109,29 @@ func TestHost(t *testing.T) {
 		said, _ := os.ReadFile(console)
 		t.Errorf("%d of %d steps, the last line is %q; the machine: %v %s\n%s", ok, steps, last, err, out, said)
 	}
+}
+
+// writerBelow returns a function that writes a file below a root directory.
+func writerBelow(t *testing.T, root string) func(name, text string, mode fs.FileMode) {
+	return func(name, text string, mode fs.FileMode) {
+		t.Helper()
+		name = filepath.Join(root, name)
+		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(name, []byte(text), mode); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// beforeDeadline returns a context that ends a guest before the test's time limit. At that limit the test would
+// print no report, and leave the emulator running.
+func beforeDeadline(t *testing.T) (context.Context, context.CancelFunc) {
+	if deadline, limited := t.Deadline(); limited {
+		return context.WithDeadline(t.Context(), deadline.Add(-time.Minute))
+	}
+	return context.WithCancel(t.Context())
 }
 
 // likeDocker returns Podman's seccomp profile with the addition that Docker's
