@@ -63,13 +63,18 @@ check: ## the gate, which CI runs: lint, 'make test', the alert rules, large clu
 	@MAPGOSSIP_SEED= .ci/stages lint tidy generated test test-alerts test-large test-chaos test-race test-hooks example
 
 CONCURRENT := ./node ./gossip/... ./mapwatch ./api ./internal/...
-# These tests have many members, entries or seeds, and take half of their packages' time. The gate runs them
-# in a stage of their own without the race detector, and the soak with it.
-LARGE := TestAbsentMapForgets TestBindingStories TestClockStepBeforeABacklog TestClocksAtRandom TestCopiesRandom \
-	TestCountsOfDeleted TestDeadStaysKnown TestEndOfFoundByAll TestExpireWithoutKeeps TestFailovers TestFutureTimes \
-	TestHostConformanceWithoutBatches TestIdleTrafficOfCrowd TestKilledWhileBinding TestLargeClusterPassesOn \
-	TestManyDeadAddresses TestNewcomerPassesNothingOn TestOnlyTimersShowUse TestRefusedFollowAtOnce TestReplacedMap \
-	TestReportOfTheFuture TestReturnAfterCollection TestSendForgets TestSimulation TestStallUnderLoad TestZones
+# These tests have many members, entries, seeds or virtual hours, and take most of their packages' time. The gate
+# runs them in a stage of their own without the race detector, and the soak with it.
+LARGE := TestAbsentMapForgets TestBindingStories TestBusyClusterIsInSync TestCachesOfChangingHosts TestCleanupWithoutOwner \
+	TestClockStepBeforeABacklog TestClocksAtRandom TestCopiesRandom TestCountWindows TestCountsOfDeleted \
+	TestDeadStaysKnown TestDeleteOfFound TestEndOfFoundByAll TestExpireWithoutKeeps TestFailovers TestFutureTimes \
+	TestHandoverOfTimedFlows TestHostConformanceWithoutBatches TestIdleOnStandby TestIdleTrafficOfCrowd \
+	TestKeepsAfterCut TestKeepsForOthers TestKeepsOnStandby TestKeptEndsAfterKill TestKilledWhileBinding \
+	TestLargeClusterPassesOn TestLastWriteWins TestLayoutBack TestLayoutRollout TestManyDeadAddresses \
+	TestNeverCountedTwice TestNewcomerPassesNothingOn TestNotReadyBehind TestOnlyTimersShowUse \
+	TestPastMembersCostNothing TestPinsLoseNoWrite TestReferences TestRefusedFollowAtOnce TestRenumbering \
+	TestRenumberingAtRandom TestReplacedMap TestReportOfTheFuture TestReturnAfterCollection TestSendForgets \
+	TestSimulatedStall TestSimulation TestSimulationCounts TestStallUnderLoad TestStartOrder TestZones
 LARGE_PATTERN := '^($(subst $() ,|,$(strip $(LARGE))))$$'
 
 # More packages at a time than cores: many tests wait for processes.
