@@ -46,9 +46,12 @@ func TestPage(t *testing.T) {
 			p.says("#matrix", "≠ differs")
 			p.says("#matrix td", "dead")
 			p.do(chromedp.Click(chromedp.CSS("#follow")))
-			p.says("#live-note", "following: 5 shown, 7 skipped because they came too fast")
+			p.says("#live-note", "following: 6 shown, 7 skipped because they came too fast")
 			for _, want := range []string{"bpftool (4711), CPU 3", "program in an interrupt, CPU 0", "program run by nginx (815), CPU 1", "found by a comparison", "written on lb-4, by way of lb-2", "3.3ms"} {
 				p.says("#live td", want)
+			}
+			if cells := p.text("#live td"); slices.Contains(cells, "40s") {
+				t.Errorf("the age of a connection is shown as the lag of its delete: %q", cells)
 			}
 			p.do(chromedp.SendKeys(chromedp.CSS("#key"), "nonsense=1\r"))
 			p.says("#story-verdict", `parse key "nonsense=1": the fields are saddr, daddr`)
@@ -251,4 +254,19 @@ func TestPageOfSplit(t *testing.T) {
 	p := openTab(t, chromium(t), screens()[0], origin)
 	p.says("#headline", "Not in sync: a seed leads to another cluster")
 	p.says("#because", n.status.Splits[0])
+}
+
+// TestPageOfStandby: entries that wait for a takeover are counted, and are no fault.
+func TestPageOfStandby(t *testing.T) {
+	a := wellFake()
+	a.status.Maps[0].Role, a.status.Maps[0].Held, a.status.Members[0].Role = node.RoleStandby, 9876, node.RoleStandby
+	waiting := entryOf("lb-2", "0102", time.Second)
+	waiting.Kernel = &node.KernelValue{}
+	a.held = map[string][]node.Copy{"flows/0a000001": {{Node: "lb-1", Self: true, Entry: &waiting}, {Node: "lb-2", Entry: &waiting}}}
+	origin, _ := serveFake(t, a, "127.0.0.1:0")
+	p := openTab(t, chromium(t), screens()[0], origin)
+	p.says("#maps td:not(.bad)", "9876 on standby")
+	p.do(chromedp.SendKeys(chromedp.CSS("#key"), "0a000001\r"))
+	p.says("#story td:not(.bad)", "waits for a takeover")
+	p.says("#story td.bad", "not there")
 }

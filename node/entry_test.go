@@ -240,3 +240,34 @@ func TestParseKey(t *testing.T) {
 		}
 	})
 }
+
+// TestEntryAges: time fields come as ages, except those that are zero or mean forever.
+func TestEntryAges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		c, kernel, m := r.prepare(0, mapwatch.Shape{KeyBytes: 4, ValueBytes: 24})
+		u32 := layout.Layout{Kind: layout.Int, Bytes: 4}
+		m.SetLayouts(u32, layout.Layout{Kind: layout.Struct, Bytes: 24, Fields: []layout.Field{
+			{Name: "packets", Layout: u32}, {Name: "seen", Offset: 32, Layout: u32},
+			{Name: "ends", Offset: 64, Layout: layout.Layout{Kind: layout.Array, Bytes: 16, Count: 4, Element: &u32}}}})
+		c.Maps[0].Fields = "value.seen: time s\nvalue.ends[0]: time s\nvalue.ends[1]: time s\nvalue.ends[2]: time s"
+		booted := time.Now().Add(-time.Hour)
+		c.Host = func(bool) (HostFacts, error) { return HostFacts{Monotonic: time.Since(booted)}, nil }
+		a := r.start(c, kernel, m)
+		pass(5 * time.Second)
+		key := []byte{1, 0, 0, 0}
+		value, _ := binary.Append(nil, binary.NativeEndian, []uint32{3000, 3000, 0, 3660, 1<<32 - 1, 7})
+		if err := m.Write(key, value, 0); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Until(booted.Add(time.Hour + 30*time.Second)))
+		const want = "{packets: 3000, seen: 10m30s ago, ends: [0, in 30s, 4294967295, 7]}"
+		if e := a.entry(t, key); e.ValueAges != want || e.ValueText != "{packets: 3000, seen: 3000, ends: [0, 3660, 4294967295, 7]}" {
+			t.Errorf("%+v", e)
+		}
+		var all []Entry
+		if err := a.Entries(t.Context(), "flows", false, func(some []Entry) error { all = append(all, some...); return nil }); err != nil || len(all) != 1 || all[0].ValueAges != want {
+			t.Errorf("%+v, %v", all, err)
+		}
+	})
+}

@@ -17,6 +17,7 @@ let skew = 0;         // of the agent's clock to the browser's, ms
 let answered = 0;     // when the last status came, by the browser's clock
 let silentSince = 0;  // when the latest series of failures began
 let headline = '';    // of that status
+let standbys = () => []; // the members on which a map is on standby, by that status
 let views = [];
 let viewsAt = -Infinity; // when they came
 let asking = false;      // for them
@@ -54,6 +55,7 @@ async function look() {
   byID('away').hidden = true;
   document.body.classList.remove('stale');
   status.maps ??= [];
+  standbys = map => status.maps.find(m => m.name === map)?.role ? status.members.filter(m => m.role === 'standby').map(m => m.node) : [];
   rates.add(answered, status, metrics);
   show(status);
 }
@@ -132,7 +134,7 @@ async function askStory() {
   if (!map || !key) return say(map ? 'Which key?' : 'Choose a map at the top to ask for a key of it.');
   say('Asking all members …');
   try {
-    showStory(await (await ask(`/v1/maps/${encodeURIComponent(map)}/entries/${encodeURIComponent(key)}/members`)).json(), now());
+    showStory(await (await ask(`/v1/maps/${encodeURIComponent(map)}/entries/${encodeURIComponent(key)}/members`)).json(), now(), standbys(map));
   } catch (error) {
     say(error.message);
   }

@@ -94,7 +94,8 @@ export class Live {
     cell(c.deleted ? 'deleted' : c.value_text || c.value, 'mono');
     cell(c.origin === 'remote' ? `written on ${c.node}${c.from && c.from !== c.node ? `, by way of ${c.from}` : ''}` : 'this host');
     cell(c.writer ? writer(c.writer) : c.origin === 'remote' ? '' : 'found by a comparison');
-    cell(c.origin === 'remote' && !c.found ? rounded(c.lag_ms) : '', 'number');
+    // The delete of a connection has the time of its last use, so lag_ms would be its age.
+    cell(c.origin === 'remote' && !c.found && !c.deleted ? rounded(c.lag_ms) : '', 'number');
     return tr;
   }
 }

@@ -2,8 +2,8 @@
 
 import {ago, byID, clock, count, fill, rounded, write} from './text.js';
 
-// show prints the answers of all members. now is in ms.
-export function show(answer, now) {
+// show prints the answers of all members. now is in ms. standbys are the members on which the map is on standby.
+export function show(answer, now, standbys) {
   const held = answer.members, answered = held.filter(h => !h.error);
   const versions = new Map(); // id: {entry, nodes}, newest first
   for (const h of answered) {
@@ -15,7 +15,7 @@ export function show(answer, now) {
   const without = answered.filter(h => !h.entry).map(h => h.node);
   sentences(answer, sorted, without, held.filter(h => h.error).map(h => h.node), now);
   byID('story').hidden = false;
-  fill(byID('story').tBodies[0], held.map(h => row(h, sorted[0]?.entry, now)));
+  fill(byID('story').tBodies[0], held.map(h => row(h, sorted[0]?.entry, now, standbys.includes(h.node))));
 }
 
 // order returns a text that sorts versions as members do: by time in nanoseconds,
@@ -40,7 +40,7 @@ function sentences(answer, versions, without, silent, now) {
   byID('story-verdict').replaceChildren(...texts.map(text => { const p = document.createElement('p'); p.textContent = text; return p; }));
 }
 
-function row(h, newest, now) {
+function row(h, newest, now, standby) {
   const name = h.self ? `${h.node} (this one)` : h.node;
   if (h.error) return [name, {text: 'no answer', tone: 'bad', title: h.error}, {text: h.error, tone: 'long bad'}, '', '', ''];
   const e = h.entry;
@@ -52,18 +52,18 @@ function row(h, newest, now) {
     {text: e.deleted ? 'deleted' : e.value_text || e.value, tone: 'mono', title: e.value},
     e.node,
     {text: (e.found ? 'found ' : '') + clock(e.time, now), title: `${e.time}, logical ${e.logical}`},
-    kernel(e),
+    kernel(e, standby),
   ];
 }
 
 // kernel compares the kernel map with the entry.
-function kernel(e) {
+function kernel(e, standby) {
   if (e.pending) return {text: 'not yet: it waits to be written', tone: 'bad'};
   if (e.evicted) return {text: 'evicted to make room', tone: 'worry'};
   const k = e.kernel;
   if (!k) return 'unknown';
   if (e.deleted) return k.present ? {text: `still there: ${k.value_text || k.value}`, tone: 'mono bad'} : {text: 'gone, too', tone: 'good'};
-  if (!k.present) return {text: 'not there', tone: 'bad'};
+  if (!k.present) return standby ? 'waits for a takeover' : {text: 'not there', tone: 'bad'};
   return k.alike || k.value === e.value ? {text: 'the same', tone: 'good'} : {text: `another value: ${k.value_text || k.value}`, tone: 'mono bad'};
 }
 

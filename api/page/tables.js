@@ -7,7 +7,7 @@ export function showMaps(maps, now) {
     {text: m.role ? `${m.name} (${m.role})` : m.name, title: m.role === 'standby' ? `${m.target}, ${m.held} entries are ready for a takeover` : m.target},
     {text: `${m.members} of ${m.members_expected || m.members_alive}`, tone: m.members < (m.members_expected || m.members_alive) ? 'number bad' : 'number', title: m.similar ? `no other member has a map of this name: did you mean ${m.similar}?` : ''},
     {text: `${m.entries} of ${m.max_entries}`, tone: m.entries >= m.max_entries ? 'number bad' : m.entries >= 0.9 * m.max_entries ? 'number worry' : 'number', title: m.evict ? `evict=${m.evict}, ${m.evicted} evicted` : ''},
-    {text: m.pending_apply, tone: m.pending_apply ? 'number bad' : 'number'},
+    notInKernel(m),
     {text: m.tombstones, tone: 'number', title: m.held_back_by ? `they wait for ${m.held_back_by}` : ''},
     {text: m.unsettled, tone: 'number'},
     {text: m.counters.dropped, tone: m.counters.dropped ? 'number worry' : 'number', title: 'changes that found the ring full; a scan finds them'},
@@ -16,6 +16,13 @@ export function showMaps(maps, now) {
     {text: short(m.digest), tone: 'digest', title: m.digest},
     m.error ? {text: m.error, tone: 'long bad'} : m.bound ? 'none' : {text: 'not bound', tone: 'long bad'},
   ]));
+}
+
+// notInKernel counts the entries that the kernel map has not taken, and those that the agent holds back.
+function notInKernel(m) {
+  const standby = m.role === 'standby', held = m.held ? `${m.held} ${standby ? 'on standby' : 'withheld'}` : '';
+  const text = [m.pending_apply, held].filter(Boolean).join(', and ') || 0;
+  return {text, tone: m.pending_apply || held && !standby ? 'number bad' : 'number'};
 }
 
 const states = {alive: 'good', suspect: 'worry', dead: 'bad'};

@@ -83,7 +83,7 @@ func newCall(command string, env environment, stdout, stderr io.Writer) *call {
 	case "watch":
 		c.takes, c.key = []string{"NAME or TARGET"}, true
 	case "diff":
-		c.takes, c.key = []string{"NAME", "MEMBER"}, true
+		c.more, c.key = true, true
 		c.Bool("exit-code", false, "")
 	case "scan":
 		c.takes = []string{"NAME"}
@@ -239,8 +239,8 @@ func show[T any](c *call, a api.Answer[T], err error, table func(T)) error {
 }
 
 // showRows prints answers about the map of t, which come one by one: a line of JSON each, or
-// what row prints of the value. It counts them in n, and ends with the first error.
-func showRows[T any](ctx context.Context, c *call, t *types, w io.Writer, answers iter.Seq2[api.Answer[T], error], n *atomic.Int64, row func(T) error) error {
+// what row prints of the value and the agent's time. It counts them in n, and ends with the first error.
+func showRows[T any](ctx context.Context, c *call, t *types, w io.Writer, answers iter.Seq2[api.Answer[T], error], n *atomic.Int64, row func(T, time.Time) error) error {
 	for a, err := range answers {
 		if err != nil {
 			return err
@@ -256,7 +256,7 @@ func showRows[T any](ctx context.Context, c *call, t *types, w io.Writer, answer
 			_, err = w.Write(append(a.JSON, '\n'))
 		} else {
 			printable(reflect.ValueOf(&a.Value).Elem())
-			err = row(a.Value)
+			err = row(a.Value, a.Now)
 		}
 		if err != nil {
 			return err

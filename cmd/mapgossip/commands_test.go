@@ -64,6 +64,7 @@ func entryFixtures() []node.Entry {
 	add(func(e *node.Entry) { e.Value = strings.Repeat("ab", 100) })
 	add(func(e *node.Entry) { e.Node, e.Time, e.Value = "", time.Time{}, "" })
 	add(func(e *node.Entry) { e.Found, e.Logical = true, 2357843295 })
+	add(func(e *node.Entry) { e.ValueText, e.ValueAges = "{seen: 86400}", "{seen: 1h ago}" })
 	return list
 }
 

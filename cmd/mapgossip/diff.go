@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -14,6 +15,9 @@ import (
 // runDiff prints the keys for which the agent and another member have different entries, or
 // whose entry one of the kernel maps lacks. With --exit-code it fails if there are any.
 func runDiff(ctx context.Context, c *call) error {
+	if c.NArg() < 2 {
+		return diffAll(ctx, c, c.Arg(0))
+	}
 	name, member, types := c.Arg(0), c.Arg(1), c.types(c.Arg(0))
 	if err := types.read(ctx, c.Args()[2:]); err != nil {
 		return err
@@ -22,11 +26,11 @@ func runDiff(ctx context.Context, c *call) error {
 	out := bufio.NewWriterSize(c.stdout, outputBytes)
 	t := columns{w: out, hold: columnsHeld}
 	var keys atomic.Int64
-	err := showRows(ctx, c, types, out, types.agent.Diff(ctx, name, member), &keys, func(d node.Difference) error {
+	err := showRows(ctx, c, types, out, types.agent.Diff(ctx, name, member), &keys, func(d node.Difference, now time.Time) error {
 		if keys.Load() == 1 {
 			_ = t.row(c.heading("KEY", "NEWER", "HERE", "THERE")...) // cannot fail: the row is held
 		}
-		here, there, newer := sideWord(d.Here), sideWord(d.There), d.Newer
+		here, there, newer := sideWord(d.Here, now), sideWord(d.There, now), d.Newer
 		switch newer {
 		case "":
 			newer = "-"
@@ -42,10 +46,8 @@ func runDiff(ctx context.Context, c *call) error {
 	case err != nil, c.format == "json":
 	case n == 0:
 		fmt.Fprintln(out, c.good("equal"))
-	case n == 1:
-		fmt.Fprintf(out, "\n%s\n", c.bad("1 key differs"))
 	default:
-		fmt.Fprintf(out, "\n%s\n", c.bad(fmt.Sprintf("%d keys differ", n)))
+		fmt.Fprintf(out, "\n%s\n", c.bad(keysDiffer(n)))
 	}
 	if err = errors.Join(err, out.Flush()); err == nil && keys.Load() > 0 && c.text("exit-code") == "true" {
 		return errNo
@@ -54,11 +56,11 @@ func runDiff(ctx context.Context, c *call) error {
 }
 
 // sideWord describes what one member has of a key that differs.
-func sideWord(e *node.Entry) string {
+func sideWord(e *node.Entry, now time.Time) string {
 	if e == nil {
 		return "nothing"
 	}
-	written := " (" + writtenWord(*e) + " on " + e.Node + ")"
+	written := " (" + writtenWord(*e, now) + " on " + e.Node + ")"
 	word := "deleted"
 	if !e.Deleted {
 		word = abridged(shownValue(*e))

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -14,7 +15,7 @@ import (
 // runDump prints the entries of a map.
 func runDump(ctx context.Context, c *call) error {
 	t := c.types(c.Arg(0))
-	if err := t.read(ctx, c.Args()[1:]); err != nil {
+	if err := t.readFilter(ctx, c.Args()[1:]); err != nil {
 		return err
 	}
 	return dump(ctx, c, t, c.text("tombstones") == "true")
@@ -23,7 +24,7 @@ func runDump(ctx context.Context, c *call) error {
 // dump prints entries as they arrive, in bounded memory.
 func dump(ctx context.Context, c *call, of *types, tombstones bool) error {
 	total, shows := int64(0), onTerminal(c.stderr) && !onTerminal(c.stdout) // rows on a terminal are progress enough
-	if shows && of.wanted == nil {
+	if shows && !of.filters() {
 		var err error
 		if total, err = entriesOf(ctx, c.agent, of.mapName, tombstones); err != nil {
 			return err
@@ -31,7 +32,7 @@ func dump(ctx context.Context, c *call, of *types, tombstones bool) error {
 	}
 	var done atomic.Int64
 	defer progress(c.stderr, shows, func(passed time.Duration) string {
-		if of.wanted != nil {
+		if of.filters() {
 			return elapsed("searching " + of.mapName)(passed)
 		}
 		return share(done.Load(), total, "entries")
@@ -41,8 +42,8 @@ func dump(ctx context.Context, c *call, of *types, tombstones bool) error {
 	if c.format == "table" {
 		_ = t.row(c.heading("KEY", "WRITTEN", "ON", "STATE", "VALUE")...) // cannot fail: the row is held
 	}
-	err := showRows(ctx, c, of, out, of.agent.Entries(ctx, of.mapName, tombstones), &done, func(e node.Entry) error {
-		return t.row(shownKey(e), writtenWord(e), e.Node, hasWord(e, c.palette), abridged(shownValue(e)))
+	err := showRows(ctx, c, of, out, of.agent.Entries(ctx, of.mapName, tombstones), &done, func(e node.Entry, now time.Time) error {
+		return t.row(shownKey(e), writtenWord(e, now), e.Node, hasWord(e, c.palette), abridged(cmp.Or(e.ValueAges, shownValue(e))))
 	})
 	if err != nil && done.Load() == 0 {
 		return err // without the head of a table

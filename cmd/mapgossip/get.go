@@ -99,6 +99,7 @@ func writeEntry(w io.Writer, e node.Entry, now time.Time, p palette) {
 	default:
 		row("value", e.Value)
 		row("", e.ValueText)
+		row("", e.ValueAges)
 	}
 	if known(e) {
 		row("version", versionOf(e))
@@ -127,12 +128,12 @@ func versionOf(e node.Entry) string {
 	return fmt.Sprintf("%s/%d/%s", e.Time.UTC().Format(exactTime), e.Logical, e.Node)
 }
 
-// writtenWord says when an entry was written or, if no member knows that, found.
-func writtenWord(e node.Entry) string {
+// writtenWord says how long ago an entry was written or, if no member knows that, found.
+func writtenWord(e node.Entry, now time.Time) string {
 	if e.Found {
-		return "found " + e.Time.UTC().Format(time.RFC3339)
+		return "found " + ago(e.Time, now)
 	}
-	return e.Time.UTC().Format(rowTime)
+	return ago(e.Time, now)
 }
 
 // kernelWord compares the kernel map with the entry.
@@ -188,11 +189,7 @@ func writeCopies(w io.Writer, held api.Copies, now time.Time, p palette) {
 				text = " " + e.KeyText
 			}
 			version := strings.TrimSuffix(versionOf(*e), "/"+e.Node) // it has a column of its own
-			written := ago(e.Time, now)
-			if e.Found {
-				written = "found " + written
-			}
-			t = append(t, []string{member, hasWord(*e, p), written, e.Node, version, abridged(shownValue(*e))})
+			t = append(t, []string{member, hasWord(*e, p), writtenWord(*e, now), e.Node, version, abridged(shownValue(*e))})
 		}
 	}
 	fmt.Fprintf(w, "%s%s\n\n", held.Key, text)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/json"
@@ -29,6 +30,7 @@ type types struct {
 	failed     error         // why it said nothing
 	key, value layout.Layout // that this user can read and the agent can't
 	wanted     *node.Keys    // nil: all
+	values     []node.Keys   // a wanted entry has a value that matches each
 }
 
 func (c *call) types(mapName string) *types {
@@ -147,12 +149,17 @@ func (t *types) read(ctx context.Context, words []string) error {
 }
 
 func (t *types) parse(text string) (node.Keys, error) {
-	by := t.key
-	if t.about.KeyLayout != nil {
-		by = *t.about.KeyLayout
-	}
+	by, _ := t.layouts()
 	return node.ParseKeys(text, mapwatch.Shape{Type: t.about.Type, KeyBytes: t.about.KeyBytes}, by)
 }
+
+// layouts returns the types that the agent or this user can read. Call known first.
+func (t *types) layouts() (key, value layout.Layout) {
+	return *cmp.Or(t.about.KeyLayout, &t.key), *cmp.Or(t.about.ValueLayout, &t.value)
+}
+
+// filters reports whether only some entries are wanted.
+func (t *types) filters() bool { return t.wanted != nil || len(t.values) > 0 }
 
 // digits returns a key in hex so that the agent cannot read it as anything else.
 func (t *types) digits(key []byte) string {
@@ -169,6 +176,9 @@ func (t *types) wants(value any) bool {
 	key := ""
 	switch v := value.(type) {
 	case *node.Entry:
+		if !t.wantsValue(v) {
+			return false
+		}
 		key = v.Key
 	case *node.Change:
 		key = v.Key

@@ -446,6 +446,9 @@ func (m *Translated) Untranslatable(key, value []byte) (keyErr, valueErr error) 
 // HasTimes reports whether values have time fields. m may be nil.
 func (m *Translated) HasTimes() bool { return m != nil && m.schema.Value.HasKind(schema.Time) }
 
+// Now returns the wall time by which m translates.
+func (m *Translated) Now() time.Time { return m.view.Now() }
+
 // HasTimeWithin reports whether a value in shared form has a time within the last d. It goes by the clock of this
 // host, also if others disagree. m may be nil.
 func (m *Translated) HasTimeWithin(value []byte, d time.Duration) bool {

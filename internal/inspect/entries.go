@@ -33,6 +33,7 @@ func Entries(ctx context.Context, from Source, tombstones bool, fn func([]Entry)
 		entries := make([]Entry, len(copies))
 		for i := range copies {
 			entries[i] = p.entry(copies[i])
+			entries[i].ValueAges = p.valueAges(copies[i].Entry)
 		}
 		return fn(entries)
 	}

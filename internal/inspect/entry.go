@@ -5,9 +5,12 @@ import (
 	"encoding/hex"
 	"time"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -53,6 +56,8 @@ type Entry struct {
 	Pending   bool         `json:"pending"`    // this member's kernel map does not have the entry yet
 	Evicted   bool         `json:"evicted"`    // this member's kernel evicted the entry
 	Kernel    *KernelValue `json:"kernel"`     // what the kernel map holds; null: it was not read
+
+	ValueAges string `json:"value_ages,omitempty"` // ValueText with its time fields as ages, such as "3s ago"; empty without such fields, and in changes, differences and copies
 }
 
 // KernelValue is what a kernel map holds for a key. The JSON names are a contract.
@@ -103,6 +108,32 @@ func (p *printer) entry(c reconcile.Copy) Entry {
 		e.Value, e.ValueText = p.valueOf(c.Value)
 	}
 	return e
+}
+
+// valueAges returns Entry.ValueAges for an entry of the store.
+func (p *printer) valueAges(e crdt.Entry) string {
+	if e.Deleted || !p.fields.HasTimes() || !p.value.Known() {
+		return ""
+	}
+	ages := agesOf(&p.fields.Schema().Value, e.Value, p.fields.Now())
+	if ages == nil {
+		return ""
+	}
+	return layout.FormatWith(p.value, p.fields.ShowValue(e.Value), ages)
+}
+
+// agesOf returns the ages of the time fields of a value in shared form.
+func agesOf(of *schema.Part, value []byte, now time.Time) (ages []layout.Replacement) {
+	for place, at := range schema.Times(of, value) {
+		text := "just now"
+		if age := now.Sub(at).Truncate(time.Second); age > 0 {
+			text = phrase.Rounded(age) + " ago"
+		} else if age < 0 {
+			text = "in " + phrase.Rounded(-age)
+		}
+		ages = append(ages, layout.Replacement{At: place.At, Bytes: place.Bytes, Text: text})
+	}
+	return ages
 }
 
 func (p *printer) kernelValue(found reconcile.Content) *KernelValue {

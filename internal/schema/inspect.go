@@ -1,6 +1,11 @@
 package schema
 
-import "time"
+import (
+	"encoding/binary"
+	"iter"
+	"math"
+	"time"
+)
 
 // The advisor needs to know more about compiled fields than programs do. These are functions,
 // because node/schema publishes every method of the types.
@@ -59,6 +64,23 @@ func LatestTime(p *Part, value []byte, now int64) (latest int64, known bool) {
 		}
 	}
 	return latest, known
+}
+
+// Times yields the Time fields of a value in shared form, except those that are zero or mean forever. The Place
+// has no Text.
+func Times(p *Part, value []byte) iter.Seq2[Place, time.Time] {
+	return func(yield func(Place, time.Time) bool) {
+		for i := range p.fields {
+			f := &p.fields[i]
+			if f.kind != Time || !f.applies(value) {
+				continue
+			}
+			at := binary.BigEndian.Uint64(value[f.slot:])
+			if at != 0 && at <= math.MaxInt64 && !yield(Place{Kind: Time, At: f.at, Bytes: f.bytes}, time.Unix(0, int64(at))) {
+				return
+			}
+		}
+	}
 }
 
 // Monotonic returns a function that converts nanoseconds of the host's monotonic clock to a

@@ -34,11 +34,39 @@ func (l Layout) Append(dst, b []byte) []byte {
 	if !l.Known() || l.Bytes != len(b) {
 		return hex.AppendEncode(dst, b)
 	}
-	return l.append(dst, b, "")
+	return l.append(dst, b, "", replacements{})
 }
 
+// Replacement is a text that stands for the number in some bytes of a value.
+type Replacement struct {
+	At, Bytes int
+	Text      string
+}
+
+// FormatWith is Format with these texts in place of the integers that have exactly their bytes. Parse cannot read
+// the result.
+func FormatWith(l Layout, b []byte, texts []Replacement) string {
+	if !l.Known() || l.Bytes != len(b) {
+		return l.Format(b)
+	}
+	return string(l.append(nil, b, "", replacements{all: texts}))
+}
+
+// replacements are those of a whole value, as seen from its part that begins at byte at.
+type replacements struct {
+	all []Replacement
+	at  int
+}
+
+func (r replacements) from(offset int) replacements { return replacements{r.all, r.at + offset} }
+
 // append appends a value of a field with that name. b has l.Bytes bytes.
-func (l *Layout) append(dst, b []byte, name string) []byte {
+func (l *Layout) append(dst, b []byte, name string, r replacements) []byte {
+	for _, x := range r.all {
+		if l.Kind == Int && x.At == r.at && x.Bytes == l.Bytes {
+			return append(dst, x.Text...)
+		}
+	}
 	switch l.notation(name) {
 	case ipv4, ipv6:
 		address, _ := netip.AddrFromSlice(b)
@@ -60,16 +88,16 @@ func (l *Layout) append(dst, b []byte, name string) []byte {
 	case Int, Bool, Char, Enum:
 		return l.appendNumber(dst, l.load(b), 8*l.Bytes)
 	case Struct, Union:
-		return l.appendFields(dst, b)
+		return l.appendFields(dst, b, r)
 	case Array:
-		return l.appendElements(dst, b, name)
+		return l.appendElements(dst, b, name, r)
 	case Kernel:
 		return append(dst, '-')
 	}
 	return hex.AppendEncode(dst, b)
 }
 
-func (l *Layout) appendFields(dst, b []byte) []byte {
+func (l *Layout) appendFields(dst, b []byte, r replacements) []byte {
 	var room [128]byte
 	left := append(room[:0], b...) // bits that no field has shown
 	dst = append(dst, '{')
@@ -89,7 +117,7 @@ func (l *Layout) appendFields(dst, b []byte) []byte {
 		if m.bits > 0 {
 			dst = m.layout.appendNumber(dst, loadBits(b, m.offset, m.bits), m.bits)
 		} else {
-			dst = m.layout.append(dst, m.bytes(b), m.name)
+			dst = m.layout.append(dst, m.bytes(b), m.name, r.from(m.offset/8))
 		}
 	}
 	if !isZero(left) {
@@ -101,7 +129,7 @@ func (l *Layout) appendFields(dst, b []byte) []byte {
 	return append(dst, '}')
 }
 
-func (l *Layout) appendElements(dst, b []byte, name string) []byte {
+func (l *Layout) appendElements(dst, b []byte, name string, r replacements) []byte {
 	name = strings.TrimSuffix(name, "s")
 	size := l.Element.Bytes
 	shown := l.Count
@@ -116,7 +144,7 @@ func (l *Layout) appendElements(dst, b []byte, name string) []byte {
 		if i > 0 {
 			dst = append(dst, ", "...)
 		}
-		dst = l.Element.append(dst, b[i*size:(i+1)*size], name)
+		dst = l.Element.append(dst, b[i*size:(i+1)*size], name, r.from(i*size))
 	}
 	if shown < l.Count {
 		if shown > 0 {
