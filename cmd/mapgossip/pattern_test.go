@@ -64,7 +64,7 @@ func TestExcludeInFile(t *testing.T) {
 func TestStatusLeftOut(t *testing.T) {
 	var b strings.Builder
 	s := api.Status{Status: node.Status{InSync: true, Ready: true, Healthy: true, Skipped: []string{"/a: it is frozen", "/b: no: it is a queue", "/ct:pending: it is frozen"}}}
-	writeStatus(&b, s, nil, time.Now(), false, false)
+	writeStatus(&b, s, nil, time.Now(), detail{}, false)
 	if want := "left out  by patterns of --map\n          - /a, /ct:pending: it is frozen\n          - /b: no: it is a queue\n"; !strings.Contains(b.String(), want) {
 		t.Errorf("want %q in:\n%s", want, b.String())
 	}

@@ -39,7 +39,7 @@ func runStatus(ctx context.Context, c *call) error {
 	}
 	a, err := c.status(ctx, "waiting for all members to be in sync", func(s api.Status) bool { return s.InSync })
 	if err := show(c, a, err, func(s api.Status) {
-		writeStatus(c.stdout, s, filling(ctx, c.agent, s.Status), a.Now, c.text("wide") == "true", c.palette)
+		writeStatus(c.stdout, s, filling(ctx, c.agent, s.Status), a.Now, c.statusDetail(), c.palette)
 	}); err != nil || a.Value.InSync {
 		return err
 	}
@@ -47,6 +47,15 @@ func runStatus(ctx context.Context, c *call) error {
 		return fmt.Errorf("not in sync after %s", api.Rounded(c.wait))
 	}
 	return errNo
+}
+
+// detail says what status shows beyond the essentials.
+type detail struct{ columns, reasons bool }
+
+// statusDetail keeps all columns for a pipe or a file, because released scripts find columns by their heads.
+func (c *call) statusDetail() detail {
+	wide := c.text("wide") == "true"
+	return detail{columns: wide || !c.Changed("wide") && !onTerminal(c.stdout), reasons: wide}
 }
 
 // status asks for the agent's status. While there is none, or it is not good, it asks again
@@ -70,8 +79,8 @@ func (c *call) status(ctx context.Context, waiting string, good func(api.Status)
 }
 
 // writeStatus prints one member's view of the cluster on one screen: the verdict first,
-// then its reasons, then what to do. wide adds the details.
-func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wide bool, p palette) {
+// then its reasons, then what to do.
+func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, with detail, p palette) {
 	fmt.Fprintf(w, "%s of cluster %s, version %s, up %s\n\n", s.Node, s.Cluster, s.Version, api.Rounded(max(0, now.Sub(s.Started)).Truncate(time.Second)))
 	line := func(label, text string) { fmt.Fprintf(w, "%-8s  %s\n", label, text) }
 	more := func(texts []string) {
@@ -103,7 +112,7 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wid
 		line("healthy", p.yesNo(s.Healthy))
 	}
 	more(reasons)
-	capture, others := captureWords(s.Status, wide)
+	capture, others := captureWords(s.Status, with.reasons)
 	line("capture", capture)
 	if missed := missedRuns(s.Maps); missed > 0 {
 		more([]string{fmt.Sprintf("the kernel skipped the hooks at %d changes since the start; scans found what changed", missed)})
@@ -137,9 +146,9 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wid
 	}
 
 	fmt.Fprintln(w)
-	writeMapStates(w, s.Maps, now, wide, p)
+	writeMapStates(w, s.Maps, now, with.columns, p)
 	fmt.Fprintln(w)
-	writeMembers(w, s.Members, now, wide, p)
+	writeMembers(w, s.Members, now, with.columns, p)
 
 	if len(s.Advice) > 0 {
 		fmt.Fprintf(w, "\n%s\n", p.head("what to do"))

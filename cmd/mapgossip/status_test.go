@@ -139,11 +139,14 @@ func TestMembersShowZones(t *testing.T) {
 	}
 }
 
-// TestStatusWide: --wide adds the columns that status leaves out.
+// TestStatusWide: --wide=false leaves out columns, as a terminal does, and --wide adds the full reason.
 func TestStatusWide(t *testing.T) {
-	r := invoke(t, nil, "status", "--wide", "--http", agentAt(t, newMux(fake.Node{State: fake.Sick()})))
-	golden(t, "status-wide.txt", r.stdout)
-	wantResult(t, r, result{1, r.stdout, ""})
+	at := agentAt(t, newMux(fake.Node{State: fake.Sick()}))
+	for flag, name := range map[string]string{"--wide": "status-wide.txt", "--wide=false": "status-narrow.txt"} {
+		r := invoke(t, nil, "status", flag, "--http", at)
+		golden(t, name, r.stdout)
+		wantResult(t, r, result{1, r.stdout, ""})
+	}
 }
 
 // TestCaptureReason: status gives the cause, and --wide the rest. Neither advises the mode in use.

@@ -52,7 +52,7 @@ func terminal(t *testing.T) (tty *os.File, shown func() string) {
 // not change the alignment.
 func TestColours(t *testing.T) {
 	at := agentAt(t, newMux(fake.Node{State: fake.Sick()}))
-	plain := invoke(t, nil, "status", "--http", at).stdout
+	plain := invoke(t, nil, "status", "--wide=false", "--http", at).stdout
 	for env, want := range map[string]bool{"": true, "NO_COLOR=1": false, "TERM=dumb": false} {
 		tty, shown := terminal(t)
 		ended := make(chan int, 1)
