@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -40,7 +39,8 @@ func TestSELinux(t *testing.T) {
 		"maps: [{target: /sys/fs/bpf/flows, apply: takeover}]\n", 0o600)
 	put("etc/keepalived/keepalived.conf", read(t, "deploy/keepalived/keepalived.conf"), 0o644)
 	put("usr/libexec/keepalived/mapgossip.sh", read(t, "deploy/keepalived/mapgossip.sh"), 0o755)
-	shell(t, "cp", append(slices.Clone(kernel.Modules), filepath.Join(debian, "root"))...)
+	modules := filepath.Join(debian, "usr/lib/modules") // the policy lets the kernel load no other files
+	shell(t, "install", append([]string{"-D", "-t", modules}, kernel.Modules...)...)
 
 	// An initramfs has no labels, and labelling in the emulator would take minutes.
 	disk, console, report := filepath.Join(dir, "disk"), filepath.Join(dir, "console"), filepath.Join(dir, "report")

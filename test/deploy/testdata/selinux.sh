@@ -22,12 +22,16 @@ as() { runcon -t "$1" -- "${@:2}"; }
 said() { journalctl --no-pager -o cat -u "$1"; }
 role() { mapgossip maps -o json | sed -n 's/.*"role": *"\([a-z]*\)".*/\1/p'; }
 check=(mapgossip agent --check --bind 127.0.0.1:7999 --http '' --map /sys/fs/bpf/flows)
+network() {
+	insmod /usr/lib/modules/veth.ko
+	ip link add eth0 type veth peer name other
+	ip address add 192.0.2.1/24 dev eth0
+	ip link set other up
+	ip link set eth0 up
+	ip -brief address
+}
 
-insmod ./veth.ko
-ip link add eth0 type veth peer name other
-ip address add 192.0.2.1/24 dev eth0
-ip link set other up
-ip link set eth0 up
+expect "the host has keepalived's interface" '^eth0.* UP .*192.0.2.1' network
 bpftool map create /sys/fs/bpf/flows type hash key 4 value 8 entries 1024 name flows
 expect 'the policy is enforced' '^1$' cat /sys/fs/selinux/enforce
 
