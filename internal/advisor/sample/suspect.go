@@ -111,7 +111,8 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 			return !u.Key && schema.Overlap(u.At, u.Bytes, m.At, m.Bytes) && slices.Contains(what, u.Does)
 		})
 	}
-	switch copied := f.Initial && !t.resets && !t.counts; { // then all hosts have what was written once
+	// What programs write once, at the insert, reaches all hosts. A daemon can edit its bytes at any time.
+	switch copied := f.Initial && t.written && !t.resets && !t.counts; {
 	case does(code.ComparesClock, code.MayBeTime), does(code.StoresClock, code.StoresEnd) && t.reads:
 		other.Reason = "it is local, and programs decide by it as by a time"
 	case does(code.IsInterface):
