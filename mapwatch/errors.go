@@ -142,18 +142,19 @@ func explainRefusal(action string, err error) error {
 // on older ones.
 func explainRefusalOn(arch string, version uint32, action string, err error) error {
 	var verifier *ebpf.VerifierError
+	oldARM := arch == "arm64" && version < arm64Trampolines // what its verifier says is no reason
 	switch {
 	case errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) && !errors.As(err, &verifier):
 		missing, capErr := missingCapabilities()
 		return explainEPERM(action, missing, capErr)
-	case arch == "arm64" && version < arm64Trampolines: // what it says is no reason then
-		return fmt.Errorf("%s: this kernel has no trampolines for BPF programs, which arm64 has since Linux 6.4; use a newer kernel or capture mode scan: %w", action, ErrUnsupported)
-	case errors.As(err, &verifier):
+	case errors.As(err, &verifier) && !oldARM:
 		return fmt.Errorf("%s: the kernel's verifier refused them, which is a fault of mapgossip on this kernel: %w; use capture mode scan and report it: %w", action, err, ErrUnsupported)
 	case errors.Is(err, unix.EBUSY) || errors.Is(err, unix.E2BIG):
 		return fmt.Errorf("%s: %w: other tools hold it, or have attached all the programs that it takes (38), or this kernel has no room for a hook there; use capture mode scan, or stop the other tools: %w", action, err, ErrUnsupported)
 	case errors.Is(err, unix.ENOMEM):
 		return fmt.Errorf("%s: %w: the kernel has no memory for the ring or the programs; choose a smaller ring or raise the memory limit of the control group: %w", action, err, ErrUnsupported)
+	case oldARM:
+		return fmt.Errorf("%s: this kernel has no trampolines for BPF programs, which arm64 has since Linux 6.4; use a newer kernel or capture mode scan: %w", action, ErrUnsupported)
 	default:
 		return fmt.Errorf("%s: %w: this kernel has no trampolines for BPF programs (CONFIG_BPF_JIT and CONFIG_DYNAMIC_FTRACE_WITH_DIRECT_CALLS give them); use capture mode scan: %w", action, err, ErrUnsupported)
 	}

@@ -50,6 +50,8 @@ func TestExplainRefusalOnArm64(t *testing.T) {
 		{"arm64", 6<<16 | 1<<8 | 176, verifier, "no trampolines for BPF programs, which arm64 has since Linux 6.4"},
 		{"arm64", 6<<16 | 3<<8, fmt.Errorf("attach: %w", errNotSupp), "since Linux 6.4"},
 		{"arm64", 5<<16 | 10<<8, unix.EPERM, "EPERM"},
+		{"arm64", 5<<16 | 14<<8, unix.EBUSY, "other tools hold it"}, // with backports
+		{"arm64", 5<<16 | 14<<8, unix.ENOMEM, "no memory"},
 		{"arm64", 6<<16 | 4<<8, verifier, "verifier refused"},
 		{"amd64", 6<<16 | 1<<8, verifier, "verifier refused"},
 	} {
