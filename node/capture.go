@@ -291,7 +291,7 @@ func (cp *capturer) isStale() bool {
 		return false
 	}
 	if cp.stale = cp.watch.Stale(); cp.stale != "" {
-		cp.log.Warn("capture begins anew: until then, changes are found by scans", "why", cp.stale)
+		cp.log.Warn("restarting capture: until then, changes are found by scans", "why", cp.stale)
 	}
 	return cp.stale != ""
 }
@@ -314,7 +314,7 @@ func (cp *capturer) rewatch(ctx context.Context) {
 	cp.loop.Go(func() {
 		if old != nil {
 			if err := old.Close(); err != nil { // only one Watch at a time can use Options.Pins
-				cp.log.Warn("end the capture of before", "error", err)
+				cp.log.Warn("close the earlier capture", "error", err)
 			}
 		}
 		w, err := cp.openWatch(maps)
@@ -345,7 +345,7 @@ func (cp *capturer) finishRewatch(ctx context.Context, w mapwatch.Watch, maps, b
 		b.capture.retired = addCounts(b.capture.retired, cp.watch.Counts(i))
 	}
 	if lost != nil {
-		cp.log.Error("capture is in trouble", "error", lost)
+		cp.log.Error("cannot capture all maps; trying again later", "error", lost)
 	}
 	if err != nil { // perhaps not because of a map, so keep them all
 		cp.rewatchAt = now + int64(watchAgain)
