@@ -155,7 +155,7 @@ func (s *Server) RunProbes(l net.Listener) { s.serve(s.probes, l) }
 
 func (s *Server) serve(server *http.Server, l net.Listener) {
 	if err := server.Serve(s.load.bound(l)); !errors.Is(err, http.ErrServerClosed) {
-		s.log.Error("debug endpoint has failed; restart the agent to have it back", "http", l.Addr(), "error", err)
+		s.log.Error("the HTTP endpoint has failed; restart the agent to restore it", "http", l.Addr(), "error", err)
 	}
 }
 

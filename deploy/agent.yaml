@@ -24,17 +24,17 @@ maps:
 #    apply: now          # takeover: on 'mapgossip takeover', for pairs of which one host is active
 #    percpu: same        # per-CPU maps need it. same: rules, which all CPUs have; any: connections
 #    idle-timeout: 30m   # the longest time for which your program keeps an idle connection. Default: off
-#    refresh: 20s        # how often an element is sent of which only time and local fields change. Default: off
-#    expire: 30m         # delete what no host has written or refreshed for so long. Default: never
-#    keeps: reverse=value.address+value.port    # an element in use keeps that of map reverse with this key
-#    into: /sys/fs/bpf/nat/others    # where the program looks for what is not in this LRU map; entries go there
+#    refresh: 20s        # how often an element is sent if only its time and local fields change. Default: off
+#    expire: 30m         # delete what no host has written or refreshed for this long. Default: never
+#    keeps: reverse=value.address+value.port    # an element in use keeps this key of map reverse alive
+#    into: /sys/fs/bpf/nat/others    # write remote entries into this fallback map of an LRU map
 #    group: nat          # maps of a group refer to each other: the one referred to comes first
-#    members: ["lb-*"]   # the node IDs of the members that are to have this map; the others leave it out. Default: all
+#    members: ["lb-*"]   # the node IDs of the members that should have this map; other members skip it. Default: all
 #  - target: /sys/fs/bpf/nat/bindings
 #    deletes: newest
 #    timer: 5m           # for values with a bpf_timer: your program's longest idle time. Default: off
 #  - target: /sys/fs/bpf/nat/reverse
-#    free: /sys/fs/bpf/nat/ports=key.port    # the queue of free ports, and what of an element is in it
+#    free: /sys/fs/bpf/nat/ports=key.port    # the queue of free ports, and the port in an element
 #  - target: name:qer_map
 #    name: qer_map
 #    profile: eupf       # the fields and options of a known program: 'mapgossip profiles' lists them

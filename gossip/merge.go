@@ -235,7 +235,7 @@ func (u *unifier) called(caller party, own map[netip.AddrPort]bool) wire.Card {
 	}
 	u.mu.Unlock()
 	if joins {
-		u.log.Info("joins the cluster of a member that called", "addr", caller.addr)
+		u.log.Info("joins the cluster of a member that connected", "addr", caller.addr)
 		u.tell() // before memberlist answers
 	} else if acts && !belong { // the caller cannot know
 		u.life.launch(func() { u.invite(caller) })
@@ -296,7 +296,7 @@ func (u *unifier) invitedLocked(i wire.Invite) {
 	}
 	u.identity.changeLocked(adopt(ours, i.From))
 	u.life.launch(func() {
-		u.log.Info("joins the cluster of a member that called", "addr", i.Addr)
+		u.log.Info("joins the cluster of a member that connected", "addr", i.Addr)
 		u.tell()
 		if _, err := u.net.me().list.Join([]string{i.Addr}); err != nil {
 			u.log.Debug("join failed", "addr", i.Addr, "error", err)

@@ -158,7 +158,7 @@ func (b *binding) logProblem(log *slog.Logger, problem string) {
 	case kind == b.loggedError:
 		return
 	case kind == "":
-		log.Info("map is well again", "map", b.Name)
+		log.Info("map is healthy again", "map", b.Name)
 	default:
 		log.Warn("map needs attention", "map", b.Name, "error", problem)
 	}

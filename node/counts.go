@@ -146,7 +146,7 @@ func (x *countsFeature) exchange(c *counts) {
 		x.execute(c.store)
 	}
 	if c.sums.FellBelowZero() {
-		x.log.Warn("programs on several hosts set a counter to zero at the same time, and each takes away what all have counted: if they count in windows, write since when, such as value.packets: count since start",
+		x.log.Warn("programs on several hosts set a counter to zero at the same time, and each reset subtracts the counts of all hosts: if the programs count in windows, name the window's start, such as value.packets: count since start",
 			"map", b.Name)
 	}
 }

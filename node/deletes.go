@@ -140,7 +140,7 @@ func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 		age, waits = min(age, crowdedAge), false
 		for _, m := range p.Report().Marks {
 			if _, there := alive[m.Member]; m.Member != pr.self && p.WaitsFor(m.Member, wall, pr.forgetAfter) && !there {
-				pr.log.Warn("too many deletes to wait for a member that is gone: when it is back, it takes the cluster's state",
+				pr.log.Warn("too many tombstones to wait for a member that is gone: when that member returns, it takes the cluster's state",
 					"map", b.Name, "member", m.Member)
 				p.Remove(m.Member, wall)
 			}

@@ -141,7 +141,7 @@ func (d *stateDir) snapshot(ctx context.Context, now time.Time) {
 	d.tried, d.snapping = now, true
 	d.loop.Go(func() {
 		if err := d.writeAll(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) {
-			d.log.Error("snapshot of the state; it is tried again", "error", err)
+			d.log.Error("cannot write a snapshot of the state; the agent retries", "error", err)
 		}
 		_ = d.loop.Call(context.Background(), func() { d.snapping = false })
 	})
@@ -249,7 +249,7 @@ func (d *stateDir) writeMeta() {
 	}
 	text, err := kept.encode()
 	if err != nil {
-		d.log.Error("write state", "error", err)
+		d.log.Error("cannot write the state", "error", err)
 		return
 	}
 	d.markApplied()
@@ -408,13 +408,13 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 	}
 	b.state.Store.Resume(was.Progress, b.state.Busy)
 	if err := with.hlc.Resume(highest, d.clock.time().UnixNano()); err != nil {
-		d.log.Warn("the clock was set back since this member last ran, or was wrong then: it is followed", "map", b.Name, "error", err)
+		d.log.Warn("the clock was set back since this member last ran, or was wrong then: the agent follows the clock", "map", b.Name, "error", err)
 	}
 	with.restored(b)
 	b.saved = &was
 	live, tombstones := b.state.Store.Len()
 	if misfits > 0 {
-		d.log.Warn("left out saved entries of another shape", "map", b.Name, "entries", misfits)
+		d.log.Warn("skipped saved entries of another layout", "map", b.Name, "entries", misfits)
 	}
 	d.log.Info("state restored", "map", b.Name, "entries", live, "tombstones", tombstones, "same_kernel_map", same)
 	return nil

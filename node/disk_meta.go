@@ -111,7 +111,7 @@ func openStateDir(files state.FS, id state.Identity, log *slog.Logger) (*state.D
 	var kept stateMeta
 	if saved.Meta != nil {
 		if err := json.Unmarshal(saved.Meta, &kept); err != nil {
-			log.Error("started without the saved state: what it says of maps and members cannot be read", "error", err)
+			log.Error("started without the saved state: its list of maps and members cannot be read", "error", err)
 			kept = stateMeta{}
 		}
 	}

@@ -121,7 +121,7 @@ func (f *foundFeature) report(b *binding, now int64) {
 		b.state.Found.Reported()
 	}
 	if m.shared > 0 && (m.sharedAt == 0 || now-m.sharedAt >= overrideEvery) { // a cleanup deletes a few at each run
-		f.log.Info("added deleted elements again, because another host also had them before its agent ran; to end them, delete them on that host, too",
+		f.log.Info("added deleted elements again, because another host also had them before its agent ran; to remove them, delete them on that host, too",
 			"map", b.Name, "added", m.shared)
 		m.sharedAt, m.shared = now, 0
 	}

@@ -351,7 +351,7 @@ func (bd *binder) examineBound(b *binding) {
 	d, err := bd.kernel.Describe(c.Target)
 	b.frozen = err == nil && (d.Frozen || d.ReadOnly != "")
 	if err == nil && d.Globals && !c.KeepsLocal() {
-		bd.log.Warn("map has the global variables of a program: those that one host writes replace those of the others", "map", c.Name, "target", c.Target)
+		bd.log.Warn("map has the global variables of a program: one host's writes replace the variables on all other hosts", "map", c.Name, "target", c.Target)
 	}
 }
 

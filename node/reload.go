@@ -268,7 +268,7 @@ func (bd *binder) forget(b *binding) {
 	delete(bd.maps.byName, b.Name+option.CountsSuffix)
 	if b.kernel != nil {
 		if err := b.kernel.Close(); err != nil {
-			bd.log.Warn("close a map that was dropped", "map", b.Name, "error", err)
+			bd.log.Warn("cannot close a map that was dropped", "map", b.Name, "error", err)
 		}
 	}
 	if b.capture.index >= 0 {

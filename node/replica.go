@@ -88,7 +88,7 @@ func (rp *replicator) merge(b *binding, from gossip.Sender, entries []crdt.Entry
 			continue
 		}
 		if err != nil {
-			rp.log.Warn("refuse entry", "map", b.Name, "from", from.Node, "error", err)
+			rp.log.Warn("refused an entry", "map", b.Name, "from", from.Node, "error", err)
 			continue
 		}
 		if won {

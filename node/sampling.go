@@ -81,5 +81,5 @@ func (s *sampling) decide(b *binding, missing string) {
 }
 
 func (s *sampling) warn(b *binding, missing string) {
-	s.log.Warn("some bytes of a map seem to mean nothing on other hosts", "map", b.Name, "fields", missing, "todo", "mapgossip suggest "+b.Target)
+	s.log.Warn("some bytes of a map seem to be valid on this host only", "map", b.Name, "fields", missing, "todo", "mapgossip suggest "+b.Target)
 }

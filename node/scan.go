@@ -163,7 +163,7 @@ func (sc *scanner) start(ctx context.Context, b *binding) {
 			err = sc.scan(ctx, b, nil, purpose, request.report())
 		}
 		if err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) && !errors.Is(err, errReplaced) {
-			sc.log.Warn("scan map", "map", b.Name, "error", err)
+			sc.log.Warn("cannot scan the map", "map", b.Name, "error", err)
 		}
 		var later []func(context.Context)
 		_ = sc.loop.Call(ctx, func() {
@@ -371,7 +371,7 @@ func (sc *scanner) startImport(ctx context.Context, b *binding) {
 			return
 		}
 		if ctx.Err() == nil && !errors.Is(err, ErrStopped) {
-			sc.log.Warn("bind map; it is tried again", "map", b.Name, "error", err)
+			sc.log.Warn("cannot bind the map; the agent retries", "map", b.Name, "error", err)
 		}
 		_ = sc.loop.Call(ctx, func() {
 			if b.kernel == kernel && b.stage == importing {

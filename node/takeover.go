@@ -194,7 +194,7 @@ func (n *Node) changeRoles(ctx context.Context, c roleChange) ([]RoleReport, err
 	}); err != nil {
 		return nil, err
 	}
-	n.log.Info("maps have a role", "role", role, "maps", names)
+	n.log.Info("the role of maps is set", "role", role, "maps", names)
 	// All maps come before the first look at one of them, which can take a scan: a connection needs all.
 	for i, b := range maps {
 		if role == RoleActive && b != nil {

@@ -141,7 +141,7 @@ func (s *supervisor) reloading(reload func()) {
 	}
 	var now unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
-		s.log.Warn("read the monotonic clock", "error", err)
+		s.log.Warn("cannot read the monotonic clock", "error", err)
 	}
 	s.sendLocked(daemon.SdNotifyReloading, fmt.Sprintf("MONOTONIC_USEC=%d", now.Nano()/1000))
 	reload()

@@ -81,7 +81,7 @@ func (r *reloader) reload(ctx context.Context) {
 	}
 	r.log.Info("configuration reloaded", "maps", len(next.config.Maps), "seeds", len(next.config.Join), "keys", len(next.config.Keyring), "log_level", next.level)
 	if len(restart) > 0 {
-		r.log.Warn("restart the agent: these settings have changed, and count only from its next start", "settings", strings.Join(restart, ", "))
+		r.log.Warn("restart the agent: these settings have changed, and take effect only at its next start", "settings", strings.Join(restart, ", "))
 	}
 }
 

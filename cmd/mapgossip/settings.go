@@ -103,7 +103,7 @@ be a pattern. A map that --map names is replicated all the same.`,
 #local: [/sys/fs/bpf/route_cache, "name:lb.bss"]`,
 		},
 		{
-			section: "Who takes part", name: "join", value: "HOST[:PORT][,HOST[:PORT]...]",
+			section: "Membership", name: "join", value: "HOST[:PORT][,HOST[:PORT]...]",
 			list: true, reloaded: true, read: func(c *call, s setting) { config.Join = c.seeds(s.name) },
 			show: func(c *api.Config) { c.Join = append([]string{}, config.Join...) },
 			help: `repeatable: members to start from. A name stands for all its addresses; the agent resolves
@@ -193,7 +193,7 @@ hosts; :7948 is port 7948 of all addresses (default: off)`,
 metrics: :7948`,
 		},
 		{
-			section: "How", name: "capture", value: "MODE", byDefault: string(mapwatch.ModeAuto),
+			section: "Capture and replication", name: "capture", value: "MODE", byDefault: string(mapwatch.ModeAuto),
 			choices: []string{"auto", "fexit", "fentry", "scan"},
 			text:    (*string)(&config.Capture), show: func(c *api.Config) { c.Capture = config.Capture },
 			help: `how the agent sees changes: fexit, fentry (hooks in the kernel), scan (compare the whole map
@@ -215,7 +215,7 @@ periodically) or auto, the best that this host allows (default {default})`,
 		{
 			name: "sync-interval", value: "DURATION", byDefault: phrase.Duration(node.DefaultSyncInterval),
 			duration: &config.SyncInterval, show: func(c *api.Config) { c.SyncInterval = config.SyncInterval.String() },
-			help: `between exchanges with another member that repair what rumors missed, at least 10ms
+			help: `between anti-entropy exchanges, which repair lost updates; at least 10ms
 (default {default})`,
 			example: `#sync-interval: {default}`,
 		},
@@ -226,7 +226,7 @@ periodically) or auto, the best that this host allows (default {default})`,
 			example: `#max-clock-skew: {default}`,
 		},
 		{
-			section: "What lasts how long", name: "tombstone-min-age", value: "DURATION", byDefault: phrase.Duration(node.DefaultTombstoneMinAge),
+			section: "State and retention", name: "tombstone-min-age", value: "DURATION", byDefault: phrase.Duration(node.DefaultTombstoneMinAge),
 			duration: &config.TombstoneMinAge, show: func(c *api.Config) { c.TombstoneMinAge = config.TombstoneMinAge.String() },
 			help: `how long a delete is remembered at least; after that, until all members have it
 (default {default}). Give all members the same.`,
@@ -244,7 +244,7 @@ periodically) or auto, the best that this host allows (default {default})`,
 			path: true, text: &config.StateDir, show: func(c *api.Config) { c.StateDir = config.StateDir },
 			help: `where versions, deletes and members survive a restart of the agent, also after kill -9; one
 agent a directory, mode 0700. (default: none. Then the content that a map has at the start
-counts as the oldest: it loses to everything that the cluster knows.)`,
+counts as the oldest, and loses to every entry of the cluster.)`,
 			example: `# Where versions and deletes survive a restart.
 state-dir: /var/lib/mapgossip`,
 		},
@@ -257,14 +257,14 @@ down, so that an upgrade loses no change; 'rm -r DIR' ends that. (default: none)
 #capture-pins: /sys/fs/bpf/mapgossip`,
 		},
 		{
-			section: "When something happens", name: "on-event", value: "PROGRAM",
+			section: "Events", name: "on-event", value: "PROGRAM",
 			path: true, reloaded: true, text: &o.onEvent, read: func(c *call, s setting) { c.checkProgram(s.name) },
 			show: func(c *api.Config) { c.OnEvent = o.onEvent },
 			help: `a program, named by its path, that the agent runs when members have joined, left, are lost
 or back, and when this host becomes fit or unfit to take over ('mapgossip status --self').
-Its arguments are the event and the members: lost lb-2 lb-3. Its input has the same as JSON.
-One runs at a time, in order, for 30 s at most; the log has the output of one that fails. It
-has the agent's user, privileges and sandbox.
+Its arguments are the event and the members: lost lb-2 lb-3. Its stdin has the same as JSON.
+Calls run one at a time, in order, for 30 s at most; the log has the output of failures.
+The program has the agent's user, privileges and sandbox.
 (default: none)`,
 			example: `# Runs when members join, leave, are lost or back, and when this host becomes fit or unfit to
 # take over, as PROGRAM EVENT MEMBER... Default: none.
@@ -290,7 +290,7 @@ has the agent's user, privileges and sandbox.
 			help: `open the maps, attach capture, bind and release the ports, resolve the seeds, print the
 result, and exit. Nothing is sent. A seed that does not resolve is reported, not an error.
 Where the systemd unit is installed, this happens with the capabilities that it gives.
-What an agent that runs has, such as the port, is no error.`,
+Resources that a running agent holds, such as the port, are no error.`,
 		},
 	}
 }

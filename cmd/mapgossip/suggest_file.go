@@ -56,7 +56,7 @@ func printProposals(c *call, kernel mapwatch.Kernel, proposals []advisor.Proposa
 	}
 	text := "maps:\n" + strings.Join(items, "\n")
 	if local != "" {
-		text += "\n" + comment("", "these maps may hold only what their own host needs. Uncomment local, and each map that does") + "#local:\n" + local
+		text += "\n" + comment("", "these maps may hold only what their own host needs. Uncomment local, and each map for which that is true") + "#local:\n" + local
 	}
 	text, pins := withoutIDs(kernel, text)
 	if pins != "" {

@@ -78,18 +78,18 @@ func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
 	written := c.IsState() && !c.shape.IsArray() // by programs, as their code shows
 	switch member := HostLocalMember(c.Key.Layout); {
 	case c.Advice.HostKeys:
-		return "its keys have times of this host", false
+		return "its keys contain timestamps of this host", false
 	case member != "":
-		return "its keys are of this host: " + member, false
+		return "its keys are valid on this host only: " + member, false
 	case elements == 0 && !times && !written && c.shape.IsArray() && c.shape.MaxEntries > longArray:
-		c.ask("of so long an array, only the first %d elements are read, and nothing was in these: share it if your program keeps state further back", sample.MostWatched)
-		return fmt.Sprintf("nothing was in its first %d elements", sample.MostWatched), false
+		c.ask("only the first %d elements of this array were read, and they were empty: share the map if your program keeps state in later elements", sample.MostWatched)
+		return fmt.Sprintf("its first %d elements were empty", sample.MostWatched), false
 	case elements == 0 && !times && !written:
-		c.ask("nothing was in it: run this again while your program uses it")
-		return "nothing was in it", false
+		c.ask("the map was empty: run this again while your program uses it")
+		return "it was empty", false
 	case c.shape.IsPerCPU() && life.Counts && !times && life.Born > 0 && len(c.Uses) > 0 && !c.programsInsert():
 		c.countEverywhere()
-		return "counters that a daemon makes for each session: programs count only where they find one", true
+		return "counters that a daemon creates for each session: programs count only in existing elements", true
 	case c.shape.IsPerCPU() && life.Counts && !times:
 		return ofEachCPU, false
 	case life.Counts && !times && (c.shape.IsArray() || hintsAtStatistics(c.Name)):
@@ -100,13 +100,13 @@ func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
 		}
 		return "statistics, as its name says", false
 	case windows:
-		return "limits: its counters begin again with each window", true
+		return "rate limits: its counters are reset in each window", true
 	case times && elements == 0:
 		return "state: programs keep times in it", true
 	case times:
 		return "state: its elements have times", true
 	case life.Born+life.Gone > 0:
-		return "state: elements came or went", true
+		return "state: elements were added or deleted", true
 	case written:
 		return "state: programs add elements to it, or change them", true
 	case changes > 0 && len(c.Uses) > 0:
@@ -116,7 +116,7 @@ func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
 		c.ask("nothing changed, so it looks like settings. If it has connections, bans or bindings, run this again while some begin")
 		return "settings, as far as can be seen: nothing changed", false
 	case c.shape.IsArray():
-		c.ask("its numbers change in place. If one says which port or address is free next, share the map, or connections of two hosts get the same one")
+		c.ask("its numbers change in place. If one is the counter that allocates ports or addresses, share the map, or connections of two hosts get the same one")
 		return "a few numbers that change in place", false
 	case life.Counts:
 		c.ask("it has nothing but counters: leave it out if they are statistics")
@@ -139,7 +139,7 @@ func (c *candidate) countEverywhere() {
 // askGaps asks for what the samples of a shared map do not show.
 func (c *candidate) askGaps(life sample.Life) {
 	if strings.HasPrefix(c.Target, "id:") {
-		c.ask("%s leads to it until this host boots: pin it, and name the pin", c.Target)
+		c.ask("%s is valid only until this host reboots: pin the map, and use the pin as its target", c.Target)
 	}
 	c.Questions = append(c.Questions, c.Advice.Doubts...)
 	if c.slow {
@@ -170,11 +170,11 @@ func (c *candidate) setField(f sample.Advised) {
 func (c *candidate) proposePerCPU() {
 	switch c.PerCPU = PerCPUFor(c.Watched, c.Advice); c.PerCPU {
 	case option.PerCPUSame:
-		c.explain("percpu", "all CPUs had the same value, so all get it")
+		c.explain("percpu", "all CPUs had the same value, so the agent writes it to all CPUs")
 	case option.PerCPUSum:
 		c.explain("percpu", "each CPU counts a part")
 	case option.PerCPUAny:
-		c.explain("percpu", "CPUs have different values, and the one that changed last is right for all")
+		c.explain("percpu", "CPUs have different values, and the value that changed last is right for all CPUs")
 		c.ask("it is a per-CPU map. If your program adds up what its CPUs have, make these bytes count, and write percpu: sum")
 	}
 }

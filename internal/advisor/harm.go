@@ -24,7 +24,7 @@ func (c *candidate) withholdHarmful(life sample.Life) {
 	switch {
 	case sample.HasTimer(c.Value.Layout) && !c.timerDeletes() && life.Gone == 0 && unexplained:
 		c.withhold("its bpf_timer was not seen to delete its element")
-		c.ask("a write by the agent stops the bpf_timer in an element, so the map is left out. That is right for a timer that sweeps a table or resets a counter. If it ends a connection, uncomment the map")
+		c.ask("a write by the agent stops the bpf_timer in an element, so the map is left out. That is right for a timer that sweeps a table or resets a counter. If the timer deletes a connection, uncomment the map")
 	case c.PerCPU != "" && c.PerCPU != option.PerCPUSum && c.ChangesShared(c.Advice):
 		c.withhold("programs keep state of each CPU in it")
 		c.ask("the agent would write one CPU's value to all CPUs, also on this host, so the map is left out. If that is right, as for connections, uncomment the map")
@@ -51,7 +51,7 @@ func (c *candidate) keepSettings() {
 			Reason: "it never changed, so it may be a setting of this host. Remove this line if it means the same on all hosts"})
 	}
 	if len(settings) > 0 {
-		c.ask("no element came or went, so it may mix settings of this host with state: each host keeps the bytes that never changed. If a daemon adds sessions there, run this again while some begin")
+		c.ask("no element was added or deleted, so it may mix settings of this host with state: each host keeps the bytes that never changed. If a daemon adds sessions there, run this again while some begin")
 	}
 }
 

@@ -55,10 +55,10 @@ func (c *candidate) linkTo(to *candidate) {
 	case byDaemon && life.Born == 0 && (c.programsInsert() || c.IdleTimeout > 0):
 		return
 	case byDaemon && c.programsInsert() && to.IdleTimeout == 0:
-		c.ask("its elements lead to those of %s, which a daemon adds. If those end with the connections, add 'keeps: %s=%s'", to.Name, to.Name, keys[0])
+		c.ask("its elements refer to elements of %s, which a daemon adds. If the daemon deletes them with the connections, add 'keeps: %s=%s'", to.Name, to.Name, keys[0])
 		return
 	case len(to.Uses) == 0 && life.Born+life.Gone+life.Used+life.Changed == 0 && c.IdleTimeout > 0: // connections change nothing there
-		c.ask("its elements lead to those of %s, in which nothing changed. If those end with the connections, share that map, and add 'keeps: %s=%s'", to.Name, to.Name, keys[0])
+		c.ask("its elements refer to elements of %s, in which nothing changed. If they are deleted with the connections, share that map, and add 'keeps: %s=%s'", to.Name, to.Name, keys[0])
 		return
 	}
 	if !to.Shared {
@@ -67,12 +67,12 @@ func (c *candidate) linkTo(to *candidate) {
 			return
 		}
 	}
-	c.explain("keeps", "while an element is in use, so is the one that it leads to")
+	c.explain("keeps", "an element and the element that it refers to move and expire together")
 	for _, key := range keys {
 		c.addLink(to.Name, key)
 		for part := range strings.SplitSeq(key, "+") {
 			if digits, fixed := strings.CutPrefix(part, "0x"); fixed && strings.Trim(digits, "0") != "" && len(digits) != 2 { // one byte is the version or the like
-				c.ask("%s in keeps was the same in all elements, such as the prefix of addresses. If your program has others, too, those can lose a part in a failover: correct that line", part)
+				c.ask("%s in keeps was the same in all elements, such as the prefix of addresses. If your program also uses other values, those connections can lose an element in a failover: correct that line", part)
 			}
 		}
 	}
@@ -107,7 +107,7 @@ func askUnkept(all []*candidate) {
 	for _, c := range all {
 		kept := slices.ContainsFunc(all, func(o *candidate) bool { return o.keeps(c) })
 		if c.Shared && !c.used && option.HasPlainKeys(c.shape) && !kept && c.Life(c.Advice).Born >= sample.FewElements {
-			c.ask("no element that packets use was seen to lead to its elements. If they are parts of connections, they do not move or end with these: add a line of keeps to the map of the connections (docs/connections.md)")
+			c.ask("no element that packets use was seen to refer to this map. If its elements belong to connections, they do not move or expire with the connections: add a line of keeps to the map of the connections (docs/maps.md)")
 		}
 	}
 }

@@ -23,10 +23,10 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 	changing := life.Used > 0 || life.Refreshed // packets change times or counters
 	if c.shape.IsArray() {                      // a cleanup deletes an element by writing zeros
 		c.Deletes = option.DeletesNewest
-		c.explain("deletes", "only the host that wrote or used an element last may set it to zeros")
+		c.explain("deletes", "only the host that last wrote or used an element may set it to zeros")
 		if c.Advice.HasKind(schema.Time) && changing {
 			c.Refresh = usualRefresh
-			c.explain("refresh", "packets change its times, so these are sent only now and then")
+			c.explain("refresh", "packets change its timestamps, so the agent sends such changes only at this interval")
 		}
 		return
 	}
@@ -40,15 +40,15 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 	case c.isWrittenByPeople(): // they delete on any host
 	case changing || life.Born > 0 && life.Gone > 0:
 		c.Withheld["idle-timeout"] = phrase.Duration(timeout)
-		c.explain("idle-timeout", "only if your program deletes idle elements, and after how long: those of a host that is gone then expire")
+		c.explain("idle-timeout", "only if your program deletes idle elements: write its timeout. The elements of a dead host then expire")
 		fallthrough
 	default:
 		c.Deletes = option.DeletesNewest
-		c.explain("deletes", "only the host that wrote or used an element last may delete it. Elements outlive that host")
+		c.explain("deletes", "only the host that last wrote or used an element may delete it. Elements outlive that host")
 	}
 	if changing && c.looksLikeBans() { // with refresh, a host that gets their packets would own them, and undo the daemon's delete
 		c.used = timer
-		c.ask("a daemon adds its elements, and programs only count in them, so they look like bans or rules. If the daemon ends those whose counters stand still, add idle-timeout (docs/idle-entries.md)")
+		c.ask("a daemon adds its elements, and programs only count in them, so they look like bans or rules. If the daemon deletes elements whose counters stop growing, add idle-timeout (docs/maps.md)")
 	} else if changing {
 		c.proposeRefresh(life)
 	}
@@ -56,7 +56,7 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 		c.proposeTimer(timeout)
 	}
 	if !c.used && len(c.Uses) == 0 && c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count) {
-		c.ask("no packet was seen to set its times anew, so idle-timeout and keeps are not known: run this as root, to read the programs, or for longer")
+		c.ask("no packet was seen to update its timestamps, so idle-timeout and keeps are not known: run this as root, to read the programs, or for longer")
 	}
 }
 
@@ -89,14 +89,14 @@ func (c *candidate) looksLikeBans() bool {
 
 func (c *candidate) explainTimeout(known bool) {
 	if known {
-		c.explain("idle-timeout", "your program ended idle elements after this time. If it keeps others for longer, such as TCP connections, write that time")
+		c.explain("idle-timeout", "your program deleted idle elements after this time. If it keeps other elements for longer, such as TCP connections, write that time")
 		return
 	}
 	c.explain("idle-timeout", "a guess: write the longest time for which your program keeps an idle connection")
 	c.ask(timeoutGuessed)
 }
 
-const timeoutGuessed = "idle-timeout is a guess: write your program's longest timeout, or run this again with a --for above it. If the guess is too short, idle connections are lost in a failover. If it is too long, those of a dead host stay that long"
+const timeoutGuessed = "idle-timeout is a guess: write your program's longest timeout, or run this again with a --for above it. If the guess is too short, idle connections are lost in a failover. If it is too long, a dead host's connections stay that long"
 
 // reviseTimeouts finds the timeouts anew once the links are known: an element is not idle while one that keeps it is in use.
 func reviseTimeouts(all []*candidate) {
@@ -132,7 +132,7 @@ func (c *candidate) proposeRefresh(life sample.Life) {
 	case !slices.ContainsFunc(c.Advice.Fields, func(f sample.Advised) bool { return !schema.IsNamed(f.Kind) }):
 	case c.IdleTimeout == 0:
 		c.Refresh = refresh
-		c.explain("refresh", "packets change its times or counters, so these are sent only now and then")
+		c.explain("refresh", "packets change its timestamps or counters, so the agent sends such changes only at this interval")
 	case refresh < option.RefreshFor(c.IdleTimeout)/2: // samples of one timeout differ by seconds
 		c.Refresh = refresh
 		c.explain("refresh", "your program also has a short timeout: at most a quarter of that")
@@ -173,7 +173,7 @@ func shareTimeouts(all []*candidate) {
 					kept.Refresh = 0
 				}
 				delete(kept.Withheld, "idle-timeout")
-				kept.explain("idle-timeout", "the same as in "+keeper.Name+", whose elements keep these")
+				kept.explain("idle-timeout", "the same as in "+keeper.Name+", whose elements refer to this map")
 			}
 		}
 	}
@@ -188,6 +188,6 @@ func hintsAtBans(name string) bool {
 func (c *candidate) withdrawTimer() {
 	if delete(c.Withheld, "timer"); c.Timer != 0 {
 		c.Timer = 0
-		c.ask("its elements end by a bpf_timer, and those of another map keep them: after a failover they end by idle-timeout")
+		c.ask("a bpf_timer deletes its elements, and elements of another map refer to them: after a failover they expire by idle-timeout")
 	}
 }

@@ -27,7 +27,7 @@ func proposeFree(all []*candidate) {
 			c.ask("its elements have ports that were free, and the option for that would be wrong: %v", err)
 			continue
 		}
-		c.explain("free", "its new elements have the next port from there, so it must not give out those that elements of other hosts use")
+		c.explain("free", "new connections allocate their ports there, and must not get a port that another host uses")
 	}
 }
 
@@ -55,13 +55,13 @@ func proposeFreeLists(all []*candidate) {
 		case user == nil:
 			list.askQueue(all)
 		case len(taken.Unclear) > 0:
-			list.ask("new elements of %s have what was free in it, but those with %s were too few to tell. Run this again while more of them begin", user.Name, strings.Join(taken.Unclear, " or "))
+			list.ask("new elements of %s allocate from this map, but too few had %s to tell how. Run this again while more such connections begin", user.Name, strings.Join(taken.Unclear, " or "))
 		default:
 			list.Shared, list.Unconfirmed, list.Questions, list.allocates = false, false, nil, true
-			list.Why = "what is free: new elements of " + user.Name + " take it from there"
+			list.Why = "a free list: new elements of " + user.Name + " allocate from it"
 			user.allocators = append(user.allocators, freeListText(list.Target, taken))
 			if mark := list.markBeside(taken); mark != "" {
-				list.ask("programs put something else than 0 into %s when they give a port back, so the agent does not find that port in it. Leave the zeros out of free, and say with 'at' where the port is (docs/free-ports.md)", mark)
+				list.ask("programs write a value other than 0 into %s when they release a port, so the agent does not find that port in the list. Leave the zeros out of free, and say with 'at' where the port is (docs/maps.md)", mark)
 			}
 		}
 	}
@@ -126,17 +126,17 @@ func (c *candidate) askQueue(all []*candidate) {
 	for _, o := range all {
 		for _, u := range o.uses() {
 			if u.Does == code.Copies && u.From.Map == c.ID && o.Shared {
-				what = fmt.Sprintf("programs take something from it that %s has in %s: if these are free ports, new connections get ports in use after a failover", o.Name, u.Member)
+				what = fmt.Sprintf("programs take items from it that %s stores in %s: if the items are free ports, new connections get ports in use after a failover", o.Name, u.Member)
 			}
 		}
 	}
 	switch {
 	case c.pool.IsEmpty():
-		c.ask("%s. It was empty, as a queue for events is: run this again when it has some, and connections begin", what)
+		c.ask("%s. It was empty, like a queue for events: run this again while it has items and connections begin", what)
 	case !c.pool.Moved():
 		c.ask("%s. Nothing was taken from it: run this again while connections begin", what)
 	default:
-		c.ask("%s: add 'free: %s=PORT' to the map that has an element for each port (docs/free-ports.md)", what, c.Target)
+		c.ask("%s: add 'free: %s=PORT' to the map that has an element for each port (docs/maps.md)", what, c.Target)
 	}
 }
 
@@ -162,7 +162,7 @@ func proposeHostCounters(all []*candidate) {
 		if user == nil {
 			continue
 		}
-		c.Why, c.Questions = "it says what is free next: new elements of "+user.Name+" have its number", nil
+		c.Why, c.Questions = "a port counter: new elements of "+user.Name+" allocate from it", nil
 		// An array that was 0 at first looks as if an element had been inserted, so it can be shared by now.
 		c.Shared, c.allocates = false, true
 		if c.Unconfirmed = slices.ContainsFunc(counters, func(r sample.Round) bool { return r.From == "" }); !c.Unconfirmed {
@@ -178,7 +178,7 @@ func proposeHostCounters(all []*candidate) {
 				c.ask("new connections can get ports in use after a failover: give each host ports of its own" + orShare)
 				continue
 			}
-			c.ask("new connections can get ports in use after a failover: give %s this line, with the ports that your program goes round: 'free: %s'"+orShare, user.Name, counterText(c.Target, sample.Round{Port: r.Port, At: r.At}))
+			c.ask("new connections can get ports in use after a failover: give %s this line, with your program's port range: 'free: %s'"+orShare, user.Name, counterText(c.Target, sample.Round{Port: r.Port, At: r.At}))
 		}
 	}
 }
@@ -213,15 +213,15 @@ func proposeSubscriberCounters(all []*candidate) {
 		switch {
 		case user == nil:
 			for _, r := range c.Rounds() {
-				c.ask("programs count %s up in each element, as for the ports of a subscriber, and too few connections began to tell more. Run this again while more begin, or new ones can get ports in use: it takes 'free: %s' (docs/free-ports.md)", r.At, line(r))
+				c.ask("programs increment %s in each element, like a port counter for each subscriber, and too few connections began to tell more. Run this again while more begin, or new connections can get ports in use: the map needs 'free: %s' (docs/maps.md)", r.At, line(r))
 			}
 		case counter.From == "":
-			c.ask("%s says which port is next, but the first and the last port are not known. Give %s this line, or new connections can get ports in use: 'free: %s' (docs/free-ports.md)", counter.At, user.Name, line(counter))
+			c.ask("%s is a port counter, but the first and the last port are not known. Give %s this line, or new connections can get ports in use: 'free: %s' (docs/maps.md)", counter.At, user.Name, line(counter))
 		default:
 			user.allocators = append(user.allocators, line(counter))
 			if c.allocates = true; c.Shared {
 				c.setField(sample.Advised{Field: schema.Field{Name: counter.At, Kind: schema.Local, Initial: true},
-					Reason: "it says which port is next: new elements of " + user.Name + " have it"})
+					Reason: "a port counter: new elements of " + user.Name + " allocate from it"})
 			}
 		}
 	}

@@ -103,7 +103,7 @@ func propose(observed []observation) []Proposal {
 func askUnreadCode(all []*candidate) {
 	for _, c := range all {
 		if c.codeErr != nil && len(c.Questions) > 0 {
-			c.ask("what programs do with the maps would answer more, but: %v", c.codeErr)
+			c.ask("the code of the programs could not be read, and would answer more: %v", c.codeErr)
 			return
 		}
 	}
@@ -133,7 +133,7 @@ func proposeRules(all []*candidate) {
 		delete(c.Withheld, "idle-timeout")
 		c.Why = "rules: programs look them up, and add none"
 		if c.Refresh > 0 {
-			c.explain("refresh", "how often the time of a rule's last packet is sent")
+			c.explain("refresh", "how often the agent sends the timestamp of a rule's last packet")
 		}
 		c.ask("no program adds elements to it, so they look like rules. If a daemon adds connections there, run this again while some begin")
 	}
@@ -178,9 +178,9 @@ func askUnshared(all []*candidate) {
 			c.ask("elements of %s have its keys in %s. Give each key the same meaning on all hosts, or share this map, too: else connections get something else after a failover", named(uses[refers].From.Map).Name, uses[refers].From)
 		case len(c.Questions) > 0:
 		case refers >= 0 && !c.shape.IsArray() && !c.programsInsert():
-			c.ask("programs count in it only where a daemon has made an element. If it makes one for each session, run this again while some begin: else those that move are not counted")
+			c.ask("programs count in it only where a daemon has made an element. If the daemon makes an element for each session, run this again while some begin: else sessions that move are not counted")
 		case affects && code.Writes(uses, c.ID):
-			c.ask("programs change it, and it has an influence on packets. If it says which port is next, give each host ports of its own. If connections need it, share it")
+			c.ask("programs change it, and it affects packets. If it is a port counter, give each host ports of its own. If connections need it, share it")
 		}
 	}
 }

@@ -151,13 +151,13 @@ func TestPropose(t *testing.T) {
 		"connections | value[0:8]: time | 8s | reverse=value[8:12]+value[14:16] |  |  | 0s (0)",
 		"connections6 | value[0:8]: time | 8s |  |  |  | 0s (1)",
 		"events: ringbuf: it is a stream (0)",
-		"free: what is free: new elements of reverse take it from there (0)",
+		"free: a free list: new elements of reverse allocate from it (0)",
 		"broken: it could not be read (1)",
-		"nat.bss: it says what is free next: new elements of reverse have its number (1)",
+		"nat.bss: a port counter: new elements of reverse allocate from it (1)",
 		"stats.bss: the global variables of a program (0)",
 		"config: settings, as far as can be seen: nothing changed (1)",
 		"servers: settings, as far as can be seen: nothing changed (1)",
-		"next_port: it says what is free next: new elements of reverse have its number (1)",
+		"next_port: a port counter: new elements of reverse allocate from it (1)",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("proposals\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))

@@ -54,7 +54,7 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 		}
 	}
 	if len(c.links) < len(busy.links) {
-		c.ask("it has the options of %s, but which elements of other maps its own refer to (keeps) is not known: run this again with such traffic", busy.Name)
+		c.ask("it has the options of %s, but its references to other maps (keeps) are not known: run this again with such traffic", busy.Name)
 	}
 }
 

@@ -168,7 +168,7 @@ func (k *Timekeeper) LogChange(log *slog.Logger) {
 		log.Error("clock disagrees with most other members", "offset", k.Offset(),
 			"ahead_of", s.ahead, "behind", s.behind, "members", others, "error", k.Describe())
 	case others == 0:
-		log.Info("clock has no other member's to be compared with")
+		log.Info("no other member is available to compare the clock with")
 	default:
 		log.Info("clock agrees with the other members again", "offset", k.Offset(), "members", others)
 	}

@@ -59,8 +59,8 @@ follows the cluster, local changes are undone (default {default})`,
 		{
 			name: "evict", choices: []string{"local", "delete"},
 			text: (*string)(&o.Evict), check: MapConfig.checkEvict,
-			help: `what happens when an LRU map evicts a key to make room: nothing
-on other members, or a delete everywhere (default {default})`,
+			help: `what happens when an LRU map evicts a key: nothing on other
+members, or a delete everywhere (default {default})`,
 			example: `evict: local        # of an LRU map; delete: an eviction here deletes the key everywhere`,
 		},
 		{
@@ -75,8 +75,8 @@ others. newest: those of entries that this member wrote last
 			name: "apply", choices: []string{"now", "takeover"},
 			text: (*string)(&o.Apply), check: MapConfig.checkApply,
 			help: `when the agent writes entries of other members to this host's
-map. takeover: when 'mapgossip takeover' tells it to, for pairs
-of which one host carries the traffic (default {default})`,
+map. takeover: at 'mapgossip takeover', for pairs in which one
+host carries the traffic (default {default})`,
 			example: `apply: now          # takeover: on 'mapgossip takeover', for pairs of which one host is active`,
 		},
 		{
@@ -84,7 +84,7 @@ of which one host carries the traffic (default {default})`,
 			text: (*string)(&o.PerCPU), check: MapConfig.checkCPUs,
 			help: `needed for per-CPU maps, and for no others. same: rules or
 settings, which all CPUs have; any: connections or the like,
-which the agent gives to all CPUs once one has them; sum:
+which the agent copies from one CPU to all CPUs; sum:
 counters, which the agent adds up (needs count fields)`,
 			example: `percpu: same        # per-CPU maps need it. same: rules, which all CPUs have; any: connections`,
 		},
@@ -92,34 +92,35 @@ counters, which the agent adds up (needs count fields)`,
 			name: "idle-timeout", value: "DURATION",
 			duration: &o.IdleTimeout, check: MapConfig.checkIdleTimeout,
 			help: `the longest time for which your program keeps an idle
-connection. Only the host that used a connection last ends
-it, and it expires if that host is gone. Implies deletes,
-refresh and timer; set these only to override (default: off)`,
+connection. Only the host that last used a connection may
+delete it, and it expires if that host is gone. Implies
+deletes, refresh and timer; set these only to override
+(default: off)`,
 			example: `idle-timeout: 30m   # the longest time for which your program keeps an idle connection. Default: off`,
 		},
 		{
 			name: "refresh", value: "DURATION",
 			duration: &o.Refresh, check: MapConfig.checkRefresh,
-			help: `for maps with fields: elements of which only time and local
-fields change get a new version at most this often; take a
+			help: `for maps with fields: how often, at most, the agent sends an
+element if only its time and local fields change. Use a
 quarter of your program's shortest timeout (default: off)`,
-			example: `refresh: 20s        # how often an element is sent of which only time and local fields change. Default: off`,
+			example: `refresh: 20s        # how often an element is sent if only its time and local fields change. Default: off`,
 		},
 		{
 			name: "expire", value: "DURATION",
 			duration: &o.Expire, check: MapConfig.checkExpire,
-			help: `all members delete an entry that none of them has written or
-refreshed for so long. Refused where elements seem to be
+			help: `all members delete an entry that no member has written or
+refreshed for this long. Refused if elements seem to be
 connections and nothing shows their use (default: never)`,
-			example: `expire: 30m         # delete what no host has written or refreshed for so long. Default: never`,
+			example: `expire: 30m         # delete what no host has written or refreshed for this long. Default: never`,
 		},
 		{
 			name: "timer", value: "DURATION",
 			duration: &o.Timer, check: MapConfig.checkTimer,
-			help: `for programs that end each element by a bpf_timer in its value:
-the timer runs only on the host that used the element last.
-One that has moved goes when it has been idle for so long.
-Take your program's longest idle time (default: off)`,
+			help: `for programs that delete each element by its bpf_timer: the
+timer runs only on the host that last used the element. An
+element that has moved expires after this idle time.
+Use your program's longest idle time (default: off)`,
 			example: `- target: /sys/fs/bpf/nat/bindings
   deletes: newest
   timer: 5m           # for values with a bpf_timer: your program's longest idle time. Default: off`,
@@ -127,36 +128,36 @@ Take your program's longest idle time (default: off)`,
 		{
 			name: "keeps", value: "MAP=KEY", several: true,
 			text: &o.Keeps,
-			help: `repeatable: while an element is in use, so is that of the other
-map with this key, as in the two tables of a NAT. KEY is made
+			help: `repeatable: an element in use keeps the element of MAP with
+this key alive, as in the two tables of a NAT. KEY is made
 of parts of the element and of fixed bytes, such as
 reverse=value.address+value.port+0x0000 (default: none)`,
-			example: `keeps: reverse=value.address+value.port    # an element in use keeps that of map reverse with this key`,
+			example: `keeps: reverse=value.address+value.port    # an element in use keeps this key of map reverse alive`,
 		},
 		{
 			name: "free", value: "LIST=PORT", several: true,
 			text: &o.Free, check: CheckFree,
-			help: `repeatable, for programs that take free ports out of a list or
-count them up: new connections get no port that one of another
-host uses. LIST is the pin of a queue, a stack, a hash map of
-free ports or an array of flags, and PORT made as KEY of keeps,
-such as free=/sys/fs/bpf/nat/ports=key.port. If a queue has
-more than the port: free=PIN=key.port at value[0:2]. With the
-number of the next port:
+			help: `repeatable, for programs that allocate ports from a list or by
+a counter: new connections get no port that another host uses.
+LIST is the pin of a queue, a stack, a hash map of free ports
+or an array of flags. PORT has the syntax of KEY in keeps,
+such as free=/sys/fs/bpf/nat/ports=key.port. If an item has
+more than the port: free=PIN=key.port at value[0:2]. For a
+port counter:
 free=PIN=ntohs(key.port) from 1024 to 65535. If only some
-elements have one: free=PIN=key.port when key.l4proto=6
+elements have a port: free=PIN=key.port when key.l4proto=6
 (default: none)`,
 			example: `- target: /sys/fs/bpf/nat/reverse
-  free: /sys/fs/bpf/nat/ports=key.port    # the queue of free ports, and what of an element is in it`,
+  free: /sys/fs/bpf/nat/ports=key.port    # the queue of free ports, and the port in an element`,
 		},
 		{
 			name: "into", value: "TARGET",
 			text: &o.Into, check: MapConfig.checkInto,
-			help: `for LRU maps whose program looks what it does not find there up
-in another map of this host: entries go into that one, and to
-the map itself only over an older copy. A pin path or OUTER/*
+			help: `write remote entries into this fallback map, which the program
+consults after a miss in the LRU map. The LRU map itself gets
+an entry only if it has an older copy. A pin path or OUTER/*
 (default: none)`,
-			example: `into: /sys/fs/bpf/nat/others    # where the program looks for what is not in this LRU map; entries go there`,
+			example: `into: /sys/fs/bpf/nat/others    # write remote entries into this fallback map of an LRU map`,
 		},
 		{
 			name: "group", value: "NAME",
@@ -188,10 +189,10 @@ maps that a loader moved aside are left out anyway
 		{
 			name: "members", value: "NODE", several: true,
 			text: &o.Members, check: MapConfig.checkMembers,
-			help: `repeatable: the members that are to have the map, by --node,
-such as members=lb-*. The others leave it out, so all hosts can
-have one configuration (default: all members)`,
-			example: `members: ["lb-*"]   # the node IDs of the members that are to have this map; the others leave it out. Default: all`,
+			help: `repeatable: the members that should have the map, by --node,
+such as members=lb-*. Other members skip the map, so all hosts
+can have one configuration (default: all members)`,
+			example: `members: ["lb-*"]   # the node IDs of the members that should have this map; other members skip it. Default: all`,
 		},
 	}
 }

@@ -100,7 +100,7 @@ func OpenChecked(fs FS, id Identity, log *slog.Logger, check func(meta []byte) e
 		}
 		if strings.HasSuffix(name, temporarySuffix) {
 			if err := removed(fs.Remove(name)); err != nil {
-				log.Warn("remove an unfinished snapshot", "file", name, "error", err)
+				log.Warn("cannot remove an unfinished snapshot", "file", name, "error", err)
 			}
 		}
 	}

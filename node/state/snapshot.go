@@ -90,7 +90,7 @@ func (s *Snapshot) Commit() error {
 		return fmt.Errorf("commit snapshot: %w", err)
 	}
 	if err := removeBefore(s.dir.fs, s.journal.generation); err != nil {
-		s.dir.log.Warn("remove an older generation of the state", "error", err)
+		s.dir.log.Warn("cannot remove an older generation of the state", "error", err)
 	}
 	return nil
 }
@@ -166,13 +166,13 @@ func (s *Snapshot) endLocked() {
 		s.file.Close()
 	}
 	if err := removed(d.fs.Remove(s.temporary())); err != nil {
-		d.log.Warn("remove an unfinished snapshot", "file", s.temporary(), "error", err)
+		d.log.Warn("cannot remove an unfinished snapshot", "file", s.temporary(), "error", err)
 	}
 	// A journal that began while the Dir was broken is useless without its
 	// snapshot.
 	if d.broken != nil {
 		if err := d.dropLocked(); err != nil {
-			d.log.Warn("remove an unfinished journal", "error", err)
+			d.log.Warn("cannot remove an unfinished journal", "error", err)
 		}
 	}
 }

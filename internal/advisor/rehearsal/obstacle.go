@@ -139,7 +139,7 @@ func addFindings(to *Rehearsal, findings finding.List, configs option.Set) (adde
 				o.Text = missingFields(configs[i].MapConfig, harmful.OfMap(f.Map).OfKind(finding.MissingField).Settings())
 			}
 		case finding.UnnamedAllocator:
-			o.Text = fmt.Sprintf("%s. Add %s to the map that has an element for each port (docs/free-ports.md)", f.Evidence, f.Setting)
+			o.Text = fmt.Sprintf("%s. Add %s to the map that has an element for each port (docs/maps.md)", f.Evidence, f.Setting)
 			if len(f.Answers) > 1 {
 				o.Text += ", or '" + f.Answers[1] + "' if the hosts cannot get the same port"
 			}

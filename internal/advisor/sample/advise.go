@@ -49,7 +49,7 @@ func (w *Watched) Advise() (a Advice) {
 	var silent []string // members that were 0 all the time
 	for _, p := range w.parts() {
 		if !p.Layout.Known() && p.Bytes > MostJudged {
-			a.Doubts = append(a.Doubts, fmt.Sprintf("%s[%d:%d]: not judged, because the types are not known", p.name, MostJudged, p.Bytes))
+			a.Doubts = append(a.Doubts, fmt.Sprintf("%s[%d:%d]: not classified, because the types are not known", p.name, MostJudged, p.Bytes))
 		}
 		taken := make([]bool, p.Bytes)
 		take := func(of word) { copy(taken[of.at:], slices.Repeat([]bool{true}, of.bytes)) }
@@ -102,7 +102,7 @@ func (w *Watched) Advise() (a Advice) {
 	}
 	w.inferWindows(&a)
 	if len(silent) > 0 && len(w.elements) > 0 {
-		a.Doubts = append(a.Doubts, strings.Join(silent, ", ")+": always 0 while watched, so not judged")
+		a.Doubts = append(a.Doubts, strings.Join(silent, ", ")+": always 0 while watched, so not classified")
 	}
 	return a
 }
@@ -274,7 +274,7 @@ func (w *Watched) inferCounter(of word, all [][]timedNumber) *Advised {
 	if grown < FewElements || w.reads > maxState && len(distinct) < maxState {
 		return nil
 	}
-	found := &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: fmt.Sprintf("it grew again and again in %d elements, as a counter of packets or bytes does", grown)}
+	found := &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: fmt.Sprintf("it grew repeatedly in %d elements, like a counter of packets or bytes", grown)}
 	if flags := steadyBits(all); flags > 0 {
 		found.Bits = fmt.Sprintf("%d-%d", flags, 8*of.bytes-1)
 		found.Reason += asFlags

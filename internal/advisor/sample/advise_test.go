@@ -211,7 +211,7 @@ func TestAdviseLong(t *testing.T) {
 		put(b[8:16], uint64(now))
 		put(b[MostJudged:][:8], uint64(now))
 	}).Advise()
-	if got.text() != "value[8:16]: time" || len(got.Doubts) != 1 || !strings.HasPrefix(got.Doubts[0], "value[512:65536]: not judged") {
+	if got.text() != "value[8:16]: time" || len(got.Doubts) != 1 || !strings.HasPrefix(got.Doubts[0], "value[512:65536]: not classified") {
 		t.Errorf("advice %s, doubts %q", got.text(), got.Doubts)
 	}
 }

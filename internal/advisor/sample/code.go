@@ -168,7 +168,7 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 	case found != nil && found.ahead && t.others && of.inKey():
 		return nil, ""
 	case found != nil && found.ahead && t.others:
-		return nil, "looks like a moment, but programs store another number there: it is copied as it is"
+		return nil, "looks like a timestamp, but programs store another number there: it is copied as it is"
 	case seen && t.others && found.Sure:
 		found.Sure = false
 		found.Reason += ", but programs store other numbers there, too"
@@ -205,7 +205,7 @@ func (w *Watched) weighClock(of word, t evidence, found *Advised) (*Advised, str
 	}
 	is := &Advised{Field: schema.Field{Name: of.name, Kind: schema.Time, Unit: text}, Reason: "programs store this host's monotonic clock there", Sure: !t.others && slices.Contains(t.compares, t.clock[0])}
 	if t.ends {
-		is.Reason = "programs store a moment there, by this host's monotonic clock"
+		is.Reason = "programs store a timestamp of this host's monotonic clock there"
 	}
 	return is.orLocal(of), ""
 }

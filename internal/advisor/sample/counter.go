@@ -158,7 +158,7 @@ func (w *Watched) allBut(of []word) (fields []Advised) {
 	for _, c := range append(of, word{at: w.Value.Bytes}) {
 		if from < c.at {
 			fields = append(fields, Advised{Field: schema.Field{Name: byteRange("value", from, c.at-from), Kind: schema.Local},
-				Reason: fmt.Sprintf("what is free next is in %s, and each host keeps the rest for itself", strings.Join(names, " and ")), Sure: true})
+				Reason: fmt.Sprintf("the port counter is in %s, and each host keeps the other bytes for itself", strings.Join(names, " and ")), Sure: true})
 		}
 		from = c.at + c.bytes
 	}

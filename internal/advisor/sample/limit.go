@@ -50,7 +50,7 @@ func (w *Watched) inferWindows(a *Advice) {
 				continue
 			}
 			f := Advised{Field: schema.Field{Name: of.name, Kind: schema.Count, Since: strings.TrimPrefix(start.name, "value.")},
-				Reason: fmt.Sprintf("it begins again with each new %s, as the counter of a limit by windows does", start.name)}
+				Reason: fmt.Sprintf("it is reset with each new %s, like the counter of a rate limit's window", start.name)}
 			if typed {
 				f.Bytes = byteRange("value", of.at, of.bytes)
 			}
@@ -123,5 +123,5 @@ func (w *Watched) questionWindow(a *Advice, of word, times []word) {
 			a.Fields[i].Sure, a.Fields[i].window = false, true
 		}
 	}
-	a.Doubts = append(a.Doubts, fmt.Sprintf("%s counts, and programs set it back: if it is the counter of a limit, %s is no time. Try again under the traffic of several clients", of.name, times[0].name))
+	a.Doubts = append(a.Doubts, fmt.Sprintf("%s counts, and programs reset it: if it is the counter of a rate limit, %s is not a time. Try again under the traffic of several clients", of.name, times[0].name))
 }

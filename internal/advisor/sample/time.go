@@ -50,7 +50,7 @@ func (w *Watched) inferTime(of word, all [][]timedNumber, late int64) (_ *Advise
 			found.Sure = false // connections can have numbers, and come at a steady rate
 		}
 		if found.ahead = ahead > 0; found.ahead {
-			found.Reason = fmt.Sprintf("in %d elements, changes set it to a moment that is always as far ahead of this host's monotonic clock", ahead)
+			found.Reason = fmt.Sprintf("in %d elements, changes set it to a timestamp at a fixed distance ahead of this host's monotonic clock", ahead)
 			found.Sure = text == "" && namesEnd(of.name)
 		}
 	}
@@ -232,7 +232,7 @@ func (a *Advised) orLocal(of word) *Advised {
 	whole := []schema.Field{{Name: "value", Kind: schema.Time, Unit: a.Unit}}
 	if _, err := schema.Compile(whole, schema.Type{}, schema.Type{Bytes: of.bytes, Layout: of.number}); err != nil {
 		a.Kind, a.Unit = schema.Local, ""
-		a.Reason += ", and so few bytes begin again too soon to tell the moment"
+		a.Reason += ", and the field wraps around too soon to hold a timestamp"
 	}
 	return a
 }
