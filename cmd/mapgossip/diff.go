@@ -6,9 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -41,7 +43,9 @@ func runDiff(ctx context.Context, c *call) error {
 		}
 		return t.row(cmp.Or(d.KeyText, d.Key), newer, here, there)
 	})
-	err = errors.Join(err, t.flush())
+	if err = errors.Join(err, t.flush()); err == nil && keys.Load() == 0 {
+		err = missingMap(ctx, c, name, member)
+	}
 	switch n := keys.Load(); {
 	case err != nil, c.format == "json":
 	case n == 0:
@@ -53,6 +57,18 @@ func runDiff(ctx context.Context, c *call) error {
 		return errNo
 	}
 	return err
+}
+
+// missingMap returns an error if the agent knows that its host or the member's has no kernel map. The entries stay
+// equal then.
+func missingMap(ctx context.Context, c *call, name, member string) error {
+	a, _ := c.agent.Members(ctx) // without an answer, the comparison of the entries stands
+	for _, m := range a.Value.Members {
+		if (m.Self || m.Node == member) && slices.Contains(m.Lacks, name) {
+			return fmt.Errorf("map %s is missing on %s, or has another layout: 'mapgossip status' there says what to do", name, api.Printable(m.Node))
+		}
+	}
+	return nil
 }
 
 // sideWord describes what one member has of a key that differs.

@@ -47,3 +47,21 @@ func TestDiffAll(t *testing.T) {
 		}
 	}
 }
+
+// TestDiffOfMissingMap: equal entries are not "equal" while one of the hosts has no kernel map for them.
+func TestDiffOfMissingMap(t *testing.T) {
+	for missing, want := range map[string]string{"lb-1": "lb-1", "lb-2": "lb-2", "lb-3": ""} {
+		members := []node.Member{{Node: "lb-1", Self: true}, {Node: "lb-2"}, {Node: "lb-3"}}
+		for i := range members {
+			if members[i].Lacks = []string{"acl"}; members[i].Node == missing {
+				members[i].Lacks = []string{"flows"}
+			}
+		}
+		r := invoke(t, nil, "diff", "flows", "lb-2", "--http", agentAt(t, answers{"GET /v1/members": text(t, api.Members{Members: members}), "GET /v1/maps/flows/diff?member=lb-2": ""}))
+		if want == "" {
+			wantResult(t, r, result{0, "equal\n", ""})
+		} else {
+			wantResult(t, r, result{1, "", "mapgossip: map flows is missing on " + want + ", or has another layout: 'mapgossip status' there says what to do\n"})
+		}
+	}
+}
