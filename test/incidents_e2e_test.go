@@ -163,7 +163,7 @@ func (c *incidents) say(format string, args ...any) {
 
 // ask runs a command and returns what it printed, errors included.
 func (c *incidents) ask(host int, command string) string {
-	cmd := shared.hosts[host].Command(c.t.Context(), "sh", "-c", command)
+	cmd := shared.hosts[host].Command(c.t.Context(), "sh", "-c", "export MAPGOSSIP_WIDE=false; "+command) // as on a terminal
 	out, _ := cmd.CombinedOutput() // a command that fails says why, which is what is looked for
 	return string(out)
 }
