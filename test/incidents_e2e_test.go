@@ -161,9 +161,9 @@ func (c *incidents) say(format string, args ...any) {
 	fmt.Fprintf(&c.text, format+"\n\n", args...)
 }
 
-// ask runs a command and returns what it printed, errors included.
+// ask runs a command and returns what it would print on a terminal, errors included.
 func (c *incidents) ask(host int, command string) string {
-	cmd := shared.hosts[host].Command(c.t.Context(), "sh", "-c", "export MAPGOSSIP_WIDE=false; "+command) // as on a terminal
+	cmd := shared.hosts[host].Command(c.t.Context(), "sh", "-c", "export MAPGOSSIP_WIDE=false; "+command)
 	out, _ := cmd.CombinedOutput() // a command that fails says why, which is what is looked for
 	return string(out)
 }
