@@ -39,6 +39,7 @@ func TestKeepalived(t *testing.T) {
 	alpha.startKeepalived(t)
 	alpha.becomes(t, "active")
 	beta.startKeepalived(t)
+	beta.awaitFirstScript(t) // its 'standby' would cancel the handover
 	beta.becomes(t, "standby")
 
 	conn, err := shared.hosts[2].DialContext(t.Context(), "tcp", "10.88.0.1:22")
@@ -173,6 +174,16 @@ func (r *router) startKeepalived(t *testing.T) {
 		if t.Failed() && r.keepalived == c {
 			t.Logf("keepalived on %s said:\n%s", r.host.Name(), r.log)
 		}
+	})
+}
+
+// awaitFirstScript waits until the script that keepalived starts for its first state has ended.
+func (r *router) awaitFirstScript(t *testing.T) {
+	t.Helper()
+	eventually(t, "the script on "+r.host.Name()+" has run", func() (bool, string) {
+		_, err := r.host.Do(t.Context(), "busybox", "test", "-e", "/run/mapgossip-keepalived.lock")
+		processes := do(t, r.host, "busybox ps -o args")
+		return err == nil && !strings.Contains(processes, "mapgossip.sh "+gateway), processes
 	})
 }
 
