@@ -29,6 +29,7 @@ type hooks struct {
 	// The life of a map.
 	added     hook[func(b *binding)]          // b is new; it may have no kernel map yet
 	rebound   hook[func(b *binding)]          // b has another kernel map
+	imported  hook[func(b *binding)]          // the first scan of its kernel map is over
 	redefined hook[func(b *binding)]          // a reload changed the target or the meaning of b, see option.Parsed.SameMap
 	removed   hook[func(b *binding)]          // b is forgotten
 	reloaded  hook[func(ctx context.Context)] // another configuration is in force

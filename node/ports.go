@@ -28,11 +28,13 @@ func (f *portsFeature) subscribe(on *hooks) {
 			a.Follow(portsReplica{f, b, a}, r.Save)
 		}
 	})
-	on.checked.add(func(b *binding) {
+	maintain := func(b *binding) {
 		if a := hostmap.Allocators(b.kernel); a != nil {
 			a.Maintain(portsReplica{f, b, a})
 		}
-	})
+	}
+	on.imported.add(maintain) // before a delete arrives: its tombstone does not say which port a restored entry had
+	on.checked.add(maintain)
 	on.takenOver.add(func(b *binding) {
 		if a := hostmap.Allocators(b.kernel); a != nil {
 			a.Sweep()

@@ -336,6 +336,9 @@ func (b *binding) endScans() {
 func (sc *scanner) finishImport(ctx context.Context, b *binding) {
 	b.stage, b.scan.lastScan = live, sc.clock.time()
 	b.state.Imported()
+	for _, f := range sc.on.imported {
+		f(b)
+	}
 	if sc.maps.imported {
 		sc.disk.writeMeta()
 	}
