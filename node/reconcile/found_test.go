@@ -40,6 +40,29 @@ func TestKeepOfFound(t *testing.T) {
 	}
 }
 
+// TestFoundKeeperSparesNothing: another member refuses the delete of a connection that its host has found, and the first
+// element arrives before the one that it keeps. That must not make this member the owner of the kept element.
+func TestFoundKeeperSparesNothing(t *testing.T) {
+	now := agingStart + int64(time.Minute)
+	for by, spares := range map[crdt.Version]bool{
+		{Time: crdt.Timestamp{Wall: now}, Member: "third"}:                                 true,
+		{Time: crdt.Timestamp{Wall: now, Logical: foundFrom + foundStep}, Member: "third"}: false,
+	} {
+		m := newMap(Options{Deletes: FateOwn, Expire: time.Hour, Kept: 20 * time.Second})
+		found := crdt.Entry{Key: number(1), Value: number(1), Version: crdt.Version{Time: crdt.Found(agingStart), Member: "other"}}
+		m.Receive(found, "other", false, agingStart)
+		m.apply(agingStart)
+		ended := crdt.Version{Time: crdt.Timestamp{Wall: agingStart, Logical: foundFrom}, Member: "other"}
+		m.Receive(crdt.Entry{Key: found.Key, Version: ended, Deleted: true}, "other", false, now)
+		m.Keep(found.Key, by, now, now)
+		m.Uses.Heard(now + int64(time.Second))
+		m.settleAll(contentOf(found), now+int64(time.Second))
+		if e, _ := m.Store.Get(found.Key); e.Deleted == spares {
+			t.Errorf("kept by %+v: %+v", by, e)
+		}
+	}
+}
+
 // TestOverwrittenTimeIsCounted: a found element that differs from the winner only in a time is overwritten, so the log counts it.
 func TestOverwrittenTimeIsCounted(t *testing.T) {
 	m, now := newMap(Options{Refresh: time.Second}), agingStart

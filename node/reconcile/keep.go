@@ -49,7 +49,8 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 	}
 	e, _ := m.Store.At(slot)
 	if e.Deleted {
-		recent := ageOf(by, wall) < m.options.Expire
+		// Another host's found version shows no use. To spare the element would make this member its owner.
+		recent := ageOf(by, wall) < m.options.Expire && (by.Member == m.member || !isFound(by))
 		if m.options.Expire == 0 { // an owner that is back publishes the element itself, and so stays its owner
 			// Another host's use does not vouch for a value that this host has only found.
 			recent = by.Member == m.member || by.Member != e.Version.Member && !isFound(by) && !isFound(e.Version)
