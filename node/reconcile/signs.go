@@ -103,8 +103,11 @@ func (s *Signs) note(slot crdt.Slot, cur, e crdt.Entry, now int64) {
 	if s.options.Expire == 0 && !s.options.adoptsTimers() {
 		return // only the maps beside this one ask
 	}
-	if cur.Version.Time.Wall == 0 || e.Version.Time.Logical > 0 {
-		return // another host may have had cur, with other times; or an agent has corrected times after a step of its clock
+	if cur.Version.Time.Wall == 0 {
+		return // another host may have had cur, with other times
+	}
+	if e.Version.Time.Logical > 0 || e.Version == cur.Version {
+		return // an agent may have corrected the times, see Map.ClocksMoved
 	}
 	timed := s.options.adoptsTimers() || s.options.HasTimer // timers end what is idle, so a guess gains nothing
 	onlyUse := s.values.untimed() && s.values.Same(was, is) && !(timed && s.options.Static) || s.values.steady != nil && !was.Equal(is) && s.values.equalBy(s.values.steady, was, is)
