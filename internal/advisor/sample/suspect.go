@@ -111,8 +111,7 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 			return !u.Key && schema.Overlap(u.At, u.Bytes, m.At, m.Bytes) && slices.Contains(what, u.Does)
 		})
 	}
-	// What programs write once, at the insert, reaches all hosts. A daemon can edit its bytes at any time.
-	switch copied := f.Initial && t.written && !t.resets && !t.counts; {
+	switch copied := f.Initial && !t.resets && !t.counts && w.programsFill(m); { // then all hosts have what was written once
 	case does(code.ComparesClock, code.MayBeTime), does(code.StoresClock, code.StoresEnd) && t.reads:
 		other.Reason = "it is local, and programs decide by it as by a time"
 	case does(code.IsInterface):
@@ -130,6 +129,24 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 	f.Confirmed = true
 	other.instead = f.String()
 	return other, other.Reason != ""
+}
+
+// programsFill reports whether programs store something in each of these bytes that they read or send. A daemon writes the
+// other bytes, and can edit them at any time.
+func (w *Watched) programsFill(m code.Member) bool {
+	for at := m.At; at < m.At+m.Bytes; at++ {
+		used, stored := false, false
+		for _, u := range w.Uses {
+			if !u.Key && schema.Overlap(at, 1, u.At, u.Bytes) {
+				used = used || u.Does == code.Reads || u.Does == code.Sends
+				stored = stored || u.Does <= code.StoresOther && u.Does != code.StoresNever
+			}
+		}
+		if used && !stored {
+			return false
+		}
+	}
+	return true
 }
 
 // suspectsByCode returns the bytes that the code of the programs shows to be of this host, or does not explain.

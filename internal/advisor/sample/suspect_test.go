@@ -37,6 +37,7 @@ func TestSuspects(t *testing.T) {
 		"a local one":          {uses(4, code.Adds, code.Sends), 0, "value[0:4]: local", []string{"value[0:4]: same", "value[0:4]: local confirmed"}},
 		"copied at its insert": {uses(4, code.StoresOther, code.Sends), 0, "value[0:4]: local initial", nil},
 		"a daemon's to edit":   {uses(4, code.Sends), 0, "value[0:4]: local initial", []string{"value[0:4]: same", "value[0:4]: local initial confirmed"}},
+		"zeroed at its insert": {uses(4, code.StoresNever, code.Sends), 0, "value[0:4]: local initial", []string{"value[0:4]: same", "value[0:4]: local initial confirmed"}},
 		"a daemon's time":      {nil, uint64(now) - 1234567, "", []string{"value[0:8]: time", "value[0:8]: same"}},
 		"a daemon's wall time": {nil, uint64(host.Booted) + 1234567, "", nil},
 		"a daemon's interface": {nil, 2, "", []string{"value[0:4]: interface", "value[0:4]: same"}},
