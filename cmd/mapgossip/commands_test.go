@@ -149,6 +149,7 @@ func TestDiffExitCode(t *testing.T) {
 	at := agentAt(t, answers{
 		"GET /v1/maps/flows/diff?member=lb-2": text(t, node.Difference{Key: "00", Newer: "here"}),
 		"GET /v1/maps/flows/diff?member=lb-3": "",
+		"GET /v1/members":                     text(t, api.Members{}),
 	})
 	for _, format := range []string{"table", "json"} {
 		for args, code := range map[string]int{"lb-2": 0, "lb-2 --exit-code": 1, "lb-3 --exit-code": 0} {

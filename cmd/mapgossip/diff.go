@@ -62,7 +62,10 @@ func runDiff(ctx context.Context, c *call) error {
 // missingMap returns an error if the agent knows that its host or the member's has no kernel map. The entries stay
 // equal then.
 func missingMap(ctx context.Context, c *call, name, member string) error {
-	a, _ := c.agent.Members(ctx) // without an answer, the comparison of the entries stands
+	a, err := c.agent.Members(ctx)
+	if err != nil {
+		return err
+	}
 	for _, m := range a.Value.Members {
 		if (m.Self || m.Node == member) && slices.Contains(m.Lacks, name) {
 			return fmt.Errorf("map %s is missing on %s, or has another layout: 'mapgossip status' there says what to do", name, api.Printable(m.Node))

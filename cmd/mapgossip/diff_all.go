@@ -80,13 +80,13 @@ func compareAll(ctx context.Context, c *call, only string) (all []mapDiff, err e
 	if err != nil {
 		return nil, err
 	}
-	var names, missingHere []string
+	var names, missingHere, alone []string
 	for _, m := range status.Value.Maps {
 		names = append(names, m.Name)
 	}
 	for _, m := range status.Value.Members {
 		if m.Self {
-			missingHere = m.Lacks
+			missingHere, alone = m.Lacks, m.Alone
 		}
 	}
 	names = append(names, without(missingHere, names)...)
@@ -99,6 +99,8 @@ func compareAll(ctx context.Context, c *call, only string) (all []mapDiff, err e
 			switch view := viewOf(views.Value.Members, m); {
 			case view.Error != "":
 				x.Error = view.Error
+			case slices.Contains(alone, name):
+				x.Error = "no other member has a map of this name"
 			case slices.Contains(m.Lacks, name):
 				x.Error = "the map is missing on " + m.Node + ", or has another layout"
 			case !slices.ContainsFunc(view.Maps, func(v node.MapView) bool { return v.Name == name }):

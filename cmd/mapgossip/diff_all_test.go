@@ -38,6 +38,10 @@ func TestDiffAll(t *testing.T) {
 	const row = `{"map":"flows","member":"behind","equal":false,"keys":2,"error":""}` + "\n"
 	wantResult(t, invoke(t, nil, "diff", "flows", "-o", "json", "--http", behind), result{0, row, ""})
 	wantResult(t, invoke(t, nil, "diff", "flows", "-o", "json", "--exit-code", "--http", behind), result{1, row, ""})
+	misspelled := cluster(node.Member{Node: "lb-1", Self: true, Alone: []string{"acl"}}, alive("subset"))
+	if r := invoke(t, nil, "diff", "--http", misspelled); r.code != exitFailed || !strings.Contains(r.stdout, "cannot tell: no other member has a map of this name") {
+		t.Errorf("with a misspelled name: %+v", r)
+	}
 	r := invoke(t, nil, "diff", "--http", sick)
 	golden(t, "diff-all.txt", r.stdout)
 	wantResult(t, r, result{1, r.stdout, "mapgossip: 12 of 17 comparisons failed: 'mapgossip status' says what to do\n"})
