@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
@@ -24,6 +25,9 @@ type useRecord struct {
 func (h *Host) Programs() ([]Program, error) {
 	text, err := readUses()
 	if errors.Is(err, unix.EPERM) {
+		if missing, _ := missingCapabilities(); len(missing) > 0 { // the loader's text blames RLIMIT_MEMLOCK
+			err = fmt.Errorf("this process lacks %s: %w", strings.Join(missing, " and "), unix.EPERM)
+		}
 		err = fmt.Errorf("%w: %w", ErrPermission, err)
 	}
 	records := make([]useRecord, len(text)/binary.Size(useRecord{}))
