@@ -291,6 +291,10 @@ func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 	if err != nil {
 		return seen, err
 	}
+	seen.watching.Wait() // New returns without it if it takes long
+	if seen.refused != nil {
+		return seen, errors.Join(seen.refused, n.Close())
+	}
 	seen.address, seen.from = n.Address()
 	seen.skipped = n.Skipped()
 	for _, target := range slices.Sorted(maps.Keys(seen.maps)) {
@@ -298,12 +302,11 @@ func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 			seen.limited = append(seen.limited, fmt.Sprintf("map %s: %s", target, why))
 		}
 	}
-	seen.watching.Wait() // New returns without it if it takes long
 	seen.unwritable = seen.findUnwritable(c)
 	opened, missing := maps.Clone(seen.maps), maps.Clone(seen.missing)
 	seen.unsaid, _ = n.Unsaid(ctx)            // the lines say what cannot be read
 	seen.maps, seen.missing = opened, missing // the audit opens other maps, too
-	return seen, errors.Join(seen.refused, n.Close())
+	return seen, n.Close()
 }
 
 // observer records what the kernel shows to a Node. Only one goroutine at a time may use
