@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
@@ -22,7 +23,10 @@ const (
 	checkNoBind  = `bind +0\.0\.0\.0:7946: not tried, because of what is before it`
 	checkHTTP    = `http +127\.0\.0\.1:7947: free`
 	checkMetrics = `metrics +off`
-	checkReady   = `result +ready to run, WITHOUT ENCRYPTION; nothing was sent, nothing was changed`
+	checkReady   = `result +ready to run, WITHOUT ENCRYPTION, with %s above; nothing was sent, nothing was changed`
+	checkNoUser  = `warning +no program uses map check: load yours`
+	checkNoList  = `warning +it is not known which other maps the programs use: list the programs of this host: .*`
+	checkNoCode  = `warning +map check: it is not known what programs store in it: .*`
 	checkWaits   = `result +the agent would start, and wait for 1 of 1 maps, WITHOUT ENCRYPTION; nothing was sent, nothing was changed`
 	checkFails   = `result +the agent would not start: see the errors`
 	checkNoMap   = `map +check: the agent would wait for it: open map /sys/fs/bpf/check: not found: nothing is pinned there; has the program that owns the map been loaded\?`
@@ -41,7 +45,7 @@ func checkCases() []checkCase {
 	const eperm = `the kernel answered EPERM and this process lacks %; grant what it lacks \(or CAP_SYS_ADMIN\), or use capture mode scan: not permitted`
 	lacks := func(what string) string { return `load the capture programs: ` + strings.ReplaceAll(eperm, "%", what) }
 	return []checkCase{
-		{name: "nothing", caps: "all", first: []string{checkMapLine, `capture +fexit`, checkMember, checkBind, checkHTTP, checkMetrics, checkReady}},
+		{name: "nothing", caps: "all", first: []string{checkMapLine, checkNoUser, `capture +fexit`, checkMember, checkBind, checkHTTP, checkMetrics, fmt.Sprintf(checkReady, "1 warning")}},
 		{
 			name: "BTF", caps: "all", within: "mkdir -p /tmp/empty && mount --bind /tmp/empty /sys/kernel/btf",
 			why: `read the kernel's type information: /sys/kernel/btf/vmlinux is not there: the kernel was built without CONFIG_DEBUG_INFO_BTF, or this container has no /sys; use capture mode scan or another kernel: not supported by this kernel`,
@@ -99,9 +103,12 @@ func (c checkCase) run(t *testing.T, h *lab.Host) {
 	t.Cleanup(func() { // the case may have removed it
 		_, _ = h.Do(context.Background(), "rm", "-f", checkPin)
 	})
-	lines := c.first
+	lines, top, ready := c.first, checkMapLine+"\n"+checkNoList, fmt.Sprintf(checkReady, "1 warning")
+	if c.caps != "all" {
+		top, ready = top+"this process lacks CAP_.*\n"+checkNoCode, fmt.Sprintf(checkReady, "2 warnings")
+	}
 	if c.why != "" {
-		lines = []string{checkMapLine, `capture +scan, because capture by fexit and fentry: ` + c.why, checkMember, checkBind, checkHTTP, checkMetrics, checkReady}
+		lines = []string{top, `capture +scan, because capture by fexit and fentry: ` + c.why, checkMember, checkBind, checkHTTP, checkMetrics, ready}
 	}
 	c.says(t, h, "", 0, lines, "")
 	if c.why == "" {
