@@ -128,7 +128,7 @@ func TestAnswersShown(t *testing.T) {
 			"change keys: lb-3 did not confirm the change: fix what each one reports, then repeat the command"},
 		{"keys-install.txt", []string{"keys", "remove", "0123"}, "POST /v1/keys/0123/remove", keys(""), ""},
 	} {
-		at := agentAt(t, answers{test.asked: test.answer})
+		at := agentAt(t, answers{"GET /v1/members": text(t, api.Members{}), test.asked: test.answer})
 		code, stderr := 0, ""
 		if test.stderr != "" {
 			code, stderr = 1, "mapgossip: "+test.stderr+"\n"

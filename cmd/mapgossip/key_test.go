@@ -25,6 +25,7 @@ func TestKeysTyped(t *testing.T) {
 	first, second, third := entry(by, 0, 80, 1, 0xbb), entry(by, 0, 81, 1, 0xbb), entry(by, 0, 82, 0, 22)
 	minus := entry(signed, 0xfe, 0xff, 0xff, 0xff)
 	replies := answers{
+		"GET /v1/members":                       text(t, api.Members{}),
 		"GET /v1/maps/flows":                    text(t, api.Map{MapStatus: node.MapStatus{Name: "flows", Type: "hash", KeyBytes: 4}, KeyLayout: &by}),
 		"GET /v1/maps/numbers":                  text(t, api.Map{MapStatus: node.MapStatus{Name: "numbers", Type: "hash", KeyBytes: 4}, KeyLayout: &signed}),
 		"GET /v1/maps/flows/entries/005001bb":   text(t, first),
