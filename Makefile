@@ -172,7 +172,7 @@ fuzz: ## FUZZ=5s for each fuzzer, which looks for bytes that a parser fails on; 
 
 SEEDS ?= 1000
 chaos: ## SEEDS=1000 stories of members that come, go, crash, part and drift; stops at the first that goes wrong and prints it
-	MAPGOSSIP_CHAOS=$(SEEDS) $(GO) test -count=1 -timeout 12h -run '^TestChaos$$' ./test/chaos
+	MAPGOSSIP_CHAOS=$(SEEDS) $(GO) test -count=1 -failfast -timeout 12h -run '^TestChaos$$' ./test/chaos
 
 TIMES ?= 30
 CHURN ?= shared=20 deletes=50 busy trace

@@ -47,9 +47,9 @@ func TestMain(m *testing.M) {
 //
 // MAPGOSSIP_CHAOS=N tells N stories, MAPGOSSIP_CHAOS=M-N those of seeds M to
 // N-1; both count from seed.Base, which MAPGOSSIP_SEED sets. MAPGOSSIP_CHAOS_SEED=S
-// tells the story of seed S, with its log. The first story that
-// breaks a rule ends the test; it is shortened for a while, and printed as a
-// transcript: put it into testdata, where TestChaosTranscripts finds it.
+// tells the story of seed S, with its log. Every story that breaks a rule is reported. The first one
+// is shortened for a while, and printed as a transcript:
+// put it into testdata, where TestChaosTranscripts finds it.
 func TestChaos(t *testing.T) { tellSeeds(t, drawChaosStory) }
 
 // TestAutoscaler tells stories of pools whose hosts an autoscaler replaces, and holds the law of
@@ -80,13 +80,17 @@ func tellSeedsIf(t *testing.T, draw func(seed uint64) chaosStory, belongs func(c
 	for range runtime.GOMAXPROCS(0) {
 		t.Run("", func(t *testing.T) {
 			t.Parallel()
-			for seed := next.Add(1) - 1; seed < end && !failed.Load(); seed = next.Add(1) - 1 {
+			for seed := next.Add(1) - 1; seed < end; seed = next.Add(1) - 1 {
 				story := draw(seed)
 				if !belongs(story) {
 					continue
 				}
 				t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-					if _, err := chaosBubble(t, story, false); err != nil && failed.CompareAndSwap(false, true) {
+					switch _, err := chaosBubble(t, story, false); {
+					case err == nil:
+					case failed.Swap(true):
+						t.Errorf("seed %d: %v", seed, err)
+					default:
 						reportChaos(t, test, story, err)
 					}
 				})
