@@ -79,3 +79,31 @@ func TestLookupOnce(t *testing.T) {
 		t.Errorf("%d lookups of two keys", len(r.Lookup))
 	}
 }
+
+// TestDoubtOfLateRecord: after a stall, the agent reads an old record without a value. The change is in no entry
+// until its key is settled, whichever step the key has reached and whatever other keys wait.
+func TestDoubtOfLateRecord(t *testing.T) {
+	m := newMap(Options{})
+	written := int64(time.Hour)
+	now := written + int64(time.Minute)
+	wantOld := func(step string) {
+		t.Helper()
+		if doubt := m.Unsettled.Doubt(now); doubt < time.Minute-time.Second {
+			t.Errorf("%s: in doubt for %v, and the change is a minute old", step, doubt)
+		}
+	}
+	m.Unsettled.add(number(2), now-1)
+	m.Record(mapwatch.Change{Kind: mapwatch.Touched, Key: number(1), Captured: written}, written, now)
+	m.Settle(now, now, asItIs)
+	wantOld("before the lookup")
+	now += lookupDelay
+	m.Unsettled.DueLookups(2, now)
+	m.Unsettled.LookedUp(string(number(1)), Content{true, number(5)}, now)
+	m.Unsettled.Unreadable(string(number(2)), now)
+	wantOld("after the lookup")
+	now++
+	m.Settle(now, now, asItIs)
+	if doubt := m.Unsettled.Doubt(now); doubt > time.Second {
+		t.Errorf("in doubt for %v although the old change is settled", doubt)
+	}
+}

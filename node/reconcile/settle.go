@@ -141,7 +141,7 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 	if u.scan != scanNone && v != verdictInSync {
 		m.Counters.ScanFound++
 	}
-	delete(m.Unsettled.keys, key)
+	m.Unsettled.remove(key, u)
 	if u.older != nil && known {
 		m.Backlog.restated = append(m.Backlog.restated, slot)
 	}

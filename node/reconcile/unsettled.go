@@ -14,6 +14,8 @@ const (
 	rereadDelay = int64(10 * time.Millisecond)
 	// After this many lookups without two equal reads, trust the scan.
 	trustScanAfter = 10
+	// The resolution of touchTimes.
+	touchInterval = int64(100 * time.Millisecond)
 )
 
 // unsettledKey is a key that must be looked up in the kernel. A record came too close to a
@@ -88,6 +90,27 @@ func (q *lookupQueue) Pop() any {
 	return x
 }
 
+// touchTimes counts keys by the touchInterval of their unsettledKey.touched. So the oldest change without a value is
+// known without a pass over all keys.
+type touchTimes map[int64]int
+
+// count adds n keys that were touched at some time (boot); 0 is no time.
+func (t touchTimes) count(touched int64, n int) {
+	if interval := touched / touchInterval; touched != 0 {
+		if t[interval] += n; t[interval] <= 0 {
+			delete(t, interval)
+		}
+	}
+}
+
+// age returns how old the oldest change is at least, or 0.
+func (t touchTimes) age(now int64) (oldest time.Duration) {
+	for interval := range t {
+		oldest = max(oldest, time.Duration(now-(interval+1)*touchInterval))
+	}
+	return oldest
+}
+
 // Unsettled has the keys that are unsettled, and when to look each of them up. It decides nothing about
 // what a lookup reads.
 //
@@ -95,6 +118,7 @@ func (q *lookupQueue) Pop() any {
 type Unsettled struct {
 	uses     *Uses
 	keys     map[string]*unsettledKey
+	touches  touchTimes
 	since    int64       // boot: since when there have been any
 	lookups  lookupQueue // keys to look up
 	lookedUp []string    // keys that were looked up and wait for Map.Settle
@@ -132,7 +156,13 @@ func (s *Unsettled) find(key []byte) *unsettledKey {
 
 // clear settles all keys.
 func (s *Unsettled) clear() {
-	s.keys, s.lookups, s.lookedUp = make(map[string]*unsettledKey), nil, nil
+	s.keys, s.touches, s.lookups, s.lookedUp = make(map[string]*unsettledKey), make(touchTimes), nil, nil
+}
+
+// remove settles one key.
+func (s *Unsettled) remove(key string, u *unsettledKey) {
+	delete(s.keys, key)
+	s.touches.count(u.touched, -1)
 }
 
 // schedule makes key due for a lookup at a time (boot), and drops what an earlier
@@ -178,7 +208,9 @@ func (s *Unsettled) add(key []byte, now int64) *unsettledKey {
 // would never be read.
 func (s *Unsettled) touch(key []byte, captured, now int64) *unsettledKey {
 	u := s.add(key, now)
+	s.touches.count(u.touched, -1)
 	u.touched = max(u.touched, captured)
+	s.touches.count(u.touched, 1)
 	u.touchedAgain = u.lookup != nil
 	return u
 }
@@ -236,16 +268,15 @@ func (s *Unsettled) Unreadable(key string, now int64) {
 }
 
 // Doubt returns for how long unsettled keys have waited for Record to get every change, or for their
-// lookup. It is 0 if there are none.
+// lookup. A change without a value waits from when a program made it. Doubt is 0 if no key is unsettled.
 func (s *Unsettled) Doubt(now int64) time.Duration {
 	if len(s.keys) == 0 {
 		return 0
 	}
-	return max(time.Duration(now-max(s.upto, s.since)), s.behind(now), 0)
+	return max(time.Duration(now-max(s.upto, s.since)), s.behind(now), s.touches.age(now))
 }
 
-// behind returns how late the next lookup is: since it was due, or since a program wrote what it
-// is to read.
+// behind returns how late the next lookup is.
 func (s *Unsettled) behind(now int64) time.Duration {
 	for len(s.lookups) > 0 {
 		next := &s.lookups[0]
@@ -255,8 +286,6 @@ func (s *Unsettled) behind(now int64) time.Duration {
 		case u.due > next.due: // others may be due before it
 			next.due = u.due
 			heap.Fix(&s.lookups, 0)
-		case u.touched != 0:
-			return time.Duration(now - min(next.due, u.touched))
 		default:
 			return time.Duration(now - next.due)
 		}
