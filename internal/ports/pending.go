@@ -41,7 +41,9 @@ func (w pendingPort) inUse() bool { return w.why != portReleased && w.why != por
 func (p *pool) markPending(port, key string, why portEvent) {
 	was, pending := p.pending[port]
 	w := pendingPort{why: why, key: key, from: p.rotated, aside: was.aside}
-	w.twice = pending && w.inUse()
+	if w.twice = pending && w.inUse(); w.twice { // the list may have only what a program released, because another element has the port
+		p.shared[port] = true
+	}
 	p.pending[port] = w
 	p.list.markedPending(port)
 }
@@ -92,7 +94,7 @@ func ignorePort(string) {}
 // may have released the port before the agent removed it.
 func (p *pool) verify() {
 	for port, key := range p.unverified {
-		if _, pending := p.pending[port]; !pending && p.lookupPort(key) != port {
+		if w, pending := p.pending[port]; (!pending || w.why == portReturned) && p.lookupPort(key) != port {
 			p.markPending(port, key, portReleased)
 		}
 	}
@@ -105,12 +107,12 @@ func (p *pool) resolve() {
 	for port, w := range p.pending {
 		switch {
 		case p.rotated-w.from < p.list.Shape().MaxEntries:
-		case w.aside && w.inUse():
-			p.resolveRemoved(port)
-		case w.aside && !p.shared[port]:
-			p.resolveFree(port)
-		default:
+		case !w.aside || p.shared[port]:
 			unclear[port] = w
+		case w.inUse():
+			p.resolveRemoved(port)
+		default:
+			p.resolveFree(port)
 		}
 	}
 	if len(unclear) > 0 {
@@ -136,6 +138,8 @@ func (p *pool) resolveByScan(ports map[string]pendingPort) {
 			// A program may have just allocated the port, or be about to release it: wait for another rotation.
 			w.missing, w.from = err == nil, p.rotated
 			p.pending[port] = w
+		case w.inUse() && w.aside:
+			p.resolveRemoved(port)
 		case w.inUse():
 			p.shared[port] = p.shared[port] || w.why != portFound
 			p.resolveAbsent(port, w)
@@ -154,9 +158,6 @@ func (p *pool) resolveByScan(ports map[string]pendingPort) {
 func (p *pool) resolveRemoved(port string) {
 	w := p.pending[port]
 	delete(p.pending, port)
-	if w.twice { // the list may have had only what a program released, because another element has the port
-		p.shared[port] = true
-	}
 	if p.unverified[port] = w.key; w.why == portInserted {
 		p.validation.hits++
 	}

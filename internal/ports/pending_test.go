@@ -7,8 +7,10 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
@@ -238,4 +240,74 @@ func TestFreePortGivenBackEarly(t *testing.T) {
 	if free := ports.Free(); len(free) != 1 || string(free[0]) != "cc" {
 		t.Errorf("the queue has %s, want cc", free)
 	}
+}
+
+// TestSharedPortInAnyOrder: other hosts have allocated one port to two connections. In every order of a few steps, the agent writes and
+// deletes their elements, and this host's cleanup ends them. The list then has the port once if no element uses it, and else not at all.
+func TestSharedPortInAnyOrder(t *testing.T) {
+	depth := 7
+	if os.Getenv("MAPGOSSIP_EXHAUSTIVE") != "" {
+		depth = 9
+	}
+	for _, kind := range portlist.Types()[:3] {
+		var extend func(steps []string)
+		extend = func(steps []string) {
+			for _, step := range sharedPortAfter(t, kind, steps) {
+				if len(steps) < depth {
+					extend(append(slices.Clip(steps), step))
+				}
+			}
+		}
+		extend([]string{"write a"})
+	}
+}
+
+// sharedPortAfter takes the steps, checks the list, and returns the steps that can follow.
+func sharedPortAfter(t *testing.T, kind string, steps []string) (next []string) {
+	h := &host{t: t, kernel: fake.NewKernel(nil)}
+	defer h.kernel.Close()
+	h.connections = h.kernel.AddMap(mapwatch.Shape{Target: mapPin, KeyBytes: 4, ValueBytes: 4, MaxEntries: 2})
+	list := portlist.Add(t, h.kernel, kind, 2, 3, 10)
+	port := list.Free()[1]
+	h.open(portlist.Pin + "=key[2:4]")
+	pool := h.pools[0]
+	keyOf := func(name string) []byte { return append([]byte(name+name), port...) }
+	last := map[string]string{"a": "delete", "b": "delete"}
+	take := func(verb, name string) {
+		switch key := keyOf(name); verb {
+		case "maintain":
+			pool.maintain(time.Hour)
+			return
+		case "write":
+			h.Apply([]mapwatch.Op{{Key: key, Value: key}})
+			pool.share(string(port), string(key))
+		case "cleanup": // until a write undoes the delete, or "delete" accepts it
+			h.must(errors.Join(h.connections.Remove(key, 0), list.Push(port)))
+		case "delete":
+			h.Apply([]mapwatch.Op{{Key: key, Delete: true}})
+			pool.deleted(string(key))
+		}
+		last[name] = verb
+	}
+	for _, step := range steps {
+		verb, name, _ := strings.Cut(step, " ")
+		take(verb, name)
+	}
+	follows := map[string][]string{"delete": {"write"}, "write": {"cleanup", "delete"}, "cleanup": {"write", "delete"}}
+	for _, name := range []string{"a", "b"} {
+		for _, verb := range follows[last[name]] {
+			next = append(next, verb+" "+name)
+		}
+		if last[name] == "cleanup" {
+			take("delete", name)
+		}
+	}
+	for range 3 {
+		take("maintain", "")
+	}
+	free := slices.DeleteFunc(list.Free(), func(p []byte) bool { return !slices.Equal(p, port) })
+	if users := h.connections.Len(); len(free) != 1-min(users, 1) {
+		t.Fatalf("%s, after %q: %d elements use the port, and the list has it %d times", kind, steps, users, len(free))
+	}
+	return append(next, "maintain")
 }
