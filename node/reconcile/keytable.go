@@ -160,6 +160,11 @@ func (t *keyTable) waits(slot crdt.Slot) bool { return t.prior(slot) != 0 }
 // pending reports whether the key waits and its entry was not evicted.
 func (t *keyTable) pending(slot crdt.Slot) bool { return t.waits(slot) && !t.is(slot, flagEvicted) }
 
+// hadEntry reports whether the kernel has had the key's entry, if only with times that the clocks have outdated since.
+func (t *keyTable) hadEntry(slot crdt.Slot) bool {
+	return !t.pending(slot) || t.moved(slot) != 0 && !t.is(slot, flagFresh)
+}
+
 // is reports whether the key has a flag. Only a key that waits has flags other than
 // stayingFlags.
 func (t *keyTable) is(slot crdt.Slot, flag waitCell) bool { return t.cell(slot)&flag != 0 }

@@ -296,7 +296,7 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 		cur := m.Store.VersionAt(slot)
 		// A write made after the kernel got the store's entry is newer than the entry,
 		// whatever clock stamped that. Any other write is concurrent and keeps its time.
-		if (!m.keys.pending(slot) || m.options.SendOnly || cur.Member == m.member) && c.Captured >= m.keys.recent(slot).since {
+		if (m.keys.hadEntry(slot) || m.options.SendOnly || cur.Member == m.member) && c.Captured >= m.keys.recent(slot).since {
 			after = cur.Time
 		}
 	}

@@ -279,7 +279,7 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 		before = m.Values.fingerprint(contentOf(cur))
 		inPlace = (!cur.Deleted || u.held != 0) && u.lookup.Present && u.touched == 0 && m.keys.prior(slot) != absence
 		adopted = cur.Deleted || cur.Version.Member != m.member
-		if !m.keys.pending(slot) || cur.Version.Member == m.member || u.held != 0 { // the kernel had the entry, so the change came later
+		if m.keys.hadEntry(slot) || cur.Version.Member == m.member || u.held != 0 { // the kernel had the entry, so the change came later
 			after = cur.Version.Time
 		}
 	}
