@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -43,37 +44,52 @@ func (b *broadcaster) tellNews() {
 			if !b.life.await(b.members.updates) {
 				return
 			}
-			left = swim.RetransmitLimit(len(b.roster.peers()) + 1)
+			left = b.pingSuccessor(unanswered)
 		}
 		if !pause(b.life.ctx, newsPause) {
 			return
 		}
 		select {
 		case <-b.members.updates:
-			left = swim.RetransmitLimit(len(b.roster.peers()) + 1)
+			left = b.pingSuccessor(unanswered)
 		default:
 		}
 	}
 }
 
-// pingSome pings newsPings members. It waits only while unanswered is full, so that members that are
-// too busy to answer get fewer pings. It returns 1 at least.
+// pingSuccessor sends a new update to the next member on the ring of names, before answers to pings use up its
+// retransmits. Random pings alone miss a member with about one update in a hundred. It returns the retransmit limit.
+func (b *broadcaster) pingSuccessor(unanswered chan struct{}) int {
+	self, peers := b.cfg.Node, b.roster.peers()
+	if len(peers) > newsPings { // else pingSome reaches all
+		b.ping(slices.MinFunc(peers, func(p, q *peer) int {
+			return cmp.Or(cmp.Compare(self, p.Node)-cmp.Compare(self, q.Node), cmp.Compare(p.Node, q.Node)) // names after self come first
+		}), unanswered)
+	}
+	return swim.RetransmitLimit(len(peers) + 1)
+}
+
+// pingSome pings newsPings random members, and returns how many: 1 at least.
 func (b *broadcaster) pingSome(unanswered chan struct{}) int {
 	peers := b.roster.peers()
 	b.random.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
 	peers = peers[:min(len(peers), newsPings)]
 	for _, p := range peers {
-		select {
-		case unanswered <- struct{}{}:
-		case <-b.life.ctx.Done():
-			return 1
-		}
+		b.ping(p, unanswered)
+	}
+	return max(1, len(peers))
+}
+
+// ping waits only while unanswered is full, so that members that are too busy to answer get fewer pings.
+func (b *broadcaster) ping(p *peer, unanswered chan struct{}) {
+	select {
+	case unanswered <- struct{}{}:
 		b.life.launch(func() {
 			_ = b.net.ping(p.name, p.addr) // memberlist goes on trying without it
 			<-unanswered
 		})
+	case <-b.life.ctx.Done():
 	}
-	return max(1, len(peers))
 }
 
 // compareNews makes sure that news of membership reaches all. memberlist sends each piece

@@ -4,12 +4,10 @@ import (
 	"fmt"
 	"testing"
 	"time"
-
-	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 )
 
-// TestNewsTravelsAtOnce: what one member finds out about another one, all know well before memberlist
-// looks again for news to pass on.
+// TestNewsTravelsAtOnce: what one member finds out about another one, all know before the first round of
+// random pings, which can miss a member.
 func TestNewsTravelsAtOnce(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		const members, gone = 16, 6
@@ -37,7 +35,7 @@ func TestNewsTravelsAtOnce(t *testing.T) {
 			took += within(t, 10*time.Second, "all members know", known(len(w.members)))
 		}
 		took /= gone
-		if took > swim.ProbeInterval/2 {
+		if took > newsPause {
 			t.Errorf("on average, news took %v to reach all members", took)
 		}
 	})
