@@ -227,6 +227,10 @@ func (bd *binder) bindDue(ctx context.Context) {
 			if b.setGone(err); m != nil {
 				bd.bindTo(ctx, b, m, nil)
 			}
+			if b.state.Standby.On() && !b.frozen { // on standby, no refused write shows that a loader has frozen the map since
+				d, err := bd.kernel.Describe(b.Target)
+				b.frozen = err == nil && d.Frozen
+			}
 			for _, f := range bd.on.checked {
 				f(b)
 			}

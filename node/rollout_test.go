@@ -41,6 +41,12 @@ func TestReadyForRollout(t *testing.T) {
 			m.Freeze()
 			return r.start(c, kernel, m)
 		}, "a takeover could write nothing", true},
+		"frozen later on standby": {func(t *testing.T, r *rig) *rigNode {
+			b := joins(t, r, mapwatch.Shape{}, func(c *Config) { c.Maps[0].Apply = ApplyTakeover })
+			pass(5 * time.Second)
+			b.m.Freeze()
+			return b
+		}, "a takeover could write nothing", true},
 		"an interface that only another host has": {func(t *testing.T, r *rig) *rigNode {
 			a := r.addFieldHost(time.Hour, map[string]int{"veth1": 2})
 			if err := a.m.Write(conntrackKey(1, 2), conntrack{state: 1}.bytes(), 0); err != nil {
