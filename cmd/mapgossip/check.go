@@ -83,9 +83,6 @@ func check(ctx context.Context, o agentOptions, ofEnvironment []error, stdout io
 			}
 		} else if shape, ok := seen.maps[m.Target]; ok {
 			row("map", fmt.Sprintf("%s: %s (%s)", m.Name, m.Target, shapeText(shape)))
-			if seen.globals[m.Target] && !m.KeepsLocal() {
-				warn("", "warning: it has the global variables of a program: those that one host writes replace those of the others")
-			}
 		} else {
 			text := "see the errors"
 			if why := seen.missing[m.Target]; why != nil {
@@ -276,7 +273,7 @@ func optionText(m node.MapConfig, name string) string {
 // checkNode makes the agent's Node and closes it. It returns what the Node saw of the
 // kernel, also when New failed.
 func checkNode(ctx context.Context, c node.Config) (*observer, error) {
-	seen := &observer{maps: make(map[string]mapwatch.Shape), missing: make(map[string]error), matched: make(map[string][]string), globals: make(map[string]bool), inner: make(map[string][]string)}
+	seen := &observer{maps: make(map[string]mapwatch.Shape), missing: make(map[string]error), matched: make(map[string][]string), inner: make(map[string][]string)}
 	host, err := mapwatch.OpenHost()
 	if err != nil {
 		return seen, err
@@ -319,7 +316,6 @@ type observer struct {
 	maps       map[string]mapwatch.Shape // by target
 	missing    map[string]error          // by target
 	matched    map[string][]string       // by pattern
-	globals    map[string]bool           // targets of maps with global variables
 	skipped    []string                  // see node.Node.Skipped
 	limited    []string                  // maps into which the agent can insert fewer elements than max_entries, and why
 	unwritable []string                  // maps that would get entries of other members and take none, and why
@@ -406,12 +402,6 @@ func (o *observer) FreeList(target string) (mapwatch.FreeList, error) {
 		o.missing[target] = err
 	}
 	return l, err
-}
-
-func (o *observer) Describe(target string) (mapwatch.Description, error) {
-	d, err := o.Kernel.Describe(target)
-	o.globals[target] = d.Globals
-	return d, err
 }
 
 func (o *observer) Match(pattern string) ([]string, error) {

@@ -41,7 +41,7 @@ func TestCheckPattern(t *testing.T) {
 		}
 	}
 	r = invoke(t, nil, "agent", "--check", "--node", "n", "--capture", "scan", "--bind", freePort(t), "--http=", "--map", bss)
-	if r.code != 0 || !strings.Contains(r.stdout, "warning: it has the global variables of a program") {
+	if r.code != 0 || !strings.Contains(r.stdout, "has the global variables of a program, and one host's writes replace them") {
 		t.Errorf("code %d:\n%s%s", r.code, r.stdout, r.stderr)
 	}
 }

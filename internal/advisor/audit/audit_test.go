@@ -275,3 +275,16 @@ func TestOptions(t *testing.T) {
 		t.Errorf("%+v", list)
 	}
 }
+
+// TestGlobals: replicated global variables are a question until a field says whose they are.
+func TestGlobals(t *testing.T) {
+	for fields, want := range map[string]int{"": 1, "value[0:4]: local confirmed": 0, vouch: 0} {
+		a := &agent{Kernel: fake.NewKernel(nil), configured: []option.MapConfig{{Name: "bss", Target: dir + "bss", MapOptions: option.MapOptions{Fields: fields}}}}
+		m := a.AddMap(mapwatch.Shape{Target: dir + "bss", Name: "nat.bss", Type: mapwatch.TypeArray, MaxEntries: 1})
+		m.SetUses(use(code.Reads))
+		a.maps = []status.MapStatus{{Name: "bss", Target: dir + "bss", ID: m.Shape().ID, Bound: true}}
+		if list, err := a.audit(t); err != nil || len(list.With(finding.Suspect)) != want {
+			t.Errorf("fields %q: %q, %v; want %d questions", fields, list.Lines(), err, want)
+		}
+	}
+}
