@@ -141,6 +141,9 @@ func (x *countsFeature) exchange(c *counts) {
 			case b.Direction == DirectionReceive:
 				op.Err = errKept
 			}
+			if slot, known := b.state.Store.Find(ops[i].Key); known && c.sums.OnlyOthers(ops[i]) {
+				b.state.Uses.Altered(slot)
+			}
 			c.sums.Exchanged(ops[i], wall)
 		}
 		x.execute(c.store)
@@ -180,8 +183,13 @@ func (x *countsFeature) prepare(c *counts, r reconcile.Ready) {
 	}
 	t := c.of.translation()
 	for i := range r.Write {
-		if r.Write[i].Delete {
-			t.Forget(r.Write[i].Key)
+		key, gone := r.Write[i].Key, r.Write[i].Delete
+		if !gone && !c.known { // no exchange runs yet, and a stale note would make the new element look like a reset
+			_, err := t.Lookup(key)
+			gone = errors.Is(err, mapwatch.ErrNotFound)
+		}
+		if gone {
+			t.Forget(key)
 		}
 	}
 	c.touch(r)

@@ -275,6 +275,12 @@ func (c *Counts) Due(limit int) []mapwatch.TallyOp {
 	return ops
 }
 
+// OnlyOthers reports whether all that an element has after Exchange was counted on other hosts.
+func (*Counts) OnlyOthers(op mapwatch.TallyOp) bool {
+	counted := func(n uint64) bool { return n != 0 }
+	return op.Err == nil && slices.ContainsFunc(op.Others, counted) && !slices.ContainsFunc(op.Own, counted)
+}
+
 // Exchanged takes what Exchange read of the element of one op. wall is now as wall time.
 func (c *Counts) Exchanged(op mapwatch.TallyOp, wall int64) {
 	s := c.sums[string(op.Key)]

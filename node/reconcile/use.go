@@ -104,6 +104,13 @@ func (u *Uses) wrote(slot crdt.Slot, store *crdt.Store, kernel Content) {
 	}
 }
 
+// Altered notes that the agent has added to the counters of an element, which the next scan must not take for a use.
+func (u *Uses) Altered(slot crdt.Slot) {
+	if u.values.untimed() && u.options.OneHost {
+		u.keys.see(slot, u.keys.seen(slot)&sightUntold)
+	}
+}
+
 // used reports whether a program of this host has used an element since its entry came
 // about. kernel was read at some time (boot, and as wall time) and is the same as e.
 func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64) bool {
@@ -149,7 +156,7 @@ func (u *Uses) revives(slot crdt.Slot, held fingerprint, kernel Content, at int6
 	case held == spared:
 		return true
 	case u.values.untimed():
-		return seen&^sightUntold != u.shows(kernel) || u.idle(slot, at) < u.options.Expire
+		return seen != 0 && seen&^sightUntold != u.shows(kernel) || u.idle(slot, at) < u.options.Expire
 	default:
 		return seen != u.shows(kernel) && u.values.heldFingerprint(kernel) != held
 	}
