@@ -98,7 +98,7 @@ func (f *remnants) survey(ctx context.Context, maps []lease, began int64) error 
 					slots = 0
 				}
 				for end := min(slot+surveySlots, slots); slot < end; slot++ {
-					if e, root := m.b.state.Remnants.IsRoot(slot, wall); root {
+					if e, root := m.b.state.Remnants.IsRoot(slot, wall, now); root {
 						f.mark(m.b, e, began, wall, now)
 					}
 				}

@@ -150,7 +150,7 @@ func (f *Found) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining
 		}
 		return false
 	case !isFound(e.Version) && !(here && f.mayBeOutdated(e)):
-		if here && (joining || f.predates(e)) && !m.Owners.endsByProxy(cur, e, m.booted+now) {
+		if here && (joining || f.predates(e)) && !m.Owners.endsByProxy(cur, e, from, m.booted+now) {
 			f.count(cur, e)
 		}
 		return false
@@ -236,8 +236,8 @@ func (f *Found) publish(cur crdt.Entry, v crdt.Version, now int64) {
 	m, adopted := f.m, cur.Version.Member != f.m.member
 	cur.Version = v
 	if slot, won, _ := m.mergeChange(cur, now); won { // the store had cur, so it fits
-		if m.changed(slot, ""); adopted && m.options.movesTimers() { // its timer was stopped
-			m.out.used(slot, true)
+		if m.changed(slot, ""); adopted && m.options.movesTimers() {
+			m.out.used(slot, m.keys.last(adoptedAt, slot) != 0) // a write has stopped its timer
 		}
 	}
 }
@@ -277,7 +277,7 @@ func (f *Found) Resolve(began, now int64, busy bool, anywhere Writers, won func(
 				f.changes.Guessed++
 			}
 			// If a use has decided for another value, this host has no connection left to defend.
-			m.keys.setFoundToo(slot, here && (by > byTraffic || by != byContent && m.Values.Same(contentOf(cur), contentOf(d.rival))))
+			m.keys.setFoundToo(slot, here && (by > byTraffic && m.options.IdleTimeout == 0 || by != byContent && m.Values.Same(contentOf(cur), contentOf(d.rival))))
 			f.merge(slot, d, now, won)
 		default:
 			f.count(cur, d.rival)

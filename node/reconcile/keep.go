@@ -55,7 +55,13 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 			// Another host's use does not vouch for a value that this host has only found.
 			recent = by.Member == m.member || by.Member != e.Version.Member && !isFound(by) && !isFound(e.Version)
 		}
-		if u := m.Unsettled.find(key); recent && u != nil && u.held != 0 && u.held != spared {
+		switch u := m.Unsettled.find(key); {
+		case !recent || u == nil || u.held == 0 || u.held == spared:
+		case m.options.impliesExpiry() && isFound(by) && isFound(e.Version) && u.older != nil && u.older.Present:
+			// A stamp would say that this host carries traffic.
+			m.Found.publish(crdt.Entry{Key: key, Value: u.older.Value}, m.Stamps.afterFound(e.Version), now)
+			m.Unsettled.again(key, now)
+		default:
 			m.Unsettled.spare(key, u, now)
 		}
 		return 0, false
@@ -108,8 +114,12 @@ func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version, now int64) boo
 // refuses reports whether e, which the member from sent, ends an entry that must not end here: by proxy, or because it expired
 // on another member. The others then get the entry again.
 func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64) bool {
-	if from != "" && m.Owners.endsByProxy(cur, e, m.booted+now) && !m.unbound && (m.keys.prior(slot) != absence || m.restored != nil) {
-		return m.renew(slot, cur, m.Stamps.version(0, e.Version.Time), now)
+	if from != "" && m.Owners.endsByProxy(cur, e, from, m.booted+now) && !m.unbound && (m.keys.prior(slot) != absence || m.restored != nil) {
+		v := m.Stamps.version(0, e.Version.Time)
+		if m.Standby.incoming && cur.Version.Member != m.member { // the owner may still have the packets, so its writes must win
+			v.Time = e.Version.Time.Next()
+		}
+		return m.renew(slot, cur, v, now)
 	}
 	if !e.Deleted || cur.Deleted || e.Version != cur.Version {
 		return false

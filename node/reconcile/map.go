@@ -115,7 +115,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	m.Signs = Signs{options: &m.options, values: &m.Values}
 	m.Uses = Uses{options: &m.options, values: &m.Values, keys: &m.keys, signs: &m.Signs}
 	m.Owners = Owners{options: &m.options, store: store, keys: &m.keys, values: &m.Values, standby: &m.Standby, member: member}
-	m.Remnants = Remnants{options: &m.options, store: store, keys: &m.keys, owners: &m.Owners, uses: &m.Uses, out: &m.out, array: m.array}
+	m.Remnants = Remnants{options: &m.options, store: store, keys: &m.keys, owners: &m.Owners, uses: &m.Uses, found: &m.Found, out: &m.out, array: m.array}
 	m.Undone = Undone{options: &m.options, owners: &m.Owners}
 	m.Unsettled.uses = &m.Uses
 	m.Unsettled.clear()
@@ -410,7 +410,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 			return m.mergeDrop(dropOf(e), from, now)
 		}
 		waiting, same = m.keys.waits(slot), m.Values.holds(contentOf(cur), contentOf(e))
-		stops = m.losesTimer(cur, e, now)
+		stops = m.losesTimer(slot, cur, e, now)
 		if e.Deleted && (m.options.ages() || m.Owners.isAbsent(e.Version.Member)) {
 			how, held = m.endOf(slot, cur, e, now)
 		}

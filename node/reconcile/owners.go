@@ -91,9 +91,9 @@ func byProxy(v crdt.Version) crdt.Version {
 	return crdt.Version{Time: v.Time.Next(), Member: v.Member}
 }
 
-// endsByProxy reports whether e, another member's entry, ends cur without this member although the element is this
+// endsByProxy reports whether e, which the member from sent, ends cur without this member although the element is this
 // host's. wall is the present.
-func (o *Owners) endsByProxy(cur, e crdt.Entry, wall int64) bool {
+func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall int64) bool {
 	if !e.Deleted || cur.Deleted || e.Compare(cur) <= 0 {
 		return false
 	}
@@ -103,9 +103,11 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, wall int64) bool {
 	switch {
 	case !o.options.owned(): // the other member may have other options
 		return cur.Version.Member == o.member && e.Version == byProxy(cur.Version)
+	case cur.Version.Member == o.member && o.trustsOwnTimer(cur, e):
+		return true
 	case e.Version.Member != o.member && cur.Version.Member == o.member && isFound(cur.Version) && o.options.connects():
 		p := o.Presence(e.Version.Member) // that may be this host's earlier name
-		return p.AbsentSince != 0 || p.Unmet
+		return from != e.Version.Member && (p.AbsentSince != 0 || p.Unmet)
 	case e.Version.Member != o.member && o.runsTimers():
 		return o.options.impliesExpiry() && o.isAbsent(e.Version.Member)
 	case e.Version.Member != o.member: // no later owner made it, so it is the TombstoneFor of an earlier release
@@ -114,6 +116,16 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, wall int64) bool {
 		return o.options.impliesExpiry() || cur.Version.Time.Wall == 0 && o.options.Expire == 0
 	}
 	return true
+}
+
+// trustsOwnTimer reports whether only this host's timer may end cur, although the other host of a pair has made the tombstone e.
+// Packets leave no trace but in that timer, and during a handover the timers of both hosts run.
+func (o *Owners) trustsOwnTimer(cur, e crdt.Entry) bool {
+	if !o.options.Pair || !o.options.adoptsTimers() || !o.options.impliesExpiry() || o.standby.incoming {
+		return false
+	}
+	// An agent without state is on standby until it gets its role. The end of what a program has written is one step after a stamp.
+	return !o.standby.Idle() || isFound(cur.Version) && !isFound(e.Version) && e.Version.Time.Logical > 1
 }
 
 // outlivesTombstone reports whether an element of a newly bound kernel map stays although its entry is e. A tombstone in this member's

@@ -30,6 +30,7 @@ type Remnants struct {
 	keys    *keyTable
 	owners  *Owners
 	uses    *Uses
+	found   *Found
 	out     *Ready
 	array   bool
 
@@ -165,6 +166,9 @@ func (r *Remnants) Release(key []byte, now int64) (crdt.Entry, bool) {
 		return crdt.Entry{}, false
 	}
 	r.keys.advance(releasedAt, slot, now)
+	if r.found.here(slot, e) { // another host's connection may refer to the same key for a while
+		r.keys.advance(copiedAt, slot, now)
+	}
 	r.wanted = true
 	return e, true
 }
@@ -176,10 +180,14 @@ func (r *Remnants) WantsSurvey() bool {
 	return wanted
 }
 
-// IsRoot returns the entry in a slot and true if it stays at wall, whatever refers to it.
-func (r *Remnants) IsRoot(slot crdt.Slot, wall int64) (crdt.Entry, bool) {
+// IsRoot returns the entry in a slot and true if it stays at wall and now (boot), whatever refers to it.
+func (r *Remnants) IsRoot(slot crdt.Slot, wall, now int64) (crdt.Entry, bool) {
 	e, known := r.store.At(slot)
-	return e, known && !e.Deleted && r.released(slot) == 0 && r.owners.abandoned(slot, e, wall) == 0
+	if !known || e.Deleted || r.released(slot) != 0 {
+		return e, false
+	}
+	since := r.owners.abandoned(slot, e, wall)
+	return e, since == 0 || time.Duration(now-since) < r.options.IdleTimeout/2 // the owner's agent may only be restarting
 }
 
 // Refer notes that an entry that stays refers to key, in a survey that began at some time (boot). It returns the key's entry and
@@ -189,7 +197,7 @@ func (r *Remnants) Refer(key []byte, began, wall, now int64) (crdt.Entry, bool) 
 	if !known {
 		return crdt.Entry{}, false
 	}
-	e, root := r.IsRoot(slot, wall)
+	e, root := r.IsRoot(slot, wall, now)
 	if e.Deleted {
 		return crdt.Entry{}, false
 	}

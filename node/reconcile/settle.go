@@ -211,6 +211,7 @@ func (m *Map) found(u *unsettledKey, slot crdt.Slot, known bool) facts {
 	lost := m.Room.evicts() && entry.Present && !kernel.Present
 	switch {
 	case u.held != 0 && kernel.Present && !entry.Present && m.Uses.revives(slot, u.held, kernel, u.lookupAt): // a program uses it
+	case known && kernel.Present && m.keys.is(slot, flagWithheld): // a new connection, even if it has the same value
 	case m.options.Copies && known && m.keys.is(slot, flagFailed) && u.touched == 0: // copies of several ages may be left
 		k.holds = holdsOlder
 	case m.Values.Same(kernel, entry):
@@ -226,7 +227,7 @@ func (m *Map) found(u *unsettledKey, slot crdt.Slot, known bool) facts {
 		k.cause = byKernel
 	}
 	if entry.Present {
-		k = m.Standby.explain(k, u, e, m.keys.prior(slot) == absence)
+		k = m.Standby.explain(k, u, e, m.keys.prior(slot) == absence, m.options.IdleTimeout > 0)
 	}
 	return k
 }

@@ -66,7 +66,7 @@ func (s *Stamps) ofChange(c Content, wall int64, after crdt.Timestamp) crdt.Vers
 	case c.Present || after == (crdt.Timestamp{}):
 	case s.options.Deletes == FateOwn && isFound(ended):
 		return s.afterFound(ended)
-	case s.options.connects() && after.Wall != 0:
+	case s.options.connects() && !isFound(ended):
 		return crdt.Version{Time: after.Next(), Member: s.member}
 	}
 	return s.version(wall, after)

@@ -169,14 +169,15 @@ func (s *Standby) outlives(key []byte) bool {
 }
 
 // explain corrects the facts of a lookup, if e, a live entry, may differ from the kernel map because of the standby.
-// removed means that the kernel map was known to lack the key.
-func (s *Standby) explain(k facts, u *unsettledKey, e crdt.Entry, removed bool) facts {
+// removed means that the kernel map was known to lack the key; connections, that it has Options.IdleTimeout.
+func (s *Standby) explain(k facts, u *unsettledKey, e crdt.Entry, removed, connections bool) facts {
 	present := u.lookup.Present
 	switch {
 	case s.Outgoing() && !present:
 		k.cause = onStandby
-	case s.Outgoing() && removed: // a new connection, even if it has the value of the old one
+	case present && removed && (s.Outgoing() || connections && (s.now || u.told[onStandby])): // a new connection, even if it has the value of the old one
 		k.holds = holdsChange
+	case connections && e.Version.Member == s.successor && e.Version.Time.Logical > 1 && !isFound(e.Version): // an earlier run has released e
 	case (s.now || u.told[onStandby]) && (u.touched == 0 || !present) && s.inherited(e): // only a record tells of a change
 		k.cause = onStandby
 	}
