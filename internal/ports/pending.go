@@ -41,8 +41,9 @@ func (w pendingPort) inUse() bool { return w.why != portReleased && w.why != por
 func (p *pool) markPending(port, key string, why portEvent) {
 	was, pending := p.pending[port]
 	w := pendingPort{why: why, key: key, from: p.rotated, aside: was.aside}
-	if w.twice = pending && w.inUse(); w.twice { // the list may have only what a program released, because another element has the port
-		p.shared[port] = true
+	w.twice = pending && w.inUse()
+	if foundAgain := why == portFound && was.why == portFound; w.twice && !foundAgain {
+		p.shared[port] = true // the list may have only what a program released, because another element has the port
 	}
 	p.pending[port] = w
 	p.list.markedPending(port)
