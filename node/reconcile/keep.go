@@ -119,6 +119,9 @@ func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64)
 		if m.Standby.incoming && cur.Version.Member != m.member { // the owner may still have the packets, so its writes must win
 			v.Time = e.Version.Time.Next()
 		}
+		if m.options.Expire > 0 && m.options.movesTimers() && m.onlyTimers() && !m.Owners.owns(cur) { // as in prolong: expiry would wait for a stopped timer
+			m.out.used(slot, true)
+		}
 		return m.renew(slot, cur, v, now)
 	}
 	if !e.Deleted || cur.Deleted || e.Version != cur.Version {
