@@ -236,8 +236,8 @@ func (f *Found) publish(cur crdt.Entry, v crdt.Version, now int64) {
 	m, adopted := f.m, cur.Version.Member != f.m.member
 	cur.Version = v
 	if slot, won, _ := m.mergeChange(cur, now); won { // the store had cur, so it fits
-		if m.changed(slot, ""); adopted && m.options.movesTimers() {
-			m.out.used(slot, m.keys.last(adoptedAt, slot) != 0) // a write has stopped its timer
+		if m.changed(slot, ""); adopted && m.options.movesTimers() { // its timer was stopped
+			m.out.used(slot, true)
 		}
 	}
 }

@@ -410,7 +410,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 			return m.mergeDrop(dropOf(e), from, now)
 		}
 		waiting, same = m.keys.waits(slot), m.Values.holds(contentOf(cur), contentOf(e))
-		stops = m.losesTimer(slot, cur, e, now)
+		stops = m.losesTimer(cur, e, now)
 		if e.Deleted && (m.options.ages() || m.Owners.isAbsent(e.Version.Member)) {
 			how, held = m.endOf(slot, cur, e, now)
 		}

@@ -26,10 +26,9 @@ func (m *Map) onlyTimers() bool { return m.options.Timer > 0 && m.Signs.last == 
 
 // losesTimer reports whether e takes an element away from this member. Its timer must stop then, so e is written even if
 // the kernel map holds the same. A found element may be a mere copy of a late e: instead of takeBack, the next scan sees whether its timer runs.
-// A found e takes nothing away: each host that has found the element keeps its program's timer.
-func (m *Map) losesTimer(slot crdt.Slot, cur, e crdt.Entry, now int64) bool {
-	return m.options.movesTimers() && !e.Deleted && (cur.Version.Member == m.member || m.keys.foundToo(slot)) && e.Version.Member != m.member &&
-		!(isFound(cur.Version) && (isFound(e.Version) || m.options.isLate(e, m.booted+now)) && m.Values.holds(contentOf(cur), contentOf(e)))
+func (m *Map) losesTimer(cur, e crdt.Entry, now int64) bool {
+	return m.options.movesTimers() && !e.Deleted && cur.Version.Member == m.member && e.Version.Member != m.member &&
+		!(isFound(cur.Version) && !isFound(e.Version) && m.options.isLate(e, m.booted+now) && m.Values.holds(contentOf(cur), contentOf(e)))
 }
 
 // isLate reports whether an entry that arrives at wall is older than a scan.
@@ -73,7 +72,7 @@ func (m *Map) AsksTimer(key []byte) bool {
 	if e.Deleted {
 		return u != nil && u.held != 0 && u.held != spared
 	}
-	return u == nil && !m.keys.waits(slot) && e.Version.Member != m.member && !m.Found.here(slot, e)
+	return u == nil && !m.keys.waits(slot) && e.Version.Member != m.member
 }
 
 // TimerRuns makes this member the owner of an element of which AsksTimer has just said true. wall is the present.

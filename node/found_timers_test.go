@@ -1,0 +1,55 @@
+package node
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/node/state/fakefs"
+)
+
+// TestFailoverOfAConnectionThatBothFound: the old timer of the host without packets must not delete its copy.
+func TestFailoverOfAConnectionThatBothFound(t *testing.T) {
+	for name, o := range map[string]MapOptions{"expire": {Expire: 2 * time.Minute}, "idle-timeout": {IdleTimeout: natTimeout}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r, flows := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), timersOnly
+				flows.Expire, flows.IdleTimeout = o.Expire, o.IdleTimeout
+				begin := func(_ *Config, h *natHost) { h.beginTimed(t) }
+				b := r.addOwnedNAT(flows, begin)
+				pass(2 * time.Second)
+				a := r.addOwnedNAT(flows, begin)
+				pass(10 * time.Second)
+				forward, _ := natKeys(1)
+				if err := a.m.StartTimer(forward, natTimeout, false); err != nil {
+					t.Fatal(err)
+				}
+				pass(4 * time.Second)
+				a.agent.down(true)
+				pass(36 * time.Second)
+				wantHalves(t, "40 s after the last packet", true, true, b.natHost)
+			})
+		})
+	}
+}
+
+// TestFoundCopyWithAStoppedTimerEnds: both agents restart without state, so one finds a copy whose timer its earlier run has stopped.
+func TestFoundCopyWithAStoppedTimerEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, flows := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), timersOnly
+		flows.IdleTimeout = natTimeout
+		a, b := r.addOwnedNAT(flows), r.addOwnedNAT(flows)
+		pass(2 * time.Second)
+		a.beginTimed(t)
+		pass(time.Second)
+		a.agent.down(true)
+		b.agent.down(true)
+		a.agent.disk, b.agent.disk = fakefs.New(), fakefs.New()
+		a.up()
+		pass(2 * time.Second)
+		b.up()
+		pass(9 * natTimeout)
+		wantHalves(t, "nine timeouts later", false, false, a.natHost, b.natHost)
+	})
+}
