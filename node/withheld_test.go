@@ -154,3 +154,30 @@ func startNATs(t *testing.T, pair bool) (a, b lastingNAT) {
 	pass(time.Second)
 	return a, b
 }
+
+// TestPacketsAfterAnUndoneCleanup: the values have no times. The packets come to a host whose agent has just restored the connection,
+// and the dead owner's entry expires before the next scan.
+func TestPacketsAfterAnUndoneCleanup(t *testing.T) {
+	for _, seconds := range []time.Duration{36, 37, 38} {
+		synctest.Test(t, func(t *testing.T) {
+			r, flows := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), idleTimeout
+			flows.Fields = "value[0:8]: local\nvalue[12:16]: local"
+			b := r.addOwnedNAT(flows)
+			pass(2 * time.Second)
+			r.addOwnedNAT(flows)
+			a := r.addOwnedNAT(flows)
+			pass(5 * time.Second)
+			a.packet(t, 1)
+			pass(time.Second)
+			a.agent.down(true)
+			pass(seconds * time.Second)
+			b.end()
+			pass(300 * time.Millisecond)
+			for range 60 {
+				wantHalves(t, "while packets flow", true, true, b.natHost)
+				b.packet(t, 1)
+				pass(time.Second / 2)
+			}
+		})
+	}
+}

@@ -156,7 +156,10 @@ func (u *Uses) revives(slot crdt.Slot, held fingerprint, kernel Content, at int6
 	case held == spared:
 		return true
 	case u.values.untimed():
-		return seen != 0 && seen&^sightUntold != u.shows(kernel) || u.idle(slot, at) < u.options.Expire
+		if seen == 0 { // no scan has read the element since the agent wrote it, and the agent inserts blank local fields
+			seen = sightOf(u.values.heldFingerprint(kernel))
+		}
+		return seen&^sightUntold != u.shows(kernel) || u.idle(slot, at) < u.options.Expire
 	default:
 		return seen != u.shows(kernel) && u.values.heldFingerprint(kernel) != held
 	}
