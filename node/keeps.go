@@ -144,6 +144,9 @@ func (k *keeps) noteUsed(b *binding, r reconcile.Ready) {
 	for _, slot := range r.Spread {
 		if e, known := b.state.Store.At(slot); known && !e.Deleted && !b.state.Standby.IsRelease(e, r.From) {
 			k.used = append(k.used, use{linkedElement{m, slot}, e.Version})
+			if b.Expire > 0 && b.AdoptsTimers() && e.Version.Member == k.view.self { // after a stall, a new entry can expire before the next scan
+				k.noteUntilTimer(m, e.Key, k.view.wall(k.view.now()))
+			}
 		}
 	}
 }
@@ -156,9 +159,13 @@ func (k *keeps) noteTimed(b *binding, c scan.Chunk) {
 	}
 	wall := k.view.wall(k.view.now())
 	for i := range c.Len {
-		if slot, by, used := b.state.InUseUntilTimer(c.Key(i), wall); used {
-			k.used = append(k.used, use{linkedElement{m, slot}, by})
-		}
+		k.noteUntilTimer(m, c.Key(i), wall)
+	}
+}
+
+func (k *keeps) noteUntilTimer(m *linkedMap, key []byte, wall int64) {
+	if slot, by, used := m.b.state.InUseUntilTimer(key, wall); used {
+		k.used = append(k.used, use{linkedElement{m, slot}, by})
 	}
 }
 
