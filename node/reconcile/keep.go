@@ -115,7 +115,11 @@ func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version, now int64) boo
 // on another member. The others then get the entry again.
 func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64) bool {
 	if from != "" && m.Owners.endsByProxy(cur, e, from, m.booted+now) && !m.unbound && (m.keys.prior(slot) != absence || m.restored != nil) {
-		v := m.Stamps.version(0, e.Version.Time)
+		var packet int64
+		if m.options.Expire > 0 && isFound(cur.Version) { // else the new version could expire at once
+			packet = min(m.Values.latest(cur.Value), m.booted+now)
+		}
+		v := m.Stamps.version(packet, e.Version.Time)
 		if m.Standby.incoming && cur.Version.Member != m.member { // the owner may still have the packets, so its writes must win
 			v.Time = e.Version.Time.Next()
 		}

@@ -1,6 +1,10 @@
 package reconcile
 
-import "github.com/mapgossip/mapgossip/crdt"
+import (
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
 
 // The owner of an entry is the member of its version. While the owner is a member, only its deletes count (FateOwn).
 // Without the owner, another member ends the entry by proxy: it makes the tombstone that the owner would have made,
@@ -98,7 +102,9 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall int64) bool {
 		return false
 	}
 	if o.options.Expire > 0 && ageOf(e.Version, wall) >= o.options.Expire {
-		return false // the entry expires here, too
+		// The entry expires here, too, unless this host has found a packet that its earlier run could not publish.
+		return e.Version.Member == o.member && cur.Version.Member == o.member && isFound(cur.Version) &&
+			time.Duration(wall-o.values.latest(cur.Value)) < o.options.Expire
 	}
 	switch {
 	case !o.options.owned(): // the other member may have other options
