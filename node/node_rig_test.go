@@ -14,6 +14,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	testseed "github.com/mapgossip/mapgossip/test/seed"
@@ -75,6 +76,7 @@ func (r *rig) prepare(i int, shape mapwatch.Shape) (Config, *fake.Kernel, *fake.
 	c.Bind = netip.MustParseAddrPort(addr)
 	c.Maps = []MapConfig{{Name: "flows", Target: rigPin}}
 	c.Kernel, c.Transport = kernel, transport
+	c.Host = hosttest.Facts()
 	c.SyncInterval = time.Second
 	c.Logger = slog.New(slog.DiscardHandler)
 	if i > 0 {

@@ -183,13 +183,13 @@ type Proposal = advisor.Proposal
 // Study reads a map of this host again and again, until some time has passed or ctx ends. What comes
 // back can tell which Fields the map needs. types is as MapOptions.Types. Study writes nothing.
 func Study(ctx context.Context, kernel mapwatch.Kernel, target, types string, duration time.Duration) (mapwatch.Shape, *sample.Watched, error) {
-	return advisor.Sample(ctx, kernel, target, types, duration)
+	return advisor.Sample(ctx, kernel, host.NewView(nil, time.Now), target, types, duration)
 }
 
 // Suggest watches the maps of a program, as Study does one, and says which of them hosts should share, and
 // how. A target can be a directory with pins (/sys/fs/bpf/nat/) or a pattern.
 func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, types string, duration time.Duration) ([]Proposal, error) {
-	return advisor.Suggest(ctx, kernel, targets, types, duration)
+	return advisor.Suggest(ctx, kernel, host.NewView(nil, time.Now), targets, types, duration)
 }
 
 // ProposeTakeover changes what Suggest has returned into proposals for hosts of which one at a time carries the traffic.
@@ -255,7 +255,7 @@ const (
 //
 // Deprecated: it only served the command.
 func AddUnnamedFree(ctx context.Context, kernel mapwatch.Kernel, configured []MapConfig, bound []MapStatus, to []Rehearsal) (added bool) {
-	setup, ok := audit.OfAgent(kernel, configured, bound)
+	setup, ok := audit.OfAgent(kernel, nil, configured, bound)
 	if !ok {
 		return false
 	}

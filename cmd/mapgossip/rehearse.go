@@ -73,7 +73,7 @@ func revise(ctx context.Context, agent api.Client, hosts []node.Rehearsal) {
 		m.Fields, m.Types = config.Value.MapFields[m.Target], config.Value.MapTypes[m.Target]
 		configured = append(configured, m)
 	}
-	setup, ok := audit.OfAgent(kernel, configured, bound.Value.Maps)
+	setup, ok := audit.OfAgent(kernel, nil, configured, bound.Value.Maps)
 	if !ok || len(setup.Maps) == 0 {
 		return
 	}

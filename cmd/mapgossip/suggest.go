@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -82,11 +83,11 @@ func runSuggest(ctx context.Context, c *call) error {
 		slices.Sort(uses) // their numbers differ from host to host
 		targets = append(targets, uses...)
 	}
-	return suggest(ctx, c, kernel, targets)
+	return suggest(ctx, c, kernel, host.NewView(nil, time.Now), targets)
 }
 
 // suggest watches maps of this host, and prints a configuration file. A single map is taken for one that the user wants to share.
-func suggest(ctx context.Context, c *call, kernel mapwatch.Kernel, targets []string) error {
+func suggest(ctx context.Context, c *call, kernel mapwatch.Kernel, view *host.View, targets []string) error {
 	duration, apply := c.duration("for", 0), node.Apply(c.oneOf("apply", string(node.ApplyNow), string(node.ApplyTakeover)))
 	if err := errors.Join(c.faults...); err != nil {
 		return usage(err)
@@ -98,11 +99,11 @@ func suggest(ctx context.Context, c *call, kernel mapwatch.Kernel, targets []str
 	}
 	target := targets[0]
 	if len(targets) > 1 || c.text("program") != "" || apply == node.ApplyTakeover || strings.HasSuffix(target, "/") || strings.ContainsAny(target, "*?[") {
-		return suggestMaps(ctx, c, kernel, targets, cmp.Or(duration, watchMaps), apply)
+		return suggestMaps(ctx, c, kernel, view, targets, cmp.Or(duration, watchMaps), apply)
 	}
 	duration = cmp.Or(duration, watchOneMap)
 	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("watching "+target))
-	shape, watched, err := advisor.Sample(ctx, kernel, target, c.text("types"), duration)
+	shape, watched, err := advisor.Sample(ctx, kernel, view, target, c.text("types"), duration)
 	stop()
 	if err != nil {
 		return err

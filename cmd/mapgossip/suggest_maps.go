@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor"
+	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -24,9 +25,9 @@ type mapSuggestion struct {
 }
 
 // suggestMaps watches several maps and prints a configuration file that shares them.
-func suggestMaps(ctx context.Context, c *call, kernel mapwatch.Kernel, targets []string, duration time.Duration, apply node.Apply) error {
+func suggestMaps(ctx context.Context, c *call, kernel mapwatch.Kernel, view *host.View, targets []string, duration time.Duration, apply node.Apply) error {
 	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("watching "+strings.Join(targets, " ")))
-	proposals, err := advisor.Suggest(ctx, kernel, targets, c.text("types"), duration)
+	proposals, err := advisor.Suggest(ctx, kernel, view, targets, c.text("types"), duration)
 	stop()
 	if err != nil {
 		return err

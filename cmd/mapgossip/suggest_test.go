@@ -13,10 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
@@ -28,14 +27,10 @@ import (
 func TestSuggest(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	m := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/conntrack", ValueBytes: 16})
-	var now unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
-		t.Fatal(err)
-	}
 	fill := func(n int) {
 		for i := range uint64(n) {
 			value := binary.NativeEndian.AppendUint64(nil, i*0x9e3779b97f4a7c15)
-			value = binary.NativeEndian.AppendUint64(value, uint64(now.Nano())-i*1e6)
+			value = binary.NativeEndian.AppendUint64(value, uint64(hosttest.Uptime)-i*1_000_003)
 			if err := m.Write(binary.NativeEndian.AppendUint64(nil, i), value, 0); err != nil {
 				t.Fatal(err)
 			}
@@ -57,7 +52,7 @@ func TestSuggest(t *testing.T) {
 		if err := c.parse([]string{"/sys/fs/bpf/conntrack", "--for", "10ms", "-o", test.format}); err != nil {
 			t.Fatal(err)
 		}
-		if err := suggest(t.Context(), c, kernel, c.Args()); err != nil {
+		if err := suggest(t.Context(), c, kernel, hosttest.View(), c.Args()); err != nil {
 			t.Fatal(err)
 		}
 		if !regexp.MustCompile(test.stdout).Match(stdout.Bytes()) || !regexp.MustCompile(test.stderr).Match(stderr.Bytes()) {
@@ -106,7 +101,7 @@ func suggestPerCPU(t *testing.T) {
 	if err := c.parse([]string{"/sys/fs/bpf/filter_ipv4", "--for", "4s"}); err != nil {
 		t.Fatal(err)
 	}
-	if err := suggest(t.Context(), c, kernel, c.Args()); err != nil {
+	if err := suggest(t.Context(), c, kernel, hosttest.View(), c.Args()); err != nil {
 		t.Fatal(err)
 	}
 	close(stop)
@@ -184,7 +179,7 @@ func TestSuggestTargets(t *testing.T) {
 	if err := c.parse([]string{directory, "--for", "10ms"}); err != nil {
 		t.Fatal(err)
 	}
-	if err := suggest(t.Context(), c, kernel, c.Args()); err != nil || strings.Count(stdout.String(), "target: "+directory) != 3 {
+	if err := suggest(t.Context(), c, kernel, hosttest.View(), c.Args()); err != nil || strings.Count(stdout.String(), "target: "+directory) != 3 {
 		t.Errorf("%v:\n%s", err, &stdout)
 	}
 

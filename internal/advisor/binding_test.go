@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -162,7 +162,7 @@ func TestProposeSets(t *testing.T) {
 		for i := uint16(0); i < ports && !c.shape.IsArray(); i++ {
 			list.Apply([]mapwatch.Op{{Key: binary.BigEndian.AppendUint16(nil, first+i), Value: []byte{1}}})
 		}
-		view := host.NewView(nil, time.Now)
+		view := hosttest.View()
 		before := readPortKeys(t.Context(), list, view)
 		for i := range uint32(connections) {
 			list.Apply([]mapwatch.Op{c.take(port(i))})

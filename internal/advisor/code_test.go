@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
@@ -20,7 +21,7 @@ func TestSuggestQuiet(t *testing.T) {
 	lastSeen := code.Use{Member: code.Member{At: 8, Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows", ValueBytes: 16}).SetUses(lastSeen)
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/other"})
-	all, err := Suggest(t.Context(), kernel, []string{"/sys/fs/bpf/nat/"}, "", time.Millisecond)
+	all, err := Suggest(t.Context(), kernel, hosttest.View(), []string{"/sys/fs/bpf/nat/"}, "", time.Millisecond)
 	if err != nil || len(all) != 2 {
 		t.Fatalf("%d proposals, %v", len(all), err)
 	}
@@ -44,7 +45,7 @@ func TestSuggestUnread(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows"})
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/other"})
-	all, err := Suggest(t.Context(), secretive{kernel}, []string{"/sys/fs/bpf/nat/"}, "", time.Millisecond)
+	all, err := Suggest(t.Context(), secretive{kernel}, hosttest.View(), []string{"/sys/fs/bpf/nat/"}, "", time.Millisecond)
 	if err != nil || len(all) != 2 {
 		t.Fatalf("%d proposals, %v", len(all), err)
 	}

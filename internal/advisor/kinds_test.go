@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -20,7 +21,7 @@ import (
 // suggested returns the proposals for all maps of a kernel, by name.
 func suggested(t *testing.T, kernel mapwatch.Kernel) map[string]Proposal {
 	t.Helper()
-	all, err := Suggest(t.Context(), kernel, []string{"/sys/fs/bpf/nat/"}, "", time.Millisecond)
+	all, err := Suggest(t.Context(), kernel, hosttest.View(), []string{"/sys/fs/bpf/nat/"}, "", time.Millisecond)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,7 +69,7 @@ func TestSuggestInner(t *testing.T) {
 	idle, busy := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/cpu0"}), kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/cpu1"})
 	kernel.SetInner("/sys/fs/bpf/nat/flows", idle, busy)
 	mustWrite(t, busy, 1)
-	all, err := Suggest(t.Context(), outerPins{kernel}, []string{"/sys/fs/bpf/nat/flows"}, "", time.Millisecond)
+	all, err := Suggest(t.Context(), outerPins{kernel}, hosttest.View(), []string{"/sys/fs/bpf/nat/flows"}, "", time.Millisecond)
 	if err != nil || !strings.HasPrefix(all[0].Why, "settings") {
 		t.Errorf("the element of the second map was not seen: %+v, %v", all, err)
 	}

@@ -30,7 +30,7 @@ func TestSuggestLooksUpReferences(t *testing.T) {
 			}
 		}()
 		view := host.NewView(func(bool) (host.Facts, error) { return host.Facts{Monotonic: time.Since(booted)}, nil }, time.Now)
-		all, err := SuggestOn(t.Context(), kernel, view, []string{"/sys/fs/bpf/nat/"}, "", 21*time.Second)
+		all, err := Suggest(t.Context(), kernel, view, []string{"/sys/fs/bpf/nat/"}, "", 21*time.Second)
 		if err != nil {
 			t.Fatal(err)
 		}

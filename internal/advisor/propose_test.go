@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -332,7 +333,7 @@ func TestProposeUnused(t *testing.T) {
 func TestSuggestTypes(t *testing.T) {
 	kernel := fake.NewKernel(nil)
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows"})
-	if _, err := Suggest(t.Context(), kernel, []string{"/sys/fs/bpf/nat/flows"}, t.TempDir()+"/nat.o", time.Millisecond); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := Suggest(t.Context(), kernel, hosttest.View(), []string{"/sys/fs/bpf/nat/flows"}, t.TempDir()+"/nat.o", time.Millisecond); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("without the file: %v", err)
 	}
 }

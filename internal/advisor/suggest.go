@@ -55,9 +55,9 @@ func (o *observation) isTable() bool {
 	return o.Watched != nil && o.has != nil && option.HasPlainKeys(o.shape)
 }
 
-// Sample reads a map of this host again and again, until duration has passed or ctx ends. The result
+// Sample reads a map of the host that view shows again and again, until duration has passed or ctx ends. The result
 // shows which fields the map needs. types is as option.MapOptions.Types.
-func Sample(ctx context.Context, kernel mapwatch.Kernel, target, types string, duration time.Duration) (mapwatch.Shape, *sample.Watched, error) {
+func Sample(ctx context.Context, kernel mapwatch.Kernel, view *host.View, target, types string, duration time.Duration) (mapwatch.Shape, *sample.Watched, error) {
 	m, err := kernel.Open(target)
 	if err != nil {
 		return mapwatch.Shape{}, nil, err
@@ -67,7 +67,7 @@ func Sample(ctx context.Context, kernel mapwatch.Kernel, target, types string, d
 	if err != nil {
 		return m.Shape(), nil, err
 	}
-	w := newWatcher(host.NewView(nil, time.Now))
+	w := newWatcher(view)
 	watched := w.add(samples, m)
 	if err := w.run(ctx, duration); err != nil || watched.err != nil {
 		return m.Shape(), nil, cmp.Or(err, watched.err)
@@ -78,12 +78,7 @@ func Sample(ctx context.Context, kernel mapwatch.Kernel, target, types string, d
 // Suggest samples the maps of a program, as Sample does one, and proposes which of them hosts should share,
 // and how. A target can be a directory with pins (/sys/fs/bpf/nat/) or a pattern. Kept maps come before those
 // that keep them, and maps that are not shared come last.
-func Suggest(ctx context.Context, kernel mapwatch.Kernel, targets []string, types string, duration time.Duration) ([]Proposal, error) {
-	return SuggestOn(ctx, kernel, host.NewView(nil, time.Now), targets, types, duration)
-}
-
-// SuggestOn is Suggest for the host whose clocks and interfaces view shows, such as a simulated host.
-func SuggestOn(ctx context.Context, kernel mapwatch.Kernel, view *host.View, targets []string, types string, duration time.Duration) ([]Proposal, error) {
+func Suggest(ctx context.Context, kernel mapwatch.Kernel, view *host.View, targets []string, types string, duration time.Duration) ([]Proposal, error) {
 	targets, err := expand(kernel, targets)
 	if err != nil {
 		return nil, err

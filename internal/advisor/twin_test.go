@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -27,7 +28,7 @@ func TestSuggestPart(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		all, err := Suggest(t.Context(), kernel, []string{"/sys/fs/bpf/nat/"}, "", time.Millisecond)
+		all, err := Suggest(t.Context(), kernel, hosttest.View(), []string{"/sys/fs/bpf/nat/"}, "", time.Millisecond)
 		if err != nil {
 			t.Fatal(err)
 		}

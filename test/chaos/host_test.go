@@ -354,10 +354,8 @@ func (h *chaosHost) start(s *chaosStory, net *simnet.Network, log *slog.Logger) 
 	if h.maps != nil {
 		c.Maps = h.maps
 	}
-	if s.fields || s.tracks || s.nat != "" || h.maps != nil {
-		booted := h.booted
-		c.Host = func(bool) (node.HostFacts, error) { return node.HostFacts{Monotonic: time.Since(booted)}, nil }
-	}
+	booted := h.booted
+	c.Host = func(bool) (node.HostFacts, error) { return node.HostFacts{Monotonic: time.Since(booted)}, nil }
 	c.Kernel, c.Transport, c.Now = a.gate, transport, h.clock.now
 	c.SyncInterval, c.ScanInterval = s.sync, s.scan
 	c.TombstoneMinAge, c.ForgetAfter = s.minAge, s.forget

@@ -37,7 +37,7 @@ func suggestFor(kind string, takeover bool) ([]node.MapConfig, error) {
 		}
 	}()
 	view := host.NewView(func(bool) (host.Facts, error) { return host.Facts{Monotonic: program.uptime()}, nil }, time.Now)
-	proposals, err := advisor.SuggestOn(context.Background(), kernel, view, []string{twinPin}, "", sampling)
+	proposals, err := advisor.Suggest(context.Background(), kernel, view, []string{twinPin}, "", sampling)
 	<-ended
 	if takeover {
 		advisor.ProposeTakeover(proposals)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
@@ -37,7 +38,7 @@ func withSettings(t *testing.T, lan0 int, value []byte, uses []code.Use) (*agent
 
 // onHost returns the Setup of a on a host whose interface lan0 has an index.
 func (a *agent) onHost(lan0 int) Setup {
-	s, _ := OfAgent(a, a.configured, a.maps)
+	s, _ := OfAgent(a, hosttest.View, a.configured, a.maps)
 	s.NewView = func() *host.View {
 		return host.NewView(func(bool) (host.Facts, error) {
 			return host.Facts{Monotonic: time.Hour, Interfaces: map[string]int{"lan0": lan0, "wan0": 10 - lan0},

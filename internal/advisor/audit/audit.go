@@ -56,9 +56,9 @@ func NewMap(c option.Parsed, m advisor.TypedMap, ids []uint32, view *host.View) 
 }
 
 // OfAgent returns the Setup of an agent in another process, from its configuration and the status of its maps.
-// ok is false if the kernel has other maps at these targets, and so is not the agent's.
-func OfAgent(kernel mapwatch.Kernel, configured []option.MapConfig, bound []status.MapStatus) (s Setup, ok bool) {
-	s = Setup{Kernel: kernel, Log: slog.New(slog.DiscardHandler)}
+// ok is false if the kernel has other maps at these targets, and so is not the agent's. newView is Setup.NewView.
+func OfAgent(kernel mapwatch.Kernel, newView func() *host.View, configured []option.MapConfig, bound []status.MapStatus) (s Setup, ok bool) {
+	s = Setup{Kernel: kernel, Log: slog.New(slog.DiscardHandler), NewView: newView}
 	var configs []option.MapConfig
 	for _, m := range bound {
 		i := slices.IndexFunc(configured, func(c option.MapConfig) bool { return c.Name == m.Name && !option.IsPattern(c) })

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/internal/status"
@@ -73,7 +74,7 @@ func (a *agent) addCounter() {
 
 func (a *agent) audit(t *testing.T) (finding.List, error) {
 	t.Helper()
-	setup, ok := OfAgent(a, a.configured, a.maps)
+	setup, ok := OfAgent(a, hosttest.View, a.configured, a.maps)
 	if !ok {
 		t.Fatal("the kernel is not taken for the agent's")
 	}
@@ -259,7 +260,7 @@ func TestOfAgentFields(t *testing.T) {
 func TestOfAgentElsewhere(t *testing.T) {
 	a := newAgent("")
 	a.maps[0].ID++
-	if _, ok := OfAgent(a, a.configured, a.maps); ok {
+	if _, ok := OfAgent(a, hosttest.View, a.configured, a.maps); ok {
 		t.Error("the kernel is taken for the agent's")
 	}
 }
