@@ -56,7 +56,7 @@ var bans = []struct {
 	{"gossip/transport", module, []string{module + "/internal/netif", module + "/gossip/internal/swim"}, "the transport knows memberlist, nothing of entries or members"},
 	{"gossip/internal/swim", module, nil, "swim describes memberlist's internals, and nothing of ours"},
 	{"internal/netif", module, nil, "netif lists network interfaces, for the transport and for the facts of the host"},
-	{"internal/host", module, []string{module + "/internal/netif", module + "/internal/schema", module + "/mapwatch"}, "host measures this machine, and knows neither entries nor members"},
+	{"internal/host/.", module, []string{module + "/internal/netif", module + "/internal/schema", module + "/mapwatch"}, "host measures this machine, and knows neither entries nor members"},
 	{"internal/ports", module, []string{module + "/crdt", module + "/mapwatch", module + "/internal/option", module + "/internal/scan", module + "/internal/schema", module + "/internal/throttle"}, "ports knows kernel maps and entries, and sees the Node only as a Replica"},
 	{"internal/clock", module, nil, "clock compares the readings that it is given"},
 	{"internal/keytext", module, []string{module + "/mapwatch"}, "keytext knows shapes and types, and opens no map"},
