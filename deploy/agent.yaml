@@ -35,6 +35,8 @@ maps:
 #    timer: 5m           # for values with a bpf_timer: your program's longest idle time. Default: off
 #  - target: /sys/fs/bpf/nat/reverse
 #    free: /sys/fs/bpf/nat/ports=key.port    # the queue of free ports, and the port in an element
+#  - target: /sys/fs/bpf/nat/translations
+#    only: value.address=192.0.2.0/28    # the other elements are each host's own. Default: all are shared
 #  - target: name:qer_map
 #    name: qer_map
 #    profile: eupf       # the fields and options of a known program: 'mapgossip profiles' lists them

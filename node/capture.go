@@ -475,13 +475,13 @@ func (cp *capturer) record(batch *mapwatch.Batch, first, now int64) {
 // translateBatch brings the records of maps with fields into shared form, and leaves out those
 // that stay on this host.
 func (cp *capturer) translateBatch(batch *mapwatch.Batch) {
-	if !slices.ContainsFunc(cp.watched, func(b *binding) bool { return b.HasFields() }) {
+	if !slices.ContainsFunc(cp.watched, func(b *binding) bool { return b.TranslatesRecords() }) {
 		return
 	}
 	memory, kept := cp.translation[:0], batch.Changes[:0]
 	for _, c := range batch.Changes {
 		stays := false
-		if b := cp.watched[c.Map]; b.HasFields() {
+		if b := cp.watched[c.Map]; b.TranslatesRecords() {
 			t := b.translation()
 			if stays = t == nil; !stays {
 				memory, stays = t.Change(&c, memory)

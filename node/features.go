@@ -39,6 +39,7 @@ func (n *Node) features() []feature {
 
 		activity,
 		newImpliedTimers(view, n.kernel, n.log, activity),
+		&subsets{view: view, keeps: n.keeps},
 		n.keeps,
 		owners{clock: n.clock, cluster: func() *gossip.Cluster { return n.cluster }, forgetAfter: n.config.ForgetAfter},
 		&remnants{loop: n.loop, view: view, keeps: n.keeps},

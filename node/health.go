@@ -8,6 +8,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -31,7 +32,7 @@ func (h *health) problem(b *binding) string {
 	pending, reason := b.state.Backlog.Pending()
 	shape := b.hostShape()
 	entries, _ := b.state.Store.Len()
-	entries += b.counts.withoutEntry()
+	entries += b.counts.withoutEntry() + b.translation().Subset().Private()
 	switch fault := h.fault(b); {
 	case fault != "":
 		return fault
@@ -77,11 +78,11 @@ func (h *health) readiness(b *binding) finding.Severity {
 }
 
 // onlyEntriesWait reports whether the agent serves the map as configured, and no write has
-// failed for another reason than a full map or a missing name.
+// failed for another reason than a full map, a missing name or a private element.
 func (h *health) onlyEntriesWait(b *binding) bool {
 	_, refusal := b.state.Backlog.Pending()
 	return b.stage == live && h.fault(b) == "" &&
-		(refusal == nil || errors.Is(refusal, mapwatch.ErrFull) || schema.IsMissing(refusal))
+		(refusal == nil || errors.Is(refusal, mapwatch.ErrFull) || schema.IsMissing(refusal) || errors.Is(refusal, hostmap.ErrPrivate))
 }
 
 // A key that is written at this moment is in doubt, which takes some milliseconds. If the

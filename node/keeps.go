@@ -221,7 +221,7 @@ func (k *keeps) keep(u use, wall, now int64) {
 			continue
 		}
 		there := k.keepKey(to, key, u.by, wall, now)
-		if u.by.Member == k.view.self { // else the other entry may still be on its way
+		if there || u.by.Member == k.view.self { // else the other entry may still be on its way
 			m.noteLed(l, there, to.b)
 			if !there && to.b.Expire > 0 {
 				to.awaited = append(to.awaited, awaitedKey{key, u.by, now, m, l})

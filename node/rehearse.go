@@ -118,7 +118,11 @@ func (v rehearsalView) lookup(name string) *rehearsal.Map {
 		return m
 	}
 	m.Elements, m.Frozen, m.Standby, m.Capacity = view, b.frozen, b.state.Standby.On(), b.state.Cache.Capacity()
-	m.Writable, m.WritableReason = b.capacity.Writable, b.capacity.Reason
+	capacity := b.capacity
+	if !b.shape.Evicts() {
+		capacity = capacity.Without(b.translation().Subset())
+	}
+	m.Writable, m.WritableReason = capacity.Writable, capacity.Reason
 	m.AllocatorFault, m.NeedsFields = portsProblem(b), n.sampling.missing(b)
 	_, m.Refusal = b.state.Backlog.Pending()
 	for _, l := range view.links {
@@ -156,6 +160,8 @@ func (r *mapReader) Has(e crdt.Entry) bool {
 func (r *mapReader) Translate(e crdt.Entry) (keyErr, valueErr error) {
 	return r.b.translation().Untranslatable(e.Key, e.Value)
 }
+
+func (r *mapReader) IsTaken(e crdt.Entry) bool { return r.b.translation().IsTaken(e.Key) }
 
 func (r *mapReader) PassedWithin(e crdt.Entry, d time.Duration) bool {
 	return r.b.translation().HasTimeWithin(e.Value, d)

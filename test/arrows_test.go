@@ -40,7 +40,7 @@ var bans = []struct {
 	{"internal/advisor/sample", "sync", nil, "sample has no goroutine"},
 	{"node/profile", module, []string{module + "/internal/schema", module + "/node/profile"}, "a profile says what the bytes of maps mean, and opens none"},
 	{"internal/option", module, []string{module + "/node/reconcile", module + "/mapwatch", module + "/internal/schema", module + "/node/profile"}, "option parses and validates what the user wrote: it knows targets, fields, profiles and the rules that reconcile takes, and no Node"},
-	{"internal/schema", "net", nil, "schema has no socket: a host's interfaces are passed in"},
+	{"internal/schema", "net", []string{"net/netip"}, "schema has no socket: a host's interfaces are passed in"},
 	{"internal/schema", "os", nil, "schema has no file"},
 	{"internal/schema", "sync", nil, "schema has no goroutine"},
 	{"mapwatch", module + "/crdt", nil, "mapwatch owns the kernel and knows nothing of entries"},

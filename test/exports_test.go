@@ -11,7 +11,7 @@ import (
 // freezes each of them: what only our commands need belongs under internal/.
 var newExports = []string{
 	"node.HostFacts.HardwareAddresses", "node.Entry.ValueAges",
-	"node.MapOptions.IdleTimeout", "node.MapStatus.IdleTimeout", "node.MapStatus.Timer", "node.MapStatus.UndoingFor", "node.Proposal.Unconfirmed", "node.Proposal.Withheld",
+	"node.MapOptions.IdleTimeout", "node.MapOptions.Only", "node.MapStatus.IdleTimeout", "node.MapStatus.Timer", "node.MapStatus.UndoingFor", "node.Proposal.Unconfirmed", "node.Proposal.Withheld",
 	"node.Member.Role", "node.Status.HandoverFrom", "node.Status.HandoverTo", "node.Status.Unjoined",
 	"node.HandoverReport", "node.HandoverReport.DurationMS", "node.HandoverReport.From", "node.HandoverReport.Maps", "node.HandoverReport.To", "node.HandoverReport.Written",
 	"node.Config.Random", "node.Observation.ClusterID", "node.MapStatus.CapacityReason", "node.Status.Splits",

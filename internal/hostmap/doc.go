@@ -4,7 +4,7 @@
 // programs see (package schema). There are three kinds of Map, and Opener.Open chooses:
 //
 //   - A plain map has bytes that mean the same on all hosts.
-//   - Translated has fields, or a value for each CPU. It also holds what its fields need in the
+//   - Translated has fields, a Subset, or a value for each CPU. It also holds what its fields need in the
 //     kernel: counters, windows, timers and reference counts.
 //   - Copies makes several kernel maps one: those in an outer map, and those of the option Into.
 //

@@ -51,7 +51,7 @@ func (m *Translated) move(was *schema.Host, state *reconcile.Map, since int64, s
 			values.read(m, padded)
 			for _, value := range values.values {
 				moved, reused, row := schema.Moved(m.schema, key, value, was, is)
-				if !moved {
+				if !moved || m.isPrivate(key, value, was) {
 					continue
 				}
 				element := m.renumbering(key, value, was, state.Store)

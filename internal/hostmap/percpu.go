@@ -57,7 +57,7 @@ func (m *Translated) Contents(key []byte) ([]reconcile.Content, error) {
 		return []reconcile.Content{{}}, nil
 	}
 	element, err := m.Map.Lookup(own)
-	if errors.Is(err, mapwatch.ErrNotFound) {
+	if errors.Is(err, mapwatch.ErrNotFound) || err == nil && m.isPrivate(own, element, m.Host()) {
 		return []reconcile.Content{{}}, nil
 	} else if err != nil {
 		return nil, err

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/host"
@@ -18,13 +19,14 @@ import (
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
-// Translated is a kernel map with fields (MapOptions.Fields), or a per-CPU map. Only Layouts
+// Translated is a kernel map with fields (MapOptions.Fields) or a Subset, or a per-CPU map. Only Layouts
 // describes the host form.
 type Translated struct {
 	mapwatch.Map // in host form
 	schema       *schema.Schema
 	view         *host.View
 	tables       *tables // nil: no field needs one
+	subset       *Subset // nil: all elements are shared
 	keepsLater   bool    // Apply leaves later times as they are: they show that a program uses the element
 	noInPlace    error   // see mapwatch.Map.InPlace; nil without local and count fields, too
 	counters     []schema.Counter
@@ -70,6 +72,9 @@ func (o *Opener) translate(c option.Parsed, m mapwatch.Map, first *Translated) (
 	}
 	if err == nil && t.schema.Key.Has() && !option.HasPlainKeys(shape) {
 		err = fmt.Errorf("the key of a map of type %s has no fields: it is an index or a prefix", shape.Type)
+	}
+	if err == nil {
+		t.subset, err = newSubset(c, t.schema, shape)
 	}
 	if err != nil {
 		m.Close()
@@ -125,15 +130,21 @@ func (m *Translated) Close() error {
 	return errors.Join(err, m.Map.Close())
 }
 
-// String describes the fields of a map; empty: it has none.
+// String describes the fields and the Subset of a map; empty: it has neither.
 func (m *Translated) String() string {
 	if m == nil {
 		return ""
 	}
-	return m.schema.String()
+	if m.subset == nil {
+		return m.schema.String()
+	}
+	return strings.TrimPrefix(m.schema.String()+", "+m.subset.String(), ", ")
 }
 
 func (m *Translated) Instruct(r *reconcile.Map) {
+	if m.subset != nil {
+		r.Room.Private = m.subset.Private
+	}
 	value := &m.schema.Value
 	if !value.Has() {
 		r.Values.SetNormal(nil, nil, nil)
@@ -270,10 +281,14 @@ func (m *Translated) Unlisted(key, _ []byte) reconcile.Content {
 // element once with each of these.
 func (m *Translated) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
 	var shared sharedChunk
-	return scan.Reader{}.Read(ctx, m.Map, func(c scan.Chunk) error {
+	err := scan.Reader{}.Read(ctx, m.Map, func(c scan.Chunk) error {
 		shared.translate(m, c, func(_, _ []byte) bool { return true })
 		return fn(shared.keys, shared.values, shared.count)
 	})
+	if err == nil && m.subset != nil {
+		m.subset.scanned(shared.private)
+	}
+	return err
 }
 
 // sharedChunk is elements in shared form.
@@ -281,6 +296,7 @@ type sharedChunk struct {
 	keys, values []byte
 	count        int
 	variants     variants
+	private      int // elements that all calls of translate have left out as private
 }
 
 // translate replaces the elements by those of c for which takes returns true. It gets them in host form.
@@ -288,6 +304,10 @@ func (s *sharedChunk) translate(m *Translated, c scan.Chunk, takes func(key, val
 	s.keys, s.values, s.count = s.keys[:0], s.values[:0], 0
 	for i := range c.Len {
 		key, value := c.Key(i), c.Value(i)
+		if m.subset != nil && m.isPrivate(key, value, m.Host()) {
+			s.private++
+			continue
+		}
 		if !takes(key, value) {
 			continue
 		}
@@ -345,13 +365,19 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 		if op.Delete && keepsLocal && shape.IsArray() { // a delete would write zeros
 			write.Delete, entry = false, make([]byte, m.schema.Value.Bytes())
 		}
-		if !write.Delete {
-			var element []byte
-			if depends || m.keepsLater {
-				if element, op.Err = m.Map.Lookup(write.Key); op.Err != nil && !errors.Is(op.Err, mapwatch.ErrNotFound) {
-					continue
-				}
+		var element []byte
+		if m.subset != nil || !write.Delete && (depends || m.keepsLater) {
+			if element, op.Err = m.Map.Lookup(write.Key); op.Err != nil && !errors.Is(op.Err, mapwatch.ErrNotFound) {
+				continue
 			}
+		}
+		if element != nil && m.isPrivate(write.Key, element, host) {
+			if !op.Delete {
+				op.Err = ErrPrivate
+			}
+			continue
+		}
+		if !write.Delete {
 			if value, op.Err = m.schema.Value.Host(value[:0], entry, nil, host); op.Err != nil {
 				continue
 			}
@@ -390,10 +416,13 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 	}
 }
 
-// Change translates a record. stays means that the key of the element means nothing on
+// Change translates a record. stays means that the element is private, that its key means nothing on
 // another host, or that an interface has moved: then the map will be read again as a whole.
 // The new key and value lie in memory, which change returns.
 func (m *Translated) Change(c *mapwatch.Change, memory []byte) (_ []byte, stays bool) {
+	if m.hide(c) {
+		return memory, true
+	}
 	at, key := len(memory), c.Key
 	memory, known := m.AppendSharedKey(memory, key)
 	if !known {

@@ -92,7 +92,7 @@ func Faults(m MapConfig) (faults []Fault) {
 	}
 	fault("profile", err)
 	faults = append(faults, Contradictions(m)...)
-	if m.Types != "" && m.Fields == "" && m.Keeps == "" && m.Free == "" {
+	if m.Types != "" && m.Fields == "" && m.Keeps == "" && m.Free == "" && m.Only == "" {
 		fault("types", fmt.Errorf("types %s: they are for fields, and there are none: add fields, or leave types out", m.Types))
 	}
 	for line := range strings.Lines(m.Fields) {
@@ -187,6 +187,14 @@ func (m MapConfig) checkExpire() error {
 	return nil
 }
 
+func (m MapConfig) checkOnly() error {
+	if m.Evict == EvictDelete {
+		return errors.New("evict=delete makes evictions deletes, and the agent cannot tell whether only had selected an evicted element: leave one out")
+	}
+	_, err := schema.ParseOnly(m.Only)
+	return err
+}
+
 // checkInto cannot know whether there is such a map: it does not use the kernel.
 func (m MapConfig) checkInto() error {
 	t, err := mapwatch.ParseTarget(m.Into)
@@ -215,6 +223,8 @@ func NotWithCopies(o MapOptions) string {
 		return "timer"
 	case o.Free != "":
 		return "free"
+	case o.Only != "":
+		return "only"
 	}
 	return ""
 }
@@ -255,6 +265,9 @@ func LinkFaults(maps []MapConfig) (faults []Fault) {
 		counts := slices.ContainsFunc(m.FieldList, func(f schema.Field) bool { return f.References })
 		if counts && !IsPattern(m.MapConfig) && !s.IsKept(m.Name) {
 			faults = append(faults, Fault{Field: "Maps", Map: i, Option: "fields", Err: fmt.Errorf("map %s: it counts references: say in the map with the connections how they refer to it (keeps)", m.Name)})
+		}
+		if m.IsPartial() && m.Err == nil && len(m.Selected) == 0 && !patterns && !s.withProfiles().sharesSome(m) {
+			faults = append(faults, Fault{Field: "Maps", Map: i, Option: "only", Err: fmt.Errorf("map %s: only kept shares nothing, because no shared element keeps one of this map: add keeps to the map that refers to it, or write a condition", m.Name)})
 		}
 		if len(m.Links) == 0 {
 			continue

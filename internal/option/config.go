@@ -99,6 +99,11 @@ type MapOptions struct {
 	// docs/maps.md has examples. Empty: there are none.
 	Free string
 
+	// Only restricts the map to the elements that match, and to those that a shared element keeps. The agent neither sends,
+	// overwrites nor deletes the others. A condition is such as key.protocol=6, value.type!=LOCAL or value[0:4]=10.0.0.0/24.
+	// "and" joins conditions; "or" and new lines join alternatives. With "kept", no element matches. Empty: all do.
+	Only string
+
 	// PerCPU is for per-CPU maps, which need it, and for no others.
 	PerCPU PerCPU
 

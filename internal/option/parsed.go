@@ -17,10 +17,11 @@ type Parsed struct {
 	Links          []Link         // Keeps
 	Allocators     []Allocator    // Free
 	FieldList      []schema.Field // Fields
+	Selected       schema.Only    // Only
 	MemberPatterns []string       // Members
 	excluded       []string       // Exclude
 
-	Err error // why Free or Fields cannot be parsed; nil if Faults has found nothing
+	Err error // why Free, Only or Fields cannot be parsed; nil if Faults has found nothing
 }
 
 // Link is one line of MapOptions.Keeps: each element refers to an element of another map, or of the same map.
@@ -45,6 +46,11 @@ func Parse(c MapConfig) Parsed {
 		p.Allocators, err = ParseFree(c.Free)
 		p.Err = cmp.Or(err, p.Err)
 	}
+	if c.Only != "" {
+		var err error
+		p.Selected, err = schema.ParseOnly(c.Only)
+		p.Err = cmp.Or(err, p.Err)
+	}
 	return p
 }
 
@@ -62,7 +68,7 @@ func (p Parsed) Equal(o Parsed) bool { return p.MapConfig == o.MapConfig }
 // SameMap reports whether p and o describe the same kernel map, translated in the same way.
 func (p Parsed) SameMap(o Parsed) bool {
 	return p.Target == o.Target && p.Into == o.Into && p.Fields == o.Fields && p.Types == o.Types &&
-		(p.Refresh > 0) == (o.Refresh > 0) && p.sameTimers(&o) && p.Free == o.Free
+		(p.Refresh > 0) == (o.Refresh > 0) && p.sameTimers(&o) && p.Free == o.Free && p.Only == o.Only
 }
 
 // KeepsMap reports whether elements of p keep elements of the named map.
@@ -73,13 +79,19 @@ func (p *Parsed) KeepsMap(name string) bool {
 // HasFields reports whether the option Fields is set.
 func (p *Parsed) HasFields() bool { return p.Fields != "" }
 
+// IsPartial reports whether the option Only is set.
+func (p *Parsed) IsPartial() bool { return p.Only != "" }
+
+// TranslatesRecords reports whether the record of a change is not yet a change of an entry.
+func (p *Parsed) TranslatesRecords() bool { return p.HasFields() || p.IsPartial() }
+
 // TranslatesAs reports whether another text of the option Fields gives the entries the same meaning.
 func (p *Parsed) TranslatesAs(fields string) bool {
 	return schema.Effective(p.Fields) == schema.Effective(fields)
 }
 
-// NeedsSchema reports whether the agent must know what is inside the elements: their fields, or their bpf_timer.
-func (p *Parsed) NeedsSchema() bool { return p.HasFields() || p.AdoptsTimers() }
+// NeedsSchema reports whether the agent must know what is inside the elements.
+func (p *Parsed) NeedsSchema() bool { return p.TranslatesRecords() || p.AdoptsTimers() }
 
 // Set is the maps of one member, in the order of the configuration. Its methods say what follows for
 // one map from the options of the others.
@@ -188,11 +200,19 @@ func (s Set) ownEvidence(p *Parsed, hasTimer func(name string) bool) string {
 	return ""
 }
 
-// showsActivity reports whether p declares activity, or a map that keeps it, also through other maps.
-func (s Set) showsActivity(p Parsed) bool {
+// showsActivity reports whether p or one of its keepers declares activity.
+func (s Set) showsActivity(p Parsed) bool { return s.anyKeeper(p, (*Parsed).DeclaresActivity) }
+
+// sharesSome reports whether elements of p or of one of its keepers can be shared by themselves.
+func (s Set) sharesSome(p Parsed) bool {
+	return s.anyKeeper(p, func(p *Parsed) bool { return !p.IsPartial() || len(p.Selected) > 0 })
+}
+
+// anyKeeper reports whether test is true of p or of a map that keeps it, also through other maps.
+func (s Set) anyKeeper(p Parsed, test func(*Parsed) bool) bool {
 	reached := []Parsed{p}
 	for i := 0; i < len(reached); i++ {
-		if reached[i].DeclaresActivity() {
+		if test(&reached[i]) {
 			return true
 		}
 		for _, keeper := range s {

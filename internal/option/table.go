@@ -151,6 +151,16 @@ elements have a port: free=PIN=key.port when key.l4proto=6
   free: /sys/fs/bpf/nat/ports=key.port    # the queue of free ports, and the port in an element`,
 		},
 		{
+			name: "only", value: "CONDITION", several: true,
+			text: &o.Only, check: MapConfig.checkOnly,
+			help: `repeatable: share only the elements that match, and those that
+a shared element keeps. The agent neither sends, overwrites nor
+deletes the others. Such as value.address=10.0.0.0/24 and
+key.protocol=6; kept: none matches (default: all)`,
+			example: `- target: /sys/fs/bpf/nat/translations
+  only: value.address=192.0.2.0/28    # the other elements are each host's own. Default: all are shared`,
+		},
+		{
 			name: "into", value: "TARGET",
 			text: &o.Into, check: MapConfig.checkInto,
 			help: `write remote entries into this fallback map, which the program

@@ -392,18 +392,25 @@ func (p *Part) describe(f *field) string {
 	}
 	separator := " when "
 	for i, c := range slices.Concat(f.when, f.whenKey) {
-		tested, equals := p.name, "="
+		tested := p.name
 		if i >= len(f.when) {
 			tested = "key"
 		}
-		if c.not {
-			equals = "!="
-		}
-		text += fmt.Sprintf("%s%s[%d:%d]%s%x", separator, tested, c.at, c.at+len(c.mask), equals, c.want)
-		if slices.ContainsFunc(c.mask, func(b byte) bool { return b != 0xff }) {
-			text += fmt.Sprintf("&%x", c.mask)
-		}
+		text += separator + c.describe(tested)
 		separator = " and "
+	}
+	return text
+}
+
+// describe returns the text of a condition on the key or the value.
+func (c *condition) describe(tested string) string {
+	equals := "="
+	if c.not {
+		equals = "!="
+	}
+	text := fmt.Sprintf("%s[%d:%d]%s%x", tested, c.at, c.at+len(c.mask), equals, c.want)
+	if slices.ContainsFunc(c.mask, func(b byte) bool { return b != 0xff }) {
+		text += fmt.Sprintf("&%x", c.mask)
 	}
 	return text
 }

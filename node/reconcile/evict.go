@@ -45,6 +45,10 @@ func (m *Map) evict(slot crdt.Slot) {
 // HAZARD: between two scans and without records, programs fill an LRU map and empty it again. What
 // it evicted in that time counts as deleted.
 type Room struct {
+	// Private returns how many further elements the kernel map has, which lookups and scans do not show. If it is
+	// not nil, the record of a delete may be that of such an element, so its key is looked up.
+	Private func() int
+
 	options *Options
 	store   *crdt.Store
 	keys    *keyTable
@@ -98,7 +102,14 @@ func (r *Room) scanned() { r.most = [2]int{r.elements(), r.most[0]} }
 func (r *Room) mostElements() int { return max(r.most[0], r.most[1], r.elements()) }
 
 // evictsNothing reports whether a map with so many elements, or fewer, evicts none.
-func (r *Room) evictsNothing(elements int) bool { return elements < r.evictsFrom }
+func (r *Room) evictsNothing(elements int) bool { return elements+r.private() < r.evictsFrom }
+
+func (r *Room) private() int {
+	if r.Private == nil {
+		return 0
+	}
+	return r.Private()
+}
 
 // mayHaveEvicted reports whether the kernel evicted a key whose entry is a value. waits means that
 // the key was to get a newer one.
@@ -108,5 +119,6 @@ func (r *Room) evictsNothing(elements int) bool { return elements < r.evictsFrom
 // see Room. Otherwise it counts as evicted: one delete too few does less harm than one too many.
 func (r *Room) mayHaveEvicted(u *unsettledKey, waits bool) bool {
 	deleted := u.scan == scanDrained || u.told[byProgram] && !u.told[byKernel]
-	return !deleted && (waits || !r.evictsNothing(max(u.had, r.mostElements())))
+	recorded := u.told[byKernel] && r.Private != nil // only scans count the private elements
+	return !deleted && (waits || recorded || !r.evictsNothing(max(u.had, r.mostElements())))
 }

@@ -297,3 +297,28 @@ func (f *Found) merge(slot crdt.Slot, d dispute, now int64, won func(crdt.Slot, 
 		won(slot, d.from)
 	}
 }
+
+// take makes an entry of an element whose age is unknown.
+func (f *Found) take(key []byte, kernel Content) {
+	m := f.m
+	// The only error is a wrong size, which cannot happen here.
+	slot, won, _ := m.Store.Merge(crdt.Entry{Key: key, Value: kernel.Value, Version: m.Stamps.imported()})
+	if !won {
+		return
+	}
+	f.imported = true
+	m.out.Save, m.out.Unrecorded = append(m.out.Save, slot), append(m.out.Unrecorded, slot)
+	if m.options.Copies {
+		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
+	}
+}
+
+// Reveal takes an element that was private (Room.Private) until an entry with the version by referred to it. The partner
+// of a found element is found, too: with a stamp, a standby's old copy would win over the owner's element.
+func (f *Found) Reveal(key, value []byte, by crdt.Version, now int64) {
+	if _, known := f.m.Store.Find(key); !known && by.Time.Wall == 0 && f.m.options.Updates == FateSpread {
+		f.take(key, Content{true, value})
+		return
+	}
+	f.m.Unsettled.add(key, now)
+}

@@ -86,15 +86,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 			s.findings.add(m.unsettleScanned(key, kernel, at, now))
 			m.trustScan(key, kernel, at)
 		case verdictStamp:
-			// The only error is a wrong size, which cannot happen here.
-			slot, won, _ := m.Store.Merge(crdt.Entry{Key: key, Value: kernel.Value, Version: m.Stamps.imported()})
-			if won {
-				m.Found.imported = true
-				m.out.Save, m.out.Unrecorded = append(m.out.Save, slot), append(m.out.Unrecorded, slot)
-			}
-			if won && m.options.Copies {
-				m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
-			}
+			m.Found.take(key, kernel)
 		case verdictWrite: // only the first scan knows what is older
 			if e, _ := m.Store.At(slot); m.restored.replaced() && m.Owners.outlivesTombstone(e) {
 				m.renew(slot, crdt.Entry{Key: key, Value: kernel.Value}, m.Stamps.version(0, e.Version.Time), now)
@@ -189,7 +181,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 	m.Standby.scanned(s.began)
 	m.Room.scanned()
 	if !m.Room.lru && !m.array {
-		m.Backlog.gainRoom(m.Room.limit - s.elements - m.Backlog.tries)
+		m.Backlog.gainRoom(m.Room.limit - s.elements - m.Room.private() - m.Backlog.tries)
 	}
 	return true
 }

@@ -57,7 +57,7 @@ func (m *Map) recordKey(c *mapwatch.Change, now int64) bool {
 			u.cpu = c.CPU
 		}
 	case m.options.PerCPU && !m.options.AnyCPU && m.recordSome(c, now):
-	case c.Kind == mapwatch.Deleted && m.NoValues:
+	case c.Kind == mapwatch.Deleted && (m.NoValues || m.Room.Private != nil):
 		m.Unsettled.touch(c.Key, c.Captured, now).told[byProgram] = true
 	default:
 		return false

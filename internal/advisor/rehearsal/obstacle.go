@@ -68,7 +68,7 @@ func (r *run) conclude(t *tally) Rehearsal {
 	}
 	if t.Total == 0 && !r.entries {
 		t.Questions = append(t.Questions, Question{Kind: KindEmpty, Settings: []string{},
-			Text: "no map has an entry, so nothing shows that the connections are in these maps: run this again under traffic"})
+			Text: "no map has an entry, so nothing shows that the connections are in these maps: run this again under traffic, and check any option only"})
 	}
 	if len(t.Obstacles) == 0 { // most faults of this host show as an obstacle, which says more
 		for _, f := range r.host.Findings.With(finding.Unhealthy | finding.NotReady) {

@@ -52,7 +52,9 @@ func id(key []byte) uint32 { return binary.BigEndian.Uint32(key) }
 
 func (m *fakeMap) IsOld(_ crdt.Slot, e crdt.Entry) bool { return m.old[id(e.Key)] }
 func (m *fakeMap) Has(e crdt.Entry) bool                { m.lookups++; return !m.absent[id(e.Key)] }
-func (m *fakeMap) Translate(crdt.Entry) (_, _ error)    { return m.keyErr, m.valueErr }
+func (*fakeMap) IsTaken(crdt.Entry) bool                { return false }
+
+func (m *fakeMap) Translate(crdt.Entry) (_, _ error) { return m.keyErr, m.valueErr }
 func (m *fakeMap) Refer(_ int, e crdt.Entry) ([]byte, bool) {
 	return e.Value, m.Compiled[0].Misfit == nil
 }

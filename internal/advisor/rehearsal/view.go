@@ -100,6 +100,8 @@ type Elements interface {
 	Lacks(crdt.Slot) (pending, evicted bool)
 	// Translate returns why the key and the value of the entry have no host form.
 	Translate(crdt.Entry) (keyErr, valueErr error)
+	// IsTaken reports whether an element that the option only leaves out has the key of the entry.
+	IsTaken(crdt.Entry) bool
 	// PassedWithin reports whether a time in the entry has passed within the last d, by this host's clock.
 	PassedWithin(e crdt.Entry, d time.Duration) bool
 	// Refer returns the key to which Map.Compiled[link] leads from the entry. The other map must have Elements.

@@ -55,7 +55,7 @@ func (r *run) measureOverflow(ctx context.Context) error {
 				}
 				for end := min(m.Store.Slots(), next+chunkSlots); next < end; next++ {
 					if e, known := m.Store.At(next); known && !e.Deleted {
-						if _, why := missingName(m, e); why == "" {
+						if _, why := missingName(m, e); why == "" && !m.Elements.IsTaken(e) {
 							needed++
 						}
 					}
@@ -210,6 +210,8 @@ func (r *run) obstacleTo(t *tally, e element) cause {
 		return cause{m.Name, KindDirection, ""}
 	case m.Frozen:
 		return cause{m.Name, KindFrozen, ""}
+	case m.Elements.IsTaken(e.entry):
+		return cause{m.Name, KindRefused, "this host has its own elements with the same keys, which the option only leaves out"}
 	}
 	if kind, why := missingName(m, e.entry); why != "" {
 		return cause{m.Name, kind, why}

@@ -1,0 +1,142 @@
+package schema
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// Only is the parsed option only: alternatives, each with the names and values of conditions that must all hold.
+// Without an alternative, no element matches.
+type Only [][][2]string
+
+// onlyKept is the text of an Only without alternatives.
+const onlyKept = "kept"
+
+// ParseOnly reads conditions that are joined by "and", and alternatives of these, joined by "or" or on several lines.
+func ParseOnly(text string) (only Only, err error) {
+	for line := range strings.SplitSeq(strings.TrimSpace(text), "\n") {
+		words := strings.Fields(line)
+		for i, word := range words {
+			if lower := strings.ToLower(word); lower == "or" || lower == "and" || lower == onlyKept {
+				words[i] = lower
+			}
+		}
+		for alternative := range strings.SplitSeq(strings.Join(words, " "), " or ") {
+			if alternative == onlyKept {
+				continue
+			}
+			all, err := conditions(alternative)
+			if err != nil {
+				return nil, fmt.Errorf("only %q: want conditions such as key.protocol=6 or value[0:4]=10.0.0.0/24, joined by \"and\" and \"or\"; or the word %s", alternative, onlyKept)
+			}
+			only = append(only, all)
+		}
+	}
+	return only, nil
+}
+
+// Selection is an Only, compiled for one map. It tests no byte of a field, so it takes elements in either form.
+type Selection []When
+
+// Select compiles only for the map that has the schema s.
+func Select(s *Schema, only Only) (Selection, error) {
+	selection := make(Selection, len(only))
+	for i, all := range only {
+		for _, named := range all {
+			if err := selection[i].require(s, named[0], named[1]); err != nil {
+				return nil, fmt.Errorf("only %s=%s: %w", named[0], named[1], err)
+			}
+		}
+	}
+	return selection, nil
+}
+
+// require adds one condition of a Selection.
+func (w *When) require(s *Schema, name, value string) error {
+	p, _ := s.split(strings.TrimSuffix(name, "!")) // conditions knows that there is one
+	compile, all := s.condition, &w.value
+	if _, err := netip.ParseAddr(value); err == nil || strings.Contains(value, "/") {
+		compile = s.prefixCondition
+	}
+	if p == &s.Key {
+		all = &w.key
+	}
+	c, err := compile(p, name, value)
+	if err != nil {
+		return err
+	}
+	// A range has no type, so hex digits are bytes in the order of memory, as in a Reference and in bpftool.
+	if digits, is := strings.CutPrefix(strings.ToLower(value), "0x"); is && strings.Contains(name, ":") {
+		if c.want, err = hex.DecodeString(digits); err != nil || len(c.want) != len(c.mask) {
+			return fmt.Errorf("want %d hex digits for these bytes in the order of memory, or a decimal number", 2*len(c.mask))
+		}
+	}
+	if *all = append(*all, c); excludes(*all, *all) {
+		return errors.New(`no element meets this condition and those before it: join alternatives by "or"`)
+	}
+	return p.apartFrom(*all)
+}
+
+// prefixCondition is Schema.condition for an IP address or prefix, which elements have in network byte order.
+func (s *Schema) prefixCondition(p *Part, name, value string) (condition, error) {
+	prefix, err := netip.ParsePrefix(value)
+	if address, not := netip.ParseAddr(value); not == nil {
+		prefix, err = address.Prefix(address.BitLen())
+	}
+	if err != nil {
+		return condition{}, errors.New("want an address prefix, such as 10.0.0.0/24 or 2001:db8::/32")
+	}
+	name, not := strings.CutSuffix(name, "!")
+	_, rest := s.split(name)
+	at, err := p.find(rest)
+	if err != nil {
+		return condition{}, err
+	}
+	want := prefix.Masked().Addr().AsSlice()
+	if at.Bits != 0 || at.Layout.Bytes != len(want) {
+		return condition{}, fmt.Errorf("the address has %d bytes, and %s has %d: name the bytes of the address, such as %s[%d:%d]",
+			len(want), name, at.Layout.Bytes, p.name, at.Offset/8, at.Offset/8+len(want))
+	}
+	mask := make([]byte, len(want))
+	for bit := range prefix.Bits() {
+		mask[bit/8] |= 0x80 >> (bit % 8)
+	}
+	return condition{at: at.Offset / 8, mask: mask, want: want, not: not}, nil
+}
+
+// Holds reports whether an element matches.
+func (s Selection) Holds(key, value []byte) bool {
+	return slices.ContainsFunc(s, func(w When) bool { return w.Holds(key, value) })
+}
+
+// InKey reports whether an element with this key can match.
+func (s Selection) InKey(key []byte) bool {
+	return slices.ContainsFunc(s, func(w When) bool { return w.InKey(key) })
+}
+
+// String describes the selection by places in memory. Names and the order of conditions make no difference.
+func (s Selection) String() string {
+	if len(s) == 0 {
+		return "only " + onlyKept
+	}
+	join := func(texts []string, by string) string {
+		slices.Sort(texts)
+		return strings.Join(slices.Compact(texts), by)
+	}
+	var alternatives []string
+	for _, w := range s {
+		var all []string
+		for _, c := range w.key {
+			all = append(all, c.describe("key"))
+		}
+		for _, c := range w.value {
+			all = append(all, c.describe("value"))
+		}
+		alternatives = append(alternatives, join(all, " and "))
+	}
+	return "only " + join(alternatives, " or ")
+}

@@ -1,0 +1,276 @@
+package node
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	testseed "github.com/mapgossip/mapgossip/test/seed"
+)
+
+// egress is a host with a NAT of two tables. A flow has its public address, which is the shared one or the host's own.
+// Its track has the same key, and nothing that tells these apart.
+type egress struct {
+	*lasting
+	tracks *fake.Map
+}
+
+const (
+	tracksPin     = "/sys/fs/bpf/tracks"
+	sharedAddress = 100
+)
+
+func flowOf(address, port byte) []byte { return []byte{10, 77, 0, address, 0, 0, 0, port} }
+
+func (r *rig) prepareEgress(i int, mode mapwatch.Mode, shape mapwatch.Shape) *egress {
+	h := &egress{lasting: r.prepareLastingOf(r.prepare(i, shape))}
+	h.tracks = h.kernel.AddMap(mapwatch.Shape{Target: tracksPin})
+	h.config.Capture, h.config.ScanInterval = mode, time.Second
+	if mode != mapwatch.ModeScan {
+		h.config.ScanInterval = time.Hour
+	}
+	h.config.Join = []string{"10.0.0.1:7946", "10.0.0.2:7946"}
+	h.config.Maps = []MapConfig{
+		{Name: "flows", Target: rigPin, MapOptions: MapOptions{Only: "value[0:4]=10.77.0.96/28", Keeps: "tracks=key[0:8]"}},
+		{Name: "tracks", Target: tracksPin, MapOptions: MapOptions{Only: "kept"}},
+	}
+	return h
+}
+
+func (h *egress) open(key int, flow []byte) {
+	if err := errors.Join(h.tracks.Write(number(key), flow, 0), h.m.Write(number(key), flow, 0)); err != nil {
+		h.r.t.Fatal(err)
+	}
+}
+
+func (h *egress) end(key int) {
+	if err := errors.Join(h.m.Remove(number(key), 0), h.tracks.Remove(number(key), 0)); err != nil {
+		h.r.t.Fatal(err)
+	}
+}
+
+// want compares the two elements of a key; nil: absent.
+func (h *egress) want(key int, flow, track []byte) {
+	h.r.t.Helper()
+	gotFlow, _ := h.m.Get(number(key))
+	if gotTrack, _ := h.tracks.Get(number(key)); !bytes.Equal(gotFlow, flow) || !bytes.Equal(gotTrack, track) {
+		h.r.t.Fatalf("%s has flow %v and track %v at key %d, want %v and %v", h.config.Node, gotFlow, gotTrack, key, flow, track)
+	}
+}
+
+// withEgresses runs a test in each capture mode, with two hosts whose agents are not started yet.
+func withEgresses(t *testing.T, shape mapwatch.Shape, test func(t *testing.T, a, b *egress)) {
+	for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeFentry, mapwatch.ModeScan} {
+		t.Run(string(mode), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+				test(t, r.prepareEgress(0, mode, shape), r.prepareEgress(1, mode, shape))
+			})
+		})
+	}
+}
+
+func startEgresses(hosts ...*egress) {
+	for _, h := range hosts {
+		h.up()
+	}
+	pass(5 * time.Second)
+}
+
+// TestOnlyAtRandom: each host has the shared connections of all hosts and its own private ones, and nothing else. Hosts use the
+// same keys for private connections, and keys change between the two kinds.
+func TestOnlyAtRandom(t *testing.T) {
+	for seed := range uint64(3) {
+		withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+			random, hosts := rand.New(rand.NewPCG(seed, testseed.Base())), []*egress{a, b}
+			a.config.ScanInterval, b.config.ScanInterval = time.Second, time.Second // the delete of a kept element can wait for a scan
+			want := [2]map[string]string{{}, {}}
+			startEgresses(a, b)
+			for round := range byte(25) {
+				var down *egress
+				if random.IntN(3) == 0 {
+					down = hosts[random.IntN(2)]
+					down.down(random.IntN(2) == 0)
+				}
+				for key := range 8 {
+					i, k := random.IntN(2), string(number(key))
+					switch has := want[i][k]; {
+					case has != "" && random.IntN(3) > 0:
+						hosts[i].end(key)
+						if delete(want[i], k); has[3] == sharedAddress {
+							delete(want[1-i], k)
+						}
+					case has != "" && has[3] == sharedAddress, want[1-i][k] == "" && random.IntN(2) == 0:
+						flow := flowOf(sharedAddress, round)
+						hosts[i].open(key, flow)
+						want[0][k], want[1][k] = string(flow), string(flow)
+					default:
+						hosts[i].open(key, flowOf(byte(i), round))
+						want[i][k] = string(flowOf(byte(i), round))
+					}
+				}
+				if down != nil {
+					startEgresses(down)
+				}
+				pass(4 * time.Second)
+				for i, h := range hosts {
+					if !maps.Equal(h.m.Content(), want[i]) || !maps.Equal(h.tracks.Content(), want[i]) {
+						t.Fatalf("seed %d, round %d: host %d has\nflows  %x\ntracks %x\nwant   %x", seed, round, i, h.m.Content(), h.tracks.Content(), want[i])
+					}
+				}
+			}
+		})
+	}
+}
+
+// TestOnlyOneKey: an entry waits for a key that a private element has, and neither host's delete reaches the other's element.
+func TestOnlyOneKey(t *testing.T) {
+	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+		startEgresses(a, b)
+		shared, private := flowOf(sharedAddress, 1), flowOf(2, 1)
+		for key := range 2 {
+			if err := errors.Join(b.m.Write(number(key), private, 0), a.m.Write(number(key), shared, 0)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		pass(4 * time.Second)
+		if s := b.state(t); !strings.Contains(s.Error, "2 entries are not in the kernel map: this host has its own element") {
+			t.Errorf("the status says %q", s.Error)
+		}
+		a.remove(t, 0, 1)
+		b.remove(t, 1, 2)
+		pass(4 * time.Second)
+		b.want(0, private, nil)
+		a.want(1, shared, nil)
+		b.want(1, shared, nil)
+
+		if err := a.m.Write(number(1), private, 0); err != nil { // an element that stops matching counts as deleted
+			t.Fatal(err)
+		}
+		pass(4 * time.Second)
+		a.want(1, private, nil)
+		b.want(1, nil, nil)
+	})
+}
+
+// TestOnlyFound: the partner of a found element is shared, and an old copy does not win over it after a start without state.
+func TestOnlyFound(t *testing.T) {
+	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+		first, later := flowOf(sharedAddress, 1), flowOf(sharedAddress, 2)
+		a.open(1, first)
+		a.open(2, first)
+		b.open(2, first)
+		a.open(3, flowOf(1, 1))
+		for _, h := range []*egress{a, b} { // the partners are read first
+			h.config.Maps[0], h.config.Maps[1] = h.config.Maps[1], h.config.Maps[0]
+		}
+		startEgresses(a)
+		a.open(2, later)
+		pass(4 * time.Second)
+		startEgresses(b)
+		for _, h := range []*egress{a, b} {
+			h.want(1, first, first)
+			h.want(2, later, later)
+		}
+		b.want(3, nil, nil)
+	})
+}
+
+// TestOnlyEvicted: private elements fill an LRU map, too, so a missing element was not necessarily deleted.
+func TestOnlyEvicted(t *testing.T) {
+	withEgresses(t, mapwatch.Shape{Type: mapwatch.TypeLRUHash, MaxEntries: 100, EvictsFrom: 90}, func(t *testing.T, a, b *egress) {
+		startEgresses(a, b)
+		shared := flowOf(sharedAddress, 1)
+		a.open(0, shared)
+		pass(4 * time.Second)
+		for key := range 200 {
+			b.open(1+key, flowOf(2, 1))
+		}
+		b.want(0, nil, shared)
+		pass(4 * time.Second)
+		a.want(0, shared, shared)
+	})
+}
+
+// TestOnlyReload: another condition deletes nothing, also while only one member has it.
+func TestOnlyReload(t *testing.T) {
+	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+		startEgresses(a, b)
+		before, after := flowOf(sharedAddress, 1), flowOf(200, 1)
+		a.open(1, before)
+		a.open(2, after)
+		for _, h := range []*egress{a, b} {
+			pass(10 * time.Second)
+			if b.has(2, after) {
+				t.Fatal("members with different conditions exchange the map")
+			}
+			h.config.Maps = []MapConfig{h.config.Maps[0], h.config.Maps[1]}
+			h.config.Maps[0].Only = "value[0:4]=10.77.0.200"
+			if err := h.Reload(t.Context(), h.config); err != nil {
+				t.Fatal(err)
+			}
+		}
+		pass(20 * time.Second)
+		for _, h := range []*egress{a, b} {
+			h.want(1, before, before)
+			h.want(2, after, after)
+		}
+	})
+}
+
+// TestOnlyRehearsal: on standby, no refused write shows that private elements have taken keys or capacity.
+func TestOnlyRehearsal(t *testing.T) {
+	for firstPrivate, want := range map[int]string{
+		4:   "4 of 6 connections after a takeover; 2 refused flows",
+		100: "5 of 6 connections after a takeover; 1 room flows",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, shape := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), mapwatch.Shape{MaxEntries: 10}
+			a, b := r.prepareEgress(0, mapwatch.ModeScan, shape), r.prepareEgress(1, mapwatch.ModeScan, shape)
+			b.config.Maps[0].Apply = ApplyTakeover
+			startEgresses(a, b)
+			b.give(t, RoleStandby)
+			for key := range 5 {
+				b.open(firstPrivate+key, flowOf(2, 1))
+			}
+			for key := range 6 {
+				a.open(key, flowOf(sharedAddress, 1))
+			}
+			pass(4 * time.Second)
+			wantRehearsal(t, b.rehearse(t, "n0"), want)
+		})
+	}
+}
+
+func TestOnlyRefused(t *testing.T) {
+	for want, c := range map[string]struct {
+		shape   mapwatch.Shape
+		options MapOptions
+	}{
+		"want conditions such as":    {options: MapOptions{Only: "10.0.0.0/8"}},
+		"only kept shares nothing":   {options: MapOptions{Only: "kept", Keeps: "flows=value[0:8]"}},
+		"which differ between hosts": {options: MapOptions{Only: "value[0:1]=1", Fields: "value[0:8]: time"}},
+		"count and local references": {options: MapOptions{Only: "key[0:1]=1", Fields: "value[0:8]: count"}},
+		"does not go with only":      {options: MapOptions{Only: "key[0:1]=1", Into: tracksPin}},
+		"an evicted element":         {mapwatch.Shape{Type: mapwatch.TypeLRUHash}, MapOptions{Only: "key[0:1]=1", Evict: EvictDelete}},
+		"is for hash and LRU hash":   {mapwatch.Shape{Type: mapwatch.TypeArray, KeyBytes: 4}, MapOptions{Only: "key[0:1]=1"}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			config, kernel, _ := newRig(t, 1, simnet.Link{}).prepare(0, c.shape)
+			defer kernel.Close()
+			config.Maps[0].MapOptions = c.options
+			if _, err := New(config); !errors.Is(err, ErrConfig) || !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
+		})
+	}
+}
