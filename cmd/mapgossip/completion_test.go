@@ -38,7 +38,7 @@ func TestComplete(t *testing.T) {
 		{"takeover flows a|", "acl"},
 		{"watch |", "flows acl :files"},
 		{"suggest |", ":files"},
-		{"profiles k|", "katran"},
+		{"profiles e|", "eupf"},
 		{"keys |", "list install use remove"},
 		{"keys use |", "aa bb"},
 		{"keys install |", ":files"},

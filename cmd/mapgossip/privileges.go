@@ -50,6 +50,7 @@ func demandsOf(o agentOptions) (demands, error) {
 		if targets = append(targets, m.Target); m.Into != "" {
 			targets = append(targets, m.Into)
 		}
+		m, _ = option.WithProfile(m) // Validate reports the error
 		for _, f := range option.Parse(m).FieldList {
 			if f.In != "" {
 				targets = append(targets, f.In)

@@ -61,7 +61,7 @@ func (o *Opener) translate(c option.Parsed, m mapwatch.Map, first *Translated) (
 		key, value, err = option.FileTypes(c.Types, shape)
 	}
 	if err == nil {
-		err = option.FitsProfile(c.MapConfig, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value})
+		err = option.FitsProfile(c.MapConfig, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value}, o.tableTypes(c, shape.ID))
 	}
 	if err == nil {
 		t.schema, err = schema.CompileWithTables(c.FieldList, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value}, o.tableTypes(c, shape.ID))

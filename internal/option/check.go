@@ -255,6 +255,7 @@ func (c MapConfig) checkExclude() error {
 
 // LinkFaults returns what is wrong with the links between maps, by their index in maps.
 func LinkFaults(maps []MapConfig) (faults []Fault) {
+	faults = profileLinkFaults(maps)
 	s := ParseAll(maps).Inherit()
 	patterns := slices.ContainsFunc(maps, IsPattern)
 	var names []string

@@ -1,6 +1,7 @@
 package option
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"slices"
@@ -10,26 +11,28 @@ import (
 	"github.com/mapgossip/mapgossip/node/profile"
 )
 
-// known returns what a profile knows of a map, by its name in the cluster or at its target.
-func (c MapConfig) known(p profile.Profile) (profile.Map, error) {
-	m, err := p.Map(c.Name)
-	if err == nil {
-		return m, nil
-	}
+// Known returns what a profile knows of a map, by its name in the cluster or at its target. The result
+// names its tables by their targets.
+func Known(c MapConfig, p profile.Profile) (profile.Map, error) {
 	target, _ := mapwatch.ParseTarget(c.Target)
 	if outer, inner := target.Outer(); inner {
 		target = outer
 	}
-	if m, there := p.Map(path.Base(target.Path + target.Name)); there == nil {
-		return m, nil
+	dir, name := path.Split(target.Path + target.Name)
+	m, err := p.Map(c.Name)
+	if err != nil {
+		var there error
+		if m, there = p.Map(name); there != nil {
+			return m, err
+		}
 	}
-	return m, err
+	return m.In(dir)
 }
 
 // WithDefaults returns c with the fields and options that p has for the map. Those of c win, also those
 // that its IdleTimeout implies.
 func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
-	m, err := c.known(p)
+	m, err := Known(c, p)
 	if err != nil {
 		return c, err
 	}
@@ -40,9 +43,13 @@ func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
 		}
 		c.Fields = placed + c.Fields
 	}
+	ownTimeout := c.IdleTimeout != 0
 	for _, o := range c.options() {
-		unset := o.text != nil && *o.text == "" || o.duration != nil && *o.duration == 0
-		implied := c.IdleTimeout != 0 && (o.duration == &c.Refresh || o.duration == &c.Expire)
+		unset := !o.set()
+		if need, has := m.Needs[o.name]; has && unset {
+			return c, fmt.Errorf("profile %s needs the option %s, because %s: add a line such as '%[2]s: %[4]s'", p.Name, o.name, need.Why, need.Example)
+		}
+		implied := ownTimeout && (o.duration == &c.Refresh || o.duration == &c.Expire)
 		if value, has := m.Options[o.name]; has && unset && !implied {
 			if err := c.Set(o.name, value); err != nil {
 				return c, err
@@ -76,8 +83,21 @@ func (s Set) withProfiles() Set {
 	return s
 }
 
+// profileLinkFaults returns a fault for each map that the links of a profile lead to, and that maps lack.
+func profileLinkFaults(maps []MapConfig) (faults []Fault) {
+	for i, m := range ParseAll(maps).withProfiles() {
+		for _, l := range m.Links {
+			if maps[i].Keeps == "" && !slices.ContainsFunc(maps, func(o MapConfig) bool { return o.Name == l.Map || IsPattern(o) }) {
+				faults = append(faults, Fault{Field: "Maps", Map: i, Option: "profile",
+					Err: fmt.Errorf("map %s: a part of its connections is in map %s: add that map under this name, with profile %s", m.Name, l.Map, m.Profile)})
+			}
+		}
+	}
+	return faults
+}
+
 // FitsProfile returns an error if the fields of c are from a profile that does not fit the map.
-func FitsProfile(c MapConfig, key, value schema.Type) error {
+func FitsProfile(c MapConfig, key, value schema.Type, tables schema.TableTypes) error {
 	if c.Profile == "" {
 		return nil
 	}
@@ -85,14 +105,14 @@ func FitsProfile(c MapConfig, key, value schema.Type) error {
 	if err != nil {
 		return err
 	}
-	m, err := c.known(p)
+	m, err := Known(c, p)
 	if err != nil {
 		return err
 	}
-	if placed, err := m.PlacedFields(); err != nil || placed != schema.Effective(c.Fields) {
+	if placed, err := m.PlacedFields(); err != nil || schema.Effective(placed) != schema.Effective(c.Fields) {
 		return err
 	}
-	if err := m.Fits(key, value); err != nil {
+	if err := cmp.Or(m.Fits(key, value), m.FitsTables(tables)); err != nil {
 		return fmt.Errorf("profile %s does not fit the map: %w", c.Profile, err)
 	}
 	return nil

@@ -7,6 +7,7 @@ notes: |
   Give each map a path in newBPFFilter, such as pinnedPath='/sys/fs/bpf/dnsdist/addr-v4'.
   The host that blocked a client also unblocks it. If it dies before, unblock the client by hand:
   bpftool map delete pinned /sys/fs/bpf/dnsdist/addr-v4 key 1 2 0 192, for 192.0.2.1.
+suggest: mention
 maps:
   - &blocked
     name: addr-v4

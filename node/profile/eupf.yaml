@@ -6,6 +6,7 @@ notes: |
   'mapgossip suggest --program upf_ip_entrypoint_func' finds the maps, which are not pinned, and their fields. It cannot know this:
   Give the maps one group, pdr_map_* last. A session refers to its rules by numbers that eUPF gives out on each host, so only one
   host at a time may have sessions from the control plane. After a failover, that must set them up anew to change them.
+suggest: mention
 maps:
   - name: qer_map
     key_bytes: 4

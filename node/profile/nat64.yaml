@@ -6,6 +6,7 @@ notes: |
   Use 'mapgossip suggest --program nat64_ingress' instead: it also finds the next address to give out, which is in the map .bss.
   With this profile, replicate name:v6_state_map and name:v4_reversemap. After a failover, new clients then lose packets until the
   host has passed the addresses that are taken. Either way, only one host at a time may translate.
+suggest: mention
 maps:
   - name: v6_state_map
     key_bytes: 16

@@ -9,6 +9,7 @@
 package profile
 
 import (
+	"cmp"
 	"embed"
 	"errors"
 	"fmt"
@@ -34,6 +35,27 @@ type Profile struct {
 	Checked  string `yaml:"checked" json:"checked"`   // how that is known
 	Notes    string `yaml:"notes" json:"notes"`       // what else it takes, and what does not work
 	Maps     []Map  `yaml:"maps" json:"maps"`
+
+	// Local has patterns for the program's other maps, of which a failover needs nothing from another host. The first
+	// pattern that matches decides, and a leading ! makes an exception.
+	Local   []string `yaml:"local" json:"local,omitempty"`
+	Suggest Suggest  `yaml:"suggest" json:"suggest,omitempty"`
+}
+
+// Suggest is what the command suggest does when it recognizes a map. The zero Suggest proposes the profile.
+type Suggest string
+
+const (
+	Ask     Suggest = "ask"     // the maps do not show whether the host uses that feature of the program
+	Mention Suggest = "mention" // suggest finds at least as much as the profile has, and refers to the notes
+	Never   Suggest = "never"   // a later profile has replaced this one
+)
+
+// Table is a map that Number fields name. It is pinned beside the map that has the fields.
+type Table struct {
+	Name       string `yaml:"name" json:"name"`
+	KeyBytes   int    `yaml:"key_bytes" json:"key_bytes"`
+	ValueBytes int    `yaml:"value_bytes" json:"value_bytes"`
 }
 
 // Map is what is known of one map of a program.
@@ -44,6 +66,14 @@ type Map struct {
 	Members    map[string]string `yaml:"members" json:"members,omitempty"` // the bytes of each member that Fields name: value.seen is value[8:16]
 	Fields     map[string]string `yaml:"fields" json:"fields,omitempty"`   // as in the configuration file
 	Options    map[string]string `yaml:"options" json:"options,omitempty"` // likewise
+	Tables     []Table           `yaml:"tables" json:"tables,omitempty"`
+	Needs      map[string]Need   `yaml:"needs" json:"needs,omitempty"` // by the name of the option
+}
+
+// Need is an option that only the user knows, and without which the profile could do harm.
+type Need struct {
+	Example string `yaml:"example" json:"example"`
+	Why     string `yaml:"why" json:"why"`
 }
 
 // Names returns the names of all profiles.
@@ -77,6 +107,15 @@ func Find(name string) (p Profile, err error) {
 	return p, nil
 }
 
+// All returns all profiles.
+func All() (all []Profile) {
+	for _, name := range Names() {
+		p, _ := Find(name) // TestProfiles reads each
+		all = append(all, p)
+	}
+	return all
+}
+
 // Map returns what p knows of a map. The error says which maps it knows.
 func (p Profile) Map(name string) (Map, error) {
 	var known []string
@@ -87,6 +126,68 @@ func (p Profile) Map(name string) (Map, error) {
 		known = append(known, m.Name)
 	}
 	return Map{}, fmt.Errorf("profile %s knows no map %s: it has %s. Give yours the name of one of these (name: %s), or leave the profile out", p.Name, name, strings.Join(known, ", "), known[0])
+}
+
+// kernelNameBytes is where the kernel cuts the name of a map.
+const kernelNameBytes = 15
+
+// IsLocal reports whether Local has the map with this name. Its wildcards never match the Maps and their Tables.
+func (p Profile) IsLocal(name string) bool {
+	if slices.Contains(p.Local, name) {
+		return true
+	}
+	for _, m := range p.Maps {
+		if matches(m.Name, name) || slices.ContainsFunc(m.Tables, func(t Table) bool { return matches(t.Name, name) }) {
+			return false
+		}
+	}
+	for _, pattern := range p.Local {
+		if pattern, except := strings.CutPrefix(pattern, "!"); matches(pattern, name) {
+			return !except
+		}
+	}
+	return false
+}
+
+// matches is path.Match for a name that the kernel may have cut.
+func matches(pattern, name string) bool {
+	is, _ := path.Match(pattern, name)
+	return is || len(name) == kernelNameBytes && strings.HasPrefix(pattern, name)
+}
+
+// In returns m for a map that is pinned in dir: targets replace the names of its tables. If dir is empty, the
+// tables go by their names in the kernel.
+func (m Map) In(dir string) (Map, error) {
+	m.Tables, m.Fields = slices.Clone(m.Tables), maps.Clone(m.Fields)
+	targets := make(map[string]string)
+	for i, t := range m.Tables {
+		switch {
+		case dir != "":
+			m.Tables[i].Name = path.Join(dir, t.Name)
+		case len(t.Name) <= kernelNameBytes:
+			m.Tables[i].Name = "name:" + t.Name
+		default: // the end of the name has the version
+			return m, fmt.Errorf("the profile finds table %s beside the pin of the map: use that pin as the target", t.Name)
+		}
+		targets[t.Name] = m.Tables[i].Name
+	}
+	fields, err := m.namedFields()
+	for _, f := range fields {
+		f.In = targets[f.In]
+		m.Fields[f.Name] = f.String()
+	}
+	return m, err
+}
+
+// place returns the bytes of a member. A range of bytes is its own place.
+func (m Map) place(name string) (string, error) {
+	if place := cmp.Or(m.Members[name], m.Members["value."+name]); place != "" {
+		return place, nil
+	}
+	if strings.HasPrefix(name, "key[") || strings.HasPrefix(name, "value[") {
+		return name, nil
+	}
+	return "", fmt.Errorf("map %s: the place of member %s is missing", m.Name, name)
 }
 
 // PlacedFields returns the fields with the bytes of members instead of their names, as
@@ -101,18 +202,18 @@ func (m Map) PlacedFields() (string, error) {
 		when := make(map[string]string)
 		for member, value := range f.When {
 			name, not := strings.CutSuffix(member, "!")
-			place, known := m.Members["value."+name]
-			if !known {
-				return "", fmt.Errorf("map %s: the place of member %s is missing", m.Name, name)
+			place, err := m.place(name)
+			if err != nil {
+				return "", err
 			}
 			if not {
 				place += "!"
 			}
 			when[place] = value
 		}
-		place, known := m.Members[f.Name]
-		if !known {
-			return "", fmt.Errorf("map %s: the place of member %s is missing", m.Name, f.Name)
+		place, err := m.place(f.Name)
+		if err != nil {
+			return "", err
 		}
 		f.Name, f.When = place, when
 		text.WriteString(f.Name + ": " + f.String() + "\n")
@@ -168,6 +269,20 @@ func (m Map) Fits(key, value schema.Type) error {
 	}
 	if is.String() != want.String() {
 		return fmt.Errorf("it has the members of the profile at other places, %s instead of %s: %w", is, want, errOther)
+	}
+	return nil
+}
+
+// FitsTables returns an error if a table of m, a result of In, is missing or has other sizes.
+func (m Map) FitsTables(types schema.TableTypes) error {
+	for _, t := range m.Tables {
+		key, value, err := types(t.Name)
+		if err != nil {
+			return fmt.Errorf("table %s, which another version of the program may not have: %w", t.Name, err)
+		}
+		if err := (Map{KeyBytes: t.KeyBytes, ValueBytes: t.ValueBytes}).Fits(key, value); err != nil {
+			return fmt.Errorf("table %s: %w", t.Name, err)
+		}
 	}
 	return nil
 }

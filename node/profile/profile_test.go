@@ -1,6 +1,7 @@
 package profile
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -22,11 +23,21 @@ func TestProfiles(t *testing.T) {
 		if p.Program == "" || p.Source == "" || p.Versions == "" || p.Checked == "" || p.Notes == "" || len(p.Maps) == 0 {
 			t.Errorf("%s does not say all that a profile must: %+v", name, p)
 		}
+		if !slices.Contains([]Suggest{"", Ask, Mention, Never}, p.Suggest) {
+			t.Errorf("%s has suggest: %s", name, p.Suggest)
+		}
 		for _, m := range p.Maps {
 			placed, err := m.PlacedFields()
 			if err != nil {
 				t.Errorf("%s: %v", name, err)
 				continue
+			}
+			fields, _ := schema.ParseFields(placed)
+			if _, err := schema.CompileWithTables(fields, schema.Type{Bytes: m.KeyBytes}, schema.Type{Bytes: max(m.ValueBytes, 8)}, tablesOf(m, 0)); err != nil {
+				t.Errorf("%s: map %s: %v", name, m.Name, err)
+			}
+			if m.FitsTables(tablesOf(m, 0)) != nil || len(m.Tables) > 0 && m.FitsTables(tablesOf(m, 4)) == nil {
+				t.Errorf("%s: map %s does not tell its tables from larger ones", name, m.Name)
 			}
 			if len(m.Fields) == 0 {
 				continue
@@ -98,5 +109,44 @@ func TestFind(t *testing.T) {
 	}
 	if _, err := p.Map("flows"); err == nil || !strings.Contains(err.Error(), "name: qer_map") {
 		t.Errorf("%v, want the way out", err)
+	}
+}
+
+// tablesOf returns the types of the tables of m, with keys that have grown by some bytes.
+func tablesOf(m Map, grown int) schema.TableTypes {
+	return func(name string) (key, value schema.Type, err error) {
+		for _, t := range m.Tables {
+			if t.Name == name {
+				return schema.Type{Bytes: t.KeyBytes + grown}, schema.Type{Bytes: cmp.Or(t.ValueBytes, 8)}, nil
+			}
+		}
+		return key, value, fmt.Errorf("tables lacks %s", name)
+	}
+}
+
+// TestKatranStays: members and state directories of releases have these fields.
+func TestKatranStays(t *testing.T) {
+	p, err := Find("katran")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range p.Maps {
+		m, _ = m.In("/sys/fs/bpf")
+		if placed, err := m.PlacedFields(); placed != "value[8:16]: time\n" {
+			t.Errorf("map %s has the fields %q, %v", m.Name, placed, err)
+		}
+	}
+}
+
+func TestIsLocal(t *testing.T) {
+	p, err := Find("cilium-dsr")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]bool{"cilium_lxc": true, "cilium_snat_v6_": true, "flows": false, "cilium_ct_any4_global": false, "cilium_ct_any4_": false,
+		"cilium_lb4_backends_v3": false, "cilium_snat_v4_external": false} {
+		if p.IsLocal(name) != want {
+			t.Errorf("%s is local: want %t", name, want)
+		}
 	}
 }

@@ -6,6 +6,7 @@ notes: |
   Name the maps one by one: --map /sys/fs/bpf/xdp-filter/filter_ipv4,profile=xdp-filter and so on.
   Load the filter with the same features and the same policy (allow or deny) on all hosts.
   Each host counts its own packets. 'xdp-filter unload' removes the maps of this host, and its rules stay on the others.
+suggest: mention
 maps:
   - &rules
     name: filter_ipv[46]
