@@ -38,3 +38,6 @@ func (s *Sampler) Check() error {
 	_, err := schema.Compile(s.fields, s.samples.Key, s.samples.Value)
 	return err
 }
+
+// OtherClock returns the result of sample.Watched.OtherClock for the configured fields.
+func (s *Sampler) OtherClock() string { return s.samples.OtherClock(s.fields) }

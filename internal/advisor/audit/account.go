@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/node/profile"
 )
 
 // unshared is a map of the programs that is not replicated.
@@ -21,9 +23,10 @@ type unshared struct {
 	mapwatch.ProgramMap
 	pins    []string
 	uses    []code.Use
-	local   bool // the configuration says so
-	filled  bool // programs insert elements, so the elements may be sessions
-	selects bool // it says which of two replicated tables programs use
+	local   bool   // the configuration says so
+	filled  bool   // programs insert elements, so the elements may be sessions
+	numbers string // the bytes of a replicated map by which programs look it up
+	selects bool   // it says which of two replicated tables programs use
 }
 
 // target names the map in the configuration.
@@ -75,6 +78,9 @@ func (m unshared) question(evidence string, args ...any) finding.Finding {
 		}
 		f.Answers, f.Remedy = append(f.Answers, share), f.Remedy+"; otherwise add '"+share+"' to the maps"
 	}
+	if m.numbers != "" {
+		f.Remedy = fmt.Sprintf("%s selects its rows: if hosts number them in different ways, add the field 'number in %s by BYTES' there; %s", m.numbers, m.target(), f.Remedy)
+	}
 	return f
 }
 
@@ -90,13 +96,18 @@ func localLine(target string, confirmed bool) string {
 func (r *Result) account(in reach, replicated, allocators []uint32, uses []code.Use) {
 	s, pins := r.setup, r.setup.pins()
 	known := slices.Concat(replicated, allocators)
+	var profiles []profile.Profile
 	for _, c := range s.Configs {
+		if p, err := profile.Find(c.Profile); err == nil {
+			profiles = append(profiles, p)
+		}
 		for _, named := range c.Allocators {
 			known = append(known, s.idsAt(named.Target)...)
 		}
 		for _, f := range c.FieldList {
 			if f.Kind == schema.Number { // a rehearsal finds each entry's row in the table
 				known = append(known, s.idsAt(f.In)...)
+				r.askUntranslated(f, uses)
 			}
 		}
 	}
@@ -106,8 +117,10 @@ func (r *Result) account(in reach, replicated, allocators []uint32, uses []code.
 		m := unshared{ProgramMap: pm, pins: pins[pm.ID], uses: sample.UsesOf(uses, pm.ID)}
 		m.filled = m.hasElements() && !strings.HasSuffix(m.Type, "array") && sample.Inserts(m.uses)
 		m.selects = slices.ContainsFunc(uses, func(u code.Use) bool { return u.Does == code.InTurn && u.From.Map == m.ID && !isOther(u.Map) })
+		m.numbers = s.numbersOf(m)
 		excluded := slices.ContainsFunc(m.pins, s.excludes)
-		m.local = s.Local.Confirms(m.Name, m.pins) || (excluded || s.Local.Has(m.Name, m.pins)) && !m.filled
+		m.local = s.Local.Confirms(m.Name, m.pins) || (excluded || s.Local.Has(m.Name, m.pins)) && !m.filled ||
+			slices.ContainsFunc(profiles, func(p profile.Profile) bool { return p.IsLocal(m.title()) })
 		inner := in.inner[m.ID]
 		switch {
 		case !isOther(m.ID), len(inner) > 0 && !slices.ContainsFunc(inner, isOther):
@@ -129,6 +142,51 @@ func (r *Result) account(in reach, replicated, allocators []uint32, uses []code.
 			r.others = append(r.others, m)
 		}
 	}
+}
+
+// numbersOf returns unshared.numbers.
+func (s Setup) numbersOf(m unshared) string {
+	table, err := m.open(s.Kernel)
+	if err != nil {
+		return ""
+	}
+	defer table.Close()
+	for _, of := range s.Maps {
+		if all := sample.Numberings(m.uses, of.ids[0], m.ID, table.Shape().KeyBytes); len(all) > 0 && !changesDecisions(m.uses) {
+			return fmt.Sprintf("%s of map %s", all[0].Element, of.Name)
+		}
+	}
+	return ""
+}
+
+// askUntranslated asks about other members that have the same numbers as a Number field, and no field. The field
+// accounts for its table, so no comparison of the table would show that they are wrong on another host.
+func (r *Result) askUntranslated(number schema.Field, uses []code.Use) {
+	table, err := r.setup.Kernel.Open(number.In)
+	if err != nil { // the status says why
+		return
+	}
+	defer table.Close()
+	key, value, _ := option.HostTypes(option.MapConfig{}, table)
+	at := schema.Field{Name: cmp.Or(number.At, "key"), Kind: schema.Same}
+	row, _ := schema.Locate(at, key, value)
+	for _, m := range r.setup.Maps {
+		for _, n := range sample.Numberings(uses, m.ids[0], table.Shape().ID, key.Bytes) {
+			settles := func(f schema.Field) bool {
+				p, _ := m.sampler.Locate(f)
+				return isAt(n.Element, f, p)
+			}
+			if isAt(n.Row, at, row) && !slices.ContainsFunc(m.FieldList, settles) {
+				number.Name, number.When = n.Element.String(), nil
+				r.add(suspectBytes(m.Name, fmt.Sprintf("%s has this host's number of a row of %s, and no field", number.Name, number.In), sample.Answers(sample.Advised{Field: number})))
+			}
+		}
+	}
+}
+
+// isAt reports whether a member has some bytes of a field, which is at p.
+func isAt(m code.Member, f schema.Field, p schema.Place) bool {
+	return m.Key == strings.HasPrefix(f.Name, "key") && schema.Overlap(m.At, m.Bytes, p.At, p.Bytes)
 }
 
 // excludes reports whether a pattern in the configuration excludes a pin.

@@ -258,6 +258,10 @@ func (m Map) compare(uses []code.Use, kept, readCode bool) (list finding.List) {
 	if err := m.sampler.Check(); err != nil {
 		add(finding.WrongField, finding.Suspect, fmt.Sprintf("its fields cannot be compared with the programs: %v", err), "name them by their bytes", "")
 	}
+	if field := m.sampler.OtherClock(); field != "" && m.Profile != "" {
+		add(finding.WrongField, finding.Harmful, field+" is more than a month ahead in most elements, so the program uses another clock than profile "+m.Profile,
+			"give the fields with that unit, see 'mapgossip profiles "+m.Profile+"'", "")
+	}
 	if m.Profile != "" || !readCode { // a profile was written from the source
 		return list
 	}

@@ -93,7 +93,7 @@ func (r *run) noteMap(t *tally, m *Map) {
 		note(KindFields, m.NeedsFields)
 	}
 	for i, link := range m.Compiled {
-		if link.Misfit != nil || r.dangling[linkID{m.Name, i}] >= sample.FewElements && !link.Resolved {
+		if link.Misfit != nil || r.dangles(m, i) {
 			note(KindKeeps, link.Text)
 		}
 	}
@@ -235,4 +235,16 @@ func (r *run) explain(t *tally, why cause) string {
 		return fmt.Sprintf("no element of map %s leads to another one by keeps=%s, so connections in use can lose a part: correct it", m.Name, why.detail)
 	}
 	return why.detail
+}
+
+// dangles reports whether a link has led to no element. In a profile, links with the same key are alternatives, as with
+// one map for TCP and one for UDP, so one of them is enough.
+func (r *run) dangles(m *Map, i int) bool {
+	key := func(l Link) string { return strings.TrimPrefix(l.Text, l.To) }
+	for j, link := range m.Compiled {
+		if key(link) == key(m.Compiled[i]) && (j == i || m.Profile != "") && (link.Resolved || r.dangling[linkID{m.Name, j}] < 0) {
+			return false
+		}
+	}
+	return r.dangling[linkID{m.Name, i}] >= sample.FewElements
 }

@@ -235,6 +235,12 @@ func TestLinks(t *testing.T) {
 		"4 of 5 connections; 1 removed reverse": func(v *fakeView) { v.add(t, "flows", 5, "reverse"); v.add(t, "reverse", 5, "").absent = keys(3) },
 		"0 of 5 connections; 5 map reverse":     func(v *fakeView) { v.add(t, "flows", 5, "reverse") },
 		"5 of 5 connections; 0 keeps flows":     func(v *fakeView) { v.add(t, "flows", 5, "reverse"); v.add(t, "reverse", 0, "") },
+		"6 of 6 connections and other entries": func(v *fakeView) {
+			m := v.add(t, "flows", 6, "tcp")
+			m.Profile, m.Compiled = "nat", append(m.Compiled, Link{Text: "udp=value", To: "udp"})
+			v.add(t, "tcp", 6, "")
+			v.add(t, "udp", 0, "")
+		},
 		"4 of 5 connections; 1 late reverse": func(v *fakeView) {
 			v.add(t, "flows", 5, "reverse")
 			v.add(t, "reverse", 4, "")

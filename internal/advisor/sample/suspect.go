@@ -55,6 +55,28 @@ func (w *Watched) Compare(fields []schema.Field) (missing []Advised, wrong []str
 	return missing, wrong
 }
 
+// OtherClock returns the name of a Time field that is over a month ahead in most elements, or "". Jiffies begin near 2³², so
+// jiffies/256 that are read as seconds are half a year ahead.
+func (w *Watched) OtherClock(fields []schema.Field) string {
+	const month = 31 * 24 * time.Hour
+	for _, f := range fields {
+		m := w.locate(f)
+		if f.Kind != schema.Time || f.When != nil || m.Bytes == 0 || len(w.elements) == 0 {
+			continue
+		}
+		ticks, ahead := schema.Monotonic(w.host, f.Unit), 0
+		for _, e := range w.elements {
+			if ticks != nil && schema.NumberOf(m.Bytes).Load(e.last()[m.At:][:m.Bytes]) > ticks(w.until+int64(month)) {
+				ahead++
+			}
+		}
+		if 2*ahead > len(w.elements) {
+			return f.Name
+		}
+	}
+	return ""
+}
+
 // Answers returns the lines of the option fields of which one settles a result of Compare, the likeliest first. The line
 // takes the place of one with the same name.
 func Answers(f Advised) []string {

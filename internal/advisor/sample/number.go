@@ -1,0 +1,94 @@
+package sample
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+)
+
+// Numbering says that a member of an element has what a member of a table's row has.
+type Numbering struct{ Element, Row code.Member }
+
+// Numberings returns the members of a map's elements that may number the rows of a table: programs look the table
+// up by them, or copy them from a row.
+func Numberings(uses []code.Use, elements, table uint32, tableKeyBytes int) (all []Numbering) {
+	for _, u := range uses {
+		switch {
+		case u.Does != code.Copies || !slices.Contains([]int{1, 2, 4, 8}, u.Bytes):
+		case u.Map == table && u.Key && u.Bytes == tableKeyBytes && u.From.Map == elements && !u.From.Key:
+			all = append(all, Numbering{u.From, u.Member})
+		case u.Map == elements && u.From.Map == table && !u.From.Key:
+			all = append(all, Numbering{u.Member, u.From})
+		}
+	}
+	return all
+}
+
+// largestNumber tells the numbers that a daemon counts up from addresses and hashes.
+const largestNumber = 1 << 20
+
+// NumberIn returns the Number field for a Numbering, unless the samples of the table speak against one. complete
+// means that the field is safe as it is. Otherwise the user must check it, and its By may be the word BYTES.
+func (w *Watched) NumberIn(table *Watched, target string, n Numbering) (f Advised, is, complete bool) {
+	f = w.suspect(n.Element, schema.Number, "programs select a row of that table by it, and each host may number its rows in another way")
+	f.In, f.By = target, cmp.Or(table.endpoint(), "BYTES")
+	if w.locate(schema.Field{Name: f.Name, Kind: schema.Same}).Bytes != n.Element.Bytes {
+		f.Name, f.Bytes = n.Element.String(), ""
+	}
+	if !n.Row.Key {
+		f.At, f.By = table.suspect(n.Row, schema.Number, "").Name, "key"
+		if hasWord(f.At, endpointWords) || !hasWord(f.At, "id index idx num number service svc") {
+			return f, false, false
+		}
+	}
+	number := func(m code.Member, key string, e *element) uint64 {
+		return schema.NumberOf(m.Bytes).Load([]byte(leaf{at: m.At, bytes: m.Bytes, value: !m.Key}.of(key, string(e.last()))))
+	}
+	by, err := schema.CompileReference(f.By, table.Key, table.Value)
+	complete = err == nil && n.Row.Key && f.Bytes != "" && len(w.elements) >= FewElements // Bytes: it is no part of a union
+	rows, contents := make(map[uint64]bool), make(map[string]bool)
+	for key, e := range table.elements {
+		if number(n.Row, key, e) > largestNumber {
+			return f, false, false
+		}
+		if !complete {
+			continue
+		}
+		if content := string(by.Append(nil, []byte(key), e.last())); strings.Trim(content, "\x00") != "" {
+			complete = !contents[content]
+			rows[number(n.Row, key, e)], contents[content] = true, true
+		}
+	}
+	for key, e := range w.elements {
+		complete = complete && rows[number(n.Element, key, e)]
+	}
+	return f, true, complete && !rows[0] // row 0 is never translated
+}
+
+// endpoint returns the members of the value that are named as the address, port and protocol of a server, or "".
+func (w *Watched) endpoint() string {
+	var names []string
+	for _, l := range leaves("value", w.Value, false) {
+		if hasWord(l.name, endpointWords) && !hasWord(l.name, "src source local mac hw eth") {
+			names = append(names, l.name)
+		}
+	}
+	if !slices.ContainsFunc(names, func(name string) bool { return hasWord(name, addressWords) }) {
+		return ""
+	}
+	return strings.Join(names, "+")
+}
+
+// hasWord reports whether a part of a member's name is one of the words.
+func hasWord(name, words string) bool {
+	parts := strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return r == '.' || r == '_' })
+	return slices.ContainsFunc(strings.Fields(words), func(word string) bool { return slices.Contains(parts, word) })
+}
+
+const (
+	addressWords  = "addr address daddr ip ipv4 ipv6 ip4 ip6 addr4 addr6"
+	endpointWords = addressWords + " port dport proto protocol"
+)
