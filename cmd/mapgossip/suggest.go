@@ -109,15 +109,21 @@ func suggest(ctx context.Context, c *call, kernel mapwatch.Kernel, view *host.Vi
 		return err
 	}
 	s := suggestionOf(target, shape, watched)
-	if c.format == "json" {
-		return c.printJSON(s)
-	}
 	p := s.proposal
 	p.Questions = s.Doubts
 	if !p.Unconfirmed {
 		p.Why = fmt.Sprintf("%s and %s were seen", api.Count(s.Elements, "element"), api.Count(s.Changes, "change"))
 	}
-	printProposals(c, kernel, []advisor.Proposal{p})
+	proposals := advisor.ProposeProfiles(kernel, []advisor.Proposal{p})
+	if c.format == "json" {
+		for _, p := range proposals {
+			if p.Profile != "" {
+				s.Doubts = append(s.Doubts, fmt.Sprintf("profile %s knows this map: use it in place of these fields and options", p.Profile))
+			}
+		}
+		return c.printJSON(s)
+	}
+	printProposals(c, kernel, proposals)
 	return nil
 }
 

@@ -50,8 +50,8 @@ func printProposals(c *call, kernel mapwatch.Kernel, proposals []advisor.Proposa
 	for _, p := range proposals {
 		questions += len(p.Questions)
 		items = append(items, mapSection(p))
-		if isUndecided(p) {
-			local += "#  - " + strings.TrimSuffix(p.Target, "/*") + "\n"
+		if line := "#  - " + strings.TrimSuffix(p.Target, "/*") + "\n"; isUndecided(p) && !strings.Contains(local, line) {
+			local += line
 		}
 	}
 	text := "maps:\n" + strings.Join(items, "\n")

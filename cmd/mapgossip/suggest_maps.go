@@ -64,7 +64,7 @@ func optionsOf(p advisor.Proposal) (set []mapOption) {
 	if p.Types != "" {
 		set = append(set, mapOption{"types", p.Types})
 	}
-	for _, name := range []string{"apply", "percpu", "idle-timeout", "deletes", "refresh", "timer", "keeps", "free"} {
+	for _, name := range []string{"profile", "apply", "percpu", "idle-timeout", "deletes", "refresh", "timer", "keeps", "free"} {
 		if value := optionText(p.MapConfig, name); value != "" {
 			set = append(set, mapOption{name, value})
 		}

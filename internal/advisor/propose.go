@@ -63,6 +63,7 @@ type candidate struct {
 	used       bool     // packets are known to change the elements, or to start their timers
 	links      []link   // the lines of Keeps
 	allocates  bool     // it is named in the option free of another map
+	numbered   bool     // it is the table of number fields
 	allocators []string // the lines of Free
 }
 
@@ -86,6 +87,7 @@ func propose(observed []observation) []Proposal {
 	proposeFree(all)
 	shareTimeouts(all)
 	keepAllSettings(all)
+	proposeNumbers(all)
 	askUnshared(all)
 	askSuspects(all)
 	askUnkept(all)
@@ -167,7 +169,7 @@ func askUnshared(all []*candidate) {
 		if at := slices.IndexFunc(uses, func(u code.Use) bool { return u.Does == code.InTurn }); at >= 0 {
 			c.ask("programs use it or a second table, as %s in %s says. Connections survive a failover only while that is equal on all hosts, so let one daemon switch them all", uses[at].From, named(uses[at].From.Map).Name)
 		}
-		if c.Shared || c.Unconfirmed || c.allocates || c.isScratch() && !code.Writes(uses, c.ID) {
+		if c.Shared || c.Unconfirmed || c.allocates || c.numbered || c.isScratch() && !code.Writes(uses, c.ID) {
 			continue
 		}
 		refers := slices.IndexFunc(uses, func(u code.Use) bool {
@@ -175,7 +177,7 @@ func askUnshared(all []*candidate) {
 		})
 		switch affects := code.Affects(uses, c.ID); {
 		case refers >= 0 && affects && !c.isScratch():
-			c.ask("elements of %s have its keys in %s. Give each key the same meaning on all hosts, or share this map, too: else connections get something else after a failover", named(uses[refers].From.Map).Name, uses[refers].From)
+			c.ask("elements of %s have its keys in %s. Give each key the same meaning on all hosts, make these bytes a number field, or share this map, too: else connections get something else after a failover", named(uses[refers].From.Map).Name, uses[refers].From)
 		case len(c.Questions) > 0:
 		case refers >= 0 && !c.shape.IsArray() && !c.programsInsert():
 			c.ask("programs count in it only where a daemon has made an element. If the daemon makes an element for each session, run this again while some begin: else sessions that move are not counted")

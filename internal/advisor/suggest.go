@@ -88,7 +88,7 @@ func Suggest(ctx context.Context, kernel mapwatch.Kernel, view *host.View, targe
 	if err := observe(ctx, kernel, view, observed, targets, types, duration); err != nil {
 		return nil, err
 	}
-	proposals := propose(observed)
+	proposals := ProposeProfiles(kernel, propose(observed))
 	askTakeover(proposals, signOfPair())
 	return proposals, nil
 }

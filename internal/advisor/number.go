@@ -1,0 +1,40 @@
+package advisor
+
+import (
+	"slices"
+
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+)
+
+const isNumbered = "each host numbers its rows, and the agent translates these numbers"
+
+// proposeNumbers finds the members of shared maps that select a row of a table which is not shared.
+func proposeNumbers(all []*candidate) {
+	for _, table := range all {
+		if table.Shared || table.Unconfirmed || table.allocates || table.Watched == nil || table.Globals || table.shape.IsPerCPU() || !code.Affects(table.Uses, table.ID) {
+			continue
+		}
+		translated, open := false, false
+		for _, c := range all {
+			if !c.Shared || c.Watched == nil {
+				continue
+			}
+			for _, n := range sample.Numberings(slices.Concat(c.Uses, table.Uses), c.ID, table.ID, table.shape.KeyBytes) {
+				f, is, complete := c.NumberIn(table.Watched, table.Target, n)
+				switch {
+				case !is || slices.ContainsFunc(c.Advice.Fields, func(o sample.Advised) bool { return o.Name == f.Name }):
+				case complete:
+					c.setField(f)
+					translated = true
+				default:
+					c.ask("if hosts number the rows of %s in different ways, add the field '%s: %s'. After by, name what identifies a row on all hosts; in a union, add when (docs/maps.md)", table.Name, f.Name, f)
+					open = true
+				}
+			}
+		}
+		if translated && !open {
+			table.numbered, table.Why, table.Questions = true, isNumbered, nil
+		}
+	}
+}
