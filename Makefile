@@ -102,7 +102,7 @@ test-hosts:
 
 test-chaos:
 	MAPGOSSIP_CHAOS=200 $(GOTEST) -run '^TestChaos$$' ./test/chaos
-	MAPGOSSIP_CHAOS=32 $(GOTEST) -run '^TestTwins$$' ./test/chaos
+	MAPGOSSIP_CHAOS=32 $(GOTEST) -run '^Test(Twins|NumberedTwin)$$' ./test/chaos
 
 test-race:
 	@$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -race -skip $(LARGE_PATTERN) $(CONCURRENT)

@@ -36,7 +36,7 @@ soak-chaos-2:
 	MAPGOSSIP_CHAOS=500-1000 $(GOTEST) -run '^TestAutoscaler$$' ./test/chaos
 
 soak-twins:
-	MAPGOSSIP_CHAOS=2000 $(GOTEST) -run '^TestTwins(WithLeftovers)?$$' ./test/chaos
+	MAPGOSSIP_CHAOS=2000 $(GOTEST) -run '^Test(Twins|TwinsWithLeftovers|NumberedTwin)$$' ./test/chaos
 
 soak-planted:
 	MAPGOSSIP_CHAOS_PLANTED=200 $(GOTEST) -v -run '^TestChaosPlanted$$' ./test/chaos

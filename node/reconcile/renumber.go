@@ -1,5 +1,7 @@
 package reconcile
 
+import "time"
+
 // A Renumbering is an element with a number, such as an interface index, that has lost its meaning on this host.
 type Renumbering struct {
 	Key, Value []byte // in shared form, as the element was read before
@@ -29,18 +31,30 @@ func (m *Map) Renumbered(element Renumbering, since int64) (remove bool) {
 		return false
 	}
 	e, _ := m.Store.At(slot)
-	// A renamed interface still works, and its elements with it. Another row is another server.
-	remove = element.Row && element.Unresolved || element.NewKey && !element.Unresolved
+	was, is := Content{true, element.Value}, Content{true, element.Now}
+	m.Uses.reread(slot, was, is)
+	ended := false // its entry has, and no program has used the element since
+	if u := m.Unsettled.find(element.Key); u != nil && u.held == m.Values.heldFingerprint(was) {
+		u.held, ended = m.Values.heldFingerprint(is), true
+	}
+	// A renamed interface still works, and its elements with it. Another row is another server, and on standby
+	// no write would correct it.
+	remove = element.Row && (element.Unresolved || ended || m.Standby.Idle() && m.Standby.inherited(e)) || element.NewKey && !element.Unresolved
 	prior := absence
 	if !remove && !element.NewKey && !element.AgentOnly {
-		prior = m.Values.fingerprint(Content{true, element.Now})
+		prior = m.Values.fingerprint(is)
 	}
-	if !element.IsEntry && m.keys.pending(slot) && m.keys.prior(slot) == m.Values.fingerprint(Content{true, element.Value}) {
+	if !element.IsEntry && m.keys.pending(slot) && m.keys.prior(slot) == m.Values.fingerprint(was) {
 		m.keys.wait(slot, prior) // the entry waits to replace the element
 		return remove
 	}
 	own := e.Version.Member == m.member && !(m.Standby.now && m.Standby.inherited(e))
-	stays := !element.IsEntry || own && (element.Row && element.Unresolved || element.Reused && madeAt(e.Version) >= since)
+	written := madeAt(e.Version)
+	if element.Row { // without a record, only its times show that the element may be a new one. They are rounded down.
+		written = max(written, m.Values.latest(element.Value)+int64(time.Second))
+	}
+	released := m.Standby.incoming && m.keys.last(usedHere, slot) == 0 // see Release
+	stays := !element.IsEntry || own && (element.Row && element.Unresolved && !released || element.Reused && written >= since)
 	if e.Deleted || stays && !element.AgentOnly {
 		return false
 	}

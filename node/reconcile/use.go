@@ -104,6 +104,13 @@ func (u *Uses) wrote(slot crdt.Slot, store *crdt.Store, kernel Content) {
 	}
 }
 
+// reread notes that an element reads differently now, which the next sight must not take for a use.
+func (u *Uses) reread(slot crdt.Slot, was, is Content) {
+	if seen := u.keys.seen(slot); seen&^sightUntold == u.shows(was) {
+		u.keys.see(slot, u.shows(is)|seen&sightUntold)
+	}
+}
+
 // Altered notes that the agent has added to the counters of an element, which the next scan must not take for a use.
 func (u *Uses) Altered(slot crdt.Slot) {
 	if u.values.untimed() && u.options.OneHost {

@@ -126,6 +126,7 @@ var chaosVerbs = map[string][]string{
 	"send":     {"connection", "every_s"}, // its packets come to the active host from now on
 	"close":    {"connection"},            // the program deletes it; a later packet begins it again
 	"stray":    {"member", "connection"},  // one packet comes to another host
+	"renumber": {"member", "dice"},        // its daemon changes the table of servers
 	"handover": {"member"},                // from the active host to that one; the address does not move
 	"recall":   {},                        // a takeover on the active host undoes the handover
 }

@@ -18,6 +18,9 @@ import (
 // suggestFor returns the maps that mapgossip suggest prints for a twin. The advisor samples a host of its own for
 // three timeouts, while a connection begins each second and has packets for ten.
 func suggestFor(kind string, takeover bool) ([]node.MapConfig, error) {
+	if kind == twinNumbered { // only the user knows what identifies a server
+		return numberedMaps(takeover), nil
+	}
 	kernel := fake.NewKernel(nil)
 	defer kernel.Close()
 	program, err := loadTwin(kind, kernel, time.Now().Add(-50*time.Hour))

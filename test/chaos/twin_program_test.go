@@ -27,6 +27,7 @@ const (
 	twinTimerNAT = "timer-nat"
 	twinFirewall = "firewall"
 	twinBalancer = "balancer"
+	twinNumbered = "numbered"
 
 	twinUsers = "users" // the only table that holds no connections: a loader fills it
 )
@@ -72,6 +73,8 @@ func loadTwin(kind string, kernel *fake.Kernel, booted time.Time) (*twin, error)
 		t.twinProgram = newFirewallTwin(t)
 	case twinBalancer:
 		t.twinProgram = newBalancerTwin(t)
+	case twinNumbered:
+		t.twinProgram = newNumberedTwin(t)
 	default:
 		return nil, fmt.Errorf("no such twin: %s", kind)
 	}
@@ -297,12 +300,13 @@ func (f *firewallTwin) clean() {
 // balancerTwin gives each connection the next backend, and remembers it in an LRU map with the second of the last packet.
 type balancerTwin struct {
 	*twin
-	flows *fake.Map
-	turns int
+	flows  *fake.Map
+	turns  int
+	choose func(turn int) (backend []byte)
 }
 
 func newBalancerTwin(t *twin) *balancerTwin {
-	return &balancerTwin{twin: t, flows: t.addTable("flows", mapwatch.Shape{Type: mapwatch.TypeLRUHash, EvictsFrom: twinRoom / 2}, flowLayout(),
+	return &balancerTwin{twin: t, choose: serverAddress, flows: t.addTable("flows", mapwatch.Shape{Type: mapwatch.TypeLRUHash, EvictsFrom: twinRoom / 2}, flowLayout(),
 		structOf(unsigned("last_second", 4), unsigned("backend", 4), unsigned("bytes", 8)), storesClock(0, 4, code.StoresClock, time.Second), countsAt(8))}
 }
 
@@ -311,7 +315,7 @@ func (b *balancerTwin) packet(connection int) delivery {
 	value, known := b.flows.Get(key)
 	if !known {
 		b.turns++
-		value = slices.Concat(u32(0), []byte{10, 1, 0, byte(1 + b.turns%7)}, make([]byte, 8))
+		value = slices.Concat(u32(0), b.choose(b.turns), make([]byte, 8))
 	}
 	copy(value, u32(int(b.uptime()/time.Second)))
 	put64(value[8:], get64(value[8:])+1500)

@@ -170,8 +170,14 @@ func (r *twinRun) run() error {
 	for _, h := range r.hosts {
 		h.wanted = true
 	}
-	if err := r.pass(twinTimeout + twinTimeout/2); err != nil || r.has("falsify") { // each client sends again
+	if err := r.pass(twinTimeout + twinTimeout/2); err != nil { // each client sends again
 		return err
+	}
+	switch {
+	case r.twin.kind == twinNumbered:
+		return r.failOver()
+	case r.has("falsify"):
+		return nil
 	}
 	return r.endTraffic()
 }
@@ -192,6 +198,8 @@ func (r *twinRun) do(s chaosStep) error {
 		r.twins[0].close(s.args[0])
 	case "stray":
 		r.twins[h.index].packet(s.args[1])
+	case "renumber":
+		r.renumber(h, s.args[1])
 	case "handover":
 		r.handOver(h)
 	case "recall":
@@ -331,6 +339,9 @@ func (r *twinRun) tick() error {
 		if err := r.supervise(r.hosts[i]); err != nil {
 			return err
 		}
+	}
+	if r.twin.kind == twinNumbered {
+		return r.checkServers()
 	}
 	return nil
 }
