@@ -45,11 +45,11 @@ func loadHardware(b []byte) uint64 {
 	return uint64(binary.BigEndian.Uint16(b))<<32 | uint64(binary.BigEndian.Uint32(b[2:]))
 }
 
-func (h *Host) table(f *field) Table {
+func (h *Host) table(f *field) *Table {
 	if f.source >= len(h.tables) {
-		return Table{}
+		return &Table{}
 	}
-	return h.tables[f.source]
+	return &h.tables[f.source]
 }
 
 // selects reports whether an element in host form has the field. key is nil for a field of the key.
@@ -70,10 +70,13 @@ func (p *Part) writeName(f *field, shared, b []byte, h *Host) (known bool) {
 		return known
 	}
 	table := h.table(f)
-	name, known := table.names[number]
-	if known && p.name == "key" && table.numbers[name] != number { // two elements would have one key
-		name, known = "", false
+	name := table.nameOf(number)
+	if p.name == "key" {
+		if chosen, _ := table.numberOf(name); chosen != number { // two elements would have one key
+			name = nil
+		}
 	}
+	known = name != nil
 	copy(f.nameIn(shared), name)
 	if f.kind == HardwareAddress && !known {
 		return true // that of another machine
@@ -95,12 +98,12 @@ func (p *Part) writeNumber(f *field, host, shared []byte, h *Host) (err error) {
 	case f.kind == Interface:
 		number, err = h.Interfaces.index(interfaceName(name), f.most(), p.name == "key")
 	default:
-		table, known := h.table(f), false
-		number, known = table.numbers[string(name)]
+		table, gone := h.table(f), false
+		number, gone = table.numberOf(name)
 		// In a key, the number of a row that is gone still leads to its element.
-		if !known || number > f.most() || p.name == "key" && table.names[number] != string(name) {
+		if number == 0 || number > f.most() || p.name == "key" && !bytes.Equal(table.nameOf(number), name) {
 			number, err = 0, f.missing(name)
-		} else if p.name != "key" && table.gone[number] {
+		} else if p.name != "key" && gone {
 			err = f.missing(name)
 		}
 	}

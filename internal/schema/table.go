@@ -25,6 +25,8 @@ type Table struct {
 	numbers map[string]uint64
 	gone    map[uint64]bool
 	aliases bool // some number has several names
+
+	byNumber, byName index // the same, for translations
 }
 
 // maxGoneRows is how many rows a Table remembers after they are gone.
@@ -35,7 +37,7 @@ const maxGoneRows = 1 << 16
 // read as before and is not written, until Move.
 func (t Table) Learn(rows []Row) (next Table, moved bool) {
 	next, outdated := t.learn(rows)
-	return next, len(outdated) > 0
+	return next.buildIndexes(), len(outdated) > 0
 }
 
 // Move returns the table with the present rows, in which numbers may have other names.
@@ -45,7 +47,7 @@ func (t Table) Move(rows []Row) Table {
 		delete(next.names, number)
 	}
 	next, _ = next.learn(rows)
-	return next
+	return next.buildIndexes()
 }
 
 func (t Table) learn(rows []Row) (next Table, outdated []uint64) {

@@ -41,6 +41,11 @@ func TestTableLaws(t *testing.T) {
 					t.Fatalf("row %v is not resolved: %+v", r, table)
 				}
 			}
+			for n, name := range []string{"", "a", "b", "c", "d", "e"} {
+				if number, gone := table.numberOf([]byte(name)); number != table.numbers[name] || gone != table.gone[number] || string(table.nameOf(uint64(n))) != table.names[uint64(n)] {
+					t.Fatalf("the indexes differ from the table at %d or %q: %+v", n, name, table)
+				}
+			}
 			if _, again := table.Learn(rows); settled && again {
 				t.Fatalf("the same rows move again: %+v", table)
 			}

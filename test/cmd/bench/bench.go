@@ -178,19 +178,26 @@ func (b *bench) barePipe() (*flow, error) {
 	return f, nil
 }
 
+// start starts an agent for each map, and waits until both are in sync.
+func (f *flow) start(writer, reader AgentArgs) error {
+	writer.Node, writer.Target = "writer", f.source.target()
+	if err := f.writer.call("Agent.Start", writer, &f.address); err != nil {
+		return err
+	}
+	reader.Node, reader.Target, reader.Join = "reader", f.target.target(), f.address
+	if err := f.reader.call("Agent.Start", reader, new(string)); err != nil {
+		return err
+	}
+	return f.awaitSync()
+}
+
 // twoAgents measures two agents. Afterwards both have the same entries.
 func (b *bench) twoAgents() (*flow, error) {
 	f, err := newFlow(b.entries)
 	if err != nil {
 		return nil, err
 	}
-	err = f.writer.call("Agent.Start", AgentArgs{Node: "writer", Target: f.source.target(), Driven: true, ScanInterval: rarely}, &f.address)
-	if err == nil {
-		err = f.reader.call("Agent.Start", AgentArgs{Node: "reader", Target: f.target.target(), Join: f.address, ScanInterval: rarely}, new(string))
-	}
-	if err == nil {
-		err = f.awaitSync()
-	}
+	err = f.start(AgentArgs{Driven: true, ScanInterval: rarely}, AgentArgs{ScanInterval: rarely})
 	if err == nil {
 		f.fresh, err = f.run("Agent.Write", b.entries)
 	}

@@ -48,6 +48,7 @@ func rows() []row {
 		{"idle", idleRow},
 		{"inplace", inPlaceRow},
 		{"packets", packetsRow},
+		{"numbers", numbersRow},
 		{"merge", mergeRow},
 		{"members", membersRow},
 		{"crowd", crowdRow},
