@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
@@ -153,11 +154,21 @@ func (h *Host) loadLocked(m mapwatch.Map, ringBytes int) error {
 //
 // Write waits while the ring is half full, so that no record is dropped. If it returns an error,
 // because ctx ended or for another reason, Written says how many writes were made.
-func (h *Host) Write(ctx context.Context, n, keys uint64) error {
+func (h *Host) Write(ctx context.Context, n, keys uint64) error { return h.write(ctx, n, keys, 0) }
+
+// Churn is Write with a new key each time. Each write also deletes a key, so that the latest live ones stay.
+func (h *Host) Churn(ctx context.Context, n, live uint64) error {
+	return h.write(ctx, n, math.MaxUint64, live)
+}
+
+func (h *Host) write(ctx context.Context, n, keys, live uint64) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.collection == nil {
 		return errUnwatched
+	}
+	if err := h.collection.Variables[driveVarDriveLive].Set(live); err != nil {
+		return fmt.Errorf("drive a map: %w", err)
 	}
 	for stop := h.next + n; h.next < stop; {
 		if h.ring.AvailableBytes() > h.ring.BufferSize()/2 {

@@ -77,6 +77,7 @@ const (
 	driveVarCaughtCalls                       = "caught_calls"
 	driveVarCaughtRuns                        = "caught_runs"
 	driveVarDriveKeys                         = "drive_keys"
+	driveVarDriveLive                         = "drive_live"
 	driveVarDriveNext                         = "drive_next"
 	driveVarDriveStop                         = "drive_stop"
 	driveVarDriveValueBytes                   = "drive_value_bytes"
@@ -215,6 +216,7 @@ type driveVariableSpecs struct {
 	CaughtCalls         *ebpf.VariableSpec `ebpf:"caught_calls"`
 	CaughtRuns          *ebpf.VariableSpec `ebpf:"caught_runs"`
 	DriveKeys           *ebpf.VariableSpec `ebpf:"drive_keys"`
+	DriveLive           *ebpf.VariableSpec `ebpf:"drive_live"`
 	DriveNext           *ebpf.VariableSpec `ebpf:"drive_next"`
 	DriveStop           *ebpf.VariableSpec `ebpf:"drive_stop"`
 	DriveValueBytes     *ebpf.VariableSpec `ebpf:"drive_value_bytes"`
@@ -284,6 +286,7 @@ type driveVariables struct {
 	CaughtCalls         *ebpf.Variable `ebpf:"caught_calls"`
 	CaughtRuns          *ebpf.Variable `ebpf:"caught_runs"`
 	DriveKeys           *ebpf.Variable `ebpf:"drive_keys"`
+	DriveLive           *ebpf.Variable `ebpf:"drive_live"`
 	DriveNext           *ebpf.Variable `ebpf:"drive_next"`
 	DriveStop           *ebpf.Variable `ebpf:"drive_stop"`
 	DriveValueBytes     *ebpf.Variable `ebpf:"drive_value_bytes"`

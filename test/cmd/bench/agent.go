@@ -29,7 +29,9 @@ type AgentArgs struct {
 	Node         string
 	Target       string // its map
 	Fields       string // of the map, see node.MapOptions
+	Keeps        string
 	Refresh      time.Duration
+	IdleTimeout  time.Duration
 	Join         string // a member, or none
 	Driven       bool   // writes its map itself and captures these writes
 	ScanInterval time.Duration
@@ -44,7 +46,8 @@ func (a *Agent) Start(args AgentArgs, address *string) (err error) {
 	config := node.DefaultConfig()
 	config.Node = args.Node
 	config.Bind = netip.MustParseAddrPort("127.0.0.1:0")
-	config.Maps = []node.MapConfig{{Name: "bench", Target: args.Target, MapOptions: node.MapOptions{Apply: args.Apply, Fields: args.Fields, Refresh: args.Refresh}}}
+	config.Maps = []node.MapConfig{{Name: "bench", Target: args.Target, MapOptions: node.MapOptions{Apply: args.Apply, Fields: args.Fields, Keeps: args.Keeps,
+		Refresh: args.Refresh, IdleTimeout: args.IdleTimeout}}}
 	config.ScanInterval, config.StateDir, config.Keyring = args.ScanInterval, args.StateDir, args.Keyring
 	if !args.Exchanges {
 		config.SyncInterval = rarely
@@ -80,6 +83,11 @@ func (a *Agent) Start(args AgentArgs, address *string) (err error) {
 func (a *Agent) Write(args Writes, began *time.Duration) error {
 	*began = now()
 	return a.driven.Write(context.Background(), args.N, args.Keys)
+}
+
+// Churn begins args.N connections, and keeps the latest args.Keys.
+func (a *Agent) Churn(args Writes, _ *None) error {
+	return a.driven.Churn(context.Background(), args.N, args.Keys)
 }
 
 // Arm prepares one write, see drive.Host.Arm.

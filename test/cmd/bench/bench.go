@@ -155,17 +155,22 @@ func (f *flow) cost(fn func() error) (bytes uint64, writer, reader time.Duration
 	return bytes1 - bytes0, w1 - w0, r1 - r0, err
 }
 
+// startPipe connects the two maps by the bare pipe.
+func (f *flow) startPipe() error {
+	var address string
+	if err := f.reader.call("PipeReader.Start", f.target.id, &address); err != nil {
+		return err
+	}
+	return f.writer.call("PipeWriter.Start", PipeWriterArgs{Target: f.source.target(), Address: address}, &None{})
+}
+
 // barePipe measures the yardstick.
 func (b *bench) barePipe() (*flow, error) {
 	f, err := newFlow(b.entries)
 	if err != nil {
 		return nil, err
 	}
-	var address string
-	err = f.reader.call("PipeReader.Start", f.target.id, &address)
-	if err == nil {
-		err = f.writer.call("PipeWriter.Start", PipeWriterArgs{Target: f.source.target(), Address: address}, &None{})
-	}
+	err = f.startPipe()
 	if err == nil {
 		f.fresh, err = f.run("PipeWriter.Write", b.entries)
 	}

@@ -129,7 +129,7 @@ func fetch(ctx context.Context, o options) error {
 			return err
 		}
 	}
-	if !slices.ContainsFunc([]string{"latency", "busy", "conntrackd"}, o.run.MatchString) {
+	if !slices.ContainsFunc([]string{"latency", "busy", "conntrackd", "sustained"}, o.run.MatchString) {
 		return nil
 	}
 	if err := lab.Install(ctx, os.Stderr, "nft", "ip", "nsenter"); err != nil {

@@ -22,7 +22,8 @@ import (
 const (
 	pipeRingBytes   = 8 << 20
 	pipeBufferBytes = 256 << 10
-	recordHeadBytes = 40 // of a ring record, before key and value
+	recordHeadBytes = 40           // of a ring record, before key and value
+	deleteMark      = keyBytes - 1 // this byte of a key is 1 in the pipe if no value follows
 )
 
 // PipeWriter is the writing end of the bare pipe.
@@ -76,7 +77,11 @@ func copyRecords(conn net.Conn, ring *ringbuf.Reader, send func(out *bufio.Write
 		if err != nil {
 			return err
 		}
-		send(out, record.RawSample[recordHeadBytes:])
+		entry := record.RawSample[recordHeadBytes:]
+		if len(entry) < entryBytes {
+			entry, entry[deleteMark] = entry[:keyBytes], 1
+		}
+		send(out, entry)
 		if record.Remaining == 0 {
 			if err := out.Flush(); err != nil {
 				return err
@@ -92,6 +97,11 @@ type Writes struct{ N, Keys uint64 }
 func (w *PipeWriter) Write(args Writes, began *time.Duration) error {
 	*began = now()
 	return w.driven.Write(context.Background(), args.N, args.Keys)
+}
+
+// Churn is as Agent.Churn.
+func (w *PipeWriter) Churn(args Writes, _ *None) error {
+	return w.driven.Churn(context.Background(), args.N, args.Keys)
 }
 
 // Arm prepares one write, see drive.Host.Arm.
@@ -148,6 +158,7 @@ func (r *PipeReader) Start(id uint32, address *string) (err error) {
 func updateFrom(conn io.Reader, m *ebpf.Map) error {
 	buffer := make([]byte, pipeBufferBytes)
 	keys, values := make([]key, 0, batchEntries), make([]value, 0, batchEntries)
+	var deletes []key
 	for kept := 0; ; {
 		n, err := conn.Read(buffer[kept:])
 		if errors.Is(err, io.EOF) {
@@ -157,14 +168,24 @@ func updateFrom(conn io.Reader, m *ebpf.Map) error {
 			return err
 		}
 		rest := buffer[:kept+n]
-		keys, values = keys[:0], values[:0]
-		for ; len(rest) >= entryBytes; rest = rest[entryBytes:] {
-			keys, values = append(keys, key(rest)), append(values, value(rest[keyBytes:]))
+		keys, values, deletes = keys[:0], values[:0], deletes[:0]
+		for len(rest) >= entryBytes || len(rest) >= keyBytes && rest[deleteMark] == 1 {
+			if rest[deleteMark] == 1 {
+				rest[deleteMark] = 0
+				deletes, rest = append(deletes, key(rest)), rest[keyBytes:]
+			} else {
+				keys, values, rest = append(keys, key(rest)), append(values, value(rest[keyBytes:])), rest[entryBytes:]
+			}
 		}
 		kept = copy(buffer, rest)
 		if len(keys) > 0 {
 			if _, err := m.BatchUpdate(keys, values, nil); err != nil {
 				return fmt.Errorf("update map: %w", err)
+			}
+		}
+		if len(deletes) > 0 {
+			if _, err := m.BatchDelete(deletes, nil); err != nil {
+				return fmt.Errorf("delete from map: %w", err)
 			}
 		}
 	}

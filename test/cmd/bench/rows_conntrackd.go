@@ -28,8 +28,9 @@ import (
 
 const (
 	conntrackdProgram = "/usr/sbin/conntrackd"
-	conntrackdOffer   = time.Second // for so long each rate of new flows is offered
-	conntrackdLate    = time.Second // a flow that is not there after this is lost
+	udpTimeout        = "/proc/sys/net/netfilter/nf_conntrack_udp_timeout" // of this network namespace
+	conntrackdOffer   = time.Second                                        // for so long each rate of new flows is offered
+	conntrackdLate    = time.Second                                        // a flow that is not there after this is lost
 )
 
 // conntrackdConfig has %s for its address, that of the other host, its interface and its folder.
@@ -122,7 +123,7 @@ func startTracking() (t *tracking, err error) {
 		}
 	}
 	// Flows are counted, so none may end.
-	if err := os.WriteFile("/proc/sys/net/netfilter/nf_conntrack_udp_timeout", []byte("3600"), 0); err != nil {
+	if err := os.WriteFile(udpTimeout, []byte("3600"), 0); err != nil {
 		return t, err
 	}
 	for i, at := range []struct{ address, other, device string }{{"10.99.0.1", "10.99.0.2", "here"}, {"10.99.0.2", "10.99.0.1", "there"}} {
@@ -183,7 +184,7 @@ func (t *tracking) open(flows int) error {
 
 // latest returns where the latest flow goes.
 func (t *tracking) latest() netip.Addr {
-	return netip.AddrFrom4([4]byte{100, 64 + byte(t.sent>>16), byte(t.sent >> 8), byte(t.sent)})
+	return netip.AddrFrom4([4]byte{100, 64 + byte(t.sent>>16)%64, byte(t.sent >> 8), byte(t.sent)})
 }
 
 // arrived returns when the kernel of the other namespace made the latest flow; 0: not yet.

@@ -122,3 +122,43 @@ func awaitScans(p *process, scans uint64) (done uint64, cpu time.Duration, err e
 	}
 	return done, 0, fmt.Errorf("%d scans after %v, want %d", done, patience, scans)
 }
+
+// refreshRow measures an idle agent that looks for packets in the elements, as in a NAT at night. The yardstick
+// reads the map as often as the agent scans it.
+func refreshRow(b *bench) (_ []line, err error) {
+	const refresh, scans = 15 * time.Second, 3
+	f, err := newFlow(b.entries)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, f.close()) }()
+	args := AgentArgs{Node: "idle", Target: f.source.target(), ScanInterval: usualScans, Fields: "value[0:8]: time\nvalue[8:16]: local", Refresh: refresh, IdleTimeout: time.Hour}
+	if err := errors.Join(f.source.fill(b.entries), f.writer.call("Agent.Start", args, new(string))); err != nil {
+		return nil, err
+	}
+	if _, _, err := awaitScans(f.writer, 2); err != nil {
+		return nil, err
+	}
+	var bare time.Duration
+	began := now()
+	_, used, _, err := f.cost(func() error {
+		return b.profiled(f, func() error {
+			for i := range time.Duration(scans) {
+				before := processCPU()
+				if _, err := f.source.elements(); err != nil {
+					return err
+				}
+				bare += processCPU() - before
+				time.Sleep(began + (i+1)*refresh/2 - now())
+			}
+			return nil
+		})
+	})
+	share := func(cpu time.Duration) string {
+		return fmt.Sprintf("%.1f %% of a core", 100*cpu.Seconds()/(now()-began).Seconds())
+	}
+	return []line{{
+		what: "idle agent, refresh=15s", result: share(used), yardstick: "bare reads: " + share(bare),
+		ratio: ratio(used.Seconds(), bare.Seconds()), goal: "<= 1.5", met: used.Seconds() <= 1.5*bare.Seconds(),
+	}}, err
+}

@@ -70,8 +70,8 @@ func renewRow(b *bench) (_ []line, err error) {
 		result:    fmt.Sprintf("%.2f s until both are equal, CPU %s µs/entry", took.Seconds(), each(writer+reader, b.entries)),
 		yardstick: fmt.Sprintf("bare batch updates: %.2f s, %s µs/entry", least.Seconds(), each(leastCPU, b.entries)),
 		ratio:     ratio(took.Seconds(), least.Seconds()),
-		goal:      "nothing lost",
-		met:       true, // else there was an error
+		goal:      "<= 5, nothing lost",
+		met:       took <= 5*least,
 	}}, nil
 }
 

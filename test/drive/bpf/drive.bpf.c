@@ -32,6 +32,7 @@ const volatile __u32 drive_value_bytes = 8;
 volatile __u64 drive_next;
 volatile __u64 drive_stop;
 volatile __u64 drive_keys = 1; /* write n has the key n modulo drive_keys */
+volatile __u64 drive_live;     /* unless 0, write n deletes the key n - drive_live */
 
 /* Only one run at a time uses them. */
 static __u64 drive_key[DRIVE_KEY_BYTES / 8];
@@ -63,6 +64,13 @@ static long drive_write(__u32 index, void *context)
 
 	call.ret = bpf_map_update_elem(&driven, drive_key, drive_value, BPF_ANY);
 	saw_update(&call, HOOK_HASH_UPDATE, false);
+	if (drive_live && n >= drive_live) {
+		struct delete_call end = {.map = (void *)&driven, .key = drive_key};
+
+		drive_key[0] = n - drive_live;
+		end.ret = bpf_map_delete_elem(&driven, drive_key);
+		saw(end.map, HOOK_HASH_DELETE, false, KIND_DELETED, end.key, NULL, (int)end.ret);
+	}
 	drive_next = n + 1;
 	return 0;
 }
