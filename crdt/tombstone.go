@@ -47,11 +47,12 @@ func (s *Store) RaiseFloor(floor int64, busy func(Slot) bool) {
 // collectLimit ends a call of Collect after this many tombstones: some 20 ms.
 const collectLimit = 64 << 10
 
-// Collect removes at most 65536 obsolete tombstones, and none whose slot is
+// Collect removes 65536 obsolete tombstones or, to keep up with any rate of
+// deletes, a quarter of them if that is more. It removes none whose slot is
 // busy. Another key may get the slot of a removed one. Uncollected returns how
 // many are left.
 func (s *Store) Collect(busy func(Slot) bool) {
-	kept, most := s.uncollected[:0], s.collected+collectLimit
+	kept, most := s.uncollected[:0], s.collected+uint64(max(collectLimit, len(s.uncollected)/4))
 	for i, slot := range s.uncollected {
 		if s.collected == most {
 			kept = append(kept, s.uncollected[i:]...)

@@ -33,3 +33,22 @@ func TestCollectTakesTurns(t *testing.T) {
 		t.Errorf("%d entries and %d tombstones are left", entries, left)
 	}
 }
+
+// TestCollectKeepsUp: a fixed number of tombstones for each call would be a rate of deletes above which memory grows without end.
+func TestCollectKeepsUp(t *testing.T) {
+	const each = 100_000
+	s := crdt.NewStore(8, 8)
+	var removed uint64
+	for second := range int64(12) {
+		for i := range int64(each) {
+			mustMerge(t, s, crdt.Entry{Key: binary.BigEndian.AppendUint64(nil, uint64(second*each+i)), Deleted: true,
+				Version: crdt.Version{Time: crdt.Timestamp{Wall: 1 + second}, Member: "m"}})
+		}
+		before := s.Collected()
+		s.RaiseFloor(1+second, func(crdt.Slot) bool { return false })
+		removed = s.Collected() - before
+	}
+	if removed < each*9/10 {
+		t.Errorf("the last call removed %d of %d new tombstones", removed, each)
+	}
+}

@@ -25,8 +25,10 @@ const (
 	// step is this part of a tombstone's least age, or maxFloorStep if that is shorter.
 	floorSteps   = 16
 	maxFloorStep = time.Minute
-	// Where there are too many tombstones, each is kept for crowdedAge only.
+	// Where there are too many tombstones, each is kept for crowdedAge only, which is enough for the restart of an agent.
+	// If no member has been away for that long, churnAge will do.
 	crowdedAge = time.Minute
+	churnAge   = 10 * time.Second
 )
 
 // ErrMemberAlive: Remove refuses to remove a member that is alive.
@@ -116,9 +118,12 @@ func (pr *progress) update() {
 }
 
 // crowded reports whether the map has too many tombstones to wait for absent members.
-func (b *binding) crowded() bool {
+func (b *binding) crowded() bool { return b.churns() || b.state.Cache.Crowded() }
+
+// churns reports whether programs delete so much that tombstones would take most of the memory.
+func (b *binding) churns() bool {
 	_, tombstones := b.state.Store.Len()
-	return tombstones > tombstoneLimit(b.shape.MaxEntries) || b.state.Cache.Crowded()
+	return tombstones > tombstoneLimit(b.shape.MaxEntries)
 }
 
 // updateMap updates the Progress of one map and drops the tombstones that all members
@@ -144,6 +149,10 @@ func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 					"map", b.Name, "member", m.Member)
 				p.Remove(m.Member, wall)
 			}
+		}
+		away := func(m crdt.Mark) bool { return wall-m.Out < int64(crowdedAge) }
+		if b.churns() && !slices.ContainsFunc(p.Report().Marks, away) {
+			age = min(age, churnAge)
 		}
 	}
 	if pr.clock.confirmed() {
