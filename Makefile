@@ -67,6 +67,7 @@ CONCURRENT := ./node ./gossip/... ./mapwatch ./api ./internal/...
 # runs them in a stage of their own without the race detector, and the soak with it.
 LARGE := TestAbsentMapForgets TestBindingStories TestBusyClusterIsInSync TestCachesOfChangingHosts TestCleanupWithoutOwner \
 	TestClockStepBeforeABacklog TestClocksAtRandom TestCopiesRandom TestCountWindows TestCountsOfDeleted \
+	TestCrowdedTombstones TestListReplacedWhole TestOnlyAtRandom \
 	TestDeadStaysKnown TestDeleteOfFound TestEndOfFoundByAll TestExpireWithoutKeeps TestFailovers TestFutureTimes \
 	TestHandoverOfTimedFlows TestHostConformanceWithoutBatches TestIdleOnStandby TestIdleTrafficOfCrowd \
 	TestKeepsAfterCut TestKeepsForOthers TestKeepsOnStandby TestKeptEndsAfterKill TestKilledWhileBinding \

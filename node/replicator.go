@@ -250,9 +250,13 @@ func (rp *replicator) lookUpDue() {
 		for _, f := range rp.on.lookingUp {
 			f(b, due)
 		}
-		for _, key := range due {
-			at := rp.clock.now()
-			if found, ok := rp.lookUp(b, []byte(key)); ok {
+		all := make([][]reconcile.Content, len(due))
+		for i, key := range due {
+			all[i], _ = rp.lookUp(b, []byte(key))
+		}
+		at := rp.clock.now() // one system call for all. With an earlier time, a key could be settled before its records have come
+		for i, key := range due {
+			if found := all[i]; found != nil {
 				b.state.Unsettled.LookedUp(key, found[0], at, found[1:]...)
 			} else {
 				b.state.Unsettled.Unreadable(key, at)

@@ -200,6 +200,7 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 	var m lease
 	var began int64
 	var is equality
+	var pace *scanPace
 	if err := sc.loop.Call(ctx, func() {
 		if kernel == nil {
 			kernel = b.kernel
@@ -215,6 +216,7 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 		b.scan.scanBegan, b.scan.equal, is.store = sc.clock.now(), nil, b.state.Store.Digest()
 		began = b.scan.scanBegan
 		s = b.state.BeginScan(began, report, drained)
+		s.DeletesFirst, pace = purpose != scanImport, newScanPace(m, s)
 		for _, f := range sc.on.scanning {
 			features = append(features, f(b))
 		}
@@ -230,7 +232,7 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 		return errReplaced
 	}
 	still := func(f func()) error { return m.call(ctx, f) }
-	reader, elements := scan.Reader{Now: sc.clock.now}, 0
+	reader, elements := scan.Reader{Now: sc.clock.now, Wait: func() error { return pace.wait(ctx) }}, 0
 	if purpose == scanCompare {
 		reader.Rest = restBetweenChunks()
 	}
@@ -265,6 +267,9 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 	}
 	for done := false; !done; {
 		if err := still(func() { done = b.state.Unseen(s, sc.clock.now()) }); err != nil {
+			return err
+		}
+		if err := pace.wait(ctx); err != nil {
 			return err
 		}
 	}

@@ -54,6 +54,7 @@ func RestWhenBehind(t throttle.Throttle, began int64, slack time.Duration) Rest 
 type Reader struct {
 	Now  func() int64 // nanoseconds
 	Rest Rest         // needs Now; nil: no rests
+	Wait func() error // is called after each chunk and its rest, and does not count as work; may be nil
 }
 
 // Read passes all elements of m to each consumer. It returns the first error of a consumer or of
@@ -69,6 +70,9 @@ func (r Reader) Read(ctx context.Context, m Map, consumers ...func(Chunk) error)
 			}
 		}
 		err := r.rest(ctx, c.ReadAt)
+		if err == nil && r.Wait != nil {
+			err = r.Wait()
+		}
 		c.ReadAt = r.now()
 		return err
 	})

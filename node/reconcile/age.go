@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"bytes"
 	"math/bits"
 	"time"
 
@@ -56,10 +57,20 @@ func (m *Map) Age(keys, values []byte, n int, at, wall, now int64) {
 	m.booted = wall - at
 	kb, vb := len(keys)/n, len(values)/n
 	for i := range n {
-		if slot, known := m.Store.Find(keys[i*kb : (i+1)*kb]); known {
+		if slot, known := findAgain(m.Store, keys[i*kb:(i+1)*kb], m.read, i); known {
 			m.age(slot, Content{true, values[i*vb : (i+1)*vb]}, at, wall, now)
 		}
 	}
+}
+
+// findAgain is Store.Find for a key that is likely in slots[i].
+func findAgain(store *crdt.Store, key []byte, slots []crdt.Slot, i int) (crdt.Slot, bool) {
+	if i < len(slots) {
+		if e, known := store.At(slots[i]); known && bytes.Equal(e.Key, key) {
+			return slots[i], true
+		}
+	}
+	return store.Find(key)
 }
 
 func (m *Map) age(slot crdt.Slot, kernel Content, at, wall, now int64) {

@@ -46,8 +46,9 @@ type Map struct {
 
 	keys keyTable
 
-	out  Ready    // what the next Ready returns
-	next [][]byte // memory for Prefetch
+	out  Ready       // what the next Ready returns
+	next [][]byte    // memory for Prefetch
+	read []crdt.Slot // where the last call of Scanned found its keys: a hint for Age
 }
 
 // Options say which changes count. With the zero value all do, in both directions.

@@ -15,6 +15,10 @@ const (
 // Scan is one comparison of a whole kernel map with the store. Scanned takes what the
 // kernel holds; then Unseen finds what it lacks. A Scan costs one bit for each slot.
 type Scan struct {
+	// DeletesFirst makes new keys wait for the end of Unseen if the map has no capacity for them beside the store's
+	// entries. Some of these must have been deleted then, and until other members know which, their maps are full.
+	DeletesFirst bool
+
 	began    int64     // boot: no element was read earlier
 	slots    crdt.Slot // slots of the store at that moment; later ones do not count
 	seen     []uint64  // bit i%64 of word i/64 is set if the key of slot i was read
@@ -23,8 +27,17 @@ type Scan struct {
 	aged     int       // the word at which AgeUnseen goes on
 	findings *Findings
 	drained  bool
-	elements int // that were read
-	had      int // elements that the kernel map had before or has now, at most
+	elements int          // that were read
+	had      int          // elements that the kernel map had before or has now, at most
+	differed int          // keys that the scan made unsettled
+	later    []laterChunk // see DeletesFirst
+}
+
+// laterChunk has elements as Scanned takes them.
+type laterChunk struct {
+	keys, values []byte
+	n            int
+	at           int64
 }
 
 // BeginScan starts a comparison, before the kernel map is read. now is boot. findings
@@ -37,6 +50,9 @@ func (m *Map) BeginScan(now int64, findings *Findings, drained bool) *Scan {
 
 // Equal returns how many elements the scan found as the store says.
 func (s *Scan) Equal() int { return s.equal }
+
+// Differed returns how many keys the scan has made unsettled so far.
+func (s *Scan) Differed() int { return s.differed }
 
 // Scanned compares n elements of the kernel map with the store. keys and values lie end to
 // end, and the Map keeps no memory of them. at is when the scan began to read them (boot).
@@ -57,12 +73,16 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 		m.Found.watched = at
 	}
 	kb, vb := len(keys)/n, len(values)/n
+	entries, _ := m.Store.Len()
+	m.read = m.read[:0]
+	later, postpones := laterChunk{at: at}, s.DeletesFirst && !m.Room.lru
 	for i := range n {
 		if i%PrefetchKeys == 0 {
 			m.Prefetch(n-i, func(j int) []byte { return keys[(i+j)*kb : (i+j+1)*kb] })
 		}
 		key, kernel := keys[i*kb:(i+1)*kb], Content{true, values[i*vb : (i+1)*vb]}
 		slot, known := m.Store.Find(key)
+		m.read = append(m.read, slot)
 		if m.Room.lru && !m.Room.expects(slot, known) {
 			s.had++
 		}
@@ -83,8 +103,11 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 				}
 			}
 		case verdictLookup:
-			s.findings.add(m.unsettleScanned(key, kernel, at, now))
-			m.trustScan(key, kernel, at)
+			if postpones && !known && entries+m.Unsettled.Len() >= m.Room.limit {
+				later.keys, later.values, later.n = append(later.keys, key...), append(later.values, kernel.Value...), later.n+1
+				continue
+			}
+			s.differs(m, key, kernel, at, now)
 		case verdictStamp:
 			m.Found.take(key, kernel)
 		case verdictWrite: // only the first scan knows what is older
@@ -96,6 +119,26 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 			m.Found.restoring(slot, kernel)
 			m.overwrite(slot, kernel, now)
 		}
+	}
+	if later.n > 0 {
+		s.later = append(s.later, later)
+	}
+}
+
+// differs takes an element that a scan read at some time (boot), and that is not as the store says.
+func (s *Scan) differs(m *Map, key []byte, kernel Content, at, now int64) {
+	s.differed++
+	s.findings.add(m.unsettleScanned(key, kernel, at, now))
+	m.trustScan(key, kernel, at)
+}
+
+// takeLater takes the next elements that have waited for the deletes.
+func (s *Scan) takeLater(m *Map, now int64) {
+	c := s.later[0]
+	s.later[0], s.later = laterChunk{}, s.later[1:]
+	kb, vb := len(c.keys)/c.n, len(c.values)/c.n
+	for i := range c.n {
+		s.differs(m, c.keys[i*kb:][:kb], Content{true, c.values[i*vb:][:vb]}, c.at, now)
 	}
 }
 
@@ -172,10 +215,15 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 				u.scan = scanDrained
 			}
 			s.findings.add(u)
+			s.differed++
 			unseen++
 		}
 	}
 	if s.next < len(s.seen) {
+		return false
+	}
+	if len(s.later) > 0 {
+		s.takeLater(m, now)
 		return false
 	}
 	m.Standby.scanned(s.began)

@@ -118,7 +118,8 @@ func (m *Map) trustScan(key []byte, kernel Content, at int64) {
 // keys whose lookup began before upto. wall converts boot time to wall time.
 func (m *Map) Settle(upto, now int64, wall func(boot int64) int64) {
 	m.Standby.pass(upto)
-	m.Unsettled.pass(upto, func(key string, u *unsettledKey) { m.settleKey(key, u, now, wall) })
+	prefetch := func(next []dueLookup) { m.Prefetch(len(next), func(i int) []byte { return []byte(next[i].key) }) }
+	m.Unsettled.pass(upto, prefetch, func(key string, u *unsettledKey) { m.settleKey(key, u, now, wall) })
 }
 
 // settleKey judges key by u.lookup and carries the verdict out. If a local change became the

@@ -24,7 +24,7 @@ const (
 type unsettledKey struct {
 	due          int64     // boot: no lookup before
 	lookup       *Content  // what the latest lookup read; nil: the key must be looked up
-	lookupAt     int64     // boot: when that lookup began
+	lookupAt     int64     // boot: that lookup had begun by then
 	unread       int       // lookups in a row without two equal reads
 	touched      int64     // boot: when the latest change without a value was made; 0: there was none
 	touchedAgain bool      // there was another one after the lookup
@@ -84,10 +84,21 @@ func (q lookupQueue) Swap(i, j int)      { q[i], q[j] = q[j], q[i] }
 func (q *lookupQueue) Push(x any)        { *q = append(*q, x.(dueLookup)) }
 func (q *lookupQueue) Pop() any {
 	last := len(*q) - 1
-	x := (*q)[last]
 	(*q)[last] = dueLookup{}
 	*q = (*q)[:last]
-	return x
+	return nil // see pop
+}
+
+// push and pop are heap.Push and heap.Pop without an allocation.
+func (q *lookupQueue) push(l dueLookup) {
+	*q = append(*q, l)
+	heap.Fix(q, len(*q)-1)
+}
+
+func (q *lookupQueue) pop() (key string) {
+	key = (*q)[0].key
+	heap.Pop(q)
+	return key
 }
 
 // touchTimes counts keys by the touchInterval of their unsettledKey.touched. So the oldest change without a value is
@@ -121,7 +132,7 @@ type Unsettled struct {
 	touches  touchTimes
 	since    int64       // boot: since when there have been any
 	lookups  lookupQueue // keys to look up
-	lookedUp []string    // keys that were looked up and wait for Map.Settle
+	lookedUp []dueLookup // keys that were looked up, at these times, and wait for Map.Settle
 	spared   []string    // keys whose entries are about to come back, and some of which they have
 	drained  int64       // boot: when Drained was last called
 
@@ -171,7 +182,7 @@ func (s *Unsettled) schedule(key string, u *unsettledKey, due int64) {
 	u.lookup, u.due = nil, due
 	if !u.scheduled {
 		u.scheduled = true
-		heap.Push(&s.lookups, dueLookup{due, key})
+		s.lookups.push(dueLookup{due, key})
 	}
 }
 
@@ -221,7 +232,7 @@ func (s *Unsettled) DueLookups(limit int, now int64) []string {
 	heard := s.uses.heardUntil() // a key whose entry ended later may be kept, and waits
 	var keys []string
 	for len(s.lookups) > 0 && s.lookups[0].due <= now && len(keys) < limit {
-		key := heap.Pop(&s.lookups).(dueLookup).key
+		key := s.lookups.pop()
 		u := s.keys[key]
 		if u == nil {
 			continue // settled by Confirm, or by what a scan read
@@ -247,7 +258,7 @@ func (s *Unsettled) DueLookups(limit int, now int64) []string {
 	return keys
 }
 
-// LookedUp takes what a lookup read that began at some time (boot). key is one of
+// LookedUp takes what a lookup read that had begun by some time (boot). key is one of
 // DueLookups. If the CPUs of a per-CPU map have different values, kernel is that of the first
 // one, and others has those of the others. The Map keeps all of that.
 func (s *Unsettled) LookedUp(key string, kernel Content, at int64, others ...Content) {
@@ -256,7 +267,7 @@ func (s *Unsettled) LookedUp(key string, kernel Content, at int64, others ...Con
 	if len(others) > 0 {
 		u.cpus = append([]Content{kernel}, others...)
 	}
-	s.lookedUp = append(s.lookedUp, key)
+	s.lookedUp = append(s.lookedUp, dueLookup{at, key})
 }
 
 // Unreadable postpones the lookup of a key that could not be read: no two reads agreed, or
@@ -282,7 +293,7 @@ func (s *Unsettled) behind(now int64) time.Duration {
 		next := &s.lookups[0]
 		switch u := s.keys[next.key]; {
 		case u == nil: // the key is settled
-			heap.Pop(&s.lookups)
+			s.lookups.pop()
 		case u.due > next.due: // others may be due before it
 			next.due = u.due
 			heap.Fix(&s.lookups, 0)
@@ -309,19 +320,19 @@ func (s *Unsettled) Drained(now int64) {
 
 // pass notes that Map.Record was given every change from before upto (boot). It calls settle for the
 // keys whose lookup began before upto.
-func (s *Unsettled) pass(upto int64, settle func(key string, u *unsettledKey)) {
+// Before that, it calls prefetch with the next keys.
+func (s *Unsettled) pass(upto int64, prefetch func([]dueLookup), settle func(key string, u *unsettledKey)) {
 	s.upto = upto
 	waiting := s.lookedUp[:0]
-	for _, key := range s.lookedUp {
-		u := s.keys[key]
-		if u == nil || u.lookup == nil {
-			continue // settled, or another lookup is due
+	for i, l := range s.lookedUp {
+		if i%PrefetchKeys == 0 && l.due < upto {
+			prefetch(s.lookedUp[i:])
 		}
-		if u.lookupAt >= upto {
-			waiting = append(waiting, key)
-			continue
+		if l.due >= upto {
+			waiting = append(waiting, l)
+		} else if u := s.keys[l.key]; u != nil && u.lookup != nil && u.lookupAt < upto { // else settled, or looked up again
+			settle(l.key, u)
 		}
-		settle(key, u)
 	}
 	s.lookedUp = waiting
 }

@@ -1,0 +1,42 @@
+package node
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// TestListReplacedWhole: one scan finds that a full map has other keys. The deletes travel first, so the other host's map
+// refuses nothing, and only some of the keys are unsettled at a time.
+func TestListReplacedWhole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const keys = 30_000
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		for i := range 2 {
+			c, kernel, m := r.prepare(i, mapwatch.Shape{MaxEntries: keys + keys/10})
+			c.Capture, c.SyncInterval = mapwatch.ModeScan, time.Minute
+			r.start(c, kernel, m)
+		}
+		a, b := r.nodes[0], r.nodes[1]
+		for key := range keys {
+			a.write(t, key, 1)
+		}
+		pass(5500 * time.Millisecond)
+		a.remove(t, 0, keys)
+		for key := range keys {
+			a.write(t, keys+key, 2)
+		}
+		most := 0
+		for range 2000 {
+			pass(time.Millisecond)
+			most = max(most, a.state(t).Unsettled)
+		}
+		r.converge(t, time.Minute)
+		if refused := b.state(t).Counters.ApplyErrors; refused > 0 || most == 0 || most > 20_000 {
+			t.Errorf("%d writes were refused, and %d keys were unsettled at once", refused, most)
+		}
+	})
+}
