@@ -301,15 +301,21 @@ func (m *linkedMap) noteLed(l *link, there bool, to *binding) {
 	switch {
 	case l.vain < 0:
 	case there:
-		if l.vain >= vainUses {
+		if slices.ContainsFunc(m.links, func(o link) bool { return o.vain >= vainUses && (o.text == l.text || to.IsPartial() && o.sameKey(l)) }) {
 			m.err = nil
 		}
 		l.vain = -1
-	case entries > 0:
+	case to.IsPartial() && slices.ContainsFunc(m.links, func(o link) bool { return o.vain < 0 && o.sameKey(l) }): // as with one map for TCP and one for UDP
+		l.vain = 0
+	case entries+to.translation().Subset().Private() > 0:
 		if l.vain++; l.vain >= vainUses {
 			m.err = fmt.Errorf("keeps %s: elements in use lead to none there, so nothing expires there, and other hosts can end these: name the parts in the order of its keys, with their padding (0x00)", l.to)
 		}
 	}
+}
+
+func (l *link) sameKey(o *link) bool {
+	return strings.TrimPrefix(l.text, l.to) == strings.TrimPrefix(o.text, o.to)
 }
 
 // refer returns the key of another map that e refers to, in the form of the stores.

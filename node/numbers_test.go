@@ -513,3 +513,18 @@ func TestRenumberedWhileUnreadable(t *testing.T) {
 		wantServers(t, b, 101, 102, 103, 102)
 	})
 }
+
+// TestRenumberingWithExpiry: a time in the future does not show that a program has just written the element.
+func TestRenumberingWithExpiry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := numberings(t, "value[0:4]: "+serverNumber+"\nvalue[4:8]: time s")
+		if err := a.m.Write(number(0), pair32(1, 1<<28), 0); err != nil {
+			t.Fatal(err)
+		}
+		pass(time.Minute)
+		a.assign(102, 101, 103)
+		pass(time.Minute)
+		wantServers(t, a, 101)
+		wantServers(t, b, 101)
+	})
+}

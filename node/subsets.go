@@ -12,7 +12,8 @@ import (
 // subsets is the feature for MapOptions.Only. It says which elements are shared although they do not match:
 //
 //   - An entry of this member holds the keys that its links lead to. An entry of another member does not, because
-//     that member shares its own partners.
+//     that member shares its own partners. Nor does a mere partner hold the element that keeps it, which could
+//     then stop matching and still be shared.
 //   - An entry that does not match holds its own key, until the kernel map has deleted the element. All members have
 //     the same option, so some member has shared it as a partner.
 //
@@ -30,6 +31,7 @@ type subsets struct {
 type holder struct {
 	from, to *binding
 	link     *link // nil: the own keys
+	back     bool  // the link closes a circle
 	subset   *hostmap.Subset
 	holds    []hostmap.Hold // by slot; 0: none
 	ending   []crdt.Slot    // entries that hold their own key only until the kernel has taken their write
@@ -105,6 +107,7 @@ func (f *subsets) add(from, to *binding, l *link) {
 	if h.subset == nil {
 		return
 	}
+	h.back = from.translation().Subset() != nil && len(to.Selected) > 0 && f.view.targets().Reaches(to.Name, from.Parsed)
 	for slot := range from.state.Store.Slots() {
 		f.follow(h, slot)
 	}
@@ -124,7 +127,8 @@ func (f *subsets) follow(h *holder, slot crdt.Slot) {
 			h.ending = append(h.ending, slot)
 			return
 		}
-	case !e.Deleted && e.Version.Member == f.view.self:
+	case e.Deleted, e.Version.Member != f.view.self:
+	case !h.back || h.from.translation().Subset().Holds(e.Key, e.Value):
 		if key, fits := refer(h.link.key, h.from.kernel, e, h.to.kernel); fits {
 			var first bool
 			if hold, first = h.subset.Hold(key); first {

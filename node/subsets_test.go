@@ -210,9 +210,7 @@ func TestOnlyReload(t *testing.T) {
 		a.open(2, after)
 		for _, h := range []*egress{a, b} {
 			pass(10 * time.Second)
-			if b.has(2, after) {
-				t.Fatal("members with different conditions exchange the map")
-			}
+			b.want(2, nil, nil)
 			h.config.Maps = []MapConfig{h.config.Maps[0], h.config.Maps[1]}
 			h.config.Maps[0].Only = "value[0:4]=10.77.0.200"
 			if err := h.Reload(t.Context(), h.config); err != nil {
@@ -270,6 +268,47 @@ func TestOnlyRefused(t *testing.T) {
 			config.Maps[0].MapOptions = c.options
 			if _, err := New(config); !errors.Is(err, ErrConfig) || !strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("got %v, want %q", err, want)
+			}
+		})
+	}
+}
+
+// TestOnlyCircle: a kept element that leads back does not share an element that the condition leaves out.
+func TestOnlyCircle(t *testing.T) {
+	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+		for _, h := range []*egress{a, b} {
+			h.config.Maps[1].Keeps, h.config.Maps[0].IdleTimeout, h.config.ScanInterval = "flows=key[0:8]", time.Hour, time.Second
+		}
+		startEgresses(a, b)
+		shared, private := flowOf(sharedAddress, 1), flowOf(2, 1)
+		b.open(1, private)
+		a.open(1, shared)
+		pass(4 * time.Second)
+		b.open(1, private)
+		pass(30 * time.Second)
+		if !a.has(1, shared) || !b.has(1, private) {
+			t.Errorf("the flows are %x and %x", a.m.Content(), b.m.Content())
+		}
+	})
+}
+
+// TestOnlyWrongLink: with a wrong link, the kept map has no entry at all. Of two links with one key, either may be right.
+func TestOnlyWrongLink(t *testing.T) {
+	for keeps, wrong := range map[string]bool{"tracks=value[0:8]": true, "tracks=key[0:8]\nudp=key[0:8]": false} {
+		withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, _ *egress) {
+			if err := a.kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/udp"}).Write(number(1000), number(1), 0); err != nil {
+				t.Fatal(err)
+			}
+			a.config.Maps = append(a.config.Maps, MapConfig{Name: "udp", Target: "/sys/fs/bpf/udp", MapOptions: MapOptions{Only: "key[0:1]=9"}})
+			a.config.Maps[0].Keeps = keeps
+			a.open(1000, flowOf(1, 1))
+			startEgresses(a)
+			for key := range 2 * vainUses {
+				a.open(key, flowOf(sharedAddress, 1))
+			}
+			pass(4 * time.Second)
+			if problem := a.state(t).Error; strings.Contains(problem, "lead to none") != wrong {
+				t.Errorf("keeps %q: the status says %q", keeps, problem)
 			}
 		})
 	}

@@ -47,6 +47,11 @@ func (f *configFile) oneMap(n *yaml.Node) {
 	for _, o := range node.Options() {
 		options[o.Name] = o
 	}
+	set := func(name, value string, line int) {
+		if err := m.Set(name, value); err != nil {
+			f.fault(line, "%w", err)
+		}
+	}
 	for key, value := range f.pairs(n, known, "a map has "+strings.Join(known, ", ")) {
 		m.lines[key.Value] = key.Line
 		if key.Value == "fields" {
@@ -54,9 +59,12 @@ func (f *configFile) oneMap(n *yaml.Node) {
 			continue
 		}
 		if options[key.Value].Several && value.Kind == yaml.SequenceNode {
+			if key.Value == "only" && len(value.Content) == 0 {
+				set(key.Value, "", key.Line) // Set refuses it
+			}
 			for _, item := range value.Content {
 				if text, ok := f.word(key.Value, item.Line, resolved(item)); ok {
-					_ = m.Set(key.Value, text) // it takes any text
+					set(key.Value, text, item.Line)
 				}
 			}
 			continue
@@ -74,13 +82,11 @@ func (f *configFile) oneMap(n *yaml.Node) {
 			m.Types = text
 		default:
 			values := []string{text}
-			if options[key.Value].Several {
+			if options[key.Value].Several && key.Value != "only" { // between conditions, a comma could mean "and"
 				values = strings.Split(text, ",") // no value has a comma, as on the command line
 			}
 			for _, v := range values {
-				if err := m.Set(key.Value, strings.TrimSpace(v)); err != nil {
-					f.fault(key.Line, "%w", err)
-				}
+				set(key.Value, strings.TrimSpace(v), key.Line)
 			}
 		}
 	}

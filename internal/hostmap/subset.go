@@ -23,7 +23,8 @@ var ErrPrivate = errors.New("this host has its own element with the same key, wh
 // write of an entry with the same key, the entry replaces the element.
 type Subset struct {
 	schema.Selection
-	seed maphash.Seed
+	keptWith string // see option.Parsed
+	seed     maphash.Seed
 
 	mu      sync.Mutex
 	holds   map[Hold]int
@@ -44,7 +45,7 @@ func newSubset(c option.Parsed, s *schema.Schema, shape mapwatch.Shape) (*Subset
 		return nil, errors.New("only does not work with fields of the kinds count and local references: leave one out")
 	}
 	selection, err := schema.Select(s, c.Selected)
-	return &Subset{Selection: selection, seed: maphash.MakeSeed(), holds: make(map[Hold]int)}, err
+	return &Subset{Selection: selection, keptWith: c.KeptWith, seed: maphash.MakeSeed(), holds: make(map[Hold]int)}, err
 }
 
 // Subset returns nil if all elements are shared. m may be nil.
@@ -53,6 +54,14 @@ func (m *Translated) Subset() *Subset {
 		return nil
 	}
 	return m.subset
+}
+
+// String is equal on members that can exchange the map.
+func (s *Subset) String() string {
+	if s.keptWith == "" {
+		return s.Selection.String()
+	}
+	return fmt.Sprintf("%s (keepers: %s)", s.Selection, s.keptWith)
 }
 
 func (s *Subset) holdOf(key []byte) Hold { return Hold(maphash.Bytes(s.seed, key) | 1) }

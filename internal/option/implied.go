@@ -34,6 +34,7 @@ func (s Set) Inherit() Set {
 	}
 	for i := range s {
 		s[i].imply(s.IsKept(s[i].Name))
+		s[i].KeptWith = s.keptWith(s[i])
 	}
 	return s
 }

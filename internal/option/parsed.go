@@ -21,6 +21,10 @@ type Parsed struct {
 	MemberPatterns []string       // Members
 	excluded       []string       // Exclude
 
+	// KeptWith has the conditions of the other maps whose elements keep those of a map with Only, also through a third map.
+	// They decide which of its elements are shared, so members must agree on them. Set.Inherit sets it.
+	KeptWith string
+
 	Err error // why Free, Only or Fields cannot be parsed; nil if Faults has found nothing
 }
 
@@ -63,12 +67,12 @@ func values(text string) []string {
 }
 
 // Equal reports whether p and o have the same configuration.
-func (p Parsed) Equal(o Parsed) bool { return p.MapConfig == o.MapConfig }
+func (p Parsed) Equal(o Parsed) bool { return p.MapConfig == o.MapConfig && p.KeptWith == o.KeptWith }
 
 // SameMap reports whether p and o describe the same kernel map, translated in the same way.
 func (p Parsed) SameMap(o Parsed) bool {
 	return p.Target == o.Target && p.Into == o.Into && p.Fields == o.Fields && p.Types == o.Types &&
-		(p.Refresh > 0) == (o.Refresh > 0) && p.sameTimers(&o) && p.Free == o.Free && p.Only == o.Only
+		(p.Refresh > 0) == (o.Refresh > 0) && p.sameTimers(&o) && p.Free == o.Free && p.Only == o.Only && p.KeptWith == o.KeptWith
 }
 
 // KeepsMap reports whether elements of p keep elements of the named map.
@@ -206,6 +210,23 @@ func (s Set) showsActivity(p Parsed) bool { return s.anyKeeper(p, (*Parsed).Decl
 // sharesSome reports whether elements of p or of one of its keepers can be shared by themselves.
 func (s Set) sharesSome(p Parsed) bool {
 	return s.anyKeeper(p, func(p *Parsed) bool { return !p.IsPartial() || len(p.Selected) > 0 })
+}
+
+// Reaches reports whether the named map is p or one of its keepers.
+func (s Set) Reaches(name string, p Parsed) bool {
+	return s.anyKeeper(p, func(keeper *Parsed) bool { return keeper.Name == name })
+}
+
+// keptWith returns Parsed.KeptWith.
+func (s Set) keptWith(p Parsed) string {
+	var all []string
+	for _, keeper := range s {
+		if p.IsPartial() && keeper.Name != p.Name && s.Reaches(keeper.Name, p) {
+			all = append(all, keeper.Selected.Alternatives()...)
+		}
+	}
+	slices.Sort(all)
+	return strings.Join(slices.Compact(all), " or ")
 }
 
 // anyKeeper reports whether test is true of p or of a map that keeps it, also through other maps.

@@ -43,6 +43,10 @@ func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
 		}
 		c.Fields = placed + c.Fields
 	}
+	own, _ := schema.ParseOnly(c.Only) // Faults reports the error
+	if known, _ := schema.ParseOnly(m.Options["only"]); len(known) > 0 && !own.Within(known) {
+		return c, fmt.Errorf("profile %s is for the elements with %s, and your option only would share others: add that to each alternative with \"and\"", p.Name, m.Options["only"])
+	}
 	ownTimeout := c.IdleTimeout != 0
 	for _, o := range c.options() {
 		unset := !o.set()

@@ -2,6 +2,7 @@ package option
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -259,6 +260,8 @@ func (o *MapOptions) Set(name, value string) error {
 				return fmt.Errorf("%s %q: want a duration above zero with its unit, such as 20s or 5m; leave it out to turn it off", name, value)
 			}
 			*option.duration = d
+		case option.text == &o.Only && strings.TrimSpace(value) == "": // as from a template whose variable is not set
+			return errors.New("only is empty, which would share every element: write a condition, or leave it out")
 		case option.several && option.set():
 			*option.text += "\n" + value
 		default:

@@ -30,13 +30,39 @@ func ParseOnly(text string) (only Only, err error) {
 				continue
 			}
 			all, err := conditions(alternative)
-			if err != nil {
+			if err != nil || strings.Contains(alternative, ",") { // a comma could mean either
 				return nil, fmt.Errorf("only %q: want conditions such as key.protocol=6 or value[0:4]=10.0.0.0/24, joined by \"and\" and \"or\"; or the word %s", alternative, onlyKept)
 			}
 			only = append(only, all)
 		}
 	}
 	return only, nil
+}
+
+// Alternatives returns the text of each alternative, with its conditions in order and each once.
+func (o Only) Alternatives() (texts []string) {
+	for _, all := range o {
+		var conditions []string
+		for _, named := range all {
+			conditions = append(conditions, named[0]+"="+named[1])
+		}
+		texts = append(texts, joinSorted(conditions, " and "))
+	}
+	return texts
+}
+
+// Within reports whether each alternative of o has all conditions of some alternative of wider.
+func (o Only) Within(wider Only) bool {
+	return !slices.ContainsFunc(o, func(has [][2]string) bool {
+		return !slices.ContainsFunc(wider, func(needs [][2]string) bool {
+			return !slices.ContainsFunc(needs, func(c [2]string) bool { return !slices.Contains(has, c) })
+		})
+	})
+}
+
+func joinSorted(texts []string, by string) string {
+	slices.Sort(texts)
+	return strings.Join(slices.Compact(texts), by)
 }
 
 // Selection is an Only, compiled for one map. It tests no byte of a field, so it takes elements in either form.
@@ -52,7 +78,24 @@ func Select(s *Schema, only Only) (Selection, error) {
 			}
 		}
 	}
+	var fail When // an element that meets no alternative meets the opposite of each single condition
+	for _, w := range selection {
+		if len(w.key)+len(w.value) == 1 {
+			fail.key, fail.value = appendOpposite(fail.key, w.key), appendOpposite(fail.value, w.value)
+		}
+	}
+	if excludes(fail.key, fail.key) || excludes(fail.value, fail.value) {
+		return nil, errors.New(`only: every element meets one of these alternatives: join exceptions (!=) by "and"`)
+	}
 	return selection, nil
+}
+
+func appendOpposite(to, conditions []condition) []condition {
+	for _, c := range conditions {
+		c.not = !c.not
+		to = append(to, c)
+	}
+	return to
 }
 
 // require adds one condition of a Selection.
@@ -123,10 +166,6 @@ func (s Selection) String() string {
 	if len(s) == 0 {
 		return "only " + onlyKept
 	}
-	join := func(texts []string, by string) string {
-		slices.Sort(texts)
-		return strings.Join(slices.Compact(texts), by)
-	}
 	var alternatives []string
 	for _, w := range s {
 		var all []string
@@ -136,7 +175,7 @@ func (s Selection) String() string {
 		for _, c := range w.value {
 			all = append(all, c.describe("value"))
 		}
-		alternatives = append(alternatives, join(all, " and "))
+		alternatives = append(alternatives, joinSorted(all, " and "))
 	}
-	return "only " + join(alternatives, " or ")
+	return "only " + joinSorted(alternatives, " or ")
 }

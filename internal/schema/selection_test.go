@@ -40,14 +40,16 @@ func TestSelection(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		" ":                       "want conditions",
-		"key[4:5]=6 or 17":        "want conditions",
-		"key[4:5]=6, key[4:5]=17": `join alternatives by "or"`,
-		"key[0:4]=10.0.0.0/33":    "want an address prefix",
-		"value=10.0.0.0/8":        "the address has 4 bytes, and value has 16",
-		"key[0:4]=0x0a":           "want 8 hex digits",
-		"key[4:9]=1":              "no range of bytes",
-		"key.address=10.0.0.1":    "no types",
+		" ":                          "want conditions",
+		"key[4:5]=6 or 17":           "want conditions",
+		"key[4:5]=6, value=::1":      "want conditions",
+		"key[4:5]!=6\nkey[4:5]!=17":  "every element",
+		"key[4:5]=6 and key[4:5]=17": `join alternatives by "or"`,
+		"key[0:4]=10.0.0.0/33":       "want an address prefix",
+		"value=10.0.0.0/8":           "the address has 4 bytes, and value has 16",
+		"key[0:4]=0x0a":              "want 8 hex digits",
+		"key[4:9]=1":                 "no range of bytes",
+		"key.address=10.0.0.1":       "no types",
 	} {
 		if _, err := selectIn(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %q", text, err, want)

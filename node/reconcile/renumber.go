@@ -50,8 +50,9 @@ func (m *Map) Renumbered(element Renumbering, since int64) (remove bool) {
 	}
 	own := e.Version.Member == m.member && !(m.Standby.now && m.Standby.inherited(e))
 	written := madeAt(e.Version)
-	if element.Row { // without a record, only its times show that the element may be a new one. They are rounded down.
-		written = max(written, m.Values.latest(element.Value)+int64(time.Second))
+	if element.Row && element.IsEntry && m.Values.later != nil { // without a record, only later times show that the element may be a new one
+		later, _ := m.Values.later(element.Value, e.Value)
+		written = max(written, later+int64(time.Second)) // times are rounded down
 	}
 	released := m.Standby.incoming && m.keys.last(usedHere, slot) == 0 // see Release
 	stays := !element.IsEntry || own && (element.Row && element.Unresolved && !released || element.Reused && written >= since)
