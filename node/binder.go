@@ -55,15 +55,20 @@ type binder struct {
 // openMaps opens every configured map, those of patterns last. A map that is not there yet is
 // no error. The error joins those of all other maps.
 func (bd *binder) openMaps() error {
-	for _, c := range bd.maps.configured {
-		if !option.IsPattern(c.MapConfig) {
-			bd.maps.targets = append(bd.maps.targets, c)
+	var taken map[uint32]string
+	if slices.ContainsFunc(bd.maps.configured.Configs(), option.IsPattern) {
+		taken, _ = bd.checkTargets(bd.maps.configured) // openTargets reports the errors
+	}
+	bd.maps.targets = bd.patterns.expand(bd.maps.configured, taken) // first, because a map can inherit from those of a pattern
+	var explicit, matched option.Set
+	for _, c := range bd.maps.targets {
+		if slices.ContainsFunc(bd.maps.configured, func(o option.Parsed) bool { return o.Target == c.Target }) {
+			explicit = append(explicit, c)
+		} else {
+			matched = append(matched, c)
 		}
 	}
-	err := bd.openTargets(bd.maps.targets)
-	explicit := bd.maps.targets
-	bd.maps.targets = bd.patterns.expand(bd.maps.configured, bd.maps.kernelMaps())
-	return errors.Join(err, bd.openTargets(slices.DeleteFunc(slices.Clone(bd.maps.targets), func(c option.Parsed) bool { return slices.ContainsFunc(explicit, c.Equal) })))
+	return bd.openTargets(append(explicit, matched...))
 }
 
 func (bd *binder) openTargets(targets option.Set) error {

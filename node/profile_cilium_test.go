@@ -153,3 +153,22 @@ func TestCiliumDSR(t *testing.T) {
 		}
 	})
 }
+
+// TestCiliumByPattern: the SNAT map inherits options from maps that a pattern finds, and is opened once, with them.
+func TestCiliumByPattern(t *testing.T) {
+	eachCiliumFamily(t, func(t *testing.T, r *rig, f ciliumFamily) {
+		a, b := r.prepareCilium(0, f, "cilium-egress"), r.prepareCilium(1, f, "cilium-egress")
+		a.config.Maps[2].Only, b.config.Maps[2].Only = f.only, f.only
+		a.config.Maps = a.config.Maps[1:]
+		a.config.Maps[0].Name, a.config.Maps[0].Target = "cilium_ct*", "/mount0/tc/globals/cilium_ct*"
+		n := r.start(a.config, a.kernel, a.tcp)
+		r.start(b.config, b.kernel, b.tcp)
+		pass(5 * time.Second)
+		writePadded(t, a.tcp, f.tuple(1, 9, 80, 40, 0))
+		writePadded(t, a.snat, f.tuple(9, 1, 80, 40, 0), make([]byte, 32), f.address(7))
+		pass(5 * time.Second)
+		if s := n.state(t); b.tcp.Len() != 1 || b.snat.Len() != 1 || s.IdleTimeout == 0 {
+			t.Errorf("%d and %d elements have arrived; map %s has idle-timeout %v", b.tcp.Len(), b.snat.Len(), s.Name, s.IdleTimeout)
+		}
+	})
+}

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
@@ -14,8 +13,8 @@ import (
 //   - An entry of this member holds the keys that its links lead to. An entry of another member does not, because
 //     that member shares its own partners. Nor does a mere partner hold the element that keeps it, which could
 //     then stop matching and still be shared.
-//   - An entry that does not match holds its own key, until the kernel map has deleted the element. All members have
-//     the same option, so some member has shared it as a partner.
+//   - An entry that does not match holds its own key, from when the kernel map has it until the element is deleted.
+//     All members have the same option, so some member has shared it as a partner.
 //
 // The holds follow from the stores, so nothing is saved.
 type subsets struct {
@@ -33,8 +32,8 @@ type holder struct {
 	link     *link // nil: the own keys
 	back     bool  // the link closes a circle
 	subset   *hostmap.Subset
-	holds    []hostmap.Hold // by slot; 0: none
-	ending   []crdt.Slot    // entries that hold their own key only until the kernel has taken their write
+	holds    []hostmap.Hold     // by slot; 0: none
+	ending   map[crdt.Slot]bool // entries that hold their own key only until the kernel has taken their write
 }
 
 // partner is a key that has got its first hold, from an entry with some version.
@@ -64,12 +63,18 @@ func (f *subsets) subscribe(on *hooks) {
 	})
 	on.executed.add(func(b *binding, r reconcile.Ready) {
 		for _, h := range f.update()[b] {
-			f.release(h, len(h.ending)-len(r.Save)-len(r.Write))
+			for i := 0; h.link == nil && i < len(r.Write); i++ {
+				if slot, known := b.state.Store.Find(r.Write[i].Key); known {
+					f.follow(h, slot)
+				}
+			}
 		}
 	})
 	on.maintain.add(func(_ context.Context, b *binding, _ int64) {
 		for _, h := range f.update()[b] {
-			f.release(h, 0)
+			for slot := range h.ending {
+				f.follow(h, slot)
+			}
 		}
 	})
 	on.finished.add(f.reveal)
@@ -103,13 +108,19 @@ func (f *subsets) update() map[*binding][]*holder {
 
 // add adds a holder, unless all elements of the map to are shared.
 func (f *subsets) add(from, to *binding, l *link) {
-	h := &holder{from: from, to: to, link: l, subset: to.translation().Subset()}
+	h := &holder{from: from, to: to, link: l, subset: to.translation().Subset(), ending: make(map[crdt.Slot]bool)}
 	if h.subset == nil {
 		return
 	}
 	h.back = from.translation().Subset() != nil && len(to.Selected) > 0 && f.view.targets().Reaches(to.Name, from.Parsed)
 	for slot := range from.state.Store.Slots() {
-		f.follow(h, slot)
+		switch e, known := from.state.Store.At(slot); {
+		case l != nil:
+			f.follow(h, slot)
+		case known && h.needsHold(e) && !from.state.Found.WasRefused(slot): // only a refusal tells a private element from an older copy
+			hold, _ := h.subset.Hold(e.Key)
+			h.set(slot, hold)
+		}
 	}
 	f.holders[from] = append(f.holders[from], h)
 }
@@ -117,37 +128,41 @@ func (f *subsets) add(from, to *binding, l *link) {
 // follow gives the entry in a slot the hold that it should have.
 func (f *subsets) follow(h *holder, slot crdt.Slot) {
 	var hold hostmap.Hold
+	delete(h.ending, slot)
+	backlog := &h.from.state.Backlog
+	pending, _ := backlog.Lacks(slot)
 	switch e, known := h.from.state.Store.At(slot); {
 	case !known, h.from.kernel == nil, h.to.kernel == nil:
-	case h.link == nil && !e.Deleted && !h.subset.Holds(e.Key, e.Value):
+	case h.link != nil:
+		hold = f.holdPartner(h, e)
+	case pending, backlog.HoldsBack(slot), backlog.Standing(slot, e).Waiting: // the kernel map has what it had
+		if h.has(slot) && !h.needsHold(e) {
+			h.ending[slot] = true
+		}
+		return
+	case h.needsHold(e):
 		hold, _ = h.subset.Hold(e.Key)
-	case h.link == nil:
-		backlog := &h.from.state.Backlog
-		if pending, _ := backlog.Lacks(slot); h.has(slot) && (pending || backlog.HoldsBack(slot)) {
-			h.ending = append(h.ending, slot)
-			return
-		}
-	case e.Deleted, e.Version.Member != f.view.self:
-	case !h.back || h.from.translation().Subset().Holds(e.Key, e.Value):
-		if key, fits := refer(h.link.key, h.from.kernel, e, h.to.kernel); fits {
-			var first bool
-			if hold, first = h.subset.Hold(key); first {
-				f.partners = append(f.partners, partner{h, key, e.Version})
-			}
-		}
 	}
 	h.set(slot, hold)
 }
 
-// release ends the holds of h.ending[from:] whose writes are done.
-func (f *subsets) release(h *holder, from int) {
-	from = max(from, 0)
-	ending := slices.Compact(slices.Sorted(slices.Values(h.ending[from:])))
-	h.ending = h.ending[:from]
-	for _, slot := range ending {
-		f.follow(h, slot)
+// holdPartner holds the key that the link of an entry leads to, or returns 0.
+func (f *subsets) holdPartner(h *holder, e crdt.Entry) hostmap.Hold {
+	if e.Deleted || e.Version.Member != f.view.self || h.back && !h.from.translation().Subset().Holds(e.Key, e.Value) {
+		return 0
 	}
+	key, fits := refer(h.link.key, h.from.kernel, e, h.to.kernel)
+	if !fits {
+		return 0
+	}
+	hold, first := h.subset.Hold(key)
+	if first {
+		f.partners = append(f.partners, partner{h, key, e.Version})
+	}
+	return hold
 }
+
+func (h *holder) needsHold(e crdt.Entry) bool { return !e.Deleted && !h.subset.Holds(e.Key, e.Value) }
 
 func (h *holder) has(slot crdt.Slot) bool { return int(slot) < len(h.holds) && h.holds[slot] != 0 }
 

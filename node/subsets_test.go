@@ -313,3 +313,31 @@ func TestOnlyWrongLink(t *testing.T) {
 		})
 	}
 }
+
+// TestOnlyKeptKeyTaken: a kept entry waits for a private element, too, also after a restart.
+func TestOnlyKeptKeyTaken(t *testing.T) {
+	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+		b.config.ScanInterval = time.Second
+		startEgresses(a, b)
+		shared, private := flowOf(sharedAddress, 1), flowOf(2, 1)
+		for key := range 2 {
+			if err := b.tracks.Write(number(key), private, 0); err != nil {
+				t.Fatal(err)
+			}
+			a.open(key, shared)
+		}
+		pass(4 * time.Second)
+		b.down(true)
+		startEgresses(b)
+		b.want(0, shared, private)
+		wantRehearsal(t, b.rehearse(t, "n0"), "0 of 2 connections; 2 refused tracks")
+		a.end(0)
+		if err := b.tracks.Remove(number(1), 0); err != nil {
+			t.Fatal(err)
+		}
+		pass(10 * time.Second)
+		b.want(0, nil, private)
+		a.want(1, shared, shared)
+		b.want(1, shared, shared)
+	})
+}

@@ -72,7 +72,7 @@ func check(ctx context.Context, o agentOptions, ofEnvironment []error, stdout io
 	for _, m := range here {
 		if inner := seen.inner[m.Target]; len(inner) > 0 {
 			row("map", fmt.Sprintf("%s: %s as one (each a %s)", m.Target, api.Count(len(inner), "map"), shapeText(seen.maps[inner[0]])))
-		} else if pins, pattern := seen.matched[m.Target]; pattern {
+		} else if pins, read := seen.matched[m.Target]; read && option.IsPattern(m) {
 			pins = slices.DeleteFunc(slices.Clone(pins), func(pin string) bool {
 				_, opened := seen.maps[pin]
 				return !opened || seen.isSkipped(pin)

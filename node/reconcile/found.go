@@ -322,3 +322,8 @@ func (f *Found) Reveal(key, value []byte, by crdt.Version, now int64) {
 	}
 	f.m.Unsettled.add(key, now)
 }
+
+// WasRefused reports whether the last write of the entry in a slot failed, in this run or in the one before.
+func (f *Found) WasRefused(slot crdt.Slot) bool {
+	return f.m.keys.is(slot, flagFailed) || f.m.restored.doubts(slot) && f.m.restored.keys[slot].Waiting
+}
