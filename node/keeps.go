@@ -215,7 +215,7 @@ func (k *keeps) keep(u use, wall, now int64) {
 		if to == nil || to.b.kernel == nil {
 			continue
 		}
-		key, fits := refer(l.key, b.kernel, e, to.b.kernel)
+		key, fits := hostmap.Refer(l.key, b.kernel, e, to.b.kernel)
 		if !fits {
 			m.err = l.misfit(to.b.kernel)
 			continue
@@ -316,16 +316,6 @@ func (m *linkedMap) noteLed(l *link, there bool, to *binding) {
 
 func (l *link) sameKey(o *link) bool {
 	return strings.TrimPrefix(l.text, l.to) == strings.TrimPrefix(o.text, o.to)
-}
-
-// refer returns the key of another map that e refers to, in the form of the stores.
-func refer(r *schema.Reference, from hostmap.Map, e crdt.Entry, to hostmap.Map) (key []byte, fits bool) {
-	t := from.Fields()
-	key = r.Append(nil, t.ShowKey(e.Key), t.ShowValue(e.Value))
-	if len(key) != to.Watched()[0].Shape().KeyBytes {
-		return nil, false
-	}
-	return to.Fields().SharedKey(key), true
 }
 
 // compiled returns the links of a map; a map with links must have a kernel map. It compiles them again if the

@@ -154,7 +154,7 @@ func (r *references) followBindings(b *binding, ready reconcile.Ready) {
 func (r *references) note(to *binding, ref reference) {
 	is := ""
 	if e, known := ref.m.b.state.Store.At(ref.slot); known && !e.Deleted {
-		key, _ := refer(ref.m.links[ref.link].key, ref.m.b.kernel, e, to.kernel)
+		key, _ := hostmap.Refer(ref.m.links[ref.link].key, ref.m.b.kernel, e, to.kernel)
 		if is = string(key); is != "" && e.Version.Member != r.self && !r.adopted[is] {
 			r.adopted[is], r.due = true, append(r.due, is)
 		}

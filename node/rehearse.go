@@ -149,7 +149,7 @@ func (r *mapReader) Lacks(slot crdt.Slot) (pending, evicted bool) {
 }
 
 func (r *mapReader) Refer(link int, e crdt.Entry) (key []byte, fits bool) {
-	return refer(r.links[link].key, r.b.kernel, e, r.linked[link])
+	return hostmap.Refer(r.links[link].key, r.b.kernel, e, r.linked[link])
 }
 
 func (r *mapReader) Has(e crdt.Entry) bool {

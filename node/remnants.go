@@ -5,6 +5,7 @@ import (
 	"iter"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -36,7 +37,7 @@ func (f *remnants) referents(b *binding, e crdt.Entry) iter.Seq2[*binding, []byt
 	return func(yield func(*binding, []byte) bool) {
 		for _, l := range f.keeps.linksOf(b) {
 			if to := f.keeps.byName[l.to]; to != nil && to.b.kernel != nil {
-				if key, fits := refer(l.key, b.kernel, e, to.b.kernel); fits && !yield(to.b, key) {
+				if key, fits := hostmap.Refer(l.key, b.kernel, e, to.b.kernel); fits && !yield(to.b, key) {
 					return
 				}
 			}

@@ -200,7 +200,6 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 	var m lease
 	var began int64
 	var is equality
-	var pace *scanPace
 	if err := sc.loop.Call(ctx, func() {
 		if kernel == nil {
 			kernel = b.kernel
@@ -216,7 +215,7 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 		b.scan.scanBegan, b.scan.equal, is.store = sc.clock.now(), nil, b.state.Store.Digest()
 		began = b.scan.scanBegan
 		s = b.state.BeginScan(began, report, drained)
-		s.DeletesFirst, pace = purpose != scanImport, newScanPace(m, s)
+		s.DeletesFirst = purpose != scanImport
 		for _, f := range sc.on.scanning {
 			features = append(features, f(b))
 		}
@@ -232,7 +231,13 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 		return errReplaced
 	}
 	still := func(f func()) error { return m.call(ctx, f) }
-	reader, elements := scan.Reader{Now: sc.clock.now, Wait: func() error { return pace.wait(ctx) }}, 0
+	wait := func() error {
+		if !s.Ahead() {
+			return nil
+		}
+		return sc.loop.WaitUntil(ctx, func() bool { return s.CaughtUp(b.state) })
+	}
+	reader, elements := scan.Reader{Now: sc.clock.now, Wait: wait}, 0
 	if purpose == scanCompare {
 		reader.Rest = restBetweenChunks()
 	}
@@ -269,7 +274,7 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 		if err := still(func() { done = b.state.Unseen(s, sc.clock.now()) }); err != nil {
 			return err
 		}
-		if err := pace.wait(ctx); err != nil {
+		if err := wait(); err != nil {
 			return err
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // ErrPrivate is the error of a write whose key belongs to a private element.
 var ErrPrivate = errors.New("this host has its own element with the same key, which the option only leaves out: the entry waits until that element is deleted")
 
-// Subset is the elements of a map that the option only shares: those that match, and those whose key has a Hold.
+// Subset is the elements of a map that the option only shares: those that match, and those whose key a Holder holds.
 // The other elements are private. To readers of the Translated they are absent, and it never writes them.
 //
 // A Subset is safe for concurrent use.
@@ -27,12 +27,12 @@ type Subset struct {
 	seed     maphash.Seed
 
 	mu      sync.Mutex
-	holds   map[Hold]int
+	holds   map[hold]int
 	private [2]int // how many private elements the last two scans have read
 }
 
-// Hold stands for a key whose element is shared even if it does not match. It is a hash, and never zero.
-type Hold uint64
+// hold stands for a key whose element is shared even if it does not match. It is a hash, and never zero.
+type hold uint64
 
 // newSubset returns nil if c shares all elements.
 func newSubset(c option.Parsed, s *schema.Schema, shape mapwatch.Shape) (*Subset, error) {
@@ -45,7 +45,7 @@ func newSubset(c option.Parsed, s *schema.Schema, shape mapwatch.Shape) (*Subset
 		return nil, errors.New("only does not work with fields of the kinds count and local references: leave one out")
 	}
 	selection, err := schema.Select(s, c.Selected)
-	return &Subset{Selection: selection, keptWith: c.KeptWith, seed: maphash.MakeSeed(), holds: make(map[Hold]int)}, err
+	return &Subset{Selection: selection, keptWith: c.KeptWith, seed: maphash.MakeSeed(), holds: make(map[hold]int)}, err
 }
 
 // Subset returns nil if all elements are shared. m may be nil.
@@ -64,10 +64,10 @@ func (s *Subset) String() string {
 	return fmt.Sprintf("%s (keepers: %s)", s.Selection, s.keptWith)
 }
 
-func (s *Subset) holdOf(key []byte) Hold { return Hold(maphash.Bytes(s.seed, key) | 1) }
+func (s *Subset) holdOf(key []byte) hold { return hold(maphash.Bytes(s.seed, key) | 1) }
 
-// Hold shares the element of a key, in shared form, until Release. first means that the key had no other Hold.
-func (s *Subset) Hold(key []byte) (h Hold, first bool) {
+// hold shares the element of a key, in shared form, until release. first means that the key had no other hold.
+func (s *Subset) hold(key []byte) (h hold, first bool) {
 	h = s.holdOf(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -75,8 +75,8 @@ func (s *Subset) Hold(key []byte) (h Hold, first bool) {
 	return h, s.holds[h] == 1
 }
 
-// Release ends one Hold.
-func (s *Subset) Release(h Hold) {
+// release ends one hold.
+func (s *Subset) release(h hold) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.holds[h]--; s.holds[h] == 0 {
@@ -115,7 +115,7 @@ func (m *Translated) isPrivate(key, value []byte, h *schema.Host) bool {
 	return m.subset != nil && !m.subset.Holds(key, value) && !m.isHeld(key, h)
 }
 
-// isHeld reports whether a key in host form has a Hold.
+// isHeld reports whether a key in host form has a hold.
 func (m *Translated) isHeld(key []byte, h *schema.Host) bool {
 	if m.schema.Key.Has() {
 		key, _ = m.schema.Key.Shared(nil, key, h)

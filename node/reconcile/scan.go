@@ -27,9 +27,9 @@ type Scan struct {
 	aged     int       // the word at which AgeUnseen goes on
 	findings *Findings
 	drained  bool
-	elements int          // that were read
-	had      int          // elements that the kernel map had before or has now, at most
-	differed int          // keys that the scan made unsettled
+	elements int // that were read
+	had      int // elements that the kernel map had before or has now, at most
+	pace     pace
 	later    []laterChunk // see DeletesFirst
 }
 
@@ -45,14 +45,12 @@ type laterChunk struct {
 // before. Several scans may run at the same time.
 func (m *Map) BeginScan(now int64, findings *Findings, drained bool) *Scan {
 	slots := m.Store.Slots()
-	return &Scan{began: now, slots: slots, seen: make([]uint64, (int(slots)+63)/64), findings: findings, drained: drained, had: m.Room.elements()}
+	return &Scan{began: now, slots: slots, seen: make([]uint64, (int(slots)+63)/64), findings: findings, drained: drained, had: m.Room.elements(),
+		pace: pace{from: m.Counters.Settled}}
 }
 
 // Equal returns how many elements the scan found as the store says.
 func (s *Scan) Equal() int { return s.equal }
-
-// Differed returns how many keys the scan has made unsettled so far.
-func (s *Scan) Differed() int { return s.differed }
 
 // Scanned compares n elements of the kernel map with the store. keys and values lie end to
 // end, and the Map keeps no memory of them. at is when the scan began to read them (boot).
@@ -127,7 +125,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 
 // differs takes an element that a scan read at some time (boot), and that is not as the store says.
 func (s *Scan) differs(m *Map, key []byte, kernel Content, at, now int64) {
-	s.differed++
+	s.pace.differed++
 	s.findings.add(m.unsettleScanned(key, kernel, at, now))
 	m.trustScan(key, kernel, at)
 }
@@ -215,7 +213,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 				u.scan = scanDrained
 			}
 			s.findings.add(u)
-			s.differed++
+			s.pace.differed++
 			unseen++
 		}
 	}

@@ -1,0 +1,32 @@
+package reconcile
+
+const (
+	// scanAhead is how many of a scan's differences may be unsettled. An unsettled key takes 400 bytes with pointers:
+	// a million of them miss every cache, and keep the garbage collector busy.
+	scanAhead = 8 << 10
+	// A scan stops waiting after this many checks in a row at which no key was settled, as when the capture stalls.
+	scanPatience = 50
+)
+
+// pace keeps a Scan from finding differences faster than lookups settle them.
+type pace struct {
+	from     uint64 // Counters.Settled when the scan began
+	differed int    // keys that the scan has made unsettled
+	settled  int    // since the scan began, as of the last check
+	stalled  int    // checks in a row that found no more
+}
+
+// Ahead reports whether the scan should wait until CaughtUp. It does not read the Map.
+func (s *Scan) Ahead() bool {
+	return s.pace.differed-s.pace.settled > scanAhead && s.pace.stalled < scanPatience
+}
+
+// CaughtUp reports whether the scan of m may continue. Call it every few milliseconds.
+func (s *Scan) CaughtUp(m *Map) bool {
+	p := &s.pace
+	p.stalled++
+	if settled := int(m.Counters.Settled - p.from); settled > p.settled {
+		p.settled, p.stalled = settled, 0
+	}
+	return !s.Ahead() || m.Unsettled.Len() <= scanAhead
+}
