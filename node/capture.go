@@ -479,11 +479,12 @@ func (cp *capturer) translateBatch(batch *mapwatch.Batch) {
 		return
 	}
 	memory, kept := cp.translation[:0], batch.Changes[:0]
-	for _, c := range batch.Changes {
+	for i, c := range batch.Changes {
 		stays := false
 		if b := cp.watched[c.Map]; b.TranslatesRecords() {
 			t := b.translation()
 			if stays = t == nil; !stays {
+				t.Prefetch(i, len(batch.Changes), func(j int) []byte { return batch.Changes[j].Value })
 				memory, stays = t.Change(&c, memory)
 			}
 		}

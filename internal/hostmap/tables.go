@@ -155,6 +155,13 @@ func parseRows(rows []byte) (parsed []schema.Row) {
 	return parsed
 }
 
+// Prefetch loads rows ahead of time. Call it before value i of n is translated.
+func (m *Translated) Prefetch(i, n int, value func(i int) []byte) {
+	if m.tables != nil && i%schema.PrefetchValues == 0 {
+		schema.Prefetch(m.schema, m.Host(), n-i, func(j int) []byte { return value(i + j) })
+	}
+}
+
 // readUnknown reads the names again for a number that has none, unless that was in vain a moment ago.
 func (m *Translated) readUnknown() {
 	if m.HasInterfaces() {

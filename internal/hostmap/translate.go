@@ -352,6 +352,7 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 		now = m.now()
 	}
 	for i := range ops {
+		m.Prefetch(i, len(ops), func(j int) []byte { return ops[j].Value })
 		op := &ops[i]
 		at := len(memory)
 		if memory, op.Err = m.schema.Key.Host(memory, op.Key, nil, host); op.Err != nil {

@@ -4,10 +4,11 @@ import (
 	"encoding/binary"
 	"hash/maphash"
 	"math/bits"
+	"runtime"
 )
 
 // index is a hash table of rows, each stored with its name. A lookup in a large Go map of strings waits
-// for memory three times, which doubled the CPU time of an entry. Here it waits once.
+// for memory three times, and the garbage collector reads all of the map. An index has no pointers, and a lookup waits once.
 type index struct {
 	seed   maphash.Seed
 	cells  []byte
@@ -44,20 +45,40 @@ func (x *index) add(hash uint64, r Row, gone bool) {
 	}
 }
 
-// buildIndexes returns t with the indexes of its rows.
-func (t Table) buildIndexes() Table {
+func (x *index) all(yield func(cell) bool) {
+	for rest := x.cells; len(rest) > 0; rest = rest[x.stride:] {
+		if c := cell(rest); c.number() != 0 && !yield(c) {
+			return
+		}
+	}
+}
+
+func (d draft) table() Table {
 	longest := 0
-	for name := range t.numbers { // it has every name
+	for name := range d.numbers { // it has every name
 		longest = max(longest, len(name))
 	}
-	t.byNumber, t.byName = newIndex(len(t.names), longest), newIndex(len(t.numbers), longest)
-	for number, name := range t.names {
-		t.byNumber.add(t.byNumber.hashNumber(number), Row{number, name}, false)
+	t := Table{newIndex(len(d.names), longest), newIndex(len(d.numbers), longest), d.aliases}
+	for number, name := range d.names {
+		t.byNumber.add(t.byNumber.hashNumber(number), Row{number, name}, d.gone[number])
 	}
-	for name, number := range t.numbers {
-		t.byName.add(maphash.String(t.byName.seed, name), Row{number, name}, t.gone[number])
+	for name, number := range d.numbers {
+		t.byName.add(maphash.String(t.byName.seed, name), Row{number, name}, d.gone[number])
 	}
 	return t
+}
+
+func (t Table) draft() draft {
+	d := draft{make(map[uint64]string), make(map[string]uint64), make(map[uint64]bool), t.aliases}
+	for c := range t.byNumber.all {
+		if d.names[c.number()] = string(c.name()); c.gone() {
+			d.gone[c.number()] = true
+		}
+	}
+	for c := range t.byName.all {
+		d.numbers[string(c.name())] = c.number()
+	}
+	return d
 }
 
 // nameOf returns the name of a number, or nil.
@@ -82,4 +103,32 @@ func (t *Table) numberOf(name []byte) (number uint64, gone bool) {
 		}
 	}
 	return 0, false
+}
+
+// PrefetchValues is how many values Prefetch takes at most.
+const PrefetchValues = 64
+
+// Prefetch loads the rows that the translation of value(0) to value(n-1) needs, so that the CPU waits once for all of them.
+// A value is in either form, or is ignored.
+func Prefetch(s *Schema, h *Host, n int, value func(i int) []byte) {
+	for i := range s.Value.fields {
+		f := &s.Value.fields[i]
+		if f.kind != Number || h.table(f).byName.cells == nil {
+			continue
+		}
+		t, cells := h.table(f), make([]cell, 0, PrefetchValues)
+		for j := range min(n, PrefetchValues) {
+			switch b := value(j); len(b) {
+			case s.Value.hostBytes:
+				cells = append(cells, t.byNumber.at(t.byNumber.hashNumber(f.load(b))))
+			case s.Value.sharedBytes:
+				cells = append(cells, t.byName.at(maphash.Bytes(t.byName.seed, f.nameIn(b))))
+			}
+		}
+		var read byte
+		for _, c := range cells {
+			read += c[0] + c[len(c)-1]
+		}
+		runtime.KeepAlive(read)
+	}
 }

@@ -134,8 +134,8 @@ func (p *Part) normalName(f *field, shared []byte, h *Host) {
 		first := h.Interfaces.first(interfaceName(name))
 		copy(name, first[:])
 	} else if table := h.table(f); table.aliases {
-		if number, known := table.numbers[string(name)]; known {
-			copy(name, table.names[number])
+		if number, _ := table.numberOf(name); number != 0 {
+			copy(name, table.nameOf(number))
 		}
 	}
 }
@@ -143,7 +143,7 @@ func (p *Part) normalName(f *field, shared []byte, h *Host) {
 // nameOf returns the name that a number has on a host, or "".
 func (f *field) nameOf(number uint64, h *Host) string {
 	if f.kind != Interface {
-		return h.table(f).names[number]
+		return string(h.table(f).nameOf(number))
 	}
 	if name, known := h.Interfaces.names[number]; known {
 		return string(name[:])

@@ -21,12 +21,16 @@ type Row struct {
 // Several numbers can have one name, and several names one number. Then each resolves to the same
 // partner for as long as that row exists.
 type Table struct {
+	byNumber, byName index
+	aliases          bool // some number has several names
+}
+
+// draft is a Table in a form that can change.
+type draft struct {
 	names   map[uint64]string
 	numbers map[string]uint64
 	gone    map[uint64]bool
-	aliases bool // some number has several names
-
-	byNumber, byName index // the same, for translations
+	aliases bool
 }
 
 // maxGoneRows is how many rows a Table remembers after they are gone.
@@ -35,25 +39,25 @@ const maxGoneRows = 1 << 16
 // Learn returns the table with the present rows, except that every known number keeps its name. moved means
 // that some number has lost its meaning: it has another name, or its name has another number. Such a number is
 // read as before and is not written, until Move.
-func (t Table) Learn(rows []Row) (next Table, moved bool) {
-	next, outdated := t.learn(rows)
-	return next.buildIndexes(), len(outdated) > 0
+func (t Table) Learn(rows []Row) (_ Table, moved bool) {
+	next, outdated := t.draft().learn(rows)
+	return next.table(), len(outdated) > 0
 }
 
 // Move returns the table with the present rows, in which numbers may have other names.
 func (t Table) Move(rows []Row) Table {
-	next, outdated := t.learn(rows)
+	next, outdated := t.draft().learn(rows)
 	for _, number := range outdated {
 		delete(next.names, number)
 	}
 	next, _ = next.learn(rows)
-	return next.buildIndexes()
+	return next.table()
 }
 
-func (t Table) learn(rows []Row) (next Table, outdated []uint64) {
+func (t draft) learn(rows []Row) (next draft, outdated []uint64) {
 	rows = slices.DeleteFunc(slices.Clone(rows), func(r Row) bool { return r.Number == 0 }) // zero means none
 	slices.SortFunc(rows, func(a, b Row) int { return cmp.Or(cmp.Compare(a.Number, b.Number), strings.Compare(a.Name, b.Name)) })
-	next = Table{names: make(map[uint64]string, len(rows)), numbers: make(map[string]uint64, len(rows)), gone: make(map[uint64]bool)}
+	next = draft{names: make(map[uint64]string, len(rows)), numbers: make(map[string]uint64, len(rows)), gone: make(map[uint64]bool)}
 	maps.Copy(next.names, t.names)
 	exists, numbers, names := make(map[Row]bool, len(rows)), make(map[uint64]bool, len(rows)), make(map[string]bool, len(rows))
 	for _, r := range rows {
@@ -95,9 +99,9 @@ func (t Table) learn(rows []Row) (next Table, outdated []uint64) {
 
 // Names returns the name of each number, also of those that are gone, for RestoreTable.
 func (t Table) Names() map[uint64][]byte {
-	names := make(map[uint64][]byte, len(t.names))
-	for number, name := range t.names {
-		names[number] = []byte(name)
+	names := make(map[uint64][]byte)
+	for c := range t.byNumber.all {
+		names[c.number()] = slices.Clone(c.name())
 	}
 	return names
 }

@@ -21,28 +21,28 @@ func TestTableLaws(t *testing.T) {
 		for range 8 {
 			rows, was := rapid.SliceOfN(row, 0, 6).Draw(t, "rows"), table
 			next, moved := table.Learn(rows)
-			for number, name := range was.names {
-				if next.names[number] != name {
-					t.Fatalf("Learn made %q of number %d, which was %q", next.names[number], number, name)
+			for number, name := range was.draft().names {
+				if next.draft().names[number] != name {
+					t.Fatalf("Learn made %q of number %d, which was %q", next.draft().names[number], number, name)
 				}
 			}
 			settled := !moved || rapid.Bool().Draw(t, "move")
 			if table = next; moved && settled {
 				table = next.Move(rows)
 			}
-			for name, number := range table.numbers {
-				if !table.gone[number] && !slices.Contains(rows, Row{number, name}) {
+			for name, number := range table.draft().numbers {
+				if !table.draft().gone[number] && !slices.Contains(rows, Row{number, name}) {
 					t.Fatalf("%q is written as %d", name, number)
 				}
 			}
 			for _, r := range rows {
-				number, known := table.numbers[r.Name]
-				if settled && r.Number != 0 && (!known || table.gone[number] || !slices.Contains(rows, Row{r.Number, table.names[r.Number]})) {
+				number, known := table.draft().numbers[r.Name]
+				if settled && r.Number != 0 && (!known || table.draft().gone[number] || !slices.Contains(rows, Row{r.Number, table.draft().names[r.Number]})) {
 					t.Fatalf("row %v is not resolved: %+v", r, table)
 				}
 			}
 			for n, name := range []string{"", "a", "b", "c", "d", "e"} {
-				if number, gone := table.numberOf([]byte(name)); number != table.numbers[name] || gone != table.gone[number] || string(table.nameOf(uint64(n))) != table.names[uint64(n)] {
+				if number, gone := table.numberOf([]byte(name)); number != table.draft().numbers[name] || gone != table.draft().gone[number] || string(table.nameOf(uint64(n))) != table.draft().names[uint64(n)] {
 					t.Fatalf("the indexes differ from the table at %d or %q: %+v", n, name, table)
 				}
 			}
@@ -62,8 +62,8 @@ func TestGoneRowsAreBounded(t *testing.T) {
 	if _, moved := table.Learn(rows[:1]); moved {
 		t.Error("rows that are gone moved")
 	}
-	if _, moved := table.Learn(nil); !moved || len(table.Move(nil).names) != 0 {
-		t.Errorf("%d rows are remembered", len(table.Move(nil).names))
+	if _, moved := table.Learn(nil); !moved || len(table.Move(nil).draft().names) != 0 {
+		t.Errorf("%d rows are remembered", len(table.Move(nil).draft().names))
 	}
 }
 
