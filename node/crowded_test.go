@@ -20,7 +20,7 @@ func TestCrowdedTombstones(t *testing.T) {
 				return l
 			}
 			a, _, c := start(0), start(1), start(2)
-			pass(2 * time.Minute)
+			pass(15 * time.Second)
 			if restarts {
 				c.down(false)
 			}

@@ -150,10 +150,10 @@ func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 				p.Remove(m.Member, wall)
 			}
 		}
-		away := func(m crdt.Mark) bool { return wall-m.Out < int64(crowdedAge) }
-		if b.churns() && !slices.ContainsFunc(p.Report().Marks, away) {
-			age = min(age, churnAge)
-		}
+	}
+	away := func(m crdt.Mark) bool { return wall-m.Out < int64(crowdedAge) }
+	if b.churns() && !slices.ContainsFunc(p.Report().Marks, away) {
+		age = min(age, churnAge)
 	}
 	if pr.clock.confirmed() {
 		p.ClampTimes(wall)
