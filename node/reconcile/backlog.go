@@ -2,7 +2,6 @@ package reconcile
 
 import (
 	"errors"
-	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -22,6 +21,7 @@ type Backlog struct {
 	options   *Options
 	store     *crdt.Store
 	keys      *keyTable
+	room      *Room
 	standby   *Standby
 	unsettled *Unsettled
 	leftovers *Leftovers
@@ -31,6 +31,7 @@ type Backlog struct {
 	writes   crdt.Queue  // keys whose entry must be written
 	retries  crdt.Queue  // keys to look up before their entry is written again
 	writing  []crdt.Slot // what take returned last
+	second   []crdt.Slot // memory for take
 	restated []crdt.Slot // entries whose Standing changed: saved once nothing is left to write
 	refusal  error       // why the kernel refused a write, the latest reason
 	tries    int         // how many of retries the kernel is likely to take now, see Retry
@@ -63,40 +64,37 @@ func (b *Backlog) write(slot crdt.Slot) {
 	}
 }
 
-// take appends at most limit writes to ops, each key once. While the map is full, deletes go first: they
-// make room for the others.
+// take appends at most limit writes to ops, each key once.
 func (b *Backlog) take(ops []mapwatch.Op, limit int) []mapwatch.Op {
-	b.writing = b.writing[:0]
-	for len(b.writing) < limit {
+	b.writing, b.second = b.writing[:0], b.second[:0]
+	add := func(slot crdt.Slot, e *crdt.Entry) {
+		ops = append(ops, mapwatch.Op{})
+		op := &ops[len(ops)-1] // in place: to copy an Op takes longer than to fill it
+		op.Key, op.Value, op.Delete = e.Key, e.Value, e.Deleted
+		b.writing = append(b.writing, slot)
+	}
+	// The kernel takes only writes of one kind in a batch. Deletes go first if they make room or release ports. Otherwise
+	// they go last, so that a rule stays until its successor is there, unless the map could overflow meanwhile.
+	deletesFirst := b.full() || b.options.connects()
+	sorts := deletesFirst || b.room.holds(b.writes.Len())
+	for len(b.writing)+len(b.second) < limit {
 		slot, more := b.next()
 		if !more {
 			break
 		}
-		if e, known := b.store.At(slot); known {
-			ops = append(ops, mapwatch.Op{})
-			op := &ops[len(ops)-1] // in place: to copy an Op takes longer than to fill it
-			op.Key, op.Value, op.Delete = e.Key, e.Value, e.Deleted
-			b.writing = append(b.writing, slot)
+		switch e, known := b.store.At(slot); {
+		case !known:
+		case sorts && e.Deleted != deletesFirst:
+			b.second = append(b.second, slot)
+		default:
+			add(slot, &e)
 		}
 	}
-	if b.full() && slices.ContainsFunc(ops, func(op mapwatch.Op) bool { return op.Delete }) {
-		b.deletesFirst(ops)
+	for _, slot := range b.second {
+		e, _ := b.store.At(slot)
+		add(slot, &e)
 	}
 	return ops
-}
-
-// deletesFirst puts the deletes before the other writes.
-func (b *Backlog) deletesFirst(ops []mapwatch.Op) {
-	all, slots := slices.Clone(ops), slices.Clone(b.writing)
-	next := 0
-	for _, deletes := range []bool{true, false} {
-		for i := range all {
-			if all[i].Delete == deletes {
-				ops[next], b.writing[next] = all[i], slots[i]
-				next++
-			}
-		}
-	}
 }
 
 // next returns the slot of an entry to write now, or false if there is none.

@@ -104,6 +104,14 @@ func (r *Room) mostElements() int { return max(r.most[0], r.most[1], r.elements(
 // evictsNothing reports whether a map with so many elements, or fewer, evicts none.
 func (r *Room) evictsNothing(elements int) bool { return elements+r.private() < r.evictsFrom }
 
+// holds reports whether the kernel map has capacity for so many more elements than the store has entries.
+func (r *Room) holds(more int) bool {
+	if r.lru {
+		return r.evictsNothing(r.elements() + more)
+	}
+	return r.elements()+r.private()+more <= r.limit
+}
+
 func (r *Room) private() int {
 	if r.Private == nil {
 		return 0
