@@ -56,7 +56,7 @@ func printProposals(c *call, kernel mapwatch.Kernel, proposals []advisor.Proposa
 	}
 	text := "maps:\n" + strings.Join(items, "\n")
 	if local != "" {
-		text += "\n" + comment("", "these maps may hold only what their own host needs. Uncomment local, and each map for which that is true") + "#local:\n" + local
+		text += "\n" + comment("", "if a map below needs no replication, uncomment its line and 'local:'") + "#local:\n" + local
 	}
 	text, pins := withoutIDs(kernel, text)
 	if pins != "" {
@@ -94,7 +94,7 @@ func mapSection(p advisor.Proposal) string {
 	case p.Shared:
 		text += mapItem(p)
 	case isUndecided(p):
-		text += comment("  ", "uncomment this item to share the map, or its line in local if each host needs only its own")
+		text += comment("  ", "to share the map, uncomment this item. Otherwise uncomment its line under 'local:' below")
 		for line := range strings.Lines(mapItem(p)) {
 			text += "  #" + line[len("  "):]
 		}

@@ -172,10 +172,10 @@ func proposeHostCounters(all []*candidate) {
 			continue
 		}
 		c.takeFields()
-		const orShare = ". Or uncomment the map, if one host at a time carries the traffic and no loader starts on another host meanwhile"
+		const orShare = ". Or, with one active host, share the map. Loading your program on a standby can then reset the counter on all hosts"
 		for _, r := range counters {
 			if r.Port == "" {
-				c.ask("new connections can get ports in use after a failover: give each host ports of its own" + orShare)
+				c.ask("new connections can take the ports of existing connections after a failover. Give each host its own port range" + orShare)
 				continue
 			}
 			c.ask("new connections can get ports in use after a failover: give %s this line, with your program's port range: 'free: %s'"+orShare, user.Name, counterText(c.Target, sample.Round{Port: r.Port, At: r.At}))
