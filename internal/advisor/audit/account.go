@@ -130,7 +130,7 @@ func (r *Result) account(in reach, replicated, allocators []uint32, uses []code.
 		case m.local, m.selects:
 			r.others = append(r.others, m)
 		case changesDecisions(m.uses):
-			f := m.question("is not replicated, and programs write to it and decide by it")
+			f := m.question("is not replicated, but programs write to it and depend on its content")
 			if !profiled && !excluded && s.hasSessions(m, replicated) {
 				f = m.question("has state of the same programs, and is not replicated")
 				f.Severity = finding.Harmful

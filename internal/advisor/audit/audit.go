@@ -249,7 +249,7 @@ func (m Map) compare(uses []code.Use, kept, readCode bool) (list finding.List) {
 	}
 	missing, wrong := m.sampler.Compare(uses)
 	for _, f := range missing {
-		found := suspectBytes(m.Name, f.Reason+", and it has no field there", sample.Answers(f))
+		found := suspectBytes(m.Name, f.Reason+", and the option fields omits these bytes", sample.Answers(f))
 		if f.Sure && m.Profile == "" {
 			found.Severity = finding.Harmful
 		}

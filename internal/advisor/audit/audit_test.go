@@ -104,7 +104,7 @@ func TestRun(t *testing.T) {
 		severity finding.Severity
 		says     string
 	}{
-		"a time":                     {program: clock, kind: finding.MissingField, severity: finding.Harmful, says: "no field there: add value[0:8]: time"},
+		"a time":                     {program: clock, kind: finding.MissingField, severity: finding.Harmful, says: "omits these bytes: add value[0:8]: time"},
 		"a time with a field":        {program: clock, options: option.MapOptions{Fields: "value[0:8]: time"}},
 		"a time with a field of all": {program: clock, options: option.MapOptions{Fields: "value[0:8]: time"}, pattern: true},
 		"a time that is only stored": {program: func(a *agent) { a.flows.SetUses(use(code.StoresClock)) }, kind: finding.MissingField, severity: finding.Suspect},

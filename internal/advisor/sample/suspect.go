@@ -198,7 +198,7 @@ func (w *Watched) suspectsByCode() (all []Advised) {
 				f.Kind = schema.Interface
 			}
 		case u.Does == code.Adds && !u.Key && w.evidence(rawWord("value", u.At, u.Bytes)).sent:
-			f = w.suspect(u.Member, schema.Same, "it grows and goes into packets, as a sequence number does, and another host can be behind")
+			f = w.suspect(u.Member, schema.Same, "programs increment a number and put it into packets, so another host's copy can lag")
 			f.instead = "local confirmed"
 		default:
 			continue
