@@ -1,7 +1,7 @@
 program: Cilium, connections to services with direct server return (DSR)
 source: github.com/cilium/cilium, bpf/lib/conntrack.h, lb.h
 versions: 1.16 to 1.20.0-dev of March 2026
-checked: read at commit 27f8d7d006, and the connection's value in development versions from 1.16 on
+checked: real agents of commit 27f8d7d006 kept TCP and UDP connections, IPv4 and IPv6. In development versions from 1.16 on, only the connection's value was read
 notes: |
   Give the maps to the nodes at which traffic enters, by their pins in tc/globals of the BPF file system.
   A connection then keeps its backend when its packets enter at another node. The affinity maps are for sessionAffinity.
