@@ -6,7 +6,7 @@ notes: |
   Give the gateway nodes the three maps of each address family, by their pins in tc/globals of the BPF file system.
   Name the egress addresses in the SNAT map: 'only: value[32:36]=192.0.2.7', or 'only: value[32:48]=2001:db8::7'.
   They must move in a failover: never name a node's own address. The agent moves neither the address nor the policy's gateway.
-  Keep the pods that the policy selects off the gateways: Cilium allocates their ports again in a move, and 'mapgossip rehearse' does not detect that.
+  Keep the pods that the policy selects off the gateways: Cilium allocates their ports again in a move, and 'mapgossip rehearse' detects only those on the standby.
   For IPv6, the policy names an interface. Remove the address from the old gateway only after the policy has changed.
   If bpf-ct-timeout-regular-tcp is above 8000s, set it as idle-timeout of cilium_ct4_global and cilium_ct6_global.
   With bpfClockProbe, Cilium counts jiffies: copy the fields that 'mapgossip agent --check' prints, with 'time jiffies/256' for 'time s'.
