@@ -62,6 +62,7 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 			m.Found.publish(crdt.Entry{Key: key, Value: u.older.Value}, m.Stamps.afterFound(e.Version), now)
 			m.Unsettled.again(key, now)
 		default:
+			m.keys.advance(keptAnywhere, slot, now-max(int64(ageOf(by, wall)), 0)) // else it comes back as an orphan, which never expires
 			m.Unsettled.spare(key, u, now)
 		}
 		return 0, false

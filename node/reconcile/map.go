@@ -425,7 +425,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if u != nil && (u.scanned != nil || u.touched != 0) {
 		k.holds = holdsUnknown
 	}
-	if k.holds == holdsUnknown || held != 0 && m.options.Kept > 0 {
+	if k.holds == holdsUnknown || held != 0 && m.options.endsByOthers() {
 		older = &Content{}
 		if known {
 			cur, _ := m.Store.At(slot)
@@ -468,8 +468,8 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		m.keys.set(slot, flagFresh)
 	}
 	if held != 0 {
-		if u = m.deleteUnused(slot, e.Key, held, how, now); m.options.Kept > 0 && u.older == nil && !waiting {
-			u.older = older // else the next run takes the element for a new one that nothing keeps, and such elements stay
+		if u = m.deleteUnused(slot, e.Key, held, how, now); m.options.endsByOthers() && u.older == nil && !waiting {
+			u.older = older // else the next run takes the element for a new one, and nothing ends that
 		}
 		return slot, true, nil
 	}
@@ -489,6 +489,9 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	m.Unsettled.again(e.Key, now)
 	return slot, true, nil
 }
+
+// endsByOthers reports whether no program of this host would delete a copy: what kept it is gone, or its timer is stopped.
+func (o *Options) endsByOthers() bool { return o.Kept > 0 || o.movesTimers() }
 
 // sendsAll reports whether every local change becomes a version.
 func (o Options) sendsAll() bool { return o.Updates == FateSpread && o.Deletes != FateStay }

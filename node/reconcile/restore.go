@@ -182,7 +182,7 @@ func (m *Map) overwrite(slot crdt.Slot, kernel Content, now int64) {
 		return
 	}
 	m.keys.wait(slot, m.Values.fingerprint(kernel))
-	if e, _ := m.Store.At(slot); e.Deleted && !Dropped(e) && m.options.Kept > 0 { // a connection in use may keep the element
+	if e, _ := m.Store.At(slot); e.Deleted && !Dropped(e) && m.options.endsByOthers() { // a connection in use may keep the element, or its timer may run
 		older := kernel.Clone()
 		m.deleteUnused(slot, e.Key, m.Values.heldFingerprint(kernel), endUnclear, now).older = &older
 		return

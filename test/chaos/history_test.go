@@ -183,6 +183,9 @@ func (y *chaosHistory) observe(host int, e crdt.Entry, horizon int64, doubtful b
 		case e.Deleted || k.best != nil:
 			return nil // not all have collected the tombstone
 		case e.Version.Member != chaosID(host):
+			if knew { // it got the entry only after the collection, which says nothing of the other collectors
+				w.stores = had
+			}
 			return nil // it was away, and got an old rumor: it must give up what it did not write itself
 		}
 		y.lost(string(e.Key), nil) // from one who was away for longer than is waited for, and kept what it wrote meanwhile
