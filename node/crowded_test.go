@@ -23,6 +23,7 @@ func TestCrowdedTombstones(t *testing.T) {
 			pass(15 * time.Second)
 			if restarts {
 				c.down(false)
+				pass(time.Minute) // as for a reboot
 			}
 			deletes := tombstoneLimit(a.m.Shape().MaxEntries) + 1
 			for key := range deletes {

@@ -25,8 +25,8 @@ const (
 	// step is this part of a tombstone's least age, or maxFloorStep if that is shorter.
 	floorSteps   = 16
 	maxFloorStep = time.Minute
-	// Where there are too many tombstones, each is kept for crowdedAge only, which is enough for the restart of an agent.
-	// If no member has been away for that long, churnAge will do.
+	// Where there are too many tombstones, each is kept for crowdedAge only, for the sake of members that may return.
+	// If there are none, churnAge will do.
 	crowdedAge = time.Minute
 	churnAge   = 10 * time.Second
 )
@@ -151,7 +151,9 @@ func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 			}
 		}
 	}
-	away := func(m crdt.Mark) bool { return wall-m.Out < int64(crowdedAge) }
+	away := func(m crdt.Mark) bool {
+		return wall-m.Out < int64(pr.forgetAfter) && !p.WaitsFor(m.Member, wall, pr.forgetAfter)
+	}
 	if b.churns() && !slices.ContainsFunc(p.Report().Marks, away) {
 		age = min(age, churnAge)
 	}

@@ -341,3 +341,43 @@ func TestOnlyKeptKeyTaken(t *testing.T) {
 		b.want(1, shared, shared)
 	})
 }
+
+// TestOnlyPartnerWrittenAnew: packets come before the takeover, and the program's partner wins over the entry that waits.
+func TestOnlyPartnerWrittenAnew(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.prepareEgress(0, mapwatch.ModeFexit, mapwatch.Shape{}), r.prepareEgress(1, mapwatch.ModeFexit, mapwatch.Shape{})
+		b.config.Maps[0].Apply, b.config.Maps[1].Apply = ApplyTakeover, ApplyTakeover
+		startEgresses(a, b)
+		a.open(1, flowOf(sharedAddress, 1))
+		pass(4 * time.Second)
+		fresh := flowOf(sharedAddress, 2)
+		b.open(1, fresh)
+		pass(200 * time.Millisecond)
+		if _, err := b.SetRole(t.Context(), RoleActive); err != nil {
+			t.Fatal(err)
+		}
+		pass(4 * time.Second)
+		a.want(1, fresh, fresh)
+		b.want(1, fresh, fresh)
+	})
+}
+
+// TestOnlyRefusedAtReload: an older copy does not become private because the kernel has refused to replace it.
+func TestOnlyRefusedAtReload(t *testing.T) {
+	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+		startEgresses(a, b)
+		later := flowOf(sharedAddress, 2)
+		a.open(1, flowOf(sharedAddress, 1))
+		pass(4 * time.Second)
+		b.tracks.FailApply(8, errors.New("no memory"))
+		a.open(1, later)
+		pass(3 * time.Second)
+		if err := b.Reload(t.Context(), b.config); err != nil {
+			t.Fatal(err)
+		}
+		pass(time.Minute)
+		a.want(1, later, later)
+		b.want(1, later, later)
+	})
+}

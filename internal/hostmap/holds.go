@@ -81,13 +81,10 @@ func (h *Holder) Maintain() {
 	}
 }
 
-// Reveal passes the new partners to their map, which has ignored their records. It reports whether the kernel has any.
+// Reveal passes the new partners to their map, which has ignored their records. It reports whether any was private.
 func (h *Holder) Reveal(now func() int64) (some bool) {
 	for _, p := range h.partners {
-		if e, known := h.To.State.Store.Get(p.Key); known && !e.Deleted {
-			continue
-		}
-		if value, err := h.To.Lookup(p.Key); err == nil {
+		if value, err := h.To.Lookup(p.Key); err == nil && !h.subset.Holds(p.Key, value) {
 			h.To.State.Found.Reveal(p.Key, value, p.Version, now())
 			some = true
 		}

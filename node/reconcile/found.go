@@ -316,14 +316,19 @@ func (f *Found) take(key []byte, kernel Content) {
 // Reveal takes an element that was private (Room.Private) until an entry with the version by referred to it. The partner
 // of a found element is found, too: with a stamp, a standby's old copy would win over the owner's element.
 func (f *Found) Reveal(key, value []byte, by crdt.Version, now int64) {
-	if _, known := f.m.Store.Find(key); !known && by.Time.Wall == 0 && f.m.options.Updates == FateSpread {
+	switch _, known := f.m.Store.Find(key); {
+	case by.Time.Wall != 0:
+		f.m.Unsettled.again(key, now)
+		f.m.Unsettled.touch(key, now, now) // as its record would have: on standby, only that counts
+	case !known && f.m.options.Updates == FateSpread:
 		f.take(key, Content{true, value})
-		return
+	default:
+		f.m.Unsettled.add(key, now)
 	}
-	f.m.Unsettled.add(key, now)
 }
 
-// WasRefused reports whether the last write of the entry in a slot failed, in this run or in the one before.
+// WasRefused reports whether the last write of the entry in a slot failed although lookups showed no element. Of an
+// earlier run, only the failure is known.
 func (f *Found) WasRefused(slot crdt.Slot) bool {
-	return f.m.keys.is(slot, flagFailed) || f.m.restored.doubts(slot) && f.m.restored.keys[slot].Waiting
+	return f.m.keys.is(slot, flagFailed) && f.m.keys.prior(slot) == absence || f.m.restored.doubts(slot) && f.m.restored.keys[slot].Waiting
 }
