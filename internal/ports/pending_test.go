@@ -278,6 +278,9 @@ func sharedPortAfter(t *testing.T, kind string, steps []string) (next []string) 
 		case "maintain":
 			pool.maintain(time.Hour)
 			return
+		case "release": // the port of a connection that the agent does not know
+			h.must(list.Push(port))
+			return
 		case "write":
 			h.Apply([]mapwatch.Op{{Key: key, Value: key}})
 			pool.share(string(port), string(key))
@@ -310,4 +313,12 @@ func sharedPortAfter(t *testing.T, kind string, steps []string) (next []string) 
 		t.Fatalf("%s, after %q: %d elements use the port, and the list has it %d times", kind, steps, users, len(free))
 	}
 	return append(next, "maintain")
+}
+
+// TestSharedPortReleasedTwice: while no agent ran, the cleanup has ended two connections with one port. Both come back.
+func TestSharedPortReleasedTwice(t *testing.T) {
+	for _, kind := range []string{mapwatch.TypeQueue, mapwatch.TypeStack} {
+		sharedPortAfter(t, kind, []string{"release", "write a", "write b", "maintain", "delete a"})
+		sharedPortAfter(t, kind, []string{"write a", "maintain", "cleanup a", "release", "write a", "write b", "maintain", "delete a"})
+	}
 }

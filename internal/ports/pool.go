@@ -144,6 +144,9 @@ func (p *pool) allocate(port, key string, why portEvent) {
 	if w, ok := p.pending[port]; ok && w.inUse() && w.key != key {
 		p.shared[port], p.sharers[w.key] = true, port
 	}
+	if other, removed := p.unverified[port]; removed && other != key && p.lookupPort(other) == port { // the list may have had the port twice
+		p.shared[port], p.sharers[other] = true, port
+	}
 	p.share(port, key)
 	if why == portFound || p.validation.inherits {
 		p.validation.known[port] = true
