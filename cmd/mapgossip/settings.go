@@ -229,7 +229,8 @@ periodically) or auto, the best that this host allows (default {default})`,
 			section: "State and retention", name: "tombstone-min-age", value: "DURATION", byDefault: phrase.Duration(node.DefaultTombstoneMinAge),
 			duration: &config.TombstoneMinAge, show: func(c *api.Config) { c.TombstoneMinAge = config.TombstoneMinAge.String() },
 			help: `how long a delete is remembered at least; after that, until all members have it
-(default {default}). Give all members the same.`,
+(default {default}). A map with very many deletes forgets them after 10s.
+Give all members the same.`,
 			example: `#tombstone-min-age: {default}`,
 		},
 		{
