@@ -20,6 +20,9 @@ func TestManualConfigs(t *testing.T) {
 		for _, found := range regexp.MustCompile("(?ms)^ *```yaml\n(.*?)^ *```$").FindAllStringSubmatch(string(text), -1) {
 			examples++
 			example := strings.ReplaceAll(found[1], "/etc/mapgossip/keyring", keyring)
+			if _, config, ofChart := strings.Cut("\n"+example, "\nconfig:\n"); ofChart {
+				example = config
+			}
 			c := newCall("agent", nil, nil, nil)
 			must(t, c.parse([]string{"--node", "lb-1", "--config", writeFile(t, example, 0o600)}))
 			if _, err := c.options(); err != nil {

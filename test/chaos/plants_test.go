@@ -36,8 +36,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "what a map held at the start is stamped as new",
 		file:  "../../node/reconcile/scan.go",
-		old:   "Version: m.Stamps.imported()})",
-		new:   "Version: crdt.Version{Time: m.Stamps.clock.Stamp(1e9*946684800+now, crdt.Timestamp{}), Member: m.member}})",
+		old:   "m.Found.take(key, kernel)",
+		new:   "m.Stamps.SetImportTime(m.Stamps.clock.Stamp(1e9*946684800+now, crdt.Timestamp{})); m.Found.take(key, kernel)",
 		story: "restart-without-state.txt",
 		rule:  "stamped again",
 	},
@@ -108,8 +108,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "a look is believed before all records of before have come",
 		file:  "../../node/reconcile/unsettled.go",
-		old:   "if u.lookupAt >= upto {",
-		new:   "if false && u.lookupAt >= upto {",
+		old:   "s.upto = upto",
+		new:   "s.upto, upto = upto, 1<<62",
 		story: "lookup-sees-a-write-before-its-record.txt",
 		rule:  "stamped again",
 	},
