@@ -272,10 +272,14 @@ func (y *chaosHistory) lost(key string, rest *crdt.Entry) {
 }
 
 // sunk says that the highest floor that anybody knows is this: tombstones above
-// are not known to have been collected any more.
-func (y *chaosHistory) sunk(floor int64) {
-	for _, k := range y.keys {
+// are not known to have been collected any more. newest returns the greatest entry
+// of a key that any store still has.
+func (y *chaosHistory) sunk(floor int64, newest func(key string) *crdt.Entry) {
+	for key, k := range y.keys {
 		if k.collected != nil && k.collected.Time.Wall > floor {
+			if k.best != nil && k.best.Version == *k.collected && newest(key) == nil {
+				k.best = nil // the last stores that had the tombstone ended before they collected it
+			}
 			k.collected, k.collectors = nil, 0
 			for _, i := range k.writes {
 				y.writes[i].counts = false

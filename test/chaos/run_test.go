@@ -300,7 +300,7 @@ func (c *chaosRun) bury(h *chaosHost, a *chaosAgent) error {
 	held := h.held
 	h.forgot = true
 	h.held, h.let = make(map[string]crdt.Entry), make(map[string]crdt.Version)
-	c.history.sunk(c.floor())
+	c.history.sunk(c.floor(), c.newest)
 	for key, e := range held {
 		rest := c.newest(key)
 		if rest != nil && rest.Compare(e) >= 0 {
