@@ -26,7 +26,6 @@ type Backlog struct {
 	unsettled *Unsettled
 	leftovers *Leftovers
 	out       *Ready
-	lru       bool // the store can have drops
 
 	writes   crdt.Queue  // keys whose entry must be written
 	retries  crdt.Queue  // keys to look up before their entry is written again
@@ -44,7 +43,7 @@ func (b *Backlog) clear() {
 
 // write queues the entry of a key that waits, to be written. Every write passes here, and no drop does.
 func (b *Backlog) write(slot crdt.Slot) {
-	if b.lru {
+	if b.room.lru {
 		if e, _ := b.store.At(slot); Dropped(e) {
 			b.keep(slot)
 			b.restated = append(b.restated, slot)

@@ -317,7 +317,7 @@ func (f *Found) take(key []byte, kernel Content) {
 // of a found element is found, too: with a stamp, a standby's old copy would win over the owner's element.
 func (f *Found) Reveal(key, value []byte, by crdt.Version, now int64) {
 	switch _, known := f.m.Store.Find(key); {
-	case by.Time.Wall != 0:
+	case !isFound(by):
 		f.m.Unsettled.again(key, now)
 		f.m.Unsettled.touch(key, now, now) // as its record would have: on standby, only that counts
 	case !known && f.m.options.Updates == FateSpread:

@@ -40,6 +40,24 @@ func TestKeepOfFound(t *testing.T) {
 	}
 }
 
+// TestPartnerOfFoundIsFound: a found version can have a wall time. It still shows no use, so it gives no stamp.
+func TestPartnerOfFoundIsFound(t *testing.T) {
+	now := agingStart + int64(time.Minute)
+	for by, found := range map[crdt.Timestamp]bool{
+		{Wall: now}:            false,
+		crdt.Found(agingStart): true,
+		{Wall: now, Logical: foundFrom + foundStep}: true,
+	} {
+		m := newMap(Options{})
+		m.Found.Reveal(number(1), number(1), crdt.Version{Time: by, Member: "self"}, now)
+		m.Settle(now+1, now+1, asItIs) // no write is in flight
+		m.settleAll(Content{true, number(1)}, now+int64(time.Second))
+		if e, known := m.Store.Get(number(1)); !known || isFound(e.Version) != found {
+			t.Errorf("revealed by %+v: %+v", by, e)
+		}
+	}
+}
+
 // TestFoundKeeperSparesNothing: another member refuses the delete of a connection that its host has found, and the first
 // element arrives before the one that it keeps. That must not make this member the owner of the kept element.
 func TestFoundKeeperSparesNothing(t *testing.T) {

@@ -112,7 +112,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
 	m.Found, m.Leftovers = Found{m: m}, Leftovers{m: m}
 	m.Standby = Standby{store: store, member: member}
-	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, room: &m.Room, standby: &m.Standby, unsettled: &m.Unsettled, leftovers: &m.Leftovers, out: &m.out, lru: shape.Evicts()}
+	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, room: &m.Room, standby: &m.Standby, unsettled: &m.Unsettled, leftovers: &m.Leftovers, out: &m.out}
 	m.Signs = Signs{options: &m.options, values: &m.Values}
 	m.Uses = Uses{options: &m.options, values: &m.Values, keys: &m.keys, signs: &m.Signs}
 	m.Owners = Owners{options: &m.options, store: store, keys: &m.keys, values: &m.Values, standby: &m.Standby, member: member}
