@@ -38,7 +38,7 @@ func TestComplete(t *testing.T) {
 		{"takeover flows a|", "acl"},
 		{"watch |", "flows acl :files"},
 		{"suggest |", ":files"},
-		{"profiles e|", "eupf"},
+		{"profiles k|", "katran katran-v2"},
 		{"keys |", "list install use remove"},
 		{"keys use |", "aa bb"},
 		{"keys install |", ":files"},

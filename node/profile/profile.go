@@ -82,6 +82,7 @@ func Names() (names []string) {
 	for _, f := range all {
 		names = append(names, strings.TrimSuffix(f.Name(), ".yaml"))
 	}
+	slices.Sort(names) // as files, katran-v2 comes before katran
 	return names
 }
 
