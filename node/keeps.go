@@ -48,10 +48,11 @@ type linkedMap struct {
 
 // link is an option.Link, compiled for one kernel map.
 type link struct {
-	text string // the line
-	to   string // name of the map that it leads to
-	key  *schema.Reference
-	vain int // how many uses led to no element there; -1: one did
+	text  string // the line
+	to    string // name of the map that it leads to
+	parts string // of the key, as written
+	key   *schema.Reference
+	vain  int // how many uses led to no element there; -1: one did
 }
 
 // After this many uses of elements that led to none in the other map, the status says so. Without
@@ -301,21 +302,19 @@ func (m *linkedMap) noteLed(l *link, there bool, to *binding) {
 	switch {
 	case l.vain < 0:
 	case there:
-		if slices.ContainsFunc(m.links, func(o link) bool { return o.vain >= vainUses && (o.text == l.text || to.IsPartial() && o.sameKey(l)) }) {
+		if slices.ContainsFunc(m.links, func(o link) bool {
+			return o.vain >= vainUses && (o.text == l.text || to.IsPartial() && o.parts == l.parts)
+		}) {
 			m.err = nil
 		}
 		l.vain = -1
-	case to.IsPartial() && slices.ContainsFunc(m.links, func(o link) bool { return o.vain < 0 && o.sameKey(l) }): // as with one map for TCP and one for UDP
+	case to.IsPartial() && slices.ContainsFunc(m.links, func(o link) bool { return o.vain < 0 && o.parts == l.parts }): // as with one map for TCP and one for UDP
 		l.vain = 0
 	case entries+to.translation().Subset().Private() > 0:
 		if l.vain++; l.vain >= vainUses {
 			m.err = fmt.Errorf("keeps %s: elements in use lead to none there, so nothing expires there, and other hosts can end these: name the parts in the order of its keys, with their padding (0x00)", l.to)
 		}
 	}
-}
-
-func (l *link) sameKey(o *link) bool {
-	return strings.TrimPrefix(l.text, l.to) == strings.TrimPrefix(o.text, o.to)
 }
 
 // compiled returns the links of a map; a map with links must have a kernel map. It compiles them again if the
@@ -345,7 +344,7 @@ func linksIn(c option.Parsed, m hostmap.Map) (links []link, err error) {
 			faults = append(faults, fmt.Errorf("%w: keeps %s: %w", ErrConfig, l.Line, err))
 			continue
 		}
-		links = append(links, link{text: l.Line, to: l.Map, key: r})
+		links = append(links, link{text: l.Line, to: l.Map, parts: l.Key, key: r})
 	}
 	return links, errors.Join(faults...)
 }

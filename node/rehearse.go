@@ -126,7 +126,7 @@ func (v rehearsalView) lookup(name string) *rehearsal.Map {
 	m.AllocatorFault, m.NeedsFields = portsProblem(b), n.sampling.missing(b)
 	_, m.Refusal = b.state.Backlog.Pending()
 	for _, l := range view.links {
-		link, to := rehearsal.Link{Text: l.text, To: l.to, Resolved: l.vain < 0}, hostmap.Map(nil)
+		link, to := rehearsal.Link{Text: l.text, To: l.to, Parts: l.parts, Resolved: l.vain < 0}, hostmap.Map(nil)
 		if other := n.maps.byName[l.to]; other != nil && other.kernel != nil {
 			to, link.Misfit = other.kernel, l.misfit(other.kernel)
 		}

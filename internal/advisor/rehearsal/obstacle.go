@@ -240,9 +240,8 @@ func (r *run) explain(t *tally, why cause) string {
 // dangles reports whether a link has led to no element. In a profile, links with the same key are alternatives, as with
 // one map for TCP and one for UDP, so one of them is enough.
 func (r *run) dangles(m *Map, i int) bool {
-	key := func(l Link) string { return strings.TrimPrefix(l.Text, l.To) }
 	for j, link := range m.Compiled {
-		if key(link) == key(m.Compiled[i]) && (j == i || m.Profile != "") && (link.Resolved || r.dangling[linkID{m.Name, j}] < 0) {
+		if link.Parts == m.Compiled[i].Parts && (j == i || m.Profile != "") && (link.Resolved || r.dangling[linkID{m.Name, j}] < 0) {
 			return false
 		}
 	}

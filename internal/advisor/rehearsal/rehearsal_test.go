@@ -118,7 +118,7 @@ func (v *fakeView) add(t *testing.T, name string, entries uint32, keeps string) 
 	m := &fakeMap{Store: crdt.NewStore(4, 4)}
 	if keeps != "" {
 		c.Keeps = keeps + "=value"
-		m.Compiled = []Link{{Text: c.Keeps, To: keeps}}
+		m.Compiled = []Link{{Text: c.Keeps, To: keeps, Parts: "value"}}
 	}
 	m.Parsed, m.Map.Store, m.Elements, m.Shape.MaxEntries = option.Parse(c), m, m, 1<<20
 	for key := range entries {
@@ -237,7 +237,7 @@ func TestLinks(t *testing.T) {
 		"5 of 5 connections; 0 keeps flows":     func(v *fakeView) { v.add(t, "flows", 5, "reverse"); v.add(t, "reverse", 0, "") },
 		"6 of 6 connections and other entries": func(v *fakeView) {
 			m := v.add(t, "flows", 6, "tcp")
-			m.Profile, m.Compiled = "nat", append(m.Compiled, Link{Text: "udp=value", To: "udp"})
+			m.Profile, m.Compiled = "nat", append(m.Compiled, Link{Text: "udp=value", To: "udp", Parts: "value"})
 			v.add(t, "tcp", 6, "")
 			v.add(t, "udp", 0, "")
 		},

@@ -78,6 +78,7 @@ func (m *Map) limit() int {
 type Link struct {
 	Text     string // the line
 	To       string // name of the map that it refers to
+	Parts    string // of the key, as written
 	Resolved bool   // it has led the replicator to an element
 	Misfit   error  // why it makes no keys of that map
 }
