@@ -381,3 +381,25 @@ func TestOnlyRefusedAtReload(t *testing.T) {
 		b.want(1, later, later)
 	})
 }
+
+// TestOnlyReloadOnStandby: an entry that waits for the takeover must not make the private element with its key a shared one.
+func TestOnlyReloadOnStandby(t *testing.T) {
+	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+		b.config.Maps[0].Apply, b.config.Maps[1].Apply = ApplyTakeover, ApplyTakeover
+		b.config.ScanInterval = time.Second
+		startEgresses(a, b)
+		shared := flowOf(sharedAddress, 1)
+		_ = b.tracks.Write(number(1), flowOf(2, 1), 0)
+		pass(4 * time.Second)
+		a.open(1, shared)
+		pass(4 * time.Second)
+		if err := b.Reload(t.Context(), b.config); err != nil {
+			t.Fatal(err)
+		}
+		pass(10 * time.Second)
+		a.want(1, shared, shared)
+		_ = b.tracks.Write(number(1), flowOf(2, 2), 0)
+		pass(10 * time.Second)
+		a.want(1, shared, shared)
+	})
+}

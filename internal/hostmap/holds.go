@@ -43,7 +43,7 @@ func (h *Holder) Begin() {
 		switch e, known := h.From.State.Store.At(slot); {
 		case h.Link != nil:
 			h.follow(slot)
-		case known && h.isPartner(e) && !h.From.State.Found.WasRefused(slot): // only a refusal tells a private element from an older copy
+		case known && h.isPartner(e) && !h.From.State.Found.HasNoCopy(slot): // else an element with its key is private
 			own, _ := h.subset.hold(e.Key)
 			h.set(slot, own)
 		}

@@ -327,8 +327,10 @@ func (f *Found) Reveal(key, value []byte, by crdt.Version, now int64) {
 	}
 }
 
-// WasRefused reports whether the last write of the entry in a slot failed although lookups showed no element. Of an
-// earlier run, only the failure is known.
-func (f *Found) WasRefused(slot crdt.Slot) bool {
-	return f.m.keys.is(slot, flagFailed) && f.m.keys.prior(slot) == absence || f.m.restored.doubts(slot) && f.m.restored.keys[slot].Waiting
+// HasNoCopy reports whether the entry in a slot was refused or is held back, and the kernel map has no older copy of it.
+// Of an earlier run, only a refusal is known.
+func (f *Found) HasNoCopy(slot crdt.Slot) bool {
+	m := f.m
+	unwritten := m.keys.is(slot, flagFailed) || m.Backlog.HoldsBack(slot) && !m.restored.replaced()
+	return unwritten && m.keys.prior(slot) == absence || m.restored.doubts(slot) && m.restored.keys[slot].Waiting
 }
