@@ -3,6 +3,7 @@ package node
 import (
 	"encoding/binary"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,6 +21,7 @@ type bindingNAT struct {
 	*rigNode
 	bindings *fake.Map
 	booted   time.Time
+	counting sync.Mutex // timers that are due together fire in parallel
 }
 
 var theBinding = []byte{1, 1, 1, 1}
@@ -44,6 +46,8 @@ func (h *bindingNAT) references() int {
 }
 
 func (h *bindingNAT) count(t *testing.T, by int) {
+	h.counting.Lock()
+	defer h.counting.Unlock()
 	write, n := h.bindings.Poke, h.references()
 	if n < 0 {
 		write, n = func(key, value []byte) error { return h.bindings.Write(key, value, 0) }, 0
