@@ -394,3 +394,27 @@ func TestReloadKeepsChanges(t *testing.T) {
 		}
 	})
 }
+
+// TestScanOfDroppedMap: a reload can drop a map between the start of a scan and its first step.
+func TestScanOfDroppedMap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		c, kernel, m := r.prepare(0, mapwatch.Shape{})
+		kernel.AddMap(mapwatch.Shape{Target: tracksPin})
+		c.ScanInterval, c.Maps = time.Second, append(c.Maps, MapConfig{Name: "tracks", Target: tracksPin})
+		n := r.start(c, kernel, m)
+		pass(5 * time.Second)
+		var b *binding
+		if err := n.maps.withMap(t.Context(), "tracks", func(its *binding) error { b = its; return nil }); err != nil {
+			t.Fatal(err)
+		}
+		c.Maps = c.Maps[:1]
+		if err := n.Reload(t.Context(), c); err != nil {
+			t.Fatal(err)
+		}
+		pass(time.Minute)
+		if same, err := n.scanner.unchanged(t.Context(), b); same || err != nil {
+			t.Errorf("unchanged is %t, %v, want false", same, err)
+		}
+	})
+}

@@ -103,7 +103,7 @@ func (sc *scanner) unchanged(ctx context.Context, b *binding) (bool, error) {
 	if err := sc.loop.Call(ctx, func() {
 		_, ages := b.ScanLimit()
 		more := b.scan.drained || !b.state.Standby.Vouches() || ages // to do than to compare
-		if b.scan.equal != nil && b.scan.equal.store == b.state.Store.Digest() && !more {
+		if b.kernel != nil && b.scan.equal != nil && b.scan.equal.store == b.state.Store.Digest() && !more {
 			was, m = b.scan.equal, b.lease(sc.loop)
 		}
 	}); err != nil || was == nil {
@@ -215,7 +215,7 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 		b.scan.scanBegan, b.scan.equal, is.store = sc.clock.now(), nil, b.state.Store.Digest()
 		began = b.scan.scanBegan
 		s = b.state.BeginScan(began, report, drained)
-		s.DeletesFirst = purpose != scanImport
+		s.DeletesFirst = purpose == scanCompare || purpose == scanRequested // the last scan may be cut short after the deletes
 		for _, f := range sc.on.scanning {
 			features = append(features, f(b))
 		}
