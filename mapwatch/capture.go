@@ -403,8 +403,8 @@ func (m hookMisses) of(mapType string, since hookMisses) uint64 {
 	return sum
 }
 
-// readMisses reads a hook at most missTries times, if its catcher runs during
-// each reading.
+// missTries limits the readings of a hook by readMisses, and the tries of a proof,
+// if a catcher runs during each.
 const missTries = 4
 
 // readMisses returns for some hooks how often the kernel skipped a first program
@@ -419,10 +419,11 @@ func (c *capture) readMisses(of []hook) (hookMisses, error) {
 			continue
 		}
 		var skipped uint64
-		var caught, before hookMisses
+		var caught hookMisses
 		for range missTries {
-			if err := c.collection.Variables[captureVarCaughtRuns].Get(&before); err != nil {
-				return hookMisses{}, fmt.Errorf("read what catchers did: %w", err)
+			before, err := c.readCaught()
+			if err != nil {
+				return hookMisses{}, err
 			}
 			stats, err := program.Stats()
 			if err != nil {
@@ -431,8 +432,8 @@ func (c *capture) readMisses(of []hook) (hookMisses, error) {
 			skipped = stats.RecursionMisses
 			// Read the catchers' number again after the misses: a catcher
 			// counts its call first, so no miss is without its catcher.
-			if err := c.collection.Variables[captureVarCaughtRuns].Get(&caught); err != nil {
-				return hookMisses{}, fmt.Errorf("read what catchers did: %w", err)
+			if caught, err = c.readCaught(); err != nil {
+				return hookMisses{}, err
 			}
 			if caught[h.number] == before[h.number] {
 				break
@@ -450,6 +451,14 @@ func (c *capture) readMisses(of []hook) (hookMisses, error) {
 		}
 	}
 	return missed, nil
+}
+
+// readCaught returns, by hook, how many calls the catcher has recorded in place of the first program.
+func (c *capture) readCaught() (caught hookMisses, err error) {
+	if err := c.collection.Variables[captureVarCaughtRuns].Get(&caught); err != nil {
+		return hookMisses{}, fmt.Errorf("read what catchers did: %w", err)
+	}
+	return caught, nil
 }
 
 // readSkips returns how often the kernel skipped any program of the capture.

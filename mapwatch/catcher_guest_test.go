@@ -95,3 +95,29 @@ func writeOnOneCPU(t testing.TB, m *ebpf.Map, mapType string, threads, writes in
 	}
 	group.Wait()
 }
+
+// TestCaughtCallHidesNoMiss: a caught call hides one miss until the kernel has counted it as skipped. So a proof during
+// which a catcher ran must be repeated, or end with a rescan. The test plays the catcher, and steps a loop of its own.
+func TestCaughtCallHidesNoMiss(t *testing.T) {
+	h := openTestHost(t)
+	_, opened := newTestMap(t, h, 4, 4, 4)
+	w := startTestWatch(t, h, Options{Mode: ModeFexit}, opened).Watch.(*hookWatch)
+	var caught hookMisses
+	for catches := range missTries + 1 {
+		l := newRingLoop(w, w.shapes, &gracePeriods{running: true}, Options{})
+		l.closeInFlight()
+		l.records = true
+		l.startProof()
+		turns := 0
+		for ; !l.proof.over; turns++ {
+			if turns < catches {
+				caught[hooksOf(TypeHash)[0].number]++
+				must(t, w.capture.collection.Variables[captureVarCaughtRuns].Set(caught))
+			}
+			l.proved(l.proof.began)
+		}
+		if rescan := !l.batch.empty(); turns != min(catches+1, missTries) || rescan != (catches == missTries) {
+			t.Errorf("a catcher ran in %d turns: the proof ended after %d, rescan %v", catches, turns, rescan)
+		}
+	}
+}
