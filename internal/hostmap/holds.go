@@ -46,9 +46,22 @@ func (h *Holder) Begin() {
 		case known && h.isPartner(e) && !h.From.State.Found.HasNoCopy(slot): // else an element with its key is private
 			own, _ := h.subset.hold(e.Key)
 			h.set(slot, own)
+		case known && e.Deleted && h.From.State.Found.MayHaveCopy(slot):
+			h.holdEnded(slot, e.Key)
 		}
 	}
 	h.partners = nil
+}
+
+// holdEnded holds the key of a tombstone until its delete is written, unless a private element has replaced the copy.
+func (h *Holder) holdEnded(slot crdt.Slot, key []byte) {
+	own, _ := h.subset.hold(key)
+	if value, err := h.To.Lookup(key); err != nil || !h.From.State.Found.IsCopy(slot, value) {
+		h.subset.release(own)
+		return
+	}
+	h.set(slot, own)
+	h.ending[slot] = true
 }
 
 // End releases all holds.
@@ -103,7 +116,7 @@ func (h *Holder) follow(slot crdt.Slot) {
 	case !known:
 	case h.Link != nil:
 		next = h.holdPartner(e)
-	case pending, backlog.HoldsBack(slot), backlog.Standing(slot, e).Waiting: // the kernel map has what it had
+	case pending, backlog.HoldsBack(slot), backlog.Standing(slot, e).Waiting, e.Deleted && h.From.State.Found.MayHaveCopy(slot): // the kernel map has what it had
 		if h.has(slot) && !h.isPartner(e) {
 			h.ending[slot] = true
 		}

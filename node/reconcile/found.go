@@ -334,3 +334,14 @@ func (f *Found) HasNoCopy(slot crdt.Slot) bool {
 	unwritten := m.keys.is(slot, flagFailed) || m.Backlog.HoldsBack(slot) && !m.restored.replaced()
 	return unwritten && m.keys.prior(slot) == absence || m.restored.doubts(slot) && m.restored.keys[slot].Waiting
 }
+
+// MayHaveCopy reports whether the kernel map may still have the element that the tombstone in a slot ends.
+func (f *Found) MayHaveCopy(slot crdt.Slot) bool {
+	return f.m.keys.pending(slot) && f.m.keys.prior(slot) != absence || f.m.restored.doubts(slot)
+}
+
+// IsCopy reports whether an element has a value that was there before the entry in a slot, in this run or the last one.
+func (f *Found) IsCopy(slot crdt.Slot, value []byte) bool {
+	m, element := f.m, Content{true, value}
+	return m.keys.prior(slot) == m.Values.fingerprint(element) || m.restored.hasOlder(slot, element) && !m.restored.keys[slot].Waiting
+}
