@@ -63,7 +63,7 @@ func (n *Node) features() []feature {
 
 		references,
 
-		featureFunc(func(on *hooks) { on.maintain.add(retryRefused) }),
+		featureFunc(func(on *hooks) { on.maintain.add(retryRefused); on.maintain.add(survey) }),
 		&cacheFeature{loop: n.loop, log: n.log, self: n.config.Node, now: n.clock.now, wall: n.clock.wall,
 			cluster: func() cachePeers { return n.cluster }, unmet: n.disk.unmet, raiseFloor: n.progress.raiseFloorToDropped,
 			linked: func(b *binding) bool { return n.maps.targets.NeedsEntries(&b.Parsed) }},

@@ -403,3 +403,55 @@ func TestOnlyReloadOnStandby(t *testing.T) {
 		a.want(1, shared, shared)
 	})
 }
+
+// TestOnlyTakenOnStandby: no refused write shows that a takeover would fail.
+func TestOnlyTakenOnStandby(t *testing.T) {
+	withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+		b.config.Maps[0].Apply, b.config.Maps[1].Apply = ApplyTakeover, ApplyTakeover
+		startEgresses(a, b)
+		b.open(1, flowOf(2, 1))
+		pass(4 * time.Second)
+		a.open(1, flowOf(sharedAddress, 1))
+		pass(10 * time.Second)
+		wantFit(t, b.lasting, "this host has its own element")
+		b.end(1)
+		pass(10 * time.Second)
+		wantFit(t, b.lasting, "")
+	})
+}
+
+// TestOnlyDeleteWaitsAtRestart: the copy of a kept element does not become private while its delete waits, and a private
+// successor does not become shared.
+func TestOnlyDeleteWaitsAtRestart(t *testing.T) {
+	for _, kill := range []bool{false, true} {
+		withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
+			for _, h := range []*egress{a, b} {
+				h.config.Maps[0].IdleTimeout, h.config.Maps[1].Refresh, h.config.Maps[1].Fields = time.Minute, 10*time.Second, "value[4:6]: local"
+			}
+			startEgresses(a, b)
+			for port, h := range []*egress{b, a} { // b has used them lately, so it waits for packets before it deletes
+				h.open(1, flowOf(sharedAddress, byte(port)))
+				h.open(2, flowOf(sharedAddress, byte(port)))
+				pass(3 * time.Second)
+			}
+			a.end(1)
+			a.end(2)
+			if pass(3 * time.Second); b.tracks.Len() != 2 {
+				t.Fatal("the deletes do not wait")
+			}
+			var successor []byte
+			if kill {
+				b.down(true)
+				b.open(2, flowOf(2, 1))
+				successor = flowOf(2, 1)
+				b.up()
+			} else if err := b.Reload(t.Context(), b.config); err != nil {
+				t.Fatal(err)
+			}
+			pass(40 * time.Second)
+			b.want(1, nil, nil)
+			b.want(2, successor, successor)
+			a.want(2, nil, nil)
+		})
+	}
+}

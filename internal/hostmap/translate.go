@@ -145,6 +145,9 @@ func (m *Translated) Instruct(r *reconcile.Map) {
 	if m.subset != nil {
 		r.Room.Private = m.subset.Private
 	}
+	if r.Values.Names = nil; m.HasNames() {
+		r.Values.Names = names{m}
+	}
 	value := &m.schema.Value
 	if !value.Has() {
 		r.Values.SetNormal(nil, nil, nil)
@@ -367,7 +370,8 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 			write.Delete, entry = false, make([]byte, m.schema.Value.Bytes())
 		}
 		var element []byte
-		if m.subset != nil || !write.Delete && (depends || m.keepsLater) {
+		rowless := m.tables != nil && !write.Delete && schema.Rowless(m.schema, entry) != nil
+		if m.subset != nil || rowless || !write.Delete && (depends || m.keepsLater) {
 			if element, op.Err = m.Map.Lookup(write.Key); op.Err != nil && !errors.Is(op.Err, mapwatch.ErrNotFound) {
 				continue
 			}
@@ -395,6 +399,9 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 				copy(to, value)
 				if m.keepsLater && present != nil {
 					m.schema.Value.KeepLater(to, present, entry, m.view.Now().UnixNano(), host, m.view.Earlier())
+				}
+				if rowless && present != nil {
+					schema.KeepRowless(m.schema, to, present, entry, host)
 				}
 				if keepsLocal {
 					keep = m.schema.Value.Keep(keep[:0], entry, present)

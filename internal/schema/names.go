@@ -102,20 +102,65 @@ func (p *Part) writeNumber(f *field, host, shared []byte, h *Host) (err error) {
 		number, gone = table.numberOf(name)
 		// In a key, the number of a row that is gone still leads to its element.
 		if number == 0 || number > f.most() || p.name == "key" && !bytes.Equal(table.nameOf(number), name) {
-			number, err = 0, f.missing(name)
+			number, err = 0, f.missing(shared, gone)
 		} else if p.name != "key" && gone {
-			err = f.missing(name)
+			err = f.missing(shared, gone)
 		}
 	}
 	f.store(host, number)
 	return err
 }
 
-func (f *field) missing(name []byte) error {
+func (f *field) missing(shared []byte, gone bool) error {
+	name := f.nameIn(shared)
 	if f.kind == HardwareAddress {
 		return &MissingInterface{Name: interfaceName(name).String()}
 	}
-	return &MissingRow{f.from.Target, f.from.content, bytes.Clone(name)}
+	return &MissingRow{f.from.Target, f.from.content, bytes.Clone(name), gone, shared[f.at] == removedMark}
+}
+
+// In shared form, the bytes of a Number with a name are zero. The first is removedMark if the entry's owner has removed the row.
+const removedMark = 1
+
+// MarkRemoved returns a copy of a value in shared form in which exactly those numbers have the mark whose rows h lacks. It
+// returns nil if the value is so already. row is the content of a row that has got the mark, or nil.
+func MarkRemoved(s *Schema, value []byte, h *Host) (marked, row []byte) {
+	for i := range s.Value.fields {
+		f := &s.Value.fields[i]
+		if f.kind != Number || !f.applies(value) || isZero(f.nameIn(value)) || isNoRow(f.nameIn(value)) {
+			continue
+		}
+		number, gone := h.table(f).numberOf(f.nameIn(value))
+		if removed := number == 0 || gone; removed != (value[f.at] == removedMark) {
+			if marked == nil {
+				marked = bytes.Clone(value)
+			}
+			if marked[f.at] = 0; removed {
+				marked[f.at], row = removedMark, f.nameIn(value)
+			}
+		}
+	}
+	return marked, row
+}
+
+// KeepNames gives a changed value those names of the value before that this host cannot tell from the new ones. Both are in
+// shared form. Other hosts can tell them apart, and would change bytes that no program has changed.
+func KeepNames(s *Schema, value, before []byte, h *Host) {
+	for i := range s.Value.fields {
+		f := &s.Value.fields[i]
+		if !f.named() || !f.applies(value) || !f.applies(before) || f.equal(value, before) || isNoRow(f.nameIn(value)) {
+			continue
+		}
+		if f.equal(s.Value.Normal(nil, value, h), s.Value.Normal(nil, before, h)) {
+			copy(value[f.at:][:f.bytes], before[f.at:])
+			copy(f.nameIn(value), f.nameIn(before))
+		}
+	}
+}
+
+// equal compares a named field of two values in shared form.
+func (f *field) equal(a, b []byte) bool {
+	return bytes.Equal(f.nameIn(a), f.nameIn(b)) && bytes.Equal(a[f.at:][:f.bytes], b[f.at:][:f.bytes])
 }
 
 // normalName replaces the name in shared by the one that this host reads back after it has written it.
@@ -191,6 +236,16 @@ func Rowless(s *Schema, value []byte) error {
 		}
 	}
 	return nil
+}
+
+// KeepRowless gives a value those numbers of present that have no row, where its shared form has none either. Otherwise
+// an entry that returns to its writer would set them to zero. value and present are in host form.
+func KeepRowless(s *Schema, value, present, shared []byte, h *Host) {
+	for i := range s.Value.fields {
+		if f := &s.Value.fields[i]; f.kind == Number && isNoRow(f.nameIn(shared)) && f.applies(present) && h.table(f).nameOf(f.load(present)) == nil {
+			f.store(value, f.load(present))
+		}
+	}
 }
 
 func isZero(b []byte) bool { return !slices.ContainsFunc(b, func(c byte) bool { return c != 0 }) }

@@ -217,11 +217,16 @@ func WithTables(h *Host, tables []Table) *Host {
 type MissingRow struct {
 	Table, By string
 	Content   []byte // nil: the host that wrote the entry had no row for its number
+	Gone      bool   // this host had the row
+	Removed   bool   // the owner of the entry no longer has the row, see MarkRemoved
 }
 
 func (e *MissingRow) Error() string {
 	if e.Content == nil {
 		return fmt.Sprintf("their number had no row in table %s of the host that wrote them, so it is zero here: unless the row was removed, correct the field", e.Table)
+	}
+	if e.Removed {
+		return fmt.Sprintf("table %s has no row with %s=0x%x, and their owner has removed it, too: wait until they expire, or delete them there", e.Table, e.By, e.Content)
 	}
 	return fmt.Sprintf("table %s has no row with %s=0x%x: the entry waits for it", e.Table, e.By, e.Content)
 }

@@ -122,9 +122,15 @@ func (b *Backlog) took(slot crdt.Slot, key []byte) {
 	}
 }
 
-// refused notes that the kernel refused an entry.
-func (b *Backlog) refused(slot crdt.Slot, why error) {
-	if b.refusal = why; errors.Is(why, mapwatch.ErrFull) {
+// refused notes that the kernel refused an entry. For retired, see Map.isRetired.
+func (b *Backlog) refused(slot crdt.Slot, why error, retired bool) {
+	if retired {
+		b.keys.set(slot, flagRetired)
+	} else {
+		b.keys.unset(slot, flagRetired)
+		b.refusal = why
+	}
+	if errors.Is(why, mapwatch.ErrFull) {
 		b.tries = 0
 	}
 	if b.keys.set(slot, flagFailed) {
@@ -209,7 +215,7 @@ func (b *Backlog) gainRoom(entries int) {
 }
 
 // full reports whether entries wait because the kernel map had no room for the latest one.
-func (b *Backlog) full() bool { return b.keys.failed > 0 && errors.Is(b.refusal, mapwatch.ErrFull) }
+func (b *Backlog) full() bool { return b.Refused() > 0 && errors.Is(b.refusal, mapwatch.ErrFull) }
 
 // evict notes that the kernel evicted a key's entry.
 func (b *Backlog) evict(slot crdt.Slot) {
@@ -234,8 +240,11 @@ func (b *Backlog) Held() int {
 	return b.keys.waiting - b.keys.evicted - b.keys.failed
 }
 
-// Refused returns how many entries the kernel refused and still lacks.
-func (b *Backlog) Refused() int { return b.keys.failed }
+// Refused returns how many entries the kernel refused and still lacks, without those of Retired.
+func (b *Backlog) Refused() int { return b.keys.failed - b.keys.retired }
+
+// Retired returns how many entries wait for a row that their owner has removed, too.
+func (b *Backlog) Retired() int { return b.keys.retired }
 
 // Evicted returns how many entries of the store the kernel evicted. With Options.Apart there are
 // none: they are in the other map.
@@ -246,16 +255,16 @@ func (b *Backlog) Evicted() int {
 	return b.keys.lost()
 }
 
-// Pending returns how many entries still wait to be written, without those of Held. If the
+// Pending returns how many entries still wait to be written, without those of Held and Retired. If the
 // kernel refused one of them, reason is the latest error.
 func (b *Backlog) Pending() (n int, reason error) {
 	if b.options.SendOnly {
 		return 0, nil
 	}
-	if b.keys.failed > 0 {
+	if b.Refused() > 0 {
 		reason = b.refusal
 	}
-	return b.keys.waiting - b.keys.evicted - b.Held(), reason
+	return b.keys.waiting - b.keys.evicted - b.keys.retired - b.Held(), reason
 }
 
 // Lacks reports why the kernel map does not have the entry in a slot: the entry still waits

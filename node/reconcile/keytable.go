@@ -24,6 +24,7 @@ type keyTable struct {
 	failed   int // of these: the kernel refused the last write
 	evicted  int // of these: the kernel evicted the entry
 	withheld int // of these: see Leftovers
+	retired  int // of failed: see flagRetired
 	missed   int // of evicted: the entry is recent
 	kept     int // of evicted: the entry is a drop, and the kernel has the element
 
@@ -71,8 +72,9 @@ const (
 	flagKept                                // with flagEvicted: the entry is a drop, and the kernel has the element
 	flagFresh                               // another member's entry that the kernel never had
 	flagWithheld                            // see Leftovers
+	flagRetired                             // with flagFailed: see Map.isRetired
 
-	allFlags = flagWrite | flagRetry | flagFailed | flagEvicted | flagMissed | flagKept | flagFresh | flagWithheld
+	allFlags = flagWrite | flagRetry | flagFailed | flagEvicted | flagMissed | flagKept | flagFresh | flagWithheld | flagRetired
 	// stayingFlags outlast the wait: they go when the key is taken from its queue.
 	stayingFlags = flagRetry
 )
@@ -332,6 +334,8 @@ func (t *keyTable) count(flag waitCell, by int) {
 	switch flag {
 	case flagFailed:
 		t.failed += by
+	case flagRetired:
+		t.retired += by
 	case flagEvicted:
 		t.evicted += by
 	case flagWithheld:
@@ -347,6 +351,9 @@ func (t *keyTable) count(flag waitCell, by int) {
 func (t *keyTable) unset(slot crdt.Slot, flag waitCell) bool {
 	if !t.is(slot, flag) {
 		return false
+	}
+	if flag == flagFailed {
+		t.unset(slot, flagRetired)
 	}
 	cell := &t.page(slot).waits[slot%pageKeys]
 	t.count(flag, -1)

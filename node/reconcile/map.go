@@ -293,6 +293,7 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 	var after crdt.Timestamp
 	before := absence
 	if known {
+		m.keepNames(slot, got)
 		before = m.before(slot)
 		cur := m.Store.VersionAt(slot)
 		// A write made after the kernel got the store's entry is newer than the entry,

@@ -86,8 +86,10 @@ func (m *Map) Written(start, end, wall int64) {
 	for i, slot := range m.Backlog.writing {
 		op := &m.out.Write[i]
 		if op.Err != nil {
-			m.Counters.ApplyErrors++
-			m.Backlog.refused(slot, op.Err)
+			retired := m.isRetired(slot, op.Err)
+			if m.Backlog.refused(slot, op.Err, retired); !retired {
+				m.Counters.ApplyErrors++
+			}
 			continue
 		}
 		m.Counters.Applied++

@@ -1,6 +1,18 @@
 package reconcile
 
-import "time"
+import (
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// Names is what a Map must know of the names that travel in place of this host's numbers.
+type Names interface {
+	// Keep changes a value that a program wrote, so that it has the names of the value before wherever both mean the same here.
+	Keep(value, before []byte)
+	// LacksRow reports whether a write has failed for a missing row, and whether the entry says that its owner has removed that row.
+	LacksRow(err error) (lacks, removed bool)
+}
 
 // A Renumbering is an element with a number, such as an interface index, that has lost its meaning on this host.
 type Renumbering struct {
@@ -19,9 +31,9 @@ type Renumbering struct {
 // new version. It reports whether the caller must delete the element before the next Ready, because no write
 // would replace it. The numbers last had their earlier meaning at since (wall).
 //
-// What a program of this host may have written with the present numbers stays as it is. So does what this host
-// owns of a row that it no longer has: its programs work as they would without an agent. The next scan
-// takes such an element for a change.
+// What a program of this host may have written with the present numbers stays as it is, and the next scan takes it for
+// a change. What this host owns of a row that it no longer has stays, too: its programs work as they would without an agent.
+// But the traffic may have moved unnoticed, so the entry waits for the row until a program uses the element here.
 //
 // HAZARD: a program writes a number that was just reused, and the agent has not read the table since. Other
 // hosts then have the earlier meaning until that read and the scan after it.
@@ -37,9 +49,12 @@ func (m *Map) Renumbered(element Renumbering, since int64) (remove bool) {
 	if u := m.Unsettled.find(element.Key); u != nil && u.held == m.Values.heldFingerprint(was) {
 		u.held, ended = m.Values.heldFingerprint(is), true
 	}
+	own := e.Version.Member == m.member && !(m.Standby.now && m.Standby.inherited(e))
+	released := m.Standby.incoming && m.keys.last(usedHere, slot) == 0 // see Release
+	retired := own && element.Row && element.Unresolved && !released && !element.AgentOnly
 	// A renamed interface still works, and its elements with it. Another row is another server, and on standby
 	// no write would correct it.
-	remove = element.Row && (element.Unresolved || ended || m.Standby.Idle() && m.Standby.inherited(e)) || element.NewKey && !element.Unresolved
+	remove = element.Row && (element.Unresolved && !retired || ended || m.Standby.Idle() && m.Standby.inherited(e)) || element.NewKey && !element.Unresolved
 	prior := absence
 	if !remove && !element.NewKey && !element.AgentOnly {
 		prior = m.Values.fingerprint(is)
@@ -48,19 +63,55 @@ func (m *Map) Renumbered(element Renumbering, since int64) (remove bool) {
 		m.keys.wait(slot, prior) // the entry waits to replace the element
 		return remove
 	}
-	own := e.Version.Member == m.member && !(m.Standby.now && m.Standby.inherited(e))
 	written := madeAt(e.Version)
 	if element.Row && element.IsEntry && m.Values.later != nil { // without a record, only later times show that the element may be a new one
 		later, _ := m.Values.later(element.Value, e.Value)
 		written = max(written, later+int64(time.Second)) // times are rounded down
 	}
-	released := m.Standby.incoming && m.keys.last(usedHere, slot) == 0 // see Release
-	stays := !element.IsEntry || own && (element.Row && element.Unresolved && !released || element.Reused && written >= since)
+	stays := !element.IsEntry || retired && element.NewKey || own && element.Reused && written >= since
 	if e.Deleted || stays && !element.AgentOnly {
 		return false
+	}
+	if retired {
+		m.keys.see(slot, m.Uses.shows(is)) // earlier packets went to the earlier row
 	}
 	m.keys.wait(slot, prior)
 	m.keys.unset(slot, flagEvicted)
 	m.Backlog.write(slot)
 	return remove
+}
+
+// isRetired reports whether a write has failed for a row that the entry's owner has removed, too. The entry waits like
+// any other, but that is no fault: no host could continue its connection.
+func (m *Map) isRetired(slot crdt.Slot, why error) bool {
+	if m.Values.Names == nil {
+		return false
+	}
+	lacks, removed := m.Values.Names.LacksRow(why)
+	return removed || lacks && m.Store.VersionAt(slot).Member == m.member && m.keys.prior(slot) != absence
+}
+
+// MayAnnotate reports whether the entry in a slot is this member's, and stands for an element of its kernel map.
+func (m *Map) MayAnnotate(slot crdt.Slot) bool {
+	return m.Store.VersionAt(slot).Member == m.member && !m.Standby.now && (!m.keys.pending(slot) || m.keys.is(slot, flagRetired))
+}
+
+// Annotate gives the entry in a slot a value that is the same for all kernel maps. As in Keep, its version loses to each
+// write that is still on its way.
+func (m *Map) Annotate(slot crdt.Slot, value []byte, now int64) {
+	e, _ := m.Store.At(slot)
+	v := crdt.Version{Time: e.Version.Time.Next().Next(), Member: m.member}
+	if isFound(e.Version) {
+		v = m.Found.next(e.Version)
+	}
+	m.renew(slot, crdt.Entry{Key: e.Key, Value: value}, v, now)
+}
+
+// keepNames prepares a value that is to replace the entry in a slot, see Names.Keep.
+func (m *Map) keepNames(slot crdt.Slot, c Content) {
+	if m.Values.Names != nil && c.Present {
+		if cur, _ := m.Store.At(slot); !cur.Deleted {
+			m.Values.Names.Keep(c.Value, cur.Value)
+		}
+	}
 }

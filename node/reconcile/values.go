@@ -30,11 +30,11 @@ func contentOf(e crdt.Entry) Content {
 
 // A fingerprint stands for a Content where storing the value would cost too much. Its seed
 // is random and never leaves the process. So two contents collide with a probability of
-// 2^-54, and no peer can raise that. The zero fingerprint means none and equals that of no
+// 2^-53, and no peer can raise that. The zero fingerprint means none and equals that of no
 // content.
 type fingerprint uint64
 
-// The eight bits above these two are 0 in every fingerprint; waitCell uses them.
+// The nine bits above these two are 0 in every fingerprint; waitCell uses them.
 const (
 	presence fingerprint = 1 // set in the fingerprint of each value
 	absence  fingerprint = 2 // the fingerprint of a key that is not there
@@ -44,7 +44,7 @@ func (c Content) fingerprint(seed maphash.Seed) fingerprint {
 	if !c.Present {
 		return absence
 	}
-	return fingerprint(maphash.Bytes(seed, c.Value))&^1023 | presence
+	return fingerprint(maphash.Bytes(seed, c.Value))&^2047 | presence
 }
 
 // Values says what counts of the values in a map. The zero Values: all bytes do, and each write
@@ -53,6 +53,8 @@ func (c Content) fingerprint(seed maphash.Seed) fingerprint {
 // Two contents can differ and still be the same: then one is no change of the other. Of two that are
 // the same, the kernel map may still have to get the newer one: then it does not hold both.
 type Values struct {
+	Names Names // nil: values have none
+
 	normal    func(dst, value []byte) []byte
 	steady    func(dst, value []byte) []byte
 	later     func(a, b []byte) (int64, time.Duration)

@@ -1,0 +1,170 @@
+package node
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// wantFit checks that a host is fit, or that it is unfit for a reason with some text.
+func wantFit(t *testing.T, h *lasting, unless string) {
+	t.Helper()
+	s, err := h.Status(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if fit, reasons := finding.OfStatus(s, time.Time{}).Verdict(finding.Unfit); fit != (unless == "") || !strings.Contains(fmt.Sprint(reasons), unless) {
+		t.Errorf("%s is unfit for %q, want %q", h.config.Node, reasons, unless)
+	}
+}
+
+// TestOwnerReloadsTable: the traffic may have left the owner unnoticed. So its table must not decide where the flows
+// of other hosts go, however slowly it is loaded.
+func TestOwnerReloadsTable(t *testing.T) {
+	for _, pause := range []time.Duration{3 * time.Second, 2 * time.Minute} {
+		for _, restart := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				a, b := connected(t)
+				a.assign(103)
+				pass(pause)
+				if restart {
+					a.down(true)
+					a.up()
+					pass(5 * time.Second)
+				}
+				wantServers(t, a, 103, 0, 103) // the first two as without an agent
+				wantServers(t, b, 101, 102, 103)
+				wantFit(t, a.lasting, "")
+				a.assign(103, 101, 102)
+				pass(time.Minute)
+				wantServers(t, a, 101, 102, 103)
+				wantServers(t, b, 101, 102, 103)
+
+				b.assign(109, 103, 101) // the owner has its rows again, so they count again
+				pass(time.Minute)
+				wantFit(t, b.lasting, "has no row")
+			})
+		}
+	}
+}
+
+// TestRemovedRowIsNoFault: flows outlive their server. A host that lacks the row is unfit only while the owner has it.
+func TestRemovedRowIsNoFault(t *testing.T) {
+	for _, apply := range []Apply{"", ApplyTakeover} {
+		for _, successor := range []int{0, 109} {
+			synctest.Test(t, func(t *testing.T) {
+				r, field := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), "value[0:4]: "+serverNumber
+				a, b := r.prepareNumbering(r.prepareLasting(0), field, 101, 102), r.prepareNumbering(r.prepareLasting(1), field, 102)
+				b.config.Maps[0].Apply = apply
+				a.up()
+				b.up()
+				a.connect(0, 101)
+				a.connect(1, 102)
+				pass(time.Minute)
+				wantFit(t, b.lasting, "has no row")
+				a.assign(successor, 102)
+				pass(time.Minute)
+				wantFit(t, a.lasting, "")
+				wantFit(t, b.lasting, "")
+				if apply == ApplyTakeover {
+					b.give(t, RoleActive)
+					pass(5 * time.Second)
+					wantFit(t, b.lasting, "")
+				}
+				wantServers(t, b, 0, 102)
+				wantRehearsal(t, b.rehearse(t, "n0"), "1 of 2 entries; 1 row flows")
+				a.remove(t, 0, 1)
+				pass(5 * time.Second)
+				if s := b.state(t); s.Entries != 1 {
+					t.Errorf("%d entries are left after the owner's delete, want 1", s.Entries)
+				}
+			})
+		}
+	}
+}
+
+// TestRowRemovedOnAllHosts: servers come and go all day, and the standby stays fit. It is unfit if it alone has lost a row.
+func TestRowRemovedOnAllHosts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, field := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), "value[0:4]: "+serverNumber
+		a, b := r.prepareNumbering(r.prepareLasting(0), field, 101, 102), r.prepareNumbering(r.prepareLasting(1), field, 102, 101)
+		b.config.Maps[0].Apply = ApplyTakeover
+		a.up()
+		b.up()
+		a.connect(0, 101)
+		a.connect(1, 102)
+		pass(time.Minute)
+		a.assign(0, 102)
+		b.assign(102)
+		for range 40 {
+			pass(time.Second)
+			wantFit(t, b.lasting, "")
+		}
+		b.assign()
+		pass(30 * time.Second)
+		wantFit(t, b.lasting, "could not write 1 entries")
+	})
+}
+
+// TestUseOfReusedNumber: packets show that the owner's element stands for the new row now.
+func TestUseOfReusedNumber(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, fields := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), "value[0:4]: "+serverNumber+"\nvalue[4:8]: time s"
+		a, b := r.prepareNumbering(r.prepareLasting(0), fields, 101), r.prepareNumbering(r.prepareLasting(1), fields, 109, 101)
+		for _, h := range []*numbering{a, b} {
+			h.config.Capture, h.config.Maps[0].Refresh = mapwatch.ModeScan, 2*time.Second
+			h.up()
+		}
+		a.connect(0, 101)
+		pass(time.Minute)
+		a.assign(109)
+		pass(time.Minute)
+		wantServers(t, b, 101)
+		if err := a.m.Write(number(0), pair32(1, 100), 0); err != nil {
+			t.Fatal(err)
+		}
+		pass(time.Minute)
+		wantServers(t, b, 109)
+	})
+}
+
+// TestChangeLeavesNames: a host that changes some bytes must not change the meaning of the others for their writer.
+func TestChangeLeavesNames(t *testing.T) {
+	for field, written := range map[string][]byte{
+		"value[0:4]: " + serverNumber:  pair32(77, 0),            // has no row
+		"value[0:6]: hardware address": {2, 0, 0, 0, 0, 1, 0, 0}, // of the other host
+	} {
+		for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeScan} {
+			synctest.Test(t, func(t *testing.T) {
+				r, began := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), time.Now()
+				var hosts [2]*numbering
+				for i := range hosts {
+					h := r.prepareNumbering(r.prepareLasting(i), field+"\nvalue[6:7]: local", 101)
+					hosts[i], h.config.Capture, h.config.Maps[0].Refresh = h, mode, 2*time.Second
+					h.config.Host = func(bool) (HostFacts, error) {
+						return HostFacts{Monotonic: time.Since(began), HardwareAddresses: map[string][]byte{"lan0": {2, 0, 0, 0, 0, byte(i)}}}, nil
+					}
+					h.up()
+				}
+				_ = hosts[0].m.Write(number(1), written, 0)
+				pass(time.Minute)
+				for _, at := range []int{6, 7} { // a use, and a change
+					value, _ := hosts[1].m.Get(number(1))
+					value[at]++
+					_ = hosts[1].m.Write(number(1), value, 0)
+					pass(time.Minute)
+					if got, _ := hosts[0].m.Get(number(1)); !bytes.Equal(got[:6], written[:6]) || got[7] != value[7] {
+						t.Errorf("%s, %s, byte %d: the writer of %x has %x", field, mode, at, written, got)
+					}
+				}
+			})
+		}
+	}
+}
