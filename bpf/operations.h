@@ -2,7 +2,7 @@
 
 /*
  * What the programs have in common that carry out operations on the elements of one
- * map: inplace, tally, timers and window.
+ * map: inplace, lookup, tally, timers and window.
  *
  * User space puts operations into ops and runs the program once for each
  * (BPF_PROG_TEST_RUN with repeat). Between two runs the kernel may reschedule.

@@ -83,8 +83,8 @@ func readProgram(id ebpf.ProgramID, of []uint32) (*loadedProgram, error) {
 	return &p, nil
 }
 
-// ownOperations are the programs with which agents write to maps, by their names in the kernel.
-var ownOperations = []string{"write_in_place", "write_in_place_", "exchange", timersProgSetTimer, "add_in_window"}
+// ownOperations are the programs with which agents read and write maps, by their names in the kernel.
+var ownOperations = []string{"write_in_place", "write_in_place_", "exchange", lookupProgLookUp, timersProgSetTimer, "add_in_window"}
 
 // isOwnProgram reports whether agents load a program.
 func isOwnProgram(kind ebpf.ProgramType, name string) bool {

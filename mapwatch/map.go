@@ -42,6 +42,9 @@ type hostMap struct {
 	inPlace   *inPlace
 	noInPlace error
 
+	lookups     *operations // nil before LookupAll needs it, and if the kernel refuses it
+	openLookups sync.Once
+
 	spreader *spreader // nil unless each CPU has its own LRU list
 
 	// mu is held for reading during each bpf(2) call on m. Otherwise Close
@@ -111,6 +114,9 @@ func (m *hostMap) Close() error {
 		return nil
 	}
 	m.closed = true
+	if m.lookups != nil {
+		m.lookups.Close()
+	}
 	if m.inPlace != nil {
 		m.inPlace.Close()
 	}

@@ -108,6 +108,13 @@ type Kernel interface {
 	Close() error
 }
 
+// BulkReader is a Map that can look up many keys faster than one by one.
+type BulkReader interface {
+	// LookupAll returns copies of the values of key(0) to key(n-1), with nil for a missing key. It keeps no key, and has
+	// the hazards of Map.Lookup. The whole result is nil if this map, kernel or n needs Map.Lookup, and after an error.
+	LookupAll(n int, key func(i int) []byte) [][]byte
+}
+
 // Map is an open map. It keeps the kernel's map alive until Close. It is safe
 // for concurrent use.
 type Map interface {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -244,15 +245,18 @@ func retryRefused(_ context.Context, b *binding, now int64) {
 // lookUpDue reads the unsettled keys that are due. Then it asks for a batch that covers
 // this moment; takeBatches settles the keys with it.
 func (rp *replicator) lookUpDue() {
+	var scratch []byte
 	for b := range rp.maps.withKernel() {
 		now := rp.clock.now()
 		due := b.state.Unsettled.DueLookups(lookupLimit, now)
 		for _, f := range rp.on.lookingUp {
 			f(b, due)
 		}
-		all := make([][]reconcile.Content, len(due))
+		all := hostmap.ContentsOf(b.kernel, due)
 		for i, key := range due {
-			all[i], _ = rp.lookUp(b, []byte(key))
+			if scratch = append(scratch[:0], key...); len(all[i]) != 1 || !b.state.Expects(scratch, all[i][0]) {
+				all[i], _ = rp.lookUp(b, []byte(key), all[i]...)
+			}
 		}
 		at := rp.clock.now() // one system call for all. With an earlier time, a key could be settled before its records have come
 		for i, key := range due {
@@ -274,10 +278,9 @@ func (rp *replicator) lookUpDue() {
 // lookUp reads a key until two reads in a row are equal, see the hazard of
 // mapwatch.Map.Lookup. What the kernel map is known to have held counts as the one before the
 // first. It returns false if none of four are, or if the kernel returns an error. If the CPUs of
-// a per-CPU map have different values, it returns that of each.
-func (rp *replicator) lookUp(b *binding, key []byte) ([]reconcile.Content, bool) {
+// a per-CPU map have different values, it returns that of each. last is a read that the caller has just made.
+func (rp *replicator) lookUp(b *binding, key []byte, last ...reconcile.Content) ([]reconcile.Content, bool) {
 	rp.loop.Step()
-	var last []reconcile.Content
 	for range 4 {
 		found, err := b.kernel.Contents(key)
 		if err != nil {

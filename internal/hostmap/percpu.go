@@ -57,10 +57,16 @@ func (m *Translated) Contents(key []byte) ([]reconcile.Content, error) {
 		return []reconcile.Content{{}}, nil
 	}
 	element, err := m.Map.Lookup(own)
-	if errors.Is(err, mapwatch.ErrNotFound) || err == nil && m.isPrivate(own, element, m.Host()) {
-		return []reconcile.Content{{}}, nil
-	} else if err != nil {
+	if err != nil && !errors.Is(err, mapwatch.ErrNotFound) {
 		return nil, err
+	}
+	return m.contents(own, element), nil
+}
+
+// contents translates what a lookup has read at a key, both in host form; nil: nothing.
+func (m *Translated) contents(own, element []byte) []reconcile.Content {
+	if element == nil || m.isPrivate(own, element, m.Host()) {
+		return []reconcile.Content{{}}
 	}
 	var v variants
 	v.read(m, element)
@@ -71,11 +77,11 @@ func (m *Translated) Contents(key []byte) ([]reconcile.Content, error) {
 		}
 	}
 	if len(different) == 1 {
-		return different, nil
+		return different
 	}
 	cpus := make([]reconcile.Content, len(v.of))
 	for cpu, i := range v.of {
 		cpus[cpu] = different[i]
 	}
-	return cpus, nil
+	return cpus
 }

@@ -354,6 +354,10 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 	if m.overwrites != nil {
 		now = m.now()
 	}
+	var elements [][]byte
+	if m.subset != nil || depends || m.keepsLater {
+		elements = m.lookupAll(len(ops), func(i int) []byte { return ops[i].Key })
+	}
 	for i := range ops {
 		m.Prefetch(i, len(ops), func(j int) []byte { return ops[j].Value })
 		op := &ops[i]
@@ -371,7 +375,9 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 		}
 		var element []byte
 		rowless := m.tables != nil && !write.Delete && schema.Rowless(m.schema, entry) != nil
-		if m.subset != nil || rowless || !write.Delete && (depends || m.keepsLater) {
+		if elements != nil {
+			element = elements[i]
+		} else if m.subset != nil || rowless || !write.Delete && (depends || m.keepsLater) {
 			if element, op.Err = m.Map.Lookup(write.Key); op.Err != nil && !errors.Is(op.Err, mapwatch.ErrNotFound) {
 				continue
 			}

@@ -1,0 +1,42 @@
+package hostmap
+
+import (
+	"github.com/mapgossip/mapgossip/internal/ports"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// ContentsOf is Map.Contents for many keys at once. Where the result for a key is nil, call Contents.
+func ContentsOf(m Map, keys []string) [][]reconcile.Content {
+	all := make([][]reconcile.Content, len(keys))
+	var scratch []byte
+	key := func(i int) []byte { scratch = append(scratch[:0], keys[i]...); return scratch }
+	switch m := m.(type) {
+	case plain:
+		values := lookupAll(m.Map, len(keys), key)
+		memory := make([]reconcile.Content, len(values))
+		for i, value := range values {
+			memory[i], all[i] = reconcile.Content{Present: value != nil, Value: value}, memory[i:i+1]
+		}
+	case *Translated:
+		for i, element := range m.lookupAll(len(keys), key) {
+			all[i] = m.contents(key(i), element)
+		}
+	}
+	return all
+}
+
+// lookupAll is mapwatch.BulkReader for keys in shared form. The values are in host form.
+func (m *Translated) lookupAll(n int, key func(i int) []byte) [][]byte {
+	if m.schema.Key.Has() {
+		return nil
+	}
+	return lookupAll(m.Map, n, key)
+}
+
+func lookupAll(m mapwatch.Map, n int, key func(i int) []byte) [][]byte {
+	if bulk, can := ports.Unwrap(m).(mapwatch.BulkReader); can {
+		return bulk.LookupAll(n, key)
+	}
+	return nil
+}
