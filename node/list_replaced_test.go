@@ -10,7 +10,7 @@ import (
 )
 
 // TestListReplacedWhole: one scan finds that a full map has other keys. The deletes travel first, so the other host's map
-// refuses nothing, and only some of the keys are unsettled at a time.
+// refuses nothing, and only some of the keys are unsettled at a time. New keys follow closely, so that map is never empty.
 func TestListReplacedWhole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keys = 30_000
@@ -29,12 +29,15 @@ func TestListReplacedWhole(t *testing.T) {
 		for key := range keys {
 			a.write(t, keys+key, 2)
 		}
-		most := 0
+		most, least := 0, keys
 		for range 2000 {
 			pass(time.Millisecond)
-			most = max(most, a.state(t).Unsettled)
+			most, least = max(most, a.state(t).Unsettled), min(least, b.m.Len())
 		}
 		r.converge(t, time.Minute)
+		if least < keys/2 {
+			t.Errorf("the other host had only %d of %d elements for a while", least, keys)
+		}
 		if refused := b.state(t).Counters.ApplyErrors; refused > 0 || most == 0 || most > 20_000 {
 			t.Errorf("%d writes were refused, and %d keys were unsettled at once", refused, most)
 		}

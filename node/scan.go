@@ -215,7 +215,7 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 		b.scan.scanBegan, b.scan.equal, is.store = sc.clock.now(), nil, b.state.Store.Digest()
 		began = b.scan.scanBegan
 		s = b.state.BeginScan(began, report, drained)
-		s.DeletesFirst = purpose == scanCompare || purpose == scanRequested // the last scan may be cut short after the deletes
+		s.DeletesFirst = purpose == scanCompare || purpose == scanRequested // the last scan may be cut short before Unseen
 		for _, f := range sc.on.scanning {
 			features = append(features, f(b))
 		}

@@ -175,13 +175,16 @@ const PrefetchKeys = 128
 
 // Prefetch loads the memory that the Map needs for the next keys, key(0) to key(n-1), at
 // most PrefetchKeys. The CPU then waits once for all of them, not once a key.
-func (m *Map) Prefetch(n int, key func(i int) []byte) {
+func (m *Map) Prefetch(n int, key func(i int) []byte) { m.keys.prefetch(m.prefetchEntries(n, key)) }
+
+// prefetchEntries is Prefetch for the store alone. It returns what crdt.Store.Prefetch does.
+func (m *Map) prefetchEntries(n int, key func(i int) []byte) []crdt.Slot {
 	m.next = m.next[:0]
 	for i := range min(n, PrefetchKeys) {
 		m.next = append(m.next, key(i))
 	}
-	m.keys.prefetch(m.Store.Prefetch(m.next))
-	clear(m.next)
+	defer clear(m.next)
+	return m.Store.Prefetch(m.next)
 }
 
 // fate returns what becomes of a local change to c. slot has the key's entry if that is known.

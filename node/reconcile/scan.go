@@ -15,8 +15,9 @@ const (
 // Scan is one comparison of a whole kernel map with the store. Scanned takes what the
 // kernel holds; then Unseen finds what it lacks. A Scan costs one bit for each slot.
 type Scan struct {
-	// DeletesFirst makes new keys wait for the end of Unseen if the map has no capacity for them beside the store's
+	// DeletesFirst makes new keys wait for Unseen if the map has no capacity for them beside the store's
 	// entries. Some of these must have been deleted then, and until other members know which, their maps are full.
+	// Each delete lets one new key follow, so their maps are never empty either, whenever this member stops.
 	DeletesFirst bool
 
 	began    int64     // boot: no element was read earlier
@@ -31,6 +32,7 @@ type Scan struct {
 	had      int // elements that the kernel map had before or has now, at most
 	pace     pace
 	later    []laterChunk // see DeletesFirst
+	freed    int          // deletes that no key of later has followed yet
 }
 
 // laterChunk has elements as Scanned takes them.
@@ -74,12 +76,19 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 	entries, _ := m.Store.Len()
 	m.read = m.read[:0]
 	later, postpones := laterChunk{at: at}, s.DeletesFirst && !m.Room.lru
+	var likely []crdt.Slot // of the next known keys
 	for i := range n {
 		if i%PrefetchKeys == 0 {
-			m.Prefetch(n-i, func(j int) []byte { return keys[(i+j)*kb : (i+j+1)*kb] })
+			likely = m.prefetchEntries(n-i, func(j int) []byte { return keys[(i+j)*kb : (i+j+1)*kb] })
+			if m.options.ages() || m.keys.waiting > 0 {
+				m.keys.prefetch(likely)
+			}
 		}
 		key, kernel := keys[i*kb:(i+1)*kb], Content{true, values[i*vb : (i+1)*vb]}
-		slot, known := m.Store.Find(key)
+		slot, known := findAgain(m.Store, key, likely, 0)
+		if known && len(likely) > 0 {
+			likely = likely[1:]
+		}
 		m.read = append(m.read, slot)
 		if m.Room.lru && !m.Room.expects(slot, known) {
 			s.had++
@@ -134,6 +143,7 @@ func (s *Scan) differs(m *Map, key []byte, kernel Content, at, now int64) {
 func (s *Scan) takeLater(m *Map, now int64) {
 	c := s.later[0]
 	s.later[0], s.later = laterChunk{}, s.later[1:]
+	s.freed -= c.n
 	kb, vb := len(c.keys)/c.n, len(c.values)/c.n
 	for i := range c.n {
 		s.differs(m, c.keys[i*kb:][:kb], Content{true, c.values[i*vb:][:vb]}, c.at, now)
@@ -180,6 +190,10 @@ func (m *Map) scanned(kernel Content, slot crdt.Slot, known, importing bool) fac
 // read. It does a part of the work at a time and returns true when it is done. Other events
 // may come between two calls.
 func (m *Map) Unseen(s *Scan, now int64) (done bool) {
+	if len(s.later) > 0 && (s.later[0].n <= s.freed || s.next == len(s.seen)) {
+		s.takeLater(m, now)
+		return false
+	}
 	unseen := 0
 	for end := min(s.next+unseenWords, len(s.seen)); s.next < end && unseen < unseenKeys; s.next++ {
 		for missing := ^s.seen[s.next]; missing != 0; missing &= missing - 1 {
@@ -217,11 +231,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 			unseen++
 		}
 	}
-	if s.next < len(s.seen) {
-		return false
-	}
-	if len(s.later) > 0 {
-		s.takeLater(m, now)
+	if s.freed += unseen; s.next < len(s.seen) || len(s.later) > 0 {
 		return false
 	}
 	m.Standby.scanned(s.began)
