@@ -116,7 +116,7 @@ func (m plain) Contents(key []byte) ([]reconcile.Content, error) {
 }
 
 func (plain) Unlisted(_, _ []byte) reconcile.Content { return reconcile.Content{} }
-func (plain) Instruct(r *reconcile.Map)              { r.Values.SetNormal(nil, nil, nil); r.Values.Names = nil }
+func (plain) Instruct(r *reconcile.Map)              { r.Values.SetNormal(nil, nil, nil); r.Numbers.Names = nil }
 func (plain) Fields() *Translated                    { return nil }
 func (m plain) Watched() []mapwatch.Map              { return []mapwatch.Map{ports.Unwrap(m.Map)} }
 func (m plain) IDs() []uint32                        { return []uint32{m.Shape().ID} }

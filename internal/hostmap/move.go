@@ -16,7 +16,7 @@ import (
 // Translated.Host returned before that. Move reads all of m, and passes each element whose meaning has changed to
 // state, which queues the entries to be written again. It deletes the elements that these writes would not replace.
 //
-// No scan that began before may go on. since is as for reconcile.Map.Renumbered, and step is called after each chunk.
+// No scan that began before may go on. since is as for reconcile.Numbers.Renumbered, and step is called after each chunk.
 func Move(m Map, was *schema.Host, state *reconcile.Map, since int64, step func()) error {
 	m.Fields().tables.move()
 	copies, several := m.(*Copies)
@@ -56,7 +56,7 @@ func (m *Translated) move(was *schema.Host, state *reconcile.Map, since int64, s
 				}
 				element := m.renumbering(key, value, was, state.Store)
 				element.Reused, element.Row, element.AgentOnly = reused, row, agentOnly
-				if state.Renumbered(element, since) {
+				if state.Numbers.Renumbered(element, since) {
 					deletes = append(deletes, mapwatch.Op{Key: bytes.Clone(key), Delete: true})
 				}
 			}

@@ -55,9 +55,9 @@ func (s *Survey) Step(b Bound, now int64) {
 			if err := s.obstacle(t, e, now); err != nil {
 				s.running.blocked, s.running.why = s.running.blocked+1, err
 			}
-		case t.tables != nil && b.State.MayAnnotate(s.next):
+		case t.tables != nil && b.State.Numbers.MayAnnotate(s.next):
 			if marked, row := schema.MarkRemoved(t.schema, e.Value, t.Host()); marked != nil && (row == nil || s.lacks(row, now) >= reloadTime) {
-				b.State.Annotate(s.next, marked, now)
+				b.State.Numbers.Annotate(s.next, marked, now)
 			}
 		}
 	}

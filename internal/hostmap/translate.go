@@ -145,8 +145,8 @@ func (m *Translated) Instruct(r *reconcile.Map) {
 	if m.subset != nil {
 		r.Room.Private = m.subset.Private
 	}
-	if r.Values.Names = nil; m.HasNames() {
-		r.Values.Names = names{m}
+	if r.Numbers.Names = nil; m.HasNames() {
+		r.Numbers.Names = names{m}
 	}
 	value := &m.schema.Value
 	if !value.Has() {

@@ -86,10 +86,8 @@ func (m *Map) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 			m.undoDrop(slot, e.Key, now)
 		}
 	}
-	if m.keys.is(slot, flagRetired) && m.options.Refresh > 0 && e.Version.Member == m.member && !e.Deleted {
-		if is := m.Uses.shows(kernel); m.Uses.saw(slot, is, is, at) && !m.Values.Same(kernel, contentOf(e)) {
-			m.keys.synced(slot) // packets go to the number's new row, so the next scan finds a change
-		}
+	if m.keys.is(slot, flagRetired) {
+		m.Numbers.sawRetired(slot, e, kernel, at)
 	}
 	if e.Deleted || r.active() >= at || u != nil {
 		return // the scan may have read it before the entry was there
@@ -144,7 +142,7 @@ func (m *Map) isDue(slot crdt.Slot, e crdt.Entry, at, wall int64) bool {
 // refresh gives an entry a new version because a program of this host uses the element.
 func (m *Map) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall, now int64) {
 	version := m.Stamps.ofUse(e, kernel, wall)
-	m.keepNames(slot, kernel)
+	m.Numbers.keepNames(slot, kernel)
 	e.Value = kernel.Value
 	if !m.renew(slot, e, version, now) {
 		return

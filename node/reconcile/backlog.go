@@ -122,7 +122,7 @@ func (b *Backlog) took(slot crdt.Slot, key []byte) {
 	}
 }
 
-// refused notes that the kernel refused an entry. For retired, see Map.isRetired.
+// refused notes that the kernel refused an entry. For retired, see Numbers.isRetired.
 func (b *Backlog) refused(slot crdt.Slot, why error, retired bool) {
 	if retired {
 		b.keys.set(slot, flagRetired)

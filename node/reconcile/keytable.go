@@ -72,7 +72,7 @@ const (
 	flagKept                                // with flagEvicted: the entry is a drop, and the kernel has the element
 	flagFresh                               // another member's entry that the kernel never had
 	flagWithheld                            // see Leftovers
-	flagRetired                             // with flagFailed: see Map.isRetired
+	flagRetired                             // with flagFailed: see Numbers.isRetired
 
 	allFlags = flagWrite | flagRetry | flagFailed | flagEvicted | flagMissed | flagKept | flagFresh | flagWithheld | flagRetired
 	// stayingFlags outlast the wait: they go when the key is taken from its queue.

@@ -28,6 +28,7 @@ type Map struct {
 	Undone    Undone      // deletes
 	Found     Found       // elements from before the agents ran
 	Leftovers Leftovers   // of other hosts
+	Numbers   Numbers     // of this host
 	Standby   Standby
 	Stamps    Stamps // of local changes
 	Counters  Counters
@@ -110,7 +111,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 		array:  shape.IsArray(),
 	}
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
-	m.Found, m.Leftovers = Found{m: m}, Leftovers{m: m}
+	m.Found, m.Leftovers, m.Numbers = Found{m: m}, Leftovers{m: m}, Numbers{m: m}
 	m.Standby = Standby{store: store, member: member}
 	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, room: &m.Room, standby: &m.Standby, unsettled: &m.Unsettled, leftovers: &m.Leftovers, out: &m.out}
 	m.Signs = Signs{options: &m.options, values: &m.Values}
@@ -296,7 +297,7 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 	var after crdt.Timestamp
 	before := absence
 	if known {
-		m.keepNames(slot, got)
+		m.Numbers.keepNames(slot, got)
 		before = m.before(slot)
 		cur := m.Store.VersionAt(slot)
 		// A write made after the kernel got the store's entry is newer than the entry,

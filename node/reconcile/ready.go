@@ -86,7 +86,7 @@ func (m *Map) Written(start, end, wall int64) {
 	for i, slot := range m.Backlog.writing {
 		op := &m.out.Write[i]
 		if op.Err != nil {
-			retired := m.isRetired(slot, op.Err)
+			retired := m.Numbers.isRetired(slot, op.Err)
 			if m.Backlog.refused(slot, op.Err, retired); !retired {
 				m.Counters.ApplyErrors++
 			}

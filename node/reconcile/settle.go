@@ -276,7 +276,7 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	inPlace := false  // a program changed an element that was there
 	adopted := false
 	if known {
-		m.keepNames(slot, *u.lookup)
+		m.Numbers.keepNames(slot, *u.lookup)
 		since = m.keys.recent(slot).since
 		cur, _ := m.Store.At(slot)
 		before = m.Values.fingerprint(contentOf(cur))

@@ -53,8 +53,6 @@ func (c Content) fingerprint(seed maphash.Seed) fingerprint {
 // Two contents can differ and still be the same: then one is no change of the other. Of two that are
 // the same, the kernel map may still have to get the newer one: then it does not hold both.
 type Values struct {
-	Names Names // nil: values have none
-
 	normal    func(dst, value []byte) []byte
 	steady    func(dst, value []byte) []byte
 	later     func(a, b []byte) (int64, time.Duration)

@@ -6,6 +6,13 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
+// Numbers decides about elements with numbers that mean something on this host only, such as rows of a table.
+type Numbers struct {
+	Names Names // nil: the map has no such numbers
+
+	m *Map
+}
+
 // Names is what a Map must know of the names that travel in place of this host's numbers.
 type Names interface {
 	// Keep changes a value that a program wrote, so that it has the names of the value before wherever both mean the same here.
@@ -37,7 +44,8 @@ type Renumbering struct {
 //
 // HAZARD: a program writes a number that was just reused, and the agent has not read the table since. Other
 // hosts then have the earlier meaning until that read and the scan after it.
-func (m *Map) Renumbered(element Renumbering, since int64) (remove bool) {
+func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
+	m := n.m
 	slot, known := m.Store.Find(element.Key)
 	if !known || m.options.SendOnly {
 		return false
@@ -83,22 +91,25 @@ func (m *Map) Renumbered(element Renumbering, since int64) (remove bool) {
 
 // isRetired reports whether a write has failed for a row that the entry's owner has removed, too. The entry waits like
 // any other, but that is no fault: no host could continue its connection.
-func (m *Map) isRetired(slot crdt.Slot, why error) bool {
-	if m.Values.Names == nil {
+func (n *Numbers) isRetired(slot crdt.Slot, why error) bool {
+	m := n.m
+	if n.Names == nil {
 		return false
 	}
-	lacks, removed := m.Values.Names.LacksRow(why)
+	lacks, removed := n.Names.LacksRow(why)
 	return removed || lacks && m.Store.VersionAt(slot).Member == m.member && m.keys.prior(slot) != absence
 }
 
 // MayAnnotate reports whether the entry in a slot is this member's, and stands for an element of its kernel map.
-func (m *Map) MayAnnotate(slot crdt.Slot) bool {
+func (n *Numbers) MayAnnotate(slot crdt.Slot) bool {
+	m := n.m
 	return m.Store.VersionAt(slot).Member == m.member && !m.Standby.now && (!m.keys.pending(slot) || m.keys.is(slot, flagRetired))
 }
 
 // Annotate gives the entry in a slot a value that is the same for all kernel maps. As in Keep, its version loses to each
 // write that is still on its way.
-func (m *Map) Annotate(slot crdt.Slot, value []byte, now int64) {
+func (n *Numbers) Annotate(slot crdt.Slot, value []byte, now int64) {
+	m := n.m
 	e, _ := m.Store.At(slot)
 	v := crdt.Version{Time: e.Version.Time.Next().Next(), Member: m.member}
 	if isFound(e.Version) {
@@ -108,10 +119,22 @@ func (m *Map) Annotate(slot crdt.Slot, value []byte, now int64) {
 }
 
 // keepNames prepares a value that is to replace the entry in a slot, see Names.Keep.
-func (m *Map) keepNames(slot crdt.Slot, c Content) {
-	if m.Values.Names != nil && c.Present {
+func (n *Numbers) keepNames(slot crdt.Slot, c Content) {
+	m := n.m
+	if n.Names != nil && c.Present {
 		if cur, _ := m.Store.At(slot); !cur.Deleted {
-			m.Values.Names.Keep(c.Value, cur.Value)
+			n.Names.Keep(c.Value, cur.Value)
 		}
+	}
+}
+
+// sawRetired takes what a scan has read at some time (boot) in place of e, a retired entry.
+func (n *Numbers) sawRetired(slot crdt.Slot, e crdt.Entry, kernel Content, at int64) {
+	m := n.m
+	if m.options.Refresh == 0 || e.Version.Member != m.member || e.Deleted {
+		return
+	}
+	if is := m.Uses.shows(kernel); m.Uses.saw(slot, is, is, at) && !m.Values.Same(kernel, contentOf(e)) {
+		m.keys.synced(slot) // packets go to the number's new row, so the next scan finds a change
 	}
 }
