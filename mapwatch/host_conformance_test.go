@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
+	"sync/atomic"
 	"testing"
 
 	"github.com/cilium/ebpf"
@@ -20,6 +21,9 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/seed"
 )
+
+// mapNames makes the names of maps unique: the kernel frees those of an earlier test some time later.
+var mapNames atomic.Uint32
 
 // subject returns this machine's kernel for the conformance suite.
 func subject(t *testing.T) conformance.Subject {
@@ -158,7 +162,7 @@ type program struct {
 func newProgram(t testing.TB, path string, shape mapwatch.Shape) *program {
 	t.Helper()
 	spec := &ebpf.MapSpec{
-		Name:       fmt.Sprintf("c%d_%s", os.Getpid(), filepath.Base(path)),
+		Name:       fmt.Sprintf("c%d_%d", os.Getpid(), mapNames.Add(1)),
 		Type:       ebpf.Hash,
 		KeySize:    uint32(shape.KeyBytes),
 		ValueSize:  uint32(shape.ValueBytes),
