@@ -67,7 +67,7 @@ func (hd *hostDrift) followNames() {
 		}
 		if moved || tables.Rows {
 			b.scan.lost, save = b.scan.lost || moved || tables.Unknown, true
-			b.state.Backlog.Retry(b.state.Backlog.Refused()+b.state.Backlog.Retired(), hd.clock.now())
+			b.state.Backlog.Retry(b.state.Backlog.Refused()+b.state.Backlog.Excused(), hd.clock.now())
 		}
 	}
 	if confirmed {

@@ -31,7 +31,7 @@ type health struct {
 // no counts from the kernel.
 func (h *health) problem(b *binding) string {
 	pending, reason := b.state.Backlog.Pending()
-	blocked, obstacle := b.blocked()
+	blocked := b.survey.Obstacles(b.state).Blocked
 	shape := b.hostShape()
 	entries, _ := b.state.Store.Len()
 	entries += b.counts.withoutEntry() + b.translation().Subset().Private()
@@ -44,8 +44,8 @@ func (h *health) problem(b *binding) string {
 		return "on standby, and a takeover could write nothing: the map is frozen, or the agent may only read it; 'mapgossip agent --check' has the remedy"
 	case b.state.Standby.On() && !shape.Evicts() && entries > shape.MaxEntries && b.kernel != nil:
 		return fmt.Sprintf("on standby, and too small for a takeover: there are %d entries and room for %d; make the map larger", entries, shape.MaxEntries)
-	case blocked > 0:
-		return fmt.Sprintf("on standby, and a takeover could not write %d entries: %v", blocked, obstacle)
+	case blocked.Entries > 0:
+		return fmt.Sprintf("on standby, and a takeover could not write %d entries: %v", blocked.Entries, blocked.Why)
 	case reason != nil:
 		return fmt.Sprintf("%d entries are not in the kernel map: %v", pending, reason)
 	}
@@ -57,14 +57,6 @@ func survey(_ context.Context, b *binding, now int64) {
 	if b.stage == live {
 		b.survey.Step(hostmap.Bound{Map: b.kernel, State: b.state}, now)
 	}
-}
-
-// blocked returns how many entries a takeover could not write, and why.
-func (b *binding) blocked() (int, error) {
-	if !b.state.Standby.On() {
-		return 0, nil
-	}
-	return b.survey.Blocked()
 }
 
 // fault returns why the agent cannot serve a map as it is configured, or "".
@@ -114,8 +106,8 @@ func (h *health) missing(b *binding) gossip.Missing {
 	if b.Direction == DirectionSend {
 		return gossip.Missing{} // it holds what this host's programs write, and nothing else
 	}
-	blocked, _ := b.blocked()
-	m := gossip.Missing{Waiting: blocked + b.state.Backlog.Refused() + len(b.futures) + b.state.Found.Disputes() + b.state.Leftovers.Withheld()}
+	o := b.survey.Obstacles(b.state)
+	m := gossip.Missing{Waiting: o.Blocked.Entries + o.Excused.Entries + b.state.Backlog.Refused() + len(b.futures) + b.state.Found.Disputes() + b.state.Leftovers.Withheld()}
 	if recent, excess := b.state.Cache.Missing(); b.state.Standby.On() { // it evicts them when it takes over
 		m.Waiting, m.Evicted = m.Waiting+excess, recent
 	} else {

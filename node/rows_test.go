@@ -49,7 +49,9 @@ func TestOwnerReloadsTable(t *testing.T) {
 
 				b.assign(109, 103, 101) // the owner has its rows again, so they count again
 				pass(time.Minute)
-				wantFit(t, b.lasting, "has no row")
+				if s, _ := b.Status(t.Context()); s.InSync {
+					t.Error("b is in sync without a row of the owner")
+				}
 			})
 		}
 	}
@@ -108,6 +110,7 @@ func TestRowRemovedOnAllHosts(t *testing.T) {
 			wantFit(t, b.lasting, "")
 		}
 		b.assign()
+		a.connect(2, 102)
 		pass(30 * time.Second)
 		wantFit(t, b.lasting, "could not write 1 entries")
 	})
@@ -167,4 +170,93 @@ func TestChangeLeavesNames(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestMissingRowAndFitness: a missing row keeps the cluster out of sync. It makes a host unfit only while connections use
+// the row, and not in the moments in which all hosts remove it.
+func TestMissingRowAndFitness(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := connected(t)
+		want := func(after time.Duration, unfit string, inSync bool) {
+			t.Helper()
+			pass(after)
+			wantFit(t, b.lasting, unfit)
+			for _, h := range []*numbering{a, b} {
+				if s, _ := h.Status(t.Context()); s.InSync != inSync {
+					t.Errorf("%s says in sync %v", h.config.Node, s.InSync)
+				}
+			}
+			s, _ := b.Status(t.Context())
+			if all := fmt.Sprint(finding.OfStatus(s, time.Time{})); !strings.Contains(all, "has no row with") {
+				t.Errorf("nothing names the row: %s", all)
+			}
+		}
+		b.assign(102, 103, 109)
+		pass(15 * time.Second)
+		if s, _ := b.Status(t.Context()); s.InSync {
+			t.Error("b is in sync just after it has lost a row")
+		}
+		wantFit(t, b.lasting, "")
+		want(15*time.Second, "has no row", false)
+		want(3*time.Minute, "", false) // a may have a stale row, as Katran does
+		a.connect(5, 101)
+		want(3*time.Second, "has no row", false)
+
+		a.down(false) // the server is removed while its owner reboots
+		a.assign(0, 102, 103)
+		a.kernel.Unpin(rigPin)
+		a.m = a.kernel.AddMap(mapwatch.Shape{Target: rigPin})
+		a.up()
+		want(3*time.Minute, "", true)
+		wantFit(t, a.lasting, "")
+	})
+}
+
+// TestReusedNumberInCopies: neither the maps of into nor copies with other times decide about the owner's element.
+func TestReusedNumberInCopies(t *testing.T) {
+	for _, into := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r, fields := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), "value[0:4]: "+serverNumber+"\nvalue[4:8]: time s"
+			from := r.balancer(0, into)
+			a := r.prepareNumbering(from.lasting, fields, 101)
+			a.config.Maps[0].Refresh = time.Minute
+			a.up()
+			pass(5 * time.Second)
+			_ = from.own[1].Write(number(0), pair32(1, 1), 1)
+			pass(time.Second)
+			from.own[1].Poke(number(0), pair32(1, 2))
+			pass(5300 * time.Millisecond)
+			a.assign(109)
+			_ = from.own[1].Write(number(1), pair32(1, 0), 1)
+			pass(time.Minute)
+			wantFit(t, a.lasting, "")
+			a.assign(109, 101)
+			pass(time.Minute)
+			for flow, server := range []int{101, 109} {
+				if value, _ := from.own[1].Get(number(flow)); !bytes.HasPrefix(value, pair32(a.numberOf(server), 0)[:4]) {
+					t.Errorf("into %v: the flow to %d has %x", into, server, value)
+				}
+			}
+		})
+	}
+}
+
+// TestWaitingPeerLeavesHostFit: while entries wait on one host of a busy pair, nothing proves the two equal. That is
+// no evidence against the other host.
+func TestWaitingPeerLeavesHostFit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, field := newRig(t, 1, simnet.Link{Delay: 50 * time.Millisecond}), "value[0:4]: "+serverNumber
+		a, b := r.prepareNumbering(r.prepareLasting(0), field, 101, 102, 103), r.prepareNumbering(r.prepareLasting(1), field, 102, 103)
+		a.up()
+		b.up()
+		a.connect(0, 101)
+		pass(3 * time.Minute)
+		for i := range 1500 {
+			a.connect(1, 102+i%2)
+			b.connect(2, 102+i%2)
+			pass(20 * time.Millisecond)
+		}
+		wantFit(t, a.lasting, "")
+		wantFit(t, b.lasting, "")
+	})
 }

@@ -106,6 +106,7 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 	s.Counters = Counters{Captured: c.Captured, Own: c.Own, Failed: c.Failed, Dropped: c.Dropped, Missed: c.Missed, Caught: c.Caught,
 		Collected: b.state.Store.Collected(), Deleted: b.state.Store.Refused(), Counters: b.state.Counters}
 	s.PendingApply, _ = b.state.Backlog.Pending()
+	s.Unresolved, s.MissingRow = b.survey.Obstacles(b.state).Unresolved()
 	s.Error = n.health.problem(b)
 	return s
 }
@@ -127,7 +128,7 @@ func (n *Node) Healthy(ctx context.Context) (bool, []string) {
 
 // facts returns what the probes need: the state of this member, without that of the others.
 func (n *Node) facts(ctx context.Context) finding.Facts {
-	f := finding.Facts{Readiness: make(map[string]finding.Severity)}
+	f := finding.Facts{Readiness: make(map[string]finding.Severity), Rows: make(map[string]finding.Severity)}
 	f.Conflicts, f.Splits, f.StateError = append([]string{}, n.cluster.Conflicts()...), []string{}, n.disk.broken()
 	for _, split := range n.cluster.Splits() {
 		f.Splits = append(f.Splits, split.String())
@@ -154,6 +155,9 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 				continue
 			}
 			f.Readiness[b.Name] = n.health.readiness(b)
+			if b.survey.Obstacles(b.state).Removing.Entries > 0 {
+				f.Rows[b.Name] = finding.OutOfSync
+			}
 			switch {
 			case b.stage != live || b.refusal != nil: // its status has the reason
 			case b.announcement != knownFromStart && b.announcement != announcedLate:

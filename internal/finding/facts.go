@@ -34,6 +34,8 @@ type Facts struct {
 	OwnSplits  []string            // of Status.Splits: those that a seed of this host causes
 	ClockFault string              // how this host's clock disagrees with most others
 	Readiness  map[string]Severity // by map name: which of NotReady and BlocksRollout the map causes while it has an error, or is not read
+	// Rows has, by map, the severity of MapStatus.Unresolved beyond what this member reports to the others.
+	Rows map[string]Severity
 }
 
 // OfStatus returns the findings that a status shows, which may be that of another release or implementation.
@@ -108,6 +110,10 @@ func (c *collector) localMap(m status.MapStatus) {
 	}
 	if m.CapacityReason != "" {
 		c.add(Finding{Map: m.Name, Kind: Capacity, Remedy: subject + ": " + m.CapacityReason})
+	}
+	if m.Unresolved > 0 {
+		c.add(Finding{Map: m.Name, Kind: MapFault, Severity: c.Rows[m.Name], Evidence: fmt.Sprintf("%s: %d entries wait for rows that may be out of use: %s", subject, m.Unresolved, m.MissingRow),
+			Remedy: "add the row on this host; if it was removed for good, let its entries expire or delete them on their owner"})
 	}
 	severity := c.Readiness[m.Name]
 	if severity&NotReady != 0 {
@@ -262,7 +268,12 @@ func (c *collector) fitness() {
 		differ = slices.DeleteFunc(differ, func(name string) bool { return !slices.Contains(m.Differ, name) })
 	}
 	for _, m := range c.Members {
-		if m.Self && (len(m.Lacks)+len(m.Missing) > 0 || len(m.Alone) > 0 && misnamed) {
+		for _, lost := range m.Missing { // while entries wait, nothing can prove a busy map equal; they count for their own host
+			if lost.Waiting > 0 && (m.Self || m.State == gossip.StateAlive) {
+				differ = slices.DeleteFunc(differ, func(name string) bool { return name == lost.Map })
+			}
+		}
+		if m.Self && (len(m.Lacks) > 0 || slices.ContainsFunc(m.Missing, c.mayBeInUse) || len(m.Alone) > 0 && misnamed) {
 			c.add(Finding{Kind: Divergence, Severity: Unfit, Evidence: "this host " + strings.Join(m.WhyNot, "; ")})
 		}
 		for _, own := range c.Maps {
@@ -274,6 +285,13 @@ func (c *collector) fitness() {
 	if len(differ) > 0 {
 		c.add(Finding{Kind: Divergence, Severity: Unfit, Evidence: "this host differs from all living members in " + strings.Join(differ, ", ")})
 	}
+}
+
+// mayBeInUse reports whether this host misses more than the entries of MapStatus.Unresolved.
+func (c *collector) mayBeInUse(lost status.Missing) bool {
+	return lost.Evicted > 0 || !slices.ContainsFunc(c.Maps, func(m status.MapStatus) bool {
+		return m.Name == lost.Map && m.Unresolved > 0 && lost.Waiting <= m.Unresolved
+	})
 }
 
 // redundancy adds why no other host could carry the traffic of some host: members that are gone, maps that only

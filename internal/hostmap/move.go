@@ -87,14 +87,3 @@ func (m *Translated) renumbering(key, value []byte, was *schema.Host, store *crd
 	r.Unresolved, r.NewKey = keyErr != nil || valueErr != nil, !bytes.Equal(next, key)
 	return r
 }
-
-// names implements reconcile.Names.
-type names struct{ m *Translated }
-
-func (n names) Keep(value, before []byte) { schema.KeepNames(n.m.schema, value, before, n.m.Host()) }
-
-func (names) LacksRow(err error) (lacks, removed bool) {
-	var row *schema.MissingRow
-	lacks = errors.As(err, &row)
-	return lacks, lacks && row.Removed
-}

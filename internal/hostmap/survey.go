@@ -7,38 +7,60 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
+// Connections outlive their server, so a missing row is not always a fault of the host. These times decide only
+// verdicts, and never what an element holds.
 const (
-	surveySlots = 8 << 10 // in one step, which takes some milliseconds
-	// A row that returns within reloadTime was not removed: its table was loaded again.
-	reloadTime = int64(10 * time.Second)
-	// Hosts remove a row at about the same time, so the owner gets markTime to mark its entries.
-	markTime = 2 * reloadTime
+	reloadTime  = 10 * time.Second // a row that returns sooner was not removed: its table was loaded again
+	removalTime = 2 * reloadTime   // within it, all hosts remove a row, and the owners mark their entries
+	idleTime    = 2 * time.Minute  // an older entry does not show that its row is in use
 )
 
-// Survey walks the entries of one map again and again, to find what no refused write shows:
-//
-//   - Entries that wait for a takeover, which could not write them.
-//   - Entries of this member whose row it has removed. Connections outlive their server, and no host is unfit for
-//     lacking them. So these entries get a mark, and lose it if the row returns. A host that has the row ignores the mark.
+const surveySlots = 8 << 10 // in one step, which takes some milliseconds
+
+// Survey walks the entries of one map again and again. It counts those that cannot be written, also on standby,
+// where no refused write shows them. And it marks the entries of this member whose row it has removed, until the row
+// returns. A host that has the row ignores the mark.
 //
 // Only the event loop may use a Survey. The zero value is ready.
 type Survey struct {
 	next          crdt.Slot
-	running, last surveyPass
+	running, last Obstacles
 }
 
-// surveyPass is what one walk over all entries has found.
-type surveyPass struct {
-	blocked int
-	why     error
-	lacking map[string]int64 // boot: since when, by the content of a row
+// Obstacles is what a Survey has found. Entries that reconcile.Backlog.Refused counts are left out.
+type Obstacles struct {
+	Blocked  Count // a takeover could not write them: the host is not fit
+	Excused  Count // their row is missing, and nothing shows that it is in use: the host is fit, but not in sync
+	Removing Count // likewise, but this host has just removed the row, and the owner may be about to
+	Removed  Count // their owner has removed the row, too
 }
 
-// Blocked returns how many entries a takeover could not write, and one of the reasons.
-func (s *Survey) Blocked() (entries int, why error) {
-	return max(s.running.blocked, s.last.blocked), cmp.Or(s.running.why, s.last.why)
+// Unresolved returns how many entries wait for a row without making the host unfit, and names one of the rows.
+func (o Obstacles) Unresolved() (entries int, row string) {
+	if why := cmp.Or(o.Excused.Why, o.Removing.Why, o.Removed.Why); why != nil {
+		row = why.Error()
+	}
+	return o.Excused.Entries + o.Removing.Entries + o.Removed.Entries, row
+}
+
+// Count is a number of entries, and why one of them cannot be written.
+type Count struct {
+	Entries int
+	Why     error
+}
+
+func (c *Count) add(why error) { c.Entries, c.Why = c.Entries+1, why }
+
+// Obstacles returns the result of the last whole walk. After a takeover, refused writes show what is blocked.
+func (s *Survey) Obstacles(state *reconcile.Map) Obstacles {
+	o := s.last
+	if !state.Standby.On() {
+		o.Blocked = Count{}
+	}
+	return o
 }
 
 // Step takes the next entries. Call it each second. now is boot.
@@ -49,14 +71,13 @@ func (s *Survey) Step(b Bound, now int64) {
 		return
 	}
 	for end := min(s.next+surveySlots, slots); s.next < end; s.next++ {
-		switch e, known := b.State.Store.At(s.next); {
-		case !known || e.Deleted:
-		case b.State.Standby.On() && b.State.Backlog.HoldsBack(s.next):
-			if err := s.obstacle(t, e, now); err != nil {
-				s.running.blocked, s.running.why = s.running.blocked+1, err
-			}
-		case t.tables != nil && b.State.Numbers.MayAnnotate(s.next):
-			if marked, row := schema.MarkRemoved(t.schema, e.Value, t.Host()); marked != nil && (row == nil || s.lacks(row, now) >= reloadTime) {
+		e, known := b.State.Store.At(s.next)
+		if !known || e.Deleted {
+			continue
+		}
+		s.count(b, e)
+		if t.tables != nil && b.State.Numbers.MayAnnotate(s.next) {
+			if marked, row := schema.MarkRemoved(t.schema, e.Value, t.Host()); marked != nil && !t.tables.lostWithin(row, reloadTime) {
 				b.State.Numbers.Annotate(s.next, marked, now)
 			}
 		}
@@ -66,25 +87,44 @@ func (s *Survey) Step(b Bound, now int64) {
 	}
 }
 
-// lacks notes that a row is missing, and returns for how long it has been.
-func (s *Survey) lacks(row []byte, now int64) int64 {
-	if s.running.lacking == nil {
-		s.running.lacking = make(map[string]int64)
+// count counts the next entry if it waits for a row or a key. A missing interface may still come with the address.
+func (s *Survey) count(b Bound, e crdt.Entry) {
+	held := b.State.Standby.On() && b.State.Backlog.HoldsBack(s.next)
+	if pending, _ := b.State.Backlog.Lacks(s.next); !pending && !held {
+		return
 	}
-	since := cmp.Or(s.last.lacking[string(row)], s.running.lacking[string(row)], now)
-	s.running.lacking[string(row)] = since
-	return now - since
+	switch row := missingRow(cmp.Or(b.Fields().Untranslatable(e.Key, e.Value))); {
+	case row == nil:
+		if held && b.Fields().IsTaken(e.Key) {
+			s.running.Blocked.add(ErrPrivate)
+		}
+	case !b.State.Numbers.Excuse(s.next, row):
+		if held {
+			s.running.Blocked.add(row)
+		}
+	case row.Removed:
+		s.running.Removed.add(row)
+	case b.Fields().tables.lostWithin(row.Content, removalTime):
+		s.running.Removing.add(row)
+	default:
+		s.running.Excused.add(row)
+	}
 }
 
-// obstacle returns why Apply would refuse an entry. A missing interface does not count: it may come with the address.
-func (s *Survey) obstacle(m *Translated, e crdt.Entry, now int64) error {
-	keyErr, valueErr := m.Untranslatable(e.Key, e.Value)
-	var row *schema.MissingRow
-	if errors.As(cmp.Or(keyErr, valueErr), &row) && row.Content != nil && !row.Removed && (!row.Gone || s.lacks(row.Content, now) >= markTime) {
-		return row
+// missingRow returns the row for which err says that an entry waits, or nil.
+func missingRow(err error) (row *schema.MissingRow) {
+	if err == nil || !errors.As(err, &row) || row.Content == nil {
+		return nil
 	}
-	if m.IsTaken(e.Key) {
-		return ErrPrivate
-	}
-	return nil
+	return row
+}
+
+// names implements reconcile.Names.
+type names struct{ m *Translated }
+
+func (n names) Keep(value, before []byte) { schema.KeepNames(n.m.schema, value, before, n.m.Host()) }
+
+func (n names) LacksRow(err error, usedAt int64) (lacks, inUse bool) {
+	row := missingRow(err)
+	return row != nil, row != nil && !row.Removed && !n.m.tables.lostWithin(row.Content, removalTime) && n.m.Now().Sub(time.Unix(0, usedAt)) < idleTime
 }

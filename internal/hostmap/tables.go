@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,8 +30,9 @@ type tables struct {
 
 	mu      sync.Mutex
 	inForce []schema.Table
-	rows    [][]byte  // of each source as they were last read, see appendRow
-	inVain  time.Time // when a read for an unknown number last found the same rows
+	rows    [][]byte             // of each source as they were last read, see appendRow
+	inVain  time.Time            // when a read for an unknown number last found the same rows
+	lost    map[string]time.Time // when rows were removed lately, by their content
 	changes TableChanges
 	err     error // of the last read
 }
@@ -68,7 +70,7 @@ func (o *Opener) readTables(s *schema.Schema) (*tables, error) {
 	if len(sources) == 0 {
 		return nil, nil
 	}
-	t := &tables{kernel: o.Kernel, view: o.View, sources: sources, inForce: make([]schema.Table, len(sources)), rows: make([][]byte, len(sources))}
+	t := &tables{kernel: o.Kernel, view: o.View, sources: sources, inForce: make([]schema.Table, len(sources)), rows: make([][]byte, len(sources)), lost: make(map[string]time.Time)}
 	t.readLocked()
 	return t, t.err
 }
@@ -105,10 +107,30 @@ func (t *tables) readLocked() (changed bool) {
 		} else if t.rows[i] == nil || !bytes.Equal(rows, t.rows[i]) {
 			table, moved := t.inForce[i].Learn(parseRows(rows))
 			t.setLocked(i, table)
+			t.noteLostLocked(t.rows[i], &table)
 			t.rows[i], t.changes.Moved, changed = rows, t.changes.Moved || moved, true
 		}
 	}
 	return changed
+}
+
+// noteLostLocked remembers which of the rows that were read before a table cannot resolve.
+func (t *tables) noteLostLocked(before []byte, table *schema.Table) {
+	now := t.view.Now()
+	maps.DeleteFunc(t.lost, func(_ string, at time.Time) bool { return now.Sub(at).Abs() >= removalTime })
+	for _, r := range parseRows(before) {
+		if !table.Resolves([]byte(r.Name)) {
+			t.lost[strings.Clone(r.Name)] = now
+		}
+	}
+}
+
+// lostWithin reports whether a row was removed within the last d, which is at most removalTime.
+func (t *tables) lostWithin(content []byte, d time.Duration) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	at, lost := t.lost[string(content)]
+	return lost && t.view.Now().Sub(at).Abs() < d
 }
 
 func (t *tables) readSource(from *schema.Source, rows []byte) ([]byte, error) {

@@ -58,7 +58,7 @@ func (d draft) table() Table {
 	for name := range d.numbers { // it has every name
 		longest = max(longest, len(name))
 	}
-	t := Table{newIndex(len(d.names), longest), newIndex(len(d.numbers), longest), d.aliases}
+	t := Table{newIndex(len(d.names), longest), newIndex(len(d.numbers), longest), d.aliases, len(d.names) > len(d.gone)}
 	for number, name := range d.names {
 		t.byNumber.add(t.byNumber.hashNumber(number), Row{number, name}, d.gone[number])
 	}

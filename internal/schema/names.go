@@ -102,21 +102,21 @@ func (p *Part) writeNumber(f *field, host, shared []byte, h *Host) (err error) {
 		number, gone = table.numberOf(name)
 		// In a key, the number of a row that is gone still leads to its element.
 		if number == 0 || number > f.most() || p.name == "key" && !bytes.Equal(table.nameOf(number), name) {
-			number, err = 0, f.missing(shared, gone)
+			number, err = 0, f.missing(shared)
 		} else if p.name != "key" && gone {
-			err = f.missing(shared, gone)
+			err = f.missing(shared)
 		}
 	}
 	f.store(host, number)
 	return err
 }
 
-func (f *field) missing(shared []byte, gone bool) error {
+func (f *field) missing(shared []byte) error {
 	name := f.nameIn(shared)
 	if f.kind == HardwareAddress {
 		return &MissingInterface{Name: interfaceName(name).String()}
 	}
-	return &MissingRow{f.from.Target, f.from.content, bytes.Clone(name), gone, shared[f.at] == removedMark}
+	return &MissingRow{f.from.Target, f.from.content, bytes.Clone(name), shared[f.at] == removedMark}
 }
 
 // In shared form, the bytes of a Number with a name are zero. The first is removedMark if the entry's owner has removed the row.
@@ -124,14 +124,14 @@ const removedMark = 1
 
 // MarkRemoved returns a copy of a value in shared form in which exactly those numbers have the mark whose rows h lacks. It
 // returns nil if the value is so already. row is the content of a row that has got the mark, or nil.
+// An empty table changes no mark: its daemon has yet to load it.
 func MarkRemoved(s *Schema, value []byte, h *Host) (marked, row []byte) {
 	for i := range s.Value.fields {
 		f := &s.Value.fields[i]
-		if f.kind != Number || !f.applies(value) || isZero(f.nameIn(value)) || isNoRow(f.nameIn(value)) {
+		if f.kind != Number || !f.applies(value) || isZero(f.nameIn(value)) || isNoRow(f.nameIn(value)) || !h.table(f).loaded {
 			continue
 		}
-		number, gone := h.table(f).numberOf(f.nameIn(value))
-		if removed := number == 0 || gone; removed != (value[f.at] == removedMark) {
+		if removed := !h.table(f).Resolves(f.nameIn(value)); removed != (value[f.at] == removedMark) {
 			if marked == nil {
 				marked = bytes.Clone(value)
 			}

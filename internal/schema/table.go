@@ -23,6 +23,7 @@ type Row struct {
 type Table struct {
 	byNumber, byName index
 	aliases          bool // some number has several names
+	loaded           bool // some row is not gone
 }
 
 // draft is a Table in a form that can change.
@@ -95,6 +96,12 @@ func (t draft) learn(rows []Row) (next draft, outdated []uint64) {
 		choose(Row{number, next.names[number]})
 	}
 	return next, outdated
+}
+
+// Resolves reports whether a name has a number that may be written.
+func (t *Table) Resolves(name []byte) bool {
+	number, gone := t.numberOf(name)
+	return number != 0 && !gone
 }
 
 // Names returns the name of each number, also of those that are gone, for RestoreTable.
@@ -217,7 +224,6 @@ func WithTables(h *Host, tables []Table) *Host {
 type MissingRow struct {
 	Table, By string
 	Content   []byte // nil: the host that wrote the entry had no row for its number
-	Gone      bool   // this host had the row
 	Removed   bool   // the owner of the entry no longer has the row, see MarkRemoved
 }
 
@@ -226,7 +232,7 @@ func (e *MissingRow) Error() string {
 		return fmt.Sprintf("their number had no row in table %s of the host that wrote them, so it is zero here: unless the row was removed, correct the field", e.Table)
 	}
 	if e.Removed {
-		return fmt.Sprintf("table %s has no row with %s=0x%x, and their owner has removed it, too: wait until they expire, or delete them there", e.Table, e.By, e.Content)
+		return fmt.Sprintf("table %s has no row with %s=0x%x, nor has their owner", e.Table, e.By, e.Content)
 	}
 	return fmt.Sprintf("table %s has no row with %s=0x%x: the entry waits for it", e.Table, e.By, e.Content)
 }

@@ -119,6 +119,8 @@ type MapStatus struct {
 	NeedsFields    string           `json:"needs_fields"`              // fields that the map seems to need and does not have; 'mapgossip suggest' has the reasons
 	LocalReason    string           `json:"local_reason"`              // why a program can lose changes of local fields while the agent writes their element; empty: it cannot
 	CapacityReason string           `json:"capacity_reason,omitempty"` // why the agent can insert fewer elements than MaxEntries, and the remedy
+	Unresolved     int              `json:"unresolved,omitempty"`      // entries that wait for a row that no host is known to use; they are not in PendingApply
+	MissingRow     string           `json:"missing_row,omitempty"`     // one of these rows
 	Capture        string           `json:"capture"`
 	CaptureReason  string           `json:"capture_reason"` // why the map is not captured in a better way
 	Direction      option.Direction `json:"direction"`

@@ -86,8 +86,8 @@ func (m *Map) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 			m.undoDrop(slot, e.Key, now)
 		}
 	}
-	if m.keys.is(slot, flagRetired) {
-		m.Numbers.sawRetired(slot, e, kernel, at)
+	if m.keys.is(slot, flagExcused) {
+		m.Numbers.sawExcused(slot, e, kernel, at)
 	}
 	if e.Deleted || r.active() >= at || u != nil {
 		return // the scan may have read it before the entry was there

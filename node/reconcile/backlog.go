@@ -122,12 +122,12 @@ func (b *Backlog) took(slot crdt.Slot, key []byte) {
 	}
 }
 
-// refused notes that the kernel refused an entry. For retired, see Numbers.isRetired.
-func (b *Backlog) refused(slot crdt.Slot, why error, retired bool) {
-	if retired {
-		b.keys.set(slot, flagRetired)
+// refused notes that the kernel refused an entry. For excused, see Numbers.excuses.
+func (b *Backlog) refused(slot crdt.Slot, why error, excused bool) {
+	if excused {
+		b.keys.set(slot, flagExcused)
 	} else {
-		b.keys.unset(slot, flagRetired)
+		b.keys.unset(slot, flagExcused)
 		b.refusal = why
 	}
 	if errors.Is(why, mapwatch.ErrFull) {
@@ -240,11 +240,11 @@ func (b *Backlog) Held() int {
 	return b.keys.waiting - b.keys.evicted - b.keys.failed
 }
 
-// Refused returns how many entries the kernel refused and still lacks, without those of Retired.
-func (b *Backlog) Refused() int { return b.keys.failed - b.keys.retired }
+// Refused returns how many entries the kernel refused and still lacks, without those of Excused.
+func (b *Backlog) Refused() int { return b.keys.failed - b.keys.excused }
 
-// Retired returns how many entries wait for a row that their owner has removed, too.
-func (b *Backlog) Retired() int { return b.keys.retired }
+// Excused returns how many entries wait for a row that no host is known to use.
+func (b *Backlog) Excused() int { return b.keys.excused }
 
 // Evicted returns how many entries of the store the kernel evicted. With Options.Apart there are
 // none: they are in the other map.
@@ -255,7 +255,7 @@ func (b *Backlog) Evicted() int {
 	return b.keys.lost()
 }
 
-// Pending returns how many entries still wait to be written, without those of Held and Retired. If the
+// Pending returns how many entries still wait to be written, without those of Held and Excused. If the
 // kernel refused one of them, reason is the latest error.
 func (b *Backlog) Pending() (n int, reason error) {
 	if b.options.SendOnly {
@@ -264,7 +264,7 @@ func (b *Backlog) Pending() (n int, reason error) {
 	if b.Refused() > 0 {
 		reason = b.refusal
 	}
-	return b.keys.waiting - b.keys.evicted - b.keys.retired - b.Held(), reason
+	return b.keys.waiting - b.keys.evicted - b.keys.excused - b.Held(), reason
 }
 
 // Lacks reports why the kernel map does not have the entry in a slot: the entry still waits

@@ -24,7 +24,7 @@ type keyTable struct {
 	failed   int // of these: the kernel refused the last write
 	evicted  int // of these: the kernel evicted the entry
 	withheld int // of these: see Leftovers
-	retired  int // of failed: see flagRetired
+	excused  int // of failed: see flagExcused
 	missed   int // of evicted: the entry is recent
 	kept     int // of evicted: the entry is a drop, and the kernel has the element
 
@@ -72,9 +72,9 @@ const (
 	flagKept                                // with flagEvicted: the entry is a drop, and the kernel has the element
 	flagFresh                               // another member's entry that the kernel never had
 	flagWithheld                            // see Leftovers
-	flagRetired                             // with flagFailed: see Numbers.isRetired
+	flagExcused                             // with flagFailed: see Numbers.excuses
 
-	allFlags = flagWrite | flagRetry | flagFailed | flagEvicted | flagMissed | flagKept | flagFresh | flagWithheld | flagRetired
+	allFlags = flagWrite | flagRetry | flagFailed | flagEvicted | flagMissed | flagKept | flagFresh | flagWithheld | flagExcused
 	// stayingFlags outlast the wait: they go when the key is taken from its queue.
 	stayingFlags = flagRetry
 )
@@ -334,8 +334,8 @@ func (t *keyTable) count(flag waitCell, by int) {
 	switch flag {
 	case flagFailed:
 		t.failed += by
-	case flagRetired:
-		t.retired += by
+	case flagExcused:
+		t.excused += by
 	case flagEvicted:
 		t.evicted += by
 	case flagWithheld:
@@ -353,7 +353,7 @@ func (t *keyTable) unset(slot crdt.Slot, flag waitCell) bool {
 		return false
 	}
 	if flag == flagFailed {
-		t.unset(slot, flagRetired)
+		t.unset(slot, flagExcused)
 	}
 	cell := &t.page(slot).waits[slot%pageKeys]
 	t.count(flag, -1)

@@ -17,8 +17,9 @@ type Numbers struct {
 type Names interface {
 	// Keep changes a value that a program wrote, so that it has the names of the value before wherever both mean the same here.
 	Keep(value, before []byte)
-	// LacksRow reports whether a write has failed for a missing row, and whether the entry says that its owner has removed that row.
-	LacksRow(err error) (lacks, removed bool)
+	// LacksRow reports whether err is about a missing row, and whether an entry that was last used at some time (wall)
+	// shows that other hosts use that row.
+	LacksRow(err error, usedAt int64) (lacks, inUse bool)
 }
 
 // A Renumbering is an element with a number, such as an interface index, that has lost its meaning on this host.
@@ -59,10 +60,14 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 	}
 	own := e.Version.Member == m.member && !(m.Standby.now && m.Standby.inherited(e))
 	released := m.Standby.incoming && m.keys.last(usedHere, slot) == 0 // see Release
-	retired := own && element.Row && element.Unresolved && !released && !element.AgentOnly
+	lostRow := own && element.Row && element.Unresolved && !released && !element.AgentOnly
 	// A renamed interface still works, and its elements with it. Another row is another server, and on standby
 	// no write would correct it.
-	remove = element.Row && (element.Unresolved && !retired || ended || m.Standby.Idle() && m.Standby.inherited(e)) || element.NewKey && !element.Unresolved
+	remove = element.Row && (element.Unresolved && !lostRow || ended || m.Standby.Idle() && m.Standby.inherited(e)) || element.NewKey && !element.Unresolved
+	// The copies that programs write came first. If they have queued the entry, or stay, this one only must not mislead.
+	if element.AgentOnly && (m.keys.pending(slot) || own && !m.keys.waits(slot)) {
+		return remove || element.Row && !m.keys.is(slot, flagWrite)
+	}
 	prior := absence
 	if !remove && !element.NewKey && !element.AgentOnly {
 		prior = m.Values.fingerprint(is)
@@ -76,11 +81,11 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 		later, _ := m.Values.later(element.Value, e.Value)
 		written = max(written, later+int64(time.Second)) // times are rounded down
 	}
-	stays := !element.IsEntry || retired && element.NewKey || own && element.Reused && written >= since
+	stays := !element.IsEntry || lostRow && element.NewKey || own && element.Reused && written >= since
 	if e.Deleted || stays && !element.AgentOnly {
 		return false
 	}
-	if retired {
+	if lostRow {
 		m.keys.see(slot, m.Uses.shows(is)) // earlier packets went to the earlier row
 	}
 	m.keys.wait(slot, prior)
@@ -89,21 +94,29 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 	return remove
 }
 
-// isRetired reports whether a write has failed for a row that the entry's owner has removed, too. The entry waits like
-// any other, but that is no fault: no host could continue its connection.
-func (n *Numbers) isRetired(slot crdt.Slot, why error) bool {
-	m := n.m
+// excuses reports whether the entry in a slot waits for a row that no host is known to use. That is no fault of this host.
+func (n *Numbers) excuses(slot crdt.Slot, why error) bool {
 	if n.Names == nil {
 		return false
 	}
-	lacks, removed := n.Names.LacksRow(why)
-	return removed || lacks && m.Store.VersionAt(slot).Member == m.member && m.keys.prior(slot) != absence
+	v := n.m.Store.VersionAt(slot)
+	lacks, inUse := n.Names.LacksRow(why, madeAt(v))
+	return lacks && (!inUse || v.Member == n.m.member && n.m.keys.prior(slot) != absence)
 }
 
-// MayAnnotate reports whether the entry in a slot is this member's, and stands for an element of its kernel map.
+// Excuse decides anew whether an entry that cannot be written counts in Backlog.Excused, and returns that.
+func (n *Numbers) Excuse(slot crdt.Slot, why error) bool {
+	excused := n.excuses(slot, why)
+	if n.m.keys.is(slot, flagFailed) && excused != n.m.keys.is(slot, flagExcused) {
+		n.m.Backlog.refused(slot, why, excused)
+	}
+	return excused
+}
+
+// MayAnnotate reports whether the entry in a slot is this member's, and is written or excused.
 func (n *Numbers) MayAnnotate(slot crdt.Slot) bool {
 	m := n.m
-	return m.Store.VersionAt(slot).Member == m.member && !m.Standby.now && (!m.keys.pending(slot) || m.keys.is(slot, flagRetired))
+	return m.Store.VersionAt(slot).Member == m.member && !m.Standby.now && (!m.keys.pending(slot) || m.keys.is(slot, flagExcused))
 }
 
 // Annotate gives the entry in a slot a value that is the same for all kernel maps. As in Keep, its version loses to each
@@ -128,10 +141,10 @@ func (n *Numbers) keepNames(slot crdt.Slot, c Content) {
 	}
 }
 
-// sawRetired takes what a scan has read at some time (boot) in place of e, a retired entry.
-func (n *Numbers) sawRetired(slot crdt.Slot, e crdt.Entry, kernel Content, at int64) {
+// sawExcused takes what a scan has read at some time (boot) in place of e, an excused entry.
+func (n *Numbers) sawExcused(slot crdt.Slot, e crdt.Entry, kernel Content, at int64) {
 	m := n.m
-	if m.options.Refresh == 0 || e.Version.Member != m.member || e.Deleted {
+	if m.options.Refresh == 0 || e.Version.Member != m.member || e.Deleted || m.options.Copies { // copies differ without a use
 		return
 	}
 	if is := m.Uses.shows(kernel); m.Uses.saw(slot, is, is, at) && !m.Values.Same(kernel, contentOf(e)) {

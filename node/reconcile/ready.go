@@ -86,8 +86,8 @@ func (m *Map) Written(start, end, wall int64) {
 	for i, slot := range m.Backlog.writing {
 		op := &m.out.Write[i]
 		if op.Err != nil {
-			retired := m.Numbers.isRetired(slot, op.Err)
-			if m.Backlog.refused(slot, op.Err, retired); !retired {
+			excused := m.Numbers.excuses(slot, op.Err)
+			if m.Backlog.refused(slot, op.Err, excused); !excused {
 				m.Counters.ApplyErrors++
 			}
 			continue
