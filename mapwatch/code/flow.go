@@ -122,7 +122,7 @@ func (g *graph) passBack(s source, uses ...fact) {
 	for _, f := range uses {
 		switch g.add(g.use, s.place, fact{does: decides}); {
 		case s.origin == toElement:
-		case f.does == Sends, f.does == InTurn:
+		case f.does == Sends, f.does == InTurn, f.does == MakesKeys:
 			g.add(g.use, s.place, f)
 		case f.does == decides, s.mixed, s.summed && f.does != IsInterface:
 		case f.does == Escapes, s.by == 1 && !s.summed:
@@ -165,6 +165,9 @@ func (r *Reader) solve() *graph {
 	for _, f := range g.flows {
 		if f.from.origin == fromMap {
 			places[f.from.place] = true
+		}
+		if table := r.shapes[f.to.Map]; f.to.Key && table.Slots == 0 && r.uses[Use{Member: Member{table.ID, true, 0, table.KeyBytes}, Does: Inserts}] {
+			g.passBack(f.from, fact{does: MakesKeys})
 		}
 		if byPacket && f.to.use.does == Sends {
 			g.passBack(f.from, fact{does: Escapes})
@@ -243,6 +246,7 @@ func (r *Reader) flowUses() (all []Use) {
 	for p, facts := range g.use {
 		g.use[p] = slices.DeleteFunc(facts, func(f fact) bool {
 			return f.does == MayBeTime && g.isTime(p) || f.does == InTurn && g.written[p] || f.does == IsInterface && p.key ||
+				f.does == MakesKeys && (p.key || !g.written[p] || r.shapes[p.of].Slots == 0) ||
 				f.does == Escapes && !has(g.holds[p], configured) // what it holds is known
 		})
 	}

@@ -58,6 +58,10 @@ func TestFlows(t *testing.T) {
 		"a port in network byte order": {[]asm.Instructions{{asm.LoadMapPtr(asm.R1, 6), asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, -8), asm.FnMapPopElem.Call(),
 			asm.LoadMem(zero, asm.RFP, -8, asm.Half), asm.HostTo(asm.BE, zero, asm.Half), asm.StoreMem(asm.RFP, -2, zero, asm.Half),
 			asm.LoadMapPtr(asm.R1, 1), asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, -4), asm.FnMapLookupElem.Call()}}, "flows key[2:4]: takes the port value[0:2] (swapped)", "key[0:2]: takes"},
+		"a counter for keys": {[]asm.Instructions{{load(zero, settings), asm.Add.Imm(zero, 1), asm.StoreMem(settings, 0, zero, asm.Word), asm.StoreMem(asm.RFP, -4, zero, asm.Word),
+			asm.LoadMapPtr(asm.R1, 1), asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, -4), asm.FnMapUpdateElem.Call()}}, "settings value[0:4]: goes into keys", "packets"},
+		"a round-robin position": {[]asm.Instructions{{load(zero, settings), asm.Add.Imm(zero, 1), asm.StoreMem(settings, 0, zero, asm.Word), asm.StoreMem(asm.RFP, -4, zero, asm.Word),
+			asm.LoadMapPtr(asm.R1, 1), asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, -4), asm.FnMapLookupElem.Call()}}, "settings value[0:4]: adds (in place)", "into keys"},
 		"two tables in turn": {[]asm.Instructions{{load(zero, settings), asm.LoadMapPtr(asm.R1, 1), skip(zero, 2), asm.LoadMapPtr(asm.R1, 4), asm.FnMapLookupElem.Call()}},
 			"spare key[0:4]: is used in turn by value[0:4]", "scratch key[0:4]: is used in turn"},
 	} {

@@ -54,6 +54,7 @@ const (
 	StoresUnknown                    // what a function of the kernel has made, or what came through a pointer that was lost
 	Escapes                          // user space wrote it, and it goes to a function that is not known, or through a pointer that was lost
 	TakesPort                        // two bytes of the key are an element of the queue Use.From
+	MakesKeys                        // programs write it in an array, and it goes into the keys of a table that they insert into
 )
 
 // Affects reports whether the content of a map may change what happens to a packet. It is true unless uses prove the opposite.
@@ -168,7 +169,7 @@ func (m Member) String() string {
 func (u Use) String() string {
 	text := fmt.Sprintf("%s: %s", u.Member, [...]string{"?", "stores the clock", "stores an end", "stores never", "stores the interface",
 		"stores something else", "adds", "subtracts", "compares with the clock", "is a duration", "reads", "inserts", "copies", "goes round", "times out", "goes round", "deletes by a timer",
-		"is inert", "is used in turn by", "goes into packets", "is an interface", "may be a time", "stores something unknown", "escapes", "takes the port"}[u.Does])
+		"is inert", "is used in turn by", "goes into packets", "is an interface", "may be a time", "stores something unknown", "escapes", "takes the port", "goes into keys"}[u.Does])
 	switch {
 	case u.Does == Copies, u.Does == InTurn, u.Does == TakesPort:
 		text += " " + u.From.String()
