@@ -244,3 +244,8 @@ func (s Set) anyKeeper(p Parsed, test func(*Parsed) bool) bool {
 	}
 	return false
 }
+
+// IsVouchedFor reports whether the fields say what all bytes of the values are.
+func IsVouchedFor(c Parsed) bool {
+	return slices.ContainsFunc(c.FieldList, func(f schema.Field) bool { return f.Name == "value" && f.Kind == schema.Same })
+}
