@@ -139,7 +139,7 @@ func suggestionOf(target string, shape mapwatch.Shape, w *sample.Watched) sugges
 	case s.Elements < sample.FewElements:
 		s.Doubts = append(s.Doubts, fmt.Sprintf("%s cannot prove anything: try again when the program has more", api.Count(s.Elements, "element")))
 	case s.Changes == 0:
-		s.Doubts = append(s.Doubts, "nothing changed, so counters and most times look like any other number: try again under traffic, or for longer (--for 1m)")
+		s.Doubts = append(s.Doubts, "no element changed during this run, so counters and most times look like any other number: run suggest again while new clients connect, or for longer (--for 1m)")
 	}
 	if !w.Value.Layout.Known() {
 		s.Doubts = append(s.Doubts, "the types of the map are not known, so fields are named by their bytes: --types FILE takes them from the object file that it was loaded from")

@@ -48,6 +48,7 @@ func printProposals(c *call, kernel mapwatch.Kernel, proposals []advisor.Proposa
 	var local string
 	questions := 0
 	for _, p := range proposals {
+		p.Questions = slices.DeleteFunc(slices.Clone(p.Questions), func(q string) bool { return q == advisor.TargetIsID }) // see withoutIDs
 		questions += len(p.Questions)
 		items = append(items, mapSection(p))
 		if line := "#  - " + strings.TrimSuffix(p.Target, "/*") + "\n"; isUndecided(p) && !strings.Contains(local, line) {
@@ -93,6 +94,8 @@ func mapSection(p advisor.Proposal) string {
 	switch {
 	case p.Shared:
 		text += mapItem(p)
+	case isUndecided(p) && advisor.IsUnshareable(p):
+		text += comment("  ", "the agent cannot share this map. If no 'free' line needs the map, uncomment its line under 'local:' below")
 	case isUndecided(p):
 		text += comment("  ", "to share the map, uncomment this item. Otherwise uncomment its line under 'local:' below")
 		for line := range strings.Lines(mapItem(p)) {

@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cilium/ebpf"
+
 	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/host/hosttest"
@@ -20,6 +22,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // TestSuggest: a map with times of this host gets a field for them, as a part of a configuration
@@ -43,7 +46,7 @@ func TestSuggest(t *testing.T) {
 		stderr   string
 	}{
 		{2, "table", `\nmaps:\n  # conntrack is shared \(2 elements and 0 changes were seen\)\.\n  # Question: 2 elements cannot prove anything.*\n(  #.*\n)*  - target: .*\n(    # .*\n)+    deletes: newest\n$`, `^mapgossip: the file has \d open questions?:`},
-		{40, "table", `(?s)Question: nothing changed.*--for 1m.*  - target: /sys/fs/bpf/conntrack\n    fields:\n      # This is likely.*'value\[8:16\]: same'.*\n      value\[8:16\]: time\n.*    deletes: newest\n$`, `open question`},
+		{40, "table", `(?s)Question: no element changed.*--for 1m.*  - target: /sys/fs/bpf/conntrack\n    fields:\n      # This is likely.*'value\[8:16\]: same'.*\n      value\[8:16\]: time\n.*    deletes: newest\n$`, `open question`},
 		{40, "json", `"name": "value\[8:16\]",\n      "kind": "time",\n      "sure": false,`, `^$`},
 	} {
 		fill(test.elements)
@@ -157,6 +160,32 @@ func TestSuggestMaps(t *testing.T) {
 	}
 	if got := strings.Join(slices.Compact(flags), " "); len(f.faults) > 0 || len(f.maps) != 5 || f.maps[2].Timer != 2*time.Hour || got != "join keyring state-dir local" {
 		t.Errorf("uncommented, the file has %s, maps %+v, faults %v:\n%s", got, f.maps, f.faults, &stdout)
+	}
+}
+
+// TestSuggestOffers: the agent takes each item that suggest leaves as a comment.
+func TestSuggestOffers(t *testing.T) {
+	t.Parallel()
+	dir := need.BPFFS(t)
+	pinSpec(t, dir+"/queue", &ebpf.MapSpec{Type: ebpf.Queue, ValueSize: 4, MaxEntries: 8})
+	pinSpec(t, dir+"/percpu", &ebpf.MapSpec{Type: ebpf.PerCPUHash, KeySize: 4, ValueSize: 8, MaxEntries: 8})
+	array := &ebpf.MapSpec{Type: ebpf.Array, KeySize: 4, ValueSize: 8, MaxEntries: 8}
+	pinSpec(t, dir+"/outer", &ebpf.MapSpec{Type: ebpf.ArrayOfMaps, KeySize: 4, ValueSize: 4, MaxEntries: 1, InnerMap: array,
+		Contents: []ebpf.MapKV{{Key: uint32(0), Value: pinSpec(t, need.BPFFS(t)+"/inner", array)}}})
+	text := regexp.MustCompile(`(?m)^  #(-|  )`).ReplaceAllString(invoke(t, nil, "suggest", dir, "--for", "10ms").stdout, "  $1")
+	r := invoke(t, nil, "agent", "--check", "--node", "n", "--capture", "scan", "--bind", freePort(t), "--http=", "--config", writeFile(t, text, 0o600))
+	if r.code != exitOK {
+		t.Errorf("%s\n%s", r.stderr, text)
+	}
+}
+
+// TestSuggestByID: the file has no ID as a target, so it does not warn of one.
+func TestSuggestByID(t *testing.T) {
+	var stdout bytes.Buffer
+	printProposals(newCall("suggest", nil, &stdout, io.Discard), fake.NewKernel(nil), []advisor.Proposal{
+		{Shared: true, Questions: []string{advisor.TargetIsID}, MapConfig: node.MapConfig{Name: "flows", Target: "id:7"}}})
+	if strings.Contains(stdout.String(), "reboot") {
+		t.Error(&stdout)
 	}
 }
 

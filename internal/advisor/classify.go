@@ -2,6 +2,7 @@ package advisor
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -27,6 +28,8 @@ func newCandidate(o *observation) *candidate {
 // classify decides about a map by itself.
 func classify(o *observation) *candidate {
 	c := newCandidate(o)
+	wrongInner := strings.HasSuffix(c.Target, "/*") && !option.CanBeInner(c.shape.Type)
+	c.unshareable = c.Frozen || wrongInner || errors.Is(c.err, mapwatch.ErrType)
 	switch {
 	case c.Globals:
 		c.Why = "the global variables of a program"
@@ -41,6 +44,8 @@ func classify(o *observation) *candidate {
 		} else {
 			c.ask("%v", c.err)
 		}
+	case wrongInner:
+		c.Why = "inner maps of type " + c.shape.Type + " cannot be shared as one map"
 	default:
 		c.Advice = c.Advise()
 		life := c.Life(c.Advice)
@@ -113,7 +118,7 @@ func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
 		c.ask("programs only count in its elements, so these look like settings. If they are connections, bans or bindings of a daemon, run this again while some begin")
 		return "settings, as far as can be seen: programs only count in it", false
 	case changes == 0:
-		c.ask("nothing changed, so it looks like settings. If it has connections, bans or bindings, run this again while some begin")
+		c.ask("no element changed during this run, so the map looks like settings. If it has connections, bans or bindings, run this again while some begin")
 		return "settings, as far as can be seen: nothing changed", false
 	case c.shape.IsArray():
 		c.ask("its numbers change in place. If one is the counter that allocates ports or addresses, share the map, or connections of two hosts get the same one")
@@ -136,10 +141,13 @@ func (c *candidate) countEverywhere() {
 	}
 }
 
+// TargetIsID is the question about a target id:N. A caller that replaces such targets drops the question.
+const TargetIsID = "a map's ID differs between hosts, and changes with each reboot: pin the map, and use the pin as the target"
+
 // askGaps asks for what the samples of a shared map do not show.
 func (c *candidate) askGaps(life sample.Life) {
 	if strings.HasPrefix(c.Target, "id:") {
-		c.ask("%s is valid only until this host reboots: pin the map, and use the pin as its target", c.Target)
+		c.ask(TargetIsID)
 	}
 	c.Questions = append(c.Questions, c.Advice.Doubts...)
 	if c.slow {
@@ -148,9 +156,9 @@ func (c *candidate) askGaps(life sample.Life) {
 	switch _, changes := c.Len(); {
 	case changes > 0 || life.Born+life.Gone > 0:
 	case life.Refreshed:
-		c.ask("nothing changed, so what its elements refer to (keeps) is not known: run this again under traffic, or for longer")
+		c.ask("no element was added, changed or deleted during this run, so links to other maps (keeps) may be missing: run suggest again while new clients connect, or with a longer --for")
 	default:
-		c.ask("nothing changed, so idle-timeout and counters are not known: run this again under traffic, or for longer")
+		c.ask("no element was added, changed or deleted during this run, so counters may be missing, and idle-timeout is not measured: run suggest again while new clients connect, or with a longer --for")
 	}
 	if life.Changed > 0 && len(c.Advice.Fields) == 0 {
 		c.ask(noFields)

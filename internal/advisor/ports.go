@@ -9,6 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
@@ -181,6 +182,32 @@ func proposeHostCounters(all []*candidate) {
 			c.ask("new connections can get ports in use after a failover: give %s this line, with your program's port range: 'free: %s'"+orShare, user.Name, counterText(c.Target, sample.Round{Port: r.Port, At: r.At}))
 		}
 	}
+}
+
+// SuspectAllocator returns the evidence that a map with these uses may allocate ports or addresses, and a remedy with the
+// option free. Both are empty unless programs write bytes of its values that go into packets or keys.
+func SuspectAllocator(target, mapType string, uses []code.Use) (evidence, remedy string) {
+	for _, does := range []code.Doing{code.Adds, code.Subtracts, code.StoresOther} { // counters first
+		for _, u := range uses {
+			if u.Key || u.Does != does || !slices.ContainsFunc(uses, func(o code.Use) bool {
+				return !o.Key && (o.Does == code.Sends || o.Does == code.MakesKeys) && schema.Overlap(u.At, u.Bytes, o.At, o.Bytes)
+			}) {
+				continue
+			}
+			const add = "add 'free: %s' to the map that has an element for each port or address (docs/maps.md)"
+			switch {
+			case mapType == mapwatch.TypeArray:
+				remedy = fmt.Sprintf(add, counterText(target, sample.Round{At: u.Member.String()}))
+			case mapwatch.IsFreeList(mapType):
+				remedy = fmt.Sprintf(add, target+"=PORT")
+			default:
+				remedy = "give each host its own range"
+			}
+			return fmt.Sprintf("programs change %s, which goes into packets or keys, so new connections may get ports or addresses in use after a failover", u.Member),
+				"if the map allocates ports or addresses, " + remedy
+		}
+	}
+	return "", ""
 }
 
 // counterText returns the line of the option free for a port counter, with a placeholder for each unknown part.

@@ -84,3 +84,12 @@ func TestProposeQuietQueue(t *testing.T) {
 		}
 	}
 }
+
+// TestProposeQuietCounter: if no connection begins, the code shows that a global variable may need the option free.
+func TestProposeQuietCounter(t *testing.T) {
+	bss := sampledMap("bss", mapwatch.Shape{Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 16, MaxEntries: 1}, nil)
+	bss.Globals, bss.Uses = true, []code.Use{{Member: code.Member{At: 8, Bytes: 8}, Does: code.Adds}, {Member: code.Member{Bytes: 12}, Does: code.Sends}}
+	if q := propose([]observation{bss.observation})[0].Questions; len(q) != 1 || !strings.Contains(q[0], "bss=PORT from LOWEST to HIGHEST at value[8:16]'") {
+		t.Errorf("questions: %q", q)
+	}
+}

@@ -25,7 +25,12 @@ type Proposal struct {
 	Unconfirmed      bool              // not Shared because that could do harm, but MapConfig says how to share the map
 	Later            time.Duration     // always 0: IdleTimeout has replaced the option expire
 	Questions        []string          // what could not be decided, and the observation that would answer it
+
+	unshareable bool
 }
+
+// IsUnshareable reports whether the agent would refuse the map, or could not write to it.
+func IsUnshareable(p Proposal) bool { return p.unshareable }
 
 // Findings returns the open questions of proposals, in their order.
 func Findings(all []Proposal) (list finding.List) {
@@ -95,6 +100,10 @@ func propose(observed []observation) []Proposal {
 	for _, c := range inOrder(all) {
 		if (c.Shared || c.Unconfirmed) && (len(c.Advice.Fields) > 0 || len(c.links) > 0 || len(c.allocators) > 0) { // else the agent refuses types
 			c.Types = c.typesFile
+		}
+		if c.PerCPU == "" && c.shape.IsPerCPU() && len(c.Questions) > 0 { // the user may share it, and the agent then requires the option
+			c.PerCPU = option.PerCPUAny
+			c.explain("percpu", "all CPUs get the value that changed last. For rules that user space writes, use 'same'")
 		}
 		proposals = append(proposals, c.Proposal)
 	}
@@ -175,9 +184,12 @@ func askUnshared(all []*candidate) {
 		refers := slices.IndexFunc(uses, func(u code.Use) bool {
 			return u.Does == code.Copies && u.Key && u.Bytes == c.shape.KeyBytes && !u.From.Key && named(u.From.Map).Shared
 		})
+		evidence, remedy := SuspectAllocator(c.Target, c.shape.Type, uses)
 		switch affects := code.Affects(uses, c.ID); {
 		case refers >= 0 && affects && !c.isScratch():
 			c.ask("elements of %s have its keys in %s. Give each key the same meaning on all hosts, make these bytes a number field, or share this map, too: else connections get something else after a failover", named(uses[refers].From.Map).Name, uses[refers].From)
+		case affects && evidence != "" && c.shape.IsArray():
+			c.ask("%s: %s. If hosts cannot collide, declare the map local, and append '%s' to that line", evidence, remedy, option.Confirmed)
 		case len(c.Questions) > 0:
 		case refers >= 0 && !c.shape.IsArray() && !c.programsInsert():
 			c.ask("programs count in it only where a daemon has made an element. If the daemon makes an element for each session, run this again while some begin: else sessions that move are not counted")

@@ -32,3 +32,8 @@ func FileTypes(file string, shape mapwatch.Shape) (key, value layout.Layout, err
 
 // HasPlainKeys reports whether the keys of a map are neither indexes nor prefixes.
 func HasPlainKeys(s mapwatch.Shape) bool { return !s.IsArray() && s.Type != mapwatch.TypeLPMTrie }
+
+// CanBeInner reports whether a target OUTER/* can have inner maps of a type.
+func CanBeInner(mapType string) bool {
+	return mapType == mapwatch.TypeHash || mapType == mapwatch.TypeLRUHash
+}

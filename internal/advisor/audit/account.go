@@ -25,6 +25,8 @@ type unshared struct {
 	uses    []code.Use
 	local   bool   // the configuration says so
 	filled  bool   // programs insert elements, so the elements may be sessions
+	risky   bool   // it is filled, or may be an allocator: local must be confirmed
+	share   string // the line that replicates it; empty: the agent cannot
 	numbers string // the bytes of a replicated map by which programs look it up
 	selects bool   // it says which of two replicated tables programs use
 }
@@ -45,12 +47,15 @@ func (m unshared) title() string {
 	return m.Name
 }
 
-func (m unshared) open(kernel mapwatch.Kernel) (mapwatch.Map, error) {
+// here returns a target that is unique on this host.
+func (m unshared) here() string {
 	if len(m.pins) > 0 {
-		return kernel.Open(m.pins[0])
+		return m.pins[0]
 	}
-	return kernel.Open(mapwatch.Target{ID: m.ID}.String())
+	return mapwatch.Target{ID: m.ID}.String()
 }
+
+func (m unshared) open(kernel mapwatch.Kernel) (mapwatch.Map, error) { return kernel.Open(m.here()) }
 
 // hasElements reports whether the map's type has plain keys and values.
 func (m unshared) hasElements() bool {
@@ -65,23 +70,49 @@ func (m unshared) isOutputOrCode() bool {
 		m.Type == mapwatch.TypeArray && (strings.Contains(m.Name, ".rodata.") || strings.Contains(m.Name, ".kconfig"))
 }
 
+const needsOwn = "if each host needs only its own elements"
+
 // question returns a finding about the map, with the lines that replicate it and that declare it local.
 func (m unshared) question(evidence string, args ...any) finding.Finding {
 	f := finding.Finding{Map: m.title(), Kind: finding.UnsharedMap, Severity: finding.Suspect,
 		Evidence: fmt.Sprintf("map %s (%s) ", m.title(), m.target()) + fmt.Sprintf(evidence, args...)}
-	f.Setting = localLine(m.target(), m.filled)
-	f.Remedy = "if each host needs only its own elements, add '" + f.Setting + "'"
-	if f.Answers = []string{f.Setting}; m.hasElements() || isOuter(m.ProgramMap) {
-		share := "target: " + m.target()
-		if isOuter(m.ProgramMap) {
-			share += "/*"
-		}
-		f.Answers, f.Remedy = append(f.Answers, share), f.Remedy+"; otherwise add '"+share+"' to the maps"
+	f.Setting = localLine(m.target(), m.risky)
+	f.Remedy = needsOwn + ", add '" + f.Setting + "'"
+	if f.Answers = []string{f.Setting}; m.share != "" {
+		f.Answers, f.Remedy = append(f.Answers, m.share), f.Remedy+"; otherwise "+m.howToShare()
 	}
 	if m.numbers != "" {
 		f.Remedy = fmt.Sprintf("%s selects its rows: if hosts number them in different ways, add the field 'number in %s by BYTES' there; %s", m.numbers, m.target(), f.Remedy)
 	}
 	return f
+}
+
+// howToShare returns the remedy that has m.share.
+func (m unshared) howToShare() string {
+	text := "add '" + m.share + "' to the maps"
+	if (mapwatch.Shape{Type: m.Type}).IsPerCPU() {
+		text += ", with 'percpu: any'"
+	}
+	return text
+}
+
+// shareLine returns unshared.share.
+func (s Setup) shareLine(m unshared, inner []uint32) string {
+	if isOuter(m.ProgramMap) {
+		if len(inner) > 0 {
+			if first, err := s.Kernel.Open(mapwatch.Target{ID: inner[0]}.String()); err == nil {
+				defer first.Close()
+				if !option.CanBeInner(first.Shape().Type) {
+					return ""
+				}
+			}
+		}
+		return "target: " + m.target() + "/*"
+	}
+	if d, _ := s.Kernel.Describe(m.here()); d.Frozen || !m.hasElements() {
+		return ""
+	}
+	return "target: " + m.target()
 }
 
 func localLine(target string, confirmed bool) string {
@@ -117,9 +148,11 @@ func (r *Result) account(in reach, replicated, allocators []uint32, uses []code.
 		m := unshared{ProgramMap: pm, pins: pins[pm.ID], uses: sample.UsesOf(uses, pm.ID)}
 		m.filled = m.hasElements() && !strings.HasSuffix(m.Type, "array") && sample.Inserts(m.uses)
 		m.selects = slices.ContainsFunc(uses, func(u code.Use) bool { return u.Does == code.InTurn && u.From.Map == m.ID && !isOther(u.Map) })
-		m.numbers = s.numbersOf(m)
+		m.numbers, m.share = s.numbersOf(m), s.shareLine(m, in.inner[m.ID])
+		allocates, free := advisor.SuspectAllocator(m.target(), m.Type, m.uses)
+		m.risky = m.filled || allocates != ""
 		excluded := slices.ContainsFunc(m.pins, s.excludes)
-		m.local = s.Local.Confirms(m.Name, m.pins) || (excluded || s.Local.Has(m.Name, m.pins)) && !m.filled ||
+		m.local = s.Local.Confirms(m.Name, m.pins) || (excluded || s.Local.Has(m.Name, m.pins)) && !m.risky ||
 			slices.ContainsFunc(profiles, func(p profile.Profile) bool { return p.IsLocal(m.title()) })
 		inner := in.inner[m.ID]
 		switch {
@@ -129,6 +162,11 @@ func (r *Result) account(in reach, replicated, allocators []uint32, uses []code.
 		case m.isOutputOrCode(), !code.Affects(uses, m.ID):
 		case m.local, m.selects:
 			r.others = append(r.others, m)
+		case m.risky && !m.filled:
+			f := m.question("is not replicated, and %s", allocates)
+			f.Remedy = free + "; " + strings.Replace(f.Remedy, needsOwn, "if hosts cannot collide", 1)
+			slices.Reverse(f.Answers) // local is the last choice
+			r.add(f)
 		case changesDecisions(m.uses):
 			f := m.question("is not replicated, but programs write to it and depend on its content")
 			if !profiled && !excluded && s.hasSessions(m, replicated) {
@@ -271,8 +309,11 @@ func (r *Result) compare(ctx context.Context, m unshared, member string, sharedT
 		return m.question("is not replicated, and is empty on both hosts; it is not known whether programs fill it"), true
 	}
 	if f = m.question("is not replicated, and differs from that of %s: %s", member, why); m.selects {
-		f.Severity, f.Setting, f.Answers = finding.Harmful, "", f.Answers[len(f.Answers)-1:]
-		f.Remedy = "it says which of two replicated tables programs use, so add '" + f.Answers[0] + "' to the maps"
+		f.Severity, f.Setting, f.Answers = finding.Harmful, "", f.Answers[1:]
+		f.Remedy = "it says which of two replicated tables programs use, so make it equal on all hosts"
+		if m.share != "" {
+			f.Remedy += ": " + m.howToShare()
+		}
 	}
 	return f, why != ""
 }

@@ -88,6 +88,10 @@ func TestAccount(t *testing.T) {
 		"empty tables":           {uses: []code.Use{reads, inserts}, want: "settings=confirmed]"},
 		"local sessions":         {uses: []code.Use{reads, inserts}, local: dir + "*", want: "settings=confirmed]"},
 		"confirmed":              {uses: []code.Use{reads, inserts}, local: dir + "settings=confirmed"},
+		"a local port counter":   {uses: []code.Use{first(code.StoresOther), first(code.Sends)}, local: dir + "settings", want: "programs change value[0:4], which goes into packets"},
+		"a local key counter":    {uses: []code.Use{first(code.Adds), first(code.MakesKeys)}, local: dir + "*", want: "settings=confirmed]"},
+		"a confirmed counter":    {uses: []code.Use{first(code.Adds), first(code.Sends)}, local: dir + "settings=confirmed"},
+		"a local address":        {uses: []code.Use{counts, first(code.Sends)}, local: dir + "settings"},
 		"shared there":           {shared: true, local: dir + "settings", want: "is replicated on there"},
 		"it selects a table":     {here: words(100, 0), there: words(101, 0), selects: true, local: dir + "settings", want: "which of two"},
 		"empty, without code":    {hidden: true, want: "not known whether programs fill it"},
@@ -169,6 +173,29 @@ func TestReach(t *testing.T) {
 	for _, from := range []uint32{1, 2} {
 		if r := (Setup{Kernel: tailCalls{}}).reachOf(programs, []uint32{from}); len(r.maps) != 3 || r.maps[3].ID != 0 || !r.hidesInner {
 			t.Errorf("from %d: %+v", from, r)
+		}
+	}
+}
+
+// TestOffers: a question offers to replicate a map only in a way that the agent takes.
+func TestOffers(t *testing.T) {
+	for _, test := range []struct {
+		mapType string
+		frozen  bool
+		want    string
+	}{
+		{mapwatch.TypeHash, false, "settings' to the maps"},
+		{mapwatch.TypePerCPUHash, false, "to the maps, with 'percpu: any'"},
+		{mapwatch.TypeHash, true, "settings]'"},
+	} {
+		a := newAgent("")
+		a.flows.SetUses(use(code.Reads))
+		m := a.AddMap(mapwatch.Shape{Target: dir + "settings", Type: test.mapType})
+		if m.SetUses(use(code.Reads), use(code.StoresOther)); test.frozen {
+			m.Freeze()
+		}
+		if list, _ := a.audit(t); len(list) != 1 || !strings.HasSuffix(list[0].Remedy, test.want) {
+			t.Errorf("%+v: %q", test, list.Lines())
 		}
 	}
 }

@@ -199,7 +199,7 @@ func Run(ctx context.Context, s Setup) (*Result, error) {
 			open.Close()
 		}
 		r.Findings = append(r.Findings, m.compare(uses, s.Configs.IsKept(m.Name), err == nil)...)
-		if d, err := s.Kernel.Describe(m.Target); err == nil && d.Globals && !m.KeepsLocal() && !m.isVouchedFor() {
+		if d, err := s.Kernel.Describe(m.Target); err == nil && d.Globals && !m.KeepsLocal() && !option.IsVouchedFor(m.Parsed) {
 			r.add(finding.Finding{Map: m.Name, Kind: finding.MissingField, Severity: finding.Suspect, Answers: []string{vouch},
 				Evidence: "map " + m.Name + " has the global variables of a program, and one host's writes replace them on all hosts",
 				Remedy:   "give each host's own variables the field kind local, or add '" + vouch + "' to the fields if there are none"})
@@ -216,7 +216,7 @@ func Run(ctx context.Context, s Setup) (*Result, error) {
 			Remedy:   asRoot + ", or add '" + localLine("name:*", false) + "' if the programs need no other map of another host"})
 	}
 	for _, m := range s.Maps {
-		if err != nil && !m.isVouchedFor() {
+		if err != nil && !option.IsVouchedFor(m.Parsed) {
 			r.add(finding.Finding{Map: m.Name, Kind: finding.Unreadable, Severity: finding.Suspect, Answers: []string{vouch},
 				Evidence: fmt.Sprintf("map %s: it is not known what programs store in it: %v", m.Name, err),
 				Remedy:   asRoot + ", or add '" + vouch + "' to its fields if all its other bytes are the same on all hosts"})
@@ -229,11 +229,6 @@ const (
 	asRoot = "run 'mapgossip rehearse' as root on this host"
 	vouch  = "value: " + string(schema.Same)
 )
-
-// isVouchedFor reports whether the configuration says what all bytes of the values are.
-func (m Map) isVouchedFor() bool {
-	return slices.ContainsFunc(m.FieldList, func(f schema.Field) bool { return f.Name == "value" && f.Kind == schema.Same })
-}
 
 // suspectBytes returns a question about bytes of a map. Each of the answers settles it.
 func suspectBytes(mapName, evidence string, answers []string) finding.Finding {
@@ -249,7 +244,7 @@ func (m Map) compare(uses []code.Use, kept, readCode bool) (list finding.List) {
 	}
 	missing, wrong := m.sampler.Compare(uses)
 	for _, f := range missing {
-		found := suspectBytes(m.Name, f.Reason+", and the option fields omits these bytes", sample.Answers(f))
+		found := suspectBytes(m.Name, f.Reason+", and the map's 'fields' do not account for that", sample.Answers(f))
 		if f.Sure && m.Profile == "" {
 			found.Severity = finding.Harmful
 		}

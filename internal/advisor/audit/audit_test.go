@@ -104,7 +104,7 @@ func TestRun(t *testing.T) {
 		severity finding.Severity
 		says     string
 	}{
-		"a time":                     {program: clock, kind: finding.MissingField, severity: finding.Harmful, says: "omits these bytes: add value[0:8]: time"},
+		"a time":                     {program: clock, kind: finding.MissingField, severity: finding.Harmful, says: "do not account for that: add value[0:8]: time"},
 		"a time with a field":        {program: clock, options: option.MapOptions{Fields: "value[0:8]: time"}},
 		"a time with a field of all": {program: clock, options: option.MapOptions{Fields: "value[0:8]: time"}, pattern: true},
 		"a time that is only stored": {program: func(a *agent) { a.flows.SetUses(use(code.StoresClock)) }, kind: finding.MissingField, severity: finding.Suspect},
@@ -286,6 +286,21 @@ func TestGlobals(t *testing.T) {
 		a.maps = []status.MapStatus{{Name: "bss", Target: dir + "bss", ID: m.Shape().ID, Bound: true}}
 		if list, err := a.audit(t); err != nil || len(list.With(finding.Suspect)) != want {
 			t.Errorf("fields %q: %q, %v; want %d questions", fields, list.Lines(), err, want)
+		}
+	}
+}
+
+// TestLocalCounter: the field kind local settles a port counter in a replicated map only if it is confirmed.
+func TestLocalCounter(t *testing.T) {
+	for _, does := range []code.Doing{code.Sends, code.MakesKeys, code.GoesRound} {
+		for kind, want := range map[string]int{"local": 1, "local confirmed": 0} {
+			a := newAgent(mapwatch.TypeArray)
+			a.configured[0].Fields = "value[0:4]: " + kind
+			counter := code.Use{Member: code.Member{Bytes: 4}, Does: does, First: 1024, Last: 65535}
+			a.flows.SetUses(code.Use{Member: counter.Member, Does: code.Adds, InPlace: true}, counter)
+			if list, err := a.audit(t); err != nil || len(list.With(finding.Suspect|finding.Harmful)) != want {
+				t.Errorf("%v, %s: %q, %v; want %d findings", counter, kind, list.Lines(), err, want)
+			}
 		}
 	}
 }

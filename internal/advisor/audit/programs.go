@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
@@ -87,7 +88,7 @@ func (s Setup) unnamedAllocators(programs []mapwatch.Program, pins map[uint32]st
 		switch {
 		case u.Does == code.Copies && replicated && sources[u.From.Map].Does <= code.Copies:
 			sources[u.From.Map] = u
-		case u.Does == code.GoesRound && !replicated && u.First >= sample.LowestPort,
+		case u.Does == code.GoesRound && (!replicated || s.isUnconfirmedLocal(u.Member)) && u.First >= sample.LowestPort,
 			u.Does == code.GoesBetween: // also if it is replicated: daemons write their subscribers anew
 			sources[u.Map] = u
 		}
@@ -112,6 +113,16 @@ func (s Setup) unnamedAllocators(programs []mapwatch.Program, pins map[uint32]st
 		}
 	}
 	return list, ids
+}
+
+// isUnconfirmedLocal reports whether a member of a replicated map is in a local field that is not confirmed.
+func (s Setup) isUnconfirmedLocal(member code.Member) bool {
+	return slices.ContainsFunc(s.Maps, func(m Map) bool {
+		return m.ids[0] == member.Map && slices.ContainsFunc(m.FieldList, func(f schema.Field) bool {
+			p, _ := m.sampler.Locate(f)
+			return f.Kind == schema.Local && !f.Confirmed && isAt(member, f, p)
+		})
+	})
 }
 
 // allocatorFinding has the option free for an allocator as its setting, with a placeholder for the port.

@@ -102,7 +102,7 @@ func (w *Watched) Advise() (a Advice) {
 	}
 	w.inferWindows(&a)
 	if len(silent) > 0 && len(w.elements) > 0 {
-		a.Doubts = append(a.Doubts, strings.Join(silent, ", ")+": always 0 while watched, so not classified")
+		a.Doubts = append(a.Doubts, strings.Join(silent, ", ")+": always 0 during this run, so the meaning is unknown. Add a field if your program stores a timestamp, an interface index or a counter there. Otherwise do nothing")
 	}
 	return a
 }

@@ -135,15 +135,17 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 	}
 	switch copied := f.Initial && !t.resets && !t.counts && w.programsFill(m); { // then all hosts have what was written once
 	case does(code.ComparesClock, code.MayBeTime), does(code.StoresClock, code.StoresEnd) && t.reads:
-		other.Reason = "it is local, and programs decide by it as by a time"
+		other.Reason = "a field is local, and programs decide by it as by a time"
 	case does(code.IsInterface):
-		other.Kind, other.Reason = schema.Interface, "it is local, and programs use it as the index of an interface"
+		other.Kind, other.Reason = schema.Interface, "a field is local, and programs use it as the index of an interface"
 	case copied, f.Bits != "", does(code.GoesRound, code.GoesBetween): // flags, and what the option free moves
 		return other, false
 	case t.sent:
-		other.Reason = "it is local, and goes into packets"
+		other.Reason = "a field is local, and goes into packets"
+	case does(code.MakesKeys):
+		other.Reason = "a field is local, and goes into keys"
 	case t.reads && !t.counts:
-		other.Reason = "it is local, and programs decide by it"
+		other.Reason = "a field is local, and programs decide by it"
 	}
 	if !Fits(w, other) {
 		other.Kind = schema.Same
