@@ -233,7 +233,7 @@ func similarPin(target string) string {
 			names = append(names, f.Name())
 		}
 	}
-	if guess := closest(name, names); guess != "" {
+	if guess := closest(name, names); guess != "" && guess != name {
 		return dir + guess
 	}
 	return ""

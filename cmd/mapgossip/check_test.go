@@ -166,6 +166,13 @@ func TestCheckFields(t *testing.T) {
 	}
 }
 
+// TestSimilarPin: a pin that exists is no typing error, even if the agent refuses its map.
+func TestSimilarPin(t *testing.T) {
+	if guess := similarPin(writeFile(t, "", 0o600)); guess != "" {
+		t.Errorf("did you mean %s?", guess)
+	}
+}
+
 // TestCheckOptions: --check shows what is in force for a map, and warns of queues that are not there and of global variables
 // that hosts would take from each other.
 func TestCheckOptions(t *testing.T) {
