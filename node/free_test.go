@@ -268,7 +268,7 @@ func TestFreeOfOtherBytes(t *testing.T) {
 			a.connect(t, client)
 		}
 		pass(2 * time.Second)
-		if problem := b.state(t).Error; !strings.Contains(problem, "in their order") {
+		if problem := b.state(t).Error; !strings.Contains(problem, "byte for byte") {
 			t.Errorf("the status says %q", problem)
 		}
 		for key := range a.m.Content() {
