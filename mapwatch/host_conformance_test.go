@@ -5,11 +5,11 @@ package mapwatch_test
 import (
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"path/filepath"
 	"reflect"
 	"slices"
-	"sync/atomic"
 	"testing"
 
 	"github.com/cilium/ebpf"
@@ -21,9 +21,6 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/seed"
 )
-
-// mapNames makes the names of maps unique: the kernel frees those of an earlier test some time later.
-var mapNames atomic.Uint32
 
 // subject returns this machine's kernel for the conformance suite.
 func subject(t *testing.T) conformance.Subject {
@@ -162,7 +159,7 @@ type program struct {
 func newProgram(t testing.TB, path string, shape mapwatch.Shape) *program {
 	t.Helper()
 	spec := &ebpf.MapSpec{
-		Name:       fmt.Sprintf("c%d_%d", os.Getpid(), mapNames.Add(1)),
+		Name:       fmt.Sprintf("c%08x", crc32.ChecksumIEEE([]byte(path))), // maps of earlier tests, in other folders, are freed late
 		Type:       ebpf.Hash,
 		KeySize:    uint32(shape.KeyBytes),
 		ValueSize:  uint32(shape.ValueBytes),
