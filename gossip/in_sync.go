@@ -182,7 +182,8 @@ func (c *Cluster) SetMissing(mapName string, m Missing) {
 				delete(r.equal, mapName)
 			}
 		}
-		local.missing = Missing{Waiting: min(max(m.Waiting, 0), wire.MaxRoom), Evicted: min(max(m.Evicted, 0), wire.MaxRoom)}
+		cut := func(n int) int { return min(max(n, 0), wire.MaxRoom) }
+		local.missing = Missing{Waiting: cut(m.Waiting), Evicted: cut(m.Evicted), Unresolved: cut(m.Unresolved)}
 	}
 }
 

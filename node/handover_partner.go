@@ -195,7 +195,7 @@ func (h *handover) conflicts(from string, names []string) (faults []string) {
 	return faults
 }
 
-// unfit exchanges with a member, and returns the reasons that 'status --self' would give then.
+// unfit exchanges with a member, and returns what speaks against a handover to this host then.
 func (h *handover) unfit(ctx context.Context, from string) []string {
 	if err := h.n.cluster.SyncWith(ctx, from); err != nil {
 		return []string{exchangeFault(from, err)}
@@ -204,8 +204,7 @@ func (h *handover) unfit(ctx context.Context, from string) []string {
 	if err != nil {
 		return []string{err.Error()}
 	}
-	_, reasons := finding.OfStatus(s, time.Time{}).Verdict(finding.Unfit)
-	return reasons
+	return finding.AgainstHandover(s)
 }
 
 func exchangeFault(member string, err error) string {

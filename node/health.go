@@ -107,7 +107,7 @@ func (h *health) missing(b *binding) gossip.Missing {
 		return gossip.Missing{} // it holds what this host's programs write, and nothing else
 	}
 	o := b.survey.Obstacles(b.state)
-	m := gossip.Missing{Waiting: o.Blocked.Entries + o.Excused.Entries + b.state.Backlog.Refused() + len(b.futures) + b.state.Found.Disputes() + b.state.Leftovers.Withheld()}
+	m := gossip.Missing{Unresolved: o.Excused.Entries, Waiting: o.Blocked.Entries + b.state.Backlog.Refused() + len(b.futures) + b.state.Found.Disputes() + b.state.Leftovers.Withheld()}
 	if recent, excess := b.state.Cache.Missing(); b.state.Standby.On() { // it evicts them when it takes over
 		m.Waiting, m.Evicted = m.Waiting+excess, recent
 	} else {

@@ -192,11 +192,7 @@ func TestMissingRowAndFitness(t *testing.T) {
 			}
 		}
 		b.assign(102, 103, 109)
-		pass(15 * time.Second)
-		if s, _ := b.Status(t.Context()); s.InSync {
-			t.Error("b is in sync just after it has lost a row")
-		}
-		wantFit(t, b.lasting, "")
+		want(15*time.Second, "", false)
 		want(15*time.Second, "has no row", false)
 		want(3*time.Minute, "", false) // a may have a stale row, as Katran does
 		a.connect(5, 101)
@@ -241,22 +237,51 @@ func TestReusedNumberInCopies(t *testing.T) {
 	}
 }
 
-// TestWaitingPeerLeavesHostFit: while entries wait on one host of a busy pair, nothing proves the two equal. That is
-// no evidence against the other host.
+// TestWaitingPeerLeavesHostFit: entries that wait for an unused row do not keep a busy pair from proving its stores equal.
 func TestWaitingPeerLeavesHostFit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, field := newRig(t, 1, simnet.Link{Delay: 50 * time.Millisecond}), "value[0:4]: "+serverNumber
+		r, field := newRig(t, 1, simnet.Link{Delay: 10 * time.Millisecond}), "value[0:4]: "+serverNumber
 		a, b := r.prepareNumbering(r.prepareLasting(0), field, 101, 102, 103), r.prepareNumbering(r.prepareLasting(1), field, 102, 103)
-		a.up()
-		b.up()
+		for _, h := range []*numbering{a, b} {
+			h.config.SyncInterval = DefaultConfig().SyncInterval // the rig's proofs expire faster than sessions on this link end
+			h.up()
+		}
 		a.connect(0, 101)
 		pass(3 * time.Minute)
-		for i := range 1500 {
+		for i := range 4000 {
 			a.connect(1, 102+i%2)
 			b.connect(2, 102+i%2)
-			pass(20 * time.Millisecond)
+			if pass(5 * time.Millisecond); i%200 == 0 {
+				wantFit(t, a.lasting, "")
+				wantFit(t, b.lasting, "")
+			}
 		}
-		wantFit(t, a.lasting, "")
-		wantFit(t, b.lasting, "")
+	})
+}
+
+// TestHandoverNeedsAllRows: a planned move can wait, so it does not assume that a missing row is out of use.
+func TestHandoverNeedsAllRows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, field := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), "value[0:4]: "+serverNumber
+		a, b := r.prepareNumbering(r.prepareLasting(0), field, 101, 102), r.prepareNumbering(r.prepareLasting(1), field, 102, 101)
+		for _, h := range []*numbering{a, b} {
+			h.config.Maps[0].Apply = ApplyTakeover
+			h.up()
+		}
+		pass(5 * time.Second)
+		a.give(t, RoleActive)
+		a.connect(0, 101)
+		b.assign(102)
+		for _, after := range []time.Duration{5 * time.Second, 3 * time.Minute} {
+			pass(after)
+			if _, err := a.Handover(t.Context(), "n1"); !strings.Contains(fmt.Sprint(err), "has no row") {
+				t.Fatalf("after %v: %v", after, err)
+			}
+		}
+		a.assign(0, 102)
+		pass(15 * time.Second)
+		if _, err := a.Handover(t.Context(), "n1"); err != nil {
+			t.Error(err)
+		}
 	})
 }

@@ -128,7 +128,7 @@ func (n *Node) Healthy(ctx context.Context) (bool, []string) {
 
 // facts returns what the probes need: the state of this member, without that of the others.
 func (n *Node) facts(ctx context.Context) finding.Facts {
-	f := finding.Facts{Readiness: make(map[string]finding.Severity), Rows: make(map[string]finding.Severity)}
+	f := finding.Facts{Readiness: make(map[string]finding.Severity)}
 	f.Conflicts, f.Splits, f.StateError = append([]string{}, n.cluster.Conflicts()...), []string{}, n.disk.broken()
 	for _, split := range n.cluster.Splits() {
 		f.Splits = append(f.Splits, split.String())
@@ -155,9 +155,6 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 				continue
 			}
 			f.Readiness[b.Name] = n.health.readiness(b)
-			if b.survey.Obstacles(b.state).Removing.Entries > 0 {
-				f.Rows[b.Name] = finding.OutOfSync
-			}
 			switch {
 			case b.stage != live || b.refusal != nil: // its status has the reason
 			case b.announcement != knownFromStart && b.announcement != announcedLate:

@@ -10,7 +10,7 @@ import (
 // newExports are the names that node and api export besides those of testdata/api.txt. The next release
 // freezes each of them: what only our commands need belongs under internal/.
 var newExports = []string{
-	"node.HostFacts.HardwareAddresses", "node.Entry.ValueAges",
+	"node.HostFacts.HardwareAddresses", "node.Entry.ValueAges", "node.MapStatus.MissingRow", "node.MapStatus.Unresolved", "node.Missing.Unresolved",
 	"node.MapOptions.IdleTimeout", "node.MapOptions.Only", "node.MapStatus.IdleTimeout", "node.MapStatus.Timer", "node.MapStatus.UndoingFor", "node.Proposal.Unconfirmed", "node.Proposal.Withheld",
 	"node.Member.Role", "node.Status.HandoverFrom", "node.Status.HandoverTo", "node.Status.Unjoined",
 	"node.HandoverReport", "node.HandoverReport.DurationMS", "node.HandoverReport.From", "node.HandoverReport.Maps", "node.HandoverReport.To", "node.HandoverReport.Written",

@@ -210,6 +210,9 @@ type Holding struct {
 type Missing struct {
 	Waiting int // the kernel did not take them, their time is too far ahead, or it is in doubt what the kernel has
 	Evicted int // by the kernel, to make room in an LRU map
+	// Unresolved entries wait for a row that no host is known to use. The field is sent only if it is not zero: the
+	// releases that would refuse it have no maps with rows.
+	Unresolved int
 }
 
 // Encode returns the body of an answer.
@@ -217,11 +220,14 @@ func (h Holdings) Encode() []byte {
 	w := newBody(2, 64*(len(h.Maps)+len(h.Lacking))+16)
 	w.array(len(h.Maps))
 	for _, m := range h.Maps {
-		w.array(4)
+		w.array(4 + min(m.Missing.Unresolved, 1))
 		w.text(m.Name)
 		w.blob(m.Digest[:])
 		w.number(m.Missing.Waiting)
 		w.number(m.Missing.Evicted)
+		if m.Missing.Unresolved > 0 {
+			w.number(m.Missing.Unresolved)
+		}
 	}
 	w.texts(h.Lacking)
 	return w.body()
@@ -231,9 +237,12 @@ func (h Holdings) Encode() []byte {
 func DecodeHoldings(body []byte) (Holdings, error) {
 	return readBody(body, 2, func(r *reader, h *Holdings) {
 		r.list(MaxMaps, func() {
-			r.record(4, func() {
+			r.either(4, 5, func(unresolved bool) {
 				m := Holding{Name: r.name(MaxMapNameBytes), Digest: r.digest()}
 				m.Missing = Missing{Waiting: r.number(MaxRoom), Evicted: r.number(MaxRoom)}
+				if unresolved {
+					m.Missing.Unresolved = r.number(MaxRoom)
+				}
 				h.Maps = append(h.Maps, m)
 			})
 		})

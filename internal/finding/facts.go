@@ -34,13 +34,24 @@ type Facts struct {
 	OwnSplits  []string            // of Status.Splits: those that a seed of this host causes
 	ClockFault string              // how this host's clock disagrees with most others
 	Readiness  map[string]Severity // by map name: which of NotReady and BlocksRollout the map causes while it has an error, or is not read
-	// Rows has, by map, the severity of MapStatus.Unresolved beyond what this member reports to the others.
-	Rows map[string]Severity
 }
 
 // OfStatus returns the findings that a status shows, which may be that of another release or implementation.
 func OfStatus(s status.Status, now time.Time) List {
 	return Of(Facts{Status: s, Now: now, Waits: s.NotReady})
+}
+
+// AgainstHandover returns why a host is not fit. A planned move can wait, so rows that may be out of use count, too.
+func AgainstHandover(s status.Status) []string {
+	_, reasons := OfStatus(s, time.Time{}).Verdict(Unfit)
+	for _, member := range s.Members {
+		for _, m := range s.Maps {
+			if member.Self && slices.ContainsFunc(member.Missing, func(lost status.Missing) bool { return lost.Map == m.Name && lost.Unresolved > 0 }) {
+				reasons = append(reasons, fmt.Sprintf("map %s: %s; add the row, or move without its connections by 'takeover' and 'standby'", m.Name, m.MissingRow))
+			}
+		}
+	}
+	return reasons
 }
 
 // Of returns the findings about the agent and the cluster, the most urgent first.
@@ -112,8 +123,8 @@ func (c *collector) localMap(m status.MapStatus) {
 		c.add(Finding{Map: m.Name, Kind: Capacity, Remedy: subject + ": " + m.CapacityReason})
 	}
 	if m.Unresolved > 0 {
-		c.add(Finding{Map: m.Name, Kind: MapFault, Severity: c.Rows[m.Name], Evidence: fmt.Sprintf("%s: %d entries wait for rows that may be out of use: %s", subject, m.Unresolved, m.MissingRow),
-			Remedy: "add the row on this host; if it was removed for good, let its entries expire or delete them on their owner"})
+		note(MapFault, fmt.Sprintf(": %d entries wait for rows that may be out of use: %s", m.Unresolved, m.MissingRow),
+			"add the row on this host; if it was removed for good, let its entries expire or delete them on their owner")
 	}
 	severity := c.Readiness[m.Name]
 	if severity&NotReady != 0 {
@@ -228,8 +239,8 @@ func (c *collector) memberMaps(m status.Member) {
 	}
 	for _, lost := range m.Missing {
 		full := slices.ContainsFunc(m.Room, func(r status.Room) bool { return r.Map == lost.Map && r.Waiting > 0 })
-		if lost.Waiting > 0 && !full && remote {
-			note(lost.Map, Divergence, fmt.Sprintf("the kernel of %s lacks %d of the entries", m.Node, lost.Waiting), "'mapgossip status' there says why")
+		if lost.Waiting+lost.Unresolved > 0 && !full && remote {
+			note(lost.Map, Divergence, fmt.Sprintf("the kernel of %s lacks %d of the entries", m.Node, lost.Waiting+lost.Unresolved), "'mapgossip status' there says why")
 		}
 		if lost.Evicted > 0 {
 			note(lost.Map, Capacity, fmt.Sprintf("%s lacks %d of the entries", m.Node, lost.Evicted),
@@ -268,12 +279,8 @@ func (c *collector) fitness() {
 		differ = slices.DeleteFunc(differ, func(name string) bool { return !slices.Contains(m.Differ, name) })
 	}
 	for _, m := range c.Members {
-		for _, lost := range m.Missing { // while entries wait, nothing can prove a busy map equal; they count for their own host
-			if lost.Waiting > 0 && (m.Self || m.State == gossip.StateAlive) {
-				differ = slices.DeleteFunc(differ, func(name string) bool { return name == lost.Map })
-			}
-		}
-		if m.Self && (len(m.Lacks) > 0 || slices.ContainsFunc(m.Missing, c.mayBeInUse) || len(m.Alone) > 0 && misnamed) {
+		misses := slices.ContainsFunc(m.Missing, func(lost status.Missing) bool { return lost.Waiting+lost.Evicted > 0 })
+		if m.Self && (len(m.Lacks) > 0 || misses || len(m.Alone) > 0 && misnamed) {
 			c.add(Finding{Kind: Divergence, Severity: Unfit, Evidence: "this host " + strings.Join(m.WhyNot, "; ")})
 		}
 		for _, own := range c.Maps {
@@ -285,13 +292,6 @@ func (c *collector) fitness() {
 	if len(differ) > 0 {
 		c.add(Finding{Kind: Divergence, Severity: Unfit, Evidence: "this host differs from all living members in " + strings.Join(differ, ", ")})
 	}
-}
-
-// mayBeInUse reports whether this host misses more than the entries of MapStatus.Unresolved.
-func (c *collector) mayBeInUse(lost status.Missing) bool {
-	return lost.Evicted > 0 || !slices.ContainsFunc(c.Maps, func(m status.MapStatus) bool {
-		return m.Name == lost.Map && m.Unresolved > 0 && lost.Waiting <= m.Unresolved
-	})
 }
 
 // redundancy adds why no other host could carry the traffic of some host: members that are gone, maps that only

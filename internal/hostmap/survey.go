@@ -32,18 +32,17 @@ type Survey struct {
 
 // Obstacles is what a Survey has found. Entries that reconcile.Backlog.Refused counts are left out.
 type Obstacles struct {
-	Blocked  Count // a takeover could not write them: the host is not fit
-	Excused  Count // their row is missing, and nothing shows that it is in use: the host is fit, but not in sync
-	Removing Count // likewise, but this host has just removed the row, and the owner may be about to
-	Removed  Count // their owner has removed the row, too
+	Blocked Count // a takeover could not write them: the host is not fit
+	Excused Count // their row is missing, and nothing shows that it is in use: the host is fit, but not in sync
+	Removed Count // their owner has removed the row, too
 }
 
 // Unresolved returns how many entries wait for a row without making the host unfit, and names one of the rows.
 func (o Obstacles) Unresolved() (entries int, row string) {
-	if why := cmp.Or(o.Excused.Why, o.Removing.Why, o.Removed.Why); why != nil {
+	if why := cmp.Or(o.Excused.Why, o.Removed.Why); why != nil {
 		row = why.Error()
 	}
-	return o.Excused.Entries + o.Removing.Entries + o.Removed.Entries, row
+	return o.Excused.Entries + o.Removed.Entries, row
 }
 
 // Count is a number of entries, and why one of them cannot be written.
@@ -104,8 +103,6 @@ func (s *Survey) count(b Bound, e crdt.Entry) {
 		}
 	case row.Removed:
 		s.running.Removed.add(row)
-	case b.Fields().tables.lostWithin(row.Content, removalTime):
-		s.running.Removing.add(row)
 	default:
 		s.running.Excused.add(row)
 	}

@@ -83,7 +83,7 @@ func rooms(known map[string]gossip.Room) []status.Room {
 func missing(known map[string]gossip.Missing) []status.Missing {
 	list := make([]status.Missing, 0, len(known))
 	for name, m := range known {
-		list = append(list, status.Missing{Map: name, Waiting: m.Waiting, Evicted: m.Evicted})
+		list = append(list, status.Missing{Map: name, Waiting: m.Waiting, Evicted: m.Evicted, Unresolved: m.Unresolved})
 	}
 	slices.SortFunc(list, func(a, b status.Missing) int { return strings.Compare(a.Map, b.Map) })
 	return list
@@ -148,6 +148,9 @@ func whyNot(m gossip.Member, census gossip.Census) []string {
 	for _, lost := range missing(m.Missing) {
 		if lost.Waiting > 0 {
 			add("lacks %d of the entries in map %s", lost.Waiting, lost.Map)
+		}
+		if lost.Unresolved > 0 {
+			add("lacks the rows for %d of the entries in map %s", lost.Unresolved, lost.Map)
 		}
 		if lost.Evicted > 0 {
 			add("evicted %d of the entries in map %s", lost.Evicted, lost.Map)

@@ -84,6 +84,8 @@ type Missing struct {
 	Map     string `json:"map"`
 	Waiting int    `json:"waiting"` // the kernel did not take them, their time is too far ahead, or it is in doubt what the kernel has
 	Evicted int    `json:"evicted"` // from an LRU map: recent ones, or those that a larger map of another member holds
+
+	Unresolved int `json:"unresolved,omitempty"` // of MapStatus.Unresolved: their owner is not known to have removed the row
 }
 
 // Unbacked is a map that a member uses, and that no other member could take over. The JSON names are a

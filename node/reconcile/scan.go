@@ -17,7 +17,7 @@ const (
 type Scan struct {
 	// DeletesFirst makes new keys wait for Unseen if the map has no capacity for them beside the store's
 	// entries. Some of these must have been deleted then, and until other members know which, their maps are full.
-	// Each delete lets one new key follow, so their maps are never empty either, whenever this member stops.
+	// Each delete lets one new key follow, so their maps lack at most some thousand elements meanwhile.
 	DeletesFirst bool
 
 	began    int64     // boot: no element was read earlier
