@@ -218,8 +218,10 @@ PROGRAMS ?=
 programs: ## OBJECTS=DIR PROGRAMS="bng nat64": which connections of programs that people run outlive their host, with what suggest prints; DIR has their BPF objects (go doc ./test/cmd/programs)
 	$(ROOT) $(GO) run ./test/cmd/programs -objects '$(OBJECTS)' $(PROGRAMS)
 
-bench: ## a table of figures, each beside a yardstick measured in the same run (Linux 6.16)
+bench: ## a table of figures, each beside a yardstick measured in the same run, and some at a tenth and ten times the size (Linux 6.16)
 	$(ROOT) $(GO) run ./test/cmd/bench
+	$(ROOT) $(GO) run ./test/cmd/bench -entries 100000 -run '^(renew|churn|tombstones|refresh)$$'
+	$(ROOT) $(GO) run ./test/cmd/bench -entries 10000000 -run '^(firstfill|renew)$$'
 
 bench-parts: ## every Go benchmark
 	$(GO) test -run '^$$' -bench . ./...

@@ -188,7 +188,7 @@ func (k *keeps) keepUsed() bool {
 	}
 	now := k.view.now()
 	wall := k.view.wall(now)
-	followed := make(map[linkedElement]crdt.Version)
+	followed := make(map[linkedElement]crdt.Version, len(k.used))
 	for i := 0; i < len(k.used); i++ {
 		if u := k.used[i]; u.by.Compare(followed[u.linkedElement]) > 0 {
 			followed[u.linkedElement] = u.by

@@ -165,9 +165,12 @@ func (h *Holder) set(slot crdt.Slot, next hold) {
 // Refer returns the key of another map that e refers to, in shared form.
 func Refer(r *schema.Reference, from Map, e crdt.Entry, to Map) (key []byte, fits bool) {
 	t := from.Fields()
-	key = r.Append(nil, t.ShowKey(e.Key), t.ShowValue(e.Value))
+	key = r.Append(make([]byte, 0, r.Bytes()), t.ShowKey(e.Key), t.ShowValue(e.Value))
 	if len(key) != to.Watched()[0].Shape().KeyBytes {
 		return nil, false
 	}
-	return to.Fields().SharedKey(key), true
+	if t = to.Fields(); t != nil && t.schema.Key.Has() {
+		key = t.SharedKey(key)
+	}
+	return key, true
 }

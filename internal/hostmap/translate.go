@@ -354,9 +354,11 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 	if m.overwrites != nil {
 		now = m.now()
 	}
-	var elements [][]byte
-	if m.subset != nil || depends || m.keepsLater {
-		elements = m.lookupAll(len(ops), func(i int) []byte { return ops[i].Key })
+	reads := func(op mapwatch.Op) bool { return m.subset != nil || !op.Delete && (depends || m.keepsLater) }
+	var elements [][]byte // of the ops from first on: the deletes of connections come before
+	first := slices.IndexFunc(ops, reads)
+	if first >= 0 {
+		elements = m.lookupAll(len(ops)-first, func(i int) []byte { return ops[first+i].Key })
 	}
 	for i := range ops {
 		m.Prefetch(i, len(ops), func(j int) []byte { return ops[j].Value })
@@ -375,8 +377,8 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 		}
 		var element []byte
 		rowless := m.tables != nil && !write.Delete && schema.Rowless(m.schema, entry) != nil
-		if elements != nil {
-			element = elements[i]
+		if elements != nil && i >= first {
+			element = elements[i-first]
 		} else if m.subset != nil || rowless || !write.Delete && (depends || m.keepsLater) {
 			if element, op.Err = m.Map.Lookup(write.Key); op.Err != nil && !errors.Is(op.Err, mapwatch.ErrNotFound) {
 				continue

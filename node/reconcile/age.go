@@ -57,6 +57,11 @@ func (m *Map) Age(keys, values []byte, n int, at, wall, now int64) {
 	m.booted = wall - at
 	kb, vb := len(keys)/n, len(values)/n
 	for i := range n {
+		if i%PrefetchKeys == 0 && i < len(m.read) && m.Store.Slots() > 0 {
+			next := m.read[i:min(i+PrefetchKeys, len(m.read))]
+			m.Store.PrefetchSlots(next)
+			m.keys.prefetch(next)
+		}
 		if slot, known := findAgain(m.Store, keys[i*kb:(i+1)*kb], m.read, i); known {
 			m.age(slot, Content{true, values[i*vb : (i+1)*vb]}, at, wall, now)
 		}

@@ -98,8 +98,11 @@ func (t *keyTable) makePage(slot crdt.Slot) *keyPage {
 func (t *keyTable) prefetch(slots []crdt.Slot) {
 	var read uint64
 	for _, slot := range slots {
-		r := t.recent(slot)
-		read += uint64(r.applied) + uint64(r.context) + uint64(t.cell(slot))
+		if p := t.page(slot); p != nil && p.recent != nil {
+			r := &p.recent[slot%pageKeys]
+			read += uint64(r.applied) + uint64(r.context)
+		}
+		read += uint64(t.cell(slot)) + uint64(t.seen(slot))
 	}
 	t.prefetched = read
 }

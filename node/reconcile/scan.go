@@ -80,7 +80,7 @@ func (m *Map) Scanned(s *Scan, keys, values []byte, n int, importing bool, at, n
 	for i := range n {
 		if i%PrefetchKeys == 0 {
 			likely = m.prefetchEntries(n-i, func(j int) []byte { return keys[(i+j)*kb : (i+j+1)*kb] })
-			if m.options.ages() || m.keys.waiting > 0 {
+			if m.keys.waiting > 0 {
 				m.keys.prefetch(likely)
 			}
 		}
