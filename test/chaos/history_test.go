@@ -96,8 +96,8 @@ func (y *chaosHistory) add(w chaosWrite) {
 	y.writes = append(y.writes, w)
 }
 
-// of is the write that an entry is about: by its value, or, for a tombstone, the
-// latest delete of its member that can have its time.
+// of is the write that an entry is about: by its value, or, for a tombstone, the delete
+// that was seen with its version, else the latest delete of its member that can have its time.
 func (y *chaosHistory) of(e crdt.Entry) (*chaosWrite, error) {
 	if !e.Deleted {
 		i := int(binary.BigEndian.Uint64(e.Value)) - 1
@@ -109,6 +109,9 @@ func (y *chaosHistory) of(e crdt.Entry) (*chaosWrite, error) {
 	var found *chaosWrite
 	for _, i := range y.key(string(e.Key)).writes {
 		w := &y.writes[i]
+		if w.deleted && w.seen && w.version == e.Version {
+			return w, nil
+		}
 		if w.deleted && chaosID(w.host) == e.Version.Member && w.least <= e.Version.Time.Wall {
 			found = w
 		}
