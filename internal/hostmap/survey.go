@@ -39,10 +39,10 @@ type Obstacles struct {
 
 // Unresolved returns how many entries wait for a row without making the host unfit, and names one of the rows.
 func (o Obstacles) Unresolved() (entries int, row string) {
-	if why := cmp.Or(o.Excused.Why, o.Removed.Why); why != nil {
-		row = why.Error()
+	if entries = o.Excused.Entries + o.Removed.Entries; entries > 0 {
+		row = cmp.Or(o.Excused.Why, o.Removed.Why, errors.New("'mapgossip rehearse' names the rows")).Error()
 	}
-	return o.Excused.Entries + o.Removed.Entries, row
+	return entries, row
 }
 
 // Count is a number of entries, and why one of them cannot be written.
@@ -56,6 +56,7 @@ func (c *Count) add(why error) { c.Entries, c.Why = c.Entries+1, why }
 // Obstacles returns the result of the last whole walk. After a takeover, refused writes show what is blocked.
 func (s *Survey) Obstacles(state *reconcile.Map) Obstacles {
 	o := s.last
+	o.Excused.Entries = max(o.Excused.Entries, state.Backlog.Excused()-o.Removed.Entries) // a walk of a large map takes minutes
 	if !state.Standby.On() {
 		o.Blocked = Count{}
 	}
