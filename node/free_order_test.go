@@ -17,7 +17,7 @@ func TestFreeInventsNothing(t *testing.T) {
 	for free, way := range map[string]string{
 		"key+0x0000":               "write ntohs(key)+0x0000",
 		"key[1:2]+key[0:1]+0x0000": "", // this is right
-		"0xffff+key":               "name its bytes",
+		"0xffff+key":               "must match an item of the queue",
 	} {
 		t.Run(free, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
