@@ -195,7 +195,7 @@ func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, h
 		return endUnclear, u.held
 	case cur.Deleted:
 		return endDeleted, 0
-	case cur.Version.Time.Wall == 0 && (cur.Version.Member == m.member || m.keys.foundToo(slot) || m.options.Expire > 0) &&
+	case (cur.Version.Time.Wall == 0 && (cur.Version.Member == m.member || m.keys.foundToo(slot)) || isFound(cur.Version) && m.options.Expire > 0) &&
 		(m.options.Kept > 0 || m.options.movesTimers() || m.options.Refresh > 0 && !m.Values.untimed()): // the agent found it at its start
 		how = endUnclear
 	case e.Version == cur.Version && now-max(m.keys.recent(slot).since, m.movedAt, m.Found.watched) < int64(m.options.Refresh):
