@@ -100,7 +100,7 @@ func (l *ringLoop) lookForWrites() {
 	case over:
 		l.proved(l.proof.began)
 	default:
-		// Look less and less often: a writer can stand still for long.
+		// Look less and less often: a writer can stall for long.
 		now := l.watch.now()
 		l.proof.lookAt = now + min(max(int64(l.poll), (now-l.proof.began)/4), int64(idleWait))
 	}

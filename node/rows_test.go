@@ -285,3 +285,19 @@ func TestHandoverNeedsAllRows(t *testing.T) {
 		}
 	})
 }
+
+// TestTakeoverReportsMissingRows: a host may be fit without the rows of old entries, but its takeover is not complete.
+func TestTakeoverReportsMissingRows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, field := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), "value[0:4]: "+serverNumber
+		a, b := r.prepareNumbering(r.prepareLasting(0), field, 101, 102), r.prepareNumbering(r.prepareLasting(1), field, 102)
+		b.config.Maps[0].Apply = ApplyTakeover
+		a.up()
+		b.up()
+		a.connect(0, 101)
+		pass(3 * time.Minute)
+		if reports, err := b.SetRole(t.Context(), RoleActive); !strings.Contains(fmt.Sprint(reports), "has no row") {
+			t.Errorf("%+v, %v", reports, err)
+		}
+	})
+}

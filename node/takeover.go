@@ -297,6 +297,10 @@ func (n *Node) reportFilled(b *binding, held []crdt.Slot, report *RoleReport) er
 			}
 		}
 		report.Error = n.health.problem(b)
+		if o := b.survey.Obstacles(b.state); report.Error == "" && o.Excused.Entries > 0 {
+			entries, row := o.Unresolved()
+			report.Error = fmt.Sprintf("%d entries are not in the kernel map: %s", entries, row)
+		}
 	})
 	if err != nil {
 		return err
