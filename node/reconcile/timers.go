@@ -72,7 +72,7 @@ func (m *Map) AsksTimer(key []byte) bool {
 	if e.Deleted {
 		return u != nil && u.held != 0 && u.held != spared
 	}
-	return u == nil && !m.keys.waits(slot) && e.Version.Member != m.member
+	return u == nil && (!m.keys.waits(slot) || m.keys.moved(slot) != 0) && e.Version.Member != m.member
 }
 
 // TimerRuns makes this member the owner of an element of which AsksTimer has just said true. wall is the present.
