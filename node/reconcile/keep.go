@@ -118,7 +118,7 @@ func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64)
 	if from != "" && m.Owners.endsByProxy(cur, e, from, m.booted+now) && !m.unbound && (m.keys.prior(slot) != absence || m.restored != nil) {
 		var packet int64
 		if m.options.Expire > 0 && isFound(cur.Version) { // else the new version could expire at once
-			packet = min(m.Values.latest(cur.Value), m.booted+now)
+			packet = min(m.Owners.lastPacket(cur), m.booted+now)
 		}
 		v := m.Stamps.version(packet, e.Version.Time)
 		if m.Standby.incoming && cur.Version.Member != m.member { // the owner may still have the packets, so its writes must win

@@ -103,8 +103,7 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall int64) bool {
 	}
 	if o.options.Expire > 0 && ageOf(e.Version, wall) >= o.options.Expire {
 		// The entry expires here, too, unless this host has found a packet that its earlier run could not publish.
-		return e.Version.Member == o.member && cur.Version.Member == o.member && isFound(cur.Version) &&
-			time.Duration(wall-o.values.latest(cur.Value)) < o.options.Expire
+		return cur.Version.Member == o.member && isFound(cur.Version) && time.Duration(wall-o.lastPacket(cur)) < o.options.Expire
 	}
 	switch {
 	case !o.options.owned(): // the other member may have other options
@@ -122,6 +121,16 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall int64) bool {
 		return o.options.impliesExpiry() || cur.Version.Time.Wall == 0 && o.options.Expire == 0
 	}
 	return true
+}
+
+// lastPacket returns the time (wall) of the last packet that a found element proves. In a pair, the agent stops no timer, so
+// an element without packets would have ended before it was found.
+func (o *Owners) lastPacket(found crdt.Entry) int64 {
+	packet := o.values.latest(found.Value)
+	if o.options.Pair && o.options.adoptsTimers() {
+		return max(packet, madeAt(found.Version)-int64(o.options.Timer))
+	}
+	return packet
 }
 
 // trustsOwnTimer reports whether only this host's timer may end cur, although the other host of a pair has made the tombstone e.
