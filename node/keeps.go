@@ -227,6 +227,9 @@ func (k *keeps) keep(u use, wall, now int64) {
 			if !there && to.b.Expire > 0 {
 				to.awaited = append(to.awaited, awaitedKey{key, u.by, now, m, l})
 			}
+			if !there && len(to.b.Links) > 0 && to.b.stage == live && to.b.scansEvery() > b.scansEvery() { // until its scan, the links would end there
+				to.b.state.Found.Search(key, now)
+			}
 		}
 	}
 }

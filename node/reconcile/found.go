@@ -327,6 +327,14 @@ func (f *Found) Reveal(key, value []byte, by crdt.Version, now int64) {
 	}
 }
 
+// Search schedules a lookup of a key that a program may have inserted without a record. The first scan must be over.
+func (f *Found) Search(key []byte, now int64) {
+	m := f.m
+	if slot, known := m.Store.Find(key); m.options.Updates == FateSpread && !(known && m.keys.waits(slot)) {
+		m.Unsettled.add(key, now)
+	}
+}
+
 // HasNoCopy reports whether the entry in a slot was refused or is held back, and the kernel map has no older copy of it.
 // Of an earlier run, only a refusal is known.
 func (f *Found) HasNoCopy(slot crdt.Slot) bool {
