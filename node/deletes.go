@@ -165,10 +165,17 @@ func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 	stable, reported, _ := p.Stable(wall, pr.forgetAfter)
 	floor := min(stable, reported-int64(age))
 	if step := int64(min(age/floorSteps, maxFloorStep)); floor >= p.Floor()+step {
-		b.state.Store.RaiseFloor(floor, b.state.Busy)
+		b.state.Store.RaiseFloor(floor, pr.busy(b))
 		b.state.Stamps.Promise(pr.promise)
 	}
-	b.state.Store.Collect(b.state.Busy)
+	b.state.Store.Collect(pr.busy(b))
+}
+
+// busy returns which tombstones of a map must stay although they are below the floor. The end of a connection has the time of its
+// last use, so it can be there at once, before its rumor has left.
+func (pr *progress) busy(b *binding) func(crdt.Slot) bool {
+	sent := pr.clock.now() - int64(tick)
+	return func(slot crdt.Slot) bool { return b.state.Backlog.ChangedSince(slot, sent) || b.state.Busy(slot) }
 }
 
 // raiseFloorToDropped forgets the entries that were dropped from an LRU map, as far as all members have them.
@@ -176,7 +183,7 @@ func (pr *progress) raiseFloorToDropped(b *binding, now int64) {
 	p := b.state.Store.Progress()
 	stable, _, _ := p.Stable(pr.clock.wall(now), pr.forgetAfter)
 	if floor := min(stable, b.state.Cache.DroppedUpTo()); floor > p.Floor() {
-		b.state.Store.RaiseFloor(floor, b.state.Busy)
+		b.state.Store.RaiseFloor(floor, pr.busy(b))
 		b.state.Stamps.Promise(pr.promise)
 	}
 }
@@ -219,7 +226,7 @@ func (pr *progress) learn(b *binding, r crdt.Report, complete bool) {
 			pr.promise = has + 1 + pr.random.Int64N(int64(time.Millisecond))
 		}
 	}
-	b.state.Store.Learn(r, complete, wall, b.state.Busy)
+	b.state.Store.Learn(r, complete, wall, pr.busy(b))
 	b.state.Stamps.Promise(pr.promise)
 }
 

@@ -240,6 +240,12 @@ func (b *Backlog) Held() int {
 	return b.keys.waiting - b.keys.evicted - b.keys.failed
 }
 
+// ChangedSince reports whether a program or the agent has changed the element in a slot after some time (boot).
+func (b *Backlog) ChangedSince(slot crdt.Slot, at int64) bool {
+	r := b.keys.recent(slot)
+	return r.active() > max(at, 0)
+}
+
 // Refused returns how many entries the kernel refused and still lacks, without those of Excused.
 func (b *Backlog) Refused() int { return b.keys.failed - b.keys.excused }
 
