@@ -82,6 +82,7 @@ type chaosAgent struct {
 	leaving bool                      // asked to; what is written from here on is as if no agent ran
 	handing bool                      // and all is well, so that it must hand over what it knew
 	left    int64                     // by the wall clock
+	had     map[string]crdt.Entry     // its store at that time
 	name    string                    // of this run, as members know it
 	role    node.Role                 // that it got
 	met     map[*chaosAgent]time.Time // other runs, since when this one has known them

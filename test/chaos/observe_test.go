@@ -3,6 +3,7 @@ package chaos
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -47,6 +48,9 @@ func (c *chaosRun) observe(h *chaosHost) error {
 		}
 		e.Key, e.Value = bytes.Clone(e.Key), bytes.Clone(e.Value)
 		h.held[string(e.Key)] = e
+		if left := h.agent.left; left != 0 && e.Version.Member == chaosID(h.index) && e.Version.Time.Wall > left {
+			c.late = append(c.late, e.Version)
+		}
 		if err := c.history.observe(h.index, e, horizon, c.doubtful(e)); err != nil {
 			return err
 		}
@@ -106,7 +110,7 @@ func (c *chaosRun) doubtful(e crdt.Entry) bool {
 			return true
 		}
 	}
-	return false
+	return slices.Contains(c.late, e.Version) // its member's last watermark was earlier, and nobody waits for a member that left
 }
 
 // early holds that a tombstone is collected only once everybody has it who was

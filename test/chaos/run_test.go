@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing/synctest"
@@ -45,6 +46,7 @@ type chaosRun struct {
 	stalled    int
 	broken     time.Time         // since when the network is not whole, or a member stalled; zero: all is well
 	trouble    time.Duration     // how long it was not, in all
+	late       []crdt.Version    // that members made while they were leaving
 	aways      []time.Time       // when members were cut off or killed
 	guest      *simnet.Transport // a stranger
 	neighbours []*neighbour
@@ -309,7 +311,7 @@ func (c *chaosRun) bury(h *chaosHost, a *chaosAgent) error {
 		if was := c.history.key(key).collected; was != nil && e.Version.Compare(*was) <= 0 {
 			continue // the others let go of it before
 		}
-		if a.handing && e.Version.Time.Wall < a.left {
+		if a.handing && e.Version.Time.Wall < a.left && (e.Version.Time.Wall > 0 || a.had[key].Version == e.Version) { // a found version does not say when it was made
 			return fmt.Errorf("not handed over: key %x, version %v of %s, by %s", key, e.Version.Time, e.Version.Member, chaosID(h.index))
 		}
 		c.history.lost(key, rest)
@@ -432,7 +434,10 @@ func (c *chaosRun) do(s chaosStep) error {
 		if h.agent != nil && !h.agent.leaving {
 			h.agent.handing = c.calm(h)
 			h.out = time.Now()
-			h.agent.leaving, h.agent.left = true, h.clock.now().UnixNano()
+			if err := c.observe(h); err != nil {
+				return err
+			}
+			h.agent.leaving, h.agent.left, h.agent.had = true, h.clock.now().UnixNano(), maps.Clone(h.held)
 			h.agent.stop()
 		}
 	case "start":
