@@ -67,7 +67,8 @@ func (r *restored) hasOlder(slot crdt.Slot, kernel Content) bool {
 		return false
 	}
 	s := r.keys[slot]
-	return s.Waiting || slices.ContainsFunc(s.Older, func(older Content) bool { return r.values.holds(kernel, older) }) || r.hasMoved(slot, kernel)
+	holds := func(older Content) bool { return r.values.holds(kernel, older) || r.holdsMoved(kernel, older) }
+	return s.Waiting || slices.ContainsFunc(s.Older, holds) || r.hasMoved(slot, kernel)
 }
 
 // hasMoved reports whether the kernel map has another member's entry, with times from before the clocks
@@ -77,12 +78,17 @@ func (r *restored) hasMoved(slot crdt.Slot, kernel Content) bool {
 		return false
 	}
 	e, known := r.store.At(slot)
-	if !known || e.Deleted || e.Version.Member == r.member || !kernel.Present {
+	return known && e.Version.Member != r.member && r.holdsMoved(kernel, contentOf(e))
+}
+
+// holdsMoved reports whether the kernel map has c, with times from before the clocks moved.
+func (r *restored) holdsMoved(kernel, c Content) bool {
+	if !kernel.Present || !c.Present {
 		return false
 	}
 	var value []byte
 	for _, reread := range slices.Backward(r.moved) {
-		if value = reread(value[:0], e.Value); r.values.holds(kernel, Content{true, value}) {
+		if value = reread(value[:0], c.Value); r.values.holds(kernel, Content{true, value}) {
 			return true
 		}
 	}
