@@ -17,7 +17,7 @@ const pin, otherPin = "/sys/fs/bpf/flows", "/sys/fs/bpf/fallback"
 var key = []byte("a key...")
 
 // open opens the map at pin.
-func open(t *testing.T, kernel *fake.Kernel, options option.MapOptions) (*Opener, option.Parsed, Map) {
+func open(t *testing.T, kernel mapwatch.Kernel, options option.MapOptions) (*Opener, option.Parsed, Map) {
 	t.Helper()
 	facts := func(bool) (host.Facts, error) { return host.Facts{}, nil }
 	o := &Opener{Kernel: kernel, View: host.NewView(facts, time.Now), Member: "self"}
