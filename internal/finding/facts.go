@@ -117,7 +117,7 @@ func (c *collector) localMap(m status.MapStatus) {
 		c.add(Finding{Map: m.Name, Kind: kind, Evidence: subject + evidence, Remedy: remedy})
 	}
 	if m.Layouts != "" {
-		note(Layout, ": "+m.Layouts, "this ends when all hosts have the new release")
+		note(Layout, ": "+m.Layouts, "this ends when all hosts have the new release, and the same fields")
 	}
 	if m.CapacityReason != "" {
 		c.add(Finding{Map: m.Name, Kind: Capacity, Remedy: subject + ": " + m.CapacityReason})
@@ -284,6 +284,10 @@ func (c *collector) fitness() {
 			c.add(Finding{Kind: Divergence, Severity: Unfit, Evidence: "this host " + strings.Join(m.WhyNot, "; ")})
 		}
 		for _, own := range c.Maps {
+			if own.Layouts != "" && own.Role == status.RoleStandby && !m.Self && m.Role == status.RoleActive && slices.Contains(m.Lacks, own.Name) {
+				c.add(Finding{Map: own.Name, Member: m.Node, Kind: Layout, Severity: Unfit,
+					Evidence: "map " + own.Name + ": the active host " + m.Node + " has another layout or other fields, so this host gets none of its entries"})
+			}
 			if m.Self && own.CapacityReason != "" && slices.ContainsFunc(m.Missing, func(lost status.Missing) bool { return lost.Map == own.Name }) {
 				c.add(Finding{Map: own.Name, Kind: Capacity, Severity: Unfit, Evidence: "map " + own.Name + ": " + own.CapacityReason})
 			}
