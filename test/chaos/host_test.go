@@ -151,6 +151,8 @@ type gate struct {
 	slow   atomic.Int64 // how long an Apply takes
 	linger atomic.Int64 // how old a chunk of a scan is when the agent gets it
 
+	answers atomic.Pointer[[]mapwatch.Op] // the writes to that map of the NAT that are in progress
+
 	standing atomic.Bool  // the owner does, in the middle of a turn
 	thawed   atomic.Int64 // Unix ns: when the owner's latest stall ends
 
@@ -246,6 +248,10 @@ func (m *gatedMap) Scan(ctx context.Context, fn func(keys, values []byte, n int)
 }
 
 func (m *gatedMap) Apply(ops []mapwatch.Op) {
+	if m.Shape().Target == natPin+"answers" {
+		m.gate.answers.Store(&ops)
+		defer m.gate.answers.Store(nil)
+	}
 	m.gate.step()
 	defer m.gate.step()
 	if d := time.Duration(m.gate.slow.Load()); d > 0 {
@@ -392,6 +398,9 @@ func (h *chaosHost) kill() *chaosAgent {
 	h.agent = nil
 	if !a.gate.killed.Load() {
 		h.strike(a)
+	}
+	if ops := a.gate.answers.Load(); ops != nil {
+		h.nat.interrupted(*ops)
 	}
 	if !a.leaving { // else it holds a mutex while it waits, and whoever waits for that stops virtual time
 		go func() { _ = a.node.Close() }() // unlike stop, without a goodbye

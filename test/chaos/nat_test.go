@@ -57,6 +57,7 @@ type nat struct {
 	list                              string               // see chaosStory
 	timerOnly                         bool                 // likewise
 	seen                              map[string]time.Time // by the daemon: the last packet of a session, or the session itself
+	leaked                            []string             // see interrupted
 }
 
 func (h *chaosHost) addNAT(s *chaosStory) {
@@ -412,6 +413,16 @@ func (h *chaosHost) hasOnlyOwn(name string) bool {
 	return err == nil && !foreign
 }
 
+// interrupted notes writes to answers during which the agent was killed. It cannot delete an element and release its port in one
+// step, so the ports of these deletes may leak: see docs/contributing/edge-cases.md.
+func (n *nat) interrupted(ops []mapwatch.Op) {
+	for i := range ops {
+		if ops[i].Delete {
+			n.leaked = append(n.leaked, string(ops[i].Key[:4]))
+		}
+	}
+}
+
 // checkNATs wants all connections gone, and all ports free.
 func (c *chaosRun) checkNATs() error {
 	for _, h := range c.hosts {
@@ -428,6 +439,9 @@ func (c *chaosRun) checkNATs() error {
 			if free[string(port)]++; free[string(port)] > 1 {
 				return fmt.Errorf("port twice: %s has %x", chaosID(h.index), port)
 			}
+		}
+		for _, port := range h.nat.leaked {
+			free[port] = 1
 		}
 		if len(free) != natPorts && !(c.standby && h.forgot) { // only that agent knew which ports it had taken out
 			return fmt.Errorf("port lost: %s has %d of %d", chaosID(h.index), len(free), natPorts)
