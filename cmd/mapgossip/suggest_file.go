@@ -57,7 +57,7 @@ func printProposals(c *call, kernel mapwatch.Kernel, proposals []advisor.Proposa
 	}
 	text := "maps:\n" + strings.Join(items, "\n")
 	if local != "" {
-		text += "\n" + comment("", "if a map below needs no replication, uncomment its line and 'local:'") + "#local:\n" + local
+		text += "\n" + comment("", "if a map below may differ between the hosts, uncomment its line and 'local:'. 'mapgossip rehearse' then ignores the map") + "#local:\n" + local
 	}
 	text, pins := withoutIDs(kernel, text)
 	if pins != "" {
@@ -97,7 +97,7 @@ func mapSection(p advisor.Proposal) string {
 	case isUndecided(p) && advisor.IsUnshareable(p):
 		text += comment("  ", "the agent cannot share this map. If no 'free' line needs the map, uncomment its line under 'local:' below")
 	case isUndecided(p):
-		text += comment("  ", "to share the map, uncomment this item. Otherwise uncomment its line under 'local:' below")
+		text += comment("  ", "to share the map, uncomment this item. If your loader fills it alike on all hosts, change nothing: 'mapgossip rehearse' compares it. Otherwise see 'local:' below")
 		for line := range strings.Lines(mapItem(p)) {
 			text += "  #" + line[len("  "):]
 		}

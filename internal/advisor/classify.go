@@ -116,10 +116,10 @@ func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
 		return "state: programs add elements to it, or change them", true
 	case changes > 0 && len(c.Uses) > 0:
 		c.ask("programs only count in its elements, so these look like settings. If they are connections, bans or bindings of a daemon, run this again while some begin")
-		return "settings, as far as can be seen: programs only count in it", false
+		return "settings, probably: programs only count in it", false
 	case changes == 0:
 		c.ask("no element changed during this run, so the map looks like settings. If it has connections, bans or bindings, run this again while some begin")
-		return "settings, as far as can be seen: nothing changed", false
+		return "settings, probably: nothing changed", false
 	case c.shape.IsArray():
 		c.ask("its numbers change in place. If one is the counter that allocates ports or addresses, share the map, or connections of two hosts get the same one")
 		return "a few numbers that change in place", false

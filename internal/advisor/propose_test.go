@@ -156,8 +156,8 @@ func TestPropose(t *testing.T) {
 		"broken: it could not be read (1)",
 		"nat.bss: a port counter: new elements of reverse allocate from it (1)",
 		"stats.bss: the global variables of a program (0)",
-		"config: settings, as far as can be seen: nothing changed (1)",
-		"servers: settings, as far as can be seen: nothing changed (1)",
+		"config: settings, probably: nothing changed (1)",
+		"servers: settings, probably: nothing changed (1)",
 		"next_port: a port counter: new elements of reverse allocate from it (1)",
 	}
 	if !slices.Equal(got, want) {
