@@ -230,7 +230,6 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 		m.evict(slot)
 		m.Unsettled.again(c.Key, now)
 	case verdictKeep:
-		m.Remnants.restoring(slot, false, m.Standby.Outgoing(), now)
 		m.keys.wait(slot, absence)
 		m.Backlog.write(slot) // TakeOver may have come in between
 		m.Unsettled.again(c.Key, now)
@@ -449,7 +448,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		m.Found.adding(e)
 	}
 	if !e.Deleted && e.Version.Member == m.member {
-		m.Remnants.restoring(slot, !known && m.Found.imported && madeAt(e.Version) > m.booted-int64(time.Second), m.Standby.IsRelease(e, from), now) // a found time is rounded down
+		m.Remnants.received(slot, !known && m.Found.imported && madeAt(e.Version) > m.booted-int64(time.Second), m.Standby.IsRelease(e, from), now) // a found time is rounded down
 	}
 	if how == endExpired || from == "" && m.options.impliesExpiry() {
 		m.Counters.Expired++

@@ -172,7 +172,6 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 		}
 		if m.Standby.Outgoing() && v == verdictKeep && !u.lookup.Present {
 			m.Cache.left(slot)
-			m.Remnants.restoring(slot, false, true, now)
 		}
 		m.Counters.SettleWrites++
 		if !k.waits || v == verdictKeep {
