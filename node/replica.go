@@ -84,7 +84,9 @@ func (rp *replicator) merge(b *binding, from gossip.Sender, entries []crdt.Entry
 		}
 		slot, won, err := b.state.Receive(*e, from.Node, from.Joining, now)
 		if errors.Is(err, crdt.ErrDeleted) {
-			deleted = append(deleted, b.state.TombstoneFor(*e, wall))
+			if len(b.futures) == 0 { // else the key may be unknown only because its newer entry was refused
+				deleted = append(deleted, b.state.TombstoneFor(*e, wall))
+			}
 			continue
 		}
 		if err != nil {
