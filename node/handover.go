@@ -105,11 +105,14 @@ func (h *handover) begin(to string) (offer, error) {
 	if err != nil {
 		return offer{}, err
 	}
-	h.offered = to
 	o := offer{to: to, maps: names, changes: h.changes, repeated: r.To == to}
 	for _, c := range n.maps.targets {
+		if why := c.Unsent(); why != "" {
+			return offer{}, fmt.Errorf("map %s %s", c.Name, why)
+		}
 		o.all = append(o.all, c.Name)
 	}
+	h.offered = to
 	return o, nil
 }
 

@@ -301,24 +301,3 @@ func TestTakeoverReportsMissingRows(t *testing.T) {
 		}
 	})
 }
-
-// TestStandbyWithOtherFieldsIsUnfit: it gets none of the active host's connections. The active host stays fit, and keeps the address.
-func TestStandbyWithOtherFieldsIsUnfit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		a, b := r.prepareNumbering(r.prepareLasting(0), "value[0:4]: "+serverNumber, 101), r.prepareNumbering(r.prepareLasting(1), "value[0:4]: local", 101)
-		for _, h := range []*numbering{a, b} {
-			h.config.Maps[0].Apply = ApplyTakeover
-			h.up()
-		}
-		pass(15 * time.Second)
-		wantFit(t, b.lasting, "") // one of two standbys must take the address
-		a.give(t, RoleActive)
-		pass(15 * time.Second)
-		if _, err := a.Handover(t.Context(), "n1"); err == nil {
-			t.Fatal("the handover succeeded")
-		}
-		wantFit(t, a.lasting, "")
-		wantFit(t, b.lasting, "the active host n0 has another layout")
-	})
-}

@@ -113,7 +113,7 @@ func writeRehearsal(w io.Writer, r node.Rehearsal, p palette) {
 	}
 	when := fmt.Sprintf("If %s died now, ", r.Host)
 	if r.State == "dead" || r.State == "left" {
-		when = fmt.Sprintf("%s is gone. Of what it had, ", r.Host)
+		when = fmt.Sprintf("%s is gone. Of what has reached this host, ", r.Host)
 	}
 	result := fmt.Sprintf("%d of %d %s would go on", r.GoOn, r.Total, r.Counted)
 	if r.Total == 0 {

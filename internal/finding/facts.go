@@ -49,6 +49,9 @@ func AgainstHandover(s status.Status) []string {
 			if member.Self && slices.ContainsFunc(member.Missing, func(lost status.Missing) bool { return lost.Map == m.Name && lost.Unresolved > 0 }) {
 				reasons = append(reasons, fmt.Sprintf("map %s: %s; add the row, or move without its connections by 'takeover' and 'standby'", m.Name, m.MissingRow))
 			}
+			if member.Role == status.RoleActive && !member.Self && slices.Contains(member.Unbacked, status.Unbacked{Map: m.Name, Why: gossip.UnbackedDeaf}) {
+				reasons = append(reasons, fmt.Sprintf("map %s: no other member keeps what %s writes", m.Name, member.Node))
+			}
 		}
 	}
 	return reasons
@@ -267,6 +270,7 @@ func (c *collector) memberMaps(m status.Member) {
 // it under another name.
 func (c *collector) fitness() {
 	misnamed := slices.ContainsFunc(c.Maps, func(m status.MapStatus) bool { return m.Similar != "" })
+	standby := slices.ContainsFunc(c.Members, func(m status.Member) bool { return m.Self && m.Role == status.RoleStandby })
 	living, differ := 0, []string(nil) // differ: maps in which all living members differ from this one
 	for _, m := range c.Members {
 		if m.Self || m.State != gossip.StateAlive {
@@ -284,7 +288,7 @@ func (c *collector) fitness() {
 			c.add(Finding{Kind: Divergence, Severity: Unfit, Evidence: "this host " + strings.Join(m.WhyNot, "; ")})
 		}
 		for _, own := range c.Maps {
-			if own.Layouts != "" && own.Role == status.RoleStandby && !m.Self && m.Role == status.RoleActive && slices.Contains(m.Lacks, own.Name) {
+			if own.Layouts != "" && standby && !m.Self && m.Role == status.RoleActive && slices.Contains(m.Lacks, own.Name) {
 				c.add(Finding{Map: own.Name, Member: m.Node, Kind: Layout, Severity: Unfit,
 					Evidence: "map " + own.Name + ": the active host " + m.Node + " has another layout or other fields, so this host gets none of its entries"})
 			}

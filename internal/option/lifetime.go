@@ -214,3 +214,11 @@ func ExpireRefused(p *Parsed, evidence string) string {
 	return fmt.Sprintf("expire=%s is refused until an element shows that it is in use, because %s, so live connections could end: %s; "+
 		"if this map holds no connections, give it a group of its own and no option for connections", p.Expire, evidence, advice)
 }
+
+// Unsent says why a standby gets no connections of a map with roles, in words that follow the map's name; "" if it gets them.
+func (m *Parsed) Unsent() string {
+	if m.Apply == ApplyTakeover && (m.Direction == DirectionReceive || m.Events == EventsDelete) {
+		return "sends no updates to the standby: remove its options direction and events"
+	}
+	return ""
+}

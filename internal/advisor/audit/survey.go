@@ -20,7 +20,7 @@ type Survey struct {
 }
 
 // Suspect is bytes of a replicated map that seem to be valid on one host only. What a daemon has written shows that
-// only on the daemon's host.
+// only on the daemon's host. Without Settings, the whole map is suspect, and Evidence follows its name.
 type Suspect struct {
 	Map      string   `json:"map"`
 	Evidence string   `json:"evidence"`
@@ -42,8 +42,14 @@ func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err 
 	}
 	for _, c := range s.Configs {
 		answer.Shared = append(answer.Shared, c.Target)
+		if why := c.Unsent(); why != "" {
+			answer.Suspects = append(answer.Suspects, Suspect{Map: c.Name, Evidence: why})
+		}
 	}
 	r, _ := Run(ctx, s) // without the code, the elements are the evidence
+	for _, f := range r.Findings.OfKind(finding.UnusedMap).With(finding.Harmful) {
+		answer.Suspects = append(answer.Suspects, Suspect{Map: f.Map, Evidence: "is used by no program: check that its target is not an old pin"})
+	}
 	for _, f := range r.Findings.OfKind(finding.MissingField) {
 		answer.Suspects = append(answer.Suspects, Suspect{f.Map, strings.TrimPrefix(f.Evidence, "map "+f.Map+": "), f.Answers})
 	}
