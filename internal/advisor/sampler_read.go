@@ -3,6 +3,7 @@ package advisor
 import (
 	"context"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
@@ -41,3 +42,18 @@ func (s *Sampler) Check() error {
 
 // OtherClock returns the result of sample.Watched.OtherClock for the configured fields.
 func (s *Sampler) OtherClock() string { return s.samples.OtherClock(s.fields) }
+
+// ZeroedIn returns the name of a field of the value that is zero on other hosts although a reference reads it, or "".
+func (s *Sampler) ZeroedIn(reference string) string {
+	r, err := schema.CompileReference(reference, s.samples.Key, s.samples.Value)
+	if err != nil { // the status of the map has it
+		return ""
+	}
+	for _, f := range s.fields {
+		place, _ := schema.Locate(f, s.samples.Key, s.samples.Value) // see Check
+		if f.Kind == schema.Local && strings.HasPrefix(f.Name, "value") && !f.Initial && len(f.When) == 0 && r.Reads(place.At, place.Bytes) {
+			return f.Name
+		}
+	}
+	return ""
+}

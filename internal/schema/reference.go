@@ -109,6 +109,11 @@ func (r *Reference) OfKey() bool {
 	return !slices.ContainsFunc(r.pieces, func(p piece) bool { return p.from == 'v' })
 }
 
+// Reads reports whether the keys that Append makes depend on some bytes of the value.
+func (r *Reference) Reads(at, bytes int) bool {
+	return slices.ContainsFunc(r.pieces, func(p piece) bool { return p.from == 'v' && Overlap(at, bytes, p.at, p.size) })
+}
+
 // InValue returns where Append finds its bytes, if that is one place in the value.
 func (r *Reference) InValue() (at, bytes int, is bool) {
 	if len(r.pieces) != 1 || r.pieces[0].from != 'v' || r.pieces[0].network {

@@ -244,7 +244,7 @@ func (m Map) compare(uses []code.Use, kept, readCode bool) (list finding.List) {
 	}
 	missing, wrong := m.sampler.Compare(uses)
 	for _, f := range missing {
-		found := suspectBytes(m.Name, f.Reason+", and the map's 'fields' do not account for that", sample.Answers(f))
+		found := suspectBytes(m.Name, f.Name+": "+f.Reason+", and the map's 'fields' do not account for that", sample.Answers(f))
 		if f.Sure && m.Profile == "" {
 			found.Severity = finding.Harmful
 		}
@@ -252,6 +252,11 @@ func (m Map) compare(uses []code.Use, kept, readCode bool) (list finding.List) {
 	}
 	if err := m.sampler.Check(); err != nil {
 		add(finding.WrongField, finding.Suspect, fmt.Sprintf("its fields cannot be compared with the programs: %v", err), "name them by their bytes", "")
+	}
+	for _, link := range m.Links {
+		if field := m.sampler.ZeroedIn(link.Key); field != "" {
+			add(finding.WrongField, finding.Harmful, field+" is local, so other hosts get zeros, but keeps makes a key of "+link.Map+" from it", "give it the kind same", "")
+		}
 	}
 	if field := m.sampler.OtherClock(); field != "" && m.Profile != "" {
 		add(finding.WrongField, finding.Harmful, field+" is more than a month ahead in most elements, so the program uses another clock than profile "+m.Profile,
