@@ -199,3 +199,12 @@ func TestOffers(t *testing.T) {
 		}
 	}
 }
+
+// TestOldPinOnTheOtherHost: its agent replicates a map that no program writes, so the stores are equal and prove nothing.
+func TestOldPinOnTheOtherHost(t *testing.T) {
+	here, there := newAgent(""), newAgent("")
+	there.Unload(dir + "flows")
+	if list := compareWith(t, here.onHost(2), there.onHost(2)); len(list) != 1 || !strings.Contains(list[0].Evidence, "on there, map flows is used by no program") {
+		t.Errorf("%+v", list)
+	}
+}
