@@ -167,6 +167,38 @@ func TestBanOutlivesExpire(t *testing.T) {
 	})
 }
 
+// TestFoundElementAgainstOldDelete: an agent without state finds an element that another host deleted longer than expire ago.
+// A recent packet keeps the element. The future end of a ban does not.
+func TestFoundElementAgainstOldDelete(t *testing.T) {
+	for ahead, stays := range map[time.Duration]bool{-time.Second: true, time.Hour: false} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+			options := MapOptions{Fields: "value[0:8]: time", Expire: 30 * time.Second}
+			client, _ := natKeys(1)
+			write := func(h *natHost) {
+				at := binary.NativeEndian.AppendUint64(nil, uint64(time.Since(h.booted)+ahead))
+				if err := h.m.Write(client, append(at, make([]byte, 8)...), 0); err != nil {
+					t.Fatal(err)
+				}
+			}
+			a := r.addNATWith(MapOptions{}, options)
+			pass(5 * time.Second)
+			write(a)
+			pass(time.Second)
+			if err := a.m.Remove(client, 0); err != nil {
+				t.Fatal(err)
+			}
+			pass(time.Minute)
+			c, b := r.prepareNAT(time.Hour)
+			c.Maps[0].MapOptions, c.Maps[1].MapOptions = MapOptions{}, options
+			write(b)
+			b.rigNode = r.start(c, b.kernel, b.m)
+			pass(10 * time.Second)
+			wantHalves(t, "with a time "+ahead.String()+" ahead", stays, false, a, b)
+		})
+	}
+}
+
 // TestExpireIsRefused: the configuration alone says that elements are connections, and that nothing can show their use. A released option gets a warning, because
 // the agent must start, and the program may write its elements anew.
 func TestExpireIsRefused(t *testing.T) {

@@ -103,9 +103,9 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall int64) bool {
 	}
 	if o.options.Expire > 0 && ageOf(e.Version, wall) >= o.options.Expire {
 		// The entry expires here, too, unless this host has found a packet that its earlier run could not publish.
-		// A future time, as of a ban, is no packet: so only a timer counts against a tombstone in another name.
-		return (e.Version.Member == o.member || o.options.Pair && o.options.adoptsTimers()) && cur.Version.Member == o.member &&
-			isFound(cur.Version) && time.Duration(wall-o.lastPacket(cur)) < o.options.Expire
+		// A future time, as of a ban, is no packet: it does not count against another member's delete.
+		idle := time.Duration(wall - o.lastPacket(cur))
+		return cur.Version.Member == o.member && isFound(cur.Version) && idle < o.options.Expire && (idle >= 0 || e.Version.Member == o.member)
 	}
 	switch {
 	case !o.options.owned(): // the other member may have other options
