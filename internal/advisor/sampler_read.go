@@ -51,7 +51,7 @@ func (s *Sampler) ZeroedIn(reference string) string {
 	}
 	for _, f := range s.fields {
 		place, _ := schema.Locate(f, s.samples.Key, s.samples.Value) // see Check
-		if f.Kind == schema.Local && strings.HasPrefix(f.Name, "value") && !f.Initial && len(f.When) == 0 && r.Reads(place.At, place.Bytes) {
+		if f.Kind == schema.Local && strings.HasPrefix(f.Name, "value") && !f.Initial && f.Bits == "" && len(f.When) == 0 && r.Reads(place.At, place.Bytes) {
 			return f.Name
 		}
 	}

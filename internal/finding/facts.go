@@ -49,7 +49,7 @@ func AgainstHandover(s status.Status) []string {
 			if member.Self && slices.ContainsFunc(member.Missing, func(lost status.Missing) bool { return lost.Map == m.Name && lost.Unresolved > 0 }) {
 				reasons = append(reasons, fmt.Sprintf("map %s: %s; add the row, or move without its connections by 'takeover' and 'standby'", m.Name, m.MissingRow))
 			}
-			if member.Role == status.RoleActive && !member.Self && slices.Contains(member.Unbacked, status.Unbacked{Map: m.Name, Why: gossip.UnbackedDeaf}) {
+			if m.Direction == "send" && member.Role == status.RoleActive && !member.Self && slices.Contains(member.Unbacked, status.Unbacked{Map: m.Name, Why: gossip.UnbackedDeaf}) {
 				reasons = append(reasons, fmt.Sprintf("map %s: no other member keeps what %s writes", m.Name, member.Node))
 			}
 		}

@@ -269,7 +269,9 @@ func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list find
 		same := func(f finding.Finding) bool { return f.Map == s.Map && slices.ContainsFunc(f.Answers, s.has) }
 		refutes := func(m Map) bool { return m.Name == s.Map && m.sampler.Refutes(s.Settings[0]) }
 		if len(s.Settings) == 0 {
-			list = append(list, finding.Finding{Map: s.Map, Member: member, Kind: finding.Unanswered, Severity: finding.Suspect, Evidence: "on " + member + ", map " + s.Map + " " + s.Evidence})
+			if slices.ContainsFunc(r.setup.Maps, func(m Map) bool { return m.Name == s.Map }) { // else it may not be for this host
+				list = append(list, finding.Finding{Map: s.Map, Member: member, Kind: finding.Unanswered, Severity: finding.Suspect, Evidence: "on " + member + ", map " + s.Map + " " + s.Evidence})
+			}
 		} else if !slices.ContainsFunc(r.Findings, same) && !slices.ContainsFunc(r.setup.Maps, refutes) {
 			f := suspectBytes(s.Map, "on "+member+", "+s.Evidence, s.Settings)
 			f.Member, list = member, append(list, f)
