@@ -94,6 +94,17 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 	return remove
 }
 
+// isStale reports whether an element has had no packet since e, another member's entry that waits to replace it. If such an element
+// reads differently, no program has changed it: its number had no row, and has one now.
+func (n *Numbers) isStale(slot crdt.Slot, kernel Content, e crdt.Entry) bool {
+	m := n.m
+	if n.Names == nil || !kernel.Present || e.Deleted || e.Version.Member == m.member || m.keys.prior(slot) == absence {
+		return false
+	}
+	packet := m.Values.latest(kernel.Value)
+	return packet != 0 && packet <= m.Values.latest(e.Value)
+}
+
 // excuses reports whether the entry in a slot waits for a row that no host is known to use. That is no fault of this host.
 func (n *Numbers) excuses(slot crdt.Slot, why error) bool {
 	if n.Names == nil {

@@ -222,7 +222,7 @@ func (m *Map) found(u *unsettledKey, slot crdt.Slot, known bool) facts {
 		}
 	case lost && m.keys.is(slot, flagEvicted):
 		k.holds = holdsKnown
-	case known && slices.Contains(older, m.Values.fingerprint(kernel)):
+	case known && slices.Contains(older, m.Values.fingerprint(kernel)), k.waits && u.touched == 0 && m.Numbers.isStale(slot, kernel, e):
 		k.holds = holdsOlder
 	case lost && m.Room.mayHaveEvicted(u, k.waits):
 		k.cause = byKernel
