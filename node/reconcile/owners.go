@@ -113,6 +113,9 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall int64) bool {
 	case cur.Version.Member == o.member && o.trustsOwnTimer(cur, e):
 		return true
 	case e.Version.Member != o.member && cur.Version.Member == o.member && isFound(cur.Version) && o.options.connects():
+		if packet := o.values.latest(cur.Value); o.options.impliesExpiry() && packet <= wall && ageOf(e.Version, packet) > o.options.IdleTimeout {
+			return true // a later connection has the key
+		}
 		p := o.Presence(e.Version.Member) // that may be this host's earlier name
 		return from != e.Version.Member && (p.AbsentSince != 0 || p.Unmet)
 	case e.Version.Member != o.member && o.runsTimers():
