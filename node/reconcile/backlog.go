@@ -63,6 +63,25 @@ func (b *Backlog) write(slot crdt.Slot) {
 	}
 }
 
+// writeUnlessReopened is write for a key that no lookup has just read. If mayBeReopened, a lookup comes first, and Confirm can cancel the write.
+func (b *Backlog) writeUnlessReopened(slot crdt.Slot) {
+	if b.write(slot); b.mayBeReopened(slot) {
+		b.out.Lookup = append(b.out.Lookup, slot)
+	}
+}
+
+// mayBeReopened reports whether a queued write restores a connection of this very host. Its client may have connected again from the
+// same port, and no record or scan has shown that yet.
+func (b *Backlog) mayBeReopened(slot crdt.Slot) bool {
+	return b.options.IdleTimeout > 0 && !b.standby.now && b.keys.is(slot, flagWrite) && b.inserts(slot) && b.store.VersionAt(slot).Member == b.standby.member
+}
+
+// inserts reports whether the kernel map was last known to lack the key of a waiting entry. It is false for a map with
+// several copies of a key, or a value for each CPU: one lookup does not tell all of these.
+func (b *Backlog) inserts(slot crdt.Slot) bool {
+	return b.keys.prior(slot) == absence && !b.options.Copies && !b.options.PerCPU
+}
+
 // take appends at most limit writes to ops, each key once.
 func (b *Backlog) take(ops []mapwatch.Op, limit int) []mapwatch.Op {
 	b.writing, b.second = b.writing[:0], b.second[:0]
@@ -198,10 +217,9 @@ func (b *Backlog) retry(slot crdt.Slot, now int64) bool {
 	return true
 }
 
-// lacksRoom reports whether a full map has refused an entry as a new element. It is false for a map with
-// several copies of a key, or a value for each CPU: one lookup does not tell all of these.
+// lacksRoom reports whether a full map has refused an entry as a new element.
 func (b *Backlog) lacksRoom(slot crdt.Slot) bool {
-	return b.full() && b.keys.is(slot, flagFailed) && b.keys.prior(slot) == absence && !b.options.Copies && !b.options.PerCPU
+	return b.full() && b.keys.is(slot, flagFailed) && b.inserts(slot)
 }
 
 // Retrying reports whether Retry has more to try, even with least 0.

@@ -231,7 +231,7 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 		m.Unsettled.again(c.Key, now)
 	case verdictKeep:
 		m.keys.wait(slot, absence)
-		m.Backlog.write(slot) // TakeOver may have come in between
+		m.Backlog.writeUnlessReopened(slot) // TakeOver may have come in between
 		m.Unsettled.again(c.Key, now)
 	case verdictInSync:
 		if k.holds == holdsEntry { // a program uses the element
@@ -491,7 +491,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		m.Backlog.postpone(slot)
 		return slot, true, nil
 	}
-	m.Backlog.write(slot)
+	m.Backlog.writeUnlessReopened(slot)
 	m.Unsettled.again(e.Key, now)
 	return slot, true, nil
 }

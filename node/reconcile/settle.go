@@ -16,12 +16,13 @@ import (
 // Without it, the next run would take that content for a change that a program made while
 // the agent was down.
 //
-// For a key that a full map refused, see Backlog.Retry.
+// For a key that a full map refused, see Backlog.Retry. For one whose write is queued, see Backlog.mayBeReopened.
 func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64) {
 	e, known := m.Store.At(slot)
 	u := m.Unsettled.find(e.Key)
-	if known && u == nil && m.Backlog.lacksRoom(slot) {
+	if known && u == nil && (m.Backlog.lacksRoom(slot) || m.Backlog.mayBeReopened(slot)) {
 		if kernel.Present { // a program has inserted it, and its record may be lost or lack the value
+			m.keys.unset(slot, flagWrite)
 			m.Unsettled.add(e.Key, now)
 		} else {
 			m.Backlog.write(slot)

@@ -119,7 +119,7 @@ func (b *Backlog) Fill(slots []crdt.Slot) {
 				continue
 			}
 		}
-		b.write(slot)
+		b.writeUnlessReopened(slot)
 	}
 }
 
