@@ -111,11 +111,14 @@ func (b *broadcaster) compareNews() {
 			}
 			p := peers[b.random.IntN(len(peers))]
 			asked[p.addr] = true
-			b.life.launch(func() { // it may hang for 20 s
-				if _, err := b.net.me().list.Join([]string{p.addr}); err != nil {
-					b.log.Debug("membership not compared", "member", p.Node, "addr", p.addr, "error", err)
-				}
-			})
+			b.life.launch(func() { b.net.pushPull(p) })
 		}
+	}
+}
+
+// pushPull exchanges all that is known of membership with a member, over TCP. It may hang for 20 s.
+func (e *endpoint) pushPull(p *peer) {
+	if _, err := e.me().list.Join([]string{p.addr}); err != nil {
+		p.log.Debug("membership not compared", "member", p.Node, "addr", p.addr, "error", err)
 	}
 }

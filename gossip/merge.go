@@ -133,6 +133,7 @@ type unifier struct {
 
 // tellLoop settles what this member says of the cluster, and tells the others if that changed.
 func (u *unifier) tellLoop() {
+	pushed := ""
 	for u.life.await(u.identity.changed) && !u.life.leaving.Load() {
 		u.mu.Lock()
 		u.identity.settleLocked()
@@ -142,7 +143,27 @@ func (u *unifier) tellLoop() {
 			u.tell()
 		}
 		pause(u.life.ctx, tellPause+time.Duration(members)*tellEach)
+		pushed = u.pushID(pushed)
 	}
+}
+
+// pushID does a push/pull with some members that still have another cluster ID, and each of these does the same. Gossip can miss
+// them: they refuse the members of the other cluster, and pings from those use up the retransmits. It acts once for each
+// ID: pushed is what it returned last.
+func (u *unifier) pushID(pushed string) string {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if id := u.identity.ID; id == pushed || id != u.identity.told.ID { // memberlist must have the ID first
+		return pushed
+	}
+	left := newsPings
+	for _, r := range u.members.byName {
+		if p := r.peer; p != nil && left > 0 && !u.identity.hasOurIDLocked(r) {
+			left--
+			u.life.launch(func() { u.net.pushPull(p) })
+		}
+	}
+	return u.identity.ID
 }
 
 // tell has memberlist gossip what this member says of the cluster now.

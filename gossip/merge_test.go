@@ -330,3 +330,23 @@ func TestInvitationsDoNotPileUp(t *testing.T) {
 		}
 	})
 }
+
+// TestNewIDSurvivesLostPackets: only the member that met the older cluster can pass its ID on, because the other members of the
+// younger cluster refuse the older one's. Until they have the ID, they say ready without the older entries.
+func TestNewIDSurvivesLostPackets(t *testing.T) {
+	story := func(t *testing.T, w *world) {
+		a, _ := w.pair("a", addrA, "b", addrB)
+		<-time.After(time.Minute)
+		c, d := w.pair("c", addrC, "d", addrD)
+		<-time.After(time.Minute)
+		older := a.ID()
+		w.net.SetFilter(func(_, to string, _ []byte) bool { return to != addrD })
+		if err := c.Cluster.Merge(context.Background(), addrA); err != nil {
+			t.Fatal(err)
+		}
+		within(t, time.Second, "d has the older ID", func() bool { return d.ID() == older })
+	}
+	for i := range 10 { // a random push/pull can bring the ID, too
+		t.Run(fmt.Sprint(i), func(t *testing.T) { virtual(t, lan, story) })
+	}
+}
