@@ -142,7 +142,7 @@ func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64
 }
 
 // mayBeInUse reports whether programs of this host have used an element lately, or one that refers to
-// it. It is also true if that is not known: the agent stood still, or has just started. found means that it has found elements
+// it. It is also true if that is not known: the agent stalled, or has just started. found means that it has found elements
 // at its start: only the second scan shows which of these are kept.
 func (u *Uses) mayBeInUse(slot crdt.Slot, found bool, now int64) bool {
 	if found && u.options.Kept > 0 && u.heard <= u.heardFrom {
