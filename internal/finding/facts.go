@@ -41,7 +41,8 @@ func OfStatus(s status.Status, now time.Time) List {
 	return Of(Facts{Status: s, Now: now, Waits: s.NotReady})
 }
 
-// AgainstHandover returns why a host is not fit. A planned move can wait, so rows that may be out of use count, too.
+// AgainstHandover returns why a host is not fit. A planned move can wait, so rows that may be out of use count, too,
+// and so does the option direction.
 func AgainstHandover(s status.Status) []string {
 	_, reasons := OfStatus(s, time.Time{}).Verdict(Unfit)
 	for _, member := range s.Members {
@@ -49,12 +50,25 @@ func AgainstHandover(s status.Status) []string {
 			if member.Self && slices.ContainsFunc(member.Missing, func(lost status.Missing) bool { return lost.Map == m.Name && lost.Unresolved > 0 }) {
 				reasons = append(reasons, fmt.Sprintf("map %s: %s; add the row, or move without its connections by 'takeover' and 'standby'", m.Name, m.MissingRow))
 			}
-			if m.Direction == "send" && member.Role == status.RoleActive && !member.Self && slices.Contains(member.Unbacked, status.Unbacked{Map: m.Name, Why: gossip.UnbackedDeaf}) {
-				reasons = append(reasons, fmt.Sprintf("map %s: no other member keeps what %s writes", m.Name, member.Node))
-			}
+		}
+	}
+	for _, m := range s.Maps {
+		switch {
+		case m.Direction == "send" && activeMayWrite(s, m):
+			reasons = append(reasons, "map "+m.Name+" has direction=send, so it gets no entries of the active host: remove that option, or move by 'takeover' and 'standby'")
+		case m.Direction == "receive" && m.Role != "": // a map without roles may be a list that another host publishes
+			reasons = append(reasons, "map "+m.Name+" has direction=receive, so the agent would delete new connections: remove that option")
 		}
 	}
 	return reasons
+}
+
+// activeMayWrite reports whether another, active member may send entries of a map that this host only sends. A status
+// lacks the directions of other members. In a pair, a member that sends is unbacked; a third member hides that.
+func activeMayWrite(s status.Status, m status.MapStatus) bool {
+	return slices.ContainsFunc(s.Members, func(o status.Member) bool {
+		return !o.Self && o.Role == status.RoleActive && (m.Members > 2 || slices.Contains(o.Unbacked, status.Unbacked{Map: m.Name, Why: gossip.UnbackedDeaf}))
+	})
 }
 
 // Of returns the findings about the agent and the cluster, the most urgent first.

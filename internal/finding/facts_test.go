@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/status"
 )
 
@@ -58,5 +60,26 @@ func TestVerdict(t *testing.T) {
 	}
 	if advice := Advice(s, now); len(advice) != 1 {
 		t.Errorf("advice %q", advice)
+	}
+}
+
+// TestHandoverWithFrozenMap: a frozen map leaves the active host unbacked, as direction=send does. But entries that
+// a frozen map misses are counted, so one that misses none is no obstacle.
+func TestHandoverWithFrozenMap(t *testing.T) {
+	for name, test := range map[string]struct {
+		direction option.Direction
+		missing   []status.Missing
+		reasons   int
+	}{
+		"frozen and equal":     {option.DirectionBoth, nil, 0},
+		"frozen and different": {option.DirectionBoth, []status.Missing{{Map: "settings", Waiting: 1}}, 1},
+		"only sends":           {option.DirectionSend, nil, 1},
+	} {
+		s := status.Status{Maps: []status.MapStatus{{Name: "settings", Bound: true, Members: 2, Direction: test.direction}}, Members: []status.Member{
+			{Node: "a", State: "alive", Role: status.RoleStandby, Self: true, Missing: test.missing},
+			{Node: "b", State: "alive", Role: status.RoleActive, Unbacked: []status.Unbacked{{Map: "settings", Why: gossip.UnbackedDeaf}}}}}
+		if reasons := AgainstHandover(s); len(reasons) != test.reasons {
+			t.Errorf("%s: %q", name, reasons)
+		}
 	}
 }
