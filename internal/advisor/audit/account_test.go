@@ -208,3 +208,29 @@ func TestOldPinOnTheOtherHost(t *testing.T) {
 		t.Errorf("%+v", list)
 	}
 }
+
+// TestOwnMapOfTheOtherHost: a fault of a map that is not for this host says nothing about a failover to this host.
+func TestOwnMapOfTheOtherHost(t *testing.T) {
+	there := newAgent("").onHost(2)
+	there.Configs = append(there.Configs, option.Parse(option.MapConfig{Name: "own", Target: dir + "own",
+		MapOptions: option.MapOptions{Apply: option.ApplyTakeover, Direction: option.DirectionReceive}}))
+	if list := compareWith(t, newAgent("").onHost(2), there); len(list) != 0 {
+		t.Errorf("%q", list.Lines())
+	}
+}
+
+// TestGuessedInterface: an agent that may not read programs asks what the code refutes. Its status says who can decide.
+func TestGuessedInterface(t *testing.T) {
+	for err, want := range map[error]int{nil: 0, mapwatch.ErrPermission: 1} {
+		a := newAgent("")
+		a.usesErr = err
+		a.flows.SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.Reads})
+		if err := a.flows.Write(words(0, 0), words(7, 0), 0); err != nil {
+			t.Fatal(err)
+		}
+		r, _ := Run(t.Context(), a.onHost(7))
+		if list := r.Findings.OfKind(finding.MissingField); len(list) != want || want > 0 && !strings.Contains(list[0].Remedy, asRoot) {
+			t.Errorf("%v: %q", err, list.Lines())
+		}
+	}
+}

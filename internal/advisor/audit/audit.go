@@ -247,6 +247,8 @@ func (m Map) compare(uses []code.Use, kept, readCode bool) (list finding.List) {
 		found := suspectBytes(m.Name, f.Name+": "+f.Reason+", and the map's 'fields' do not account for that", sample.Answers(f))
 		if f.Sure && m.Profile == "" {
 			found.Severity = finding.Harmful
+		} else if !readCode && f.Kind == schema.Interface { // any small number looks like an index
+			found.Remedy += "; this is a guess without the code of the programs, so first " + asRoot
 		}
 		list = append(list, found)
 	}

@@ -112,6 +112,7 @@ func TestRun(t *testing.T) {
 			kind: finding.WrongField, severity: finding.Harmful, says: "remove that field"},
 		"a link from local bytes": {program: func(*agent) {}, options: option.MapOptions{Fields: "value[0:4]: local confirmed", Keeps: "flows=value[0:8]"},
 			kind: finding.WrongField, severity: finding.Harmful, says: "other hosts get zeros"},
+		"a link from bytes with a flag":   {program: func(*agent) {}, options: option.MapOptions{Fields: "value[0:8]: local bits 62-63", Keeps: "flows=value[0:4]+key[0:4]"}},
 		"a link from initial bytes":       {program: func(*agent) {}, options: option.MapOptions{Fields: "value[0:4]: local initial", Keeps: "flows=value[0:8]"}},
 		"a timer":                         {program: timer, kind: finding.MissingTimer, severity: finding.Suspect, says: "ends none: add idle-timeout"},
 		"a timer that deletes nothing":    {program: otherTimer, kind: finding.MissingTimer},
