@@ -93,7 +93,7 @@ func (r *Reader) Uses() []Use {
 	}
 	for p := range r.pairs { // an age is compared with the other one of the two
 		for _, of := range [][2]Member{{p.from, p.to}, {p.to, p.from}} {
-			if slices.ContainsFunc(all, func(u Use) bool { return u.Member == of[0] && u.Does == StoresClock }) {
+			if slices.ContainsFunc(all, func(u Use) bool { return u.Member == of[0] && (u.Does == StoresClock || u.Does == StoresEnd) }) {
 				all = append(all, Use{Member: of[1], Does: IsDuration})
 			}
 		}
