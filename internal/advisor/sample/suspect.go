@@ -186,7 +186,7 @@ func (w *Watched) suspectsByCode() (all []Advised) {
 			f = w.suspect(u.Member, schema.Time, "programs store this host's monotonic clock there, or compare it with that clock")
 			f.Unit = unit
 		case isClock(u), u.Does == code.MayBeTime:
-			f = w.suspect(u.Member, schema.Same, "programs calculate with it and this host's monotonic clock, so it may be a time")
+			f = w.suspect(u.Member, schema.Same, "programs combine these bytes with this host's monotonic clock, so they may hold a timestamp")
 			if f.instead = "local confirmed"; u.Bytes == 8 && !isClock(u) {
 				f.Kind, f.instead = schema.Time, ""
 			}
@@ -202,6 +202,9 @@ func (w *Watched) suspectsByCode() (all []Advised) {
 		case u.Does == code.Adds && !u.Key && w.evidence(rawWord("value", u.At, u.Bytes)).sent:
 			f = w.suspect(u.Member, schema.Same, "programs increment a number and put it into packets, so another host's copy can lag")
 			f.instead = "local confirmed"
+			if slices.ContainsFunc(uses, func(o code.Use) bool { return o.Does == code.GoesBetween && o.At == u.At }) {
+				f.Reason, f.instead = "programs use it as a port counter, which the option free needs to be local initial", "local initial"
+			}
 		default:
 			continue
 		}

@@ -34,6 +34,7 @@ func TestSuspects(t *testing.T) {
 		"a way out":            {uses(4, code.Reads, code.IsInterface), 0, "", []string{"value[0:4]: interface", "value[0:4]: same"}},
 		"not known":            {uses(8, code.StoresOther, code.StoresUnknown), 0, "", []string{"value[0:8]: same"}},
 		"a sequence number":    {uses(4, code.Adds, code.Sends), 0, "", []string{"value[0:4]: same", "value[0:4]: local confirmed"}},
+		"a port counter":       {uses(4, code.Adds, code.Sends, code.GoesBetween), 0, "", []string{"value[0:4]: same", "value[0:4]: local initial"}},
 		"a local one":          {uses(4, code.Adds, code.Sends), 0, "value[0:4]: local", []string{"value[0:4]: same", "value[0:4]: local confirmed"}},
 		"copied at its insert": {uses(4, code.StoresOther, code.Sends), 0, "value[0:4]: local initial", nil},
 		"a daemon's to edit":   {uses(4, code.Sends), 0, "value[0:4]: local initial", []string{"value[0:4]: same", "value[0:4]: local initial confirmed"}},
