@@ -26,7 +26,7 @@ func TestPage(t *testing.T) {
 			a := sickFake()
 			origin, _ := serveFake(t, a, "127.0.0.1:0")
 			p := openTab(t, browser, s, origin+"/?every=0.2")
-			p.says("#headline", "Not in sync with 3 of 4 alive members")
+			p.says("#headline", "Not in sync with 3 of 4 reachable members")
 			p.says("#because li", "lb-3 lacks 1808 of the entries in map flows; differs in acl, flows, last exchange at 11:59:48")
 			p.says("#because li", "lb-5 is dead, last exchange at 11:00:00")
 			p.says("#because li", "map acl: 2 entries are not in the kernel map: map is full")

@@ -288,7 +288,7 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err err
 		}
 	}
 	bd.examineBound(b)
-	bd.log.Info("map was replaced; the agent has bound the new map", "map", b.Name, "target", b.Target, "id", m.Shape().ID, "before", b.shape.ID)
+	bd.log.Info("map was reopened", "map", b.Name, "replaced", m.Shape().ID != b.shape.ID, "target", b.Target, "id", m.Shape().ID, "before", b.shape.ID)
 	b.kernel, b.shape, b.stage, b.gone = m, m.Shape(), bound, nil
 	b.scan.drained, b.capture.validFrom = false, bd.clock.now()
 	if fresh { // until then, the Watch reports changes of the old kernel map

@@ -199,7 +199,7 @@ func (c *incidents) metrics(host int, names string, patterns ...string) {
 // inSync waits until all members say that they are in sync and nothing is to do.
 func (c *incidents) inSync() {
 	c.t.Helper()
-	well := regexp.MustCompile(`(?s)in sync +yes, with 2 alive members.*healthy +yes`)
+	well := regexp.MustCompile(`(?s)in sync +yes, with 2 other members.*healthy +yes`)
 	for i := range shared.hosts {
 		eventually(c.t, "in sync", func() (bool, string) {
 			c.well[i] = c.ask(i, "mapgossip status")

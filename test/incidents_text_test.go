@@ -40,7 +40,7 @@ func whatDiffers(usual, answer string) string {
 func TestWhatDiffers(t *testing.T) {
 	const usual = `alpha of cluster c, version devel, up 1m4s
 
-in sync   yes, with 2 alive members, last exchange just now
+in sync   yes, with 2 other members, last exchange just now
 ready     yes
 address   10.77.0.1:7946 (member beta reaches this host there)
 
@@ -54,7 +54,7 @@ gamma         alive  -380ms  7.4ms
 `
 	const now = `alpha of cluster c, version devel, up 1m16s
 
-in sync   no: some members do not answer (in sync with 1 alive member)
+in sync   no: some members do not answer (in sync with 1 other member)
           - gamma is dead, last exchange 11s ago
 ready     yes
 address   10.77.0.1:7946 (member gamma reaches this host there)
@@ -70,7 +70,7 @@ gamma         dead   -1m2.5s  1.2s
 what to do
   - gamma does not answer
 `
-	const want = `in sync   no: some members do not answer (in sync with 1 alive member)
+	const want = `in sync   no: some members do not answer (in sync with 1 other member)
           - gamma is dead, last exchange 11s ago
 
 NODE          STATE  CLOCK    RTT

@@ -27,7 +27,7 @@ export function verdict(s, now) {
     tone = s.in_sync && s.healthy ? 'worry' : 'bad';
   } else if (!s.in_sync) {
     tone = 'bad';
-    if (behind > 0) headline = `Not in sync with ${behind} of ${count(alive.length, 'alive member')}`;
+    if (behind > 0) headline = `Not in sync with ${behind} of ${count(alive.length, 'reachable member')}`;
     else if (!s.ready) headline = 'Not in sync: this member is not ready';
     else if (s.members.some(m => m.self && !m.in_sync)) headline = 'Not in sync: this member is not';
     else headline = 'Not in sync: some members do not answer';

@@ -75,7 +75,7 @@ func TestAgentsReplicate(t *testing.T) {
 			if r := invoke(t, nil, "members", at); r.code != 0 || strings.Count(r.stdout, "alive") != 3 || !strings.Contains(r.stdout, name+" (self)") {
 				return fmt.Errorf("members: %+v", r)
 			}
-			if r := invoke(t, nil, "status", at); r.code != 0 || !strings.Contains(r.stdout, "in sync   yes, with 2 alive members") {
+			if r := invoke(t, nil, "status", at); r.code != 0 || !strings.Contains(r.stdout, "in sync   yes, with 2 other members") {
 				return fmt.Errorf("status: %+v", r)
 			}
 			return nil

@@ -29,7 +29,7 @@ func writeScan(w io.Writer, r node.ScanReport, p palette) {
 	fmt.Fprintf(w, "  %d were changes that no hook had reported: they spread\n", r.Stamped)
 	fmt.Fprintf(w, "  %d were written into the kernel map\n", r.Written)
 	if rest := int64(r.Differed) - int64(r.Stamped) - int64(r.Written); rest > 0 {
-		fmt.Fprintf(w, "  %d: in doubt, or changed again during the scan\n", rest)
+		fmt.Fprintf(w, "  %d: still pending, or changed again during the scan\n", rest)
 	}
 }
 

@@ -164,12 +164,12 @@ func statusLine(s node.Status) string {
 			alive++
 		}
 	}
-	members := fmt.Sprintf("%d alive members", alive)
+	members := fmt.Sprintf("%d other members", alive)
 	switch alive {
 	case 0:
-		members = "no other alive member"
+		members = "no other member running"
 	case 1:
-		members = "1 alive member"
+		members = "1 other member"
 	}
 	text := "in sync, with " + members
 	switch {

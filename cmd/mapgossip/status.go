@@ -292,15 +292,15 @@ func syncVerdict(s node.Status, now time.Time) (verdict string) {
 	case alive == 0:
 		verdict = "no, and alone: no other member is alive"
 	case s.InSync:
-		verdict = fmt.Sprintf("yes, with %s, last exchange %s", api.Count(alive, "alive member"), ago(latest, now))
+		verdict = fmt.Sprintf("yes, with %s, last exchange %s", api.Count(alive, "other member"), ago(latest, now))
 	case behind > 0:
-		verdict = fmt.Sprintf("no: not with %d of %s", behind, api.Count(alive, "alive member"))
+		verdict = fmt.Sprintf("no: not with %d of %s", behind, api.Count(alive, "reachable member"))
 	case !s.Ready:
 		verdict = "no: this member is not ready"
 	case !self:
 		verdict = "no: this member is not in sync"
 	default:
-		verdict = fmt.Sprintf("no: some members do not answer (in sync with %s)", api.Count(alive, "alive member"))
+		verdict = fmt.Sprintf("no: some members do not answer (in sync with %s)", api.Count(alive, "other member"))
 	}
 	return verdict
 }

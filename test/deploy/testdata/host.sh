@@ -39,7 +39,7 @@ bpftool map create /sys/fs/bpf/other type hash key 4 value 8 entries 1024 name o
 bash -e install.sh >install.out 2>&1 # the README's commands
 
 expect 'the unit starts' '^active$' unit ActiveState
-expect 'systemctl tells of replication' 'in sync, with no other alive member' unit StatusText
+expect 'systemctl tells of replication' 'in sync, with no other member running' unit StatusText
 expect 'two capabilities are left' '000000c000000000' of_process CapEff
 expect 'no new privileges' 1 of_process NoNewPrivs
 expect 'a filter of system calls' 2 of_process Seccomp
@@ -55,7 +55,7 @@ mapgossip agent --node two --bind 127.0.0.1:7999 --http 127.0.0.1:7950 --map flo
 expect 'another member is filled' '01 00 00 00' bpftool map dump pinned /sys/fs/bpf/other
 write other 2
 expect 'and its writes come' '02 00 00 00' bpftool map dump pinned /sys/fs/bpf/flows
-expect 'systemctl tells of it' 'in sync, with 1 alive member$' unit StatusText
+expect 'systemctl tells of it' 'in sync, with 1 other member$' unit StatusText
 
 mapgossip keygen >>/etc/mapgossip/keyring
 expect 'a reload succeeds' '^0$' bash -c 'systemctl reload mapgossip; echo $?'
@@ -68,7 +68,7 @@ restarts=$(unit NRestarts)
 kill -KILL "$(unit MainPID)"
 expect 'killed, it is started again' '^yes$' restarted_since "$restarts"
 expect 'and runs' '^active$' unit ActiveState
-expect 'and is in sync again' 'in sync, with 1 alive member$' unit StatusText
+expect 'and is in sync again' 'in sync, with 1 other member$' unit StatusText
 restarts=$(unit NRestarts)
 kill -STOP "$(unit MainPID)"
 expect 'hung, the watchdog starts it again' '^yes$' restarted_since "$restarts"
@@ -77,7 +77,7 @@ expect 'and what it did is in the journal' '^goroutine ' said
 setting capture-pins /sys/fs/bpf/mapgossip
 systemctl restart mapgossip
 expect 'captures are pinned' 'capture_' ls /sys/fs/bpf/mapgossip
-expect 'and all is in sync once more' 'in sync, with 1 alive member$' unit StatusText
+expect 'and all is in sync once more' 'in sync, with 1 other member$' unit StatusText
 systemctl stop mapgossip
 expect 'it stops in order' '^0 success$' bash -c 'echo $(systemctl show -p ExecMainStatus --value mapgossip) $(systemctl show -p Result --value mapgossip)'
 expect 'and has left' 'host +left' mapgossip members --http 127.0.0.1:7950
