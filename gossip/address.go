@@ -16,7 +16,7 @@ import (
 // Address is where other members dial this one.
 type Address struct {
 	Addr string // IP:port
-	From string // where it comes from, such as "the route to seed lb-1"
+	From string // where it comes from, such as "the way to seed lb-1"
 }
 
 // Address returns where other members dial this one. Before Run it resolves the names of the
@@ -206,11 +206,11 @@ func (aw *addressWatcher) witnesses() (seen []transport.Witness) {
 		}
 	}
 	for _, d := range seeds {
-		way(transport.ToSeed, "the route to seed ", d)
+		way(transport.ToSeed, "the way to seed ", d)
 	}
 	reached := aw.host.ReachedAt()
 	for _, m := range members[:min(len(members), maxWitnesses)] {
-		way(transport.ToMember, "the route to member ", m)
+		way(transport.ToMember, "the way to member ", m)
 		for _, at := range slices.Compact(slices.SortedFunc(slices.Values(reached[m.addr]), netip.Addr.Compare)) {
 			seen = append(seen, transport.Witness{Basis: transport.FromMember, Addr: at, Why: "member " + m.name + " reaches this host there"})
 		}

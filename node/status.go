@@ -214,7 +214,7 @@ func (n *Node) Status(ctx context.Context) (Status, error) {
 }
 
 // Address returns where the other members dial this one, IP:port, and where that comes from,
-// such as "the route to seed lb-1". Before Run it resolves the names of the seeds, for a second at
+// such as "the way to seed lb-1". Before Run it resolves the names of the seeds, for a second at
 // most.
 func (n *Node) Address() (addr, from string) {
 	a := n.cluster.Address()
