@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
@@ -232,5 +233,25 @@ func TestGuessedInterface(t *testing.T) {
 		if list := r.Findings.OfKind(finding.MissingField); len(list) != want || want > 0 && !strings.Contains(list[0].Remedy, asRoot) {
 			t.Errorf("%v: %q", err, list.Lines())
 		}
+	}
+}
+
+// TestOldPinLikeADaemonsMap: only a host whose programs use the map can tell the two apart.
+func TestOldPinLikeADaemonsMap(t *testing.T) {
+	withLeases := func(used bool) Setup {
+		a, pin := newAgent(""), dir+"leases"
+		m := a.AddMap(mapwatch.Shape{Target: pin, Name: "leases"})
+		a.configured = append(a.configured, option.MapConfig{Name: "leases", Target: pin})
+		a.maps = append(a.maps, status.MapStatus{Name: "leases", Target: pin, ID: m.Shape().ID, Bound: true})
+		if !used {
+			a.Unload(pin)
+		}
+		return a.onHost(2)
+	}
+	if list := compareWith(t, withLeases(false), withLeases(false)); len(list) != 0 {
+		t.Errorf("a daemon's map: %+v", list)
+	}
+	if list := compareWith(t, withLeases(true), withLeases(false)); len(list) != 1 || !strings.Contains(list[0].Evidence, "old pin") {
+		t.Errorf("an old pin: %+v", list)
 	}
 }

@@ -155,8 +155,10 @@ type Result struct {
 	Findings finding.List
 	ReadCode bool // the code of the programs was read
 
-	setup  Setup
-	others []unshared // that are local, or may be equal on another host
+	setup      Setup
+	others     []unshared // that are local, or may be equal on another host
+	ofDaemons  []string   // see unusedMaps
+	hidesInner bool       // programs may use those maps through an outer map
 }
 
 // add adds a finding, unless another map of the same name has the same.
@@ -209,7 +211,8 @@ func Run(ctx context.Context, s Setup) (*Result, error) {
 	r.account(in, replicated, ids, uses)
 	r.Findings = append(r.Findings, allocators...)
 	if errPrograms == nil {
-		r.Findings = append(r.Findings, s.unusedMaps(in, targets)...)
+		unused, ofDaemons := s.unusedMaps(in, targets)
+		r.Findings, r.ofDaemons, r.hidesInner = append(r.Findings, unused...), ofDaemons, in.hidesInner
 	} else if !s.Local.Has("", nil) {
 		r.add(finding.Finding{Kind: finding.Unreadable, Severity: finding.Suspect, Answers: []string{localLine("name:*", false)},
 			Evidence: fmt.Sprintf("it is not known which other maps the programs use: %v", errPrograms),

@@ -15,8 +15,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
-// unusedMaps returns the replicated maps that no program uses.
-func (s Setup) unusedMaps(in reach, pins map[uint32]string) (list finding.List) {
+// unusedMaps returns the replicated maps that no program uses: as findings, and the names of those that may be a daemon's.
+func (s Setup) unusedMaps(in reach, pins map[uint32]string) (list finding.List, ofDaemons []string) {
 	used, names := make(map[uint32]bool), make(map[string]bool) // kernel maps that programs use
 	dirs := make(map[string]bool)                               // with the pin of a replicated map that programs use
 	for _, m := range in.maps {
@@ -31,16 +31,18 @@ func (s Setup) unusedMaps(in reach, pins map[uint32]string) (list finding.List) 
 	for _, name := range in.otherNames {
 		names[name] = true
 	}
-	isUsed := func(m Map) bool {
+	for _, m := range s.Maps {
+		if slices.ContainsFunc(append(s.idsAt(strings.TrimSuffix(m.Target, "/*")), m.ids...), func(id uint32) bool { return used[id] }) {
+			continue
+		}
 		// A daemon keeps its own state in a map beside those of its programs. The programs use no map of that
 		// name, so no other map has taken its place. And it has no options for connections.
 		//
 		// HAZARD: a program that is not loaded can have a map of its own there. Its entries then count as going on.
-		ofDaemon := dirs[path.Dir(m.Target)] && !names[m.shape.Name] && !s.Configs.IsLinked(&m.Parsed) && !m.HasFields() && m.Deletes != option.DeletesNewest
-		ids := append(s.idsAt(strings.TrimSuffix(m.Target, "/*")), m.ids...)
-		return ofDaemon || slices.ContainsFunc(ids, func(id uint32) bool { return used[id] })
-	}
-	for _, m := range slices.DeleteFunc(slices.Clone(s.Maps), isUsed) {
+		if dirs[path.Dir(m.Target)] && !names[m.shape.Name] && !s.Configs.IsLinked(&m.Parsed) && !m.HasFields() && m.Deletes != option.DeletesNewest {
+			ofDaemons = append(ofDaemons, m.Name)
+			continue
+		}
 		f := finding.Finding{Map: m.Name, Kind: finding.UnusedMap, Severity: finding.Harmful, Evidence: "no program uses map " + m.Name, Remedy: "load yours"}
 		if in.hidesInner {
 			f.Severity, f.Remedy = finding.Suspect, "load yours, or "+asRoot
@@ -48,7 +50,7 @@ func (s Setup) unusedMaps(in reach, pins map[uint32]string) (list finding.List) 
 		}
 		list = append(list, f)
 	}
-	return list
+	return list, ofDaemons
 }
 
 // idsOf returns the IDs in the result of mapwatch.Kernel.Inner.
