@@ -172,10 +172,8 @@ func (h *handover) run(ctx context.Context, o *offer) (written int, err error) {
 	}
 	steps := []wire.HandoverStep{wire.HandoverRefill}
 	if !o.repeated {
-		for _, name := range o.maps {
-			if err := h.transfer(ctx, name, reconcile.Claim); err != nil {
-				return 0, interrupted(err)
-			}
+		if err := h.transfer(ctx, func(b *binding) *reconcile.Transfer { return reconcile.Claim(b.state) }, o.maps...); err != nil {
+			return 0, interrupted(err)
 		}
 		steps = []wire.HandoverStep{wire.HandoverFill, wire.HandoverRefill} // the second one brings what came during the first
 	}
@@ -285,22 +283,20 @@ func (h *handover) notifyAll() {
 	})
 }
 
-// transfer gives entries of a map another owner, some at a time.
-func (h *handover) transfer(ctx context.Context, name string, of func(*reconcile.Map) *reconcile.Transfer) error {
+// transfer gives entries of some maps another owner, some at a time.
+func (h *handover) transfer(ctx context.Context, of func(*binding) *reconcile.Transfer, names ...string) (err error) {
 	var b *binding
 	var t *reconcile.Transfer
-	for done := false; !done; {
-		if err := h.n.loop.Call(ctx, func() {
-			if t == nil {
-				if b = h.n.maps.byName[name]; b != nil {
-					t = of(b.state)
-				}
+	for err == nil && len(names) > 0 {
+		err = h.n.loop.Call(ctx, func() {
+			current, now := h.n.maps.byName[names[0]], h.n.clock.now()
+			if t == nil && current != nil {
+				b, t = current, of(current)
 			}
-			now := h.n.clock.now()
-			done = b == nil || b != h.n.maps.byName[name] || t.Step(now, h.n.clock.wall(now))
-		}); err != nil {
-			return err
-		}
+			if t == nil || b != current || t.Step(now, h.n.clock.wall(now)) {
+				t, names = nil, names[1:]
+			}
+		})
 	}
-	return nil
+	return err
 }

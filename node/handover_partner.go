@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/finding"
@@ -43,7 +44,16 @@ func (h *handover) subscribe(on *hooks) {
 			return nil
 		}
 		name := b.Name
-		return func(ctx context.Context) { _ = h.transfer(ctx, name, reconcile.Release) } // the next scan tries again
+		return func(ctx context.Context) { _ = h.transfer(ctx, h.release, name) } // the next scan tries again
+	})
+}
+
+func (h *handover) release(b *binding) *reconcile.Transfer {
+	return reconcile.Release(b.state, func(e crdt.Entry) (vacated int64) {
+		for to, key := range h.n.keeps.referents(b, e) {
+			vacated = max(vacated, to.state.Standby.Vacated(key))
+		}
+		return vacated
 	})
 }
 

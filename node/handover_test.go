@@ -472,3 +472,39 @@ func TestHandoverWhileAgentIsDown(t *testing.T) {
 		p.b.holds(t, flows)
 	})
 }
+
+// TestHandoverOfReusedPort: connection 1 ends on the old host, which gives its port to connection 2. If a host restored or kept
+// connection 1, its cleanup would delete the reverse element of connection 2.
+func TestHandoverOfReusedPort(t *testing.T) {
+	for _, end := range []string{"undone", "completed"} {
+		t.Run(end, func(t *testing.T) {
+			withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
+				r, options := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), idleTimeout
+				options.Apply = ApplyTakeover
+				capture := func(c *Config, _ *natHost) { mode(c) }
+				a, b := r.addOwnedNAT(options, capture), r.addOwnedNAT(options, capture)
+				pass(5 * time.Second)
+				a.becomeActive(t)
+				a.packet(t, 1)
+				a.agent.handOver(t, b.agent)
+				a.end()
+				pass(5 * time.Second)
+				a.connect(t, 2, 1)
+				first, port := natKeys(1)
+				second, _ := natKeys(2)
+				active := a
+				if end == "completed" {
+					pass(5 * time.Second)
+					_, _ = a.reverse.Remove(port, 0), a.m.Remove(second, 0) // as the address leaves
+					active = b
+				}
+				active.becomeActive(t)
+				pass(natTimeout / 2)
+				flows := active.m.Content()
+				if client, _ := active.reverse.Get(port); flows[string(first)] != "" || flows[string(second)] == "" || string(client) != string(second) {
+					t.Errorf("the flows are %x, and the port leads to %x; want only %x", flows, client, second)
+				}
+			})
+		})
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
@@ -134,6 +135,19 @@ func (k *keeps) linksOf(b *binding) []link {
 		return m.compiled()
 	}
 	return nil
+}
+
+// referents yields the maps and keys that an entry of b refers to.
+func (k *keeps) referents(b *binding, e crdt.Entry) iter.Seq2[*binding, []byte] {
+	return func(yield func(*binding, []byte) bool) {
+		for _, l := range k.linksOf(b) {
+			if to := k.byName[l.to]; to != nil && to.b.kernel != nil {
+				if key, fits := hostmap.Refer(l.key, b.kernel, e, to.b.kernel); fits && !yield(to.b, key) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // noteUsed notes the entries that won.

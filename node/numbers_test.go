@@ -528,3 +528,33 @@ func TestRenumberingWithExpiry(t *testing.T) {
 		wantServers(t, b, 101)
 	})
 }
+
+// TestChangeBehindWaitingEntry: an entry waits for its row, and a program gives the older element another server, without a later time.
+func TestChangeBehindWaitingEntry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, booted := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), time.Now().Add(-time.Hour)
+		fields := "value[0:4]: " + serverNumber + "\nvalue[4:8]: time s"
+		a, b := r.prepareNumbering(r.prepareLasting(0), fields, 101, 102, 104), r.prepareNumbering(r.prepareLasting(1), fields, 102, 101)
+		for _, h := range []*numbering{a, b} {
+			h.config.Host = func(bool) (HostFacts, error) { return HostFacts{Monotonic: time.Since(booted)}, nil }
+			h.config.Maps[0].IdleTimeout = time.Hour
+			h.up()
+		}
+		const lastSeen = 3600
+		for _, server := range []int{1, 3} {
+			if err := a.m.Write(number(0), pair32(server, lastSeen), 0); err != nil {
+				t.Fatal(err)
+			}
+			pass(5 * time.Second)
+		}
+		if err := b.m.Poke(number(0), pair32(1, lastSeen)); err != nil {
+			t.Fatal(err)
+		}
+		pass(time.Minute)
+		b.assign(102, 101, 104)
+		pass(10 * time.Second)
+		if a.serverOf(0) != 102 || b.serverOf(0) != 102 {
+			t.Errorf("the flow has the servers %d and %d, want 102", a.serverOf(0), b.serverOf(0))
+		}
+	})
+}

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"encoding/binary"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -371,5 +373,44 @@ func TestPortsWithoutOwner(t *testing.T) {
 		pass(15 * time.Second)
 		want("after the owner's return", 2)
 		a.check(t, "after its return")
+	})
+}
+
+// connect begins a connection with the port that packet gives to the connection portOf.
+func (h *natHost) connect(t *testing.T, id, portOf uint32) {
+	t.Helper()
+	forward, _ := natKeys(id)
+	_, reverse := natKeys(portOf)
+	value := make([]byte, 16)
+	binary.NativeEndian.PutUint64(value, uint64(time.Since(h.booted)))
+	copy(value[8:], reverse[4:])
+	if err := errors.Join(h.reverse.Write(reverse, forward, 0), h.m.Write(forward, value, 0)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestTimedOutElementAgainstOldDelete: an agent without state finds a connection that began after the last delete of its key, but
+// has timed out since. Another host has given the port to another client.
+func TestTimedOutElementAgainstOldDelete(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		remember := func(c *Config, _ *natHost) {
+			c.TombstoneMinAge, c.ForgetAfter = DefaultTombstoneMinAge, DefaultForgetAfter
+		}
+		a, b := r.addOwnedNAT(idleTimeout, remember), r.addOwnedNAT(idleTimeout, remember)
+		pass(5 * time.Second)
+		a.packet(t, 1)
+		pass(5 * time.Second)
+		a.end()
+		pass(natTimeout)
+		b.agent.down(false)
+		b.agent.disk = fakefs.New()
+		pass(natTimeout)
+		b.connect(t, 1, 2)
+		pass(2 * natTimeout)
+		a.packet(t, 2)
+		b.up()
+		pass(natTimeout / 2)
+		wantHalves(t, "after the restart", false, false, a.natHost)
 	})
 }

@@ -2,10 +2,8 @@ package node
 
 import (
 	"context"
-	"iter"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -32,22 +30,9 @@ func (f *remnants) subscribe(on *hooks) {
 	on.maintain.add(f.startSurvey)
 }
 
-// referents yields the maps and keys that an entry of b refers to.
-func (f *remnants) referents(b *binding, e crdt.Entry) iter.Seq2[*binding, []byte] {
-	return func(yield func(*binding, []byte) bool) {
-		for _, l := range f.keeps.linksOf(b) {
-			if to := f.keeps.byName[l.to]; to != nil && to.b.kernel != nil {
-				if key, fits := hostmap.Refer(l.key, b.kernel, e, to.b.kernel); fits && !yield(to.b, key) {
-					return
-				}
-			}
-		}
-	}
-}
-
 // release releases what an entry of b refers to, also through other entries.
 func (f *remnants) release(b *binding, e crdt.Entry, now int64) {
-	for to, key := range f.referents(b, e) {
+	for to, key := range f.keeps.referents(b, e) {
 		if kept, follow := to.state.Remnants.Release(key, now); follow {
 			f.release(to, kept, now)
 		}
@@ -56,7 +41,7 @@ func (f *remnants) release(b *binding, e crdt.Entry, now int64) {
 
 // mark notes what an entry of b that stays refers to, also through other entries.
 func (f *remnants) mark(b *binding, e crdt.Entry, began, wall, now int64) {
-	for to, key := range f.referents(b, e) {
+	for to, key := range f.keeps.referents(b, e) {
 		if kept, follow := to.state.Remnants.Refer(key, began, wall, now); follow {
 			f.mark(to, kept, began, wall, now)
 		}

@@ -161,6 +161,9 @@ func (n *Node) changeRoles(ctx context.Context, c roleChange) ([]RoleReport, err
 			n.log.Warn("the last changes may not be handed over", "error", err)
 		}
 	}
+	if handingOver {
+		_ = n.handover.transfer(ctx, n.handover.release, names...) // the next call fails, too
+	}
 	began := n.clock.now()
 	maps, held := make([]*binding, len(names)), make([][]crdt.Slot, len(names))
 	if err := n.loop.Call(ctx, func() {

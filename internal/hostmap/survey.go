@@ -122,6 +122,8 @@ type names struct{ m *Translated }
 
 func (n names) Keep(value, before []byte) { schema.KeepNames(n.m.schema, value, before, n.m.Host()) }
 
+func (n names) WithoutRows(value []byte) [][]byte { return schema.WithoutRows(n.m.schema, value) }
+
 func (n names) LacksRow(err error, usedAt int64) (lacks, inUse bool) {
 	row := missingRow(err)
 	return row != nil, row != nil && !row.Removed && !n.m.tables.lostWithin(row.Content, removalTime) && n.m.Now().Sub(time.Unix(0, usedAt)) < idleTime

@@ -238,6 +238,20 @@ func Rowless(s *Schema, value []byte) error {
 	return nil
 }
 
+// WithoutRows returns how a value in shared form would read if one of its numbers had no row, and if none had.
+func WithoutRows(s *Schema, value []byte) (forms [][]byte) {
+	none := bytes.Clone(value)
+	for i := range s.Value.fields {
+		if f := &s.Value.fields[i]; f.kind == Number && !isZero(f.nameIn(value)) {
+			one, name := bytes.Clone(value), bytes.Repeat([]byte{noRow}, f.nameBytes)
+			copy(f.nameIn(one), name)
+			copy(f.nameIn(none), name)
+			forms = append(forms, one)
+		}
+	}
+	return append(forms, none)
+}
+
 // KeepRowless gives a value those numbers of present that have no row, where its shared form has none either. Otherwise
 // an entry that returns to its writer would set them to zero. value and present are in host form.
 func KeepRowless(s *Schema, value, present, shared []byte, h *Host) {

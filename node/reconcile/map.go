@@ -112,7 +112,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	}
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
 	m.Found, m.Leftovers, m.Numbers = Found{m: m}, Leftovers{m: m}, Numbers{m: m}
-	m.Standby = Standby{store: store, member: member}
+	m.Standby = Standby{store: store, keys: &m.keys, member: member}
 	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, room: &m.Room, standby: &m.Standby, unsettled: &m.Unsettled, leftovers: &m.Leftovers, out: &m.out}
 	m.Signs = Signs{options: &m.options, values: &m.Values}
 	m.Uses = Uses{options: &m.options, values: &m.Values, keys: &m.keys, signs: &m.Signs}
@@ -249,6 +249,9 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 // contents of which any may be the latest.
 func (m *Map) recorded(c *mapwatch.Change, slot crdt.Slot, known, outlives bool, wall int64) (k facts, crossed []fingerprint) {
 	if outlives {
+		if known {
+			m.Standby.noteRemoval(slot, c.Captured)
+		}
 		return facts{holds: m.removed(c, slot, known, true), cause: onStandby}, nil
 	}
 	if c.Kind == mapwatch.Evicted {
@@ -298,6 +301,7 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 	before := absence
 	if known {
 		m.Numbers.keepNames(slot, got)
+		m.Standby.noteWrite(slot, got, &m.Values)
 		before = m.before(slot)
 		cur := m.Store.VersionAt(slot)
 		// A write made after the kernel got the store's entry is newer than the entry,

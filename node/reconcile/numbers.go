@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -17,6 +18,8 @@ type Numbers struct {
 type Names interface {
 	// Keep changes a value that a program wrote, so that it has the names of the value before wherever both mean the same here.
 	Keep(value, before []byte)
+	// WithoutRows returns how a value would read if one of its numbers had no row, and if none had.
+	WithoutRows(value []byte) [][]byte
 	// LacksRow reports whether err is about a missing row, and whether an entry that was last used at some time (wall)
 	// shows that other hosts use that row.
 	LacksRow(err error, usedAt int64) (lacks, inUse bool)
@@ -94,15 +97,17 @@ func (n *Numbers) Renumbered(element Renumbering, since int64) (remove bool) {
 	return remove
 }
 
-// isStale reports whether an element has had no packet since e, another member's entry that waits to replace it. If such an element
-// reads differently, no program has changed it: its number had no row, and has one now.
-func (n *Numbers) isStale(slot crdt.Slot, kernel Content, e crdt.Entry) bool {
+// gainedRow reports whether an element reads differently only because its number had no row, and has one now. It has had no packet
+// since e, another member's entry that waits to replace it.
+func (n *Numbers) gainedRow(slot crdt.Slot, kernel Content, e crdt.Entry) bool {
 	m := n.m
 	if n.Names == nil || !kernel.Present || e.Deleted || e.Version.Member == m.member || m.keys.prior(slot) == absence {
 		return false
 	}
 	packet := m.Values.latest(kernel.Value)
-	return packet != 0 && packet <= m.Values.latest(e.Value)
+	return packet != 0 && packet <= m.Values.latest(e.Value) && slices.ContainsFunc(n.Names.WithoutRows(kernel.Value), func(before []byte) bool {
+		return m.Values.fingerprint(Content{true, before}) == m.keys.prior(slot)
+	})
 }
 
 // excuses reports whether the entry in a slot waits for a row that no host is known to use. That is no fault of this host.

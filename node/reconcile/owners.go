@@ -113,11 +113,8 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall int64) bool {
 	case cur.Version.Member == o.member && o.trustsOwnTimer(cur, e):
 		return true
 	case e.Version.Member != o.member && cur.Version.Member == o.member && isFound(cur.Version) && o.options.connects():
-		if packet := o.values.latest(cur.Value); o.options.impliesExpiry() && packet <= wall && ageOf(e.Version, packet) > o.options.IdleTimeout {
-			return true // a later connection has the key
-		}
 		p := o.Presence(e.Version.Member) // that may be this host's earlier name
-		return from != e.Version.Member && (p.AbsentSince != 0 || p.Unmet)
+		return o.isLaterConnection(cur, e, wall) || from != e.Version.Member && (p.AbsentSince != 0 || p.Unmet)
 	case e.Version.Member != o.member && o.runsTimers():
 		return o.options.impliesExpiry() && o.isAbsent(e.Version.Member)
 	case e.Version.Member != o.member: // no later owner made it, so it is the TombstoneFor of an earlier release
@@ -126,6 +123,12 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall int64) bool {
 		return o.options.impliesExpiry() || cur.Version.Time.Wall == 0 && o.options.Expire == 0
 	}
 	return true
+}
+
+// isLaterConnection reports whether a found element is still alive at wall, and had a packet long after the tombstone e.
+func (o *Owners) isLaterConnection(found, e crdt.Entry, wall int64) bool {
+	packet, timeout := o.values.latest(found.Value), o.options.IdleTimeout
+	return o.options.impliesExpiry() && packet <= wall && time.Duration(wall-packet) < timeout && ageOf(e.Version, packet) > timeout
 }
 
 // lastPacket returns the time (wall) of the last packet that a found element proves. In a pair, the agent stops no timer, so

@@ -173,6 +173,7 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 		}
 		if m.Standby.Outgoing() && v == verdictKeep && !u.lookup.Present {
 			m.Cache.left(slot)
+			m.Standby.noteRemoval(slot, u.lookupAt)
 		}
 		m.Counters.SettleWrites++
 		if !k.waits || v == verdictKeep {
@@ -223,7 +224,7 @@ func (m *Map) found(u *unsettledKey, slot crdt.Slot, known bool) facts {
 		}
 	case lost && m.keys.is(slot, flagEvicted):
 		k.holds = holdsKnown
-	case known && slices.Contains(older, m.Values.fingerprint(kernel)), k.waits && u.touched == 0 && m.Numbers.isStale(slot, kernel, e):
+	case known && slices.Contains(older, m.Values.fingerprint(kernel)), k.waits && u.touched == 0 && m.Numbers.gainedRow(slot, kernel, e):
 		k.holds = holdsOlder
 	case lost && m.Room.mayHaveEvicted(u, k.waits):
 		k.cause = byKernel
@@ -278,6 +279,7 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	adopted := false
 	if known {
 		m.Numbers.keepNames(slot, *u.lookup)
+		m.Standby.noteWrite(slot, *u.lookup, &m.Values)
 		since = m.keys.recent(slot).since
 		cur, _ := m.Store.At(slot)
 		before = m.Values.fingerprint(contentOf(cur))

@@ -24,6 +24,7 @@ import (
 // Standby is the role of a map: active or on standby.
 type Standby struct {
 	store  *crdt.Store
+	keys   *keyTable
 	member string // this one
 
 	now     bool
@@ -177,7 +178,7 @@ func (s *Standby) explain(k facts, u *unsettledKey, e crdt.Entry, removed, conne
 		k.cause = onStandby
 	case present && removed && (s.Outgoing() || connections && (s.now || u.told[onStandby])): // a new connection, even if it has the value of the old one
 		k.holds = holdsChange
-	case connections && e.Version.Member == s.successor && e.Version.Time.Logical > 1 && !isFound(e.Version): // an earlier run has released e
+	case connections && s.hasReleased(e): // in an earlier run
 	case (s.now || u.told[onStandby]) && (u.touched == 0 || !present) && s.inherited(e): // only a record tells of a change
 		k.cause = onStandby
 	}
