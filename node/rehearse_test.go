@@ -510,3 +510,16 @@ func TestRehearseUnsaidTime(t *testing.T) {
 		}
 	})
 }
+
+// TestSurveyNamesDaemonsMaps: another member learns which replicated maps no program uses here.
+func TestSurveyNamesDaemonsMaps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.addNATWith(MapOptions{}, MapOptions{}), r.addNATWith(MapOptions{}, MapOptions{})
+		pass(5 * time.Second)
+		b.kernel.Unload(b.reverse.Shape().Target)
+		if s, err := a.Survey(t.Context(), b.config.Node, "", ""); err != nil || len(s.Suspects) != 1 || s.Suspects[0].Map != "reverse" {
+			t.Errorf("got %+v, %v", s, err)
+		}
+	})
+}

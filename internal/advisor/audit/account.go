@@ -265,12 +265,10 @@ func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list find
 	} else {
 		there = s
 	}
-	for _, name := range there.OfDaemons {
-		if !slices.Contains(r.ofDaemons, name) {
-			there.Suspects = append(there.Suspects, oldPin(name))
-		}
-	}
 	for _, s := range there.Suspects {
+		if s.Evidence == unusedEvidence && slices.Contains(r.ofDaemons, s.Map) {
+			continue
+		}
 		same := func(f finding.Finding) bool { return f.Map == s.Map && slices.ContainsFunc(f.Answers, s.has) }
 		refutes := func(m Map) bool { return m.Name == s.Map && m.sampler.Refutes(s.Settings[0]) }
 		if len(s.Settings) == 0 {

@@ -14,10 +14,9 @@ import (
 
 // Survey is what a member says about its kernel maps, for the rehearsal of another member. The JSON names are a contract.
 type Survey struct {
-	Shared    []string  `json:"shared"` // the targets of the maps that it replicates
-	Suspects  []Suspect `json:"suspects"`
-	OfDaemons []string  `json:"of_daemons"` // replicated maps that no program uses, and that a daemon may keep for itself
-	Digest    Digest    `json:"digest"`     // of the map that was asked for
+	Shared   []string  `json:"shared"` // the targets of the maps that it replicates
+	Suspects []Suspect `json:"suspects"`
+	Digest   Digest    `json:"digest"` // of the map that was asked for
 }
 
 // Suspect is bytes of a replicated map that seem to be valid on one host only. What a daemon has written shows that
@@ -30,9 +29,8 @@ type Suspect struct {
 
 func (s Suspect) has(setting string) bool { return slices.Contains(s.Settings, setting) }
 
-func oldPin(name string) Suspect {
-	return Suspect{Map: name, Evidence: "is used by no program: check that its target is not an old pin"}
-}
+// unusedEvidence is part of the protocol: Compare recognizes it.
+const unusedEvidence = "is used by no program: check that its target is not an old pin"
 
 // Answer answers an Ask of another member. It reads only maps that belong with the replicated maps.
 func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err error) {
@@ -53,10 +51,12 @@ func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err 
 	}
 	r, _ := Run(ctx, s) // without the code, the elements are the evidence
 	for _, f := range r.Findings.OfKind(finding.UnusedMap).With(finding.Harmful) {
-		answer.Suspects = append(answer.Suspects, oldPin(f.Map))
+		answer.Suspects = append(answer.Suspects, Suspect{Map: f.Map, Evidence: unusedEvidence})
 	}
 	if !r.hidesInner {
-		answer.OfDaemons = r.ofDaemons
+		for _, name := range r.ofDaemons { // only a host whose programs use the map can tell it from an old pin
+			answer.Suspects = append(answer.Suspects, Suspect{Map: name, Evidence: unusedEvidence})
+		}
 	}
 	for _, f := range r.Findings.OfKind(finding.MissingField) {
 		answer.Suspects = append(answer.Suspects, Suspect{f.Map, strings.TrimPrefix(f.Evidence, "map "+f.Map+": "), f.Answers})
