@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/status"
@@ -172,7 +174,7 @@ func (h *handover) run(ctx context.Context, o *offer) (written int, err error) {
 	}
 	steps := []wire.HandoverStep{wire.HandoverRefill}
 	if !o.repeated {
-		if err := h.transfer(ctx, func(b *binding) *reconcile.Transfer { return reconcile.Claim(b.state) }, o.maps...); err != nil {
+		if err := h.transfer(ctx, reconcile.Claim, o.maps...); err != nil {
 			return 0, interrupted(err)
 		}
 		steps = []wire.HandoverStep{wire.HandoverFill, wire.HandoverRefill} // the second one brings what came during the first
@@ -283,15 +285,20 @@ func (h *handover) notifyAll() {
 	})
 }
 
-// transfer gives entries of some maps another owner, some at a time.
-func (h *handover) transfer(ctx context.Context, of func(*binding) *reconcile.Transfer, names ...string) (err error) {
+// transfer runs a reconcile.Transfer for each of some maps, step by step.
+func (h *handover) transfer(ctx context.Context, of func(*reconcile.Map, reconcile.Referents) *reconcile.Transfer, names ...string) (err error) {
 	var b *binding
 	var t *reconcile.Transfer
+	referents := func(e crdt.Entry) iter.Seq2[*reconcile.Map, []byte] {
+		return func(yield func(*reconcile.Map, []byte) bool) {
+			h.n.keeps.referents(b, e)(func(to *binding, key []byte) bool { return yield(to.state, key) })
+		}
+	}
 	for err == nil && len(names) > 0 {
 		err = h.n.loop.Call(ctx, func() {
 			current, now := h.n.maps.byName[names[0]], h.n.clock.now()
 			if t == nil && current != nil {
-				b, t = current, of(current)
+				b, t = current, of(current.state, referents)
 			}
 			if t == nil || b != current || t.Step(now, h.n.clock.wall(now)) {
 				t, names = nil, names[1:]

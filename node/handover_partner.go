@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/finding"
@@ -40,20 +39,11 @@ func (h *handover) subscribe(on *hooks) {
 		}
 	})
 	on.scanned.add(func(b *binding) func(context.Context) {
-		if !b.state.Standby.Outgoing() || b.state.Backlog.Held() == 0 {
+		if !b.state.Standby.Outgoing() || b.state.Backlog.Held()+len(b.Links) == 0 {
 			return nil
 		}
 		name := b.Name
-		return func(ctx context.Context) { _ = h.transfer(ctx, h.release, name) } // the next scan tries again
-	})
-}
-
-func (h *handover) release(b *binding) *reconcile.Transfer {
-	return reconcile.Release(b.state, func(e crdt.Entry) (vacated int64) {
-		for to, key := range h.n.keeps.referents(b, e) {
-			vacated = max(vacated, to.state.Standby.Vacated(key))
-		}
-		return vacated
+		return func(ctx context.Context) { _ = h.transfer(ctx, reconcile.Release, name) } // the next scan tries again
 	})
 }
 

@@ -479,12 +479,7 @@ func TestHandoverOfReusedPort(t *testing.T) {
 	for _, end := range []string{"undone", "completed"} {
 		t.Run(end, func(t *testing.T) {
 			withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
-				r, options := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), idleTimeout
-				options.Apply = ApplyTakeover
-				capture := func(c *Config, _ *natHost) { mode(c) }
-				a, b := r.addOwnedNAT(options, capture), r.addOwnedNAT(options, capture)
-				pass(5 * time.Second)
-				a.becomeActive(t)
+				a, b := natPair(t, mode)
 				a.packet(t, 1)
 				a.agent.handOver(t, b.agent)
 				a.end()
@@ -507,4 +502,40 @@ func TestHandoverOfReusedPort(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestHandoverOfRewrittenSharedElement: after the flush, a late packet gives another value to an element that several connections keep.
+func TestHandoverOfRewrittenSharedElement(t *testing.T) {
+	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
+		a, b := natPair(t, mode)
+		a.connect(t, 1, 1)
+		a.connect(t, 2, 1)
+		a.agent.handOver(t, b.agent)
+		a.end()
+		second, _ := natKeys(2)
+		_ = a.m.Remove(second, 0)
+		pass(5 * time.Second)
+		a.connect(t, 3, 1)
+		pass(natTimeout / 2)
+		if b.m.Len() != 3 {
+			t.Errorf("the new host has %d of 3 connections", b.m.Len())
+		}
+	})
+}
+
+// TestUndoneHandoverKeepsPortForward: the old host flushes a kept element that outlasts its connections, and takes over again at once.
+func TestUndoneHandoverKeepsPortForward(t *testing.T) {
+	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
+		a, b := natPair(t, mode)
+		a.packet(t, 1)
+		pass(5 * time.Second)
+		forward, _ := natKeys(1)
+		_ = a.m.Remove(forward, 0)
+		pass(5 * time.Second)
+		a.agent.handOver(t, b.agent)
+		a.end()
+		a.becomeActive(t)
+		pass(3 * natTimeout)
+		wantHalves(t, "after the takeover", false, true, a.natHost)
+	})
 }

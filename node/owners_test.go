@@ -414,3 +414,34 @@ func TestTimedOutElementAgainstOldDelete(t *testing.T) {
 		wantHalves(t, "after the restart", false, false, a.natHost)
 	})
 }
+
+// TestFoundEntryAgainstUnseenInsert: a standby starts without state, and has an old element of a port that the active host has
+// used since its last scan.
+func TestFoundEntryAgainstUnseenInsert(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := natPair(t, func(c *Config) { c.Capture = mapwatch.ModeScan })
+		b.agent.down(false)
+		b.agent.disk = fakefs.New()
+		b.connect(t, 1, 1)
+		pass(10300 * time.Millisecond) // between two scans
+		a.connect(t, 2, 1)
+		b.up()
+		pass(10 * time.Second)
+		_, port := natKeys(1)
+		second, _ := natKeys(2)
+		if client, _ := a.reverse.Get(port); string(client) != string(second) {
+			t.Errorf("the port leads to %x, want %x", client, second)
+		}
+	})
+}
+
+// natPair returns an active NAT and its standby.
+func natPair(t *testing.T, change func(*Config)) (a, b lastingNAT) {
+	r, options := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), idleTimeout
+	options.Apply = ApplyTakeover
+	configure := func(c *Config, _ *natHost) { change(c) }
+	a, b = r.addOwnedNAT(options, configure), r.addOwnedNAT(options, configure)
+	pass(5 * time.Second)
+	a.becomeActive(t)
+	return a, b
+}

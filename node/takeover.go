@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // ErrNoTakeover: SetRole has no map to give a role to.
@@ -162,7 +163,7 @@ func (n *Node) changeRoles(ctx context.Context, c roleChange) ([]RoleReport, err
 		}
 	}
 	if handingOver {
-		_ = n.handover.transfer(ctx, n.handover.release, names...) // the next call fails, too
+		_ = n.handover.transfer(ctx, reconcile.Prune, names...) // the next call fails, too
 	}
 	began := n.clock.now()
 	maps, held := make([]*binding, len(names)), make([][]crdt.Slot, len(names))

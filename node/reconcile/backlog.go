@@ -63,17 +63,21 @@ func (b *Backlog) write(slot crdt.Slot) {
 	}
 }
 
-// writeUnlessReopened is write for a key that no lookup has just read. If mayBeReopened, a lookup comes first, and Confirm can cancel the write.
-func (b *Backlog) writeUnlessReopened(slot crdt.Slot) {
-	if b.write(slot); b.mayBeReopened(slot) {
+// writeUnlessTaken is write for a key that no lookup has just read. If mayBeTaken, a lookup comes first, and Confirm can cancel the write.
+func (b *Backlog) writeUnlessTaken(slot crdt.Slot) {
+	if b.write(slot); b.mayBeTaken(slot) {
 		b.out.Lookup = append(b.out.Lookup, slot)
 	}
 }
 
-// mayBeReopened reports whether a queued write restores a connection of this very host. Its client may have connected again from the
-// same port, and no record or scan has shown that yet.
-func (b *Backlog) mayBeReopened(slot crdt.Slot) bool {
-	return b.options.IdleTimeout > 0 && !b.standby.now && b.keys.is(slot, flagWrite) && b.inserts(slot) && b.store.VersionAt(slot).Member == b.standby.member
+// mayBeTaken reports whether a queued write inserts a connection that may have ended: an earlier one of this host, or a found
+// one. A new connection may have its key, although no record or scan has shown that yet.
+func (b *Backlog) mayBeTaken(slot crdt.Slot) bool {
+	if b.options.IdleTimeout == 0 || b.standby.now || !b.keys.is(slot, flagWrite) || !b.inserts(slot) {
+		return false
+	}
+	v := b.store.VersionAt(slot)
+	return v.Member == b.standby.member || isFound(v)
 }
 
 // inserts reports whether the kernel map was last known to lack the key of a waiting entry. It is false for a map with

@@ -10,9 +10,7 @@ import "github.com/mapgossip/mapgossip/crdt"
 //   - The incoming host is active with owner's deletes. So its deletes count only for what it has used.
 //   - A removal on the outgoing host is no delete, because a NAT may remove all connections when the address leaves.
 //     The entry passes to the incoming host instead (Release), whose cleanup then ends it. So each connection ends,
-//     even if no command ever ends the handover.
-//   - A removed connection has really ended if its port went to another one: a program has inserted an element that it kept
-//     again, with another value. Release deletes such a connection, whose cleanup would delete the other one's element.
+//     even if no command ever ends the handover. For the exception, see reuse.go.
 
 // transferSlots is how many slots one Transfer.Step reads.
 const transferSlots = 16 << 10
@@ -21,9 +19,8 @@ const transferSlots = 16 << 10
 // active and incoming. With "" and false there is no handover. Call it after Map.StandBy and Map.TakeOver, and
 // then Map.SetOptions.
 func (s *Standby) SetHandover(successor string, incoming bool) {
-	if successor != s.successor {
-		s.keys.resetAll(removedAt)
-		s.keys.resetAll(vacatedAt)
+	if successor == "" {
+		s.census.kept = nil
 	}
 	s.successor, s.incoming = successor, incoming
 	if successor != "" {
@@ -65,67 +62,47 @@ func (s *Standby) IsRelease(e crdt.Entry, from string) bool {
 	return s.incoming && e.Version.Member == s.member
 }
 
-// noteRemoval notes that an element had left the kernel map at some time (boot).
-func (s *Standby) noteRemoval(slot crdt.Slot, at int64) {
-	if s.Outgoing() {
-		s.keys.advance(removedAt, slot, at)
-	}
-}
-
-// noteWrite notes a program's change before it is merged.
-func (s *Standby) noteWrite(slot crdt.Slot, c Content, values *Values) {
-	if !s.Outgoing() || !c.Present || s.keys.last(removedAt, slot) == 0 {
-		return
-	}
-	if cur, _ := s.store.At(slot); !values.Same(contentOf(cur), c) {
-		s.keys.advance(vacatedAt, slot, s.keys.last(removedAt, slot))
-	}
-	s.keys.reset(removedAt, slot)
-}
-
-// Vacated returns when (boot) a program of the outgoing host last removed an element whose key it then used for another value; 0: never.
-func (s *Standby) Vacated(key []byte) int64 {
-	if slot, known := s.store.Find(key); known {
-		return s.keys.last(vacatedAt, slot)
-	}
-	return 0
-}
-
 // hasReleased reports whether e has a version of Release, of this run or an earlier one.
 func (s *Standby) hasReleased(e crdt.Entry) bool {
 	return e.Version.Member == s.successor && e.Version.Time.Logical > 1 && !isFound(e.Version)
 }
 
-// Transfer gives entries another owner. Other events may come between two calls of Step.
+// Transfer gives entries another owner, or deletes them. Other events may come between two calls of Step.
 type Transfer struct {
-	m    *Map
-	next crdt.Slot
-	each func(slot crdt.Slot, e crdt.Entry, now, wall int64) // takes a live entry
+	m      *Map
+	passes []pass // that are not done
+	next   crdt.Slot
 }
 
+// A pass is called with each live entry.
+type pass func(slot crdt.Slot, e crdt.Entry, now, wall int64)
+
 // Claim returns the Transfer that makes this member the owner of every entry that its kernel map holds.
-func Claim(m *Map) *Transfer {
-	return &Transfer{m: m, each: func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
+func Claim(m *Map, referents Referents) *Transfer {
+	count, _ := m.Standby.census.begin(m, referents)
+	claim := func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
 		if !m.keys.waits(slot) && !m.Owners.owns(e) {
 			m.renew(slot, e, m.Stamps.ofTransfer(e, m.member, wall), now)
 		}
-	}}
+	}
+	return &Transfer{m: m, passes: []pass{count, claim}}
 }
 
 // Release returns the Transfer that passes to the incoming host the entries that programs of the outgoing host have
-// removed. vacated returns the latest Standby.Vacated of the keys that an entry keeps.
-func Release(m *Map, vacated func(crdt.Entry) int64) *Transfer {
-	return &Transfer{m: m, each: func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
-		own := e.Version.Member == m.member
-		if !m.Standby.Outgoing() || !own && !m.Standby.hasReleased(e) || m.keys.prior(slot) != absence || m.Unsettled.find(e.Key) != nil {
-			return
-		}
-		if at := vacated(e); at != 0 && madeAt(e.Version) < at+wall-now { // a later entry is of the new connection
-			m.expire(crdt.Entry{Key: e.Key, Version: m.Stamps.ofTransfer(e, m.member, wall)}, now)
-		} else if own {
+// removed. It begins with Prune.
+func Release(m *Map, referents Referents) *Transfer {
+	t := Prune(m, referents)
+	t.passes = append(t.passes, func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
+		if e.Version.Member == m.member && t.isRemoved(slot, e) {
 			m.renew(slot, e, m.Stamps.ofTransfer(e, m.Standby.successor, wall), now)
 		}
-	}}
+	})
+	return t
+}
+
+// isRemoved reports whether this is the outgoing host, and its kernel map lacks an entry.
+func (t *Transfer) isRemoved(slot crdt.Slot, e crdt.Entry) bool {
+	return t.m.Standby.Outgoing() && t.m.keys.prior(slot) == absence && t.m.Unsettled.find(e.Key) == nil
 }
 
 // ofTransfer returns the version that a Transfer gives to e. As in Keep, any write that is still on its way wins.
@@ -139,13 +116,16 @@ func (s *Stamps) ofTransfer(e crdt.Entry, owner string, wall int64) crdt.Version
 // Step does a part of the work at now (boot), which is wall as wall time. It returns true when all is done.
 func (t *Transfer) Step(now, wall int64) (done bool) {
 	m := t.m
-	if m.options.Updates != FateSpread || m.unbound || m.restored != nil {
+	if len(t.passes) == 0 || m.options.Updates != FateSpread || m.unbound || m.restored != nil {
 		return true
 	}
 	for end := min(t.next+transferSlots, m.Store.Slots()); t.next < end; t.next++ {
 		if e, known := m.Store.At(t.next); known && !e.Deleted {
-			t.each(t.next, e, now, wall)
+			t.passes[0](t.next, e, now, wall)
 		}
 	}
-	return t.next >= m.Store.Slots()
+	if t.next >= m.Store.Slots() {
+		t.passes, t.next = t.passes[1:], 0
+	}
+	return len(t.passes) == 0
 }

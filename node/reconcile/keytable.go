@@ -268,13 +268,6 @@ func (t *keyTable) reset(which useTime, slot crdt.Slot) {
 	}
 }
 
-// resetAll forgets one of the times of all elements.
-func (t *keyTable) resetAll(which useTime) {
-	for i := range t.pages {
-		t.pages[i].times[which] = nil
-	}
-}
-
 // unrank forgets the time rankedAt of an element.
 func (t *keyTable) unrank(slot crdt.Slot) { t.reset(rankedAt, slot) }
 

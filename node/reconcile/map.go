@@ -231,7 +231,7 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 		m.Unsettled.again(c.Key, now)
 	case verdictKeep:
 		m.keys.wait(slot, absence)
-		m.Backlog.writeUnlessReopened(slot) // TakeOver may have come in between
+		m.Backlog.writeUnlessTaken(slot) // TakeOver may have come in between
 		m.Unsettled.again(c.Key, now)
 	case verdictInSync:
 		if k.holds == holdsEntry { // a program uses the element
@@ -249,9 +249,6 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 // contents of which any may be the latest.
 func (m *Map) recorded(c *mapwatch.Change, slot crdt.Slot, known, outlives bool, wall int64) (k facts, crossed []fingerprint) {
 	if outlives {
-		if known {
-			m.Standby.noteRemoval(slot, c.Captured)
-		}
 		return facts{holds: m.removed(c, slot, known, true), cause: onStandby}, nil
 	}
 	if c.Kind == mapwatch.Evicted {
@@ -301,7 +298,7 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 	before := absence
 	if known {
 		m.Numbers.keepNames(slot, got)
-		m.Standby.noteWrite(slot, got, &m.Values)
+		m.Standby.noteWrite(slot, got, &m.Values, c.Captured)
 		before = m.before(slot)
 		cur := m.Store.VersionAt(slot)
 		// A write made after the kernel got the store's entry is newer than the entry,
@@ -495,7 +492,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		m.Backlog.postpone(slot)
 		return slot, true, nil
 	}
-	m.Backlog.writeUnlessReopened(slot)
+	m.Backlog.writeUnlessTaken(slot)
 	m.Unsettled.again(e.Key, now)
 	return slot, true, nil
 }

@@ -16,11 +16,11 @@ import (
 // Without it, the next run would take that content for a change that a program made while
 // the agent was down.
 //
-// For a key that a full map refused, see Backlog.Retry. For one whose write is queued, see Backlog.mayBeReopened.
+// For a key that a full map refused, see Backlog.Retry. For one whose write is queued, see Backlog.mayBeTaken.
 func (m *Map) Confirm(slot crdt.Slot, kernel Content, now int64) {
 	e, known := m.Store.At(slot)
 	u := m.Unsettled.find(e.Key)
-	if known && u == nil && (m.Backlog.lacksRoom(slot) || m.Backlog.mayBeReopened(slot)) {
+	if known && u == nil && (m.Backlog.lacksRoom(slot) || m.Backlog.mayBeTaken(slot)) {
 		if kernel.Present { // a program has inserted it, and its record may be lost or lack the value
 			m.keys.unset(slot, flagWrite)
 			m.Unsettled.add(e.Key, now)
@@ -173,7 +173,6 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 		}
 		if m.Standby.Outgoing() && v == verdictKeep && !u.lookup.Present {
 			m.Cache.left(slot)
-			m.Standby.noteRemoval(slot, u.lookupAt)
 		}
 		m.Counters.SettleWrites++
 		if !k.waits || v == verdictKeep {
@@ -279,7 +278,7 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	adopted := false
 	if known {
 		m.Numbers.keepNames(slot, *u.lookup)
-		m.Standby.noteWrite(slot, *u.lookup, &m.Values)
+		m.Standby.noteWrite(slot, *u.lookup, &m.Values, u.lookupAt)
 		since = m.keys.recent(slot).since
 		cur, _ := m.Store.At(slot)
 		before = m.Values.fingerprint(contentOf(cur))

@@ -35,6 +35,8 @@ type Standby struct {
 	successor string // on standby: this host hands over to that member
 	incoming  bool   // active: another host hands over to this one
 
+	census census
+
 	// After doubt (boot), the kernel map has every entry that waited. Until a scan that began
 	// later is over, a key that is missing may have been removed on standby. 0: no doubt.
 	doubt int64
@@ -120,7 +122,7 @@ func (b *Backlog) Fill(slots []crdt.Slot) {
 				continue
 			}
 		}
-		b.writeUnlessReopened(slot)
+		b.writeUnlessTaken(slot)
 	}
 }
 

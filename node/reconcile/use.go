@@ -48,8 +48,7 @@ const (
 	adoptedAt                   // not 0: the agent gave it its timer, see Remnants
 	copiedAt                    // the agent restored it after its owner's program had deleted it; see Remnants
 	releasedAt                  // an element with such a timer that referred to it was deleted
-	removedAt                   // a program removed it during a handover, and has not written it since
-	vacatedAt                   // the removedAt after which a program gave it another value, see Standby.Vacated
+	rewrittenAt                 // a program gave it another value during a handover, see reuse.go
 	useTimes
 )
 
