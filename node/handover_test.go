@@ -504,22 +504,58 @@ func TestHandoverOfReusedPort(t *testing.T) {
 	}
 }
 
-// TestHandoverOfRewrittenSharedElement: after the flush, a late packet gives another value to an element that several connections keep.
+// TestHandoverOfRewrittenSharedElement: after the flush, a late packet gives another value to an element that connections share.
+// That is no reuse of a port.
 func TestHandoverOfRewrittenSharedElement(t *testing.T) {
-	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
-		a, b := natPair(t, mode)
-		a.connect(t, 1, 1)
-		a.connect(t, 2, 1)
+	for _, test := range []struct {
+		name    string
+		port    uint32 // of the late packet
+		restart bool
+	}{{"two connections", 1, false}, {"one connection", 3, false}, {"the agent is down", 1, true}} {
+		t.Run(test.name, func(t *testing.T) {
+			withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
+				a, b := natPair(t, mode)
+				a.connect(t, 1, 1)
+				a.connect(t, 2, 1)
+				a.connect(t, 3, 3)
+				a.agent.handOver(t, b.agent)
+				if test.restart {
+					a.agent.down(true)
+				}
+				for id := range uint32(3) {
+					forward, reverse := natKeys(id + 1)
+					_, _ = a.reverse.Remove(reverse, 0), a.m.Remove(forward, 0)
+				}
+				if test.restart {
+					a.up()
+				}
+				pass(5 * time.Second)
+				a.connect(t, 4, test.port)
+				pass(natTimeout / 2)
+				if b.m.Len() != 4 {
+					t.Errorf("the new host has %d of 4 connections", b.m.Len())
+				}
+			})
+		})
+	}
+}
+
+// TestHandoverKeepsUsedConnection: the old host takes a connection for superseded, before a scan has seen its packet on the new host.
+func TestHandoverKeepsUsedConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := natPair(t, func(*Config) {})
+		a.packet(t, 1)
 		a.agent.handOver(t, b.agent)
+		pass(2300 * time.Millisecond) // between two scans
 		a.end()
-		second, _ := natKeys(2)
-		_ = a.m.Remove(second, 0)
-		pass(5 * time.Second)
-		a.connect(t, 3, 1)
-		pass(natTimeout / 2)
-		if b.m.Len() != 3 {
-			t.Errorf("the new host has %d of 3 connections", b.m.Len())
+		b.packet(t, 1)
+		a.connect(t, 2, 1)
+		pass(100 * time.Millisecond)
+		if _, err := a.Scan(t.Context(), "flows"); err != nil {
+			t.Fatal(err)
 		}
+		pass(natTimeout / 2)
+		wantHalves(t, "after the move", true, true, b.natHost)
 	})
 }
 

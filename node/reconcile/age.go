@@ -183,7 +183,7 @@ type ending uint8
 const (
 	endDeleted ending = iota // a program deleted the key, or there was no entry to end
 	endExpired               // no member used the element: the tombstone has the version of the entry
-	endByProxy               // a member ended it for an absent owner, and may not know of a use here
+	endByProxy               // a member ended it for another one, and may not know of a use here
 	endUnclear               // one of these, but perhaps a program of this host uses the element: give it time to
 )
 
@@ -205,7 +205,7 @@ func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, h
 		how = endExpired
 	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || m.Uses.mayBeInUse(slot, m.Found.imported, now)): // it did not know of the use here
 		how = endUnclear
-	case m.Owners.isAbsent(e.Version.Member):
+	case m.Owners.isAbsent(e.Version.Member), m.Standby.incoming && m.options.connects(): // Prune does not know of a use here
 		how = endByProxy
 	default:
 		return endDeleted, 0

@@ -20,7 +20,7 @@ const transferSlots = 16 << 10
 // then Map.SetOptions.
 func (s *Standby) SetHandover(successor string, incoming bool) {
 	if successor == "" {
-		s.census.kept = nil
+		s.census = census{}
 	}
 	s.successor, s.incoming = successor, incoming
 	if successor != "" {

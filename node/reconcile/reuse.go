@@ -13,9 +13,9 @@ import (
 //
 //   - A program has given the element another value since the entry's version.
 //   - Another entry of the same map keeps the element, and is in the kernel map.
-//   - No census has found two such entries at once. Else connections share the element, and its value may be any state.
+//   - No census has found two such entries at once, for this element or for many others. Else connections share the element, and its value may be any state.
 //
-// HAZARD: a port is reused after the last census before a flush, or before a restart of the agent. The ended connection then stays.
+// HAZARD: a port is reused after the last census before a flush, or around a restart of the agent. Ended connections then stay.
 
 // Referents yields the maps and keys that an entry keeps.
 type Referents func(crdt.Entry) iter.Seq2[*Map, []byte]
@@ -38,41 +38,61 @@ func Prune(m *Map, referents Referents) *Transfer {
 // census counts which elements the entries of one map keep. It lasts for one handover.
 type census struct {
 	round uint32
-	kept  map[*Map][]keepers // by slot
+	kept  map[*Map]*keptMap
 }
 
-// keepers is what a census knows of the entries that keep one element.
-type keepers struct {
-	round  uint32 // the latest in which one was in the kernel map
+// If more than one in rareSharing of a map's kept elements are shared, any of them may be. A few only look shared,
+// because a port was reused during a scan.
+const rareSharing = 100
+
+// keptMap is what a census knows of a map with kept elements.
+type keptMap struct {
+	elements        []keptElement // by slot
+	counted, shared int
+}
+
+type keptElement struct {
+	round  uint32 // the latest that counted it
 	shared bool
 }
 
-// of returns the keepers of a key and its slot, or nil if the key has no entry.
-func (c *census) of(to *Map, key []byte) (*keepers, crdt.Slot) {
-	slot, known := to.Store.Find(key)
-	if !known {
-		return nil, 0
+// count notes an entry that keeps the element in a slot.
+func (k *keptMap) count(slot crdt.Slot, round uint32) {
+	if missing := int(slot) + 1 - len(k.elements); missing > 0 {
+		k.elements = append(k.elements, make([]keptElement, missing)...)
 	}
-	if c.kept == nil {
-		c.kept = make(map[*Map][]keepers)
+	e := &k.elements[slot]
+	if e.round == 0 {
+		k.counted++
+	} else if e.round == round && !e.shared {
+		e.shared = true
+		k.shared++
 	}
-	if missing := int(to.Store.Slots()) - len(c.kept[to]); missing > 0 {
-		c.kept[to] = append(c.kept[to], make([]keepers, missing)...)
-	}
-	return &c.kept[to][slot], slot
+	e.round = max(e.round, round)
 }
 
-// begin returns the pass that takes the next census of m, and its round.
+// isExclusive reports whether a round has counted the element in a slot, and nothing suggests that connections share it. k may be nil.
+func (k *keptMap) isExclusive(slot crdt.Slot, round uint32) bool {
+	return k != nil && k.shared*rareSharing <= k.counted && int(slot) < len(k.elements) && k.elements[slot].round >= round && !k.elements[slot].shared
+}
+
+// begin returns the pass that takes the next census of m, and its round. The first census counts removed entries, too:
+// the agent may have been down during a flush. So that census supersedes nothing.
 func (c *census) begin(m *Map, referents Referents) (pass, uint32) {
-	c.round++
-	round := c.round
+	if c.round++; c.round == 1 {
+		c.kept = make(map[*Map]*keptMap)
+	}
+	kept, round := c.kept, c.round
 	return func(slot crdt.Slot, e crdt.Entry, _, _ int64) {
-		if m.keys.prior(slot) == absence || m.Unsettled.find(e.Key) != nil {
+		if round > 1 && (m.keys.prior(slot) == absence || m.Unsettled.find(e.Key) != nil) {
 			return
 		}
 		for to, key := range referents(e) {
-			if k, _ := c.of(to, key); k != nil {
-				k.round, k.shared = max(k.round, round), k.shared || k.round == round
+			if slot, known := to.Store.Find(key); known {
+				if kept[to] == nil {
+					kept[to] = &keptMap{}
+				}
+				kept[to].count(slot, round)
 			}
 		}
 	}, round
@@ -81,7 +101,7 @@ func (c *census) begin(m *Map, referents Referents) (pass, uint32) {
 // supersedes reports whether a round shows that a removed entry is superseded. booted is the wall time of the boot.
 func (c *census) supersedes(e crdt.Entry, referents Referents, round uint32, booted int64) bool {
 	for to, key := range referents(e) {
-		if k, slot := c.of(to, key); k != nil && k.round >= round && !k.shared {
+		if slot, known := to.Store.Find(key); known && round > 1 && c.kept[to].isExclusive(slot, round) {
 			if at := to.keys.last(rewrittenAt, slot); at != 0 && madeAt(e.Version) < booted+at {
 				return true
 			}
