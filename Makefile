@@ -167,9 +167,10 @@ test-kernels: ## KERNELS="6.1 newest-arm64": every way to change every type of m
 	$(GO) run ./test/cmd/kernels -kernels "$(KERNELS)"
 
 FUZZ ?= 5s
+# An interrupt ends each fuzzer. With -fuzztime, Go now and then reports its own deadline as a failure.
 fuzz: ## FUZZ=5s for each fuzzer, which looks for bytes that a parser fails on; what it finds stays in testdata/fuzz as a test
 	@git grep -oE '^func Fuzz[A-Za-z]+' -- '*_test.go' | while IFS=: read -r file name; do \
-		$(GO) test -run '^$$' -fuzz "^$${name#func }$$" -fuzztime $(FUZZ) -parallel 1 "./$$(dirname "$$file")" </dev/null || exit 1; done
+		$(GO) test -run '^$$' -fuzz "^$${name#func }$$" -exec 'timeout --foreground --preserve-status -s INT $(FUZZ)' -parallel 1 "./$$(dirname "$$file")" </dev/null || exit 1; done
 
 SEEDS ?= 1000
 chaos: ## SEEDS=1000 stories of members that come, go, crash, part and drift; stops at the first that goes wrong and prints it
