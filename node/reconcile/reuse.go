@@ -13,7 +13,8 @@ import (
 //
 //   - A program has given the element another value since the entry's version.
 //   - Another entry of the same map keeps the element, and is in the kernel map.
-//   - No census has found two such entries at once, for this element or for many others. Else connections share the element, and its value may be any state.
+//   - No census has found two such entries at once, for this element or for many others. Else connections share the
+//     element, and its value may be any state.
 //
 // HAZARD: a port is reused after the last census before a flush, or around a restart of the agent. Ended connections then stay.
 
