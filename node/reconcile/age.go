@@ -203,7 +203,7 @@ func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, h
 		how = endUnclear
 	case e.Version == cur.Version:
 		how = endExpired
-	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || m.Uses.mayBeInUse(slot, m.Found.imported, now)): // it did not know of the use here
+	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || m.Uses.mayBeInUse(slot, m.Found.imported, m.Standby.tookOver, now)): // it did not know of the use here
 		how = endUnclear
 	case m.Owners.isAbsent(e.Version.Member), m.Standby.incoming && m.options.connects(): // Prune does not know of a use here
 		how = endByProxy

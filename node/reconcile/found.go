@@ -150,7 +150,7 @@ func (f *Found) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining
 		}
 		return false
 	case !isFound(e.Version) && !(here && f.mayBeOutdated(e)):
-		if here && (joining || f.predates(e)) && !m.Owners.endsByProxy(cur, e, from, m.booted+now) {
+		if here && (joining || f.predates(e)) && !m.Owners.endsByProxy(cur, e, from, m.booted+now, now) {
 			f.count(cur, e)
 		}
 		return false

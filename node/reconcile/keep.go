@@ -115,7 +115,7 @@ func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version, now int64) boo
 // refuses reports whether e, which the member from sent, ends an entry that must not end here: by proxy, or because it expired
 // on another member. The others then get the entry again.
 func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64) bool {
-	if from != "" && m.Owners.endsByProxy(cur, e, from, m.booted+now) && !m.unbound && (m.keys.prior(slot) != absence || m.restored != nil) {
+	if from != "" && m.Owners.endsByProxy(cur, e, from, m.booted+now, now) && !m.unbound && (m.keys.prior(slot) != absence || m.restored != nil) {
 		var packet int64
 		if m.options.Expire > 0 && isFound(cur.Version) { // else the new version could expire at once
 			packet = min(m.Owners.lastPacket(cur), m.booted+now)
@@ -124,7 +124,7 @@ func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64)
 		if m.Standby.incoming && cur.Version.Member != m.member { // the owner may still have the packets, so its writes must win
 			v.Time = e.Version.Time.Next()
 		}
-		if m.options.Expire > 0 && m.options.movesTimers() && m.onlyTimers() && !m.Owners.owns(cur) { // as in prolong: expiry would wait for a stopped timer
+		if m.options.Expire > 0 && m.options.movesTimers() && m.Uses.onlyTimers() && !m.Owners.owns(cur) { // as in prolong: expiry would wait for a stopped timer
 			m.out.used(slot, true)
 		}
 		return m.renew(slot, cur, v, now)
@@ -159,7 +159,7 @@ func (m *Map) endsHere(slot crdt.Slot, e crdt.Entry) bool {
 	if m.Standby.Idle() || m.keys.waits(slot) || m.unbound {
 		return false
 	}
-	return m.onlyTimers() && (e.Version.Member == m.member || m.options.Pair && m.Standby.alone()) || m.Owners.owns(e) && m.options.Expire > 0 && m.Uses.isOrphan(slot)
+	return m.Uses.onlyTimers() && (e.Version.Member == m.member || m.options.Pair && m.Standby.alone()) || m.Owners.owns(e) && m.options.Expire > 0 && m.Uses.isOrphan(slot)
 }
 
 // isKept reports whether something that refers to an element is in use, or the element was made here a moment ago: if

@@ -35,6 +35,8 @@ type Owners struct {
 	keys    *keyTable
 	values  *Values
 	standby *Standby
+	uses    *Uses
+	found   *Found
 	member  string // this one
 
 	ask   func(member string) Presence // nil: all are alive
@@ -96,8 +98,8 @@ func byProxy(v crdt.Version) crdt.Version {
 }
 
 // endsByProxy reports whether e, which the member from sent, ends cur without this member although the element is this
-// host's. wall is the present.
-func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall int64) bool {
+// host's. wall and now (boot) are the present.
+func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall, now int64) bool {
 	if !e.Deleted || cur.Deleted || e.Compare(cur) <= 0 {
 		return false
 	}
@@ -116,7 +118,8 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall int64) bool {
 		p := o.Presence(e.Version.Member) // that may be this host's earlier name
 		return o.isLaterConnection(cur, e, wall) || from != e.Version.Member && (p.AbsentSince != 0 || p.Unmet)
 	case e.Version.Member != o.member && o.runsTimers():
-		return o.options.impliesExpiry() && o.isAbsent(e.Version.Member)
+		fromOwner := e.Version.Member == cur.Version.Member && !o.hasInherited(cur, wall, now)
+		return o.options.impliesExpiry() && o.isAbsent(e.Version.Member) || !fromOwner && o.uses.onlyTimers() && o.standby.alone()
 	case e.Version.Member != o.member: // no later owner made it, so it is the TombstoneFor of an earlier release
 		return o.options.Deletes == FateOwn && cur.Version.Member == o.member && cur.Version.Time.Wall != 0 && e.Version.Time == cur.Version.Time.Next()
 	case e.Version == cur.Version: // the other member may have Options.Expire
@@ -149,6 +152,14 @@ func (o *Owners) trustsOwnTimer(cur, e crdt.Entry) bool {
 	}
 	// An agent without state is on standby until it gets its role. The end of what a program has written is one step after a stamp.
 	return !o.standby.Idle() || isFound(cur.Version) && !isFound(e.Version) && e.Version.Time.Logical > 1
+}
+
+// hasInherited reports whether an element is from before this host's takeover, and the traffic has really moved here: a program
+// has written the map since, or the element has outlived the timer that the takeover started.
+func (o *Owners) hasInherited(e crdt.Entry, wall, now int64) bool {
+	since := max(o.standby.tookOver, o.found.watched)
+	active := time.Duration(now - since)
+	return ageOf(e.Version, wall) >= active && (o.uses.written > since || active > o.options.Timer)
 }
 
 // outlivesTombstone reports whether an element of a newly bound kernel map stays although its entry is e. A tombstone in this member's

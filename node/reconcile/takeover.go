@@ -37,6 +37,8 @@ type Standby struct {
 
 	census census
 
+	tookOver int64 // boot: when this host last became the only active one; 0: before this run
+
 	// After doubt (boot), the kernel map has every entry that waited. Until a scan that began
 	// later is over, a key that is missing may have been removed on standby. 0: no doubt.
 	doubt int64
@@ -88,6 +90,9 @@ func (m *Map) StandBy(now, wall int64) {
 // that wait. The caller passes them to Fill, in this order and some at a time, and then calls
 // Filled.
 func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
+	if !m.Standby.alone() {
+		m.Standby.tookOver = now
+	}
 	if !m.Standby.now {
 		return nil
 	}

@@ -6,7 +6,8 @@ import "github.com/mapgossip/mapgossip/crdt"
 // each write of Ready.Write. A program starts it again with the next packet, so a timer that runs on another host
 // shows a use, also where packets change nothing else.
 //
-// With Options.Pair, the role says where packets come, and none of this is needed.
+// With Options.Pair, the active host runs all timers. Two hosts can be active after a partition, or if an agent was down when
+// its host lost the address. So the role alone does not make a host the owner: see Owners.hasInherited.
 //
 // HAZARD: the first packet on another host comes less than one scan before the timer of the owner fires. The connection then ends.
 
@@ -22,7 +23,7 @@ func (o *Options) sameTimers(p *Options) bool { return o.Timer == p.Timer }
 func (o *Options) movesTimers() bool { return o.Timer > 0 && !o.Pair }
 
 // onlyTimers reports whether packets may change nothing but timers. The owner then knows of no use.
-func (m *Map) onlyTimers() bool { return m.options.Timer > 0 && m.Signs.last == 0 }
+func (u *Uses) onlyTimers() bool { return u.options.Timer > 0 && u.signs.last == 0 }
 
 // losesTimer reports whether e takes an element away from this member. Its timer must stop then, so e is written even if
 // the kernel map holds the same. A found element may be a mere copy of a late e: instead of takeBack, the next scan sees whether its timer runs.
@@ -37,15 +38,15 @@ func (o *Options) isLate(e crdt.Entry, wall int64) bool {
 }
 
 // InUseUntilTimer returns the slot of an element that counts as in use until its timer ends it, because nothing else
-// in this map has shown a use. The caller passes what it refers to to Keep, at each scan, with the version by. For a found element
-// that is a found version, which makes no owner: its timer may run on a host that no longer has the packets. wall is the present.
+// in this map has shown a use. The caller passes what it refers to to Keep, at each scan, with the version by. That is a found
+// version, which makes no owner, if the timer may run on a host without the packets. wall is the present.
 func (m *Map) InUseUntilTimer(key []byte, wall int64) (slot crdt.Slot, by crdt.Version, used bool) {
-	if !m.onlyTimers() {
+	if !m.Uses.onlyTimers() {
 		return 0, by, false
 	}
 	slot, known := m.Store.Find(key)
 	e, _ := m.Store.At(slot)
-	if by = (crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: m.member}); isFound(e.Version) {
+	if by = (crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: m.member}); isFound(e.Version) || !m.Owners.owns(e) && !m.Owners.hasInherited(e, wall, wall-m.booted) {
 		by.Time.Logical = foundFrom
 	}
 	return slot, by, known && !e.Deleted && m.endsHere(slot, e)
@@ -56,7 +57,7 @@ func (m *Map) InUseUntilTimer(key []byte, wall int64) (slot crdt.Slot, by crdt.V
 // it outlasts the last packet of both hosts.
 func (m *Map) takeBack(slot crdt.Slot, e crdt.Entry, now int64) {
 	wall := m.booted + now
-	if m.onlyTimers() && m.options.isLate(e, wall) && m.claim(slot, wall, now) {
+	if m.Uses.onlyTimers() && m.options.isLate(e, wall) && m.claim(slot, wall, now) {
 		m.out.used(slot, true)
 	}
 }

@@ -27,6 +27,7 @@ type Uses struct {
 
 	heardFrom, heard int64 // boot: from the one to the other, Map.Keep was called for all uses; 0: not yet
 	misled           bool  // see SetMisled
+	written          int64 // boot: when a program last wrote an element
 }
 
 // A sight stands for what an element held when this member last read or wrote it; 0: that is not known.
@@ -80,7 +81,9 @@ func (u *Uses) saw(slot crdt.Slot, is, unused sight, at int64) bool {
 // inserted notes that a program has written an element at some time (boot). If others keep such elements, nothing
 // else may ever show that it is this host's.
 func (u *Uses) inserted(slot crdt.Slot, c Content, at int64) {
-	u.keys.reset(copiedAt, slot)
+	if u.keys.reset(copiedAt, slot); c.Present {
+		u.written = max(u.written, at)
+	}
 	if u.options.Kept > 0 && c.Present && u.keys.last(keptAnywhere, slot) == 0 {
 		u.keys.advance(usedHere, slot, at)
 	}
@@ -143,10 +146,10 @@ func (u *Uses) used(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall int64
 }
 
 // mayBeInUse reports whether programs of this host have used an element lately, or one that refers to
-// it. It is also true if that is not known: the agent stalled, or has just started. found means that it has found elements
-// at its start: only the second scan shows which of these are kept.
-func (u *Uses) mayBeInUse(slot crdt.Slot, found bool, now int64) bool {
-	if found && u.options.Kept > 0 && u.heard <= u.heardFrom {
+// it. It is also true if that is not known: the agent stalled, has just started, or has not scanned since tookOver (boot). found
+// means that it has found elements at its start: only the second scan shows which of these are kept.
+func (u *Uses) mayBeInUse(slot crdt.Slot, found bool, tookOver, now int64) bool {
+	if u.options.Kept > 0 && (found && u.heard <= u.heardFrom || u.heard < tookOver) {
 		return true
 	}
 	lately, last := lateRefreshes*int64(max(u.options.Refresh, u.options.Kept/2)), u.keys.last(usedHere, slot)
