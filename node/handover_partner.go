@@ -38,6 +38,11 @@ func (h *handover) subscribe(on *hooks) {
 			h.background(func(ctx context.Context) { h.follow(ctx, r, names, changes) }, func() { h.following = false })
 		}
 	})
+	on.maintain.add(func(_ context.Context, b *binding, _ int64) {
+		if !b.state.Standby.Idle() || len(h.n.cluster.ActiveFor([]string{b.Name})) > 0 {
+			b.state.Standby.NoteActive()
+		}
+	})
 	on.scanned.add(func(b *binding) func(context.Context) {
 		if !b.state.Standby.Outgoing() || b.state.Backlog.Held()+len(b.Links) == 0 {
 			return nil

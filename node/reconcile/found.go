@@ -313,6 +313,18 @@ func (f *Found) take(key []byte, kernel Content) {
 	}
 }
 
+// reconsider schedules a lookup of each found entry of this run that waits. Whatever differs then is a program's change.
+func (f *Found) reconsider(now int64) {
+	m := f.m
+	found := crdt.Version{Time: m.Stamps.importTime, Member: m.member}
+	for slot := range m.keys.all() {
+		if e, _ := m.Store.At(slot); m.keys.pending(slot) && e.Version == found && !e.Deleted {
+			m.keys.synced(slot)
+			m.Unsettled.add(e.Key, now)
+		}
+	}
+}
+
 // Reveal takes an element that was private (Room.Private) until an entry with the version by referred to it. The partner
 // of a found element is found, too: with a stamp, a standby's old copy would win over the owner's element.
 func (f *Found) Reveal(key, value []byte, by crdt.Version, now int64) {

@@ -20,6 +20,9 @@ import (
 // What programs write with a record does count, because packets may arrive before the
 // command. It is an entry like any other, and its removal is a delete: else the flows that a
 // host on standby has of its own would never end for the other members.
+//
+// Agents start on standby, also beside a program that carries traffic. If no host has been active since, the traffic has not
+// moved. So the first TakeOver restores no connection that the agent has found: what programs did to these counts after all.
 
 // Standby is the role of a map: active or on standby.
 type Standby struct {
@@ -37,7 +40,8 @@ type Standby struct {
 
 	census census
 
-	tookOver int64 // boot: when this host last became the only active one; 0: before this run
+	tookOver  int64 // boot: when this host last became the only active one; 0: before this run
+	hadActive bool  // see NoteActive
 
 	// After doubt (boot), the kernel map has every entry that waited. Until a scan that began
 	// later is over, a key that is missing may have been removed on standby. 0: no doubt.
@@ -96,10 +100,16 @@ func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 	if !m.Standby.now {
 		return nil
 	}
+	if m.Standby.Idle() && !m.Standby.hadActive && m.Leftovers.Applies() {
+		m.Standby.from = crdt.Timestamp{} // no entry of this member is inherited
+		m.Found.reconsider(now)
+	}
+	m.Standby.NoteActive()
 	slots := make([]crdt.Slot, 0, m.keys.waiting)
 	for slot := range m.keys.all() {
 		if m.keys.pending(slot) { // to leave the few deletes out, it would have to read each entry
 			slots = append(slots, slot)
+			m.Remnants.restoring(slot, false, m.Standby.Outgoing() && m.keys.prior(slot) == absence, now)
 		}
 	}
 	if m.Room.lru { // there may be more than the kernel map can hold, and it keeps the last ones
@@ -130,6 +140,9 @@ func (b *Backlog) Fill(slots []crdt.Slot) {
 		b.writeUnlessTaken(slot)
 	}
 }
+
+// NoteActive notes that this host or another one is active.
+func (s *Standby) NoteActive() { s.hadActive = true }
 
 // On reports whether the map is on standby.
 func (s *Standby) On() bool { return s.now }
