@@ -363,13 +363,17 @@ func (d *stateDir) open(config Config, with restorer) error {
 
 // restore gives the saved entries of one map to it. pinned means that capture went on without an agent.
 func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned bool, with restorer) error {
+	same := b.kernel != nil && was.ID == b.shape.ID && was.Boot != "" && was.Boot == d.boot()
 	before := layoutOf(mapwatch.Shape{Type: was.Type, KeyBytes: was.KeyBytes, ValueBytes: was.ValueBytes}, was.Fields)
 	if now := layoutOf(b.shape, b.fields); now != before {
 		d.log.Warn("map has another layout since the agent last ran: its saved entries are dropped", "map", b.Name, "before", before, "now", now)
-		b.since = d.clock.time().UnixNano()
+		if b.since = d.clock.time().UnixNano(); same {
+			for e := range saved.Entries(*was.Entries) {
+				b.state.Found.Recall(e.Entry)
+			}
+		}
 		return nil
 	}
-	same := b.kernel != nil && was.ID == b.shape.ID && was.Boot != "" && was.Boot == d.boot()
 	b.state.BeginRestore(same, was.Progress.Floor, b.translation().WrittenEarlier()...)
 	b.entries, b.since = *was.Entries, was.Since
 	highest, misfits := crdt.Timestamp{}, 0

@@ -281,7 +281,12 @@ func (bd *binder) forget(b *binding) {
 	}
 	switch c, wanted := bd.maps.target(b.Name); {
 	case wanted && b.next != nil && b.SameMap(c):
-		bd.addLate(c, b.next).since = bd.clock.time().UnixNano()
+		next := bd.addLate(c, b.next)
+		if next.since = bd.clock.time().UnixNano(); next.shape.ID == b.shape.ID {
+			for e := range b.state.Store.All() {
+				next.state.Found.Recall(e)
+			}
+		}
 	case wanted:
 		bd.maps.absent = append(bd.maps.absent, absentMap{c, errWaiting})
 		fallthrough

@@ -16,6 +16,11 @@ type timedPair struct {
 	a, b lastingNAT
 }
 
+// patient gives an agent the default times for absent members and tombstones.
+func patient(c *Config, _ *natHost) {
+	c.ForgetAfter, c.TombstoneMinAge = DefaultForgetAfter, DefaultTombstoneMinAge
+}
+
 // eachTimedPair runs a test for each way to configure such a pair.
 func eachTimedPair(t *testing.T, test func(*testing.T, timedPair)) {
 	for name, o := range map[string]MapOptions{"expire": {Expire: 4 * natTimeout}, "idle-timeout": {IdleTimeout: natTimeout}} {
@@ -23,9 +28,6 @@ func eachTimedPair(t *testing.T, test func(*testing.T, timedPair)) {
 			synctest.Test(t, func(t *testing.T) {
 				r, flows := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), timersOnly
 				flows.Apply, flows.Expire, flows.IdleTimeout = ApplyTakeover, o.Expire, o.IdleTimeout
-				patient := func(c *Config, _ *natHost) {
-					c.ForgetAfter, c.TombstoneMinAge = DefaultForgetAfter, DefaultTombstoneMinAge
-				}
 				p := timedPair{r, r.addOwnedNAT(flows, patient), r.addOwnedNAT(flows, patient)}
 				pass(2 * time.Second)
 				p.a.becomeActive(t)

@@ -41,6 +41,7 @@ type Found struct {
 	imported bool  // the first scan gave an element a found version
 	disputes map[crdt.Slot]dispute
 	changes  Overrides
+	recalled map[string]recalled // by key, until the first scan is over
 }
 
 // dispute is a greater found entry of another member, which waits for Resolve. It is not saved: anti-entropy offers it again.
@@ -302,7 +303,7 @@ func (f *Found) merge(slot crdt.Slot, d dispute, now int64, won func(crdt.Slot, 
 func (f *Found) take(key []byte, kernel Content) {
 	m := f.m
 	// The only error is a wrong size, which cannot happen here.
-	slot, won, _ := m.Store.Merge(crdt.Entry{Key: key, Value: kernel.Value, Version: m.Stamps.imported()})
+	slot, won, _ := m.Store.Merge(crdt.Entry{Key: key, Value: kernel.Value, Version: f.versionOf(key)})
 	if !won {
 		return
 	}

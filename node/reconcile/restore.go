@@ -143,7 +143,10 @@ func (m *Map) EndRestore() {
 }
 
 // Imported notes that the first scan of the kernel map is over.
-func (m *Map) Imported() { m.restored, m.Cache.stale = nil, true }
+func (m *Map) Imported() {
+	m.restored, m.Cache.stale = nil, true
+	m.Found.endRecall()
+}
 
 // Unbind notes that there is no kernel map.
 func (m *Map) Unbind() { m.unbound = true }
@@ -151,6 +154,7 @@ func (m *Map) Unbind() { m.unbound = true }
 // Rebind replaces the kernel map by another one, whose contents only a scan can tell. t is
 // as for Stamps.SetImportTime.
 func (m *Map) Rebind(t crdt.Timestamp) {
+	m.Found.recalled = nil
 	m.Backlog.clear()
 	m.Cache.restart()
 	m.Unsettled.clear()
