@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/rehearsal"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/garbage"
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/keytext"
@@ -262,3 +263,7 @@ func AddUnnamedFree(ctx context.Context, kernel mapwatch.Kernel, configured []Ma
 	r, _ := audit.Run(ctx, setup) // without the privilege, there is nothing to add
 	return rehearsal.AddFindings(to, r.Findings.OfKind(finding.UnnamedAllocator), setup.Configs)
 }
+
+// LimitGarbage is for a program whose memory is mostly that of a Node. It bounds the garbage to about 32 MiB
+// until ctx ends. It changes nothing if the environment has GOGC.
+func LimitGarbage(ctx context.Context) { garbage.Limit(ctx) }

@@ -1,4 +1,4 @@
-package node
+package garbage
 
 import (
 	"context"
@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// TestLimitGarbageFollows: what is in use grows while LimitGarbage runs.
-func TestLimitGarbageFollows(t *testing.T) {
+// TestLimitFollows: what is in use grows while Limit runs.
+func TestLimitFollows(t *testing.T) {
 	t.Setenv("GOGC", "")
 	before := debug.SetGCPercent(maxGarbagePercent)
 	defer debug.SetGCPercent(before)
@@ -19,7 +19,7 @@ func TestLimitGarbageFollows(t *testing.T) {
 	var limiting sync.WaitGroup
 	defer limiting.Wait()
 	defer cancel()
-	limiting.Go(func() { LimitGarbage(ctx) })
+	limiting.Go(func() { Limit(ctx) })
 	entries := make([]byte, 8*garbageBytes) // never touched, so it takes no memory
 	percent := []metrics.Sample{{Name: "/gc/gogc:percent"}}
 	for end := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
@@ -34,26 +34,26 @@ func TestLimitGarbageFollows(t *testing.T) {
 	runtime.KeepAlive(entries)
 }
 
-// TestLimitGarbage: the share of garbage falls as the heap grows.
-func TestLimitGarbage(t *testing.T) {
+// TestLimit: the share of garbage falls as the heap grows.
+func TestLimit(t *testing.T) {
 	t.Setenv("GOGC", "")
 	before := debug.SetGCPercent(maxGarbagePercent)
 	defer debug.SetGCPercent(before)
 	once, cancel := context.WithCancel(t.Context())
 	cancel()
 	runtime.GC()
-	LimitGarbage(once)
+	Limit(once)
 	small := debug.SetGCPercent(maxGarbagePercent)
 	entries := make([]byte, 8*garbageBytes) // never touched, so it takes no memory
 	runtime.GC()
-	LimitGarbage(once)
+	Limit(once)
 	large := debug.SetGCPercent(maxGarbagePercent)
 	runtime.KeepAlive(entries)
 	if large > 100/8 || small <= large {
 		t.Errorf("%d %% of a small heap, %d %% of a large one", small, large)
 	}
 	t.Setenv("GOGC", "70")
-	LimitGarbage(once)
+	Limit(once)
 	if got := debug.SetGCPercent(maxGarbagePercent); got != maxGarbagePercent {
 		t.Errorf("%d %% although GOGC is set", got)
 	}

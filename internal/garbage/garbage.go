@@ -1,4 +1,5 @@
-package node
+// Package garbage tunes Go's garbage collector for a heap that consists mostly of stores.
+package garbage
 
 import (
 	"context"
@@ -9,20 +10,19 @@ import (
 )
 
 const (
-	// garbageBytes is how much garbage LimitGarbage allows between two collections.
+	// garbageBytes is how much garbage Limit allows between two collections.
 	garbageBytes = 32 << 20
 	// A small heap may double, as usual in Go; no heap is collected each time it has grown
 	// by less than minGarbagePercent.
 	maxGarbagePercent, minGarbagePercent = 100, 5
 )
 
-// LimitGarbage is for a program whose memory is mostly that of a Node. It bounds the garbage
-// until ctx ends. By default, Go lets garbage grow to the size of all that is in use. But the
+// Limit bounds the garbage until ctx ends. By default, Go lets garbage grow to the size of all that is in use. But the
 // stores of a Node have no pointers, so a collection costs the same for any number of entries.
 // Less garbage takes less memory, and the same pages are used again sooner.
 //
 // It changes nothing if the environment has GOGC.
-func LimitGarbage(ctx context.Context) {
+func Limit(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
