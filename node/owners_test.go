@@ -394,10 +394,7 @@ func (h *natHost) connect(t *testing.T, id, portOf uint32) {
 func TestTimedOutElementAgainstOldDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		remember := func(c *Config, _ *natHost) {
-			c.TombstoneMinAge, c.ForgetAfter = DefaultTombstoneMinAge, DefaultForgetAfter
-		}
-		a, b := r.addOwnedNAT(idleTimeout, remember), r.addOwnedNAT(idleTimeout, remember)
+		a, b := r.addOwnedNAT(idleTimeout, patient), r.addOwnedNAT(idleTimeout, patient)
 		pass(5 * time.Second)
 		a.packet(t, 1)
 		pass(5 * time.Second)

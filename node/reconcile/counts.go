@@ -56,7 +56,7 @@ const countBytes = 8 // of a total in an entry, big endian
 // Counts has what each author has added to the counters in the elements of one map. Its entries
 // are spread and saved like those of any Map, and no kernel map has them.
 type Counts struct {
-	*Map
+	Map      *Map
 	counters int
 	author   Author              // of this host's kernel map; zero: there is none
 	authors  map[Author]struct{} // of entries, as far as known; some may have no entries left
@@ -98,11 +98,11 @@ func (c *Counts) SetAuthor(a Author) {
 
 // totals returns what an author has added to an element; nil: nothing.
 func (c *Counts) totals(element []byte, a Author) []uint64 {
-	slot, known := c.Store.Find(append(slices.Clip(element), a[:]...))
+	slot, known := c.Map.Store.Find(append(slices.Clip(element), a[:]...))
 	if !known {
 		return nil
 	}
-	e, _ := c.Store.At(slot)
+	e, _ := c.Map.Store.At(slot)
 	return numbers(e.Value)
 }
 
@@ -125,11 +125,11 @@ func SplitCounts(e crdt.Entry) (element []byte, author Author, totals []uint64) 
 // merge merges an entry and keeps the sums.
 func (c *Counts) merge(e crdt.Entry) (crdt.Slot, bool, error) {
 	var before []uint64
-	if slot, known := c.Store.Find(e.Key); known {
-		cur, _ := c.Store.At(slot)
+	if slot, known := c.Map.Store.Find(e.Key); known {
+		cur, _ := c.Map.Store.At(slot)
 		before = numbers(cur.Value)
 	}
-	slot, won, err := c.Store.Merge(e)
+	slot, won, err := c.Map.Store.Merge(e)
 	if err != nil || !won {
 		return slot, false, err
 	}
@@ -161,8 +161,8 @@ func (c *Counts) receive(e crdt.Entry, from string) (crdt.Slot, bool, error) {
 	slot, won, err := c.merge(e)
 	if won {
 		c.Touch(elementOf(e.Key))
-		c.Counters.Remote++
-		c.out.changed(slot, from)
+		c.Map.Counters.Remote++
+		c.Map.out.changed(slot, from)
 	}
 	return slot, won, err
 }
@@ -221,7 +221,7 @@ func (c *Counts) Elements() iter.Seq[string] {
 // Latest returns the latest version of an element's counts.
 func (c *Counts) Latest(element []byte) (latest crdt.Version) {
 	for author := range c.authors {
-		if e, known := c.Store.Get(append(slices.Clip(element), author[:]...)); known && e.Version.Compare(latest) > 0 {
+		if e, known := c.Map.Store.Get(append(slices.Clip(element), author[:]...)); known && e.Version.Compare(latest) > 0 {
 			latest = e.Version
 		}
 	}
@@ -308,14 +308,14 @@ func (c *Counts) put(element []byte, own []uint64, wall int64) {
 		}
 	}
 	var after crdt.Timestamp
-	if slot, known := c.Store.Find(e.Key); known {
-		cur, _ := c.Store.At(slot)
+	if slot, known := c.Map.Store.Find(e.Key); known {
+		cur, _ := c.Map.Store.At(slot)
 		after = cur.Version.Time
 	}
-	e.Version = c.Stamps.version(wall, after)
+	e.Version = c.Map.Stamps.version(wall, after)
 	if slot, won, err := c.merge(e); err == nil && won {
-		c.Counters.Local++
-		c.out.changed(slot, "")
+		c.Map.Counters.Local++
+		c.Map.out.changed(slot, "")
 	}
 }
 
@@ -327,11 +327,11 @@ func (c *Counts) End(element []byte) {
 		return
 	}
 	for author := range c.authors {
-		slot, known := c.Store.Find(append(slices.Clip(element), author[:]...))
+		slot, known := c.Map.Store.Find(append(slices.Clip(element), author[:]...))
 		if !known {
 			continue
 		}
-		e, _ := c.Store.At(slot)
+		e, _ := c.Map.Store.At(slot)
 		if e.Deleted {
 			continue
 		}
@@ -339,9 +339,9 @@ func (c *Counts) End(element []byte) {
 		switch {
 		case err != nil || !won:
 		case author == c.author:
-			c.out.changed(slot, "")
+			c.Map.out.changed(slot, "")
 		default:
-			c.out.Save = append(c.out.Save, slot)
+			c.Map.out.Save = append(c.Map.out.Save, slot)
 		}
 	}
 }

@@ -48,21 +48,21 @@ func (h *countingHost) boot(t *rapid.T) {
 // start starts the agent, which knows only what is on disk.
 func (h *countingHost) start(t *rapid.T) {
 	h.Counts = NewCounts(4, len(countedPlaces), h.name, crdt.NewClock(time.Hour), maphash.MakeSeed())
-	h.BeginRestore(true, 0)
+	h.Map.BeginRestore(true, 0)
 	for _, e := range h.disk {
-		if err := h.Restore(e, Standing{}); err != nil {
+		if err := h.Map.Restore(e, Standing{}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	h.EndRestore()
+	h.Map.EndRestore()
 	h.SetAuthor(AuthorOf(h.tally.Author()))
 }
 
 // save writes what is new to disk and returns it.
 func (h *countingHost) save() (entries []crdt.Entry) {
-	for r, more := h.Ready(math.MaxInt); more; r, more = h.Ready(math.MaxInt) {
+	for r, more := h.Map.Ready(math.MaxInt); more; r, more = h.Map.Ready(math.MaxInt) {
 		for _, slot := range r.Save {
-			e, _ := h.Store.At(slot)
+			e, _ := h.Map.Store.At(slot)
 			e.Key, e.Value = slices.Clone(e.Key), slices.Clone(e.Value)
 			h.disk[string(e.Key)] = e
 			entries = append(entries, e)
@@ -85,7 +85,7 @@ func (h *countingHost) exchange(limit int, wall int64) []crdt.Entry {
 
 func (h *countingHost) merge(t *rapid.T, entries []crdt.Entry) {
 	for _, e := range entries {
-		if _, _, err := h.Receive(e, "other", false, 0); err != nil && !errors.Is(err, crdt.ErrDeleted) {
+		if _, _, err := h.Map.Receive(e, "other", false, 0); err != nil && !errors.Is(err, crdt.ErrDeleted) {
 			t.Fatal(err)
 		}
 	}
@@ -117,7 +117,7 @@ func TestCounts(t *testing.T) {
 		}
 		syncWith := func(h, other *countingHost) {
 			var all []crdt.Entry
-			for e := range other.Store.All() {
+			for e := range other.Map.Store.All() {
 				all = append(all, crdt.Entry{Key: slices.Clone(e.Key), Value: slices.Clone(e.Value), Version: e.Version, Deleted: e.Deleted})
 			}
 			h.merge(t, all)
@@ -207,7 +207,7 @@ func shown(sum uint64) uint64 { return uint64(max(0, int64(sum))) }
 // checkSums compares the sums with those of all entries.
 func (h *countingHost) checkSums(t *rapid.T) {
 	sums := make(map[string][]uint64)
-	for e := range h.Store.All() {
+	for e := range h.Map.Store.All() {
 		element := string(elementOf(e.Key))
 		if sums[element] == nil {
 			sums[element] = make([]uint64, len(countedPlaces))
