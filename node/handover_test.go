@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
 
 const someScans = 10 * time.Second
@@ -538,6 +539,36 @@ func TestHandoverOfRewrittenSharedElement(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestHandoverOfElementThatMapsShare is TestHandoverOfRewrittenSharedElement for one connection in each of two maps.
+func TestHandoverOfElementThatMapsShare(t *testing.T) {
+	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
+		r, options := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), idleTimeout
+		options.Apply = ApplyTakeover
+		var udp *fake.Map
+		configure := func(c *Config, h *natHost) {
+			mode(c)
+			udp = h.kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/udp", KeyBytes: 4, ValueBytes: 16})
+			c.Maps = append(c.Maps, MapConfig{Name: "udp", Target: "/sys/fs/bpf/udp", MapOptions: options})
+		}
+		b, a := r.addOwnedNAT(options, configure), r.addOwnedNAT(options, configure)
+		pass(5 * time.Second)
+		a.becomeActive(t)
+		a.connect(t, 1, 1)
+		key, _ := natKeys(1)
+		value, _ := a.m.Get(key)
+		if err := udp.Write(key, value, 0); err != nil {
+			t.Fatal(err)
+		}
+		a.agent.handOver(t, b.agent)
+		a.end()
+		_ = udp.Remove(key, 0)
+		pass(5 * time.Second)
+		a.connect(t, 2, 1)
+		pass(natTimeout / 2)
+		b.whole(t, "after the late connection", 1)
+	})
 }
 
 // TestHandoverKeepsUsedConnection: the old host takes a connection for superseded, before a scan has seen its packet on the new host.

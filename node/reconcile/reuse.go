@@ -13,8 +13,8 @@ import (
 //
 //   - A program has given the element another value since the entry's version.
 //   - Another entry of the same map keeps the element, and is in the kernel map.
-//   - No census has found two such entries at once, for this element or for many others. Else connections share the
-//     element, and its value may be any state.
+//   - No census has found two such entries at once, or one of another map, for this element or for many others. Else
+//     connections share the element, and its value may be any state.
 //
 // HAZARD: a port is reused after the last census before a flush, or around a restart of the agent. Ended connections then stay.
 
@@ -38,8 +38,9 @@ func Prune(m *Map, referents Referents) *Transfer {
 
 // census counts which elements the entries of one map keep. It lasts for one handover.
 type census struct {
-	round uint32
-	kept  map[*Map]*keptMap
+	round   uint32
+	kept    map[*Map]*keptMap
+	keepers map[*Map]*keptMap // what the censuses of other maps know of this one
 }
 
 // If more than one in rareSharing of a map's kept elements are shared, any of them may be. A few only look shared,
@@ -65,11 +66,29 @@ func (k *keptMap) count(slot crdt.Slot, round uint32) {
 	e := &k.elements[slot]
 	if e.round == 0 {
 		k.counted++
-	} else if e.round == round && !e.shared {
-		e.shared = true
-		k.shared++
+	} else if e.round == round {
+		k.share(slot)
 	}
 	e.round = max(e.round, round)
+}
+
+// share notes that the element in a slot is shared. It returns false if no round has counted that element.
+func (k *keptMap) share(slot crdt.Slot) bool {
+	counted := int(slot) < len(k.elements) && k.elements[slot].round != 0
+	if counted && !k.elements[slot].shared {
+		k.elements[slot].shared = true
+		k.shared++
+	}
+	return counted
+}
+
+// addKeeper returns the empty record for a map whose entries keep elements of this one.
+func (c *census) addKeeper(m *Map) *keptMap {
+	if c.keepers == nil {
+		c.keepers = make(map[*Map]*keptMap)
+	}
+	c.keepers[m] = &keptMap{}
+	return c.keepers[m]
 }
 
 // isExclusive reports whether a round has counted the element in a slot, and nothing suggests that connections share it. k may be nil.
@@ -91,9 +110,14 @@ func (c *census) begin(m *Map, referents Referents) (pass, uint32) {
 		for to, key := range referents(e) {
 			if slot, known := to.Store.Find(key); known {
 				if kept[to] == nil {
-					kept[to] = &keptMap{}
+					kept[to] = to.Standby.census.addKeeper(m)
 				}
 				kept[to].count(slot, round)
+				for keeper, other := range to.Standby.census.keepers {
+					if keeper != m && other.share(slot) {
+						kept[to].share(slot)
+					}
+				}
 			}
 		}
 	}, round
