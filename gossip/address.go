@@ -125,7 +125,7 @@ func (aw *addressWatcher) addressLoop() {
 	}
 }
 
-// has reports whether this host can use an address at present.
+// has reports whether this host has an address on an interface that is up.
 func (aw *addressWatcher) has(addr netip.Addr) bool {
 	addrs, err := aw.host.HostAddrs()
 	return err != nil || slices.ContainsFunc(addrs, func(a transport.HostAddr) bool { return a.Addr() == addr })

@@ -4,6 +4,7 @@ package gossip
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -128,6 +129,56 @@ func TestAddressChanges(t *testing.T) {
 			t.Errorf("%s takes a new address for a rival", h.name)
 		}
 	}
+}
+
+// TestCarrierLoss: over a direct cable, a host loses its carrier when its partner dies.
+func TestCarrierLoss(t *testing.T) {
+	t.Parallel()
+	cases := stories{t: t}
+	defer cases.Wait()
+	const overCable = "lb1 10.0.0.1, lb2 10.0.0.2"
+	seeds := []string{"10.0.0.1", "10.0.0.2"}
+	pair := func(t *testing.T) (one, two *host) {
+		all := hosts(t, "lb1", "lb2")
+		all[0].sh(fmt.Sprintf("ip link add sync type veth peer name sync netns %d", all[1].pid))
+		for n, h := range all {
+			h.sh(fmt.Sprintf("ip address add 10.0.0.%d/24 dev sync; ip link set sync up", n+1))
+			h.sh(fmt.Sprintf("ip address add 192.168.0.%d/24 dev eth0; ip route add default via 192.168.0.254", n+1))
+		}
+		return all[0], all[1]
+	}
+	for name, start := range map[string]order{
+		"survivor with seeds":       {Do: "start", Seeds: seeds},
+		"survivor without seeds":    {Do: "start"},
+		"survivor with --advertise": {Do: "start", Seeds: seeds, Advertise: netip.MustParseAddrPort("10.0.0.2:7946")},
+	} {
+		cases.tell(name, func(t *testing.T) {
+			one, two := pair(t)
+			if r := two.ask(start); r.Error != "" {
+				t.Fatal(r.Error)
+			}
+			one.start(seeds...)
+			met(t, overCable, 0, one, two)
+
+			one.sh("ip link set eth0 down; ip link set sync down")
+			time.Sleep(3 * lookInterval) // a wrong move takes two polls
+			two.put(1)
+			met(t, "lb2 10.0.0.2", 1, two)
+
+			one.sh("ip link set sync up")
+			met(t, overCable, 1, one, two)
+		})
+	}
+	cases.tell("seeds on a second link", func(t *testing.T) {
+		one, two := pair(t)
+		for _, h := range []*host{one, two} {
+			h.start("10.0.0.1", "10.0.0.2", "192.168.0.1", "192.168.0.2")
+		}
+		met(t, overCable, 0, one, two)
+		one.sh("ip link set sync down")
+		two.put(1)
+		met(t, "lb1 192.168.0.1, lb2 192.168.0.2", 1, one, two)
+	})
 }
 
 // TestVirtualAddressMoves: the address of a service that moves between hosts, and is their only

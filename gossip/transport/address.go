@@ -19,6 +19,7 @@ type HostAddr struct {
 	Secondary    bool // another address of the same network was there first
 	Deprecated   bool // valid, but not for new connections
 	Temporary    bool // IPv6 privacy: it is replaced within a day
+	NoCarrier    bool // its interface is up, but the cable is out or the other end is dead
 }
 
 // Role is what an interface is for.
@@ -65,6 +66,9 @@ type Choice struct {
 // An address is in doubt if it was probably added to several hosts: one on loopback, a second
 // one of its network, or a single one on an interface that has a network. The address of
 // the interface in the same network takes its place.
+//
+// An address without a carrier yields only to an address with evidence that is at least as good.
+// Over a direct cable the carrier is lost when the other member dies, and the survivor must stay.
 func Choose(addrs []HostAddr, witnesses []Witness, present Choice) Choice {
 	h := host(slices.DeleteFunc(slices.Clone(addrs), func(a HostAddr) bool {
 		return !a.Addr().IsGlobalUnicast()
@@ -85,7 +89,7 @@ func Choose(addrs []HostAddr, witnesses []Witness, present Choice) Choice {
 		return Choice{netip.AddrFrom4([4]byte{127, 0, 0, 1}), Nowhere, "this host has no address that others can reach"}
 	}
 	order := func(a, b HostAddr) int {
-		return cmp.Or(boolean(h.inDoubt(a), h.inDoubt(b)), boolean(a.passing(), b.passing()),
+		return cmp.Or(boolean(a.NoCarrier, b.NoCarrier), boolean(h.inDoubt(a), h.inDoubt(b)), boolean(a.passing(), b.passing()),
 			boolean(a.Addr().Is6(), b.Addr().Is6()), boolean(!a.Addr().IsPrivate(), !b.Addr().IsPrivate()))
 	}
 	best := slices.MinFunc(out, order)
@@ -110,6 +114,7 @@ func (h host) find(addr netip.Addr) (HostAddr, bool) {
 
 // elect returns the address for which most witnesses of a basis speak. The present one wins
 // if any of them speaks for it, so that hosts with several good addresses do not change.
+// Both rules come after the preference for an address with a carrier.
 func (h host) elect(basis Basis, witnesses []Witness, present netip.Addr) (Choice, bool) {
 	type candidate struct {
 		HostAddr
@@ -137,8 +142,8 @@ func (h host) elect(basis Basis, witnesses []Witness, present netip.Addr) (Choic
 		return Choice{}, false
 	}
 	best := slices.MinFunc(list, func(a, b candidate) int {
-		return cmp.Or(boolean(a.Role == Inside, b.Role == Inside), boolean(a.Addr() != present, b.Addr() != present),
-			cmp.Compare(b.votes, a.votes), boolean(a.Addr().Is6(), b.Addr().Is6()))
+		return cmp.Or(boolean(a.Role == Inside, b.Role == Inside), boolean(a.NoCarrier, b.NoCarrier),
+			boolean(a.Addr() != present, b.Addr() != present), cmp.Compare(b.votes, a.votes), boolean(a.Addr().Is6(), b.Addr().Is6()))
 	})
 	return Choice{best.Addr(), basis, best.why}, true
 }

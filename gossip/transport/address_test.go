@@ -25,6 +25,8 @@ func hostOf(t *testing.T, text string) (addrs []HostAddr) {
 				a.Secondary = true
 			case "deprecated":
 				a.Deprecated = true
+			case "no-carrier":
+				a.NoCarrier = true
 			case "temporary":
 				a.Temporary = true
 			default:
@@ -98,6 +100,12 @@ func TestChoose(t *testing.T) {
 			present: Choice{netip.MustParseAddr("172.17.0.1"), Guess, "the only address"}, want: "10.0.0.1", basis: Guess},
 		{name: "a VIP arrives", host: "eth0 10.0.0.100/32; eth0 10.0.0.1/24", seen: "at-seed 10.0.0.100; at-seed 10.0.0.1",
 			present: Choice{netip.MustParseAddr("10.0.0.1"), AtSeed, "at-seed"}, want: "10.0.0.1", basis: AtSeed},
+		{name: "no carrier at the start", host: "eth0 10.0.0.1/24 no-carrier; eth1 192.168.0.1/24", seen: "to-seed 10.0.0.1; out 192.168.0.1", want: "10.0.0.1", basis: ToSeed},
+		{name: "no carrier, and no evidence", host: "eth0 10.0.0.1/24 no-carrier; eth1 192.168.0.1/24", want: "192.168.0.1", basis: Guess},
+		{name: "no carrier, and no route to a seed", host: "eth0 10.0.0.1/24 no-carrier; eth1 192.168.0.1/24", seen: "out 192.168.0.1",
+			present: Choice{netip.MustParseAddr("10.0.0.1"), ToSeed, "to-seed"}, want: "10.0.0.1", basis: ToSeed},
+		{name: "no carrier, and a seed on another link", host: "eth0 10.0.0.1/24 no-carrier; eth1 192.168.0.1/24", seen: "to-seed 10.0.0.1; to-seed 192.168.0.1",
+			present: Choice{netip.MustParseAddr("10.0.0.1"), ToSeed, "to-seed"}, want: "192.168.0.1", basis: ToSeed},
 		{name: "the address is gone", host: "eth0 10.0.0.7/24", seen: "to-seed 10.0.0.7",
 			present: Choice{netip.MustParseAddr("10.0.0.1"), ToSeed, "to-seed"}, want: "10.0.0.7", basis: ToSeed},
 		{name: "only Docker's address is left", host: docker + "lo 10.9.9.9/32",

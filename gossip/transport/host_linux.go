@@ -22,7 +22,7 @@ type neighbourhood struct {
 	addrs  []HostAddr
 }
 
-// read returns the addresses that can be used now. The caller must not change them.
+// read returns the addresses of interfaces that are up. The caller must not change them.
 func (n *neighbourhood) read() ([]HostAddr, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -75,7 +75,7 @@ func (n *neighbourhood) closeLocked() {
 	}
 }
 
-// readAddrs returns the addresses of interfaces that are up and have a link. A change can interrupt the
+// readAddrs returns the addresses of interfaces that are up. A change can interrupt the
 // listing, which is no error: the event of that change makes the next read list them again.
 func readAddrs() ([]HostAddr, error) {
 	links, err := netif.List()
@@ -113,7 +113,7 @@ func usableAddrs(links []netlink.Link, all []netlink.Addr) (addrs []HostAddr) {
 	return addrs
 }
 
-// interfacesUp returns the name and role of each interface that is up and has a link, by index.
+// interfacesUp returns the name, role and carrier of each interface that is up, by index.
 func interfacesUp(links []netlink.Link) map[int]HostAddr {
 	leadsOut := make(map[int]bool) // a bridge with a port that leads out is the host's own interface
 	for _, link := range links {
@@ -121,19 +121,18 @@ func interfacesUp(links []netlink.Link) map[int]HostAddr {
 			leadsOut[link.Attrs().MasterIndex] = true
 		}
 	}
-	const running = unix.IFF_UP | unix.IFF_LOWER_UP
 	up := make(map[int]HostAddr, len(links))
 	for _, link := range links {
 		attrs, role := link.Attrs(), Outside
 		switch {
-		case attrs.RawFlags&running != running:
+		case attrs.RawFlags&unix.IFF_UP == 0:
 			continue
 		case link.Type() == "dummy" || attrs.RawFlags&unix.IFF_LOOPBACK != 0:
 			role = Service
 		case link.Type() == "bridge" && !leadsOut[attrs.Index]:
 			role = Inside
 		}
-		up[attrs.Index] = HostAddr{Interface: attrs.Name, Role: role}
+		up[attrs.Index] = HostAddr{Interface: attrs.Name, Role: role, NoCarrier: attrs.RawFlags&unix.IFF_LOWER_UP == 0}
 	}
 	return up
 }

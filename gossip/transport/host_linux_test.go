@@ -21,6 +21,7 @@ func TestUsableAddrs(t *testing.T) {
 		&netlink.Device{LinkAttrs: lo}, &netlink.Dummy{LinkAttrs: up(2, "vip", 0)}, &netlink.Device{LinkAttrs: unplugged},
 		&netlink.Bridge{LinkAttrs: up(3, "docker0", 0)}, &netlink.Veth{LinkAttrs: up(4, "veth0", 3)}, &netlink.Tuntap{LinkAttrs: up(5, "tap0", 3)},
 		&netlink.Bridge{LinkAttrs: up(6, "br0", 0)}, &netlink.Device{LinkAttrs: up(7, "eth0", 6)},
+		&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: 10, Name: "down"}},
 	}
 	prefix := netip.MustParsePrefix
 	network := func(text string) *net.IPNet {
@@ -39,6 +40,7 @@ func TestUsableAddrs(t *testing.T) {
 		{LinkIndex: 6},
 		{LinkIndex: 8, IPNet: network("10.8.0.1/24")}, // its interface is newer than the list
 		{LinkIndex: 9, IPNet: network("10.9.0.1/24")},
+		{LinkIndex: 10, IPNet: network("10.10.0.1/24")},
 	})
 	want := []HostAddr{
 		{Prefix: prefix("127.0.0.1/8"), Interface: "lo", Role: Service},
@@ -47,6 +49,7 @@ func TestUsableAddrs(t *testing.T) {
 		{Prefix: prefix("10.0.0.2/24"), Interface: "br0", Secondary: true},
 		{Prefix: prefix("10.1.0.1/30"), Interface: "br0"},
 		{Prefix: prefix("fd00::1/64"), Interface: "br0", Temporary: true, Deprecated: true},
+		{Prefix: prefix("10.9.0.1/24"), Interface: "eth1", NoCarrier: true},
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got  %#v\nwant %#v", got, want)

@@ -239,8 +239,8 @@ func (t *Transport) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error)
 	return net.IP(addr.Unmap().AsSlice()), port, nil
 }
 
-// HostAddrs returns the addresses of this host that can be used now. The caller must not change
-// them.
+// HostAddrs returns the addresses of this host's interfaces that are up, with or without a carrier.
+// The caller must not change them.
 func (t *Transport) HostAddrs() ([]HostAddr, error) { return t.host.read() }
 
 // Way returns the address from which packets to an address leave. own reports that they do not,
