@@ -151,7 +151,7 @@ up() {
 crash() {
 	in_net nat-1 ip link set inside down
 	in_net nat-1 ip link set outside down
-	in_net nat-1 ip address flush dev sync # nat-2 keeps its carrier, as it does behind a switch
+	in_net nat-1 ip link set sync down
 	kill_all nat-1
 	route_through 2
 	echo "nat-1 is dead, and the traffic goes through nat-2"
