@@ -84,6 +84,6 @@ func (m *Translated) renumbering(key, value []byte, was *schema.Host, store *crd
 	r.IsEntry = bytes.Equal(m.schema.Value.Steady(nil, r.Value, was), m.schema.Value.Steady(nil, e.Value, was))
 	keyErr, valueErr := m.Untranslatable(e.Key, e.Value)
 	next, _ := m.HostKey(e.Key)
-	r.Unresolved, r.NewKey = keyErr != nil || valueErr != nil, !bytes.Equal(next, key)
+	r.Unresolved, r.NewKey = keyErr != nil || valueErr != nil, keyErr != nil || !bytes.Equal(next, key)
 	return r
 }

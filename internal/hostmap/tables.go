@@ -105,7 +105,11 @@ func (t *tables) readLocked() (changed bool) {
 		if err != nil {
 			t.err = fmt.Errorf("read table %s: %w", t.sources[i].Target, err)
 		} else if t.rows[i] == nil || !bytes.Equal(rows, t.rows[i]) {
-			table, moved := t.inForce[i].Learn(parseRows(rows))
+			learn := t.sources[i].Learn
+			if t.rows[i] == nil { // no element has been read
+				learn = schema.Table.Learn
+			}
+			table, moved := learn(t.inForce[i], parseRows(rows))
 			t.setLocked(i, table)
 			t.noteLostLocked(t.rows[i], &table)
 			t.rows[i], t.changes.Moved, changed = rows, t.changes.Moved || moved, true
@@ -264,7 +268,7 @@ func (m *Translated) ResumeTables(saved []SavedTable) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i, names := range saved {
-		table, moved := schema.RestoreTable(names).Learn(parseRows(t.rows[i]))
+		table, moved := t.sources[i].Learn(schema.RestoreTable(names), parseRows(t.rows[i]))
 		t.setLocked(i, table)
 		t.changes.Moved = t.changes.Moved || moved
 	}

@@ -161,6 +161,9 @@ func (s *Schema) add(f Field, tables TableTypes) error {
 		if out.source, err = s.source(f, tables); err != nil {
 			return err
 		}
+		if p == &s.Key && out.copies() {
+			s.sources[out.source].copiedInKeys = true
+		}
 		if out.from = s.sources[out.source]; out.from.name != nil {
 			out.nameBytes = out.from.name.Bytes()
 		}

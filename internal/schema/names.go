@@ -3,7 +3,9 @@ package schema
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
 	"slices"
+	"strings"
 )
 
 // Interface, Number and HardwareAddress are one mechanism: a name travels, and each host resolves it to its
@@ -88,12 +90,19 @@ func (p *Part) writeName(f *field, shared, b []byte, h *Host) (known bool) {
 	return known || number == 0
 }
 
-// writeNumber puts this host's number for the name in shared into host, a copy of shared.
+// writeNumber puts this host's number for the name in shared into host, a copy of shared. A key must
+// translate back to itself, or two entries would have one element.
 func (p *Part) writeNumber(f *field, host, shared []byte, h *Host) (err error) {
 	name, number := f.nameIn(shared), uint64(0)
 	switch {
 	case isZero(name) && f.copies():
+		if p.name == "key" && h.table(f).nameOf(f.load(shared)) != nil {
+			return fmt.Errorf("%w, %s: the entry waits; if the address means the same on all hosts, make the field same",
+				errOwnAddress, strings.ReplaceAll(fmt.Sprintf("% x", shared[f.at:][:f.bytes]), " ", ":"))
+		}
 		return nil
+	case isNoRow(name) && p.name == "key":
+		err = &MissingRow{Table: f.from.Target}
 	case isZero(name), isNoRow(name):
 	case f.kind == Interface:
 		number, err = h.Interfaces.index(interfaceName(name), f.most(), p.name == "key")
@@ -198,7 +207,7 @@ func (f *field) nameOf(number uint64, h *Host) string {
 
 // Moved reports whether an element in host form has a number that has lost a name which it had for was.
 // reused means that such a number has another name for is, so a program may have written it since. row means that
-// such a number is a Number.
+// such a number is a Number. A copied hardware address in a key that has become this host's own counts as a reused row.
 func Moved(s *Schema, key, value []byte, was, is *Host) (moved, reused, row bool) {
 	check := func(p *Part, key, b []byte) {
 		for i := range p.fields {
@@ -206,6 +215,8 @@ func Moved(s *Schema, key, value []byte, was, is *Host) (moved, reused, row bool
 				number := f.load(b)
 				if before, now := f.nameOf(number, was), f.nameOf(number, is); before != "" && before != now {
 					moved, reused, row = true, reused || now != "", row || f.kind == Number
+				} else if before != now && f.kind == HardwareAddress && p == &s.Key {
+					moved, reused, row = true, true, true
 				}
 				moved = moved || f.kind == Interface && was.Interfaces.losesSecondName(number, is.Interfaces)
 			}

@@ -132,6 +132,18 @@ type Source struct {
 	name                 *Reference // nil: the types of the map were not known
 	selected             When
 	keyBytes, valueBytes int
+	copiedInKeys         bool // a key with a number that has no row is shared as it is
+}
+
+// Learn is Table.Learn for a table by which elements have been read. If a new row would give an element another
+// key, that row is left for Table.Move, too.
+func (s *Source) Learn(t Table, rows []Row) (_ Table, moved bool) {
+	known := rows
+	if s.copiedInKeys {
+		known = slices.DeleteFunc(slices.Clone(rows), func(r Row) bool { return t.nameOf(r.Number) == nil })
+	}
+	next, moved := t.Learn(known)
+	return next, moved || len(known) < len(rows)
 }
 
 // TableTypes returns the types of the kernel map that a Number names.
@@ -237,9 +249,12 @@ func (e *MissingRow) Error() string {
 	return fmt.Sprintf("table %s has no row with %s=0x%x: the entry waits for it", e.Table, e.By, e.Content)
 }
 
-// IsMissing reports whether err says that this host cannot resolve a name.
+// errOwnAddress is the error for a key with a copied address, whose element belongs to the entry with the interface's name.
+var errOwnAddress = errors.New("another host wrote a key with this host's own hardware address")
+
+// IsMissing reports whether err says that an entry has no host form until this host's interfaces or rows change.
 func IsMissing(err error) bool {
 	var row *MissingRow
 	var link *MissingInterface
-	return errors.As(err, &row) || errors.As(err, &link)
+	return errors.As(err, &row) || errors.As(err, &link) || errors.Is(err, errOwnAddress)
 }

@@ -162,3 +162,42 @@ func BenchmarkNames(b *testing.B) {
 		})
 	}
 }
+
+// TestKeysTranslateBack: a host writes a key only if it reads the element back under that key.
+func TestKeysTranslateBack(t *testing.T) {
+	names := []string{"a", "b", "c"}
+	drawHost := func(t *rapid.T) *Host {
+		h := &Host{tables: make([]Table, 1)}
+		for range rapid.IntRange(1, 3).Draw(t, "changes") {
+			var rows []Row
+			first, second := make(map[string]int), make(map[string]int)
+			for i, index := range rapid.Permutation([]int{1, 2, 3}).Draw(t, "indexes") {
+				slot := nameOf(rapid.SampledFrom(names).Draw(t, "name"))
+				rows = append(rows, Row{rapid.Uint64Range(0, 4).Draw(t, "number"), string(slot[:])})
+				rapid.SampledFrom([]map[string]int{first, second, {}}).Draw(t, "role")[names[i]] = index
+			}
+			h.Interfaces, _ = h.Interfaces.Update(first, second)
+			if h.tables[0], _ = h.tables[0].Learn(rows); rapid.Bool().Draw(t, "move") {
+				h.tables[0] = h.tables[0].Move(rows)
+			}
+		}
+		return h
+	}
+	for _, text := range []string{"key[0:6]: hardware address", "key[0:4]: interface", "key[0:4]: number in /t at key[0:4] by value[0:15]"} {
+		t.Run(strings.Fields(text)[1], rapid.MakeCheck(func(t *rapid.T) {
+			s, err := compileNumber(text)
+			if err != nil {
+				t.Fatal(err)
+			}
+			from, to, key := drawHost(t), drawHost(t), make([]byte, 8)
+			for number := range uint64(5) {
+				s.Key.fields[0].store(key, number)
+				sent := shared(&s.Key, key, from)
+				written, err := s.Key.Host(nil, sent, nil, to)
+				if back := shared(&s.Key, written, to); !IsMissing(err) && !bytes.Equal(back, sent) {
+					t.Fatalf("%x is written as %x, and read as %x", sent, written, back)
+				}
+			}
+		}))
+	}
+}

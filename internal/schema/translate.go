@@ -193,7 +193,7 @@ func (p *Part) shared(dst, key, b []byte, h *Host) (shared []byte, known bool) {
 // Host appends the host form of b, which is in shared form. present is what the kernel map
 // holds there now, in host form: its Local fields stay. nil: nothing.
 //
-// The error is a *MissingInterface or a *MissingRow if this host has no number for a name in b.
+// IsMissing is true of the error: this host has no number for a name in b, or would read b back as another key.
 // The result is then good enough to show, and not to write.
 func (p *Part) Host(dst, b, present []byte, h *Host) (host []byte, err error) {
 	at := len(dst)
