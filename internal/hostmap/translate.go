@@ -61,10 +61,13 @@ func (o *Opener) translate(c option.Parsed, m mapwatch.Map, first *Translated) (
 		key, value, err = option.FileTypes(c.Types, shape)
 	}
 	if err == nil {
-		err = option.FitsProfile(c.MapConfig, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value}, o.tableTypes(c, shape.ID))
+		err = option.FitsProfile(c, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value}, o.tableTypes(c, shape.ID))
 	}
 	if err == nil {
 		t.schema, err = schema.CompileWithTables(c.FieldList, schema.Type{Bytes: shape.KeyBytes, Layout: key}, schema.Type{Bytes: shape.ValueBytes, Layout: value}, o.tableTypes(c, shape.ID))
+		if errors.Is(err, schema.ErrOverlap) && c.Profile != "" {
+			err = fmt.Errorf("%w; to replace a field of the profile, name it as 'mapgossip profiles %s' does", err, c.Profile)
+		}
 	}
 	if errors.Is(err, mapwatch.ErrNotFound) { // a table, which may come later
 		m.Close()

@@ -255,8 +255,9 @@ func (c MapConfig) checkExclude() error {
 
 // LinkFaults returns what is wrong with the links between maps, by their index in maps.
 func LinkFaults(maps []MapConfig) (faults []Fault) {
-	faults = profileLinkFaults(maps)
-	s := ParseAll(maps).Inherit()
+	s := ParseAll(maps)
+	faults = s.profileLinkFaults()
+	s = s.Inherit()
 	patterns := slices.ContainsFunc(maps, IsPattern)
 	var names []string
 	for _, m := range s {

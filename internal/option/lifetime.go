@@ -184,6 +184,7 @@ type Warning struct {
 // Warnings returns what valid maps do and may not be meant to do.
 func Warnings(maps []MapConfig) (warnings []Warning) {
 	s := ParseAll(maps).withProfiles().Inherit()
+	warnings = s.profileWarnings()
 	for _, m := range s {
 		if m.Expire > 0 && !s.showsActivity(m) {
 			if evidence := s.ConnectionEvidence(&m, func(string) bool { return false }); evidence != "" {

@@ -21,6 +21,8 @@ type Parsed struct {
 	MemberPatterns []string       // Members
 	excluded       []string       // Exclude
 
+	effectiveFields string // Fields, see schema.Effective
+
 	// KeptWith has the conditions of the other maps whose elements keep those of a map with Only, also through a third map.
 	// They decide which of its elements are shared, so members must agree on them. Set.Inherit sets it.
 	KeptWith string
@@ -39,7 +41,7 @@ type Link struct {
 
 // Parse parses the text options of c. It accepts any text: Faults and LinkFaults validate.
 func Parse(c MapConfig) Parsed {
-	p := Parsed{MapConfig: c, MemberPatterns: values(c.Members), excluded: values(c.Exclude)}
+	p := Parsed{MapConfig: c, MemberPatterns: values(c.Members), excluded: values(c.Exclude), effectiveFields: schema.Effective(c.Fields)}
 	for _, line := range values(c.Keeps) {
 		name, key, found := strings.Cut(line, "=")
 		p.Links = append(p.Links, Link{line, strings.TrimSpace(name), key, !found})
@@ -91,7 +93,7 @@ func (p *Parsed) TranslatesRecords() bool { return p.HasFields() || p.IsPartial(
 
 // TranslatesAs reports whether another text of the option Fields gives the entries the same meaning.
 func (p *Parsed) TranslatesAs(fields string) bool {
-	return schema.Effective(p.Fields) == schema.Effective(fields)
+	return p.effectiveFields == schema.Effective(fields)
 }
 
 // NeedsSchema reports whether the agent must know what is inside the elements.

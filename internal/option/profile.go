@@ -3,8 +3,10 @@ package option
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -30,21 +32,24 @@ func Known(c MapConfig, p profile.Profile) (profile.Map, error) {
 }
 
 // WithDefaults returns c with the fields and options that p has for the map. Those of c win, also those
-// that its IdleTimeout implies.
+// that its IdleTimeout implies. A field of c replaces the field with the same bytes, but see Profile.YieldsAllFields.
 func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
 	m, err := Known(c, p)
 	if err != nil {
 		return c, err
 	}
-	if schema.Effective(c.Fields) == "" {
+	own := Parse(c) // Faults reports the errors
+	if !p.YieldsAllFields() {
+		m = m.Without(own.FieldList)
+	}
+	if !own.dropsFieldsOf(p) {
 		placed, err := m.PlacedFields()
 		if err != nil {
 			return c, err
 		}
 		c.Fields = placed + c.Fields
 	}
-	own, _ := schema.ParseOnly(c.Only) // Faults reports the error
-	if known, _ := schema.ParseOnly(m.Options["only"]); len(known) > 0 && !own.Within(known) {
+	if known, _ := schema.ParseOnly(m.Options["only"]); len(known) > 0 && !own.Selected.Within(known) {
 		return c, fmt.Errorf("profile %s is for the elements with %s, and your option only would share others: add that to each alternative with \"and\"", p.Name, m.Options["only"])
 	}
 	ownTimeout := c.IdleTimeout != 0
@@ -61,6 +66,27 @@ func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
 		}
 	}
 	return c, nil
+}
+
+// dropsFieldsOf reports whether the fields of p replace all those of a profile.
+func (p *Parsed) dropsFieldsOf(known profile.Profile) bool {
+	return known.YieldsAllFields() && p.effectiveFields != ""
+}
+
+// profileWarnings names the fields of profiles that the maps' own fields drop.
+func (s Set) profileWarnings() (warnings []Warning) {
+	for _, c := range s {
+		p, err := profile.Find(c.Profile)
+		if err != nil || !c.dropsFieldsOf(p) {
+			continue
+		}
+		m, _ := Known(c.MapConfig, p) // Faults reports the error
+		if dropped := slices.Sorted(maps.Keys(m.Without(c.FieldList).Fields)); len(dropped) > 0 {
+			warnings = append(warnings, Warning{Map: c.Name, Text: fmt.Sprintf("your fields replace all fields of profile %s, also %s, and its check of the layout: add those that you need, on all members",
+				p.Name, strings.Join(dropped, ", "))})
+		}
+	}
+	return warnings
 }
 
 // WithProfile returns c with what its profile has for the map. A pattern stays as it is: each
@@ -87,11 +113,11 @@ func (s Set) withProfiles() Set {
 	return s
 }
 
-// profileLinkFaults returns a fault for each map that the links of a profile lead to, and that maps lack.
-func profileLinkFaults(maps []MapConfig) (faults []Fault) {
-	for i, m := range ParseAll(maps).withProfiles() {
+// profileLinkFaults returns a fault for each map that the links of a profile lead to, and that s lacks.
+func (s Set) profileLinkFaults() (faults []Fault) {
+	for i, m := range s.withProfiles() {
 		for _, l := range m.Links {
-			if maps[i].Keeps == "" && !slices.ContainsFunc(maps, func(o MapConfig) bool { return o.Name == l.Map || IsPattern(o) }) {
+			if len(s[i].Links) == 0 && !slices.ContainsFunc(s, func(o Parsed) bool { return o.Name == l.Map || IsPattern(o.MapConfig) }) {
 				faults = append(faults, Fault{Field: "Maps", Map: i, Option: "profile",
 					Err: fmt.Errorf("map %s: a part of its connections is in map %s: add that map under this name, with profile %s", m.Name, l.Map, m.Profile)})
 			}
@@ -100,8 +126,8 @@ func profileLinkFaults(maps []MapConfig) (faults []Fault) {
 	return faults
 }
 
-// FitsProfile returns an error if the fields of c are from a profile that does not fit the map.
-func FitsProfile(c MapConfig, key, value schema.Type, tables schema.TableTypes) error {
+// FitsProfile returns an error if c has fields from a profile that does not fit the map.
+func FitsProfile(c Parsed, key, value schema.Type, tables schema.TableTypes) error {
 	if c.Profile == "" {
 		return nil
 	}
@@ -109,11 +135,11 @@ func FitsProfile(c MapConfig, key, value schema.Type, tables schema.TableTypes) 
 	if err != nil {
 		return err
 	}
-	m, err := Known(c, p)
+	m, err := Known(c.MapConfig, p)
 	if err != nil {
 		return err
 	}
-	if placed, err := m.PlacedFields(); err != nil || schema.Effective(placed) != schema.Effective(c.Fields) {
+	if placed, err := m.PlacedFields(); err != nil || p.YieldsAllFields() && !c.TranslatesAs(placed) {
 		return err
 	}
 	if err := cmp.Or(m.Fits(key, value), m.FitsTables(tables)); err != nil {

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/node/profile"
 )
 
@@ -39,5 +40,45 @@ func TestProfileTables(t *testing.T) {
 	}
 	if _, err := WithProfile(MapConfig{Name: "cilium_ct4_global", Target: "id:7", MapOptions: MapOptions{Profile: "cilium-dsr"}}); err == nil {
 		t.Error("a table goes by a name that the kernel has cut")
+	}
+}
+
+func anyTable(string) (key, value schema.Type, err error) { return key, value, nil }
+
+// TestOwnField: a field replaces only the profile's field with the same bytes, and the layout is still checked.
+func TestOwnField(t *testing.T) {
+	for _, test := range []struct{ profile, name, own, replaced string }{
+		{"cilium-dsr", "cilium_ct4_global", "value[32:36]: time jiffies/256\n", "value[32:36]: time s\n"},
+		{"cilium-dsr", "cilium_ct4_global", "value[32:36]: same\n", "value[32:36]: time s\n"},
+		{"cilium-dsr", "cilium_ct4_global", "value[42:44]: local", ""},
+		{"katran-v2", "lru_mapping", "value.atime: local\n", "value[8:16]: time\n"},
+	} {
+		c := MapConfig{Name: test.name, Target: "/bpf/map", MapOptions: MapOptions{Profile: test.profile}}
+		plain, _ := WithProfile(c)
+		c.Fields = test.own
+		c, err := WithProfile(c)
+		if want := strings.Replace(plain.Fields, test.replaced, "", 1) + test.own; err != nil || c.Fields != want {
+			t.Errorf("%q: fields %q, %v", test.own, c.Fields, err)
+		}
+		if again, _ := WithProfile(c); again != c {
+			t.Errorf("%q: the second time, fields %q", test.own, again.Fields)
+		}
+		if err := FitsProfile(Parse(c), schema.Type{Bytes: 14}, schema.Type{Bytes: 64}, anyTable); err == nil || !strings.Contains(err.Error(), "the map: its") {
+			t.Errorf("%q: another layout: %v", test.own, err)
+		}
+	}
+}
+
+// TestOwnFieldReleased: beside a released profile, fields mean what they meant in the release. A warning names what they drop.
+func TestOwnFieldReleased(t *testing.T) {
+	for own, warnings := range map[string]int{"value[4:8]: local\n": 1, "value[8:16]: local\n": 0, "value.atime: local\n": 0} {
+		c := MapConfig{Name: "lru_mapping", Target: "id:7", MapOptions: MapOptions{Profile: "katran", Fields: own}}
+		if got := Warnings([]MapConfig{c}); len(got) != warnings {
+			t.Errorf("%q: warnings %v", own, got)
+		}
+		c, _ = WithProfile(c)
+		if err := FitsProfile(Parse(c), schema.Type{Bytes: 40}, schema.Type{Bytes: 24}, anyTable); err != nil || c.Fields != own {
+			t.Errorf("%q: fields %q, %v", own, c.Fields, err)
+		}
 	}
 }

@@ -308,6 +308,9 @@ func (s *Schema) condition(p *Part, name, value string) (condition, error) {
 	return condition{at: at.Offset / 8, mask: mask, want: want, not: not}, nil
 }
 
+// ErrOverlap is in the error for two fields that share bytes.
+var ErrOverlap = errors.New("share bytes")
+
 // finish checks the fields against each other and gives each its place in the shared form.
 func (p *Part) finish() error {
 	slices.SortStableFunc(p.fields, func(a, b field) int {
@@ -330,7 +333,7 @@ func (p *Part) finish() error {
 		f := &p.fields[i]
 		for j := range p.fields[:i] {
 			if o := &p.fields[j]; Overlap(f.at, f.bytes, o.at, o.bytes) && !excludes(f.when, o.when) && !excludes(f.whenKey, o.whenKey) {
-				return fmt.Errorf("fields %s and %s share bytes: leave one out, or give each a condition (when) on the same member that tells them apart", p.describe(o), p.describe(f))
+				return fmt.Errorf("fields %s and %s %w: leave one out, or give each a condition (when) on the same member that tells them apart", p.describe(o), p.describe(f), ErrOverlap)
 			}
 		}
 		if err := p.apartFrom(f.when); err != nil {

@@ -9,7 +9,7 @@ notes: |
   A NodePort has its node's address, so its entries wait on other nodes. Leave them out by the range of your
   load balancer addresses: 'only: key[13:14]=4 and key[0:4]=192.0.2.0/24', or 'only: key[37:38]=4 and key[0:16]=2001:db8::/64'.
   If you have raised bpf-ct-timeout-service-tcp or -any, set them as idle-timeout.
-  With bpfClockProbe, Cilium counts jiffies: copy the fields that 'mapgossip agent --check' prints, with 'time jiffies/256' for 'time s'.
+  With bpfClockProbe, Cilium counts jiffies: repeat each 'time s' field under fields, such as 'value[32:36]: time jiffies/256'.
 local: ["!cilium_snat_v4_external", "!cilium_snat_v6_external", cilium_*, cilium_snat_v4_, cilium_snat_v6_, ipv6_nat_entry_, .rodata*, .data*, .bss]    # cut names: scratch space without a pin
 suggest: ask
 maps:

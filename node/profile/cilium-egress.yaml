@@ -9,7 +9,7 @@ notes: |
   Keep the pods that the policy selects off the gateways: Cilium allocates their ports again in a move, and 'mapgossip rehearse' detects only those on the standby.
   For IPv6, the policy names an interface. Remove the address from the old gateway only after the policy has changed.
   If bpf-ct-timeout-regular-tcp is above 8000s, set it as idle-timeout of cilium_ct4_global and cilium_ct6_global.
-  With bpfClockProbe, Cilium counts jiffies: copy the fields that 'mapgossip agent --check' prints, with 'time jiffies/256' for 'time s'.
+  With bpfClockProbe, Cilium counts jiffies: repeat each 'time s' field under fields, such as 'value[32:36]: time jiffies/256'.
 local: [cilium_*, cilium_snat_v4_, cilium_snat_v6_, ipv6_nat_entry_, .rodata*, .data*, .bss]    # cut names: scratch space without a pin
 suggest: ask
 maps:

@@ -129,6 +129,12 @@ func (p Profile) Map(name string) (Map, error) {
 	return Map{}, fmt.Errorf("profile %s knows no map %s: it has %s. Give yours the name of one of these (name: %s), or leave the profile out", p.Name, name, strings.Join(known, ", "), known[0])
 }
 
+// YieldsAllFields reports whether a user's fields replace all fields of p, and its check of the layout. These
+// profiles were released with that rule, and members exchange a map only if they have the same fields.
+func (p Profile) YieldsAllFields() bool {
+	return slices.Contains([]string{"blixt", "calico", "dnsdist", "eupf", "katran", "nat64", "xdp-filter"}, p.Name)
+}
+
 // kernelNameBytes is where the kernel cuts the name of a map.
 const kernelNameBytes = 15
 
@@ -189,6 +195,16 @@ func (m Map) place(name string) (string, error) {
 		return name, nil
 	}
 	return "", fmt.Errorf("map %s: the place of member %s is missing", m.Name, name)
+}
+
+// Without returns m without the fields whose bytes one of own names, as a range or as one of the Members.
+func (m Map) Without(own []schema.Field) Map {
+	place := func(name string) string { return cmp.Or(m.Members[name], name) }
+	m.Fields = maps.Clone(m.Fields)
+	for _, f := range own {
+		maps.DeleteFunc(m.Fields, func(name, _ string) bool { return place(name) == place(f.Name) })
+	}
+	return m
 }
 
 // PlacedFields returns the fields with the bytes of members instead of their names, as
