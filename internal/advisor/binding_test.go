@@ -23,8 +23,8 @@ func proposeAfter(t *testing.T, start time.Duration, reads int, maps ...*natMap)
 		for second := range time.Duration(reads) {
 			now := start + second*time.Second
 			keys, values, n := m.content(now)
-			m.Add(keys, values, n, now, now+time.Millisecond, &schema.Host{Booted: 1_700_000_000_000_000_000})
-			m.EndRead(true)
+			m.samples.Add(keys, values, n, now, now+time.Millisecond, &schema.Host{Booted: 1_700_000_000_000_000_000})
+			m.samples.EndRead(true)
 			m.has = func(key []byte) bool {
 				at := strings.Index(string(keys), string(key))
 				return at >= 0 && at%len(key) == 0
@@ -82,8 +82,8 @@ func TestProposeReferences(t *testing.T) {
 			}
 			return keys, values, clients
 		})
-		if bindings.Uses = c.uses; c.uses != nil {
-			bindings.Uses = append(c.uses, inserts)
+		if bindings.samples.Uses = c.uses; c.uses != nil {
+			bindings.samples.Uses = append(c.uses, inserts)
 		}
 		p := proposeAfter(t, time.Hour, 12, connections, bindings)["bindings"]
 		if !p.Shared || (p.Fields == "value[4:8]: local references") != c.want {
@@ -103,10 +103,10 @@ func TestProposeTimerOnly(t *testing.T) {
 		})
 	}
 	connections := table("connections")
-	connections.Value.Layout = layout.Layout{Kind: layout.Struct, Bytes: 24, Fields: []layout.Field{
+	connections.samples.Value.Layout = layout.Layout{Kind: layout.Struct, Bytes: 24, Fields: []layout.Field{
 		{Name: "ifindex", Layout: layout.Layout{Kind: layout.Int, Bytes: 4}},
 		{Name: "timer", Offset: 64, Layout: layout.Layout{Kind: layout.Kernel, Type: "struct bpf_timer", Bytes: 16}}}}
-	connections.Uses = []code.Use{{Member: code.Member{Bytes: 4}, Does: code.StoresInterface}, deletesByTimer}
+	connections.samples.Uses = []code.Use{{Member: code.Member{Bytes: 4}, Does: code.StoresInterface}, deletesByTimer}
 	p := proposeAfter(t, time.Hour, 12, connections, table("bindings"))["connections"]
 	if p.Fields == "" || p.IdleTimeout == 0 || p.Timer == 0 || p.Keeps == "" || p.Refresh != 0 {
 		t.Errorf("got %s with %q", p.Text(), p.Fields)
@@ -123,7 +123,7 @@ func TestProposeTimeout(t *testing.T) {
 			return keys, values, 10
 		})
 		used := code.Member{Bytes: 8}
-		m.Uses = []code.Use{inserts, {Member: used, Does: code.StoresEnd, Unit: code.Unit{By: 1}, InPlace: true}, {Member: used, Does: code.TimesOut, After: 400 * time.Hour}}
+		m.samples.Uses = []code.Use{inserts, {Member: used, Does: code.StoresEnd, Unit: code.Unit{By: 1}, InPlace: true}, {Member: used, Does: code.TimesOut, After: 400 * time.Hour}}
 		if got := proposeAfter(t, time.Hour, 12, m)["connections"].IdleTimeout; got != want {
 			t.Errorf("%v ahead: idle-timeout %v, want %v", ahead, got, want)
 		}
@@ -168,7 +168,7 @@ func TestProposeSets(t *testing.T) {
 			list.Apply([]mapwatch.Op{c.take(port(i))})
 		}
 		set := sampledMap("ports", c.shape, func(time.Duration) (keys, values []byte, n int) { return nil, nil, 0 })
-		set.Uses, set.pool = []code.Use{inserts}, before.takenSince(t.Context(), list, view)
+		set.samples.Uses, set.pool = []code.Use{inserts}, before.takenSince(t.Context(), list, view)
 		reverse := sampledMap("reverse", mapwatch.Shape{KeyBytes: 6, ValueBytes: 4}, func(now time.Duration) (keys, values []byte, n int) {
 			for i := uint32(0); i < connections && now > before.at; i++ {
 				keys = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(keys, 0xc0000201), uint16(port(i)))
@@ -211,9 +211,9 @@ func TestProposeSubscribers(t *testing.T) {
 		}
 		connections := table("connections", func(now time.Duration) uint64 { return uint64(now) })
 		subscribers := table("subscribers", func(time.Duration) uint64 { return 7 })
-		connections.Uses, subscribers.Uses = []code.Use{inserts}, []code.Use{inserts}
+		connections.samples.Uses, subscribers.samples.Uses = []code.Use{inserts}, []code.Use{inserts}
 		if daemon {
-			subscribers.Uses = []code.Use{useOf(0, code.Reads)}
+			subscribers.samples.Uses = []code.Use{useOf(0, code.Reads)}
 		}
 		if all := proposeAfter(t, time.Hour, 12, connections, subscribers); all["subscribers"].Shared == daemon || (all["connections"].Keeps == "") != daemon {
 			t.Errorf("daemon %v: subscribers are shared (%v), and kept by %q", daemon, all["subscribers"].Shared, all["connections"].Keeps)

@@ -47,8 +47,8 @@ func classify(o *observation) *candidate {
 	case wrongInner:
 		c.Why = "inner maps of type " + c.shape.Type + " cannot be shared as one map"
 	default:
-		c.Advice = c.Advise()
-		life := c.Life(c.Advice)
+		c.Advice = c.samples.Advise()
+		life := c.samples.Life(c.Advice)
 		if c.Why, c.Shared = c.purpose(life); c.Shared {
 			c.askGaps(life)
 			c.share(life)
@@ -68,20 +68,20 @@ func (c *candidate) share(life sample.Life) {
 
 // ProposeOne returns the options for a sampled map that the user has chosen to share.
 func ProposeOne(target string, shape mapwatch.Shape, w *sample.Watched) Proposal {
-	c := newCandidate(&observation{target: target, shape: shape, Watched: w})
-	c.Advice = c.Advise()
-	c.share(c.Life(c.Advice))
+	c := newCandidate(&observation{target: target, shape: shape, samples: w})
+	c.Advice = c.samples.Advise()
+	c.share(c.samples.Life(c.Advice))
 	c.keepSettings()
 	return c.Proposal
 }
 
 // purpose says what a map is for, and whether that is state. It asks if the evidence is weak.
 func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
-	elements, changes := c.Len()
+	elements, changes := c.samples.Len()
 	windows := c.Advice.HasKind(schema.Count)
 	times := windows || c.Advice.HasKind(schema.Time)
-	written := c.IsState() && !c.shape.IsArray() // by programs, as their code shows
-	switch member := HostLocalMember(c.Key.Layout); {
+	written := c.samples.IsState() && !c.shape.IsArray() // by programs, as their code shows
+	switch member := HostLocalMember(c.samples.Key.Layout); {
 	case c.Advice.HostKeys:
 		return "its keys contain timestamps of this host", false
 	case member != "":
@@ -92,7 +92,7 @@ func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
 	case elements == 0 && !times && !written:
 		c.ask("the map was empty: run this again while your program uses it")
 		return "it was empty", false
-	case c.shape.IsPerCPU() && life.Counts && !times && life.Born > 0 && len(c.Uses) > 0 && !c.programsInsert():
+	case c.shape.IsPerCPU() && life.Counts && !times && life.Born > 0 && len(c.samples.Uses) > 0 && !c.programsInsert():
 		c.countEverywhere()
 		return "counters that a daemon creates for each session: programs count only in existing elements", true
 	case c.shape.IsPerCPU() && life.Counts && !times:
@@ -114,7 +114,7 @@ func (c *candidate) purpose(life sample.Life) (why string, isState bool) {
 		return "state: elements were added or deleted", true
 	case written:
 		return "state: programs add elements to it, or change them", true
-	case changes > 0 && len(c.Uses) > 0:
+	case changes > 0 && len(c.samples.Uses) > 0:
 		c.ask("programs only count in its elements, so these look like settings. If they are connections, bans or bindings of a daemon, run this again while some begin")
 		return "settings, probably: programs only count in it", false
 	case changes == 0:
@@ -136,7 +136,7 @@ func (c *candidate) countEverywhere() {
 	for i, f := range counts {
 		counts[i].Field, counts[i].Reason = schema.Field{Name: f.Name, Kind: schema.Count}, "programs count there, so each host has the sum of all"
 	}
-	if !c.NoCounts && c.shape.Type == mapwatch.TypePerCPUHash && sample.Fits(c.Watched, counts...) {
+	if !c.samples.NoCounts && c.shape.Type == mapwatch.TypePerCPUHash && sample.Fits(c.samples, counts...) {
 		c.Advice.Fields = counts
 	}
 }
@@ -153,7 +153,7 @@ func (c *candidate) askGaps(life sample.Life) {
 	if c.slow {
 		c.ask("it is large, so it was read only a few times, and fields may be missing: run this again for longer (--for 2m)")
 	}
-	switch _, changes := c.Len(); {
+	switch _, changes := c.samples.Len(); {
 	case changes > 0 || life.Born+life.Gone > 0:
 	case life.Refreshed:
 		c.ask("no element was added, changed or deleted during this run, so links to other maps (keeps) may be missing: run suggest again while new clients connect, or with a longer --for")
@@ -169,14 +169,14 @@ const noFields = "its elements change, and no byte was seen to be a time or a co
 
 // setField adds a field, in place of those that have some of its bytes.
 func (c *candidate) setField(f sample.Advised) {
-	conflicts := func(o sample.Advised) bool { return !sample.Fits(c.Watched, o, f) }
+	conflicts := func(o sample.Advised) bool { return !sample.Fits(c.samples, o, f) }
 	c.Advice.Fields = append(slices.DeleteFunc(slices.Clone(c.Advice.Fields), conflicts), f)
 	c.Questions = slices.DeleteFunc(c.Questions, func(q string) bool { return q == noFields })
 	c.takeFields()
 }
 
 func (c *candidate) proposePerCPU() {
-	switch c.PerCPU = PerCPUFor(c.Watched, c.Advice); c.PerCPU {
+	switch c.PerCPU = PerCPUFor(c.samples, c.Advice); c.PerCPU {
 	case option.PerCPUSame:
 		c.explain("percpu", "all CPUs had the same value, so the agent writes it to all CPUs")
 	case option.PerCPUSum:

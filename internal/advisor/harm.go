@@ -19,13 +19,13 @@ func (c *candidate) withhold(why string) {
 
 // withholdHarmful withholds a shared map in which the agent's writes could stop a timer, or mix the state of CPUs.
 func (c *candidate) withholdHarmful(life sample.Life) {
-	elements, _ := c.Len()
-	unexplained := len(c.Uses) > 0 || elements < sample.FewElements || c.shape.IsArray()
+	elements, _ := c.samples.Len()
+	unexplained := len(c.samples.Uses) > 0 || elements < sample.FewElements || c.shape.IsArray()
 	switch {
-	case sample.HasTimer(c.Value.Layout) && !c.timerDeletes() && life.Gone == 0 && unexplained:
+	case sample.HasTimer(c.samples.Value.Layout) && !c.timerDeletes() && life.Gone == 0 && unexplained:
 		c.withhold("its bpf_timer was not seen to delete its element")
 		c.ask("a write by the agent stops the bpf_timer in an element, so the map is left out. That is right for a timer that sweeps a table or resets a counter. If the timer deletes a connection, uncomment the map")
-	case c.PerCPU != "" && c.PerCPU != option.PerCPUSum && c.ChangesShared(c.Advice):
+	case c.PerCPU != "" && c.PerCPU != option.PerCPUSum && c.samples.ChangesShared(c.Advice):
 		c.withhold("programs keep state of each CPU in it")
 		c.ask("the agent would write one CPU's value to all CPUs, also on this host, so the map is left out. If that is right, as for connections, uncomment the map")
 	}
@@ -37,14 +37,14 @@ const manyRules = 10
 // keepSettings is for a shared map whose elements a loader has written, and in which programs change some bytes. The
 // other bytes may be settings of this host, so another host's must not replace them.
 func (c *candidate) keepSettings() {
-	life := c.Life(c.Advice)
-	if c.isEmpty() || c.programsInsert() || life.Born+life.Gone > 0 || !c.ChangesInPlace() {
+	life := c.samples.Life(c.Advice)
+	if c.isEmpty() || c.programsInsert() || life.Born+life.Gone > 0 || !c.samples.ChangesInPlace() {
 		return
 	}
-	settings := c.Unchanged(c.Advice)
+	settings := c.samples.Unchanged(c.Advice)
 	ofHost := func(f sample.Advised) bool { return schema.IsNamed(f.Kind) || f.Initial }
-	if elements, _ := c.Len(); elements >= manyRules*max(c.CPUs, 1) && !c.ChangesShared(c.Advice) && !slices.ContainsFunc(c.Advice.Fields, ofHost) {
-		settings = c.Common(c.Advice) // the rest belongs to each rule or session, and a daemon may edit it
+	if elements, _ := c.samples.Len(); elements >= manyRules*max(c.samples.CPUs, 1) && !c.samples.ChangesShared(c.Advice) && !slices.ContainsFunc(c.Advice.Fields, ofHost) {
+		settings = c.samples.Common(c.Advice) // the rest belongs to each rule or session, and a daemon may edit it
 	}
 	for _, name := range settings {
 		c.setField(sample.Advised{Field: schema.Field{Name: name, Kind: schema.Local, Initial: true},

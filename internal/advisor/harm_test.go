@@ -33,7 +33,7 @@ func flowsOf(name string, timed bool, timeout func(i uint32) time.Duration, uses
 		}
 		return keys, values, n
 	})
-	m.Uses = uses
+	m.samples.Uses = uses
 	return m
 }
 
@@ -43,7 +43,7 @@ func TestProposeLifetime(t *testing.T) {
 	never, reads := after(time.Hour), useOf(0, code.Reads)
 	counts := code.Use{Member: code.Member{Bytes: 8}, Does: code.Adds, InPlace: true}
 	quiet := sampledMap("quiet", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, func(time.Duration) (_, _ []byte, _ int) { return nil, nil, 0 })
-	quiet.Uses = []code.Use{inserts}
+	quiet.samples.Uses = []code.Use{inserts}
 	for name, c := range map[string]struct {
 		m    *natMap
 		want string // idle-timeout, deletes
@@ -79,7 +79,7 @@ func TestProposeSettings(t *testing.T) {
 		m := sampledMap("services", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, func(now time.Duration) (keys, values []byte, n int) {
 			return []byte{80, 0, 0, 0}, []byte{3, 0, 0, 0, byte(secondOf(now) % 3), 0, 0, 0, 7, 0, 0, 0, 10, 0, 0, 1}, 1
 		})
-		m.Uses = uses
+		m.samples.Uses = uses
 		if p := proposeAfter(t, time.Hour, 12, m)["services"]; p.Fields != "value[0:4]: local initial\nvalue[8:16]: local initial" {
 			t.Errorf("%s: shared %v with %q", name, p.Shared, p.Fields)
 		}
@@ -100,7 +100,7 @@ func TestProposeTimers(t *testing.T) {
 		"after a time that varies": {[]code.Use{inserts, deletesByTimer, starts(0), starts(time.Minute)}, 2 * time.Hour},
 	} {
 		m := sampledMap("timed", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, nil)
-		m.Uses, m.Value.Layout = c.uses, layout.Layout{Kind: layout.Struct, Type: "struct bpf_timer", Bytes: 16}
+		m.samples.Uses, m.samples.Value.Layout = c.uses, layout.Layout{Kind: layout.Struct, Type: "struct bpf_timer", Bytes: 16}
 		if p := classify(&m.observation); p.Timer != c.want || p.IdleTimeout != c.want || p.Shared != (c.want > 0) || p.Shared == p.Unconfirmed {
 			t.Errorf("%s: shared %v as %s", name, p.Shared, p.Text())
 		}
@@ -111,9 +111,9 @@ func TestProposeTimers(t *testing.T) {
 func TestProposeStateOfCPUs(t *testing.T) {
 	for tokens, shared := range map[code.Doing]bool{code.Subtracts: false, code.Reads: true} {
 		m := sampledMap("clients", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8, Type: mapwatch.TypePerCPUHash, CPUs: 2}, nil)
-		m.CPUs, m.Uses = 2, []code.Use{inserts, useOf(0, tokens)}
+		m.samples.CPUs, m.samples.Uses = 2, []code.Use{inserts, useOf(0, tokens)}
 		if p := classify(&m.observation); p.Shared != shared || p.Unconfirmed == shared {
-			t.Errorf("%v: shared %v: %s", m.Uses, p.Shared, p.Why)
+			t.Errorf("%v: shared %v: %s", m.samples.Uses, p.Shared, p.Why)
 		}
 	}
 }
@@ -129,7 +129,7 @@ func TestProposeOneWay(t *testing.T) {
 		}
 		return keys, values, n
 	})
-	reverse.Uses = forward.Uses
+	reverse.samples.Uses = forward.samples.Uses
 	for name, p := range proposeAfter(t, time.Hour, 30, forward, reverse) {
 		if p.IdleTimeout != 9*time.Second {
 			t.Errorf("%s: %s", name, p.Text())
@@ -147,7 +147,7 @@ func TestProposeRulesWithTimes(t *testing.T) {
 		}
 		return keys, values, manyRules
 	})
-	m.Uses = []code.Use{refreshes}
+	m.samples.Uses = []code.Use{refreshes}
 	if p := proposeAfter(t, time.Hour, 12, m)["forwards"]; p.Fields != "value[0:8]: time\nvalue[16:20]: local initial" {
 		t.Errorf("shared %v with %q", p.Shared, p.Fields)
 	}
@@ -184,7 +184,7 @@ func TestProposeExpiries(t *testing.T) {
 		}
 		return keys, values, n
 	})
-	m.Uses = []code.Use{inserts, {Member: refreshes.Member, Does: code.StoresEnd, Unit: refreshes.Unit, InPlace: true}}
+	m.samples.Uses = []code.Use{inserts, {Member: refreshes.Member, Does: code.StoresEnd, Unit: refreshes.Unit, InPlace: true}}
 	if p := proposeAfter(t, time.Hour, 30, m)["flows"]; p.IdleTimeout < timeout || p.IdleTimeout > timeout+2*time.Second {
 		t.Errorf("shared %v as %s", p.Shared, p.Text())
 	}

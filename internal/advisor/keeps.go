@@ -37,7 +37,7 @@ func proposeKeeps(all []*candidate) {
 		}
 	}
 	for _, c := range all {
-		if c.showsUse() && len(c.links) == 0 && len(all) > 1 && c.InPart() {
+		if c.showsUse() && len(c.links) == 0 && len(all) > 1 && c.samples.InPart() {
 			c.ask("only its first %d elements were compared with other maps, which can miss what they refer to (keeps): run this again when it has fewer", sample.MostRead)
 		}
 	}
@@ -45,19 +45,19 @@ func proposeKeeps(all []*candidate) {
 
 // linkTo adds a link for each way in which the elements of c refer to those of another map, and shares that map.
 func (c *candidate) linkTo(to *candidate) {
-	keys := c.RefersTo(to.Watched, c.has, to.has)
+	keys := c.samples.RefersTo(to.samples, c.has, to.has)
 	if len(keys) == 0 {
 		return
 	}
 	// Kept elements expire with the connections, and those that a daemon writes, such as subscribers or servers, must stay.
-	life := to.Life(to.Advice)
-	switch byDaemon := len(to.Uses) > 0 && !to.programsInsert(); {
+	life := to.samples.Life(to.Advice)
+	switch byDaemon := len(to.samples.Uses) > 0 && !to.programsInsert(); {
 	case byDaemon && life.Born == 0 && (c.programsInsert() || c.IdleTimeout > 0):
 		return
 	case byDaemon && c.programsInsert() && to.IdleTimeout == 0:
 		c.ask("its elements refer to elements of %s, which a daemon adds. If the daemon deletes them with the connections, add 'keeps: %s=%s'", to.Name, to.Name, keys[0])
 		return
-	case len(to.Uses) == 0 && life.Born+life.Gone+life.Used+life.Changed == 0 && c.IdleTimeout > 0: // connections change nothing there
+	case len(to.samples.Uses) == 0 && life.Born+life.Gone+life.Used+life.Changed == 0 && c.IdleTimeout > 0: // connections change nothing there
 		c.ask("its elements refer to elements of %s, in which nothing changed. If they are deleted with the connections, share that map, and add 'keeps: %s=%s'", to.Name, to.Name, keys[0])
 		return
 	}
@@ -85,14 +85,14 @@ func proposeKept(all []*candidate) {
 		for _, o := range all {
 			for _, l := range o.links {
 				if l.to == c.Name {
-					keepers = append(keepers, sample.Keeper{Watched: o.Watched, Key: l.key})
+					keepers = append(keepers, sample.Keeper{Watched: o.samples, Key: l.key})
 				}
 			}
 		}
-		if len(keepers) == 0 || c.Watched == nil {
+		if len(keepers) == 0 || c.samples == nil {
 			continue
 		}
-		if f, is := c.CountsReferences(keepers); is && !option.HasInner(c.MapConfig) {
+		if f, is := c.samples.CountsReferences(keepers); is && !option.HasInner(c.MapConfig) {
 			c.setField(f)
 		}
 		c.withdrawTimer()
@@ -106,7 +106,7 @@ func askUnkept(all []*candidate) {
 	}
 	for _, c := range all {
 		kept := slices.ContainsFunc(all, func(o *candidate) bool { return o.keeps(c) })
-		if c.Shared && !c.used && option.HasPlainKeys(c.shape) && !kept && c.Life(c.Advice).Born >= sample.FewElements {
+		if c.Shared && !c.used && option.HasPlainKeys(c.shape) && !kept && c.samples.Life(c.Advice).Born >= sample.FewElements {
 			c.ask("no element that packets use was seen to refer to this map. If its elements belong to connections, they do not move or expire with the connections: add a line of keeps to the map of the connections (docs/maps.md)")
 		}
 	}

@@ -178,14 +178,14 @@ func TestSuggestIndex(t *testing.T) {
 func hostNumber(first uint32, uses ...code.Use) (next, reverse Proposal) {
 	number := sampledMap("next", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4, Type: mapwatch.TypeArray}, nil)
 	flows := sampledMap("reverse", mapwatch.Shape{KeyBytes: 6, ValueBytes: 4}, nil)
-	number.Uses = uses
+	number.samples.Uses = uses
 	var keys, values []byte
 	for i := range uint32(30) {
 		now := time.Hour + time.Duration(i)*readInterval
-		number.Add(make([]byte, 4), binary.NativeEndian.AppendUint32(nil, first+i), 1, now, now+time.Millisecond, &schema.Host{})
-		number.EndRead(true)
-		flows.Add(keys, values, int(i), now, now+time.Millisecond, &schema.Host{})
-		flows.EndRead(true)
+		number.samples.Add(make([]byte, 4), binary.NativeEndian.AppendUint32(nil, first+i), 1, now, now+time.Millisecond, &schema.Host{})
+		number.samples.EndRead(true)
+		flows.samples.Add(keys, values, int(i), now, now+time.Millisecond, &schema.Host{})
+		flows.samples.EndRead(true)
 		keys = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(keys, 0xc0000201), uint16(20000+i))
 		values = binary.BigEndian.AppendUint32(values, 0x0a000002+i%3)
 	}
@@ -230,8 +230,8 @@ func TestDue(t *testing.T) {
 	const intervals = 1000
 	all := []*watchedMap{{cost: 20 * readBudget}, {cost: readBudget / 100}, {cost: readBudget}, {}, {err: mapwatch.ErrGone}, {cost: readBudget}}
 	for i, m := range all {
-		m.Watched = &sample.Watched{}
-		m.Add(nil, nil, min(1, len(all)-1-i), 0, 0, nil) // the last one is empty
+		m.samples = &sample.Watched{}
+		m.samples.Add(nil, nil, min(1, len(all)-1-i), 0, 0, nil) // the last one is empty
 	}
 	var spent time.Duration
 	reads := make([]int, len(all))
@@ -250,7 +250,7 @@ func TestDue(t *testing.T) {
 // waits for the budget.
 func TestSecondRead(t *testing.T) {
 	for took, want := range map[time.Duration]int{readBudget / 2: 1, 3 * readBudget: 0} {
-		m := &watchedMap{Watched: &sample.Watched{}}
+		m := &watchedMap{samples: &sample.Watched{}}
 		if m.took(took); len(due([]*watchedMap{m})) != want {
 			t.Errorf("after a read of %v, want %d more at once", took, want)
 		}
@@ -284,8 +284,8 @@ func twoTables(element func(table, i, age int) (key, value []byte)) []observatio
 				keys, values = append(keys, k...), append(values, v...)
 			}
 			now := time.Hour + time.Duration(read)*readInterval
-			m.Add(keys, values, len(keys)/len(key), now, now+time.Millisecond, &schema.Host{})
-			m.EndRead(true)
+			m.samples.Add(keys, values, len(keys)/len(key), now, now+time.Millisecond, &schema.Host{})
+			m.samples.EndRead(true)
 		}
 		all = append(all, m.observation)
 	}
@@ -318,7 +318,7 @@ func TestProposeSamePorts(t *testing.T) {
 			key = binary.BigEndian.AppendUint32(nil, uint32(0x0a012710+i+table*-ahead+ahead))
 			return key, binary.NativeEndian.AppendUint64(nil, uint64(100*age))
 		})
-		all[0].Uses, all[1].Uses = []code.Use{inserts}, []code.Use{inserts}
+		all[0].samples.Uses, all[1].samples.Uses = []code.Use{inserts}, []code.Use{inserts}
 		for _, p := range propose(all) {
 			if p.Name == "out" && (p.Keeps != "") != keeps {
 				t.Errorf("%d ports ahead: keeps: %s", ahead, p.Keeps)
@@ -333,12 +333,12 @@ func TestProposeNumberPerProtocol(t *testing.T) {
 		return binary.BigEndian.AppendUint16([]byte{[]byte{6, 17}[i%2], 0}, uint16(1024+i/2+i%2*5000)), make([]byte, 4)
 	})[:1]
 	numbers := sampledMap("numbers", mapwatch.Shape{KeyBytes: 4, ValueBytes: 4, Type: mapwatch.TypeArray}, nil)
-	numbers.Uses = []code.Use{{Member: code.Member{Bytes: 4}, Does: code.Adds, InPlace: true}, {Member: code.Member{Bytes: 4}, Does: code.Reads}}
+	numbers.samples.Uses = []code.Use{{Member: code.Member{Bytes: 4}, Does: code.Adds, InPlace: true}, {Member: code.Member{Bytes: 4}, Does: code.Reads}}
 	for read := range uint32(40) {
 		now := time.Hour + time.Duration(read)*readInterval
 		values := binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint32(nil, 7+(read+1)/2), 5007+read/2)
-		numbers.Add(binary.NativeEndian.AppendUint32(make([]byte, 4), 1), values, 2, now, now+time.Millisecond, &schema.Host{})
-		numbers.EndRead(true)
+		numbers.samples.Add(binary.NativeEndian.AppendUint32(make([]byte, 4), 1), values, 2, now, now+time.Millisecond, &schema.Host{})
+		numbers.samples.EndRead(true)
 	}
 	for _, p := range propose(append(all, numbers.observation)) {
 		if counter := p.Name == "numbers"; p.Shared == counter || p.Unconfirmed != counter {

@@ -30,7 +30,7 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 		}
 		return
 	}
-	timer := sample.HasTimer(c.Value.Layout)
+	timer := sample.HasTimer(c.samples.Value.Layout)
 	c.used = changing || timer
 	timeout, known := life.IdleTimeout()
 	switch {
@@ -55,7 +55,7 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 	if timer {
 		c.proposeTimer(timeout)
 	}
-	if !c.used && len(c.Uses) == 0 && c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count) {
+	if !c.used && len(c.samples.Uses) == 0 && c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count) {
 		c.ask("no packet was seen to update its timestamps, so idle-timeout and keeps are not known: run this as root, to read the programs, or for longer")
 	}
 }
@@ -63,7 +63,7 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 // endsIdle reports whether there is evidence that the program deletes elements that packets no longer use. known is
 // whether its timeout is known.
 func (c *candidate) endsIdle(life sample.Life, known bool) bool {
-	byPackets := c.programsInsert() || len(c.Uses) == 0 && life.Born > 0
+	byPackets := c.programsInsert() || len(c.samples.Uses) == 0 && life.Born > 0
 	switch {
 	case known:
 		return byPackets || life.Gone > 0
@@ -78,13 +78,13 @@ func (c *candidate) endsIdle(life sample.Life, known bool) bool {
 // isWrittenByPeople reports whether there is evidence for a list of rules that no cleanup ages: the code shows that
 // programs only read the map, its name or type says so, and its values have no place for a time that was missed.
 func (c *candidate) isWrittenByPeople() bool {
-	return c.codeRead && !c.programsInsert() && !c.ChangesInPlace() && len(c.Advice.Fields) == 0 && !sample.HasTimer(c.Value.Layout) &&
-		c.ValuesRepeat() && (c.shape.Type == mapwatch.TypeLPMTrie || hintsAtBans(c.Name) || sample.HasWord(c.Name, "rule", "rules", "acl", "routes", "config", "settings"))
+	return c.codeRead && !c.programsInsert() && !c.samples.ChangesInPlace() && len(c.Advice.Fields) == 0 && !sample.HasTimer(c.samples.Value.Layout) &&
+		c.samples.ValuesRepeat() && (c.shape.Type == mapwatch.TypeLPMTrie || hintsAtBans(c.Name) || sample.HasWord(c.Name, "rule", "rules", "acl", "routes", "config", "settings"))
 }
 
 // looksLikeBans reports whether a daemon adds the elements, and only counters show their packets.
 func (c *candidate) looksLikeBans() bool {
-	return c.IdleTimeout == 0 && len(c.Uses) > 0 && !c.programsInsert() && !c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count)
+	return c.IdleTimeout == 0 && len(c.samples.Uses) > 0 && !c.programsInsert() && !c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count)
 }
 
 func (c *candidate) explainTimeout(known bool) {
@@ -104,14 +104,14 @@ func reviseTimeouts(all []*candidate) {
 		for _, keeper := range all {
 			for _, l := range keeper.links {
 				if l.to == c.Name {
-					c.NoteKeeper(sample.Keeper{Watched: keeper.Watched, Key: l.key}, keeper.Advice)
+					c.samples.NoteKeeper(sample.Keeper{Watched: keeper.samples, Key: l.key}, keeper.Advice)
 				}
 			}
 		}
 		if c.IdleTimeout == 0 {
 			continue
 		}
-		if timeout, known := c.Life(c.Advice).IdleTimeout(); known && timeout < c.IdleTimeout {
+		if timeout, known := c.samples.Life(c.Advice).IdleTimeout(); known && timeout < c.IdleTimeout {
 			c.IdleTimeout, c.Timer = timeout, min(c.Timer, timeout)
 			if c.Refresh >= option.RefreshFor(timeout)/2 {
 				c.Refresh = 0
@@ -141,7 +141,7 @@ func (c *candidate) proposeRefresh(life sample.Life) {
 
 // timerDeletes reports whether the code shows that the bpf_timer in an element deletes that element.
 func (o *observation) timerDeletes() bool {
-	return sample.HasTimer(o.Value.Layout) && sample.Does(o.Uses, code.DeletesByTimer)
+	return sample.HasTimer(o.samples.Value.Layout) && sample.Does(o.samples.Uses, code.DeletesByTimer)
 }
 
 // proposeTimer is for values with a bpf_timer. With the option timer, the agent replaces the timer's callback by one that

@@ -12,16 +12,16 @@ const isNumbered = "each host numbers its rows, and the agent translates these n
 // proposeNumbers finds the members of shared maps that select a row of a table which is not shared.
 func proposeNumbers(all []*candidate) {
 	for _, table := range all {
-		if table.Shared || table.Unconfirmed || table.allocates || table.Watched == nil || table.Globals || table.shape.IsPerCPU() || !code.Affects(table.Uses, table.ID) {
+		if table.Shared || table.Unconfirmed || table.allocates || table.samples == nil || table.Globals || table.shape.IsPerCPU() || !code.Affects(table.samples.Uses, table.ID) {
 			continue
 		}
 		translated, open := false, false
 		for _, c := range all {
-			if !c.Shared || c.Watched == nil {
+			if !c.Shared || c.samples == nil {
 				continue
 			}
-			for _, n := range sample.Numberings(slices.Concat(c.Uses, table.Uses), c.ID, table.ID, table.shape.KeyBytes) {
-				f, is, complete := c.NumberIn(table.Watched, table.Target, n)
+			for _, n := range sample.Numberings(slices.Concat(c.samples.Uses, table.samples.Uses), c.ID, table.ID, table.shape.KeyBytes) {
+				f, is, complete := c.samples.NumberIn(table.samples, table.Target, n)
 				switch {
 				case !is || slices.ContainsFunc(c.Advice.Fields, func(o sample.Advised) bool { return o.Name == f.Name }):
 				case complete:

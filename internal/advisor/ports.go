@@ -48,11 +48,11 @@ func proposeFreeLists(all []*candidate) {
 				user, taken = c, t
 			}
 		}
-		if user == nil && list.Watched == nil && !list.pool.IsEmpty() {
+		if user == nil && list.samples == nil && !list.pool.IsEmpty() {
 			user, taken = list.takerByCode(all)
 		}
 		switch {
-		case user == nil && list.Watched != nil: // an ordinary map
+		case user == nil && list.samples != nil: // an ordinary map
 		case user == nil:
 			list.askQueue(all)
 		case len(taken.Unclear) > 0:
@@ -77,7 +77,7 @@ func (c *candidate) takerByCode(all []*candidate) (user *candidate, t sample.Tak
 				continue
 			}
 			rival := func(r code.Use) bool { return r.Does == code.TakesPort && r.Member == u.Member && r != u }
-			if user != nil || !option.HasPlainKeys(o.shape) || slices.ContainsFunc(o.Uses, rival) {
+			if user != nil || !option.HasPlainKeys(o.shape) || slices.ContainsFunc(o.samples.Uses, rival) {
 				return nil, sample.Taken{}
 			}
 			if user, t.Port = o, u.Member.String(); u.Swapped {
@@ -102,8 +102,8 @@ func freeListText(target string, t sample.Taken) string {
 
 // takesFrom finds the part of new elements that programs take from a free list.
 func (o *observation) takesFrom(list *observation) (t sample.Taken, is bool) {
-	if t, is = o.Takes(list.pool); !is || list.markBeside(t) != "" {
-		if beside, is := o.TakesBeside(list.pool); is {
+	if t, is = o.samples.Takes(list.pool); !is || list.markBeside(t) != "" {
+		if beside, is := o.samples.TakesBeside(list.pool); is {
 			return beside, true
 		}
 	}
@@ -146,16 +146,16 @@ func (c *candidate) askQueue(all []*candidate) {
 // a loader that starts on any host would reset the counter of the active host.
 func proposeHostCounters(all []*candidate) {
 	for _, c := range all {
-		if c.Shared && len(c.Advice.Fields) > 0 || c.Watched == nil || !c.shape.IsArray() {
+		if c.Shared && len(c.Advice.Fields) > 0 || c.samples == nil || !c.shape.IsArray() {
 			continue
 		}
 		var user *candidate
 		var counters []sample.Round
 		for _, o := range all {
-			if o == c || !o.Shared || o.Watched == nil {
+			if o == c || !o.Shared || o.samples == nil {
 				continue
 			}
-			found, rest := c.HandsOut(o.Watched)
+			found, rest := c.samples.HandsOut(o.samples)
 			if len(found) > 0 && (user == nil || found[0].InKey() && !counters[0].InKey()) {
 				user, counters, c.Advice = o, found, sample.Advice{Fields: rest}
 			}
@@ -232,14 +232,14 @@ func proposeSubscriberCounters(all []*candidate) {
 			if o == c || !o.Shared || !o.isTable() {
 				continue
 			}
-			if r, is := c.GoesRound(o.Watched, c.has, o.has); is && (user == nil || r.InKey() && !counter.InKey()) {
+			if r, is := c.samples.GoesRound(o.samples, c.has, o.has); is && (user == nil || r.InKey() && !counter.InKey()) {
 				user, counter = o, r
 			}
 		}
 		line := func(r sample.Round) string { return counterText(c.Target, r) + " of " + cmp.Or(r.Of, "KEY") }
 		switch {
 		case user == nil:
-			for _, r := range c.Rounds() {
+			for _, r := range c.samples.Rounds() {
 				c.ask("programs increment %s in each element, like a port counter for each subscriber, and too few connections began to tell more. Run this again while more begin, or new connections can get ports in use: the map needs 'free: %s' (docs/maps.md)", r.At, line(r))
 			}
 		case counter.From == "":

@@ -31,10 +31,10 @@ func TestProposeNumbers(t *testing.T) {
 				elements = binary.NativeEndian.AppendUint16(elements, uint16(n))
 			}
 		}
-		blocks.Add(names, elements, clients, now, now+time.Millisecond, &schema.Host{})
-		blocks.EndRead(true)
-		reverse.Add(keys, values, len(values)/4, now, now+time.Millisecond, &schema.Host{})
-		reverse.EndRead(true)
+		blocks.samples.Add(names, elements, clients, now, now+time.Millisecond, &schema.Host{})
+		blocks.samples.EndRead(true)
+		reverse.samples.Add(keys, values, len(values)/4, now, now+time.Millisecond, &schema.Host{})
+		reverse.samples.EndRead(true)
 		i := step * 7 % clients
 		keys = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(keys, 0xc0000201), uint16(1024+i*ports+given[i]))
 		values = binary.BigEndian.AppendUint32(values, uint32(0x0a000002+i))
@@ -78,7 +78,7 @@ func TestProposeQuietQueue(t *testing.T) {
 		queue := observation{target: "/sys/fs/bpf/nat/free", Description: mapwatch.Description{ID: 7}, err: mapwatch.ErrType, pool: &sample.Pool{Bytes: 2}}
 		queue.pool.See([]byte{1, 2}, time.Hour)
 		reverse := sampledMap("reverse", mapwatch.Shape{KeyBytes: 6, ValueBytes: 4}, nil)
-		reverse.Uses = append(test.uses, code.Use{Member: code.Member{Key: true, Bytes: 6}, Does: code.Inserts})
+		reverse.samples.Uses = append(test.uses, code.Use{Member: code.Member{Key: true, Bytes: 6}, Does: code.Inserts})
 		if p := propose([]observation{queue, reverse.observation})[0]; p.Name != "reverse" || p.Free != test.want {
 			t.Errorf("%v: %s has free %q, want %q", test.uses, p.Name, p.Free, test.want)
 		}
@@ -88,7 +88,7 @@ func TestProposeQuietQueue(t *testing.T) {
 // TestProposeQuietCounter: if no connection begins, the code shows that a global variable may need the option free.
 func TestProposeQuietCounter(t *testing.T) {
 	bss := sampledMap("bss", mapwatch.Shape{Type: mapwatch.TypeArray, KeyBytes: 4, ValueBytes: 16, MaxEntries: 1}, nil)
-	bss.Globals, bss.Uses = true, []code.Use{{Member: code.Member{At: 8, Bytes: 8}, Does: code.Adds}, {Member: code.Member{Bytes: 12}, Does: code.Sends}}
+	bss.Globals, bss.samples.Uses = true, []code.Use{{Member: code.Member{At: 8, Bytes: 8}, Does: code.Adds}, {Member: code.Member{Bytes: 12}, Does: code.Sends}}
 	if q := propose([]observation{bss.observation})[0].Questions; len(q) != 1 || !strings.Contains(q[0], "bss=PORT from LOWEST to HIGHEST at value[8:16]'") {
 		t.Errorf("questions: %q", q)
 	}

@@ -127,10 +127,10 @@ func proposeRules(all []*candidate) {
 	var rules []*candidate
 	for _, c := range all {
 		switch {
-		case !c.Shared || len(c.Uses) == 0:
+		case !c.Shared || len(c.samples.Uses) == 0:
 		case c.programsInsert():
 			programsInsert = true
-		case c.Life(c.Advice).Born > 0:
+		case c.samples.Life(c.Advice).Born > 0:
 			return // a daemon inserts connections, and may insert others into the quiet maps
 		case c.used && c.IdleTimeout == 0:
 			rules = append(rules, c)
@@ -202,11 +202,11 @@ func askUnshared(all []*candidate) {
 // askSuspects asks about the bytes that would keep a rehearsal from saying yes.
 func askSuspects(all []*candidate) {
 	for _, c := range all {
-		if !c.Shared || c.Watched == nil {
+		if !c.Shared || c.samples == nil {
 			continue
 		}
 		fields, _ := schema.ParseFields(c.Fields)
-		suspects, _ := c.Compare(fields)
+		suspects, _ := c.samples.Compare(fields)
 		for _, f := range suspects {
 			c.Questions = slices.DeleteFunc(c.Questions, func(q string) bool { return strings.HasPrefix(q, f.Name+" ") })
 			c.ask("%s: %s. Write '%s'", f.Name, f.Reason, strings.Join(sample.Answers(f), "' or '"))

@@ -32,7 +32,7 @@ type natMap struct {
 
 func sampledMap(name string, shape mapwatch.Shape, content func(now time.Duration) (keys, values []byte, n int)) *natMap {
 	shape.Type, shape.Name = cmp.Or(shape.Type, mapwatch.TypeHash), name
-	return &natMap{observation{target: "/sys/fs/bpf/nat/" + name, shape: shape, Watched: &sample.Watched{
+	return &natMap{observation{target: "/sys/fs/bpf/nat/" + name, shape: shape, samples: &sample.Watched{
 		Key: schema.Type{Bytes: shape.KeyBytes}, Value: schema.Type{Bytes: shape.ValueBytes}}}, content}
 }
 
@@ -111,8 +111,8 @@ func TestPropose(t *testing.T) {
 		free.See(order.AppendUint32(nil, uint32(20000+3*next)<<16), now)
 		for _, m := range maps {
 			keys, values, n := m.content(now)
-			m.Add(keys, values, n, now, now+time.Millisecond, host)
-			m.EndRead(true)
+			m.samples.Add(keys, values, n, now, now+time.Millisecond, host)
+			m.samples.EndRead(true)
 			m.has = func(key []byte) bool {
 				for i := range n {
 					if string(keys[i*m.shape.KeyBytes:][:m.shape.KeyBytes]) == string(key) {
@@ -212,10 +212,10 @@ func TestProposedOptions(t *testing.T) {
 				shape.CPUs = 2
 			}
 			m := sampledMap("flows", shape, nil)
-			m.CPUs, m.Value.Layout = shape.CPUs, layout.Layout{Kind: layout.Struct, Bytes: 24, Fields: fields}
+			m.samples.CPUs, m.samples.Value.Layout = shape.CPUs, layout.Layout{Kind: layout.Struct, Bytes: 24, Fields: fields}
 			m.has = func([]byte) bool { return true }
-			if m.Uses = []code.Use{inserts}; sample.HasTimer(m.Value.Layout) {
-				m.Uses = append(m.Uses, deletesByTimer)
+			if m.samples.Uses = []code.Use{inserts}; sample.HasTimer(m.samples.Value.Layout) {
+				m.samples.Uses = append(m.samples.Uses, deletesByTimer)
 			}
 			for now := time.Hour; now < time.Hour+8*time.Second; now += time.Second {
 				var keys, values []byte
@@ -225,8 +225,8 @@ func TestProposedOptions(t *testing.T) {
 						values = append(binary.NativeEndian.AppendUint64(values, uint64(now-time.Duration(key*12345))), make([]byte, 16)...)
 					}
 				}
-				m.Add(keys, values, 10, now, now+time.Millisecond, &schema.Host{Booted: 1_700_000_000_000_000_000})
-				m.EndRead(true)
+				m.samples.Add(keys, values, 10, now, now+time.Millisecond, &schema.Host{Booted: 1_700_000_000_000_000_000})
+				m.samples.EndRead(true)
 			}
 			p := propose([]observation{m.observation})[0]
 			if faults := option.Faults(p.MapConfig); !p.Shared || len(faults) > 0 {
@@ -248,7 +248,7 @@ func TestProposeLimits(t *testing.T) {
 			shape.CPUs, want = 2, option.PerCPUSum
 		}
 		m := sampledMap("clients", shape, nil)
-		m.CPUs = shape.CPUs
+		m.samples.CPUs = shape.CPUs
 		for now := time.Hour; now < time.Hour+20*time.Second; now += readInterval {
 			var keys, values []byte
 			for client := range uint32(10) {
@@ -259,8 +259,8 @@ func TestProposeLimits(t *testing.T) {
 					values = binary.NativeEndian.AppendUint64(binary.NativeEndian.AppendUint64(values, uint64(now-in)), uint64(1+in/time.Millisecond))
 				}
 			}
-			m.Add(keys, values, 10, now, now+time.Millisecond, &schema.Host{Booted: 1_700_000_000_000_000_000})
-			m.EndRead(true)
+			m.samples.Add(keys, values, 10, now, now+time.Millisecond, &schema.Host{Booted: 1_700_000_000_000_000_000})
+			m.samples.EndRead(true)
 		}
 		p := propose([]observation{m.observation})[0]
 		if faults := option.Faults(p.MapConfig); !p.Shared || len(faults) > 0 || !strings.HasPrefix(p.Fields, "value[8:12]: count since value[0:8]") || p.PerCPU != want {
@@ -276,9 +276,9 @@ func TestProposeRules(t *testing.T) {
 		used := code.Use{Member: code.Member{At: 8, Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}
 		connections := sampledMap("connections", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, nil)
 		forwards := sampledMap("forwards", mapwatch.Shape{KeyBytes: 4, ValueBytes: 16}, nil)
-		connections.Uses, forwards.Uses = []code.Use{used}, []code.Use{used}
+		connections.samples.Uses, forwards.samples.Uses = []code.Use{used}, []code.Use{used}
 		if !daemon {
-			connections.Uses = append(connections.Uses, code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Inserts})
+			connections.samples.Uses = append(connections.samples.Uses, code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Inserts})
 		}
 		for second := range uint32(8) {
 			now := time.Hour + time.Duration(second)*time.Second
@@ -288,10 +288,10 @@ func TestProposeRules(t *testing.T) {
 				values = binary.NativeEndian.AppendUint64(binary.NativeEndian.AppendUint64(values, 7), uint64(now))
 			}
 			host := &schema.Host{Booted: 1_700_000_000_000_000_000}
-			connections.Add(keys, values, int(10+second), now, now+time.Millisecond, host)
-			connections.EndRead(true)
-			forwards.Add(nil, nil, 0, now, now, host)
-			forwards.EndRead(true)
+			connections.samples.Add(keys, values, int(10+second), now, now+time.Millisecond, host)
+			connections.samples.EndRead(true)
+			forwards.samples.Add(nil, nil, 0, now, now, host)
+			forwards.samples.EndRead(true)
 		}
 		for _, p := range propose([]observation{connections.observation, forwards.observation}) {
 			expires := p.Name == "connections" && !daemon
@@ -308,13 +308,13 @@ func TestProposeUnused(t *testing.T) {
 	var keys, values []byte
 	for flow := range uint32(20) {
 		now := time.Hour + time.Duration(flow)*time.Second
-		m.Add(keys, values, int(flow), now, now+time.Millisecond, &schema.Host{Booted: 1_700_000_000_000_000_000})
-		m.EndRead(true)
+		m.samples.Add(keys, values, int(flow), now, now+time.Millisecond, &schema.Host{Booted: 1_700_000_000_000_000_000})
+		m.samples.EndRead(true)
 		keys = binary.NativeEndian.AppendUint32(keys, flow*flow)
 		values = binary.NativeEndian.AppendUint64(values, uint64(now+time.Duration(flow*flow)*time.Millisecond))
 	}
 	asks := func(uses ...code.Use) bool {
-		m.Uses = uses
+		m.samples.Uses = uses
 		p := propose([]observation{m.observation})[0]
 		if p.Fields != "value[0:8]: time" || p.Deletes != option.DeletesNewest {
 			t.Errorf("fields %q, deletes %q", p.Fields, p.Deletes)

@@ -22,7 +22,7 @@ type observation struct {
 	target string // for the configuration
 	shape  mapwatch.Shape
 	mapwatch.Description
-	*sample.Watched // nil: the map was not opened
+	samples *sample.Watched // nil: the map was not opened
 
 	opened    []mapwatch.Map        // the map, or its inner maps
 	has       func(key []byte) bool // at present
@@ -38,21 +38,21 @@ type observation struct {
 
 // uses returns what programs do with the map, if that is known.
 func (o *observation) uses() []code.Use {
-	if o.Watched == nil {
+	if o.samples == nil {
 		return nil
 	}
-	return o.Uses
+	return o.samples.Uses
 }
 
 // programsInsert reports whether programs are known to insert elements.
-func (o *observation) programsInsert() bool { return sample.Inserts(o.Uses) }
+func (o *observation) programsInsert() bool { return sample.Inserts(o.samples.Uses) }
 
 // isScratch reports whether the type of the map says that it has no state.
 func (o *observation) isScratch() bool { return o.shape.IsPerCPU() && o.shape.IsArray() }
 
 // isTable reports whether the map was opened, and its keys are neither indexes nor prefixes.
 func (o *observation) isTable() bool {
-	return o.Watched != nil && o.has != nil && option.HasPlainKeys(o.shape)
+	return o.samples != nil && o.has != nil && option.HasPlainKeys(o.shape)
 }
 
 // Sample reads a map of the host that view shows again and again, until duration has passed or ctx ends. The result
@@ -124,16 +124,16 @@ func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, all [
 			return slices.ContainsFunc(opened, func(m mapwatch.Map) bool { _, err := m.Lookup(key); return err == nil })
 		}
 		var err error
-		if o.Watched, err = newSamples(opened[0], types); err == nil {
+		if o.samples, err = newSamples(opened[0], types); err == nil {
 			o.typesFile = types
 		} else {
 			typesErr = err
 		}
 		if !o.isScratch() {
-			watched[i] = w.add(o.Watched, opened...)
+			watched[i] = w.add(o.samples, opened...)
 		}
 		if strings.HasSuffix(o.target, "/*") {
-			o.NoCounts = true
+			o.samples.NoCounts = true
 		} else {
 			ports[i] = readPortKeys(ctx, opened[0], view)
 		}
@@ -153,12 +153,12 @@ func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, all [
 		o := &all[i]
 		if m != nil {
 			o.err, o.slow = m.err, w.isSlow(m)
-			if life := m.Life(sample.Advice{}); life.Born+life.Gone > 0 || m.InPart() {
+			if life := m.samples.Life(sample.Advice{}); life.Born+life.Gone > 0 || m.samples.InPart() {
 				o.pool = ports[i].takenSince(context.WithoutCancel(ctx), m.kernel[0], view)
 			}
 		}
-		if o.codeErr, o.codeRead = codeErr, codeErr == nil; o.Watched != nil {
-			o.Uses = sample.UsesOf(uses, o.ID)
+		if o.codeErr, o.codeRead = codeErr, codeErr == nil; o.samples != nil {
+			o.samples.Uses = sample.UsesOf(uses, o.ID)
 		} else if o.pool != nil {
 			o.queueUses = sample.UsesOf(uses, o.ID)
 		}

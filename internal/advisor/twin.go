@@ -26,14 +26,14 @@ func proposeTwins(all []*candidate) {
 // copyTwin gives c the options of a map if the names differ only in the version of IP, or if c is empty
 // and has values of the same struct.
 func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
-	if c.Watched == nil || c.Globals || c.Unconfirmed && !c.isEmpty() || c == busy || c.shape.Type != busy.shape.Type || c.Advice.HostKeys {
+	if c.samples == nil || c.Globals || c.Unconfirmed && !c.isEmpty() || c == busy || c.shape.Type != busy.shape.Type || c.Advice.HostKeys {
 		return
 	}
 	byVersion := withoutIPVersion(c.Name) == withoutIPVersion(busy.Name)
 	if !byVersion && !c.isEmptyLike(busy.observation) {
 		return
 	}
-	if !sample.Fits(c.Watched, busy.Advice.Fields...) || !c.Value.Layout.Known() && c.Value.Bytes != busy.Value.Bytes {
+	if !sample.Fits(c.samples, busy.Advice.Fields...) || !c.samples.Value.Layout.Known() && c.samples.Value.Bytes != busy.samples.Value.Bytes {
 		c.ask("it looks like the twin of %s, such as for another version of IP: run this again with such traffic", busy.Name)
 		return
 	}
@@ -49,7 +49,7 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 		to := slices.IndexFunc(all, func(o *candidate) bool {
 			return o.Name != l.to && !o.Unconfirmed && withoutIPVersion(o.Name) == withoutIPVersion(l.to)
 		})
-		if _, err := schema.CompileReference(l.key, c.Key, c.Value); err == nil && byVersion && to >= 0 && c.Key.Layout.Known() {
+		if _, err := schema.CompileReference(l.key, c.samples.Key, c.samples.Value); err == nil && byVersion && to >= 0 && c.samples.Key.Layout.Known() {
 			c.addLink(all[to].Name, l.key)
 		}
 	}
@@ -60,15 +60,15 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 
 // isEmpty reports whether a map was read, and had no element.
 func (o *observation) isEmpty() bool {
-	elements, _ := o.Len()
+	elements, _ := o.samples.Len()
 	return elements == 0 && o.err == nil
 }
 
 // isEmptyLike reports whether a map is empty, and its values are of the same named struct as those of another map.
 func (o *observation) isEmptyLike(other *observation) bool {
-	l := o.Value.Layout
-	return o.isEmpty() && HostLocalMember(o.Key.Layout) == "" && !o.shape.IsArray() &&
-		l.Kind == layout.Struct && l.Type != "" && l.Type != "struct" && l.Type == other.Value.Layout.Type
+	l := o.samples.Value.Layout
+	return o.isEmpty() && HostLocalMember(o.samples.Key.Layout) == "" && !o.shape.IsArray() &&
+		l.Kind == layout.Struct && l.Type != "" && l.Type != "struct" && l.Type == other.samples.Value.Layout.Type
 }
 
 func withoutIPVersion(name string) string {

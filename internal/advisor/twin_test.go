@@ -60,7 +60,7 @@ func TestTwinByStruct(t *testing.T) {
 	}
 	table := func(name, key string) *observation {
 		m := sampledMap(name, mapwatch.Shape{KeyBytes: 8, ValueBytes: 8}, nil)
-		m.Key.Layout, m.Value.Layout = member(key), member("last_seen")
+		m.samples.Key.Layout, m.samples.Value.Layout = member(key), member("last_seen")
 		return &m.observation
 	}
 	busy, unread := table("flows4", "flow"), table("unread", "flow")
@@ -89,7 +89,7 @@ func TestTwinByStruct(t *testing.T) {
 // TestProposeTypes: the agent refuses the option types for a map that names no member.
 func TestProposeTypes(t *testing.T) {
 	m := sampledMap("bans", mapwatch.Shape{KeyBytes: 8, ValueBytes: 16}, nil)
-	m.typesFile, m.Uses = "nat.o", []code.Use{inserts}
+	m.typesFile, m.samples.Uses = "nat.o", []code.Use{inserts}
 	if p := propose([]observation{m.observation})[0]; !p.Shared || len(option.Faults(p.MapConfig)) > 0 {
 		t.Errorf("shared %v: %v", p.Shared, option.Faults(p.MapConfig))
 	}
@@ -98,15 +98,15 @@ func TestProposeTypes(t *testing.T) {
 // counting returns a map in whose 10 elements value has been read 20 times.
 func counting(name string, value func(now time.Duration) []byte, uses ...code.Use) observation {
 	m := sampledMap(name, mapwatch.Shape{KeyBytes: 4, ValueBytes: len(value(0))}, nil)
-	m.Uses = uses
+	m.samples.Uses = uses
 	for read := range time.Duration(20) {
 		now := time.Hour + read*700*time.Millisecond
 		var keys, values []byte
 		for i := range uint32(10) {
 			keys, values = binary.NativeEndian.AppendUint32(keys, i*i), append(values, value(now-time.Duration(i)*1234567)...)
 		}
-		m.Add(keys, values, 10, now, now+time.Millisecond, &schema.Host{Booted: 1_700_000_000_000_000_000})
-		m.EndRead(true)
+		m.samples.Add(keys, values, 10, now, now+time.Millisecond, &schema.Host{Booted: 1_700_000_000_000_000_000})
+		m.samples.EndRead(true)
 	}
 	return m.observation
 }
@@ -138,8 +138,8 @@ func TestProposeBans(t *testing.T) {
 func TestTwinOfLimits(t *testing.T) {
 	uses := []code.Use{inserts, {Member: code.Member{Bytes: 8}, Does: code.StoresClock, Unit: code.Unit{By: 1}, InPlace: true}}
 	six := sampledMap("clients_v6", mapwatch.Shape{KeyBytes: 16, ValueBytes: 16}, nil)
-	six.Uses = uses
-	six.Add(nil, nil, 0, time.Hour, time.Hour, &schema.Host{})
+	six.samples.Uses = uses
+	six.samples.Add(nil, nil, 0, time.Hour, time.Hour, &schema.Host{})
 	for _, p := range propose([]observation{six.observation, counting("clients", func(now time.Duration) []byte {
 		age := (now + 123456789) % time.Second
 		return binary.NativeEndian.AppendUint64(binary.NativeEndian.AppendUint64(nil, uint64(now-age)), uint64(age/time.Millisecond))
@@ -153,8 +153,8 @@ func TestTwinOfLimits(t *testing.T) {
 // TestTwinWithoutFields: programs add elements to the empty map for IPv6, and only the traffic of IPv4 shows that they have a time.
 func TestTwinWithoutFields(t *testing.T) {
 	six := sampledMap("flows6", mapwatch.Shape{KeyBytes: 16, ValueBytes: 8}, nil)
-	six.Uses = []code.Use{inserts}
-	six.Add(nil, nil, 0, time.Hour, time.Hour, &schema.Host{})
+	six.samples.Uses = []code.Use{inserts}
+	six.samples.Add(nil, nil, 0, time.Hour, time.Hour, &schema.Host{})
 	four := counting("flows4", func(now time.Duration) []byte { return binary.NativeEndian.AppendUint64(nil, uint64(now)) }, inserts)
 	for _, p := range propose([]observation{six.observation, four}) {
 		if p.Fields != "value[0:8]: time" {

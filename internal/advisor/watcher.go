@@ -39,7 +39,7 @@ type watcher struct {
 
 // watchedMap is a map, or all inner maps of one.
 type watchedMap struct {
-	*sample.Watched
+	samples      *sample.Watched
 	kernel       []mapwatch.Map
 	cost, credit time.Duration // CPU time: of a read, and the share of the budget that is not spent yet
 	last         time.Duration // CPU time of the last read
@@ -52,7 +52,7 @@ const fewReads = 8
 
 // isSlow reports whether a map was read too seldom, because a read takes long.
 func (w *watcher) isSlow(m *watchedMap) bool {
-	elements, _ := m.Len()
+	elements, _ := m.samples.Len()
 	return elements > 0 && m.reads < min(fewReads, w.intervals)
 }
 
@@ -102,7 +102,7 @@ func (w *watcher) closeQueues() {
 }
 
 func (w *watcher) add(samples *sample.Watched, kernel ...mapwatch.Map) *watchedMap {
-	m := &watchedMap{Watched: samples, kernel: kernel}
+	m := &watchedMap{samples: samples, kernel: kernel}
 	w.maps = append(w.maps, m)
 	return m
 }
@@ -143,7 +143,7 @@ func (m *watchedMap) took(d time.Duration) {
 
 // needs returns how much the map should get in each interval. A large map that has always been empty can wait.
 func (m *watchedMap) needs() time.Duration {
-	if elements, _ := m.Len(); elements == 0 {
+	if elements, _ := m.samples.Len(); elements == 0 {
 		return min(m.cost, readBudget/20)
 	}
 	return m.cost
@@ -184,7 +184,7 @@ func (m *watchedMap) read(ctx context.Context, view *host.View) error {
 		return err
 	}
 	had := make(map[string]bool)
-	m.Add(nil, nil, 0, began, began, facts)
+	m.samples.Add(nil, nil, 0, began, began, facts)
 	for _, of := range m.kernel {
 		shape := of.Shape()
 		err = scanFirst(ctx, of, func(keys, values []byte, n int) error {
@@ -194,7 +194,7 @@ func (m *watchedMap) read(ctx context.Context, view *host.View) error {
 				if had[string(key)] {
 					continue
 				}
-				m.Add(key, values[i*shape.ElementBytes():], 1, began, ended, facts)
+				m.samples.Add(key, values[i*shape.ElementBytes():], 1, began, ended, facts)
 				if had[string(key)] = true; len(had) == sample.MostRead {
 					err = errEnough
 				}
@@ -208,7 +208,7 @@ func (m *watchedMap) read(ctx context.Context, view *host.View) error {
 		}
 	}
 	if ctx.Err() == nil { // else this read is not over
-		m.EndRead(err == nil)
+		m.samples.EndRead(err == nil)
 	}
 	return nil
 }

@@ -34,7 +34,7 @@ func (w *Watched) inferWindows(a *Advice) {
 	if elements, changes := w.Len(); (changes == 0 || elements < FewElements) && len(times) > 0 {
 		for _, of := range counters {
 			if w.isReset(of) {
-				w.questionWindow(a, of, times)
+				a.questionWindow(of, times)
 				return
 			}
 		}
@@ -117,7 +117,7 @@ func (w *Watched) movesBeside(of, start word) (same, next moves) {
 
 // questionWindow makes the times of a quiet map unsure, because programs reset a counter beside them: one may be the
 // start of a window. They stay times, because a copy of another host's clock does more harm.
-func (w *Watched) questionWindow(a *Advice, of word, times []word) {
+func (a *Advice) questionWindow(of word, times []word) {
 	for i, f := range a.Fields {
 		if slices.ContainsFunc(times, func(start word) bool { return f.Name == start.name }) {
 			a.Fields[i].Sure, a.Fields[i].window = false, true
