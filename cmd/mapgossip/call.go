@@ -38,7 +38,7 @@ func environmentOf(lines []string) environment {
 // its output goes. All flags are strings or lists of strings, except switches, so that
 // their faults are found in one place and reported all at once.
 type call struct {
-	*pflag.FlagSet
+	flags *pflag.FlagSet
 	palette
 	env            environment
 	stdout, stderr io.Writer
@@ -60,39 +60,39 @@ type call struct {
 // newCall defines the flags of a command. Their help is in help/COMMAND.txt.
 func newCall(command string, env environment, stdout, stderr io.Writer) *call {
 	c := &call{
-		FlagSet: pflag.NewFlagSet(command, pflag.ContinueOnError), palette: paletteFor(stdout, env),
+		flags: pflag.NewFlagSet(command, pflag.ContinueOnError), palette: paletteFor(stdout, env),
 		env: env, stdout: stdout, stderr: stderr, fromEnv: make(map[string]bool), fromFile: make(map[string]bool),
 	}
-	c.SetOutput(io.Discard)
-	c.Usage = func() {}
+	c.flags.SetOutput(io.Discard)
+	c.flags.Usage = func() {}
 	switch command {
 	case "agent":
 		for _, s := range new(agentOptions).settings() {
-			s.define(c.FlagSet)
+			s.define(c.flags)
 		}
 	case "status":
-		c.Bool("self", false, "")
-		c.String("wait", "", "")
-		c.Bool("wide", false, "")
+		c.flags.Bool("self", false, "")
+		c.flags.String("wait", "", "")
+		c.flags.Bool("wide", false, "")
 	case "get":
 		c.takes, c.key = []string{"NAME", "KEY"}, true
-		c.Bool("members", false, "")
+		c.flags.Bool("members", false, "")
 	case "dump":
 		c.takes, c.key = []string{"NAME"}, true
-		c.Bool("tombstones", false, "")
+		c.flags.Bool("tombstones", false, "")
 	case "watch":
 		c.takes, c.key = []string{"NAME or TARGET"}, true
 	case "diff":
 		c.more, c.key = true, true
-		c.Bool("exit-code", false, "")
+		c.flags.Bool("exit-code", false, "")
 	case "scan":
 		c.takes = []string{"NAME"}
 	case "suggest":
 		c.more = true
-		c.String("for", "", "")
-		c.String("apply", string(node.ApplyNow), "")
-		c.String("program", "", "")
-		c.String("types", "", "")
+		c.flags.String("for", "", "")
+		c.flags.String("apply", string(node.ApplyNow), "")
+		c.flags.String("program", "", "")
+		c.flags.String("types", "", "")
 	case "merge", "handover":
 		c.takes = []string{"HOST"}
 	case "keys", "rehearse", "remove", "report", "profiles", "takeover", "standby":
@@ -103,10 +103,10 @@ func newCall(command string, env environment, stdout, stderr io.Writer) *call {
 	switch command {
 	case "agent", "keygen", "completion":
 	case "version", "suggest", "profiles":
-		c.StringP("output", "o", "table", "")
+		c.flags.StringP("output", "o", "table", "")
 	default:
-		c.String("http", "", "")
-		c.StringP("output", "o", "table", "")
+		c.flags.String("http", "", "")
+		c.flags.StringP("output", "o", "table", "")
 	}
 	return c
 }
@@ -130,18 +130,18 @@ func (c *call) parse(args []string) error {
 			}
 		}
 	}
-	if err := c.Parse(args); err != nil {
+	if err := c.flags.Parse(args); err != nil {
 		if errors.Is(err, pflag.ErrHelp) {
 			return err
 		}
 		return usage(c.explain(err))
 	}
 	c.readEnvironment()
-	if c.Name() == "agent" { // options reads the other flags, and reports all faults together
+	if c.flags.Name() == "agent" { // options reads the other flags, and reports all faults together
 		c.warnUnknownVariables()
 		return usage(c.withWarnings(errors.Join(c.argumentsFit(), c.readFile())))
 	}
-	if http := c.Lookup("http"); http != nil && http.Changed { // else the client finds this host's agent
+	if http := c.flags.Lookup("http"); http != nil && http.Changed { // else the client finds this host's agent
 		at, err := api.ParseEndpoint(c.text("http"))
 		if err == nil && at.Off() {
 			err = errors.New("want the address of an agent: HOST:PORT or unix:PATH")
@@ -151,10 +151,10 @@ func (c *call) parse(args []string) error {
 		}
 		c.agent.At = []api.Endpoint{at}
 	}
-	if c.Lookup("wait") != nil {
+	if c.flags.Lookup("wait") != nil {
 		c.wait = c.duration("wait", 0)
 	}
-	if c.Lookup("output") != nil {
+	if c.flags.Lookup("output") != nil {
 		c.format = c.oneOf("output", "table", "json")
 	}
 	if err := c.argumentsFit(); err != nil {
@@ -173,11 +173,11 @@ func (c *call) readFile() (err error) {
 		return err
 	}
 	set := make(map[string]bool)
-	c.Visit(func(f *pflag.Flag) { set[f.Name] = true })
+	c.flags.Visit(func(f *pflag.Flag) { set[f.Name] = true })
 	for _, s := range c.file.settings {
 		if !set[s.flag] {
 			c.fromFile[s.flag] = true
-			err = errors.Join(err, c.Set(s.flag, s.value))
+			err = errors.Join(err, c.flags.Set(s.flag, s.value))
 		}
 	}
 	c.fromFile["map"] = !set["map"]
@@ -207,20 +207,20 @@ func (c *call) fromElsewhere() (all, inFile []string) {
 }
 
 func (c *call) argumentsFit() error {
-	blank := slices.Contains(c.Args(), "")
-	switch fits := (c.NArg() == len(c.takes) || c.key && c.NArg() > len(c.takes)) && !blank; {
+	blank := slices.Contains(c.flags.Args(), "")
+	switch fits := (c.flags.NArg() == len(c.takes) || c.key && c.flags.NArg() > len(c.takes)) && !blank; {
 	case c.more && !blank, fits:
 		return nil
-	case c.Lookup("config") != nil && strings.HasSuffix(c.Arg(0), ".yaml"):
-		return fmt.Errorf("unexpected argument %q: write --config %s", c.Arg(0), c.Arg(0))
+	case c.flags.Lookup("config") != nil && strings.HasSuffix(c.flags.Arg(0), ".yaml"):
+		return fmt.Errorf("unexpected argument %q: write --config %s", c.flags.Arg(0), c.flags.Arg(0))
 	case len(c.takes) == 0 && !c.more:
-		return fmt.Errorf("unexpected argument %q: %s takes flags only; 'mapgossip %s --help' lists them", c.Arg(0), c.Name(), c.Name())
+		return fmt.Errorf("unexpected argument %q: %s takes flags only; 'mapgossip %s --help' lists them", c.flags.Arg(0), c.flags.Name(), c.flags.Name())
 	case len(c.takes) == 1:
-		return fmt.Errorf("%s takes one argument, %s; 'mapgossip %s --help' says which", c.Name(), c.takes[0], c.Name())
+		return fmt.Errorf("%s takes one argument, %s; 'mapgossip %s --help' says which", c.flags.Name(), c.takes[0], c.flags.Name())
 	case blank:
-		return fmt.Errorf("%s: an argument is empty; 'mapgossip %s --help' says what it takes", c.Name(), c.Name())
+		return fmt.Errorf("%s: an argument is empty; 'mapgossip %s --help' says what it takes", c.flags.Name(), c.flags.Name())
 	}
-	return fmt.Errorf("%s takes %d arguments, %s; 'mapgossip %s --help' says which", c.Name(), len(c.takes), strings.Join(c.takes, " and "), c.Name())
+	return fmt.Errorf("%s takes %d arguments, %s; 'mapgossip %s --help' says which", c.flags.Name(), len(c.takes), strings.Join(c.takes, " and "), c.flags.Name())
 }
 
 // show prints an agent's answer: the JSON as it came, or what table prints of the value in
@@ -275,23 +275,23 @@ func (c *call) explain(err error) error {
 		name := unknown.GetSpecifiedName()
 		if short := unknown.GetSpecifiedShortnames(); short != "" {
 			word, _, _ := strings.Cut(short, "=")
-			if c.Lookup(word) != nil {
+			if c.flags.Lookup(word) != nil {
 				return fmt.Errorf("unknown flag -%s: long flags have two dashes: --%s", word, word)
 			}
-			return fmt.Errorf("unknown flag -%s: 'mapgossip %s --help' lists all", word, c.Name())
+			return fmt.Errorf("unknown flag -%s: 'mapgossip %s --help' lists all", word, c.flags.Name())
 		}
 		var known []string
-		c.VisitAll(func(f *pflag.Flag) { known = append(known, f.Name) })
+		c.flags.VisitAll(func(f *pflag.Flag) { known = append(known, f.Name) })
 		if guess := closest(name, known); guess != "" {
 			return fmt.Errorf("unknown flag --%s: did you mean --%s?", name, guess)
 		}
-		if c.Lookup("map") != nil && slices.ContainsFunc(node.Options(), func(o node.Option) bool { return o.Name == name }) {
+		if c.flags.Lookup("map") != nil && slices.ContainsFunc(node.Options(), func(o node.Option) bool { return o.Name == name }) {
 			return fmt.Errorf("--%s is an option of a map: write --map NAME=TARGET,%s=VALUE", name, name)
 		}
-		return fmt.Errorf("unknown flag --%s: 'mapgossip %s --help' lists all", name, c.Name())
+		return fmt.Errorf("unknown flag --%s: 'mapgossip %s --help' lists all", name, c.flags.Name())
 	case errors.As(err, &missing):
 		f := missing.GetFlag()
-		return fmt.Errorf("--%s: needs a value; 'mapgossip %s --help' says which", f.Name, c.Name())
+		return fmt.Errorf("--%s: needs a value; 'mapgossip %s --help' says which", f.Name, c.flags.Name())
 	case errors.As(err, &invalid):
 		return fmt.Errorf("--%s %q: want true or false", invalid.GetFlag().Name, invalid.GetValue())
 	}
@@ -320,11 +320,11 @@ func (c *call) placed(flag, value string, err error) error {
 }
 
 // text returns the value of a flag that is a string or a switch.
-func (c *call) text(flag string) string { return c.Lookup(flag).Value.String() }
+func (c *call) text(flag string) string { return c.flags.Lookup(flag).Value.String() }
 
 // list returns the values of a repeatable flag.
 func (c *call) list(flag string) []string {
-	return c.Lookup(flag).Value.(pflag.SliceValue).GetSlice()
+	return c.flags.Lookup(flag).Value.(pflag.SliceValue).GetSlice()
 }
 
 // duration returns the value of a flag. It records a fault and returns fallback unless
@@ -353,5 +353,5 @@ func (c *call) oneOf(flag string, choices ...string) string {
 	}
 	last := len(choices) - 1
 	c.fault(flag, text, "want %s or %s", strings.Join(choices[:last], ", "), choices[last])
-	return c.Lookup(flag).DefValue
+	return c.flags.Lookup(flag).DefValue
 }

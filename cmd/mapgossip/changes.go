@@ -13,8 +13,8 @@ import (
 
 // runScan makes the agent compare the kernel map with its store now.
 func runScan(ctx context.Context, c *call) error {
-	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("scanning "+c.Arg(0)))
-	a, err := c.agent.Scan(ctx, c.Arg(0))
+	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("scanning "+c.flags.Arg(0)))
+	a, err := c.agent.Scan(ctx, c.flags.Arg(0))
 	stop()
 	return show(c, a, err, func(report node.ScanReport) { writeScan(c.stdout, report, c.palette) })
 }
@@ -43,7 +43,7 @@ func runStandby(ctx context.Context, c *call) error { return setRole(ctx, c, nod
 // setRole gives the maps in the arguments, or all that can have one, a role. It fails if
 // anything is left to do.
 func setRole(ctx context.Context, c *call, role node.Role) error {
-	a, err := c.agent.SetRole(ctx, role, c.Args()...)
+	a, err := c.agent.SetRole(ctx, role, c.flags.Args()...)
 	if err := show(c, a, err, func(a api.Roles) {
 		for _, r := range a.Maps {
 			fmt.Fprintln(c.stdout, roleLine(r))
@@ -94,11 +94,11 @@ func runLeave(ctx context.Context, c *call) error {
 
 // runRemove makes the cluster count members as ones that left. A name that fails does not stop the others.
 func runRemove(ctx context.Context, c *call) error {
-	if c.NArg() == 0 {
+	if c.flags.NArg() == 0 {
 		return usage(errors.New("remove takes one NODE or several; 'mapgossip remove --help' says which"))
 	}
 	var failures []error
-	for _, name := range c.Args() {
+	for _, name := range c.flags.Args() {
 		a, err := c.agent.Remove(ctx, name)
 		err = show(c, a, err, func(api.Removed) {
 			fmt.Fprintf(c.stdout, "%s is removed: it counts as one that left. If it comes back, it takes the cluster's state.\n", name)
@@ -112,8 +112,8 @@ func runRemove(ctx context.Context, c *call) error {
 
 // runMerge makes the agent's cluster and another one one cluster.
 func runMerge(ctx context.Context, c *call) error {
-	a, err := c.agent.Merge(ctx, c.Arg(0))
+	a, err := c.agent.Merge(ctx, c.flags.Arg(0))
 	return show(c, a, err, func(api.Merged) {
-		fmt.Fprintf(c.stdout, "this cluster and the one of %s are one now: 'mapgossip members' lists all\n", c.Arg(0))
+		fmt.Fprintf(c.stdout, "this cluster and the one of %s are one now: 'mapgossip members' lists all\n", c.flags.Arg(0))
 	})
 }

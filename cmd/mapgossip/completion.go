@@ -32,9 +32,9 @@ const (
 
 // runCompletion prints the script for a shell.
 func runCompletion(_ context.Context, c *call) error {
-	text, err := scripts.ReadFile("completion/" + strings.ReplaceAll(c.Arg(0), "/", ""))
+	text, err := scripts.ReadFile("completion/" + strings.ReplaceAll(c.flags.Arg(0), "/", ""))
 	if err != nil {
-		return usage(fmt.Errorf("completion for %q: there is one for bash, zsh and fish", c.Arg(0)))
+		return usage(fmt.Errorf("completion for %q: there is one for bash, zsh and fish", c.flags.Arg(0)))
 	}
 	_, err = c.stdout.Write(text)
 	return err
@@ -81,12 +81,12 @@ func candidates(ctx context.Context, before []string, word string, env environme
 	before = before[1:]
 	if n := len(before); n > 0 {
 		if f := flagOf(call, before[n-1]); f != nil && f.Value.Type() != "bool" {
-			return flagValues(call.Name(), f.Name)
+			return flagValues(call.flags.Name(), f.Name)
 		}
 	}
 	if strings.HasPrefix(word, "-") {
 		flags := []string{"--help"}
-		call.VisitAll(func(f *pflag.Flag) { flags = append(flags, "--"+f.Name) })
+		call.flags.VisitAll(func(f *pflag.Flag) { flags = append(flags, "--"+f.Name) })
 		return flags
 	}
 	_ = call.parse(before) // arguments may be missing
@@ -95,16 +95,16 @@ func candidates(ctx context.Context, before []string, word string, env environme
 	}
 	ctx, cancel := context.WithTimeout(ctx, completeTimeout)
 	defer cancel()
-	return argumentValues(ctx, call.agent, call.Name(), call.Args())
+	return argumentValues(ctx, call.agent, call.flags.Name(), call.flags.Args())
 }
 
 // flagOf returns the flag that word names, or nil.
 func flagOf(c *call, word string) *pflag.Flag {
 	if name, ok := strings.CutPrefix(word, "--"); ok {
-		return c.Lookup(name)
+		return c.flags.Lookup(name)
 	}
 	if len(word) == 2 && word[0] == '-' {
-		return c.ShorthandLookup(word[1:])
+		return c.flags.ShorthandLookup(word[1:])
 	}
 	return nil
 }

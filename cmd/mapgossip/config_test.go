@@ -14,7 +14,7 @@ import (
 
 // agentFlags returns the flags that /v1/config reports.
 func agentFlags() (names []string) {
-	newCall("agent", nil, nil, nil).VisitAll(func(f *pflag.Flag) {
+	newCall("agent", nil, nil, nil).flags.VisitAll(func(f *pflag.Flag) {
 		if f.Name != "check" {
 			names = append(names, f.Name)
 		}

@@ -17,11 +17,11 @@ import (
 // runDiff prints the keys for which the agent and another member have different entries, or
 // whose entry one of the kernel maps lacks. With --exit-code it fails if there are any.
 func runDiff(ctx context.Context, c *call) error {
-	if c.NArg() < 2 {
-		return diffAll(ctx, c, c.Arg(0))
+	if c.flags.NArg() < 2 {
+		return diffAll(ctx, c, c.flags.Arg(0))
 	}
-	name, member, types := c.Arg(0), c.Arg(1), c.types(c.Arg(0))
-	if err := types.read(ctx, c.Args()[2:]); err != nil {
+	name, member, types := c.flags.Arg(0), c.flags.Arg(1), c.types(c.flags.Arg(0))
+	if err := types.read(ctx, c.flags.Args()[2:]); err != nil {
 		return err
 	}
 	defer progress(c.stderr, onTerminal(c.stderr) && !onTerminal(c.stdout), elapsed("comparing "+name+" with "+member))()

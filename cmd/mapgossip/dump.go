@@ -14,8 +14,8 @@ import (
 
 // runDump prints the entries of a map.
 func runDump(ctx context.Context, c *call) error {
-	t := c.types(c.Arg(0))
-	if err := t.readFilter(ctx, c.Args()[1:]); err != nil {
+	t := c.types(c.flags.Arg(0))
+	if err := t.readFilter(ctx, c.flags.Args()[1:]); err != nil {
 		return err
 	}
 	return dump(ctx, c, t, c.text("tombstones") == "true")

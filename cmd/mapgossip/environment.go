@@ -19,7 +19,7 @@ var trailingComment = regexp.MustCompile(`(?s)(^|\s+)#.*|#\s.*`)
 
 // readEnvironment takes the flags that are not on the command line from their variables.
 func (c *call) readEnvironment() {
-	c.VisitAll(func(f *pflag.Flag) {
+	c.flags.VisitAll(func(f *pflag.Flag) {
 		name := environmentName(f.Name)
 		value, ok := c.env[name]
 		if !ok || f.Changed || (value == "" && f.Name != "http") {
@@ -44,7 +44,7 @@ func (c *call) readEnvironment() {
 			list = strings.Fields(value)
 		}
 		for _, item := range list {
-			if err := c.Set(f.Name, item); err != nil {
+			if err := c.flags.Set(f.Name, item); err != nil {
 				c.fault(f.Name, item, "want true or false")
 			}
 		}
@@ -55,7 +55,7 @@ func (c *call) readEnvironment() {
 // Kubernetes sets some with the prefix. Their values may be secret.
 func (c *call) warnUnknownVariables() {
 	var known, short, unknown []string
-	c.VisitAll(func(f *pflag.Flag) {
+	c.flags.VisitAll(func(f *pflag.Flag) {
 		name := environmentName(f.Name)
 		known, short = append(known, name), append(short, strings.TrimPrefix(name, environmentPrefix))
 	})

@@ -22,9 +22,9 @@ const (
 // runGet shows what the agent has of a key, or what every member has. If the key leaves out fields,
 // it shows all that match: one as usual, more as dump does.
 func runGet(ctx context.Context, c *call) error {
-	t, members := c.types(c.Arg(0)), c.text("members") == "true"
-	text := strings.TrimSpace(strings.Join(c.Args()[1:], " "))
-	if err := t.read(ctx, c.Args()[1:]); t.failed != nil {
+	t, members := c.types(c.flags.Arg(0)), c.text("members") == "true"
+	text := strings.TrimSpace(strings.Join(c.flags.Args()[1:], " "))
+	if err := t.read(ctx, c.flags.Args()[1:]); t.failed != nil {
 		return showKey(ctx, c, t, members, text) // the agent says what is wrong
 	} else if err != nil {
 		return err

@@ -15,7 +15,7 @@ const roleTimeout = 3 * time.Second
 
 // runHandover makes another host active, and returns when the address may move.
 func runHandover(ctx context.Context, c *call) error {
-	to := c.Arg(0)
+	to := c.flags.Arg(0)
 	if to == "" {
 		return usage(errors.New("HOST is empty: name a member, as 'mapgossip members' lists it"))
 	}

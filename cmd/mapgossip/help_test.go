@@ -37,7 +37,7 @@ func TestHelpPages(t *testing.T) {
 			t.Errorf("%s: --help is not in its help", c.name)
 		}
 		delete(entries, "help")
-		newCall(c.name, nil, nil, nil).VisitAll(func(f *pflag.Flag) {
+		newCall(c.name, nil, nil, nil).flags.VisitAll(func(f *pflag.Flag) {
 			entry, ok := entries[f.Name]
 			delete(entries, f.Name)
 			switch {

@@ -14,7 +14,7 @@ const installNote = "The new key was sent encrypted with the old one. If that ha
 
 // runKeys shows and changes the keys that all members encrypt with.
 func runKeys(ctx context.Context, c *call) error {
-	verb, argument, err := keysWords(c.Args())
+	verb, argument, err := keysWords(c.flags.Args())
 	if err != nil {
 		return usage(err)
 	}

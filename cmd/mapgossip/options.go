@@ -85,7 +85,7 @@ func (c *call) placedFault(err error) error {
 		m := c.file.maps[f.Map]
 		return fileFault{c.file.path, cmp.Or(m.lines[f.Option], m.line), err}
 	}
-	c.VisitAll(func(flag *pflag.Flag) {
+	c.flags.VisitAll(func(flag *pflag.Flag) {
 		if strings.EqualFold(strings.ReplaceAll(flag.Name, "-", ""), f.Field) {
 			err = c.placed(flag.Name, "", err)
 		}

@@ -10,17 +10,17 @@ import (
 // runProfiles lists the profiles, or prints the whole file of one.
 func runProfiles(_ context.Context, c *call) error {
 	switch {
-	case c.NArg() > 1:
+	case c.flags.NArg() > 1:
 		return usage(fmt.Errorf("profiles takes one name at most; 'mapgossip profiles' lists them"))
-	case c.NArg() == 1 && c.format == "table":
-		text, err := profile.Text(c.Arg(0))
+	case c.flags.NArg() == 1 && c.format == "table":
+		text, err := profile.Text(c.flags.Arg(0))
 		if err != nil {
 			return usage(err)
 		}
 		fmt.Fprint(c.stdout, text)
 		return nil
 	}
-	names := c.Args()
+	names := c.flags.Args()
 	if len(names) == 0 {
 		names = profile.Names()
 	}

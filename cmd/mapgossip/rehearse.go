@@ -20,11 +20,11 @@ import (
 // runRehearse prints what would become of the connections of another host if that died now. It fails
 // unless the answer is yes.
 func runRehearse(ctx context.Context, c *call) error {
-	if c.NArg() > 1 {
+	if c.flags.NArg() > 1 {
 		return usage(errors.New("rehearse takes one argument at most, HOST; 'mapgossip rehearse --help' says which"))
 	}
 	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("looking for the connections of the other hosts"))
-	a, err := c.agent.Rehearse(ctx, c.Arg(0))
+	a, err := c.agent.Rehearse(ctx, c.flags.Arg(0))
 	if err == nil {
 		addAudit(ctx, c.agent, &a)
 	}

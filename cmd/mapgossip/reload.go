@@ -42,7 +42,7 @@ func (r *reloader) reload(ctx context.Context) {
 		r.log.Warn("SIGHUP changes nothing: this agent has neither --config nor --keyring")
 		return
 	}
-	again := newCall(r.call.Name(), r.call.env, r.call.stdout, r.call.stderr)
+	again := newCall(r.call.flags.Name(), r.call.env, r.call.stdout, r.call.stderr)
 	err := again.parse(r.call.args)
 	var read agentOptions
 	if err == nil {

@@ -31,10 +31,10 @@ type reported struct {
 
 // runReport writes an archive of all that tells how the agent is, and lists what is in it.
 func runReport(ctx context.Context, c *call) error {
-	if c.NArg() > 1 {
+	if c.flags.NArg() > 1 {
 		return usage(fmt.Errorf("report takes at most one argument, FILE; 'mapgossip report --help' says which"))
 	}
-	if c.Arg(0) == "-" && onTerminal(c.stdout) {
+	if c.flags.Arg(0) == "-" && onTerminal(c.stdout) {
 		return usage(errors.New("report -: the archive is no text for a terminal: write 'mapgossip report - > FILE'"))
 	}
 	host, err := os.Hostname()
@@ -51,13 +51,13 @@ func runReport(ctx context.Context, c *call) error {
 	if err != nil {
 		return fmt.Errorf("pack report: %w", err)
 	}
-	if c.Arg(0) == "-" {
+	if c.flags.Arg(0) == "-" {
 		if _, err := c.stdout.Write(archive); err != nil {
 			return fmt.Errorf("write report: %w", err)
 		}
 		return c.listReport(c.stderr, "stdout", files)
 	}
-	name := cmp.Or(c.Arg(0), folder+".tar.gz")
+	name := cmp.Or(c.flags.Arg(0), folder+".tar.gz")
 	if err := writeNew(name, archive); err != nil {
 		return fmt.Errorf("write report: %w", err)
 	}

@@ -55,7 +55,7 @@ type detail struct{ columns, reasons bool }
 // statusDetail keeps all columns for a pipe or a file, because released scripts find columns by their heads.
 func (c *call) statusDetail() detail {
 	wide := c.text("wide") == "true"
-	return detail{columns: wide || !c.Changed("wide") && !onTerminal(c.stdout), reasons: wide}
+	return detail{columns: wide || !c.flags.Changed("wide") && !onTerminal(c.stdout), reasons: wide}
 }
 
 // status asks for the agent's status. While there is none, or it is not good, it asks again

@@ -66,7 +66,7 @@ func (c *call) printJSON(answer any) error {
 }
 
 func runSuggest(ctx context.Context, c *call) error {
-	if c.NArg() == 0 && c.text("program") == "" {
+	if c.flags.NArg() == 0 && c.text("program") == "" {
 		return usage(errors.New("suggest takes the TARGET of a map, several of them, or --program; 'mapgossip suggest --help' says which"))
 	}
 	kernel, err := mapwatch.OpenHost()
@@ -74,7 +74,7 @@ func runSuggest(ctx context.Context, c *call) error {
 		return err
 	}
 	defer kernel.Close()
-	targets := c.Args()
+	targets := c.flags.Args()
 	if program := c.text("program"); program != "" {
 		uses, err := kernel.MapsOf(program)
 		if err != nil {

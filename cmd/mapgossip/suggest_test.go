@@ -55,7 +55,7 @@ func TestSuggest(t *testing.T) {
 		if err := c.parse([]string{"/sys/fs/bpf/conntrack", "--for", "10ms", "-o", test.format}); err != nil {
 			t.Fatal(err)
 		}
-		if err := suggest(t.Context(), c, kernel, hosttest.View(), c.Args()); err != nil {
+		if err := suggest(t.Context(), c, kernel, hosttest.View(), c.flags.Args()); err != nil {
 			t.Fatal(err)
 		}
 		if !regexp.MustCompile(test.stdout).Match(stdout.Bytes()) || !regexp.MustCompile(test.stderr).Match(stderr.Bytes()) {
@@ -104,7 +104,7 @@ func suggestPerCPU(t *testing.T) {
 	if err := c.parse([]string{"/sys/fs/bpf/filter_ipv4", "--for", "4s"}); err != nil {
 		t.Fatal(err)
 	}
-	if err := suggest(t.Context(), c, kernel, hosttest.View(), c.Args()); err != nil {
+	if err := suggest(t.Context(), c, kernel, hosttest.View(), c.flags.Args()); err != nil {
 		t.Fatal(err)
 	}
 	close(stop)
@@ -208,7 +208,7 @@ func TestSuggestTargets(t *testing.T) {
 	if err := c.parse([]string{directory, "--for", "10ms"}); err != nil {
 		t.Fatal(err)
 	}
-	if err := suggest(t.Context(), c, kernel, hosttest.View(), c.Args()); err != nil || strings.Count(stdout.String(), "target: "+directory) != 3 {
+	if err := suggest(t.Context(), c, kernel, hosttest.View(), c.flags.Args()); err != nil || strings.Count(stdout.String(), "target: "+directory) != 3 {
 		t.Errorf("%v:\n%s", err, &stdout)
 	}
 

@@ -17,9 +17,9 @@ import (
 // target it watches this host's kernel itself.
 func runWatch(ctx context.Context, c *call) error {
 	print := newChangePrinter(c.stdout, c.stderr, c.format, c.palette)
-	if !isTarget(c.Arg(0)) {
-		t := c.types(c.Arg(0))
-		if err := t.read(ctx, c.Args()[1:]); err != nil {
+	if !isTarget(c.flags.Arg(0)) {
+		t := c.types(c.flags.Arg(0))
+		if err := t.read(ctx, c.flags.Args()[1:]); err != nil {
 			return err
 		}
 		return watchAgent(ctx, t, print)
@@ -29,7 +29,7 @@ func runWatch(ctx context.Context, c *call) error {
 		return err
 	}
 	defer kernel.Close()
-	return watchHost(ctx, kernel, c.Arg(0), print, c.Args()[1:]...)
+	return watchHost(ctx, kernel, c.flags.Arg(0), print, c.flags.Args()[1:]...)
 }
 
 // isTarget reports whether text is a target, not the name of a map in the cluster.
