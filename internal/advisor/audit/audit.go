@@ -251,7 +251,8 @@ func (m Map) compare(uses []code.Use, kept, readCode bool) (list finding.List) {
 		if f.Sure && m.Profile == "" {
 			found.Severity = finding.Harmful
 		} else if !readCode && f.Kind == schema.Interface { // any small number looks like an index
-			found.Remedy += "; this is a guess without the code of the programs, so first " + asRoot
+			found.Remedy = fmt.Sprintf("this is a guess without the code of the programs, so first %s. If it says yes, add '%s: %s' to remove this advice. For a real index, add '%s'",
+				asRoot, f.Name, schema.Same, found.Setting)
 		}
 		list = append(list, found)
 	}

@@ -308,3 +308,17 @@ func TestLocalCounter(t *testing.T) {
 		}
 	}
 }
+
+// TestGuessNamesItsAnswer: a rehearsal as root does not change what the agent knows, so the advice names the field that removes it.
+func TestGuessNamesItsAnswer(t *testing.T) {
+	const answer = "value.ifindex: same"
+	for fields, want := range map[string]int{"": 1, answer: 0} {
+		a := newAgent("")
+		a.usesErr, a.configured[0].Fields = mapwatch.ErrPermission, fields
+		a.flows.SetLayouts(layout.Layout{}, layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: "ifindex", Layout: schema.NumberOf(4)}}})
+		list, _ := a.audit(t)
+		if list = list.OfKind(finding.MissingField); len(list) != want || want > 0 && !strings.Contains(list[0].Remedy, "If it says yes, add '"+answer+"'") {
+			t.Errorf("fields %q: %q", fields, list.Lines())
+		}
+	}
+}
