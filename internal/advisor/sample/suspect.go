@@ -45,6 +45,9 @@ func (w *Watched) Compare(fields []schema.Field) (missing []Advised, wrong []str
 		if settled = append(settled, m); !Fits(w, f) {
 			f.Field, f.Sure = schema.Field{Name: f.Name, Kind: schema.Same}, false
 		}
+		if f.Kind == schema.Same && f.Name == m.String() {
+			f.Name = nameIn(w.parts(), m)
+		}
 		missing = append(missing, f)
 	}
 	for _, f := range schema.Places(&has.Value) {
@@ -114,6 +117,21 @@ func (w *Watched) suspect(m code.Member, kind schema.Kind, reason string) Advise
 		}
 	}
 	return f
+}
+
+// nameIn returns the name of the only member that has exactly the bytes of m, or else the name of the bytes. Unlike
+// words, it knows addresses and ports.
+func nameIn(parts []part, m code.Member) string {
+	for _, p := range parts {
+		if p.Layout.Kind != layout.Struct || (p.name == "key") != m.Key {
+			continue
+		}
+		found := slices.DeleteFunc(leaves(p.name, p.Type, false), func(l leaf) bool { return !schema.Overlap(l.at, l.bytes, m.At, m.Bytes) })
+		if len(found) == 1 && found[0].at == m.At && found[0].bytes == m.Bytes {
+			return found[0].name
+		}
+	}
+	return m.String()
 }
 
 // doubt returns what speaks against a configured field.

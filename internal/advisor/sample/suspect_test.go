@@ -78,3 +78,24 @@ func TestPadding(t *testing.T) {
 		}
 	}
 }
+
+// TestSuspectNames: a question names an address as the program does, but not if the answer would cover other bytes.
+func TestSuspectNames(t *testing.T) {
+	address := schema.NumberOf(4)
+	address.Reversed = true
+	value := layout.Layout{Kind: layout.Struct, Bytes: 4, Fields: []layout.Field{{Name: "orig_ip", Layout: address}}}
+	for bytes, want := range map[int]string{4: "value.orig_ip", 2: "value[0:2]"} {
+		w := Watched{Key: schema.Type{Bytes: 1}, Value: schema.Type{Bytes: 4, Layout: value}, Uses: []code.Use{{Member: code.Member{Bytes: bytes}, Does: code.MayBeTime}}}
+		missing, _ := w.Compare(nil)
+		if len(missing) != 1 || missing[0].Name != want {
+			t.Fatalf("got %+v, want a question about %s", missing, want)
+		}
+		for _, line := range append(Answers(missing[0]), "value[0:4]: same") {
+			fields, err := schema.ParseFields(line)
+			_, wrong := schema.Compile(fields, w.Key, w.Value)
+			if left, _ := w.Compare(fields); err != nil || wrong != nil || left != nil {
+				t.Errorf("%s leaves %+v: %v, %v", line, left, err, wrong)
+			}
+		}
+	}
+}
