@@ -133,9 +133,9 @@ func mapItem(p advisor.Proposal) string {
 func fieldComment(f sample.Advised) string {
 	text := howOften.ReplaceAllString(f.Reason, "")
 	if !f.Sure {
-		text = "This is likely, so check it in your program: " + text
+		text = "A guess, because " + text + ". Check that in your program"
 		if others := sample.Answers(f)[1:]; len(others) > 0 {
-			text += ". If it is wrong, write '" + strings.Join(others, "' or '") + "'"
+			text += ". If the guess is wrong, write '" + strings.Join(others, "' or '") + "'"
 		}
 	}
 	if f.Bytes != "" {

@@ -41,7 +41,7 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	c.used, c.Unconfirmed = busy.used, false
 	c.Advice = sample.Advice{Fields: slices.Clone(busy.Advice.Fields)}
 	for i := range c.Advice.Fields {
-		c.Advice.Fields[i].Sure, c.Advice.Fields[i].Reason = false, "as in "+busy.Name
+		c.Advice.Fields[i].Sure, c.Advice.Fields[i].Reason = false, busy.Name+" has the same field"
 	}
 	c.Shared, c.Why, c.Questions = true, "state, as in "+busy.Name, nil
 	c.Keeps, c.links = "", nil

@@ -32,7 +32,7 @@ func TestAdviseUses(t *testing.T) {
 		"the packet's interface": {nil, []code.Use{use(4, 4, code.StoresInterface, code.Unit{})}, "value[4:8]: interface", true, ""},
 		"time or not":            {nil, []code.Use{use(8, 8, code.StoresClock, ns), use(8, 8, code.StoresOther, code.Unit{})}, "", false, "value[8:16] gets the clock in some places"},
 		"the counter of a limit": {nil, []code.Use{use(0, 8, code.StoresClock, ns), use(8, 4, code.Adds, code.Unit{}), use(8, 4, code.StoresNever, code.Unit{})},
-			"value[0:8]: time", false, "value[8:12] counts, and programs reset it"},
+			"value[0:8]: time", false, "value[8:12] may be the counter of a rate limit"},
 		"when the next packet may pass": {nil, []code.Use{use(0, 8, code.ComparesClock, ns), use(0, 8, code.StoresOther, code.Unit{}), use(0, 8, code.Adds, code.Unit{})},
 			"value[0:8]: time", false, ""},
 		"packets of one size": {func(b []byte, _, _ int, now time.Duration) {

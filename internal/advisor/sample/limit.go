@@ -123,5 +123,5 @@ func (a *Advice) questionWindow(of word, times []word) {
 			a.Fields[i].Sure, a.Fields[i].window = false, true
 		}
 	}
-	a.Doubts = append(a.Doubts, fmt.Sprintf("%s counts, and programs reset it: if it is the counter of a rate limit, %s is not a time. Try again under the traffic of several clients", of.name, times[0].name))
+	a.Doubts = append(a.Doubts, fmt.Sprintf("%s may be the counter of a rate limit, because programs increment and reset it. If %s starts that limit's window, make both fields local. To find out, run suggest again with traffic from several clients", of.name, times[0].name))
 }

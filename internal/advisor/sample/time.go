@@ -50,7 +50,7 @@ func (w *Watched) inferTime(of word, all [][]timedNumber, late int64) (_ *Advise
 			found.Sure = false // connections can have numbers, and come at a steady rate
 		}
 		if found.ahead = ahead > 0; found.ahead {
-			found.Reason = fmt.Sprintf("in %d elements, changes set it to a timestamp at a fixed distance ahead of this host's monotonic clock", ahead)
+			found.Reason = fmt.Sprintf("in %d elements, it is set like a deadline: this host's monotonic clock plus a fixed timeout", ahead)
 			found.Sure = text == "" && namesEnd(of.name)
 		}
 	}
