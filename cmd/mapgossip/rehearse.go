@@ -112,7 +112,8 @@ func writeRehearsal(w io.Writer, r node.Rehearsal, p palette) {
 		paint = p.bad
 	}
 	when := fmt.Sprintf("If %s died now, ", r.Host)
-	if r.State == "dead" || r.State == "left" {
+	gone := r.State == "dead" || r.State == "left"
+	if gone {
 		when = fmt.Sprintf("%s is gone. Of what has reached this host, ", r.Host)
 	}
 	result := fmt.Sprintf("%d of %d %s would go on", r.GoOn, r.Total, r.Counted)
@@ -124,7 +125,14 @@ func writeRehearsal(w io.Writer, r node.Rehearsal, p palette) {
 		after = " after a takeover"
 	}
 	end := "."
-	if r.GoOn == r.Total && !r.OK {
+	switch {
+	case r.OK || r.GoOn < r.Total:
+	case r.Verdict == rehearsal.No: // no obstacle knows how many connections it harms
+		result, after, end = "the failover would be unsafe", "", ":"
+		if gone {
+			when, result = r.Host+" is gone, and ", "the failover is unsafe"
+		}
+	default:
 		end = ", but:"
 	}
 	fmt.Fprintln(w, paint(r.Verdict)+": "+when+result+after+end)

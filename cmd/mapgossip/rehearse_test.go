@@ -18,6 +18,8 @@ func TestRehearsalsShown(t *testing.T) {
 	standby.Takeover = true
 	dead.State = "dead"
 	none.Total = 0
+	unsafe := one(812, node.Obstacle{Text: "a: b"})
+	unsafe.State = "dead"
 	open := one(812)
 	open.OK, open.Verdict, open.Questions = false, "cannot tell", []node.Question{{Text: "map services is not replicated, and differs"}}
 	var shown strings.Builder
@@ -28,6 +30,7 @@ func TestRehearsalsShown(t *testing.T) {
 		{one(0, node.Obstacle{Ends: 812, Text: "no program on lb-2 uses map nat: load it"})},
 		{one(812, node.Obstacle{Text: "new connections may get ports in use"})},
 		{open},
+		{unsafe},
 		{dead},
 		{none},
 		{one(812), one(812)},
