@@ -431,7 +431,7 @@ func (o *observer) Watch(maps []mapwatch.Map, options mapwatch.Options) (mapwatc
 	targets := make(map[string][]string)
 	for i, m := range maps {
 		mode, reason := w.Capture(i)
-		how := string(mode) + because(withoutScanAdvice(reason))
+		how := string(mode) + because(briefReason(reason))
 		if targets[how] == nil {
 			o.captures = append(o.captures, how)
 		}

@@ -72,3 +72,13 @@ func causeOf(reason string) string {
 	}
 	return strings.Join(parts[from:], ": ")
 }
+
+// briefReason shortens the reason why no hook works to its cause and remedy. Other capture reasons keep their details.
+func briefReason(reason string) string {
+	reason = withoutScanAdvice(reason)
+	_, remedy, found := strings.Cut(aside.ReplaceAllString(reason, ""), "; ")
+	if !found || !strings.HasPrefix(reason, "capture by fexit and fentry: ") {
+		return reason
+	}
+	return causeOf(reason) + "; " + remedy + " (details: --capture fexit)"
+}
