@@ -38,21 +38,26 @@ type checkCase struct {
 	within string   // a shell command that takes something away from itself and what it starts
 	caps   string   // capabilities that are left, beside none; "all": all
 	why    string   // the reason against hooks; a pattern
+	brief  string   // its cause and remedy
 	first  []string // lines, where there is no reason to give
 }
 
 func checkCases() []checkCase {
 	const eperm = `the kernel answered EPERM and this process lacks %; grant what it lacks \(or CAP_SYS_ADMIN\), or use capture mode scan: not permitted`
 	lacks := func(what string) string { return `load the capture programs: ` + strings.ReplaceAll(eperm, "%", what) }
+	brief := func(what string) string {
+		return "the kernel answered EPERM and this process lacks " + what + "; grant what it lacks"
+	}
 	return []checkCase{
 		{name: "nothing", caps: "all", first: []string{checkMapLine, checkNoUser, `capture +fexit`, checkMember, checkBind, checkHTTP, checkMetrics, fmt.Sprintf(checkReady, "1 warning")}},
 		{
 			name: "BTF", caps: "all", within: "mkdir -p /tmp/empty && mount --bind /tmp/empty /sys/kernel/btf",
-			why: `read the kernel's type information: /sys/kernel/btf/vmlinux is not there: the kernel was built without CONFIG_DEBUG_INFO_BTF, or this container has no /sys; use capture mode scan or another kernel: not supported by this kernel`,
+			why:   `read the kernel's type information: /sys/kernel/btf/vmlinux is not there: the kernel was built without CONFIG_DEBUG_INFO_BTF, or this container has no /sys; use capture mode scan or another kernel: not supported by this kernel`,
+			brief: "the kernel was built without CONFIG_DEBUG_INFO_BTF, or this container has no /sys; use another kernel",
 		},
-		{name: "CAP_PERFMON", caps: ",+bpf", why: lacks("CAP_PERFMON")},
-		{name: "CAP_BPF", caps: ",+perfmon", why: lacks("CAP_BPF")},
-		{name: "both capabilities", caps: "", why: lacks("CAP_BPF and CAP_PERFMON")},
+		{name: "CAP_PERFMON", caps: ",+bpf", why: lacks("CAP_PERFMON"), brief: brief("CAP_PERFMON")},
+		{name: "CAP_BPF", caps: ",+perfmon", why: lacks("CAP_BPF"), brief: brief("CAP_BPF")},
+		{name: "both capabilities", caps: "", why: lacks("CAP_BPF and CAP_PERFMON"), brief: brief("CAP_BPF and CAP_PERFMON")},
 		{
 			name: "map", caps: "all", within: "rm " + checkPin,
 			first: []string{checkNoMap, `capture +not tried: there is no map yet`, checkMember, checkBind, checkHTTP, checkMetrics, checkWaits},
@@ -95,7 +100,8 @@ func TestCheckLockdown(t *testing.T) {
 	}
 	defer l.Close()
 	do(t, l.Host("locked"), "busybox umount /sys/kernel/security") // a container has no securityfs
-	checkCase{caps: "all", why: `hook the kernel's map functions: the kernel is locked down for confidentiality and lets no BPF program read its memory; boot with lockdown=integrity or none: not permitted`}.run(t, l.Host("locked"))
+	const locked = "the kernel is locked down for confidentiality and lets no BPF program read its memory; boot with lockdown=integrity or none"
+	checkCase{caps: "all", why: "hook the kernel's map functions: " + locked + ": not permitted", brief: locked}.run(t, l.Host("locked"))
 }
 
 func (c checkCase) run(t *testing.T, h *lab.Host) {
@@ -108,7 +114,7 @@ func (c checkCase) run(t *testing.T, h *lab.Host) {
 		top, ready = top+"this process lacks CAP_.*\n"+checkNoCode, fmt.Sprintf(checkReady, "2 warnings")
 	}
 	if c.why != "" {
-		lines = []string{top, `capture +scan, because capture by fexit and fentry: ` + c.why, checkMember, checkBind, checkHTTP, checkMetrics, ready}
+		lines = []string{top, `capture +scan, because ` + c.brief + ` \(details: --capture fexit\)`, checkMember, checkBind, checkHTTP, checkMetrics, ready}
 	}
 	c.says(t, h, "", 0, lines, "")
 	if c.why == "" {
