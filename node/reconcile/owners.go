@@ -134,43 +134,10 @@ func (o *Owners) isLaterConnection(found, e crdt.Entry, wall int64) bool {
 	return o.options.impliesExpiry() && packet <= wall && time.Duration(wall-packet) < timeout && ageOf(e.Version, packet) > timeout
 }
 
-// lastPacket returns the time (wall) of the last packet that a found element proves. In a pair, the agent stops no timer, so
-// an element without packets would have ended before it was found.
-func (o *Owners) lastPacket(found crdt.Entry) int64 {
-	packet := o.values.latest(found.Value)
-	if o.options.Pair && o.options.adoptsTimers() {
-		return max(packet, madeAt(found.Version)-int64(o.options.Timer))
-	}
-	return packet
-}
-
-// trustsOwnTimer reports whether only this host's timer may end cur, although the other host of a pair has made the tombstone e.
-// Packets leave no trace but in that timer, and during a handover the timers of both hosts run.
-func (o *Owners) trustsOwnTimer(cur, e crdt.Entry) bool {
-	if !o.options.Pair || !o.options.adoptsTimers() || !o.options.impliesExpiry() || o.standby.incoming {
-		return false
-	}
-	// An agent without state is on standby until it gets its role. The end of what a program has written is one step after a stamp.
-	return !o.standby.Idle() || isFound(cur.Version) && !isFound(e.Version) && e.Version.Time.Logical > 1
-}
-
-// hasInherited reports whether an element is from before this host's takeover, and the traffic has really moved here: a program
-// has written the map since, or the element has outlived the timer that the takeover started.
-func (o *Owners) hasInherited(e crdt.Entry, wall, now int64) bool {
-	since := max(o.standby.tookOver, o.found.watched)
-	active := time.Duration(now - since)
-	return ageOf(e.Version, wall) >= active && (o.uses.written > since || active > o.options.Timer)
-}
-
 // outlivesTombstone reports whether an element of a newly bound kernel map stays although its entry is e. A tombstone in this member's
 // name may have come by proxy while no map was bound. Or it is of the earlier kernel map, and the element is a new connection.
 func (o *Owners) outlivesTombstone(e crdt.Entry) bool {
 	return e.Deleted && e.Version.Member == o.member && o.options.connects() && o.options.Updates == FateSpread && !o.options.Copies
-}
-
-// runsTimers reports whether this host runs the timers of all elements, whoever owns them.
-func (o *Owners) runsTimers() bool {
-	return o.options.Pair && o.options.adoptsTimers() && !o.standby.now
 }
 
 // abandoned returns since when (boot) only implied expiry can end a live entry, or 0. An entry with a time that is still

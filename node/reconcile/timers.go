@@ -1,6 +1,10 @@
 package reconcile
 
-import "github.com/mapgossip/mapgossip/crdt"
+import (
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
 
 // With Options.Timer, the timer of an element runs only on the host that owns it. The caller stops it with
 // each write of Ready.Write. A program starts it again with the next packet, so a timer that runs on another host
@@ -95,4 +99,37 @@ func (m *Map) TimerRuns(key []byte, wall, now int64) {
 func (m *Map) claim(slot crdt.Slot, wall, now int64) bool {
 	e, _ := m.Store.At(slot)
 	return m.renew(slot, e, crdt.Version{Time: m.Stamps.Stamp(wall, e.Version.Time).Next(), Member: m.member}, now)
+}
+
+// runsTimers reports whether this host runs the timers of all elements, whoever owns them.
+func (o *Owners) runsTimers() bool {
+	return o.options.Pair && o.options.adoptsTimers() && !o.standby.now
+}
+
+// hasInherited reports whether an element is from before this host's takeover, and the traffic has really moved here: a program
+// has written the map since, or the element has outlived the timer that the takeover started.
+func (o *Owners) hasInherited(e crdt.Entry, wall, now int64) bool {
+	since := max(o.standby.tookOver, o.found.watched)
+	active := time.Duration(now - since)
+	return ageOf(e.Version, wall) >= active && (o.uses.written > since || active > o.options.Timer)
+}
+
+// trustsOwnTimer reports whether only this host's timer may end cur, although the other host of a pair has made the tombstone e.
+// Packets leave no trace but in that timer, and during a handover the timers of both hosts run.
+func (o *Owners) trustsOwnTimer(cur, e crdt.Entry) bool {
+	if !o.options.Pair || !o.options.adoptsTimers() || !o.options.impliesExpiry() || o.standby.incoming {
+		return false
+	}
+	// An agent without state is on standby until it gets its role. The end of what a program has written is one step after a stamp.
+	return !o.standby.Idle() || isFound(cur.Version) && !isFound(e.Version) && e.Version.Time.Logical > 1
+}
+
+// lastPacket returns the time (wall) of the last packet that a found element proves. In a pair, the agent stops no timer, so
+// an element without packets would have ended before it was found.
+func (o *Owners) lastPacket(found crdt.Entry) int64 {
+	packet := o.values.latest(found.Value)
+	if o.options.Pair && o.options.adoptsTimers() {
+		return max(packet, madeAt(found.Version)-int64(o.options.Timer))
+	}
+	return packet
 }
