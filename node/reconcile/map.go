@@ -449,7 +449,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		m.Found.adding(e)
 	}
 	if !e.Deleted && e.Version.Member == m.member {
-		m.Remnants.restoring(slot, !known && m.Found.imported && madeAt(e.Version) > m.booted-int64(time.Second), m.Standby.IsRelease(e, from), now) // a found time is rounded down
+		m.Remnants.received(slot, !known && m.Found.imported && madeAt(e.Version) > m.booted-int64(time.Second), m.Standby.IsRelease(e, from), now) // a found time is rounded down
 	}
 	if how == endExpired || from == "" && m.options.impliesExpiry() {
 		m.Counters.Expired++

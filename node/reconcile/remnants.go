@@ -14,7 +14,7 @@ import (
 //     have deleted both. What a program's callback leaves is never released, so a wrong link cannot harm a host that
 //     has taken over no connection. Or another member's entry has replaced an element of this host that referred to this one.
 //   - Stranded: the owner's program has deleted a kept element, the agent has restored it, and nothing refers to it.
-//     See Remnants.restoring. While a link leads to no element, nothing is stranded.
+//     See Remnants.received. While a link leads to no element, nothing is stranded.
 //
 // Several connections can share a kept element, and an idle connection does not call Keep. So a kept entry ends only after a
 // survey has shown that no other entry refers to it. The caller makes a survey when WantsSurvey says so: it passes what each
@@ -83,12 +83,12 @@ func (r *Remnants) released(slot crdt.Slot) int64 {
 	return 0
 }
 
-// restoring notes an entry that is written at some time (boot). It may restore what its owner's program has deleted:
+// received notes an entry of another member's store that has won at some time (boot). It may restore what its owner's program has deleted:
 //
 //   - missing: an earlier run has left no state, and has written the entry since this host booted. The kernel map has other elements, but
 //     not this one.
 //   - released: the outgoing host of a handover has removed the element. What no connection has ever kept, such as a port forward, stays.
-func (r *Remnants) restoring(slot crdt.Slot, missing, released bool, at int64) {
+func (r *Remnants) received(slot crdt.Slot, missing, released bool, at int64) {
 	if r.options.Kept == 0 || r.options.Refresh > 0 || !r.options.impliesExpiry() { // with Refresh, a program's write can go unnoticed
 		return
 	}

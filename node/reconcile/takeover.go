@@ -109,7 +109,6 @@ func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 	for slot := range m.keys.all() {
 		if m.keys.pending(slot) { // to leave the few deletes out, it would have to read each entry
 			slots = append(slots, slot)
-			m.Remnants.restoring(slot, false, m.Standby.Outgoing() && m.keys.prior(slot) == absence, now)
 		}
 	}
 	if m.Room.lru { // there may be more than the kernel map can hold, and it keeps the last ones
