@@ -10,10 +10,28 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 )
 
+const otherFields = "value[0:8]: time"
+
+// changeFields gives the flows other fields: by a reload if whileDown is nil, and else by a restart.
+func (h lastingNAT) changeFields(t *testing.T, fields string, whileDown func()) {
+	t.Helper()
+	config := &h.agent.config
+	config.Maps = slices.Clone(config.Maps)
+	if config.Maps[1].Fields = fields; whileDown != nil {
+		h.agent.down(false)
+		whileDown()
+		pass(time.Second)
+		h.up()
+	} else if err := h.Reload(t.Context(), *config); err != nil {
+		t.Fatal(err)
+	}
+	pass(10 * time.Second)
+}
+
 // TestChangedFields: the hosts get other fields, one after the other, and exchange nothing in between. The other host's old copies
 // neither bring back a connection that has ended meanwhile, nor replace one that has changed.
 func TestChangedFields(t *testing.T) {
-	for _, how := range []string{"reload", "restart"} {
+	for how, whileDown := range map[string]func(){"reload": nil, "restart": func() {}} {
 		for _, ownerFirst := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/ownerFirst=%t", how, ownerFirst), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
@@ -23,21 +41,11 @@ func TestChangedFields(t *testing.T) {
 					owner.packet(t, 1)
 					owner.packet(t, 2)
 					pass(2 * time.Second)
-					change := func(h *lastingNAT) {
-						maps := slices.Clone(h.agent.config.Maps)
-						maps[1].Fields = "value[0:8]: time"
-						if h.agent.config.Maps = maps; how == "restart" {
-							h.restart()
-						} else if err := h.Reload(t.Context(), h.agent.config); err != nil {
-							t.Fatal(err)
-						}
-						pass(10 * time.Second)
-					}
-					order := []*lastingNAT{&other, &owner}
+					order := []lastingNAT{other, owner}
 					if ownerFirst {
 						slices.Reverse(order)
 					}
-					change(order[0])
+					order[0].changeFields(t, otherFields, whileDown)
 					owner.end()
 					key, _ := natKeys(2)
 					want, _ := owner.m.Get(key)
@@ -46,7 +54,7 @@ func TestChangedFields(t *testing.T) {
 						t.Fatal(err)
 					}
 					pass(time.Second)
-					change(order[1])
+					order[1].changeFields(t, otherFields, whileDown)
 					wantHalves(t, "after the change", false, false, owner.natHost, other.natHost)
 					for _, h := range order {
 						if got, there := h.m.Get(key); !there || !slices.Equal(got[8:], want[8:]) {
@@ -57,4 +65,38 @@ func TestChangedFields(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestChangedFieldsSpareNewElement: one host has deleted a key, and the other host's program inserts it while its agent is down.
+func TestChangedFieldsSpareNewElement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.addOwnedNAT(idleTimeout, patient), r.addOwnedNAT(idleTimeout, patient)
+		pass(2 * time.Second)
+		a.packet(t, 1)
+		pass(2 * time.Second)
+		a.end()
+		pass(2 * time.Second)
+		a.changeFields(t, otherFields, nil)
+		b.changeFields(t, otherFields, func() { b.packet(t, 1) })
+		wantHalves(t, "after the change", true, true, a.natHost, b.natHost)
+	})
+}
+
+// TestChangedFieldsAfterFailover: the standby still has a connection that it began, and that ends on the active host.
+func TestChangedFieldsAfterFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := natPair(t, func(c *Config) { patient(c, nil) })
+		a.packet(t, 1)
+		a.packet(t, 2)
+		a.agent.handOver(t, b.agent)
+		b.becomeActive(t)
+		pass(2 * time.Second)
+		a.changeFields(t, otherFields, nil)
+		b.end()
+		pass(time.Second)
+		b.changeFields(t, otherFields, nil)
+		wantHalves(t, "after the change", false, false, a.natHost, b.natHost)
+		b.whole(t, "after the change", 2)
+	})
 }

@@ -41,6 +41,7 @@ type Found struct {
 	imported bool  // the first scan gave an element a found version
 	disputes map[crdt.Slot]dispute
 	changes  Overrides
+	recalls  bool                // Recall was called
 	recalled map[string]recalled // by key, until the first scan is over
 }
 
@@ -327,10 +328,10 @@ func (f *Found) reconsider(now int64) {
 }
 
 // Reveal takes an element that was private (Room.Private) until an entry with the version by referred to it. The partner
-// of a found element is found, too: with a stamp, a standby's old copy would win over the owner's element.
+// of a found or recalled element is found, too: with a stamp, a standby's old copy would win over the owner's element.
 func (f *Found) Reveal(key, value []byte, by crdt.Version, now int64) {
 	switch _, known := f.m.Store.Find(key); {
-	case !isFound(by):
+	case !isFound(by) && (known || !f.isRecalled(by)):
 		f.m.Unsettled.again(key, now)
 		f.m.Unsettled.touch(key, now, now) // as its record would have: on standby, only that counts
 	case !known && f.m.options.Updates == FateSpread:

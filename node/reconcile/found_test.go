@@ -94,3 +94,16 @@ func TestOverwrittenTimeIsCounted(t *testing.T) {
 		t.Errorf("%d elements count as overwritten, want 1", got)
 	}
 }
+
+// TestPartnerOfRecalledIsFound: with a stamp, an old partner would win over what other hosts have written since.
+func TestPartnerOfRecalledIsFound(t *testing.T) {
+	m := newMap(Options{})
+	m.Stamps.SetImportTime(crdt.Found(agingStart))
+	old := crdt.Version{Time: crdt.Timestamp{Wall: agingStart - int64(time.Minute)}, Member: "self"}
+	m.Found.Recall(crdt.Entry{Key: number(1), Value: number(1), Version: old})
+	m.Imported()
+	m.Found.Reveal(number(1), number(1), old, agingStart)
+	if e, known := m.Store.Get(number(1)); !known || !isFound(e.Version) {
+		t.Errorf("got %+v, want a found entry", e)
+	}
+}

@@ -448,6 +448,9 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if !known {
 		m.Found.adding(e)
 	}
+	if !isFound(e.Version) {
+		m.Standby.NoteActive()
+	}
 	if !e.Deleted && e.Version.Member == m.member {
 		m.Remnants.received(slot, !known && m.Found.imported && madeAt(e.Version) > m.booted-int64(time.Second), m.Standby.IsRelease(e, from), now) // a found time is rounded down
 	}

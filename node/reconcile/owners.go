@@ -119,7 +119,8 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall, now int64) bo
 		return o.isLaterConnection(cur, e, wall) || from != e.Version.Member && (p.AbsentSince != 0 || p.Unmet)
 	case e.Version.Member != o.member && o.runsTimers():
 		fromOwner := e.Version.Member == cur.Version.Member && !o.hasInherited(cur, wall, now)
-		return o.options.impliesExpiry() && o.isAbsent(e.Version.Member) || !fromOwner && o.uses.onlyTimers() && o.standby.alone()
+		absent := from != e.Version.Member && o.isAbsent(e.Version.Member) // a Presence can be a second old
+		return o.options.impliesExpiry() && absent || !fromOwner && o.uses.onlyTimers() && o.standby.alone()
 	case e.Version.Member != o.member: // no later owner made it, so it is the TombstoneFor of an earlier release
 		return o.options.Deletes == FateOwn && cur.Version.Member == o.member && cur.Version.Time.Wall != 0 && e.Version.Time == cur.Version.Time.Next()
 	case e.Version == cur.Version: // the other member may have Options.Expire

@@ -3,42 +3,54 @@ package reconcile
 import "github.com/mapgossip/mapgossip/crdt"
 
 // Other fields make another store, because the entries of the old one no longer fit. The first scan then finds all elements
-// anew, and the old copies on other hosts would rank with their originals. So the writes and deletes of this member keep their versions.
+// anew, and the old copies on other hosts would rank with their originals. So the writes and deletes of this host keep their times.
 //
 // HAZARD: the change also gives keys another form, or a tombstone is forgotten before the last host has changed. The rules of
 // found.go then decide.
 
+// recalled is an entry of the old store, without its key and value.
+type recalled struct {
+	time         crdt.Timestamp
+	own, deleted bool
+}
+
 // Recall takes an entry that the same kernel map had with other fields. Call it before the first scan. It keeps no memory of e.
 func (f *Found) Recall(e crdt.Entry) {
-	// With Expire, the old version could end an element whose use the old fields did not show.
-	if e.Version.Member != f.m.member || isFound(e.Version) || f.m.options.Expire > 0 {
+	f.recalls = true
+	o, own := &f.m.options, e.Version.Member == f.m.member
+	// An element under another member's tombstone is this host's write, too. With Expire, an old time could end an element
+	// whose use the old fields did not show.
+	if !own && (!e.Deleted || Dropped(e) || o.SendOnly) || isFound(e.Version) || o.Expire > 0 {
 		return
 	}
 	if f.recalled == nil {
 		f.recalled = make(map[string]recalled)
 	}
-	f.recalled[string(e.Key)] = recalled{e.Version.Time, e.Deleted}
+	f.recalled[string(e.Key)] = recalled{e.Version.Time, own, e.Deleted}
 }
 
-// recalled is this member's last change of a key.
-type recalled struct {
-	time    crdt.Timestamp
-	deleted bool
-}
-
-// versionOf returns the version of an element that the store does not know.
+// versionOf returns the version of an element that the store does not know. A program may have changed it since the recalled
+// entry, so that version is two steps later, as in Map.Keep. The connections of a standby have moved.
 func (f *Found) versionOf(key []byte) crdt.Version {
-	if r, known := f.recalled[string(key)]; known && !r.deleted {
-		return crdt.Version{Time: r.time, Member: f.m.member}
+	if r, known := f.recalled[string(key)]; known && (r.deleted || !f.m.Standby.Idle()) {
+		return crdt.Version{Time: r.time.Next().Next(), Member: f.m.member}
 	}
 	return f.m.Stamps.imported()
 }
 
-// endRecall restores the tombstones of the keys that the first scan has not read.
+// isRecalled reports whether this member has made a version, in any map, before the fields of this map changed.
+func (f *Found) isRecalled(v crdt.Version) bool {
+	start, found := f.m.Stamps.importTime.FoundAt()
+	return f.recalls && found && v.Member == f.m.member && v.Time.Wall < start
+}
+
+// endRecall restores this member's tombstones of the keys that the first scan has not read. The active host of a pair
+// restores all: it has deleted in the name of a standby that changed its fields first.
 func (f *Found) endRecall() {
 	m := f.m
+	active := m.options.Pair && m.Standby.alone()
 	for key, r := range f.recalled {
-		if _, known := m.Store.Find([]byte(key)); known || !r.deleted || !m.options.sendsAll() {
+		if _, known := m.Store.Find([]byte(key)); known || !r.deleted || !r.own && !active || !m.options.sendsAll() {
 			continue
 		}
 		// The only error is another size of the keys.

@@ -21,8 +21,9 @@ import (
 // command. It is an entry like any other, and its removal is a delete: else the flows that a
 // host on standby has of its own would never end for the other members.
 //
-// Agents start on standby, also beside a program that carries traffic. If no host has been active since, the traffic has not
-// moved. So the first TakeOver restores no connection that the agent has found: what programs did to these counts after all.
+// Agents start on standby, also beside a program that carries traffic. If only this host's programs have written the map since,
+// and no host has been active, the traffic has not moved. The first TakeOver then restores no connection that the agent has found:
+// what programs did to these counts after all.
 
 // Standby is the role of a map: active or on standby.
 type Standby struct {
@@ -100,7 +101,7 @@ func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 	if !m.Standby.now {
 		return nil
 	}
-	if m.Standby.Idle() && !m.Standby.hadActive && m.Leftovers.Applies() {
+	if m.Standby.Idle() && !m.Standby.hadActive && m.Uses.written != 0 && m.Leftovers.Applies() {
 		m.Standby.from = crdt.Timestamp{} // no entry of this member is inherited
 		m.Found.reconsider(now)
 	}
@@ -140,7 +141,7 @@ func (b *Backlog) Fill(slots []crdt.Slot) {
 	}
 }
 
-// NoteActive notes that this host or another one is active.
+// NoteActive notes that this host or another one is active, or that another one writes the map.
 func (s *Standby) NoteActive() { s.hadActive = true }
 
 // On reports whether the map is on standby.
