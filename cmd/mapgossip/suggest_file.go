@@ -57,7 +57,7 @@ func printProposals(c *call, kernel mapwatch.Kernel, proposals []advisor.Proposa
 	}
 	text := "maps:\n" + strings.Join(items, "\n")
 	if local != "" {
-		text += "\n" + comment("", "if a map below may differ between the hosts, uncomment its line and 'local:'. 'mapgossip rehearse' then ignores the map") + "#local:\n" + local
+		text += "\n" + comment("", "if a map below may differ between the hosts, uncomment its line and 'local:'. 'mapgossip rehearse' then ignores the map. If programs keep state in the map, append =confirmed") + "#local:\n" + local
 	}
 	text, pins := withoutIDs(kernel, text)
 	if pins != "" {

@@ -173,7 +173,7 @@ func proposeHostCounters(all []*candidate) {
 			continue
 		}
 		c.takeFields()
-		const orShare = ". Or, with one active host, share the map. Loading your program on a standby can then reset the counter on all hosts"
+		const orShare = ". Or, with one active host, share the map. The risk: loading your program on a standby can reset the counter on all hosts"
 		for _, r := range counters {
 			if r.Port == "" {
 				c.ask("new connections can take the ports of existing connections after a failover. Give each host its own port range" + orShare)

@@ -55,7 +55,7 @@ func (p *pool) problem() error {
 	case s.swapped > s.misses/2:
 		return fmt.Errorf("free %s: the queue has the ports of elements in the other byte order: write %s instead of %s", p.spec.Target, p.swapped.text, p.port.text)
 	}
-	return fmt.Errorf("free %s: the queue had few or none of the ports that elements of other hosts use here: the text after '=' must match an item of the queue byte for byte, such as key.port+0x0000 for a port and two bytes of padding, or 'at' must locate the port in the item. Correct the line, then let your program create a new queue. Omit the line if each host has its own ports, or if the queue holds only released ports and free names their counter", p.spec.Target)
+	return fmt.Errorf("free %s: the queue had few or none of the ports that elements of other hosts use here. Remove the line if each host has its own ports, or if a counter allocates them and the queue only recycles them. Otherwise, the text after '=' must match an item of the queue byte for byte, such as key.port+0x0000 for a port and two bytes of padding, or 'at' must locate the port in the item. Correct the line, then let your program create a new queue", p.spec.Target)
 }
 
 // endInheritance clears poolValidation.inherits once the store has the connections from before this run.
