@@ -100,3 +100,22 @@ func TestChangedFieldsAfterFailover(t *testing.T) {
 		b.whole(t, "after the change", 2)
 	})
 }
+
+// TestChangedFieldsOnBusyHost: the only host with traffic changes another host's element while its agent is down.
+func TestChangedFieldsOnBusyHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := startNATs(t, false)
+		a.changeFields(t, otherFields, nil)
+		b.changeFields(t, otherFields, func() {
+			b.connect(t, 1, 7)
+			time.AfterFunc(2*time.Second, func() { b.connect(t, 8, 8) })
+		})
+		key, _ := natKeys(1)
+		_, want := natKeys(7)
+		for _, h := range []lastingNAT{a, b} {
+			if got, there := h.m.Get(key); !there || !slices.Equal(got[8:12], want[4:]) {
+				t.Errorf("%s has %x, want port %x", h.config.Node, got, want[4:])
+			}
+		}
+	})
+}

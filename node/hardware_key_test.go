@@ -64,7 +64,7 @@ func TestOwnAddressInKey(t *testing.T) {
 				pass(2 * time.Minute)
 				want(a, map[byte]byte{1: 1, 2: 2, 9: 9})
 				want(b, test.want)
-				if s := b.state(t); s.Counters.Local != 0 || !strings.Contains(s.Error, "own hardware address") {
+				if s := b.state(t); s.Counters.Local != 0 || !strings.Contains(s.Error, "hardware address that this host has") {
 					t.Errorf("b made %d versions, and reports %q", s.Counters.Local, s.Error)
 				}
 

@@ -250,7 +250,7 @@ func (e *MissingRow) Error() string {
 }
 
 // errOwnAddress is the error for a key with a copied address, whose element belongs to the entry with the interface's name.
-var errOwnAddress = errors.New("another host wrote a key with this host's own hardware address")
+var errOwnAddress = errors.New("another host wrote a key with a hardware address that this host has or had")
 
 // IsMissing reports whether err says that an entry has no host form until this host's interfaces or rows change.
 func IsMissing(err error) bool {

@@ -41,7 +41,6 @@ type Found struct {
 	imported bool  // the first scan gave an element a found version
 	disputes map[crdt.Slot]dispute
 	changes  Overrides
-	recalls  bool                // Recall was called
 	recalled map[string]recalled // by key, until the first scan is over
 }
 
@@ -188,9 +187,9 @@ func (f *Found) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining
 }
 
 // mayBeOutdated reports whether e, a write or a use, may be older than an element that this host has found. That happens if the agent
-// restarts without state while connections come and go. For tombstones, see Map.refuses and Map.endOf.
+// restarts without state while connections come and go, or if its fields change. For tombstones, see Map.refuses and Map.endOf.
 func (f *Found) mayBeOutdated(e crdt.Entry) bool {
-	return f.m.options.OneHost && !e.Deleted && f.predates(e)
+	return !e.Deleted && (f.m.options.OneHost && f.predates(e) || isRecalled(e.Version))
 }
 
 // Changing reports whether programs of this host have changed the map since the agent started.
@@ -269,6 +268,8 @@ func (f *Found) Resolve(began, now int64, busy bool, anywhere Writers, won func(
 			// A program has written the element since this member's last run: the host still carries traffic, or the map holds
 			// connections, which no loader writes, and which may all be idle while the agent watches.
 			f.publish(cur, f.next(d.rival.Version), now)
+		case isRecalled(d.rival.Version) && writers[m.member] && !writers[d.rival.Version.Member]:
+			f.publish(cur, f.next(d.rival.Version), now)
 		case isFound(d.rival.Version):
 			order, by := weigh(&m.Values, cur.Value, d.rival.Value, m.member, d.rival.Version.Member, writers, anywhere)
 			if order > 0 && (here || by <= byTraffic) {
@@ -331,7 +332,7 @@ func (f *Found) reconsider(now int64) {
 // of a found or recalled element is found, too: with a stamp, a standby's old copy would win over the owner's element.
 func (f *Found) Reveal(key, value []byte, by crdt.Version, now int64) {
 	switch _, known := f.m.Store.Find(key); {
-	case !isFound(by) && (known || !f.isRecalled(by)):
+	case !isFound(by) && (known || !isRecalled(by)):
 		f.m.Unsettled.again(key, now)
 		f.m.Unsettled.touch(key, now, now) // as its record would have: on standby, only that counts
 	case !known && f.m.options.Updates == FateSpread:

@@ -101,9 +101,8 @@ func TestPartnerOfRecalledIsFound(t *testing.T) {
 	m.Stamps.SetImportTime(crdt.Found(agingStart))
 	old := crdt.Version{Time: crdt.Timestamp{Wall: agingStart - int64(time.Minute)}, Member: "self"}
 	m.Found.Recall(crdt.Entry{Key: number(1), Value: number(1), Version: old})
-	m.Imported()
-	m.Found.Reveal(number(1), number(1), old, agingStart)
-	if e, known := m.Store.Get(number(1)); !known || !isFound(e.Version) {
+	m.Found.Reveal(number(2), number(2), m.Found.versionOf(number(1)), agingStart)
+	if e, known := m.Store.Get(number(2)); !known || !isFound(e.Version) {
 		t.Errorf("got %+v, want a found entry", e)
 	}
 }
