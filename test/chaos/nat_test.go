@@ -316,12 +316,16 @@ func (h *chaosHost) give(role node.Role) bool {
 }
 
 // setRole reports whether the agent took the role. If the agent is killed in the middle of a takeover,
-// Node.SetRole does not return before the story ends.
+// Node.SetRole does not return before the story ends. As in the HTTP API, a standby goes on when its caller gives up.
 func (a *chaosAgent) setRole(role node.Role) bool {
 	done := make(chan error, 1)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	var givenUp <-chan struct{}
+	if role == node.RoleStandby {
+		a.role, givenUp, ctx = "", ctx.Done(), context.WithoutCancel(ctx)
+	}
 	go func() {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		defer cancel()
 		_, err := a.node.SetRole(ctx, role)
 		done <- err
 	}()
@@ -329,6 +333,8 @@ func (a *chaosAgent) setRole(role node.Role) bool {
 		select {
 		case err := <-done:
 			return err == nil
+		case <-givenUp:
+			return false
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
