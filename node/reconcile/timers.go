@@ -61,6 +61,9 @@ func (m *Map) InUseUntilTimer(key []byte, wall int64) (slot crdt.Slot, by crdt.V
 // it outlasts the last packet of both hosts.
 func (m *Map) takeBack(slot crdt.Slot, e crdt.Entry, now int64) {
 	wall := m.booted + now
+	if m.Uses.onlyTimers() { // e may only prolong the entry, so the other host's delete needs a look at this timer
+		m.keys.advance(usedHere, slot, now)
+	}
 	if m.Uses.onlyTimers() && m.options.isLate(e, wall) && m.claim(slot, wall, now) {
 		m.out.used(slot, true)
 	}
