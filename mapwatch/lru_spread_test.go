@@ -155,7 +155,13 @@ func TestArmed(t *testing.T) {
 	if !haveTimers(t) {
 		return
 	}
-	m, _ := newTimerMap(t, ebpf.LRUHash)
+	for _, mapType := range []ebpf.MapType{ebpf.LRUHash, ebpf.Hash} {
+		t.Run(mapType.String(), func(t *testing.T) { testArmed(t, mapType) })
+	}
+}
+
+func testArmed(t *testing.T, mapType ebpf.MapType) {
+	m, _ := newTimerMap(t, mapType)
 	timers, err := m.Timers(time.Hour, valueLayout(m))
 	if err != nil {
 		t.Fatal(err)

@@ -82,11 +82,9 @@ func openTimers(m *hostMap, idle time.Duration, value layout.Layout) (*hostTimer
 		return nil, explainNoInPlace(s, value, err)
 	}
 	t := &hostTimers{operations: ops}
-	if s.Evicts() {
-		if t.armed, err = openArmed(m, timerAt); err != nil {
-			m.host.warn("cannot read timers without marking their elements as used, so a full LRU map evicts live connections before the idle entries of other hosts; "+
-				"use a kernel with BTF and no lockdown, or a map that never fills", "map", s.Target, "error", err)
-		}
+	if t.armed, err = openArmed(m, timerAt); err != nil && s.Evicts() {
+		m.host.warn("cannot read timers without marking their elements as used, so a full LRU map evicts live connections before the idle entries of other hosts; "+
+			"use a kernel with BTF and no lockdown, or a map that never fills", "map", s.Target, "error", err)
 	}
 	return t, nil
 }

@@ -55,7 +55,7 @@ func openArmed(m *hostMap, timerAt int) (*armedList, error) {
 
 // Armed reads the whole map, and returns a function that is false for the keys whose timers were stopped.
 // Running marks each element that it is asked about as used in an LRU map, and Armed marks none. Armed returns
-// nil if the map evicts nothing, or if this kernel does not allow the program.
+// nil if this kernel does not allow the program.
 //
 // HAZARD: the read is one system call. A kernel without preemption runs no other task on that CPU meanwhile.
 func (t *hostTimers) Armed() (func(key []byte) bool, error) {

@@ -25,6 +25,14 @@ var _ mapwatch.Map = (*handle)(nil)
 
 func (h *handle) Shape() mapwatch.Shape { return h.shape }
 
+// PinnedAt returns when the map was added, or 0 if the target is no pin, as that of a real map does.
+func (h *handle) PinnedAt() int64 {
+	if h.target.Path == "" {
+		return 0
+	}
+	return h.m.pinned
+}
+
 // Layouts implements mapwatch.Map. It returns what Map.SetLayouts had set when
 // the map was opened.
 func (h *handle) Layouts() (key, value layout.Layout) { return h.layouts.key, h.layouts.value }

@@ -102,7 +102,7 @@ func (k *Kernel) AddMap(shape mapwatch.Shape) *Map {
 	if shape.CPUs = 0; shape.IsPerCPU() {
 		shape.CPUs = k.cpus
 	}
-	m := &Map{k: k, shape: shape, values: make(map[string][]byte)}
+	m := &Map{k: k, shape: shape, pinned: max(k.clock(), 1), values: make(map[string][]byte)}
 	k.maps[shape.Target] = m
 	delete(k.others, shape.Target)
 	return m

@@ -32,6 +32,7 @@ var (
 type Map struct {
 	k       *Kernel
 	shape   mapwatch.Shape
+	pinned  int64             // Kernel.Now when it was added
 	values  map[string][]byte // a value is replaced, never changed
 	sorted  []string          // keys of values; nil: not computed
 	age     age               // for an LRU hash map

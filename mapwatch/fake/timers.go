@@ -16,7 +16,7 @@ type elementTimer struct {
 	idle    time.Duration // 0: the program that inserted the element started it
 	content []byte        // when it last fired
 	since   time.Time     // the element has held that
-	stopped bool          // by Timers.Stop; a program may have started it since
+	stopped bool          // by Timers.Stop, and no program has started it since
 }
 
 // StartTimer starts the timer of an element, as a program does with each packet. With insert, the
@@ -35,6 +35,7 @@ func (m *Map) StartTimer(key []byte, after time.Duration, insert bool) error {
 	switch t := m.timers[own]; {
 	case t != nil:
 		t.clock.Reset(after)
+		t.stopped = false
 	case insert:
 		m.addTimerLocked(own, 0, after)
 	default:
@@ -127,6 +128,17 @@ func (t *timers) Running(keys [][]byte) (running []int, err error) {
 	return running, err
 }
 
+// Armed returns a function that is false for the keys whose timers are stopped now, as that of a real map does.
+func (t *timers) Armed() (func(key []byte) bool, error) {
+	t.h.k.mu.Lock()
+	defer t.h.k.mu.Unlock()
+	stopped := make(map[string]bool)
+	for key, timer := range t.h.m.timers {
+		stopped[key] = timer.stopped
+	}
+	return func(key []byte) bool { return !stopped[string(key)] }, t.h.goneLocked()
+}
+
 // each calls fn with the keys that the map has. It holds the kernel's lock.
 func (t *timers) each(keys [][]byte, fn func(i int, key string)) error {
 	t.h.k.mu.Lock()
@@ -151,7 +163,7 @@ func (t *timers) start(key string) {
 func (t *timers) stop(key string) bool {
 	m := t.h.m
 	had := m.timers[key]
-	ran := had != nil && (had.clock.Stop() || !had.stopped)
+	ran := had != nil && !had.stopped
 	m.addTimerLocked(key, t.idle, time.Hour)
 	m.timers[key].clock.Stop()
 	m.timers[key].stopped = true
