@@ -146,6 +146,7 @@ func (bd *binder) addMap(c option.Parsed, shape mapwatch.Shape, kernel hostmap.M
 	}
 	now := bd.clock.time().UnixNano()
 	b.state.Stamps.SetImportTime(crdt.Found(now))
+	b.state.Leftovers.SetPinned(hostmap.PinnedAt(kernel))
 	bd.maps.all = append(bd.maps.all, b)
 	bd.maps.byName[c.Name] = b
 	bd.addCounts(b, b.translation().Numbers())
@@ -315,6 +316,7 @@ func (bd *binder) rebind(b *binding) {
 		importTime = b.state.Stamps.Stamp(bd.clock.wall(now), crdt.Timestamp{})
 	}
 	b.state.Room.SetSize(b.shape)
+	b.state.Leftovers.SetPinned(hostmap.PinnedAt(b.kernel))
 	b.state.Rebind(importTime)
 }
 

@@ -132,6 +132,7 @@ func (x *countsFeature) exchange(c *counts) {
 		wall := x.wall(x.now()) // before the read: what an entry lacks is counted after its time
 		t.Exchange(ops)
 		c.err = nil
+		idle := t.Windows() == nil && b.state.Owners.Exist() && x.isIdle()
 		for i := range ops {
 			switch op := &ops[i]; {
 			case errors.Is(op.Err, mapwatch.ErrNotFound): // it gets its sum once it is there
@@ -141,10 +142,10 @@ func (x *countsFeature) exchange(c *counts) {
 			case b.Direction == DirectionReceive:
 				op.Err = errKept
 			}
-			if slot, known := b.state.Store.Find(ops[i].Key); known && c.sums.OnlyOthers(ops[i]) {
+			sent := c.sums.Exchanged(ops[i], idle, wall)
+			if slot, known := b.state.Store.Find(ops[i].Key); known && (c.sums.OnlyOthers(ops[i]) || !sent) {
 				b.state.Uses.Altered(slot)
 			}
-			c.sums.Exchanged(ops[i], wall)
 		}
 		x.execute(c.store)
 	}
@@ -152,6 +153,17 @@ func (x *countsFeature) exchange(c *counts) {
 		x.log.Warn("programs on several hosts set a counter to zero at the same time, and each reset subtracts the counts of all hosts: if the programs count in windows, name the window's start, such as value.packets: count since start",
 			"map", b.Name)
 	}
+}
+
+// isIdle reports whether this host has maps with connections, and its programs have written or used no element of any map.
+func (x *countsFeature) isIdle() (connections bool) {
+	for b := range x.maps {
+		if b.state.Uses.Latest() != 0 {
+			return false
+		}
+		connections = connections || b.state.Leftovers.Applies()
+	}
+	return connections
 }
 
 // errKept: what programs of this host have counted stays here.

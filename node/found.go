@@ -49,7 +49,7 @@ func (f *foundFeature) subscribe(on *hooks) {
 		}
 	})
 	on.maintain.add(func(ctx context.Context, b *binding, now int64) {
-		if b.state.Found.Undecided() || b.state.Leftovers.Applies() {
+		if b.state.Found.Disputes() > 0 || b.state.Leftovers.Applies() {
 			f.resolve(b) // a busy map always has unsettled keys
 		}
 		if b.state.Found.Undecided() && b.state.Found.Observed(now) {
@@ -66,17 +66,18 @@ func (f *foundFeature) resolve(b *binding) {
 		return
 	}
 	m.resolved = b.scan.readFrom
-	busy, anywhere := false, reconcile.Writers{}
+	busy, traffic, anywhere := false, reconcile.Quiet, reconcile.Writers{}
 	matters := b.state.Found.Disputes()+b.state.Leftovers.Withheld() > 0 // Add reads a whole store
 	for other := range f.maps {
+		traffic = max(traffic, other.state.Leftovers.Traffic(f.now()))
 		if busy = busy || other.state.Found.Changing(); matters && f.sharedByAll(b, other) {
 			anywhere.Add(other.state.Store)
 		}
 	}
-	b.state.Leftovers.Decide(busy, anywhere)
+	b.state.Leftovers.Decide(traffic, anywhere, f.now())
 	if held := b.state.Leftovers.Withheld(); held > 0 && !m.withheld {
 		m.withheld = true
-		f.log.Info("keeping old connections of other hosts out of the map, because this host carries traffic and those hosts show none; a packet on such a host replicates them",
+		f.log.Info("keeping connections out of the map that may have ended, because their host shows no traffic; a new connection on that host settles it",
 			"map", b.Name, "entries", held)
 	}
 	if b.state.Found.Disputes() == 0 {
@@ -113,7 +114,7 @@ func (f *foundFeature) report(b *binding, now int64) {
 		}
 		m.counted, m.latest = o, now
 	}
-	over := now-m.latest >= overrideQuiet && b.stage == live && b.state.Found.Disputes() == 0 && f.filled(b.Name)
+	over := now-m.latest >= overrideQuiet && b.stage == live && b.state.Found.Watching() == 0 && f.filled(b.Name)
 	if o != (reconcile.Overrides{}) && (over || now-m.began >= overrideEvery) {
 		f.logFound(b, o)
 		f.logReplaced(b, o.Replaced)

@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/status"
@@ -285,20 +283,26 @@ func (h *handover) notifyAll() {
 	})
 }
 
+// undo deletes the connections that have ended during a handover, if the traffic has stayed on this host. After an error, the
+// takeover restores them.
+func (h *handover) undo(ctx context.Context, names []string) {
+	var undo reconcile.Undo
+	if h.transfer(ctx, undo.Review, names...) == nil {
+		names = slices.Clone(names)
+		slices.Reverse(names) // as a group deletes: else a connection would still keep its deleted elements
+		_ = h.transfer(ctx, undo.Delete, names...)
+	}
+}
+
 // transfer runs a reconcile.Transfer for each of some maps, step by step.
 func (h *handover) transfer(ctx context.Context, of func(*reconcile.Map, reconcile.Referents) *reconcile.Transfer, names ...string) (err error) {
 	var b *binding
 	var t *reconcile.Transfer
-	referents := func(e crdt.Entry) iter.Seq2[*reconcile.Map, []byte] {
-		return func(yield func(*reconcile.Map, []byte) bool) {
-			h.n.keeps.referents(b, e)(func(to *binding, key []byte) bool { return yield(to.state, key) })
-		}
-	}
 	for err == nil && len(names) > 0 {
 		err = h.n.loop.Call(ctx, func() {
 			current, now := h.n.maps.byName[names[0]], h.n.clock.now()
 			if t == nil && current != nil {
-				b, t = current, of(current.state, referents)
+				b, t = current, of(current.state, h.n.keeps.referentsOf(current))
 			}
 			if t == nil || b != current || t.Step(now, h.n.clock.wall(now)) {
 				t, names = nil, names[1:]

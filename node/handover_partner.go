@@ -39,9 +39,7 @@ func (h *handover) subscribe(on *hooks) {
 		}
 	})
 	on.maintain.add(func(_ context.Context, b *binding, _ int64) {
-		if !b.state.Standby.Idle() || len(h.n.cluster.ActiveFor([]string{b.Name})) > 0 {
-			b.state.Standby.NoteActive()
-		}
+		b.state.Standby.SetOtherActive(b.state.Standby.Idle() && len(h.n.cluster.ActiveFor([]string{b.Name})) > 0)
 	})
 	on.scanned.add(func(b *binding) func(context.Context) {
 		if !b.state.Standby.Outgoing() || b.state.Backlog.Held()+len(b.Links) == 0 {

@@ -92,6 +92,7 @@ func (k *keeps) subscribe(on *hooks) {
 	on.added.add(func(b *binding) {
 		m := &linkedMap{b: b}
 		k.maps, k.byName[b.Name] = append(k.maps, m), m
+		b.state.Leftovers.SetReferents(k.referentsOf(b))
 	})
 	on.removed.add(func(b *binding) {
 		k.maps = slices.DeleteFunc(k.maps, func(m *linkedMap) bool { return m.b == b })
@@ -146,6 +147,15 @@ func (k *keeps) referents(b *binding, e crdt.Entry) iter.Seq2[*binding, []byte] 
 					return
 				}
 			}
+		}
+	}
+}
+
+// referentsOf is referents for package reconcile.
+func (k *keeps) referentsOf(b *binding) reconcile.Referents {
+	return func(e crdt.Entry) iter.Seq2[*reconcile.Map, []byte] {
+		return func(yield func(*reconcile.Map, []byte) bool) {
+			k.referents(b, e)(func(to *binding, key []byte) bool { return yield(to.state, key) })
 		}
 	}
 }

@@ -1,11 +1,14 @@
 package node
 
 import (
+	"bytes"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/node/state/fakefs"
 )
 
 // TestLeftovers: before the agents start, host a has connection 2 and host b has connection 1. A busy host takes no connection of
@@ -47,6 +50,115 @@ func TestLeftovers(t *testing.T) {
 				pass(15 * time.Second)
 				wantInSync(true)
 				wantHalves(t, "after a packet", true, true, a.natHost, b.natHost)
+			})
+		})
+	}
+}
+
+// TestOnePortOnTwoQuietHosts: before the agents start, each host has given one port to another client. Neither loses its connection or
+// takes the other one, and a packet decides.
+func TestOnePortOnTwoQuietHosts(t *testing.T) {
+	for winner := range 2 {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+			_, port := natKeys(1)
+			var hosts []lastingNAT
+			for client := range uint32(2) {
+				hosts = append(hosts, r.addOwnedNAT(idleTimeout, func(_ *Config, h *natHost) {
+					forward, _ := natKeys(1 + client)
+					_ = h.m.Write(forward, slices.Concat(make([]byte, 8), port[4:], make([]byte, 4)), 0)
+					_ = h.reverse.Write(port, forward, 0)
+				}))
+				pass(2 * time.Second)
+			}
+			wantClient := func(h lastingNAT, client int) {
+				t.Helper()
+				forward, _ := natKeys(uint32(1 + client))
+				if got, _ := h.reverse.Get(port); !bytes.Equal(got, forward) {
+					t.Fatalf("on %s, the port leads to %x, want %x", h.config.Node, got, forward)
+				}
+			}
+			pass(natTimeout / 2)
+			for i, h := range hosts {
+				wantClient(h, i)
+				if s, err := h.Status(t.Context()); err != nil || s.InSync || !s.Ready || h.m.Len() != 1 {
+					t.Errorf("%s has %d connections; want 1, ready and not in sync: %+v, %v", h.config.Node, h.m.Len(), s, err)
+				}
+			}
+			hosts[winner].packet(t, uint32(1+winner))
+			pass(15 * time.Second)
+			for _, h := range hosts {
+				wantClient(h, winner)
+			}
+		})
+	}
+}
+
+// TestRemovedWhileAgentHadNoState: the kernel map lacks a connection that this member wrote in its last run. That is a delete
+// only on a busy host, and only if the map is the one of that run.
+func TestRemovedWhileAgentHadNoState(t *testing.T) {
+	for name, c := range map[string]struct{ busy, reloaded, restored bool }{
+		"busy":              {busy: true},
+		"quiet":             {restored: true},
+		"busy and reloaded": {busy: true, reloaded: true, restored: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b := startNATs(t, false)
+				a.agent.down(true)
+				if a.end(); c.reloaded {
+					a.m, a.reverse = a.kernel.AddMap(a.m.Shape()), a.kernel.AddMap(a.reverse.Shape())
+					a.packet(t, 6)
+				}
+				a.agent.disk = fakefs.New()
+				a.agent.up()
+				for range 15 {
+					if pass(time.Second); c.busy {
+						a.packet(t, 6)
+					}
+					if !c.restored {
+						wantHalves(t, "while the agent watches", false, false, a.natHost)
+					}
+				}
+				wantHalves(t, "after the restart", c.restored, c.restored, a.natHost, b.natHost)
+				b.whole(t, "after the restart", 2)
+			})
+		})
+	}
+}
+
+// TestRemovedDuringAnUndoneHandover: the outgoing host removes connection 1. The takeover restores it unless the traffic has evidently stayed.
+func TestRemovedDuringAnUndoneHandover(t *testing.T) {
+	flush := func(h lastingNAT) {
+		for connection := uint32(2); connection <= 5; connection++ {
+			forward, reverse := natKeys(connection)
+			_, _ = h.m.Remove(forward, 0), h.reverse.Remove(reverse, 0)
+		}
+	}
+	for name, c := range map[string]struct {
+		meanwhile func(t *testing.T, a, b lastingNAT)
+		restored  bool
+	}{
+		"traffic stays":         {meanwhile: func(t *testing.T, a, _ lastingNAT) { a.packet(t, 6) }},
+		"no traffic":            {func(*testing.T, lastingNAT, lastingNAT) {}, true},
+		"traffic on both":       {func(t *testing.T, a, b lastingNAT) { a.packet(t, 6); b.packet(t, 2) }, true},
+		"flush and late packet": {func(t *testing.T, a, _ lastingNAT) { flush(a); pass(time.Second); a.packet(t, 2) }, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b := startNATs(t, true)
+				a.agent.handOver(t, b.agent)
+				pass(time.Second)
+				a.end()
+				c.meanwhile(t, a, b)
+				pass(15 * time.Second)
+				a.becomeActive(t)
+				wantHalves(t, "after the takeover", c.restored, c.restored, a.natHost)
+				pass(5 * time.Second)
+				a.agent.down(true)
+				b.becomeActive(t)
+				wantHalves(t, "after a failover", c.restored, c.restored, b.natHost)
+				b.whole(t, "after a failover", 3)
 			})
 		})
 	}

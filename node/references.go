@@ -23,7 +23,7 @@ import (
 // It lowers one only after a connection has ended, and once a scan has shown that programs have begun no other one.
 //
 // The agent changes a count only in an adopted binding: the agent has written the binding or a connection that keeps it,
-// or another host has owned such a connection. Programs count all other references themselves, so a wrong field cannot
+// or another host has used such a connection. Programs count all other references themselves, so a wrong field cannot
 // harm a host that has carried all traffic.
 
 // referencesLimit is how many counts one iteration looks at for no event of its own.
@@ -155,7 +155,7 @@ func (r *references) note(to *binding, ref reference) {
 	is := ""
 	if e, known := ref.m.b.state.Store.At(ref.slot); known && !e.Deleted {
 		key, _ := hostmap.Refer(ref.m.links[ref.link].key, ref.m.b.kernel, e, to.kernel)
-		if is = string(key); is != "" && e.Version.Member != r.self && !r.adopted[is] {
+		if is = string(key); is != "" && e.Version.Member != r.self && reconcile.ShowsUse(e.Version) && !r.adopted[is] {
 			r.adopted[is], r.due = true, append(r.due, is)
 		}
 	}

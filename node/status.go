@@ -159,10 +159,10 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 			case b.stage != live || b.refusal != nil: // its status has the reason
 			case b.announcement != knownFromStart && b.announcement != announcedLate:
 				waits = append(waits, fmt.Sprintf("map %s: it came late: the cluster is yet to be told of it", b.Name))
-			case b.state.Found.Disputes() > 0:
-				waits = append(waits, fmt.Sprintf("map %s: %d elements differ from those of other members; the agent checks whether programs use them", b.Name, b.state.Found.Disputes()))
+			case b.state.Found.Watching() > 0:
+				waits = append(waits, fmt.Sprintf("map %s: %d elements differ from those of other members; the agent checks whether programs use them", b.Name, b.state.Found.Watching()))
 			case b.state.Leftovers.Undecided():
-				waits = append(waits, fmt.Sprintf("map %s: other hosts had connections before their agents ran; the agent checks which host carries the traffic", b.Name))
+				waits = append(waits, fmt.Sprintf("map %s: some connections may have ended; the agent checks which host carries the traffic", b.Name))
 			case joined:
 				filling = append(filling, b.Name)
 				if b.counts != nil {

@@ -144,9 +144,10 @@ func (n *Node) changeRoles(ctx context.Context, c roleChange) ([]RoleReport, err
 	role, all := c.role, len(c.names) == 0
 	var names []string
 	var refused error
-	handingOver := false
+	handingOver, outgoing := false, false
 	if err := n.loop.Call(ctx, func() {
-		handingOver = n.maps.roles.To != "" || n.maps.roles.From != ""
+		outgoing = n.maps.roles.To != ""
+		handingOver = outgoing || n.maps.roles.From != ""
 		if names, refused = n.withRoles(c.names); refused == nil && handingOver {
 			all = true
 			names, refused = n.withRoles(nil)
@@ -164,6 +165,9 @@ func (n *Node) changeRoles(ctx context.Context, c roleChange) ([]RoleReport, err
 	}
 	if handingOver {
 		_ = n.handover.transfer(ctx, reconcile.Prune, names...) // the next call fails, too
+	}
+	if outgoing && role == RoleActive {
+		n.handover.undo(ctx, names)
 	}
 	began := n.clock.now()
 	maps, held := make([]*binding, len(names)), make([][]crdt.Slot, len(names))

@@ -45,20 +45,37 @@ func (f *timers) scanning(b *binding) scanHooks {
 	}
 	var armed func(key []byte) bool
 	var err error
-	hooks := scanHooks{compared: func(c scan.Chunk) {
+	first := !t.Scanned && b.IdleTimeout > 0
+	hooks := scanHooks{done: func() { t.Scanned = true }, compared: func(c scan.Chunk) {
 		if t.Unread = err; armed != nil {
+			if first {
+				f.findCopies(b, c, armed)
+			}
 			f.poll(b, c.Len, c.Key, armed)
 		}
 		f.keeps.noteTimed(b, c)
 	}}
-	if b.Apply != ApplyTakeover { // else the role says where timers run
+	switch {
+	case b.Apply == ApplyTakeover: // the role says where timers run
+	case first || b.shape.Evicts():
 		hooks.read = func(context.Context, scan.Chunk) {
 			if armed == nil && err == nil {
 				armed, err = t.Armed()
 			}
 		}
+	default: // to ask about an element does no harm
+		armed = func([]byte) bool { return true }
 	}
 	return hooks
+}
+
+// findCopies notes the scanned elements whose timers are stopped.
+func (f *timers) findCopies(b *binding, c scan.Chunk, armed func(key []byte) bool) {
+	for i := range c.Len {
+		if own, err := b.translation().HostKey(c.Key(i)); err == nil && !armed(own) {
+			b.state.Found.NoteStopped(c.Key(i), f.view.now())
+		}
+	}
 }
 
 // follow stops and starts timers after r was carried out. Those that the kernel has no

@@ -121,6 +121,16 @@ func (plain) Fields() *Translated                    { return nil }
 func (m plain) Watched() []mapwatch.Map              { return []mapwatch.Map{ports.Unwrap(m.Map)} }
 func (m plain) IDs() []uint32                        { return []uint32{m.Shape().ID} }
 
+// PinnedAt returns since when (boot) the kernel map has certainly been at its pin; 0: unknown. m may be nil.
+func PinnedAt(m Map) int64 {
+	if m != nil && len(m.Watched()) == 1 {
+		if pinned, knows := m.Watched()[0].(interface{ PinnedAt() int64 }); knows {
+			return pinned.PinnedAt()
+		}
+	}
+	return 0
+}
+
 // Allocators returns the port allocators that follow the writes to m, or nil. m may be nil.
 func Allocators(m Map) (a *ports.Allocators) {
 	switch m := m.(type) {

@@ -19,6 +19,7 @@ type Timers struct {
 
 	Unasked error // why the latest poll may have missed a use
 	Unread  error // why Armed failed for the latest scan
+	Scanned bool  // a whole scan has read the timers
 }
 
 // Armed reads the whole map, and returns a function that is false for the keys, in host form, whose timers were

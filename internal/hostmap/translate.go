@@ -152,6 +152,7 @@ func (m *Translated) Instruct(r *reconcile.Map) {
 		r.Numbers.Names = names{m}
 	}
 	value := &m.schema.Value
+	r.Values.IsBlank = value.IsBlank
 	if !value.Has() {
 		r.Values.SetNormal(nil, nil, nil)
 		return

@@ -110,6 +110,7 @@ func (s Set) Rules(p *Parsed, scanInterval time.Duration, hasTimer func(name str
 		Connections:  p.Expire > 0 && s.ConnectionEvidence(p, hasTimer) != "",
 	}
 	o.Updates, o.Deletes = p.policies()
+	o.Keeps = len(p.Links) > 0
 	if s.IsKept(p.Name) {
 		var refresh time.Duration
 		for i := range s {

@@ -363,6 +363,20 @@ func (p *Part) Normal(dst, b []byte, h *Host) []byte {
 	return dst
 }
 
+// IsBlank reports whether a value in shared form has only zeros where Host clears the bytes of a new element.
+func (p *Part) IsBlank(b []byte) bool {
+	for i := range p.fields {
+		if f := &p.fields[i]; (f.kind == Local || f.kind == Count) && !f.initial && f.applies(b) {
+			for j := range f.bytes {
+				if b[f.at+j]&f.own(j) != 0 {
+					return false
+				}
+			}
+		}
+	}
+	return true
+}
+
 // Steady appends what Normal does, and leaves out the Time fields.
 func (p *Part) Steady(dst, b []byte, h *Host) []byte {
 	at := len(dst)

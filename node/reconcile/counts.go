@@ -63,12 +63,14 @@ type Counts struct {
 	sums     map[string]*sum     // by element
 	below    bool                // a sum was below 0
 	told     bool                // FellBelowZero has said so
+	counting bool                // programs have counted in this run, see Exchanged
 	due      []string            // elements whose kernel map may need, or have, something new
 }
 
 // sum is about one element.
 type sum struct {
 	totals []uint64 // of all authors together
+	unsent []uint64 // this host's totals, while they may be those of a leftover
 	live   int      // entries that are no tombstones
 	due    bool     // the element is in Counts.due
 	read   bool     // what programs of this host have added shall become an entry
@@ -277,26 +279,39 @@ func (c *Counts) Due(limit int) []mapwatch.TallyOp {
 
 // OnlyOthers reports whether all that an element has after Exchange was counted on other hosts.
 func (*Counts) OnlyOthers(op mapwatch.TallyOp) bool {
-	counted := func(n uint64) bool { return n != 0 }
-	return op.Err == nil && slices.ContainsFunc(op.Others, counted) && !slices.ContainsFunc(op.Own, counted)
+	return op.Err == nil && slices.ContainsFunc(op.Others, isCounted) && !slices.ContainsFunc(op.Own, isCounted)
 }
 
 // Exchanged takes what Exchange read of the element of one op. wall is now as wall time.
-func (c *Counts) Exchanged(op mapwatch.TallyOp, wall int64) {
-	s := c.sums[string(op.Key)]
-	if op.Err == nil && s.read {
+//
+// idle means that the element has an owner, and this host has shown no traffic. The element may then be a leftover, whose
+// counts must not be added to a live connection with the same key. So first totals wait until any of them changes, and
+// Exchanged returns false.
+func (c *Counts) Exchanged(op mapwatch.TallyOp, idle bool, wall int64) (sent bool) {
+	s, sent := c.sums[string(op.Key)], true
+	if op.Err == nil && s.unsent != nil && !slices.Equal(s.unsent, op.Own) {
+		c.counting = true
+	}
+	switch s.unsent = nil; {
+	case op.Err != nil:
+	case idle && !c.counting && slices.ContainsFunc(op.Own, isCounted) && c.totals(op.Key, c.author) == nil:
+		s.unsent, sent = op.Own, false
+	case s.read:
 		c.put(op.Key, op.Own, wall)
 	}
 	s.read = false
-	if s.live == 0 && !s.due {
+	if s.live == 0 && !s.due && sent {
 		delete(c.sums, string(op.Key))
 	}
+	return sent
 }
+
+func isCounted(n uint64) bool { return n != 0 }
 
 // put makes an entry of what this host's programs have added to an element, if that is new. The
 // entry of 0 is a tombstone, so that it goes some day.
 func (c *Counts) put(element []byte, own []uint64, wall int64) {
-	zero := !slices.ContainsFunc(own, func(n uint64) bool { return n != 0 })
+	zero := !slices.ContainsFunc(own, isCounted)
 	before := c.totals(element, c.author)
 	if zero && before == nil || slices.Equal(own, before) {
 		return
@@ -323,7 +338,12 @@ func (c *Counts) put(element []byte, own []uint64, wall int64) {
 // tombstones have the versions of the entries, and are the same on all. If the element is there
 // again on some host, that host adds its total anew.
 func (c *Counts) End(element []byte) {
-	if s := c.sums[string(element)]; s == nil || s.live == 0 {
+	s := c.sums[string(element)]
+	if s != nil && s.unsent != nil {
+		s.unsent = nil
+		c.Touch(element) // Exchanged then forgets it
+	}
+	if s == nil || s.live == 0 {
 		return
 	}
 	for author := range c.authors {

@@ -78,7 +78,7 @@ func (h *countingHost) exchange(limit int, wall int64) []crdt.Entry {
 	ops := h.Due(limit)
 	h.tally.Exchange(ops)
 	for _, op := range ops {
-		h.Exchanged(op, wall)
+		h.Exchanged(op, false, wall)
 	}
 	return h.save()
 }

@@ -39,6 +39,7 @@
 //	Uses        what programs of this host use, and what that keeps
 //	Signs       whether elements may be connections that show no use
 //	Found       whose the elements are that hosts had before their agents ran; it merges through the Map
+//	Leftovers   which entries stay out of the kernel map, because their connections may have ended
 //	Owners      which owners are absent, and which tombstones were made without the owner
 //	Remnants    which entries implied expiry ends
 //	Undone      whether the agent keeps undoing the same deletes

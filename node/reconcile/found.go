@@ -34,14 +34,19 @@ func isFound(v crdt.Version) bool {
 	return v.Time.Wall == 0 || v.Time.Logical/foundFrom == 1 && v.Time.Logical%foundStep == 0
 }
 
+// ShowsUse reports whether a write or a use made a version.
+func ShowsUse(v crdt.Version) bool { return !isFound(v) }
+
 // Found decides about the elements that hosts had before their agents ran, and counts those that the agent changes.
 type Found struct {
-	m        *Map
-	watched  int64 // boot: when the first scan read its last element
-	imported bool  // the first scan gave an element a found version
-	disputes map[crdt.Slot]dispute
-	changes  Overrides
-	recalled map[string]recalled // by key, until the first scan is over
+	m           *Map
+	watched     int64 // boot: when the first scan read its last element
+	imported    bool  // the first scan gave an element a found version
+	disputes    map[crdt.Slot]dispute
+	changes     Overrides
+	copies      bool                // an element with a stopped timer was the copy of another member's write
+	othersWrite bool                // another member has written or used an element
+	recalled    map[string]recalled // by key, until the first scan is over
 }
 
 // dispute is a greater found entry of another member, which waits for Resolve. It is not saved: anti-entropy offers it again.
@@ -49,8 +54,17 @@ type dispute struct {
 	rival  crdt.Entry
 	from   string // the member that sent it
 	opened int64  // boot
-	lost   bool   // Resolve is merging rival
+	phase  phase
 }
+
+// phase is how far a dispute has come.
+type phase uint8
+
+const (
+	watching phase = iota // no Resolve has weighed it
+	tied                  // nothing tells two connections apart yet
+	lost                  // Resolve is merging the rival
+)
 
 // Overrides count the elements that a loader or a program put into the kernel map or left out, and that the agent changes.
 type Overrides struct {
@@ -81,11 +95,32 @@ func (f *Found) Reported() { f.changes = Overrides{} }
 // Disputes returns how many entries wait for Resolve.
 func (f *Found) Disputes() int { return len(f.disputes) }
 
-// here reports whether this host has found the element of cur, the entry in slot, and has not deleted it since.
-func (f *Found) here(slot crdt.Slot, cur crdt.Entry) bool {
+// Watching returns how many of the Disputes no Resolve has weighed yet.
+func (f *Found) Watching() (n int) {
+	for _, d := range f.disputes {
+		if d.phase == watching {
+			n++
+		}
+	}
+	return n
+}
+
+// holdsAgainst reports whether this host has found or written the element of a key, and the entry is not that of a member.
+func (f *Found) holdsAgainst(key []byte, member string) bool {
+	slot, known := f.m.Store.Find(key)
+	e, _ := f.m.Store.At(slot)
+	return known && !e.Deleted && e.Version.Member != member && (f.here(slot, e) || f.m.Owners.owns(e))
+}
+
+// startedWith reports whether this host has found the element of cur, the entry in slot.
+func (f *Found) startedWith(slot crdt.Slot, cur crdt.Entry) bool {
 	m := f.m
-	return isFound(cur.Version) && !cur.Deleted && (cur.Version.Member == m.member || m.keys.foundToo(slot)) &&
-		m.keys.prior(slot) != absence && m.options.Updates == FateSpread
+	return isFound(cur.Version) && !cur.Deleted && (cur.Version.Member == m.member || m.keys.foundToo(slot)) && m.options.Updates == FateSpread
+}
+
+// here is startedWith for an element that the host still has, and defends.
+func (f *Found) here(slot crdt.Slot, cur crdt.Entry) bool {
+	return f.startedWith(slot, cur) && f.m.keys.prior(slot) != absence && !f.isCopy(slot)
 }
 
 // changed notes that the key in slot has a new entry.
@@ -134,10 +169,14 @@ func (f *Found) restoring(slot crdt.Slot, kernel Content) {
 // Map.Receive.
 func (f *Found) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining bool, now int64) bool {
 	m := f.m
-	if !isFound(cur.Version) && !isFound(e.Version) || e.Compare(cur) <= 0 || f.disputes[slot].lost {
+	if !isFound(cur.Version) && !isFound(e.Version) || e.Compare(cur) <= 0 || f.disputes[slot].phase == lost {
 		return false
 	}
 	here := f.here(slot, cur)
+	if f.isOwnCopy(slot, cur) && m.options.movesTimers() {
+		f.yieldCopy(cur, e, now)
+		return false
+	}
 	switch {
 	case !isFound(cur.Version): // e was made without knowing that a use has decided
 		owner := !cur.Deleted && cur.Version.Member == m.member && m.keys.prior(slot) != absence
@@ -156,8 +195,15 @@ func (f *Found) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining
 		}
 		return false
 	case e.Deleted:
-		return here && f.refuseDelete(slot, cur, e, from, now)
-	case m.Values.holds(contentOf(cur), contentOf(e)):
+		if here {
+			return !f.lapsed(slot, now) && f.refuseDelete(slot, cur, e, from, now)
+		}
+		taken := m.options.Pair && m.options.impliesExpiry() && !m.Standby.Idle() && !m.keys.waits(slot) && from != ""
+		if taken { // the standby may have flushed, see Remnants
+			m.Remnants.strand(slot, now)
+		}
+		return taken && f.refuseDelete(slot, cur, e, from, now)
+	case m.Values.holds(contentOf(cur), contentOf(e)) && !(here && f.costsTimer(cur, e)):
 		m.keys.setFoundToo(slot, here)
 		return false
 	case !here && (!f.Changing() || m.keys.waits(slot)): // a copy that no traffic can depend on
@@ -247,7 +293,7 @@ func (f *Found) publish(cur crdt.Entry, v crdt.Version, now int64) {
 func (f *Found) Observed(at int64) bool { return at-f.watched >= observation }
 
 // Undecided reports whether disputes or withheld entries wait for such a scan.
-func (f *Found) Undecided() bool { return len(f.disputes) > 0 || f.m.Leftovers.Undecided() }
+func (f *Found) Undecided() bool { return f.Watching() > 0 || f.m.Leftovers.Undecided() }
 
 // Resolve decides the disputes that were open when a scan began (boot). Observed was true then. Call it when that scan is over, and the changes
 // that it found have their versions. busy means that any map is Changing. anywhere has the Writers of the maps that all members have.
@@ -268,20 +314,18 @@ func (f *Found) Resolve(began, now int64, busy bool, anywhere Writers, won func(
 			// A program has written the element since this member's last run: the host still carries traffic, or the map holds
 			// connections, which no loader writes, and which may all be idle while the agent watches.
 			f.publish(cur, f.next(d.rival.Version), now)
+		case m.isTransferred(d.rival.Version) && !m.Standby.Idle(): // a program has written the element since the handover
+			f.publish(cur, f.next(d.rival.Version), now)
 		case isRecalled(d.rival.Version) && writers[m.member] && !writers[d.rival.Version.Member]:
 			f.publish(cur, f.next(d.rival.Version), now)
 		case isFound(d.rival.Version):
 			order, by := weigh(&m.Values, cur.Value, d.rival.Value, m.member, d.rival.Version.Member, writers, anywhere)
-			if order > 0 && (here || by <= byTraffic) {
-				f.publish(cur, f.next(d.rival.Version), now)
-				break
+			if phase, waits := f.awaitsTraffic(cur, d, by, anywhere, now); waits && here {
+				d.phase = phase
+				f.disputes[slot] = d
+				continue
 			}
-			if here && f.count(cur, d.rival) && by == byName {
-				f.changes.Guessed++
-			}
-			// If a use has decided for another value, this host has no connection left to defend.
-			m.keys.setFoundToo(slot, here && (by > byTraffic && m.options.IdleTimeout == 0 || by != byContent && m.Values.Same(contentOf(cur), contentOf(d.rival))))
-			f.merge(slot, d, now, won)
+			f.decide(slot, cur, d, order, by, now, won)
 		default:
 			f.count(cur, d.rival)
 			f.merge(slot, d, now, won)
@@ -293,9 +337,55 @@ func (f *Found) Resolve(began, now int64, busy bool, anywhere Writers, won func(
 	}
 }
 
+// awaitsTraffic reports whether a dispute between two connections stays open, because its evidence may be chance or a wrong field.
+// Each of the two gets a packet or ends within Options.IdleTimeout.
+func (f *Found) awaitsTraffic(cur crdt.Entry, d dispute, by evidence, writers Writers, now int64) (phase, bool) {
+	m, timeout := f.m, f.m.options.IdleTimeout
+	packet := max(m.Values.latest(cur.Value), m.Values.latest(d.rival.Value))
+	switch {
+	case by == byContent && writers[m.member] && !writers[d.rival.Version.Member] && fuller(cur.Value, d.rival.Value, false) < 0:
+		// A live connection can have a word of zeros.
+	case by <= byTraffic, by == byTime && time.Duration(m.booted+now-packet).Abs() <= timeout:
+		return watching, false
+	case m.Values.holds(contentOf(cur), contentOf(d.rival)): // only a timer is at stake, and only new connections show traffic
+		return watching, now-f.watched < 2*observation
+	}
+	return tied, time.Duration(now-d.opened) < timeout
+}
+
+// decide ends a dispute between two found entries. order and by are as weigh returns them.
+func (f *Found) decide(slot crdt.Slot, cur crdt.Entry, d dispute, order int, by evidence, now int64, won func(crdt.Slot, string)) {
+	m := f.m
+	here, equal := f.here(slot, cur), m.Values.holds(contentOf(cur), contentOf(d.rival))
+	if order > 0 && (here && !equal || by <= byTraffic) {
+		f.claimKept(cur, now)
+		f.publish(cur, f.next(d.rival.Version), now)
+		return
+	}
+	if here && f.count(cur, d.rival) && by == byName {
+		f.changes.Guessed++
+	}
+	// If a use has decided for another value, this host has no connection left to defend.
+	m.keys.setFoundToo(slot, here && (by > byTraffic && m.options.IdleTimeout == 0 || by != byContent && m.Values.Same(contentOf(cur), contentOf(d.rival))))
+	if f.costsTimer(cur, d.rival) {
+		f.setLapse(slot, by, now)
+	}
+	f.merge(slot, d, now, won)
+}
+
+// claimKept publishes the elements that e keeps, if another member has found them, too. A connection has one owner.
+func (f *Found) claimKept(e crdt.Entry, now int64) {
+	for to, key := range f.m.Leftovers.keptBy(e) {
+		if slot, known := to.Store.Find(key); known && to != f.m && to.keys.foundToo(slot) {
+			kept, _ := to.Store.At(slot)
+			to.Found.publish(kept, to.Found.next(kept.Version), now)
+		}
+	}
+}
+
 // merge merges the rival of a dispute.
 func (f *Found) merge(slot crdt.Slot, d dispute, now int64, won func(crdt.Slot, string)) {
-	f.disputes[slot] = dispute{lost: true}
+	f.disputes[slot] = dispute{phase: lost}
 	if _, merged, _ := f.m.Receive(d.rival, d.from, false, now); merged { // anti-entropy repeats an error
 		won(slot, d.from)
 	}
@@ -310,6 +400,7 @@ func (f *Found) take(key []byte, kernel Content) {
 		return
 	}
 	f.imported = true
+	m.Leftovers.had(slot, f.watched)
 	m.out.Save, m.out.Unrecorded = append(m.out.Save, slot), append(m.out.Unrecorded, slot)
 	if m.options.Copies {
 		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))

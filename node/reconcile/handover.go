@@ -67,6 +67,11 @@ func (s *Standby) hasReleased(e crdt.Entry) bool {
 	return e.Version.Member == s.successor && e.Version.Time.Logical > 1 && !isFound(e.Version)
 }
 
+// isTransferred reports whether a connection of a pair got its version from a Transfer. In a kept map, Keep makes such versions, too.
+func (m *Map) isTransferred(v crdt.Version) bool {
+	return m.options.Pair && m.options.IdleTimeout > 0 && m.options.Kept == 0 && v.Time.Logical > 1 && !isFound(v) && !isRecalled(v)
+}
+
 // Transfer gives entries another owner, or deletes them. Other events may come between two calls of Step.
 type Transfer struct {
 	m      *Map
@@ -81,7 +86,7 @@ type pass func(slot crdt.Slot, e crdt.Entry, now, wall int64)
 func Claim(m *Map, referents Referents) *Transfer {
 	count, _ := m.Standby.census.begin(m, referents)
 	claim := func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
-		if !m.keys.waits(slot) && !m.Owners.owns(e) {
+		if m.Standby.outgoingFrom = now; !m.keys.waits(slot) && !m.Owners.owns(e) {
 			m.renew(slot, e, m.Stamps.ofTransfer(e, m.member, wall), now)
 		}
 	}
@@ -103,6 +108,16 @@ func Release(m *Map, referents Referents) *Transfer {
 // isRemoved reports whether this is the outgoing host, and its kernel map lacks an entry.
 func (t *Transfer) isRemoved(slot crdt.Slot, e crdt.Entry) bool {
 	return t.m.Standby.Outgoing() && t.m.keys.prior(slot) == absence && t.m.Unsettled.find(e.Key) == nil
+}
+
+// wasOwn is isRemoved for an entry of this member, or one that Release has passed on.
+func (t *Transfer) wasOwn(slot crdt.Slot, e crdt.Entry) bool {
+	return (e.Version.Member == t.m.member || t.m.Standby.hasReleased(e)) && t.isRemoved(slot, e)
+}
+
+// end deletes a removed entry. Any use that is still on its way wins.
+func (t *Transfer) end(e crdt.Entry, now, wall int64) {
+	t.m.expire(crdt.Entry{Key: e.Key, Version: t.m.Stamps.ofTransfer(e, t.m.member, wall)}, now)
 }
 
 // ofTransfer returns the version that a Transfer gives to e. As in Keep, any write that is still on its way wins.

@@ -57,7 +57,7 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 		}
 		switch u := m.Unsettled.find(key); {
 		case !recent || u == nil || u.held == 0 || u.held == spared:
-		case m.options.impliesExpiry() && isFound(by) && isFound(e.Version) && u.older != nil && u.older.Present:
+		case m.options.impliesExpiry() && isFound(by) && u.older != nil && u.older.Present:
 			// A stamp would say that this host carries traffic.
 			m.Found.publish(crdt.Entry{Key: key, Value: u.older.Value}, m.Stamps.afterFound(e.Version), now)
 			m.Unsettled.again(key, now)
@@ -115,6 +115,9 @@ func (m *Map) renew(slot crdt.Slot, e crdt.Entry, v crdt.Version, now int64) boo
 // refuses reports whether e, which the member from sent, ends an entry that must not end here: by proxy, or because it expired
 // on another member. The others then get the entry again.
 func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64) bool {
+	if m.Found.isCopy(slot) {
+		return false
+	}
 	if from != "" && m.Owners.endsByProxy(cur, e, from, m.booted+now, now) && !m.unbound && (m.keys.prior(slot) != absence || m.restored != nil) {
 		var packet int64
 		if m.options.Expire > 0 && isFound(cur.Version) { // else the new version could expire at once

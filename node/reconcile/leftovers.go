@@ -1,53 +1,131 @@
 package reconcile
 
 import (
+	"iter"
 	"maps"
+	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// A host that carried the traffic earlier may still have those connections when its agent starts. So may a host whose agent
-// restarts without state. Such leftovers harm the host that carries the traffic now: its program has given their ports to other
-// clients, a client can come back to half a connection, and the cleanup of a leftover deletes the parts of a live connection.
+// A leftover is a connection that has ended on the host that carries the traffic, or never was there. It harms that host: the program
+// has given its port to another client, a client can come back to half a connection, and the cleanup of a leftover deletes the parts of a
+// live connection. So the agent withholds two kinds of entries from the kernel map, until it has watched which host carries traffic.
 //
-// So a host that had connections of its own, and carries traffic, withholds from its kernel map the found entries of members that
-// show no traffic. The stores still converge. A use of the entry, or any write of that member, ends the wait.
+// Foreign: the found entries of a member that shows no traffic. That host carried the traffic earlier, or its agent has restarted
+// without state. A busy host withholds them all. A quiet host withholds those that keep an element of its own. The stores still
+// converge. A use of the entry, or any write of that member, ends the wait.
 //
-// HAZARD: a host whose programs change nothing while the agent watches cannot be told from a standby, and takes the leftovers. A host
-// that has only idle connections from before the first start looks like a standby, and a busy host withholds these connections.
+// Own: entries that were in this very kernel map, and that a program removed while the agent had no state or no role. On a busy
+// host, these removals count as deletes. A quiet host may have lost its traffic and flushed, so it gets the entries back.
+//
+// HAZARD: a host whose programs change nothing while the agent watches cannot be told from a standby. A host that has only idle
+// connections from before the first start looks like a standby, and a busy host withholds these connections.
 
-// Leftovers decides which found entries of other members stay out of the kernel map.
+// Leftovers decides which entries stay out of the kernel map because their connections may have ended.
 type Leftovers struct {
 	m         *Map
-	quiet     bool    // the agent has watched, and this host carries no traffic
+	referents Referents // nil: the entries keep nothing
+	pinned    int64     // see SetPinned
+
+	traffic   Traffic
 	writers   Writers // members that have shown traffic
 	undecided bool    // an entry was withheld since the last Decide
+	decided   int64   // boot: Decide has dealt with the own entries that were noted until then
+	moved     bool    // the takeover was not the first one, so a flush may have removed the own entries
 }
 
-// Applies reports whether the map holds connections, and this host had some before its agent ran.
+// Traffic is what the agent has seen of this host's programs. That of a host is the greatest of its maps'.
+type Traffic uint8
+
+const (
+	Quiet   Traffic = iota + 1 // no program has written or used an element
+	Unknown                    // likewise, but a use may not have shown
+	Busy
+)
+
+// Traffic returns what this map shows at now (boot), after the observation. Packets that change only timers do not show. But they
+// keep a found element from ending, so one timeout settles that.
+func (l *Leftovers) Traffic(now int64) Traffic {
+	switch m := l.m; {
+	case m.Uses.Latest() != 0:
+		return Busy
+	case m.Uses.onlyTimers() && m.Found.imported && time.Duration(now-m.Found.watched) < m.options.IdleTimeout:
+		return Unknown
+	}
+	return Quiet
+}
+
+// SetReferents says how to follow the links of an entry.
+func (l *Leftovers) SetReferents(r Referents) { l.referents = r }
+
+// SetPinned says since when (boot) the kernel map has certainly been at its target; 0: unknown.
+func (l *Leftovers) SetPinned(at int64) { l.pinned = at }
+
+// Applies reports whether the map holds connections.
 func (l *Leftovers) Applies() bool {
 	o := &l.m.options
-	return l.m.Found.imported && o.IdleTimeout > 0 && o.Updates == FateSpread && !o.Copies && !l.m.array
+	return o.IdleTimeout > 0 && o.Updates == FateSpread && !o.Copies && !l.m.array
 }
 
-// suspects reports whether the entry in a slot may be a leftover that would harm this host.
-func (l *Leftovers) suspects(slot crdt.Slot) bool {
+// had notes at some time (boot) that the kernel map has had an element, although no state says so.
+func (l *Leftovers) had(slot crdt.Slot, at int64) {
+	if l.Applies() && !l.m.Room.evicts() {
+		l.m.keys.advance(hadAt, slot, at)
+	}
+}
+
+// received notes at now (boot) an entry of this member that only other members still knew.
+func (l *Leftovers) received(slot crdt.Slot, e crdt.Entry, now int64) {
+	if m := l.m; m.Found.imported && l.pinned != 0 && madeAt(e.Version) > m.booted+l.pinned {
+		l.had(slot, now)
+	}
+}
+
+// isOwn reports whether the entry in a slot may be an own leftover, if the kernel map lacks it.
+func (l *Leftovers) isOwn(slot crdt.Slot, e crdt.Entry) bool {
+	return e.Version.Member == l.m.member && !l.moved && l.m.keys.last(hadAt, slot) > l.decided
+}
+
+// isForeign is isOwn for the entries of other members.
+func (l *Leftovers) isForeign(e crdt.Entry) bool {
 	m := l.m
-	if l.quiet || !l.Applies() || m.keys.prior(slot) != absence {
+	switch {
+	case !isFound(e.Version) || e.Version.Member == m.member || l.writers[e.Version.Member]:
 		return false
+	case !m.Found.imported: // a host that began empty fills at once, and takes what may be static, such as port forwards
+		return l.traffic == Busy && (!m.Remnants.mayBeStatic() || m.options.Keeps)
+	case l.traffic != Quiet:
+		return true
 	}
-	e, known := m.Store.At(slot)
-	return known && !e.Deleted && isFound(e.Version) && e.Version.Member != m.member && !l.writers[e.Version.Member]
+	for to, key := range l.keptBy(e) {
+		if to.Found.holdsAgainst(key, e.Version.Member) {
+			return true
+		}
+	}
+	return false
 }
 
-// withhold keeps an entry that is about to be written out of the kernel map if it is suspect, and reports whether it did.
+// keptBy yields the maps and keys that an entry keeps.
+func (l *Leftovers) keptBy(e crdt.Entry) iter.Seq2[*Map, []byte] {
+	if l.referents == nil {
+		return func(func(*Map, []byte) bool) {}
+	}
+	return l.referents(e)
+}
+
+// withhold keeps an entry that is about to be written out of the kernel map if it may be a leftover, and reports whether it did.
 func (l *Leftovers) withhold(slot crdt.Slot) bool {
-	if !l.suspects(slot) {
+	m := l.m
+	if !l.Applies() || m.keys.prior(slot) != absence {
 		return false
 	}
-	l.m.keys.unset(slot, flagFailed)
-	l.m.keys.unset(slot, flagEvicted)
-	l.m.keys.set(slot, flagWithheld)
+	if e, known := m.Store.At(slot); !known || e.Deleted || !l.isOwn(slot, e) && !l.isForeign(e) {
+		return false
+	}
+	m.keys.unset(slot, flagFailed)
+	m.keys.unset(slot, flagEvicted)
+	m.keys.set(slot, flagWithheld)
 	l.undecided = true
 	return true
 }
@@ -55,27 +133,47 @@ func (l *Leftovers) withhold(slot crdt.Slot) bool {
 // Withheld returns how many entries are withheld.
 func (l *Leftovers) Withheld() int { return l.m.keys.withheld }
 
-// Undecided reports whether entries were withheld since the last Decide.
+// Undecided reports whether withheld entries wait for Decide.
 func (l *Leftovers) Undecided() bool { return l.undecided && l.Withheld() > 0 }
 
-// Decide takes the evidence of a scan that began after the observation, see Found.Observed, and queues the entries that are no
-// longer suspect. busy means that any map is Changing. writers are those of all maps, and matter only if entries are withheld.
-func (l *Leftovers) Decide(busy bool, writers Writers) {
+// Decide takes the evidence of a scan that began after the observation, see Found.Observed. It queues the entries that are no
+// leftovers, and schedules the lookups that delete own ones. traffic is that of the host.
+// writers are those of all maps, and matter only if entries are withheld.
+func (l *Leftovers) Decide(traffic Traffic, writers Writers, now int64) {
 	m := l.m
 	// Packets can reach a standby before its takeover, which must then write all entries.
-	l.quiet = !busy || m.Standby.Idle()
-	l.undecided = false
-	if l.Withheld() == 0 {
-		return
+	if l.traffic = traffic; m.Standby.Idle() {
+		l.traffic = Quiet
 	}
 	if l.writers == nil {
 		l.writers = Writers{}
 	}
 	maps.Copy(l.writers, writers)
-	l.quiet = l.quiet || !l.writers[m.member] // a cleanup's deletes are no traffic
-	for slot := range m.keys.all() {
-		if m.keys.is(slot, flagWithheld) && !l.suspects(slot) {
-			m.Backlog.write(slot)
+	active := m.Standby.Vouches() && traffic != Unknown // until it vouches, a lookup would blame the standby for a removal
+	l.undecided = false
+	if l.Withheld() > 0 {
+		for slot := range m.keys.all() {
+			if m.keys.is(slot, flagWithheld) {
+				l.decide(slot, active, now)
+			}
 		}
+	}
+	if active {
+		l.decided = now
+	}
+}
+
+// decide is Decide for one withheld entry.
+func (l *Leftovers) decide(slot crdt.Slot, active bool, now int64) {
+	m := l.m
+	e, _ := m.Store.At(slot)
+	switch own := !e.Deleted && l.isOwn(slot, e); {
+	case own && !active:
+		l.undecided = !m.Standby.now && !m.Standby.Vouches()
+	case own && l.traffic == Busy:
+		m.keys.synced(slot)
+		m.Unsettled.add(e.Key, now)
+	case e.Deleted || !l.isForeign(e):
+		m.Backlog.write(slot)
 	}
 }

@@ -27,7 +27,7 @@ type Map struct {
 	Remnants  Remnants    // entries that no program will end
 	Undone    Undone      // deletes
 	Found     Found       // elements from before the agents ran
-	Leftovers Leftovers   // of other hosts
+	Leftovers Leftovers   // of connections that may have ended
 	Numbers   Numbers     // of this host
 	Standby   Standby
 	Stamps    Stamps // of local changes
@@ -68,6 +68,7 @@ type Options struct {
 	Refresh time.Duration // a new version at most this often if a program only uses an element; 0: none
 	Expire  time.Duration // delete entries that have had no new version for so long; 0: none
 	Kept    time.Duration // within this time, Keep is called for what something in use refers to here; 0: nothing refers to this map
+	Keeps   bool          // elements refer to those of other maps
 	Timer   time.Duration // a timer ends each element of this host that is idle for so long, see timers.go; 0: none
 	Pair    bool          // unless this host is on standby, all elements are in use here
 	Beside  bool          // elements of other maps may be parts of the same connections, and nothing says which: see Signs
@@ -410,7 +411,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		if m.Found.contests(slot, cur, e, from, joining, now) || m.refuses(slot, cur, e, from, now) {
 			return slot, false, nil
 		}
-		if m.Found.here(slot, cur) || m.Owners.owns(cur) && !cur.Deleted && !e.Deleted {
+		if m.Found.startedWith(slot, cur) || m.Owners.owns(cur) && !cur.Deleted && !e.Deleted {
 			m.Remnants.replacing(cur, e, &m.Values)
 		}
 		if m.answersForDrop(cur, e) {
@@ -448,10 +449,13 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if !known {
 		m.Found.adding(e)
 	}
-	if !isFound(e.Version) {
-		m.Standby.NoteActive()
+	if !isFound(e.Version) && e.Version.Member != m.member {
+		m.Standby.hadActive, m.Found.othersWrite = true, true
 	}
 	if !e.Deleted && e.Version.Member == m.member {
+		if !known {
+			m.Leftovers.received(slot, e, now)
+		}
 		m.Remnants.received(slot, !known && m.Found.imported && madeAt(e.Version) > m.booted-int64(time.Second), m.Standby.IsRelease(e, from), now) // a found time is rounded down
 	}
 	if how == endExpired || from == "" && m.options.impliesExpiry() {
@@ -460,7 +464,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		m.Counters.Remote++
 	}
 	m.changed(slot, from)
-	if stops && same { // another value is another connection
+	if stops && same && !m.Found.isCopy(slot) { // another value is another connection
 		m.takeBack(slot, e, now)
 	}
 	verdict := judge(k)

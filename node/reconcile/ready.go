@@ -73,6 +73,9 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 		m.out.Save = append(m.out.Save, m.Backlog.restated...)
 		m.Backlog.restated = m.Backlog.restated[:0]
 	}
+	for _, slot := range m.out.Adopted {
+		m.Remnants.adopt(slot)
+	}
 	r := m.out
 	m.out = Ready{Lookup: r.Lookup, Save: r.Save[:0], Spread: r.Spread[:0], Unrecorded: r.Unrecorded[:0], Write: r.Write, Used: r.Used[:0], Adopted: r.Adopted[:0]}
 	return r, len(r.Save)+len(r.Unrecorded)+len(r.Write) > 0

@@ -7,7 +7,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Implied expiry ends three kinds of entries, which no program will end:
+// Implied expiry ends four kinds of entries, which no program will end:
 //
 //   - Abandoned: the owner is absent, see owners.go.
 //   - Released: the agent's timer has deleted an element that referred to this one. The program's own callback would
@@ -15,6 +15,8 @@ import (
 //     has taken over no connection. Or another member's entry has replaced an element of this host that referred to this one.
 //   - Stranded: the owner's program has deleted a kept element, the agent has restored it, and nothing refers to it.
 //     See Remnants.received. While a link leads to no element, nothing is stranded.
+//   - Discarded: a standby has found the connection, and its program has removed it. The active host withholds such a leftover, so
+//     its cleanup would never see it. If that host does have the element, it refuses the delete.
 //
 // Several connections can share a kept element, and an idle connection does not call Keep. So a kept entry ends only after a
 // survey has shown that no other entry refers to it. The caller makes a survey when WantsSurvey says so: it passes what each
@@ -53,6 +55,12 @@ func (r *Remnants) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v crdt.Ve
 			return crdt.Version{Time: e.Version.Time.Next(), Member: r.owners.member}, r.isUnreferred(slot, at)
 		}
 	}
+	if r.options.movesTimers() && r.found.isOwnCopy(slot, e) {
+		return byProxy(e.Version), r.found.outlived(slot, now) && r.isUnreferred(slot, 0)
+	}
+	if r.isDiscarded(slot, e) {
+		return r.found.m.Stamps.afterFound(e.Version), true
+	}
 	if at := r.keys.last(copiedAt, slot); at != 0 && e.Version.Member == r.owners.member && !r.uses.misled {
 		due := max(at, r.keys.last(keptAnywhere, slot)) + int64(timeout/2) // what refers to it has arrived by then
 		return byProxy(e.Version), now >= due && r.isUnreferred(slot, due)
@@ -65,6 +73,16 @@ func (r *Remnants) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v crdt.Ve
 	}
 	return byProxy(e.Version), absent >= timeout && ageOf(e.Version, wall) >= timeout
 }
+
+// isDiscarded reports whether a program has removed a connection that this host had found, while another host is active.
+func (r *Remnants) isDiscarded(slot crdt.Slot, e crdt.Entry) bool {
+	standby := r.owners.standby
+	return standby.Idle() && standby.otherActive && !r.mayBeStatic() && r.keys.prior(slot) == absence && isFound(e.Version) && e.Version.Member == r.owners.member
+}
+
+// mayBeStatic reports whether only the entries that refer to an element show that it is a part of a connection. With
+// Options.Refresh, a program's write can go unnoticed.
+func (r *Remnants) mayBeStatic() bool { return r.options.Kept > 0 && r.options.Refresh == 0 }
 
 // isUnreferred reports whether a survey after some time (boot) has found no entry that refers to this one. If not, it wants another.
 func (r *Remnants) isUnreferred(slot crdt.Slot, after int64) bool {
@@ -89,10 +107,14 @@ func (r *Remnants) released(slot crdt.Slot) int64 {
 //     not this one.
 //   - released: the outgoing host of a handover has removed the element. What no connection has ever kept, such as a port forward, stays.
 func (r *Remnants) received(slot crdt.Slot, missing, released bool, at int64) {
-	if r.options.Kept == 0 || r.options.Refresh > 0 || !r.options.impliesExpiry() { // with Refresh, a program's write can go unnoticed
-		return
-	}
 	if missing || released && r.keys.last(keptAnywhere, slot) != 0 {
+		r.strand(slot, at)
+	}
+}
+
+// strand notes at some time (boot) that an element stays only for the entries that refer to it.
+func (r *Remnants) strand(slot crdt.Slot, at int64) {
+	if r.mayBeStatic() && r.options.impliesExpiry() {
 		r.keys.advance(copiedAt, slot, at)
 	}
 }
@@ -151,6 +173,7 @@ func (r *Remnants) ended(slot crdt.Slot) {
 		r.keys.reset(adoptedAt, slot)
 		r.keys.reset(copiedAt, slot)
 		r.keys.reset(releasedAt, slot)
+		r.keys.reset(foundCopyAt, slot)
 	}
 }
 
@@ -166,7 +189,7 @@ func (r *Remnants) Release(key []byte, now int64) (crdt.Entry, bool) {
 		return crdt.Entry{}, false
 	}
 	r.keys.advance(releasedAt, slot, now)
-	if r.found.here(slot, e) { // another host's connection may refer to the same key for a while
+	if r.found.startedWith(slot, e) { // another host's connection may refer to the same key for a while
 		r.keys.advance(copiedAt, slot, now)
 	}
 	r.wanted = true

@@ -29,8 +29,8 @@ func Prune(m *Map, referents Referents) *Transfer {
 	}
 	count, round := s.census.begin(m, referents)
 	t.passes = []pass{count, func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
-		if (e.Version.Member == m.member || s.hasReleased(e)) && t.isRemoved(slot, e) && s.census.supersedes(e, referents, round, wall-now) {
-			m.expire(crdt.Entry{Key: e.Key, Version: m.Stamps.ofTransfer(e, m.member, wall)}, now)
+		if t.wasOwn(slot, e) && s.census.supersedes(e, referents, round, wall-now) {
+			t.end(e, now, wall)
 		}
 	}}
 	return t
@@ -103,7 +103,10 @@ func (c *census) begin(m *Map, referents Referents) (pass, uint32) {
 		c.kept = make(map[*Map]*keptMap)
 	}
 	kept, round := c.kept, c.round
-	return func(slot crdt.Slot, e crdt.Entry, _, _ int64) {
+	return func(slot crdt.Slot, e crdt.Entry, now, _ int64) {
+		if round == 1 {
+			m.keys.advance(claimedAt, slot, now)
+		}
 		if round > 1 && (m.keys.prior(slot) == absence || m.Unsettled.find(e.Key) != nil) {
 			return
 		}
@@ -137,9 +140,14 @@ func (c *census) supersedes(e crdt.Entry, referents Referents, round uint32, boo
 
 // noteWrite notes a change that a program made at some time (boot), before it is merged.
 func (s *Standby) noteWrite(slot crdt.Slot, c Content, values *Values, at int64) {
-	if s.Outgoing() && c.Present {
-		if cur, _ := s.store.At(slot); !values.Same(contentOf(cur), c) {
-			s.keys.advance(rewrittenAt, slot, at)
-		}
+	if !s.Outgoing() || !c.Present {
+		return
+	}
+	cur, _ := s.store.At(slot)
+	if cur.Deleted || s.keys.prior(slot) == absence {
+		s.keys.reset(claimedAt, slot)
+	}
+	if !values.Same(contentOf(cur), c) {
+		s.keys.advance(rewrittenAt, slot, at)
 	}
 }

@@ -72,12 +72,12 @@ func (s *Stamps) ofChange(c Content, wall int64, after crdt.Timestamp) crdt.Vers
 	return s.version(wall, after)
 }
 
-// afterFound returns a found version that is greater than v, which is one, too. No member has forgotten the deletes of its time
+// afterFound returns a found version that is greater than v. No member has forgotten the deletes of its time
 // yet, and it loses to each write that this member may not have.
 func (s *Stamps) afterFound(v crdt.Version) crdt.Version {
 	t := crdt.Timestamp{Wall: max(madeAt(v), s.progress.Complete(s.member)+1, s.progress.Floor()+1), Logical: foundFrom}
 	if t.Wall == v.Time.Wall {
-		t.Logical = v.Time.Logical + foundStep
+		t.Logical = max(foundFrom, v.Time.Logical-v.Time.Logical%foundStep+foundStep)
 	}
 	return crdt.Version{Time: t, Member: s.member}
 }

@@ -23,7 +23,7 @@ import (
 //
 // Agents start on standby, also beside a program that carries traffic. If only this host's programs have written the map since,
 // and no host has been active, the traffic has not moved. The first TakeOver then restores no connection that the agent has found:
-// what programs did to these counts after all.
+// what programs did to these counts after all. If no program has written the map yet, Leftovers decides.
 
 // Standby is the role of a map: active or on standby.
 type Standby struct {
@@ -39,10 +39,12 @@ type Standby struct {
 	successor string // on standby: this host hands over to that member
 	incoming  bool   // active: another host hands over to this one
 
-	census census
+	census       census
+	outgoingFrom int64 // boot: when the latest Claim ran; 0: before this run
 
-	tookOver  int64 // boot: when this host last became the only active one; 0: before this run
-	hadActive bool  // see NoteActive
+	tookOver    int64 // boot: when this host last became the only active one; 0: before this run
+	hadActive   bool  // this host or another one has been active, or another one has written the map
+	otherActive bool  // see SetOtherActive
 
 	// After doubt (boot), the kernel map has every entry that waited. Until a scan that began
 	// later is over, a key that is missing may have been removed on standby. 0: no doubt.
@@ -101,11 +103,13 @@ func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 	if !m.Standby.now {
 		return nil
 	}
-	if m.Standby.Idle() && !m.Standby.hadActive && m.Uses.written != 0 && m.Leftovers.Applies() {
+	first := m.Standby.Idle() && !m.Standby.hadActive
+	if m.Leftovers.moved = !first; first && m.Uses.written != 0 && m.Found.imported && m.Leftovers.Applies() {
 		m.Standby.from = crdt.Timestamp{} // no entry of this member is inherited
 		m.Found.reconsider(now)
 	}
-	m.Standby.NoteActive()
+	m.Standby.hadActive = true
+	m.Remnants.wanted = m.options.impliesExpiry() // entries arrive in any order, so only a survey shows which ones are kept
 	slots := make([]crdt.Slot, 0, m.keys.waiting)
 	for slot := range m.keys.all() {
 		if m.keys.pending(slot) { // to leave the few deletes out, it would have to read each entry
@@ -141,8 +145,10 @@ func (b *Backlog) Fill(slots []crdt.Slot) {
 	}
 }
 
-// NoteActive notes that this host or another one is active, or that another one writes the map.
-func (s *Standby) NoteActive() { s.hadActive = true }
+// SetOtherActive says whether another member is active now.
+func (s *Standby) SetOtherActive(is bool) {
+	s.otherActive, s.hadActive = is, s.hadActive || is || !s.Idle()
+}
 
 // On reports whether the map is on standby.
 func (s *Standby) On() bool { return s.now }

@@ -53,7 +53,7 @@ func (m *Map) InUseUntilTimer(key []byte, wall int64) (slot crdt.Slot, by crdt.V
 	if by = (crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: m.member}); isFound(e.Version) || !m.Owners.owns(e) && !m.Owners.hasInherited(e, wall, wall-m.booted) {
 		by.Time.Logical = foundFrom
 	}
-	return slot, by, known && !e.Deleted && m.endsHere(slot, e)
+	return slot, by, known && !e.Deleted && m.endsHere(slot, e) && !m.Found.isOwnCopy(slot, e)
 }
 
 // takeBack answers e, which has just taken an element away from this member, if it is late: the members were cut, or this one was
@@ -80,7 +80,7 @@ func (m *Map) AsksTimer(key []byte) bool {
 	if e.Deleted {
 		return u != nil && u.held != 0 && u.held != spared
 	}
-	return u == nil && (!m.keys.waits(slot) || m.keys.moved(slot) != 0) && e.Version.Member != m.member
+	return u == nil && (!m.keys.waits(slot) || m.keys.moved(slot) != 0) && (e.Version.Member != m.member || m.Found.isOwnCopy(slot, e))
 }
 
 // TimerRuns makes this member the owner of an element of which AsksTimer has just said true. wall is the present.

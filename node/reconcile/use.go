@@ -28,6 +28,7 @@ type Uses struct {
 	heardFrom, heard int64 // boot: from the one to the other, Map.Keep was called for all uses; 0: not yet
 	misled           bool  // see SetMisled
 	written          int64 // boot: when a program last wrote an element
+	changed          int64 // boot: when a scan last saw a use
 }
 
 // A sight stands for what an element held when this member last read or wrote it; 0: that is not known.
@@ -50,6 +51,10 @@ const (
 	copiedAt                    // the agent restored it after its owner's program had deleted it; see Remnants
 	releasedAt                  // an element with such a timer that referred to it was deleted
 	rewrittenAt                 // a program gave it another value during a handover, see reuse.go
+	hadAt                       // the agent noted that the kernel map has had it, see Leftovers
+	claimedAt                   // it has been in the kernel map since a handover began, see undo.go
+	foundCopyAt                 // it turned out to be the copy of an earlier run, see found_timers.go
+	lapsesAt                    // the host stops defending it, see found_timers.go
 	useTimes
 )
 
@@ -72,6 +77,7 @@ func (u *Uses) saw(slot crdt.Slot, is, unused sight, at int64) bool {
 	}
 	if cmp.Or(was&^sightUntold, unused) != is {
 		u.keys.advance(usedHere, slot, at)
+		u.changed = max(u.changed, at)
 		was = sightUntold
 	}
 	u.keys.see(slot, is|was&sightUntold)
@@ -88,6 +94,9 @@ func (u *Uses) inserted(slot crdt.Slot, c Content, at int64) {
 		u.keys.advance(usedHere, slot, at)
 	}
 }
+
+// Latest returns when (boot) a program of this host last wrote or used an element; 0: not since the agent started. A delete is no use.
+func (u *Uses) Latest() int64 { return max(u.written, u.changed) }
 
 // isOrphan reports whether a program of this host has written an element that nothing has ever kept, nor shown in use.
 func (u *Uses) isOrphan(slot crdt.Slot) bool {
@@ -171,10 +180,11 @@ func (u *Uses) revives(slot crdt.Slot, held fingerprint, kernel Content, at int6
 	case held == spared:
 		return true
 	case u.values.untimed():
-		if seen == 0 { // no scan has read the element since the agent wrote it, and the agent inserts blank local fields
-			seen = sightOf(u.values.heldFingerprint(kernel))
+		changed := seen&^sightUntold != u.shows(kernel)
+		if seen == 0 { // no scan has read the element since the agent wrote it
+			changed = u.values.IsBlank != nil && !u.values.IsBlank(kernel.Value)
 		}
-		return seen&^sightUntold != u.shows(kernel) || u.idle(slot, at) < u.options.Expire
+		return changed || u.idle(slot, at) < u.options.Expire
 	default:
 		return seen != u.shows(kernel) && u.values.heldFingerprint(kernel) != held
 	}

@@ -53,6 +53,9 @@ func (c Content) fingerprint(seed maphash.Seed) fingerprint {
 // Two contents can differ and still be the same: then one is no change of the other. Of two that are
 // the same, the kernel map may still have to get the newer one: then it does not hold both.
 type Values struct {
+	// IsBlank reports whether the local fields of a value are as the agent inserts them. nil: they always are.
+	IsBlank func(value []byte) bool
+
 	normal    func(dst, value []byte) []byte
 	steady    func(dst, value []byte) []byte
 	later     func(a, b []byte) (int64, time.Duration)

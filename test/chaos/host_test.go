@@ -218,6 +218,8 @@ type gatedMap struct {
 	gate *gate
 }
 
+func (m *gatedMap) PinnedAt() int64 { return m.Map.(interface{ PinnedAt() int64 }).PinnedAt() }
+
 func (g *gate) Open(target string) (mapwatch.Map, error) {
 	m, err := g.Kernel.Open(target)
 	if err != nil {
