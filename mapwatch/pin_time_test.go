@@ -38,6 +38,7 @@ func TestPinnedAt(t *testing.T) {
 		}},
 		{renamed, func() error { return os.Rename(first, renamed) }},
 		{link, func() error { return os.Symlink(renamed, link) }},
+		{filepath.Join(dir, "current", "renamed"), func() error { return os.Symlink(dir, filepath.Join(dir, "current")) }},
 	} {
 		before := h.Now()
 		time.Sleep(10 * tick)

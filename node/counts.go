@@ -132,7 +132,7 @@ func (x *countsFeature) exchange(c *counts) {
 		wall := x.wall(x.now()) // before the read: what an entry lacks is counted after its time
 		t.Exchange(ops)
 		c.err = nil
-		idle := t.Windows() == nil && b.state.Owners.Exist() && x.isIdle()
+		idle := b.state.Leftovers.Applies() && t.Windows() == nil && x.isIdle()
 		for i := range ops {
 			switch op := &ops[i]; {
 			case errors.Is(op.Err, mapwatch.ErrNotFound): // it gets its sum once it is there
@@ -155,15 +155,14 @@ func (x *countsFeature) exchange(c *counts) {
 	}
 }
 
-// isIdle reports whether this host has maps with connections, and its programs have written or used no element of any map.
-func (x *countsFeature) isIdle() (connections bool) {
+// isIdle reports whether programs of this host have written or used no element of any map.
+func (x *countsFeature) isIdle() bool {
 	for b := range x.maps {
 		if b.state.Uses.Latest() != 0 {
 			return false
 		}
-		connections = connections || b.state.Leftovers.Applies()
 	}
-	return connections
+	return true
 }
 
 // errKept: what programs of this host have counted stays here.

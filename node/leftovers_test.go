@@ -129,12 +129,6 @@ func TestRemovedWhileAgentHadNoState(t *testing.T) {
 
 // TestRemovedDuringAnUndoneHandover: the outgoing host removes connection 1. The takeover restores it unless the traffic has evidently stayed.
 func TestRemovedDuringAnUndoneHandover(t *testing.T) {
-	flush := func(h lastingNAT) {
-		for connection := uint32(2); connection <= 5; connection++ {
-			forward, reverse := natKeys(connection)
-			_, _ = h.m.Remove(forward, 0), h.reverse.Remove(reverse, 0)
-		}
-	}
 	for name, c := range map[string]struct {
 		meanwhile func(t *testing.T, a, b lastingNAT)
 		restored  bool
@@ -142,7 +136,7 @@ func TestRemovedDuringAnUndoneHandover(t *testing.T) {
 		"traffic stays":         {meanwhile: func(t *testing.T, a, _ lastingNAT) { a.packet(t, 6) }},
 		"no traffic":            {func(*testing.T, lastingNAT, lastingNAT) {}, true},
 		"traffic on both":       {func(t *testing.T, a, b lastingNAT) { a.packet(t, 6); b.packet(t, 2) }, true},
-		"flush and late packet": {func(t *testing.T, a, _ lastingNAT) { flush(a); pass(time.Second); a.packet(t, 2) }, true},
+		"flush and late packet": {func(t *testing.T, a, _ lastingNAT) { a.drop(2, 3, 4, 5); pass(time.Second); a.packet(t, 2) }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

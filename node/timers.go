@@ -1,11 +1,13 @@
 package node
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -46,14 +48,18 @@ func (f *timers) scanning(b *binding) scanHooks {
 	var armed func(key []byte) bool
 	var err error
 	first := !t.Scanned && b.IdleTimeout > 0
-	hooks := scanHooks{done: func() { t.Scanned = true }, compared: func(c scan.Chunk) {
+	var stopped [][]byte
+	hooks := scanHooks{compared: func(c scan.Chunk) {
 		if t.Unread = err; armed != nil {
 			if first {
-				f.findCopies(b, c, armed)
+				stopped = append(stopped, f.findCopies(b, c, armed)...)
 			}
 			f.poll(b, c.Len, c.Key, armed)
 		}
 		f.keeps.noteTimed(b, c)
+	}, done: func() {
+		t.Scanned = true
+		confirmCopies(b, t, stopped)
 	}}
 	switch {
 	case b.Apply == ApplyTakeover: // the role says where timers run
@@ -69,11 +75,25 @@ func (f *timers) scanning(b *binding) scanHooks {
 	return hooks
 }
 
-// findCopies notes the scanned elements whose timers are stopped.
-func (f *timers) findCopies(b *binding, c scan.Chunk, armed func(key []byte) bool) {
+// findCopies notes the scanned elements whose timers are stopped, and returns their keys.
+func (f *timers) findCopies(b *binding, c scan.Chunk, armed func(key []byte) bool) (stopped [][]byte) {
 	for i := range c.Len {
-		if own, err := b.translation().HostKey(c.Key(i)); err == nil && !armed(own) {
-			b.state.Found.NoteStopped(c.Key(i), f.view.now())
+		if own, err := b.translation().HostKey(c.Key(i)); err == nil && !armed(own) && b.state.Found.NoteStopped(c.Key(i), f.view.now()) {
+			stopped = append(stopped, bytes.Clone(c.Key(i)))
+		}
+	}
+	return stopped
+}
+
+// confirmCopies reads the timers again, because the first read lacks the elements that programs have inserted during the scan.
+func confirmCopies(b *binding, t *hostmap.Timers, stopped [][]byte) {
+	if len(stopped) == 0 {
+		return
+	}
+	armed, unread := t.Armed()
+	for _, key := range stopped {
+		if own, err := b.translation().HostKey(key); unread != nil || err != nil || armed(own) {
+			b.state.Found.NoteRunning(key)
 		}
 	}
 }

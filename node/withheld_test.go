@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
 )
 
@@ -180,4 +181,212 @@ func TestPacketsAfterAnUndoneCleanup(t *testing.T) {
 			}
 		})
 	}
+}
+
+// drop removes both halves of some connections.
+func (h *natHost) drop(connections ...uint32) {
+	for _, connection := range connections {
+		forward, reverse := natKeys(connection)
+		_, _ = h.m.Remove(forward, 0), h.reverse.Remove(reverse, 0)
+	}
+}
+
+func pairOfNATs() MapOptions {
+	o := idleTimeout
+	o.Apply = ApplyTakeover
+	return o
+}
+
+// TestUndoAfterFlushBetweenScans: a flush and a late packet fall between two scans, so one element seems to have stayed.
+func TestUndoAfterFlushBetweenScans(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		scan := func(c *Config, _ *natHost) { c.Capture = mapwatch.ModeScan }
+		b, a := r.addOwnedNAT(pairOfNATs(), scan), r.addOwnedNAT(pairOfNATs(), scan)
+		pass(5 * time.Second)
+		a.becomeActive(t)
+		for id := uint32(1); id <= 5; id++ {
+			a.packet(t, id)
+		}
+		pass(12 * time.Second)
+		a.agent.handOver(t, b.agent)
+		pass(time.Second)
+		a.drop(1, 2, 3, 4, 5)
+		a.packet(t, 2)
+		pass(12 * time.Second)
+		a.becomeActive(t)
+		pass(2 * time.Second)
+		a.whole(t, "after the undo", 1, 3, 4, 5)
+	})
+}
+
+// TestUndoAfterPartition: the incoming host has used a connection, and the outgoing host could not learn of that.
+func TestUndoAfterPartition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		b, a := r.addOwnedNAT(pairOfNATs()), r.addOwnedNAT(pairOfNATs())
+		pass(5 * time.Second)
+		a.becomeActive(t)
+		a.packet(t, 1)
+		pass(30 * time.Second)
+		a.packet(t, 2)
+		pass(time.Second)
+		a.agent.handOver(t, b.agent)
+		pass(time.Second)
+		a.packet(t, 2) // the address has not moved yet
+		r.net.Partition([]string{a.addr}, []string{b.addr})
+		for range 20 {
+			b.packet(t, 1)
+			pass(time.Second)
+		}
+		a.collect(t, false)
+		pass(time.Second)
+		b.agent.down(true)
+		a.becomeActive(t)
+		a.whole(t, "after the failback", 1, 2)
+	})
+}
+
+// TestRestartRestoresNoHalves: all connections end while the agent is down, and only the reverse map still has an element.
+func TestRestartRestoresNoHalves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := startNATs(t, false)
+		_, pf := natKeys(99)
+		_ = a.reverse.Write(pf, []byte("host"), 0)
+		pass(time.Second)
+		a.agent.down(true)
+		a.drop(1, 2, 3, 4, 5)
+		a.agent.disk = fakefs.New()
+		a.up()
+		for range 15 {
+			pass(time.Second)
+			a.packet(t, 6)
+		}
+		for _, h := range []lastingNAT{a, b} {
+			if f, r := h.has(1); f != r {
+				t.Errorf("%s has forward %t, reverse %t", h.config.Node, f, r)
+			}
+		}
+	})
+}
+
+// TestBusyRestartAfterTheTrafficHasMoved: the old host has removed an idle connection, and begins one of its own.
+func TestBusyRestartAfterTheTrafficHasMoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := startNATs(t, false)
+		a.agent.down(true)
+		a.end()
+		b.packet(t, 2)
+		pass(2 * time.Second)
+		a.agent.disk = fakefs.New()
+		a.up()
+		pass(time.Second)
+		a.packet(t, 9)
+		for range 10 {
+			b.packet(t, 2)
+			pass(time.Second)
+		}
+		b.whole(t, "after the restart", 1)
+	})
+}
+
+// TestReloadAfterFailover: a host has inherited a found connection, and its loader replaces the maps.
+func TestReloadAfterFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		b, a := r.addOwnedNAT(pairOfNATs()), r.addOwnedNAT(pairOfNATs(), withConnection(t, 1))
+		pass(time.Second)
+		a.becomeActive(t)
+		pass(5 * time.Second)
+		a.agent.down(true)
+		b.becomeActive(t)
+		for range 12 {
+			b.packet(t, 6)
+			pass(time.Second)
+		}
+		b.whole(t, "after the failover", 1)
+		b.m, b.reverse = b.kernel.AddMap(b.m.Shape()), b.kernel.AddMap(b.reverse.Shape())
+		pass(8 * time.Second)
+		b.whole(t, "after the reload", 1)
+	})
+}
+
+// TestTakeoverOfSharedBinding: both hosts have found one binding that connections share, and the standby has a connection of its own.
+func TestTakeoverOfSharedBinding(t *testing.T) {
+	for _, how := range []string{"idle", "busy"} {
+		for _, first := range []string{"a", "b"} {
+			t.Run(how+" "+first+" first", func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+					add := func(id uint32) lastingNAT {
+						defer pass(2 * time.Second)
+						return r.addOwnedNAT(pairOfNATs(), func(c *Config, h *natHost) {
+							const pin = "/sys/fs/bpf/clients"
+							_ = h.kernel.AddMap(mapwatch.Shape{Target: pin, KeyBytes: 4, ValueBytes: 4}).Write([]byte("host"), []byte("host"), 0)
+							c.Maps = append(c.Maps, MapConfig{Name: "clients", Target: pin, MapOptions: MapOptions{Apply: ApplyTakeover}})
+							c.Maps[0].Keeps = "clients=0x686f7374"
+							h.packet(t, id)
+						})
+					}
+					var a, b lastingNAT
+					if first == "a" {
+						a = add(1)
+						b = add(2)
+					} else {
+						b = add(2)
+						a = add(1)
+					}
+					a.becomeActive(t)
+					for range 15 {
+						if pass(time.Second); how == "busy" {
+							a.packet(t, 3)
+						}
+					}
+					a.agent.down(true)
+					b.becomeActive(t)
+					wantHalves(t, "after the takeover", true, true, b.natHost)
+				})
+			})
+		}
+	}
+}
+
+// TestTimedFailoverInFirstTimeout: packets change only timers, and the owner dies before any host has shown traffic.
+func TestTimedFailoverInFirstTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, flows := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), timersOnly
+		flows.IdleTimeout = natTimeout
+		a := r.addOwnedNAT(flows, func(_ *Config, h *natHost) { h.beginTimed(t) })
+		b := r.addOwnedNAT(flows, withConnection(t, 9))
+		forward, _ := natKeys(1)
+		for range 6 {
+			_ = a.m.StartTimer(forward, natTimeout, false)
+			pass(5 * time.Second)
+		}
+		a.agent.down(true)
+		pass(2 * time.Second)
+		b.whole(t, "after the failover", 1)
+	})
+}
+
+// TestRuleIsNoTraffic: an operator has written a ban on a host that has never had a packet.
+func TestRuleIsNoTraffic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		var write func()
+		bans := func(c *Config, h *natHost) {
+			m := h.kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/bans", KeyBytes: 4, ValueBytes: 4})
+			c.Maps = append(c.Maps, MapConfig{Name: "bans", Target: "/sys/fs/bpf/bans"})
+			write = func() { _ = m.Write([]byte("evil"), []byte("evil"), 0) }
+		}
+		b := r.addOwnedNAT(idleTimeout, bans)
+		pass(5 * time.Second)
+		write()
+		pass(time.Hour)
+		a := r.addOwnedNAT(idleTimeout, bans, withConnection(t, 1))
+		pass(15 * time.Second)
+		a.agent.down(true)
+		pass(2 * time.Second)
+		b.whole(t, "after the failover", 1)
+	})
 }

@@ -128,15 +128,15 @@ func (t *timers) Running(keys [][]byte) (running []int, err error) {
 	return running, err
 }
 
-// Armed returns a function that is false for the keys whose timers are stopped now, as that of a real map does.
+// Armed returns a function that is false for the keys whose timers are stopped now, and for later ones, as that of a real map does.
 func (t *timers) Armed() (func(key []byte) bool, error) {
 	t.h.k.mu.Lock()
 	defer t.h.k.mu.Unlock()
-	stopped := make(map[string]bool)
-	for key, timer := range t.h.m.timers {
-		stopped[key] = timer.stopped
+	armed := make(map[string]bool)
+	for key := range t.h.m.values {
+		armed[key] = t.h.m.timers[key] == nil || !t.h.m.timers[key].stopped
 	}
-	return func(key []byte) bool { return !stopped[string(key)] }, t.h.goneLocked()
+	return func(key []byte) bool { return armed[string(key)] }, t.h.goneLocked()
 }
 
 // each calls fn with the keys that the map has. It holds the kernel's lock.

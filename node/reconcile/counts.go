@@ -284,7 +284,7 @@ func (*Counts) OnlyOthers(op mapwatch.TallyOp) bool {
 
 // Exchanged takes what Exchange read of the element of one op. wall is now as wall time.
 //
-// idle means that the element has an owner, and this host has shown no traffic. The element may then be a leftover, whose
+// idle means that the map holds connections, and this host has shown no traffic. The element may then be a leftover, whose
 // counts must not be added to a live connection with the same key. So first totals wait until any of them changes, and
 // Exchanged returns false.
 func (c *Counts) Exchanged(op mapwatch.TallyOp, idle bool, wall int64) (sent bool) {

@@ -407,10 +407,15 @@ func (f *Found) take(key []byte, kernel Content) {
 	}
 }
 
+// version returns the version that the first scan gave the elements.
+func (f *Found) version() crdt.Version {
+	return crdt.Version{Time: f.m.Stamps.importTime, Member: f.m.member}
+}
+
 // reconsider schedules a lookup of each found entry of this run that waits. Whatever differs then is a program's change.
 func (f *Found) reconsider(now int64) {
 	m := f.m
-	found := crdt.Version{Time: m.Stamps.importTime, Member: m.member}
+	found := f.version()
 	for slot := range m.keys.all() {
 		if e, _ := m.Store.At(slot); m.keys.pending(slot) && e.Version == found && !e.Deleted {
 			m.keys.synced(slot)

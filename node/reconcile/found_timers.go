@@ -14,10 +14,19 @@ import (
 // A program can stop a timer, too. So implied expiry ends such elements only if one of them has turned out to be another member's write,
 // or if only other hosts carry traffic.
 
-// NoteStopped notes an element whose timer the first scan found stopped.
-func (f *Found) NoteStopped(key []byte, now int64) {
-	if slot, known := f.m.Store.Find(key); known && isFound(f.m.Store.VersionAt(slot)) {
+// NoteStopped notes an element whose timer the first scan found stopped. It returns false if that does not matter.
+func (f *Found) NoteStopped(key []byte, now int64) bool {
+	slot, known := f.m.Store.Find(key)
+	if known = known && isFound(f.m.Store.VersionAt(slot)); known {
 		f.m.keys.advance(foundCopyAt, slot, now)
+	}
+	return known
+}
+
+// NoteRunning takes back a NoteStopped.
+func (f *Found) NoteRunning(key []byte) {
+	if slot, known := f.m.Store.Find(key); known {
+		f.m.keys.reset(foundCopyAt, slot)
 	}
 }
 

@@ -17,7 +17,8 @@ import (
 // converge. A use of the entry, or any write of that member, ends the wait.
 //
 // Own: entries that were in this very kernel map, and that a program removed while the agent had no state or no role. On a busy
-// host, these removals count as deletes. A quiet host may have lost its traffic and flushed, so it gets the entries back.
+// host, these removals count as deletes. If the host is quiet or another one has carried traffic, they may be a flush, and the host
+// gets the entries back. All maps decide alike, or half of a connection would come back.
 //
 // HAZARD: a host whose programs change nothing while the agent watches cannot be told from a standby. A host that has only idle
 // connections from before the first start looks like a standby, and a busy host withholds these connections.
@@ -28,32 +29,53 @@ type Leftovers struct {
 	referents Referents // nil: the entries keep nothing
 	pinned    int64     // see SetPinned
 
-	traffic   Traffic
+	traffic   traffic
 	writers   Writers // members that have shown traffic
 	undecided bool    // an entry was withheld since the last Decide
 	decided   int64   // boot: Decide has dealt with the own entries that were noted until then
-	moved     bool    // the takeover was not the first one, so a flush may have removed the own entries
+	moved     bool    // the latest takeover was not the first one
+	earlier   earlierRun
 }
 
-// Traffic is what the agent has seen of this host's programs. That of a host is the greatest of its maps'.
-type Traffic uint8
+// earlierRun is what the entries of this member's earlier run say about the kernel map.
+type earlierRun struct {
+	missing  bool // the kernel map lacks such an entry
+	matching bool // it has one
+	younger  bool // the map is empty, or its pin may be younger than a missing entry
+}
+
+// traffic is what the agent has seen of this host's programs.
+type traffic uint8
 
 const (
-	Quiet   Traffic = iota + 1 // no program has written or used an element
-	Unknown                    // likewise, but a use may not have shown
-	Busy
+	quiet   traffic = iota + 1 // no program has written or used a connection
+	unknown                    // likewise, but a use may not have shown
+	busy
 )
 
-// Traffic returns what this map shows at now (boot), after the observation. Packets that change only timers do not show. But they
-// keep a found element from ending, so one timeout settles that.
-func (l *Leftovers) Traffic(now int64) Traffic {
-	switch m := l.m; {
+// Evidence is what all maps of a host say about its leftovers. Add each map after the observation.
+type Evidence struct {
+	traffic  traffic
+	doubtful bool // the removal of an own entry may be no delete
+}
+
+// Add adds what a map shows at now (boot).
+func (e *Evidence) Add(m *Map, now int64) {
+	l, seen := &m.Leftovers, quiet
+	switch {
+	case !l.Applies():
 	case m.Uses.Latest() != 0:
-		return Busy
+		seen = busy
 	case m.Uses.onlyTimers() && m.Found.imported && time.Duration(now-m.Found.watched) < m.options.IdleTimeout:
-		return Unknown
+		seen = unknown // packets keep a found element from ending, so one timeout settles that
 	}
-	return Quiet
+	e.traffic = max(e.traffic, seen)
+	e.doubtful = e.doubtful || l.Applies() && (l.doubts() || l.earlier.missing && !l.earlier.matching)
+}
+
+// doubts reports whether something other than the end of a connection may have removed an own entry.
+func (l *Leftovers) doubts() bool {
+	return l.moved || l.earlier.younger || l.m.Found.othersWrite || l.m.Room.evicts()
 }
 
 // SetReferents says how to follow the links of an entry.
@@ -70,33 +92,43 @@ func (l *Leftovers) Applies() bool {
 
 // had notes at some time (boot) that the kernel map has had an element, although no state says so.
 func (l *Leftovers) had(slot crdt.Slot, at int64) {
-	if l.Applies() && !l.m.Room.evicts() {
+	if l.Applies() && !l.doubts() {
 		l.m.keys.advance(hadAt, slot, at)
 	}
 }
 
-// received notes at now (boot) an entry of this member that only other members still knew.
-func (l *Leftovers) received(slot crdt.Slot, e crdt.Entry, now int64) {
-	if m := l.m; m.Found.imported && l.pinned != 0 && madeAt(e.Version) > m.booted+l.pinned {
-		l.had(slot, now)
+// noteMissing notes at now (boot) an entry of this member that only other members still knew.
+func (l *Leftovers) noteMissing(slot crdt.Slot, e crdt.Entry, now int64) {
+	m := l.m
+	l.earlier.missing = true
+	l.earlier.younger = l.earlier.younger || !m.Found.imported || l.pinned == 0 || madeAt(e.Version) <= m.booted+l.pinned
+	l.had(slot, now)
+}
+
+// compare notes e, which another member offers for the key of cur.
+func (l *Leftovers) compare(cur, e crdt.Entry) {
+	if m := l.m; !l.earlier.matching && e.Version.Member == m.member && !e.Deleted && cur.Version == m.Found.version() {
+		l.earlier.matching = e.Version != cur.Version && m.Values.Same(contentOf(cur), contentOf(e))
 	}
 }
 
 // isOwn reports whether the entry in a slot may be an own leftover, if the kernel map lacks it.
 func (l *Leftovers) isOwn(slot crdt.Slot, e crdt.Entry) bool {
-	return e.Version.Member == l.m.member && !l.moved && l.m.keys.last(hadAt, slot) > l.decided
+	return e.Version.Member == l.m.member && !l.doubts() && l.m.keys.last(hadAt, slot) > l.decided
 }
 
 // isForeign is isOwn for the entries of other members.
-func (l *Leftovers) isForeign(e crdt.Entry) bool {
+func (l *Leftovers) isForeign(slot crdt.Slot, e crdt.Entry) bool {
 	m := l.m
 	switch {
 	case !isFound(e.Version) || e.Version.Member == m.member || l.writers[e.Version.Member]:
 		return false
 	case !m.Found.imported: // a host that began empty fills at once, and takes what may be static, such as port forwards
-		return l.traffic == Busy && (!m.Remnants.mayBeStatic() || m.options.Keeps)
-	case l.traffic != Quiet:
+		return l.traffic == busy && m.keys.is(slot, flagFresh) && (!m.Remnants.mayBeStatic() || m.options.Keeps)
+	case l.traffic != quiet && !(l.traffic == unknown && m.Owners.isAbsent(e.Version.Member)):
 		return true
+	case l.moved: // the standby has said that it is fit
+		return false
 	}
 	for to, key := range l.keptBy(e) {
 		if to.Found.holdsAgainst(key, e.Version.Member) {
@@ -120,7 +152,7 @@ func (l *Leftovers) withhold(slot crdt.Slot) bool {
 	if !l.Applies() || m.keys.prior(slot) != absence {
 		return false
 	}
-	if e, known := m.Store.At(slot); !known || e.Deleted || !l.isOwn(slot, e) && !l.isForeign(e) {
+	if e, known := m.Store.At(slot); !known || e.Deleted || !l.isOwn(slot, e) && !l.isForeign(slot, e) {
 		return false
 	}
 	m.keys.unset(slot, flagFailed)
@@ -137,43 +169,47 @@ func (l *Leftovers) Withheld() int { return l.m.keys.withheld }
 func (l *Leftovers) Undecided() bool { return l.undecided && l.Withheld() > 0 }
 
 // Decide takes the evidence of a scan that began after the observation, see Found.Observed. It queues the entries that are no
-// leftovers, and schedules the lookups that delete own ones. traffic is that of the host.
-// writers are those of all maps, and matter only if entries are withheld.
-func (l *Leftovers) Decide(traffic Traffic, writers Writers, now int64) {
+// leftovers, and schedules the lookups that delete own ones. writers are those of all maps, and matter only if entries are withheld.
+func (l *Leftovers) Decide(evidence Evidence, writers Writers, now int64) {
 	m := l.m
 	// Packets can reach a standby before its takeover, which must then write all entries.
-	if l.traffic = traffic; m.Standby.Idle() {
-		l.traffic = Quiet
+	if l.traffic = evidence.traffic; m.Standby.Idle() {
+		l.traffic = quiet
 	}
 	if l.writers == nil {
 		l.writers = Writers{}
 	}
 	maps.Copy(l.writers, writers)
-	active := m.Standby.Vouches() && traffic != Unknown // until it vouches, a lookup would blame the standby for a removal
+	vouches := m.Standby.Vouches() // until then, a lookup would blame the standby for a removal
+	waits := !evidence.doubtful && (!vouches || l.traffic == unknown)
 	l.undecided = false
-	if l.Withheld() > 0 {
-		for slot := range m.keys.all() {
-			if m.keys.is(slot, flagWithheld) {
-				l.decide(slot, active, now)
-			}
+	for slot := range l.withheld() {
+		e, _ := m.Store.At(slot)
+		switch own := !e.Deleted && !evidence.doubtful && l.isOwn(slot, e); {
+		case own && waits:
+			l.undecided = !vouches && !m.Standby.now
+		case own && l.traffic == busy:
+			m.keys.synced(slot)
+			m.Unsettled.add(e.Key, now)
+		case e.Deleted || !l.isForeign(slot, e):
+			m.Backlog.write(slot)
 		}
 	}
-	if active {
+	if !waits {
 		l.decided = now
 	}
 }
 
-// decide is Decide for one withheld entry.
-func (l *Leftovers) decide(slot crdt.Slot, active bool, now int64) {
-	m := l.m
-	e, _ := m.Store.At(slot)
-	switch own := !e.Deleted && l.isOwn(slot, e); {
-	case own && !active:
-		l.undecided = !m.Standby.now && !m.Standby.Vouches()
-	case own && l.traffic == Busy:
-		m.keys.synced(slot)
-		m.Unsettled.add(e.Key, now)
-	case e.Deleted || !l.isForeign(e):
-		m.Backlog.write(slot)
+// withheld yields the slots of the withheld entries.
+func (l *Leftovers) withheld() iter.Seq[crdt.Slot] {
+	return func(yield func(crdt.Slot) bool) {
+		if l.Withheld() == 0 {
+			return
+		}
+		for slot := range l.m.keys.all() {
+			if l.m.keys.is(slot, flagWithheld) && !yield(slot) {
+				return
+			}
+		}
 	}
 }

@@ -408,6 +408,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	how, held := endDeleted, fingerprint(0)
 	if known {
 		cur, _ := m.Store.At(slot)
+		m.Leftovers.compare(cur, e)
 		if m.Found.contests(slot, cur, e, from, joining, now) || m.refuses(slot, cur, e, from, now) {
 			return slot, false, nil
 		}
@@ -454,7 +455,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	}
 	if !e.Deleted && e.Version.Member == m.member {
 		if !known {
-			m.Leftovers.received(slot, e, now)
+			m.Leftovers.noteMissing(slot, e, now)
 		}
 		m.Remnants.received(slot, !known && m.Found.imported && madeAt(e.Version) > m.booted-int64(time.Second), m.Standby.IsRelease(e, from), now) // a found time is rounded down
 	}

@@ -64,9 +64,6 @@ func (o *Owners) Presence(member string) Presence {
 	return p
 }
 
-// Exist reports whether the entries of the map have owners.
-func (o *Owners) Exist() bool { return o.options.owned() }
-
 // Owns reports whether this member has written, used or found an element last.
 func (o *Owners) Owns(key []byte) bool {
 	e, known := o.store.Get(key)

@@ -41,6 +41,14 @@ type census struct {
 	round   uint32
 	kept    map[*Map]*keptMap
 	keepers map[*Map]*keptMap // what the censuses of other maps know of this one
+
+	held, heldBefore *int // elements in the kernel map, by the latest round and the one before; each round counts in its own
+	flushed          bool // an earlier round has shown a flush
+}
+
+// showsFlush reports whether the kernel map has lost more than half of its elements from one round to the next.
+func (c *census) showsFlush() bool {
+	return c.flushed || c.heldBefore != nil && *c.held*2 < *c.heldBefore
 }
 
 // If more than one in rareSharing of a map's kept elements are shared, any of them may be. A few only look shared,
@@ -102,10 +110,11 @@ func (c *census) begin(m *Map, referents Referents) (pass, uint32) {
 	if c.round++; c.round == 1 {
 		c.kept = make(map[*Map]*keptMap)
 	}
-	kept, round := c.kept, c.round
-	return func(slot crdt.Slot, e crdt.Entry, now, _ int64) {
-		if round == 1 {
-			m.keys.advance(claimedAt, slot, now)
+	kept, round, held := c.kept, c.round, new(int)
+	c.flushed, c.heldBefore, c.held = c.showsFlush(), c.held, held
+	return func(slot crdt.Slot, e crdt.Entry, _, _ int64) {
+		if round == 1 || m.keys.prior(slot) != absence {
+			*held++
 		}
 		if round > 1 && (m.keys.prior(slot) == absence || m.Unsettled.find(e.Key) != nil) {
 			return
@@ -140,14 +149,9 @@ func (c *census) supersedes(e crdt.Entry, referents Referents, round uint32, boo
 
 // noteWrite notes a change that a program made at some time (boot), before it is merged.
 func (s *Standby) noteWrite(slot crdt.Slot, c Content, values *Values, at int64) {
-	if !s.Outgoing() || !c.Present {
-		return
-	}
-	cur, _ := s.store.At(slot)
-	if cur.Deleted || s.keys.prior(slot) == absence {
-		s.keys.reset(claimedAt, slot)
-	}
-	if !values.Same(contentOf(cur), c) {
-		s.keys.advance(rewrittenAt, slot, at)
+	if s.Outgoing() && c.Present {
+		if cur, _ := s.store.At(slot); !values.Same(contentOf(cur), c) {
+			s.keys.advance(rewrittenAt, slot, at)
+		}
 	}
 }

@@ -52,7 +52,6 @@ const (
 	releasedAt                  // an element with such a timer that referred to it was deleted
 	rewrittenAt                 // a program gave it another value during a handover, see reuse.go
 	hadAt                       // the agent noted that the kernel map has had it, see Leftovers
-	claimedAt                   // it has been in the kernel map since a handover began, see undo.go
 	foundCopyAt                 // it turned out to be the copy of an earlier run, see found_timers.go
 	lapsesAt                    // the host stops defending it, see found_timers.go
 	useTimes
