@@ -1,6 +1,7 @@
 package node
 
 import (
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -51,5 +52,30 @@ func TestFoundCopyWithAStoppedTimerEnds(t *testing.T) {
 		b.up()
 		pass(9 * natTimeout)
 		wantHalves(t, "nine timeouts later", false, false, a.natHost, b.natHost)
+	})
+}
+
+// TestStoppedCopyLosesToARunningTimer: both agents restart without state, the one with the copy first. The other host keeps its program's timer.
+func TestStoppedCopyLosesToARunningTimer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, flows := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), timersOnly
+		flows.IdleTimeout = natTimeout
+		a, b := r.addOwnedNAT(flows), r.addOwnedNAT(flows)
+		pass(2 * time.Second)
+		a.beginTimed(t)
+		var fired atomic.Bool
+		a.m.OnTimer(func(_, _ []byte) { fired.Store(true); a.end() })
+		pass(time.Second)
+		a.agent.down(true)
+		b.agent.down(true)
+		a.agent.disk, b.agent.disk = fakefs.New(), fakefs.New()
+		b.up()
+		pass(2 * time.Second)
+		a.up()
+		pass(natTimeout + natTimeout/2)
+		if !fired.Load() {
+			t.Error("the program's callback has not run")
+		}
+		wantHalves(t, "after the timeout", false, false, a.natHost, b.natHost)
 	})
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -364,7 +365,7 @@ func TestTimedFailoverInFirstTimeout(t *testing.T) {
 			pass(5 * time.Second)
 		}
 		a.agent.down(true)
-		pass(2 * time.Second)
+		pass(natTimeout / 3) // to detect the death, and for the next scan
 		b.whole(t, "after the failover", 1)
 	})
 }
@@ -389,4 +390,49 @@ func TestRuleIsNoTraffic(t *testing.T) {
 		pass(2 * time.Second)
 		b.whole(t, "after the failover", 1)
 	})
+}
+
+// TestFailbackOfFoundConnection: a host has found a connection, and flushes it on standby. The active host is cut off at that moment.
+func TestFailbackOfFoundConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b := r.addOwnedNAT(pairOfNATs(), withConnection(t, 1)), r.addOwnedNAT(pairOfNATs())
+		pass(time.Second)
+		a.becomeActive(t)
+		a.packet(t, 2)
+		pass(6 * time.Second)
+		if _, err := a.SetRole(t.Context(), RoleStandby); err != nil {
+			t.Fatal(err)
+		}
+		b.becomeActive(t)
+		pass(3 * time.Second)
+		r.net.Partition([]string{a.addr}, []string{b.addr})
+		a.drop(1, 2)
+		pass(3 * time.Second)
+		a.becomeActive(t)
+		a.whole(t, "after the failback", 1, 2)
+	})
+}
+
+// TestActiveHostWinsThePort: both hosts of a pair have found another client on one port, and neither has traffic.
+func TestActiveHostWinsThePort(t *testing.T) {
+	for active := range uint32(2) {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+			var hosts []lastingNAT
+			for i := range uint32(2) {
+				hosts = append(hosts, r.addOwnedNAT(pairOfNATs(), func(_ *Config, h *natHost) { h.connect(t, 1+(i^active), 1) }))
+			}
+			a, b := hosts[active], hosts[1-active]
+			pass(time.Second)
+			a.becomeActive(t)
+			pass(12 * time.Second)
+			a.agent.down(true)
+			b.becomeActive(t)
+			forward, reverse := natKeys(1)
+			if got, _ := b.reverse.Get(reverse); !bytes.Equal(got, forward) {
+				t.Errorf("after the failover, the port leads to %x, want %x", got, forward)
+			}
+		})
+	}
 }

@@ -198,7 +198,7 @@ func (f *Found) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining
 		if here {
 			return !f.lapsed(slot, now) && f.refuseDelete(slot, cur, e, from, now)
 		}
-		taken := m.options.Pair && m.options.impliesExpiry() && !m.Standby.Idle() && !m.keys.waits(slot) && from != ""
+		taken := m.options.Pair && m.options.impliesExpiry() && !m.Standby.Idle() && !m.keys.is(slot, flagWithheld) && from != ""
 		if taken { // the standby may have flushed, see Remnants
 			m.Remnants.strand(slot, now)
 		}
@@ -206,6 +206,10 @@ func (f *Found) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining
 	case m.Values.holds(contentOf(cur), contentOf(e)) && !(here && f.costsTimer(cur, e)):
 		m.keys.setFoundToo(slot, here)
 		return false
+	case here && cur.Version == f.version() && f.costsTimer(cur, e) && m.Values.holds(contentOf(cur), contentOf(e)):
+		f.claimKept(cur, now)
+		f.publish(cur, f.next(e.Version), now) // once: e may be a copy with a stopped timer, which then gives way
+		return true
 	case !here && (!f.Changing() || m.keys.waits(slot)): // a copy that no traffic can depend on
 		return false
 	case !slices.ContainsFunc(cur.Value, func(b byte) bool { return b != 0 }): // as most elements of an array: nothing to lose
@@ -320,7 +324,9 @@ func (f *Found) Resolve(began, now int64, busy bool, anywhere Writers, won func(
 			f.publish(cur, f.next(d.rival.Version), now)
 		case isFound(d.rival.Version):
 			order, by := weigh(&m.Values, cur.Value, d.rival.Value, m.member, d.rival.Version.Member, writers, anywhere)
-			if phase, waits := f.awaitsTraffic(cur, d, by, anywhere, now); waits && here {
+			if bias := f.breakTie(cur); by > byTraffic && bias != 0 {
+				order = bias
+			} else if phase, waits := f.awaitsTraffic(cur, d, by, anywhere, now); waits && here {
 				d.phase = phase
 				f.disputes[slot] = d
 				continue
@@ -335,6 +341,19 @@ func (f *Found) Resolve(began, now int64, busy bool, anywhere Writers, won func(
 	if len(f.disputes) == 0 {
 		f.disputes = nil
 	}
+}
+
+// breakTie orders two connections of a pair by the roles: it is positive if cur wins, and 0 if the roles say nothing. An active
+// member insists only once, because the other one may be active, too.
+func (f *Found) breakTie(cur crdt.Entry) int {
+	switch m := f.m; {
+	case !m.options.Pair || m.options.IdleTimeout == 0:
+	case m.Standby.Idle() && m.Standby.otherActive:
+		return -1
+	case m.Standby.alone() && cur.Version == f.version():
+		return 1
+	}
+	return 0
 }
 
 // awaitsTraffic reports whether a dispute between two connections stays open, because its evidence may be chance or a wrong field.
@@ -356,8 +375,11 @@ func (f *Found) awaitsTraffic(cur crdt.Entry, d dispute, by evidence, writers Wr
 // decide ends a dispute between two found entries. order and by are as weigh returns them.
 func (f *Found) decide(slot crdt.Slot, cur crdt.Entry, d dispute, order int, by evidence, now int64, won func(crdt.Slot, string)) {
 	m := f.m
-	here, equal := f.here(slot, cur), m.Values.holds(contentOf(cur), contentOf(d.rival))
-	if order > 0 && (here && !equal || by <= byTraffic) {
+	here := f.here(slot, cur)
+	if by > byTraffic && f.costsTimer(cur, d.rival) && m.Values.holds(contentOf(cur), contentOf(d.rival)) {
+		order = -1 // one of the two timers must stop, and names would only cost another round
+	}
+	if order > 0 && (here || by <= byTraffic) {
 		f.claimKept(cur, now)
 		f.publish(cur, f.next(d.rival.Version), now)
 		return

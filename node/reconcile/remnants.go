@@ -58,7 +58,7 @@ func (r *Remnants) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v crdt.Ve
 	if r.options.movesTimers() && r.found.isOwnCopy(slot, e) {
 		return byProxy(e.Version), r.found.outlived(slot, now) && r.isUnreferred(slot, 0)
 	}
-	if r.isDiscarded(slot, e) {
+	if r.isDiscarded(slot, e, now) {
 		return r.found.m.Stamps.afterFound(e.Version), true
 	}
 	if at := r.keys.last(copiedAt, slot); at != 0 && e.Version.Member == r.owners.member && !r.uses.misled {
@@ -74,10 +74,18 @@ func (r *Remnants) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v crdt.Ve
 	return byProxy(e.Version), absent >= timeout && ageOf(e.Version, wall) >= timeout
 }
 
-// isDiscarded reports whether a program has removed a connection that this host had found, while another host is active.
-func (r *Remnants) isDiscarded(slot crdt.Slot, e crdt.Entry) bool {
+// isDiscarded reports whether this host has lacked a connection that it had found for Options.IdleTimeout at now (boot), while
+// another host was active. Any sooner, a takeover must still restore the connection.
+func (r *Remnants) isDiscarded(slot crdt.Slot, e crdt.Entry, now int64) bool {
 	standby := r.owners.standby
-	return standby.Idle() && standby.otherActive && !r.mayBeStatic() && r.keys.prior(slot) == absence && isFound(e.Version) && e.Version.Member == r.owners.member
+	if !standby.Idle() || !standby.otherActive || r.mayBeStatic() || r.keys.prior(slot) != absence || !isFound(e.Version) || e.Version.Member != r.owners.member {
+		r.keys.reset(discardedAt, slot)
+		return false
+	}
+	if r.keys.last(discardedAt, slot) == 0 {
+		r.keys.advance(discardedAt, slot, now)
+	}
+	return time.Duration(now-r.keys.last(discardedAt, slot)) >= r.options.IdleTimeout
 }
 
 // mayBeStatic reports whether only the entries that refer to an element show that it is a part of a connection. With

@@ -54,6 +54,7 @@ const (
 	hadAt                       // the agent noted that the kernel map has had it, see Leftovers
 	foundCopyAt                 // it turned out to be the copy of an earlier run, see found_timers.go
 	lapsesAt                    // the host stops defending it, see found_timers.go
+	discardedAt                 // a standby first lacked it, see Remnants
 	useTimes
 )
 
