@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -77,5 +78,38 @@ func TestStoppedCopyLosesToARunningTimer(t *testing.T) {
 			t.Error("the program's callback has not run")
 		}
 		wantHalves(t, "after the timeout", false, false, a.natHost, b.natHost)
+	})
+}
+
+// TestRewrittenCopyIsDefended: a client comes to the host that has found a stopped copy, whose program writes the element anew. That host
+// then owns the connection, and keeps it when the other host has ended it during a partition.
+func TestRewrittenCopyIsDefended(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, flows := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), timersOnly
+		flows.IdleTimeout = natTimeout
+		a, b := r.addOwnedNAT(flows), r.addOwnedNAT(flows)
+		pass(2 * time.Second)
+		a.beginTimed(t)
+		pass(time.Second)
+		b.agent.down(true)
+		b.agent.disk = fakefs.New()
+		b.up()
+		pass(5 * time.Second)
+		forward, _ := natKeys(1)
+		value, _ := b.m.Get(forward)
+		value[12]++
+		if err := errors.Join(b.m.Write(forward, value, 0), b.m.StartTimer(forward, natTimeout, true)); err != nil {
+			t.Fatal(err)
+		}
+		pass(time.Second)
+		r.net.Partition([]string{a.addr}, []string{b.addr})
+		for i := range 24 {
+			if i == 12 {
+				r.net.Heal()
+			}
+			wantHalves(t, "while packets flow", true, true, b.natHost)
+			_ = b.m.StartTimer(forward, natTimeout, false)
+			pass(natTimeout / 6)
+		}
 	})
 }

@@ -1,13 +1,10 @@
 package node
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
 
-	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -52,14 +49,14 @@ func (f *timers) scanning(b *binding) scanHooks {
 	hooks := scanHooks{compared: func(c scan.Chunk) {
 		if t.Unread = err; armed != nil {
 			if first {
-				stopped = append(stopped, f.findCopies(b, c, armed)...)
+				stopped = append(stopped, b.translation().FindStopped(b.state, c, armed, f.view.now())...)
 			}
 			f.poll(b, c.Len, c.Key, armed)
 		}
 		f.keeps.noteTimed(b, c)
 	}, done: func() {
 		t.Scanned = true
-		confirmCopies(b, t, stopped)
+		b.translation().ConfirmStopped(b.state, stopped)
 	}}
 	switch {
 	case b.Apply == ApplyTakeover: // the role says where timers run
@@ -73,29 +70,6 @@ func (f *timers) scanning(b *binding) scanHooks {
 		armed = func([]byte) bool { return true }
 	}
 	return hooks
-}
-
-// findCopies notes the scanned elements whose timers are stopped, and returns their keys.
-func (f *timers) findCopies(b *binding, c scan.Chunk, armed func(key []byte) bool) (stopped [][]byte) {
-	for i := range c.Len {
-		if own, err := b.translation().HostKey(c.Key(i)); err == nil && !armed(own) && b.state.Found.NoteStopped(c.Key(i), f.view.now()) {
-			stopped = append(stopped, bytes.Clone(c.Key(i)))
-		}
-	}
-	return stopped
-}
-
-// confirmCopies reads the timers again, because the first read lacks the elements that programs have inserted during the scan.
-func confirmCopies(b *binding, t *hostmap.Timers, stopped [][]byte) {
-	if len(stopped) == 0 {
-		return
-	}
-	armed, unread := t.Armed()
-	for _, key := range stopped {
-		if own, err := b.translation().HostKey(key); unread != nil || err != nil || armed(own) {
-			b.state.Found.NoteRunning(key)
-		}
-	}
 }
 
 // follow stops and starts timers after r was carried out. Those that the kernel has no
@@ -127,10 +101,10 @@ func (f *timers) follow(b *binding, r reconcile.Ready) {
 	if len(stop) > 0 {
 		_ = t.Stop(stop) // else the next scan does it, or takes the element for one in use
 	}
-	for _, own := range hostKeysOf(b, r.Used) {
+	for _, own := range m.HostKeysOf(b.state.Store, r.Used) {
 		t.Due[string(own)] = true
 	}
-	if adopted := hostKeysOf(b, r.Adopted); len(adopted) > 0 && t.Restart(adopted) != nil {
+	if adopted := m.HostKeysOf(b.state.Store, r.Adopted); len(adopted) > 0 && t.Restart(adopted) != nil {
 		for _, own := range adopted { // only those can have failed that had no timer
 			t.Due[string(own)] = true
 		}
@@ -155,18 +129,6 @@ func (f *timers) follow(b *binding, r reconcile.Ready) {
 	if len(t.Due) == 0 {
 		t.Err = nil
 	}
-}
-
-// hostKeysOf returns the keys that some entries have in the kernel map.
-func hostKeysOf(b *binding, slots []crdt.Slot) (keys [][]byte) {
-	for _, slot := range slots {
-		if e, known := b.state.Store.At(slot); known {
-			if own, err := b.translation().HostKey(e.Key); err == nil {
-				keys = append(keys, own)
-			}
-		}
-	}
-	return keys
 }
 
 // poll finds the elements among some whose timers a program has started. It skips the keys, in host form, that are not armed.

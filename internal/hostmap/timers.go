@@ -1,13 +1,17 @@
 package hostmap
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
+	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
 // Timers are the timers of the elements of one kernel map.
@@ -33,6 +37,41 @@ func (t *Timers) Armed() (func(key []byte) bool, error) {
 		}
 	}
 	return func([]byte) bool { return true }, nil
+}
+
+// FindStopped notes in r the scanned elements whose timers are stopped, and returns their keys. armed is from Timers.Armed.
+func (m *Translated) FindStopped(r *reconcile.Map, c scan.Chunk, armed func(key []byte) bool, now int64) (stopped [][]byte) {
+	for i := range c.Len {
+		if own, err := m.HostKey(c.Key(i)); err == nil && !armed(own) && r.Found.NoteStopped(c.Key(i), now) {
+			stopped = append(stopped, bytes.Clone(c.Key(i)))
+		}
+	}
+	return stopped
+}
+
+// ConfirmStopped reads the timers again after the scan, because the first read lacks the elements that programs have inserted since.
+func (m *Translated) ConfirmStopped(r *reconcile.Map, stopped [][]byte) {
+	if len(stopped) == 0 || m.timers == nil {
+		return
+	}
+	armed, unread := m.timers.Armed()
+	for _, key := range stopped {
+		if own, err := m.HostKey(key); unread != nil || err != nil || armed(own) {
+			r.Found.NoteRunning(key)
+		}
+	}
+}
+
+// HostKeysOf returns the keys that some entries have in the kernel map.
+func (m *Translated) HostKeysOf(store *crdt.Store, slots []crdt.Slot) (keys [][]byte) {
+	for _, slot := range slots {
+		if e, known := store.At(slot); known {
+			if own, err := m.HostKey(e.Key); err == nil {
+				keys = append(keys, own)
+			}
+		}
+	}
+	return keys
 }
 
 // impliedTimerValue returns the type of the values if idle-timeout may imply the option timer for a map, and else nil.

@@ -43,6 +43,7 @@ type Found struct {
 	watched     int64 // boot: when the first scan read its last element
 	imported    bool  // the first scan gave an element a found version
 	disputes    map[crdt.Slot]dispute
+	tied        int // of these, after the last Resolve
 	changes     Overrides
 	copies      bool                // an element with a stopped timer was the copy of another member's write
 	othersWrite bool                // another member has written or used an element
@@ -96,14 +97,7 @@ func (f *Found) Reported() { f.changes = Overrides{} }
 func (f *Found) Disputes() int { return len(f.disputes) }
 
 // Watching returns how many of the Disputes no Resolve has weighed yet.
-func (f *Found) Watching() (n int) {
-	for _, d := range f.disputes {
-		if d.phase == watching {
-			n++
-		}
-	}
-	return n
-}
+func (f *Found) Watching() int { return len(f.disputes) - f.tied }
 
 // holdsAgainst reports whether this host has found or written the element of a key, and the entry is not that of a member.
 func (f *Found) holdsAgainst(key []byte, member string) bool {
@@ -337,6 +331,12 @@ func (f *Found) Resolve(began, now int64, busy bool, anywhere Writers, won func(
 			f.merge(slot, d, now, won)
 		}
 		delete(f.disputes, slot)
+	}
+	f.tied = 0
+	for _, d := range f.disputes {
+		if d.phase == tied {
+			f.tied++
+		}
 	}
 	if len(f.disputes) == 0 {
 		f.disputes = nil

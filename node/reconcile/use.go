@@ -87,6 +87,7 @@ func (u *Uses) saw(slot crdt.Slot, is, unused sight, at int64) bool {
 // inserted notes that a program has written an element at some time (boot). If others keep such elements, nothing
 // else may ever show that it is this host's.
 func (u *Uses) inserted(slot crdt.Slot, c Content, at int64) {
+	u.keys.reset(foundCopyAt, slot)
 	if u.keys.reset(copiedAt, slot); c.Present {
 		u.written = max(u.written, at)
 	}
