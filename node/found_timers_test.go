@@ -82,7 +82,7 @@ func TestStoppedCopyLosesToARunningTimer(t *testing.T) {
 }
 
 // TestRewrittenCopyIsDefended: a client comes to the host that has found a stopped copy, whose program writes the element anew. That host
-// then owns the connection, and keeps it when the other host has ended it during a partition.
+// then owns the connection, and keeps it with its timer when the other host has ended it during a partition.
 func TestRewrittenCopyIsDefended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, flows := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), timersOnly
@@ -104,12 +104,17 @@ func TestRewrittenCopyIsDefended(t *testing.T) {
 		pass(time.Second)
 		r.net.Partition([]string{a.addr}, []string{b.addr})
 		for i := range 24 {
-			if i == 12 {
+			if i == 7 { // a has ended the connection, and still has the tombstone
 				r.net.Heal()
 			}
 			wantHalves(t, "while packets flow", true, true, b.natHost)
 			_ = b.m.StartTimer(forward, natTimeout, false)
 			pass(natTimeout / 6)
+		}
+		var fired atomic.Bool
+		b.m.OnTimer(func(_, _ []byte) { fired.Store(true) })
+		if pass(natTimeout); !fired.Load() {
+			t.Error("the agent has replaced the program's timer")
 		}
 	})
 }
