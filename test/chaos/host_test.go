@@ -65,6 +65,7 @@ type chaosHost struct {
 
 	sights map[string]sight // by key
 	blind  map[string]bool  // keys that a program wrote since the last glance, and only a scan may find that
+	writes agentWrites      // since the last glance
 
 	held map[string]crdt.Entry   // what the agent's store held when last seen; what the disk has, between agents
 	seen crdt.Digest             // of that store, when last seen
@@ -147,6 +148,7 @@ func (c *chaosClock) spread() (behind, ahead time.Duration) {
 // writes nothing any more, though its goroutines end a little later.
 type gate struct {
 	*fake.Kernel
+	writes *agentWrites
 	killed atomic.Bool
 	slow   atomic.Int64 // how long an Apply takes
 	linger atomic.Int64 // how old a chunk of a scan is when the agent gets it
@@ -266,6 +268,9 @@ func (m *gatedMap) Apply(ops []mapwatch.Op) {
 		return
 	}
 	m.Map.Apply(ops)
+	if m.Shape().Target == pin {
+		m.gate.writes.note(ops)
+	}
 }
 
 func newChaosHost(index int, s *chaosStory) *chaosHost {
@@ -342,7 +347,7 @@ func (h *chaosHost) start(s *chaosStory, net *simnet.Network, log *slog.Logger) 
 		h.begun, h.wrong = true, time.Until(h.clock.now()).Abs() > time.Second
 	}
 	a := &chaosAgent{began: time.Now(), met: make(map[*chaosAgent]time.Time), net: net, ended: make(chan error, 1)}
-	a.gate = &gate{Kernel: h.kernel, buried: make(chan struct{}), die: func() { h.strike(a) }}
+	a.gate = &gate{Kernel: h.kernel, writes: &h.writes, buried: make(chan struct{}), die: func() { h.strike(a) }}
 	c := node.DefaultConfig()
 	c.Node = chaosID(h.index)
 	if s.zones > 0 {

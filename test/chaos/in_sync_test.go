@@ -3,9 +3,11 @@ package chaos
 import (
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -18,6 +20,36 @@ type sight struct {
 }
 
 func (s sight) same(o sight) bool { return s.present == o.present && s.value == o.value }
+
+// agentWrites has what agents have written to a kernel map, by key. Two glances miss a value that came and went between them.
+type agentWrites struct {
+	mu    sync.Mutex
+	byKey map[string][]sight
+}
+
+func (w *agentWrites) note(ops []mapwatch.Op) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.byKey == nil {
+		w.byKey = make(map[string][]sight)
+	}
+	for _, op := range ops {
+		s := sight{present: !op.Delete, since: time.Now()}
+		if s.present {
+			s.value = writeOf(op.Value)
+		}
+		if op.Err == nil {
+			w.byKey[string(op.Key)] = append(w.byKey[string(op.Key)], s)
+		}
+	}
+}
+
+func (w *agentWrites) take() (byKey map[string][]sight) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	byKey, w.byKey = w.byKey, nil
+	return byKey
+}
 
 // look takes note of what changed in the host's kernel map since the last glance.
 func (h *chaosHost) look() {
@@ -33,6 +65,14 @@ func (h *chaosHost) look() {
 		if _, present := content[key]; s.present && !present {
 			h.sights[key] = sight{since: now, blind: h.blind[key]}
 			delete(h.blind, key)
+		}
+	}
+	for key, writes := range h.writes.take() {
+		for _, w := range writes {
+			if s := h.sights[key]; !w.same(s) && w.since.After(s.since) {
+				s.since = w.since
+				h.sights[key] = s
+			}
 		}
 	}
 }
