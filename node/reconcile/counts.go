@@ -277,9 +277,9 @@ func (c *Counts) Due(limit int) []mapwatch.TallyOp {
 	return ops
 }
 
-// OnlyOthers reports whether all that an element has after Exchange was counted on other hosts.
+// OnlyOthers reports whether programs of this host have counted nothing in an element, so that only Exchange can have changed its counters.
 func (*Counts) OnlyOthers(op mapwatch.TallyOp) bool {
-	return op.Err == nil && slices.ContainsFunc(op.Others, isCounted) && !slices.ContainsFunc(op.Own, isCounted)
+	return op.Err == nil && !slices.ContainsFunc(op.Own, isCounted)
 }
 
 // Exchanged takes what Exchange read of the element of one op. wall is now as wall time.
