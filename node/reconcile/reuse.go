@@ -42,11 +42,12 @@ type census struct {
 	kept    map[*Map]*keptMap
 	keepers map[*Map]*keptMap // what the censuses of other maps know of this one
 
-	held, heldBefore *int // elements in the kernel map, by the latest round and the one before; each round counts in its own
-	flushed          bool // an earlier round has shown a flush
+	held, heldBefore *int  // elements in the kernel map, by the latest round and by the one before the last use; each round counts in its own
+	used             int64 // Uses.Latest when heldBefore was set
+	flushed          bool  // an earlier round has shown a flush
 }
 
-// showsFlush reports whether the kernel map has lost more than half of its elements from one round to the next.
+// showsFlush reports whether the kernel map has lost more than half of its elements from one round to the next, or while programs showed no use.
 func (c *census) showsFlush() bool {
 	return c.flushed || c.heldBefore != nil && *c.held*2 < *c.heldBefore
 }
@@ -111,7 +112,10 @@ func (c *census) begin(m *Map, referents Referents) (pass, uint32) {
 		c.kept = make(map[*Map]*keptMap)
 	}
 	kept, round, held := c.kept, c.round, new(int)
-	c.flushed, c.heldBefore, c.held = c.showsFlush(), c.held, held
+	if c.flushed = c.showsFlush(); c.heldBefore == nil || c.used != m.Uses.Latest() {
+		c.heldBefore, c.used = c.held, m.Uses.Latest()
+	}
+	c.held = held
 	return func(slot crdt.Slot, e crdt.Entry, _, _ int64) {
 		if round == 1 || m.keys.prior(slot) != absence {
 			*held++

@@ -6,9 +6,9 @@ import "github.com/mapgossip/mapgossip/crdt"
 // have ended, and to restore them would make leftovers. If it did move, the removals may be a flush. They count as deletes only
 // if all of this holds:
 //
-//   - Programs of this host have written or used an element during the handover.
+//   - Programs of this host have written or used an element during the handover, or their packets change only timers.
 //   - The incoming host is alive, and has written and used none.
-//   - No map has lost more than half of its elements from one census to the next.
+//   - No map has lost more than half of its elements from one census to the next, or while programs showed no use.
 //
 // HAZARD: the address moves and returns, the incoming host shows no use, and the outgoing host flushes less than that. The
 // flushed connections then end, as they would without the agent.
@@ -25,7 +25,7 @@ func (u *Undo) Review(m *Map, _ Referents) *Transfer {
 	if !s.Outgoing() || m.options.IdleTimeout == 0 {
 		return t
 	}
-	u.used = u.used || m.Uses.Latest() > s.outgoingFrom
+	u.used = u.used || m.Uses.Latest() > s.outgoingFrom || m.Uses.onlyTimers()
 	u.doubtful = u.doubtful || s.census.showsFlush() || m.Owners.Presence(s.successor) != Presence{}
 	t.passes = []pass{func(_ crdt.Slot, e crdt.Entry, _, _ int64) {
 		u.doubtful = u.doubtful || e.Version.Member == s.successor && !s.hasReleased(e) && !isFound(e.Version)
