@@ -143,7 +143,7 @@ func (x *countsFeature) exchange(c *counts) {
 				op.Err = errKept
 			}
 			sent := c.sums.Exchanged(ops[i], idle, wall)
-			if slot, known := b.state.Store.Find(ops[i].Key); known && (c.sums.OnlyOthers(ops[i]) || !sent) {
+			if slot, known := b.state.Store.Find(ops[i].Key); known && (c.sums.NoneOwn(ops[i]) || !sent) {
 				b.state.Uses.Altered(slot)
 			}
 		}

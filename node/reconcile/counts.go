@@ -277,8 +277,8 @@ func (c *Counts) Due(limit int) []mapwatch.TallyOp {
 	return ops
 }
 
-// OnlyOthers reports whether programs of this host have counted nothing in an element, so that only Exchange can have changed its counters.
-func (*Counts) OnlyOthers(op mapwatch.TallyOp) bool {
+// NoneOwn reports whether programs of this host have counted nothing in an element, so that only Exchange can have changed its counters.
+func (*Counts) NoneOwn(op mapwatch.TallyOp) bool {
 	return op.Err == nil && !slices.ContainsFunc(op.Own, isCounted)
 }
 

@@ -126,7 +126,7 @@ func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64)
 		v := m.Stamps.version(packet, e.Version.Time)
 		if m.Standby.incoming && cur.Version.Member != m.member { // the owner may still have the packets, so its writes must win
 			v.Time = e.Version.Time.Next()
-			m.Remnants.received(slot, false, true, now)
+			m.Remnants.strandIfKept(slot, now)
 		}
 		if m.options.Expire > 0 && m.options.movesTimers() && m.Uses.onlyTimers() && !m.Owners.owns(cur) { // as in prolong: expiry would wait for a stopped timer
 			m.out.used(slot, true)

@@ -113,9 +113,18 @@ func (r *Remnants) released(slot crdt.Slot) int64 {
 //
 //   - missing: an earlier run has left no state, and has written the entry since this host booted. The kernel map has other elements, but
 //     not this one.
-//   - released: the outgoing host of a handover has removed the element. What no connection has ever kept, such as a port forward, stays.
+//   - released: the outgoing host of a handover has removed the element.
 func (r *Remnants) received(slot crdt.Slot, missing, released bool, at int64) {
-	if missing || released && r.keys.last(keptAnywhere, slot) != 0 {
+	if missing {
+		r.strand(slot, at)
+	} else if released {
+		r.strandIfKept(slot, at)
+	}
+}
+
+// strandIfKept is strand, but what no connection has ever kept, such as a port forward, stays.
+func (r *Remnants) strandIfKept(slot crdt.Slot, at int64) {
+	if r.keys.last(keptAnywhere, slot) != 0 {
 		r.strand(slot, at)
 	}
 }
