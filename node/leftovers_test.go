@@ -3,6 +3,7 @@ package node
 import (
 	"bytes"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -153,6 +154,32 @@ func TestRemovedDuringAnUndoneHandover(t *testing.T) {
 				b.becomeActive(t)
 				wantHalves(t, "after a failover", c.restored, c.restored, b.natHost)
 				b.whole(t, "after a failover", 3)
+			})
+		})
+	}
+}
+
+// TestUndoWithoutTheIncomingHost: that host cannot say whether it had packets, so only traffic without a pause shows that the address has stayed.
+func TestUndoWithoutTheIncomingHost(t *testing.T) {
+	for name, pauses := range map[string]bool{"steady traffic": false, "a pause": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				a, b := startNATs(t, true)
+				var traffic sync.WaitGroup
+				traffic.Go(func() {
+					for second := range 40 {
+						if !pauses || second < 15 || second > 30 {
+							a.packet(t, 2)
+						}
+						time.Sleep(time.Second)
+					}
+				})
+				a.agent.handOver(t, b.agent)
+				b.agent.down(true)
+				a.end()
+				traffic.Wait()
+				a.becomeActive(t)
+				wantHalves(t, "after the takeover", pauses, pauses, a.natHost)
 			})
 		})
 	}

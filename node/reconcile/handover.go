@@ -86,7 +86,7 @@ type pass func(slot crdt.Slot, e crdt.Entry, now, wall int64)
 func Claim(m *Map, referents Referents) *Transfer {
 	count, _ := m.Standby.census.begin(m, referents)
 	claim := func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
-		if m.Standby.outgoingFrom = now; !m.keys.waits(slot) && !m.Owners.owns(e) {
+		if m.Standby.outgoingFrom, m.Standby.steady = now, true; !m.keys.waits(slot) && !m.Owners.owns(e) {
 			m.renew(slot, e, m.Stamps.ofTransfer(e, m.member, wall), now)
 		}
 	}

@@ -234,7 +234,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 	if s.freed += unseen; s.next < len(s.seen) || len(s.later) > 0 {
 		return false
 	}
-	m.Standby.scanned(s.began)
+	m.Standby.scanned(s.began, m.Uses.Latest())
 	m.Room.scanned()
 	if !m.Room.lru && !m.array {
 		m.Backlog.gainRoom(m.Room.limit - s.elements - m.Room.private() - m.Backlog.tries)

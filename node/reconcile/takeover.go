@@ -41,6 +41,7 @@ type Standby struct {
 
 	census       census
 	outgoingFrom int64 // boot: when the latest Claim ran; 0: before this run
+	steady       bool  // since then, each scan has shown a use, or came within an observation of one
 
 	tookOver    int64 // boot: when this host last became the only active one; 0: before this run
 	hadActive   bool  // this host or another one has been active, or another one has written the map
@@ -181,8 +182,9 @@ func (s *Standby) Filled(now int64) {
 	}
 }
 
-// scanned notes that a scan is over.
-func (s *Standby) scanned(began int64) {
+// scanned notes that a scan is over. used is Uses.Latest.
+func (s *Standby) scanned(began, used int64) {
+	s.steady = s.steady && began-max(used, s.outgoingFrom) < observation
 	if began >= s.doubt {
 		s.doubt = 0
 	}
