@@ -67,14 +67,16 @@ func (f *foundFeature) resolve(b *binding) {
 	}
 	m.resolved = b.scan.readFrom
 	busy, evidence, anywhere := false, reconcile.Evidence{}, reconcile.Writers{}
-	matters := b.state.Found.Disputes()+b.state.Leftovers.Withheld() > 0 // Add reads a whole store
 	for other := range f.maps {
-		evidence.Add(other.state, f.now())
+		evidence.Add(other.state, other.scan.readFrom, f.now())
+	}
+	matters := b.state.Found.Disputes() > 0 || evidence.Withholds() // Add reads a whole store
+	for other := range f.maps {
 		if busy = busy || other.state.Found.Changing(); matters && f.sharedByAll(b, other) {
 			anywhere.Add(other.state.Store)
 		}
 	}
-	b.state.Leftovers.Decide(evidence, anywhere, f.now())
+	evidence.Decide(anywhere, f.now())
 	if held := b.state.Leftovers.Withheld(); held > 0 && !m.withheld {
 		m.withheld = true
 		f.log.Info("keeping connections out of the map that may have ended, because their host shows no traffic; a new connection on that host settles it",

@@ -3,6 +3,7 @@ package reconcile
 import (
 	"iter"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -53,15 +54,22 @@ const (
 	busy
 )
 
-// Evidence is what all maps of a host say about its leftovers. Add each map after the observation.
+// Evidence is what all maps of a host say about its leftovers.
 type Evidence struct {
 	traffic  traffic
 	doubtful bool // the removal of an own entry may be no delete
+	early    bool // a map that withholds entries has had no scan after the observation
+	observed []*Map
 }
 
-// Add adds what a map shows at now (boot).
-func (e *Evidence) Add(m *Map, now int64) {
+// Add adds what a map shows at now (boot). scanned is when its latest complete scan began.
+func (e *Evidence) Add(m *Map, scanned, now int64) {
 	l, seen := &m.Leftovers, quiet
+	if m.Found.Observed(scanned) && m.restored == nil && !m.unbound {
+		e.observed = append(e.observed, m)
+	} else if l.Undecided() && !m.unbound {
+		e.early = true
+	}
 	switch {
 	case !l.Applies():
 	case m.Uses.Latest() != 0:
@@ -71,6 +79,11 @@ func (e *Evidence) Add(m *Map, now int64) {
 	}
 	e.traffic = max(e.traffic, seen)
 	e.doubtful = e.doubtful || l.Applies() && (l.doubts() || l.earlier.missing && !l.earlier.matching)
+}
+
+// Withholds reports whether a map for which Decide decides has withheld entries.
+func (e *Evidence) Withholds() bool {
+	return slices.ContainsFunc(e.observed, func(m *Map) bool { return m.Leftovers.Withheld() > 0 })
 }
 
 // doubts reports whether something other than the end of a connection may have removed an own entry.
@@ -168,9 +181,18 @@ func (l *Leftovers) Withheld() int { return l.m.keys.withheld }
 // Undecided reports whether withheld entries wait for Decide.
 func (l *Leftovers) Undecided() bool { return l.undecided && l.Withheld() > 0 }
 
-// Decide takes the evidence of a scan that began after the observation, see Found.Observed. It queues the entries that are no
-// leftovers, and schedules the lookups that delete own ones. writers are those of all maps, and matter only if entries are withheld.
-func (l *Leftovers) Decide(evidence Evidence, writers Writers, now int64) {
+// Decide decides for all maps at once, because a packet can meet half of a connection. writers are those of all maps, and matter only if
+// entries are withheld.
+func (e *Evidence) Decide(writers Writers, now int64) {
+	for _, m := range e.observed {
+		if !e.early {
+			m.Leftovers.decide(e, writers, now)
+		}
+	}
+}
+
+// decide queues the entries that are no leftovers, and schedules the lookups that delete own ones.
+func (l *Leftovers) decide(evidence *Evidence, writers Writers, now int64) {
 	m := l.m
 	// Packets can reach a standby before its takeover, which must then write all entries.
 	if l.traffic = evidence.traffic; m.Standby.Idle() {
