@@ -109,7 +109,7 @@ func TestRemovedWhileAgentHadNoState(t *testing.T) {
 				a.agent.down(true)
 				if a.end(); c.reloaded {
 					a.m, a.reverse = a.kernel.AddMap(a.m.Shape()), a.kernel.AddMap(a.reverse.Shape())
-					a.packet(t, 6)
+					a.packet(t, 3) // as before, so only the age of the pins shows the reload
 				}
 				a.agent.disk = fakefs.New()
 				a.agent.up()
