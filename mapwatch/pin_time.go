@@ -25,5 +25,6 @@ func (m *hostMap) PinnedAt() int64 {
 			changed = max(changed, stat.Ctim.Nano())
 		}
 	}
-	return max(m.host.Now()-int64(max(time.Since(time.Unix(0, changed)), 0)), 1)
+	age := max(time.Since(time.Unix(0, changed)), 0) // before Now: a stall must not make the pin older
+	return max(m.host.Now()-int64(age), 1)
 }
