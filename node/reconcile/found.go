@@ -387,10 +387,8 @@ func (f *Found) decide(slot crdt.Slot, cur crdt.Entry, d dispute, order int, by 
 	if here && f.count(cur, d.rival) && by == byName {
 		f.changes.Guessed++
 	}
-	// If a use has decided for another value or a later packet, this host has no connection left to defend.
-	outlasted := by <= byTraffic && m.Values.latest(d.rival.Value) > m.Values.latest(cur.Value)
-	same := by != byContent && !outlasted && m.Values.Same(contentOf(cur), contentOf(d.rival))
-	m.keys.setFoundToo(slot, here && (by > byTraffic && m.options.IdleTimeout == 0 || same))
+	// If a use has decided for another value, this host has no connection left to defend.
+	m.keys.setFoundToo(slot, here && (by > byTraffic && m.options.IdleTimeout == 0 || by != byContent && m.Values.Same(contentOf(cur), contentOf(d.rival))))
 	if f.costsTimer(cur, d.rival) {
 		f.setLapse(slot, by, now)
 	}
