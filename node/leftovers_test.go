@@ -184,3 +184,49 @@ func TestUndoWithoutTheIncomingHost(t *testing.T) {
 		})
 	}
 }
+
+// TestUndoBesideATimerMap: an empty map whose packets would change only timers says nothing about the traffic of the NAT.
+func TestUndoBesideATimerMap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		pinholes := func(c *Config, h *natHost) {
+			shape := h.m.Shape()
+			shape.Target = "/sys/fs/bpf/pinholes"
+			h.kernel.AddMap(shape)
+			options := MapOptions{Apply: ApplyTakeover, Timer: natTimeout, IdleTimeout: natTimeout}
+			c.Maps = append(c.Maps, MapConfig{Name: "pinholes", Target: shape.Target, MapOptions: options})
+		}
+		b, a := r.addOwnedNAT(pairOfNATs(), pinholes), r.addOwnedNAT(pairOfNATs(), pinholes)
+		pass(5 * time.Second)
+		a.becomeActive(t)
+		for connection := uint32(1); connection <= 5; connection++ {
+			a.packet(t, connection)
+		}
+		pass(15 * time.Second)
+		a.agent.handOver(t, b.agent)
+		a.drop(1)
+		pass(15 * time.Second)
+		a.becomeActive(t)
+		a.whole(t, "after the undo", 1)
+	})
+}
+
+// TestUndoAfterDraining: most connections end one by one while packets flow. That is no flush, although no packet changes the reverse map.
+func TestUndoAfterDraining(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := startNATs(t, true)
+		a.agent.handOver(t, b.agent)
+		for ended := uint32(1); ended <= 3; ended++ {
+			a.drop(ended)
+			for range 15 {
+				a.packet(t, 4)
+				a.packet(t, 5)
+				pass(time.Second)
+			}
+		}
+		a.becomeActive(t)
+		if a.m.Len() != 2 || a.reverse.Len() != 2 {
+			t.Errorf("%d forward and %d reverse elements, want the 2 live connections", a.m.Len(), a.reverse.Len())
+		}
+	})
+}

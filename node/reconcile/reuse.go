@@ -42,12 +42,13 @@ type census struct {
 	kept    map[*Map]*keptMap
 	keepers map[*Map]*keptMap // what the censuses of other maps know of this one
 
-	held, heldBefore *int  // elements in the kernel map, by the latest round and by the one before the last use; each round counts in its own
+	held, heldBefore *int  // elements in the kernel map, by the latest round and the one before; each round counts in its own
 	used             int64 // Uses.Latest when heldBefore was set
 	flushed          bool  // an earlier round has shown a flush
 }
 
-// showsFlush reports whether the kernel map has lost more than half of its elements from one round to the next, or while programs showed no use.
+// showsFlush reports whether the kernel map has lost more than half of its elements from one round to the next. With hidesUse,
+// rounds without a write count as one: its timers empty the map once the address has moved.
 func (c *census) showsFlush() bool {
 	return c.flushed || c.heldBefore != nil && *c.held*2 < *c.heldBefore
 }
@@ -112,7 +113,7 @@ func (c *census) begin(m *Map, referents Referents) (pass, uint32) {
 		c.kept = make(map[*Map]*keptMap)
 	}
 	kept, round, held := c.kept, c.round, new(int)
-	if c.flushed = c.showsFlush(); c.heldBefore == nil || c.used != m.Uses.Latest() {
+	if c.flushed = c.showsFlush(); c.heldBefore == nil || !m.hidesUse() || c.used != m.Uses.Latest() {
 		c.heldBefore, c.used = c.held, m.Uses.Latest()
 	}
 	c.held = held

@@ -6,13 +6,13 @@ import "github.com/mapgossip/mapgossip/crdt"
 // have ended, and to restore them would make leftovers. If it did move, the removals may be a flush. They count as deletes only
 // if all of this holds:
 //
-//   - Programs of this host have written or used an element during the handover. Or packets change only timers, so that no
-//     use shows, and the map has no links, so that a restored element may be half of a connection.
+//   - Programs of this host have written or used an element during the handover. A map for which hidesUse is true needs no such use.
 //   - The incoming host has written and used none. If it is absent and cannot say so, this host's traffic has never paused.
-//   - No map has lost more than half of its elements from one census to the next, or while programs showed no use.
+//   - No map has lost more than half of its elements from one census to the next.
 //
 // HAZARD: the address moves and returns, the incoming host shows no use, and the outgoing host flushes less than that. The
-// flushed connections then end, as they would without the agent; with such timers, so do those that have timed out here.
+// flushed connections then end, as they would without the agent. So do those that have timed out here, with hidesUse, or if
+// the incoming host is absent and this host has had other traffic all along.
 
 // Undo decides that for all maps of a host. Run Prune and Review for each map, and then Delete.
 type Undo struct {
@@ -22,13 +22,17 @@ type Undo struct {
 	doubtful bool // the address may have moved
 }
 
+// hidesUse reports whether packets change only timers, so that no use shows, and the map has no links. A restored element may then be
+// half of a connection, which is worse than a lost one.
+func (m *Map) hidesUse() bool { return m.Uses.onlyTimers() && !m.options.Keeps }
+
 // Review returns the Transfer that collects the evidence of one map.
 func (u *Undo) Review(m *Map, _ Referents) *Transfer {
 	t, s := &Transfer{m: m}, &m.Standby
 	if !s.Outgoing() || m.options.IdleTimeout == 0 {
 		return t
 	}
-	u.used = u.used || m.Uses.Latest() > s.outgoingFrom || m.Uses.onlyTimers() && !m.options.Keeps
+	u.used = u.used || m.Uses.Latest() > s.outgoingFrom
 	u.steady, u.absent = u.steady || s.steady && m.Uses.Latest() > s.outgoingFrom, u.absent || m.Owners.Presence(s.successor) != Presence{}
 	u.doubtful = u.doubtful || s.census.showsFlush()
 	t.passes = []pass{func(_ crdt.Slot, e crdt.Entry, _, _ int64) {
@@ -40,7 +44,7 @@ func (u *Undo) Review(m *Map, _ Referents) *Transfer {
 // Delete returns the Transfer that deletes the removed connections of one map, if their removals count.
 func (u *Undo) Delete(m *Map, _ Referents) *Transfer {
 	t := &Transfer{m: m}
-	if u.used && (u.steady || !u.absent) && !u.doubtful && m.options.IdleTimeout > 0 {
+	if (u.used || m.hidesUse()) && (u.steady || !u.absent) && !u.doubtful && m.options.IdleTimeout > 0 {
 		t.passes = []pass{func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
 			if t.wasOwn(slot, e) && !m.keys.is(slot, flagEvicted|flagFailed) {
 				t.end(e, now, wall)
