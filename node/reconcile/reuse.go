@@ -113,7 +113,7 @@ func (c *census) begin(m *Map, referents Referents) (pass, uint32) {
 		c.kept = make(map[*Map]*keptMap)
 	}
 	kept, round, held := c.kept, c.round, new(int)
-	if c.flushed = c.showsFlush(); c.heldBefore == nil || !m.hidesUse() || c.used != m.Uses.Latest() {
+	if c.flushed = c.showsFlush(); c.heldBefore == nil || !m.Uses.hidesUse() || c.used != m.Uses.Latest() {
 		c.heldBefore, c.used = c.held, m.Uses.Latest()
 	}
 	c.held = held

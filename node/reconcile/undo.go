@@ -24,7 +24,7 @@ type Undo struct {
 
 // hidesUse reports whether packets change only timers, so that no use shows, and the map has no links. A restored element may then be
 // half of a connection, which is worse than a lost one.
-func (m *Map) hidesUse() bool { return m.Uses.onlyTimers() && !m.options.Keeps }
+func (u *Uses) hidesUse() bool { return u.onlyTimers() && !u.options.Keeps }
 
 // Review returns the Transfer that collects the evidence of one map.
 func (u *Undo) Review(m *Map, _ Referents) *Transfer {
@@ -44,7 +44,7 @@ func (u *Undo) Review(m *Map, _ Referents) *Transfer {
 // Delete returns the Transfer that deletes the removed connections of one map, if their removals count.
 func (u *Undo) Delete(m *Map, _ Referents) *Transfer {
 	t := &Transfer{m: m}
-	if (u.used || m.hidesUse()) && (u.steady || !u.absent) && !u.doubtful && m.options.IdleTimeout > 0 {
+	if (u.used || m.Uses.hidesUse()) && (u.steady || !u.absent) && !u.doubtful && m.options.IdleTimeout > 0 {
 		t.passes = []pass{func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
 			if t.wasOwn(slot, e) && !m.keys.is(slot, flagEvicted|flagFailed) {
 				t.end(e, now, wall)
