@@ -105,9 +105,27 @@ func (n *Numbers) gainedRow(slot crdt.Slot, kernel Content, e crdt.Entry) bool {
 		return false
 	}
 	packet := m.Values.latest(kernel.Value)
-	return packet != 0 && packet <= m.Values.latest(e.Value) && slices.ContainsFunc(n.Names.WithoutRows(kernel.Value), func(before []byte) bool {
-		return m.Values.fingerprint(Content{true, before}) == m.keys.prior(slot)
-	})
+	return packet != 0 && packet <= m.Values.latest(e.Value) && n.readsWithoutRow(kernel.Value, m.keys.prior(slot))
+}
+
+// readsWithoutRow reports whether a value would have a fingerprint if one of its numbers had no row, or if none had.
+func (n *Numbers) readsWithoutRow(value []byte, f fingerprint) bool {
+	return slices.ContainsFunc(n.Names.WithoutRows(value), func(before []byte) bool { return n.m.Values.fingerprint(Content{true, before}) == f })
+}
+
+// refind takes an element that this host has found, if it reads differently only because its number has gained a row. The element may be
+// an old copy, so it keeps a found version: a stamp would win over the owner's entry.
+func (n *Numbers) refind(slot crdt.Slot, kernel Content, now int64) bool {
+	m := n.m
+	cur, _ := m.Store.At(slot)
+	if n.Names == nil || !kernel.Present || !m.Found.startedWith(slot, cur) || m.Values.latest(kernel.Value) > m.Values.latest(cur.Value) ||
+		!n.readsWithoutRow(kernel.Value, m.Values.fingerprint(contentOf(cur))) {
+		return false
+	}
+	m.Uses.reread(slot, contentOf(cur), kernel)
+	m.Found.publish(crdt.Entry{Key: cur.Key, Value: kernel.Value, Version: cur.Version}, m.Found.next(cur.Version), now)
+	m.keys.synced(slot)
+	return true
 }
 
 // excuses reports whether the entry in a slot waits for a row that no host is known to use. That is no fault of this host.

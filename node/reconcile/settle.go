@@ -152,6 +152,9 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 		m.Unsettled.touch([]byte(key), u.touched, now).told[byProgram] = u.told[byProgram]
 	}
 	if v == verdictStamp {
+		if known && u.touched == 0 && m.Numbers.refind(slot, *u.lookup, now) {
+			return 0, false
+		}
 		if stamped, won := m.stampUnrecorded([]byte(key), u, now, wall); won {
 			u.findings.stamp()
 			m.writeOthers(stamped, u)
