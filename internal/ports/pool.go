@@ -80,7 +80,7 @@ func (p *pool) Close() error {
 	var err error
 	if p.list != nil {
 		for key := range p.held { // the next agent removes their ports again
-			p.unhold(key)
+			p.endHold(key)
 		}
 		for range 3 { // a port can be removed, turn out to be free, and be missing
 			if p.verify(); len(p.pending) > 0 {
@@ -334,7 +334,7 @@ func (p *pool) holdAll(v view) {
 	}
 	for key := range p.held {
 		if !waiting[key] {
-			p.unhold(key)
+			p.endHold(key)
 		}
 	}
 }
@@ -352,6 +352,15 @@ func (p *pool) hold(key, port string, isNew bool) {
 		p.allocate(port, key, portInserted)
 	default:
 		p.allocate(port, key, portFound)
+	}
+}
+
+// endHold is unhold if the kernel map may have the element: an earlier run has written it, or it is an older version. Whoever
+// deletes that element releases the port.
+func (p *pool) endHold(key string) {
+	port := p.held[key]
+	if delete(p.held, key); port != "" && p.lookupPort(key) != port {
+		p.release(port, key)
 	}
 }
 

@@ -130,3 +130,27 @@ func TestSharedPortReleasedByCleanup(t *testing.T) {
 		})
 	}
 }
+
+// TestHeldEntryWithAnElement: an entry counts as held although the kernel map has its element, as after a restart. The port stays
+// in use when the entry ceases to be held, or when the agent stops.
+func TestHeldEntryWithAnElement(t *testing.T) {
+	for name, end := range map[string]func(h *host){
+		"no longer held":  func(h *host) { h.state.Standby, h.state.Held = false, 0; h.maintain() },
+		"the agent stops": func(h *host) { h.must(h.Close()) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h := newHost(t)
+				list := portlist.Add(t, h.kernel, mapwatch.TypeQueue, 4, 10, 10)
+				h.state.Standby = true
+				h.open(portlist.Pin + "=key")
+				h.maintain()
+				h.receive(3)
+				h.must(h.connections.Write(port(3), port(3), 0))
+				h.maintain()
+				end(h)
+				wantFree(t, list, 10, 3)
+			})
+		})
+	}
+}
