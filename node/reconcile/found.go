@@ -204,6 +204,9 @@ func (f *Found) contests(slot crdt.Slot, cur, e crdt.Entry, from string, joining
 		f.claimKept(cur, now)
 		f.publish(cur, f.next(e.Version), now) // once: e may be a copy with a stopped timer, which then gives way
 		return true
+	case m.Numbers.isRefound(cur, e): // this host's number leads nowhere
+		m.keys.setFoundToo(slot, false)
+		return false
 	case !here && (!f.Changing() || m.keys.waits(slot)): // a copy that no traffic can depend on
 		return false
 	case !slices.ContainsFunc(cur.Value, func(b byte) bool { return b != 0 }): // as most elements of an array: nothing to lose

@@ -113,19 +113,31 @@ func (n *Numbers) readsWithoutRow(value []byte, f fingerprint) bool {
 	return slices.ContainsFunc(n.Names.WithoutRows(value), func(before []byte) bool { return n.m.Values.fingerprint(Content{true, before}) == f })
 }
 
-// refind takes an element that this host has found, if it reads differently only because its number has gained a row. The element may be
-// an old copy, so it keeps a found version: a stamp would win over the owner's entry.
+// refind takes a found element that reads differently only because its number has gained a row. The element may be an old copy, so it keeps
+// a found version: a stamp would win over the owner's entry.
+//
+// HAZARD: the values have no time. A program may then have chosen another number, so the element counts as written here.
 func (n *Numbers) refind(slot crdt.Slot, kernel Content, now int64) bool {
 	m := n.m
+	if n.Names == nil || !kernel.Present {
+		return false
+	}
 	cur, _ := m.Store.At(slot)
-	if n.Names == nil || !kernel.Present || !m.Found.startedWith(slot, cur) || m.Values.latest(kernel.Value) > m.Values.latest(cur.Value) ||
-		!n.readsWithoutRow(kernel.Value, m.Values.fingerprint(contentOf(cur))) {
+	before, packet := m.Values.fingerprint(contentOf(cur)), m.Values.latest(kernel.Value)
+	if !m.Found.startedWith(slot, cur) || packet == 0 || packet > m.Values.latest(cur.Value) || !n.readsWithoutRow(kernel.Value, before) {
 		return false
 	}
 	m.Uses.reread(slot, contentOf(cur), kernel)
 	m.Found.publish(crdt.Entry{Key: cur.Key, Value: kernel.Value, Version: cur.Version}, m.Found.next(cur.Version), now)
-	m.keys.synced(slot)
+	m.Backlog.has(slot, before)
 	return true
+}
+
+// isRefound reports whether another member's refind has made e of cur.
+func (n *Numbers) isRefound(cur, e crdt.Entry) bool {
+	m := n.m
+	return n.Names != nil && e.Version.Time == m.Found.next(cur.Version).Time && !m.Values.Same(contentOf(cur), contentOf(e)) &&
+		n.readsWithoutRow(e.Value, m.Values.fingerprint(contentOf(cur)))
 }
 
 // excuses reports whether the entry in a slot waits for a row that no host is known to use. That is no fault of this host.

@@ -153,6 +153,7 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 	}
 	if v == verdictStamp {
 		if known && u.touched == 0 && m.Numbers.refind(slot, *u.lookup, now) {
+			m.writeOthers(slot, u)
 			return 0, false
 		}
 		if stamped, won := m.stampUnrecorded([]byte(key), u, now, wall); won {
