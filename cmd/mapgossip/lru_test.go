@@ -175,10 +175,17 @@ func TestEntriesSpareAFullList(t *testing.T) {
 }
 
 // TestTimersUnderAFlood: a host that gets a flood keeps its live connections. The scans that look for running timers do
-// not make the idle entries of other hosts count as used.
+// not make the idle entries of other hosts count as used, and nor do rewrites of evicted entries.
 func TestTimersUnderAFlood(t *testing.T) {
 	t.Parallel()
 	need.Kernel(t, 5, 15)
+	t.Run("entries as they come", func(t *testing.T) { floodTimers(t, false) })
+	t.Run("entries out of order", func(t *testing.T) { floodTimers(t, true) })
+}
+
+// floodTimers floods a host that has the idle entries of another one. If it joins late, anti-entropy brings these in any order.
+func floodTimers(t *testing.T, joinsLate bool) {
+	t.Parallel()
 	const size, idle, live, flood, scansPerPacket = 5000, 3000, 500, 1000, 10
 	u32, u64 := &btf.Int{Name: "unsigned int", Size: 4}, &btf.Int{Name: "unsigned long long", Size: 8}
 	timer := &btf.Struct{Name: "bpf_timer", Size: 16, Members: []btf.Member{{Name: "a", Type: u64}, {Name: "b", Type: u64, Offset: 64}}}
@@ -187,10 +194,19 @@ func TestTimersUnderAFlood(t *testing.T) {
 	flooded, other, unit := pinFlows(t, spec), pinFlows(t, spec), unitSandbox(t)
 	const options = ",deletes=newest,timer=5m"
 	a := unit.start(t, "a", "--map", other.pin+options, "--scan-interval", "30s")
+	if joinsLate {
+		a.wantStatus(t, "ready", func(s node.Status) bool { return s.Ready })
+		for from := live; from < live+idle; from += idle / 10 {
+			other.insert(t, 0, from, from+idle/10)
+			a.awaitScan(t)
+		}
+	}
 	b := unit.start(t, "b", "--map", flooded.pin+options, "--scan-interval", "30s", "--join", a.bind)
 	b.wantStatus(t, "ready", func(s node.Status) bool { return s.Ready })
-	other.insert(t, 0, live, live+idle)
-	a.awaitScan(t)
+	if !joinsLate {
+		other.insert(t, 0, live, live+idle)
+		a.awaitScan(t)
+	}
 	flooded.wantCount(t, live, live+idle, idle)
 	flooded.insert(t, 0, 0, live)
 	packets := packetsFor(t, flooded, live)

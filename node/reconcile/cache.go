@@ -20,6 +20,9 @@ import (
 // brings entries in any order, and a new version of the same value is not written. An entry was evicted
 // out of order if the kernel map has had more insertions since than there are newer entries.
 //
+// With Options.Timer, only recent entries are written again. The lookup that sets an element's timer marks it as used, so
+// each write displaces a live connection, and makes further evictions look out of order.
+//
 // A lookup leaves no trace but one: the kernel spares the element. So an element counts as used once it has
 // outlasted max_entries insertions, and the kernel has evicted one that was inserted clearly later.
 //
@@ -398,7 +401,7 @@ func (m *Map) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	recent := c.isRecent(recency)
 	if p.state != staysOut && c.peers.Filled && !m.options.SendOnly { // until the map is filled, ranks are too low
 		rank, limit := c.rank(recency), m.Room.limit
-		wanted := recent && p.rewrites < recentRewrites || rank < limit-limit/10 && p.rewrites < rewrites
+		wanted := recent && p.rewrites < recentRewrites || rank < limit-limit/10 && p.rewrites < rewrites && !m.options.adoptsTimers()
 		if wanted && e.Version.Time.Wall != 0 && c.outOfOrder(p, rank) {
 			p.rewrites++
 			m.keys.unset(slot, flagEvicted)

@@ -50,6 +50,38 @@ func TestSampledRanks(t *testing.T) {
 	}
 }
 
+// TestRewritesWithTimers: an entry arrives before older ones, and the kernel evicts it out of order. With timers, a write
+// displaces live connections, so only a recent entry is written again.
+func TestRewritesWithTimers(t *testing.T) {
+	const maxEntries = 1000
+	for _, c := range []struct {
+		timer   time.Duration
+		rank    int
+		written bool
+	}{{0, maxEntries / 2, true}, {time.Minute, maxEntries / 2, false}, {time.Minute, maxEntries / 10, true}} {
+		m := New(mapwatch.Shape{Type: mapwatch.TypeLRUHash, KeyBytes: 8, ValueBytes: 8, MaxEntries: maxEntries}, Options{Timer: c.timer}, "self",
+			crdt.NewClock(time.Hour), maphash.MakeSeed())
+		m.Cache.SetPeers(Peers{Filled: true, Living: 2})
+		now := agingStart + int64(time.Second)
+		for i := range maxEntries + 1 {
+			rank := (c.rank + i) % (maxEntries + 1)
+			version := crdt.Version{Time: crdt.Timestamp{Wall: agingStart - int64(rank)}, Member: "other"}
+			if _, _, err := m.Receive(crdt.Entry{Key: number(rank), Value: number(rank), Version: version}, "other", false, now); err != nil {
+				t.Fatal(err)
+			}
+			m.takeWrites(1)
+			m.Written(now, now, now)
+		}
+		now += int64(time.Second)
+		m.Settle(now, now, asItIs)
+		m.Record(mapwatch.Change{Kind: mapwatch.Evicted, Key: number(c.rank), Captured: now + 1, Context: 1}, now, now)
+		m.Maintain(true, now)
+		if written := m.Backlog.Evicted() == 0; written != c.written {
+			t.Errorf("timer %v, rank %d: written again: %v", c.timer, c.rank, written)
+		}
+	}
+}
+
 // TestForgottenDrop: a member offers an entry whose drop is forgotten. The answer is a drop. Beside a member of an earlier
 // release there is none: the store takes the entry back, and the kernel map does not get it.
 func TestForgottenDrop(t *testing.T) {
