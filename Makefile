@@ -65,17 +65,19 @@ check: ## the gate, which CI runs: lint, 'make test', the alert rules, large clu
 CONCURRENT := ./node ./gossip/... ./mapwatch ./api ./internal/...
 # These tests have many members, entries, seeds or virtual hours, and take most of their packages' time. The gate
 # runs them in a stage of their own without the race detector, and the soak with it.
-LARGE := TestAbsentMapForgets TestBindingStories TestBusyClusterIsInSync TestCachesOfChangingHosts TestCleanupWithoutOwner \
-	TestClockStepBeforeABacklog TestClocksAtRandom TestCopiesRandom TestCountWindows TestCountsOfDeleted \
-	TestCrowdedTombstones TestListReplacedWhole TestOnlyAtRandom \
-	TestDeadStaysKnown TestDeleteOfFound TestEndOfFoundByAll TestExpireWithoutKeeps TestFailovers TestFutureTimes \
-	TestHandoverOfTimedFlows TestHostConformanceWithoutBatches TestIdleOnStandby TestIdleTrafficOfCrowd \
-	TestKeepsAfterCut TestKeepsForOthers TestKeepsOnStandby TestKeptEndsAfterKill TestKilledWhileBinding \
-	TestLargeClusterPassesOn TestLastWriteWins TestLayoutBack TestLayoutRollout TestManyDeadAddresses \
-	TestNeverCountedTwice TestNewcomerPassesNothingOn TestNotReadyBehind TestOnlyTimersShowUse \
-	TestPastMembersCostNothing TestPinsLoseNoWrite TestReferences TestRefusedFollowAtOnce TestRenumbering \
-	TestRenumberingAtRandom TestReplacedMap TestReportOfTheFuture TestReturnAfterCollection TestSendForgets \
-	TestSimulatedStall TestSimulation TestSimulationCounts TestStallUnderLoad TestStartOrder TestZones
+LARGE := TestAbsentMapForgets TestBindingStories TestBusyClusterIsInSync TestCachesOfChangingHosts \
+	TestChaosTranscripts TestCleanupWithoutOwner TestClockStepBeforeABacklog TestClocksAtRandom TestCopiesRandom \
+	TestCountWindows TestCountsOfDeleted TestCrowdedTombstones TestDeadStaysKnown TestDeleteOfFound TestEndOfFoundByAll \
+	TestEndlessMembersAreBounded TestExpireWithoutKeeps TestExplore TestExploreCopies TestExploreTakeover TestFailovers \
+	TestFormerActiveHostReturns TestFutureTimes TestHandoverOfTimedFlows TestHostConformanceWithoutBatches \
+	TestIdleOnStandby TestIdleTrafficOfCrowd TestKeepsAfterCut TestKeepsForOthers TestKeepsOnStandby \
+	TestKeptEndsAfterKill TestKilledWhileBinding TestLargeClusterPassesOn TestLastWriteWins TestLateMapIsNotPassedOn \
+	TestLayoutBack TestLayoutRollout TestListReplacedWhole TestManyDeadAddresses TestNeverCountedTwice \
+	TestNewcomerPassesNothingOn TestNewsTravelsAtOnce TestNotReadyBehind TestOnlyAtRandom TestOnlyTimersShowUse \
+	TestOverloadedMembersDelayNoHealing TestPartitionsHeal TestPastMembersCostNothing TestPinsLoseNoWrite TestReferences \
+	TestRefusedFollowAtOnce TestRenumbering TestRenumberingAtRandom TestReplacedMap TestReportOfTheFuture \
+	TestReturnAfterCollection TestSendForgets TestSimulatedJoinUnderLoad TestSimulatedPartition TestSimulatedStall \
+	TestSimulation TestSimulationCounts TestStallUnderLoad TestStartOrder TestToldMapsAreBounded TestZones
 LARGE_PATTERN := '^($(subst $() ,|,$(strip $(LARGE))))$$'
 
 # More packages at a time than cores: many tests wait for processes.
@@ -94,7 +96,7 @@ test-alerts:
 	promtool test rules deploy/prometheus/alerts_test.yml
 
 test-large:
-	@$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -p 4 -run $(LARGE_PATTERN) ./node ./gossip ./mapwatch
+	@$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -p 4 -run $(LARGE_PATTERN) ./node ./test/chaos ./gossip ./node/reconcile ./mapwatch
 
 # The tests of test/*_e2e_test.go that the gate runs.
 GATE_HOSTS := ^TestBurst$$/^fexit$$|^TestPartition$$
