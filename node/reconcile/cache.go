@@ -20,8 +20,8 @@ import (
 // brings entries in any order, and a new version of the same value is not written. An entry was evicted
 // out of order if the kernel map has had more insertions since than there are newer entries.
 //
-// With Options.Timer, only recent entries are written again. The lookup that sets an element's timer marks it as used, so
-// each write displaces a live connection, and makes further evictions look out of order.
+// With Options.Timer, the lookup that sets an element's timer marks it as used. So each write displaces a live connection, and
+// makes further evictions look out of order. A host with entries of its own writes only recent ones again, and misses the others.
 //
 // A lookup leaves no trace but one: the kernel spares the element. So an element counts as used once it has
 // outlasted max_entries insertions, and the kernel has evicted one that was inserted clearly later.
@@ -76,6 +76,7 @@ type Cache struct {
 	newest   int64   // wall: of the newest version with a value
 	entries  int     // at the last survey
 	foreign  int     // those of them that other members wrote
+	hasOwn   bool    // this member wrote an entry of the sample
 	unranked int     // insertions of new keys since then
 	values   int     // versions with a value since then
 	changes  int     // all versions and evictions since then
@@ -226,11 +227,12 @@ func (c *Cache) uses(slot crdt.Slot) bool {
 // sample notes the times of some entries, of all in a small store.
 func (c *Cache) sample() {
 	c.entries, _ = c.store.Len()
-	c.times, c.unranked, c.values, c.changes, c.stale = c.times[:0], 0, 0, 0, false
+	c.times, c.unranked, c.values, c.changes, c.stale, c.hasOwn = c.times[:0], 0, 0, 0, false, false
 	step := crdt.Slot(c.entries/rankSamples) | 1 // odd: the two elements of a connection often alternate
 	for slot := crdt.Slot(0); slot < c.store.Slots(); slot += step {
 		if e, known := c.store.At(slot); known && !e.Deleted {
 			c.times = append(c.times, c.recency(slot, e))
+			c.hasOwn = c.hasOwn || c.keys.position(slot).own
 		}
 	}
 	slices.Sort(c.times)
@@ -297,7 +299,7 @@ func (c *Cache) isRecent(recency int64) bool {
 	return cut == math.MinInt64 || recency > max(cut, 0) // no one knows when found entries were used
 }
 
-// Missing returns how many recent entries the kernel evicted. excess is how many more entries the largest
+// Missing returns how many entries the kernel evicted that it should have, such as recent ones. excess is how many more entries the largest
 // map of another member holds than this one can, or than this member can insert.
 func (c *Cache) Missing() (recent, excess int) {
 	if !c.room.lru || c.options.Apart {
@@ -399,19 +401,24 @@ func (m *Map) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	}
 	recency := c.recency(slot, e)
 	recent := c.isRecent(recency)
+	missed := recent
 	if p.state != staysOut && c.peers.Filled && !m.options.SendOnly { // until the map is filled, ranks are too low
 		rank, limit := c.rank(recency), m.Room.limit
-		wanted := recent && p.rewrites < recentRewrites || rank < limit-limit/10 && p.rewrites < rewrites && !m.options.adoptsTimers()
-		if wanted && e.Version.Time.Wall != 0 && c.outOfOrder(p, rank) {
+		wanted := recent && p.rewrites < recentRewrites || rank < limit-limit/10 && p.rewrites < rewrites
+		switch {
+		case !wanted || e.Version.Time.Wall == 0 || !c.outOfOrder(p, rank):
+			p.state = staysOut
+		case !recent && c.hasOwn && m.options.adoptsTimers():
+			missed = !p.own
+		default:
 			p.rewrites++
 			m.keys.unset(slot, flagEvicted)
 			m.Unsettled.add(e.Key, now) // a lookup comes first: a program may have inserted the key since
 			m.Backlog.postpone(slot)
 			return
 		}
-		p.state = staysOut
 	}
-	if recent {
+	if missed {
 		m.keys.set(slot, flagMissed)
 	} else {
 		m.keys.unset(slot, flagMissed)

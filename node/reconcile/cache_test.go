@@ -51,14 +51,20 @@ func TestSampledRanks(t *testing.T) {
 }
 
 // TestRewritesWithTimers: an entry arrives before older ones, and the kernel evicts it out of order. With timers, a write
-// displaces live connections, so only a recent entry is written again.
+// displaces live connections. So a host that has some writes only a recent entry again, and reports that it misses another one.
 func TestRewritesWithTimers(t *testing.T) {
 	const maxEntries = 1000
 	for _, c := range []struct {
 		timer   time.Duration
+		hasOwn  bool
 		rank    int
 		written bool
-	}{{0, maxEntries / 2, true}, {time.Minute, maxEntries / 2, false}, {time.Minute, maxEntries / 10, true}} {
+	}{
+		{0, true, maxEntries / 2, true},
+		{time.Minute, false, maxEntries / 2, true},
+		{time.Minute, true, maxEntries / 10, true},
+		{time.Minute, true, maxEntries / 2, false},
+	} {
 		m := New(mapwatch.Shape{Type: mapwatch.TypeLRUHash, KeyBytes: 8, ValueBytes: 8, MaxEntries: maxEntries}, Options{Timer: c.timer}, "self",
 			crdt.NewClock(time.Hour), maphash.MakeSeed())
 		m.Cache.SetPeers(Peers{Filled: true, Living: 2})
@@ -74,10 +80,14 @@ func TestRewritesWithTimers(t *testing.T) {
 		}
 		now += int64(time.Second)
 		m.Settle(now, now, asItIs)
+		if c.hasOwn {
+			m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(2 * maxEntries), Value: number(1), Captured: now + 1, Context: 1}, now, now)
+		}
 		m.Record(mapwatch.Change{Kind: mapwatch.Evicted, Key: number(c.rank), Captured: now + 1, Context: 1}, now, now)
 		m.Maintain(true, now)
-		if written := m.Backlog.Evicted() == 0; written != c.written {
-			t.Errorf("timer %v, rank %d: written again: %v", c.timer, c.rank, written)
+		missed, _ := m.Cache.Missing()
+		if written := m.Backlog.Evicted() == 0; written != c.written || written == (missed > 0) {
+			t.Errorf("%+v: written again: %v, missed: %d", c, written, missed)
 		}
 	}
 }
