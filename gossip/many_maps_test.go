@@ -3,6 +3,7 @@ package gossip
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -32,6 +33,34 @@ func TestJoinWithManyMaps(t *testing.T) {
 		t.Logf("reads of a map: %.0f with 10 maps, %.0f with 100", few, many)
 		if many > 2*few {
 			t.Errorf("each map was read %.0f times with 100 maps, and %.0f times with 10", many, few)
+		}
+	})
+}
+
+// TestFilledCostsOneMap: a Node asks about each map every second, so an answer must not take longer with more maps.
+func TestFilledCostsOneMap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // not parallel, because it counts the allocations of the process
+		w := newWorld(t, lan)
+		defer w.end()
+		allocations := func(n int, addr, other string) float64 {
+			a, b := w.start(addr, addr, nil), w.start(other, other, seeds(addr))
+			within(t, time.Minute, "ready", ready(a, b))
+			w.net.Kill(b.addr) // so the new maps stay unfilled
+			for i := range n {
+				m := Map{Name: fmt.Sprint("map", i), KeyBytes: flows.KeyBytes, ValueBytes: flows.ValueBytes}
+				a.replica.create(m)
+				if err := a.Add(m); err != nil {
+					t.Fatal(err)
+				}
+			}
+			return testing.AllocsPerRun(100, func() {
+				if filled, _ := a.Filled("map0"); filled {
+					t.Fatal("filled without the other member")
+				}
+			})
+		}
+		if few, many := allocations(10, addrA, addrB), allocations(100, addrC, addrD); many > 2*few {
+			t.Errorf("%.0f allocations with 100 maps, and %.0f with 10", many, few)
 		}
 	})
 }

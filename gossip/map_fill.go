@@ -113,13 +113,12 @@ func (rd *readiness) isReady() bool {
 func (c *Cluster) Filled(mapName string) (bool, string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.readiness.fillAloneLocked()
 	m := c.maps.find(mapName)
-	switch {
-	case m == nil:
+	if m == nil {
 		return false, fmt.Sprintf("map %s is not replicated here", mapName)
-	case !m.filled:
-		return false, c.readiness.waitsForLocked(m)
+	}
+	if waitsFor := c.readiness.tryFillLocked(m); waitsFor != "" {
+		return false, waitsFor
 	}
 	if p := c.readiness.elderLocked(m); p != nil {
 		return false, fmt.Sprintf("no whole exchange of the map with member %s, which has older entries, yet", p.Node)
@@ -255,16 +254,25 @@ func (rd *readiness) fillAloneLocked() {
 		return
 	}
 	for _, m := range rd.maps.all() {
-		if m.filled || rd.waitsForLocked(m) != "" {
-			continue
-		}
-		m.setFill(fillState{filled: true, elders: m.elders})
-		for _, r := range rd.members.byName {
-			if r.peer != nil && r.shares(m) {
-				r.peer.requestExchange() // that member waits for a source
-			}
+		rd.tryFillLocked(m)
+	}
+}
+
+// tryFillLocked fills a map if it waits for no member, and else returns what it waits for.
+func (rd *readiness) tryFillLocked(m *localMap) (waitsFor string) {
+	if m.filled {
+		return ""
+	}
+	if waitsFor = rd.waitsForLocked(m); waitsFor != "" {
+		return waitsFor
+	}
+	m.setFill(fillState{filled: true, elders: m.elders})
+	for _, r := range rd.members.byName {
+		if r.peer != nil && r.shares(m) {
+			r.peer.requestExchange() // that member waits for a source
 		}
 	}
+	return ""
 }
 
 // unfill is called when this member takes over the ID of another cluster.
@@ -341,7 +349,7 @@ func (rd *readiness) exchangedLocked(p *peer, m *localMap, source bool) {
 		m.setFill(fillState{filled: true, elders: m.elders})
 	case !m.exchanged[p.name]:
 		m.exchanged = withName(m.exchanged, p.name)
-		rd.fillAloneLocked()
+		rd.tryFillLocked(m)
 		if next := rd.fillerLocked(m); next != nil {
 			next.requestExchange()
 		}

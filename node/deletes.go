@@ -190,7 +190,7 @@ func (pr *progress) raiseFloorToDropped(b *binding, now int64) {
 
 // heldBackBy returns the member or the seed that keeps the tombstones of a map for too long; empty for none. A dead
 // member that no longer counts is not named: no one has to act, and Config.ForgetAfter ends the wait.
-func (pr *progress) heldBackBy(b *binding, wall int64) string {
+func (pr *progress) heldBackBy(b *binding, wall int64, list func() []gossip.Member) string {
 	p := b.state.Store.Progress()
 	stable, _, last := p.Stable(wall, pr.forgetAfter)
 	if stable >= wall-int64(pr.minAge+promiseLag+heldBackRounds*pr.clock.syncInterval) {
@@ -199,7 +199,7 @@ func (pr *progress) heldBackBy(b *binding, wall int64) string {
 	if last == pr.self && len(pr.unreachedSeeds) > 0 {
 		return "seed " + pr.unreachedSeeds[0]
 	}
-	members := pr.cluster.Members()
+	members := list()
 	if slices.ContainsFunc(members, func(m gossip.Member) bool { return m.Node == last }) {
 		return last
 	}

@@ -95,8 +95,10 @@ func (rp *replicator) run(ctx context.Context) {
 			}
 		case event = <-rp.loop.Calls():
 		case <-housekeeping.C:
-			housekeeping.Reset(rp.cluster.UntilBeat(tick))
-			event = func() { rp.housekeep(ctx) }
+			event = func() {
+				rp.housekeep(ctx)
+				housekeeping.Reset(rp.cluster.UntilBeat(tick)) // afterwards: if it were always due, each call would wait for it
+			}
 		case <-scanning.C:
 			scanning.Reset(rp.cluster.UntilBeat(rp.scanTick))
 			event = func() { rp.scanner.startDue(ctx) }
