@@ -43,7 +43,7 @@ groups:
           severity: critical
         annotations:
           summary: "mapgossip on {{ $labels.instance }} is not ready for 5 minutes"
-          description: "This host's maps do not hold what the cluster knows. /readyz and `mapgossip status` name the cause: a missing map, a map that the cluster refuses, or seeds (--join) that do not answer."
+          description: "This host's maps do not hold what the cluster knows. /readyz and `mapgossip status` name the cause: a map that is full or has vanished, a map that the cluster refuses, or seeds (--join) that do not answer."
 
       - alert: MapgossipStateNotKept
         expr: mapgossip_state_error == 1
@@ -128,7 +128,7 @@ groups:
           severity: critical
         annotations:
           summary: "Map {{ $labels.map }} is not bound on {{ $labels.instance }}"
-          description: "The target is no map, or a map of other sizes, so nothing is captured or written. Start the loader that pins the map, or fix --map; the agent binds the map as soon as it exists. `mapgossip maps` has the error."
+          description: "The target is not a map, or is a map of other sizes, so nothing is captured or written. Start the loader that pins the map, or fix --map; the agent binds the map as soon as it exists. `mapgossip maps` has the error."
 
       - alert: MapgossipLayoutsDiffer
         expr: mapgossip_map_layouts_differ == 1
