@@ -4,6 +4,9 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
 // TestTakeoverIntoSmallCache: a takeover reports the elements that the LRU map has kept. Evictions are an error only if
@@ -28,6 +31,28 @@ func TestTakeoverIntoSmallCache(t *testing.T) {
 				if got.Written != standby.m.Len() || !strings.Contains(got.Error, c.fault) || (got.Error == "") != (c.fault == "") {
 					t.Errorf("the map has %d elements: %+v", standby.m.Len(), got)
 				}
+			})
+		})
+	}
+}
+
+// TestTakeoverKeepsLatest: a takeover writes more entries than the LRU map holds. The agent does not take the evictions
+// for deletes on standby: to write the oldest entries again would evict connections that the other host had.
+func TestTakeoverKeepsLatest(t *testing.T) {
+	for _, capture := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeFentry, mapwatch.ModeScan} {
+		t.Run(string(capture), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newCaches(t)
+				active, standby := r.join(lruEntries), r.host(lruEntries)
+				standby.config.Maps[0].Apply, standby.config.Capture = ApplyTakeover, capture
+				standby.up()
+				r.see(active, lruEntries*7/5)
+				if _, err := standby.SetRole(t.Context(), RoleActive); err != nil {
+					t.Fatal(err)
+				}
+				r.wantLatest(standby, lruEntries)
+				pass(time.Minute)
+				r.wantLatest(standby, lruEntries)
 			})
 		})
 	}

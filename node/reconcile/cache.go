@@ -211,6 +211,11 @@ func (c *Cache) left(slot crdt.Slot) {
 // since returns how many elements the kernel map has gained since one was written, at least.
 func (c *Cache) since(p *position) int { return int(int32(c.insertions - p.at)) }
 
+// pushedOut reports whether enough elements have followed one to explain its eviction.
+func (c *Cache) pushedOut(slot crdt.Slot) bool {
+	return c.since(c.keys.position(slot)) >= c.room.limit-c.room.limit/10
+}
+
 // uses reports whether programs of this host use an element that the kernel map has.
 func (c *Cache) uses(slot crdt.Slot) bool {
 	p := c.keys.position(slot)

@@ -230,7 +230,9 @@ func (m *Map) found(u *unsettledKey, slot crdt.Slot, known bool) facts {
 	case known && slices.Contains(older, m.Values.fingerprint(kernel)), k.waits && u.touched == 0 && m.Numbers.gainedRow(slot, kernel, e):
 		k.holds = holdsOlder
 	case lost && m.Room.mayHaveEvicted(u, k.waits):
-		k.cause = byKernel
+		if k.cause = byKernel; !m.Standby.now && m.Cache.pushedOut(slot) { // a takeover itself can overfill the map
+			return k
+		}
 	}
 	if entry.Present {
 		k = m.Standby.explain(k, u, e, m.keys.prior(slot) == absence, m.options.IdleTimeout > 0)
