@@ -53,7 +53,45 @@ func TestTakeoverKeepsLatest(t *testing.T) {
 				r.wantLatest(standby, lruEntries)
 				pass(time.Minute)
 				r.wantLatest(standby, lruEntries)
+
+				// Again. The elements from the first time keep their place in the order, so the oldest fifth is uncertain.
+				if _, err := standby.SetRole(t.Context(), RoleStandby); err != nil {
+					t.Fatal(err)
+				}
+				r.see(active, lruEntries*2/5)
+				if _, err := standby.SetRole(t.Context(), RoleActive); err != nil {
+					t.Fatal(err)
+				}
+				r.wantLatest(standby, lruEntries*4/5)
 			})
 		})
 	}
+}
+
+// TestTakeoverAfterCleanupOfFullCache: a cleanup empties a full LRU map on standby, and no scan sees that before the
+// takeover. The oldest elements are restored, too.
+func TestTakeoverAfterCleanupOfFullCache(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newCaches(t)
+		l := r.host(lruEntries)
+		l.config.Maps[0].Apply, l.config.Capture = ApplyTakeover, mapwatch.ModeScan
+		l.up()
+		become := func(role Role) {
+			if _, err := l.SetRole(t.Context(), role); err != nil {
+				t.Fatal(err)
+			}
+		}
+		pass(3 * time.Second)
+		become(RoleActive)
+		r.see(l, lruEntries, func() { pass(time.Second) })
+		become(RoleStandby)
+		pass(time.Minute + 300*time.Millisecond)
+		for key := range r.flows {
+			if err := l.m.Remove(number(key), 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		become(RoleActive)
+		r.wantLatest(l, lruEntries)
+	})
 }

@@ -21,7 +21,8 @@ import (
 // out of order if the kernel map has had more insertions since than there are newer entries.
 //
 // With Options.Timer, the lookup that sets an element's timer marks it as used. So each write displaces a live connection, and
-// makes further evictions look out of order. A host with entries of its own writes only recent ones again, and misses the others.
+// makes further evictions look out of order. So while this host's programs cause the evictions, only recent entries are written
+// again. The host misses the others.
 //
 // A lookup leaves no trace but one: the kernel spares the element. So an element counts as used once it has
 // outlasted max_entries insertions, and the kernel has evicted one that was inserted clearly later.
@@ -68,6 +69,7 @@ type Cache struct {
 	peers Peers
 
 	insertions uint32      // into the kernel map, less deletes; it wraps around
+	byPrograms int         // by how many the latest insertions of programs outnumber this member's; max_entries/8 at most
 	evictedAt  uint32      // the latest position of an element that the kernel evicted
 	evictions  []crdt.Slot // since the last Maintain
 	credit     int         // new keys that have not paid for a new version of a used element yet
@@ -76,7 +78,6 @@ type Cache struct {
 	newest   int64   // wall: of the newest version with a value
 	entries  int     // at the last survey
 	foreign  int     // those of them that other members wrote
-	hasOwn   bool    // this member wrote an entry of the sample
 	unranked int     // insertions of new keys since then
 	values   int     // versions with a value since then
 	changes  int     // all versions and evictions since then
@@ -143,7 +144,7 @@ func (c *Cache) SetPeers(p Peers) {
 
 // restart notes that the order of the elements in the kernel map is unknown.
 func (c *Cache) restart() {
-	c.insertions, c.evictedAt, c.evictions = 0, 0, nil
+	c.insertions, c.byPrograms, c.evictedAt, c.evictions = 0, 0, 0, nil
 }
 
 // changed notes a new version.
@@ -172,7 +173,7 @@ func (c *Cache) noteValue(slot crdt.Slot, e crdt.Entry, own bool) {
 }
 
 // wrote notes that a program or this member wrote an element.
-func (c *Cache) wrote(slot crdt.Slot, content Content) {
+func (c *Cache) wrote(slot crdt.Slot, content Content, program bool) {
 	if !c.room.lru || !content.Present {
 		return
 	}
@@ -182,7 +183,11 @@ func (c *Cache) wrote(slot crdt.Slot, content Content) {
 		c.credit = min(c.credit+1, c.room.limit*max(c.peers.Living, 1))
 	}
 	if p.state != written && p.state != inUse {
-		c.insertions++
+		if c.insertions++; program {
+			c.byPrograms = min(c.byPrograms+1, c.room.limit/8)
+		} else {
+			c.byPrograms = max(c.byPrograms-1, 0)
+		}
 	}
 	p.at, p.state = c.insertions, written
 }
@@ -211,9 +216,10 @@ func (c *Cache) left(slot crdt.Slot) {
 // since returns how many elements the kernel map has gained since one was written, at least.
 func (c *Cache) since(p *position) int { return int(int32(c.insertions - p.at)) }
 
-// pushedOut reports whether enough elements have followed one to explain its eviction.
+// pushedOut reports whether the latest scan found the map full, and enough elements have followed one to explain its eviction.
 func (c *Cache) pushedOut(slot crdt.Slot) bool {
-	return c.since(c.keys.position(slot)) >= c.room.limit-c.room.limit/10
+	r := c.room
+	return r.read >= max(r.evictsFrom, r.limit/2) && c.since(c.keys.position(slot)) >= r.limit-r.limit/10
 }
 
 // uses reports whether programs of this host use an element that the kernel map has.
@@ -232,12 +238,11 @@ func (c *Cache) uses(slot crdt.Slot) bool {
 // sample notes the times of some entries, of all in a small store.
 func (c *Cache) sample() {
 	c.entries, _ = c.store.Len()
-	c.times, c.unranked, c.values, c.changes, c.stale, c.hasOwn = c.times[:0], 0, 0, 0, false, false
+	c.times, c.unranked, c.values, c.changes, c.stale = c.times[:0], 0, 0, 0, false
 	step := crdt.Slot(c.entries/rankSamples) | 1 // odd: the two elements of a connection often alternate
 	for slot := crdt.Slot(0); slot < c.store.Slots(); slot += step {
 		if e, known := c.store.At(slot); known && !e.Deleted {
 			c.times = append(c.times, c.recency(slot, e))
-			c.hasOwn = c.hasOwn || c.keys.position(slot).own
 		}
 	}
 	slices.Sort(c.times)
@@ -413,8 +418,8 @@ func (m *Map) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 		switch {
 		case !wanted || e.Version.Time.Wall == 0 || !c.outOfOrder(p, rank):
 			p.state = staysOut
-		case !recent && c.hasOwn && m.options.adoptsTimers():
-			missed = !p.own
+		case !recent && m.options.adoptsTimers() && c.byPrograms > limit/16:
+			missed = e.Version.Member != m.member
 		default:
 			p.rewrites++
 			m.keys.unset(slot, flagEvicted)

@@ -51,12 +51,12 @@ func TestSampledRanks(t *testing.T) {
 }
 
 // TestRewritesWithTimers: an entry arrives before older ones, and the kernel evicts it out of order. With timers, a write
-// displaces live connections. So a host that has some writes only a recent entry again, and reports that it misses another one.
+// displaces live connections. So a flooded host writes only a recent entry again, and reports that it misses another one.
 func TestRewritesWithTimers(t *testing.T) {
 	const maxEntries = 1000
 	for _, c := range []struct {
 		timer   time.Duration
-		hasOwn  bool
+		flooded bool
 		rank    int
 		written bool
 	}{
@@ -80,8 +80,8 @@ func TestRewritesWithTimers(t *testing.T) {
 		}
 		now += int64(time.Second)
 		m.Settle(now, now, asItIs)
-		if c.hasOwn {
-			m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(2 * maxEntries), Value: number(1), Captured: now + 1, Context: 1}, now, now)
+		for i := 0; i < 10 || c.flooded && i < maxEntries/10; i++ {
+			m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(2*maxEntries + i), Value: number(1), Captured: now + 1, Context: 1}, now, now)
 		}
 		m.Record(mapwatch.Change{Kind: mapwatch.Evicted, Key: number(c.rank), Captured: now + 1, Context: 1}, now, now)
 		m.Maintain(true, now)

@@ -324,7 +324,7 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	m.Counters.Local++
 	m.changed(slot, "")
 	m.Uses.inserted(slot, *u.lookup, captured)
-	m.Cache.wrote(slot, *u.lookup)
+	m.Cache.wrote(slot, *u.lookup, true)
 	m.out.Unrecorded = append(m.out.Unrecorded, slot)
 	if u.touched == 0 {
 		m.Counters.SettleStamps++
