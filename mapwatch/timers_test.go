@@ -111,7 +111,9 @@ func TestTimers(t *testing.T) {
 				}
 				for range 100 {
 					at := time.Now()
-					if use == "none" || !packet() { // on a slow machine, it can be idle for too long between two packets
+					// On a slow machine, it can be idle for too long between two packets. The late packet
+					// can still find it, while the callback is about to delete it on another CPU.
+					if use == "none" || !packet() || time.Since(last) >= timersIdle {
 						break
 					}
 					last = at
