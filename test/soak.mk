@@ -3,7 +3,7 @@
 
 PARTS ?= packages race sockets simulation explore chaos-1 chaos-2 twins planted fuzz \
 	hosts programs scale churn lab nat nat-fexit tutorial page release debian selinux kubernetes bench \
-	$(foreach suite,table hooks conformance,$(addprefix $(suite)-,$(KERNELS)))
+	$(foreach suite,table hooks agents conformance,$(addprefix $(suite)-,$(KERNELS)))
 
 soak: ## PARTS="chaos-1 nat hooks-6.12": the long tests, with fresh seeds; by default all parts, which takes hours
 	@$(ROOT) true
@@ -97,6 +97,9 @@ soak-table-%:
 
 soak-hooks-%:
 	$(GO) run ./test/cmd/kernels -suites hooks -kernels $*
+
+soak-agents-%:
+	$(GO) run ./test/cmd/kernels -suites agents -kernels $*
 
 soak-conformance-%:
 	$(GO) run ./test/cmd/kernels -suites conformance -kernels $*

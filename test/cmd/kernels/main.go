@@ -50,7 +50,7 @@ func run(ctx context.Context) error {
 	kernels := flag.String("kernels", allKernels, "`series` of kernels, divided by spaces, with -arm64 for those of another architecture than this machine's")
 	preempt := flag.String("preempt", allPreempt, "`kinds` of preemption to try on each, divided by spaces")
 	check := flag.Bool("check", false, "compare with what was found before, and write nothing")
-	suites := flag.String("suites", suiteTable+" "+suiteHooks+" "+suiteConformance, "`names` of suites, divided by spaces; "+suiteGate+" is a sample of the last two")
+	suites := flag.String("suites", strings.Join(soakSuites, " "), "`names` of suites, divided by spaces; "+suiteGate+" is a sample of the last three")
 	types := flag.String("types", "", "names of map `types` to try, divided by spaces; results of others stay (default: all)")
 	flag.Parse()
 	b, err := newBench(strings.Fields(*suites), strings.Fields(*preempt), strings.Fields(*types))

@@ -11,13 +11,17 @@ import (
 	"strings"
 )
 
-// The suites that a guest can run. All but suiteGate together have every test.
+// The suites that a guest can run.
 const (
 	suiteTable       = "table"       // command ways
-	suiteHooks       = "hooks"       // the tests of mapwatch and the guest tests of node, but for conformanceTest
+	suiteHooks       = "hooks"       // the tests of mapwatch, but for conformanceTest
+	suiteAgents      = "agents"      // the guest tests of node
 	suiteConformance = "conformance" // conformanceTest
 	suiteGate        = "gate"        // every guest test, some with a sample of their subtests
 )
+
+// soakSuites together have every test.
+var soakSuites = []string{suiteTable, suiteHooks, suiteAgents, suiteConformance}
 
 const conformanceTest = "TestHostConformanceByHooks"
 
@@ -61,12 +65,12 @@ func testRuns(suite string) ([]testRun, error) {
 		case suite == suiteHooks && pkg == "mapwatch":
 			tests = slices.DeleteFunc(tests, func(name string) bool { return name == conformanceTest })
 			runs = append(runs, testRun{pkg: pkg, skip: "WithoutBatches$|^" + conformanceTest + "$", must: tests}) // no hook is in the first
-		case suite == suiteHooks:
+		case suite == suiteAgents && pkg == "node":
 			runs = append(runs, testRun{pkg: pkg, run: "^(" + strings.Join(tests, "|") + ")$", must: tests})
 		case suite == suiteConformance && pkg == "mapwatch":
 			runs = append(runs, testRun{pkg: pkg, run: "^" + conformanceTest + "$", must: []string{conformanceTest}})
-		case suite != suiteTable && suite != suiteConformance:
-			return nil, fmt.Errorf("there is no suite %q: use %s, %s, %s or %s", suite, suiteTable, suiteHooks, suiteConformance, suiteGate)
+		case !slices.Contains(soakSuites, suite):
+			return nil, fmt.Errorf("there is no suite %q: use %s or %s", suite, strings.Join(soakSuites, ", "), suiteGate)
 		}
 	}
 	return runs, nil

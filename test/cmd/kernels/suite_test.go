@@ -25,7 +25,7 @@ func mustRun(t *testing.T, suites ...string) (tests []string) {
 // The gate runs every guest test, and so do the suites of the soak together.
 func TestSuitesHaveEveryTest(t *testing.T) {
 	t.Chdir("../../..")
-	gate, soak := mustRun(t, suiteGate), mustRun(t, suiteTable, suiteHooks, suiteConformance)
+	gate, soak := mustRun(t, suiteGate), mustRun(t, soakSuites...)
 	if !slices.Equal(gate, soak) || !slices.Contains(gate, "TestCaptureOperations") || !slices.Contains(gate, "TestKernelRace") {
 		t.Errorf("the gate has %q, the soak %q", gate, soak)
 	}
