@@ -20,9 +20,8 @@ import (
 // brings entries in any order, and a new version of the same value is not written. An entry was evicted
 // out of order if the kernel map has had more insertions since than there are newer entries.
 //
-// With Options.Timer, the lookup that sets an element's timer marks it as used. So each write displaces a live connection, and
-// makes further evictions look out of order. So while this host's programs cause the evictions, only recent entries are written
-// again. The host misses the others.
+// With Options.Timer, a rewrite does not count as an insertion, or it would cause further rewrites. The lookup that sets
+// an element's timer marks it as used, so these would displace all live connections.
 //
 // A lookup leaves no trace but one: the kernel spares the element. So an element counts as used once it has
 // outlasted max_entries insertions, and the kernel has evicted one that was inserted clearly later.
@@ -69,9 +68,9 @@ type Cache struct {
 	peers Peers
 
 	insertions uint32      // into the kernel map, less deletes; it wraps around
-	byPrograms int         // by how many the latest insertions of programs outnumber this member's; max_entries/8 at most
 	evictedAt  uint32      // the latest position of an element that the kernel evicted
 	evictions  []crdt.Slot // since the last Maintain
+	overfilled bool        // the latest takeover had more entries than the kernel map holds
 	credit     int         // new keys that have not paid for a new version of a used element yet
 
 	times    []int64 // a sample of the entries at the last survey, see recency; ascending
@@ -144,7 +143,7 @@ func (c *Cache) SetPeers(p Peers) {
 
 // restart notes that the order of the elements in the kernel map is unknown.
 func (c *Cache) restart() {
-	c.insertions, c.byPrograms, c.evictedAt, c.evictions = 0, 0, 0, nil
+	c.insertions, c.evictedAt, c.evictions = 0, 0, nil
 }
 
 // changed notes a new version.
@@ -173,7 +172,7 @@ func (c *Cache) noteValue(slot crdt.Slot, e crdt.Entry, own bool) {
 }
 
 // wrote notes that a program or this member wrote an element.
-func (c *Cache) wrote(slot crdt.Slot, content Content, program bool) {
+func (c *Cache) wrote(slot crdt.Slot, content Content) {
 	if !c.room.lru || !content.Present {
 		return
 	}
@@ -182,12 +181,8 @@ func (c *Cache) wrote(slot crdt.Slot, content Content, program bool) {
 		c.unranked++
 		c.credit = min(c.credit+1, c.room.limit*max(c.peers.Living, 1))
 	}
-	if p.state != written && p.state != inUse {
-		if c.insertions++; program {
-			c.byPrograms = min(c.byPrograms+1, c.room.limit/8)
-		} else {
-			c.byPrograms = max(c.byPrograms-1, 0)
-		}
+	if p.state != written && p.state != inUse && (p.rewrites == 0 || !c.options.adoptsTimers()) {
+		c.insertions++
 	}
 	p.at, p.state = c.insertions, written
 }
@@ -216,10 +211,9 @@ func (c *Cache) left(slot crdt.Slot) {
 // since returns how many elements the kernel map has gained since one was written, at least.
 func (c *Cache) since(p *position) int { return int(int32(c.insertions - p.at)) }
 
-// pushedOut reports whether the latest scan found the map full, and enough elements have followed one to explain its eviction.
+// pushedOut reports whether the writes of the latest takeover explain that an element is missing.
 func (c *Cache) pushedOut(slot crdt.Slot) bool {
-	r := c.room
-	return r.read >= max(r.evictsFrom, r.limit/2) && c.since(c.keys.position(slot)) >= r.limit-r.limit/10
+	return c.overfilled && c.since(c.keys.position(slot)) >= c.room.limit-c.room.limit/10
 }
 
 // uses reports whether programs of this host use an element that the kernel map has.
@@ -309,7 +303,7 @@ func (c *Cache) isRecent(recency int64) bool {
 	return cut == math.MinInt64 || recency > max(cut, 0) // no one knows when found entries were used
 }
 
-// Missing returns how many entries the kernel evicted that it should have, such as recent ones. excess is how many more entries the largest
+// Missing returns how many recent entries the kernel evicted. excess is how many more entries the largest
 // map of another member holds than this one can, or than this member can insert.
 func (c *Cache) Missing() (recent, excess int) {
 	if !c.room.lru || c.options.Apart {
@@ -411,24 +405,19 @@ func (m *Map) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	}
 	recency := c.recency(slot, e)
 	recent := c.isRecent(recency)
-	missed := recent
 	if p.state != staysOut && c.peers.Filled && !m.options.SendOnly { // until the map is filled, ranks are too low
 		rank, limit := c.rank(recency), m.Room.limit
 		wanted := recent && p.rewrites < recentRewrites || rank < limit-limit/10 && p.rewrites < rewrites
-		switch {
-		case !wanted || e.Version.Time.Wall == 0 || !c.outOfOrder(p, rank):
-			p.state = staysOut
-		case !recent && m.options.adoptsTimers() && c.byPrograms > limit/16:
-			missed = e.Version.Member != m.member
-		default:
+		if wanted && e.Version.Time.Wall != 0 && c.outOfOrder(p, rank) {
 			p.rewrites++
 			m.keys.unset(slot, flagEvicted)
 			m.Unsettled.add(e.Key, now) // a lookup comes first: a program may have inserted the key since
 			m.Backlog.postpone(slot)
 			return
 		}
+		p.state = staysOut
 	}
-	if missed {
+	if recent {
 		m.keys.set(slot, flagMissed)
 	} else {
 		m.keys.unset(slot, flagMissed)

@@ -50,44 +50,46 @@ func TestSampledRanks(t *testing.T) {
 	}
 }
 
-// TestRewritesWithTimers: an entry arrives before older ones, and the kernel evicts it out of order. With timers, a write
-// displaces live connections. So a flooded host writes only a recent entry again, and reports that it misses another one.
+// TestRewritesWithTimers: some entries arrive before older ones, and are written again after their eviction. That evicts
+// a newer entry, which came in order. With timers, it stays out.
 func TestRewritesWithTimers(t *testing.T) {
-	const maxEntries = 1000
-	for _, c := range []struct {
-		timer   time.Duration
-		flooded bool
-		rank    int
-		written bool
-	}{
-		{0, true, maxEntries / 2, true},
-		{time.Minute, false, maxEntries / 2, true},
-		{time.Minute, true, maxEntries / 10, true},
-		{time.Minute, true, maxEntries / 2, false},
-	} {
-		m := New(mapwatch.Shape{Type: mapwatch.TypeLRUHash, KeyBytes: 8, ValueBytes: 8, MaxEntries: maxEntries}, Options{Timer: c.timer}, "self",
+	const maxEntries, newer, early, older = 1000, 300, 100, 200
+	for timer, want := range map[time.Duration]int{0: 0, time.Minute: 1} {
+		m := New(mapwatch.Shape{Type: mapwatch.TypeLRUHash, KeyBytes: 8, ValueBytes: 8, MaxEntries: maxEntries}, Options{Timer: timer}, "self",
 			crdt.NewClock(time.Hour), maphash.MakeSeed())
 		m.Cache.SetPeers(Peers{Filled: true, Living: 2})
 		now := agingStart + int64(time.Second)
-		for i := range maxEntries + 1 {
-			rank := (c.rank + i) % (maxEntries + 1)
-			version := crdt.Version{Time: crdt.Timestamp{Wall: agingStart - int64(rank)}, Member: "other"}
-			if _, _, err := m.Receive(crdt.Entry{Key: number(rank), Value: number(rank), Version: version}, "other", false, now); err != nil {
-				t.Fatal(err)
-			}
+		evict := func(age int) {
+			now += int64(time.Second)
+			m.Settle(now, now, asItIs)
+			m.Record(mapwatch.Change{Kind: mapwatch.Evicted, Key: number(age), Captured: now + 1, Context: 1}, now, now)
+			m.Maintain(true, now)
+		}
+		write := func() {
 			m.takeWrites(1)
 			m.Written(now, now, now)
 		}
-		now += int64(time.Second)
-		m.Settle(now, now, asItIs)
-		for i := 0; i < 10 || c.flooded && i < maxEntries/10; i++ {
-			m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(2*maxEntries + i), Value: number(1), Captured: now + 1, Context: 1}, now, now)
+		for _, ages := range [][2]int{{newer, early}, {newer + early, older}, {0, newer}} {
+			for age := ages[0] + ages[1] - 1; age >= ages[0]; age-- {
+				version := crdt.Version{Time: crdt.Timestamp{Wall: agingStart - int64(age)}, Member: "other"}
+				if _, _, err := m.Receive(crdt.Entry{Key: number(age), Value: number(age), Version: version}, "other", false, now); err != nil {
+					t.Fatal(err)
+				}
+				write()
+			}
 		}
-		m.Record(mapwatch.Change{Kind: mapwatch.Evicted, Key: number(c.rank), Captured: now + 1, Context: 1}, now, now)
-		m.Maintain(true, now)
-		missed, _ := m.Cache.Missing()
-		if written := m.Backlog.Evicted() == 0; written != c.written || written == (missed > 0) {
-			t.Errorf("%+v: written again: %v, missed: %d", c, written, missed)
+		for age := newer; age < newer+early; age++ {
+			evict(age)
+			m.Unsettled.LookedUp(string(number(age)), Content{}, now)
+			now += int64(time.Second)
+			m.Settle(now, now, asItIs)
+			write()
+		}
+		if m.Counters.Applied != newer+2*early+older {
+			t.Fatalf("timer %v: %d writes", timer, m.Counters.Applied)
+		}
+		if evict(newer - 1); m.Backlog.Evicted() != want {
+			t.Errorf("timer %v: %d entries stay out, want %d", timer, m.Backlog.Evicted(), want)
 		}
 	}
 }

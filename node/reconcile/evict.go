@@ -57,7 +57,6 @@ type Room struct {
 	limit      int    // how many elements the kernel map can hold
 	writable   int    // how many of them this member can insert
 	evictsFrom int    // see mapwatch.Shape.EvictsFrom
-	read       int    // elements that the latest scan has read
 	most       [2]int // elements since the last scan, and between that and the one before
 }
 

@@ -25,7 +25,7 @@ type keyTable struct {
 	evicted  int // of these: the kernel evicted the entry
 	withheld int // of these: see Leftovers
 	excused  int // of failed: see flagExcused
-	missed   int // of evicted: the kernel map should have the entry
+	missed   int // of evicted: the entry is recent
 	kept     int // of evicted: the entry is a drop, and the kernel has the element
 
 	prefetched uint64 // keeps the compiler from removing the reads of prefetch
@@ -68,7 +68,7 @@ const (
 	flagRetry                               // the key is in Backlog.retries
 	flagFailed                              // the kernel refused the last write
 	flagEvicted                             // the kernel evicted the entry; do not write it again
-	flagMissed                              // with flagEvicted: the kernel map should have the entry
+	flagMissed                              // with flagEvicted: the entry is recent
 	flagKept                                // with flagEvicted: the entry is a drop, and the kernel has the element
 	flagFresh                               // another member's entry that the kernel never had
 	flagWithheld                            // see Leftovers

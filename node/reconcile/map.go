@@ -350,7 +350,7 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 		}
 		m.changed(slot, "")
 		m.Uses.inserted(slot, got, c.Captured)
-		m.Cache.wrote(slot, got, true)
+		m.Cache.wrote(slot, got)
 		r.since = c.Captured
 	}
 	if c.Captured >= r.captured {

@@ -113,7 +113,7 @@ func (m *Map) Written(start, end, wall int64) {
 		if !op.Delete {
 			m.Remnants.adopt(slot)
 		}
-		m.Cache.wrote(slot, Content{Present: !op.Delete}, false)
+		m.Cache.wrote(slot, Content{Present: !op.Delete})
 		if m.options.Apart && !op.Delete && v.Member != m.member {
 			m.evict(slot)
 		}

@@ -190,7 +190,6 @@ func (m *Map) scanned(kernel Content, slot crdt.Slot, known, importing bool) fac
 // read. It does a part of the work at a time and returns true when it is done. Other events
 // may come between two calls.
 func (m *Map) Unseen(s *Scan, now int64) (done bool) {
-	m.Room.read = s.elements
 	if len(s.later) > 0 && (s.later[0].n <= s.freed || s.next == len(s.seen)) {
 		s.takeLater(m, now)
 		return false

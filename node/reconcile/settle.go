@@ -230,7 +230,7 @@ func (m *Map) found(u *unsettledKey, slot crdt.Slot, known bool) facts {
 	case known && slices.Contains(older, m.Values.fingerprint(kernel)), k.waits && u.touched == 0 && m.Numbers.gainedRow(slot, kernel, e):
 		k.holds = holdsOlder
 	case lost && m.Room.mayHaveEvicted(u, k.waits):
-		if k.cause = byKernel; !m.Standby.now && m.Cache.pushedOut(slot) { // a takeover itself can overfill the map
+		if k.cause = byKernel; !m.Standby.now && m.Cache.pushedOut(slot) { // no delete on standby
 			return k
 		}
 	}
@@ -324,7 +324,7 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	m.Counters.Local++
 	m.changed(slot, "")
 	m.Uses.inserted(slot, *u.lookup, captured)
-	m.Cache.wrote(slot, *u.lookup, true)
+	m.Cache.wrote(slot, *u.lookup)
 	m.out.Unrecorded = append(m.out.Unrecorded, slot)
 	if u.touched == 0 {
 		m.Counters.SettleStamps++

@@ -119,6 +119,7 @@ func (m *Map) TakeOver(now, wall int64) []crdt.Slot {
 	}
 	if m.Room.lru { // there may be more than the kernel map can hold, and it keeps the last ones
 		m.Cache.sortByRecency(slots)
+		m.Cache.overfilled = m.Room.elements() > m.Room.limit
 	}
 	m.Standby.now = false
 	m.Standby.changes = append(m.Standby.changes, now)
