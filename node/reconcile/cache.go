@@ -20,8 +20,8 @@ import (
 // brings entries in any order, and a new version of the same value is not written. An entry was evicted
 // out of order if the kernel map has had more insertions since than there are newer entries.
 //
-// With Options.Timer, a rewrite does not count as an insertion, or it would cause further rewrites. The lookup that sets
-// an element's timer marks it as used, so these would displace all live connections.
+// With Options.Timer, a rewrite does not count as an insertion, so it causes no further rewrites. The lookup that sets
+// an element's timer marks it as used, and a cascade of rewrites would displace all live connections.
 //
 // A lookup leaves no trace but one: the kernel spares the element. So an element counts as used once it has
 // outlasted max_entries insertions, and the kernel has evicted one that was inserted clearly later.
