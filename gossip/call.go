@@ -18,8 +18,8 @@ import (
 
 // call is one join. Only the goroutine that joins uses it.
 type call struct {
-	card    []byte // for the callee
-	callee  party  // who answered; of another cluster, if foreign
+	addr    netip.AddrPort
+	callee  party // who answered; of another cluster, if foreign
 	foreign bool
 }
 
@@ -52,6 +52,17 @@ func (u *unifier) reach(addr netip.AddrPort, wanted bool, calls int) (self bool,
 
 // call joins once. The name in the address takes the call to translator.DialAddressTimeout.
 func (u *unifier) call(addr netip.AddrPort) (call, error) {
+	a := &call{addr: addr}
+	name := fmt.Sprintf("call %p", a)
+	u.calls.Store(name, a)
+	defer u.calls.Delete(name)
+	_, err := u.net.me().list.Join([]string{swim.JoinTarget(name, addr.String())})
+	return *a, err
+}
+
+// cardFor returns the card for the callee at addr. Call it once the connection is open: a dial can outlast a seed, and
+// reach the next host at its address.
+func (u *unifier) cardFor(addr netip.AddrPort) []byte {
 	own := u.resolver.ownAddrs()
 	u.mu.Lock()
 	var card wire.Card
@@ -60,12 +71,7 @@ func (u *unifier) call(addr netip.AddrPort) (call, error) {
 		card.BySeed = true
 	}
 	u.mu.Unlock()
-	a := &call{card: card.Encode(u.net.me().name)}
-	name := fmt.Sprintf("call %p", a)
-	u.calls.Store(name, a)
-	defer u.calls.Delete(name)
-	_, err := u.net.me().list.Join([]string{swim.JoinTarget(name, addr.String())})
-	return *a, err
+	return card.Encode(u.net.me().name)
 }
 
 // partyLocked returns this member as others are to see it. own are its addresses.

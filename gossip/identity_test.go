@@ -173,6 +173,29 @@ func TestRecycledAddress(t *testing.T) {
 	}
 }
 
+// TestDialOutlastsSeed: a dial to a dead seed hangs. Meanwhile the address stops being a seed, and passes to the seed of
+// another cluster with the same name. The two stay apart.
+func TestDialOutlastsSeed(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, b := w.start("a", addrA, seeds(addrB)), w.start("b", addrB, seeds(addrB))
+		within(t, time.Minute, "two members", w.sees(2))
+		w.kill(b)
+		within(t, time.Minute, "b is dead", func() bool { return stateOf(a, "b") == StateDead })
+		before := a.Stats().JoinAttempts
+		within(t, time.Minute, "a dials", func() bool { return a.Stats().JoinAttempts > before })
+		if err := a.SetSeeds([]string{addrA}); err != nil {
+			t.Fatal(err)
+		}
+		y := w.start("y", addrB, seeds(addrB))
+		time.Sleep(time.Second)
+		w.net.Heal() // the next SYN
+		time.Sleep(time.Minute)
+		if alive(a) != 1 || a.ID() == y.ID() {
+			t.Errorf("a sees %d members, and the cluster IDs are %s and %s", alive(a), a.ID(), y.ID())
+		}
+	})
+}
+
 // TestRecycledWithin: the address of a dead member is taken by another member
 // of the cluster while the first is still believed alive.
 func TestRecycledWithin(t *testing.T) {

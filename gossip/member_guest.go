@@ -97,7 +97,7 @@ func (x *translator) DialAddressTimeout(to memberlist.Address, timeout time.Dura
 	case err != nil:
 	case joining != nil:
 		a := joining.(*call)
-		conn = (&listEditor{c: x.c, to: hearsEqual, call: a, card: a.card}).intercept(conn)
+		conn = (&listEditor{c: x.c, to: hearsEqual, call: a, card: x.c.unifier.cardFor(a.addr)}).intercept(conn)
 	case hears != hearsAll:
 		conn = (&listEditor{c: x.c, to: hears}).intercept(conn)
 	case x.c.net.keys != nil:
