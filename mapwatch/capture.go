@@ -3,6 +3,7 @@
 package mapwatch
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -49,13 +50,13 @@ type capturePlan struct {
 // planCapture plans a capture in one mode. shapes are those of all maps that
 // will be watched, by slot. A pinnable capture has a ledger. Errors:
 // ErrPermission, ErrUnsupported.
-func planCapture(mode Mode, shapes []Shape, ringBytes int, pinnable bool) (*capturePlan, error) {
+func (h *Host) planCapture(mode Mode, shapes []Shape, ringBytes int, pinnable bool) (*capturePlan, error) {
 	err := checkHost()
 	if err != nil {
 		return nil, fmt.Errorf("hook the kernel's map functions: %w", err)
 	}
 	p := &capturePlan{
-		mode: mode, cache: btf.NewCache(), ringBytes: ringBytes,
+		mode: mode, cache: cmp.Or(h.kernelBTF, btf.NewCache()), ringBytes: ringBytes,
 		shapes:   append(slices.Clip(shapes), selfTestShape()),
 		coverage: newCoverage(typesOf(shapes)),
 	}

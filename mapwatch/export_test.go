@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/btf"
 )
 
 // RHash is BPF_MAP_TYPE_RHASH.
@@ -27,6 +28,12 @@ func WithoutListCounts(h *Host) {
 		lists.objects.Close()
 	}
 }
+
+var sharedKernelBTF = btf.NewCache()
+
+// ShareKernelBTF makes h reuse the kernel's types that other tests have parsed. Parsing them is half the time of a
+// Watch under emulation.
+func ShareKernelBTF(h *Host) { h.kernelBTF = sharedKernelBTF }
 
 // Descriptor returns the file descriptor of an open map.
 func Descriptor(m Map) int { return m.(*hostMap).m.FD() }

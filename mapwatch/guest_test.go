@@ -28,6 +28,7 @@ func openTestHost(t testing.TB) *Host {
 	if err != nil {
 		t.Fatal(err)
 	}
+	ShareKernelBTF(h)
 	t.Cleanup(func() { h.Close() })
 	return h
 }

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"unsafe"
 
+	"github.com/cilium/ebpf/btf"
 	"golang.org/x/sys/unix"
 )
 
@@ -22,6 +23,9 @@ type Host struct {
 	Trial bool
 	// Log gets warnings about what this kernel or these privileges leave undone; nil: none. Set it before Open.
 	Log *slog.Logger
+
+	// kernelBTF is nil outside tests, so that the megabytes of the kernel's types are freed after each load.
+	kernelBTF *btf.Cache
 
 	inner innerLists
 	types typeReader

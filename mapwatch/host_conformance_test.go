@@ -67,6 +67,7 @@ func openHost(t testing.TB) *mapwatch.Host {
 	if err != nil {
 		t.Fatal(err)
 	}
+	mapwatch.ShareKernelBTF(h)
 	t.Cleanup(func() {
 		if err := h.Close(); err != nil {
 			t.Error(err)

@@ -109,7 +109,7 @@ func (h *Host) watchByScan(reason string, shapes []Shape, p *pins) (Watch, error
 // watchHooks is watch with hooks. If a map type cannot be hooked, ModeAuto
 // leaves it to the scan; other modes return an error.
 func (h *Host) watchHooks(mode Mode, shapes []Shape, p *pins, options Options) (*hookWatch, error) {
-	plan, err := planCapture(mode, shapes, options.RingBytes, p != nil)
+	plan, err := h.planCapture(mode, shapes, options.RingBytes, p != nil)
 	if err != nil {
 		return nil, err
 	}
