@@ -20,8 +20,8 @@ import (
 // brings entries in any order, and a new version of the same value is not written. An entry was evicted
 // out of order if the kernel map has had more insertions since than there are newer entries.
 //
-// With Options.Timer, a rewrite does not count as an insertion, so it causes no further rewrites. The lookup that sets
-// an element's timer marks it as used, and a cascade of rewrites would displace all live connections.
+// With Options.Timer, the lookup that sets an element's timer marks it as used, and a cascade of rewrites would displace
+// all live connections. So on a host with entries of its own, a rewrite does not count as an insertion, and causes no further ones.
 //
 // A lookup leaves no trace but one: the kernel spares the element. So an element counts as used once it has
 // outlasted max_entries insertions, and the kernel has evicted one that was inserted clearly later.
@@ -181,7 +181,8 @@ func (c *Cache) wrote(slot crdt.Slot, content Content) {
 		c.unranked++
 		c.credit = min(c.credit+1, c.room.limit*max(c.peers.Living, 1))
 	}
-	if p.state != written && p.state != inUse && (p.rewrites == 0 || !c.options.adoptsTimers()) {
+	displacesOwn := p.rewrites > 0 && c.options.adoptsTimers() && c.foreign < c.entries
+	if p.state != written && p.state != inUse && !displacesOwn {
 		c.insertions++
 	}
 	p.at, p.state = c.insertions, written

@@ -51,11 +51,15 @@ func TestSampledRanks(t *testing.T) {
 }
 
 // TestRewritesWithTimers: some entries arrive before older ones, and are written again after their eviction. That evicts
-// a newer entry, which came in order. With timers, it stays out.
+// a newer entry, which came in order. With timers, it stays out if the host has a connection of its own to protect.
 func TestRewritesWithTimers(t *testing.T) {
 	const maxEntries, newer, early, older = 1000, 300, 100, 200
-	for timer, want := range map[time.Duration]int{0: 0, time.Minute: 1} {
-		m := New(mapwatch.Shape{Type: mapwatch.TypeLRUHash, KeyBytes: 8, ValueBytes: 8, MaxEntries: maxEntries}, Options{Timer: timer}, "self",
+	for _, c := range []struct {
+		timer   time.Duration
+		own     bool
+		stayOut int
+	}{{0, true, 0}, {time.Minute, false, 0}, {time.Minute, true, 1}} {
+		m := New(mapwatch.Shape{Type: mapwatch.TypeLRUHash, KeyBytes: 8, ValueBytes: 8, MaxEntries: maxEntries}, Options{Timer: c.timer}, "self",
 			crdt.NewClock(time.Hour), maphash.MakeSeed())
 		m.Cache.SetPeers(Peers{Filled: true, Living: 2})
 		now := agingStart + int64(time.Second)
@@ -78,6 +82,9 @@ func TestRewritesWithTimers(t *testing.T) {
 				write()
 			}
 		}
+		if c.own {
+			m.Record(mapwatch.Change{Kind: mapwatch.Updated, Key: number(maxEntries), Value: number(1), Captured: now + 1, Context: 1}, now, now)
+		}
 		for age := newer; age < newer+early; age++ {
 			evict(age)
 			m.Unsettled.LookedUp(string(number(age)), Content{}, now)
@@ -86,10 +93,10 @@ func TestRewritesWithTimers(t *testing.T) {
 			write()
 		}
 		if m.Counters.Applied != newer+2*early+older {
-			t.Fatalf("timer %v: %d writes", timer, m.Counters.Applied)
+			t.Fatalf("%+v: %d writes", c, m.Counters.Applied)
 		}
-		if evict(newer - 1); m.Backlog.Evicted() != want {
-			t.Errorf("timer %v: %d entries stay out, want %d", timer, m.Backlog.Evicted(), want)
+		if evict(newer - 1); m.Backlog.Evicted() != c.stayOut {
+			t.Errorf("%+v: %d entries stay out", c, m.Backlog.Evicted())
 		}
 	}
 }
