@@ -16,6 +16,9 @@ func (s Set) Inherit() Set {
 	for changed := true; changed; { // a kept map may keep others
 		changed = false
 		for _, keeper := range s {
+			if len(keeper.Links) == 0 {
+				continue
+			}
 			for i := range s {
 				kept := &s[i].MapConfig
 				if !keeper.KeepsMap(kept.Name) || IsPattern(*kept) {

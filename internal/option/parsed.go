@@ -221,9 +221,12 @@ func (s Set) Reaches(name string, p Parsed) bool {
 
 // keptWith returns Parsed.KeptWith.
 func (s Set) keptWith(p Parsed) string {
+	if !p.IsPartial() {
+		return ""
+	}
 	var all []string
 	for _, keeper := range s {
-		if p.IsPartial() && keeper.Name != p.Name && s.Reaches(keeper.Name, p) {
+		if keeper.Name != p.Name && s.Reaches(keeper.Name, p) {
 			all = append(all, keeper.Selected.Alternatives()...)
 		}
 	}
