@@ -48,7 +48,7 @@
 //
 // The event loop makes every merge and every apply, one iteration at a time. Its goroutine waits for
 // events, and other goroutines reach it through loop.Loop.Call. While its lock is free, a goroutine that
-// brings a change runs the iteration itself (loop.Loop.TryIterate). In each iteration:
+// brings a change runs the iteration itself (loop.Loop.TryIterate). In each iteration but a read (loop.Loop.Visit):
 //
 //  1. Something arrives: records, entries of another member, a chunk of a scan, or a tick.
 //  2. The reconcile.Map of that map takes it.

@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,34 +10,69 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
+// manyMaps is the number of maps that startManyMaps adds to each member.
+const manyMaps = 40
+
+// startManyMaps starts two members with different keys in many maps. subscribe gets the hooks of the first.
+func startManyMaps(t *testing.T, subscribe func(on *hooks)) *rig {
+	r := newRig(t, 1, lan)
+	for i := range 2 {
+		c, kernel, first := r.prepare(i, mapwatch.Shape{})
+		for j := range manyMaps {
+			name := fmt.Sprint("flows", j)
+			m := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/" + name})
+			c.Maps = append(c.Maps, MapConfig{Name: name, Target: m.Shape().Target})
+			if err := m.Write(number(i), number(1), 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		n := r.open(c)
+		if i == 0 {
+			subscribe(n.replicator.on)
+		}
+		r.run(n, c, kernel, first)
+	}
+	return r
+}
+
 // TestSlowHousekeeping: with many maps on a slow host, the work of each second takes more than a second. Members still
 // exchange their entries, although an exchange needs several iterations of the event loop for each map.
 func TestSlowHousekeeping(t *testing.T) {
 	t.Parallel()
-	const maps = 40
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, lan)
-		for i := range 2 {
-			c, kernel, first := r.prepare(i, mapwatch.Shape{})
-			for j := range maps {
-				name := fmt.Sprint("flows", j)
-				m := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/" + name})
-				c.Maps = append(c.Maps, MapConfig{Name: name, Target: m.Shape().Target})
-				if err := m.Write(number(i), number(1), 0); err != nil {
-					t.Fatal(err)
-				}
-			}
-			n := r.open(c)
-			if i == 0 {
-				n.replicator.on.tick.add(func(int64) { time.Sleep(tick + tick/5) }) // synctest's clock
-			}
-			r.run(n, c, kernel, first)
-		}
+		r := startManyMaps(t, func(on *hooks) {
+			on.tick.add(func(int64) { time.Sleep(tick + tick/5) }) // synctest's clock
+		})
 		pass(time.Minute)
 		for _, n := range r.nodes {
-			if s, err := n.Status(t.Context()); err != nil || !s.Ready || !s.InSync || s.Maps[maps].Entries != 2 {
+			if s, err := n.Status(t.Context()); err != nil || !s.Ready || !s.InSync || s.Maps[manyMaps].Entries != 2 {
 				t.Errorf("%s: error %v, in sync %t, not ready: %.200q", s.Node, err, s.InSync, fmt.Sprint(s.NotReady))
 			}
+		}
+	})
+}
+
+// TestComparisonIsLinear: the end of an iteration visits every map. If a comparison needed one for each map, a slow
+// host with many maps would never answer in time.
+func TestComparisonIsLinear(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var ends atomic.Int64
+		r := startManyMaps(t, func(on *hooks) {
+			on.finished.add(func() bool {
+				ends.Add(1)
+				return false
+			})
+		})
+		pass(10 * time.Second)
+		ends.Store(0)
+		for _, n := range r.nodes {
+			if err := n.cluster.Sync(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := ends.Load(); got >= manyMaps {
+			t.Errorf("two comparisons of %d maps visited all maps %d times", manyMaps, got)
 		}
 	})
 }

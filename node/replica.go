@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,30 +16,21 @@ import (
 // itself.
 type replica struct{ rp *replicator }
 
-// on runs f with the map of that name on the event loop: on this goroutine, if the event loop is between two iterations.
-// If the event loop is busy, it calls first, which may be nil, and then f in the same iteration.
-func (r replica) on(ctx context.Context, name string, first func(), f func(*binding)) error {
-	known := false
-	event := func() {
-		if b := r.rp.maps.byName[name]; b != nil {
-			known = true
-			f(b)
-		}
-	}
-	if ctx.Err() != nil || !r.rp.loop.TryIterate(event) {
-		if err := r.rp.loop.Call(ctx, func() {
-			if first != nil {
-				first()
-			}
-			event()
-		}); err != nil {
-			return err
-		}
-	}
-	if !known {
+// with calls f with the map of that name. It must run on the event loop.
+func (r replica) with(name string, f func(*binding)) error {
+	b := r.rp.maps.byName[name]
+	if b == nil {
 		return fmt.Errorf("map %s is not replicated here", name)
 	}
+	f(b)
 	return nil
+}
+
+// visit runs f with the map of that name on the event loop. f must leave nothing to carry out: that would visit every
+// map, and a comparison of all maps would cost the square of their number.
+func (r replica) visit(ctx context.Context, name string, f func(*binding)) (err error) {
+	stopped := r.rp.loop.Visit(ctx, func() { err = r.with(name, f) })
+	return cmp.Or(stopped, err)
 }
 
 // Merge merges entries of another member. It returns when those that won are on disk,
@@ -48,7 +40,14 @@ func (r replica) on(ctx context.Context, name string, first func(), f func(*bind
 func (r replica) Merge(ctx context.Context, name string, from gossip.Sender, entries []crdt.Entry) (deleted []crdt.Entry, err error) {
 	for {
 		some := entries[:min(len(entries), mergeLimit)]
-		err := r.on(ctx, name, r.rp.catchUp, func(b *binding) { deleted = append(deleted, r.rp.merge(b, from, some)...) })
+		merge := func() {
+			err = r.with(name, func(b *binding) { deleted = append(deleted, r.rp.merge(b, from, some)...) })
+		}
+		if ctx.Err() != nil || !r.rp.loop.TryIterate(merge) {
+			if stopped := r.rp.loop.Call(ctx, func() { r.rp.catchUp(); merge() }); stopped != nil {
+				return deleted, stopped
+			}
+		}
 		if entries = entries[len(some):]; err != nil || len(entries) == 0 {
 			return deleted, err
 		}
@@ -105,12 +104,12 @@ func (rp *replicator) merge(b *binding, from gossip.Sender, entries []crdt.Entry
 
 // Learn merges what another member reported of its progress. See crdt.Store.Learn.
 func (r replica) Learn(ctx context.Context, name string, report crdt.Report, complete bool) error {
-	return r.on(ctx, name, nil, func(b *binding) { r.rp.progress.learn(b, report, complete) })
+	return r.visit(ctx, name, func(b *binding) { r.rp.progress.learn(b, report, complete) })
 }
 
 // Read calls fn with the store of a map. fn must not keep it.
 func (r replica) Read(ctx context.Context, name string, fn func(*crdt.Store)) error {
-	return r.on(ctx, name, nil, func(b *binding) { fn(b.state.Store) })
+	return r.visit(ctx, name, func(b *binding) { fn(b.state.Store) })
 }
 
 // Store returns the store of a map that the event loop spreads changes of. Other goroutines use Read.
@@ -118,7 +117,7 @@ func (r replica) Store(name string) *crdt.Store { return r.rp.maps.byName[name].
 
 // Inspect is Read with a function that reports why the kernel map lacks an entry.
 func (r replica) Inspect(ctx context.Context, name string, fn func(*crdt.Store, func(crdt.Slot) (pending, evicted bool))) error {
-	return r.on(ctx, name, nil, func(b *binding) { fn(b.state.Store, b.state.Backlog.Lacks) })
+	return r.visit(ctx, name, func(b *binding) { fn(b.state.Store, b.state.Backlog.Lacks) })
 }
 
 // Copy returns what this member has of a key.

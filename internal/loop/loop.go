@@ -25,6 +25,7 @@ type Loop struct {
 	lock       chan struct{} // holds a token between two iterations of a loop that runs
 	done       chan struct{}
 	finish     func()        // see Run
+	visited    bool          // the event of this iteration came from Visit
 	steps      atomic.Uint64 // see Step
 	background sync.WaitGroup
 }
@@ -36,7 +37,7 @@ func New() *Loop {
 
 // Run runs an iteration for each event that next returns, until next returns nil. Then it waits for
 // the background work. next blocks without the lock, and must also receive from Calls. finish runs at
-// the end of every iteration.
+// the end of every iteration, except those of Visit.
 func (l *Loop) Run(next func() (event func()), finish func()) {
 	defer l.background.Wait()
 	defer close(l.done)
@@ -70,8 +71,10 @@ func (l *Loop) TryIterate(event func()) bool {
 // iterate runs one iteration and releases the lock, which the caller has taken.
 func (l *Loop) iterate(event func()) {
 	l.Step()
-	event()
-	l.finish()
+	l.visited = false
+	if event(); !l.visited {
+		l.finish()
+	}
 	l.lock <- struct{}{}
 }
 
@@ -115,6 +118,19 @@ func (l *Loop) Call(ctx context.Context, f func()) error {
 	}
 	<-ran // f is running, and the caller must not read what it writes
 	return nil
+}
+
+// Visit is Call for a function that leaves nothing to finish, such as a read. It costs no more than f, and runs on
+// the caller's goroutine if the event loop is between two iterations.
+func (l *Loop) Visit(ctx context.Context, f func()) error {
+	event := func() {
+		f()
+		l.visited = true
+	}
+	if ctx.Err() == nil && l.TryIterate(event) {
+		return nil
+	}
+	return l.Call(ctx, event)
 }
 
 // WaitUntil polls reached on the event loop until it returns true. It fails like Call.

@@ -42,6 +42,9 @@ func TestIterationsExcludeEachOther(t *testing.T) {
 		if err != nil || !l.TryIterate(func() { order += "b" }) || order != "a.b." {
 			t.Errorf("order %q, error %v", order, err)
 		}
+		if err := l.Visit(ctx, func() { order += "c" }); err != nil || !l.TryIterate(func() { order += "d" }) || order != "a.b.cd." {
+			t.Errorf("with a visit: order %q, error %v", order, err)
+		}
 		stop()
 		l.Wait()
 		if err := l.Call(t.Context(), func() { t.Error("a call after the end") }); !errors.Is(err, ErrStopped) || l.TryIterate(func() {}) {
