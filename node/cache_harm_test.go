@@ -279,6 +279,7 @@ func TestPortsOfLongLivedFlows(t *testing.T) {
 
 // TestLongLivedFlowsBesideDeadMember: a dead member that still counts keeps no flow in use from the living ones.
 func TestLongLivedFlowsBesideDeadMember(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const long = 10
 		c := newCaches(t)

@@ -93,6 +93,7 @@ func (c *caches) wantAtRest(maxEntries int) {
 // TestCachesOfPastHosts: hosts come, see flows and go, with or without a goodbye. The stores stay within their bound, and a
 // new host gets the latest flows.
 func TestCachesOfPastHosts(t *testing.T) {
+	t.Parallel()
 	for name, kill := range map[string]bool{"stopped": false, "killed": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -170,6 +171,7 @@ func TestRecentEvictionIsMissed(t *testing.T) {
 // TestLongLivedFlow: a flow that only lookups of one host use stays in all kernel maps, whoever wrote it. Once it is
 // idle, it goes like any other.
 func TestLongLivedFlow(t *testing.T) {
+	t.Parallel()
 	for name, user := range map[string]int{"on its first host": 0, "after a failover": 1} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -304,6 +306,7 @@ func TestFullCachesAtFirstStart(t *testing.T) {
 // TestCacheLaws: whatever happens to hosts whose programs only insert and look up, no kernel map loses an element but
 // by eviction. In the end the stores are equal and within their bound, and a host with the largest map is fit.
 func TestCacheLaws(t *testing.T) {
+	t.Parallel()
 	stories := uint64(1)
 	if long() {
 		stories = 100

@@ -239,6 +239,7 @@ func TestClockSteps(t *testing.T) {
 // clocks jump when it wakes. That is no disagreement, and nothing is stamped with
 // a time that passed in its sleep but what the kernel saw then.
 func TestClockOfASleeper(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newClockRig(t, 1, lan, 0, 0, 0)
 		sleeper, other := r.nodes[2], r.nodes[0]

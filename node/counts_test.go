@@ -96,6 +96,7 @@ func wantCounted(t *testing.T, hosts []*lasting, key int, want []byte) {
 // TestCountFields: programs of three hosts count packets, whether their agents run, are killed or
 // cut off. All hosts get the sum of all, also of a host that has left for good.
 func TestCountFields(t *testing.T) {
+	t.Parallel()
 	for _, mapType := range []string{mapwatch.TypeHash, mapwatch.TypeArray, mapwatch.TypePerCPUHash, mapwatch.TypePerCPUArray} {
 		t.Run(mapType, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -374,6 +375,7 @@ func TestCountsTakeOver(t *testing.T) {
 // TestCountsExpire: an element in which programs count on one host stays on all. Then it goes on all
 // hosts, with its counts, although one of those that counted is gone.
 func TestCountsExpire(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		var hosts []*lasting

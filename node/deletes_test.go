@@ -90,6 +90,7 @@ func TestTombstonesGo(t *testing.T) {
 // TestTombstonesWait: while a known member is out of reach they stay, and it
 // finds out what was deleted when it is back.
 func TestTombstonesWait(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := forgetful(t, 3)
 		for key := range 100 {
@@ -269,6 +270,7 @@ func stateOf(s Status, node string) string {
 // TestTombstonesWaitForSeeds: who is to be a member and never was may have what
 // was deleted here; it is waited for as for one that is gone.
 func TestTombstonesWaitForSeeds(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		c, kernel, m := r.prepare(0, mapwatch.Shape{})

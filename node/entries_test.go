@@ -91,6 +91,7 @@ func TestEntries(t *testing.T) {
 // TestEntriesEnds: the reader's error, the end of ctx and of the Node, and an
 // unknown map end it.
 func TestEntriesEnds(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		a := r.add()

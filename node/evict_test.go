@@ -109,6 +109,7 @@ func TestEvictDelete(t *testing.T) {
 // TestEvictedAreBounded: members that insert for ever keep a bounded store, and
 // what is let go of first is deleted first.
 func TestEvictedAreBounded(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 3, simnet.Link{Delay: time.Millisecond, Loss: 0.02})
 		a, b := r.addLRU(""), r.addLRU("")

@@ -92,6 +92,7 @@ func TestBlocklistExpiresWhileDown(t *testing.T) {
 // TestConnectionsDoNotExpire: packets change nothing in an element, and one sign says that it is a connection. It stays, and the
 // status names the sign.
 func TestConnectionsDoNotExpire(t *testing.T) {
+	t.Parallel()
 	timer := layout.Layout{Kind: layout.Kernel, Type: "struct bpf_timer", Bytes: 16}
 	plain := MapOptions{Expire: time.Minute}
 	for sign, test := range map[string]struct {
@@ -182,6 +183,7 @@ func TestOptionsThatShowNoPacket(t *testing.T) {
 // TestSlowConnectionWithoutFields: both tables of a NAT have expire and no other option, and the only connection has a packet
 // now and then. One change in the first table is enough to protect the second.
 func TestSlowConnectionWithoutFields(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		plain := MapOptions{Expire: time.Minute}
@@ -203,6 +205,7 @@ func TestSlowConnectionWithoutFields(t *testing.T) {
 
 // TestNeighbourWithoutExpire: only the second table of a NAT has expire. A named group links it to the first, which packets change.
 func TestNeighbourWithoutExpire(t *testing.T) {
+	t.Parallel()
 	const fields = "value[0:8]: time\nvalue[12:16]: local"
 	for name, c := range map[string]struct {
 		reverse, flows MapOptions

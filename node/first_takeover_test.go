@@ -11,6 +11,7 @@ import (
 // TestFirstTakeover: the agents start on standby, beside a NAT that already has connections. Its program removes one. The
 // takeover restores that connection unless the traffic has evidently stayed on this host.
 func TestFirstTakeover(t *testing.T) {
+	t.Parallel()
 	wasActive := func(t *testing.T, h lastingNAT) {
 		h.becomeActive(t)
 		pass(2 * time.Second)

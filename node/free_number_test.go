@@ -73,6 +73,7 @@ func (h *counter) end(t *testing.T, port uint16) {
 // TestNumberOfNextPort: programs that count up give out no port in use: while both hosts carry traffic, after
 // one has died, after a daemon has written the number anew, and when they begin again.
 func TestNumberOfNextPort(t *testing.T) {
+	t.Parallel()
 	for _, apply := range []Apply{ApplyNow, ApplyTakeover} {
 		t.Run(string(apply), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -112,6 +112,7 @@ func (h *router) check(t *testing.T, when string) {
 // TestFreePorts: new connections take no port that one of another host uses, while both hosts carry
 // traffic and after one has died. When a connection has ended, its port is free everywhere.
 func TestFreePorts(t *testing.T) {
+	t.Parallel()
 	for _, list := range listTypes {
 		for _, apply := range []Apply{ApplyNow, ApplyTakeover} {
 			t.Run(list+"/"+string(apply), func(t *testing.T) {

@@ -477,6 +477,7 @@ func TestHandoverWhileAgentIsDown(t *testing.T) {
 // TestHandoverOfReusedPort: connection 1 ends on the old host, which gives its port to connection 2. If a host restored or kept
 // connection 1, its cleanup would delete the reverse element of connection 2.
 func TestHandoverOfReusedPort(t *testing.T) {
+	t.Parallel()
 	for _, end := range []string{"undone", "completed"} {
 		t.Run(end, func(t *testing.T) {
 			withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
@@ -508,6 +509,7 @@ func TestHandoverOfReusedPort(t *testing.T) {
 // TestHandoverOfRewrittenSharedElement: after the flush, a late packet gives another value to an element that connections share.
 // That is no reuse of a port.
 func TestHandoverOfRewrittenSharedElement(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct {
 		name    string
 		port    uint32 // of the late packet
@@ -543,6 +545,7 @@ func TestHandoverOfRewrittenSharedElement(t *testing.T) {
 
 // TestHandoverOfElementThatMapsShare is TestHandoverOfRewrittenSharedElement for one connection in each of two maps.
 func TestHandoverOfElementThatMapsShare(t *testing.T) {
+	t.Parallel()
 	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
 		r, options := newRig(t, 1, simnet.Link{Delay: time.Millisecond}), idleTimeout
 		options.Apply = ApplyTakeover
@@ -592,6 +595,7 @@ func TestHandoverKeepsUsedConnection(t *testing.T) {
 
 // TestUndoneHandoverKeepsPortForward: the old host flushes a kept element that outlasts its connections, and takes over again at once.
 func TestUndoneHandoverKeepsPortForward(t *testing.T) {
+	t.Parallel()
 	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
 		a, b := natPair(t, mode)
 		a.packet(t, 1)

@@ -13,6 +13,7 @@ import (
 
 // TestOwnAddressInKey: a copied key waits while its hardware address is the receiver's, and never changes the writer's map.
 func TestOwnAddressInKey(t *testing.T) {
+	t.Parallel()
 	mac := func(last byte) []byte { return []byte{2, 0, 0, 0, 0, last} }
 	key := func(last byte) []byte { return append(mac(last), 0, 0) }
 	for name, test := range map[string]struct {

@@ -14,6 +14,7 @@ import (
 // TestImpliedTimers: with idle-timeout alone, a connection whose packets change only its timer moves to another host, and
 // ends there. The agent leaves alone every timer that is not known to delete its element.
 func TestImpliedTimers(t *testing.T) {
+	t.Parallel()
 	const timeout = 40 * time.Second
 	inserts := code.Use{Member: code.Member{Key: true, Bytes: 4}, Does: code.Inserts}
 	deletes := code.Use{Member: inserts.Member, Does: code.DeletesByTimer}

@@ -17,6 +17,7 @@ const leaveLimit = 10 * time.Second
 // TestLeaveInTime: Run returns within 10 s of its context's end whatever the
 // others do, and with nobody there at once.
 func TestLeaveInTime(t *testing.T) {
+	t.Parallel()
 	for _, story := range []struct {
 		name    string
 		members int

@@ -141,6 +141,7 @@ func TestCleanupForUnknownOwner(t *testing.T) {
 
 // TestImpliedExpiry: of two connections of a host that has gone, one moves. The other one ends within twice the timeout, but never on its owner's host.
 func TestImpliedExpiry(t *testing.T) {
+	t.Parallel()
 	for _, apply := range []Apply{ApplyNow, ApplyTakeover} {
 		for _, kill := range []bool{true, false} {
 			t.Run(fmt.Sprintf("apply %s, kill %t", apply, kill), func(t *testing.T) {

@@ -23,6 +23,7 @@ func (r *rig) pattern(i int, options MapOptions) *lasting {
 // TestPattern: each map of a directory is replicated, also one that comes later; one whose pin
 // goes waits for the next, also over a restart, and not for ever.
 func TestPattern(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		a, b := r.pattern(0, MapOptions{}), r.pattern(1, MapOptions{})

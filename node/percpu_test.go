@@ -51,6 +51,7 @@ func perCPUKey(m *fake.Map, n uint32) []byte {
 // TestPerCPURules: hosts with 2, 3 and 8 CPUs share the rules of a filter that counts packets above
 // the rule, as xdp-filter does. The counts stay as they are.
 func TestPerCPURules(t *testing.T) {
+	t.Parallel()
 	for _, mapType := range []string{mapwatch.TypePerCPUHash, mapwatch.TypePerCPUArray} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, 0, simnet.Link{})

@@ -89,6 +89,7 @@ func (h ciliumHost) cleanUp(t *testing.T) {
 
 // TestCiliumEgress: only the three elements of the gateway's connection travel, and only their owner deletes them.
 func TestCiliumEgress(t *testing.T) {
+	t.Parallel()
 	eachCiliumFamily(t, func(t *testing.T, r *rig, f ciliumFamily) {
 		a, b := r.prepareCilium(0, f, "cilium-egress"), r.prepareCilium(1, f, "cilium-egress")
 		for _, h := range []ciliumHost{a, b} {

@@ -73,6 +73,7 @@ func equalMaps(a, b *fake.Map, keys int) func() bool {
 // TestReloadMaps: a map comes and goes on running members, while another one is written all
 // the time. That one loses nothing, and forgets its deletes.
 func TestReloadMaps(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		a, b := r.startLasting(0), r.startLasting(1)

@@ -122,6 +122,7 @@ func TestRestartTwiceAfterKill(t *testing.T) {
 // because the member only sends, is not forgotten in a restart after all others
 // have forgotten it: the map has the key still.
 func TestRestartKeepsUnappliedDelete(t *testing.T) {
+	t.Parallel()
 	for _, renewed := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -228,6 +229,7 @@ func TestRestartWithStrangeState(t *testing.T) {
 // TestCrowdedStart: a member with very many tombstones gives those whom it has
 // had no time to meet a chance.
 func TestCrowdedStart(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		a := r.prepareLasting(0)

@@ -28,6 +28,7 @@ func wantFit(t *testing.T, h *lasting, unless string) {
 // TestOwnerReloadsTable: the traffic may have left the owner unnoticed. So its table must not decide where the flows
 // of other hosts go, however slowly it is loaded.
 func TestOwnerReloadsTable(t *testing.T) {
+	t.Parallel()
 	for _, pause := range []time.Duration{3 * time.Second, 2 * time.Minute} {
 		for _, restart := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
@@ -59,6 +60,7 @@ func TestOwnerReloadsTable(t *testing.T) {
 
 // TestRemovedRowIsNoFault: flows outlive their server. A host that lacks the row is unfit only while the owner has it.
 func TestRemovedRowIsNoFault(t *testing.T) {
+	t.Parallel()
 	for _, apply := range []Apply{"", ApplyTakeover} {
 		for _, successor := range []int{0, 109} {
 			synctest.Test(t, func(t *testing.T) {
@@ -140,6 +142,7 @@ func TestUseOfReusedNumber(t *testing.T) {
 
 // TestChangeLeavesNames: a host that changes some bytes must not change the meaning of the others for their writer.
 func TestChangeLeavesNames(t *testing.T) {
+	t.Parallel()
 	for field, written := range map[string][]byte{
 		"value[0:4]: " + serverNumber:  pair32(77, 0),            // has no row
 		"value[0:6]: hardware address": {2, 0, 0, 0, 0, 1, 0, 0}, // of the other host
@@ -175,6 +178,7 @@ func TestChangeLeavesNames(t *testing.T) {
 // TestMissingRowAndFitness: a missing row keeps the cluster out of sync. It makes a host unfit only while connections use
 // the row, and not in the moments in which all hosts remove it.
 func TestMissingRowAndFitness(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, b := connected(t)
 		want := func(after time.Duration, unfit string, inSync bool) {
@@ -239,6 +243,7 @@ func TestReusedNumberInCopies(t *testing.T) {
 
 // TestWaitingPeerLeavesHostFit: entries that wait for an unused row do not keep a busy pair from proving its stores equal.
 func TestWaitingPeerLeavesHostFit(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r, field := newRig(t, 1, simnet.Link{Delay: 10 * time.Millisecond}), "value[0:4]: "+serverNumber
 		a, b := r.prepareNumbering(r.prepareLasting(0), field, 101, 102, 103), r.prepareNumbering(r.prepareLasting(1), field, 102, 103)

@@ -423,6 +423,7 @@ func TestOnlyTakenOnStandby(t *testing.T) {
 // TestOnlyDeleteWaitsAtRestart: the copy of a kept element does not become private while its delete waits, and a private
 // successor does not become shared.
 func TestOnlyDeleteWaitsAtRestart(t *testing.T) {
+	t.Parallel()
 	for _, kill := range []bool{false, true} {
 		withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
 			for _, h := range []*egress{a, b} {

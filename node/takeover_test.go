@@ -142,6 +142,7 @@ func TestTakeover(t *testing.T) {
 
 // TestPlannedMove: a NAT removes all its flows when its address leaves, and none of them ends.
 func TestPlannedMove(t *testing.T) {
+	t.Parallel()
 	eachCapture(t, func(t *testing.T, mode func(*Config)) {
 		p := newPair(t, mode)
 		p.a.give(t, RoleActive)
