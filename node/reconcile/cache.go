@@ -22,6 +22,7 @@ import (
 //
 // With Options.Timer, the lookup that sets an element's timer marks it as used, and a cascade of rewrites would displace
 // all live connections. So on a host with entries of its own, a rewrite does not count as an insertion, and causes no further ones.
+// HAZARD: a connection that has moved here is no entry of this host until a scan has seen its use.
 //
 // A lookup leaves no trace but one: the kernel spares the element. So an element counts as used once it has
 // outlasted max_entries insertions, and the kernel has evicted one that was inserted clearly later.
