@@ -1,9 +1,12 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -19,22 +22,21 @@ func (q *queries) askHoldings(p *peer) error {
 	if err != nil {
 		return err
 	}
+	own, err := q.digests(p.ctx)
+	if err != nil {
+		return err
+	}
+	ours := make(map[string]crdt.Digest, len(own))
+	for _, h := range own {
+		ours[h.Name] = h.Digest
+	}
 	missing := make(map[string]Missing)
 	for _, t := range theirs.Holdings.Maps {
-		m := q.maps.find(t.Name)
-		if m == nil {
+		if q.maps.find(t.Name) == nil {
 			continue
 		}
 		missing[t.Name] = t.Missing
-		equal := false
-		if err := m.use(func() error {
-			ours, err := q.digest(p.ctx, t.Name)
-			equal = ours == t.Digest
-			return err
-		}); err != nil && !errors.Is(err, errDropped) {
-			return err
-		}
-		if equal {
+		if digest, read := ours[t.Name]; read && digest == t.Digest {
 			q.proofs.proved(p, t.Name, asked)
 		} else if t.Missing.Waiting == 0 {
 			q.proofs.doubtEnded(p, t.Name)
@@ -48,18 +50,43 @@ func (q *queries) askHoldings(p *peer) error {
 // holdings returns what the maps of this member hold. It reads the digests first: what is
 // missing in a kernel map is known once an entry is in its digest.
 func (q *queries) holdings(ctx context.Context) (wire.Holdings, error) {
-	var h wire.Holdings
-	for _, m := range q.maps.all() {
-		if err := m.use(func() error {
-			digest, err := q.digest(ctx, m.Name)
-			h.Maps = append(h.Maps, wire.Holding{Name: m.Name, Digest: digest})
-			return err
-		}); err != nil && !errors.Is(err, errDropped) {
-			return wire.Holdings{}, err
-		}
+	digests, err := q.digests(ctx)
+	if err != nil {
+		return wire.Holdings{}, err
 	}
+	h := wire.Holdings{Maps: digests}
 	q.proofs.addMissing(&h)
 	return h, nil
+}
+
+// digests returns the name and the digest of each map.
+func (q *queries) digests(ctx context.Context) (all []wire.Holding, err error) {
+	err = q.useAll(ctx, func(stores Stores, m *localMap) error {
+		return stores.Read(ctx, m.Name, func(s *crdt.Store) { all = append(all, wire.Holding{Name: m.Name, Digest: s.Digest()}) })
+	})
+	return all, err
+}
+
+// useAll is localMap.use for each map, up to the first error. The Replica serves all together: on a busy host, a wait
+// for each map would outlast every timeout. fn must not block.
+func (q *queries) useAll(ctx context.Context, fn func(Stores, *localMap) error) (err error) {
+	all := q.maps.all() // the same order for all callers
+	for _, m := range all {
+		m.using.RLock()
+		defer m.using.RUnlock()
+	}
+	stopped := q.replica.Together(ctx, func(stores Stores) {
+		for _, m := range all {
+			if m.dropped {
+				continue
+			}
+			if err = fn(stores, m); err != nil {
+				err = fmt.Errorf("map %s: %w", m.Name, err)
+				return
+			}
+		}
+	})
+	return cmp.Or(stopped, err)
 }
 
 // askRoster asks the member for its Roster. A member of a released version answers a part of it, or

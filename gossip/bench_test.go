@@ -81,6 +81,11 @@ func (r *trivial) Merge(_ context.Context, _ string, _ Sender, entries []crdt.En
 	return nil, nil
 }
 
+func (r *trivial) Together(_ context.Context, fn func(Stores)) error {
+	fn(r)
+	return nil
+}
+
 func (r *trivial) Learn(context.Context, string, crdt.Report, bool) error { return nil }
 
 func (r *trivial) Read(_ context.Context, _ string, fn func(*crdt.Store)) error {

@@ -29,15 +29,11 @@ type Replica interface {
 	Merge(ctx context.Context, mapName string, from Sender, entries []crdt.Entry) (deleted []crdt.Entry, err error)
 	// Idle reports whether a Merge could begin at once. It does not block.
 	Idle() bool
-	// Read calls fn with the map's store. fn only reads, keeps nothing of the store,
-	// and returns within some milliseconds: merges wait for it.
-	Read(ctx context.Context, mapName string, fn func(*crdt.Store)) error
+	Stores
+	// Together calls fn, whose calls of Stores wait for nothing: a busy Replica makes it wait only once. fn must not block.
+	Together(ctx context.Context, fn func(Stores)) error
 	// Store returns the map's store. Only Spread calls it, so the caller is the store's owner.
 	Store(mapName string) *crdt.Store
-	// Learn takes over a member's report of its Progress in the map. complete: the
-	// store has all entries that the member's had at that moment, or newer ones
-	// (crdt.Progress.Learn). If the floor rises, it has risen when Learn returns.
-	Learn(ctx context.Context, mapName string, r crdt.Report, complete bool) error
 	// Inspect is Read with a function that reports whether the kernel map does not
 	// have the entry in a slot yet, or evicted it.
 	Inspect(ctx context.Context, mapName string, fn func(s *crdt.Store, lacks func(crdt.Slot) (pending, evicted bool))) error
@@ -46,6 +42,17 @@ type Replica interface {
 	Copy(ctx context.Context, mapName string, key []byte) (Copy, error)
 	// View describes all maps, always in the same order.
 	View(ctx context.Context) ([]MapView, error)
+}
+
+// Stores is the part of a Replica that a comparison of digests needs.
+type Stores interface {
+	// Read calls fn with the map's store. fn only reads, keeps nothing of the store,
+	// and returns within some milliseconds: merges wait for it.
+	Read(ctx context.Context, mapName string, fn func(*crdt.Store)) error
+	// Learn takes over a member's report of its Progress in the map. complete: the
+	// store has all entries that the member's had at that moment, or newer ones
+	// (crdt.Progress.Learn). If the floor rises, it has risen when Learn returns.
+	Learn(ctx context.Context, mapName string, r crdt.Report, complete bool) error
 }
 
 // Sender is a member as a Replica has to know it.

@@ -123,6 +123,11 @@ func (r *replica) Idle() bool {
 	return r.merging == 0 && r.busy.Load() == nil
 }
 
+func (r *replica) Together(_ context.Context, fn func(Stores)) error {
+	fn(r)
+	return nil
+}
+
 func (r *replica) Learn(ctx context.Context, name string, report crdt.Report, complete bool) error {
 	if err := r.awaitTurn(ctx); err != nil {
 		return err

@@ -345,7 +345,7 @@ func (p *peer) answerTimeout() time.Duration {
 func (ae *antiEntropy) unseen(differ []string, mine, theirs wire.State) []string {
 	for _, t := range theirs.Maps {
 		saw := slices.ContainsFunc(mine.Maps, func(m wire.MapState) bool {
-			return m.Name == t.Name && m.Digest == t.Digest && m.Progress.Floor == t.Progress.Floor
+			return m.Name == t.Name && areEqual(m, t)
 		})
 		if !saw && ae.maps.exchanged(t.Map) != nil && !slices.Contains(differ, t.Name) {
 			differ = append(differ, t.Name)
@@ -360,56 +360,61 @@ func (ae *antiEntropy) unseen(differ []string, mine, theirs wire.State) []string
 // has no digest. The member made its digests after asked (Config.Boot); 0: it is unknown when.
 // ours is what it compared with.
 func (ae *antiEntropy) compareDigests(ctx context.Context, p *peer, theirs wire.State, asked int64) (differ []string, ours []wire.MapState, err error) {
-	for _, t := range theirs.Maps {
-		m := ae.maps.exchanged(t.Map)
-		if m == nil {
-			continue
+	told := make(map[*localMap]*wire.MapState, len(theirs.Maps))
+	var common []*localMap
+	for i := range theirs.Maps {
+		t := &theirs.Maps[i]
+		if m := ae.maps.exchanged(t.Map); m != nil && told[m] == nil {
+			if !t.Known {
+				return nil, nil, fmt.Errorf("map %s: the member tells no digest", t.Name)
+			}
+			told[m], common = t, append(common, m)
 		}
-		if !t.Known {
-			return nil, nil, fmt.Errorf("map %s: the member tells no digest", t.Name)
+	}
+	own := make(map[*localMap]wire.MapState, len(common))
+	if err := ae.queries.useAll(ctx, func(stores Stores, m *localMap) (err error) {
+		t := told[m]
+		if t == nil {
+			return nil
 		}
-		equal := false
-		err := m.use(func() error {
-			if err := ae.replica.Learn(ctx, t.Name, t.Progress, false); err != nil {
-				return fmt.Errorf("progress: %w", err)
-			}
-			digest, progress, err := ae.digestAndProgress(ctx, t.Name)
-			if err != nil {
-				return fmt.Errorf("digest: %w", err)
-			}
-			ours = append(ours, wire.MapState{Map: m.Map, Digest: digest, Progress: progress})
-			equal = digest == t.Digest && progress.Floor == t.Progress.Floor
-			if ae.readiness.noteElder(p, m, !equal && t.Digest != (crdt.Digest{}), progress.Origin, t.Progress.Origin); !equal {
-				return nil
-			}
-			return ae.replica.Learn(ctx, t.Name, t.Progress, true)
-		})
-		switch {
-		case errors.Is(err, errDropped):
-		case err != nil:
-			return nil, nil, fmt.Errorf("map %s: %w", t.Name, err)
-		case equal:
-			if asked != 0 {
-				ae.proofs.proved(p, t.Name, asked)
-			}
-		default:
-			differ = append(differ, t.Name)
+		if err := stores.Learn(ctx, m.Name, t.Progress, false); err != nil {
+			return err
+		}
+		if own[m], err = mapState(ctx, stores, m); err != nil || !areEqual(own[m], *t) {
+			return err
+		}
+		return stores.Learn(ctx, m.Name, t.Progress, true)
+	}); err != nil {
+		return nil, nil, err
+	}
+	for _, m := range common {
+		o, read := own[m]
+		if !read {
+			continue // dropped meanwhile
+		}
+		t := told[m]
+		ours = append(ours, o)
+		equal := areEqual(o, *t)
+		ae.readiness.noteElder(p, m, !equal && t.Digest != (crdt.Digest{}), o.Progress.Origin, t.Progress.Origin)
+		if !equal {
+			differ = append(differ, m.Name)
+		} else if asked != 0 {
+			ae.proofs.proved(p, m.Name, asked)
 		}
 	}
 	ae.reports.noteCompared(p, differ, ours, theirs.Maps)
 	return differ, ours, nil
 }
 
-// digest returns the digest of a map.
-func (q *queries) digest(ctx context.Context, mapName string) (d crdt.Digest, err error) {
-	err = q.replica.Read(ctx, mapName, func(s *crdt.Store) { d = s.Digest() })
-	return d, err
+func areEqual(a, b wire.MapState) bool {
+	return a.Digest == b.Digest && a.Progress.Floor == b.Progress.Floor
 }
 
-// digestAndProgress also returns the Progress at that moment, which grows with the members.
-func (ae *antiEntropy) digestAndProgress(ctx context.Context, mapName string) (d crdt.Digest, progress crdt.Report, err error) {
-	err = ae.replica.Read(ctx, mapName, func(s *crdt.Store) { d, progress = s.Digest(), s.Progress().Report() })
-	return d, progress, err
+// mapState returns the digest of a map, and its Progress at that moment.
+func mapState(ctx context.Context, stores Stores, m *localMap) (wire.MapState, error) {
+	state := wire.MapState{Map: m.Map}
+	err := stores.Read(ctx, m.Name, func(s *crdt.Store) { state.Digest, state.Progress = s.Digest(), s.Progress().Report() })
+	return state, err
 }
 
 // state returns this member's report of its maps, and localMaps.changes as of that. It leaves
@@ -419,13 +424,17 @@ func (ae *antiEntropy) state(ctx context.Context) (s wire.State, changes uint64)
 	if !ae.life.running.Load() {
 		return s, changes
 	}
+	read := make(map[*localMap]wire.MapState, len(all))
+	_ = ae.queries.useAll(ctx, func(stores Stores, m *localMap) error {
+		if state, err := mapState(ctx, stores, m); err == nil {
+			read[m] = state
+		}
+		return nil
+	})
 	for i := range s.Maps {
 		m := &s.Maps[i]
-		err := all[i].use(func() (err error) {
-			m.Digest, m.Progress, err = ae.digestAndProgress(ctx, m.Name)
-			return err
-		})
-		m.Known = err == nil
+		state, known := read[all[i]]
+		m.Digest, m.Progress, m.Known = state.Digest, state.Progress, known
 	}
 	return s, changes
 }

@@ -118,7 +118,7 @@ func (r *clockRig) check(t *testing.T) {
 	t.Helper()
 	for i, n := range r.nodes {
 		seen := r.versions[i]
-		err := replica{n.replicator}.Read(t.Context(), "flows", func(s *crdt.Store) {
+		err := replica{rp: n.replicator}.Read(t.Context(), "flows", func(s *crdt.Store) {
 			for e := range s.All() {
 				last := seen[string(e.Key)]
 				if e.Version.Compare(last) < 0 {

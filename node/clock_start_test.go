@@ -56,7 +56,7 @@ func TestReportOfTheFuture(t *testing.T) {
 			report.Marks = append(report.Marks, crdt.Mark{Member: n.config.Node, Has: far, Stable: far, Told: far, Seen: far, Out: far, Fence: far})
 		}
 		for _, complete := range []bool{false, true} {
-			if err := (replica{r.nodes[0].replicator}).Learn(t.Context(), "flows", report, complete); err != nil {
+			if err := (replica{rp: r.nodes[0].replicator}).Learn(t.Context(), "flows", report, complete); err != nil {
 				t.Fatal(err)
 			}
 		}

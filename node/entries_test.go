@@ -27,7 +27,7 @@ func (n *rigNode) merge(t *testing.T, from, to, valueBytes int) {
 		copy(e.Value, number(i))
 		entries = append(entries, e)
 	}
-	if _, err := (replica{n.replicator}).Merge(t.Context(), "flows", gossip.Sender{Node: "other"}, entries); err != nil {
+	if _, err := (replica{rp: n.replicator}).Merge(t.Context(), "flows", gossip.Sender{Node: "other"}, entries); err != nil {
 		t.Fatal(err)
 	}
 }

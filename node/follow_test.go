@@ -122,7 +122,7 @@ func TestFollow(t *testing.T) {
 		}
 		// What lost is not told.
 		old := crdt.Entry{Key: number(1), Value: number(5), Version: crdt.Version{Time: crdt.Timestamp{Wall: 1}, Member: "n1"}}
-		if _, err := (replica{a.replicator}).Merge(t.Context(), "flows", gossip.Sender{Node: "n1"}, []crdt.Entry{old}); err != nil {
+		if _, err := (replica{rp: a.replicator}).Merge(t.Context(), "flows", gossip.Sender{Node: "n1"}, []crdt.Entry{old}); err != nil {
 			t.Fatal(err)
 		}
 		pass(10 * time.Second)

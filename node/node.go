@@ -148,7 +148,7 @@ func New(config Config) (_ *Node, err error) {
 	if err := members.Validate(); err != nil { // a map whose entries are too large, for example
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	cluster, err := gossip.Open(members, replica{n.replicator})
+	cluster, err := gossip.Open(members, replica{rp: n.replicator})
 	if err != nil {
 		return nil, err
 	}

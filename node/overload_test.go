@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"sync/atomic"
 	"testing"
@@ -49,6 +50,29 @@ func TestSlowHousekeeping(t *testing.T) {
 				t.Errorf("%s: error %v, in sync %t, not ready: %.200q", s.Node, err, s.InSync, fmt.Sprint(s.NotReady))
 			}
 		}
+	})
+}
+
+// TestComparisonOnBusyLoop: other work keeps the event loop of a member with many maps busy all the time. A comparison
+// must wait for it once, and not for each map.
+func TestComparisonOnBusyLoop(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := startManyMaps(t, func(*hooks) {})
+		pass(10 * time.Second)
+		busy, stop := context.WithTimeout(t.Context(), 31*time.Second)
+		defer stop()
+		for range 2 {
+			go func() {
+				for r.nodes[0].loop.Call(busy, func() { time.Sleep(100 * time.Millisecond) }) == nil { // synctest's clock
+				}
+			}()
+		}
+		pass(30 * time.Second)
+		if s, err := r.nodes[1].Status(t.Context()); err != nil || !s.InSync {
+			t.Errorf("error %v, in sync %t", err, s.InSync)
+		}
+		pass(2 * time.Second)
 	})
 }
 

@@ -14,7 +14,10 @@ import (
 // replica is the replicator as package gossip sees it (gossip.Replica). The cluster's goroutines
 // call its methods, which run on the event loop and block until it is done. Only Store is for the event loop
 // itself.
-type replica struct{ rp *replicator }
+type replica struct {
+	rp     *replicator
+	onLoop bool // the caller is on the event loop, see Together
+}
 
 // with calls f with the map of that name. It must run on the event loop.
 func (r replica) with(name string, f func(*binding)) error {
@@ -26,11 +29,18 @@ func (r replica) with(name string, f func(*binding)) error {
 	return nil
 }
 
-// visit runs f with the map of that name on the event loop. f must leave nothing to carry out: that would visit every
-// map, and a comparison of all maps would cost the square of their number.
+// visit runs f with the map of that name on the event loop. f must leave nothing to carry out.
 func (r replica) visit(ctx context.Context, name string, f func(*binding)) (err error) {
+	if r.onLoop {
+		return r.with(name, f)
+	}
 	stopped := r.rp.loop.Visit(ctx, func() { err = r.with(name, f) })
 	return cmp.Or(stopped, err)
+}
+
+// Together runs fn on the event loop.
+func (r replica) Together(ctx context.Context, fn func(gossip.Stores)) error {
+	return r.rp.loop.Visit(ctx, func() { fn(replica{rp: r.rp, onLoop: true}) })
 }
 
 // Merge merges entries of another member. It returns when those that won are on disk,

@@ -22,6 +22,8 @@ const (
 	pairPatience = 15 * time.Minute
 	pause        = 5 * time.Millisecond   // between checks
 	longPause    = 250 * time.Millisecond // between checks of the whole status, which is slow
+	// A check runs on the members' event loops. With a rest of restFactor times as long, most of their time is their own.
+	restFactor = 4
 )
 
 // pair is two members. One has its maps in this kernel, the other in memory.
@@ -98,6 +100,7 @@ func (p *pair) start(ctx context.Context, target func(*trial) string) error {
 // returned.
 func (p *pair) until(ctx context.Context, what string, done func() (bool, string)) error {
 	for begin := time.Now(); ; {
+		asked := time.Now()
 		ok, state := done()
 		if ok {
 			return nil
@@ -116,7 +119,7 @@ func (p *pair) until(ctx context.Context, what string, done func() (bool, string
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-time.After(longPause):
+		case <-time.After(max(longPause, restFactor*time.Since(asked))):
 		}
 	}
 }

@@ -36,6 +36,11 @@ func (r *replica) Merge(_ context.Context, _ string, _ gossip.Sender, entries []
 
 func (r *replica) Idle() bool { return true }
 
+func (r *replica) Together(_ context.Context, fn func(gossip.Stores)) error {
+	fn(r)
+	return nil
+}
+
 func (r *replica) Learn(context.Context, string, crdt.Report, bool) error { return nil }
 
 func (r *replica) Read(_ context.Context, _ string, fn func(*crdt.Store)) error {
