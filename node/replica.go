@@ -12,8 +12,7 @@ import (
 )
 
 // replica is the replicator as package gossip sees it (gossip.Replica). The cluster's goroutines
-// call its methods, which run on the event loop and block until it is done. Only Store is for the event loop
-// itself.
+// call its methods, which run on the event loop and block until it is done. Only Store is for the event loop itself.
 type replica struct {
 	rp     *replicator
 	onLoop bool // the caller is on the event loop, see Together
@@ -44,21 +43,14 @@ func (r replica) Together(ctx context.Context, fn func(gossip.Stores)) error {
 }
 
 // Merge merges entries of another member. It returns when those that won are on disk,
-// spread and applied; this slows down a member that sends too fast. It releases the event loop
-// after each mergeLimit entries. Merge keeps no memory of entries. It returns tombstones
-// for entries that had been deleted.
+// spread and applied; this slows down a member that sends too fast. It releases the event loop after each
+// mergeLimit entries. Merge keeps no memory of entries. It returns tombstones for entries that had been deleted.
 func (r replica) Merge(ctx context.Context, name string, from gossip.Sender, entries []crdt.Entry) (deleted []crdt.Entry, err error) {
 	for {
 		some := entries[:min(len(entries), mergeLimit)]
-		merge := func() {
-			err = r.with(name, func(b *binding) { deleted = append(deleted, r.rp.merge(b, from, some)...) })
-		}
-		if ctx.Err() != nil || !r.rp.loop.TryIterate(merge) {
-			if stopped := r.rp.loop.Call(ctx, func() { r.rp.catchUp(); merge() }); stopped != nil {
-				return deleted, stopped
-			}
-		}
-		if entries = entries[len(some):]; err != nil || len(entries) == 0 {
+		merge := func(b *binding) { deleted = append(deleted, r.rp.merge(b, from, some)...) }
+		stopped := r.rp.loop.CallSoon(ctx, r.rp.catchUp, func() { err = r.with(name, merge) })
+		if entries, err = entries[len(some):], cmp.Or(stopped, err); err != nil || len(entries) == 0 {
 			return deleted, err
 		}
 	}
@@ -136,8 +128,7 @@ func (r replica) Copy(ctx context.Context, name string, key []byte) (gossip.Copy
 	return l.Own, err
 }
 
-// View returns a summary of each map of known type and sizes, in the order of the
-// configuration.
+// View returns a summary of each map of known type and sizes, in the order of the configuration.
 func (r replica) View(ctx context.Context) (maps []gossip.MapView, err error) {
 	err = r.rp.loop.Call(ctx, func() {
 		for _, c := range r.rp.maps.targets {

@@ -120,17 +120,24 @@ func (l *Loop) Call(ctx context.Context, f func()) error {
 	return nil
 }
 
-// Visit is Call for a function that leaves nothing to finish, such as a read. It costs no more than f, and runs on
-// the caller's goroutine if the event loop is between two iterations.
-func (l *Loop) Visit(ctx context.Context, f func()) error {
-	event := func() {
-		f()
-		l.visited = true
-	}
-	if ctx.Err() == nil && l.TryIterate(event) {
+// CallSoon is Call, but runs f on the caller's goroutine if the event loop is between two iterations. If it is not,
+// waited runs before f, in the same iteration.
+func (l *Loop) CallSoon(ctx context.Context, waited, f func()) error {
+	if ctx.Err() == nil && l.TryIterate(f) {
 		return nil
 	}
-	return l.Call(ctx, event)
+	return l.Call(ctx, func() {
+		waited()
+		f()
+	})
+}
+
+// Visit is CallSoon for a function that leaves nothing to finish, such as a read. It costs no more than f.
+func (l *Loop) Visit(ctx context.Context, f func()) error {
+	return l.CallSoon(ctx, func() {}, func() {
+		f()
+		l.visited = true
+	})
 }
 
 // WaitUntil polls reached on the event loop until it returns true. It fails like Call.
