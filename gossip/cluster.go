@@ -30,7 +30,8 @@ type Replica interface {
 	// Idle reports whether a Merge could begin at once. It does not block.
 	Idle() bool
 	Stores
-	// Together calls fn, whose calls of Stores wait for nothing: a busy Replica makes it wait only once. fn must not block.
+	// Together calls fn, whose calls of Stores wait for nothing: a busy Replica makes it wait only once. Merges wait for
+	// all of fn, so it must not block.
 	Together(ctx context.Context, fn func(Stores)) error
 	// Store returns the map's store. Only Spread calls it, so the caller is the store's owner.
 	Store(mapName string) *crdt.Store
