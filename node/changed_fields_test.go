@@ -15,6 +15,13 @@ const otherFields = "value[0:8]: time"
 // changeFields gives the flows other fields: by a reload if whileDown is nil, and else by a restart.
 func (h lastingNAT) changeFields(t *testing.T, fields string, whileDown func()) {
 	t.Helper()
+	h.setFields(t, fields, whileDown)
+	pass(10 * time.Second)
+}
+
+// setFields is changeFields without the wait.
+func (h lastingNAT) setFields(t *testing.T, fields string, whileDown func()) {
+	t.Helper()
 	config := &h.agent.config
 	config.Maps = slices.Clone(config.Maps)
 	if config.Maps[1].Fields = fields; whileDown != nil {
@@ -25,7 +32,6 @@ func (h lastingNAT) changeFields(t *testing.T, fields string, whileDown func()) 
 	} else if err := h.Reload(t.Context(), *config); err != nil {
 		t.Fatal(err)
 	}
-	pass(10 * time.Second)
 }
 
 // TestChangedFields: the hosts get other fields, one after the other, and exchange nothing in between. The other host's old copies
@@ -106,10 +112,10 @@ func TestChangedFieldsOnBusyHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startNATs(t, false)
 		a.changeFields(t, otherFields, nil)
-		b.changeFields(t, otherFields, func() {
-			b.connect(t, 1, 7)
-			time.AfterFunc(2*time.Second, func() { b.connect(t, 8, 8) })
-		})
+		b.setFields(t, otherFields, func() { b.connect(t, 1, 7) })
+		pass(time.Second)
+		b.connect(t, 8, 8)
+		pass(9 * time.Second)
 		key, _ := natKeys(1)
 		_, want := natKeys(7)
 		for _, h := range []lastingNAT{a, b} {
