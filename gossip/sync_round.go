@@ -360,20 +360,20 @@ func (ae *antiEntropy) unseen(differ []string, mine, theirs wire.State) []string
 // has no digest. The member made its digests after asked (Config.Boot); 0: it is unknown when.
 // ours is what it compared with.
 func (ae *antiEntropy) compareDigests(ctx context.Context, p *peer, theirs wire.State, asked int64) (differ []string, ours []wire.MapState, err error) {
-	told := make(map[*localMap]*wire.MapState, len(theirs.Maps))
+	reported := make(map[*localMap]*wire.MapState, len(theirs.Maps))
 	var common []*localMap
 	for i := range theirs.Maps {
 		t := &theirs.Maps[i]
-		if m := ae.maps.exchanged(t.Map); m != nil && told[m] == nil {
+		if m := ae.maps.exchanged(t.Map); m != nil && reported[m] == nil {
 			if !t.Known {
 				return nil, nil, fmt.Errorf("map %s: the member tells no digest", t.Name)
 			}
-			told[m], common = t, append(common, m)
+			reported[m], common = t, append(common, m)
 		}
 	}
 	own := make(map[*localMap]wire.MapState, len(common))
 	if err := ae.queries.useAll(ctx, func(stores Stores, m *localMap) (err error) {
-		t := told[m]
+		t := reported[m]
 		if t == nil {
 			return nil
 		}
@@ -392,7 +392,7 @@ func (ae *antiEntropy) compareDigests(ctx context.Context, p *peer, theirs wire.
 		if !read {
 			continue // dropped meanwhile
 		}
-		t := told[m]
+		t := reported[m]
 		ours = append(ours, o)
 		equal := areEqual(o, *t)
 		ae.readiness.noteElder(p, m, !equal && t.Digest != (crdt.Digest{}), o.Progress.Origin, t.Progress.Origin)
