@@ -42,7 +42,7 @@ func (n *Node) discountEvicted(b *binding, held []crdt.Slot, report *RoleReport)
 			return
 		}
 		if entries, _ := b.state.Store.Len(); entries >= b.shape.EvictsFrom {
-			m = b.lease(n.loop)
+			m = b.lease(n.loop.Call)
 		}
 	}); err != nil || m.kernel == nil {
 		return err

@@ -282,7 +282,7 @@ func (x *countsFeature) flush(ctx context.Context, some func(*binding) bool) err
 	if err := x.loop.Call(ctx, func() {
 		for b := range x.maps {
 			if b.counts != nil && some(b) {
-				due = append(due, b.lease(x.loop))
+				due = append(due, b.lease(x.loop.Call))
 			}
 		}
 	}); err != nil {

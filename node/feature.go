@@ -83,7 +83,7 @@ type scanHooks struct {
 	done     func()                                  // on the event loop; not if the scan fails
 }
 
-// poller runs on the event loop before a read of hostmap.Map.Watched()[index].
+// poller runs on the event loop before a read of hostmap.Map.Watched()[index]. It must leave nothing to finish.
 type poller func(index int) pollHooks
 
 // pollHooks are what a feature wants of one such read. They run beside the event loop. Chunks are in host form.

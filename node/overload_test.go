@@ -8,13 +8,15 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
 // manyMaps is the number of maps that startManyMaps adds to each member.
 const manyMaps = 40
 
-// startManyMaps starts two members with different keys in many maps. subscribe gets the hooks of the first.
+// startManyMaps starts two members with different keys in many maps, which are polled because they have fields.
+// subscribe gets the hooks of the first member.
 func startManyMaps(t *testing.T, subscribe func(on *hooks)) *rig {
 	r := newRig(t, 1, lan)
 	for i := range 2 {
@@ -22,7 +24,7 @@ func startManyMaps(t *testing.T, subscribe func(on *hooks)) *rig {
 		for j := range manyMaps {
 			name := fmt.Sprint("flows", j)
 			m := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/" + name})
-			c.Maps = append(c.Maps, MapConfig{Name: name, Target: m.Shape().Target})
+			c.Maps = append(c.Maps, MapConfig{Name: name, Target: m.Shape().Target, MapOptions: MapOptions{Fields: "value: local bits 60-63"}})
 			if err := m.Write(number(i), number(1), 0); err != nil {
 				t.Fatal(err)
 			}
@@ -82,12 +84,7 @@ func TestComparisonIsLinear(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var ends atomic.Int64
-		r := startManyMaps(t, func(on *hooks) {
-			on.finished.add(func() bool {
-				ends.Add(1)
-				return false
-			})
-		})
+		r := startManyMaps(t, func(on *hooks) { countEnds(on, &ends) })
 		pass(10 * time.Second)
 		ends.Store(0)
 		for _, n := range r.nodes {
@@ -98,5 +95,39 @@ func TestComparisonIsLinear(t *testing.T) {
 		if got := ends.Load(); got >= manyMaps {
 			t.Errorf("two comparisons of %d maps visited all maps %d times", manyMaps, got)
 		}
+	})
+}
+
+// TestIdleIsLinear: each map is polled once a second. If each poll ended with a visit of all maps, the work of an idle
+// host would grow with the square of their number.
+func TestIdleIsLinear(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const seconds = 10
+		var ends, polls atomic.Int64
+		startManyMaps(t, func(on *hooks) {
+			countEnds(on, &ends)
+			on.polling.add(func(context.Context, lease) poller {
+				return func(int) pollHooks {
+					polls.Add(1)
+					return pollHooks{read: func(scan.Chunk) error { return nil }}
+				}
+			})
+		})
+		pass(time.Minute)
+		ends.Store(0)
+		polls.Store(0)
+		pass(seconds * time.Second)
+		if ends, polls := ends.Load(), polls.Load(); polls < seconds*manyMaps || ends >= seconds*manyMaps/2 {
+			t.Errorf("in %d idle seconds, %d maps had %d polls, and all were visited %d times", seconds, manyMaps, polls, ends)
+		}
+	})
+}
+
+// countEnds counts the iterations that end with a visit of all maps.
+func countEnds(on *hooks, ends *atomic.Int64) {
+	on.finished.add(func() bool {
+		ends.Add(1)
+		return false
 	})
 }

@@ -24,7 +24,7 @@ func (sc *scanner) startPolling(ctx context.Context, b *binding) {
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	p := &poll{m: b.lease(sc.loop), now: sc.clock.now, wanted: sc.on.polling, pollers: make([]poller, len(sc.on.polling))}
+	p := &poll{m: b.lease(sc.loop.Call), visit: b.lease(sc.loop.Visit), now: sc.clock.now, wanted: sc.on.polling, pollers: make([]poller, len(sc.on.polling))}
 	if b.scan.polled = p.join(ctx); !b.scan.polled {
 		cancel()
 		return
@@ -39,6 +39,7 @@ func (sc *scanner) startPolling(ctx context.Context, b *binding) {
 // poll is the polling of one map.
 type poll struct {
 	m       lease
+	visit   lease // to begin a read: with m, each map would cost a visit of all maps each second
 	now     func() int64
 	wanted  hook[func(context.Context, lease) poller]
 	pollers []poller // one for each of wanted; nil: not so far
@@ -75,7 +76,7 @@ func (p *poll) run(ctx context.Context) {
 func (p *poll) read(ctx context.Context, index int, m scan.Map) error {
 	began := p.now()
 	var features []pollHooks
-	if err := p.m.call(ctx, func() {
+	if err := p.visit.call(ctx, func() {
 		p.join(ctx)
 		for _, begin := range p.pollers {
 			if begin != nil {

@@ -56,7 +56,7 @@ func (f *remnants) startSurvey(ctx context.Context, b *binding, now int64) {
 	var maps []lease
 	for _, b := range f.view.maps() {
 		if b.kernel != nil {
-			maps = append(maps, b.lease(f.loop))
+			maps = append(maps, b.lease(f.loop.Call))
 		}
 	}
 	f.surveying = true

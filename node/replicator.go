@@ -73,9 +73,7 @@ type replicator struct {
 // run waits for events, and runs an iteration for each, until ctx ends.
 func (rp *replicator) run(ctx context.Context) {
 	housekeeping := time.NewTimer(rp.cluster.UntilBeat(tick))
-	defer housekeeping.Stop()
 	scanning := time.NewTimer(rp.cluster.UntilBeat(rp.scanTick))
-	defer scanning.Stop()
 	rp.settling = time.NewTicker(settleTick)
 	defer rp.settling.Stop()
 	rp.settling.Stop()

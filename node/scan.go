@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -104,7 +105,7 @@ func (sc *scanner) unchanged(ctx context.Context, b *binding) (bool, error) {
 		_, ages := b.ScanLimit()
 		more := b.scan.drained || !b.state.Standby.Vouches() || ages // to do than to compare
 		if b.kernel != nil && b.scan.equal != nil && b.scan.equal.store == b.state.Store.Digest() && !more {
-			was, m = b.scan.equal, b.lease(sc.loop)
+			was, m = b.scan.equal, b.lease(sc.loop.Call)
 		}
 	}); err != nil || was == nil {
 		return false, err
@@ -211,7 +212,7 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 			kernel = nil // bound since this scan was due: only its first scan can tell whose the contents are
 			return
 		}
-		drained, b.scan.drained, m, vouched = b.scan.drained, false, b.lease(sc.loop), b.state.Standby.Vouches()
+		drained, b.scan.drained, m, vouched = b.scan.drained, false, b.lease(sc.loop.Call), b.state.Standby.Vouches()
 		b.scan.scanBegan, b.scan.equal, is.store = sc.clock.now(), nil, b.state.Store.Digest()
 		began = b.scan.scanBegan
 		s = b.state.BeginScan(began, report, drained)
@@ -309,28 +310,28 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 
 // lease is a map as it was bound at one moment, for work beside the event loop.
 type lease struct {
-	loop    *loop.Loop
+	run     func(context.Context, func()) error
 	b       *binding
 	kernel  hostmap.Map
 	rebinds uint64
 }
 
-// lease must be called on the event loop.
-func (b *binding) lease(l *loop.Loop) lease { return lease{l, b, b.kernel, b.scan.rebinds} }
+// lease must be called on the event loop. run is its method Call, or Visit for work that leaves nothing to finish.
+func (b *binding) lease(run func(context.Context, func()) error) lease {
+	return lease{run, b, b.kernel, b.scan.rebinds}
+}
 
 // call runs f on the event loop. It returns errReplaced if the map was bound anew since the lease
 // began, or is about to be (capture.replaced).
 func (m lease) call(ctx context.Context, f func()) error {
-	replaced := false
-	err := m.loop.Call(ctx, func() {
-		if replaced = m.b.capture.replaced || m.b.kernel != m.kernel || m.b.scan.rebinds != m.rebinds; !replaced {
+	replaced := errReplaced
+	err := m.run(ctx, func() {
+		if !m.b.capture.replaced && m.b.kernel == m.kernel && m.b.scan.rebinds == m.rebinds {
+			replaced = nil
 			f()
 		}
 	})
-	if err == nil && replaced {
-		err = errReplaced
-	}
-	return err
+	return cmp.Or(err, replaced)
 }
 
 // endScans ends the scans that are running. The first one of a kernel map will begin anew.

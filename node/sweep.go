@@ -33,7 +33,7 @@ func (s sweeper) sweep(ctx context.Context, b *binding, _ int64) {
 		return
 	}
 	s.swept[b] = m
-	bound, into := b.lease(s.loop), b.Into
+	bound, into := b.lease(s.loop.Call), b.Into
 	s.loop.Go(func() {
 		for one, evicts := range m.Into() {
 			err := scan.Reader{}.Read(ctx, one, func(c scan.Chunk) error {
