@@ -62,7 +62,6 @@ check: ## the gate, which CI runs: lint, 'make test', the alert rules, large clu
 	@$(ROOT) true
 	@MAPGOSSIP_SEED= .ci/stages lint tidy generated test test-alerts test-large test-chaos test-race test-hooks example
 
-CONCURRENT := ./node ./gossip/... ./mapwatch ./api ./internal/...
 # These tests have many members, entries, seeds or virtual hours, and take most of their packages' time. The gate
 # runs them in a stage of their own without the race detector, and the soak with it.
 LARGE := TestAbsentMapForgets TestBindingStories TestBusyClusterIsInSync TestCachesOfChangingHosts \
@@ -75,10 +74,11 @@ LARGE := TestAbsentMapForgets TestBindingStories TestBusyClusterIsInSync TestCac
 	TestLayoutBack TestLayoutRollout TestListReplacedWhole TestManyDeadAddresses TestNeverCountedTwice \
 	TestNewcomerPassesNothingOn TestNewsTravelsAtOnce TestNotReadyBehind TestOnlyAtRandom TestOnlyTimersShowUse \
 	TestOverloadedMembersDelayNoHealing TestPartitionsHeal TestPastMembersCostNothing TestPinsLoseNoWrite TestReferences \
-	TestRefusedFollowAtOnce TestRenumbering TestRenumberingAtRandom TestReplacedMap TestReportOfTheFuture \
-	TestReturnAfterCollection TestSendForgets TestSimulatedJoinUnderLoad TestSimulatedPartition TestSimulatedStall \
-	TestSimulation TestSimulationCounts TestStallUnderLoad TestStartOrder TestToldMapsAreBounded TestZones
-LARGE_PATTERN := '^($(subst $() ,|,$(strip $(LARGE))))$$'
+	TestRefusedFollowAtOnce TestReloadUnderLoad TestRenumbering TestRenumberingAtRandom TestReplacedMap \
+	TestReportOfTheFuture TestReturnAfterCollection TestSendForgets TestSimulatedJoinUnderLoad TestSimulatedPartition \
+	TestSimulatedStall TestSimulation TestSimulationCounts TestStallUnderLoad TestStartOrder TestToldMapsAreBounded TestZones
+exactly = '^($(subst $() ,|,$(strip $(1))))$$'
+LARGE_PATTERN := $(call exactly,$(LARGE))
 
 # More packages at a time than cores: many tests wait for processes.
 test-packages:
@@ -96,7 +96,7 @@ test-alerts:
 	promtool test rules deploy/prometheus/alerts_test.yml
 
 test-large:
-	@$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -p 4 -run $(LARGE_PATTERN) ./node ./test/chaos ./gossip ./node/reconcile ./mapwatch
+	@$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -p 4 -run $(LARGE_PATTERN) ./node ./test/chaos ./gossip ./cmd/mapgossip ./node/reconcile ./mapwatch
 
 # The tests of test/*_e2e_test.go that the gate runs.
 GATE_HOSTS := ^TestBurst$$/^fexit$$|^TestPartition$$
@@ -107,8 +107,13 @@ test-chaos:
 	MAPGOSSIP_CHAOS=200 $(GOTEST) -run '^TestChaos$$' ./test/chaos
 	MAPGOSSIP_CHAOS=32 $(GOTEST) -run '^Test(Twins|NumberedTwin)$$' ./test/chaos
 
+# The race detector makes the many tests of node and gossip take five times as long. A file has the tests of one
+# feature, so the gate takes the first of each file, and the soak all.
+FIRST_TESTS = $(shell grep -hoP -m1 '^func \KTest(?!Main)\w+' node/*_test.go gossip/*_test.go)
+RACE = $(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -race -skip $(LARGE_PATTERN)
 test-race:
-	@$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -race -skip $(LARGE_PATTERN) $(CONCURRENT)
+	@$(RACE) -run $(call exactly,$(FIRST_TESTS)) ./node ./gossip
+	@$(RACE) ./gossip/internal/... ./gossip/simnet ./gossip/transport ./gossip/wire ./mapwatch ./api ./internal/...
 
 test-hooks: # every test of the hooks, in two guests of one core each; test/cmd/kernels/suite.go says of which ones only a sample
 	$(GO) run ./test/cmd/kernels -suites gate -kernels 6.12 -preempt full
