@@ -64,11 +64,24 @@ func (m *members) proofAge() time.Duration {
 	return time.Duration(rounds) * max(m.cfg.SyncInterval, leastProof)
 }
 
+// proof is the evidence about one map of one member. Times are Config.Boot.
+type proof struct {
+	at      int64 // its entries were equal to ours at some moment after this time; 0: never
+	doubted int64 // when the last doubt ended: a comparison that began earlier proves nothing, even if it ends later
+}
+
+// prove notes that the member's entries of a map were equal to ours at some moment after since.
+func (r *member) prove(mapName string, since int64) {
+	if p := r.equal[mapName]; since >= p.doubted {
+		r.equal[mapName] = proof{at: max(p.at, since), doubted: p.doubted}
+	}
+}
+
 // unproven returns for how long nothing has proved that the member's entries of the map are equal to
 // ours. now is Config.Boot.
 func (r *member) unproven(ours *localMap, now int64) time.Duration {
-	at, ever := r.equal[ours.Name]
-	if !ever {
+	at := r.equal[ours.Name].at
+	if at == 0 {
 		return math.MaxInt64
 	}
 	return time.Duration(now - at)
@@ -88,17 +101,17 @@ func (pr *proofs) proved(p *peer, mapName string, since int64) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	if r, m := pr.members.of(p), pr.maps.find(mapName); r != nil && m != nil && r.shares(m) {
-		r.equal[mapName] = max(r.equal[mapName], since)
+		r.prove(mapName, since)
 	}
 }
 
-// doubtEnded forgets the proof about a map of the member, if its last answer was that entries
-// wait there.
-func (pr *proofs) doubtEnded(p *peer, mapName string) {
+// doubtEnded voids the proofs about a map of the member, if its last answer was that entries
+// wait there. The answer that none wait was asked for at asked (Config.Boot).
+func (pr *proofs) doubtEnded(p *peer, mapName string, asked int64) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	if r := pr.members.of(p); r != nil && r.missing[mapName].Waiting > 0 {
-		delete(r.equal, mapName)
+		r.equal[mapName] = proof{doubted: asked}
 	}
 }
 
@@ -111,7 +124,7 @@ func (pr *proofs) provedAll(p *peer, complete map[*localMap]int64) {
 	r := pr.members.of(p)
 	for m, began := range complete {
 		if r != nil && r.shares(m) && pr.maps.find(m.Name) == m && r.missing[m.Name].Waiting+m.missing.Waiting == 0 {
-			r.equal[m.Name] = max(r.equal[m.Name], began)
+			r.prove(m.Name, began)
 		}
 	}
 }
@@ -179,7 +192,7 @@ func (c *Cluster) SetMissing(mapName string, m Missing) {
 	if local := c.maps.find(mapName); local != nil {
 		if local.missing.Waiting > 0 && m.Waiting <= 0 {
 			for _, r := range c.members.byName {
-				delete(r.equal, mapName)
+				r.equal[mapName] = proof{doubted: c.cfg.Boot()}
 			}
 		}
 		cut := func(n int) int { return min(max(n, 0), wire.MaxRoom) }

@@ -111,7 +111,7 @@ type member struct {
 	uncompared bool // no digests were compared since it arrived
 
 	compared time.Time          // when its digests were last compared with ours
-	equal    map[string]int64   // by map name: its entries were equal to ours at some moment after this time (Config.Boot)
+	equal    map[string]proof   // by map name
 	missing  map[string]Missing // by map name, as it said last; a new one with each answer
 	told     int64              // Config.Boot when it was asked for that; 0: never
 
@@ -293,7 +293,7 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 	}
 	now := c.cfg.Now()
 	r := &member{Meta: meta, cluster: meta.Cluster, name: node.Name, addr: node.Address(), self: node.Name == run.name,
-		state: StateAlive, since: now, maps: make(map[string]wire.MapState), equal: make(map[string]int64)}
+		state: StateAlive, since: now, maps: make(map[string]wire.MapState), equal: make(map[string]proof)}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if run.name != c.members.self || slices.Contains(c.members.former, r.name) {

@@ -192,7 +192,7 @@ func (m *members) savedPast() []byte {
 // addGoneLocked makes the record of a member that this run has not met.
 func (ro *roster) addGoneLocked(g Gone) *member {
 	r := &member{Meta: g.Meta, name: g.Name(), addr: g.Addr, state: g.State, since: earliest(g.Since, ro.cfg.Now()), removed: g.Removed,
-		maps: make(map[string]wire.MapState), equal: make(map[string]int64)}
+		maps: make(map[string]wire.MapState), equal: make(map[string]proof)}
 	ro.members.byName[r.name] = r
 	if r.removed {
 		ro.contacts.dismiss(r.Node)
