@@ -39,7 +39,7 @@ func (q *queries) askHoldings(p *peer) error {
 		if digest, read := ours[t.Name]; read && digest == t.Digest {
 			q.proofs.proved(p, t.Name, asked)
 		} else if t.Missing.Waiting == 0 {
-			q.proofs.doubtEnded(p, t.Name, asked)
+			q.proofs.doubtEnded(p, t.Name)
 		}
 	}
 	q.askPast(p)

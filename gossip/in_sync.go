@@ -30,7 +30,7 @@ import (
 // that lasts for longer than proofAge is always told.
 //
 // A proof is about entries. While it is in doubt what a kernel map holds, its latest changes are
-// in no entry. So when the doubt ends, proofs of before are void.
+// in no entry. So when the doubt ends, proofs that began before are void.
 
 const (
 	// A proof lasts for SyncInterval, but for leastProof at least.
@@ -106,12 +106,12 @@ func (pr *proofs) proved(p *peer, mapName string, since int64) {
 }
 
 // doubtEnded voids the proofs about a map of the member, if its last answer was that entries
-// wait there. The answer that none wait was asked for at asked (Config.Boot).
-func (pr *proofs) doubtEnded(p *peer, mapName string, asked int64) {
+// wait there. The doubt may have lasted until now.
+func (pr *proofs) doubtEnded(p *peer, mapName string) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	if r := pr.members.of(p); r != nil && r.missing[mapName].Waiting > 0 {
-		r.equal[mapName] = proof{doubted: asked}
+		r.equal[mapName] = proof{doubted: pr.cfg.Boot()}
 	}
 }
 
@@ -192,7 +192,9 @@ func (c *Cluster) SetMissing(mapName string, m Missing) {
 	if local := c.maps.find(mapName); local != nil {
 		if local.missing.Waiting > 0 && m.Waiting <= 0 {
 			for _, r := range c.members.byName {
-				r.equal[mapName] = proof{doubted: c.cfg.Boot()}
+				if r.shares(local) {
+					r.equal[mapName] = proof{doubted: c.cfg.Boot()}
+				}
 			}
 		}
 		cut := func(n int) int { return min(max(n, 0), wire.MaxRoom) }

@@ -9,28 +9,34 @@ import (
 // TestProofBegunInDoubt: a session runs while it is in doubt what a kernel map holds. The doubt ends with new entries,
 // before the session is recorded. That session proves nothing, and the next one does.
 func TestProofBegunInDoubt(t *testing.T) {
+	slow := lan
+	slow.Delay = 30 * time.Millisecond
 	for _, doubter := range []string{"a", "b"} {
 		t.Run(doubter, func(t *testing.T) {
-			virtual(t, lan, func(t *testing.T, w *world) {
+			virtual(t, slow, func(t *testing.T, w *world) {
 				a, b := w.start("a", addrA, unsynced()), w.start("b", addrB, unsynced(addrA))
 				within(t, 3*time.Second, "ready", ready(a, b))
 				p, m, host := a.roster.peers()[0], a.maps.find("flows"), a
 				if doubter == "b" {
 					host = b
 				}
-				differs := func(began int64) bool {
+				ask := func() {
 					if err := a.queries.askHoldings(p); err != nil {
 						t.Fatal(err)
 					}
+				}
+				differs := func(began int64) bool {
 					a.proofs.provedAll(p, map[*localMap]int64{m: began})
 					return slices.Contains(a.Members()[1].Differ, "flows")
 				}
 				host.SetMissing("flows", Missing{Waiting: 1})
-				began := a.cfg.Boot()
-				differs(began)
-				time.Sleep(time.Millisecond) // synctest's clock
-				host.fill("flows", 100, 1)
-				host.SetMissing("flows", Missing{})
+				ask()
+				began := a.cfg.Boot() + int64(slow.Delay/4)
+				time.AfterFunc(slow.Delay/2, func() { // while the next question is on its way
+					host.fill("flows", 100, 1)
+					host.SetMissing("flows", Missing{})
+				})
+				ask()
 				if !differs(began) {
 					t.Error("a session from before the end of the doubt counts as a proof")
 				}
