@@ -64,7 +64,7 @@ type hooks struct {
 	// flushing runs beside the event loop, and must merge what programs have changed in some maps so far.
 	flushing hook[func(ctx context.Context, some func(*binding) bool) error]
 	// polling asks whether a feature wants to see the elements of a map every second; nil: not now. A poller
-	// serves until the map is bound anew or cannot be read, and then ctx ends.
+	// serves until the map is bound anew or cannot be read, and then ctx ends. Both must leave nothing to finish.
 	polling hook[func(ctx context.Context, m lease) poller]
 }
 
@@ -83,7 +83,7 @@ type scanHooks struct {
 	done     func()                                  // on the event loop; not if the scan fails
 }
 
-// poller runs on the event loop before a read of hostmap.Map.Watched()[index]. It must leave nothing to finish.
+// poller runs on the event loop before a read of hostmap.Map.Watched()[index].
 type poller func(index int) pollHooks
 
 // pollHooks are what a feature wants of one such read. They run beside the event loop. Chunks are in host form.

@@ -98,9 +98,9 @@ func TestComparisonIsLinear(t *testing.T) {
 	})
 }
 
-// TestIdleIsLinear: each map is polled once a second. If each poll ended with a visit of all maps, the work of an idle
-// host would grow with the square of their number.
-func TestIdleIsLinear(t *testing.T) {
+// TestIdlePollsAreLinear: each map with fields is polled once a second. If each poll began with a visit of all maps,
+// the work of an idle host would grow with the square of their number.
+func TestIdlePollsAreLinear(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const seconds = 10
