@@ -77,7 +77,8 @@ LARGE := TestAbsentMapForgets TestBindingStories TestBusyClusterIsInSync TestCac
 	TestRefusedFollowAtOnce TestReloadUnderLoad TestRenumbering TestRenumberingAtRandom TestReplacedMap \
 	TestReportOfTheFuture TestReturnAfterCollection TestSendForgets TestSimulatedJoinUnderLoad TestSimulatedPartition \
 	TestSimulatedStall TestSimulation TestSimulationCounts TestStallUnderLoad TestStartOrder TestToldMapsAreBounded TestZones
-exactly = '^($(subst $() ,|,$(strip $(1))))$$'
+either = $(subst $() ,|,$(strip $(1)))
+exactly = '^($(call either,$(1)))$$'
 LARGE_PATTERN := $(call exactly,$(LARGE))
 
 # More packages at a time than cores: many tests wait for processes.
@@ -108,8 +109,8 @@ test-chaos:
 	MAPGOSSIP_CHAOS=32 $(GOTEST) -run '^Test(Twins|NumberedTwin)$$' ./test/chaos
 
 # The race detector makes the many tests of node and gossip take five times as long. A file has the tests of one
-# feature, so the gate takes the first of each file, and the soak all.
-FIRST_TESTS = $(shell grep -hoP -m1 '^func \KTest(?!Main)\w+' node/*_test.go gossip/*_test.go)
+# feature, so the gate takes the first of each file that is not large, and the soak all.
+FIRST_TESTS = $(shell grep -hoP -m1 '^func \K(?!($(call either,TestMain $(LARGE)))\b)Test\w+' node/*_test.go gossip/*_test.go)
 RACE = $(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -race -skip $(LARGE_PATTERN)
 test-race:
 	@$(RACE) -run $(call exactly,$(FIRST_TESTS)) ./node ./gossip
