@@ -22,7 +22,7 @@ type Options struct {
 
 // Run tries every way on every type and passes the cells to report. An unexpected
 // result is a cell with the outcome Unknown. Run returns an error if it could
-// not measure. It takes one or two minutes under emulation.
+// not measure. It takes about ten minutes under emulation.
 func Run(ctx context.Context, o Options, report func(Cell)) error {
 	if err := os.MkdirAll(o.Folder, 0o700); err != nil {
 		return err
