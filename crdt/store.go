@@ -92,7 +92,8 @@ type Slot uint32
 //
 // If the store does not know the key, Merge ignores a tombstone at or below the
 // floor of Progress, and refuses a value that Progress covers with ErrDeleted:
-// the key was deleted.
+// the key was deleted. It also refuses such a value if an obsolete tombstone
+// wins over it, so the result does not depend on when Collect runs.
 //
 // The error wraps ErrShape if the entry does not fit, and ErrMalformed if its
 // timestamp is before 1970. The store is then unchanged. Merge copies what it
@@ -115,14 +116,16 @@ func (s *Store) merge(e *Entry, readmit bool) (slot Slot, changed bool, err erro
 			switch {
 			case e.Deleted:
 				return 0, false, nil
-			case !readmit && !s.merging && s.progress.covers(e.Version):
-				s.refused++
+			case !readmit && s.refuse(e):
 				return 0, false, ErrDeleted
 			}
 		}
 		i = s.add(e)
 		b.insert(tag, i)
 	} else if !s.beats(e, i) {
+		if !e.Deleted && !readmit && s.obsolete(s.row(i)) && s.refuse(e) { // no exchange sends this tombstone
+			return 0, false, ErrDeleted
+		}
 		return Slot(i), false, nil
 	}
 	var is lanes
@@ -135,6 +138,15 @@ func (s *Store) merge(e *Entry, readmit bool) (slot Slot, changed bool, err erro
 	s.count(at, tag, is, r.lanes())
 	s.write(r, e, is)
 	return Slot(i), true, nil
+}
+
+// refuse reports whether the version of e shows that its key was deleted, and counts that.
+func (s *Store) refuse(e *Entry) bool {
+	if s.merging || !s.progress.covers(e.Version) {
+		return false
+	}
+	s.refused++
+	return true
 }
 
 // SetMerging says whether entries come from a cluster with another history. Merge then returns no

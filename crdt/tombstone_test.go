@@ -2,7 +2,9 @@ package crdt_test
 
 import (
 	"encoding/binary"
+	"errors"
 	"testing"
+	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 )
@@ -50,5 +52,29 @@ func TestCollectKeepsUp(t *testing.T) {
 	}
 	if removed < each*9/10 {
 		t.Errorf("the last call removed %d of %d new tombstones", removed, each)
+	}
+}
+
+// TestUncollectedTombstone: no exchange sends an obsolete tombstone, so the sender of an older value learns of
+// the delete only by ErrDeleted. That must not wait for Collect.
+func TestUncollectedTombstone(t *testing.T) {
+	const hour = int64(time.Hour)
+	for _, busy := range []bool{false, true} {
+		s := crdt.NewStore(1, 1)
+		value := crdt.Entry{Key: []byte{1}, Value: []byte{1}, Version: crdt.Version{Time: crdt.Timestamp{Wall: hour}, Member: "a"}}
+		tombstone := crdt.Entry{Key: value.Key, Deleted: true, Version: crdt.Version{Time: crdt.Timestamp{Wall: 2 * hour}, Member: "a"}}
+		want := func(when string, merge func(crdt.Entry) (crdt.Slot, bool, error), e crdt.Entry, want error) {
+			t.Helper()
+			if _, _, err := merge(e); !errors.Is(err, want) {
+				t.Errorf("busy %t, %s: %v, want %v", busy, when, err, want)
+			}
+		}
+		want("the delete", s.Merge, tombstone, nil)
+		want("above the floor", s.Merge, value, nil)
+		s.Progress().Update("a", 4*hour, 4*hour, nil, time.Hour, false)
+		s.RaiseFloor(3*hour, func(crdt.Slot) bool { return busy })
+		want("below the floor", s.Merge, value, crdt.ErrDeleted)
+		want("the delete again", s.Merge, tombstone, nil)
+		want("readmitted", s.Readmit, value, nil)
 	}
 }

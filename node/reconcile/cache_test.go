@@ -196,3 +196,25 @@ func TestDroppedEntriesComeBack(t *testing.T) {
 		t.Errorf("writes: %+v, want that of the entry in use", ops)
 	}
 }
+
+// TestUncollectedDrop: a kept element holds its obsolete drop in the store. The answers are those to a forgotten drop.
+func TestUncollectedDrop(t *testing.T) {
+	m, _ := overflow(100, 400)
+	now := agingStart + int64(time.Second)
+	m.Store.Progress().Update("self", now, now, nil, time.Hour, false)
+	old, _ := m.Store.Get(number(399))
+	old.Key, old.Value = number(399), number(399)
+	m.Drop(old, now)
+	m.spread()
+	m.Store.RaiseFloor(old.Version.Time.Wall, m.Busy)
+	if cur, _ := m.Store.Get(old.Key); !Dropped(cur) {
+		t.Fatalf("the store has %+v, want the drop", cur)
+	}
+	if _, _, err := m.Receive(old, "other", false, now); !errors.Is(err, crdt.ErrDeleted) || !Dropped(m.TombstoneFor(old, now)) {
+		t.Errorf("%v, answered by %+v", err, m.TombstoneFor(old, now))
+	}
+	m.Cache.SetPeers(Peers{Filled: true, Living: 2, Earlier: true})
+	if _, _, err := m.Receive(old, "other", false, now); err != nil {
+		t.Errorf("%v: a member of an earlier release would delete its element", err)
+	}
+}

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"errors"
 	"hash/maphash"
 	"time"
 
@@ -444,6 +445,9 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		k.holds = holdsEntry
 	}
 	slot, won, err = m.mergeChange(e, now)
+	if errors.Is(err, crdt.ErrDeleted) && m.Cache.peers.Earlier && m.readmits(e) { // an obsolete drop has won, see readmit
+		err = nil
+	}
 	if err != nil || !won {
 		return slot, false, err
 	}
