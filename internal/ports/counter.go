@@ -211,14 +211,18 @@ func (c *counterMap) adopt() {
 	}
 }
 
-// follow moves the counters that would soon allocate the ports of changed remote entries.
+// follow moves the counters that would soon allocate the ports of changed entries. These can be this host's own: the
+// agent may have restored them, or undone their deletes.
 func (c *counterMap) follow(v view, changed []crdt.Slot) {
 	if c.counters == nil || !c.started || c.validation.failed {
 		return
 	}
+	var read string    // the key of the counter that was read last
+	var element []byte // and its value
 	for _, slot := range changed {
 		e, ok := v.Store.At(slot)
-		if !ok || e.Deleted || e.Version.Member == v.Self {
+		own := e.Version.Member == v.Self
+		if !ok || e.Deleted || own && !c.adopted {
 			continue
 		}
 		key, port, ok := c.portOf(v, e)
@@ -229,8 +233,14 @@ func (c *counterMap) follow(v view, changed []crdt.Slot) {
 		if r, known := c.runs[key]; !known {
 			c.due[key] = true
 		} else if ahead := r.distance(r.from, port); r.has(port) && ahead < r.free {
+			if key != read {
+				read, element = key, c.element(key)
+			}
+			if own && element != nil && r.passed(port, c.load(element)) {
+				continue
+			}
 			r.free = ahead
-			c.advance(key, r, c.element(key))
+			c.advance(key, r, element)
 		}
 	}
 	c.moveDue(v)

@@ -143,3 +143,42 @@ func TestCounterOfOneHostStays(t *testing.T) {
 		}
 	}
 }
+
+// TestCounterAvoidsReturnedPorts: an entry of this host need not have a port that the counter has just allocated. The
+// agent may have undone its delete, or another member may have kept it while this host rebooted.
+func TestCounterAvoidsReturnedPorts(t *testing.T) {
+	for _, c := range []struct {
+		name                string
+		counter, port, want uint32
+	}{
+		{"the next port", 100, 100, 145},
+		{"a port just ahead", 102, 104, 147},
+		{"an allocated port", 102, 100, 102},
+		{"a counter that has the last allocated port", 102, 102, 102},
+	} {
+		h := newHost(t)
+		next := h.addCounter(100)
+		h.open(counterPin + "=key from 100 to 199")
+		h.maintain()
+		h.receive(190)
+		h.counters[0].counters.Apply([]mapwatch.Op{{Key: make([]byte, 4), Value: port(c.counter)}})
+		if h.merge(crdt.Entry{Key: port(c.port), Value: port(c.port)}, h.state.Self); next() != c.want {
+			t.Errorf("%s: the counter is %d, want %d", c.name, next(), c.want)
+		}
+	}
+}
+
+// TestCounterOfReturnedSubscriber: after a reboot, all connections of a subscriber may be this host's own.
+func TestCounterOfReturnedSubscriber(t *testing.T) {
+	h := newHost(t)
+	counters := h.kernel.AddMap(mapwatch.Shape{Target: counterPin, KeyBytes: 4, ValueBytes: 4, MaxEntries: 20})
+	h.open(counterPin + "=key from 100 to 199 of value")
+	h.maintain()
+	subscriber := port(7)
+	h.must(counters.Write(subscriber, port(100), 0))
+	h.Apply([]mapwatch.Op{{Key: port(100), Value: subscriber}})
+	h.merge(crdt.Entry{Key: port(100), Value: subscriber}, h.state.Self)
+	if next, _ := counters.Get(subscriber); binary.LittleEndian.Uint32(next) != 150 {
+		t.Errorf("the counter is %x, want 150", next)
+	}
+}
