@@ -284,9 +284,9 @@ func (h *handover) notifyAll() {
 }
 
 // undo deletes the connections that have ended during a handover, if the traffic has stayed on this host. After an error, the
-// takeover restores them.
-func (h *handover) undo(ctx context.Context, names []string) {
-	var undo reconcile.Undo
+// takeover restores them. incoming: see reconcile.Undo.
+func (h *handover) undo(ctx context.Context, names []string, incoming bool) {
+	undo := reconcile.Undo{Incoming: incoming}
 	if h.transfer(ctx, undo.Review, names...) == nil {
 		names = slices.Clone(names)
 		slices.Reverse(names) // as a group deletes: else a connection would still keep its deleted elements

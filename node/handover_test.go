@@ -593,20 +593,52 @@ func TestHandoverKeepsUsedConnection(t *testing.T) {
 	})
 }
 
-// TestUndoneHandoverKeepsPortForward: the old host flushes a kept element that outlasts its connections, and takes over again at once.
+// TestUndoneHandoverKeepsPortForward: the old host flushes a kept element that outlasts its connections, and takes over again,
+// at once or after a scan has passed the element to the new host.
 func TestUndoneHandoverKeepsPortForward(t *testing.T) {
 	t.Parallel()
+	for _, pause := range []time.Duration{0, someScans} {
+		withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
+			a, b := natPair(t, mode)
+			a.packet(t, 1)
+			pass(5 * time.Second)
+			forward, _ := natKeys(1)
+			_ = a.m.Remove(forward, 0)
+			pass(5 * time.Second)
+			a.agent.handOver(t, b.agent)
+			a.end()
+			pass(pause)
+			a.becomeActive(t)
+			pass(3 * natTimeout)
+			wantHalves(t, "after the takeover", false, true, a.natHost)
+		})
+	}
+}
+
+// TestTakeoverKeepsUsedConnection: the old host has missed its standby, and its cleanup deletes two connections. No scan has
+// seen yet that one of them had a packet on the new host.
+func TestTakeoverKeepsUsedConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, _ := busyPair(t, func(c *Config) { c.ScanInterval, c.Maps[0].IdleTimeout = time.Minute, time.Hour })
+		p.b.give(t, RoleActive)
+		pass(someScans)
+		p.b.poke(t, 0, 100)
+		p.a.end(t, 0, 1)
+		pass(someScans)
+		p.b.holds(t, map[int]int{0: 100, 2: 2, 3: 3})
+	})
+}
+
+// TestHandoverBackAfterFlush: the first host has flushed its map, and gets the flows back while the address is still on the other host.
+func TestHandoverBackAfterFlush(t *testing.T) {
 	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
-		a, b := natPair(t, mode)
-		a.packet(t, 1)
-		pass(5 * time.Second)
-		forward, _ := natKeys(1)
-		_ = a.m.Remove(forward, 0)
-		pass(5 * time.Second)
-		a.agent.handOver(t, b.agent)
-		a.end()
-		a.becomeActive(t)
-		pass(3 * natTimeout)
-		wantHalves(t, "after the takeover", false, true, a.natHost)
+		p, flows := busyPair(t, mode)
+		p.a.handOver(t, p.b)
+		p.a.end(t, 0, 1, 2, 3)
+		pass(someScans)
+		p.b.handOver(t, p.a)
+		p.a.end(t, 0, 1)
+		pass(someScans)
+		p.b.holds(t, flows)
 	})
 }

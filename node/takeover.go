@@ -167,7 +167,7 @@ func (n *Node) changeRoles(ctx context.Context, c roleChange) ([]RoleReport, err
 		_ = n.handover.transfer(ctx, reconcile.Prune, names...) // the next call fails, too
 	}
 	if outgoing && role == RoleActive {
-		n.handover.undo(ctx, names)
+		n.handover.undo(ctx, names, c.from != "")
 	}
 	began := n.clock.now()
 	maps, held := make([]*binding, len(names)), make([][]crdt.Slot, len(names))

@@ -16,6 +16,8 @@ import "github.com/mapgossip/mapgossip/crdt"
 
 // Undo decides that for all maps of a host. Run Prune and Review for each map, and then Delete.
 type Undo struct {
+	Incoming bool // the takeover is a step of a handover back, so the other host may still carry the traffic
+
 	used     bool // by this host
 	steady   bool // likewise, without a pause
 	absent   bool // the incoming host is
@@ -41,15 +43,22 @@ func (u *Undo) Review(m *Map, _ Referents) *Transfer {
 	return t
 }
 
-// Delete returns the Transfer that deletes the removed connections of one map, if their removals count.
+// Delete returns the Transfer that deletes the removed connections of one map, if their removals count. Otherwise the takeover
+// restores them, so they pass back to this member: the other host's cleanup must not end what packets may use here again.
 func (u *Undo) Delete(m *Map, _ Referents) *Transfer {
 	t := &Transfer{m: m}
-	if (u.used || m.Uses.hidesUse()) && (u.steady || !u.absent) && !u.doubtful && m.options.IdleTimeout > 0 {
-		t.passes = []pass{func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
-			if t.wasOwn(slot, e) && !m.keys.is(slot, flagEvicted|flagFailed) {
-				t.end(e, now, wall)
+	counts := (u.used || m.Uses.hidesUse()) && (u.steady || !u.absent) && !u.doubtful && m.options.IdleTimeout > 0
+	t.passes = []pass{func(slot crdt.Slot, e crdt.Entry, now, wall int64) {
+		switch {
+		case !t.wasOwn(slot, e):
+		case counts && !m.keys.is(slot, flagEvicted|flagFailed):
+			t.end(e, now, wall)
+		case !u.Incoming && m.Standby.hasReleased(e):
+			m.renew(slot, e, m.Stamps.ofTransfer(e, m.member, wall), now)
+			if !u.doubtful { // a flush also removes port forwards
+				m.Remnants.strandIfKept(slot, now)
 			}
-		}}
-	}
+		}
+	}}
 	return t
 }
