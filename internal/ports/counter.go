@@ -211,18 +211,14 @@ func (c *counterMap) adopt() {
 	}
 }
 
-// follow moves the counters that would soon allocate the ports of changed entries. These can be this host's own: the
-// agent may have restored them, or undone their deletes.
+// follow moves the counters that would soon allocate the ports of changed remote entries.
 func (c *counterMap) follow(v view, changed []crdt.Slot) {
 	if c.counters == nil || !c.started || c.validation.failed {
 		return
 	}
-	var read string    // the key of the counter that was read last
-	var element []byte // and its value
 	for _, slot := range changed {
 		e, ok := v.Store.At(slot)
-		own := e.Version.Member == v.Self
-		if !ok || e.Deleted || own && !c.adopted {
+		if !ok || e.Deleted || e.Version.Member == v.Self {
 			continue
 		}
 		key, port, ok := c.portOf(v, e)
@@ -233,14 +229,8 @@ func (c *counterMap) follow(v view, changed []crdt.Slot) {
 		if r, known := c.runs[key]; !known {
 			c.due[key] = true
 		} else if ahead := r.distance(r.from, port); r.has(port) && ahead < r.free {
-			if key != read {
-				read, element = key, c.element(key)
-			}
-			if own && element != nil && r.passed(port, c.load(element)) {
-				continue
-			}
 			r.free = ahead
-			c.advance(key, r, element)
+			c.advance(key, r, c.element(key))
 		}
 	}
 	c.moveDue(v)

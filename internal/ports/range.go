@@ -96,13 +96,6 @@ func (r freeRun) at(counter uint64, now int64) freeRun {
 	return r
 }
 
-// passed reports whether the program has allocated a port while it counted to a value. Some programs keep the last
-// allocated port in the counter, so the value itself counts.
-func (r freeRun) passed(port, counter uint64) bool {
-	ports := r.distance(r.from, counter)
-	return ports > 0 && r.distance(r.from, port) <= ports
-}
-
 // allocatedSince returns the ports that were allocated after a boot time, and forgets earlier ones. It skips what
 // exceeds most, the capacity of the map: then a daemon has reset the counter.
 func (r *freeRun) allocatedSince(after int64, most int) (ports []uint64) {

@@ -205,7 +205,8 @@ func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, h
 		how = endExpired
 	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || m.Uses.mayBeInUse(slot, m.Found.imported, m.Standby.tookOver, now)): // it did not know of the use here
 		how = endUnclear
-	case m.Owners.isAbsent(e.Version.Member), m.options.Pair && !m.Standby.now && m.options.connects(): // a packet may have come since the last scan
+	case m.Owners.isAbsent(e.Version.Member), m.Standby.incoming && m.options.connects(), // Prune does not know of a use here
+		m.options.Pair && !m.Standby.now && m.options.impliesExpiry(): // a packet may have come since the last scan
 		how = endByProxy
 	default:
 		return endDeleted, 0
