@@ -25,7 +25,7 @@ type portsFeature struct {
 func (f *portsFeature) subscribe(on *hooks) {
 	on.executed.add(func(b *binding, r reconcile.Ready) {
 		if a := hostmap.Allocators(b.kernel); a != nil {
-			a.Follow(portsReplica{f, b, a}, r.Save)
+			a.Follow(portsReplica{f, b, a}, r.Save, r.From != "")
 		}
 	})
 	maintain := func(b *binding) {

@@ -108,7 +108,7 @@ func (a *Allocators) open(kernel mapwatch.Kernel, c Config) error {
 			return fmt.Errorf("%w: free %s: %w", option.ErrConfig, spec.Target, err)
 		}
 		if spec.IsCounter() {
-			err = a.addCounter(&counterMap{kernel: kernel, spec: spec, port: port, typesFile: c.Types, capacity: a.Shape().MaxEntries}, types)
+			err = a.addCounter(&counterMap{kernel: kernel, spec: spec, port: port, typesFile: c.Types, elements: a.inner}, types)
 		} else {
 			err = a.addPool(&pool{Map: a.Map, kernel: kernel, spec: spec, port: port, swapped: types.swapped(spec.Port)}, c)
 		}
@@ -146,14 +146,15 @@ func (a *Allocators) Close() (err error) {
 }
 
 // Follow updates the allocators for the entries that have just changed. Call it after their writes to the kernel.
-func (a *Allocators) Follow(r Replica, changed []crdt.Slot) {
+// received means that another member has sent them.
+func (a *Allocators) Follow(r Replica, changed []crdt.Slot, received bool) {
 	v := view{r, r.Snapshot()}
 	for _, p := range a.pools {
 		p.follow(v, changed)
 		p.sweepWhenIdle(r)
 	}
 	for _, c := range a.counters {
-		c.follow(v, changed)
+		c.follow(v, changed, received)
 	}
 }
 

@@ -33,10 +33,10 @@ import (
 // option cannot harm a host that has carried all traffic.
 type counterMap struct {
 	kernel    mapwatch.Kernel
+	elements  mapwatch.Map // the map whose elements use the ports
 	spec      option.Allocator
 	typesFile string
 	port      portField
-	capacity  int               // of the map whose elements use the ports
 	holder    *schema.Reference // in such an element: the key of its counter; nil: an array has the only one at index 0
 
 	counters   mapwatch.Map       // nil: it does not exist at present
@@ -189,7 +189,11 @@ func (c *counterMap) load(element []byte) uint64 {
 
 // portOf returns the port of an entry, if it has one, and the key of the counter that allocates this port.
 func (c *counterMap) portOf(v view, e crdt.Entry) (counter string, port uint64, ok bool) {
-	key, value := v.HostKey(e.Key), v.HostValue(e.Value)
+	return c.portIn(v.HostKey(e.Key), v.HostValue(e.Value))
+}
+
+// portIn is portOf for an element.
+func (c *counterMap) portIn(key, value []byte) (counter string, port uint64, ok bool) {
 	if !c.port.when.Holds(key, value) {
 		return "", 0, false
 	}
@@ -199,6 +203,28 @@ func (c *counterMap) portOf(v view, e crdt.Entry) (counter string, port uint64, 
 		counter = string(c.holder.Append(nil, key, value))
 	}
 	return counter, nativeUint(c.port.Append(nil, key, value)), true
+}
+
+// eachPort calls fn with the counter and the port of each entry, and of each element whose delete is still to come: the agent
+// undoes that delete if a program uses the element.
+func (c *counterMap) eachPort(v view, fn func(counter string, port uint64)) {
+	for slot := range v.Store.Slots() {
+		e, ok := v.Store.At(slot)
+		if !ok {
+			continue
+		}
+		key, value := v.HostKey(e.Key), e.Value
+		if !e.Deleted {
+			value = v.HostValue(value)
+		} else if _, queued := v.Waiting(slot); !queued {
+			continue
+		} else if value, _ = c.elements.Lookup(key); value == nil {
+			continue
+		}
+		if counter, port, ok := c.portIn(key, value); ok {
+			fn(counter, port)
+		}
+	}
 }
 
 // adopt notes that there are connections whose ports the programs of this host may not have allocated.
@@ -211,14 +237,15 @@ func (c *counterMap) adopt() {
 	}
 }
 
-// follow moves the counters that would soon allocate the ports of changed remote entries.
-func (c *counterMap) follow(v view, changed []crdt.Slot) {
+// follow moves the counters that would soon allocate the ports of changed remote entries. Those that another member has sent
+// can be this host's own, from before a reboot.
+func (c *counterMap) follow(v view, changed []crdt.Slot, received bool) {
 	if c.counters == nil || !c.started || c.validation.failed {
 		return
 	}
 	for _, slot := range changed {
 		e, ok := v.Store.At(slot)
-		if !ok || e.Deleted || e.Version.Member == v.Self {
+		if !ok || e.Deleted || e.Version.Member == v.Self && !(received && c.adopted) {
 			continue
 		}
 		key, port, ok := c.portOf(v, e)
@@ -308,11 +335,11 @@ func (c *counterMap) moveDue(v view) {
 	}
 	due, used := c.due, make(map[string][]uint64, len(c.due))
 	if c.adopted {
-		for e := range v.entries() {
-			if key, port, ok := c.portOf(v, e); ok && due[key] {
-				used[key] = append(used[key], port)
+		c.eachPort(v, func(counter string, port uint64) {
+			if due[counter] {
+				used[counter] = append(used[counter], port)
 			}
-		}
+		})
 	}
 	c.due = make(map[string]bool)
 	c.move(due, used, v.Watermark())
@@ -385,7 +412,7 @@ func (c *counterMap) place(key string, element []byte, used []uint64, watermark 
 	}
 	slices.Sort(used)
 	r = ports.place(next, slices.Clone(used))
-	if recent := last.allocatedSince(watermark, c.capacity); len(recent) > 0 && c.adopted {
+	if recent := last.allocatedSince(watermark, c.elements.Shape().MaxEntries); len(recent) > 0 && c.adopted {
 		used = append(recent, used...)
 		slices.Sort(used)
 		if all := ports.place(next, used); all.free > 0 { // else the counter has wrapped around in that time

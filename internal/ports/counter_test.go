@@ -143,3 +143,50 @@ func TestCounterOfOneHostStays(t *testing.T) {
 		}
 	}
 }
+
+// TestCounterAvoidsOwnPortsAfterReboot: another member sends this host's connections back, and the agent restores them.
+func TestCounterAvoidsOwnPortsAfterReboot(t *testing.T) {
+	h := newHost(t)
+	next := h.addCounter(100)
+	h.open(counterPin + "=key from 100 to 199")
+	h.maintain()
+	h.receive(190)
+	h.maintain()
+	h.now.Add(int64(tick))
+	slot, _, err := h.state.Store.Merge(crdt.Entry{Key: port(101), Value: port(101), Version: crdt.Version{Member: h.state.Self}})
+	h.must(err)
+	h.Apply([]mapwatch.Op{{Key: port(101), Value: port(101)}})
+	if h.Follow(h, []crdt.Slot{slot}, true); next() != 146 {
+		t.Errorf("the counter is %d, want 146, the middle of 102 to 189", next())
+	}
+}
+
+// TestCounterAvoidsUndeletedElement: the agent has yet to look an element up before it deletes it, and may then keep it.
+func TestCounterAvoidsUndeletedElement(t *testing.T) {
+	h := newHost(t)
+	next := h.addCounter(100)
+	h.open(counterPin + "=key from 100 to 199")
+	h.maintain()
+	h.receive(150)
+	_, _, err := h.state.Store.Merge(crdt.Entry{Key: port(150), Deleted: true, Version: crdt.Version{Member: "other", Time: crdt.Timestamp{Wall: h.kernel.Now() + 1}}})
+	h.must(err)
+	if h.receive(100); next() != 125 {
+		t.Errorf("the counter is %d, want 125, the middle of 101 to 149", next())
+	}
+}
+
+// TestCounterOfLastPortStays: some programs keep the port of their newest connection in the counter. If that moved the
+// counter, all hosts would move theirs to the same port.
+func TestCounterOfLastPortStays(t *testing.T) {
+	h := newHost(t)
+	next := h.addCounter(100)
+	h.open(counterPin + "=key from 100 to 199")
+	h.maintain()
+	h.receive(190)
+	h.counters[0].counters.Apply([]mapwatch.Op{{Key: make([]byte, 4), Value: port(101)}})
+	h.maintain()
+	h.merge(crdt.Entry{Key: port(101), Value: port(101)}, h.state.Self)
+	if h.maintain(); next() != 101 {
+		t.Errorf("the counter has moved to %d", next())
+	}
+}

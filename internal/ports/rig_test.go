@@ -88,7 +88,7 @@ func (h *host) merge(e crdt.Entry, member string) {
 	default:
 		h.Apply([]mapwatch.Op{{Key: e.Key, Value: e.Value, Delete: e.Deleted}})
 	}
-	h.Follow(h, []crdt.Slot{slot})
+	h.Follow(h, []crdt.Slot{slot}, member != h.state.Self)
 }
 
 func (h *host) Snapshot() State               { return h.state }
@@ -99,7 +99,8 @@ func (h *host) HostValue(value []byte) []byte { return value }
 
 func (h *host) Waiting(slot crdt.Slot) (held, queued bool) {
 	e, ok := h.state.Store.At(slot)
-	return ok && !e.Deleted && h.state.Standby, false
+	_, present := h.connections.Get(e.Key)
+	return ok && !e.Deleted && h.state.Standby, ok && e.Deleted && present
 }
 
 func (h *host) Replicates(uint32, schema.Counter) (string, bool) {
