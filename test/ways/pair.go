@@ -124,8 +124,7 @@ func (p *pair) until(ctx context.Context, what string, done func() (bool, string
 	}
 }
 
-// untilEqual waits until both members are ready and have the same entries. It does not wait for "in sync": that needs
-// proofs of the last 3 s, and an emulated host takes longer to compare more than 100 maps.
+// untilEqual waits until both members are ready and in sync.
 func (p *pair) untilEqual(ctx context.Context) error {
 	return p.until(ctx, "equal", func() (bool, string) {
 		var states []string
@@ -134,12 +133,9 @@ func (p *pair) untilEqual(ctx context.Context) error {
 			if err != nil {
 				return false, err.Error()
 			}
-			if !s.Ready || len(s.Members) != 2 {
-				states = append(states, fmt.Sprintf("%s has %d members, not ready: %q", s.Node, len(s.Members), s.NotReady))
+			if !s.InSync || len(s.Members) != 2 {
+				states = append(states, fmt.Sprintf("%s has %d members, in sync %t, not ready: %q", s.Node, len(s.Members), s.InSync, s.NotReady))
 			}
-		}
-		if equal, state := p.delivered(0, p.maps...); !equal {
-			states = append(states, state)
 		}
 		for _, c := range p.cells {
 			if !c.isFilled() {
