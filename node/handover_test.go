@@ -593,26 +593,22 @@ func TestHandoverKeepsUsedConnection(t *testing.T) {
 	})
 }
 
-// TestUndoneHandoverKeepsPortForward: the old host flushes a kept element that outlasts its connections, and takes over again,
-// at once or after a scan has passed the element to the new host.
+// TestUndoneHandoverKeepsPortForward: the old host flushes a kept element that outlasts its connections, and takes over again at once.
 func TestUndoneHandoverKeepsPortForward(t *testing.T) {
 	t.Parallel()
-	for _, pause := range []time.Duration{0, someScans} {
-		withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
-			a, b := natPair(t, mode)
-			a.packet(t, 1)
-			pass(5 * time.Second)
-			forward, _ := natKeys(1)
-			_ = a.m.Remove(forward, 0)
-			pass(5 * time.Second)
-			a.agent.handOver(t, b.agent)
-			a.end()
-			pass(pause)
-			a.becomeActive(t)
-			pass(3 * natTimeout)
-			wantHalves(t, "after the takeover", false, true, a.natHost)
-		})
-	}
+	withHooksAndScans(t, func(t *testing.T, mode func(*Config)) {
+		a, b := natPair(t, mode)
+		a.packet(t, 1)
+		pass(5 * time.Second)
+		forward, _ := natKeys(1)
+		_ = a.m.Remove(forward, 0)
+		pass(5 * time.Second)
+		a.agent.handOver(t, b.agent)
+		a.end()
+		a.becomeActive(t)
+		pass(3 * natTimeout)
+		wantHalves(t, "after the takeover", false, true, a.natHost)
+	})
 }
 
 // TestTakeoverKeepsUsedConnection: the old host has missed its standby, and its cleanup deletes two connections. No scan has

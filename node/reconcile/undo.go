@@ -55,9 +55,7 @@ func (u *Undo) Delete(m *Map, _ Referents) *Transfer {
 			t.end(e, now, wall)
 		case !u.Incoming && m.Standby.hasReleased(e):
 			m.renew(slot, e, m.Stamps.ofTransfer(e, m.member, wall), now)
-			if !u.doubtful { // a flush also removes port forwards
-				m.Remnants.strandIfKept(slot, now)
-			}
+			m.Remnants.strandIfKept(slot, now) // as the incoming host has done
 		}
 	}}
 	return t
