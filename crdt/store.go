@@ -93,7 +93,7 @@ type Slot uint32
 // If the store does not know the key, Merge ignores a tombstone at or below the
 // floor of Progress, and refuses a value that Progress covers with ErrDeleted:
 // the key was deleted. It also refuses such a value if an obsolete tombstone
-// wins over it, so the result does not depend on when Collect runs.
+// wins over it, so that refusal does not wait for Collect.
 //
 // The error wraps ErrShape if the entry does not fit, and ErrMalformed if its
 // timestamp is before 1970. The store is then unchanged. Merge copies what it
