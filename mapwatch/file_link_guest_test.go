@@ -68,8 +68,11 @@ func TestProcessEndsBeforeHooks(t *testing.T) {
 	must(t, err)
 	h := openTestHost(t)
 	_, opened := newTestMap(t, h, 4, 4, 4)
-	// The kernel may finish before this process looks, so try several times.
-	for before := false; !before && version >= fileLinkSince; {
+	// The kernel may finish before this process looks, so wait for a victim whose hooks it finds.
+	for first, before := time.Now(), false; !before && version >= fileLinkSince; {
+		if time.Since(first) > guestPatience {
+			t.Fatalf("for %v, no victim ended before its hooks", guestPatience)
+		}
 		victim := exec.Command(os.Args[0], "-test.run=^TestEndVictim$", "-test.v")
 		victim.Env = append(os.Environ(), endVictimMap+"="+opened.Shape().Target)
 		victim.Stderr = os.Stderr
@@ -97,6 +100,9 @@ func TestProcessEndsBeforeHooks(t *testing.T) {
 		left := loaded(t, ids)
 		before = len(left) > 0
 		for len(loaded(t, ids)) > 0 {
+			if time.Since(began) > guestPatience {
+				t.Fatalf("programs %v are still loaded %v after the kill", loaded(t, ids), guestPatience)
+			}
 			time.Sleep(10 * time.Millisecond)
 		}
 		t.Logf("the process ended after %v with %d of %d hooks attached, the last one went after %v", ended, len(left), len(ids), time.Since(began))

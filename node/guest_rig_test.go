@@ -144,7 +144,10 @@ func (p *kernelPair) start(c Config) *Node {
 		must(p.t, <-ended)
 	})
 	// An emulated kernel can take longer to attach hooks than New waits.
-	for captured := false; !captured; time.Sleep(time.Millisecond) {
+	for begin, captured := time.Now(), false; !captured; time.Sleep(time.Millisecond) {
+		if time.Since(begin) > kernelPatience {
+			p.t.Fatalf("no capture within %v: %+v", kernelPatience, p.status(n))
+		}
 		must(p.t, n.call(p.t.Context(), func() { captured = n.capture.watch != nil }))
 	}
 	return n
