@@ -70,7 +70,7 @@ func TestXDPFilter(t *testing.T) {
 	}
 	now(addresses, "answered")
 	blocked := addresses[:4]
-	for round := range 2 {
+	for round := range 4 {
 		blocking, unblocking := shared.hosts[round%3], shared.hosts[(round+1)%3]
 		for _, c := range blocked {
 			do(t, blocking, xdpFilter+"ip %s --mode src", c)
