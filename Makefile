@@ -232,7 +232,7 @@ bench: ## a table of figures, each beside a yardstick measured in the same run, 
 	$(ROOT) $(GO) run ./test/cmd/bench -entries 100000 -run '^(renew|churn|tombstones|refresh)$$'
 	$(ROOT) $(GO) run ./test/cmd/bench -entries 10000000 -run '^(firstfill|renew)$$'
 
-bench-parts: ## every Go benchmark
+bench-parts: ## every Go benchmark that needs no guest
 	$(GO) test -run '^$$' -bench . ./...
 
 include test/soak.mk

@@ -90,6 +90,9 @@ soak-kubernetes:
 	$(ROOT) PATH="$(KUBERNETES)/bin:$$PATH" $(GO) -C test/kubernetes test -count=1 -timeout $(TIMEOUT) -v -tags cluster -run '^TestCluster$$'
 
 soak-bench: test-bench
+	CGO_ENABLED=0 $(GOTEST) -tags guest -exec '$(GO) run $(CURDIR)/test/cmd/labrun -kernel 6.12 --' \
+		-run '^$$' -bench '^BenchmarkUpdate$$' -benchtime 1x ./mapwatch
+	$(GOTEST) -tags lab -run '^$$' -bench . -benchtime 1x ./test/lab
 
 # One part for each suite of test/cmd/kernels and each kernel.
 soak-table-%:
