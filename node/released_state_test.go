@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"log/slog"
@@ -233,6 +234,32 @@ func TestReleasedRolesAndPorts(t *testing.T) {
 				}
 				if t.Failed() {
 					t.Log(log)
+				}
+			})
+		})
+	}
+}
+
+// TestReleasedCounts: a counter goes on from the sum that 7e80a18 stored. It is neither lost nor added again.
+func TestReleasedCounts(t *testing.T) {
+	for name, stored := range map[string]uint64{"7e80a18-killed": 11, "7e80a18-stopped": 16} {
+		t.Run(name, func(t *testing.T) {
+			openReleased(t, name, releasedDump(t, name), nil, func(t *testing.T, n *rigNode, kernel map[string]*fake.Map, log string) {
+				const more = 4
+				flows, key := kernel["flows"], []byte{0x10, 1, 0, 0}
+				value := []byte(flows.Content()[string(key)])
+				binary.LittleEndian.PutUint64(value, binary.LittleEndian.Uint64(value)+more)
+				if err := flows.Write(key, value, 0); err != nil {
+					t.Fatal(err)
+				}
+				pass(10 * time.Second)
+				entry, err := n.Entry(t.Context(), "flows", key)
+				if err != nil {
+					t.Fatal(err)
+				}
+				want := fmt.Sprintf("%x", binary.LittleEndian.AppendUint64(nil, stored+more))
+				if !strings.HasPrefix(entry.Value, want) || !strings.HasPrefix(entry.Kernel.Value, want) {
+					t.Errorf("the entry is %s and the element %s, want the counter %s\n%s", entry.Value, entry.Kernel.Value, want, log)
 				}
 			})
 		})
