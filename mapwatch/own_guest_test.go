@@ -268,7 +268,11 @@ func TestSoftirqWritesDuringApply(t *testing.T) {
 		}
 	}()
 	applied := 0
-	for counters(t, objects.Written)[writerSocket] < wanted {
+	for began := time.Now(); counters(t, objects.Written)[writerSocket] < wanted; {
+		if time.Since(began) > guestPatience {
+			t.Errorf("fewer than %d packets wrote within %v", wanted, guestPatience)
+			break // the sender may know why
+		}
 		ops := make([]Op, 256)
 		for i := range ops {
 			ops[i] = Op{Key: nativeKey(writerApply, i), Value: make([]byte, 8)}

@@ -46,7 +46,7 @@ func Example() {
 	for _, node := range []*node.Node{first, second} {
 		go func() { ended <- node.Run(running) }()
 	}
-	for ready := false; !ready; time.Sleep(10 * time.Millisecond) {
+	for ready := false; !ready && ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
 		ready, _ = second.Ready(ctx)
 	}
 
