@@ -103,14 +103,14 @@ func (t *listEditor) heard(m *swim.PushPull) (card []byte) {
 		return nil // memberlist's own, between members
 	}
 	state, _ := wire.Open(m.State) // without one, no member is the sender
-	other, foreign := t.c.identity.foreign(state.Sender, livingParties(m))
+	other, foreign := t.identity.foreign(state.Sender, livingParties(m))
 	if foreign {
 		other.Card = cardOf(m.Card)
 		other.Seedless = other.Seedless || m.Card == nil && other.Stage == wire.Alone // it is its only seed
 	}
 	switch {
 	case t.call == nil && foreign:
-		return t.c.unifier.called(other, t.c.resolver.ownAddrs()).Encode("")
+		return t.unifier.called(other, t.resolver.ownAddrs()).Encode("")
 	case t.call == nil:
 	case foreign:
 		t.call.callee, t.call.foreign = other, true

@@ -198,7 +198,7 @@ func TestListOfStranger(t *testing.T) {
 		c.net.current.Store(new(run))
 		p := new(pipe)
 		p.in.Write(listOfGuest())
-		got, err := io.ReadAll((&listEditor{c: c, to: hearsEqual}).intercept(p))
+		got, err := io.ReadAll(c.newListEditor().intercept(p, hearsEqual))
 		if err != nil || bytes.Equal(got, listOfGuest()) != (keys != nil) {
 			t.Errorf("encrypted: %v, read %q, %v", keys != nil, got, err)
 		}
@@ -214,7 +214,7 @@ func TestListOfNothing(t *testing.T) {
 	p.in.Write(slices.Concat(list[:at], []byte{0xce, 0, 0x10, 0, 0}, list[at+1:], bytes.Repeat([]byte{0x80}, 1<<20)))
 	c := newCluster(DefaultConfig(), nil)
 	c.net.current.Store(new(run))
-	if got, err := io.ReadAll((&listEditor{c: c, to: hearsEqual}).intercept(p)); err == nil {
+	if got, err := io.ReadAll(c.newListEditor().intercept(p, hearsEqual)); err == nil {
 		t.Errorf("memberlist is to read %d bytes", len(got))
 	}
 }

@@ -43,15 +43,21 @@ const (
 // translator is the transport as memberlist sees it. It also opens and closes the second seal of package swim.
 type translator struct {
 	memberlist.Transport
-	c       *Cluster
+	net      *endpoint
+	roster   *roster
+	unifier  *unifier
+	receiver *receiver
+
+	editor  listEditor // each stream gets a copy
 	streams chan net.Conn
 }
 
 var _ memberlist.NodeAwareTransport = (*translator)(nil)
 
-// translated wraps c.under. Close ends the goroutines that it starts.
+// translated wraps c.net.under. Close ends the goroutines that it starts.
 func (c *Cluster) translated() *translator {
-	x := &translator{Transport: c.net.under, c: c, streams: make(chan net.Conn)}
+	x := &translator{Transport: c.net.under, net: c.net, roster: c.roster, unifier: c.unifier, receiver: c.receiver,
+		editor: c.newListEditor(), streams: make(chan net.Conn)}
 	c.life.launch(c.receiver.readPackets)
 	c.life.launch(func() {
 		for {
@@ -61,7 +67,7 @@ func (c *Cluster) translated() *translator {
 			case conn := <-c.net.under.StreamCh():
 				c.receiver.relieveReader()
 				select {
-				case x.streams <- (&listEditor{c: c, to: hearsEqual}).intercept(c.net.keys.OpenStream(conn)):
+				case x.streams <- x.editor.intercept(c.net.keys.OpenStream(conn), hearsEqual):
 				case <-c.life.ctx.Done():
 					_ = conn.Close()
 					return
@@ -74,11 +80,11 @@ func (c *Cluster) translated() *translator {
 
 func (x *translator) StreamCh() <-chan net.Conn { return x.streams }
 
-func (x *translator) PacketCh() <-chan *memberlist.Packet { return x.c.receiver.listPackets }
+func (x *translator) PacketCh() <-chan *memberlist.Packet { return x.receiver.listPackets }
 
 func (x *translator) WriteToAddress(b []byte, to memberlist.Address) (time.Time, error) {
-	x.c.receiver.relieveReader()
-	return x.c.net.writePacket(b, to)
+	x.receiver.relieveReader()
+	return x.net.writePacket(b, to)
 }
 
 func (x *translator) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
@@ -86,22 +92,23 @@ func (x *translator) DialTimeout(addr string, timeout time.Duration) (net.Conn, 
 }
 
 func (x *translator) DialAddressTimeout(to memberlist.Address, timeout time.Duration) (conn net.Conn, err error) {
-	x.c.receiver.relieveReader()
+	x.receiver.relieveReader()
 	if aware, ok := x.Transport.(memberlist.NodeAwareTransport); ok {
 		conn, err = aware.DialAddressTimeout(to, timeout)
 	} else {
 		conn, err = x.Transport.DialTimeout(to.Addr, timeout)
 	}
-	joining, _ := x.c.unifier.calls.Load(to.Name)
-	switch hears := x.c.roster.hearingOf(to.Name); {
+	joining, _ := x.unifier.calls.Load(to.Name)
+	switch hears := x.roster.hearingOf(to.Name); {
 	case err != nil:
 	case joining != nil:
-		a := joining.(*call)
-		conn = (&listEditor{c: x.c, to: hearsEqual, call: a, card: x.c.unifier.cardFor(a.addr)}).intercept(conn)
+		editor, a := x.editor, joining.(*call)
+		editor.call, editor.card = a, x.unifier.cardFor(a.addr)
+		conn = editor.intercept(conn, hearsEqual)
 	case hears != hearsAll:
-		conn = (&listEditor{c: x.c, to: hears}).intercept(conn)
-	case x.c.net.keys != nil:
-		conn = x.c.net.keys.SealStream(conn)
+		conn = x.editor.intercept(conn, hears)
+	case x.net.keys != nil:
+		conn = x.net.keys.SealStream(conn)
 	}
 	return conn, err
 }
@@ -171,15 +178,26 @@ const maxListed = 2 * (maxMembers + maxGone)
 
 // listEditor is the swim.Editor of one stream.
 type listEditor struct {
-	c    *Cluster
+	*env
+	net        *endpoint
+	identity   *identity
+	resolver   *resolver
+	unifier    *unifier
+	introducer *introducer
+
 	to   hearing // the other side
 	call *call   // nil unless this member calls
 	card []byte  // goes with the push/pull that this member writes
 }
 
-// intercept returns the stream as memberlist is to use it.
-func (t *listEditor) intercept(conn net.Conn) net.Conn {
-	return &swim.Stream{Conn: conn, Cluster: t.c.cfg.Cluster, Keys: t.c.net.keys, MaxMembers: maxListed, Editor: t}
+func (c *Cluster) newListEditor() listEditor {
+	return listEditor{env: c.env, net: c.net, identity: c.identity, resolver: c.resolver, unifier: c.unifier, introducer: c.introducer}
+}
+
+// intercept returns the stream as memberlist is to use it. The stream gets a copy of t, because Inbound changes the editor.
+func (t listEditor) intercept(conn net.Conn, to hearing) net.Conn {
+	t.to = to
+	return &swim.Stream{Conn: conn, Cluster: t.cfg.Cluster, Keys: t.net.keys, MaxMembers: maxListed, Editor: &t}
 }
 
 func (t *listEditor) Inbound(m *swim.PushPull) (changed bool) {
@@ -192,7 +210,7 @@ func (t *listEditor) Inbound(m *swim.PushPull) (changed bool) {
 	}
 	t.to = hearsGuests
 	for _, l := range translateFromGuest(m) {
-		t.c.introducer.introduce(l.Name, l.Addr, l.Port, false)
+		t.introducer.introduce(l.Name, l.Addr, l.Port, false)
 	}
 	return true
 }
