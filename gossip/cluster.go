@@ -170,7 +170,7 @@ func Open(cfg Config, r Replica) (*Cluster, error) {
 		}
 		c.queries.keyring = &keyring{ring: c.net.keys, keep: cfg.KeepKeyring, kept: cfg.KeepKeyring != nil}
 	}
-	c.netLog = log.New(&logBridge{cluster: c, log: cfg.Logger, now: time.Now}, "", 0)
+	c.netLog = log.New(&logBridge{observe: c.observe, log: cfg.Logger, now: time.Now}, "", 0)
 	if c.net.under = cfg.Transport; c.net.under == nil {
 		var err error
 		if c.net.transport, err = transport.Open(cfg.Bind, len(cfg.Keyring) > 0, c.netLog, cfg.Logger, c.random); err != nil {

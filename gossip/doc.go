@@ -55,6 +55,13 @@
 //
 // The receiver finds the member that sent a frame, and calls the dispatcher.
 //
+// memberlist calls the parts through adapters, which come last. No part or adapter holds the Cluster:
+//
+//	listEditor      edits the push/pull of one stream
+//	translator      is memberlist's transport, and gives streams a listEditor
+//	delegate        takes memberlist's events; a callback tells Cluster that a member arrived
+//	logBridge       takes memberlist's log; a callback tells Cluster what only the log reports
+//
 // A method whose name ends in Locked needs the guard, and so do those of members, contacts and localMaps
 // unless they say otherwise. memberlist's lock is taken before the guard, and the locks of a peer after it.
 //

@@ -244,7 +244,7 @@ func TestNothingSaid(t *testing.T) {
 // TestNewsBeforeTheFirstRun: the port is open, and memberlist takes messages, before it has begun.
 func TestNewsBeforeTheFirstRun(t *testing.T) {
 	c := newCluster(DefaultConfig(), nil)
-	d := &delegate{c, new(run)}
+	d := c.newDelegate(new(run))
 	if err := d.NotifyAlive(&memberlist.Node{Name: "a-0123456789abcdef", DCur: wire.Protocol2}); !errors.Is(err, errUntranslated) {
 		t.Error(err)
 	}

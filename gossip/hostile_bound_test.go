@@ -82,7 +82,7 @@ func TestLivingMembersAreBounded(t *testing.T) {
 		m := invented(i)
 		return &memberlist.Node{Name: m.Name(), Addr: net.IPv4(10, 0, 0, 1), Meta: m.Encode()}
 	}
-	d := &delegate{c, c.net.me()}
+	d := c.newDelegate(c.net.me())
 	if err := d.NotifyAlive(node(maxMembers)); err != nil {
 		t.Errorf("the last one: %v", err)
 	}

@@ -27,7 +27,7 @@ const stateTimeout = 2 * time.Second
 // listConfig returns memberlist's configuration for a run at an address.
 func (c *Cluster) listConfig(r *run, at netip.Addr) *memberlist.Config {
 	ml := swim.Config(c.cfg.Cluster, c.net.keys)
-	d := &delegate{c, r}
+	d := c.newDelegate(r)
 	ml.Name, ml.Transport, ml.Logger = r.name, c.link, c.netLog
 	ml.AdvertiseAddr, ml.AdvertisePort = "", int(cmp.Or(c.cfg.Advertise.Port(), c.cfg.Bind.Port()))
 	if c.net.transport != nil {
@@ -45,11 +45,27 @@ func (c *Cluster) listConfig(r *run, at netip.Addr) *memberlist.Config {
 // delegate is what memberlist calls. Its methods run inside memberlist's loops and locks,
 // some before Open returns. They never block and never call memberlist.
 type delegate struct {
-	c *Cluster
+	*env
+	mu          *guard
+	life        *lifecycle
+	members     *members
+	identity    *identity
+	reports     *reports
+	detector    *detector
+	introducer  *introducer
+	antiEntropy *antiEntropy
+	receiver    *receiver
+	arrive      func(*run, *memberlist.Node) // Cluster.arrive: an arrival concerns most parts
+
 	r *run
 }
 
-func (d *delegate) NodeMeta(int) []byte { return d.c.identity.metaOf(d.r).Encode() }
+func (c *Cluster) newDelegate(r *run) *delegate {
+	return &delegate{env: c.env, mu: c.mu, life: c.life, members: c.members, identity: c.identity, reports: c.reports,
+		detector: c.detector, introducer: c.introducer, antiEntropy: c.antiEntropy, receiver: c.receiver, arrive: c.arrive, r: r}
+}
+
+func (d *delegate) NodeMeta(int) []byte { return d.identity.metaOf(d.r).Encode() }
 
 // NotifyMsg copies what may be a packet, because memberlist uses its buffer again. A
 // message of a stream has a buffer of its own (memberlist: readUserMsg).
@@ -57,7 +73,7 @@ func (d *delegate) NotifyMsg(frame []byte) {
 	if len(frame) < transport.MaxPacketBytes {
 		frame = bytes.Clone(frame)
 	}
-	d.c.receiver.deliver(frame)
+	d.receiver.deliver(frame)
 }
 
 // GetBroadcasts is empty: entries travel by messages of our own, because
@@ -65,32 +81,32 @@ func (d *delegate) NotifyMsg(frame []byte) {
 func (d *delegate) GetBroadcasts(int, int) [][]byte { return nil }
 
 func (d *delegate) LocalState(join bool) []byte {
-	ctx, cancel := context.WithTimeout(d.c.life.ctx, stateTimeout)
+	ctx, cancel := context.WithTimeout(d.life.ctx, stateTimeout)
 	defer cancel()
-	s, _ := d.c.antiEntropy.state(ctx)
-	return d.c.reports.abridgeForAll(s, join).Encode(d.r.name)
+	s, _ := d.antiEntropy.state(ctx)
+	return d.reports.abridgeForAll(s, join).Encode(d.r.name)
 }
 
-func (d *delegate) MergeRemoteState(frame []byte, _ bool) { d.c.receiver.deliver(bytes.Clone(frame)) }
+func (d *delegate) MergeRemoteState(frame []byte, _ bool) { d.receiver.deliver(bytes.Clone(frame)) }
 
 // NotifyAlive refuses members that this one cannot talk to. The cluster's name
 // is memberlist's label and was checked before.
 func (d *delegate) NotifyAlive(node *memberlist.Node) error {
 	if node.DCur == wire.Protocol2 {
-		d.c.introducer.introduce(node.Name, node.Addr, node.Port, !wire.KnowsGuests(node.Name))
+		d.introducer.introduce(node.Name, node.Addr, node.Port, !wire.KnowsGuests(node.Name))
 		return errUntranslated
 	}
 	if err := speaksWithUs(node); err != nil {
 		return err
 	}
 	m, _ := wire.DecodeMeta(node.Meta) // speaksWithUs did it, too
-	now := d.c.cfg.Now()
-	d.c.mu.Lock()
-	defer d.c.mu.Unlock()
-	if err := d.c.members.roomFor(node.Name, now); err != nil {
+	now := d.cfg.Now()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err := d.members.roomFor(node.Name, now); err != nil {
 		return err
 	}
-	return d.c.identity.admitsLocked(node.Name, m.Cluster)
+	return d.identity.admitsLocked(node.Name, m.Cluster)
 }
 
 // speaksWithUs returns why this member cannot talk to another one; nil if it can.
@@ -120,60 +136,60 @@ func (d *delegate) NotifyMerge(nodes []*memberlist.Node) error {
 			continue
 		}
 		if err := speaksWithUs(n); err != nil {
-			d.c.log.Warn("refused to merge with other members", "addr", n.Address(), "error", err)
+			d.log.Warn("refused to merge with other members", "addr", n.Address(), "error", err)
 			return err
 		}
 		p, _ := partyOf(swim.Member{Name: n.Name, Meta: n.Meta}) // speaksWithUs decoded it, too
 		living = append(living, p)
 	}
-	if _, foreign := d.c.identity.foreign("", slices.Values(living)); foreign {
+	if _, foreign := d.identity.foreign("", slices.Values(living)); foreign {
 		return errOtherCluster
 	}
 	return nil
 }
 
 func (d *delegate) NotifyJoin(node *memberlist.Node) {
-	wake(d.c.members.updates)
-	d.c.arrive(d.r, node)
+	wake(d.members.updates)
+	d.arrive(d.r, node)
 }
 
 func (d *delegate) NotifyLeave(node *memberlist.Node) {
-	wake(d.c.members.updates)
-	d.c.detector.depart(d.r, node.Name)
+	wake(d.members.updates)
+	d.detector.depart(d.r, node.Name)
 }
 
 // NotifyUpdate takes what a member says of the cluster now.
 func (d *delegate) NotifyUpdate(node *memberlist.Node) {
-	wake(d.c.members.updates)
+	wake(d.members.updates)
 	m, err := wire.DecodeMeta(node.Meta)
 	if err != nil {
 		return // refused by NotifyAlive before
 	}
-	d.c.mu.Lock()
-	defer d.c.mu.Unlock()
-	if r := d.c.members.byName[node.Name]; r != nil && !r.self {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if r := d.members.byName[node.Name]; r != nil && !r.self {
 		r.cluster = m.Cluster
-		if wake(d.c.identity.changed); m.Cluster.ID != d.c.identity.ID {
-			d.c.identity.settleLocked() // what other members say comes right after this
+		if wake(d.identity.changed); m.Cluster.ID != d.identity.ID {
+			d.identity.settleLocked() // what other members say comes right after this
 		}
 	}
 }
 
 // AckPayload is this member's wall clock. The member that probes compares it with its own.
 func (d *delegate) AckPayload() []byte {
-	return binary.BigEndian.AppendUint64(nil, uint64(d.c.cfg.Now().UnixNano()))
+	return binary.BigEndian.AppendUint64(nil, uint64(d.cfg.Now().UnixNano()))
 }
 
 func (d *delegate) NotifyPingComplete(node *memberlist.Node, rtt time.Duration, payload []byte) {
-	boot := d.c.cfg.Boot()
-	d.c.mu.Lock()
-	defer d.c.mu.Unlock()
-	r := d.c.members.byName[node.Name]
+	boot := d.cfg.Boot()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	r := d.members.byName[node.Name]
 	if r == nil {
 		return
 	}
 	if r.state == StateSuspect {
-		r.clear(d.c.cfg.Now())
+		r.clear(d.cfg.Now())
 	}
 	if len(payload) != 8 {
 		return
@@ -218,7 +234,7 @@ const (
 // all else at debug. Of warnings that differ only in numbers it writes one in ten
 // seconds, with the number of those that it skipped. Safe for concurrent use.
 type logBridge struct {
-	cluster *Cluster // learns of suspicions and refused senders; may be nil
+	observe func(swim.Event) // learns of suspicions and refused senders; may be nil
 	log     *slog.Logger
 	now     func() time.Time
 
@@ -234,8 +250,8 @@ type topic struct {
 func (b *logBridge) Write(p []byte) (int, error) {
 	line := strings.TrimSpace(string(p))
 	event := swim.ParseLine(line)
-	if b.cluster != nil {
-		b.cluster.observe(event)
+	if b.observe != nil {
+		b.observe(event)
 	}
 	level := slog.LevelDebug
 	// merge.go and member_guest.go see to the members that the delegate refuses with these errors.
