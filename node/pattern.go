@@ -350,7 +350,7 @@ func (bd *binder) examineBound(b *binding) {
 	c := b.MapConfig
 	d, err := bd.kernel.Describe(c.Target)
 	b.frozen = err == nil && (d.Frozen || d.ReadOnly != "")
-	if err == nil && d.Globals && !c.KeepsLocal() && !option.IsVouchedFor(b.Parsed) {
+	if err == nil && d.Globals && !b.HasLocalFields() && !option.IsVouchedFor(b.Parsed) {
 		bd.log.Warn("map has the global variables of a program: one host's writes replace the variables on all other hosts; give each host's own variables the field kind local, or add 'value: same' to the fields if there are none", "map", c.Name, "target", c.Target)
 	}
 }

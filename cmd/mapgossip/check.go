@@ -68,11 +68,11 @@ func check(ctx context.Context, o agentOptions, ofEnvironment []error, stdout io
 	if err != nil {
 		faults = append(faults, err)
 	}
-	here, elsewhere := c.InForce()
+	here, elsewhere := option.InForce(c.Maps, c.Node)
 	for _, m := range here {
 		if inner := seen.inner[m.Target]; len(inner) > 0 {
 			row("map", fmt.Sprintf("%s: %s as one (each a %s)", m.Target, api.Count(len(inner), "map"), shapeText(seen.maps[inner[0]])))
-		} else if pins, read := seen.matched[m.Target]; read && option.IsPattern(m) {
+		} else if pins, read := seen.matched[m.Target]; read && option.IsPattern(m.MapConfig) {
 			pins = slices.DeleteFunc(slices.Clone(pins), func(pin string) bool {
 				_, opened := seen.maps[pin]
 				return !opened || seen.isSkipped(pin)
@@ -105,8 +105,8 @@ func check(ctx context.Context, o agentOptions, ofEnvironment []error, stdout io
 			row("", fmt.Sprintf("the agent would wait for the map that entries go into: %v", seen.missing[m.Into]))
 			waiting++
 		}
-		for _, list := range m.FreeTargets() {
-			if why := seen.missing[list]; err == nil && why != nil {
+		for _, allocator := range m.Allocators {
+			if why := seen.missing[allocator.Target]; err == nil && why != nil {
 				warn("", fmt.Sprintf("warning: new connections get ports in use until there is this queue or map: %v", why))
 			}
 		}
@@ -119,12 +119,12 @@ func check(ctx context.Context, o agentOptions, ofEnvironment []error, stdout io
 		if m.Types != "" {
 			row("", "types from "+m.Types)
 		}
-		for _, text := range optionsInForce(m) {
+		for _, text := range optionsInForce(m.MapConfig) {
 			row("", text)
 		}
 	}
 	for _, m := range elsewhere {
-		row("map", fmt.Sprintf("%s: for other members only: %s", m.Name, strings.Join(option.Parse(m).MemberPatterns, ", ")))
+		row("map", fmt.Sprintf("%s: for other members only: %s", m.Name, strings.Join(m.MemberPatterns, ", ")))
 	}
 	if err == nil { // New has checked the configuration
 		for _, text := range c.Warnings() {

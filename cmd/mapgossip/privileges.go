@@ -41,8 +41,7 @@ func demandsOf(o agentOptions) (demands, error) {
 	if err != nil {
 		return demands{}, err
 	}
-	hasFields := func(m node.MapConfig) bool { return len(option.Parse(m).FieldList) > 0 || m.Profile != "" }
-	d := demands{kernel: version, records: o.config.Capture != mapwatch.ModeScan || slices.ContainsFunc(o.config.Maps, hasFields)}
+	d := demands{kernel: version, records: o.config.Capture != mapwatch.ModeScan}
 	d.symbols = o.config.Capture != mapwatch.ModeScan && mapwatch.HooksNeedAddresses()
 	var files []string
 	var targets []string
@@ -51,7 +50,9 @@ func demandsOf(o agentOptions) (demands, error) {
 			targets = append(targets, m.Into)
 		}
 		m, _ = option.WithProfile(m) // Validate reports the error
-		for _, f := range option.Parse(m).FieldList {
+		fields := option.Parse(m).FieldList
+		d.records = d.records || len(fields) > 0 || m.Profile != ""
+		for _, f := range fields {
 			if f.In != "" {
 				targets = append(targets, f.In)
 			}

@@ -1,7 +1,6 @@
 package option
 
 import (
-	"slices"
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/schema"
@@ -148,7 +147,7 @@ const (
 // KeepsLocal reports whether Fields leave some bytes of the map to each host.
 func (o *MapOptions) KeepsLocal() bool {
 	fields, err := schema.ParseFields(o.Fields)
-	return err == nil && slices.ContainsFunc(fields, func(f schema.Field) bool { return f.Kind == schema.Local })
+	return err == nil && hasLocal(fields)
 }
 
 // FreeTargets returns the targets of the queues and numbers that Free names.

@@ -201,7 +201,7 @@ func Run(ctx context.Context, s Setup) (*Result, error) {
 			open.Close()
 		}
 		r.Findings = append(r.Findings, m.compare(uses, s.Configs.IsKept(m.Name), err == nil)...)
-		if d, err := s.Kernel.Describe(m.Target); err == nil && d.Globals && !m.KeepsLocal() && !option.IsVouchedFor(m.Parsed) {
+		if d, err := s.Kernel.Describe(m.Target); err == nil && d.Globals && !m.HasLocalFields() && !option.IsVouchedFor(m.Parsed) {
 			r.add(finding.Finding{Map: m.Name, Kind: finding.MissingField, Severity: finding.Suspect, Answers: []string{vouch},
 				Evidence: "map " + m.Name + " has the global variables of a program, and one host's writes replace them on all hosts",
 				Remedy:   "give each host's own variables the field kind local, or add '" + vouch + "' to the fields if there are none"})
