@@ -24,6 +24,7 @@ func Advice(s status.Status, now time.Time) []string {
 			advice = append(advice, f.Remedy)
 		}
 	}
+	// The status may be that of another release, and has its reasons only as text.
 	filling := len(s.NotReady) > 0 && !slices.ContainsFunc(s.NotReady, func(why string) bool { return !strings.Contains(why, ": not filled: ") })
 	switch {
 	case len(advice) > 0:

@@ -150,7 +150,7 @@ func (c *collector) localMap(m status.MapStatus) {
 	switch {
 	case m.Error != "":
 		remedy := "fix the error above; the other members go on without this one"
-		if !m.Bound && strings.Contains(m.Error, mapwatch.ErrNotFound.Error()) {
+		if !m.Bound && strings.Contains(m.Error, mapwatch.ErrNotFound.Error()) { // a status has only the text
 			remedy = "nothing is at " + m.Target + ": start the program that makes it, or fix the agent's --map; the agent finds it within a second"
 		} else if m.PendingApply > 0 {
 			remedy = "fix the error above; every second the agent retries the writes that failed"

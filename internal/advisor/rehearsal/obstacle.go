@@ -191,17 +191,8 @@ func (r *run) explain(t *tally, why cause) string {
 		return fmt.Sprintf("map %s takes no entries here, because its loader has frozen it or the agent may only read it: 'mapgossip agent --check' says which", m.Name)
 	case KindStandby:
 		return fmt.Sprintf("map %s is on standby, and nothing has given %s a role since it booted: let keepalived run 'mapgossip takeover' when the address moves", m.Name, here)
-	case KindRow:
+	case KindRow, KindInterface:
 		return fmt.Sprintf("map %s: %s", m.Name, why.detail)
-	case KindInterface:
-		remedy := "" // the detail has it
-		if missing, is := strings.CutPrefix(why.detail, "this host has no interface "); is && !strings.Contains(missing, "; ") {
-			name, inKeys := strings.CutSuffix(missing, inKeys)
-			if remedy = ": create it, or give the one in its place this second name: ip link property add dev NAME altname " + name; inKeys {
-				remedy = ": create it, or rename the one in its place: ip link set dev NAME name " + name
-			}
-		}
-		return fmt.Sprintf("map %s: %s%s", m.Name, why.detail, remedy)
 	case KindRoom:
 		if m.WritableReason != "" {
 			return fmt.Sprintf("map %s has no room for them: %s", m.Name, m.WritableReason)

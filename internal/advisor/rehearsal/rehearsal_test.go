@@ -15,6 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	_ "github.com/mapgossip/mapgossip/test/raceproc"
@@ -167,7 +168,7 @@ func keys(ids ...uint32) map[uint32]bool {
 
 // TestObstacles: each state of a map has its obstacle, with the number of entries that it ends, and a remedy.
 func TestObstacles(t *testing.T) {
-	noInterface := errors.New("this host has no interface wan0: the entry waits for it")
+	noInterface := &schema.MissingInterface{Name: "wan0"}
 	for _, test := range []struct {
 		want, says string
 		change     func(v *fakeView, m *fakeMap)

@@ -244,24 +244,28 @@ func (r *run) obstacleTo(t *tally, e element) cause {
 	return cause{m.Name, KindRemoved, ""}
 }
 
-// inKeys ends the result of missingName if an alternative name of an interface would not help.
-const inKeys = ", which is in keys"
-
-// missingName says which interface or row an entry names that this host lacks. why is empty if there is none.
+// missingName says which interface or row an entry names that this host lacks, and the remedy. why is empty if
+// there is none.
 func missingName(m *Map, e crdt.Entry) (kind, why string) {
 	keyErr, valueErr := m.Elements.Translate(e)
-	if keyErr == nil && valueErr == nil {
+	err := cmp.Or(keyErr, valueErr)
+	if err == nil {
 		return "", ""
 	}
-	why, waits := strings.CutSuffix(cmp.Or(keyErr, valueErr).Error(), ": the entry waits for it")
-	if errors.As(cmp.Or(keyErr, valueErr), new(*schema.MissingRow)) {
+	why, waits := strings.CutSuffix(err.Error(), ": the entry waits for it")
+	if errors.As(err, new(*schema.MissingRow)) {
 		if waits {
 			why += ": add that row on this host"
 		}
 		return KindRow, why
 	}
-	if waits && keyErr != nil {
-		why += inKeys
+	var missing *schema.MissingInterface
+	switch {
+	case !waits || !errors.As(err, &missing):
+	case keyErr != nil: // an alternative name does not count in a key
+		why += ", which is in keys: create it, or rename the one in its place: ip link set dev NAME name " + missing.Name
+	default:
+		why += ": create it, or give the one in its place this second name: ip link property add dev NAME altname " + missing.Name
 	}
 	return KindInterface, why
 }
