@@ -70,7 +70,7 @@ func (c *Cluster) RefreshMember(node string) {
 func (c *Cluster) ActiveFor(maps []string) (nodes []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, r := range c.proofs.members.byName {
+	for _, r := range c.members.byName {
 		if !r.self && !r.gone() && slices.ContainsFunc(maps, func(name string) bool { return r.parts[name].Role == wire.RoleActive }) {
 			nodes = append(nodes, r.Node)
 		}

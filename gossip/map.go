@@ -195,13 +195,8 @@ func (c *Cluster) Drop(ctx context.Context, mapName string) error {
 func (c *Cluster) handOverMap(ctx context.Context, m *localMap) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // more members have been asked than need to answer
-	var heirs []*peer
 	c.mu.Lock()
-	for _, r := range c.members.byName {
-		if r.peer != nil && r.shares(m) && !r.peer.isStalled() && c.life.running.Load() {
-			heirs = append(heirs, r.peer)
-		}
-	}
+	heirs := c.members.peersWhere(func(r *member) bool { return r.shares(m) && !r.peer.isStalled() && c.life.running.Load() })
 	c.mu.Unlock()
 	have, want := 0, min(dropHeirs, len(heirs))
 	answers := make(chan error, len(heirs))

@@ -267,10 +267,8 @@ func (rd *readiness) tryFillLocked(m *localMap) (waitsFor string) {
 		return waitsFor
 	}
 	m.setFill(fillState{filled: true, elders: m.elders})
-	for _, r := range rd.members.byName {
-		if r.peer != nil && r.shares(m) {
-			r.peer.requestExchange() // that member waits for a source
-		}
+	for _, p := range rd.members.peersWhere(func(r *member) bool { return r.shares(m) }) {
+		p.requestExchange() // that member waits for a source
 	}
 	return ""
 }

@@ -68,13 +68,8 @@ func (c *Cluster) Unheld(ctx context.Context, mapName string, entries []crdt.Ent
 	if m == nil {
 		return nil, errDropped
 	}
-	var earlier []*peer
 	c.mu.Lock()
-	for _, r := range c.members.byName {
-		if r.peer != nil && !wire.KnowsDrops(r.name) && (!r.reported || r.shares(m)) {
-			earlier = append(earlier, r.peer)
-		}
-	}
+	earlier := c.members.peersWhere(func(r *member) bool { return !wire.KnowsDrops(r.name) && (!r.reported || r.shares(m)) })
 	c.mu.Unlock()
 	var buckets [crdt.Buckets][]crdt.Entry
 	for _, e := range entries {

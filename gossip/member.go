@@ -155,10 +155,13 @@ func (m *members) latestGone() map[string]*member {
 }
 
 // peers returns the other living members, in no order.
-func (m *members) peers() []*peer {
+func (m *members) peers() []*peer { return m.peersWhere(func(*member) bool { return true }) }
+
+// peersWhere returns the other living members that match, in no order. match sees only members with a peer.
+func (m *members) peersWhere(match func(*member) bool) []*peer {
 	peers := make([]*peer, 0, len(m.byName))
 	for _, r := range m.byName {
-		if r.peer != nil {
+		if r.peer != nil && match(r) {
 			peers = append(peers, r.peer)
 		}
 	}
