@@ -108,7 +108,7 @@ func (au *auditor) auditUnshared(ctx context.Context) finding.List {
 			return nil
 		}
 		r, _ := audit.Run(ctx, setup)
-		list := r.Findings.Except(finding.Unreadable) // an agent gives that privilege up on purpose
+		list := append(r.Findings, setup.ConfigFindings()...).Except(finding.Unreadable) // an agent gives that privilege up on purpose
 		unshared := slices.DeleteFunc(slices.Clone(list), func(f finding.Finding) bool {
 			return f.Kind == finding.MissingField && f.Severity == finding.Harmful // the status of the map has it
 		}).Lines()

@@ -56,7 +56,7 @@ func (v rehearsalView) Audit(ctx context.Context) (*audit.Result, error) {
 		return nil, err
 	}
 	r, _ := audit.Run(ctx, setup) // the findings say what cannot be read
-	r.Findings = append(r.Findings, audit.Options(setup.Configs.Configs())...)
+	r.Findings = append(r.Findings, setup.ConfigFindings()...)
 	return r, nil
 }
 

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/advisor"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
@@ -97,5 +99,29 @@ func TestRehearseMisfit(t *testing.T) {
 		}
 		pass(5 * time.Second)
 		wantRehearsal(t, b.rehearse(t, "n0"), "10 of 10 connections; 0 keeps flows")
+	})
+}
+
+// wantAdvice checks that the status of a host has this advice once the agent has run its audit, and that
+// the probes say yes.
+func wantAdvice(t *testing.T, n *rigNode, want string) {
+	t.Helper()
+	pass(2 * advisor.SampledScans * DefaultScanInterval)
+	s, err := n.Status(t.Context())
+	if err != nil || !s.Ready || !s.Healthy {
+		t.Fatalf("%q, %v", slices.Concat(s.NotReady, s.Unhealthy), err)
+	}
+	if advice := strings.Join(finding.Advice(s, time.Now()), "\n"); strings.Count(advice, want) != 1 {
+		t.Errorf("the status advises %q, want %q once", advice, want)
+	}
+}
+
+// TestStatusNamesOptions: the status has the warnings of --check about options.
+func TestStatusNamesOptions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := standIn(t, func(c *Config, _ *fake.Kernel, _ *fake.Map) {
+			c.Maps[0].MapOptions = MapOptions{Timer: time.Hour, IdleTimeout: 2 * time.Hour}
+		})
+		wantAdvice(t, b, "map flows: timer=1h0m0s is shorter than idle-timeout")
 	})
 }

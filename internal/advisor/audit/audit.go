@@ -150,6 +150,9 @@ func Options(maps []option.MapConfig) (list finding.List) {
 	return list
 }
 
+// ConfigFindings returns the findings that need no program. Run leaves them out, because --check has them already.
+func (s Setup) ConfigFindings() finding.List { return Options(s.Configs.Configs()) }
+
 // Result is an audit of one host.
 type Result struct {
 	Findings finding.List
