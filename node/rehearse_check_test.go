@@ -125,3 +125,40 @@ func TestStatusNamesOptions(t *testing.T) {
 		wantAdvice(t, b, "map flows: timer=1h0m0s is shorter than idle-timeout")
 	})
 }
+
+// TestUnwritableMap: the rehearsal and the status name a frozen map before a write to it has failed.
+func TestUnwritableMap(t *testing.T) {
+	const outer = lbDir + "outer"
+	for name, config := range map[string]MapConfig{
+		"into":       {Name: "more", Target: ownPin, MapOptions: MapOptions{Into: othersPin}},
+		"into inner": {Name: "more", Target: ownPin, MapOptions: MapOptions{Into: outer + "/*"}},
+		"inner":      {Name: "more", Target: outer + "/*"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := standIn(t, func(c *Config, kernel *fake.Kernel, _ *fake.Map) {
+					kernel.AddMap(mapwatch.Shape{Target: ownPin, Type: mapwatch.TypeLRUHash})
+					written := kernel.AddMap(mapwatch.Shape{Target: othersPin, Type: mapwatch.TypeLRUHash})
+					kernel.SetInner(outer, written)
+					if c.Maps = append(c.Maps, config); c.Node == "n1" {
+						written.Freeze()
+					}
+				})
+				wantRehearsal(t, b.rehearse(t, "n0"), "10 of 10 entries; 0 frozen more")
+				wantAdvice(t, b, "its loader has frozen it")
+			})
+		})
+	}
+}
+
+// TestRehearseFrozenOnce: the obstacle that counts the entries of a frozen map stands for the finding.
+func TestRehearseFrozenOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := standIn(t, func(c *Config, _ *fake.Kernel, m *fake.Map) {
+			if c.Node == "n1" {
+				m.Freeze()
+			}
+		})
+		wantRehearsal(t, b.rehearse(t, "n0"), "0 of 10 entries; 10 frozen flows; 0 direction flows")
+	})
+}

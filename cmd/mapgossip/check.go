@@ -19,6 +19,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
@@ -339,12 +340,8 @@ func (o *observer) findUnwritable(c node.Config) (warnings []string) {
 				continue
 			}
 			seen[target] = true
-			switch d, err := o.host.Describe(target); {
-			case err != nil || m.Direction == node.DirectionSend:
-			case d.Frozen:
-				warnings = append(warnings, "cannot write to "+target+": its loader has frozen it; leave that out of the loader, or replicate with direction=send")
-			case d.ReadOnly != "":
-				warnings = append(warnings, "cannot write to "+target+": "+d.ReadOnly)
+			if f, found := audit.Unwritable(o.host, m, target); found {
+				warnings = append(warnings, f.String())
 			}
 		}
 	}

@@ -79,6 +79,7 @@ const (
 	UnnamedAllocator                              // programs allocate ports from a map that free does not name
 	UnusedMap                                     // no program uses a replicated map
 	Expiry                                        // the option expire does not suit the other options
+	Unwritable                                    // a map is frozen, or the agent may only read it
 	Question                                      // the samples of suggest leave something open; package advisor computes these
 	Unreadable                                    // the programs cannot be read, so that findings may be missing
 	Unanswered                                    // a member does not say what its maps hold

@@ -151,7 +151,35 @@ func Options(maps []option.MapConfig) (list finding.List) {
 }
 
 // ConfigFindings returns the findings that need no program. Run leaves them out, because --check has them already.
-func (s Setup) ConfigFindings() finding.List { return Options(s.Configs.Configs()) }
+func (s Setup) ConfigFindings() finding.List {
+	list := Options(s.Configs.Configs())
+	for _, m := range s.Maps {
+		targets := []string{cmp.Or(m.Into, m.Target)}
+		if option.IsInner(targets[0]) {
+			targets, _ = s.Kernel.Inner(targets[0]) // the status of the map has the error
+		}
+		for _, target := range targets {
+			if f, found := Unwritable(s.Kernel, m.MapConfig, target); found {
+				list = append(list, f)
+				break
+			}
+		}
+	}
+	return list
+}
+
+// Unwritable returns a finding if the agent must write entries of c to the kernel map at target, and cannot.
+func Unwritable(kernel mapwatch.Kernel, c option.MapConfig, target string) (f finding.Finding, found bool) {
+	d, err := kernel.Describe(target)
+	if err != nil || c.Direction == option.DirectionSend || !d.Frozen && d.ReadOnly == "" {
+		return f, false
+	}
+	why := d.ReadOnly
+	if d.Frozen {
+		why = "its loader has frozen it; leave that out of the loader, or replicate with direction=send"
+	}
+	return finding.Finding{Map: c.Name, Kind: finding.Unwritable, Severity: finding.Harmful, Evidence: "cannot write to " + target + ": " + why}, true
+}
 
 // Result is an audit of one host.
 type Result struct {

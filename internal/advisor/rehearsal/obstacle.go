@@ -143,7 +143,7 @@ func addFindings(to *Rehearsal, findings finding.List, configs option.Set) (adde
 			if len(f.Answers) > 1 {
 				o.Text += ", or '" + f.Answers[1] + "' if the hosts cannot get the same port"
 			}
-		case finding.UnusedMap:
+		case finding.UnusedMap, finding.Unwritable:
 			if slices.ContainsFunc(to.Obstacles, func(has Obstacle) bool { return has.Map == o.Map && (has.Kind == o.Kind || has.Kind == KindMap) }) {
 				continue
 			}

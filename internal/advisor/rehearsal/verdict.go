@@ -49,6 +49,8 @@ func kindOf(f finding.Finding) string {
 		return KindProgram
 	case finding.Expiry:
 		return KindExpire
+	case finding.Unwritable:
+		return KindFrozen
 	case finding.Unreadable:
 		return KindCode
 	case finding.Unanswered:
