@@ -20,6 +20,7 @@ import (
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
@@ -297,7 +298,7 @@ func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 	seen.skipped = n.Skipped()
 	for _, target := range slices.Sorted(maps.Keys(seen.maps)) {
 		if why := hostmap.CapacityOf(seen.maps[target], host).Reason; why != "" {
-			seen.limited = append(seen.limited, fmt.Sprintf("map %s: %s", target, why))
+			seen.limited = append(seen.limited, finding.LimitedCapacity(target, why).String())
 		}
 	}
 	seen.unwritable = seen.findUnwritable(c)

@@ -137,7 +137,7 @@ func (c *collector) localMap(m status.MapStatus) {
 		note(Layout, ": "+m.Layouts, "this ends when all hosts have the new release, and the same fields")
 	}
 	if m.CapacityReason != "" {
-		c.add(Finding{Map: m.Name, Kind: Capacity, Remedy: subject + ": " + m.CapacityReason})
+		c.add(LimitedCapacity(m.Name, m.CapacityReason))
 	}
 	if m.Unresolved > 0 {
 		note(MapFault, fmt.Sprintf(": %d entries wait for rows that may be out of use: %s", m.Unresolved, m.MissingRow),
@@ -186,6 +186,11 @@ func (c *collector) localMap(m status.MapStatus) {
 		}
 		note(Clock, ": "+entries+" refused because of times too far in the future", "fix the clock of the member that sends them, or raise --max-clock-skew")
 	}
+}
+
+// LimitedCapacity returns the finding for a status.MapStatus.CapacityReason.
+func LimitedCapacity(mapName, reason string) Finding {
+	return Finding{Map: mapName, Kind: Capacity, Remedy: "map " + mapName + ": " + reason}
 }
 
 // undoneRemedy says what ends the undoing of deletes in a map.
