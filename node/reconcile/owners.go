@@ -126,7 +126,10 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall, now int64) bo
 	case e.Version == cur.Version: // the other member may have Options.Expire
 		return o.options.impliesExpiry() || cur.Version.Time.Wall == 0 && o.options.Expire == 0
 	}
-	return true
+	// A handover can pass an entry to an absent member. To refuse its end would bring back a connection whose port may be in
+	// use again. So only an element that would not show a packet of this host is defended.
+	passed := o.options.Pair && cur.Version.Member != o.member && !isFound(cur.Version)
+	return !passed || o.options.Refresh == 0 || o.options.adoptsTimers()
 }
 
 // isLaterConnection reports whether a found element is still alive at wall, and had a packet long after the tombstone e.

@@ -129,6 +129,20 @@ func (r *Remnants) strandIfKept(slot crdt.Slot, at int64) {
 	}
 }
 
+// recallKept notes which elements the restored entries refer to, for strandIfKept. A survey would come after the first exchange.
+func (r *Remnants) recallKept(l *Leftovers) {
+	for e := range r.store.All() {
+		if e.Deleted {
+			continue
+		}
+		for to, key := range l.keptBy(e) {
+			if slot, known := to.Store.Find(key); known && to.options.impliesExpiry() {
+				to.keys.advance(keptAnywhere, slot, 1)
+			}
+		}
+	}
+}
+
 // strand notes at some time (boot) that an element stays only for the entries that refer to it.
 func (r *Remnants) strand(slot crdt.Slot, at int64) {
 	if r.mayBeStatic() && r.options.impliesExpiry() {
