@@ -99,17 +99,6 @@ func mayCome(c option.Parsed, err error) bool {
 	return errors.Is(err, mapwatch.ErrNotFound) && target.ID == 0 // no later map gets this ID
 }
 
-// fitsShape returns an error if an option does not suit the type of the map.
-func fitsShape(c option.Parsed, shape mapwatch.Shape) error {
-	if wrong := option.NotWithCopies(c.MapOptions); option.HasInner(c.MapConfig) && wrong != "" {
-		return fmt.Errorf("%w: %s is for a single map, and %s stands for several: leave one out", ErrConfig, wrong, c.Target)
-	}
-	if c.Evict != "" && !shape.Evicts() {
-		return fmt.Errorf("%w: evict=%s is for maps of type %s; this one is %s and never evicts a key", ErrConfig, c.Evict, mapwatch.TypeLRUHash, shape.Type)
-	}
-	return nil
-}
-
 // checkTarget returns an error if m cannot be the map that c describes: another name has it
 // already, or an option does not suit its type.
 func (bd *binder) checkTarget(c option.Parsed, m hostmap.Map) error {
@@ -122,7 +111,7 @@ func (bd *binder) checkTarget(c option.Parsed, m hostmap.Map) error {
 	if _, err := linksIn(c, m); err != nil {
 		return err
 	}
-	return fitsShape(c, m.Shape())
+	return bd.opener.Fits(c, m.Shape(), bd.maps.configured)
 }
 
 func oneKernelMap(a, b string, id uint32) error {

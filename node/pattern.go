@@ -65,7 +65,7 @@ type patterns struct {
 // A pin that is left out or cannot be replicated is skipped and reported. taken has the names of
 // maps, by kernel map.
 func (mt *matcher) expand(configured option.Set, taken map[uint32]string) option.Set {
-	x := expansion{mt: mt, taken: taken, names: make(map[string]string), paths: make(map[string]bool), pinned: make(map[uint32]bool)}
+	x := expansion{mt: mt, taken: taken, tables: mt.opener.Tables(configured), names: make(map[string]string), paths: make(map[string]bool), pinned: make(map[uint32]bool)}
 	x.found = patterns{unpinned: make(map[string]int64), skipped: make(map[string]string), intended: make(map[string]bool), ended: make(map[string]bool)}
 	x.found.bound, x.found.former = mt.found.replaced(mt.maps.all)
 	for _, c := range configured {
@@ -101,6 +101,7 @@ func (mt *matcher) expand(configured option.Set, taken map[uint32]string) option
 type expansion struct {
 	mt      *matcher
 	taken   map[uint32]string // names of maps, by kernel map
+	tables  map[uint32]bool   // kernel maps that number fields read
 	names   map[string]string // targets of maps, by name
 	paths   map[string]bool   // all of these targets
 	pinned  map[uint32]bool   // kernel maps that have a pin
@@ -142,7 +143,7 @@ func (x *expansion) match(c option.Parsed) {
 		if x.paths[pin] {
 			continue
 		}
-		if why := leaveOut(c, pin, at[pin], x.found.former); why != "" {
+		if why := x.leaveOut(c, pin, at[pin]); why != "" {
 			x.found.skipped[pin], x.found.intended[pin] = why, true
 			x.found.unshared = append(x.found.unshared, gossip.Part{Map: option.NameOf(pin), LeftOut: true, Deaf: option.Excludes(c, pin) == "" && at[pin].Frozen && !at[pin].Globals})
 			continue
@@ -207,17 +208,18 @@ func (x *expansion) mapAt(pin string, c option.Parsed, known profile.Profile) (o
 	return m, err
 }
 
-// leaveOut returns why a pin has no state that hosts share; "" if it may have. former is
-// patterns.former.
-func leaveOut(c option.Parsed, pin string, d mapwatch.Description, former map[uint32]string) string {
+// leaveOut returns why a pin has no state that hosts share; "" if it may have.
+func (x *expansion) leaveOut(c option.Parsed, pin string, d mapwatch.Description) string {
 	if line := option.Excludes(c, pin); line != "" {
 		return "the configuration excludes " + line
 	}
-	switch was := former[d.ID]; {
+	switch was := x.found.former[d.ID]; {
 	case d.Globals:
 		return "it has the global variables of a program, and each host has its own; a --map of its own replicates it all the same"
 	case d.Frozen:
 		return "it is frozen, so no agent can write to it"
+	case x.tables[d.ID]:
+		return "it is the table of a number field, and each host has its own"
 	case was != "" && was != option.NameOf(pin):
 		return fmt.Sprintf("a loader has replaced this kernel map: map %s has another one now", was)
 	}

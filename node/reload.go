@@ -129,7 +129,7 @@ func (bd *binder) checkTargets(maps option.Set) (kept map[uint32]string, err err
 				faults = append(faults, fmt.Errorf("map %s: %w", c.Name, err))
 			}
 		}
-		if err := fitsShape(c, b.shape); err != nil {
+		if err := bd.opener.Fits(c, b.shape, maps); err != nil {
 			faults = append(faults, fmt.Errorf("map %s: %w", c.Name, err))
 		}
 	}
@@ -137,7 +137,7 @@ func (bd *binder) checkTargets(maps option.Set) (kept map[uint32]string, err err
 		m, err := bd.opener.Open(c)
 		if err == nil {
 			_, wrong := linksIn(c, m)
-			err = errors.Join(wrong, fitsShape(c, m.Shape()))
+			err = errors.Join(wrong, bd.opener.Fits(c, m.Shape(), maps))
 			for _, id := range m.IDs() {
 				if kept[id] != "" {
 					err = oneKernelMap(kept[id], c.Name, id)

@@ -1,0 +1,34 @@
+package hostmap
+
+import (
+	"fmt"
+
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// Tables returns the IDs of the kernel maps that the number fields of a configuration read. Each host assigns its own numbers,
+// so another host's row would send this host's connections elsewhere.
+func (o *Opener) Tables(configured option.Set) map[uint32]bool {
+	ids := make(map[uint32]bool)
+	for _, target := range configured.Tables() {
+		if d, err := o.Kernel.Describe(target); err == nil { // else it is no map that could be replicated
+			ids[d.ID] = true
+		}
+	}
+	return ids
+}
+
+// Fits returns an error if c, an item of a configuration, does not suit the kernel map that it leads to.
+func (o *Opener) Fits(c option.Parsed, shape mapwatch.Shape, configured option.Set) error {
+	if wrong := option.NotWithCopies(c.MapOptions); option.HasInner(c.MapConfig) && wrong != "" {
+		return fmt.Errorf("%w: %s is for a single map, and %s stands for several: leave one out", option.ErrConfig, wrong, c.Target)
+	}
+	if c.Evict != "" && !shape.Evicts() {
+		return fmt.Errorf("%w: evict=%s is for maps of type %s; this one is %s and never evicts a key", option.ErrConfig, c.Evict, mapwatch.TypeLRUHash, shape.Type)
+	}
+	if o.Tables(configured)[shape.ID] {
+		return fmt.Errorf("%w: it is the table of a number field, and other hosts' rows would redirect this host's connections: remove this item", option.ErrConfig)
+	}
+	return nil
+}
