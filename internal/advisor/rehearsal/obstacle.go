@@ -105,7 +105,7 @@ func (r *run) noteMap(t *tally, m *Map) {
 	}
 	// Entries that do not fit into the member's map are not the ones that its programs use.
 	if unsettled := t.member.Missing[m.Name].Waiting - t.member.Room[m.Name].Waiting; unsettled > 0 {
-		note(KindBehind, fmt.Sprintf("its agent is still processing %d of the keys; rehearse again in a few seconds", unsettled))
+		note(KindBehind, fmt.Sprintf("its agent is still processing %d of the keys, or cannot write them; if that lasts for more than a few seconds, 'mapgossip status' there says why", unsettled))
 	}
 	if m.Direction != option.DirectionSend && t.member.Unbacked[m.Name] == gossip.UnbackedDeaf {
 		note(KindDirection, t.Host)

@@ -205,7 +205,7 @@ func TestObstacles(t *testing.T) {
 		}},
 		{"10 of 10 entries; 0 behind flows", "timeout", func(v *fakeView, _ *fakeMap) { v.queryErr = errors.New("timeout") }},
 		{"10 of 10 entries", "", func(v *fakeView, _ *fakeMap) { v.queryErr, v.there.State = errors.New("timeout"), gossip.StateDead }},
-		{"10 of 10 entries; 0 behind flows", "still processing 2 of the keys", func(v *fakeView, _ *fakeMap) {
+		{"10 of 10 entries; 0 behind flows", "still processing 2 of the keys, or cannot write them", func(v *fakeView, _ *fakeMap) {
 			v.there.Missing, v.there.Room = map[string]gossip.Missing{"flows": {Waiting: 5}}, map[string]gossip.Room{"flows": {Waiting: 3}}
 		}},
 		{"10 of 10 entries; 0 free flows", "no queue", func(_ *fakeView, m *fakeMap) { m.AllocatorFault = errors.New("no queue") }},
