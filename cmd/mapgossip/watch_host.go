@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
@@ -240,13 +241,12 @@ func (h *hostWatch) compareUntil(ctx context.Context) error {
 }
 
 func (h *hostWatch) compare(ctx context.Context, c *comparison) error {
-	shape, found := h.m.Shape(), node.Change{}
-	elementBytes := shape.ElementBytes()
+	var found node.Change
 	found.Time = time.Now().UTC()
 	c.round++
-	err := h.m.Scan(ctx, func(keys, values []byte, n int) error {
-		for i := range n {
-			key, value := keys[i*shape.KeyBytes:(i+1)*shape.KeyBytes], values[i*elementBytes:(i+1)*elementBytes]
+	err := scan.Reader{}.Read(ctx, h.m, func(chunk scan.Chunk) error {
+		for i := range chunk.Len {
+			key, value := chunk.Key(i), chunk.Value(i)
 			was, known := c.keys[string(key)]
 			is := seen{maphash.Bytes(c.seed, value), c.round}
 			c.keys[string(key)] = is

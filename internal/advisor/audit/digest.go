@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -107,10 +108,11 @@ func digestOf(ctx context.Context, m mapwatch.Map, id identity) (Digest, error) 
 	}
 	var buffer []byte
 	var words [forms][]uint64
-	err := m.Scan(ctx, func(keys, values []byte, n int) error {
-		began := time.Now()
-		for i := range n {
-			key, element := keys[i*shape.KeyBytes:][:shape.KeyBytes], values[i*shape.ElementBytes():][:shape.ElementBytes()]
+	began := time.Now()
+	reader := scan.Reader{Now: func() int64 { return int64(time.Since(began)) }, Rest: scan.RestAfterEach(throttle.Throttle{Factor: 1})}
+	err := reader.Read(ctx, m, func(c scan.Chunk) error {
+		for i := range c.Len {
+			key, element := c.Key(i), c.Value(i)
 			buffer = id.name(buffer, key)
 			hashes := [forms]uint64{hash(key), hash(buffer)}
 			if d.Elements++; !shape.IsArray() { // an array has all keys
@@ -135,7 +137,7 @@ func digestOf(ctx context.Context, m mapwatch.Map, id identity) (Digest, error) 
 				}
 			}
 		}
-		return throttle.Sleep(ctx, time.Since(began))
+		return nil
 	})
 	return d, err
 }
