@@ -40,14 +40,11 @@ type Opener struct {
 
 // Open opens what c describes.
 func (o *Opener) Open(c option.Parsed) (Map, error) {
-	if option.HasCopies(c.MapConfig) {
-		return o.openCopies(c)
+	m, err := o.OpenUntranslated(c)
+	if err != nil || option.HasCopies(c.MapConfig) { // openCopies has translated each copy
+		return m, err
 	}
-	m, err := o.openOne(c.Target)
-	if err != nil {
-		return nil, err
-	}
-	return o.translate(c, m, nil)
+	return o.translate(c, m.(plain).Map, nil)
 }
 
 // OpenUntranslated is Open without the fields of c, for a pattern: which of its options a map takes
