@@ -118,7 +118,8 @@ func (m *Map) refuses(slot crdt.Slot, cur, e crdt.Entry, from string, now int64)
 	if m.Found.isCopy(slot) {
 		return false
 	}
-	if from != "" && m.Owners.endsByProxy(cur, e, from, m.booted+now, now) && !m.unbound && (m.keys.prior(slot) != absence || m.restored != nil) {
+	if from != "" && m.Owners.endsByProxy(cur, e, from, m.booted+now, now) && !m.unbound && (m.keys.prior(slot) != absence || m.restored != nil) &&
+		!m.Owners.hasEndedHere(slot, cur, m.Unsettled.find(cur.Key)) {
 		var packet int64
 		if m.options.Expire > 0 && isFound(cur.Version) { // else the new version could expire at once
 			packet = min(m.Owners.lastPacket(cur), m.booted+now)

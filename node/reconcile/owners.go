@@ -126,10 +126,17 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall, now int64) bo
 	case e.Version == cur.Version: // the other member may have Options.Expire
 		return o.options.impliesExpiry() || cur.Version.Time.Wall == 0 && o.options.Expire == 0
 	}
-	// A handover can pass an entry to an absent member. To refuse its end would bring back a connection whose port may be in
-	// use again. So only an element that would not show a packet of this host is defended.
-	passed := o.options.Pair && cur.Version.Member != o.member && !isFound(cur.Version)
-	return !passed || o.options.Refresh == 0 || o.options.adoptsTimers()
+	return true
+}
+
+// hasEndedHere reports whether a program of the incoming host has deleted another member's element, and no packet has come since. The
+// agent restores that element, but must not defend it: its port may be in use again. u is the unsettled key, or nil.
+func (o *Owners) hasEndedHere(slot crdt.Slot, cur crdt.Entry, u *unsettledKey) bool {
+	if cur.Version.Member == o.member || o.options.Refresh == 0 { // without Refresh, a packet would not show
+		return false
+	}
+	missing := o.standby.incoming && u != nil && u.scanned != nil && u.scanned.content == absence
+	return missing || o.keys.last(undoneAt, slot) > o.keys.last(usedHere, slot)
 }
 
 // isLaterConnection reports whether a found element is still alive at wall, and had a packet long after the tombstone e.

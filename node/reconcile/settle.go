@@ -174,6 +174,9 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 			m.Counters.Undeleted++
 			m.Undone.note(slot, now)
 			m.Found.deleted(slot)
+			if m.Standby.incoming {
+				m.keys.advance(undoneAt, slot, now)
+			}
 		}
 		if m.Standby.Outgoing() && v == verdictKeep && !u.lookup.Present {
 			m.Cache.left(slot)

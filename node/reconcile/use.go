@@ -55,6 +55,7 @@ const (
 	foundCopyAt                 // it turned out to be the copy of an earlier run, see found_timers.go
 	lapsesAt                    // the host stops defending it, see found_timers.go
 	discardedAt                 // a standby first lacked it, see Remnants
+	undoneAt                    // the incoming host of a handover undid its program's delete, see Owners.hasEndedHere
 	useTimes
 )
 
