@@ -65,12 +65,14 @@ type patterns struct {
 // A pin that is left out or cannot be replicated is skipped and reported. taken has the names of
 // maps, by kernel map.
 func (mt *matcher) expand(configured option.Set, taken map[uint32]string) option.Set {
-	x := expansion{mt: mt, taken: taken, tables: mt.opener.Tables(configured), names: make(map[string]string), paths: make(map[string]bool), pinned: make(map[uint32]bool)}
+	x := expansion{mt: mt, taken: taken, names: make(map[string]string), paths: make(map[string]bool), pinned: make(map[uint32]bool)}
 	x.found = patterns{unpinned: make(map[string]int64), skipped: make(map[string]string), intended: make(map[string]bool), ended: make(map[string]bool)}
 	x.found.bound, x.found.former = mt.found.replaced(mt.maps.all)
 	for _, c := range configured {
 		if !option.IsPattern(c.MapConfig) { // it comes before those of patterns
 			x.names[c.Name], x.paths[c.Target] = c.Target, true
+		} else if x.tables == nil {
+			x.tables = mt.opener.Tables(configured)
 		}
 	}
 	for _, c := range configured {

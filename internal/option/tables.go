@@ -2,6 +2,7 @@ package option
 
 import (
 	"path"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/node/profile"
@@ -19,11 +20,19 @@ func (s Set) Tables() (targets []string) {
 			continue
 		}
 		p, _ := profile.Find(c.Profile) // Faults reports the error
+		m, err := Known(c.MapConfig, p)
+		if err == nil { // the pattern stands for the maps in that outer map
+			for _, t := range m.Tables {
+				targets = append(targets, t.Name)
+			}
+			continue
+		}
 		for _, m := range p.Maps {
 			for _, t := range m.Tables {
 				targets = append(targets, path.Join(path.Dir(c.Target), t.Name))
 			}
 		}
 	}
-	return targets
+	slices.Sort(targets)
+	return slices.Compact(targets)
 }
