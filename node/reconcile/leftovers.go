@@ -35,7 +35,6 @@ type Leftovers struct {
 	undecided bool    // an entry was withheld since the last Decide
 	decided   int64   // boot: Decide has dealt with the own entries that were noted until then
 	moved     bool    // the latest takeover was not the first one
-	resumed   bool    // the saved state has an element of this host, and the kernel map is the same
 	earlier   earlierRun
 }
 
@@ -137,11 +136,14 @@ func (l *Leftovers) isForeign(slot crdt.Slot, e crdt.Entry) bool {
 	switch {
 	case !isFound(e.Version) || e.Version.Member == m.member || l.writers[e.Version.Member]:
 		return false
-	case !m.Found.imported && !l.resumed: // a host that began empty fills at once, and takes what may be static, such as port forwards
-		return l.traffic == busy && m.keys.is(slot, flagFresh) && (!m.Remnants.mayBeStatic() || m.options.Keeps)
+	case !m.Found.imported: // a host that began empty fills at once, and takes what may be static, such as port forwards
+		if l.traffic == busy && m.keys.is(slot, flagFresh) && (!m.Remnants.mayBeStatic() || m.options.Keeps) {
+			return true
+		}
 	case l.traffic != quiet && !(l.traffic == unknown && m.Owners.isAbsent(e.Version.Member)):
 		return true
-	case l.moved: // the standby has said that it is fit
+	}
+	if l.moved { // the standby has said that it is fit
 		return false
 	}
 	for to, key := range l.keptBy(e) {

@@ -156,6 +156,9 @@ func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, er
 		m.Remnants.ended(slot)
 		m.Undone.ended(slot)
 	}
+	if won && m.options.Pair {
+		m.keys.reset(undoneAt, slot) // that delete was of an earlier version
+	}
 	return slot, won, err
 }
 

@@ -205,7 +205,6 @@ func (r *Remnants) ended(slot crdt.Slot) {
 		r.keys.reset(copiedAt, slot)
 		r.keys.reset(releasedAt, slot)
 		r.keys.reset(foundCopyAt, slot)
-		r.keys.reset(undoneAt, slot)
 	}
 }
 

@@ -126,7 +126,6 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	// an entry that this member had stamped. Of several copies, only one had it.
 	learned := e.Deleted && e.Version.Time.Wall <= m.restored.floor
 	ours := e.Version.Member == m.member && !learned && !s.Outlived && !m.options.Copies
-	m.Leftovers.resumed = m.Leftovers.resumed || m.restored.same && ours && !e.Deleted
 	m.keys.setFoundToo(slot, m.restored.same && s.Outlived && !e.Deleted && isFound(e.Version))
 	if m.restored.same && (s.Waiting || len(s.Older) > 0 && !ours) {
 		m.restored.keys[slot] = s
