@@ -110,7 +110,7 @@ func (t *listEditor) heard(m *swim.PushPull) (card []byte) {
 	}
 	switch {
 	case t.call == nil && foreign:
-		return t.unifier.called(other, t.resolver.ownAddrs()).Encode("")
+		return t.unifier.called(other, len(slices.Collect(livingParties(m))) > 1, t.resolver.ownAddrs()).Encode("")
 	case t.call == nil:
 	case foreign:
 		t.call.callee, t.call.foreign = other, true

@@ -241,12 +241,13 @@ func (id *identity) foreign(sender string, living iter.Seq[party]) (other party,
 }
 
 // called handles the join of a member of another cluster, and returns the card for the answer. The
-// caller alone knows whether it is new, and then calls again.
-func (u *unifier) called(caller party, own map[netip.AddrPort]bool) wire.Card {
+// caller alone knows whether it is new, and then calls again. hasPeers: the caller lists other living members,
+// which its stage says only a moment later.
+func (u *unifier) called(caller party, hasPeers bool, own map[netip.AddrPort]bool) wire.Card {
 	u.mu.Lock()
 	self := u.identity.partyLocked(own)
 	belong, former := belongs(caller, self, false), slices.Contains(u.identity.former, caller.ID)
-	if caller.Stage >= wire.Forming { // a single host at the door is no cluster
+	if caller.Stage >= wire.Forming || hasPeers { // a single host at the door is no cluster
 		u.identity.meetLocked(meeting{addr: caller.addr, called: true}, caller, caller.BySeed, belong || former)
 	}
 	acts := (belong || former) && u.life.running.Load() && !u.life.leaving.Load()

@@ -186,6 +186,30 @@ func TestSeedIntoAnotherCluster(t *testing.T) {
 	})
 }
 
+// TestSeedOfYoungClusterLeadsHere: the caller has only just got its first peer, and has not told its new stage yet.
+func TestSeedOfYoungClusterLeadsHere(t *testing.T) {
+	for jitter := range uint64(60) { // with some, the next call comes that soon
+		t.Run(fmt.Sprint(jitter), func(t *testing.T) {
+			virtual(t, lan, func(t *testing.T, w *world) {
+				w.seed += jitter
+				c, _ := w.pair("c", addrC, "d", addrD)
+				a := w.start("a", addrA, patient(addrB))
+				w.start("b", addrB, patient(addrA))
+				for end := time.Now().Add(time.Minute); len(a.Members()) < 2 && time.Now().Before(end); {
+					<-time.After(time.Millisecond) // within polls too seldom
+				}
+				if err := a.SetSeeds([]string{addrB, addrC}); err != nil {
+					t.Fatal(err)
+				}
+				within(t, time.Minute, "listed", func() bool { return len(a.Splits()) > 0 })
+				if len(c.Splits()) != 1 {
+					t.Errorf("the caller lists %v, and the callee %v", a.Splits(), c.Splits())
+				}
+			})
+		})
+	}
+}
+
 // TestSeedsLeadToEachOther: two clusters without a common seed.
 func TestSeedsLeadToEachOther(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
