@@ -8,6 +8,7 @@ import (
 	"log/slog"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/scan"
@@ -35,7 +36,7 @@ type counts struct {
 	only  int   // elements with counts and no entry, when they were last read
 	err   error // why the kernel map does not have all counts; nil: it has
 
-	clocks memberClocks // for windows
+	clocks clock.Members // for windows
 }
 
 // addCounts adds the binding for the counts of b, whose values have so many counters.
@@ -74,7 +75,7 @@ type countsFeature struct {
 	log     *slog.Logger
 	now     func() int64
 	wall    func(boot int64) int64
-	clocks  func() memberClocks // safe for concurrent use
+	clocks  func() clock.Members // safe for concurrent use
 	filled  func(name string) bool
 	maps    iter.Seq[*binding]   // those with a kernel map
 	execute func(store *binding) // saves and sends the changes of a store

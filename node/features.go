@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -30,7 +31,7 @@ func (n *Node) features() []feature {
 	n.handover = &handover{n: n}
 	references := &referenceCounter{view, n.keeps, make(map[*binding]*references)}
 	counts := &countsFeature{loop: n.loop, log: n.log, now: n.clock.now, wall: n.clock.wall, filled: filled, maps: n.maps.withKernel(),
-		clocks:  func() memberClocks { return measureClocks(n.cluster.Members(), n.clock) },
+		clocks:  func() clock.Members { return measureClocks(n.cluster.Members(), n.clock) },
 		execute: func(store *binding) { n.replicator.carryOutMap(store, 0) }}
 	n.binder.rules, n.binder.checkLinks, n.health.expireProblem = activity.rules, n.keeps.check, activity.expireProblem
 	return []feature{

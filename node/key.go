@@ -55,16 +55,7 @@ func (n *Node) ParseKey(ctx context.Context, mapName, text string) ([]byte, erro
 		key, err = keytext.Resolve(keys, has, each)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("key %q of map %s: %w", cutText(text), mapName, err)
+		return nil, fmt.Errorf("key %q of map %s: %w", keytext.Shorten(text), mapName, err)
 	}
 	return key, nil
-}
-
-// cutText shortens a user's text for an error message.
-func cutText(text string) string {
-	const most = 64
-	if len(text) <= most {
-		return text
-	}
-	return text[:most] + "…"
 }

@@ -91,7 +91,7 @@ func (n *Node) mapStatus(b *binding, members func() []gossip.Member) MapStatus {
 		Digest: b.state.Store.Digest().String(), Bound: b.gone == nil && b.stage == live,
 		Role: n.maps.role(b.MapConfig), Held: b.state.Backlog.Held(), LastScan: b.scan.lastScan, Unsettled: b.state.Unsettled.Len(), Doubt: b.state.Unsettled.Doubt(n.clock.now()).Seconds(), Evicted: b.state.Backlog.Evicted(),
 	}
-	s.Layouts = layoutsSentence(n.cluster.Layouts(b.Name))
+	s.Layouts = inspect.Layouts(n.cluster.Layouts(b.Name))
 	mode, why := n.capture.modeOf(b)
 	s.Capture, s.CaptureReason = string(mode), why
 	if b.shape.Evicts() {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -22,34 +23,12 @@ const (
 	windowBudget = 128
 )
 
-// memberClocks has an upper bound of each member's wall clock, minus this host's boot clock.
-type memberClocks struct {
-	measured map[string]int64 // by member
-	other    int64            // of a member that has not answered a probe yet; 0: not known
-}
-
-func measureClocks(members []gossip.Member, c *clocks) memberClocks {
-	boot := c.now()
-	own := c.time().UnixNano() - boot
-	all := memberClocks{measured: make(map[string]int64), other: own + int64(c.maxSkew)}
+func measureClocks(members []gossip.Member, c *clocks) clock.Members {
+	all := clock.NewMembers(c.now(), c.time(), c.maxSkew)
 	for _, m := range members {
-		if m.RTT > 0 {
-			all.measured[m.Node] = max(all.measured[m.Node], own+int64(m.ClockOffset+m.RTT/2))
-		}
+		all.Add(m.Node, m.ClockOffset, m.RTT)
 	}
 	return all
-}
-
-// earliest returns a time of this host's boot clock that is not later than the moment of v.
-func (c memberClocks) earliest(v crdt.Version) int64 {
-	clock, known := c.measured[v.Member]
-	if !known {
-		clock = c.other
-	}
-	if clock == 0 {
-		return 0
-	}
-	return v.Time.Wall - clock
 }
 
 // report passes an entry that has arrived to the window of its element.
@@ -61,7 +40,7 @@ func (x *countsFeature) report(c *counts, slot crdt.Slot) {
 	e, _ := c.store.state.Store.At(slot)
 	element, author, totals := reconcile.SplitCounts(e)
 	if key, err := t.HostKey(element); err == nil && !e.Deleted && author != reconcile.AuthorOf(t.Author()) {
-		t.Windows().Report(key, author, min(c.clocks.earliest(e.Version), x.now()), totals)
+		t.Windows().Report(key, author, min(c.clocks.Earliest(e.Version.Member, e.Version.Time.Wall), x.now()), totals)
 	}
 }
 
@@ -75,7 +54,7 @@ func (x *countsFeature) watchWindows(ctx context.Context, m lease, w *hostmap.Wi
 		}
 		for began := measuredAt; began-measuredAt < int64(pollInterval); began = x.now() {
 			pause := pollInterval / 4
-			if keys := w.Urgent(max(1, windowBudget/(1+len(clocks.measured)))); len(keys) > 0 {
+			if keys := w.Urgent(max(1, windowBudget/(1+clocks.Len()))); len(keys) > 0 {
 				if m.call(ctx, func() {
 					for _, key := range keys {
 						m.b.counts.sums.Read(m.kernel.Fields().SharedKey([]byte(key)))

@@ -3,9 +3,10 @@
 // A Timekeeper compares this host's wall clock with the clocks of the other members, and converts times of
 // the boot clock to the wall time that timestamps carry. If this host's clock is ahead of the majority
 // by more than the allowed skew, timestamps follow the majority. Futures is the receiving side: it remembers
-// the members whose entries a map refused because their timestamps were too far ahead.
+// the members whose entries a map refused because their timestamps were too far ahead. Members
+// places the timestamps of other members on this host's boot clock.
 //
-// Both types describe a disagreement for the operator. They read no clock, never block, and are not safe for
+// Timekeeper and Futures describe a disagreement for the operator. The types read no clock, never block, and are not safe for
 // concurrent use. Times are nanoseconds, of the boot clock or since 1970. Start reading at Timekeeper.
 // The hybrid logical clock, which orders versions, is crdt.Clock.
 //

@@ -180,3 +180,33 @@ func SimilarMap(name string, census gossip.Census) string {
 	}
 	return phrase.Similar(name, candidates)
 }
+
+// Layouts says which members have which layout. It is empty if there are none.
+func Layouts(layouts []gossip.Layout) string {
+	if len(layouts) == 0 {
+		return ""
+	}
+	var parts []string
+	for i := range layouts {
+		l := layouts[len(layouts)-1-i] // the newest first
+		noun := "another layout"
+		switch { // without Since, no living member knows which one is newer
+		case layouts[len(layouts)-1].Since == 0:
+			noun = "the layout"
+		case i == 0:
+			noun = "the new layout"
+		case len(layouts) == 2:
+			noun = "the old"
+		}
+		hosts := "hosts have"
+		if len(l.Members) == 1 {
+			hosts = "host has"
+		}
+		if i > 0 {
+			hosts = ""
+		}
+		parts = append(parts, strings.Join(strings.Fields(fmt.Sprintf("%d %s %s", len(l.Members), hosts, noun)), " ")+
+			fmt.Sprintf(" (%s; %s)", l.Shape(), strings.Join(l.Members, ", ")))
+	}
+	return strings.Join(parts, ", ") + "; entries pass only between hosts with the same layout"
+}

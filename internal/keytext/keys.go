@@ -325,3 +325,12 @@ func Format(by layout.Layout, b []byte) string {
 	}
 	return by.Format(b)
 }
+
+// Shorten cuts a user's text for an error message.
+func Shorten(text string) string {
+	const most = 64
+	if len(text) <= most {
+		return text
+	}
+	return text[:most] + "…"
+}
