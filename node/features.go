@@ -23,6 +23,12 @@ func (n *Node) features() []feature {
 		filled, _ := n.cluster.Filled(name)
 		return filled
 	}
+	watermark := func(b *binding) int64 {
+		if mode, _ := n.capture.modeOf(b); mode == mapwatch.ModeScan {
+			return b.scan.readFrom
+		}
+		return n.capture.watermark()
+	}
 	n.sampling = newSampling(n.kernel, n.log, n.config)
 	n.auditor = &auditor{loop: n.loop, log: n.log, maps: n.maps, kernel: n.kernel, sampling: n.sampling}
 	activity := newActivity(view)
@@ -44,6 +50,7 @@ func (n *Node) features() []feature {
 		n.keeps,
 		owners{clock: n.clock, cluster: func() *gossip.Cluster { return n.cluster }, forgetAfter: n.config.ForgetAfter},
 		&remnants{loop: n.loop, view: view, keeps: n.keeps},
+		&removed{view: view, watermark: watermark, hurry: func(b *binding, at int64) { n.scanner.hurry(b, at) }},
 
 		counts, // before inPlace, which changes times in the chunks that both get
 		inPlace{now: n.clock.now},
@@ -53,13 +60,7 @@ func (n *Node) features() []feature {
 
 		&portsFeature{
 			self: n.config.Node, wall: n.clock.wall, withKernel: n.maps.withKernel, call: n.loop.Call,
-			filled: filled,
-			watermark: func(b *binding) int64 {
-				if mode, _ := n.capture.modeOf(b); mode == mapwatch.ModeScan {
-					return b.scan.readFrom
-				}
-				return n.capture.watermark()
-			},
+			filled: filled, watermark: watermark,
 		},
 
 		references,

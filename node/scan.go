@@ -59,6 +59,8 @@ const (
 	// It rests for maxScanRest at most. A chunk that took longer was not work: the host or
 	// the event loop was stalled.
 	maxScanRest = time.Second
+	// Scans before their time take at most one part in so many of the time.
+	hurryShare = 100
 )
 
 // scanState is about the scans of one binding.
@@ -73,6 +75,8 @@ type scanState struct {
 	lastScan   time.Time    // when the latest scan ended
 	scanBegan  int64        // boot: when the latest scan began; it may have missed later changes
 	readFrom   int64        // boot: when the latest scan began that is over
+	took       int64        // how long the latest scan ran that is over
+	awaited    int64        // boot: a feature waits for a scan that begins after this, see hurry
 	equal      *equality    // nil: no scan found the kernel map and the store equal
 	here       int          // how many scans of this kernel map are over, see settled
 }
@@ -136,7 +140,19 @@ func restBetweenChunks() scan.Rest {
 // less will do: else a tick of startDue that comes a little early would be left out.
 func (b *binding) outdated(now int64) bool {
 	interval := b.scansEvery()
+	if b.scan.awaited > b.scan.scanBegan {
+		interval = min(interval, hurryShare*time.Duration(b.scan.took))
+	}
 	return now-b.scan.scanBegan >= int64(interval-interval/10)
+}
+
+// hurry scans a map early if only a scan shows what programs have inserted until some time (boot), and its scans are short.
+func (sc *scanner) hurry(b *binding, until int64) {
+	if mode, _ := sc.capture.modeOf(b); mode == mapwatch.ModeScan && until > b.scan.awaited {
+		if b.scan.awaited = until; b.outdated(sc.clock.now()) {
+			sc.start(context.Background(), b) // the end of the event loop ends the scan
+		}
+	}
 }
 
 // scansEvery returns the time between two scans.
@@ -170,7 +186,7 @@ func (sc *scanner) start(ctx context.Context, b *binding) {
 		_ = sc.loop.Call(ctx, func() {
 			b.scan.running, b.scan.recovering = false, false
 			if err == nil {
-				b.scan.lastScan = sc.clock.time()
+				b.scan.lastScan, b.scan.took = sc.clock.time(), sc.clock.now()-b.scan.scanBegan
 				for _, f := range sc.on.scanned {
 					if work := f(b); work != nil {
 						later = append(later, work)

@@ -55,6 +55,9 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 			// Another host's use does not vouch for a value that this host has only found.
 			recent = by.Member == m.member || by.Member != e.Version.Member && !isFound(by) && !isFound(e.Version)
 		}
+		if recent && by.Member == m.member && !isFound(by) {
+			m.Removed.want(slot, key, wall, now)
+		}
 		switch u := m.Unsettled.find(key); {
 		case !recent || u == nil || u.held == 0 || u.held == spared:
 		case m.options.impliesExpiry() && isFound(by) && u.older != nil && u.older.Present:

@@ -27,6 +27,7 @@ type Map struct {
 	Owners    Owners      // of the entries, and which of them are absent
 	Remnants  Remnants    // entries that no program will end
 	Undone    Undone      // deletes
+	Removed   Removed     // kept elements that a new connection may need
 	Found     Found       // elements from before the agents ran
 	Leftovers Leftovers   // of connections that may have ended
 	Numbers   Numbers     // of this host
@@ -113,7 +114,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 		array:  shape.IsArray(),
 	}
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
-	m.Found, m.Leftovers, m.Numbers = Found{m: m}, Leftovers{m: m}, Numbers{m: m}
+	m.Found, m.Leftovers, m.Numbers, m.Removed = Found{m: m}, Leftovers{m: m}, Numbers{m: m}, Removed{m: m}
 	m.Standby = Standby{store: store, keys: &m.keys, member: member}
 	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, room: &m.Room, standby: &m.Standby, unsettled: &m.Unsettled, leftovers: &m.Leftovers, out: &m.out}
 	m.Signs = Signs{options: &m.options, values: &m.Values}
@@ -155,6 +156,9 @@ func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, er
 		delete(m.Signs.changes, slot) // the next element is another connection
 		m.Remnants.ended(slot)
 		m.Undone.ended(slot)
+	}
+	if won && !e.Deleted {
+		m.Removed.drop(slot)
 	}
 	if won && m.options.Pair {
 		m.keys.reset(undoneAt, slot) // that delete was of an earlier version
@@ -422,6 +426,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		if m.answersForDrop(cur, e) {
 			return m.mergeDrop(dropOf(e), from, now)
 		}
+		m.Removed.replacing(slot, cur, e)
 		waiting, same = m.keys.waits(slot), m.Values.holds(contentOf(cur), contentOf(e))
 		stops = m.losesTimer(cur, e, now)
 		if e.Deleted && (m.options.ages() || m.Owners.isAbsent(e.Version.Member)) {

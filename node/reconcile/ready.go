@@ -98,6 +98,9 @@ func (m *Map) Written(start, end, wall int64) {
 		m.Counters.Applied++
 		if op.Delete && !m.array && m.keys.prior(slot) != absence {
 			m.Backlog.gainRoom(1)
+			if !op.Missing { // else a program was first
+				m.Removed.deleted(slot, op.Key, end)
+			}
 		}
 		m.Backlog.took(slot, op.Key)
 		v := m.Store.VersionAt(slot)

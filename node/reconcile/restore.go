@@ -157,7 +157,7 @@ func (m *Map) Unbind() { m.unbound = true }
 // Rebind replaces the kernel map by another one, whose contents only a scan can tell. t is
 // as for Stamps.SetImportTime.
 func (m *Map) Rebind(t crdt.Timestamp) {
-	m.Found.recalled = nil
+	m.Found.recalled, m.Removed.elements = nil, nil
 	m.Backlog.clear()
 	m.Cache.restart()
 	m.Unsettled.clear()

@@ -167,6 +167,9 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 		if k.waits && k.holds == holdsEntry {
 			m.keys.synced(slot) // a program wrote the same value
 		}
+		if known && !u.lookup.Present {
+			m.Removed.restore(slot, now)
+		}
 	case v == verdictEvict:
 		m.evict(slot)
 	case known: // the entry stays, even if it took a stamp to see that it is newer
@@ -265,6 +268,9 @@ func (m *Map) Busy(slot crdt.Slot) bool {
 	}
 	if m.restored.replaced() && !m.unbound {
 		return true // the new kernel map may hold the key, too
+	}
+	if m.Removed.has(slot) {
+		return true
 	}
 	if m.restored.doubts(slot) {
 		return true // the first scan will show what the kernel has

@@ -1,0 +1,115 @@
+package reconcile
+
+import (
+	"bytes"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// Connections can share a kept element. A program that finds the element does not write it, so only the new connection shows the
+// use. The agent may delete the element before it has seen that connection, and no order of reads and writes rules that out.
+//
+// So the agent remembers the value of each kept element that it deletes, until it has seen all connections from before the delete.
+// If one of them refers to the element, and a lookup shows that no program has written another one, the agent restores the element.
+//
+// HAZARD: the agent is killed meanwhile, or deletes more than maxRemoved elements at once. The connection then lacks the element.
+
+// maxRemoved bounds the memory of Removed, for a flush.
+const maxRemoved = 1 << 16
+
+// Removed has the kept elements that the agent is about to delete from the kernel map, or has just deleted.
+type Removed struct {
+	m        *Map
+	elements map[crdt.Slot]removal
+	latest   int64 // boot: see Latest
+}
+
+type removal struct {
+	value  []byte
+	at     int64 // boot: when the agent deleted the element; 0: it has not
+	wanted int64 // wall: when a connection of this host referred to the element; 0: none has
+}
+
+// Len returns how many elements are remembered.
+func (r *Removed) Len() int { return len(r.elements) }
+
+// Latest returns when (boot) the agent last deleted a remembered element, or 0.
+func (r *Removed) Latest() int64 { return r.latest }
+
+// Forget notes that Map.Keep was called for all connections that began on this host before some time (boot).
+func (r *Removed) Forget(before int64) {
+	for slot, e := range r.elements {
+		pending := r.m.keys.waits(slot) || e.at >= before
+		if entry, _ := r.m.Store.At(slot); !pending && r.m.Unsettled.find(entry.Key) == nil {
+			delete(r.elements, slot)
+		}
+	}
+	if len(r.elements) == 0 {
+		r.elements = nil // a Go map never shrinks
+	}
+}
+
+// replacing notes that e, which no program of this host made, is about to be merged with cur.
+func (r *Removed) replacing(slot crdt.Slot, cur, e crdt.Entry) {
+	m := r.m
+	if m.options.Kept == 0 || !e.Deleted || cur.Deleted || e.Compare(cur) <= 0 {
+		return
+	}
+	if m.Standby.now || m.options.SendOnly || m.unbound || m.keys.prior(slot) == absence || len(r.elements) >= maxRemoved {
+		return
+	}
+	if r.elements == nil {
+		r.elements = make(map[crdt.Slot]removal)
+	}
+	r.elements[slot] = removal{value: bytes.Clone(cur.Value)}
+}
+
+// has reports whether the element in a slot is remembered.
+func (r *Removed) has(slot crdt.Slot) bool {
+	_, has := r.elements[slot]
+	return has
+}
+
+// drop forgets an element, because its key has another value.
+func (r *Removed) drop(slot crdt.Slot) { delete(r.elements, slot) }
+
+// deleted notes that the agent has deleted an element at some time (boot).
+func (r *Removed) deleted(slot crdt.Slot, key []byte, at int64) {
+	e, has := r.elements[slot]
+	if !has {
+		return
+	}
+	e.at, r.latest = at, at
+	if r.elements[slot] = e; e.wanted != 0 {
+		r.m.Unsettled.add(key, at)
+	}
+}
+
+// want notes that a connection of this host refers to a deleted key, at wall and now (boot).
+func (r *Removed) want(slot crdt.Slot, key []byte, wall, now int64) {
+	e, has := r.elements[slot]
+	if !has {
+		return
+	}
+	e.wanted = wall
+	if r.elements[slot] = e; e.at != 0 {
+		r.m.Unsettled.add(key, now)
+	}
+}
+
+// restore brings a wanted element back. A lookup has just shown that the kernel map lacks the key, as its tombstone says.
+func (r *Removed) restore(slot crdt.Slot, now int64) {
+	m, e := r.m, r.elements[slot]
+	if e.wanted == 0 || e.at == 0 || m.Standby.now {
+		return
+	}
+	ended, _ := m.Store.At(slot)
+	if !ended.Deleted || !m.renew(slot, crdt.Entry{Key: ended.Key, Value: e.value}, m.Stamps.version(e.wanted, ended.Version.Time), now) {
+		return
+	}
+	m.keys.advance(usedHere, slot, now)
+	m.keys.advance(keptAnywhere, slot, now)
+	m.Remnants.strand(slot, now) // the connection may have ended already
+	m.keys.wait(slot, absence)
+	m.Backlog.write(slot)
+}
