@@ -35,7 +35,7 @@ type auditor struct {
 
 func (au *auditor) subscribe(on *hooks) {
 	on.scanned.add(func(b *binding) func(context.Context) {
-		if au.settled(b) {
+		if !b.scan.early && au.settled(b) {
 			return au.auditPrograms
 		}
 		return nil

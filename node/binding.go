@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"hash/fnv"
 	"log/slog"
-	"strings"
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -119,12 +119,7 @@ func (b *binding) needsIteration() bool {
 // logProblem logs when the error of a map's status changes, and when it is gone. Package
 // gossip logs why the cluster refuses a map.
 func (b *binding) logProblem(log *slog.Logger, problem string) {
-	kind := strings.Map(func(r rune) rune { // without digits, so that a new count is no new error
-		if '0' <= r && r <= '9' {
-			return -1
-		}
-		return r
-	}, problem)
+	kind := phrase.WithoutDigits(problem) // a new count is no new error
 	switch {
 	case kind == b.loggedError:
 		return

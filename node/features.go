@@ -24,7 +24,7 @@ func (n *Node) features() []feature {
 		return filled
 	}
 	watermark := func(b *binding) int64 {
-		if mode, _ := n.capture.modeOf(b); mode == mapwatch.ModeScan {
+		if mode, _ := n.capture.modeOf(b); mode == mapwatch.ModeScan || b.scan.lost || b.scan.recovering {
 			return b.scan.readFrom
 		}
 		return n.capture.watermark()

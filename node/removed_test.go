@@ -12,23 +12,24 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// sharingHosts returns two NATs. The first one has connection 1, and the second one has its copy.
-func sharingHosts(t *testing.T, mode mapwatch.Mode) (owner, other *natHost) {
-	r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-	add := func() *natHost {
+// sharingHosts returns two NATs. The first one has connection 1, and the second one has its copy. second is the
+// direction of its reverse map.
+func sharingHosts(t *testing.T, mode mapwatch.Mode, second Direction) (r *rig, owner, other *natHost) {
+	r = newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+	add := func(direction Direction) *natHost {
 		c, h := r.prepareNAT(time.Hour)
-		c.Capture, c.ScanInterval = mode, 5*time.Second
+		c.Capture, c.ScanInterval, c.Maps[0].Direction = mode, 5*time.Second, direction
 		h.rigNode = r.start(c, h.kernel, h.m)
 		return h
 	}
-	owner, other = add(), add()
+	owner, other = add(DirectionBoth), add(second)
 	pass(time.Minute)
 	owner.packet(t, 1)
 	pass(11*time.Second + 300*time.Millisecond)
 	if forward, reverse := other.has(1); !forward || !reverse {
 		t.Fatalf("the other host has forward %t, reverse %t", forward, reverse)
 	}
-	return owner, other
+	return r, owner, other
 }
 
 // share begins connection 2, which refers to the reverse element of connection 1 and does not write it.
@@ -60,7 +61,7 @@ func TestSharedAsItEnds(t *testing.T) {
 	for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeFentry, mapwatch.ModeScan} {
 		t.Run(string(mode), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				owner, other := sharingHosts(t, mode)
+				_, owner, other := sharingHosts(t, mode, DirectionBoth)
 				owner.end()
 				other.awaitRemoval(t)
 				other.share(t)
@@ -90,7 +91,7 @@ func TestRemovedElementStaysAway(t *testing.T) {
 		for _, want := range [][]byte{nil, {9, 9, 9, 9}} {
 			t.Run(fmt.Sprintf("%s/%x", mode, want), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					owner, other := sharingHosts(t, mode)
+					_, owner, other := sharingHosts(t, mode, DirectionBoth)
 					owner.end()
 					other.awaitRemoval(t)
 					_, reverse := natKeys(1)
@@ -110,4 +111,43 @@ func TestRemovedElementStaysAway(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestRestoreLosesToNewConnection: the owner has given the key to another client, and that write is still on its way.
+func TestRestoreLosesToNewConnection(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, owner, other := sharingHosts(t, mapwatch.ModeFexit, DirectionBoth)
+		owner.end()
+		other.awaitRemoval(t)
+		r.net.Partition([]string{owner.addr}, []string{other.addr})
+		_, reverse := natKeys(1)
+		want, _ := natKeys(3)
+		if err := owner.reverse.Write(reverse, want, 0); err != nil {
+			t.Fatal(err)
+		}
+		pass(5 * time.Millisecond)
+		other.share(t)
+		pass(time.Second)
+		r.net.Heal()
+		pass(25 * time.Second)
+		if got, _ := owner.reverse.Get(reverse); !bytes.Equal(got, want) {
+			t.Errorf("the owner's new element is %x, want %x", got, want)
+		}
+	})
+}
+
+// TestReceiverRestoresNothing: a map that only receives brings no element back to the host that has deleted it.
+func TestReceiverRestoresNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, owner, other := sharingHosts(t, mapwatch.ModeFexit, DirectionReceive)
+		owner.end()
+		other.awaitRemoval(t)
+		other.share(t)
+		pass(11 * time.Second)
+		if _, there := owner.has(1); there {
+			t.Error("the element is back on the owner's host")
+		}
+	})
 }

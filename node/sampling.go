@@ -51,7 +51,7 @@ func (s *sampling) newSampler(b *binding) *advisor.Sampler {
 }
 
 func (s *sampling) scanning(b *binding) scanHooks {
-	if !s.pending(b) || b.kernel == nil || b.kernel.Shape().ValueBytes > sample.MostJudged { // long values are data, not the state of a connection
+	if !s.pending(b) || b.scan.early || b.kernel == nil || b.kernel.Shape().ValueBytes > sample.MostJudged { // long values are data, not the state of a connection
 		return scanHooks{}
 	}
 	sampler, first := s.monitor(b).Lend(), true

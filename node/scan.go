@@ -76,6 +76,8 @@ type scanState struct {
 	scanBegan  int64        // boot: when the latest scan began; it may have missed later changes
 	readFrom   int64        // boot: when the latest scan began that is over
 	took       int64        // how long the latest scan ran that is over
+	regular    int64        // boot: when the latest scan began that was not early
+	early      bool         // only hurry has caused the latest scan, so it counts for no sample
 	awaited    int64        // boot: a feature waits for a scan that begins after this, see hurry
 	equal      *equality    // nil: no scan found the kernel map and the store equal
 	here       int          // how many scans of this kernel map are over, see settled
@@ -170,6 +172,10 @@ func (sc *scanner) start(ctx context.Context, b *binding) {
 	purpose, request := scanCompare, b.scan.requested
 	if request != nil {
 		purpose, b.scan.requested = scanRequested, nil
+	}
+	now := sc.clock.now()
+	if b.scan.early = request == nil && b.scan.awaited > b.scan.scanBegan && now-b.scan.regular < int64(b.scansEvery()); !b.scan.early {
+		b.scan.regular = now
 	}
 	sc.loop.Go(func() {
 		same, err := false, error(nil)

@@ -119,3 +119,13 @@ func Signed(d time.Duration) string {
 func Duration(d time.Duration) string {
 	return strings.Replace(strings.Replace(d.String(), "m0s", "m", 1), "h0m", "h", 1)
 }
+
+// WithoutDigits returns a sentence without its digits, to compare sentences that differ only in counts.
+func WithoutDigits(sentence string) string {
+	return strings.Map(func(r rune) rune {
+		if '0' <= r && r <= '9' {
+			return -1
+		}
+		return r
+	}, sentence)
+}

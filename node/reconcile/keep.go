@@ -56,7 +56,7 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 			recent = by.Member == m.member || by.Member != e.Version.Member && !isFound(by) && !isFound(e.Version)
 		}
 		if recent && by.Member == m.member && !isFound(by) {
-			m.Removed.want(slot, key, wall, now)
+			m.Removed.want(slot, key, now)
 		}
 		switch u := m.Unsettled.find(key); {
 		case !recent || u == nil || u.held == 0 || u.held == spared:

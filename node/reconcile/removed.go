@@ -13,6 +13,7 @@ import (
 // If one of them refers to the element, and a lookup shows that no program has written another one, the agent restores the element.
 //
 // HAZARD: the agent is killed meanwhile, or deletes more than maxRemoved elements at once. The connection then lacks the element.
+// If the connection ends before the element is back, only expiry deletes the element.
 
 // maxRemoved bounds the memory of Removed, for a flush.
 const maxRemoved = 1 << 16
@@ -22,12 +23,13 @@ type Removed struct {
 	m        *Map
 	elements map[crdt.Slot]removal
 	latest   int64 // boot: see Latest
+	read     int64 // boot: the argument of the last Forget
 }
 
 type removal struct {
 	value  []byte
 	at     int64 // boot: when the agent deleted the element; 0: it has not
-	wanted int64 // wall: when a connection of this host referred to the element; 0: none has
+	wanted bool  // a connection of this host refers to the element
 }
 
 // Len returns how many elements are remembered.
@@ -36,8 +38,11 @@ func (r *Removed) Len() int { return len(r.elements) }
 // Latest returns when (boot) the agent last deleted a remembered element, or 0.
 func (r *Removed) Latest() int64 { return r.latest }
 
-// Forget notes that Map.Keep was called for all connections that began on this host before some time (boot).
-func (r *Removed) Forget(before int64) {
+// Forget notes that records or scans have shown all connections that began on this host before some time (boot). Call it each
+// second. It takes effect at the next call: the lookups that confirm those connections are over by then.
+func (r *Removed) Forget(read int64) {
+	before := r.read
+	r.read = read
 	for slot, e := range r.elements {
 		pending := r.m.keys.waits(slot) || e.at >= before
 		if entry, _ := r.m.Store.At(slot); !pending && r.m.Unsettled.find(entry.Key) == nil {
@@ -55,7 +60,7 @@ func (r *Removed) replacing(slot crdt.Slot, cur, e crdt.Entry) {
 	if m.options.Kept == 0 || !e.Deleted || cur.Deleted || e.Compare(cur) <= 0 {
 		return
 	}
-	if m.Standby.now || m.options.SendOnly || m.unbound || m.keys.prior(slot) == absence || len(r.elements) >= maxRemoved {
+	if m.Standby.now || m.options.SendOnly || m.options.Updates != FateSpread || m.unbound || m.keys.prior(slot) == absence || len(r.elements) >= maxRemoved {
 		return
 	}
 	if r.elements == nil {
@@ -80,18 +85,18 @@ func (r *Removed) deleted(slot crdt.Slot, key []byte, at int64) {
 		return
 	}
 	e.at, r.latest = at, at
-	if r.elements[slot] = e; e.wanted != 0 {
+	if r.elements[slot] = e; e.wanted {
 		r.m.Unsettled.add(key, at)
 	}
 }
 
-// want notes that a connection of this host refers to a deleted key, at wall and now (boot).
-func (r *Removed) want(slot crdt.Slot, key []byte, wall, now int64) {
+// want notes that a connection of this host refers to a deleted key.
+func (r *Removed) want(slot crdt.Slot, key []byte, now int64) {
 	e, has := r.elements[slot]
 	if !has {
 		return
 	}
-	e.wanted = wall
+	e.wanted = true
 	if r.elements[slot] = e; e.at != 0 {
 		r.m.Unsettled.add(key, now)
 	}
@@ -100,11 +105,11 @@ func (r *Removed) want(slot crdt.Slot, key []byte, wall, now int64) {
 // restore brings a wanted element back. A lookup has just shown that the kernel map lacks the key, as its tombstone says.
 func (r *Removed) restore(slot crdt.Slot, now int64) {
 	m, e := r.m, r.elements[slot]
-	if e.wanted == 0 || e.at == 0 || m.Standby.now {
+	if !e.wanted || e.at == 0 || m.Standby.now {
 		return
 	}
 	ended, _ := m.Store.At(slot)
-	if !ended.Deleted || !m.renew(slot, crdt.Entry{Key: ended.Key, Value: e.value}, m.Stamps.version(e.wanted, ended.Version.Time), now) {
+	if !ended.Deleted || !m.renew(slot, crdt.Entry{Key: ended.Key, Value: e.value}, m.Stamps.ofRestore(ended.Version), now) {
 		return
 	}
 	m.keys.advance(usedHere, slot, now)

@@ -82,6 +82,12 @@ func (s *Stamps) afterFound(v crdt.Version) crdt.Version {
 	return crdt.Version{Time: t, Member: s.member}
 }
 
+// ofRestore returns the version of an element that the agent restores after the tombstone ended. Another host may have
+// given the key to a new connection since, so the version loses to each write that this member may not have.
+func (s *Stamps) ofRestore(ended crdt.Version) crdt.Version {
+	return crdt.Version{Time: crdt.Timestamp{Wall: max(ended.Time.Wall, s.progress.Complete(s.member), s.progress.Floor()) + 1}, Member: s.member}
+}
+
 // ofReplay is ofChange for a change that an earlier run may have stamped already. The change gets the same
 // time again, where the clock would give it one after all stamps of that run.
 func (s *Stamps) ofReplay(c Content, wall int64, after crdt.Timestamp) crdt.Version {
