@@ -200,10 +200,9 @@ func (id *identity) changeLocked(now wire.Cluster) {
 	}
 	id.Cluster = now
 	if now.ID != was.ID {
-		if was.Stage >= wire.Forming {
-			former := append(slices.DeleteFunc(id.former, func(other string) bool { return other == was.ID || other == now.ID }), was.ID)
-			id.former = former[max(0, len(former)-maxFormerIDs):]
-		}
+		// Also the ID of a member without peers: a callee may have just taken it over.
+		former := append(slices.DeleteFunc(id.former, func(other string) bool { return other == was.ID || other == now.ID }), was.ID)
+		id.former = former[max(0, len(former)-maxFormerIDs):]
 		id.maps.unfill()
 		wake(id.members.arrivals) // each member has yet to hear of those that it refused before
 	}
