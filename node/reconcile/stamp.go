@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"bytes"
+	"math"
 
 	"github.com/mapgossip/mapgossip/crdt"
 )
@@ -19,9 +20,9 @@ type Stamps struct {
 }
 
 // Promise makes each later stamp newer than promise (wall). This member has promised the
-// others to stamp nothing older.
+// others to stamp nothing up to that time. The floor can reach it, and compares only wall times.
 func (s *Stamps) Promise(promise int64) {
-	s.promised = crdt.Timestamp{Wall: max(s.progress.Floor(), promise)}
+	s.promised = crdt.Timestamp{Wall: max(s.progress.Floor(), promise), Logical: math.MaxUint32}
 }
 
 // Promised returns the wall time that each new stamp exceeds.
