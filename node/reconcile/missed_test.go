@@ -52,6 +52,9 @@ func TestMissedEnd(t *testing.T) {
 			a.settleAll(Content{present, number(1)}, now)
 			a.apply(now)
 		}
+		for range 2 {
+			a.Removed.Forget(now + 1)
+		}
 		a.Store.Collect(a.Busy)
 		if _, known := a.Store.Get(number(1)); known {
 			t.Fatal("the delete is not forgotten")

@@ -66,8 +66,16 @@ func (c *chaosRun) observe(h *chaosHost) error {
 func (c *chaosRun) collected(h *chaosHost, store *crdt.Store) error {
 	for key, e := range h.held {
 		// An obsolete tombstone is as good as gone, even if it still has its slot.
-		if now, known := store.Get([]byte(key)); known && !(now.Deleted && now.Version.Time.Wall <= store.Progress().Floor()) {
+		now, known := store.Get([]byte(key))
+		if known && !(now.Deleted && now.Version.Time.Wall <= store.Progress().Floor()) {
 			continue
+		}
+		// If a writer stood still for longer than minAge, its tombstone can be obsolete before any glance. The rules hold for it, too.
+		if known && !e.Deleted && c.history.key(key).after(e.Version) == nil {
+			now.Key = []byte(key)
+			if err := c.history.observe(h.index, now, c.horizon(), false); err != nil {
+				return err
+			}
 		}
 		if err := c.forgotten(h, key, e); err != nil {
 			return err
