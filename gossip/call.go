@@ -19,7 +19,8 @@ import (
 // call is one join. Only the goroutine that joins uses it.
 type call struct {
 	addr    netip.AddrPort
-	callee  party // who answered; of another cluster, if foreign
+	ourID   string // of this member's cluster, as the callee heard it
+	callee  party  // who answered; of another cluster, if foreign
 	foreign bool
 }
 
@@ -57,16 +58,24 @@ func (u *unifier) call(addr netip.AddrPort) (call, error) {
 	u.calls.Store(name, a)
 	defer u.calls.Delete(name)
 	_, err := u.net.me().list.Join([]string{swim.JoinTarget(name, addr.String())})
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	// The callee may have taken over the ID that another call has made this member give up meanwhile. Its later answers
+	// have no card, because it counts this member as one of its own.
+	if a.ourID != "" && a.callee.ID == a.ourID && a.ourID != u.identity.ID && a.callee.name != u.members.self {
+		u.identity.addFormerLocked(a.ourID)
+	}
 	return *a, err
 }
 
-// cardFor returns the card for the callee at addr. Call it once the connection is open: a dial can outlast a seed, and
+// cardFor returns the card for a call, and notes its ourID. Call it once the connection is open: a dial can outlast a seed, and
 // reach the next host at its address.
-func (u *unifier) cardFor(addr netip.AddrPort) []byte {
+func (u *unifier) cardFor(a *call) []byte {
 	own := u.resolver.ownAddrs()
 	u.mu.Lock()
+	a.ourID = u.identity.told.ID
 	var card wire.Card
-	if u.contacts.seedAt(addr) != nil {
+	if u.contacts.seedAt(a.addr) != nil {
 		card = u.identity.partyLocked(own).Card
 		card.BySeed = true
 	}

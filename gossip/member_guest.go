@@ -103,7 +103,7 @@ func (x *translator) DialAddressTimeout(to memberlist.Address, timeout time.Dura
 	case err != nil:
 	case joining != nil:
 		editor, a := x.editor, joining.(*call)
-		editor.call, editor.card = a, x.unifier.cardFor(a.addr)
+		editor.call, editor.card = a, x.unifier.cardFor(a)
 		conn = editor.intercept(conn, hearsEqual)
 	case hears != hearsAll:
 		conn = x.editor.intercept(conn, hears)

@@ -200,13 +200,19 @@ func (id *identity) changeLocked(now wire.Cluster) {
 	}
 	id.Cluster = now
 	if now.ID != was.ID {
-		// Also the ID of a member without peers: a callee may have just taken it over.
-		former := append(slices.DeleteFunc(id.former, func(other string) bool { return other == was.ID || other == now.ID }), was.ID)
-		id.former = former[max(0, len(former)-maxFormerIDs):]
+		if was.Stage >= wire.Forming {
+			id.addFormerLocked(was.ID)
+		}
 		id.maps.unfill()
 		wake(id.members.arrivals) // each member has yet to hear of those that it refused before
 	}
 	wake(id.changed)
+}
+
+// addFormerLocked notes an earlier ID that other members may still have.
+func (id *identity) addFormerLocked(was string) {
+	former := append(slices.DeleteFunc(id.former, func(other string) bool { return other == was || other == id.ID }), was)
+	id.former = former[max(0, len(former)-maxFormerIDs):]
 }
 
 // admitsLocked returns why another member is none of this cluster; nil if it is.

@@ -210,6 +210,33 @@ func TestSeedOfYoungClusterLeadsHere(t *testing.T) {
 	}
 }
 
+// TestClonedIdentity: two hosts start from an image with the state of an agent that ran alone. One joins a cluster, and the other
+// one founds a second cluster with the image's ID. That is no reason for the two clusters to merge.
+func TestClonedIdentity(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		const addrClone = "10.0.0.99:7946"
+		a, _ := w.pair("a", addrA, "b", addrB)
+		<-time.After(time.Minute)
+		image := w.start("gw", addrClone, patient())
+		<-time.After(time.Minute)
+		saved := image.Identity()
+		w.kill(image)
+		clone := func(addr, seed string) *agent {
+			return w.start("gw", addr, func(c *Config) { patient(seed)(c); c.Identity = saved })
+		}
+		first := clone(addrClone, addrA)
+		second, d := clone(addrC, addrD), w.start("d", addrD, patient(addrC))
+		within(t, time.Minute, "two clusters", func() bool { return first.ID() == a.ID() && formed(second, d)() })
+		if err := d.SetSeeds([]string{addrC, addrClone}); err != nil {
+			t.Fatal(err)
+		}
+		<-time.After(2 * time.Minute)
+		if a.ID() == d.ID() || len(d.Splits()) != 1 {
+			t.Errorf("the clusters have the IDs %s and %s, and the splits %v", a.ID(), d.ID(), d.Splits())
+		}
+	})
+}
+
 // TestSeedsLeadToEachOther: two clusters without a common seed.
 func TestSeedsLeadToEachOther(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
