@@ -2,7 +2,6 @@ package reconcile
 
 import (
 	"bytes"
-	"math"
 
 	"github.com/mapgossip/mapgossip/crdt"
 )
@@ -20,12 +19,13 @@ type Stamps struct {
 }
 
 // Promise makes each later stamp newer than promise (wall). This member has promised the
-// others to stamp nothing up to that time. The floor can reach it, and compares only wall times.
+// others to stamp nothing up to that time. The floor can reach it, and compares only wall times. A stamp that the promise
+// has moved gets a logical part, by which Signs tells it from a use.
 func (s *Stamps) Promise(promise int64) {
-	s.promised = crdt.Timestamp{Wall: max(s.progress.Floor(), promise), Logical: math.MaxUint32}
+	s.promised = crdt.Timestamp{Wall: max(s.progress.Floor(), promise) + 1}
 }
 
-// Promised returns the wall time that each new stamp exceeds.
+// Promised returns the least wall time of a new stamp.
 func (s *Stamps) Promised() int64 { return s.promised.Wall }
 
 // SetImportTime sets the time of entries that the first scan finds and the store does not

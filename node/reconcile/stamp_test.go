@@ -2,7 +2,9 @@ package reconcile
 
 import (
 	"testing"
+	"time"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -20,5 +22,22 @@ func TestLateRecordIsAboveTheFloor(t *testing.T) {
 		if e, known := m.Store.Get(c.Key); !known || e.Version.Time.Wall <= promise {
 			t.Errorf("%v: known %t, version %v, want one after %d", c.Kind, known, e.Version.Time, promise)
 		}
+	}
+}
+
+// TestRefusalIsNoUse: the version with which this member refuses an expiry is just after its promise, too. It shows no use.
+func TestRefusalIsNoUse(t *testing.T) {
+	const second = int64(time.Second)
+	m := newMap(Options{Expire: time.Minute, Connections: true, Refresh: 15 * time.Second, Static: true})
+	e := remoteEntry(1, 100*second)
+	if _, won, err := m.Receive(e, "other", false, 100*second); !won {
+		t.Fatal(err)
+	}
+	m.Stamps.Promise(160 * second)
+	if _, won, err := m.Receive(crdt.Entry{Key: e.Key, Deleted: true, Version: e.Version}, "other", false, 165*second); won || err != nil {
+		t.Fatalf("the expiry is not refused: %v", err)
+	}
+	if !m.Uses.hidden() {
+		t.Error("the refusal counts as a use, so the next expiry can delete a live connection")
 	}
 }
