@@ -19,8 +19,8 @@ import (
 
 const (
 	// After lookupTimeout a lookup fails: a second name server had time to answer when
-	// the first is dead. After lookupWait a round of joining goes on with what the name
-	// meant before.
+	// the first is dead. After lookupWait a round of joining goes on without the name,
+	// and another round follows when the lookup ends.
 	lookupTimeout = 12 * time.Second
 	lookupWait    = time.Second
 	// maxKnown bounds the addresses that Known returns, and those of lost members that
@@ -32,6 +32,7 @@ const (
 // addresses of lost members. The caller of its methods holds the guard.
 type contacts struct {
 	hurry    chan struct{} // a token: join again at once; needs no lock
+	answered chan struct{} // likewise: a lookup has ended that a round did not wait for
 	seeds    []*seed       // in the order of the configuration
 	alone    bool          // there is no seed but this member
 	lost     map[netip.AddrPort]lostMember
@@ -77,7 +78,8 @@ type attempt struct {
 
 // newContacts takes what Config.Validate accepted.
 func newContacts(texts, known []string, nodes map[string]string) *contacts {
-	s := &contacts{hurry: make(chan struct{}, 1), lost: make(map[netip.AddrPort]lostMember), attempts: make(map[netip.AddrPort]*attempt)}
+	s := &contacts{hurry: make(chan struct{}, 1), answered: make(chan struct{}, 1),
+		lost: make(map[netip.AddrPort]lostMember), attempts: make(map[netip.AddrPort]*attempt)}
 	s.setSeeds(texts)
 	for _, text := range known[:min(len(known), maxKnown)] {
 		addr, _ := netip.ParseAddrPort(text)
@@ -155,6 +157,17 @@ func (s *contacts) seedAt(addr netip.AddrPort) *seed {
 		}
 	}
 	return nil
+}
+
+// unconfirmed returns the addresses that count as seeds although their name is being looked up. They may have passed to
+// another cluster, which a call would merge with this one.
+func (s *contacts) unconfirmed() (addrs []netip.AddrPort) {
+	for _, d := range s.seeds {
+		if d.resolving {
+			addrs = append(addrs, d.resolved()...)
+		}
+	}
+	return addrs
 }
 
 // tried notes that it is known who is at an address, or that nobody is.
@@ -357,6 +370,7 @@ func (rs *resolver) resolveSeeds() {
 func (rs *resolver) resolve(d *seed) {
 	ctx, cancel := context.WithTimeout(rs.life.ctx, lookupTimeout)
 	defer cancel()
+	began := time.Now()
 	addrs, err := rs.lookup(ctx, d.host)
 	rs.mu.Lock()
 	if err == nil && len(addrs) == 0 {
@@ -371,6 +385,9 @@ func (rs *resolver) resolve(d *seed) {
 	rs.roster.reviewGoneLocked()
 	rs.readiness.fillAloneLocked()
 	rs.mu.Unlock()
+	if time.Since(began) >= lookupWait {
+		wake(rs.contacts.answered)
+	}
 	if err != nil && !works && rs.life.ctx.Err() == nil {
 		rs.setProblem(d, "does not resolve: "+oneLine(err))
 	}

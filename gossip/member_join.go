@@ -50,6 +50,7 @@ type joiner struct {
 // runs. It is fast at first, so that members that start together meet at once.
 func (j *joiner) joinLoop() {
 	for wait := firstRetry; !j.life.leaving.Load(); {
+		j.resolver.resolveSeeds()
 		j.joinRound()
 		next := wait/2 + random.Duration(j.random, wait/2+1)
 		if j.metAll() || wait > retryMax {
@@ -57,12 +58,19 @@ func (j *joiner) joinLoop() {
 		} else if wait *= 2; wait == 2*firstRetry {
 			wait = 500 * time.Millisecond
 		}
-		select {
-		case <-j.life.ctx.Done():
-			return
-		case <-j.contacts.hurry:
-			wait = firstRetry
-		case <-time.After(j.net.untilBeat(next)):
+		for due := time.After(j.net.untilBeat(next)); due != nil; {
+			select {
+			case <-j.life.ctx.Done():
+				return
+			case <-j.contacts.hurry:
+				wait, due = firstRetry, nil
+			case <-due:
+				due = nil
+			case <-j.contacts.answered:
+				if !j.life.leaving.Load() {
+					j.joinRound()
+				}
+			}
 		}
 	}
 }
@@ -77,7 +85,6 @@ func (j *joiner) metAll() bool {
 // joinRound begins to join at some of the addresses that should be members and are
 // not. It does not wait for the outcome, so that one that hangs delays no other.
 func (j *joiner) joinRound() {
-	j.resolver.resolveSeeds()
 	own := j.resolver.ownAddrs()
 	j.mu.Lock()
 	w := j.wantedLocked(own)
@@ -88,6 +95,9 @@ func (j *joiner) joinRound() {
 		if _, still := w.first[addr]; !still && !w.left[addr] && !a.busy {
 			delete(j.contacts.attempts, addr)
 		}
+	}
+	for _, addr := range j.contacts.unconfirmed() {
+		delete(w.first, addr)
 	}
 	tries := append(j.contacts.pick(maps.Keys(w.first), triesAtOnce, j.random), j.contacts.pick(maps.Keys(w.left), triesOfLeft, j.random)...)
 	j.mu.Unlock()

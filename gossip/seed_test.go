@@ -21,6 +21,7 @@ type service struct {
 	addrs  []string
 	sticky map[string]string // by caller; others get the next one of addrs
 	next   int
+	slow   time.Duration // each lookup takes so long; set it before the first one
 }
 
 func (s *service) list(addrs ...string) {
@@ -44,6 +45,7 @@ type servedTransport struct {
 }
 
 func (t servedTransport) LookupHost(_ context.Context, host string) (addrs []netip.Addr, err error) {
+	time.Sleep(t.s.slow)
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()
 	for _, a := range t.s.addrs {
@@ -234,6 +236,22 @@ func TestClonedIdentity(t *testing.T) {
 		if a.ID() == d.ID() || len(d.Splits()) != 1 {
 			t.Errorf("the clusters have the IDs %s and %s, and the splits %v", a.ID(), d.ID(), d.Splits())
 		}
+	})
+}
+
+// TestSlowLookups: no round of joining waits for the name. Two clusters still become one once it lists both.
+func TestSlowLookups(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		name := service{slow: 5 * time.Second}
+		name.list(addrA, addrB, addrC, addrD)
+		w.net.Partition([]string{addrA, addrB}, []string{addrC, addrD})
+		for i, addr := range []string{addrA, addrB, addrC, addrD} {
+			w.start(fmt.Sprint("n", i), addr, name.as("peers"))
+		}
+		within(t, 15*time.Second, "two clusters", w.sees(2))
+		<-time.After(time.Minute)
+		w.net.Heal()
+		within(t, time.Minute, "one cluster", whole(0, w.members...))
 	})
 }
 
