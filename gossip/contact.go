@@ -52,6 +52,7 @@ type seed struct {
 	addrs     []netip.AddrPort // by the last lookup that succeeded
 	stale     bool             // a later one failed
 	resolving bool
+	awaited   bool                    // a round of joining went on without that lookup
 	tried     map[netip.AddrPort]bool // of addrs: an attempt to join there has ended, or a member was there
 	works     bool                    // in the last round of joining: one address leads to a member, or all lead to this one
 	reached   bool                    // it worked once
@@ -159,15 +160,20 @@ func (s *contacts) seedAt(addr netip.AddrPort) *seed {
 	return nil
 }
 
-// unconfirmed returns the addresses that count as seeds although their name is being looked up. They may have passed to
-// another cluster, which a call would merge with this one.
-func (s *contacts) unconfirmed() (addrs []netip.AddrPort) {
+// postpone removes the addresses from wanted that count as seeds only by a name that is being looked up. They may have
+// passed to another cluster, which a call would merge with this one.
+func (s *contacts) postpone(wanted map[netip.AddrPort]*seed) {
 	for _, d := range s.seeds {
-		if d.resolving {
-			addrs = append(addrs, d.resolved()...)
+		if !d.resolving {
+			continue
+		}
+		d.awaited = true
+		for _, addr := range d.resolved() {
+			if !slices.ContainsFunc(s.seeds, func(o *seed) bool { return !o.resolving && slices.Contains(o.resolved(), addr) }) {
+				delete(wanted, addr)
+			}
 		}
 	}
-	return addrs
 }
 
 // tried notes that it is known who is at an address, or that nobody is.
@@ -370,7 +376,6 @@ func (rs *resolver) resolveSeeds() {
 func (rs *resolver) resolve(d *seed) {
 	ctx, cancel := context.WithTimeout(rs.life.ctx, lookupTimeout)
 	defer cancel()
-	began := time.Now()
 	addrs, err := rs.lookup(ctx, d.host)
 	rs.mu.Lock()
 	if err == nil && len(addrs) == 0 {
@@ -381,13 +386,14 @@ func (rs *resolver) resolve(d *seed) {
 	if err == nil {
 		d.setAddrs(addrs)
 	}
+	if d.awaited {
+		d.awaited = false
+		wake(rs.contacts.answered)
+	}
 	works := d.works
 	rs.roster.reviewGoneLocked()
 	rs.readiness.fillAloneLocked()
 	rs.mu.Unlock()
-	if time.Since(began) >= lookupWait {
-		wake(rs.contacts.answered)
-	}
 	if err != nil && !works && rs.life.ctx.Err() == nil {
 		rs.setProblem(d, "does not resolve: "+oneLine(err))
 	}

@@ -96,9 +96,7 @@ func (j *joiner) joinRound() {
 			delete(j.contacts.attempts, addr)
 		}
 	}
-	for _, addr := range j.contacts.unconfirmed() {
-		delete(w.first, addr)
-	}
+	j.contacts.postpone(w.first)
 	tries := append(j.contacts.pick(maps.Keys(w.first), triesAtOnce, j.random), j.contacts.pick(maps.Keys(w.left), triesOfLeft, j.random)...)
 	j.mu.Unlock()
 

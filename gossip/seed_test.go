@@ -21,7 +21,7 @@ type service struct {
 	addrs  []string
 	sticky map[string]string // by caller; others get the next one of addrs
 	next   int
-	slow   time.Duration // each lookup takes so long; set it before the first one
+	slow   map[string]time.Duration // how long the lookup of a name takes; set it before the first one
 }
 
 func (s *service) list(addrs ...string) {
@@ -45,7 +45,7 @@ type servedTransport struct {
 }
 
 func (t servedTransport) LookupHost(_ context.Context, host string) (addrs []netip.Addr, err error) {
-	time.Sleep(t.s.slow)
+	time.Sleep(t.s.slow[host])
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()
 	for _, a := range t.s.addrs {
@@ -242,7 +242,7 @@ func TestClonedIdentity(t *testing.T) {
 // TestSlowLookups: no round of joining waits for the name. Two clusters still become one once it lists both.
 func TestSlowLookups(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
-		name := service{slow: 5 * time.Second}
+		name := service{slow: map[string]time.Duration{"peers": 5 * time.Second}}
 		name.list(addrA, addrB, addrC, addrD)
 		w.net.Partition([]string{addrA, addrB}, []string{addrC, addrD})
 		for i, addr := range []string{addrA, addrB, addrC, addrD} {
@@ -252,6 +252,25 @@ func TestSlowLookups(t *testing.T) {
 		<-time.After(time.Minute)
 		w.net.Heal()
 		within(t, time.Minute, "one cluster", whole(0, w.members...))
+	})
+}
+
+// TestSlowLookupsHideNoSplit: three names list a member of another cluster, and nearly always one of them is being looked up.
+func TestSlowLookupsHideNoSplit(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		names := service{slow: map[string]time.Duration{"x": 5003 * time.Millisecond, "y": 8003 * time.Millisecond, "z": 11003 * time.Millisecond}}
+		names.list(addrB)
+		a, b := w.start("a", addrA, names.as("x", "y", "z")), w.start("b", addrB, patient(addrA))
+		w.pair("c", addrC, "d", addrD)
+		<-time.After(time.Minute)
+		within(t, time.Second, "one cluster", whole(0, a, b))
+		names.list(addrB, addrC)
+		within(t, time.Minute, "listed", func() bool { return len(a.Splits()) > 0 })
+		for second := range 900 {
+			if <-time.After(time.Second); len(a.Splits()) == 0 {
+				t.Fatalf("the split is not listed after %d s", second)
+			}
+		}
 	})
 }
 
