@@ -271,6 +271,7 @@ func (c *chaosRun) reap(h *chaosHost) error {
 			return err
 		}
 		h.agent = nil
+		a.gate.killed.Store(true) // its process has ended
 		a.ended <- nil
 		c.graves = append(c.graves, a)
 		return c.bury(h, a)
