@@ -67,6 +67,8 @@ type chaosHost struct {
 	blind  map[string]bool  // keys that a program wrote since the last glance, and only a scan may find that
 	writes agentWrites      // since the last glance
 
+	diedStanding bool // see stands
+
 	held map[string]crdt.Entry   // what the agent's store held when last seen; what the disk has, between agents
 	seen crdt.Digest             // of that store, when last seen
 	let  map[string]crdt.Version // the newest tombstone of a key that the store let go of
@@ -387,7 +389,7 @@ func (h *chaosHost) start(s *chaosStory, net *simnet.Network, log *slog.Logger) 
 	ctx, stop := context.WithCancel(context.Background())
 	a.stop = stop
 	go func() { a.ended <- a.node.Run(ctx) }()
-	h.agent, h.seen = a, crdt.Digest{}
+	h.agent, h.seen, h.diedStanding = a, crdt.Digest{}, false
 	return nil
 }
 
@@ -403,6 +405,7 @@ func (h *chaosHost) strike(a *chaosAgent) {
 // kill ends the agent as kill -9 does; the kernel and its programs go on. What
 // is left of the agent ends by itself.
 func (h *chaosHost) kill() *chaosAgent {
+	h.diedStanding = h.stands()
 	a := h.agent
 	h.agent = nil
 	if !a.gate.killed.Load() {

@@ -115,9 +115,12 @@ func (c *chaosRun) honest() error {
 }
 
 // stands reports whether the host's agent stalls now and then, or has not had the time to
-// report what its first scan since then found.
+// report what its first scan since then found. That goes on if the agent is killed so, until the next one starts.
 func (h *chaosHost) stands() bool {
-	return h.agent != nil && (h.agent.gate.frozen() || time.Since(time.Unix(0, h.agent.gate.thawed.Load())) <= chaosTold)
+	if h.agent == nil {
+		return h.diedStanding
+	}
+	return h.agent.gate.frozen() || time.Since(time.Unix(0, h.agent.gate.thawed.Load())) <= chaosTold
 }
 
 // tell says what kernel and agent have for a key.
