@@ -260,12 +260,20 @@ func (f *Found) refuseDelete(slot crdt.Slot, cur, e crdt.Entry, from string, now
 		return false
 	case e.Version == cur.Version && m.options.Expire > 0 && ageOf(cur.Version, m.booted+now) >= m.options.Expire:
 		return false
-	case !m.options.owned() || m.Standby.Idle():
+	case !m.options.owned() || m.Standby.Idle() && !f.showsPacket(cur, e, now):
 		f.count(cur, e)
 		return false
 	}
 	f.publish(cur, f.m.Stamps.afterFound(e.Version), now)
 	return true
+}
+
+// showsPacket reports whether e only answers this member's offer of cur, and the element had a packet within Options.Expire. An
+// agent without state is on standby until it gets its role, also on the active host. A future time, as of a ban, is no packet.
+func (f *Found) showsPacket(cur, e crdt.Entry, now int64) bool {
+	m := f.m
+	idle := time.Duration(m.booted + now - m.Owners.lastPacket(cur))
+	return e.Version == cur.Version && cur.Version.Time.Wall == 0 && cur.Version.Member == m.member && idle >= 0 && idle < m.options.Expire
 }
 
 // next returns this member's version just after v. That is a found version if v is one, and loses to the writes since v.

@@ -106,3 +106,23 @@ func TestPartnerOfRecalledIsFound(t *testing.T) {
 		t.Errorf("got %+v, want a found entry", e)
 	}
 }
+
+// TestFoundBeforeTheRole: an agent without state offers a found element, and another member answers that the key was deleted. Only
+// a recent packet keeps the element, and with a found version, which overwrites no other host's write.
+func TestFoundBeforeTheRole(t *testing.T) {
+	for at, stays := range map[time.Duration]bool{-30 * time.Second: true, -30 * time.Minute: false, time.Hour: false} {
+		m, now := newMap(Options{OneHost: true, Pair: true, Refresh: 5 * time.Second, Expire: time.Minute}), agingStart
+		same := func(to, value []byte) []byte { return append(to, value...) }
+		m.Values.SetNormal(same, same, func(_, _ []byte) (int64, time.Duration) { return now + int64(at), 0 })
+		m.Standby.now = true
+		m.Stamps.SetImportTime(crdt.Found(now))
+		m.Found.take(number(1), Content{true, number(2)})
+		found, _ := m.Store.Get(number(1))
+		if _, _, err := m.Receive(m.Stamps.TombstoneFor(found, now), "other", false, now+int64(time.Second)); err != nil {
+			t.Fatal(err)
+		}
+		if e, _ := m.Store.Get(number(1)); e.Deleted == stays || !isFound(e.Version) {
+			t.Errorf("with a time of %v from now: %+v", at, e)
+		}
+	}
+}

@@ -103,8 +103,7 @@ func (o *Owners) endsByProxy(cur, e crdt.Entry, from string, wall, now int64) bo
 	if !e.Deleted || cur.Deleted || e.Compare(cur) <= 0 {
 		return false
 	}
-	answer := e.Version == cur.Version && cur.Version.Time.Wall == 0 && cur.Version.Member == o.member && o.options.owned() // its age says nothing
-	if o.options.Expire > 0 && (answer || ageOf(e.Version, wall) >= o.options.Expire) {
+	if o.options.Expire > 0 && ageOf(e.Version, wall) >= o.options.Expire {
 		// The entry expires here, too, unless this host has found a packet that its earlier run could not publish.
 		// A future time, as of a ban, is no packet: it does not count against another member's delete.
 		idle := time.Duration(wall - o.lastPacket(cur))
