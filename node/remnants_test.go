@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,9 +12,12 @@ import (
 )
 
 // TestStrandedElementEnds: an agent that restarts without state restores the reverse element of a connection that ended while
-// the agent was down. That element ends, unless a restored connection refers to it.
+// the agent was down. That element ends, unless a restored connection refers to it. Another restart does not change that.
 func TestStrandedElementEnds(t *testing.T) {
-	for _, referred := range []bool{true, false} {
+	for _, c := range []struct{ referred, restarts, killed bool }{
+		{referred: true}, {}, {referred: true, restarts: true}, {restarts: true}, {restarts: true, killed: true},
+	} {
+		referred := c.referred
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 			b, a := r.addOwnedNAT(idleTimeout), r.addOwnedNAT(idleTimeout)
@@ -32,13 +36,18 @@ func TestStrandedElementEnds(t *testing.T) {
 			a.up()
 			pass(10 * time.Second)
 			wantHalves(t, "after the restart", referred, true, a.natHost, b.natHost)
+			if c.restarts {
+				a.agent.down(c.killed)
+				a.up()
+			}
 			pass(2 * natTimeout)
-			wantHalves(t, "two timeouts later", referred, referred, a.natHost, b.natHost)
+			wantHalves(t, fmt.Sprintf("%+v, two timeouts later", c), referred, referred, a.natHost, b.natHost)
 		})
 	}
 }
 
 // TestWrongKeepsStrandsNothing: the agent has restored the reverse element of a connection in use, and keeps leads elsewhere.
+// The element also survives another restart.
 func TestWrongKeepsStrandsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
@@ -53,7 +62,11 @@ func TestWrongKeepsStrandsNothing(t *testing.T) {
 		_, a.agent.disk = a.reverse.Remove(reverse, 0), fakefs.New()
 		a.up()
 		pass(5 * time.Second)
-		for range 15 {
+		for round := range 30 {
+			if round == 15 {
+				a.agent.down(false)
+				a.up()
+			}
 			a.packet(t, 1)
 			pass(5 * time.Second)
 			wantHalves(t, "while packets flow", true, true, a.natHost)

@@ -22,8 +22,11 @@ import (
 // survey has shown that no other entry refers to it. The caller makes a survey when WantsSurvey says so: it passes what each
 // IsRoot entry refers to to Refer, and then calls Surveyed.
 //
-// HAZARD: the agent restarts before a stranded entry ends, or packets can change the entry's map (Options.Refresh). The entry then stays
-// until a program deletes it or the owner is absent.
+// HAZARD: the agent restarts before a stranded entry ends, and has no state or the version is a found one. Or packets can change
+// the entry's map (Options.Refresh). The entry then stays until a program deletes it or the owner is absent.
+
+// beforeStart is the time (boot) of what an earlier run has noted.
+const beforeStart = 1
 
 // Remnants decides when implied expiry ends an entry.
 type Remnants struct {
@@ -33,6 +36,7 @@ type Remnants struct {
 	owners  *Owners
 	uses    *Uses
 	found   *Found
+	backlog *Backlog
 	out     *Ready
 	array   bool
 
@@ -60,6 +64,9 @@ func (r *Remnants) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v crdt.Ve
 	}
 	if r.isDiscarded(slot, e, now) {
 		return r.found.m.Stamps.afterFound(e.Version), true
+	}
+	if r.keys.last(copiedAt, slot) == beforeStart { // the wait begins again, for connections that began while the agent was down
+		r.keys.advance(copiedAt, slot, now)
 	}
 	if at := r.keys.last(copiedAt, slot); at != 0 && e.Version.Member == r.owners.member && !r.uses.misled {
 		due := max(at, r.keys.last(keptAnywhere, slot)) + int64(timeout/2) // what refers to it has arrived by then
@@ -137,7 +144,7 @@ func (r *Remnants) recallKept(l *Leftovers) {
 		}
 		for to, key := range l.keptBy(e) {
 			if slot, known := to.Store.Find(key); known && to.options.impliesExpiry() {
-				to.keys.advance(keptAnywhere, slot, 1)
+				to.keys.advance(keptAnywhere, slot, beforeStart)
 			}
 		}
 	}
@@ -145,9 +152,13 @@ func (r *Remnants) recallKept(l *Leftovers) {
 
 // strand notes at some time (boot) that an element stays only for the entries that refer to it.
 func (r *Remnants) strand(slot crdt.Slot, at int64) {
-	if r.mayBeStatic() && r.options.impliesExpiry() {
-		r.keys.advance(copiedAt, slot, at)
+	if !r.mayBeStatic() || !r.options.impliesExpiry() {
+		return
 	}
+	if at != beforeStart && r.keys.last(copiedAt, slot) == 0 {
+		r.backlog.restated = append(r.backlog.restated, slot)
+	}
+	r.keys.advance(copiedAt, slot, at)
 }
 
 // adopt notes that the agent has given an element its own timer.
