@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/transport"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
 const (
@@ -409,7 +410,7 @@ func (rs *resolver) setProblem(d *seed, why string) {
 	switch {
 	case why == "" && before != "":
 		rs.log.Info("seed works", "seed", d.text)
-	case why != "" && withoutDigits(why) != withoutDigits(before): // ports change each time
+	case why != "" && phrase.WithoutDigits(why) != phrase.WithoutDigits(before): // ports change each time
 		rs.log.Warn("seed does not work; it is retried", "seed", d.text, "error", why)
 	}
 }

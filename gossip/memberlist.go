@@ -19,6 +19,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/transport"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 )
 
 // After stateTimeout a push/pull goes without our digests; all of it may take 10 s.
@@ -275,7 +276,7 @@ func (b *logBridge) Write(p []byte) (int, error) {
 
 // admit reports whether a line of this kind is due, and how many were skipped.
 func (b *logBridge) admit(line string) (skipped int, ok bool) {
-	key := withoutDigits(line)
+	key := phrase.WithoutDigits(line)
 	key = key[:min(len(key), 48)]
 	now := b.now()
 	b.mu.Lock()
@@ -294,16 +295,6 @@ func (b *logBridge) admit(line string) (skipped int, ok bool) {
 	}
 	skipped, t.skipped, t.last = t.skipped, 0, now
 	return skipped, true
-}
-
-// withoutDigits returns the same text for lines that differ only in addresses and counts.
-func withoutDigits(line string) string {
-	return strings.Map(func(r rune) rune {
-		if r >= '0' && r <= '9' {
-			return -1
-		}
-		return r
-	}, line)
 }
 
 const (
