@@ -8,7 +8,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// TestLateRecordIsAboveTheFloor: a writer stood still for so long that the floor has reached this member's promise. The
+// TestLateRecordIsAboveTheFloor: a writer stalled for so long that the floor has reached this member's promise. The
 // record of its change is older than both. No member may take the entry for a deleted one, or its tombstone for obsolete.
 func TestLateRecordIsAboveTheFloor(t *testing.T) {
 	const captured, promise, now = 100, 200, 300

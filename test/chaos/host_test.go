@@ -396,7 +396,7 @@ func (h *chaosHost) start(s *chaosStory, net *simnet.Network, log *slog.Logger) 
 // strike ends all that an agent does to its host and the others, as kill -9 does.
 func (h *chaosHost) strike(a *chaosAgent) {
 	if a.gate.killed.Swap(true) {
-		return // a goroutine that stood still falls late: disk and address may be the next agent's
+		return // a goroutine that stalled falls late: disk and address may be the next agent's
 	}
 	h.disk.kill()
 	a.net.Kill(h.addr)

@@ -70,7 +70,7 @@ func (c *chaosRun) collected(h *chaosHost, store *crdt.Store) error {
 		if known && !(now.Deleted && now.Version.Time.Wall <= store.Progress().Floor()) {
 			continue
 		}
-		// If a writer stood still for longer than minAge, its tombstone can be obsolete before any glance. The rules hold for it, too.
+		// If a writer stalled for longer than minAge, its tombstone can be obsolete before any glance. The rules hold for it, too.
 		if known && !e.Deleted && c.history.key(key).after(e.Version) == nil {
 			now.Key = []byte(key)
 			if err := c.history.observe(h.index, now, c.horizon(), false); err != nil {
