@@ -188,8 +188,8 @@ func (s *Saved) add(mapName string, e crdt.Entry, p place, journaled bool) {
 		order = 1
 	}
 	switch order {
-	case 0: // only the standing is new
-		if old.standing() != p.standing() {
+	case 0: // only the standing is new; the priors of an Outlived entry follow it again
+		if old.standing() != p.standing() || p.standing() == Outlived {
 			delete(m.priors, number)
 		}
 		m.keys[number] = p

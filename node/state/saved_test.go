@@ -111,6 +111,22 @@ func TestPriors(t *testing.T) {
 	}
 }
 
+// TestOutlivedAgain: only the priors count that follow the last Outlived.
+func TestOutlivedAgain(t *testing.T) {
+	m := newMember(t)
+	reopen(t, m)
+	m.dir.Append("m", entryAt(2, "k", "b"), state.Outlived)
+	m.dir.Append("m", entryAt(0, "k", "a"), state.Applied)
+	m.dir.AllApplied()
+	if got := priorsOf(reopen(t, m), "k"); got != "b < a" {
+		t.Errorf("while the kernel has the older entry: %q", got)
+	}
+	m.dir.Append("m", entryAt(2, "k", "b"), state.Outlived)
+	if got := priorsOf(reopen(t, m), "k"); got != "b < " {
+		t.Errorf("after the write to the kernel: %q", got)
+	}
+}
+
 // TestWaiting: the last standing of an entry counts.
 func TestWaiting(t *testing.T) {
 	m := newMember(t)
