@@ -47,13 +47,13 @@ func TestStrandedElementEnds(t *testing.T) {
 }
 
 // TestWrongKeepsStrandsNothing: the agent has restored the reverse element of a connection in use, and keeps leads elsewhere.
-// The element also survives another restart.
+// The element also survives another restart, after which the connection pauses.
 func TestWrongKeepsStrandsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		flows := idleTimeout
 		flows.Keeps = "reverse=0x00000000+value[8:12]"
-		_, a := r.addOwnedNAT(flows), r.addOwnedNAT(flows)
+		b, a := r.addOwnedNAT(flows), r.addOwnedNAT(flows)
 		pass(5 * time.Second)
 		a.packet(t, 1)
 		pass(time.Second)
@@ -64,13 +64,41 @@ func TestWrongKeepsStrandsNothing(t *testing.T) {
 		pass(5 * time.Second)
 		for round := range 30 {
 			if round == 15 {
-				a.agent.down(false)
-				a.up()
+				a.restart()
+				pass(35 * time.Second)
+				wantHalves(t, "after a pause", true, true, a.natHost, b.natHost)
 			}
 			a.packet(t, 1)
 			pass(5 * time.Second)
 			wantHalves(t, "while packets flow", true, true, a.natHost)
 		}
+	})
+}
+
+// TestPortForwardIsNotStranded: a loader writes a port forward into a new kernel map. The old map had the same element, stranded.
+func TestPortForwardIsNotStranded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		b, a := r.addOwnedNAT(idleTimeout), r.addOwnedNAT(idleTimeout)
+		pass(5 * time.Second)
+		a.packet(t, 1)
+		pass(time.Second)
+		forward, reverse := natKeys(1)
+		_ = a.m.Remove(forward, 0)
+		pass(time.Second)
+		a.agent.down(true)
+		_, a.agent.disk = a.reverse.Remove(reverse, 0), fakefs.New()
+		a.packet(t, 2)
+		a.up()
+		pass(10 * time.Second)
+		a.agent.down(false)
+		a.reverse = a.kernel.AddMap(mapwatch.Shape{Target: reversePin, KeyBytes: 8, ValueBytes: 4})
+		_ = a.reverse.Write(reverse, forward, 0)
+		a.up()
+		pass(2 * natTimeout)
+		a.restart()
+		pass(2 * natTimeout)
+		wantHalves(t, "two timeouts later", false, true, a.natHost, b.natHost)
 	})
 }
 
