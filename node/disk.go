@@ -392,9 +392,6 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 		}
 	}
 	b.state.EndRestore()
-	if !same && (was.ID != b.shape.ID || d.maps.roles.Boot == "") { // on standby, same is false even if the kernel map has stayed
-		b.state.Remnants.ForgetStranded()
-	}
 	if pinned && b.state.ExpectReplay(d.clock.openedAt) {
 		d.replays = true
 	}

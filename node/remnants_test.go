@@ -1,7 +1,6 @@
 package node
 
 import (
-	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,12 +11,9 @@ import (
 )
 
 // TestStrandedElementEnds: an agent that restarts without state restores the reverse element of a connection that ended while
-// the agent was down. That element ends, unless a restored connection refers to it. Another restart does not change that.
+// the agent was down. That element ends, unless a restored connection refers to it.
 func TestStrandedElementEnds(t *testing.T) {
-	for _, c := range []struct{ referred, restarts, killed bool }{
-		{referred: true}, {}, {referred: true, restarts: true}, {restarts: true}, {restarts: true, killed: true},
-	} {
-		referred := c.referred
+	for _, referred := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 			b, a := r.addOwnedNAT(idleTimeout), r.addOwnedNAT(idleTimeout)
@@ -36,24 +32,19 @@ func TestStrandedElementEnds(t *testing.T) {
 			a.up()
 			pass(10 * time.Second)
 			wantHalves(t, "after the restart", referred, true, a.natHost, b.natHost)
-			if c.restarts {
-				a.agent.down(c.killed)
-				a.up()
-			}
 			pass(2 * natTimeout)
-			wantHalves(t, fmt.Sprintf("%+v, two timeouts later", c), referred, referred, a.natHost, b.natHost)
+			wantHalves(t, "two timeouts later", referred, referred, a.natHost, b.natHost)
 		})
 	}
 }
 
 // TestWrongKeepsStrandsNothing: the agent has restored the reverse element of a connection in use, and keeps leads elsewhere.
-// The element also survives another restart, after which the connection pauses.
 func TestWrongKeepsStrandsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		flows := idleTimeout
 		flows.Keeps = "reverse=0x00000000+value[8:12]"
-		b, a := r.addOwnedNAT(flows), r.addOwnedNAT(flows)
+		_, a := r.addOwnedNAT(flows), r.addOwnedNAT(flows)
 		pass(5 * time.Second)
 		a.packet(t, 1)
 		pass(time.Second)
@@ -62,43 +53,11 @@ func TestWrongKeepsStrandsNothing(t *testing.T) {
 		_, a.agent.disk = a.reverse.Remove(reverse, 0), fakefs.New()
 		a.up()
 		pass(5 * time.Second)
-		for round := range 30 {
-			if round == 15 {
-				a.restart()
-				pass(35 * time.Second)
-				wantHalves(t, "after a pause", true, true, a.natHost, b.natHost)
-			}
+		for range 15 {
 			a.packet(t, 1)
 			pass(5 * time.Second)
 			wantHalves(t, "while packets flow", true, true, a.natHost)
 		}
-	})
-}
-
-// TestPortForwardIsNotStranded: a loader writes a port forward into a new kernel map. The old map had the same element, stranded.
-func TestPortForwardIsNotStranded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
-		b, a := r.addOwnedNAT(idleTimeout), r.addOwnedNAT(idleTimeout)
-		pass(5 * time.Second)
-		a.packet(t, 1)
-		pass(time.Second)
-		forward, reverse := natKeys(1)
-		_ = a.m.Remove(forward, 0)
-		pass(time.Second)
-		a.agent.down(true)
-		_, a.agent.disk = a.reverse.Remove(reverse, 0), fakefs.New()
-		a.packet(t, 2)
-		a.up()
-		pass(10 * time.Second)
-		a.agent.down(false)
-		a.reverse = a.kernel.AddMap(mapwatch.Shape{Target: reversePin, KeyBytes: 8, ValueBytes: 4})
-		_ = a.reverse.Write(reverse, forward, 0)
-		a.up()
-		pass(2 * natTimeout)
-		a.restart()
-		pass(2 * natTimeout)
-		wantHalves(t, "two timeouts later", false, true, a.natHost, b.natHost)
 	})
 }
 

@@ -136,7 +136,7 @@ func (b *Backlog) took(slot crdt.Slot, key []byte) {
 		u.older = nil
 		b.restated = append(b.restated, slot)
 	}
-	if b.keys.marked(slot, b.store.VersionAt(slot)) {
+	if b.keys.foundToo(slot) {
 		b.restated = append(b.restated, slot)
 	}
 	if b.keys.is(slot, flagFailed) {

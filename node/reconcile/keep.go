@@ -73,7 +73,6 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 	here, often := by.Member == m.member, cmp.Or(m.options.Expire/keptPart, m.options.Kept)
 	usedAt := now - max(int64(ageOf(by, wall)), 0)
 	m.keys.advance(keptAnywhere, slot, usedAt)
-	m.Remnants.linked = true
 	if here {
 		m.keys.advance(usedHere, slot, usedAt)
 	}

@@ -120,7 +120,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	m.Signs = Signs{options: &m.options, values: &m.Values}
 	m.Uses = Uses{options: &m.options, values: &m.Values, keys: &m.keys, signs: &m.Signs}
 	m.Owners = Owners{options: &m.options, store: store, keys: &m.keys, values: &m.Values, standby: &m.Standby, uses: &m.Uses, found: &m.Found, member: member}
-	m.Remnants = Remnants{options: &m.options, store: store, keys: &m.keys, owners: &m.Owners, uses: &m.Uses, found: &m.Found, backlog: &m.Backlog, out: &m.out, array: m.array}
+	m.Remnants = Remnants{options: &m.options, store: store, keys: &m.keys, owners: &m.Owners, uses: &m.Uses, found: &m.Found, out: &m.out, array: m.array}
 	m.Undone = Undone{options: &m.options, owners: &m.Owners}
 	m.Unsettled.uses = &m.Uses
 	m.Unsettled.clear()

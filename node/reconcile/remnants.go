@@ -14,7 +14,7 @@ import (
 //     have deleted both. What a program's callback leaves is never released, so a wrong link cannot harm a host that
 //     has taken over no connection. Or another member's entry has replaced an element of this host that referred to this one.
 //   - Stranded: the owner's program has deleted a kept element, the agent has restored it, and nothing refers to it.
-//     See Remnants.received; a Standing tells the next run. While a link leads to no element, nothing is stranded.
+//     See Remnants.received. While a link leads to no element, nothing is stranded.
 //   - Discarded: a standby has found the connection, and its program has removed it. The active host withholds such a leftover, so
 //     its cleanup would never see it. If that host does have the element, it refuses the delete.
 //
@@ -22,12 +22,8 @@ import (
 // survey has shown that no other entry refers to it. The caller makes a survey when WantsSurvey says so: it passes what each
 // IsRoot entry refers to to Refer, and then calls Surveyed.
 //
-// HAZARD: the agent restarts before a stranded entry ends, and has no state or the version is a found one. Or packets can change
-// the entry's map (Options.Refresh). The entry then stays until a program deletes it or the owner is absent. And an element
-// stays stranded if a program writes the same value again without a record.
-
-// beforeStart is the time (boot) of what an earlier run has noted.
-const beforeStart = 1
+// HAZARD: the agent restarts before a stranded entry ends, or packets can change the entry's map (Options.Refresh). The entry then stays
+// until a program deletes it or the owner is absent.
 
 // Remnants decides when implied expiry ends an entry.
 type Remnants struct {
@@ -37,13 +33,10 @@ type Remnants struct {
 	owners  *Owners
 	uses    *Uses
 	found   *Found
-	backlog *Backlog
 	out     *Ready
 	array   bool
 
 	adopts   bool  // an element of this kernel map has had the agent's timer
-	linked   bool  // a link has led to an entry
-	missed   bool  // in a survey, a link has led to none
 	wanted   bool  // an entry waits for a survey
 	surveyed int64 // boot: when the latest complete survey began
 }
@@ -68,10 +61,7 @@ func (r *Remnants) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v crdt.Ve
 	if r.isDiscarded(slot, e, now) {
 		return r.found.m.Stamps.afterFound(e.Version), true
 	}
-	if r.keys.last(copiedAt, slot) == beforeStart { // the wait begins again, for connections that began while the agent was down
-		r.keys.advance(copiedAt, slot, now)
-	}
-	if at := r.keys.last(copiedAt, slot); at != 0 && e.Version.Member == r.owners.member && !r.isMisled() {
+	if at := r.keys.last(copiedAt, slot); at != 0 && e.Version.Member == r.owners.member && !r.uses.misled {
 		due := max(at, r.keys.last(keptAnywhere, slot)) + int64(timeout/2) // what refers to it has arrived by then
 		return byProxy(e.Version), now >= due && r.isUnreferred(slot, due)
 	}
@@ -101,9 +91,6 @@ func (r *Remnants) isDiscarded(slot crdt.Slot, e crdt.Entry, now int64) bool {
 // mayBeStatic reports whether only the entries that refer to an element show that it is a part of a connection. With
 // Options.Refresh, a program's write can go unnoticed.
 func (r *Remnants) mayBeStatic() bool { return r.options.Kept > 0 && r.options.Refresh == 0 }
-
-// isMisled reports whether the links to this map may be wrong. Idle connections show that only in a survey.
-func (r *Remnants) isMisled() bool { return r.uses.misled || r.missed && !r.linked }
 
 // isUnreferred reports whether a survey after some time (boot) has found no entry that refers to this one. If not, it wants another.
 func (r *Remnants) isUnreferred(slot crdt.Slot, after int64) bool {
@@ -150,7 +137,7 @@ func (r *Remnants) recallKept(l *Leftovers) {
 		}
 		for to, key := range l.keptBy(e) {
 			if slot, known := to.Store.Find(key); known && to.options.impliesExpiry() {
-				to.keys.advance(keptAnywhere, slot, beforeStart)
+				to.keys.advance(keptAnywhere, slot, 1)
 			}
 		}
 	}
@@ -158,22 +145,8 @@ func (r *Remnants) recallKept(l *Leftovers) {
 
 // strand notes at some time (boot) that an element stays only for the entries that refer to it.
 func (r *Remnants) strand(slot crdt.Slot, at int64) {
-	if !r.mayBeStatic() || !r.options.impliesExpiry() {
-		return
-	}
-	if at != beforeStart && r.keys.last(copiedAt, slot) == 0 {
-		r.backlog.restated = append(r.backlog.restated, slot)
-	}
-	r.keys.advance(copiedAt, slot, at)
-}
-
-// ForgetStranded notes that the stranded elements were those of another kernel map. A loader may write the same ones into this one.
-func (r *Remnants) ForgetStranded() {
-	for slot := range r.store.Slots() {
-		if r.keys.last(copiedAt, slot) != 0 {
-			r.keys.reset(copiedAt, slot)
-			r.backlog.restated = append(r.backlog.restated, slot)
-		}
+	if r.mayBeStatic() && r.options.impliesExpiry() {
+		r.keys.advance(copiedAt, slot, at)
 	}
 }
 
@@ -275,7 +248,7 @@ func (r *Remnants) IsRoot(slot crdt.Slot, wall, now int64) (crdt.Entry, bool) {
 // true if the caller must pass on what that entry refers to.
 func (r *Remnants) Refer(key []byte, began, wall, now int64) (crdt.Entry, bool) {
 	slot, known := r.store.Find(key)
-	if r.linked, r.missed = r.linked || known, r.missed || !known; !known {
+	if !known {
 		return crdt.Entry{}, false
 	}
 	e, root := r.IsRoot(slot, wall, now)

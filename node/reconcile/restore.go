@@ -10,7 +10,7 @@ import (
 // know it. The zero value: the entry, or it is about to be written.
 type Standing struct {
 	Waiting  bool      // the kernel refused the entry, or this member never writes to the kernel map
-	Outlived bool      // the kernel holds something older, because writes crossed; or it keeps the element of a drop; or see keyTable.marked
+	Outlived bool      // the kernel holds something older, because writes crossed; or it keeps the element of a drop; or see keyTable.foundToo
 	Older    []Content // what the kernel may hold instead of the entry
 }
 
@@ -25,16 +25,7 @@ func (b *Backlog) Standing(slot crdt.Slot, e crdt.Entry) Standing {
 	if u := b.unsettled.find(e.Key); u != nil && u.older != nil {
 		return Standing{Outlived: true, Older: []Content{*u.older}}
 	}
-	return Standing{Outlived: b.keys.marked(slot, e.Version) && !b.keys.waits(slot)} // without Older, earlier releases ignore it
-}
-
-// marked reports whether the next run must know more of an element than its entry says: for a found version foundToo, for any
-// other that the element is stranded, see Remnants.
-func (t *keyTable) marked(slot crdt.Slot, v crdt.Version) bool {
-	if isFound(v) {
-		return t.foundToo(slot)
-	}
-	return t.last(copiedAt, slot) != 0
+	return Standing{Outlived: b.keys.foundToo(slot) && !b.keys.waits(slot)} // without Older, earlier releases ignore it
 }
 
 // restored is what an earlier run left, until the first scan of the kernel map is over. Then it is nil, and
@@ -136,9 +127,6 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	learned := e.Deleted && e.Version.Time.Wall <= m.restored.floor
 	ours := e.Version.Member == m.member && !learned && !s.Outlived && !m.options.Copies
 	m.keys.setFoundToo(slot, m.restored.same && s.Outlived && !e.Deleted && isFound(e.Version))
-	if s.Outlived && len(s.Older) == 0 && !e.Deleted && !isFound(e.Version) {
-		m.Remnants.strand(slot, beforeStart)
-	}
 	if m.restored.same && (s.Waiting || len(s.Older) > 0 && !ours) {
 		m.restored.keys[slot] = s
 	}
