@@ -61,6 +61,34 @@ func TestWrongKeepsStrandsNothing(t *testing.T) {
 	})
 }
 
+// TestPortForwardReplacesStrandedElement: another host writes a port forward over a restored element. A connection then uses it, and ends.
+func TestPortForwardReplacesStrandedElement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		b, a := r.addOwnedNAT(idleTimeout), r.addOwnedNAT(idleTimeout)
+		pass(5 * time.Second)
+		a.packet(t, 1)
+		forward, reverse := natKeys(1)
+		connection, _ := a.m.Get(forward)
+		pass(time.Second)
+		_ = a.m.Remove(forward, 0)
+		pass(time.Second)
+		a.agent.down(true)
+		_, a.agent.disk = a.reverse.Remove(reverse, 0), fakefs.New()
+		a.packet(t, 2)
+		a.up()
+		pass(10 * time.Second)
+		_ = b.reverse.Write(reverse, []byte("host"), 0)
+		pass(2 * natTimeout)
+		_ = a.m.Write(forward, connection, 0)
+		a.packet(t, 1)
+		pass(10 * time.Second)
+		_ = a.m.Remove(forward, 0)
+		pass(2 * natTimeout)
+		wantHalves(t, "two timeouts after the connection", false, true, a.natHost, b.natHost)
+	})
+}
+
 // TestBindingOutlivesMovedConnection: the program deletes a connection that has moved to its host, and keeps the binding.
 func TestBindingOutlivesMovedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

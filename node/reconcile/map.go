@@ -463,7 +463,9 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		m.Found.adding(e)
 	}
 	if !isFound(e.Version) && e.Version.Member != m.member {
-		m.Standby.hadActive, m.Found.othersWrite = true, true
+		if m.Standby.hadActive, m.Found.othersWrite = true, true; !same {
+			m.keys.reset(copiedAt, slot) // as after a write on this host
+		}
 	}
 	if !e.Deleted && e.Version.Member == m.member {
 		if !known {
