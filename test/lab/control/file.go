@@ -26,6 +26,7 @@ func readFile(stream net.Conn, q request) error {
 	if err != nil {
 		return err
 	}
+	_ = f.Close() // before the caller goes on: it may unmount the file system
 	_ = writeFrame(stream, kindEnd, nil)
 	return nil
 }
