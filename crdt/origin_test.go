@@ -39,3 +39,31 @@ func TestOrigin(t *testing.T) {
 	s.Learn(crdt.Report{Origin: hour}.Since(13*hour), true, 13*hour, idle)
 	want("after the exchange with an older store", true)
 }
+
+// TestOriginCoversOutbidElement: the version that outbids a found one reads as an earlier start. Its delete is remembered all the same.
+func TestOriginCoversOutbidElement(t *testing.T) {
+	const start = int64(10 * time.Hour)
+	idle := func(crdt.Slot) bool { return false }
+	s := crdt.NewStore(1, 1)
+	s.Progress().Begin(start)
+	found := crdt.Entry{Key: []byte{1}, Value: []byte{1}, Version: crdt.Version{Time: crdt.Found(start), Member: "a"}}
+	for range 3 {
+		if _, won, err := s.Merge(found); !won {
+			t.Fatalf("merge %v: lost, %v", found, err)
+		}
+		found.Version.Time = found.Version.Time.Next()
+	}
+	found.Version = s.VersionAt(0)
+	if _, won, err := s.Merge(crdt.Entry{Key: found.Key, Deleted: true, Version: crdt.Version{Time: crdt.Timestamp{Wall: start + 1}, Member: "a"}}); !won {
+		t.Fatalf("delete: lost, %v", err)
+	}
+	s.Progress().Update("a", 2*start, 2*start, nil, time.Hour, false)
+	s.RaiseFloor(start+2, idle)
+	if _, _, err := s.Merge(found); !errors.Is(err, crdt.ErrDeleted) {
+		t.Errorf("merge after the tombstone is obsolete: %v, want ErrDeleted", err)
+	}
+	earlier := crdt.Entry{Key: []byte{2}, Value: []byte{1}, Version: crdt.Version{Time: found.Version.Time.Next(), Member: "a"}}
+	if _, won, err := s.Merge(earlier); !won {
+		t.Errorf("merge what an earlier run has found: lost, %v", err)
+	}
+}

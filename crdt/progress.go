@@ -89,6 +89,14 @@ func (p *Progress) Report() Report {
 // Begin notes that the store is empty at now, whatever its member stamped before. Store.Resume undoes that.
 func (p *Progress) Begin(now int64) { p.origin = wholeSeconds(now) }
 
+// outbid notes that the Found time next has replaced was. The successor of a Found time reads as a start one second
+// earlier, but is of the same history: the origin must go on covering the entry.
+func (p *Progress) outbid(was, next Timestamp) {
+	if next == was.Next() && p.origin <= was.wall() {
+		p.origin = min(p.origin, next.wall())
+	}
+}
+
 func wholeSeconds(wall int64) int64 { return max(wall-wall%int64(time.Second), 0) }
 
 // Floor returns the time up to which no tombstone exists.

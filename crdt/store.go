@@ -127,6 +127,8 @@ func (s *Store) merge(e *Entry, readmit bool) (slot Slot, changed bool, err erro
 			return 0, false, ErrDeleted
 		}
 		return Slot(i), false, nil
+	} else if e.Version.Time.Wall == 0 && !e.Deleted {
+		s.progress.outbid(s.row(i).time(), e.Version.Time)
 	}
 	var is lanes
 	if e.Deleted && s.progress.below(e.Version.Time.Wall) {
