@@ -35,6 +35,7 @@ type Leftovers struct {
 	undecided bool    // an entry was withheld since the last Decide
 	decided   int64   // boot: Decide has dealt with the own entries that were noted until then
 	moved     bool    // the latest takeover was not the first one
+	resumed   bool    // the state shows elements of this member in this very kernel map
 	earlier   earlierRun
 }
 
@@ -113,7 +114,9 @@ func (l *Leftovers) had(slot crdt.Slot, at int64) {
 // noteMissing notes at now (boot) an entry of this member that only other members still knew.
 func (l *Leftovers) noteMissing(slot crdt.Slot, e crdt.Entry, now int64) {
 	m := l.m
-	l.earlier.missing = true
+	// An entry that has shown no packet for so long has ended anyway, so its absence does not suggest a flush.
+	ended := m.options.Refresh > 0 && !m.Values.untimed() && !isFound(e.Version) && ageOf(e.Version, m.booted+now) > m.options.IdleTimeout
+	l.earlier.missing = l.earlier.missing || !ended
 	l.earlier.younger = l.earlier.younger || !m.Found.imported || l.pinned == 0 || madeAt(e.Version) <= m.booted+l.pinned
 	l.had(slot, now)
 }
@@ -136,8 +139,9 @@ func (l *Leftovers) isForeign(slot crdt.Slot, e crdt.Entry) bool {
 	switch {
 	case !isFound(e.Version) || e.Version.Member == m.member || l.writers[e.Version.Member]:
 		return false
-	case !m.Found.imported: // a host that began empty fills at once, and takes what may be static, such as port forwards
-		if l.traffic == busy && m.keys.is(slot, flagFresh) && (!m.Remnants.mayBeStatic() || m.options.Keeps) {
+	case !m.Found.imported && m.Remnants.mayBeStatic() && !m.options.Keeps: // a host that began empty takes port forwards
+	case !m.Found.imported && !l.resumed: // and fills at once
+		if l.traffic == busy && m.keys.is(slot, flagFresh) {
 			return true
 		}
 	case l.traffic != quiet && !(l.traffic == unknown && m.Owners.isAbsent(e.Version.Member)):

@@ -126,6 +126,7 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	// an entry that this member had stamped. Of several copies, only one had it.
 	learned := e.Deleted && e.Version.Time.Wall <= m.restored.floor
 	ours := e.Version.Member == m.member && !learned && !s.Outlived && !m.options.Copies
+	m.Leftovers.resumed = m.Leftovers.resumed || m.restored.same && ours && !e.Deleted
 	m.keys.setFoundToo(slot, m.restored.same && s.Outlived && !e.Deleted && isFound(e.Version))
 	if m.restored.same && (s.Waiting || len(s.Older) > 0 && !ours) {
 		m.restored.keys[slot] = s
@@ -157,7 +158,7 @@ func (m *Map) Unbind() { m.unbound = true }
 // Rebind replaces the kernel map by another one, whose contents only a scan can tell. t is
 // as for Stamps.SetImportTime.
 func (m *Map) Rebind(t crdt.Timestamp) {
-	m.Found.recalled, m.Removed.elements = nil, nil
+	m.Found.recalled, m.Removed.elements, m.Leftovers.resumed = nil, nil, false
 	m.Backlog.clear()
 	m.Cache.restart()
 	m.Unsettled.clear()
