@@ -91,6 +91,9 @@ func (p *Progress) Begin(now int64) { p.origin = wholeSeconds(now) }
 
 // outbid notes that the Found time next has replaced was. The successor of a Found time reads as a start one second
 // earlier, but is of the same history: the origin must go on covering the entry.
+//
+// HAZARD: a member starts twice without state within that second, and a member that stays away until it is forgotten has
+// entries of the first run only. These entries then count as deleted.
 func (p *Progress) outbid(was, next Timestamp) {
 	if next == was.Next() && p.origin <= was.wall() {
 		p.origin = min(p.origin, next.wall())

@@ -128,6 +128,37 @@ func TestRemovedWhileAgentHadNoState(t *testing.T) {
 	}
 }
 
+// TestFlushAfterLongDowntime: with expire, the age of an entry may be the downtime of its agent, so a flush deletes no connection.
+func TestFlushAfterLongDowntime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := idleTimeout
+		o.Expire = 10 * time.Minute
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		b, a := r.addOwnedNAT(o, patient), r.addOwnedNAT(o, patient)
+		carry := func(id uint32, d time.Duration) {
+			for range d / time.Second {
+				a.packet(t, id)
+				pass(time.Second)
+			}
+		}
+		a.restart()
+		pass(5 * time.Second)
+		carry(1, 5*time.Second)
+		a.agent.down(true)
+		carry(1, natTimeout+2*time.Second)
+		forward, _ := natKeys(1)
+		if err := a.m.Remove(forward, 0); err != nil {
+			t.Fatal(err)
+		}
+		a.packet(t, 2)
+		a.agent.disk = fakefs.New()
+		a.agent.up()
+		carry(2, 12*time.Second)
+		a.whole(t, "after the restart", 1)
+		b.whole(t, "on the other host", 1)
+	})
+}
+
 // TestRemovedDuringAnUndoneHandover: the outgoing host removes connection 1. The takeover restores it unless the traffic has evidently stayed.
 func TestRemovedDuringAnUndoneHandover(t *testing.T) {
 	for name, c := range map[string]struct {

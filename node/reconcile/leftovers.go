@@ -114,9 +114,9 @@ func (l *Leftovers) had(slot crdt.Slot, at int64) {
 // noteMissing notes at now (boot) an entry of this member that only other members still knew.
 func (l *Leftovers) noteMissing(slot crdt.Slot, e crdt.Entry, now int64) {
 	m := l.m
-	// An entry that has shown no packet for so long has ended anyway, so its absence does not suggest a flush.
-	ended := m.options.Refresh > 0 && !m.Values.untimed() && !isFound(e.Version) && ageOf(e.Version, m.booted+now) > m.options.IdleTimeout
-	l.earlier.missing = l.earlier.missing || !ended
+	// Only a time in the future, as of a wrong unit, lets such an entry outlast implied expiry. Its absence suggests no flush.
+	expired := m.options.impliesExpiry() && m.Values.latest(e.Value) > m.booted+now && ageOf(e.Version, m.booted+now) > m.options.IdleTimeout
+	l.earlier.missing = l.earlier.missing || !expired
 	l.earlier.younger = l.earlier.younger || !m.Found.imported || l.pinned == 0 || madeAt(e.Version) <= m.booted+l.pinned
 	l.had(slot, now)
 }
