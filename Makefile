@@ -119,7 +119,7 @@ test-race:
 test-hooks: # every test of the hooks, in two guests of one core each; test/cmd/kernels/suite.go says of which ones only a sample
 	$(GO) run ./test/cmd/kernels -suites gate -kernels 6.12 -preempt full
 
-explore: ## every interleaving that can befall a key, over the real code (20 minutes of two CPUs)
+explore: ## every interleaving that can befall a key, over the real code (20 to 30 minutes of two CPUs)
 	MAPGOSSIP_EXPLORE=1 $(GO) test -count=1 -timeout 12h -v -run '^TestExplore' ./node/reconcile
 
 test-lab: # the emulated machines themselves
