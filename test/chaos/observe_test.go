@@ -70,8 +70,8 @@ func (c *chaosRun) collected(h *chaosHost, store *crdt.Store) error {
 		if known && !(now.Deleted && now.Version.Time.Wall <= store.Progress().Floor()) {
 			continue
 		}
-		// If a writer stalled for longer than minAge, its tombstone can be obsolete before any glance. The rules hold for it, too.
-		if known && !e.Deleted && c.history.key(key).after(e.Version) == nil {
+		// If a writer stalled or a clock is ahead by more than minAge, a tombstone can be obsolete before any glance. The rules hold for it, too.
+		if first := c.history.key(key).after(e.Version); known && !e.Deleted && (first == nil || now.Version.Compare(*first) < 0) {
 			now.Key = []byte(key)
 			if err := c.history.observe(h.index, now, c.horizon(), false); err != nil {
 				return err
