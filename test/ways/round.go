@@ -208,7 +208,8 @@ func (p *pair) perform(ctx context.Context, c *trial) {
 		c.unknown("%v", err)
 		return
 	}
-	c.before, c.control, c.inPlace = ours.Counters.Scans, control.Counters.Scans, ours.Counters.SettleStamps
+	c.before, c.control = ours.Counters.Scans, control.Counters.Scans
+	c.inPlace, c.found = ours.Counters.SettleStamps, ours.Counters.ScanFound
 	if err := c.Way.do(c); err != nil {
 		c.finish(refuse(c.Type.Name, c.Way.Name, err))
 		return
@@ -272,9 +273,19 @@ func (p *pair) judge(c *trial) {
 		if ours.Capture == string(mapwatch.ModeScan) {
 			c.got.WithinS = 1
 		}
+	default:
+		c.attribute(ours, control)
+	}
+}
+
+// attribute decides from the counters of the cell's map and of the control map what has found a change of the first round.
+func (c *trial) attribute(ours, control node.MapStatus) {
+	switch {
 	case ours.Counters.Scans == c.before && c.Type.isPerCPU() && ours.Counters.SettleStamps > c.inPlace:
 		c.finish(Scanned, "") // the Node looks for changes in place
 		c.got.WithinS = 1
+	case ours.Counters.Scans == c.before && ours.Counters.ScanFound > c.found:
+		c.tainted = true // a scan is counted only when it ends
 	case ours.Counters.Scans == c.before:
 		c.finish(Captured, "")
 	case control.Counters.Scans == c.control:
