@@ -60,8 +60,9 @@ add_node() {
 		enter_cgroups "node-$1"
 		exec unshare --mount --net --pid --uts --ipc --cgroup --fork --mount-proc bash "$testdata/node.sh" "$dir" "node-$1" "10.99.0.$1"
 	) &>"$dir/node-$1.log" &
-	local starter=$!
-	until inits[$1]=$(pgrep --parent $starter --exact bash) && [ "$(readlink "/proc/${inits[$1]}/ns/net")" != "$(readlink /proc/self/ns/net)" ]; do
+	local starter=$! net
+	# The starter also has short-lived children, whose namespace can be gone.
+	until inits[$1]=$(pgrep --parent $starter --exact bash) && net=$(readlink "/proc/${inits[$1]}/ns/net") && [ "$net" != "$(readlink /proc/self/ns/net)" ]; do
 		kill -0 $starter || fail "node-$1 does not boot"
 		sleep 0.1
 	done
