@@ -310,7 +310,7 @@ func (c Client) send(ctx context.Context, method, path, body string) (*reply, er
 	}
 	if response.StatusCode == http.StatusNotFound && strings.HasPrefix(answer.Error, errNoPath.Error()) {
 		path, _, _ = strings.Cut(path, "?")
-		return nil, fmt.Errorf("ask agent at %s for %s: %w", at, path, errNoPath)
+		return nil, fmt.Errorf("the agent at %s does not serve %s: %w", at, path, errNoPath)
 	}
 	return nil, refusal(Printable(answer.Error))
 }
@@ -355,14 +355,14 @@ func (c Client) dial(ctx context.Context) (net.Conn, Endpoint, error) {
 		}
 		tries = append(tries, fmt.Sprintf("%s: %v", at, innermost(err)))
 	}
-	return nil, Endpoint{}, fmt.Errorf("ask agent of this host: %s: %s", strings.Join(tries, ", and "), wayOut)
+	return nil, Endpoint{}, fmt.Errorf("no agent answers (%s): %s", strings.Join(tries, ", and "), wayOut)
 }
 
 // askWhere is the way out if nothing listens.
-const askWhere = "is 'mapgossip agent' running on this host? --http says where it listens (its own --http)"
+const askWhere = "is 'mapgossip agent' running on this host? If so, pass its address with --http"
 
 func (e Endpoint) noAgent() error {
-	return fmt.Errorf("ask agent at %s: what answers there is no mapgossip agent: is --http the address of one?", e)
+	return fmt.Errorf("the program at %s is no mapgossip agent: pass an agent's address with --http", e)
 }
 
 // refusal is an error that the agent sent. Its words name the subject, so the route would add nothing.
@@ -383,15 +383,15 @@ func (e Endpoint) unreachable(err error) error {
 	var timeout net.Error
 	switch denial := e.denial(err); {
 	case denial != nil:
-		return fmt.Errorf("ask agent at %s: %w", e, denial)
+		return fmt.Errorf("cannot connect to the agent at %s: %w", e, denial)
 	case errors.Is(err, context.Canceled):
-		return fmt.Errorf("ask agent at %s: interrupted", e)
+		return fmt.Errorf("interrupted before the agent at %s answered", e)
 	case errors.As(err, &timeout) && timeout.Timeout():
-		return fmt.Errorf("ask agent at %s: no answer in time: is the host overloaded, or a firewall in between?", e)
+		return fmt.Errorf("the agent at %s gave no answer in time: is the host overloaded, or a firewall in between?", e)
 	case errors.Is(err, syscall.EACCES):
-		return fmt.Errorf("ask agent at %s: permission denied: the socket is for its owner and group (run as one of them, such as with sudo)", e)
+		return fmt.Errorf("cannot connect to the agent at %s: permission denied: the socket is for its owner and group (run as one of them, such as with sudo)", e)
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET):
-		return fmt.Errorf("ask agent at %s: it hung up: is it just stopping?", e)
+		return fmt.Errorf("the agent at %s hung up: is it just stopping?", e)
 	}
-	return fmt.Errorf("ask agent at %s: %w: %s", e, innermost(err), askWhere)
+	return fmt.Errorf("no agent answers (%s: %w): %s", e, innermost(err), askWhere)
 }

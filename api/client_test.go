@@ -45,7 +45,7 @@ func TestClientFindsTheAgent(t *testing.T) {
 	c := Client{At: []Endpoint{closed, socket}}
 
 	_, err = c.Status(t.Context())
-	want := fmt.Sprintf("ask agent of this host: %s: connection refused, and %s: no such file or directory: %s", closed, socket, askWhere)
+	want := fmt.Sprintf("no agent answers (%s: connection refused, and %s: no such file or directory): %s", closed, socket, askWhere)
 	if err == nil || err.Error() != want {
 		t.Errorf("error %v\nwant  %s", err, want)
 	}

@@ -244,18 +244,18 @@ func (j *joiner) join(addr netip.AddrPort, d *seed) {
 		j.log.Warn("the address of a lost member answers, but is no member: it has another cluster name or key, or is another program", "addr", addr, "error", oneLine(err))
 	case d == nil || works:
 	case err != nil:
-		j.resolver.setProblem(d, j.whyNoJoin(addr.String(), err))
+		j.resolver.setProblem(d, j.net.whyNoJoin(addr.String(), err))
 	default:
 		j.resolver.setProblem(d, "")
 	}
 }
 
 // whyNoJoin says why nobody could be joined at an address.
-func (j *joiner) whyNoJoin(addr string, err error) string {
+func (e *endpoint) whyNoJoin(addr string, err error) string {
 	var streams transport.Streams
-	if j.net.transport != nil {
-		j.net.transport.Check(addr, askTimeout)
-		streams = j.net.transport.Path(addr).Streams
+	if e.transport != nil {
+		e.transport.Check(addr, askTimeout)
+		streams = e.transport.Path(addr).Streams
 	}
 	return joinFault(addr, streams, err)
 }
@@ -269,7 +269,7 @@ func joinFault(addr string, streams transport.Streams, err error) string {
 	case transport.Refused:
 		return fmt.Sprintf("no program listens on %s: start the agent there; %s", addr, port)
 	case transport.Unrouted:
-		return fmt.Sprintf("this host has no way to %s: look at its routes and its firewall", addr)
+		return fmt.Sprintf("this host has no route to %s: look at its routes and its firewall", addr)
 	case transport.HTTP:
 		return fmt.Sprintf("%s does not let this member join: the program there speaks HTTP and is no agent; %s", addr, port)
 	case transport.TLS:

@@ -345,11 +345,13 @@ func (u *unifier) merge(ctx context.Context, text string) error {
 	}
 	err = fmt.Errorf("%s has no address", host)
 	for _, a := range addrs {
+		addr := netip.AddrPortFrom(a.Unmap(), port)
 		for {
-			if _, err = u.reach(netip.AddrPortFrom(a.Unmap(), port), true, maxCalls); err == nil {
+			if _, err = u.reach(addr, true, maxCalls); err == nil {
 				return nil
 			}
 			if !errors.Is(err, errOtherCluster) {
+				err = errors.New(u.net.whyNoJoin(addr.String(), err))
 				break
 			}
 			if !pause(ctx, firstRetry) {

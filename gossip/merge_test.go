@@ -110,6 +110,16 @@ func TestMergeOnPurpose(t *testing.T) {
 	})
 }
 
+func TestMergeWithNoAgent(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, _ := w.pair("a", addrA, "b", addrB)
+		err := a.Cluster.Merge(t.Context(), addrC)
+		if err == nil || !strings.Contains(err.Error(), "is it up") || strings.Contains(err.Error(), "\n") {
+			t.Errorf("want one line with a remedy: %q", err)
+		}
+	})
+}
+
 // again starts a member once more, with what its earlier run left in the state directory.
 func (w *world) again(m *agent, seeds ...string) *agent {
 	known, identity := m.Known(), m.Identity()

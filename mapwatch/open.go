@@ -343,7 +343,7 @@ func explainPin(path string, err error) error {
 		if _, err := os.Stat(path); err == nil { // such as maps.debug, which the kernel puts there
 			return fmt.Errorf("%w: the file has no map in it", ErrNotFound)
 		}
-		return fmt.Errorf("%w: nothing is pinned there; has the program that owns the map been loaded?%s", ErrNotFound, hintMount(path))
+		return fmt.Errorf("%w: nothing is pinned there; load the program that owns the map%s", ErrNotFound, hintMount(path))
 	case errors.Is(err, unix.EPERM):
 		return errNoBPF()
 	case errors.Is(err, unix.ENOSYS):

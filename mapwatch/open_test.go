@@ -37,9 +37,9 @@ func TestOpenSaysWhy(t *testing.T) {
 		sentinel error
 		text     string
 	}{
-		dir + "/missing":         {mapwatch.ErrNotFound, "has the program that owns the map been loaded?"},
-		dir + "/missing/map":     {mapwatch.ErrNotFound, "has the program that owns the map been loaded?"},
-		dir + "/prog/map":        {mapwatch.ErrNotFound, "has the program that owns the map been loaded?"},
+		dir + "/missing":         {mapwatch.ErrNotFound, "load the program that owns the map"},
+		dir + "/missing/map":     {mapwatch.ErrNotFound, "load the program that owns the map"},
+		dir + "/prog/map":        {mapwatch.ErrNotFound, "load the program that owns the map"},
 		outside:                  {mapwatch.ErrNotFound, "not on a BPF file system"},
 		ordinaryFile(t):          {mapwatch.ErrNotMap, "outside the BPF file system"},
 		dir:                      {mapwatch.ErrNotMap, "directory"},

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -260,6 +261,9 @@ func (cp *capturer) setWatch(w mapwatch.Watch, maps []*binding) {
 			continue
 		}
 		log := cp.log.With("maps", strings.Join(named[how], ","), "scan_interval", b.capture.scanInterval)
+		if mode == mapwatch.ModeScan {
+			reason = status.WithoutScanAdvice(reason)
+		}
 		if reason != "" {
 			log.Warn("capture by "+string(mode), "why", reason)
 		} else {

@@ -269,5 +269,8 @@ func TestEntryAges(t *testing.T) {
 		if err := a.Entries(t.Context(), "flows", false, func(some []Entry) error { all = append(all, some...); return nil }); err != nil || len(all) != 1 || all[0].ValueAges != want {
 			t.Errorf("%+v, %v", all, err)
 		}
+		if copies, err := a.Copies(t.Context(), "flows", key); err != nil || copies[0].Entry.ValueAges != want {
+			t.Errorf("%+v, %v", copies, err)
+		}
 	})
 }

@@ -85,7 +85,7 @@ func (h *handover) begin(to string) (offer, error) {
 	if err != nil {
 		return offer{}, fmt.Errorf("%w: move the address without a handover", err)
 	}
-	if err := h.checkMember(to); err != nil {
+	if err := h.n.checkMember(to); err != nil {
 		return offer{}, err
 	}
 	waiting := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return r.of(name) == RoleActive })
@@ -114,35 +114,6 @@ func (h *handover) begin(to string) (offer, error) {
 	}
 	h.offered = to
 	return o, nil
-}
-
-// checkMember returns an error unless another living member has that name.
-func (h *handover) checkMember(name string) error {
-	var others []string
-	state := ""
-	for _, m := range h.n.cluster.Members() {
-		if m.Node == name && state == "" {
-			state = m.State
-		}
-		if !m.Self && m.State == gossip.StateAlive {
-			others = append(others, m.Node)
-		}
-	}
-	choice := "name one of " + strings.Join(others, ", ")
-	if len(others) == 0 {
-		choice = "no other member is alive, so start the other host's agent and check 'join'"
-	}
-	switch {
-	case name == h.n.config.Node:
-		return unknownMemberError(fmt.Sprintf("%s is this host, and a handover goes to another one: %s", name, choice))
-	case state == "":
-		return unknownMemberError(fmt.Sprintf("no member is named %q: %s", name, choice))
-	case state == gossip.StateLeft:
-		return fmt.Errorf("the agent of %s has stopped: start it, and try again", name)
-	case state != gossip.StateAlive:
-		return fmt.Errorf("%s does not answer (%s): check its host, its agent and the network, and try again", name, state)
-	}
-	return nil
 }
 
 // whereToRun tells the user of a host on standby what to do.

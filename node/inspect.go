@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -237,26 +238,42 @@ func (n *Node) Diff(ctx context.Context, mapName, member string, fn func(Differe
 	return inspect.Diff(ctx, source{n, mapName}, x, member, fn)
 }
 
-// unknownMemberError is ErrUnknownMember with a text of its own.
-type unknownMemberError string
+// wordedError is an offered error, such as ErrUnknownMember, with a text of its own.
+type wordedError struct{ text, offered error }
 
-func (e unknownMemberError) Error() string        { return string(e) }
-func (e unknownMemberError) Is(target error) bool { return target == ErrUnknownMember }
+func (e wordedError) Error() string   { return e.text.Error() }
+func (e wordedError) Unwrap() []error { return []error{e.offered, e.text} }
 
 // unknownMember returns the error for a member that Diff cannot compare with.
-func (n *Node) unknownMember(node string) error {
+func (n *Node) unknownMember(name string) error {
+	return wordedError{cmp.Or(n.checkMember(name), fmt.Errorf("%s has only just joined: try again", name)), ErrUnknownMember}
+}
+
+// checkMember returns an error unless another living member has that name.
+func (n *Node) checkMember(name string) error {
 	var others []string
+	state := ""
 	for _, m := range n.cluster.Members() {
+		if m.Node == name && state == "" {
+			state = m.State
+		}
 		if !m.Self && m.State == gossip.StateAlive {
 			others = append(others, m.Node)
 		}
 	}
-	there := "the others are " + strings.Join(others, ", ")
+	choice := "name one of " + strings.Join(others, ", ")
 	if len(others) == 0 {
-		there = "no other member is alive"
+		choice = "no other member is alive, so start the other host's agent and check 'join'"
 	}
-	if node == n.config.Node {
-		return unknownMemberError(fmt.Sprintf("compare with member %q: that is this one: name another; %s", node, there))
+	switch {
+	case name == n.config.Node:
+		return wordedError{fmt.Errorf("%s is this host: %s", name, choice), ErrUnknownMember}
+	case state == "":
+		return wordedError{fmt.Errorf("no member is named %q: %s", name, choice), ErrUnknownMember}
+	case state == gossip.StateLeft:
+		return fmt.Errorf("the agent of %s has stopped: start it, and try again", name)
+	case state != gossip.StateAlive:
+		return fmt.Errorf("%s does not answer (%s): check its host, its agent and the network, and try again", name, state)
 	}
-	return fmt.Errorf("compare with member %q: %w: no living one has that name; %s", node, ErrUnknownMember, there)
+	return nil
 }

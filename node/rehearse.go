@@ -25,7 +25,7 @@ import (
 func (n *Node) Rehearse(ctx context.Context, member string) ([]Rehearsal, error) {
 	members, err := rehearsal.Select(n.cluster.Members(), n.config.Node, member)
 	if err != nil {
-		return nil, unknownMemberError(err.Error())
+		return nil, wordedError{err, ErrUnknownMember}
 	}
 	return rehearsal.Run(ctx, rehearsalView{n}, members)
 }

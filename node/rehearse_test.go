@@ -228,8 +228,8 @@ func TestRehearseWhom(t *testing.T) {
 		wantRehearsal(t, all[0], "1 of 1 entries")
 		wantRehearsal(t, all[1], "2 of 2 entries")
 		for name, says := range map[string]string{
-			"n0":   "that is this host: run 'mapgossip rehearse n0' on the one that is to take over, such as n1.",
-			"lb-9": "unknown member: the others are n1, n2",
+			"n0":   "n0 is this host: run 'mapgossip rehearse n0' on the one that is to take over, such as n1.",
+			"lb-9": `no member is named "lb-9": name one of n1, n2`,
 		} {
 			if _, err := a.Rehearse(t.Context(), name); !errors.Is(err, ErrUnknownMember) || !strings.Contains(err.Error(), says) {
 				t.Errorf("%s: %v", name, err)

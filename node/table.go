@@ -116,7 +116,7 @@ func (tb *table) withMap(ctx context.Context, mapName string, f func(*binding) e
 func (tb *table) unknownMap(mapName string) error {
 	for _, a := range tb.absent {
 		if a.Name == mapName {
-			return fmt.Errorf("map %s: %w so far: %w", mapName, ErrUnknownMap, a.why)
+			return wordedError{fmt.Errorf("map %s is not there yet: %w", mapName, a.why), ErrUnknownMap}
 		}
 	}
 	names := make([]string, len(tb.targets))

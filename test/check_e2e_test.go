@@ -20,7 +20,7 @@ const (
 	checkMapLine = `map +check: /sys/fs/bpf/check \(hash, id [0-9]+, key 4 bytes, value 4 bytes, at most 10 entries\)`
 	checkMember  = `member +n of cluster mapgossip, not encrypted \(--keyring\)`
 	checkBind    = `bind +0\.0\.0\.0:7946: TCP and UDP are free` + "\n" + `address +10\.77\.0\.[0-9]+:7946 \(the only address\)`
-	checkNoBind  = `bind +0\.0\.0\.0:7946: not tried, because of what is before it`
+	checkNoBind  = `bind +0\.0\.0\.0:7946: not tried, because an earlier step failed`
 	checkHTTP    = `http +127\.0\.0\.1:7947: free`
 	checkMetrics = `metrics +off`
 	checkReady   = `result +ready to run, WITHOUT ENCRYPTION, with %s above; nothing was sent, nothing was changed`
@@ -29,7 +29,7 @@ const (
 	checkNoCode  = `warning +map check: it is not known what programs store in it: .*`
 	checkWaits   = `result +the agent would start, and wait for 1 of 1 maps, WITHOUT ENCRYPTION; nothing was sent, nothing was changed`
 	checkFails   = `result +the agent would not start: see the errors`
-	checkNoMap   = `map +check: the agent would wait for it: open map /sys/fs/bpf/check: not found: nothing is pinned there; has the program that owns the map been loaded\?`
+	checkNoMap   = `map +check: the agent would wait for it: open map /sys/fs/bpf/check: not found: nothing is pinned there; load the program that owns the map`
 )
 
 // checkCase is a host that lacks something, and what --check says of it.

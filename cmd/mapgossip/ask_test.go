@@ -77,22 +77,22 @@ func TestAskFaults(t *testing.T) {
 			fmt.Fprint(w, body)
 		}))
 	}
-	const hint = "is 'mapgossip agent' running on this host? --http says where it listens (its own --http)"
+	const hint = "is 'mapgossip agent' running on this host? If so, pass its address with --http"
 	for _, test := range []struct{ at, stderr string }{
-		{nobody, "ask agent at ADDR: connection refused: " + hint},
-		{"unix:/nonexistent/s", "ask agent at ADDR: no such file or directory: " + hint},
-		{text(200, "<html>"), "ask agent at ADDR: what answers there is no mapgossip agent: is --http the address of one?"},
-		{text(404, `{"error":"no such path"}`), "ask agent at ADDR for /debug/maps: no such path: is it older than this program? Restart it then"},
+		{nobody, "no agent answers (ADDR: connection refused): " + hint},
+		{"unix:/nonexistent/s", "no agent answers (ADDR: no such file or directory): " + hint},
+		{text(200, "<html>"), "the program at ADDR is no mapgossip agent: pass an agent's address with --http"},
+		{text(404, `{"error":"no such path"}`), "the agent at ADDR does not serve /debug/maps: no such path: is it older than this program? Restart it then"},
 		{text(502, `[]`), "the agent at ADDR answered 502 Bad Gateway"},
 		{text(200, `{"maps":7}`), "read answer of agent at ADDR: json: cannot unmarshal number into Go struct field Maps.maps of type []status.MapStatus: is it of another version?"},
 		{agentAt(t, newMux(fake.Node{Err: node.ErrStopped})), "node has stopped"},
-		{agentAt(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })), "ask agent at ADDR: it hung up: is it just stopping?"},
+		{agentAt(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })), "the agent at ADDR hung up: is it just stopping?"},
 	} {
 		want := "mapgossip: " + strings.ReplaceAll(test.stderr, "ADDR", test.at) + "\n"
 		wantResult(t, invoke(t, nil, "maps", "--http", test.at), result{1, "", want})
 	}
 	var stdout, stderr strings.Builder
-	if code := run(cancelled(t), []string{"maps", "--http", nobody}, nil, &stdout, &stderr); code != 1 || stderr.String() != "mapgossip: ask agent at "+nobody+": interrupted\n" {
+	if code := run(cancelled(t), []string{"maps", "--http", nobody}, nil, &stdout, &stderr); code != 1 || stderr.String() != "mapgossip: interrupted before the agent at "+nobody+" answered\n" {
 		t.Errorf("interrupted: %d %s", code, stderr.String())
 	}
 }

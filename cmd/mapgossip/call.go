@@ -215,6 +215,8 @@ func (c *call) argumentsFit() error {
 		return fmt.Errorf("unexpected argument %q: write --config %s", c.flags.Arg(0), c.flags.Arg(0))
 	case len(c.takes) == 0 && !c.more:
 		return fmt.Errorf("unexpected argument %q: %s takes flags only; 'mapgossip %s --help' lists them", c.flags.Arg(0), c.flags.Name(), c.flags.Name())
+	case len(c.takes) == 1 && c.key:
+		return fmt.Errorf("%s needs %s; 'mapgossip %s --help' says what may follow", c.flags.Name(), c.takes[0], c.flags.Name())
 	case len(c.takes) == 1:
 		return fmt.Errorf("%s takes one argument, %s; 'mapgossip %s --help' says which", c.flags.Name(), c.takes[0], c.flags.Name())
 	case blank:

@@ -76,11 +76,12 @@ func runSync(ctx context.Context, c *call) error {
 	a, err := c.agent.Sync(ctx)
 	stop()
 	return show(c, a, err, func(a api.Synced) {
-		text := c.good("in sync")
-		if !a.InSync {
-			text = c.doubt("not in sync") + ": 'mapgossip status' says with whom not, and why"
+		const after = "after an exchange with all members that answered"
+		if a.InSync {
+			fmt.Fprintf(c.stdout, "%s: in sync, %s\n", c.good("yes"), after)
+		} else {
+			fmt.Fprintf(c.stdout, "%s: not in sync, %s; 'mapgossip status' says why\n", c.bad("no"), after)
 		}
-		fmt.Fprintln(c.stdout, "exchanged with all members that answered: "+text)
 	})
 }
 
@@ -101,7 +102,7 @@ func runRemove(ctx context.Context, c *call) error {
 	for _, name := range c.flags.Args() {
 		a, err := c.agent.Remove(ctx, name)
 		err = show(c, a, err, func(api.Removed) {
-			fmt.Fprintf(c.stdout, "%s is removed: it counts as one that left. If it comes back, it takes the cluster's state.\n", name)
+			fmt.Fprintf(c.stdout, "%s is removed: the cluster no longer expects it. If it comes back, it takes the cluster's state.\n", name)
 		})
 		if err != nil && !slices.ContainsFunc(failures, func(e error) bool { return e.Error() == err.Error() }) { // no agent: say it once
 			failures = append(failures, err)

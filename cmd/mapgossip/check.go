@@ -157,7 +157,7 @@ func check(ctx context.Context, o agentOptions, ofEnvironment []error, stdout io
 	case len(seen.captures) > 0:
 		row("bind", fmt.Sprintf("%s: see the errors", o.config.Bind))
 	default:
-		row("bind", fmt.Sprintf("%s: not tried, because of what is before it", o.config.Bind))
+		row("bind", fmt.Sprintf("%s: not tried, because an earlier step failed", o.config.Bind))
 	}
 	if c.StateDir != "" {
 		if slices.ContainsFunc(agents, func(r running) bool { return r.locks(c.StateDir) }) {

@@ -181,7 +181,7 @@ func TestCommandFaults(t *testing.T) {
 		stderr string
 	}{
 		{"get flows", 2, "get takes 2 arguments, NAME and KEY; 'mapgossip get --help' says which"},
-		{"dump", 2, "dump takes one argument, NAME; 'mapgossip dump --help' says which"},
+		{"dump", 2, "dump needs NAME; 'mapgossip dump --help' says what may follow"},
 		{"scan flows acl", 2, "scan takes one argument, NAME; 'mapgossip scan --help' says which"},
 		{"sync now", 2, "unexpected argument \"now\": sync takes flags only; 'mapgossip sync --help' lists them"},
 		{"get flows 00 -o xml", 2, "--output \"xml\": want table or json"},
@@ -198,7 +198,7 @@ func TestCommandFaults(t *testing.T) {
 		{"watch /", 2, "open map: malformed target \"/\": a pin is a file, this path ends in a slash; '/*' stands for all maps there"},
 		{"dump nothing", 1, "no answer to GET /v1/maps/nothing/entries"},
 		{"dump flows -o json", 1, "node has stopped"},
-		{"dump cut -o json", 1, "ask agent at ADDR: it hung up: is it just stopping?"},
+		{"dump cut -o json", 1, "the agent at ADDR hung up: is it just stopping?"},
 	} {
 		r := invoke(t, []string{"MAPGOSSIP_HTTP=" + at}, strings.Fields(test.args)...)
 		if want := "mapgossip: " + strings.ReplaceAll(test.stderr, "ADDR", at) + "\n"; r.code != test.code || r.stderr != want {
@@ -235,12 +235,12 @@ func TestMerge(t *testing.T) {
 func TestRemove(t *testing.T) {
 	at := agentAt(t, newMux(fake.Node{}))
 	wantResult(t, invoke(t, nil, "remove", "lb-3", "--http", at),
-		result{0, "lb-3 is removed: it counts as one that left. If it comes back, it takes the cluster's state.\n", ""})
+		result{0, "lb-3 is removed: the cluster no longer expects it. If it comes back, it takes the cluster's state.\n", ""})
 	wantResult(t, invoke(t, nil, "remove", "lb-1", "--http", at),
 		result{1, "", "mapgossip: remove member lb-1: member is alive\n"})
 	wantResult(t, invoke(t, nil, "remove", "lb-3", "lb-1", "lb-4", "--http", at), result{1,
-		"lb-3 is removed: it counts as one that left. If it comes back, it takes the cluster's state.\n" +
-			"lb-4 is removed: it counts as one that left. If it comes back, it takes the cluster's state.\n",
+		"lb-3 is removed: the cluster no longer expects it. If it comes back, it takes the cluster's state.\n" +
+			"lb-4 is removed: the cluster no longer expects it. If it comes back, it takes the cluster's state.\n",
 		"mapgossip: remove member lb-1: member is alive\n"})
 	wantResult(t, invoke(t, nil, "remove", "--http", at),
 		result{2, "", "mapgossip: remove takes one NODE or several; 'mapgossip remove --help' says which\n"})

@@ -70,7 +70,7 @@ func TestDumpFiltersValues(t *testing.T) {
 	}
 	for args, want := range map[string]string{
 		"nat port=1":            "map nat has no field port: its key has sport, dport, and its value has public_port, dport",
-		"nat public_port=70000": `value "public_port=70000" of map nat: read `,
+		"nat public_port=70000": `value "public_port=70000" of map nat: public_port: `,
 		"nat value.sport=1":     "there is no such field (there are public_port, dport)",
 		"nat sport=x":           `key "sport=x" of map nat: `,
 		"nat ,":                 `key "," of map nat: `,

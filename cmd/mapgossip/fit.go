@@ -34,10 +34,10 @@ func runSelf(ctx context.Context, c *call) error {
 	}
 	if err := show(c, api.Answer[fitness]{Value: f, JSON: append(text, '\n')}, nil, func(f fitness) {
 		if f.Fit {
-			fmt.Fprintf(c.stdout, "%s is %s to take over\n", f.Node, c.good("fit"))
+			fmt.Fprintf(c.stdout, "%s: %s is fit to take over\n", c.good("yes"), f.Node)
 			return
 		}
-		fmt.Fprintf(c.stdout, "%s is %s to take over\n", f.Node, c.bad("not fit"))
+		fmt.Fprintf(c.stdout, "%s: %s is not fit to take over\n", c.bad("no"), f.Node)
 		for _, text := range grouped(f.WhyNot) {
 			fmt.Fprintf(c.stdout, "  - %s\n", text)
 		}

@@ -67,9 +67,9 @@ func TestStatusSelf(t *testing.T) {
 			s.Members = append(s.Members, third)
 			c.change(&s)
 			at := agentAt(t, newMux(fake.Node{State: s}))
-			want, code := s.Node+" is fit to take over\n", 0
+			want, code := "yes: "+s.Node+" is fit to take over\n", 0
 			if c.why != "" {
-				want, code = s.Node+" is not fit to take over\n  - "+c.why+"\n", 1
+				want, code = "no: "+s.Node+" is not fit to take over\n  - "+c.why+"\n", 1
 			}
 			wantResult(t, invoke(t, nil, "status", "--self", "--http", at), result{code, want, ""})
 

@@ -99,7 +99,7 @@ func writeEntry(w io.Writer, e node.Entry, now time.Time, p palette) {
 	default:
 		row("value", e.Value)
 		row("", e.ValueText)
-		row("", e.ValueAges)
+		row("ages", e.ValueAges)
 	}
 	if known(e) {
 		row("version", versionOf(e))
@@ -189,7 +189,7 @@ func writeCopies(w io.Writer, held api.Copies, now time.Time, p palette) {
 				text = " " + e.KeyText
 			}
 			version := strings.TrimSuffix(versionOf(*e), "/"+e.Node) // it has a column of its own
-			t = append(t, []string{member, hasWord(*e, p), writtenWord(*e, now), e.Node, version, abridged(shownValue(*e))})
+			t = append(t, []string{member, hasWord(*e, p), writtenWord(*e, now), e.Node, version, abridged(cmp.Or(e.ValueAges, shownValue(*e)))})
 		}
 	}
 	fmt.Fprintf(w, "%s%s\n\n", held.Key, text)

@@ -294,7 +294,7 @@ func syncVerdict(s node.Status, now time.Time) (verdict string) {
 	case s.InSync:
 		verdict = fmt.Sprintf("yes, with %s, last exchange %s", api.Count(alive, "other member"), ago(latest, now))
 	case behind > 0:
-		verdict = fmt.Sprintf("no: not with %d of %s", behind, api.Count(alive, "reachable member"))
+		verdict = fmt.Sprintf("no: out of sync with %d of %s", behind, api.Count(alive, "reachable member"))
 	case !s.Ready:
 		verdict = "no: this member is not ready"
 	case !self:

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -20,7 +21,7 @@ func captureWords(s node.Status, wide bool) (best string, others []string) {
 			return ", see above"
 		}
 		if mode == string(mapwatch.ModeScan) {
-			reason = withoutScanAdvice(reason)
+			reason = status.WithoutScanAdvice(reason)
 		}
 		if cause := causeOf(reason); !wide && mode != "" && cause != reason {
 			return because(cause) + " (details: --wide)"
@@ -43,20 +44,6 @@ func captureWords(s node.Status, wide bool) (best string, others []string) {
 	return best, others
 }
 
-// withoutScanAdvice removes the advice to use scans from a capture reason. The reason is the
-// error that --capture fexit would give, where that advice is right.
-func withoutScanAdvice(reason string) string {
-	return strings.NewReplacer(
-		"; use capture mode scan or ", "; use ",
-		"; use capture mode scan, or ", "; ",
-		"; use capture mode scan and ", "; ",
-		"; use capture mode scan", "",
-		", or use capture mode scan", "",
-		" or use capture mode scan", "",
-		" or capture mode scan", "",
-	).Replace(reason)
-}
-
 // aside matches the parts of a capture reason that never state its cause.
 var aside = regexp.MustCompile(`^capture by [^:]*: | \([^)]*\)|: ` + mapwatch.ErrPermission.Error() + `|: ` + mapwatch.ErrUnsupported.Error())
 
@@ -75,7 +62,7 @@ func causeOf(reason string) string {
 
 // briefReason shortens the reason why no hook works to its cause and remedy. Other capture reasons keep their details.
 func briefReason(reason string) string {
-	reason = withoutScanAdvice(reason)
+	reason = status.WithoutScanAdvice(reason)
 	_, remedy, found := strings.Cut(aside.ReplaceAllString(reason, ""), "; ")
 	if !found || !strings.HasPrefix(reason, "capture by fexit and fentry: ") {
 		return reason

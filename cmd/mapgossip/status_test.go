@@ -48,7 +48,7 @@ func TestStatusOfTroubles(t *testing.T) {
 	})
 	absent := three(func(m *node.MapStatus) {
 		if m.Name == "nat" {
-			*m = node.MapStatus{Name: m.Name, Target: m.Target, Error: fmt.Sprintf("open map %s: %v; waiting for the map; it is bound as soon as it is there", m.Target, mapwatch.ErrNotFound)}
+			*m = node.MapStatus{Name: m.Name, Target: m.Target, Error: fmt.Sprintf("open map %s: %v; waiting for the map", m.Target, mapwatch.ErrNotFound)}
 		}
 	})
 	absent.Ready, absent.Healthy, absent.InSync = false, false, false

@@ -57,7 +57,7 @@ func TestWatchAgent(t *testing.T) {
 	}
 	stderr := "mapgossip: 1 change was skipped here: they came too fast to print\n" +
 		"mapgossip: 12 changes were skipped here: they came too fast to print\n" +
-		"mapgossip: ask agent at " + at + ": it hung up: is it just stopping?\n"
+		"mapgossip: the agent at " + at + " hung up: is it just stopping?\n"
 	r := invoke(t, nil, "watch", "flows", "--http", at)
 	golden(t, "watch.txt", r.stdout)
 	wantResult(t, r, result{1, r.stdout, stderr})

@@ -117,7 +117,7 @@ func TestAdviseFailover(t *testing.T) {
 		"map flows: lb-2 has no map of this name":                                {State: "alive", Lacks: []string{"flows"}, Without: []string{"flows"}},
 		"map nat: no host is active: run 'mapgossip takeover'":                   {State: "alive", Unbacked: []status.Unbacked{{Map: "nat", Why: "standby"}}},
 		"map nat: no other member keeps what lb-2 writes":                        {State: "alive", Unbacked: []status.Unbacked{{Map: "nat", Why: "deaf"}}},
-		"lb-2 stopped in order and is expected back: start its agent":            {State: "left", Absent: true},
+		"lb-2 stopped cleanly and is expected back: start its agent":             {State: "left", Absent: true},
 		"lb-2 is expected back: if it is gone for good, 'mapgossip remove lb-2'": {State: "dead", Absent: true},
 	} {
 		m.Node = "lb-2"

@@ -338,7 +338,7 @@ func (c *collector) redundancy() {
 			}
 		}
 		if m.Absent && m.State == gossip.StateLeft && !c.hasPathFault(m) { // a fault shows that its agent runs
-			c.add(Finding{Member: m.Node, Kind: Redundancy, Evidence: m.Node + " stopped in order and is expected back", Remedy: "start its agent, or " + removeIfGone(m)})
+			c.add(Finding{Member: m.Node, Kind: Redundancy, Evidence: m.Node + " stopped cleanly and is expected back", Remedy: "start its agent, or " + removeIfGone(m)})
 		} else if m.Absent {
 			c.add(Finding{Member: m.Node, Kind: Redundancy, Evidence: m.Node + " is expected back", Remedy: removeIfGone(m)})
 		}

@@ -26,14 +26,7 @@ type Lookup struct {
 }
 
 // Entry returns nil if neither the store nor the kernel map has the key.
-func (l Lookup) Entry() *Entry {
-	p := l.printer()
-	e := p.copy(l.Key, l.Own)
-	if l.Own.Known {
-		e.ValueAges = p.valueAges(l.Own.Entry)
-	}
-	return e
-}
+func (l Lookup) Entry() *Entry { return l.printer().copy(l.Key, l.Own) }
 
 // Copies returns the Copy of this member, whose node ID is self, and then one for each answer.
 func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy]) []Copy {

@@ -57,7 +57,7 @@ type Entry struct {
 	Evicted   bool         `json:"evicted"`    // this member's kernel evicted the entry
 	Kernel    *KernelValue `json:"kernel"`     // what the kernel map holds; null: it was not read
 
-	ValueAges string `json:"value_ages,omitempty"` // ValueText with its time fields as ages, such as "3s ago"; empty without such fields, and in changes, differences and copies
+	ValueAges string `json:"value_ages,omitempty"` // ValueText with its time fields as ages, such as "3s ago"; empty without such fields, and in changes and differences
 }
 
 // KernelValue is what a kernel map holds for a key. The JSON names are a contract.
@@ -159,6 +159,7 @@ func (p *printer) copy(key []byte, h gossip.Copy) *Entry {
 	e := p.absent(key)
 	if h.Known {
 		e = p.entry(reconcile.Copy{Entry: h.Entry, Pending: h.Pending, Evicted: h.Evicted})
+		e.ValueAges = p.valueAges(h.Entry)
 	}
 	if h.Kernel.Read {
 		e.Kernel = p.kernelValue(reconcile.Content{Present: h.Kernel.Present, Value: h.Kernel.Value})

@@ -72,7 +72,7 @@ func wayAdvice(w gossip.Way, self, own string) string {
 		return fmt.Sprintf("neither TCP nor UDP passes between %s and %s (%s), but %s reaches it: open port %d in both directions",
 			self, w.Node, w.Addr, strings.Join(w.ReachedBy, ", "), port(w.Addr))
 	case gossip.NoRoute:
-		return fmt.Sprintf("%s does not answer: this host has no way to %s: look at its routes and its firewall", w.Node, w.Addr)
+		return fmt.Sprintf("%s does not answer: this host has no route to %s: look at its routes and its firewall", w.Node, w.Addr)
 	}
 	return fmt.Sprintf("%s does not answer: is its host up, and do TCP and UDP pass both ways (%s)?", w.Node, w.Addr)
 }

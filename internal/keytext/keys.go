@@ -95,6 +95,8 @@ func (p *keyParser) parse(text string, by layout.Layout) error {
 		return fmt.Errorf("%w: want %d bytes in hex, or an address; there are no types to read it by: the map has none, or the agent may not read them", ErrKey, p.bytes)
 	case err == nil:
 		err = fmt.Errorf("it makes %d bytes", len(typed))
+	default:
+		err = errors.Unwrap(err) // the caller quotes the text
 	}
 	return fmt.Errorf("%w: %w; %d bytes in hex will do, too", ErrKey, err, p.bytes)
 }

@@ -56,7 +56,7 @@ func (l Layout) ParsePattern(input string) (b, mask []byte, err error) {
 		}
 		return s.bytes, s.given, nil
 	}
-	if names := l.fieldNames(); len(names) > 0 {
+	if names := l.fieldNames(); len(names) > 0 && !errors.Is(err, errNoField) {
 		err = fmt.Errorf("%w; its fields are %s", err, strings.Join(names, ", "))
 	}
 	kind := l.Type
@@ -263,6 +263,8 @@ func (p *parser) field(l *Layout, s span) error {
 	return nil
 }
 
+var errNoField = errors.New("there is no such field")
+
 // member parses the value of the field that path names.
 func (p *parser) member(l *Layout, s span, path string) error {
 	name, below, nested := strings.Cut(path, ".")
@@ -285,7 +287,7 @@ func (p *parser) member(l *Layout, s span, path string) error {
 		}
 		return p.value(m.layout, m.name, s.of(m))
 	}
-	return fmt.Errorf("there is no such field (there are %s)", strings.Join(l.fieldNames(), ", "))
+	return fmt.Errorf("%w (there are %s)", errNoField, strings.Join(l.fieldNames(), ", "))
 }
 
 // padding parses the bits that belong to no field.

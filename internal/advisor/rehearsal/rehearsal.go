@@ -84,13 +84,13 @@ func Select(members []gossip.Member, self, name string) ([]gossip.Member, error)
 	case len(selected) > 0 || name == "":
 		return slices.SortedFunc(maps.Values(selected), func(a, b gossip.Member) int { return strings.Compare(a.Node, b.Node) }), nil
 	case name == self && len(others) > 0:
-		return nil, fmt.Errorf("rehearse the end of %q: that is this host: run 'mapgossip rehearse %s' on the one that is to take over, such as %s. Here, 'mapgossip rehearse' says what this host would do if another one died", name, name, others[0])
+		return nil, fmt.Errorf("%s is this host: run 'mapgossip rehearse %s' on the one that is to take over, such as %s. Here, 'mapgossip rehearse' says what this host would do if another one died", name, name, others[0])
 	case name == self:
-		return nil, fmt.Errorf("rehearse the end of %q: that is this host, and there is no other member that could take over", name)
+		return nil, fmt.Errorf("%s is this host, and there is no other member that could take over", name)
 	case len(others) == 0:
-		return nil, fmt.Errorf("rehearse the end of %q: unknown member: there are no other members", name)
+		return nil, fmt.Errorf("no member is named %q, and this host is alone: start the other host's agent and check 'join'", name)
 	}
-	return nil, fmt.Errorf("rehearse the end of %q: unknown member: the others are %s", name, strings.Join(others, ", "))
+	return nil, fmt.Errorf("no member is named %q: name one of %s", name, strings.Join(others, ", "))
 }
 
 // Run returns a Rehearsal for each of the members, in their order. It takes some seconds for a million

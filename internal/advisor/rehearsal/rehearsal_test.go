@@ -304,7 +304,7 @@ func TestSelect(t *testing.T) {
 	members := []gossip.Member{{Node: "here", Self: true, State: gossip.StateAlive}, {Node: "c", State: gossip.StateLeft},
 		{Node: "b", State: gossip.StateDead, Absent: true}, {Node: "b", State: gossip.StateAlive}, {Node: "b", State: gossip.StateSuspect},
 		{Node: "a", State: gossip.StateDead, Absent: true}}
-	for name, want := range map[string]string{"": "a dead; b alive; ", "c": "c left; ", "d": "unknown member: the others are a, b", "here": "that is this host"} {
+	for name, want := range map[string]string{"": "a dead; b alive; ", "c": "c left; ", "d": "name one of a, b", "here": "here is this host"} {
 		selected, err := Select(members, "here", name)
 		got := ""
 		for _, m := range selected {
