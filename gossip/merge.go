@@ -351,7 +351,9 @@ func (u *unifier) merge(ctx context.Context, text string) error {
 				return nil
 			}
 			if !errors.Is(err, errOtherCluster) {
-				err = errors.New(u.net.whyNoJoin(addr.String(), err))
+				if ctx.Err() == nil { // the diagnosis can take seconds
+					err = errors.New(u.net.whyNoJoin(addr.String(), err))
+				}
 				break
 			}
 			if !pause(ctx, firstRetry) {

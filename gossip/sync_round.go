@@ -80,7 +80,7 @@ func (c *Cluster) Sync(ctx context.Context) error {
 			slots <- struct{}{}
 			defer func() { <-slots }()
 			if err := c.antiEntropy.exchange(ctx, p, false); err != nil {
-				failures[i] = fmt.Errorf("sync with %s: %w", p.Node, err)
+				failures[i] = fmt.Errorf("cannot sync with %s (%w): check its host, its agent and the network", p.Node, err)
 			}
 		})
 	}

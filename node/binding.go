@@ -99,7 +99,7 @@ var (
 	// errReplaced: the map was bound anew while it was scanned, see rebind.
 	errReplaced = errors.New("the map was replaced or got other options meanwhile; try again")
 	// errWaiting: there is no kernel map yet.
-	errWaiting = errors.New("waiting for the map")
+	errWaiting = errors.New("the agent is waiting for the map")
 )
 
 // layoutOf describes the layout of a map, for people. Only equal layouts have one description.

@@ -274,3 +274,36 @@ func TestEntryAges(t *testing.T) {
 		}
 	})
 }
+
+// TestCopiesAges: the times of a member with other fields are on another clock, so they get no age.
+func TestCopiesAges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		booted, u64 := time.Now().Add(-time.Hour), layout.Layout{Kind: layout.Int, Bytes: 8}
+		var hosts []*rigNode
+		for i, fields := range []string{"value.seen: time", "value.seen: time", ""} {
+			c, kernel, m := r.prepare(i, mapwatch.Shape{KeyBytes: 4, ValueBytes: 8})
+			m.SetLayouts(layout.Layout{Kind: layout.Int, Bytes: 4}, layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: "seen", Layout: u64}}})
+			c.Maps[0].Fields = fields
+			c.Host = func(bool) (HostFacts, error) { return HostFacts{Monotonic: time.Since(booted)}, nil }
+			hosts = append(hosts, r.start(c, kernel, m))
+		}
+		pass(5 * time.Second)
+		key := []byte{1, 0, 0, 0}
+		for _, h := range hosts {
+			if err := h.m.Write(key, binary.NativeEndian.AppendUint64(nil, uint64(time.Since(booted))), 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		pass(5 * time.Second)
+		copies, err := hosts[0].Copies(t.Context(), "flows", key)
+		if err != nil || len(copies) != len(hosts) {
+			t.Fatal(copies, err)
+		}
+		for _, c := range copies {
+			if c.Entry == nil || (c.Entry.ValueAges == "") != (c.Node == "n2") {
+				t.Errorf("%s: %+v %s", c.Node, c.Entry, c.Error)
+			}
+		}
+	})
+}

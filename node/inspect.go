@@ -117,7 +117,7 @@ func (n *Node) Copies(ctx context.Context, mapName string, key []byte) ([]Copy, 
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	return l.Copies(n.config.Node, answers), nil
+	return l.Copies(n.config.Node, answers, n.cluster.Layouts(mapName)), nil
 }
 
 // Held is the earlier name of Copies.
@@ -271,7 +271,7 @@ func (n *Node) checkMember(name string) error {
 	case state == "":
 		return wordedError{fmt.Errorf("no member is named %q: %s", name, choice), ErrUnknownMember}
 	case state == gossip.StateLeft:
-		return fmt.Errorf("the agent of %s has stopped: start it, and try again", name)
+		return fmt.Errorf("the agent of %s has stopped: start it, or name another member", name)
 	case state != gossip.StateAlive:
 		return fmt.Errorf("%s does not answer (%s): check its host, its agent and the network, and try again", name, state)
 	}

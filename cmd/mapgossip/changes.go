@@ -76,11 +76,10 @@ func runSync(ctx context.Context, c *call) error {
 	a, err := c.agent.Sync(ctx)
 	stop()
 	return show(c, a, err, func(a api.Synced) {
-		const after = "after an exchange with all members that answered"
 		if a.InSync {
-			fmt.Fprintf(c.stdout, "%s: in sync, %s\n", c.good("yes"), after)
+			fmt.Fprintf(c.stdout, "%s: in sync\n", c.good("yes"))
 		} else {
-			fmt.Fprintf(c.stdout, "%s: not in sync, %s; 'mapgossip status' says why\n", c.bad("no"), after)
+			fmt.Fprintf(c.stdout, "%s: not in sync after the exchange; 'mapgossip status' says why\n", c.bad("no"))
 		}
 	})
 }

@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
@@ -28,8 +29,9 @@ type Lookup struct {
 // Entry returns nil if neither the store nor the kernel map has the key.
 func (l Lookup) Entry() *Entry { return l.printer().copy(l.Key, l.Own) }
 
-// Copies returns the Copy of this member, whose node ID is self, and then one for each answer.
-func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy]) []Copy {
+// Copies returns the Copy of this member, whose node ID is self, and then one for each answer. layouts are those of
+// gossip.Cluster.Layouts.
+func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy], layouts []gossip.Layout) []Copy {
 	p := l.printer()
 	all := []Copy{{Node: self, Self: true, Entry: p.copy(l.Key, l.Own)}}
 	for _, a := range answers {
@@ -41,6 +43,12 @@ func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy]) []Copy
 			c.Entry = p.copy(l.Key, a.Value)
 		} else {
 			c.Error = err.Error()
+		}
+		differs := slices.ContainsFunc(layouts, func(o gossip.Layout) bool {
+			return slices.Contains(o.Members, a.Node) && !slices.Contains(o.Members, self)
+		})
+		if c.Entry != nil && differs {
+			c.Entry.ValueAges = "" // with other fields, its times are on another clock
 		}
 		all = append(all, c)
 	}
