@@ -50,7 +50,7 @@ func TestIncidents(t *testing.T) {
 	t.Cleanup(shared.HealAll)
 	do(t, shared.hosts[alpha], "labmap burst %s 0 1000 1", c.pin)
 	c.equal(1000)
-	c.say("# Five incidents\n\nThree hosts share a map, and five things go wrong, one after the other. `mapgossip status` and `/metrics` are\nenough to find each cause. `make incidents` runs this on three emulated machines and writes this file.\nThe hosts run no BPF program, and the advice to load one is left out.\n\n## All is well")
+	c.say("# Five incidents\n\nThree hosts share a map, and five things go wrong, one after the other. `mapgossip status` and `/metrics` are\nenough to find each cause. `make incidents` runs this on three emulated machines and writes this file.\nThe hosts run no BPF program; the advice of `status` about that is omitted.\n\n## All is well")
 	c.inSync()
 	c.say("```\n%s# mapgossip status\n%s```\n\nBelow, only the lines of `mapgossip status` that differ from these are shown.", shared.hosts[alpha].Name(), c.well[alpha])
 	for i, in := range c.list() {
@@ -78,7 +78,7 @@ func (c *incidents) list() []incident {
 			story:  "Someone pulls gamma's cable.",
 			befall: func() { shared.Isolate(h[gamma]) },
 			look: func() {
-				c.until(alpha, "mapgossip status", `in sync +.*not`, `gamma is (suspect|dead)`, `gamma does not answer`)
+				c.until(alpha, "mapgossip status", `in sync +no`, `gamma is (suspect|dead)`, `gamma does not answer`)
 				c.metrics(alpha, "mapgossip_in_sync|mapgossip_members", `mapgossip_in_sync 0`, `mapgossip_members\{state="(suspect|dead)"\} 1`)
 				c.say("beta is fine, and gamma reaches neither of the others. So gamma is cut off.")
 				c.until(gamma, "mapgossip status", `alpha is (suspect|dead)`, `beta is (suspect|dead)`)
@@ -91,7 +91,7 @@ func (c *incidents) list() []incident {
 			story:  "Someone kills beta's agent with `kill -9`.",
 			befall: func() { c.agents[beta].kill(t) },
 			look: func() {
-				c.until(alpha, "mapgossip status", `beta is (suspect|dead)`, `beta does not answer`)
+				c.until(alpha, "mapgossip status", `beta is (suspect|dead)`, `beta does not answer: its host is up`)
 				c.say("On beta no agent answers. If only the network were cut, the agent there would still answer.")
 				c.until(beta, "mapgossip status", `is 'mapgossip agent' running on this host`)
 			},
