@@ -208,8 +208,7 @@ func (p *pair) perform(ctx context.Context, c *trial) {
 		c.unknown("%v", err)
 		return
 	}
-	c.before, c.control = ours.Counters.Scans, control.Counters.Scans
-	c.inPlace, c.found = ours.Counters.SettleStamps, ours.Counters.ScanFound
+	c.before, c.control, c.inPlace = ours.Counters.Scans, control.Counters.Scans, ours.Counters.SettleStamps
 	if err := c.Way.do(c); err != nil {
 		c.finish(refuse(c.Type.Name, c.Way.Name, err))
 		return
@@ -284,7 +283,7 @@ func (c *trial) attribute(ours, control node.MapStatus) {
 	case ours.Counters.Scans == c.before && c.Type.isPerCPU() && ours.Counters.SettleStamps > c.inPlace:
 		c.finish(Scanned, "") // the Node looks for changes in place
 		c.got.WithinS = 1
-	case ours.Counters.Scans == c.before && ours.Counters.ScanFound > c.found:
+	case ours.Counters.Scans == c.before && ours.Counters.SettleStamps > c.inPlace:
 		c.tainted = true // a scan is counted only when it ends
 	case ours.Counters.Scans == c.before:
 		c.finish(Captured, "")

@@ -19,9 +19,9 @@ func TestAttribute(t *testing.T) {
 		"scan that goes on": {found: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := &trial{Type: Types()[0], before: 3, found: 5, control: 2}
+			c := &trial{Type: Types()[0], before: 3, inPlace: 5, control: 2}
 			var ours, control node.MapStatus
-			ours.Counters.Scans, ours.Counters.ScanFound = c.before+tc.scans, c.found+tc.found
+			ours.Counters.Scans, ours.Counters.SettleStamps = c.before+tc.scans, c.inPlace+tc.found
 			control.Counters.Scans = c.control + tc.controlScans
 			c.attribute(ours, control)
 			if c.got.Outcome != tc.want || c.tainted != (tc.want == "") {

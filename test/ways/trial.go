@@ -44,7 +44,6 @@ type trial struct {
 	before  uint64    // scans of m when the way began
 	control uint64    // scans of pair.control at that time
 	inPlace uint64    // changes without a record by then
-	found   uint64    // keys that scans had found by then
 	began   time.Time // when the way ended
 	arrived time.Time // when the other member had the change
 	tainted bool      // the change may have arrived by chance

@@ -179,8 +179,10 @@ func (c *trial) frozenUpdate() error {
 }
 
 func (c *trial) frozenProgram() error {
-	if err := c.m.Freeze(); err != nil {
-		return fmt.Errorf("freeze: %w", err)
+	if c.attempt == 0 { // the kernel refuses to freeze a map twice
+		if err := c.m.Freeze(); err != nil {
+			return fmt.Errorf("freeze: %w", err)
+		}
 	}
 	return inTask(waysProgRunUpdate)(c)
 }
