@@ -18,6 +18,9 @@ import (
 // an emulated machine on a busy one.
 const programPatience = 5 * time.Minute
 
+// promptBytes is the length of the packets that XDP programs act on: one byte of UDP, less than any member sends.
+const promptBytes = 14 + 20 + 8 + 1
+
 // program is a program of bpf/ways.bpf.c, loaded for one map.
 type program struct {
 	*ebpf.Program
@@ -106,7 +109,7 @@ func (p *program) run() error {
 			return nil
 		}
 		ran = true
-		_, err := p.Run(&ebpf.RunOptions{Data: make([]byte, 64)})
+		_, err := p.Run(&ebpf.RunOptions{Data: make([]byte, promptBytes)})
 		return err
 	})
 }
@@ -128,7 +131,7 @@ func (p *program) onPacket() (err error) {
 	}
 	defer conn.Close()
 	return p.act(func() error {
-		_, err := conn.Write([]byte("hello"))
+		_, err := conn.Write([]byte{0})
 		if errors.Is(err, unix.ECONNREFUSED) { // no receiver is needed
 			return nil
 		}

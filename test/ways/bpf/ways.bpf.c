@@ -20,6 +20,8 @@
  */
 #define VALUE_WORDS 4
 
+#define PROMPT_BYTES 43 /* promptBytes in program.go */
+
 /* The element to change: arrays take the first half of the key. */
 const volatile __u64 key;
 const volatile __u64 number;
@@ -101,12 +103,10 @@ static __always_inline int disarm(void)
 
 /*
  * Before Linux 6.4 these functions return an int, and the upper half of r0 is
- * zero. If two CPUs find the program armed, the first result counts.
+ * zero.
  */
 static __always_inline void report(__s64 ret)
 {
-	if (done)
-		return;
 	result = (__s32)ret;
 	done = 1;
 }
@@ -125,12 +125,21 @@ static __always_inline void delete(void)
 	report(bpf_map_delete_elem(&target, &k));
 }
 
+/*
+ * Members send packets on other CPUs. Two CPUs could both find the program
+ * armed, and one would report that the other has deleted the key.
+ */
+static __always_inline int is_prompt(struct xdp_md *ctx)
+{
+	return ctx->data_end - ctx->data == PROMPT_BYTES;
+}
+
 /* These run in task context by BPF_PROG_RUN, and in a softirq for a packet. */
 
 SEC("xdp")
 int run_update(struct xdp_md *ctx)
 {
-	if (disarm())
+	if (is_prompt(ctx) && disarm())
 		update();
 	return XDP_PASS;
 }
@@ -138,7 +147,7 @@ int run_update(struct xdp_md *ctx)
 SEC("xdp")
 int run_delete(struct xdp_md *ctx)
 {
-	if (disarm())
+	if (is_prompt(ctx) && disarm())
 		delete();
 	return XDP_PASS;
 }
