@@ -28,7 +28,8 @@ type moody struct {
 
 type moodyWatch struct {
 	mapwatch.Watch
-	k *moody
+	k      *moody
+	closed atomic.Bool
 }
 
 type moodyMap struct {
@@ -71,7 +72,7 @@ func (k *moody) Watch(maps []mapwatch.Map, options mapwatch.Options) (mapwatch.W
 		return nil, err
 	}
 	time.Sleep(time.Duration(k.beginning.Load()))
-	return &moodyWatch{w, k}, nil
+	return &moodyWatch{Watch: w, k: k}, nil
 }
 
 func (w *moodyWatch) Replace(i int, m mapwatch.Map) error {
@@ -82,7 +83,9 @@ func (w *moodyWatch) Replace(i int, m mapwatch.Map) error {
 }
 
 func (w *moodyWatch) Close() error {
-	time.Sleep(time.Duration(w.k.ending.Load()))
+	if !w.closed.Swap(true) { // a host's Watch detaches its hooks once
+		time.Sleep(time.Duration(w.k.ending.Load()))
+	}
 	return w.Watch.Close()
 }
 
