@@ -4,8 +4,11 @@ package mapwatch
 
 import (
 	"encoding/binary"
+	"runtime"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // newMemoryRing returns a ring that this process writes instead of the kernel.
@@ -70,9 +73,30 @@ func TestRingLeavesBusyRecords(t *testing.T) {
 	}
 }
 
+// blockSignals keeps signals from the test's goroutine. One of them, such as the runtime's for
+// preemption, ends a short wait early, as it may.
+func blockSignals(t *testing.T) {
+	t.Helper()
+	var all, before unix.Sigset_t
+	for i := range all.Val {
+		all.Val[i] = ^all.Val[i]
+	}
+	runtime.LockOSThread()
+	if err := unix.PthreadSigmask(unix.SIG_BLOCK, &all, &before); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil); err != nil {
+			t.Error(err)
+		}
+		runtime.UnlockOSThread()
+	})
+}
+
 // TestRingWaits: short and long waits end in time, and by a wake from before or
 // during them.
 func TestRingWaits(t *testing.T) {
+	blockSignals(t)
 	r := newMemoryRing(t, 64)
 	for _, most := range []time.Duration{time.Millisecond, parkFrom} {
 		for range 2 { // the second one after a deadline that has passed
