@@ -97,7 +97,7 @@ func scanUnderChurn(t *testing.T, s Subject) {
 		}
 	})
 	for range scans {
-		got := content(t, m)
+		got := byKey(t, scanOnce(t, m))
 		for i := range keys {
 			if _, ok := got[string(s.key(4, i))]; !ok && stays(i) {
 				t.Errorf("element %d was there all the time and was not passed", i)

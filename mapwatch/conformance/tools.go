@@ -3,6 +3,8 @@ package conformance
 import (
 	"encoding/binary"
 	"errors"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -51,28 +53,62 @@ func apply(t *testing.T, m mapwatch.Map, ops ...mapwatch.Op) {
 	}
 }
 
-// content scans a map, and fails the test if a key comes twice.
-func content(t *testing.T, m mapwatch.Map) map[string]string {
+// scanned is an element as Scan passed it.
+type scanned struct{ key, value string }
+
+// scanOnce returns what one Scan passes, sorted by key.
+func scanOnce(t *testing.T, m mapwatch.Map) []scanned {
 	t.Helper()
-	got := make(map[string]string)
+	var got []scanned
 	s := m.Shape()
 	err := m.Scan(t.Context(), func(keys, values []byte, n int) error {
 		if n < 1 || len(keys) != n*s.KeyBytes || len(values) != n*s.ValueBytes {
 			t.Errorf("chunk of %d elements has %d bytes of keys and %d of values, sizes are %d and %d", n, len(keys), len(values), s.KeyBytes, s.ValueBytes)
 		}
 		for i := range n {
-			key := string(keys[i*s.KeyBytes:][:s.KeyBytes])
-			if _, twice := got[key]; twice {
-				t.Errorf("key %x passed twice", key)
-			}
-			got[key] = string(values[i*s.ValueBytes:][:s.ValueBytes])
+			got = append(got, scanned{string(keys[i*s.KeyBytes:][:s.KeyBytes]), string(values[i*s.ValueBytes:][:s.ValueBytes])})
 		}
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+	slices.SortFunc(got, func(a, b scanned) int { return strings.Compare(a.key, b.key) })
 	return got
+}
+
+// byKey fails the test if a key came twice.
+func byKey(t *testing.T, elements []scanned) map[string]string {
+	t.Helper()
+	got := make(map[string]string)
+	for _, e := range elements {
+		if _, twice := got[e.key]; twice {
+			t.Errorf("key %x passed twice", e.key)
+		}
+		got[e.key] = e.value
+	}
+	return got
+}
+
+// content scans a map that nobody writes, and fails the test if a key comes twice.
+//
+// The kernel resizes an rhash in the background, after the write has returned, and
+// Scan promises nothing meanwhile. So there, two scans in a row must agree.
+func content(t *testing.T, m mapwatch.Map) map[string]string {
+	t.Helper()
+	got := scanOnce(t, m)
+	if m.Shape().Type != mapwatch.TypeRHash {
+		return byKey(t, got)
+	}
+	const scans = 10
+	for range scans - 1 {
+		before := got
+		if got = scanOnce(t, m); slices.Equal(got, before) {
+			return byKey(t, got)
+		}
+	}
+	t.Fatalf("each of %d scans differs from the one before", scans)
+	return nil
 }
 
 func wantContent(t *testing.T, m mapwatch.Map, want map[string]string) {
