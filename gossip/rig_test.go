@@ -27,8 +27,7 @@ import (
 
 // TestMain lets more tests run at a time than there are CPUs, because many wait for real members.
 func TestMain(m *testing.M) {
-	testseed.Rapid()
-	flag.Parse()
+	testseed.Rapid() // It parses the flags.
 	given := false
 	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "test.parallel" })
 	if !given {

@@ -21,6 +21,7 @@ import (
 	"os"
 	"strconv"
 	"sync"
+	"testing"
 )
 
 const variable = "MAPGOSSIP_SEED"
@@ -70,16 +71,32 @@ func parse(text string) (uint64, error) {
 // Rapid makes pgregory.net/rapid draw from [Base]. Call it before m.Run. The
 // flag -rapid.seed and the variable RAPID_SEED, with which rapid repeats one
 // failure, take precedence. It panics if the test binary does not link rapid.
+//
+// Rapid also parses the flags, and keeps -short from lowering rapid's load,
+// because the gate runs property tests only with -short.
 func Rapid() {
 	f := flag.Lookup("rapid.seed")
 	if f == nil {
 		panic("the flag -rapid.seed does not exist: call seed.Rapid only in packages that use rapid")
+	}
+	flag.Parse()
+	if testing.Short() {
+		// With -short, rapid divides these flags by the same factors.
+		multiplyFlag("rapid.checks", 5)
+		multiplyFlag("rapid.steps", 2)
 	}
 	if f.Value.String() != "0" {
 		return
 	}
 	// To rapid, 0 means a fresh seed.
 	if err := f.Value.Set(strconv.FormatUint(Base()+1, 10)); err != nil {
+		panic(err)
+	}
+}
+
+func multiplyFlag(name string, factor int) {
+	value := flag.Lookup(name).Value.(flag.Getter)
+	if err := value.Set(strconv.Itoa(value.Get().(int) * factor)); err != nil {
 		panic(err)
 	}
 }

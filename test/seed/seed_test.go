@@ -18,7 +18,8 @@ func TestMain(m *testing.M) {
 // TestDraws is also the process that TestVariable starts.
 func TestDraws(t *testing.T) {
 	var sum uint64
-	rapid.Check(t, func(t *rapid.T) { sum = sum*31 + rapid.Uint64().Draw(t, "n") })
+	draw := func(t *rapid.T) { sum = sum*31 + rapid.Uint64().Draw(t, "n") }
+	rapid.Check(t, func(t *rapid.T) { t.Repeat(map[string]func(*rapid.T){"draw": draw}) })
 	t.Logf("drawn: %d %d", Base(), sum)
 }
 
@@ -52,5 +53,22 @@ func TestVariable(t *testing.T) {
 	}
 	if out, err := run("new"); err == nil || !strings.Contains(out, "is not a seed") {
 		t.Errorf("a malformed seed gives %v:\n%s", err, out)
+	}
+}
+
+// TestShortDrawsTheSame fails if a new version of rapid treats -short differently.
+func TestShortDrawsTheSame(t *testing.T) {
+	draw := func(short string) string {
+		cmd := exec.Command(os.Args[0], "-test.run=^TestDraws$", "-test.v", "-test.short="+short)
+		cmd.Env = append(os.Environ(), variable+"=1")
+		out, err := cmd.CombinedOutput()
+		drawn := regexp.MustCompile(`drawn: \d+ \d+`).Find(out)
+		if err != nil || drawn == nil {
+			t.Fatalf("-short=%s: %v\n%s", short, err, out)
+		}
+		return string(drawn)
+	}
+	if full, short := draw("false"), draw("true"); short != full {
+		t.Errorf("with -short %q, without it %q", short, full)
 	}
 }
