@@ -3,8 +3,10 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -22,6 +24,10 @@ const asProgram = "MAPGOSSIP_TEST_AS_PROGRAM"
 
 func TestMain(m *testing.M) {
 	enterSandbox()
+	// The host's DNS may be slow, or answer for any name. Tests and their agents use only /etc/hosts.
+	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+		return nil, errors.New("tests have no DNS")
+	}}
 	switch os.Getenv(asProgram) {
 	case "1":
 		main()
