@@ -62,28 +62,10 @@ check: ## the gate, which CI runs: lint, 'make test', the alert rules, large clu
 	@$(ROOT) true
 	@MAPGOSSIP_SEED= .ci/stages lint tidy generated test test-alerts test-large test-chaos test-race test-hooks example
 
-# These tests have many members, entries, seeds or virtual hours, and take most of their packages' time. The gate
-# runs them in a stage of their own without the race detector, and the soak with it.
-LARGE := TestAbsentMapForgets TestBindingStories TestBusyClusterIsInSync TestCachesOfChangingHosts \
-	TestChaosTranscripts TestCleanupWithoutOwner TestClockStepBeforeABacklog TestClocksAtRandom TestCopiesRandom \
-	TestCountWindows TestCountsOfDeleted TestCrowdedTombstones TestDeadStaysKnown TestDeleteOfFound TestEndOfFoundByAll \
-	TestEndlessMembersAreBounded TestExpireWithoutKeeps TestExplore TestExploreCopies TestExploreTakeover TestFailovers \
-	TestFormerActiveHostReturns TestFutureTimes TestHandoverOfTimedFlows TestHostConformanceWithoutBatches \
-	TestIdleOnStandby TestIdleTrafficOfCrowd TestKeepsAfterCut TestKeepsForOthers TestKeepsOnStandby \
-	TestKeptEndsAfterKill TestKilledWhileBinding TestLargeClusterPassesOn TestLastWriteWins TestLateMapIsNotPassedOn \
-	TestLayoutBack TestLayoutRollout TestListReplacedWhole TestManyDeadAddresses TestNeverCountedTwice \
-	TestNewcomerPassesNothingOn TestNewsTravelsAtOnce TestNotReadyBehind TestOnlyAtRandom TestOnlyTimersShowUse \
-	TestOverloadedMembersDelayNoHealing TestPartitionsHeal TestPastMembersCostNothing TestPinsLoseNoWrite TestReferences \
-	TestRefusedFollowAtOnce TestReloadUnderLoad TestRenumbering TestRenumberingAtRandom TestReplacedMap \
-	TestReportOfTheFuture TestReturnAfterCollection TestSendForgets TestSimulatedJoinUnderLoad TestSimulatedPartition \
-	TestSimulatedStall TestSimulation TestSimulationCounts TestStallUnderLoad TestStartOrder TestToldMapsAreBounded TestZones
-either = $(subst $() ,|,$(strip $(1)))
-exactly = '^($(call either,$(1)))$$'
-LARGE_PATTERN := $(call exactly,$(LARGE))
-
 # More packages at a time than cores: many tests wait for processes.
 test-packages:
-	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -p 4 -skip $(LARGE_PATTERN) ./...
+	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -p 4 -short ./...
+	@echo "-short skipped $(words $(LONG_TESTS)) long tests: 'make test-large' runs them"
 
 # The package is only unpacked: installing it would start a Prometheus server. Since Debian 13, promtool has its own.
 PROMTOOL_DIR := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/mapgossip/promtool
@@ -96,8 +78,14 @@ test-alerts:
 		dpkg-deb --extract ./*.deb .; install -D usr/bin/promtool $(PROMTOOL_DIR)/promtool; }
 	promtool test rules deploy/prometheus/alerts_test.yml
 
+# The tests that -short skips begin with need.Long. The gate runs them in a stage of their own without the race
+# detector, and the soak with it.
+LONG_FILES = $(shell grep -rlP --include='*_test.go' '^\tneed\.Long\b' *)
+LONG_TESTS = $(shell grep -hP -B1 '^\tneed\.Long\b' $(LONG_FILES) </dev/null | grep -oP '^func \KTest\w+')
+either = $(subst $() ,|,$(strip $(1)))
+exactly = '^($(call either,$(1)))$$'
 test-large:
-	@$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -p 4 -run $(LARGE_PATTERN) ./node ./test/chaos ./gossip ./cmd/mapgossip ./node/reconcile ./mapwatch
+	@$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -p 4 -run $(call exactly,$(LONG_TESTS)) $(addprefix ./,$(sort $(dir $(LONG_FILES))))
 
 # The tests of test/*_e2e_test.go that the gate runs.
 GATE_HOSTS := ^TestBurst$$/^fexit$$|^TestPartition$$
@@ -109,9 +97,9 @@ test-chaos:
 	MAPGOSSIP_CHAOS=32 $(GOTEST) -run '^Test(Twins|NumberedTwin)$$' ./test/chaos
 
 # The race detector makes the many tests of node and gossip take five times as long. A file has the tests of one
-# feature, so the gate takes the first of each file that is not large, and the soak all.
-FIRST_TESTS = $(shell grep -hoP -m1 '^func \K(?!($(call either,TestMain $(LARGE)))\b)Test\w+' node/*_test.go gossip/*_test.go)
-RACE = $(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -race -skip $(LARGE_PATTERN)
+# feature, so the gate takes the first of each file that is not long, and the soak all.
+FIRST_TESTS = $(shell grep -hoP -m1 '^func \K(?!($(call either,TestMain $(LONG_TESTS)))\b)Test\w+' node/*_test.go gossip/*_test.go)
+RACE = $(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -race -short
 test-race:
 	@$(RACE) -run $(call exactly,$(FIRST_TESTS)) ./node ./gossip
 	@$(RACE) ./gossip/internal/... ./gossip/simnet ./gossip/transport ./gossip/wire ./mapwatch ./api ./internal/...

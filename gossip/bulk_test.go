@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"testing"
 	"time"
+
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 func TestBulkOverMemberlistsCap(t *testing.T) {
@@ -77,6 +79,7 @@ func TestStalledMemberSlowsNobody(t *testing.T) {
 // A member that stands still for a minute while all others write costs them
 // nothing but the slots of the keys, and misses nothing in the end.
 func TestStallUnderLoad(t *testing.T) {
+	need.Long(t)
 	const keys = 200
 	big := Map{Name: "big", Type: "hash", KeyBytes: 8, ValueBytes: 64 << 10}
 	virtual(t, lan, func(t *testing.T, w *world) {

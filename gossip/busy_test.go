@@ -9,6 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // unsynced is for members that compare no digests unless something asks for it.
@@ -61,6 +62,7 @@ func TestRefusedExchangesAreSpaced(t *testing.T) {
 
 // A newcomer of a large cluster does not tell its successors what it is filled with.
 func TestNewcomerPassesNothingOn(t *testing.T) {
+	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
 		const n = million / 50
 		for i := range 36 {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 const (
@@ -78,6 +79,7 @@ func TestLateJoinerGetsEverything(t *testing.T) {
 
 // Beyond fullMesh members a change is passed on by those that it was new to.
 func TestLargeClusterPassesOn(t *testing.T) {
+	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
 		const members = 40
 		for i := range members {

@@ -4,10 +4,13 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // TestIdleTrafficOfCrowd: an idle member sends no more packets in a larger cluster.
 func TestIdleTrafficOfCrowd(t *testing.T) {
+	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
 		packets := func(members int) float64 {
 			for i := len(w.members); i < members; i++ {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 const addrD = "10.0.0.4:7946"
@@ -277,6 +278,7 @@ func TestSeedByAnotherAddress(t *testing.T) {
 // TestManyDeadAddresses: dozens of addresses of members that are no more do not
 // keep those from being tried that are to be.
 func TestManyDeadAddresses(t *testing.T) {
+	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
 		var dead []string
 		for i := range 20 {

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/raceproc"
 	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
@@ -27,6 +28,7 @@ var healDice = flag.Int("heal", 16/raceproc.Slower, "dice of TestPartitionsHeal"
 // TestPartitionsHeal: clusters of 3 to 10 members, cut in two or three, both
 // ways or one way, for a minute to an hour, are whole within the bound, always.
 func TestPartitionsHeal(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	took := make([]time.Duration, *healDice)
 	t.Cleanup(func() {

@@ -15,12 +15,14 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/test/need"
 	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
 // TestEndlessMembersAreBounded: whoever has the key makes up members, which live or
 // die at once. So many are taken in and no more, and in the end all are forgotten.
 func TestEndlessMembersAreBounded(t *testing.T) {
+	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a := w.start("a", addrA, nil)
 		b := w.start("b", addrB, seeds(addrA))
@@ -101,6 +103,7 @@ func TestLivingMembersAreBounded(t *testing.T) {
 // TestToldMapsAreBounded: of what members tell of maps that are not here the names
 // are kept, of so many.
 func TestToldMapsAreBounded(t *testing.T) {
+	need.Long(t)
 	if !alone(t) {
 		return
 	}

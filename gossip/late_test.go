@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 var late = Map{Name: "late", Type: "hash", KeyBytes: 8, ValueBytes: 16}
@@ -244,6 +246,7 @@ func TestLateMapOfTheDead(t *testing.T) {
 
 // In a large cluster a late map is filled once, and not passed on to all others.
 func TestLateMapIsNotPassedOn(t *testing.T) {
+	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
 		const n = million / 50
 		for i := range 36 {

@@ -4,11 +4,14 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // TestNewsTravelsAtOnce: what one member finds out about another one, all know before the first round of
 // random pings, which can miss a member.
 func TestNewsTravelsAtOnce(t *testing.T) {
+	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
 		const members, gone = 16, 6
 		for i := range members {

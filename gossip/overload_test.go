@@ -6,6 +6,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // overload is how a host is short of CPU.
@@ -142,6 +144,7 @@ func TestOverloadedRelayDies(t *testing.T) {
 
 // A member that stalled once is not taken for one of the overloaded members, behind which it would wait.
 func TestOverloadedMembersDelayNoHealing(t *testing.T) {
+	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, b := amongOverloaded(t, w)
 		for i := range 6 {

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // startZones starts so many members in each zone. Their node IDs begin with its name.
@@ -51,6 +53,7 @@ func (w *world) crossed() (n int) {
 // A change goes to each other zone about once, whether the members of a zone tell all others of
 // it or form a ring.
 func TestZones(t *testing.T) {
+	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
 		w.startZones(map[string]int{"east": 5, "north": 40, "west": 6})
 		before := w.crossed()

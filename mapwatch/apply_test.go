@@ -18,6 +18,7 @@ import (
 // TestHostConformanceWithoutBatches: single writes keep the same contracts as
 // batches.
 func TestHostConformanceWithoutBatches(t *testing.T) {
+	need.Long(t)
 	need.Root(t)
 	need.BPFFS(t)
 	conformance.Run(t, mapwatch.ModeScan, func(t *testing.T) conformance.Subject {

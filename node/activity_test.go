@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // addNATWith starts a NAT whose options are not those that the manual recommends.
@@ -60,6 +61,7 @@ func wantHalves(t *testing.T, when string, forward, reverse bool, hosts ...*natH
 // TestExpireWithoutKeeps: a NAT has expire on both tables, and nothing says that they belong together. Packets change
 // only one. No host loses the other, also if a member that knows only that table lets it expire. The status says why.
 func TestExpireWithoutKeeps(t *testing.T) {
+	need.Long(t)
 	flows := MapOptions{Fields: "value[0:8]: time\nvalue[12:16]: local", Refresh: 15 * time.Second, Expire: time.Minute}
 	timed := MapOptions{Fields: "value[0:4]: time s", Refresh: 15 * time.Second, Expire: time.Minute}
 	for name, reverse := range map[string]MapOptions{"no fields": {Expire: time.Minute}, "a time that stands still": timed} {

@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // TestReplacedBeforeFilled: a member that does not know yet what the cluster has
@@ -52,6 +53,7 @@ func TestReplacedBeforeFilled(t *testing.T) {
 // it has nothing to stamp. It remembers itself those of keys that the map may
 // still hold when it comes, and no others.
 func TestAbsentMapForgets(t *testing.T) {
+	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 3, simnet.Link{Delay: time.Millisecond})
 		a, b := r.startLasting(0), r.startLasting(1)
@@ -118,6 +120,7 @@ func TestLateMapThatNobodyTakes(t *testing.T) {
 // TestSendForgets: a map that is only sent from does not remember deletes of
 // what it never had; but of what it has, which would come back.
 func TestSendForgets(t *testing.T) {
+	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 8, simnet.Link{Delay: time.Millisecond})
 		a := r.startLasting(0)

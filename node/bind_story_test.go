@@ -13,11 +13,13 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // TestKilledWhileBinding: whenever an agent is killed while a map is bound anew,
 // nothing passes for deleted and nothing is lost afterwards.
 func TestKilledWhileBinding(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	const keys = 10_000
 	for _, after := range []time.Duration{0, 300, 900, 1000, 1019, 1020, 1021, 1022, 1023, 1025, 1030, 1100, 2000, 2050, 6000} {
@@ -59,6 +61,7 @@ func TestKilledWhileBinding(t *testing.T) {
 // with the network, keys that another member wrote once and nobody deleted are
 // there in the end, all are equal, and no value is one that nobody wrote there.
 func TestBindingStories(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for seed := range seeds(40) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // replace puts another map under the same pin, as a loader that starts again does.
@@ -33,6 +34,7 @@ func (r *rig) wantNoDeletes(t *testing.T) {
 // TestReplacedMap: an empty map in place of a full one is filled again, and
 // changes of it go out from then on.
 func TestReplacedMap(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	const keys = 10_000
 	synctest.Test(t, func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/need"
 	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
@@ -378,6 +379,7 @@ func cacheStory(t *testing.T, random *rand.Rand) {
 // connections in use. No kernel map loses an element but by eviction, the stores stay within their bound, and each
 // new host gets the latest flows and those in use.
 func TestCachesOfChangingHosts(t *testing.T) {
+	need.Long(t)
 	stories := uint64(1)
 	if long() {
 		stories = 60

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // TestClocksAtRandom: clocks of three to five members are wrong, drift, are set
@@ -15,6 +16,7 @@ import (
 // packets. When every clock is right and the latest time that was given out has
 // come, all are equal.
 func TestClocksAtRandom(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for seed := range seeds(24) {
 		synctest.Test(t, func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // TestClockAheadAtStart: a host that starts with a clock far ahead, and is set
@@ -43,6 +44,7 @@ func TestClockAheadAtStart(t *testing.T) {
 // TestReportOfTheFuture: what a member with a broken clock, or a hostile one, tells
 // neither stops the changes of others nor makes anybody delete anything.
 func TestReportOfTheFuture(t *testing.T) {
+	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := forgetful(t, 3)
 		for key := range 100 {

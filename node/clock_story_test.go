@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // Stories of clocks that are wrong, are set, or stood still. All end with every
@@ -274,6 +276,7 @@ func TestClockOfASleeper(t *testing.T) {
 // are told of by map and member, and are taken when their time has come, without
 // being written again.
 func TestFutureTimes(t *testing.T) {
+	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newClockRig(t, 1, lan, 0, 0, 0, time.Hour)
 		a := r.nodes[0]
@@ -325,6 +328,7 @@ func TestFutureTimes(t *testing.T) {
 // are processed after it are stamped by the clock of after, none in its future,
 // and in the order of the changes.
 func TestClockStepBeforeABacklog(t *testing.T) {
+	need.Long(t)
 	for _, step := range []time.Duration{-time.Minute, time.Minute} {
 		t.Run(step.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

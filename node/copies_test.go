@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 const (
@@ -187,6 +188,7 @@ func TestIntoReplaced(t *testing.T) {
 // TestCopiesRandom: whatever programs write on which CPU and host, the last write wins
 // everywhere, also over restarts and evictions.
 func TestCopiesRandom(t *testing.T) {
+	need.Long(t)
 	for seed := range seeds(24) {
 		synctest.Test(t, func(t *testing.T) {
 			defer func() {

@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
@@ -158,6 +159,7 @@ func TestCountFields(t *testing.T) {
 // TestCountsOfDeleted: with an element, its counts go on all hosts, and a new one begins with 0. If
 // the delete is undone, they stay.
 func TestCountsOfDeleted(t *testing.T) {
+	need.Long(t)
 	for _, deletes := range []Deletes{DeletesAll, DeletesNone} {
 		t.Run(string(deletes), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -7,10 +7,12 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // TestCrowdedTombstones: a crowded map forgets deletes soon if all members have them, and keeps them for an agent that restarts.
 func TestCrowdedTombstones(t *testing.T) {
+	need.Long(t)
 	for _, restarts := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // forgetful starts members that keep tombstones for a minute, and wait for a
@@ -118,6 +119,7 @@ func TestTombstonesWait(t *testing.T) {
 // waited for takes the cluster's state for what it did not change itself, and
 // keeps its own new writes and deletes.
 func TestReturnAfterCollection(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for _, command := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

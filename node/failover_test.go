@@ -9,11 +9,13 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // TestFailovers: an address moves between two connection trackers, in order or not, and their
 // agents restart. No flow in use is lost, and none goes back to an older state.
 func TestFailovers(t *testing.T) {
+	need.Long(t)
 	for seed := range seeds(16) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { failovers(t, seed) })

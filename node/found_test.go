@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // addBusyNAT starts an agent for a NAT that has a connection already.
@@ -43,6 +44,7 @@ func TestEndOfFound(t *testing.T) {
 // TestEndOfFoundByAll: agents start without state, and all hosts have an idle connection. Any may be its owner, so it stays there,
 // whatever the clean-ups of the others do. With its next packet, all have it again.
 func TestEndOfFoundByAll(t *testing.T) {
+	need.Long(t)
 	for owner := range 3 {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // fleet is hosts with one configuration, whose seed is a name that lists them.
@@ -357,6 +358,7 @@ func costAfter(t *testing.T, past, entries int, kill bool) (c cost) {
 // A past member does leave some hundred bytes. In the rig an agent is little more than its entries, without the megabytes of a
 // process, so the map of both pairs has 50 entries for each past member.
 func TestPastMembersCostNothing(t *testing.T) {
+	need.Long(t)
 	past := 10
 	if long() {
 		past = 1000

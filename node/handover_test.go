@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 const someScans = 10 * time.Second
@@ -273,6 +274,7 @@ func TestUnjoined(t *testing.T) {
 // TestHandoverOfTimedFlows: the address moves long after the command, and later than flows expire. The flow in use stays
 // on both hosts and looks recent on the new one. Without a further command, the flow ends when its packets stop.
 func TestHandoverOfTimedFlows(t *testing.T) {
+	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newTrackers(t, func(*Config) {})
 		a.give(t, RoleActive)

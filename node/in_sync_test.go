@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // wantSync waits until every node says whether the cluster is in sync. Then each reason that
@@ -250,6 +251,7 @@ func TestEvictionIsTold(t *testing.T) {
 
 // TestBusyClusterIsInSync: digests are seldom equal while programs write without a break.
 func TestBusyClusterIsInSync(t *testing.T) {
+	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: 5 * time.Millisecond})
 		var nodes []*rigNode
@@ -320,6 +322,7 @@ func TestFrozenElsewhere(t *testing.T) {
 // TestDeadStaysKnown: a member that died is missed by all, also by those that started later, until it
 // is back or removed, or ForgetAfter has passed. One that stopped in order is not.
 func TestDeadStaysKnown(t *testing.T) {
+	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		start := func(i int) *lasting {

@@ -16,6 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // natHost is a host with a NAT of two tables. The forward one has a connection with the time of its last
@@ -155,6 +156,7 @@ func TestKeeps(t *testing.T) {
 // old host ends it there. The new host keeps both elements, and the old one gets them back. So it is with
 // two active hosts, and if both hosts of a pair have become active.
 func TestKeepsAfterCut(t *testing.T) {
+	need.Long(t)
 	for _, apply := range []Apply{ApplyNow, ApplyTakeover} {
 		t.Run(string(apply), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { keepsAfterCut(t, apply) }) })
 	}
@@ -207,6 +209,7 @@ func keepsAfterCut(t *testing.T, apply Apply) {
 // members of earlier versions do. The others see its connection, and end no part of it: neither by
 // expire nor by their clean-up after it has moved away from them.
 func TestKeepsForOthers(t *testing.T) {
+	need.Long(t)
 	for name, plain := range map[string]MapOptions{
 		"without keeps":            {Deletes: DeletesNewest, Refresh: 15 * time.Second},
 		"without keeps but expire": {Deletes: DeletesNewest, Refresh: 15 * time.Second, Expire: time.Minute},
@@ -336,6 +339,7 @@ func TestKeepsInFullMap(t *testing.T) {
 // TestKeepsOnStandby: a host on standby gets whole connections when it takes over, however old they are,
 // and keeps them. Once their packets have ended, both hosts are without them.
 func TestKeepsOnStandby(t *testing.T) {
+	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		var hosts []*natHost
@@ -377,6 +381,7 @@ func TestKeepsOnStandby(t *testing.T) {
 // TestKeptEndsAfterKill: an agent is killed after the entry of a kept element has ended, and before it has deleted the
 // element. The next run deletes the element, unless the connection is in use on its host.
 func TestKeptEndsAfterKill(t *testing.T) {
+	need.Long(t)
 	for name, inUse := range map[string]bool{"idle": false, "in use": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

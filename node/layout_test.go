@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // wide is the layout of the next release.
@@ -34,6 +35,7 @@ func (n *rigNode) has(key int, value []byte) bool {
 // written in it, no entry crosses, status says which member has which layout, and in the end all have the new
 // one. That holds with and without saved state, and if agents are killed meanwhile.
 func TestLayoutRollout(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for _, kill := range []bool{false, true} {
 		t.Run(fmt.Sprintf("kill %t", kill), func(t *testing.T) {
@@ -129,6 +131,7 @@ func layoutRollout(t *testing.T, kill bool) {
 // TestLayoutBack: a release is rolled back. The old layout's entries come from the host that
 // still has them, and none from what this host's disk had of it.
 func TestLayoutBack(t *testing.T) {
+	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		a, b := r.startLasting(0), r.startLasting(1)

@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
@@ -82,6 +83,7 @@ func (p limiter) packet(t *testing.T, l *lasting, client int) (before, after tal
 // the window's length is never over the limit. The law also covers a window that has ended, because some
 // programs judge a window when they start the next one.
 func TestNeverCountedTwice(t *testing.T) {
+	need.Long(t)
 	var programs []limiter
 	for _, mapType := range []string{mapwatch.TypeHash, mapwatch.TypeLRUHash, mapwatch.TypePerCPUHash} {
 		programs = append(programs, limiter{mapType, time.Second, "start"}, limiter{mapType, 4 * time.Second, "end"})

@@ -7,11 +7,13 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // TestListReplacedWhole: one scan finds that a full map has other keys. The deletes travel first, so the other host's map
 // refuses nothing, and only some of the keys are unsettled at a time. New keys follow closely, so that map is never empty.
 func TestListReplacedWhole(t *testing.T) {
+	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		const keys = 30_000
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})

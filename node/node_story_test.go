@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // Stories of single keys, each of which once went wrong.
@@ -62,6 +63,7 @@ func TestSameValueAgain(t *testing.T) {
 // TestLastWriteWins: of few values, in all modes, with faults, the last local
 // write before a quiet time is what all hosts have.
 func TestLastWriteWins(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	for seed := range seeds(16) {
 		synctest.Test(t, func(t *testing.T) {
@@ -246,6 +248,7 @@ func (m *hotMap) Current() error { // each second
 // TestNotReadyBehind: a member whose clock is so far behind that it can take
 // nothing yet is not ready, and says why.
 func TestNotReadyBehind(t *testing.T) {
+	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, lan)
 		a := r.add()

@@ -16,6 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
@@ -149,6 +150,7 @@ func TestNumbersWaitForTheirRow(t *testing.T) {
 // TestRenumbering: elements follow their server to its new number, on the owner and elsewhere, also if the agent was
 // down meanwhile. That is no new version.
 func TestRenumbering(t *testing.T) {
+	need.Long(t)
 	for _, test := range []struct {
 		name    string
 		servers []int
@@ -314,6 +316,7 @@ func TestTableComesLate(t *testing.T) {
 // TestRenumberingAtRandom holds the law that the agent never makes a connection go to another server. One host has the
 // traffic. The others renumber, lose and regain servers and restart, and so does the table of the first one, but for the rows in use.
 func TestRenumberingAtRandom(t *testing.T) {
+	need.Long(t)
 	for story := range uint64(8) {
 		synctest.Test(t, func(t *testing.T) {
 			dice := rand.New(rand.NewPCG(seed.Base(), story))

@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 const natFields = "value[0:8]: time\nvalue[12:16]: local"
@@ -52,6 +53,7 @@ func (h *natHost) becomeActive(t *testing.T) {
 // TestCleanupWithoutOwner: the cleanup of another host counts once the owner is gone, and not before. The owner keeps the idle connection
 // when it returns, publishes it, and can end it.
 func TestCleanupWithoutOwner(t *testing.T) {
+	need.Long(t)
 	for _, how := range []string{"left", "removed", "forgotten", "cut off"} {
 		for _, state := range []bool{true, false} {
 			for _, away := range []time.Duration{0, 30 * time.Second} { // the tombstones are collected by then

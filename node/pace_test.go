@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // Entries that a kernel refuses wait. The tests hold that they follow as fast as the kernel takes
@@ -35,6 +36,7 @@ func hasSoon(t *testing.T, n *rigNode, what string, holds func() bool) {
 // TestRefusedFollowAtOnce: whatever was the reason for which a kernel map refused entries, it gets
 // them as soon as that is gone.
 func TestRefusedFollowAtOnce(t *testing.T) {
+	need.Long(t)
 	for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeScan} {
 		// pair starts two nodes. The map of the second one has so much room.
 		pair := func(t *testing.T, room int) (a, b *rigNode) {

@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 const bindingsPin = "/sys/fs/bpf/bindings"
@@ -81,6 +82,7 @@ func (h *bindingNAT) flow(t *testing.T, d time.Duration, ids ...uint32) {
 // TestReferences: the count follows the connections on each host: when the timers of a host without packets
 // count down, when the agent's timer does not, and after a restart.
 func TestReferences(t *testing.T) {
+	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 		a, b := r.addBindingNAT(t, "", "value[4:8]: local references"), r.addBindingNAT(t, "", "value[4:8]: local references")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/seed"
 )
 
@@ -220,6 +221,7 @@ func TestPinsOverflowRevivesNothing(t *testing.T) {
 // TestPinsLoseNoWrite: two hosts write and delete the same keys while one agent stalls at random steps and
 // is killed, also while it starts again. Each key ends with its last write.
 func TestPinsLoseNoWrite(t *testing.T) {
+	need.Long(t)
 	for i := range uint64(6) {
 		s := seed.Base() + i
 		t.Run(fmt.Sprint("seed ", s), func(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/raceproc"
 )
 
@@ -25,6 +26,7 @@ func sized(short, raced, all int) int {
 // minute, in which memberlist buries them. Both sides write, in part the same
 // keys. A minute after the network healed, at most, all are equal.
 func TestSimulatedPartition(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		members := sized(20, 5, 100)
@@ -68,6 +70,7 @@ func TestSimulatedPartition(t *testing.T) {
 // its way by the windows, and once it goes on, nothing is lost: neither what
 // the others wrote, nor what programs on its own host wrote.
 func TestSimulatedStall(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := simulate(t, 10, simnet.Link{Delay: time.Millisecond}, 64)
@@ -165,6 +168,7 @@ func TestSimulatedLargeValues(t *testing.T) {
 // entries and overwrites them all the time, over links of 10 MiB a second. It becomes ready, and what it
 // receives until then is little more than what there is.
 func TestSimulatedJoinUnderLoad(t *testing.T) {
+	need.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := simulate(t, 2, simnet.Link{Delay: 200 * time.Microsecond, Rate: 10 << 20}, 64)
 		entries := sized(30000, 10000, 100000)

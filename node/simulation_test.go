@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // simulatedLink is a network that clusters are measured on.
@@ -38,6 +39,7 @@ var (
 // 300/10 puts them into 10 zones. A thousand take half an hour for each of the two, and 16 GB of memory.
 // MAPGOSSIP_EXHAUSTIVE=1 measures all links with all sizes.
 func TestSimulation(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	type cluster struct {
 		members, zones int
@@ -112,6 +114,7 @@ func measure(t *testing.T, members, zones int, link simnet.Link) (m measured) {
 // It prints the bytes that a member sent, and got, in a second for a counter and a member.
 // MAPGOSSIP_SIMULATE=100 measures that many members instead of 10.
 func TestSimulationCounts(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	members, _ := wanted(t)
 	members = cmp.Or(members, 10)

@@ -15,6 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // loadedHost is a host whose program runs before its agent does.
@@ -104,6 +105,7 @@ func (h *loadedHost) packet(t *testing.T, key int) {
 
 // TestStartOrder: the element with evidence of use wins on all hosts, and its host never holds another one.
 func TestStartOrder(t *testing.T) {
+	need.Long(t)
 	const blank, loggedIn = 0x11, 0x02
 	timed := MapOptions{Fields: userFields, Deletes: DeletesNewest, Refresh: 15 * time.Second}
 	stamped := func(now uint64) user { return user{seen: now, id: 7, state: blank} }
@@ -197,6 +199,7 @@ func TestStartWithoutEvidence(t *testing.T) {
 
 // TestDeleteOfFound: the hosts that found an element have all deleted it, and only then it ends. Agents restart in between.
 func TestDeleteOfFound(t *testing.T) {
+	need.Long(t)
 	for _, finders := range [][]int{{0}, {0, 1}, {2, 0, 1}} { // in the order of their deletes
 		for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeScan} {
 			t.Run(fmt.Sprint(finders, mode), func(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/need"
 	testseed "github.com/mapgossip/mapgossip/test/seed"
 )
 
@@ -89,6 +90,7 @@ func startEgresses(hosts ...*egress) {
 // TestOnlyAtRandom: each host has the shared connections of all hosts and its own private ones, and nothing else. Hosts use the
 // same keys for private connections, and keys change between the two kinds.
 func TestOnlyAtRandom(t *testing.T) {
+	need.Long(t)
 	for seed := range uint64(3) {
 		withEgresses(t, mapwatch.Shape{}, func(t *testing.T, a, b *egress) {
 			random, hosts := rand.New(rand.NewPCG(seed, testseed.Base())), []*egress{a, b}

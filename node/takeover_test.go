@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // pair is two hosts of which one carries the traffic.
@@ -337,6 +338,7 @@ func TestSetRoleErrors(t *testing.T) {
 // TestIdleOnStandby: a flow ends everywhere once the active host no longer uses it. What the
 // other host still has of it proves nothing.
 func TestIdleOnStandby(t *testing.T) {
+	need.Long(t)
 	for _, untimed := range []bool{false, true} {
 		t.Run(fmt.Sprintf("untimed=%t", untimed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // timed is a tracker whose program ends flows by a timer in each, and not by a collector.
@@ -79,6 +80,7 @@ func TestAdoptedTimers(t *testing.T) {
 // TestOnlyTimersShowUse: packets change nothing in a connection but its timer, and its callback deletes both halves. The traffic moves
 // to and fro while all hosts live, also while the agent there is down or cut off, and then its host dies.
 func TestOnlyTimersShowUse(t *testing.T) {
+	need.Long(t)
 	for name, flows := range map[string]MapOptions{
 		"no other options": {},
 		"expire":           {Expire: 2 * time.Minute},

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // A host that is cut off, or whose agent is down, misses the command 'standby'. So both hosts of a pair are active when they meet again.
@@ -56,6 +57,7 @@ func (h *natHost) carryTimed(t *testing.T, when string, d time.Duration) {
 
 // TestFormerActiveHostReturns: its program has ended a connection whose packets come to the other host.
 func TestFormerActiveHostReturns(t *testing.T) {
+	need.Long(t)
 	for _, how := range []string{"cut off", "killed", "stopped"} {
 		for _, evidence := range []string{"a new connection", "a whole timeout"} {
 			t.Run(how+"/"+evidence, func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // limit is a program that lets a client send 50 packets a second. It reports whether one may pass.
@@ -44,6 +45,7 @@ func (l *lasting) limit(t *testing.T, cpu int) bool {
 // different moments. Together they let through what one host would and at most a fifth more, also when agents restart and
 // after a network partition.
 func TestCountWindows(t *testing.T) {
+	need.Long(t)
 	for _, mapType := range []string{mapwatch.TypeLRUHash, mapwatch.TypePerCPUHash} {
 		t.Run(mapType, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -91,6 +91,7 @@ func TestReload(t *testing.T) {
 // TestReloadUnderLoad: programs of two hosts write all the time while both agents get other
 // maps, seeds and keys. Nothing is lost.
 func TestReloadUnderLoad(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	const rounds = 6
 	dir := need.BPFFS(t)

@@ -5,6 +5,7 @@ import (
 	"os"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/raceproc"
 )
 
@@ -12,6 +13,7 @@ import (
 // entries of other members. It takes one story in 20; in an exhaustive run all, and some with three
 // writes.
 func TestExploreCopies(t *testing.T) {
+	need.Long(t)
 	gone := Content{}
 	var whole, all []story
 	for _, apart := range []bool{false, true} {

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/raceproc"
 )
 
@@ -80,6 +81,7 @@ const explored = "MAPGOSSIP_EXPLORE"
 // records, one lost record, one refused write and a scan. It takes one story in 40,
 // or 10 in an exhaustive run; with MAPGOSSIP_EXPLORE=1 all, and some whole ones.
 func TestExplore(t *testing.T) {
+	need.Long(t)
 	whole, all := stories()
 	every := 40 * raceproc.Slower
 	if os.Getenv("MAPGOSSIP_EXHAUSTIVE") != "" {

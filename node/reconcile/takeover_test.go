@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/raceproc"
 )
 
@@ -14,6 +15,7 @@ import (
 // and the kernel remove there is no delete, whatever the order of records, lookups and scans.
 // It takes some of the stories, more with MAPGOSSIP_EXHAUSTIVE, and all with MAPGOSSIP_EXPLORE.
 func TestExploreTakeover(t *testing.T) {
+	need.Long(t)
 	gone := Content{}
 	var all []story
 	for i, writes := range [][]Content{{gone}, {gone, gone}, {gone, value("w1")}, {value("w0"), gone}} {

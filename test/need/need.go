@@ -4,6 +4,10 @@
 //
 // Only "not permitted" and "not supported" count as missing. Any other error of
 // the kernel is a fault and fails the test.
+//
+// go test prints skipped tests and their reasons only with -v:
+//
+//	go test -short -v ./... | grep -B1 -e '--- SKIP'
 package need
 
 import (
@@ -19,6 +23,16 @@ func Skip(t testing.TB, reason string) {
 		t.Fatalf("this machine lacks something, and MAPGOSSIP_NO_SKIP=1 forbids to skip: %s", reason)
 	}
 	t.Skip(reason)
+}
+
+// Long marks a test with many members, entries, seeds or virtual hours. The flag
+// -short skips the test, whatever MAPGOSSIP_NO_SKIP says. The call must be the
+// first line of a top-level test, because 'make test-large' finds its tests so.
+func Long(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("takes long: run it without -short")
+	}
 }
 
 // Root needs user ID 0.

@@ -2,6 +2,7 @@ package need
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"syscall"
 	"testing"
@@ -28,6 +29,27 @@ func TestSkip(t *testing.T) {
 		}()
 		if r.failed != fails || r.skipped == fails {
 			t.Errorf("MAPGOSSIP_NO_SKIP=%q: failed %t, skipped %t", value, r.failed, r.skipped)
+		}
+	}
+}
+
+func TestLong(t *testing.T) {
+	t.Setenv("MAPGOSSIP_NO_SKIP", "1")
+	setShort := func(short bool) {
+		if err := flag.Set("test.short", fmt.Sprint(short)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	defer setShort(testing.Short())
+	for _, short := range []bool{false, true} {
+		setShort(short)
+		r := &recorder{TB: t}
+		func() {
+			defer func() { _ = recover() }()
+			Long(r)
+		}()
+		if r.failed || r.skipped != short {
+			t.Errorf("-short=%t: failed %t, skipped %t", short, r.failed, r.skipped)
 		}
 	}
 }
