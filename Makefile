@@ -122,7 +122,7 @@ test-page: # the page at / in a headless Chromium; MAPGOSSIP_SCREENSHOTS=DIR kee
 	$(GOTEST) -tags page -run '^TestPage' ./api
 
 incidents: ## five things go wrong on three hosts, and are found by status and metrics; writes docs/incidents.md
-	MAPGOSSIP_TRANSCRIPT=$(CURDIR)/docs/incidents.md $(GOTEST) -tags e2e -run '^TestIncidents$$' ./test
+	MAPGOSSIP_LAB=guests MAPGOSSIP_TRANSCRIPT=$(CURDIR)/docs/incidents.md $(GOTEST) -tags e2e -run '^TestIncidents$$' ./test
 
 example-tools:
 	@for tool in $(CLANG):$(CLANG) socat:socat bpftool:bpftool ip:iproute2; do \

@@ -7,10 +7,13 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // TestKptrRestrict: if the sysctl hides addresses from everyone, root is not told to get CAP_SYSLOG.
 func TestKptrRestrict(t *testing.T) {
+	need.Guest(t)
 	const sysctl = "/proc/sys/kernel/kptr_restrict"
 	before, err := os.ReadFile(sysctl)
 	must(t, err)

@@ -23,6 +23,8 @@ import (
 	"github.com/cilium/ebpf/link"
 	"github.com/cilium/ebpf/rlimit"
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // enum writer in testdata/writers.bpf.c.
@@ -454,6 +456,7 @@ func filteredSockets(t testing.TB, program *ebpf.Program) (receiver net.PacketCo
 // packet steering).
 func deliverOn(t testing.TB, cpu int) {
 	t.Helper()
+	need.Guest(t)
 	const steering = "/sys/class/net/lo/queues/rx-0/rps_cpus"
 	before, err := os.ReadFile(steering)
 	must(t, err)

@@ -6,11 +6,14 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // TestSilentHooks switches hooks off and on again by the sysctl. A Watch must
 // notice both, and one that starts in between must say what to do.
 func TestSilentHooks(t *testing.T) {
+	need.Guest(t)
 	const sysctl = "/proc/sys/kernel/ftrace_enabled"
 	set := func(value string) error { return os.WriteFile(sysctl, []byte(value), 0) }
 	h := openTestHost(t)

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // Writers of these tests, beside writerThere.
@@ -272,6 +273,7 @@ func onCPU(t *testing.T, cpu int) {
 // packet steering), whoever sends them.
 func deliverOn(t *testing.T, cpu int) {
 	t.Helper()
+	need.Guest(t)
 	const steering = "/sys/class/net/lo/queues/rx-0/rps_cpus"
 	before, err := os.ReadFile(steering)
 	must(t, err)

@@ -9,11 +9,13 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 // TestKernelSilentHooks switches hooks off below a running agent, by the sysctl, and on
 // again. Kernels that refuse that have no silent hooks.
 func TestKernelSilentHooks(t *testing.T) {
+	need.Guest(t)
 	const sysctl = "/proc/sys/kernel/ftrace_enabled"
 	p := newKernelPair(t, kernelMaps()[0], mapwatch.ModeFexit)
 	must(t, p.here.call(t.Context(), func() { p.here.capture.mode, p.here.capture.scanEvery = mapwatch.ModeAuto, 0 }))

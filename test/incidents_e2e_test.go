@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/test/lab"
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 const keyringFile = "/lab/mapgossip.keys"
@@ -42,6 +43,9 @@ type incidents struct {
 // TestIncidents breaks a cluster in five ways and finds each by status and
 // metrics alone. With MAPGOSSIP_TRANSCRIPT=FILE the transcript is written there.
 func TestIncidents(t *testing.T) {
+	if shared.Mode() != lab.Guests {
+		need.Skip(t, "needs guests, because it sets a host's clock, which native hosts share with this machine: set MAPGOSSIP_LAB="+string(lab.Guests))
+	}
 	c := new(incidents)
 	for _, h := range shared.hosts {
 		c.keyring(t, h, ourKey)

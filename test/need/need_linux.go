@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/cilium/ebpf"
@@ -49,6 +50,23 @@ func BPFFS(t testing.TB) string {
 	})
 	return dir
 }
+
+// Guest needs an emulated machine of package test/lab. A test calls Guest before
+// it changes a setting of the whole machine, because a killed test restores
+// nothing. The build tag guest is no protection: such a binary runs anywhere.
+func Guest(t testing.TB) {
+	t.Helper()
+	line, err := os.ReadFile("/proc/cmdline")
+	if err != nil {
+		t.Fatalf("read the kernel's command line: %v", err)
+	}
+	if !bootedByLab(string(line)) {
+		Skip(t, "needs a guest, because it changes a setting of the whole machine: run it with test/cmd/labrun")
+	}
+}
+
+// bootedByLab reports whether a kernel's command line is that of a guest.
+func bootedByLab(line string) bool { return strings.Contains(" "+line, " lab.name=") }
 
 // Kernel needs that version of Linux or a later one. An older version always
 // skips the test, whatever MAPGOSSIP_NO_SKIP says.
