@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/mapgossip/mapgossip/test/need"
 )
 
 func host(context, enforce string) fstest.MapFS {
@@ -55,6 +57,9 @@ func FuzzReadProcess(f *testing.F) {
 
 // TestFileDenial: SELinux is not blamed for what a file mode explains.
 func TestFileDenial(t *testing.T) {
+	if os.Geteuid() == unmapped {
+		need.Skip(t, "needs another user than nobody, whose files look like those of an unmapped user")
+	}
 	top := t.TempDir()
 	for dir := top; len(dir) > len(os.TempDir()); dir = filepath.Dir(dir) {
 		if err := os.Chmod(dir, 0o755); err != nil {
