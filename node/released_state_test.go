@@ -26,7 +26,7 @@ import (
 // commits whose agents used it one after the other, and how the last one ended. In each,
 // dump.ndjson is what that agent said of its entries ("dump --tombstones -o json") just before.
 // Who changes what is stored adds a directory that the last release wrote. None is ever removed.
-// testdata/write-state.sh wrote those of 7e80a18.
+// testdata/write-state.sh wrote those of 7e80a18 and later.
 const releasedStates = "testdata/state"
 
 // rebooted is a kernel that says it is another one.
@@ -137,7 +137,7 @@ func versionOf(e Entry) string {
 // fills the maps of a new kernel.
 func TestReleasedStates(t *testing.T) {
 	dirs, err := os.ReadDir(releasedStates)
-	if err != nil || len(dirs) < 8 {
+	if err != nil || len(dirs) < 10 {
 		t.Fatalf("%d directories in %s (%v)", len(dirs), releasedStates, err)
 	}
 	for _, dir := range dirs {
@@ -187,10 +187,10 @@ func differences(got, want map[string]string) (all []string) {
 	return all
 }
 
-// TestReleasedRolesAndPorts: with the options that it had, a directory of 7e80a18 also gives back
+// TestReleasedRolesAndPorts: with the options that it had, a directory of 7e80a18 or later also gives back
 // the role of each map, the ports in use, and the member that is missing.
 func TestReleasedRolesAndPorts(t *testing.T) {
-	for name, inUse := range map[string]int{"7e80a18-killed": 2, "7e80a18-stopped": 3} {
+	for name, inUse := range map[string]int{"7e80a18-killed": 2, "7e80a18-stopped": 3, "54675af-killed": 2, "54675af-stopped": 3} {
 		t.Run(name, func(t *testing.T) {
 			var ports *fake.Map
 			var want [][]byte
@@ -240,9 +240,9 @@ func TestReleasedRolesAndPorts(t *testing.T) {
 	}
 }
 
-// TestReleasedCounts: a counter goes on from the sum that 7e80a18 stored. It is neither lost nor added again.
+// TestReleasedCounts: a counter goes on from the sum that a release stored. It is neither lost nor added again.
 func TestReleasedCounts(t *testing.T) {
-	for name, stored := range map[string]uint64{"7e80a18-killed": 11, "7e80a18-stopped": 16} {
+	for name, stored := range map[string]uint64{"7e80a18-killed": 11, "7e80a18-stopped": 16, "54675af-killed": 11, "54675af-stopped": 16} {
 		t.Run(name, func(t *testing.T) {
 			openReleased(t, name, releasedDump(t, name), nil, func(t *testing.T, n *rigNode, kernel map[string]*fake.Map, log string) {
 				const more = 4

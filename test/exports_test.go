@@ -9,18 +9,7 @@ import (
 
 // newExports are the names that node and api export besides those of testdata/api.txt. The next release
 // freezes each of them: what only our commands need belongs under internal/.
-var newExports = []string{
-	"node.HostFacts.HardwareAddresses", "node.Entry.ValueAges", "node.MapStatus.MissingRow", "node.MapStatus.Unresolved", "node.Missing.Unresolved",
-	"node.MapOptions.IdleTimeout", "node.MapOptions.Only", "node.MapStatus.IdleTimeout", "node.MapStatus.Timer", "node.MapStatus.UndoingFor", "node.Proposal.Unconfirmed", "node.Proposal.Withheld",
-	"node.Member.Role", "node.Status.HandoverFrom", "node.Status.HandoverTo", "node.Status.Unjoined",
-	"node.HandoverReport", "node.HandoverReport.DurationMS", "node.HandoverReport.From", "node.HandoverReport.Maps", "node.HandoverReport.To", "node.HandoverReport.Written",
-	"node.Config.Random", "node.Observation.ClusterID", "node.MapStatus.CapacityReason", "node.Status.Splits",
-	"node.ObstacleExpire", "node.ObstacleOther", "node.ObstacleRow", "node.ObstacleTimer", "node.ObstacleUnshared",
-	"node.Config.Local", "api.Config.Local", "api.Config.MapFields", "api.Config.MapTypes",
-	"node.Rehearsal.Questions", "node.Rehearsal.ReadCode", "node.Rehearsal.Verdict",
-	"node.Question", "node.Question.Kind", "node.Question.Map", "node.Question.Settings", "node.Question.Text",
-	"node.Survey", "node.Survey.Digest", "node.Survey.Shared", "node.Survey.Suspects",
-}
+var newExports = []string{}
 
 // TestExports: node and api export the released names and newExports, also through aliases, and nothing else.
 func TestExports(t *testing.T) {
@@ -28,26 +17,29 @@ func TestExports(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	released := make(map[string]bool)
-	for line := range strings.Lines(string(text)) {
-		released[declared(line)] = true
-	}
 	today := newChecker(t, read(t, func(path string) bool { return strings.HasSuffix(path, ".go") })).api()
 	isOurs := func(name string) bool { return strings.HasPrefix(name, "node.") || strings.HasPrefix(name, "api.") }
 	aliasOf := make(map[string]string)
 	for alias, target := range newNames(today).aliases {
-		if isOurs(alias) && !released[target] {
-			aliasOf[target] = alias
+		if isOurs(alias) && !isOurs(target) {
+			aliasOf[target] = max(aliasOf[target], alias) // of several aliases, always the same one
 		}
 	}
-	var added []string
-	for _, line := range today {
-		name := goName.ReplaceAllStringFunc(declared(line), func(name string) string {
+	exportedAs := func(line string) string {
+		return goName.ReplaceAllStringFunc(declared(line), func(name string) string {
 			if alias, is := aliasOf[name]; is {
 				return alias
 			}
 			return name
 		})
+	}
+	released := make(map[string]bool)
+	for line := range strings.Lines(string(text)) {
+		released[exportedAs(line)] = true
+	}
+	var added []string
+	for _, line := range today {
+		name := exportedAs(line)
 		if isOurs(name) && !released[name] && !slices.Contains(added, name) {
 			added = append(added, name)
 			if !slices.Contains(newExports, name) {

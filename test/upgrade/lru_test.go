@@ -13,16 +13,16 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// TestDropsBesideRelease: beside a member of the last release, the stores of an LRU map stay within their bound and
-// equal. That member keeps the element of the oldest entry, which only its host uses. The soak runs it for
-// all releases.
+// TestDropsBesideRelease: beside a member of 7e80a18, the last release that takes a drop for a delete,
+// the stores of an LRU map stay within their bound and equal. That member keeps the element of the oldest entry,
+// which only its host uses. The soak runs it for all releases.
 func TestDropsBesideRelease(t *testing.T) {
 	const maxEntries, batch = 1000, 250
 	need.BPF(t)
 	newer := build(t, "")
 	releases := Releases()
 	if os.Getenv("MAPGOSSIP_EXHAUSTIVE") == "" {
-		releases = releases[len(releases)-1:]
+		releases = releases[2:3]
 	}
 	for _, commit := range releases {
 		t.Run(commit[:7], func(t *testing.T) {
