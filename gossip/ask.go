@@ -239,11 +239,11 @@ func (q *queries) reply(ctx context.Context, p *peer, a wire.Ask) (body []byte, 
 	case wire.AskBuckets:
 		body, err = q.replyBuckets(ctx, p, a.Body)
 	case wire.AskBucket:
-		body, err = q.replyBucket(ctx, p.Protocol, a.Body)
+		body, err = q.replyBucket(ctx, p.capabilities(), a.Body)
 	case wire.AskRemove:
 		body, err = q.replyRemove(p, a.Body)
 	case wire.AskHoldings:
-		body, err = q.replyHoldings(ctx)
+		body, err = q.replyHoldings(ctx, p)
 	case wire.AskRoster:
 		body, err = q.replyRoster(ctx, p)
 	case wire.AskPast:
@@ -340,7 +340,7 @@ func (c *Cluster) Compare(ctx context.Context, mapName, node string) (x *Compari
 		lost = r.missing[mapName]
 	}
 	c.mu.Unlock()
-	body, err := c.queries.ask(ctx, p, wire.AskBuckets, wire.EncodeBucketsAsk(p.Protocol, m.Map))
+	body, err := c.queries.ask(ctx, p, wire.AskBuckets, wire.EncodeBucketsAsk(p.capabilities(), m.Map))
 	if err != nil {
 		return nil, true, err
 	}
@@ -389,7 +389,7 @@ func (q *queries) replyBuckets(ctx context.Context, p *peer, body []byte) ([]byt
 	return wire.EncodeBuckets(digests), nil
 }
 
-func (q *queries) replyBucket(ctx context.Context, protocol int, body []byte) ([]byte, error) {
+func (q *queries) replyBucket(ctx context.Context, to wire.Capabilities, body []byte) ([]byte, error) {
 	name, bucket, from, err := wire.DecodeBucketAsk(body)
 	if err != nil {
 		return nil, err
@@ -428,7 +428,7 @@ func (q *queries) replyBucket(ctx context.Context, protocol int, body []byte) ([
 	}
 	var frame []byte
 	if len(batch.Slots) > 0 {
-		frame = batch.Encode(protocol, 0, true, 0)
+		frame = batch.Encode(to, 0, true, 0)
 	}
 	return chunk.Encode(frame), nil
 }

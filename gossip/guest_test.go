@@ -33,7 +33,7 @@ func (r *released) LocalState(join bool) []byte {
 	if join {
 		r.told.Add(1)
 	}
-	return wire.State{Order: 1}.EncodeFor(r.Protocol, r.Name())
+	return wire.State{Order: 1}.EncodeFor(wire.ImpliedCapabilities(r.Protocol, r.Name()), r.Name())
 }
 func (r *released) MergeRemoteState([]byte, bool)                    {}
 func (r *released) NotifyMerge(nodes []*memberlist.Node) (err error) { return r.refuse(nodes...) }

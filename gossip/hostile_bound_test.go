@@ -220,7 +220,7 @@ func TestStrangersFramesAreLoggedUnlocked(t *testing.T) {
 	defer p.cancel()
 	c.life.running.Store(true)
 	for _, k := range []wire.Kind{wire.KindAck, wire.KindGoodbye} {
-		c.receiver.deliver(bare(k, m.Name(), 1, 2))
+		c.receiver.deliver(bare(k, m.Name(), 1, 0xc1)) // no value of msgpack begins with this byte
 	}
 	c.mu.Lock()
 	c.receiver.admitLocked(p)

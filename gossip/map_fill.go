@@ -170,7 +170,7 @@ func (s *localMaps) noteOrigins(ours, theirs []wire.MapState) {
 func (rd *readiness) noteElder(p *peer, m *localMap, hasOther bool, ours, theirs int64) {
 	rd.mu.Lock()
 	defer rd.mu.Unlock()
-	if hasOther && theirs < ours && (theirs != 0 || wire.KnowsDrops(p.name)) {
+	if hasOther && theirs < ours && (theirs != 0 || p.capabilities().Has(wire.CapDrops)) {
 		m.elders = withName(m.elders, p.name)
 	} else {
 		delete(m.elders, p.name)

@@ -48,14 +48,14 @@ func (c *Cluster) Capacities(mapName string) (all Capacities) {
 				continue
 			}
 			all.Dead = all.Dead || r.state != StateLeft
-		} else if wire.KnowsDrops(r.name) && r.Node < c.cfg.Node {
+		} else if r.capabilities().Has(wire.CapDrops) && r.Node < c.cfg.Node {
 			all.Before++
 		}
 		all.Nodes = append(all.Nodes, r.Node)
 		some.Members++
 		some.Largest = max(some.Largest, r.room[mapName].MaxEntries)
 		some.Unknown = some.Unknown || r.room[mapName].MaxEntries == 0
-		some.Earlier = some.Earlier || !wire.KnowsDrops(r.name)
+		some.Earlier = some.Earlier || !r.capabilities().Has(wire.CapDrops)
 	}
 	slices.Sort(all.Nodes)
 	return all
@@ -69,7 +69,7 @@ func (c *Cluster) Unheld(ctx context.Context, mapName string, entries []crdt.Ent
 		return nil, errDropped
 	}
 	c.mu.Lock()
-	earlier := c.members.peersWhere(func(r *member) bool { return !wire.KnowsDrops(r.name) && (!r.reported || r.shares(m)) })
+	earlier := c.members.peersWhere(func(r *member) bool { return !r.capabilities().Has(wire.CapDrops) && (!r.reported || r.shares(m)) })
 	c.mu.Unlock()
 	var buckets [crdt.Buckets][]crdt.Entry
 	for _, e := range entries {

@@ -203,7 +203,7 @@ func (c *Cluster) ExpectsEarlier(node string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r := c.members.latestGone()[node]
-	if r == nil || r.removed || wire.KnowsDrops(r.name) {
+	if r == nil || r.removed || r.capabilities().Has(wire.CapDrops) {
 		return false
 	}
 	return c.members.awaits(r) || r.state == StateLeft && c.cfg.Now().Sub(r.since) < reapTime

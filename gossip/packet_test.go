@@ -125,7 +125,7 @@ func TestHangingDialHoldsUpNoPackets(t *testing.T) {
 		var batch wire.BatchWriter
 		batch.Reset(a.net.me().name, &flows)
 		batch.AddEntry(0, crdt.Entry{Key: key(0), Value: value(0), Version: crdt.Version{Member: "a"}}, bulkBytes)
-		frame := batch.Encode(wire.Protocol, 1, true, 0) // it asks for an acknowledgement by stream
+		frame := batch.Encode(wire.AllCapabilities, 1, true, 0) // it asks for an acknowledgement by stream
 		if _, err := a.net.writePacket(swim.PacketWith(frame, a.cfg.Cluster, nil), memberlist.Address{Addr: addrB}); err != nil {
 			t.Fatal(err)
 		}

@@ -54,6 +54,7 @@ type peer struct {
 	unanswered atomic.Int64  // Config.Boot of the first question for its digests since its last answer; 0: none
 	proofAsked atomic.Int64  // Config.Boot when it was last asked what its maps hold; see in_sync.go
 	earlier    atomic.Bool   // it is of a version that does not know wire.AskRoster
+	announced  atomic.Uint64 // the wire.Capabilities that it has announced; see capabilities
 	askedPast  atomic.Bool   // see askPast
 	exchanging chan struct{} // holds a token while an exchange with it runs
 	asking     chan struct{} // holds a token for each ask of it that is under way

@@ -336,7 +336,7 @@ func (p *peer) returnDeleted(m *localMap, deleted []crdt.Entry) {
 		for len(deleted) > 0 && batch.AddEntry(0, deleted[0], bulkBytes) {
 			deleted = deleted[1:]
 		}
-		_ = p.sendStream(batch.Encode(p.Protocol, 0, true, 0)) // counted
+		_ = p.sendStream(batch.Encode(p.capabilities(), 0, true, 0)) // counted
 	}
 }
 

@@ -75,13 +75,13 @@ func (ro *roster) rosterFor(p *peer, h wire.Holdings) []byte {
 	if r := ro.members.of(p); r != nil {
 		s.Gone = slices.Concat(r.objections(), s.Gone)
 	}
-	return s.Encode()
+	return s.Encode(p.capabilities())
 }
 
 // objections returns what contradicts the member's last roster. A released version is not told that a name dropped a dead
 // member: it would still not be in sync for an hour, and its Remove would no longer end that.
 func (r *member) objections() []Gone {
-	return slices.DeleteFunc(slices.Clone(r.disputed), func(g Gone) bool { return g.State == StateDead && !wire.KnowsPast(r.name) })
+	return slices.DeleteFunc(slices.Clone(r.disputed), func(g Gone) bool { return g.State == StateDead && !r.capabilities().Has(wire.CapPast) })
 }
 
 // hasPast reports whether another member has told its past members.

@@ -215,7 +215,7 @@ func (p *peer) send(batch *wire.BatchWriter, lane int, queue queueID, count int,
 		weight = used
 	}
 	seq := p.seq.Add(1)
-	frame := batch.Encode(p.Protocol, seq, true, 0)
+	frame := batch.Encode(p.capabilities(), seq, true, 0)
 	p.flights.begin(seq, &flight{sent: time.Now(), release: release})
 	if p.sendStream(frame) != nil {
 		p.flights.end(seq, false, time.Now())
@@ -236,7 +236,7 @@ func (p *peer) fitPacket(local *localMap, count int) bool {
 // by stream.
 func (p *peer) sendBatch(batch *wire.BatchWriter, lane int, local *localMap) bool {
 	seq := p.seq.Add(1)
-	frame := batch.Encode(p.Protocol, seq, false, 0)
+	frame := batch.Encode(p.capabilities(), seq, false, 0)
 	p.flights.begin(seq, &flight{sent: time.Now(), local: local, lane: lane, slots: slices.Clone(batch.Slots)})
 	if p.sendPacket(frame) != nil {
 		p.offer(lane, local, batch.Slots, true) // before the flight ends: the member is not idle in between

@@ -448,12 +448,14 @@ func (ae *antiEntropy) sendState(p *peer, s wire.State) error {
 	if p.Protocol == wire.Protocol2 {
 		ae.reports.markRefused(p, s.Maps)
 	}
-	return p.sendStream(s.EncodeFor(p.Protocol, ae.net.me().name))
+	s.Capabilities = wire.AllCapabilities
+	return p.sendStream(s.EncodeFor(p.capabilities(), ae.net.me().name))
 }
 
 // handleState takes a member's report of its maps: from a push/pull, or as a question or
 // an answer of askDigests.
 func (ae *antiEntropy) handleState(p *peer, s wire.State) {
+	p.announced.Or(uint64(s.Capabilities)) // a push/pull announces none
 	ae.reports.learn(p, s)
 	if s.Nonce != 0 && !s.Reply {
 		p.unanswered.Store(0)

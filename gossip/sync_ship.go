@@ -97,7 +97,7 @@ func (s *session) ship(slots []crdt.Slot) error {
 			continue
 		}
 		seq := s.ae.seq.Add(1)
-		frame := batch.Encode(s.peer.Protocol, seq, true, s.id)
+		frame := batch.Encode(s.peer.capabilities(), seq, true, s.id)
 		s.peer.flights.begin(seq, &flight{sent: time.Now(), session: s, release: func() {
 			s.window.Release(weight)
 			s.progress()

@@ -154,7 +154,7 @@ func (pc *pathChecker) beginCheckLocked(awaited []*member, r *member) {
 
 func (pc *pathChecker) tellWaysLocked(awaited []*member, r *member) {
 	w := pc.wayOf(r.name)
-	if p := r.peer; p != nil && wire.KnowsGuests(r.name) {
+	if p := r.peer; p != nil && r.capabilities().Has(wire.CapGuests) {
 		ways, byStream := pc.waysLocked(awaited, r), !w.packets.since.IsZero()
 		pc.life.launch(func() { p.tellWays(ways, byStream) })
 	}

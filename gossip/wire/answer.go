@@ -210,22 +210,23 @@ type Holding struct {
 type Missing struct {
 	Waiting int // the kernel did not take them, their time is too far ahead, or it is in doubt what the kernel has
 	Evicted int // by the kernel, to make room in an LRU map
-	// Unresolved entries wait for a row that no host is known to use. The field is sent only if it is not zero: the
-	// releases that would refuse it have no maps with rows.
+	// Unresolved entries wait for a row that no host is known to use. Only a member with CapUnresolved receives the
+	// count; the others have no maps with rows.
 	Unresolved int
 }
 
-// Encode returns the body of an answer.
-func (h Holdings) Encode() []byte {
+// Encode returns the body of an answer for a member with these capabilities.
+func (h Holdings) Encode(to Capabilities) []byte {
 	w := newBody(2, 64*(len(h.Maps)+len(h.Lacking))+16)
 	w.array(len(h.Maps))
 	for _, m := range h.Maps {
-		w.array(4 + min(m.Missing.Unresolved, 1))
+		unresolved := m.Missing.Unresolved > 0 && to.Has(CapUnresolved)
+		w.array(4 + optional(unresolved))
 		w.text(m.Name)
 		w.blob(m.Digest[:])
 		w.number(m.Missing.Waiting)
 		w.number(m.Missing.Evicted)
-		if m.Missing.Unresolved > 0 {
+		if unresolved {
 			w.number(m.Missing.Unresolved)
 		}
 	}
@@ -237,10 +238,10 @@ func (h Holdings) Encode() []byte {
 func DecodeHoldings(body []byte) (Holdings, error) {
 	return readBody(body, 2, func(r *reader, h *Holdings) {
 		r.list(MaxMaps, func() {
-			r.either(4, 5, func(unresolved bool) {
+			r.record(4, func() {
 				m := Holding{Name: r.name(MaxMapNameBytes), Digest: r.digest()}
 				m.Missing = Missing{Waiting: r.number(MaxRoom), Evicted: r.number(MaxRoom)}
-				if unresolved {
+				if r.more() {
 					m.Missing.Unresolved = r.number(MaxRoom)
 				}
 				h.Maps = append(h.Maps, m)
@@ -300,9 +301,9 @@ func DecodeKeyState(body []byte) (KeyState, error) {
 	})
 }
 
-// EncodeBucketsAsk returns the body of an AskBuckets for a member that speaks that protocol.
-func EncodeBucketsAsk(protocol int, m Map) []byte {
-	if protocol == Protocol2 {
+// EncodeBucketsAsk returns the body of an AskBuckets for a member with these capabilities.
+func EncodeBucketsAsk(to Capabilities, m Map) []byte {
+	if !to.Has(CapMapTypes) {
 		w := newBody(3, 512)
 		w.text(m.Name)
 		w.number(m.KeyBytes)
@@ -318,8 +319,8 @@ func EncodeBucketsAsk(protocol int, m Map) []byte {
 // the type of the map.
 func DecodeBucketsAsk(body []byte) (m Map, err error) {
 	r := newReader(body)
-	r.either(4, 3, func(untyped bool) {
-		if untyped {
+	r.record(3, func() {
+		if untyped := r.left == 3; untyped {
 			m = Map{Name: r.text(MaxMapNameBytes), KeyBytes: r.number(MaxEntryBytes), ValueBytes: r.number(MaxEntryBytes)}
 		} else {
 			m = r.shape()

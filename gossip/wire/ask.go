@@ -11,8 +11,8 @@ import (
 // Longer reasons are cut to maxReasonBytes.
 const maxReasonBytes = 512
 
-// AskKind says what one member asks of another. The fields of an ask and of its answer never
-// change: a new meaning gets a new kind, which older versions answer with AnswerUnknown.
+// AskKind says what one member asks of another. The fields of an ask and of its answer keep
+// their meaning: a new meaning gets a new kind, which older versions answer with AnswerUnknown.
 type AskKind uint8
 
 const (
@@ -33,7 +33,7 @@ const (
 	AskSurvey                        // what its kernel maps hold, for a rehearsal
 )
 
-// IsCommand reports whether an ask of this kind changes something. Between members that KnowsTickets, its nonce
+// IsCommand reports whether an ask of this kind changes something. Between members with CapTickets, its nonce
 // is the answer to an AskTicket.
 func (k AskKind) IsCommand() bool {
 	switch k {

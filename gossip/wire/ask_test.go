@@ -70,7 +70,7 @@ func sampleBodies() map[string][]byte {
 	digests := newBody(1, 8*crdt.Buckets)
 	digests.blob(make([]byte, 8*crdt.Buckets))
 	return map[string][]byte{"held": sampleCopy().Encode(), "view": sampleView().Encode(), "keys": sampleKeys().Encode(), "bucket": w.body(), "buckets": digests.body(),
-		"holdings": sampleHoldings().Encode(), "roster": sampleRoster().Encode(), "past": samplePast().Encode(),
+		"holdings": sampleHoldings().Encode(AllCapabilities), "roster": sampleRoster().Encode(AllCapabilities), "past": samplePast().Encode(),
 		"handover": sampleHandover().Encode(), "handover-ask": sampleHandoverAsk().Encode(), "ticket": EncodeTicket(1<<63 + 5),
 		"survey": sampleSurvey().Encode(), "survey-ask": sampleSurveyAsk().Encode()}
 }
@@ -146,7 +146,7 @@ func TestAnswersRoundTrip(t *testing.T) {
 // TestLaterFactsAreSkipped: a later version may say more of its part in a map.
 func TestLaterFactsAreSkipped(t *testing.T) {
 	w := newBody(3, 64)
-	w.blob(Holdings{}.Encode())
+	w.blob(Holdings{}.Encode(AllCapabilities))
 	w.array(1)
 	w.array(2)
 	w.text("flows")

@@ -235,11 +235,11 @@ func (c *BatchWriter) add(slot crdt.Slot, e crdt.Entry) {
 	c.Size += timestampBytes + 3 + len(e.Key) + len(e.Value)
 }
 
-// Encode returns the frame for a member that speaks that protocol. It is the writer's own until
+// Encode returns the frame for a member with these capabilities. It is the writer's own until
 // the next Reset.
-func (c *BatchWriter) Encode(protocol int, seq uint64, stream bool, session Session) []byte {
+func (c *BatchWriter) Encode(to Capabilities, seq uint64, stream bool, session Session) []byte {
 	fields := batchFields
-	if protocol == Protocol2 {
+	if !to.Has(CapMapTypes) {
 		fields--
 	}
 	w := &c.frame
@@ -247,7 +247,7 @@ func (c *BatchWriter) Encode(protocol int, seq uint64, stream bool, session Sess
 	w.uint(seq)
 	w.flag(stream)
 	w.uint(uint64(session))
-	if protocol == Protocol2 {
+	if !to.Has(CapMapTypes) {
 		w.text(c.spec.Name)
 		w.number(c.spec.KeyBytes)
 		w.number(c.spec.ValueBytes)

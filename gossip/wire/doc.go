@@ -18,25 +18,23 @@
 //
 // # How a message may change
 //
-// Members of released versions run for years, and they refuse a message that has one field more
-// or less than they know. So:
+// Members of released versions run for years. Those without CapOptionalFields reject a message that has
+// one field more than they know. So:
 //
 //   - What was released keeps its fields, their order and their meaning, and the numbers of each
-//     Kind, AskKind and AnswerStatus. Add new ones at the end.
-//   - Something new to say is a new Kind or a new AskKind. Earlier members skip the one and answer
+//     Kind, AskKind, AnswerStatus and capability. Add new ones at the end.
+//   - A new fact is an optional field at the end of a message or record. The encoder takes the receiver's
+//     Capabilities, and writes the field only with CapOptionalFields. The decoder reads it if reader.more
+//     says so. State.Capabilities is an example. Fields have positions: to write one, write all before it.
+//   - New behaviour that other members rely on is a new capability. It is known after the first exchange
+//     of digests with the member; until then, the member counts as lacking it.
+//   - A new message is a new Kind or a new AskKind. Earlier members skip the one and answer
 //     AnswerUnknown to the other. The sender must do well without an answer.
-//   - If a message itself has to change, a version reads both forms, and writes the new one only to
-//     members that know it. The number of fields tells the forms apart. Batch, State and AskBuckets do so for
-//     Protocol2: their encoders are told what the receiver speaks.
-//   - Protocol stays 3, because a released member refuses all that say another number. What a
-//     member understands beyond that, the first letter of its BootID tells: see mark.
+//   - Protocol stays 3, because a released member refuses all that say another number.
+//   - Meta and the State of a push/pull gain nothing, because they reach members of any release. Put
+//     no new fact into a BootID or a Version.
 //   - What both sides compute is part of the protocol, too: digests, buckets, parts, fingerprints
 //     and the hints of a SyncLack.
 //
-// A Meta always has five or six fields. There is room for more in its Version: up to 64 bytes of
-// printable text, which earlier members only show. Put a space and "name=value" behind the version
-// itself, cut the version if both do not fit, and take them apart in DecodeMeta. memberlist's
-// UpdateNode spreads a Meta that changed; Node and BootID must stay. The BootID carries Meta.Origin, which never
-// changes. An answer to a question (a new AskKind) has room for all that need not be known before a
-// member is let in.
+// TestReleasedDecoders in test/upgrade gives the fullest message of each encoder to the decoder of each release.
 package wire

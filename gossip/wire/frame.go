@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 
 	"github.com/vmihailenco/msgpack/v5"
+	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
 
 // A frame is one message between two members: an 11-byte header and a body.
@@ -19,14 +20,14 @@ import (
 //	7   CRC-32C of bytes 0 to 6 and the body, 4 bytes, big endian
 //	11  body: one msgpack array; its first element is the sender's memberlist name
 //
-// A kind never changes its fields: a new meaning is a new kind, and unknown
-// kinds are skipped and counted.
+// Unknown kinds are skipped and counted. Unknown fields at the end of a body are skipped.
 const (
 	magic         = 0xB6
 	version       = 1
 	headerBytes   = 11
 	MaxFrameBytes = 20 << 20 // memberlist refuses larger user messages
 	maxNameBytes  = MaxNodeBytes + 1 + BootIDBytes
+	maxFields     = 64 // of a message or a record, including unknown ones
 )
 
 // Kind says which message is in a frame.
@@ -103,6 +104,14 @@ func (w *writer) texts(list []string) {
 func (w *writer) blob(b []byte) {
 	_ = w.enc.EncodeBytesLen(len(b))
 	w.buf.Write(b)
+}
+
+// optional returns what an optional field adds to the number of fields.
+func optional(present bool) int {
+	if present {
+		return 1
+	}
+	return 0
 }
 
 // finish seals the frame and returns its bytes.
@@ -228,7 +237,7 @@ func (r *reader) reset(data []byte) {
 // begin makes the fields of a frame the input, and returns the sender before them.
 func (r *reader) begin(f Frame) (sender []byte) {
 	r.reset(f.body)
-	r.left = r.array(64)
+	r.left = r.array(maxFields)
 	return r.blob(maxNameBytes)
 }
 
@@ -275,29 +284,45 @@ func (r *reader) list(limit int, each func()) {
 	r.left = outer
 }
 
-// record reads an array of exactly n fields by fn.
+// record reads an array of at least n fields by fn, and skips the fields that fn leaves.
 func (r *reader) record(n int, fn func()) {
-	if got := r.array(n); got != n {
+	got := r.array(maxFields)
+	if got < n {
 		r.fail("record of %d fields, want %d", got, n)
 		return
 	}
 	outer := r.left
-	r.left = n
+	r.left = got
 	fn()
+	r.skipRest()
 	r.left = outer
 }
 
-// either reads an array of n or of other fields by fn.
-func (r *reader) either(n, other int, fn func(isOther bool)) {
-	got := r.array(max(n, other))
-	if got != n && got != other {
-		r.fail("record of %d fields, want %d or %d", got, n, other)
-		return
+// more reports whether the message or record has another field. Call it before reading an optional field.
+func (r *reader) more() bool { return r.err == nil && r.left > 0 }
+
+// atFlag reports whether the next element is a flag.
+func (r *reader) atFlag() bool {
+	code, err := r.dec.PeekCode()
+	return err == nil && (code == msgpcode.True || code == msgpcode.False)
+}
+
+// skipRest skips the remaining fields, which can have any type that a writer writes. msgpack's Skip is unfit for
+// foreign bytes, because it recurses into arrays and copies strings.
+func (r *reader) skipRest() {
+	for r.more() {
+		switch code, _ := r.dec.PeekCode(); { // r.int reports the end of the input
+		case msgpcode.IsFixedArray(code), code == msgpcode.Array16, code == msgpcode.Array32:
+			elements := r.array(r.src.Len() - r.left) // each remaining field needs a byte, too
+			r.left += elements
+		case msgpcode.IsString(code), msgpcode.IsBin(code):
+			r.blob(MaxFrameBytes)
+		case r.atFlag():
+			r.flag()
+		default:
+			r.int()
+		}
 	}
-	outer := r.left
-	r.left = got
-	fn(got == other)
-	r.left = outer
 }
 
 // blob returns a part of the input of at most limit bytes.
@@ -363,10 +388,11 @@ func (r *reader) flag() bool {
 	return set
 }
 
-// end returns the first fault, or one if something is left over.
+// end skips unknown fields. It returns the first fault, or one if bytes follow the last field.
 func (r *reader) end() error {
-	if r.err == nil && (r.left != 0 || r.src.Len() != 0) {
-		r.fail("%d fields and %d bytes too many", r.left, r.src.Len())
+	r.skipRest()
+	if r.err == nil && r.src.Len() != 0 {
+		r.fail("%d bytes too many", r.src.Len())
 	}
 	return r.err
 }

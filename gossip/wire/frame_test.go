@@ -33,7 +33,7 @@ func (b Batch) Encode(sender string) []byte {
 	for _, e := range b.Entries {
 		c.add(0, e)
 	}
-	return c.Encode(Protocol, b.Seq, b.Stream, b.Session)
+	return c.Encode(AllCapabilities, b.Seq, b.Stream, b.Session)
 }
 
 func sampleBatch() Batch {
@@ -64,7 +64,7 @@ func samples() map[string][]byte {
 		"ask":        Ask{Nonce: 5, Kind: AskCopy, Body: EncodeCopyAsk("flows", []byte("key-0001"))}.Encode(sampleSender),
 		// In these, no two flags or numbers that follow each other are equal.
 		"stateask":   State{Nonce: 3, Reply: true}.Encode(sampleSender),
-		"askbuckets": Ask{Nonce: 5, Kind: AskBuckets, Body: EncodeBucketsAsk(Protocol, flows)}.Encode(sampleSender),
+		"askbuckets": Ask{Nonce: 5, Kind: AskBuckets, Body: EncodeBucketsAsk(AllCapabilities, flows)}.Encode(sampleSender),
 		"askbucket":  Ask{Nonce: 5, Kind: AskBucket, Body: EncodeBucketAsk("flows", 4, 70_000)}.Encode(sampleSender),
 		"askkey":     Ask{Nonce: 5, Kind: AskInstallKey, Body: EncodeKeyAsk([]byte("0123456789abcdef"))}.Encode(sampleSender),
 		"askremove":  Ask{Nonce: 5, Kind: AskRemove, Body: EncodeRemoveAsk("host-b")}.Encode(sampleSender),

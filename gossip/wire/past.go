@@ -19,9 +19,6 @@ func PastID(node string) uint64 {
 	return h.Sum64()
 }
 
-// KnowsPast reports whether the member of that name answers AskPast, and knows a Gone that is Dead and Removed.
-func KnowsPast(name string) bool { return KnowsDrops(name) } // one version brought both
-
 // Past answers AskPast. State directories have the same bytes.
 type Past []PastMember
 

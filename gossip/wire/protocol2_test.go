@@ -42,7 +42,7 @@ func TestProtocol2(t *testing.T) {
 		{Map: Map{Name: "flows", Type: "hash", KeyBytes: 8, ValueBytes: 16, Since: 1_700_000_000_000_000_000}, Filled: true, Room: Room{1000, 7}, Known: true, Digest: crdt.Digest{1, 2, 3}, Progress: progress},
 		{Map: Map{Name: "x", Type: "hash", KeyBytes: 4, ValueBytes: 65536}, Refused: true, Room: Room{MaxEntries: MaxRoom}},
 	}, Lacking: []string{"acl", "nat"}}
-	if got := hex.Dump(state.EncodeFor(Protocol2, sampleSender)); got != released(t, "state") {
+	if got := hex.Dump(state.EncodeFor(ImpliedCapabilities(Protocol2, sampleSender), sampleSender)); got != released(t, "state") {
 		t.Errorf("the first release would not understand this state:\n%s", got)
 	}
 	heard, err := decodeAny(undump(t, released(t, "state")))
@@ -58,7 +58,7 @@ func TestProtocol2(t *testing.T) {
 	for _, e := range batch.Entries {
 		w.add(0, e)
 	}
-	if got := hex.Dump(w.Encode(Protocol2, batch.Seq, batch.Stream, batch.Session)); got != released(t, "batch") {
+	if got := hex.Dump(w.Encode(ImpliedCapabilities(Protocol2, sampleSender), batch.Seq, batch.Stream, batch.Session)); got != released(t, "batch") {
 		t.Errorf("the first release would not understand this batch:\n%s", got)
 	}
 	heard, err = decodeAny(undump(t, released(t, "batch")))
@@ -68,7 +68,7 @@ func TestProtocol2(t *testing.T) {
 	}
 
 	const asked = "\x93\xa5flows\x02\x03"
-	if got := string(EncodeBucketsAsk(Protocol2, small)); got != asked {
+	if got := string(EncodeBucketsAsk(ImpliedCapabilities(Protocol2, sampleSender), small)); got != asked {
 		t.Errorf("the first release would not understand this question for digests: %q", got)
 	}
 	untyped := small

@@ -111,9 +111,9 @@ func (g Gone) Outdates(o Gone) bool {
 	return rank(g) > rank(o)
 }
 
-// Encode returns the body of an answer.
-func (s Roster) Encode() []byte {
-	holdings := s.Holdings.Encode()
+// Encode returns the body of an answer for a member with these capabilities.
+func (s Roster) Encode(to Capabilities) []byte {
+	holdings := s.Holdings.Encode(to)
 	w := newBody(3, len(holdings)+64*len(s.Parts)+128*len(s.Gone)+32)
 	w.blob(holdings)
 	w.array(len(s.Parts))

@@ -84,6 +84,8 @@ type State struct {
 	Maps  []MapState
 	// Lacking names maps that the sender should have and has no kernel map of.
 	Lacking []string
+	// Capabilities is the sender's set. Only a member with CapOptionalFields receives it; 0: not announced.
+	Capabilities Capabilities
 }
 
 // MapState is one map of a State.
@@ -102,19 +104,20 @@ type MapState struct {
 	Progress crdt.Report
 }
 
-// Encode returns the frame for members that speak Protocol.
-func (s State) Encode(sender string) []byte { return s.EncodeFor(Protocol, sender) }
+// Encode returns the frame for a push/pull, whose receiver can be any member that speaks Protocol.
+func (s State) Encode(sender string) []byte { return s.EncodeFor(CapMapTypes, sender) }
 
-// EncodeFor returns the frame for a member that speaks that protocol.
-func (s State) EncodeFor(protocol int, sender string) []byte {
-	w := newFrame(KindState, sender, 6, 1024)
+// EncodeFor returns the frame for a member with these capabilities.
+func (s State) EncodeFor(to Capabilities, sender string) []byte {
+	announce := to.Has(CapOptionalFields)
+	w := newFrame(KindState, sender, 6+optional(announce), 1024)
 	w.uint(s.Nonce)
 	w.flag(s.Reply)
 	w.flag(s.Ready)
 	w.uint(s.Order)
 	w.array(len(s.Maps))
 	for _, m := range s.Maps {
-		if protocol == Protocol2 {
+		if !to.Has(CapMapTypes) {
 			w.array(mapFields + 1)
 			w.shape(m.Map)
 			w.flag(m.Refused)
@@ -134,6 +137,9 @@ func (s State) EncodeFor(protocol int, sender string) []byte {
 		w.report(m.Progress)
 	}
 	w.texts(s.Lacking)
+	if announce {
+		w.uint(uint64(s.Capabilities))
+	}
 	return w.finish()
 }
 
@@ -144,10 +150,13 @@ func decodeState(r *reader) State {
 	s := State{Nonce: r.uint(), Reply: r.flag(), Ready: r.flag(), Order: r.uint()}
 	var refused []string
 	r.list(MaxMaps, func() {
-		r.either(mapFields, mapFields+1, func(earlier bool) {
-			m := MapState{Map: r.shape()}
-			m.Refused = earlier && r.flag()
-			m.Filled, m.Since, m.Room = r.flag(), r.time(), Room{r.number(MaxRoom), r.number(MaxRoom)}
+		r.record(mapFields, func() {
+			m := MapState{Map: r.shape(), Filled: r.flag()}
+			earlier := r.atFlag() // Protocol2 has two flags; the number of fields could also mean an optional one
+			if earlier {
+				m.Refused, m.Filled = m.Filled, r.flag()
+			}
+			m.Since, m.Room = r.time(), Room{r.number(MaxRoom), r.number(MaxRoom)}
 			if earlier {
 				m.Since = 0 // it is when the map was added
 			}
@@ -172,6 +181,9 @@ func decodeState(r *reader) State {
 	})
 	r.list(MaxMaps, func() { s.Lacking = append(s.Lacking, r.text(MaxMapNameBytes)) })
 	s.Lacking = append(s.Lacking, refused...)
+	if r.more() {
+		s.Capabilities = Capabilities(r.uint())
+	}
 	return s
 }
 
@@ -277,12 +289,6 @@ const (
 	BootIDBytes     = 16
 	MaxVersionBytes = 64
 	MaxZoneBytes    = 64
-	// mark begins each BootID. A version that understands more than the one before it, while it
-	// speaks the same Protocol, takes the next letter. The earliest releases have hexadecimal BootIDs.
-	mark        = markTickets
-	markGuests  = 'm'
-	markDrops   = 'n'
-	markTickets = 'o'
 )
 
 // Meta describes one run of a member. memberlist carries it, at most 512 bytes.
@@ -299,13 +305,13 @@ type Meta struct {
 // NewBootID makes a BootID of 4 random bytes and of Meta.Origin, because released versions accept no
 // more fields in Meta.
 func NewBootID(random []byte, origin int64) string {
-	return fmt.Sprintf("%c%.7s%08x", mark, hex.EncodeToString(random), uint32(origin/int64(time.Second)))
+	return fmt.Sprintf("%c%.7s%08x", markOptionalFields, hex.EncodeToString(random), uint32(origin/int64(time.Second)))
 }
 
 // Origin returns the least crdt.Report.Origin of the member's stores when it was opened. It is math.MaxInt64
-// for a member of a released version.
+// for a member without CapDrops.
 func (m Meta) Origin() int64 {
-	if KnowsDrops(m.Name()) {
+	if ImpliedCapabilities(m.Protocol, m.Name()).Has(CapDrops) {
 		if seconds, err := strconv.ParseUint(m.BootID[len(m.BootID)/2:], 16, 32); err == nil {
 			return int64(seconds) * int64(time.Second)
 		}
@@ -316,22 +322,6 @@ func (m Meta) Origin() int64 {
 // Name returns the name in memberlist. Each run has its own, so that a member that restarted
 // is a new one at once.
 func (m Meta) Name() string { return m.Node + "-" + m.BootID }
-
-// KnowsGuests reports whether the member of that name takes others into the cluster that speak
-// Protocol2: it is of this version or a later one.
-func KnowsGuests(name string) bool {
-	return len(name) > BootIDBytes && name[len(name)-BootIDBytes] >= markGuests
-}
-
-// KnowsDrops reports whether the member of that name tells the drop of an LRU map's entry from a delete.
-func KnowsDrops(name string) bool {
-	return len(name) > BootIDBytes && name[len(name)-BootIDBytes] >= markDrops
-}
-
-// KnowsTickets reports whether the member of that name sends and accepts commands only with a ticket.
-func KnowsTickets(name string) bool {
-	return len(name) > BootIDBytes && name[len(name)-BootIDBytes] >= markTickets
-}
 
 // Encode returns what memberlist carries.
 func (m Meta) Encode() []byte {
@@ -367,8 +357,7 @@ func (m Meta) EncodeForGuest() []byte {
 // DecodeMeta is the reverse of Meta.Encode, and of EncodeAsGuest. The error wraps ErrMalformed.
 func DecodeMeta(b []byte) (m Meta, err error) {
 	r := newReader(b)
-	r.left = r.array(6)
-	zoned := r.left > 5
+	r.left = r.array(maxFields)
 	m = Meta{
 		Protocol: r.number(255),
 		Node:     r.text(MaxNodeBytes),
@@ -379,7 +368,7 @@ func DecodeMeta(b []byte) (m Meta, err error) {
 	if m.Protocol == Protocol2+guest {
 		m.Protocol = Protocol2
 	}
-	if zoned {
+	if r.more() {
 		m.Zone = r.text(MaxZoneBytes)
 	}
 	if err := r.end(); err != nil {

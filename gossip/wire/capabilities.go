@@ -1,0 +1,30 @@
+package wire
+
+// Capabilities is the set of what a member understands. A member announces its set in State. For a member that
+// announces none, or has not yet, ImpliedCapabilities gives the set. Unknown bits are ignored.
+type Capabilities uint64
+
+// The bits are part of the protocol: add a new one before capEnd.
+const (
+	// CapMapTypes says that the member speaks Protocol and not Protocol2: its messages name the type of a map.
+	CapMapTypes Capabilities = 1 << iota
+	// CapGuests says that the member admits members that speak Protocol2.
+	CapGuests
+	// CapDrops says that the member distinguishes the drop of an LRU map's entry from a delete.
+	CapDrops
+	// CapPast says that the member answers AskPast, and accepts a Gone that is Dead and Removed.
+	CapPast
+	// CapTickets says that the member sends and accepts commands only with a ticket.
+	CapTickets
+	// CapUnresolved says that the member accepts Missing.Unresolved.
+	CapUnresolved
+	// CapOptionalFields says that the member skips unknown fields at the end of any message or record.
+	CapOptionalFields
+	capEnd
+
+	// AllCapabilities is the set of this version.
+	AllCapabilities = capEnd - 1
+)
+
+// Has reports whether the set includes all of want.
+func (c Capabilities) Has(want Capabilities) bool { return c&want == want }
