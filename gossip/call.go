@@ -54,7 +54,7 @@ func (u *unifier) reach(addr netip.AddrPort, wanted bool, calls int) (self bool,
 // call joins once. The name in the address takes the call to translator.DialAddressTimeout.
 func (u *unifier) call(addr netip.AddrPort) (call, error) {
 	a := &call{addr: addr}
-	name := fmt.Sprintf("call %p", a)
+	name := fmt.Sprintf("call %d", u.callID.Add(1))
 	u.calls.Store(name, a)
 	defer u.calls.Delete(name)
 	_, err := u.net.me().list.Join([]string{swim.JoinTarget(name, addr.String())})

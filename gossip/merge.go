@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -128,6 +129,7 @@ type unifier struct {
 	resolver *resolver
 
 	calls   sync.Map      // of *call, by the name in the address that it dials
+	callID  atomic.Uint64 // of the latest call
 	telling chan struct{} // has a value while the others are told what this member says of the cluster
 }
 

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -37,7 +38,7 @@ type Transport struct {
 
 	mu     sync.Mutex
 	closed bool
-	conns  map[*conn]bool
+	conns  []*conn // oldest first, so that a replay closes them in the same order
 }
 
 var _ memberlist.NodeAwareTransport = (*Transport)(nil)
@@ -49,7 +50,7 @@ func (n *Network) Listen(addr string) (*Transport, error) {
 		return nil, fmt.Errorf("listen on %q: %w", addr, err)
 	}
 	t := &Transport{net: n, addr: addr, at: at, udp: net.UDPAddrFromAddrPort(at), packets: make(chan *memberlist.Packet),
-		streams: make(chan net.Conn), conns: make(map[*conn]bool),
+		streams:  make(chan net.Conn),
 		arriving: arrivals{wake: make(chan struct{}, 1)}}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	n.mu.Lock()
@@ -212,9 +213,9 @@ func (t *Transport) Shutdown() error {
 	t.mu.Lock()
 	t.closed = true
 	conns := t.conns
-	t.conns = map[*conn]bool{}
+	t.conns = nil
 	t.mu.Unlock()
-	for c := range conns {
+	for _, c := range conns {
 		_ = c.Close()
 	}
 	t.wg.Wait()
@@ -234,7 +235,7 @@ func (t *Transport) keep(c *conn) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.closed {
-		t.conns[c] = true
+		t.conns = append(t.conns, c)
 	}
 	return !t.closed
 }
@@ -242,5 +243,7 @@ func (t *Transport) keep(c *conn) bool {
 func (t *Transport) drop(c *conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	delete(t.conns, c)
+	if i := slices.Index(t.conns, c); i >= 0 {
+		t.conns = slices.Delete(t.conns, i, i+1)
+	}
 }
