@@ -224,3 +224,4 @@ bench-parts: ## every Go benchmark that needs no guest
 	$(GO) test -run '^$$' -bench . ./...
 
 include test/soak.mk
+include test/replay.mk

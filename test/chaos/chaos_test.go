@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -35,7 +36,11 @@ var chaosFeatures = struct {
 }
 
 // TestMain trades memory for time: a story makes much garbage and keeps a few MB.
+// With the argument "replay", the test binary is the program behind make replay.
 func TestMain(m *testing.M) {
+	if len(os.Args) > 1 && os.Args[1] == "replay" {
+		os.Exit(replayMain(os.Args[2:]))
+	}
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(800)
 	}
@@ -89,7 +94,7 @@ func tellSeedsIf(t *testing.T, draw func(seed uint64) chaosStory, belongs func(c
 					switch _, err := chaosBubble(t, story, false); {
 					case err == nil:
 					case failed.Swap(true):
-						t.Errorf("seed %d: %v", seed, err)
+						t.Errorf("seed %d: %v\n%s", seed, err, replayCommand(story, chaosSchedule(t)))
 					default:
 						reportChaos(t, test, story, err)
 					}
@@ -128,7 +133,7 @@ func TestChaosTranscripts(t *testing.T) {
 			if os.Getenv("MAPGOSSIP_CHAOS_SEED") != "" {
 				replayChaos(t, story)
 			} else if _, err := chaosBubble(t, story, false); err != nil {
-				t.Errorf("%v\n%s", err, chaosAgain("1", t.Name()))
+				t.Errorf("%v\n%s", err, chaosAgain(t, story, "1", t.Name()))
 			}
 		})
 	}
@@ -225,8 +230,22 @@ func TestChaosSeedRepeats(t *testing.T) {
 	}
 }
 
-// chaosBubble tells one story in virtual time.
+// chaosBubble tells one story in virtual time, under the schedule that MAPGOSSIP_SCHEDULE names.
 func chaosBubble(t *testing.T, story chaosStory, loud bool) (took time.Duration, err error) {
+	return chaosBubbleUnder(t, story, chaosSchedule(t), loud)
+}
+
+// chaosBubbleUnder is chaosBubble with a given schedule. In an exact build, the story and the schedule
+// decide the run, and only the text of the error is kept. Other builds ignore the schedule.
+func chaosBubbleUnder(t *testing.T, story chaosStory, schedule uint64, loud bool) (took time.Duration, err error) {
+	if exactBuild() {
+		var log io.Writer
+		if loud {
+			log = t.Output()
+		}
+		v := mustRunExactly(t, story, schedule, log)
+		return v.Took, v.err()
+	}
 	synctest.Test(t, func(t *testing.T) {
 		log, told := slog.New(slog.DiscardHandler), func(string, ...any) {}
 		if loud {
@@ -248,14 +267,19 @@ func replayChaos(t *testing.T, story chaosStory) {
 	}
 }
 
-// chaosAgain says how to tell a story again, with its log.
-func chaosAgain(seed, test string) string {
+// chaosAgain says how to tell a story again, with its log. An ordinary build needs the seed and the test's pattern for that.
+func chaosAgain(t *testing.T, story chaosStory, seed, test string) string {
+	replay := replayCommand(story, chaosSchedule(t))
+	if exactBuild() {
+		return "This command repeats the run:\n" + replay
+	}
 	return fmt.Sprintf("The steps repeat, but the order of goroutines does not, so the failure may need many runs:\n"+
-		"MAPGOSSIP_CHAOS_SEED=%s go test ./test/chaos -run '%s' -count=100 -failfast", seed, test)
+		"MAPGOSSIP_CHAOS_SEED=%s go test ./test/chaos -run '%s' -count=100 -failfast\n"+
+		"Or try schedules until one fails, which then fails each time:\n%s", seed, test, replay)
 }
 
 func reportChaos(t *testing.T, test string, story chaosStory, err error) {
 	short, how := shortenChaos(t, story, err)
 	t.Errorf("seed %d: %v\n%s\nShortened to %d of %d steps:\n\n# %v\n%s",
-		story.seed, err, chaosAgain(fmt.Sprint(story.seed), "^"+test+"$"), len(short.steps), len(story.steps), how, short)
+		story.seed, err, chaosAgain(t, story, fmt.Sprint(story.seed), "^"+test+"$"), len(short.steps), len(story.steps), how, short)
 }

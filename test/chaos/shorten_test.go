@@ -15,8 +15,12 @@ const chaosPatience = 30 * time.Second
 func shortenChaos(t *testing.T, story chaosStory, broken error) (chaosStory, error) {
 	rule, _, _ := strings.Cut(broken.Error(), ":")
 	end := time.Now().Add(chaosPatience)
+	runs := 2 // the order of goroutines is not in the story
+	if exactBuild() {
+		runs = 1
+	}
 	breaks := func(s chaosStory) bool {
-		for range 2 { // goroutines are not in the story
+		for range runs {
 			if time.Now().After(end) {
 				return false
 			}
