@@ -35,6 +35,11 @@ func edits() []edit {
 		{"runtime/time.go", "func (t *timer) maybeAdd(", "cheaprand()", "rand32()"},
 		{"runtime/proc.go", "func runqput(", "", "if exact.on && next && gp.bubble != nil { next = exactRand()&1 == 0 }"},
 
+		// A select arms the timers of its channels in the order of their addresses. Their age replaces the address.
+		{"runtime/chan.go", "type hchan ", "\n}", "; serial uintptr\n}"},
+		{"runtime/chan.go", "func makechan(", "return c", "if exact.on { exact.channels++; c.serial = exact.channels }; return c"},
+		{"runtime/select.go", "func (c *hchan) sortkey(", "", "if c.serial != 0 { return c.serial }"},
+
 		// Real time neither preempts a goroutine nor puts a mutex into starvation mode.
 		{"runtime/proc.go", "func retake(", "", "if exact.on { return 0 }"},
 		{"runtime/sema.go", "func internal_sync_nanotime(", "", "if exact.on { return 1 }"},
@@ -75,6 +80,7 @@ const runtimeFile = `package runtime
 var exact struct {
 	on          bool
 	seed, state uint64
+	channels    uintptr // made so far
 }
 
 func exactInit() {
