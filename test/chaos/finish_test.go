@@ -48,7 +48,7 @@ func (c *chaosRun) finish() error {
 	if err := c.apart(); err != nil {
 		return err
 	}
-	if err := c.endFlows(); err != nil {
+	if err := c.harm.holdBack(c.endFlows()); err != nil {
 		return err
 	}
 	if err := c.green(time.Minute); err != nil {

@@ -163,14 +163,22 @@ func (c *chaosRun) lacksFlow() string {
 	return ""
 }
 
+// endPackets ends the packets of all flows and connections.
+func (c *chaosRun) endPackets() {
+	c.idle = true
+	for connection := range c.traffic {
+		c.hangUp(connection)
+	}
+}
+
 // endFlows ends all packets, and wants the flows gone everywhere once they are too old.
 func (c *chaosRun) endFlows() error {
-	if !c.tracks && c.nat == "" {
+	if !c.tracks && c.nat == "" || c.harm.err != nil {
 		return nil
 	}
 	for begin := time.Now(); ; { // all is well by now
 		lacks, free := c.lacksFlow(), c.givesOut()
-		if lacks == "" && free == "" {
+		if lacks == "" && free == "" || c.harm.err != nil {
 			break
 		}
 		switch late := time.Since(begin) > flowTimeout+c.ahead(); {
@@ -183,10 +191,7 @@ func (c *chaosRun) endFlows() error {
 			return err
 		}
 	}
-	c.idle = true
-	for connection := range c.traffic {
-		c.hangUp(connection)
-	}
+	c.endPackets()
 	wait := flowExpire*5/4 + 2*flowRefresh + c.ahead() + 20*time.Second
 	if c.timerOnly { // a session keeps its other elements until its timer ends it
 		wait += 2 * natTimeout

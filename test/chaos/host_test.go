@@ -66,6 +66,7 @@ type chaosHost struct {
 	sights map[string]sight // by key
 	blind  map[string]bool  // keys that a program wrote since the last glance, and only a scan may find that
 	writes agentWrites      // since the last glance
+	audit  audit
 
 	diedStanding bool // see stands
 
@@ -151,6 +152,7 @@ func (c *chaosClock) spread() (behind, ahead time.Duration) {
 type gate struct {
 	*fake.Kernel
 	writes *agentWrites
+	audit  *audit
 	killed atomic.Bool
 	slow   atomic.Int64 // how long an Apply takes
 	linger atomic.Int64 // how old a chunk of a scan is when the agent gets it
@@ -270,6 +272,7 @@ func (m *gatedMap) Apply(ops []mapwatch.Op) {
 		return
 	}
 	m.Map.Apply(ops)
+	m.gate.audit.applied(m, ops)
 	if m.Shape().Target == pin {
 		m.gate.writes.note(ops)
 	}
@@ -349,7 +352,7 @@ func (h *chaosHost) start(s *chaosStory, net *simnet.Network, log *slog.Logger) 
 		h.begun, h.wrong = true, time.Until(h.clock.now()).Abs() > time.Second
 	}
 	a := &chaosAgent{began: time.Now(), met: make(map[*chaosAgent]time.Time), net: net, ended: make(chan error, 1)}
-	a.gate = &gate{Kernel: h.kernel, writes: &h.writes, buried: make(chan struct{}), die: func() { h.strike(a) }}
+	a.gate = &gate{Kernel: h.kernel, writes: &h.writes, audit: &h.audit, buried: make(chan struct{}), die: func() { h.strike(a) }}
 	c := node.DefaultConfig()
 	c.Node = chaosID(h.index)
 	if s.zones > 0 {

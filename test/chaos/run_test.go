@@ -36,6 +36,7 @@ const (
 // chaosRun is a story while it is told.
 type chaosRun struct {
 	chaosStory
+	harm       firstHarm
 	net        *simnet.Network
 	hosts      []*chaosHost
 	history    *chaosHistory
@@ -79,7 +80,9 @@ func tellChaos(s chaosStory, log *slog.Logger, told func(string, ...any)) (took 
 	}
 	c.active = c.hosts[0]
 	defer c.end()
-	err = c.run()
+	if err = c.run(); err == nil {
+		err = c.harm.err
+	}
 	return c.took, err
 }
 
@@ -167,7 +170,10 @@ func (c *chaosRun) pass(d time.Duration) error {
 		c.release()
 		pass(left)
 		if err := c.packets(); err != nil {
-			return fmt.Errorf("%w (%v after the beginning)", err, time.Since(c.begin))
+			if err := c.harm.holdBack(fmt.Errorf("%w (%v after the beginning)", err, time.Since(c.begin))); err != nil {
+				return err
+			}
+			c.endPackets() // Further packets would only show the same harm again.
 		}
 		if err := c.glance(); err != nil {
 			return err

@@ -129,6 +129,11 @@ var chaosVerbs = map[string][]string{
 	"renumber": {"member", "dice"},        // its daemon changes the table of servers
 	"handover": {"member"},                // from the active host to that one; the address does not move
 	"recall":   {},                        // a takeover on the active host undoes the handover
+
+	// All packets of a twin move to that member. In a pair, the roles follow.
+	"reroute":    {"member"},
+	"switchover": {"member"}, // A handover comes first.
+	"failover":   {"member"}, // The host that had the packets dies.
 }
 
 func (s chaosStep) String() string {

@@ -16,8 +16,8 @@ type twinDraw struct {
 	length time.Duration
 }
 
-// drawTwin draws a story of a twin. Each four seeds in a row have all twins, and every third has the unchanged configuration.
-func drawTwin(seed uint64) chaosStory {
+// newTwinDraw draws the hosts and the settings of a story. Each four seeds in a row have all twins.
+func newTwinDraw(seed uint64) *twinDraw {
 	d := &twinDraw{Rand: rand.New(rand.NewPCG(seed, 44))}
 	d.seed, d.members = seed, pick(d.Rand, 2, 2, 3)
 	d.twin = twinStory{
@@ -35,6 +35,12 @@ func drawTwin(seed uint64) chaosStory {
 	for range d.members {
 		d.capture = append(d.capture, pick(d.Rand, mapwatch.ModeFexit, mapwatch.ModeScan))
 	}
+	return d
+}
+
+// drawTwin draws a story in which member 0 gets all packets. Every third seed has the unchanged configuration.
+func drawTwin(seed uint64) chaosStory {
+	d := newTwinDraw(seed)
 	if seed%3 != 0 {
 		for range 1 + d.IntN(4) {
 			d.add(0, "falsify", 1+d.IntN(int(mistakes)-1), d.IntN(1000))

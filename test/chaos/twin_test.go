@@ -1,33 +1,35 @@
 package chaos
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/node"
 )
 
 // In these stories, each host runs a twin (twin_program_test.go) with its cleanup, and the uptimes differ by hundreds of hours.
-// Member 0 is the active host: it gets all packets. The agents have the configuration that the real advisor proposes for
-// the twin, with the mistakes of the story (twin_config_test.go).
+// One host at a time gets all packets, at first member 0. The agents have the configuration that the real advisor proposes for
+// the twin, with the mistakes of the story (twin_config_test.go). The stories hold the laws of docs/guarantees.md:
 //
-// Do no harm. While no host fails, the active host keeps every connection that it keeps without agents, with the same
-// translation, and begins every connection that it begins without them. The oracle is the same twin, with the same
-// packets, on a host that has no agent. The law holds with any mistake, whatever happens to the agents, and during a
-// handover, as long as the address has not moved.
+// No interference. Until the packets move, the agent of member 0 changes no connection on its host (twin_audit_test.go).
 //
-// Every connection ends. With the unchanged configuration, no host has an element or an entry of a connection twice
+// Moves. The host with the packets keeps every connection with the same translation, and begins every new one. The oracle
+// is the same twin, with the same packets, on a single host that has no agent (twin_move_test.go).
+//
+// Ends. With the unchanged configuration, no host has an element or an entry of a connection twice
 // the twin's timeout after the last packet, also if the owner has gone.
+//
+// Outside the premises of these laws (premises_test.go), harmed stories are counted. The stores must converge in every story.
 
 // twinStory is what only these stories have.
 type twinStory struct {
@@ -43,19 +45,14 @@ const (
 	ownerRemoved = "removed" // it dies, and an operator removes its member as soon as that is possible
 )
 
-// TestTwins tells stories of twins, and holds the laws above. It takes the same variables as TestChaos.
-// It leaves the stories of TestTwinsWithLeftovers to that test.
+// TestTwins holds the laws above in the stories within their premises. It takes the same variables as TestChaos.
 func TestTwins(t *testing.T) {
-	tellSeedsIf(t, drawTwin, func(s chaosStory) bool { return !s.has("stray") })
+	tellSeedsIf(t, drawTwin, func(s chaosStory) bool { return s.withinPremises() })
 }
 
-// TestTwinsWithLeftovers holds the same laws in the stories where another host still has connections of its own, with the same
-// clients and ports, when the agents first start. Some are red: docs/guarantees.md has the limits. It runs in the soak.
-func TestTwinsWithLeftovers(t *testing.T) {
-	if os.Getenv("MAPGOSSIP_CHAOS")+os.Getenv("MAPGOSSIP_CHAOS_SEED") == "" {
-		t.Skip("set MAPGOSSIP_CHAOS, as the part twins of the soak does")
-	}
-	tellSeedsIf(t, drawTwin, func(s chaosStory) bool { return s.has("stray") })
+// TestTwinsBestEffort runs the stories that TestTwins leaves out.
+func TestTwinsBestEffort(t *testing.T) {
+	tellSeedsIf(t, drawTwin, func(s chaosStory) bool { return !s.withinPremises() })
 }
 
 // TestTwinsNeedOwnersDeletes shows that the first law can fail: with a missed time field and deletes: all, the
@@ -66,7 +63,12 @@ func TestTwinsNeedOwnersDeletes(t *testing.T) {
 		story.twin.kind = kind
 		story.add(0, "falsify", int(deletesAll), 0)
 		story.sort()
-		if _, err := chaosBubble(t, story, false); err == nil || !strings.HasPrefix(err.Error(), "connection harmed:") {
+		if _, err := chaosBubble(t, story, false); err == nil || ruleOf(err) != "interference" {
+			t.Errorf("%s with deletes: all: %v, want interference", kind, err)
+		}
+		story.add(0, "stray", 1, 1000) // Outside the premises, only the packets show the harm.
+		story.sort()
+		if _, err := chaosBubble(t, story, false); err == nil || ruleOf(err) != "connection harmed" {
 			t.Errorf("%s with deletes: all: %v, want a harmed connection", kind, err)
 		}
 	}
@@ -83,16 +85,20 @@ type twinRun struct {
 	hosts   []*chaosHost
 	twins   []*twin // by host; nil: the host has died
 	oracle  *twin
-	active  *chaosHost // the host whose agent is to have that role
+	active  *chaosHost // the host that gets the packets
 	handing bool       // a handover has begun, and the address has not moved
 	clients map[int]*twinClient
 	graves  []*chaosAgent
+	audited bool // The law of no interference applies.
+	lull    bool // Only busy clients send, see move.
+	harm    firstHarm
 }
 
 // twinClient is the client of one connection.
 type twinClient struct {
 	every, next int    // in ticks: the time between two packets, and the next one
 	translation string // that the active host gave the last packet
+	open        bool   // A packet has passed since the connection was last closed.
 }
 
 // tellTwin is tellChaos for a story of a twin.
@@ -108,7 +114,7 @@ func tellTwin(s chaosStory, log *slog.Logger, told func(string, ...any)) error {
 		r.hosts, r.twins = append(r.hosts, h), append(r.twins, program)
 	}
 	_, r.oracle = r.boot(0)
-	r.active = r.hosts[0]
+	r.active, r.audited = r.hosts[0], s.withinPremises()
 	if len(config) != len(r.oracle.tables) {
 		return fmt.Errorf("suggest: it shares %d of %d tables:%s", len(config), len(r.oracle.tables), describeMaps(config))
 	}
@@ -121,10 +127,22 @@ func tellTwin(s chaosStory, log *slog.Logger, told func(string, ...any)) error {
 		h.maps = config
 	}
 	told("the configuration:%s", describeMaps(config))
-	if err := r.run(); err != nil {
-		return fmt.Errorf("%w (%v after the beginning)%s", err, time.Since(r.begin), describeMaps(config))
+	if err = r.verdict(r.run()); err == nil {
+		err = r.verdict(r.converge())
+	}
+	if err = cmp.Or(err, r.harm.err); err != nil {
+		return fmt.Errorf("%w%s", err, describeMaps(config))
 	}
 	return nil
+}
+
+// verdict adds the time to an error. It returns nil for harm, so that the story goes on.
+func (r *twinRun) verdict(err error) error {
+	if err == nil {
+		return nil
+	}
+	r.told("%v %v", time.Since(r.begin), err)
+	return r.harm.holdBack(fmt.Errorf("%w (%v after the beginning)", err, time.Since(r.begin)))
 }
 
 // boot returns a host on which the twin runs.
@@ -195,7 +213,12 @@ func (r *twinRun) do(s chaosStep) error {
 		delete(r.clients, s.args[0])
 	case "close":
 		r.oracle.close(s.args[0])
-		r.twins[0].close(s.args[0])
+		r.twins[r.active.index].close(s.args[0])
+		if c := r.clients[s.args[0]]; c != nil {
+			c.open = false
+		}
+	case "reroute", "switchover", "failover":
+		return r.move(s.verb, h)
 	case "stray":
 		r.twins[h.index].packet(s.args[1])
 	case "renumber":
@@ -322,10 +345,13 @@ func (r *twinRun) pass(d time.Duration) error {
 
 func (r *twinRun) tick() error {
 	r.ticks++
+	if change := r.hosts[0].audit.first.Load(); r.audited && change != nil {
+		return fmt.Errorf("interference: the agent of the only host with traffic %s", *change)
+	}
 	for _, connection := range slices.Sorted(maps.Keys(r.clients)) {
-		if c := r.clients[connection]; c.next <= r.ticks {
+		if c := r.clients[connection]; c.next <= r.ticks && (!r.lull || c.busy()) {
 			c.next = r.ticks + c.every
-			if err := r.send(connection, c); err != nil {
+			if err := r.verdict(r.send(connection, c)); err != nil {
 				return err
 			}
 		}
@@ -346,9 +372,9 @@ func (r *twinRun) tick() error {
 	return nil
 }
 
-// send passes one packet through the active host and through the oracle, and holds the first law.
+// send passes one packet through the active host and through the oracle, and compares the results.
 func (r *twinRun) send(connection int, c *twinClient) error {
-	want, got := r.oracle.packet(connection), r.twins[0].packet(connection)
+	want, got := r.oracle.packet(connection), r.twins[r.active.index].packet(connection)
 	var harm string
 	switch {
 	case want.dropped != "":
@@ -360,24 +386,24 @@ func (r *twinRun) send(connection int, c *twinClient) error {
 	case !want.begun && got.translation != c.translation:
 		harm = fmt.Sprintf("its translation was %x and is %x", c.translation, got.translation)
 	default:
-		c.translation = got.translation
+		c.translation, c.open = got.translation, true
 		return nil
 	}
 	return fmt.Errorf("connection harmed: %d (%x), with a packet each %d s: %s", connection, flowKey(connection), c.every, harm)
 }
 
-// endTraffic ends all packets, takes the owner away as the story says, and holds the second law.
+// endTraffic ends all packets, takes the owner away as the story says, and holds the law of ends.
 func (r *twinRun) endTraffic() error {
 	r.told("%v the traffic ends, and the owner %s", time.Since(r.begin), r.twin.ending)
 	clear(r.clients)
-	owner, successor := r.hosts[0], r.hosts[1]
+	owner, successor := r.active, r.hosts[(r.active.index+1)%r.members]
 	switch r.twin.ending {
 	case ownerLeaves:
 		r.leave(owner)
 		r.active = successor
 	case ownerDies, ownerRemoved:
 		r.kill(owner)
-		r.active, r.twins[0] = successor, nil
+		r.active, r.twins[owner.index] = successor, nil
 	}
 	removed := r.twin.ending != ownerRemoved
 	for end := time.Now().Add(2 * twinTimeout); time.Now().Before(end); {
@@ -391,6 +417,38 @@ func (r *twinRun) endTraffic() error {
 			if err := leftovers(r.hosts[i], program); err != nil {
 				return err
 			}
+		}
+	}
+	return nil
+}
+
+// converge ends all packets, and waits until the stores of the running agents are equal.
+func (r *twinRun) converge() error {
+	clear(r.clients)
+	for end := time.Now().Add(2 * twinTimeout); ; {
+		if err := r.differ(); err == nil || time.Now().After(end) {
+			return err
+		}
+		if err := r.pass(time.Second); err != nil {
+			return err
+		}
+	}
+}
+
+// differ returns an error unless the running agents have equal stores.
+func (r *twinRun) differ() error {
+	for _, m := range r.active.maps {
+		digests := make(map[crdt.Digest]string)
+		for _, h := range r.hosts {
+			if h.agent == nil {
+				continue
+			}
+			if err := h.agent.node.Read(context.Background(), m.Name, func(s *crdt.Store) { digests[s.Digest()] = chaosID(h.index) }); err != nil {
+				return fmt.Errorf("differ: %s has no store of %s: %w", chaosID(h.index), m.Name, err)
+			}
+		}
+		if len(digests) > 1 {
+			return fmt.Errorf("differ: the stores of %s on %v", m.Name, slices.Sorted(maps.Values(digests)))
 		}
 	}
 	return nil
