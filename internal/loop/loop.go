@@ -154,6 +154,7 @@ func (l *Loop) WaitUntil(ctx context.Context, reached func() bool) error {
 }
 
 // Go runs f in the background. f must return soon after the event loop has ended.
+// Only the event loop and its background work may call Go.
 func (l *Loop) Go(f func()) { l.background.Go(f) }
 
 // Wait blocks until the event loop and all background work have ended.
@@ -165,12 +166,12 @@ func (l *Loop) Wait() {
 // WithTimeout returns a context for background work, which also ends with the event loop.
 func (l *Loop) WithTimeout(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
-	l.Go(func() {
+	go func() { // Any goroutine may call WithTimeout, and Go would panic just as Run stops waiting.
 		select {
 		case <-l.done:
 			cancel()
 		case <-ctx.Done():
 		}
-	})
+	}()
 	return ctx, cancel
 }

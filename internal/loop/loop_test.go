@@ -102,3 +102,23 @@ func TestGuardNamesWhatHangs(t *testing.T) {
 		l.Wait()
 	})
 }
+
+// TestWithTimeoutWhileStopping calls WithTimeout from outside the event loop, as a handover does, while Run waits for its background work.
+func TestWithTimeoutWhileStopping(t *testing.T) {
+	for range 2000 {
+		synctest.Test(t, func(t *testing.T) {
+			l, release := New(), make(chan struct{})
+			l.Go(func() { <-release })
+			go l.Run(func() func() { return nil }, func() {})
+			synctest.Wait()
+			close(release)
+			for range 10 {
+				ctx, cancel := l.WithTimeout(t.Context(), time.Hour)
+				<-ctx.Done()
+				if cancel(); !errors.Is(ctx.Err(), context.Canceled) {
+					t.Fatalf("the context has outlived the event loop: %v", ctx.Err())
+				}
+			}
+		})
+	}
+}
