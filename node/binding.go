@@ -113,7 +113,7 @@ func gossipMap(b *binding) gossip.Map {
 
 // needsIteration reports whether a map has keys to look up, or entries to write again.
 func (b *binding) needsIteration() bool {
-	return b.kernel != nil && (b.state.Unsettled.Len() > 0 || b.state.Backlog.Retrying())
+	return b.kernel != nil && (b.state.Unsettled.Len() > 0 || b.state.Backlog.Retrying() || b.state.Endings.Due())
 }
 
 // logProblem logs when the error of a map's status changes, and when it is gone. Package

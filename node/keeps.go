@@ -251,7 +251,9 @@ func (k *keeps) keep(u use, wall, now int64) {
 			if !there && to.b.Expire > 0 {
 				to.awaited = append(to.awaited, awaitedKey{key, u.by, now, m, l})
 			}
-			if !there && len(to.b.Links) > 0 && to.b.stage == live && to.b.scansEvery() > b.scansEvery() { // until its scan, the links would end there
+			// Without a search, the kept element and its own links would stay unknown until the next scan of its map.
+			travels := to.b.IdleTimeout > 0 && reconcile.ShowsUse(u.by)
+			if !there && to.b.stage == live && (travels || len(to.b.Links) > 0 && to.b.scansEvery() > b.scansEvery()) {
 				to.b.state.Found.Search(key, now)
 			}
 		}
@@ -280,7 +282,7 @@ func (k *keeps) keepAwaited(_ context.Context, b *binding, now int64) {
 // place, and gives it a version once in each Refresh. All maps wait for all of these scans: an element can keep
 // another one through a third.
 func (k *keeps) advanceWatermark(now int64) {
-	at := now
+	at, scanned := now, now
 	for _, m := range k.maps {
 		switch b, linked := m.b, len(m.b.Links) > 0; {
 		case b.kernel == nil:
@@ -291,10 +293,14 @@ func (k *keeps) advanceWatermark(now int64) {
 			return
 		default:
 			at = min(at, b.scan.readFrom-int64(b.Refresh))
+			if linked {
+				scanned = min(scanned, b.scan.readFrom)
+			}
 		}
 	}
 	for _, m := range k.maps {
 		m.b.state.Uses.Heard(at)
+		m.b.state.Endings.KeepersKnown(scanned, now)
 		m.b.state.Uses.SetMisled(k.isMisled(m.b.Name) || m.b.Expire > 0 && k.hasMuteKeeper(m))
 		k.activity.updateBeside(m.b)
 	}

@@ -260,6 +260,11 @@ func (n *Node) leave() {
 	if err := n.scanner.flush(ctx, func(b *binding) bool { return b.stage == live }); err != nil {
 		n.log.Warn("the last changes may not be handed over", "error", err)
 	}
+	_ = n.loop.Call(ctx, func() {
+		for _, b := range n.maps.all {
+			b.state.Endings.Hurry()
+		}
+	})
 	_ = n.loop.Call(ctx, n.progress.leave) // the last exchange with another member sends this
 	if err := n.cluster.Leave(ctx); err != nil {
 		n.log.Warn("leave cluster", "error", err)

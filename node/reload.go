@@ -233,6 +233,7 @@ func (bd *binder) drop(ctx context.Context, b *binding, why error) {
 			if err := bd.scanner.flush(handOver, func(o *binding) bool { return o == b }); err != nil && !errors.Is(err, ErrStopped) {
 				bd.log.Warn("the last changes of a map may be lost", "map", b.Name, "error", err)
 			}
+			_ = bd.loop.Call(ctx, func() { b.state.Endings.Hurry() })
 		}
 		if bd.loop.WaitUntil(ctx, func() bool { return b.announcement != announcing }) != nil {
 			return

@@ -157,6 +157,12 @@ func (rp *replicator) carryOutMap(b *binding, writes int) {
 				}
 			}
 		}
+		if len(r.Ending) > 0 {
+			now := rp.clock.now()
+			for i, found := range rp.lookUpAll(b, r.Ending) {
+				b.state.Endings.LookedUp(r.Ending[i], found, now)
+			}
+		}
 		rp.disk.save(b, r.Save)
 		for _, f := range rp.on.saved {
 			f(b, r)
@@ -245,19 +251,10 @@ func retryRefused(_ context.Context, b *binding, now int64) {
 // lookUpDue reads the unsettled keys that are due. Then it asks for a batch that covers
 // this moment; takeBatches settles the keys with it.
 func (rp *replicator) lookUpDue() {
-	var scratch []byte
 	for b := range rp.maps.withKernel() {
-		now := rp.clock.now()
-		due := b.state.Unsettled.DueLookups(lookupLimit, now)
-		for _, f := range rp.on.lookingUp {
-			f(b, due)
-		}
-		all := hostmap.ContentsOf(b.kernel, due)
-		for i, key := range due {
-			if scratch = append(scratch[:0], key...); len(all[i]) != 1 || !b.state.Expects(scratch, all[i][0]) {
-				all[i], _ = rp.lookUp(b, []byte(key), all[i]...)
-			}
-		}
+		b.state.Endings.Admit(lookupLimit)
+		due := b.state.Unsettled.DueLookups(lookupLimit, rp.clock.now())
+		all := rp.lookUpAll(b, due)
 		at := rp.clock.now() // one system call for all. With an earlier time, a key could be settled before its records have come
 		for i, key := range due {
 			if found := all[i]; found != nil {
@@ -273,6 +270,21 @@ func (rp *replicator) lookUpDue() {
 		now := rp.clock.now()
 		rp.settle(now, now)
 	}
+}
+
+// lookUpAll is lookUp for many unsettled keys, in batches where the map allows that. The result for an unreadable key is nil.
+func (rp *replicator) lookUpAll(b *binding, keys []string) [][]reconcile.Content {
+	for _, f := range rp.on.lookingUp {
+		f(b, keys)
+	}
+	var scratch []byte
+	all := hostmap.ContentsOf(b.kernel, keys)
+	for i, key := range keys {
+		if scratch = append(scratch[:0], key...); len(all[i]) != 1 || !b.state.Expects(scratch, all[i][0]) {
+			all[i], _ = rp.lookUp(b, []byte(key), all[i]...)
+		}
+	}
+	return all
 }
 
 // lookUp reads a key until two reads in a row are equal, see the hazard of

@@ -87,10 +87,10 @@ func (tb *table) allLive() bool {
 	return true
 }
 
-// unsettled reports whether any of some maps has unsettled keys.
+// unsettled reports whether any of some maps has an unsettled key that a program may have changed.
 func (tb *table) unsettled(some func(*binding) bool) bool {
 	for _, b := range tb.all {
-		if b.kernel != nil && b.state.Unsettled.Len() > 0 && some(b) {
+		if b.kernel != nil && some(b) && b.state.Unsettled.HidesChanges() {
 			return true
 		}
 	}

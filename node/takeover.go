@@ -170,6 +170,9 @@ func (n *Node) changeRoles(ctx context.Context, c roleChange) ([]RoleReport, err
 		n.handover.undo(ctx, names, c.from != "")
 	}
 	began := n.clock.now()
+	if refills := handingOver && c.from != ""; role == RoleActive && !refills {
+		_ = n.handover.transfer(ctx, reconcile.RestartTimers, names...) // After an error, the call below fails and reports it.
+	}
 	maps, held := make([]*binding, len(names)), make([][]crdt.Slot, len(names))
 	if err := n.loop.Call(ctx, func() {
 		n.clock.read()

@@ -426,6 +426,8 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 				if !bytes.Equal(write.Value, value) {
 					op.Value, _ = schema.SharedValue(m.schema, nil, write.Key, write.Value, host)
 				}
+			} else if m.overwrites != nil {
+				m.overwrites(op.Key, nil, now)
 			}
 		}
 		own, of = append(own, write), append(of, op)

@@ -103,7 +103,9 @@ func (m *Map) age(slot crdt.Slot, kernel Content, at, wall, now int64) {
 		}
 		// On standby, the last packets may have used an inherited element. That is over.
 		if m.options.Refresh > 0 && m.Uses.used(slot, e, kernel, at, wall) && (!m.Standby.now || !m.Standby.inherited(e)) {
-			if m.isDue(slot, e, at, wall) || m.options.OneHost && e.Version.Member != m.member && !m.Values.untimed() {
+			// Keep and Claim give an old value a young version. With the old time, other hosts' cleanups would end the connection early.
+			stale := m.Values.lead(kernel.Value, e.Value) >= m.options.Refresh
+			if m.isDue(slot, e, at, wall) || stale || m.options.OneHost && e.Version.Member != m.member && !m.Values.untimed() {
 				m.refresh(slot, e, kernel, at, wall, now)
 			}
 			return
@@ -163,9 +165,14 @@ func (m *Map) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall, no
 
 // Overwrites notes what an element holds at some time (boot), just before a write of Ready.Write replaces
 // it. Otherwise that write could hide a use. It is for maps with Options.Refresh whose values have times.
+// value is nil if the kernel map lacks the element.
 func (m *Map) Overwrites(key, value []byte, at int64) {
-	if slot, known := m.Store.Find(key); known {
+	switch slot, known := m.Store.Find(key); {
+	case !known:
+	case value != nil:
 		m.Uses.saw(slot, m.Uses.shows(Content{true, value}), sightOf(m.keys.moved(slot)), at)
+	case m.keys.prior(slot) != absence: // The write undoes a delete that no scan has seen yet.
+		m.Found.searchKept(slot, at)
 	}
 }
 
@@ -181,10 +188,11 @@ func (m *Map) expire(e crdt.Entry, now int64) {
 type ending uint8
 
 const (
-	endDeleted ending = iota // a program deleted the key, or there was no entry to end
-	endExpired               // no member used the element: the tombstone has the version of the entry
-	endByProxy               // a member ended it for another one, and may not know of a use here
-	endUnclear               // one of these, but perhaps a program of this host uses the element: give it time to
+	endDeleted   ending = iota // a program deleted the key, or there was no entry to end
+	endExpired                 // no member used the element: the tombstone has the version of the entry
+	endByProxy                 // a member ended it for another one, and may not know of a use here
+	endElsewhere               // Another host has ended the connection, but its packets may just have moved here.
+	endUnclear                 // one of these, but perhaps a program of this host uses the element: give it time to
 )
 
 // endOf returns how e, a tombstone, ends the entry cur if it is newer. held is what the kernel
@@ -205,8 +213,11 @@ func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, h
 		how = endExpired
 	case m.options.connects() && !m.Standby.Idle() && (cur.Version.Member == m.member || m.Uses.mayBeInUse(slot, m.Found.imported, m.Standby.tookOver, now)): // it did not know of the use here
 		how = endUnclear
-	case m.Owners.isAbsent(e.Version.Member), m.Standby.incoming && m.options.connects(), // Prune does not know of a use here
-		m.options.Pair && !m.Standby.now && m.options.impliesExpiry(): // a packet may have come since the last scan
+	case m.Owners.isAbsent(e.Version.Member):
+		how = endByProxy
+	case m.options.IdleTimeout > 0 && !m.Standby.Idle() && m.options.Updates == FateSpread && !m.options.SendOnly:
+		how = endElsewhere
+	case m.Standby.incoming && m.options.connects(): // Prune does not know of a use here
 		how = endByProxy
 	default:
 		return endDeleted, 0
@@ -216,6 +227,9 @@ func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, h
 		if held = m.keys.moved(slot); held == 0 {
 			held = m.Values.heldFingerprint(contentOf(cur))
 		}
+		if how == endElsewhere && m.options.Refresh == 0 && m.keys.waits(slot) { // The kernel has an earlier entry. That difference shows no packet.
+			held = m.keys.prior(slot)
+		}
 	}
 	return how, held
 }
@@ -223,6 +237,9 @@ func (m *Map) endOf(slot crdt.Slot, cur, e crdt.Entry, now int64) (how ending, h
 // deleteUnused makes a key unsettled whose entry has ended, so that a lookup shows whether a
 // program uses the element. held is as endOf returns it.
 func (m *Map) deleteUnused(slot crdt.Slot, key []byte, held fingerprint, how ending, now int64) *unsettledKey {
+	if how == endElsewhere && m.Unsettled.find(key) == nil {
+		return m.Endings.add(slot, key, held, now)
+	}
 	m.keys.unset(slot, flagWrite) // of the entry that has ended
 	m.Unsettled.again(key, now)
 	u := m.Unsettled.add(key, now)

@@ -282,3 +282,19 @@ func TestRefreshWritesCopies(t *testing.T) {
 		t.Errorf("written: %v", ops)
 	}
 }
+
+// TestRefreshOfStaleValue gives an old value a young version, as Keep and Claim do. The next packet must still be sent at once.
+func TestRefreshOfStaleValue(t *testing.T) {
+	m, now := newAgingMap(), agingStart+int64(27*time.Second)
+	e := remoteEntry(1, now)
+	e.Value = number(0)
+	if _, won, err := m.Receive(e, "other", false, now); err != nil || !won {
+		t.Fatal(won, err)
+	}
+	m.apply(now)
+	now += int64(2 * time.Second)
+	m.scan(number(1), number(28), now, now)
+	if got, _ := m.Store.Get(number(1)); !bytes.Equal(got.Value, number(28)) {
+		t.Errorf("the entry has %x, and not the time of the packet", got.Value)
+	}
+}

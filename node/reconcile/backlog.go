@@ -259,7 +259,7 @@ func (b *Backlog) Held() int {
 	if !b.standby.now {
 		return b.keys.withheld
 	}
-	return b.keys.waiting - b.keys.evicted - b.keys.failed
+	return b.keys.waiting - b.keys.evicted - b.keys.failed - b.unsettled.parked
 }
 
 // ChangedSince reports whether a program or the agent has changed the element in a slot after some time (boot).
@@ -283,7 +283,7 @@ func (b *Backlog) Evicted() int {
 	return b.keys.lost()
 }
 
-// Pending returns how many entries still wait to be written, without those of Held and Excused. If the
+// Pending returns how many entries still wait to be written, without those of Held, Excused and Endings. If the
 // kernel refused one of them, reason is the latest error.
 func (b *Backlog) Pending() (n int, reason error) {
 	if b.options.SendOnly {
@@ -292,7 +292,7 @@ func (b *Backlog) Pending() (n int, reason error) {
 	if b.Refused() > 0 {
 		reason = b.refusal
 	}
-	return b.keys.waiting - b.keys.evicted - b.keys.excused - b.Held(), reason
+	return b.keys.waiting - b.keys.evicted - b.keys.excused - b.Held() - b.unsettled.parked, reason
 }
 
 // Lacks reports why the kernel map does not have the entry in a slot: the entry still waits

@@ -36,6 +36,11 @@ func TestWritesOfOneKindTogether(t *testing.T) {
 			receive(2+key, 2, 1)
 		}
 		r, _ := m.Ready(10)
+		for ; len(r.Ending) > 0; r, _ = m.Ready(10) {
+			for _, key := range r.Ending {
+				m.Endings.LookedUp(key, []Content{{true, []byte{1}}}, 2)
+			}
+		}
 		got := ""
 		for _, op := range r.Write {
 			got += map[bool]string{false: "+", true: "-"}[op.Delete]

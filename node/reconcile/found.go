@@ -479,6 +479,17 @@ func (f *Found) Search(key []byte, now int64) {
 	}
 }
 
+// searchKept schedules lookups of the elements that the entry in a slot keeps, after a program has deleted its element. The program
+// has probably deleted them, too. Until the next scan of their maps, the agent would restore or end only half of the connection.
+func (f *Found) searchKept(slot crdt.Slot, now int64) {
+	e, _ := f.m.Store.At(slot)
+	for to, key := range f.m.Leftovers.keptBy(e) {
+		if to.restored == nil && to.options.IdleTimeout > 0 {
+			to.Found.Search(key, now)
+		}
+	}
+}
+
 // HasNoCopy reports whether the entry in a slot was refused or is held back, and the kernel map has no older copy of it.
 // Of an earlier run, only a refusal is known.
 func (f *Found) HasNoCopy(slot crdt.Slot) bool {

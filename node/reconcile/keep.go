@@ -55,6 +55,9 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 			// Another host's use does not vouch for a value that this host has only found.
 			recent = by.Member == m.member || by.Member != e.Version.Member && !isFound(by) && !isFound(e.Version)
 		}
+		if m.options.IdleTimeout > 0 && by.Member != m.member && !m.Owners.isAbsent(e.Version.Member) {
+			recent = false // The host with the packets spares the element. If this host spared it, too, this host would become its owner.
+		}
 		if recent && by.Member == m.member && !isFound(by) {
 			m.Removed.want(slot, key, now)
 		}

@@ -89,7 +89,9 @@ func (e *Evidence) Withholds() bool {
 
 // doubts reports whether something other than the end of a connection may have removed an own entry.
 func (l *Leftovers) doubts() bool {
-	return l.moved || l.earlier.younger || l.m.Found.othersWrite || l.m.Room.evicts()
+	room := &l.m.Room
+	evicted := room.evicts() && (l.earlier.missing || !room.evictsNothing(room.mostElements())) // Nothing says how full the map was before this run.
+	return l.moved || l.earlier.younger || l.m.Found.othersWrite || evicted
 }
 
 // SetReferents says how to follow the links of an entry.

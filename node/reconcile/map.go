@@ -27,6 +27,7 @@ type Map struct {
 	Owners    Owners      // of the entries, and which of them are absent
 	Remnants  Remnants    // entries that no program will end
 	Undone    Undone      // deletes
+	Endings   Endings     // elements that wait for a last lookup
 	Removed   Removed     // kept elements that a new connection may need
 	Found     Found       // elements from before the agents ran
 	Leftovers Leftovers   // of connections that may have ended
@@ -115,6 +116,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	}
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
 	m.Found, m.Leftovers, m.Numbers, m.Removed = Found{m: m}, Leftovers{m: m}, Numbers{m: m}, Removed{m: m}
+	m.Endings = Endings{m: m}
 	m.Standby = Standby{store: store, keys: &m.keys, member: member}
 	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, room: &m.Room, standby: &m.Standby, unsettled: &m.Unsettled, leftovers: &m.Leftovers, out: &m.out}
 	m.Signs = Signs{options: &m.options, values: &m.Values}
@@ -430,7 +432,9 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		waiting, same = m.keys.waits(slot), m.Values.holds(contentOf(cur), contentOf(e))
 		stops = m.losesTimer(cur, e, now)
 		if e.Deleted && (m.options.ages() || m.Owners.isAbsent(e.Version.Member)) {
-			how, held = m.endOf(slot, cur, e, now)
+			if how, held = m.endOf(slot, cur, e, now); how == endElsewhere {
+				m.Endings.replacing(slot, cur, e, now)
+			}
 		}
 		if !waiting && e.Compare(cur) > 0 { // else prior is not used
 			prior = m.Values.fingerprint(contentOf(cur))

@@ -11,6 +11,7 @@ import (
 // fields:
 //
 //	Lookup      look these keys up in the kernel and give each to Confirm; call Ready again
+//	Ending      likewise, and give each to Endings.LookedUp
 //	Save        write these entries to disk, each with its Standing
 //	Dropped     with Options.Apart: the store no longer has these keys and values; the other map may
 //	TimedOut    the agent or its timer may have ended these entries: release what they referred to
@@ -24,6 +25,7 @@ import (
 // often in Save and Spread. The memory is the Map's, and valid until the next event.
 type Ready struct {
 	Lookup     []crdt.Slot
+	Ending     []string
 	Save       []crdt.Slot
 	Dropped    []crdt.Entry
 	TimedOut   []crdt.Entry
@@ -56,7 +58,12 @@ func (r *Ready) used(slot crdt.Slot, adopted bool) {
 // caller carries it out before it passes the next event, and calls Ready until it returns
 // false.
 func (m *Map) Ready(limit int) (Ready, bool) {
-	if m.Backlog.writes.Len() == 0 && len(m.out.Lookup)+len(m.out.Save)+len(m.out.Unrecorded)+len(m.Backlog.restated) == 0 {
+	if len(m.out.Lookup) == 0 && !m.unbound {
+		if keys := m.Endings.take(limit); len(keys) > 0 {
+			return Ready{Ending: keys}, true
+		}
+	}
+	if m.Backlog.writes.Len() == 0 && len(m.out.Lookup)+len(m.out.Save)+len(m.out.Unrecorded)+len(m.out.Adopted)+len(m.Backlog.restated) == 0 {
 		return Ready{}, false // as most maps in most turns
 	}
 	if m.unbound {
@@ -78,7 +85,7 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 	}
 	r := m.out
 	m.out = Ready{Lookup: r.Lookup, Save: r.Save[:0], Spread: r.Spread[:0], Unrecorded: r.Unrecorded[:0], Write: r.Write, Used: r.Used[:0], Adopted: r.Adopted[:0]}
-	return r, len(r.Save)+len(r.Unrecorded)+len(r.Write) > 0
+	return r, len(r.Save)+len(r.Unrecorded)+len(r.Write)+len(r.Adopted) > 0
 }
 
 // Written takes the results of Ready.Write: the caller has set Op.Err of those that failed, and

@@ -129,6 +129,14 @@ func (r *Remnants) strandIfKept(slot crdt.Slot, at int64) {
 	}
 }
 
+// releaseIfKept notes at some time (boot) that the incoming host of a handover restores a kept element. Its keeper may stay
+// deleted, because the outgoing host passes the ownership of each map's entries on separately.
+func (r *Remnants) releaseIfKept(slot crdt.Slot, at int64) {
+	if r.mayBeStatic() && r.options.impliesExpiry() && r.keys.last(keptAnywhere, slot) != 0 {
+		r.keys.advance(releasedAt, slot, at)
+	}
+}
+
 // recallKept notes which elements the restored entries refer to, for strandIfKept. A survey would come after the first exchange.
 func (r *Remnants) recallKept(l *Leftovers) {
 	for e := range r.store.All() {
@@ -181,13 +189,19 @@ func (r *Remnants) deleting(key []byte, v crdt.Version) crdt.Version {
 		return v
 	}
 	e, _ := r.store.At(slot)
-	if !e.Deleted && r.keys.last(adoptedAt, slot) != 0 {
-		r.out.TimedOut = append(r.out.TimedOut, crdt.Entry{Key: bytes.Clone(e.Key), Value: bytes.Clone(e.Value), Version: e.Version})
-	}
+	r.timingOut(slot)
 	if r.owners.isAbsent(e.Version.Member) {
 		return byProxy(e.Version)
 	}
 	return v
+}
+
+// timingOut notes that the kernel map no longer has the entry in a slot. If the element had the agent's timer, no program
+// deletes what it referred to.
+func (r *Remnants) timingOut(slot crdt.Slot) {
+	if e, _ := r.store.At(slot); !e.Deleted && r.keys.last(adoptedAt, slot) != 0 {
+		r.out.TimedOut = append(r.out.TimedOut, crdt.Entry{Key: bytes.Clone(e.Key), Value: bytes.Clone(e.Value), Version: e.Version})
+	}
 }
 
 // replacing notes that e is about to be merged with cur, whose element this host has found or owns. If e wins, no program will delete

@@ -162,6 +162,7 @@ func (m *Map) Rebind(t crdt.Timestamp) {
 	m.Backlog.clear()
 	m.Cache.restart()
 	m.Unsettled.clear()
+	m.Endings = Endings{m: m}
 	m.out.Lookup = m.out.Lookup[:0]
 	m.Stamps.SetImportTime(t)
 	m.unbound, m.Uses.heardFrom = false, 0

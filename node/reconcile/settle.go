@@ -177,8 +177,10 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 			m.Counters.Undeleted++
 			m.Undone.note(slot, now)
 			m.Found.deleted(slot)
+			m.Found.searchKept(slot, now)
 			if m.Standby.incoming {
 				m.keys.advance(undoneAt, slot, now)
+				m.Remnants.releaseIfKept(slot, now)
 			}
 		}
 		if m.Standby.Outgoing() && v == verdictKeep && !u.lookup.Present {
@@ -298,6 +300,9 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 		cur, _ := m.Store.At(slot)
 		before = m.Values.fingerprint(contentOf(cur))
 		inPlace = (!cur.Deleted || u.held != 0) && u.lookup.Present && u.touched == 0 && m.keys.prior(slot) != absence
+		if !cur.Deleted && !u.lookup.Present {
+			m.Found.searchKept(slot, now)
+		}
 		adopted = cur.Deleted || cur.Version.Member != m.member
 		if m.keys.hadEntry(slot) || cur.Version.Member == m.member || u.held != 0 { // the kernel had the entry, so the change came later
 			after = cur.Version.Time
@@ -325,6 +330,8 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	v := m.Stamps.ofChange(*u.lookup, made, after)
 	if !u.lookup.Present {
 		v = m.Remnants.deleting(key, v)
+	} else if known {
+		m.Remnants.timingOut(slot) // The timer may have ended the element, and its client come back, between two scans.
 	}
 	slot, won, err := m.mergeChange(crdt.Entry{Key: key, Value: u.lookup.Value, Deleted: !u.lookup.Present, Version: v}, now)
 	if err != nil || !won {

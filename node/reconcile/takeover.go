@@ -46,6 +46,7 @@ type Standby struct {
 	tookOver    int64 // boot: when this host last became the only active one; 0: before this run
 	hadActive   bool  // this host or another one has been active, or another one has written the map
 	otherActive bool  // see SetOtherActive
+	relieved    bool  // In this run, this host has given up the active role, or has seen another host in it.
 
 	// After doubt (boot), the kernel map has every entry that waited. Until a scan that began
 	// later is over, a key that is missing may have been removed on standby. 0: no doubt.
@@ -79,7 +80,7 @@ func (m *Map) StandBy(now, wall int64) {
 	if !m.Standby.now {
 		m.Standby.changes = append(m.Standby.changes, now)
 	}
-	m.Standby.now, m.Standby.doubt = true, math.MaxInt64
+	m.Standby.now, m.Standby.doubt, m.Standby.relieved = true, math.MaxInt64, m.Standby.hadActive
 	m.Standby.from = crdt.Timestamp{Wall: wall}
 	for slot := range m.Store.Slots() { // a clock may have been ahead
 		if e, known := m.Store.At(slot); known && e.Version.Member == m.member && e.Version.Time.Compare(m.Standby.from) > 0 {
@@ -137,7 +138,7 @@ func (b *Backlog) Fill(slots []crdt.Slot) {
 		if !b.keys.pending(slot) {
 			continue
 		}
-		if b.unsettled.Len() > 0 {
+		if len(b.unsettled.keys) > 0 {
 			if e, _ := b.store.At(slot); b.unsettled.find(e.Key) != nil {
 				b.postpone(slot)
 				continue
@@ -150,6 +151,7 @@ func (b *Backlog) Fill(slots []crdt.Slot) {
 // SetOtherActive says whether another member is active now.
 func (s *Standby) SetOtherActive(is bool) {
 	s.otherActive, s.hadActive = is, s.hadActive || is || !s.Idle()
+	s.relieved = s.relieved || is
 }
 
 // On reports whether the map is on standby.

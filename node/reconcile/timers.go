@@ -13,7 +13,8 @@ import (
 // With Options.Pair, the active host runs all timers. Two hosts can be active after a partition, or if an agent was down when
 // its host lost the address. So the role alone does not make a host the owner: see Owners.hasInherited.
 //
-// HAZARD: the first packet on another host comes less than one scan before the timer of the owner fires. The connection then ends.
+// HAZARD: without Options.IdleTimeout, the first packet on another host comes less than one scan before the timer of the owner fires.
+// The connection then ends.
 
 // The caller scans the map at least TimerScans times in each Options.Timer.
 const TimerScans = 8
@@ -102,6 +103,22 @@ func (m *Map) TimerRuns(key []byte, wall, now int64) {
 func (m *Map) claim(slot crdt.Slot, wall, now int64) bool {
 	e, _ := m.Store.At(slot)
 	return m.renew(slot, e, crdt.Version{Time: m.Stamps.Stamp(wall, e.Version.Time).Next(), Member: m.member}, now)
+}
+
+// RestartTimers returns the Transfer that precedes a takeover. The kernel map may already have elements, from this host's last turn or
+// from a handover. Their timers have missed the packets on the other host, and would end live connections.
+func RestartTimers(m *Map, _ Referents) *Transfer {
+	t, s := &Transfer{m: m}, &m.Standby
+	if !m.options.adoptsTimers() || m.options.IdleTimeout == 0 {
+		return t
+	}
+	t.passes = []pass{func(slot crdt.Slot, e crdt.Entry, _, _ int64) {
+		usedElsewhere := s.incoming && !m.Owners.owns(e) || s.Idle() && s.relieved && s.inherited(e)
+		if usedElsewhere && m.keys.prior(slot) != absence {
+			m.out.used(slot, true)
+		}
+	}}
+	return t
 }
 
 // runsTimers reports whether this host runs the timers of all elements, whoever owns them.

@@ -29,6 +29,7 @@ type unsettledKey struct {
 	touched      int64     // boot: when the latest change without a value was made; 0: there was none
 	touchedAgain bool      // there was another one after the lookup
 	scheduled    bool      // the key is in Unsettled.lookups
+	parked       bool      // The key only waits in Endings, and has no lookup scheduled.
 	scanned      *scanRead // what a scan read there then; nil once a record or a write followed
 	scan         scanResult
 	older        *Content // what the kernel may still hold although it is older than the entry; nil: nothing
@@ -129,6 +130,7 @@ func (t touchTimes) age(now int64) (oldest time.Duration) {
 type Unsettled struct {
 	uses     *Uses
 	keys     map[string]*unsettledKey
+	parked   int // This many of the keys are parked.
 	touches  touchTimes
 	since    int64       // boot: since when there have been any
 	lookups  lookupQueue // keys to look up
@@ -141,8 +143,40 @@ type Unsettled struct {
 	upto int64
 }
 
-// Len returns how many keys are unsettled.
-func (s *Unsettled) Len() int { return len(s.keys) }
+// Len returns how many keys are unsettled, without parked ones. A busy map always has parked keys, and nothing needs to wait for them.
+func (s *Unsettled) Len() int { return len(s.keys) - s.parked }
+
+// HidesChanges reports whether an unsettled key may have a change that other members do not know. An element that
+// only waits for its delete has none, and it can wait for many seconds.
+func (s *Unsettled) HidesChanges() bool {
+	if s.Len() == 0 {
+		return false
+	}
+	for _, u := range s.keys {
+		if u.held == 0 || u.held == spared || u.touched != 0 || u.scanned != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// park makes a settled key unsettled, but schedules no lookup.
+func (s *Unsettled) park(key string, u *unsettledKey) {
+	s.keys[key], u.parked = u, true
+	s.parked++
+}
+
+// unpark makes a parked key an ordinary unsettled one at now (boot).
+func (s *Unsettled) unpark(u *unsettledKey, now int64) {
+	if !u.parked {
+		return
+	}
+	if s.Len() == 0 {
+		s.since = now
+	}
+	u.parked = false
+	s.parked--
+}
 
 // spare notes that an element is in use although its entry has ended: a lookup brings that back.
 func (s *Unsettled) spare(key []byte, u *unsettledKey, now int64) {
@@ -168,10 +202,12 @@ func (s *Unsettled) find(key []byte) *unsettledKey {
 // clear settles all keys.
 func (s *Unsettled) clear() {
 	s.keys, s.touches, s.lookups, s.lookedUp = make(map[string]*unsettledKey), make(touchTimes), nil, nil
+	s.parked = 0
 }
 
 // remove settles one key.
 func (s *Unsettled) remove(key string, u *unsettledKey) {
+	s.unpark(u, s.since)
 	delete(s.keys, key)
 	s.touches.count(u.touched, -1)
 }
@@ -179,6 +215,7 @@ func (s *Unsettled) remove(key string, u *unsettledKey) {
 // schedule makes key due for a lookup at a time (boot), and drops what an earlier
 // lookup read.
 func (s *Unsettled) schedule(key string, u *unsettledKey, due int64) {
+	s.unpark(u, due)
 	u.lookup, u.due = nil, due
 	if !u.scheduled {
 		u.scheduled = true
@@ -203,13 +240,15 @@ func (s *Unsettled) again(key []byte, now int64) {
 func (s *Unsettled) add(key []byte, now int64) *unsettledKey {
 	u := s.find(key)
 	if u == nil {
-		if len(s.keys) == 0 {
+		if s.Len() == 0 {
 			s.since = now
 		}
 		u = &unsettledKey{}
 		kept := string(key)
 		s.keys[kept] = u
 		s.schedule(kept, u, now+lookupDelay)
+	} else if u.parked {
+		s.schedule(string(key), u, now+lookupDelay)
 	}
 	return u
 }
@@ -281,7 +320,7 @@ func (s *Unsettled) Unreadable(key string, now int64) {
 // Doubt returns for how long unsettled keys have waited for Record to get every change, or for their
 // lookup. A change without a value waits from when a program made it. Doubt is 0 if no key is unsettled.
 func (s *Unsettled) Doubt(now int64) time.Duration {
-	if len(s.keys) == 0 {
+	if s.Len() == 0 {
 		return 0
 	}
 	return max(time.Duration(now-max(s.upto, s.since)), s.behind(now), s.touches.age(now))

@@ -56,6 +56,7 @@ const (
 	lapsesAt                    // the host stops defending it, see found_timers.go
 	discardedAt                 // a standby first lacked it, see Remnants
 	undoneAt                    // the incoming host of a handover undid its program's delete, see Owners.hasEndedHere
+	unkeptAt                    // the agent deleted an unused element that referred to it, see Endings
 	useTimes
 )
 

@@ -135,6 +135,15 @@ func (v *Values) latest(value []byte) int64 {
 	return at
 }
 
+// lead returns by how much the latest time in a is later than the same time in b, or 0.
+func (v *Values) lead(a, b []byte) time.Duration {
+	if v.later == nil {
+		return 0
+	}
+	_, by := v.later(a, b)
+	return by
+}
+
 // isZero reports whether nothing that counts is in a value.
 func (v *Values) isZero(c Content) bool {
 	return !c.Present || !slices.ContainsFunc(v.reduce(v.counted(), c, 0), func(b byte) bool { return b != 0 })

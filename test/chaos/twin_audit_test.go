@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -13,12 +14,16 @@ import (
 
 // audit remembers the first change that a host's agents make to a connection of a twin.
 // A wrong write harms a packet only if a client or a port returns, so the audit finds many more faults than the packets do.
-type audit struct{ first atomic.Pointer[string] }
+type audit struct {
+	log   *slog.Logger // It gets every change.
+	first atomic.Pointer[string]
+}
 
 // note records that the agent has done something to an element.
 func (a *audit) note(m mapwatch.Map, did string, key []byte) {
-	if table, twin := strings.CutPrefix(m.Shape().Target, twinPin); twin && table != twinUsers && a.first.Load() == nil {
+	if table, twin := strings.CutPrefix(m.Shape().Target, twinPin); twin && table != twinUsers {
 		change := fmt.Sprintf("%s %s %x", did, table, key)
+		a.log.Debug("the agent " + change)
 		a.first.CompareAndSwap(nil, &change)
 	}
 }
@@ -36,9 +41,15 @@ func (a *audit) applied(m mapwatch.Map, ops []mapwatch.Op) {
 	}
 }
 
+// fakeTimers are the methods of the fake kernel's timers.
+type fakeTimers interface {
+	mapwatch.Timers
+	Armed() (func(key []byte) bool, error)
+}
+
 // auditedTimers records the calls that replace a program's timer. Start leaves such a timer alone.
 type auditedTimers struct {
-	mapwatch.Timers
+	fakeTimers
 	m *gatedMap
 }
 
@@ -47,7 +58,7 @@ func (m *gatedMap) Timers(idle time.Duration, value layout.Layout) (mapwatch.Tim
 	if err != nil {
 		return nil, err
 	}
-	return auditedTimers{timers, m}, nil
+	return auditedTimers{timers.(fakeTimers), m}, nil
 }
 
 func (t auditedTimers) note(did string, keys [][]byte) {
@@ -60,17 +71,17 @@ func (t auditedTimers) note(did string, keys [][]byte) {
 
 func (t auditedTimers) Restart(keys [][]byte) error {
 	t.note("restarted the timer of", keys)
-	return t.Timers.Restart(keys)
+	return t.fakeTimers.Restart(keys)
 }
 
 func (t auditedTimers) Stop(keys [][]byte) error {
 	t.note("stopped the timer of", keys)
-	return t.Timers.Stop(keys)
+	return t.fakeTimers.Stop(keys)
 }
 
 func (t auditedTimers) Running(keys [][]byte) ([]int, error) {
 	t.note("replaced the timer of", keys)
-	return t.Timers.Running(keys)
+	return t.fakeTimers.Running(keys)
 }
 
 // auditedTally records additions to counters.

@@ -176,11 +176,12 @@ func (r *twinRun) failOver() error {
 		return err
 	}
 	r.kill(r.active)
-	r.active = r.hosts[1]
+	clients := r.clients
+	r.active, r.clients = r.hosts[1], nil // No packet comes before the takeover.
 	if err := r.pass(tableRead); err != nil {
 		return err
 	}
-	for connection, c := range r.clients {
+	for connection, c := range clients {
 		if got := successor.serverOf(connection); got != c.translation {
 			return fmt.Errorf("another server: after the failover, connection %d goes to %q instead of %x", connection, fmt.Sprintf("%x", got), c.translation)
 		}

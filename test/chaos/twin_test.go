@@ -149,7 +149,7 @@ func (r *twinRun) verdict(err error) error {
 func (r *twinRun) boot(index int) (*chaosHost, *twin) {
 	uptime := time.Hour + 400*time.Hour*time.Duration(r.members-1-(index+r.members-r.twin.oldest)%r.members) + time.Duration(index)*313*time.Millisecond
 	h := &chaosHost{index: index}
-	h.clock.since = time.Now()
+	h.clock.since, h.audit.log = time.Now(), r.log.With("on", chaosID(index))
 	h.boot(&r.chaosStory, time.Now().Add(-uptime))
 	h.newAddr()
 	program, _ := loadTwin(r.twin.kind, h.kernel, h.booted) // suggestFor has loaded this kind
@@ -375,6 +375,9 @@ func (r *twinRun) tick() error {
 // send passes one packet through the active host and through the oracle, and compares the results.
 func (r *twinRun) send(connection int, c *twinClient) error {
 	want, got := r.oracle.packet(connection), r.twins[r.active.index].packet(connection)
+	if got.begun || !c.busy() {
+		r.log.Debug(fmt.Sprintf("packet of %x, translated to %x", flowKey(connection), got.translation), "on", chaosID(r.active.index), "begun", got.begun)
+	}
 	var harm string
 	switch {
 	case want.dropped != "":
@@ -413,7 +416,8 @@ func (r *twinRun) endTraffic() error {
 		}
 	}
 	for i, program := range r.twins {
-		if program != nil {
+		// After a move, elements have the agent's timers, and only a running agent deletes what these elements keep.
+		if program != nil && (r.hosts[i].agent != nil || !r.has("reroute", "switchover")) {
 			if err := leftovers(r.hosts[i], program); err != nil {
 				return err
 			}

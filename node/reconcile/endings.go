@@ -1,0 +1,150 @@
+package reconcile
+
+import "github.com/mapgossip/mapgossip/crdt"
+
+// The packets of a connection can move to this host at any time, and the old owner's cleanup may end the connection before a scan
+// has seen them here. So with Options.IdleTimeout, the agent looks an element up just before it applies another member's delete.
+// If a program has used the element, the element gets a new version instead.
+//
+// A kept element shows no use itself, so it waits until the uses of its keepers are known. Usually a keeper ends at the same
+// time, and its lookup settles that. Otherwise the kept element waits for a scan of all keepers.
+//
+// HAZARD: the kernel map is nearly full, or more than maxEndings elements wait. The oldest ones are then deleted early, and a
+// connection in use lacks its kept element until Removed has restored it.
+
+// maxEndings bounds the memory of Endings. Each waiting element also counts against maxRemoved.
+const maxEndings = maxRemoved / 2
+
+// Endings has the elements whose entries other members have deleted, until their last lookup.
+//
+// Their keys are parked in Unsettled. Any other event for such a key schedules an ordinary lookup, which then decides.
+type Endings struct {
+	m       *Map
+	all     endingQueue
+	unkept  endingQueue // A keeper of these elements has ended unused. They are in all, too.
+	budget  int         // The next Ready takes so many elements that are due.
+	hurried bool        // See Hurry.
+}
+
+// endingQueue has keys in the order of their arrival. Some of them are no longer parked.
+type endingQueue struct {
+	keys  []endingKey
+	until int64 // boot: the keys from before then are due
+}
+
+type endingKey struct {
+	key string
+	u   *unsettledKey
+	at  int64 // boot
+}
+
+func (q *endingQueue) due() bool { return len(q.keys) > 0 && q.keys[0].at < q.until }
+
+// popTo removes the oldest key, and appends it to keys if it is still parked.
+func (q *endingQueue) popTo(keys []string) []string {
+	k := q.keys[0]
+	if q.keys[0], q.keys = (endingKey{}), q.keys[1:]; k.u.parked {
+		return append(keys, k.key)
+	}
+	return keys
+}
+
+// add queues a settled key whose entry has just ended. held is as endOf returns it.
+func (e *Endings) add(slot crdt.Slot, key []byte, held fingerprint, now int64) *unsettledKey {
+	m, k := e.m, endingKey{string(key), &unsettledKey{held: held}, now}
+	m.keys.unset(slot, flagWrite) // Both flags are about the entry that has ended.
+	m.keys.unset(slot, flagFailed)
+	m.Unsettled.park(k.key, k.u)
+	e.all.keys = append(e.all.keys, k)
+	if at := m.keys.last(unkeptAt, slot); at != 0 && now-at < hearDelay {
+		e.unkept.keys = append(e.unkept.keys, k)
+	}
+	return k.u
+}
+
+// replacing notes that a tombstone is about to be merged with cur. If this host's cleanup was first, no lookup will read the element.
+func (e *Endings) replacing(slot crdt.Slot, cur, tombstone crdt.Entry, now int64) {
+	u := e.m.Unsettled.find(cur.Key)
+	if gone := e.m.keys.prior(slot) == absence || u != nil && u.told[byProgram]; gone && tombstone.Compare(cur) > 0 {
+		e.unkeep(cur, now)
+	}
+}
+
+// unkeep shortens the wait of all that an ended, unused element refers to.
+func (e *Endings) unkeep(keeper crdt.Entry, now int64) {
+	if !e.m.options.Keeps {
+		return
+	}
+	for to, key := range e.m.Leftovers.keptBy(keeper) {
+		to.Endings.keeperEnded(key, now)
+	}
+}
+
+// keeperEnded is unkeep for one kept key. The key's own tombstone may still be on its way.
+func (e *Endings) keeperEnded(key []byte, now int64) {
+	if u := e.m.Unsettled.find(key); u != nil && u.parked && len(e.unkept.keys) < maxEndings {
+		e.unkept.keys = append(e.unkept.keys, endingKey{string(key), u, now})
+	} else if slot, known := e.m.Store.Find(key); known {
+		e.m.keys.advance(unkeptAt, slot, now)
+	}
+}
+
+// KeepersKnown notes that no keeper is about to be revived at now, and that scans have shown all uses before scanned. Both are boot times.
+func (e *Endings) KeepersKnown(scanned, now int64) {
+	e.all.until, e.unkept.until = scanned-hearDelay, now // A keeper's tombstone can come a little after that of its kept element.
+}
+
+// Hurry ends all waiting, because the agent is about to give up the map. No program deletes a kept element whose keeper is gone.
+func (e *Endings) Hurry() { e.hurried = true }
+
+// Due reports whether a kept element has waited long enough.
+func (e *Endings) Due() bool { return e.unkept.due() || e.all.due() }
+
+// Admit lets the next Ready have at most limit of the elements that are Due, so that a burst does not stall the event loop.
+func (e *Endings) Admit(limit int) { e.budget = limit }
+
+// mayWait reports whether so many elements can stay in the kernel map for now. They take at most half of its free capacity, because
+// programs of this host may insert elements, too.
+func (e *Endings) mayWait(elements int) bool {
+	return e.m.options.Kept > 0 && !e.hurried && len(e.all.keys) <= maxEndings && e.m.Room.holds(2*elements)
+}
+
+// take returns at most limit keys to look up now. A key can occur twice.
+func (e *Endings) take(limit int) (keys []string) {
+	for len(keys) < limit {
+		switch {
+		case e.budget > 0 && e.unkept.due():
+			keys, e.budget = e.unkept.popTo(keys), e.budget-1
+		case e.budget > 0 && e.all.due():
+			keys, e.budget = e.all.popTo(keys), e.budget-1
+		case len(e.all.keys) > 0 && !e.mayWait(e.m.Unsettled.parked-len(keys)):
+			keys = e.all.popTo(keys)
+		default:
+			return keys
+		}
+	}
+	return keys
+}
+
+// LookedUp takes what the kernel holds at a key of Ready.Ending: one content, one for each CPU if these differ, or none if the
+// lookup has failed. It queues the delete of an unused element, and leaves all other cases to an ordinary lookup.
+func (e *Endings) LookedUp(key string, kernel []Content, now int64) {
+	m, u := e.m, e.m.Unsettled.keys[key]
+	slot, _ := m.Store.Find([]byte(key))
+	switch {
+	case u == nil || !u.parked: // The key has occurred before, or TimerRuns has spared the element.
+	case len(kernel) != 1 || kernel[0].Present && m.Values.fingerprint(kernel[0]) != m.keys.prior(slot):
+		m.Unsettled.schedule(key, u, now)
+	case kernel[0].Present && m.Uses.revives(slot, u.held, kernel[0], now):
+		m.Unsettled.spare([]byte(key), u, now)
+	default:
+		m.Unsettled.remove(key, u)
+		if u.older != nil {
+			m.Backlog.restated = append(m.Backlog.restated, slot)
+		}
+		m.Backlog.write(slot)
+		if kernel[0].Present {
+			e.unkeep(crdt.Entry{Key: []byte(key), Value: kernel[0].Value}, now)
+		}
+	}
+}
