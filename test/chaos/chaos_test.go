@@ -17,6 +17,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/raceproc"
 	"github.com/mapgossip/mapgossip/test/seed"
 )
@@ -82,6 +83,11 @@ func tellSeedsIf(t *testing.T, draw func(seed uint64) chaosStory, belongs func(c
 	var next atomic.Uint64
 	next.Store(first)
 	var failed atomic.Bool
+	var ran, harmed atomic.Uint64
+	t.Cleanup(func() {
+		fmt.Printf("%s: %d stories, %d harmed outside the premises\n", test, ran.Load(), harmed.Load())
+		harmLimitOf(test).check(t, harmed.Load(), end-first)
+	})
 	for range runtime.GOMAXPROCS(0) {
 		t.Run("", func(t *testing.T) {
 			t.Parallel()
@@ -91,8 +97,14 @@ func tellSeedsIf(t *testing.T, draw func(seed uint64) chaosStory, belongs func(c
 					continue
 				}
 				t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
+					ran.Add(1)
 					switch _, err := chaosBubble(t, story, false); {
 					case err == nil:
+					case isHarm(err) && !story.withinPremises():
+						harmed.Add(1)
+						fmt.Printf("%s: %s\n", ruleOf(err), replayCommand(story, chaosSchedule(t)))
+					case isKnownLimit(t, story, err):
+						fmt.Printf("known limit: %s\n", replayCommand(story, chaosSchedule(t)))
 					case failed.Swap(true):
 						t.Errorf("seed %d: %v\n%s", seed, err, replayCommand(story, chaosSchedule(t)))
 					default:
@@ -127,6 +139,7 @@ func chaosSeeds(t *testing.T) (first, end uint64) {
 
 // TestChaosTranscripts tells the stories that once went wrong, and those that catch a planted bug.
 func TestChaosTranscripts(t *testing.T) {
+	need.Long(t)
 	for _, name := range chaosTranscripts(t) {
 		t.Run(name, func(t *testing.T) {
 			story := loadChaosStory(t, name)

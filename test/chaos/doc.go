@@ -12,6 +12,7 @@
 //
 // In stories of a third kind, hosts run twins of a NAT, a firewall or a balancer, and the agents
 // have a configuration with mistakes (twin_test.go). The same twin without agents is the oracle.
+// Each known way to lose or leak a connection is a transcript in testdata/limits.
 //
 // # What a seed repeats
 //
@@ -19,11 +20,7 @@
 // its virtual time. A seed also fixes the random numbers that the network and each agent get,
 // and so the IDs with which the members start.
 //
-// A seed does not repeat the run. The Go runtime picks the order of goroutines, of timers that
-// are due at the same instant, of the cases of a select and of map iteration, and it seeds
-// hash/maphash. memberlist draws from the global source of math/rand. So two runs differ
-// within their first virtual second: other packets are lost, and other members exchange.
-//
-// HAZARD: a story that failed can pass the next time, and the reverse. Every failure is real:
-// tell the story again with -count=100 -failfast.
+// In an ordinary build, a seed does not repeat the run. The Go runtime picks the order of goroutines,
+// timers, select cases and map iteration, so a story that failed can pass the next time. make replay
+// and the soak take these orders from a second seed, the schedule (exact_test.go).
 package chaos

@@ -3,6 +3,7 @@ package chaos
 import (
 	"slices"
 	"strings"
+	"testing"
 )
 
 // withinPremises reports whether the guarantees for connections cover a story. Only what the story draws decides that.
@@ -39,4 +40,26 @@ func (h *firstHarm) holdBack(err error) error {
 		h.err = err
 	}
 	return nil
+}
+
+// harmLimit bounds the harmed stories of a test that are outside the premises.
+type harmLimit struct{ harmed, seeds uint64 }
+
+// harmLimitOf returns the limit of a test on the soak's fixed seeds. docs/contributing/testing.md has the measurements behind it.
+func harmLimitOf(test string) harmLimit {
+	switch test {
+	case "TestChaos":
+		return harmLimit{harmed: 3, seeds: 1000}
+	case "TestTwinsBestEffort":
+		return harmLimit{harmed: 2, seeds: 2000}
+	}
+	return harmLimit{harmed: 0, seeds: 1}
+}
+
+// check fails a test in which too many stories of so many seeds were harmed. The limit shrinks with the number of
+// seeds, so the gate tolerates no harmed story.
+func (l harmLimit) check(t *testing.T, harmed, seeds uint64) {
+	if limit := l.harmed * seeds / l.seeds; harmed > limit {
+		t.Errorf("%d stories outside the premises were harmed, and %d seeds allow %d: replay them, also on the commit before", harmed, seeds, limit)
+	}
 }

@@ -21,6 +21,7 @@ func storyKinds() map[string]func(seed uint64) chaosStory {
 		"autoscaler": drawAutoscaler,
 		"chaos":      drawChaosStory,
 		"neighbours": drawNeighbours,
+		"moves":      drawMoves,
 		"numbered":   drawNumbered,
 		"twins":      drawTwin,
 	}

@@ -13,7 +13,7 @@ const chaosPatience = 30 * time.Second
 // shortenChaos leaves out what is not needed for the story to break the same
 // rule, as long as its patience lasts. It returns how the short one breaks it, too.
 func shortenChaos(t *testing.T, story chaosStory, broken error) (chaosStory, error) {
-	rule, _, _ := strings.Cut(broken.Error(), ":")
+	rule := ruleOf(broken)
 	end := time.Now().Add(chaosPatience)
 	runs := 2 // the order of goroutines is not in the story
 	if exactBuild() {
