@@ -94,7 +94,7 @@ test-hosts:
 
 test-chaos:
 	MAPGOSSIP_CHAOS=200 $(GOTEST) -run '^TestChaos$$' ./test/chaos
-	MAPGOSSIP_CHAOS=32 $(GOTEST) -run '^Test(Twins|NumberedTwin)$$' ./test/chaos
+	MAPGOSSIP_CHAOS=32 $(GOTEST) -run '^Test(Twins|TwinsBestEffort|TwinMoves|NumberedTwin)$$' ./test/chaos
 
 # The race detector makes the many tests of node and gossip take five times as long. A file has the tests of one
 # feature, so the gate takes the first of each file that is not long, and the soak all.

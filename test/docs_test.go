@@ -160,8 +160,8 @@ func TestMakeNamesTests(t *testing.T) {
 // makefiles returns the text of the Makefile with what it includes.
 func makefiles(t *testing.T) string {
 	t.Helper()
-	files := read(t, func(path string) bool { return path == "Makefile" || path == "test/soak.mk" })
-	return files["Makefile"] + files["test/soak.mk"]
+	files := read(t, func(path string) bool { return path == "Makefile" || strings.HasSuffix(path, ".mk") })
+	return files["Makefile"] + files["test/soak.mk"] + files["test/replay.mk"]
 }
 
 // TestArchitecture: the files that docs/contributing/architecture.md names exist, and have what it says is in them.

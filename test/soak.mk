@@ -1,13 +1,11 @@
-# The soak: every test that the gate leaves out, with fresh seeds. Each part is the target soak-PART, and is
-# meant to take at most 30 minutes on two idle cores. docs/contributing/testing.md says when to run which.
+# The soak: the long tests. Each part is the target soak-PART. The default parts take at most two hours together on
+# two idle cores. docs/contributing/testing.md says which changes need the other parts.
 
-PARTS ?= packages race sockets simulation explore chaos-1 chaos-2 twins planted fuzz \
-	hosts programs scale churn lab nat nat-fexit tutorial page release debian selinux kubernetes bench \
-	$(foreach suite,table hooks agents conformance,$(addprefix $(suite)-,$(KERNELS)))
+PARTS ?= twins moves chaos-1 limits ordinary planted fuzz race sample-5.10 sample-newest nat nat-fexit tutorial
 
-soak: ## PARTS="chaos-1 nat hooks-6.12": the long tests, with fresh seeds; by default all parts, which takes hours
+soak: ## PARTS="moves nat hooks-6.12": the long tests, by default two hours of them; MAPGOSSIP_SEED=fresh draws new seeds
 	@$(ROOT) true
-	@MAPGOSSIP_SEED=$${MAPGOSSIP_SEED:-fresh} .ci/stages -k $(addprefix soak-,$(PARTS))
+	@.ci/stages -k $(addprefix soak-,$(PARTS))
 
 # sudo passes no variable on.
 ROOTTEST = $(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) MAPGOSSIP_SEED=$${MAPGOSSIP_SEED:-} $(GOTEST)
@@ -27,16 +25,28 @@ soak-simulation: # test-bench has the 100 members of TestSimulation
 
 soak-explore: explore
 
-soak-chaos-1:
-	MAPGOSSIP_CHAOS=0-1000 $(GOTEST) -run '^TestChaos$$' ./test/chaos
-	MAPGOSSIP_CHAOS=0-500 $(GOTEST) -run '^TestAutoscaler$$' ./test/chaos
+# With -v, go test would list thousands of stories. Run in the package's folder, it prints the counts of passing tests without that.
+STORIES = $(GO) test -C test/chaos -count=1 -vet=off -timeout $(TIMEOUT)
 
-soak-chaos-2:
-	MAPGOSSIP_CHAOS=1000-2000 $(GOTEST) -run '^TestChaos$$' ./test/chaos
-	MAPGOSSIP_CHAOS=500-1000 $(GOTEST) -run '^TestAutoscaler$$' ./test/chaos
+soak-chaos-1: overlay
+	MAPGOSSIP_CHAOS=0-1000 $(STORIES) $(EXACT) -run '^TestChaos$$'
+	MAPGOSSIP_CHAOS=0-500 $(STORIES) $(EXACT) -run '^TestAutoscaler$$'
 
-soak-twins:
-	MAPGOSSIP_CHAOS=2000 $(GOTEST) -run '^Test(Twins|TwinsWithLeftovers|NumberedTwin)$$' ./test/chaos
+soak-chaos-2: overlay
+	MAPGOSSIP_CHAOS=1000-2000 $(STORIES) $(EXACT) -run '^TestChaos$$'
+	MAPGOSSIP_CHAOS=500-1000 $(STORIES) $(EXACT) -run '^TestAutoscaler$$'
+
+soak-twins: overlay
+	MAPGOSSIP_CHAOS=2000 $(STORIES) $(EXACT) -run '^Test(Twins|TwinsBestEffort|NumberedTwin)$$'
+
+soak-moves: overlay
+	MAPGOSSIP_CHAOS=1000 $(STORIES) $(EXACT) -run '^TestTwinMoves$$'
+
+soak-limits: test-replay
+	$(STORIES) $(EXACT) -run '^Test(KnownLimits|ChaosTranscripts)$$'
+
+soak-ordinary: # Go's own runtime also preempts goroutines, and runs them in parallel.
+	MAPGOSSIP_CHAOS=100 $(STORIES) -run '^Test(Chaos|Autoscaler|Twins|TwinMoves|NumberedTwin)$$'
 
 soak-planted:
 	MAPGOSSIP_CHAOS_PLANTED=200 $(GOTEST) -v -run '^TestChaosPlanted$$' ./test/chaos
@@ -48,7 +58,8 @@ soak-fuzz: fuzz
 # an agent must stop in time (package overdue).
 PROGRAM_HOSTS := ^(TestBalancers|TestDnsdist|TestGateways|TestKeepalived|TestXDPFilter)$$
 soak-hosts:
-	MAPGOSSIP_TRANSCRIPT= $(ROOTTEST) -tags e2e,realtime -skip '$(PROGRAM_HOSTS)|^TestChurn$$|^TestNative$$' ./test
+	$(ROOTTEST) -tags e2e,realtime -skip '$(PROGRAM_HOSTS)|^TestChurn$$|^TestNative$$|^TestIncidents$$' ./test
+	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) MAPGOSSIP_LAB=guests MAPGOSSIP_TRANSCRIPT= $(GOTEST) -tags e2e,realtime -run '^TestIncidents$$' ./test
 
 soak-programs:
 	$(ROOTTEST) -tags e2e -run '$(PROGRAM_HOSTS)' ./test
@@ -97,6 +108,9 @@ soak-bench: test-bench
 # One part for each suite of test/cmd/kernels and each kernel.
 soak-table-%:
 	$(GO) run ./test/cmd/kernels -check -suites table -kernels $*
+
+soak-sample-%:
+	$(GO) run ./test/cmd/kernels -suites gate -kernels $* -preempt full
 
 soak-hooks-%:
 	$(GO) run ./test/cmd/kernels -suites hooks -kernels $*
