@@ -67,7 +67,10 @@ func openReleased(t *testing.T, name string, dump []Entry, prepare func(*Config,
 				}
 			}
 			target := "/sys/fs/bpf/" + name
-			inKernel[name] = kernel.AddMap(mapwatch.Shape{Target: target, Type: m.Type, KeyBytes: m.KeyBytes, ValueBytes: m.ValueBytes})
+			// With the saved ID, an empty map would be the agent's old one, which a program has flushed.
+			for inKernel[name] == nil || inKernel[name].Shape().ID == m.ID {
+				inKernel[name] = kernel.AddMap(mapwatch.Shape{Target: target, Type: m.Type, KeyBytes: m.KeyBytes, ValueBytes: m.ValueBytes})
+			}
 			c.Maps = append(c.Maps, MapConfig{Name: name, Target: target, MapOptions: MapOptions{Fields: m.Configured, Types: m.Types}})
 		}
 		if prepare != nil {
