@@ -121,3 +121,17 @@ func TestKeeperTravelsWithKept(t *testing.T) {
 		}
 	})
 }
+
+// TestOthersCountsReviveNothing ends a connection just after the other host's agent has added its last packets to the copy.
+func TestOthersCountsReviveNothing(t *testing.T) {
+	for delay := time.Duration(0); delay < 4*time.Second; delay += 500 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			a, b := idleConnection(t, func(c *Config, _ *natHost) { c.Maps[1].Fields = "value[0:8]: local\nvalue[12:16]: count" })
+			a.packet(t, 1)
+			pass(delay)
+			a.end()
+			pass(10 * time.Second)
+			wantHalves(t, fmt.Sprint("with a delete after ", delay), false, false, a.natHost, b.natHost)
+		})
+	}
+}

@@ -363,10 +363,11 @@ func (p *Part) Normal(dst, b []byte, h *Host) []byte {
 	return dst
 }
 
-// IsBlank reports whether a value in shared form has only zeros where Host clears the bytes of a new element.
+// IsBlank reports whether a value in shared form has only zeros in the Local fields that Host clears in a new element.
+// Count fields are left out, because the agent adds other hosts' counts to them.
 func (p *Part) IsBlank(b []byte) bool {
 	for i := range p.fields {
-		if f := &p.fields[i]; (f.kind == Local || f.kind == Count) && !f.initial && f.applies(b) {
+		if f := &p.fields[i]; f.kind == Local && !f.initial && f.applies(b) {
 			for j := range f.bytes {
 				if b[f.at+j]&f.own(j) != 0 {
 					return false
