@@ -175,14 +175,14 @@ var chaosPlants = []chaosPlant{
 		old:   "if from != \"\" && m.Owners.endsByProxy(",
 		new:   "if false && m.Owners.endsByProxy(",
 		story: "twin-owner-returns-to-an-idle-connection.txt",
-		rule:  "connection harmed",
+		rule:  "interference",
 	},
 	{
 		name:  "a restored element stays although nothing refers to it",
 		file:  "../../node/reconcile/remnants.go",
 		old:   "r.keys.last(copiedAt, slot); at != 0 &&",
 		new:   "r.keys.last(copiedAt, slot); false &&",
-		story: "twin-restart-strands-a-reverse-element.txt",
+		story: "twin-incoming-host-refuses-a-delete.txt",
 		rule:  "connection left",
 	},
 }
