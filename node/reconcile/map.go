@@ -422,7 +422,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		if m.Found.contests(slot, cur, e, from, joining, now) || m.refuses(slot, cur, e, from, now) {
 			return slot, false, nil
 		}
-		if m.Found.startedWith(slot, cur) || m.Owners.owns(cur) && !cur.Deleted && !e.Deleted {
+		if m.Found.startedWith(slot, cur) || (m.Owners.owns(cur) || m.Standby.incoming) && !cur.Deleted && !e.Deleted {
 			m.Remnants.replacing(cur, e, &m.Values)
 		}
 		if m.answersForDrop(cur, e) {

@@ -47,7 +47,9 @@ func (r *Remnants) end(slot crdt.Slot, e crdt.Entry, wall, now int64) (v crdt.Ve
 		return v, false
 	}
 	timeout := r.options.IdleTimeout
-	if at := r.released(slot); at != 0 {
+	// While a handover lasts, a stranded entry gets its full time: what refers to it may still be on its way.
+	waits := r.owners.standby.incoming && r.keys.last(copiedAt, slot) != 0
+	if at := r.released(slot); at != 0 && !waits {
 		switch {
 		case r.owners.isAbsent(e.Version.Member), e.Version.Member == r.owners.member:
 			return byProxy(e.Version), r.isUnreferred(slot, at)
@@ -204,8 +206,8 @@ func (r *Remnants) timingOut(slot crdt.Slot) {
 	}
 }
 
-// replacing notes that e is about to be merged with cur, whose element this host has found or owns. If e wins, no program will delete
-// what only that element referred to.
+// replacing notes that e is about to be merged with cur, whose element this host has found, owns or is taking over. If e wins,
+// no program will delete what only that element referred to.
 func (r *Remnants) replacing(cur, e crdt.Entry, values *Values) {
 	if r.options.impliesExpiry() && e.Compare(cur) > 0 && !values.Same(contentOf(cur), contentOf(e)) {
 		r.out.TimedOut = append(r.out.TimedOut, crdt.Entry{Key: bytes.Clone(cur.Key), Value: bytes.Clone(cur.Value), Version: cur.Version})
