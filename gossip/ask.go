@@ -233,7 +233,7 @@ func (q *queries) reply(ctx context.Context, p *peer, a wire.Ask) (body []byte, 
 	case wire.AskCopy:
 		body, err = q.replyCopy(ctx, a.Body)
 	case wire.AskView:
-		body, err = q.replyView(ctx)
+		body, err = q.replyView(ctx, p)
 	case wire.AskKeys, wire.AskInstallKey, wire.AskUseKey, wire.AskRemoveKey:
 		body, err = q.replyKeys(p.Node, a.Kind, a.Body)
 	case wire.AskBuckets:
@@ -302,12 +302,12 @@ func (c *Cluster) Views(ctx context.Context) []Answer[View] {
 	return askAll(ctx, c.queries, wire.AskView, nil, wire.DecodeView)
 }
 
-func (q *queries) replyView(ctx context.Context) ([]byte, error) {
+func (q *queries) replyView(ctx context.Context, p *peer) ([]byte, error) {
 	v, err := q.view(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return v.Encode(), nil
+	return v.Encode(p.capabilities()), nil
 }
 
 // Comparison reads a map of another member, and merges nothing here or there. It is not

@@ -115,6 +115,9 @@ type MapView struct {
 	Entries    int
 	Tombstones int
 	Pending    int // entries that the kernel map does not have yet
+
+	// NoticeDelay is how long the member takes to notice a new element, or 0 if unknown. It needs CapOptionalFields.
+	NoticeDelay time.Duration
 }
 
 // MemberView is one other member of a View.
@@ -125,17 +128,21 @@ type MemberView struct {
 	LastSync time.Time // zero: never
 }
 
-// Encode returns the body of an answer.
-func (v View) Encode() []byte {
+// Encode returns the body of an answer for a member with these capabilities.
+func (v View) Encode(to Capabilities) []byte {
 	w := newBody(2, 64*(len(v.Maps)+len(v.Members))+64)
 	w.array(len(v.Maps))
 	for _, m := range v.Maps {
-		w.array(5)
+		delay := m.NoticeDelay > 0 && to.Has(CapOptionalFields)
+		w.array(5 + optional(delay))
 		w.text(m.Name)
 		w.blob(m.Digest[:])
 		w.number(m.Entries)
 		w.number(m.Tombstones)
 		w.number(m.Pending)
+		if delay {
+			w.int(int64(m.NoticeDelay))
+		}
 	}
 	w.array(len(v.Members))
 	for _, m := range v.Members {
@@ -160,6 +167,9 @@ func DecodeView(body []byte) (View, error) {
 			r.record(5, func() {
 				m := MapView{Name: r.name(MaxMapNameBytes), Digest: r.digest()}
 				m.Entries, m.Tombstones, m.Pending = r.number(most), r.number(most), r.number(most)
+				if r.more() {
+					m.NoticeDelay = time.Duration(max(0, r.int()))
+				}
 				v.Maps = append(v.Maps, m)
 			})
 		})

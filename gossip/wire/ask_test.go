@@ -69,7 +69,7 @@ func sampleBodies() map[string][]byte {
 	w.blob(b.Encode(sampleSender))
 	digests := newBody(1, 8*crdt.Buckets)
 	digests.blob(make([]byte, 8*crdt.Buckets))
-	return map[string][]byte{"held": sampleCopy().Encode(), "view": sampleView().Encode(), "keys": sampleKeys().Encode(), "bucket": w.body(), "buckets": digests.body(),
+	return map[string][]byte{"held": sampleCopy().Encode(), "view": sampleView().Encode(AllCapabilities), "keys": sampleKeys().Encode(), "bucket": w.body(), "buckets": digests.body(),
 		"holdings": sampleHoldings().Encode(AllCapabilities), "roster": sampleRoster().Encode(AllCapabilities), "past": samplePast().Encode(),
 		"handover": sampleHandover().Encode(), "handover-ask": sampleHandoverAsk().Encode(), "ticket": EncodeTicket(1<<63 + 5),
 		"survey": sampleSurvey().Encode(), "survey-ask": sampleSurveyAsk().Encode()}
@@ -181,7 +181,7 @@ func TestHostileTextIsMadeReadable(t *testing.T) {
 	}
 	v := sampleView()
 	v.Members[0].Node = "host\x1b"
-	if _, err := DecodeView(v.Encode()); !errors.Is(err, ErrMalformed) {
+	if _, err := DecodeView(v.Encode(AllCapabilities)); !errors.Is(err, ErrMalformed) {
 		t.Errorf("a member with a name that clears screens: %v", err)
 	}
 }

@@ -135,7 +135,7 @@ func fullestMessages(t *testing.T, to wire.Capabilities) []message {
 		{"Roster.Encode", "DecodeRoster", full(t, wire.Roster{Gone: []wire.Gone{{Meta: meta, State: wire.Left, Since: now}}}).Encode(to)},
 		{"Survey.Encode", "DecodeSurvey", full(t, wire.Survey{}).Encode()},
 		{"SurveyAsk.Encode", "DecodeSurveyAsk", full(t, wire.SurveyAsk{}).Encode()},
-		{"View.Encode", "DecodeView", full(t, wire.View{Members: []wire.MemberView{{State: wire.Alive, LastSync: now}}}).Encode()},
+		{"View.Encode", "DecodeView", full(t, wire.View{Members: []wire.MemberView{{State: wire.Alive, LastSync: now}}}).Encode(to)},
 
 		{"EncodeBucketAsk", "DecodeBucketAsk", wire.EncodeBucketAsk(shape.Name, 1, 1)},
 		{"EncodeBuckets", "DecodeBuckets", wire.EncodeBuckets(digests)},
