@@ -83,6 +83,7 @@ type binding struct {
 
 	capture  capture
 	scan     scanState
+	delays   delays
 	survey   hostmap.Survey
 	futures  clock.Futures
 	reported gossip.Missing // to the cluster

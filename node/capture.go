@@ -82,6 +82,9 @@ func (cp *capturer) fault() error { return cp.err }
 // source returns the channel of batches. Only the goroutine of replicator.run may call it between iterations.
 func (cp *capturer) source() <-chan mapwatch.Batch { return cp.batches }
 
+// backlog reports whether batches wait for the event loop.
+func (cp *capturer) backlog() bool { return len(cp.batches) > 0 }
+
 // sourceClosed notes that the Node stops, or opens another Watch.
 func (cp *capturer) sourceClosed() { cp.batches = nil }
 
@@ -288,6 +291,11 @@ func (cp *capturer) scanInterval(mode mapwatch.Mode) time.Duration {
 	return cmp.Or(cp.scanEvery, DefaultScanInterval)
 }
 
+// scansByDefault reports whether scans are the only capture of a map, and the operator has not set their interval.
+func (cp *capturer) scansByDefault(b *binding) bool {
+	return cp.scanEvery == 0 && b.capture.scanInterval == scanOnlyInterval
+}
+
 // isStale reports whether another Watch must take the place of the present one, and logs
 // why.
 func (cp *capturer) isStale() bool {
@@ -454,6 +462,9 @@ func (cp *capturer) record(batch *mapwatch.Batch, first, now int64) {
 		}
 		if i%reconcile.PrefetchKeys == 0 { // with several maps, this helps the one that changes most
 			b.state.Prefetch(len(batch.Changes)-i, func(j int) []byte { return batch.Changes[i+j].Key })
+		}
+		if (i == 0 || batch.Changes[i-1].Map != c.Map) && !c.Inherited { // The first record of a run is its oldest.
+			b.delays.hooked.Observe(time.Duration(now-c.Captured), now)
 		}
 		if c.Kind == mapwatch.Deleted {
 			for _, f := range b.on.deleting {

@@ -33,6 +33,9 @@ func (p inPlace) poll(ctx context.Context, m lease) poller {
 		changes = append(changes, t.NewChanges(one.Shape()))
 	}
 	return func(index int) pollHooks {
+		if index == 0 { // The last round is over, and so is its pause.
+			b.delays.compared(p.now())
+		}
 		s, changed := b.state.BeginScan(p.now(), nil, false), changes[index]
 		changed.Begin()
 		return pollHooks{read: func(c scan.Chunk) error {

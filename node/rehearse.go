@@ -64,15 +64,12 @@ func (v rehearsalView) Survey(ctx context.Context, member, pin, name string) (Su
 	return v.n.Survey(ctx, member, pin, name)
 }
 
-func (v rehearsalView) Sizes(ctx context.Context) map[string]map[string]int {
-	sizes := make(map[string]map[string]int)
+func (v rehearsalView) Summaries(ctx context.Context) map[string][]gossip.MapView {
+	summaries := make(map[string][]gossip.MapView)
 	for _, view := range v.n.cluster.Views(ctx) {
-		sizes[view.Node] = make(map[string]int)
-		for _, m := range view.Value.Maps {
-			sizes[view.Node][m.Name] = m.Entries
-		}
+		summaries[view.Node] = view.Value.Maps
 	}
-	return sizes
+	return summaries
 }
 
 func (v rehearsalView) Differing(ctx context.Context, member, mapName string, each func([]crdt.Entry) error) error {

@@ -136,6 +136,8 @@ func (r replica) View(ctx context.Context) (maps []gossip.MapView, err error) {
 				v := gossip.MapView{Name: b.Name, Digest: b.state.Store.Digest()}
 				v.Entries, v.Tombstones = b.state.Store.Len()
 				v.Pending, _ = b.state.Backlog.Pending()
+				mode, _ := r.rp.capture.modeOf(b)
+				v.NoticeDelay, _ = b.noticeDelays(mode, r.rp.clock.now())
 				maps = append(maps, v)
 			}
 		}

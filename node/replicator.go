@@ -35,6 +35,7 @@ type replicator struct {
 		advance(lag time.Duration, needed func(*binding) bool)
 		barrier()
 		silent() bool
+		modeOf(*binding) (mapwatch.Mode, string)
 	}
 	disk interface {
 		metaWriter

@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/internal/notice"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/internal/throttle"
@@ -76,6 +77,8 @@ type scanState struct {
 	scanBegan  int64        // boot: when the latest scan began; it may have missed later changes
 	readFrom   int64        // boot: when the latest scan began that is over
 	took       int64        // how long the latest scan ran that is over
+	work       notice.Work  // how long the latest comparisons read, without their rests
+	quickWork  notice.Work  // likewise for quick scans
 	regular    int64        // boot: when the latest scan began that was not early
 	early      bool         // only hurry has caused the latest scan, so it counts for no sample
 	awaited    int64        // boot: a feature waits for a scan that begins after this, see hurry
@@ -129,6 +132,7 @@ func (sc *scanner) unchanged(ctx context.Context, b *binding) (bool, error) {
 	}
 	return true, m.call(ctx, func() {
 		b.scan.scanBegan, b.scan.readFrom = began, began
+		b.delays.compared(sc.clock.now())
 		b.state.Counters.Scans++
 	})
 }
@@ -260,7 +264,8 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 		}
 		return sc.loop.WaitUntil(ctx, func() bool { return s.CaughtUp(b.state) })
 	}
-	reader, elements := scan.Reader{Now: sc.clock.now, Wait: wait}, 0
+	var work time.Duration
+	reader, elements := scan.Reader{Now: sc.clock.now, Wait: wait, Work: &work}, 0
 	if purpose == scanCompare {
 		reader.Rest = restBetweenChunks()
 	}
@@ -308,6 +313,8 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 	}
 	return still(func() {
 		b.scan.readFrom = began
+		b.scan.work.Add(work)
+		b.delays.compared(sc.clock.now())
 		b.state.Counters.Scans++
 		entries, _ := b.state.Store.Len()
 		// After an import, some of what was read is overwritten now. Of several kernel maps, one can have

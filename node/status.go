@@ -94,6 +94,8 @@ func (n *Node) mapStatus(b *binding, members func() []gossip.Member) MapStatus {
 	s.Layouts = inspect.Layouts(n.cluster.Layouts(b.Name))
 	mode, why := n.capture.modeOf(b)
 	s.Capture, s.CaptureReason = string(mode), why
+	insert, inPlace := b.noticeDelays(mode, n.clock.now())
+	s.NoticeDelay, s.PointerDelay = insert.Seconds(), inPlace.Seconds()
 	if b.shape.Evicts() {
 		s.Evict = cmp.Or(b.Evict, EvictLocal)
 	}

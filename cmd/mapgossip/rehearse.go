@@ -146,4 +146,5 @@ func writeRehearsal(w io.Writer, r node.Rehearsal, p palette) {
 	for _, q := range r.Questions {
 		fmt.Fprintf(w, "%*s  %s\n", max(7, len(fmt.Sprint(r.Total))+2), "?", q.Text)
 	}
+	writeUnnoticed(w, r)
 }

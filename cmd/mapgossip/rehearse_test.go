@@ -32,6 +32,7 @@ func TestRehearsalsShown(t *testing.T) {
 		{open},
 		{unsafe},
 		{dead},
+		{{Host: "lb-1", Verdict: "yes", OK: true, Total: 9, GoOn: 9, Counted: "connections", NoticeDelay: 3, MapDelays: map[string]float64{"flows": 3, "acl": 0.012}}},
 		{none},
 		{one(812), one(812)},
 		{one(812), one(0, node.Obstacle{Ends: 800, Text: "a: b"}, node.Obstacle{Ends: 12, Text: "c: d"}), one(812)},

@@ -148,6 +148,9 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 	fmt.Fprintln(w)
 	writeMapStates(w, s.Maps, now, with.columns, p)
 	fmt.Fprintln(w)
+	if with.reasons {
+		writeDelays(w, s.Maps, p)
+	}
 	writeMembers(w, s.Members, now, with.columns, p)
 
 	if len(s.Advice) > 0 {

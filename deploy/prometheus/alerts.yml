@@ -220,7 +220,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has no hooks for map {{ $labels.map }}, and other members do"
-          description: "This host scans the map each second, which delays its changes by up to a second and takes more CPU. `mapgossip status --wide` has the cause and the remedy."
+          description: "This host scans the map, which delays its changes and takes more CPU. `mapgossip status --wide` has the delay, the cause and the remedy."
 
       # Spread
 

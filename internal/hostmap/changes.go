@@ -11,7 +11,7 @@ import (
 // Changes finds the elements that programs have changed in place, from one read of a kernel map to the next.
 // Times and local fields do not count.
 type Changes struct {
-	of     *Translated
+	of     *Translated // nil: the host form is the shared form
 	last   contents
 	shared sharedChunk
 }
@@ -21,13 +21,31 @@ func (m *Translated) NewChanges(watched mapwatch.Shape) *Changes {
 	return &Changes{of: m, last: contents{seed: maphash.MakeSeed(), part: &m.schema.Value, shape: watched}}
 }
 
+// NewInserts returns Changes for each of m.Watched that ignore values, and so find new keys. They can return some old keys, too.
+func NewInserts(m Map) (inserts []*Changes) {
+	for range m.Watched() {
+		inserts = append(inserts, &Changes{of: m.Fields(), last: contents{seed: maphash.MakeSeed()}})
+	}
+	return inserts
+}
+
 // Begin starts the next read.
 func (c *Changes) Begin() { c.last.begin() }
 
 // In returns the changed elements of the next chunk, in shared form. They are valid until the next call.
 func (c *Changes) In(chunk scan.Chunk) (keys, values []byte, n int) {
-	c.shared.translate(c.of, chunk, c.last.changed)
-	return c.shared.keys, c.shared.values, c.shared.count
+	s := &c.shared
+	if c.of != nil {
+		s.translate(c.of, chunk, c.last.changed)
+		return s.keys, s.values, s.count
+	}
+	s.keys, s.values = s.keys[:0], s.values[:0]
+	for i := range chunk.Len {
+		if key, value := chunk.Key(i), chunk.Value(i); c.last.changed(key, value) {
+			s.keys, s.values, n = append(s.keys, key...), append(s.values, value...), n+1
+		}
+	}
+	return s.keys, s.values, n
 }
 
 // contents remembers what each element held when the map was last read, in 32 bytes an
@@ -37,7 +55,7 @@ func (c *Changes) In(chunk scan.Chunk) (keys, values []byte, n int) {
 // memory is read in order, too, which is several times as fast as a Go map.
 type contents struct {
 	seed        maphash.Seed
-	part        *schema.Part
+	part        *schema.Part // nil: values do not count
 	shape       mapwatch.Shape
 	before, now []content // the last time, and this time
 	next        int       // where in before the next element should be
@@ -59,11 +77,14 @@ func (c *contents) begin() {
 // changed reports whether the next element, in host form, holds something else than the last
 // time.
 func (c *contents) changed(key, value []byte) bool {
-	c.state = c.state[:0]
-	for cpu := range max(c.shape.CPUs, 1) {
-		c.state = c.part.State(c.state, c.shape.Slot(value, cpu))
+	now := content{key: maphash.Bytes(c.seed, key)}
+	if c.part != nil {
+		c.state = c.state[:0]
+		for cpu := range max(c.shape.CPUs, 1) {
+			c.state = c.part.State(c.state, c.shape.Slot(value, cpu))
+		}
+		now.value = maphash.Bytes(c.seed, c.state)
 	}
-	now := content{maphash.Bytes(c.seed, key), maphash.Bytes(c.seed, c.state)}
 	c.now = append(c.now, now)
 	for i := c.next; i < min(c.next+contentsNear, len(c.before)); i++ {
 		if c.before[i].key == now.key {

@@ -55,6 +55,9 @@ type Reader struct {
 	Now  func() int64 // nanoseconds
 	Rest Rest         // needs Now; nil: no rests
 	Wait func() error // is called after each chunk and its rest, and does not count as work; may be nil
+
+	// Work, unless nil, is set to how long a Read took without its rests and waits. It needs Now.
+	Work *time.Duration
 }
 
 // Read passes all elements of m to each consumer. It returns the first error of a consumer or of
@@ -62,13 +65,15 @@ type Reader struct {
 func (r Reader) Read(ctx context.Context, m Map, consumers ...func(Chunk) error) error {
 	shape := m.Shape()
 	c := Chunk{ReadAt: r.now(), keyBytes: shape.KeyBytes, valueBytes: shape.ElementBytes()}
-	return m.Scan(ctx, func(keys, values []byte, n int) error {
+	var work int64
+	err := m.Scan(ctx, func(keys, values []byte, n int) error {
 		c.Keys, c.Values, c.Len = keys, values, n
 		for _, consume := range consumers {
 			if err := consume(c); err != nil {
 				return err
 			}
 		}
+		work += r.now() - c.ReadAt
 		err := r.rest(ctx, c.ReadAt)
 		if err == nil && r.Wait != nil {
 			err = r.Wait()
@@ -76,6 +81,10 @@ func (r Reader) Read(ctx context.Context, m Map, consumers ...func(Chunk) error)
 		c.ReadAt = r.now()
 		return err
 	})
+	if r.Work != nil {
+		*r.Work = time.Duration(work + r.now() - c.ReadAt)
+	}
+	return err
 }
 
 func (r Reader) now() int64 {

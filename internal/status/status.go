@@ -147,6 +147,11 @@ type MapStatus struct {
 	Unsettled      int              `json:"unsettled"`
 	Doubt          float64          `json:"doubt_seconds"` // for how long unsettled keys have waited for the kernel or for their lookup
 	Counters       Counters         `json:"counters"`
+
+	// NoticeDelay is the longest time that the agent has lately taken to notice a new element. A crash would lose younger connections.
+	// PointerDelay is the same for a write through a pointer to an old element. Both are 0 if unknown.
+	NoticeDelay  float64 `json:"notice_delay_seconds,omitempty"`
+	PointerDelay float64 `json:"pointer_delay_seconds,omitempty"`
 }
 
 // Counters of one map since the agent started. They never decrease.

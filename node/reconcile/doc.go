@@ -43,6 +43,7 @@
 //	Owners      which owners are absent, and which tombstones were made without the owner
 //	Remnants    which entries implied expiry ends
 //	Undone      whether the agent keeps undoing the same deletes
+//	Young       which keys are new, and what reads between two scans show of them
 //	Endings     which elements wait for a last lookup before the agent deletes them
 //	Removed     which kept elements come back, because a connection began just before the agent deleted them
 //	Standby     whether this host only waits to take over

@@ -479,8 +479,8 @@ func (f *Found) Search(key []byte, now int64) {
 	}
 }
 
-// searchKept schedules lookups of the elements that the entry in a slot keeps, after a program has deleted its element. The program
-// has probably deleted them, too. Until the next scan of their maps, the agent would restore or end only half of the connection.
+// searchKept schedules lookups of the elements that the entry in a slot keeps, after a program has inserted or deleted its element.
+// The program has probably done the same to them. Until the next scan of their maps, the agent would know only half of the connection.
 func (f *Found) searchKept(slot crdt.Slot, now int64) {
 	e, _ := f.m.Store.At(slot)
 	for to, key := range f.m.Leftovers.keptBy(e) {

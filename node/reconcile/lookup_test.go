@@ -38,12 +38,12 @@ func TestBehind(t *testing.T) {
 	now := int64(time.Hour)
 	m.Unsettled.add(number(1), now)
 	m.Unsettled.add(number(2), now+1)
-	if late := m.Unsettled.behind(now); late > 0 {
+	if late := m.Unsettled.Behind(now); late > 0 {
 		t.Errorf("%v late although nothing is due", late)
 	}
 	now += int64(time.Minute)
 	m.Unsettled.again(number(1), now)
-	if late := m.Unsettled.behind(now); late < time.Minute-time.Second {
+	if late := m.Unsettled.Behind(now); late < time.Minute-time.Second {
 		t.Errorf("%v late, and a key has waited for a minute", late)
 	}
 }

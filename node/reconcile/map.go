@@ -28,6 +28,7 @@ type Map struct {
 	Remnants  Remnants    // entries that no program will end
 	Undone    Undone      // deletes
 	Endings   Endings     // elements that wait for a last lookup
+	Young     Young       // keys that are read between two scans
 	Removed   Removed     // kept elements that a new connection may need
 	Found     Found       // elements from before the agents ran
 	Leftovers Leftovers   // of connections that may have ended
@@ -116,7 +117,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	}
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
 	m.Found, m.Leftovers, m.Numbers, m.Removed = Found{m: m}, Leftovers{m: m}, Numbers{m: m}, Removed{m: m}
-	m.Endings = Endings{m: m}
+	m.Endings, m.Young = Endings{m: m}, Young{m}
 	m.Standby = Standby{store: store, keys: &m.keys, member: member}
 	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, room: &m.Room, standby: &m.Standby, unsettled: &m.Unsettled, leftovers: &m.Leftovers, out: &m.out}
 	m.Signs = Signs{options: &m.options, values: &m.Values}
@@ -340,6 +341,7 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 	if !got.Present {
 		v = m.Remnants.deleting(c.Key, v)
 	}
+	entries, _ := m.Store.Len()
 	slot, won, err := m.mergeChange(crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present, Version: v}, now)
 	if err != nil { // a wrong size, which capture rules out
 		m.Unsettled.add(c.Key, now)
@@ -357,6 +359,7 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 			m.Counters.Refreshed++
 		} else {
 			m.Counters.Local++
+			m.Young.recorded(slot, got, entries)
 		}
 		m.changed(slot, "")
 		m.Uses.inserted(slot, got, c.Captured)
@@ -414,7 +417,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		return 0, false, crdt.ErrDeleted
 	}
 	waiting, same, prior := false, e.Deleted, absence
-	stops := false
+	stops, isNew := false, !e.Deleted
 	how, held := endDeleted, fingerprint(0)
 	if known {
 		cur, _ := m.Store.At(slot)
@@ -430,7 +433,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		}
 		m.Removed.replacing(slot, cur, e)
 		waiting, same = m.keys.waits(slot), m.Values.holds(contentOf(cur), contentOf(e))
-		stops = m.losesTimer(cur, e, now)
+		stops, isNew = m.losesTimer(cur, e, now), isNew && cur.Deleted
 		if e.Deleted && (m.options.ages() || m.Owners.isAbsent(e.Version.Member)) {
 			if how, held = m.endOf(slot, cur, e, now); how == endElsewhere {
 				m.Endings.replacing(slot, cur, e, now)
@@ -482,7 +485,9 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	} else {
 		m.Counters.Remote++
 	}
-	m.changed(slot, from)
+	if m.changed(slot, from); isNew {
+		m.Young.born(slot, Received)
+	}
 	if stops && same && !m.Found.isCopy(slot) { // another value is another connection
 		m.takeBack(slot, e, now)
 	}

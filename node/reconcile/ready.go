@@ -20,6 +20,7 @@ import (
 //	Write       write to the kernel, and call Written
 //	Used        programs of this host change these elements in place: they are in use here
 //	Adopted     likewise, and they were not this host's before: their timers may be stopped
+//	Young       look these keys up for a while, and give each to Young.Reread
 //
 // Slots name entries of the store. If a program writes a key again and again, its slot is
 // often in Save and Spread. The memory is the Map's, and valid until the next event.
@@ -35,6 +36,7 @@ type Ready struct {
 	Write      []mapwatch.Op
 	Used       []crdt.Slot
 	Adopted    []crdt.Slot
+	Young      []YoungKey
 }
 
 // changed notes an entry that won. from is empty for a local change.
@@ -84,7 +86,7 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 		m.Remnants.adopt(slot)
 	}
 	r := m.out
-	m.out = Ready{Lookup: r.Lookup, Save: r.Save[:0], Spread: r.Spread[:0], Unrecorded: r.Unrecorded[:0], Write: r.Write, Used: r.Used[:0], Adopted: r.Adopted[:0]}
+	m.out = Ready{Lookup: r.Lookup, Save: r.Save[:0], Spread: r.Spread[:0], Unrecorded: r.Unrecorded[:0], Write: r.Write, Used: r.Used[:0], Adopted: r.Adopted[:0], Young: r.Young[:0]}
 	return r, len(r.Save)+len(r.Unrecorded)+len(r.Write)+len(r.Adopted) > 0
 }
 

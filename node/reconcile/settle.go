@@ -333,6 +333,7 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	} else if known {
 		m.Remnants.timingOut(slot) // The timer may have ended the element, and its client come back, between two scans.
 	}
+	entries, _ := m.Store.Len()
 	slot, won, err := m.mergeChange(crdt.Entry{Key: key, Value: u.lookup.Value, Deleted: !u.lookup.Present, Version: v}, now)
 	if err != nil || !won {
 		return 0, false
@@ -345,8 +346,14 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	if u.touched == 0 {
 		m.Counters.SettleStamps++
 	}
-	if inPlace {
+	switch {
+	case inPlace:
 		m.out.used(slot, adopted)
+	case u.touched != 0:
+		m.Young.recorded(slot, *u.lookup, entries)
+	case u.lookup.Present:
+		m.Young.born(slot, Inserted)
+		m.Found.searchKept(slot, now) // With a reused port, the kept element has an old key and a new value.
 	}
 	m.Backlog.has(slot, before)
 	r := m.keys.remember(slot, now)

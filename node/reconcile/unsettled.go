@@ -323,11 +323,11 @@ func (s *Unsettled) Doubt(now int64) time.Duration {
 	if s.Len() == 0 {
 		return 0
 	}
-	return max(time.Duration(now-max(s.upto, s.since)), s.behind(now), s.touches.age(now))
+	return max(time.Duration(now-max(s.upto, s.since)), s.Behind(now), s.touches.age(now))
 }
 
-// behind returns how late the next lookup is.
-func (s *Unsettled) behind(now int64) time.Duration {
+// Behind returns how late the next lookup is, or 0.
+func (s *Unsettled) Behind(now int64) time.Duration {
 	for len(s.lookups) > 0 {
 		next := &s.lookups[0]
 		switch u := s.keys[next.key]; {
@@ -337,7 +337,7 @@ func (s *Unsettled) behind(now int64) time.Duration {
 			next.due = u.due
 			heap.Fix(&s.lookups, 0)
 		default:
-			return time.Duration(now - next.due)
+			return time.Duration(max(0, now-next.due))
 		}
 	}
 	return 0

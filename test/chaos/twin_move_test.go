@@ -22,6 +22,9 @@ const twinNotice = 9 * time.Second
 func drawMoves(seed uint64) chaosStory {
 	d := newTwinDraw(seed)
 	d.disks, d.standby = true, d.IntN(2) == 0
+	if seed%4 == 1 {
+		d.scan = 0 // Only the default interval has quick scans.
+	}
 	first := d.start()
 	d.steps = slices.DeleteFunc(d.steps, func(s chaosStep) bool { return s.verb == "stray" })
 	d.length += 10 * time.Second // The agents meet and fill their maps.

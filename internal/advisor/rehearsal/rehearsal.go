@@ -28,6 +28,11 @@ type Rehearsal struct {
 	Verdict   string     `json:"verdict"` // no if there are obstacles, else cannot tell if there are questions, else yes
 	Questions []Question `json:"questions"`
 	ReadCode  bool       `json:"read_code"` // the code of the programs was read
+
+	// NoticeDelay is how long the other host takes to notice a new connection, or 0 if unknown. A crash would lose younger
+	// connections, whatever the verdict. MapDelays has that delay for each map.
+	NoticeDelay float64            `json:"notice_delay_seconds,omitempty"`
+	MapDelays   map[string]float64 `json:"map_notice_delay_seconds,omitempty"`
 }
 
 // run is the state of one call of Run.
@@ -54,11 +59,12 @@ type run struct {
 // tally is the Rehearsal of one member while it is being counted.
 type tally struct {
 	Rehearsal
-	member   gossip.Member
-	findings finding.List
-	ends     map[cause]int           // how many connections each cause ends
-	late     map[string]*lateEntries // by map
-	unknown  map[string]int          // by map that this host has never had: how many entries the member has
+	member    gossip.Member
+	summaries []gossip.MapView
+	findings  finding.List
+	ends      map[cause]int           // how many connections each cause ends
+	late      map[string]*lateEntries // by map
+	unknown   map[string]int          // by map that this host has never had: how many entries the member has
 }
 
 // Select returns the member of that name or, without a name, all other members that live or are missed, by
@@ -112,7 +118,7 @@ func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehear
 		r.tallies[m.Node] = &tally{Rehearsal: Rehearsal{Host: m.Node, State: m.State, Counted: unit(r.order), Questions: []Question{}, ReadCode: r.audited.ReadCode}, member: m,
 			ends: make(map[cause]int), late: make(map[string]*lateEntries), unknown: make(map[string]int)}
 	}
-	for _, step := range []func(context.Context) error{r.compare, r.queryLate, r.awaitLate, r.queryUnknown, r.measureOverflow, r.walk} {
+	for _, step := range []func(context.Context) error{r.queryMaps, r.compare, r.queryLate, r.awaitLate, r.countUnknown, r.measureOverflow, r.walk} {
 		if err := step(ctx); err != nil {
 			return nil, err
 		}
@@ -197,8 +203,8 @@ func unit(configs option.Set) string {
 	return "connections and other entries"
 }
 
-// queryUnknown finds out how many entries the members have in maps that this host has never had.
-func (r *run) queryUnknown(ctx context.Context) error {
+// countUnknown notes how many entries the members have in maps that this host has never had.
+func (r *run) countUnknown(ctx context.Context) error {
 	var names []string
 	for _, m := range r.view.Members() {
 		if m.Self {
@@ -212,10 +218,14 @@ func (r *run) queryUnknown(ctx context.Context) error {
 	}); err != nil || len(names) == 0 {
 		return err
 	}
-	sizes := r.view.Sizes(ctx)
 	for _, t := range r.tallies {
 		for _, name := range names {
-			t.unknown[name] = sizes[t.Host][name]
+			t.unknown[name] = 0
+		}
+		for _, m := range t.summaries {
+			if slices.Contains(names, m.Name) {
+				t.unknown[m.Name] = m.Entries
+			}
 		}
 	}
 	return nil

@@ -76,8 +76,12 @@ func (v *fakeView) Members() []gossip.Member {
 	return []gossip.Member{{Node: "here", Self: true, Lacks: v.lacks}, v.there}
 }
 
-func (v *fakeView) Sizes(context.Context) map[string]map[string]int {
-	return map[string]map[string]int{"there": v.sizes}
+func (v *fakeView) Summaries(context.Context) map[string][]gossip.MapView {
+	var maps []gossip.MapView
+	for name, entries := range v.sizes {
+		maps = append(maps, gossip.MapView{Name: name, Entries: entries})
+	}
+	return map[string][]gossip.MapView{"there": maps}
 }
 
 func (v *fakeView) Differing(_ context.Context, _, name string, each func([]crdt.Entry) error) error {

@@ -27,8 +27,8 @@ type View interface {
 
 	// Members returns all known members, this one included.
 	Members() []gossip.Member
-	// Sizes queries the living members for the number of entries in each of their maps.
-	Sizes(ctx context.Context) (byMemberAndMap map[string]map[string]int)
+	// Summaries queries the living members for a summary of each of their maps.
+	Summaries(ctx context.Context) (byMember map[string][]gossip.MapView)
 	// Differing passes chunks of a member's entries to each: at least those that differ from this member's.
 	// It passes none if either member lacks the map.
 	Differing(ctx context.Context, member, mapName string, each func([]crdt.Entry) error) error

@@ -1,0 +1,44 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// writeDelays prints how long the agent takes to notice the changes of each map. An agent of an earlier release reports no delay.
+func writeDelays(w io.Writer, states []node.MapStatus, p palette) {
+	t := table{p.heading("DELAY UNTIL NOTICED", "NEW ELEMENT", "LATER POINTER WRITE")}
+	for _, m := range states {
+		if m.NoticeDelay > 0 {
+			t = append(t, []string{"in " + m.Name, delayWord(m.NoticeDelay), delayWord(m.PointerDelay)})
+		}
+	}
+	if len(t) > 1 {
+		t.write(w, "")
+		fmt.Fprintln(w)
+	}
+}
+
+// writeUnnoticed prints which connections a rehearsal cannot count, because their host has not noticed them yet.
+func writeUnnoticed(w io.Writer, r node.Rehearsal) {
+	if r.NoticeDelay == 0 {
+		return
+	}
+	var each []string
+	for _, name := range slices.Sorted(maps.Keys(r.MapDelays)) {
+		each = append(each, delayWord(r.MapDelays[name])+" in "+name)
+	}
+	fmt.Fprintf(w, "In a crash, connections younger than %s would be lost: %s notices a new element within %s.\n",
+		delayWord(r.NoticeDelay), r.Host, strings.Join(each, ", "))
+}
+
+func delayWord(seconds float64) string {
+	return phrase.Rounded(time.Duration(seconds * float64(time.Second)))
+}

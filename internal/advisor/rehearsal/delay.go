@@ -1,0 +1,41 @@
+package rehearsal
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/option"
+)
+
+// queryMaps asks the living members for a summary of their maps, and notes how long each takes to notice a new connection.
+func (r *run) queryMaps(ctx context.Context) error {
+	summaries := r.view.Summaries(ctx)
+	for _, t := range r.tallies {
+		t.summaries, t.MapDelays = summaries[t.Host], make(map[string]float64)
+		var ofConnections, ofAny float64
+		for _, m := range t.summaries {
+			if m.NoticeDelay == 0 { // The member is of an earlier release, or has not bound the map.
+				continue
+			}
+			delay := m.NoticeDelay.Seconds()
+			if t.MapDelays[m.Name] = delay; m.Entries > 0 {
+				ofAny = max(ofAny, delay)
+			}
+			if r.hasConnections(m) {
+				ofConnections = max(ofConnections, delay)
+			}
+		}
+		t.NoticeDelay = cmp.Or(ofConnections, ofAny)
+	}
+	return nil
+}
+
+// hasConnections reports whether a map has entries that its options declare to be connections. An idle map beside such a map, like
+// a blocklist, is scanned less often, and its delay costs no connection.
+func (r *run) hasConnections(m gossip.MapView) bool {
+	return m.Entries > 0 && slices.ContainsFunc(r.order, func(c option.Parsed) bool {
+		return c.Name == m.Name && (c.IdleTimeout > 0 || c.DeclaresActivity() || r.order.IsLinked(&c))
+	})
+}

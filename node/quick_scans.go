@@ -1,0 +1,130 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/internal/notice"
+	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// quickScans is the feature that finds new keys between two regular scans of a map without hooks, while programs add keys.
+//
+// A quick scan ignores old keys and deletes, and no other feature sees it. So counters are not sent more often, a list that is
+// flushed and refilled is not seen empty more often, and the rules that count scans keep their times.
+type quickScans struct {
+	loop    *loop.Loop
+	now     func() int64        // boot
+	applies func(*binding) bool // It reports whether scans are the map's only capture, at the default interval.
+	running map[*binding]*quickScanner
+}
+
+// quickScanner scans one map. Only the event loop uses inserted.
+type quickScanner struct {
+	inserted int64         // boot: when a program was last seen to add a key
+	wake     chan struct{} // It ends a pause that inserted has made too long.
+}
+
+func (f *quickScans) subscribe(on *hooks) { on.executed.add(f.noteInserts) }
+
+// noteInserts starts or speeds up the quick scans of a map to which a program has added keys.
+func (f *quickScans) noteInserts(b *binding, r reconcile.Ready) {
+	inserted := func(k reconcile.YoungKey) bool { return k.Birth == reconcile.Inserted }
+	if len(r.Unrecorded) == 0 || !slices.ContainsFunc(r.Young, inserted) || b.stage != live || !f.applies(b) {
+		return
+	}
+	q := f.running[b]
+	if q == nil {
+		q = &quickScanner{wake: make(chan struct{}, 1)}
+		f.running[b] = q
+		m, visit := b.lease(f.loop.Call), b.lease(f.loop.Visit)
+		f.loop.Go(func() {
+			ctx := context.Background() // The end of the event loop ends the scans.
+			f.run(ctx, q, m, visit)
+			_ = f.loop.Visit(ctx, func() { delete(f.running, b) })
+		})
+	}
+	q.inserted = f.now()
+	select {
+	case q.wake <- struct{}{}:
+	default:
+	}
+}
+
+// period returns the time between two quick scans, or 0 if the regular scans come as often.
+func (f *quickScans) period(b *binding, q *quickScanner) time.Duration {
+	regular := max(b.scansEvery(), time.Duration(b.scan.took))
+	period := notice.Pace{
+		Maps:    len(f.running),
+		Regular: float64(b.scan.work.Typical()) / float64(regular),
+		Work:    min(b.scan.quickWork.Typical(), b.scan.work.Typical()), // The map may have shrunk since its last quick scan.
+		Idle:    time.Duration(f.now() - q.inserted),
+	}.Period()
+	if period >= regular || b.stage != live || !f.applies(b) {
+		return 0
+	}
+	return period
+}
+
+// run scans a map until that gains nothing, or the map is bound anew or cannot be read. visit is m for calls that change no entry.
+func (f *quickScans) run(ctx context.Context, q *quickScanner, m, visit lease) {
+	inserts := hostmap.NewInserts(m.kernel)
+	for began := f.now(); ; {
+		var period time.Duration
+		if visit.call(ctx, func() { period = f.period(m.b, q) }) != nil || period == 0 {
+			return
+		}
+		select {
+		case <-f.loop.Done():
+			return
+		case <-q.wake:
+			if time.Duration(f.now()-began) < period {
+				continue
+			}
+		case <-time.After(period - time.Duration(f.now()-began)):
+		}
+		began = f.now()
+		err := f.scan(ctx, m, inserts)
+		ended := f.now()
+		_ = visit.call(ctx, func() {
+			if m.b.scan.quickWork.Add(time.Duration(ended - began)); err == nil {
+				m.b.delays.inserts.Read(ended)
+			}
+		})
+		if err != nil {
+			return
+		}
+	}
+}
+
+// errLeftKeys ends the quick scans of a map until a regular scan has taken its new keys.
+var errLeftKeys = errors.New("the map is full, or is being filled in bulk")
+
+// scan reads a map once, and passes the keys that the last read did not have to the event loop.
+func (f *quickScans) scan(ctx context.Context, m lease, inserts []*hostmap.Changes) error {
+	for i, kernel := range m.kernel.Watched() {
+		inserts[i].Begin()
+		err := scan.Reader{Now: f.now}.Read(ctx, kernel, func(c scan.Chunk) (left error) {
+			keys, values, n := inserts[i].In(c)
+			if n == 0 {
+				return nil
+			}
+			err := m.call(ctx, func() {
+				if !m.b.state.Young.Scanned(keys, values, n, c.ReadAt, f.now()) {
+					left = errLeftKeys
+				}
+			})
+			return cmp.Or(err, left)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

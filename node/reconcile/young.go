@@ -1,0 +1,87 @@
+package reconcile
+
+import "github.com/mapgossip/mapgossip/crdt"
+
+// Birth says how a key has begun its life on this host.
+type Birth uint8
+
+const (
+	Inserted  Birth = iota // A program of this host has added the key.
+	Received               // Another member has added the key. On an asymmetric route, the reply passes this host.
+	Rewritten              // A hook has reported another value, as when a client reuses the port of a closed connection.
+	Births                 // This is the number of kinds.
+)
+
+// YoungKey is an element that a program may soon change through a pointer.
+type YoungKey struct {
+	Slot  crdt.Slot
+	Birth Birth
+}
+
+// Young takes what the agent reads of new keys between two scans. Such a read only makes a key unsettled, as a scan would
+// later. It shows no use and no delete, so it makes no owner and ends no connection.
+type Young struct{ m *Map }
+
+// born adds a key to Ready.Young.
+func (y Young) born(slot crdt.Slot, how Birth) {
+	if m := y.m; m.options.Updates == FateSpread && m.restored == nil && !(how == Received && m.Standby.now) {
+		m.out.Young = append(m.out.Young, YoungKey{slot, how})
+	}
+}
+
+// recorded is born for a change that a hook has reported. Before that change, the store had so many live entries.
+func (y Young) recorded(slot crdt.Slot, c Content, entriesBefore int) {
+	if entries, _ := y.m.Store.Len(); entries > entriesBefore {
+		y.born(slot, Inserted)
+	} else if c.Present {
+		y.born(slot, Rewritten)
+	}
+}
+
+// Key returns the key in a slot, or nil if the kernel map should not hold a live entry there.
+func (y Young) Key(slot crdt.Slot) []byte {
+	m := y.m
+	if e, known := m.Store.At(slot); known && !e.Deleted && (!m.keys.waits(slot) || m.Unsettled.find(e.Key) != nil) {
+		return e.Key
+	}
+	return nil
+}
+
+// Reread takes what a lookup has just read at the Key of a slot, for each CPU. It reports whether that is a change which
+// was not known yet. The key is then due for a lookup at once.
+func (y Young) Reread(slot crdt.Slot, kernel []Content, now int64) (changed bool) {
+	m := y.m
+	e, _ := m.Store.At(slot)
+	if m.Unsettled.find(e.Key) != nil {
+		return false
+	}
+	for _, c := range kernel {
+		if c.Present && judge(m.scanned(c, slot, true, false)) == verdictLookup {
+			m.unsettleScanned(e.Key, c, now, now-lookupDelay)
+			return true
+		}
+	}
+	return false
+}
+
+// Scanned is Map.Scanned for new keys only. It returns false if it has left some to the next regular scan, which paces a
+// bulk fill, and which sends the deletes of a full map first (see Scan.DeletesFirst).
+func (y Young) Scanned(keys, values []byte, n int, at, now int64) (all bool) {
+	m, kb, vb := y.m, len(keys)/n, len(values)/n
+	entries, _ := m.Store.Len()
+	for i := range n {
+		key, kernel := keys[i*kb:][:kb], Content{true, values[i*vb:][:vb]}
+		slot, known := m.Store.Find(key)
+		if e, _ := m.Store.At(slot); known && !e.Deleted && m.keys.prior(slot) != absence {
+			continue
+		}
+		if m.Unsettled.find(key) != nil || judge(m.scanned(kernel, slot, known, false)) != verdictLookup {
+			continue
+		}
+		if m.Unsettled.Len() >= scanAhead || !m.Room.lru && entries+m.Unsettled.Len() >= m.Room.limit {
+			return false
+		}
+		m.unsettleScanned(key, kernel, at, now)
+	}
+	return true
+}
