@@ -50,6 +50,13 @@ func serveWakes(out io.Writer) error {
 }
 
 func measureWakes() (c wakesCosts, err error) {
+	cmdline, err := os.ReadFile("/proc/cmdline")
+	if err != nil {
+		return c, fmt.Errorf("read the kernel's command line: %w", err)
+	}
+	if !strings.Contains(" "+string(cmdline), " lab.name=") {
+		return c, fmt.Errorf("role %s changes a setting of the whole machine, so it needs a guest; unset %s and use -run wakes", roleWakes, role)
+	}
 	const counting = "/proc/sys/kernel/sched_schedstats"
 	if err := os.WriteFile(counting, []byte("1"), 0); err != nil {
 		return c, fmt.Errorf("have the kernel count how often CPUs wake up: %w", err)
