@@ -179,7 +179,7 @@ churn: ## TIMES=30 runs of TestChurn with every processor busy; ends at the firs
 
 test-bench: # each benchmark once, and a small table of figures
 	$(GO) test -timeout $(TIMEOUT) -run '^$$' -bench . -benchtime 1x ./...
-	$(GO) run ./test/cmd/bench -entries 50000 -run '^(pipe|agents|hot|exchange|join|load|renew|churn|numbers|differ|members)$$'
+	$(GO) run ./test/cmd/bench -entries 50000 -run '^(pipe|agents|hot|crash|exchange|join|load|renew|churn|numbers|differ|members)$$'
 
 # Pinned, so that a new check breaks nothing by itself.
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
@@ -206,10 +206,10 @@ generate: ## make the BPF objects and their Go loaders again, from bpf/
 	if [ -n "$${missing:-}" ]; then \
 		echo "installing$$missing: needed to make BPF objects from C"; \
 		$(INSTALL) $$missing >/dev/null; fi
-	$(GO) generate ./mapwatch ./test/drive ./test/stage ./test/ways ./test/cmd/gateway ./test/cmd/balancer ./test/nat
+	$(GO) generate ./mapwatch ./test/drive ./test/stage ./test/ways ./test/cmd/gateway ./test/cmd/balancer ./test/cmd/bench ./test/nat
 
 generated: generate # what is committed is what the sources give
-	@changed=$$(git status --porcelain -- mapwatch test/drive test/stage test/ways/ways_bpfel* test/cmd/gateway test/cmd/balancer test/nat); test -z "$$changed" || { echo "generated files differ:"; echo "$$changed"; exit 1; }
+	@changed=$$(git status --porcelain -- mapwatch test/drive test/stage test/ways/ways_bpfel* test/cmd/gateway test/cmd/balancer test/cmd/bench/firewall_bpfel* test/nat); test -z "$$changed" || { echo "generated files differ:"; echo "$$changed"; exit 1; }
 
 PROGRAMS ?=
 programs: ## OBJECTS=DIR PROGRAMS="bng nat64": which connections of programs that people run outlive their host, with what suggest prints; DIR has their BPF objects (go doc ./test/cmd/programs)

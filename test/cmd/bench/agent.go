@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -27,6 +28,7 @@ type Agent struct {
 // AgentArgs describe a Node.
 type AgentArgs struct {
 	Node         string
+	Bind         string // an IPv4 address; default: loopback
 	Target       string // its map
 	Fields       string // of the map, see node.MapOptions
 	Keeps        string
@@ -45,7 +47,7 @@ type AgentArgs struct {
 func (a *Agent) Start(args AgentArgs, address *string) (err error) {
 	config := node.DefaultConfig()
 	config.Node = args.Node
-	config.Bind = netip.MustParseAddrPort("127.0.0.1:0")
+	config.Bind = netip.MustParseAddrPort(cmp.Or(args.Bind, "127.0.0.1") + ":0")
 	config.Maps = []node.MapConfig{{Name: "bench", Target: args.Target, MapOptions: node.MapOptions{Apply: args.Apply, Fields: args.Fields, Keeps: args.Keeps,
 		Refresh: args.Refresh, IdleTimeout: args.IdleTimeout}}}
 	config.ScanInterval, config.StateDir, config.Keyring = args.ScanInterval, args.StateDir, args.Keyring

@@ -4,7 +4,8 @@
 //
 // It needs root. It works in its own network namespace, whose loopback
 // interface counts the bytes. XDP programs write the maps by BPF_PROG_RUN
-// (drive.Host, Linux 6.16), so no trampoline is needed.
+// (drive.Host, Linux 6.16), so no trampoline is needed. Row crash instead sends
+// TCP connections through firewalls in further namespaces: see rows_crash.go.
 //
 // # Terms
 //

@@ -35,6 +35,9 @@ const (
 // After timeout, the run is stopped because something hangs.
 const timeout = 2 * time.Hour
 
+// fullEntries is the size of a full run, for which the goals hold.
+const fullEntries = 1_000_000
+
 // options are what the flags say.
 type options struct {
 	run      *regexp.Regexp
@@ -46,7 +49,7 @@ func parse(args []string) (options, error) {
 	var o options
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	pattern := flags.String("run", "", "measure only the rows whose name matches this `regexp`; -list names them")
-	flags.Uint64Var(&o.entries, "entries", 1_000_000, "how many `entries` a million are; the goals hold for 1000000")
+	flags.Uint64Var(&o.entries, "entries", fullEntries, "how many `entries` a million are; the goals hold for 1000000")
 	flags.StringVar(&o.profiles, "cpuprofile", "", "write CPU profiles of the two agents of row agents to this `folder`")
 	list := flags.Bool("list", false, "name the rows and exit")
 	if err := flags.Parse(args); err != nil {
@@ -129,7 +132,7 @@ func fetch(ctx context.Context, o options) error {
 			return err
 		}
 	}
-	if !slices.ContainsFunc([]string{"latency", "busy", "conntrackd", "sustained"}, o.run.MatchString) {
+	if !slices.ContainsFunc([]string{"latency", "busy", "conntrackd", "crash", "sustained"}, o.run.MatchString) {
 		return nil
 	}
 	if err := lab.Install(ctx, os.Stderr, "nft", "ip", "nsenter"); err != nil {

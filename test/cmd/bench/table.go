@@ -37,6 +37,7 @@ func rows() []row {
 		{"busy", busyRow},
 		{"redis", redisRow},
 		{"conntrackd", conntrackdRow},
+		{"crash", crashRow},
 		{"exchange", exchangeRow},
 		{"join", joinRow},
 		{"firstfill", firstFillRow},
