@@ -268,6 +268,10 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err err
 		return
 	}
 	old := b.kernel
+	same := old == nil && m.Shape().ID == b.shape.ID
+	if same && b.saved != nil && b.saved.ID == b.shape.ID {
+		m.Fields().ResumeTables(b.saved.Tables)
+	}
 	fresh := !bd.capture.recapture(b, m)
 	if fresh {
 		bd.capture.outdate()
@@ -288,7 +292,11 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err err
 	for _, f := range bd.on.rebound {
 		f(b)
 	}
-	bd.rebind(b)
+	if same {
+		b.state.Found.Reopened()
+	} else {
+		bd.rebind(b)
+	}
 }
 
 // rebind makes b take the contents of its kernel map as those of a new one. The first scan is

@@ -150,7 +150,9 @@ func (f *foundFeature) logFound(b *binding, o reconcile.Overrides) {
 }
 
 func (f *foundFeature) logReplaced(b *binding, o reconcile.Override) {
-	if o != (reconcile.Override{}) {
+	// A standby does not vouch for its kernel map, so its next run compares the same map like a new one.
+	stayed := b.saved != nil && b.saved.ID == b.shape.ID && b.saved.Standby != (crdt.Timestamp{})
+	if o != (reconcile.Override{}) && !stayed {
 		f.log.Warn("the map was replaced, and the agent has restored the cluster's entries in the new map; to keep the loader's contents, "+
 			"write and delete the elements in the pinned map now (with deletes=newest or idle-timeout, delete on the host that owns them), "+
 			"and let the loader update that map instead of replacing it",

@@ -25,11 +25,11 @@ var errRemoved = errors.New("the map was taken out of the configuration")
 //
 // Reload returns once the configuration counts. In the next seconds, added maps are bound,
 // like those that come late. Removed maps are handed over to other members and released. A
-// map with a new target, fields, direction, events or evict is compared with its store: where the
-// store has a key, that wins. The other maps stay as they are.
+// kernel map that stays keeps what programs have changed, unless the old options kept that kind of change
+// from other members. If a target leads to another kernel map, the store wins where it has a key.
 //
-// Reload blocks until Run has begun, and while the kernel attaches the capture. If ctx ends
-// before, it returns the cause and changes nothing.
+// Reload blocks until Run has begun, while it scans the maps whose options change, and while the kernel attaches
+// the capture. If ctx ends before, it returns the cause and changes nothing.
 func (n *Node) Reload(ctx context.Context, c Config) error {
 	if err := c.Validate(); err != nil {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
@@ -38,6 +38,9 @@ func (n *Node) Reload(ctx context.Context, c Config) error {
 		return fmt.Errorf("%w: %s cannot change while the agent runs: restart it, or leave that as it was", ErrConfig, strings.Join(names, ", "))
 	}
 	here, elsewhere := option.InForce(c.Maps, c.Node)
+	if err := n.flushChanging(ctx, here); err != nil {
+		return err
+	}
 	var refused error
 	if err := n.loop.WaitUntil(ctx, func() bool {
 		if n.capture.reopening() { // every kernel map must stay open
@@ -51,6 +54,28 @@ func (n *Node) Reload(ctx context.Context, c Config) error {
 		return err
 	}
 	return refused
+}
+
+// flushChanging merges the last changes of the maps to which next may give other options, so that each change counts by the
+// options under which it was made. A map that cannot be read is no error: the reload may be the remedy.
+func (n *Node) flushChanging(ctx context.Context, next option.Set) error {
+	var names []string
+	if err := n.loop.Call(ctx, func() {
+		if slices.EqualFunc(n.maps.configured, next, option.Parsed.Equal) {
+			return
+		}
+		for _, b := range n.maps.all {
+			if !slices.ContainsFunc(next, b.Equal) {
+				names = append(names, b.Name)
+			}
+		}
+	}); err != nil {
+		return err
+	}
+	if err := n.lastChanges(ctx, names); err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) {
+		n.log.Warn("the last changes before the reload may count by the new options", "error", err)
+	}
+	return context.Cause(ctx)
 }
 
 // needsRestart returns the names of the settings that differ in c and that Reload cannot
@@ -102,6 +127,7 @@ func (bd *binder) reload(ctx context.Context, c Config, maps option.Set) error {
 	for _, f := range bd.on.reloaded {
 		f(ctx)
 	}
+	bd.importDue(ctx)
 	return nil
 }
 
@@ -162,7 +188,7 @@ func (bd *binder) setTargets(ctx context.Context, targets option.Set) {
 			continue
 		}
 		if c, wanted := bd.maps.target(b.Name); wanted {
-			bd.reconfigure(b, c)
+			bd.reconfigure(ctx, b, c)
 		} else if why := bd.patterns.whySkipped(b.Target); why != "" {
 			bd.drop(ctx, b, fmt.Errorf("patterns leave the map out: %s", why))
 		} else {
@@ -185,7 +211,7 @@ func (bd *binder) setTargets(ctx context.Context, targets option.Set) {
 }
 
 // reconfigure gives a map another target or other options.
-func (bd *binder) reconfigure(b *binding, c option.Parsed) {
+func (bd *binder) reconfigure(ctx context.Context, b *binding, c option.Parsed) {
 	b.state.SetOptions(bd.rules(&c)) // they also depend on other maps
 	if b.Equal(c) {
 		return
@@ -206,15 +232,38 @@ func (bd *binder) reconfigure(b *binding, c option.Parsed) {
 			f(b)
 		}
 	}
-	switch {
-	case b.kernel == nil:
+	if !same || before.Direction != c.Direction || before.Events != c.Events || before.Evict != c.Evict || waited && !b.state.Standby.On() {
+		bd.reread(b, &before)
+	}
+	if b.kernel == nil {
 		b.retryAt = 0
-	case !same: // bindDue opens the new target
-		b.release(errWaiting, 0)
-		b.capture.validFrom = ignoreAll
-	case before.Direction != c.Direction || before.Events != c.Events || before.Evict != c.Evict || waited && !b.state.Standby.On():
-		b.stage = bound // the kernel map came about by the options of before
-		bd.rebind(b)
+	} else if !same {
+		bd.reopen(ctx, b)
+	}
+}
+
+// reread makes another first scan of the kernel map due, after the options of b have changed.
+func (bd *binder) reread(b *binding, before *option.Parsed) {
+	imported := b.stage == live
+	if imported {
+		saved := b.meta(bd.kernel.Boot()) // If the agent stops before the scan ends, the next run must recognize the kernel map.
+		saved.Configured, saved.Types = before.Fields, before.Types
+		b.saved, b.stage = &saved, bound
+	}
+	b.endScans()
+	b.scan.here = 0
+	b.state.Found.Reconfigured(bd.rules(before), imported, bd.clock.now())
+}
+
+// reopen closes the kernel map of b, and opens the target with the present options. After an error, bindDue tries again.
+func (bd *binder) reopen(ctx context.Context, b *binding) {
+	id, validFrom, drained := b.shape.ID, b.capture.validFrom, b.scan.drained
+	b.release(errWaiting, 0)
+	b.capture.validFrom = ignoreAll
+	m, err := bd.opener.Open(b.Parsed)
+	bd.bindTo(ctx, b, m, err)
+	if b.shape.ID == id && b.capture.validFrom != ignoreAll { // The queued records are of this kernel map.
+		b.capture.validFrom, b.scan.drained = min(validFrom, b.capture.validFrom), drained
 	}
 }
 

@@ -78,7 +78,7 @@ func (r roles) give(name string, role Role) roles {
 	return r
 }
 
-// assignRole gives a binding its role. If it was on standby, rebind must follow.
+// assignRole gives a binding its role. If it was on standby, reread must follow.
 func (bd *binder) assignRole(b *binding) {
 	now, wall := bd.clock.now(), bd.clock.time().UnixNano()
 	if bd.maps.role(b.MapConfig) == RoleStandby {

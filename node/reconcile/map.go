@@ -135,7 +135,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 }
 
 // SetOptions replaces the options. If Updates, EvictDeletes or SendOnly is another one, or Deletes
-// becomes FateStay or was that, call Rebind next: the kernel map came about by that of before.
+// becomes FateStay or was that, call Found.Reconfigured next: the kernel map came about by that of before.
 func (m *Map) SetOptions(o Options) {
 	if m.options.Kept == 0 && !m.options.Beside {
 		m.Uses.heardFrom = 0

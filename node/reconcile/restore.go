@@ -41,6 +41,8 @@ type restored struct {
 
 	moved []func(dst, value []byte) []byte // see BeginRestore
 
+	staleValues, staleDeletes bool // differences of this kind are older than their entries, see reload.go
+
 	began   int64                       // boot: when this run began, see replay.go
 	written map[crdt.Slot][]fingerprint // by replayed key: unsettledKey.written; nil: there is no replay
 }
@@ -65,6 +67,9 @@ func (r *restored) doubts(slot crdt.Slot) bool {
 func (r *restored) hasOlder(slot crdt.Slot, kernel Content) bool {
 	if r == nil {
 		return false
+	}
+	if kernel.Present && r.staleValues || !kernel.Present && r.staleDeletes {
+		return true
 	}
 	s := r.keys[slot]
 	holds := func(older Content) bool { return r.values.holds(kernel, older) || r.holdsMoved(kernel, older) }

@@ -76,7 +76,7 @@ type Values struct {
 // later comes with steady. It returns the latest time (wall) in one value that is later than the same one
 // in another, and by how much, or 0 if there is none. The other one may be nil: it has no times.
 //
-// Call it before the first event, or before Map.Rebind.
+// Call it before the first event, or before Map.Rebind or Found.Reopened.
 func (v *Values) SetNormal(normal, steady func(dst, value []byte) []byte, later func(a, b []byte) (int64, time.Duration)) {
 	v.normal, v.steady, v.later = normal, steady, later
 }
