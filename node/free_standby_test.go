@@ -133,3 +133,26 @@ func TestFreeListRenewedOnStandby(t *testing.T) {
 		}
 	})
 }
+
+// TestTakeoverAwaitsLargeQueue: the takeover returns only when a port in use has left the far end of a queue.
+func TestTakeoverAwaitsLargeQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 30000
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		set := func(c *Config) { c.Maps[0].Apply = ApplyTakeover }
+		a, b := r.addRouter(size, set), r.addRouter(size, set)
+		pass(5 * time.Second)
+		a.give(t, RoleActive)
+		for range size - 1 {
+			if _, err := a.ports.Pop(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		a.connect(t, 1)
+		pass(50 * time.Millisecond)
+		b.give(t, RoleActive)
+		if free := len(b.ports.Free()); free != size-1 {
+			t.Errorf("%d ports are free, want %d", free, size-1)
+		}
+	})
+}

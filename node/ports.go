@@ -37,7 +37,7 @@ func (f *portsFeature) subscribe(on *hooks) {
 	on.checked.add(maintain)
 	on.takenOver.add(func(b *binding) {
 		if a := hostmap.Allocators(b.kernel); a != nil {
-			a.Sweep()
+			a.Sweep(portsReplica{f, b, a})
 		}
 	})
 	on.needsBarrier.add(func(b *binding) bool {
@@ -45,6 +45,15 @@ func (f *portsFeature) subscribe(on *hooks) {
 		return a != nil && a.NeedsWatermark()
 	})
 	on.fault.add(portsProblem)
+}
+
+// sweepsPorts reports whether ports in use are still leaving the pools of b, after a takeover. b may be nil.
+func sweepsPorts(b *binding) bool {
+	if b == nil {
+		return false
+	}
+	a := hostmap.Allocators(b.kernel)
+	return a != nil && a.Sweeping()
 }
 
 // portsProblem says why programs may allocate ports that elements of b use, or returns nil.

@@ -206,6 +206,11 @@ func (n *Node) changeRoles(ctx context.Context, c roleChange) ([]RoleReport, err
 		return nil, err
 	}
 	n.log.Info("the role of maps is set", "role", role, "maps", names)
+	if role == RoleActive {
+		if err := n.awaitPorts(maps...); err != nil {
+			return nil, err
+		}
+	}
 	// All maps come before the first look at one of them, which can take a scan: a connection needs all.
 	for i, b := range maps {
 		if role == RoleActive && b != nil {
@@ -272,6 +277,11 @@ func (n *Node) lastChanges(ctx context.Context, names []string) error {
 	return n.scanner.flush(ctx, func(b *binding) bool { return slices.Contains(active, b) })
 }
 
+// awaitPorts waits until the ports in use have left the pools of some maps.
+func (n *Node) awaitPorts(maps ...*binding) error {
+	return n.loop.WaitUntil(context.Background(), func() bool { return !slices.ContainsFunc(maps, sweepsPorts) })
+}
+
 // fill writes the entries that waited for a takeover to the kernel map.
 func (n *Node) fill(b *binding, held []crdt.Slot) error {
 	ctx := context.Background() // the call that began the takeover may end, the takeover must not
@@ -314,6 +324,9 @@ func (n *Node) reportFilled(b *binding, held []crdt.Slot, report *RoleReport) er
 		}
 	})
 	if err != nil {
+		return err
+	}
+	if err := n.awaitPorts(b); err != nil {
 		return err
 	}
 	return n.discountEvicted(b, held, report)

@@ -171,17 +171,24 @@ func (a *Allocators) Maintain(r Replica) {
 	for _, p := range a.pools {
 		p.endInheritance(v)
 		p.validate(v)
+		p.scheduleSteps(r)
 	}
 	for _, c := range a.counters {
 		c.maintain(v)
 	}
 }
 
-// Sweep removes the ports in use from the pools at once, as a takeover needs it.
-func (a *Allocators) Sweep() {
+// Sweep begins to remove the ports in use from the pools without a budget, as a takeover needs it. A large queue takes
+// several iterations of the event loop, see Sweeping.
+func (a *Allocators) Sweep(r Replica) {
 	for _, p := range a.pools {
-		p.sweep()
+		p.startSweep(r, false)
 	}
+}
+
+// Sweeping reports whether a sweep is still running.
+func (a *Allocators) Sweeping() bool {
+	return slices.ContainsFunc(a.pools, func(p *pool) bool { return p.list != nil && p.rotation.sweep.left > 0 })
 }
 
 // Settled reports whether all pools are up to date.

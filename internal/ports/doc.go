@@ -5,7 +5,7 @@
 //
 //   - From a pool: a queue, a stack, a hash map or an array of free ports. Whoever inserts an element removes its
 //     port from the pool, and whoever deletes the element releases the port. Programs do that for their own
-//     elements, and this package does it for the elements that the agent writes. See pool.go and pending.go.
+//     elements, and this package does it for the elements that the agent writes. See pool.go, pending.go and rotation.go.
 //   - From a port counter, which wraps around at the highest port. This package moves the counter away from ports
 //     in use. See counter.go and range.go.
 //

@@ -1,12 +1,6 @@
 package ports
 
-import (
-	"cmp"
-	"errors"
-	"time"
-
-	"github.com/mapgossip/mapgossip/internal/throttle"
-)
+import "errors"
 
 // A port can be anywhere in a queue, and only the next one can be read. So the agent notes which ports are pending,
 // and rotates the queue: it pops ports, and pushes those again that are not pending. Programs always find free ports
@@ -176,64 +170,4 @@ func (p *pool) resolveFree(port string) {
 	p.push(port)
 	delete(p.pending, port)
 	delete(p.shared, port)
-}
-
-// While another host opens many connections, maintain is always some seconds behind. If that host dies, the list here
-// must be right sooner. The first sign of its death is that no more of its connections arrive. So when the pool
-// becomes idle, the agent sweeps the whole list at once.
-
-// idleAfter is how long no port becomes pending before a sweep. It is longer than maintain, during which none does either.
-const idleAfter = 2 * tick / cpuShare
-
-// idleSweep schedules the sweeps of an idle pool.
-type idleSweep struct {
-	timer    *time.Timer // nil until the first one is scheduled
-	pending  int         // how many ports were pending at the last check
-	throttle throttle.Throttle
-}
-
-// sweepThrottle allows bursts, so that an idle moment that was no failover does not delay the next sweep.
-func sweepThrottle() throttle.Throttle {
-	return throttle.Throttle{Factor: cpuShare, MaxWork: tick, Burst: cpuShare * tick}
-}
-
-// sweepWhenIdle restarts the timer if more ports are pending than before. Fewer than batchSize are left to maintain:
-// a new connection hardly gets one of them.
-func (p *pool) sweepWhenIdle(r Replica) {
-	s := &p.idle
-	more := len(p.pending) > s.pending
-	if s.pending = len(p.pending); !more || s.pending < batchSize {
-		return
-	}
-	wait := max(idleAfter, s.throttle.Delay(time.Now()))
-	if s.timer != nil {
-		s.timer.Reset(wait)
-		return
-	}
-	s.timer = time.AfterFunc(wait, func() {
-		r.Call(func() {
-			if began := time.Now(); s.throttle.Delay(began) == 0 {
-				p.sweep()
-				s.pending = len(p.pending)
-				s.throttle.Charge(began, time.Since(began))
-			}
-		})
-	})
-}
-
-// sweep sets the pending ports aside, and leaves it to maintain to resolve them. It stops when a port passes a second
-// time: if most ports are in use, that is much sooner than rotateAll stops.
-func (p *pool) sweep() {
-	if p.list == nil {
-		return
-	}
-	first, again := "", false
-	passed := func(port string) {
-		if _, pending := p.pending[port]; !pending {
-			again, first = again || port == first, cmp.Or(first, port)
-		}
-	}
-	for left := p.list.Shape().MaxEntries; left > 0 && !again && len(p.pending) > 0; left -= rotateStep {
-		p.list.rotate(p, min(rotateStep, left), passed)
-	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -16,7 +17,7 @@ import (
 const (
 	batchSize  = 64   // elements written at a time
 	bulkWrite  = 1000 // more writes at once count as a takeover
-	rotateStep = 4096 // ports that pass between two readings of the clock
+	rotateStep = 4096 // ports that pass in one iteration of the event loop
 )
 
 // pool is a kernel map whose elements use the ports of one list of free ports.
@@ -39,6 +40,7 @@ type pool struct {
 	sharers      map[string]string      // by key: the shared port of an element
 	unverified   map[string]string      // by port that was removed from the list: the key of its element, until verify
 	rotated      int                    // how many ports have passed
+	rotation     rotation
 	idle         idleSweep
 	validation   poolValidation
 	err          error // why the list is not as it should be
@@ -259,7 +261,7 @@ func (p *pool) start() {
 	p.err = errors.Join(p.err, p.eachPort(func(port, _ string) { p.validation.known[port] = true })) // programs have continued
 }
 
-// maintain resolves pending ports until the budget is spent. It overruns the budget by at most one rotateStep.
+// maintain takes the first step of a rotation that resolves the pending ports. All steps overrun the budget by at most one.
 func (p *pool) maintain(budget time.Duration) {
 	if p.validation.failed {
 		return
@@ -276,11 +278,10 @@ func (p *pool) maintain(budget time.Duration) {
 	p.start()
 	p.verify()
 	p.list.removeNext(p)
-	for began := time.Now(); len(p.pending) > 0 && time.Since(began) < budget; {
-		if p.list.rotate(p, min(rotateStep, p.list.Shape().MaxEntries), ignorePort); p.err != nil {
-			return
-		}
-	}
+	p.rotation.budget, p.rotation.until = budget, math.MaxInt // A small list can pass several times in the first step.
+	until := p.rotated + p.list.Shape().MaxEntries
+	p.step()
+	p.rotation.until = until
 }
 
 // On standby, the connections of the active host are held in the store. Their ports leave the list all the same, as

@@ -21,7 +21,7 @@ const (
 // host is a Replica without a Node. The key and the value of a connection are its port, in 4 bytes.
 type host struct {
 	*Allocators
-	t           *testing.T
+	t           testing.TB
 	kernel      *fake.Kernel
 	connections *fake.Map
 	loop        sync.Mutex   // stands for the event loop where a timer runs
@@ -30,7 +30,7 @@ type host struct {
 	replicates  string // the result of Replicates
 }
 
-func newHost(t *testing.T) *host {
+func newHost(t testing.TB) *host {
 	h := &host{t: t}
 	h.kernel = fake.NewKernel(h.now.Load)
 	t.Cleanup(func() { h.kernel.Close() })
@@ -39,7 +39,7 @@ func newHost(t *testing.T) *host {
 	return h
 }
 
-func config(t *testing.T, free string) Config {
+func config(t testing.TB, free string) Config {
 	allocators, err := option.ParseFree(free)
 	if err != nil {
 		t.Fatal(err)

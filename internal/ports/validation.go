@@ -24,6 +24,10 @@ type poolValidation struct {
 	changes      uint64 // State.LocalChanges from which on there may be enough such connections
 	done, failed bool   // failed: the agent leaves the list alone
 
+	samples map[string]string // by port: the keys of local connections; nil unless a rotation looks for these ports
+	listed  map[string]bool   // the samples that have passed
+	until   int               // pool.rotated when all ports have passed
+
 	// inherits says that an earlier run on standby may have removed ports whose elements the kernel map never had.
 	// So until the map is filled, the port of each entry counts as known.
 	inherits bool
@@ -99,13 +103,23 @@ func (p *pool) validate(v view) {
 	if len(samples) < minSamples {
 		return
 	}
-	s.done = true
-	listed := make(map[string]bool)
-	p.rotateAll(func(port string) {
-		if samples[port] != "" {
-			listed[port] = true
-		}
-	})
+	size := p.list.Shape().MaxEntries
+	s.done, s.samples, s.listed, s.until = true, samples, make(map[string]bool), p.rotated+size
+	if _, isQueue := p.list.(portQueue); !isQueue || size <= rotateStep { // Only a large queue passes in steps.
+		p.rotateAll(p.notePassed)
+		s.until = p.rotated
+		p.finishValidation()
+	}
+}
+
+// finishValidation decides once all ports have passed, or the list has failed.
+func (p *pool) finishValidation() {
+	s := &p.validation
+	if s.samples == nil || p.rotated < s.until && p.err == nil {
+		return
+	}
+	samples, listed := s.samples, s.listed
+	s.samples, s.listed = nil, nil
 	free := 0
 	for port := range listed {
 		if p.lookupPort(samples[port]) == port { // else the connection is gone

@@ -28,7 +28,7 @@ type List interface {
 }
 
 // Add makes a list of a type, with the ports from 0 on.
-func Add(t *testing.T, kernel *fake.Kernel, list string, portBytes, size, capacity int) (ports List) {
+func Add(t testing.TB, kernel *fake.Kernel, list string, portBytes, size, capacity int) (ports List) {
 	switch list {
 	case mapwatch.TypeArray:
 		return flags{kernel.AddMap(mapwatch.Shape{Target: Pin, Type: list, KeyBytes: 4, ValueBytes: 1, MaxEntries: size}), size}
