@@ -108,7 +108,7 @@ const connections = "/sys/fs/bpf/connections"
 
 func newRouter(t *testing.T, i int) *router {
 	t.Helper()
-	r := &router{host: shared.hosts[i], peer: shared.hosts[1-i], priority: 100 - i, log: new(stage.Log)}
+	r := &router{host: shared.hosts[i], peer: shared.hosts[1-i], priority: 250 - i, log: new(stage.Log)}
 	for _, program := range []string{"keepalived", "ip", "flock"} {
 		if err := shared.Put(t.Context(), r.host, program); err != nil {
 			t.Fatal(err)
@@ -124,7 +124,7 @@ func newRouter(t *testing.T, i int) *router {
 		"labmap remove /sys/fs/bpf/firewall", "labmap remove "+connections)
 	for name, change := range map[string]*strings.Replacer{
 		"mapgossip.sh": strings.NewReplacer(),
-		"keepalived.conf": strings.NewReplacer("/usr/libexec/keepalived/", "/lab/", "192.0.2.100", gateway, "priority 100", fmt.Sprint("priority ", r.priority),
+		"keepalived.conf": strings.NewReplacer("/usr/libexec/keepalived/", "/lab/", "192.0.2.100", gateway, "priority 250", fmt.Sprint("priority ", r.priority),
 			"192.0.2.1 ", r.host.Addr().String()+" ", "192.0.2.2 ", r.peer.Addr().String()+" "),
 	} {
 		mode := os.FileMode(0o755)
