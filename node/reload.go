@@ -46,7 +46,8 @@ func (n *Node) Reload(ctx context.Context, c Config) error {
 		if n.capture.reopening() { // every kernel map must stay open
 			return false
 		}
-		if refused = n.binder.reload(ctx, c, here); refused == nil {
+		// The scans that follow outlast this call, and end with the event loop.
+		if refused = n.binder.reload(context.WithoutCancel(ctx), c, here); refused == nil {
 			n.maps.elsewhere = elsewhere
 		}
 		return true

@@ -30,7 +30,9 @@ func (n *rigNode) reload(t *testing.T, change func(*Config)) {
 		t.Fatal(err)
 	}
 	change(&c)
-	if err := n.Reload(t.Context(), c); err != nil {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel() // The daemon's context ends with the call, too, and the work that follows must go on.
+	if err := n.Reload(ctx, c); err != nil {
 		t.Fatal(err)
 	}
 }
