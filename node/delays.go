@@ -9,12 +9,12 @@ import (
 
 // delays measures how long the changes of one map stay unnoticed.
 type delays struct {
-	hooked  notice.Peak // It has the ages of records, and of the first write through a pointer to each young key.
-	inserts notice.Gaps // It has the reads that find new keys.
-	inPlace notice.Gaps // It has the reads that compare the values of old keys, too.
+	hooked  notice.Peak // This measures how late a hook's record, or the first change of a young key, was noticed.
+	inserts notice.Gaps // This measures the time between two reads that can find a new key.
+	inPlace notice.Gaps // This measures the time between two reads that compare all values.
 }
 
-// compared notes that a scan or a poll has read the whole map.
+// compared notes that the agent has compared all values of the map.
 func (d *delays) compared(now int64) {
 	d.inserts.Read(now)
 	d.inPlace.Read(now)

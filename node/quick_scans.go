@@ -17,18 +17,18 @@ import (
 // quickScans is the feature that finds new keys between two regular scans of a map without hooks, while programs add keys.
 //
 // A quick scan ignores old keys and deletes, and no other feature sees it. So counters are not sent more often, a list that is
-// flushed and refilled is not seen empty more often, and the rules that count scans keep their times.
+// flushed and refilled is not seen empty more often, and a rule that waits for some scans waits no shorter.
 type quickScans struct {
 	loop    *loop.Loop
-	now     func() int64        // boot
+	now     func() int64        // It reads the boot clock.
 	applies func(*binding) bool // It reports whether scans are the map's only capture, at the default interval.
 	running map[*binding]*quickScanner
 }
 
 // quickScanner scans one map. Only the event loop uses inserted.
 type quickScanner struct {
-	inserted int64         // boot: when a program was last seen to add a key
-	wake     chan struct{} // It ends a pause that inserted has made too long.
+	inserted int64         // At this boot time, the agent last found a new key.
+	wake     chan struct{} // A new key ends a pause that has grown while the map was idle.
 }
 
 func (f *quickScans) subscribe(on *hooks) { on.executed.add(f.noteInserts) }
@@ -72,7 +72,8 @@ func (f *quickScans) period(b *binding, q *quickScanner) time.Duration {
 	return period
 }
 
-// run scans a map until that gains nothing, or the map is bound anew or cannot be read. visit is m for calls that change no entry.
+// run scans a map until that gains nothing, or the map is bound anew or cannot be read.
+// Both leases are of that map; visit is the cheaper one, for calls that change no entry.
 func (f *quickScans) run(ctx context.Context, q *quickScanner, m, visit lease) {
 	inserts := hostmap.NewInserts(m.kernel)
 	for began := f.now(); ; {
@@ -90,10 +91,10 @@ func (f *quickScans) run(ctx context.Context, q *quickScanner, m, visit lease) {
 		case <-time.After(period - time.Duration(f.now()-began)):
 		}
 		began = f.now()
-		err := f.scan(ctx, m, inserts)
+		waited, err := f.scan(ctx, m, inserts)
 		ended := f.now()
 		_ = visit.call(ctx, func() {
-			if m.b.scan.quickWork.Add(time.Duration(ended - began)); err == nil {
+			if m.b.scan.quickWork.Add(time.Duration(ended-began) - waited); err == nil {
 				m.b.delays.inserts.Read(ended)
 			}
 		})
@@ -106,8 +107,8 @@ func (f *quickScans) run(ctx context.Context, q *quickScanner, m, visit lease) {
 // errLeftKeys ends the quick scans of a map until a regular scan has taken its new keys.
 var errLeftKeys = errors.New("the map is full, or is being filled in bulk")
 
-// scan reads a map once, and passes the keys that the last read did not have to the event loop.
-func (f *quickScans) scan(ctx context.Context, m lease, inserts []*hostmap.Changes) error {
+// scan reads a map once, and passes the keys that the last read did not have to the event loop. It returns how long it has waited for that loop.
+func (f *quickScans) scan(ctx context.Context, m lease, inserts []*hostmap.Changes) (waited time.Duration, err error) {
 	for i, kernel := range m.kernel.Watched() {
 		inserts[i].Begin()
 		err := scan.Reader{Now: f.now}.Read(ctx, kernel, func(c scan.Chunk) (left error) {
@@ -115,16 +116,16 @@ func (f *quickScans) scan(ctx context.Context, m lease, inserts []*hostmap.Chang
 			if n == 0 {
 				return nil
 			}
-			err := m.call(ctx, func() {
-				if !m.b.state.Young.Scanned(keys, values, n, c.ReadAt, f.now()) {
+			err := m.callTimed(ctx, f.now, &waited, func(now int64) {
+				if !m.b.state.Young.Scanned(keys, values, n, c.ReadAt, now) {
 					left = errLeftKeys
 				}
 			})
 			return cmp.Or(err, left)
 		})
 		if err != nil {
-			return err
+			return waited, err
 		}
 	}
-	return nil
+	return waited, nil
 }

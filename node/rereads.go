@@ -27,10 +27,11 @@ type rereads struct {
 	lookUp   func()      // It looks up the unsettled keys that are due.
 	ofMap    map[*binding]*youngKeys
 	timer    *time.Timer
-	timerDue int64 // boot; 0: the timer is stopped
+	timerDue int64 // The timer fires at this boot time, or is stopped if this is 0.
 }
 
-// youngKeys backs off separately for each kind of birth. So a host that has only received keys reads all of its own after a failover.
+// youngKeys has a schedule for each origin of keys, so that each backs off alone. A host without traffic finds no change in the keys
+// that it receives, but must read all keys that its program inserts after a failover.
 type youngKeys [reconcile.Births]notice.Rereads
 
 func (f *rereads) subscribe(on *hooks) {
@@ -79,20 +80,21 @@ func (f *rereads) schedule(young *youngKeys, now int64) {
 // round reads the keys that are due. Replication comes first: while records or lookups wait, the keys wait, too.
 func (f *rereads) round() {
 	f.timerDue = 0
-	changed := false
+	changed, now := false, f.view.now()
 	for _, b := range f.view.maps() {
 		young := f.ofMap[b]
 		if young == nil || b.stage != live || b.capture.replaced {
 			continue
 		}
-		now, left := f.view.now(), youngLimit
+		left := youngLimit
 		if f.backlog() || b.state.Unsettled.Len() >= lookupLimit && b.state.Unsettled.Behind(now) > 0 {
 			left = 0
 		}
 		for i := range young {
-			due := young[i].Due(left, now)
-			left -= len(due)
-			changed = reread(b, &young[i], due, now) || changed
+			if due := young[i].Due(left, now); len(due) > 0 {
+				left -= len(due)
+				changed = reread(b, &young[i], due, now) || changed
+			}
 		}
 		f.schedule(young, now)
 	}

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -264,7 +263,7 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 		}
 		return sc.loop.WaitUntil(ctx, func() bool { return s.CaughtUp(b.state) })
 	}
-	var work time.Duration
+	var work, waited time.Duration
 	reader, elements := scan.Reader{Now: sc.clock.now, Wait: wait, Work: &work}, 0
 	if purpose == scanCompare {
 		reader.Rest = restBetweenChunks()
@@ -277,8 +276,7 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 		}
 		is.chunks = append(is.chunks, sc.hashChunk(c))
 		elements += c.Len
-		return still(func() {
-			now := sc.clock.now()
+		return m.callTimed(ctx, sc.clock.now, &waited, func(now int64) {
 			b.state.Scanned(s, c.Keys, c.Values, c.Len, purpose == scanImport, c.ReadAt, now)
 			sc.clock.read()
 			b.state.Age(c.Keys, c.Values, c.Len, c.ReadAt, sc.clock.wall(c.ReadAt), now)
@@ -313,7 +311,7 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 	}
 	return still(func() {
 		b.scan.readFrom = began
-		b.scan.work.Add(work)
+		b.scan.work.Add(work - waited)
 		b.delays.compared(sc.clock.now())
 		b.state.Counters.Scans++
 		entries, _ := b.state.Store.Len()
@@ -335,32 +333,6 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 			sc.finishImport(ctx, b)
 		}
 	})
-}
-
-// lease is a map as it was bound at one moment, for work beside the event loop.
-type lease struct {
-	run     func(context.Context, func()) error
-	b       *binding
-	kernel  hostmap.Map
-	rebinds uint64
-}
-
-// lease must be called on the event loop. run is its method Call, or Visit for work that leaves nothing to finish.
-func (b *binding) lease(run func(context.Context, func()) error) lease {
-	return lease{run, b, b.kernel, b.scan.rebinds}
-}
-
-// call runs f on the event loop. It returns errReplaced if the map was bound anew since the lease
-// began, or is about to be (capture.replaced).
-func (m lease) call(ctx context.Context, f func()) error {
-	replaced := errReplaced
-	err := m.run(ctx, func() {
-		if !m.b.capture.replaced && m.b.kernel == m.kernel && m.b.scan.rebinds == m.rebinds {
-			replaced = nil
-			f()
-		}
-	})
-	return cmp.Or(err, replaced)
 }
 
 // endScans ends the scans that are running. The first one of a kernel map will begin anew.

@@ -95,7 +95,7 @@ func (n *Node) mapStatus(b *binding, members func() []gossip.Member) MapStatus {
 	mode, why := n.capture.modeOf(b)
 	s.Capture, s.CaptureReason = string(mode), why
 	insert, inPlace := b.noticeDelays(mode, n.clock.now())
-	s.NoticeDelay, s.PointerDelay = insert.Seconds(), inPlace.Seconds()
+	s.NoticeDelay, s.PointerDelay = status.Milliseconds(insert)/1000, status.Milliseconds(inPlace)/1000
 	if b.shape.Evicts() {
 		s.Evict = cmp.Or(b.Evict, EvictLocal)
 	}

@@ -209,8 +209,7 @@ periodically) or auto, the best that this host allows (default {default})`,
 				}
 			},
 			help: `between comparisons of the whole map with the kernel, at least 10ms
-(default 30s. If capture is scan: 1s, and quick scans for new
-keys in between, which this flag turns off)`,
+(default 30s, or 1s if capture is scan). Setting it turns off the quick scans for new keys`,
 			example: `#scan-interval: 30s`,
 		},
 		{

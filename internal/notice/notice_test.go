@@ -20,7 +20,7 @@ func (tr *traffic) run(length time.Duration, changed func(from, to time.Duration
 	for end := tr.now + int64(length); tr.now < end; tr.now += int64(time.Millisecond) {
 		tr.Add(0, tr.now)
 		for _, k := range tr.Due(math.MaxInt, tr.now) {
-			if lookups++; k.read == 0 {
+			if lookups++; k.readAt == k.born {
 				keys++
 			}
 			tr.Read(k, changed(time.Duration(k.readAt-k.born), time.Duration(tr.now-k.born)), tr.now)
@@ -47,7 +47,7 @@ func TestEachHandshakeIsFoundSoon(t *testing.T) {
 		}
 		now := r.Next()
 		late := time.Duration(now) - reply
-		if late > max(10*time.Millisecond, reply*3/4) {
+		if late > max(10*time.Millisecond, reply) {
 			t.Fatalf("a reply after %v is found %v later", reply, late)
 		}
 		if reported := r.Read(r.Due(1, now)[0], true, now); reported < late {
@@ -79,7 +79,7 @@ func TestOverloadKeepsTheYoungest(t *testing.T) {
 	for slot := range crdt.Slot(2 * maxKeys) {
 		now := int64(slot) * int64(time.Millisecond)
 		r.Add(slot, now)
-		due := r.Due(1, now+int64(time.Millisecond))
+		due := r.Due(1, now+int64(2*time.Millisecond))
 		if len(due) != 1 || due[0].Slot != slot {
 			t.Fatalf("after key %d, %v is read", slot, due)
 		}

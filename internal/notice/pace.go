@@ -11,7 +11,7 @@ const (
 	scanBudget = 0.15
 	// More frequent scans than minPeriod would gain little, because it takes about as long to confirm and send a key.
 	minPeriod = 10 * time.Millisecond
-	// The period is at least the time since the last insert, divided by slowDown. So a single insert costs about 90 scans.
+	// The period is at least the time since the last insert, divided by slowDown. So quick scans fade out when inserts stop.
 	slowDown = 16
 )
 
@@ -23,7 +23,7 @@ type Pace struct {
 	Idle    time.Duration // No program has added a key for this long.
 }
 
-// Period returns the time between the beginnings of two quick scans. It is the longest Duration if the regular scans take the whole budget.
+// Period returns the time between the beginnings of two quick scans. It is math.MaxInt64, for never, if the regular scans take the whole budget.
 func (p Pace) Period() time.Duration {
 	share := scanBudget/float64(p.Maps) - p.Regular
 	if share <= 0 || float64(p.Work)/share >= math.MaxInt64 {

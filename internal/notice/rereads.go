@@ -2,6 +2,7 @@ package notice
 
 import (
 	"math"
+	"math/bits"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -18,11 +19,12 @@ const (
 	// After backOffAfter keys in a row without a change, or with only a counter, one key in each sampleEvery is read.
 	backOffAfter = 512
 	sampleEvery  = 250 * time.Millisecond
+	sampleSkips  = 5 // A sample skips its first reads, because each would wake the agent for one key.
 	// Beyond maxKeys, each new key displaces the oldest one.
 	maxKeys = 1 << 16
 )
 
-// ageAt returns the age of a key at one of its reads. A change is found within 10 ms, or three quarters of the time that it took to come.
+// ageAt returns the age of a key at one of its reads. A change waits for about the key's age at most.
 func ageAt(read int) time.Duration {
 	return time.Millisecond * [reads]time.Duration{1, 5, 10, 20, 35, 60, 100, 170, 280, 450, 750, 1150, Youth / time.Millisecond}[read]
 }
@@ -42,17 +44,18 @@ type Rereads struct {
 	len    int
 
 	unchanged int // This many keys were added since a read last found a change.
-	counters  int // This many keys have held a counter since one held a state.
+	counters  int // This many keys have exceeded maxChanges since a key last changed less often.
 	sampleAt  int64
 }
 
 // Add schedules the reads of a new key. While reads are of no use, it takes only a sample of the keys.
 func (r *Rereads) Add(slot crdt.Slot, now int64) {
+	k := Key{Slot: slot, born: now, readAt: now}
 	if max(r.unchanged, r.counters) >= backOffAfter {
 		if now < r.sampleAt {
 			return
 		}
-		r.sampleAt = now + int64(sampleEvery)
+		r.sampleAt, k.read = now+int64(sampleEvery), sampleSkips
 	}
 	for read := reads - 1; r.len >= maxKeys; read-- {
 		if len(r.queues[read]) > 0 {
@@ -60,7 +63,7 @@ func (r *Rereads) Add(slot crdt.Slot, now int64) {
 		}
 	}
 	r.unchanged++
-	r.push(Key{Slot: slot, born: now, readAt: now})
+	r.push(k)
 }
 
 // Next returns when the next read is due, or math.MaxInt64 if no key waits.
@@ -102,11 +105,15 @@ func (r *Rereads) Read(k Key, changed bool, now int64) (unnoticed time.Duration)
 	return unnoticed
 }
 
+// dueAt returns when the oldest key of a queue is due. It rounds up by less than a quarter of the age, so that keys of all maps
+// share their wake-ups.
 func (r *Rereads) dueAt(read int) int64 {
 	if len(r.queues[read]) == 0 {
 		return math.MaxInt64
 	}
-	return r.queues[read][0].born + int64(ageAt(read))
+	age := int64(ageAt(read))
+	grid := int64(1) << bits.Len64(uint64(age/8))
+	return (r.queues[read][0].born + age + grid - 1) / grid * grid
 }
 
 func (r *Rereads) push(k Key) {

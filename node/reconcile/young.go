@@ -18,8 +18,8 @@ type YoungKey struct {
 	Birth Birth
 }
 
-// Young takes what the agent reads of new keys between two scans. Such a read only makes a key unsettled, as a scan would
-// later. It shows no use and no delete, so it makes no owner and ends no connection.
+// Young compares new elements with the store between two scans. A difference only makes the key unsettled, as the next scan
+// would. Young ignores missing elements and mere uses, so it ends no connection, and only a program's write makes this host an owner.
 type Young struct{ m *Map }
 
 // born adds a key to Ready.Young.
@@ -29,7 +29,7 @@ func (y Young) born(slot crdt.Slot, how Birth) {
 	}
 }
 
-// recorded is born for a change that a hook has reported. Before that change, the store had so many live entries.
+// recorded calls born for a change that a hook has reported. The key is new if the store now has more live entries than entriesBefore.
 func (y Young) recorded(slot crdt.Slot, c Content, entriesBefore int) {
 	if entries, _ := y.m.Store.Len(); entries > entriesBefore {
 		y.born(slot, Inserted)

@@ -19,7 +19,7 @@ func (r *run) queryMaps(ctx context.Context) error {
 			if m.NoticeDelay == 0 { // The member is of an earlier release, or has not bound the map.
 				continue
 			}
-			delay := m.NoticeDelay.Seconds()
+			delay := float64(m.NoticeDelay.Milliseconds()) / 1000
 			if t.MapDelays[m.Name] = delay; m.Entries > 0 {
 				ofAny = max(ofAny, delay)
 			}
