@@ -55,7 +55,7 @@ func (n *Node) features() []feature {
 		counts, // before inPlace, which changes times in the chunks that both get
 		inPlace{now: n.clock.now},
 		&rereads{loop: n.loop, view: view, backlog: n.capture.backlog, lookUp: n.replicator.lookUpDue, ofMap: make(map[*binding]*youngKeys)},
-		&quickScans{loop: n.loop, now: n.clock.now, applies: n.capture.scansByDefault, running: make(map[*binding]*quickScanner)},
+		&quickScans{loop: n.loop, now: n.clock.now, maps: view.maps, applies: n.capture.scansByDefault, running: make(map[*binding]*quickScanner)},
 
 		&timers{view, n.keeps, func(b *binding) bool { return n.maps.role(b.MapConfig) == RoleActive }},
 		featureFunc(func(on *hooks) { on.fault.add(references.fault) }), // reported before a fault of ports

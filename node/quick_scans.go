@@ -22,6 +22,7 @@ type quickScans struct {
 	loop    *loop.Loop
 	now     func() int64        // It reads the boot clock.
 	applies func(*binding) bool // It reports whether scans are the map's only capture, at the default interval.
+	maps    func() []*binding
 	running map[*binding]*quickScanner
 }
 
@@ -36,7 +37,7 @@ func (f *quickScans) subscribe(on *hooks) { on.executed.add(f.noteInserts) }
 // noteInserts starts or speeds up the quick scans of a map to which a program has added keys.
 func (f *quickScans) noteInserts(b *binding, r reconcile.Ready) {
 	inserted := func(k reconcile.YoungKey) bool { return k.Birth == reconcile.Inserted }
-	if len(r.Unrecorded) == 0 || !slices.ContainsFunc(r.Young, inserted) || b.stage != live || !f.applies(b) {
+	if len(r.Unrecorded) == 0 || !slices.ContainsFunc(r.Young, inserted) || !f.needed(b) {
 		return
 	}
 	q := f.running[b]
@@ -57,6 +58,31 @@ func (f *quickScans) noteInserts(b *binding, r reconcile.Ready) {
 	}
 }
 
+// needed reports whether nothing else finds the new keys of a map as soon.
+func (f *quickScans) needed(b *binding) bool {
+	for keeper := range f.running {
+		if travelsWith(b, keeper) {
+			return false
+		}
+	}
+	return b.stage == live && f.applies(b)
+}
+
+// travelsWith reports whether the agent looks up the new elements of a map as soon as it finds their keepers. The keepers' map
+// can then have the budget of both. A map with links of its own may also have connections of its own.
+func travelsWith(kept, keeper *binding) bool {
+	return kept.IdleTimeout > 0 && len(kept.Links) == 0 && keeper.KeepsMap(kept.Name)
+}
+
+// noteRead notes that a quick scan has found all new keys of a map, and so of the maps that travel with it.
+func (f *quickScans) noteRead(scanned *binding, now int64) {
+	for _, b := range f.maps() {
+		if b == scanned || travelsWith(b, scanned) {
+			b.delays.inserts.Read(now)
+		}
+	}
+}
+
 // period returns the time between two quick scans, or 0 if the regular scans come as often.
 func (f *quickScans) period(b *binding, q *quickScanner) time.Duration {
 	regular := max(b.scansEvery(), time.Duration(b.scan.took))
@@ -66,7 +92,7 @@ func (f *quickScans) period(b *binding, q *quickScanner) time.Duration {
 		Work:    min(b.scan.quickWork.Typical(), b.scan.work.Typical()), // The map may have shrunk since its last quick scan.
 		Idle:    time.Duration(f.now() - q.inserted),
 	}.Period()
-	if period >= regular || b.stage != live || !f.applies(b) {
+	if period >= regular || !f.needed(b) {
 		return 0
 	}
 	return period
@@ -95,7 +121,7 @@ func (f *quickScans) run(ctx context.Context, q *quickScanner, m, visit lease) {
 		ended := f.now()
 		_ = visit.call(ctx, func() {
 			if m.b.scan.quickWork.Add(time.Duration(ended-began) - waited); err == nil {
-				m.b.delays.inserts.Read(ended)
+				f.noteRead(m.b, f.now())
 			}
 		})
 		if err != nil {

@@ -278,5 +278,13 @@ func TestReusedPortTravelsWithItsSession(t *testing.T) {
 		if got, _ := b.reverse.Get(port); !bytes.Equal(got, client) {
 			t.Errorf("the port leads to %x, want %x", got, client)
 		}
+		for id := range uint32(120) {
+			a.packet(t, 10+id)
+			pass(100 * time.Millisecond)
+		}
+		maps, err := a.Maps(t.Context())
+		if err != nil || max(maps[0].NoticeDelay, maps[1].NoticeDelay) > 0.02 {
+			t.Errorf("both maps should report the delay of the quick scans: %+v, %v", maps, err)
+		}
 	})
 }
