@@ -74,6 +74,16 @@ func TestBackOffAndReturn(t *testing.T) {
 	}
 }
 
+func TestRareHandshakesKeepTheReadsOn(t *testing.T) {
+	var tr traffic
+	random := rand.New(rand.NewPCG(1, 2))
+	rarely := func(from, _ time.Duration) bool { return from == 0 && random.IntN(100) == 0 }
+	tr.run(time.Second, once(time.Millisecond))
+	if keys, _ := tr.run(100*time.Second, rarely); keys != 100_000 {
+		t.Errorf("%d of 100,000 keys were read", keys)
+	}
+}
+
 func TestOverloadKeepsTheYoungest(t *testing.T) {
 	var r Rereads
 	for slot := range crdt.Slot(2 * maxKeys) {

@@ -16,10 +16,15 @@ const (
 
 	// A key that has changed at more than maxChanges reads holds a counter or a time, and is not read again.
 	maxChanges = reads / 2
-	// After backOffAfter keys in a row without a change, or with only a counter, one key in each sampleEvery is read.
-	backOffAfter = 512
-	sampleEvery  = 250 * time.Millisecond
-	sampleSkips  = 5 // A sample skips its first reads, because each would wake the agent for one key.
+	// After backOffAfter keys without a change, or as many in a row with only a counter, only a sample of the keys is read.
+	backOffAfter = 256
+	// Each key that changes pays for changeWorth keys that do not, so a few TCP connections among many UDP flows keep the reads on.
+	changeWorth = 512
+	maxCredit   = 32 * changeWorth
+	// A sample has at most one in sampleOneIn keys, and one key in each sampleEvery.
+	sampleOneIn = 16
+	sampleEvery = 250 * time.Millisecond
+	sampleSkips = 5 // A sample skips its first reads, because each would wake the agent for one key.
 	// Beyond maxKeys, each new key displaces the oldest one.
 	maxKeys = 1 << 16
 )
@@ -43,8 +48,9 @@ type Rereads struct {
 	queues [reads][]Key // Each queue waits for one read, and has its oldest key first.
 	len    int
 
-	unchanged int // This many keys were added since a read last found a change.
+	unchanged int // This many keys were read and not paid for. It is negative while there is credit.
 	counters  int // This many keys have exceeded maxChanges since a key last changed less often.
+	skipped   int // This many keys were added since the last sample.
 	sampleAt  int64
 }
 
@@ -52,17 +58,17 @@ type Rereads struct {
 func (r *Rereads) Add(slot crdt.Slot, now int64) {
 	k := Key{Slot: slot, born: now, readAt: now}
 	if max(r.unchanged, r.counters) >= backOffAfter {
-		if now < r.sampleAt {
+		if r.skipped++; r.skipped < sampleOneIn || now < r.sampleAt {
 			return
 		}
-		r.sampleAt, k.read = now+int64(sampleEvery), sampleSkips
+		r.skipped, r.sampleAt, k.read = 0, now+int64(sampleEvery), sampleSkips
 	}
 	for read := reads - 1; r.len >= maxKeys; read-- {
 		if len(r.queues[read]) > 0 {
 			r.pop(read)
 		}
 	}
-	r.unchanged++
+	r.unchanged = min(r.unchanged+1, backOffAfter)
 	r.push(k)
 }
 
@@ -90,7 +96,8 @@ func (r *Rereads) Due(limit int, now int64) (due []Key) {
 // can have been unnoticed, and otherwise 0.
 func (r *Rereads) Read(k Key, changed bool, now int64) (unnoticed time.Duration) {
 	if changed {
-		if k.changes, r.unchanged = k.changes+1, 0; k.changes == 1 {
+		if k.changes++; k.changes == 1 {
+			r.unchanged = max(r.unchanged-changeWorth, -maxCredit)
 			unnoticed = time.Duration(now - k.readAt)
 		}
 	}
