@@ -115,6 +115,7 @@ func TestDiff(t *testing.T) {
 		if got := diff(a, "n1"); len(got) != 0 {
 			t.Errorf("equal members differ: %+v", got)
 		}
+		pass(2 * time.Second) // The agent rereads young keys, and would repair the planted entries.
 		// What a store has without spreading it.
 		plant := func(n *rigNode, key int, wall time.Duration, value []byte) {
 			t.Helper()
