@@ -61,7 +61,7 @@ func (f *rereads) add(b *binding, r reconcile.Ready) {
 	f.schedule(young, now)
 }
 
-// schedule sets the timer for the next read of some keys, unless it fires earlier.
+// schedule makes the timer fire no later than the next due read of one map's young keys.
 func (f *rereads) schedule(young *youngKeys, now int64) {
 	due := int64(math.MaxInt64)
 	for i := range young {

@@ -2,7 +2,7 @@ package reconcile
 
 import "github.com/mapgossip/mapgossip/crdt"
 
-// Birth says how a key has begun its life on this host.
+// Birth is the event that has made a key young: a local insert, a remote insert or a local overwrite.
 type Birth uint8
 
 const (
@@ -38,7 +38,7 @@ func (y Young) recorded(slot crdt.Slot, c Content, entriesBefore int) {
 	}
 }
 
-// Key returns the key in a slot, or nil if the kernel map should not hold a live entry there.
+// Key returns the key in a slot, or nil if its entry is deleted or has not been written to the kernel map.
 func (y Young) Key(slot crdt.Slot) []byte {
 	m := y.m
 	if e, known := m.Store.At(slot); known && !e.Deleted && (!m.keys.waits(slot) || m.Unsettled.find(e.Key) != nil) {
