@@ -380,6 +380,9 @@ func (q *queries) replyBuckets(ctx context.Context, p *peer, body []byte) ([]byt
 	if !m.SameShape(asked) {
 		return nil, fmt.Errorf("map %s has another layout there: %s", m.Name, m.Shape())
 	}
+	if moved, _ := m.compareOutline(q.reports.withOutlineID(p, asked)); moved != "" {
+		return nil, fmt.Errorf("map %s has another layout there: this host has %s", m.Name, moved)
+	}
 	var digests []uint64
 	if err := m.use(func() error {
 		return q.replica.Read(ctx, m.Name, func(s *crdt.Store) { digests = s.BucketDigests() })
@@ -402,7 +405,7 @@ func (q *queries) replyBucket(ctx context.Context, to wire.Capabilities, body []
 	defer q.writers.Put(batch)
 	chunk := wire.BucketChunk{Next: from}
 	read := func(s *crdt.Store, lacks func(crdt.Slot) (pending, evicted bool)) {
-		batch.Reset(q.net.me().name, &m.Map)
+		batch.Reset(q.net.me().name, m.spec())
 		chunk.Floor = s.Progress().Floor()
 		var slots []crdt.Slot
 		for slot := range s.BucketSlots(bucket) {

@@ -198,6 +198,8 @@ func validateMaps(maps []Map) (faults []error) {
 			faults = append(faults, fmt.Errorf("map %s: given twice; names are unique", m.Name))
 		case len(m.Type) > wire.MaxMapTypeBytes:
 			faults = append(faults, fmt.Errorf("map %s: type %q is longer than %d bytes", m.Name, m.Type, wire.MaxMapTypeBytes))
+		case len(m.Outline) > wire.MaxOutlineBytes:
+			faults = append(faults, fmt.Errorf("map %s: outline of %d bytes: want at most %d", m.Name, len(m.Outline), wire.MaxOutlineBytes))
 		case m.KeyBytes < 1 || m.ValueBytes < 0:
 			faults = append(faults, fmt.Errorf("map %s: key of %d and value of %d bytes: want at least 1 and 0", m.Name, m.KeyBytes, m.ValueBytes))
 		case m.KeyBytes > MaxEntryBytes || m.ValueBytes > MaxEntryBytes || m.KeyBytes+m.ValueBytes > MaxEntryBytes:

@@ -147,6 +147,7 @@
 //
 // A map is its name and the shape of its entries. Two members that have one name with different
 // shapes exchange nothing about it, as if the names differed. Cluster.Layouts lists them.
+// The same holds if a struct member has different offsets on the two: see map_outline.go.
 //
 // # Tombstones
 //

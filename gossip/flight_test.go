@@ -102,6 +102,7 @@ func TestResentIsNotIdle(t *testing.T) {
 	p := c.dispatcher.newPeer(invented(1), memberlist.Node{Addr: net.IPv4(10, 0, 0, 1)})
 	p.spreader.launch = func(func()) bool { return false } // this test does its work
 	local := &localMap{Map: flows}
+	local.setOutline("")
 	begin := func(seq uint64) {
 		p.flights.begin(seq, &flight{sent: time.Now().Add(-time.Second), local: local, slots: []crdt.Slot{1}})
 	}

@@ -81,7 +81,7 @@ func (r *member) prove(mapName string, since int64) {
 // ours. now is Config.Boot.
 func (r *member) unproven(ours *localMap, now int64) time.Duration {
 	at := r.equal[ours.Name].at
-	if at == 0 {
+	if at == 0 || ours.awaitsOutline(r.maps[ours.Name].Map) {
 		return math.MaxInt64
 	}
 	return time.Duration(now - at)
@@ -396,7 +396,7 @@ func (n *Census) configure(r *member) map[string]bool {
 	}
 	for name, theirs := range r.maps {
 		ours := n.own.find(name)
-		names[name] = ours == nil || ours.SameShape(theirs.Map)
+		names[name] = ours == nil || !ours.differs(theirs.Map)
 	}
 	for _, name := range lacking {
 		names[name] = false
@@ -442,7 +442,8 @@ func (pr *proofs) judgeLocked(r *member, m *Member, census Census, proofAge time
 		if missing != (Missing{}) {
 			m.Missing[ours.Name] = missing
 		}
-		if !r.self && !r.compared.IsZero() && r.shares(ours) && r.unproven(ours, now) > proofAge {
+		needsProof := !r.compared.IsZero() || ours.awaitsOutline(r.maps[ours.Name].Map)
+		if !r.self && needsProof && r.shares(ours) && r.unproven(ours, now) > proofAge {
 			m.Differ = append(m.Differ, ours.Name)
 		}
 	}

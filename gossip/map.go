@@ -13,9 +13,10 @@ import (
 
 // localMap is one replicated map of this member.
 type localMap struct {
-	Map                         // does not change
-	added uint64                // localMaps.changes when it was added; does not change
-	route atomic.Pointer[route] // nil: to be worked out; stored with the guard held
+	Map     // does not change; spec has the present outline
+	outline atomic.Pointer[localOutline]
+	added   uint64                // localMaps.changes when it was added; does not change
+	route   atomic.Pointer[route] // nil: to be worked out; stored with the guard held
 
 	using   sync.RWMutex // held for reading while the Replica is asked about the map
 	dropped bool         // see Drop; guarded by using
@@ -65,7 +66,9 @@ type mapSet struct {
 func (s *localMaps) add(maps ...Map) {
 	all := slices.Clip(s.all())
 	for _, m := range maps {
-		all = append(all, &localMap{Map: m, added: s.changes + 1})
+		local := &localMap{Map: m, added: s.changes + 1}
+		local.setOutline(m.Outline)
+		all = append(all, local)
 	}
 	s.replace(all)
 }

@@ -314,7 +314,7 @@ func (rd *readiness) answered(p *peer, theirs wire.State, cluster string, equal 
 	}
 	for _, t := range theirs.Maps {
 		switch m := rd.maps.find(t.Name); {
-		case m == nil || m.filled || !m.SameShape(t.Map):
+		case m == nil || m.filled || !m.accepts(t.Map):
 		case equal(t.Name):
 			rd.exchangedLocked(p, m, t.Filled)
 		case t.Filled && !p.inSession(m): // an open session began before the answer
@@ -359,7 +359,7 @@ func (rd *readiness) hasFilled(theirs wire.State) bool {
 	rd.mu.Lock()
 	defer rd.mu.Unlock()
 	for _, t := range theirs.Maps {
-		if m := rd.maps.find(t.Name); t.Filled && m != nil && !m.filled && m.SameShape(t.Map) {
+		if m := rd.maps.find(t.Name); t.Filled && m != nil && !m.filled && m.accepts(t.Map) {
 			return true
 		}
 	}

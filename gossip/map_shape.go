@@ -9,7 +9,30 @@ import (
 
 // When a program's new release has another layout, hosts get it one after the other. So
 // members may have maps of one name and different shapes. Each shape is a map of its own:
-// members exchange entries, digests and progress only if name and shape are equal.
+// members exchange entries, digests and progress only if name and shape are equal, and no struct
+// member has moved (map_outline.go).
+
+const otherLayoutWarning = "map has another layout on a member: each layout is replicated among the members that have it"
+
+// differs reports whether theirs is known to have another layout.
+func (m *localMap) differs(theirs Map) bool {
+	moved, _ := m.compareOutline(theirs)
+	return moved != "" || !m.SameShape(theirs)
+}
+
+// accepts reports whether entries and digests of theirs may be used for this map.
+func (m *localMap) accepts(theirs Map) bool {
+	moved, pending := m.compareOutline(theirs)
+	return moved == "" && !pending && m.SameShape(theirs)
+}
+
+// layoutOf returns the layout of theirs as this map sees it, without Since and Members. Outlines that fit this map's
+// outline make one layout.
+func (m *localMap) layoutOf(theirs Map) Layout {
+	moved, _ := m.compareOutline(theirs)
+	theirs.Since, theirs.Outline, theirs.OutlineID = 0, "", 0
+	return Layout{Map: theirs, Moved: moved}
+}
 
 // takes reports whether entries of the map mean something to the member: true if it has
 // not reported its maps yet.
@@ -18,7 +41,7 @@ func (r *member) takes(ours *localMap) bool {
 	if !ok {
 		return !r.reported
 	}
-	return ours.SameShape(theirs.Map)
+	return !ours.differs(theirs.Map)
 }
 
 // shares reports whether this member and the other one exchange the map, as far as the
@@ -27,6 +50,19 @@ func (r *member) shares(ours *localMap) bool { return r.reported && r.takes(ours
 
 // filled reports whether the member shares the map and has it filled.
 func (r *member) filled(ours *localMap) bool { return r.shares(ours) && r.maps[ours.Name].Filled }
+
+// otherLayouts returns Member.OtherLayouts.
+func (r *member) otherLayouts(all []*localMap) (layouts map[string]string) {
+	for _, ours := range all {
+		if theirs, has := r.maps[ours.Name]; has && ours.differs(theirs.Map) {
+			if layouts == nil {
+				layouts = make(map[string]string)
+			}
+			layouts[ours.Name] = ours.layoutOf(theirs.Map).String()
+		}
+	}
+	return layouts
+}
 
 // rooms returns what the member reported of the room in its maps.
 func (r *member) rooms() map[string]Room {
@@ -43,6 +79,15 @@ func (r *member) rooms() map[string]Room {
 type Layout struct {
 	Map
 	Members []string // node IDs, sorted
+	Moved   string   // describes a struct member that has another offset than on this member; may be empty
+}
+
+// String describes the layout, for people.
+func (l Layout) String() string {
+	if l.Moved == "" {
+		return l.Shape()
+	}
+	return l.Shape() + ", " + l.Moved
 }
 
 // Layouts returns the shapes that a map has on the living members, this one included, if
@@ -55,14 +100,13 @@ func (c *Cluster) Layouts(mapName string) (layouts []Layout) {
 	if ours == nil {
 		return nil
 	}
-	byShape := make(map[Map]*Layout)
+	byShape := make(map[string]*Layout)
 	add := func(node string, m Map) {
-		shape := m
-		shape.Since = 0
-		l := byShape[shape]
+		layout := ours.layoutOf(m)
+		l := byShape[layout.String()]
 		if l == nil {
-			l = &Layout{Map: m}
-			byShape[shape] = l
+			l = &layout
+			byShape[layout.String()] = l
 		}
 		l.Since, l.Members = max(l.Since, m.Since), append(l.Members, node)
 	}
@@ -80,14 +124,14 @@ func (c *Cluster) Layouts(mapName string) (layouts []Layout) {
 		layouts = append(layouts, *l)
 	}
 	slices.SortFunc(layouts, func(a, b Layout) int {
-		return cmp.Or(cmp.Compare(a.Since, b.Since), cmp.Compare(a.Shape(), b.Shape()))
+		return cmp.Or(cmp.Compare(a.Since, b.Since), cmp.Compare(a.String(), b.String()))
 	})
 	return layouts
 }
 
-// exchanged returns this member's map of that name if it has that shape, else nil.
+// exchanged returns this member's map of that name if it accepts theirs, else nil.
 func (s *localMaps) exchanged(theirs Map) *localMap {
-	if m := s.find(theirs.Name); m != nil && m.SameShape(theirs) {
+	if m := s.find(theirs.Name); m != nil && m.accepts(theirs) {
 		return m
 	}
 	return nil

@@ -53,6 +53,8 @@ type Member struct {
 	Alone   []string           // maps of its configuration that no other living member has in its own, sorted
 	Missing map[string]Missing // by map name, of the maps whose kernel map does not hold all entries
 
+	// OtherLayouts describes, by map name, its layouts that differ from this member's. A member that is gone has them, too.
+	OtherLayouts map[string]string
 	// Unbacked says, by map name, why no other member could take over from this one: UnbackedStandby
 	// and so on.
 	Unbacked map[string]string
@@ -228,7 +230,7 @@ func (pr *proofs) verdicts() []Member {
 		}
 		m := Member{
 			Node: r.Node, Name: r.name, Addr: r.addr, State: r.state, Self: r.self, BootID: r.BootID, Version: r.Version, Zone: r.Zone,
-			LastSync: r.compared, RTT: r.rtt, Room: r.room, Absent: missed[r.Node] == r,
+			LastSync: r.compared, RTT: r.rtt, Room: r.room, Absent: missed[r.Node] == r, OtherLayouts: r.otherLayouts(pr.maps.all()),
 		}
 		pr.judgeLocked(r, &m, census, proofAge)
 		for _, part := range census.parts(r) {

@@ -295,9 +295,12 @@ func (di *dispatcher) merge(p *peer, b *wire.Batch) {
 	m := di.maps.exchanged(b.Map)
 	if m == nil {
 		incomplete()
-		if di.maps.find(b.Name) == nil {
+		if m = di.maps.find(b.Name); m == nil {
 			di.counters.unknownMaps.Add(1)
 			return
+		}
+		if !m.differs(b.Map) { // The outlines may fit, and then the exchange must bring these entries without delay.
+			p.setMissed(true)
 		}
 		di.counters.shapeRefused.Add(1)
 		p.requestExchange() // tells both members the other one's shape
@@ -332,7 +335,7 @@ func (p *peer) returnDeleted(m *localMap, deleted []crdt.Entry) {
 	batch := p.writers.Get().(*wire.BatchWriter)
 	defer p.writers.Put(batch)
 	for len(deleted) > 0 {
-		batch.Reset(p.net.me().name, &m.Map)
+		batch.Reset(p.net.me().name, m.spec())
 		for len(deleted) > 0 && batch.AddEntry(0, deleted[0], bulkBytes) {
 			deleted = deleted[1:]
 		}

@@ -22,7 +22,7 @@ func (re *reports) own() (s wire.State, all []*localMap, changes uint64) {
 	all, changes = re.maps.all(), re.maps.changes
 	s = wire.State{Order: re.maps.reports, Ready: re.readiness.isReady(), Maps: make([]wire.MapState, 0, len(all)), Lacking: re.maps.lacking}
 	for _, m := range all {
-		s.Maps = append(s.Maps, wire.MapState{Map: m.Map, Filled: m.filled, Room: m.room})
+		s.Maps = append(s.Maps, wire.MapState{Map: *m.spec(), Filled: m.filled, Room: m.room})
 	}
 	return s, all, changes
 }
@@ -72,7 +72,7 @@ func (re *reports) learn(p *peer, s wire.State) {
 			delete(r.equal, ours.Name)
 		}
 		if was, had := before[ours.Name]; has && !ours.SameShape(theirs.Map) && (!had || !was.SameShape(theirs.Map)) {
-			re.mu.logLater(re.log.Warn, "map has another layout on a member: each layout is replicated among the members that have it",
+			re.mu.logLater(re.log.Warn, otherLayoutWarning,
 				"map", ours.Name, "member", r.Node, "there", theirs.Shape(), "here", ours.Shape())
 		}
 	}
@@ -101,7 +101,7 @@ func (re *reports) keepMapsLocked(r *member, reported []wire.MapState) {
 			}
 			r.foreign++
 		}
-		m.Progress = crdt.Report{}
+		m.Progress, m.Outline = crdt.Report{}, ""
 		r.maps[m.Name] = m
 	}
 	r.room = r.rooms()

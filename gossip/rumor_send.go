@@ -65,7 +65,7 @@ func (p *peer) sendNow(local *localMap, slots []crdt.Slot) bool {
 	}
 	batch := p.writers.Get().(*wire.BatchWriter)
 	defer p.writers.Put(batch)
-	batch.Reset(p.net.me().name, &local.Map)
+	batch.Reset(p.net.me().name, local.spec())
 	s := p.replica.Store(local.Name)
 	for _, slot := range slots {
 		batch.AddSlot(s, slot, bulkBytes)
@@ -184,7 +184,7 @@ func (p *peer) send(batch *wire.BatchWriter, lane int, queue queueID, count int,
 			p.window.Release(weight)
 		}
 	}
-	batch.Reset(p.net.me().name, &local.Map)
+	batch.Reset(p.net.me().name, local.spec())
 	err := local.use(func() error {
 		return p.replica.Read(p.ctx, local.Name, func(s *crdt.Store) {
 			deleted := func(slot crdt.Slot) bool { e, known := s.At(slot); return known && e.Deleted }

@@ -357,13 +357,16 @@ func (ae *antiEntropy) unseen(differ []string, mine, theirs wire.State) []string
 // compareDigests notes and returns the names of the common maps whose digests differ, or
 // whose floors do, because then digests say nothing. It takes over the member's report of
 // its Progress first, which may raise the floor. It returns an error if one of the sides
-// has no digest. The member made its digests after asked (Config.Boot); 0: it is unknown when.
+// has no digest, or an outline is pending. The member made its digests after asked (Config.Boot); 0: it is unknown when.
 // ours is what it compared with.
 func (ae *antiEntropy) compareDigests(ctx context.Context, p *peer, theirs wire.State, asked int64) (differ []string, ours []wire.MapState, err error) {
 	reported := make(map[*localMap]*wire.MapState, len(theirs.Maps))
 	var common []*localMap
 	for i := range theirs.Maps {
 		t := &theirs.Maps[i]
+		if m := ae.maps.find(t.Name); m != nil && m.awaitsOutline(t.Map) {
+			return nil, nil, fmt.Errorf("map %s: %w", t.Name, errOutlinePending)
+		}
 		if m := ae.maps.exchanged(t.Map); m != nil && reported[m] == nil {
 			if !t.Known {
 				return nil, nil, fmt.Errorf("map %s: the member tells no digest", t.Name)
@@ -448,6 +451,7 @@ func (ae *antiEntropy) sendState(p *peer, s wire.State) error {
 	if p.Protocol == wire.Protocol2 {
 		ae.reports.markRefused(p, s.Maps)
 	}
+	ae.reports.trimOutlines(p, s.Maps)
 	s.Capabilities = wire.AllCapabilities
 	return p.sendStream(s.EncodeFor(p.capabilities(), ae.net.me().name))
 }
@@ -456,6 +460,7 @@ func (ae *antiEntropy) sendState(p *peer, s wire.State) error {
 // an answer of askDigests.
 func (ae *antiEntropy) handleState(p *peer, s wire.State) {
 	p.announced.Or(uint64(s.Capabilities)) // a push/pull announces none
+	s.Maps = ae.reports.learnOutlines(p, s)
 	ae.reports.learn(p, s)
 	if s.Nonce != 0 && !s.Reply {
 		p.unanswered.Store(0)
@@ -482,6 +487,9 @@ func (ae *antiEntropy) handleState(p *peer, s wire.State) {
 			}
 		}
 		_ = ae.sendState(p, mine) // counted; the member asks again
+		if errors.Is(err, errOutlinePending) {
+			p.prober.wake() // The member's answer will have the outline.
+		}
 		if err == nil && len(differ) == 0 && ae.proofs.isOverdue(p) {
 			ae.life.launch(func() { _ = ae.queries.askHoldings(p) }) // proofLoop asks again
 		}
@@ -519,7 +527,7 @@ func (ae *antiEntropy) announce(p *peer) {
 // probe is the work of prober. It asks once at a time, so that questions do not pile up at a busy host.
 func (ae *antiEntropy) probe(p *peer) {
 	if _, _, err := ae.askDigests(p.ctx, p); err != nil {
-		ae.log.Debug("suspect does not send its digests", "member", p.Node, "error", err)
+		ae.log.Debug("member does not send its digests", "member", p.Node, "error", err)
 	}
 }
 

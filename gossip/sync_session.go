@@ -244,7 +244,7 @@ func (ae *antiEntropy) handleSyncStart(p *peer, start wire.SyncStart) {
 	refuse := func(reason string) {
 		_ = p.sendMessage(wire.SyncRefuse{Session: start.Session, Reason: reason}) // counted; it times out otherwise
 	}
-	m := ae.maps.exchanged(start.Map)
+	m := ae.maps.exchanged(ae.reports.withOutlineID(p, start.Map))
 	if m == nil {
 		refuse("map " + start.Map.Name + " is not exchanged with this member")
 		return

@@ -78,7 +78,7 @@ func (s *session) ship(slots []crdt.Slot) error {
 		if err := s.window.Acquire(s.ctx, weight); err != nil {
 			return context.Cause(s.ctx)
 		}
-		batch.Reset(s.ae.net.me().name, &s.local.Map)
+		batch.Reset(s.ae.net.me().name, s.local.spec())
 		err := s.read("entries to ship", func(store *crdt.Store) {
 			for i := 0; len(slots) > 0; i, slots = i+1, slots[1:] {
 				if i%prefetchSlots == 0 {

@@ -15,6 +15,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/outline"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
@@ -126,6 +127,7 @@ func (bd *binder) addMap(c option.Parsed, shape mapwatch.Shape, kernel hostmap.M
 		state:   reconcile.New(shape, bd.rules(&c), bd.self, bd.hlc, bd.seed)}
 	b.fields = b.translation().String()
 	if kernel != nil {
+		b.outline = outline.Of(kernel.Layouts())
 		kernel.Instruct(b.state)
 		bd.examineBound(b)
 	}
@@ -169,7 +171,7 @@ func (bd *binder) addSaved(saved map[string]mapMeta) {
 			continue
 		}
 		b := bd.addMap(a.Parsed, mapwatch.Shape{Target: a.Target, Type: was.Type, KeyBytes: was.KeyBytes, ValueBytes: was.ValueBytes}, nil)
-		b.gone, b.fields = a.why, was.Fields
+		b.gone, b.fields, b.outline = a.why, was.Fields, was.Outline
 		bd.addCounts(b, was.Counters)
 	}
 	bd.maps.absent = absent
@@ -250,7 +252,7 @@ func (bd *binder) ignoreReplaced() {
 	}
 }
 
-// bindTo makes m the kernel map of b. If m has another type, size or fields, b is dropped and m takes
+// bindTo makes m the kernel map of b. If m has another layout or other fields, b is dropped and m takes
 // its place. err is the error of opening m.
 func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err error) {
 	if err == nil {
@@ -267,6 +269,13 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err err
 		bd.drop(ctx, b, fmt.Errorf("the map has another layout now: %s instead of %s", is, was))
 		return
 	}
+	next := outline.Of(m.Layouts())
+	if moved := outline.Moved(b.outline, next); moved != "" {
+		b.next = m
+		bd.drop(ctx, b, fmt.Errorf("the map has another layout now: %s", moved))
+		return
+	}
+	bd.setOutline(b, next)
 	old := b.kernel
 	same := old == nil && m.Shape().ID == b.shape.ID
 	if same && b.saved != nil && b.saved.ID == b.shape.ID {
@@ -296,6 +305,16 @@ func (bd *binder) bindTo(ctx context.Context, b *binding, m hostmap.Map, err err
 		b.state.Found.Reopened()
 	} else {
 		bd.rebind(b)
+	}
+}
+
+// setOutline records and announces an outline that fits the entries of b. The counts have the map's keys, so they
+// have its outline, too.
+func (bd *binder) setOutline(b *binding, text string) {
+	b.outline = text
+	bd.cluster.SetOutline(b.Name, text)
+	if b.counts != nil {
+		bd.setOutline(b.counts.store, text)
 	}
 }
 
@@ -352,6 +371,7 @@ func (bd *binder) announce(ctx context.Context, b *binding) {
 			if b.refusal, b.announcement = refusal, announcedLate; refusal != nil {
 				b.announcement = unannounced // importDue tries again
 			}
+			bd.setOutline(b, b.outline) // The kernel map may have been replaced meanwhile.
 		})
 	})
 }

@@ -20,13 +20,13 @@ import (
 //	from                    what happens                                          to
 //	                        the target leads to no map                            waiting
 //	                        the target leads to a map                             bound
-//	waiting                 the target leads to a map of the same type and sizes  bound
+//	waiting                 the target leads to a map of the same layout          bound
 //	bound                   capture has begun, and the first scan begins          importing
 //	importing               the first scan has read the whole map                 live
 //	importing               the first scan failed                                 bound
 //	bound, importing, live  the target leads to another such map                  bound
 //	bound, importing, live  the map cannot be captured                            waiting
-//	any                     the target leads to a map of another type or size     leaving
+//	any                     the target leads to a map of another layout           leaving
 //	any                     the configuration no longer has the map               leaving
 //
 // A map that is leaving is handed over to other members, and then forgotten: see binder.drop.
@@ -64,6 +64,7 @@ type binding struct {
 	shape        mapwatch.Shape   // in shared form, see hostmap.Translated
 	capacity     hostmap.Capacity // see binder.measure
 	fields       string           // as hostmap.Translated.String describes them
+	outline      string           // of the latest kernel map, see package outline
 	stage        stage
 	announcement announcement
 	since        int64       // wall: when the map took the place of one of another shape; 0: it did not
@@ -109,7 +110,7 @@ func layoutOf(s mapwatch.Shape, fields string) string {
 }
 
 func gossipMap(b *binding) gossip.Map {
-	return gossip.Map{Name: b.Name, Type: typeWithFields(b.shape.Type, b.fields), KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Since: b.since}
+	return gossip.Map{Name: b.Name, Type: typeWithFields(b.shape.Type, b.fields), KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Since: b.since, Outline: b.outline}
 }
 
 // needsIteration reports whether a map has keys to look up, or entries to write again.

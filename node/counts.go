@@ -48,7 +48,7 @@ func (bd *binder) addCounts(b *binding, counters int) {
 	shape := reconcile.CountsShape(b.shape.KeyBytes, counters)
 	shape.MaxEntries = b.shape.MaxEntries
 	c := MapConfig{Name: b.Name + option.CountsSuffix}
-	store := &binding{Parsed: option.Parse(c), state: sums.Map, shape: shape, fields: b.fields, stage: waiting,
+	store := &binding{Parsed: option.Parse(c), state: sums.Map, shape: shape, fields: b.fields, outline: b.outline, stage: waiting,
 		capture: capture{index: -1}, entries: bd.entriesName(c)}
 	bd.maps.byName[c.Name], b.counts = store, &counts{of: b, store: store, sums: sums}
 	b.counts.setAuthor()

@@ -19,6 +19,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/outline"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 	"github.com/mapgossip/mapgossip/node/state"
@@ -275,7 +276,7 @@ func (b *binding) meta(boot string) mapMeta {
 	if b.state.Signs.Last() != 0 {
 		showedUse = option.ActivityOptions(b.MapConfig)
 	}
-	return mapMeta{ShowedUse: showedUse, Type: b.shape.Type, KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Since: b.since,
+	return mapMeta{ShowedUse: showedUse, Type: b.shape.Type, KeyBytes: b.shape.KeyBytes, ValueBytes: b.shape.ValueBytes, Since: b.since, Outline: b.outline,
 		Target: b.Target, Entries: &b.entries, Boot: boot, ID: b.shape.ID, Progress: b.state.Store.Progress().Report(),
 		Fields: b.fields, Tables: tables, Configured: b.Fields, Types: b.Types, Counters: b.counts.numbers(), Standby: b.state.Standby.From(),
 		AgentTimers: b.state.Remnants.Adopts(), Changing: b.state.Uses.Changing(), EvictedNone: b.shape.Evicts() && b.state.Backlog.Evicted() == 0, Horizon: b.state.Cache.Horizon()}
@@ -365,7 +366,11 @@ func (d *stateDir) open(config Config, with restorer) error {
 func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned bool, with restorer) error {
 	same := b.kernel != nil && was.ID == b.shape.ID && was.Boot != "" && was.Boot == d.boot()
 	before := layoutOf(mapwatch.Shape{Type: was.Type, KeyBytes: was.KeyBytes, ValueBytes: was.ValueBytes}, was.Fields)
-	if now := layoutOf(b.shape, b.fields); now != before {
+	now := layoutOf(b.shape, b.fields)
+	if moved := outline.Moved(was.Outline, b.outline); moved != "" {
+		now += ", " + moved
+	}
+	if now != before {
 		d.log.Warn("map has another layout since the agent last ran: its saved entries are dropped", "map", b.Name, "before", before, "now", now)
 		if b.since = d.clock.time().UnixNano(); same {
 			for e := range saved.Entries(*was.Entries) {

@@ -44,6 +44,7 @@ type mapMeta struct {
 	Configured string      `json:"configured,omitempty"` // MapOptions.Fields
 	Types      string      `json:"types,omitempty"`      // MapOptions.Types
 	Counters   int         `json:"counters,omitempty"`   // count fields
+	Outline    string      `json:"outline,omitempty"`    // binding.outline; releases up to 54675af2 have none
 
 	Tables []hostmap.SavedTable `json:"tables,omitempty"` // by which the kernel map was read
 

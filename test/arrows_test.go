@@ -63,6 +63,7 @@ var bans = []struct {
 	{"internal/metrics", module, []string{module + "/internal/status", module + "/node/reconcile"}, "metrics renders one observation, and queries nothing else"},
 	{"internal/advisor/rehearsal", module + "/node", nil, "a rehearsal sees the replicator only through its View"},
 	{"internal/advisor/audit", module + "/gossip", nil, "an audit is about one host, and knows no members"},
+	{"internal/outline", module, []string{module + "/mapwatch/layout"}, "outline compares types, and knows neither maps nor members"},
 	{"internal/phrase", module, nil, "phrase formats plain values"},
 	{"internal/status", module, []string{module + "/gossip", module + "/internal/option", module + "/node/reconcile"}, "status is plain data"},
 	{"internal/finding", module, []string{module + "/gossip", module + "/internal/phrase", module + "/internal/status", module + "/mapwatch"}, "finding judges the facts that it is given, and queries nothing"},

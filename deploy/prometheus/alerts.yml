@@ -137,7 +137,7 @@ groups:
           severity: warning
         annotations:
           summary: "Hosts have different layouts of map {{ $labels.map }}, seen by {{ $labels.instance }}"
-          description: "Entries pass only between hosts whose map has the same type and sizes. That is normal during a rolling upgrade of your program; after an hour the upgrade has probably stalled. `mapgossip status` says which hosts have which layout. Install the same release of the program on all hosts."
+          description: "Entries pass only between hosts whose map has the same type, sizes and offsets of struct members. That is normal during a rolling upgrade of your program; after an hour the upgrade has probably stalled. `mapgossip status` says which hosts have which layout. Install the same release of the program on all hosts."
 
       - alert: MapgossipMapAlone
         expr: mapgossip_map_members < 2 and ignoring (map, state) mapgossip_members{state="alive"} > 1

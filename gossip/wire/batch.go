@@ -13,7 +13,7 @@ const (
 	maxInterned = 4096
 )
 
-// batchFields is how many fields a batch has after the sender.
+// batchFields is how many fields a batch has after the sender, without the optional OutlineID.
 const batchFields = 13
 
 // Batch is entries of one map in one frame, by columns. In one of a member that speaks
@@ -71,6 +71,9 @@ func (d *Decoder) decodeBatch(r *reader) *Batch {
 	deleted := r.blob(MaxFrameBytes)
 	keys := r.blob(MaxFrameBytes)
 	values := r.blob(MaxFrameBytes)
+	if r.more() {
+		b.OutlineID = r.uint()
+	}
 	if r.end() != nil {
 		return nil
 	}
@@ -238,7 +241,8 @@ func (c *BatchWriter) add(slot crdt.Slot, e crdt.Entry) {
 // Encode returns the frame for a member with these capabilities. It is the writer's own until
 // the next Reset.
 func (c *BatchWriter) Encode(to Capabilities, seq uint64, stream bool, session Session) []byte {
-	fields := batchFields
+	outlined := to.Has(CapMapTypes|CapOptionalFields) && c.spec.OutlineID != 0
+	fields := batchFields + optional(outlined)
 	if !to.Has(CapMapTypes) {
 		fields--
 	}
@@ -260,6 +264,9 @@ func (c *BatchWriter) Encode(to Capabilities, seq uint64, stream bool, session S
 	w.blob(c.deleted)
 	w.blob(c.keys)
 	w.blob(c.values)
+	if outlined {
+		w.uint(c.spec.OutlineID)
+	}
 	return w.finish()
 }
 

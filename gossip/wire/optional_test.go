@@ -59,8 +59,12 @@ func TestLaterFieldsAreSkipped(t *testing.T) {
 		if Kind(frame[2]) == KindState {
 			body = extend(t, body, []any{AllCapabilities})
 		}
+		if Kind(frame[2]) == KindBatch {
+			body = extend(t, body, []any{7}) // OutlineID
+		}
 		check(name, body, decode)
 		if name == "state" {
+			body = extend(t, body, []any{7, "value.port@0"}, 5, 0)
 			check(name, body, decode, 5, 0)          // a map
 			check(name, body, decode, 5, 0, 9, 1, 0) // a mark
 		}

@@ -23,6 +23,7 @@ const (
 	MaxNodeBytes    = 255
 	MaxMapNameBytes = 255
 	MaxMapTypeBytes = 64
+	MaxOutlineBytes = 16 << 10
 	MaxMaps         = 1024
 	maxAcks         = 256
 	maxMarks        = 8192      // members of one report
@@ -39,9 +40,15 @@ type Map struct {
 	// Since is when this member's map took the place of one with another shape, ns since the
 	// Unix epoch; 0: it did not, as far as the member knows. Only a State carries it.
 	Since int64
+	// Outline lists the offsets of the struct members, see package outline. Only a State carries it, and only
+	// if the receiver needs it.
+	Outline string
+	// OutlineID is a hash of the sender's outline; 0: the types are unknown. A State and a Batch carry it to
+	// members with CapOptionalFields.
+	OutlineID uint64
 }
 
-// SameShape reports whether the entries of one fit the other.
+// SameShape reports whether both maps have the same type and sizes.
 func (m Map) SameShape(o Map) bool {
 	return m.Type == o.Type && m.KeyBytes == o.KeyBytes && m.ValueBytes == o.ValueBytes
 }
@@ -51,7 +58,7 @@ func (m Map) Shape() string {
 	return fmt.Sprintf("%s, key %d bytes, value %d bytes", m.Type, m.KeyBytes, m.ValueBytes)
 }
 
-// shape writes a Map without Since, in 4 fields.
+// shape writes the name, type and sizes of a Map, in 4 fields.
 func (w *writer) shape(m Map) {
 	w.text(m.Name)
 	w.text(m.Type)
@@ -117,12 +124,13 @@ func (s State) EncodeFor(to Capabilities, sender string) []byte {
 	w.uint(s.Order)
 	w.array(len(s.Maps))
 	for _, m := range s.Maps {
+		outlined := announce && to.Has(CapMapTypes) && m.OutlineID != 0
 		if !to.Has(CapMapTypes) {
 			w.array(mapFields + 1)
 			w.shape(m.Map)
 			w.flag(m.Refused)
 		} else {
-			w.array(mapFields)
+			w.array(mapFields + 2*optional(outlined))
 			w.shape(m.Map)
 		}
 		w.flag(m.Filled)
@@ -135,6 +143,10 @@ func (s State) EncodeFor(to Capabilities, sender string) []byte {
 			w.blob([]byte{})
 		}
 		w.report(m.Progress)
+		if outlined {
+			w.uint(m.OutlineID)
+			w.text(m.Outline)
+		}
 	}
 	w.texts(s.Lacking)
 	if announce {
@@ -143,7 +155,7 @@ func (s State) EncodeFor(to Capabilities, sender string) []byte {
 	return w.finish()
 }
 
-// mapFields is how many fields a MapState has; by Protocol2 it has Refused, too.
+// mapFields is how many fields a MapState has at least; by Protocol2 it has Refused, too.
 const mapFields = 10
 
 func decodeState(r *reader) State {
@@ -169,6 +181,9 @@ func decodeState(r *reader) State {
 				r.fail("digest of %d bytes", len(digest))
 			}
 			m.Progress = r.report()
+			if r.more() {
+				m.OutlineID, m.Outline = r.uint(), r.text(MaxOutlineBytes)
+			}
 			if m.Refused {
 				refused = append(refused, m.Name)
 				return

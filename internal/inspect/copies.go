@@ -39,6 +39,11 @@ func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy], layout
 		if err == nil {
 			err = fits(l.Shape, a.Value)
 		}
+		for _, o := range layouts {
+			if err == nil && o.Moved != "" && slices.Contains(o.Members, a.Node) {
+				err = fmt.Errorf("its map has another layout: %s", o.Moved)
+			}
+		}
 		if err == nil {
 			c.Entry = p.copy(l.Key, a.Value)
 		} else {

@@ -206,7 +206,7 @@ func Layouts(layouts []gossip.Layout) string {
 			hosts = ""
 		}
 		parts = append(parts, strings.Join(strings.Fields(fmt.Sprintf("%d %s %s", len(l.Members), hosts, noun)), " ")+
-			fmt.Sprintf(" (%s; %s)", l.Shape(), strings.Join(l.Members, ", ")))
+			fmt.Sprintf(" (%s; %s)", l.String(), strings.Join(l.Members, ", ")))
 	}
 	return strings.Join(parts, ", ") + "; entries pass only between hosts with the same layout"
 }

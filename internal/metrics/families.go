@@ -108,7 +108,7 @@ func mapFamilies() []family {
 			func(m status.MapStatus) float64 { return float64(m.Members) }),
 		ofMap("map_error", "1 if something is wrong with the map (mapgossip maps says what).",
 			func(m status.MapStatus) float64 { return truth(m.Error != "") }),
-		ofMap("map_layouts_differ", "1 if living members have maps of this name with different types or sizes (mapgossip maps lists them).",
+		ofMap("map_layouts_differ", "1 if living members have maps of this name with different types, sizes or offsets of struct members (mapgossip maps lists them).",
 			func(m status.MapStatus) float64 { return truth(m.Layouts != "") }),
 		ofMap("map_entries", "Entries that this member knows, without tombstones.",
 			func(m status.MapStatus) float64 { return float64(m.Entries) }),

@@ -32,6 +32,9 @@ func (r *run) queryLate(ctx context.Context) error {
 			continue
 		}
 		for _, c := range r.order {
+			if t.member.OtherLayouts[c.Name] != "" {
+				continue // noteMap reports the layout.
+			}
 			err := r.view.Differing(ctx, t.Host, c.Name, func(entries []crdt.Entry) error {
 				for chunk := range slices.Chunk(entries, chunkKeys) {
 					if err := r.readMap(ctx, c.Name, func(m *Map) { t.addLate(m, chunk) }); err != nil {

@@ -86,6 +86,12 @@ func (r *run) conclude(t *tally) Rehearsal {
 // noteMap notes what harms the connections in a map, and ends none of them at once.
 func (r *run) noteMap(t *tally, m *Map) {
 	note := func(kind, detail string) { t.note(cause{m.Name, kind, detail}) }
+	if layout := t.member.OtherLayouts[m.Name]; layout != "" {
+		note(KindMap, layout)
+		if i := slices.IndexFunc(t.summaries, func(s gossip.MapView) bool { return s.Name == m.Name }); i >= 0 && !r.countedElsewhere(m.Name) {
+			t.add(cause{m.Name, KindMap, layout}, t.summaries[i].Entries)
+		}
+	}
 	if m.AllocatorFault != nil {
 		note(KindFree, m.AllocatorFault.Error())
 	}
@@ -173,6 +179,9 @@ func (r *run) explain(t *tally, why cause) string {
 	here, m := r.host.Node, r.mapNamed(why.mapName)
 	switch why.kind {
 	case KindMap:
+		if why.detail != "" {
+			return fmt.Sprintf("map %s has another layout on %s (%s), so %s gets none of its entries: give both hosts the same release of your program, and the same fields", m.Name, t.Host, why.detail, here)
+		}
 		if m.Target == "" {
 			return fmt.Sprintf("%s has no map %s: load your program, and add the map to the configuration", here, m.Name)
 		}

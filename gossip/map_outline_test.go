@@ -1,0 +1,79 @@
+package gossip
+
+import (
+	"testing"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+const (
+	denyFirst = "value.deny@0 value.port@16"
+	portFirst = "value.port@0 value.deny@16"
+	dropFirst = "value.drop@0 value.port@16"
+)
+
+func outlined(text string, seeds ...string) func(*Config) {
+	return func(c *Config) { c.Maps[0].Outline, c.Seeds = text, seeds }
+}
+
+// Both members write while they meet, so that rumors arrive before the first report.
+func TestOutlinesAtFirstContact(t *testing.T) {
+	for name, text := range map[string]string{"equal": denyFirst, "renamed": dropFirst, "unknown": "", "moved": portFirst} {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, lan, func(t *testing.T, w *world) {
+				const writes = 300
+				a, b := w.start("a", addrA, outlined(denyFirst)), w.start("b", addrB, outlined(text, addrA))
+				for i := range writes {
+					a.put("flows", key(i), value(i))
+					b.put("flows", key(writes+i), value(i))
+					<-time.After(200 * time.Microsecond)
+				}
+				within(t, 3*time.Second, "filled", filled("flows", a, b))
+				entries, layouts := 2*writes, 0
+				if name == "moved" {
+					entries, layouts = writes, 2
+				}
+				for range 100 { // Push/pulls, which carry no outline, change nothing.
+					<-time.After(time.Second)
+					for _, m := range w.members {
+						if m.len("flows") != entries || len(m.Layouts("flows")) != layouts {
+							t.Fatalf("%s has %d entries, and the layouts %v", m.addr, m.len("flows"), m.Layouts("flows"))
+						}
+					}
+				}
+				if refused := a.Stats().ShapeRefused + b.Stats().ShapeRefused; name != "renamed" && (refused > 0) != (name == "moved") {
+					t.Errorf("%d batches were refused", refused)
+				}
+				if n := a.logged.count(otherLayoutWarning); n != layouts/2 {
+					t.Errorf("%d warnings", n)
+				}
+				report, _, _ := a.reports.own()
+				a.reports.trimOutlines(a.latestPeer("b"), report.Maps)
+				if sent := report.Maps[0].Outline != ""; sent != (name == "moved" || name == "renamed") {
+					t.Errorf("the report has the outline: %t", sent)
+				}
+			})
+		})
+	}
+}
+
+func TestOutlineOfOvertakenReport(t *testing.T) {
+	virtual(t, lan, func(t *testing.T, w *world) {
+		a, b := w.start("a", addrA, outlined(denyFirst)), w.start("b", addrB, outlined(denyFirst, addrA))
+		within(t, 3*time.Second, "filled", filled("flows", a, b))
+		p, next := a.latestPeer("b"), flows
+		next.Since = 1
+		a.antiEntropy.handleState(p, wire.State{Order: 1001, Maps: []wire.MapState{{Map: next}}})
+		for _, m := range a.Members() {
+			if !m.Self && (m.InSync || len(m.Differ) != 1) {
+				t.Errorf("before the comparison: %+v", m)
+			}
+		}
+		next.Outline, next.OutlineID = portFirst, outlineID(portFirst)
+		a.antiEntropy.handleState(p, wire.State{Order: 1000, Capabilities: wire.AllCapabilities, Maps: []wire.MapState{{Map: next}}})
+		if l := a.Layouts("flows"); len(l) != 2 || l[1].Moved != "value.port at byte 0 instead of byte 2" {
+			t.Errorf("layouts: %v", l)
+		}
+	})
+}
