@@ -29,7 +29,7 @@ func TestOutlinesAtFirstContact(t *testing.T) {
 					b.put("flows", key(writes+i), value(i))
 					<-time.After(200 * time.Microsecond)
 				}
-				within(t, 3*time.Second, "filled", filled("flows", a, b))
+				within(t, 3*time.Second, "ready", ready(a, b))
 				entries, layouts := 2*writes, 0
 				if name == "moved" {
 					entries, layouts = writes, 2
@@ -42,6 +42,7 @@ func TestOutlinesAtFirstContact(t *testing.T) {
 						}
 					}
 				}
+				within(t, time.Second, "filled", filled("flows", a, b))
 				if refused := a.Stats().ShapeRefused + b.Stats().ShapeRefused; name != "renamed" && (refused > 0) != (name == "moved") {
 					t.Errorf("%d batches were refused", refused)
 				}

@@ -271,8 +271,10 @@ func (r *reader) array(limit int) int {
 }
 
 // list reads an array and calls each for every element of it.
-func (r *reader) list(limit int, each func()) {
-	n := r.array(limit)
+func (r *reader) list(limit int, each func()) { r.elements(r.array(limit), each) }
+
+// elements calls each for the n elements of an array whose length was just read.
+func (r *reader) elements(n int, each func()) {
 	outer := r.left
 	for range n {
 		if r.err != nil {

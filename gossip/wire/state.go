@@ -158,10 +158,14 @@ func (s State) EncodeFor(to Capabilities, sender string) []byte {
 // mapFields is how many fields a MapState has at least; by Protocol2 it has Refused, too.
 const mapFields = 10
 
+// minMapBytes is the length of the shortest MapState: a byte for the record, for each field, and for both fields of the report.
+const minMapBytes = 1 + mapFields + 2
+
 func decodeState(r *reader) State {
 	s := State{Nonce: r.uint(), Reply: r.flag(), Ready: r.flag(), Order: r.uint()}
 	var refused []string
-	r.list(MaxMaps, func() {
+	announced := r.array(MaxMaps)
+	r.elements(announced, func() {
 		r.record(mapFields, func() {
 			m := MapState{Map: r.shape(), Filled: r.flag()}
 			earlier := r.atFlag() // Protocol2 has two flags; the number of fields could also mean an optional one
@@ -188,8 +192,8 @@ func decodeState(r *reader) State {
 				refused = append(refused, m.Name)
 				return
 			}
-			if n := len(s.Maps); n == cap(s.Maps) { // append would grow it to a multiple of the input's size
-				s.Maps = append(make([]MapState, 0, max(8, 2*n)), s.Maps...)
+			if s.Maps == nil { // append would grow it to a multiple of the input's size
+				s.Maps = make([]MapState, 0, min(announced, 1+r.src.Len()/minMapBytes))
 			}
 			s.Maps = append(s.Maps, m)
 		})
