@@ -1,12 +1,17 @@
 package api
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"net/netip"
 	"strings"
+	"sync"
+
+	"github.com/mapgossip/mapgossip/internal/access"
+	"github.com/mapgossip/mapgossip/internal/sockowner"
 )
 
 // clientHost is the host that the client names in its requests.
@@ -35,15 +40,85 @@ func guarded(next http.Handler) http.Handler {
 	})
 }
 
-// local refuses requests for which fromHere has an error.
-func local(h http.HandlerFunc) http.HandlerFunc {
+// allow refuses the callers that the level does not admit, and logs the user of each command.
+func (s *Server) allow(level access.Level, h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if err := fromHere(r); err != nil {
+		if level.LocalOnly() {
+			if err := fromHere(r); err != nil {
+				answer(w, http.StatusForbidden, Error{err.Error()})
+				return
+			}
+		}
+		caller := sync.OnceValue(func() access.Caller { return callerOf(r) })
+		err := s.policy.Load().Check(level, caller)
+		if level.LocalOnly() && r.Method != http.MethodGet {
+			s.logCommand(r, level, caller(), err == nil)
+		}
+		if err != nil {
 			answer(w, http.StatusForbidden, Error{err.Error()})
 			return
 		}
 		h(w, r)
 	}
+}
+
+func (s *Server) logCommand(r *http.Request, level access.Level, caller access.Caller, allowed bool) {
+	path := r.URL.RequestURI()
+	if level == access.Keys { // A user may paste a key in place of its fingerprint.
+		path = r.Pattern
+	}
+	command := fmt.Sprintf("%s %.200s", r.Method, path)
+	if allowed {
+		s.log.Info("command received", "command", command, "user", caller.String())
+	} else {
+		s.log.Warn("command denied", "command", command, "user", caller.String())
+	}
+}
+
+// recheck returns a function that fails once a reload has withdrawn the caller's access. A stream calls
+// the function before each object.
+func (s *Server) recheck(level access.Level, r *http.Request) func() error {
+	var checked *access.Policy
+	var err error
+	return func() error {
+		if policy := s.policy.Load(); policy != checked {
+			checked, err = policy, policy.Check(level, func() access.Caller { return callerOf(r) })
+		}
+		return err
+	}
+}
+
+// accessAdvice warns if every user of this host can command the agent.
+func (s *Server) accessAdvice() []string {
+	config := s.config.Load()
+	if at, _ := ParseEndpoint(config.HTTP); at.Network == "tcp" && len(config.Operators) == 0 {
+		return []string{access.OpenWarning}
+	}
+	return nil
+}
+
+// connKey is the context key of a request's connection.
+type connKey struct{}
+
+func withConn(ctx context.Context, conn net.Conn) context.Context {
+	if bounded, is := conn.(*boundedConn); is {
+		conn = bounded.Conn
+	}
+	return context.WithValue(ctx, connKey{}, conn)
+}
+
+// callerOf queries the kernel for the user who sent r. Only the name in the log depends on withConn, because
+// a program may serve the handler with an http.Server of its own.
+func callerOf(r *http.Request) access.Caller {
+	c := access.Caller{Unix: overUnix(r)}
+	if conn, is := r.Context().Value(connKey{}).(*net.UnixConn); is {
+		c.UID, c.Known = sockowner.Peer(conn)
+	} else if server, is := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr); is {
+		if client, err := netip.ParseAddrPort(r.RemoteAddr); err == nil {
+			c.UID, c.Known = sockowner.Client(client, server.AddrPort())
+		}
+	}
+	return c
 }
 
 // fromHere returns an error unless the request comes from this host, and not from a

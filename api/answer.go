@@ -98,6 +98,7 @@ type (
 		Metrics         string            `json:"metrics"`
 		Node            string            `json:"node"`
 		OnEvent         string            `json:"on-event"`
+		Operators       []string          `json:"operator"` // USER or group:GROUP; the Server enforces them
 		ScanInterval    string            `json:"scan-interval"`
 		StateDir        string            `json:"state-dir"`
 		SyncInterval    string            `json:"sync-interval"`

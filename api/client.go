@@ -35,7 +35,8 @@ const (
 )
 
 // Client asks a running agent. The zero Client asks the agent of this host, wherever it
-// listens by default: at DefaultHTTP, or at the socket of the systemd unit.
+// listens by default: at DefaultHTTP, or at the socket of the systemd unit. It prefers the socket
+// if neither root nor the caller owns the listener at DefaultHTTP.
 //
 // Scan and Sync take up to 11 minutes, all other methods that return an Answer up to 15 s.
 // Errors are sentences for people, with a way out. Safe for concurrent use.
@@ -226,6 +227,8 @@ func answerOf[T any](r *reply, text []byte) (Answer[T], error) {
 		return a, r.from.noAgent()
 	case err != nil:
 		return a, fmt.Errorf("read answer of agent at %s: %w: is it of another version?", r.from, err)
+	case !a.isFromAgent():
+		return a, r.from.noAgent()
 	}
 	return a, nil
 }
@@ -343,6 +346,9 @@ func (c Client) dial(ctx context.Context) (net.Conn, Endpoint, error) {
 	for _, at := range places {
 		conn, err := dialer.DialContext(ctx, at.Network, at.Address)
 		if err == nil {
+			if len(c.At) == 0 {
+				conn, at = preferSocket(ctx, conn, at, Endpoint{"unix", unitSocket})
+			}
 			return conn, at, nil
 		}
 		if len(places) == 1 || ctx.Err() != nil {

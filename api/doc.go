@@ -10,10 +10,9 @@
 //
 // Paths, JSON names and metric names are a contract; testdata/names.txt lists them.
 //
-// HAZARD: the endpoint has no authentication. Anyone who can connect reads names,
-// addresses, counters, keys and values. Therefore the default is loopback, and a unix
-// socket has mode 0660. Only clients on loopback or on that socket can change anything or
-// take profiles; a proxy on the agent's host lets all its own clients do so.
+// HAZARD: without Config.Operators, anyone who can connect reads the maps, and every user of
+// this host can give commands other than changes of keys. The server identifies a caller by the
+// owner of its socket, so a proxy on the agent's host lends its user to all its clients.
 //
 // HAZARD: a stream (entries, differences, changes) that fails half way ends with an object
 // that has an error, and the connection is cut. A reader must look for one of the two.

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/access"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
@@ -37,7 +38,8 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) status(w http.ResponseWriter, r *http.Request) {
 	status, err := s.node.Status(r.Context())
-	answerOr(w, Status{status, append([]string{}, finding.Advice(status, s.now())...)}, err)
+	advice := append([]string{}, finding.Advice(status, s.now())...)
+	answerOr(w, Status{status, append(advice, s.accessAdvice()...)}, err)
 }
 
 func (s *Server) members(w http.ResponseWriter, _ *http.Request) {
@@ -180,7 +182,11 @@ func (s *Server) diff(w http.ResponseWriter, r *http.Request) {
 func (s *Server) watch(w http.ResponseWriter, r *http.Request) {
 	s.stream(w, r, eventStream, func(ctx context.Context, name string, wants func(string) bool, send func(any) error) error {
 		lost := uint64(0) // before changes that are not sent
+		allowed := s.recheck(access.Content, r)
 		return s.node.Follow(ctx, name, func(c node.Change) error {
+			if err := allowed(); err != nil {
+				return err
+			}
 			if lost += c.Lost; !wants(c.Key) {
 				return nil
 			}

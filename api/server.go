@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/access"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -113,6 +114,7 @@ type Server struct {
 	leaving <-chan struct{}        // closed: the agent is leaving, and not ready any more
 	leave   func()                 // makes the agent leave the cluster and end
 	config  atomic.Pointer[Config] // without the number of keys, which changes
+	policy  atomic.Pointer[access.Policy]
 	log     *slog.Logger
 	load    *load
 	now     func() time.Time
@@ -134,6 +136,7 @@ func NewServer(n Node, leaving <-chan struct{}, leave func(), config Config, now
 func newHTTPServer(handler http.Handler, log *slog.Logger) *http.Server {
 	return &http.Server{
 		Handler:           handler,
+		ConnContext:       withConn,
 		ReadHeaderTimeout: headerTimeout,
 		ReadTimeout:       readTimeout,
 		WriteTimeout:      writeTimeout,
@@ -143,8 +146,11 @@ func newHTTPServer(handler http.Handler, log *slog.Logger) *http.Server {
 	}
 }
 
-// SetConfig changes what /v1/config answers.
-func (s *Server) SetConfig(config Config) { s.config.Store(&config) }
+// SetConfig changes what /v1/config answers. Its Operators and Keyring.File decide who may command the agent.
+func (s *Server) SetConfig(config Config) {
+	s.policy.Store(access.NewPolicy(config.Operators, config.Keyring.File))
+	s.config.Store(&config)
+}
 
 // Run serves l until Stop. Replication goes on when serving fails.
 func (s *Server) Run(l net.Listener) { s.serve(s.Server, l) }
@@ -170,7 +176,7 @@ func (s *Server) Stop() {
 	}
 }
 
-// handler maps paths to handlers. A path below /v1/ answers below /debug/, too, where the
+// handler maps paths to access levels and handlers. A path below /v1/ answers below /debug/, too, where the
 // API was first. Patterns carry no method, so that a request with a wrong one gets its
 // answer in JSON.
 func (s *Server) handler() http.Handler {
@@ -181,50 +187,52 @@ func (s *Server) handler() http.Handler {
 			mux.Handle("/debug/"+path, h)
 		}
 	}
-	get := func(pattern string, h http.HandlerFunc) {
-		handle(pattern, only(h, http.MethodGet, http.MethodHead))
+	get := func(pattern string, level access.Level, h http.HandlerFunc) {
+		handle(pattern, only(s.allow(level, h), http.MethodGet, http.MethodHead))
 	}
-	read := func(pattern string, h http.HandlerFunc) { get(pattern, timed(h)) }
-	change := func(pattern string, h http.HandlerFunc) { handle(pattern, only(local(h), http.MethodPost)) }
+	read := func(pattern string, level access.Level, h http.HandlerFunc) { get(pattern, level, timed(h)) }
+	change := func(pattern string, level access.Level, h http.HandlerFunc) {
+		handle(pattern, only(s.allow(level, h), http.MethodPost))
+	}
 
-	handle("/{$}", pageHandler())
-	handle("/page/", pageHandler())
-	read("/index.txt", answerIndex)
-	read("/healthz", s.healthz)
-	read("/readyz", s.readyz)
-	read("/fitz", s.fitz)
-	get("/metrics", s.metrics().ServeHTTP)
+	handle("/{$}", s.allow(access.Public, pageHandler().ServeHTTP))
+	handle("/page/", s.allow(access.Public, pageHandler().ServeHTTP))
+	read("/index.txt", access.Public, answerIndex)
+	read("/healthz", access.Public, s.healthz)
+	read("/readyz", access.Public, s.readyz)
+	read("/fitz", access.Public, s.fitz)
+	get("/metrics", access.Public, s.metrics().ServeHTTP)
 	for path, h := range profiles() {
-		handle(path, only(local(profile(h)), http.MethodGet))
+		handle(path, only(s.allow(access.Command, profile(h)), http.MethodGet))
 	}
 
-	read("/v1/status", s.status)
-	read("/v1/members", s.members)
-	read("/v1/maps", s.maps)
-	read("/v1/maps/{name}", s.oneMap)
-	get("/v1/maps/{name}/entries", s.entries)
-	read("/v1/maps/{name}/entries/{key}", s.entry)
-	read("/v1/maps/{name}/entries/{key}/members", s.load.asking(s.copies))
-	read("/v1/maps/{name}/entries/{key}/{bits}", s.entry)
-	read("/v1/maps/{name}/entries/{key}/{bits}/members", s.load.asking(s.copies))
-	get("/v1/maps/{name}/watch", s.watch)
-	get("/v1/maps/{name}/diff", s.diff)
-	get("/v1/rehearsal", s.load.asking(long(s.rehearse)))
-	get("/v1/survey", s.load.asking(long(s.survey)))
-	read("/v1/convergence", s.load.asking(s.convergence))
-	read("/v1/keys", s.load.asking(s.keys))
-	read("/v1/config", s.load.asking(s.configuration))
+	read("/v1/status", access.Public, s.status)
+	read("/v1/members", access.Public, s.members)
+	read("/v1/maps", access.Public, s.maps)
+	read("/v1/maps/{name}", access.Public, s.oneMap)
+	get("/v1/maps/{name}/entries", access.Content, s.entries)
+	read("/v1/maps/{name}/entries/{key}", access.Content, s.entry)
+	read("/v1/maps/{name}/entries/{key}/members", access.Content, s.load.asking(s.copies))
+	read("/v1/maps/{name}/entries/{key}/{bits}", access.Content, s.entry)
+	read("/v1/maps/{name}/entries/{key}/{bits}/members", access.Content, s.load.asking(s.copies))
+	get("/v1/maps/{name}/watch", access.Content, s.watch)
+	get("/v1/maps/{name}/diff", access.Content, s.diff)
+	get("/v1/rehearsal", access.Content, s.load.asking(long(s.rehearse)))
+	get("/v1/survey", access.Content, s.load.asking(long(s.survey)))
+	read("/v1/convergence", access.Public, s.load.asking(s.convergence))
+	read("/v1/keys", access.Public, s.load.asking(s.keys))
+	read("/v1/config", access.Public, s.load.asking(s.configuration))
 
-	change("/v1/maps/{name}/scan", s.load.asking(long(s.scan)))
-	change("/v1/roles/{role}", long(s.setRole))
-	change("/v1/members/{node}/handover", long(s.handover))
-	change("/v1/sync", s.load.asking(long(s.sync)))
-	change("/v1/leave", s.leaveNow)
-	change("/v1/members/{node}/remove", timed(s.remove))
-	change("/v1/clusters/{seed}/merge", timed(s.merge))
-	change("/v1/keys/install", timed(s.installKey))
-	change("/v1/keys/{fingerprint}/use", timed(s.useKey))
-	change("/v1/keys/{fingerprint}/remove", timed(s.removeKey))
+	change("/v1/maps/{name}/scan", access.Command, s.load.asking(long(s.scan)))
+	change("/v1/roles/{role}", access.Command, long(s.setRole))
+	change("/v1/members/{node}/handover", access.Command, long(s.handover))
+	change("/v1/sync", access.Command, s.load.asking(long(s.sync)))
+	change("/v1/leave", access.Command, s.leaveNow)
+	change("/v1/members/{node}/remove", access.Command, timed(s.remove))
+	change("/v1/clusters/{seed}/merge", access.Command, timed(s.merge))
+	change("/v1/keys/install", access.Keys, timed(s.installKey))
+	change("/v1/keys/{fingerprint}/use", access.Keys, timed(s.useKey))
+	change("/v1/keys/{fingerprint}/remove", access.Keys, timed(s.removeKey))
 
 	mux.HandleFunc("/", answerNoPath)
 	return guarded(mux)

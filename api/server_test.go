@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -32,8 +33,9 @@ func get(t *testing.T, n Node, method, path string) *httptest.ResponseRecorder {
 // here sends a request as a command on the agent's own host does.
 func here(t *testing.T, n Node, method, path, body string) *httptest.ResponseRecorder {
 	t.Helper()
-	r := httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body))
-	r.RemoteAddr, r.Host = "127.0.0.1:99", clientHost
+	overSocket := context.WithValue(t.Context(), http.LocalAddrContextKey, &net.UnixAddr{Net: "unix"})
+	r := httptest.NewRequestWithContext(overSocket, method, path, strings.NewReader(body))
+	r.RemoteAddr, r.Host = "@", clientHost
 	w := httptest.NewRecorder()
 	newMux(n, nil).ServeHTTP(w, r)
 	return w

@@ -1,7 +1,7 @@
 # /etc/mapgossip/agent.yaml: the configuration of 'mapgossip agent'.
 #
 #   mapgossip agent --config /etc/mapgossip/agent.yaml --check    says whether it is right
-#   systemctl reload mapgossip                                    puts maps, join, keyring, on-event and log-level in force
+#   systemctl reload mapgossip                                    puts maps, join, keyring, operator, on-event and log-level in force
 #
 # Each setting is a flag without its dashes: 'mapgossip agent --help' explains them. What is
 # commented out here has its default, unless the line above it says otherwise.
@@ -65,8 +65,12 @@ keyring: /etc/mapgossip/keyring
 # The address that other members dial. Default: the one from which this host reaches the seeds.
 #advertise: 192.0.2.1:7946
 
-# Commands and the page. It has no authentication: keep it local.
+# Commands and the page. Whoever may open the socket is an operator: here, only root.
 http: unix:/run/mapgossip/http.sock
+
+# If http is a TCP port: who may give commands and read maps, as USER or group:GROUP.
+# Default: every user of this host.
+#operator: [root]
 
 # /metrics, /healthz, /readyz and /fitz for Prometheus and probes on other hosts, and nothing else.
 # Default: off.

@@ -58,6 +58,8 @@ var bans = []struct {
 	{"internal/netif", module, nil, "netif lists network interfaces, for the transport and for the facts of the host"},
 	{"internal/host/.", module, []string{module + "/internal/netif", module + "/internal/schema", module + "/mapwatch"}, "host measures this machine, and knows neither entries nor members"},
 	{"internal/ports", module, []string{module + "/crdt", module + "/mapwatch", module + "/internal/option", module + "/internal/scan", module + "/internal/schema", module + "/internal/throttle"}, "ports knows kernel maps and entries, and sees the Node only as a Replica"},
+	{"internal/access", module, nil, "access decides about the caller that it is given"},
+	{"internal/sockowner", module, nil, "sockowner knows only the kernel's sockets"},
 	{"internal/clock", module, nil, "clock compares the readings that it is given"},
 	{"internal/keytext", module, []string{module + "/mapwatch"}, "keytext knows shapes and types, and opens no map"},
 	{"internal/metrics", module, []string{module + "/internal/status", module + "/node/reconcile"}, "metrics renders one observation, and queries nothing else"},

@@ -129,7 +129,7 @@ func (c checkCase) run(t *testing.T, h *lab.Host) {
 // says runs --check and compares all that it says.
 func (c checkCase) says(t *testing.T, h *lab.Host, flags string, code int, lines []string, stderr string) {
 	t.Helper()
-	line := "exec mapgossip agent --check --node n --log-level error --map " + checkPin + flags
+	line := "exec mapgossip agent --check --operator root --node n --log-level error --map " + checkPin + flags
 	if c.within != "" {
 		line = c.within + " && " + line
 	}

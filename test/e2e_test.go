@@ -157,7 +157,7 @@ type agent struct {
 func startAgent(t *testing.T, h *lab.Host, args string, prefix ...string) *agent {
 	t.Helper()
 	a := &agent{t: t, host: h, log: new(stage.Log)}
-	argv := append(prefix, "mapgossip", "agent")
+	argv := append(prefix, "mapgossip", "agent", "--operator", "root")
 	a.cmd = h.Command(context.Background(), append(argv, strings.Fields(args)...)...)
 	a.cmd.Stdout, a.cmd.Stderr = a.log, a.log
 	if err := a.cmd.Start(); err != nil {

@@ -40,7 +40,7 @@ export class Live {
     this.#source.addEventListener('open', () => this.#note('following'));
     this.#source.addEventListener('change', event => this.#take(JSON.parse(event.data)));
     this.#source.addEventListener('error', () => {
-      if (this.#source?.readyState === EventSource.CLOSED) this.#stop('the agent refused: it has no such map, or too many follow already');
+      if (this.#source?.readyState === EventSource.CLOSED) this.#stop('the agent refused: you are not an operator, it has no such map, or too many follow already');
       else this.#note('the agent went away; trying again');
     });
     this.#press('Stop', true);

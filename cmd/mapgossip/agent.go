@@ -60,7 +60,7 @@ func (o agentOptions) run(ctx context.Context, c *call) error {
 		o.config.KeepKeyring = func(keys [][]byte) error { return keepKeyring(*reloader.keyring.Load(), keys) }
 	}
 	warnOpenBind(log, o.config)
-	if !o.http.Off() && !o.http.IsLocal() {
+	if !o.http.Off() && !o.http.IsLocal() && len(o.operators) == 0 {
 		log.Warn("anyone who reaches this address can read the content of all maps: give --http an address of this host only, and --metrics one for what other hosts need (/metrics, /healthz, /readyz)", "http", o.http)
 	}
 	o.config.Logger = log
@@ -71,6 +71,7 @@ func (o agentOptions) run(ctx context.Context, c *call) error {
 		}
 		return check(ctx, o, c.warnings, c.stdout)
 	}
+	o.warnUnknownOperators(log)
 	if o.config.StateDir == "" {
 		log.Warn("no --state-dir: after a restart, older entries of other members replace what programs wrote while this agent was down; give --state-dir DIR")
 	}

@@ -189,6 +189,9 @@ func check(ctx context.Context, o agentOptions, ofEnvironment []error, stdout io
 			row(at.flag, at.String()+": free")
 		}
 	}
+	for _, text := range o.accessWarnings() {
+		warn("warning", text)
+	}
 	if len(faults) > 0 {
 		row("result", "the agent would not start: see the errors")
 	} else {

@@ -154,7 +154,7 @@ func (f *configFile) word(name string, line int, value *yaml.Node) (string, bool
 // list reads the values of a repeatable flag.
 func (f *configFile) list(key, value *yaml.Node) {
 	if value.Kind != yaml.SequenceNode {
-		example := map[string]string{"join": "lb-1.example", "local": "/sys/fs/bpf/route_cache"}[key.Value]
+		example := map[string]string{"join": "lb-1.example", "local": "/sys/fs/bpf/route_cache", "operator": "root"}[key.Value]
 		f.fault(key.Line, "%s: want a list, such as %s: [%s]", key.Value, key.Value, cmp.Or(value.Value, example))
 		return
 	}

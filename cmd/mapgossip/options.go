@@ -24,6 +24,7 @@ type agentOptions struct {
 	file      string       // the configuration file, or ""
 	keyring   string       // path, or ""
 	onEvent   string       // path of a program, or ""
+	operators []string     // USER or group:GROUP
 	check     bool
 	rights    string // that the systemd unit gives; empty: there is no unit
 	level     slog.Level

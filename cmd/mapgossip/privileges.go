@@ -147,7 +147,7 @@ func closedFiles(paths []string) (closed []string, err error) {
 	}
 	for _, path := range paths {
 		at := path
-		for access(at, unix.F_OK) == unix.ENOENT && at != filepath.Dir(at) {
+		for faccess(at, unix.F_OK) == unix.ENOENT && at != filepath.Dir(at) {
 			at = filepath.Dir(at)
 		}
 		mode := uint32(unix.R_OK | unix.W_OK)
@@ -155,7 +155,7 @@ func closedFiles(paths []string) (closed []string, err error) {
 			mode |= unix.X_OK
 		}
 		// No capability makes a read-only file system writable.
-		if e := access(at, mode); e != 0 && e != unix.EROFS && e != unix.ENOENT {
+		if e := faccess(at, mode); e != 0 && e != unix.EROFS && e != unix.ENOENT {
 			closed = append(closed, path)
 		}
 	}
@@ -166,9 +166,9 @@ func closedFiles(paths []string) (closed []string, err error) {
 	return closed, nil
 }
 
-// access checks a file with the effective capabilities. access(2) would use everything
+// faccess checks a file with the effective capabilities. access(2) would use everything
 // that root could have.
-func access(path string, mode uint32) unix.Errno {
+func faccess(path string, mode uint32) unix.Errno {
 	name, err := unix.BytePtrFromString(path)
 	if err != nil {
 		return unix.EINVAL

@@ -36,7 +36,7 @@ type reloader struct {
 }
 
 // reload reads the configuration file and the keyring again, and puts maps, seeds, keys,
-// log level and the program for events in force. After any fault everything stays as it was.
+// operators, log level and the program for events in force. After any fault everything stays as it was.
 func (r *reloader) reload(ctx context.Context) {
 	if r.options.file == "" && r.options.keyring == "" {
 		r.log.Warn("SIGHUP changes nothing: this agent has neither --config nor --keyring")
@@ -51,6 +51,7 @@ func (r *reloader) reload(ctx context.Context) {
 	next := r.options
 	next.config.Maps, next.config.Join, next.level = read.config.Maps, read.config.Join, read.level
 	next.onEvent, next.config.Local = read.onEvent, read.config.Local
+	next.operators = read.operators
 	restart := r.fixed(read)
 	if (read.keyring == "") == (next.keyring == "") {
 		next.keyring, next.config.Keyring = read.keyring, read.config.Keyring
@@ -76,6 +77,7 @@ func (r *reloader) reload(ctx context.Context) {
 	r.level.Set(next.level)
 	r.events.use(next.onEvent)
 	r.show(configOf(next))
+	next.warnUnknownOperators(r.log)
 	if next.keyring != "" {
 		warnOpenKeyring(r.log, next.keyring)
 	}

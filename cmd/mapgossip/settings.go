@@ -173,10 +173,21 @@ changes; --check and 'mapgossip status' show it)`,
 					c.HTTP = o.http.String()
 				}
 			},
-			help: `API, page and metrics, without authentication: keep it local. A unix socket has mode 0660.
-Empty turns it off. (default {default})`,
-			example: `# Commands and the page. It has no authentication: keep it local.
+			help: `API, page and metrics, without encryption: keep it local. A unix socket has mode 0660, and
+whoever may open it is an operator. Empty turns it off. (default {default})`,
+			example: `# Commands and the page. Whoever may open the socket is an operator: here, only root.
 http: unix:/run/mapgossip/http.sock`,
+		},
+		{
+			name: "operator", value: "USER|group:GROUP",
+			list: true, reloaded: true, read: func(c *call, s setting) { o.operators = c.operators(s.name) },
+			show: func(c *api.Config) { c.Operators = append([]string{}, o.operators...) },
+			help: `repeatable, by name or ID. Over TCP, only operators, root and the agent's user may change
+anything or read a map's content. Members, status, probes and metrics stay readable.
+(default: every user of this host may, but only readers of the keyring may change keys)`,
+			example: `# If http is a TCP port: who may give commands and read maps, as USER or group:GROUP.
+# Default: every user of this host.
+#operator: [root]`,
 		},
 		{
 			name: "metrics", value: "HOST:PORT|unix:PATH",

@@ -18,6 +18,7 @@ import (
 // In the file that suggest prints, a sentence has a space after its #. A line that the user may uncomment has none.
 
 // suggestedTop has the settings that only the user knows. They are comments, so that flags or another part of the file can give them.
+// Only operator is set, because its default admits every user.
 const suggestedTop = `# This is a file for 'mapgossip agent --config'. Use the same file on all hosts.
 
 # Fill in the names or addresses of the hosts.
@@ -29,6 +30,9 @@ const suggestedTop = `# This is a file for 'mapgossip agent --config'. Use the s
 
 # The agent needs this directory to remember versions and deletes over a restart.
 #state-dir: /var/lib/mapgossip
+
+# Only these users may command the agent and read the maps. Write a group as group:NAME.
+operator: [root]
 
 `
 

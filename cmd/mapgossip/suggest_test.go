@@ -158,7 +158,7 @@ func TestSuggestMaps(t *testing.T) {
 	for _, s := range f.settings {
 		flags = append(flags, s.flag)
 	}
-	if got := strings.Join(slices.Compact(flags), " "); len(f.faults) > 0 || len(f.maps) != 5 || f.maps[2].Timer != 2*time.Hour || got != "join keyring state-dir local" {
+	if got := strings.Join(slices.Compact(flags), " "); len(f.faults) > 0 || len(f.maps) != 5 || f.maps[2].Timer != 2*time.Hour || got != "join keyring state-dir operator local" {
 		t.Errorf("uncommented, the file has %s, maps %+v, faults %v:\n%s", got, f.maps, f.faults, &stdout)
 	}
 }

@@ -68,6 +68,9 @@ spec:
               value: "[$(HOST_IP)]:7949"
             - name: MAPGOSSIP_METRICS
               value: "[$(HOST_IP)]:7948"
+            # Older images ignore this variable, but would reject the setting in agent.yaml.
+            - name: MAPGOSSIP_OPERATOR
+              value: "root"
           ports:
             - name: members-tcp
               containerPort: 7949

@@ -217,3 +217,17 @@ func TestValues(t *testing.T) {
 		}
 	}
 }
+
+// TestOperator: only root commands the agents by default, also after 'helm upgrade --reuse-values' of an older release.
+func TestOperator(t *testing.T) {
+	for values, want := range map[string]string{"": "root", "operator: null": "root", "operator: 1000 1001": "1000 1001", "operator: ''": ""} {
+		text, err := render(t, values)
+		if err != nil {
+			t.Fatalf("%s: %v", values, err)
+		}
+		env := objects(t, text)["DaemonSet"].(*apps.DaemonSet).Spec.Template.Spec.Containers[0].Env
+		if !slices.Contains(env, core.EnvVar{Name: "MAPGOSSIP_OPERATOR", Value: want}) {
+			t.Errorf("%s: %v", values, env)
+		}
+	}
+}

@@ -11,6 +11,10 @@ config:
   state-dir: /var/lib/mapgossip
   log-format: json
 
+# Who may command the agents and read the maps over a node's loopback: root, or user IDs such as
+# "1000 1001". kubectl exec and port-forward count as root. "" admits every user of the node.
+operator: root
+
 # Ports of the nodes. The default port of the agent, 7946, is that of MetalLB, Serf and
 # Docker Swarm, too: on the host's network only one of them could have it.
 ports:

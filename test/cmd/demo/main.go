@@ -32,7 +32,7 @@ func main() {
 
 const (
 	pin   = "/sys/fs/bpf/flows"
-	agent = "mapgossip agent --map " + pin
+	agent = "mapgossip agent --operator root --map " + pin
 	// patience limits each wait. It is long enough for emulated hosts on a busy
 	// machine.
 	patience = 10 * time.Minute

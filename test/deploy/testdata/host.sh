@@ -129,7 +129,7 @@ X
 mkdir /var/lib/mapgossip-pod
 # As the DaemonSet has it, but for the profile.
 pod="--network host --cap-drop ALL --cap-add BPF --cap-add PERFMON --security-opt no-new-privileges --read-only
-	--env MAPGOSSIP_NODE=node-1 --env MAPGOSSIP_BIND=[127.0.0.1]:7949 --env MAPGOSSIP_METRICS=[127.0.0.1]:7948 -v /sys/fs/bpf:/sys/fs/bpf:rslave -v /var/lib/mapgossip-pod:/var/lib/mapgossip
+	--env MAPGOSSIP_NODE=node-1 --env MAPGOSSIP_OPERATOR=root --env MAPGOSSIP_BIND=[127.0.0.1]:7949 --env MAPGOSSIP_METRICS=[127.0.0.1]:7948 -v /sys/fs/bpf:/sys/fs/bpf:rslave -v /var/lib/mapgossip-pod:/var/lib/mapgossip
 	-v /etc/mapgossip:/etc/mapgossip:ro"
 agent="agent --config /etc/mapgossip/pod.yaml"
 ask="$engine exec agent /mapgossip"

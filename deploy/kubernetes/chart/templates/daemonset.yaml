@@ -62,6 +62,9 @@ spec:
               value: "[$(HOST_IP)]:{{ .Values.ports.members }}"
             - name: MAPGOSSIP_METRICS
               value: "[$(HOST_IP)]:{{ .Values.ports.metrics }}"
+            # Older images ignore this variable, but would reject the setting in agent.yaml.
+            - name: MAPGOSSIP_OPERATOR
+              value: {{ if hasKey .Values "operator" }}{{ quote .Values.operator }}{{ else }}"root"{{ end }}
           ports:
             - name: members-tcp
               containerPort: {{ .Values.ports.members }}

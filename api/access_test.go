@@ -1,0 +1,194 @@
+package api
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/internal/access"
+	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/test/need"
+)
+
+const strangerUID = 47110
+
+// ownedBy gives a new socket to a user.
+func ownedBy(uid int) func(string, string, syscall.RawConn) error {
+	return func(_, _ string, c syscall.RawConn) (err error) {
+		_ = c.Control(func(fd uintptr) { err = syscall.Fchown(int(fd), uid, -1) })
+		return err
+	}
+}
+
+// sendAs sends a request, such as "GET /", from a socket of the user.
+func sendAs(t *testing.T, uid int, to net.Addr, request string) net.Conn {
+	t.Helper()
+	conn, err := (&net.Dialer{Control: ownedBy(uid)}).Dial(to.Network(), to.String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: localhost\r\n\r\n", request)
+	return conn
+}
+
+func TestRouteLevels(t *testing.T) {
+	need.Root(t)
+	s := NewServer(fake.Node{State: fake.Well()}, nil, func() {}, Config{}, fake.Now, slog.New(slog.DiscardHandler))
+	server := httptest.NewServer(s.Handler)
+	defer server.Close()
+	for _, c := range []struct {
+		method, paths        string
+		byDefault, otherwise bool // whether a stranger is admitted without and with operators
+	}{
+		{"GET", "/ /healthz /readyz /fitz /metrics /v1/status /v1/members /v1/maps /v1/maps/flows /v1/convergence /v1/keys /v1/config", true, true},
+		{"GET", "/v1/maps/m/entries /debug/maps/m/entries /v1/maps/m/entries/00 /v1/maps/m/entries/00/members /v1/maps/m/entries/00/8 " +
+			"/v1/maps/m/entries/00/8/members /v1/maps/m/watch /v1/maps/m/diff /v1/rehearsal /v1/survey /debug/pprof/cmdline", true, false},
+		{"POST", "/v1/maps/m/scan /v1/roles/active /v1/members/a/handover /v1/sync /v1/leave /debug/leave /v1/members/a/remove /v1/clusters/a/merge", true, false},
+		{"POST", "/v1/keys/install /debug/keys/install /v1/keys/00/use /v1/keys/00/remove", false, false},
+	} {
+		for operators, admitted := range map[string]bool{"": c.byDefault, "root": c.otherwise, fmt.Sprint(strangerUID): true} {
+			s.SetConfig(Config{Operators: strings.Fields(operators)})
+			for path := range strings.FieldsSeq(c.paths) {
+				for uid, want := range map[int]bool{0: true, strangerUID: admitted} {
+					conn := sendAs(t, uid, server.Listener.Addr(), c.method+" "+path)
+					line, err := bufio.NewReader(conn).ReadString('\n')
+					conn.Close()
+					if err != nil || strings.Contains(line, "403") == want {
+						t.Errorf("%s by user %d, operators %q: %q, %v", path, uid, operators, line, err)
+					}
+				}
+			}
+		}
+	}
+}
+
+// logLines passes on each line of a log.
+type logLines chan string
+
+func (l logLines) Write(line []byte) (int, error) {
+	l <- string(line)
+	return len(line), nil
+}
+
+// TestCommandLog: the log names each caller. A client that closes at once is unknown, though the kernel may list its socket as root's.
+func TestCommandLog(t *testing.T) {
+	need.Root(t)
+	port, socket := Endpoint{"tcp", "127.0.0.1:0"}, Endpoint{"unix", filepath.Join(t.TempDir(), "s")}
+	for _, c := range []struct {
+		at            Endpoint
+		uid           int
+		closes        bool
+		verdict, user string
+	}{
+		{port, 0, false, "received", "root"},
+		{socket, 0, false, "received", "root"},
+		{port, strangerUID, false, "denied", "47110"},
+		{port, strangerUID, true, "denied", "unknown"},
+	} {
+		listener, err := c.at.Listen("http")
+		if err != nil {
+			t.Fatal(err)
+		}
+		conn := sendAs(t, c.uid, listener.Addr(), "POST /v1/keys/secret/use")
+		if c.closes {
+			conn.Close()
+		}
+		log := make(logLines, 8)
+		s := NewServer(fake.Node{}, nil, func() {}, Config{}, fake.Now, slog.New(slog.NewTextHandler(log, nil)))
+		go s.Run(listener)
+		want := fmt.Sprintf(`msg="command %s" command="POST /v1/keys/{fingerprint}/use" user=%s`, c.verdict, c.user)
+		if line := <-log; !strings.Contains(line, want) {
+			t.Errorf("%+v: %s", c, line)
+		}
+		conn.Close()
+		s.Stop()
+	}
+}
+
+// reloadingNode calls reload after each change.
+type reloadingNode struct {
+	fake.Node
+	reload func()
+}
+
+func (n reloadingNode) Follow(ctx context.Context, name string, fn func(node.Change) error) error {
+	return n.Node.Follow(ctx, name, func(c node.Change) error {
+		defer n.reload()
+		return fn(c)
+	})
+}
+
+func TestReloadEndsWatch(t *testing.T) {
+	var s *Server
+	n := reloadingNode{fake.Node{State: fake.Well()}, func() { s.SetConfig(Config{Operators: []string{"root"}}) }}
+	s = NewServer(n, nil, func() {}, Config{}, fake.Now, slog.New(slog.DiscardHandler))
+	w := httptest.NewRecorder()
+	defer func() {
+		if text := w.Body.String(); recover() != http.ErrAbortHandler || strings.Count(text, "event: change") != 1 || !strings.Contains(text, "unix socket") {
+			t.Error(text)
+		}
+	}()
+	s.Handler.ServeHTTP(w, httptestRequest(t, http.MethodGet, "/v1/maps/flows/watch"))
+}
+
+func TestStatusWarnsOfOpenPort(t *testing.T) {
+	for i, config := range []Config{{HTTP: DefaultHTTP}, {HTTP: DefaultHTTP, Operators: []string{"root"}}, {HTTP: "unix:/s"}} {
+		s := NewServer(fake.Node{State: fake.Well()}, nil, func() {}, config, fake.Now, slog.New(slog.DiscardHandler))
+		if text := record(s.Handler, httptestRequest(t, http.MethodGet, "/v1/status")).Body.String(); strings.Contains(text, access.OpenWarning) != (i == 0) {
+			t.Errorf("%+v: %s", config, text)
+		}
+	}
+}
+
+func TestPreferSocket(t *testing.T) {
+	need.Root(t)
+	socket := agentOn(t, Endpoint{"unix", filepath.Join(t.TempDir(), "s")}, fake.Well())
+	for _, c := range []struct {
+		owner  int
+		socket Endpoint
+		want   string
+	}{{0, socket, "tcp"}, {strangerUID, socket, "unix"}, {strangerUID, Endpoint{"unix", socket.Address + ".gone"}, "tcp"}} {
+		config := net.ListenConfig{Control: ownedBy(c.owner)}
+		config.SetMultipathTCP(false)
+		listener, err := config.Listen(t.Context(), "tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		conn, at := preferSocket(t.Context(), sendAs(t, 0, listener.Addr(), "GET /"), Endpoint{"tcp", listener.Addr().String()}, c.socket)
+		if at.Network != c.want || conn.RemoteAddr().Network() != c.want {
+			t.Errorf("%+v: the client chose %s", c, at)
+		}
+		conn.Close()
+		listener.Close()
+	}
+}
+
+func errorOf[T any](_ Answer[T], err error) error { return err }
+
+func TestClientRejectsEmptyAnswers(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "{}") }))
+	defer server.Close()
+	c, ctx := Client{At: []Endpoint{{"tcp", server.Listener.Addr().String()}}}, t.Context()
+	errs := []error{
+		errorOf(c.Status(ctx)), errorOf(c.Members(ctx)), errorOf(c.Maps(ctx)), errorOf(c.Map(ctx, "m")), errorOf(c.Entry(ctx, "m", "00")),
+		errorOf(c.Copies(ctx, "m", "00")), errorOf(c.Views(ctx)), errorOf(c.Config(ctx)), errorOf(c.Scan(ctx, "m")), errorOf(c.Sync(ctx)),
+		errorOf(c.SetRole(ctx, node.RoleActive)), errorOf(c.Leave(ctx)), errorOf(c.Remove(ctx, "a")), errorOf(c.Keys(ctx)),
+		errorOf(c.Handover(ctx, "a")), errorOf(c.Merge(ctx, "a")), errorOf(c.Rehearse(ctx, "")), errorOf(c.Survey(ctx, "a", "", "m")),
+	}
+	for _, err := range c.Diff(ctx, "m", "a") {
+		errs = append(errs, err)
+	}
+	if i := slices.IndexFunc(errs, func(err error) bool { return !strings.Contains(fmt.Sprint(err), "is no mapgossip agent") }); i >= 0 {
+		t.Errorf("call %d: %v", i, errs[i])
+	}
+}

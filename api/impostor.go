@@ -1,0 +1,77 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"net"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/internal/access"
+	"github.com/mapgossip/mapgossip/internal/sockowner"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// preferSocket replaces a TCP connection by one to the agent's unix socket, unless root or the caller owns
+// the TCP listener: any user can listen on a free port. If the socket does not accept, the TCP connection stays,
+// because an agent may run as any user.
+func preferSocket(ctx context.Context, conn net.Conn, at, socket Endpoint) (net.Conn, Endpoint) {
+	listener, isTCP := conn.RemoteAddr().(*net.TCPAddr)
+	if !isTCP {
+		return conn, at
+	}
+	if uid, known := sockowner.Listener(listener.AddrPort()); known && access.IsRootOrSelf(uid) {
+		return conn, at
+	}
+	dialer := net.Dialer{Timeout: dialTimeout}
+	trusted, err := dialer.DialContext(ctx, socket.Network, socket.Address)
+	if err != nil {
+		return conn, at
+	}
+	conn.Close()
+	return trusted, socket
+}
+
+// isFromAgent reports whether a has the fields that every release sends in such an answer. It recognizes
+// an unrelated program, but not a program that imitates an agent.
+func (a *Answer[T]) isFromAgent() bool {
+	has := func(names ...string) bool {
+		var fields map[string]json.RawMessage
+		return json.Unmarshal(a.JSON, &fields) == nil && !slices.ContainsFunc(names, func(name string) bool { return fields[name] == nil })
+	}
+	switch value := any(&a.Value).(type) {
+	// Streams have millions of rows, so a row with a key is not decoded twice.
+	case *node.Entry:
+		return value.Key != "" || has("key")
+	case *node.Change:
+		return value.Key != "" || has("key")
+	case *node.Difference:
+		return value.Key != "" || has("key")
+	case *Status:
+		return has("node", "cluster")
+	case *Config:
+		return has("bind", "cluster")
+	case *Members, *Views, *Keys, *Copies:
+		return has("members")
+	case *Maps, *Roles:
+		return has("maps")
+	case *Map:
+		return has("name", "target")
+	case *node.ScanReport:
+		return has("map", "elements")
+	case *node.HandoverReport:
+		return has("from", "to")
+	case *node.Survey:
+		return has("shared", "digest")
+	case *Rehearsals:
+		return has("hosts")
+	case *Synced:
+		return has("synced", "in_sync")
+	case *Leaving:
+		return has("leaving")
+	case *Removed:
+		return has("removed")
+	case *Merged:
+		return has("merged")
+	}
+	return true
+}
