@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/mapgossip/mapgossip/crdt"
 )
@@ -30,9 +29,9 @@ type Dir struct {
 	unlock func() error
 
 	// syncing is held during Sync. Lock it before mu.
-	syncing sync.Mutex
+	syncing mutex
 
-	mu       sync.Mutex
+	mu       mutex
 	out      writer     // for the current journal, not written yet
 	journals []*journal // not all synced, oldest first, the current one last; empty if nothing is kept
 	meta     []byte     // the latest one
@@ -44,6 +43,23 @@ type Dir struct {
 	broken        error // why nothing is kept
 	unreported    error // broken, until Flush has returned it
 	closed        bool
+
+	keepBelow uint64 // A failed snapshot leaves the generations below this one: see Replace.
+}
+
+// mutex is held during calls to the disk. It is a channel, so that the virtual time of
+// testing/synctest passes while a goroutine waits behind a stalled call.
+type mutex chan struct{}
+
+func (m mutex) Lock()   { m <- struct{}{} }
+func (m mutex) Unlock() { <-m }
+
+func lockDir(fs FS, id Identity, log *slog.Logger) (*Dir, error) {
+	unlock, err := fs.Lock()
+	if err != nil {
+		return nil, err
+	}
+	return &Dir{fs: fs, id: id, log: log, unlock: unlock, syncing: make(mutex, 1), mu: make(mutex, 1)}, nil
 }
 
 // Open locks the directory and reads what it holds. The Dir writes to a new
@@ -65,11 +81,10 @@ func Open(fs FS, id Identity, log *slog.Logger) (*Dir, *Saved, error) {
 // OpenChecked is Open, but passes Saved.Meta to check before it changes a file,
 // and fails with the error of check.
 func OpenChecked(fs FS, id Identity, log *slog.Logger, check func(meta []byte) error) (*Dir, *Saved, error) {
-	unlock, err := fs.Lock()
+	d, err := lockDir(fs, id, log)
 	if err != nil {
 		return nil, nil, fmt.Errorf("open state: %w", err)
 	}
-	d := &Dir{fs: fs, id: id, log: log, unlock: unlock}
 	l := loader{fs: fs, id: id, log: log, saved: newSaved()}
 	d.journals, err = l.load()
 	if err == nil {
@@ -77,34 +92,19 @@ func OpenChecked(fs FS, id Identity, log *slog.Logger, check func(meta []byte) e
 	}
 	switch {
 	case errors.Is(err, errDamaged) && !errors.Is(err, ErrLaterVersion):
-		if aside := setAside(fs); aside != nil {
+		if aside := setAside(fs, badSuffix); aside != nil {
 			err = fmt.Errorf("%w; rename: %w", err, aside)
 		}
 		log.Error("started without the saved state: its files are put aside as *"+badSuffix+"; look why, then remove them", "error", err)
 		l.saved = newSaved()
 	case err != nil:
-		unlock()
+		d.unlock()
 		return nil, nil, fmt.Errorf("open state: %w", err)
 	}
-	names, err := fs.List()
-	if err != nil {
-		unlock()
-		return nil, nil, fmt.Errorf("open state: list state directory: %w", err)
+	if err := d.findNext(); err != nil {
+		d.unlock()
+		return nil, nil, fmt.Errorf("open state: %w", err)
 	}
-	for _, name := range names {
-		base := strings.TrimSuffix(strings.TrimSuffix(name, badSuffix), temporarySuffix)
-		for _, suffix := range []string{journalSuffix, snapshotSuffix} {
-			if n, ok := generation(base, suffix); ok {
-				d.next = max(d.next, n)
-			}
-		}
-		if strings.HasSuffix(name, temporarySuffix) {
-			if err := removed(fs.Remove(name)); err != nil {
-				log.Warn("cannot remove an unfinished snapshot", "file", name, "error", err)
-			}
-		}
-	}
-	d.next++
 	d.meta = slices.Clone(l.saved.Meta)
 	for _, j := range d.journals {
 		// Sync will sync it: the process that wrote it may have been killed
@@ -115,7 +115,7 @@ func OpenChecked(fs FS, id Identity, log *slog.Logger, check func(meta []byte) e
 					j.file.Close()
 				}
 			}
-			unlock()
+			d.unlock()
 			return nil, nil, fmt.Errorf("open state: %w", err)
 		}
 	}
@@ -127,6 +127,29 @@ func OpenChecked(fs FS, id Identity, log *slog.Logger, check func(meta []byte) e
 		d.unreported = nil
 	}
 	return d, l.saved, nil
+}
+
+// findNext finds the first unused generation, and removes unfinished snapshots.
+func (d *Dir) findNext() error {
+	names, err := d.fs.List()
+	if err != nil {
+		return fmt.Errorf("list state directory: %w", err)
+	}
+	for _, name := range names {
+		base := strings.TrimSuffix(strings.TrimSuffix(name, badSuffix), temporarySuffix)
+		for _, suffix := range []string{journalSuffix, snapshotSuffix} {
+			if n, ok := generation(base, suffix); ok {
+				d.next = max(d.next, n)
+			}
+		}
+		if strings.HasSuffix(name, temporarySuffix) {
+			if err := removed(d.fs.Remove(name)); err != nil {
+				d.log.Warn("cannot remove an unfinished snapshot", "file", name, "error", err)
+			}
+		}
+	}
+	d.next++
+	return nil
 }
 
 // Standing says what the kernel's map holds for an entry.

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"golang.org/x/sys/unix"
 )
@@ -61,8 +62,20 @@ func (d osFS) Lock() (func() error, error) {
 	}
 	f, err := os.OpenFile(d.path("lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
+		// Another agent may hold the lock of a directory that has become unwritable.
+		if f, unreadable := os.Open(d.path("lock")); unreadable == nil {
+			defer f.Close()
+			if _, err := d.flock(f); errors.Is(err, ErrLocked) {
+				return nil, err
+			}
+		}
 		return nil, fmt.Errorf("lock state directory: %w", err)
 	}
+	return d.flock(f)
+}
+
+// flock locks f, or closes it.
+func (d osFS) flock(f *os.File) (unlock func() error, err error) {
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		f.Close()
 		if errors.Is(err, unix.EWOULDBLOCK) {
@@ -109,6 +122,31 @@ func (d osFS) SyncDir() error {
 	}
 	defer f.Close()
 	return f.Sync()
+}
+
+// ReadInParts is dir.ReadFile. For a directory of this host, it calls progress after each MiB.
+func ReadInParts(dir FS, name string, progress func()) ([]byte, error) {
+	d, ok := dir.(osFS)
+	if !ok {
+		return dir.ReadFile(name)
+	}
+	f, err := os.Open(d.path(name))
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	stat, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	data := make([]byte, stat.Size())
+	for part := range slices.Chunk(data, 1<<20) {
+		if _, err := io.ReadFull(f, part); err != nil {
+			return nil, err
+		}
+		progress()
+	}
+	return data, nil
 }
 
 // removed returns err, or nil if the file did not exist.

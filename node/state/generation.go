@@ -12,6 +12,7 @@ const (
 	journalSuffix   = ".journal"
 	temporarySuffix = ".tmp"
 	badSuffix       = ".bad"
+	unreadSuffix    = ".unread"
 )
 
 func snapshotName(generation uint64) string {
@@ -45,10 +46,10 @@ func generations(names []string, suffix string) []uint64 {
 	return all
 }
 
-// removeBefore removes all generations below limit, the oldest first. If it is
+// removeRange removes the generations from first to limit-1, the oldest first. If it is
 // interrupted, the remaining files are either a complete state or recognisably
 // none.
-func removeBefore(dir FS, limit uint64) error {
+func removeRange(dir FS, first, limit uint64) error {
 	names, err := dir.List()
 	if err != nil {
 		return err
@@ -58,8 +59,8 @@ func removeBefore(dir FS, limit uint64) error {
 	all := append(slices.Clone(snapshots), journals...)
 	slices.Sort(all)
 	for _, n := range slices.Compact(all) {
-		if n >= limit {
-			break
+		if n < first || n >= limit {
+			continue
 		}
 		if slices.Contains(snapshots, n) {
 			errs = append(errs, removed(dir.Remove(snapshotName(n))))
@@ -71,9 +72,9 @@ func removeBefore(dir FS, limit uint64) error {
 	return errors.Join(append(errs, dir.SyncDir())...)
 }
 
-// setAside renames all files of the state to *.bad. It replaces older files of
-// that name and removes all other *.bad.
-func setAside(dir FS) error {
+// setAside appends suffix to the names of all files of the state. It replaces or
+// removes the older files with that suffix.
+func setAside(dir FS, suffix string) error {
 	names, err := dir.List()
 	if err != nil {
 		return err
@@ -84,12 +85,12 @@ func setAside(dir FS) error {
 		_, journal := generation(name, journalSuffix)
 		_, snapshot := generation(name, snapshotSuffix)
 		if journal || snapshot {
-			fresh[name+badSuffix] = true
-			errs = append(errs, dir.Rename(name, name+badSuffix))
+			fresh[name+suffix] = true
+			errs = append(errs, dir.Rename(name, name+suffix))
 		}
 	}
 	for _, name := range names {
-		if strings.HasSuffix(name, badSuffix) && !fresh[name] {
+		if strings.HasSuffix(name, suffix) && !fresh[name] {
 			errs = append(errs, dir.Remove(name))
 		}
 	}

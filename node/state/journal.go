@@ -54,6 +54,7 @@ func (d *Dir) rotateLocked(from byte) error {
 // breakLocked removes the state. The kernel's map keeps changing, and the next
 // start must not find a state that could not follow.
 func (d *Dir) breakLocked(err error) {
+	d.keepBelow = 0
 	d.broken = fmt.Errorf("keep state: %w; make room or repair the disk: until then nothing survives a restart", err)
 	if err := d.dropLocked(); err != nil {
 		d.broken = fmt.Errorf("%w; what is in the state directory is outdated and cannot be removed (%w): remove it before the next start", d.broken, err)
@@ -61,14 +62,14 @@ func (d *Dir) breakLocked(err error) {
 	d.unreported = d.broken
 }
 
-// dropLocked stops writing and removes all generations.
+// dropLocked stops writing and removes the generations from keepBelow on.
 func (d *Dir) dropLocked() error {
 	for _, j := range d.journals {
 		j.file.Close()
 	}
 	d.journals, d.out.bytes = nil, d.out.bytes[:0]
 	d.journalBytes, d.snapshotBytes = 0, 0
-	return removeBefore(d.fs, d.next)
+	return removeRange(d.fs, d.keepBelow, d.next)
 }
 
 // Sync makes everything that was flushed survive a power cut. It takes as long

@@ -89,7 +89,7 @@ func (s *Snapshot) Commit() error {
 		s.Abort()
 		return fmt.Errorf("commit snapshot: %w", err)
 	}
-	if err := removeBefore(s.dir.fs, s.journal.generation); err != nil {
+	if err := removeRange(s.dir.fs, 0, s.journal.generation); err != nil {
 		s.dir.log.Warn("cannot remove an older generation of the state", "error", err)
 	}
 	return nil

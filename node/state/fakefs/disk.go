@@ -39,6 +39,10 @@ type Disk struct {
 	fails  map[Op]error
 	ops    int
 	killAt int // all mounts die at this number of operations; 0: never
+
+	stalls  []Op
+	resumed sync.Cond // resumed wakes the stalled operations.
+	mark    string
 }
 
 type inode struct {
@@ -48,7 +52,9 @@ type inode struct {
 
 // New returns an empty Disk.
 func New() *Disk {
-	return &Disk{names: map[string]*inode{}, limit: -1, fails: map[Op]error{}}
+	d := &Disk{names: map[string]*inode{}, limit: -1, fails: map[Op]error{}}
+	d.resumed.L = &d.mu
+	return d
 }
 
 // Mount returns the disk as a new process sees it.
@@ -74,6 +80,7 @@ func (d *Disk) killLocked() {
 		m.dead = true
 	}
 	d.mounts, d.holder, d.killAt = nil, nil, 0
+	d.resumed.Broadcast()
 }
 
 // KillAfter calls Kill after n more operations: in the middle of the next one
@@ -104,7 +111,7 @@ func (d *Disk) PowerCut(dice Dice) {
 	if i := dice.IntN(len(d.past) + 1); i < len(d.past) {
 		d.names = d.past[i]
 	}
-	d.past = nil
+	d.past, d.mark = nil, ""
 	for _, name := range slices.Sorted(maps.Keys(d.names)) { // so that the same dice give the same cut
 		f := d.names[name]
 		keep := f.synced + dice.IntN(len(f.data)-f.synced+1)

@@ -25,6 +25,9 @@ var _ state.FS = (*Mount)(nil)
 // not happen.
 func (m *Mount) enterLocked(op Op) error {
 	d := m.disk
+	for !m.dead && slices.Contains(d.stalls, op) {
+		d.resumed.Wait()
+	}
 	if m.dead {
 		return ErrKilled
 	}
