@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
-	"os"
 	"slices"
 	"strings"
 	"syscall"
@@ -15,6 +13,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/disk"
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/loop"
@@ -43,20 +42,19 @@ type stateDir struct {
 	boot    func() string // the kernel's boot ID
 	self    string
 
-	dir *state.Dir // nil: there is no state directory, and the methods do nothing
+	dir *disk.Writer // nil: there is no state directory, and the methods do nothing
 
 	known    []string // addresses of members that the earlier run knew
 	identity []byte   // what it knew of the cluster's identity
 	replays  bool     // a pinned capture has records from before this run
 
-	synced   time.Time // when sync was last called
+	synced   time.Time // when the last sync was due
 	tried    time.Time // when the last snapshot began
 	applying bool      // the kernel may not have every entry that save has written
-	syncing  bool
-	snapping bool
 }
 
-// save writes entries to disk, before the kernel or another member gets them.
+// save writes entries to disk, before the kernel or another member gets them. If the disk stalls or
+// fails, save marks the state as behind instead.
 func (d *stateDir) save(b *binding, slots []crdt.Slot) {
 	if d.dir == nil || len(slots) == 0 {
 		return
@@ -68,7 +66,7 @@ func (d *stateDir) save(b *binding, slots []crdt.Slot) {
 			d.write(d.dir.Append, b.entries, e, b.state.Backlog.Standing(slot, e))
 		}
 	}
-	d.flush()
+	d.dir.Flush()
 }
 
 // write writes an entry, and what the kernel holds instead if that is older.
@@ -94,18 +92,12 @@ func (d *stateDir) markApplied() {
 	}
 }
 
-func (d *stateDir) flush() {
-	if err := d.dir.Flush(); err != nil {
-		d.log.Error("state is not kept", "error", err)
-	}
-}
-
 // endApply writes that the kernel has what save has written. No write to the kernel is in flight.
 func (d *stateDir) endApply() {
 	if d.applying {
 		d.applying = false
 		d.markApplied()
-		d.flush()
+		d.dir.Flush()
 	}
 }
 
@@ -113,71 +105,43 @@ func (d *stateDir) syncDue(now time.Time) bool {
 	return now.Sub(d.synced) >= metaInterval || now.Before(d.synced)
 }
 
-// sync begins to make all that was written survive a power cut, too. It does not block.
-func (d *stateDir) sync(now time.Time) {
-	d.synced = now
-	if d.syncing {
-		return
-	}
-	d.syncing = true
-	d.loop.Go(func() {
-		if err := d.dir.Sync(); err != nil {
-			d.log.Error("state is not kept", "error", err)
-		}
-		_ = d.loop.Call(context.Background(), func() { d.syncing = false })
-	})
-}
-
 func (d *stateDir) snapshotDue(now time.Time) bool {
 	pause := snapshotInterval
-	if d.dir.Broken() != nil {
+	if d.dir.Err() != nil {
 		pause = repairInterval
 	}
 	due := d.tried.IsZero() || now.Sub(d.tried) >= pause || now.Before(d.tried)
-	return due && !d.snapping && d.dir.Due()
+	return due && d.dir.Due()
 }
 
-// snapshot begins to write all entries anew. It does not block.
-func (d *stateDir) snapshot(ctx context.Context, now time.Time) {
-	d.tried, d.snapping = now, true
-	d.loop.Go(func() {
-		if err := d.writeAll(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) {
-			d.log.Error("cannot write a snapshot of the state; the agent retries", "error", err)
-		}
-		_ = d.loop.Call(context.Background(), func() { d.snapping = false })
-	})
-}
-
-// writeAll writes a snapshot, some entries in each iteration. It does not run on the event loop.
-func (d *stateDir) writeAll(ctx context.Context) error {
-	var s *state.Snapshot
-	var err error
+// copyAll is the disk.Source of a snapshot. It copies some entries in each iteration, and does not run on the event loop.
+func (d *stateDir) copyAll(ctx context.Context, part *disk.Batch, write func()) bool {
 	var all []*binding
 	var slots []crdt.Slot
-	if called := d.loop.Call(ctx, func() {
-		if s, err = d.dir.Begin(); err == nil {
-			for b := range d.maps.stores() {
-				all, slots = append(all, b), append(slots, b.state.Store.Slots())
-			}
+	if d.loop.Call(ctx, func() {
+		d.appendMeta()
+		d.dir.Post()
+		for b := range d.maps.stores() {
+			all, slots = append(all, b), append(slots, b.state.Store.Slots())
 		}
-	}); called != nil || err != nil {
-		return errors.Join(called, err)
+	}) != nil {
+		return false
 	}
-	defer s.Abort()
 	for i, b := range all {
 		for from := crdt.Slot(0); from < slots[i]; from += snapshotSlots {
-			if err := d.loop.Call(ctx, func() {
+			if d.loop.Call(ctx, func() {
 				for slot := from; slot < min(from+snapshotSlots, slots[i]); slot++ {
 					if e, known := b.state.Store.At(slot); known {
-						d.write(s.Add, b.entries, e, b.standing(slot, e))
+						d.write(part.Add, b.entries, e, b.standing(slot, e))
 					}
 				}
-			}); err != nil {
-				return err
+			}) != nil {
+				return false
 			}
+			write()
 		}
 	}
-	return s.Commit()
+	return true
 }
 
 // standing returns what a snapshot says of the kernel's element for an entry.
@@ -197,7 +161,7 @@ func (d *stateDir) broken() string {
 	if d.dir == nil {
 		return ""
 	}
-	if err := d.dir.Broken(); err != nil {
+	if err := d.dir.Err(); err != nil {
 		return err.Error()
 	}
 	return ""
@@ -226,18 +190,29 @@ func (d *stateDir) maintain(ctx context.Context) {
 	}
 	now, allLive := d.clock.time(), d.maps.allLive()
 	d.endApply()
+	d.dir.Maintain()
 	if d.syncDue(now) {
-		d.writeMeta()
-		d.sync(now)
+		d.synced = now
+		d.appendMeta()
+		d.dir.Post()
+		d.dir.Sync()
 	}
 	if allLive && d.snapshotDue(now) {
-		d.writeMeta()
-		d.snapshot(ctx, now)
+		d.tried = now
+		d.dir.Snapshot(func(part *disk.Batch, write func()) bool { return d.copyAll(ctx, part, write) })
 	}
 }
 
 // writeMeta writes what the next run must know besides the entries.
 func (d *stateDir) writeMeta() {
+	if d.dir != nil {
+		d.appendMeta()
+		d.dir.Flush()
+	}
+}
+
+// appendMeta is writeMeta without the flush.
+func (d *stateDir) appendMeta() {
 	if d.dir == nil {
 		return
 	}
@@ -255,7 +230,6 @@ func (d *stateDir) writeMeta() {
 	}
 	d.markApplied()
 	d.dir.Meta(text)
-	d.flush()
 }
 
 // meta returns what the next run must know of a map. boot is the kernel's boot ID.
@@ -284,16 +258,7 @@ func (b *binding) meta(boot string) mapMeta {
 
 // CheckStateDir returns an error if a Node could not use the directory. It does not create
 // the directory. It may leave a lock file in it.
-func CheckStateDir(dir string) error {
-	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
-		return nil // New creates it
-	}
-	unlock, err := state.OS(dir).Lock()
-	if err != nil {
-		return stateFault(err)
-	}
-	return unlock()
-}
+func CheckStateDir(dir string) error { return stateFault(disk.Check(dir)) }
 
 // stateFault returns err, and wraps ErrConfig if the directory can never be used.
 func stateFault(err error) error {
@@ -322,11 +287,13 @@ func (d *stateDir) open(config Config, with restorer) error {
 		}
 		files = state.OS(config.StateDir)
 	}
-	dir, saved, kept, err := openStateDir(files, state.Identity{Node: d.self, Cluster: config.Cluster}, d.log)
+	id := state.Identity{Node: d.self, Cluster: config.Cluster}
+	dir, saved, kept, err := openStateDir(disk.Config{FS: files, Path: config.StateDir, Identity: id, Log: d.log, Mark: markOf(config, id), Note: d.note})
 	if err != nil {
 		return stateFault(err)
 	}
 	d.dir, d.known, d.identity = dir, kept.Known, kept.Cluster
+	d.recallRoles(&kept)
 	if kept.Roles.Boot == d.boot() { // after a reboot, keepalived gives the roles anew
 		d.maps.roles = kept.Roles
 	}
@@ -340,6 +307,7 @@ func (d *stateDir) open(config Config, with restorer) error {
 		}
 	}
 	with.expect(kept.Maps)
+	d.omitOutdated(kept.Maps)
 	for b := range d.maps.stores() {
 		if was, ok := kept.Maps[b.Name]; ok {
 			entries, known := kept.entriesOf(b.Name)

@@ -4,9 +4,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/disk"
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/node/state"
@@ -100,9 +100,10 @@ func checkMetaVersion(text []byte) error {
 	return nil
 }
 
-// openStateDir is state.Open that also decodes the stateMeta.
-func openStateDir(files state.FS, id state.Identity, log *slog.Logger) (*state.Dir, *state.Saved, stateMeta, error) {
-	dir, saved, err := state.OpenChecked(files, id, log, checkMetaVersion)
+// openStateDir is disk.Open that also decodes the stateMeta.
+func openStateDir(c disk.Config) (*disk.Writer, *state.Saved, stateMeta, error) {
+	c.Check = checkMetaVersion
+	dir, saved, err := disk.Open(c)
 	if errors.Is(err, state.ErrLaterVersion) { // another start does not help
 		err = fmt.Errorf("%w: %w", ErrConfig, err)
 	}
@@ -112,7 +113,7 @@ func openStateDir(files state.FS, id state.Identity, log *slog.Logger) (*state.D
 	var kept stateMeta
 	if saved.Meta != nil {
 		if err := json.Unmarshal(saved.Meta, &kept); err != nil {
-			log.Error("started without the saved state: its list of maps and members cannot be read", "error", err)
+			c.Log.Error("started without the saved state: its list of maps and members cannot be read", "error", err)
 			kept = stateMeta{}
 		}
 	}

@@ -123,7 +123,8 @@
 //
 // With Config.StateDir, entries, tombstones and the addresses of members survive a restart.
 // An entry is on disk before the kernel map or another member gets it, so kill -9 loses
-// none. See the hazards below for changes that are no entries yet.
+// none. See the hazards below for changes that are no entries yet. The Node does not wait for a disk
+// that stalls or fails: see package internal/disk, and disk_behind.go for the next start.
 //
 // With Config.CapturePins, a record stays in the kernel's ring until its change is on disk. The
 // next run reads the ring before its first scan, see replay.go in package reconcile.

@@ -21,8 +21,6 @@ func (n *Node) Observe(ctx context.Context) Observation {
 	o := Observation{Now: n.clock.time(), ClusterID: n.cluster.ID(), Status: Status{Version: n.config.Version, Started: n.started,
 		Encrypted: len(n.config.Keyring) > 0, Members: n.Members(), Network: n.cluster.Stats()}}
 	lags := make(map[string]reconcile.Lags)
-	// This asks for little before Status asks for everything: a goroutine that is stuck while
-	// it holds the lock of its disk would hold up Status forever.
 	if err := n.loop.Call(ctx, func() {
 		for _, c := range n.maps.targets {
 			if b := n.maps.byName[c.Name]; b != nil {

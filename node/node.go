@@ -25,7 +25,7 @@ var (
 	ErrConfig = option.ErrConfig
 	// ErrStopped: the Node has stopped.
 	ErrStopped = loop.ErrStopped
-	// ErrStuck: the Node waits for something that hangs, such as a disk or a system call.
+	// ErrStuck: the Node waits for something that hangs, such as a system call.
 	// Only the end of the process releases what the Node has open.
 	ErrStuck = loop.ErrStuck
 )
@@ -306,7 +306,7 @@ func (n *Node) close() error {
 	// The next run finds the entries of the last records in the state directory.
 	errs = append(errs, n.capture.close(n.disk.inUse() && n.cluster != nil && n.maps.allLive()))
 	if n.cluster != nil { // nil: New failed
-		n.disk.writeMeta()
+		n.disk.appendMeta()
 	}
 	errs = append(errs, n.disk.close())
 	for _, b := range n.maps.all {

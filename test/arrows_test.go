@@ -27,6 +27,7 @@ var bans = []struct {
 	{"node/state", module, []string{module + "/crdt", module + "/node/state"}, "state owns a directory and knows entries, nothing else of ours"},
 	{"node/state", "net", nil, "state has no network"},
 	{"node/state", "time", nil, "state has no clock: the caller says when"},
+	{"internal/disk", module, []string{module + "/crdt", module + "/node/state"}, "disk bounds the waits for a state directory, and knows neither maps nor members"},
 	{"node/reconcile", module, []string{module + "/crdt", module + "/mapwatch", module + "/node/reconcile"}, "reconcile decides: it has entries, and mapwatch's plain types, to decide about"},
 	{"node/reconcile", "net", nil, "reconcile has no socket"},
 	{"node/reconcile", "os", nil, "reconcile has no file"},

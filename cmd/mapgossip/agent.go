@@ -91,7 +91,8 @@ func (o agentOptions) run(ctx context.Context, c *call) error {
 		return err
 	}
 	defer stopHTTP()
-	if reloader.dropped, err = o.dropPrivileges(log); err != nil {
+	reloader.options = o
+	if err := reloader.dropPrivileges(ctx, n.StateOpened()); err != nil {
 		return err
 	}
 	addr, from := n.Address()
@@ -107,7 +108,7 @@ func (o agentOptions) run(ctx context.Context, c *call) error {
 		}
 		return s, err
 	})()
-	reloader.events, reloader.options, reloader.put, reloader.show = happened, o, n.Reload, server.SetConfig
+	reloader.events, reloader.put, reloader.show = happened, n.Reload, server.SetConfig
 	defer onSignals(ctx, log, func() {
 		manager.reloading(func() { reloader.reload(ctx) })
 	})()

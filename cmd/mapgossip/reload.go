@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -23,12 +24,14 @@ const reloadLimit = 20 * time.Second
 // reloader puts in force what the files say when a SIGHUP comes. Only one goroutine may use
 // it, except for keyring.
 type reloader struct {
-	call    *call        // as at the start
-	options agentOptions // in force
+	call    *call // as at the start
 	keyring atomic.Pointer[string]
 	level   *slog.LevelVar
 	log     *slog.Logger
-	dropped []cap.Value // capabilities that the agent had at its start
+
+	mu      sync.Mutex   // mu keeps a reload apart from a late dropPrivileges.
+	options agentOptions // in force
+	dropped []cap.Value  // capabilities that the agent had at its start
 
 	put    func(context.Context, node.Config) error // node.Node.Reload
 	events *events
@@ -38,6 +41,8 @@ type reloader struct {
 // reload reads the configuration file and the keyring again, and puts maps, seeds, keys,
 // operators, log level and the program for events in force. After any fault everything stays as it was.
 func (r *reloader) reload(ctx context.Context) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	if r.options.file == "" && r.options.keyring == "" {
 		r.log.Warn("SIGHUP changes nothing: this agent has neither --config nor --keyring")
 		return
@@ -107,6 +112,7 @@ func (r *reloader) fixed(read agentOptions) (names []string) {
 
 // permitted returns an error if o needs capabilities that the agent dropped at its start.
 func (o agentOptions) permitted(dropped []cap.Value) error {
+	o.config.StateDir = "" // A reload does not change the directory, whose disk may hang.
 	d, err := demandsOf(o)
 	if err != nil {
 		return err

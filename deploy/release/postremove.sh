@@ -12,6 +12,6 @@ remove | 0)
 	rmdir /sys/fs/bpf/mapgossip 2>/dev/null || true # not empty, or not there
 	;;
 purge)
-	rm -rf /var/lib/mapgossip
+	rm -rf /var/lib/mapgossip /sys/fs/bpf/mapgossip/state_behind_*
 	;;
 esac

@@ -1,0 +1,93 @@
+package disk
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/node/state"
+)
+
+// Mark says that a state is behind the kernel maps. It lasts as long as these do, until the host
+// boots, and its methods never wait for a disk.
+type Mark interface {
+	// ReadMark returns the text of the Mark, or "" if it is not set.
+	ReadMark() string
+	// SetMark replaces the text atomically. An empty text removes the Mark.
+	SetMark(text string) error
+}
+
+// linkMark has the possible paths of a Mark in BPF file systems. The Mark is a symbolic link,
+// because no other file there holds a text, and a link needs no capability.
+type linkMark []string
+
+// MarkBeside returns the Mark of a member's state directory. It lies in the directory "mapgossip" of
+// the first writable BPF file system among those of paths. The paths need not exist.
+func MarkBeside(paths []string, stateDir string, id state.Identity) Mark {
+	if whole, err := filepath.Abs(stateDir); err == nil {
+		stateDir = whole
+	}
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", stateDir, id.Cluster, id.Node))
+	var m linkMark
+	for _, path := range paths {
+		root := bpfRoot(path)
+		if link := filepath.Join(root, "mapgossip", fmt.Sprintf("state_behind_%x", sum[:8])); root != "" && !slices.Contains(m, link) {
+			m = append(m, link)
+		}
+	}
+	return m
+}
+
+// bpfRoot returns the mount point of the BPF file system that has path, or "".
+func bpfRoot(path string) (root string) {
+	for ; path != filepath.Dir(path); path = filepath.Dir(path) {
+		var stat unix.Statfs_t
+		if unix.Statfs(path, &stat) != nil {
+			continue
+		}
+		if uint32(stat.Type) != unix.BPF_FS_MAGIC {
+			break
+		}
+		root = path
+	}
+	return root
+}
+
+func (m linkMark) ReadMark() string {
+	for _, path := range m {
+		if text, err := os.Readlink(path); err == nil {
+			return text
+		}
+	}
+	return ""
+}
+
+func (m linkMark) SetMark(text string) error {
+	if text == "" {
+		return m.remove()
+	}
+	err := errors.New("no BPF file system is mounted")
+	for _, path := range m {
+		// Symlink fails if one of these two calls was needed and has failed.
+		_ = os.Mkdir(filepath.Dir(path), 0o700)
+		_ = os.Remove(path + "_new")
+		if err = os.Symlink(text, path+"_new"); err == nil {
+			return os.Rename(path+"_new", path)
+		}
+	}
+	return err
+}
+
+func (m linkMark) remove() (err error) {
+	for _, path := range m {
+		if _, missing := os.Lstat(path); missing == nil {
+			err = errors.Join(err, os.Remove(path))
+		}
+	}
+	return err
+}

@@ -1,0 +1,166 @@
+package disk
+
+import (
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/mapgossip/mapgossip/node/state"
+)
+
+// openWait is how long a start waits for a disk that makes no progress.
+const openWait = 3 * time.Second
+
+// Config says which directory a Writer uses. Only Path is optional.
+type Config struct {
+	FS       state.FS
+	Path     string // Path is the directory of FS on this host.
+	Identity state.Identity
+	Log      *slog.Logger
+	Check    func(meta []byte) error // Check is as for state.OpenChecked.
+	Mark     Mark
+	Note     func() string // Note returns the text for the Mark, which is not empty. Flush calls it.
+}
+
+// Open opens the state directory. If the directory has become unusable, Open returns what it can
+// read, and a Writer that reports the fault until a snapshot succeeds.
+//
+// Open fails if the directory is locked, has a later version, or is a wrong path: unwritable and
+// without this member's state.
+func Open(c Config) (*Writer, *state.Saved, error) {
+	w := &Writer{config: c, opened: make(chan struct{}), next: new(Batch), timer: time.NewTimer(0), note: c.Mark.ReadMark(), due: true}
+	var calls sync.WaitGroup
+	r := attempt(&calls, c.FS, func(files state.FS) (r result) {
+		r.dir, r.saved, r.err = state.OpenChecked(files, c.Identity, c.Log, c.Check)
+		return r
+	})
+	if errors.Is(r.err, state.ErrLocked) || errors.Is(r.err, state.ErrLaterVersion) {
+		return nil, nil, r.err
+	}
+	stalled := errors.Is(r.err, errStalled)
+	if r.err == nil {
+		if w.dir, w.broken = r.dir, r.dir.Broken(); w.broken == nil && w.note != "" {
+			w.retireLocked(errBehind)
+		}
+		w.reported = w.broken != nil
+	} else {
+		read := attempt(&calls, c.FS, c.read)
+		if errors.Is(read.err, state.ErrLaterVersion) {
+			return nil, nil, read.err
+		}
+		if read.foreign && !stalled && w.note == "" {
+			return nil, nil, r.err
+		}
+		if r.saved, w.broken = read.saved, unusable(r.err); read.err != nil {
+			c.Log.Error("started without the saved state, which cannot be read; its files are kept", "error", read.err)
+			r.saved, w.unread = new(state.Saved), true
+		}
+		stalled = stalled || errors.Is(read.err, errStalled)
+	}
+	if stalled {
+		w.work.Go(func() { calls.Wait(); close(w.opened) })
+	} else {
+		close(w.opened)
+	}
+	return w, r.saved, nil
+}
+
+// Opened is closed once every call that Open made to the disk has returned.
+func (w *Writer) Opened() <-chan struct{} { return w.opened }
+
+// Behind returns the text of the Mark, or "" if the state is not behind.
+func (w *Writer) Behind() string { return w.note }
+
+// read reads a directory that could not be opened for writing.
+func (c Config) read(files state.FS) (r result) {
+	switch _, r.err = files.List(); {
+	case r.err == nil:
+		r.saved, r.err = state.Read(files, c.Identity, c.Log, c.Check)
+		r.foreign = r.err == nil && r.saved.Meta == nil
+	case errors.Is(r.err, fs.ErrPermission): // Only the directory's owner can tell whose state it hides.
+		var stat syscall.Stat_t
+		r.foreign = syscall.Stat(c.Path, &stat) != nil || int(stat.Uid) != os.Geteuid()
+	default:
+		r.foreign = errors.Is(r.err, fs.ErrNotExist) || errors.Is(r.err, syscall.ENOTDIR) ||
+			errors.Is(r.err, syscall.ELOOP) || errors.Is(r.err, syscall.ENAMETOOLONG)
+	}
+	return r
+}
+
+// Check returns an error if the directory exists and cannot be locked, or if its disk stalls.
+func Check(path string) error {
+	return attempt(new(sync.WaitGroup), state.OS(path), func(files state.FS) result {
+		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+			return result{}
+		}
+		unlock, err := files.Lock()
+		if err == nil {
+			err = unlock()
+		}
+		return result{err: err}
+	}).err
+}
+
+// result is the outcome of an attempt.
+type result struct {
+	dir     *state.Dir
+	saved   *state.Saved
+	foreign bool // foreign means that the directory has no state of this member.
+	err     error
+}
+
+// attempt runs f on a goroutine of calls, and gives up when the disk makes no progress for openWait.
+// It counts polls instead of reading the clock, because a process that was stopped has not waited.
+func attempt(calls *sync.WaitGroup, files state.FS, f func(state.FS) result) result {
+	const polls = 10
+	watched := &watchedFS{FS: files}
+	done, abandoned := make(chan result), make(chan struct{})
+	calls.Go(func() {
+		r := f(watched)
+		select {
+		case done <- r:
+		case <-abandoned:
+			if r.dir != nil {
+				_ = r.dir.Close() // The Dir has received no records.
+			}
+		}
+	})
+	for watched.decoding.Load() || watched.idlePolls.Add(1) <= polls {
+		select {
+		case r := <-done:
+			return r
+		case <-time.After(openWait / polls):
+		}
+	}
+	close(abandoned)
+	return result{err: errStalled}
+}
+
+// watchedFS tells a large state from a stalled disk. Package state decodes after ReadFile, and its
+// next call is ReadFile or List.
+type watchedFS struct {
+	state.FS
+	idlePolls atomic.Int32
+	decoding  atomic.Bool
+}
+
+func (w *watchedFS) progress() {
+	w.idlePolls.Store(0)
+	w.decoding.Store(false)
+}
+
+func (w *watchedFS) List() ([]string, error) {
+	w.progress()
+	return w.FS.List()
+}
+
+func (w *watchedFS) ReadFile(name string) ([]byte, error) {
+	w.progress()
+	defer w.decoding.Store(true)
+	return state.ReadInParts(w.FS, name, w.progress)
+}

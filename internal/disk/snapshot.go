@@ -1,0 +1,109 @@
+package disk
+
+import (
+	"errors"
+
+	"github.com/mapgossip/mapgossip/node/state"
+)
+
+// Source supplies a snapshot. It flushes or posts the latest Meta, and adds all entries to b. After
+// each part it calls write, which blocks and empties b. It returns false if the agent stops.
+type Source func(b *Batch, write func()) (complete bool)
+
+// Due reports whether it is time for a snapshot, which also repairs an incomplete state.
+func (w *Writer) Due() bool {
+	if errors.Is(w.Err(), errStalled) && w.isComplete() {
+		return false // An overflow of the queue would void the snapshot.
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return !w.snapshots && (w.due || w.broken != nil)
+}
+
+// Snapshot begins a snapshot that is Due. It calls source on another goroutine.
+func (w *Writer) Snapshot(source Source) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.snapshots = true
+	w.work.Go(func() {
+		if err := w.snapshot(source); err != nil {
+			w.config.Log.Error("cannot write a snapshot of the state; the agent retries", "error", err)
+		}
+		w.drain()
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.snapshots = false
+	})
+}
+
+func (w *Writer) snapshot(source Source) error {
+	w.drain()
+	if !w.isComplete() {
+		if err := w.reopen(); err != nil {
+			return err
+		}
+	}
+	dir := w.current()
+	if dir == nil {
+		return errBehind
+	}
+	s, err := dir.Begin()
+	if err != nil {
+		return err
+	}
+	defer s.Abort()
+	var b Batch
+	if !source(&b, func() {
+		for _, r := range b.records {
+			s.Add(r.mapName, r.entry, r.standing)
+		}
+		b.reset()
+	}) {
+		return nil
+	}
+	// The journal must have every record that is older than an entry of the snapshot.
+	if w.drain(); w.current() != dir {
+		return errBehind
+	}
+	return s.Commit()
+}
+
+func (w *Writer) current() *state.Dir {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.dir
+}
+
+// reopen locks the directory anew, because the path may lead to another one by now.
+func (w *Writer) reopen() error {
+	<-w.opened
+	_ = w.release() // The snapshot replaces what a failed Close loses.
+	w.mu.Lock()
+	broken := w.broken
+	w.mu.Unlock()
+	dir, err := w.replace(broken)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.dir = dir; err != nil {
+		w.broken = unusable(err)
+	}
+	return err
+}
+
+func (w *Writer) replace(broken error) (*state.Dir, error) {
+	c := w.config
+	if w.unread { // The files may be of a later release.
+		if _, err := state.Read(c.FS, c.Identity, c.Log, c.Check); err != nil {
+			return nil, err
+		}
+	}
+	dir, err := state.Replace(c.FS, c.Identity, c.Log, broken)
+	if err != nil || !w.unread {
+		return dir, err
+	}
+	if err := dir.KeepUnread(); err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+	w.unread = false
+	return dir, nil
+}

@@ -1,0 +1,269 @@
+package disk
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/node/state"
+)
+
+const (
+	writeWait  = 250 * time.Millisecond // Flush waits until the oldest unwritten record has this age.
+	writeStall = time.Second            // Err reports a write that takes this long.
+	syncStall  = 10 * time.Second       // Err reports an fsync that takes this long.
+	closeWait  = 5 * time.Second        // Close waits this long for the last fsync.
+
+	batchBytes = 256 << 10 // Append flushes at this size of keys and values.
+	queueBytes = 32 << 20  // The queue is discarded above this size.
+)
+
+var (
+	errStalled = errors.New("the disk of the state directory does not answer")
+	errBehind  = errors.New("the saved state is behind the maps")
+)
+
+// unusable adds the remedy to the cause for which no state is kept.
+func unusable(cause error) error {
+	return fmt.Errorf("keep state: %w; repair the disk or the directory, and the state catches up", cause)
+}
+
+// Writer writes to a state directory, and waits only briefly for it. Err and Opened are safe for
+// concurrent use. Only the event loop calls the other methods.
+type Writer struct {
+	config Config
+	opened chan struct{}
+	work   sync.WaitGroup // work counts the goroutines that call the disk.
+	unread bool           // unread means that this run could not read the state. After Open, only reopen uses it.
+
+	next     *Batch
+	timer    *time.Timer
+	note     string // note is the text of the Mark, or "" while the state is not behind.
+	reported bool   // reported means that the log has the present fault.
+
+	mu          sync.Mutex
+	dir         *state.Dir // dir is nil while records are discarded.
+	retired     *state.Dir // retired has missed records. It only holds the lock, until reopen.
+	broken      error      // broken says why only a snapshot can complete the state.
+	due         bool       // due is dir.Due after the last write.
+	queue       []*Batch   // The first Batch is being written.
+	queuedBytes int
+	syncBegan   time.Time // syncBegan is zero between two syncs.
+	snapshots   bool      // snapshots means that a snapshot is in progress.
+}
+
+// Append is state.Dir.Append.
+func (w *Writer) Append(mapName string, e crdt.Entry, standing state.Standing) {
+	if len(w.next.data) >= batchBytes {
+		w.Flush()
+	}
+	w.next.Add(mapName, e, standing)
+}
+
+// AllApplied is state.Dir.AllApplied.
+func (w *Writer) AllApplied() { w.next.records = append(w.next.records, record{kind: kindAllApplied}) }
+
+// Meta is state.Dir.Meta.
+func (w *Writer) Meta(text []byte) {
+	w.next.records = append(w.next.records, record{kind: kindMeta, entry: crdt.Entry{Value: w.next.clone(text)}})
+}
+
+// Flush returns when the journal has all records, or else when the Mark is set. A stall delays
+// all calls together by writeWait.
+func (w *Writer) Flush() {
+	b := w.next
+	if oldest := w.enqueue(b); w.await(b.done, writeWait-b.queued.Sub(oldest)) {
+		b.reset()
+		if w.isComplete() {
+			w.setMark("")
+			return
+		}
+	} else {
+		w.next = new(Batch)
+	}
+	w.setMark(w.config.Note())
+}
+
+// Post is Flush for records that the next run can do without. It neither waits nor sets the Mark.
+func (w *Writer) Post() {
+	w.enqueue(w.next)
+	w.next = new(Batch)
+}
+
+// await reports whether done is closed within the limit.
+func (w *Writer) await(done <-chan struct{}, limit time.Duration) bool {
+	if limit <= 0 {
+		return false
+	}
+	w.timer.Reset(limit)
+	defer w.timer.Stop()
+	select {
+	case <-done:
+		return true
+	case <-w.timer.C:
+		return false
+	}
+}
+
+// enqueue adds a Batch to the queue, and returns since when the oldest one waits.
+func (w *Writer) enqueue(b *Batch) (oldest time.Time) {
+	b.queued, b.done = time.Now(), make(chan struct{})
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.queuedBytes > queueBytes {
+		w.retireLocked(errBehind)
+		for _, discarded := range w.queue[1:] {
+			close(discarded.done)
+		}
+		w.queue, w.queuedBytes = []*Batch{w.queue[0]}, w.queue[0].memoryBytes()
+	}
+	w.queue, w.queuedBytes = append(w.queue, b), w.queuedBytes+b.memoryBytes()
+	if len(w.queue) == 1 {
+		w.work.Go(w.writeQueue)
+	}
+	return w.queue[0].queued
+}
+
+// writeQueue writes until the queue is empty.
+func (w *Writer) writeQueue() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for len(w.queue) > 0 {
+		b := w.queue[0]
+		if dir := w.dir; dir != nil {
+			w.mu.Unlock()
+			broken, due := b.writeTo(dir), dir.Due()
+			w.mu.Lock()
+			if dir == w.dir {
+				w.broken, w.due = broken, due
+			}
+		}
+		w.queue[0] = nil
+		w.queue, w.queuedBytes = w.queue[1:], w.queuedBytes-b.memoryBytes()
+		close(b.done)
+	}
+}
+
+// drain blocks until the records that are queued now are written or discarded, and broken and due are up to date.
+func (w *Writer) drain() {
+	b := new(Batch)
+	w.enqueue(b)
+	<-b.done
+}
+
+// retireLocked ends the writing to the journal, which must have no gap.
+func (w *Writer) retireLocked(cause error) {
+	if w.dir != nil {
+		w.dir, w.retired, w.broken = nil, w.dir, unusable(cause)
+	}
+}
+
+// isComplete reports whether the directory has every record that has left the queue.
+func (w *Writer) isComplete() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.broken == nil
+}
+
+func (w *Writer) setMark(note string) {
+	if note == w.note {
+		return
+	}
+	w.note = note
+	switch err := w.config.Mark.SetMark(note); {
+	case err == nil:
+	case note == "":
+		w.config.Log.Warn("cannot remove the mark of a state that has caught up: remove it, or the next start ignores saved entries", "error", err)
+	default:
+		w.config.Log.Warn("cannot mark the state as behind: if the agent stops while it is not healthy, empty the state directory before the next start", "error", err)
+	}
+}
+
+// Err returns why the state is not kept at present, or nil.
+func (w *Writer) Err() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.queue) > 0 && time.Since(w.queue[0].queued) >= writeStall || !w.syncBegan.IsZero() && time.Since(w.syncBegan) >= syncStall {
+		return unusable(errStalled)
+	}
+	return w.broken
+}
+
+// Maintain removes the Mark of a state that has caught up, and logs when a fault begins or ends.
+func (w *Writer) Maintain() {
+	w.mu.Lock()
+	caughtUp := w.broken == nil && len(w.queue) == 0
+	w.mu.Unlock()
+	if caughtUp {
+		w.setMark("")
+	}
+	err := w.Err()
+	if err != nil && !w.reported {
+		w.config.Log.Error("state is not kept", "error", err)
+	} else if err == nil && w.reported {
+		w.config.Log.Info("state is kept again")
+	}
+	w.reported = err != nil
+}
+
+// Sync begins to make the records survive a power cut, and to check that the directory is still there.
+func (w *Writer) Sync() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	dir := w.dir
+	if dir == nil || !w.syncBegan.IsZero() {
+		return
+	}
+	w.syncBegan = time.Now()
+	w.work.Go(func() {
+		w.drain()
+		vanished := dir.Verify()
+		if vanished == nil && dir.Sync() != nil {
+			w.drain()
+		}
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.syncBegan = time.Time{}
+		if vanished != nil && dir == w.dir {
+			w.retireLocked(vanished)
+		}
+	})
+}
+
+// Close posts the last records, syncs them and releases the directory. If the disk stalls, Close
+// returns an error, and the directory stays locked until the disk answers.
+func (w *Writer) Close() error {
+	last := w.next
+	w.Post()
+	limit := closeWait
+	if !w.await(last.done, writeStall) || errors.Is(w.Err(), errStalled) {
+		limit = writeWait
+	}
+	var err error
+	closed := make(chan struct{})
+	go func() {
+		defer close(closed)
+		w.work.Wait()
+		err = w.release()
+	}()
+	defer w.Maintain()
+	if !w.await(closed, limit) {
+		return fmt.Errorf("close state: %w", errStalled)
+	}
+	return err
+}
+
+// release closes the directory, if it is open. It blocks.
+func (w *Writer) release() error {
+	w.mu.Lock()
+	dir := cmp.Or(w.dir, w.retired)
+	w.dir, w.retired = nil, nil
+	w.mu.Unlock()
+	if dir == nil {
+		return nil
+	}
+	return dir.Close()
+}
