@@ -31,6 +31,7 @@ STORIES = $(GO) test -C test/chaos -count=1 -vet=off -timeout $(TIMEOUT)
 soak-chaos-1: overlay
 	MAPGOSSIP_CHAOS=0-1000 $(STORIES) $(EXACT) -run '^TestChaos$$'
 	MAPGOSSIP_CHAOS=0-500 $(STORIES) $(EXACT) -run '^TestAutoscaler$$'
+	MAPGOSSIP_CHAOS=0-200 $(STORIES) $(EXACT) -run '^TestBadDisks$$'
 
 soak-chaos-2: overlay
 	MAPGOSSIP_CHAOS=1000-2000 $(STORIES) $(EXACT) -run '^TestChaos$$'

@@ -1,17 +1,66 @@
 package chaos
 
 import (
+	"math/rand/v2"
 	"syscall"
+	"testing"
+	"time"
 
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
 )
 
+// The kinds of the step badDisk. Transcripts have their numbers.
+const (
+	diskWorks = iota
+	diskFull
+	diskFailsWrites
+	diskTearsWrites // The fake treats this kind as diskFailsWrites.
+	diskFrozen
+	diskHangs
+	diskReadOnly
+	diskDead
+	diskKinds
+)
+
+// TestBadDisks tells stories in which disks stall and break, while agents run, stop and start. It takes
+// the same variables as TestChaos.
+func TestBadDisks(t *testing.T) { tellSeeds(t, drawBadDisks) }
+
+func drawBadDisks(seed uint64) chaosStory {
+	d := &chaosDraw{Rand: rand.New(rand.NewPCG(seed, 78)), length: 20 * time.Second}
+	d.chaosStory = chaosStory{seed: seed, members: 3, keys: 20, room: 36, scan: 5 * time.Second, sync: 3 * time.Second, disks: true,
+		minAge: node.DefaultTombstoneMinAge, forget: node.DefaultForgetAfter}
+	d.link.Delay = time.Millisecond
+	if d.IntN(2) == 0 {
+		d.minAge, d.forget = 25*time.Second, 300*time.Second
+	}
+	for m := range d.members {
+		d.capture = append(d.capture, mapwatch.ModeFexit)
+		if m > 0 && d.IntN(2) == 0 {
+			continue
+		}
+		from, to := d.window()
+		d.add(from, "badDisk", m, diskFull+d.IntN(diskKinds-diskFull))
+		d.add(to, "badDisk", m, diskWorks)
+		if d.IntN(4) > 0 { // The agent ends and starts during the fault, or after it.
+			ends := from + d.upTo((to-from)*3/2)
+			starts := ends + time.Second + d.upTo(to-from)
+			d.add(ends, []string{"kill", "leave"}[d.IntN(2)], m)
+			d.add(starts, "start", m)
+			d.busy = append(d.busy, ends, starts)
+		}
+	}
+	d.programs()
+	d.sort()
+	return d.chaosStory
+}
+
 // chaosDisk is what a host keeps of Config.StateDir from one agent to the next.
 type chaosDisk struct {
-	disk    *fakefs.Disk
-	trouble int // 0: well, 1: full, 2: writes fail, 3: the next one is torn
-	spoilt  bool
+	disk   *fakefs.Disk
+	spoilt bool
 }
 
 func (d *chaosDisk) get() *fakefs.Disk {
@@ -33,14 +82,25 @@ func (d *chaosDisk) set(trouble int) {
 		return
 	}
 	disk := d.get()
-	d.trouble, d.spoilt = trouble, d.spoilt || trouble != 0
+	d.spoilt = d.spoilt || trouble != diskWorks
+	writes := []fakefs.Op{fakefs.Lock, fakefs.Create, fakefs.Append, fakefs.Write, fakefs.Rename, fakefs.Remove}
+	all := append([]fakefs.Op{fakefs.List, fakefs.Read, fakefs.Sync, fakefs.SyncDir}, writes...)
 	disk.Limit(-1)
-	disk.Fail(nil)
+	disk.Fail(nil, all...)
+	disk.Resume()
 	switch trouble {
-	case 1:
+	case diskFull:
 		disk.Limit(disk.Used())
-	case 2, 3:
+	case diskFailsWrites, diskTearsWrites:
 		disk.Fail(syscall.EIO, fakefs.Write, fakefs.Sync, fakefs.Create)
+	case diskFrozen:
+		disk.Stall()
+	case diskHangs:
+		disk.Stall(all...)
+	case diskReadOnly:
+		disk.Fail(syscall.EROFS, writes...)
+	case diskDead:
+		disk.Fail(syscall.EIO, all...)
 	}
 }
 

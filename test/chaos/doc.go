@@ -1,5 +1,5 @@
 // Package chaos tells stories of clusters to which everything happens: members come, go,
-// crash, stand still and part, clocks drift, disks fill and records are lost. All of it is
+// crash, stand still and part, clocks drift, disks fail and records are lost. All of it is
 // virtual time over the real code, with kernels, disks and a network that are fakes.
 //
 // A story is drawn from a seed (draw_test.go), told step by step (run_test.go), and judged

@@ -19,6 +19,7 @@ import (
 func storyKinds() map[string]func(seed uint64) chaosStory {
 	return map[string]func(uint64) chaosStory{
 		"autoscaler": drawAutoscaler,
+		"disks":      drawBadDisks,
 		"chaos":      drawChaosStory,
 		"neighbours": drawNeighbours,
 		"moves":      drawMoves,

@@ -266,6 +266,10 @@ func (c *chaosRun) reap(h *chaosHost) error {
 	select {
 	case err := <-h.agent.ended:
 		a := h.agent
+		if errors.Is(err, node.ErrStuck) && c.hasOnly("badDisk", "kill", "leave", "start", "burst", "write", "delete", "poke") {
+			a.ended <- nil
+			return fmt.Errorf("waits for the disk: %s: %w", chaosID(h.index), err)
+		}
 		if errors.Is(err, node.ErrStuck) { // the program around the Node ends then
 			a.ended <- nil
 			return c.kill(h)
@@ -278,6 +282,7 @@ func (c *chaosRun) reap(h *chaosHost) error {
 		}
 		h.agent = nil
 		a.gate.killed.Store(true) // its process has ended
+		h.disk.kill()
 		a.ended <- nil
 		c.graves = append(c.graves, a)
 		return c.bury(h, a)

@@ -53,6 +53,11 @@ func (s *chaosStory) has(verbs ...string) bool {
 	return slices.ContainsFunc(s.steps, func(step chaosStep) bool { return slices.Contains(verbs, step.verb) })
 }
 
+// hasOnly reports whether each step of the story has one of the verbs.
+func (s *chaosStory) hasOnly(verbs ...string) bool {
+	return !slices.ContainsFunc(s.steps, func(step chaosStep) bool { return !slices.Contains(verbs, step.verb) })
+}
+
 // chaosStep is one line of a story: at some time after the cluster has formed
 // something is done. What the arguments are called is in chaosVerbs.
 type chaosStep struct {
