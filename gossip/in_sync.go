@@ -150,6 +150,9 @@ func (pr *proofs) noteRoster(p *peer, theirs wire.Roster, missing map[string]Mis
 	disputed := pr.roster.learnGoneLocked(theirs.Gone)
 	if r := pr.members.of(p); r != nil {
 		r.parts, r.disputed = p.parts(theirs), disputed
+		if theirs.Clock != 0 {
+			r.answerClock = theirs.Clock - asked
+		}
 		r.missing, r.told, r.lacking, r.compared = missing, asked, theirs.Holdings.Lacking, pr.cfg.Now()
 	}
 	pr.readiness.fillAloneLocked()

@@ -121,6 +121,8 @@ type member struct {
 	clock     int64         // its wall clock minus our boot clock
 	lastClock int64         // the same by the last answer alone
 	heard     int64         // Config.Boot when a frame or the answer to a probe came from it; 0: none yet
+	// answerClock is an upper bound of clock by the member's last roster, or 0.
+	answerClock int64
 
 	slack    *slack // that of its peer, or of its last one; nil: it had none
 	unlisted bool   // memberlist has given it up, and departWhenSilent decides
@@ -280,6 +282,25 @@ func (c *Cluster) Clocks() (clocks []int64, unknown int) {
 		}
 	}
 	return clocks, unknown
+}
+
+// ClockBounds returns, by node ID, an upper bound of each living member's wall clock minus Config.Boot. It omits
+// members that have not answered yet. The first probe of a member can be many seconds away, so until then the
+// bound comes from the answer to a query.
+func (c *Cluster) ClockBounds() map[string]int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	bounds := make(map[string]int64)
+	for _, r := range c.members.byName {
+		bound := r.answerClock
+		if r.rtt != 0 {
+			bound = r.clock + int64(r.rtt/2)
+		}
+		if bound != 0 && !r.gone() {
+			bounds[r.Node] = max(bounds[r.Node], bound)
+		}
+	}
+	return bounds
 }
 
 // peers returns the other living members, in no order.

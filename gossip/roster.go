@@ -63,7 +63,7 @@ func (p *peer) parts(theirs wire.Roster) map[string]Part {
 func (ro *roster) rosterFor(p *peer, h wire.Holdings) []byte {
 	ro.mu.Lock()
 	defer ro.mu.Unlock()
-	s := wire.Roster{Holdings: h}
+	s := wire.Roster{Holdings: h, Clock: ro.cfg.Now().UnixNano()}
 	for _, part := range ro.maps.parts {
 		s.Parts = append(s.Parts, part)
 	}

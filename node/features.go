@@ -37,7 +37,9 @@ func (n *Node) features() []feature {
 	n.handover = &handover{n: n}
 	references := &referenceCounter{view, n.keeps, make(map[*binding]*references)}
 	counts := &countsFeature{loop: n.loop, log: n.log, now: n.clock.now, wall: n.clock.wall, filled: filled, maps: n.maps.withKernel(),
-		clocks:  func() clock.Members { return measureClocks(n.cluster.Members(), n.clock) },
+		clocks: func() clock.Members {
+			return clock.NewMembers(n.cluster.ClockBounds(), n.clock.now(), n.clock.time(), n.clock.maxSkew)
+		},
 		execute: func(store *binding) { n.replicator.carryOutMap(store, 0) }}
 	n.binder.rules, n.binder.checkLinks, n.health.expireProblem = activity.rules, n.keeps.check, activity.expireProblem
 	return []feature{

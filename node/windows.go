@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/internal/clock"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -22,14 +20,6 @@ const (
 	// for the poll.
 	windowBudget = 128
 )
-
-func measureClocks(members []gossip.Member, c *clocks) clock.Members {
-	all := clock.NewMembers(c.now(), c.time(), c.maxSkew)
-	for _, m := range members {
-		all.Add(m.Node, m.ClockOffset, m.RTT)
-	}
-	return all
-}
 
 // report passes an entry that has arrived to the window of its element.
 func (x *countsFeature) report(c *counts, slot crdt.Slot) {

@@ -99,6 +99,29 @@ func TestCountWindows(t *testing.T) {
 	}
 }
 
+// TestClockBoundsBeforeProbes shows that windows need not wait for memberlist, which probes one member a second.
+func TestClockBoundsBeforeProbes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		var hosts []*lasting
+		for i := range 8 {
+			hosts = append(hosts, r.startLasting(i))
+		}
+		pass(5 * time.Second)
+		for _, l := range hosts {
+			bounds := l.cluster.ClockBounds()
+			if len(bounds) != len(hosts)-1 {
+				t.Errorf("%s has measured %d clocks", l.config.Node, len(bounds))
+			}
+			for member, bound := range bounds {
+				if ahead := time.Duration(bound + l.kernel.Now() - time.Now().UnixNano()); ahead < 0 || ahead > windowStep {
+					t.Errorf("%s: the bound for %s is %v ahead", l.config.Node, member, ahead)
+				}
+			}
+		}
+	})
+}
+
 // TestCountWindowsEnd: what looks at the windows of a map ends with that map.
 func TestCountWindowsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

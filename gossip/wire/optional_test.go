@@ -70,6 +70,9 @@ func TestLaterFieldsAreSkipped(t *testing.T) {
 		}
 	}
 	for name, body := range sampleBodies() {
+		if name == "roster" {
+			body = extend(t, body, []any{7}) // Clock
+		}
 		check(name, body, func(body []byte) (any, error) { return decodeBody(name, body) })
 	}
 	check("meta", samples()["metazone"], func(body []byte) (any, error) { return DecodeMeta(body) })

@@ -20,6 +20,7 @@ type Roster struct {
 	Holdings Holdings
 	Parts    []Part
 	Gone     []Gone
+	Clock    int64 // Clock is the wall time of the answer in Unix ns, or 0 without CapOptionalFields.
 }
 
 // Part is how a member takes part in one map of its configuration.
@@ -114,7 +115,8 @@ func (g Gone) Outdates(o Gone) bool {
 // Encode returns the body of an answer for a member with these capabilities.
 func (s Roster) Encode(to Capabilities) []byte {
 	holdings := s.Holdings.Encode(to)
-	w := newBody(3, len(holdings)+64*len(s.Parts)+128*len(s.Gone)+32)
+	withClock := s.Clock > 0 && to.Has(CapOptionalFields)
+	w := newBody(3+optional(withClock), len(holdings)+64*len(s.Parts)+128*len(s.Gone)+32)
 	w.blob(holdings)
 	w.array(len(s.Parts))
 	for _, p := range s.Parts {
@@ -131,6 +133,9 @@ func (s Roster) Encode(to Capabilities) []byte {
 		w.text(g.State)
 		w.int(g.Since.UnixNano())
 		w.flag(g.Removed)
+	}
+	if withClock {
+		w.int(s.Clock)
 	}
 	return w.body()
 }
@@ -161,6 +166,9 @@ func DecodeRoster(body []byte) (Roster, error) {
 				s.Gone = append(s.Gone, g)
 			})
 		})
+		if r.more() {
+			s.Clock = r.time()
+		}
 	})
 	if err == nil {
 		s.Holdings, err = DecodeHoldings(holdings)
