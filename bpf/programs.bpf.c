@@ -22,6 +22,8 @@
 
 struct bpf_map {
 	enum bpf_map_type map_type;
+	__u32 key_size;
+	__u32 value_size;
 	__u32 id;
 	char name[NAME_BYTES];
 } __attribute__((preserve_access_index));
@@ -55,10 +57,12 @@ struct use {
 	__u32 program_type;
 	__u32 map;
 	__u32 map_type;
+	__u32 key_bytes;
+	__u32 value_bytes;
 	char program_name[NAME_BYTES];
 	char map_name[NAME_BYTES];
 };
-_Static_assert(sizeof(struct use) == 48, "ABI with mapwatch/programs_host.go");
+_Static_assert(sizeof(struct use) == 56, "ABI with mapwatch/programs_host.go");
 
 SEC("iter/bpf_prog")
 int list_uses(struct bpf_iter__bpf_prog *ctx)
@@ -82,6 +86,8 @@ int list_uses(struct bpf_iter__bpf_prog *ctx)
 			break;
 		use.map = BPF_CORE_READ(map, id);
 		use.map_type = BPF_CORE_READ(map, map_type);
+		use.key_bytes = BPF_CORE_READ(map, key_size);
+		use.value_bytes = BPF_CORE_READ(map, value_size);
 		bpf_core_read(&use.map_name, sizeof(use.map_name), &map->name);
 		bpf_seq_write(ctx->meta->seq, &use, sizeof(use));
 	}

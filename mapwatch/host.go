@@ -30,6 +30,7 @@ type Host struct {
 	inner innerLists
 	types typeReader
 	codes codeReader
+	uses  useLister
 	notes notesSweeper
 
 	warned sync.Map // the messages of warnOnce
@@ -98,5 +99,6 @@ func (h *Host) Boot() string {
 func (h *Host) Close() error {
 	h.writer.close()
 	h.notes.close()
+	h.uses.close()
 	return nil
 }

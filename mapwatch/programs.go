@@ -12,4 +12,6 @@ type ProgramMap struct {
 	ID   uint32
 	Type string // as bpftool prints it
 	Name string
+
+	KeyBytes, ValueBytes int // as in Shape
 }

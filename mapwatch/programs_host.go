@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
@@ -18,12 +19,13 @@ import (
 // useRecord is struct use of bpf/programs.bpf.c.
 type useRecord struct {
 	Program, ProgramType, Map, MapType uint32
+	KeyBytes, ValueBytes               uint32
 	ProgramName, MapName               [NameBytes + 1]byte
 }
 
 // Programs implements Kernel.
 func (h *Host) Programs() ([]Program, error) {
-	text, err := readUses()
+	text, err := h.uses.read()
 	if errors.Is(err, unix.EPERM) {
 		if missing, _ := missingCapabilities(); len(missing) > 0 { // the loader's text blames RLIMIT_MEMLOCK
 			err = fmt.Errorf("this process lacks %s: %w", strings.Join(missing, " and "), unix.EPERM)
@@ -48,12 +50,45 @@ func (h *Host) Programs() ([]Program, error) {
 		}
 		mapType, _ := describeType(r.MapType)
 		p := &programs[len(programs)-1]
-		p.Maps = append(p.Maps, ProgramMap{r.Map, mapType, unix.ByteSliceToString(r.MapName[:])})
+		p.Maps = append(p.Maps, ProgramMap{r.Map, mapType, unix.ByteSliceToString(r.MapName[:]), int(r.KeyBytes), int(r.ValueBytes)})
 	}
 	return programs, nil
 }
 
-func readUses() ([]byte, error) {
+// useLister keeps the iterator of bpf/programs.bpf.c loaded. Loading parses the kernel's types and needs
+// CAP_PERFMON, while a further read is cheap and needs neither.
+type useLister struct {
+	mu       sync.Mutex
+	iterator *link.Iter
+}
+
+// read returns the bytes of one useRecord for each map of each program.
+func (l *useLister) read() (records []byte, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.iterator == nil {
+		if l.iterator, err = attachUseIterator(); err != nil {
+			return nil, err
+		}
+	}
+	r, err := l.iterator.Open()
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	return io.ReadAll(r)
+}
+
+func (l *useLister) close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.iterator != nil {
+		l.iterator.Close()
+		l.iterator = nil
+	}
+}
+
+func attachUseIterator() (*link.Iter, error) {
 	if err := prepareKernelReads(); err != nil {
 		return nil, err
 	}
@@ -62,15 +97,5 @@ func readUses() ([]byte, error) {
 		return nil, err
 	}
 	defer programs.Close()
-	iterator, err := link.AttachIter(link.IterOptions{Program: programs.ListUses})
-	if err != nil {
-		return nil, err
-	}
-	defer iterator.Close()
-	r, err := iterator.Open()
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
-	return io.ReadAll(r)
+	return link.AttachIter(link.IterOptions{Program: programs.ListUses})
 }

@@ -18,10 +18,14 @@ import (
 func TestPrograms(t *testing.T) {
 	need.Root(t)
 	need.BPF(t)
+	host := openHost(t)
+	if _, err := host.Programs(); err != nil { // The iterator stays loaded, and must see later programs.
+		t.Fatal(err)
+	}
 	var used []mapwatch.ProgramMap
 	code := asm.Instructions{}
 	for _, spec := range []ebpf.MapSpec{
-		{Name: "reh_flows", Type: ebpf.Hash, KeySize: 4, ValueSize: 4, MaxEntries: 1},
+		{Name: "reh_flows", Type: ebpf.Hash, KeySize: 4, ValueSize: 12, MaxEntries: 1},
 		{Name: "reh_ports", Type: ebpf.Queue, ValueSize: 4, MaxEntries: 1},
 	} {
 		m, err := ebpf.NewMap(&spec)
@@ -34,7 +38,8 @@ func TestPrograms(t *testing.T) {
 			t.Fatal(err)
 		}
 		id, _ := info.ID()
-		used = append(used, mapwatch.ProgramMap{ID: uint32(id), Type: map[ebpf.MapType]string{ebpf.Hash: mapwatch.TypeHash, ebpf.Queue: mapwatch.TypeQueue}[spec.Type], Name: spec.Name})
+		used = append(used, mapwatch.ProgramMap{ID: uint32(id), Type: map[ebpf.MapType]string{ebpf.Hash: mapwatch.TypeHash, ebpf.Queue: mapwatch.TypeQueue}[spec.Type], Name: spec.Name,
+			KeyBytes: int(spec.KeySize), ValueBytes: int(spec.ValueSize)})
 		code = append(code, asm.LoadMapPtr(asm.R1, m.FD()))
 	}
 	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Name: "reh_balancer", Type: ebpf.SocketFilter, License: "GPL",
@@ -43,7 +48,7 @@ func TestPrograms(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer program.Close()
-	programs, err := openHost(t).Programs()
+	programs, err := host.Programs()
 	if err != nil {
 		t.Fatal(err)
 	}

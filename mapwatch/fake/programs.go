@@ -9,7 +9,7 @@ func (k *Kernel) Programs() ([]mapwatch.Program, error) {
 	p := mapwatch.Program{ID: 1, Name: "balancer"}
 	for _, m := range k.maps {
 		if !k.unloaded[m.shape.Target] {
-			p.Maps = append(p.Maps, mapwatch.ProgramMap{ID: m.shape.ID, Type: m.shape.Type, Name: m.shape.Name})
+			p.Maps = append(p.Maps, mapwatch.ProgramMap{ID: m.shape.ID, Type: m.shape.Type, Name: m.shape.Name, KeyBytes: m.shape.KeyBytes, ValueBytes: m.shape.ValueBytes})
 		}
 	}
 	for _, id := range k.outerIDs {
