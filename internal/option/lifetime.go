@@ -201,9 +201,24 @@ func Warnings(maps []MapConfig) (warnings []Warning) {
 			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("timer=%s is shorter than idle-timeout=%s, so idle connections that have moved can end too early: write timer=%[2]s", m.Timer, m.IdleTimeout), false})
 		case m.Expire > 0 && m.Expire < m.Timer:
 			warnings = append(warnings, Warning{m.Name, fmt.Sprintf("expire=%s is shorter than timer=%s, your program's longest idle time: write expire=%s, or a shorter timer", m.Expire, m.Timer, 2*m.Timer), true})
+		case s.risksSplitBrain(m):
+			warnings = append(warnings, Warning{m.Name, "apply=takeover without idle-timeout: if both hosts become active, the cleanup of the host without traffic deletes the other host's connections: " +
+				"add idle-timeout with your program's longest timeout, or deletes=all if nothing deletes idle elements", false})
 		}
 	}
 	return warnings
+}
+
+// risksSplitBrain reports whether m has roles and seems to hold connections, and no option protects them from the
+// cleanup of a second active host. Beside a protected map, a map without a time probably holds settings.
+func (s Set) risksSplitBrain(m Parsed) bool {
+	protected := func(p Parsed) bool { return p.IdleTimeout > 0 || p.Refresh > 0 || p.Timer > 0 }
+	updates, deletes := m.policies()
+	twoWay := updates == reconcile.FateSpread && deletes == reconcile.FateSpread && m.Direction != DirectionSend
+	if m.Apply != ApplyTakeover || !twoWay || m.Deletes == DeletesAll || protected(m) || s.IsKept(m.Name) {
+		return false
+	}
+	return m.DeclaresActivity() || m.Profile == "" && !slices.ContainsFunc(s, protected)
 }
 
 // ExpireRefused says why entries of p stay although they are old enough, and what to do. evidence is
