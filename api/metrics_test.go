@@ -220,6 +220,15 @@ func TestMetricsOfTwoClusters(t *testing.T) {
 		if want := []float64{1, 1, 0, 0}; !slices.Equal(standby, want) {
 			t.Errorf("all on standby: %v, want %v", standby, want)
 		}
+		for i, n := range idle {
+			if _, err := n.SetRole(t.Context(), node.RoleActive); err != nil {
+				t.Fatal(err)
+			}
+			pass(5 * time.Second)
+			if got := scrape(t, idle[0].Collector())[prefix+"map_several_active"].series["flows"]; got != float64(i) {
+				t.Errorf("several active: %v with %d active members", got, i+1)
+			}
+		}
 		busy[0].stop()
 		pass(5 * time.Second)
 		if got := scrape(t, busy[1].Collector())[prefix+"map_all_standby"].series["flows"]; got != 1 {

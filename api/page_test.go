@@ -256,6 +256,16 @@ func TestPageOfSplit(t *testing.T) {
 	p.says("#because", n.status.Splits[0])
 }
 
+// TestPageOfUnmatchedPattern: a member without maps names its pattern.
+func TestPageOfUnmatchedPattern(t *testing.T) {
+	n := wellFake()
+	n.status.InSync, n.status.Maps, n.status.Unmatched = false, nil, []string{"/sys/fs/bpf/nta/*"}
+	origin, _ := serveFake(t, n, "127.0.0.1:0")
+	p := openTab(t, chromium(t), screens()[0], origin)
+	p.says("#headline", "Not in sync: this member replicates no map")
+	p.says("#because", n.status.Unmatched[0])
+}
+
 // TestPageOfStandby: entries that wait for a takeover are counted, and are no fault.
 func TestPageOfStandby(t *testing.T) {
 	a := wellFake()

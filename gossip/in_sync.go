@@ -17,9 +17,9 @@ import (
 //     configuration says that the map is not for it (Part.Members, Part.LeftOut);
 //   - it is not alone with a map;
 //   - its entries are equal to those of this member;
-//   - its kernel maps hold all of them;
-//   - another member keeps what its host writes, and of the members that have roles in a map one
-//     is active.
+//   - its kernel maps hold all of them, and its programs have not replaced these maps;
+//   - another member keeps what its host writes, and of the members that have roles in a map exactly
+//     one is active. The incoming member of a handover may be a second one.
 //
 // A member of a released version does not say what it means by its configuration. What it does not
 // say is not held against it.
@@ -224,7 +224,10 @@ type Census struct {
 }
 
 // holders counts the members that take part in a map.
-type holders struct{ all, standby, keeping int }
+type holders struct{ all, standby, claiming, keeping int }
+
+// claimsTraffic reports whether a member is active, and not merely prepared by a handover.
+func claimsTraffic(part Part) bool { return part.Role == wire.RoleActive && !part.Incoming }
 
 // Census counts this member and the other living ones.
 func (c *Cluster) Census() Census {
@@ -299,6 +302,9 @@ func (h holders) with(part Part) holders {
 	if part.Role == wire.RoleStandby {
 		h.standby++
 	}
+	if claimsTraffic(part) {
+		h.claiming++
+	}
 	if !part.Deaf {
 		h.keeping++
 	}
@@ -372,10 +378,14 @@ func (n *Census) unbacked(name string, r *member) string {
 		h.keeping--
 	}
 	switch {
+	case own.Stale:
+		return UnbackedStale
 	case h.standby == h.all:
 		return UnbackedStandby
 	case h.keeping == 0 && h.all > 1 && !own.Mute:
 		return UnbackedDeaf
+	case h.claiming > 1 && claimsTraffic(own):
+		return UnbackedActive
 	}
 	return ""
 }
@@ -383,6 +393,8 @@ func (n *Census) unbacked(name string, r *member) string {
 // Values of Member.Unbacked.
 const (
 	UnbackedStandby = wire.RoleStandby // all are on standby
+	UnbackedActive  = wire.RoleActive  // this member and another one are active, outside a handover
+	UnbackedStale   = "stale"          // this member's programs use another kernel map than the replicated one
 	UnbackedDeaf    = "deaf"           // no other member keeps what this one's host writes
 )
 

@@ -408,7 +408,8 @@ func (bd *binder) parts() (parts []gossip.Part) {
 		}
 		b := bd.maps.byName[c.Name]
 		part := gossip.Part{Map: c.Name, Members: c.MemberPatterns, Role: string(bd.maps.role(c.MapConfig)),
-			Deaf: c.Direction == DirectionSend || b != nil && b.frozen, Mute: c.Direction == DirectionReceive}
+			Deaf: c.Direction == DirectionSend || b != nil && b.frozen, Mute: c.Direction == DirectionReceive,
+			Incoming: c.Apply == ApplyTakeover && bd.maps.roles.From != "", Stale: b != nil && b.stale}
 		parts = append(parts, part)
 	}
 	for _, p := range bd.patterns.leftOutParts() {

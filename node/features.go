@@ -45,6 +45,7 @@ func (n *Node) features() []feature {
 	return []feature{
 		n.sampling,
 		n.auditor,
+		&stalePins{loop: n.loop, log: n.log, maps: n.maps, kernel: n.kernel, capture: n.config.Capture},
 
 		activity,
 		newImpliedTimers(view, n.kernel, n.log, activity),

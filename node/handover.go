@@ -63,6 +63,7 @@ func (n *Node) Handover(ctx context.Context, member string) (HandoverReport, err
 		return HandoverReport{}, fmt.Errorf("%w. %s", err, h.abort(o, now))
 	}
 	h.notify(ctx, member)
+	h.notifyAll() // A third member would otherwise see two active hosts once the handover is complete.
 	n.cluster.RefreshMember(member)
 	report.Maps, report.Written, report.DurationMS = o.maps, written, status.Milliseconds(time.Duration(n.clock.now()-began))
 	return report, nil

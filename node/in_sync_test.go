@@ -9,6 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/test/need"
@@ -161,7 +162,7 @@ func TestDirectionOfAll(t *testing.T) {
 	}
 }
 
-// TestRolesOfAll: of two hosts, one has to be active. Both may be, as during a takeover.
+// TestRolesOfAll: of two hosts, exactly one has to be active. Two active hosts stay fit, because one of them must keep the address.
 func TestRolesOfAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t, nil)
@@ -169,7 +170,8 @@ func TestRolesOfAll(t *testing.T) {
 		p.a.give(t, RoleActive)
 		p.wantSync(t, true, "", "")
 		p.b.give(t, RoleActive)
-		p.wantSync(t, true, "", "")
+		p.wantSync(t, false, "n0", "is active for map flows, and so is another member")
+		wantVerdicts(t, p.a, finding.OutOfSync, "more than one host is active")
 		p.a.give(t, RoleStandby)
 		p.wantSync(t, true, "", "")
 	})

@@ -46,6 +46,18 @@ func (mt *matcher) whySkipped(pin string) string { return mt.found.skipped[pin] 
 // leftOutParts returns how this member takes part in the maps that these pins would be.
 func (mt *matcher) leftOutParts() []gossip.Part { return mt.found.unshared }
 
+// unmatched returns the patterns that match no replicated map.
+func (mt *matcher) unmatched() (targets []string) {
+	for _, c := range mt.maps.configured {
+		if option.IsPattern(c.MapConfig) && !slices.ContainsFunc(mt.maps.targets, func(m option.Parsed) bool {
+			return !mt.hasEnded(m.Name) && (m.Target == c.Target || option.Matches(c, m.Target))
+		}) {
+			targets = append(targets, c.Target)
+		}
+	}
+	return targets
+}
+
 // patterns is what the matcher knows of the pins that patterns stand for.
 type patterns struct {
 	unpinned map[string]int64  // boot: since when there is no pin at the target of a map that a pattern found

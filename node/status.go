@@ -146,7 +146,7 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 	f.Err = n.loop.Call(ctx, func() {
 		n.clock.read()
 		f.ClockOffsetMS, f.ClockFault = status.Milliseconds(n.clock.keeper.Offset()), n.clock.keeper.Describe()
-		f.Maps = n.mapStatuses()
+		f.Maps, f.Unmatched = n.mapStatuses(), n.patterns.unmatched()
 		if n.capture.attaching() {
 			waits = append(waits, "the kernel has not attached the capture yet")
 		}

@@ -75,8 +75,8 @@ func (p pair) inSync(t *testing.T) {
 	for begin := time.Now(); ; pass(100 * time.Millisecond) {
 		s, err := p.a.Status(t.Context())
 		a, b := p.a.state(t), p.b.state(t)
-		idle := a.Role == RoleStandby && b.Role == RoleStandby // then no host would carry the traffic
-		if err == nil && s.InSync != idle && s.Healthy && a.Digest == b.Digest {
+		sameRole := a.Role != "" && a.Role == b.Role // then no host is active, or both are
+		if err == nil && s.InSync != sameRole && s.Healthy && a.Digest == b.Digest {
 			return
 		}
 		if time.Since(begin) > time.Minute {

@@ -22,6 +22,10 @@ export function verdict(s, now) {
   if (s.splits?.length) {
     headline = 'Not in sync: a seed leads to another cluster';
     tone = 'bad';
+  } else if (s.unmatched?.length && !s.maps?.length) {
+    headline = 'Not in sync: this member replicates no map';
+    because.unshift(...s.unmatched.map(pattern => `pattern ${pattern} matches no map to replicate`));
+    tone = 'bad';
   } else if (alive.length === 0) {
     headline = others.some(m => m.state !== 'left' || m.absent) ? 'Alone: no other member is alive' : 'Alone: no other member is known';
     tone = s.in_sync && s.healthy ? 'worry' : 'bad';

@@ -80,6 +80,9 @@ func check(ctx context.Context, o agentOptions, ofEnvironment []error, stdout io
 				return !opened || seen.isSkipped(pin)
 			})
 			row("maps", fmt.Sprintf("%s: at present %s, and all later ones", m.Target, api.Count(len(pins), "map")))
+			if len(pins) == 0 && err == nil {
+				warn("", "warning: "+finding.UnmatchedPattern(m.Target).String())
+			}
 			for _, pin := range pins {
 				row("", fmt.Sprintf("%s (%s)", pin, shapeText(seen.maps[pin])))
 			}

@@ -69,3 +69,18 @@ func TestStatusLeftOut(t *testing.T) {
 		t.Errorf("want %q in:\n%s", want, b.String())
 	}
 }
+
+// TestUnmatchedPattern: status and --check name a pattern that matches no map.
+func TestUnmatchedPattern(t *testing.T) {
+	pattern := need.BPFFS(t) + "/nta/*"
+	want := "pattern " + pattern + " matches no map"
+	var b strings.Builder
+	writeStatus(&b, api.Status{Status: node.Status{Ready: true, Unmatched: []string{pattern}}}, nil, time.Now(), detail{}, false)
+	if !strings.Contains(b.String(), "no: this member replicates no map\n          - "+want) {
+		t.Errorf("status says:\n%s", b.String())
+	}
+	r := invoke(t, nil, "agent", "--check", "--node", "n", "--capture", "scan", "--bind", freePort(t), "--http=", "--map", pattern)
+	if r.code != 0 || !strings.Contains(r.stdout, "warning: "+want) {
+		t.Errorf("code %d:\n%s%s", r.code, r.stdout, r.stderr)
+	}
+}

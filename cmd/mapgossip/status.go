@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -95,6 +96,8 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 		line("in sync", p.bad(verdict))
 	}
 	more(s.Splits)
+	_, unmatched := finding.OfStatus(s.Status, now).OfKind(finding.EmptyPattern).Verdict(finding.OutOfSync)
+	more(unmatched)
 	more(lagging(s.Members, now))
 	line("ready", p.yesNo(s.Ready))
 	more(s.NotReady)
@@ -290,6 +293,8 @@ func syncVerdict(s node.Status, now time.Time) (verdict string) {
 	switch {
 	case len(s.Splits) > 0:
 		verdict = "no: a seed leads to another cluster"
+	case len(s.Unmatched) > 0 && len(s.Maps) == 0:
+		verdict = "no: this member replicates no map"
 	case alive == 0 && s.InSync:
 		verdict = "yes, but alone: no other member is alive"
 	case alive == 0:

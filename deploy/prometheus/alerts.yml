@@ -63,7 +63,7 @@ groups:
           severity: warning
         annotations:
           summary: "mapgossip on {{ $labels.instance }} is not in sync for 5 minutes"
-          description: "If a host died now, no other host could carry all of its traffic. A member is down, is missing a map or entries, or has different entries; or all hosts are on standby. `mapgossip status` names the member, the reason and what to do; `mapgossip diff` shows what differs. If a member is gone for good, run `mapgossip remove MEMBER`."
+          description: "If a host died now, no other host could carry all of its traffic. A member is down, is missing a map or entries, or has different entries; no host or several hosts are active; or a pin is stale, or no pattern matches a map. `mapgossip status` names the member, the reason and what to do; `mapgossip diff` shows what differs. If a member is gone for good, run `mapgossip remove MEMBER`."
 
       - alert: MapgossipMemberDead
         expr: mapgossip_members{state="dead"} > 0
@@ -184,6 +184,15 @@ groups:
         annotations:
           summary: "All hosts are on standby for map {{ $labels.map }}, {{ $labels.instance }} is one of them"
           description: "The entries of other hosts are missing from the kernel map of the host that gets the traffic. Run `mapgossip takeover` on the host that has the address. Then find out why keepalived did not: run the script of its notify line by hand."
+
+      - alert: MapgossipSeveralActiveHosts
+        expr: mapgossip_map_several_active == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Several hosts are active for map {{ $labels.map }}, {{ $labels.instance }} is one of them"
+          description: "The cleanup of a host without the traffic can delete live connections. `mapgossip members` names the active hosts. If several have the address, check that VRRP passes between them and that they list the same addresses. Run `mapgossip standby` on each host that does not have the address."
 
       - alert: MapgossipTombstonesHeldBack
         expr: mapgossip_map_tombstones_held_back == 1

@@ -154,6 +154,23 @@ tests:
           - {labels: '{alertname="MapgossipNoActiveHost",instance="a-2"}', value: 1}
           - {labels: '{alertname="MapgossipScansOnly",instance="b-2"}', value: 1}
 
+  # Cluster a has two masters. In b, the old master goes on standby a moment after a takeover. Cluster c has no roles.
+  - interval: 1m
+    input_series:
+      - {series: 'mapgossip_map_several_active{job="mapgossip",instance="a-1",map="flows"}', values: "1x20"}
+      - {series: 'mapgossip_map_several_active{job="mapgossip",instance="a-2",map="flows"}', values: "1x20"}
+      - {series: 'mapgossip_map_several_active{job="mapgossip",instance="b-1",map="flows"}', values: "0x9 1 0x9"}
+      - {series: 'mapgossip_map_several_active{job="mapgossip",instance="c-1",map="flows"}', values: "0x20"}
+      - {series: 'mapgossip_map_standby{job="mapgossip",instance="c-1",map="flows"}', values: "0x20"}
+      - {series: 'mapgossip_map_several_active{job="mapgossip",instance="c-2",map="flows"}', values: "0x20"}
+      - {series: 'mapgossip_map_standby{job="mapgossip",instance="c-2",map="flows"}', values: "0x20"}
+    promql_expr_test:
+      - eval_time: 20m
+        expr: count by (alertname, instance) (count_over_time(ALERTS{alertstate="firing"}[20m]))
+        exp_samples:
+          - {labels: '{alertname="MapgossipSeveralActiveHosts",instance="a-1"}', value: 1}
+          - {labels: '{alertname="MapgossipSeveralActiveHosts",instance="a-2"}', value: 1}
+
   # Two releases of the chart on one node have the same job and instance. Pod a is its cluster's only member, is
   # on standby, and gets its few entries late. Pod b is well. Each gets a little foreign traffic.
   - interval: 1m

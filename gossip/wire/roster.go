@@ -31,6 +31,9 @@ type Part struct {
 	Role    string   // RoleActive, RoleStandby, or empty for a map without roles
 	Deaf    bool     // no entry of another member comes into its kernel map
 	Mute    bool     // no change of its host goes to the others
+
+	Incoming bool // it is active because of a handover that is not complete
+	Stale    bool // its programs use another kernel map than the one that it replicates
 }
 
 // Roles of a member in a map.
@@ -40,26 +43,28 @@ const (
 )
 
 const (
-	factMember  = "member="
-	factLeftOut = "left-out"
-	factActive  = "role=" + RoleActive
-	factStandby = "role=" + RoleStandby
-	factDeaf    = "deaf"
-	factMute    = "mute"
+	factMember   = "member="
+	factLeftOut  = "left-out"
+	factActive   = "role=" + RoleActive
+	factStandby  = "role=" + RoleStandby
+	factDeaf     = "deaf"
+	factMute     = "mute"
+	factIncoming = "incoming"
+	factStale    = "stale"
 )
 
 // A Part travels as texts, so that a later version can say more: others skip what they do not know.
 func (p Part) facts() (facts []string) {
-	for _, m := range p.Members[:min(len(p.Members), maxFacts-4)] {
-		facts = append(facts, factMember+m)
-	}
 	if p.Role != "" {
 		facts = append(facts, "role="+p.Role)
 	}
-	for fact, holds := range map[string]bool{factLeftOut: p.LeftOut, factDeaf: p.Deaf, factMute: p.Mute} {
+	for fact, holds := range map[string]bool{factLeftOut: p.LeftOut, factDeaf: p.Deaf, factMute: p.Mute, factIncoming: p.Incoming, factStale: p.Stale} {
 		if holds {
 			facts = append(facts, fact)
 		}
+	}
+	for _, m := range p.Members[:min(len(p.Members), maxFacts-len(facts))] {
+		facts = append(facts, factMember+m)
 	}
 	slices.Sort(facts)
 	return facts
@@ -80,6 +85,10 @@ func (p *Part) learn(fact string) {
 		p.Deaf = true
 	case fact == factMute:
 		p.Mute = true
+	case fact == factIncoming:
+		p.Incoming = true
+	case fact == factStale:
+		p.Stale = true
 	}
 }
 

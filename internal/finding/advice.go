@@ -16,8 +16,10 @@ func Advice(s status.Status, now time.Time) []string {
 	for _, f := range list {
 		switch {
 		case f.Remedy == "":
-		case f.Kind == Encryption || f.Kind == Redundancy:
+		case f.Kind == Encryption || f.Kind == Redundancy || f.Kind == EmptyPattern && f.Severity == Suspect:
 			later = append(later, f.String())
+		case f.Kind == EmptyPattern && !s.Ready:
+			later = append(later, f.Remedy)
 		case f.Severity&(Unhealthy|unready) == 0:
 			advice = append(advice, f.String())
 		case !slices.Contains(advice, f.Remedy): // the evidence stands above, under its verdict

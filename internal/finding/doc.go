@@ -13,7 +13,7 @@
 //	suggest                        Question                           a comment for each
 //
 // The severity of a finding says which verdicts it decides. Findings about programs
-// have no other severity than Harmful or Suspect: they change no probe.
+// have no other severity than Harmful or Suspect: they change no probe. StaleMap is the exception, because it is proof.
 //
 // The package is pure: it has no clock, and queries nothing. Start at Finding, then read Of in facts.go.
 package finding

@@ -75,6 +75,8 @@ func activeMayWrite(s status.Status, m status.MapStatus) bool {
 func Of(facts Facts) List {
 	c := collector{Facts: facts}
 	c.agent()
+	c.patterns()
+	c.staleMaps()
 	for _, m := range c.Maps {
 		c.localMap(m)
 	}
@@ -326,14 +328,18 @@ func (c *collector) fitness() {
 func (c *collector) redundancy() {
 	without, unkept := make(map[string][]string), make(map[string][]string) // members, by map name
 	inactive := make(map[string]bool)                                       // maps for which no host is active
+	rivals := make(map[string][]string)                                     // members that are active at once, by map name
 	for _, m := range c.Members {
 		for _, name := range m.Without {
 			without[name] = append(without[name], m.Node)
 		}
 		for _, u := range m.Unbacked {
-			if u.Why == gossip.UnbackedDeaf {
+			switch u.Why {
+			case gossip.UnbackedDeaf:
 				unkept[u.Map] = append(unkept[u.Map], m.Node)
-			} else {
+			case gossip.UnbackedActive:
+				rivals[u.Map] = append(rivals[u.Map], m.Node)
+			case gossip.UnbackedStandby:
 				inactive[u.Map] = true
 			}
 		}
@@ -360,6 +366,10 @@ func (c *collector) redundancy() {
 	}
 	for _, name := range slices.Sorted(maps.Keys(inactive)) {
 		note(name, "no host is active", "run 'mapgossip takeover' on the one that has the address, and see why keepalived did not")
+	}
+	for _, name := range slices.Sorted(maps.Keys(rivals)) {
+		note(name, "more than one host is active ("+phrase.Some(rivals[name])+")",
+			"if several have the address, check that VRRP passes between them; run 'mapgossip standby' on each host that does not have it")
 	}
 }
 

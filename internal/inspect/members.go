@@ -141,6 +141,10 @@ func whyNot(m gossip.Member, census gossip.Census) []string {
 		switch u.Why {
 		case gossip.UnbackedStandby:
 			add("is on standby with map %s, and no member is active", u.Map)
+		case gossip.UnbackedActive:
+			add("is active for map %s, and so is another member", u.Map)
+		case gossip.UnbackedStale:
+			add("replicates a stale copy of map %s, which its program does not use", u.Map)
 		default:
 			add("writes to map %s what no other member keeps", u.Map)
 		}

@@ -123,11 +123,9 @@ func mapFamilies() []family {
 		ofMap("map_standby", "1 if the map is on standby: entries of other members wait for a takeover (apply=takeover).",
 			func(m status.MapStatus) float64 { return truth(m.Role == status.RoleStandby) }),
 		mapFamily(prometheus.GaugeValue, "map_all_standby", "1 if this member and all other living members that have the map are on standby.",
-			func(o *observed, m status.MapStatus) float64 {
-				return truth(slices.ContainsFunc(o.Members, func(member status.Member) bool {
-					return member.Self && slices.Contains(member.Unbacked, status.Unbacked{Map: m.Name, Why: string(status.RoleStandby)})
-				}))
-			}),
+			isUnbacked(status.RoleStandby)),
+		mapFamily(prometheus.GaugeValue, "map_several_active", "1 if this member and another living member are active for the map, outside a handover (apply=takeover).",
+			isUnbacked(status.RoleActive)),
 		ofMap("map_held", "Entries that a takeover would write to the kernel map. On an active host: old connections of other hosts that the agent withholds.",
 			func(m status.MapStatus) float64 { return float64(m.Held) }),
 		ofMap("map_evicted", "Entries that the kernel evicted to make room (LRU) and that are not written here again.",
@@ -285,5 +283,14 @@ func networkFamilies() []family {
 		by(prometheus.CounterValue, "connections_refused_total", "Inbound connections that were closed: they did not speak the protocol; there were too many.", labelReason,
 			[]string{"protocol", "limit"},
 			func(o *observed) []uint64 { return []uint64{o.Network.BadConnections, o.Network.RefusedConnections} }),
+	}
+}
+
+// isUnbacked returns a gauge that is 1 if this member's map is unbacked because too many members have that role.
+func isUnbacked(role status.Role) func(*observed, status.MapStatus) float64 {
+	return func(o *observed, m status.MapStatus) float64 {
+		return truth(slices.ContainsFunc(o.Members, func(member status.Member) bool {
+			return member.Self && slices.Contains(member.Unbacked, status.Unbacked{Map: m.Name, Why: string(role)})
+		}))
 	}
 }

@@ -27,18 +27,19 @@ type Status struct {
 	NotReady      []string     `json:"not_ready"`
 	Healthy       bool         `json:"healthy"`
 	Unhealthy     []string     `json:"unhealthy"`
-	InSync        bool         `json:"in_sync"` // if any host died now, another one could carry all of its traffic: this member is ready, no member is missed, every living member is in sync (Member.InSync), and Splits is empty
+	InSync        bool         `json:"in_sync"` // if any host died now, another one could carry all of its traffic: this member is ready, no member is missed, every living member is in sync (Member.InSync), Splits is empty, and patterns have not left this member without a map
 	Conflicts     []string     `json:"conflicts"`
-	Splits        []string     `json:"splits"`          // seeds that lead from this cluster to another one, or from another one to this one, with the remedy
-	Skipped       []string     `json:"skipped"`         // pins that a pattern matches and that are not replicated, and why
-	Unshared      []string     `json:"unshared"`        // what the programs of these maps need on another host, and the configuration lacks. Only agents that may read programs know it
-	Refused       []string     `json:"refused"`         // hosts whose packets or streams were refused within the last minute, and why; senders can be forged
-	StateError    string       `json:"state_error"`     // why the state directory does not keep the state
-	Encrypted     bool         `json:"encrypted"`       // there is a keyring, so members encrypt what they send
-	ClockOffsetMS float64      `json:"clock_offset_ms"` // of this host's clock to the median of the other living members'; above 0 it is ahead
-	Unjoined      bool         `json:"unjoined"`        // this member has no seed, and knows no other member
-	HandoverTo    string       `json:"handover_to"`     // this host has handed over to that member, which has not completed the handover
-	HandoverFrom  string       `json:"handover_from"`   // that member has handed over to this host, which has not completed the handover
+	Splits        []string     `json:"splits"`              // seeds that lead from this cluster to another one, or from another one to this one, with the remedy
+	Skipped       []string     `json:"skipped"`             // pins that a pattern matches and that are not replicated, and why
+	Unmatched     []string     `json:"unmatched,omitempty"` // patterns that match no replicated map
+	Unshared      []string     `json:"unshared"`            // what the programs of these maps need on another host, and the configuration lacks. Only agents that may read programs know it
+	Refused       []string     `json:"refused"`             // hosts whose packets or streams were refused within the last minute, and why; senders can be forged
+	StateError    string       `json:"state_error"`         // why the state directory does not keep the state
+	Encrypted     bool         `json:"encrypted"`           // there is a keyring, so members encrypt what they send
+	ClockOffsetMS float64      `json:"clock_offset_ms"`     // of this host's clock to the median of the other living members'; above 0 it is ahead
+	Unjoined      bool         `json:"unjoined"`            // this member has no seed, and knows no other member
+	HandoverTo    string       `json:"handover_to"`         // this host has handed over to that member, which has not completed the handover
+	HandoverFrom  string       `json:"handover_from"`       // that member has handed over to this host, which has not completed the handover
 	Members       []Member     `json:"members"`
 	Maps          []MapStatus  `json:"maps"`
 	Network       gossip.Stats `json:"network"`
@@ -92,7 +93,7 @@ type Missing struct {
 // contract.
 type Unbacked struct {
 	Map string `json:"map"`
-	Why string `json:"why"` // standby: all members are; deaf: no other member keeps what this one's host writes
+	Why string `json:"why"` // standby: all members are; active: this member and another one are; stale: its programs use another kernel map; deaf: no other member keeps what this one's host writes
 }
 
 // Way is what is wrong between this member and another one: what passes, and what does not. The

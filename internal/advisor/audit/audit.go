@@ -242,7 +242,7 @@ func Run(ctx context.Context, s Setup) (*Result, error) {
 	r.account(in, replicated, ids, uses)
 	r.Findings = append(r.Findings, allocators...)
 	if errPrograms == nil {
-		unused, ofDaemons := s.unusedMaps(in, targets)
+		unused, ofDaemons := s.unusedMaps(programs, in, targets)
 		r.Findings, r.ofDaemons, r.hidesInner = append(r.Findings, unused...), ofDaemons, in.hidesInner
 	} else if !s.Local.Has("", nil) {
 		r.add(finding.Finding{Kind: finding.Unreadable, Severity: finding.Suspect, Answers: []string{localLine("name:*", false)},

@@ -16,7 +16,7 @@ import (
 )
 
 // unusedMaps returns the replicated maps that no program uses: as findings, and the names of those that may be a daemon's.
-func (s Setup) unusedMaps(in reach, pins map[uint32]string) (list finding.List, ofDaemons []string) {
+func (s Setup) unusedMaps(programs []mapwatch.Program, in reach, pins map[uint32]string) (list finding.List, ofDaemons []string) {
 	used, names := make(map[uint32]bool), make(map[string]bool) // kernel maps that programs use
 	dirs := make(map[string]bool)                               // with the pin of a replicated map that programs use
 	for _, m := range in.maps {
@@ -31,6 +31,11 @@ func (s Setup) unusedMaps(in reach, pins map[uint32]string) (list finding.List, 
 	for _, name := range in.otherNames {
 		names[name] = true
 	}
+	var shapes []mapwatch.Shape
+	for _, m := range s.Maps {
+		shapes = append(shapes, m.shape)
+	}
+	replaced := Replacements(s.Kernel, programs, shapes)
 	for _, m := range s.Maps {
 		if slices.ContainsFunc(append(s.idsAt(strings.TrimSuffix(m.Target, "/*")), m.ids...), func(id uint32) bool { return used[id] }) {
 			continue
@@ -44,7 +49,10 @@ func (s Setup) unusedMaps(in reach, pins map[uint32]string) (list finding.List, 
 			continue
 		}
 		f := finding.Finding{Map: m.Name, Kind: finding.UnusedMap, Severity: finding.Harmful, Evidence: "no program uses map " + m.Name, Remedy: "load yours"}
-		if in.hidesInner {
+		if by, stale := replaced[m.shape.ID]; stale && !option.HasInner(m.MapConfig) {
+			f.Evidence += fmt.Sprintf(", and program %s uses another kernel map of the same name (id %d)", by.Program, by.ID)
+			f.Remedy = finding.StaleRemedy
+		} else if in.hidesInner {
 			f.Severity, f.Remedy = finding.Suspect, "load yours, or "+asRoot
 			f.Evidence += ", unless it is in an outer map that this process may not read"
 		}

@@ -76,6 +76,7 @@ func (r *run) conclude(t *tally) Rehearsal {
 				Text: "this host is not healthy or not ready ('mapgossip status' says what to do): " + f.Evidence})
 		}
 	}
+	addFindings(&t.Rehearsal, r.host.Findings.OfKind(finding.EmptyPattern), r.host.Maps)
 	addFindings(&t.Rehearsal, t.findings, r.host.Maps)
 	slices.SortFunc(t.Obstacles, func(a, b Obstacle) int {
 		return cmp.Or(cmp.Compare(b.Ends, a.Ends), strings.Compare(a.Map, b.Map), strings.Compare(a.Text, b.Text))
@@ -112,6 +113,9 @@ func (r *run) noteMap(t *tally, m *Map) {
 	// Entries that do not fit into the member's map are not the ones that its programs use.
 	if unsettled := t.member.Missing[m.Name].Waiting - t.member.Room[m.Name].Waiting; unsettled > 0 {
 		note(KindBehind, fmt.Sprintf("its agent is still processing %d of the keys, or cannot write them; if that lasts for more than a few seconds, 'mapgossip status' there says why", unsettled))
+	}
+	if t.member.Unbacked[m.Name] == gossip.UnbackedStale {
+		note(KindBehind, "its program uses another kernel map than the replicated one; there, "+finding.StaleRemedy)
 	}
 	if m.Direction != option.DirectionSend && t.member.Unbacked[m.Name] == gossip.UnbackedDeaf {
 		note(KindDirection, t.Host)

@@ -114,6 +114,13 @@ func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehear
 	for _, f := range r.audited.Findings.OfKind(finding.UnusedMap).With(finding.Harmful) {
 		r.unused[f.Map] = true
 	}
+	for _, m := range view.Members() { // The audit cannot match a kernel map whose shared form has other sizes.
+		for name, why := range m.Unbacked {
+			if m.Self && why == gossip.UnbackedStale {
+				r.unused[name] = true
+			}
+		}
+	}
 	for _, m := range members {
 		r.tallies[m.Node] = &tally{Rehearsal: Rehearsal{Host: m.Node, State: m.State, Counted: unit(r.order), Questions: []Question{}, ReadCode: r.audited.ReadCode}, member: m,
 			ends: make(map[cause]int), late: make(map[string]*lateEntries), unknown: make(map[string]int)}

@@ -31,7 +31,7 @@ const (
 	KindCode   = "code"   // the programs cannot be read
 	KindMember = "member" // the other member does not say what its maps hold
 	KindEmpty  = "empty"  // no map has an entry
-	KindHost   = "host"   // this host is not healthy or not ready
+	KindHost   = "host"   // this host is not healthy or not ready, or one of its patterns matches no map
 )
 
 // kindOf returns the kind of the obstacle or question for a finding.
@@ -55,6 +55,8 @@ func kindOf(f finding.Finding) string {
 		return KindCode
 	case finding.Unanswered:
 		return KindMember
+	case finding.EmptyPattern:
+		return KindHost
 	}
 	return KindOther
 }

@@ -41,7 +41,8 @@ type kernelMap struct {
 }
 
 func newKernelMap(entries uint64) (*kernelMap, error) {
-	m, err := ebpf.NewMap(&ebpf.MapSpec{Name: "bench", Type: ebpf.Hash, KeySize: keyBytes, ValueSize: valueBytes, MaxEntries: uint32(entries)})
+	// The map has no name. All members share one kernel, so a map without a program would look like a stale pin of its namesake.
+	m, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Hash, KeySize: keyBytes, ValueSize: valueBytes, MaxEntries: uint32(entries)})
 	if err != nil {
 		return nil, fmt.Errorf("create a map of %d entries: %w", entries, err)
 	}

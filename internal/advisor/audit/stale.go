@@ -1,0 +1,51 @@
+package audit
+
+import (
+	"slices"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// Replacement is a kernel map that a program uses in place of a replicated one.
+type Replacement struct {
+	Program string
+	ID      uint32 // of the kernel map
+}
+
+// Replacements returns the stale ones of the replicated kernel maps, by ID. A map is stale if no program uses it, and
+// a program uses an unreplicated map with the same name, type, key size and value size. The capacity may differ,
+// because programs are often reloaded to enlarge a map. Replacements reads no code, and so needs no CAP_SYS_ADMIN.
+//
+// HAZARD: without that capability, a map that programs reach only through an outer map looks unused. It then counts
+// as stale if a program directly uses its namesake.
+func Replacements(kernel mapwatch.Kernel, programs []mapwatch.Program, replicated []mapwatch.Shape) map[uint32]Replacement {
+	unused, ours := make(map[uint32]mapwatch.Shape), make(map[uint32]bool)
+	for _, s := range replicated {
+		unused[s.ID], ours[s.ID] = s, true
+	}
+	for _, p := range programs {
+		for _, m := range p.Maps {
+			delete(unused, m.ID)
+		}
+	}
+	found := make(map[uint32]Replacement)
+	for id, s := range unused {
+		for _, p := range programs {
+			if i := slices.IndexFunc(p.Maps, func(m mapwatch.ProgramMap) bool { return isNamesake(m, s) && !ours[m.ID] }); i >= 0 {
+				found[id] = Replacement{p.Name, p.Maps[i].ID}
+			}
+		}
+	}
+	if len(found) > 0 { // Outer maps can be large, so they are read only now.
+		for _, inner := range (Setup{Kernel: kernel}).reachOf(programs, nil).inner {
+			for _, id := range inner {
+				delete(found, id)
+			}
+		}
+	}
+	return found
+}
+
+func isNamesake(m mapwatch.ProgramMap, s mapwatch.Shape) bool {
+	return m.Name != "" && m.Name == s.Name && m.Type == s.Type && m.KeyBytes == s.KeyBytes && m.ValueBytes == s.ValueBytes
+}

@@ -1,0 +1,49 @@
+package finding
+
+import (
+	"slices"
+
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/status"
+)
+
+// StaleRemedy says what to do if a program uses another kernel map than the replicated one.
+const StaleRemedy = "pin the program's new map in place of the old one, or let the loader reuse the pinned map"
+
+// patterns adds the patterns that match no replicated map. Beside other maps, such a pattern may be meant for
+// a later program. Readiness stays in any case, because agents often start before loaders.
+func (c *collector) patterns() {
+	for _, pattern := range c.Unmatched {
+		f := UnmatchedPattern(pattern)
+		if len(c.Maps) == 0 {
+			f.Severity |= Unfit | OutOfSync
+		}
+		c.add(f)
+	}
+}
+
+// UnmatchedPattern returns the finding for one item of status.Status.Unmatched.
+func UnmatchedPattern(pattern string) Finding {
+	return Finding{Kind: EmptyPattern, Severity: Suspect, Evidence: "pattern " + pattern + " matches no map to replicate",
+		Remedy: "start the program that pins the maps, or correct or remove the pattern"}
+}
+
+// staleMaps adds the maps that a member replicates and that its programs have replaced. Readiness stays: a roll-out
+// of the program can do that on all hosts, and they still carry traffic.
+func (c *collector) staleMaps() {
+	for _, member := range c.Members {
+		for _, u := range member.Unbacked {
+			if u.Why != gossip.UnbackedStale {
+				continue
+			}
+			f := Finding{Map: u.Map, Member: member.Node, Kind: StaleMap, Severity: OutOfSync,
+				Evidence: "map " + u.Map + ": the program on " + member.Node + " uses another kernel map of the same name",
+				Remedy:   "map " + u.Map + ": on " + member.Node + ", " + StaleRemedy}
+			if i := slices.IndexFunc(c.Maps, func(m status.MapStatus) bool { return m.Name == u.Map }); member.Self && i >= 0 {
+				f.Severity |= Unfit
+				f.Evidence += ", and no program uses " + c.Maps[i].Target
+			}
+			c.add(f)
+		}
+	}
+}

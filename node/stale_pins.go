@@ -1,0 +1,91 @@
+package node
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/advisor/audit"
+	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/loop"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+const (
+	staleCheckInterval = 5 * time.Second
+	staleCheckRetry    = 10 * time.Minute // A refusal tends to last, and security modules log each one.
+)
+
+// stalePins is the feature that notices when a program was reloaded with a new map, while the pin keeps the old one.
+// The check runs in the background, so a health check waits for nothing and needs no privilege.
+type stalePins struct {
+	loop    *loop.Loop
+	log     *slog.Logger
+	maps    *table
+	kernel  mapwatch.Kernel
+	capture mapwatch.Mode
+
+	due     int64 // boot
+	running bool
+}
+
+func (sp *stalePins) subscribe(on *hooks) {
+	if sp.capture == mapwatch.ModeScan { // Such an agent drops CAP_PERFMON after New, and only the first listing needs it.
+		_, _ = sp.kernel.Programs() // The first check logs the error.
+	}
+	on.rebound.add(func(b *binding) { b.stale = false })
+	on.tick.add(sp.check)
+}
+
+// check lists the programs beside the event loop, if that is due.
+func (sp *stalePins) check(now int64) {
+	if sp.running || now < sp.due {
+		return
+	}
+	var shapes []mapwatch.Shape
+	for b := range sp.maps.withKernel() {
+		if !option.HasInner(b.MapConfig) {
+			shapes = append(shapes, writtenShape(b))
+		}
+	}
+	if len(shapes) == 0 {
+		return
+	}
+	sp.running = true
+	sp.loop.Go(func() {
+		pause := staleCheckInterval
+		programs, err := sp.kernel.Programs()
+		if err != nil {
+			sp.log.Debug("stale pins cannot be detected", "error", err)
+			pause = staleCheckRetry
+		}
+		replaced := audit.Replacements(sp.kernel, programs, shapes)
+		_ = sp.loop.Call(context.Background(), func() { // The call fails only after the Node has stopped.
+			sp.running, sp.due = false, now+int64(pause)
+			sp.mark(replaced)
+		})
+	})
+}
+
+// mark sets binding.stale, which the binder reports to the cluster.
+func (sp *stalePins) mark(replaced map[uint32]audit.Replacement) {
+	for b := range sp.maps.withKernel() {
+		if option.HasInner(b.MapConfig) {
+			continue
+		}
+		by, stale := replaced[writtenShape(b).ID]
+		if stale && !b.stale {
+			sp.log.Warn("a program uses another kernel map than the replicated one: "+finding.StaleRemedy,
+				"map", b.Name, "target", b.Target, "program", by.Program, "id", by.ID)
+		}
+		b.stale = stale
+	}
+}
+
+// writtenShape returns the shape of the kernel map at the target. With the option into, hostShape has an ID that no kernel knows.
+func writtenShape(b *binding) mapwatch.Shape {
+	s := b.hostShape()
+	s.ID = b.kernel.IDs()[0]
+	return s
+}
