@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/mapgossip/mapgossip/internal/metrics"
+	"github.com/mapgossip/mapgossip/internal/stall"
 )
 
 const maxScrapes = 4 // at once
@@ -34,6 +35,8 @@ func (s *Server) metrics() http.Handler {
 			func() float64 { return float64(s.load.refusedConnections.Load()) }),
 		count("mapgossip_http_requests_refused_total", "Requests that were over the bounds of what the debug endpoint does at once.",
 			func() float64 { return float64(s.load.refusedRequests.Load()) }),
+		count("mapgossip_log_lines_dropped_total", "Log lines that were dropped because the log's reader stalled or failed.",
+			func() float64 { return float64(stall.DroppedLines(s.log)) }),
 	)
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{
 		ErrorLog:            slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),

@@ -78,6 +78,7 @@ var bans = []struct {
 	{"internal/hostmap", module + "/node", []string{module + "/node/reconcile"}, "hostmap knows nothing of the Node"},
 	{"internal/inspect", module + "/node", []string{module + "/node/reconcile"}, "inspect sees the replicator only through a Source"},
 	{"internal/notice", module, []string{module + "/crdt"}, "notice decides when to read, and reads nothing"},
+	{"internal/stall", module, nil, "stall limits a wait, and knows nothing of what is awaited"},
 	{"internal/garbage", module, nil, "garbage knows only Go's runtime"},
 	{"internal/throttle", module, nil, "a throttle knows durations only"},
 	{"gossip", "github.com/cilium/ebpf", nil, "only mapwatch makes bpf(2) calls"},

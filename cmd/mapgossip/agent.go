@@ -18,6 +18,7 @@ import (
 	"kernel.org/pub/linux/libs/security/libcap/cap"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/stall"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -43,7 +44,8 @@ func (o agentOptions) run(ctx context.Context, c *call) error {
 	debug.SetTraceback("crash")
 	level := new(slog.LevelVar)
 	level.Set(o.level)
-	log := newLogger(c.stderr, level, o.logFormat)
+	log, flushLog := newLogger(c.stderr, level, o.logFormat)
+	defer flushLog()
 	for _, warning := range c.warnings {
 		log.Warn(warning.Error())
 	}
@@ -98,7 +100,9 @@ func (o agentOptions) run(ctx context.Context, c *call) error {
 	addr, from := n.Address()
 	log.Info("agent starts", "node", o.config.Node, "cluster", o.config.Cluster, "version", o.config.Version,
 		"bind", o.config.Bind, "address", addr, "address_from", from, "encrypted", len(o.config.Keyring) > 0, "http", o.http, "metrics", o.metrics)
-	manager, happened := systemdSupervisor(log), newEvents(o.onEvent, log)
+	manager, flushManager := systemdSupervisor(log)
+	defer flushManager()
+	happened := newEvents(o.onEvent, log)
 	defer happened.start()()
 	manager.rest = n.UntilBeat
 	defer manager.watch(ctx, func(look context.Context) (node.Status, error) {
@@ -115,7 +119,10 @@ func (o agentOptions) run(ctx context.Context, c *call) error {
 	go node.LimitGarbage(ctx)
 	err = n.Run(ctx)
 	if errors.Is(err, node.ErrStuck) {
-		lastWords(c.stderr, stuckWords, func() { log.Error("the agent hangs, and ends: start it again", "error", err) })
+		lastWords(c.stderr, stuckWords, func() {
+			log.Error("the agent hangs, and ends: start it again", "error", err)
+			flushLog()
+		})
 		os.Exit(exitFailed) // the deferred calls would hang too
 	}
 	if err != nil {
@@ -134,12 +141,15 @@ func (o agentOptions) dropPrivileges(log *slog.Logger) (dropped []cap.Value, err
 	return dropPrivileges(d, log)
 }
 
-func newLogger(w io.Writer, level slog.Leveler, format string) *slog.Logger {
+// newLogger returns a logger that a stalled reader cannot block. Call flush before the process exits.
+func newLogger(stderr io.Writer, level slog.Leveler, format string) (log *slog.Logger, flush func()) {
 	options := &slog.HandlerOptions{Level: level}
-	if format == "json" {
-		return slog.New(slog.NewJSONHandler(w, options))
-	}
-	return slog.New(slog.NewTextHandler(w, options))
+	return stall.NewLogger(stderr, func(w io.Writer) slog.Handler {
+		if format == "json" {
+			return slog.NewJSONHandler(w, options)
+		}
+		return slog.NewTextHandler(w, options)
+	})
 }
 
 // startHTTP serves --http and --metrics until stop is called. stop waits for the server.

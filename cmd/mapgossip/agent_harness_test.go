@@ -90,6 +90,12 @@ func startAgent(t *testing.T, name string, args ...string) *process {
 // startAgentIn is startAgent with more environment variables.
 func startAgentIn(t *testing.T, env []string, name string, args ...string) *process {
 	t.Helper()
+	return startAgentLogging(t, nil, env, name, args...)
+}
+
+// startAgentLogging is startAgentIn with a log that goes to stderr, unless that is nil.
+func startAgentLogging(t *testing.T, stderr *os.File, env []string, name string, args ...string) *process {
+	t.Helper()
 	p := &process{name: name, bind: freePort(t), http: api.Endpoint{Network: "unix", Address: filepath.Join(t.TempDir(), "s")}, ended: make(chan struct{})}
 	program, err := os.Executable()
 	if err != nil {
@@ -99,6 +105,9 @@ func startAgentIn(t *testing.T, env []string, name string, args ...string) *proc
 		"--scan-interval", "50ms", "--sync-interval", "300ms"}, args...)...)
 	p.command.Env = append([]string{asProgram + "=1"}, env...)
 	p.command.Stderr = &p.log
+	if stderr != nil {
+		p.command.Stderr = stderr
+	}
 	if err := need.Start(t, p.command); err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/stall"
 )
 
 // command is one word after "mapgossip". Its flags are in newCall, those of the agent in
@@ -86,6 +87,11 @@ func run(ctx context.Context, args, env []string, stdout, stderr io.Writer) int 
 		}
 		if err == nil {
 			err = command.run(ctx, c)
+		}
+		if name == "agent" { // A failed agent must exit, and be restarted, even if nobody reads its log.
+			log := stall.NewWriter(stderr)
+			defer log.Flush()
+			stderr = log
 		}
 		return report(stderr, err)
 	}

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/stall"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -57,6 +58,7 @@ func (e event) names() (names []string) {
 type events struct {
 	log   *slog.Logger
 	queue chan event
+	disk  stall.Gate // of the program
 
 	mu      sync.Mutex
 	program string            // empty: none
@@ -176,13 +178,27 @@ func (e *events) run(ctx context.Context) {
 				continue
 			}
 			log := e.log.With("program", program, "event", what.Event, "members", strings.Join(what.names(), " "))
-			if output, err := runEvent(ctx, program, what, eventLimit); err != nil {
+			if err := e.preload(ctx, program); err != nil {
+				log.Warn("the program of --on-event failed", "error", err)
+			} else if output, err := runEvent(ctx, program, what, eventLimit); err != nil {
 				log.Warn("the program of --on-event failed", "error", err, "output", output)
 			} else {
 				log.Debug("event told")
 			}
 		}
 	}
+}
+
+// preload reads the start of the program, and returns an error if its disk stalls. Go starts a program
+// by vfork(2), which the garbage collector cannot interrupt: an execve(2) that waits for a disk would
+// stop all goroutines, while a read stops only its own.
+func (e *events) preload(ctx context.Context, program string) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, eventLimit, fmt.Errorf("the program was not read within %v: check its disk", eventLimit))
+	defer cancel()
+	return e.disk.Do(ctx, func() error {
+		_, _ = readLimited(program, int64(os.Getpagesize())) // Starting the program reports the errors that matter.
+		return nil
+	})
 }
 
 // runEvent runs a program and returns the end of its output. It waits until all processes that

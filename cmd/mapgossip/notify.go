@@ -11,6 +11,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/internal/stall"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -37,17 +38,27 @@ type supervisor struct {
 	broken bool   // the last message failed, and the log says why
 }
 
-// systemdSupervisor reports to the service manager that started the process.
-func systemdSupervisor(log *slog.Logger) *supervisor {
-	s := &supervisor{log: log, send: func(state string) error {
-		_, err := daemon.SdNotify(false, state)
+// notifySocket sends each Write to the service manager. It blocks while the manager's queue is full.
+type notifySocket struct{}
+
+func (notifySocket) Write(state []byte) (int, error) {
+	_, err := daemon.SdNotify(false, string(state))
+	return len(state), err
+}
+
+// systemdSupervisor reports to the service manager that started the process. A stalled manager gets
+// its messages later. Call flush before the process exits.
+func systemdSupervisor(log *slog.Logger) (s *supervisor, flush func()) {
+	socket := stall.NewWriter(notifySocket{})
+	s = &supervisor{log: log, send: func(state string) error {
+		_, err := socket.Write([]byte(state))
 		return err
 	}}
 	var err error
 	if s.watchdog, err = daemon.SdWatchdogEnabled(false); err != nil {
 		log.Warn("cannot feed the service manager's watchdog", "error", err)
 	}
-	return s
+	return s, socket.Flush
 }
 
 // watch reports how the node is, and its stop when ctx ends, until the returned function

@@ -14,11 +14,12 @@ import (
 	"kernel.org/pub/linux/libs/security/libcap/cap"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/stall"
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// reloadLimit is how long a reload may wait for the node. The service manager's watchdog is
-// not fed meanwhile.
+// reloadLimit is how long a reload may wait for the files, and then for the node. The service manager's
+// watchdog is not fed meanwhile.
 const reloadLimit = 20 * time.Second
 
 // reloader puts in force what the files say when a SIGHUP comes. Only one goroutine may use
@@ -28,6 +29,7 @@ type reloader struct {
 	keyring atomic.Pointer[string]
 	level   *slog.LevelVar
 	log     *slog.Logger
+	files   stall.Gate
 
 	mu      sync.Mutex   // mu keeps a reload apart from a late dropPrivileges.
 	options agentOptions // in force
@@ -47,25 +49,7 @@ func (r *reloader) reload(ctx context.Context) {
 		r.log.Warn("SIGHUP changes nothing: this agent has neither --config nor --keyring")
 		return
 	}
-	again := newCall(r.call.flags.Name(), r.call.env, r.call.stdout, r.call.stderr)
-	err := again.parse(r.call.args)
-	var read agentOptions
-	if err == nil {
-		read, err = again.options()
-	}
-	next := r.options
-	next.config.Maps, next.config.Join, next.level = read.config.Maps, read.config.Join, read.level
-	next.onEvent, next.config.Local = read.onEvent, read.config.Local
-	next.operators = read.operators
-	restart := r.fixed(read)
-	if (read.keyring == "") == (next.keyring == "") {
-		next.keyring, next.config.Keyring = read.keyring, read.config.Keyring
-	} else {
-		restart = append(restart, "keyring")
-	}
-	if err == nil {
-		err = next.permitted(r.dropped)
-	}
+	next, restart, err := r.read(ctx)
 	if err == nil {
 		ctx, cancel := context.WithTimeout(ctx, reloadLimit)
 		defer cancel()
@@ -82,20 +66,53 @@ func (r *reloader) reload(ctx context.Context) {
 	r.level.Set(next.level)
 	r.events.use(next.onEvent)
 	r.show(configOf(next))
-	next.warnUnknownOperators(r.log)
-	if next.keyring != "" {
-		warnOpenKeyring(r.log, next.keyring)
-	}
 	r.log.Info("configuration reloaded", "maps", len(next.config.Maps), "seeds", len(next.config.Join), "keys", len(next.config.Keyring), "log_level", next.level)
 	if len(restart) > 0 {
 		r.log.Warn("restart the agent: these settings have changed, and take effect only at its next start", "settings", strings.Join(restart, ", "))
 	}
 }
 
+// read returns the options that a reload puts in force, and the changed settings that need a restart.
+// It gives up on a stalled disk, before the service manager's watchdog would kill the agent.
+func (r *reloader) read(ctx context.Context) (agentOptions, []string, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, reloadLimit,
+		fmt.Errorf("the configuration and the files that it names were not read within %v: check their disks, and reload again", reloadLimit))
+	defer cancel()
+	next, dropped := r.options, r.dropped
+	var restart []string
+	if err := r.files.Do(ctx, func() error {
+		again := newCall(r.call.flags.Name(), r.call.env, r.call.stdout, r.call.stderr)
+		if err := again.parse(r.call.args); err != nil {
+			return err
+		}
+		read, err := again.options()
+		if err != nil {
+			return err
+		}
+		restart = next.fixed(read)
+		next.config.Maps, next.config.Join, next.level = read.config.Maps, read.config.Join, read.level
+		next.onEvent, next.config.Local = read.onEvent, read.config.Local
+		next.operators = read.operators
+		next.warnUnknownOperators(r.log)
+		if (read.keyring == "") == (next.keyring == "") {
+			next.keyring, next.config.Keyring = read.keyring, read.config.Keyring
+		} else {
+			restart = append(restart, "keyring")
+		}
+		if next.keyring != "" {
+			warnOpenKeyring(r.log, next.keyring)
+		}
+		return next.permitted(dropped)
+	}); err != nil {
+		return agentOptions{}, nil, err
+	}
+	return next, restart, nil
+}
+
 // fixed returns the names of the settings that have changed and that need a restart. A default that is
 // written out, or 60s for 1m, is no change.
-func (r *reloader) fixed(read agentOptions) (names []string) {
-	before := r.options.settings()
+func (o agentOptions) fixed(read agentOptions) (names []string) {
+	before := o.settings()
 	for i, s := range read.settings() {
 		if s.reloaded || s.show == nil {
 			continue
