@@ -9,14 +9,21 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/stall"
 )
 
 // Other members cannot install a key where maxInstalled are: each may be tried on each
 // packet. A keyring file may have more.
 const maxInstalled = 16
+
+// saveWait limits the wait for the keyring file, so that the member that asked still gets an answer.
+const saveWait = askTimeout - 500*time.Millisecond
+
+var errSaveStalled = errors.New("the keys are in force, but writing the keyring file has stalled: check its disk")
 
 var errNoKeyring = errors.New("encryption is off, and cannot be turned on at run time; restart all members with a keyring")
 
@@ -24,8 +31,9 @@ var errNoKeyring = errors.New("encryption is off, and cannot be turned on at run
 type keyring struct {
 	ring *swim.Keyring
 	keep func(keys [][]byte) error // Config.KeepKeyring
+	file stall.Gate                // runs save
 
-	mu   sync.Mutex // held while the ring changes, and until that is kept
+	mu   sync.Mutex // is held while the ring changes, but never during keep: a reload locks it on the event loop
 	kept bool       // the file has the keys
 }
 
@@ -164,7 +172,6 @@ func (q *queries) changeKeys(by string, kind wire.AskKind, what []byte) KeyState
 // change does what an ask of that kind wants: what is a key or a fingerprint.
 func (k *keyring) change(kind wire.AskKind, what []byte) KeyState {
 	k.mu.Lock()
-	defer k.mu.Unlock()
 	var err error
 	switch kind {
 	case wire.AskInstallKey:
@@ -174,17 +181,16 @@ func (k *keyring) change(kind wire.AskKind, what []byte) KeyState {
 	case wire.AskRemoveKey:
 		err = k.remove(string(what))
 	}
-	if kind != wire.AskKeys && err == nil {
-		k.kept = false
-		if k.keep != nil {
-			var keys [][]byte
-			for _, key := range k.ring.Keys() {
-				keys = append(keys, bytes.Clone(key))
-			}
-			err = k.keep(keys)
-			k.kept = err == nil
-		}
+	changed := kind != wire.AskKeys && err == nil
+	k.kept = k.kept && !changed
+	k.mu.Unlock()
+	if changed && k.keep != nil {
+		ctx, cancel := context.WithTimeoutCause(context.Background(), saveWait, errSaveStalled)
+		defer cancel()
+		err = k.file.Do(ctx, k.save)
 	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
 	s := KeyState{Kept: k.kept}
 	if err != nil {
 		s.Problem = err.Error()
@@ -193,6 +199,26 @@ func (k *keyring) change(kind wire.AskKind, what []byte) KeyState {
 		s.Keys = append(s.Keys, Fingerprint(key))
 	}
 	return s
+}
+
+// save writes the keys in force to the file. If they change during a slow write, save writes again.
+func (k *keyring) save() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for {
+		written := slices.Clone(k.ring.Keys())
+		var copies [][]byte
+		for _, key := range written {
+			copies = append(copies, bytes.Clone(key))
+		}
+		k.mu.Unlock()
+		err := k.keep(copies)
+		k.mu.Lock()
+		k.kept = err == nil && slices.EqualFunc(written, k.ring.Keys(), bytes.Equal)
+		if err != nil || k.kept {
+			return err
+		}
+	}
 }
 
 func (k *keyring) install(key []byte) error {

@@ -55,12 +55,13 @@ type Config struct {
 	StateDir    string // a directory for what must survive a restart; empty: nothing does
 	CapturePins string // a directory of a bpffs in which capture goes on while the Node is down; empty: it ends with the Node
 
-	Logger *slog.Logger // nil: log nothing
+	Logger *slog.Logger // nil: log nothing. The event loop logs, so the handler must not block
 
 	// KeepKeyring writes the keys to the place that Keyring came from, so that the next
 	// start has them. The Node calls it after a member has changed the keys. The first key
 	// encrypts. If KeepKeyring returns an error, the member that asked for the change gets
-	// it, and the keys still count. nil: changes last until the Node ends.
+	// it, and the keys still count. A call that stalls is reported likewise, and may outlast the Node.
+	// Calls never overlap. nil: changes last until the Node ends.
 	KeepKeyring func(keys [][]byte) error
 
 	// Tests set these. If one is nil, the Node uses this host's. The caller closes a Kernel
