@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/mapgossip/mapgossip/api"
@@ -34,13 +36,37 @@ func runKeys(ctx context.Context, c *call) error {
 		a, err = c.agent.RemoveKey(ctx, argument)
 	}
 	err = show(c, a, err, func(k api.Keys) { writeKeys(c.stdout, k.Members, verb != "list", c.palette) })
-	if err != nil || verb == "list" {
+	if err != nil {
 		return err
+	}
+	warnDownMembers(ctx, c, a.Value.Members)
+	if verb == "list" {
+		return nil
 	}
 	if verb == "install" {
 		fmt.Fprintln(c.stderr, installNote)
 	}
 	return notDone(a.Value.Members)
+}
+
+// warnDownMembers names the known members that a keys command did not ask, because a rotation locks
+// them out. A stopped member may no longer count against "in sync", but is locked out all the same.
+func warnDownMembers(ctx context.Context, c *call, asked []node.MemberKeys) {
+	a, err := c.agent.Members(ctx)
+	if err != nil {
+		fmt.Fprintf(c.stderr, "warning: cannot tell whether a member is down (%v). Check 'mapgossip members'.\n", err)
+		return
+	}
+	var down []string
+	for _, m := range a.Value.Members {
+		if !slices.Contains(down, m.Node) && !slices.ContainsFunc(asked, func(k node.MemberKeys) bool { return k.Node == m.Node }) {
+			down = append(down, m.Node)
+		}
+	}
+	if len(down) > 0 {
+		printable(reflect.ValueOf(&down).Elem())
+		fmt.Fprintf(c.stderr, "warning: a new key locks out the members that are down: %s. Copy the current --keyring file to each one before its agent starts.\n", strings.Join(down, ", "))
+	}
 }
 
 // keysWords checks the words after keys. All but list have an argument.
