@@ -185,6 +185,13 @@ func check(ctx context.Context, o agentOptions, ofEnvironment []error, stdout io
 			row(at.flag, "off")
 		} else if has(at.Endpoint) {
 			row(at.flag, at.String()+": "+had)
+		} else if awaitsDirectory(at.Endpoint, unitDirectory) {
+			text := fmt.Sprintf("%s: not tried: systemd creates %s when %s starts", at.Endpoint, unitDirectory, unit)
+			if o.rights != "" {
+				row(at.flag, text)
+			} else {
+				warn(at.flag, text+"; warning: this host has no such unit, so create the directory yourself")
+			}
 		} else if listener, err := listen(at.flag, at.Endpoint); err != nil {
 			faults = append(faults, err)
 		} else {

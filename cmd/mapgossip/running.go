@@ -19,6 +19,9 @@ import (
 // unit is the service that the packages install.
 const unit = "mapgossip.service"
 
+// unitDirectory is the unit's RuntimeDirectory, which exists only while the unit runs.
+const unitDirectory = "/run/mapgossip"
+
 // unitTimeout is how long systemd may take to describe the unit.
 const unitTimeout = 3 * time.Second
 
@@ -90,6 +93,12 @@ func (r running) locks(dir string) bool {
 		file, err := os.Stat(link)
 		return err == nil && os.SameFile(file, lock)
 	})
+}
+
+// awaitsDirectory reports whether e is a unix socket directly in dir, and dir does not exist yet.
+func awaitsDirectory(e api.Endpoint, dir string) bool {
+	_, err := os.Lstat(dir)
+	return e.Network == "unix" && filepath.Dir(e.Address) == dir && os.IsNotExist(err)
 }
 
 // takeUnitRights gives up the capabilities that systemd does not grant to the agent, so that what
