@@ -71,6 +71,7 @@ func newCall(command string, env environment, stdout, stderr io.Writer) *call {
 			s.define(c.flags)
 		}
 	case "status":
+		c.flags.String("members", "", "")
 		c.flags.Bool("self", false, "")
 		c.flags.String("wait", "", "")
 		c.flags.Bool("wide", false, "")

@@ -25,6 +25,9 @@ func (c *call) readEnvironment() {
 		if !ok || f.Changed || (value == "" && f.Name != "http") {
 			return
 		}
+		if c.flags.Name() == "status" && f.Name == "members" { // MAPGOSSIP_MEMBERS is the switch of get.
+			return
+		}
 		c.fromEnv[f.Name] = true
 		comment, isList := trailingComment.FindString(value), f.Value.Type() == "stringArray"
 		bare := strings.TrimSpace(value)

@@ -35,13 +35,20 @@ func runMaps(ctx context.Context, c *call) error {
 // runStatus prints the state of the agent. It fails if the members are not in sync, with
 // --wait only after that time.
 func runStatus(ctx context.Context, c *call) error {
+	least, err := c.leastMembers()
+	if err != nil {
+		return err
+	}
 	if c.text("self") == "true" {
 		return runSelf(ctx, c)
 	}
-	a, err := c.status(ctx, "waiting for all members to be in sync", func(s api.Status) bool { return s.InSync })
+	a, err := c.status(ctx, "waiting for all members to be in sync", func(s api.Status) bool { return s.InSync && enoughMembers(s.Members, least) == nil })
 	if err := show(c, a, err, func(s api.Status) {
 		writeStatus(c.stdout, s, filling(ctx, c.agent, s.Status), a.Now, c.statusDetail(), c.palette)
-	}); err != nil || a.Value.InSync {
+	}); err != nil {
+		return err
+	}
+	if err := enoughMembers(a.Value.Members, least); err != nil || a.Value.InSync {
 		return err
 	}
 	if c.wait > 0 && ctx.Err() == nil {
