@@ -75,6 +75,9 @@ func (a account) matches(o Operator) bool {
 }
 
 func userName(uid uint32) string {
+	if uid == 0 { // A takeover by root must not wait for the user database.
+		return "root"
+	}
 	if u, err := user.LookupId(formatID(uid)); err == nil {
 		return u.Username
 	}
