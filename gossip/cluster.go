@@ -213,7 +213,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 		c.mu.Unlock()
 		return errors.New("run cluster: it was run or closed before")
 	}
-	if len(c.contacts.seeds) == 0 {
+	if len(c.contacts.seeds) == 0 && !c.readiness.isReady() {
 		close(c.readiness.ready)
 	}
 	c.greetLocked()

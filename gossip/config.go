@@ -87,6 +87,8 @@ type Config struct {
 	// cluster from others, whatever they are called. Empty: the member is new, and joins the
 	// cluster of its seeds.
 	Identity []byte
+	// Resumed means that the entries and the kernel maps are those of the run that saved Identity.
+	Resumed bool
 	// Origin is the least crdt.Report.Origin of the stores of Maps; the present time if there is none.
 	Origin int64
 	// Keyring holds AES keys of 16, 24 or 32 bytes. The first encrypts, all

@@ -51,6 +51,7 @@ type seed struct {
 	host      string // the name to resolve; empty if the seed is an IP address
 	port      uint16
 	addrs     []netip.AddrPort // by the last lookup that succeeded
+	listing   *listing         // of that lookup; nil: there is none, or its answer was empty
 	stale     bool             // a later one failed
 	resolving bool
 	awaited   bool                    // a round of joining went on without that lookup
@@ -75,6 +76,7 @@ type attempt struct {
 	notBefore time.Time // the next one
 	fruitless int       // joins in a row after which no member had the address
 	self      bool      // in the last one, only this member answered
+	answered  bool      // in the last one, something answered that may be a member of this cluster
 	refused   int       // times in a row that something answered and refused us
 }
 
@@ -127,7 +129,7 @@ func (c *Cluster) SetSeeds(texts []string) error {
 }
 
 func (d *seed) setAddrs(addrs []netip.Addr) {
-	d.addrs = nil
+	d.addrs, d.listing = nil, nil
 	for _, a := range addrs {
 		d.addrs = append(d.addrs, netip.AddrPortFrom(a.Unmap(), d.port))
 	}
@@ -386,6 +388,7 @@ func (rs *resolver) resolve(d *seed) {
 	d.resolving, d.stale = false, err != nil
 	if err == nil {
 		d.setAddrs(addrs)
+		d.listing = newListing(d.text, d.addrs, rs.cfg.Now())
 	}
 	if d.awaited {
 		d.awaited = false

@@ -200,6 +200,9 @@ func (c *Cluster) SetMissing(mapName string, m Missing) {
 				}
 			}
 		}
+		if local.filled && local.missing.Waiting == 0 && m.Waiting > 0 {
+			local.shortSince = c.cfg.Boot()
+		}
 		cut := func(n int) int { return min(max(n, 0), wire.MaxRoom) }
 		local.missing = Missing{Waiting: cut(m.Waiting), Evicted: cut(m.Evicted), Unresolved: cut(m.Unresolved)}
 	}

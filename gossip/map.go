@@ -26,6 +26,9 @@ type localMap struct {
 	room     Room
 	missing  Missing
 	differed uint64 // Stats.Differences
+
+	// shortSince is Config.Boot when entries last began to wait for the kernel map; 0: before the map was filled.
+	shortSince int64
 }
 
 var errDropped = errors.New("the map is no longer replicated here")
@@ -257,6 +260,9 @@ func (c *Cluster) SetRoom(mapName string, r Room) {
 	if m := c.maps.find(mapName); m != nil {
 		before := m.room.MaxEntries
 		m.room = Room{MaxEntries: min(max(r.MaxEntries, 0), wire.MaxRoom), Waiting: min(max(r.Waiting, 0), wire.MaxRoom)}
+		if m.room.Waiting > 0 && m.missing.Waiting > 0 {
+			c.pollReplacementsLocked(m)
+		}
 		if m.room.MaxEntries != before {
 			c.maps.changes++
 			c.members.announceMaps()

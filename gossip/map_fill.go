@@ -50,11 +50,14 @@ type readiness struct {
 	contacts *contacts
 	identity *identity
 
-	ready chan struct{} // closed once Cluster.Ready is true
+	ready    chan struct{} // closed once Cluster.Ready is true
+	wasLast  bool          // the earlier run ended filled and alone, and this run has its maps
+	openedAt int64         // Config.Boot at the start of this run
+	nextPoll int64         // Config.Boot before which pollReplacementsLocked does nothing
 }
 
 // Ready reports whether this member joined and completed a first exchange with
-// one member, or has no seeds; otherwise the reasons in words. Once true it stays true, but
+// one member, has no seeds, or is the last of its cluster (last_resort.go); otherwise the reasons in words. Once true it stays true, but
 // while this host has lost its address, and until another member is reached from a new one.
 func (c *Cluster) Ready() (bool, []string) {
 	c.mu.Lock()
@@ -248,8 +251,12 @@ func firstNode(a, b string) string {
 	return min(a, b)
 }
 
-// fillAloneLocked fills the maps that wait for no member.
+// fillAloneLocked makes the last member of a cluster ready, and fills the maps that wait for no member.
 func (rd *readiness) fillAloneLocked() {
+	if !rd.isReady() && rd.survivesLocked() {
+		close(rd.ready)
+		rd.mu.logLater(rd.log.Info, "no seed answers, and this member is the last of its cluster: it continues with its saved state")
+	}
 	if rd.maps.allFilled() || !rd.isReady() {
 		return
 	}

@@ -93,10 +93,12 @@ type member struct {
 
 	removed   bool      // it is gone, and not expected back
 	removedAt time.Time // when Remove was called; zero: never
-	listedBy  string    // the seed whose name listed its address last; empty: none did
 	forGood   bool      // it said that it is about to leave for good
 	peer      *peer     // nil unless it is alive or suspect
 	disputed  []Gone    // members that its last roster missed, and why they no longer count
+
+	listing     *listing  // the last answer that listed its address; nil: none did
+	firstListed time.Time // of the first answer that listed this run
 
 	cluster wire.Cluster // as it told last; Meta has it as it was at first
 
@@ -373,7 +375,7 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 	c.readiness.reviewLocked()
 	wake(c.identity.changed)
 	if c.life.running.Load() {
-		if r.listedBy == "" { // it may die before the next round of joining has seen it listed
+		if r.listing == nil { // it may die before the next round of joining has seen it listed
 			c.life.launch(c.resolver.resolveSeeds)
 		}
 		c.receiver.admitLocked(p)

@@ -3,7 +3,6 @@ package gossip
 import (
 	"cmp"
 	"maps"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -15,7 +14,7 @@ import (
 //
 //	state  removed  what happened                                      awaited
 //	dead   no       it crashed, or is cut off                          for Config.ForgetAfter
-//	dead   yes      and the seed's name that listed it no longer does  no
+//	dead   yes      and a seed's name dropped it (member_listing.go)   no
 //	left   no       it stopped in order                                no
 //	left   yes      it left for good, or Remove was called             no
 //
@@ -91,45 +90,6 @@ func (ro *roster) reviewGone() {
 	ro.mu.Lock()
 	defer ro.mu.Unlock()
 	ro.reviewGoneLocked()
-}
-
-// followNamesLocked notes which seed's name lists each member, and removes the dead members that were listed and
-// are not any more. A name that has not resolved in this run proves nothing.
-func (ro *roster) followNamesLocked() {
-	listing, resolved := make(map[netip.AddrPort]string), make(map[string]bool)
-	for _, d := range ro.contacts.seeds {
-		if d.host == "" {
-			continue
-		}
-		for _, addr := range d.addrs {
-			listing[addr], resolved[d.text] = d.text, true
-		}
-	}
-	if len(listing) == 0 {
-		return
-	}
-	taken := make(map[string]bool) // a name that lists one of these means the living member
-	for _, r := range ro.members.byName {
-		taken[r.addr] = taken[r.addr] || !r.gone()
-	}
-	latest := ro.members.latestGone()
-	for _, r := range ro.members.byName {
-		addr, _ := netip.ParseAddrPort(r.addr)
-		if name := listing[addr]; name != "" && (!r.gone() || !taken[r.addr]) {
-			r.listedBy = name
-		} else if resolved[r.listedBy] && latest[r.Node] == r && ro.members.awaits(r) {
-			r.removed = true
-			ro.mu.logLater(ro.log.Info, "member is not expected back: it is dead, and the seed no longer lists it", "member", r.Node, "addr", r.addr, "seed", r.listedBy)
-		}
-	}
-}
-
-// inheritListing notes that a name listed the member, if it listed another run of the member at that address. This run
-// may end before a lookup lists it again.
-func (r *member) inheritListing(o *member) {
-	if o.Node == r.Node && o.addr == r.addr {
-		r.listedBy = cmp.Or(r.listedBy, o.listedBy)
-	}
 }
 
 // forgetGone drops the records of members that do not count, once roomFor no longer needs them. Above maxGone it

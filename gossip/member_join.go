@@ -213,6 +213,8 @@ func (j *joiner) join(addr netip.AddrPort, d *seed) {
 	}
 	j.contacts.tried(addr)
 	a.busy, a.self = false, self
+	reassigned := differs && d == nil && !e.merging // a remembered address has passed to another cluster
+	a.answered = !self && !reassigned && (err == nil || swim.Answered(err))
 	switch {
 	case differs:
 		if a.refused, a.fruitless = 0, 0; d == nil && !e.merging {

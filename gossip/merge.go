@@ -59,6 +59,7 @@ type savedIdentity struct {
 	Members []savedMember `json:"members,omitempty"` // see saved
 	Past    []byte        `json:"past,omitempty"`    // see savedPast
 	Filled  bool          `json:"filled,omitempty"`  // see localMaps.filledBefore
+	Last    bool          `json:"last,omitempty"`    // see isLastLocked
 }
 
 // load takes what Identity returned in an earlier run, if there was one. It returns
@@ -93,8 +94,9 @@ func (c *Cluster) Identity() []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := savedIdentity{ID: c.identity.ID, Stage: c.identity.Stage, New: c.identity.isNew, Former: c.identity.former,
-		Nodes: make(map[string]string), Members: c.members.saved(), Past: c.members.savedPast()}
+		Nodes: make(map[string]string), Members: c.members.saved(c.roster.listingsLocked()), Past: c.members.savedPast()}
 	s.Filled = c.maps.filledBefore || len(c.maps.all()) > 0 && c.maps.allFilled()
+	s.Last = c.readiness.isLastLocked()
 	for addr, l := range c.contacts.lost {
 		if l.node != "" {
 			s.Nodes[addr.String()] = l.node

@@ -143,15 +143,15 @@ type savedMember struct {
 	State   string    `json:"state"`
 	Since   time.Time `json:"since"`
 	Removed bool      `json:"removed,omitempty"`
-	// ListedBy is member.listedBy.
+	// ListedBy is listings.authority.
 	ListedBy string `json:"listed_by,omitempty"`
 }
 
 // saved returns what a later run must know of the others, so that it misses those that it does
 // not meet. The living ones count as dead from now on.
-func (m *members) saved() (saved []savedMember) {
+func (m *members) saved(ls listings) (saved []savedMember) {
 	add := func(r *member, state string, since time.Time) {
-		saved = append(saved, savedMember{r.Node, r.BootID, r.Start, r.Version, r.Zone, r.addr, state, since, r.removed, r.listedBy})
+		saved = append(saved, savedMember{r.Node, r.BootID, r.Start, r.Version, r.Zone, r.addr, state, since, r.removed, ls.authority(r)})
 	}
 	for _, r := range m.latestGone() {
 		add(r, r.state, r.since)
@@ -172,10 +172,14 @@ func (ro *roster) restoreGoneLocked(identity []byte) {
 	past, _ := wire.DecodePast(s.Past) // releases saved none
 	ro.members.past.add(past...)
 	ro.maps.filledBefore = s.Filled
+	ro.readiness.wasLast, ro.readiness.openedAt = s.Last && ro.cfg.Resumed, ro.cfg.Boot()
 	for _, m := range s.Members {
 		if m.Node != ro.cfg.Node {
 			meta := wire.Meta{Protocol: wire.Protocol, Node: m.Node, BootID: m.BootID, Start: m.Start, Version: m.Version, Zone: m.Zone}
-			ro.addGoneLocked(Gone{Meta: meta, Addr: m.Addr, State: m.State, Since: m.Since, Removed: m.Removed}).listedBy = m.ListedBy
+			r := ro.addGoneLocked(Gone{Meta: meta, Addr: m.Addr, State: m.State, Since: m.Since, Removed: m.Removed})
+			if m.ListedBy != "" {
+				r.listing = &listing{seed: m.ListedBy}
+			}
 		}
 	}
 	ro.members.forgetGone()

@@ -51,6 +51,8 @@ type binder struct {
 	hlc    *crdt.Clock  // shared by all maps
 	seed   maphash.Seed // shared by all maps
 	random *rand.Rand
+
+	fault func(*binding) string // health.fault
 }
 
 // openMaps opens every configured map, those of patterns last. A map that is not there yet is
@@ -409,7 +411,7 @@ func (bd *binder) parts() (parts []gossip.Part) {
 		b := bd.maps.byName[c.Name]
 		part := gossip.Part{Map: c.Name, Members: c.MemberPatterns, Role: string(bd.maps.role(c.MapConfig)),
 			Deaf: c.Direction == DirectionSend || b != nil && b.frozen, Mute: c.Direction == DirectionReceive,
-			Incoming: c.Apply == ApplyTakeover && bd.maps.roles.From != "", Stale: b != nil && b.stale}
+			Incoming: c.Apply == ApplyTakeover && bd.maps.roles.From != "", Stale: b != nil && b.stale, Faulty: b != nil && bd.fault(b) != ""}
 		parts = append(parts, part)
 	}
 	for _, p := range bd.patterns.leftOutParts() {

@@ -180,6 +180,50 @@ func TestDeadCountsUntilUnlisted(t *testing.T) {
 	})
 }
 
+// TestSampleProvesNoDeparture: a name that omits another host in each answer dismisses no dead member, even after a restart.
+func TestSampleProvesNoDeparture(t *testing.T) {
+	for dead, want := range map[int]string{1: "n3 dead", 2: "n2 dead, n3 dead"} {
+		synctest.Test(t, func(t *testing.T) {
+			_, h := newFleet(t, 4)
+			rotate := func() {
+				for _, omitted := range h {
+					for _, o := range h {
+						o.list(o != omitted)
+					}
+					pass(12 * time.Second)
+				}
+			}
+			rotate()
+			for _, o := range h[4-dead:] {
+				o.down(true)
+			}
+			pass(30 * time.Second)
+			h[0].down(false)
+			h[0].up()
+			pass(10 * time.Second)
+			rotate()
+			wantGone(t, "after all samples", want, h[:2]...)
+		})
+	}
+}
+
+// TestChangingPoolProvesDepartures: a name still counts as complete if it lists a new host late, and drops hosts before they die.
+func TestChangingPoolProvesDepartures(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, h := newFleet(t, 4)
+		late := &fleetHost{p.prepareLasting(p.made), p}
+		late.config.Join = h[0].config.Join
+		late.up()
+		for _, o := range h[2:] {
+			pass(12 * time.Second)
+			o.list(false)
+		}
+		p.end(true, h[2:]...)
+		pass(40 * time.Second)
+		wantGone(t, "after the pool has shrunk", "", h[:2]...)
+	})
+}
+
 // TestShortRunCountsAsListed: a host that is scaled down runs once more after the name has dropped it, as the pod of a DaemonSet does.
 func TestShortRunCountsAsListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -82,10 +82,18 @@ func (h *health) readiness(b *binding) finding.Severity {
 		return 0
 	case problem != "" && problem == h.expireProblem(b): // the map lacks no entry
 		return 0
+	case h.onlyFull(b) && !h.cluster.Replaceable(b.Name): // a full host serves more connections than no host
+		return finding.Unfit | finding.OutOfSync
 	case h.onlyEntriesWait(b):
 		return finding.NotReady
 	}
 	return finding.NotReady | finding.BlocksRollout
+}
+
+// onlyFull reports whether the map is in service, and its only problem is that the kernel map is full.
+func (h *health) onlyFull(b *binding) bool {
+	_, refusal := b.state.Backlog.Pending()
+	return errors.Is(refusal, mapwatch.ErrFull) && h.onlyEntriesWait(b) && len(b.futures) == 0 && !b.state.Standby.On()
 }
 
 // onlyEntriesWait reports whether the agent serves the map as configured, and no write has

@@ -164,6 +164,7 @@ func (n *Node) gossipConfig(random *rand.Rand) gossip.Config {
 	c.Bind, c.Advertise = n.config.Bind, n.config.Advertise
 	c.Seeds, c.Keyring = n.config.Join, n.config.Keyring
 	c.Known, c.Identity = n.disk.known, n.disk.identity
+	c.Resumed = n.resumed()
 	c.SyncInterval, c.ForgetAfter, c.KeepKeyring = n.config.SyncInterval, n.config.ForgetAfter, n.config.KeepKeyring
 	c.Logger, c.Transport, c.Now, c.Boot = n.log, n.config.Transport, n.config.Now, n.kernel.Now
 	c.Random, c.Origin = random, n.clock.time().UnixNano()
@@ -172,6 +173,16 @@ func (n *Node) gossipConfig(random *rand.Rand) gossip.Config {
 		c.Maps = append(c.Maps, gossipMap(b))
 	}
 	return c
+}
+
+// resumed reports whether each map has its saved entries, and no kernel map is known to have been replaced since.
+func (n *Node) resumed() bool {
+	for _, b := range n.maps.all {
+		if was := b.saved; was == nil || was.Boot != "" && (was.Boot != n.disk.boot() || b.kernel == nil || was.ID != b.shape.ID) {
+			return false
+		}
+	}
+	return true
 }
 
 // Run replicates until ctx ends. Then it sends the last changes to the other members,

@@ -118,7 +118,8 @@ func (n *Node) mapStatus(b *binding, members func() []gossip.Member) MapStatus {
 
 // Ready reports whether this member has what the cluster knows: every map is bound, captured, and
 // filled from a member that was ready itself. If no member is ready, a seed has answered (or this member needs none),
-// and this member has exchanged with every living member.
+// and this member has exchanged with every living member. The last member of a cluster needs no seed after a restart. A full map
+// ends readiness only if another ready, active member is missing nothing.
 // If it is not ready, Ready returns the reasons. A map that no program has loaded since the start is not
 // waited for: there is nothing to fill, and a roll-out must go on. Status.InSync is false.
 func (n *Node) Ready(ctx context.Context) (bool, []string) {

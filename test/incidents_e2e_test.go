@@ -110,7 +110,7 @@ func (c *incidents) list() []incident {
 				do(t, h[gamma], "labmap create %s 8 8 600", c.pin)
 			},
 			look: func() {
-				c.until(gamma, "mapgossip status", `map is full`, `max_entries`)
+				c.until(gamma, "mapgossip status", `ready +no`, `map is full`, `max_entries`)
 				c.say("Every other member reports it too:")
 				c.until(alpha, "mapgossip status", `gamma has no room for 400 of the entries, its max_entries is 600`)
 				c.metrics(gamma, "mapgossip_map_pending_apply|mapgossip_map_max_entries", `mapgossip_map_pending_apply\{map="flows"\} 400`)

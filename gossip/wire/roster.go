@@ -34,6 +34,7 @@ type Part struct {
 
 	Incoming bool // it is active because of a handover that is not complete
 	Stale    bool // its programs use another kernel map than the one that it replicates
+	Faulty   bool // it cannot serve the map as configured, and is not ready
 }
 
 // Roles of a member in a map.
@@ -51,6 +52,7 @@ const (
 	factMute     = "mute"
 	factIncoming = "incoming"
 	factStale    = "stale"
+	factFaulty   = "faulty"
 )
 
 // A Part travels as texts, so that a later version can say more: others skip what they do not know.
@@ -58,7 +60,7 @@ func (p Part) facts() (facts []string) {
 	if p.Role != "" {
 		facts = append(facts, "role="+p.Role)
 	}
-	for fact, holds := range map[string]bool{factLeftOut: p.LeftOut, factDeaf: p.Deaf, factMute: p.Mute, factIncoming: p.Incoming, factStale: p.Stale} {
+	for fact, holds := range map[string]bool{factLeftOut: p.LeftOut, factDeaf: p.Deaf, factMute: p.Mute, factIncoming: p.Incoming, factStale: p.Stale, factFaulty: p.Faulty} {
 		if holds {
 			facts = append(facts, fact)
 		}
@@ -89,6 +91,8 @@ func (p *Part) learn(fact string) {
 		p.Incoming = true
 	case fact == factStale:
 		p.Stale = true
+	case fact == factFaulty:
+		p.Faulty = true
 	}
 }
 

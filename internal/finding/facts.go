@@ -33,7 +33,7 @@ type Facts struct {
 	Waits      []string            // what the member waits for until it is filled
 	OwnSplits  []string            // of Status.Splits: those that a seed of this host causes
 	ClockFault string              // how this host's clock disagrees with most others
-	Readiness  map[string]Severity // by map name: which of NotReady and BlocksRollout the map causes while it has an error, or is not read
+	Readiness  map[string]Severity // by map name: which verdicts besides Unhealthy the map decides while it has an error, or is not read
 }
 
 // OfStatus returns the findings that a status shows, which may be that of another release or implementation.

@@ -215,7 +215,7 @@ func (a *poolAgent) describe() string {
 	return text
 }
 
-// retire terminates a host of a pool that is in sync. If the host says goodbye, or the name has listed it, the
+// retire terminates a host of a pool that is in sync. If the host says goodbye, or the name lists all hosts, the
 // pool must be in sync again without waiting for --forget-after.
 func (c *autoscaler) retire(h *slot, goodbye bool) error {
 	if err := c.settle(true); err != nil {
@@ -229,7 +229,7 @@ func (c *autoscaler) retire(h *slot, goodbye bool) error {
 	limit := poolNotice
 	switch {
 	case goodbye:
-	case c.pool.kind == poolName && h.seed:
+	case c.pool.kind == poolName && !slices.ContainsFunc(running, func(o *slot) bool { return !o.seed }):
 		limit += c.pool.lag
 		if err := c.pass(c.pool.lag + poolNotice/2); err != nil { // until each member has seen the name list the host
 			return err

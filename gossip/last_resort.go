@@ -1,0 +1,101 @@
+package gossip
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+// Readiness never takes the last usable hosts out of service. Two rules follow: the last member of a cluster is ready
+// after a restart although no seed answers, and a host with a full map is ready unless another host can replace it.
+
+// isLastLocked reports whether this member is filled and alone, or was so when it stopped and has met no member since.
+func (rd *readiness) isLastLocked() bool {
+	if !rd.isReady() || !rd.maps.allFilled() {
+		return rd.wasLast && rd.members.met.IsZero()
+	}
+	return len(rd.members.peers()) == 0
+}
+
+// survivesLocked reports whether this member has restarted, and is all that remains of its cluster.
+func (rd *readiness) survivesLocked() bool {
+	if !rd.maps.filledBefore || rd.identity.Stage < wire.Forming || len(rd.members.peers()) > 0 || !rd.contacts.deserted() {
+		return false
+	}
+	if rd.isLastLocked() {
+		return true
+	}
+	// The time for which this agent was down says nothing about the other members.
+	waited := rd.cfg.Boot()-rd.openedAt > int64(rd.cfg.ForgetAfter)
+	for _, r := range rd.members.missed() {
+		if rd.members.awaits(r) || !r.removed && !waited {
+			return false
+		}
+	}
+	return true
+}
+
+// deserted reports whether all seeds and lost members were tried, and none has answered. A refusal is an
+// answer: the cluster may be running, with another key than this member's.
+func (s *contacts) deserted() bool {
+	for _, d := range s.seeds {
+		unresolved := len(d.addrs) == 0 && !d.stale
+		if unresolved || slices.ContainsFunc(d.addrs, func(addr netip.AddrPort) bool { return !d.tried[addr] }) {
+			return false
+		}
+	}
+	for _, l := range s.lost {
+		if !l.tried && !l.left {
+			return false
+		}
+	}
+	for _, a := range s.attempts {
+		if a.answered {
+			return false
+		}
+	}
+	return true
+}
+
+// Replaceable reports whether another member can take the traffic of this host, whose kernel map is missing entries. Such
+// a member is alive, filled, not on standby for the map, and is missing nothing in any map.
+//
+// A host that may carry traffic trusts only answers from after its own shortage began. Else a flood would make
+// all hosts rely on each other until their next queries.
+func (c *Cluster) Replaceable(mapName string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m := c.maps.find(mapName)
+	return m != nil && len(c.members.peersWhere(func(r *member) bool { return r.told >= m.shortSince && r.replaces(m) })) > 0
+}
+
+// pollReplacementsLocked queries the members on which Replaceable relies, because load balancers
+// probe more often than proofLoop queries.
+func (c *Cluster) pollReplacementsLocked(m *localMap) {
+	now := c.cfg.Boot()
+	if now < c.readiness.nextPoll || !c.life.running.Load() || c.life.closed {
+		return
+	}
+	peers := c.members.peersWhere(func(r *member) bool { return r.replaces(m) || r.shares(m) && !r.filled(m) })
+	for _, p := range peers[:min(len(peers), proofFanout)] {
+		c.readiness.nextPoll = now + int64(leastProof/asksPerProof)
+		if !c.members.of(p).filled(m) {
+			p.requestExchange() // only an exchange shows that the member is filled by now
+		}
+		c.life.launch(func() { _ = c.queries.askHoldings(p) }) // proofLoop logs a member that does not answer
+	}
+}
+
+// replaces reports whether the member, by its last answers, serves this map and holds all entries of all its maps.
+func (r *member) replaces(ours *localMap) bool {
+	if part := r.parts[ours.Name]; r.state != StateAlive || !r.filled(ours) || part.Role == wire.RoleStandby || part.Deaf || part.Stale {
+		return false
+	}
+	for name, m := range r.maps {
+		if missing := r.missing[name]; !m.Filled || missing.Waiting+missing.Evicted > 0 || r.parts[name].Faulty {
+			return false
+		}
+	}
+	return len(r.lacking) == 0
+}
