@@ -132,7 +132,7 @@ func TestNamedPages(t *testing.T) {
 	for path, text := range read(t, func(path string) bool { return !strings.HasPrefix(path, "bin/") && !strings.HasPrefix(path, "dist/") }) {
 		check("today", path, text)
 	}
-	comment := regexp.MustCompile(`(?m)^\s*//.*`)
+	comment := regexp.MustCompile(`(?m)^\s*//.*| // .*`)
 	for _, commit := range upgrade.Releases() {
 		for path, text := range tree(t, commit) {
 			if filepath.Ext(path) != ".md" && !strings.HasPrefix(path, "test/") {
