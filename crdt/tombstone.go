@@ -4,6 +4,10 @@ package crdt
 // no digest, BucketSlots leaves it out, and Merge refuses it where the key is
 // unknown. Its row remains until the caller no longer keeps anything for its
 // slot; then Collect removes it.
+//
+// HAZARD: a value loses to an obsolete tombstone, and the value was found at a
+// start, or is in an overflowed LRU map beside an earlier release. The sender
+// gets no answer, so members can differ at that key and say "in sync" until Collect.
 
 // Progress returns the Progress of the store's map. The caller may change its
 // marks. Only RaiseFloor changes the floor.

@@ -32,6 +32,10 @@
 // 5.10. Tries need a kernel with the fix of trie_get_next_key: 6.13, or a
 // stable release of 2025; Open refuses them on other kernels.
 //
+// From Linux 6.18 on, only scans find the changes of tries. The kernel builds
+// tries without hook points, to prevent deadlocks (CFLAGS_REMOVE_lpm_trie.o in
+// kernel/bpf/Makefile), and offers no callee or tracepoint to hook instead.
+//
 // To open a pin, a process needs the right to read and write the file, and
 // CAP_BPF where the kernel asks for it. To open a map by id: or name:, it needs
 // CAP_SYS_ADMIN. Hooks need CAP_BPF and CAP_PERFMON; before Linux 5.12 also

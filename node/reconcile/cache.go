@@ -460,6 +460,7 @@ func (m *Map) renewUsed(slots []crdt.Slot, now int64) {
 		case e.Deleted:
 			m.undoDrop(slot, e.Key, now)
 		case c.peers.Unheard:
+			// The renewal keeps the entry's time, so that it wins over no write on the other side of a partition.
 			m.renew(slot, e, crdt.Version{Time: inUseStep(e.Version.Time), Member: m.member}, now)
 		default:
 			m.renew(slot, e, m.Stamps.version(wall, e.Version.Time), now)
