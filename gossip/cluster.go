@@ -106,6 +106,9 @@ type Cluster struct {
 
 // newCluster returns a member without a port, which knows only what an earlier run has left.
 func newCluster(cfg Config, replica Replica) *Cluster {
+	if cfg.Boot == nil {
+		cfg.Boot = func() int64 { return cfg.Now().UnixNano() }
+	}
 	token := func() chan struct{} { return make(chan struct{}, 1) }
 	e, mu := &env{cfg: cfg, log: cfg.Logger, random: random.New(cfg.Random)}, new(guard)
 	e.writers.New = func() any { return new(wire.BatchWriter) }
@@ -157,9 +160,6 @@ func newCluster(cfg Config, replica Replica) *Cluster {
 func Open(cfg Config, r Replica) (*Cluster, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("open cluster: %w", err)
-	}
-	if cfg.Boot == nil {
-		cfg.Boot = func() int64 { return cfg.Now().UnixNano() }
 	}
 	cfg.rejoin = cmp.Or(cfg.rejoin, rejoinEvery)
 	c := newCluster(cfg, r)
