@@ -210,7 +210,7 @@ func Warnings(maps []MapConfig) (warnings []Warning) {
 }
 
 // risksSplitBrain reports whether m has roles and seems to hold connections, and no option protects them from the
-// cleanup of a second active host. Beside a protected map, a map without a time probably holds settings.
+// cleanup of a second active host. If another map is protected, a map without a time field probably holds settings.
 func (s Set) risksSplitBrain(m Parsed) bool {
 	protected := func(p Parsed) bool { return p.IdleTimeout > 0 || p.Refresh > 0 || p.Timer > 0 }
 	updates, deletes := m.policies()

@@ -51,7 +51,7 @@ func (b *builder) addParts(path string, l layout.Layout, offset int) {
 	if l.Kind == layout.Array && l.Count > 0 {
 		before := len(b.words)
 		b.addParts(path+"[0]", *l.Element, offset)
-		// The second struct shows the distance between all. An array of numbers has no parts: __u8[16] may become __u32[4].
+		// The second element's offset gives the array's stride. An array of numbers has no parts: __u8[16] may become __u32[4].
 		if l.Count > 1 && len(b.words) > before {
 			b.add(path+"[1]", offset+8*l.Element.Bytes)
 		}
