@@ -212,7 +212,7 @@ func TestExpireIsRefused(t *testing.T) {
 		{[]string{"a=id:1,expire=1h"}, 0, 0},
 		{[]string{"a=id:1,expire=1h", "b=id:2,expire=1h"}, 0, 0},
 		{[]string{"a=id:1,expire=1h,deletes=newest"}, 1, 0},
-		{[]string{"a=id:1,expire=1h,apply=takeover"}, 1, 0},
+		{[]string{"a=id:1,expire=1h,apply=takeover"}, 2, 0}, // The second warning is about a split brain.
 		{[]string{"a=id:1,expire=1h", "b=id:2,deletes=newest,timer=5m,expire=10m"}, 1, 0},
 		{[]string{"a=id:1,expire=1h", "b=id:2,keeps=a=key"}, 1, 1}, // b has no expire
 		{[]string{"a=id:1", "b=id:2,expire=1h,keeps=a=key"}, 2, 1},

@@ -106,6 +106,7 @@ func TestTakeoverIntoLists(t *testing.T) {
 			}
 			all := cpus * used
 			packetsFor(t, standby, 1) // a rehearsal wants a program that uses the map
+			packetsFor(t, active, 1)
 			for cpu := range cpus {
 				active.insert(t, cpu, cpu*used, (cpu+1)*used)
 			}
