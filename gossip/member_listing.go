@@ -9,7 +9,7 @@ import (
 // A dead member has departed if a seed's name listed it and no longer does. That holds only for a name that
 // lists all hosts, and some name servers answer with a sample. So the last answer that listed the dead member must
 // have listed all long-standing members, too. A member is long-standing if an earlier answer listed it, if it had run for
-// listingLag, or if it is as old as the dead member.
+// listingLag, or if it started no later than one round of lookups after the dead member.
 //
 // Members that are gone and unlisted by now do not count, because a pool that shrinks drops its hosts one by one.
 
@@ -57,7 +57,7 @@ func (ro *roster) listingsLocked() listings {
 
 // authority returns the seed whose name can prove the member's departure; empty if there is none.
 func (ls listings) authority(r *member) string {
-	if r.listing == nil || r.listing.addrs != nil && ls.oldestOmitted(r.listing) <= r.Start {
+	if r.listing == nil || r.listing.addrs != nil && ls.oldestOmitted(r.listing) <= r.Start+int64(retryMax) {
 		return ""
 	}
 	return r.listing.seed

@@ -143,7 +143,7 @@ type savedMember struct {
 	State   string    `json:"state"`
 	Since   time.Time `json:"since"`
 	Removed bool      `json:"removed,omitempty"`
-	// ListedBy is listings.authority.
+	// ListedBy is the seed whose name listed this member together with all others.
 	ListedBy string `json:"listed_by,omitempty"`
 }
 

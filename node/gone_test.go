@@ -207,10 +207,33 @@ func TestSampleProvesNoDeparture(t *testing.T) {
 	}
 }
 
+// TestFirstSampleProvesNoDeparture covers hosts that start together, when the only answers with the older one omit the younger one.
+func TestFirstSampleProvesNoDeparture(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, h := newFleet(t, 2)
+		start := func(index int) *fleetHost {
+			o := &fleetHost{p.prepareLasting(index), p}
+			o.config.Join = h[0].config.Join
+			o.up()
+			pass(time.Second)
+			return o
+		}
+		older, younger := start(p.made), start(p.made+1)
+		older.list(true)
+		pass(12 * time.Second)
+		older.list(false)
+		younger.list(true)
+		older.down(true)
+		pass(40 * time.Second)
+		wantGone(t, "after two samples", "n2 dead", h...)
+	})
+}
+
 // TestChangingPoolProvesDepartures: a name still counts as complete if it lists a new host late, and drops hosts before they die.
 func TestChangingPoolProvesDepartures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, h := newFleet(t, 4)
+		pass(time.Minute) // An answer that omits one of the first hosts looks like a sample.
 		late := &fleetHost{p.prepareLasting(p.made), p}
 		late.config.Join = h[0].config.Join
 		late.up()
