@@ -102,7 +102,7 @@ FIRST_TESTS = $(shell grep -hoP -m1 '^func \K(?!($(call either,TestMain $(LONG_T
 RACE = $(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -race -short
 test-race:
 	@$(RACE) -run $(call exactly,$(FIRST_TESTS)) ./node ./gossip
-	@$(RACE) ./gossip/internal/... ./gossip/simnet ./gossip/transport ./gossip/wire ./mapwatch ./api ./internal/...
+	@$(RACE) ./gossip/internal/... ./gossip/simnet ./gossip/transport ./gossip/wire ./mapwatch ./mapwatch/internal/... ./api ./internal/...
 
 test-hooks: # every test of the hooks, in two guests of one core each; test/cmd/kernels/suite.go says of which ones only a sample
 	$(GO) run ./test/cmd/kernels -suites gate -kernels 6.12 -preempt full
@@ -206,7 +206,7 @@ generate: ## make the BPF objects and their Go loaders again, from bpf/
 	if [ -n "$${missing:-}" ]; then \
 		echo "installing$$missing: needed to make BPF objects from C"; \
 		$(INSTALL) $$missing >/dev/null; fi
-	$(GO) generate ./mapwatch ./test/drive ./test/stage ./test/ways ./test/cmd/gateway ./test/cmd/balancer ./test/cmd/bench ./test/nat
+	$(GO) generate ./mapwatch/... ./test/drive ./test/stage ./test/ways ./test/cmd/gateway ./test/cmd/balancer ./test/cmd/bench ./test/nat
 
 generated: generate # what is committed is what the sources give
 	@changed=$$(git status --porcelain -- mapwatch test/drive test/stage test/ways/ways_bpfel* test/cmd/gateway test/cmd/balancer test/cmd/bench/firewall_bpfel* test/nat); test -z "$$changed" || { echo "generated files differ:"; echo "$$changed"; exit 1; }

@@ -57,11 +57,11 @@
 
 /*
  * This value in watched is no slot. It marks a map that only the agent writes,
- * so that the programs learn its process. ABI with mapwatch/writer.go.
+ * so that the programs learn its process. ABI with mapwatch/internal/capture/writer.go.
  */
 #define SLOT_OWN 0xffffffff
 
-/* ABI with mapwatch/capture.go. */
+/* ABI with mapwatch/internal/capture/capture.go. */
 struct counts {
 	__u64 captured;
 	__u64 own;
@@ -154,7 +154,7 @@ struct {
 /*
  * Which scratch of a hook is in use on this CPU: the first, the second.
  * overruns counts runs that found none. Like recursion_misses, they are counted
- * for all maps, watched or not. ABI with mapwatch/capture.go.
+ * for all maps, watched or not. ABI with mapwatch/internal/capture/capture.go.
  */
 struct busy {
 	__u32 first;

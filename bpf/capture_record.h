@@ -2,7 +2,7 @@
 
 /*
  * Writes the record of a change to the ring, for the programs of capture.bpf.c.
- * mapwatch/record.go reads it.
+ * mapwatch/internal/capture/record.go reads it.
  */
 
 #pragma once
@@ -25,12 +25,12 @@ enum kind {
 	KIND_EVICTED = 5, /* key follows; an LRU map evicted it */
 };
 
-/* The bits of record.flags above enum source. ABI with mapwatch/record.go. */
+/* The bits of record.flags above enum source. ABI with mapwatch/internal/capture/record.go. */
 #define RECORD_NAMED 4	  /* the name of the process follows */
 #define RECORD_THREAD 8	  /* the thread in pid_tgid wrote; it is not 0 */
 #define RECORD_SOFTIRQ 16 /* a softirq of this CPU wrote; neither bit: unknown */
 
-/* A kernel function that programs attach to. ABI with mapwatch/hook.go. */
+/* A kernel function that programs attach to. ABI with mapwatch/internal/capture/hook.go. */
 enum hook {
 	HOOK_HASH_UPDATE = 0,
 	HOOK_HASH_DELETE = 1,
@@ -56,7 +56,7 @@ enum hook {
 /*
  * The head of a record in the ring. After it come key_bytes of key, value_bytes
  * of value and, with RECORD_NAMED, COMM_BYTES of the process's name. Numbers
- * have the native byte order. ABI with mapwatch/record.go.
+ * have the native byte order. ABI with mapwatch/internal/capture/record.go.
  */
 struct record {
 	__u64 captured_ns; /* CLOCK_BOOTTIME */

@@ -87,7 +87,7 @@ struct bpf_tramp_run_ctx {
 
 /*
  * Per-CPU variables of the kernel. The loader accepts only the type void;
- * mapwatch/ksym.go replaces the references by typed ones.
+ * mapwatch/internal/capture/ksym.go replaces the references by typed ones.
  */
 extern void bpf_prog_active __ksym __weak;
 extern void __preempt_count __ksym __weak;

@@ -28,7 +28,7 @@
 #include <bpf/bpf_core_read.h>
 #include <bpf/bpf_helpers.h>
 
-/* ABI with mapwatch/inflight.go. */
+/* ABI with mapwatch/internal/capture/inflight.go. */
 #define FUNCTIONS 32 /* most hooked functions */
 #define IMAGES 64     /* most images that they have at a time */
 

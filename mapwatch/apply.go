@@ -46,7 +46,7 @@ func (m *hostMap) Apply(ops []Op) {
 	}
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	if m.closed || !m.host.writer.write(func() { m.applyAll(ops) }) {
+	if m.closed || !m.host.write(func() { m.applyAll(ops) }) {
 		for i := range ops {
 			ops[i].Err = errClosed(verbOf(ops[i]), m.shape)
 		}

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // programInfo is the start of struct bpf_prog_info.
@@ -175,7 +176,7 @@ type codeFacts struct {
 
 func readCodeFacts() (*codeFacts, error) {
 	f := &codeFacts{names: make(map[uint64]string)}
-	file, err := os.Open(kallsymsPath)
+	file, err := os.Open(sys.KallsymsPath)
 	if err != nil {
 		return nil, err
 	}
@@ -197,7 +198,7 @@ func readCodeFacts() (*codeFacts, error) {
 		}
 	}
 	if f.callBase == 0 {
-		return nil, fmt.Errorf("%w: %s hides the addresses of functions from this process: %s", ErrPermission, kallsymsPath, toSeeAddresses())
+		return nil, fmt.Errorf("%w: %s hides the addresses of functions from this process: %s", ErrPermission, sys.KallsymsPath, sys.KallsymsRemedy())
 	}
 	f.findInterfaces()
 	return f, nil
@@ -215,7 +216,7 @@ func (f *codeFacts) findInterfaces() {
 		if kernel.TypeByName(name, &in) != nil {
 			return 0, false
 		}
-		bits, found := offsetOf(in, member)
+		bits, found := sys.OffsetOf(in, member)
 		return bits / 8, found
 	}
 	for _, p := range []struct{ in, member, to string }{
@@ -234,28 +235,6 @@ func (f *codeFacts) findInterfaces() {
 		buffer, _ := find("sk_buff", "cb")
 		f.pointers[code.Pointer{In: "sk_buff", At: buffer + at}] = code.Metadata
 	}
-}
-
-// offsetOf returns how many bits a member is behind the beginning. It also searches anonymous structs and unions.
-func offsetOf(in btf.Type, name string) (bits int, found bool) {
-	var members []btf.Member
-	switch t := btf.UnderlyingType(in).(type) {
-	case *btf.Struct:
-		members = t.Members
-	case *btf.Union:
-		members = t.Members
-	}
-	for _, m := range members {
-		if m.Name == name {
-			return int(m.Offset), true
-		}
-		if m.Name == "" {
-			if bits, found := offsetOf(m.Type, name); found {
-				return int(m.Offset) + bits, true
-			}
-		}
-	}
-	return 0, false
 }
 
 // program returns what package code wants to know of a program.

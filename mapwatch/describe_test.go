@@ -20,7 +20,7 @@ func TestDescribeGlobals(t *testing.T) {
 	need.Root(t)
 	dir := need.BPFFS(t)
 	h := openHost(t)
-	program, err := ebpf.LoadCollectionSpec("capture_bpfel.o")
+	program, err := ebpf.LoadCollectionSpec("internal/capture/capture_bpfel.o")
 	if err != nil {
 		t.Fatal(err)
 	}

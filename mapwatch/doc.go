@@ -14,9 +14,8 @@
 // of this machine; package fake has one in memory; package conformance tests
 // that both keep the contracts.
 //
-// The way of a change: a hook in bpf/capture.bpf.c writes a record to the ring
-// (record.go, ring.go), ringLoop reads it (ring_loop.go) and adds a Change to the
-// next Batch (batch.go), which hookWatch delivers (hook_watch.go).
+// Package bpfmap declares the plain data, such as [Shape] and [Change]. Package internal/capture
+// has the hooks, and explains how a write becomes a Change.
 //
 // # Which maps
 //
@@ -39,7 +38,7 @@
 // To open a pin, a process needs the right to read and write the file, and
 // CAP_BPF where the kernel asks for it. To open a map by id: or name:, it needs
 // CAP_SYS_ADMIN. Hooks need CAP_BPF and CAP_PERFMON; before Linux 5.12 also
-// CAP_SYSLOG (or a file that has what it is for, see kallsymsCopy), and
+// CAP_SYSLOG (or a file that has what it is for, see internal/capture/ksym.go), and
 // CAP_SYS_RESOURCE if RLIMIT_MEMLOCK is low. A pinned capture
 // (Options.Pins) needs a writable directory on a BPF file system.
 //
@@ -102,7 +101,7 @@
 // Apply can evict an element that is in use on this host.
 //
 // HAZARD: the hooks recognise our own writes by the thread that is in Map.Apply
-// (writer.go), which must therefore not send a packet or run a program that calls
+// (capture.Writer), which must therefore not send a packet or run a program that calls
 // a map's functions. (The one of bpf/inplace.bpf.c only looks up.) If a foreign
 // fentry or fexit program writes a watched map from inside our apply, the write
 // counts as ours until the next scan.

@@ -1,7 +1,6 @@
 package mapwatch
 
 import (
-	"bytes"
 	"encoding/binary"
 	"slices"
 )
@@ -10,32 +9,9 @@ import (
 // key. struct bpf_lpm_trie_key begins with a u32 in the host's byte order.
 const prefixBytes = 4
 
-// Canonical returns a copy of key as Map.Scan and Change have it: in the key of
-// an LPM trie, the bits after the prefix are zero. Keys of other types do not
-// change.
-func (s Shape) Canonical(key []byte) []byte {
-	own := bytes.Clone(key)
-	s.canonical(own)
-	return own
-}
-
-// canonical is Canonical in place. The kernel stores the bits after the prefix
-// but ignores them, so one key can have several forms.
-func (s Shape) canonical(key []byte) {
-	if s.Type != TypeLPMTrie || len(key) < prefixBytes {
-		return
-	}
-	bits, data := prefixOf(key)
-	if bits >= 8*uint64(len(data)) {
-		return
-	}
-	data[bits/8] &^= 0xff >> (bits % 8)
-	clear(data[bits/8+1:])
-}
-
 // absent reports whether an element with this value counts as absent: in an
 // array, where no element can be deleted, one that is all zero.
-func (s Shape) absent(value []byte) bool {
+func absent(s Shape, value []byte) bool {
 	if !s.IsArray() || s.CPUs == 0 && !isZero(value) {
 		return false
 	}

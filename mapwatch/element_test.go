@@ -21,18 +21,18 @@ func TestCanonical(t *testing.T) {
 			want[prefixBytes+i/8] &^= 0x80 >> (i % 8)
 		}
 		same := bytes.Clone(ones)
-		Shape{Type: TypeHash, KeyBytes: 9}.canonical(same)
+		Shape{Type: TypeHash, KeyBytes: 9}.Canonicalize(same)
 		if !bytes.Equal(same, ones) {
 			t.Fatalf("the key %x of a hash map became %x", ones, same)
 		}
-		trie.canonical(ones)
+		trie.Canonicalize(ones)
 		if !bytes.Equal(ones, want) {
 			t.Errorf("%d bits: key is %x, want %x", bits, ones, want)
 		}
 	}
 	for _, odd := range [][]byte{nil, {1, 2, 3}, binary.NativeEndian.AppendUint32(nil, 0), append(binary.NativeEndian.AppendUint32(nil, 1<<32-1), 0xff)} {
 		was := bytes.Clone(odd)
-		trie.canonical(odd)
+		trie.Canonicalize(odd)
 		if !bytes.Equal(was, odd) {
 			t.Errorf("%x became %x", was, odd)
 		}
@@ -42,14 +42,14 @@ func TestCanonical(t *testing.T) {
 func TestAbsent(t *testing.T) {
 	array, hash := Shape{Type: TypeArray}, Shape{Type: TypeHash}
 	for _, value := range [][]byte{nil, {0}, make([]byte, 100)} {
-		if !array.absent(value) || hash.absent(value) {
-			t.Errorf("zeros of %d bytes: absent is %t in an array and %t in a hash map", len(value), array.absent(value), hash.absent(value))
+		if !absent(array, value) || absent(hash, value) {
+			t.Errorf("zeros of %d bytes: absent is %t in an array and %t in a hash map", len(value), absent(array, value), absent(hash, value))
 		}
 	}
 	for i := range 20 {
 		value := make([]byte, 20)
 		value[i] = 1
-		if array.absent(value) {
+		if absent(array, value) {
 			t.Errorf("byte %d is set, and the element absent", i)
 		}
 	}

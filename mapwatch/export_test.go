@@ -3,15 +3,16 @@
 package mapwatch
 
 import (
-	"errors"
 	"sync/atomic"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/btf"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // RHash is BPF_MAP_TYPE_RHASH.
-const RHash = ebpf.MapType(typeRHash)
+const RHash = ebpf.MapType(sys.TypeRHash)
 
 // WithoutBatches makes m assume that the kernel has no batch operations for
 // writes, as before 5.6.
@@ -33,7 +34,7 @@ var sharedKernelBTF = btf.NewCache()
 
 // ShareKernelBTF makes h reuse the kernel's types that other tests have parsed. Parsing them is half the time of a
 // Watch under emulation.
-func ShareKernelBTF(h *Host) { h.kernelBTF = sharedKernelBTF }
+func ShareKernelBTF(h *Host) { h.capture.KernelBTF = sharedKernelBTF }
 
 // Descriptor returns the file descriptor of an open map.
 func Descriptor(m Map) int { return m.(*hostMap).m.FD() }
@@ -70,20 +71,5 @@ func RefuseWrites(m Map, refuse func(key []byte) error) *atomic.Int64 {
 	return refused
 }
 
-// AbandonWatch ends a watch with hooks as kill -9 of its process does: it only
-// closes the descriptors.
-func AbandonWatch(w Watch) {
-	h := w.(*hookWatch)
-	h.close.Do(func() {
-		close(h.quit)
-		h.wake()
-		<-h.ended
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		h.closed = true
-		h.closeErr = h.capture.Close()
-		if h.pins != nil {
-			h.closeErr = errors.Join(h.closeErr, h.pins.Close())
-		}
-	})
-}
+// AbandonWatch ends a watch with hooks as kill -9 of its process does.
+func AbandonWatch(w Watch) { w.(*hookWatch).Abandon() }

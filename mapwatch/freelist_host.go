@@ -8,6 +8,8 @@ import (
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // hostFreeList is a FreeList of a Host. No hook watches such maps, so any thread may write them.
@@ -85,7 +87,7 @@ func (l *hostFreeList) call(verb string, command uintptr, value []byte) error {
 	}
 	var err error
 	for tries := range busyTries + 1 {
-		if err = bpfElement(command, l.m.m.FD(), nil, value, 0); !transient(err) {
+		if err = sys.Element(command, l.m.m.FD(), nil, value, 0); !transient(err) {
 			break
 		}
 		pauseBusy(tries)

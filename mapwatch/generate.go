@@ -1,12 +1,10 @@
 package mapwatch
 
-// The object and its loader are committed, so building needs no clang. One
+// The objects and their loaders are committed, so building needs no clang. One
 // object serves every little-endian machine: the programs read their arguments
 // from the trampoline's context and not from registers. clang is fixed to one
 // major version, so that generating again changes nothing. The include path
 // only leads to asm/types.h, which is the same on all of these machines.
-
-//go:generate go run github.com/cilium/ebpf/cmd/bpf2go -cc clang-14 -strip llvm-strip-14 -target bpfel -no-global-types capture ../bpf/capture.bpf.c -- -mcpu=v3 -Wall -Wextra -Wno-unused-parameter -Werror -idirafter /usr/include/x86_64-linux-gnu
 
 // The program that writes elements in place.
 
@@ -51,11 +49,3 @@ package mapwatch
 // The program that reads the clocks of programs.
 
 //go:generate go run github.com/cilium/ebpf/cmd/bpf2go -cc clang-14 -strip llvm-strip-14 -target bpfel -no-global-types clocks ../bpf/clocks.bpf.c -- -mcpu=v3 -Wall -Wextra -Wno-unused-parameter -Werror -idirafter /usr/include/x86_64-linux-gnu
-
-// The program that tells whether calls of hooked functions are in progress.
-
-//go:generate go run github.com/cilium/ebpf/cmd/bpf2go -cc clang-14 -strip llvm-strip-14 -target bpfel -no-global-types inflight ../bpf/inflight.bpf.c -- -mcpu=v3 -Wall -Wextra -Wno-unused-parameter -Werror -idirafter /usr/include/x86_64-linux-gnu
-
-// Programs that only tests load.
-
-//go:generate go run github.com/cilium/ebpf/cmd/bpf2go -cc clang-14 -strip llvm-strip-14 -target bpfel -tags guest -output-suffix _test -no-global-types writers testdata/writers.bpf.c -- -mcpu=v3 -Wall -Wextra -Wno-unused-parameter -Werror -idirafter /usr/include/x86_64-linux-gnu

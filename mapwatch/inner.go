@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // Inner implements Kernel. To open what it returns, a process needs
@@ -123,7 +125,7 @@ func readOuter(fd, keyBytes, maxEntries int) (ids []uint32, err error) {
 	var key []byte // nil: before the first one
 	next, value := make([]byte, keyBytes), make([]byte, 4)
 	for range maxEntries { // if a program deletes a key at the same time, the kernel begins again
-		if err := bpfElement(unix.BPF_MAP_GET_NEXT_KEY, fd, key, next, 0); errors.Is(err, unix.ENOENT) {
+		if err := sys.Element(unix.BPF_MAP_GET_NEXT_KEY, fd, key, next, 0); errors.Is(err, unix.ENOENT) {
 			break
 		} else if err != nil {
 			return nil, fmt.Errorf("read keys of the outer map: %w", err)

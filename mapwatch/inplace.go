@@ -13,6 +13,7 @@ import (
 	"github.com/cilium/ebpf/asm"
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -60,7 +61,7 @@ func openInPlace(m *hostMap, value layout.Layout) (*inPlace, error) {
 	case s.ValueBytes > operationValueBytes:
 		return nil, fmt.Errorf("%w: its values have %d bytes, and more than %d are too many", ErrUnsupported, s.ValueBytes, operationValueBytes)
 	}
-	if err := prepareLoad(); err != nil {
+	if err := sys.PrepareLoad(); err != nil {
 		return nil, err
 	}
 	spec, err := loadInplace()
@@ -75,11 +76,11 @@ func openInPlace(m *hostMap, value layout.Layout) (*inPlace, error) {
 	})
 	keyRoom, valueRoom := roundUp(s.KeyBytes), roundUp(s.ValueBytes)
 	err = errors.Join(
-		setVariable(spec, inplaceVarKeyRoom, uint32(keyRoom)),
-		setVariable(spec, inplaceVarValueRoom, uint32(valueRoom)),
-		setVariable(spec, inplaceVarValueBytes, uint32(s.ValueBytes)),
-		setVariable(spec, inplaceVarLockAt, lockOf(value)),
-		setVariable(spec, inplaceVarPercpu, uint32(min(s.CPUs, 1))),
+		sys.SetVariable(spec, inplaceVarKeyRoom, uint32(keyRoom)),
+		sys.SetVariable(spec, inplaceVarValueRoom, uint32(valueRoom)),
+		sys.SetVariable(spec, inplaceVarValueBytes, uint32(s.ValueBytes)),
+		sys.SetVariable(spec, inplaceVarLockAt, lockOf(value)),
+		sys.SetVariable(spec, inplaceVarPercpu, uint32(min(s.CPUs, 1))),
 		spec.Variables[inplaceVarSealed].Set(sealed),
 	)
 	if err != nil {
@@ -100,18 +101,18 @@ func explainNoInPlace(s Shape, value layout.Layout, err error) error {
 	var verifier *ebpf.VerifierError
 	refused := errors.As(err, &verifier)
 	// Without CAP_PERFMON, the verifier also follows branches that are never taken.
-	if missing, _ := missingCapabilities(); len(missing) > 0 && (refused || errors.Is(err, unix.EPERM)) {
+	if missing, _ := sys.MissingCapabilities(); len(missing) > 0 && (refused || errors.Is(err, unix.EPERM)) {
 		return fmt.Errorf("%w: run with %s", ErrPermission, strings.Join(missing, " and "))
 	}
 	switch {
-	case s.CPUs > 0 && lacksHelper(asm.FnMapLookupPercpuElem):
+	case s.CPUs > 0 && sys.LacksHelper(asm.FnMapLookupPercpuElem):
 		return fmt.Errorf("%w: before Linux 5.19, programs cannot write the value of another CPU", ErrUnsupported)
 	case refused && !value.Known():
 		return fmt.Errorf("%w: its values may have a lock, a timer or a pointer of the kernel, and their types are not known: run with CAP_SYS_ADMIN or, since Linux 5.13, CAP_PERFMON, or name the object file that the map was loaded from (types): %w", ErrUnsupported, err)
 	case errors.Is(err, unix.EPERM):
-		return errNoBPF()
+		return sys.ExplainNoBPF()
 	}
-	return cmp.Or(explainSELinux(err), fmt.Errorf("%w: load the program: %w", ErrUnsupported, err))
+	return cmp.Or(sys.ExplainSELinux(err), fmt.Errorf("%w: load the program: %w", ErrUnsupported, err))
 }
 
 // lockOf returns where a value has its bpf_spin_lock, or noLock.
@@ -181,7 +182,7 @@ func (p *inPlace) write(ops []Op) (absent []int, err error) {
 // it.
 func (m *hostMap) closedToUs() error {
 	// This call has no key, so it fails in any case: with EPERM for such a map.
-	if err := bpfElement(unix.BPF_MAP_UPDATE_ELEM, m.m.FD(), nil, nil, updateAny); errors.Is(err, unix.EPERM) {
+	if err := sys.Element(unix.BPF_MAP_UPDATE_ELEM, m.m.FD(), nil, nil, updateAny); errors.Is(err, unix.EPERM) {
 		return m.explain("update", err)
 	}
 	return nil

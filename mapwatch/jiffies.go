@@ -11,6 +11,8 @@ import (
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // Jiffies says how programs on this host count jiffies.
@@ -29,7 +31,7 @@ const jiffiesWindow = 100 * time.Millisecond
 // A busy host can count late and then catch up, so that one window has too many jiffies or too
 // few. Therefore two in a row must agree.
 func ReadJiffies() (Jiffies, error) {
-	if err := prepareLoad(); err != nil {
+	if err := sys.PrepareLoad(); err != nil {
 		return Jiffies{}, fmt.Errorf("read jiffies: %w", err)
 	}
 	clocks, err := openClocks()
@@ -61,16 +63,16 @@ func openClocks() (*ebpf.Collection, error) {
 	c, err := ebpf.NewCollection(spec)
 	switch {
 	case errors.Is(err, unix.EPERM):
-		return nil, errNoBPF()
+		return nil, sys.ExplainNoBPF()
 	case err != nil:
-		return nil, cmp.Or(explainSELinux(err), fmt.Errorf("%w: load the program: %w", ErrUnsupported, err))
+		return nil, cmp.Or(sys.ExplainSELinux(err), fmt.Errorf("%w: load the program: %w", ErrUnsupported, err))
 	}
 	return c, nil
 }
 
 // readClocks runs the program of bpf/clocks.bpf.c.
 func readClocks(c *ebpf.Collection) (j Jiffies, err error) {
-	if _, err := c.Programs[clocksProgReadClocks].Run(&ebpf.RunOptions{Data: make([]byte, packetBytes)}); err != nil {
+	if _, err := c.Programs[clocksProgReadClocks].Run(&ebpf.RunOptions{Data: make([]byte, sys.PacketBytes)}); err != nil {
 		return j, fmt.Errorf("run the program: %w", err)
 	}
 	return j, errors.Join(c.Variables[clocksVarClocksJiffies].Get(&j.Now), c.Variables[clocksVarClocksNs].Get(&j.Monotonic))

@@ -6,11 +6,13 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/test/caps"
 )
 
 func TestReadJiffies(t *testing.T) {
 	var j Jiffies
-	must(t, withCapabilities(t, func() (err error) { j, err = ReadJiffies(); return err }, append(olderKernels(t), unix.CAP_BPF)...))
+	must(t, caps.With(t, func() (err error) { j, err = ReadJiffies(); return err }, append(caps.OfOlderKernels(t), unix.CAP_BPF)...))
 	if j.Hz != 250 { // Debian's kernels
 		t.Errorf("%+v", j)
 	}

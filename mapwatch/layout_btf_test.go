@@ -92,14 +92,14 @@ func countLayouts(l layout.Layout) int {
 
 // TestFileLayouts reads the types of a map from the object file that declares it.
 func TestFileLayouts(t *testing.T) {
-	key, value, err := FileLayouts("capture_bpfel.o", "counters")
+	key, value, err := FileLayouts("internal/capture/capture_bpfel.o", "counters")
 	if err != nil || key.Bytes != 4 || value.Type != "struct counts" {
 		t.Errorf("key %+v, value %+v, %v", key, value, err)
 	}
 	if _, err := value.Find("captured"); err != nil {
 		t.Error(err)
 	}
-	if _, _, err := FileLayouts("capture_bpfel.o", "flows"); err == nil || !strings.Contains(err.Error(), "but .bss, .rodata, busy, counters") {
+	if _, _, err := FileLayouts("internal/capture/capture_bpfel.o", "flows"); err == nil || !strings.Contains(err.Error(), "but .bss, .rodata, busy, counters") {
 		t.Errorf("a map that the file does not have: %v", err)
 	}
 	if _, _, err := FileLayouts("layout_btf_test.go", "flows"); err == nil {

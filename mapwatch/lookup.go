@@ -5,6 +5,8 @@ package mapwatch
 import (
 	"encoding/binary"
 	"errors"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // ABI with bpf/lookup.bpf.c.
@@ -76,9 +78,9 @@ func openLookups(m *hostMap) (*operations, error) {
 		return nil, err
 	}
 	err = errors.Join(
-		prepareLoad(),
-		setVariable(spec, lookupVarKeyRoom, uint32(roundUp(s.KeyBytes))),
-		setVariable(spec, lookupVarValueBytes, uint32(s.ValueBytes)),
+		sys.PrepareLoad(),
+		sys.SetVariable(spec, lookupVarKeyRoom, uint32(roundUp(s.KeyBytes))),
+		sys.SetVariable(spec, lookupVarValueBytes, uint32(s.ValueBytes)),
 	)
 	if err != nil {
 		return nil, err

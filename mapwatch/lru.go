@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"github.com/cilium/ebpf"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // lruFreeTarget is LOCAL_FREE_TARGET in the kernel's bpf_lru_list.c.
@@ -43,7 +45,7 @@ func lruEvictsFrom(maxEntries, cpus int, ownLists, scaled bool) int {
 // lruScales reports whether this kernel scales the target with the size of a map. No version says
 // so, because distributions have the change in older kernels, too. So it asks the kernel.
 func lruScales() (bool, error) {
-	if err := prepareLoad(); err != nil {
+	if err := sys.PrepareLoad(); err != nil {
 		return false, err
 	}
 	var thread pinnedThread // each CPU has lists of its own

@@ -10,6 +10,8 @@ import (
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // ABI with bpf/lists.bpf.c.
@@ -29,7 +31,7 @@ type listCounter struct {
 }
 
 func openListCounter(cpus int) (*listCounter, error) {
-	if err := prepareKernelReads(); err != nil {
+	if err := sys.PrepareKernelReads(); err != nil {
 		return nil, err
 	}
 	spec, err := loadLists()
@@ -37,7 +39,7 @@ func openListCounter(cpus int) (*listCounter, error) {
 		return nil, err
 	}
 	cpus = min(cpus, listsLimit)
-	if err := setVariable(spec, listsVarCpus, uint32(cpus)); err != nil {
+	if err := sys.SetVariable(spec, listsVarCpus, uint32(cpus)); err != nil {
 		return nil, err
 	}
 	c := &listCounter{counts: make([]byte, 4*cpus)}

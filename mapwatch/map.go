@@ -76,7 +76,7 @@ func (m *hostMap) Lookup(key []byte) ([]byte, error) {
 	value := make([]byte, m.shape.ElementBytes())
 	err := m.read(key, value)
 	switch {
-	case err == nil && !m.shape.absent(value):
+	case err == nil && !absent(m.shape, value):
 		return value, nil
 	case err == nil, errors.Is(err, unix.ENOENT):
 		return nil, &missingKey{bytes.Clone(cut(key)), m.shape.Target}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // describeType returns the name that bpftool prints for a map type, and why
@@ -77,7 +79,7 @@ func describeType(mapType uint32) (name, reason string) {
 		return "ringbuf", stream
 	case unix.BPF_MAP_TYPE_USER_RINGBUF:
 		return "user_ringbuf", stream
-	case typeRHash:
+	case sys.TypeRHash:
 		return TypeRHash, ""
 	case typeInsnArray:
 		return "insn_array", "its values are places in the code of a program of this host"
@@ -91,7 +93,6 @@ func describeType(mapType uint32) (name, reason string) {
 const (
 	typeArena     = 33
 	typeInsnArray = 34
-	typeRHash     = 35 // Linux 7.2
 )
 
 const (

@@ -2,44 +2,10 @@ package mapwatch
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
-)
-
-// Sentinel errors. The error that wraps one says what was tried and what the
-// user can do.
-var (
-	// ErrNotFound: the map has no such key, or the host has no such map.
-	ErrNotFound = errors.New("not found")
-	// ErrNotMap: the pinned object is not a map.
-	ErrNotMap = errors.New("not a BPF map")
-	// ErrType: values of this map type mean nothing on another host, or the
-	// type is not supported yet.
-	ErrType = errors.New("map type cannot be replicated")
-	// ErrFull: the map has max_entries elements (E2BIG, ENOSPC), or it is an
-	// array without this index.
-	ErrFull = errors.New("map is full")
-	// ErrFrozen: the map refuses writes from user space (EPERM after
-	// BPF_MAP_FREEZE, or a BPF_F_RDONLY map).
-	ErrFrozen = errors.New("map is frozen")
-	// ErrGone: the handle no longer leads to a map.
-	ErrGone = errors.New("map is gone")
-	// ErrBusy: the kernel refused for now (EBUSY, EDEADLK, ETIMEDOUT, EAGAIN).
-	// Retry later.
-	ErrBusy = errors.New("map is busy")
-	// ErrPermission: a capability is missing, or the lockdown policy forbids
-	// it.
-	ErrPermission = errors.New("not permitted")
-	// ErrUnsupported: this kernel cannot do it.
-	ErrUnsupported = errors.New("not supported by this kernel")
-	// ErrInUse: another Watch, in this process or another one, uses the same
-	// Options.Pins.
-	ErrInUse = errors.New("in use")
-	// ErrTarget: the text of the target is malformed.
-	ErrTarget = errors.New("malformed target")
 )
 
 // Kernel is the kernel of one host, as far as replication needs it. Host is the
@@ -201,27 +167,6 @@ type Map interface {
 	Close() error
 }
 
-// Shape describes a map. It does not change while the map is open.
-type Shape struct {
-	Target     string // as passed to Open
-	ID         uint32 // the kernel's number for this map
-	Name       string // the kernel's name, at most 15 bytes
-	Type       string // as bpftool prints it: "hash"
-	KeyBytes   int
-	ValueBytes int // as a program sees a value
-	MaxEntries int
-	// EvictsFrom is for types that evict (Evicts): while there are fewer elements,
-	// an insertion evicts none. 0: it can evict one at any time. The kernel evicts
-	// before it has MaxEntries elements, see lruEvictsFrom.
-	EvictsFrom int
-	// CPUs is not 0 for per-CPU types: how many values an element has, one for
-	// each possible CPU of this host. See Slot.
-	CPUs int
-	// ListEntries is not 0 for an LRU map with BPF_F_NO_COMMON_LRU: how many elements the list of each
-	// possible CPU holds. An insertion uses only the list of the CPU that it runs on. See Host.CPUs.
-	ListEntries int
-}
-
 // CPUs counts the CPUs of a host.
 type CPUs struct {
 	Possible  int   // per-CPU maps and lists are made for these
@@ -229,62 +174,6 @@ type CPUs struct {
 	Reachable int   // Map.Apply can insert on these: the cpuset and the affinity of the process allow them
 	Err       error // why the process cannot choose its CPU; Reachable is then 1
 }
-
-// ElementBytes returns the size of what Lookup, Scan and Apply have as the
-// value of an element. In a per-CPU map these are the values of all CPUs end to
-// end, each rounded up to 8 bytes, as system calls have them.
-func (s Shape) ElementBytes() int {
-	if s.CPUs == 0 {
-		return s.ValueBytes
-	}
-	return s.CPUs * roundUp(s.ValueBytes)
-}
-
-// Slot returns the part of an element's value that programs on one CPU see. In
-// maps that are not per-CPU, it is the value.
-func (s Shape) Slot(value []byte, cpu int) []byte {
-	return value[cpu*roundUp(s.ValueBytes):][:s.ValueBytes]
-}
-
-func roundUp(bytes int) int { return (bytes + 7) &^ 7 }
-
-// IsArray reports whether the map has all of its keys all the time: see TypeArray.
-func (s Shape) IsArray() bool { return s.Type == TypeArray || s.Type == TypePerCPUArray }
-
-// IsPerCPU reports whether an element has a value for each CPU.
-func (s Shape) IsPerCPU() bool {
-	return s.Type == TypePerCPUHash || s.Type == TypeLRUPerCPUHash || s.Type == TypePerCPUArray
-}
-
-// Evicts reports whether the map makes room instead of being full.
-func (s Shape) Evicts() bool { return s.Type == TypeLRUHash || s.Type == TypeLRUPerCPUHash }
-
-// Types that can be replicated; values of Shape.Type.
-const (
-	TypeHash = "hash"
-	// TypeLRUHash: evicts instead of being full. Lookup and Scan do not count
-	// as use of an element.
-	TypeLRUHash = "lru_hash"
-	// TypeArray: a key is an index, 4 bytes in the host's byte order. An
-	// element that is all zero counts as absent for Lookup, Scan and Watch;
-	// deleting an element writes zeros.
-	TypeArray = "array"
-	// TypeLPMTrie: a key is the prefix length in bits, 4 bytes in the host's
-	// byte order, and then the bytes of the prefix. In all keys that this
-	// package returns, the bits after the prefix are zero.
-	TypeLPMTrie = "lpm_trie"
-	// TypeRHash: a hash map that grows and shrinks with its content (Linux 7.2). It
-	// overwrites values in place, as an array does.
-	TypeRHash = "rhash"
-
-	// Per-CPU types: a program reads and writes the value of its own CPU, and a
-	// system call those of all CPUs. A Change has the value that a program wrote,
-	// or the first one of a system call. An element of an array is absent if all of
-	// its values are zero.
-	TypePerCPUHash    = "percpu_hash"
-	TypeLRUPerCPUHash = "lru_percpu_hash"
-	TypePerCPUArray   = "percpu_array"
-)
 
 // Op is one write of an Apply. Key must have KeyBytes, and Value must have
 // ElementBytes unless Delete is set.

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/internal/selinux"
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // Open implements Kernel. A pin needs the right to read and write its file and,
@@ -57,7 +58,7 @@ func (h *Host) Match(pattern string) ([]string, error) {
 	}
 	dir, last := path.Split(target.Path)
 	files, err := os.ReadDir(dir)
-	switch denial := notPermitted(selinux.FileDenial(err, dir, selinux.Read)); {
+	switch denial := sys.NotPermitted(selinux.FileDenial(err, dir, selinux.Read)); {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ENOTDIR):
 		return nil, nil
 	case denial != nil:
@@ -232,7 +233,7 @@ func explainID(err error) error {
 	case errors.Is(err, unix.ENOSYS):
 		return fmt.Errorf("%w: it has no bpf(2) (CONFIG_BPF_SYSCALL)", ErrUnsupported)
 	}
-	return cmp.Or(explainSELinux(err), err)
+	return cmp.Or(sys.ExplainSELinux(err), err)
 }
 
 func openName(name string, except uint32) (int, error) {
@@ -345,20 +346,20 @@ func explainPin(path string, err error) error {
 		}
 		return fmt.Errorf("%w: nothing is pinned there; load the program that owns the map%s", ErrNotFound, hintMount(path))
 	case errors.Is(err, unix.EPERM):
-		return errNoBPF()
+		return sys.ExplainNoBPF()
 	case errors.Is(err, unix.ENOSYS):
 		return fmt.Errorf("%w: it has no bpf(2) (CONFIG_BPF_SYSCALL)", ErrUnsupported)
 	case !errors.Is(err, unix.EACCES):
 		return err
 	}
-	denial := notPermitted(selinux.FileDenial(err, path, selinux.Read))
+	denial := sys.NotPermitted(selinux.FileDenial(err, path, selinux.Read))
 	info, err := os.Stat(path)
 	switch {
 	case err != nil:
 		return cmp.Or(denial, fmt.Errorf("%w: a directory of the path is closed to this user; run as root, or open it with chmod or chown", ErrPermission))
 	case info.IsDir():
 		return fmt.Errorf("%w: it is a directory; '%s/*' stands for all maps in it", ErrNotMap, strings.TrimSuffix(path, "/"))
-	case !onBPFFS(path):
+	case !sys.OnBPFFS(path):
 		return fmt.Errorf("%w: it is a file outside the BPF file system, where pins are (usually under /sys/fs/bpf)", ErrNotMap)
 	case !info.Mode().IsRegular():
 		return fmt.Errorf("%w: it is no pin (mode %s)", ErrNotMap, info.Mode())
@@ -372,19 +373,13 @@ func hintMount(path string) string {
 	for dir := path; dir != "/"; {
 		dir = dir[:max(1, strings.LastIndexByte(dir, '/'))]
 		if _, err := os.Stat(dir); err == nil {
-			if onBPFFS(dir) {
+			if sys.OnBPFFS(dir) {
 				return ""
 			}
 			return fmt.Sprintf(" (%s is not on a BPF file system; is it mounted: mount -t bpf bpf /sys/fs/bpf?)", dir)
 		}
 	}
 	return ""
-}
-
-func onBPFFS(path string) bool {
-	var fs unix.Statfs_t
-	// If the file system cannot be read, assume a BPF file system.
-	return unix.Statfs(path, &fs) != nil || uint32(fs.Type) == unix.BPF_FS_MAGIC
 }
 
 // Current implements Map. It needs the same permissions as Open. If they were

@@ -9,6 +9,8 @@ import (
 	"sync"
 
 	"github.com/cilium/ebpf"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // ABI with bpf/operations.h. Its variables and maps have the same names in each object.
@@ -19,10 +21,6 @@ const (
 
 // operationsAtOnce is how many operations one call of the kernel takes. More would not be faster.
 const operationsAtOnce = 512
-
-// packetBytes is the size of the packet that the kernel needs to run a program, also if the program
-// ignores it: that of the shortest Ethernet frame.
-const packetBytes = 64
 
 // operations runs a program that carries out operations on the elements of one map, see
 // bpf/operations.h.
@@ -86,7 +84,7 @@ func (o *operations) run(n int) error {
 		return err
 	}
 	// The program ignores the packet, but the kernel needs one.
-	_, err = o.program.Run(&ebpf.RunOptions{Data: make([]byte, packetBytes), Repeat: uint32(n)})
+	_, err = o.program.Run(&ebpf.RunOptions{Data: make([]byte, sys.PacketBytes), Repeat: uint32(n)})
 	return err
 }
 
@@ -127,3 +125,6 @@ func (o *operations) Close() error {
 	}
 	return nil
 }
+
+// roundUp pads a size to the 8-byte alignment of the arguments of our programs.
+func roundUp(bytes int) int { return (bytes + 7) &^ 7 }

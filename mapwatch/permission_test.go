@@ -20,7 +20,7 @@ import (
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
-// withCapabilities runs fn on its own thread with only these capabilities.
+// caps.With runs fn on its own thread with only these capabilities.
 func withCapabilities(t *testing.T, capabilities []int, fn func()) {
 	t.Helper()
 	done := make(chan error, 1)

@@ -14,6 +14,8 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // useRecord is struct use of bpf/programs.bpf.c.
@@ -27,7 +29,7 @@ type useRecord struct {
 func (h *Host) Programs() ([]Program, error) {
 	text, err := h.uses.read()
 	if errors.Is(err, unix.EPERM) {
-		if missing, _ := missingCapabilities(); len(missing) > 0 { // the loader's text blames RLIMIT_MEMLOCK
+		if missing, _ := sys.MissingCapabilities(); len(missing) > 0 { // the loader's text blames RLIMIT_MEMLOCK
 			err = fmt.Errorf("this process lacks %s: %w", strings.Join(missing, " and "), unix.EPERM)
 		}
 		err = fmt.Errorf("%w: %w", ErrPermission, err)
@@ -89,7 +91,7 @@ func (l *useLister) close() {
 }
 
 func attachUseIterator() (*link.Iter, error) {
-	if err := prepareKernelReads(); err != nil {
+	if err := sys.PrepareKernelReads(); err != nil {
 		return nil, err
 	}
 	var programs programsObjects

@@ -4,24 +4,44 @@ package mapwatch
 
 import (
 	"encoding/binary"
+	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"testing"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
 )
 
 // TestScanOfRHashThatChanges: while a program deletes and inserts keys, each scan
 // passes all of the others.
 func TestScanOfRHashThatChanges(t *testing.T) {
-	if !slices.Contains(typesHere(t), TypeRHash) {
+	spec := &ebpf.MapSpec{Type: RHash, Flags: unix.BPF_F_NO_PREALLOC, KeySize: 8, ValueSize: 4, MaxEntries: 1024}
+	probe, err := ebpf.NewMap(spec)
+	if errors.Is(err, unix.EINVAL) { // before Linux 7.2
 		t.Log("this kernel has no rhash")
 		return
 	}
+	must(t, err)
+	must(t, probe.Close())
+	spec.MaxEntries = 1 << 20
+	m, err := ebpf.NewMap(spec)
+	must(t, err)
+	defer m.Close()
+	h, err := OpenHost()
+	must(t, err)
+	defer h.Close()
+	info, err := bpfMapInfo(m.FD())
+	must(t, err)
+	opened, err := h.Open(fmt.Sprintf("id:%d", info.id))
+	must(t, err)
+	defer opened.Close()
+
 	const stay, change, scans = 500, 50, 50
-	h := openTestHost(t)
-	m, opened := newTypedMap(t, h, TypeRHash, 1<<20)
 	ops := make([]Op, stay+change)
 	for n := range ops {
-		ops[n] = Op{Key: typedKey(TypeRHash, uint32(n)), Value: key32(uint32(n))}
+		ops[n] = Op{Key: binary.BigEndian.AppendUint64(nil, uint64(n)), Value: binary.BigEndian.AppendUint32(nil, uint32(n))}
 	}
 	for len(ops) > 0 { // while the map grows, it refuses some
 		opened.Apply(ops)
@@ -54,8 +74,8 @@ func TestScanOfRHashThatChanges(t *testing.T) {
 	go func() {
 		changes := 0
 		for ; !stop.Load(); changes++ {
-			key := typedKey(TypeRHash, uint32(stay+changes%change))
-			_, _ = m.Delete(key), m.Put(key, key32(0))
+			key := binary.BigEndian.AppendUint64(nil, uint64(stay+changes%change))
+			_, _ = m.Delete(key), m.Put(key, uint32(0))
 		}
 		ended <- changes
 	}()

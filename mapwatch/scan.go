@@ -97,7 +97,7 @@ func (m *hostMap) keepPresent(keys, values []byte, n int) int {
 	kept := 0
 	for i := range n {
 		value := values[i*valueBytes:][:valueBytes]
-		if m.shape.absent(value) {
+		if absent(m.shape, value) {
 			continue
 		}
 		if kept < i {

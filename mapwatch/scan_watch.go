@@ -1,10 +1,11 @@
 package mapwatch
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/capture"
 )
 
 // scanWatch is the Watch of ModeScan. It has no hooks and no Changes. It only
@@ -85,7 +86,7 @@ func (w *scanWatch) Capture(int) (Mode, string) { return ModeScan, w.reason }
 func (w *scanWatch) Replace(mapIndex int, m Map) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if err := checkReplace(w.shapes, mapIndex, m.Shape()); err != nil {
+	if err := capture.CheckReplace(w.shapes, mapIndex, m.Shape()); err != nil {
 		return err
 	}
 	w.shapes[mapIndex] = m.Shape()
@@ -100,24 +101,5 @@ func (w *scanWatch) NameWriters(bool) {}
 func (w *scanWatch) Close() error {
 	w.close.Do(func() { close(w.quit) })
 	<-w.ended
-	return nil
-}
-
-// checkReplace returns an error if a map of this shape cannot replace the
-// watched map with this index.
-func checkReplace(shapes []Shape, mapIndex int, shape Shape) error {
-	if mapIndex < 0 || mapIndex >= len(shapes) {
-		return fmt.Errorf("watch map %s: index %d of %d watched maps", shape.Target, mapIndex, len(shapes))
-	}
-	old := shapes[mapIndex]
-	if shape.Type != old.Type || shape.KeyBytes != old.KeyBytes || shape.ValueBytes != old.ValueBytes {
-		return fmt.Errorf("watch map %s: it is a %s with keys of %d and values of %d bytes, the one in its place a %s with %d and %d: %w: start a new Watch",
-			shape.Target, shape.Type, shape.KeyBytes, shape.ValueBytes, old.Type, old.KeyBytes, old.ValueBytes, ErrUnsupported)
-	}
-	for i, other := range shapes {
-		if i != mapIndex && other.ID == shape.ID {
-			return fmt.Errorf("watch map %s: it is the kernel's map %d, and so is %s; name it once", shape.Target, shape.ID, other.Target)
-		}
-	}
 	return nil
 }

@@ -11,6 +11,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // TestSeccomp: if a container's filter refuses bpf(2), the error says so,
@@ -26,7 +28,7 @@ func TestSeccomp(t *testing.T) {
 		refused <- err
 	}()
 	err := <-refused
-	missing, capErr := missingCapabilities()
+	missing, capErr := sys.MissingCapabilities()
 	if capErr != nil {
 		t.Fatal(capErr)
 	}

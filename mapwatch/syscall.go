@@ -7,6 +7,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // This file calls bpf(2) directly. The eBPF library wants a Go type for each
@@ -27,63 +29,16 @@ const (
 	elemLock  = 4 // BPF_F_LOCK: take the bpf_spin_lock in the value
 )
 
-func bpfCall(command uintptr, attr unsafe.Pointer, size uintptr) (uintptr, error) {
-	for {
-		r, _, errno := unix.Syscall(unix.SYS_BPF, command, uintptr(attr), size)
-		if errno == 0 {
-			return r, nil
-		}
-		if errno != unix.EINTR {
-			return r, errno
-		}
-	}
-}
-
-type elementAttr struct {
-	fd    uint32
-	_     uint32
-	key   unsafe.Pointer
-	value unsafe.Pointer
-	flags uint64
-}
-
-func bpfElement(command uintptr, fd int, key, value []byte, flags uint64) error {
-	attr := elementAttr{
-		fd:    uint32(fd),
-		key:   unsafe.Pointer(unsafe.SliceData(key)), // nil for a nil slice
-		value: unsafe.Pointer(unsafe.SliceData(value)),
-		flags: flags,
-	}
-	_, err := bpfCall(command, unsafe.Pointer(&attr), unsafe.Sizeof(attr))
-	runtime.KeepAlive(key)
-	runtime.KeepAlive(value)
-	return err
-}
-
 func bpfLookup(fd int, key, value []byte, flags uint64) error {
-	return bpfElement(unix.BPF_MAP_LOOKUP_ELEM, fd, key, value, flags)
+	return sys.Element(unix.BPF_MAP_LOOKUP_ELEM, fd, key, value, flags)
 }
 
 // bpfWrite deletes an element, or updates it with flags.
-//
-// The call is raw: the Go runtime does not learn of it. The first ordinary call
-// of an idle process wakes the runtime's monitor thread, which then wakes up
-// every 20 µs until the process is idle again (sysmon in runtime/proc.go). So
-// all calls on the way of a single change are raw. They are short and never wait.
 func bpfWrite(fd int, op Op, flags uint64) error {
-	command, attr := uintptr(unix.BPF_MAP_DELETE_ELEM), elementAttr{fd: uint32(fd), key: unsafe.Pointer(unsafe.SliceData(op.Key))}
-	if !op.Delete {
-		command, attr.value, attr.flags = unix.BPF_MAP_UPDATE_ELEM, unsafe.Pointer(unsafe.SliceData(op.Value)), updateAny|flags
+	if op.Delete {
+		return sys.RawElement(unix.BPF_MAP_DELETE_ELEM, fd, op.Key, nil, 0)
 	}
-	for {
-		switch _, _, errno := unix.RawSyscall(unix.SYS_BPF, command, uintptr(unsafe.Pointer(&attr)), unsafe.Sizeof(attr)); errno {
-		case 0:
-			return nil
-		case unix.EINTR:
-		default:
-			return errno
-		}
-	}
+	return sys.RawElement(unix.BPF_MAP_UPDATE_ELEM, fd, op.Key, op.Value, updateAny|flags)
 }
 
 type batchAttr struct {
@@ -162,7 +117,7 @@ func bpfObjectGet(path string, flags uint32) (int, error) {
 		return -1, err
 	}
 	attr := objectAttr{path: unsafe.Pointer(text), flags: flags}
-	fd, err := bpfCall(unix.BPF_OBJ_GET, unsafe.Pointer(&attr), unsafe.Sizeof(attr))
+	fd, err := sys.BPF(unix.BPF_OBJ_GET, unsafe.Pointer(&attr), unsafe.Sizeof(attr))
 	runtime.KeepAlive(text)
 	return int(fd), err
 }
@@ -171,7 +126,7 @@ func bpfObjectGet(path string, flags uint32) (int, error) {
 // search by name opens every map of the host.
 func bpfMapByID(id uint32) (int, error) {
 	attr := struct{ id, _, flags uint32 }{id: id}
-	fd, err := bpfCall(unix.BPF_MAP_GET_FD_BY_ID, unsafe.Pointer(&attr), unsafe.Sizeof(attr))
+	fd, err := sys.BPF(unix.BPF_MAP_GET_FD_BY_ID, unsafe.Pointer(&attr), unsafe.Sizeof(attr))
 	return int(fd), err
 }
 
@@ -208,7 +163,7 @@ func bpfMapInfo(fd int) (mapInfo, error) {
 
 func bpfObjectInfo[Info mapInfo | programInfo](fd int, info *Info) error {
 	attr := infoAttr{fd: uint32(fd), length: uint32(unsafe.Sizeof(*info)), info: unsafe.Pointer(info)}
-	_, err := bpfCall(unix.BPF_OBJ_GET_INFO_BY_FD, unsafe.Pointer(&attr), unsafe.Sizeof(attr))
+	_, err := sys.BPF(unix.BPF_OBJ_GET_INFO_BY_FD, unsafe.Pointer(&attr), unsafe.Sizeof(attr))
 	runtime.KeepAlive(info)
 	return err
 }

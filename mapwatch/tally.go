@@ -14,6 +14,7 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -60,7 +61,7 @@ func openTally(m *hostMap, counters []Counter, value layout.Layout) (_ *hostTall
 	case s.Evicts():
 		return nil, fmt.Errorf("%w: an LRU map evicts elements, and nothing tells that from a program that sets the counter to zero: use a hash map", ErrUnsupported)
 	}
-	if err := prepareLoad(); err != nil {
+	if err := sys.PrepareLoad(); err != nil {
 		return nil, err
 	}
 	spec, err := loadTally()
@@ -71,10 +72,10 @@ func openTally(m *hostMap, counters []Counter, value layout.Layout) (_ *hostTall
 	keyRoom := roundUp(s.KeyBytes)
 	at, bytes := counterPlaces(counters)
 	err = errors.Join(
-		setVariable(spec, tallyVarKeyRoom, uint32(keyRoom)),
-		setVariable(spec, tallyVarLockAt, lockOf(value)),
-		setVariable(spec, tallyVarCounters, uint32(len(counters))),
-		setVariable(spec, tallyVarCpus, uint32(s.CPUs)),
+		sys.SetVariable(spec, tallyVarKeyRoom, uint32(keyRoom)),
+		sys.SetVariable(spec, tallyVarLockAt, lockOf(value)),
+		sys.SetVariable(spec, tallyVarCounters, uint32(len(counters))),
+		sys.SetVariable(spec, tallyVarCpus, uint32(s.CPUs)),
 		spec.Variables[tallyVarCounterAt].Set(at),
 		spec.Variables[tallyVarCounterBytes].Set(bytes),
 	)
@@ -114,7 +115,7 @@ func notesDir(t Target) string {
 	root := pinRoot
 	if t.Path != "" {
 		root = filepath.Dir(t.Path)
-		for onBPFFS(filepath.Dir(root)) {
+		for sys.OnBPFFS(filepath.Dir(root)) {
 			root = filepath.Dir(root)
 		}
 	}
@@ -125,9 +126,9 @@ func notesDir(t Target) string {
 func openNotes(m *hostMap, shape *ebpf.MapSpec, counters []Counter) (notes *ebpf.Map, author uint64, err error) {
 	dir := notesDir(m.target)
 	failed := func(err error) error {
-		return fmt.Errorf("the agent notes in %s what other hosts have counted, so that it knows after a restart: %w", dir, explainPins(err))
+		return fmt.Errorf("the agent notes in %s what other hosts have counted, so that it knows after a restart: %w", dir, sys.ExplainPinError(err))
 	}
-	if err := makePins(dir); err != nil {
+	if err := sys.MakePinDir(dir); err != nil {
 		return nil, 0, failed(err)
 	}
 	files, err := os.ReadDir(dir)

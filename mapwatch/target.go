@@ -7,10 +7,6 @@ import (
 	"strings"
 )
 
-// NameBytes is how many bytes of a map's name the kernel keeps
-// (BPF_OBJ_NAME_LEN without the final NUL).
-const NameBytes = 15
-
 // Target says where to find a map. Exactly one of Path, ID and Name is set.
 type Target struct {
 	Path  string // absolute path of a pin, or a pattern: see IsPattern

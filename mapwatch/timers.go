@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -53,14 +54,14 @@ func openTimers(m *hostMap, idle time.Duration, value layout.Layout) (*hostTimer
 			sealed[i] = 1
 		}
 	})
-	missing, _ := missingCapabilities()
+	missing, _ := sys.MissingCapabilities()
 	switch {
 	case timerAt < 0 && !value.Known() && len(missing) > 0:
 		return nil, fmt.Errorf("%w to read the types of its values: run with %s, or name the object file that the map was loaded from (types)", ErrPermission, strings.Join(missing, " and "))
 	case timerAt < 0:
 		return nil, fmt.Errorf("%w: its values have no struct bpf_timer: leave timer out", ErrUnsupported)
 	}
-	if err := prepareLoad(); err != nil {
+	if err := sys.PrepareLoad(); err != nil {
 		return nil, err
 	}
 	spec, err := loadTimers()
@@ -68,9 +69,9 @@ func openTimers(m *hostMap, idle time.Duration, value layout.Layout) (*hostTimer
 		return nil, fmt.Errorf("read the program: %w", err)
 	}
 	err = errors.Join(
-		setVariable(spec, timersVarValueBytes, uint32(s.ValueBytes)),
-		setVariable(spec, timersVarTimerAt, uint32(timerAt)),
-		setVariable(spec, timersVarIdleNs, uint64(idle)),
+		sys.SetVariable(spec, timersVarValueBytes, uint32(s.ValueBytes)),
+		sys.SetVariable(spec, timersVarTimerAt, uint32(timerAt)),
+		sys.SetVariable(spec, timersVarIdleNs, uint64(idle)),
 		spec.Variables[timersVarSealed].Set(sealed),
 	)
 	if err != nil {

@@ -10,6 +10,8 @@ import (
 	"sync"
 
 	"github.com/cilium/ebpf"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // ABI with bpf/armed.bpf.c.
@@ -24,7 +26,7 @@ type armedList struct {
 }
 
 func openArmed(m *hostMap, timerAt int) (*armedList, error) {
-	if err := prepareKernelReads(); err != nil {
+	if err := sys.PrepareKernelReads(); err != nil {
 		return nil, err
 	}
 	spec, err := loadArmed()
@@ -33,8 +35,8 @@ func openArmed(m *hostMap, timerAt int) (*armedList, error) {
 	}
 	s, target := m.shape, spec.Maps[armedMapTarget]
 	err = errors.Join(
-		setVariable(spec, armedVarKeyBytes, uint32(s.KeyBytes)),
-		setVariable(spec, armedVarTimerAt, uint32(timerAt)),
+		sys.SetVariable(spec, armedVarKeyBytes, uint32(s.KeyBytes)),
+		sys.SetVariable(spec, armedVarTimerAt, uint32(timerAt)),
 	)
 	if err != nil {
 		return nil, err

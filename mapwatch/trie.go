@@ -12,6 +12,8 @@ import (
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // The kernel has no exact lookup for LPM tries. Its lookup returns the value of
@@ -80,7 +82,7 @@ func (m *hostMap) findPrefix(key []byte) error {
 // nextKey writes the key after one, or the first key after nil, to next. It
 // returns ENOENT after the last key. Hold m.mu.
 func (m *hostMap) nextKey(key, next []byte) error {
-	return bpfElement(unix.BPF_MAP_GET_NEXT_KEY, m.m.FD(), key, next, 0)
+	return sys.Element(unix.BPF_MAP_GET_NEXT_KEY, m.m.FD(), key, next, 0)
 }
 
 // walkPrefixes replaces bpfLookupBatch for LPM tries before Linux 5.13. It
@@ -175,7 +177,7 @@ func (m *hostMap) scanTrie(ctx context.Context, fn func(keys, values []byte, n i
 				}
 			}
 			keys, values = append(keys, key...), append(values, value...)
-			s.canonical(keys[len(keys)-s.KeyBytes:])
+			s.Canonicalize(keys[len(keys)-s.KeyBytes:])
 		}
 		if n := len(keys) / s.KeyBytes; n > 0 {
 			if err := fn(keys, values, n); err != nil {
@@ -285,7 +287,7 @@ func (m *hostMap) readTrie(c *trieChunk, last []byte, budget *int) error {
 // tests a small trie instead of the version. If this process may not create
 // one, it logs that and assumes the fix.
 func (h *Host) checkTrieWalk() error {
-	unprepared := prepareLoad()
+	unprepared := sys.PrepareLoad()
 	m, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.LPMTrie, KeySize: prefixBytes + 1, ValueSize: 1, MaxEntries: 2, Flags: unix.BPF_F_NO_PREALLOC})
 	if err != nil {
 		h.warnOnce("cannot test how this kernel walks LPM tries: one from before 2025 confuses prefixes, so that scans miss elements; "+
@@ -300,7 +302,7 @@ func (h *Host) checkTrieWalk() error {
 		}
 	}
 	next := make([]byte, prefixBytes+1)
-	err = bpfElement(unix.BPF_MAP_GET_NEXT_KEY, m.FD(), key(3), next, 0)
+	err = sys.Element(unix.BPF_MAP_GET_NEXT_KEY, m.FD(), key(3), next, 0)
 	switch {
 	case err == nil && bytes.Equal(next, key(1)):
 		return nil // the first key, because there is no 3

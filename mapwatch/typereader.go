@@ -11,6 +11,8 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/btf"
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
 // ABI with bpf/typereader.bpf.c.
@@ -69,7 +71,7 @@ func typesByID(id uint32) (*btf.Spec, error) {
 
 // typesByProgram reads the types from the kernel's memory (bpf/typereader.bpf.c).
 func typesByProgram(m *ebpf.Map) (*btf.Spec, error) {
-	if err := prepareKernelReads(); err != nil {
+	if err := sys.PrepareKernelReads(); err != nil {
 		return nil, err
 	}
 	spec, err := loadTypereader()
@@ -90,7 +92,7 @@ func typesByProgram(m *ebpf.Map) (*btf.Spec, error) {
 		if err := c.Variables[typereaderVarTypesFrom].Set(uint32(len(all))); err != nil {
 			return nil, err
 		}
-		if _, err := c.Programs[typereaderProgReadTypes].Run(&ebpf.RunOptions{Data: make([]byte, packetBytes)}); err != nil {
+		if _, err := c.Programs[typereaderProgReadTypes].Run(&ebpf.RunOptions{Data: make([]byte, sys.PacketBytes)}); err != nil {
 			return nil, fmt.Errorf("run the program: %w", err)
 		}
 		if err := errors.Join(c.Variables[typereaderVarTypesBytes].Get(&size), c.Variables[typereaderVarTypesData].Get(&chunk)); err != nil {

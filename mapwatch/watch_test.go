@@ -10,12 +10,12 @@ import (
 )
 
 func TestOptionsDefaults(t *testing.T) {
-	got, err := Options{}.withDefaults()
+	got, err := withDefaults(Options{})
 	want := Options{Mode: ModeAuto, RingBytes: 8 << 20, Poll: time.Millisecond, Queue: 256}
 	if err != nil || got != want {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
-	_, err = Options{Mode: "kprobe", RingBytes: 5000, Poll: -1, Queue: -1}.withDefaults()
+	_, err = withDefaults(Options{Mode: "kprobe", RingBytes: 5000, Poll: -1, Queue: -1})
 	if err == nil {
 		t.Fatal("took nonsense")
 	}

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -49,7 +50,7 @@ func openWindow(m *hostMap, since Counter, counters []Counter, value layout.Layo
 	if s.Type == TypeLPMTrie {
 		return nil, fmt.Errorf("%w: in an LPM trie, a program that looks a prefix up may find a shorter one", ErrUnsupported)
 	}
-	if err := prepareLoad(); err != nil {
+	if err := sys.PrepareLoad(); err != nil {
 		return nil, err
 	}
 	spec, err := loadWindow()
@@ -59,12 +60,12 @@ func openWindow(m *hostMap, since Counter, counters []Counter, value layout.Layo
 	at, sizes := counterPlaces(counters)
 	keyRoom := roundUp(s.KeyBytes)
 	err = errors.Join(
-		setVariable(spec, windowVarKeyRoom, uint32(keyRoom)),
-		setVariable(spec, windowVarLockAt, lockOf(value)),
-		setVariable(spec, windowVarPercpu, uint32(min(s.CPUs, 1))),
-		setVariable(spec, windowVarSinceAt, uint32(since.At)),
-		setVariable(spec, windowVarSinceBytes, uint32(since.Bytes)),
-		setVariable(spec, windowVarCounters, uint32(len(counters))),
+		sys.SetVariable(spec, windowVarKeyRoom, uint32(keyRoom)),
+		sys.SetVariable(spec, windowVarLockAt, lockOf(value)),
+		sys.SetVariable(spec, windowVarPercpu, uint32(min(s.CPUs, 1))),
+		sys.SetVariable(spec, windowVarSinceAt, uint32(since.At)),
+		sys.SetVariable(spec, windowVarSinceBytes, uint32(since.Bytes)),
+		sys.SetVariable(spec, windowVarCounters, uint32(len(counters))),
 		spec.Variables[windowVarCounterAt].Set(at),
 		spec.Variables[windowVarCounterBytes].Set(sizes),
 	)

@@ -366,11 +366,11 @@ func TestTypesOfFile(t *testing.T) {
 		if _, err := New(c); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "give the object file") {
 			t.Errorf("without types: %v", err)
 		}
-		c.Maps[0].Types = "../mapwatch/writers_bpfel_test.o"
+		c.Maps[0].Types = "../mapwatch/internal/capture/writers_bpfel_test.o"
 		if _, err := New(c); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "it has no map counters, but") {
 			t.Errorf("with another program's types: %v", err)
 		}
-		c.Maps[0].Types = "../mapwatch/capture_bpfel.o"
+		c.Maps[0].Types = "../mapwatch/internal/capture/capture_bpfel.o"
 		h.rigNode = r.start(c, kernel, m)
 		pass(time.Second)
 		if got, want := h.state(t).Fields, "value[0:8] local, value[24:32] time ns"; got != want {

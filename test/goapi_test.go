@@ -158,6 +158,12 @@ func (c *checker) api() []string {
 			}
 		}
 	}
+	for _, name := range mapwatch.Scope().Names() { // Signatures lead to bpfmap, but programs use the aliases and constants of mapwatch.
+		o := mapwatch.Scope().Lookup(name)
+		if t, is := types.Unalias(o.Type()).(*types.Named); is && o.Exported() && l.seen[t.Obj()] && t.Obj().Pkg().Name() == "bpfmap" {
+			l.object(o)
+		}
+	}
 	for _, dir := range []string{"gossip", "mapwatch"} {
 		names := c.checked[path.Join(module, dir)].Scope()
 		for _, name := range names.Names() {

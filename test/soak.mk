@@ -103,7 +103,7 @@ soak-kubernetes:
 
 soak-bench: test-bench
 	CGO_ENABLED=0 $(GOTEST) -tags guest -exec '$(GO) run $(CURDIR)/test/cmd/labrun -kernel 6.12 --' \
-		-run '^$$' -bench '^BenchmarkUpdate$$' -benchtime 1x ./mapwatch
+		-run '^$$' -bench '^BenchmarkUpdate$$' -benchtime 1x ./mapwatch/internal/capture
 	$(GOTEST) -tags lab -run '^$$' -bench . -benchtime 1x ./test/lab
 
 # One part for each suite of test/cmd/kernels and each kernel.

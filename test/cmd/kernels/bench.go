@@ -78,7 +78,7 @@ func (b *bench) build(ctx context.Context, folder string, kernels []string) erro
 		wanted["ways"] = []string{"/test/cmd/ways"}
 	}
 	for _, r := range b.runs {
-		wanted[r.pkg+".test"] = []string{"/" + r.pkg, "test", "-tags", "guest"}
+		wanted[r.binary()] = []string{"/" + r.pkg, "test", "-tags", "guest"}
 	}
 	for _, k := range kernels {
 		_, arch := kernelOf(k)
@@ -224,7 +224,7 @@ func (b *bench) measure(ctx context.Context, h *lab.Host, preempt string) ([]way
 // in runs the tests in a guest. It prints the time of each test as that ends, and all output after a failure.
 func (r testRun) in(ctx context.Context, h *lab.Host) error {
 	began := time.Now()
-	line := []string{r.pkg + ".test", "-test.v", "-test.timeout=1h", "-test.run=" + r.run, "-test.skip=" + r.skip}
+	line := []string{r.binary(), "-test.v", "-test.timeout=1h", "-test.run=" + r.run, "-test.skip=" + r.skip}
 	if strings.HasPrefix(h.Kernel(), "5.10.") {
 		// Programs and maps count against a limit that the tests do not raise.
 		line = append([]string{"sh", "-c", `ulimit -l unlimited; exec "$0" "$@"`}, line...)

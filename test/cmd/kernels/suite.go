@@ -14,7 +14,7 @@ import (
 // The suites that a guest can run.
 const (
 	suiteTable       = "table"       // command ways
-	suiteHooks       = "hooks"       // the tests of mapwatch, but for conformanceTest
+	suiteHooks       = "hooks"       // the tests of mapwatch and capture, but for conformanceTest
 	suiteAgents      = "agents"      // the guest tests of node
 	suiteConformance = "conformance" // conformanceTest
 	suiteGate        = "gate"        // every guest test, some with a sample of their subtests
@@ -22,6 +22,8 @@ const (
 
 // soakSuites together have every test.
 var soakSuites = []string{suiteTable, suiteHooks, suiteAgents, suiteConformance}
+
+const capturePackage = "mapwatch/internal/capture"
 
 const conformanceTest = "TestHostConformanceByHooks"
 
@@ -49,10 +51,13 @@ type testRun struct {
 	sampled   []string // of these: a subtest must pass, too
 }
 
+// binary returns the name of the test binary in a guest.
+func (r testRun) binary() string { return filepath.Base(r.pkg) + ".test" }
+
 // testRuns returns the runs of a suite; suiteTable has none.
 func testRuns(suite string) ([]testRun, error) {
 	var runs []testRun
-	for _, pkg := range []string{"mapwatch", "node"} {
+	for _, pkg := range []string{capturePackage, "mapwatch", "node"} {
 		tests, err := guestTests(filepath.Join(root, pkg))
 		if err != nil {
 			return nil, err
@@ -62,7 +67,7 @@ func testRuns(suite string) ([]testRun, error) {
 			for some := range slices.Chunk(tests, gateRunTests) {
 				runs = append(runs, sample(pkg, some))
 			}
-		case suite == suiteHooks && pkg == "mapwatch":
+		case suite == suiteHooks && pkg != "node":
 			tests = slices.DeleteFunc(tests, func(name string) bool { return name == conformanceTest })
 			runs = append(runs, testRun{pkg: pkg, skip: "WithoutBatches$|^" + conformanceTest + "$", must: tests}) // no hook is in the first
 		case suite == suiteAgents && pkg == "node":

@@ -1,7 +1,7 @@
 // Command labrun boots one guest (package test/lab), runs one program of this
 // machine in it, and shuts it down:
 //
-//	go run ./test/cmd/labrun -kernel 6.1 -preempt full -- ./mapwatch.test -test.v -test.run Burst
+//	go run ./test/cmd/labrun -kernel 6.1 -preempt full -- ./capture.test -test.v -test.run Burst
 //
 // The guest has the program as /lab/NAME. The program must be static (build Go
 // programs with CGO_ENABLED=0), and its architecture becomes the guest's. It

@@ -1,0 +1,81 @@
+//go:build linux
+
+package capture
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/link"
+
+	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
+	_ "github.com/mapgossip/mapgossip/test/raceproc"
+)
+
+func TestLimitsFor(t *testing.T) {
+	const rest = recordHeadBytes + commBytes
+	for _, test := range []struct {
+		name      string
+		ringBytes int
+		shapes    []bpfmap.Shape
+		want      captureLimits
+	}{
+		{"one small map", 8 << 20, []bpfmap.Shape{{KeyBytes: 13, ValueBytes: 77}}, captureLimits{13, 77, 152}},
+		{"largest key and value of different maps", 8 << 20, []bpfmap.Shape{{KeyBytes: 512, ValueBytes: 8}, {KeyBytes: 4, ValueBytes: 1000}},
+			captureLimits{512, 1000, 1568}},
+		{"value that fits exactly", 8 << 20, []bpfmap.Shape{{KeyBytes: 8, ValueBytes: 32<<10 - rest - 8}}, captureLimits{8, 32<<10 - rest - 8, 32 << 10}},
+		{"value too long by one is left out", 8 << 20, []bpfmap.Shape{{KeyBytes: 8, ValueBytes: 32<<10 - rest - 7}, {KeyBytes: 4, ValueBytes: 16}},
+			captureLimits{8, 16, 80}},
+		{"key too long is left out", 8 << 20, []bpfmap.Shape{{KeyBytes: 20 << 10, ValueBytes: 8}, {KeyBytes: 4, ValueBytes: 16}}, captureLimits{4, 16, 80}},
+		{"no record above half of the ring", 4096, []bpfmap.Shape{{KeyBytes: 8, ValueBytes: 2048 - rest - 7}, {KeyBytes: 8, ValueBytes: 2048 - rest - 8}},
+			captureLimits{8, 2048 - rest - 8, 2048}},
+	} {
+		if got := limitsFor(test.shapes, test.ringBytes); got != test.want {
+			t.Errorf("%s: got %+v, want %+v", test.name, got, test.want)
+		}
+	}
+}
+
+func TestWholeShape(t *testing.T) {
+	small, longKey, longValue := bpfmap.Shape{KeyBytes: 4, ValueBytes: 4}, bpfmap.Shape{KeyBytes: 40, ValueBytes: 8}, bpfmap.Shape{KeyBytes: 4, ValueBytes: 64}
+	huge := bpfmap.Shape{KeyBytes: 4, ValueBytes: scratchLimitBytes}
+	for _, test := range []struct {
+		name    string
+		watched []bpfmap.Shape
+		want    bpfmap.Shape
+	}{
+		{"no map", nil, selfTestShape()},
+		{"smaller than the self-test's", []bpfmap.Shape{small}, small},
+		{"the largest", []bpfmap.Shape{longKey, longValue, small}, longValue},
+		{"the largest that fits a record", []bpfmap.Shape{huge, small}, small},
+		{"none fits", []bpfmap.Shape{huge}, selfTestShape()},
+	} {
+		shapes := append(test.watched, selfTestShape())
+		if got := wholeShape(shapes, limitsFor(shapes, 1<<20)); got != test.want {
+			t.Errorf("%s: got %+v, want %+v", test.name, got, test.want)
+		}
+	}
+}
+
+// stuckLink is a link that the kernel does not detach.
+type stuckLink struct {
+	link.Link
+	until chan struct{}
+}
+
+func (l stuckLink) Close() error {
+	<-l.until
+	return nil
+}
+
+func TestCloseLeavesSlowDetachToTheKernel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stuck := stuckLink{until: make(chan struct{})}
+		defer close(stuck.until)
+		c := &capture{collection: &ebpf.Collection{}, links: map[string]link.Link{"hash_update_fexit": stuck}}
+		if err := c.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+}

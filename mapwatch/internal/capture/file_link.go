@@ -1,0 +1,76 @@
+//go:build linux
+
+package capture
+
+import (
+	"crypto/rand"
+	"os"
+	"path/filepath"
+
+	"github.com/cilium/ebpf/features"
+	"github.com/cilium/ebpf/link"
+	"golang.org/x/sys/unix"
+)
+
+// fileLink is a link that is kept alive only by a deleted file on a BPF file
+// system.
+//
+// When the last descriptor of a link is closed, the kernel detaches the program
+// and the closing process waits (bpf_link_release in kernel/bpf/syscall.c),
+// even if it was killed. This can take minutes, see detachWait. When the last
+// file goes instead, a kernel worker detaches the program and no process waits
+// (bpf_link_put there). The file system cannot be unmounted before that.
+type fileLink struct {
+	link.Link          // closed
+	file      *os.File // opened with O_PATH, keeps the deleted file
+}
+
+// Close returns before the program is detached.
+func (l fileLink) Close() error { return l.file.Close() }
+
+const (
+	// From fileLinkSince, Linux 6.5, links are held by files. In the stable
+	// releases of 5.15 and 6.1, the process that closes the file waits as well.
+	// In other releases before 6.5, an RCU callback detaches the program, which
+	// PREEMPT_RT does not allow (Linux commit ab5d47bd41b1).
+	fileLinkSince = 6<<16 | 5<<8
+	// fileLinkPrefix begins the names of the files until they are deleted.
+	fileLinkPrefix = "mapgossip_link_"
+)
+
+// fileLinkDirs returns the directories for the files, in the order in which
+// they are tried. The systemd unit can only write to the first.
+func fileLinkDirs() []string { return []string{"/sys/fs/bpf/mapgossip", "/sys/fs/bpf"} }
+
+// holdByFile turns l into a fileLink. It returns l itself before Linux 6.5, and
+// if this process cannot write to a BPF file system.
+func holdByFile(l link.Link) link.Link {
+	if version, err := features.LinuxVersionCode(); err != nil || version < fileLinkSince {
+		return l
+	}
+	for _, dir := range fileLinkDirs() {
+		path := filepath.Join(dir, fileLinkPrefix+rand.Text())
+		if l.Pin(path) != nil {
+			continue
+		}
+		file, err := os.OpenFile(path, unix.O_PATH, 0)
+		_ = os.Remove(path) // if this fails, removeFileLinks does it
+		if err != nil {     // another process has run removeFileLinks
+			return l
+		}
+		_ = l.Close() // not the last reference, so nothing is detached
+		return fileLink{l, file}
+	}
+	return l
+}
+
+// removeFileLinks removes files that a process left behind when it was killed
+// in holdByFile. A process that is in holdByFile now keeps its descriptor.
+func removeFileLinks() {
+	for _, dir := range fileLinkDirs() {
+		paths, _ := filepath.Glob(filepath.Join(dir, fileLinkPrefix+"*")) // the pattern is valid
+		for _, path := range paths {
+			_ = os.Remove(path) // not ours to remove, or another process did
+		}
+	}
+}

@@ -1,0 +1,122 @@
+//go:build linux
+
+package capture
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
+)
+
+// gracePeriods waits for RCU grace periods. After one, each write that began
+// before it has its record in the ring, but for the hazards of Batch.Upto. inFlight
+// finds that out sooner and without an interrupt of each CPU, but not on all kernels.
+//
+// A writer can stop between its write and the record of it, because it is
+// preempted or its virtual CPU stands still. No fixed waiting time is long
+// enough for that. But the kernel runs both in one RCU read section: system
+// calls hold rcu_read_lock around the map's function (bpf_map_update_value,
+// map_delete_elem and map_lookup_and_delete_elem in kernel/bpf/syscall.c), and
+// programs run under it or with softirqs off, which synchronize_rcu waits for
+// as well (since 4.20). There are exceptions: sleepable programs run under
+// rcu_read_lock_trace. And the functions by which system calls update per-CPU maps
+// or read batches begin and end the RCU read section themselves, so that it does
+// not cover the hook.
+//
+// User space can wait for a grace period by updating a map of maps.
+// maybe_wait_bpf_programs in kernel/bpf/syscall.c calls synchronize_rcu, so
+// that no program still uses the old inner map when the call returns. This was
+// checked in 5.10, 6.1, 6.12 and 7.0; since 6.8 it needs a successful update.
+//
+// gracePeriods is not safe for concurrent use.
+type gracePeriods struct {
+	outer, inner *ebpf.Map
+	over         chan error // receives one value for each start
+	running      bool       // from start until the value of over was received
+}
+
+// firstGraceWait is how long newGracePeriods waits.
+const firstGraceWait = time.Second
+
+// newGracePeriods starts a grace period, to check that this works, and waits for
+// it for at most firstGraceWait. If it lasts longer, running is true. Errors:
+// ErrPermission, ErrUnsupported.
+func newGracePeriods() (*gracePeriods, error) {
+	inner := &ebpf.MapSpec{Name: "mapgossip_inner", Type: ebpf.Array, KeySize: 4, ValueSize: 4, MaxEntries: 1}
+	outer := &ebpf.MapSpec{Name: "mapgossip_rcu", Type: ebpf.ArrayOfMaps, KeySize: 4, ValueSize: 4, MaxEntries: 1, InnerMap: inner}
+	g := &gracePeriods{over: make(chan error, 1)}
+	var err error
+	if g.inner, err = ebpf.NewMap(inner); err != nil {
+		return nil, explainNoGrace(err)
+	}
+	if g.outer, err = ebpf.NewMap(outer); err != nil {
+		return nil, errors.Join(explainNoGrace(err), g.inner.Close())
+	}
+	g.start(func() {})
+	select {
+	case err := <-g.over:
+		g.running = false
+		if err != nil {
+			g.close()
+			return nil, explainNoGrace(err)
+		}
+	case <-time.After(firstGraceWait):
+	}
+	return g, nil
+}
+
+func explainNoGrace(err error) error {
+	const action = "wait for writers by an update of a map of maps"
+	if denial := sys.ExplainSELinux(err); denial != nil {
+		return fmt.Errorf("%s: %w", action, denial)
+	}
+	if errors.Is(err, unix.EPERM) {
+		return fmt.Errorf("%s: %w", action, sys.ExplainNoBPF())
+	}
+	return fmt.Errorf("%s: %w; use capture mode scan: %w", action, err, bpfmap.ErrUnsupported)
+}
+
+// wait returns after a grace period that began after the call.
+func (g *gracePeriods) wait() error {
+	value := binary.NativeEndian.AppendUint32(nil, uint32(g.inner.FD()))
+	return sys.Element(unix.BPF_MAP_UPDATE_ELEM, g.outer.FD(), make([]byte, 4), value, unix.BPF_ANY)
+}
+
+// start waits for a grace period in its own goroutine, sends the result to over
+// and calls done. It can fail for lack of memory. It then pauses first, so that
+// the caller can start again at once.
+func (g *gracePeriods) start(done func()) {
+	g.running = true
+	go func() {
+		err := g.wait()
+		if err != nil {
+			time.Sleep(idleWait)
+		}
+		g.over <- err
+		done()
+	}()
+}
+
+// close does not wait for a grace period in progress, which takes seconds on an
+// overloaded host. The maps are closed after it.
+func (g *gracePeriods) close() {
+	closeMaps := func() {
+		g.outer.Close()
+		g.inner.Close()
+	}
+	if !g.running {
+		closeMaps()
+		return
+	}
+	go func() {
+		<-g.over
+		closeMaps()
+	}()
+}

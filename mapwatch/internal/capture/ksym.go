@@ -1,0 +1,191 @@
+//go:build linux
+
+package capture
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cilium/ebpf/asm"
+	"github.com/cilium/ebpf/btf"
+
+	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
+)
+
+// Per-CPU variables of the kernel that the capture programs read.
+const (
+	ksymProgActive   = "bpf_prog_active"
+	ksymPreemptCount = "__preempt_count"
+	ksymPcpuHot      = "pcpu_hot"
+)
+
+// enum preempt_source in bpf/capture_writer.h.
+const (
+	preemptVariable uint32 = 1
+	preemptPcpuHot  uint32 = 2
+	preemptTask     uint32 = 3
+	preemptAddress  uint32 = 4
+)
+
+// pseudoBTFID is BPF_PSEUDO_BTF_ID: the constant of a double-word load is the
+// BTF ID of a kernel variable (include/uapi/linux/bpf.h, Linux 5.10).
+const pseudoBTFID asm.Register = 3
+
+// kallsymsCopy has the lines that we need of sys.KallsymsPath, for a process that is
+// not to see the others. deploy/systemd/mapgossip.service makes it.
+const kallsymsCopy = "/run/mapgossip/kallsyms"
+
+// ksymPerCPUOffset is an array of the kernel: where the variables of each CPU
+// begin.
+const ksymPerCPUOffset = "__per_cpu_offset"
+
+// ksyms are the BTF IDs of the kernel's per-CPU variables, 0 for a variable
+// that this kernel lacks. If the kernel's BTF has no variables, addresses says
+// where they are.
+type ksyms struct {
+	ids           map[string]btf.TypeID
+	addresses     map[string]uint64
+	preemptSource uint32
+}
+
+// findKsyms finds the variables. It takes addresses from the first of the files
+// kallsyms that has them. The error wraps ErrUnsupported if this kernel
+// has too few of them to distinguish our own writes from those that programs
+// make in an interrupt.
+func findKsyms(kernel *btf.Spec, kallsyms ...string) (ksyms, error) {
+	found := ksyms{ids: make(map[string]btf.TypeID)}
+	for _, name := range []string{ksymProgActive, ksymPreemptCount, ksymPcpuHot} {
+		var variable *btf.Var
+		err := kernel.TypeByName(name, &variable)
+		if errors.Is(err, btf.ErrNotFound) {
+			found.ids[name] = 0
+			continue
+		}
+		if err != nil {
+			return ksyms{}, fmt.Errorf("find variable %s in the kernel's BTF: %w: %w", name, err, bpfmap.ErrUnsupported)
+		}
+		id, err := kernel.TypeID(variable)
+		if err != nil {
+			return ksyms{}, fmt.Errorf("find variable %s in the kernel's BTF: %w: %w", name, err, bpfmap.ErrUnsupported)
+		}
+		found.ids[name] = id
+	}
+	if found.ids[ksymProgActive] == 0 {
+		var refused error // of the first file, unless a later one hides its addresses
+		for _, path := range kallsyms {
+			addresses, err := readKallsyms(path, ksymProgActive, ksymPreemptCount, ksymPerCPUOffset)
+			if err == nil {
+				found.addresses, refused = addresses, nil
+				break
+			}
+			if refused == nil || errors.Is(err, bpfmap.ErrPermission) {
+				refused = err
+			}
+		}
+		if refused != nil {
+			return ksyms{}, fmt.Errorf("find variable %s in the kernel's BTF: it is not there, and without it our own writes cannot be told from those of other programs: %w", ksymProgActive, refused)
+		}
+	}
+	switch {
+	case found.ids[ksymPreemptCount] == 0 && found.addresses[ksymPreemptCount] != 0:
+		found.preemptSource = preemptAddress
+	case found.ids[ksymPreemptCount] != 0:
+		found.preemptSource = preemptVariable
+	case found.ids[ksymPcpuHot] != 0:
+		found.preemptSource = preemptPcpuHot
+	case hasTaskPreemptCount(kernel):
+		found.preemptSource = preemptTask
+	default:
+		return ksyms{}, fmt.Errorf("find variable %s or %s, or thread_info.preempt_count, in the kernel's BTF: none is there, and without the preempt count a write in an interrupt could be taken for ours and get lost; use capture mode scan: %w", ksymPreemptCount, ksymPcpuHot, bpfmap.ErrUnsupported)
+	}
+	return found, nil
+}
+
+// readKallsyms reads the addresses of variables from a file like
+// /proc/kallsyms. All but __preempt_count must be there. Errors: ErrPermission,
+// ErrUnsupported.
+func readKallsyms(path string, names ...string) (map[string]uint64, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, fmt.Errorf("find it in %s: %w; use capture mode scan: %w", path, err, bpfmap.ErrUnsupported)
+	}
+	defer file.Close()
+	found := make(map[string]uint64)
+	lines := bufio.NewScanner(file)
+	for lines.Scan() {
+		fields := strings.Fields(lines.Text()) // address, type, name, perhaps a module
+		if len(fields) != 3 || !slices.Contains(names, fields[2]) {
+			continue
+		}
+		if found[fields[2]], err = strconv.ParseUint(fields[0], 16, 64); err != nil {
+			return nil, fmt.Errorf("find it in %s: %w; use capture mode scan: %w", path, err, bpfmap.ErrUnsupported)
+		}
+	}
+	if err := lines.Err(); err != nil {
+		return nil, fmt.Errorf("find it in %s: %w; use capture mode scan: %w", path, err, bpfmap.ErrUnsupported)
+	}
+	for _, name := range names {
+		address, there := found[name]
+		switch {
+		case !there && name != ksymPreemptCount:
+			return nil, fmt.Errorf("find it in %s: %s is not there (CONFIG_KALLSYMS_ALL); use capture mode scan: %w", path, name, bpfmap.ErrUnsupported)
+		case there && address == 0:
+			return nil, fmt.Errorf("find it in %s: addresses are hidden from this process; %s, or use capture mode scan: %w", path, sys.KallsymsRemedy(), bpfmap.ErrPermission)
+		}
+	}
+	return found, nil
+}
+
+// NeedsAddresses reports whether a Watch with hooks reads /proc/kallsyms, which takes CAP_SYSLOG. That is so if
+// the kernel's BTF has no variables, as in most builds of Linux 5.10 and 5.11.
+func NeedsAddresses() bool {
+	kernel, err := btf.LoadKernelSpec()
+	var variable *btf.Var
+	return err == nil && kernel.TypeByName(ksymProgActive, &variable) != nil
+}
+
+// hasTaskPreemptCount reports whether the preempt count of this kernel lies in
+// task_struct.thread_info (arm64, riscv).
+func hasTaskPreemptCount(kernel *btf.Spec) bool {
+	var task, thread *btf.Struct
+	return kernel.TypeByName("task_struct", &task) == nil && hasMember(task, "thread_info") &&
+		kernel.TypeByName("thread_info", &thread) == nil && hasMember(thread, "preempt_count")
+}
+
+// hasMember also searches anonymous structs and unions.
+func hasMember(in btf.Type, name string) bool {
+	_, found := sys.OffsetOf(in, name)
+	return found
+}
+
+// resolve turns references to the variables into typed ones, which
+// bpf_this_cpu_ptr needs. cilium/ebpf v0.22 only makes untyped ones (an address
+// from kallsyms). A variable that the kernel lacks becomes 0. The verifier
+// never looks at its use, because the setting preempt_source excludes it.
+func (k ksyms) resolve(program asm.Instructions) {
+	for i := range program {
+		old := &program[i]
+		id, ours := k.ids[old.Reference()]
+		if !ours || !old.OpCode.IsDWordLoad() {
+			continue
+		}
+		// Make a new instruction: the old one has metadata of the loader about
+		// the reference, which only the loader can remove.
+		typed := asm.Instruction{OpCode: old.OpCode, Dst: old.Dst}
+		if id != 0 {
+			typed.Src = pseudoBTFID
+			typed.Constant = int64(id)
+		}
+		typed = typed.WithSymbol(old.Symbol()).WithSource(old.Source())
+		if fn := btf.FuncMetadata(old); fn != nil {
+			typed = btf.WithFuncMetadata(typed, fn)
+		}
+		program[i] = typed
+	}
+}

@@ -1,0 +1,369 @@
+//go:build linux
+
+package capture
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/link"
+	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
+)
+
+// Each pinned capture is a directory of files, a set. Its name is setPrefix and
+// a hash of what is captured and how (capturePlan.setName). While it is
+// incomplete, its name is setUnfinished. A BPF file system allows no dot in
+// names.
+const (
+	setPrefix     = "capture_"
+	setUnfinished = setPrefix + "unfinished"
+)
+
+// errNotPinned: the capture works, but the file system does not allow pinning
+// it.
+var errNotPinned = errors.New("capture cannot be pinned")
+
+// pins is a directory on a BPF file system for captures that survive their
+// Watch. It is locked while it is open: two readers of one ring would each get
+// half of the records. The kernel releases the lock when the process ends.
+type pins struct {
+	dir  string
+	lock *os.File // dir, opened
+}
+
+// openPins makes the directory if it is missing, for this user only, and locks
+// it. Errors: ErrInUse, ErrPermission.
+func openPins(dir string) (*pins, error) {
+	if err := sys.MakePinDir(dir); err != nil {
+		return nil, fmt.Errorf("pin captures in %s: %w", dir, err)
+	}
+	lock, err := os.OpenFile(dir, unix.O_DIRECTORY|os.O_RDONLY, 0)
+	if err != nil {
+		return nil, fmt.Errorf("pin captures in %s: %w", dir, sys.ExplainPinError(err))
+	}
+	if err := lockPins(lock); err != nil {
+		lock.Close()
+		return nil, fmt.Errorf("pin captures in %s: %w", dir, err)
+	}
+	return &pins{dir, lock}, nil
+}
+
+func lockPins(lock *os.File) error {
+	info, err := lock.Stat()
+	if err != nil {
+		return err
+	}
+	if info.Mode().Perm()&0o022 != 0 && info.Mode()&fs.ModeSticky == 0 {
+		return fmt.Errorf("%w: other users may write there (mode %s) and could put another ring in place; chmod go-w, or choose another directory", bpfmap.ErrPermission, info.Mode())
+	}
+	err = unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	if errors.Is(err, unix.EWOULDBLOCK) {
+		return fmt.Errorf("%w: a running agent captures there; stop it first, or give each agent a directory of its own", bpfmap.ErrInUse)
+	}
+	if err != nil {
+		return fmt.Errorf("lock: %w", err)
+	}
+	return nil
+}
+
+// Close releases the lock. Pinned captures remain.
+func (p *pins) Close() error {
+	if err := p.lock.Close(); err != nil {
+		return fmt.Errorf("unlock %s: %w", p.dir, err)
+	}
+	return nil
+}
+
+// path returns the path of a set or of a file in it.
+func (p *pins) path(names ...string) string {
+	return filepath.Join(append([]string{p.dir}, names...)...)
+}
+
+// sets returns the names of all sets, complete or not. Never touch files with
+// other names.
+func (p *pins) sets() ([]string, error) {
+	entries, err := os.ReadDir(p.dir)
+	if err != nil {
+		return nil, fmt.Errorf("find pinned captures: %w", sys.ExplainPinError(err))
+	}
+	name := regexp.MustCompile("^" + setPrefix + "([0-9a-f]{32}|unfinished)$")
+	var sets []string
+	for _, entry := range entries {
+		if entry.IsDir() && name.MatchString(entry.Name()) {
+			sets = append(sets, entry.Name())
+		}
+	}
+	return sets, nil
+}
+
+// has reports whether there is a set with that name. It ignores sets that
+// another user made or may change.
+func (p *pins) has(set string) bool {
+	var stat unix.Stat_t
+	return unix.Lstat(p.path(set), &stat) == nil &&
+		stat.Mode&unix.S_IFMT == unix.S_IFDIR && stat.Mode&0o022 == 0 &&
+		(stat.Uid == 0 || int(stat.Uid) == os.Geteuid())
+}
+
+// remove deletes all sets but one, or all if but is empty.
+func (p *pins) remove(but string) error {
+	sets, err := p.sets()
+	if err != nil {
+		return err
+	}
+	for _, set := range sets {
+		if set == but {
+			continue
+		}
+		if err := os.RemoveAll(p.path(set)); err != nil {
+			return fmt.Errorf("remove the pinned capture %s: %w", set, sys.ExplainPinError(err))
+		}
+	}
+	return nil
+}
+
+// setFormat is the version of a set's content, apart from the capture object.
+const setFormat = 2
+
+// rodataMap holds the settings of the programs. It is needed only to load them.
+const rodataMap = ".rodata"
+
+// setName returns the name of the set for this plan. It depends on everything
+// that must be the same for a later watch: the programs, the mode, the maps and
+// their order, the ring size, and this run of the kernel.
+func (p *capturePlan) setName(boot string) string {
+	hash := sha256.New()
+	fmt.Fprintf(hash, "%d %q %s %d\n", setFormat, boot, p.mode, p.ringBytes)
+	for _, s := range p.shapes {
+		fmt.Fprintf(hash, "%d %s %d %d\n", s.ID, s.Type, s.KeyBytes, s.ValueBytes)
+	}
+	hash.Write(_CaptureBytes)
+	return setPrefix + hex.EncodeToString(hash.Sum(nil)[:16])
+}
+
+// mapFile, programFile and linkFile return the names of files in a set.
+func mapFile(name string) string {
+	if name == ".bss" {
+		name = "bss" // bpffs allows no dot
+	}
+	return "map_" + name
+}
+func programFile(name string) string { return "program_" + name }
+func linkFile(name string) string    { return "link_" + name }
+
+// pin makes c survive the process under the name set, and removes all older
+// sets. c must already run and watch its maps. Errors wrap errNotPinned.
+func (p *pins) pin(c *capture, set string) error {
+	err := os.RemoveAll(p.path(setUnfinished))
+	if err == nil {
+		err = p.pinAll(c, setUnfinished)
+	}
+	if err == nil {
+		// An older set with the same name is damaged: it could not be taken
+		// over.
+		err = p.remove(setUnfinished)
+	}
+	if err == nil {
+		err = os.Rename(p.path(setUnfinished), p.path(set))
+	}
+	if err != nil {
+		err = fmt.Errorf("%w in %s: %w", errNotPinned, p.dir, sys.ExplainPinError(err))
+		return errors.Join(err, os.RemoveAll(p.path(setUnfinished)))
+	}
+	return nil
+}
+
+// rename gives a pinned capture the name of another plan, after it was changed
+// to match that plan.
+func (p *pins) rename(set, as string) error {
+	if err := os.Rename(p.path(set), p.path(as)); err != nil {
+		return fmt.Errorf("%w in %s: %w", errNotPinned, p.dir, sys.ExplainPinError(err))
+	}
+	return nil
+}
+
+func (p *pins) pinAll(c *capture, set string) error {
+	if err := os.Mkdir(p.path(set), 0o700); err != nil {
+		return err
+	}
+	for name, m := range c.collection.Maps {
+		if name == rodataMap {
+			continue
+		}
+		if err := m.Pin(p.path(set, mapFile(name))); err != nil {
+			return err
+		}
+	}
+	for name, program := range c.collection.Programs {
+		if err := program.Pin(p.path(set, programFile(name))); err != nil {
+			return err
+		}
+		if err := c.links[name].Pin(p.path(set, linkFile(name))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// takeOver opens the pinned capture of this plan. Its programs were attached
+// all the time.
+func (p *capturePlan) takeOver(pins *pins, set string) (_ *capture, err error) {
+	spec := p.spec.Copy()
+	if err := sizeCapture(spec, p.shapes, p.ringBytes); err != nil {
+		return nil, err
+	}
+	c := &capture{mode: p.mode, collection: &ebpf.Collection{}, links: make(map[string]link.Link), probes: make(map[string]probe), coverage: p.coverage.clone()}
+	defer func() {
+		if err != nil {
+			err = errors.Join(fmt.Errorf("take over the pinned capture %s: %w", set, err), c.Close())
+		}
+	}()
+	if err := p.findRefused(&c.coverage, pins, set); err != nil {
+		return nil, err
+	}
+	programs, err := p.openPinnedPrograms(&c.coverage, pins, set, spec)
+	if err != nil {
+		return nil, err
+	}
+	// With all maps given and no programs, the loader creates nothing. It only
+	// compares the maps with the object and finds the variables.
+	spec.Programs = nil
+	delete(spec.Maps, rodataMap)
+	for name, variable := range spec.Variables {
+		if variable.SectionName == rodataMap {
+			delete(spec.Variables, name)
+		}
+	}
+	if c.collection, err = openPinnedMaps(pins, set, spec); err != nil {
+		c.collection = &ebpf.Collection{Programs: programs}
+		return nil, err
+	}
+	c.collection.Programs = programs
+	for name := range programs {
+		if c.links[name], err = link.LoadPinnedLink(pins.path(set, linkFile(name)), nil); err != nil {
+			delete(c.links, name)
+			return nil, err
+		}
+	}
+	if err := c.openMaps(); err != nil {
+		return nil, err
+	}
+	return c, c.checkWatched(p.watched())
+}
+
+// pinned reports whether the set contains that program.
+func (p *pins) pinned(set, program string) bool {
+	_, err := os.Lstat(p.path(set, programFile(program)))
+	return err == nil
+}
+
+// findRefused notes which map types the pinned capture could not hook, and why
+// it still cannot. It returns an error if they can be hooked now, because a new
+// capture is better then.
+func (p *capturePlan) findRefused(r *coverage, pins *pins, set string) error {
+	for _, mapType := range p.types {
+		whole := true
+		for _, h := range hooksOf(mapType) {
+			whole = whole && (h.lacking != "" || pins.pinned(set, h.program(p.mode)))
+		}
+		if whole {
+			continue
+		}
+		c, err := p.only(mapType).open()
+		if err == nil {
+			return errors.Join(fmt.Errorf("it has no hooks for maps of type %s, which can be had", mapType), c.Close())
+		}
+		r.refuse(mapType, err)
+	}
+	return r.err()
+}
+
+// openPinnedPrograms opens those of the plan's programs that the set contains.
+func (p *capturePlan) openPinnedPrograms(r *coverage, pins *pins, set string, spec *ebpf.CollectionSpec) (map[string]*ebpf.Program, error) {
+	if err := r.selectPrograms(spec, p.kernel, p.mode, p.guarded); err != nil {
+		return nil, err
+	}
+	programs := make(map[string]*ebpf.Program, len(spec.Programs))
+	for _, h := range hooksOf(r.types...) {
+		for _, name := range []string{h.program(p.mode), h.catcher(p.mode)} {
+			if spec.Programs[name] == nil {
+				continue
+			}
+			if h.lacking != "" && !pins.pinned(set, h.program(p.mode)) {
+				r.lack(h, "function "+h.function+" could not be hooked when the pinned capture began")
+				break
+			}
+			program, err := ebpf.LoadPinnedProgram(pins.path(set, programFile(name)), nil)
+			if err != nil {
+				closePrograms(programs)
+				return nil, err
+			}
+			programs[name] = program
+		}
+	}
+	return programs, nil
+}
+
+func openPinnedMaps(pins *pins, set string, spec *ebpf.CollectionSpec) (*ebpf.Collection, error) {
+	pinned := make(map[string]*ebpf.Map, len(spec.Maps))
+	defer func() {
+		for _, m := range pinned {
+			m.Close()
+		}
+	}()
+	for name := range spec.Maps {
+		m, err := ebpf.LoadPinnedMap(pins.path(set, mapFile(name)), nil)
+		if err != nil {
+			return nil, err
+		}
+		pinned[name] = m
+	}
+	return ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: pinned})
+}
+
+func closePrograms(programs map[string]*ebpf.Program) {
+	for _, program := range programs {
+		program.Close()
+	}
+}
+
+// checkWatched returns an error unless the capture watches all of these maps
+// that it can hook. It makes the capture ignore other maps, which an unfinished
+// self-test may have left.
+func (c *capture) checkWatched(shapes []bpfmap.Shape) error {
+	var id, slot uint32
+	var others []uint32
+	c.watching = make(map[uint32]uint32)
+	entries := c.collection.Maps[captureMapWatched].Iterate()
+	for entries.Next(&id, &slot) {
+		if int64(slot) < int64(len(shapes)) && shapes[slot].ID == id && c.refused[shapes[slot].Type] == nil {
+			c.watching[id] = slot
+		} else {
+			others = append(others, id)
+		}
+	}
+	if err := entries.Err(); err != nil {
+		return fmt.Errorf("read what it watches: %w", err)
+	}
+	for _, shape := range shapes {
+		if _, watches := c.watching[shape.ID]; !watches && c.refused[shape.Type] == nil {
+			return fmt.Errorf("it does not watch map %d", shape.ID)
+		}
+	}
+	for _, id := range others {
+		if err := c.unwatch(id); err != nil {
+			return err
+		}
+	}
+	return c.setPlaces()
+}

@@ -1,0 +1,149 @@
+//go:build linux
+
+package capture
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
+)
+
+// Hooks can be silent: they are attached, but the kernel does not call them, and
+// counts no miss. The sysctl kernel.ftrace_enabled does that on some kernels. So
+// the capture makes calls of its own that the hooks must see. Hooks run before
+// the call returns, so the answer does not depend on time.
+
+// errSilent: the kernel does not call attached hooks.
+func errSilent() error {
+	const ftraceEnabled = "/proc/sys/kernel/ftrace_enabled"
+	why := "and nothing says why; look into the kernel's log"
+	if value, err := os.ReadFile(ftraceEnabled); err == nil && string(bytes.TrimSpace(value)) == "0" {
+		why = "because the sysctl kernel.ftrace_enabled is 0; set it to 1, also in /etc/sysctl.d"
+	}
+	return fmt.Errorf("the kernel does not call the hooks that it attached, %s: %w", why, bpfmap.ErrUnsupported)
+}
+
+// probe is a private map that has no elements.
+type probe struct {
+	m  *ebpf.Map
+	id uint32
+}
+
+func newProbe(mapType string) (probe, error) {
+	spec := selfTestMap(mapType)
+	spec.Name, spec.MaxEntries = "mapgossip_probe", 1
+	m, err := ebpf.NewMap(spec)
+	if err != nil {
+		return probe{}, fmt.Errorf("create a private map: %w", err)
+	}
+	id, err := mapID(m)
+	if err != nil {
+		return probe{}, errors.Join(err, m.Close())
+	}
+	return probe{m, id}, nil
+}
+
+// hears reports whether the kernel calls the hooks of a map type. slot is that
+// of the self-test. An error means that it could not be found out.
+func (c *capture) hears(mapType string, slot uint32) (_ bool, err error) {
+	p, known := c.probes[mapType]
+	if !known {
+		if p, err = newProbe(mapType); err != nil {
+			return false, err
+		}
+		c.probes[mapType] = p
+	}
+	if err := c.watch(p.id, slot); err != nil {
+		return false, err
+	}
+	defer func() { err = errors.Join(err, c.unwatch(p.id)) }()
+
+	if heard, err := c.hearsCalls(mapType, p.m, slot); heard || err != nil {
+		return heard, err
+	}
+	// The kernel may have skipped a program that was already running on this
+	// CPU. It counts that, and so shows that it calls the hooks.
+	before, err := c.readSkips()
+	if err != nil {
+		return false, err
+	}
+	if heard, err := c.hearsCalls(mapType, p.m, slot); heard || err != nil {
+		return heard, err
+	}
+	after, err := c.readSkips()
+	return after > before, err
+}
+
+// hearsCalls calls the kernel's functions for m and reports whether all of their
+// hooks have run. The calls fail, so they leave no record in the ring, except an
+// update of an array with ModeFentry.
+func (c *capture) hearsCalls(mapType string, m *ebpf.Map, slot uint32) (bool, error) {
+	before, err := c.readCounts(slot)
+	if err != nil {
+		return false, err
+	}
+	isArray := bpfmap.Shape{Type: mapType}.IsArray()
+	calls := uint64(0)
+	if c.mode == bpfmap.ModeFexit || isArray {
+		_ = updateNothing(m)
+		calls++
+	}
+	if !isArray { // deletes of arrays have no hook
+		_ = deleteNothing(m)
+		calls++
+	}
+	after, err := c.readCounts(slot)
+	return after.calls()-before.calls() >= calls, err
+}
+
+// updateNothing and deleteNothing call the kernel's function for an update or a
+// delete, which fails with every type and kernel: no map has this key, it is
+// beyond the end of an array, and its prefix is too long for a trie.
+func updateNothing(m *ebpf.Map) error {
+	value := make([]byte, selfTestValueBytes*ebpf.MustPossibleCPU())
+	return sys.Element(unix.BPF_MAP_UPDATE_ELEM, m.FD(), noKey(m), value, uint64(ebpf.UpdateExist))
+}
+
+func deleteNothing(m *ebpf.Map) error {
+	return sys.Element(unix.BPF_MAP_DELETE_ELEM, m.FD(), noKey(m), nil, 0)
+}
+
+func noKey(m *ebpf.Map) []byte { return bytes.Repeat([]byte{0xff}, int(m.KeySize())) }
+
+// calls returns the number of calls that the programs have seen.
+func (s slotCounts) calls() uint64 { return s.Captured + s.Own + s.Failed + s.Dropped }
+
+func mapID(m *ebpf.Map) (uint32, error) {
+	info, err := m.Info()
+	if err != nil {
+		return 0, fmt.Errorf("read the private map's ID: %w", err)
+	}
+	id, ok := info.ID()
+	if !ok {
+		return 0, errors.New("the private map has no ID")
+	}
+	return uint32(id), nil
+}
+
+// findSilent leaves those map types to the scan whose hooks the kernel does not
+// call. Their hooks stay attached, so that they can be heard later.
+func (c *capture) findSilent(slot uint32) error {
+	for _, mapType := range c.attached() {
+		heard, err := c.hears(mapType, slot)
+		if err != nil {
+			return fmt.Errorf("test whether the kernel calls the capture programs: %w: %w", err, bpfmap.ErrUnsupported)
+		}
+		if !heard {
+			c.coverage.refuse(mapType, errSilent())
+			c.silent = append(c.silent, mapType)
+		}
+	}
+	return nil
+}

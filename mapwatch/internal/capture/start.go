@@ -1,0 +1,235 @@
+//go:build linux
+
+package capture
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/btf"
+
+	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
+	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
+)
+
+// Host holds what the watches of one mapwatch.Host share. The zero value is ready to use. Set the
+// fields before the first watch; the methods are then safe for concurrent use.
+type Host struct {
+	// Writer makes the map writes that no watch of this Host records.
+	Writer Writer
+	// Warn, unless nil, logs a warning with attributes as log/slog takes them.
+	Warn func(message string, attributes ...any)
+	// KernelBTF caches the kernel's types. It is nil outside tests, so that their megabytes are freed after each load.
+	KernelBTF *btf.Cache
+}
+
+func (h *Host) warn(message string, attributes ...any) {
+	if h.Warn != nil {
+		h.Warn(message, attributes...)
+	}
+}
+
+// Watch attaches and tests hooks, and starts to capture changes of distinct maps. The options must be valid
+// and have their defaults filled in. With ModeScan, or if ModeAuto finds that no hooks work, w is nil and
+// whyScan says why the caller must scan. Errors include ErrInUse, ErrPermission and ErrUnsupported.
+func (h *Host) Watch(shapes []bpfmap.Shape, options bpfmap.Options) (w *Watch, whyScan string, err error) {
+	var p *pins
+	if options.Pins != "" {
+		if p, err = openPins(options.Pins); err != nil {
+			return nil, "", err
+		}
+	}
+	w, whyScan, err = h.watch(shapes, p, options)
+	if p != nil && err != nil {
+		err = errors.Join(err, p.Close())
+	}
+	return w, whyScan, err
+}
+
+// WatchRecords attaches no hooks, and reads the ring of a program that records its own writes to one map.
+// The collection c includes bpf/capture.bpf.c and uses slot 0. The Watch owns c.
+func (h *Host) WatchRecords(shape bpfmap.Shape, c *ebpf.Collection, options bpfmap.Options) (*Watch, error) {
+	own := &capture{mode: bpfmap.ModeFexit, collection: c}
+	if err := own.openMaps(); err != nil {
+		return nil, err
+	}
+	grace, err := newGracePeriods()
+	if err != nil {
+		return nil, errors.Join(err, own.Close())
+	}
+	w := startHookWatch(h, own, &capturePlan{shapes: []bpfmap.Shape{shape, selfTestShape()}}, grace, nil, options)
+	w.plan = nil // makes Replace fail
+	w.reason = fmt.Sprintf("a program records its own writes to %s, and no others are seen", shape.Target)
+	return w, nil
+}
+
+// watch is Watch for valid arguments. The Watch owns p.
+func (h *Host) watch(shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (_ *Watch, whyScan string, _ error) {
+	switch options.Mode {
+	case bpfmap.ModeScan:
+		return fallBackToScan("capture mode scan was asked for", p)
+	case bpfmap.ModeFexit, bpfmap.ModeFentry:
+		w, err := h.watchHooks(options.Mode, shapes, p, options)
+		var refused typesRefused
+		if errors.As(err, &refused) {
+			err = cmp.Or(refused.of(shapes), err)
+		}
+		if err != nil {
+			return nil, "", fmt.Errorf("capture by %s: %w", options.Mode, err)
+		}
+		if options.Mode == bpfmap.ModeFentry {
+			w.reason = "capture mode fentry was asked for"
+		}
+		return w, "", nil
+	}
+
+	w, fexitErr := h.watchHooks(bpfmap.ModeFexit, shapes, p, options)
+	if fexitErr == nil {
+		return w, "", nil
+	}
+	if errors.Is(fexitErr, errNotPinned) {
+		return nil, "", fexitErr
+	}
+	// Usually both fail for the same reason, but some kernels have a fault that
+	// concerns only fexit.
+	w, fentryErr := h.watchHooks(bpfmap.ModeFentry, shapes, p, options)
+	if errors.Is(fentryErr, errNotPinned) {
+		return nil, "", fentryErr
+	}
+	if fentryErr == nil {
+		w.reason = fmt.Sprintf("capture by fexit: %v", fexitErr)
+		return w, "", nil
+	}
+	if fexitErr.Error() == fentryErr.Error() {
+		return fallBackToScan(fmt.Sprintf("capture by fexit and fentry: %v", fexitErr), p)
+	}
+	return fallBackToScan(fmt.Sprintf("capture by fexit: %v; by fentry: %v", fexitErr, fentryErr), p)
+}
+
+// fallBackToScan is watch without hooks. It pins nothing, and ends what an earlier
+// watch pinned, because its records would not be read.
+func fallBackToScan(reason string, p *pins) (_ *Watch, whyScan string, _ error) {
+	if p != nil {
+		if err := p.remove(""); err != nil {
+			return nil, "", err
+		}
+		if err := p.Close(); err != nil {
+			return nil, "", err
+		}
+		reason = joinReasons(reason, "a scan has nothing to pin, so changes while no agent runs are found late")
+	}
+	return nil, reason, nil
+}
+
+// watchHooks is watch with hooks. If a map type cannot be hooked, ModeAuto
+// leaves it to the scan; other modes return an error.
+func (h *Host) watchHooks(mode bpfmap.Mode, shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (*Watch, error) {
+	plan, err := h.planCapture(mode, shapes, options.RingBytes, p != nil)
+	if err != nil {
+		return nil, err
+	}
+	c, err := h.openCapture(plan, shapes, p, options)
+	if err != nil {
+		return nil, err
+	}
+	grace, err := newGracePeriods()
+	if err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return startHookWatch(h, c, plan, grace, p, options), nil
+}
+
+// openCapture takes over the capture that is pinned in p, or starts a new one.
+func (h *Host) openCapture(plan *capturePlan, shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (*capture, error) {
+	var set string
+	if p != nil {
+		set = plan.setName(sys.BootID())
+		if c, err := h.takeOver(plan, set, p, options); err == nil {
+			return c, nil
+		}
+		// If that fails, start a new capture. It requests a rescan of every
+		// map, so the error does not matter.
+	}
+	c, err := plan.open()
+	if err != nil {
+		return nil, err
+	}
+	if err := h.begin(c, shapes, options.Mode); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	if p != nil {
+		if err := p.pin(c, set); err != nil {
+			return nil, errors.Join(err, c.Close())
+		}
+	}
+	return c, nil
+}
+
+// begin tests c and makes it watch the maps of these shapes, except types that
+// it cannot hook.
+func (h *Host) begin(c *capture, shapes []bpfmap.Shape, asked bpfmap.Mode) (err error) {
+	if err := c.findSilent(uint32(len(shapes))); err != nil {
+		return err
+	}
+	h.Writer.add(c)
+	if err := c.selfTest(uint32(len(shapes))); err != nil {
+		return err
+	}
+	if asked != bpfmap.ModeAuto && len(c.refused) > 0 {
+		return typesRefused(c.refused)
+	}
+	if c.firstMisses, err = c.readMisses(hooks()); err != nil {
+		return err
+	}
+	for slot, shape := range shapes {
+		if c.refused[shape.Type] != nil {
+			continue
+		}
+		if err := c.watch(shape.ID, uint32(slot)); err != nil {
+			return err
+		}
+	}
+	if c.ledger != nil {
+		for hook, missed := range c.firstMisses {
+			c.ledger.set(ledgerFirstMisses+hook, missed)
+			c.ledger.set(ledgerMisses+hook, missed)
+		}
+	}
+	return nil
+}
+
+// takeOver returns the capture that an earlier watch with the same plan pinned.
+func (h *Host) takeOver(plan *capturePlan, set string, p *pins, options bpfmap.Options) (*capture, error) {
+	if !p.has(set) {
+		return nil, fmt.Errorf("take over the pinned capture %s: %w", set, bpfmap.ErrNotFound)
+	}
+	c, err := plan.takeOver(p, set)
+	if err != nil {
+		return nil, err
+	}
+	shapes := plan.watched()
+	if options.Mode != bpfmap.ModeAuto && len(c.refused) > 0 {
+		return nil, errors.Join(typesRefused(c.refused), c.Close())
+	}
+	h.Writer.add(c)
+	err = c.selfTestTaken(uint32(len(shapes)))
+	if err == nil {
+		err = p.remove(set)
+	}
+	if err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	for hook := range c.firstMisses {
+		c.firstMisses[hook] = c.ledger.get(ledgerFirstMisses + hook)
+	}
+	return c, nil
+}
+
+// joinReasons joins the reasons that are not empty.
+func joinReasons(reasons ...string) string {
+	return strings.Join(slices.DeleteFunc(reasons, func(r string) bool { return r == "" }), "; ")
+}
