@@ -40,13 +40,13 @@ func TestSelectPrograms(t *testing.T) {
 				if err := r.selectPrograms(spec, kernel, mode, catchers); err != nil {
 					t.Fatal(err)
 				}
-				if len(r.lacking) != 0 || len(r.refused) != 0 {
-					t.Errorf("%v, %s: lacking %v, refused %v", types, mode, r.lacking, r.refused)
+				if len(r.unseen) != 0 || len(r.refused) != 0 {
+					t.Errorf("%v, %s: lacking %v, refused %v", types, mode, r.unseen, r.refused)
 				}
 				want := 0
 				for _, h := range hooksOf(types...) {
 					names := []string{h.program(mode)}
-					if catchers && !h.alone {
+					if catchers && !h.noCatcher {
 						names = append(names, h.catcher(mode))
 					}
 					for _, name := range names {
@@ -74,13 +74,13 @@ func TestFindFunctions(t *testing.T) {
 		for _, mapType := range allTypes {
 			concerned := slices.Contains(h.types, mapType)
 			switch err := r.refused[mapType]; {
-			case (err != nil) != (concerned && h.lacking == ""):
+			case (err != nil) != (concerned && h.unseen == ""):
 				t.Errorf("without %s: %s: %v", h.function, mapType, err)
 			case err != nil && (!errors.Is(err, bpfmap.ErrUnsupported) || !strings.Contains(err.Error(), h.function)):
 				t.Errorf("without %s: %s: %v", h.function, mapType, err)
 			}
-			if got := len(r.lacking[mapType]) == 1 && strings.Contains(r.lacking[mapType][0], h.function); got != (concerned && h.lacking != "") {
-				t.Errorf("without %s: %s lacks %q", h.function, mapType, r.lacking[mapType])
+			if got := len(r.unseen[mapType]) == 1 && strings.Contains(r.unseen[mapType][0], h.function); got != (concerned && h.unseen != "") {
+				t.Errorf("without %s: %s lacks %q", h.function, mapType, r.unseen[mapType])
 			}
 		}
 		if err := r.err(); err != nil {
@@ -102,8 +102,8 @@ func TestFindFunctionsBefore(t *testing.T) {
 		operations := &btf.Struct{Name: "bpf_map_ops", Size: 4, Members: []btf.Member{{Name: operation, Type: integer}}}
 		r := newCoverage(allTypes)
 		r.findFunctions(kernelOf(t, append(functions, operations)...))
-		if got := len(r.lacking[bpfmap.TypeHash]); got != want {
-			t.Errorf("with %s: lacking %q", operation, r.lacking)
+		if got := len(r.unseen[bpfmap.TypeHash]); got != want {
+			t.Errorf("with %s: lacking %q", operation, r.unseen)
 		}
 	}
 }

@@ -8,11 +8,11 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
 )
 
-// A Batch that reaches one of the first two bounds is sent.
+// The reader sends a Batch when it reaches batchChanges or batchDataBytes.
 const (
-	batchChanges   = 1024 // with more, sending falls behind in a burst: it gets a turn between two batches
+	batchChanges   = 1024 // Larger batches delay gossip during a burst, because gossip runs between batches.
 	batchDataBytes = 1 << 20
-	slabBytes      = 64 << 10 // smallest allocation for keys and values
+	slabBytes      = 64 << 10 // slabBytes is the smallest allocation for keys and values.
 )
 
 // batchMemory holds the changes of one batch. It moves from the builder to the
@@ -26,32 +26,32 @@ type batchMemory struct {
 // batchBuilder collects changes for the next Batch. It is not safe for
 // concurrent use.
 type batchBuilder struct {
-	pool    sync.Pool // of *batchMemory
-	least   int       // ring bytes of the shortest record with a value
-	most    int       // bytes of the longest key and value together
-	memory  *batchMemory
-	changes []bpfmap.Change
-	data    int    // bytes of keys and values in changes
-	slab    []byte // free memory for keys and values of this batch
-	rescan  []bool // by map
-	rescans int    // number of maps in rescan
-	drained []int  // maps, without duplicates
+	pool            sync.Pool // pool holds the *batchMemory of released batches.
+	minRecordBytes  int       // minRecordBytes is the ring space of the shortest update record.
+	maxElementBytes int       // maxElementBytes is the largest sum of key size and value size.
+	memory          *batchMemory
+	changes         []bpfmap.Change
+	dataBytes       int    // dataBytes is the total size of the collected keys and values.
+	slab            []byte // slab is unused memory for further keys and values.
+	rescan          []bool // rescan marks the slots whose maps need a rescan.
+	rescans         int    // rescans counts the marked slots.
+	drained         []int  // drained lists, once each, the slots that lookup_and_delete_batch deleted from.
 }
 
 func newBatchBuilder(shapes []bpfmap.Shape) *batchBuilder {
 	b := &batchBuilder{rescan: make([]bool, len(shapes))}
 	for i, s := range shapes {
-		if n := ringHeadBytes + recordHeadBytes + s.KeyBytes + s.ValueBytes; i == 0 || n < b.least {
-			b.least = n
+		if n := ringHeadBytes + recordHeadBytes + s.KeyBytes + s.ValueBytes; i == 0 || n < b.minRecordBytes {
+			b.minRecordBytes = n
 		}
-		b.most = max(b.most, s.KeyBytes+s.ValueBytes)
+		b.maxElementBytes = max(b.maxElementBytes, s.KeyBytes+s.ValueBytes)
 	}
 	return b
 }
 
-// expect allocates memory for about this many bytes of the ring, so that
-// reading them takes few allocations, or none if earlier batches were released.
-func (b *batchBuilder) expect(ringBytes int) {
+// reserve prepares memory for the changes in ringBytes of records. It reuses the memory of a released batch
+// if possible.
+func (b *batchBuilder) reserve(ringBytes int) {
 	if ringBytes <= 0 || b.memory != nil {
 		return
 	}
@@ -61,8 +61,8 @@ func (b *batchBuilder) expect(ringBytes int) {
 		memory.recycle = func() { b.pool.Put(memory) }
 		b.memory = memory
 	}
-	changes := min(ringBytes/b.least+1, batchChanges)
-	bytes := min(max(ringBytes, 512), batchDataBytes, changes*b.most)
+	changes := min(ringBytes/b.minRecordBytes+1, batchChanges)
+	bytes := min(max(ringBytes, 512), batchDataBytes, changes*b.maxElementBytes)
 	if cap(b.memory.changes) < changes {
 		b.memory.changes = make([]bpfmap.Change, 0, changes)
 	}
@@ -77,19 +77,19 @@ func (b *batchBuilder) expect(ringBytes int) {
 	}
 }
 
-// add copies the key and value of a record. r.slot is the index of its map. add
-// returns the copy of the key, or nil if the record has none.
+// add appends a record to the batch, copying its key and value. It returns the copied key, or nil if the
+// record has no key.
 func (b *batchBuilder) add(r record) []byte {
 	if r.kind == recordDrained {
 		b.addDrained(int(r.slot))
 		return nil
 	}
 	b.changes = append(b.changes, bpfmap.Change{})
-	change := &b.changes[len(b.changes)-1] // in place: to copy a Change takes longer than to fill it
+	change := &b.changes[len(b.changes)-1] // Filling a Change in place is faster than copying one.
 	change.Map, change.Captured, change.CPU, change.Context = int(r.slot), r.captured, r.cpu, r.context
 	change.PID, change.Source, change.Inherited = uint32(r.pidTgid>>32), r.source, r.inherited
 	if r.comm != nil {
-		// After the zero, there can be bytes of an earlier name (5.10).
+		// Linux 5.10 can leave bytes of an earlier process name after the terminating NUL.
 		comm, _, _ := bytes.Cut(r.comm, []byte{0})
 		copy(change.Comm[:], comm)
 	}
@@ -115,7 +115,7 @@ func (b *batchBuilder) add(r record) []byte {
 		copy(data[len(r.key):], r.value)
 		change.Value = data[len(r.key):]
 	}
-	b.data += n
+	b.dataBytes += n
 	return change.Key
 }
 
@@ -143,20 +143,20 @@ func (b *batchBuilder) addRescanAll() {
 }
 
 func (b *batchBuilder) full() bool {
-	return len(b.changes) >= batchChanges || b.data >= batchDataBytes
+	return len(b.changes) >= batchChanges || b.dataBytes >= batchDataBytes
 }
 
 func (b *batchBuilder) empty() bool { return len(b.changes) == 0 && b.rescans == 0 }
 
 // take returns the collected batch and starts a new one.
-func (b *batchBuilder) take(upto int64) bpfmap.Batch {
+func (b *batchBuilder) take(watermark int64) bpfmap.Batch {
 	var recycle func()
 	if b.memory != nil {
 		b.memory.changes = b.changes[:0] // The slice may have grown.
 		recycle = b.memory.recycle
 	}
 	batch := bpfmap.PooledBatch(b.changes, recycle)
-	batch.Upto, batch.Drained = upto, b.drained
+	batch.Upto, batch.Drained = watermark, b.drained
 	if b.rescans > 0 {
 		batch.Rescan = make([]int, 0, b.rescans)
 		for i, set := range b.rescan {
@@ -166,6 +166,6 @@ func (b *batchBuilder) take(upto int64) bpfmap.Batch {
 		}
 		clear(b.rescan)
 	}
-	b.memory, b.changes, b.data, b.slab, b.rescans, b.drained = nil, nil, 0, nil, 0, nil
+	b.memory, b.changes, b.dataBytes, b.slab, b.rescans, b.drained = nil, nil, 0, nil, 0, nil
 	return batch
 }

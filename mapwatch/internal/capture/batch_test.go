@@ -13,7 +13,7 @@ func TestBatchBuilder(t *testing.T) {
 	if !b.empty() {
 		t.Error("a new one is not empty")
 	}
-	b.expect(1000)
+	b.reserve(1000)
 	key, value := []byte("key"), []byte("value")
 	b.add(record{slot: 1, cpu: 7, captured: 5, pidTgid: 8<<32 | 9, source: bpfmap.SourceProgram, kind: recordUpdated, key: key, value: value, comm: []byte("writer\x00.test789\x00")})
 	b.add(record{slot: 0, captured: 6, kind: recordDeleted, key: key})

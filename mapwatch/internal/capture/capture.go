@@ -24,35 +24,34 @@ const scratchLimitBytes = 32 << 10
 // capture is one set of capture programs in the kernel, with its ring. It is
 // not safe for concurrent use, except for methods that say so.
 type capture struct {
-	mode       bpfmap.Mode // ModeFexit or ModeFentry
+	mode       bpfmap.Mode // mode is ModeFexit or ModeFentry.
 	collection *ebpf.Collection
-	links      map[string]link.Link // by program
+	links      map[string]link.Link // links holds the attachments by program name.
 	ring       *ring
-	ledger     *ledger // nil unless the capture can be pinned
-	writer     *Writer // see writer.add; nil before
-	// firstMisses is the result of readMisses before the first map was watched.
+	ledger     *ledger // ledger is nil unless the capture can be pinned.
+	writer     *Writer // writer is nil until Writer.add registers this capture.
+	// firstMisses counts the misses from before any map was watched. Counts.Missed excludes them.
 	firstMisses hookMisses
-	watching    map[uint32]uint32 // slots of the watched maps, by ID
-	probes      map[string]probe  // of hears, by map type
+	watching    map[uint32]uint32 // watching holds the slot of each watched map, by map ID.
+	probes      map[string]probe  // probes caches the private maps of hooksFire, by map type.
 	coverage
 }
 
 // capturePlan describes a capture on this kernel before it is loaded.
 type capturePlan struct {
 	mode      bpfmap.Mode
-	spec      *ebpf.CollectionSpec // with the programs for all map types
+	spec      *ebpf.CollectionSpec // spec contains the programs for all map types.
 	cache     *btf.Cache
 	kernel    *btf.Spec
 	variables ksyms
-	guarded   bool           // the kernel has a recursion guard, so there are catchers
-	shapes    []bpfmap.Shape // by slot; the self-test's is the last one
+	guarded   bool           // guarded is set if the kernel has a recursion guard, which makes catchers necessary.
+	shapes    []bpfmap.Shape // shapes is indexed by slot; the last slot belongs to the self-test.
 	ringBytes int
 	coverage
 }
 
-// planCapture plans a capture in one mode. shapes are those of all maps that
-// will be watched, by slot. A pinnable capture has a ledger. Errors:
-// ErrPermission, ErrUnsupported.
+// planCapture inspects the kernel, and plans a capture in one mode for the maps of shapes. A pinnable
+// capture gets a ledger. Errors: ErrPermission, ErrUnsupported.
 func (h *Host) planCapture(mode bpfmap.Mode, shapes []bpfmap.Shape, ringBytes int, pinnable bool) (*capturePlan, error) {
 	err := sys.PrepareHooks()
 	if err != nil {
@@ -83,11 +82,11 @@ func (h *Host) planCapture(mode bpfmap.Mode, shapes []bpfmap.Shape, ringBytes in
 	return p, nil
 }
 
-// watched returns the shapes without that of the self-test.
+// watched returns the shapes of the caller's maps, without the self-test's slot.
 func (p *capturePlan) watched() []bpfmap.Shape { return p.shapes[:len(p.shapes)-1] }
 
-// typesOf returns the types of the maps, without duplicates. Without maps it
-// returns one type, whose hooks show what this host allows.
+// typesOf returns the distinct types of the maps. For no maps it returns TypeHash, so that an empty watch
+// still finds out whether this host allows hooks.
 func typesOf(shapes []bpfmap.Shape) []string {
 	var types []string
 	for _, s := range shapes {
@@ -196,7 +195,7 @@ func (c *capture) openMaps() (err error) {
 	return nil
 }
 
-// captureLimits are the most bytes that a record can carry.
+// captureLimits holds the maximum sizes in bytes of a record's key, of its value, and of the whole record.
 type captureLimits struct {
 	key, value, scratch int
 }
@@ -221,9 +220,9 @@ func limitsFor(shapes []bpfmap.Shape, ringBytes int) captureLimits {
 	return limits
 }
 
-// wholeShape returns the shape whose updates the programs record fastest (submit_whole in
-// bpf/capture_record.h): the largest one within the limits. The last shape is the self-test's, which
-// is chosen only if no other fits.
+// wholeShape chooses the one shape that gets the programs' fast path (submit_whole in
+// bpf/capture_record.h): the largest shape within the limits. It chooses the self-test's shape only if no
+// watched map fits.
 func wholeShape(shapes []bpfmap.Shape, limits captureLimits) bpfmap.Shape {
 	fit := slices.DeleteFunc(slices.Clone(shapes[:len(shapes)-1]), func(s bpfmap.Shape) bool {
 		return s.KeyBytes > limits.key || s.ValueBytes > limits.value
@@ -238,7 +237,7 @@ func sizeCapture(spec *ebpf.CollectionSpec, shapes []bpfmap.Shape, ringBytes int
 	limits := limitsFor(shapes, ringBytes)
 	whole := wholeShape(shapes, limits)
 	spec.Maps[captureMapRing].MaxEntries = uint32(ringBytes)
-	spec.Maps[captureMapWatched].MaxEntries = uint32(len(shapes)) + 1 // one more for Replace
+	spec.Maps[captureMapWatched].MaxEntries = uint32(len(shapes)) + 1 // Replace briefly watches both the old and the new map.
 	spec.Maps[captureMapCounters].MaxEntries = uint32(len(shapes))
 	spec.Maps[captureMapScratch].ValueSize = uint32(limits.scratch)
 	return errors.Join(
@@ -250,7 +249,7 @@ func sizeCapture(spec *ebpf.CollectionSpec, shapes []bpfmap.Shape, ringBytes int
 	)
 }
 
-// watch makes the programs capture the map with this ID as slot.
+// watch makes the programs record the changes of a map, labelled with slot.
 func (c *capture) watch(mapID, slot uint32) error {
 	if err := c.collection.Maps[captureMapWatched].Put(mapID, slot); err != nil {
 		return fmt.Errorf("watch map %d: %w", mapID, err)
@@ -268,11 +267,12 @@ func (c *capture) unwatch(mapID uint32) error {
 	return c.setPlaces()
 }
 
-// placeCount is PLACES in bpf/capture.bpf.c.
+// placeCount is the size of the programs' direct-mapped cache of watched map IDs (PLACES in
+// bpf/capture.bpf.c).
 const placeCount = 4096
 
-// setPlaces tells the programs which maps are watched. If two share a place, the
-// programs look one of them up in the map of watched maps.
+// setPlaces rewrites the programs' cache of watched map IDs. If two IDs collide, the programs find one of
+// them by a slower hash lookup.
 func (c *capture) setPlaces() error {
 	var places [placeCount]uint64
 	for id, slot := range c.watching {
@@ -284,8 +284,8 @@ func (c *capture) setPlaces() error {
 	return nil
 }
 
-// setReaderIdle chooses when the programs wake the reader: by the kernel's own
-// rule if it is idle, otherwise only when the ring fills.
+// setReaderIdle selects when the programs wake the reader. An idle reader is woken by the first unread
+// record, and a polling reader only when the ring is half full.
 func (c *capture) setReaderIdle(idle bool) error {
 	var value uint32
 	if idle {
@@ -294,7 +294,7 @@ func (c *capture) setReaderIdle(idle bool) error {
 	return c.collection.Variables[captureVarReaderIdle].Set(value)
 }
 
-// setNameWriters chooses whether records say who wrote.
+// setNameWriters selects whether records include the source and process name of a write.
 func (c *capture) setNameWriters(on bool) error {
 	var value uint32
 	if on {
@@ -303,13 +303,11 @@ func (c *capture) setNameWriters(on bool) error {
 	return c.collection.Variables[captureVarNameWriters].Set(value)
 }
 
-// After detachWait, Close no longer waits for the kernel to detach programs.
-// This does not apply to fileLinks.
+// detachWait limits how long Close waits for the kernel to detach programs. Closing a fileLink never waits.
 //
-// For each link to a function, the kernel waits until every preempted task has
-// run (synchronize_rcu_tasks in ftrace_shutdown, kernel/trace/ftrace.c). With 8
-// busy processes on two emulated CPUs, all links together took over two
-// minutes.
+// For each link, the kernel waits until every preempted task has run (synchronize_rcu_tasks in
+// ftrace_shutdown, kernel/trace/ftrace.c). With 8 busy processes on two emulated CPUs, detaching all links
+// took over two minutes.
 const detachWait = time.Second
 
 // Close lets the kernel detach and unload everything that is not pinned. The
@@ -352,7 +350,7 @@ func detach(links map[string]link.Link) error {
 	}
 }
 
-// slotCounts is struct counts in bpf/capture.bpf.c.
+// slotCounts holds the counters of one watched map (struct counts in bpf/capture.bpf.c).
 type slotCounts struct {
 	Captured, Own, Failed, Dropped, Caught uint64
 }
@@ -374,7 +372,8 @@ func (c *capture) readCounts(slot uint32) (slotCounts, error) {
 	return sum, nil
 }
 
-// hookBusy is struct busy in bpf/capture.bpf.c.
+// hookBusy says which scratch buffers of a hook are in use on one CPU, and counts the calls that found no
+// free buffer (struct busy in bpf/capture.bpf.c).
 type hookBusy struct {
 	First, Second uint32
 	Overruns      uint64
@@ -396,14 +395,13 @@ func (m hookMisses) of(mapType string, since hookMisses) uint64 {
 	return sum
 }
 
-// missTries limits the readings of a hook by readMisses, and the tries of a proof,
-// if a catcher runs during each.
+// missTries limits how often readMisses or a fence starts over because a running catcher made the miss
+// count inexact.
 const missTries = 4
 
-// readMisses returns for some hooks how often the kernel skipped a first program
-// because it was already running on that CPU, minus the calls that the catcher
-// recorded instead. The numbers are for all maps of the host, because only the skipped
-// program could have told which map it was. Safe for concurrent use.
+// readMisses returns the misses of the given hooks: the calls for which the kernel skipped the primary
+// program, minus the calls that the catcher recorded. The counts cover all maps of the host, because the
+// kernel does not say which map a skipped call wrote. It is safe for concurrent use.
 func (c *capture) readMisses(of []hook) (hookMisses, error) {
 	var missed hookMisses
 	for _, h := range of {
@@ -423,8 +421,8 @@ func (c *capture) readMisses(of []hook) (hookMisses, error) {
 				return hookMisses{}, fmt.Errorf("read recursion misses: %w", err)
 			}
 			skipped = stats.RecursionMisses
-			// Read the catchers' number again after the misses: a catcher
-			// counts its call first, so no miss is without its catcher.
+			// A catcher counts a call before the kernel counts the skip. Reading the catcher's count last ensures
+			// that no caught call appears as a miss.
 			if caught, err = c.readCaught(); err != nil {
 				return hookMisses{}, err
 			}
@@ -446,7 +444,7 @@ func (c *capture) readMisses(of []hook) (hookMisses, error) {
 	return missed, nil
 }
 
-// readCaught returns, by hook, how many calls the catcher has recorded in place of the first program.
+// readCaught returns, by hook, how many calls the catcher has recorded in place of the primary program.
 func (c *capture) readCaught() (caught hookMisses, err error) {
 	if err := c.collection.Variables[captureVarCaughtRuns].Get(&caught); err != nil {
 		return hookMisses{}, fmt.Errorf("read what catchers did: %w", err)

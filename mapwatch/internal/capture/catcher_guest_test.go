@@ -77,7 +77,7 @@ func writeOnOneCPU(t testing.TB, m *ebpf.Map, mapType string, threads, writes in
 	group.Wait()
 }
 
-// TestCaughtCallHidesNoMiss: a caught call hides one miss until the kernel has counted it as skipped. So a proof during
+// TestCaughtCallHidesNoMiss: a caught call hides one miss until the kernel has counted it as skipped. So a fence during
 // which a catcher ran must be repeated, or end with a rescan. The test plays the catcher, and steps a loop of its own.
 func TestCaughtCallHidesNoMiss(t *testing.T) {
 	h := openTestHost(t)

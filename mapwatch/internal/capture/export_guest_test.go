@@ -50,7 +50,7 @@ func (w *Watch) WatchID(id, slot uint32) error    { return w.capture.watch(id, s
 func (w *Watch) OpenInFlight() (*inFlight, error) { return openInFlight(w.capture, nil) }
 
 func (f *inFlight) Begin()              { f.begin() }
-func (f *inFlight) Over() (bool, error) { return f.over() }
+func (f *inFlight) Done() (bool, error) { return f.done() }
 func (f *inFlight) Close()              { f.close() }
 
 // DetachCatchers detaches the catchers.
@@ -79,18 +79,18 @@ func (w *Watch) CheckCaughtCalls(t *testing.T) {
 	for catches := range missTries + 1 {
 		l := newRingLoop(w, w.shapes, &gracePeriods{running: true}, bpfmap.Options{})
 		l.closeInFlight()
-		l.records = true
-		l.startProof()
+		l.readSinceFence = true
+		l.startFence()
 		turns := 0
-		for ; !l.proof.over; turns++ {
+		for ; !l.fence.done; turns++ {
 			if turns < catches {
 				caught[hooksOf(bpfmap.TypeHash)[0].number]++
 				must(t, w.capture.collection.Variables[captureVarCaughtRuns].Set(caught))
 			}
-			l.proved(l.proof.began)
+			l.writesFinished(l.fence.began)
 		}
 		if rescan := !l.batch.empty(); turns != min(catches+1, missTries) || rescan != (catches == missTries) {
-			t.Errorf("a catcher ran in %d turns: the proof ended after %d, rescan %v", catches, turns, rescan)
+			t.Errorf("a catcher ran in %d turns: the fence ended after %d, rescan %v", catches, turns, rescan)
 		}
 	}
 }

@@ -21,25 +21,24 @@ import (
 // file goes instead, a kernel worker detaches the program and no process waits
 // (bpf_link_put there). The file system cannot be unmounted before that.
 type fileLink struct {
-	link.Link          // closed
-	file      *os.File // opened with O_PATH, keeps the deleted file
+	link.Link          // The link's own descriptor is already closed.
+	file      *os.File // file is an O_PATH descriptor that keeps the deleted pin alive.
 }
 
 // Close returns before the program is detached.
 func (l fileLink) Close() error { return l.file.Close() }
 
 const (
-	// From fileLinkSince, Linux 6.5, links are held by files. In the stable
-	// releases of 5.15 and 6.1, the process that closes the file waits as well.
-	// In other releases before 6.5, an RCU callback detaches the program, which
-	// PREEMPT_RT does not allow (Linux commit ab5d47bd41b1).
+	// fileLinkSince, Linux 6.5, is the first kernel on which a fileLink is useful and safe. In stable releases
+	// of 5.15 and 6.1, closing the file blocks, too. In other releases before 6.5, an RCU callback detaches
+	// the program, which PREEMPT_RT does not allow (Linux commit ab5d47bd41b1).
 	fileLinkSince = 6<<16 | 5<<8
-	// fileLinkPrefix begins the names of the files until they are deleted.
+	// fileLinkPrefix begins the name of each temporary pin that holdByFile creates.
 	fileLinkPrefix = "mapgossip_link_"
 )
 
-// fileLinkDirs returns the directories for the files, in the order in which
-// they are tried. The systemd unit can only write to the first.
+// fileLinkDirs returns the directories for temporary pins, in order of preference. The systemd unit may
+// write only to the first directory.
 func fileLinkDirs() []string { return []string{"/sys/fs/bpf/mapgossip", "/sys/fs/bpf"} }
 
 // holdByFile turns l into a fileLink. It returns l itself before Linux 6.5, and
@@ -54,11 +53,11 @@ func holdByFile(l link.Link) link.Link {
 			continue
 		}
 		file, err := os.OpenFile(path, unix.O_PATH, 0)
-		_ = os.Remove(path) // if this fails, removeFileLinks does it
-		if err != nil {     // another process has run removeFileLinks
+		_ = os.Remove(path) // removeFileLinks cleans up if the removal fails.
+		if err != nil {     // Another process has removed the pin in removeFileLinks.
 			return l
 		}
-		_ = l.Close() // not the last reference, so nothing is detached
+		_ = l.Close() // The file still refers to the link, so the program stays attached.
 		return fileLink{l, file}
 	}
 	return l
@@ -68,9 +67,9 @@ func holdByFile(l link.Link) link.Link {
 // in holdByFile. A process that is in holdByFile now keeps its descriptor.
 func removeFileLinks() {
 	for _, dir := range fileLinkDirs() {
-		paths, _ := filepath.Glob(filepath.Join(dir, fileLinkPrefix+"*")) // the pattern is valid
+		paths, _ := filepath.Glob(filepath.Join(dir, fileLinkPrefix+"*")) // Glob fails only for an invalid pattern.
 		for _, path := range paths {
-			_ = os.Remove(path) // not ours to remove, or another process did
+			_ = os.Remove(path) // The pin may belong to another user, or may already be removed.
 		}
 	}
 }

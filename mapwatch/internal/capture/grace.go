@@ -38,11 +38,11 @@ import (
 // gracePeriods is not safe for concurrent use.
 type gracePeriods struct {
 	outer, inner *ebpf.Map
-	over         chan error // receives one value for each start
-	running      bool       // from start until the value of over was received
+	done         chan error // done receives the result of each grace period.
+	running      bool       // running is set from start until the caller has received the result.
 }
 
-// firstGraceWait is how long newGracePeriods waits.
+// firstGraceWait limits how long the first grace period delays the start of a watch.
 const firstGraceWait = time.Second
 
 // newGracePeriods starts a grace period, to check that this works, and waits for
@@ -51,7 +51,7 @@ const firstGraceWait = time.Second
 func newGracePeriods() (*gracePeriods, error) {
 	inner := &ebpf.MapSpec{Name: "mapgossip_inner", Type: ebpf.Array, KeySize: 4, ValueSize: 4, MaxEntries: 1}
 	outer := &ebpf.MapSpec{Name: "mapgossip_rcu", Type: ebpf.ArrayOfMaps, KeySize: 4, ValueSize: 4, MaxEntries: 1, InnerMap: inner}
-	g := &gracePeriods{over: make(chan error, 1)}
+	g := &gracePeriods{done: make(chan error, 1)}
 	var err error
 	if g.inner, err = ebpf.NewMap(inner); err != nil {
 		return nil, explainNoGrace(err)
@@ -61,7 +61,7 @@ func newGracePeriods() (*gracePeriods, error) {
 	}
 	g.start(func() {})
 	select {
-	case err := <-g.over:
+	case err := <-g.done:
 		g.running = false
 		if err != nil {
 			g.close()
@@ -89,18 +89,17 @@ func (g *gracePeriods) wait() error {
 	return sys.Element(unix.BPF_MAP_UPDATE_ELEM, g.outer.FD(), make([]byte, 4), value, unix.BPF_ANY)
 }
 
-// start waits for a grace period in its own goroutine, sends the result to over
-// and calls done. It can fail for lack of memory. It then pauses first, so that
-// the caller can start again at once.
-func (g *gracePeriods) start(done func()) {
+// start waits for a grace period in a new goroutine, sends the result to g.done and calls wake. A failure,
+// such as ENOMEM, is reported after a pause, so the caller can retry without spinning.
+func (g *gracePeriods) start(wake func()) {
 	g.running = true
 	go func() {
 		err := g.wait()
 		if err != nil {
 			time.Sleep(idleWait)
 		}
-		g.over <- err
-		done()
+		g.done <- err
+		wake()
 	}()
 }
 
@@ -116,7 +115,7 @@ func (g *gracePeriods) close() {
 		return
 	}
 	go func() {
-		<-g.over
+		<-g.done
 		closeMaps()
 	}()
 }

@@ -19,18 +19,18 @@ import (
 
 // hook is one kernel function that the capture attaches to.
 type hook struct {
-	number   int    // enum hook in bpf/capture_record.h
-	name     string // start of the names of its programs in the capture object
-	function string // in kernel/bpf/hashtab.c, arraymap.c or lpm_trie.c
-	types    []string
-	lacking  string // what only a scan finds without this hook; empty: the map types need it
-	before   bool   // ModeFentry uses fentry; otherwise both modes use fexit
-	alone    bool   // has no catcher
-	moves    bool   // the CPU can change during a call, see inFlight
-	optional string // the member of struct bpf_map_ops for this operation, if old kernels lack the operation
+	number    int    // number is the hook's value of enum hook in bpf/capture_record.h.
+	name      string // name is the prefix of the hook's program names.
+	function  string // function is the hooked function in kernel/bpf/hashtab.c, arraymap.c or lpm_trie.c.
+	types     []string
+	unseen    string // unseen names the changes that only a scan finds without this hook. It is empty for a required hook.
+	hasFentry bool   // hasFentry is set if ModeFentry uses an fentry program. Other hooks use fexit in both modes.
+	noCatcher bool   // noCatcher is set if the hook has only its primary program.
+	migrates  bool   // migrates is set if a thread can change its CPU during a call, so inFlight cannot count the calls.
+	optional  string // optional names the operation's member of struct bpf_map_ops, if old kernels do not have the operation.
 }
 
-// hookCount is HOOKS in bpf/capture_record.h.
+// hookCount is the number of hooks (HOOKS in bpf/capture_record.h).
 const hookCount = 18
 
 // hooks returns all hooks. The index of a hook is its number.
@@ -38,24 +38,24 @@ func hooks() []hook {
 	deletes, lruDeletes := []string{bpfmap.TypeHash, bpfmap.TypePerCPUHash}, []string{bpfmap.TypeLRUHash, bpfmap.TypeLRUPerCPUHash}
 	hashes, lpm, rhash := slices.Concat(deletes, lruDeletes), []string{bpfmap.TypeLPMTrie}, []string{bpfmap.TypeRHash}
 	all := []hook{
-		{name: "hash_update", function: "htab_map_update_elem", types: []string{bpfmap.TypeHash}, before: true},
+		{name: "hash_update", function: "htab_map_update_elem", types: []string{bpfmap.TypeHash}, hasFentry: true},
 		{name: "hash_delete", function: "htab_map_delete_elem", types: deletes},
-		{name: "lru_update", function: "htab_lru_map_update_elem", types: []string{bpfmap.TypeLRUHash}, before: true},
+		{name: "lru_update", function: "htab_lru_map_update_elem", types: []string{bpfmap.TypeLRUHash}, hasFentry: true},
 		{name: "lru_delete", function: "htab_lru_map_delete_elem", types: lruDeletes},
-		{name: "lru_evict", function: "htab_lru_map_delete_node", types: lruDeletes, alone: true, lacking: "evictions"},
-		{name: "lookup_and_delete", function: "__htab_map_lookup_and_delete_elem", types: hashes, lacking: "deletes by lookup_and_delete", optional: "map_lookup_and_delete_elem"},
-		{name: "lookup_and_delete_batch", function: "__htab_map_lookup_and_delete_batch", types: hashes, alone: true, moves: true, lacking: "deletes by lookup_and_delete_batch"},
-		{name: "array_update", function: "array_map_update_elem", types: []string{bpfmap.TypeArray, bpfmap.TypePerCPUArray}, before: true},
-		{name: "lpm_update", function: "trie_update_elem", types: lpm, before: true},
+		{name: "lru_evict", function: "htab_lru_map_delete_node", types: lruDeletes, noCatcher: true, unseen: "evictions"},
+		{name: "lookup_and_delete", function: "__htab_map_lookup_and_delete_elem", types: hashes, unseen: "deletes by lookup_and_delete", optional: "map_lookup_and_delete_elem"},
+		{name: "lookup_and_delete_batch", function: "__htab_map_lookup_and_delete_batch", types: hashes, noCatcher: true, migrates: true, unseen: "deletes by lookup_and_delete_batch"},
+		{name: "array_update", function: "array_map_update_elem", types: []string{bpfmap.TypeArray, bpfmap.TypePerCPUArray}, hasFentry: true},
+		{name: "lpm_update", function: "trie_update_elem", types: lpm, hasFentry: true},
 		{name: "lpm_delete", function: "trie_delete_elem", types: lpm},
-		{name: "percpu_hash_write", function: "bpf_percpu_hash_update", types: []string{bpfmap.TypePerCPUHash, bpfmap.TypeLRUPerCPUHash}, before: true},
-		{name: "percpu_hash_update", function: "htab_percpu_map_update_elem", types: []string{bpfmap.TypePerCPUHash}, before: true},
-		{name: "percpu_lru_update", function: "htab_lru_percpu_map_update_elem", types: []string{bpfmap.TypeLRUPerCPUHash}, before: true},
-		{name: "percpu_array_write", function: "bpf_percpu_array_update", types: []string{bpfmap.TypePerCPUArray}, before: true},
-		{name: "rhash_update", function: "rhtab_map_update_elem", types: rhash, before: true},
+		{name: "percpu_hash_write", function: "bpf_percpu_hash_update", types: []string{bpfmap.TypePerCPUHash, bpfmap.TypeLRUPerCPUHash}, hasFentry: true},
+		{name: "percpu_hash_update", function: "htab_percpu_map_update_elem", types: []string{bpfmap.TypePerCPUHash}, hasFentry: true},
+		{name: "percpu_lru_update", function: "htab_lru_percpu_map_update_elem", types: []string{bpfmap.TypeLRUPerCPUHash}, hasFentry: true},
+		{name: "percpu_array_write", function: "bpf_percpu_array_update", types: []string{bpfmap.TypePerCPUArray}, hasFentry: true},
+		{name: "rhash_update", function: "rhtab_map_update_elem", types: rhash, hasFentry: true},
 		{name: "rhash_delete", function: "rhtab_map_delete_elem", types: rhash},
-		{name: "rhash_lookup_and_delete", function: "rhtab_map_lookup_and_delete_elem", types: rhash, lacking: "deletes by lookup_and_delete"},
-		{name: "rhash_lookup_and_delete_batch", function: "rhtab_map_lookup_and_delete_batch", types: rhash, alone: true, moves: true, lacking: "deletes by lookup_and_delete_batch"},
+		{name: "rhash_lookup_and_delete", function: "rhtab_map_lookup_and_delete_elem", types: rhash, unseen: "deletes by lookup_and_delete"},
+		{name: "rhash_lookup_and_delete_batch", function: "rhtab_map_lookup_and_delete_batch", types: rhash, noCatcher: true, migrates: true, unseen: "deletes by lookup_and_delete_batch"},
 	}
 	for i := range all {
 		all[i].number = i
@@ -73,19 +73,18 @@ func (h hook) serves(types []string) bool {
 	return slices.ContainsFunc(h.types, func(t string) bool { return slices.Contains(types, t) })
 }
 
-// program returns the name of the hook's first program in a mode.
+// program returns the name of the hook's primary program in a mode.
 func (h hook) program(mode bpfmap.Mode) string {
-	if mode == bpfmap.ModeFentry && h.before {
+	if mode == bpfmap.ModeFentry && h.hasFentry {
 		return h.name + "_fentry"
 	}
 	return h.name + "_fexit"
 }
 
-// catcher returns the name of the second program, which sees the calls that the
-// kernel's recursion guard kept from the first one. It returns "" if there is
-// none.
+// catcher returns the name of the hook's backup program, or "" if it has none. The backup records the calls
+// for which the kernel's recursion guard skips the primary program.
 func (h hook) catcher(mode bpfmap.Mode) string {
-	if h.alone {
+	if h.noCatcher {
 		return ""
 	}
 	return h.program(mode) + "_catcher"
@@ -97,9 +96,9 @@ func (h hook) isNeeded(kernel *btf.Spec) bool {
 	return h.optional == "" || kernel.TypeByName("bpf_map_ops", &operations) != nil || hasMember(operations, h.optional)
 }
 
-// lacks returns a sentence for Watch.Reason.
-func (h hook) lacks(why string) string {
-	return why + ", so " + h.lacking + " are found by the scan only"
+// describeMissing tells the user, for Watch.Reason, which changes need a scan because this hook is missing.
+func (h hook) describeMissing(why string) string {
+	return why + ", so " + h.unseen + " are found by the scan only"
 }
 
 // hookNamed returns the hook with that name.
@@ -111,26 +110,26 @@ func hookNamed(name string) hook {
 // coverage says which map types the hooks of a capture see, and what only a
 // scan finds.
 type coverage struct {
-	types   []string            // hooked types
-	refused map[string]error    // the other types of the watch, and why they are not hooked
-	silent  []string            // those of refused that have hooks, which the kernel does not call
-	lacking map[string][]string // by type: sentences about what its hooks do not see
+	types   []string            // types lists the map types whose hooks work.
+	refused map[string]error    // refused says, for each other map type, why its maps must be scanned.
+	silent  []string            // silent lists the refused types whose hooks are attached but never called.
+	unseen  map[string][]string // unseen describes, by map type, the changes that missing hooks leave to the scan.
 }
 
 func newCoverage(types []string) coverage {
-	return coverage{types: slices.Clone(types), refused: make(map[string]error), lacking: make(map[string][]string)}
+	return coverage{types: slices.Clone(types), refused: make(map[string]error), unseen: make(map[string][]string)}
 }
 
-// refuse leaves maps of a type to the scan.
+// refuse records why maps of a type cannot be hooked and must be scanned.
 func (r *coverage) refuse(mapType string, why error) {
 	r.types = slices.DeleteFunc(r.types, func(t string) bool { return t == mapType })
 	r.refused[mapType] = why
 }
 
-// lack notes for the hook's types that the hook is missing.
-func (r *coverage) lack(h hook, why string) {
+// noteMissing records that an optional hook is unavailable, for each map type that the hook serves.
+func (r *coverage) noteMissing(h hook, why string) {
 	for _, mapType := range h.types {
-		r.lacking[mapType] = append(r.lacking[mapType], h.lacks(why))
+		r.unseen[mapType] = append(r.unseen[mapType], h.describeMissing(why))
 	}
 }
 
@@ -173,26 +172,26 @@ func (r *coverage) clone() coverage {
 	c := newCoverage(r.types)
 	c.silent = slices.Clone(r.silent)
 	maps.Copy(c.refused, r.refused)
-	for mapType, sentences := range r.lacking {
-		c.lacking[mapType] = slices.Clone(sentences)
+	for mapType, sentences := range r.unseen {
+		c.unseen[mapType] = slices.Clone(sentences)
 	}
 	return c
 }
 
-// findFunctions looks for the hooks' functions in the kernel's BTF and notes in
-// r what is missing.
+// findFunctions looks up the hooked functions in the kernel's BTF. It refuses each map type that requires a
+// missing function, and notes missing optional functions.
 func (r *coverage) findFunctions(kernel *btf.Spec) {
 	for _, h := range hooksOf(r.types...) {
 		var function *btf.Func
 		err := kernel.TypeByName(h.function, &function)
 		switch {
 		case err == nil:
-		case h.lacking == "":
+		case h.unseen == "":
 			for _, mapType := range h.types {
 				r.refuse(mapType, fmt.Errorf("hook kernel function %s: this kernel's BTF does not have it (%w), it was built or patched in another way than the kernels known here; use capture mode scan: %w", h.function, err, bpfmap.ErrUnsupported))
 			}
 		case h.isNeeded(kernel):
-			r.lack(h, "this kernel's BTF has no function "+h.function)
+			r.noteMissing(h, "this kernel's BTF has no function "+h.function)
 		}
 	}
 }
@@ -241,16 +240,16 @@ func (c *capture) attachType(mapType string) error {
 			continue
 		}
 		err := c.attachProgram(h, h.program(c.mode))
-		if err != nil && h.lacking != "" {
-			c.lack(h, err.Error())
+		if err != nil && h.unseen != "" {
+			c.noteMissing(h, err.Error())
 			err = c.unhook(h)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	// Attach catchers after all first programs: the kernel runs the program
-	// that was attached last before the others.
+	// Catchers must run before the primary programs. They are attached last, because the kernel runs the
+	// newest program first.
 	for _, h := range hooksOf(mapType) {
 		catcher := h.catcher(c.mode)
 		if !c.hooked(h) || c.collection.Programs[catcher] == nil || c.links[catcher] != nil {
@@ -271,7 +270,7 @@ func (c *capture) attachProgram(h hook, program string) error {
 	if err != nil {
 		return explainRefusal("attach to kernel function "+h.function, err)
 	}
-	if c.ledger == nil { // otherwise it will be pinned
+	if c.ledger == nil { // A capture with a ledger gets permanent pins instead.
 		l = holdByFile(l)
 	}
 	c.links[program] = l

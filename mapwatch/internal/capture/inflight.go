@@ -14,29 +14,29 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
-// inFlightImages is IMAGES in bpf/inflight.bpf.c.
+// inFlightImages is the maximum number of trampoline images that inFlight tracks (IMAGES in
+// bpf/inflight.bpf.c).
 const inFlightImages = 64
 
-// inFlight tells whether writes that hooks see are in progress, see
-// bpf/inflight.bpf.c. That takes some microseconds and interrupts no CPU.
+// inFlight detects whether calls of hooked functions are in progress (bpf/inflight.bpf.c). A poll takes
+// some microseconds and interrupts no CPU.
 //
-// After a turn in which every CPU was seen without such a write, each write that
-// began before the turn has its record in the ring. A CPU that stands still, or
-// a kernel that is slow to end a grace period, delays nothing.
+// A round ends when polls have found each CPU at least once with no call in progress. Each write that began
+// before the round then has its record in the ring. Unlike a grace period, a round does not wait for a CPU
+// that stalls elsewhere.
 //
-// Reads of batches are left out, with or without deletes. Their functions copy to
-// user space, so a thread can enter on one CPU and leave on another. The counts of
-// both would then be wrong until another program is attached.
+// Batch lookups, with or without deletes, are not tracked. They copy to user space, so a thread can enter
+// on one CPU and leave on another. The counts of both CPUs would then be wrong until another program is
+// attached.
 //
 // inFlight is not safe for concurrent use.
 type inFlight struct {
 	collection *ebpf.Collection
-	turn       uint64
+	round      uint64
 }
 
-// openInFlight is for a capture by ModeFexit with attached programs. If it returns
-// an error, the capture relies on gracePeriods. ErrUnsupported is to be expected;
-// with any other error, this kernel is not as it should be.
+// openInFlight starts to track the attached hooks of c. It returns ErrUnsupported for ModeFentry and before
+// Linux 5.19; any other error is unexpected. After an error, the caller must use gracePeriods.
 func openInFlight(c *capture, cache *btf.Cache) (_ *inFlight, err error) {
 	if c.mode != bpfmap.ModeFexit || len(c.links) == 0 {
 		return nil, fmt.Errorf("look for writes in progress: only trampolines with fexit programs count them: %w", bpfmap.ErrUnsupported)
@@ -77,10 +77,11 @@ func openInFlight(c *capture, cache *btf.Cache) (_ *inFlight, err error) {
 	return f, nil
 }
 
-// add adds the function of a hook, if it is hooked and its calls can be counted.
+// add tracks the calls of a hook's function, unless the hook is detached or its calls can migrate between
+// CPUs.
 func (f *inFlight) add(c *capture, h hook) error {
 	l := c.links[h.program(c.mode)]
-	if l == nil || h.moves {
+	if l == nil || h.migrates {
 		return nil
 	}
 	var fd int
@@ -103,7 +104,8 @@ func (f *inFlight) add(c *capture, h hook) error {
 	return f.run(inflightProgAddFunction)
 }
 
-// run runs a program that returns 0 if the kernel is not as it expects.
+// run runs a program of bpf/inflight.bpf.c once. It fails if the program does not recognise the kernel's
+// data structures.
 func (f *inFlight) run(program string) error {
 	// The programs ignore the packet, but the kernel needs one.
 	result, err := f.collection.Programs[program].Run(&ebpf.RunOptions{Data: make([]byte, sys.PacketBytes)})
@@ -116,13 +118,13 @@ func (f *inFlight) run(program string) error {
 	return nil
 }
 
-// begin begins a turn. Call over until it returns true.
-func (f *inFlight) begin() { f.turn++ }
+// begin starts a round of polling. Call done until it returns true.
+func (f *inFlight) begin() { f.round++ }
 
-// over reports whether every CPU was seen without a write since begin.
-func (f *inFlight) over() (bool, error) {
+// done polls the CPUs, and reports whether each CPU has been free of hooked calls at some poll since begin.
+func (f *inFlight) done() (bool, error) {
 	var pending uint32
-	if err := f.collection.Variables[inflightVarTurn].Set(f.turn); err != nil {
+	if err := f.collection.Variables[inflightVarTurn].Set(f.round); err != nil {
 		return false, err
 	}
 	if err := f.run(inflightProgLook); err != nil {

@@ -40,7 +40,7 @@ func TestInFlight(t *testing.T) {
 	looks := func(want bool) {
 		t.Helper()
 		for deadline := time.Now().Add(5 * time.Minute); ; time.Sleep(time.Millisecond) {
-			over, err := f.Over()
+			over, err := f.Done()
 			must(t, err)
 			if over == want {
 				return

@@ -18,14 +18,15 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
-// Per-CPU variables of the kernel that the capture programs read.
+// The capture programs read these per-CPU variables of the kernel to tell who makes a write.
 const (
 	ksymProgActive   = "bpf_prog_active"
 	ksymPreemptCount = "__preempt_count"
 	ksymPcpuHot      = "pcpu_hot"
 )
 
-// enum preempt_source in bpf/capture_writer.h.
+// These values tell the programs where the kernel keeps its preempt count (enum preempt_source in
+// bpf/capture_writer.h).
 const (
 	preemptVariable uint32 = 1
 	preemptPcpuHot  uint32 = 2
@@ -37,8 +38,8 @@ const (
 // BTF ID of a kernel variable (include/uapi/linux/bpf.h, Linux 5.10).
 const pseudoBTFID asm.Register = 3
 
-// kallsymsCopy has the lines that we need of sys.KallsymsPath, for a process that is
-// not to see the others. deploy/systemd/mapgossip.service makes it.
+// kallsymsCopy is an excerpt of /proc/kallsyms for an agent without CAP_SYSLOG.
+// deploy/systemd/mapgossip.service writes the file.
 const kallsymsCopy = "/run/mapgossip/kallsyms"
 
 // ksymPerCPUOffset is an array of the kernel: where the variables of each CPU
@@ -54,10 +55,9 @@ type ksyms struct {
 	preemptSource uint32
 }
 
-// findKsyms finds the variables. It takes addresses from the first of the files
-// kallsyms that has them. The error wraps ErrUnsupported if this kernel
-// has too few of them to distinguish our own writes from those that programs
-// make in an interrupt.
+// findKsyms locates the per-CPU variables in the kernel's BTF, or else in the first usable kallsyms file.
+// It returns ErrUnsupported if the variables that it finds cannot distinguish the agent's writes from
+// writes in an interrupt.
 func findKsyms(kernel *btf.Spec, kallsyms ...string) (ksyms, error) {
 	found := ksyms{ids: make(map[string]btf.TypeID)}
 	for _, name := range []string{ksymProgActive, ksymPreemptCount, ksymPcpuHot} {
@@ -77,7 +77,7 @@ func findKsyms(kernel *btf.Spec, kallsyms ...string) (ksyms, error) {
 		found.ids[name] = id
 	}
 	if found.ids[ksymProgActive] == 0 {
-		var refused error // of the first file, unless a later one hides its addresses
+		var refused error // The first file's error is reported, unless a later file has a permission error.
 		for _, path := range kallsyms {
 			addresses, err := readKallsyms(path, ksymProgActive, ksymPreemptCount, ksymPerCPUOffset)
 			if err == nil {
@@ -119,7 +119,7 @@ func readKallsyms(path string, names ...string) (map[string]uint64, error) {
 	found := make(map[string]uint64)
 	lines := bufio.NewScanner(file)
 	for lines.Scan() {
-		fields := strings.Fields(lines.Text()) // address, type, name, perhaps a module
+		fields := strings.Fields(lines.Text()) // A line has an address, a type, a name and an optional module.
 		if len(fields) != 3 || !slices.Contains(names, fields[2]) {
 			continue
 		}
@@ -158,7 +158,7 @@ func hasTaskPreemptCount(kernel *btf.Spec) bool {
 		kernel.TypeByName("thread_info", &thread) == nil && hasMember(thread, "preempt_count")
 }
 
-// hasMember also searches anonymous structs and unions.
+// hasMember reports whether a struct or union has a member of that name, also inside anonymous members.
 func hasMember(in btf.Type, name string) bool {
 	_, found := sys.OffsetOf(in, name)
 	return found

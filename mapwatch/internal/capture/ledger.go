@@ -15,39 +15,36 @@ import (
 // ledgerMap is the name of the ledger among the maps of a capture.
 const ledgerMap = "ledger"
 
-// Words of a ledger, 8 bytes each. Their meaning is part of setFormat.
+// These constants index the ledger's 8-byte words. Their meaning is part of setFormat.
 const (
 	// ledgerWatch is the number of the last watch that read the ring, counted
 	// from 1.
 	ledgerWatch = iota
-	// ledgerFinished is the number of the last watch that left nothing behind:
-	// all its batches were handled. The upper half has how many bytes of the ring
-	// were handled after the watch was closed; releases up to 7e80a18 leave none.
+	// ledgerFinished holds, in its lower half, the number of the last watch whose batches were all released.
+	// The upper half counts the ring bytes that were released after that watch closed; releases up to 7e80a18
+	// leave it 0.
 	ledgerFinished
-	// ledgerFirstMisses is the result of readMisses before the first map was
-	// watched, one word for each hook.
+	// ledgerFirstMisses stores capture.firstMisses, one word for each hook.
 	ledgerFirstMisses
-	// ledgerMisses is the number of misses that were answered by a rescan, one
-	// word for each hook.
+	// ledgerMisses counts the misses for which a rescan was already requested, one word for each hook.
 	ledgerMisses = ledgerFirstMisses + hookCount
-	// ledgerDropped is the same for dropped records, one word for each slot.
-	// The self-test's slot, the last one, needs none: see ledger.activeWord.
+	// ledgerDropped counts the drops for which a rescan was already requested, one word for each slot. The
+	// word of the self-test's slot serves as ledger.activeWord instead.
 	ledgerDropped = ledgerMisses + hookCount
 )
 
-// ledger is memory of the kernel that survives the process. In it, each watch
-// of a pinned capture leaves notes for the next one. Only the watch that holds
-// the lock of the pins writes to it, except in finish.
+// ledger is a pinned array map in which each watch of a pinned capture saves its progress for the next
+// watch. Only the watch that has locked the pin directory writes to the ledger, except in finish.
 type ledger struct {
 	memory *ebpf.Memory
 
-	// activeWord has a time (Kernel.Now): records up to then may have been
-	// delivered, or overwritten by Map.Apply. Releases up to 7e80a18 leave it 0.
+	// activeWord indexes the word with the time of the agent's last activity (CLOCK_BOOTTIME). Earlier records
+	// may have been delivered, or overwritten by Map.Apply. Releases up to 7e80a18 leave the word 0.
 	activeWord int
 
 	mu     sync.Mutex
-	begun  bool  // the self-test is over
-	active int64 // what activeWord has, once begun
+	begun  bool  // begun is false during the self-test, whose writes do not count as activity.
+	active int64 // active caches the time that is stored at activeWord.
 }
 
 func ledgerSpec(slots int) *ebpf.MapSpec {
@@ -70,7 +67,8 @@ func openLedger(m *ebpf.Map) (*ledger, error) {
 	return &ledger{memory: memory, activeWord: int(m.MaxEntries()) - 1}, nil
 }
 
-// get and set cannot fail: ledgerSpec made the memory long enough.
+// get reads a word of the ledger. Neither get nor set can fail, because ledgerSpec sizes the map for all
+// words.
 func (l *ledger) get(word int) uint64 {
 	var b [8]byte
 	_, _ = l.memory.ReadAt(b[:], int64(word)*8)
@@ -81,14 +79,14 @@ func (l *ledger) set(word int, value uint64) {
 	_, _ = l.memory.WriteAt(binary.NativeEndian.AppendUint64(nil, value), int64(word)*8)
 }
 
-// inheritance is what the earlier watches have left in the ledger.
+// inheritance is the progress that earlier watches have saved in the ledger.
 type inheritance struct {
-	finished bool   // the last one left nothing behind
-	handled  uint64 // bytes at the start of the ring that it has handled
-	active   int64  // see ledger.activeWord
+	finished bool   // finished is set if the previous watch was closed and all its batches were released.
+	handled  uint64 // handled counts the bytes at the start of the ring that need no second delivery.
+	active   int64  // active is the time of the previous agent's last activity.
 }
 
-// begin returns a number for the next watch, and what it takes over.
+// begin registers a new watch, and returns its sequence number and the progress of its predecessor.
 func (l *ledger) begin() (watch uint64, from inheritance) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -102,7 +100,7 @@ func (l *ledger) begin() (watch uint64, from inheritance) {
 	return before + 1, from
 }
 
-// noteActive moves the time of activeWord forward. It is safe for concurrent use.
+// noteActive advances the saved time of the agent's last activity. It is safe for concurrent use.
 func (l *ledger) noteActive(at int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -112,10 +110,9 @@ func (l *ledger) noteActive(at int64) {
 	}
 }
 
-// finish notes that the watch left nothing behind, though the ring still has so
-// many bytes that it handled. If another watch has already started, finish does
-// nothing. If that one starts at the same moment, the watch after it may rescan
-// without need.
+// finish records that all batches of a closed watch were released, so the next watch can skip handled bytes
+// of the ring. It does nothing if the next watch has already started. A race with that start can cause one
+// needless rescan later.
 func (l *ledger) finish(watch, handled uint64) {
 	if l.get(ledgerWatch) == watch {
 		l.set(ledgerFinished, handled<<32|uint64(uint32(watch)))

@@ -29,8 +29,7 @@ const (
 	setUnfinished = setPrefix + "unfinished"
 )
 
-// errNotPinned: the capture works, but the file system does not allow pinning
-// it.
+// errNotPinned means that the hooks work, but the file system refused to pin them.
 var errNotPinned = errors.New("capture cannot be pinned")
 
 // pins is a directory on a BPF file system for captures that survive their
@@ -38,7 +37,7 @@ var errNotPinned = errors.New("capture cannot be pinned")
 // half of the records. The kernel releases the lock when the process ends.
 type pins struct {
 	dir  string
-	lock *os.File // dir, opened
+	lock *os.File // lock is the open directory, on which this process holds an flock.
 }
 
 // openPins makes the directory if it is missing, for this user only, and locks
@@ -89,8 +88,8 @@ func (p *pins) path(names ...string) string {
 	return filepath.Join(append([]string{p.dir}, names...)...)
 }
 
-// sets returns the names of all sets, complete or not. Never touch files with
-// other names.
+// sets returns the directory names of all pinned captures, complete or not. Other files in the pin
+// directory are not ours, and must not be touched.
 func (p *pins) sets() ([]string, error) {
 	entries, err := os.ReadDir(p.dir)
 	if err != nil {
@@ -115,14 +114,14 @@ func (p *pins) has(set string) bool {
 		(stat.Uid == 0 || int(stat.Uid) == os.Geteuid())
 }
 
-// remove deletes all sets but one, or all if but is empty.
-func (p *pins) remove(but string) error {
+// remove deletes all pinned captures except the named set. An empty name deletes them all.
+func (p *pins) remove(except string) error {
 	sets, err := p.sets()
 	if err != nil {
 		return err
 	}
 	for _, set := range sets {
-		if set == but {
+		if set == except {
 			continue
 		}
 		if err := os.RemoveAll(p.path(set)); err != nil {
@@ -132,7 +131,8 @@ func (p *pins) remove(but string) error {
 	return nil
 }
 
-// setFormat is the version of a set's content, apart from the capture object.
+// setFormat is the version of a pinned capture's files and ledger. The programs are versioned by their hash
+// instead.
 const setFormat = 2
 
 // rodataMap holds the settings of the programs. It is needed only to load them.
@@ -154,7 +154,7 @@ func (p *capturePlan) setName(boot string) string {
 // mapFile, programFile and linkFile return the names of files in a set.
 func mapFile(name string) string {
 	if name == ".bss" {
-		name = "bss" // bpffs allows no dot
+		name = "bss" // A BPF file system allows no dot in a name.
 	}
 	return "map_" + name
 }
@@ -183,8 +183,8 @@ func (p *pins) pin(c *capture, set string) error {
 	return nil
 }
 
-// rename gives a pinned capture the name of another plan, after it was changed
-// to match that plan.
+// rename renames a pinned capture after Replace has changed its maps, so that the next agent finds the
+// capture.
 func (p *pins) rename(set, as string) error {
 	if err := os.Rename(p.path(set), p.path(as)); err != nil {
 		return fmt.Errorf("%w in %s: %w", errNotPinned, p.dir, sys.ExplainPinError(err))
@@ -215,8 +215,8 @@ func (p *pins) pinAll(c *capture, set string) error {
 	return nil
 }
 
-// takeOver opens the pinned capture of this plan. Its programs were attached
-// all the time.
+// takeOver opens the capture that an earlier watch pinned for this plan. The programs stay attached
+// throughout.
 func (p *capturePlan) takeOver(pins *pins, set string) (_ *capture, err error) {
 	spec := p.spec.Copy()
 	if err := sizeCapture(spec, p.shapes, p.ringBytes); err != nil {
@@ -274,7 +274,7 @@ func (p *capturePlan) findRefused(r *coverage, pins *pins, set string) error {
 	for _, mapType := range p.types {
 		whole := true
 		for _, h := range hooksOf(mapType) {
-			whole = whole && (h.lacking != "" || pins.pinned(set, h.program(p.mode)))
+			whole = whole && (h.unseen != "" || pins.pinned(set, h.program(p.mode)))
 		}
 		if whole {
 			continue
@@ -299,8 +299,8 @@ func (p *capturePlan) openPinnedPrograms(r *coverage, pins *pins, set string, sp
 			if spec.Programs[name] == nil {
 				continue
 			}
-			if h.lacking != "" && !pins.pinned(set, h.program(p.mode)) {
-				r.lack(h, "function "+h.function+" could not be hooked when the pinned capture began")
+			if h.unseen != "" && !pins.pinned(set, h.program(p.mode)) {
+				r.noteMissing(h, "function "+h.function+" could not be hooked when the pinned capture began")
 				break
 			}
 			program, err := ebpf.LoadPinnedProgram(pins.path(set, programFile(name)), nil)

@@ -15,9 +15,8 @@ const recordHeadBytes = 40
 // record.
 const commBytes = 16
 
-// Bits of a record's flags: a Source, whether the record has a name, and the
-// writer, which is the thread in the record or a softirq of its CPU. Without a
-// bit for either, the writer is unknown.
+// A record's flags hold a Source, a bit for an appended process name, and a bit each for a write by a
+// thread or by a softirq. If neither of the last two bits is set, the Context is unknown.
 const (
 	recordSource  = 3
 	recordNamed   = 4
@@ -30,29 +29,28 @@ const (
 // the CPU. Thread IDs are below 2^22 (PID_MAX_LIMIT).
 const softirqContext bpfmap.Context = 1 << 31
 
-// recordKind is enum kind in bpf/capture_record.h.
+// recordKind says which operation a record reports (enum kind in bpf/capture_record.h).
 type recordKind uint32
 
 const (
-	recordUpdated recordKind = 1 // key and value
-	recordDeleted recordKind = 2 // key
-	recordTouched recordKind = 3 // key
-	recordDrained recordKind = 4 // neither: many keys were deleted at once
-	recordEvicted recordKind = 5 // key
+	recordUpdated recordKind = 1 // An update carries the key and the value.
+	recordDeleted recordKind = 2 // A delete carries the key.
+	recordTouched recordKind = 3 // A possible update carries only the key, which the receiver must look up.
+	recordDrained recordKind = 4 // A lookup_and_delete_batch carries none of the keys that it deleted.
+	recordEvicted recordKind = 5 // An LRU eviction carries the key.
 )
 
-// record is one record of the ring. key, value and comm are parts of the
-// decoded bytes.
+// record is one decoded ring record. Its key, value and comm point into the bytes that were decoded.
 type record struct {
-	captured   int64 // nanoseconds of CLOCK_BOOTTIME
+	captured   int64 // captured is when the hook ran, in nanoseconds of CLOCK_BOOTTIME.
 	pidTgid    uint64
 	slot, cpu  uint32
 	kind       recordKind
 	source     bpfmap.Source
-	inherited  bool // Change.Inherited; not in the ring
+	inherited  bool // inherited becomes Change.Inherited. The reader sets it after decoding.
 	context    bpfmap.Context
 	key, value []byte
-	comm       []byte // commBytes long, or nil
+	comm       []byte // comm is the writer's process name, or nil if the record has none.
 }
 
 // decodeRecord decodes one record of bpf/capture_record.h. Numbers have the native

@@ -41,17 +41,17 @@ func kernelTypes(types *btf.Cache) (*btf.Spec, error) {
 	return kernel, nil
 }
 
-// arm64Trampolines, Linux 6.4, is the first whose functions can be hooked on
-// arm64 (HAVE_DYNAMIC_FTRACE_WITH_DIRECT_CALLS in arch/arm64/Kconfig). It only
-// explains a refusal, because vendors may give older kernels what they lack.
+// arm64Trampolines, Linux 6.4, is the first kernel that supports hooks on arm64
+// (HAVE_DYNAMIC_FTRACE_WITH_DIRECT_CALLS in arch/arm64/Kconfig). The version only selects an error message,
+// because vendors backport the feature.
 const arm64Trampolines = 6<<16 | 4<<8
 
-// explainRefusal turns an error of bpf(2) into a sentence.
+// explainRefusal adds the likely cause and remedy to an error from loading or attaching hooks.
 func explainRefusal(action string, err error) error {
 	if denial := sys.ExplainSELinux(err); denial != nil {
 		return fmt.Errorf("%s: %w", action, denial)
 	}
-	version, _ := features.LinuxVersionCode() // it only refines the explanation
+	version, _ := features.LinuxVersionCode() // An unknown kernel version only makes the message less precise.
 	return explainRefusalOn(runtime.GOARCH, version, action, err)
 }
 
@@ -61,7 +61,7 @@ func explainRefusal(action string, err error) error {
 // on older ones.
 func explainRefusalOn(arch string, version uint32, action string, err error) error {
 	var verifier *ebpf.VerifierError
-	oldARM := arch == "arm64" && version < arm64Trampolines // what its verifier says is no reason
+	oldARM := arch == "arm64" && version < arm64Trampolines // On these kernels, a verifier error hides that trampolines are missing.
 	switch {
 	case errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) && !errors.As(err, &verifier):
 		missing, capErr := sys.MissingCapabilities()

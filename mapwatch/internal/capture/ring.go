@@ -24,28 +24,27 @@ import (
 // Only available and wake may run at the same time as other methods. No method
 // may run after close.
 type ring struct {
-	consumed *uint64 // position in bytes; we write it and the kernel reads it
-	produced *uint64 // position in bytes; the kernel writes it
-	data     []byte  // the ring twice in a row, so that no record is split
+	consumed *uint64 // consumed is the consumer position in bytes, which the reader writes and the kernel reads.
+	produced *uint64 // produced is the producer position in bytes, which the kernel writes.
+	data     []byte  // data maps the ring twice in a row, so that a record that wraps around is contiguous.
 	mask     uint64
 
-	at   uint64    // position of the first record that was not read; *consumed, unless there is a hold
-	next uint64    // position after the record that peek returned
-	hold *ringHold // nil: skip releases a record at once
+	at   uint64    // at is the position of the first unread record. Without a hold, it equals *consumed.
+	next uint64    // next is the position after the record that peek returned.
+	hold *ringHold // hold delays the release of records. It is nil unless the capture is pinned.
 
 	mappings [2][]byte
 	epoll    int
-	parked   *os.File  // epoll, for the Go runtime's own poller
-	deadline time.Time // of parked
+	parked   *os.File  // parked wraps the epoll descriptor for the Go runtime's poller.
+	deadline time.Time // deadline is the current read deadline of parked.
 	waker    int
 }
 
-// The head of a record: struct bpf_ringbuf_hdr, and the high bits of its
-// length.
+// The kernel puts struct bpf_ringbuf_hdr before each record. The high bits of its length are flags.
 const (
 	ringHeadBytes  = 8
-	ringBusyBit    = 1 << 31 // BPF_RINGBUF_BUSY_BIT
-	ringDiscardBit = 1 << 30 // BPF_RINGBUF_DISCARD_BIT
+	ringBusyBit    = 1 << 31 // BPF_RINGBUF_BUSY_BIT marks a record that is not committed yet.
+	ringDiscardBit = 1 << 30 // BPF_RINGBUF_DISCARD_BIT marks a record that the reader must skip.
 )
 
 func openRing(m *ebpf.Map) (_ *ring, err error) {
@@ -70,17 +69,16 @@ func openRing(m *ebpf.Map) (_ *ring, err error) {
 	if err = r.openEpoll(); err != nil {
 		return nil, err
 	}
-	// Edge-triggered: an uncommitted record keeps the ring readable, so wait
-	// would return at once.
+	// The ring is edge-triggered, because an uncommitted record keeps it readable and would make wait spin.
 	return r, r.epollAdd(m.FD(), unix.EPOLLIN|unix.EPOLLET)
 }
 
-// openEpoll opens what wait and wake need.
+// openEpoll creates the epoll instance on which the reader waits, and the eventfd that wakes the reader.
 func (r *ring) openEpoll() (err error) {
 	if r.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
 		return fmt.Errorf("epoll_create1: %w", err)
 	}
-	if err = unix.SetNonblock(r.epoll, true); err != nil { // or NewFile does not use the poller
+	if err = unix.SetNonblock(r.epoll, true); err != nil { // os.NewFile uses the poller only for a non-blocking descriptor.
 		return fmt.Errorf("prepare epoll for the runtime's poller: %w", err)
 	}
 	r.parked = os.NewFile(uintptr(r.epoll), "epoll")
@@ -129,7 +127,7 @@ func (r *ring) released() uint64 { return atomic.LoadUint64(r.consumed) }
 // available returns the number of bytes that were not released. Safe for
 // concurrent use.
 func (r *ring) available() int {
-	consumed := atomic.LoadUint64(r.consumed) // read it first: it never passes produced
+	consumed := atomic.LoadUint64(r.consumed) // Loading the consumer position first keeps the difference non-negative.
 	return int(atomic.LoadUint64(r.produced) - consumed)
 }
 
@@ -139,7 +137,7 @@ func (r *ring) available() int {
 func (r *ring) peek(end uint64) []byte {
 	for r.at < end {
 		start := r.at & r.mask
-		// Atomic: once the busy bit is clear, the record's bytes are complete.
+		// The atomic load guarantees that the record is complete once its busy bit is clear.
 		length := atomic.LoadUint32((*uint32)(unsafe.Pointer(&r.data[start])))
 		if length&ringBusyBit != 0 {
 			return nil
@@ -154,8 +152,8 @@ func (r *ring) peek(end uint64) []byte {
 	return nil
 }
 
-// skip passes the record that peek returned. Without a hold, it releases the
-// record.
+// skip advances past the record that peek returned. Without a hold, the kernel may then reuse the record's
+// space.
 func (r *ring) skip() {
 	r.at = r.next
 	if r.hold == nil {
@@ -163,25 +161,25 @@ func (r *ring) skip() {
 	}
 }
 
-// startHold releases so many bytes unread. From then on, only r.hold releases
-// records.
+// startHold discards the bytes that the previous watch has handled. From then on, records stay in the ring
+// until r.hold releases them.
 func (r *ring) startHold(handled uint64) {
 	r.at = min(r.at+handled, r.end())
 	atomic.StoreUint64(r.consumed, r.at)
 	r.hold = &ringHold{consumed: r.consumed}
 }
 
-// wait returns when the kernel wakes the reader, after wake, or after the time
-// most; sometimes earlier. It reports whether the kernel woke it.
-func (r *ring) wait(most time.Duration) (bool, error) {
+// wait blocks until the kernel signals a record, wake is called, or the timeout expires; it may also return
+// early. It reports whether the kernel signalled.
+func (r *ring) wait(timeout time.Duration) (bool, error) {
 	var events [2]unix.EpollEvent
 	var n int
 	var err error
-	if most < parkFrom {
-		milliseconds := (most + time.Millisecond - 1) / time.Millisecond
+	if timeout < parkFrom {
+		milliseconds := (timeout + time.Millisecond - 1) / time.Millisecond
 		n, err = unix.EpollWait(r.epoll, events[:], int(milliseconds))
 	} else {
-		n, err = r.park(events[:], most)
+		n, err = r.park(events[:], timeout)
 	}
 	if err != nil && !errors.Is(err, unix.EINTR) {
 		return false, fmt.Errorf("epoll_wait: %w", err)
@@ -193,23 +191,23 @@ func (r *ring) wait(most time.Duration) (bool, error) {
 			continue
 		}
 		var count [8]byte
-		_, _ = unix.Read(r.waker, count[:]) // it never blocks
+		_, _ = unix.Read(r.waker, count[:]) // Reading resets the eventfd, and never blocks.
 	}
 	return woken, nil
 }
 
-// parkFrom is the shortest wait for which the reader parks.
+// parkFrom is the shortest timeout for which the reader waits in the Go runtime's poller.
 //
-// A goroutine that blocks in a system call keeps its processor until the runtime
-// takes it away after 10 ms. Until then the runtime looks every 20 µs: some 60
-// wake-ups for each wait. Its own poller needs none, but is slower for short waits.
+// A goroutine that blocks in a system call keeps its processor for up to 10 ms. Meanwhile the runtime's
+// monitor polls, which costs some 60 wake-ups for each wait. The poller avoids these wake-ups, but is
+// slower for short waits.
 const parkFrom = 50 * time.Millisecond
 
-// park is epoll_wait by the runtime's own poller.
-func (r *ring) park(events []unix.EpollEvent, most time.Duration) (n int, err error) {
-	// To move a deadline wakes another thread of the runtime. So one stays that is early enough.
-	if now := time.Now(); r.deadline.Before(now) || r.deadline.Sub(now) > most {
-		r.deadline = now.Add(most)
+// park waits for epoll events in the Go runtime's poller, without blocking a thread.
+func (r *ring) park(events []unix.EpollEvent, timeout time.Duration) (n int, err error) {
+	// Moving a deadline wakes another runtime thread, so an existing deadline is kept if it is early enough.
+	if now := time.Now(); r.deadline.Before(now) || r.deadline.Sub(now) > timeout {
+		r.deadline = now.Add(timeout)
 		if err := r.parked.SetReadDeadline(r.deadline); err != nil {
 			return 0, err
 		}
@@ -229,7 +227,7 @@ func (r *ring) park(events []unix.EpollEvent, most time.Duration) (n int, err er
 	return n, errors.Join(err, waitErr)
 }
 
-// ready is epoll_wait without waiting. The call is raw, see bpfWrite.
+// ready returns pending epoll events without blocking. sys.RawElement explains why the call is raw.
 func (r *ring) ready(events []unix.EpollEvent) (int, error) {
 	n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(r.epoll), uintptr(unsafe.Pointer(&events[0])), uintptr(len(events)), 0, 0, 0)
 	if errno != 0 {

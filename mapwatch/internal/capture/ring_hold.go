@@ -11,13 +11,13 @@ import (
 // next watch reads again what a killed process has not handled. It is safe for concurrent use.
 type ringHold struct {
 	mu       sync.Mutex
-	consumed *uint64     // ring.consumed; nil once the ring is closed
-	spans    []*ringSpan // read and still in the ring, oldest first
+	consumed *uint64     // consumed points to the ring's consumer position, and is nil once the ring is closed.
+	spans    []*ringSpan // spans lists the parts that were read but still occupy the ring, oldest first.
 }
 
 // ringSpan is the part of a ring that one batch was read from.
 type ringSpan struct {
-	end      uint64 // position after its last record
+	end      uint64 // end is the ring position after the span's last record.
 	released bool
 }
 

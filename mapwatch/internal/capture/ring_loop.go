@@ -13,26 +13,23 @@ import (
 )
 
 const (
-	// While records come faster than Options.Poll, the reader polls: each wake-up would
-	// cost the writer an interrupt. Otherwise it asks to be woken.
+	// idleWait is the longest sleep of a reader that has just stopped polling.
 	//
-	// A program that saw the reader poll wakes no one. It may stop before it
-	// submits its record. So after polling, the reader looks less and less often,
-	// and at least each idleWait.
+	// The reader polls while records arrive faster than Options.Poll, because each wake-up costs the writer an
+	// interrupt. Afterwards the reader asks for wake-ups again. A stalled program may not have seen that
+	// request, and may submit its record silently. So the reader keeps polling, with a backoff up to idleWait.
 	idleWait = 100 * time.Millisecond
 
-	// Once a proof covers the time at which the reader asked to be woken, every
-	// program does wake it. Each wait then blocks for at most provenWait. Stale
-	// wakes it earlier, when lossesWait has passed since it looked for losses.
-	provenWait = 10 * time.Second
+	// fencedWait is the longest sleep once a fence has shown that all programs know of the request for
+	// wake-ups. Stale wakes the reader earlier if the last check for losses is older than lossesWait.
+	fencedWait = 10 * time.Second
 	lossesWait = 1500 * time.Millisecond
 
-	// Every lossInterval, the reader looks for missed and dropped records, if
-	// no proof ended in that time.
+	// lossInterval is how often a busy reader checks for misses and drops. Each fence checks, too.
 	lossInterval = time.Second
 
-	// Above fewChanges, a batch may be the start of a burst. It goes to the queue,
-	// so that the reader can go on reading.
+	// fewChanges is the size of the largest batch that TakeAtOnce delivers. A larger batch may begin a burst,
+	// so it is queued and the reader keeps reading.
 	fewChanges = 8
 )
 
@@ -45,29 +42,29 @@ type ringLoop struct {
 	poll   time.Duration
 	batch  *batchBuilder
 
-	upto     int64 // all changes before this time were read
-	sentUpto int64 // Upto of the last batch that was sent
-	proof    proof
-	provedAt int64     // when the last proof began
-	records  bool      // records were read after that
-	inFlight *inFlight // nil: only grace periods prove anything
+	watermark      int64 // watermark is the time before which all changes have been read.
+	sentWatermark  int64 // sentWatermark is Batch.Upto of the last batch that was sent.
+	fence          fence
+	fenceBegan     int64     // fenceBegan is when the latest fence began.
+	readSinceFence bool      // readSinceFence is set if records were read after the latest fence began.
+	inFlight       *inFlight // inFlight is nil if fences must rely on grace periods alone.
 
 	grace      *gracePeriods
-	graceBegan int64 // when the last grace period began; 0: before the loop
+	graceBegan int64 // graceBegan is when the latest grace period began, or 0 for the initial grace period.
 
-	active int64 // when a record was last read
-	idle   bool  // the programs were asked to wake the reader
-	idleAt int64 // since when
+	active int64 // active is when a record was last read.
+	idle   bool  // idle is set while the programs are asked to wake the reader.
+	idleAt int64 // idleAt is when idle last changed.
 
-	misses  hookMisses // that a rescan has answered; dropped likewise
+	misses  hookMisses // misses and dropped count the losses for which a rescan was already requested.
 	dropped []uint64
 
-	// For a pinned capture.
-	inherited int64  // records up to this time are Change.Inherited
-	gaps      []bool // by map: the ring has dropped records that may follow inherited ones
-	newest    int64  // when the newest record that was read was captured
-	heldTo    uint64 // ring position up to which ring.hold has spans
-	dropsEnd  uint64 // ring position before which records may precede drops that the ledger lacks; 0: it has all
+	// The remaining fields matter only for a pinned capture.
+	inherited int64  // inherited is the time up to which records are marked as Change.Inherited.
+	gaps      []bool // gaps marks the slots whose inherited records may be followed by dropped records.
+	newest    int64  // newest is the latest capture time of all records that were read.
+	heldTo    uint64 // heldTo is the ring position up to which records were added to ring.hold.
+	dropsEnd  uint64 // dropsEnd is where the ring ended at the latest drop, or 0 once the ledger has all drops.
 }
 
 func newRingLoop(w *Watch, shapes []bpfmap.Shape, grace *gracePeriods, options bpfmap.Options) *ringLoop {
@@ -82,9 +79,9 @@ func newRingLoop(w *Watch, shapes []bpfmap.Shape, grace *gracePeriods, options b
 		dropped: make([]uint64, len(shapes)),
 		gaps:    make([]bool, len(shapes)),
 		idleAt:  w.now(),
-		idle:    true, // as the self-test left it
+		idle:    true, // The self-test leaves the programs with wake-ups enabled.
 	}
-	// Without it, grace periods do the same, but slower.
+	// If inFlight is unavailable, fences use grace periods, which are slower.
 	var err error
 	if l.inFlight, err = openInFlight(w.capture, w.plan.cache); err != nil && !errors.Is(err, bpfmap.ErrUnsupported) {
 		w.reason = fmt.Sprintf("the order of some changes is known late: %v", err)
@@ -92,7 +89,7 @@ func newRingLoop(w *Watch, shapes []bpfmap.Shape, grace *gracePeriods, options b
 	return l
 }
 
-// run returns after quit was closed and the ring's reader was woken.
+// run reads records and sends batches until the watch is closed.
 func (l *ringLoop) run() {
 	defer close(l.watch.ended)
 	defer close(l.watch.batches)
@@ -101,16 +98,16 @@ func (l *ringLoop) run() {
 	defer l.handOver()
 	defer l.noteDrops()
 	for {
-		l.lookForGracePeriod()
-		l.startProof()
-		l.lookForWrites()
+		l.pollGracePeriod()
+		l.startFence()
+		l.pollWrites()
 		if !l.drain() {
 			return
 		}
-		l.advanceUpto()
-		l.lookForReplaced()
+		l.advanceWatermark()
+		l.checkReplaced()
 		if l.watch.sinceLosses() >= lossInterval {
-			l.lookForLosses()
+			l.checkLosses()
 		}
 		if !l.sendDue() {
 			return
@@ -137,8 +134,8 @@ func (l *ringLoop) drain() bool {
 	if now-l.active < int64(l.poll) {
 		l.setIdle(false)
 	}
-	l.active, l.records = now, true
-	l.batch.expect(int(end - l.ring.at))
+	l.active, l.readSinceFence = now, true
+	l.batch.reserve(int(end - l.ring.at))
 	for ; record != nil; record = l.ring.peek(end) {
 		l.decode(record)
 		l.ring.skip()
@@ -146,10 +143,10 @@ func (l *ringLoop) drain() bool {
 			if !l.send() {
 				return false
 			}
-			l.batch.expect(int(end - l.ring.at))
+			l.batch.reserve(int(end - l.ring.at))
 		}
 	}
-	if l.ring.end() > l.ring.at { // the kernel wakes no reader that has unread records
+	if l.ring.end() > l.ring.at { // The kernel does not wake a reader that has unread records.
 		l.setIdle(false)
 	}
 	return !l.closing()
@@ -160,15 +157,15 @@ func (l *ringLoop) drain() bool {
 func (l *ringLoop) wait() bool {
 	deadline := l.poll
 	switch {
-	case l.ring.hold != nil && l.ring.available() > 0: // the kernel takes held records for unread, and wakes no one
-	case l.idle && l.idleAt < l.upto:
-		deadline = max(l.poll, provenWait)
+	case l.ring.hold != nil && l.ring.available() > 0: // Held records look unread to the kernel, so no wake-up will come.
+	case l.idle && l.idleAt < l.watermark:
+		deadline = max(l.poll, fencedWait)
 	case l.idle:
 		deadline = max(l.poll, min(time.Duration(l.watch.now()-l.idleAt), idleWait))
 	}
-	deadline = min(deadline, max(min(l.poll, idleWait), l.untilProof())) // however long records wait for company
+	deadline = min(deadline, max(min(l.poll, idleWait), l.untilFence())) // A long Options.Poll must not delay a fence.
 	if _, err := l.ring.wait(deadline); err != nil {
-		return l.broken()
+		return l.sleepAfterError()
 	}
 	return !l.closing()
 }
@@ -177,11 +174,10 @@ func (l *ringLoop) wait() bool {
 func (l *ringLoop) decode(sample []byte) {
 	r, err := decodeRecord(sample)
 	if err == nil && int(r.slot) == len(l.shapes) {
-		return // a record of the self-test
+		return // Records of the self-test are not delivered.
 	}
 	if err != nil || !l.fits(r) {
-		// Our programs did not write this record, so it is unknown what was
-		// lost.
+		// A malformed record could stand for a change of any map, so all maps need a rescan.
 		l.batch.addRescanAll()
 		return
 	}
@@ -206,8 +202,8 @@ func (l *ringLoop) fits(r record) bool {
 		(r.kind != recordUpdated || len(r.value) == shape.ValueBytes)
 }
 
-// lookForReplaced requests a rescan of maps that Replace has added.
-func (l *ringLoop) lookForReplaced() {
+// checkReplaced requests a rescan of maps that Replace has added.
+func (l *ringLoop) checkReplaced() {
 	for i := range l.watch.replaced {
 		if l.watch.replaced[i].Swap(false) {
 			l.batch.addRescan(i)
@@ -215,10 +211,10 @@ func (l *ringLoop) lookForReplaced() {
 	}
 }
 
-// lookForLosses requests a rescan of each map that has lost records since the
+// checkLosses requests a rescan of each map that has lost records since the
 // last call. The kernel does not say for which map it skipped a hook, so all
 // maps of the hook's types are rescanned.
-func (l *ringLoop) lookForLosses() {
+func (l *ringLoop) checkLosses() {
 	l.watch.lossesAt.Store(l.watch.now())
 	misses, err := l.watch.capture.readMisses(hooks())
 	for i, shape := range l.shapes {
@@ -244,8 +240,8 @@ func (l *ringLoop) lookForLosses() {
 	}
 }
 
-// noteDrops writes the dropped records to the ledger once the records before them
-// have left the ring. Until then, the next watch must know of the gap.
+// noteDrops saves the drop counts in the ledger once all records from before the drops have left the ring.
+// Saving earlier would hide from the next watch that those records may be outdated.
 func (l *ringLoop) noteDrops() {
 	if l.ring.hold == nil || l.dropsEnd == 0 || max(l.ring.released(), 1) < l.dropsEnd {
 		return
@@ -259,7 +255,7 @@ func (l *ringLoop) noteDrops() {
 // sendDue sends what was read, or an empty batch that a Barrier call waits for.
 func (l *ringLoop) sendDue() bool {
 	barrier := l.watch.barrier.Load()
-	due := barrier > l.sentUpto && barrier <= l.upto
+	due := barrier > l.sentWatermark && barrier <= l.watermark
 	if l.batch.empty() && !due {
 		return true
 	}
@@ -270,14 +266,14 @@ func (l *ringLoop) sendDue() bool {
 func (l *ringLoop) send() bool {
 	batch := l.take()
 	if l.shortcut(batch) {
-		l.sentUpto = batch.Upto
+		l.sentWatermark = batch.Upto
 		return true
 	}
 	select {
 	case l.watch.batches <- batch:
-		l.sentUpto = batch.Upto
-		// Let the receiver run at once. While this goroutine blocks in a system call, it keeps its
-		// processor, and the receiver would wait until the runtime notices: 0.1 ms, at times 5.
+		l.sentWatermark = batch.Upto
+		// Yielding lets the receiver run at once. Otherwise this goroutine would keep its processor while it
+		// blocks in epoll_wait, and delay the receiver by 0.1 to 5 ms.
 		runtime.Gosched()
 		return true
 	case <-l.watch.quit:
@@ -286,7 +282,8 @@ func (l *ringLoop) send() bool {
 	}
 }
 
-// shortcut offers a batch to the function of TakeAtOnce, and reports whether that took it.
+// shortcut offers a small batch to the callback of TakeAtOnce, and reports whether the callback accepted
+// the batch.
 func (l *ringLoop) shortcut(batch bpfmap.Batch) bool {
 	take := l.watch.take.Load()
 	few := l.idle && 0 < len(batch.Changes) && len(batch.Changes) <= fewChanges
@@ -294,23 +291,22 @@ func (l *ringLoop) shortcut(batch bpfmap.Batch) bool {
 }
 
 func (l *ringLoop) setIdle(idle bool) {
-	// For a reader that polls, each write to a ring that is half full makes an interrupt. That is of no
-	// use if the ring is full of held records, and wait polls in any case.
+	// While the reader polls, each write to a half-full ring raises an interrupt. The reader cannot free held
+	// records, so it declares itself idle to avoid these interrupts; wait still polls.
 	idle = idle || l.ring.at-l.ring.released() > l.ring.mask/4
 	if l.idle == idle {
 		return
 	}
 	l.idle, l.idleAt = idle, l.watch.now()
-	// The variable is memory that we share with the programs. Set fails only if
-	// its size differs from what they were compiled with.
+	// Setting the shared variable fails only if its size differs from the compiled programs.
 	if err := l.watch.capture.setReaderIdle(idle); err != nil {
 		l.batch.addRescanAll()
 	}
 }
 
-// broken handles errors of epoll_wait, which should not occur while the ring is
-// open. The loop continues by polling slowly.
-func (l *ringLoop) broken() bool {
+// sleepAfterError keeps the loop polling slowly if epoll_wait fails, which should not happen while the ring
+// is open. It returns false if the watch is closing.
+func (l *ringLoop) sleepAfterError() bool {
 	timer := time.NewTimer(idleWait)
 	defer timer.Stop()
 	select {
@@ -330,9 +326,8 @@ func (l *ringLoop) closing() bool {
 	}
 }
 
-// resume prepares the loop of a pinned capture, before run. It reads from the
-// ledger which losses were answered. Unless the last watch finished, requested
-// rescans may be lost, so it requests a rescan of every map.
+// resume restores the progress of a pinned capture from the ledger; call it before run. If the previous
+// watch did not finish, its rescans may be lost, so resume requests a rescan of every map.
 func (l *ringLoop) resume(from inheritance) {
 	ledger := l.watch.capture.ledger
 	l.ring.startHold(from.handled)
@@ -345,7 +340,7 @@ func (l *ringLoop) resume(from inheritance) {
 		counts, err := l.watch.capture.readCounts(uint32(slot))
 		l.gaps[slot] = err != nil || counts.Dropped > l.dropped[slot]
 	}
-	l.watch.lossesAt.Store(0) // look at once
+	l.watch.lossesAt.Store(0) // The first iteration must check for losses.
 	if !from.finished {
 		l.batch.addRescanAll()
 	}
@@ -365,13 +360,13 @@ func (l *ringLoop) take() bpfmap.Batch {
 		release = func() { hold.release(span); w.unreleased.Add(-1); w.released() }
 	}
 	w.unreleased.Add(1)
-	batch := l.batch.take(l.upto)
+	batch := l.batch.take(l.watermark)
 	batch.OnRelease(release)
 	return batch
 }
 
-// releaseSkipped releases the records that became part of no batch. The batch must
-// be empty.
+// releaseSkipped frees the ring space of records that were read but not delivered, such as those of the
+// self-test. The batch must be empty.
 func (l *ringLoop) releaseSkipped() {
 	if hold := l.ring.hold; hold != nil && l.heldTo < l.ring.at {
 		l.heldTo = l.ring.at

@@ -22,12 +22,11 @@ const (
 	// selfTestEntries is large enough for an LRU map to evict nothing while it
 	// has a few elements: it keeps some free for each CPU.
 	selfTestEntries = 1024
-	// After selfTestWait without a record, the test fails. Real hardware needs
-	// less than 2 s, emulated machines more.
+	// selfTestWait is how long the self-test waits for a record to wake the reader. Real hardware needs less
+	// than 2 s, and emulated machines need more.
 	selfTestWait = 10 * time.Second
-	// After selfTestAttempts disturbed attempts, the test fails. Other programs
-	// of the host write maps as well, and the kernel then skips capture
-	// programs that are already running.
+	// selfTestAttempts limits the repeats of a disturbed self-test. Map writes of other programs can make the
+	// recursion guard skip a hook during the test.
 	selfTestAttempts = 20
 )
 
@@ -36,8 +35,8 @@ type (
 	selfTestValue [selfTestValueBytes]byte
 )
 
-// selfTestMap returns the private map for a type. Its keys have
-// selfTestKeyBytes, in an array only the first four of them.
+// selfTestMap describes the self-test's private map of a type. Keys have selfTestKeyBytes, or 4 bytes in an
+// array.
 func selfTestMap(mapType string) *ebpf.MapSpec {
 	spec := &ebpf.MapSpec{
 		Name: "mapgossip_test", Type: ebpf.Hash,
@@ -81,8 +80,8 @@ func (t *selfTest) testKey(n uint32) selfTestKey {
 // bytes returns the key in the size of the map's keys.
 func (t *selfTest) bytes(key selfTestKey) []byte { return key[:t.m.KeySize()] }
 
-// values returns the values in the form that the library takes for the map's
-// type: one for each CPU in a per-CPU map.
+// values formats values for a batch call of cilium/ebpf. For a per-CPU map, it repeats each value for every
+// CPU.
 func (t *selfTest) values(values ...selfTestValue) []selfTestValue {
 	if !t.perCPU() {
 		return values
@@ -94,7 +93,7 @@ func (t *selfTest) values(values ...selfTestValue) []selfTestValue {
 	return all
 }
 
-// value is values of one.
+// value formats one value for an update through cilium/ebpf.
 func (t *selfTest) value(v selfTestValue) any {
 	if t.perCPU() {
 		return t.values(v)
@@ -102,8 +101,8 @@ func (t *selfTest) value(v selfTestValue) any {
 	return v
 }
 
-// read returns a place for what the library reads of one element.
-func (t *selfTest) read() any {
+// valueBuffer returns a destination for a lookup through cilium/ebpf.
+func (t *selfTest) valueBuffer() any {
 	if t.perCPU() {
 		return &[]selfTestValue{}
 	}
@@ -122,20 +121,20 @@ func selfTestShape() bpfmap.Shape {
 type wantRecord struct {
 	kind  recordKind
 	key   selfTestKey
-	value selfTestValue // compared only if kind is recordUpdated
+	value selfTestValue // value is compared only for recordUpdated.
 }
 
-// selfTest is one attempt on a private map.
+// selfTest is one attempt to test the hooks of a map type on a private map.
 type selfTest struct {
 	capture *capture
-	mapType string // of m
+	mapType string // mapType is the type of the private map.
 	slot    uint32
 	m       *ebpf.Map
-	id      uint32 // of m
-	woken   bool   // a record woke the reader, and not all were read since
+	id      uint32 // id is the kernel's ID of the private map.
+	woken   bool   // woken is set from a wake-up until the ring is empty; the kernel sends no further wake-up meanwhile.
 }
 
-// errMissed: the kernel skipped a capture program during the attempt.
+// errMissed means that the recursion guard disturbed a self-test, which should be repeated.
 var errMissed = errors.New("the kernel skipped a capture program")
 
 // selfTest tests attached programs on private maps. Changes must arrive
@@ -164,9 +163,9 @@ func (c *capture) selfTest(slot uint32) error {
 	return c.err()
 }
 
-// selfTestTaken is selfTest for a capture that was taken over. Its ring may
-// hold records, or be full. So it only makes the programs learn this
-// process, which shows that they run and use these maps.
+// selfTestTaken tests a capture that was taken over. The ring may hold undelivered records or be full, so
+// the test does not use it. The test only registers this process with the programs, which shows that they
+// run.
 func (c *capture) selfTestTaken(slot uint32) error {
 	for _, mapType := range c.types {
 		if err := c.test(mapType, slot, (*selfTest).learnsOwn); err != nil {
@@ -176,8 +175,8 @@ func (c *capture) selfTestTaken(slot uint32) error {
 	return nil
 }
 
-// testEviction causes evictions. If there is no correct record of one,
-// evictions are left to the scan. The programs do not know this process afterwards.
+// testEviction overfills an LRU map, and removes the eviction hook if no correct record arrives.
+// Afterwards, this process must register with the programs again.
 func (c *capture) testEviction(mapType string, slot uint32) error {
 	h := hookNamed("lru_evict")
 	if !c.hooked(h) {
@@ -187,7 +186,7 @@ func (c *capture) testEviction(mapType string, slot uint32) error {
 	if err == nil {
 		return nil
 	}
-	c.lack(h, err.Error())
+	c.noteMissing(h, err.Error())
 	return c.unhook(h)
 }
 
@@ -271,8 +270,8 @@ func (t *selfTest) next() (record, error) {
 	return got, err
 }
 
-// nothing checks that no record is left.
-func (t *selfTest) nothing() error {
+// expectEmpty returns an error if the ring still holds a record.
+func (t *selfTest) expectEmpty() error {
 	if t.capture.ring.available() == 0 {
 		return nil
 	}
@@ -309,7 +308,7 @@ func (w wantRecord) check(got record, slot uint32) error {
 // step is one operation and the records that it must cause.
 type step struct {
 	name string
-	hook string // name of a hook; without it the step is skipped. Empty: always run
+	hook string // hook names an optional hook without which the step is skipped. If it is empty, the step always runs.
 	do   func() error
 	want []wantRecord
 }
@@ -336,7 +335,7 @@ func (t *selfTest) captures() error {
 				return fmt.Errorf("step %q: %w", step.name, err)
 			}
 		}
-		if err := t.nothing(); err != nil {
+		if err := t.expectEmpty(); err != nil {
 			return fmt.Errorf("step %q: %w", step.name, err)
 		}
 	}
@@ -352,7 +351,7 @@ func (t *selfTest) steps() []step {
 	exists := step{"insert of a key that exists", "", func() error {
 		return wantError(t.m.Update(t.bytes(one), t.value(first), ebpf.UpdateNoExist), ebpf.ErrKeyExist)
 	}, t.failed(one)}
-	if (bpfmap.Shape{Type: t.mapType}).IsArray() { // all elements exist
+	if (bpfmap.Shape{Type: t.mapType}).IsArray() { // Arrays have no inserts or deletes.
 		return []step{overwrite, exists}
 	}
 	steps := []step{
@@ -366,7 +365,7 @@ func (t *selfTest) steps() []step {
 			return wantError(t.m.Delete(one), ebpf.ErrKeyNotExist)
 		}, nil},
 	}
-	if t.mapType == bpfmap.TypeLPMTrie { // before 6.13 a trie takes BPF_NOEXIST for BPF_ANY
+	if t.mapType == bpfmap.TypeLPMTrie { // Before Linux 6.13, a trie treats BPF_NOEXIST as BPF_ANY.
 		return slices.Delete(steps, 2, 3)
 	}
 	prefix := ""
@@ -379,7 +378,7 @@ func (t *selfTest) steps() []step {
 			return err
 		}, []wantRecord{t.updated(two, first), t.updated(three, second)}},
 		step{"lookup and delete", prefix + "lookup_and_delete", func() error {
-			return t.m.LookupAndDelete(two, t.read())
+			return t.m.LookupAndDelete(two, t.valueBuffer())
 		}, []wantRecord{t.deleted(two)}},
 		step{"batch lookup and delete", prefix + "lookup_and_delete_batch", func() error {
 			var cursor ebpf.MapBatchCursor
@@ -439,7 +438,7 @@ func (t *selfTest) evicts() error {
 			if got.kind != recordEvicted {
 				continue
 			}
-			if err := wantError(t.m.Lookup(slices.Clone(got.key), t.read()), ebpf.ErrKeyNotExist); err != nil {
+			if err := wantError(t.m.Lookup(slices.Clone(got.key), t.valueBuffer()), ebpf.ErrKeyNotExist); err != nil {
 				return fmt.Errorf("step %q: key %x: %w", "eviction", got.key, err)
 			}
 			return nil
@@ -458,8 +457,8 @@ func (t *selfTest) apply() error {
 	return err
 }
 
-// learnsOwn makes the programs learn this process, and checks that they
-// then count applies as ours. It leaves no record.
+// learnsOwn registers this process with the programs, and checks that they count a write through Writer as
+// the agent's own. It leaves no record in the ring.
 func (t *selfTest) learnsOwn() error {
 	if err := t.capture.learnOwnProcess(t.id, t.put); err != nil {
 		return fmt.Errorf("step %q: %w", "first write of this process", err)
@@ -484,13 +483,13 @@ func (t *selfTest) learnsOwn() error {
 	return nil
 }
 
-// recognisesOwn is learnsOwn, and checks that other writes of this process do not
-// count as ours.
+// recognisesOwn checks that the programs ignore writes through Writer, but record other writes of this
+// process.
 func (t *selfTest) recognisesOwn() error {
 	if err := t.learnsOwn(); err != nil {
 		return err
 	}
-	if err := t.nothing(); err != nil {
+	if err := t.expectEmpty(); err != nil {
 		return fmt.Errorf("step %q: not recognised as ours: %w", "own write", err)
 	}
 	if err := t.put(); err != nil {
@@ -499,5 +498,5 @@ func (t *selfTest) recognisesOwn() error {
 	if _, err := t.next(); err != nil {
 		return fmt.Errorf("step %q: %w", "other write of this process", err)
 	}
-	return t.nothing()
+	return t.expectEmpty()
 }

@@ -20,7 +20,8 @@ import (
 // the capture makes calls of its own that the hooks must see. Hooks run before
 // the call returns, so the answer does not depend on time.
 
-// errSilent: the kernel does not call attached hooks.
+// errSilent returns the error for attached hooks that the kernel does not call, with the cause if it is
+// known.
 func errSilent() error {
 	const ftraceEnabled = "/proc/sys/kernel/ftrace_enabled"
 	why := "and nothing says why; look into the kernel's log"
@@ -30,7 +31,7 @@ func errSilent() error {
 	return fmt.Errorf("the kernel does not call the hooks that it attached, %s: %w", why, bpfmap.ErrUnsupported)
 }
 
-// probe is a private map that has no elements.
+// probe is an empty private map on which the capture makes test calls to detect silent hooks.
 type probe struct {
 	m  *ebpf.Map
 	id uint32
@@ -50,9 +51,9 @@ func newProbe(mapType string) (probe, error) {
 	return probe{m, id}, nil
 }
 
-// hears reports whether the kernel calls the hooks of a map type. slot is that
-// of the self-test. An error means that it could not be found out.
-func (c *capture) hears(mapType string, slot uint32) (_ bool, err error) {
+// hooksFire reports whether the kernel calls the hooks of a map type. Pass the self-test's slot. After an
+// error, the answer is unknown.
+func (c *capture) hooksFire(mapType string, slot uint32) (_ bool, err error) {
 	p, known := c.probes[mapType]
 	if !known {
 		if p, err = newProbe(mapType); err != nil {
@@ -65,26 +66,25 @@ func (c *capture) hears(mapType string, slot uint32) (_ bool, err error) {
 	}
 	defer func() { err = errors.Join(err, c.unwatch(p.id)) }()
 
-	if heard, err := c.hearsCalls(mapType, p.m, slot); heard || err != nil {
-		return heard, err
+	if fired, err := c.probeOnce(mapType, p.m, slot); fired || err != nil {
+		return fired, err
 	}
-	// The kernel may have skipped a program that was already running on this
-	// CPU. It counts that, and so shows that it calls the hooks.
+	// The recursion guard may have skipped the program for the test call. A rising skip count also shows that
+	// the kernel calls the hooks.
 	before, err := c.readSkips()
 	if err != nil {
 		return false, err
 	}
-	if heard, err := c.hearsCalls(mapType, p.m, slot); heard || err != nil {
-		return heard, err
+	if fired, err := c.probeOnce(mapType, p.m, slot); fired || err != nil {
+		return fired, err
 	}
 	after, err := c.readSkips()
 	return after > before, err
 }
 
-// hearsCalls calls the kernel's functions for m and reports whether all of their
-// hooks have run. The calls fail, so they leave no record in the ring, except an
-// update of an array with ModeFentry.
-func (c *capture) hearsCalls(mapType string, m *ebpf.Map, slot uint32) (bool, error) {
+// probeOnce tries an update and a delete on m, and reports whether the hooks counted the calls. The calls
+// fail on purpose, so they leave no record, except for an array with ModeFentry.
+func (c *capture) probeOnce(mapType string, m *ebpf.Map, slot uint32) (bool, error) {
 	before, err := c.readCounts(slot)
 	if err != nil {
 		return false, err
@@ -95,7 +95,7 @@ func (c *capture) hearsCalls(mapType string, m *ebpf.Map, slot uint32) (bool, er
 		_ = updateNothing(m)
 		calls++
 	}
-	if !isArray { // deletes of arrays have no hook
+	if !isArray { // Arrays have no delete hook.
 		_ = deleteNothing(m)
 		calls++
 	}
@@ -132,15 +132,15 @@ func mapID(m *ebpf.Map) (uint32, error) {
 	return uint32(id), nil
 }
 
-// findSilent leaves those map types to the scan whose hooks the kernel does not
-// call. Their hooks stay attached, so that they can be heard later.
+// findSilent refuses the map types whose hooks the kernel does not call. The hooks stay attached, so that
+// Stale notices when they work again.
 func (c *capture) findSilent(slot uint32) error {
 	for _, mapType := range c.attached() {
-		heard, err := c.hears(mapType, slot)
+		fired, err := c.hooksFire(mapType, slot)
 		if err != nil {
 			return fmt.Errorf("test whether the kernel calls the capture programs: %w: %w", err, bpfmap.ErrUnsupported)
 		}
-		if !heard {
+		if !fired {
 			c.coverage.refuse(mapType, errSilent())
 			c.silent = append(c.silent, mapType)
 		}

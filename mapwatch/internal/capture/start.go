@@ -61,13 +61,14 @@ func (h *Host) WatchRecords(shape bpfmap.Shape, c *ebpf.Collection, options bpfm
 	if err != nil {
 		return nil, errors.Join(err, own.Close())
 	}
-	w := startHookWatch(h, own, &capturePlan{shapes: []bpfmap.Shape{shape, selfTestShape()}}, grace, nil, options)
-	w.plan = nil // makes Replace fail
+	w := startWatch(h, own, &capturePlan{shapes: []bpfmap.Shape{shape, selfTestShape()}}, grace, nil, options)
+	w.plan = nil // Without a plan, Replace returns ErrUnsupported.
 	w.reason = fmt.Sprintf("a program records its own writes to %s, and no others are seen", shape.Target)
 	return w, nil
 }
 
-// watch is Watch for valid arguments. The Watch owns p.
+// watch tries the modes that the options allow, in the order fexit, fentry, scan. It takes ownership of p
+// unless it fails.
 func (h *Host) watch(shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (_ *Watch, whyScan string, _ error) {
 	switch options.Mode {
 	case bpfmap.ModeScan:
@@ -94,8 +95,7 @@ func (h *Host) watch(shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (_ 
 	if errors.Is(fexitErr, errNotPinned) {
 		return nil, "", fexitErr
 	}
-	// Usually both fail for the same reason, but some kernels have a fault that
-	// concerns only fexit.
+	// fentry usually fails for the same reason as fexit, but some kernels have a bug that affects only fexit.
 	w, fentryErr := h.watchHooks(bpfmap.ModeFentry, shapes, p, options)
 	if errors.Is(fentryErr, errNotPinned) {
 		return nil, "", fentryErr
@@ -110,8 +110,8 @@ func (h *Host) watch(shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (_ 
 	return fallBackToScan(fmt.Sprintf("capture by fexit: %v; by fentry: %v", fexitErr, fentryErr), p)
 }
 
-// fallBackToScan is watch without hooks. It pins nothing, and ends what an earlier
-// watch pinned, because its records would not be read.
+// fallBackToScan returns the results of Host.Watch for a caller that must scan. It removes pinned captures,
+// because nobody would read their records.
 func fallBackToScan(reason string, p *pins) (_ *Watch, whyScan string, _ error) {
 	if p != nil {
 		if err := p.remove(""); err != nil {
@@ -125,8 +125,8 @@ func fallBackToScan(reason string, p *pins) (_ *Watch, whyScan string, _ error) 
 	return nil, reason, nil
 }
 
-// watchHooks is watch with hooks. If a map type cannot be hooked, ModeAuto
-// leaves it to the scan; other modes return an error.
+// watchHooks starts a watch in one mode. A map type that cannot be hooked is an error, unless the caller
+// asked for ModeAuto.
 func (h *Host) watchHooks(mode bpfmap.Mode, shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (*Watch, error) {
 	plan, err := h.planCapture(mode, shapes, options.RingBytes, p != nil)
 	if err != nil {
@@ -140,7 +140,7 @@ func (h *Host) watchHooks(mode bpfmap.Mode, shapes []bpfmap.Shape, p *pins, opti
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
-	return startHookWatch(h, c, plan, grace, p, options), nil
+	return startWatch(h, c, plan, grace, p, options), nil
 }
 
 // openCapture takes over the capture that is pinned in p, or starts a new one.
@@ -151,8 +151,7 @@ func (h *Host) openCapture(plan *capturePlan, shapes []bpfmap.Shape, p *pins, op
 		if c, err := h.takeOver(plan, set, p, options); err == nil {
 			return c, nil
 		}
-		// If that fails, start a new capture. It requests a rescan of every
-		// map, so the error does not matter.
+		// A failed takeover is harmless: the new capture requests a rescan of every map.
 	}
 	c, err := plan.open()
 	if err != nil {
@@ -169,8 +168,7 @@ func (h *Host) openCapture(plan *capturePlan, shapes []bpfmap.Shape, p *pins, op
 	return c, nil
 }
 
-// begin tests c and makes it watch the maps of these shapes, except types that
-// it cannot hook.
+// begin runs the self-test on a new capture, and then watches each map whose type has working hooks.
 func (h *Host) begin(c *capture, shapes []bpfmap.Shape, asked bpfmap.Mode) (err error) {
 	if err := c.findSilent(uint32(len(shapes))); err != nil {
 		return err

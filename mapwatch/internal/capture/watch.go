@@ -15,26 +15,27 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
-// Watch is the Watch of ModeFexit and ModeFentry. One goroutine, ringLoop,
-// reads the ring, fills Batches and looks for losses.
+// Watch delivers the changes that hooks capture; mapwatch.Watch has the full contract of its methods. One
+// goroutine, the ringLoop, reads the ring, sends batches and checks for losses. Watch is safe for
+// concurrent use.
 type Watch struct {
 	capture *capture
 	host    *Host
 	now     func() int64
-	reason  string // why the mode is not ModeFexit, or what it lacks
+	reason  string // reason says why the mode is not ModeFexit, or which limits the watch has.
 	batches chan bpfmap.Batch
-	quit    chan struct{} // closed by Close
-	ended   chan struct{} // closed when the reading goroutine has returned
+	quit    chan struct{} // quit is closed to stop the reading goroutine.
+	ended   chan struct{} // ended is closed when the reading goroutine has returned.
 
-	unreleased atomic.Int64                            // batches that were not released, also empty ones
-	take       atomic.Pointer[func(bpfmap.Batch) bool] // see TakeAtOnce
+	unreleased atomic.Int64                            // unreleased counts the batches that await Release, including empty batches.
+	take       atomic.Pointer[func(bpfmap.Batch) bool] // take is the callback that TakeAtOnce has registered.
 
-	// For a watch with Options.Pins; see leave.
-	pins      *pins        // nil without Options.Pins
-	number    uint64       // of this watch in the ledger
-	unhandled atomic.Int64 // batches that were not released, except empty ones
-	left      atomic.Bool  // Close has returned the capture to the kernel
-	held      uint64       // bytes that were read and were still in the ring then
+	// These fields let a watch pass its pinned capture on to the next watch.
+	pins      *pins        // pins is nil without Options.Pins.
+	number    uint64       // number is this watch's sequence number in the ledger.
+	unhandled atomic.Int64 // unhandled counts the non-empty batches that await Release.
+	left      atomic.Bool  // left is set once Close has let go of the pinned capture.
+	held      uint64       // held counts the ring bytes that were read but not released at Close.
 
 	// barrier is the time of the last Barrier call.
 	barrier atomic.Int64
@@ -45,20 +46,20 @@ type Watch struct {
 	// lossesAt is when the reading goroutine last looked for losses.
 	lossesAt atomic.Int64
 
-	// replaced is set, by map, when Replace requests a rescan.
+	// replaced marks the slots for which Replace has requested a rescan.
 	replaced []atomic.Bool
 
 	// mu guards the capture's counters against Close, and the fields below.
 	mu     sync.Mutex
 	closed bool
-	counts []bpfmap.Counts // last reading, by map
-	plan   *capturePlan    // with the shapes of the watched maps; nil for WatchRecords
+	counts []bpfmap.Counts // counts caches the latest counters of each slot.
+	plan   *capturePlan    // plan is what the capture was loaded from. It is nil for WatchRecords.
 	shapes []bpfmap.Shape
 }
 
-// startHookWatch owns c, grace and p from now on. c was made from plan. p is
-// nil unless c is pinned there.
-func startHookWatch(h *Host, c *capture, plan *capturePlan, grace *gracePeriods, p *pins, options bpfmap.Options) *Watch {
+// startWatch starts the goroutine that reads the ring of c. The Watch takes ownership of c, grace and p; p
+// is nil unless c is pinned.
+func startWatch(h *Host, c *capture, plan *capturePlan, grace *gracePeriods, p *pins, options bpfmap.Options) *Watch {
 	shapes := slices.Clone(plan.watched())
 	w := &Watch{
 		capture: c,
@@ -85,12 +86,14 @@ func startHookWatch(h *Host, c *capture, plan *capturePlan, grace *gracePeriods,
 	return w
 }
 
+// Batches returns the channel that delivers the changes. Close closes the channel.
 func (w *Watch) Batches() <-chan bpfmap.Batch { return w.batches }
 
-// TakeAtOnce implements Shortcut.
+// TakeAtOnce registers a callback to which the reading goroutine offers small batches before it queues
+// them. See mapwatch.Shortcut.
 func (w *Watch) TakeAtOnce(take func(bpfmap.Batch) bool) { w.take.Store(&take) }
 
-// Mode implements Watch.
+// Mode returns the mode of the hooks, or ModeScan if no map type has working hooks.
 func (w *Watch) Mode() bpfmap.Mode {
 	if len(w.capture.types) == 0 {
 		return bpfmap.ModeScan
@@ -98,7 +101,7 @@ func (w *Watch) Mode() bpfmap.Mode {
 	return w.capture.mode
 }
 
-// Reason implements Watch.
+// Reason says what limits the capture of the best-covered map, or returns "".
 func (w *Watch) Reason() string {
 	best := ""
 	for i := range w.shapes {
@@ -116,21 +119,22 @@ func (w *Watch) Reason() string {
 	return cmp.Or(best, w.reason)
 }
 
-// Capture implements Watch.
+// Capture returns the mode of one map, and the reason for any limits of its capture.
 func (w *Watch) Capture(mapIndex int) (bpfmap.Mode, string) {
 	if mapIndex < 0 || mapIndex >= len(w.replaced) {
 		return w.Mode(), w.reason
 	}
 	w.mu.Lock()
-	mapType := w.shapes[mapIndex].Type // never changes
+	mapType := w.shapes[mapIndex].Type // Replace never changes the type of a slot.
 	w.mu.Unlock()
 	if err := w.capture.refused[mapType]; err != nil {
 		return bpfmap.ModeScan, fmt.Sprintf("capture by %s of %s maps: %v", w.capture.mode, mapType, err)
 	}
-	return w.capture.mode, joinReasons(append([]string{w.reason}, w.capture.lacking[mapType]...)...)
+	return w.capture.mode, joinReasons(append([]string{w.reason}, w.capture.unseen[mapType]...)...)
 }
 
-// Replace implements Watch.
+// Replace watches another map in the slot mapIndex, and requests a rescan of that map. It returns
+// ErrUnsupported if the type, key size or value size differs.
 func (w *Watch) Replace(mapIndex int, shape bpfmap.Shape) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -162,8 +166,8 @@ func (w *Watch) Replace(mapIndex int, shape bpfmap.Shape) error {
 	return w.pins.rename(before, w.plan.setName(sys.BootID()))
 }
 
-// Barrier implements Watch. The batch arrives when the writes in progress are over
-// and Batches has room.
+// Barrier requests a Batch whose Upto is not before this call, and does not block. The batch arrives when
+// the writes in progress have finished and the queue has capacity.
 func (w *Watch) Barrier() {
 	at := w.now()
 	for {
@@ -178,17 +182,16 @@ func (w *Watch) Barrier() {
 	w.wake()
 }
 
-// NameWriters implements Watch. A pinned capture keeps the setting until Close;
-// if the process is killed, until the next watch starts.
+// NameWriters switches Change.Source and Change.Comm on or off. A pinned capture keeps the setting until
+// Close or, if the process is killed, until the next watch starts.
 func (w *Watch) NameWriters(on bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.closed {
 		return
 	}
-	// The variable is memory that we share with the programs. Set fails only if
-	// its size differs from what they were compiled with; records then name no
-	// writer.
+	// Setting the shared variable fails only if its size differs from the compiled programs. Records then name
+	// no writer.
 	_ = w.capture.setNameWriters(on)
 }
 
@@ -196,7 +199,8 @@ func (w *Watch) sinceLosses() time.Duration {
 	return time.Duration(w.now() - w.lossesAt.Load())
 }
 
-// wake makes the reading goroutine check barrier, quit and the grace period.
+// wake interrupts the reading goroutine's sleep, so that it notices a Barrier, a Close or the end of a
+// grace period.
 func (w *Watch) wake() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -205,8 +209,8 @@ func (w *Watch) wake() {
 	}
 }
 
-// Counts implements Watch. After Close, and if a counter cannot be read, it
-// returns the last reading.
+// Counts returns the counters of one map. After Close, or if a counter cannot be read, it returns the
+// previous values.
 func (w *Watch) Counts(mapIndex int) bpfmap.Counts {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -232,7 +236,7 @@ func (w *Watch) readCountsLocked(mapIndex int) {
 	}
 }
 
-// Close implements Watch. Records that are still in the ring are lost, unless
+// Close stops the reading goroutine and closes Batches. Records that are still in the ring are lost, unless
 // the capture is pinned.
 func (w *Watch) Close() error {
 	w.close.Do(func() {
@@ -254,15 +258,14 @@ func (w *Watch) Close() error {
 	return w.closeErr
 }
 
-// leave returns a pinned capture to the kernel, where it continues without us.
-// No write counts as ours until the next watch. leave waits for an Apply in
-// progress.
+// leave closes the descriptors of a pinned capture, which keeps recording in the kernel. Until the next
+// watch, the agent's own writes are recorded, too. leave waits for an Apply in progress.
 func (w *Watch) leave() error {
 	w.host.Writer.remove(w.capture)
 	ring := w.capture.ring
 	ring.hold.close()
 	w.held = ring.at - ring.released()
-	// Without a reader, no record needs to wake it or to name its writer.
+	// While nobody reads the ring, wake-ups and process names would only slow writers down.
 	err := errors.Join(w.capture.forgetOwnProcess(), w.capture.setReaderIdle(true), w.capture.setNameWriters(false), w.capture.Close())
 	w.left.Store(true)
 	w.finish()
@@ -275,33 +278,33 @@ func (w *Watch) released() {
 	w.finish()
 }
 
-// finish tells the next watch that this one left nothing unhandled, once that
-// is true.
+// finish records a clean shutdown in the ledger, if the watch is closed and all its batches are released.
 func (w *Watch) finish() {
 	if w.left.Load() && w.unhandled.Load() == 0 {
 		w.capture.ledger.finish(w.number, w.held)
 	}
 }
 
-// Stale implements Watch.
+// Stale probes the hooks, and says why the caller should start a new watch: the kernel has stopped or
+// resumed calling them. It returns "" if nothing has changed.
 func (w *Watch) Stale() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.closed || w.plan == nil {
 		return ""
 	}
-	// A timer of its own would wake up the host's CPUs once more.
+	// The periodic call of Stale also triggers the check for losses, which saves an idle host a second timer.
 	if w.sinceLosses() >= lossesWait {
 		w.capture.ring.wake()
 	}
 	slot := uint32(len(w.shapes))
 	for _, mapType := range w.capture.types {
-		if heard, err := w.capture.hears(mapType, slot); !heard && err == nil {
+		if fired, err := w.capture.hooksFire(mapType, slot); !fired && err == nil {
 			return fmt.Sprintf("capture by %s of %s maps: %v", w.capture.mode, mapType, errSilent())
 		}
 	}
 	for _, mapType := range w.capture.silent {
-		if heard, err := w.capture.hears(mapType, slot); heard && err == nil {
+		if fired, err := w.capture.hooksFire(mapType, slot); fired && err == nil {
 			return fmt.Sprintf("the kernel calls the hooks of %s maps again", mapType)
 		}
 	}

@@ -8,101 +8,99 @@ import (
 )
 
 const (
-	// After proofPause, the next proof can begin, so that one serves all Barrier
-	// calls of that time.
-	proofPause = 10 * time.Millisecond
-	// After graceAfter, a proof waits for a grace period as well: some CPU writes
-	// so much that no look finds it between two writes.
+	// fencePause is the minimum interval between fences, so that one fence serves many Barrier calls.
+	fencePause = 10 * time.Millisecond
+	// graceAfter is how long a fence polls before it also starts a grace period. Polling alone may never find
+	// a busy CPU between two writes.
 	graceAfter = 20 * time.Millisecond
 )
 
-// proof moves upto forward. It waits until all writes are over that began before
-// it, by looking for them (inFlight) or for a grace period. Then the loop reads
-// all records that are in the ring at that moment. After that, upto is the time
-// at which the proof began.
-type proof struct {
-	began  int64  // 0: none in progress
-	over   bool   // the writes are over
-	end    uint64 // ring position up to which the loop must read, if over
-	lookAt int64  // when to look for writes again
+// fence is one attempt to advance the watermark. It first waits until all writes that began before it have
+// finished, by polling (inFlight) or by an RCU grace period. The loop then reads all records that are in
+// the ring, and sets the watermark to the time at which the fence began.
+type fence struct {
+	began  int64  // began is when the fence began, or 0 if no fence is in progress.
+	done   bool   // done is set once all earlier writes have finished.
+	end    uint64 // end is the ring position that the loop must reach after the writes have finished.
+	pollAt int64  // pollAt is when to poll for writes in progress again.
 
-	caught hookMisses // what the catchers had counted before began
+	caught hookMisses // caught holds the catchers' counts at the start of the fence.
 	tries  int
 }
 
-// lookForGracePeriod notes the end of the grace period in progress.
-func (l *ringLoop) lookForGracePeriod() {
+// pollGracePeriod advances the fence if its grace period has ended. It does not block.
+func (l *ringLoop) pollGracePeriod() {
 	select {
-	case err := <-l.grace.over:
+	case err := <-l.grace.done:
 		l.grace.running = false
 		switch {
 		case l.graceBegan == 0:
-			// It began when the hooks were attached, and took long. Until now,
-			// writes could end that no hook saw.
+			// The initial grace period outlasted the start of the watch. Writes that began before the hooks were
+			// attached may have finished unseen since then.
 			l.batch.addRescanAll()
-		case err == nil && l.graceBegan >= l.proof.began:
-			l.proved(l.graceBegan)
+		case err == nil && l.graceBegan >= l.fence.began:
+			l.writesFinished(l.graceBegan)
 		}
-		// An error is no problem: it worked before, and startProof tries again.
+		// A failed grace period needs no handling, because startFence starts another.
 	default:
 	}
 }
 
-// startProof starts a proof if a Barrier call waits for one, or if records came
-// and the last proof is long ago. It starts a grace period if the proof needs one.
-func (l *ringLoop) startProof() {
-	if l.proof.began == 0 {
-		if l.watch.now() < l.nextProof() {
+// startFence begins a fence if one is due, and starts a grace period if polling is unavailable or takes too
+// long.
+func (l *ringLoop) startFence() {
+	if l.fence.began == 0 {
+		if l.watch.now() < l.nextFence() {
 			return
 		}
-		l.beginProof()
+		l.beginFence()
 	}
 	now := l.watch.now()
-	if !l.proof.over && !l.grace.running && (l.inFlight == nil || now-l.proof.began >= int64(graceAfter)) {
+	if !l.fence.done && !l.grace.running && (l.inFlight == nil || now-l.fence.began >= int64(graceAfter)) {
 		l.graceBegan = now
 		l.grace.start(l.watch.wake)
 	}
 }
 
-// beginProof begins a proof, or the next try of the one in progress.
-func (l *ringLoop) beginProof() {
-	caught, _ := l.watch.capture.readCaught() // lookForLosses gets the same error, and requests a rescan
+// beginFence begins a new fence, or restarts the fence in progress.
+func (l *ringLoop) beginFence() {
+	caught, _ := l.watch.capture.readCaught() // checkLosses gets the same error, and requests a rescan.
 	now := l.watch.now()
-	l.proof = proof{began: now, lookAt: now, caught: caught, tries: l.proof.tries + 1}
-	l.provedAt, l.records = now, false
+	l.fence = fence{began: now, pollAt: now, caught: caught, tries: l.fence.tries + 1}
+	l.fenceBegan, l.readSinceFence = now, false
 	if l.inFlight != nil {
 		l.inFlight.begin()
 	}
 }
 
-// nextProof returns when the next proof is due.
-func (l *ringLoop) nextProof() int64 {
+// nextFence returns when the next fence is due: soon after a Barrier call, later after new records, and
+// otherwise never.
+func (l *ringLoop) nextFence() int64 {
 	switch {
-	case l.watch.barrier.Load() > l.upto:
-		return l.provedAt + int64(proofPause)
-	case l.records:
-		return l.provedAt + int64(lossInterval)
+	case l.watch.barrier.Load() > l.watermark:
+		return l.fenceBegan + int64(fencePause)
+	case l.readSinceFence:
+		return l.fenceBegan + int64(lossInterval)
 	}
 	return math.MaxInt64
 }
 
-// lookForWrites looks, if it is time to, whether the writes from before the proof
-// are over.
-func (l *ringLoop) lookForWrites() {
-	if l.inFlight == nil || l.proof.began == 0 || l.proof.over || l.watch.now() < l.proof.lookAt {
+// pollWrites checks whether the writes that began before the fence have finished, if a poll is due.
+func (l *ringLoop) pollWrites() {
+	if l.inFlight == nil || l.fence.began == 0 || l.fence.done || l.watch.now() < l.fence.pollAt {
 		return
 	}
-	over, err := l.inFlight.over()
+	done, err := l.inFlight.done()
 	switch {
 	case err != nil:
 		l.watch.host.warn("cannot look for writes in progress any more, so the order of some changes is known late", "error", err)
 		l.closeInFlight()
-	case over:
-		l.proved(l.proof.began)
+	case done:
+		l.writesFinished(l.fence.began)
 	default:
-		// Look less and less often: a writer can stall for long.
+		// Polling backs off, because a writer can stall for a long time.
 		now := l.watch.now()
-		l.proof.lookAt = now + min(max(int64(l.poll), (now-l.proof.began)/4), int64(idleWait))
+		l.fence.pollAt = now + min(max(int64(l.poll), (now-l.fence.began)/4), int64(idleWait))
 	}
 }
 
@@ -113,47 +111,48 @@ func (l *ringLoop) closeInFlight() {
 	}
 }
 
-// proved notes that all writes are over that began before some time.
+// writesFinished advances the fence once all writes that started before began have finished.
 //
-// A later write can still be in progress. If a catcher has counted it and the kernel has not, it hides an earlier
-// miss. So the count of misses is exact only if no catcher has run since the proof began.
-func (l *ringLoop) proved(began int64) {
-	if l.proof.began == 0 || l.proof.over {
+// A later write can still be in progress. If a catcher has counted that write and the kernel has not yet
+// counted the skip, the write hides an earlier miss. So the fence restarts if a catcher ran meanwhile, and
+// requests a rescan after missTries attempts.
+func (l *ringLoop) writesFinished(began int64) {
+	if l.fence.began == 0 || l.fence.done {
 		return
 	}
-	l.lookForLosses() // before upto passes them
+	l.checkLosses() // Losses must be reported before the watermark passes them.
 	caught, _ := l.watch.capture.readCaught()
-	if caught != l.proof.caught && l.proof.tries < missTries {
-		l.beginProof()
+	if caught != l.fence.caught && l.fence.tries < missTries {
+		l.beginFence()
 		return
 	}
 	for i, shape := range l.shapes {
-		if caught.of(shape.Type, l.proof.caught)+l.proof.caught.of(shape.Type, caught) > 0 { // a catch can be taken back
+		if caught.of(shape.Type, l.fence.caught)+l.fence.caught.of(shape.Type, caught) > 0 { // A catcher's count can also decrease.
 			l.batch.addRescan(i)
 		}
 	}
-	l.proof.began, l.proof.over, l.proof.end = began, true, l.ring.end()
+	l.fence.began, l.fence.done, l.fence.end = began, true, l.ring.end()
 }
 
-// advanceUpto ends the proof if the loop has read everything that it needs.
-func (l *ringLoop) advanceUpto() {
-	if l.proof.over && l.ring.at >= l.proof.end {
-		l.upto = max(l.upto, l.proof.began)
-		l.proof = proof{}
+// advanceWatermark completes the fence once the loop has read the records of all earlier writes.
+func (l *ringLoop) advanceWatermark() {
+	if l.fence.done && l.ring.at >= l.fence.end {
+		l.watermark = max(l.watermark, l.fence.began)
+		l.fence = fence{}
 	}
 }
 
-// untilProof returns how long the proof can wait for the loop. The end of a grace
-// period wakes it.
-func (l *ringLoop) untilProof() time.Duration {
+// untilFence returns how long the loop may sleep before a fence needs attention. The end of a grace period
+// wakes the loop by itself.
+func (l *ringLoop) untilFence() time.Duration {
 	at := int64(math.MaxInt64)
 	switch {
-	case l.proof.began == 0:
-		at = l.nextProof()
-	case l.proof.over:
-		return 0 // a record before its end is not complete
+	case l.fence.began == 0:
+		at = l.nextFence()
+	case l.fence.done:
+		return 0 // The fence only waits for a record that is not committed yet.
 	case l.inFlight != nil:
-		at = l.proof.lookAt
+		at = l.fence.pollAt
 	}
 	return time.Duration(at - l.watch.now())
 }

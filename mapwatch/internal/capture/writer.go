@@ -14,17 +14,16 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
-// Writer makes all writes of a Host to replicated maps, one caller at a time and on the caller's
-// thread. It tells the capture programs which thread that is, so they record none of these writes.
-// It is safe for concurrent use.
+// Writer keeps the agent's own map writes from being captured. It runs one caller's writes at a time, and
+// gives the hooks the ID of that caller's thread. The zero value is ready, and safe for concurrent use.
 type Writer struct {
-	mu       sync.Mutex // held during a write
+	mu       sync.Mutex // mu is held during a write, and guards the fields below.
 	closed   bool
-	captures []*capture // their programs get the ID of the thread
+	captures []*capture // captures lists the captures that must ignore the writing thread.
 }
 
-// Write runs fn. The programs count the map system calls of fn as ours. After close, write returns
-// false and does not run fn. fn must not call write.
+// Write runs fn, and the hooks record none of its map system calls. After Close, Write returns false and
+// does not run fn. fn must not call Write.
 func (w *Writer) Write(fn func()) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -47,24 +46,24 @@ func (w *Writer) Write(fn func()) bool {
 	return true
 }
 
-// announceLocked tells the programs which thread writes; 0: none.
+// announceLocked gives the programs the ID of the writing thread, or 0 if no thread writes.
 func (w *Writer) announceLocked(thread uint32) {
 	for _, c := range w.captures {
-		// The variable is memory that we share with the programs. Set fails only if its size differs
-		// from what they were compiled with, and then the self-test fails.
+		// Setting the shared variable fails only if its size differs from the compiled programs, which the
+		// self-test detects.
 		_ = c.collection.Variables[captureVarOwnTid].Set(thread)
 	}
 }
 
-// add makes write tell the programs of c, until c is closed.
+// add registers a capture, so that its programs ignore the writes of w.
 func (w *Writer) add(c *capture) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	c.writer, w.captures = w, append(w.captures, c)
-	w.announceLocked(0) // a pinned capture can have the thread of a process that was killed
+	w.announceLocked(0) // A pinned capture may still hold the thread ID of a killed agent.
 }
 
-// remove undoes add. It waits for a write in progress.
+// remove unregisters a capture. It waits for a write in progress.
 func (w *Writer) remove(c *capture) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -78,18 +77,18 @@ func (w *Writer) Close() {
 	w.closed = true
 }
 
-// ownSlot is SLOT_OWN in bpf/capture.bpf.c. The programs take a process that writes a map with
-// this slot for ours.
+// ownSlot is a special slot: a process that writes a map with this slot registers as the agent (SLOT_OWN in
+// bpf/capture.bpf.c).
 const ownSlot uint32 = 0xffffffff
 
-// forgetOwnProcess makes the programs treat no writes as ours.
+// forgetOwnProcess unregisters the agent, so that the programs record the writes of every process.
 func (c *capture) forgetOwnProcess() error {
 	return c.collection.Variables[captureVarOwnTgid].Set(uint32(0))
 }
 
-// learnOwnProcess makes the programs recognise this process. They note its ID and start time
-// themselves, so they mistake no other process for it: neither one in another PID namespace, nor a
-// later one with the same ID. put writes the private map id, which stays watched with ownSlot.
+// learnOwnProcess registers this process as the agent. The programs read its PID and start time themselves,
+// so neither PID namespaces nor PID reuse can confuse them. put must write the private map id, which stays
+// watched with ownSlot.
 func (c *capture) learnOwnProcess(id uint32, put func() error) error {
 	if err := c.forgetOwnProcess(); err != nil {
 		return err
