@@ -2,213 +2,26 @@ package main
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"io"
-	"log/slog"
-	"net"
-	"os"
-	"os/signal"
-	"runtime/debug"
-	"strings"
-	"sync"
-	"syscall"
-	"time"
 
-	"kernel.org/pub/linux/libs/security/libcap/cap"
-
-	"github.com/mapgossip/mapgossip/api"
-	"github.com/mapgossip/mapgossip/internal/stall"
-	"github.com/mapgossip/mapgossip/node"
+	"github.com/mapgossip/mapgossip/internal/agent"
+	"github.com/mapgossip/mapgossip/internal/config"
 )
 
-// stuckWords is how long an agent that hangs may take to write where.
-const stuckWords = 5 * time.Second
+func agentCommand() command {
+	return command{name: "agent", run: runAgent, flags: config.AgentFlags}
+}
 
 func runAgent(ctx context.Context, c *call) error {
 	o, err := c.options()
 	if err != nil {
-		return c.withWarnings(err)
+		return c.WithWarnings(err)
 	}
-	return o.run(ctx, c)
+	return agent.Run(ctx, o, c.Source, c.stdout, c.stderr)
 }
 
-// run replicates until ctx ends. With --check it only checks whether it could. If the
-// node hangs, run ends the process. SIGHUP makes it read the files of c again.
-func (o agentOptions) run(ctx context.Context, c *call) error {
-	// The agent must survive the reader of its log.
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // ignored, it would be so in programs that the agent runs, too
-	// By default a Go program that panics, or that a watchdog aborts, ends with code 2.
-	// That is our code for a fault of configuration, after which no service manager starts
-	// the agent again. With this setting it dies by SIGABRT.
-	debug.SetTraceback("crash")
-	level := new(slog.LevelVar)
-	level.Set(o.level)
-	log, flushLog := newLogger(c.stderr, level, o.logFormat)
-	defer flushLog()
-	for _, warning := range c.warnings {
-		log.Warn(warning.Error())
-	}
-	if all, inFile := c.fromElsewhere(); len(inFile) > 0 {
-		log.Warn("the environment overrides settings of the configuration file: remove them from one of the two; the systemd unit takes the environment from /etc/mapgossip/mapgossip.env",
-			"file", o.file, "overridden", strings.Join(inFile, " "), "from_environment", strings.Join(all, " "))
-	} else if len(all) > 0 {
-		log.Info("settings come from the environment, which wins over the configuration file", "file", o.file, "from_environment", strings.Join(all, " "))
-	}
-	reloader := &reloader{call: c, level: level, log: log}
-	reloader.keyring.Store(&o.keyring)
-	if o.keyring != "" {
-		warnOpenKeyring(log, o.keyring)
-		o.config.KeepKeyring = func(keys [][]byte) error { return keepKeyring(*reloader.keyring.Load(), keys) }
-	}
-	warnOpenBind(log, o.config)
-	if !o.http.Off() && !o.http.IsLocal() && len(o.operators) == 0 {
-		log.Warn("anyone who reaches this address can read the content of all maps: give --http an address of this host only, and --metrics one for what other hosts need (/metrics, /healthz, /readyz)", "http", o.http)
-	}
-	o.config.Logger = log
-	if o.check {
-		var err error
-		if o.rights, err = takeUnitRights(ctx, c.env["PATH"]); err != nil {
-			return err
-		}
-		return check(ctx, o, c.warnings, c.stdout)
-	}
-	o.warnUnknownOperators(log)
-	if o.config.StateDir == "" {
-		log.Warn("no --state-dir: after a restart, older entries of other members replace what programs wrote while this agent was down; give --state-dir DIR")
-	}
-	n, err := node.New(o.config)
-	if err != nil {
-		return err
-	}
-	defer n.Close()
-	if ctx.Err() != nil { // a signal came while node.New attached the capture
-		return nil
-	}
-	ctx, leave := context.WithCancel(ctx)
-	defer leave()
-	server := api.NewServer(n, ctx.Done(), func() { n.Retire(); leave() }, configOf(o), time.Now, log)
-	stopHTTP, err := startHTTP(server, o)
-	if err != nil {
-		return err
-	}
-	defer stopHTTP()
-	reloader.options = o
-	if err := reloader.dropPrivileges(ctx, n.StateOpened()); err != nil {
-		return err
-	}
-	addr, from := n.Address()
-	log.Info("agent starts", "node", o.config.Node, "cluster", o.config.Cluster, "version", o.config.Version,
-		"bind", o.config.Bind, "address", addr, "address_from", from, "encrypted", len(o.config.Keyring) > 0, "http", o.http, "metrics", o.metrics)
-	manager, flushManager := systemdSupervisor(log)
-	defer flushManager()
-	happened := newEvents(o.onEvent, log)
-	defer happened.start()()
-	manager.rest = n.UntilBeat
-	defer manager.watch(ctx, func(look context.Context) (node.Status, error) {
-		s, err := n.Status(look)
-		if err == nil && ctx.Err() == nil { // an agent that leaves loses sight of the others
-			happened.see(s)
-		}
-		return s, err
-	})()
-	reloader.events, reloader.put, reloader.show = happened, n.Reload, server.SetConfig
-	defer onSignals(ctx, log, func() {
-		manager.reloading(func() { reloader.reload(ctx) })
-	})()
-	go node.LimitGarbage(ctx)
-	err = n.Run(ctx)
-	if errors.Is(err, node.ErrStuck) {
-		lastWords(c.stderr, stuckWords, func() {
-			log.Error("the agent hangs, and ends: start it again", "error", err)
-			flushLog()
-		})
-		os.Exit(exitFailed) // the deferred calls would hang too
-	}
-	if err != nil {
-		return err
-	}
-	log.Info("agent has left the cluster", "node", o.config.Node)
-	return nil
-}
-
-// dropPrivileges drops every capability that the running agent does not need.
-func (o agentOptions) dropPrivileges(log *slog.Logger) (dropped []cap.Value, err error) {
-	d, err := demandsOf(o)
-	if err != nil {
-		return nil, fmt.Errorf("find out which capabilities to keep: %w", err)
-	}
-	return dropPrivileges(d, log)
-}
-
-// newLogger returns a logger that a stalled reader cannot block. Call flush before the process exits.
-func newLogger(stderr io.Writer, level slog.Leveler, format string) (log *slog.Logger, flush func()) {
-	options := &slog.HandlerOptions{Level: level}
-	return stall.NewLogger(stderr, func(w io.Writer) slog.Handler {
-		if format == "json" {
-			return slog.NewJSONHandler(w, options)
-		}
-		return slog.NewTextHandler(w, options)
-	})
-}
-
-// startHTTP serves --http and --metrics until stop is called. stop waits for the server.
-func startHTTP(server *api.Server, o agentOptions) (stop func(), err error) {
-	var serving sync.WaitGroup
-	stop = func() { server.Stop(); serving.Wait() }
-	for _, at := range []struct {
-		flag string
-		api.Endpoint
-		serve func(net.Listener)
-	}{{"http", o.http, server.Run}, {"metrics", o.metrics, server.RunProbes}} {
-		if at.Off() {
-			continue
-		}
-		listener, err := listen(at.flag, at.Endpoint)
-		if err != nil {
-			stop()
-			return nil, err
-		}
-		serving.Go(func() { at.serve(listener) })
-	}
-	return stop, nil
-}
-
-// listen binds the endpoint of a flag. It marks the faults that only another path ends.
-func listen(flag string, e api.Endpoint) (net.Listener, error) {
-	listener, err := e.Listen(flag)
-	for _, path := range []error{syscall.ENOENT, syscall.ENOTDIR, syscall.ENOTSOCK, syscall.EROFS} {
-		if errors.Is(err, path) {
-			return nil, usage(err)
-		}
-	}
-	return listener, err
-}
-
-// onSignals calls reload on SIGHUP, and logs when ctx ends, until the returned function
-// is called.
-func onSignals(ctx context.Context, log *slog.Logger, reload func()) (end func()) {
-	hangup := make(chan os.Signal, 1)
-	signal.Notify(hangup, syscall.SIGHUP)
-	ended := make(chan struct{})
-	var listening sync.WaitGroup
-	listening.Go(func() {
-		stopping := ctx.Done()
-		for {
-			select {
-			case <-stopping:
-				stopping = nil
-				log.Info("leaving the cluster; a second signal exits at once")
-			case <-hangup:
-				reload()
-			case <-ended:
-				return
-			}
-		}
-	})
-	return func() {
-		signal.Stop(hangup)
-		close(ended)
-		listening.Wait()
-	}
+// options returns the agent's options, with the version of this program.
+func (c *call) options() (config.Options, error) {
+	o, err := c.Options()
+	o.Config.Version = readBuild().short()
+	return o, err
 }

@@ -166,13 +166,6 @@ func TestCheckFields(t *testing.T) {
 	}
 }
 
-// TestSimilarPin: a pin that exists is no typing error, even if the agent refuses its map.
-func TestSimilarPin(t *testing.T) {
-	if guess := similarPin(writeFile(t, "", 0o600)); guess != "" {
-		t.Errorf("did you mean %s?", guess)
-	}
-}
-
 // TestCheckOptions: --check shows what is in force for a map, and warns of queues that are not there and of global variables
 // that hosts would take from each other.
 func TestCheckOptions(t *testing.T) {
@@ -274,23 +267,6 @@ func TestCheckResult(t *testing.T) {
 		r := invoke(t, c.env, "agent", "--check", "--log-level", "error", "--node", "n", "--bind", freePort(t), "--http", "", "--capture", "scan", "--map", pin)
 		if r.code != exitOK || !regexp.MustCompile(c.want).MatchString(r.stdout) {
 			t.Errorf("%q: %+v\nwant %s", c.env, r, c.want)
-		}
-	}
-}
-
-// TestCheckScanReason: --check gives the cause of scans and the remedy, without the chain of actions.
-func TestCheckScanReason(t *testing.T) {
-	const hooks = "capture by fexit and fentry: load the capture programs: the kernel answered EPERM "
-	for _, test := range []struct{ reason, want string }{
-		{"", ""},
-		{hooks + "although this process has CAP_BPF and CAP_PERFMON: this host's policy refuses trampolines (seccomp, an LSM); change the policy or use capture mode scan: not permitted",
-			"this host's policy refuses trampolines; change the policy (details: --capture fexit)"},
-		{hooks + "and this process lacks CAP_BPF; grant what it lacks (or CAP_SYS_ADMIN), or use capture mode scan: not permitted",
-			"the kernel answered EPERM and this process lacks CAP_BPF; grant what it lacks (details: --capture fexit)"},
-		{"user space can map it (BPF_F_MMAPABLE)", "user space can map it (BPF_F_MMAPABLE)"},
-	} {
-		if got := briefReason(test.reason); got != test.want {
-			t.Errorf("got %q, want %q", got, test.want)
 		}
 	}
 }

@@ -10,43 +10,47 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/internal/stall"
 )
 
-// command is one word after "mapgossip". Its flags are in newCall, those of the agent in
-// settings.go, and its page in help/NAME.txt.
+// command is one word after "mapgossip". NAME.go defines the command, and help/NAME.txt is its page.
 type command struct {
-	name string
-	run  func(context.Context, *call) error
+	name  string
+	run   func(context.Context, *call) error
+	flags func(*pflag.FlagSet) // flags defines the command's flags. It may be nil.
+	takes []string             // takes names the required arguments.
+	key   bool                 // key means that the remaining words are a map key: see types.read.
+	more  bool                 // more means that the command checks its arguments itself.
 }
 
 func commands() []command {
 	return []command{
-		{"agent", runAgent},
-		{"status", runStatus},
-		{"members", runMembers},
-		{"maps", runMaps},
-		{"get", runGet},
-		{"dump", runDump},
-		{"watch", runWatch},
-		{"diff", runDiff},
-		{"rehearse", runRehearse},
-		{"scan", runScan},
-		{"sync", runSync},
-		{"handover", runHandover},
-		{"takeover", runTakeover},
-		{"standby", runStandby},
-		{"remove", runRemove},
-		{"merge", runMerge},
-		{"leave", runLeave},
-		{"keys", runKeys},
-		{"report", runReport},
-		{"suggest", runSuggest},
-		{"profiles", runProfiles},
-		{"keygen", runKeygen},
-		{"completion", runCompletion},
-		{"version", runVersion},
+		agentCommand(),
+		statusCommand(),
+		membersCommand(),
+		mapsCommand(),
+		getCommand(),
+		dumpCommand(),
+		watchCommand(),
+		diffCommand(),
+		rehearseCommand(),
+		scanCommand(),
+		syncCommand(),
+		handoverCommand(),
+		takeoverCommand(),
+		standbyCommand(),
+		removeCommand(),
+		mergeCommand(),
+		leaveCommand(),
+		keysCommand(),
+		reportCommand(),
+		suggestCommand(),
+		profilesCommand(),
+		keygenCommand(),
+		completionCommand(),
+		versionCommand(),
 	}
 }
 
@@ -73,13 +77,13 @@ func run(ctx context.Context, args, env []string, stdout, stderr io.Writer) int 
 	case "--version":
 		name = "version"
 	case completeWord: // called by the scripts that completion prints
-		return report(stderr, complete(ctx, args, environmentOf(env), stdout))
+		return report(stderr, complete(ctx, args, config.EnvironmentOf(env), stdout))
 	}
 	for _, command := range commands() {
 		if command.name != name {
 			continue
 		}
-		c := newCall(name, environmentOf(env), stdout, stderr)
+		c := newCall(name, config.EnvironmentOf(env), stdout, stderr)
 		err := c.parse(args)
 		if errors.Is(err, pflag.ErrHelp) {
 			fmt.Fprint(stdout, helpPage(name))
@@ -122,13 +126,10 @@ func unknownCommand(name string) error {
 		known = append(known, c.name)
 	}
 	if strings.HasPrefix(name, "-") {
-		return usage(fmt.Errorf("flag %s comes before any command: write mapgossip COMMAND [flags]; 'mapgossip help' lists the commands", name))
+		return config.Usage(fmt.Errorf("flag %s comes before any command: write mapgossip COMMAND [flags]; 'mapgossip help' lists the commands", name))
 	}
-	if guess := closest(name, append(known, "help")); guess != "" {
-		return usage(fmt.Errorf("unknown command %q: did you mean %s?", name, guess))
+	if guess := phrase.Similar(name, append(known, "help")); guess != "" {
+		return config.Usage(fmt.Errorf("unknown command %q: did you mean %s?", name, guess))
 	}
-	return usage(fmt.Errorf("unknown command %q: there are %s; 'mapgossip help' says what they do", name, strings.Join(known, ", ")))
+	return config.Usage(fmt.Errorf("unknown command %q: there are %s; 'mapgossip help' says what they do", name, strings.Join(known, ", ")))
 }
-
-// closest returns the candidate that text was probably meant to be, or "".
-func closest(text string, candidates []string) string { return phrase.Similar(text, candidates) }

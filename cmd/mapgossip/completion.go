@@ -12,8 +12,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/node/profile"
 )
+
+func completionCommand() command {
+	return command{name: "completion", run: runCompletion, takes: []string{"SHELL"}}
+}
 
 // scripts make shells call this program with completeWord.
 //
@@ -34,7 +39,7 @@ const (
 func runCompletion(_ context.Context, c *call) error {
 	text, err := scripts.ReadFile("completion/" + strings.ReplaceAll(c.flags.Arg(0), "/", ""))
 	if err != nil {
-		return usage(fmt.Errorf("completion for %q: there is one for bash, zsh and fish", c.flags.Arg(0)))
+		return config.Usage(fmt.Errorf("completion for %q: there is one for bash, zsh and fish", c.flags.Arg(0)))
 	}
 	_, err = c.stdout.Write(text)
 	return err
@@ -42,7 +47,7 @@ func runCompletion(_ context.Context, c *call) error {
 
 // complete prints what the last word can become, one candidate a line. It leaves out what
 // it cannot find out.
-func complete(ctx context.Context, words []string, env environment, stdout io.Writer) error {
+func complete(ctx context.Context, words []string, env config.Environment, stdout io.Writer) error {
 	if len(words) == 0 {
 		words = []string{""}
 	}
@@ -64,7 +69,7 @@ func complete(ctx context.Context, words []string, env environment, stdout io.Wr
 }
 
 // candidates returns what can follow the words before.
-func candidates(ctx context.Context, before []string, word string, env environment) []string {
+func candidates(ctx context.Context, before []string, word string, env config.Environment) []string {
 	known := []string{"help"}
 	for _, c := range commands() {
 		known = append(known, c.name)
@@ -90,7 +95,7 @@ func candidates(ctx context.Context, before []string, word string, env environme
 		return flags
 	}
 	_ = call.parse(before) // arguments may be missing
-	if len(call.faults) > 0 {
+	if call.Err() != nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, completeTimeout)
@@ -116,16 +121,14 @@ func flagValues(command, flag string) []string {
 	case "types":
 		return []string{completeFiles}
 	}
-	for _, s := range new(agentOptions).settings() {
-		switch {
-		case command != "agent" || s.name != flag:
-		case s.path:
-			return []string{completeFiles}
-		default:
-			return s.choices
-		}
+	if command != "agent" {
+		return nil
 	}
-	return nil
+	choices, files := config.Completions(flag)
+	if files {
+		return []string{completeFiles}
+	}
+	return choices
 }
 
 // argumentValues returns what can follow these arguments of a command. It asks the agent

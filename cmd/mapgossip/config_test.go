@@ -10,6 +10,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/internal/config"
 )
 
 // agentFlags returns the flags that /v1/config reports.
@@ -30,17 +31,17 @@ func TestConfig(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := api.NewServer(fake.Node{}, nil, func() {}, configOf(o), fake.Now, slog.New(slog.DiscardHandler))
+	s := api.NewServer(fake.Node{}, nil, func() {}, config.Describe(o), fake.Now, slog.New(slog.DiscardHandler))
 	text := answerOf(t, s.Handler, "/v1/config")
-	var config map[string]any
-	must(t, json.Unmarshal([]byte(text), &config))
+	var shown map[string]any
+	must(t, json.Unmarshal([]byte(text), &shown))
 	for _, name := range agentFlags() {
-		if _, ok := config[name]; !ok {
+		if _, ok := shown[name]; !ok {
 			t.Errorf("/v1/config does not tell --%s", name)
 		}
 	}
-	if len(config) != len(agentFlags()) {
-		t.Errorf("%d names, %d flags", len(config), len(agentFlags()))
+	if len(shown) != len(agentFlags()) {
+		t.Errorf("%d names, %d flags", len(shown), len(agentFlags()))
 	}
 	if strings.Contains(text, strings.TrimSpace(key)) {
 		t.Error("the key is in it")

@@ -1,12 +1,12 @@
 // Command mapgossip keeps eBPF maps the same on any number of hosts.
 //
-// "mapgossip agent" is the daemon, one a host, around one node.Node. The other commands ask
+// "mapgossip agent" is the daemon, one a host, which is in internal/agent. The other commands ask
 // a running agent, through package api, and print its answer. "mapgossip help" and
 // "mapgossip COMMAND --help" are the manual.
 //
-// The package turns flags, environment and configuration file into a node.Config, signals
-// into the end of a context or a reload, errors into sentences and exit codes, and answers
-// into tables. It decides nothing about replication. Start in commands.go, which lists the commands.
+// The package turns signals into the end of a context, errors into exit codes, and answers into
+// tables. It decides nothing about replication. Start in commands.go, which lists the commands.
+// Each command is in the file of its name, with its flags; the agent's flags are in internal/config.
 //
 // # Exit codes
 //

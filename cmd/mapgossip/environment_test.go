@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/mapgossip/mapgossip/internal/config"
 )
 
 // TestEnvironmentWins: the log says in one line which settings of the file do not count, because a
@@ -29,9 +31,9 @@ func TestEnvironmentWins(t *testing.T) {
 func TestCommentsInEnvironment(t *testing.T) {
 	const flows = "/sys/fs/bpf/flows"
 	for _, join := range []string{"lb-1 lb-2 # the old pair", "lb-1 lb-2\t#old", "lb-1 lb-2# as systemd leaves it after quotes"} {
-		o, err := parseAgent(nil, environment{"MAPGOSSIP_MAP": flows + " # all flows", "MAPGOSSIP_JOIN": join})
-		if err != nil || !slices.Equal(o.config.Join, []string{"lb-1", "lb-2"}) || len(o.config.Maps) != 1 {
-			t.Errorf("%q: seeds %q, %d maps, %v", join, o.config.Join, len(o.config.Maps), err)
+		o, err := parseAgent(nil, config.Environment{"MAPGOSSIP_MAP": flows + " # all flows", "MAPGOSSIP_JOIN": join})
+		if err != nil || !slices.Equal(o.Config.Join, []string{"lb-1", "lb-2"}) || len(o.Config.Maps) != 1 {
+			t.Errorf("%q: seeds %q, %d maps, %v", join, o.Config.Join, len(o.Config.Maps), err)
 		}
 	}
 	for name, value := range map[string]string{"SCAN_INTERVAL": "5s # often", "KEYRING": "/etc/keyring# quoted", "CHECK": "true # only", "CONFIG": "/etc/agent.yaml # main"} {
@@ -42,13 +44,13 @@ func TestCommentsInEnvironment(t *testing.T) {
 	}
 	// An agent of a release ran with such a value, and has its state there.
 	const stateDir = "/var/lib/mapgossip # on the SSD"
-	o, err := parseAgent(nil, environment{"MAPGOSSIP_MAP": flows, "MAPGOSSIP_STATE_DIR": stateDir})
-	if err != nil || o.config.StateDir != stateDir {
-		t.Errorf("a path with a comment: %q, %v", o.config.StateDir, err)
+	o, err := parseAgent(nil, config.Environment{"MAPGOSSIP_MAP": flows, "MAPGOSSIP_STATE_DIR": stateDir})
+	if err != nil || o.Config.StateDir != stateDir {
+		t.Errorf("a path with a comment: %q, %v", o.Config.StateDir, err)
 	}
-	o, err = parseAgent([]string{"--state-dir", "/srv/a # b"}, environment{"MAPGOSSIP_MAP": flows, "MAPGOSSIP_STATE_DIR": "/x # y", "MAPGOSSIP_CAPTURE_PINS": "/sys/fs/bpf/a#4"})
-	if err != nil || o.config.StateDir != "/srv/a # b" || o.config.CapturePins != "/sys/fs/bpf/a#4" {
-		t.Errorf("values that are no comments: %q, %q, %v", o.config.StateDir, o.config.CapturePins, err)
+	o, err = parseAgent([]string{"--state-dir", "/srv/a # b"}, config.Environment{"MAPGOSSIP_MAP": flows, "MAPGOSSIP_STATE_DIR": "/x # y", "MAPGOSSIP_CAPTURE_PINS": "/sys/fs/bpf/a#4"})
+	if err != nil || o.Config.StateDir != "/srv/a # b" || o.Config.CapturePins != "/sys/fs/bpf/a#4" {
+		t.Errorf("values that are no comments: %q, %q, %v", o.Config.StateDir, o.Config.CapturePins, err)
 	}
 }
 
@@ -75,7 +77,7 @@ func TestEnvironmentWarnings(t *testing.T) {
 			}
 		}
 	}
-	if _, err := parseAgent([]string{"--map", "/sys/fs/bpf/flows"}, environment{"MAPGOSSIP_KEY_RING": "x", "MAPGOSSIP_SERVICE_HOST": "x"}); err != nil {
+	if _, err := parseAgent([]string{"--map", "/sys/fs/bpf/flows"}, config.Environment{"MAPGOSSIP_KEY_RING": "x", "MAPGOSSIP_SERVICE_HOST": "x"}); err != nil {
 		t.Errorf("unknown variables are refused: %v", err)
 	}
 }

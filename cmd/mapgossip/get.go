@@ -8,9 +8,18 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/node"
 )
+
+func getCommand() command {
+	return command{name: "get", run: runGet, takes: []string{"NAME", "KEY"}, key: true, flags: func(flags *pflag.FlagSet) {
+		clientFlags(flags)
+		flags.Bool("members", false, "")
+	}}
+}
 
 const (
 	// exactTime is the format of versions, where it matters which of two is later.
@@ -22,7 +31,7 @@ const (
 // runGet shows what the agent has of a key, or what every member has. If the key leaves out fields,
 // it shows all that match: one as usual, more as dump does.
 func runGet(ctx context.Context, c *call) error {
-	t, members := c.types(c.flags.Arg(0)), c.text("members") == "true"
+	t, members := c.types(c.flags.Arg(0)), c.Text("members") == "true"
 	text := strings.TrimSpace(strings.Join(c.flags.Args()[1:], " "))
 	if err := t.read(ctx, c.flags.Args()[1:]); t.failed != nil {
 		return showKey(ctx, c, t, members, text) // the agent says what is wrong

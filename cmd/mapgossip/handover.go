@@ -7,8 +7,13 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/node"
 )
+
+func handoverCommand() command {
+	return command{name: "handover", run: runHandover, takes: []string{"HOST"}, flags: clientFlags}
+}
 
 // roleTimeout is how long an interrupted handover waits to learn which host is active.
 const roleTimeout = 3 * time.Second
@@ -17,7 +22,7 @@ const roleTimeout = 3 * time.Second
 func runHandover(ctx context.Context, c *call) error {
 	to := c.flags.Arg(0)
 	if to == "" {
-		return usage(errors.New("HOST is empty: name a member, as 'mapgossip members' lists it"))
+		return config.Usage(errors.New("HOST is empty: name a member, as 'mapgossip members' lists it"))
 	}
 	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("handing over to "+to))
 	a, err := c.agent.Handover(ctx, to)

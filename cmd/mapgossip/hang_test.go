@@ -4,6 +4,8 @@ import (
 	"context"
 	"os"
 
+	"github.com/mapgossip/mapgossip/internal/agent"
+	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 )
@@ -18,7 +20,7 @@ const (
 
 func mainThatHangs() {
 	os.Exit(interruptible(stopSignals(), os.Stderr, func(ctx context.Context) int {
-		c := newCall("agent", environmentOf(os.Environ()), os.Stdout, os.Stderr)
+		c := newCall("agent", config.EnvironmentOf(os.Environ()), os.Stdout, os.Stderr)
 		if err := c.parse(os.Args[2:]); err != nil {
 			return report(os.Stderr, err)
 		}
@@ -28,8 +30,8 @@ func mainThatHangs() {
 		}
 		kernel := fake.NewKernel(nil)
 		kernel.AddMap(mapwatch.Shape{Target: hangPin})
-		o.config.Kernel = hangingKernel{kernel}
-		return report(os.Stderr, o.run(ctx, c))
+		o.Config.Kernel = hangingKernel{kernel}
+		return report(os.Stderr, agent.Run(ctx, o, c.Source, os.Stdout, os.Stderr))
 	}))
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/api/fake"
+	"github.com/mapgossip/mapgossip/internal/config"
 	_ "github.com/mapgossip/mapgossip/test/raceproc"
 )
 
@@ -118,10 +119,10 @@ func answerOf(t *testing.T, h http.Handler, path string) string {
 }
 
 // parseAgent reads the flags of agent.
-func parseAgent(args []string, env environment) (agentOptions, error) {
+func parseAgent(args []string, env config.Environment) (config.Options, error) {
 	c := newCall("agent", env, io.Discard, io.Discard)
 	if err := c.parse(args); err != nil {
-		return agentOptions{}, err
+		return config.Options{}, err
 	}
 	return c.options()
 }

@@ -9,8 +9,14 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/node"
 )
+
+func keysCommand() command {
+	return command{name: "keys", run: runKeys, more: true, flags: clientFlags}
+}
 
 const installNote = "The new key was sent encrypted with the old one. If that has leaked, make another key and put it into the files: see 'mapgossip keys --help'."
 
@@ -18,7 +24,7 @@ const installNote = "The new key was sent encrypted with the old one. If that ha
 func runKeys(ctx context.Context, c *call) error {
 	verb, argument, err := keysWords(c.flags.Args())
 	if err != nil {
-		return usage(err)
+		return config.Usage(err)
 	}
 	var a api.Answer[api.Keys]
 	switch verb {
@@ -27,7 +33,7 @@ func runKeys(ctx context.Context, c *call) error {
 	case "install":
 		key, fault := newKey(argument)
 		if fault != nil {
-			return usage(fault)
+			return config.Usage(fault)
 		}
 		a, err = c.agent.InstallKey(ctx, key)
 	case "use":
@@ -79,7 +85,7 @@ func keysWords(words []string) (verb, argument string, err error) {
 	want, ok := map[string]string{"list": "", "install": "FILE", "use": "FINGERPRINT", "remove": "FINGERPRINT"}[verb]
 	switch {
 	case !ok:
-		if guess := closest(verb, []string{"list", "install", "use", "remove"}); guess != "" {
+		if guess := phrase.Similar(verb, []string{"list", "install", "use", "remove"}); guess != "" {
 			return "", "", fmt.Errorf("keys: unknown word %q: did you mean %s?", verb, guess)
 		}
 		return "", "", fmt.Errorf("keys: unknown word %q: %s", verb, known)
@@ -95,7 +101,7 @@ func keysWords(words []string) (verb, argument string, err error) {
 
 // newKey reads a file with one key.
 func newKey(file string) ([]byte, error) {
-	keys, err := readKeyring(file)
+	keys, err := config.ReadKeyring(file)
 	if err != nil {
 		return nil, err
 	}

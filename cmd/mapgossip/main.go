@@ -7,13 +7,12 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"runtime/pprof"
-	"strings"
 	"syscall"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/internal/selinux"
+	"github.com/mapgossip/mapgossip/internal/agent"
+	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -57,26 +56,11 @@ func interruptible(signals <-chan os.Signal, stderr io.Writer, f func(context.Co
 			cancel()
 			overdue = time.After(stopLimit - stopWords)
 		case <-overdue:
-			lastWords(stderr, stopWords, func() {
+			agent.DumpStacks(stderr, stopWords, func() {
 				fmt.Fprintf(stderr, "mapgossip: something hangs: still running %v after the signal to stop\n", stopLimit)
 			})
 			return exitFailed
 		}
-	}
-}
-
-// lastWords calls say, writes the stacks of all goroutines to stderr and returns. It
-// returns after limit at the latest, because stderr may be a pipe that no process reads.
-func lastWords(stderr io.Writer, limit time.Duration, say func()) {
-	said := make(chan struct{})
-	go func() {
-		defer close(said)
-		say()
-		_ = pprof.Lookup("goroutine").WriteTo(stderr, 2) // no place is left to report an error
-	}()
-	select {
-	case <-said:
-	case <-time.After(limit):
 	}
 }
 
@@ -88,26 +72,9 @@ const (
 	exitKernel = 3 // this kernel or these privileges can't do it
 )
 
-// errUsage marks faults of the command line, the environment and the files that they
-// name. Its text never shows in a message.
-var errUsage = errors.New("usage")
-
 // errNo is the error of a command whose answer is no: not in sync, or not equal. The output
 // has the reasons.
 var errNo = errors.New("no")
-
-// usage marks err as a fault of usage or configuration. nil stays nil.
-func usage(err error) error {
-	if err == nil {
-		return nil
-	}
-	return usageError{err}
-}
-
-type usageError struct{ error }
-
-func (e usageError) Is(target error) bool { return target == errUsage }
-func (e usageError) Unwrap() error        { return e.error }
 
 // exitCode maps an error to the exit code of the process. Whatever may pass by itself is
 // exitFailed: a service manager must try again after an address that is not up yet, or a
@@ -118,7 +85,7 @@ func exitCode(err error) int {
 		return exitOK
 	}
 	for _, sentinel := range []error{
-		errUsage, node.ErrConfig, gossip.ErrDuplicateNode,
+		node.ErrConfig, gossip.ErrDuplicateNode,
 		mapwatch.ErrNotFound, mapwatch.ErrNotMap, mapwatch.ErrType, mapwatch.ErrTarget,
 	} {
 		if errors.Is(err, sentinel) {
@@ -136,20 +103,9 @@ func exitCode(err error) int {
 // report prints err, one line a fault, and returns its exit code. It leaves out errNo.
 func report(stderr io.Writer, err error) int {
 	if !errors.Is(err, errNo) {
-		for _, fault := range sentences(err) {
+		for _, fault := range config.Sentences(err) {
 			fmt.Fprintf(stderr, "mapgossip: %s\n", fault)
 		}
 	}
 	return exitCode(err)
-}
-
-// sentences returns the faults in err, each as one line.
-func sentences(err error) []string {
-	if err == nil {
-		return nil
-	}
-	if denial := selinux.PathDenial(err); denial != nil {
-		err = fmt.Errorf("%w: %w", err, denial)
-	}
-	return strings.Split(strings.TrimPrefix(err.Error(), node.ErrConfig.Error()+": "), "\n")
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/overdue"
@@ -112,7 +113,7 @@ func TestExitCodes(t *testing.T) {
 		{syscall.EADDRNOTAVAIL, 1}, // the address is not up yet
 		{syscall.ENOSPC, 1},
 		{syscall.ENOMEM, 1},
-		{usage(errors.New("flag")), 2},
+		{config.Usage(errors.New("flag")), 2},
 		{node.ErrConfig, 2},
 		{mapwatch.ErrNotFound, 2},
 		{mapwatch.ErrNotMap, 2},
@@ -133,7 +134,7 @@ func TestExitCodes(t *testing.T) {
 			t.Errorf("exit code of %v is %d, want %d", err, code, test.code)
 		}
 	}
-	if usage(nil) != nil {
+	if config.Usage(nil) != nil {
 		t.Error("usage(nil) is an error")
 	}
 }

@@ -11,13 +11,14 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
 
-func parsed(t *testing.T, env []string, args ...string) agentOptions {
+func parsed(t *testing.T, env []string, args ...string) config.Options {
 	t.Helper()
-	o, err := parseAgent(args, environmentOf(env))
+	o, err := parseAgent(args, config.EnvironmentOf(env))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,10 +27,10 @@ func parsed(t *testing.T, env []string, args ...string) agentOptions {
 
 func TestAgentDefaults(t *testing.T) {
 	got := parsed(t, nil, "--map", "/sys/fs/bpf/flows")
-	want := agentOptions{config: node.DefaultConfig(), http: api.Endpoint{Network: "tcp", Address: "127.0.0.1:7947"}, level: slog.LevelInfo, logFormat: "text"}
-	want.config.Maps = []node.MapConfig{{Name: "flows", Target: "/sys/fs/bpf/flows"}}
-	want.config.Version = readBuild().short()
-	want.config.Node, _ = os.Hostname()
+	want := config.Options{Config: node.DefaultConfig(), HTTP: api.Endpoint{Network: "tcp", Address: "127.0.0.1:7947"}, LogLevel: slog.LevelInfo, LogFormat: "text"}
+	want.Config.Maps = []node.MapConfig{{Name: "flows", Target: "/sys/fs/bpf/flows"}}
+	want.Config.Version = readBuild().short()
+	want.Config.Node, _ = os.Hostname()
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
@@ -46,8 +47,8 @@ func TestAgentFlags(t *testing.T) {
 		"--sync-interval", "1m", "--max-clock-skew", "2s",
 		"--tombstone-min-age", "10m", "--forget-after", "2h", "--state-dir", "/var/lib/mapgossip", "--capture-pins", "/sys/fs/bpf/mapgossip",
 		"--log-level", "debug", "--log-format", "json", "--check")
-	want := agentOptions{
-		config: node.Config{
+	want := config.Options{
+		Config: node.Config{
 			Maps: []node.MapConfig{
 				{Name: "flows", Target: "name:flows", MapOptions: node.MapOptions{Direction: node.DirectionSend, Events: node.EventsUpdate}},
 				{Name: "acl", Target: "id:7"},
@@ -58,34 +59,10 @@ func TestAgentFlags(t *testing.T) {
 			Capture: mapwatch.ModeScan, ScanInterval: 500 * time.Millisecond, SyncInterval: time.Minute, MaxClockSkew: 2 * time.Second,
 			TombstoneMinAge: 10 * time.Minute, ForgetAfter: 2 * time.Hour, StateDir: "/var/lib/mapgossip", CapturePins: "/sys/fs/bpf/mapgossip",
 		},
-		http: api.Endpoint{Network: "unix", Address: "/run/mg.sock"}, keyring: keyring, check: true, level: slog.LevelDebug, logFormat: "json",
+		HTTP: api.Endpoint{Network: "unix", Address: "/run/mg.sock"}, KeyringFile: keyring, Check: true, LogLevel: slog.LevelDebug, LogFormat: "json",
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
-	}
-}
-
-func TestAgentEnvironment(t *testing.T) {
-	got := parsed(t, []string{
-		"MAPGOSSIP_MAP=/sys/fs/bpf/a \t b=id:2", "MAPGOSSIP_JOIN=lb-0\nlb-1:99", "MAPGOSSIP_BIND=192.0.2.1", "MAPGOSSIP_NODE=from-env",
-		"MAPGOSSIP_SCAN_INTERVAL=7s", "MAPGOSSIP_MAX_CLOCK_SKEW=", "MAPGOSSIP_CAPTURE=fexit", "MAPGOSSIP_HTTP=",
-		"MAPGOSSIP_CHECK=true", "MAPGOSSIP_LOG_LEVEL=warn", "MAPGOSSIP_PORT=tcp://10.0.0.1:80",
-	}, "--node", "from-flag", "--join", "seed")
-	c := got.config
-	if len(c.Maps) != 2 || c.Maps[0].Name != "a" || c.Maps[1].Target != "id:2" {
-		t.Errorf("maps %v: want the two of MAPGOSSIP_MAP", c.Maps)
-	}
-	if len(c.Join) != 1 || c.Join[0] != "seed" || c.Node != "from-flag" {
-		t.Errorf("join %v, node %s: want those of the command line", c.Join, c.Node)
-	}
-	if c.Bind != netip.MustParseAddrPort("192.0.2.1:7946") || c.ScanInterval != 7*time.Second || c.Capture != mapwatch.ModeFexit || !got.check || got.level != slog.LevelWarn {
-		t.Errorf("%+v: want what the environment says", got)
-	}
-	if c.MaxClockSkew != node.DefaultMaxClockSkew {
-		t.Errorf("max clock skew %s: an empty variable counts as not set", c.MaxClockSkew)
-	}
-	if !got.http.Off() {
-		t.Errorf("http %s: an empty MAPGOSSIP_HTTP turns it off", got.http)
 	}
 }
 
@@ -93,26 +70,20 @@ func TestAgentEnvironment(t *testing.T) {
 func TestSeveralSeeds(t *testing.T) {
 	want := []string{"lb-1", "lb-2:99", "[2001:db8::1]:7", "lb-3"}
 	file := func(join string) string { return writeFile(t, "maps: [{target: /a}]\njoin: "+join+"\n", 0o600) }
-	for name, got := range map[string]agentOptions{
+	for name, got := range map[string]config.Options{
 		"flags":         parsed(t, nil, "--map", "a=id:1", "--join", "lb-1,lb-2:99", "--join", "[2001:db8::1]:7, lb-3,"),
 		"environment":   parsed(t, []string{"MAPGOSSIP_JOIN=lb-1,lb-2:99 [2001:db8::1]:7, lb-3"}, "--map", "a=id:1"),
 		"list":          parsed(t, nil, "--config", file(`[lb-1, "lb-2:99,[2001:db8::1]:7", lb-3]`)),
 		"text in file":  parsed(t, nil, "--config", file(`lb-1, lb-2:99, [2001:db8::1]:7,lb-3`)),
 		"block in file": parsed(t, nil, "--config", file("\n- lb-1,lb-2:99\n- '[2001:db8::1]:7'\n- lb-3")),
 	} {
-		if !slices.Equal(got.config.Join, want) {
-			t.Errorf("%s: seeds %q, want %q", name, got.config.Join, want)
+		if !slices.Equal(got.Config.Join, want) {
+			t.Errorf("%s: seeds %q, want %q", name, got.Config.Join, want)
 		}
 	}
 	r := invoke(t, nil, "agent", "--config", file("[lb-1,\n  'lb-2,lb-3:http']"))
 	if want := `:3: join "lb-3:http": port "http": want a number from 1 to 65535`; !strings.Contains(r.stderr, want) {
 		t.Errorf("stderr %q, want %q", r.stderr, want)
-	}
-}
-
-func TestHTTPOff(t *testing.T) {
-	if o := parsed(t, []string{"MAPGOSSIP_HTTP=127.0.0.1:1"}, "--map", "a=id:1", "--http="); !o.http.Off() {
-		t.Errorf("http %s, want off", o.http)
 	}
 }
 
@@ -184,22 +155,5 @@ func TestBadUsage(t *testing.T) {
 			}
 			wantResult(t, invoke(t, test.env, test.args...), result{2, "", want.String()})
 		})
-	}
-}
-
-func TestParseAddress(t *testing.T) {
-	for _, test := range []struct{ text, want string }{
-		{"192.0.2.1", "192.0.2.1:1"}, {"192.0.2.1:5", "192.0.2.1:5"}, {"[192.0.2.1]:5", "192.0.2.1:5"}, {"2001:db8::1", "[2001:db8::1]:1"},
-		{"[2001:db8::1]", "[2001:db8::1]:1"}, {"[2001:db8::1]:5", "[2001:db8::1]:5"}, {"[fe80::1%eth0]:5", "[fe80::1%eth0]:5"}, {"::", "[::]:1"},
-	} {
-		got, err := parseAddress(test.text, 1)
-		if err != nil || got.String() != test.want {
-			t.Errorf("parseAddress(%q) = %v, %v, want %s", test.text, got, err, test.want)
-		}
-	}
-	for _, text := range []string{"", "host", "192.0.2.1:", ":5", "[192.0.2.1", "192.0.2.1:5:5"} {
-		if got, err := parseAddress(text, 1); err == nil {
-			t.Errorf("parseAddress(%q) = %v, want an error", text, got)
-		}
 	}
 }

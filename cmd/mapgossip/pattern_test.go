@@ -50,7 +50,7 @@ func TestCheckPattern(t *testing.T) {
 func TestExcludeInFile(t *testing.T) {
 	for text, want := range map[string]string{`"*_stats"`: "*_stats", `["*_stats", debug]`: "*_stats\ndebug"} {
 		o := parsed(t, nil, "--config", writeFile(t, "maps: [{target: /sys/fs/bpf/lb/*, exclude: "+text+"}]\n", 0o600))
-		if got := o.config.Maps[0].Exclude; got != want {
+		if got := o.Config.Maps[0].Exclude; got != want {
 			t.Errorf("exclude: %s is %q, want %q", text, got, want)
 		}
 	}

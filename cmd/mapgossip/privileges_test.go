@@ -1,12 +1,8 @@
 package main
 
 import (
-	"bytes"
 	"fmt"
-	"log/slog"
-	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,121 +10,11 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
-	"kernel.org/pub/linux/libs/security/libcap/cap"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
 )
-
-func TestKeptCapabilities(t *testing.T) {
-	var root, before58 []cap.Value
-	for v := range cap.Value(41) {
-		root = append(root, v)
-		if v < cap.PERFMON { // neither that nor CAP_BPF
-			before58 = append(before58, v)
-		}
-	}
-	few := []cap.Value{cap.BPF, cap.PERFMON}
-	pins := demands{kernel: 6<<8 | 1, records: true}
-	with := func(d demands, change func(*demands)) demands { change(&d); return d }
-	closed := with(pins, func(d *demands) { d.closed = []string{"/sys/fs/bpf/flows"} })
-	for name, test := range map[string]struct {
-		demands
-		has  []cap.Value
-		want string
-	}{
-		"root, pins":            {pins, root, "cap_bpf cap_perfmon"},
-		"root, pins, scan":      {with(pins, func(d *demands) { d.records = false }), root, "cap_bpf"},
-		"root, a map by ID":     {with(pins, func(d *demands) { d.byID = true }), root, "cap_bpf cap_perfmon cap_sys_admin"},
-		"what the unit gives":   {pins, few, "cap_bpf cap_perfmon"},
-		"CAP_BPF alone":         {pins, few[:1], "cap_bpf"},
-		"CAP_SYS_ADMIN alone":   {pins, []cap.Value{cap.SYS_ADMIN, cap.CHOWN}, "cap_sys_admin"},
-		"any user":              {pins, nil, ""},
-		"root, closed files":    {closed, root, "cap_bpf cap_dac_override cap_perfmon"},
-		"reader, closed files":  {closed, append(slices.Clone(few), cap.DAC_READ_SEARCH), "cap_bpf cap_dac_read_search cap_perfmon"},
-		"root, foreign keyring": {with(pins, func(d *demands) { d.foreign = "/etc/keyring" }), root, "cap_bpf cap_chown cap_perfmon"},
-		"root, 5.10":            {with(pins, func(d *demands) { d.kernel, d.symbols = 5<<8|10, true }), root, "cap_bpf cap_perfmon cap_sys_resource cap_syslog"},
-		"root, 5.10, scan":      {demands{kernel: 5<<8 | 10}, root, "cap_bpf cap_sys_resource"},
-		"root, 5.11":            {with(pins, func(d *demands) { d.kernel, d.symbols = 5<<8|11, true }), root, "cap_bpf cap_perfmon cap_syslog"},
-		"4.18 with backports":   {with(pins, func(d *demands) { d.kernel = 4<<8 | 18 }), few, "cap_bpf cap_perfmon"},
-		"root, 5.4":             {demands{kernel: 5<<8 | 4}, before58, "cap_sys_admin cap_sys_resource"},
-	} {
-		var names []string
-		for _, v := range test.kept(func(v cap.Value) bool { return slices.Contains(test.has, v) }) {
-			names = append(names, v.String())
-		}
-		slices.Sort(names)
-		if got := strings.Join(names, " "); got != test.want {
-			t.Errorf("%s: %q kept, want %q", name, got, test.want)
-		}
-	}
-}
-
-// Root counts as the owner that it is, not as who may do all.
-func TestClosedFiles(t *testing.T) {
-	need.Root(t)
-	dir := t.TempDir()
-	house := func(name string, uid int) string {
-		path := filepath.Join(dir, name)
-		if err := os.Mkdir(path, 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Chown(path, uid, uid); err != nil {
-			t.Fatal(err)
-		}
-		return path
-	}
-	file := func(name string, mode os.FileMode, uid int) string {
-		path := filepath.Join(dir, name)
-		if err := os.WriteFile(path, nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Chmod(path, mode); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Chown(path, uid, uid); err != nil {
-			t.Fatal(err)
-		}
-		return path
-	}
-	open := []string{file("own", 0o600, 0), file("anybody's", 0o666, 1234), filepath.Join(dir, "none"), house("dir", 0)}
-	shut := []string{file("foreign", 0o600, 1234), file("read-only", 0o444, 1234), filepath.Join(house("closed", 1234), "none")}
-	got, err := closedFiles(append(open, shut...))
-	if err != nil || !slices.Equal(got, shut) {
-		t.Errorf("closed: %q, %v\nwant %q", got, err, shut)
-	}
-	// No thread is left with less than the others: none of them could be told then.
-	for range 20 {
-		if _, err := closedFiles(shut); err != nil {
-			t.Fatal(err)
-		}
-		if states := threadStates(t, os.Getpid(), "CapPrm", "CapEff"); len(states) != 2 {
-			t.Fatalf("threads that differ: %v", states)
-		}
-	}
-}
-
-func TestOpenBindIsToldOf(t *testing.T) {
-	for _, test := range []struct {
-		bind    string
-		keyring [][]byte
-		want    bool
-	}{
-		{"0.0.0.0:7946", nil, true},
-		{"192.0.2.1:7946", nil, true},
-		{"0.0.0.0:7946", [][]byte{make([]byte, 16)}, false},
-		{"127.0.0.2:7946", nil, false},
-		{"[::1]:7946", nil, false},
-		{"[::ffff:127.0.0.1]:7946", nil, false},
-	} {
-		var logged bytes.Buffer
-		warnOpenBind(slog.New(slog.NewTextHandler(&logged, nil)), node.Config{Bind: netip.MustParseAddrPort(test.bind), Keyring: test.keyring})
-		if got := strings.Contains(logged.String(), "level=WARN msg=\"TRAFFIC IS NOT ENCRYPTED"); got != test.want {
-			t.Errorf("%s, %d keys: logged %q", test.bind, len(test.keyring), &logged)
-		}
-	}
-}
 
 // threadStates returns how many threads of a process have which value in these lines of
 // /proc/PID/task/TID/status.
@@ -170,12 +56,14 @@ func TestPrivilegesAreDropped(t *testing.T) {
 	}
 	p.wantStatus(t, "runs", func(s node.Status) bool { return s.Ready && s.Encrypted && s.Maps[0].Entries == 1 })
 	p.wantLog(t, "capabilities dropped")
-	version, err := kernelVersion()
-	if err != nil {
+	var name unix.Utsname
+	must(t, unix.Uname(&name))
+	var major, minor int
+	if _, err := fmt.Sscanf(unix.ByteSliceToString(name.Release[:]), "%d.%d", &major, &minor); err != nil {
 		t.Fatal(err)
 	}
 	bits := uint64(1<<unix.CAP_BPF | 1<<unix.CAP_PERFMON)
-	if version < memlockUntil {
+	if major < 5 || major == 5 && minor < 11 {
 		bits |= 1 << unix.CAP_SYS_RESOURCE
 	}
 	if mapwatch.HooksNeedAddresses() {
@@ -215,30 +103,6 @@ func TestPrivilegesAreDropped(t *testing.T) {
 	}
 }
 
-// TestNoPrivilegesByExecuting: a program that root's agent executes has none of the
-// dropped capabilities.
-func TestNoPrivilegesByExecuting(t *testing.T) {
-	const inChild = "MAPGOSSIP_TEST_EXECUTE"
-	if os.Getenv(inChild) == "1" {
-		if err := unset([]cap.Value{cap.BPF}); err != nil {
-			t.Fatal(err)
-		}
-		t.Fatal(syscall.Exec("/bin/cat", []string{"cat", "/proc/self/status"}, nil))
-	}
-	t.Parallel()
-	need.Root(t)
-	program, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	command := exec.Command(program, "-test.run=^TestNoPrivilegesByExecuting$")
-	command.Env = []string{inChild + "=1"}
-	out, err := command.CombinedOutput()
-	if want := fmt.Sprintf("CapPrm:\t%016x\nCapEff:\t%016x\n", 1<<unix.CAP_BPF, 1<<unix.CAP_BPF); err != nil || !strings.Contains(string(out), want) {
-		t.Errorf("%v, want %q in:\n%s", err, want, out)
-	}
-}
-
 // TestClosedPinKeepsTheRight: the agent can open the pin of another user again, and logs
 // the capability that this costs.
 func TestClosedPinKeepsTheRight(t *testing.T) {
@@ -267,30 +131,4 @@ func TestClosedPinKeepsTheRight(t *testing.T) {
 	p.wantStatus(t, "binds it anew", func(s node.Status) bool { return s.Ready && s.Maps[0].Entries == 1 })
 	p.signal(t, syscall.SIGTERM)
 	p.wantStopped(t)
-}
-
-// TestDemandsByID: what is in an outer map has no pins, so the agent has to open it by ID, also later.
-func TestDemandsByID(t *testing.T) {
-	dir := t.TempDir()
-	pin := filepath.Join(dir, "outer") // stands for one
-	if err := os.WriteFile(pin, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	for _, test := range []struct {
-		target, into string
-		want         bool
-	}{
-		{dir + "/flows", "", false},
-		{dir + "/*", "", false},
-		{pin + "/*", "", true},
-		{dir + "/flows", pin + "/*", true},
-		{"name:flows/*", "", true},
-	} {
-		var o agentOptions
-		o.config.Maps = []node.MapConfig{{Target: test.target, MapOptions: node.MapOptions{Into: test.into}}}
-		d, err := demandsOf(o)
-		if err != nil || d.byID != test.want {
-			t.Errorf("%s into %q: by ID %t, %v", test.target, test.into, d.byID, err)
-		}
-	}
 }

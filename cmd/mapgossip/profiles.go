@@ -4,18 +4,23 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/node/profile"
 )
+
+func profilesCommand() command {
+	return command{name: "profiles", run: runProfiles, more: true, flags: outputFlag}
+}
 
 // runProfiles lists the profiles, or prints the whole file of one.
 func runProfiles(_ context.Context, c *call) error {
 	switch {
 	case c.flags.NArg() > 1:
-		return usage(fmt.Errorf("profiles takes one name at most; 'mapgossip profiles' lists them"))
+		return config.Usage(fmt.Errorf("profiles takes one name at most; 'mapgossip profiles' lists them"))
 	case c.flags.NArg() == 1 && c.format == "table":
 		text, err := profile.Text(c.flags.Arg(0))
 		if err != nil {
-			return usage(err)
+			return config.Usage(err)
 		}
 		fmt.Fprint(c.stdout, text)
 		return nil
@@ -28,7 +33,7 @@ func runProfiles(_ context.Context, c *call) error {
 	for _, name := range names {
 		p, err := profile.Find(name)
 		if err != nil {
-			return usage(err)
+			return config.Usage(err)
 		}
 		all, rows = append(all, p), append(rows, []string{name, p.Program, p.Versions})
 	}

@@ -13,15 +13,20 @@ import (
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/advisor/rehearsal"
+	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
+
+func rehearseCommand() command {
+	return command{name: "rehearse", run: runRehearse, more: true, flags: clientFlags}
+}
 
 // runRehearse prints what would become of the connections of another host if that died now. It fails
 // unless the answer is yes.
 func runRehearse(ctx context.Context, c *call) error {
 	if c.flags.NArg() > 1 {
-		return usage(errors.New("rehearse takes one argument at most, HOST; 'mapgossip rehearse --help' says which"))
+		return config.Usage(errors.New("rehearse takes one argument at most, HOST; 'mapgossip rehearse --help' says which"))
 	}
 	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("looking for the connections of the other hosts"))
 	a, err := c.agent.Rehearse(ctx, c.flags.Arg(0))

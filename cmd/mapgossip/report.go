@@ -16,7 +16,13 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/mapgossip/mapgossip/internal/config"
 )
+
+func reportCommand() command {
+	return command{name: "report", run: runReport, more: true, flags: clientFlags}
+}
 
 // reported is one file of a report. The JSON names are a contract.
 type reported struct {
@@ -32,10 +38,10 @@ type reported struct {
 // runReport writes an archive of all that tells how the agent is, and lists what is in it.
 func runReport(ctx context.Context, c *call) error {
 	if c.flags.NArg() > 1 {
-		return usage(fmt.Errorf("report takes at most one argument, FILE; 'mapgossip report --help' says which"))
+		return config.Usage(fmt.Errorf("report takes at most one argument, FILE; 'mapgossip report --help' says which"))
 	}
 	if c.flags.Arg(0) == "-" && onTerminal(c.stdout) {
-		return usage(errors.New("report -: the archive is no text for a terminal: write 'mapgossip report - > FILE'"))
+		return config.Usage(errors.New("report -: the archive is no text for a terminal: write 'mapgossip report - > FILE'"))
 	}
 	host, err := os.Hostname()
 	if err != nil {

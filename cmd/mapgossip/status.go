@@ -3,34 +3,37 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
 
+func statusCommand() command {
+	return command{name: "status", run: runStatus, flags: func(flags *pflag.FlagSet) {
+		clientFlags(flags)
+		flags.String("members", "", "")
+		flags.Bool("self", false, "")
+		flags.String("wait", "", "")
+		flags.Bool("wide", false, "")
+	}}
+}
+
 // statusPause is how long status --wait waits before it asks again.
 const statusPause = 500 * time.Millisecond
-
-func runMembers(ctx context.Context, c *call) error {
-	a, err := c.agent.Members(ctx)
-	return show(c, a, err, func(m api.Members) {
-		writeMembers(c.stdout, m.Members, a.Now, true, c.palette)
-		for _, text := range lagging(m.Members, a.Now) {
-			fmt.Fprintln(c.stdout, text)
-		}
-	})
-}
-
-func runMaps(ctx context.Context, c *call) error {
-	a, err := c.agent.Maps(ctx)
-	return show(c, a, err, func(m api.Maps) { writeMaps(c.stdout, m.Maps, c.palette) })
-}
 
 // runStatus prints the state of the agent. It fails if the members are not in sync, with
 // --wait only after that time.
@@ -39,7 +42,7 @@ func runStatus(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	if c.text("self") == "true" {
+	if c.Text("self") == "true" {
 		return runSelf(ctx, c)
 	}
 	a, err := c.status(ctx, "waiting for all members to be in sync", func(s api.Status) bool { return s.InSync && enoughMembers(s.Members, least) == nil })
@@ -62,7 +65,7 @@ type detail struct{ columns, reasons bool }
 
 // statusDetail keeps all columns for a pipe or a file, because released scripts find columns by their heads.
 func (c *call) statusDetail() detail {
-	wide := c.text("wide") == "true"
+	wide := c.Text("wide") == "true"
 	return detail{columns: wide || !c.flags.Changed("wide") && !onTerminal(c.stdout), reasons: wide}
 }
 
@@ -381,85 +384,63 @@ func fillWords(maps []node.MapStatus, views []node.View) (texts []string) {
 	return texts
 }
 
-func writeMembers(w io.Writer, members []node.Member, now time.Time, wide bool, p palette) {
-	heading := []string{"NODE", "STATE", "ADDRESS", "IN SYNC", "LAST SYNC"}
-	if wide {
-		heading = append(heading, "CLOCK", "RTT", "VERSION")
-	}
-	shown := len(heading)
-	zoned := wide && slices.ContainsFunc(members, func(m node.Member) bool { return m.Zone != "" })
-	if zoned {
-		heading = append(heading, "ZONE")
-	}
-	roles := slices.ContainsFunc(members, func(m node.Member) bool { return m.Role != "" })
-	if roles {
-		heading = append(heading, "ROLE")
-	}
-	t := table{p.heading(heading...)}
-	add := func(m node.Member, cells ...string) {
-		cells = cells[:shown]
-		if zoned {
-			cells = append(cells, cmp.Or(m.Zone, "-"))
+// captureWords describe how changes are captured, and which maps are captured in another
+// way. They leave out a reason that the screen has already, and unless wide, its details.
+func captureWords(s node.Status, wide bool) (best string, others []string) {
+	above := strings.Join(slices.Concat(s.NotReady, s.Unhealthy), "\n")
+	why := func(mode, reason string) string {
+		if reason != "" && strings.Contains(above, reason) {
+			return ", see above"
 		}
-		if roles {
-			cells = append(cells, cmp.Or(string(m.Role), "-"))
+		if mode == string(mapwatch.ModeScan) {
+			reason = status.WithoutScanAdvice(reason)
 		}
-		t = append(t, cells)
+		if cause := finding.CaptureCause(reason); !wide && mode != "" && cause != reason {
+			return phrase.Because(cause) + " (details: --wide)"
+		}
+		return phrase.Because(reason)
 	}
+	best = cmp.Or(s.Capture, "none") + why(s.Capture, s.CaptureReason)
+	if s.Capture == "" && s.CaptureReason == "" {
+		best = "none: no map is there"
+	}
+	above += "\n" + s.CaptureReason
+	for _, m := range s.Maps {
+		if m.Capture != "" && m.Capture != s.Capture {
+			others = append(others, fmt.Sprintf("map %s: %s%s", m.Name, m.Capture, why(m.Capture, m.CaptureReason)))
+		}
+		if m.LocalReason != "" {
+			others = append(others, fmt.Sprintf("map %s: while the agent writes an element, changes of its local fields can get lost%s", m.Name, phrase.Because(m.LocalReason)))
+		}
+	}
+	return best, others
+}
+
+// leastMembers returns the value of status --members, or 0 without that flag.
+func (c *call) leastMembers() (int, error) {
+	if !c.flags.Changed("members") {
+		return 0, nil
+	}
+	if c.Text("self") == "true" {
+		return 0, config.Usage(errors.New("--self checks only this host, and --members the cluster: give one of the two"))
+	}
+	least, err := strconv.Atoi(c.Text("members"))
+	if err != nil || least < 1 {
+		return 0, config.Usage(fmt.Errorf("--members %q: want the number of hosts, such as 2", c.Text("members")))
+	}
+	return least, nil
+}
+
+// enoughMembers returns an error if fewer than least members are alive. Two runs of one agent count once.
+func enoughMembers(members []node.Member, least int) error {
+	living := make(map[string]bool)
 	for _, m := range members {
-		if m.Self {
-			word := "-"
-			if !m.InSync {
-				word = syncWord(m, p)
-			}
-			add(m, m.Node+" (self)", p.state(m.State), m.Addr, word, "-", "-", "-", m.Version)
-			continue
-		}
-		clock := "-"
-		if !m.LastSync.IsZero() {
-			clock = api.Signed(m.ClockOffsetMS)
-		}
-		rtt := "-"
-		if m.RTTMS > 0 {
-			rtt = api.Rounded(api.Milliseconds(m.RTTMS))
-		}
-		add(m, m.Node, p.state(m.State), m.Addr, syncWord(m, p), ago(m.LastSync, now), clock, rtt, m.Version)
-	}
-	t.write(w, "")
-}
-
-// syncWord says whether a member is in sync.
-func syncWord(m node.Member, p palette) string {
-	switch {
-	case m.State == "dead", m.State == "left":
-		return "-"
-	case m.InSync:
-		return p.good("yes")
-	case m.State == "alive" && !m.Self && m.LastSync.IsZero():
-		return p.doubt("not yet")
-	}
-	return p.bad("no")
-}
-
-func writeMaps(w io.Writer, maps []node.MapStatus, p palette) {
-	t := table{p.heading("NAME", "MEMBERS", "TYPE", "KEY", "VALUE", "ENTRIES", "TOMBSTONES", "PENDING", "CAPTURE", "DIRECTION", "BOUND", "DIGEST", "TARGET")}
-	for _, m := range maps {
-		t = append(t, []string{
-			m.Name, havingWord(m, p), m.Type, bytesOf(m.KeyBytes), bytesOf(m.ValueBytes), fmt.Sprintf("%d of %d", m.Entries, m.MaxEntries),
-			fmt.Sprint(m.Tombstones), fmt.Sprint(m.PendingApply), m.Capture, string(m.Direction), p.yesNo(m.Bound),
-			m.Digest[:min(12, len(m.Digest))], m.Target,
-		})
-	}
-	t.write(w, "")
-	for _, text := range roleWords(maps) {
-		fmt.Fprintln(w, strings.TrimPrefix(text, "map "))
-	}
-	for _, m := range maps {
-		if m.Error != "" {
-			fmt.Fprintf(w, "%s: %s\n", m.Name, p.bad(m.Error))
-		}
-		if m.Similar != "" {
-			fmt.Fprintf(w, "%s: %s\n", m.Name, p.bad("no other member has a map of this name: did you mean "+m.Similar+"?"))
+		if m.State == "alive" {
+			living[m.Node] = true
 		}
 	}
+	if len(living) >= least {
+		return nil
+	}
+	return fmt.Errorf("the cluster has %s, and --members demands %d: start the other agents, and check that 'join' lists the hosts", api.Count(len(living), "living member"), least)
 }

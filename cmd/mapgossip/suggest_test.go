@@ -17,6 +17,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -62,9 +63,9 @@ func TestSuggest(t *testing.T) {
 			t.Errorf("%d elements, %s: stdout\n%s\nstderr\n%s", test.elements, test.format, &stdout, &stderr)
 		}
 		if test.format == "table" && test.elements == 40 {
-			f := parseConfigFile("suggested.yaml", stdout.Bytes())
-			if len(f.faults) > 0 || len(f.maps) != 1 || f.maps[0].Fields != "value[8:16]: time\n" {
-				t.Errorf("the agent takes it as %+v, faults %v", f.maps, f.faults)
+			f := config.ParseFile("suggested.yaml", stdout.Bytes())
+			if len(f.Faults) > 0 || len(f.Maps) != 1 || f.Maps[0].Fields != "value[8:16]: time\n" {
+				t.Errorf("the agent takes it as %+v, faults %v", f.Maps, f.Faults)
 			}
 		}
 	}
@@ -109,11 +110,11 @@ func suggestPerCPU(t *testing.T) {
 	}
 	close(stop)
 	<-stopped
-	f := parseConfigFile("suggested.yaml", stdout.Bytes())
-	if len(f.faults) > 0 || len(f.maps) != 1 || f.maps[0].PerCPU != "same" || f.maps[0].Fields != "value[0:8]: local bits 6-63\n" {
-		t.Errorf("the agent takes it as %+v, faults %v:\n%s%s", f.maps, f.faults, &stdout, &stderr)
+	f := config.ParseFile("suggested.yaml", stdout.Bytes())
+	if len(f.Faults) > 0 || len(f.Maps) != 1 || f.Maps[0].PerCPU != "same" || f.Maps[0].Fields != "value[0:8]: local bits 6-63\n" {
+		t.Errorf("the agent takes it as %+v, faults %v:\n%s%s", f.Maps, f.Faults, &stdout, &stderr)
 	}
-	if f.maps[0].Deletes != node.DeletesNewest {
+	if f.Maps[0].Deletes != node.DeletesNewest {
 		t.Errorf("fields alone let other hosts delete what is in use: %s", &stdout)
 	}
 }
@@ -134,12 +135,12 @@ func TestSuggestMaps(t *testing.T) {
 	drops := advisor.Proposal{Why: "statistics", MapConfig: node.MapConfig{Name: "drops", Target: "id:7"}}
 	var stdout, stderr bytes.Buffer
 	printProposals(newCall("suggest", nil, &stdout, &stderr), fake.NewKernel(nil), []advisor.Proposal{reverse, bindings, connections, settings, drops, sweeper})
-	f := parseConfigFile("suggested.yaml", stdout.Bytes())
-	if len(f.faults) > 0 || len(f.maps) != 3 {
-		t.Fatalf("the agent takes it as %+v, faults %v:\n%s", f.maps, f.faults, &stdout)
+	f := config.ParseFile("suggested.yaml", stdout.Bytes())
+	if len(f.Faults) > 0 || len(f.Maps) != 3 {
+		t.Fatalf("the agent takes it as %+v, faults %v:\n%s", f.Maps, f.Faults, &stdout)
 	}
 	for i, want := range []advisor.Proposal{reverse, bindings, connections} {
-		if got := f.maps[i].MapConfig; got.Text() != want.Text() || got.Name != want.Name || got.Target != want.Target || strings.TrimSpace(got.Fields) != want.Fields || got.Types != want.Types {
+		if got := f.Maps[i].MapConfig; got.Text() != want.Text() || got.Name != want.Name || got.Target != want.Target || strings.TrimSpace(got.Fields) != want.Fields || got.Types != want.Types {
 			t.Errorf("the agent takes it as %+v, want %+v:\n%s", got, want.MapConfig, &stdout)
 		}
 	}
@@ -153,13 +154,13 @@ func TestSuggestMaps(t *testing.T) {
 	}
 
 	// Each line that is left to the user works once its # is removed.
-	f = parseConfigFile("suggested.yaml", regexp.MustCompile(`(?m)^( *)#(\S|  )`).ReplaceAll(stdout.Bytes(), []byte("$1$2")))
+	f = config.ParseFile("suggested.yaml", regexp.MustCompile(`(?m)^( *)#(\S|  )`).ReplaceAll(stdout.Bytes(), []byte("$1$2")))
 	var flags []string
-	for _, s := range f.settings {
-		flags = append(flags, s.flag)
+	for _, s := range f.Settings {
+		flags = append(flags, s.Flag)
 	}
-	if got := strings.Join(slices.Compact(flags), " "); len(f.faults) > 0 || len(f.maps) != 5 || f.maps[2].Timer != 2*time.Hour || got != "join keyring state-dir operator local" {
-		t.Errorf("uncommented, the file has %s, maps %+v, faults %v:\n%s", got, f.maps, f.faults, &stdout)
+	if got := strings.Join(slices.Compact(flags), " "); len(f.Faults) > 0 || len(f.Maps) != 5 || f.Maps[2].Timer != 2*time.Hour || got != "join keyring state-dir operator local" {
+		t.Errorf("uncommented, the file has %s, maps %+v, faults %v:\n%s", got, f.Maps, f.Faults, &stdout)
 	}
 }
 
@@ -216,10 +217,10 @@ func TestSuggestTargets(t *testing.T) {
 	printProposals(c, namedMaps{kernel, map[string]string{ids[0]: directory + "/0", "name:flows": directory + "/0", ids[1]: directory + "/1"}}, []advisor.Proposal{
 		{Shared: true, MapConfig: node.MapConfig{Name: "flows", Target: ids[0], MapOptions: node.MapOptions{Free: ids[1] + "=key[0:2]"}}},
 		{Shared: true, MapConfig: node.MapConfig{Name: "twice", Target: ids[1]}}})
-	f := parseConfigFile("suggested.yaml", stdout.Bytes())
-	if len(f.faults) > 0 || f.maps[0].Target != "name:flows" || !strings.HasPrefix(f.maps[0].Free, "/sys/fs/bpf/twice=") || f.maps[1].Target != "/sys/fs/bpf/twice" ||
+	f := config.ParseFile("suggested.yaml", stdout.Bytes())
+	if len(f.Faults) > 0 || f.Maps[0].Target != "name:flows" || !strings.HasPrefix(f.Maps[0].Free, "/sys/fs/bpf/twice=") || f.Maps[1].Target != "/sys/fs/bpf/twice" ||
 		!strings.Contains(stdout.String(), "bpftool map pin id "+ids[1][len("id:"):]+" /sys/fs/bpf/twice\n") {
-		t.Errorf("maps %+v, faults %v:\n%s", f.maps, f.faults, &stdout)
+		t.Errorf("maps %+v, faults %v:\n%s", f.Maps, f.Faults, &stdout)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/config"
 )
 
 // palette colours words on a terminal. The zero value leaves them as they are.
@@ -18,7 +19,7 @@ type palette bool
 
 // paletteFor returns a palette that colours if w is a terminal that can, and NO_COLOR is
 // not set.
-func paletteFor(w io.Writer, env environment) palette {
+func paletteFor(w io.Writer, env config.Environment) palette {
 	return palette(onTerminal(w) && env["NO_COLOR"] == "" && env["TERM"] != "dumb")
 }
 

@@ -9,6 +9,10 @@ import (
 	"strings"
 )
 
+func versionCommand() command {
+	return command{name: "version", run: runVersion, flags: outputFlag}
+}
+
 // build identifies this program. The JSON names are a contract.
 type build struct {
 	Version  string `json:"version"`  // of the module; devel where it has none

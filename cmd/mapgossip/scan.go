@@ -1,0 +1,36 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+func scanCommand() command {
+	return command{name: "scan", run: runScan, takes: []string{"NAME"}, flags: clientFlags}
+}
+
+// runScan makes the agent compare the kernel map with its store now.
+func runScan(ctx context.Context, c *call) error {
+	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("scanning "+c.flags.Arg(0)))
+	a, err := c.agent.Scan(ctx, c.flags.Arg(0))
+	stop()
+	return show(c, a, err, func(report node.ScanReport) { writeScan(c.stdout, report, c.palette) })
+}
+
+func writeScan(w io.Writer, r node.ScanReport, p palette) {
+	fmt.Fprintf(w, "%s: %s of the kernel map compared in %s: ", r.Map, api.Count(r.Elements, "element"), api.Rounded(api.Milliseconds(r.DurationMS)))
+	if r.Differed == 0 {
+		fmt.Fprintln(w, p.good("nothing differed"))
+		return
+	}
+	fmt.Fprintf(w, "%s\n", p.doubt(api.Count(int(r.Differed), "key")+" differed"))
+	fmt.Fprintf(w, "  %d were changes that no hook had reported: they spread\n", r.Stamped)
+	fmt.Fprintf(w, "  %d were written into the kernel map\n", r.Written)
+	if rest := int64(r.Differed) - int64(r.Stamped) - int64(r.Written); rest > 0 {
+		fmt.Fprintf(w, "  %d: still pending, or changed again during the scan\n", rest)
+	}
+}

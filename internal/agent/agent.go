@@ -1,0 +1,214 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"os/signal"
+	"runtime/debug"
+	"runtime/pprof"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/stall"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// exitStuck is the exit code of an agent that hangs. Service managers restart the agent after this code.
+const exitStuck = 1
+
+// stuckWords is how long an agent that hangs may take to write where.
+const stuckWords = 5 * time.Second
+
+// Run replicates until ctx ends. With --check it only checks whether it could. If the
+// node hangs, run ends the process. SIGHUP makes it read the files of c again.
+func Run(ctx context.Context, o config.Options, source *config.Source, stdout, stderr io.Writer) error {
+	// The agent must survive the reader of its log.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // ignored, it would be so in programs that the agent runs, too
+	// By default a Go program that panics, or that a watchdog aborts, ends with code 2.
+	// That is our code for a fault of configuration, after which no service manager starts
+	// the agent again. With this setting it dies by SIGABRT.
+	debug.SetTraceback("crash")
+	level := new(slog.LevelVar)
+	level.Set(o.LogLevel)
+	log, flushLog := newLogger(stderr, level, o.LogFormat)
+	defer flushLog()
+	for _, warning := range source.Warnings() {
+		log.Warn(warning.Error())
+	}
+	if all, inFile := source.Overrides(); len(inFile) > 0 {
+		log.Warn("the environment overrides settings of the configuration file: remove them from one of the two; the systemd unit takes the environment from /etc/mapgossip/mapgossip.env",
+			"file", o.File, "overridden", strings.Join(inFile, " "), "from_environment", strings.Join(all, " "))
+	} else if len(all) > 0 {
+		log.Info("settings come from the environment, which wins over the configuration file", "file", o.File, "from_environment", strings.Join(all, " "))
+	}
+	reloader := &reloader{source: source, level: level, log: log}
+	reloader.keyring.Store(&o.KeyringFile)
+	if o.KeyringFile != "" {
+		warnOpenKeyring(log, o.KeyringFile)
+		o.Config.KeepKeyring = func(keys [][]byte) error { return config.WriteKeyring(*reloader.keyring.Load(), keys) }
+	}
+	warnOpenBind(log, o.Config)
+	if !o.HTTP.Off() && !o.HTTP.IsLocal() && len(o.Operators) == 0 {
+		log.Warn("anyone who reaches this address can read the content of all maps: give --http an address of this host only, and --metrics one for what other hosts need (/metrics, /healthz, /readyz)", "http", o.HTTP)
+	}
+	o.Config.Logger = log
+	if o.Check {
+		rights, err := takeUnitRights(ctx, source.Getenv("PATH"))
+		if err != nil {
+			return err
+		}
+		return check(ctx, o, rights, source.Warnings(), stdout)
+	}
+	warnUnknownOperators(log, o)
+	if o.Config.StateDir == "" {
+		log.Warn("no --state-dir: after a restart, older entries of other members replace what programs wrote while this agent was down; give --state-dir DIR")
+	}
+	n, err := node.New(o.Config)
+	if err != nil {
+		return err
+	}
+	defer n.Close()
+	if ctx.Err() != nil { // a signal came while node.New attached the capture
+		return nil
+	}
+	ctx, leave := context.WithCancel(ctx)
+	defer leave()
+	server := api.NewServer(n, ctx.Done(), func() { n.Retire(); leave() }, config.Describe(o), time.Now, log)
+	stopHTTP, err := startHTTP(server, o)
+	if err != nil {
+		return err
+	}
+	defer stopHTTP()
+	reloader.options = o
+	if err := reloader.dropPrivileges(ctx, n.StateOpened()); err != nil {
+		return err
+	}
+	addr, from := n.Address()
+	log.Info("agent starts", "node", o.Config.Node, "cluster", o.Config.Cluster, "version", o.Config.Version,
+		"bind", o.Config.Bind, "address", addr, "address_from", from, "encrypted", len(o.Config.Keyring) > 0, "http", o.HTTP, "metrics", o.Metrics)
+	manager, flushManager := systemdSupervisor(log)
+	defer flushManager()
+	happened := newEvents(o.OnEvent, log)
+	defer happened.start()()
+	manager.rest = n.UntilBeat
+	defer manager.watch(ctx, func(look context.Context) (node.Status, error) {
+		s, err := n.Status(look)
+		if err == nil && ctx.Err() == nil { // an agent that leaves loses sight of the others
+			happened.see(s)
+		}
+		return s, err
+	})()
+	reloader.events, reloader.put, reloader.show = happened, n.Reload, server.SetConfig
+	defer onSignals(ctx, log, func() {
+		manager.reloading(func() { reloader.reload(ctx) })
+	})()
+	go node.LimitGarbage(ctx)
+	err = n.Run(ctx)
+	if errors.Is(err, node.ErrStuck) {
+		DumpStacks(stderr, stuckWords, func() {
+			log.Error("the agent hangs, and ends: start it again", "error", err)
+			flushLog()
+		})
+		os.Exit(exitStuck) // the deferred calls would hang too
+	}
+	if err != nil {
+		return err
+	}
+	log.Info("agent has left the cluster", "node", o.Config.Node)
+	return nil
+}
+
+// newLogger returns a logger that a stalled reader cannot block. Call flush before the process exits.
+func newLogger(stderr io.Writer, level slog.Leveler, format string) (log *slog.Logger, flush func()) {
+	options := &slog.HandlerOptions{Level: level}
+	return stall.NewLogger(stderr, func(w io.Writer) slog.Handler {
+		if format == "json" {
+			return slog.NewJSONHandler(w, options)
+		}
+		return slog.NewTextHandler(w, options)
+	})
+}
+
+// startHTTP serves --http and --metrics until stop is called. stop waits for the server.
+func startHTTP(server *api.Server, o config.Options) (stop func(), err error) {
+	var serving sync.WaitGroup
+	stop = func() { server.Stop(); serving.Wait() }
+	for _, at := range []struct {
+		flag string
+		api.Endpoint
+		serve func(net.Listener)
+	}{{"http", o.HTTP, server.Run}, {"metrics", o.Metrics, server.RunProbes}} {
+		if at.Off() {
+			continue
+		}
+		listener, err := listen(at.flag, at.Endpoint)
+		if err != nil {
+			stop()
+			return nil, err
+		}
+		serving.Go(func() { at.serve(listener) })
+	}
+	return stop, nil
+}
+
+// listen binds the endpoint of a flag. It marks the faults that only another path ends.
+func listen(flag string, e api.Endpoint) (net.Listener, error) {
+	listener, err := e.Listen(flag)
+	for _, path := range []error{syscall.ENOENT, syscall.ENOTDIR, syscall.ENOTSOCK, syscall.EROFS} {
+		if errors.Is(err, path) {
+			return nil, config.Usage(err)
+		}
+	}
+	return listener, err
+}
+
+// onSignals calls reload on SIGHUP, and logs when ctx ends, until the returned function
+// is called.
+func onSignals(ctx context.Context, log *slog.Logger, reload func()) (end func()) {
+	hangup := make(chan os.Signal, 1)
+	signal.Notify(hangup, syscall.SIGHUP)
+	ended := make(chan struct{})
+	var listening sync.WaitGroup
+	listening.Go(func() {
+		stopping := ctx.Done()
+		for {
+			select {
+			case <-stopping:
+				stopping = nil
+				log.Info("leaving the cluster; a second signal exits at once")
+			case <-hangup:
+				reload()
+			case <-ended:
+				return
+			}
+		}
+	})
+	return func() {
+		signal.Stop(hangup)
+		close(ended)
+		listening.Wait()
+	}
+}
+
+// DumpStacks calls say, writes the stacks of all goroutines to stderr and returns. It
+// returns after limit at the latest, because stderr may be a pipe that no process reads.
+func DumpStacks(stderr io.Writer, limit time.Duration, say func()) {
+	said := make(chan struct{})
+	go func() {
+		defer close(said)
+		say()
+		_ = pprof.Lookup("goroutine").WriteTo(stderr, 2) // no place is left to report an error
+	}()
+	select {
+	case <-said:
+	case <-time.After(limit):
+	}
+}

@@ -1,0 +1,318 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+const resolveTimeout = 5 * time.Second // for all seeds together
+
+// check does what the agent does before it sends anything, undoes it, and prints what it
+// found. The returned error holds every fault. A seed that does not resolve is no fault,
+// because the agent retries it.
+func check(ctx context.Context, o config.Options, rights string, ofEnvironment []error, stdout io.Writer) error {
+	c := o.Config
+	for _, dir := range []*string{&c.StateDir, &c.CapturePins} {
+		if whole, err := filepath.Abs(*dir); err == nil && *dir != "" { // so "none" is seen to be a directory
+			*dir = whole
+		}
+	}
+	var rows []reportRow
+	row := func(label, text string) { rows = append(rows, reportRow{label, text}) }
+	warnings := 0
+	warn := func(label, text string) { row(label, text); warnings++ }
+	if o.File != "" {
+		row("config", o.File)
+	}
+	for _, warning := range ofEnvironment {
+		warn("warning", warning.Error())
+	}
+
+	if rights != "" {
+		row("rights", rights+", as "+unit+" gives them")
+	}
+
+	const had = "the agent that runs has it"
+	agents := runningAgents()
+	has := func(e api.Endpoint) bool {
+		return !e.Off() && slices.ContainsFunc(agents, func(r running) bool { return r.listensAt(e) })
+	}
+	bound := has(api.Endpoint{Network: "tcp", Address: c.Bind.String()})
+	if bound { // try the rest with any free port
+		c.Bind = netip.AddrPortFrom(c.Bind.Addr(), 0)
+	}
+	var faults []error
+	waiting := 0 // maps that do not exist yet
+	seen, err := checkNode(ctx, c)
+	if err != nil {
+		faults = append(faults, err)
+	}
+	here, elsewhere := option.InForce(c.Maps, c.Node)
+	for _, m := range here {
+		if inner := seen.inner[m.Target]; len(inner) > 0 {
+			row("map", fmt.Sprintf("%s: %s as one (each a %s)", m.Target, api.Count(len(inner), "map"), hostmap.ShapeText(seen.maps[inner[0]])))
+		} else if pins, read := seen.matched[m.Target]; read && option.IsPattern(m.MapConfig) {
+			pins = slices.DeleteFunc(slices.Clone(pins), func(pin string) bool {
+				_, opened := seen.maps[pin]
+				return !opened || seen.isSkipped(pin)
+			})
+			row("maps", fmt.Sprintf("%s: at present %s, and all later ones", m.Target, api.Count(len(pins), "map")))
+			if len(pins) == 0 && err == nil {
+				warn("", "warning: "+finding.UnmatchedPattern(m.Target).String())
+			}
+			for _, pin := range pins {
+				row("", fmt.Sprintf("%s (%s)", pin, hostmap.ShapeText(seen.maps[pin])))
+			}
+		} else if shape, ok := seen.maps[m.Target]; ok {
+			row("map", fmt.Sprintf("%s: %s (%s)", m.Name, m.Target, hostmap.ShapeText(shape)))
+		} else {
+			text := "see the errors"
+			if why := seen.missing[m.Target]; why != nil {
+				text = why.Error()
+			}
+			if err == nil {
+				text = "the agent would wait for it: " + text
+				waiting++
+			}
+			row("map", m.Name+": "+text)
+			if guess := similarPin(m.Target); guess != "" {
+				row("", "did you mean "+guess+"?")
+			}
+		}
+		if inner := seen.inner[m.Into]; len(inner) > 0 {
+			row("", fmt.Sprintf("entries go into %s: %s (each a %s)", m.Into, api.Count(len(inner), "map"), hostmap.ShapeText(seen.maps[inner[0]])))
+		} else if shape, ok := seen.maps[m.Into]; ok {
+			row("", fmt.Sprintf("entries go into %s (%s)", m.Into, hostmap.ShapeText(shape)))
+		} else if m.Into != "" && err == nil && seen.missing[m.Into] != nil {
+			row("", fmt.Sprintf("the agent would wait for the map that entries go into: %v", seen.missing[m.Into]))
+			waiting++
+		}
+		for _, allocator := range m.Allocators {
+			if why := seen.missing[allocator.Target]; err == nil && why != nil {
+				warn("", fmt.Sprintf("warning: new connections get ports in use until there is this queue or map: %v", why))
+			}
+		}
+		if m.Profile != "" {
+			row("", fmt.Sprintf("profile %s: 'mapgossip profiles %s' says what else it takes", m.Profile, m.Profile))
+		}
+		for field := range strings.Lines(m.Fields) {
+			row("", "field "+strings.TrimSpace(field))
+		}
+		if m.Types != "" {
+			row("", "types from "+m.Types)
+		}
+		for _, text := range optionsInForce(m.MapConfig) {
+			row("", text)
+		}
+	}
+	for _, m := range elsewhere {
+		row("map", fmt.Sprintf("%s: for other members only: %s", m.Name, strings.Join(m.MemberPatterns, ", ")))
+	}
+	if err == nil { // New has checked the configuration
+		for _, text := range c.Warnings() {
+			warn("warning", text)
+		}
+	}
+	for _, text := range slices.Concat(seen.unwritable, seen.probes.texts(), seen.limited, seen.unsaid) {
+		warn("warning", text)
+	}
+	for i, text := range seen.skipped {
+		row([]string{"left out", ""}[min(i, 1)], text)
+	}
+	for _, how := range seen.captures {
+		row("capture", how)
+	}
+	if err == nil && len(seen.captures) == 0 {
+		row("capture", "not tried: there is no map yet")
+	}
+	switch {
+	case err == nil:
+		row("member", fmt.Sprintf("%s of cluster %s, %s", c.Node, c.Cluster, encryption(c.Keyring)))
+		if bound {
+			row("bind", fmt.Sprintf("%s: %s", o.Config.Bind, had))
+			break
+		}
+		row("bind", fmt.Sprintf("%s: TCP and UDP are free", c.Bind))
+		row("address", fmt.Sprintf("%s (%s)", seen.address, seen.from))
+	case len(seen.captures) > 0:
+		row("bind", fmt.Sprintf("%s: see the errors", o.Config.Bind))
+	default:
+		row("bind", fmt.Sprintf("%s: not tried, because an earlier step failed", o.Config.Bind))
+	}
+	if c.StateDir != "" {
+		if slices.ContainsFunc(agents, func(r running) bool { return r.locks(c.StateDir) }) {
+			row("state", c.StateDir+": "+had)
+		} else if err := node.CheckStateDir(c.StateDir); err != nil {
+			faults = append(faults, err)
+		} else {
+			row("state", c.StateDir+": can be used")
+		}
+	}
+	if c.CapturePins != "" {
+		row("pins", c.CapturePins+": not tried: capture would stay there")
+	}
+	for _, seed := range c.Join {
+		row("join", seed+": "+resolve(ctx, seed))
+	}
+	for _, at := range []struct {
+		flag string
+		api.Endpoint
+	}{{"http", o.HTTP}, {"metrics", o.Metrics}} {
+		if at.Off() {
+			row(at.flag, "off")
+		} else if has(at.Endpoint) {
+			row(at.flag, at.String()+": "+had)
+		} else if awaitsDirectory(at.Endpoint, unitDirectory) {
+			text := fmt.Sprintf("%s: not tried: systemd creates %s when %s starts", at.Endpoint, unitDirectory, unit)
+			if rights != "" {
+				row(at.flag, text)
+			} else {
+				warn(at.flag, text+"; warning: this host has no such unit, so create the directory yourself")
+			}
+		} else if listener, err := listen(at.flag, at.Endpoint); err != nil {
+			faults = append(faults, err)
+		} else {
+			listener.Close()
+			row(at.flag, at.String()+": free")
+		}
+	}
+	for _, text := range accessWarnings(o) {
+		warn("warning", text)
+	}
+	if len(faults) > 0 {
+		row("result", "the agent would not start: see the errors")
+	} else {
+		row("result", checkResult{maps: len(here), waiting: waiting, unwritable: len(seen.unwritable), warnings: warnings, encrypted: len(c.Keyring) > 0}.String())
+	}
+	writeReport(stdout, rows)
+	return errors.Join(faults...)
+}
+
+// reportRow is one line of the output of --check.
+type reportRow struct{ label, text string }
+
+// writeReport prints the rows as two aligned columns.
+func writeReport(w io.Writer, rows []reportRow) {
+	width := 0
+	for _, r := range rows {
+		width = max(width, len(r.label))
+	}
+	for _, r := range rows {
+		fmt.Fprintln(w, strings.TrimRight(fmt.Sprintf("%-*s  %s", width, r.label, r.text), " "))
+	}
+}
+
+// checkResult is the last line of --check for an agent that would start. People read only that line, so
+// it names each reservation.
+type checkResult struct {
+	maps, waiting, unwritable, warnings int
+	encrypted                           bool
+}
+
+func (r checkResult) String() string {
+	text := "ready to run"
+	if r.waiting+r.unwritable > 0 {
+		text = "the agent would start"
+	}
+	if r.waiting > 0 {
+		text += fmt.Sprintf(", and wait for %d of %d maps", r.waiting, r.maps)
+	}
+	if r.unwritable > 0 {
+		text += ", but cannot write to " + api.Count(r.unwritable, "map")
+	}
+	if !r.encrypted {
+		text += ", WITHOUT ENCRYPTION"
+	}
+	if r.warnings > 0 {
+		text += ", with " + api.Count(r.warnings, "warning") + " above"
+	}
+	return text + "; nothing was sent, nothing was changed"
+}
+
+// similarPin returns the pin beside a target that is not there which was probably meant, or "".
+func similarPin(target string) string {
+	dir, name := filepath.Split(target)
+	var names []string
+	files, _ := os.ReadDir(dir)
+	for _, f := range files {
+		if !f.IsDir() {
+			names = append(names, f.Name())
+		}
+	}
+	if guess := phrase.Similar(name, names); guess != "" && guess != name {
+		return dir + guess
+	}
+	return ""
+}
+
+// optionsInForce says which options of a map are not as by default: those with one value in a line, and each of the
+// others in one of its own. The agent has said the rest of the map already.
+func optionsInForce(m node.MapConfig) (lines []string) {
+	var single []string
+	for _, o := range node.Options() {
+		switch value := config.OptionText(m, o.Name); {
+		case value == "" || slices.Contains([]string{"into", "profile", "members"}, o.Name):
+		case o.Several:
+			for line := range strings.SplitSeq(value, "\n") {
+				lines = append(lines, o.Name+" "+line)
+			}
+		default:
+			single = append(single, o.Name+" "+value)
+		}
+	}
+	if len(single) > 0 {
+		lines = append([]string{strings.Join(single, ", ")}, lines...)
+	}
+	return lines
+}
+
+// resolve says which addresses a seed has at present.
+func resolve(ctx context.Context, seed string) string {
+	host, port, err := gossip.SplitSeed(seed)
+	if err != nil {
+		return err.Error()
+	}
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
+	defer cancel()
+	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	if err != nil {
+		var dns *net.DNSError
+		if errors.As(err, &dns) {
+			err = fmt.Errorf("the name %s does not resolve (%s)", dns.Name, dns.Err)
+		}
+		return fmt.Sprintf("%v at present; the agent retries it", err)
+	}
+	var texts []string
+	for _, a := range addrs {
+		texts = append(texts, netip.AddrPortFrom(a.Unmap(), port).String())
+	}
+	return strings.Join(texts, ", ")
+}
+
+func encryption(keyring [][]byte) string {
+	switch len(keyring) {
+	case 0:
+		return "not encrypted (--keyring)"
+	case 1:
+		return "encrypted by 1 key"
+	}
+	return fmt.Sprintf("encrypted by the first of %d keys", len(keyring))
+}

@@ -1,0 +1,70 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"kernel.org/pub/linux/libs/security/libcap/cap"
+
+	"github.com/mapgossip/mapgossip/api"
+)
+
+// unit is the service that the packages install.
+const unit = "mapgossip.service"
+
+// unitDirectory is the unit's RuntimeDirectory, which exists only while the unit runs.
+const unitDirectory = "/run/mapgossip"
+
+// unitTimeout is how long systemd may take to describe the unit.
+const unitTimeout = 3 * time.Second
+
+// awaitsDirectory reports whether e is a unix socket directly in dir, and dir does not exist yet.
+func awaitsDirectory(e api.Endpoint, dir string) bool {
+	_, err := os.Lstat(dir)
+	return e.Network == "unix" && filepath.Dir(e.Address) == dir && os.IsNotExist(err)
+}
+
+// takeUnitRights gives up the capabilities that systemd does not grant to the agent, so that what
+// is checked afterwards works there, too. It returns the names of those that are left, or "" if
+// this host has no such unit. path is where to look for systemctl.
+func takeUnitRights(ctx context.Context, path string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, unitTimeout)
+	defer cancel()
+	for _, dir := range filepath.SplitList(path) {
+		text, err := exec.CommandContext(ctx, filepath.Join(dir, "systemctl"), "show", "--property=LoadState,CapabilityBoundingSet", unit).Output()
+		if err != nil {
+			continue
+		}
+		granted, loaded := "", false
+		for line := range strings.Lines(string(text)) {
+			line = strings.TrimSpace(line)
+			loaded = loaded || line == "LoadState=loaded"
+			if set, is := strings.CutPrefix(line, "CapabilityBoundingSet="); is {
+				granted = set
+			}
+		}
+		if !loaded {
+			return "", nil
+		}
+		var kept []cap.Value
+		var names []string
+		for _, name := range strings.Fields(granted) {
+			if v, err := cap.FromName(name); err == nil && holds(v) {
+				kept, names = append(kept, v), append(names, strings.ToUpper(name))
+			}
+		}
+		if err := unset(kept); err != nil {
+			return "", fmt.Errorf("take the capabilities of %s: %w", unit, err)
+		}
+		if len(names) == 0 {
+			return "none", nil
+		}
+		return strings.Join(names, " "), nil
+	}
+	return "", nil
+}

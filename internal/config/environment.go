@@ -1,0 +1,119 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mapgossip/mapgossip/internal/phrase"
+)
+
+const environmentPrefix = "MAPGOSSIP_"
+
+// trailingComment matches a comment after a value. systemd and docker pass it on as part of the value; after
+// a closing quote, systemd drops the blank before the #.
+var trailingComment = regexp.MustCompile(`(?s)(^|\s+)#.*|#\s.*`)
+
+// readEnvironment takes the flags that are not on the command line from their variables.
+func (c *Source) readEnvironment() {
+	c.flags.VisitAll(func(f *pflag.Flag) {
+		name := environmentName(f.Name)
+		value, ok := c.env[name]
+		if !ok || f.Changed || (value == "" && f.Name != "http") {
+			return
+		}
+		if c.flags.Name() == "status" && f.Name == "members" { // MAPGOSSIP_MEMBERS is the switch of get.
+			return
+		}
+		c.fromEnv[f.Name] = true
+		comment, isList := trailingComment.FindString(value), f.Value.Type() == "stringArray"
+		bare := strings.TrimSpace(value)
+		switch {
+		case comment != "" && !isList: // a path may have a #, and a host may have its state there
+			c.warn("%s: the comment %q is part of the value: move the comment to a line of its own, or give --%s if the # is meant", name, strings.TrimSpace(comment), f.Name)
+		case comment != "":
+			value = strings.TrimSuffix(value, comment)
+			c.warn("%s: the comment %q is ignored: move it to a line of its own", name, strings.TrimSpace(comment))
+		case len(bare) > 1 && (bare[0] == '"' || bare[0] == '\'') && bare[len(bare)-1] == bare[0]:
+			c.warn("%s: the quotes are part of the value, as docker --env-file leaves them: remove them", name)
+		case bare != value && !isList:
+			c.warn("%s: the white space around the value is part of it: remove the white space", name)
+		}
+		list := []string{value}
+		if isList {
+			list = strings.Fields(value)
+		}
+		for _, item := range list {
+			if err := c.flags.Set(f.Name, item); err != nil {
+				c.Fault(f.Name, item, "want true or false")
+			}
+		}
+	})
+}
+
+// warnUnknownVariables warns of variables that look like settings of the agent. They are no fault:
+// Kubernetes sets some with the prefix. Their values may be secret.
+func (c *Source) warnUnknownVariables() {
+	var known, short, unknown []string
+	c.flags.VisitAll(func(f *pflag.Flag) {
+		name := environmentName(f.Name)
+		known, short = append(known, name), append(short, strings.TrimPrefix(name, environmentPrefix))
+	})
+	for _, name := range slices.Sorted(maps.Keys(c.env)) {
+		if slices.Contains(known, name) || name == environmentName("output") { // of the other commands
+			continue
+		}
+		meant := strings.TrimSuffix(strings.ToUpper(name), "_FILE")
+		rest, ours := strings.CutPrefix(meant, environmentPrefix)
+		guess := phrase.Similar(meant, known)
+		if ours && phrase.Similar(rest, short) == "" { // the prefix alone makes short names look alike
+			guess = ""
+		}
+		if guess != "" {
+			c.warn("%s is ignored: did you mean %s?", name, guess)
+		} else if ours {
+			unknown = append(unknown, name)
+		}
+	}
+	if len(unknown) > 0 {
+		c.warn("these variables are ignored, because they are no setting of the agent: %s; 'mapgossip agent --help' lists the settings", strings.Join(unknown, ", "))
+	}
+}
+
+// warn records what may be a mistake, and does not keep the agent from running.
+func (c *Source) warn(format string, args ...any) {
+	c.warnings = append(c.warnings, fmt.Errorf(format, args...))
+}
+
+// WithWarnings puts the warnings before a fault, because one may name its cause. It returns nil for nil.
+func (c *Source) WithWarnings(fault error) error {
+	if fault == nil {
+		return nil
+	}
+	return errors.Join(append(slices.Clone(c.warnings), fault)...)
+}
+
+// Environment holds the variables of the process.
+type Environment map[string]string
+
+// EnvironmentOf reads lines of NAME=VALUE, as os.Environ returns them. If a name comes
+// twice, the last line counts.
+func EnvironmentOf(lines []string) Environment {
+	env := make(Environment)
+	for _, line := range lines {
+		if name, value, ok := strings.Cut(line, "="); ok {
+			env[name] = value
+		}
+	}
+	return env
+}
+
+// environmentName returns the variable that stands for a flag.
+func environmentName(flag string) string {
+	return environmentPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+}

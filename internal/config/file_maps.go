@@ -1,0 +1,122 @@
+package config
+
+import (
+	"path"
+	"strings"
+
+	"go.yaml.in/yaml/v4"
+
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// mapSetting is one item of maps.
+type mapSetting struct {
+	node.MapConfig
+	line  int
+	lines map[string]int // by node.Fault.Option
+}
+
+// listOfMaps reads maps.
+func (f *File) listOfMaps(key, value *yaml.Node) {
+	if value.Kind != yaml.SequenceNode || len(value.Content) == 0 {
+		f.fault(key.Line, "maps: want a list of one map at least, such as %s", exampleMaps)
+		return
+	}
+	for _, item := range value.Content {
+		if resolved(item).Kind != yaml.MappingNode {
+			f.fault(item.Line, "maps: want the settings of a map, such as - target: /sys/fs/bpf/flows")
+			continue
+		}
+		f.oneMap(resolved(item))
+	}
+}
+
+// mapSettings returns the names of what an item of maps can have.
+func mapSettings() []string {
+	names := []string{"name", "target", "fields", "types"}
+	for _, o := range node.Options() {
+		names = append(names, o.Name)
+	}
+	return names
+}
+
+// oneMap reads an item of maps. It leaves out one without a name or target.
+func (f *File) oneMap(n *yaml.Node) {
+	m := mapSetting{line: n.Line, lines: make(map[string]int)}
+	known, options := mapSettings(), make(map[string]node.Option)
+	for _, o := range node.Options() {
+		options[o.Name] = o
+	}
+	set := func(name, value string, line int) {
+		if err := m.Set(name, value); err != nil {
+			f.fault(line, "%w", err)
+		}
+	}
+	for key, value := range f.pairs(n, known, "a map has "+strings.Join(known, ", ")) {
+		m.lines[key.Value] = key.Line
+		if key.Value == "fields" {
+			f.fields(&m, key, value)
+			continue
+		}
+		if options[key.Value].Several && value.Kind == yaml.SequenceNode {
+			if key.Value == "only" && len(value.Content) == 0 {
+				set(key.Value, "", key.Line) // Set refuses it
+			}
+			for _, item := range value.Content {
+				if text, ok := f.word(key.Value, item.Line, resolved(item)); ok {
+					set(key.Value, text, item.Line)
+				}
+			}
+			continue
+		}
+		text, ok := f.word(key.Value, key.Line, value)
+		if !ok {
+			continue
+		}
+		switch key.Value {
+		case "name":
+			m.Name = text
+		case "target":
+			m.Target = text
+		case "types":
+			m.Types = text
+		default:
+			values := []string{text}
+			if options[key.Value].Several && key.Value != "only" { // between conditions, a comma could mean "and"
+				values = strings.Split(text, ",") // no value has a comma, as on the command line
+			}
+			for _, v := range values {
+				set(key.Value, strings.TrimSpace(v), key.Line)
+			}
+		}
+	}
+	if m.lines["name"] == 0 && strings.HasPrefix(m.Target, "/") {
+		m.Name = path.Base(m.Target)
+	}
+	switch {
+	case m.lines["target"] == 0:
+		f.fault(n.Line, "this map has no target: add one, such as target: /sys/fs/bpf/flows")
+	case m.Target != "" && m.Name == "" && m.lines["name"] == 0:
+		f.fault(n.Line, "this map has no name: add one, such as name: flows; only a pin path has one in it")
+	case m.Target != "" && m.Name != "":
+		f.Maps = append(f.Maps, m)
+	}
+}
+
+// fields reads the fields of a map. node.Config.Validate checks their names and kinds.
+func (f *File) fields(m *mapSetting, key, value *yaml.Node) {
+	if value.Kind != yaml.MappingNode || len(value.Content) == 0 {
+		f.fault(key.Line, "fields: want the kind of each field, such as fields: {value.last_seen: time}")
+		return
+	}
+	var names []string
+	for i := 0; i < len(value.Content); i += 2 {
+		names = append(names, value.Content[i].Value)
+	}
+	for name, kind := range f.pairs(value, names, "") {
+		if text, ok := f.word(name.Value, name.Line, kind); ok {
+			m.lines["fields."+name.Value] = name.Line
+			m.Fields += name.Value + ": " + text + "\n"
+		}
+	}
+}

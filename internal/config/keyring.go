@@ -1,0 +1,186 @@
+package config
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/api"
+)
+
+// maxKeyringBytes limits the size of a keyring file, to far more than a key rotation needs.
+const maxKeyringBytes = 64 << 10
+
+// ReadKeyring reads base64 keys, one a line. It skips blank lines, and comments from #
+// on. The error holds all faults with their line numbers, and never a key.
+func ReadKeyring(path string) ([][]byte, error) {
+	text, err := readText(path, maxKeyringBytes)
+	if errors.Is(err, fs.ErrNotExist) {
+		if _, bad := api.ParseKey(path); bad == nil {
+			return nil, errors.New("read keyring: want the name of a file that has the key, not the key: other users see the command line; make another key with 'mapgossip keygen > FILE'")
+		}
+		return nil, fmt.Errorf("read keyring %s: %w; copy that of another member, or make the first one with 'mapgossip keygen > FILE'", path, err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read keyring %s: %w", path, err)
+	}
+	var keys [][]byte
+	var faults []error
+	lines := bufio.NewScanner(bytes.NewReader(text))
+	lines.Buffer(nil, maxKeyringBytes+1)
+	for number := 1; lines.Scan(); number++ {
+		line, _ := cutComment(lines.Text())
+		if line == "" {
+			continue
+		}
+		key, err := api.ParseKey(line)
+		if err != nil {
+			faults = append(faults, fmt.Errorf("read keyring %s, line %d: %w", path, number, err))
+			continue
+		}
+		keys = append(keys, key)
+	}
+	if len(keys) == 0 && len(faults) == 0 {
+		faults = append(faults, fmt.Errorf("read keyring %s: no key in it; copy the file of another member, or make the first one with 'mapgossip keygen > %s'", path, path))
+	}
+	if len(faults) > 0 {
+		return nil, errors.Join(faults...)
+	}
+	return keys, nil
+}
+
+// cutComment returns the key in a line of a keyring, without quotes, and what to write after it to keep its comment.
+func cutComment(line string) (key, after string) {
+	key, comment, found := strings.Cut(line, "#")
+	if found {
+		after = " #" + comment
+	}
+	return strings.Trim(key, " \t\"'"), after
+}
+
+// WriteKeyring writes the keys in force to the file, so that the next start has them. The
+// first key encrypts. A reader finds either all old keys or all new ones, also after a
+// crash. The file keeps its mode and owner; a symbolic link stays a link. Comments stay
+// if they are right above or after a key that stays, or in a paragraph before the first key.
+func WriteKeyring(path string, keys [][]byte) error {
+	if err := rewriteKeyring(path, keys); err != nil {
+		return fmt.Errorf("write keyring %s: %w; the keys in force are not in the file: put them there yourself", path, explainKeep(err))
+	}
+	return nil
+}
+
+func explainKeep(err error) error {
+	cause := err
+	if errno := unix.Errno(0); errors.As(err, &errno) {
+		cause = errno
+	}
+	switch {
+	case errors.Is(err, unix.EROFS):
+		return fmt.Errorf("%w (a Secret, or a path that the unit file does not list in ReadWritePaths=)", cause)
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("%w: the agent's user must own the file and may write its directory", cause)
+	}
+	return cause
+}
+
+func rewriteKeyring(path string, keys [][]byte) (err error) {
+	path, err = filepath.EvalSymlinks(path)
+	if err != nil {
+		return err
+	}
+	old, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	var stat, made unix.Stat_t
+	if err := unix.Stat(path, &stat); err != nil {
+		return err
+	}
+	file, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*") // mode 0600
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			file.Close()
+			os.Remove(file.Name())
+		}
+	}()
+	if _, err := file.Write(keyringText(plain(old), keys)); err != nil {
+		return err
+	}
+	// Change the mode first: afterwards another user may own the file.
+	if err := unix.Fchmod(int(file.Fd()), stat.Mode&0o777); err != nil {
+		return err
+	}
+	if err := unix.Fstat(int(file.Fd()), &made); err != nil {
+		return err
+	}
+	if made.Uid != stat.Uid || made.Gid != stat.Gid {
+		if err := file.Chown(int(stat.Uid), int(stat.Gid)); err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(file.Sync(), file.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(file.Name(), path); err != nil {
+		return err
+	}
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return nil // the rename is done, and will reach the disk
+	}
+	defer dir.Close()
+	_ = dir.Sync() // the same
+	return nil
+}
+
+// keyringText returns a keyring with these keys, and the comments that old has for them.
+func keyringText(old []byte, keys [][]byte) []byte {
+	head, above, after := keyringComments(old)
+	var text bytes.Buffer
+	text.WriteString(head)
+	for _, key := range keys {
+		line := base64.StdEncoding.EncodeToString(key)
+		text.WriteString(above[line])
+		text.WriteString(line + after[line] + "\n")
+	}
+	return text.Bytes()
+}
+
+// keyringComments returns the comments above and after each key, and head: everything before the
+// last blank line above the first key.
+func keyringComments(text []byte) (head string, above, after map[string]string) {
+	above, after = make(map[string]string), make(map[string]string)
+	var comments []string
+	for line := range strings.Lines(string(text)) {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
+			comments = append(comments, line+"\n")
+			continue
+		}
+		own := comments
+		for i, comment := range slices.Backward(comments) {
+			if comment == "\n" {
+				if own = comments[i+1:]; len(above) == 0 {
+					head = strings.Join(comments[:i+1], "")
+				}
+				break
+			}
+		}
+		key, comment := cutComment(line)
+		above[key], after[key] = strings.Join(own, ""), comment
+		comments = nil
+	}
+	return head, above, after
+}

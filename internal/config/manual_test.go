@@ -1,0 +1,36 @@
+package config
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// TestManualConfigs: the agent accepts each YAML example of the manual as its configuration file.
+func TestManualConfigs(t *testing.T) {
+	pages, err := filepath.Glob("../../docs/*.md")
+	must(t, err)
+	keyring := writeFile(t, keyLine, 0o600)
+	examples := 0
+	for _, page := range pages {
+		text, err := os.ReadFile(page)
+		must(t, err)
+		for _, found := range regexp.MustCompile("(?ms)^ *```yaml\n(.*?)^ *```$").FindAllStringSubmatch(string(text), -1) {
+			examples++
+			example := strings.ReplaceAll(found[1], "/etc/mapgossip/keyring", keyring)
+			if _, config, ofChart := strings.Cut("\n"+example, "\nconfig:\n"); ofChart {
+				example = config
+			}
+			c := newAgentSource(nil)
+			must(t, c.ParseAgent([]string{"--node", "lb-1", "--config", writeFile(t, example, 0o600)}))
+			if _, err := c.Options(); err != nil {
+				t.Errorf("%s:\n%s%v", page, example, err)
+			}
+		}
+	}
+	if examples < 10 {
+		t.Errorf("found %d examples", examples)
+	}
+}

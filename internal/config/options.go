@@ -1,0 +1,257 @@
+package config
+
+import (
+	"cmp"
+	"crypto/fips140"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/access"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// Options are the values of the flags of agent.
+type Options struct {
+	Config      node.Config  // without Logger
+	HTTP        api.Endpoint // zero: off
+	Metrics     api.Endpoint // zero: off
+	File        string       // the configuration file, or ""
+	KeyringFile string       // path, or ""
+	OnEvent     string       // path of a program, or ""
+	Operators   []string     // USER or group:GROUP
+	Check       bool
+	LogLevel    slog.Level
+	LogFormat   string // text or json
+}
+
+// Options returns the values of the flags of agent; the error holds all faults, those of
+// the configuration file by line. It reads the keyring and the host name, and touches
+// neither the kernel nor the network.
+func (c *Source) Options() (Options, error) {
+	o := Options{Config: node.DefaultConfig()}
+	settings := o.settings()
+	for _, s := range settings {
+		switch {
+		case s.text != nil && s.choices != nil:
+			*s.text = c.OneOf(s.name, s.choices...)
+		case s.text != nil:
+			*s.text = c.Text(s.name)
+		case s.duration != nil:
+			*s.duration = c.Duration(s.name, *s.duration)
+		}
+	}
+	for _, s := range settings {
+		if s.read != nil {
+			s.read(c, s)
+		}
+	}
+
+	whole := o.Config
+	if len(whole.Maps) == 0 { // reported above: check the rest with a valid map
+		whole.Maps = []node.MapConfig{{Name: "any", Target: "id:1"}}
+	}
+	if faults, ok := whole.Validate().(interface{ Unwrap() []error }); ok {
+		for _, err := range faults.Unwrap() {
+			c.faults = append(c.faults, c.placedFault(err))
+		}
+	}
+	slices.SortStableFunc(c.faults, func(a, b error) int {
+		var first, second fileFault
+		errors.As(a, &first)
+		errors.As(b, &second)
+		return first.line - second.line
+	})
+	return o, Usage(c.Err())
+}
+
+// placedFault returns a fault that node.Config.Validate found with its line in the
+// configuration file, if it is from there.
+func (c *Source) placedFault(err error) error {
+	var f node.Fault
+	if !errors.As(err, &f) {
+		return err
+	}
+	if f.Field == "Maps" {
+		if !c.fromFile["map"] {
+			return err
+		}
+		m := c.file.Maps[f.Map]
+		return fileFault{c.file.path, cmp.Or(m.lines[f.Option], m.line), err}
+	}
+	c.flags.VisitAll(func(flag *pflag.Flag) {
+		if strings.EqualFold(strings.ReplaceAll(flag.Name, "-", ""), f.Field) {
+			err = c.placed(flag.Name, "", err)
+		}
+	})
+	return err
+}
+
+// identity returns the value of a flag, or the name of the host if there is none.
+func (c *Source) identity(flag string) string {
+	if id := c.Text(flag); id != "" {
+		return id
+	}
+	name, err := os.Hostname()
+	if err != nil {
+		c.Fault(flag, "", "%w: the host has no name; give --%s ID", err, flag)
+	}
+	return name
+}
+
+// keyring returns the keys in the file that a flag names, if any.
+func (c *Source) keyring(flag string) [][]byte {
+	path := c.Text(flag)
+	if path == "" {
+		return nil
+	}
+	if fips140.Enforced() {
+		c.Fault(flag, path, "GODEBUG=fips140=only forbids AES-GCM as members use it: set fips140=on, or leave out the keyring and encrypt the network with IPsec")
+	}
+	keys, err := ReadKeyring(path)
+	if err != nil {
+		c.faults = append(c.faults, c.placed(flag, path, err))
+	}
+	return keys
+}
+
+// checkProgram records a fault if a flag names what cannot be run.
+func (c *Source) checkProgram(flag string) {
+	if path := c.Text(flag); path != "" {
+		if err := executable(path); err != nil {
+			c.Fault(flag, path, "%w", err)
+		}
+	}
+}
+
+// level returns the value of a flag. It knows the names that other programs have for levels.
+func (c *Source) level(s setting) (level slog.Level) {
+	switch strings.ToLower(c.Text(s.name)) {
+	case "warning":
+		return slog.LevelWarn
+	case "err":
+		return slog.LevelError
+	}
+	_ = level.UnmarshalText([]byte(c.OneOf(s.name, s.choices...))) // it knows all of them
+	return level
+}
+
+// maps returns those of the configuration file, if no flag names any.
+func (c *Source) maps(flag string) (maps []node.MapConfig) {
+	if c.fromFile[flag] {
+		for _, m := range c.file.Maps {
+			maps = append(maps, m.MapConfig)
+		}
+		if len(maps) == 0 && len(c.file.Faults) == 0 {
+			c.faults = append(c.faults, fileFault{c.file.path, 1, errors.New("no map to replicate: add " + exampleMaps)})
+		}
+		return maps
+	}
+	list := c.list(flag)
+	for _, text := range list {
+		m, err := node.ParseMap(text)
+		if err != nil {
+			c.faults = append(c.faults, err)
+			continue
+		}
+		maps = append(maps, m)
+	}
+	if len(list) == 0 {
+		c.faults = append(c.faults, errors.New("no map to replicate: give --map NAME=TARGET at least once, or --config FILE"))
+	}
+	return maps
+}
+
+// local returns the values of a flag that name maps.
+func (c *Source) local(flag string) (items []string) {
+	for _, item := range c.list(flag) {
+		if err := option.CheckLocal(item); err != nil {
+			c.Fault(flag, item, "%w", err)
+		} else {
+			items = append(items, item)
+		}
+	}
+	return items
+}
+
+// Describe returns the values in force, for /v1/config.
+func Describe(o Options) (c api.Config) {
+	for _, s := range o.settings() {
+		if s.show != nil {
+			s.show(&c)
+		}
+	}
+	return c
+}
+
+// OptionText returns an option as people write it, several values one a line; "": it is as by default.
+func OptionText(m node.MapConfig, name string) string {
+	value := m.Get(name)
+	isDuration := func(o node.Option) bool { return o.Name == name && o.Value == "DURATION" }
+	if d, err := time.ParseDuration(value); err == nil && slices.ContainsFunc(node.Options(), isDuration) {
+		return phrase.Duration(d)
+	}
+	return value
+}
+
+// executable returns an error unless this process can run the file.
+func executable(path string) error {
+	if !filepath.IsAbs(path) {
+		return errors.New("want the path of a program, such as /etc/mapgossip/on-event")
+	}
+	stat, err := os.Stat(path)
+	if err != nil {
+		return withoutPath(err)
+	}
+	if !stat.Mode().IsRegular() {
+		return errors.New("this is no program")
+	}
+	if unix.Access(path, unix.X_OK) != nil {
+		return errors.New("it cannot be executed: chmod +x it")
+	}
+	return nil
+}
+
+// operators returns the users and groups that a flag names.
+func (c *Source) operators(flag string) (names []string) {
+	for _, value := range c.list(flag) {
+		for name := range strings.SplitSeq(value, ",") {
+			name = strings.TrimSpace(name)
+			if _, err := access.ParseOperator(name); err != nil {
+				c.Fault(flag, value, "%w", err)
+				break
+			}
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// NeedRestart returns the names of the settings that have changed and that need a restart. A default that is
+// written out, or 60s for 1m, is no change.
+func (o Options) NeedRestart(read Options) (names []string) {
+	before := o.settings()
+	for i, s := range read.settings() {
+		if s.reloaded || s.show == nil {
+			continue
+		}
+		var was, is api.Config
+		before[i].show(&was)
+		if s.show(&is); !reflect.DeepEqual(was, is) {
+			names = append(names, s.name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}

@@ -1,0 +1,337 @@
+package config
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// setting is one setting of the agent: a flag, an environment variable and a key of the
+// configuration file. After a change of a text or a default, write the help page and the example of
+// the file anew: UPDATE_GOLDEN=1 go test ./internal/config -run TestSettings
+type setting struct {
+	section   string // the heading in the help; empty: the same as before
+	name      string
+	value     string // what stands for the value in the help; empty: the flag is a switch
+	byDefault string
+	help      string // here and in example, {default} stands for byDefault, and {options} for those of a map
+	example   string // its lines in deploy/agent.yaml; empty: a configuration file cannot have it
+
+	list     bool     // repeatable
+	choices  []string // all values; empty: there are others
+	path     bool     // the value names a file or a directory
+	reloaded bool     // SIGHUP puts a new value in force
+
+	text     *string        // takes the value as it is, or one of choices
+	duration *time.Duration // takes the value
+	// read does what needs more than the text: another setting, a file, this host. It runs when text
+	// and duration of all settings are there.
+	read func(*Source, setting)
+	// show puts the value in force into the answer to /v1/config.
+	show func(*api.Config)
+}
+
+// settings lists all settings of the agent, in the order of its help. Their values go to o.
+func (o *Options) settings() []setting {
+	config := &o.Config
+	return []setting{
+		{
+			section: "Configuration file", name: "config", value: "FILE",
+			path: true, text: &o.File, show: func(c *api.Config) { c.File = o.File },
+			help: `YAML with the names of these flags, without --. Lists are lists: join, and maps for --map,
+whose items have target, name and the options of a map as keys. What the command line or the
+environment sets is not taken from the file. (default: none)
+Only the file has these keys of a map:
+fields  what differs between hosts, such as value.last_seen: time. Kinds: time [UNIT],
+        interface, hardware address and number in TABLE by BYTES are translated,
+        local [initial] stays on each host, count is the sum of what the programs of all
+        hosts add. All members need the same fields.
+types   an object file, compiled with -g, that has the types of the map. Needed for names of
+        fields if the agent cannot read the map's own types.`,
+		},
+		{
+			section: "What to replicate", name: "map", value: "NAME=TARGET[,OPTION...]",
+			list: true, path: true, reloaded: true, read: func(c *Source, s setting) { config.Maps = c.maps(s.name) },
+			show: func(c *api.Config) {
+				c.Maps, c.MapFields, c.MapTypes = []string{}, make(map[string]string), make(map[string]string)
+				for _, m := range config.Maps {
+					if m.Fields != "" {
+						c.MapFields[m.Target] = m.Fields
+					}
+					if m.Types != "" {
+						c.MapTypes[m.Target] = m.Types
+					}
+					c.Maps = append(c.Maps, fmt.Sprintf("%s=%s,%s", m.Name, m.Target, m.Text()))
+				}
+			},
+			help: `required, repeatable. NAME is the map's name in the cluster. TARGET is a pin path
+(/sys/fs/bpf/flows), id:42, or name:flows, which must name only one map of this kernel.
+A pin path alone takes its last element as NAME. A pattern such as '/sys/fs/bpf/lb/*' stands
+for each map in that directory, also later ones. If OUTER is a map with maps in it, such as
+one for each CPU, OUTER/* stands for all of these as one map. Options:
+{options}
+The agent waits for a map that does not exist yet. If a loader replaces a map, the agent
+binds the new one and fills it.`,
+			example: `# What to replicate. The name is that of the map in the cluster, by default the last part of
+# the path. All members must use the same one. A target /sys/fs/bpf/lb/* takes each map there.
+maps:
+  - target: /sys/fs/bpf/flows
+#  - name: conntrack
+#    target: /sys/fs/bpf/nat/conntrack
+#    fields:             # what differs between hosts: time, interface, local or count. Default: nothing
+#      key.ifindex: interface
+#      value.last_seen: time
+#      value.packets: local
+#    types: /usr/lib/nat/nat.o    # has the names above, if the agent cannot read the map's types
+{options}`,
+		},
+		{
+			name: "local", value: "TARGET",
+			list: true, path: true, reloaded: true, read: func(c *Source, s setting) { config.Local = c.local(s.name) },
+			show: func(c *api.Config) { c.Local = append([]string{}, config.Local...) },
+			help: `repeatable: a map of which each host needs only its own elements, such as a cache, so that
+'mapgossip rehearse' does not ask about the map. TARGET is a pin path or name:NAME, and can
+be a pattern. A map that --map names is replicated all the same.`,
+			example: `# Maps of which each host needs only its own elements. 'mapgossip rehearse' does not ask about them.
+#local: [/sys/fs/bpf/route_cache, "name:lb.bss"]`,
+		},
+		{
+			section: "Membership", name: "join", value: "HOST[:PORT][,HOST[:PORT]...]",
+			list: true, reloaded: true, read: func(c *Source, s setting) { config.Join = c.seeds(s.name) },
+			show: func(c *api.Config) { c.Join = append([]string{}, config.Join...) },
+			help: `repeatable: members to start from. A name stands for all its addresses; the agent resolves
+it again at each try, and never gives up. Default port 7946; none: wait for others to join.`,
+			example: `# Members to start from. A name stands for all its addresses. The same list suits all hosts.
+join: [lb-1.example, lb-2.example]`,
+		},
+		{
+			name: "node", value: "ID",
+			read: func(c *Source, s setting) { config.Node = c.identity(s.name) },
+			show: func(c *api.Config) { c.Node = config.Node },
+			help: `stable identity of this member, unique in the cluster (default: the host name)`,
+			example: `# The host name, unless you give another identity.
+#node: lb-1`,
+		},
+		{
+			name: "cluster", value: "NAME", byDefault: node.DefaultCluster,
+			text: &config.Cluster, show: func(c *api.Config) { c.Cluster = config.Cluster },
+			help:    `members of another cluster are refused (default {default})`,
+			example: `#cluster: {default}`,
+		},
+		{
+			name: "zone", value: "NAME",
+			text: &config.Zone, show: func(c *api.Config) { c.Zone = config.Zone },
+			help: `where this host is, such as a data centre. A change crosses the link to another zone once,
+and not once for each member there. (default: all members are in one zone)`,
+			example: `# Where this host is. A change crosses the link to another zone once.
+#zone: east`,
+		},
+		{
+			name: "keyring", value: "FILE",
+			path: true, reloaded: true, text: &o.KeyringFile, read: func(c *Source, s setting) { config.Keyring = c.keyring(s.name) },
+			show: func(c *api.Config) { c.Keyring.File = o.KeyringFile },
+			help: `encrypt all traffic: base64 AES keys of 16, 24 or 32 bytes, one a line, # for comments. The
+first key encrypts, all keys decrypt. (default: no encryption; 'mapgossip keygen' makes a
+key)`,
+			example: `# The same keys on all members, mode 0600: mapgossip keygen > /etc/mapgossip/keyring
+keyring: /etc/mapgossip/keyring`,
+		},
+		{
+			section: "Where to listen", name: "bind", value: "IP[:PORT]", byDefault: node.DefaultConfig().Bind.String(),
+			read: func(c *Source, s setting) { config.Bind = c.bind(s.name, config.Bind) },
+			show: func(c *api.Config) { c.Bind = config.Bind.String() },
+			help: `TCP and UDP, for members (default {default}: all addresses, also those of IPv6)`,
+			example: `# Where to listen. Default: all addresses.
+#bind: 192.0.2.1:7946`,
+		},
+		{
+			name: "advertise", value: "IP[:PORT]",
+			read: func(c *Source, s setting) { config.Advertise = c.advertise(s.name, config.Bind.Port()) },
+			show: func(c *api.Config) {
+				if config.Advertise.IsValid() {
+					c.Advertise = config.Advertise.String()
+				}
+			},
+			help: `what other members dial, by default with the port of --bind (default: --bind, or if that is
+0.0.0.0 or ::, the address from which this host reaches the seeds. The agent follows if it
+changes; --check and 'mapgossip status' show it)`,
+			example: `# The address that other members dial. Default: the one from which this host reaches the seeds.
+#advertise: 192.0.2.1:7946`,
+		},
+		{
+			name: "http", value: "HOST:PORT|unix:PATH", byDefault: api.DefaultHTTP,
+			read: func(c *Source, s setting) { o.HTTP = c.endpoint(s.name) },
+			show: func(c *api.Config) {
+				if !o.HTTP.Off() {
+					c.HTTP = o.HTTP.String()
+				}
+			},
+			help: `API, page and metrics, without encryption: keep it local. A unix socket has mode 0660, and
+whoever may open it is an operator. Empty turns it off. (default {default})`,
+			example: `# Commands and the page. Whoever may open the socket is an operator: here, only root.
+http: unix:/run/mapgossip/http.sock`,
+		},
+		{
+			name: "operator", value: "USER|group:GROUP",
+			list: true, reloaded: true, read: func(c *Source, s setting) { o.Operators = c.operators(s.name) },
+			show: func(c *api.Config) { c.Operators = append([]string{}, o.Operators...) },
+			help: `repeatable, by name or ID. Over TCP, only operators, root and the agent's user may change
+anything or read a map's content. Members, status, probes and metrics stay readable.
+(default: every user of this host may, but only readers of the keyring may change keys)`,
+			example: `# If http is a TCP port: who may give commands and read maps, as USER or group:GROUP.
+# Default: every user of this host.
+#operator: [root]`,
+		},
+		{
+			name: "metrics", value: "HOST:PORT|unix:PATH",
+			read: func(c *Source, s setting) { o.Metrics = c.endpointBeside(s.name, o.HTTP) },
+			show: func(c *api.Config) {
+				if !o.Metrics.Off() {
+					c.Metrics = o.Metrics.String()
+				}
+			},
+			help: `/metrics, /healthz, /readyz and /fitz and nothing else, for Prometheus and probes on other
+hosts; :7948 is port 7948 of all addresses (default: off)`,
+			example: `# /metrics, /healthz, /readyz and /fitz for Prometheus and probes on other hosts, and nothing else.
+# Default: off.
+metrics: :7948`,
+		},
+		{
+			section: "Capture and replication", name: "capture", value: "MODE", byDefault: string(mapwatch.ModeAuto),
+			choices: []string{"auto", "fexit", "fentry", "scan"},
+			text:    (*string)(&config.Capture), show: func(c *api.Config) { c.Capture = config.Capture },
+			help: `how the agent sees changes: fexit, fentry (hooks in the kernel), scan (compare the whole map
+periodically) or auto, the best that this host allows (default {default})`,
+			example: `#capture: {default}`,
+		},
+		{
+			name: "scan-interval", value: "DURATION",
+			duration: &config.ScanInterval, show: func(c *api.Config) {
+				c.ScanInterval = config.ScanInterval.String()
+				if config.ScanInterval == 0 {
+					c.ScanInterval = "30s, 1s where scan is the capture"
+				}
+			},
+			help: `between comparisons of the whole map with the kernel, at least 10ms
+(default 30s, or 1s if capture is scan). Setting it turns off the quick scans for new keys`,
+			example: `#scan-interval: 30s`,
+		},
+		{
+			name: "sync-interval", value: "DURATION", byDefault: phrase.Duration(node.DefaultSyncInterval),
+			duration: &config.SyncInterval, show: func(c *api.Config) { c.SyncInterval = config.SyncInterval.String() },
+			help: `between anti-entropy exchanges, which repair lost updates; at least 10ms
+(default {default})`,
+			example: `#sync-interval: {default}`,
+		},
+		{
+			name: "max-clock-skew", value: "DURATION", byDefault: phrase.Duration(node.DefaultMaxClockSkew),
+			duration: &config.MaxClockSkew, show: func(c *api.Config) { c.MaxClockSkew = config.MaxClockSkew.String() },
+			help:    `a change from further in the future than this has to wait (default {default})`,
+			example: `#max-clock-skew: {default}`,
+		},
+		{
+			section: "State and retention", name: "tombstone-min-age", value: "DURATION", byDefault: phrase.Duration(node.DefaultTombstoneMinAge),
+			duration: &config.TombstoneMinAge, show: func(c *api.Config) { c.TombstoneMinAge = config.TombstoneMinAge.String() },
+			help: `how long a delete is remembered at least; after that, until all members have it
+(default {default}). A map with very many deletes forgets them after 10s.
+Give all members the same.`,
+			example: `#tombstone-min-age: {default}`,
+		},
+		{
+			name: "forget-after", value: "DURATION", byDefault: phrase.Duration(node.DefaultForgetAfter),
+			duration: &config.ForgetAfter, show: func(c *api.Config) { c.ForgetAfter = config.ForgetAfter.String() },
+			help: `a member dead for this long is not missed, and no delete waits for it (default {default});
+'mapgossip remove NODE' has the same effect at once`,
+			example: `#forget-after: {default}`,
+		},
+		{
+			name: "state-dir", value: "DIR",
+			path: true, text: &config.StateDir, show: func(c *api.Config) { c.StateDir = config.StateDir },
+			help: `where versions, deletes and members survive a restart of the agent, also after kill -9; one
+agent a directory, mode 0700. (default: none. Then the content that a map has at the start
+counts as the oldest, and loses to every entry of the cluster.)`,
+			example: `# Where versions and deletes survive a restart.
+state-dir: /var/lib/mapgossip`,
+		},
+		{
+			name: "capture-pins", value: "DIR",
+			path: true, text: &config.CapturePins, show: func(c *api.Config) { c.CapturePins = config.CapturePins },
+			help: `a directory of a bpffs in which the capture programs and their ring stay while the agent is
+down, so that an upgrade loses no change; 'rm -r DIR' ends that. (default: none)`,
+			example: `# Keeps capture going while the agent is down, so that an upgrade loses nothing. Default: off.
+#capture-pins: /sys/fs/bpf/mapgossip`,
+		},
+		{
+			section: "Events", name: "on-event", value: "PROGRAM",
+			path: true, reloaded: true, text: &o.OnEvent, read: func(c *Source, s setting) { c.checkProgram(s.name) },
+			show: func(c *api.Config) { c.OnEvent = o.OnEvent },
+			help: `a program, named by its path, that the agent runs when members have joined, left, are lost
+or back, and when this host becomes fit or unfit to take over ('mapgossip status --self').
+Its arguments are the event and the members: lost lb-2 lb-3. Its stdin has the same as JSON.
+Calls run one at a time, in order, for 30 s at most; the log has the output of failures.
+The program has the agent's user, privileges and sandbox.
+(default: none)`,
+			example: `# Runs when members join, leave, are lost or back, and when this host becomes fit or unfit to
+# take over, as PROGRAM EVENT MEMBER... Default: none.
+#on-event: /etc/mapgossip/on-event`,
+		},
+		{
+			section: "Logging, to stderr", name: "log-level", value: "LEVEL", byDefault: "info",
+			reloaded: true, choices: []string{"debug", "info", "warn", "error"},
+			read:    func(c *Source, s setting) { o.LogLevel = c.level(s) },
+			show:    func(c *api.Config) { c.LogLevel = strings.ToLower(o.LogLevel.String()) },
+			help:    `debug, info, warn or error (default {default})`,
+			example: `#log-level: {default}`,
+		},
+		{
+			name: "log-format", value: "FORMAT", byDefault: "text",
+			choices: []string{"text", "json"}, text: &o.LogFormat, show: func(c *api.Config) { c.LogFormat = o.LogFormat },
+			help:    `text or json (default {default})`,
+			example: `#log-format: {default}`,
+		},
+		{
+			section: "Other", name: "check",
+			read: func(c *Source, s setting) { o.Check = c.Text(s.name) == "true" },
+			help: `open the maps, attach capture, bind and release the ports, resolve the seeds, print the
+result, and exit. Nothing is sent. A seed that does not resolve is reported, not an error.
+Where the systemd unit is installed, this happens with the capabilities that it gives.
+Resources that a running agent holds, such as the port, are no error.`,
+		},
+	}
+}
+
+// define adds the flag of s.
+func (s setting) define(flags *pflag.FlagSet) {
+	switch {
+	case s.list:
+		flags.StringArray(s.name, nil, "")
+	case s.value == "":
+		flags.Bool(s.name, false, "")
+	default:
+		flags.String(s.name, s.byDefault, "")
+	}
+}
+
+// AgentFlags defines a flag for each setting of the agent.
+func AgentFlags(flags *pflag.FlagSet) {
+	for _, s := range new(Options).settings() {
+		s.define(flags)
+	}
+}
+
+// Completions returns what a shell can offer as the value of an agent's flag: fixed choices, or file names.
+func Completions(flag string) (choices []string, files bool) {
+	for _, s := range new(Options).settings() {
+		if s.name == flag {
+			return s.choices, s.path
+		}
+	}
+	return nil, false
+}

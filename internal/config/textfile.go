@@ -1,0 +1,72 @@
+package config
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+	"unicode/utf16"
+)
+
+// readText reads a file that people edit, as readLimited does. Editors and web pages leave things in
+// it that nobody sees: a byte order mark, UTF-16, line ends of other systems, blanks that do not
+// break. It returns the text without them.
+func readText(path string, limit int64) ([]byte, error) {
+	text, err := readLimited(path, limit)
+	if err != nil {
+		return nil, err
+	}
+	return plain(text), nil
+}
+
+func plain(text []byte) []byte {
+	if len(text)%2 == 0 && len(text) > 0 {
+		var order binary.ByteOrder
+		switch {
+		case bytes.HasPrefix(text, []byte{0xff, 0xfe}):
+			order = binary.LittleEndian
+		case bytes.HasPrefix(text, []byte{0xfe, 0xff}):
+			order = binary.BigEndian
+		}
+		if order != nil {
+			units := make([]uint16, len(text)/2)
+			for i := range units {
+				units[i] = order.Uint16(text[2*i:])
+			}
+			text = []byte(string(utf16.Decode(units)))
+		}
+	}
+	unseen := strings.NewReplacer("\ufeff", "", "\u200b", "", "\u00a0", " ", "\u202f", " ", "\r\n", "\n", "\r", "\n",
+		"\u0085", "\n", "\u2028", "\n", "\u2029", "\n") // these end lines in YAML, too
+	return []byte(unseen.Replace(string(text)))
+}
+
+// readLimited reads a whole file, unless it has more than limit bytes. The errors lack the
+// path.
+func readLimited(path string, limit int64) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, withoutPath(err)
+	}
+	defer file.Close()
+	text, err := io.ReadAll(io.LimitReader(file, limit+1))
+	if err != nil {
+		return nil, withoutPath(err)
+	}
+	if int64(len(text)) > limit {
+		return nil, fmt.Errorf("more than %d bytes: is this the right file?", limit)
+	}
+	return text, nil
+}
+
+func withoutPath(err error) error {
+	var cause *fs.PathError
+	if errors.As(err, &cause) {
+		return cause.Err
+	}
+	return err
+}
