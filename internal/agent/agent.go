@@ -24,17 +24,17 @@ import (
 // exitStuck is the exit code of an agent that hangs. Service managers restart the agent after this code.
 const exitStuck = 1
 
-// stuckWords is how long an agent that hangs may take to write where.
-const stuckWords = 5 * time.Second
+// stackDumpTimeout limits how long a hung agent tries to print its goroutine stacks.
+const stackDumpTimeout = 5 * time.Second
 
-// Run replicates until ctx ends. With --check it only checks whether it could. If the
-// node hangs, run ends the process. SIGHUP makes it read the files of c again.
+// Run replicates until ctx ends or the agent is told to leave, and logs to stderr. SIGHUP reloads the
+// options from source. If the node hangs, Run exits the process. With o.Check, Run only prints to stdout
+// whether the agent could start.
 func Run(ctx context.Context, o config.Options, source *config.Source, stdout, stderr io.Writer) error {
-	// The agent must survive the reader of its log.
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // ignored, it would be so in programs that the agent runs, too
-	// By default a Go program that panics, or that a watchdog aborts, ends with code 2.
-	// That is our code for a fault of configuration, after which no service manager starts
-	// the agent again. With this setting it dies by SIGABRT.
+	// A closed log pipe must not kill the agent.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // Child processes would inherit signal.Ignore.
+	// A panic must end in SIGABRT. Go's default, exit code 2, is also our code for an invalid configuration,
+	// after which the service manager does not restart the agent.
 	debug.SetTraceback("crash")
 	level := new(slog.LevelVar)
 	level.Set(o.LogLevel)
@@ -61,11 +61,11 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	}
 	o.Config.Logger = log
 	if o.Check {
-		rights, err := takeUnitRights(ctx, source.Getenv("PATH"))
+		capabilities, err := restrictToUnit(ctx, source.Getenv("PATH"))
 		if err != nil {
 			return err
 		}
-		return check(ctx, o, rights, source.Warnings(), stdout)
+		return check(ctx, o, capabilities, source.Warnings(), stdout)
 	}
 	warnUnknownOperators(log, o)
 	if o.Config.StateDir == "" {
@@ -76,7 +76,7 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 		return err
 	}
 	defer n.Close()
-	if ctx.Err() != nil { // a signal came while node.New attached the capture
+	if ctx.Err() != nil { // A stop signal arrived while node.New was attaching the capture programs.
 		return nil
 	}
 	ctx, leave := context.WithCancel(ctx)
@@ -94,30 +94,30 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	addr, from := n.Address()
 	log.Info("agent starts", "node", o.Config.Node, "cluster", o.Config.Cluster, "version", o.Config.Version,
 		"bind", o.Config.Bind, "address", addr, "address_from", from, "encrypted", len(o.Config.Keyring) > 0, "http", o.HTTP, "metrics", o.Metrics)
-	manager, flushManager := systemdSupervisor(log)
+	manager, flushManager := newNotifier(log)
 	defer flushManager()
-	happened := newEvents(o.OnEvent, log)
-	defer happened.start()()
-	manager.rest = n.UntilBeat
-	defer manager.watch(ctx, func(look context.Context) (node.Status, error) {
-		s, err := n.Status(look)
-		if err == nil && ctx.Err() == nil { // an agent that leaves loses sight of the others
-			happened.see(s)
+	events := newEventRunner(o.OnEvent, log)
+	defer events.start()()
+	manager.align = n.UntilBeat
+	defer manager.watch(ctx, func(poll context.Context) (node.Status, error) {
+		s, err := n.Status(poll)
+		if err == nil && ctx.Err() == nil { // A leaving agent must not report the other members as lost.
+			events.observe(s)
 		}
 		return s, err
 	})()
-	reloader.events, reloader.put, reloader.show = happened, n.Reload, server.SetConfig
+	reloader.events, reloader.apply, reloader.publish = events, n.Reload, server.SetConfig
 	defer onSignals(ctx, log, func() {
 		manager.reloading(func() { reloader.reload(ctx) })
 	})()
 	go node.LimitGarbage(ctx)
 	err = n.Run(ctx)
 	if errors.Is(err, node.ErrStuck) {
-		DumpStacks(stderr, stuckWords, func() {
+		DumpStacks(stderr, stackDumpTimeout, func() {
 			log.Error("the agent hangs, and ends: start it again", "error", err)
 			flushLog()
 		})
-		os.Exit(exitStuck) // the deferred calls would hang too
+		os.Exit(exitStuck) // Returning would run the deferred calls, which would hang too.
 	}
 	if err != nil {
 		return err
@@ -159,7 +159,8 @@ func startHTTP(server *api.Server, o config.Options) (stop func(), err error) {
 	return stop, nil
 }
 
-// listen binds the endpoint of a flag. It marks the faults that only another path ends.
+// listen binds the endpoint of a flag. An unusable socket path is a configuration error, because a restart
+// cannot fix it.
 func listen(flag string, e api.Endpoint) (net.Listener, error) {
 	listener, err := e.Listen(flag)
 	for _, path := range []error{syscall.ENOENT, syscall.ENOTDIR, syscall.ENOTSOCK, syscall.EROFS} {
@@ -170,8 +171,8 @@ func listen(flag string, e api.Endpoint) (net.Listener, error) {
 	return listener, err
 }
 
-// onSignals calls reload on SIGHUP, and logs when ctx ends, until the returned function
-// is called.
+// onSignals calls reload on each SIGHUP, and logs the start of the shutdown when ctx ends. The returned
+// function stops both.
 func onSignals(ctx context.Context, log *slog.Logger, reload func()) (end func()) {
 	hangup := make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP)
@@ -198,17 +199,17 @@ func onSignals(ctx context.Context, log *slog.Logger, reload func()) (end func()
 	}
 }
 
-// DumpStacks calls say, writes the stacks of all goroutines to stderr and returns. It
-// returns after limit at the latest, because stderr may be a pipe that no process reads.
-func DumpStacks(stderr io.Writer, limit time.Duration, say func()) {
-	said := make(chan struct{})
+// DumpStacks calls announce, and then writes the stacks of all goroutines to stderr. It returns within
+// limit, because stderr may be a pipe that no process reads.
+func DumpStacks(stderr io.Writer, limit time.Duration, announce func()) {
+	written := make(chan struct{})
 	go func() {
-		defer close(said)
-		say()
-		_ = pprof.Lookup("goroutine").WriteTo(stderr, 2) // no place is left to report an error
+		defer close(written)
+		announce()
+		_ = pprof.Lookup("goroutine").WriteTo(stderr, 2) // A failure to write to stderr cannot be reported anywhere.
 	}()
 	select {
-	case <-said:
+	case <-written:
 	case <-time.After(limit):
 	}
 }

@@ -23,15 +23,16 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-const resolveTimeout = 5 * time.Second // for all seeds together
+const resolveTimeout = 5 * time.Second // resolveTimeout limits the DNS lookup of one seed.
 
-// check does what the agent does before it sends anything, undoes it, and prints what it
-// found. The returned error holds every fault. A seed that does not resolve is no fault,
-// because the agent retries it.
-func check(ctx context.Context, o config.Options, rights string, ofEnvironment []error, stdout io.Writer) error {
+// check is the dry run of --check: it opens the maps and listeners, closes them again, and prints a report.
+// The argument capabilities is the result of restrictToUnit. The error lists everything that would prevent
+// a start. An unresolved seed is no error, because the agent retries seeds.
+func check(ctx context.Context, o config.Options, capabilities string, envWarnings []error, stdout io.Writer) error {
 	c := o.Config
 	for _, dir := range []*string{&c.StateDir, &c.CapturePins} {
-		if whole, err := filepath.Abs(*dir); err == nil && *dir != "" { // so "none" is seen to be a directory
+		// The absolute path shows the user that a value such as "none" names a directory.
+		if whole, err := filepath.Abs(*dir); err == nil && *dir != "" {
 			*dir = whole
 		}
 	}
@@ -42,25 +43,25 @@ func check(ctx context.Context, o config.Options, rights string, ofEnvironment [
 	if o.File != "" {
 		row("config", o.File)
 	}
-	for _, warning := range ofEnvironment {
+	for _, warning := range envWarnings {
 		warn("warning", warning.Error())
 	}
 
-	if rights != "" {
-		row("rights", rights+", as "+unit+" gives them")
+	if capabilities != "" {
+		row("rights", capabilities+", as "+unit+" gives them")
 	}
 
 	const had = "the agent that runs has it"
 	agents := runningAgents()
 	has := func(e api.Endpoint) bool {
-		return !e.Off() && slices.ContainsFunc(agents, func(r running) bool { return r.listensAt(e) })
+		return !e.Off() && slices.ContainsFunc(agents, func(r runningAgent) bool { return r.listensAt(e) })
 	}
 	bound := has(api.Endpoint{Network: "tcp", Address: c.Bind.String()})
-	if bound { // try the rest with any free port
+	if bound { // A running agent holds the port, so the dry run uses any free port.
 		c.Bind = netip.AddrPortFrom(c.Bind.Addr(), 0)
 	}
 	var faults []error
-	waiting := 0 // maps that do not exist yet
+	waiting := 0 // waiting counts the maps that do not exist yet.
 	seen, err := checkNode(ctx, c)
 	if err != nil {
 		faults = append(faults, err)
@@ -119,19 +120,19 @@ func check(ctx context.Context, o config.Options, rights string, ofEnvironment [
 		if m.Types != "" {
 			row("", "types from "+m.Types)
 		}
-		for _, text := range optionsInForce(m.MapConfig) {
+		for _, text := range nonDefaultOptions(m.MapConfig) {
 			row("", text)
 		}
 	}
 	for _, m := range elsewhere {
 		row("map", fmt.Sprintf("%s: for other members only: %s", m.Name, strings.Join(m.MemberPatterns, ", ")))
 	}
-	if err == nil { // New has checked the configuration
+	if err == nil { // Warnings needs a configuration that node.New has accepted.
 		for _, text := range c.Warnings() {
 			warn("warning", text)
 		}
 	}
-	for _, text := range slices.Concat(seen.unwritable, seen.probes.texts(), seen.limited, seen.unsaid) {
+	for _, text := range slices.Concat(seen.unwritable, seen.probes.texts(), seen.limited, seen.auditWarnings) {
 		warn("warning", text)
 	}
 	for i, text := range seen.skipped {
@@ -151,14 +152,14 @@ func check(ctx context.Context, o config.Options, rights string, ofEnvironment [
 			break
 		}
 		row("bind", fmt.Sprintf("%s: TCP and UDP are free", c.Bind))
-		row("address", fmt.Sprintf("%s (%s)", seen.address, seen.from))
+		row("address", fmt.Sprintf("%s (%s)", seen.address, seen.addressOrigin))
 	case len(seen.captures) > 0:
 		row("bind", fmt.Sprintf("%s: see the errors", o.Config.Bind))
 	default:
 		row("bind", fmt.Sprintf("%s: not tried, because an earlier step failed", o.Config.Bind))
 	}
 	if c.StateDir != "" {
-		if slices.ContainsFunc(agents, func(r running) bool { return r.locks(c.StateDir) }) {
+		if slices.ContainsFunc(agents, func(r runningAgent) bool { return r.locks(c.StateDir) }) {
 			row("state", c.StateDir+": "+had)
 		} else if err := node.CheckStateDir(c.StateDir); err != nil {
 			faults = append(faults, err)
@@ -182,7 +183,7 @@ func check(ctx context.Context, o config.Options, rights string, ofEnvironment [
 			row(at.flag, at.String()+": "+had)
 		} else if awaitsDirectory(at.Endpoint, unitDirectory) {
 			text := fmt.Sprintf("%s: not tried: systemd creates %s when %s starts", at.Endpoint, unitDirectory, unit)
-			if rights != "" {
+			if capabilities != "" {
 				row(at.flag, text)
 			} else {
 				warn(at.flag, text+"; warning: this host has no such unit, so create the directory yourself")
@@ -247,7 +248,7 @@ func (r checkResult) String() string {
 	return text + "; nothing was sent, nothing was changed"
 }
 
-// similarPin returns the pin beside a target that is not there which was probably meant, or "".
+// similarPin suggests a correction for a mistyped pin path: a similar name in the same directory, or "".
 func similarPin(target string) string {
 	dir, name := filepath.Split(target)
 	var names []string
@@ -263,9 +264,10 @@ func similarPin(target string) string {
 	return ""
 }
 
-// optionsInForce says which options of a map are not as by default: those with one value in a line, and each of the
-// others in one of its own. The agent has said the rest of the map already.
-func optionsInForce(m node.MapConfig) (lines []string) {
+// nonDefaultOptions formats the options of a map that differ from their defaults. Single-valued options
+// share the first line, and each value of a repeatable option gets its own line. Options that check prints
+// separately are omitted.
+func nonDefaultOptions(m node.MapConfig) (lines []string) {
 	var single []string
 	for _, o := range node.Options() {
 		switch value := config.OptionText(m, o.Name); {
@@ -284,7 +286,8 @@ func optionsInForce(m node.MapConfig) (lines []string) {
 	return lines
 }
 
-// resolve says which addresses a seed has at present.
+// resolve returns the current addresses of a seed, or the reason why the lookup failed, as text for the
+// report.
 func resolve(ctx context.Context, seed string) string {
 	host, port, err := gossip.SplitSeed(seed)
 	if err != nil {

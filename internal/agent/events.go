@@ -24,25 +24,25 @@ import (
 )
 
 const (
-	// After eventLimit the program of --on-event is killed, with its process group.
-	eventLimit = 30 * time.Second
-	// While maxEvents wait for the program, no further one is made. The next one says what has
-	// changed since the last.
+	// eventTimeout is how long the --on-event program may run before its process group is killed.
+	eventTimeout = 30 * time.Second
+	// maxEvents limits the queue of events. Changes that find the queue full are combined into a later event.
 	maxEvents = 64
 	// An event has at most maxEventMembers members, so that their names fit on a command line.
 	maxEventMembers = 100
-	// The log has the last maxEventOutput bytes of what a program wrote that failed.
+	// maxEventOutput is how many trailing bytes of a failed program's output are logged.
 	maxEventOutput = 2 << 10
 )
 
-// event is what the program of --on-event reads. The JSON names are a contract.
+// event is the JSON document on the standard input of the --on-event program. Released field names must not
+// change.
 type event struct {
-	Event   string        `json:"event"` // joined, left, lost or back: members; fit or unfit: this host
+	Event   string        `json:"event"` // Event is joined, left, lost or back for members, and fit or unfit for this host.
 	Time    time.Time     `json:"time"`
-	Node    string        `json:"node"` // this member
+	Node    string        `json:"node"` // Node is the ID of the reporting member.
 	Cluster string        `json:"cluster"`
-	Members []node.Member `json:"members"` // to which it happened; none for fit and unfit
-	Reasons []string      `json:"reasons"` // why this host is unfit
+	Members []node.Member `json:"members"` // Members lists the affected members. It is empty for fit and unfit.
+	Reasons []string      `json:"reasons"` // Reasons explains why this host is unfit to take over.
 }
 
 func (e event) names() (names []string) {
@@ -52,35 +52,35 @@ func (e event) names() (names []string) {
 	return names
 }
 
-// events compares the node's states, and runs a program for what has changed: one at a time, in
-// order.
-type events struct {
+// eventRunner derives events from successive statuses of the node, and runs the --on-event program for one
+// event at a time, in order.
+type eventRunner struct {
 	log   *slog.Logger
 	queue chan event
-	disk  stall.Gate // of the program
+	disk  stall.Gate // disk limits the wait for the disk that holds the program.
 
 	mu      sync.Mutex
-	program string            // empty: none
-	state   map[string]string // alive, dead or left, by node ID: what the events so far say
+	program string            // program is the path of --on-event, or "".
+	state   map[string]string // state has the last reported state of each member: alive, dead or left.
 	fit     bool
 }
 
-func newEvents(program string, log *slog.Logger) *events {
-	return &events{program: program, log: log, queue: make(chan event, maxEvents), state: make(map[string]string)}
+func newEventRunner(program string, log *slog.Logger) *eventRunner {
+	return &eventRunner{program: program, log: log, queue: make(chan event, maxEvents), state: make(map[string]string)}
 }
 
-// use changes the program.
-func (e *events) use(program string) {
+// setProgram replaces the --on-event program, also for the events that are already queued.
+func (e *eventRunner) setProgram(program string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.program = program
 }
 
-// see makes events of what is different in s. It does not block.
-func (e *events) see(s node.Status) {
+// observe queues an event for each difference between s and the last reported state. It does not block.
+func (e *eventRunner) observe(s node.Status) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	now := make(map[string]node.Member) // the living run of an agent, where a node ID has several
+	now := make(map[string]node.Member) // A restarted member may be listed twice, and then its living instance counts.
 	for _, m := range s.Members {
 		if known, twice := now[m.Node]; !m.Self && (!twice || known.State != "alive") {
 			now[m.Node] = m
@@ -101,13 +101,13 @@ func (e *events) see(s node.Status) {
 	}
 	for name, m := range now {
 		if e.state[name] == "" && (m.State == "dead" || m.State == "left") {
-			e.state[name] = m.State // it was gone before this agent started
+			e.state[name] = m.State // A member that this agent never saw alive causes no event.
 		}
 	}
 	for _, what := range []string{"lost", "left", "joined", "back"} {
 		slices.SortFunc(happened[what], func(a, b node.Member) int { return strings.Compare(a.Node, b.Node) })
 		for members := range slices.Chunk(happened[what], maxEventMembers) {
-			if e.put(event{Event: what, Members: members, Reasons: []string{}}, s) {
+			if e.enqueue(event{Event: what, Members: members, Reasons: []string{}}, s) {
 				for _, m := range members {
 					e.state[m.Node] = m.State
 				}
@@ -119,14 +119,14 @@ func (e *events) see(s node.Status) {
 		if fit {
 			what = "fit"
 		}
-		if e.put(event{Event: what, Members: []node.Member{}, Reasons: reasons}, s) {
+		if e.enqueue(event{Event: what, Members: []node.Member{}, Reasons: reasons}, s) {
 			e.fit = fit
 		}
 	}
 }
 
-// transition returns the event of a member that was in one state and is in another one, or "".
-// A suspect one may still answer.
+// transition returns the event for a member's change of state, or "". Becoming suspect is no event, because
+// the member may still answer.
 func transition(from, to string) string {
 	switch {
 	case to == "alive" && from == "dead":
@@ -141,8 +141,9 @@ func transition(from, to string) string {
 	return ""
 }
 
-// put reports whether there was room for an event, or no program wants it.
-func (e *events) put(what event, s node.Status) bool {
+// enqueue queues an event, and returns false if the queue is full. Without a program, it discards the event
+// and returns true.
+func (e *eventRunner) enqueue(what event, s node.Status) bool {
 	if e.program == "" {
 		return true
 	}
@@ -155,8 +156,8 @@ func (e *events) put(what event, s node.Status) bool {
 	}
 }
 
-// start runs the program for each event until end is called.
-func (e *events) start() (end func()) {
+// start handles the queued events in a goroutine, until end is called.
+func (e *eventRunner) start() (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { e.run(ctx) })
@@ -164,7 +165,7 @@ func (e *events) start() (end func()) {
 }
 
 // run runs the program for each event until ctx ends. Then it kills the program.
-func (e *events) run(ctx context.Context) {
+func (e *eventRunner) run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -179,7 +180,7 @@ func (e *events) run(ctx context.Context) {
 			log := e.log.With("program", program, "event", what.Event, "members", strings.Join(what.names(), " "))
 			if err := e.preload(ctx, program); err != nil {
 				log.Warn("the program of --on-event failed", "error", err)
-			} else if output, err := runEvent(ctx, program, what, eventLimit); err != nil {
+			} else if output, err := runEvent(ctx, program, what, eventTimeout); err != nil {
 				log.Warn("the program of --on-event failed", "error", err, "output", output)
 			} else {
 				log.Debug("event told")
@@ -191,8 +192,8 @@ func (e *events) run(ctx context.Context) {
 // preload reads the start of the program, and returns an error if its disk stalls. Go starts a program
 // by vfork(2), which the garbage collector cannot interrupt: an execve(2) that waits for a disk would
 // stop all goroutines, while a read stops only its own.
-func (e *events) preload(ctx context.Context, program string) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, eventLimit, fmt.Errorf("the program was not read within %v: check its disk", eventLimit))
+func (e *eventRunner) preload(ctx context.Context, program string) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, eventTimeout, fmt.Errorf("the program was not read within %v: check its disk", eventTimeout))
 	defer cancel()
 	return e.disk.Do(ctx, func() error {
 		if file, err := os.Open(program); err == nil { // Starting the program reports the errors that matter.
@@ -203,8 +204,8 @@ func (e *events) preload(ctx context.Context, program string) error {
 	})
 }
 
-// runEvent runs a program and returns the end of its output. It waits until all processes that
-// the program leaves behind have closed it, and kills them after limit.
+// runEvent runs the program for one event, and returns the tail of its output. It waits until the program
+// and its children have closed their output, and kills the process group after limit.
 func runEvent(ctx context.Context, program string, what event, limit time.Duration) (output string, err error) {
 	text, err := json.Marshal(what)
 	if err != nil {
@@ -229,11 +230,11 @@ func runEvent(ctx context.Context, program string, what event, limit time.Durati
 	if err != nil {
 		return "", err
 	}
-	// One that has left the group can keep the pipe open.
+	// A child that has left the process group survives the kill, and can keep the pipe open.
 	stop := context.AfterFunc(ctx, func() { _ = reader.SetReadDeadline(time.Now().Add(c.WaitDelay)) })
 	defer stop()
 	var end tail
-	_, _ = io.Copy(&end, reader) // the program's exit code counts
+	_, _ = io.Copy(&end, reader) // Only the exit status decides whether the program failed.
 	err = c.Wait()
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		err = fmt.Errorf("killed after %s", api.Rounded(limit))
@@ -241,7 +242,8 @@ func runEvent(ctx context.Context, program string, what event, limit time.Durati
 	return string(end), err
 }
 
-// eventEnvironment leaves out what a service manager told the agent alone.
+// eventEnvironment removes systemd's notification variables, so that the program cannot report in the
+// agent's name.
 func eventEnvironment(env []string) []string {
 	return slices.DeleteFunc(slices.Clone(env), func(line string) bool {
 		name, _, _ := strings.Cut(line, "=")

@@ -19,7 +19,7 @@ import (
 )
 
 // told returns the events that wait, and takes them.
-func (e *events) told() (lines []string) {
+func (e *eventRunner) told() (lines []string) {
 	for {
 		select {
 		case what := <-e.queue:
@@ -31,7 +31,7 @@ func (e *events) told() (lines []string) {
 }
 
 func TestEvents(t *testing.T) {
-	e := newEvents("/bin/true", slog.New(slog.DiscardHandler))
+	e := newEventRunner("/bin/true", slog.New(slog.DiscardHandler))
 	is := func(fit bool, members ...string) node.Status { // NODE:STATE
 		s := fake.Well()
 		s.Ready, s.Members = fit, s.Members[:1]
@@ -53,7 +53,7 @@ func TestEvents(t *testing.T) {
 		{is(false, "d:alive"), []string{"left b", "joined d"}},                            // b and c are removed
 		{is(false, "c:alive", "d:alive"), []string{"joined c"}},
 	} {
-		e.see(step.s)
+		e.observe(step.s)
 		if got := e.told(); !slices.Equal(got, step.told) {
 			t.Errorf("step %d: %q, want %q", i+1, got, step.told)
 		}
@@ -61,13 +61,13 @@ func TestEvents(t *testing.T) {
 
 	// While the queue is full nothing is lost: the next event says what is different then.
 	for i := range 3 * maxEvents {
-		e.see(is(i%2 == 0, "d:alive"))
+		e.observe(is(i%2 == 0, "d:alive"))
 	}
 	if got := e.told(); len(got) != maxEvents {
 		t.Errorf("%d events wait, want %d", len(got), maxEvents)
 	}
 	fit := e.fit
-	e.see(is(!fit, "d:dead"))
+	e.observe(is(!fit, "d:dead"))
 	if got := e.told(); len(got) != 2 || got[0] != "lost d" {
 		t.Errorf("after a full queue: %q", got)
 	}
@@ -76,7 +76,7 @@ func TestEvents(t *testing.T) {
 	for i := range maxEventMembers + 1 {
 		many = append(many, fmt.Sprintf("n%03d:alive", i))
 	}
-	if e.see(is(!fit, many...)); len(e.told()) != 2 {
+	if e.observe(is(!fit, many...)); len(e.told()) != 2 {
 		t.Error("the members do not fit on two command lines")
 	}
 }

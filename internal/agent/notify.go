@@ -16,26 +16,28 @@ import (
 )
 
 const (
-	notifyInterval = 2 * time.Second        // between checks of the node, at most
-	notifyAtStart  = 100 * time.Millisecond // until the node answers for the first time
-	lookLimit      = 10 * time.Second       // for the node to answer, without a watchdog
+	notifyInterval  = 2 * time.Second        // notifyInterval is the longest pause between two polls of the node's status.
+	startupInterval = 100 * time.Millisecond // startupInterval is the pause between polls until the node first answers.
+	pollTimeout     = 10 * time.Second       // pollTimeout limits the wait for the node's status. A watchdog may shorten it.
 )
 
-// supervisor reports to a service manager how the agent is, in the protocol of
-// sd_notify(3). Without a manager (NOTIFY_SOCKET) it does nothing.
-type supervisor struct {
+// notifier reports the agent's state to the service manager by sd_notify(3). It does nothing if
+// NOTIFY_SOCKET is not set.
+type notifier struct {
 	send     func(state string) error
-	watchdog time.Duration // the manager kills an agent that is silent for so long; 0: never
+	watchdog time.Duration // watchdog is how long the manager tolerates silence before it kills the agent, or 0.
 	log      *slog.Logger
 
-	// rest is Node.UntilBeat; nil: checks of the node come at moments of their own.
-	rest func(time.Duration) time.Duration
+	// align, if not nil, adjusts a pause to end at the node's next periodic wakeup, so that an idle process
+	// wakes less often.
+	align func(time.Duration) time.Duration
 
-	// mu keeps other messages out between RELOADING and its end.
+	// mu guards the fields below. It is held during a reload, so that no message comes between RELOADING and
+	// READY.
 	mu     sync.Mutex
 	ready  bool
-	last   string // status sent last
-	broken bool   // the last message failed, and the log says why
+	last   string // last is the most recently sent status line.
+	broken bool   // broken means that the last send failed, so further failures are not logged.
 }
 
 // notifySocket sends each Write to the service manager. It blocks while the manager's queue is full.
@@ -46,11 +48,11 @@ func (notifySocket) Write(state []byte) (int, error) {
 	return len(state), err
 }
 
-// systemdSupervisor reports to the service manager that started the process. A stalled manager gets
-// its messages later. Call flush before the process exits.
-func systemdSupervisor(log *slog.Logger) (s *supervisor, flush func()) {
+// newNotifier returns a notifier for the service manager that started the process. Messages are queued
+// while the manager stalls. Call flush before the process exits.
+func newNotifier(log *slog.Logger) (s *notifier, flush func()) {
 	socket := stall.NewWriter(notifySocket{})
-	s = &supervisor{log: log, send: func(state string) error {
+	s = &notifier{log: log, send: func(state string) error {
 		_, err := socket.Write([]byte(state))
 		return err
 	}}
@@ -61,15 +63,14 @@ func systemdSupervisor(log *slog.Logger) (s *supervisor, flush func()) {
 	return s, socket.Flush
 }
 
-// watch reports how the node is, and its stop when ctx ends, until the returned function
-// is called. READY means that the node answers, not that its maps hold what the cluster
-// knows: a member without its seeds works, and the manager must not kill it. watch feeds
-// the watchdog only while the node answers.
-func (s *supervisor) watch(ctx context.Context, look func(context.Context) (node.Status, error)) (end func()) {
+// watch polls the node's status and reports it, until end is called. It feeds the watchdog only while the
+// node answers, and sends STOPPING when ctx ends. READY means that the node answers, not that it is in
+// sync: the manager must not kill a member whose seeds are down.
+func (s *notifier) watch(ctx context.Context, poll func(context.Context) (node.Status, error)) (end func()) {
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
-	every, patience := notifyInterval, lookLimit
-	if s.watchdog > 0 { // leave half of its time for an answer
-		every, patience = min(every, s.watchdog/4), min(patience, s.watchdog/2)
+	every, timeout := notifyInterval, pollTimeout
+	if s.watchdog > 0 { // A pause and a poll together must be shorter than the watchdog's period.
+		every, timeout = min(every, s.watchdog/4), min(timeout, s.watchdog/2)
 	}
 	var watching sync.WaitGroup
 	watching.Go(func() {
@@ -89,17 +90,17 @@ func (s *supervisor) watch(ctx context.Context, look func(context.Context) (node
 				}
 				return
 			}
-			limited, cancel := context.WithTimeout(running, patience)
-			status, err := look(limited)
+			limited, cancel := context.WithTimeout(running, timeout)
+			status, err := poll(limited)
 			cancel()
 			wait := every
 			if err == nil {
 				s.alive(stopping != nil, statusLine(status))
 			} else if !s.isReady() {
-				wait = min(every, notifyAtStart)
+				wait = min(every, startupInterval)
 			}
-			if s.rest != nil {
-				wait = s.rest(wait)
+			if s.align != nil {
+				wait = s.align(wait)
 			}
 			again.Reset(wait)
 		}
@@ -107,12 +108,13 @@ func (s *supervisor) watch(ctx context.Context, look func(context.Context) (node
 	return func() { stop(); watching.Wait() }
 }
 
-// alive reports an answer of the node. stays is false once the agent is stopping.
-func (s *supervisor) alive(stays bool, line string) {
+// alive feeds the watchdog after a successful poll. While running is true, it also sends the first READY
+// and each new status line.
+func (s *notifier) alive(running bool, line string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var states []string
-	if stays {
+	if running {
 		if !s.ready {
 			s.ready = true
 			states = append(states, daemon.SdNotifyReady)
@@ -130,23 +132,23 @@ func (s *supervisor) alive(stays bool, line string) {
 	}
 }
 
-func (s *supervisor) isReady() bool {
+func (s *notifier) isReady() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.ready
 }
 
-func (s *supervisor) stopping() {
+func (s *notifier) stopping() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.sendLocked(daemon.SdNotifyStopping, "STATUS=leaving the cluster")
 }
 
 // reloading calls reload between the two messages that Type=notify-reload expects.
-func (s *supervisor) reloading(reload func()) {
+func (s *notifier) reloading(reload func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.ready { // the end of a reload is READY, which would be too early
+	if !s.ready { // A reload ends with READY, which must not be sent before the node has answered.
 		reload()
 		return
 	}
@@ -159,7 +161,7 @@ func (s *supervisor) reloading(reload func()) {
 	s.sendLocked(daemon.SdNotifyReady)
 }
 
-func (s *supervisor) sendLocked(states ...string) {
+func (s *notifier) sendLocked(states ...string) {
 	err := s.send(strings.Join(states, "\n"))
 	if err != nil && !s.broken {
 		s.log.Warn("cannot report to the service manager", "error", err)
@@ -192,5 +194,5 @@ func statusLine(s node.Status) string {
 	if !s.Healthy {
 		text += "; needs a human: " + strings.Join(s.Unhealthy, "; ")
 	}
-	return strings.Join(strings.Fields(text), " ") // on one line: a line end begins another message
+	return strings.Join(strings.Fields(text), " ") // A line break would start another sd_notify message.
 }

@@ -45,7 +45,7 @@ type moodyNode struct {
 	status node.Status
 }
 
-func (n *moodyNode) look(ctx context.Context) (node.Status, error) {
+func (n *moodyNode) poll(ctx context.Context) (node.Status, error) {
 	n.mu.Lock()
 	silent, status := n.silent, n.status
 	n.mu.Unlock()
@@ -65,7 +65,7 @@ func (n *moodyNode) be(silent bool, status node.Status) {
 func TestSupervisor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &manager{}
-		s := &supervisor{send: m.send, watchdog: 8 * time.Second, log: slog.New(slog.DiscardHandler)}
+		s := &notifier{send: m.send, watchdog: 8 * time.Second, log: slog.New(slog.DiscardHandler)}
 		want := func(what string, after time.Duration, told ...string) {
 			t.Helper()
 			time.Sleep(after) // of the bubble's clock
@@ -77,7 +77,7 @@ func TestSupervisor(t *testing.T) {
 		filling := node.Status{Healthy: true, NotReady: []string{"seed lb-1 does not\nresolve"}}
 		n := &moodyNode{silent: true}
 		ctx, cancel := context.WithCancel(t.Context())
-		end := s.watch(ctx, n.look)
+		end := s.watch(ctx, n.poll)
 		s.reloading(func() {})
 		want("nobody answers", 7*time.Second)
 		n.be(false, filling)
@@ -107,10 +107,10 @@ func TestSupervisorThatIsDeaf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var logged transcript
 		m := &manager{err: errors.New("connection refused")}
-		s := &supervisor{send: m.send, log: slog.New(slog.NewTextHandler(&logged, nil)), watchdog: time.Second}
+		s := &notifier{send: m.send, log: slog.New(slog.NewTextHandler(&logged, nil)), watchdog: time.Second}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		end := s.watch(ctx, (&moodyNode{}).look)
+		end := s.watch(ctx, (&moodyNode{}).poll)
 		time.Sleep(time.Minute) // of the bubble's clock
 		end()
 		if n := strings.Count(logged.String(), "connection refused"); n != 1 {

@@ -19,8 +19,8 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// checkNode makes the agent's Node and closes it. It returns what the Node saw of the
-// kernel, also when New failed.
+// checkNode creates a Node and closes it without running it. It returns the recorded kernel calls even if
+// node.New fails.
 func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 	seen := &observer{maps: make(map[string]mapwatch.Shape), missing: make(map[string]error), matched: make(map[string][]string), inner: make(map[string][]string)}
 	host, err := mapwatch.OpenHost()
@@ -29,19 +29,19 @@ func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 	}
 	defer host.Close()
 	host.Trial, host.Log = true, slog.New(&seen.probes)
-	c.Logger = nil                     // the output has what it would log
-	c.StateDir, c.CapturePins = "", "" // New would change them
+	c.Logger = nil                     // The report replaces the Node's log.
+	c.StateDir, c.CapturePins = "", "" // A dry run must not write to these directories.
 	seen.Kernel, seen.host = host, host
 	c.Kernel = seen
 	n, err := node.New(c)
 	if err != nil {
 		return seen, err
 	}
-	seen.watching.Wait() // New returns without it if it takes long
+	seen.watching.Wait() // node.New does not wait for a capture that attaches slowly.
 	if seen.refused != nil {
 		return seen, errors.Join(seen.refused, n.Close())
 	}
-	seen.address, seen.from = n.Address()
+	seen.address, seen.addressOrigin = n.Address()
 	seen.skipped = n.Skipped()
 	for _, target := range slices.Sorted(maps.Keys(seen.maps)) {
 		if why := hostmap.CapacityOf(seen.maps[target], host).Reason; why != "" {
@@ -50,36 +50,36 @@ func checkNode(ctx context.Context, c node.Config) (*observer, error) {
 	}
 	seen.unwritable = seen.findUnwritable(c)
 	opened, missing := maps.Clone(seen.maps), maps.Clone(seen.missing)
-	seen.unsaid, _ = n.Unsaid(ctx)            // the lines say what cannot be read
-	seen.maps, seen.missing = opened, missing // the audit opens other maps, too
+	seen.auditWarnings, _ = n.Unsaid(ctx)     // The warnings themselves name whatever the audit could not read.
+	seen.maps, seen.missing = opened, missing // The report omits the additional maps that the audit has opened.
 	return seen, n.Close()
 }
 
-// observer records what the kernel shows to a Node. Only one goroutine at a time may use
-// it.
+// observer wraps the kernel, and records the results of a Node's calls for the report of --check. It is not
+// safe for concurrent use.
 type observer struct {
 	mapwatch.Kernel
-	host       *mapwatch.Host
-	watching   sync.WaitGroup
-	refused    error                     // why Watch failed
-	maps       map[string]mapwatch.Shape // by target
-	missing    map[string]error          // by target
-	matched    map[string][]string       // by pattern
-	skipped    []string                  // see node.Node.Skipped
-	limited    []string                  // maps into which the agent can insert fewer elements than max_entries, and why
-	unwritable []string                  // maps that would get entries of other members and take none, and why
-	probes     warningList               // what the host logs about probes that failed
-	unsaid     []string                  // see node.Node.Unsaid
-	inner      map[string][]string       // the maps in outer maps, by target
-	address    string                    // at which other members would dial this one
-	from       string                    // where that comes from
-	captures   []string                  // mode and reason, and which maps unless all
+	host          *mapwatch.Host
+	watching      sync.WaitGroup
+	refused       error                     // refused is the error of Watch, if capture could not start.
+	maps          map[string]mapwatch.Shape // maps has the shape of each target that was opened.
+	missing       map[string]error          // missing has the error of each target that could not be opened.
+	matched       map[string][]string       // matched has the pins that each pattern matched.
+	skipped       []string                  // skipped lists the matched pins that are not replicated, with reasons.
+	limited       []string                  // limited warns of maps that the agent cannot fill up to max_entries.
+	unwritable    []string                  // unwritable warns of maps that would refuse remote entries.
+	probes        warningList               // probes collects the warnings about failed kernel feature probes.
+	auditWarnings []string                  // auditWarnings name what the programs need and the configuration lacks.
+	inner         map[string][]string       // inner has the inner maps of each target that is a map of maps.
+	address       string                    // address is what other members would dial.
+	addressOrigin string                    // addressOrigin explains how address was chosen.
+	captures      []string                  // captures describes each capture mode in use, with its reason.
 }
 
 // findUnwritable returns a warning for each open map that entries of other members could not be written to.
 func (o *observer) findUnwritable(c node.Config) (warnings []string) {
 	here, _ := c.InForce()
-	seen := make(map[string]bool) // a map of its own wins over a pattern
+	seen := make(map[string]bool) // An explicitly configured map takes precedence over a pattern that matches it.
 	slices.SortStableFunc(here, func(a, b node.MapConfig) int { return len(o.matched[a.Target]) - len(o.matched[b.Target]) })
 	for _, m := range here {
 		written := cmp.Or(m.Into, m.Target)
@@ -130,7 +130,7 @@ func (l *warningList) texts() []string {
 	return slices.Clone(l.lines)
 }
 
-// Callees passes on what the audit needs to follow tail calls.
+// Callees lists the programs in a program array, so that the audit can follow tail calls.
 func (o *observer) Callees(array uint32) ([]uint32, error) { return o.host.Callees(array) }
 
 func (o *observer) Open(target string) (mapwatch.Map, error) {
@@ -145,7 +145,7 @@ func (o *observer) Open(target string) (mapwatch.Map, error) {
 
 func (o *observer) FreeList(target string) (mapwatch.FreeList, error) {
 	l, err := o.Kernel.FreeList(target)
-	if err != nil && !errors.Is(err, mapwatch.ErrType) { // else the agent opens it as a map of ports
+	if err != nil && !errors.Is(err, mapwatch.ErrType) { // After ErrType, the Node opens the target again as a map of ports.
 		o.missing[target] = err
 	}
 	return l, err
@@ -172,7 +172,7 @@ func (o *observer) Watch(maps []mapwatch.Map, options mapwatch.Options) (mapwatc
 	defer o.watching.Done()
 	w, err := o.Kernel.Watch(maps, options)
 	if err != nil {
-		o.refused = fmt.Errorf("capture map changes: %w", err) // as node.New says it if it waits for that
+		o.refused = fmt.Errorf("capture map changes: %w", err) // The wording matches the error of node.New.
 		return w, err
 	}
 	targets := make(map[string][]string)

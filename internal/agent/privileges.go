@@ -24,25 +24,25 @@ import (
 // backports, the agent then keeps a capability that it does not use.
 const memlockUntil = 5<<8 | 11
 
-// demands is what a running agent needs of the kernel. It needs it for good, because it
-// opens and captures a map again when a program replaces it.
-type demands struct {
-	kernel  int      // major<<8 | minor
-	records bool     // capture may use hooks, or maps have fields: programs read their types and write them in place
-	symbols bool     // hooks look addresses up in /proc/kallsyms
-	byID    bool     // a target is id: or name:, or an outer map
-	closed  []string // files that this user cannot open without capabilities
-	foreign string   // the keyring, if it has another owner or group
+// requirements are the facts that decide which capabilities the agent keeps. They hold for the agent's
+// whole life, because the agent opens and captures a map again whenever a loader replaces the map.
+type requirements struct {
+	kernel         int      // kernel is the Linux version, as major<<8 | minor.
+	loadsPrograms  bool     // loadsPrograms means that the agent may load BPF programs, for capture or for the fields of a map.
+	symbols        bool     // symbols means that the hooks need addresses from /proc/kallsyms.
+	byID           bool     // byID means that a map is opened by ID, as id:, name: and inner maps are.
+	inaccessible   []string // inaccessible lists the files that this user cannot open without capabilities.
+	foreignKeyring string   // foreignKeyring is the keyring's path if rewriting the file needs chown(2).
 }
 
-// demandsOf examines the files that o names. For a file that does not exist it examines
-// the nearest directory that does.
-func demandsOf(o config.Options) (demands, error) {
+// requirementsOf derives the requirements from the options, and from the permissions of the files that the
+// options name. A missing file is judged by its nearest existing directory.
+func requirementsOf(o config.Options) (requirements, error) {
 	version, err := kernelVersion()
 	if err != nil {
-		return demands{}, err
+		return requirements{}, err
 	}
-	d := demands{kernel: version, records: o.Config.Capture != mapwatch.ModeScan}
+	d := requirements{kernel: version, loadsPrograms: o.Config.Capture != mapwatch.ModeScan}
 	d.symbols = o.Config.Capture != mapwatch.ModeScan && mapwatch.HooksNeedAddresses()
 	var files []string
 	var targets []string
@@ -50,9 +50,9 @@ func demandsOf(o config.Options) (demands, error) {
 		if targets = append(targets, m.Target); m.Into != "" {
 			targets = append(targets, m.Into)
 		}
-		m, _ = option.WithProfile(m) // Validate reports the error
+		m, _ = option.WithProfile(m) // Config.Validate has already reported an invalid profile.
 		fields := option.Parse(m).FieldList
-		d.records = d.records || len(fields) > 0 || m.Profile != ""
+		d.loadsPrograms = d.loadsPrograms || len(fields) > 0 || m.Profile != ""
 		for _, f := range fields {
 			if f.In != "" {
 				targets = append(targets, f.In)
@@ -62,9 +62,9 @@ func demandsOf(o config.Options) (demands, error) {
 	for _, text := range targets {
 		target, err := mapwatch.ParseTarget(text)
 		if err != nil {
-			return demands{}, err
+			return requirements{}, err
 		}
-		if outer, inner := target.Outer(); inner { // the maps in it are opened by ID; in a directory they are not
+		if outer, inner := target.Outer(); inner { // PATH/* needs map IDs if PATH is a map of maps, but not if PATH is a directory.
 			if stat, err := os.Stat(outer.Path); err != nil || !stat.IsDir() {
 				d.byID, target = true, outer
 			}
@@ -81,19 +81,19 @@ func demandsOf(o config.Options) (demands, error) {
 		}
 	}
 	if o.KeyringFile != "" {
-		if strange, err := foreignOwner(o.KeyringFile); err != nil {
-			return demands{}, err
-		} else if strange {
-			d.foreign = o.KeyringFile
+		if foreign, err := foreignOwner(o.KeyringFile); err != nil {
+			return requirements{}, err
+		} else if foreign {
+			d.foreignKeyring = o.KeyringFile
 		}
 		files = append(files, o.KeyringFile, filepath.Dir(o.KeyringFile))
 	}
 	for _, e := range []api.Endpoint{o.HTTP, o.Metrics} {
 		if e.Network == "unix" {
-			files = append(files, filepath.Dir(e.Address)) // Listen and Close remove the socket
+			files = append(files, filepath.Dir(e.Address)) // Removing the socket needs write access to its directory.
 		}
 	}
-	d.closed, err = closedFiles(files)
+	d.inaccessible, err = inaccessibleFiles(files)
 	return d, err
 }
 
@@ -110,8 +110,7 @@ func kernelVersion() (int, error) {
 	return major<<8 | min(minor, 0xff), nil
 }
 
-// foreignOwner reports whether a file that replaces this one would need another owner or
-// group than this process gives it.
+// foreignOwner reports whether a file belongs to another user, or to a group that this process is not in.
 func foreignOwner(path string) (bool, error) {
 	var stat unix.Stat_t
 	if err := unix.Stat(path, &stat); err != nil {
@@ -125,14 +124,13 @@ func foreignOwner(path string) (bool, error) {
 	return int(stat.Uid) != os.Geteuid() || gid != os.Getegid() && !slices.Contains(groups, gid), nil
 }
 
-// closedFiles returns those paths that this user cannot read and write without a
-// capability. It asks the kernel, in a thread that has its capabilities disabled for that
-// time, so that access lists and security modules count too. A kernel before 5.8 cannot
-// be asked; then every path is returned.
+// inaccessibleFiles returns the paths that this user cannot read and write without capabilities. It asks
+// the kernel, so that ACLs and security modules count. Before Linux 5.8, which added faccessat2(2), it
+// returns every path.
 //
-// The thread does not drop its capabilities: when the process drops some later, the
-// runtime ends it if one thread has fewer than the others.
-func closedFiles(paths []string) (closed []string, err error) {
+// The calling thread disables its capabilities only temporarily: the Go runtime would abort the later drop
+// in all threads if one thread had fewer capabilities than the others.
+func inaccessibleFiles(paths []string) (inaccessible []string, err error) {
 	runtime.LockOSThread()
 	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 	var before [2]unix.CapUserData
@@ -157,18 +155,19 @@ func closedFiles(paths []string) (closed []string, err error) {
 		}
 		// No capability makes a read-only file system writable.
 		if e := faccess(at, mode); e != 0 && e != unix.EROFS && e != unix.ENOENT {
-			closed = append(closed, path)
+			inaccessible = append(inaccessible, path)
 		}
 	}
 	if err := unix.Capset(&header, &before[0]); err != nil {
-		return nil, fmt.Errorf("take the capabilities of this thread back: %w", err) // the thread stays locked: nothing else may use it
+		// The thread stays locked, so that no other goroutine runs without capabilities.
+		return nil, fmt.Errorf("take the capabilities of this thread back: %w", err)
 	}
 	runtime.UnlockOSThread()
-	return closed, nil
+	return inaccessible, nil
 }
 
-// faccess checks a file with the effective capabilities. access(2) would use everything
-// that root could have.
+// faccess checks access to a file with the effective capabilities. For root, access(2) would use the
+// permitted set instead.
 func faccess(path string, mode uint32) unix.Errno {
 	name, err := unix.BytePtrFromString(path)
 	if err != nil {
@@ -179,40 +178,38 @@ func faccess(path string, mode uint32) unix.Errno {
 	return errno
 }
 
-// kept returns the capabilities to keep, of those that the process has.
-func (d demands) kept(has func(cap.Value) bool) []cap.Value {
+// kept returns the capabilities that are both required and available according to has.
+func (d requirements) kept(has func(cap.Value) bool) []cap.Value {
 	var kept []cap.Value
 	keep := func(wanted bool, v cap.Value) {
 		if wanted && has(v) && !slices.Contains(kept, v) {
 			kept = append(kept, v)
 		}
 	}
-	narrow := has(cap.BPF) && (has(cap.PERFMON) || !d.records)
+	narrow := has(cap.BPF) && (has(cap.PERFMON) || !d.loadsPrograms)
 	keep(true, cap.BPF)
-	keep(d.records, cap.PERFMON)
+	keep(d.loadsPrograms, cap.PERFMON)
 	keep(d.byID || !narrow, cap.SYS_ADMIN)
 	keep(d.kernel < memlockUntil, cap.SYS_RESOURCE)
 	keep(d.symbols, cap.SYSLOG)
-	keep(len(d.closed) > 0, cap.DAC_OVERRIDE)
-	keep(len(d.closed) > 0 && !has(cap.DAC_OVERRIDE), cap.DAC_READ_SEARCH)
-	keep(d.foreign != "", cap.CHOWN)
+	keep(len(d.inaccessible) > 0, cap.DAC_OVERRIDE)
+	keep(len(d.inaccessible) > 0 && !has(cap.DAC_OVERRIDE), cap.DAC_READ_SEARCH)
+	keep(d.foreignKeyring != "", cap.CHOWN)
 	return kept
 }
 
-// dropPrivileges drops every capability that the agent does not need, in all threads and
-// for good. A program that the agent executes does not get them back.
-//
-// Call it after node.New and after Listen: they need more. Afterwards a Node needs only
-// what demands says. It returns the capabilities that are gone.
-func dropPrivileges(d demands, log *slog.Logger) (dropped []cap.Value, err error) {
-	kept := d.kept(holds)
+// dropPrivileges permanently drops, in all threads, every capability that d does not require, and returns
+// the dropped capabilities. Call it after node.New and after binding the listeners, because both may need
+// more.
+func dropPrivileges(d requirements, log *slog.Logger) (dropped []cap.Value, err error) {
+	kept := d.kept(hasCapability)
 	for v := range cap.MaxBits() {
-		if holds(v) && !slices.Contains(kept, v) {
+		if hasCapability(v) && !slices.Contains(kept, v) {
 			dropped = append(dropped, v)
 		}
 	}
 	override := slices.Contains(kept, cap.DAC_OVERRIDE) || slices.Contains(kept, cap.DAC_READ_SEARCH)
-	if err := unset(kept); err != nil {
+	if err := keepOnly(kept); err != nil {
 		return nil, fmt.Errorf("drop capabilities: %w", err)
 	}
 	names := make([]string, 0, len(kept))
@@ -223,25 +220,25 @@ func dropPrivileges(d demands, log *slog.Logger) (dropped []cap.Value, err error
 	log.Info("capabilities dropped", "kept", strings.Join(names, " "))
 	if override {
 		log.Warn("file modes are overridden: give these files to this user, so that CAP_DAC_OVERRIDE can be dropped",
-			"files", strings.Join(d.closed, " "), "uid", os.Geteuid())
+			"files", strings.Join(d.inaccessible, " "), "uid", os.Geteuid())
 	}
 	return dropped, nil
 }
 
-// holds reports whether this process has a capability.
-func holds(v cap.Value) bool {
+// hasCapability reports whether a capability is in the permitted set of this process.
+func hasCapability(v cap.Value) bool {
 	held, err := cap.GetProc().GetFlag(cap.Permitted, v)
-	return err == nil && held // an error means that this kernel has no such capability
+	return err == nil && held // An error means that this kernel does not know the capability.
 }
 
-// unset leaves the process only the kept capabilities.
+// keepOnly drops all capabilities of the process except those in kept.
 //
 // The bounding set stays as it is: with no_new_privs, an executed program has at most the
 // capabilities of this process (security/commoncap.c, cap_bprm_creds_from_file). Emptying
 // the set takes a system call for each of its 41 capabilities in all threads, and the Go
 // runtime stops everything else during each. With 16 busy processes on one CPU that took
 // 10 s.
-func unset(kept []cap.Value) error {
+func keepOnly(kept []cap.Value) error {
 	if _, err := cap.Prctlw(unix.PR_SET_NO_NEW_PRIVS, 1); err != nil {
 		return fmt.Errorf("forbid new privileges: %w", err)
 	}
@@ -257,14 +254,14 @@ func unset(kept []cap.Value) error {
 	return left.SetProc()
 }
 
-// dropPrivileges drops the capabilities that the options in force do not need, once the state
-// directory has answered. Each thread must take part, so a thread that waits for a stalled disk would
-// stop the whole process. In that case dropPrivileges returns nil at once, and drops them later.
+// dropPrivileges drops the unneeded capabilities once the state directory has been opened. Every thread
+// takes part in the drop, so a thread that waits for a stalled disk would block the whole process. If the
+// directory is not open yet, dropPrivileges returns nil and finishes in the background.
 func (r *reloader) dropPrivileges(ctx context.Context, stateOpened <-chan struct{}) error {
 	drop := func() error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		d, err := demandsOf(r.options)
+		d, err := requirementsOf(r.options)
 		if err != nil {
 			return fmt.Errorf("find out which capabilities to keep: %w", err)
 		}

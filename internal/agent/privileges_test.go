@@ -27,29 +27,29 @@ func TestKeptCapabilities(t *testing.T) {
 		}
 	}
 	few := []cap.Value{cap.BPF, cap.PERFMON}
-	pins := demands{kernel: 6<<8 | 1, records: true}
-	with := func(d demands, change func(*demands)) demands { change(&d); return d }
-	closed := with(pins, func(d *demands) { d.closed = []string{"/sys/fs/bpf/flows"} })
+	pins := requirements{kernel: 6<<8 | 1, loadsPrograms: true}
+	with := func(d requirements, change func(*requirements)) requirements { change(&d); return d }
+	inaccessible := with(pins, func(d *requirements) { d.inaccessible = []string{"/sys/fs/bpf/flows"} })
 	for name, test := range map[string]struct {
-		demands
+		requirements
 		has  []cap.Value
 		want string
 	}{
 		"root, pins":            {pins, root, "cap_bpf cap_perfmon"},
-		"root, pins, scan":      {with(pins, func(d *demands) { d.records = false }), root, "cap_bpf"},
-		"root, a map by ID":     {with(pins, func(d *demands) { d.byID = true }), root, "cap_bpf cap_perfmon cap_sys_admin"},
+		"root, pins, scan":      {with(pins, func(d *requirements) { d.loadsPrograms = false }), root, "cap_bpf"},
+		"root, a map by ID":     {with(pins, func(d *requirements) { d.byID = true }), root, "cap_bpf cap_perfmon cap_sys_admin"},
 		"what the unit gives":   {pins, few, "cap_bpf cap_perfmon"},
 		"CAP_BPF alone":         {pins, few[:1], "cap_bpf"},
 		"CAP_SYS_ADMIN alone":   {pins, []cap.Value{cap.SYS_ADMIN, cap.CHOWN}, "cap_sys_admin"},
 		"any user":              {pins, nil, ""},
-		"root, closed files":    {closed, root, "cap_bpf cap_dac_override cap_perfmon"},
-		"reader, closed files":  {closed, append(slices.Clone(few), cap.DAC_READ_SEARCH), "cap_bpf cap_dac_read_search cap_perfmon"},
-		"root, foreign keyring": {with(pins, func(d *demands) { d.foreign = "/etc/keyring" }), root, "cap_bpf cap_chown cap_perfmon"},
-		"root, 5.10":            {with(pins, func(d *demands) { d.kernel, d.symbols = 5<<8|10, true }), root, "cap_bpf cap_perfmon cap_sys_resource cap_syslog"},
-		"root, 5.10, scan":      {demands{kernel: 5<<8 | 10}, root, "cap_bpf cap_sys_resource"},
-		"root, 5.11":            {with(pins, func(d *demands) { d.kernel, d.symbols = 5<<8|11, true }), root, "cap_bpf cap_perfmon cap_syslog"},
-		"4.18 with backports":   {with(pins, func(d *demands) { d.kernel = 4<<8 | 18 }), few, "cap_bpf cap_perfmon"},
-		"root, 5.4":             {demands{kernel: 5<<8 | 4}, before58, "cap_sys_admin cap_sys_resource"},
+		"root, closed files":    {inaccessible, root, "cap_bpf cap_dac_override cap_perfmon"},
+		"reader, closed files":  {inaccessible, append(slices.Clone(few), cap.DAC_READ_SEARCH), "cap_bpf cap_dac_read_search cap_perfmon"},
+		"root, foreign keyring": {with(pins, func(d *requirements) { d.foreignKeyring = "/etc/keyring" }), root, "cap_bpf cap_chown cap_perfmon"},
+		"root, 5.10":            {with(pins, func(d *requirements) { d.kernel, d.symbols = 5<<8|10, true }), root, "cap_bpf cap_perfmon cap_sys_resource cap_syslog"},
+		"root, 5.10, scan":      {requirements{kernel: 5<<8 | 10}, root, "cap_bpf cap_sys_resource"},
+		"root, 5.11":            {with(pins, func(d *requirements) { d.kernel, d.symbols = 5<<8|11, true }), root, "cap_bpf cap_perfmon cap_syslog"},
+		"4.18 with backports":   {with(pins, func(d *requirements) { d.kernel = 4<<8 | 18 }), few, "cap_bpf cap_perfmon"},
+		"root, 5.4":             {requirements{kernel: 5<<8 | 4}, before58, "cap_sys_admin cap_sys_resource"},
 	} {
 		var names []string
 		for _, v := range test.kept(func(v cap.Value) bool { return slices.Contains(test.has, v) }) {
@@ -91,13 +91,13 @@ func TestClosedFiles(t *testing.T) {
 	}
 	open := []string{file("own", 0o600, 0), file("anybody's", 0o666, 1234), filepath.Join(dir, "none"), house("dir", 0)}
 	shut := []string{file("foreign", 0o600, 1234), file("read-only", 0o444, 1234), filepath.Join(house("closed", 1234), "none")}
-	got, err := closedFiles(append(open, shut...))
+	got, err := inaccessibleFiles(append(open, shut...))
 	if err != nil || !slices.Equal(got, shut) {
 		t.Errorf("closed: %q, %v\nwant %q", got, err, shut)
 	}
 	// No thread is left with less than the others: none of them could be told then.
 	for range 20 {
-		if _, err := closedFiles(shut); err != nil {
+		if _, err := inaccessibleFiles(shut); err != nil {
 			t.Fatal(err)
 		}
 		if states := threadStates(t, os.Getpid(), "CapPrm", "CapEff"); len(states) != 2 {
@@ -111,7 +111,7 @@ func TestClosedFiles(t *testing.T) {
 func TestNoPrivilegesByExecuting(t *testing.T) {
 	const inChild = "MAPGOSSIP_TEST_EXECUTE"
 	if os.Getenv(inChild) == "1" {
-		if err := unset([]cap.Value{cap.BPF}); err != nil {
+		if err := keepOnly([]cap.Value{cap.BPF}); err != nil {
 			t.Fatal(err)
 		}
 		t.Fatal(syscall.Exec("/bin/cat", []string{"cat", "/proc/self/status"}, nil))
@@ -149,7 +149,7 @@ func TestDemandsByID(t *testing.T) {
 	} {
 		var o config.Options
 		o.Config.Maps = []node.MapConfig{{Target: test.target, MapOptions: node.MapOptions{Into: test.into}}}
-		d, err := demandsOf(o)
+		d, err := requirementsOf(o)
 		if err != nil || d.byID != test.want {
 			t.Errorf("%s into %q: by ID %t, %v", test.target, test.into, d.byID, err)
 		}

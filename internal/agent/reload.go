@@ -18,30 +18,29 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// reloadLimit is how long a reload may wait for the files, and then for the node. The service manager's
+// reloadTimeout is how long a reload may wait for the files, and then for the node. The service manager's
 // watchdog is not fed meanwhile.
-const reloadLimit = 20 * time.Second
+const reloadTimeout = 20 * time.Second
 
-// reloader puts in force what the files say when a SIGHUP comes. Only one goroutine may use
-// it, except for keyring.
+// reloader applies the configuration file and the keyring again on SIGHUP.
 type reloader struct {
-	source  *config.Source // as at the start
+	source  *config.Source // source has the original command line and environment.
 	keyring atomic.Pointer[string]
 	level   *slog.LevelVar
 	log     *slog.Logger
 	files   stall.Gate
 
-	mu      sync.Mutex     // mu keeps a reload apart from a late dropPrivileges.
-	options config.Options // in force
-	dropped []cap.Value    // capabilities that the agent had at its start
+	mu      sync.Mutex     // mu guards options and dropped, because dropPrivileges may run during a reload.
+	options config.Options // options are the settings that currently apply.
+	dropped []cap.Value    // dropped lists the capabilities that the agent has given up.
 
-	put    func(context.Context, node.Config) error // node.Node.Reload
-	events *events
-	show   func(api.Config) // api.Server.SetConfig
+	apply   func(context.Context, node.Config) error // apply hands a new configuration to the node.
+	events  *eventRunner
+	publish func(api.Config) // publish hands a new configuration to the HTTP server.
 }
 
-// reload reads the configuration file and the keyring again, and puts maps, seeds, keys,
-// operators, log level and the program for events in force. After any fault everything stays as it was.
+// reload reads the configuration file and the keyring again, and applies the maps, seeds, keys, operators,
+// log level and --on-event program. After any error, the previous configuration stays in effect.
 func (r *reloader) reload(ctx context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -51,9 +50,9 @@ func (r *reloader) reload(ctx context.Context) {
 	}
 	next, restart, err := r.read(ctx)
 	if err == nil {
-		ctx, cancel := context.WithTimeout(ctx, reloadLimit)
+		ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
 		defer cancel()
-		err = r.put(ctx, next.Config)
+		err = r.apply(ctx, next.Config)
 	}
 	if err != nil {
 		for _, fault := range config.Sentences(err) {
@@ -64,8 +63,8 @@ func (r *reloader) reload(ctx context.Context) {
 	r.options = next
 	r.keyring.Store(&next.KeyringFile)
 	r.level.Set(next.LogLevel)
-	r.events.use(next.OnEvent)
-	r.show(config.Describe(next))
+	r.events.setProgram(next.OnEvent)
+	r.publish(config.Describe(next))
 	r.log.Info("configuration reloaded", "maps", len(next.Config.Maps), "seeds", len(next.Config.Join), "keys", len(next.Config.Keyring), "log_level", next.LogLevel)
 	if len(restart) > 0 {
 		r.log.Warn("restart the agent: these settings have changed, and take effect only at its next start", "settings", strings.Join(restart, ", "))
@@ -75,8 +74,8 @@ func (r *reloader) reload(ctx context.Context) {
 // read returns the options that a reload puts in force, and the changed settings that need a restart.
 // It gives up on a stalled disk, before the service manager's watchdog would kill the agent.
 func (r *reloader) read(ctx context.Context) (config.Options, []string, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, reloadLimit,
-		fmt.Errorf("the configuration and the files that it names were not read within %v: check their disks, and reload again", reloadLimit))
+	ctx, cancel := context.WithTimeoutCause(ctx, reloadTimeout,
+		fmt.Errorf("the configuration and the files that it names were not read within %v: check their disks, and reload again", reloadTimeout))
 	defer cancel()
 	next, dropped := r.options, r.dropped
 	var restart []string
@@ -98,23 +97,23 @@ func (r *reloader) read(ctx context.Context) (config.Options, []string, error) {
 		if next.KeyringFile != "" {
 			warnOpenKeyring(r.log, next.KeyringFile)
 		}
-		return permitted(next, dropped)
+		return checkCapabilities(next, dropped)
 	}); err != nil {
 		return config.Options{}, nil, err
 	}
 	return next, restart, nil
 }
 
-// permitted returns an error if o needs capabilities that the agent dropped at its start.
-func permitted(o config.Options, dropped []cap.Value) error {
+// checkCapabilities returns an error if o needs a capability that the agent has dropped.
+func checkCapabilities(o config.Options, dropped []cap.Value) error {
 	o.Config.StateDir = "" // A reload does not change the directory, whose disk may hang.
-	d, err := demandsOf(o)
+	d, err := requirementsOf(o)
 	if err != nil {
 		return err
 	}
 	var names []string
-	for _, v := range d.kept(func(v cap.Value) bool { return slices.Contains(dropped, v) || holds(v) }) {
-		if !holds(v) {
+	for _, v := range d.kept(func(v cap.Value) bool { return slices.Contains(dropped, v) || hasCapability(v) }) {
+		if !hasCapability(v) {
 			names = append(names, strings.ToUpper(v.String()))
 		}
 	}

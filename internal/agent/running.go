@@ -11,22 +11,23 @@ import (
 	"github.com/mapgossip/mapgossip/api"
 )
 
-// running is an agent that runs on this host, another process than this one.
-type running struct {
+// runningAgent is another agent process on this host. The dry run of --check accepts that such a process
+// holds the ports and the state directory.
+type runningAgent struct {
 	pid     string
-	files   []string // links in /proc to those that it has open
-	sockets []string // their inodes
+	files   []string // files has the /proc/PID/fd link of each open file.
+	sockets []string // sockets has the inode number of each open socket.
 }
 
-// runningAgents finds the agents in this network: those of containers with another one have other ports.
-// Without the right to see the files of other users' processes, it finds those of this user.
-func runningAgents() (found []running) {
+// runningAgents finds the other agents in this network namespace, since only their ports can conflict. An
+// unprivileged caller finds only the agents of its own user.
+func runningAgents() (found []runningAgent) {
 	here, _ := os.Readlink("/proc/self/ns/net")
 	processes, _ := filepath.Glob("/proc/[0-9]*")
 	for _, process := range processes {
 		text, _ := os.ReadFile(process + "/cmdline")
 		args := strings.Split(string(text), "\x00")
-		r := running{pid: filepath.Base(process)}
+		r := runningAgent{pid: filepath.Base(process)}
 		if len(args) < 2 || args[1] != "agent" || !strings.HasPrefix(filepath.Base(args[0]), "mapgossip") || r.pid == strconv.Itoa(os.Getpid()) {
 			continue
 		}
@@ -48,7 +49,7 @@ func runningAgents() (found []running) {
 }
 
 // listensAt reports whether the agent listens at an address: a path, or a TCP port.
-func (r running) listensAt(e api.Endpoint) bool {
+func (r runningAgent) listensAt(e api.Endpoint) bool {
 	if e.Network == "unix" {
 		return r.hasSocket("unix", func(row []string) (string, bool) { return row[6], row[len(row)-1] == e.Address })
 	}
@@ -60,7 +61,7 @@ func (r running) listensAt(e api.Endpoint) bool {
 }
 
 // hasSocket looks for a socket of the agent in a table of /proc/PID/net.
-func (r running) hasSocket(table string, match func(row []string) (inode string, matches bool)) bool {
+func (r runningAgent) hasSocket(table string, match func(row []string) (inode string, matches bool)) bool {
 	text, _ := os.ReadFile("/proc/" + r.pid + "/net/" + table)
 	for line := range strings.Lines(string(text)) {
 		if row := strings.Fields(line); len(row) > 7 && (table == "unix" || len(row) > 9) {
@@ -72,8 +73,9 @@ func (r running) hasSocket(table string, match func(row []string) (inode string,
 	return false
 }
 
-// locks reports whether the agent uses a state directory. In a container, that of the same name can be another.
-func (r running) locks(dir string) bool {
+// locks reports whether the agent has the lock file of a state directory open. It compares inodes, because
+// the same path can name another directory in a container.
+func (r runningAgent) locks(dir string) bool {
 	lock, err := os.Stat(filepath.Join(dir, "lock"))
 	return err == nil && slices.ContainsFunc(r.files, func(link string) bool {
 		file, err := os.Stat(link)

@@ -14,7 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/api"
 )
 
-// unit is the service that the packages install.
+// unit is the systemd service that the deb and rpm packages install.
 const unit = "mapgossip.service"
 
 // unitDirectory is the unit's RuntimeDirectory, which exists only while the unit runs.
@@ -29,10 +29,10 @@ func awaitsDirectory(e api.Endpoint, dir string) bool {
 	return e.Network == "unix" && filepath.Dir(e.Address) == dir && os.IsNotExist(err)
 }
 
-// takeUnitRights gives up the capabilities that systemd does not grant to the agent, so that what
-// is checked afterwards works there, too. It returns the names of those that are left, or "" if
-// this host has no such unit. path is where to look for systemctl.
-func takeUnitRights(ctx context.Context, path string) (string, error) {
+// restrictToUnit drops the capabilities that the systemd unit does not grant, so that --check predicts what
+// the service can do. It returns the names of the remaining capabilities, or "" if the unit is not
+// installed. It searches for systemctl in path, which has the form of $PATH.
+func restrictToUnit(ctx context.Context, path string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, unitTimeout)
 	defer cancel()
 	for _, dir := range filepath.SplitList(path) {
@@ -54,11 +54,11 @@ func takeUnitRights(ctx context.Context, path string) (string, error) {
 		var kept []cap.Value
 		var names []string
 		for _, name := range strings.Fields(granted) {
-			if v, err := cap.FromName(name); err == nil && holds(v) {
+			if v, err := cap.FromName(name); err == nil && hasCapability(v) {
 				kept, names = append(kept, v), append(names, strings.ToUpper(name))
 			}
 		}
-		if err := unset(kept); err != nil {
+		if err := keepOnly(kept); err != nil {
 			return "", fmt.Errorf("take the capabilities of %s: %w", unit, err)
 		}
 		if len(names) == 0 {

@@ -43,7 +43,7 @@ func warnOpenKeyring(log *slog.Logger, path string) {
 	}
 }
 
-// warnOpenBind logs a warning if other hosts can take part without a key.
+// warnOpenBind logs a warning if other hosts can join the cluster without a key.
 func warnOpenBind(log *slog.Logger, c node.Config) {
 	if len(c.Keyring) > 0 || c.Bind.Addr().Unmap().IsLoopback() {
 		return

@@ -10,7 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/gossip"
 )
 
-// endpoint returns the value of a flag that is an address to listen on.
+// endpoint parses a flag as a listen address. An empty value turns the listener off.
 func (c *Source) endpoint(flag string) api.Endpoint {
 	e, err := api.ParseEndpoint(c.Text(flag))
 	if err != nil {
@@ -19,8 +19,8 @@ func (c *Source) endpoint(flag string) api.Endpoint {
 	return e
 }
 
-// endpointBeside returns the value of a flag that is an address to listen on, and not that of http.
-func (c *Source) endpointBeside(flag string, http api.Endpoint) api.Endpoint {
+// separateEndpoint parses a flag as a listen address that must differ from the address of --http.
+func (c *Source) separateEndpoint(flag string, http api.Endpoint) api.Endpoint {
 	e := c.endpoint(flag)
 	if !e.Off() && e == http {
 		c.Fault(flag, c.Text(flag), "this is the address of http, which has the metrics too: give another one, or none")
@@ -28,7 +28,8 @@ func (c *Source) endpointBeside(flag string, http api.Endpoint) api.Endpoint {
 	return e
 }
 
-// bind returns the value of a flag, or the default if there is none.
+// bind parses a flag as the address to listen on for members. It returns byDefault if the flag is empty or
+// invalid.
 func (c *Source) bind(flag string, byDefault netip.AddrPort) netip.AddrPort {
 	text := c.Text(flag)
 	if text == "" {
@@ -42,7 +43,8 @@ func (c *Source) bind(flag string, byDefault netip.AddrPort) netip.AddrPort {
 	return bind
 }
 
-// advertise returns the value of a flag, an address that other members can dial, if there is one.
+// advertise parses a flag as the address that other members dial. It returns the zero address if the flag
+// is empty or invalid.
 func (c *Source) advertise(flag string, port uint16) (at netip.AddrPort) {
 	text := c.Text(flag)
 	if text == "" {
@@ -60,10 +62,10 @@ func (c *Source) advertise(flag string, port uint16) (at netip.AddrPort) {
 	return netip.AddrPort{}
 }
 
-// seeds returns the values of a repeatable flag. A value can have several.
+// seeds returns the valid seeds of a repeatable flag, and records a fault for each invalid seed.
 func (c *Source) seeds(flag string) (seeds []string) {
 	for _, text := range c.list(flag) {
-		for _, seed := range seedsIn(text) {
+		for _, seed := range splitSeeds(text) {
 			if _, _, err := gossip.SplitSeed(seed); err != nil {
 				c.Fault(flag, seed, "%w", err)
 				continue
@@ -74,19 +76,19 @@ func (c *Source) seeds(flag string) (seeds []string) {
 	return seeds
 }
 
-// seedsIn returns the seeds of one --join: commas separate them.
-func seedsIn(text string) []string {
+// splitSeeds splits one value of --join at commas and spaces.
+func splitSeeds(text string) []string {
 	seeds := strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ' ' })
 	if len(seeds) == 0 {
-		return []string{text} // which is a fault
+		return []string{text} // The caller reports a value without seeds as invalid.
 	}
 	return seeds
 }
 
-// parseAddress reads IP, IP:PORT, [IP] or [IP]:PORT.
+// parseAddress parses IP, IP:PORT, [IP] or [IP]:PORT. The argument port applies if the text has no port.
 func parseAddress(text string, port uint16) (netip.AddrPort, error) {
 	if host, digits, err := net.SplitHostPort(text); err == nil {
-		text = net.JoinHostPort(host, digits) // without brackets around IPv4
+		text = net.JoinHostPort(host, digits) // Joining again removes brackets around an IPv4 address.
 	}
 	bare := text
 	if strings.HasPrefix(text, "[") && strings.HasSuffix(text, "]") {

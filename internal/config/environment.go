@@ -19,7 +19,9 @@ const environmentPrefix = "MAPGOSSIP_"
 // a closing quote, systemd drops the blank before the #.
 var trailingComment = regexp.MustCompile(`(?s)(^|\s+)#.*|#\s.*`)
 
-// readEnvironment takes the flags that are not on the command line from their variables.
+// readEnvironment sets each flag that the command line lacks from its environment variable, and splits
+// lists at white space. An empty variable counts as unset, except MAPGOSSIP_HTTP, which then turns HTTP
+// off.
 func (c *Source) readEnvironment() {
 	c.flags.VisitAll(func(f *pflag.Flag) {
 		name := environmentName(f.Name)
@@ -27,14 +29,14 @@ func (c *Source) readEnvironment() {
 		if !ok || f.Changed || (value == "" && f.Name != "http") {
 			return
 		}
-		if c.flags.Name() == "status" && f.Name == "members" { // MAPGOSSIP_MEMBERS is the switch of get.
+		if c.flags.Name() == "status" && f.Name == "members" { // MAPGOSSIP_MEMBERS belongs to 'get --members', which takes no number.
 			return
 		}
 		c.fromEnv[f.Name] = true
 		comment, isList := trailingComment.FindString(value), f.Value.Type() == "stringArray"
 		bare := strings.TrimSpace(value)
 		switch {
-		case comment != "" && !isList: // a path may have a #, and a host may have its state there
+		case comment != "" && !isList: // The value stays whole, because an existing state directory may have # in its path.
 			c.warn("%s: the comment %q is part of the value: move the comment to a line of its own, or give --%s if the # is meant", name, strings.TrimSpace(comment), f.Name)
 		case comment != "":
 			value = strings.TrimSuffix(value, comment)
@@ -56,8 +58,8 @@ func (c *Source) readEnvironment() {
 	})
 }
 
-// warnUnknownVariables warns of variables that look like settings of the agent. They are no fault:
-// Kubernetes sets some with the prefix. Their values may be secret.
+// warnUnknownVariables warns of variables that look like misspelled settings. They are not errors, because
+// Kubernetes sets variables such as MAPGOSSIP_PORT. The warnings omit the values, which may be secret.
 func (c *Source) warnUnknownVariables() {
 	var known, short, unknown []string
 	c.flags.VisitAll(func(f *pflag.Flag) {
@@ -65,13 +67,13 @@ func (c *Source) warnUnknownVariables() {
 		known, short = append(known, name), append(short, strings.TrimPrefix(name, environmentPrefix))
 	})
 	for _, name := range slices.Sorted(maps.Keys(c.env)) {
-		if slices.Contains(known, name) || name == environmentName("output") { // of the other commands
+		if slices.Contains(known, name) || name == environmentName("output") { // The other commands read MAPGOSSIP_OUTPUT.
 			continue
 		}
 		meant := strings.TrimSuffix(strings.ToUpper(name), "_FILE")
 		rest, ours := strings.CutPrefix(meant, environmentPrefix)
 		guess := phrase.Similar(meant, known)
-		if ours && phrase.Similar(rest, short) == "" { // the prefix alone makes short names look alike
+		if ours && phrase.Similar(rest, short) == "" { // The common prefix makes unrelated short names look similar.
 			guess = ""
 		}
 		if guess != "" {
@@ -85,12 +87,13 @@ func (c *Source) warnUnknownVariables() {
 	}
 }
 
-// warn records what may be a mistake, and does not keep the agent from running.
+// warn records a probable mistake that does not prevent the agent from starting.
 func (c *Source) warn(format string, args ...any) {
 	c.warnings = append(c.warnings, fmt.Errorf(format, args...))
 }
 
-// WithWarnings puts the warnings before a fault, because one may name its cause. It returns nil for nil.
+// WithWarnings prepends the recorded warnings to an error, because a warning may explain the error. It
+// returns nil for nil.
 func (c *Source) WithWarnings(fault error) error {
 	if fault == nil {
 		return nil
@@ -113,7 +116,7 @@ func EnvironmentOf(lines []string) Environment {
 	return env
 }
 
-// environmentName returns the variable that stands for a flag.
+// environmentName returns the environment variable of a flag, such as MAPGOSSIP_STATE_DIR for state-dir.
 func environmentName(flag string) string {
 	return environmentPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }

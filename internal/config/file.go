@@ -14,27 +14,27 @@ import (
 )
 
 const (
-	maxConfigBytes = 1 << 20 // far more than a thousand maps need
+	maxConfigBytes = 1 << 20 // The limit is far above the size of a file with a thousand maps.
 	exampleMaps    = "maps: [{target: /sys/fs/bpf/flows}]"
 )
 
-// File is what --config names. Its values are texts, as they would be on the command
-// line: options checks them.
+// File is a parsed configuration file. Its settings are still strings, as on the command line, and
+// Source.Options validates them.
 type File struct {
 	path     string
-	lines    int         // of the file
-	Settings []fileValue // in the order of the file
-	Maps     []mapSetting
-	Faults   []error // of type fileFault
+	lines    int         // lines is the number of lines in the file.
+	Settings []fileValue // Settings has all values except the maps, in the file's order.
+	Maps     []fileMap
+	Faults   []error // Each fault is a fileFault, and so names its line.
 }
 
-// fileValue is one value of a setting. A list has one for each item.
+// fileValue is the value of a setting, or one item of a list, with its line number.
 type fileValue struct {
 	Flag, value string
 	line        int
 }
 
-// readConfigFile reads the values that settings have in a file.
+// readConfigFile reads and parses a configuration file. It fails only if the file cannot be read.
 func readConfigFile(path string) (*File, error) {
 	text, err := readText(path, maxConfigBytes)
 	if err != nil {
@@ -43,36 +43,37 @@ func readConfigFile(path string) (*File, error) {
 	return ParseFile(path, text), nil
 }
 
+// ParseFile parses the text of a configuration file, and collects its errors in Faults. The path appears only in messages.
 func ParseFile(path string, text []byte) *File {
 	f := &File{path: path, lines: len(bytes.Split(bytes.TrimSuffix(text, []byte("\n")), []byte("\n")))}
-	if f.tabs(text); len(f.Faults) > 0 {
-		return f // each would cause a fault of syntax, which says less
+	if f.checkPastedText(text); len(f.Faults) > 0 {
+		return f // The YAML parser would report the same lines less clearly.
 	}
 	documents, err := yaml.NewLoader(bytes.NewReader(text))
 	if err != nil {
-		f.syntax(err, text)
+		f.explainSyntax(err, text)
 		return f
 	}
 	var document, next yaml.Node
 	if err := documents.Load(&document); errors.Is(err, io.EOF) {
 		return f
 	} else if err != nil {
-		f.syntax(err, text)
+		f.explainSyntax(err, text)
 		return f
 	}
-	f.top(document.Content[0])
+	f.readSettings(document.Content[0])
 	if err := documents.Load(&next); err == nil {
 		f.fault(next.Line, "a second document begins here: put all settings into one, without ---")
 	} else if !errors.Is(err, io.EOF) {
-		f.syntax(err, text)
+		f.explainSyntax(err, text)
 	}
 	return f
 }
 
-// top reads the settings of the file.
-func (f *File) top(n *yaml.Node) {
+// readSettings reads the top-level mapping of the YAML document.
+func (f *File) readSettings(n *yaml.Node) {
 	if n.Kind != yaml.MappingNode {
-		if n.ShortTag() != "!!null" { // nothing but comments
+		if n.ShortTag() != "!!null" { // A document with only comments is null, and valid.
 			f.fault(n.Line, "want NAME: VALUE on each line, such as state-dir: /var/lib/mapgossip")
 		}
 		return
@@ -85,36 +86,36 @@ func (f *File) top(n *yaml.Node) {
 		}
 	}
 	slices.Sort(known[1:])
-	for key, value := range f.pairs(n, known, "'mapgossip agent --help' lists all") {
+	for key, value := range f.knownPairs(n, known, "'mapgossip agent --help' lists all") {
 		switch s := settings[key.Value]; {
 		case key.Value == "maps":
-			f.listOfMaps(key, value)
+			f.readMaps(key, value)
 		case s.example == "":
 			f.fault(key.Line, "%s is for the command line only: remove it", key.Value)
 		case s.list && (value.Kind != yaml.ScalarNode || value.ShortTag() == "!!null"):
 			f.list(key, value)
 		default:
-			if text, ok := f.word(key.Value, key.Line, value); ok {
+			if text, ok := f.scalar(key.Value, key.Line, value); ok {
 				f.Settings = append(f.Settings, fileValue{key.Value, text, key.Line})
 			}
 		}
 	}
 }
 
-// pairs returns the keys of a mapping that are known, with their values. It reports the
-// others, and a key that comes again. list says what there is.
-func (f *File) pairs(n *yaml.Node, known []string, list string) func(yield func(key, value *yaml.Node) bool) {
+// knownPairs iterates over the known keys of a YAML mapping and their values. It records a fault for each
+// unknown or repeated key. The argument hint tells the user where to find the valid keys.
+func (f *File) knownPairs(n *yaml.Node, known []string, hint string) func(yield func(key, value *yaml.Node) bool) {
 	return func(yield func(key, value *yaml.Node) bool) {
-		first := make(map[string]int) // lines
+		first := make(map[string]int) // first has the line on which each key first appears.
 		for i := 0; i < len(n.Content); i += 2 {
-			key, value := n.Content[i], resolved(n.Content[i+1])
+			key, value := n.Content[i], resolveAlias(n.Content[i+1])
 			switch guess := phrase.Similar(key.Value, known); {
 			case !slices.Contains(known, key.Value) && guess != "":
 				f.fault(key.Line, "unknown setting %q: did you mean %s?", key.Value, guess)
-			case !slices.Contains(known, key.Value) && slices.Contains(mapSettings(), key.Value):
+			case !slices.Contains(known, key.Value) && slices.Contains(mapKeys(), key.Value):
 				f.fault(key.Line, "%s is an option of a map: write it below the target of one, indented as that is", key.Value)
 			case !slices.Contains(known, key.Value):
-				f.fault(key.Line, "unknown setting %q: %s", key.Value, list)
+				f.fault(key.Line, "unknown setting %q: %s", key.Value, hint)
 			case first[key.Value] != 0:
 				f.fault(key.Line, "%s is there twice, first on line %d: keep one", key.Value, first[key.Value])
 			case !yield(key, value):
@@ -125,16 +126,17 @@ func (f *File) pairs(n *yaml.Node, known []string, list string) func(yield func(
 	}
 }
 
-// resolved returns the node that an alias stands for.
-func resolved(n *yaml.Node) *yaml.Node {
+// resolveAlias returns the target of a YAML alias, or n itself if n is no alias.
+func resolveAlias(n *yaml.Node) *yaml.Node {
 	if n.Kind == yaml.AliasNode {
 		return n.Alias
 	}
 	return n
 }
 
-// word returns the value of a setting as it is written: 1e3 and yes are texts here.
-func (f *File) word(name string, line int, value *yaml.Node) (string, bool) {
+// scalar returns a single YAML value as written, so that 1e3 and yes stay strings. For a list, a mapping or
+// a missing value, it records a fault and returns false.
+func (f *File) scalar(name string, line int, value *yaml.Node) (string, bool) {
 	canBeOff := name == "http" || name == "metrics"
 	switch {
 	case value.Kind == yaml.SequenceNode:
@@ -153,7 +155,7 @@ func (f *File) word(name string, line int, value *yaml.Node) (string, bool) {
 	return "", false
 }
 
-// list reads the values of a repeatable flag.
+// list reads a YAML sequence as the values of a repeatable flag.
 func (f *File) list(key, value *yaml.Node) {
 	if value.Kind != yaml.SequenceNode {
 		example := map[string]string{"join": "lb-1.example", "local": "/sys/fs/bpf/route_cache", "operator": "root"}[key.Value]
@@ -161,16 +163,17 @@ func (f *File) list(key, value *yaml.Node) {
 		return
 	}
 	for _, item := range value.Content {
-		if text, ok := f.word(key.Value, item.Line, resolved(item)); ok {
+		if text, ok := f.scalar(key.Value, item.Line, resolveAlias(item)); ok {
 			f.Settings = append(f.Settings, fileValue{key.Value, text, item.Line})
 		}
 	}
 }
 
-// place returns the line of a flag's value.
-func (f *File) place(flag, value string) int {
+// lineOf returns the line that sets flag to value, or 1 if there is no such line. An empty value matches
+// any value.
+func (f *File) lineOf(flag, value string) int {
 	for _, s := range f.Settings {
-		if s.Flag == flag && (s.value == value || value == "" || flag == "join" && slices.Contains(seedsIn(s.value), value)) {
+		if s.Flag == flag && (s.value == value || value == "" || flag == "join" && slices.Contains(splitSeeds(s.value), value)) {
 			return s.line
 		}
 	}

@@ -9,30 +9,30 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// mapSetting is one item of maps.
-type mapSetting struct {
+// fileMap is one item of the file's list "maps", with line numbers for error messages.
+type fileMap struct {
 	node.MapConfig
 	line  int
-	lines map[string]int // by node.Fault.Option
+	lines map[string]int // lines has the line of each option, keyed like node.Fault.Option.
 }
 
-// listOfMaps reads maps.
-func (f *File) listOfMaps(key, value *yaml.Node) {
+// readMaps reads the file's list "maps".
+func (f *File) readMaps(key, value *yaml.Node) {
 	if value.Kind != yaml.SequenceNode || len(value.Content) == 0 {
 		f.fault(key.Line, "maps: want a list of one map at least, such as %s", exampleMaps)
 		return
 	}
 	for _, item := range value.Content {
-		if resolved(item).Kind != yaml.MappingNode {
+		if resolveAlias(item).Kind != yaml.MappingNode {
 			f.fault(item.Line, "maps: want the settings of a map, such as - target: /sys/fs/bpf/flows")
 			continue
 		}
-		f.oneMap(resolved(item))
+		f.readMap(resolveAlias(item))
 	}
 }
 
-// mapSettings returns the names of what an item of maps can have.
-func mapSettings() []string {
+// mapKeys returns the YAML keys that an item of "maps" may have.
+func mapKeys() []string {
 	names := []string{"name", "target", "fields", "types"}
 	for _, o := range node.Options() {
 		names = append(names, o.Name)
@@ -40,10 +40,10 @@ func mapSettings() []string {
 	return names
 }
 
-// oneMap reads an item of maps. It leaves out one without a name or target.
-func (f *File) oneMap(n *yaml.Node) {
-	m := mapSetting{line: n.Line, lines: make(map[string]int)}
-	known, options := mapSettings(), make(map[string]node.Option)
+// readMap reads one item of "maps". An item without a name or target is reported and skipped.
+func (f *File) readMap(n *yaml.Node) {
+	m := fileMap{line: n.Line, lines: make(map[string]int)}
+	known, options := mapKeys(), make(map[string]node.Option)
 	for _, o := range node.Options() {
 		options[o.Name] = o
 	}
@@ -52,7 +52,7 @@ func (f *File) oneMap(n *yaml.Node) {
 			f.fault(line, "%w", err)
 		}
 	}
-	for key, value := range f.pairs(n, known, "a map has "+strings.Join(known, ", ")) {
+	for key, value := range f.knownPairs(n, known, "a map has "+strings.Join(known, ", ")) {
 		m.lines[key.Value] = key.Line
 		if key.Value == "fields" {
 			f.fields(&m, key, value)
@@ -60,16 +60,16 @@ func (f *File) oneMap(n *yaml.Node) {
 		}
 		if options[key.Value].Several && value.Kind == yaml.SequenceNode {
 			if key.Value == "only" && len(value.Content) == 0 {
-				set(key.Value, "", key.Line) // Set refuses it
+				set(key.Value, "", key.Line) // Set reports the empty list as an error.
 			}
 			for _, item := range value.Content {
-				if text, ok := f.word(key.Value, item.Line, resolved(item)); ok {
+				if text, ok := f.scalar(key.Value, item.Line, resolveAlias(item)); ok {
 					set(key.Value, text, item.Line)
 				}
 			}
 			continue
 		}
-		text, ok := f.word(key.Value, key.Line, value)
+		text, ok := f.scalar(key.Value, key.Line, value)
 		if !ok {
 			continue
 		}
@@ -82,8 +82,8 @@ func (f *File) oneMap(n *yaml.Node) {
 			m.Types = text
 		default:
 			values := []string{text}
-			if options[key.Value].Several && key.Value != "only" { // between conditions, a comma could mean "and"
-				values = strings.Split(text, ",") // no value has a comma, as on the command line
+			if options[key.Value].Several && key.Value != "only" { // The option "only" is not split, because its user may mean "and" by a comma.
+				values = strings.Split(text, ",") // No valid value contains a comma.
 			}
 			for _, v := range values {
 				set(key.Value, strings.TrimSpace(v), key.Line)
@@ -103,8 +103,8 @@ func (f *File) oneMap(n *yaml.Node) {
 	}
 }
 
-// fields reads the fields of a map. node.Config.Validate checks their names and kinds.
-func (f *File) fields(m *mapSetting, key, value *yaml.Node) {
+// fields reads the "fields" mapping of a map. node.Config.Validate checks the names and kinds later.
+func (f *File) fields(m *fileMap, key, value *yaml.Node) {
 	if value.Kind != yaml.MappingNode || len(value.Content) == 0 {
 		f.fault(key.Line, "fields: want the kind of each field, such as fields: {value.last_seen: time}")
 		return
@@ -113,8 +113,8 @@ func (f *File) fields(m *mapSetting, key, value *yaml.Node) {
 	for i := 0; i < len(value.Content); i += 2 {
 		names = append(names, value.Content[i].Value)
 	}
-	for name, kind := range f.pairs(value, names, "") {
-		if text, ok := f.word(name.Value, name.Line, kind); ok {
+	for name, kind := range f.knownPairs(value, names, "") {
+		if text, ok := f.scalar(name.Value, name.Line, kind); ok {
 			m.lines["fields."+name.Value] = name.Line
 			m.Fields += name.Value + ": " + text + "\n"
 		}

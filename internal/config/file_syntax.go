@@ -13,7 +13,7 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
-// fileFault is a fault of a configuration file.
+// fileFault is an error at one line of a configuration file.
 type fileFault struct {
 	path string
 	line int
@@ -23,13 +23,13 @@ type fileFault struct {
 func (f fileFault) Error() string { return fmt.Sprintf("%s:%d: %v", f.path, f.line, f.err) }
 func (f fileFault) Unwrap() error { return f.err }
 
-// fault adds a fault. What is missing at the end of the file counts as missing in its last line.
+// fault records an error at a line. A line number beyond the end of the file becomes the last line.
 func (f *File) fault(line int, format string, args ...any) {
 	f.Faults = append(f.Faults, fileFault{f.path, min(max(line, 1), f.lines), fmt.Errorf(format, args...)})
 }
 
-// tabs reports the lines that a tab indents, and those around code in Markdown.
-func (f *File) tabs(text []byte) {
+// checkPastedText records a fault for each line that is indented with a tab or is a Markdown code fence.
+func (f *File) checkPastedText(text []byte) {
 	number := 0
 	for line := range bytes.Lines(text) {
 		number++
@@ -45,15 +45,16 @@ func (f *File) tabs(text []byte) {
 
 const wantSetting = "want NAME: VALUE, with a space after the colon"
 
-// syntax reports an error of the YAML library: the line to correct, and how.
-func (f *File) syntax(err error, text []byte) {
+// explainSyntax translates an error of the YAML library into a fault that names the line and the
+// correction.
+func (f *File) explainSyntax(err error, text []byte) {
 	var e *yaml.LoadError
 	if !errors.As(err, &e) {
 		f.fault(1, "%w", err)
 		return
 	}
 	line, begin := e.Mark.Line, e.ContextMark.Line
-	if above := lineAbove(text, line); strings.Contains(e.Message, "mapping values are not allowed") && above > 0 {
+	if above := missingColonAbove(text, line); strings.Contains(e.Message, "mapping values are not allowed") && above > 0 {
 		f.fault(above, wantSetting)
 		return
 	}
@@ -73,7 +74,7 @@ func (f *File) syntax(err error, text []byte) {
 	switch {
 	case strings.Contains(e.Message, "expected ',' or") && opensBracket(text, e.Mark):
 		f.fault(line, `put a text that has brackets in quotes, such as "value[0:8]"`)
-	case strings.Contains(e.Message, "could not find expected ':'"): // line has what follows
+	case strings.Contains(e.Message, "could not find expected ':'"): // The parser notices a missing colon only on a later line.
 		f.fault(cmp.Or(begin, line), wantSetting)
 	case strings.Contains(e.Message, "expected ',' or"):
 		f.fault(begin, "the bracket that opens here is not closed before line %d: add %s", line, e.Message[len(e.Message)-3:])
@@ -82,21 +83,21 @@ func (f *File) syntax(err error, text []byte) {
 	case strings.Contains(e.Message, "unknown anchor"):
 		f.fault(line, "%s: put a value that begins with * in quotes", e.Message)
 	case line == 0:
-		f.fault(1+slices.IndexFunc(bytes.SplitAfter(text, []byte("\n")), notText), "this is not text: save the file as UTF-8")
+		f.fault(1+slices.IndexFunc(bytes.SplitAfter(text, []byte("\n")), isBinary), "this is not text: save the file as UTF-8")
 	default:
 		f.fault(line, "%s", e.Message)
 	}
 }
 
-// opensBracket reports whether a bracket opens at a place in text.
+// opensBracket reports whether text has [ or { at the parser's position.
 func opensBracket(text []byte, at yaml.Mark) bool {
-	runes := []rune(string(text)) // which at.Index counts
+	runes := []rune(string(text)) // at.Index counts runes, not bytes.
 	return at.Index < len(runes) && (runes[at.Index] == '[' || runes[at.Index] == '{')
 }
 
-// lineAbove returns the number of the line above that one, without comments and blank
-// lines, if it lacks a colon and so cannot be a setting; else 0.
-func lineAbove(text []byte, number int) int {
+// missingColonAbove returns the number of the last content line before the given line, if that content line
+// lacks a colon. Otherwise it returns 0. Comments and blank lines are skipped.
+func missingColonAbove(text []byte, number int) int {
 	lines := bytes.Split(text, []byte("\n"))
 	for i := number - 2; i >= 0; i-- {
 		line := bytes.TrimSpace(lines[i])
@@ -111,7 +112,7 @@ func lineAbove(text []byte, number int) int {
 	return 0
 }
 
-// notText reports whether a line has what no text has.
-func notText(line []byte) bool {
+// isBinary reports whether a line has invalid UTF-8 or control characters.
+func isBinary(line []byte) bool {
 	return !utf8.Valid(line) || bytes.ContainsFunc(bytes.TrimSpace(line), unicode.IsControl)
 }

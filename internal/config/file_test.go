@@ -148,7 +148,7 @@ func FuzzConfigFile(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		text = plain(text)
+		text = normalizeText(text)
 		for _, err := range ParseFile("f", text).Faults {
 			var fault fileFault
 			if !errors.As(err, &fault) || fault.line < 1 || fault.line > 1+bytes.Count(text, []byte("\n")) {

@@ -20,8 +20,8 @@ import (
 // maxKeyringBytes limits the size of a keyring file, to far more than a key rotation needs.
 const maxKeyringBytes = 64 << 10
 
-// ReadKeyring reads base64 keys, one a line. It skips blank lines, and comments from #
-// on. The error holds all faults with their line numbers, and never a key.
+// ReadKeyring reads a file with one base64 key on each line, and skips blank lines and # comments. The
+// error lists every invalid line by number, and never contains a key.
 func ReadKeyring(path string) ([][]byte, error) {
 	text, err := readText(path, maxKeyringBytes)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -58,7 +58,7 @@ func ReadKeyring(path string) ([][]byte, error) {
 	return keys, nil
 }
 
-// cutComment returns the key in a line of a keyring, without quotes, and what to write after it to keep its comment.
+// cutComment splits a keyring line into the unquoted key and the trailing comment, which includes its " #".
 func cutComment(line string) (key, after string) {
 	key, comment, found := strings.Cut(line, "#")
 	if found {
@@ -67,18 +67,17 @@ func cutComment(line string) (key, after string) {
 	return strings.Trim(key, " \t\"'"), after
 }
 
-// WriteKeyring writes the keys in force to the file, so that the next start has them. The
-// first key encrypts. A reader finds either all old keys or all new ones, also after a
-// crash. The file keeps its mode and owner; a symbolic link stays a link. Comments stay
-// if they are right above or after a key that stays, or in a paragraph before the first key.
+// WriteKeyring atomically replaces the keys in an existing keyring file. The file keeps its mode and owner,
+// and a symbolic link stays a link. The opening comment and the comments of the remaining keys are
+// preserved.
 func WriteKeyring(path string, keys [][]byte) error {
 	if err := rewriteKeyring(path, keys); err != nil {
-		return fmt.Errorf("write keyring %s: %w; the keys in force are not in the file: put them there yourself", path, explainKeep(err))
+		return fmt.Errorf("write keyring %s: %w; the keys in force are not in the file: put them there yourself", path, explainWriteError(err))
 	}
 	return nil
 }
 
-func explainKeep(err error) error {
+func explainWriteError(err error) error {
 	cause := err
 	if errno := unix.Errno(0); errors.As(err, &errno) {
 		cause = errno
@@ -105,7 +104,8 @@ func rewriteKeyring(path string, keys [][]byte) (err error) {
 	if err := unix.Stat(path, &stat); err != nil {
 		return err
 	}
-	file, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*") // mode 0600
+	// CreateTemp uses mode 0600, so other users never see the keys.
+	file, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*")
 	if err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func rewriteKeyring(path string, keys [][]byte) (err error) {
 			os.Remove(file.Name())
 		}
 	}()
-	if _, err := file.Write(keyringText(plain(old), keys)); err != nil {
+	if _, err := file.Write(keyringText(normalizeText(old), keys)); err != nil {
 		return err
 	}
 	// Change the mode first: afterwards another user may own the file.
@@ -138,14 +138,14 @@ func rewriteKeyring(path string, keys [][]byte) (err error) {
 	}
 	dir, err := os.Open(filepath.Dir(path))
 	if err != nil {
-		return nil // the rename is done, and will reach the disk
+		return nil // The rename has succeeded, and reaches the disk without a sync too.
 	}
 	defer dir.Close()
-	_ = dir.Sync() // the same
+	_ = dir.Sync() // A failed sync does not undo the rename.
 	return nil
 }
 
-// keyringText returns a keyring with these keys, and the comments that old has for them.
+// keyringText formats keys as a keyring file, and carries their comments over from the old content.
 func keyringText(old []byte, keys [][]byte) []byte {
 	head, above, after := keyringComments(old)
 	var text bytes.Buffer

@@ -22,23 +22,23 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// Options are the values of the flags of agent.
+// Options are the validated settings of the agent.
 type Options struct {
-	Config      node.Config  // without Logger
-	HTTP        api.Endpoint // zero: off
-	Metrics     api.Endpoint // zero: off
-	File        string       // the configuration file, or ""
-	KeyringFile string       // path, or ""
-	OnEvent     string       // path of a program, or ""
-	Operators   []string     // USER or group:GROUP
+	Config      node.Config  // Config lacks Version, Logger and KeepKeyring, which the caller sets.
+	HTTP        api.Endpoint // HTTP is where the API listens. The zero value turns the API off.
+	Metrics     api.Endpoint // Metrics is a second listener, for metrics and probes only. It may be off too.
+	File        string       // File is the path of the configuration file, or "".
+	KeyringFile string       // KeyringFile is the path from which Config.Keyring was read, or "".
+	OnEvent     string       // OnEvent is the path of the program that handles events, or "".
+	Operators   []string     // Operators may command the agent. Each is USER or group:GROUP.
 	Check       bool
 	LogLevel    slog.Level
-	LogFormat   string // text or json
+	LogFormat   string // LogFormat is "text" or "json".
 }
 
-// Options returns the values of the flags of agent; the error holds all faults, those of
-// the configuration file by line. It reads the keyring and the host name, and touches
-// neither the kernel nor the network.
+// Options converts and validates the agent's settings. Call it once, after ParseAgent. The error lists all
+// faults, in the order of their lines. Options reads the keyring file and the host name, and opens no map
+// or socket.
 func (c *Source) Options() (Options, error) {
 	o := Options{Config: node.DefaultConfig()}
 	settings := o.settings()
@@ -59,12 +59,12 @@ func (c *Source) Options() (Options, error) {
 	}
 
 	whole := o.Config
-	if len(whole.Maps) == 0 { // reported above: check the rest with a valid map
+	if len(whole.Maps) == 0 { // The missing maps are already reported. A placeholder lets Validate check the other settings.
 		whole.Maps = []node.MapConfig{{Name: "any", Target: "id:1"}}
 	}
 	if faults, ok := whole.Validate().(interface{ Unwrap() []error }); ok {
 		for _, err := range faults.Unwrap() {
-			c.faults = append(c.faults, c.placedFault(err))
+			c.faults = append(c.faults, c.locateFault(err))
 		}
 	}
 	slices.SortStableFunc(c.faults, func(a, b error) int {
@@ -76,9 +76,9 @@ func (c *Source) Options() (Options, error) {
 	return o, Usage(c.Err())
 }
 
-// placedFault returns a fault that node.Config.Validate found with its line in the
-// configuration file, if it is from there.
-func (c *Source) placedFault(err error) error {
+// locateFault adds the file and line to an error of node.Config.Validate, if the invalid value came from
+// the configuration file.
+func (c *Source) locateFault(err error) error {
 	var f node.Fault
 	if !errors.As(err, &f) {
 		return err
@@ -92,13 +92,13 @@ func (c *Source) placedFault(err error) error {
 	}
 	c.flags.VisitAll(func(flag *pflag.Flag) {
 		if strings.EqualFold(strings.ReplaceAll(flag.Name, "-", ""), f.Field) {
-			err = c.placed(flag.Name, "", err)
+			err = c.withLine(flag.Name, "", err)
 		}
 	})
 	return err
 }
 
-// identity returns the value of a flag, or the name of the host if there is none.
+// identity returns the member's ID: the flag's value, or the host name if the flag is empty.
 func (c *Source) identity(flag string) string {
 	if id := c.Text(flag); id != "" {
 		return id
@@ -110,7 +110,7 @@ func (c *Source) identity(flag string) string {
 	return name
 }
 
-// keyring returns the keys in the file that a flag names, if any.
+// keyring reads the keyring file that a flag names. It returns nil if the flag is empty.
 func (c *Source) keyring(flag string) [][]byte {
 	path := c.Text(flag)
 	if path == "" {
@@ -121,21 +121,21 @@ func (c *Source) keyring(flag string) [][]byte {
 	}
 	keys, err := ReadKeyring(path)
 	if err != nil {
-		c.faults = append(c.faults, c.placed(flag, path, err))
+		c.faults = append(c.faults, c.withLine(flag, path, err))
 	}
 	return keys
 }
 
-// checkProgram records a fault if a flag names what cannot be run.
+// checkProgram records a fault if a flag names a file that is not executable.
 func (c *Source) checkProgram(flag string) {
 	if path := c.Text(flag); path != "" {
-		if err := executable(path); err != nil {
+		if err := checkExecutable(path); err != nil {
 			c.Fault(flag, path, "%w", err)
 		}
 	}
 }
 
-// level returns the value of a flag. It knows the names that other programs have for levels.
+// level parses the log level. It also accepts syslog's spellings "warning" and "err".
 func (c *Source) level(s setting) (level slog.Level) {
 	switch strings.ToLower(c.Text(s.name)) {
 	case "warning":
@@ -143,11 +143,11 @@ func (c *Source) level(s setting) (level slog.Level) {
 	case "err":
 		return slog.LevelError
 	}
-	_ = level.UnmarshalText([]byte(c.OneOf(s.name, s.choices...))) // it knows all of them
+	_ = level.UnmarshalText([]byte(c.OneOf(s.name, s.choices...))) // slog parses every level that OneOf can return.
 	return level
 }
 
-// maps returns those of the configuration file, if no flag names any.
+// maps returns the maps to replicate: from --map or its variable, or else from the configuration file.
 func (c *Source) maps(flag string) (maps []node.MapConfig) {
 	if c.fromFile[flag] {
 		for _, m := range c.file.Maps {
@@ -173,7 +173,7 @@ func (c *Source) maps(flag string) (maps []node.MapConfig) {
 	return maps
 }
 
-// local returns the values of a flag that name maps.
+// local returns the valid targets of --local, and records a fault for each invalid target.
 func (c *Source) local(flag string) (items []string) {
 	for _, item := range c.list(flag) {
 		if err := option.CheckLocal(item); err != nil {
@@ -185,7 +185,7 @@ func (c *Source) local(flag string) (items []string) {
 	return items
 }
 
-// Describe returns the values in force, for /v1/config.
+// Describe returns the options as the route /v1/config shows them. The result contains no key.
 func Describe(o Options) (c api.Config) {
 	for _, s := range o.settings() {
 		if s.show != nil {
@@ -195,7 +195,8 @@ func Describe(o Options) (c api.Config) {
 	return c
 }
 
-// OptionText returns an option as people write it, several values one a line; "": it is as by default.
+// OptionText formats one option of a map as a user would write it, with one value on each line. It returns
+// "" if the option has its default.
 func OptionText(m node.MapConfig, name string) string {
 	value := m.Get(name)
 	isDuration := func(o node.Option) bool { return o.Name == name && o.Value == "DURATION" }
@@ -205,8 +206,8 @@ func OptionText(m node.MapConfig, name string) string {
 	return value
 }
 
-// executable returns an error unless this process can run the file.
-func executable(path string) error {
+// checkExecutable returns an error unless path is absolute and names a file that this process may execute.
+func checkExecutable(path string) error {
 	if !filepath.IsAbs(path) {
 		return errors.New("want the path of a program, such as /etc/mapgossip/on-event")
 	}
@@ -238,11 +239,11 @@ func (c *Source) operators(flag string) (names []string) {
 	return names
 }
 
-// NeedRestart returns the names of the settings that have changed and that need a restart. A default that is
-// written out, or 60s for 1m, is no change.
-func (o Options) NeedRestart(read Options) (names []string) {
+// NeedRestart returns the sorted names of the settings that differ in next and that a reload cannot apply.
+// It compares parsed values, so 60s equals 1m.
+func (o Options) NeedRestart(next Options) (names []string) {
 	before := o.settings()
-	for i, s := range read.settings() {
+	for i, s := range next.settings() {
 		if s.reloaded || s.show == nil {
 			continue
 		}

@@ -17,28 +17,29 @@ import (
 // configuration file. After a change of a text or a default, write the help page and the example of
 // the file anew: UPDATE_GOLDEN=1 go test ./internal/config -run TestSettings
 type setting struct {
-	section   string // the heading in the help; empty: the same as before
+	section   string // section starts a new heading in the help. If it is empty, the previous section continues.
 	name      string
-	value     string // what stands for the value in the help; empty: the flag is a switch
+	value     string // value is the placeholder in the help, such as FILE. It is empty for a boolean flag.
 	byDefault string
-	help      string // here and in example, {default} stands for byDefault, and {options} for those of a map
-	example   string // its lines in deploy/agent.yaml; empty: a configuration file cannot have it
+	help      string // In help and example, {default} expands to byDefault, and {options} to the list of map options.
+	example   string // example is the text for deploy/agent.yaml. A setting without an example is refused in the file.
 
-	list     bool     // repeatable
-	choices  []string // all values; empty: there are others
-	path     bool     // the value names a file or a directory
-	reloaded bool     // SIGHUP puts a new value in force
+	list     bool     // list means that the flag may be repeated.
+	choices  []string // choices lists the valid values, if they are a fixed set.
+	path     bool     // path makes the shell complete the value as a file name.
+	reloaded bool     // reloaded means that SIGHUP applies a new value without a restart.
 
-	text     *string        // takes the value as it is, or one of choices
-	duration *time.Duration // takes the value
-	// read does what needs more than the text: another setting, a file, this host. It runs when text
-	// and duration of all settings are there.
+	text     *string        // text, if not nil, receives the value as a string.
+	duration *time.Duration // duration, if not nil, receives the value as a duration.
+	// read converts a value that needs its own parser, a file or another setting. It runs after text and
+	// duration of all settings have been filled.
 	read func(*Source, setting)
-	// show puts the value in force into the answer to /v1/config.
+	// show copies the current value into the response of /v1/config.
 	show func(*api.Config)
 }
 
-// settings lists all settings of the agent, in the order of its help. Their values go to o.
+// settings lists all settings of the agent, in the order of the help page. Each setting stores its value in
+// o.
 func (o *Options) settings() []setting {
 	config := &o.Config
 	return []setting{
@@ -191,7 +192,7 @@ anything or read a map's content. Members, status, probes and metrics stay reada
 		},
 		{
 			name: "metrics", value: "HOST:PORT|unix:PATH",
-			read: func(c *Source, s setting) { o.Metrics = c.endpointBeside(s.name, o.HTTP) },
+			read: func(c *Source, s setting) { o.Metrics = c.separateEndpoint(s.name, o.HTTP) },
 			show: func(c *api.Config) {
 				if !o.Metrics.Off() {
 					c.Metrics = o.Metrics.String()
@@ -307,7 +308,7 @@ Resources that a running agent holds, such as the port, are no error.`,
 	}
 }
 
-// define adds the flag of s.
+// define adds the setting's flag to a flag set.
 func (s setting) define(flags *pflag.FlagSet) {
 	switch {
 	case s.list:

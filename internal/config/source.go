@@ -98,7 +98,8 @@ func (c *Source) Warnings() []error { return c.warnings }
 // Getenv returns the value of an environment variable, or "" if the variable is not set.
 func (c *Source) Getenv(name string) string { return c.env[name] }
 
-// readFile takes the values of flags that are not set yet from --config.
+// readFile reads the file of --config, and sets the flags that neither the command line nor the environment
+// has set.
 func (c *Source) readFile() (err error) {
 	path := c.Text("config")
 	if path == "" {
@@ -120,8 +121,8 @@ func (c *Source) readFile() (err error) {
 	return err
 }
 
-// Overrides returns the settings that the environment takes from the configuration file: all
-// that it sets, and those of them that the file has, too.
+// Overrides returns the names of all settings that come from the environment, and the subset that hides a
+// value in the configuration file. Both are nil without a configuration file.
 func (c *Source) Overrides() (all, inFile []string) {
 	if c.file == nil {
 		return nil, nil
@@ -141,7 +142,7 @@ func (c *Source) Overrides() (all, inFile []string) {
 	return all, inFile
 }
 
-// explain turns an error of pflag into a sentence with a way out.
+// explain rewrites an error of pflag as a message with a remedy.
 func (c *Source) explain(err error) error {
 	var unknown *pflag.NotExistError
 	var missing *pflag.ValueRequiredError
@@ -174,8 +175,8 @@ func (c *Source) explain(err error) error {
 	return err
 }
 
-// Fault records what is wrong with the value of a flag, of its variable, or of its line in
-// the configuration file.
+// Fault records that a flag's value is invalid. The message names the value's origin: the flag, the
+// variable or the file's line.
 func (c *Source) Fault(flag, value, format string, args ...any) {
 	source := "--" + flag
 	switch {
@@ -184,15 +185,15 @@ func (c *Source) Fault(flag, value, format string, args ...any) {
 	case c.fromFile[flag]:
 		source = flag
 	}
-	c.faults = append(c.faults, c.placed(flag, value, fmt.Errorf("%s %q: %w", source, value, fmt.Errorf(format, args...))))
+	c.faults = append(c.faults, c.withLine(flag, value, fmt.Errorf("%s %q: %w", source, value, fmt.Errorf(format, args...))))
 }
 
-// placed returns err with the line of the value, if that is from the configuration file.
-func (c *Source) placed(flag, value string, err error) error {
+// withLine adds the file and line to err, if the flag's value came from the configuration file.
+func (c *Source) withLine(flag, value string, err error) error {
 	if !c.fromFile[flag] {
 		return err
 	}
-	return fileFault{c.file.path, c.file.place(flag, value), err}
+	return fileFault{c.file.path, c.file.lineOf(flag, value), err}
 }
 
 // Text returns the value of a flag that is a string or a switch.

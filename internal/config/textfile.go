@@ -12,18 +12,18 @@ import (
 	"unicode/utf16"
 )
 
-// readText reads a file that people edit, as readLimited does. Editors and web pages leave things in
-// it that nobody sees: a byte order mark, UTF-16, line ends of other systems, blanks that do not
-// break. It returns the text without them.
+// readText reads a hand-edited file of at most limit bytes, and normalizes its encoding.
 func readText(path string, limit int64) ([]byte, error) {
 	text, err := readLimited(path, limit)
 	if err != nil {
 		return nil, err
 	}
-	return plain(text), nil
+	return normalizeText(text), nil
 }
 
-func plain(text []byte) []byte {
+// normalizeText converts text to UTF-8 with Unix line breaks. It removes or replaces the invisible characters
+// that editors and web pages leave behind, such as a byte order mark or a non-breaking space.
+func normalizeText(text []byte) []byte {
 	if len(text)%2 == 0 && len(text) > 0 {
 		var order binary.ByteOrder
 		switch {
@@ -41,12 +41,12 @@ func plain(text []byte) []byte {
 		}
 	}
 	unseen := strings.NewReplacer("\ufeff", "", "\u200b", "", "\u00a0", " ", "\u202f", " ", "\r\n", "\n", "\r", "\n",
-		"\u0085", "\n", "\u2028", "\n", "\u2029", "\n") // these end lines in YAML, too
+		"\u0085", "\n", "\u2028", "\n", "\u2029", "\n") // YAML treats these Unicode characters as line breaks too.
 	return []byte(unseen.Replace(string(text)))
 }
 
-// readLimited reads a whole file, unless it has more than limit bytes. The errors lack the
-// path.
+// readLimited reads a whole file, and fails if the file exceeds limit bytes. Its errors omit the path,
+// which the caller adds.
 func readLimited(path string, limit int64) ([]byte, error) {
 	file, err := os.Open(path)
 	if err != nil {
