@@ -140,8 +140,8 @@ func TestArrows(t *testing.T) {
 				}
 			}
 		}
-		if path == "" && !slices.Equal(fields[1:], []string{module + "/api", module + "/node"}) {
-			t.Errorf("the file at the root imports %s: it only hands on names of node and api", fields[1:])
+		if path == "" && !slices.Equal(fields[1:], []string{module + "/api", module + "/internal/config", module + "/node"}) {
+			t.Errorf("the root package imports %s: it only hands on node, api and config", fields[1:])
 		}
 		if path == "crdt" {
 			for _, imported := range fields[1:] {

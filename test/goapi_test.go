@@ -38,7 +38,7 @@ type checker struct {
 // listExports returns a line for each package that the module needs: its path, and the file with its
 // types. Releases import ringbuf, which today only package drive does.
 var listExports = sync.OnceValues(func() ([]byte, error) {
-	return exec.Command("go", "list", "-export", "-deps", "-f", "{{.ImportPath}}\t{{.Export}}", module+"/api", module+"/test/drive").Output()
+	return exec.Command("go", "list", "-export", "-deps", "-f", "{{.ImportPath}}\t{{.Export}}", module, module+"/test/drive").Output()
 })
 
 func newChecker(t testing.TB, files map[string]string) *checker {

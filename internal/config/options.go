@@ -59,7 +59,7 @@ func (c *Source) Options() (Options, error) {
 	}
 
 	whole := o.Config
-	if len(whole.Maps) == 0 { // The missing maps are already reported. A placeholder lets Validate check the other settings.
+	if len(whole.Maps) == 0 { // A placeholder map lets Validate check the other settings.
 		whole.Maps = []node.MapConfig{{Name: "any", Target: "id:1"}}
 	}
 	if faults, ok := whole.Validate().(interface{ Unwrap() []error }); ok {
@@ -153,7 +153,7 @@ func (c *Source) maps(flag string) (maps []node.MapConfig) {
 		for _, m := range c.file.Maps {
 			maps = append(maps, m.MapConfig)
 		}
-		if len(maps) == 0 && len(c.file.Faults) == 0 {
+		if len(maps) == 0 && len(c.file.Faults) == 0 && !c.mapsOptional {
 			c.faults = append(c.faults, fileFault{c.file.path, 1, errors.New("no map to replicate: add " + exampleMaps)})
 		}
 		return maps

@@ -27,6 +27,8 @@ type Source struct {
 	fromFile map[string]bool // fromFile marks the flags that the configuration file has set.
 	faults   []error
 	warnings []error
+
+	mapsOptional bool // mapsOptional accepts a file without maps, for a program that adds its own.
 }
 
 // NewSource returns a Source for a flag set that is named after its command. It silences the flag set's own output.

@@ -1,0 +1,28 @@
+package mapgossip
+
+import "github.com/mapgossip/mapgossip/internal/config"
+
+// LoadConfig reads a configuration file as "mapgossip agent --config" does, with the same defaults
+// and error messages. It ignores the MAPGOSSIP_* environment variables. The file may omit "maps" if
+// the caller adds to Config.Maps. New applies the profiles and reads the types that the maps name.
+//
+// If the file names a keyring, LoadConfig reads the keys, and sets Config.KeepKeyring to save rotated
+// keys in that keyring file. Relative paths start at the working directory. Config.Logger and
+// Config.Version are left for the caller to set.
+//
+// The settings that only the daemon has are validated, and then have no effect: http, metrics,
+// operator, on-event, log-level and log-format. In particular, "operator" does not restrict an HTTP
+// endpoint that the caller serves.
+//
+// The error matches ErrConfig, and lists each invalid setting with its file and line.
+func LoadConfig(path string) (Config, error) { return config.LoadNode(path) }
+
+// LoadKeyring reads the keys for Config.Keyring as "mapgossip agent --keyring" does: one base64 key on
+// each line, with # for comments. The first key encrypts. To keep rotated keys across a restart, also
+// set Config.KeepKeyring, or use LoadConfig.
+//
+// The error matches ErrConfig, names each invalid line, and never contains a key.
+func LoadKeyring(path string) ([][]byte, error) {
+	keys, err := config.ReadKeyring(path)
+	return keys, config.Usage(err)
+}
