@@ -64,3 +64,10 @@ func TestHelpWords(t *testing.T) {
 		wantResult(t, invoke(t, nil, args...), result{0, helpPage(""), ""})
 	}
 }
+
+func TestAgentHelpBeginsWithMainFlags(t *testing.T) {
+	top, _, _ := strings.Cut(helpPage("agent"), "\nExample\n")
+	if !regexp.MustCompile(`\n  --map .*\n  --join .*\n  --state-dir .*\n  --keyring `).MatchString(top) {
+		t.Errorf("the page begins with:\n%s", top)
+	}
+}

@@ -47,7 +47,9 @@ func runStatus(ctx context.Context, c *call) error {
 	}
 	a, err := c.status(ctx, "waiting for all members to be in sync", func(s api.Status) bool { return s.InSync && enoughMembers(s.Members, least) == nil })
 	if err := show(c, a, err, func(s api.Status) {
-		writeStatus(c.stdout, s, filling(ctx, c.agent, s.Status), a.Now, c.statusDetail(), c.palette)
+		with := c.statusDetail()
+		with.leastMembers = least
+		writeStatus(c.stdout, s, filling(ctx, c.agent, s.Status), a.Now, with, c.palette)
 	}); err != nil {
 		return err
 	}
@@ -61,7 +63,10 @@ func runStatus(ctx context.Context, c *call) error {
 }
 
 // detail says what status shows beyond the essentials.
-type detail struct{ columns, reasons bool }
+type detail struct {
+	columns, reasons bool
+	leastMembers     int // leastMembers is the value of --members, or 0.
+}
 
 // statusDetail keeps all columns for a pipe or a file, because released scripts find columns by their heads.
 func (c *call) statusDetail() detail {
@@ -100,9 +105,15 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 		}
 	}
 	verdict := syncVerdict(s.Status, now)
-	if s.InSync {
+	switch shortage := memberShortage(s.Members, with.leastMembers); {
+	case shortage != "" && s.InSync:
+		line("in sync", p.bad("no: "+shortage))
+	case shortage != "":
+		line("in sync", p.bad(verdict))
+		more([]string{shortage})
+	case s.InSync:
 		line("in sync", p.good(verdict))
-	} else {
+	default:
 		line("in sync", p.bad(verdict))
 	}
 	more(s.Splits)
@@ -431,8 +442,16 @@ func (c *call) leastMembers() (int, error) {
 	return least, nil
 }
 
-// enoughMembers returns an error if fewer than least members are alive. Two runs of one agent count once.
+// enoughMembers returns an error if fewer than least members are alive.
 func enoughMembers(members []node.Member, least int) error {
+	if shortage := memberShortage(members, least); shortage != "" {
+		return fmt.Errorf("%s: start the other agents, and check that 'join' lists the hosts", shortage)
+	}
+	return nil
+}
+
+// memberShortage says that fewer than least members are alive, or returns "". Two runs of one agent count once.
+func memberShortage(members []node.Member, least int) string {
 	living := make(map[string]bool)
 	for _, m := range members {
 		if m.State == "alive" {
@@ -440,7 +459,7 @@ func enoughMembers(members []node.Member, least int) error {
 		}
 	}
 	if len(living) >= least {
-		return nil
+		return ""
 	}
-	return fmt.Errorf("the cluster has %s, and --members demands %d: start the other agents, and check that 'join' lists the hosts", api.Count(len(living), "living member"), least)
+	return fmt.Sprintf("the cluster has %s, and --members demands %d", api.Count(len(living), "living member"), least)
 }

@@ -39,3 +39,17 @@ func TestStatusWaitsForMembers(t *testing.T) {
 		t.Errorf("asked %d times: %+v", asked.Load(), r)
 	}
 }
+
+func TestStatusVerdictCountsMembers(t *testing.T) {
+	for _, inSync := range []bool{true, false} {
+		s := fake.Well()
+		s.InSync = inSync
+		at := agentAt(t, newMux(fake.Node{State: s}))
+		for least, short := range map[string]bool{"2": false, "3": true} {
+			verdict, _, _ := strings.Cut(invoke(t, nil, "status", "--http", at, "--members", least).stdout, "\nready")
+			if strings.Contains(verdict, "in sync   yes") != (inSync && !short) || strings.Contains(verdict, "--members demands") != short {
+				t.Errorf("in sync %v, --members %s:\n%s", inSync, least, verdict)
+			}
+		}
+	}
+}
