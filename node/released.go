@@ -25,66 +25,8 @@ import (
 
 // Released names whose definitions are in internal packages.
 
-// The options of one map. The documentation of each field and value is at its definition:
-// go doc github.com/mapgossip/mapgossip/internal/option.
-type (
-	// MapConfig is one map to replicate, or a pattern that stands for several.
-	MapConfig = option.MapConfig
-	// MapOptions are the options of one map. The zero value has all defaults.
-	MapOptions = option.MapOptions
-	// Direction says which way changes of a map go.
-	Direction = option.Direction
-	// Events says which local changes of a map are replicated.
-	Events = option.Events
-	// Evict says what happens when an LRU map evicts a key to make room.
-	Evict = option.Evict
-	// Deletes says which local deletes count for the cluster. The agent undoes the others.
-	Deletes = option.Deletes
-	// Apply says when entries of other members are written to this host's map.
-	Apply = option.Apply
-	// PerCPU says what the values of the CPUs are in a per-CPU map.
-	PerCPU = option.PerCPU
-	// Option describes an option of a map.
-	Option = option.Option
-	// Fault is one fault of a Config, and says where it is.
-	Fault = option.Fault
-)
-
-// The values of the options that have choices.
-const (
-	DirectionBoth    = option.DirectionBoth
-	DirectionSend    = option.DirectionSend    // replicate local changes, and never write to this host's map
-	DirectionReceive = option.DirectionReceive // write the changes of others to this host's map, and undo local ones
-
-	EventsAll    = option.EventsAll
-	EventsUpdate = option.EventsUpdate // a local delete stays local
-	EventsDelete = option.EventsDelete // a local update stays local
-
-	EvictLocal  = option.EvictLocal  // the other members keep the key; this one writes it again when it changes
-	EvictDelete = option.EvictDelete // all members delete the key
-
-	DeletesAll    = option.DeletesAll
-	DeletesNewest = option.DeletesNewest // those of entries whose newest version this member wrote
-	DeletesNone   = option.DeletesNone
-
-	ApplyNow      = option.ApplyNow
-	ApplyTakeover = option.ApplyTakeover // when this host takes over from another one, see Node.SetRole
-
-	PerCPUSame = option.PerCPUSame // one value for all CPUs, as rules and settings have
-	PerCPUAny  = option.PerCPUAny  // what the program on one CPU writes is good for all, as with connections
-	PerCPUSum  = option.PerCPUSum  // like any, but for the Count fields: each CPU counts for itself
-)
-
-// Options describes the options that MapOptions.Set takes.
-func Options() []Option { return option.Options() }
-
 // OptionNames returns the names that MapOptions.Set takes.
 func OptionNames() []string { return option.Names() }
-
-// ParseMap reads NAME=TARGET[,OPTION…], or just an absolute pin path, whose last element
-// becomes the name. An option is NAME=VALUE, as MapOptions.Set takes them; one that can be there several times
-// is also NAME=VALUE,VALUE. Config.Validate checks the values.
-func ParseMap(text string) (MapConfig, error) { return option.ParseMap(text) }
 
 // Keys are the keys of a map that a text stands for: one key, or several if the text leaves out fields or
 // can be read in two ways. ParseKeys makes them. The zero Keys stand for none.
@@ -109,29 +51,6 @@ func KeyOf(text string, bytes int, by layout.Layout) ([]byte, error) {
 	}
 	return keytext.First(keys), nil
 }
-
-// The state of a member. The JSON names are a contract. The documentation of each field is at its definition:
-// go doc github.com/mapgossip/mapgossip/internal/status.
-type (
-	// Status is the state of this member and its view of the cluster.
-	Status = status.Status
-	// Member is one member of the cluster as this one sees it.
-	Member = status.Member
-	// Room says what the kernel map of one member can hold.
-	Room = status.Room
-	// Missing counts the entries that a kernel map of one member should hold and does not.
-	Missing = status.Missing
-	// Unbacked is a map that a member uses, and that no other member could take over.
-	Unbacked = status.Unbacked
-	// Way is what is wrong between this member and another one.
-	Way = status.Way
-	// MapStatus is the state of one map on this member.
-	MapStatus = status.MapStatus
-	// Counters of one map since the agent started. They never decrease.
-	Counters = status.Counters
-	// Role says what this host does with a map that has ApplyTakeover.
-	Role = status.Role
-)
 
 // What a member has of a map. The JSON names are a contract. The documentation of each field is at its definition:
 // go doc github.com/mapgossip/mapgossip/internal/inspect.

@@ -23,7 +23,7 @@ import (
 )
 
 // offered are the packages that docs/embedding.md promises to programs.
-var offered = []string{"", "node", "api", "mapwatch/fake", "state", "state/fakefs", "node/state/fakefs"}
+var offered = []string{"", "node", "node/option", "node/status", "api", "mapwatch/fake", "state", "state/fakefs", "node/state/fakefs"}
 
 // checker type-checks the module from the files of one commit. Packages of other modules
 // come as today's build has them.
@@ -270,7 +270,7 @@ func (l *apiList) add(format string, args ...any) { l.lines[fmt.Sprintf(format, 
 
 func (l *apiList) object(o types.Object) {
 	name := o.Pkg().Name() + "." + o.Name()
-	if _, is := o.(*types.TypeName); is {
+	if _, is := o.(*types.TypeName); is && !within(o.Pkg().Path(), module+"/internal") { // No program can import an internal path.
 		l.add("package %q has %s", o.Pkg().Path(), o.Name()) // the other lines do not notice if a package moves
 	}
 	switch o := o.(type) {

@@ -18,18 +18,6 @@ var ErrConfig = errors.New("configuration")
 // MaxNameBytes limits the names of maps, groups and profiles.
 const MaxNameBytes = 64
 
-// Fault is one fault of a Config, and says where it is.
-type Fault struct {
-	Field  string // of Config, such as "Bind"
-	Map    int    // the index in Maps, if Field is "Maps"
-	Option string // of that map, by its name in ParseMap, or "name", "target", "types", or "fields." and the name of a field
-	Err    error
-}
-
-func (f Fault) Error() string { return f.Err.Error() }
-
-func (f Fault) Unwrap() error { return f.Err }
-
 // CountsSuffix ends the name of the store that holds a map's counts. No valid name has a slash.
 const CountsSuffix = "/counts"
 
@@ -53,7 +41,7 @@ func ValidName(what, name string, limit int) error {
 }
 
 // checkMembers returns an error if Members has what cannot be a node ID.
-func (o MapOptions) checkMembers() error {
+func checkMembers(o MapConfig) error {
 	for _, line := range values(o.Members) {
 		if _, err := path.Match(line, ""); err != nil {
 			return fmt.Errorf("members %q: a [ needs a ]", line)
@@ -105,34 +93,67 @@ func Faults(m MapConfig) (faults []Fault) {
 
 // Contradictions returns what is wrong with the options, each by itself and beside the others.
 func Contradictions(m MapConfig) (faults []Fault) {
-	for _, o := range m.options() {
-		var err error
-		switch {
-		case !o.set():
-		case o.choices != nil && !slices.Contains(o.choices, *o.text):
-			last := len(o.choices) - 1
-			err = fmt.Errorf("%s %q: want %s or %s", o.name, *o.text, strings.Join(o.choices[:last], ", "), o.choices[last])
-		case o.check != nil:
-			err = o.check(m)
-		}
-		if err != nil {
-			faults = append(faults, Fault{Option: o.name, Err: err})
+	for _, o := range Options() {
+		if err := checkOption(m, o); err != nil {
+			faults = append(faults, Fault{Option: o.Name, Err: err})
 		}
 	}
 	return faults
 }
 
-func (m MapConfig) checkEvict() error {
+// checkOption returns what is wrong with the value that m has for o. A default is always valid.
+func checkOption(m MapConfig, o Option) error {
+	value := m.Get(o.Name)
+	if value == "" {
+		return nil
+	}
+	if choices := strings.Split(o.Value, "|"); len(choices) > 1 && !slices.Contains(choices, value) {
+		last := len(choices) - 1
+		return fmt.Errorf("%s %q: want %s or %s", o.Name, value, strings.Join(choices[:last], ", "), choices[last])
+	}
+	switch o.Name {
+	case "evict":
+		return checkEvict(m)
+	case "deletes":
+		return checkDeletes(m)
+	case "apply":
+		return checkApply(m)
+	case "percpu":
+		return checkCPUs(m)
+	case "idle-timeout":
+		return checkIdleTimeout(m)
+	case "refresh":
+		return checkRefresh(m)
+	case "expire":
+		return checkExpire(m)
+	case "timer":
+		return checkTimer(m)
+	case "free":
+		return CheckFree(m)
+	case "only":
+		return checkOnly(m)
+	case "into":
+		return checkInto(m)
+	case "group":
+		return ValidName("group name", m.Group, MaxNameBytes)
+	case "profile":
+		return ValidName("profile name", m.Profile, MaxNameBytes)
+	case "exclude":
+		return checkExclude(m)
+	case "members":
+		return checkMembers(m)
+	}
+	return nil
+}
+
+func checkEvict(m MapConfig) error {
 	if m.Evict == EvictDelete && (m.Direction == DirectionReceive || m.Events == EventsUpdate) {
 		return errors.New("evict=delete makes evictions deletes, which direction=receive and events=update keep from going out: leave one out")
 	}
 	return nil
 }
 
-func (m MapConfig) checkDeletes() error {
-	if m.Deletes == DeletesAll {
-		return nil
-	}
+func checkDeletes(m MapConfig) error {
 	undoes := fmt.Sprintf("deletes=%s makes the agent undo deletes", m.Deletes)
 	switch {
 	case m.Direction == DirectionSend:
@@ -149,21 +170,21 @@ func (m MapConfig) checkDeletes() error {
 	return nil
 }
 
-func (m MapConfig) checkApply() error {
+func checkApply(m MapConfig) error {
 	if m.Apply == ApplyTakeover && m.Direction == DirectionSend {
 		return errors.New("apply=takeover says when entries of other hosts are written, and direction=send that they never are: leave one out")
 	}
 	return nil
 }
 
-func (m MapConfig) checkCPUs() error {
+func checkCPUs(m MapConfig) error {
 	if m.Direction == DirectionSend {
 		return fmt.Errorf("percpu=%s makes the agent write what one CPU has for the others, and with direction=send it never writes to this host's map: leave one out", m.PerCPU)
 	}
 	return nil
 }
 
-func (m MapConfig) checkRefresh() error {
+func checkRefresh(m MapConfig) error {
 	switch {
 	case m.Refresh < MinRefresh:
 		return fmt.Errorf("refresh %s: want at least %s", m.Refresh, MinRefresh)
@@ -175,7 +196,7 @@ func (m MapConfig) checkRefresh() error {
 	return nil
 }
 
-func (m MapConfig) checkExpire() error {
+func checkExpire(m MapConfig) error {
 	switch {
 	case m.Expire < minExpire:
 		return fmt.Errorf("expire %s: want at least %s", m.Expire, minExpire)
@@ -187,7 +208,7 @@ func (m MapConfig) checkExpire() error {
 	return nil
 }
 
-func (m MapConfig) checkOnly() error {
+func checkOnly(m MapConfig) error {
 	if m.Evict == EvictDelete {
 		return errors.New("evict=delete makes evictions deletes, and the agent cannot tell whether only had selected an evicted element: leave one out")
 	}
@@ -196,7 +217,7 @@ func (m MapConfig) checkOnly() error {
 }
 
 // checkInto cannot know whether there is such a map: it does not use the kernel.
-func (m MapConfig) checkInto() error {
+func checkInto(m MapConfig) error {
 	t, err := mapwatch.ParseTarget(m.Into)
 	if err != nil {
 		return fmt.Errorf("into %w", err)
@@ -219,7 +240,7 @@ func NotWithCopies(o MapOptions) string {
 		return "evict=delete"
 	case o.Apply == ApplyTakeover:
 		return "apply=takeover"
-	case o.adoptsTimers():
+	case o.Timer != 0:
 		return "timer"
 	case o.Free != "":
 		return "free"
@@ -230,7 +251,7 @@ func NotWithCopies(o MapOptions) string {
 }
 
 // checkExclude returns an error if Exclude cannot match a pin of the pattern.
-func (c MapConfig) checkExclude() error {
+func checkExclude(c MapConfig) error {
 	if !IsPattern(c) {
 		return fmt.Errorf("exclude is for patterns, such as /sys/fs/bpf/lb/*, and %s is one map: leave exclude out", c.Target)
 	}

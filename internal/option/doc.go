@@ -1,7 +1,7 @@
-// Package option owns the options of one map: their types, their text form and their validation.
+// Package option validates the options of a map, and derives what follows from them.
 //
-// MapConfig and MapOptions are what the user writes. Package node releases both as aliases, so they
-// must gain no exported method or field by accident: what only the product needs is a function here.
+// MapConfig and MapOptions are what the user writes. The public package node/option defines both, with
+// their text form. What only the product needs is a function here.
 //
 // Parse turns the options that are text (Keeps, Free, Fields, Members, Exclude) into typed values, once.
 // No other package searches that text. A Set has the parsed maps of one member, and answers what depends
@@ -10,7 +10,6 @@
 // The package opens no kernel map and no socket. It reads only the object file that the option
 // Types names, in FileTypes.
 //
-// Start at the table in table.go. One row gives an option its name, help, example and check, on the
-// command line and in the configuration file. The checks are in check.go, and what follows from
-// the options is in parsed.go and implied.go. The options that end idle elements have both in lifetime.go.
+// The checks are in check.go, and what follows from the options is in parsed.go and implied.go.
+// The options that end idle elements have both in lifetime.go.
 package option

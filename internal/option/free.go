@@ -4,107 +4,22 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Allocator is one line of MapOptions.Free:
-//
-//	QUEUE=PORT [at BYTES] [when CONDITIONS]
-//	MAP=PORT from LOWEST [to HIGHEST] [at NUMBER] [of KEY] [when CONDITIONS]
-//
-// The first form is for a pool of free ports, the second for a port counter. Port, At and Of are references, and
-// When has conditions, as package schema compiles them once the types of the maps are known.
-type Allocator struct {
-	Target   string // of the pool, or of the map that has the counter
-	Port     string // the port of an element
-	From, To *Bound // the ports of a counter. From is nil for a pool; To is nil if the counter never wraps
-	At       string // where a value of Target has the counter or the port; "": the whole value
-	Of       string // in an element: the key of its counter; "": an array has the only counter at index 0
-	When     string // which elements have such a port; "": all
-}
-
-// Bound is the lowest or highest port of a counter.
-type Bound struct {
-	Port   uint64
-	Member string // if not empty, the port is in this member beside the counter
-}
-
-func parseBound(text string) *Bound {
-	if text == "" {
-		return nil
-	}
-	if port, err := strconv.ParseUint(text, 10, 64); err == nil {
-		return &Bound{Port: port}
-	}
-	return &Bound{Member: text}
-}
-
-// ParseFree parses MapOptions.Free, which is not empty.
-func ParseFree(text string) (all []Allocator, err error) {
-	known := make(map[[3]string]bool) // pools and counters
-	for line := range strings.SplitSeq(text, "\n") {
-		p, err := parseAllocator(line)
-		if err != nil {
-			return nil, fmt.Errorf("free %s: %w", line, err)
-		}
-		is := [3]string{p.Target, p.At, p.Of}
-		if known[is] {
-			return nil, fmt.Errorf("free %s: this queue or number is there twice: name it once, with what all of its elements have in common, such as when key.l4proto!=1", line)
-		}
-		known[is] = true
-		all = append(all, p)
-	}
-	return all, nil
-}
-
-func parseAllocator(line string) (p Allocator, err error) {
-	line, when, limited := strings.Cut(line, " when ")
-	at := strings.LastIndex(line, "=")
-	if at < 0 {
-		return p, errors.New("want the queue of free ports, and what of an element is its port, such as /sys/fs/bpf/nat/free_ports=value.port")
-	}
-	if p.When = strings.TrimSpace(when); limited {
-		if err := schema.CheckWhen(p.When); err != nil {
-			return p, err
-		}
-	}
-	p.Target = strings.TrimSpace(line[:at])
-	var low, high string
-	words := map[string]*string{"from": &low, "to": &high, "at": &p.At, "of": &p.Of}
-	to := &p.Port
-	for word := range strings.FieldsSeq(line[at+1:]) {
-		if next := words[word]; next != nil {
-			to = next
-			if *to != "" {
-				return p, fmt.Errorf("%s is there twice", word)
-			}
-			continue
-		}
-		*to += word
-	}
-	if p.From, p.To = parseBound(low), parseBound(high); low == "" && high+p.Of != "" {
-		return p, errors.New("say which ports your program gives out, such as from 1024 to 65535")
-	}
-	return p, nil
-}
-
-// IsCounter reports whether p is a port counter, and no pool.
-func (p Allocator) IsCounter() bool { return p.From != nil }
-
 // CheckFree returns what is wrong with Free beside other options.
 func CheckFree(m MapConfig) error {
 	all, err := ParseFree(m.Free)
 	for _, p := range all {
-		err = cmp.Or(err, m.checkAllocator(p))
+		err = cmp.Or(err, checkAllocator(m, p))
 	}
 	return err
 }
 
-func (m MapConfig) checkAllocator(p Allocator) error {
+func checkAllocator(m MapConfig, p Allocator) error {
 	target, err := mapwatch.ParseTarget(p.Target)
 	switch {
 	case err != nil:

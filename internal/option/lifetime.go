@@ -43,9 +43,7 @@ func (p *Parsed) imply(kept bool) {
 }
 
 // AdoptsTimers reports whether the option Timer is set.
-func (p *Parsed) AdoptsTimers() bool { return p.adoptsTimers() }
-
-func (o MapOptions) adoptsTimers() bool { return o.Timer != 0 }
+func (p *Parsed) AdoptsTimers() bool { return p.Timer != 0 }
 
 // ImpliedTimer returns the option Timer that IdleTimeout implies if a bpf_timer deletes each element and no map keeps these. It
 // returns 0 if Timer is set, or would contradict another option.
@@ -109,7 +107,7 @@ func (s Set) Rules(p *Parsed, scanInterval time.Duration, hasTimer func(name str
 		Beside:       s.HasBeside(p),
 		Connections:  p.Expire > 0 && s.ConnectionEvidence(p, hasTimer) != "",
 	}
-	o.Updates, o.Deletes = p.policies()
+	o.Updates, o.Deletes = policies(p.MapOptions)
 	o.Keeps = len(p.Links) > 0
 	if s.IsKept(p.Name) {
 		var refresh time.Duration
@@ -124,7 +122,7 @@ func (s Set) Rules(p *Parsed, scanInterval time.Duration, hasTimer func(name str
 }
 
 // policies returns what becomes of the changes that programs of this host make.
-func (o MapOptions) policies() (updates, deletes reconcile.Fate) {
+func policies(o MapOptions) (updates, deletes reconcile.Fate) {
 	switch {
 	case o.Direction == DirectionReceive:
 		return reconcile.FateUndo, reconcile.FateUndo
@@ -140,7 +138,7 @@ func (o MapOptions) policies() (updates, deletes reconcile.Fate) {
 	return reconcile.FateSpread, reconcile.FateSpread
 }
 
-func (m MapConfig) checkIdleTimeout() error {
+func checkIdleTimeout(m MapConfig) error {
 	conflict := func(other string) error {
 		return fmt.Errorf("idle-timeout lets only the owner of a connection end it, so the agent must send and write both updates and deletes, and %s prevents that: leave one out", other)
 	}
@@ -161,7 +159,7 @@ func (m MapConfig) checkIdleTimeout() error {
 }
 
 // checkTimer returns what is wrong with Timer beside other options.
-func (o MapOptions) checkTimer() error {
+func checkTimer(o MapConfig) error {
 	switch {
 	case o.Timer == 0:
 	case o.Timer < expireRefreshes*o.Refresh:
@@ -213,7 +211,7 @@ func Warnings(maps []MapConfig) (warnings []Warning) {
 // cleanup of a second active host. If another map is protected, a map without a time field probably holds settings.
 func (s Set) risksSplitBrain(m Parsed) bool {
 	protected := func(p Parsed) bool { return p.IdleTimeout > 0 || p.Refresh > 0 || p.Timer > 0 }
-	updates, deletes := m.policies()
+	updates, deletes := policies(m.MapOptions)
 	twoWay := updates == reconcile.FateSpread && deletes == reconcile.FateSpread && m.Direction != DirectionSend
 	if m.Apply != ApplyTakeover || !twoWay || m.Deletes == DeletesAll || protected(m) || s.IsKept(m.Name) {
 		return false

@@ -86,11 +86,7 @@ func (p *Parsed) KeepsMap(name string) bool {
 func (p *Parsed) HasFields() bool { return p.Fields != "" }
 
 // HasLocalFields reports whether the fields leave some bytes of the map to each host.
-func (p *Parsed) HasLocalFields() bool { return hasLocal(p.FieldList) }
-
-func hasLocal(fields []schema.Field) bool {
-	return slices.ContainsFunc(fields, func(f schema.Field) bool { return f.Kind == schema.Local })
-}
+func (p *Parsed) HasLocalFields() bool { return schema.HasLocal(p.FieldList) }
 
 // IsPartial reports whether the option Only is set.
 func (p *Parsed) IsPartial() bool { return p.Only != "" }

@@ -53,14 +53,14 @@ func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
 		return c, fmt.Errorf("profile %s is for the elements with %s, and your option only would share others: add that to each alternative with \"and\"", p.Name, m.Options["only"])
 	}
 	ownTimeout := c.IdleTimeout != 0
-	for _, o := range c.options() {
-		unset := !o.set()
-		if need, has := m.Needs[o.name]; has && unset {
-			return c, fmt.Errorf("profile %s needs the option %s, because %s: add a line such as '%[2]s: %[4]s'", p.Name, o.name, need.Why, need.Example)
+	for _, o := range Options() {
+		unset := !isSet(c.MapOptions, o)
+		if need, has := m.Needs[o.Name]; has && unset {
+			return c, fmt.Errorf("profile %s needs the option %s, because %s: add a line such as '%[2]s: %[4]s'", p.Name, o.Name, need.Why, need.Example)
 		}
-		implied := ownTimeout && (o.duration == &c.Refresh || o.duration == &c.Expire)
-		if value, has := m.Options[o.name]; has && unset && !implied {
-			if err := c.Set(o.name, value); err != nil {
+		implied := ownTimeout && (o.Name == "refresh" || o.Name == "expire")
+		if value, has := m.Options[o.Name]; has && unset && !implied {
+			if err := c.Set(o.Name, value); err != nil {
 				return c, err
 			}
 		}
@@ -146,4 +146,14 @@ func FitsProfile(c Parsed, key, value schema.Type, tables schema.TableTypes) err
 		return fmt.Errorf("profile %s does not fit the map: %w", c.Profile, err)
 	}
 	return nil
+}
+
+// isSet reports whether m has a value for o. A default that the user wrote counts, because it overrides a profile.
+func isSet(m MapOptions, o Option) bool {
+	if m.Get(o.Name) != "" {
+		return true
+	}
+	byDefault, _, hasChoices := strings.Cut(o.Value, "|")
+	explicit := m
+	return hasChoices && explicit.Set(o.Name, byDefault) == nil && explicit == m
 }

@@ -325,3 +325,8 @@ func (u unit) String() string {
 	}
 	return fmt.Sprintf("jiffies/%d", u.jiffies)
 }
+
+// HasLocal reports whether the fields leave some bytes to each host.
+func HasLocal(fields []Field) bool {
+	return slices.ContainsFunc(fields, func(f Field) bool { return f.Kind == Local })
+}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/mapgossip/mapgossip/internal/option/syntax"
 )
 
 // Get returns the option of that name as Set takes it, several values one a line; "": it is as by default.
@@ -35,7 +37,6 @@ type row struct {
 
 	text     *string // takes the value, or
 	duration *time.Duration
-	check    func(MapConfig) error // says whether a value that is set can be right, with the other options; nil: always
 
 	help    string
 	example string // its lines in an item of maps; "- " begins one of its own
@@ -59,14 +60,14 @@ follows the cluster, local changes are undone (default {default})`,
 		},
 		{
 			name: "evict", choices: []string{"local", "delete"},
-			text: (*string)(&o.Evict), check: MapConfig.checkEvict,
+			text: (*string)(&o.Evict),
 			help: `what happens when an LRU map evicts a key: nothing on other
 members, or a delete everywhere (default {default})`,
 			example: `evict: local        # of an LRU map; delete: an eviction here deletes the key everywhere`,
 		},
 		{
 			name: "deletes", choices: []string{"all", "newest", "none"},
-			text: (*string)(&o.Deletes), check: MapConfig.checkDeletes,
+			text: (*string)(&o.Deletes),
 			help: `which local deletes count for the cluster; the agent undoes the
 others. newest: those of entries that this member wrote last
 (default {default})`,
@@ -74,7 +75,7 @@ others. newest: those of entries that this member wrote last
 		},
 		{
 			name: "apply", choices: []string{"now", "takeover"},
-			text: (*string)(&o.Apply), check: MapConfig.checkApply,
+			text: (*string)(&o.Apply),
 			help: `when the agent writes entries of other members to this host's
 map. takeover: at 'mapgossip takeover', for pairs in which one
 host carries the traffic (default {default})`,
@@ -82,7 +83,7 @@ host carries the traffic (default {default})`,
 		},
 		{
 			name: "percpu", choices: []string{"same", "any", "sum"}, without: true,
-			text: (*string)(&o.PerCPU), check: MapConfig.checkCPUs,
+			text: (*string)(&o.PerCPU),
 			help: `needed for per-CPU maps, and for no others. same: rules or
 settings, which all CPUs have; any: connections or the like,
 which the agent copies from one CPU to all CPUs; sum:
@@ -91,7 +92,7 @@ counters, which the agent adds up (needs count fields)`,
 		},
 		{
 			name: "idle-timeout", value: "DURATION",
-			duration: &o.IdleTimeout, check: MapConfig.checkIdleTimeout,
+			duration: &o.IdleTimeout,
 			help: `the longest time for which your program keeps an idle
 connection. Only the host that last used a connection may
 delete it, and it expires if that host is gone. Implies
@@ -101,7 +102,7 @@ deletes, refresh and timer; set these only to override
 		},
 		{
 			name: "refresh", value: "DURATION",
-			duration: &o.Refresh, check: MapConfig.checkRefresh,
+			duration: &o.Refresh,
 			help: `for maps with fields: how often, at most, the agent sends an
 element if only its time and local fields change. Use a
 quarter of your program's shortest timeout (default: off)`,
@@ -109,7 +110,7 @@ quarter of your program's shortest timeout (default: off)`,
 		},
 		{
 			name: "expire", value: "DURATION",
-			duration: &o.Expire, check: MapConfig.checkExpire,
+			duration: &o.Expire,
 			help: `all members delete an entry that no member has written or
 refreshed for this long. Refused if elements seem to be
 connections and nothing shows their use (default: never)`,
@@ -117,7 +118,7 @@ connections and nothing shows their use (default: never)`,
 		},
 		{
 			name: "timer", value: "DURATION",
-			duration: &o.Timer, check: MapConfig.checkTimer,
+			duration: &o.Timer,
 			help: `for programs that delete each element by its bpf_timer: the
 timer runs only on the host that last used the element. An
 element that has moved expires after this idle time.
@@ -137,7 +138,7 @@ reverse=value.address+value.port+0x0000 (default: none)`,
 		},
 		{
 			name: "free", value: "LIST=PORT", several: true,
-			text: &o.Free, check: CheckFree,
+			text: &o.Free,
 			help: `repeatable, for programs that allocate ports from a list or by
 a counter: new connections get no port that another host uses.
 LIST is the pin of a queue, a stack, a hash map of free ports
@@ -153,7 +154,7 @@ elements have a port: free=PIN=key.port when key.l4proto=6
 		},
 		{
 			name: "only", value: "CONDITION", several: true,
-			text: &o.Only, check: MapConfig.checkOnly,
+			text: &o.Only,
 			help: `repeatable: share only the elements that match, and those that
 a shared element keeps. The agent neither sends, overwrites nor
 deletes the others. Such as value.address=10.0.0.0/24 and
@@ -163,7 +164,7 @@ key.protocol=6; kept: none matches (default: all)`,
 		},
 		{
 			name: "into", value: "TARGET",
-			text: &o.Into, check: MapConfig.checkInto,
+			text: &o.Into,
 			help: `write remote entries into this fallback map, which the program
 consults after a miss in the LRU map. The LRU map itself gets
 an entry only if it has an older copy. A pin path or OUTER/*
@@ -172,7 +173,7 @@ an entry only if it has an older copy. A pin path or OUTER/*
 		},
 		{
 			name: "group", value: "NAME",
-			text: &o.Group, check: func(MapConfig) error { return ValidName("group name", o.Group, MaxNameBytes) },
+			text: &o.Group,
 			help: `maps whose elements refer to each other. Name the map that the
 others refer to first: its updates arrive first, and its
 deletes last. keeps implies that (default: none)`,
@@ -180,7 +181,7 @@ deletes last. keeps implies that (default: none)`,
 		},
 		{
 			name: "profile", value: "NAME",
-			text: &o.Profile, check: func(MapConfig) error { return ValidName("profile name", o.Profile, MaxNameBytes) },
+			text: &o.Profile,
 			help: `the fields and options of a known program; 'mapgossip profiles'
 lists them (default: none)`,
 			example: `- target: name:qer_map
@@ -189,7 +190,7 @@ lists them (default: none)`,
 		},
 		{
 			name: "exclude", value: "PATTERN", several: true,
-			text: &o.Exclude, check: MapConfig.checkExclude,
+			text: &o.Exclude,
 			help: `repeatable, for a pattern: pins that it leaves out, such as
 exclude=*_stats. Global variables of programs, frozen maps and
 maps that a loader moved aside are left out anyway
@@ -199,7 +200,7 @@ maps that a loader moved aside are left out anyway
 		},
 		{
 			name: "members", value: "NODE", several: true,
-			text: &o.Members, check: MapConfig.checkMembers,
+			text: &o.Members,
 			help: `repeatable: the members that should have the map, by --node,
 such as members=lb-*. Other members skip the map, so all hosts
 can have one configuration (default: all members)`,
@@ -237,14 +238,6 @@ func Options() (all []Option) {
 	return all
 }
 
-// Names returns the names that Set takes.
-func Names() (names []string) {
-	for _, o := range new(MapOptions).options() {
-		names = append(names, o.name)
-	}
-	return names
-}
-
 // Set sets the option of that name. One of its choices may be in capitals. Of the value it checks
 // only whether a duration is one; Validate does the rest.
 func (o *MapOptions) Set(name, value string) error {
@@ -255,7 +248,7 @@ func (o *MapOptions) Set(name, value string) error {
 			known = append(known, option.name+"="+option.values())
 			continue
 		case option.duration != nil:
-			d, err := ParseDuration(value)
+			d, err := syntax.ParseDuration(value)
 			if err != nil || d <= 0 {
 				return fmt.Errorf("%s %q: want a duration above zero with its unit, such as 20s or 5m; leave it out to turn it off", name, value)
 			}

@@ -1,13 +1,14 @@
-// Package status is the state of one member as plain data: what /v1/status answers. The replicator fills it,
-// and findings, metrics and commands read it. Package node publishes the types as aliases, so their fields
-// and JSON names are a contract, and they get no methods.
+// Package status defines the state of one member as plain data, which /v1/status answers. Start at [Status].
+// The fields and their JSON names are a contract.
+//
+// Packages mapgossip and node have aliases of these types, so a program need not import this package.
 package status
 
 import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/node/option"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -177,8 +178,3 @@ const (
 	RoleActive  Role = "active"  // it carries the traffic: the map is like any other
 	RoleStandby Role = "standby" // entries of other members wait until it is active
 )
-
-// Milliseconds returns d as the JSON fields that end in _ms have it.
-func Milliseconds(d time.Duration) float64 {
-	return float64(d.Round(time.Microsecond)) / float64(time.Millisecond)
-}

@@ -3,6 +3,7 @@ package option
 import (
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/option/syntax"
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
@@ -147,12 +148,12 @@ const (
 // KeepsLocal reports whether Fields leave some bytes of the map to each host.
 func (o *MapOptions) KeepsLocal() bool {
 	fields, err := schema.ParseFields(o.Fields)
-	return err == nil && hasLocal(fields)
+	return err == nil && schema.HasLocal(fields)
 }
 
 // FreeTargets returns the targets of the queues and numbers that Free names.
 func (o *MapOptions) FreeTargets() (targets []string) {
-	all, _ := ParseFree(o.Free) // Validate finds what is wrong
+	all, _ := syntax.ParseFree(o.Free) // Validate finds what is wrong
 	for _, p := range all {
 		targets = append(targets, p.Target)
 	}
