@@ -14,7 +14,7 @@ import (
 )
 
 // Two programs embed a Node each. On a real host leave Config.Kernel nil, which
-// means this host's, and name a map that is pinned; here each has a kernel in
+// means this host's, and name a pin or use TargetOf; here each has a kernel in
 // memory, so that the example runs anywhere.
 func Example() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -46,8 +46,8 @@ func Example() {
 	for _, node := range []*mapgossip.Node{first, second} {
 		go func() { ended <- node.Run(running) }()
 	}
-	for ready := false; !ready && ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
-		ready, _ = second.Ready(ctx)
+	if err := second.WaitReady(ctx); err != nil {
+		log.Fatal(err)
 	}
 
 	// A program on the first host writes its map, and knows nothing of all this.

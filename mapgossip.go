@@ -13,13 +13,16 @@
 //	}
 //	return n.Run(ctx)
 //
-// A Client asks an agent that runs already, as the commands do.
+// [TargetOf] names a map that this process has open, and [Serve] adds the HTTP endpoint.
+// A [Client] asks an agent that runs already, as the commands do.
 //
-// All names here are those of packages node and api, which have their documentation. A
-// program that was written against a release works with every later one.
+// The types here are aliases. Packages node, node/option, node/status and api document their
+// fields. A program that was written against a release works with every later one.
 package mapgossip
 
 import (
+	"context"
+
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -27,22 +30,37 @@ import (
 // To embed an agent.
 type (
 	// Node keeps the maps of one host equal to those of the other members.
+	// See [github.com/mapgossip/mapgossip/node.Node].
 	Node = node.Node
 	// Config is the configuration of a Node. Start from DefaultConfig.
+	// See [github.com/mapgossip/mapgossip/node.Config].
 	Config = node.Config
 	// Fault is one fault of a Config, and says where it is.
+	// See [github.com/mapgossip/mapgossip/node/option.Fault].
 	Fault = node.Fault
 	// HostFacts are what Config.Host returns.
 	HostFacts = node.HostFacts
 	// MapConfig is one map to replicate, or a pattern that stands for several.
+	// See [github.com/mapgossip/mapgossip/node/option.MapConfig].
 	MapConfig = node.MapConfig
 	// MapOptions are the options of one map.
+	// See [github.com/mapgossip/mapgossip/node/option.MapOptions].
 	MapOptions = node.MapOptions
 )
 
 // New opens the maps, starts capture and binds the address. The caller must call Run or
 // Close on the Node. See node.New for the errors.
 func New(config Config) (*Node, error) { return node.New(config) }
+
+// TargetOf returns a MapConfig.Target for a map that this process has open, such as an *ebpf.Map. The map
+// needs no pin, and the process no CAP_SYS_ADMIN. Keep m open while the Node replicates it. See [node.TargetOf].
+func TargetOf(m interface{ FD() int }) (string, error) { return node.TargetOf(m) }
+
+// Serve calls n.Run, and meanwhile serves the agent's HTTP endpoint at address, so that the commands
+// and the web page work. See [api.Serve] for who has access.
+func Serve(ctx context.Context, n *Node, address string, operators ...string) error {
+	return api.Serve(ctx, n, address, operators...)
+}
 
 // DefaultConfig returns the defaults. The caller adds Maps and Node.
 func DefaultConfig() Config { return node.DefaultConfig() }
@@ -67,16 +85,22 @@ const (
 // Types of MapOptions.
 type (
 	// Direction says which way changes of a map go.
+	// See [github.com/mapgossip/mapgossip/node/option.Direction].
 	Direction = node.Direction
 	// Events says which local changes of a map are replicated.
+	// See [github.com/mapgossip/mapgossip/node/option.Events].
 	Events = node.Events
 	// Evict says what happens when an LRU map evicts a key to make room.
+	// See [github.com/mapgossip/mapgossip/node/option.Evict].
 	Evict = node.Evict
 	// Deletes says which local deletes count for the cluster.
+	// See [github.com/mapgossip/mapgossip/node/option.Deletes].
 	Deletes = node.Deletes
 	// Apply says when entries of other members are written to this host's map.
+	// See [github.com/mapgossip/mapgossip/node/option.Apply].
 	Apply = node.Apply
 	// PerCPU says what the values that the CPUs have for one key mean.
+	// See [github.com/mapgossip/mapgossip/node/option.PerCPU].
 	PerCPU = node.PerCPU
 )
 
@@ -108,16 +132,22 @@ const (
 // What the methods of a Node return.
 type (
 	// Status is everything that a member knows of itself and of the others.
+	// See [github.com/mapgossip/mapgossip/node/status.Status].
 	Status = node.Status
 	// Member is one member of the cluster as this one sees it.
+	// See [github.com/mapgossip/mapgossip/node/status.Member].
 	Member = node.Member
 	// Missing says what the kernel map of a member lacks.
+	// See [github.com/mapgossip/mapgossip/node/status.Missing].
 	Missing = node.Missing
 	// Room says what the kernel map of a member can hold.
+	// See [github.com/mapgossip/mapgossip/node/status.Room].
 	Room = node.Room
 	// MapStatus is the state of one map.
+	// See [github.com/mapgossip/mapgossip/node/status.MapStatus].
 	MapStatus = node.MapStatus
 	// Counters are the counters of one map since the agent started.
+	// See [github.com/mapgossip/mapgossip/node/status.Counters].
 	Counters = node.Counters
 	// Entry is one key of a map as a member has it.
 	Entry = node.Entry
@@ -146,6 +176,7 @@ type (
 	// MemberKeys is what one member answered about the keys that members encrypt with.
 	MemberKeys = node.MemberKeys
 	// Role says whether this host carries the traffic of a map.
+	// See [github.com/mapgossip/mapgossip/node/status.Role].
 	Role = node.Role
 	// RoleReport says what a change of the role did.
 	RoleReport = node.RoleReport

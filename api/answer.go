@@ -107,7 +107,7 @@ type (
 	}
 	// Keyring is the value of --keyring.
 	Keyring struct {
-		File string `json:"file"` // empty: no encryption
+		File string `json:"file"` // empty: no encryption, or a program has passed the keys
 		Keys int    `json:"keys"` // in force
 	}
 )

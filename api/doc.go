@@ -4,7 +4,8 @@
 // and the client that the commands of mapgossip use. It decides nothing about
 // replication: it asks a node.Node.
 //
-// To ask an agent from a program, use Client. To change the server, start in server.go:
+// To ask an agent from a program, use Client. To answer for an embedded Node, use Serve.
+// To change the server, start in server.go:
 // Server.handler maps every path to the method that answers it. Those methods are in
 // handlers.go, the JSON types in answer.go.
 //

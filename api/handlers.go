@@ -124,7 +124,12 @@ func (s *Server) keys(w http.ResponseWriter, r *http.Request) {
 // that.
 func (s *Server) configuration(w http.ResponseWriter, r *http.Request) {
 	config := *s.config.Load()
-	if config.Keyring.File == "" {
+	encrypted := config.Keyring.File != ""
+	if s.nodeConfig != nil {
+		config.setNode(s.nodeConfig())
+		encrypted = config.Keyring.Keys > 0
+	}
+	if !encrypted {
 		answer(w, http.StatusOK, config)
 		return
 	}

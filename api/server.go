@@ -119,6 +119,9 @@ type Server struct {
 	load    *load
 	now     func() time.Time
 	ending  context.Context // done when Stop begins: streams end then
+
+	// nodeConfig completes config for Serve, whose caller reloads the Node without SetConfig. It may be nil.
+	nodeConfig func() node.Config
 }
 
 // NewServer returns a Server of n. From the moment leaving is closed, it says that the

@@ -21,8 +21,8 @@ import (
 
 // Open implements Kernel. A pin needs the right to read and write its file and,
 // before Linux 6.0 with kernel.unprivileged_bpf_disabled, CAP_BPF. Targets with
-// id: or name: need CAP_SYS_ADMIN. If the pin may only be read, Open succeeds
-// and Apply returns ErrFrozen.
+// id: or name: need CAP_SYS_ADMIN, but see TargetOf. If the pin may only be read,
+// Open succeeds and Apply returns ErrFrozen.
 //
 // Several maps can have the same name. The error then wraps ErrNotFound and
 // lists their IDs. An open Map counts as well: close it before its name: target
@@ -220,6 +220,11 @@ func (t Target) open(except uint32) (fd int, readOnly bool, err error) {
 
 func openID(id uint32) (int, error) {
 	fd, err := bpfMapByID(id)
+	if errors.Is(err, unix.EPERM) {
+		if fd, found := dupOwnMap(id); found {
+			return fd, nil
+		}
+	}
 	if errors.Is(err, unix.ENOENT) {
 		return -1, fmt.Errorf("%w: the kernel has no map with this ID (bpftool map list)", ErrNotFound)
 	}

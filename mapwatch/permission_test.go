@@ -69,7 +69,7 @@ func TestPinPathNeedsNoAdmin(t *testing.T) {
 		if elements(t, m) != 1 {
 			t.Errorf("%d elements, want 1", elements(t, m))
 		}
-		for _, target := range []string{"id:1", "name:flows"} {
+		for _, target := range []string{"id:4294967295", "name:flows"} {
 			_, err := h.Open(target)
 			if !errors.Is(err, mapwatch.ErrPermission) || !strings.Contains(err.Error(), "CAP_SYS_ADMIN") {
 				t.Errorf("open %s: error is %v, want ErrPermission that names CAP_SYS_ADMIN", target, err)

@@ -5,28 +5,37 @@ import (
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// The options of one map. The documentation of each field and value is at its definition:
-// go doc github.com/mapgossip/mapgossip/node/option.
+// The options of one map.
 type (
 	// MapConfig is one map to replicate, or a pattern that stands for several.
+	// See [github.com/mapgossip/mapgossip/node/option.MapConfig].
 	MapConfig = option.MapConfig
 	// MapOptions are the options of one map. The zero value has all defaults.
+	// See [github.com/mapgossip/mapgossip/node/option.MapOptions].
 	MapOptions = option.MapOptions
 	// Direction says which way changes of a map go.
+	// See [github.com/mapgossip/mapgossip/node/option.Direction].
 	Direction = option.Direction
 	// Events says which local changes of a map are replicated.
+	// See [github.com/mapgossip/mapgossip/node/option.Events].
 	Events = option.Events
 	// Evict says what happens when an LRU map evicts a key to make room.
+	// See [github.com/mapgossip/mapgossip/node/option.Evict].
 	Evict = option.Evict
 	// Deletes says which local deletes count for the cluster. The agent undoes the others.
+	// See [github.com/mapgossip/mapgossip/node/option.Deletes].
 	Deletes = option.Deletes
 	// Apply says when entries of other members are written to this host's map.
+	// See [github.com/mapgossip/mapgossip/node/option.Apply].
 	Apply = option.Apply
 	// PerCPU says what the values of the CPUs are in a per-CPU map.
+	// See [github.com/mapgossip/mapgossip/node/option.PerCPU].
 	PerCPU = option.PerCPU
 	// Option describes an option of a map.
+	// See [github.com/mapgossip/mapgossip/node/option.Option].
 	Option = option.Option
 	// Fault is one fault of a Config, and says where it is.
+	// See [github.com/mapgossip/mapgossip/node/option.Fault].
 	Fault = option.Fault
 )
 
@@ -63,25 +72,33 @@ func Options() []Option { return option.Options() }
 // is also NAME=VALUE,VALUE. Config.Validate checks the values.
 func ParseMap(text string) (MapConfig, error) { return option.ParseMap(text) }
 
-// The state of a member. The JSON names are a contract. The documentation of each field is at its definition:
-// go doc github.com/mapgossip/mapgossip/node/status.
+// The state of a member. The JSON names are a contract.
 type (
 	// Status is the state of this member and its view of the cluster.
+	// See [github.com/mapgossip/mapgossip/node/status.Status].
 	Status = status.Status
 	// Member is one member of the cluster as this one sees it.
+	// See [github.com/mapgossip/mapgossip/node/status.Member].
 	Member = status.Member
 	// Room says what the kernel map of one member can hold.
+	// See [github.com/mapgossip/mapgossip/node/status.Room].
 	Room = status.Room
 	// Missing counts the entries that a kernel map of one member should hold and does not.
+	// See [github.com/mapgossip/mapgossip/node/status.Missing].
 	Missing = status.Missing
 	// Unbacked is a map that a member uses, and that no other member could take over.
+	// See [github.com/mapgossip/mapgossip/node/status.Unbacked].
 	Unbacked = status.Unbacked
 	// Way is what is wrong between this member and another one.
+	// See [github.com/mapgossip/mapgossip/node/status.Way].
 	Way = status.Way
 	// MapStatus is the state of one map on this member.
+	// See [github.com/mapgossip/mapgossip/node/status.MapStatus].
 	MapStatus = status.MapStatus
 	// Counters of one map since the agent started. They never decrease.
+	// See [github.com/mapgossip/mapgossip/node/status.Counters].
 	Counters = status.Counters
 	// Role says what this host does with a map that has ApplyTakeover.
+	// See [github.com/mapgossip/mapgossip/node/status.Role].
 	Role = status.Role
 )

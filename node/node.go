@@ -51,6 +51,7 @@ const (
 // It answers what programs and people ask, and passes on what they order. Its parts do the work.
 type Node struct {
 	config  Config
+	given   atomic.Pointer[Config] // given is what the method Config returns.
 	log     *slog.Logger
 	kernel  mapwatch.Kernel
 	cluster *gossip.Cluster
@@ -95,6 +96,7 @@ func New(config Config) (_ *Node, err error) {
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
+	given := config.clone()
 	here, elsewhere := option.InForce(config.Maps, config.Node)
 	config.Maps = here.Configs()
 	if config.Now == nil {
@@ -102,6 +104,7 @@ func New(config Config) (_ *Node, err error) {
 	}
 	n := &Node{config: config, log: config.Logger, kernel: config.Kernel,
 		closed: make(chan struct{}), stuck: make(chan struct{}), giving: make(chan struct{}, 1)}
+	n.given.Store(given)
 	if n.log == nil {
 		n.log = slog.New(slog.DiscardHandler)
 	}

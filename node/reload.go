@@ -49,6 +49,7 @@ func (n *Node) Reload(ctx context.Context, c Config) error {
 		// The scans that follow outlast this call, and end with the event loop.
 		if refused = n.binder.reload(context.WithoutCancel(ctx), c, here); refused == nil {
 			n.maps.elsewhere = elsewhere
+			n.recordReload(c)
 		}
 		return true
 	}); err != nil {

@@ -142,7 +142,7 @@ func TestArrows(t *testing.T) {
 				}
 			}
 		}
-		if path == "" && !slices.Equal(fields[1:], []string{module + "/api", module + "/internal/config", module + "/node"}) {
+		if path == "" && !slices.Equal(fields[1:], []string{"context", module + "/api", module + "/internal/config", module + "/node"}) {
 			t.Errorf("the root package imports %s: it only hands on node, api and config", fields[1:])
 		}
 		if path == "crdt" {

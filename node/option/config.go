@@ -10,7 +10,7 @@ import (
 // MapConfig is one map to replicate, or a pattern that stands for several.
 type MapConfig struct {
 	Name   string // the same on all members; of no meaning for a pattern: each map is named by the last element of its path
-	Target string // on this host: a pin path, id:N, name:NAME or a pattern such as /sys/fs/bpf/lb/*, also for later maps
+	Target string // on this host: a pin path, id:N, name:NAME or a pattern such as /sys/fs/bpf/lb/*, also for later maps; see also mapgossip.TargetOf
 	MapOptions
 }
 
@@ -128,7 +128,7 @@ type MapOptions struct {
 
 	// Fields are the parts of key and value that do not mean the same on every host, one a
 	// line, such as "value.last_seen: time". They must be the same on all members. See
-	// schema.ParseFields.
+	// docs/maps.md.
 	Fields string
 	// Types is an object file (ELF, compiled with -g) with the types that Fields name members
 	// of. Empty: the map's own types, which take CAP_SYS_ADMIN or, since Linux 5.13, CAP_BPF and
