@@ -60,11 +60,11 @@ const (
 // MapOptions are the options of one map. The zero value means both, all, local, all and now,
 // and that nothing is refreshed or expires.
 type MapOptions struct {
-	Direction Direction
-	Events    Events
-	Evict     Evict // for BPF_MAP_TYPE_LRU_HASH only
-	Deletes   Deletes
-	Apply     Apply
+	Direction Direction // Direction says whether this member sends changes, receives them, or both.
+	Events    Events    // Events selects the local changes that are replicated.
+	Evict     Evict     // Evict says whether an eviction from an LRU map deletes the key on all members.
+	Deletes   Deletes   // Deletes selects the local deletes that count; the agent undoes the others.
+	Apply     Apply     // Apply says whether remote entries are written at once, or at a takeover.
 
 	// IdleTimeout is the longest time for which the program keeps an idle connection. It implies DeletesNewest, Refresh
 	// if Fields can show a use, and Timer if a bpf_timer deletes its element. Entries whose owner is gone expire when no

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"strings"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"github.com/mapgossip/mapgossip"
+	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -52,8 +54,8 @@ func startExample(t *testing.T, program, name, key, seed string) example {
 	check(t, err)
 	free.Close()
 	e := example{process: unprivileged(t, program), socket: filepath.Join(dir, "http.sock"), addr: free.Addr().String()}
-	config := fmt.Sprintf("node: %s\nbind: %s\njoin: [%s]\nkeyring: %s/keyring\nstate-dir: %[4]s/state\n", name, e.addr, seed, dir)
-	for file, text := range map[string]string{"mapgossip.yaml": config, "keyring": key} {
+	settings := fmt.Sprintf("node: %s\nbind: %s\njoin: [%s]\nkeyring: %s/keyring\nstate-dir: %[4]s/state\n", name, e.addr, seed, dir)
+	for file, text := range map[string]string{"mapgossip.yaml": settings, "keyring": key} {
 		check(t, os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600))
 		check(t, os.Chown(filepath.Join(dir, file), nobody, nobody))
 	}
@@ -68,15 +70,32 @@ func startExample(t *testing.T, program, name, key, seed string) example {
 	if !strings.HasSuffix(string(logged), " ready\n") {
 		t.Fatalf("%s: %s", name, logged)
 	}
-	status, err := mapgossip.Client{At: []mapgossip.Endpoint{{Network: "unix", Address: e.socket}}}.Status(t.Context())
+	client := mapgossip.Client{At: []mapgossip.Endpoint{{Network: "unix", Address: e.socket}}}
+	status, err := client.Status(t.Context())
 	check(t, err)
 	if !status.Value.Encrypted {
 		t.Errorf("%s ignores its keyring", name)
 	}
+	wantAgentsConfig(t, client, dir, status.Value.Maps[0].Target)
 	e.flows, err = ebpf.NewMapFromID(ebpf.MapID(status.Value.Maps[0].ID))
 	check(t, err)
 	t.Cleanup(func() { e.flows.Close() })
 	return e
+}
+
+// wantAgentsConfig compares /v1/config with the answer of an agent that has the same settings.
+func wantAgentsConfig(t *testing.T, client mapgossip.Client, dir, target string) {
+	t.Helper()
+	options, err := config.Load([]string{"--config", filepath.Join(dir, "mapgossip.yaml"), "--map", "flows=" + target, "--http", "unix:http.sock", "--operator", "root"}, nil)
+	check(t, err)
+	want := config.Describe(options)
+	want.File, want.LogLevel, want.LogFormat, want.Keyring.File = "", "", "", "" // Only the agent has these settings.
+	want.Keyring.Keys, want.MapFields, want.MapTypes = 1, nil, nil
+	got, err := client.Config(t.Context())
+	check(t, err)
+	if !reflect.DeepEqual(got.Value, want) {
+		t.Errorf("/v1/config:\n got %+v\nwant %+v", got.Value, want)
+	}
 }
 
 // TestPageExample runs the program of docs/embedding.md as two members, and operates them with the real commands.
