@@ -48,6 +48,8 @@ type stateDir struct {
 	identity []byte   // what it knew of the cluster's identity
 	replays  bool     // a pinned capture has records from before this run
 
+	behind map[string]reconcile.Behind // behind has the maps that were ahead of their saved state at the start.
+
 	synced   time.Time // when the last sync was due
 	tried    time.Time // when the last snapshot began
 	applying bool      // the kernel may not have every entry that save has written
@@ -170,12 +172,12 @@ func (d *stateDir) broken() string {
 // inUse reports whether there is a state directory.
 func (d *stateDir) inUse() bool { return d.dir != nil }
 
-// close closes the directory. The event loop has ended.
-func (d *stateDir) close() error {
+// close closes the directory, and waits for its disk until the deadline. The event loop has ended.
+func (d *stateDir) close(deadline time.Time) error {
 	if d.dir == nil {
 		return nil
 	}
-	return d.dir.Close()
+	return d.dir.Close(deadline)
 }
 
 // unmet reports whether the earlier run knew more members than are living, and these may still be restarting.
@@ -307,7 +309,7 @@ func (d *stateDir) open(config Config, with restorer) error {
 		}
 	}
 	with.expect(kept.Maps)
-	d.omitOutdated(kept.Maps)
+	d.reviseOutdated(kept.Maps)
 	for b := range d.maps.stores() {
 		if was, ok := kept.Maps[b.Name]; ok {
 			entries, known := kept.entriesOf(b.Name)
@@ -348,6 +350,9 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 		return nil
 	}
 	b.state.BeginRestore(same, was.Progress.Floor, b.translation().WrittenEarlier()...)
+	if behind, is := d.behind[b.Name]; is {
+		b.state.Found.RestoreBehind(behind)
+	}
 	b.entries, b.since = *was.Entries, was.Since
 	highest, misfits := crdt.Timestamp{}, 0
 	for e := range saved.Entries(b.entries) {

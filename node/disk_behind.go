@@ -2,12 +2,11 @@ package node
 
 import (
 	"encoding/json"
-	"strings"
 
-	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/disk"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node/reconcile"
 	"github.com/mapgossip/mapgossip/node/state"
 )
 
@@ -57,29 +56,26 @@ func (d *stateDir) recallRoles(kept *stateMeta) {
 	}
 }
 
-// omitOutdated removes from a state that is behind what must not be restored.
-//
-// A kernel map that has stayed is newer than its saved entries, by changes of unknown age, so it starts
-// as without a state directory. A new kernel map, or one on standby, cannot replace the entries. They
-// keep their versions, as after a power cut, and no difference counts as a program's change.
-func (d *stateDir) omitOutdated(saved map[string]mapMeta) {
-	if d.dir.Behind() == "" {
+// reviseOutdated corrects what a state that is behind says about the kernel maps that have stayed.
+// The entries keep their versions, see reconcile.Behind.
+func (d *stateDir) reviseOutdated(saved map[string]mapMeta) {
+	if !d.dir.OpenedBehind() {
 		return
 	}
-	for name, was := range saved {
-		b := d.maps.byName[name]
-		if b == nil || strings.HasSuffix(name, option.CountsSuffix) {
+	d.behind = make(map[string]reconcile.Behind)
+	for _, b := range d.maps.all {
+		was, known := saved[b.Name]
+		if !known || b.kernel == nil || was.ID != b.shape.ID || was.Boot != "" && was.Boot != d.boot() {
 			continue
 		}
-		stayed := b.kernel != nil && was.ID == b.shape.ID && (was.Boot == "" || was.Boot == d.boot())
-		onStandby := was.Standby != (crdt.Timestamp{}) && d.maps.role(b.MapConfig) == RoleStandby
-		if stayed && (!onStandby || b.counts != nil) {
-			d.log.Warn("the saved entries of a map are left out, because the disk had not kept up: the map starts as without a state directory", "map", name)
-			delete(saved, name)
-			delete(saved, name+option.CountsSuffix)
-			continue
+		d.log.Warn("the saved state may be behind the map: where the two differ, later entries of other members win", "map", b.Name)
+		tookOver := was.Boot == "" && b.Apply == ApplyTakeover && d.maps.role(b.MapConfig) == RoleActive
+		if tookOver {
+			was.Boot = d.boot()
 		}
-		was.Boot = ""
-		saved[name] = was
+		was.EvictedNone = false
+		saved[b.Name] = was
+		delete(saved, b.Name+option.CountsSuffix) // Old totals would set the kernel's counters back.
+		d.behind[b.Name] = reconcile.Behind{Progress: was.Progress, Now: d.clock.time().UnixNano(), TookOver: tookOver}
 	}
 }

@@ -167,3 +167,153 @@ func TestBadDiskAndNewMap(t *testing.T) {
 		}
 	})
 }
+
+// TestStallKeepsSavedVersions: a returning member undoes nothing that the last host had saved before its disk stalled.
+func TestStallKeepsSavedVersions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, lan)
+		a, b := r.startLasting(0), r.startLasting(1)
+		pass(3 * time.Second)
+		a.write(t, 1, 1)
+		a.write(t, 2, 1)
+		pass(3 * time.Second)
+		a.down(false)
+		b.write(t, 1, 2)
+		if err := b.m.Remove(number(2), 0); err != nil {
+			t.Fatal(err)
+		}
+		pass(8 * time.Second)
+		b.disk.Stall()
+		b.write(t, 3, 1)
+		pass(time.Second)
+		b.down(true)
+		b.disk.Resume()
+		b.up()
+		pass(8 * time.Second)
+		a.up()
+		r.converge(t, time.Minute)
+		a.wantElement(t, 1, 2)
+		a.wantElement(t, 3, 1)
+		if _, found := a.m.Get(number(2)); found {
+			t.Error("the deleted key is back")
+		}
+	})
+}
+
+// TestStallKeepsLaterChanges: changes without an agent survive, unless another host has changed the same key.
+// The long stall lets the cluster's floor pass the saved state.
+func TestStallKeepsLaterChanges(t *testing.T) {
+	for _, stall := range []time.Duration{time.Second, 5 * time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1, lan)
+			a, b := r.startLasting(0), r.startLasting(1)
+			pass(3 * time.Second)
+			for key := 1; key <= 4; key++ {
+				a.write(t, key, 1)
+			}
+			pass(3 * time.Minute)
+			b.disk.Stall()
+			a.write(t, 3, 2)
+			a.write(t, 5, 2)
+			err := a.m.Remove(number(4), 0)
+			pass(stall)
+			b.down(true)
+			b.disk.Resume()
+			b.write(t, 1, 3)
+			b.write(t, 6, 3)
+			a.write(t, 3, 3)
+			a.write(t, 4, 3)
+			if err := errors.Join(err, b.m.Remove(number(2), 0), a.m.Remove(number(5), 0)); err != nil {
+				t.Fatal(err)
+			}
+			pass(time.Second)
+			b.up()
+			r.converge(t, time.Minute)
+			for _, key := range []int{1, 3, 4, 6} {
+				a.wantElement(t, key, 3)
+			}
+			if content := a.m.Content(); len(content) != 4 {
+				t.Errorf("after a stall of %v the map has %x, want neither key 2 nor key 5", stall, content)
+			}
+		})
+	}
+}
+
+// TestStallDuringTakeover: the entries that a standby had saved do not overwrite what its program has written since.
+func TestStallDuringTakeover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, lan)
+		a, b := r.startLasting(0), r.prepareLasting(1)
+		b.config.Maps[0].Apply = ApplyTakeover
+		b.up()
+		a.write(t, 1, 1)
+		pass(7 * time.Second)
+		a.down(true)
+		b.disk.Stall()
+		if _, err := b.SetRole(t.Context(), RoleActive); err != nil {
+			t.Error(err)
+		}
+		b.write(t, 1, 2)
+		pass(time.Second)
+		b.down(true)
+		b.disk.Resume()
+		b.up()
+		a.up()
+		r.converge(t, time.Minute)
+		a.wantElement(t, 1, 2)
+	})
+}
+
+func TestStopOutlastsAStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newRig(t, 1, lan).startLasting(0)
+		pass(3 * time.Second)
+		a.disk.Stall()
+		a.write(t, 1, 1)
+		pass(time.Second)
+		time.AfterFunc(7*time.Second, a.disk.Resume)
+		a.down(false)
+		if a.disk.Mount().ReadMark() != "" {
+			t.Error("the agent has stopped with a state that is behind")
+		}
+		a.disk.Resume()
+	})
+}
+
+// TestUnwritableStateNeedsNoMark: an agent that could not set the mark rolls nothing back.
+func TestUnwritableStateNeedsNoMark(t *testing.T) {
+	eachDiskFault(t, func(t *testing.T, r *rig, spoil, repair func(*fakefs.Disk)) {
+		a, b := r.startLasting(0), r.startLasting(1)
+		a.write(t, 1, 1)
+		pass(7 * time.Second)
+		spoil(b.disk)
+		defer repair(b.disk)
+		a.write(t, 1, 2)
+		pass(time.Second)
+		b.down(true)
+		if err := b.disk.Mount().SetMark(""); err != nil {
+			t.Fatal(err)
+		}
+		a.write(t, 1, 3)
+		pass(time.Second)
+		b.up()
+		pass(15 * time.Second)
+		a.wantElement(t, 1, 3)
+	})
+}
+
+func TestStallKeepsCounts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, lan)
+		a, b := r.prepareCounting(0, mapwatch.TypeArray), r.prepareCounting(1, mapwatch.TypeArray)
+		a.up()
+		b.up()
+		for _, step := range []func(){func() {}, func() { b.disk.Stall() }, func() { b.down(true); b.disk.Resume() }, b.up} {
+			step()
+			a.count(t, 1)
+			b.count(t, 1)
+			pass(15 * time.Second)
+		}
+		wantCounted(t, []*lasting{a, b}, 1, counted(8, 8*1500, 0))
+	})
+}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,6 +40,7 @@ const (
 	lookupLimit  = 1024                  // keys of a map looked up in one iteration
 	retryLeast   = 256                   // refused writes of a map tried again in each tick, even if it seems to have no room
 	minRetention = 30 * time.Second      // a quiet key is remembered at least this long, see reconcile.Map.Forget
+	diskTimeout  = 8 * time.Second       // A stop waits for a stalled disk until this long after its beginning.
 	leaveTimeout = 7 * time.Second       // to send the last changes and leave; closing must fit into the limit of loop.Loop.Guard, too, and takes a second for the hooks alone
 	flushTimeout = 3 * time.Second       // of these, to read the kernel's last changes
 	refusedLeave = 2 * time.Second       // to leave a cluster that refuses this member
@@ -123,7 +125,7 @@ func New(config Config) (_ *Node, err error) {
 	n.assemble(here, elsewhere, hlc, random)
 	defer func() {
 		if err != nil {
-			n.close()
+			n.close(time.Now())
 		}
 	}()
 	for _, f := range n.features() {
@@ -208,7 +210,8 @@ func (n *Node) Run(ctx context.Context) error {
 }
 
 func (n *Node) run(ctx context.Context) error {
-	defer n.close()
+	var stopBegan time.Time
+	defer func() { _ = n.close(cmp.Or(stopBegan, time.Now())) }()
 	running, stop := context.WithCancelCause(context.Background())
 	var group sync.WaitGroup
 	group.Go(func() { n.replicator.run(running) })
@@ -223,6 +226,7 @@ func (n *Node) run(ctx context.Context) error {
 
 	select {
 	case <-ctx.Done():
+		stopBegan = time.Now()
 		n.leave()
 		stop(nil)
 	case err := <-n.capture.refused:
@@ -294,7 +298,7 @@ func (n *Node) Close() error {
 	default:
 	}
 	closed := make(chan error, 1)
-	go func() { closed <- n.close() }()
+	go func() { closed <- n.close(time.Now()) }()
 	select {
 	case err := <-closed:
 		return err
@@ -303,7 +307,8 @@ func (n *Node) Close() error {
 	}
 }
 
-func (n *Node) close() error {
+// close ends a stop that began at the given time.
+func (n *Node) close(began time.Time) error {
 	if !n.closing.CompareAndSwap(false, true) {
 		<-n.closed
 		return nil
@@ -322,7 +327,7 @@ func (n *Node) close() error {
 	if n.cluster != nil { // nil: New failed
 		n.disk.appendMeta()
 	}
-	errs = append(errs, n.disk.close())
+	errs = append(errs, n.disk.close(began.Add(diskTimeout)))
 	for _, b := range n.maps.all {
 		for _, m := range []hostmap.Map{b.kernel, b.next} {
 			if m != nil {

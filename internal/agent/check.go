@@ -16,6 +16,7 @@ import (
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/disk"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -161,7 +162,9 @@ func check(ctx context.Context, o config.Options, capabilities string, envWarnin
 	if c.StateDir != "" {
 		if slices.ContainsFunc(agents, func(r runningAgent) bool { return r.locks(c.StateDir) }) {
 			row("state", c.StateDir+": "+had)
-		} else if err := node.CheckStateDir(c.StateDir); err != nil {
+		} else if err := node.CheckStateDir(c.StateDir); err != nil && disk.Tolerates(err, c.StateDir, c.Cluster, c.Node) {
+			warn("state", c.StateDir+": warning: cannot be written, so the agent would run but not be healthy: repair the disk or the directory")
+		} else if err != nil {
 			faults = append(faults, err)
 		} else {
 			row("state", c.StateDir+": can be used")

@@ -10,8 +10,8 @@
 // differences for new changes of programs, and roll the cluster back. So Flush sets a [Mark]
 // outside the disk before it returns. Start reading at [Open] and [Writer.Flush].
 //
-// HAZARD: there is no place for the Mark, and the agent restarts while its state is behind. The
-// next run then gives new versions to old values; the log says to empty the directory first.
+// HAZARD: there is no place for the Mark, the agent stops while its state is behind, and the disk
+// works at the next start. That run gives new versions to old values; [Writer.Err] warns beforehand.
 //
 // HAZARD: the disk is unmounted, and the state is rewritten into the empty mount point. If the disk
 // returns while no agent runs, its state is an old backup without a Mark.

@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -71,16 +72,26 @@ func (m linkMark) SetMark(text string) error {
 	if text == "" {
 		return m.remove()
 	}
-	err := errors.New("no BPF file system is mounted")
+	var first error
 	for _, path := range m {
-		// Symlink fails if one of these two calls was needed and has failed.
-		_ = os.Mkdir(filepath.Dir(path), 0o700)
-		_ = os.Remove(path + "_new")
-		if err = os.Symlink(text, path+"_new"); err == nil {
-			return os.Rename(path+"_new", path)
+		err := replaceLink(path, text)
+		if err == nil {
+			return nil
 		}
+		first = cmp.Or(first, err)
 	}
-	return err
+	return cmp.Or(first, errors.New("no BPF file system is mounted"))
+}
+
+func replaceLink(path, text string) error {
+	if err := os.Mkdir(filepath.Dir(path), 0o700); err != nil && !errors.Is(err, os.ErrExist) {
+		return err
+	}
+	_ = os.Remove(path + "_new") // Symlink fails if this call was needed and has failed.
+	if err := unix.Symlink(text, path+"_new"); err != nil {
+		return fmt.Errorf("create a link in %s: %w", filepath.Dir(path), err)
+	}
+	return os.Rename(path+"_new", path)
 }
 
 func (m linkMark) remove() (err error) {

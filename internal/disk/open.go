@@ -62,6 +62,7 @@ func Open(c Config) (*Writer, *state.Saved, error) {
 		}
 		stalled = stalled || errors.Is(read.err, errStalled)
 	}
+	w.behind = w.broken != nil
 	if stalled {
 		w.work.Go(func() { calls.Wait(); close(w.opened) })
 	} else {
@@ -73,7 +74,11 @@ func Open(c Config) (*Writer, *state.Saved, error) {
 // Opened is closed once every call that Open made to the disk has returned.
 func (w *Writer) Opened() <-chan struct{} { return w.opened }
 
-// Behind returns the text of the Mark, or "" if the state is not behind.
+// OpenedBehind reports whether the state that Open returned may be behind: the Mark was set, or the
+// directory was unwritable. The earlier run may have been unable to write either.
+func (w *Writer) OpenedBehind() bool { return w.behind }
+
+// Behind returns the text of the Mark, or "" if the Mark is not set.
 func (w *Writer) Behind() string { return w.note }
 
 // read reads a directory that could not be opened for writing.
@@ -104,6 +109,16 @@ func Check(path string) error {
 		}
 		return result{err: err}
 	}).err
+}
+
+// Tolerates reports whether a member starts although Check has returned fault for its directory.
+func Tolerates(fault error, path, cluster, member string) bool {
+	if errors.Is(fault, state.ErrLocked) {
+		return false
+	}
+	c := Config{Path: path, Identity: state.Identity{Node: member, Cluster: cluster}, Log: slog.New(slog.DiscardHandler), Check: func([]byte) error { return nil }}
+	read := attempt(new(sync.WaitGroup), state.OS(path), c.read)
+	return !errors.Is(read.err, state.ErrLaterVersion) && (!read.foreign || errors.Is(fault, errStalled))
 }
 
 // result is the outcome of an attempt.

@@ -15,7 +15,6 @@ const (
 	writeWait  = 250 * time.Millisecond // Flush waits until the oldest unwritten record has this age.
 	writeStall = time.Second            // Err reports a write that takes this long.
 	syncStall  = 10 * time.Second       // Err reports an fsync that takes this long.
-	closeWait  = 5 * time.Second        // Close waits this long for the last fsync.
 
 	batchBytes = 256 << 10 // Append flushes at this size of keys and values.
 	queueBytes = 32 << 20  // The queue is discarded above this size.
@@ -38,6 +37,7 @@ type Writer struct {
 	opened chan struct{}
 	work   sync.WaitGroup // work counts the goroutines that call the disk.
 	unread bool           // unread means that this run could not read the state. After Open, only reopen uses it.
+	behind bool           // behind is the result of OpenedBehind.
 
 	next     *Batch
 	timer    *time.Timer
@@ -48,6 +48,7 @@ type Writer struct {
 	dir         *state.Dir // dir is nil while records are discarded.
 	retired     *state.Dir // retired has missed records. It only holds the lock, until reopen.
 	broken      error      // broken says why only a snapshot can complete the state.
+	unmarked    error      // unmarked says why the Mark of a state that is behind is not set.
 	due         bool       // due is dir.Due after the last write.
 	queue       []*Batch   // The first Batch is being written.
 	queuedBytes int
@@ -173,23 +174,32 @@ func (w *Writer) setMark(note string) {
 		return
 	}
 	w.note = note
+	var unmarked error
 	switch err := w.config.Mark.SetMark(note); {
 	case err == nil:
 	case note == "":
-		w.config.Log.Warn("cannot remove the mark of a state that has caught up: remove it, or the next start ignores saved entries", "error", err)
+		w.config.Log.Warn("cannot remove the mark of a state that has caught up: remove it, or the next start takes the state for outdated", "error", err)
 	default:
-		w.config.Log.Warn("cannot mark the state as behind: if the agent stops while it is not healthy, empty the state directory before the next start", "error", err)
+		unmarked = fmt.Errorf("cannot mark the state as behind: %w; let the agent write the directory mapgossip in the BPF file system, or do not stop the agent before it is healthy", err)
+		w.config.Log.Warn("a later start could trust an outdated state", "error", unmarked)
 	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.unmarked = unmarked
 }
 
 // Err returns why the state is not kept at present, or nil.
 func (w *Writer) Err() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	err := w.broken
 	if len(w.queue) > 0 && time.Since(w.queue[0].queued) >= writeStall || !w.syncBegan.IsZero() && time.Since(w.syncBegan) >= syncStall {
-		return unusable(errStalled)
+		err = unusable(errStalled)
 	}
-	return w.broken
+	if err != nil && w.unmarked != nil {
+		return fmt.Errorf("%w; %w", err, w.unmarked)
+	}
+	return err
 }
 
 // Maintain removes the Mark of a state that has caught up, and logs when a fault begins or ends.
@@ -233,15 +243,10 @@ func (w *Writer) Sync() {
 	})
 }
 
-// Close posts the last records, syncs them and releases the directory. If the disk stalls, Close
-// returns an error, and the directory stays locked until the disk answers.
-func (w *Writer) Close() error {
-	last := w.next
+// Close posts the last records, syncs them and releases the directory. If the disk stalls beyond the
+// deadline, Close returns an error, and the directory stays locked until the disk answers.
+func (w *Writer) Close(deadline time.Time) error {
 	w.Post()
-	limit := closeWait
-	if !w.await(last.done, writeStall) || errors.Is(w.Err(), errStalled) {
-		limit = writeWait
-	}
 	var err error
 	closed := make(chan struct{})
 	go func() {
@@ -250,7 +255,7 @@ func (w *Writer) Close() error {
 		err = w.release()
 	}()
 	defer w.Maintain()
-	if !w.await(closed, limit) {
+	if !w.await(closed, max(time.Until(deadline), writeWait)) {
 		return fmt.Errorf("close state: %w", errStalled)
 	}
 	return err

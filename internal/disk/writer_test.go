@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -136,7 +137,7 @@ func TestStalledSync(t *testing.T) {
 		r.Sync()
 		time.Sleep(syncStall)
 		r.save(1)
-		if !errors.Is(r.Err(), errStalled) || !errors.Is(r.Close(), errStalled) || r.Behind() != "" {
+		if !errors.Is(r.Err(), errStalled) || !errors.Is(r.Close(time.Now()), errStalled) || r.Behind() != "" {
 			t.Errorf("error %v, mark %q; want a stall without a mark", r.Err(), r.Behind())
 		}
 	})
@@ -214,6 +215,41 @@ func TestLinkMark(t *testing.T) {
 	}
 }
 
+func TestErrNamesAFailedMark(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.config.Mark = linkMark{filepath.Join(t.TempDir(), "missing/mapgossip/mark")}
+		r.disk.Stall()
+		r.save(1)
+		time.Sleep(writeStall)
+		if err := r.Err(); !errors.Is(err, errStalled) || !strings.Contains(err.Error(), "cannot mark the state as behind: mkdir") {
+			t.Errorf("got %v", err)
+		}
+		r.disk.Resume()
+		r.want(2)
+	})
+}
+
+func TestTolerates(t *testing.T) {
+	path := t.TempDir()
+	dir, _, err := state.Open(state.OS(path), state.Identity{Node: "a", Cluster: "c"}, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir.Meta([]byte("meta"))
+	if err := dir.Close(); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		fault  error
+		member string
+		want   bool
+	}{{syscall.EROFS, "a", true}, {syscall.EROFS, "b", false}, {errStalled, "b", true}, {state.ErrLocked, "a", false}} {
+		if got := Tolerates(c.fault, path, "c", c.member); got != c.want {
+			t.Errorf("%v, member %s: got %t", c.fault, c.member, got)
+		}
+	}
+}
+
 // BenchmarkFlush reports what a Writer costs in relation to direct calls of state.Dir.
 func BenchmarkFlush(b *testing.B) {
 	for name, entries := range map[string]int{"one": 1, "many": 512} {
@@ -224,7 +260,7 @@ func BenchmarkFlush(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			defer w.Close()
+			defer w.Close(time.Now().Add(time.Hour))
 			measure := func(add func(string, crdt.Entry, state.Standing), flush func()) time.Duration {
 				began := time.Now()
 				for range entries {

@@ -43,6 +43,8 @@ type restored struct {
 
 	staleValues, staleDeletes bool // differences of this kind are older than their entries, see reload.go
 
+	behind *Behind // behind is nil if the state is complete.
+
 	began   int64                       // boot: when this run began, see replay.go
 	written map[crdt.Slot][]fingerprint // by replayed key: unsettledKey.written; nil: there is no replay
 }
@@ -115,6 +117,12 @@ func (m *Map) BeginRestore(same bool, floor int64, moved ...func(dst, value []by
 func (m *Map) Restore(e crdt.Entry, s Standing) error {
 	if m.totals != nil {
 		return m.totals.restore(e)
+	}
+	if b := m.restored.behind; b != nil {
+		if b.wouldExpire(e, &m.options) {
+			return nil
+		}
+		s.Waiting = s.Waiting && !b.TookOver
 	}
 	slot, won, err := m.Store.Merge(e)
 	if err != nil || !won {

@@ -156,7 +156,7 @@ func (m *Map) scanned(kernel Content, slot crdt.Slot, known, importing bool) fac
 	k := facts{holds: holdsUnknown}
 	unknownAge := importing && !m.restored.stayed()
 	if !known {
-		if k.fate = m.fate(kernel, slot, false); unknownAge || k.fate != FateSpread {
+		if k.fate = m.fate(kernel, slot, false); unknownAge || importing && m.restored.isBehind() || k.fate != FateSpread {
 			k.holds = holdsChange
 		}
 		return k
@@ -260,6 +260,7 @@ func (m *Map) missing(slot crdt.Slot, began int64) bool {
 func (m *Map) unsettleScanned(key []byte, kernel Content, at, now int64) *unsettledKey {
 	u := m.Unsettled.add(key, now)
 	u.scan = max(u.scan, scanDiffers)
+	m.Found.noteUndated(key, u, kernel)
 	if !m.Standby.Vouches() {
 		slot, known := m.Store.Find(key)
 		u.told[onStandby] = u.told[onStandby] || !kernel.Present || known && m.keys.waits(slot)

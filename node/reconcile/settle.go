@@ -327,7 +327,7 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 			made = max(made, packet)
 		}
 	}
-	v := m.Stamps.ofChange(*u.lookup, made, after)
+	v := m.Found.backdate(key, u, m.Stamps.ofChange(*u.lookup, made, after))
 	if !u.lookup.Present {
 		v = m.Remnants.deleting(key, v)
 	} else if known {

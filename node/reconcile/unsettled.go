@@ -31,6 +31,7 @@ type unsettledKey struct {
 	scheduled    bool      // the key is in Unsettled.lookups
 	parked       bool      // The key only waits in Endings, and has no lookup scheduled.
 	scanned      *scanRead // what a scan read there then; nil once a record or a write followed
+	undated      *undated  // undated is set if the key differs from a saved state that is behind.
 	scan         scanResult
 	older        *Content // what the kernel may still hold although it is older than the entry; nil: nothing
 

@@ -21,7 +21,8 @@ import (
 type chaosHistory struct {
 	writes []chaosWrite
 	keys   map[string]*chaosKey
-	moved  uint // the hosts whose wall clocks moved against the monotonic ones, a bit each
+	behind map[string]int64 // behind says when each member last started with a state that may be behind.
+	moved  uint             // the hosts whose wall clocks moved against the monotonic ones, a bit each
 }
 
 type chaosWrite struct {
@@ -63,7 +64,7 @@ type chaosKey struct {
 	best       *crdt.Entry           // the greatest that any store held and that is not lost
 	collected  *crdt.Version         // of the newest tombstone that was collected everywhere
 	collectors uint                  // the hosts whose stores had it, a bit each
-	tombstones map[crdt.Version]bool // all that were seen
+	tombstones map[crdt.Version]bool // all that were seen; the value is false for a backdated one
 }
 
 // after is the version of the first tombstone after v; nil if none was seen.
@@ -76,7 +77,9 @@ func (k *chaosKey) after(v crdt.Version) (first *crdt.Version) {
 	return first
 }
 
-func newChaosHistory() *chaosHistory { return &chaosHistory{keys: make(map[string]*chaosKey)} }
+func newChaosHistory() *chaosHistory {
+	return &chaosHistory{keys: make(map[string]*chaosKey), behind: make(map[string]int64)}
+}
 
 func (y *chaosHistory) key(key string) *chaosKey {
 	k := y.keys[key]
@@ -142,6 +145,9 @@ func (y *chaosHistory) observe(host int, e crdt.Entry, horizon int64, doubtful b
 			return err
 		}
 	}
+	if y.backdated(e) {
+		return nil
+	}
 	w, err := y.of(e)
 	if err != nil {
 		return err
@@ -181,6 +187,8 @@ func (y *chaosHistory) observe(host int, e crdt.Entry, horizon int64, doubtful b
 	}
 	if k.collected != nil && e.Version.Compare(*k.collected) <= 0 {
 		switch knew := k.collectors>>host&1 == 1; {
+		case knew && k.collected.Time.Wall < y.behind[chaosID(host)]:
+			return nil // The disk has missed the delete. The other hosts must still refuse the entry.
 		case knew && !e.Deleted && had&k.collectors != 0 && !doubtful: // a tombstone may be back from a disk
 			return fmt.Errorf("returned: %s, version %v, is there again; a delete of %v was forgotten", *w, e.Version.Time, k.collected.Time)
 		case e.Deleted || k.best != nil:
@@ -231,8 +239,8 @@ func (y *chaosHistory) deletes(k *chaosKey, member string) error {
 			}
 		}
 	}
-	for v := range k.tombstones {
-		if v.Member == member {
+	for v, original := range k.tombstones {
+		if original && v.Member == member {
 			stamped++
 		}
 	}

@@ -245,11 +245,14 @@ func (c *chaosRun) start(h *chaosHost) error {
 	if h.agent != nil {
 		return nil
 	}
+	if h.disk.spoilt {
+		c.history.behind[chaosID(h.index)] = h.clock.now().UnixNano()
+	}
 	if err := h.start(&c.chaosStory, c.net, c.log); err != nil {
 		return fmt.Errorf("start: %s: %w", chaosID(h.index), err)
 	}
 	c.told("run %d of %s is %s", h.runs, chaosID(h.index), h.agent.name)
-	return nil
+	return h.checkRestored()
 }
 
 // reap takes note of an agent that ended.
@@ -277,7 +280,8 @@ func (c *chaosRun) reap(h *chaosHost) error {
 		if err != nil && !errors.Is(err, gossip.ErrDuplicateNode) {
 			return fmt.Errorf("ended: %s: %w", chaosID(h.index), err)
 		}
-		if err := c.observe(h); err != nil {
+		if err := errors.Join(c.observe(h), h.checkStopped()); err != nil {
+			a.ended <- nil
 			return err
 		}
 		h.agent = nil
@@ -476,7 +480,7 @@ func (c *chaosRun) do(s chaosStep) error {
 		h.clock.set(0, arg(1))
 		c.history.stepped(h.index, h.clock.drift(chaosFreeze)) // records of before are converted with it
 	case "badDisk":
-		h.disk.set(arg(1))
+		return c.setDisk(h, arg(1))
 	case "lose":
 		h.losing, h.loss = max(h.losing, arg(1)), fake.Loss(arg(2))
 		h.m.Lose(arg(1), fake.Loss(arg(2)))

@@ -1,0 +1,82 @@
+package reconcile
+
+import "github.com/mapgossip/mapgossip/crdt"
+
+// A saved state is behind if the agent went on while its disk stalled. The saved versions are true, but a difference between
+// the kernel map and a saved entry is undated: it is a program's change, or the copy of a version that the disk has missed.
+// So the difference gets a version that wins over the saved entry, and loses to each write that the state may be missing.
+// An element without a saved entry gets a found version, because members refuse a new key with a time below their floor.
+//
+// HAZARD: a key changes during the stall, and a program changes it again without a record while no agent runs. The first
+// change then wins, if another member has it.
+
+// Behind describes a saved state that is behind the kernel map.
+type Behind struct {
+	Progress crdt.Report // Progress is the saved one.
+	Now      int64       // Now is the wall time.
+	TookOver bool        // TookOver means that the state is from before the end of a takeover, so a missing element is no delete.
+}
+
+// undated is the content of a difference, and the latest version that the difference may get.
+type undated struct {
+	content fingerprint
+	version crdt.Version
+}
+
+// RestoreBehind announces that the entries of the earlier run are behind. Call it directly after Map.BeginRestore.
+func (f *Found) RestoreBehind(b Behind) {
+	if r := f.m.restored; r.stayed() {
+		r.behind, r.staleDeletes = &b, b.TookOver
+	}
+}
+
+func (r *restored) isBehind() bool { return r != nil && r.behind != nil }
+
+// completeUntil returns the wall time up to which the state of a member has all writes.
+func (b *Behind) completeUntil(member string) int64 {
+	for _, mark := range b.Progress.Marks {
+		if mark.Member == member {
+			return max(mark.Stable, b.Progress.Floor)
+		}
+	}
+	return b.Progress.Floor
+}
+
+// wouldExpire reports whether a saved entry would expire at once, although the disk may have missed its renewal.
+func (b *Behind) wouldExpire(e crdt.Entry, o *Options) bool {
+	return !e.Deleted && o.Expire > 0 && ageOf(e.Version, b.Now) >= o.Expire
+}
+
+// noteUndated limits the version of a difference that shows before the first scan is over. The limit is set now,
+// because other members can replace the saved entry before a lookup confirms the difference.
+func (f *Found) noteUndated(key []byte, u *unsettledKey, kernel Content) {
+	m := f.m
+	if !m.restored.isBehind() || u.undated != nil {
+		return
+	}
+	saved, known := m.Store.Get(key)
+	if !known {
+		return
+	}
+	b := m.restored.behind
+	t := crdt.Timestamp{Wall: max(b.completeUntil(m.member)+1, madeAt(saved.Version))}
+	if m.options.Refresh > 0 && kernel.Present {
+		// A connection in use must not expire early. The margin lets a copy lose to its original.
+		if packet := m.Values.latest(kernel.Value) - int64(m.options.Refresh); packet <= b.Now {
+			t.Wall = max(t.Wall, packet)
+		}
+	}
+	if t.Compare(saved.Version.Time) <= 0 {
+		t = saved.Version.Time.Next()
+	}
+	u.undated = &undated{m.Values.fingerprint(kernel), crdt.Version{Time: t, Member: m.member}}
+}
+
+// backdate returns the version of the change that a lookup has read: v, or an earlier version if the change is undated.
+func (f *Found) backdate(key []byte, u *unsettledKey, v crdt.Version) crdt.Version {
+	f.noteUndated(key, u, *u.lookup) // The lookup of a replayed key can precede the first scan.
+	if d := u.undated; d != nil && u.touched == 0 && d.content == f.m.Values.fingerprint(*u.lookup) && d.version.Compare(v) < 0 {
+		return d.version
+	}
+	return v
+}
