@@ -58,7 +58,7 @@ func (h *Host) planCapture(mode bpfmap.Mode, shapes []bpfmap.Shape, ringBytes in
 		return nil, fmt.Errorf("hook the kernel's map functions: %w", err)
 	}
 	p := &capturePlan{
-		mode: mode, cache: cmp.Or(h.KernelBTF, btf.NewCache()), ringBytes: ringBytes,
+		mode: mode, cache: cmp.Or(h.KernelBTF, sys.BTFCache()), ringBytes: ringBytes,
 		shapes:   append(slices.Clip(shapes), selfTestShape()),
 		coverage: newCoverage(typesOf(shapes)),
 	}

@@ -145,7 +145,7 @@ func readKallsyms(path string, names ...string) (map[string]uint64, error) {
 // NeedsAddresses reports whether a Watch with hooks reads /proc/kallsyms, which takes CAP_SYSLOG. That is so if
 // the kernel's BTF has no variables, as in most builds of Linux 5.10 and 5.11.
 func NeedsAddresses() bool {
-	kernel, err := btf.LoadKernelSpec()
+	kernel, err := sys.BTFCache().Kernel()
 	var variable *btf.Var
 	return err == nil && kernel.TypeByName(ksymProgActive, &variable) != nil
 }

@@ -23,7 +23,7 @@ type Host struct {
 	Writer Writer
 	// Warn, unless nil, logs a warning with attributes as log/slog takes them.
 	Warn func(message string, attributes ...any)
-	// KernelBTF caches the kernel's types. It is nil outside tests, so that their megabytes are freed after each load.
+	// KernelBTF, unless nil, replaces sys.BTFCache. Tests set it, because emulated loads outlast that cache.
 	KernelBTF *btf.Cache
 }
 
