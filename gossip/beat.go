@@ -1,10 +1,6 @@
 package gossip
 
-import (
-	"time"
-
-	"github.com/mapgossip/mapgossip/gossip/internal/swim"
-)
+import "time"
 
 // An idle host wakes up whenever a timer fires, and hardly more if several fire at once. memberlist's
 // timers fire each swim.ProbeInterval from the beginning of a run on. So all else that a member does again
@@ -13,5 +9,3 @@ import (
 // UntilBeat returns how long to wait for the beat that is nearest to a time d from now. Times shorter than
 // between two beats stay as they are. It does not block.
 func (c *Cluster) UntilBeat(d time.Duration) time.Duration { return c.net.untilBeat(d) }
-
-func (e *endpoint) untilBeat(d time.Duration) time.Duration { return swim.UntilTick(e.me().began, d) }

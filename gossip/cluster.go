@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"slices"
 	"sync"
 	"time"
 
@@ -269,4 +270,85 @@ func (c *Cluster) Close() error {
 		return fmt.Errorf("close cluster: %w", err)
 	}
 	return nil
+}
+
+// arrive notes a member that memberlist says is alive. It runs inside memberlist's
+// lock: it must not block or call memberlist.
+func (c *Cluster) arrive(run *run, node *memberlist.Node) {
+	meta, err := wire.DecodeMeta(node.Meta)
+	if err != nil {
+		return // refused by NotifyAlive before
+	}
+	now := c.cfg.Now()
+	r := &member{Meta: meta, cluster: meta.Cluster, name: node.Name, addr: node.Address(), self: node.Name == run.name,
+		state: StateAlive, since: now, maps: make(map[string]wire.MapState), equal: make(map[string]proof)}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if run.name != c.members.self || slices.Contains(c.members.former, r.name) {
+		return // it comes from an earlier run of this process, or is one that others still know
+	}
+	if old := c.members.byName[r.name]; old != nil {
+		if old.unlisted && old.peer != nil && old.addr == r.addr { // it has not departed
+			old.unlisted, old.cluster = false, r.cluster
+			c.maps.forgetRoutes()
+			wake(c.identity.changed)
+			return
+		}
+		if old.peer != nil {
+			old.peer.end()
+		}
+		if r.slack = old.slack; r.slack != nil { // the same process: it was given up too soon
+			r.slack.raise()
+		}
+		r.reported, r.order, r.maps, r.foreign, r.lacking, r.parts = old.reported, old.order, old.maps, old.foreign, old.lacking, old.parts
+	}
+	for _, o := range c.members.byName {
+		r.inheritListing(o)
+	}
+	c.members.byName[r.name] = r
+	delete(c.members.past, wire.PastID(r.Node))
+	if r.self || c.life.closed {
+		return
+	}
+	c.contacts.found(r)
+	delete(c.paths.ways, r.name) // what the last check showed is of the time when it was lost
+	c.net.refused.joined(node.Addr.String())
+	if r.Node == run.Node && r.addr == c.members.ownAddr() {
+		c.roster.departLocked(r, StateDead, now) // our own earlier run: no one else is at our address
+		return
+	}
+	for _, o := range c.members.byName {
+		if o.rivals(r) { // it restarted
+			c.life.launch(func() { c.detector.findRun(r.addr) })
+			break
+		}
+	}
+	c.address.movedFrom = ""
+	if c.members.met.IsZero() {
+		c.members.met = now
+	}
+	p := c.dispatcher.newPeer(meta, *node)
+	p.slack = cmp.Or(r.slack, p.slack)
+	r.peer, r.slack, r.uncompared = p, p.slack, true
+	c.mu.logLater(c.log.Info, "member joined", "member", meta.Node, "addr", p.addr, "boot_id", meta.BootID, "version", meta.Version)
+	c.roster.reviewGoneLocked()
+	c.readiness.reviewLocked()
+	wake(c.identity.changed)
+	if c.life.running.Load() {
+		if r.listing == nil { // it may die before the next round of joining has seen it listed
+			c.life.launch(c.resolver.resolveSeeds)
+		}
+		c.receiver.admitLocked(p)
+		if !c.readiness.isReady() || run.name < r.name || c.readiness.mayBeElderLocked(r) {
+			p.requestExchange()
+		}
+		if c.readiness.isReady() && !c.maps.allFilled() {
+			p.announcer.wake() // it may have what this member is to be filled with
+		}
+		if p.Protocol == wire.Protocol2 {
+			c.introducer.introduce(p.name, node.Addr, node.Port, true) // it may not know this member yet
+		}
+	}
+	wake(c.members.changed)
+	wake(c.members.arrivals)
 }

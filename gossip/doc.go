@@ -156,7 +156,7 @@
 // Once all members have a tombstone, all drop it. If a member still sends such a deleted entry,
 // it gets a tombstone back that wins over the entry, and deletes it there, too. Reports are
 // numbered, because streams overtake each other: only the latest one counts. A report leaves out
-// what its receiver has (member_receipt.go).
+// what its receiver has (report.go).
 //
 // # Membership
 //
@@ -167,7 +167,7 @@
 //
 // Members of all released versions are in one cluster, each with the form of the messages that it
 // knows (package wire). Members of the first release take in only those that speak their own
-// protocol, so member_guest.go translates what they hear of membership.
+// protocol, so compat_membership.go translates what they hear of membership.
 //
 // memberlist by itself does not heal a partition that lasted longer than some 15 to 40 s. So
 // this member retries all seeds, and the last 256 addresses of lost members, for as long as these

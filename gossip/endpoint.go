@@ -79,3 +79,22 @@ func (e *endpoint) ping(name, addr string) error {
 	_, err = run.list.Ping(name, net.UDPAddrFromAddrPort(to))
 	return err
 }
+
+func (e *endpoint) untilBeat(d time.Duration) time.Duration { return swim.UntilTick(e.me().began, d) }
+
+// whyNoJoin says why nobody could be joined at an address.
+func (e *endpoint) whyNoJoin(addr string, err error) string {
+	var streams transport.Streams
+	if e.transport != nil {
+		e.transport.Check(addr, askTimeout)
+		streams = e.transport.Path(addr).Streams
+	}
+	return joinFault(addr, streams, err)
+}
+
+// pushPull exchanges all that is known of membership with a member, over TCP. It may hang for 20 s.
+func (e *endpoint) pushPull(p *peer) {
+	if _, err := e.me().list.Join([]string{p.addr}); err != nil {
+		p.log.Debug("membership not compared", "member", p.Node, "addr", p.addr, "error", err)
+	}
+}

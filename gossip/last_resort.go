@@ -1,11 +1,6 @@
 package gossip
 
-import (
-	"net/netip"
-	"slices"
-
-	"github.com/mapgossip/mapgossip/gossip/wire"
-)
+import "github.com/mapgossip/mapgossip/gossip/wire"
 
 // Readiness never takes the last usable hosts out of service. Two rules follow: the last member of a cluster is ready
 // after a restart although no seed answers, and a host with a full map is ready unless another host can replace it.
@@ -30,28 +25,6 @@ func (rd *readiness) survivesLocked() bool {
 	waited := rd.cfg.Boot()-rd.openedAt > int64(rd.cfg.ForgetAfter)
 	for _, r := range rd.members.missed() {
 		if rd.members.awaits(r) || !r.removed && !waited {
-			return false
-		}
-	}
-	return true
-}
-
-// deserted reports whether all seeds and lost members were tried, and none has answered. A refusal is an
-// answer: the cluster may be running, with another key than this member's.
-func (s *contacts) deserted() bool {
-	for _, d := range s.seeds {
-		unresolved := len(d.addrs) == 0 && !d.stale
-		if unresolved || slices.ContainsFunc(d.addrs, func(addr netip.AddrPort) bool { return !d.tried[addr] }) {
-			return false
-		}
-	}
-	for _, l := range s.lost {
-		if !l.tried && !l.left {
-			return false
-		}
-	}
-	for _, a := range s.attempts {
-		if a.answered {
 			return false
 		}
 	}
@@ -85,17 +58,4 @@ func (c *Cluster) pollReplacementsLocked(m *localMap) {
 		}
 		c.life.launch(func() { _ = c.queries.askHoldings(p) }) // proofLoop logs a member that does not answer
 	}
-}
-
-// replaces reports whether the member, by its last answers, serves this map and holds all entries of all its maps.
-func (r *member) replaces(ours *localMap) bool {
-	if part := r.parts[ours.Name]; r.state != StateAlive || !r.filled(ours) || part.Role == wire.RoleStandby || part.Deaf || part.Stale {
-		return false
-	}
-	for name, m := range r.maps {
-		if missing := r.missing[name]; !m.Filled || missing.Waiting+missing.Evicted > 0 || r.parts[name].Faulty {
-			return false
-		}
-	}
-	return len(r.lacking) == 0
 }

@@ -243,13 +243,6 @@ func (c *Cluster) handOverMap(ctx context.Context, m *localMap) error {
 	return nil
 }
 
-// announceMaps announces the maps of this member to all others.
-func (m *members) announceMaps() {
-	for _, p := range m.peers() {
-		p.announcer.wake()
-	}
-}
-
 // SetRoom sets what this member reports of the room in its map. The report goes with the next
 // comparison of digests: all members have it within some SyncIntervals, in a large cluster
 // within minutes. Another MaxEntries is announced at once. Numbers are cut to 0 to math.MaxInt32. A map that this member does not have
@@ -278,4 +271,37 @@ func (c *Cluster) SetLacking(mapNames []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.maps.lacking = names[:min(len(names), wire.MaxMaps)]
+}
+
+// noteOrigins keeps localMaps.origin at the least origin of this member's stores, and of other members' stores
+// of maps that this member does not take part in. A member that is no older than that makes no map unfilled.
+func (s *localMaps) noteOrigins(ours, theirs []wire.MapState) {
+	for _, m := range ours {
+		s.origin = min(s.origin, m.Progress.Origin)
+	}
+	for _, m := range theirs {
+		if m.Known && s.exchanged(m.Map) == nil {
+			s.origin = min(s.origin, m.Progress.Origin)
+		}
+	}
+}
+
+// unfill is called when this member takes over the ID of another cluster.
+func (s *localMaps) unfill() {
+	for _, m := range s.all() {
+		m.setFill(fillState{refills: m.filled || m.refills, notBefore: s.cfg.Boot() + int64(founderWait)})
+	}
+}
+
+// exchanged returns this member's map of that name if it accepts theirs, else nil.
+func (s *localMaps) exchanged(theirs Map) *localMap {
+	if m := s.find(theirs.Name); m != nil && m.accepts(theirs) {
+		return m
+	}
+	return nil
+}
+
+func (m *localMap) setFill(s fillState) {
+	m.fillState = s
+	m.route.Store(nil) // only a filled member passes on what others send of the map
 }

@@ -154,19 +154,6 @@ func (p *peer) unresponsive() bool {
 	return asked != 0 && time.Duration(p.cfg.Boot()-asked) > p.answerTimeout()
 }
 
-// noteOrigins keeps localMaps.origin at the least origin of this member's stores, and of other members' stores
-// of maps that this member does not take part in. A member that is no older than that makes no map unfilled.
-func (s *localMaps) noteOrigins(ours, theirs []wire.MapState) {
-	for _, m := range ours {
-		s.origin = min(s.origin, m.Progress.Origin)
-	}
-	for _, m := range theirs {
-		if m.Known && s.exchanged(m.Map) == nil {
-			s.origin = min(s.origin, m.Progress.Origin)
-		}
-	}
-}
-
 // noteElder notes whether the member is one of m.elders. The origins are crdt.Report.Origin. A store
 // that a release began has none, and is the oldest. A member of a release tells none, however new its store is.
 // hasOther: the member has entries, and they differ from ours.
@@ -280,18 +267,6 @@ func (rd *readiness) tryFillLocked(m *localMap) (waitsFor string) {
 	return ""
 }
 
-// unfill is called when this member takes over the ID of another cluster.
-func (s *localMaps) unfill() {
-	for _, m := range s.all() {
-		m.setFill(fillState{refills: m.filled || m.refills, notBefore: s.cfg.Boot() + int64(founderWait)})
-	}
-}
-
-func (m *localMap) setFill(s fillState) {
-	m.fillState = s
-	m.route.Store(nil) // only a filled member passes on what others send of the map
-}
-
 // sharedCluster returns the cluster ID that this member and the other one both have; empty while
 // the IDs differ. Members of the first releases know no ID, and have ours.
 func (rd *readiness) sharedCluster(p *peer) string {
@@ -305,10 +280,6 @@ func (rd *readiness) sharedClusterLocked(p *peer) string {
 		return ""
 	}
 	return rd.identity.ID
-}
-
-func (id *identity) hasOurIDLocked(r *member) bool {
-	return r.cluster.ID == "" || r.cluster.ID == id.ID
 }
 
 // answered notes what the member's answer shows of the maps that are not filled here. cluster is

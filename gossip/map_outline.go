@@ -3,7 +3,6 @@ package gossip
 import (
 	"errors"
 	"hash/fnv"
-	"slices"
 	"sync"
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -93,69 +92,4 @@ func (c *Cluster) SetOutline(mapName, text string) {
 		c.readiness.reviewLocked()
 		c.members.announceMaps()
 	}
-}
-
-// trimOutlines removes the outlines that the member does not need from this member's report.
-func (re *reports) trimOutlines(p *peer, ours []wire.MapState) {
-	re.mu.Lock()
-	defer re.mu.Unlock()
-	var reported map[string]wire.MapState
-	if r := re.members.of(p); r != nil {
-		reported = r.maps
-	}
-	for i := range ours {
-		m, theirs := &ours[i], reported[ours[i].Name]
-		if theirs.OutlineID == 0 || theirs.OutlineID == m.OutlineID || !m.SameShape(theirs.Map) {
-			m.Outline = ""
-		}
-	}
-}
-
-// learnOutlines compares the new outlines in a member's report. It returns the report's maps, with the IDs of the
-// previous report where a push/pull has left them out.
-func (re *reports) learnOutlines(p *peer, s wire.State) []wire.MapState {
-	if !p.capabilities().Has(wire.CapOptionalFields) {
-		return s.Maps
-	}
-	for _, theirs := range s.Maps {
-		onlyID := theirs.Map
-		onlyID.Outline = ""
-		if m := re.maps.find(theirs.Name); m != nil && m.awaitsOutline(onlyID) {
-			if moved, _ := m.compareOutline(theirs.Map); moved != "" {
-				re.log.Warn(otherLayoutWarning, "map", m.Name, "member", p.Node, "there", moved)
-			}
-		}
-	}
-	re.mu.Lock()
-	defer re.mu.Unlock()
-	r := re.members.of(p)
-	if r == nil {
-		return nil
-	}
-	all, pushPull := slices.Clone(s.Maps), s.Capabilities == 0
-	for i := range all {
-		m := &all[i]
-		was, had := r.maps[m.Name]
-		switch same := had && was.SameShape(m.Map) && was.Since == m.Since; {
-		case pushPull && same:
-			m.OutlineID = was.OutlineID
-		case pushPull:
-			m.OutlineID = unreportedOutline
-		case same && was.OutlineID == unreportedOutline && s.Order <= r.order: // A push/pull has overtaken this report.
-			was.OutlineID = m.OutlineID
-			r.maps[m.Name] = was
-			re.maps.forgetRoutes()
-		}
-	}
-	return all
-}
-
-// withOutlineID adds the ID from the member's latest report to a map of a message that carries no ID.
-func (re *reports) withOutlineID(p *peer, theirs Map) Map {
-	re.mu.Lock()
-	defer re.mu.Unlock()
-	if r := re.members.of(p); r != nil {
-		theirs.OutlineID = r.maps[theirs.Name].OutlineID
-	}
-	return theirs
 }

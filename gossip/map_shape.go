@@ -34,47 +34,6 @@ func (m *localMap) layoutOf(theirs Map) Layout {
 	return Layout{Map: theirs, Moved: moved}
 }
 
-// takes reports whether entries of the map mean something to the member: true if it has
-// not reported its maps yet.
-func (r *member) takes(ours *localMap) bool {
-	theirs, ok := r.maps[ours.Name]
-	if !ok {
-		return !r.reported
-	}
-	return !ours.differs(theirs.Map)
-}
-
-// shares reports whether this member and the other one exchange the map, as far as the
-// other one reported.
-func (r *member) shares(ours *localMap) bool { return r.reported && r.takes(ours) }
-
-// filled reports whether the member shares the map and has it filled.
-func (r *member) filled(ours *localMap) bool { return r.shares(ours) && r.maps[ours.Name].Filled }
-
-// otherLayouts returns Member.OtherLayouts.
-func (r *member) otherLayouts(all []*localMap) (layouts map[string]string) {
-	for _, ours := range all {
-		if theirs, has := r.maps[ours.Name]; has && ours.differs(theirs.Map) {
-			if layouts == nil {
-				layouts = make(map[string]string)
-			}
-			layouts[ours.Name] = ours.layoutOf(theirs.Map).String()
-		}
-	}
-	return layouts
-}
-
-// rooms returns what the member reported of the room in its maps.
-func (r *member) rooms() map[string]Room {
-	rooms := make(map[string]Room)
-	for name, m := range r.maps {
-		if m.Room != (Room{}) {
-			rooms[name] = m.Room
-		}
-	}
-	return rooms
-}
-
 // Layout is one shape of a map, and the members that have it.
 type Layout struct {
 	Map
@@ -127,14 +86,6 @@ func (c *Cluster) Layouts(mapName string) (layouts []Layout) {
 		return cmp.Or(cmp.Compare(a.Since, b.Since), cmp.Compare(a.String(), b.String()))
 	})
 	return layouts
-}
-
-// exchanged returns this member's map of that name if it accepts theirs, else nil.
-func (s *localMaps) exchanged(theirs Map) *localMap {
-	if m := s.find(theirs.Name); m != nil && m.accepts(theirs) {
-		return m
-	}
-	return nil
 }
 
 // Taking returns the node IDs of the other members that take part in the map: those

@@ -1,13 +1,9 @@
 package gossip
 
 import (
-	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
-	"github.com/hashicorp/memberlist"
-	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -63,25 +59,6 @@ type Member struct {
 	Absent bool
 }
 
-// members is all that is known of this member and the others. The caller of its methods holds the guard.
-type members struct {
-	*env
-
-	// Each of these holds a token while its event is not handled. They need no lock.
-	changed  chan struct{} // membership changed: look for duplicates
-	updates  chan struct{} // memberlist has updates to pass on
-	arrivals chan struct{} // a member was met: make sure that others hear of it
-
-	self       string             // this member's name in memberlist
-	former     []string           // its latest earlier ones
-	byName     map[string]*member // by name in memberlist: each run of a node ID is a member of its own
-	past       pastMembers        // what remains of those that were forgotten
-	askedPast  bool               // another member has told its past members, see askPast
-	met        time.Time          // when the first other member was met
-	retiring   bool               // see Retire
-	duplicates map[string]string  // by node ID: why it is a duplicate
-}
-
 // member is what is known of one run of a member.
 type member struct {
 	wire.Meta
@@ -107,7 +84,7 @@ type member struct {
 	order    uint64                   // of its last report
 	maps     map[string]wire.MapState // as it reported them last, without their Progress
 	room     map[string]Room          // what it reported of the room in its maps; a new one with each report
-	receipts map[string]int64         // by map name: up to when it has this member's entries, see member_receipt.go
+	receipts map[string]int64         // by map name: up to when it has this member's entries, see report.go
 	foreign  int                      // of maps: this member had none of the name then
 	lacking  []string                 // maps that its host has no kernel map of
 	parts    map[string]Part          // by map name, as it said last; nil: it is of a version that does not say
@@ -130,135 +107,12 @@ type member struct {
 	unlisted bool   // memberlist has given it up, and departWhenSilent decides
 }
 
-// living returns the node IDs that have a living member.
-func (m *members) living() map[string]bool {
-	living := make(map[string]bool, len(m.byName))
-	for _, r := range m.byName {
-		if !r.gone() {
-			living[r.Node] = true
-		}
-	}
-	return living
-}
-
-// latestGone returns the latest run of each node ID that has no living member.
-func (m *members) latestGone() map[string]*member {
-	latest := make(map[string]*member)
-	for _, r := range m.byName {
-		if r.gone() && (latest[r.Node] == nil || latest[r.Node].since.Before(r.since)) {
-			latest[r.Node] = r
-		}
-	}
-	if len(latest) == 0 { // as nearly always, and each answer to another member comes here
-		return latest
-	}
-	for _, r := range m.byName {
-		if !r.gone() {
-			delete(latest, r.Node)
-		}
-	}
-	return latest
-}
-
-// peers returns the other living members, in no order.
-func (m *members) peers() []*peer { return m.peersWhere(func(*member) bool { return true }) }
-
-// peersWhere returns the other living members that match, in no order. match sees only members with a peer.
-func (m *members) peersWhere(match func(*member) bool) []*peer {
-	peers := make([]*peer, 0, len(m.byName))
-	for _, r := range m.byName {
-		if r.peer != nil && match(r) {
-			peers = append(peers, r.peer)
-		}
-	}
-	return peers
-}
-
-// of returns the member that p serves, nil if it is gone or has another peer by now.
-func (m *members) of(p *peer) *member {
-	if r := m.byName[p.name]; r != nil && r.peer == p {
-		return r
-	}
-	return nil
-}
-
-// ownAddr is the address that this member advertises; empty before it is known.
-func (m *members) ownAddr() string {
-	if r := m.byName[m.self]; r != nil {
-		return r.addr
-	}
-	return ""
-}
-
-// roomFor returns why a member of that name is not taken in; nil if it is. Anyone
-// with the key can make up names without end.
-func (m *members) roomFor(name string, now time.Time) error {
-	known := m.byName[name]
-	if known != nil && !known.gone() || name == m.self {
-		return nil
-	}
-	living, lately := 0, 0
-	for _, r := range m.byName {
-		if !r.gone() {
-			living++
-		} else if now.Sub(r.since) < reapTime {
-			lately++
-		}
-	}
-	if living >= maxMembers {
-		return fmt.Errorf("%d members live: no more are taken in", living)
-	}
-	if known == nil && lately >= maxGone {
-		return fmt.Errorf("%d members went within %v: no new ones are taken in", lately, reapTime)
-	}
-	return nil
-}
-
 func (r *member) gone() bool { return r.state == StateDead || r.state == StateLeft }
 
 // Members returns this member and the other living ones, those that are gone and missed, and for some seconds
 // those that left. Of the runs of one node ID that are gone it returns just the latest, and none if one
 // lives. Sorted by node ID, the living first. The caller owns the slice.
 func (c *Cluster) Members() []Member { return c.proofs.verdicts() }
-
-// verdicts returns what Cluster.Members does.
-func (pr *proofs) verdicts() []Member {
-	own := pr.cfg.Now().UnixNano() - pr.cfg.Boot()
-	pr.mu.Lock()
-	defer pr.mu.Unlock()
-	list := make([]Member, 0, len(pr.members.byName))
-	shown, missed, census, proofAge := pr.members.shown(), pr.members.missed(), pr.censusLocked(), pr.members.proofAge()
-	for _, r := range pr.members.byName {
-		if r.gone() && shown[r.Node] != r {
-			continue // an earlier run, or one that no one misses
-		}
-		m := Member{
-			Node: r.Node, Name: r.name, Addr: r.addr, State: r.state, Self: r.self, BootID: r.BootID, Version: r.Version, Zone: r.Zone,
-			LastSync: r.compared, RTT: r.rtt, Room: r.room, Absent: missed[r.Node] == r, OtherLayouts: r.otherLayouts(pr.maps.all()),
-		}
-		pr.judgeLocked(r, &m, census, proofAge)
-		for _, part := range census.parts(r) {
-			if part.Role != "" && m.Role != wire.RoleActive && !r.gone() {
-				m.Role = part.Role
-			}
-		}
-		if r.self {
-			m.Room = pr.maps.rooms()
-		}
-		if r.rtt != 0 {
-			m.ClockOffset = time.Duration(r.clock - own)
-		}
-		list = append(list, m)
-	}
-	slices.SortFunc(list, func(a, b Member) int {
-		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(rank(a.State), rank(b.State)), cmp.Compare(a.Name, b.Name))
-	})
-	return list
-}
-
-func rank(state string) int {
-	return slices.Index([]string{StateAlive, StateSuspect, StateLeft, StateDead}, state)
-}
 
 // Clocks returns the wall clocks of the other living members, each minus this one's Config.Boot,
 // in no order, and how many of these members have not answered a probe yet. If there are none,
@@ -305,166 +159,6 @@ func (c *Cluster) ClockBounds() map[string]int64 {
 	return bounds
 }
 
-// peers returns the other living members, in no order.
-func (ro *roster) peers() []*peer {
-	ro.mu.Lock()
-	defer ro.mu.Unlock()
-	return ro.members.peers()
-}
-
-// arrive notes a member that memberlist says is alive. It runs inside memberlist's
-// lock: it must not block or call memberlist.
-func (c *Cluster) arrive(run *run, node *memberlist.Node) {
-	meta, err := wire.DecodeMeta(node.Meta)
-	if err != nil {
-		return // refused by NotifyAlive before
-	}
-	now := c.cfg.Now()
-	r := &member{Meta: meta, cluster: meta.Cluster, name: node.Name, addr: node.Address(), self: node.Name == run.name,
-		state: StateAlive, since: now, maps: make(map[string]wire.MapState), equal: make(map[string]proof)}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if run.name != c.members.self || slices.Contains(c.members.former, r.name) {
-		return // it comes from an earlier run of this process, or is one that others still know
-	}
-	if old := c.members.byName[r.name]; old != nil {
-		if old.unlisted && old.peer != nil && old.addr == r.addr { // it has not departed
-			old.unlisted, old.cluster = false, r.cluster
-			c.maps.forgetRoutes()
-			wake(c.identity.changed)
-			return
-		}
-		if old.peer != nil {
-			old.peer.end()
-		}
-		if r.slack = old.slack; r.slack != nil { // the same process: it was given up too soon
-			r.slack.raise()
-		}
-		r.reported, r.order, r.maps, r.foreign, r.lacking, r.parts = old.reported, old.order, old.maps, old.foreign, old.lacking, old.parts
-	}
-	for _, o := range c.members.byName {
-		r.inheritListing(o)
-	}
-	c.members.byName[r.name] = r
-	delete(c.members.past, wire.PastID(r.Node))
-	if r.self || c.life.closed {
-		return
-	}
-	c.contacts.found(r)
-	delete(c.paths.ways, r.name) // what the last check showed is of the time when it was lost
-	c.net.refused.joined(node.Addr.String())
-	if r.Node == run.Node && r.addr == c.members.ownAddr() {
-		c.roster.departLocked(r, StateDead, now) // our own earlier run: no one else is at our address
-		return
-	}
-	for _, o := range c.members.byName {
-		if o.rivals(r) { // it restarted
-			c.life.launch(func() { c.detector.findRun(r.addr) })
-			break
-		}
-	}
-	c.address.movedFrom = ""
-	if c.members.met.IsZero() {
-		c.members.met = now
-	}
-	p := c.dispatcher.newPeer(meta, *node)
-	p.slack = cmp.Or(r.slack, p.slack)
-	r.peer, r.slack, r.uncompared = p, p.slack, true
-	c.mu.logLater(c.log.Info, "member joined", "member", meta.Node, "addr", p.addr, "boot_id", meta.BootID, "version", meta.Version)
-	c.roster.reviewGoneLocked()
-	c.readiness.reviewLocked()
-	wake(c.identity.changed)
-	if c.life.running.Load() {
-		if r.listing == nil { // it may die before the next round of joining has seen it listed
-			c.life.launch(c.resolver.resolveSeeds)
-		}
-		c.receiver.admitLocked(p)
-		if !c.readiness.isReady() || run.name < r.name || c.readiness.mayBeElderLocked(r) {
-			p.requestExchange()
-		}
-		if c.readiness.isReady() && !c.maps.allFilled() {
-			p.announcer.wake() // it may have what this member is to be filled with
-		}
-		if p.Protocol == wire.Protocol2 {
-			c.introducer.introduce(p.name, node.Addr, node.Port, true) // it may not know this member yet
-		}
-	}
-	wake(c.members.changed)
-	wake(c.members.arrivals)
-}
-
-// detector decides when a member is suspect or gone, from what memberlist reports and from probes of its
-// own. It also finds node IDs that two members use.
-type detector struct {
-	*env
-	mu        *guard
-	life      *lifecycle
-	net       *endpoint
-	members   *members
-	maps      *localMaps
-	readiness *readiness
-	roster    *roster
-}
-
-// depart notes that memberlist gave a member up, or that it left. It runs inside
-// memberlist's lock.
-func (de *detector) depart(run *run, name string) {
-	de.mu.Lock()
-	defer de.mu.Unlock()
-	r := de.members.byName[name]
-	switch {
-	case run.name != de.members.self || r == nil || r.gone() || r.unlisted:
-	case r.peer == nil || r.peer.saidGoodbye() || r.overdue(de.cfg.Boot()):
-		de.giveUpLocked(r)
-	default:
-		r.unlisted = true
-		de.maps.forgetRoutes()
-		de.life.launch(func() { de.departWhenSilent(r) })
-	}
-}
-
-// giveUpLocked counts a member as dead, or as one that left if it said so.
-func (de *detector) giveUpLocked(r *member) {
-	state := StateDead
-	if r.self || r.peer != nil && r.peer.saidGoodbye() {
-		state = StateLeft
-	}
-	de.roster.departLocked(r, state, de.cfg.Now())
-	wake(de.members.changed)
-}
-
-func (ro *roster) departLocked(r *member, state string, now time.Time) {
-	if r.peer != nil {
-		args := []any{"member", r.Node, "addr", r.addr, "boot_id", r.BootID}
-		if state == StateLeft {
-			ro.mu.logLater(ro.log.Info, "member left", args...)
-		} else {
-			ro.mu.logLater(ro.log.Warn, "member lost", args...)
-		}
-		r.peer.end()
-		r.peer = nil
-	}
-	r.state, r.since, r.removed = state, now, r.forGood && state == StateLeft
-	if !r.self && !ro.members.living()[r.Node] { // else it lives elsewhere
-		ro.contacts.lose(r)
-	}
-	ro.reviewGoneLocked()
-	ro.readiness.reviewLocked()
-	wake(ro.identity.changed)
-}
-
-// suspect notes that a member did not answer a probe. A member that sent something
-// during the probe is slow, not silent.
-func (de *detector) suspect(name string) {
-	de.mu.Lock()
-	defer de.mu.Unlock()
-	r := de.members.byName[name]
-	if r != nil && r.state == StateAlive && de.cfg.Boot()-r.heard >= int64(swim.ProbeInterval) {
-		r.state, r.since = StateSuspect, de.cfg.Now()
-		de.life.launch(func() { de.probeSuspect(name) })
-	}
-}
-
 // clear ends the suspicion of a member that sent something.
 func (r *member) clear(now time.Time) {
 	if r.state == StateSuspect {
@@ -472,50 +166,99 @@ func (r *member) clear(now time.Time) {
 	}
 }
 
-// probeSuspect probes a member again until it answers or is gone. memberlist would
-// probe it once a round of all members, and does not report when the member itself
-// refutes the suspicion. A ping must be answered within half a second, which a busy
-// host may never manage. So the member is also asked for its digests, and anything
-// that it sends ends the suspicion.
-func (de *detector) probeSuspect(name string) {
-	for {
-		de.mu.Lock()
-		r := de.members.byName[name]
-		if r == nil || r.peer == nil || r.state != StateSuspect {
-			de.mu.Unlock()
-			return
-		}
-		p := r.peer
-		de.mu.Unlock()
-		p.prober.wake()
-		if de.net.lives(name, p.addr) {
-			de.mu.Lock()
-			if r := de.members.byName[name]; r != nil {
-				r.clear(de.cfg.Now())
+// capabilities is peer.capabilities. A member that is gone has only the implied capabilities.
+func (r *member) capabilities() wire.Capabilities {
+	switch {
+	case r.self:
+		return wire.AllCapabilities
+	case r.peer != nil:
+		return r.peer.capabilities()
+	}
+	return wire.ImpliedCapabilities(r.Protocol, r.name)
+}
+
+// takes reports whether entries of the map mean something to the member: true if it has
+// not reported its maps yet.
+func (r *member) takes(ours *localMap) bool {
+	theirs, ok := r.maps[ours.Name]
+	if !ok {
+		return !r.reported
+	}
+	return !ours.differs(theirs.Map)
+}
+
+// shares reports whether this member and the other one exchange the map, as far as the
+// other one reported.
+func (r *member) shares(ours *localMap) bool { return r.reported && r.takes(ours) }
+
+// filled reports whether the member shares the map and has it filled.
+func (r *member) filled(ours *localMap) bool { return r.shares(ours) && r.maps[ours.Name].Filled }
+
+// otherLayouts returns Member.OtherLayouts.
+func (r *member) otherLayouts(all []*localMap) (layouts map[string]string) {
+	for _, ours := range all {
+		if theirs, has := r.maps[ours.Name]; has && ours.differs(theirs.Map) {
+			if layouts == nil {
+				layouts = make(map[string]string)
 			}
-			de.mu.Unlock()
+			layouts[ours.Name] = ours.layoutOf(theirs.Map).String()
 		}
-		if !pause(de.life.ctx, time.Second) {
-			return
+	}
+	return layouts
+}
+
+// rooms returns what the member reported of the room in its maps.
+func (r *member) rooms() map[string]Room {
+	rooms := make(map[string]Room)
+	for name, m := range r.maps {
+		if m.Room != (Room{}) {
+			rooms[name] = m.Room
 		}
+	}
+	return rooms
+}
+
+// rivals reports whether two members are runs of one node ID at one address, and both
+// are taken for alive.
+func (r *member) rivals(o *member) bool {
+	return r.Node == o.Node && r.addr == o.addr && r.name != o.name && !r.self && !o.self && !r.gone() && !o.gone()
+}
+
+// overdue reports whether a living member has sent nothing for its slack. now is Config.Boot.
+func (r *member) overdue(now int64) bool { return time.Duration(now-r.heard) >= r.peer.slack.get() }
+
+// goneFor returns how long ago the member went, or was removed if that was later.
+func (r *member) goneFor(now time.Time) time.Duration {
+	return min(now.Sub(r.since), now.Sub(r.removedAt))
+}
+
+// inheritListing takes over the latest listing of the member's other runs at that address. This run
+// may end before a lookup lists it again.
+func (r *member) inheritListing(o *member) {
+	if o.Node == r.Node && o.addr == r.addr && o.listing != nil && (r.listing == nil || o.listing.at.After(r.listing.at)) {
+		r.listing = o.listing
 	}
 }
 
-// wake puts a token into a channel that has room for one.
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
+// objections returns what contradicts the member's last roster. A released version is not told that a name dropped a dead
+// member: it would still not be in sync for an hour, and its Remove would no longer end that.
+func (r *member) objections() []Gone {
+	return slices.DeleteFunc(slices.Clone(r.disputed), func(g Gone) bool { return g.State == StateDead && !r.capabilities().Has(wire.CapPast) })
 }
 
-// acceptsAll reports whether a member lives that knows no IDs. It accepts all and passes their entries
-// on, so whoever it tells of is of this cluster.
-func (m *members) acceptsAll() bool {
-	for _, r := range m.byName {
-		if r.peer != nil && r.cluster.ID == "" {
-			return true
+func (r *member) asGone() Gone {
+	return Gone{Meta: r.Meta, Addr: r.addr, State: r.state, Since: r.since, Removed: r.removed}
+}
+
+// replaces reports whether the member, by its last answers, serves this map and holds all entries of all its maps.
+func (r *member) replaces(ours *localMap) bool {
+	if part := r.parts[ours.Name]; r.state != StateAlive || !r.filled(ours) || part.Role == wire.RoleStandby || part.Deaf || part.Stale {
+		return false
+	}
+	for name, m := range r.maps {
+		if missing := r.missing[name]; !m.Filled || missing.Waiting+missing.Evicted > 0 || r.parts[name].Faulty {
+			return false
 		}
 	}
-	return false
+	return len(r.lacking) == 0
 }

@@ -62,12 +62,6 @@ func oldestFirst(a, b *member) int {
 	return 1
 }
 
-// rivals reports whether two members are runs of one node ID at one address, and both
-// are taken for alive.
-func (r *member) rivals(o *member) bool {
-	return r.Node == o.Node && r.addr == o.addr && r.name != o.name && !r.self && !o.self && !r.gone() && !o.gone()
-}
-
 // findRun asks which run of a member is at an address, and counts the others there as
 // dead: memberlist would need seconds to see it. Start times only decide whom to ask
 // first, because the clock may have been set back between two runs.

@@ -72,26 +72,6 @@ func (m *members) shown() map[string]*member {
 	return shown
 }
 
-// goneFor returns how long ago the member went, or was removed if that was later.
-func (r *member) goneFor(now time.Time) time.Duration {
-	return min(now.Sub(r.since), now.Sub(r.removedAt))
-}
-
-// reviewGoneLocked decides which members no longer count, and forgets them. It is called when members come
-// or go, after a lookup, and as time passes.
-func (ro *roster) reviewGoneLocked() {
-	ro.followNamesLocked()
-	ro.members.forgetGone()
-	ro.forgetAddressesLocked()
-}
-
-// reviewGone is reviewGoneLocked.
-func (ro *roster) reviewGone() {
-	ro.mu.Lock()
-	defer ro.mu.Unlock()
-	ro.reviewGoneLocked()
-}
-
 // forgetGone drops the records of members that do not count, once roomFor no longer needs them. Above maxGone it
 // drops those that went first; a member that is missed stays before one that is not.
 func (m *members) forgetGone() {
@@ -120,24 +100,6 @@ func (m *members) forgetGone() {
 	}
 }
 
-// forgetAddressesLocked stops dialling the members that are not shown. It keeps all addresses while they may be the only way back
-// into the cluster: this member is alone, or none of its seeds works.
-func (ro *roster) forgetAddressesLocked() {
-	seeds := ro.contacts.seeds
-	if len(ro.members.peers()) == 0 || len(seeds) > 0 && !slices.ContainsFunc(seeds, func(d *seed) bool { return d.works }) {
-		return
-	}
-	now, shown, latest := ro.cfg.Now(), ro.members.shown(), ro.members.latestGone()
-	for addr, l := range ro.contacts.lost {
-		_, past := ro.members.past[wire.PastID(l.node)]
-		// An address of an earlier run may come without a member.
-		expired := min(now.Sub(l.since), now.Sub(ro.members.met)) > ro.cfg.ForgetAfter
-		if shown[l.node] == nil && (latest[l.node] != nil || past || expired) {
-			delete(ro.contacts.lost, addr)
-		}
-	}
-}
-
 // Knew reports whether a node ID is that of a member, of one that is gone, or of one of the last 1024 that were forgotten.
 func (c *Cluster) Knew(node string) bool {
 	c.mu.Lock()
@@ -155,18 +117,6 @@ func (c *Cluster) Dismissed(node string) bool {
 	}
 	_, past := c.members.past[wire.PastID(node)]
 	return past && !c.members.living()[node]
-}
-
-// ExpectsEarlier reports whether a node ID is that of a member of an earlier release that is gone and may return: it is awaited,
-// or has stopped within the last two minutes.
-func (c *Cluster) ExpectsEarlier(node string) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	r := c.members.latestGone()[node]
-	if r == nil || r.removed || r.capabilities().Has(wire.CapDrops) {
-		return false
-	}
-	return c.members.awaits(r) || r.state == StateLeft && c.cfg.Now().Sub(r.since) < reapTime
 }
 
 // pastMembers are the last maxGone members that were forgotten, by wire.PastID.

@@ -252,16 +252,6 @@ func (j *joiner) join(addr netip.AddrPort, d *seed) {
 	}
 }
 
-// whyNoJoin says why nobody could be joined at an address.
-func (e *endpoint) whyNoJoin(addr string, err error) string {
-	var streams transport.Streams
-	if e.transport != nil {
-		e.transport.Check(addr, askTimeout)
-		streams = e.transport.Path(addr).Streams
-	}
-	return joinFault(addr, streams, err)
-}
-
 // joinFault words why a join failed.
 func joinFault(addr string, streams transport.Streams, err error) string {
 	const port = "members meet at the port of --bind, which is 7946 by default"

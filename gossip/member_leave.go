@@ -112,24 +112,6 @@ func (c *Cluster) leaveList(ctx context.Context) error {
 	return nil
 }
 
-// heirs returns the members to hand over to: not those that leave too or are stalled, and
-// suspect ones last.
-func (ro *roster) heirs() []*peer {
-	ro.mu.Lock()
-	defer ro.mu.Unlock()
-	var heirs, suspect []*peer
-	for _, r := range ro.members.byName {
-		switch {
-		case r.peer == nil || r.peer.isStalled() || r.peer.saidGoodbye():
-		case r.state == StateSuspect:
-			suspect = append(suspect, r.peer)
-		default:
-			heirs = append(heirs, r.peer)
-		}
-	}
-	return append(heirs, suspect...)
-}
-
 // announce says goodbye early, so that members that leave at the same time hand over to
 // others.
 func (c *Cluster) announce(peers []*peer) {
@@ -273,25 +255,6 @@ func (c *Cluster) sayForGood(ctx context.Context) {
 // known, and returns ErrMemberAlive if it is alive or suspect.
 func (c *Cluster) Remove(node string) error { return c.roster.remove(node) }
 
-func (ro *roster) remove(node string) error {
-	ro.mu.Lock()
-	defer ro.mu.Unlock()
-	for _, r := range ro.members.byName {
-		if r.Node == node && !r.gone() {
-			return fmt.Errorf("%w at %s", ErrMemberAlive, r.addr)
-		}
-	}
-	for _, r := range ro.members.byName {
-		if r.Node == node && (!r.removed || r.state != StateLeft) {
-			r.state, r.removed, r.removedAt = StateLeft, true, ro.cfg.Now()
-			ro.mu.logLater(ro.log.Info, "member removed: it is not expected back", "member", r.Node, "addr", r.addr, "boot_id", r.BootID)
-		}
-	}
-	ro.contacts.dismiss(node)
-	ro.readiness.reviewLocked()
-	return nil
-}
-
 // RemoveAll asks the other living members for what Remove does, all at the same
 // time. The answers are sorted by node ID.
 func (c *Cluster) RemoveAll(ctx context.Context, node string) []Answer[struct{}] {
@@ -309,13 +272,4 @@ func (q *queries) replyRemove(p *peer, body []byte) ([]byte, error) {
 		return nil, err
 	}
 	return wire.EncodeNothing(), nil
-}
-
-// noteForGood notes that the member is about to leave for good.
-func (ro *roster) noteForGood(p *peer) {
-	ro.mu.Lock()
-	defer ro.mu.Unlock()
-	if r := ro.members.of(p); r != nil {
-		r.forGood = true
-	}
 }

@@ -106,11 +106,3 @@ func (ro *roster) followNamesLocked() {
 		}
 	}
 }
-
-// inheritListing takes over the latest listing of the member's other runs at that address. This run
-// may end before a lookup lists it again.
-func (r *member) inheritListing(o *member) {
-	if o.Node == r.Node && o.addr == r.addr && o.listing != nil && (r.listing == nil || o.listing.at.After(r.listing.at)) {
-		r.listing = o.listing
-	}
-}

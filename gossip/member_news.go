@@ -115,10 +115,3 @@ func (b *broadcaster) compareNews() {
 		}
 	}
 }
-
-// pushPull exchanges all that is known of membership with a member, over TCP. It may hang for 20 s.
-func (e *endpoint) pushPull(p *peer) {
-	if _, err := e.me().list.Join([]string{p.addr}); err != nil {
-		p.log.Debug("membership not compared", "member", p.Node, "addr", p.addr, "error", err)
-	}
-}

@@ -3,8 +3,6 @@ package gossip
 import (
 	"sync/atomic"
 	"time"
-
-	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 )
 
 // slack is how much longer than usual this member waits for another one: for its digests, for the next step
@@ -37,24 +35,3 @@ func (s *slack) follow(took time.Duration) { s.set(max(2*took, s.get()/2)) }
 
 // raise notes that the member answered, or came back, after this member had stopped waiting for it.
 func (s *slack) raise() { s.set(2*s.get() + answerTimeout) }
-
-// overdue reports whether a living member has sent nothing for its slack. now is Config.Boot.
-func (r *member) overdue(now int64) bool { return time.Duration(now-r.heard) >= r.peer.slack.get() }
-
-// departWhenSilent keeps a slow member that memberlist has given up, so that its rumors and sessions go on. It
-// returns when memberlist has taken the member back, or the member has departed.
-func (de *detector) departWhenSilent(r *member) {
-	for pause(de.life.ctx, swim.ProbeInterval) {
-		de.mu.Lock()
-		over := de.members.byName[r.name] != r || r.gone() || !r.unlisted
-		if !over && (r.overdue(de.cfg.Boot()) || r.peer.saidGoodbye()) {
-			de.giveUpLocked(r)
-			over = true
-		}
-		de.mu.Unlock()
-		if over {
-			return
-		}
-		de.suspect(r.name) // memberlist has stopped probing it
-	}
-}

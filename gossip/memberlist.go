@@ -255,7 +255,7 @@ func (b *logBridge) Write(p []byte) (int, error) {
 		b.observe(event)
 	}
 	level := slog.LevelDebug
-	// merge.go and member_guest.go see to the members that the delegate refuses with these errors.
+	// merge.go and compat_membership.go see to the members that the delegate refuses with these errors.
 	if event.Fault && !strings.HasSuffix(line, errUntranslated.Error()) && !strings.HasSuffix(line, errOtherCluster.Error()) {
 		level = slog.LevelWarn
 	}

@@ -2,11 +2,8 @@ package gossip
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"iter"
-	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -15,8 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
-	"github.com/mapgossip/mapgossip/internal/random"
 )
 
 // What identity.go decides is carried out here.
@@ -29,95 +26,6 @@ const (
 )
 
 var errOtherCluster = errors.New("it is of another cluster")
-
-// identity is what this member knows of its cluster, and of other clusters that it met.
-type identity struct {
-	*env
-	mu       *guard
-	members  *members
-	maps     *localMaps
-	contacts *contacts
-	changed  chan struct{} // a token: see what the members say of the cluster
-
-	// mu guards the rest.
-	wire.Cluster              // as this member sees it
-	told         wire.Cluster // as it told it last
-	former       []string     // IDs that the cluster had before, the latest last: absent members come back with one
-	isNew        bool         // see belongs
-	upgraded     bool         // an earlier run of a version that knew no IDs left addresses of members
-	met          map[meeting]encounter
-}
-
-// savedIdentity is what the next run must know. The JSON names are those of state directories.
-type savedIdentity struct {
-	ID     string            `json:"id"`
-	Stage  wire.Stage        `json:"stage"`
-	New    bool              `json:"new,omitempty"`
-	Former []string          `json:"former,omitempty"`
-	Nodes  map[string]string `json:"nodes,omitempty"` // by address: the member that was there
-
-	Members []savedMember `json:"members,omitempty"` // see saved
-	Past    []byte        `json:"past,omitempty"`    // see savedPast
-	Filled  bool          `json:"filled,omitempty"`  // see localMaps.filledBefore
-	Last    bool          `json:"last,omitempty"`    // see isLastLocked
-}
-
-// load takes what Identity returned in an earlier run, if there was one. It returns
-// savedIdentity.Nodes.
-func (id *identity) load() map[string]string {
-	var s savedIdentity
-	upgraded := false
-	if json.Unmarshal(id.cfg.Identity, &s) != nil || !wire.ValidClusterID(s.ID) || s.Stage > wire.Formed {
-		s = savedIdentity{ID: wire.NewClusterID(id.cfg.Now(), random.Bytes(id.random, 3))}
-		upgraded = len(id.cfg.Known) > 0
-	} else {
-		// The earlier run may have left entries although it was still seeking, or had not saved that it joined. So
-		// this member ranks by its age, and a younger cluster fills from it.
-		s.Stage = max(s.Stage, wire.Alone)
-	}
-	id.Cluster, id.former = wire.Cluster{ID: s.ID, Stage: s.Stage}, s.Former
-	id.isNew, id.upgraded = s.New || s.Stage < wire.Forming, upgraded
-	return s.Nodes
-}
-
-// ID returns the cluster ID, which all members of one cluster share. It changes when this cluster merges
-// into an older one. Safe for concurrent use.
-func (c *Cluster) ID() string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.identity.ID
-}
-
-// Identity returns what tells this member's cluster from others, and who is in it: Config.Identity of
-// a later run.
-func (c *Cluster) Identity() []byte {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	s := savedIdentity{ID: c.identity.ID, Stage: c.identity.Stage, New: c.identity.isNew, Former: c.identity.former,
-		Nodes: make(map[string]string), Members: c.members.saved(c.roster.listingsLocked()), Past: c.members.savedPast()}
-	s.Filled = c.maps.filledBefore || len(c.maps.all()) > 0 && c.maps.allFilled()
-	s.Last = c.readiness.isLastLocked()
-	for addr, l := range c.contacts.lost {
-		if l.node != "" {
-			s.Nodes[addr.String()] = l.node
-		}
-	}
-	for _, p := range c.members.peers() {
-		s.Nodes[p.addr] = p.Node
-	}
-	text, _ := json.Marshal(s) // strings and numbers only
-	return text
-}
-
-// metaOf is what memberlist tells the others of a run of this member from now on.
-func (id *identity) metaOf(r *run) wire.Meta {
-	id.mu.Lock()
-	defer id.mu.Unlock()
-	m := r.Meta
-	id.told = id.Cluster
-	m.Cluster = id.Cluster
-	return m
-}
 
 // unifier joins at one address, and makes two clusters one if they belong together.
 type unifier struct {
@@ -175,78 +83,6 @@ func (u *unifier) tell() {
 	u.telling <- struct{}{} // else an older one could seem to be newer
 	defer func() { <-u.telling }()
 	_ = u.net.me().list.UpdateNode(1) // it does not wait until that has left
-}
-
-// settleLocked looks at what the members say of the cluster.
-func (id *identity) settleLocked() {
-	var peers []wire.Cluster
-	for _, r := range id.members.byName {
-		if r.peer != nil {
-			peers = append(peers, r.cluster)
-		}
-	}
-	now := id.Cluster
-	if id.contacts.alone {
-		now.Stage = max(now.Stage, wire.Alone)
-	}
-	id.changeLocked(follow(now, peers))
-	maps.DeleteFunc(id.met, id.overLocked)
-	if len(peers) > 0 && (id.contacts.alone || slices.ContainsFunc(id.contacts.seeds, func(d *seed) bool { return d.reached })) {
-		id.isNew = false
-	}
-}
-
-// changeLocked is the one place at which the ID changes.
-func (id *identity) changeLocked(now wire.Cluster) {
-	was := id.Cluster
-	if now == was {
-		return
-	}
-	id.Cluster = now
-	if now.ID != was.ID {
-		if was.Stage >= wire.Forming {
-			id.addFormerLocked(was.ID)
-		}
-		id.maps.unfill()
-		wake(id.members.arrivals) // each member has yet to hear of those that it refused before
-	}
-	wake(id.changed)
-}
-
-// addFormerLocked notes an earlier ID that other members may still have.
-func (id *identity) addFormerLocked(was string) {
-	former := append(slices.DeleteFunc(id.former, func(other string) bool { return other == was || other == id.ID }), was)
-	id.former = former[max(0, len(former)-maxFormerIDs):]
-}
-
-// admitsLocked returns why another member is none of this cluster; nil if it is.
-func (id *identity) admitsLocked(name string, theirs wire.Cluster) error {
-	if r := id.members.byName[name]; name == id.members.self || r != nil && !r.gone() {
-		return nil // its ID changed: settleLocked and the next round of joining see to that
-	}
-	if theirs.ID != "" && theirs.ID != id.ID && !id.members.acceptsAll() {
-		return errOtherCluster
-	}
-	return nil
-}
-
-// foreign returns a member of another cluster, if the living members of which the member sender told are
-// one: sender itself, unless it knows no IDs.
-func (id *identity) foreign(sender string, living iter.Seq[party]) (other party, found bool) {
-	id.mu.Lock()
-	defer id.mu.Unlock()
-	for p := range living {
-		r := id.members.byName[p.name]
-		switch {
-		case p.ID == "":
-		case p.ID == id.ID && p.node == id.cfg.Node: // an earlier run: the cluster may have another ID by now
-		case p.ID == id.ID || r != nil && !r.gone():
-			return party{}, false // admitsLocked looks at each of the others
-		case !found || p.name == sender:
-			other, found = p, true
-		}
-	}
-	return other, found && !id.members.acceptsAll()
 }
 
 // called handles the join of a member of another cluster, and returns the card for the answer. The
@@ -366,4 +202,63 @@ func (u *unifier) merge(ctx context.Context, text string) error {
 		}
 	}
 	return fmt.Errorf("merge with the cluster of %s: %w", text, err)
+}
+
+// A virtual address may lead back to the caller. After maxCalls such answers in a row, no other member is
+// behind it, or none for this caller.
+const maxCalls = 16
+
+// reach joins whoever is at addr, in up to so many calls. wanted: see unite. It reports whether only this
+// member itself answered. The error is errOtherCluster if the callee is of another cluster, and memberlist's
+// otherwise.
+func (u *unifier) reach(addr netip.AddrPort, wanted bool, calls int) (self bool, err error) {
+	for range calls {
+		var a call
+		a, err = u.call(addr)
+		self = err == nil && a.callee.name == u.net.me().name
+		if a.foreign && err != nil {
+			if err = errOtherCluster; u.unite(addr, a.callee, wanted) {
+				continue // on the same connection, to the same member
+			}
+		}
+		if u.net.transport != nil && a.callee.addr != "" && a.callee.addr != addr.String() {
+			u.net.transport.HangUp(addr.String()) // a load balancer chooses a member for each connection
+		}
+		if !self || u.life.ctx.Err() != nil {
+			break
+		}
+	}
+	return self, err
+}
+
+// call joins once. The name in the address takes the call to translator.DialAddressTimeout.
+func (u *unifier) call(addr netip.AddrPort) (call, error) {
+	a := &call{addr: addr}
+	name := fmt.Sprintf("call %d", u.callID.Add(1))
+	u.calls.Store(name, a)
+	defer u.calls.Delete(name)
+	_, err := u.net.me().list.Join([]string{swim.JoinTarget(name, addr.String())})
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	// The callee may have taken over the ID that another call has made this member give up meanwhile. Its later answers
+	// have no card, because it counts this member as one of its own.
+	if a.ourID != "" && a.callee.ID == a.ourID && a.ourID != u.identity.ID && a.callee.name != u.members.self {
+		u.identity.addFormerLocked(a.ourID)
+	}
+	return *a, err
+}
+
+// cardFor returns the card for a call, and notes its ourID. Call it once the connection is open: a dial can outlast a seed, and
+// reach the next host at its address.
+func (u *unifier) cardFor(a *call) []byte {
+	own := u.resolver.ownAddrs()
+	u.mu.Lock()
+	a.ourID = u.identity.told.ID
+	var card wire.Card
+	if u.contacts.seedAt(a.addr) != nil {
+		card = u.identity.partyLocked(own).Card
+		card.BySeed = true
+	}
+	u.mu.Unlock()
+	return card.Encode(u.net.me().name)
 }

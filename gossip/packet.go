@@ -3,7 +3,6 @@ package gossip
 import (
 	"time"
 
-	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/throttle"
@@ -59,15 +58,4 @@ func (rc *receiver) relieveReader() {
 	if rc.readerAway.Swap(false) {
 		rc.life.launch(rc.readPackets)
 	}
-}
-
-// sendPacket does not block. The frame may get lost without an error.
-func (p *peer) sendPacket(frame []byte) error {
-	if _, err := p.net.writePacket(swim.PacketWith(frame, p.cfg.Cluster, p.net.keys), memberlist.Address{Addr: p.addr, Name: p.name}); err != nil {
-		p.counters.sendErrors.Add(1)
-		return err
-	}
-	p.counters.packetFramesOut.Add(1)
-	p.counters.packetBytesOut.Add(uint64(len(frame)))
-	return nil
 }

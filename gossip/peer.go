@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"golang.org/x/sync/semaphore"
 )
@@ -180,4 +181,100 @@ func (p *peer) saidGoodbye() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.goodbye
+}
+
+// capabilities returns what the member is known to understand. The set grows with the first exchange of digests,
+// in which the member announces it. Safe for concurrent use.
+func (p *peer) capabilities() wire.Capabilities {
+	return wire.ImpliedCapabilities(p.Protocol, p.name) | wire.Capabilities(p.announced.Load())
+}
+
+// sendPacket does not block. The frame may get lost without an error.
+func (p *peer) sendPacket(frame []byte) error {
+	if _, err := p.net.writePacket(swim.PacketWith(frame, p.cfg.Cluster, p.net.keys), memberlist.Address{Addr: p.addr, Name: p.name}); err != nil {
+		p.counters.sendErrors.Add(1)
+		return err
+	}
+	p.counters.packetFramesOut.Add(1)
+	p.counters.packetBytesOut.Add(uint64(len(frame)))
+	return nil
+}
+
+// packetRoom returns how many bytes of a frame fit one packet to the member.
+func (p *peer) packetRoom() int {
+	packet := 1400
+	if p.net.transport != nil {
+		if segment := p.net.transport.Path(p.addr).Segment; segment > 0 {
+			packet = min(packet, segment) // the way loses larger ones
+		}
+	}
+	return min(1300, packet-swim.PacketOverhead(p.cfg.Cluster))
+}
+
+// sendStream blocks until the network has taken the frame: up to 10 s for the connection
+// and 10 s for each write.
+func (p *peer) sendStream(frame []byte) error {
+	err := p.net.me().list.SendReliable(p.node, frame)
+	if err != nil {
+		p.counters.sendErrors.Add(1)
+		return err
+	}
+	p.counters.streamFramesOut.Add(1)
+	p.counters.streamBytesOut.Add(uint64(len(frame)))
+	return nil
+}
+
+// message is a message of package wire.
+type message interface{ Encode(sender string) []byte }
+
+// sendMessage is sendStream for a message.
+func (p *peer) sendMessage(m message) error { return p.sendStream(m.Encode(p.net.me().name)) }
+
+// sendOften sends a message that is sent again and again, so that it may get lost: by packet
+// if it fits one.
+func (p *peer) sendOften(m message) error {
+	frame := m.Encode(p.net.me().name)
+	if len(frame) > p.packetRoom() {
+		return p.sendStream(frame)
+	}
+	return p.sendPacket(frame)
+}
+
+func (p *peer) acknowledge(done *acks) {
+	if len(done.packet) > 0 {
+		_ = p.sendPacket(wire.Ack(done.packet).Encode(p.net.me().name)) // counted; the sender sends again
+	}
+	if len(done.stream) > 0 {
+		_ = p.sendMessage(wire.Ack(done.stream)) // counted; the sender gives up in time
+	}
+	*done = acks{}
+}
+
+// returnDeleted sends tombstones for entries that a member still has although they were
+// deleted. If they get lost, the next exchange finds the entries again.
+func (p *peer) returnDeleted(m *localMap, deleted []crdt.Entry) {
+	if len(deleted) == 0 {
+		return
+	}
+	batch := p.writers.Get().(*wire.BatchWriter)
+	defer p.writers.Put(batch)
+	for len(deleted) > 0 {
+		batch.Reset(p.net.me().name, m.spec())
+		for len(deleted) > 0 && batch.AddEntry(0, deleted[0], bulkBytes) {
+			deleted = deleted[1:]
+		}
+		_ = p.sendStream(batch.Encode(p.capabilities(), 0, true, 0)) // counted
+	}
+}
+
+// parts returns member.parts by the member's answer.
+func (p *peer) parts(theirs wire.Roster) map[string]Part {
+	if p.earlier.Load() {
+		return nil
+	}
+	parts := make(map[string]Part, len(theirs.Parts))
+	for _, part := range theirs.Parts {
+		parts[part.Map] = part
+	}
+	return parts
 }

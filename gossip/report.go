@@ -1,6 +1,10 @@
 package gossip
 
 import (
+	"cmp"
+	"math"
+	"slices"
+
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
@@ -25,18 +29,6 @@ func (re *reports) own() (s wire.State, all []*localMap, changes uint64) {
 		s.Maps = append(s.Maps, wire.MapState{Map: *m.spec(), Filled: m.filled, Room: m.room})
 	}
 	return s, all, changes
-}
-
-// markRefused marks the maps of this member's report that have another layout on the member.
-func (re *reports) markRefused(p *peer, ours []wire.MapState) {
-	re.mu.Lock()
-	defer re.mu.Unlock()
-	if r := re.members.of(p); r != nil {
-		for i := range ours {
-			theirs, has := r.maps[ours[i].Name]
-			ours[i].Refused = has && !theirs.SameShape(ours[i].Map)
-		}
-	}
 }
 
 // noteKnows notes that the member has answered a report that was made at localMaps.changes.
@@ -107,16 +99,6 @@ func (re *reports) keepMapsLocked(r *member, reported []wire.MapState) {
 	r.room = r.rooms()
 }
 
-// typeOf returns the type that the member reported of its map, empty if it reported none.
-func (re *reports) typeOf(p *peer, mapName string) string {
-	re.mu.Lock()
-	defer re.mu.Unlock()
-	if r := re.members.of(p); r != nil {
-		return r.maps[mapName].Type
-	}
-	return ""
-}
-
 // noteCompared notes the outcome of a comparison of digests with the member.
 func (re *reports) noteCompared(p *peer, differ []string, ours, theirs []wire.MapState) {
 	re.mu.Lock()
@@ -130,4 +112,158 @@ func (re *reports) noteCompared(p *peer, differ []string, ours, theirs []wire.Ma
 	if r := re.members.of(p); r != nil {
 		r.compared, r.uncompared = re.cfg.Now(), false
 	}
+}
+
+// trimOutlines removes the outlines that the member does not need from this member's report.
+func (re *reports) trimOutlines(p *peer, ours []wire.MapState) {
+	re.mu.Lock()
+	defer re.mu.Unlock()
+	var reported map[string]wire.MapState
+	if r := re.members.of(p); r != nil {
+		reported = r.maps
+	}
+	for i := range ours {
+		m, theirs := &ours[i], reported[ours[i].Name]
+		if theirs.OutlineID == 0 || theirs.OutlineID == m.OutlineID || !m.SameShape(theirs.Map) {
+			m.Outline = ""
+		}
+	}
+}
+
+// learnOutlines compares the new outlines in a member's report. It returns the report's maps, with the IDs of the
+// previous report where a push/pull has left them out.
+func (re *reports) learnOutlines(p *peer, s wire.State) []wire.MapState {
+	if !p.capabilities().Has(wire.CapOptionalFields) {
+		return s.Maps
+	}
+	for _, theirs := range s.Maps {
+		onlyID := theirs.Map
+		onlyID.Outline = ""
+		if m := re.maps.find(theirs.Name); m != nil && m.awaitsOutline(onlyID) {
+			if moved, _ := m.compareOutline(theirs.Map); moved != "" {
+				re.log.Warn(otherLayoutWarning, "map", m.Name, "member", p.Node, "there", moved)
+			}
+		}
+	}
+	re.mu.Lock()
+	defer re.mu.Unlock()
+	r := re.members.of(p)
+	if r == nil {
+		return nil
+	}
+	all, pushPull := slices.Clone(s.Maps), s.Capabilities == 0
+	for i := range all {
+		m := &all[i]
+		was, had := r.maps[m.Name]
+		switch same := had && was.SameShape(m.Map) && was.Since == m.Since; {
+		case pushPull && same:
+			m.OutlineID = was.OutlineID
+		case pushPull:
+			m.OutlineID = unreportedOutline
+		case same && was.OutlineID == unreportedOutline && s.Order <= r.order: // A push/pull has overtaken this report.
+			was.OutlineID = m.OutlineID
+			r.maps[m.Name] = was
+			re.maps.forgetRoutes()
+		}
+	}
+	return all
+}
+
+// withOutlineID adds the ID from the member's latest report to a map of a message that carries no ID.
+func (re *reports) withOutlineID(p *peer, theirs Map) Map {
+	re.mu.Lock()
+	defer re.mu.Unlock()
+	if r := re.members.of(p); r != nil {
+		theirs.OutlineID = r.maps[theirs.Name].OutlineID
+	}
+	return theirs
+}
+
+// routeOf returns which members get changes in the map. It is worked out again after each
+// change of the members or of their maps.
+func (re *reports) routeOf(m *localMap) route {
+	if to := m.route.Load(); to != nil {
+		return *to
+	}
+	re.mu.Lock()
+	defer re.mu.Unlock()
+	zones, filled := make(map[string][]*peer), make(map[string][]*peer)
+	for _, r := range re.members.byName {
+		if r.peer != nil && r.takes(m) {
+			zone := r.Zone
+			if r.Protocol == wire.Protocol2 { // it knows no zones: members of each one tell it
+				zone = re.cfg.Zone
+			}
+			zones[zone] = append(zones[zone], r.peer)
+			if r.filled(m) && !r.unlisted {
+				filled[zone] = append(filled[zone], r.peer)
+			}
+		}
+	}
+	own, at, small := audience(zones[re.cfg.Zone], re.members.self)
+	to := route{local: slices.Clip(own), direct: make(map[string]bool)}
+	if m.filled {
+		to.passed = own
+	}
+	if small {
+		for _, p := range own {
+			to.direct[p.Node] = true
+		}
+	}
+	delete(zones, re.cfg.Zone)
+	for zone, peers := range zones {
+		if ready := filled[zone]; len(ready) > 0 {
+			peers = ready // the others pass nothing on yet, or may be dead
+		}
+		slices.SortFunc(peers, func(a, b *peer) int { return cmp.Compare(a.name, b.name) })
+		to.local = append(to.local, peers[at%len(peers)]) // so the members of this zone tell different ones
+	}
+	m.route.Store(&to)
+	return to
+}
+
+// A crdt.Progress has a mark of each member that ever took part in the map. Reports leave out the marks that
+// the receiver has (crdt.Report.Since), so that past members cost no traffic.
+
+// noteReceipts takes from a member's report up to when it has the entries of self, which is this member's node ID.
+func (r *member) noteReceipts(reported []wire.MapState, self string) {
+	receipts := make(map[string]int64, len(r.receipts))
+	for _, m := range reported {
+		if _, kept := r.maps[m.Name]; kept && m.Filled { // else its store may be a new one
+			receipts[m.Name] = max(r.receipts[m.Name], m.Progress.Has(self))
+		}
+	}
+	r.receipts = receipts
+}
+
+// abridge returns a report of this member without the marks that the member has.
+func (re *reports) abridge(p *peer, mapName string, report crdt.Report) crdt.Report {
+	re.mu.Lock()
+	defer re.mu.Unlock()
+	if r := re.members.of(p); r != nil {
+		return report.Since(r.receipts[mapName])
+	}
+	return report
+}
+
+// abridgeForAll leaves the marks out of s that all living members have, because memberlist does not say whom a push/pull
+// is with. That of a join is with a stranger, and an exchange follows.
+func (re *reports) abridgeForAll(s wire.State, join bool) wire.State {
+	re.mu.Lock()
+	defer re.mu.Unlock()
+	for i := range s.Maps {
+		m, has := &s.Maps[i], int64(math.MaxInt64)
+		for _, r := range re.members.byName {
+			if _, takes := r.maps[m.Name]; r.peer != nil && (takes || !r.reported) {
+				has = min(has, r.receipts[m.Name])
+			}
+		}
+		if has == math.MaxInt64 {
+			continue
+		}
+		if m.Progress = m.Progress.Since(has); join {
+			m.Progress = m.Progress.UpToFloor()
+		}
+	}
+	return s
 }

@@ -1,8 +1,8 @@
 package gossip
 
 import (
-	"cmp"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -47,18 +47,6 @@ func (c *Cluster) SetParts(parts []Part) {
 	c.maps.parts = byName
 }
 
-// parts returns member.parts by the member's answer.
-func (p *peer) parts(theirs wire.Roster) map[string]Part {
-	if p.earlier.Load() {
-		return nil
-	}
-	parts := make(map[string]Part, len(theirs.Parts))
-	for _, part := range theirs.Parts {
-		parts[part.Map] = part
-	}
-	return parts
-}
-
 // rosterFor returns this member's encoded wire.Roster for the member.
 func (ro *roster) rosterFor(p *peer, h wire.Holdings) []byte {
 	ro.mu.Lock()
@@ -76,12 +64,6 @@ func (ro *roster) rosterFor(p *peer, h wire.Holdings) []byte {
 		s.Gone = slices.Concat(r.objections(), s.Gone)
 	}
 	return s.Encode(p.capabilities())
-}
-
-// objections returns what contradicts the member's last roster. A released version is not told that a name dropped a dead
-// member: it would still not be in sync for an hour, and its Remove would no longer end that.
-func (r *member) objections() []Gone {
-	return slices.DeleteFunc(slices.Clone(r.disputed), func(g Gone) bool { return g.State == StateDead && !r.capabilities().Has(wire.CapPast) })
 }
 
 // hasPast reports whether another member has told its past members.
@@ -114,23 +96,6 @@ func (ro *roster) replyPast() []byte {
 	return past.list().Encode()
 }
 
-// learnPast takes over past members, but for those that live.
-func (m *members) learnPast(past wire.Past) {
-	m.past.add(past...)
-	for _, r := range m.byName {
-		if !r.gone() {
-			delete(m.past, wire.PastID(r.Node))
-		} else if m.awaits(r) {
-			g := m.past.amend(r.asGone())
-			r.state, r.removed = g.State, g.Removed
-		}
-	}
-}
-
-func (r *member) asGone() Gone {
-	return Gone{Meta: r.Meta, Addr: r.addr, State: r.state, Since: r.since, Removed: r.removed}
-}
-
 // savedMember is what a later run of this member must know of another one. The JSON names are those
 // of state directories.
 type savedMember struct {
@@ -145,24 +110,6 @@ type savedMember struct {
 	Removed bool      `json:"removed,omitempty"`
 	// ListedBy is the seed whose name listed this member together with all others.
 	ListedBy string `json:"listed_by,omitempty"`
-}
-
-// saved returns what a later run must know of the others, so that it misses those that it does
-// not meet. The living ones count as dead from now on.
-func (m *members) saved(ls listings) (saved []savedMember) {
-	add := func(r *member, state string, since time.Time) {
-		saved = append(saved, savedMember{r.Node, r.BootID, r.Start, r.Version, r.Zone, r.addr, state, since, r.removed, ls.authority(r)})
-	}
-	for _, r := range m.latestGone() {
-		add(r, r.state, r.since)
-	}
-	for _, r := range m.byName {
-		if r.peer != nil && r.Node != m.cfg.Node {
-			add(r, StateDead, m.cfg.Now())
-		}
-	}
-	slices.SortFunc(saved, func(a, b savedMember) int { return cmp.Compare(a.Node, b.Node) })
-	return saved
 }
 
 // restoreGoneLocked reads what saved and savedPast returned in an earlier run.
@@ -183,14 +130,6 @@ func (ro *roster) restoreGoneLocked(identity []byte) {
 		}
 	}
 	ro.members.forgetGone()
-}
-
-// savedPast returns the members that were forgotten, for a later run.
-func (m *members) savedPast() []byte {
-	if len(m.past) == 0 {
-		return nil
-	}
-	return m.past.list().Encode()
 }
 
 // addGoneLocked makes the record of a member that this run has not met.
@@ -245,4 +184,117 @@ func earliest(a, b time.Time) time.Time {
 		return a
 	}
 	return b
+}
+
+func (ro *roster) isMember(name string) bool {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	r := ro.members.byName[name]
+	return r != nil && r.peer != nil
+}
+
+// peers returns the other living members, in no order.
+func (ro *roster) peers() []*peer {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	return ro.members.peers()
+}
+
+func (ro *roster) departLocked(r *member, state string, now time.Time) {
+	if r.peer != nil {
+		args := []any{"member", r.Node, "addr", r.addr, "boot_id", r.BootID}
+		if state == StateLeft {
+			ro.mu.logLater(ro.log.Info, "member left", args...)
+		} else {
+			ro.mu.logLater(ro.log.Warn, "member lost", args...)
+		}
+		r.peer.end()
+		r.peer = nil
+	}
+	r.state, r.since, r.removed = state, now, r.forGood && state == StateLeft
+	if !r.self && !ro.members.living()[r.Node] { // else it lives elsewhere
+		ro.contacts.lose(r)
+	}
+	ro.reviewGoneLocked()
+	ro.readiness.reviewLocked()
+	wake(ro.identity.changed)
+}
+
+// heirs returns the members to hand over to: not those that leave too or are stalled, and
+// suspect ones last.
+func (ro *roster) heirs() []*peer {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	var heirs, suspect []*peer
+	for _, r := range ro.members.byName {
+		switch {
+		case r.peer == nil || r.peer.isStalled() || r.peer.saidGoodbye():
+		case r.state == StateSuspect:
+			suspect = append(suspect, r.peer)
+		default:
+			heirs = append(heirs, r.peer)
+		}
+	}
+	return append(heirs, suspect...)
+}
+
+func (ro *roster) remove(node string) error {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	for _, r := range ro.members.byName {
+		if r.Node == node && !r.gone() {
+			return fmt.Errorf("%w at %s", ErrMemberAlive, r.addr)
+		}
+	}
+	for _, r := range ro.members.byName {
+		if r.Node == node && (!r.removed || r.state != StateLeft) {
+			r.state, r.removed, r.removedAt = StateLeft, true, ro.cfg.Now()
+			ro.mu.logLater(ro.log.Info, "member removed: it is not expected back", "member", r.Node, "addr", r.addr, "boot_id", r.BootID)
+		}
+	}
+	ro.contacts.dismiss(node)
+	ro.readiness.reviewLocked()
+	return nil
+}
+
+// noteForGood notes that the member is about to leave for good.
+func (ro *roster) noteForGood(p *peer) {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	if r := ro.members.of(p); r != nil {
+		r.forGood = true
+	}
+}
+
+// reviewGoneLocked decides which members no longer count, and forgets them. It is called when members come
+// or go, after a lookup, and as time passes.
+func (ro *roster) reviewGoneLocked() {
+	ro.followNamesLocked()
+	ro.members.forgetGone()
+	ro.forgetAddressesLocked()
+}
+
+// reviewGone is reviewGoneLocked.
+func (ro *roster) reviewGone() {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	ro.reviewGoneLocked()
+}
+
+// forgetAddressesLocked stops dialling the members that are not shown. It keeps all addresses while they may be the only way back
+// into the cluster: this member is alone, or none of its seeds works.
+func (ro *roster) forgetAddressesLocked() {
+	seeds := ro.contacts.seeds
+	if len(ro.members.peers()) == 0 || len(seeds) > 0 && !slices.ContainsFunc(seeds, func(d *seed) bool { return d.works }) {
+		return
+	}
+	now, shown, latest := ro.cfg.Now(), ro.members.shown(), ro.members.latestGone()
+	for addr, l := range ro.contacts.lost {
+		_, past := ro.members.past[wire.PastID(l.node)]
+		// An address of an earlier run may come without a member.
+		expired := min(now.Sub(l.since), now.Sub(ro.members.met)) > ro.cfg.ForgetAfter
+		if shown[l.node] == nil && (latest[l.node] != nil || past || expired) {
+			delete(ro.contacts.lost, addr)
+		}
+	}
 }

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"math"
 	"slices"
-
-	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
 const (
@@ -54,47 +52,4 @@ func successors(members int) []int {
 		}
 	}
 	return distances
-}
-
-// routeOf returns which members get changes in the map. It is worked out again after each
-// change of the members or of their maps.
-func (re *reports) routeOf(m *localMap) route {
-	if to := m.route.Load(); to != nil {
-		return *to
-	}
-	re.mu.Lock()
-	defer re.mu.Unlock()
-	zones, filled := make(map[string][]*peer), make(map[string][]*peer)
-	for _, r := range re.members.byName {
-		if r.peer != nil && r.takes(m) {
-			zone := r.Zone
-			if r.Protocol == wire.Protocol2 { // it knows no zones: members of each one tell it
-				zone = re.cfg.Zone
-			}
-			zones[zone] = append(zones[zone], r.peer)
-			if r.filled(m) && !r.unlisted {
-				filled[zone] = append(filled[zone], r.peer)
-			}
-		}
-	}
-	own, at, small := audience(zones[re.cfg.Zone], re.members.self)
-	to := route{local: slices.Clip(own), direct: make(map[string]bool)}
-	if m.filled {
-		to.passed = own
-	}
-	if small {
-		for _, p := range own {
-			to.direct[p.Node] = true
-		}
-	}
-	delete(zones, re.cfg.Zone)
-	for zone, peers := range zones {
-		if ready := filled[zone]; len(ready) > 0 {
-			peers = ready // the others pass nothing on yet, or may be dead
-		}
-		slices.SortFunc(peers, func(a, b *peer) int { return cmp.Compare(a.name, b.name) })
-		to.local = append(to.local, peers[at%len(peers)]) // so the members of this zone tell different ones
-	}
-	m.route.Store(&to)
-	return to
 }

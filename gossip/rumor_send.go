@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/random"
 )
@@ -279,44 +278,4 @@ func (p *peer) giveUp() {
 	p.counters.rumorsDropped.Add(uint64(dropped))
 	p.log.Warn("member acknowledges nothing; changes for it wait for anti-entropy",
 		"member", p.Node, "addr", p.addr, "for", ackTimeout, "dropped", dropped)
-}
-
-// packetRoom returns how many bytes of a frame fit one packet to the member.
-func (p *peer) packetRoom() int {
-	packet := 1400
-	if p.net.transport != nil {
-		if segment := p.net.transport.Path(p.addr).Segment; segment > 0 {
-			packet = min(packet, segment) // the way loses larger ones
-		}
-	}
-	return min(1300, packet-swim.PacketOverhead(p.cfg.Cluster))
-}
-
-// sendStream blocks until the network has taken the frame: up to 10 s for the connection
-// and 10 s for each write.
-func (p *peer) sendStream(frame []byte) error {
-	err := p.net.me().list.SendReliable(p.node, frame)
-	if err != nil {
-		p.counters.sendErrors.Add(1)
-		return err
-	}
-	p.counters.streamFramesOut.Add(1)
-	p.counters.streamBytesOut.Add(uint64(len(frame)))
-	return nil
-}
-
-// message is a message of package wire.
-type message interface{ Encode(sender string) []byte }
-
-// sendMessage is sendStream for a message.
-func (p *peer) sendMessage(m message) error { return p.sendStream(m.Encode(p.net.me().name)) }
-
-// sendOften sends a message that is sent again and again, so that it may get lost: by packet
-// if it fits one.
-func (p *peer) sendOften(m message) error {
-	frame := m.Encode(p.net.me().name)
-	if len(frame) > p.packetRoom() {
-		return p.sendStream(frame)
-	}
-	return p.sendPacket(frame)
 }

@@ -92,3 +92,11 @@ func (l *lifecycle) fail(err error) {
 	default:
 	}
 }
+
+// wake puts a token into a channel that has room for one.
+func wake(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

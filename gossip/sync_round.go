@@ -442,7 +442,7 @@ func (ae *antiEntropy) state(ctx context.Context) (s wire.State, changes uint64)
 	return s, changes
 }
 
-// sendState sends a report of this member's maps. A guest (member_guest.go) is told to leave a map
+// sendState sends a report of this member's maps. A guest (compat_membership.go) is told to leave a map
 // alone that has another layout there: it would refuse its own one to all.
 func (ae *antiEntropy) sendState(p *peer, s wire.State) error {
 	for i := range s.Maps {

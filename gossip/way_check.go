@@ -79,22 +79,6 @@ func (pc *pathChecker) wayOf(name string) *way {
 	return w
 }
 
-// awaited returns the members that should be reached: the living ones, and the latest run of
-// those that are lost.
-func (m *members) awaited() (list []*member) {
-	missed := m.missed()
-	taken := map[string]bool{m.ownAddr(): true} // a host that came back under another name is there
-	for _, p := range m.peers() {
-		taken[p.addr] = true
-	}
-	for _, r := range m.byName {
-		if r.peer != nil && r.addr != m.ownAddr() || r.state == StateDead && missed[r.Node] == r && !taken[r.addr] {
-			list = append(list, r)
-		}
-	}
-	return list
-}
-
 // checkWays checks the ways that are due. It does not wait.
 func (pc *pathChecker) checkWays() {
 	if pc.net.transport == nil {

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
@@ -39,79 +38,6 @@ const (
 	hearsEqual          // not of guests: it is of the release after theirs, or not known yet
 	hearsGuests         // it is a guest: also not of the release after its own
 )
-
-// translator is the transport as memberlist sees it. It also opens and closes the second seal of package swim.
-type translator struct {
-	memberlist.Transport
-	net      *endpoint
-	roster   *roster
-	unifier  *unifier
-	receiver *receiver
-
-	editor  listEditor // each stream gets a copy
-	streams chan net.Conn
-}
-
-var _ memberlist.NodeAwareTransport = (*translator)(nil)
-
-// translated wraps c.net.under. Close ends the goroutines that it starts.
-func (c *Cluster) translated() *translator {
-	x := &translator{Transport: c.net.under, net: c.net, roster: c.roster, unifier: c.unifier, receiver: c.receiver,
-		editor: c.newListEditor(), streams: make(chan net.Conn)}
-	c.life.launch(c.receiver.readPackets)
-	c.life.launch(func() {
-		for {
-			select {
-			case <-c.life.ctx.Done():
-				return
-			case conn := <-c.net.under.StreamCh():
-				c.receiver.relieveReader()
-				select {
-				case x.streams <- x.editor.intercept(c.net.keys.OpenStream(conn), hearsEqual):
-				case <-c.life.ctx.Done():
-					_ = conn.Close()
-					return
-				}
-			}
-		}
-	})
-	return x
-}
-
-func (x *translator) StreamCh() <-chan net.Conn { return x.streams }
-
-func (x *translator) PacketCh() <-chan *memberlist.Packet { return x.receiver.listPackets }
-
-func (x *translator) WriteToAddress(b []byte, to memberlist.Address) (time.Time, error) {
-	x.receiver.relieveReader()
-	return x.net.writePacket(b, to)
-}
-
-func (x *translator) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
-	return x.DialAddressTimeout(memberlist.Address{Addr: addr}, timeout)
-}
-
-func (x *translator) DialAddressTimeout(to memberlist.Address, timeout time.Duration) (conn net.Conn, err error) {
-	x.receiver.relieveReader()
-	if aware, ok := x.Transport.(memberlist.NodeAwareTransport); ok {
-		conn, err = aware.DialAddressTimeout(to, timeout)
-	} else {
-		conn, err = x.Transport.DialTimeout(to.Addr, timeout)
-	}
-	joining, _ := x.unifier.calls.Load(to.Name)
-	switch hears := x.roster.hearingOf(to.Name); {
-	case err != nil:
-	case joining != nil:
-		editor, a := x.editor, joining.(*call)
-		editor.call, editor.card = a, x.unifier.cardFor(a)
-		conn = editor.intercept(conn, hearsEqual)
-	case hears != hearsAll:
-		conn = x.editor.intercept(conn, hears)
-	case x.net.keys != nil:
-		conn = x.net.keys.SealStream(conn)
-	}
-	return conn, err
-}
 
 // hearingOf returns of whom the member of that name may be told.
 func (ro *roster) hearingOf(name string) hearing {
@@ -171,55 +97,6 @@ func translateFromGuest(m *swim.PushPull) (others []swim.Member) {
 		l.SetProtocol(wire.Protocol)
 	}
 	return others
-}
-
-// A list has the members that live, and those that went lately.
-const maxListed = 2 * (maxMembers + maxGone)
-
-// listEditor is the swim.Editor of one stream.
-type listEditor struct {
-	*env
-	net        *endpoint
-	identity   *identity
-	resolver   *resolver
-	unifier    *unifier
-	introducer *introducer
-
-	to   hearing // the other side
-	call *call   // nil unless this member calls
-	card []byte  // goes with the push/pull that this member writes
-}
-
-func (c *Cluster) newListEditor() listEditor {
-	return listEditor{env: c.env, net: c.net, identity: c.identity, resolver: c.resolver, unifier: c.unifier, introducer: c.introducer}
-}
-
-// intercept returns the stream as memberlist is to use it. The stream gets a copy of t, because Inbound changes the editor.
-func (t listEditor) intercept(conn net.Conn, to hearing) net.Conn {
-	t.to = to
-	return &swim.Stream{Conn: conn, Cluster: t.cfg.Cluster, Keys: t.net.keys, MaxMembers: maxListed, Editor: &t}
-}
-
-func (t *listEditor) Inbound(m *swim.PushPull) (changed bool) {
-	if !slices.ContainsFunc(m.Members, func(l swim.Member) bool { return l.Protocol() == wire.Protocol2 }) {
-		if f, err := wire.Open(m.State); err == nil && wire.KnowsGuests(f.Sender) {
-			t.to = hearsAll
-		}
-		t.card = t.heard(m)
-		return false
-	}
-	t.to = hearsGuests
-	for _, l := range translateFromGuest(m) {
-		t.introducer.introduce(l.Name, l.Addr, l.Port, false)
-	}
-	return true
-}
-
-func (t *listEditor) EditsOutbound() bool { return t.to != hearsAll || t.card != nil }
-
-func (t *listEditor) Outbound(m *swim.PushPull) (changed bool) {
-	m.Card = t.card
-	return translateFor(t.to, m) || t.card != nil
 }
 
 const (
@@ -297,13 +174,6 @@ func (in *introducer) pushPull(name, to string) {
 	}
 }
 
-func (ro *roster) isMember(name string) bool {
-	ro.mu.Lock()
-	defer ro.mu.Unlock()
-	r := ro.members.byName[name]
-	return r != nil && r.peer != nil
-}
-
 // introduceToGuests tells all guests that this member lives.
 func (in *introducer) introduceToGuests() {
 	for _, p := range in.roster.peers() {
@@ -311,4 +181,27 @@ func (in *introducer) introduceToGuests() {
 			in.introduce(p.name, p.node.Addr, p.node.Port, true)
 		}
 	}
+}
+
+// acceptsAll reports whether a member lives that knows no IDs. It accepts all and passes their entries
+// on, so whoever it tells of is of this cluster.
+func (m *members) acceptsAll() bool {
+	for _, r := range m.byName {
+		if r.peer != nil && r.cluster.ID == "" {
+			return true
+		}
+	}
+	return false
+}
+
+// ExpectsEarlier reports whether a node ID is that of a member of an earlier release that is gone and may return: it is awaited,
+// or has stopped within the last two minutes.
+func (c *Cluster) ExpectsEarlier(node string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r := c.members.latestGone()[node]
+	if r == nil || r.removed || r.capabilities().Has(wire.CapDrops) {
+		return false
+	}
+	return c.members.awaits(r) || r.state == StateLeft && c.cfg.Now().Sub(r.since) < reapTime
 }

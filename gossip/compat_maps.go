@@ -1,0 +1,127 @@
+package gossip
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+// This file makes up for what members of earlier releases do not report about their maps.
+
+// Unheld returns those of some entries that each living member of an earlier release knows, and whose keys are not in
+// its kernel map. It reuses entries and ignores their values. It fails if such a member does not answer.
+func (c *Cluster) Unheld(ctx context.Context, mapName string, entries []crdt.Entry) ([]crdt.Entry, error) {
+	m := c.maps.find(mapName)
+	if m == nil {
+		return nil, errDropped
+	}
+	c.mu.Lock()
+	earlier := c.members.peersWhere(func(r *member) bool { return !r.capabilities().Has(wire.CapDrops) && (!r.reported || r.shares(m)) })
+	c.mu.Unlock()
+	var buckets [crdt.Buckets][]crdt.Entry
+	for _, e := range entries {
+		at := crdt.BucketOf(e.Key)
+		buckets[at] = append(buckets[at], e)
+	}
+	entries = entries[:0]
+	for at, some := range buckets[:] {
+		for _, p := range earlier {
+			var err error
+			if some, err = c.queries.unheld(ctx, p, m, at, some); err != nil {
+				return nil, fmt.Errorf("ask %s for the elements of map %s: %w", p.Node, mapName, err)
+			}
+		}
+		entries = append(entries, some...)
+	}
+	return entries, nil
+}
+
+// unheld is Unheld for one member and the entries of one bucket.
+func (q *queries) unheld(ctx context.Context, p *peer, m *localMap, bucket int, entries []crdt.Entry) (unheld []crdt.Entry, err error) {
+	x := Comparison{queries: q, peer: p, local: m}
+	for from, more := crdt.Slot(0), true; more && len(entries) > 0; {
+		chunk, err := x.Bucket(ctx, bucket, from)
+		if err != nil {
+			return nil, err
+		}
+		from, more = chunk.Next, chunk.More
+		for i, theirs := range chunk.Entries {
+			at := slices.IndexFunc(entries, func(e crdt.Entry) bool { return e.Version == theirs.Version && slices.Equal(e.Key, theirs.Key) })
+			pending, absent := chunk.Lacks(i)
+			if at < 0 || pending {
+				continue
+			}
+			if !absent { // on standby, or if it only sends, the member lacks entries that it has not evicted
+				if absent, err = q.lacksElement(ctx, p, m, theirs.Key); err != nil {
+					return nil, err
+				}
+			}
+			if absent {
+				unheld = append(unheld, entries[at])
+			}
+		}
+	}
+	return unheld, nil
+}
+
+// lacksElement has the member look a key up in its kernel map.
+func (q *queries) lacksElement(ctx context.Context, p *peer, m *localMap, key []byte) (bool, error) {
+	body, err := q.ask(ctx, p, wire.AskCopy, wire.EncodeCopyAsk(m.Name, key))
+	if err != nil {
+		return false, err
+	}
+	theirs, err := wire.DecodeCopy(body, key)
+	return theirs.Kernel.Read && !theirs.Kernel.Present && !theirs.Pending, err
+}
+
+// noteRooms is noteRoster for a member of the first release: its report of the room has to do.
+func (pr *proofs) noteRooms(p *peer, asked int64) {
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	if r := pr.members.of(p); r != nil {
+		missing := make(map[string]Missing)
+		for name, room := range r.room {
+			missing[name] = Missing{Waiting: room.Waiting}
+		}
+		r.missing, r.told = missing, asked
+	}
+}
+
+// isLeftToEarlier reports whether only members of released versions have a map that others leave
+// out on purpose, such as global variables of a program. Nothing is lost with these.
+func (n *Census) isLeftToEarlier(name string) bool {
+	leftOut := false
+	for _, r := range n.living {
+		parts := n.parts(r)
+		if _, has := n.configured[r][name]; has && parts != nil {
+			return false
+		}
+		leftOut = leftOut || parts[name].LeftOut
+	}
+	return leftOut
+}
+
+// markRefused marks the maps of this member's report that have another layout on the member.
+func (re *reports) markRefused(p *peer, ours []wire.MapState) {
+	re.mu.Lock()
+	defer re.mu.Unlock()
+	if r := re.members.of(p); r != nil {
+		for i := range ours {
+			theirs, has := r.maps[ours[i].Name]
+			ours[i].Refused = has && !theirs.SameShape(ours[i].Map)
+		}
+	}
+}
+
+// typeOf returns the type that the member reported of its map, empty if it reported none.
+func (re *reports) typeOf(p *peer, mapName string) string {
+	re.mu.Lock()
+	defer re.mu.Unlock()
+	if r := re.members.of(p); r != nil {
+		return r.maps[mapName].Type
+	}
+	return ""
+}

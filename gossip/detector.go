@@ -1,0 +1,106 @@
+package gossip
+
+import (
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
+)
+
+// detector decides when a member is suspect or gone, from what memberlist reports and from probes of its
+// own. It also finds node IDs that two members use.
+type detector struct {
+	*env
+	mu        *guard
+	life      *lifecycle
+	net       *endpoint
+	members   *members
+	maps      *localMaps
+	readiness *readiness
+	roster    *roster
+}
+
+// depart notes that memberlist gave a member up, or that it left. It runs inside
+// memberlist's lock.
+func (de *detector) depart(run *run, name string) {
+	de.mu.Lock()
+	defer de.mu.Unlock()
+	r := de.members.byName[name]
+	switch {
+	case run.name != de.members.self || r == nil || r.gone() || r.unlisted:
+	case r.peer == nil || r.peer.saidGoodbye() || r.overdue(de.cfg.Boot()):
+		de.giveUpLocked(r)
+	default:
+		r.unlisted = true
+		de.maps.forgetRoutes()
+		de.life.launch(func() { de.departWhenSilent(r) })
+	}
+}
+
+// giveUpLocked counts a member as dead, or as one that left if it said so.
+func (de *detector) giveUpLocked(r *member) {
+	state := StateDead
+	if r.self || r.peer != nil && r.peer.saidGoodbye() {
+		state = StateLeft
+	}
+	de.roster.departLocked(r, state, de.cfg.Now())
+	wake(de.members.changed)
+}
+
+// suspect notes that a member did not answer a probe. A member that sent something
+// during the probe is slow, not silent.
+func (de *detector) suspect(name string) {
+	de.mu.Lock()
+	defer de.mu.Unlock()
+	r := de.members.byName[name]
+	if r != nil && r.state == StateAlive && de.cfg.Boot()-r.heard >= int64(swim.ProbeInterval) {
+		r.state, r.since = StateSuspect, de.cfg.Now()
+		de.life.launch(func() { de.probeSuspect(name) })
+	}
+}
+
+// probeSuspect probes a member again until it answers or is gone. memberlist would
+// probe it once a round of all members, and does not report when the member itself
+// refutes the suspicion. A ping must be answered within half a second, which a busy
+// host may never manage. So the member is also asked for its digests, and anything
+// that it sends ends the suspicion.
+func (de *detector) probeSuspect(name string) {
+	for {
+		de.mu.Lock()
+		r := de.members.byName[name]
+		if r == nil || r.peer == nil || r.state != StateSuspect {
+			de.mu.Unlock()
+			return
+		}
+		p := r.peer
+		de.mu.Unlock()
+		p.prober.wake()
+		if de.net.lives(name, p.addr) {
+			de.mu.Lock()
+			if r := de.members.byName[name]; r != nil {
+				r.clear(de.cfg.Now())
+			}
+			de.mu.Unlock()
+		}
+		if !pause(de.life.ctx, time.Second) {
+			return
+		}
+	}
+}
+
+// departWhenSilent keeps a slow member that memberlist has given up, so that its rumors and sessions go on. It
+// returns when memberlist has taken the member back, or the member has departed.
+func (de *detector) departWhenSilent(r *member) {
+	for pause(de.life.ctx, swim.ProbeInterval) {
+		de.mu.Lock()
+		over := de.members.byName[r.name] != r || r.gone() || !r.unlisted
+		if !over && (r.overdue(de.cfg.Boot()) || r.peer.saidGoodbye()) {
+			de.giveUpLocked(r)
+			over = true
+		}
+		de.mu.Unlock()
+		if over {
+			return
+		}
+		de.suspect(r.name) // memberlist has stopped probing it
+	}
+}

@@ -1,0 +1,84 @@
+package gossip
+
+import (
+	"net"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+// A list has the members that live, and those that went lately.
+const maxListed = 2 * (maxMembers + maxGone)
+
+// listEditor is the swim.Editor of one stream.
+type listEditor struct {
+	*env
+	net        *endpoint
+	identity   *identity
+	resolver   *resolver
+	unifier    *unifier
+	introducer *introducer
+
+	to   hearing // the other side
+	call *call   // nil unless this member calls
+	card []byte  // goes with the push/pull that this member writes
+}
+
+func (c *Cluster) newListEditor() listEditor {
+	return listEditor{env: c.env, net: c.net, identity: c.identity, resolver: c.resolver, unifier: c.unifier, introducer: c.introducer}
+}
+
+// intercept returns the stream as memberlist is to use it. The stream gets a copy of t, because Inbound changes the editor.
+func (t listEditor) intercept(conn net.Conn, to hearing) net.Conn {
+	t.to = to
+	return &swim.Stream{Conn: conn, Cluster: t.cfg.Cluster, Keys: t.net.keys, MaxMembers: maxListed, Editor: &t}
+}
+
+func (t *listEditor) Inbound(m *swim.PushPull) (changed bool) {
+	if !slices.ContainsFunc(m.Members, func(l swim.Member) bool { return l.Protocol() == wire.Protocol2 }) {
+		if f, err := wire.Open(m.State); err == nil && wire.KnowsGuests(f.Sender) {
+			t.to = hearsAll
+		}
+		t.card = t.heard(m)
+		return false
+	}
+	t.to = hearsGuests
+	for _, l := range translateFromGuest(m) {
+		t.introducer.introduce(l.Name, l.Addr, l.Port, false)
+	}
+	return true
+}
+
+func (t *listEditor) EditsOutbound() bool { return t.to != hearsAll || t.card != nil }
+
+func (t *listEditor) Outbound(m *swim.PushPull) (changed bool) {
+	m.Card = t.card
+	return translateFor(t.to, m) || t.card != nil
+}
+
+// heard takes a push/pull before memberlist does. If another member joins, it returns the card for the
+// answer; nil if that member is of this cluster.
+func (t *listEditor) heard(m *swim.PushPull) (card []byte) {
+	if !m.Join {
+		return nil // memberlist's own, between members
+	}
+	state, _ := wire.Open(m.State) // without one, no member is the sender
+	other, foreign := t.identity.foreign(state.Sender, livingParties(m))
+	if foreign {
+		other.Card = cardOf(m.Card)
+		other.Seedless = other.Seedless || m.Card == nil && other.Stage == wire.Alone // it is its only seed
+	}
+	switch {
+	case t.call == nil && foreign:
+		return t.unifier.called(other, len(slices.Collect(livingParties(m))) > 1, t.resolver.ownAddrs()).Encode("")
+	case t.call == nil:
+	case foreign:
+		t.call.callee, t.call.foreign = other, true
+	default:
+		if i := slices.IndexFunc(m.Members, func(l swim.Member) bool { return l.Name == state.Sender }); i >= 0 {
+			t.call.callee, _ = partyOf(m.Members[i])
+		}
+	}
+	return nil
+}

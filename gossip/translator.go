@@ -1,0 +1,81 @@
+package gossip
+
+import (
+	"net"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// translator is the transport as memberlist sees it. It also opens and closes the second seal of package swim.
+type translator struct {
+	memberlist.Transport
+	net      *endpoint
+	roster   *roster
+	unifier  *unifier
+	receiver *receiver
+
+	editor  listEditor // each stream gets a copy
+	streams chan net.Conn
+}
+
+var _ memberlist.NodeAwareTransport = (*translator)(nil)
+
+// translated wraps c.net.under. Close ends the goroutines that it starts.
+func (c *Cluster) translated() *translator {
+	x := &translator{Transport: c.net.under, net: c.net, roster: c.roster, unifier: c.unifier, receiver: c.receiver,
+		editor: c.newListEditor(), streams: make(chan net.Conn)}
+	c.life.launch(c.receiver.readPackets)
+	c.life.launch(func() {
+		for {
+			select {
+			case <-c.life.ctx.Done():
+				return
+			case conn := <-c.net.under.StreamCh():
+				c.receiver.relieveReader()
+				select {
+				case x.streams <- x.editor.intercept(c.net.keys.OpenStream(conn), hearsEqual):
+				case <-c.life.ctx.Done():
+					_ = conn.Close()
+					return
+				}
+			}
+		}
+	})
+	return x
+}
+
+func (x *translator) StreamCh() <-chan net.Conn { return x.streams }
+
+func (x *translator) PacketCh() <-chan *memberlist.Packet { return x.receiver.listPackets }
+
+func (x *translator) WriteToAddress(b []byte, to memberlist.Address) (time.Time, error) {
+	x.receiver.relieveReader()
+	return x.net.writePacket(b, to)
+}
+
+func (x *translator) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+	return x.DialAddressTimeout(memberlist.Address{Addr: addr}, timeout)
+}
+
+func (x *translator) DialAddressTimeout(to memberlist.Address, timeout time.Duration) (conn net.Conn, err error) {
+	x.receiver.relieveReader()
+	if aware, ok := x.Transport.(memberlist.NodeAwareTransport); ok {
+		conn, err = aware.DialAddressTimeout(to, timeout)
+	} else {
+		conn, err = x.Transport.DialTimeout(to.Addr, timeout)
+	}
+	joining, _ := x.unifier.calls.Load(to.Name)
+	switch hears := x.roster.hearingOf(to.Name); {
+	case err != nil:
+	case joining != nil:
+		editor, a := x.editor, joining.(*call)
+		editor.call, editor.card = a, x.unifier.cardFor(a)
+		conn = editor.intercept(conn, hearsEqual)
+	case hears != hearsAll:
+		conn = x.editor.intercept(conn, hears)
+	case x.net.keys != nil:
+		conn = x.net.keys.SealStream(conn)
+	}
+	return conn, err
+}
