@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/transport"
 )
 
@@ -108,7 +109,7 @@ func (aw *addressWatcher) addressLoop() {
 		return
 	}
 	had := aw.has(aw.present().Addr)
-	for last := (transport.Choice{}); pause(aw.life.ctx, aw.net.untilBeat(lookInterval)); {
+	for last := (transport.Choice{}); worker.Pause(aw.life.ctx, aw.net.untilBeat(lookInterval)); {
 		at, err := aw.chooseAddress(aw.present())
 		if err != nil {
 			aw.log.Debug("address not checked", "error", err)

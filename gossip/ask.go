@@ -239,7 +239,7 @@ func (q *queries) reply(ctx context.Context, p *peer, a wire.Ask) (body []byte, 
 	case wire.AskBuckets:
 		body, err = q.replyBuckets(ctx, p, a.Body)
 	case wire.AskBucket:
-		body, err = q.replyBucket(ctx, p.capabilities(), a.Body)
+		body, err = q.replyBucket(ctx, p.Capabilities(), a.Body)
 	case wire.AskRemove:
 		body, err = q.replyRemove(p, a.Body)
 	case wire.AskHoldings:
@@ -307,7 +307,7 @@ func (q *queries) replyView(ctx context.Context, p *peer) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return v.Encode(p.capabilities()), nil
+	return v.Encode(p.Capabilities()), nil
 }
 
 // Comparison reads a map of another member, and merges nothing here or there. It is not
@@ -340,7 +340,7 @@ func (c *Cluster) Compare(ctx context.Context, mapName, node string) (x *Compari
 		lost = r.missing[mapName]
 	}
 	c.mu.Unlock()
-	body, err := c.queries.ask(ctx, p, wire.AskBuckets, wire.EncodeBucketsAsk(p.capabilities(), m.Map))
+	body, err := c.queries.ask(ctx, p, wire.AskBuckets, wire.EncodeBucketsAsk(p.Capabilities(), m.Map))
 	if err != nil {
 		return nil, true, err
 	}

@@ -116,7 +116,7 @@ func (q *queries) replyHoldings(ctx context.Context, p *peer) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return h.Encode(p.capabilities()), nil
+	return h.Encode(p.Capabilities()), nil
 }
 
 func (q *queries) replyRoster(ctx context.Context, p *peer) ([]byte, error) {
@@ -130,7 +130,7 @@ func (q *queries) replyRoster(ctx context.Context, p *peer) ([]byte, error) {
 // askPast takes over the members that the cluster has forgotten, from the first member that can tell. Else one that
 // returns after all others were replaced would make them miss the members of its time.
 func (q *queries) askPast(p *peer) {
-	if q.roster.hasPast() || !p.capabilities().Has(wire.CapPast) || p.askedPast.Swap(true) {
+	if q.roster.hasPast() || !p.Capabilities().Has(wire.CapPast) || p.askedPast.Swap(true) {
 		return
 	}
 	body, err := q.ask(p.ctx, p, wire.AskPast, nil)

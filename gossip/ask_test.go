@@ -166,13 +166,13 @@ func TestAsksAreBounded(t *testing.T) {
 		p := peerOf(t, a, "b")
 		nonce, refused := a.queries.answers.expect(p)
 		for i := range maxAnswering { // an honest member sends no more
-			if err := p.sendStream(wire.Ask{Nonce: uint64(1000 + i), Kind: wire.AskView}.Encode(a.net.me().name)); err != nil {
+			if err := p.SendStream(wire.Ask{Nonce: uint64(1000 + i), Kind: wire.AskView}.Encode(a.net.me().name)); err != nil {
 				t.Fatal(err)
 			}
 		}
 		begin := time.Now()
 		for range 100 {
-			if err := p.sendStream(wire.Ask{Nonce: nonce, Kind: wire.AskView}.Encode(a.net.me().name)); err != nil {
+			if err := p.SendStream(wire.Ask{Nonce: nonce, Kind: wire.AskView}.Encode(a.net.me().name)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -221,7 +221,7 @@ func TestStrangersAndForeignAnswers(t *testing.T) {
 			t.Errorf("%+v", n)
 		}
 		nonce, got := a.queries.answers.expect(peerOf(t, a, "b"))
-		if err := peerOf(t, c, "a").sendStream(wire.Answer{Nonce: nonce}.Encode(c.net.me().name)); err != nil {
+		if err := peerOf(t, c, "a").SendStream(wire.Answer{Nonce: nonce}.Encode(c.net.me().name)); err != nil {
 			t.Fatal(err)
 		}
 		<-time.After(time.Second)

@@ -24,7 +24,7 @@ func TestCapabilitiesAreAnnounced(t *testing.T) {
 		a.receiver.deliver(wire.State{Capabilities: later}.EncodeFor(wire.AllCapabilities, p.name))
 		a.receiver.deliver(wire.State{}.Encode(p.name))
 		<-time.After(time.Second)
-		if got := p.capabilities(); got != wire.AllCapabilities|later {
+		if got := p.Capabilities(); got != wire.AllCapabilities|later {
 			t.Errorf("%s has the capabilities %b", p.Node, got)
 		}
 	})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/transport"
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -87,7 +88,7 @@ type Cluster struct {
 	proofs      *proofs
 	resolver    *resolver
 	unifier     *unifier
-	paths       *pathChecker
+	paths       *reachability.Checker
 	joiner      *joiner
 	address     *addressWatcher
 	detector    *detector
@@ -131,7 +132,8 @@ func newCluster(cfg Config, replica Replica) *Cluster {
 
 	c.resolver = &resolver{env: e, mu: mu, life: life, net: net, members: members, contacts: contacts, readiness: c.readiness, roster: c.roster, lookup: lookupHost}
 	c.unifier = &unifier{env: e, mu: mu, life: life, net: net, members: members, contacts: contacts, identity: identity, resolver: c.resolver, telling: token()}
-	c.paths = &pathChecker{env: e, mu: mu, life: life, net: net, members: members, ways: make(map[string]*way)}
+	c.paths = reachability.New(life.ctx, reachability.Config{Node: cfg.Node, Network: pathNetwork{e, net}, Members: c.roster.pathSnapshot,
+		Round: retryMax, Boot: cfg.Boot, Launch: life.launch})
 	c.joiner = &joiner{env: e, mu: mu, life: life, net: net, members: members, contacts: contacts, identity: identity,
 		readiness: c.readiness, resolver: c.resolver, unifier: c.unifier, paths: c.paths}
 	c.address = &addressWatcher{env: e, mu: mu, life: life, net: net, members: members, contacts: contacts, resolver: c.resolver, move: c.move}
@@ -246,7 +248,7 @@ func (c *Cluster) greetLocked() {
 	wake(c.identity.changed) // it may have, while this run began
 	c.readiness.fillAloneLocked()
 	for _, p := range c.members.peers() {
-		p.announcer.wake()
+		p.announcer.Wake()
 		p.requestExchange()
 	}
 }
@@ -311,7 +313,7 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 		return
 	}
 	c.contacts.found(r)
-	delete(c.paths.ways, r.name) // what the last check showed is of the time when it was lost
+	c.paths.Forget(r.name)
 	c.net.refused.joined(node.Addr.String())
 	if r.Node == run.Node && r.addr == c.members.ownAddr() {
 		c.roster.departLocked(r, StateDead, now) // our own earlier run: no one else is at our address
@@ -343,7 +345,7 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 			p.requestExchange()
 		}
 		if c.readiness.isReady() && !c.maps.allFilled() {
-			p.announcer.wake() // it may have what this member is to be filled with
+			p.announcer.Wake() // it may have what this member is to be filled with
 		}
 		if p.Protocol == wire.Protocol2 {
 			c.introducer.introduce(p.name, node.Addr, node.Port, true) // it may not know this member yet

@@ -88,7 +88,7 @@ func appendBounded[T any](list []T, item T, limit int) []T {
 
 // nonceFor returns the nonce for an ask of p: a ticket of p, if p wants one.
 func (q *queries) nonceFor(ctx context.Context, p *peer, kind wire.AskKind) (uint64, error) {
-	if !kind.IsCommand() || !p.capabilities().Has(wire.CapTickets) {
+	if !kind.IsCommand() || !p.Capabilities().Has(wire.CapTickets) {
 		return p.newNonce(), nil
 	}
 	body, err := q.ask(ctx, p, wire.AskTicket, nil)
@@ -102,7 +102,7 @@ func (q *queries) nonceFor(ctx context.Context, p *peer, kind wire.AskKind) (uin
 func (q *queries) admit(ctx context.Context, p *peer, a wire.Ask) (err error) {
 	switch {
 	case !a.Kind.IsCommand():
-	case p.capabilities().Has(wire.CapTickets):
+	case p.Capabilities().Has(wire.CapTickets):
 		if !p.tickets.redeem(a.Nonce, q.cfg.Boot()) {
 			err = errReplayed
 		}

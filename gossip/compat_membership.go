@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
+	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -168,7 +169,7 @@ func (in *introducer) pushPull(name, to string) {
 			return
 		}
 		in.log.Debug("membership not compared", "member", name, "error", err)
-		if !pause(in.life.ctx, time.Second) {
+		if !worker.Pause(in.life.ctx, time.Second) {
 			return
 		}
 	}

@@ -27,28 +27,3 @@ func TestIdleTrafficOfCrowd(t *testing.T) {
 		}
 	})
 }
-
-// TestDueWays: a round checks few ways, also if nearly all are in doubt, and each way has its turn.
-func TestDueWays(t *testing.T) {
-	const members, well = 60, 10
-	s := pathChecker{ways: make(map[string]*way)}
-	var awaited []*member
-	for i := range members {
-		r := &member{name: fmt.Sprint(i), state: StateAlive}
-		s.wayOf(r.name).packets.note(i < well, lapse{since: time.Unix(1, 0)})
-		awaited = append(awaited, r)
-	}
-	checked := make(map[*member]bool)
-	for round := range members / checksPerRound {
-		due := s.dueWays(awaited, "self")
-		if len(due) != 2*checksPerRound {
-			t.Fatalf("round %d checks %d ways", round, len(due))
-		}
-		for _, r := range due {
-			s.wayOf(r.name).began, checked[r] = time.Unix(int64(round), 0), true
-		}
-	}
-	if len(checked) != members {
-		t.Errorf("%d of %d ways were checked", len(checked), members)
-	}
-}

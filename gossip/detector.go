@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
+	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 )
 
 // detector decides when a member is suspect or gone, from what memberlist reports and from probes of its
@@ -73,7 +74,7 @@ func (de *detector) probeSuspect(name string) {
 		}
 		p := r.peer
 		de.mu.Unlock()
-		p.prober.wake()
+		p.prober.Wake()
 		if de.net.lives(name, p.addr) {
 			de.mu.Lock()
 			if r := de.members.byName[name]; r != nil {
@@ -81,7 +82,7 @@ func (de *detector) probeSuspect(name string) {
 			}
 			de.mu.Unlock()
 		}
-		if !pause(de.life.ctx, time.Second) {
+		if !worker.Pause(de.life.ctx, time.Second) {
 			return
 		}
 	}
@@ -90,7 +91,7 @@ func (de *detector) probeSuspect(name string) {
 // departWhenSilent keeps a slow member that memberlist has given up, so that its rumors and sessions go on. It
 // returns when memberlist has taken the member back, or the member has departed.
 func (de *detector) departWhenSilent(r *member) {
-	for pause(de.life.ctx, swim.ProbeInterval) {
+	for worker.Pause(de.life.ctx, swim.ProbeInterval) {
 		de.mu.Lock()
 		over := de.members.byName[r.name] != r || r.gone() || !r.unlisted
 		if !over && (r.overdue(de.cfg.Boot()) || r.peer.saidGoodbye()) {

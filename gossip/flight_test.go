@@ -100,7 +100,7 @@ func TestLostStreamFrame(t *testing.T) {
 func TestResentIsNotIdle(t *testing.T) {
 	c := newCluster(DefaultConfig(), nil)
 	p := c.dispatcher.newPeer(invented(1), memberlist.Node{Addr: net.IPv4(10, 0, 0, 1)})
-	p.spreader.launch = func(func()) bool { return false } // this test does its work
+	p.spreader.Launch = func(func()) bool { return false } // this test does its work
 	local := &localMap{Map: flows}
 	local.setOutline("")
 	begin := func(seq uint64) {

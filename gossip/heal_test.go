@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-
+	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/test/need"
 	"github.com/mapgossip/mapgossip/test/raceproc"
@@ -78,12 +78,12 @@ func (s *synTransport) DialTimeout(addr string, timeout time.Duration) (net.Conn
 		if at > timeout {
 			break
 		}
-		pause(s.ctx, at-time.Since(begin))
+		worker.Pause(s.ctx, at-time.Since(begin))
 		if conn, err := s.Transport.DialTimeout(addr, 20*time.Millisecond); err == nil {
 			return conn, nil
 		}
 	}
-	pause(s.ctx, timeout-time.Since(begin))
+	worker.Pause(s.ctx, timeout-time.Since(begin))
 	return nil, &net.OpError{Op: "dial", Net: "tcp", Err: context.DeadlineExceeded}
 }
 

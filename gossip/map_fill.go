@@ -160,7 +160,7 @@ func (p *peer) unresponsive() bool {
 func (rd *readiness) noteElder(p *peer, m *localMap, hasOther bool, ours, theirs int64) {
 	rd.mu.Lock()
 	defer rd.mu.Unlock()
-	if hasOther && theirs < ours && (theirs != 0 || p.capabilities().Has(wire.CapDrops)) {
+	if hasOther && theirs < ours && (theirs != 0 || p.Capabilities().Has(wire.CapDrops)) {
 		m.elders = withName(m.elders, p.name)
 	} else {
 		delete(m.elders, p.name)

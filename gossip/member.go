@@ -166,13 +166,13 @@ func (r *member) clear(now time.Time) {
 	}
 }
 
-// capabilities is peer.capabilities. A member that is gone has only the implied capabilities.
+// capabilities is peer.Capabilities. A member that is gone has only the implied capabilities.
 func (r *member) capabilities() wire.Capabilities {
 	switch {
 	case r.self:
 		return wire.AllCapabilities
 	case r.peer != nil:
-		return r.peer.capabilities()
+		return r.peer.Capabilities()
 	}
 	return wire.ImpliedCapabilities(r.Protocol, r.name)
 }

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/transport"
 	"github.com/mapgossip/mapgossip/internal/random"
@@ -43,7 +44,7 @@ type joiner struct {
 	readiness *readiness
 	resolver  *resolver
 	unifier   *unifier
-	paths     *pathChecker
+	paths     *reachability.Checker
 }
 
 // joinLoop joins at the seeds, and where members were lost, for as long as this member
@@ -103,7 +104,9 @@ func (j *joiner) joinRound() {
 	if !w.foreign {
 		j.readiness.becomeReady()
 	}
-	j.paths.checkWays()
+	if j.net.transport != nil {
+		j.paths.CheckRound()
+	}
 	for _, d := range w.working {
 		j.resolver.setProblem(d, "")
 	}

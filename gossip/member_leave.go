@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -53,7 +54,7 @@ func (c *Cluster) Leave(ctx context.Context) error {
 		return fmt.Errorf("leave cluster: %w", err)
 	}
 	if len(c.roster.peers()) > 0 {
-		pause(ctx, linger)
+		worker.Pause(ctx, linger)
 	}
 	if have := staying(handed); have < want {
 		return fmt.Errorf("leave cluster: only %d of %d members have all that this one knows; the others find out by anti-entropy if they can", have, want)
@@ -66,7 +67,7 @@ func (c *Cluster) Leave(ctx context.Context) error {
 func (c *Cluster) beginLeave(ctx context.Context) {
 	ctx, cancel := withoutEnd(ctx)
 	defer cancel()
-	for !c.settled() && pause(ctx, 5*time.Millisecond) {
+	for !c.settled() && worker.Pause(ctx, 5*time.Millisecond) {
 	}
 	c.life.leaving.Store(true)
 }
@@ -117,7 +118,7 @@ func (c *Cluster) leaveList(ctx context.Context) error {
 func (c *Cluster) announce(peers []*peer) {
 	frame := wire.Goodbye{}.Encode(c.net.me().name)
 	for _, p := range peers {
-		_ = p.sendPacket(frame) // counted; it is said again
+		_ = p.SendPacket(frame) // counted; it is said again
 	}
 }
 
@@ -183,7 +184,7 @@ func (ae *antiEntropy) lastExchange(ctx context.Context, p *peer) error {
 // drain waits until the member has acknowledged all that this one had for it.
 func (p *peer) drain(ctx context.Context) bool {
 	for !p.idle() {
-		if p.ctx.Err() != nil || p.isStalled() || !pause(ctx, 5*time.Millisecond) {
+		if p.ctx.Err() != nil || p.isStalled() || !worker.Pause(ctx, 5*time.Millisecond) {
 			return false
 		}
 	}
@@ -197,11 +198,11 @@ func (c *Cluster) sayGoodbye(ctx context.Context, peers []*peer) {
 	said := make(chan struct{}, len(peers))
 	want := 0
 	for i, p := range peers {
-		_ = p.sendPacket(frame) // counted
+		_ = p.SendPacket(frame) // counted
 		if i < fullMesh {
 			want++
 			c.life.launch(func() {
-				_ = p.sendStream(frame) // counted
+				_ = p.SendStream(frame) // counted
 				said <- struct{}{}
 			})
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
+	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/internal/random"
 )
 
@@ -46,7 +47,7 @@ func (b *broadcaster) tellNews() {
 			}
 			left = b.pingSuccessor(unanswered)
 		}
-		if !pause(b.life.ctx, newsPause) {
+		if !worker.Pause(b.life.ctx, newsPause) {
 			return
 		}
 		select {
@@ -101,7 +102,7 @@ func (b *broadcaster) compareNews() {
 		wait := random.Duration(b.random, newsFirst)
 		asked := make(map[string]bool, newsRounds)
 		for range newsRounds {
-			if !pause(b.life.ctx, wait) || b.life.leaving.Load() {
+			if !worker.Pause(b.life.ctx, wait) || b.life.leaving.Load() {
 				return
 			}
 			wait = newsMin + random.Duration(b.random, newsMax-newsMin)

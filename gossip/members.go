@@ -128,7 +128,7 @@ func (m *members) proofAge() time.Duration {
 // announceMaps announces the maps of this member to all others.
 func (m *members) announceMaps() {
 	for _, p := range m.peers() {
-		p.announcer.wake()
+		p.announcer.Wake()
 	}
 }
 
@@ -169,20 +169,4 @@ func (m *members) savedPast() []byte {
 		return nil
 	}
 	return m.past.list().Encode()
-}
-
-// awaited returns the members that should be reached: the living ones, and the latest run of
-// those that are lost.
-func (m *members) awaited() (list []*member) {
-	missed := m.missed()
-	taken := map[string]bool{m.ownAddr(): true} // a host that came back under another name is there
-	for _, p := range m.peers() {
-		taken[p.addr] = true
-	}
-	for _, r := range m.byName {
-		if r.peer != nil && r.addr != m.ownAddr() || r.state == StateDead && missed[r.Node] == r && !taken[r.addr] {
-			list = append(list, r)
-		}
-	}
-	return list
 }

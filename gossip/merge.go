@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
+	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -54,7 +55,7 @@ func (u *unifier) tellLoop() {
 		if news {
 			u.tell()
 		}
-		pause(u.life.ctx, tellPause+time.Duration(members)*tellEach)
+		worker.Pause(u.life.ctx, tellPause+time.Duration(members)*tellEach)
 		pushed = u.pushID(pushed)
 	}
 }
@@ -196,7 +197,7 @@ func (u *unifier) merge(ctx context.Context, text string) error {
 				}
 				break
 			}
-			if !pause(ctx, firstRetry) {
+			if !worker.Pause(ctx, firstRetry) {
 				return fmt.Errorf("merge with the cluster of %s: %w", text, context.Cause(ctx))
 			}
 		}

@@ -37,10 +37,10 @@ func (rc *receiver) readPackets() {
 		now := time.Now()
 		switch p, f := rc.open(frame); {
 		case p == nil:
-		case f.Kind == wire.KindBatch && merges.Delay(now) == 0 && rc.replica.Idle() && p.merger.claim():
+		case f.Kind == wire.KindBatch && merges.Delay(now) == 0 && rc.replica.Idle() && p.merger.Claim():
 			rc.readerAway.Store(true)
 			rc.dispatcher.receive(p, f)
-			p.merger.release()
+			p.merger.Release()
 			if !rc.readerAway.Swap(false) {
 				return
 			}

@@ -4,6 +4,8 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+
+	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
 )
 
 // TestParts holds what doc.go says of the parts of a Cluster: each uses only those before it and embeds
@@ -18,7 +20,7 @@ func TestParts(t *testing.T) {
 	guarded := types(&guard{}, &members{}, &contacts{}, &identity{})
 	replicating := types(&peer{}, &queries{}, &antiEntropy{}, &dispatcher{})
 	order := slices.Concat(types(&lifecycle{}, &endpoint{}, &localMaps{}), guarded,
-		types(&readiness{}, &roster{}, &reports{}, &proofs{}, &resolver{}, &unifier{}, &pathChecker{}, &joiner{},
+		types(&readiness{}, &roster{}, &reports{}, &proofs{}, &resolver{}, &unifier{}, &reachability.Checker{}, &joiner{},
 			&addressWatcher{}, &detector{}, &broadcaster{}, &introducer{}),
 		replicating, types(&receiver{}, &Cluster{}))
 	for i, part := range order {

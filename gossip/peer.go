@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
+	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"golang.org/x/sync/semaphore"
 )
@@ -43,7 +44,7 @@ type peer struct {
 	in     *inbox // entries that it sent
 	asked  *inbox // all else that it sent
 
-	spreader, merger, answerer, announcer, prober worker // see spread, receiveFrom, announce and probe
+	spreader, merger, answerer, announcer, prober worker.Worker // see spread, receiveFrom, announce and probe
 
 	// Only spreader uses these.
 	flushed  time.Time     // when out was last flushed
@@ -97,15 +98,15 @@ func (di *dispatcher) newPeer(m wire.Meta, node memberlist.Node) *peer {
 		sessions:   make(map[*localMap]*session),
 	}
 	p.ctx, p.cancel = context.WithCancel(di.life.ctx)
-	p.spreader = worker{launch: di.life.launch, work: p.spread}
+	p.spreader = worker.Worker{Launch: di.life.launch, Work: p.spread}
 	p.look = time.AfterFunc(resendAfter, func() {
 		p.looking.Store(false)
-		p.spreader.wake()
+		p.spreader.Wake()
 	})
-	p.merger = worker{launch: di.life.launch, work: func() { di.receiveFrom(p, p.in) }}
-	p.answerer = worker{launch: di.life.launch, work: func() { di.receiveFrom(p, p.asked) }}
-	p.announcer = worker{launch: di.life.launch, work: func() { di.antiEntropy.announce(p) }}
-	p.prober = worker{launch: di.life.launch, work: func() { di.antiEntropy.probe(p) }}
+	p.merger = worker.Worker{Launch: di.life.launch, Work: func() { di.receiveFrom(p, p.in) }}
+	p.answerer = worker.Worker{Launch: di.life.launch, Work: func() { di.receiveFrom(p, p.asked) }}
+	p.announcer = worker.Worker{Launch: di.life.launch, Work: func() { di.antiEntropy.announce(p) }}
+	p.prober = worker.Worker{Launch: di.life.launch, Work: func() { di.antiEntropy.probe(p) }}
 	return p
 }
 
@@ -161,7 +162,7 @@ func (p *peer) offer(lane int, local *localMap, slots []crdt.Slot, resend bool) 
 		return
 	}
 	p.out.put(lane, local, slots, resend)
-	p.spreader.wake()
+	p.spreader.Wake()
 }
 
 // setMissed notes whether rumors for this member were dropped.
@@ -183,14 +184,14 @@ func (p *peer) saidGoodbye() bool {
 	return p.goodbye
 }
 
-// capabilities returns what the member is known to understand. The set grows with the first exchange of digests,
+// Capabilities returns what the member is known to understand. The set grows with the first exchange of digests,
 // in which the member announces it. Safe for concurrent use.
-func (p *peer) capabilities() wire.Capabilities {
+func (p *peer) Capabilities() wire.Capabilities {
 	return wire.ImpliedCapabilities(p.Protocol, p.name) | wire.Capabilities(p.announced.Load())
 }
 
-// sendPacket does not block. The frame may get lost without an error.
-func (p *peer) sendPacket(frame []byte) error {
+// SendPacket does not block. The frame may get lost without an error.
+func (p *peer) SendPacket(frame []byte) error {
 	if _, err := p.net.writePacket(swim.PacketWith(frame, p.cfg.Cluster, p.net.keys), memberlist.Address{Addr: p.addr, Name: p.name}); err != nil {
 		p.counters.sendErrors.Add(1)
 		return err
@@ -200,8 +201,8 @@ func (p *peer) sendPacket(frame []byte) error {
 	return nil
 }
 
-// packetRoom returns how many bytes of a frame fit one packet to the member.
-func (p *peer) packetRoom() int {
+// PacketCapacity returns how many bytes of a frame fit one packet to the member.
+func (p *peer) PacketCapacity() int {
 	packet := 1400
 	if p.net.transport != nil {
 		if segment := p.net.transport.Path(p.addr).Segment; segment > 0 {
@@ -211,9 +212,9 @@ func (p *peer) packetRoom() int {
 	return min(1300, packet-swim.PacketOverhead(p.cfg.Cluster))
 }
 
-// sendStream blocks until the network has taken the frame: up to 10 s for the connection
+// SendStream blocks until the network has taken the frame: up to 10 s for the connection
 // and 10 s for each write.
-func (p *peer) sendStream(frame []byte) error {
+func (p *peer) SendStream(frame []byte) error {
 	err := p.net.me().list.SendReliable(p.node, frame)
 	if err != nil {
 		p.counters.sendErrors.Add(1)
@@ -227,22 +228,22 @@ func (p *peer) sendStream(frame []byte) error {
 // message is a message of package wire.
 type message interface{ Encode(sender string) []byte }
 
-// sendMessage is sendStream for a message.
-func (p *peer) sendMessage(m message) error { return p.sendStream(m.Encode(p.net.me().name)) }
+// sendMessage is SendStream for a message.
+func (p *peer) sendMessage(m message) error { return p.SendStream(m.Encode(p.net.me().name)) }
 
 // sendOften sends a message that is sent again and again, so that it may get lost: by packet
 // if it fits one.
 func (p *peer) sendOften(m message) error {
 	frame := m.Encode(p.net.me().name)
-	if len(frame) > p.packetRoom() {
-		return p.sendStream(frame)
+	if len(frame) > p.PacketCapacity() {
+		return p.SendStream(frame)
 	}
-	return p.sendPacket(frame)
+	return p.SendPacket(frame)
 }
 
 func (p *peer) acknowledge(done *acks) {
 	if len(done.packet) > 0 {
-		_ = p.sendPacket(wire.Ack(done.packet).Encode(p.net.me().name)) // counted; the sender sends again
+		_ = p.SendPacket(wire.Ack(done.packet).Encode(p.net.me().name)) // counted; the sender sends again
 	}
 	if len(done.stream) > 0 {
 		_ = p.sendMessage(wire.Ack(done.stream)) // counted; the sender gives up in time
@@ -263,7 +264,7 @@ func (p *peer) returnDeleted(m *localMap, deleted []crdt.Entry) {
 		for len(deleted) > 0 && batch.AddEntry(0, deleted[0], bulkBytes) {
 			deleted = deleted[1:]
 		}
-		_ = p.sendStream(batch.Encode(p.capabilities(), 0, true, 0)) // counted
+		_ = p.SendStream(batch.Encode(p.Capabilities(), 0, true, 0)) // counted
 	}
 }
 
@@ -278,3 +279,6 @@ func (p *peer) parts(theirs wire.Roster) map[string]Part {
 	}
 	return parts
 }
+
+// LocalName returns the name that this member puts into its frames as their sender.
+func (p *peer) LocalName() string { return p.net.me().name }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -140,7 +141,7 @@ type dispatcher struct {
 	reports     *reports
 	queries     *queries
 	antiEntropy *antiEntropy
-	paths       *pathChecker
+	paths       *reachability.Checker
 
 	decoders   sync.Pool    // of *wire.Decoder
 	inboxBytes atomic.Int64 // that wait, see inbox
@@ -176,7 +177,7 @@ func (di *dispatcher) accept(p *peer, f wire.Frame) error {
 		if !in.put(f) {
 			di.counters.inboxDropped.Add(1)
 		}
-		receiver.wake()
+		receiver.Wake()
 	}
 	return nil
 }
@@ -263,7 +264,7 @@ func (di *dispatcher) handle(p *peer, f wire.Frame, done *acks) {
 	case wire.SyncMessage:
 		p.withSession(m.InSession(), func(s *session) { s.got(m) })
 	case wire.Ways:
-		di.paths.learnWays(p, m)
+		di.paths.HandleReport(p.name, m)
 	case wire.Ask:
 		di.queries.handleAsk(p, m)
 	case wire.Answer:

@@ -53,12 +53,12 @@ func TestRefusedAfterItLeft(t *testing.T) {
 		}
 		w.kill(b)
 		within(t, time.Minute, "b has left", func() bool { return stateOf(a, "b") == StateLeft })
-		if got := a.paths.backRefused(); len(got) != 0 {
+		if got := a.paths.Faults(); len(got) != 0 {
 			t.Errorf("b is down, and a says %+v", got)
 		}
 		w.start("b", addrB, with(2))
 		want := []Way{{Node: "b", Addr: addrB, Fault: OtherKey, Refused: otherKey}}
-		within(t, time.Minute, "a says why b is not back", func() bool { return reflect.DeepEqual(a.paths.backRefused(), want) })
+		within(t, time.Minute, "a says why b is not back", func() bool { return reflect.DeepEqual(a.paths.Faults(), want) })
 	})
 }
 
@@ -70,14 +70,10 @@ func TestWayOfReturned(t *testing.T) {
 		w.net.Partition([]string{addrA}, []string{addrB})
 		within(t, time.Minute, "b is lost", func() bool { return stateOf(a, "b") == StateDead })
 		name := b.net.me().name
-		a.Cluster.mu.Lock()
-		a.paths.wayOf(name).checked = true
-		a.Cluster.mu.Unlock()
+		a.paths.HandleReport(name, nil)
 		w.net.Heal()
 		within(t, time.Minute, "b is back", func() bool { return stateOf(a, "b") == StateAlive })
-		a.Cluster.mu.Lock()
-		defer a.Cluster.mu.Unlock()
-		if a.paths.ways[name] != nil {
+		if a.paths.Forget(name) {
 			t.Error("a keeps what was wrong while b was lost")
 		}
 	})

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 )
 
 // replica is a Replica in memory that passes on what was new to it.
@@ -111,7 +112,7 @@ func (r *replica) setLag(d time.Duration) {
 
 // awaitTurn waits for the lag. Like the event loop of a Node, it gives up when ctx ends.
 func (r *replica) awaitTurn(ctx context.Context) error {
-	if lag := time.Duration(r.lag.Load()); lag > 0 && !pause(ctx, lag) {
+	if lag := time.Duration(r.lag.Load()); lag > 0 && !worker.Pause(ctx, lag) {
 		return ctx.Err()
 	}
 	return nil

@@ -133,7 +133,7 @@ func (re *reports) trimOutlines(p *peer, ours []wire.MapState) {
 // learnOutlines compares the new outlines in a member's report. It returns the report's maps, with the IDs of the
 // previous report where a push/pull has left them out.
 func (re *reports) learnOutlines(p *peer, s wire.State) []wire.MapState {
-	if !p.capabilities().Has(wire.CapOptionalFields) {
+	if !p.Capabilities().Has(wire.CapOptionalFields) {
 		return s.Maps
 	}
 	for _, theirs := range s.Maps {

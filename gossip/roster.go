@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -63,7 +64,7 @@ func (ro *roster) rosterFor(p *peer, h wire.Holdings) []byte {
 	if r := ro.members.of(p); r != nil {
 		s.Gone = slices.Concat(r.objections(), s.Gone)
 	}
-	return s.Encode(p.capabilities())
+	return s.Encode(p.Capabilities())
 }
 
 // hasPast reports whether another member has told its past members.
@@ -297,4 +298,26 @@ func (ro *roster) forgetAddressesLocked() {
 			delete(ro.contacts.lost, addr)
 		}
 	}
+}
+
+// pathSnapshot returns all known members, as package reachability sees them.
+func (ro *roster) pathSnapshot() []reachability.Member {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	own, missed, latest := ro.members.ownAddr(), ro.members.missed(), ro.members.latestGone()
+	taken := map[string]bool{own: true} // A dead member is not expected at an address that a living member has.
+	for _, p := range ro.members.peers() {
+		taken[p.addr] = true
+	}
+	snapshot := make([]reachability.Member, 0, len(ro.members.byName))
+	for _, r := range ro.members.byName {
+		m := reachability.Member{Name: r.name, Node: r.Node, Addr: r.addr, Alive: r.peer != nil, LastFrame: r.heard}
+		m.Expected = m.Alive && r.addr != own || r.state == StateDead && missed[r.Node] == r && !taken[r.addr]
+		m.Stopped = latest[r.Node] == r && r.state == StateLeft && !r.removed
+		if m.Alive && r.capabilities().Has(wire.CapGuests) {
+			m.Link = r.peer
+		}
+		snapshot = append(snapshot, m)
+	}
+	return snapshot
 }

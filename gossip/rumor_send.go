@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/random"
 )
@@ -69,7 +70,7 @@ func (p *peer) sendNow(local *localMap, slots []crdt.Slot) bool {
 	for _, slot := range slots {
 		batch.AddSlot(s, slot, bulkBytes)
 	}
-	if len(batch.Slots) == 0 || batch.Size > p.packetRoom() { // long member IDs made it larger than estimated
+	if len(batch.Slots) == 0 || batch.Size > p.PacketCapacity() { // long member IDs made it larger than estimated
 		return false
 	}
 	p.sendBatch(batch, laneLocal, local)
@@ -82,7 +83,7 @@ func (p *peer) sendNow(local *localMap, slots []crdt.Slot) bool {
 // spread is the work of spreader: it sends rumors that wait, and looks after those that are on
 // their way.
 func (p *peer) spread() {
-	if !pause(p.ctx, p.coalesce-time.Since(p.flushed)) {
+	if !worker.Pause(p.ctx, p.coalesce-time.Since(p.flushed)) {
 		return
 	}
 	p.moves.Add(1)
@@ -111,19 +112,6 @@ func (p *peer) spread() {
 // patience returns how long a packet can go without an acknowledgement before it counts as lost.
 func (p *peer) patience() time.Duration { return max(resendAfter, 3*time.Duration(p.rtt.Load())) }
 
-// pause waits; false when ctx ended.
-func pause(ctx context.Context, d time.Duration) bool {
-	if d <= 0 {
-		return ctx.Err() == nil
-	}
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
-}
-
 // flush sends up to flushFrames frames of what waits, and returns the size of the largest.
 // It returns early if the member is gone or stalled.
 func (p *peer) flush() (largest int) {
@@ -149,13 +137,13 @@ func (p *peer) flush() (largest int) {
 		}
 		// The network refused: most likely the member just went away and
 		// memberlist does not know yet.
-		if !pause(p.ctx, backoff/2+random.Duration(p.random, backoff)) {
+		if !worker.Pause(p.ctx, backoff/2+random.Duration(p.random, backoff)) {
 			return largest
 		}
 		backoff = min(2*backoff, 2*time.Second)
 	}
 	if p.out.len() > 0 {
-		p.spreader.wake()
+		p.spreader.Wake()
 	} else if p.hasMissed() && !p.isStalled() && time.Since(time.Unix(0, p.tried.Load())) >= eagerInterval {
 		p.requestExchange()
 	}
@@ -169,7 +157,7 @@ func (p *peer) send(batch *wire.BatchWriter, lane int, queue queueID, count int,
 	small := !resend && p.fitPacket(local, count)
 	limit, weight := bulkBytes, int64(0)
 	if small {
-		limit = p.packetRoom()
+		limit = p.PacketCapacity()
 	} else {
 		// Get the credit first, so that the entries are read when they may leave. Get it
 		// for a full frame, because more may wait by then.
@@ -214,9 +202,9 @@ func (p *peer) send(batch *wire.BatchWriter, lane int, queue queueID, count int,
 		weight = used
 	}
 	seq := p.seq.Add(1)
-	frame := batch.Encode(p.capabilities(), seq, true, 0)
+	frame := batch.Encode(p.Capabilities(), seq, true, 0)
 	p.flights.begin(seq, &flight{sent: time.Now(), release: release})
-	if p.sendStream(frame) != nil {
+	if p.SendStream(frame) != nil {
 		p.flights.end(seq, false, time.Now())
 		p.offer(lane, local, batch.Slots, true)
 		return 0, false
@@ -227,7 +215,7 @@ func (p *peer) send(batch *wire.BatchWriter, lane int, queue queueID, count int,
 
 // fitPacket reports whether so many rumors of a map can go by packet.
 func (p *peer) fitPacket(local *localMap, count int) bool {
-	return frameEstimate(p.net.me().name, local, count) <= p.packetRoom() && !p.flights.full() &&
+	return frameEstimate(p.net.me().name, local, count) <= p.PacketCapacity() && !p.flights.full() &&
 		!p.maps.groups().has(local.Name) // packets may overtake each other
 }
 
@@ -235,9 +223,9 @@ func (p *peer) fitPacket(local *localMap, count int) bool {
 // by stream.
 func (p *peer) sendBatch(batch *wire.BatchWriter, lane int, local *localMap) bool {
 	seq := p.seq.Add(1)
-	frame := batch.Encode(p.capabilities(), seq, false, 0)
+	frame := batch.Encode(p.Capabilities(), seq, false, 0)
 	p.flights.begin(seq, &flight{sent: time.Now(), local: local, lane: lane, slots: slices.Clone(batch.Slots)})
-	if p.sendPacket(frame) != nil {
+	if p.SendPacket(frame) != nil {
 		p.offer(lane, local, batch.Slots, true) // before the flight ends: the member is not idle in between
 		p.flights.end(seq, false, time.Now())
 		return false

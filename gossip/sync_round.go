@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
+	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/random"
 )
@@ -58,7 +60,7 @@ type antiEntropy struct {
 	reports   *reports
 	proofs    *proofs
 	queries   *queries
-	paths     *pathChecker
+	paths     *reachability.Checker
 
 	states waiting[wire.State] // digests that other members were asked for
 }
@@ -147,7 +149,9 @@ func (ae *antiEntropy) exchangeLoop(queue <-chan *peer) {
 			p.setDue(exchangeRunning)
 			if err := ae.exchange(ae.life.ctx, p, ae.readiness.isReady()); err != nil {
 				ae.log.Debug("exchange not complete", "member", p.Node, "addr", p.addr, "error", err)
-				ae.paths.checkWayTo(p)
+				if ae.net.transport != nil && p.ctx.Err() == nil {
+					ae.paths.Check(p.name)
+				}
 			}
 			if p.setDue(exchangeIdle) == exchangeRepeated {
 				p.requestExchange()
@@ -164,7 +168,7 @@ func (ae *antiEntropy) syncLoop() {
 		if !ae.readiness.isReady() || len(ae.readiness.fillers()) > 0 {
 			interval = min(interval, eagerInterval)
 		}
-		if !pause(ae.life.ctx, ae.net.untilBeat(interval-interval/10+random.Duration(ae.random, interval/5+1))) {
+		if !worker.Pause(ae.life.ctx, ae.net.untilBeat(interval-interval/10+random.Duration(ae.random, interval/5+1))) {
 			return
 		}
 		peers := ae.roster.peers()
@@ -233,7 +237,7 @@ func (ae *antiEntropy) exchange(ctx context.Context, p *peer, patience bool) (er
 	}
 	if patience && !missed && len(rest) > 0 {
 		moved := ae.moved()
-		if !pause(ctx, onTheirWay+answerTrips/4*time.Duration(p.rtt.Load())) {
+		if !worker.Pause(ctx, onTheirWay+answerTrips/4*time.Duration(p.rtt.Load())) {
 			return ctx.Err()
 		}
 		if differ, _, err = ae.askDigests(ctx, p); err != nil {
@@ -453,7 +457,7 @@ func (ae *antiEntropy) sendState(p *peer, s wire.State) error {
 	}
 	ae.reports.trimOutlines(p, s.Maps)
 	s.Capabilities = wire.AllCapabilities
-	return p.sendStream(s.EncodeFor(p.capabilities(), ae.net.me().name))
+	return p.SendStream(s.EncodeFor(p.Capabilities(), ae.net.me().name))
 }
 
 // handleState takes a member's report of its maps: from a push/pull, or as a question or
@@ -488,7 +492,7 @@ func (ae *antiEntropy) handleState(p *peer, s wire.State) {
 		}
 		_ = ae.sendState(p, mine) // counted; the member asks again
 		if errors.Is(err, errOutlinePending) {
-			p.prober.wake() // The member's answer will have the outline.
+			p.prober.Wake() // The member's answer will have the outline.
 		}
 		if err == nil && len(differ) == 0 && ae.proofs.isOverdue(p) {
 			ae.life.launch(func() { _ = ae.queries.askHoldings(p) }) // proofLoop asks again
@@ -517,7 +521,7 @@ func (ae *antiEntropy) announce(p *peer) {
 		if ae.reports.knowsAll(p) {
 			return // it answered, and only the digests could not be compared
 		}
-		if !pause(p.ctx, wait) {
+		if !worker.Pause(p.ctx, wait) {
 			return
 		}
 		wait = min(2*wait, retryMax)
@@ -560,7 +564,7 @@ func (ae *antiEntropy) fillFrom(ctx context.Context, p *peer, patience bool) err
 // round, those first that were not asked for the longest time.
 func (ae *antiEntropy) proofLoop() {
 	interval := max(ae.cfg.SyncInterval, leastProof) / asksPerProof
-	for pause(ae.life.ctx, ae.net.untilBeat(interval-interval/10+random.Duration(ae.random, interval/10))) {
+	for worker.Pause(ae.life.ctx, ae.net.untilBeat(interval-interval/10+random.Duration(ae.random, interval/10))) {
 		ae.roster.reviewGone()
 		peers := ae.roster.peers()
 		slices.SortFunc(peers, func(a, b *peer) int { return cmp.Compare(a.proofAsked.Load(), b.proofAsked.Load()) })

@@ -97,12 +97,12 @@ func (s *session) ship(slots []crdt.Slot) error {
 			continue
 		}
 		seq := s.ae.seq.Add(1)
-		frame := batch.Encode(s.peer.capabilities(), seq, true, s.id)
+		frame := batch.Encode(s.peer.Capabilities(), seq, true, s.id)
 		s.peer.flights.begin(seq, &flight{sent: time.Now(), session: s, release: func() {
 			s.window.Release(weight)
 			s.progress()
 		}})
-		if err := s.peer.sendStream(frame); err != nil {
+		if err := s.peer.SendStream(frame); err != nil {
 			s.peer.flights.end(seq, false, time.Now())
 			return err
 		}

@@ -1,0 +1,139 @@
+package reachability
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+// notifyLocked sends a member the list of this member's broken paths, in the background.
+func (c *Checker) notifyLocked(to Member, members []Member) {
+	p := c.pathLocked(to.Name)
+	if to.Link != nil {
+		report, alsoByStream := c.reportLocked(to, members), p.packets.active()
+		c.cfg.Launch(func() { sendReport(to.Link, report, alsoByStream) })
+	}
+	p.notified = p.broken()
+}
+
+// reportLocked lists the broken paths. The path to the receiver comes first, so that truncation keeps it.
+func (c *Checker) reportLocked(to Member, members []Member) (report wire.Ways) {
+	for _, m := range members {
+		p := c.paths[m.Name]
+		if p == nil || !p.checked || !p.broken() {
+			continue
+		}
+		item := wire.Way{Node: m.Node, Streams: !p.streams.active(), Packets: !p.packets.active(), Hears: c.receivesPackets(m, p)}
+		if m.Name == to.Name {
+			report = slices.Insert(report, 0, item)
+		} else {
+			report = append(report, item)
+		}
+	}
+	return report
+}
+
+// sendReport truncates a report to one packet and sends it. It ignores errors, because a later round repeats the report.
+func sendReport(link Link, report wire.Ways, alsoByStream bool) {
+	frame := report.Encode(link.LocalName())
+	for len(frame) > link.PacketCapacity() && len(report) > 1 {
+		report = report[:len(report)/2]
+		frame = report.Encode(link.LocalName())
+	}
+	_ = link.SendPacket(frame)
+	if alsoByStream {
+		_ = link.SendStream(frame)
+	}
+}
+
+// receivesPackets reports whether a member's UDP packets arrive here, even if pings to that member fail.
+func (c *Checker) receivesPackets(m Member, p *pathState) bool {
+	return !p.packets.active() || c.cfg.Network.Path(m.Addr).Packet.After(p.packets.since)
+}
+
+// reportLifetime returns how long a report stays valid if its sender checks so many members: until the sender has had
+// two chances to repeat the report.
+func (c *Checker) reportLifetime(members int) time.Duration {
+	return 2 * c.cfg.Round * time.Duration((members+checksPerRound-1)/checksPerRound)
+}
+
+// Faults returns a diagnosis of each broken path, sorted by node ID. It omits paths that were not checked yet.
+func (c *Checker) Faults() (faults []Diagnosis) {
+	members, callers, now := c.cfg.Members(), c.cfg.Network.Callers(), time.Now()
+	for _, m := range members {
+		if !m.Stopped {
+			continue
+		}
+		if why := c.cfg.Network.Refusal(m.host()); why != "" { // The agent has restarted with another key or cluster name.
+			faults = append(faults, Diagnosis{Node: m.Node, Addr: m.Addr, Fault: OtherKey, Refused: why})
+		}
+	}
+	members = expected(members)
+	stranger := unknownCaller(callers, members)
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var reporters []Member
+	for _, m := range members {
+		if p := c.paths[m.Name]; m.Alive && p != nil && now.Sub(p.reportedAt) < c.reportLifetime(1) {
+			reporters = append(reporters, m)
+		}
+	}
+	for _, m := range members {
+		p := c.paths[m.Name]
+		if p == nil || !p.checked {
+			continue
+		}
+		e := evidence{streams: p.tcp.Streams, segment: p.tcp.Segment, packets: !p.packets.active(), inboundPackets: c.receivesPackets(m, p),
+			noConnection: !slices.Contains(callers, m.host()), refused: c.cfg.Network.Refusal(m.host())}
+		e.inboundFrames = e.inboundPackets || m.LastFrame > max(p.packets.boot, p.streams.boot)
+		if e.noConnection && stranger.IsValid() {
+			e.from = stranger.String()
+		}
+		if now.Sub(p.reportedAt) < c.reportLifetime(len(members)) {
+			e.theirs = cmp.Or(p.reportAbout(c.cfg.Node), &wire.Way{Streams: true, Packets: true, Hears: true})
+		}
+		if !e.packets {
+			e.reachedBy = c.reachedByLocked(m, p.packets.since, reporters)
+		}
+		if d := e.diagnose(); d.Fault != NoFault {
+			d.Node, d.Addr = m.Node, m.Addr
+			faults = append(faults, d)
+		}
+	}
+	slices.SortFunc(faults, func(a, b Diagnosis) int { return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Addr, b.Addr)) })
+	return faults
+}
+
+// reachedByLocked returns the sorted node IDs of the reporters that have reported no fault of target after since.
+func (c *Checker) reachedByLocked(target Member, since time.Time, reporters []Member) (nodes []string) {
+	for _, m := range reporters {
+		if p := c.paths[m.Name]; m.Name != target.Name && p.reportedAt.After(since) && p.reportAbout(target.Node) == nil {
+			nodes = append(nodes, m.Node)
+		}
+	}
+	slices.Sort(nodes)
+	return nodes
+}
+
+// unknownCaller returns the one source of inbound connections that no member advertises, which suggests address
+// translation. It returns the zero address if there is no such source, or more than one.
+func unknownCaller(callers []netip.Addr, members []Member) (from netip.Addr) {
+	known := make(map[netip.Addr]bool)
+	for _, m := range members {
+		known[m.host()] = true
+	}
+	for _, caller := range callers {
+		switch {
+		case known[caller]:
+		case from.IsValid():
+			return netip.Addr{}
+		default:
+			from = caller
+		}
+	}
+	return from
+}

@@ -1,0 +1,89 @@
+package gossip
+
+import (
+	"errors"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
+	"github.com/mapgossip/mapgossip/gossip/transport"
+)
+
+// This file connects package reachability to the membership and the port.
+
+type (
+	// Way describes the fault on the path between this member and another member.
+	Way = reachability.Diagnosis
+	// Fault is the cause of a broken path. Its values appear in the JSON of the status.
+	Fault = reachability.Fault
+	// Direction says whether traffic is lost towards the other member, from that member, or both.
+	Direction = reachability.Direction
+)
+
+// Values of Fault.
+const (
+	NoFault      = reachability.NoFault
+	NoStreams    = reachability.NoStreams
+	NoPackets    = reachability.NoPackets
+	SmallOnly    = reachability.SmallOnly
+	NothingLarge = reachability.NothingLarge
+	Translated   = reachability.Translated
+	Uncalled     = reachability.Uncalled
+	Unheard      = reachability.Unheard
+	OtherKey     = reachability.OtherKey
+	OtherProgram = reachability.OtherProgram
+	SpeaksHTTP   = reachability.SpeaksHTTP
+	SpeaksTLS    = reachability.SpeaksTLS
+	Stopped      = reachability.Stopped
+	Hung         = reachability.Hung
+	NoRoute      = reachability.NoRoute
+	CutOff       = reachability.CutOff
+	NoReply      = reachability.NoReply
+)
+
+// Values of Direction.
+const (
+	ToIt   = reachability.ToIt
+	FromIt = reachability.FromIt
+	Both   = reachability.Both
+)
+
+// Ways returns what is wrong between this member and others, sorted by node ID. It is empty if
+// each reaches each, and while nothing is known yet. It does not block.
+func (c *Cluster) Ways() []Way {
+	if c.net.transport == nil {
+		return nil
+	}
+	return c.paths.Faults()
+}
+
+// pathNetwork is the reachability.Network of a member. With Config.Transport, paths cannot be checked.
+type pathNetwork struct {
+	*env
+	net *endpoint
+}
+
+func (n pathNetwork) Ping(name, addr string) error {
+	err := n.net.ping(name, addr)
+	if errors.As(err, new(memberlist.NoPingResponseError)) {
+		return reachability.ErrPingLost
+	}
+	return err
+}
+
+func (n pathNetwork) CheckStream(addr string) { n.net.transport.Check(addr, askTimeout) }
+
+func (n pathNetwork) Path(addr string) transport.Path { return n.net.transport.Path(addr) }
+
+func (n pathNetwork) Callers() []netip.Addr {
+	if n.net.transport == nil {
+		return nil
+	}
+	return slices.Collect(maps.Keys(n.net.transport.ReachedAt()))
+}
+
+func (n pathNetwork) Refusal(host netip.Addr) string {
+	return n.net.refused.why(host.String(), n.cfg.Now())
+}
