@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
+	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/transport"
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -96,6 +97,7 @@ type Cluster struct {
 	introducer  *introducer
 	receiver    *receiver
 
+	rpc         *rpc.Service[*peer]
 	queries     *queries
 	antiEntropy *antiEntropy
 	dispatcher  *dispatcher
@@ -142,11 +144,13 @@ func newCluster(cfg Config, replica Replica) *Cluster {
 	c.introducer = &introducer{env: e, life: life, net: net, roster: c.roster}
 
 	rounds := &rounds{soon: make(chan *peer, 256), slow: make(chan *peer, 256), filling: token()}
-	c.queries = &queries{env: e, life: life, net: net, replica: replica, maps: maps, roster: c.roster, reports: c.reports, proofs: c.proofs}
+	c.queries = &queries{env: e, net: net, replica: replica, maps: maps, roster: c.roster, reports: c.reports, proofs: c.proofs}
+	c.rpc = rpc.New[*peer](rpc.Config{Lossy: isLossy, Boot: cfg.Boot, Launch: life.launch, Random: e.random, Log: e.log})
+	c.queries.register(c.rpc)
 	c.antiEntropy = &antiEntropy{env: e, life: life, net: net, replica: replica, maps: maps, rounds: rounds,
 		readiness: c.readiness, roster: c.roster, reports: c.reports, proofs: c.proofs, queries: c.queries, paths: c.paths}
 	c.dispatcher = &dispatcher{env: e, life: life, net: net, replica: replica, maps: maps, rounds: rounds,
-		readiness: c.readiness, reports: c.reports, queries: c.queries, antiEntropy: c.antiEntropy, paths: c.paths}
+		readiness: c.readiness, reports: c.reports, rpc: c.rpc, antiEntropy: c.antiEntropy, paths: c.paths}
 	c.dispatcher.decoders.New = func() any { return new(wire.Decoder) }
 	c.receiver = &receiver{env: e, mu: mu, life: life, net: net, replica: replica, members: members,
 		unifier: c.unifier, dispatcher: c.dispatcher, listPackets: make(chan *memberlist.Packet)}

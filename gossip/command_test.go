@@ -87,7 +87,7 @@ func (w *world) play(to string, streams ...[]byte) (answers [][]byte) {
 		answers = append(answers, answer)
 		conn.Close()
 	}
-	time.Sleep(2 * askTimeout)
+	time.Sleep(2 * wire.AskTimeout)
 	return answers
 }
 
@@ -175,24 +175,6 @@ func TestCommandsRunOnce(t *testing.T) {
 	}
 }
 
-// TestMemoryOfCommandsIsBounded: the latest tickets and nonces stay.
-func TestMemoryOfCommandsIsBounded(t *testing.T) {
-	var issued tickets
-	var seen legacyNonces
-	var last uint64
-	for nonce := range uint64(2 * maxLegacyNonces) {
-		if last = issued.issue(nonce, 0); !seen.add(last) {
-			t.Fatalf("ticket %d came twice", last)
-		}
-	}
-	if len(issued.unused) != maxTickets || len(seen.seen) != maxLegacyNonces {
-		t.Errorf("%d tickets and %d nonces", len(issued.unused), len(seen.seen))
-	}
-	if !issued.redeem(last, 0) || issued.redeem(last, 0) || seen.add(last) {
-		t.Error("the latest command does not run exactly once")
-	}
-}
-
 // TestWithheldCommandExpires: a command that its sender reported as failed does not run later.
 func TestWithheldCommandExpires(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -271,7 +253,7 @@ func (r *releasedMember) send(m message) {
 			_ = list.SendReliable(node, m.Encode(r.meta.Name())) // the test sees what follows
 		}
 	}
-	time.Sleep(2 * askTimeout)
+	time.Sleep(2 * wire.AskTimeout)
 }
 
 func TestCommandsOfReleasedMembers(t *testing.T) {

@@ -41,7 +41,7 @@ func (c *Cluster) Unheld(ctx context.Context, mapName string, entries []crdt.Ent
 
 // unheld is Unheld for one member and the entries of one bucket.
 func (q *queries) unheld(ctx context.Context, p *peer, m *localMap, bucket int, entries []crdt.Entry) (unheld []crdt.Entry, err error) {
-	x := Comparison{queries: q, peer: p, local: m}
+	x := Comparison{peer: p, local: m}
 	for from, more := crdt.Slot(0), true; more && len(entries) > 0; {
 		chunk, err := x.Bucket(ctx, bucket, from)
 		if err != nil {
@@ -69,7 +69,7 @@ func (q *queries) unheld(ctx context.Context, p *peer, m *localMap, bucket int, 
 
 // lacksElement has the member look a key up in its kernel map.
 func (q *queries) lacksElement(ctx context.Context, p *peer, m *localMap, key []byte) (bool, error) {
-	body, err := q.ask(ctx, p, wire.AskCopy, wire.EncodeCopyAsk(m.Name, key))
+	body, err := p.rpc.Call(ctx, wire.AskCopy, wire.EncodeCopyAsk(m.Name, key))
 	if err != nil {
 		return false, err
 	}

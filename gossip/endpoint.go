@@ -86,7 +86,7 @@ func (e *endpoint) untilBeat(d time.Duration) time.Duration { return swim.UntilT
 func (e *endpoint) whyNoJoin(addr string, err error) string {
 	var streams transport.Streams
 	if e.transport != nil {
-		e.transport.Check(addr, askTimeout)
+		e.transport.Check(addr, wire.AskTimeout)
 		streams = e.transport.Path(addr).Streams
 	}
 	return joinFault(addr, streams, err)

@@ -21,7 +21,7 @@ import (
 const maxInstalled = 16
 
 // saveWait limits the wait for the keyring file, so that the member that asked still gets an answer.
-const saveWait = askTimeout - 500*time.Millisecond
+const saveWait = wire.AskTimeout - 500*time.Millisecond
 
 var errSaveStalled = errors.New("the keys are in force, but writing the keyring file has stalled: check its disk")
 

@@ -262,3 +262,16 @@ func (r *member) replaces(ours *localMap) bool {
 	}
 	return len(r.lacking) == 0
 }
+
+// ActiveFor returns the node IDs of the other living members that last said that they are active for one of the maps, sorted.
+func (c *Cluster) ActiveFor(maps []string) (nodes []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, r := range c.members.byName {
+		if !r.self && !r.gone() && slices.ContainsFunc(maps, func(name string) bool { return r.parts[name].Role == wire.RoleActive }) {
+			nodes = append(nodes, r.Node)
+		}
+	}
+	slices.Sort(nodes)
+	return nodes
+}

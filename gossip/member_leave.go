@@ -262,7 +262,7 @@ func (c *Cluster) RemoveAll(ctx context.Context, node string) []Answer[struct{}]
 	return askAll(ctx, c.queries, wire.AskRemove, wire.EncodeRemoveAsk(node), wire.DecodeNothing)
 }
 
-func (q *queries) replyRemove(p *peer, body []byte) ([]byte, error) {
+func (q *queries) replyRemove(_ context.Context, p *peer, body []byte) ([]byte, error) {
 	node, err := wire.DecodeRemoveAsk(body)
 	if err != nil {
 		return nil, err

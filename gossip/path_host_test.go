@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
 // between starts two hosts on two networks, and the router between them.
@@ -176,7 +178,7 @@ func TestHostStandsStill(t *testing.T) {
 		if err := syscall.Kill(all[1].pid, syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(askTimeout + time.Duration(n-1)*700*time.Millisecond) // the stop ends at another moment of a check
+		time.Sleep(wire.AskTimeout + time.Duration(n-1)*700*time.Millisecond) // the stop ends at another moment of a check
 		if err := syscall.Kill(all[1].pid, syscall.SIGCONT); err != nil {
 			t.Fatal(err)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
 	"github.com/mapgossip/mapgossip/gossip/transport"
+	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
 // This file connects package reachability to the membership and the port.
@@ -73,7 +74,7 @@ func (n pathNetwork) Ping(name, addr string) error {
 	return err
 }
 
-func (n pathNetwork) CheckStream(addr string) { n.net.transport.Check(addr, askTimeout) }
+func (n pathNetwork) CheckStream(addr string) { n.net.transport.Check(addr, wire.AskTimeout) }
 
 func (n pathNetwork) Path(addr string) transport.Path { return n.net.transport.Path(addr) }
 

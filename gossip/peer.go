@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -59,12 +60,10 @@ type peer struct {
 	announced  atomic.Uint64 // the wire.Capabilities that it has announced; see capabilities
 	askedPast  atomic.Bool   // see askPast
 	exchanging chan struct{} // holds a token while an exchange with it runs
-	asking     chan struct{} // holds a token for each ask of it that is under way
-	answering  atomic.Int32  // its asks that are being answered
 	knows      uint64        // localMaps.changes as of this member's latest report that it answered; under the guard
 
-	tickets        tickets     // for its commands
-	refusedCommand atomic.Bool // see admit
+	rpc    *rpc.Peer[*peer]
+	states rpc.Pending[wire.State]
 
 	flights flights
 	look    *time.Timer         // wakes spreader to look after flights
@@ -92,12 +91,12 @@ func (di *dispatcher) newPeer(m wire.Meta, node memberlist.Node) *peer {
 		in:         newInbox(di.maps.inboxLimit(), &di.inboxBytes),
 		asked:      newInbox(di.maps.inboxLimit(), &di.inboxBytes),
 		exchanging: make(chan struct{}, 1),
-		asking:     make(chan struct{}, maxAnswering),
 		flights:    flights{bySeq: make(map[uint64]*flight)},
 		window:     semaphore.NewWeighted(rumorWindow),
 		sessions:   make(map[*localMap]*session),
 	}
 	p.ctx, p.cancel = context.WithCancel(di.life.ctx)
+	p.rpc = di.rpc.NewPeer(p.ctx, p.Node, p)
 	p.spreader = worker.Worker{Launch: di.life.launch, Work: p.spread}
 	p.look = time.AfterFunc(resendAfter, func() {
 		p.looking.Store(false)
@@ -230,16 +229,6 @@ type message interface{ Encode(sender string) []byte }
 
 // sendMessage is SendStream for a message.
 func (p *peer) sendMessage(m message) error { return p.SendStream(m.Encode(p.net.me().name)) }
-
-// sendOften sends a message that is sent again and again, so that it may get lost: by packet
-// if it fits one.
-func (p *peer) sendOften(m message) error {
-	frame := m.Encode(p.net.me().name)
-	if len(frame) > p.PacketCapacity() {
-		return p.SendStream(frame)
-	}
-	return p.SendPacket(frame)
-}
 
 func (p *peer) acknowledge(done *acks) {
 	if len(done.packet) > 0 {

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
+	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -139,7 +140,7 @@ type dispatcher struct {
 	rounds      *rounds
 	readiness   *readiness
 	reports     *reports
-	queries     *queries
+	rpc         *rpc.Service[*peer]
 	antiEntropy *antiEntropy
 	paths       *reachability.Checker
 
@@ -266,9 +267,9 @@ func (di *dispatcher) handle(p *peer, f wire.Frame, done *acks) {
 	case wire.Ways:
 		di.paths.HandleReport(p.name, m)
 	case wire.Ask:
-		di.queries.handleAsk(p, m)
+		p.rpc.HandleQuery(m)
 	case wire.Answer:
-		di.queries.answers.deliver(p, m.Nonce, m)
+		p.rpc.HandleAnswer(m)
 	}
 }
 

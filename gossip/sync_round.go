@@ -12,6 +12,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
+	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/random"
@@ -61,8 +62,6 @@ type antiEntropy struct {
 	proofs    *proofs
 	queries   *queries
 	paths     *reachability.Checker
-
-	states waiting[wire.State] // digests that other members were asked for
 }
 
 // Sync runs anti-entropy now: with all living members in a cluster of up to 32, with 6
@@ -305,8 +304,9 @@ func (ae *antiEntropy) moved() uint64 {
 // that differ, and whether p is ready.
 func (ae *antiEntropy) askDigests(ctx context.Context, p *peer) (differ []string, ready bool, err error) {
 	asked, cluster := ae.cfg.Boot(), ae.readiness.sharedCluster(p)
-	nonce, answer := ae.states.expect(p)
-	defer ae.states.forget(nonce)
+	nonce := rpc.NewNonce(ae.random)
+	answer := p.states.Expect(nonce)
+	defer p.states.Forget(nonce)
 	mine, changes := ae.state(ctx)
 	mine.Nonce, mine.Reply = nonce, true
 	p.unanswered.CompareAndSwap(0, ae.cfg.Boot())
@@ -468,7 +468,7 @@ func (ae *antiEntropy) handleState(p *peer, s wire.State) {
 	ae.reports.learn(p, s)
 	if s.Nonce != 0 && !s.Reply {
 		p.unanswered.Store(0)
-		if !ae.states.deliver(p, s.Nonce, s) {
+		if !p.states.Deliver(s.Nonce, s) {
 			p.slack.raise()
 		}
 		return
@@ -579,4 +579,16 @@ func (ae *antiEntropy) proofLoop() {
 			})
 		}
 	}
+}
+
+// SyncWith runs anti-entropy with one living member, and blocks until that is done or ctx ends.
+func (c *Cluster) SyncWith(ctx context.Context, node string) error {
+	p := c.latestPeer(node)
+	if p == nil {
+		return ErrNotAlive
+	}
+	if err := c.antiEntropy.exchange(ctx, p, false); err != nil {
+		return err
+	}
+	return c.queries.askHoldings(p)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/advisor/rehearsal"
 	"github.com/mapgossip/mapgossip/internal/clock"
@@ -55,6 +56,6 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 func (n *Node) connect(c *gossip.Cluster) {
 	n.cluster, n.disk.cluster, n.patterns.cluster, n.binder.cluster = c, c, c, c
 	n.progress.cluster, n.health.cluster, n.replicator.cluster = c, c, c
-	c.OnHandover(n.handover.answer)
-	c.OnSurvey(rehearsal.Answerer(func(ctx context.Context) (audit.Setup, error) { return n.auditor.current(ctx) }))
+	c.Handle(wire.AskHandover, n.handover.serve)
+	c.Handle(wire.AskSurvey, rehearsal.Answerer(func(ctx context.Context) (audit.Setup, error) { return n.auditor.current(ctx) }))
 }

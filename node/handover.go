@@ -179,7 +179,7 @@ func (h *handover) publish(ctx context.Context, o *offer, ask wire.HandoverAsk) 
 // await asks a member for a step, and returns the member's state at the end of the step.
 func (h *handover) await(ctx context.Context, member string, ask wire.HandoverAsk) (wire.HandoverState, error) {
 	for {
-		state, err := h.n.cluster.AskHandover(ctx, member, ask)
+		state, err := h.query(ctx, member, ask)
 		switch {
 		case ctx.Err() != nil:
 			return state, interrupted(context.Cause(ctx))
@@ -241,7 +241,7 @@ func (h *handover) recall(member string) error {
 
 // notify has a member query this one's role now, so that 'members' shows it there. Else the next regular query does.
 func (h *handover) notify(ctx context.Context, member string) {
-	_, _ = h.n.cluster.AskHandover(ctx, member, wire.HandoverAsk{Step: wire.HandoverNotify})
+	_, _ = h.query(ctx, member, wire.HandoverAsk{Step: wire.HandoverNotify})
 }
 
 // notifyAll notifies the other members that have a role, and does not wait for them.

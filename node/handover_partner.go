@@ -69,7 +69,7 @@ func (h *handover) follow(ctx context.Context, r roles, names []string, changes 
 	}
 	active := h.third(ctx, partner, names)
 	if active == "" {
-		theirs, err := n.cluster.AskHandover(ctx, partner, wire.HandoverAsk{Step: step})
+		theirs, err := h.query(ctx, partner, wire.HandoverAsk{Step: step})
 		if err != nil {
 			return
 		}
@@ -92,7 +92,7 @@ func (h *handover) third(ctx context.Context, partner string, names []string) st
 		if member == partner {
 			continue
 		}
-		theirs, err := h.n.cluster.AskHandover(ctx, member, wire.HandoverAsk{Step: wire.HandoverPoll})
+		theirs, err := h.query(ctx, member, wire.HandoverAsk{Step: wire.HandoverPoll})
 		if err == nil && theirs.Role == wire.RoleActive || errors.Is(err, gossip.ErrEarlierRelease) {
 			return member
 		}
@@ -100,7 +100,30 @@ func (h *handover) third(ctx context.Context, partner string, names []string) st
 	return ""
 }
 
-// answer is the gossip.HandoverFunc of this member.
+// query requests one step of a handover from a living member. It returns within wire.AskTimeout.
+func (h *handover) query(ctx context.Context, member string, request wire.HandoverAsk) (wire.HandoverState, error) {
+	remote, err := h.n.cluster.Remote(member)
+	if err != nil {
+		return wire.HandoverState{}, err
+	}
+	body, err := remote.Query(ctx, wire.AskHandover, request.Encode())
+	if err != nil {
+		return wire.HandoverState{}, err
+	}
+	return wire.DecodeHandoverState(body)
+}
+
+// serve is the handler for wire.AskHandover.
+func (h *handover) serve(ctx context.Context, from gossip.Remote, body []byte) ([]byte, error) {
+	request, err := wire.DecodeHandoverAsk(body)
+	if err != nil {
+		return nil, err
+	}
+	state, err := h.answer(ctx, from.Node(), request)
+	return state.Encode(), err
+}
+
+// answer takes the step that another member requests, and returns this member's state.
 func (h *handover) answer(ctx context.Context, from string, ask wire.HandoverAsk) (state wire.HandoverState, refused error) {
 	if ask.Step == wire.HandoverNotify {
 		h.n.cluster.RefreshMember(from)

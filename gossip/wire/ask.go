@@ -1,7 +1,9 @@
 package wire
 
 import (
+	"fmt"
 	"strings"
+	"time"
 	"unicode"
 	"unicode/utf8"
 
@@ -10,6 +12,12 @@ import (
 
 // Longer reasons are cut to maxReasonBytes.
 const maxReasonBytes = 512
+
+// AskTimeout is how long a member waits for an Answer. It is part of the protocol, because tickets expire with it.
+const AskTimeout = 3 * time.Second
+
+// ErrNoAnswer means that AskTimeout has passed without an Answer.
+var ErrNoAnswer = fmt.Errorf("no answer within %g s", AskTimeout.Seconds())
 
 // AskKind says what one member asks of another. The fields of an ask and of its answer keep
 // their meaning: a new meaning gets a new kind, which older versions answer with AnswerUnknown.

@@ -9,6 +9,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/survey"
 )
 
 // Values of Rehearsal.Verdict. They are a contract.
@@ -98,7 +99,11 @@ func Compare(ctx context.Context, result *audit.Result, r Rehearsal, ask audit.A
 
 // AskMember is an audit.Ask for one member of a cluster.
 func AskMember(ctx context.Context, c *gossip.Cluster, member, pin, name string) (audit.Survey, error) {
-	got, err := c.AskSurvey(ctx, member, wire.SurveyAsk{Pin: pin, Name: name})
+	remote, err := c.Remote(member)
+	if err != nil {
+		return audit.Survey{}, err
+	}
+	got, err := survey.Query(ctx, remote, wire.SurveyAsk{Pin: pin, Name: name})
 	s := audit.Survey{Shared: got.Shared, Digest: audit.Digest(got.Digest)}
 	for _, suspect := range got.Suspects {
 		s.Suspects = append(s.Suspects, audit.Suspect(suspect))
@@ -107,8 +112,8 @@ func AskMember(ctx context.Context, c *gossip.Cluster, member, pin, name string)
 }
 
 // Answerer returns the other end of AskMember. setup returns what this member replicates at present.
-func Answerer(setup func(context.Context) (audit.Setup, error)) gossip.SurveyFunc {
-	return func(ctx context.Context, ask wire.SurveyAsk) (wire.Survey, error) {
+func Answerer(setup func(context.Context) (audit.Setup, error)) func(context.Context, gossip.Remote, []byte) ([]byte, error) {
+	return survey.Handler[gossip.Remote](func(ctx context.Context, ask wire.SurveyAsk) (wire.Survey, error) {
 		s, err := setup(ctx)
 		if err != nil {
 			return wire.Survey{}, err
@@ -119,5 +124,5 @@ func Answerer(setup func(context.Context) (audit.Setup, error)) gossip.SurveyFun
 			answer.Suspects = append(answer.Suspects, wire.SuspectBytes(suspect))
 		}
 		return answer, err
-	}
+	})
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -15,7 +16,7 @@ import (
 func (q *queries) askHoldings(p *peer) error {
 	asked := q.cfg.Boot()
 	theirs, err := q.askRoster(p)
-	if errors.Is(err, errUnknownAsk) { // the first release
+	if errors.Is(err, rpc.ErrUnknownKind) { // the first release
 		q.proofs.noteRooms(p, asked)
 		return nil
 	}
@@ -90,20 +91,20 @@ func (q *queries) useAll(ctx context.Context, fn func(Stores, *localMap) error) 
 }
 
 // askRoster asks the member for its Roster. A member of a released version answers a part of it, or
-// errUnknownAsk.
+// rpc.ErrUnknownKind.
 func (q *queries) askRoster(p *peer) (wire.Roster, error) {
 	ask := wire.EncodeHoldingsAsk(q.proofs.isOverdue(p))
 	if !p.earlier.Load() {
-		body, err := q.ask(p.ctx, p, wire.AskRoster, ask)
+		body, err := p.rpc.Call(p.ctx, wire.AskRoster, ask)
 		if err == nil {
 			return wire.DecodeRoster(body)
 		}
-		if !errors.Is(err, errUnknownAsk) {
+		if !errors.Is(err, rpc.ErrUnknownKind) {
 			return wire.Roster{}, err
 		}
 		p.earlier.Store(true)
 	}
-	body, err := q.ask(p.ctx, p, wire.AskHoldings, ask)
+	body, err := p.rpc.Call(p.ctx, wire.AskHoldings, ask)
 	if err != nil {
 		return wire.Roster{}, err
 	}
@@ -111,7 +112,7 @@ func (q *queries) askRoster(p *peer) (wire.Roster, error) {
 	return wire.Roster{Holdings: holdings}, err
 }
 
-func (q *queries) replyHoldings(ctx context.Context, p *peer) ([]byte, error) {
+func (q *queries) replyHoldings(ctx context.Context, p *peer, _ []byte) ([]byte, error) {
 	h, err := q.holdings(ctx)
 	if err != nil {
 		return nil, err
@@ -119,7 +120,7 @@ func (q *queries) replyHoldings(ctx context.Context, p *peer) ([]byte, error) {
 	return h.Encode(p.Capabilities()), nil
 }
 
-func (q *queries) replyRoster(ctx context.Context, p *peer) ([]byte, error) {
+func (q *queries) replyRoster(ctx context.Context, p *peer, _ []byte) ([]byte, error) {
 	h, err := q.holdings(ctx)
 	if err != nil {
 		return nil, err
@@ -133,12 +134,20 @@ func (q *queries) askPast(p *peer) {
 	if q.roster.hasPast() || !p.Capabilities().Has(wire.CapPast) || p.askedPast.Swap(true) {
 		return
 	}
-	body, err := q.ask(p.ctx, p, wire.AskPast, nil)
+	body, err := p.rpc.Call(p.ctx, wire.AskPast, nil)
 	if err != nil {
 		p.askedPast.Store(false)
 		return
 	}
 	if past, err := wire.DecodePast(body); err == nil && len(past) > 0 { // else that member may be new itself
 		q.roster.takePast(past)
+	}
+}
+
+// RefreshMember asks a member now for what Members shows of it, such as its role. It returns within 3 s. Without an
+// answer, the next regular query brings the same.
+func (c *Cluster) RefreshMember(node string) {
+	if p := c.latestPeer(node); p != nil {
+		_ = c.queries.askHoldings(p)
 	}
 }

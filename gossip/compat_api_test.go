@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/survey"
 	"github.com/mapgossip/mapgossip/internal/throttle"
 )
 
@@ -19,14 +20,14 @@ func TestSurvey(t *testing.T) {
 		}
 		ended := make(chan error, 2)
 		b.OnSurvey(func(ctx context.Context, ask wire.SurveyAsk) (wire.Survey, error) {
-			err := throttle.Sleep(ctx, 10*surveyAbandoned)
+			err := throttle.Sleep(ctx, 10*survey.AbandonAfter)
 			ended <- err
 			return wire.Survey{Shared: []string{ask.Pin}}, err
 		})
 		if s, err := a.AskSurvey(t.Context(), "b", wire.SurveyAsk{Pin: "/pin"}); err != nil || len(s.Shared) != 1 || <-ended != nil {
 			t.Errorf("%+v, %v", s, err)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), askTimeout)
+		ctx, cancel := context.WithTimeout(t.Context(), wire.AskTimeout)
 		defer cancel()
 		if _, err := a.AskSurvey(ctx, "b", wire.SurveyAsk{}); err == nil || <-ended == nil {
 			t.Errorf("an abandoned survey goes on: %v", err)
@@ -40,7 +41,7 @@ func TestSurveyOfBusyMember(t *testing.T) {
 		a, b, _ := w.three(nil)
 		b.OnSurvey(func(context.Context, wire.SurveyAsk) (wire.Survey, error) { return wire.Survey{}, nil })
 		w.net.Stall(addrB)
-		time.AfterFunc(askTimeout+time.Second, func() { w.net.Resume(addrB) })
+		time.AfterFunc(wire.AskTimeout+time.Second, func() { w.net.Resume(addrB) })
 		if _, err := a.AskSurvey(t.Context(), "b", wire.SurveyAsk{}); err != nil {
 			t.Error(err)
 		}

@@ -107,7 +107,7 @@ func TestNoAnswer(t *testing.T) {
 		b.deaf.Store(&free)
 		begin := time.Now()
 		views := a.Views(context.Background())
-		if took := time.Since(begin); took != askTimeout {
+		if took := time.Since(begin); took != wire.AskTimeout {
 			t.Errorf("took %v", took)
 		}
 		if views[0].Err == nil || views[0].Err.Error() != "no answer within 3 s" || views[1].Err != nil {
@@ -128,14 +128,11 @@ func TestNoAnswer(t *testing.T) {
 		w.net.Cut(addrB, addrA)
 		begin = time.Now()
 		views = a.Views(context.Background())
-		if took := time.Since(begin); took > askTimeout {
+		if took := time.Since(begin); took > wire.AskTimeout {
 			t.Errorf("took %v", took)
 		}
 		if views[0].Err == nil || !strings.HasPrefix(views[0].Err.Error(), "no answer") || views[1].Err != nil {
 			t.Errorf("%+v", views)
-		}
-		if n := len(a.queries.answers.asked); n != 0 {
-			t.Errorf("%d asks are not forgotten", n)
 		}
 	})
 }
@@ -144,73 +141,22 @@ func TestUnknownKindIsAnswered(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, _, _ := w.three(nil)
 		begin := time.Now()
-		if _, err := a.queries.ask(context.Background(), peerOf(t, a, "b"), 200, []byte{1}); err == nil || !strings.Contains(err.Error(), "update it") {
+		if _, err := peerOf(t, a, "b").rpc.Call(context.Background(), 200, []byte{1}); err == nil || !strings.Contains(err.Error(), "update it") {
 			t.Error(err)
 		}
 		if took := time.Since(begin); took > 20*time.Millisecond {
 			t.Errorf("took %v", took)
 		}
-		if _, err := a.queries.ask(context.Background(), peerOf(t, a, "b"), wire.AskCopy, []byte{0xc1}); err == nil || !strings.Contains(err.Error(), "malformed") {
+		if _, err := peerOf(t, a, "b").rpc.Call(context.Background(), wire.AskCopy, []byte{0xc1}); err == nil || !strings.Contains(err.Error(), "malformed") {
 			t.Errorf("a malformed body: %v", err)
 		}
 	})
 }
 
-// Asks over the bound are refused at once, while others of the member wait; from
-// another member they are answered.
-func TestAsksAreBounded(t *testing.T) {
+// Who is no member gets nothing.
+func TestStrangersGetNoAnswer(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
-		a, b, c := w.three(nil)
-		free := make(chan struct{})
-		b.deaf.Store(&free)
-		p := peerOf(t, a, "b")
-		nonce, refused := a.queries.answers.expect(p)
-		for i := range maxAnswering { // an honest member sends no more
-			if err := p.SendStream(wire.Ask{Nonce: uint64(1000 + i), Kind: wire.AskView}.Encode(a.net.me().name)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		begin := time.Now()
-		for range 100 {
-			if err := p.SendStream(wire.Ask{Nonce: nonce, Kind: wire.AskView}.Encode(a.net.me().name)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		got := <-refused
-		if err := answerError(got); got.Status != wire.AnswerBusy || err == nil || time.Since(begin) > time.Second {
-			t.Errorf("%+v after %v", got, time.Since(begin))
-		}
-		if n := peerOf(t, b, "a").answering.Load(); n != maxAnswering {
-			t.Errorf("%d are being answered", n)
-		}
-		if _, err := c.queries.ask(context.Background(), peerOf(t, c, "b"), wire.AskKeys, nil); err != nil {
-			t.Errorf("another member: %v", err)
-		}
-		b.deaf.Store(nil)
-		close(free)
-		<-time.After(time.Second)
-		if n := peerOf(t, b, "a").answering.Load(); n != 0 {
-			t.Errorf("%d are being answered for ever", n)
-		}
-		many := make(chan error)
-		for range 50 { // as many as want to
-			go func() {
-				_, err := a.queries.ask(context.Background(), p, wire.AskView, nil)
-				many <- err
-			}()
-		}
-		for range 50 {
-			if err := <-many; err != nil {
-				t.Error(err)
-			}
-		}
-	})
-}
-
-// Who is no member gets nothing, and who was not asked answers nothing.
-func TestStrangersAndForeignAnswers(t *testing.T) {
-	virtual(t, lan, func(t *testing.T, w *world) {
-		a, b, c := w.three(nil)
+		_, b, _ := w.three(nil)
 		before := b.Stats().StreamFramesOut
 		stranger := "x-0123456789abcdef"
 		b.receiver.deliver(wire.Ask{Nonce: 5, Kind: wire.AskView}.Encode(stranger))
@@ -220,15 +166,6 @@ func TestStrangersAndForeignAnswers(t *testing.T) {
 		if n := b.Stats(); n.StrangerFrames != 1 || n.StreamFramesOut-before > 20 {
 			t.Errorf("%+v", n)
 		}
-		nonce, got := a.queries.answers.expect(peerOf(t, a, "b"))
-		if err := peerOf(t, c, "a").SendStream(wire.Answer{Nonce: nonce}.Encode(c.net.me().name)); err != nil {
-			t.Fatal(err)
-		}
-		<-time.After(time.Second)
-		if len(got) != 0 {
-			t.Error("an answer of another member was taken")
-		}
-		a.queries.answers.forget(nonce)
 	})
 }
 

@@ -1,0 +1,84 @@
+package rpc
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+// maxTickets is how many unused tickets one member may hold.
+const maxTickets = 4 * maxConcurrent
+
+var errReplayed = errors.New("the command came too late or twice, and did not run: repeat it")
+
+// tickets holds the unused tickets of one member. Safe for concurrent use; the zero value is ready to use.
+type tickets struct {
+	mu     sync.Mutex
+	unused []ticket // The oldest ticket comes first.
+}
+
+type ticket struct {
+	nonce  uint64
+	issued int64 // issued is a time of Config.Boot.
+}
+
+// issue makes a new nonce a ticket, and returns it.
+func (t *tickets) issue(nonce uint64, now int64) uint64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.unused = appendBounded(t.unused, ticket{nonce, now}, maxTickets)
+	return nonce
+}
+
+// redeem uses a ticket up, and reports whether it was valid.
+func (t *tickets) redeem(nonce uint64, now int64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	i := slices.IndexFunc(t.unused, func(t ticket) bool { return t.nonce == nonce })
+	if i < 0 {
+		return false
+	}
+	age := time.Duration(now - t.unused[i].issued)
+	t.unused = slices.Delete(t.unused, i, i+1)
+	return age <= wire.AskTimeout
+}
+
+// appendBounded appends an item, and drops the first one if the list is full.
+func appendBounded[T any](list []T, item T, limit int) []T {
+	if len(list) == limit {
+		list = slices.Delete(list, 0, 1)
+	}
+	return append(list, item)
+}
+
+// nonceFor returns the nonce for an outbound query. For a command, it fetches a ticket if the member issues tickets.
+func (p *Peer[L]) nonceFor(ctx context.Context, kind wire.AskKind) (uint64, error) {
+	if !kind.IsCommand() || !p.link.Capabilities().Has(wire.CapTickets) {
+		return NewNonce(p.service.cfg.Random), nil
+	}
+	body, err := p.Call(ctx, wire.AskTicket, nil)
+	if err != nil {
+		return 0, err
+	}
+	return wire.DecodeTicket(body)
+}
+
+// admit returns an error if an inbound query is a command that may be a replay. It logs only the member's
+// first refusal, because anyone on the network can cause more.
+func (p *Peer[L]) admit(ctx context.Context, query wire.Ask) (err error) {
+	switch {
+	case !query.Kind.IsCommand():
+	case !p.link.Capabilities().Has(wire.CapTickets):
+		err = p.admitLegacy(ctx, query.Nonce)
+	case !p.tickets.redeem(query.Nonce, p.service.cfg.Boot()):
+		err = errReplayed
+	}
+	if err != nil && !p.warned.Swap(true) {
+		p.service.cfg.Log.Warn("refused a command: the network has delayed it, or someone replays recorded traffic", "member", p.node, "error", err)
+	}
+	return err
+}

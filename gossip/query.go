@@ -1,0 +1,136 @@
+package gossip
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+// This file connects package rpc to the members.
+
+// Errors of queries to one member.
+var (
+	ErrNotAlive       = errors.New("it is not alive")
+	ErrEarlierRelease = rpc.ErrUnknownKind
+)
+
+// Remote is one run of another member. Queries to a Remote fail once that run has ended, even if the member
+// has restarted. Safe for concurrent use.
+type Remote struct {
+	peer *peer
+	life *lifecycle
+}
+
+// Remote returns the latest living run of a member, or ErrNotAlive.
+func (c *Cluster) Remote(node string) (Remote, error) {
+	if p := c.latestPeer(node); p != nil {
+		return Remote{p, c.life}, nil
+	}
+	return Remote{}, ErrNotAlive
+}
+
+// Node returns the member's node ID.
+func (r Remote) Node() string { return r.peer.Node }
+
+// Query returns the member's answer to a query. Errors include wire.ErrNoAnswer and ErrEarlierRelease.
+func (r Remote) Query(ctx context.Context, kind wire.AskKind, body []byte) ([]byte, error) {
+	return r.peer.rpc.Call(ctx, kind, body)
+}
+
+// NewID returns a number from Config.Random, to identify work that spans several queries.
+func (r Remote) NewID() uint64 { return r.peer.random.Uint64() }
+
+// Go starts work for the member that may outlast one query. The work's context ends with cancel, or when the
+// member is gone. Cluster.Close waits for the work.
+func (r Remote) Go(work func(context.Context)) (cancel func()) {
+	ctx, cancel := context.WithCancel(r.peer.ctx)
+	r.life.launch(func() { work(ctx) })
+	return cancel
+}
+
+// Handle registers the handler for one kind of query. Without a handler, callers get ErrEarlierRelease. The handler
+// must return soon after ctx ends.
+func (c *Cluster) Handle(kind wire.AskKind, handler func(ctx context.Context, from Remote, body []byte) ([]byte, error)) {
+	c.rpc.Register(kind, func(ctx context.Context, p *peer, body []byte) ([]byte, error) {
+		return handler(ctx, Remote{p, c.life}, body)
+	})
+}
+
+// queries has the handlers and the callers of the queries about maps, keys and members.
+type queries struct {
+	*env
+	net     *endpoint
+	replica Replica
+	maps    *localMaps
+	roster  *roster
+	reports *reports
+	proofs  *proofs
+
+	keyring *keyring // nil without encryption
+}
+
+func (q *queries) register(s *rpc.Service[*peer]) {
+	s.Register(wire.AskCopy, q.replyCopy)
+	s.Register(wire.AskView, q.replyView)
+	s.Register(wire.AskBuckets, q.replyBuckets)
+	s.Register(wire.AskBucket, q.replyBucket)
+	s.Register(wire.AskRemove, q.replyRemove)
+	s.Register(wire.AskHoldings, q.replyHoldings)
+	s.Register(wire.AskRoster, q.replyRoster)
+	s.Register(wire.AskPast, func(context.Context, *peer, []byte) ([]byte, error) { return q.roster.replyPast(), nil })
+	for _, kind := range []wire.AskKind{wire.AskKeys, wire.AskInstallKey, wire.AskUseKey, wire.AskRemoveKey} {
+		s.Register(kind, func(_ context.Context, p *peer, body []byte) ([]byte, error) { return q.replyKeys(p.Node, kind, body) })
+	}
+}
+
+// isLossy is rpc.Config.Lossy. Only polls of what a member holds may get lost, unless they request a stream.
+func isLossy(kind wire.AskKind, body []byte) bool {
+	if kind != wire.AskHoldings && kind != wire.AskRoster {
+		return false
+	}
+	stream, err := wire.DecodeHoldingsAsk(body)
+	return err == nil && !stream
+}
+
+// Answer is what one living member answered to an ask that went to all.
+type Answer[T any] struct {
+	Node  string
+	Value T
+	Err   error // why there is no Value: "no answer within 3 s", or what the member said
+}
+
+// askAll asks all other living members at the same time. The answers are sorted by
+// node ID.
+func askAll[T any](ctx context.Context, q *queries, kind wire.AskKind, body []byte, decode func([]byte) (T, error)) []Answer[T] {
+	peers := q.roster.peers()
+	slices.SortFunc(peers, func(a, b *peer) int { return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.name, b.name)) })
+	answers := make([]Answer[T], len(peers))
+	var group sync.WaitGroup
+	for i, p := range peers {
+		group.Go(func() {
+			answers[i].Node = p.Node
+			got, err := p.rpc.Call(ctx, kind, body)
+			if err == nil {
+				answers[i].Value, err = decode(got)
+			}
+			answers[i].Err = err
+		})
+	}
+	group.Wait()
+	return answers
+}
+
+// latestPeer returns the latest living run of a node ID, or nil.
+func (c *Cluster) latestPeer(node string) (p *peer) {
+	for _, q := range c.roster.peers() {
+		if q.Node == node && (p == nil || p.Earlier(q.Meta)) {
+			p = q
+		}
+	}
+	return p
+}

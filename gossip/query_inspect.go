@@ -1,0 +1,188 @@
+package gossip
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+// chunkBytes bounds the entries in one answer; a single larger entry still makes an answer of its own.
+const chunkBytes = 1 << 20
+
+// Copies asks the other living members for their copies of a key, all at the same time.
+// The answers are sorted by node ID. Values have the sizes that the members sent, which
+// need not be the map's.
+func (c *Cluster) Copies(ctx context.Context, mapName string, key []byte) []Answer[Copy] {
+	return askAll(ctx, c.queries, wire.AskCopy, wire.EncodeCopyAsk(mapName, key), func(b []byte) (Copy, error) { return wire.DecodeCopy(b, key) })
+}
+
+func (q *queries) replyCopy(ctx context.Context, _ *peer, body []byte) ([]byte, error) {
+	name, key, err := wire.DecodeCopyAsk(body)
+	if err != nil {
+		return nil, err
+	}
+	own, err := q.replica.Copy(ctx, name, key)
+	if err != nil {
+		return nil, err
+	}
+	return own.Encode(), nil
+}
+
+// View returns this member's view of its maps and of the other members.
+func (c *Cluster) View(ctx context.Context) (View, error) { return c.queries.view(ctx) }
+
+func (q *queries) view(ctx context.Context) (View, error) {
+	maps, err := q.replica.View(ctx)
+	if err != nil {
+		return View{}, err
+	}
+	v := View{Maps: maps}
+	for _, m := range q.proofs.verdicts() {
+		if !m.Self && len(v.Members) < wire.MaxViewed {
+			v.Members = append(v.Members, wire.MemberView{Node: m.Node, State: m.State, InSync: m.InSync, LastSync: m.LastSync})
+		}
+	}
+	return v, nil
+}
+
+// Views asks the other living members for their views, all at the same time. The
+// answers are sorted by node ID.
+func (c *Cluster) Views(ctx context.Context) []Answer[View] {
+	return askAll(ctx, c.queries, wire.AskView, nil, wire.DecodeView)
+}
+
+func (q *queries) replyView(ctx context.Context, p *peer, _ []byte) ([]byte, error) {
+	v, err := q.view(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return v.Encode(p.Capabilities()), nil
+}
+
+// Comparison reads a map of another member, and merges nothing here or there. It is not
+// safe for concurrent use.
+type Comparison struct {
+	// Digests are of the member's buckets, as crdt.Store.BucketDigests returned
+	// them when the comparison began.
+	Digests []uint64
+	// Missing counts the entries that the member's kernel map lacks.
+	Missing Missing
+
+	peer  *peer
+	local *localMap
+}
+
+// Compare begins to compare a map with that of a living member. found is false if
+// there is no such member, or no such map here.
+func (c *Cluster) Compare(ctx context.Context, mapName, node string) (x *Comparison, found bool, err error) {
+	p, m := c.latestPeer(node), c.maps.find(mapName)
+	if p == nil || m == nil {
+		return nil, false, nil
+	}
+	if err := c.queries.askHoldings(p); err != nil {
+		return nil, true, err
+	}
+	c.mu.Lock()
+	var lost Missing
+	if r := c.members.of(p); r != nil {
+		lost = r.missing[mapName]
+	}
+	c.mu.Unlock()
+	body, err := p.rpc.Call(ctx, wire.AskBuckets, wire.EncodeBucketsAsk(p.Capabilities(), m.Map))
+	if err != nil {
+		return nil, true, err
+	}
+	digests, err := wire.DecodeBuckets(body)
+	if err != nil {
+		return nil, true, err
+	}
+	return &Comparison{digests, lost, p, m}, true, nil
+}
+
+// Bucket returns the entries of one bucket from a slot on, 0 at first, at most 1 MiB
+// of them or one. An entry that is there all the time comes once.
+func (x *Comparison) Bucket(ctx context.Context, bucket int, from crdt.Slot) (BucketChunk, error) {
+	body, err := x.peer.rpc.Call(ctx, wire.AskBucket, wire.EncodeBucketAsk(x.local.Name, bucket, from))
+	if err != nil {
+		return BucketChunk{}, err
+	}
+	b, err := wire.DecodeBucketChunk(body, &x.local.Map, bucket)
+	if err == nil && b.More && b.Next <= from {
+		err = fmt.Errorf("%w: the member goes round in circles", wire.ErrMalformed)
+	}
+	return b, err
+}
+
+func (q *queries) replyBuckets(ctx context.Context, p *peer, body []byte) ([]byte, error) {
+	asked, err := wire.DecodeBucketsAsk(body)
+	if err != nil {
+		return nil, err
+	}
+	if p.Protocol == wire.Protocol2 {
+		asked.Type = q.reports.typeOf(p, asked.Name)
+	}
+	m := q.maps.find(asked.Name)
+	if m == nil {
+		return nil, fmt.Errorf("map %s is not replicated there", wire.Readable(asked.Name))
+	}
+	if !m.SameShape(asked) {
+		return nil, fmt.Errorf("map %s has another layout there: %s", m.Name, m.Shape())
+	}
+	if moved, _ := m.compareOutline(q.reports.withOutlineID(p, asked)); moved != "" {
+		return nil, fmt.Errorf("map %s has another layout there: this host has %s", m.Name, moved)
+	}
+	var digests []uint64
+	if err := m.use(func() error {
+		return q.replica.Read(ctx, m.Name, func(s *crdt.Store) { digests = s.BucketDigests() })
+	}); err != nil {
+		return nil, err
+	}
+	return wire.EncodeBuckets(digests), nil
+}
+
+func (q *queries) replyBucket(ctx context.Context, p *peer, body []byte) ([]byte, error) {
+	name, bucket, from, err := wire.DecodeBucketAsk(body)
+	if err != nil {
+		return nil, err
+	}
+	m := q.maps.find(name)
+	if m == nil {
+		return nil, fmt.Errorf("map %s is not replicated there", wire.Readable(name))
+	}
+	batch := q.writers.Get().(*wire.BatchWriter)
+	defer q.writers.Put(batch)
+	chunk := wire.BucketChunk{Next: from}
+	read := func(s *crdt.Store, lacks func(crdt.Slot) (pending, evicted bool)) {
+		batch.Reset(q.net.me().name, m.spec())
+		chunk.Floor = s.Progress().Floor()
+		var slots []crdt.Slot
+		for slot := range s.BucketSlots(bucket) {
+			if slot >= from {
+				slots = append(slots, slot)
+			}
+		}
+		slices.Sort(slots) // a key keeps its slot for as long as it is there
+		for _, slot := range slots {
+			at := len(batch.Slots)
+			if !batch.AddSlot(s, slot, chunkBytes) {
+				chunk.Next, chunk.More = slot, true
+				return
+			}
+			if at < len(batch.Slots) {
+				pending, evicted := lacks(slot)
+				chunk.Mark(at, pending, evicted)
+			}
+		}
+	}
+	if err := m.use(func() error { return q.replica.Inspect(ctx, name, read) }); err != nil {
+		return nil, err
+	}
+	var frame []byte
+	if len(batch.Slots) > 0 {
+		frame = batch.Encode(p.Capabilities(), 0, true, 0)
+	}
+	return chunk.Encode(frame), nil
+}
