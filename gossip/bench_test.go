@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -22,7 +23,7 @@ func wideStore(n int) *replica {
 	return r
 }
 
-// BenchmarkEncode fills frames of bulkBytes from a store, in random order.
+// BenchmarkEncode fills frames of rumor.FrameBytes from a store, in random order.
 func BenchmarkEncode(b *testing.B) {
 	for _, n := range []int{20_000, million} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
@@ -32,7 +33,7 @@ func BenchmarkEncode(b *testing.B) {
 			entries, bytes, at := 0, 0, 0
 			for b.Loop() {
 				cols.Reset(sampleSender, &wide)
-				for cols.AddSlot(store, crdt.Slot(order[at]), bulkBytes) {
+				for cols.AddSlot(store, crdt.Slot(order[at]), rumor.FrameBytes) {
 					at = (at + 1) % n
 				}
 				bytes += len(cols.Encode(wire.AllCapabilities, 1, true, 0))
@@ -44,12 +45,12 @@ func BenchmarkEncode(b *testing.B) {
 	}
 }
 
-// BenchmarkDecode opens frames of bulkBytes, checksum included.
+// BenchmarkDecode opens frames of rumor.FrameBytes, checksum included.
 func BenchmarkDecode(b *testing.B) {
 	store := wideStore(20_000).stores["wide"]
 	var cols wire.BatchWriter
 	cols.Reset(sampleSender, &wide)
-	for i := crdt.Slot(0); cols.AddSlot(store, i, bulkBytes); i++ {
+	for i := crdt.Slot(0); cols.AddSlot(store, i, rumor.FrameBytes); i++ {
 	}
 	frame := cols.Encode(wire.AllCapabilities, 1, true, 0)
 	var d wire.Decoder
@@ -177,7 +178,7 @@ func BenchmarkRumor(b *testing.B) {
 	n := two.len("flows")
 	for b.Loop() {
 		b.StopTimer()
-		<-time.After(2 * coalesce) // idle, as the benchmark says
+		<-time.After(2 * rumor.Coalesce) // idle, as the benchmark says
 		b.StartTimer()
 		one.put("flows", key(1<<41+n), value(n))
 		for two.len("flows") == n {

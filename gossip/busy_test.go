@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/test/need"
 )
@@ -81,23 +80,6 @@ func TestNewcomerPassesNothingOn(t *testing.T) {
 			t.Errorf("the newcomer told %d of %d entries on", sent, n)
 		}
 	})
-}
-
-// Changes that are passed on leave though local ones never end.
-func TestForwardedLeave(t *testing.T) {
-	o, spec := new(outbox), &localMap{Map: Map{Name: "x"}}
-	o.put(laneForwarded, spec, []crdt.Slot{1}, false)
-	for i := range 2 * forwardedTurn {
-		o.put(laneLocal, spec, []crdt.Slot{crdt.Slot(2 + i)}, false)
-		at, s, _, _ := o.next(nil)
-		once := true
-		o.take(at, s, nil, nil, func(crdt.Slot) bool { was := once; once = false; return was })
-		o.put(laneLocal, spec, []crdt.Slot{crdt.Slot(1000 + i)}, false)
-		if at == laneForwarded {
-			return
-		}
-	}
-	t.Error("what is passed on never left")
 }
 
 // While rumors come and go anti-entropy is put off, but not for ever.

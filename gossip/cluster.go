@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
 	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
+	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/transport"
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -97,6 +98,7 @@ type Cluster struct {
 	introducer  *introducer
 	receiver    *receiver
 
+	spreader    *rumor.Spreader
 	rpc         *rpc.Service[*peer]
 	queries     *queries
 	antiEntropy *antiEntropy
@@ -121,7 +123,7 @@ func newCluster(cfg Config, replica Replica) *Cluster {
 	net := &endpoint{life: life}
 
 	members := &members{env: e, changed: token(), updates: token(), arrivals: token(), byName: make(map[string]*member), duplicates: make(map[string]string)}
-	maps := &localMaps{env: e, origin: cfg.Origin}
+	maps := &localMaps{env: e, replica: replica, origin: cfg.Origin}
 	identity := &identity{env: e, mu: mu, members: members, maps: maps, changed: token(), met: make(map[meeting]encounter)}
 	contacts := newContacts(cfg.Seeds, cfg.Known, identity.load())
 	identity.contacts = contacts
@@ -143,13 +145,14 @@ func newCluster(cfg Config, replica Replica) *Cluster {
 	c.broadcaster = &broadcaster{env: e, life: life, net: net, members: members, roster: c.roster}
 	c.introducer = &introducer{env: e, life: life, net: net, roster: c.roster}
 
+	c.spreader = rumor.New(rumor.Config{Launch: life.launch, Random: e.random, Log: e.log})
 	rounds := &rounds{soon: make(chan *peer, 256), slow: make(chan *peer, 256), filling: token()}
 	c.queries = &queries{env: e, net: net, replica: replica, maps: maps, roster: c.roster, reports: c.reports, proofs: c.proofs}
 	c.rpc = rpc.New[*peer](rpc.Config{Lossy: isLossy, Boot: cfg.Boot, Launch: life.launch, Random: e.random, Log: e.log})
 	c.queries.register(c.rpc)
-	c.antiEntropy = &antiEntropy{env: e, life: life, net: net, replica: replica, maps: maps, rounds: rounds,
+	c.antiEntropy = &antiEntropy{env: e, life: life, net: net, replica: replica, maps: maps, rounds: rounds, spreader: c.spreader,
 		readiness: c.readiness, roster: c.roster, reports: c.reports, proofs: c.proofs, queries: c.queries, paths: c.paths}
-	c.dispatcher = &dispatcher{env: e, life: life, net: net, replica: replica, maps: maps, rounds: rounds,
+	c.dispatcher = &dispatcher{env: e, life: life, net: net, replica: replica, maps: maps, rounds: rounds, spreader: c.spreader,
 		readiness: c.readiness, reports: c.reports, rpc: c.rpc, antiEntropy: c.antiEntropy, paths: c.paths}
 	c.dispatcher.decoders.New = func() any { return new(wire.Decoder) }
 	c.receiver = &receiver{env: e, mu: mu, life: life, net: net, replica: replica, members: members,
@@ -158,7 +161,6 @@ func newCluster(cfg Config, replica Replica) *Cluster {
 	identity.settleLocked() // no one else knows c yet
 	c.roster.restoreGoneLocked(cfg.Identity)
 	maps.add(cfg.Maps...)
-	e.seq.Store(e.random.Uint64() >> 16) // so that no acknowledgement of an earlier run fits
 	return c
 }
 

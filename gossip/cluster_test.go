@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/test/need"
 )
@@ -77,7 +78,7 @@ func TestLateJoinerGetsEverything(t *testing.T) {
 	})
 }
 
-// Beyond fullMesh members a change is passed on by those that it was new to.
+// Beyond rumor.FullMesh members a change is passed on by those that it was new to.
 func TestLargeClusterPassesOn(t *testing.T) {
 	need.Long(t)
 	virtual(t, lan, func(t *testing.T, w *world) {
@@ -110,7 +111,7 @@ func TestLargeClusterPassesOn(t *testing.T) {
 		}
 		copies := float64(received()-before) / (200 * (members - 1))
 		t.Logf("%.2f copies of an entry to each member", copies)
-		if limit := 1.1 * float64(len(successors(members))); copies > limit { // the origin gets it back too
+		if limit := 1.1 * float64(len(rumor.Successors(members))); copies > limit { // the origin gets it back too
 			t.Errorf("%.2f copies of an entry to each member, want at most %v", copies, limit)
 		}
 		t.Log("equal in", within(t, 3*time.Minute, "equal", same("flows", w.members...)))

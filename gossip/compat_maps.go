@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -16,7 +17,7 @@ import (
 func (c *Cluster) Unheld(ctx context.Context, mapName string, entries []crdt.Entry) ([]crdt.Entry, error) {
 	m := c.maps.find(mapName)
 	if m == nil {
-		return nil, errDropped
+		return nil, rumor.ErrMapDropped
 	}
 	c.mu.Lock()
 	earlier := c.members.peersWhere(func(r *member) bool { return !r.capabilities().Has(wire.CapDrops) && (!r.reported || r.shares(m)) })

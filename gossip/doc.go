@@ -65,33 +65,6 @@
 // A method whose name ends in Locked needs the guard, and so do those of members, contacts and localMaps
 // unless they say otherwise. memberlist's lock is taken before the guard, and the locks of a peer after it.
 //
-// # Rumors
-//
-// Spread sends a few local changes at once, by packet, if the member has acknowledged all that
-// came before. A single change thus waits for no other goroutine. On the other side, the reader of
-// packets merges it, unless the replica is busy or a burst has begun.
-//
-// All other changes are queued for each member that audience chooses. The queue holds the slot of
-// the key in the store, and the entry is read when it leaves. So the newest entry is sent, and
-// a waiting key takes 5 to 20 bytes, whatever the rate of changes. Maps take turns. Local
-// changes leave before those that are passed on, but for one frame in 8.
-//
-// An idle queue is flushed at once, a busy one every 1 or 2 ms. What fits one packet goes by
-// packet, and again by stream if it is not acknowledged within 300 ms. More goes by stream,
-// with at most 2 MiB unacknowledged. A member acknowledges a frame once Replica.Merge has
-// returned. If it acknowledges nothing for 15 s, it is stalled: its queue is dropped, and
-// nothing is queued for it until it is heard again.
-//
-// Members are in zones, by default all in one. In a zone of up to 32 members, the origin of a
-// change sends it to all others. In a larger one, the members that take part in the map form a
-// ring by name. Each member to which the change is new sends it to its successors at a few fixed
-// distances: of 100 members, to those at 1, 5 and 22. A rumor reaches 100 members in 10 hops, and
-// some copies may get lost on the way.
-//
-// The origin also sends the change to one member of each other zone, which sends it on there as if
-// it were its origin. If that member ends before it did, anti-entropy brings the change to some
-// member of the zone, which sends it on likewise.
-//
 // # Anti-entropy
 //
 // An exchange compares the digests of all maps of two members. It takes place with one random

@@ -48,7 +48,7 @@ func TestRumorsTakeStreamsWherePacketsVanish(t *testing.T) {
 		}
 		t.Log("equal in", within(t, time.Second, "equal", same("flows", a, b)))
 		w.net.SetFilter(nil)
-		within(t, time.Second, "idle", func() bool { return a.roster.peers()[0].idle() })
+		within(t, time.Second, "idle", func() bool { return a.roster.peers()[0].rumors.Idle() })
 	})
 }
 

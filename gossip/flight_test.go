@@ -2,13 +2,12 @@ package gossip
 
 import (
 	"context"
-	"net"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 )
 
@@ -51,7 +50,7 @@ func TestCreditFollowsFrames(t *testing.T) {
 			close(free)
 			<-time.After(10 * time.Millisecond)
 		}
-		if out := a.Stats().StreamBytesOut - before; out > rumorWindow+sessionWindow+3*bulkBytes { // anti-entropy goes on beside
+		if out := a.Stats().StreamBytesOut - before; out > rumor.WindowBytes+rumor.TransferWindowBytes+3*rumor.FrameBytes { // anti-entropy goes on beside
 			t.Errorf("%d bytes unacknowledged", out)
 		}
 		close(gate)
@@ -84,7 +83,7 @@ func TestLostStreamFrame(t *testing.T) {
 			<-time.After(100 * time.Millisecond)
 		}
 		for _, p := range a.roster.peers() {
-			if !p.window.TryAcquire(rumorWindow) {
+			if synctest.Wait(); !p.rumors.Idle() {
 				t.Errorf("frames to %s still hold credit", p.Node)
 			}
 		}
@@ -93,43 +92,6 @@ func TestLostStreamFrame(t *testing.T) {
 			t.Error(err)
 		}
 	})
-}
-
-// TestResentIsNotIdle: what was not acknowledged waits once more. A member that leaves must not take it
-// for delivered in between.
-func TestResentIsNotIdle(t *testing.T) {
-	c := newCluster(DefaultConfig(), nil)
-	p := c.dispatcher.newPeer(invented(1), memberlist.Node{Addr: net.IPv4(10, 0, 0, 1)})
-	p.spreader.Launch = func(func()) bool { return false } // this test does its work
-	local := &localMap{Map: flows}
-	local.setOutline("")
-	begin := func(seq uint64) {
-		p.flights.begin(seq, &flight{sent: time.Now().Add(-time.Second), local: local, slots: []crdt.Slot{1}})
-	}
-	begin(0)
-	over := make(chan struct{})
-	go func() {
-		defer close(over)
-		for seq := range uint64(20_000) {
-			p.flushed = time.Time{}
-			p.spread()
-			p.moves.Add(1) // as spread does while it sends
-			begin(seq + 1)
-			p.out.clear()
-			p.moves.Add(1)
-		}
-		p.look.Stop()
-	}()
-	for {
-		select {
-		case <-over:
-			return
-		default:
-			if p.idle() {
-				t.Fatal("something waits or is in flight all the time")
-			}
-		}
-	}
 }
 
 // A single change between idle members leaves on the goroutine that made it. The queue, which reads
@@ -142,7 +104,7 @@ func TestSingleChangeLeavesAtOnce(t *testing.T) {
 		for i := range 20 {
 			within(t, 10*time.Second, "idle", func() bool {
 				synctest.Wait() // anti-entropy reads through the owner, too
-				return p.idle()
+				return p.rumors.Idle()
 			})
 			reads, sent := a.reads.Load(), a.Stats().RumorsSent
 			a.put("flows", key(i), value(i))

@@ -8,15 +8,18 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
 // localMap is one replicated map of this member.
 type localMap struct {
-	Map     // does not change; spec has the present outline
+	Map     // does not change; Spec has the present outline
+	replica Replica
 	outline atomic.Pointer[localOutline]
-	added   uint64                // localMaps.changes when it was added; does not change
-	route   atomic.Pointer[route] // nil: to be worked out; stored with the guard held
+	added   uint64                      // localMaps.changes when it was added; does not change
+	route   atomic.Pointer[rumor.Route] // nil: to be worked out; stored with the guard held
 
 	using   sync.RWMutex // held for reading while the Replica is asked about the map
 	dropped bool         // see Drop; guarded by using
@@ -31,23 +34,30 @@ type localMap struct {
 	shortSince int64
 }
 
-var errDropped = errors.New("the map is no longer replicated here")
-
 // use calls fn, which asks the Replica about the map, unless the map was dropped. So no
 // answer is about another map of that name. fn must not call use.
 func (m *localMap) use(fn func() error) error {
 	m.using.RLock()
 	defer m.using.RUnlock()
 	if m.dropped {
-		return errDropped
+		return rumor.ErrMapDropped
 	}
 	return fn()
+}
+
+// Store returns the map's store. Only the event loop may call it.
+func (m *localMap) Store() *crdt.Store { return m.replica.Store(m.Name) }
+
+// Read is Replica.Read, unless the map was dropped.
+func (m *localMap) Read(ctx context.Context, fn func(*crdt.Store)) error {
+	return m.use(func() error { return m.replica.Read(ctx, m.Name, fn) })
 }
 
 // localMaps is the maps of this member. They are found without a lock. The guard protects
 // the rest.
 type localMaps struct {
 	*env
+	replica Replica
 
 	set     atomic.Pointer[mapSet] // replaced by each map that is added or dropped; nil: none yet
 	changes uint64                 // how often set was replaced
@@ -55,7 +65,6 @@ type localMaps struct {
 	parts   map[string]Part        // see SetParts; never changed in place
 	origin  int64                  // see noteOrigins
 	reports uint64                 // that were made for other members
-	grouped atomic.Pointer[groups] // see SetGroups; nil: there are none
 
 	filledBefore bool // an earlier run had all its maps filled
 }
@@ -69,7 +78,7 @@ type mapSet struct {
 func (s *localMaps) add(maps ...Map) {
 	all := slices.Clip(s.all())
 	for _, m := range maps {
-		local := &localMap{Map: m, added: s.changes + 1}
+		local := &localMap{Map: m, replica: s.replica, added: s.changes + 1}
 		local.setOutline(m.Outline)
 		all = append(all, local)
 	}
@@ -202,7 +211,7 @@ func (c *Cluster) handOverMap(ctx context.Context, m *localMap) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // more members have been asked than need to answer
 	c.mu.Lock()
-	heirs := c.members.peersWhere(func(r *member) bool { return r.shares(m) && !r.peer.isStalled() && c.life.running.Load() })
+	heirs := c.members.peersWhere(func(r *member) bool { return r.shares(m) && !r.peer.rumors.Stalled() && c.life.running.Load() })
 	c.mu.Unlock()
 	have, want := 0, min(dropHeirs, len(heirs))
 	answers := make(chan error, len(heirs))
@@ -304,4 +313,29 @@ func (s *localMaps) exchanged(theirs Map) *localMap {
 func (m *localMap) setFill(s fillState) {
 	m.fillState = s
 	m.route.Store(nil) // only a filled member passes on what others send of the map
+}
+
+// SetGroups names maps that belong together, because elements of later maps in a group refer
+// to elements of earlier ones. So updates of earlier maps arrive first, and their deletes last.
+// Each name is in one group at most.
+//
+// HAZARD: if a connection breaks, entries are left to anti-entropy. Until the next exchange, an
+// element may lack the one that it refers to.
+func (c *Cluster) SetGroups(g [][]string) {
+	c.spreader.SetGroups(g)
+}
+
+// Spread sends entries to other members: those in the given slots of the map's store. from
+// is empty for local changes, else the node ID of the member that sent the entries, which
+// were new to this member. The owner of the store calls it. A few local changes leave at once,
+// see package rumor. Of others, Spread copies only the slots; an entry is read when it leaves, so the
+// newest one is sent. It never blocks, and calls only Replica.Store. It ignores unknown maps. For
+// a member that acknowledges nothing, slots are dropped and counted, and anti-entropy brings the
+// entries.
+func (c *Cluster) Spread(mapName string, slots []crdt.Slot, from string) {
+	local := c.maps.find(mapName)
+	if local == nil || len(slots) == 0 || !c.life.running.Load() {
+		return
+	}
+	c.reports.routeOf(local).Spread(local, slots, from)
 }

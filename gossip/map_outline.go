@@ -50,8 +50,8 @@ func (m *localMap) setOutline(text string) {
 	m.outline.Store(o)
 }
 
-// spec returns the map with its present outline. The caller must not change the result.
-func (m *localMap) spec() *Map { return &m.outline.Load().spec }
+// Spec returns the map with its present outline. The caller must not change the result.
+func (m *localMap) Spec() *Map { return &m.outline.Load().spec }
 
 // compareOutline describes a struct member that has another offset in theirs, if there is one. pending means that
 // the answer needs an outline that no member has sent yet. Maps of different shapes are not compared.
@@ -86,7 +86,7 @@ func (m *localMap) awaitsOutline(theirs Map) bool {
 func (c *Cluster) SetOutline(mapName, text string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if m := c.maps.find(mapName); m != nil && m.spec().Outline != text {
+	if m := c.maps.find(mapName); m != nil && m.Spec().Outline != text {
 		m.setOutline(text)
 		c.maps.changes++
 		c.readiness.reviewLocked()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
@@ -146,7 +147,7 @@ func (c *Cluster) handOver(ctx context.Context, peers []*peer) (handed []*peer) 
 			if i >= handOverSyncs {
 				ctx = rest
 			}
-			if !p.drain(ctx) || i < handOverSyncs && c.antiEntropy.lastExchange(ctx, p) != nil {
+			if !p.rumors.Drain(ctx) || i < handOverSyncs && c.antiEntropy.lastExchange(ctx, p) != nil {
 				done <- nil
 				return
 			}
@@ -181,16 +182,6 @@ func (ae *antiEntropy) lastExchange(ctx context.Context, p *peer) error {
 	}
 }
 
-// drain waits until the member has acknowledged all that this one had for it.
-func (p *peer) drain(ctx context.Context) bool {
-	for !p.idle() {
-		if p.ctx.Err() != nil || p.isStalled() || !worker.Pause(ctx, 5*time.Millisecond) {
-			return false
-		}
-	}
-	return true
-}
-
 // sayGoodbye lets others tell an orderly leave from a crash. memberlist knows the
 // difference, but does not report it.
 func (c *Cluster) sayGoodbye(ctx context.Context, peers []*peer) {
@@ -199,7 +190,7 @@ func (c *Cluster) sayGoodbye(ctx context.Context, peers []*peer) {
 	want := 0
 	for i, p := range peers {
 		_ = p.SendPacket(frame) // counted
-		if i < fullMesh {
+		if i < rumor.FullMesh {
 			want++
 			c.life.launch(func() {
 				_ = p.SendStream(frame) // counted

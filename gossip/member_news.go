@@ -106,7 +106,7 @@ func (b *broadcaster) compareNews() {
 				return
 			}
 			wait = newsMin + random.Duration(b.random, newsMax-newsMin)
-			peers := slices.DeleteFunc(b.roster.peers(), func(p *peer) bool { return asked[p.addr] || p.isStalled() })
+			peers := slices.DeleteFunc(b.roster.peers(), func(p *peer) bool { return asked[p.addr] || p.rumors.Stalled() })
 			if len(peers) == 0 || len(peers)+len(asked) < 2 || b.random.IntN(len(peers)) >= newsMembers {
 				continue // the news came from the only other one, or enough others ask
 			}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/transport"
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -90,7 +91,7 @@ func TestProbeOvertakesMerges(t *testing.T) {
 		b.replica.mu.Unlock()
 		for i := range 60 {
 			a.put("flows", key(i), value(i))
-			<-time.After(2 * coalesce)
+			<-time.After(2 * rumor.Coalesce)
 		}
 		p, began := a.roster.peers()[0], time.Now()
 		if err := a.net.ping(p.name, p.addr); err != nil || time.Since(began) > merge {
@@ -124,7 +125,7 @@ func TestHangingDialHoldsUpNoPackets(t *testing.T) {
 		hang.Store(true)
 		var batch wire.BatchWriter
 		batch.Reset(a.net.me().name, &flows)
-		batch.AddEntry(0, crdt.Entry{Key: key(0), Value: value(0), Version: crdt.Version{Member: "a"}}, bulkBytes)
+		batch.AddEntry(0, crdt.Entry{Key: key(0), Value: value(0), Version: crdt.Version{Member: "a"}}, rumor.FrameBytes)
 		frame := batch.Encode(wire.AllCapabilities, 1, true, 0) // it asks for an acknowledgement by stream
 		if _, err := a.net.writePacket(swim.PacketWith(frame, a.cfg.Cluster, nil), memberlist.Address{Addr: addrB}); err != nil {
 			t.Fatal(err)

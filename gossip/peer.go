@@ -10,18 +10,10 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
+	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
-	"golang.org/x/sync/semaphore"
-)
-
-const (
-	// With a window full of unacknowledged bytes, sending waits. A frame counts as at
-	// least frameCost, so that the number of small ones is bounded too.
-	rumorWindow   = 2 << 20
-	sessionWindow = 1 << 20
-	frameCost     = 16 << 10
 )
 
 var errStalled = errors.New("the member acknowledges nothing")
@@ -41,15 +33,11 @@ type peer struct {
 	node   *memberlist.Node // our copy
 	ctx    context.Context  // ends when the member is gone
 	cancel context.CancelFunc
-	out    outbox
+	rumors *rumor.Sender
 	in     *inbox // entries that it sent
 	asked  *inbox // all else that it sent
 
-	spreader, merger, answerer, announcer, prober worker.Worker // see spread, receiveFrom, announce and probe
-
-	// Only spreader uses these.
-	flushed  time.Time     // when out was last flushed
-	coalesce time.Duration // until the next flush at least
+	merger, answerer, announcer, prober worker.Worker // see spread, receiveFrom, announce and probe
 
 	slack      *slack        // passed on to the next peer of the member
 	rtt        atomic.Int64  // ns, 0: not known
@@ -65,14 +53,7 @@ type peer struct {
 	rpc    *rpc.Peer[*peer]
 	states rpc.Pending[wire.State]
 
-	flights flights
-	look    *time.Timer         // wakes spreader to look after flights
-	looking atomic.Bool         // look fires within patience, so sendNow need not set it
-	window  *semaphore.Weighted // of what is in flight of rumors
-	moves   atomic.Uint64       // odd while spreader moves slots between out and flights
-
 	mu       sync.Mutex
-	stalled  bool // it acknowledges nothing: nothing is queued until it is heard
 	missed   bool // rumors were dropped: anti-entropy is due
 	due      exchangeState
 	goodbye  bool // it said that it leaves
@@ -91,17 +72,11 @@ func (di *dispatcher) newPeer(m wire.Meta, node memberlist.Node) *peer {
 		in:         newInbox(di.maps.inboxLimit(), &di.inboxBytes),
 		asked:      newInbox(di.maps.inboxLimit(), &di.inboxBytes),
 		exchanging: make(chan struct{}, 1),
-		flights:    flights{bySeq: make(map[uint64]*flight)},
-		window:     semaphore.NewWeighted(rumorWindow),
 		sessions:   make(map[*localMap]*session),
 	}
 	p.ctx, p.cancel = context.WithCancel(di.life.ctx)
 	p.rpc = di.rpc.NewPeer(p.ctx, p.Node, p)
-	p.spreader = worker.Worker{Launch: di.life.launch, Work: p.spread}
-	p.look = time.AfterFunc(resendAfter, func() {
-		p.looking.Store(false)
-		p.spreader.Wake()
-	})
+	p.rumors = di.spreader.NewSender(p.ctx, rumor.Receiver{Node: p.Node, Addr: p.addr, Link: p, Repairer: p})
 	p.merger = worker.Worker{Launch: di.life.launch, Work: func() { di.receiveFrom(p, p.in) }}
 	p.answerer = worker.Worker{Launch: di.life.launch, Work: func() { di.receiveFrom(p, p.asked) }}
 	p.announcer = worker.Worker{Launch: di.life.launch, Work: func() { di.antiEntropy.announce(p) }}
@@ -114,54 +89,6 @@ func (p *peer) end() {
 	p.cancel()
 	p.in.discard()
 	p.asked.discard()
-}
-
-// frameWeight returns how much of a window a frame takes.
-func frameWeight(frame, window int) int64 {
-	return int64(min(max(frame, frameCost), window))
-}
-
-// idle reports whether nothing waits and all that was sent was acknowledged.
-func (p *peer) idle() bool {
-	before := p.moves.Load()
-	return before%2 == 0 && p.flights.none() && p.out.len() == 0 && p.moves.Load() == before
-}
-
-// stall drops what waits for the member, and returns how many rumors that were.
-func (p *peer) stall() int {
-	p.mu.Lock()
-	for _, s := range p.sessions {
-		s.cancel(errStalled) // its credit comes back without a merge
-	}
-	p.stalled, p.missed = true, true
-	p.mu.Unlock()
-	p.flights.drop()
-	return p.out.clear()
-}
-
-// heard ends a stall and reports whether there was one.
-func (p *peer) heard() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	was := p.stalled
-	p.stalled = false
-	return was
-}
-
-func (p *peer) isStalled() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.stalled
-}
-
-// offer queues slots of a map. If the member is stalled, it drops and counts them.
-func (p *peer) offer(lane int, local *localMap, slots []crdt.Slot, resend bool) {
-	if p.isStalled() {
-		p.counters.rumorsDropped.Add(uint64(len(slots)))
-		return
-	}
-	p.out.put(lane, local, slots, resend)
-	p.spreader.Wake()
 }
 
 // setMissed notes whether rumors for this member were dropped.
@@ -249,8 +176,8 @@ func (p *peer) returnDeleted(m *localMap, deleted []crdt.Entry) {
 	batch := p.writers.Get().(*wire.BatchWriter)
 	defer p.writers.Put(batch)
 	for len(deleted) > 0 {
-		batch.Reset(p.net.me().name, m.spec())
-		for len(deleted) > 0 && batch.AddEntry(0, deleted[0], bulkBytes) {
+		batch.Reset(p.net.me().name, m.Spec())
+		for len(deleted) > 0 && batch.AddEntry(0, deleted[0], rumor.FrameBytes) {
 			deleted = deleted[1:]
 		}
 		_ = p.SendStream(batch.Encode(p.Capabilities(), 0, true, 0)) // counted
@@ -271,3 +198,23 @@ func (p *peer) parts(theirs wire.Roster) map[string]Part {
 
 // LocalName returns the name that this member puts into its frames as their sender.
 func (p *peer) LocalName() string { return p.net.me().name }
+
+// RTT returns the round-trip time of the last probe, or 0.
+func (p *peer) RTT() time.Duration { return time.Duration(p.rtt.Load()) }
+
+func (p *peer) RumorsLost() { p.setMissed(true) }
+
+func (p *peer) RumorsStalled() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, s := range p.sessions {
+		s.cancel(errStalled)
+	}
+	p.missed = true
+}
+
+func (p *peer) RumorsDrained() {
+	if p.hasMissed() && time.Since(time.Unix(0, p.tried.Load())) >= eagerInterval {
+		p.requestExchange()
+	}
+}

@@ -156,7 +156,7 @@ func (q *queries) replyBucket(ctx context.Context, p *peer, body []byte) ([]byte
 	defer q.writers.Put(batch)
 	chunk := wire.BucketChunk{Next: from}
 	read := func(s *crdt.Store, lacks func(crdt.Slot) (pending, evicted bool)) {
-		batch.Reset(q.net.me().name, m.spec())
+		batch.Reset(q.net.me().name, m.Spec())
 		chunk.Floor = s.Progress().Floor()
 		var slots []crdt.Slot
 		for slot := range s.BucketSlots(bucket) {

@@ -10,6 +10,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
 	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
+	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -90,7 +91,7 @@ func (rc *receiver) open(frame []byte) (*peer, wire.Frame) {
 		r.clear(rc.cfg.Now())
 	}
 	rc.mu.Unlock()
-	if p.heard() {
+	if p.rumors.Resume() {
 		p.requestExchange()
 	}
 	return p, f
@@ -138,6 +139,7 @@ type dispatcher struct {
 	replica     Replica
 	maps        *localMaps
 	rounds      *rounds
+	spreader    *rumor.Spreader
 	readiness   *readiness
 	reports     *reports
 	rpc         *rpc.Service[*peer]
@@ -166,10 +168,7 @@ func (di *dispatcher) accept(p *peer, f wire.Frame) error {
 			p.goodbye = true
 			return nil
 		}
-		now := time.Now()
-		for _, seq := range acks {
-			p.flights.end(seq, true, now)
-		}
+		p.rumors.HandleAck(acks)
 	default:
 		in, receiver := p.asked, &p.answerer
 		if f.Kind == wire.KindBatch {
@@ -223,7 +222,7 @@ func (di *dispatcher) receiveFrom(p *peer, in *inbox) {
 		}
 		di.handle(p, f, &done)
 		// Acknowledge half a window of stream frames, so that the member can go on sending.
-		if len(done.stream) >= 4 || len(done.packet) >= maxPackets/4 {
+		if len(done.stream) >= 4 || len(done.packet) >= rumor.MaxPackets/4 {
 			p.acknowledge(&done)
 		}
 	}

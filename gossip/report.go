@@ -1,11 +1,11 @@
 package gossip
 
 import (
-	"cmp"
 	"math"
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -26,7 +26,7 @@ func (re *reports) own() (s wire.State, all []*localMap, changes uint64) {
 	all, changes = re.maps.all(), re.maps.changes
 	s = wire.State{Order: re.maps.reports, Ready: re.readiness.isReady(), Maps: make([]wire.MapState, 0, len(all)), Lacking: re.maps.lacking}
 	for _, m := range all {
-		s.Maps = append(s.Maps, wire.MapState{Map: *m.spec(), Filled: m.filled, Room: m.room})
+		s.Maps = append(s.Maps, wire.MapState{Map: *m.Spec(), Filled: m.filled, Room: m.room})
 	}
 	return s, all, changes
 }
@@ -181,44 +181,24 @@ func (re *reports) withOutlineID(p *peer, theirs Map) Map {
 
 // routeOf returns which members get changes in the map. It is worked out again after each
 // change of the members or of their maps.
-func (re *reports) routeOf(m *localMap) route {
+func (re *reports) routeOf(m *localMap) *rumor.Route {
 	if to := m.route.Load(); to != nil {
-		return *to
+		return to
 	}
 	re.mu.Lock()
 	defer re.mu.Unlock()
-	zones, filled := make(map[string][]*peer), make(map[string][]*peer)
+	var others []rumor.Member
 	for _, r := range re.members.byName {
 		if r.peer != nil && r.takes(m) {
 			zone := r.Zone
-			if r.Protocol == wire.Protocol2 { // it knows no zones: members of each one tell it
+			if r.Protocol == wire.Protocol2 { // The first release knows no zones, so it counts as part of every zone.
 				zone = re.cfg.Zone
 			}
-			zones[zone] = append(zones[zone], r.peer)
-			if r.filled(m) && !r.unlisted {
-				filled[zone] = append(filled[zone], r.peer)
-			}
+			others = append(others, rumor.Member{Name: r.name, Zone: zone, Forwards: r.filled(m) && !r.unlisted, Sender: r.peer.rumors})
 		}
 	}
-	own, at, small := audience(zones[re.cfg.Zone], re.members.self)
-	to := route{local: slices.Clip(own), direct: make(map[string]bool)}
-	if m.filled {
-		to.passed = own
-	}
-	if small {
-		for _, p := range own {
-			to.direct[p.Node] = true
-		}
-	}
-	delete(zones, re.cfg.Zone)
-	for zone, peers := range zones {
-		if ready := filled[zone]; len(ready) > 0 {
-			peers = ready // the others pass nothing on yet, or may be dead
-		}
-		slices.SortFunc(peers, func(a, b *peer) int { return cmp.Compare(a.name, b.name) })
-		to.local = append(to.local, peers[at%len(peers)]) // so the members of this zone tell different ones
-	}
-	m.route.Store(&to)
+	to := rumor.NewRoute(rumor.Member{Name: re.members.self, Zone: re.cfg.Zone, Forwards: m.filled}, others)
+	m.route.Store(to)
 	return to
 }
 

@@ -27,7 +27,7 @@ import (
 
 // TestMain lets more tests run at a time than there are CPUs, because many wait for real members.
 func TestMain(m *testing.M) {
-	testseed.Rapid() // It parses the flags.
+	flag.Parse()
 	given := false
 	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "test.parallel" })
 	if !given {

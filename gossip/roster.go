@@ -229,7 +229,7 @@ func (ro *roster) heirs() []*peer {
 	var heirs, suspect []*peer
 	for _, r := range ro.members.byName {
 		switch {
-		case r.peer == nil || r.peer.isStalled() || r.peer.saidGoodbye():
+		case r.peer == nil || r.peer.rumors.Stalled() || r.peer.saidGoodbye():
 		case r.state == StateSuspect:
 			suspect = append(suspect, r.peer)
 		default:

@@ -14,8 +14,7 @@ type env struct {
 	log      *slog.Logger
 	random   *rand.Rand // of Config.Random
 	counters counters
-	seq      atomic.Uint64 // of the last batch
-	writers  sync.Pool     // of *wire.BatchWriter
+	writers  sync.Pool // of *wire.BatchWriter
 }
 
 // guard is the one mutex of membership. It protects members, localMaps, contacts and identity together,

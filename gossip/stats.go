@@ -49,16 +49,15 @@ type counters struct {
 	framesIn, bytesIn, sendErrors                                    atomic.Uint64
 	malformed, unknownFrames, unknownMaps, strangerFrames            atomic.Uint64
 	inboxDropped                                                     atomic.Uint64
-	rumorsSent, rumorsResent, rumorsDropped, stalls                  atomic.Uint64
 	entriesIn, mergeErrors, shapeRefused                             atomic.Uint64
 	syncRounds, syncFailed, syncSessions                             atomic.Uint64
-	syncEntriesOut, syncEntriesIn                                    atomic.Uint64
+	syncEntriesIn                                                    atomic.Uint64
 	joinAttempts, joinFailures                                       atomic.Uint64
 }
 
 // Stats returns the counters. Safe for concurrent use; does not block.
 func (c *Cluster) Stats() Stats {
-	n := &c.counters
+	n, rumors := &c.counters, c.spreader.Stats()
 	s := Stats{
 		PacketFramesOut: n.packetFramesOut.Load(), PacketBytesOut: n.packetBytesOut.Load(),
 		StreamFramesOut: n.streamFramesOut.Load(), StreamBytesOut: n.streamBytesOut.Load(),
@@ -66,17 +65,18 @@ func (c *Cluster) Stats() Stats {
 		Malformed: n.malformed.Load(), UnknownFrames: n.unknownFrames.Load(),
 		UnknownMaps: n.unknownMaps.Load(), StrangerFrames: n.strangerFrames.Load(),
 		InboxDropped: n.inboxDropped.Load(),
-		RumorsSent:   n.rumorsSent.Load(), RumorsResent: n.rumorsResent.Load(),
-		RumorsDropped: n.rumorsDropped.Load(), Stalls: n.stalls.Load(),
+		RumorsSent:   rumors.Sent, RumorsResent: rumors.Resent,
+		RumorsDropped: rumors.Dropped, Stalls: rumors.Stalls,
 		EntriesIn: n.entriesIn.Load(), MergeErrors: n.mergeErrors.Load(), ShapeRefused: n.shapeRefused.Load(),
 		SyncRounds: n.syncRounds.Load(), SyncFailed: n.syncFailed.Load(), SyncSessions: n.syncSessions.Load(),
-		SyncEntriesOut: n.syncEntriesOut.Load(), SyncEntriesIn: n.syncEntriesIn.Load(),
+		SyncEntriesOut: rumors.Transferred, SyncEntriesIn: n.syncEntriesIn.Load(),
 		JoinAttempts: n.joinAttempts.Load(), JoinFailures: n.joinFailures.Load(),
 	}
 	var oldest time.Duration
 	for _, p := range c.roster.peers() {
-		s.RumorsWaiting += p.out.len()
-		oldest = max(oldest, p.out.age(time.Now()))
+		keys, age := p.rumors.Backlog()
+		s.RumorsWaiting += keys
+		oldest = max(oldest, age)
 	}
 	s.RumorsOldestMS = float64(oldest) / float64(time.Millisecond)
 	c.mu.Lock()

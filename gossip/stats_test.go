@@ -3,61 +3,7 @@ package gossip
 import (
 	"testing"
 	"time"
-
-	"github.com/mapgossip/mapgossip/crdt"
 )
-
-// The age of an outbox is that of the slot that waits longest, or a little more.
-func TestOutboxAge(t *testing.T) {
-	o := new(outbox)
-	begin := time.Now()
-	now := begin
-	if o.age(now) != 0 {
-		t.Error("an empty one has an age")
-	}
-	q := &slotQueue{}
-	var came []time.Time // of all slots
-	left := 0
-	longest := time.Duration(0)
-	check := func(now time.Time) {
-		t.Helper()
-		if q.Len() == 0 {
-			if len(q.marks) != 0 {
-				t.Fatalf("%d marks of nothing", len(q.marks))
-			}
-			return
-		}
-		age, told := now.Sub(came[left]), now.Sub(q.marks[0].at)
-		longest = max(longest, age)
-		if told < age || told > age+2*markEvery+longest/16 {
-			t.Fatalf("slot %d: %v old, told %v", left, age, told)
-		}
-		if len(q.marks) > maxAgeMarks {
-			t.Fatalf("%d marks", len(q.marks))
-		}
-	}
-	next := crdt.Slot(0)
-	for i := range 3000 {
-		now = now.Add(7 * time.Millisecond)
-		for range 1 + i%3 {
-			q.push(next)
-			next++
-			came = append(came, now)
-		}
-		q.mark(1+i%3, now)
-		for range i % 2 {
-			q.pop()
-			left++
-		}
-		check(now)
-	}
-	for q.Len() > 0 {
-		q.pop()
-		left++
-		now = now.Add(time.Millisecond)
-		check(now)
-	}
-}
 
 // What waits for a member that takes nothing grows old, and differences count by map.
 func TestStatsTellAgeAndDifferences(t *testing.T) {

@@ -107,7 +107,7 @@ func (s *session) askChunk(number int, ch chunk, total int) error {
 	if err != nil {
 		return err
 	}
-	return s.ship(slots)
+	return s.transfer.Send(slots)
 }
 
 // collectPrints receives the fingerprints of a chunk and notes which parts differ. Their
@@ -189,10 +189,10 @@ func (s *session) answerParts(ask wire.SyncParts, total int) error {
 	if wanted, err = s.withoutOlder(wanted, lack); err != nil {
 		return err
 	}
-	if err := s.ship(wanted); err != nil {
+	if err := s.transfer.Send(wanted); err != nil {
 		return err
 	}
-	if err := s.waitMerged(); err != nil {
+	if err := s.transfer.Wait(); err != nil {
 		return err
 	}
 	return s.peer.sendMessage(wire.SyncChunk{Session: s.id, Chunk: ask.Chunk})

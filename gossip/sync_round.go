@@ -13,6 +13,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
 	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
+	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/internal/random"
@@ -56,6 +57,7 @@ type antiEntropy struct {
 	replica   Replica
 	maps      *localMaps
 	rounds    *rounds
+	spreader  *rumor.Spreader
 	readiness *readiness
 	roster    *roster
 	reports   *reports
@@ -69,7 +71,7 @@ type antiEntropy struct {
 // the members with which it failed.
 func (c *Cluster) Sync(ctx context.Context) error {
 	peers := c.roster.peers()
-	if len(peers)+1 > fullMesh {
+	if len(peers)+1 > rumor.FullMesh {
 		c.random.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
 		peers = peers[:syncFanout]
 	}
@@ -274,7 +276,7 @@ func (ae *antiEntropy) exchange(ctx context.Context, p *peer, patience bool) (er
 
 // syncMaps runs a session about each of the maps, one after the other.
 func (ae *antiEntropy) syncMaps(ctx context.Context, p *peer, names []string) error {
-	ae.maps.groups().sort(names)
+	ae.spreader.Groups().Sort(names)
 	complete := make(map[*localMap]int64)
 	var failures []error
 	for _, name := range names {
@@ -297,7 +299,7 @@ func (ae *antiEntropy) syncMaps(ctx context.Context, p *peer, names []string) er
 
 // moved returns a number that changes whenever rumors are sent or entries arrive.
 func (ae *antiEntropy) moved() uint64 {
-	return ae.counters.rumorsSent.Load() + ae.counters.entriesIn.Load()
+	return ae.spreader.Stats().Sent + ae.counters.entriesIn.Load()
 }
 
 // askDigests asks p for its digests, compares them, and returns the names of the maps

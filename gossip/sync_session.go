@@ -6,9 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -65,22 +64,22 @@ func (p phase) awaits() string {
 // session makes one map of two members equal. Entries travel in frames with credit. A
 // chunk, and the whole, ends once all its frames are acknowledged: then they are merged.
 type session struct {
-	ae     *antiEntropy
-	id     wire.Session
-	peer   *peer
-	local  *localMap
-	ours   bool        // begun by this member
-	theirs crdt.Report // the member's Progress when the session began
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	window *semaphore.Weighted
-	limit  time.Duration // without progress
-	idle   *time.Timer
-	mail   chan wire.SyncMessage // from the other side
-	done   chan struct{}         // closed at the end
-	phase  phase                 // the session's goroutine owns it; others read it after done
-	err    error                 // why it did not complete; to be read after done
-	heir   *session              // of syncYielded: the one that goes on; guarded by peer.mu
+	ae       *antiEntropy
+	id       wire.Session
+	peer     *peer
+	local    *localMap
+	ours     bool        // begun by this member
+	theirs   crdt.Report // the member's Progress when the session began
+	ctx      context.Context
+	cancel   context.CancelCauseFunc
+	transfer *rumor.Transfer
+	limit    time.Duration // without progress
+	idle     *time.Timer
+	mail     chan wire.SyncMessage // from the other side
+	done     chan struct{}         // closed at the end
+	phase    phase                 // the session's goroutine owns it; others read it after done
+	err      error                 // why it did not complete; to be read after done
+	heir     *session              // of syncYielded: the one that goes on; guarded by peer.mu
 }
 
 // openSession registers a session about the map, or returns the present one.
@@ -93,12 +92,13 @@ func (ae *antiEntropy) openSession(p *peer, id wire.Session, m *localMap, ours b
 	if old != nil && !takeOver(old) {
 		return old, true
 	}
-	s = &session{ae: ae, id: id, peer: p, local: m, ours: ours, limit: limit, window: semaphore.NewWeighted(sessionWindow),
+	s = &session{ae: ae, id: id, peer: p, local: m, ours: ours, limit: limit,
 		mail: make(chan wire.SyncMessage, maxMail), done: make(chan struct{})}
 	s.ctx, s.cancel = context.WithCancelCause(p.ctx)
 	s.idle = time.AfterFunc(limit, func() {
 		s.cancel(fmt.Errorf("no progress for %v", limit))
 	})
+	s.transfer = p.rumors.NewTransfer(s.ctx, id, m, s.progress)
 	p.sessions[m] = s
 	if old != nil {
 		old.heir = s
@@ -121,7 +121,7 @@ func (p *peer) endSession(m *localMap) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if s := p.sessions[m]; s != nil {
-		s.cancel(errDropped)
+		s.cancel(rumor.ErrMapDropped)
 	}
 }
 
@@ -147,7 +147,7 @@ func (s *session) end(err error) {
 		delete(s.peer.sessions, s.local)
 	}
 	s.peer.mu.Unlock()
-	s.peer.flights.forget(s)
+	s.transfer.Close()
 	close(s.done)
 }
 
@@ -310,7 +310,7 @@ func (s *session) begin() error {
 	if err := s.narrow(narrow, total); err != nil {
 		return err
 	}
-	if err := s.waitMerged(); err != nil {
+	if err := s.transfer.Wait(); err != nil {
 		return err
 	}
 	if err := s.peer.sendMessage(wire.SyncEnd{Session: s.id}); err != nil {
@@ -354,7 +354,7 @@ func (s *session) serve(theirs []uint64) error {
 				return err
 			}
 		case wire.SyncEnd:
-			if err := s.waitMerged(); err != nil {
+			if err := s.transfer.Wait(); err != nil {
 				return err
 			}
 			if err := s.complete(); err != nil {

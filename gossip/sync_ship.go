@@ -1,21 +1,14 @@
 package gossip
 
 import (
-	"context"
 	"fmt"
-	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
-	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
 // readEntries is about how many entries one Replica.Read may look at: some
 // milliseconds of hashing.
 const readEntries = 4096
-
-// After each prefetchSlots entries, ship loads the memory of the next ones. The entries of a bucket
-// lie far apart.
-const prefetchSlots = 64
 
 // read is Replica.Read of the session's map.
 func (s *session) read(what string, fn func(*crdt.Store)) error {
@@ -62,60 +55,9 @@ func (s *session) shipBuckets(buckets []int, total int) error {
 			return err
 		}
 		buckets = buckets[n:]
-		if err := s.ship(slots); err != nil {
+		if err := s.transfer.Send(slots); err != nil {
 			return err
 		}
 	}
-	return nil
-}
-
-// ship sends the entries in the slots, in as many frames as needed.
-func (s *session) ship(slots []crdt.Slot) error {
-	batch := s.ae.writers.Get().(*wire.BatchWriter)
-	defer s.ae.writers.Put(batch)
-	for len(slots) > 0 {
-		weight := frameWeight(frameEstimate(s.ae.net.me().name, s.local, len(slots)), sessionWindow)
-		if err := s.window.Acquire(s.ctx, weight); err != nil {
-			return context.Cause(s.ctx)
-		}
-		batch.Reset(s.ae.net.me().name, s.local.spec())
-		err := s.read("entries to ship", func(store *crdt.Store) {
-			for i := 0; len(slots) > 0; i, slots = i+1, slots[1:] {
-				if i%prefetchSlots == 0 {
-					store.PrefetchSlots(slots[:min(len(slots), prefetchSlots)])
-				}
-				if !batch.AddSlot(store, slots[0], bulkBytes) {
-					return
-				}
-			}
-		})
-		if err != nil || len(batch.Slots) == 0 {
-			s.window.Release(weight)
-			if err != nil {
-				return err
-			}
-			continue
-		}
-		seq := s.ae.seq.Add(1)
-		frame := batch.Encode(s.peer.Capabilities(), seq, true, s.id)
-		s.peer.flights.begin(seq, &flight{sent: time.Now(), session: s, release: func() {
-			s.window.Release(weight)
-			s.progress()
-		}})
-		if err := s.peer.SendStream(frame); err != nil {
-			s.peer.flights.end(seq, false, time.Now())
-			return err
-		}
-		s.ae.counters.syncEntriesOut.Add(uint64(len(batch.Slots)))
-	}
-	return nil
-}
-
-// waitMerged waits until the other side has merged all that was shipped.
-func (s *session) waitMerged() error {
-	if err := s.window.Acquire(s.ctx, sessionWindow); err != nil || s.ctx.Err() != nil {
-		return context.Cause(s.ctx)
-	}
-	s.window.Release(sessionWindow)
 	return nil
 }

@@ -1,4 +1,4 @@
-package gossip
+package rumor
 
 import (
 	"slices"
@@ -8,7 +8,7 @@ import (
 	"github.com/mapgossip/mapgossip/crdt"
 )
 
-// Lanes of an outbox: local changes leave before those that are passed on.
+// An outbox has two lanes, so that local changes can overtake forwarded ones.
 const (
 	laneLocal = iota
 	laneForwarded
@@ -21,39 +21,37 @@ const (
 type outbox struct {
 	mu    sync.Mutex
 	lanes [lanes]lane
-	count int // slots, all lanes
-	turn  int // frames so far
+	count int // count is the number of slots in all lanes.
+	turn  int // turn counts the frames, for forwardedTurn.
 }
 
-// In one frame of forwardedTurn, passed-on changes leave before local ones. Else endless
-// local changes would keep them waiting.
+// Forwarded changes go first in one of forwardedTurn frames, so that local changes cannot starve them.
 const forwardedTurn = 8
 
-// lane has one or two queues for each map. Queues that are not empty take turns, but those
-// that must wait for others of the same group (SetGroups) let these go first.
+// lane holds a queue for each map, and a second queue for the postponed deletes of a map in a group.
+// The queues take turns, as far as the order within groups allows.
 type lane struct {
 	queues map[queueID]*slotQueue
-	turns  []queueID // of the queues that are not empty
+	turns  []queueID // turns lists the non-empty queues in round-robin order.
 }
 
 // queueID names a queue of a lane.
 type queueID struct {
-	*localMap
-	deletes bool // it has deletes that must leave after the changes of later maps in the group
+	Map
+	deletes bool // The queue holds deletes, which wait for the later maps of the group.
 }
 
-// mustWait reports whether something must leave before what is in a queue.
-func (l *lane) mustWait(id queueID, g groups) bool {
+// mustWait reports whether the order within a group requires another queue to be sent first.
+func (l *lane) mustWait(id queueID, g Groups) bool {
 	return g != nil && slices.ContainsFunc(l.turns, func(other queueID) bool {
 		if id.deletes {
-			return g.before(id.Name, other.Name)
+			return g.before(id.Spec().Name, other.Spec().Name)
 		}
-		return !other.deletes && g.before(other.Name, id.Name)
+		return !other.deletes && g.before(other.Spec().Name, id.Spec().Name)
 	})
 }
 
-// push appends slots to a queue. A slot that waits there already keeps its place. It returns
-// how many did not.
+// push appends slots to a queue, and returns how many were new. A slot that is already queued keeps its place.
 func (l *lane) push(id queueID, slots ...crdt.Slot) int {
 	q := l.queues[id]
 	if q == nil {
@@ -82,21 +80,20 @@ func (o *outbox) len() int {
 	return o.count
 }
 
-// put appends slots to the queue of a map. A slot that waits there already keeps its
-// place. resend: they must go by stream.
-func (o *outbox) put(at int, local *localMap, slots []crdt.Slot, resend bool) {
+// put queues slots of a map. With resend, the map's queue uses TCP until it is empty.
+func (o *outbox) put(at int, m Map, slots []crdt.Slot, resend bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	l, id := &o.lanes[at], queueID{localMap: local}
+	l, id := &o.lanes[at], queueID{Map: m}
 	o.count += l.push(id, slots...)
 	if resend {
 		l.queues[id].resend = true
 	}
 }
 
-// next returns the queue to take from: its lane, how many slots wait there, and whether they
-// must go by stream. queueID.localMap is nil if nothing waits.
-func (o *outbox) next(g groups) (at int, id queueID, count int, resend bool) {
+// next selects the queue for the next frame, and returns its lane, its length and whether it must use TCP.
+// id.Map is nil if the outbox is empty.
+func (o *outbox) next(g Groups) (at int, id queueID, count int, resend bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	order := [lanes]int{laneLocal, laneForwarded}
@@ -115,11 +112,10 @@ func (o *outbox) next(g groups) (at int, id queueID, count int, resend bool) {
 	return 0, queueID{}, 0, false
 }
 
-// take removes slots of a queue in order until use returns false; that slot stays. Since next
-// returned the queue, it may have become empty, or have to wait; then take removes none. Then
-// it is the turn of the next queue. deleted reports whether a slot has a delete. use and
-// deleted run with the outbox locked.
-func (o *outbox) take(at int, id queueID, g groups, deleted, use func(crdt.Slot) bool) {
+// take passes a queue's slots to use, and removes them, until use returns false. The queue then loses its turn.
+// Deletes that must wait for later maps of a group move to the map's second queue instead. take does nothing
+// if the queue has become empty or blocked since next. Both callbacks run with the outbox locked.
+func (o *outbox) take(at int, id queueID, g Groups, deleted, use func(crdt.Slot) bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	l := &o.lanes[at]
@@ -127,10 +123,10 @@ func (o *outbox) take(at int, id queueID, g groups, deleted, use func(crdt.Slot)
 	if q == nil || q.Len() == 0 || l.mustWait(id, g) {
 		return
 	}
-	for postpones := !id.deletes && g.hasLater(id.Name); q.Len() > 0; {
+	for postpones := !id.deletes && g.hasLater(id.Spec().Name); q.Len() > 0; {
 		slot := q.Front()
 		if postpones && deleted(slot) {
-			o.count += l.push(queueID{id.localMap, true}, slot)
+			o.count += l.push(queueID{id.Map, true}, slot)
 		} else if !use(slot) {
 			break
 		}
@@ -143,19 +139,19 @@ func (o *outbox) take(at int, id queueID, g groups, deleted, use func(crdt.Slot)
 	}
 }
 
-// drop forgets what waits of a map.
-func (o *outbox) drop(local *localMap) {
+// drop discards the queued slots of one map.
+func (o *outbox) drop(m Map) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for i := range o.lanes {
 		l := &o.lanes[i]
 		for id, q := range l.queues {
-			if id.localMap == local {
+			if id.Map == m {
 				o.count -= q.Len()
 				delete(l.queues, id)
 			}
 		}
-		l.turns = slices.DeleteFunc(l.turns, func(id queueID) bool { return id.localMap == local })
+		l.turns = slices.DeleteFunc(l.turns, func(id queueID) bool { return id.Map == m })
 	}
 }
 
@@ -180,13 +176,13 @@ func (o *outbox) clear() int {
 	return n
 }
 
-// slotQueue is slots in order of arrival, each at most once.
+// slotQueue is a FIFO of slots without duplicates.
 type slotQueue struct {
 	crdt.Queue
-	waits  []uint64 // a bit for each slot: it is in the queue
-	resend bool     // some were sent by a packet that was not acknowledged
-	pushed uint64   // slots ever
-	marks  []mark   // in order; the first is at or before the front; none when empty
+	waits  []uint64 // waits is a bitmap of the queued slots.
+	resend bool     // Some slots were lost by UDP, so the queue must use TCP.
+	pushed uint64   // pushed counts all slots that were ever queued.
+	marks  []mark   // marks[0] dates the front slot. An empty queue has no marks.
 }
 
 func (q *slotQueue) push(slot crdt.Slot) {
@@ -211,11 +207,11 @@ const (
 
 // mark says when a slot began to wait.
 type mark struct {
-	pushed uint64 // as slotQueue.pushed was before
+	pushed uint64 // pushed is the number of slots that were queued before the marked slot.
 	at     time.Time
 }
 
-// mark notes that the last n slots came now.
+// mark records the arrival time of the last n slots, unless a recent mark is precise enough.
 func (q *slotQueue) mark(n int, now time.Time) {
 	q.pushed += uint64(n)
 	if last := len(q.marks) - 1; last >= 0 && now.Sub(q.marks[last].at) < max(markEvery, now.Sub(q.marks[0].at)/(maxAgeMarks/2)) {
@@ -241,7 +237,7 @@ func (q *slotQueue) pop() {
 		return
 	}
 	q.resend, q.marks = false, q.marks[:0]
-	if q.Room() == 0 { // there were many
+	if q.Room() == 0 { // The queue has released its memory after a burst, so the bitmap does too.
 		q.waits = nil
 	}
 }

@@ -1,4 +1,4 @@
-package gossip
+package rumor
 
 import (
 	"fmt"
@@ -10,23 +10,24 @@ import (
 // view of member i lacks the member lacks(i), -1 for none.
 func ring(n int, lacks func(i int) int) [][]int {
 	number := make(map[string]int, n)
-	all := make([]*peer, n)
+	all := make([]Member, n)
 	for i := range all {
 		m := wire.Meta{Node: fmt.Sprintf("n%04d", i), BootID: "b"}
-		all[i] = &peer{Meta: m, name: m.Name()}
+		all[i] = Member{Name: m.Name()}
 		number[m.Name()] = i
 	}
 	told := make([][]int, n)
+	var peers []Member
 	for i := range all {
-		var peers []*peer
+		peers = peers[:0]
 		for j, p := range all {
 			if j != i && j != lacks(i) {
 				peers = append(peers, p)
 			}
 		}
-		chosen, _, _ := audience(peers, all[i].name)
+		chosen, _, _ := audience(peers, all[i].Name)
 		for _, p := range chosen {
-			told[i] = append(told[i], number[p.name])
+			told[i] = append(told[i], number[p.Name])
 		}
 	}
 	return told
@@ -67,8 +68,8 @@ func TestAudienceReachesAll(t *testing.T) {
 			}
 		}
 		for i, times := range heard {
-			if times != len(successors(n)) {
-				t.Fatalf("%d members: %d tell member %d, want %d", n, times, i, len(successors(n)))
+			if times != len(Successors(n)) {
+				t.Fatalf("%d members: %d tell member %d, want %d", n, times, i, len(Successors(n)))
 			}
 		}
 		reached, hops := reach(told, n/3) // the ring looks the same from everywhere
@@ -78,7 +79,7 @@ func TestAudienceReachesAll(t *testing.T) {
 		}
 	}
 	_, hops := reach(ring(100, func(int) int { return -1 }), 0)
-	t.Logf("100 members: successors %v, %d hops; up to 400: at most %d", successors(100), hops, most)
+	t.Logf("100 members: successors %v, %d hops; up to 400: at most %d", Successors(100), hops, most)
 }
 
 // Views that differ by a member still let a rumor reach all but a few.

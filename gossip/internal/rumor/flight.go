@@ -1,0 +1,153 @@
+package rumor
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+const (
+	// MaxPackets limits the unacknowledged packets to one member. Further rumors go by TCP.
+	MaxPackets = 64
+	// ackTimeout is how long a member may acknowledge nothing before it counts as stalled.
+	ackTimeout = 15 * time.Second
+	// lostAfter is when an unacknowledged stream frame counts as lost, although the member acknowledges other frames.
+	lostAfter = 2 * ackTimeout
+	// resendAfter is the least time before an unacknowledged packet is resent by TCP.
+	resendAfter = 300 * time.Millisecond
+)
+
+// flight is a batch that was sent and is not acknowledged yet.
+type flight struct {
+	sent     time.Time
+	m        Map
+	lane     int
+	slots    []crdt.Slot // slots is set for a packet, so that its entries can be resent.
+	release  func()      // release returns a stream frame's share of its window.
+	transfer *Transfer   // transfer is nil for rumors.
+}
+
+// flights tracks the unacknowledged batches to one member, by sequence number. Safe for concurrent use.
+type flights struct {
+	mu      sync.Mutex
+	bySeq   map[uint64]*flight
+	packets int       // packets counts the flights that went by UDP.
+	lastAck time.Time // lastAck is the last acknowledgement, or the first send after an idle period.
+}
+
+// begin registers a flight. Call it before sending, because the acknowledgement may arrive at once.
+func (fs *flights) begin(seq uint64, f *flight) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if len(fs.bySeq) == 0 {
+		fs.lastAck = f.sent
+	}
+	fs.bySeq[seq] = f
+	if f.slots != nil {
+		fs.packets++
+	}
+}
+
+// end removes a flight that was acknowledged or could not be sent, and releases its share of the window.
+func (fs *flights) end(seq uint64, acknowledged bool, now time.Time) {
+	fs.mu.Lock()
+	f := fs.bySeq[seq]
+	delete(fs.bySeq, seq)
+	if f != nil && f.slots != nil {
+		fs.packets--
+	}
+	if f != nil && acknowledged {
+		fs.lastAck = now
+	}
+	fs.mu.Unlock()
+	if f != nil && f.release != nil {
+		f.release()
+	}
+}
+
+// losses describes the flights that were not acknowledged in time.
+type losses struct {
+	packets []*flight // The entries of these packets must be resent.
+	streams bool      // A stream frame was lost, and anti-entropy must repair that.
+	next    time.Time // next is the next deadline, or zero if nothing is in flight.
+	stalled bool      // The member has acknowledged nothing for ackTimeout.
+}
+
+// expire removes and returns the rumors whose acknowledgements are overdue.
+func (fs *flights) expire(now time.Time, packetTimeout time.Duration) (l losses) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if len(fs.bySeq) == 0 {
+		return l
+	}
+	l.next = fs.lastAck.Add(ackTimeout)
+	if !l.next.After(now) {
+		return losses{stalled: true}
+	}
+	for seq, f := range fs.bySeq {
+		if f.transfer != nil {
+			continue // Transfer.Close removes this flight.
+		}
+		due := f.sent.Add(packetTimeout)
+		if f.slots == nil {
+			due = f.sent.Add(lostAfter)
+		}
+		switch {
+		case due.After(now):
+			if due.Before(l.next) {
+				l.next = due
+			}
+			continue
+		case f.slots == nil: // Other frames are acknowledged, so this frame's connection has broken.
+			l.streams = true
+			f.release()
+		default:
+			l.packets = append(l.packets, f)
+			fs.packets--
+		}
+		delete(fs.bySeq, seq)
+	}
+	return l
+}
+
+func (fs *flights) none() bool {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	return len(fs.bySeq) == 0
+}
+
+// full reports whether MaxPackets packets are unacknowledged.
+func (fs *flights) full() bool {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	return fs.packets >= MaxPackets
+}
+
+// untilStall returns the time that is left before the member counts as stalled.
+func (fs *flights) untilStall(now time.Time) time.Duration {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	return fs.lastAck.Add(ackTimeout).Sub(now)
+}
+
+// drop removes all flights, and releases their shares of the windows.
+func (fs *flights) drop() {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	for _, f := range fs.bySeq {
+		if f.release != nil {
+			defer f.release()
+		}
+	}
+	clear(fs.bySeq)
+	fs.packets = 0
+}
+
+// forget removes the flights of a closed transfer.
+func (fs *flights) forget(s *Transfer) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	maps.DeleteFunc(fs.bySeq, func(_ uint64, f *flight) bool { return f.transfer == s })
+}
