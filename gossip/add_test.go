@@ -104,8 +104,8 @@ func TestAddErrors(t *testing.T) {
 			if err := m.Add(huge); err != nil {
 				t.Fatal(err)
 			}
-			if p, want := m.roster.peers()[0], maxInboxBytes+3*MaxEntryBytes; p.in.limit != want || p.asked.limit != want {
-				t.Errorf("%d and %d bytes may wait", p.in.limit, p.asked.limit)
+			if p, want := m.roster.peers()[0], maxInboxBytes+3*MaxEntryBytes; p.batches.limit != want || p.control.limit != want {
+				t.Errorf("%d and %d bytes may wait", p.batches.limit, p.control.limit)
 			}
 		}
 		for i := 2; i < wire.MaxMaps; i++ {

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/test/need"
 )
@@ -24,7 +25,9 @@ func TestCrossedSessionsRefused(t *testing.T) {
 		within(t, 3*time.Second, "ready", ready(a, b))
 		<-time.After(5 * time.Second)
 		a.fill("flows", 10, 1)
-		b.antiEntropy.rounds.serving.Store(maxServing)
+		if !b.antiEntropy.Inbound.TryAcquire(antientropy.MaxInbound) {
+			t.Fatal("b serves a session")
+		}
 		var wg sync.WaitGroup
 		for _, m := range []*agent{a, b} {
 			wg.Go(func() {
@@ -46,8 +49,10 @@ func TestRefusedExchangesAreSpaced(t *testing.T) {
 		within(t, 3*time.Second, "ready", ready(a, b))
 		<-time.After(5 * time.Second)
 		a.fill("flows", 10, 1) // a difference, as after dropped rumors
-		b.antiEntropy.rounds.serving.Store(maxServing)
-		a.roster.peers()[0].setMissed(true)
+		if !b.antiEntropy.Inbound.TryAcquire(antientropy.MaxInbound) {
+			t.Fatal("b serves a session")
+		}
+		a.roster.peers()[0].sync.RumorsLost()
 		rounds := a.Stats().SyncRounds
 		for i := range 5000 {
 			a.put("flows", key(i%10), value(i))
@@ -102,11 +107,11 @@ func TestSyncIsPutOff(t *testing.T) {
 			}
 		}()
 		before := a.Stats().SyncSessions
-		for i := range maxDeferred + 1 {
-			if err := a.antiEntropy.exchange(t.Context(), a.roster.peers()[0], true); err != nil {
+		for i := range antientropy.MaxDeferred + 1 {
+			if err := a.roster.peers()[0].sync.Exchange(t.Context(), antientropy.Background); err != nil {
 				t.Error(err)
 			}
-			if sessions := a.Stats().SyncSessions - before; sessions > 0 != (i == maxDeferred) {
+			if sessions := a.Stats().SyncSessions - before; sessions > 0 != (i == antientropy.MaxDeferred) {
 				t.Errorf("%d sessions after %d exchanges", sessions, i+1)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
 	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
 	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
 	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
@@ -101,7 +102,8 @@ type Cluster struct {
 	spreader    *rumor.Spreader
 	rpc         *rpc.Service[*peer]
 	queries     *queries
-	antiEntropy *antiEntropy
+	digester    *digester
+	antiEntropy *antientropy.Scheduler
 	dispatcher  *dispatcher
 
 	netLog   *log.Logger // of memberlist and yamux
@@ -146,13 +148,14 @@ func newCluster(cfg Config, replica Replica) *Cluster {
 	c.introducer = &introducer{env: e, life: life, net: net, roster: c.roster}
 
 	c.spreader = rumor.New(rumor.Config{Launch: life.launch, Random: e.random, Log: e.log})
-	rounds := &rounds{soon: make(chan *peer, 256), slow: make(chan *peer, 256), filling: token()}
-	c.queries = &queries{env: e, net: net, replica: replica, maps: maps, roster: c.roster, reports: c.reports, proofs: c.proofs}
+	c.queries = &queries{env: e, life: life, net: net, replica: replica, maps: maps, roster: c.roster, reports: c.reports, proofs: c.proofs}
 	c.rpc = rpc.New[*peer](rpc.Config{Lossy: isLossy, Boot: cfg.Boot, Launch: life.launch, Random: e.random, Log: e.log})
 	c.queries.register(c.rpc)
-	c.antiEntropy = &antiEntropy{env: e, life: life, net: net, replica: replica, maps: maps, rounds: rounds, spreader: c.spreader,
-		readiness: c.readiness, roster: c.roster, reports: c.reports, proofs: c.proofs, queries: c.queries, paths: c.paths}
-	c.dispatcher = &dispatcher{env: e, life: life, net: net, replica: replica, maps: maps, rounds: rounds, spreader: c.spreader,
+	c.digester = &digester{env: e, life: life, maps: maps, readiness: c.readiness, reports: c.reports, proofs: c.proofs}
+	host := &syncHost{env: e, life: life, net: net, maps: maps, readiness: c.readiness, roster: c.roster, reports: c.reports, proofs: c.proofs,
+		paths: c.paths, spreader: c.spreader, queries: c.queries, digester: c.digester}
+	c.antiEntropy = antientropy.New(antientropy.Config{Host: host, Interval: cfg.SyncInterval, Boot: cfg.Boot, Launch: life.launch, Random: e.random, Log: e.log})
+	c.dispatcher = &dispatcher{env: e, life: life, net: net, replica: replica, maps: maps, syncHost: host, spreader: c.spreader,
 		readiness: c.readiness, reports: c.reports, rpc: c.rpc, antiEntropy: c.antiEntropy, paths: c.paths}
 	c.dispatcher.decoders.New = func() any { return new(wire.Decoder) }
 	c.receiver = &receiver{env: e, mu: mu, life: life, net: net, replica: replica, members: members,
@@ -228,14 +231,13 @@ func (c *Cluster) Run(ctx context.Context) error {
 	c.greetLocked()
 	c.life.launch(c.joiner.joinLoop)
 	c.life.launch(c.address.addressLoop)
-	c.life.launch(c.antiEntropy.syncLoop)
-	c.life.launch(c.antiEntropy.proofLoop)
+	c.life.launch(c.queries.proofLoop)
 	c.life.launch(c.detector.duplicatesLoop)
 	c.life.launch(c.broadcaster.tellNews)
 	c.life.launch(c.broadcaster.compareNews)
 	c.life.launch(c.unifier.tellLoop)
 	c.life.launch(c.introducer.introduceToGuests)
-	c.antiEntropy.startWorkers()
+	c.antiEntropy.Start(c.life.ctx)
 	c.mu.Unlock()
 
 	select {
@@ -254,8 +256,8 @@ func (c *Cluster) greetLocked() {
 	wake(c.identity.changed) // it may have, while this run began
 	c.readiness.fillAloneLocked()
 	for _, p := range c.members.peers() {
-		p.announcer.Wake()
-		p.requestExchange()
+		p.sync.Announce()
+		p.sync.Request()
 	}
 }
 
@@ -306,7 +308,7 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 			old.peer.end()
 		}
 		if r.slack = old.slack; r.slack != nil { // the same process: it was given up too soon
-			r.slack.raise()
+			r.slack.Raise()
 		}
 		r.reported, r.order, r.maps, r.foreign, r.lacking, r.parts = old.reported, old.order, old.maps, old.foreign, old.lacking, old.parts
 	}
@@ -335,9 +337,9 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 	if c.members.met.IsZero() {
 		c.members.met = now
 	}
-	p := c.dispatcher.newPeer(meta, *node)
-	p.slack = cmp.Or(r.slack, p.slack)
-	r.peer, r.slack, r.uncompared = p, p.slack, true
+	r.slack = cmp.Or(r.slack, new(antientropy.Slack))
+	p := c.dispatcher.newPeer(meta, *node, r.slack)
+	r.peer, r.uncompared = p, true
 	c.mu.logLater(c.log.Info, "member joined", "member", meta.Node, "addr", p.addr, "boot_id", meta.BootID, "version", meta.Version)
 	c.roster.reviewGoneLocked()
 	c.readiness.reviewLocked()
@@ -348,10 +350,10 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 		}
 		c.receiver.admitLocked(p)
 		if !c.readiness.isReady() || run.name < r.name || c.readiness.mayBeElderLocked(r) {
-			p.requestExchange()
+			p.sync.Request()
 		}
 		if c.readiness.isReady() && !c.maps.allFilled() {
-			p.announcer.Wake() // it may have what this member is to be filled with
+			p.sync.Announce() // it may have what this member is to be filled with
 		}
 		if p.Protocol == wire.Protocol2 {
 			c.introducer.introduce(p.name, node.Addr, node.Port, true) // it may not know this member yet

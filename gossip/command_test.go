@@ -246,7 +246,7 @@ func (r *releasedMember) NotifyMsg(frame []byte) {
 	}
 }
 
-func (r *releasedMember) send(m message) {
+func (r *releasedMember) send(m interface{ Encode(sender string) []byte }) {
 	list := r.list.Load()
 	for _, node := range list.Members() {
 		if node.Name != r.meta.Name() {

@@ -74,7 +74,7 @@ func (de *detector) probeSuspect(name string) {
 		}
 		p := r.peer
 		de.mu.Unlock()
-		p.prober.Wake()
+		p.sync.Probe()
 		if de.net.lives(name, p.addr) {
 			de.mu.Lock()
 			if r := de.members.byName[name]; r != nil {

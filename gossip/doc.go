@@ -65,46 +65,6 @@
 // A method whose name ends in Locked needs the guard, and so do those of members, contacts and localMaps
 // unless they say otherwise. memberlist's lock is taken before the guard, and the locks of a peer after it.
 //
-// # Anti-entropy
-//
-// An exchange compares the digests of all maps of two members. It takes place with one random
-// member each SyncInterval, on joining, after a reconnect, and after rumors were dropped. If
-// all digests are equal, it costs some hundred bytes. If not, they are compared again a little
-// later, because rumors may have been on their way. Then a session makes each map equal that
-// still differs:
-//
-//	began    start    4096 bucket digests
-//	served   want     the buckets that differ, and those in which it has no entry
-//	both     batches  all entries of the buckets that are empty on the other side
-//	then, for up to 256 of the remaining buckets at a time, which is a chunk:
-//	began    parts    48-bit sums of the buckets' parts, of 8 to 16 entries each
-//	served   prints   48-bit fingerprints of its entries in the parts that differ
-//	began    lack     which of these it lacks, and how new the entries are that only it has
-//	served   batches  the entries that are lacked, without those that are older
-//	served   chunk    these are merged
-//	began    batches  its entries in these parts that the other side lacks
-//	and at last:
-//	both     end      all that it sent is merged
-//
-// A session is in one phase at a time:
-//
-//	phase     side    waits for                       then
-//	started   began   the buckets that differ         asked; ending if no chunk is left
-//	asked     began   the chunk's fingerprints        lacking
-//	lacking   began   the chunk's end                 asked; ending if no chunk is left
-//	ending    began   the end                         complete
-//	serving   served  the sums of a chunk, or the end offered, or complete
-//	offered   served  what the other side lacks       serving
-//	complete  both    nothing: each side has what the other one had
-//	yielded   both    nothing: another session about the same map goes on instead
-//	failed    both    nothing
-//
-// Any phase can end in yielded, if the other side begins a session about the same map, or in
-// failed. A failed session is not resumed: the next one finds fewer differences. Of a million
-// entries, 100 that differ cost some 70 KB, most of it bucket digests. Sums and fingerprints
-// are salted by the session, so that a collision does not last.
-// A session has at most 1 MiB unacknowledged.
-//
 // # In sync
 //
 // Each member asks up to 16 others what their maps hold, three times in a SyncInterval: some
@@ -148,7 +108,7 @@
 // keeps their addresses while that fails. An address that answers and is no member is retried
 // every 15 to 20 s. A member that did not answer a probe is probed again each second, and
 // anything that it sends ends the suspicion. A member that has answered late gets more time, and stays
-// a member for as long as it keeps sending (member_slow.go).
+// a member for as long as it keeps sending (detector.go).
 //
 // member_gone.go says for how long a member that is gone counts, and how it is forgotten.
 //
@@ -196,10 +156,6 @@
 //
 // HAZARD: memberlist corrupts packets with more than 254 piggy-backed messages (its pull
 // request 239). This package adds none, and each frame has a checksum.
-//
-// HAZARD: a member can name up to a million fingerprints in one chunk, which costs some 50 MiB
-// while the session lasts. At most 5 sessions of our own run at once (4 more for each call of
-// Sync and Leave), and 16 of other members.
 //
 // HAZARD: memberlist allocates the announced length of a user message, up to 20 MiB, before it
 // reads it. Package transport admits at most 512 inbound streams, and memory that is never

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 	"github.com/mapgossip/mapgossip/test/need"
 	testseed "github.com/mapgossip/mapgossip/test/seed"
@@ -118,7 +118,7 @@ func TestToldMapsAreBounded(t *testing.T) {
 		a.Cluster.mu.Lock()
 		for n := range members {
 			m := invented(n)
-			p := a.dispatcher.newPeer(m, memberlist.Node{Name: m.Name(), Addr: net.IPv4(10, 0, 0, 1)})
+			p := a.dispatcher.newPeer(m, memberlist.Node{Name: m.Name(), Addr: net.IPv4(10, 0, 0, 1)}, new(antientropy.Slack))
 			a.members.byName[m.Name()] = &member{Meta: m, name: m.Name(), state: StateAlive, peer: p, maps: map[string]wire.MapState{}}
 		}
 		a.Cluster.mu.Unlock()
@@ -216,7 +216,7 @@ func TestStrangersFramesAreLoggedUnlocked(t *testing.T) {
 	c := newCluster(cfg, nil)
 	log.cluster = c
 	m := invented(1)
-	p := c.dispatcher.newPeer(m, memberlist.Node{Addr: net.IPv4(10, 0, 0, 1)})
+	p := c.dispatcher.newPeer(m, memberlist.Node{Addr: net.IPv4(10, 0, 0, 1)}, new(antientropy.Slack))
 	defer p.cancel()
 	c.life.running.Store(true)
 	for _, k := range []wire.Kind{wire.KindAck, wire.KindGoodbye} {

@@ -54,7 +54,7 @@ func (c *Cluster) pollReplacementsLocked(m *localMap) {
 	for _, p := range peers[:min(len(peers), proofFanout)] {
 		c.readiness.nextPoll = now + int64(leastProof/asksPerProof)
 		if !c.members.of(p).filled(m) {
-			p.requestExchange() // only an exchange shows that the member is filled by now
+			p.sync.Request() // only an exchange shows that the member is filled by now
 		}
 		c.life.launch(func() { _ = c.queries.askHoldings(p) }) // proofLoop logs a member that does not answer
 	}

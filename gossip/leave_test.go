@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
 	"github.com/mapgossip/mapgossip/gossip/transport"
 )
 
@@ -131,7 +132,7 @@ func TestLeaveOutlastsSilence(t *testing.T) {
 		a, b := w.pair("a", addrA, "b", addrB)
 		a.fill("flows", 10, 1) // no rumor tells of these
 		w.net.Stall(addrB)
-		time.AfterFunc(answerTimeout+time.Second/2, func() { w.net.Resume(addrB) })
+		time.AfterFunc(antientropy.ReplyTimeout+time.Second/2, func() { w.net.Resume(addrB) })
 		if err := a.Leave(t.Context()); err != nil {
 			t.Error(err)
 		}

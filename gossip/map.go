@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -162,8 +163,8 @@ func (c *Cluster) Add(m Map) error {
 	}
 	c.maps.add(m)
 	for _, p := range c.members.peers() {
-		p.in.raise(c.maps.inboxLimit())
-		p.asked.raise(c.maps.inboxLimit())
+		p.batches.raise(c.maps.inboxLimit())
+		p.control.raise(c.maps.inboxLimit())
 	}
 	for _, r := range c.members.byName {
 		delete(r.equal, m.Name) // that was another map of this name
@@ -195,7 +196,7 @@ func (c *Cluster) Drop(ctx context.Context, mapName string) error {
 	c.mu.Lock()
 	c.maps.replace(slices.DeleteFunc(slices.Clone(c.maps.all()), func(o *localMap) bool { return o == m }))
 	for _, p := range c.members.peers() {
-		p.endSession(m)
+		p.sync.CancelSession(m, rumor.ErrMapDropped)
 	}
 	c.readiness.reviewLocked()
 	c.members.announceMaps()
@@ -224,9 +225,9 @@ func (c *Cluster) handOverMap(ctx context.Context, m *localMap) error {
 				return
 			}
 			defer func() { <-slots }()
-			_, err := c.antiEntropy.syncMap(ctx, p, m) // perhaps one that had begun before the last changes
+			_, err := p.sync.SyncMap(ctx, m) // perhaps one that had begun before the last changes
 			if err == nil {
-				_, err = c.antiEntropy.syncMap(ctx, p, m)
+				_, err = p.sync.SyncMap(ctx, m)
 			}
 			answers <- err
 		})
@@ -338,4 +339,26 @@ func (c *Cluster) Spread(mapName string, slots []crdt.Slot, from string) {
 		return
 	}
 	c.reports.routeOf(local).Spread(local, slots, from)
+}
+
+// useAll is localMap.use for each map, up to the first error. The Replica serves all together: on a busy host, a wait
+// for each map would outlast every timeout. fn must not block.
+func (s *localMaps) useAll(ctx context.Context, fn func(Stores, *localMap) error) (err error) {
+	all := s.all() // the same order for all callers
+	for _, m := range all {
+		m.using.RLock()
+		defer m.using.RUnlock()
+	}
+	stopped := s.replica.Together(ctx, func(stores Stores) {
+		for _, m := range all {
+			if m.dropped {
+				continue
+			}
+			if err = fn(stores, m); err != nil {
+				err = fmt.Errorf("map %s: %w", m.Name, err)
+				return
+			}
+		}
+	})
+	return cmp.Or(stopped, err)
 }

@@ -136,7 +136,7 @@ func (rd *readiness) elderLocked(m *localMap) *peer {
 		return r == nil || r.peer == nil || !r.shares(m)
 	})
 	for _, r := range rd.members.byName {
-		if r.peer != nil && (m.elders[r.name] || rd.mayBeElderLocked(r)) && !r.peer.unresponsive() {
+		if r.peer != nil && (m.elders[r.name] || rd.mayBeElderLocked(r)) && !r.peer.sync.Unresponsive() {
 			return r.peer
 		}
 	}
@@ -146,12 +146,6 @@ func (rd *readiness) elderLocked(m *localMap) *peer {
 // mayBeElderLocked reports whether a member has an older store than any whose entries are here, and it is unknown of which map.
 func (rd *readiness) mayBeElderLocked(r *member) bool {
 	return r.uncompared && r.Origin() < rd.maps.origin
-}
-
-// unresponsive reports whether the member has left a question for its digests unanswered for too long, and has answered none since.
-func (p *peer) unresponsive() bool {
-	asked := p.unanswered.Load()
-	return asked != 0 && time.Duration(p.cfg.Boot()-asked) > p.answerTimeout()
 }
 
 // noteElder notes whether the member is one of m.elders. The origins are crdt.Report.Origin. A store
@@ -180,7 +174,7 @@ func (rd *readiness) waitsForLocked(m *localMap) string {
 		case r.peer == nil:
 		case r.filled(m):
 			source = firstNode(source, r.Node)
-		case m.refills && r.peer.unresponsive():
+		case m.refills && r.peer.sync.Unresponsive():
 		case r.shares(m):
 			if shared = true; !m.exchanged[r.name] || r.told == 0 { // its roster may name a dead source
 				unexchanged = firstNode(unexchanged, r.Node)
@@ -262,7 +256,7 @@ func (rd *readiness) tryFillLocked(m *localMap) (waitsFor string) {
 	}
 	m.setFill(fillState{filled: true, elders: m.elders})
 	for _, p := range rd.members.peersWhere(func(r *member) bool { return r.shares(m) }) {
-		p.requestExchange() // that member waits for a source
+		p.sync.Request() // that member waits for a source
 	}
 	return ""
 }
@@ -295,17 +289,10 @@ func (rd *readiness) answered(p *peer, theirs wire.State, cluster string, equal 
 		case m == nil || m.filled || !m.accepts(t.Map):
 		case equal(t.Name):
 			rd.exchangedLocked(p, m, t.Filled)
-		case t.Filled && !p.inSession(m): // an open session began before the answer
+		case t.Filled && !p.sync.InSession(m): // an open session began before the answer
 			m.sources = withName(m.sources, p.name)
 		}
 	}
-}
-
-// inSession reports whether a session about the map is open.
-func (p *peer) inSession(m *localMap) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.sessions[m] != nil
 }
 
 // gotAll notes that a session about the map is complete.
@@ -327,7 +314,7 @@ func (rd *readiness) exchangedLocked(p *peer, m *localMap, source bool) {
 		m.exchanged = withName(m.exchanged, p.name)
 		rd.tryFillLocked(m)
 		if next := rd.fillerLocked(m); next != nil {
-			next.requestExchange()
+			next.sync.Request()
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 )
 
@@ -283,8 +284,8 @@ func TestOlderHostBehindFirewall(t *testing.T) {
 		inbound, restarted bool
 		limit              time.Duration
 	}{
-		"inbound":                {inbound: true, limit: answerTimeout + time.Second},
-		"outbound":               {limit: answerTimeout + time.Second},
+		"inbound":                {inbound: true, limit: antientropy.ReplyTimeout + time.Second},
+		"outbound":               {limit: antientropy.ReplyTimeout + time.Second},
 		"with an older identity": {inbound: true, restarted: true, limit: founderWait + 2*time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {

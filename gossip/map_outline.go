@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"errors"
 	"hash/fnv"
 	"sync"
 
@@ -23,8 +22,6 @@ const (
 	// maxComparisons bounds the results that one map remembers.
 	maxComparisons = 256
 )
-
-var errOutlinePending = errors.New("the layouts have not been compared yet")
 
 // outlineID returns wire.Map.OutlineID.
 func outlineID(text string) uint64 {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -103,8 +104,8 @@ type member struct {
 	// answerClock is an upper bound of clock by the member's last roster, or 0.
 	answerClock int64
 
-	slack    *slack // that of its peer, or of its last one; nil: it had none
-	unlisted bool   // memberlist has given it up, and departWhenSilent decides
+	slack    *antientropy.Slack // that of its peer, or of its last one; nil: it had none
+	unlisted bool               // memberlist has given it up, and departWhenSilent decides
 }
 
 func (r *member) gone() bool { return r.state == StateDead || r.state == StateLeft }
@@ -225,7 +226,7 @@ func (r *member) rivals(o *member) bool {
 }
 
 // overdue reports whether a living member has sent nothing for its slack. now is Config.Boot.
-func (r *member) overdue(now int64) bool { return time.Duration(now-r.heard) >= r.peer.slack.get() }
+func (r *member) overdue(now int64) bool { return time.Duration(now-r.heard) >= r.slack.Get() }
 
 // goneFor returns how long ago the member went, or was removed if that was later.
 func (r *member) goneFor(now time.Time) time.Duration {

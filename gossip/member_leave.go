@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
 	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -147,7 +148,7 @@ func (c *Cluster) handOver(ctx context.Context, peers []*peer) (handed []*peer) 
 			if i >= handOverSyncs {
 				ctx = rest
 			}
-			if !p.rumors.Drain(ctx) || i < handOverSyncs && c.antiEntropy.lastExchange(ctx, p) != nil {
+			if !p.rumors.Drain(ctx) || i < handOverSyncs && lastExchange(ctx, p) != nil {
 				done <- nil
 				return
 			}
@@ -174,9 +175,9 @@ func (c *Cluster) handOver(ctx context.Context, peers []*peer) (handed []*peer) 
 }
 
 // lastExchange asks a silent member again and again until ctx ends: no later round will.
-func (ae *antiEntropy) lastExchange(ctx context.Context, p *peer) error {
+func lastExchange(ctx context.Context, p *peer) error {
 	for {
-		if err := ae.exchange(ctx, p, false); !errors.Is(err, errNoDigests) || p.saidGoodbye() {
+		if err := p.sync.Exchange(ctx, antientropy.Immediate); !errors.Is(err, antientropy.ErrNoReply) || p.saidGoodbye() {
 			return err
 		}
 	}

@@ -47,23 +47,23 @@ func (c *Cluster) listConfig(r *run, at netip.Addr) *memberlist.Config {
 // some before Open returns. They never block and never call memberlist.
 type delegate struct {
 	*env
-	mu          *guard
-	life        *lifecycle
-	members     *members
-	identity    *identity
-	reports     *reports
-	detector    *detector
-	introducer  *introducer
-	antiEntropy *antiEntropy
-	receiver    *receiver
-	arrive      func(*run, *memberlist.Node) // Cluster.arrive: an arrival concerns most parts
+	mu         *guard
+	life       *lifecycle
+	members    *members
+	identity   *identity
+	reports    *reports
+	detector   *detector
+	introducer *introducer
+	digester   *digester
+	receiver   *receiver
+	arrive     func(*run, *memberlist.Node) // Cluster.arrive: an arrival concerns most parts
 
 	r *run
 }
 
 func (c *Cluster) newDelegate(r *run) *delegate {
 	return &delegate{env: c.env, mu: c.mu, life: c.life, members: c.members, identity: c.identity, reports: c.reports,
-		detector: c.detector, introducer: c.introducer, antiEntropy: c.antiEntropy, receiver: c.receiver, arrive: c.arrive, r: r}
+		detector: c.detector, introducer: c.introducer, digester: c.digester, receiver: c.receiver, arrive: c.arrive, r: r}
 }
 
 func (d *delegate) NodeMeta(int) []byte { return d.identity.metaOf(d.r).Encode() }
@@ -84,7 +84,7 @@ func (d *delegate) GetBroadcasts(int, int) [][]byte { return nil }
 func (d *delegate) LocalState(join bool) []byte {
 	ctx, cancel := context.WithTimeout(d.life.ctx, stateTimeout)
 	defer cancel()
-	s, _ := d.antiEntropy.state(ctx)
+	s, _ := d.digester.state(ctx)
 	return d.reports.abridgeForAll(s, join).Encode(d.r.name)
 }
 

@@ -128,7 +128,7 @@ func (m *members) proofAge() time.Duration {
 // announceMaps announces the maps of this member to all others.
 func (m *members) announceMaps() {
 	for _, p := range m.peers() {
-		p.announcer.Wake()
+		p.sync.Announce()
 	}
 }
 

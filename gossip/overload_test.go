@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
 	"github.com/mapgossip/mapgossip/test/need"
 )
 
@@ -78,7 +79,7 @@ func TestOverloadedMemberCatchesUp(t *testing.T) {
 // no slack left.
 func TestOverloadedMemberDies(t *testing.T) {
 	const prompt = 15 * time.Second // memberlist's own time
-	for _, test := range []struct{ rest, limit time.Duration }{{0, prompt + maxSlack}, {3 * time.Minute, prompt}} {
+	for _, test := range []struct{ rest, limit time.Duration }{{0, prompt + antientropy.MaxSlack}, {3 * time.Minute, prompt}} {
 		t.Run(fmt.Sprintf("rest=%v", test.rest), func(t *testing.T) {
 			virtual(t, lan, func(t *testing.T, w *world) {
 				a, _, slow, end := overloadedWorld(t, w, overload{lag: 4 * time.Second, stall: 4 * time.Second})
@@ -97,7 +98,7 @@ func TestOverloadedMemberDies(t *testing.T) {
 // amongOverloaded returns two healthy members of a cluster that has an overloaded member for each worker.
 func amongOverloaded(t *testing.T, w *world) (a, b *agent) {
 	a, b = w.start("a", addrA, nil), w.start("b", addrB, seeds(addrA))
-	for i := range exchangeWorkers {
+	for i := range antientropy.Workers {
 		w.start(fmt.Sprint("slow", i), fmt.Sprintf("10.0.1.%d:7946", i+1), seeds(addrA))
 	}
 	within(t, time.Minute, "ready", ready(w.members...))
@@ -129,7 +130,7 @@ func TestOverloadedRelayDies(t *testing.T) {
 		within(t, time.Minute, "ready", ready(a, relay, other))
 		end := overload{lag: 8 * time.Second}.impose(w, relay)
 		within(t, time.Hour, "the relay has slack", func() bool {
-			return slices.ContainsFunc(a.roster.peers(), func(p *peer) bool { return p.Node == "b" && p.slack.get() >= time.Minute })
+			return slices.ContainsFunc(a.roster.peers(), func(p *peer) bool { return p.Node == "b" && a.slackOf(p).Get() >= time.Minute })
 		})
 		w.net.Kill(relay.addr)
 		end()
@@ -167,22 +168,22 @@ func TestOneStallMakesNoSlowMember(t *testing.T) {
 		stalled := peers[at]
 		overloaded := slices.Delete(peers, at, at+1)
 		within(t, time.Hour, "the overloaded members are slow", func() bool {
-			return !slices.ContainsFunc(overloaded, func(p *peer) bool { return !p.slack.slow.Load() })
+			return !slices.ContainsFunc(overloaded, func(p *peer) bool { return !a.slackOf(p).Slow() })
 		})
 
 		w.net.Stall(b.addr)
 		var queries sync.WaitGroup
 		for range 5 { // at once: memberlist would give b up during a longer stall
-			queries.Go(func() { _, _, _ = a.antiEntropy.askDigests(t.Context(), stalled) })
+			queries.Go(func() { _, _, _ = stalled.sync.CompareDigests(t.Context()) })
 		}
 		queries.Wait()
 		for _, p := range overloaded {
-			p.requestExchange()
+			p.sync.Request()
 		}
 		w.net.Resume(b.addr)
 		time.Sleep(time.Second)
 		a.fill("flows", 10, 1)
-		stalled.requestExchange()
+		stalled.sync.Request()
 		within(t, time.Second, "b has what a has", same("flows", a, b))
 	})
 }
@@ -192,7 +193,7 @@ func TestOverloadedMembersReturnSlow(t *testing.T) {
 	virtual(t, lan, func(t *testing.T, w *world) {
 		a, b := amongOverloaded(t, w)
 		within(t, time.Hour, "the overloaded members are slow", func() bool {
-			return !slices.ContainsFunc(a.roster.peers(), func(p *peer) bool { return p.Node != "b" && !p.slack.slow.Load() })
+			return !slices.ContainsFunc(a.roster.peers(), func(p *peer) bool { return p.Node != "b" && !a.slackOf(p).Slow() })
 		})
 		var overloaded []string
 		for _, m := range w.members[2:] {
@@ -204,7 +205,13 @@ func TestOverloadedMembersReturnSlow(t *testing.T) {
 		w.net.Heal()
 		within(t, time.Hour, "they are back", func() bool { return len(a.roster.peers()) == 1+len(overloaded) })
 		a.fill("flows", 10, 1)
-		healthy.requestExchange()
+		healthy.sync.Request()
 		within(t, time.Second, "b has what a has", same("flows", a, b))
 	})
+}
+
+func (m *agent) slackOf(p *peer) *antientropy.Slack {
+	m.Cluster.mu.Lock()
+	defer m.Cluster.mu.Unlock()
+	return m.members.byName[p.name].slack
 }

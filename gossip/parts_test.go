@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
 	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
 )
 
@@ -18,7 +19,7 @@ func TestParts(t *testing.T) {
 		return list
 	}
 	guarded := types(&guard{}, &members{}, &contacts{}, &identity{})
-	replicating := types(&peer{}, &queries{}, &antiEntropy{}, &dispatcher{})
+	replicating := types(&peer{}, &queries{}, &digester{}, &syncHost{}, &antientropy.Scheduler{}, &dispatcher{})
 	order := slices.Concat(types(&lifecycle{}, &endpoint{}, &localMaps{}), guarded,
 		types(&readiness{}, &roster{}, &reports{}, &proofs{}, &resolver{}, &unifier{}, &reachability.Checker{}, &joiner{},
 			&addressWatcher{}, &detector{}, &broadcaster{}, &introducer{}),

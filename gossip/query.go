@@ -64,6 +64,7 @@ func (c *Cluster) Handle(kind wire.AskKind, handler func(ctx context.Context, fr
 // queries has the handlers and the callers of the queries about maps, keys and members.
 type queries struct {
 	*env
+	life    *lifecycle
 	net     *endpoint
 	replica Replica
 	maps    *localMaps

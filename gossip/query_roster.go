@@ -4,12 +4,22 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
+	"slices"
+	"sync/atomic"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
+	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/random"
 )
+
+// pollState tracks the periodic queries of what one member holds.
+type pollState struct {
+	last        atomic.Int64 // last is the Config.Boot time of the latest periodic query.
+	legacy      atomic.Bool  // The member's release does not know wire.AskRoster.
+	queriedPast atomic.Bool  // The member was queried for the members that it has forgotten.
+}
 
 // askHoldings asks the member what its maps hold, and compares that with this member's. If
 // it has been silent, it may get no packets: then question and answer go by stream.
@@ -62,39 +72,17 @@ func (q *queries) holdings(ctx context.Context) (wire.Holdings, error) {
 
 // digests returns the name and the digest of each map.
 func (q *queries) digests(ctx context.Context) (all []wire.Holding, err error) {
-	err = q.useAll(ctx, func(stores Stores, m *localMap) error {
+	err = q.maps.useAll(ctx, func(stores Stores, m *localMap) error {
 		return stores.Read(ctx, m.Name, func(s *crdt.Store) { all = append(all, wire.Holding{Name: m.Name, Digest: s.Digest()}) })
 	})
 	return all, err
-}
-
-// useAll is localMap.use for each map, up to the first error. The Replica serves all together: on a busy host, a wait
-// for each map would outlast every timeout. fn must not block.
-func (q *queries) useAll(ctx context.Context, fn func(Stores, *localMap) error) (err error) {
-	all := q.maps.all() // the same order for all callers
-	for _, m := range all {
-		m.using.RLock()
-		defer m.using.RUnlock()
-	}
-	stopped := q.replica.Together(ctx, func(stores Stores) {
-		for _, m := range all {
-			if m.dropped {
-				continue
-			}
-			if err = fn(stores, m); err != nil {
-				err = fmt.Errorf("map %s: %w", m.Name, err)
-				return
-			}
-		}
-	})
-	return cmp.Or(stopped, err)
 }
 
 // askRoster asks the member for its Roster. A member of a released version answers a part of it, or
 // rpc.ErrUnknownKind.
 func (q *queries) askRoster(p *peer) (wire.Roster, error) {
 	ask := wire.EncodeHoldingsAsk(q.proofs.isOverdue(p))
-	if !p.earlier.Load() {
+	if !p.poll.legacy.Load() {
 		body, err := p.rpc.Call(p.ctx, wire.AskRoster, ask)
 		if err == nil {
 			return wire.DecodeRoster(body)
@@ -102,7 +90,7 @@ func (q *queries) askRoster(p *peer) (wire.Roster, error) {
 		if !errors.Is(err, rpc.ErrUnknownKind) {
 			return wire.Roster{}, err
 		}
-		p.earlier.Store(true)
+		p.poll.legacy.Store(true)
 	}
 	body, err := p.rpc.Call(p.ctx, wire.AskHoldings, ask)
 	if err != nil {
@@ -131,12 +119,12 @@ func (q *queries) replyRoster(ctx context.Context, p *peer, _ []byte) ([]byte, e
 // askPast takes over the members that the cluster has forgotten, from the first member that can tell. Else one that
 // returns after all others were replaced would make them miss the members of its time.
 func (q *queries) askPast(p *peer) {
-	if q.roster.hasPast() || !p.Capabilities().Has(wire.CapPast) || p.askedPast.Swap(true) {
+	if q.roster.hasPast() || !p.Capabilities().Has(wire.CapPast) || p.poll.queriedPast.Swap(true) {
 		return
 	}
 	body, err := p.rpc.Call(p.ctx, wire.AskPast, nil)
 	if err != nil {
-		p.askedPast.Store(false)
+		p.poll.queriedPast.Store(false)
 		return
 	}
 	if past, err := wire.DecodePast(body); err == nil && len(past) > 0 { // else that member may be new itself
@@ -149,5 +137,26 @@ func (q *queries) askPast(p *peer) {
 func (c *Cluster) RefreshMember(node string) {
 	if p := c.latestPeer(node); p != nil {
 		_ = c.queries.askHoldings(p)
+	}
+}
+
+// proofLoop asks the other members what their maps hold: up to proofFanout of them in one
+// round, those first that were not asked for the longest time.
+func (q *queries) proofLoop() {
+	interval := max(q.cfg.SyncInterval, leastProof) / asksPerProof
+	for worker.Pause(q.life.ctx, q.net.untilBeat(interval-interval/10+random.Duration(q.random, interval/10))) {
+		q.roster.reviewGone()
+		peers := q.roster.peers()
+		slices.SortFunc(peers, func(a, b *peer) int { return cmp.Compare(a.poll.last.Load(), b.poll.last.Load()) })
+		for _, p := range peers[:min(len(peers), proofFanout)] {
+			p.poll.last.Store(q.cfg.Boot())
+			q.life.launch(func() {
+				if err := q.askHoldings(p); err != nil {
+					q.log.Debug("member does not say what its maps hold", "member", p.Node, "error", err)
+				} else if q.proofs.isOverdue(p) { // its entries differ
+					p.sync.Request()
+				}
+			})
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"context"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -8,9 +9,11 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
 	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
 	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
 	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
+	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -92,7 +95,7 @@ func (rc *receiver) open(frame []byte) (*peer, wire.Frame) {
 	}
 	rc.mu.Unlock()
 	if p.rumors.Resume() {
-		p.requestExchange()
+		p.sync.Request()
 	}
 	return p, f
 }
@@ -138,16 +141,32 @@ type dispatcher struct {
 	net         *endpoint
 	replica     Replica
 	maps        *localMaps
-	rounds      *rounds
+	syncHost    *syncHost
 	spreader    *rumor.Spreader
 	readiness   *readiness
 	reports     *reports
 	rpc         *rpc.Service[*peer]
-	antiEntropy *antiEntropy
+	antiEntropy *antientropy.Scheduler
 	paths       *reachability.Checker
 
 	decoders   sync.Pool    // of *wire.Decoder
 	inboxBytes atomic.Int64 // that wait, see inbox
+}
+
+// newPeer creates each part's state for a member that has arrived.
+func (di *dispatcher) newPeer(m wire.Meta, node memberlist.Node, slack *antientropy.Slack) *peer {
+	p := &peer{
+		peerLink: peerLink{env: di.env, net: di.net, Meta: m, name: m.Name(), addr: node.Address(), node: &node},
+		batches:  newInbox(di.maps.inboxLimit(), &di.inboxBytes),
+		control:  newInbox(di.maps.inboxLimit(), &di.inboxBytes),
+	}
+	p.ctx, p.cancel = context.WithCancel(di.life.ctx)
+	p.merger = worker.Worker{Launch: di.life.launch, Work: func() { di.receiveFrom(p, p.batches) }}
+	p.answerer = worker.Worker{Launch: di.life.launch, Work: func() { di.receiveFrom(p, p.control) }}
+	p.rpc = di.rpc.NewPeer(p.ctx, p.Node, p)
+	p.sync = di.antiEntropy.NewPeer(p.ctx, di.syncHost.member(p, slack))
+	p.rumors = di.spreader.NewSender(p.ctx, rumor.Receiver{Node: p.Node, Addr: p.addr, Link: &p.peerLink, Repairer: p.sync})
+	return p
 }
 
 // accept handles acknowledgements at once, because they release credit, and queues the
@@ -163,16 +182,14 @@ func (di *dispatcher) accept(p *peer, f wire.Frame) error {
 		}
 		acks, acknowledges := message.(wire.Ack)
 		if !acknowledges {
-			p.mu.Lock()
-			defer p.mu.Unlock()
-			p.goodbye = true
+			p.goodbye.Store(true)
 			return nil
 		}
 		p.rumors.HandleAck(acks)
 	default:
-		in, receiver := p.asked, &p.answerer
+		in, receiver := p.control, &p.answerer
 		if f.Kind == wire.KindBatch {
-			in, receiver = p.in, &p.merger
+			in, receiver = p.batches, &p.merger
 		}
 		if !in.put(f) {
 			di.counters.inboxDropped.Add(1)
@@ -256,13 +273,9 @@ func (di *dispatcher) handle(p *peer, f wire.Frame, done *acks) {
 			done.packet = append(done.packet, m.Seq)
 		}
 	case wire.State:
-		di.antiEntropy.handleState(p, m)
-	case wire.SyncStart:
-		di.antiEntropy.handleSyncStart(p, m)
-	case wire.SyncRefuse:
-		p.withSession(m.Session, func(s *session) { s.cancel(errors.New("refused: " + m.Reason)) })
+		di.handleState(p, m)
 	case wire.SyncMessage:
-		p.withSession(m.InSession(), func(s *session) { s.got(m) })
+		p.sync.HandleSession(m)
 	case wire.Ways:
 		di.paths.HandleReport(p.name, m)
 	case wire.Ask:
@@ -272,12 +285,20 @@ func (di *dispatcher) handle(p *peer, f wire.Frame, done *acks) {
 	}
 }
 
+// handleState records a member's report of its maps, and passes the digests on to anti-entropy.
+func (di *dispatcher) handleState(p *peer, s wire.State) {
+	p.announced.Or(uint64(s.Capabilities)) // A push/pull announces none.
+	s.Maps = di.reports.learnOutlines(p, s)
+	di.reports.learn(p, s)
+	p.sync.HandleState(s)
+}
+
 // merge passes a batch to the replica. A batch that cannot be merged is counted, and still
 // acknowledged, because sending it again would not help.
 func (di *dispatcher) merge(p *peer, b *wire.Batch) {
 	incomplete := func() { // without the batch, the session must not complete
 		if b.Session != 0 {
-			p.withSession(b.Session, func(s *session) { s.cancel(errors.New("a batch was not merged")) })
+			p.sync.HandleBatch(b.Session, false)
 		}
 	}
 	if p.Protocol == wire.Protocol2 {
@@ -291,10 +312,10 @@ func (di *dispatcher) merge(p *peer, b *wire.Batch) {
 			return
 		}
 		if !m.differs(b.Map) { // The outlines may fit, and then the exchange must bring these entries without delay.
-			p.setMissed(true)
+			p.sync.RumorsLost()
 		}
 		di.counters.shapeRefused.Add(1)
-		p.requestExchange() // tells both members the other one's shape
+		p.sync.Request() // tells both members the other one's shape
 		return
 	}
 	var deleted []crdt.Entry
@@ -313,6 +334,6 @@ func (di *dispatcher) merge(p *peer, b *wire.Batch) {
 	di.counters.entriesIn.Add(uint64(len(b.Entries)))
 	if b.Session != 0 {
 		di.counters.syncEntriesIn.Add(uint64(len(b.Entries)))
-		p.withSession(b.Session, (*session).progress)
+		p.sync.HandleBatch(b.Session, true)
 	}
 }

@@ -50,14 +50,13 @@ type counters struct {
 	malformed, unknownFrames, unknownMaps, strangerFrames            atomic.Uint64
 	inboxDropped                                                     atomic.Uint64
 	entriesIn, mergeErrors, shapeRefused                             atomic.Uint64
-	syncRounds, syncFailed, syncSessions                             atomic.Uint64
 	syncEntriesIn                                                    atomic.Uint64
 	joinAttempts, joinFailures                                       atomic.Uint64
 }
 
 // Stats returns the counters. Safe for concurrent use; does not block.
 func (c *Cluster) Stats() Stats {
-	n, rumors := &c.counters, c.spreader.Stats()
+	n, rumors, repairs := &c.counters, c.spreader.Stats(), c.antiEntropy.Stats()
 	s := Stats{
 		PacketFramesOut: n.packetFramesOut.Load(), PacketBytesOut: n.packetBytesOut.Load(),
 		StreamFramesOut: n.streamFramesOut.Load(), StreamBytesOut: n.streamBytesOut.Load(),
@@ -68,7 +67,7 @@ func (c *Cluster) Stats() Stats {
 		RumorsSent:   rumors.Sent, RumorsResent: rumors.Resent,
 		RumorsDropped: rumors.Dropped, Stalls: rumors.Stalls,
 		EntriesIn: n.entriesIn.Load(), MergeErrors: n.mergeErrors.Load(), ShapeRefused: n.shapeRefused.Load(),
-		SyncRounds: n.syncRounds.Load(), SyncFailed: n.syncFailed.Load(), SyncSessions: n.syncSessions.Load(),
+		SyncRounds: repairs.Exchanges, SyncFailed: repairs.Failures, SyncSessions: repairs.Sessions,
 		SyncEntriesOut: rumors.Transferred, SyncEntriesIn: n.syncEntriesIn.Load(),
 		JoinAttempts: n.joinAttempts.Load(), JoinFailures: n.joinFailures.Load(),
 	}

@@ -1,0 +1,270 @@
+package antientropy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+const (
+	// idleTimeout, plus the member's slack, is how long a session may go without progress.
+	idleTimeout = 30 * time.Second
+	// inboxLength limits a session's unhandled messages. The longest valid burst is the fingerprints of one chunk.
+	inboxLength = wire.MaxPrints/wire.FramePrints + 8
+)
+
+var (
+	errYielded = errors.New("the member began a session about the same map")
+	// errNotMerged refuses sessions while two clusters merge, because one side might take the other's entries for deleted.
+	errNotMerged = errors.New("one of the two members does not have the new ID of the cluster yet")
+)
+
+// driver connects one session to the store, the network and the clock.
+type driver struct {
+	peer     *Peer
+	id       wire.Session
+	m        Map
+	role     role
+	ctx      context.Context
+	cancel   context.CancelCauseFunc
+	transfer Transfer
+	timeout  time.Duration
+	idle     *time.Timer
+	inbox    chan wire.SyncMessage
+
+	done      chan struct{} // done is closed when err is final.
+	err       error
+	successor *driver // successor is the session to which this one has yielded. It is set before errYielded.
+}
+
+// run drives the session until it completes or fails.
+func (d *driver) run() error {
+	s := newSession(d.id, *d.m.Spec(), d.role, d)
+	rd, err := s.Advance()
+	for err == nil {
+		if err := d.carryOut(rd); err != nil || rd.Complete != nil {
+			return err
+		}
+		if rd.More {
+			rd, err = s.Advance()
+			continue
+		}
+		select {
+		case m := <-d.inbox:
+			rd, err = s.Step(m)
+		case <-d.ctx.Done():
+			err = context.Cause(d.ctx)
+		}
+	}
+	return err
+}
+
+func (d *driver) carryOut(rd Ready) error {
+	if err := d.transfer.Send(rd.Entries); err != nil {
+		return err
+	}
+	if rd.AwaitMerged {
+		if err := d.transfer.Wait(); err != nil {
+			return err
+		}
+	}
+	if rd.Complete != nil {
+		if err := d.peer.member.Maps.Complete(d.ctx, d.m, *rd.Complete); err != nil {
+			return err
+		}
+	}
+	for _, m := range rd.Messages {
+		if err := d.peer.send(m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d *driver) read(fn func(*crdt.Store)) error { return d.m.Read(d.ctx, fn) }
+
+func (d *driver) abridge(r crdt.Report) crdt.Report { return d.peer.member.Maps.Abridge(d.m, r) }
+
+// progress restarts the session's idle timeout.
+func (d *driver) progress() {
+	if d.ctx.Err() == nil {
+		d.idle.Reset(d.timeout)
+	}
+}
+
+// finish publishes the session's result, and releases its resources.
+func (d *driver) finish(err error) {
+	d.idle.Stop()
+	if err != nil {
+		d.err = cmp.Or(context.Cause(d.ctx), err)
+	}
+	d.cancel(errors.New("session is over"))
+	d.peer.mu.Lock()
+	if d.peer.sessions[d.m] == d {
+		delete(d.peer.sessions, d.m)
+	}
+	d.peer.mu.Unlock()
+	d.transfer.Close()
+	close(d.done)
+}
+
+// SyncMap makes one map equal on both members: it initiates a session, or waits for one that is open. began is the
+// Config.Boot time of the session's start if this call initiated and completed the session, else 0.
+func (p *Peer) SyncMap(ctx context.Context, m Map) (began int64, err error) {
+	if !p.member.Maps.SameCluster() {
+		return 0, errNotMerged
+	}
+	d, opened := p.open(wire.Session(rpc.NewNonce(p.scheduler.cfg.Random)), m, initiator)
+	if opened {
+		stop := context.AfterFunc(ctx, func() { d.cancel(ctx.Err()) })
+		start := p.scheduler.cfg.Boot()
+		err := d.run()
+		stop()
+		d.finish(err)
+		if err == nil {
+			began = start
+		}
+	}
+	for current := d; ; current = current.successor {
+		select {
+		case <-current.done:
+		case <-ctx.Done():
+			return 0, ctx.Err()
+		}
+		if !errors.Is(current.err, errYielded) {
+			return began, current.err
+		}
+	}
+}
+
+// HandleSession passes a message to its session, or starts to serve a new session. Only a refusal waits for the network.
+func (p *Peer) HandleSession(m wire.SyncMessage) {
+	if start, ok := m.(wire.SyncStart); ok {
+		p.serve(start)
+		return
+	}
+	d := p.sessionByID(m.InSession())
+	if d == nil {
+		return
+	}
+	if refusal, ok := m.(wire.SyncRefuse); ok {
+		d.cancel(errors.New("refused: " + refusal.Reason))
+		return
+	}
+	d.progress()
+	select {
+	case d.inbox <- m:
+	default:
+		d.cancel(errors.New("more messages than were asked for"))
+	}
+}
+
+// HandleBatch records whether a received batch of a session was merged. An unmerged batch fails the session, which
+// would otherwise complete without those entries.
+func (p *Peer) HandleBatch(id wire.Session, merged bool) {
+	switch d := p.sessionByID(id); {
+	case d == nil:
+	case merged:
+		d.progress()
+	default:
+		d.cancel(errors.New("a batch was not merged"))
+	}
+}
+
+// InSession reports whether a session about the map is open.
+func (p *Peer) InSession(m Map) bool { return p.sessionOf(m) != nil }
+
+// CancelSession fails the open session about a map, if there is one.
+func (p *Peer) CancelSession(m Map, cause error) {
+	if d := p.sessionOf(m); d != nil {
+		d.cancel(cause)
+	}
+}
+
+// serve starts the responder for a session of the other member, or refuses the session.
+func (p *Peer) serve(start wire.SyncStart) {
+	refuse := func(reason string) {
+		_ = p.send(wire.SyncRefuse{Session: start.Session, Reason: reason}) // If the refusal is lost, the initiator times out.
+	}
+	m, inbound := p.member.Maps.Match(start.Map), p.scheduler.Inbound
+	switch {
+	case m == nil:
+		refuse("map " + start.Map.Name + " is not exchanged with this member")
+		return
+	case !p.member.Maps.SameCluster():
+		refuse(errNotMerged.Error())
+		return
+	case !inbound.TryAcquire(1):
+		refuse("too many sessions")
+		if d := p.sessionOf(m); d != nil && d.role == initiator && p.winsTies() { // The member has ignored our crossing start.
+			d.cancel(errors.New("the member began one itself, and there are too many"))
+		}
+		return
+	}
+	d, opened := p.open(start.Session, m, responder)
+	if !opened {
+		inbound.Release(1)
+		return
+	}
+	d.inbox <- start
+	finish := func(err error) {
+		d.finish(err)
+		inbound.Release(1)
+	}
+	if !p.scheduler.cfg.Launch(func() { finish(d.run()) }) {
+		finish(errors.New("closed"))
+	}
+}
+
+// winsTies reports whether the other member's session continues when both members start one about the same map.
+func (p *Peer) winsTies() bool { return p.member.Name < p.member.Link.LocalName() }
+
+// open registers a new session about a map, or returns the open session that takes precedence. Only an inbound session
+// replaces another: the member's own previous session, or ours if the member wins the tie.
+func (p *Peer) open(id wire.Session, m Map, r role) (_ *driver, opened bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	old := p.sessions[m]
+	if old != nil && (r == initiator || old.role == initiator && !p.winsTies()) {
+		return old, false
+	}
+	d := &driver{peer: p, id: id, m: m, role: r, timeout: idleTimeout + p.member.Slack.Get(),
+		inbox: make(chan wire.SyncMessage, inboxLength), done: make(chan struct{})}
+	d.ctx, d.cancel = context.WithCancelCause(p.ctx)
+	d.idle = time.AfterFunc(d.timeout, func() { d.cancel(fmt.Errorf("no progress for %v", d.timeout)) })
+	d.transfer = p.member.Link.NewTransfer(d.ctx, id, m, d.progress)
+	p.sessions[m] = d
+	p.scheduler.sessions.Add(1)
+	if old != nil {
+		old.successor = d
+		old.cancel(errYielded)
+	}
+	return d, true
+}
+
+func (p *Peer) sessionOf(m Map) *driver {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.sessions[m]
+}
+
+func (p *Peer) sessionByID(id wire.Session) *driver {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, d := range p.sessions {
+		if d.id == id {
+			return d
+		}
+	}
+	return nil
+}
+
+func (p *Peer) send(m Message) error {
+	return p.member.Link.SendStream(m.Encode(p.member.Link.LocalName()))
+}

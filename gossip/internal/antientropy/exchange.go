@@ -1,0 +1,256 @@
+package antientropy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
+	"github.com/mapgossip/mapgossip/gossip/internal/worker"
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+const (
+	// A query for digests fails after ReplyTimeout, plus replyTrips round trips, plus the member's slack. The
+	// timeout is short, because a waiting exchange occupies one of few workers.
+	ReplyTimeout = 3 * time.Second
+	replyTrips   = 20
+	// Rumors in flight get settleTime plus settleTrips round trips to arrive, before digests are compared again.
+	settleTime  = 100 * time.Millisecond
+	settleTrips = 5
+	// MaxDeferred is how many repairs in a row may be postponed because rumors are in flight.
+	MaxDeferred = 3
+)
+
+// ErrNoReply means that the member did not send its digests in time.
+var ErrNoReply = errors.New("no answer")
+
+// Mode says how urgent an exchange is.
+type Mode uint8
+
+const (
+	// Immediate repairs every difference before the exchange returns.
+	Immediate Mode = iota
+	// Background avoids duplicate traffic. It leaves a difference alone if rumors in flight may explain it, or if
+	// another exchange is about to repair it.
+	Background
+)
+
+// Exchange compares all shared maps with the member, and gives each side the entries that it is missing. Exchanges with one
+// member run one at a time, so a second call waits.
+func (p *Peer) Exchange(ctx context.Context, mode Mode) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(p.ctx, cancel)()
+	select {
+	case p.exchanging <- struct{}{}:
+		defer func() { <-p.exchanging }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	p.scheduler.exchanges.Add(1)
+	p.lastExchange.Store(time.Now().UnixNano())
+	missed := p.missed.Swap(false)
+	err := p.exchange(ctx, mode, missed)
+	if err != nil {
+		p.scheduler.failures.Add(1)
+		if missed {
+			p.RumorsLost()
+		}
+	}
+	return err
+}
+
+// exchange runs the steps of Exchange. missed means that rumors were lost: a difference is then real, and the
+// repair stays due if any map is skipped.
+func (p *Peer) exchange(ctx context.Context, mode Mode, missed bool) error {
+	differ, joined, err := p.CompareDigests(ctx)
+	if err != nil {
+		return err
+	}
+	if mode == Background && !joined { // A joining member starts its own exchange.
+		if missed {
+			p.RumorsLost()
+		}
+		return nil
+	}
+	fill, repair := p.member.Maps.Plan(differ, mode)
+	if missed && len(fill)+len(repair) < len(differ) {
+		p.RumorsLost()
+	}
+	var fillErr error
+	if len(fill) > 0 {
+		fillErr = p.fill(ctx, mode)
+	}
+	if mode == Background && !missed && len(repair) > 0 {
+		var postpone bool
+		if repair, postpone, err = p.recompare(ctx); err != nil || postpone {
+			return cmp.Or(err, fillErr)
+		}
+	}
+	if err := errors.Join(fillErr, p.syncMaps(ctx, repair)); err != nil {
+		return err
+	}
+	if mode == Background && len(repair) > 0 && p.member.Evidence.Stale() {
+		// A session is evidence only for its initiator, and ours may have yielded to the member's.
+		if err := p.syncMaps(ctx, repair); err != nil {
+			return err
+		}
+	}
+	if len(fill)+len(repair) > 0 {
+		if _, _, err := p.CompareDigests(ctx); err != nil {
+			return err
+		}
+	}
+	p.scheduler.cfg.Host.SetReady()
+	if p.member.Evidence.Stale() { // Equal digests say nothing about the member's kernel maps.
+		if err := p.member.Evidence.Poll(); err != nil {
+			p.scheduler.cfg.Log.Debug("member does not say what its maps hold", "member", p.member.Node, "error", err)
+		}
+	}
+	return nil
+}
+
+// recompare waits for rumors in flight, and returns the maps that still differ. Under continuous writes, digests differ
+// although nothing is lost, so recompare postpones up to MaxDeferred repairs while the evidence is fresh.
+func (p *Peer) recompare(ctx context.Context) (repair []string, postpone bool, err error) {
+	s := p.scheduler
+	traffic := s.cfg.Host.Traffic()
+	if !worker.Pause(ctx, settleTime+settleTrips*p.member.Link.RTT()) {
+		return nil, false, ctx.Err()
+	}
+	differ, _, err := p.CompareDigests(ctx)
+	if err != nil {
+		return nil, false, err
+	}
+	_, repair = p.member.Maps.Plan(differ, Background)
+	if s.cfg.Host.Traffic() != traffic && !p.member.Evidence.Stale() && s.deferred.Add(1) <= MaxDeferred {
+		return nil, true, nil
+	}
+	s.deferred.Store(0)
+	return repair, false, nil
+}
+
+// fill fetches the initial entries of unfilled maps. While a fill from another member runs, an Immediate fill waits,
+// and a Background fill does nothing.
+func (p *Peer) fill(ctx context.Context, mode Mode) error {
+	filling := p.scheduler.filling
+	select {
+	case filling <- struct{}{}:
+	default:
+		if mode == Background {
+			return nil
+		}
+		select {
+		case filling <- struct{}{}:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	defer func() { <-filling }()
+	differ, _, err := p.CompareDigests(ctx) // The previous fill may have brought the entries.
+	if err != nil {
+		return err
+	}
+	fill, _ := p.member.Maps.Plan(differ, mode)
+	return p.syncMaps(ctx, fill)
+}
+
+// syncMaps runs a session for each named map that still exists, in order, and records complete sessions as evidence.
+func (p *Peer) syncMaps(ctx context.Context, names []string) error {
+	complete := make(map[Map]int64)
+	var failures []error
+	for _, name := range names {
+		m := p.member.Maps.Find(name)
+		if m == nil {
+			continue
+		}
+		if began, err := p.SyncMap(ctx, m); err != nil {
+			failures = append(failures, fmt.Errorf("map %s: %w", name, err))
+		} else if began != 0 {
+			complete[m] = began
+		}
+	}
+	if len(complete) > 0 && p.member.Evidence.Poll() == nil {
+		p.member.Evidence.Confirm(complete)
+	}
+	return errors.Join(failures...)
+}
+
+// CompareDigests sends this member's digests, and waits for those of the other member. It returns the names of
+// the maps that differ, and whether the other member has finished joining.
+func (p *Peer) CompareDigests(ctx context.Context) (differ []string, joined bool, err error) {
+	cfg, slack := &p.scheduler.cfg, p.member.Slack
+	nonce := rpc.NewNonce(cfg.Random)
+	reply := p.replies.Expect(nonce)
+	defer p.replies.Forget(nonce)
+	ours, compare := p.member.Digests.Query(ctx)
+	ours.Nonce, ours.Reply = nonce, true
+	p.unanswered.CompareAndSwap(0, cfg.Boot())
+	if err := p.member.Link.SendStream(p.member.Digests.Encode(ours)); err != nil {
+		return nil, false, err
+	}
+	sent, timeout, wasLate := time.Now(), p.replyTimeout(), slack.Get() > slowSlack
+	select {
+	case theirs := <-reply:
+		took := time.Since(sent)
+		slack.observe(took)
+		slack.slow.Store(wasLate && took > slowSlack)
+		differ, err := compare(theirs)
+		return differ, theirs.Ready, err
+	case <-time.After(timeout):
+		slack.slow.Store(wasLate)
+		return nil, false, fmt.Errorf("%w within %v", ErrNoReply, timeout)
+	case <-ctx.Done():
+		return nil, false, ctx.Err()
+	}
+}
+
+func (p *Peer) replyTimeout() time.Duration {
+	return ReplyTimeout + replyTrips*p.member.Link.RTT() + p.member.Slack.Get()
+}
+
+// Unresponsive reports whether a query for digests has timed out, and the member has not replied since.
+func (p *Peer) Unresponsive() bool {
+	since := p.unanswered.Load()
+	return since != 0 && time.Duration(p.scheduler.cfg.Boot()-since) > p.replyTimeout()
+}
+
+// HandleState handles the member's digests. They are a reply to CompareDigests, a query that wants our reply, or an
+// unsolicited part of memberlist's push/pull. HandleState may wait for the event loop and the network.
+func (p *Peer) HandleState(theirs wire.State) {
+	cfg, isQuery := &p.scheduler.cfg, theirs.Reply
+	if !isQuery && theirs.Nonce != 0 {
+		p.unanswered.Store(0)
+		if !p.replies.Deliver(theirs.Nonce, theirs) {
+			p.member.Slack.Raise()
+		}
+		return
+	}
+	if !isQuery && p.member.Link.Backlogged() { // This member is behind, and nobody waits for this comparison.
+		p.Request()
+		return
+	}
+	differ, reply, err := p.member.Digests.Compare(p.ctx, theirs)
+	if err != nil {
+		cfg.Log.Debug("digests not compared", "member", p.member.Node, "error", err)
+	}
+	if isQuery {
+		ours := reply()
+		ours.Nonce = theirs.Nonce
+		_ = p.member.Link.SendStream(p.member.Digests.Encode(ours)) // The member repeats an unanswered query.
+		if errors.Is(err, ErrLayoutPending) {
+			p.Probe() // The member's reply will describe the layout.
+		}
+		if err == nil && len(differ) == 0 && p.member.Evidence.Stale() {
+			cfg.Launch(func() { _ = p.member.Evidence.Poll() }) // The periodic poll retries after a failure.
+		}
+	} else if len(differ) > 0 || err == nil && !cfg.Host.Ready() {
+		p.Request()
+	}
+	if err == nil && p.member.Maps.CanFill(theirs) {
+		p.Request()
+	}
+}

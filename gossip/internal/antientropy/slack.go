@@ -1,0 +1,37 @@
+package antientropy
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// MaxSlack caps the slack, and thus how long an overloaded member that has died still counts as suspect.
+	MaxSlack = 2 * time.Minute
+	// A member becomes slow if it already has more than slowSlack, and is late again. The slack alone would mislead,
+	// because a single stall raises it once for each pending query.
+	slowSlack = 2 * ReplyTimeout
+)
+
+// Slack is the extra time that one member gets in timeouts. With fixed timeouts, no exchange with an overloaded
+// host would ever finish. Only replies change the slack, so a member that crashes or hangs gains none.
+//
+// The zero value is no slack. Slack is safe for concurrent use, but one of two simultaneous updates may be lost.
+type Slack struct {
+	ns   atomic.Int64
+	slow atomic.Bool
+}
+
+// Get returns the current slack.
+func (s *Slack) Get() time.Duration { return time.Duration(s.ns.Load()) }
+
+// Slow reports whether the member is persistently late, so that its exchanges use the worker for slow members.
+func (s *Slack) Slow() bool { return s.slow.Load() }
+
+// Raise records that the member replied or returned after this member had stopped waiting.
+func (s *Slack) Raise() { s.set(2*s.Get() + ReplyTimeout) }
+
+// observe adapts the slack to the duration of a reply. The slack falls by at most half, because load fluctuates.
+func (s *Slack) observe(took time.Duration) { s.set(max(2*took, s.Get()/2)) }
+
+func (s *Slack) set(d time.Duration) { s.ns.Store(int64(min(d, MaxSlack))) }

@@ -1,0 +1,71 @@
+package gossip
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+// peerLink sends frames to one run of another member. It is the Link of each package in internal. Safe for concurrent use.
+type peerLink struct {
+	*env
+	net *endpoint
+
+	wire.Meta
+	name string // name identifies the run in memberlist.
+	addr string
+	node *memberlist.Node
+
+	rtt       atomic.Int64  // rtt is in nanoseconds, and 0 before the first probe.
+	announced atomic.Uint64 // announced has the wire.Capabilities that the member has announced.
+}
+
+// Capabilities returns what the member is known to understand. The set grows with the first exchange of digests,
+// in which the member announces it. Safe for concurrent use.
+func (p *peerLink) Capabilities() wire.Capabilities {
+	return wire.ImpliedCapabilities(p.Protocol, p.name) | wire.Capabilities(p.announced.Load())
+}
+
+// SendPacket does not block. The frame may get lost without an error.
+func (p *peerLink) SendPacket(frame []byte) error {
+	if _, err := p.net.writePacket(swim.PacketWith(frame, p.cfg.Cluster, p.net.keys), memberlist.Address{Addr: p.addr, Name: p.name}); err != nil {
+		p.counters.sendErrors.Add(1)
+		return err
+	}
+	p.counters.packetFramesOut.Add(1)
+	p.counters.packetBytesOut.Add(uint64(len(frame)))
+	return nil
+}
+
+// PacketCapacity returns how many bytes of a frame fit one packet to the member.
+func (p *peerLink) PacketCapacity() int {
+	packet := 1400
+	if p.net.transport != nil {
+		if segment := p.net.transport.Path(p.addr).Segment; segment > 0 {
+			packet = min(packet, segment) // the way loses larger ones
+		}
+	}
+	return min(1300, packet-swim.PacketOverhead(p.cfg.Cluster))
+}
+
+// SendStream blocks until the network has taken the frame: up to 10 s for the connection
+// and 10 s for each write.
+func (p *peerLink) SendStream(frame []byte) error {
+	err := p.net.me().list.SendReliable(p.node, frame)
+	if err != nil {
+		p.counters.sendErrors.Add(1)
+		return err
+	}
+	p.counters.streamFramesOut.Add(1)
+	p.counters.streamBytesOut.Add(uint64(len(frame)))
+	return nil
+}
+
+// LocalName returns the name that this member puts into its frames as their sender.
+func (p *peerLink) LocalName() string { return p.net.me().name }
+
+// RTT returns the round-trip time of the last probe, or 0.
+func (p *peerLink) RTT() time.Duration { return time.Duration(p.rtt.Load()) }
