@@ -43,7 +43,7 @@ func (n *Census) parts(r *member) map[string]Part {
 	if r.self {
 		return n.own.parts
 	}
-	return r.parts
+	return r.report.parts
 }
 
 func (h holders) with(part Part) holders {
@@ -137,14 +137,14 @@ const (
 // those that the member lacks: its host has no kernel map, or one of another layout.
 func (n *Census) configure(r *member) map[string]bool {
 	names := make(map[string]bool)
-	lacking := r.lacking
+	lacking := r.report.lacking
 	if r.self {
 		lacking = n.own.lacking
 		for _, m := range n.own.all() {
 			names[m.Name] = true
 		}
 	}
-	for name, theirs := range r.maps {
+	for name, theirs := range r.report.maps {
 		ours := n.own.find(name)
 		names[name] = ours == nil || !ours.differs(theirs.Map)
 	}

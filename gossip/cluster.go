@@ -291,7 +291,7 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 	}
 	now := c.cfg.Now()
 	r := &member{Meta: meta, cluster: meta.Cluster, name: node.Name, addr: node.Address(), self: node.Name == run.name,
-		state: StateAlive, since: now, maps: make(map[string]wire.MapState), equal: make(map[string]proof)}
+		state: StateAlive, since: now, report: memberReport{maps: make(map[string]wire.MapState)}, evidence: evidence{equal: make(map[string]proof)}}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if run.name != c.members.self || slices.Contains(c.members.former, r.name) {
@@ -310,7 +310,8 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 		if r.slack = old.slack; r.slack != nil { // the same process: it was given up too soon
 			r.slack.Raise()
 		}
-		r.reported, r.order, r.maps, r.foreign, r.lacking, r.parts = old.reported, old.order, old.maps, old.foreign, old.lacking, old.parts
+		r.report = old.report
+		r.report.room, r.report.receipts = nil, nil // The next report brings these again.
 	}
 	for _, o := range c.members.byName {
 		r.inheritListing(o)
@@ -339,7 +340,7 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 	}
 	r.slack = cmp.Or(r.slack, new(antientropy.Slack))
 	p := c.dispatcher.newPeer(meta, *node, r.slack)
-	r.peer, r.uncompared = p, true
+	r.peer, r.evidence.uncompared = p, true
 	c.mu.logLater(c.log.Info, "member joined", "member", meta.Node, "addr", p.addr, "boot_id", meta.BootID, "version", meta.Version)
 	c.roster.reviewGoneLocked()
 	c.readiness.reviewLocked()

@@ -20,7 +20,9 @@ func (c *Cluster) Unheld(ctx context.Context, mapName string, entries []crdt.Ent
 		return nil, rumor.ErrMapDropped
 	}
 	c.mu.Lock()
-	earlier := c.members.peersWhere(func(r *member) bool { return !r.capabilities().Has(wire.CapDrops) && (!r.reported || r.shares(m)) })
+	earlier := c.members.peersWhere(func(r *member) bool {
+		return !r.capabilities().Has(wire.CapDrops) && (!r.report.received || r.shares(m))
+	})
 	c.mu.Unlock()
 	var buckets [crdt.Buckets][]crdt.Entry
 	for _, e := range entries {
@@ -84,10 +86,10 @@ func (pr *proofs) noteRooms(p *peer, asked int64) {
 	defer pr.mu.Unlock()
 	if r := pr.members.of(p); r != nil {
 		missing := make(map[string]Missing)
-		for name, room := range r.room {
+		for name, room := range r.report.room {
 			missing[name] = Missing{Waiting: room.Waiting}
 		}
-		r.missing, r.told = missing, asked
+		r.evidence.missing, r.evidence.polled = missing, asked
 	}
 }
 
@@ -111,7 +113,7 @@ func (re *reports) markRefused(p *peer, ours []wire.MapState) {
 	defer re.mu.Unlock()
 	if r := re.members.of(p); r != nil {
 		for i := range ours {
-			theirs, has := r.maps[ours[i].Name]
+			theirs, has := r.report.maps[ours[i].Name]
 			ours[i].Refused = has && !theirs.SameShape(ours[i].Map)
 		}
 	}
@@ -122,7 +124,7 @@ func (re *reports) typeOf(p *peer, mapName string) string {
 	re.mu.Lock()
 	defer re.mu.Unlock()
 	if r := re.members.of(p); r != nil {
-		return r.maps[mapName].Type
+		return r.report.maps[mapName].Type
 	}
 	return ""
 }

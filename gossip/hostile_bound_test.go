@@ -119,7 +119,7 @@ func TestToldMapsAreBounded(t *testing.T) {
 		for n := range members {
 			m := invented(n)
 			p := a.dispatcher.newPeer(m, memberlist.Node{Name: m.Name(), Addr: net.IPv4(10, 0, 0, 1)}, new(antientropy.Slack))
-			a.members.byName[m.Name()] = &member{Meta: m, name: m.Name(), state: StateAlive, peer: p, maps: map[string]wire.MapState{}}
+			a.members.byName[m.Name()] = &member{Meta: m, name: m.Name(), state: StateAlive, peer: p}
 		}
 		a.Cluster.mu.Unlock()
 		peers, dice := a.roster.peers(), rand.New(rand.NewPCG(testseed.Base(), 0))
@@ -136,7 +136,7 @@ func TestToldMapsAreBounded(t *testing.T) {
 		a.Cluster.mu.Lock()
 		for _, p := range peers {
 			r := a.members.byName[p.name]
-			kept += len(r.maps)
+			kept += len(r.report.maps)
 			if !r.shares(a.maps.find("flows")) {
 				t.Errorf("the map that %s has in common is not kept", p.Node)
 			}

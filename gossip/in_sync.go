@@ -51,6 +51,15 @@ type proofs struct {
 	roster    *roster
 }
 
+// evidence is what shows whether one member is in sync. The guard protects it.
+type evidence struct {
+	uncompared bool               // No digests were compared since the member arrived.
+	compared   time.Time          // compared is the time of the latest comparison of digests.
+	equal      map[string]proof   // equal says, by map name, when the entries were last known to be equal.
+	missing    map[string]Missing // missing counts, by map name, the entries that the member's kernel map does not hold.
+	polled     int64              // polled is the Config.Boot time at which missing was queried, or 0.
+}
+
 // proof is the evidence about one map of one member. Times are Config.Boot.
 type proof struct {
 	at      int64 // its entries were equal to ours at some moment after this time; 0: never
@@ -58,28 +67,18 @@ type proof struct {
 }
 
 // prove notes that the member's entries of a map were equal to ours at some moment after since.
-func (r *member) prove(mapName string, since int64) {
-	if p := r.equal[mapName]; since >= p.doubted {
-		r.equal[mapName] = proof{at: max(p.at, since), doubted: p.doubted}
+func (e *evidence) prove(mapName string, since int64) {
+	if p := e.equal[mapName]; since >= p.doubted {
+		e.equal[mapName] = proof{at: max(p.at, since), doubted: p.doubted}
 	}
-}
-
-// unproven returns for how long nothing has proved that the member's entries of the map are equal to
-// ours. now is Config.Boot.
-func (r *member) unproven(ours *localMap, now int64) time.Duration {
-	at := r.equal[ours.Name].at
-	if at == 0 || ours.awaitsOutline(r.maps[ours.Name].Map) {
-		return math.MaxInt64
-	}
-	return time.Duration(now - at)
 }
 
 // silent returns for how long the member has not said what its kernel maps hold. now is Config.Boot.
-func (r *member) silent(now int64) time.Duration {
-	if r.told == 0 {
+func (e *evidence) silent(now int64) time.Duration {
+	if e.polled == 0 {
 		return math.MaxInt64
 	}
-	return time.Duration(now - r.told)
+	return time.Duration(now - e.polled)
 }
 
 // proved notes that the member's entries of a map were equal to ours at some moment after
@@ -88,7 +87,7 @@ func (pr *proofs) proved(p *peer, mapName string, since int64) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
 	if r, m := pr.members.of(p), pr.maps.find(mapName); r != nil && m != nil && r.shares(m) {
-		r.prove(mapName, since)
+		r.evidence.prove(mapName, since)
 	}
 }
 
@@ -97,8 +96,8 @@ func (pr *proofs) proved(p *peer, mapName string, since int64) {
 func (pr *proofs) doubtEnded(p *peer, mapName string) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
-	if r := pr.members.of(p); r != nil && r.missing[mapName].Waiting > 0 {
-		r.equal[mapName] = proof{doubted: pr.cfg.Boot()}
+	if r := pr.members.of(p); r != nil && r.evidence.missing[mapName].Waiting > 0 {
+		r.evidence.equal[mapName] = proof{doubted: pr.cfg.Boot()}
 	}
 }
 
@@ -110,8 +109,8 @@ func (pr *proofs) provedAll(p *peer, complete map[*localMap]int64) {
 	defer pr.mu.Unlock()
 	r := pr.members.of(p)
 	for m, began := range complete {
-		if r != nil && r.shares(m) && pr.maps.find(m.Name) == m && r.missing[m.Name].Waiting+m.missing.Waiting == 0 {
-			r.prove(m.Name, began)
+		if r != nil && r.shares(m) && pr.maps.find(m.Name) == m && r.evidence.missing[m.Name].Waiting+m.missing.Waiting == 0 {
+			r.evidence.prove(m.Name, began)
 		}
 	}
 }
@@ -125,7 +124,7 @@ func (pr *proofs) isOverdue(p *peer) bool {
 		return false
 	}
 	patience, now := pr.members.proofAge()/asksPerProof, pr.cfg.Boot()
-	return r.silent(now) > patience || slices.ContainsFunc(pr.maps.all(), func(m *localMap) bool {
+	return r.evidence.silent(now) > patience || slices.ContainsFunc(pr.maps.all(), func(m *localMap) bool {
 		return r.shares(m) && r.unproven(m, now) > patience
 	})
 }
@@ -136,11 +135,11 @@ func (pr *proofs) noteRoster(p *peer, theirs wire.Roster, missing map[string]Mis
 	defer pr.mu.Unlock()
 	disputed := pr.roster.learnGoneLocked(theirs.Gone)
 	if r := pr.members.of(p); r != nil {
-		r.parts, r.disputed = p.parts(theirs), disputed
+		r.report.parts, r.disputed = p.parts(theirs), disputed
 		if theirs.Clock != 0 {
 			r.answerClock = theirs.Clock - asked
 		}
-		r.missing, r.told, r.lacking, r.compared = missing, asked, theirs.Holdings.Lacking, pr.cfg.Now()
+		r.evidence.missing, r.evidence.polled, r.report.lacking, r.evidence.compared = missing, asked, theirs.Holdings.Lacking, pr.cfg.Now()
 	}
 	pr.readiness.fillAloneLocked()
 }
@@ -170,7 +169,7 @@ func (c *Cluster) SetMissing(mapName string, m Missing) {
 		if local.missing.Waiting > 0 && m.Waiting <= 0 {
 			for _, r := range c.members.byName {
 				if r.shares(local) {
-					r.equal[mapName] = proof{doubted: c.cfg.Boot()}
+					r.evidence.equal[mapName] = proof{doubted: c.cfg.Boot()}
 				}
 			}
 		}
@@ -187,7 +186,7 @@ func (pr *proofs) censusLocked() Census {
 		Owners: make(map[string][]string), configured: make(map[*member]map[string]bool), holders: make(map[string]holders),
 		without: make(map[*member][]string), misnamed: make(map[string]bool)}
 	for _, r := range pr.members.byName {
-		if !r.self && (r.peer == nil || !r.reported) {
+		if !r.self && (r.peer == nil || !r.report.received) {
 			continue
 		}
 		n.Members++
@@ -266,20 +265,20 @@ func (pr *proofs) judgeLocked(r *member, m *Member, census Census, proofAge time
 	now := pr.cfg.Boot()
 	m.Missing = make(map[string]Missing)
 	for _, ours := range pr.maps.all() {
-		missing := r.missing[ours.Name]
+		missing := r.evidence.missing[ours.Name]
 		if r.self {
 			missing = ours.missing
 		}
 		if missing != (Missing{}) {
 			m.Missing[ours.Name] = missing
 		}
-		needsProof := !r.compared.IsZero() || ours.awaitsOutline(r.maps[ours.Name].Map)
+		needsProof := !r.evidence.compared.IsZero() || ours.awaitsOutline(r.report.maps[ours.Name].Map)
 		if !r.self && needsProof && r.shares(ours) && r.unproven(ours, now) > proofAge {
 			m.Differ = append(m.Differ, ours.Name)
 		}
 	}
 	slices.Sort(m.Differ)
-	m.InSync = r.state == StateAlive && (r.self || r.reported && r.silent(now) <= proofAge) &&
+	m.InSync = r.state == StateAlive && (r.self || r.report.received && r.evidence.silent(now) <= proofAge) &&
 		len(m.Alone)+len(m.Lacks)+len(m.Missing)+len(m.Differ)+len(m.Unbacked) == 0
 }
 
@@ -296,7 +295,7 @@ func (pr *proofs) verdicts() []Member {
 		}
 		m := Member{
 			Node: r.Node, Name: r.name, Addr: r.addr, State: r.state, Self: r.self, BootID: r.BootID, Version: r.Version, Zone: r.Zone,
-			LastSync: r.compared, RTT: r.rtt, Room: r.room, Absent: missed[r.Node] == r, OtherLayouts: r.otherLayouts(pr.maps.all()),
+			LastSync: r.evidence.compared, RTT: r.rtt, Room: r.report.room, Absent: missed[r.Node] == r, OtherLayouts: r.otherLayouts(pr.maps.all()),
 		}
 		pr.judgeLocked(r, &m, census, proofAge)
 		for _, part := range census.parts(r) {

@@ -58,7 +58,7 @@ func TestLackingOfNew(t *testing.T) {
 	cfg.Boot = func() int64 { return 0 }
 	k := newCluster(cfg, nil)
 	k.members.byName = map[string]*member{
-		"a": {state: StateAlive, peer: new(peer), reported: true, maps: map[string]wire.MapState{"flows": {Map: flows}}},
+		"a": {state: StateAlive, peer: new(peer), report: memberReport{received: true, maps: map[string]wire.MapState{"flows": {Map: flows}}}},
 		"b": {state: StateAlive, peer: new(peer)},
 	}
 	var m Member

@@ -40,7 +40,7 @@ func (c *Cluster) Replaceable(mapName string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := c.maps.find(mapName)
-	return m != nil && len(c.members.peersWhere(func(r *member) bool { return r.told >= m.shortSince && r.replaces(m) })) > 0
+	return m != nil && len(c.members.peersWhere(func(r *member) bool { return r.evidence.polled >= m.shortSince && r.replaces(m) })) > 0
 }
 
 // pollReplacementsLocked queries the members on which Replaceable relies, because load balancers

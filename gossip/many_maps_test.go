@@ -81,7 +81,7 @@ func TestProofOfDroppedMap(t *testing.T) {
 		a.proofs.provedAll(p, map[*localMap]int64{old: began})
 		a.Cluster.mu.Lock()
 		defer a.Cluster.mu.Unlock()
-		if at := a.members.of(p).equal["flows"].at; at != 0 && at <= began {
+		if at := a.members.of(p).evidence.equal["flows"].at; at != 0 && at <= began {
 			t.Error("the new map counts as equal")
 		}
 	})

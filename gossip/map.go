@@ -167,7 +167,7 @@ func (c *Cluster) Add(m Map) error {
 		p.control.raise(c.maps.inboxLimit())
 	}
 	for _, r := range c.members.byName {
-		delete(r.equal, m.Name) // that was another map of this name
+		delete(r.evidence.equal, m.Name) // that was another map of this name
 	}
 	c.readiness.reviewLocked()
 	c.members.announceMaps()

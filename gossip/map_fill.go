@@ -145,7 +145,7 @@ func (rd *readiness) elderLocked(m *localMap) *peer {
 
 // mayBeElderLocked reports whether a member has an older store than any whose entries are here, and it is unknown of which map.
 func (rd *readiness) mayBeElderLocked(r *member) bool {
-	return r.uncompared && r.Origin() < rd.maps.origin
+	return r.evidence.uncompared && r.Origin() < rd.maps.origin
 }
 
 // noteElder notes whether the member is one of m.elders. The origins are crdt.Report.Origin. A store
@@ -176,7 +176,7 @@ func (rd *readiness) waitsForLocked(m *localMap) string {
 			source = firstNode(source, r.Node)
 		case m.refills && r.peer.sync.Unresponsive():
 		case r.shares(m):
-			if shared = true; !m.exchanged[r.name] || r.told == 0 { // its roster may name a dead source
+			if shared = true; !m.exchanged[r.name] || r.evidence.polled == 0 { // its roster may name a dead source
 				unexchanged = firstNode(unexchanged, r.Node)
 			}
 		case r.peer.knows < m.added:
@@ -198,7 +198,7 @@ func (rd *readiness) waitsForLocked(m *localMap) string {
 		}
 		// Of a member that this run never met, only the age of its stores is known. That tells nothing to a member that
 		// was filled before: the other one may just have started before its maps were loaded, or before they got this layout.
-		wasSource := r.filled(m) || !r.reported && !rd.maps.filledBefore && r.Origin() < rd.maps.origin
+		wasSource := r.filled(m) || !r.report.received && !rd.maps.filledBefore && r.Origin() < rd.maps.origin
 		if rd.members.awaits(r) && now.Sub(r.since) <= keepGone && (wasSource || !shared && r.shares(m)) {
 			dead = firstNode(dead, node)
 		}

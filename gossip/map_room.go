@@ -36,7 +36,7 @@ func (c *Cluster) Capacities(mapName string) (all Capacities) {
 	defer c.mu.Unlock()
 	latest := c.members.latestGone()
 	for _, r := range c.members.byName {
-		if r.Node == c.cfg.Node || r.reported && !r.shares(m) {
+		if r.Node == c.cfg.Node || r.report.received && !r.shares(m) {
 			continue
 		}
 		some := &all.Living
@@ -50,8 +50,8 @@ func (c *Cluster) Capacities(mapName string) (all Capacities) {
 		}
 		all.Nodes = append(all.Nodes, r.Node)
 		some.Members++
-		some.Largest = max(some.Largest, r.room[mapName].MaxEntries)
-		some.Unknown = some.Unknown || r.room[mapName].MaxEntries == 0
+		some.Largest = max(some.Largest, r.report.room[mapName].MaxEntries)
+		some.Unknown = some.Unknown || r.report.room[mapName].MaxEntries == 0
 		some.Earlier = some.Earlier || !r.capabilities().Has(wire.CapDrops)
 	}
 	slices.Sort(all.Nodes)

@@ -71,7 +71,7 @@ func (c *Cluster) Layouts(mapName string) (layouts []Layout) {
 	}
 	add(c.cfg.Node, ours.Map)
 	for _, r := range c.members.byName {
-		if theirs, ok := r.maps[mapName]; ok && r.peer != nil {
+		if theirs, ok := r.report.maps[mapName]; ok && r.peer != nil {
 			add(r.Node, theirs.Map)
 		}
 	}
@@ -108,7 +108,7 @@ func (c *Cluster) Taking(mapName string) (alive map[string]int64, left map[strin
 		case r.self || r.Node == c.cfg.Node:
 		case r.peer != nil && r.shares(m):
 			alive[r.Node] = max(alive[r.Node], r.heard)
-		case r.peer != nil && r.reported && !slices.Contains(r.lacking, m.Name):
+		case r.peer != nil && r.report.received && !slices.Contains(r.report.lacking, m.Name):
 			left[r.Node] = now
 		case r.state == StateLeft && gone[r.Node] != nil && left[r.Node].Before(r.since):
 			left[r.Node] = r.since

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -80,22 +81,8 @@ type member struct {
 
 	cluster wire.Cluster // as it told last; Meta has it as it was at first
 
-	// What it reported about its maps.
-	reported bool
-	order    uint64                   // of its last report
-	maps     map[string]wire.MapState // as it reported them last, without their Progress
-	room     map[string]Room          // what it reported of the room in its maps; a new one with each report
-	receipts map[string]int64         // by map name: up to when it has this member's entries, see report.go
-	foreign  int                      // of maps: this member had none of the name then
-	lacking  []string                 // maps that its host has no kernel map of
-	parts    map[string]Part          // by map name, as it said last; nil: it is of a version that does not say
-
-	uncompared bool // no digests were compared since it arrived
-
-	compared time.Time          // when its digests were last compared with ours
-	equal    map[string]proof   // by map name
-	missing  map[string]Missing // by map name, as it said last; a new one with each answer
-	told     int64              // Config.Boot when it was asked for that; 0: never
+	report   memberReport
+	evidence evidence
 
 	rtt       time.Duration // 0: the clocks are not known
 	clock     int64         // its wall clock minus our boot clock
@@ -181,24 +168,26 @@ func (r *member) capabilities() wire.Capabilities {
 // takes reports whether entries of the map mean something to the member: true if it has
 // not reported its maps yet.
 func (r *member) takes(ours *localMap) bool {
-	theirs, ok := r.maps[ours.Name]
+	theirs, ok := r.report.maps[ours.Name]
 	if !ok {
-		return !r.reported
+		return !r.report.received
 	}
 	return !ours.differs(theirs.Map)
 }
 
 // shares reports whether this member and the other one exchange the map, as far as the
 // other one reported.
-func (r *member) shares(ours *localMap) bool { return r.reported && r.takes(ours) }
+func (r *member) shares(ours *localMap) bool { return r.report.received && r.takes(ours) }
 
 // filled reports whether the member shares the map and has it filled.
-func (r *member) filled(ours *localMap) bool { return r.shares(ours) && r.maps[ours.Name].Filled }
+func (r *member) filled(ours *localMap) bool {
+	return r.shares(ours) && r.report.maps[ours.Name].Filled
+}
 
 // otherLayouts returns Member.OtherLayouts.
 func (r *member) otherLayouts(all []*localMap) (layouts map[string]string) {
 	for _, ours := range all {
-		if theirs, has := r.maps[ours.Name]; has && ours.differs(theirs.Map) {
+		if theirs, has := r.report.maps[ours.Name]; has && ours.differs(theirs.Map) {
 			if layouts == nil {
 				layouts = make(map[string]string)
 			}
@@ -211,7 +200,7 @@ func (r *member) otherLayouts(all []*localMap) (layouts map[string]string) {
 // rooms returns what the member reported of the room in its maps.
 func (r *member) rooms() map[string]Room {
 	rooms := make(map[string]Room)
-	for name, m := range r.maps {
+	for name, m := range r.report.maps {
 		if m.Room != (Room{}) {
 			rooms[name] = m.Room
 		}
@@ -253,15 +242,15 @@ func (r *member) asGone() Gone {
 
 // replaces reports whether the member, by its last answers, serves this map and holds all entries of all its maps.
 func (r *member) replaces(ours *localMap) bool {
-	if part := r.parts[ours.Name]; r.state != StateAlive || !r.filled(ours) || part.Role == wire.RoleStandby || part.Deaf || part.Stale {
+	if part := r.report.parts[ours.Name]; r.state != StateAlive || !r.filled(ours) || part.Role == wire.RoleStandby || part.Deaf || part.Stale {
 		return false
 	}
-	for name, m := range r.maps {
-		if missing := r.missing[name]; !m.Filled || missing.Waiting+missing.Evicted > 0 || r.parts[name].Faulty {
+	for name, m := range r.report.maps {
+		if missing := r.evidence.missing[name]; !m.Filled || missing.Waiting+missing.Evicted > 0 || r.report.parts[name].Faulty {
 			return false
 		}
 	}
-	return len(r.lacking) == 0
+	return len(r.report.lacking) == 0
 }
 
 // ActiveFor returns the node IDs of the other living members that last said that they are active for one of the maps, sorted.
@@ -269,10 +258,20 @@ func (c *Cluster) ActiveFor(maps []string) (nodes []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, r := range c.members.byName {
-		if !r.self && !r.gone() && slices.ContainsFunc(maps, func(name string) bool { return r.parts[name].Role == wire.RoleActive }) {
+		if !r.self && !r.gone() && slices.ContainsFunc(maps, func(name string) bool { return r.report.parts[name].Role == wire.RoleActive }) {
 			nodes = append(nodes, r.Node)
 		}
 	}
 	slices.Sort(nodes)
 	return nodes
+}
+
+// unproven returns for how long nothing has proved that the member's entries of the map are equal to
+// ours. now is Config.Boot.
+func (r *member) unproven(ours *localMap, now int64) time.Duration {
+	at := r.evidence.equal[ours.Name].at
+	if at == 0 || ours.awaitsOutline(r.report.maps[ours.Name].Map) {
+		return math.MaxInt64
+	}
+	return time.Duration(now - at)
 }

@@ -48,7 +48,7 @@ func (m *members) missed() map[string]*member {
 func (m *members) lastPartner(gone map[string]*member) (last *member) {
 	for _, r := range m.byName {
 		switch {
-		case r.peer != nil && r.reported:
+		case r.peer != nil && r.report.received:
 			return nil
 		case gone[r.Node] != r || r.Node == m.cfg.Node || r.forGood && r.state == StateLeft:
 		case last == nil || cmp.Or(r.since.Compare(last.since), cmp.Compare(r.Node, last.Node)) > 0:

@@ -88,7 +88,7 @@ func (c *Cluster) Compare(ctx context.Context, mapName, node string) (x *Compari
 	c.mu.Lock()
 	var lost Missing
 	if r := c.members.of(p); r != nil {
-		lost = r.missing[mapName]
+		lost = r.evidence.missing[mapName]
 	}
 	c.mu.Unlock()
 	body, err := p.rpc.Call(ctx, wire.AskBuckets, wire.EncodeBucketsAsk(p.Capabilities(), m.Map))

@@ -9,6 +9,18 @@ import (
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
+// memberReport is what one member has last reported about its maps. The guard protects it.
+type memberReport struct {
+	received bool                     // At least one report has arrived.
+	order    uint64                   // order is the sequence number of the latest report.
+	maps     map[string]wire.MapState // maps has the reported maps by name, without their Progress.
+	room     map[string]Room          // room is replaced by each report, because Cluster.Members hands it out.
+	receipts map[string]int64         // receipts says, by map name, up to when the member has our entries.
+	foreign  int                      // foreign counts the reported maps that this member did not have.
+	lacking  []string                 // lacking names the maps for which the member's host has no kernel map.
+	parts    map[string]Part          // parts has the member's role by map name. It is nil for releases that report none.
+}
+
 // reports keeps what members report of their maps, and makes the reports of this member.
 type reports struct {
 	*env
@@ -51,17 +63,17 @@ func (re *reports) learn(p *peer, s wire.State) {
 	re.mu.Lock()
 	defer re.mu.Unlock()
 	r := re.members.of(p)
-	if r == nil || s.Order <= r.order {
+	if r == nil || s.Order <= r.report.order {
 		return // it is late: the member has reported again since
 	}
-	before := r.maps
-	r.reported, r.order, r.lacking = true, s.Order, s.Lacking
+	before := r.report.maps
+	r.report.received, r.report.order, r.report.lacking = true, s.Order, s.Lacking
 	re.keepMapsLocked(r, s.Maps)
-	r.noteReceipts(s.Maps, re.cfg.Node)
+	r.report.noteReceipts(s.Maps, re.cfg.Node)
 	for _, ours := range re.maps.all() {
-		theirs, has := r.maps[ours.Name]
+		theirs, has := r.report.maps[ours.Name]
 		if !r.shares(ours) {
-			delete(r.equal, ours.Name)
+			delete(r.evidence.equal, ours.Name)
 		}
 		if was, had := before[ours.Name]; has && !ours.SameShape(theirs.Map) && (!had || !was.SameShape(theirs.Map)) {
 			re.mu.logLater(re.log.Warn, otherLayoutWarning,
@@ -82,21 +94,21 @@ func (re *reports) keepMapsLocked(r *member, reported []wire.MapState) {
 	room := maxForeign
 	for _, o := range re.members.byName {
 		if o != r {
-			room -= o.foreign
+			room -= o.report.foreign
 		}
 	}
-	r.foreign, r.maps = 0, make(map[string]wire.MapState)
+	r.report.foreign, r.report.maps = 0, make(map[string]wire.MapState)
 	for _, m := range reported {
 		if re.maps.find(m.Name) == nil {
-			if r.foreign >= room {
+			if r.report.foreign >= room {
 				continue
 			}
-			r.foreign++
+			r.report.foreign++
 		}
 		m.Progress, m.Outline = crdt.Report{}, ""
-		r.maps[m.Name] = m
+		r.report.maps[m.Name] = m
 	}
-	r.room = r.rooms()
+	r.report.room = r.rooms()
 }
 
 // noteCompared notes the outcome of a comparison of digests with the member.
@@ -110,7 +122,7 @@ func (re *reports) noteCompared(p *peer, differ []string, ours, theirs []wire.Ma
 	}
 	re.maps.noteOrigins(ours, theirs)
 	if r := re.members.of(p); r != nil {
-		r.compared, r.uncompared = re.cfg.Now(), false
+		r.evidence.compared, r.evidence.uncompared = re.cfg.Now(), false
 	}
 }
 
@@ -120,7 +132,7 @@ func (re *reports) trimOutlines(p *peer, ours []wire.MapState) {
 	defer re.mu.Unlock()
 	var reported map[string]wire.MapState
 	if r := re.members.of(p); r != nil {
-		reported = r.maps
+		reported = r.report.maps
 	}
 	for i := range ours {
 		m, theirs := &ours[i], reported[ours[i].Name]
@@ -154,15 +166,15 @@ func (re *reports) learnOutlines(p *peer, s wire.State) []wire.MapState {
 	all, pushPull := slices.Clone(s.Maps), s.Capabilities == 0
 	for i := range all {
 		m := &all[i]
-		was, had := r.maps[m.Name]
+		was, had := r.report.maps[m.Name]
 		switch same := had && was.SameShape(m.Map) && was.Since == m.Since; {
 		case pushPull && same:
 			m.OutlineID = was.OutlineID
 		case pushPull:
 			m.OutlineID = unreportedOutline
-		case same && was.OutlineID == unreportedOutline && s.Order <= r.order: // A push/pull has overtaken this report.
+		case same && was.OutlineID == unreportedOutline && s.Order <= r.report.order: // A push/pull has overtaken this report.
 			was.OutlineID = m.OutlineID
-			r.maps[m.Name] = was
+			r.report.maps[m.Name] = was
 			re.maps.forgetRoutes()
 		}
 	}
@@ -174,7 +186,7 @@ func (re *reports) withOutlineID(p *peer, theirs Map) Map {
 	re.mu.Lock()
 	defer re.mu.Unlock()
 	if r := re.members.of(p); r != nil {
-		theirs.OutlineID = r.maps[theirs.Name].OutlineID
+		theirs.OutlineID = r.report.maps[theirs.Name].OutlineID
 	}
 	return theirs
 }
@@ -205,23 +217,12 @@ func (re *reports) routeOf(m *localMap) *rumor.Route {
 // A crdt.Progress has a mark of each member that ever took part in the map. Reports leave out the marks that
 // the receiver has (crdt.Report.Since), so that past members cost no traffic.
 
-// noteReceipts takes from a member's report up to when it has the entries of self, which is this member's node ID.
-func (r *member) noteReceipts(reported []wire.MapState, self string) {
-	receipts := make(map[string]int64, len(r.receipts))
-	for _, m := range reported {
-		if _, kept := r.maps[m.Name]; kept && m.Filled { // else its store may be a new one
-			receipts[m.Name] = max(r.receipts[m.Name], m.Progress.Has(self))
-		}
-	}
-	r.receipts = receipts
-}
-
 // abridge returns a report of this member without the marks that the member has.
 func (re *reports) abridge(p *peer, mapName string, report crdt.Report) crdt.Report {
 	re.mu.Lock()
 	defer re.mu.Unlock()
 	if r := re.members.of(p); r != nil {
-		return report.Since(r.receipts[mapName])
+		return report.Since(r.report.receipts[mapName])
 	}
 	return report
 }
@@ -234,8 +235,8 @@ func (re *reports) abridgeForAll(s wire.State, join bool) wire.State {
 	for i := range s.Maps {
 		m, has := &s.Maps[i], int64(math.MaxInt64)
 		for _, r := range re.members.byName {
-			if _, takes := r.maps[m.Name]; r.peer != nil && (takes || !r.reported) {
-				has = min(has, r.receipts[m.Name])
+			if _, takes := r.report.maps[m.Name]; r.peer != nil && (takes || !r.report.received) {
+				has = min(has, r.report.receipts[m.Name])
 			}
 		}
 		if has == math.MaxInt64 {
@@ -246,4 +247,15 @@ func (re *reports) abridgeForAll(s wire.State, join bool) wire.State {
 		}
 	}
 	return s
+}
+
+// noteReceipts takes from a member's report up to when it has the entries of self, which is this member's node ID.
+func (mr *memberReport) noteReceipts(reported []wire.MapState, self string) {
+	receipts := make(map[string]int64, len(mr.receipts))
+	for _, m := range reported {
+		if _, kept := mr.maps[m.Name]; kept && m.Filled { // else its store may be a new one
+			receipts[m.Name] = max(mr.receipts[m.Name], m.Progress.Has(self))
+		}
+	}
+	mr.receipts = receipts
 }
