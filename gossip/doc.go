@@ -8,10 +8,17 @@
 // stop. Rumors make this fast, and anti-entropy makes it certain. A slow member delays no
 // other one, and memory is bounded by entries, members and constants.
 //
-// Start reading at newCluster, which connects the parts. A file's name says what it is about: rumor_ sends
-// changes, receive.go takes what arrives, sync_ is anti-entropy, in_sync.go says who is in sync, member_ is
-// membership, map_ is what is known of each replicated map. Package wire has the messages, package transport
-// the port, and package internal/swim all that depends on memberlist's internals.
+// This package holds membership, and connects it to four protocols. Each protocol is a package with its own state
+// and documentation, and sees members only through snapshots, events and small interfaces:
+//
+//	internal/rumor         pushes changes at once; connected in map.go and report.go
+//	internal/antientropy   repairs differences; connected in sync.go and digest.go
+//	internal/rpc           carries queries and commands; connected in query.go
+//	internal/reachability  explains broken paths; connected in paths.go
+//
+// Start reading at newCluster, which connects the parts. receive.go takes what arrives, in_sync.go says who is in sync,
+// member files are membership, map files describe each replicated map, and compat files serve only earlier releases. Package
+// wire has the messages, package transport the port, and package internal/swim all that depends on memberlist's internals.
 //
 // # Parts
 //
@@ -39,7 +46,6 @@
 //
 //	resolver        resolves the seeds
 //	unifier         joins at one address, and makes two clusters one
-//	pathChecker     finds out why a member is not reached
 //	joiner          decides where to join, and when
 //	addressWatcher  follows the address of this host; a callback has Cluster begin a new run
 //	detector        finds members that are suspect, gone or duplicates
@@ -48,12 +54,14 @@
 //
 // These parts replicate. They have neither the guard nor members, and call the parts that decide:
 //
-//	peer            sends to one living member: rumors, what is in flight, and the open sessions
-//	queries         asks other members, and answers them; runs each command once (command.go)
-//	antiEntropy     compares digests, and runs sessions
+//	peer            holds each protocol's state for one living member
+//	queries         handles and sends the queries about maps, keys and members
+//	digester        builds and compares the reports of digests
+//	syncHost        presents the other parts to anti-entropy
 //	dispatcher      decodes the frames of a member, and passes each message on
 //
-// The receiver finds the member that sent a frame, and calls the dispatcher.
+// The receiver finds the member that sent a frame, and calls the dispatcher. The reader of packets merges a
+// single change itself, unless the replica is busy or a burst has begun.
 //
 // memberlist calls the parts through adapters, which come last. No part or adapter holds the Cluster:
 //
@@ -63,7 +71,7 @@
 //	logBridge       takes memberlist's log; a callback tells Cluster what only the log reports
 //
 // A method whose name ends in Locked needs the guard, and so do those of members, contacts and localMaps
-// unless they say otherwise. memberlist's lock is taken before the guard, and the locks of a peer after it.
+// unless they say otherwise. memberlist's lock is taken before the guard, and the locks of the protocols after it.
 //
 // # In sync
 //
