@@ -1,7 +1,7 @@
 # The image is one static program and nothing else: no shell, no libraries.
 #   docker build -f deploy/Dockerfile -t mapgossip .
 # The same source and the same Go version give the same program, byte for byte.
-# The version comes from .git, which must be in the context.
+# The revision comes from .git, which must be in the context.
 ARG GO_VERSION=1.26
 FROM golang:${GO_VERSION} AS build
 WORKDIR /src

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	_ "embed"
 	"encoding/json"
 	"fmt"
 	"runtime"
@@ -15,15 +16,18 @@ func versionCommand() command {
 
 // build identifies this program. The JSON names are a contract.
 type build struct {
-	Version  string `json:"version"`  // of the module; devel where it has none
+	Version  string `json:"version"`  // of the release, such as v1.2.3
 	Revision string `json:"revision"` // of the source; empty if unknown
 	Modified bool   `json:"modified"` // the source had uncommitted changes
 	Go       string `json:"go"`
 	Platform string `json:"platform"`
 }
 
-// maxVersionText is short enough to send the version to every member.
-const maxVersionText = 64
+// releaseNumber is the number of the release that this source is, or will become. It comes from a file, because
+// a build may have no tags, and because the packages take their version from the same file.
+//
+//go:embed VERSION
+var releaseNumber string
 
 func readBuild() build {
 	info, ok := debug.ReadBuildInfo()
@@ -34,7 +38,7 @@ func readBuild() build {
 }
 
 func buildOf(info *debug.BuildInfo) build {
-	b := build{Version: info.Main.Version, Go: info.GoVersion, Platform: runtime.GOOS + "/" + runtime.GOARCH}
+	b := build{Version: "v" + strings.TrimSpace(releaseNumber), Go: info.GoVersion, Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	for _, s := range info.Settings {
 		switch s.Key {
 		case "vcs.revision":
@@ -43,23 +47,15 @@ func buildOf(info *debug.BuildInfo) build {
 			b.Modified = s.Value == "true"
 		}
 	}
-	if b.Version == "" || b.Version == "(devel)" {
-		b.Version = "devel"
-	}
 	return b
 }
 
-// short returns the version that other members see: v1.2.3, or devel-0123456789ab+dirty.
-// It has at most 64 bytes.
+// short returns the version that other members see: v1.2.3, or v1.2.3+dirty.
 func (b build) short() string {
-	text := b.Version
-	if text == "devel" && b.Revision != "" {
-		text += "-" + b.Revision[:min(12, len(b.Revision))]
+	if b.Modified {
+		return b.Version + "+dirty"
 	}
-	if b.Modified && !strings.HasSuffix(text, "+dirty") {
-		text += "+dirty"
-	}
-	return text[:min(maxVersionText, len(text))]
+	return b.Version
 }
 
 func versionJSON(context.Context) ([]byte, error) {

@@ -2,6 +2,8 @@ package main
 
 import (
 	"encoding/json"
+	"os"
+	"regexp"
 	"runtime"
 	"runtime/debug"
 	"strings"
@@ -14,17 +16,15 @@ func TestBuildOf(t *testing.T) {
 	}
 	revision := debug.BuildSetting{Key: "vcs.revision", Value: "0123456789abcdef"}
 	dirty := debug.BuildSetting{Key: "vcs.modified", Value: "true"}
+	release := "v" + strings.TrimSpace(releaseNumber)
 	for _, test := range []struct {
 		info *debug.BuildInfo
 		want string
 	}{
-		{module(""), "devel"},
-		{module("(devel)"), "devel"},
-		{module("(devel)", revision), "devel-0123456789ab"},
-		{module("(devel)", revision, dirty), "devel-0123456789ab+dirty"},
-		{module("v1.2.3", revision), "v1.2.3"},
-		{module("v1.2.3+dirty", revision, dirty), "v1.2.3+dirty"},
-		{module(strings.Repeat("v", 99)), strings.Repeat("v", 64)},
+		{module(""), release},
+		{module("(devel)", revision), release},
+		{module("v0.0.0-20260101000000-0123456789ab", revision), release},
+		{module(release+"+dirty", revision, dirty), release + "+dirty"},
 	} {
 		if got := buildOf(test.info).short(); got != test.want {
 			t.Errorf("%+v: %s, want %s", test.info.Main, got, test.want)
@@ -32,10 +32,28 @@ func TestBuildOf(t *testing.T) {
 	}
 }
 
+// TestReleaseNumber: the files that cannot read VERSION repeat its number.
+func TestReleaseNumber(t *testing.T) {
+	for _, place := range []struct{ file, prefix string }{
+		{"CHANGELOG.md", "## "},
+		{"deploy/kubernetes/chart/Chart.yaml", "version: "},
+		{"deploy/kubernetes/chart/Chart.yaml", "appVersion: "},
+	} {
+		text, err := os.ReadFile("../../" + place.file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := regexp.MustCompile(`(?m)^` + place.prefix + `\d+\.\d+\.\d+$`).Find(text)
+		if want := place.prefix + strings.TrimSpace(releaseNumber); string(got) != want {
+			t.Errorf("%s has %q, want %q", place.file, got, want)
+		}
+	}
+}
+
 func TestVersion(t *testing.T) {
 	for _, word := range []string{"version", "--version"} {
 		r := invoke(t, nil, word)
-		if r.code != 0 || r.stderr != "" || !strings.HasPrefix(r.stdout, "mapgossip devel") || !strings.Contains(r.stdout, runtime.Version()) {
+		if r.code != 0 || r.stderr != "" || !strings.HasPrefix(r.stdout, "mapgossip v"+strings.TrimSpace(releaseNumber)) || !strings.Contains(r.stdout, runtime.Version()) {
 			t.Errorf("%s: %+v", word, r)
 		}
 	}

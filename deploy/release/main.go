@@ -2,8 +2,8 @@
 // their parts, and checksums. 'make release' runs it.
 //
 // The same commit and the same version of Go give the same bytes, on any
-// machine. Version and time come from the commit: the Go toolchain writes them
-// into the program, and everything else takes them from there.
+// machine. The version comes from the commit's file cmd/mapgossip/VERSION, and
+// all times are the commit's time.
 //
 // It is a module of its own, so that a program that embeds mapgossip does not
 // get the modules that make packages and images.
@@ -14,6 +14,7 @@ import (
 	"debug/buildinfo"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -46,7 +47,7 @@ func main() {
 type program struct {
 	arch    string // as Go names it
 	path    string
-	version string // 1.2.3, or what Go makes of a commit without a tag
+	version string // 1.2.3
 	time    time.Time
 	notices string // the licences of all that is linked into it
 }
@@ -132,7 +133,10 @@ func build(source, target, arch string) (program, error) {
 	if err != nil {
 		return program{}, err
 	}
-	p := program{arch: arch, version: strings.TrimPrefix(info.Main.Version, "v")}
+	p := program{arch: arch}
+	if p.version, err = version(source, info.Main.Version); err != nil {
+		return program{}, err
+	}
 	for _, setting := range info.Settings {
 		if setting.Key == "vcs.time" {
 			if p.time, err = time.Parse(time.RFC3339, setting.Value); err != nil {
@@ -148,6 +152,16 @@ func build(source, target, arch string) (program, error) {
 	}
 	p.path = filepath.Join(target, fmt.Sprintf("mapgossip_%s_linux_%s", p.version, arch))
 	return p, os.Rename(path, p.path)
+}
+
+// version returns the release number of a source tree. Releases before 0.5.0 have no file with their number, and
+// keep the module version that their program prints.
+func version(source, moduleVersion string) (string, error) {
+	text, err := os.ReadFile(filepath.Join(source, "cmd/mapgossip/VERSION"))
+	if errors.Is(err, fs.ErrNotExist) {
+		return strings.TrimPrefix(moduleVersion, "v"), nil
+	}
+	return strings.TrimSpace(string(text)), err
 }
 
 // writeParts lists the modules in the program, and the version of Go, for

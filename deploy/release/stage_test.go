@@ -11,6 +11,16 @@ import (
 	"time"
 )
 
+func TestVersionWithoutTags(t *testing.T) {
+	const untagged = "v0.0.0-20260101000000-0123456789ab"
+	if got, err := version("../..", untagged); err != nil || !regexp.MustCompile(`^\d+\.\d+\.\d+$`).MatchString(got) {
+		t.Errorf("this source has the version %q: %v", got, err)
+	}
+	if got, err := version(t.TempDir(), untagged); err != nil || "v"+got != untagged {
+		t.Errorf("an earlier release has the version %q: %v", got, err)
+	}
+}
+
 // TestPackageGuides: the package has what operators load into other programs, and each link of an
 // installed page leads to an installed file.
 func TestPackageGuides(t *testing.T) {
