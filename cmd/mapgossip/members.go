@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -26,6 +27,7 @@ func runMembers(ctx context.Context, c *call) error {
 	})
 }
 
+// writeMembers prints the table of members. Unless wide, it has fewer columns, and in a large cluster fewer rows.
 func writeMembers(w io.Writer, members []node.Member, now time.Time, wide bool, p palette) {
 	heading := []string{"NODE", "STATE", "ADDRESS", "IN SYNC", "LAST SYNC"}
 	if wide {
@@ -51,26 +53,66 @@ func writeMembers(w io.Writer, members []node.Member, now time.Time, wide bool, 
 		}
 		t = append(t, cells)
 	}
-	for _, m := range members {
-		if m.Self {
-			word := "-"
-			if !m.InSync {
-				word = syncWord(m, p)
-			}
-			add(m, m.Node+" (self)", p.state(m.State), m.Addr, word, "-", "-", "-", m.Version)
-			continue
+	groups := []memberGroup{{shown: members}}
+	if !wide && len(members) > finding.MaxUngrouped {
+		groups = groupMembers(members)
+	}
+	for _, g := range groups {
+		for _, m := range g.shown {
+			add(m, memberCells(m, now, p)...)
 		}
-		clock := "-"
-		if !m.LastSync.IsZero() {
-			clock = api.Signed(m.ClockOffsetMS)
+		if g.omitted > 0 {
+			m := g.shown[0]
+			add(m, fmt.Sprint(g.omitted, " more"), p.state(m.State), "-", syncWord(m, p), "-")
 		}
-		rtt := "-"
-		if m.RTTMS > 0 {
-			rtt = api.Rounded(api.Milliseconds(m.RTTMS))
-		}
-		add(m, m.Node, p.state(m.State), m.Addr, syncWord(m, p), ago(m.LastSync, now), clock, rtt, m.Version)
 	}
 	t.write(w, "")
+}
+
+// memberCells returns a member's row, from NODE to VERSION.
+func memberCells(m node.Member, now time.Time, p palette) []string {
+	if m.Self {
+		word := "-"
+		if !m.InSync {
+			word = syncWord(m, p)
+		}
+		return []string{m.Node + " (self)", p.state(m.State), m.Addr, word, "-", "-", "-", m.Version}
+	}
+	clock := "-"
+	if !m.LastSync.IsZero() {
+		clock = api.Signed(m.ClockOffsetMS)
+	}
+	rtt := "-"
+	if m.RTTMS > 0 {
+		rtt = api.Rounded(api.Milliseconds(m.RTTMS))
+	}
+	return []string{m.Node, p.state(m.State), m.Addr, syncWord(m, p), ago(m.LastSync, now), clock, rtt, m.Version}
+}
+
+// memberGroup has the members that get a row, and the number of similar members that share one further row.
+type memberGroup struct {
+	shown   []node.Member
+	omitted int
+}
+
+// groupMembers groups members by state, verdict and role. This member is a group of its own.
+func groupMembers(members []node.Member) (groups []memberGroup) {
+	const rowsPerGroup = 3
+	for _, m := range members {
+		i := slices.IndexFunc(groups, func(g memberGroup) bool {
+			o := g.shown[0]
+			return o.Self == m.Self && o.State == m.State && o.Role == m.Role && syncWord(o, false) == syncWord(m, false)
+		})
+		switch {
+		case i < 0:
+			groups = append(groups, memberGroup{shown: []node.Member{m}})
+		case len(groups[i].shown) < rowsPerGroup:
+			groups[i].shown = append(groups[i].shown, m)
+		default:
+			groups[i].omitted++
+		}
+	}
+	return groups
 }
 
 // syncWord says whether a member is in sync.

@@ -104,6 +104,12 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 			line("", "- "+text)
 		}
 	}
+	byCause := func(texts []string) []string {
+		if with.reasons {
+			return texts
+		}
+		return finding.GroupByCause(texts, s.Members)
+	}
 	verdict := syncVerdict(s.Status, now)
 	switch shortage := memberShortage(s.Members, with.leastMembers); {
 	case shortage != "" && s.InSync:
@@ -119,7 +125,7 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 	more(s.Splits)
 	_, unmatched := finding.OfStatus(s.Status, now).OfKind(finding.EmptyPattern).Verdict(finding.OutOfSync)
 	more(unmatched)
-	more(lagging(s.Members, now))
+	more(byCause(lagging(s.Members, now)))
 	line("ready", p.yesNo(s.Ready))
 	more(s.NotReady)
 	more(filling)
@@ -179,7 +185,7 @@ func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, wit
 
 	if len(s.Advice) > 0 {
 		fmt.Fprintf(w, "\n%s\n", p.head("what to do"))
-		for _, text := range grouped(s.Advice) {
+		for _, text := range grouped(byCause(s.Advice)) {
 			fmt.Fprintf(w, "  - %s\n", text)
 		}
 	}
