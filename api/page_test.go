@@ -14,6 +14,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api/fake"
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -80,7 +81,7 @@ func TestPage(t *testing.T) {
 // advises checks that the page gives the same advice as 'mapgossip status'.
 func advises(p *tab, a *agentFake) {
 	p.t.Helper()
-	got, want := p.text("#todo li"), finding.Advice(a.status, fake.Now())
+	got, want := p.text("#todo li"), finding.GroupByCause(finding.Advice(a.status, fake.Now()), a.status.Members)
 	if !slices.Equal(got, want) {
 		p.t.Errorf("what to do:\n%s\nthe command says:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
@@ -279,4 +280,55 @@ func TestPageOfStandby(t *testing.T) {
 	p.do(chromedp.SendKeys(chromedp.CSS("#key"), "0a000001\r"))
 	p.says("#story td:not(.bad)", "waits for a takeover")
 	p.says("#story td.bad", "not there")
+}
+
+// TestPageNotices: plain traffic and scans are no reasons for the verdict, and the cause of scans is the command's.
+func TestPageNotices(t *testing.T) {
+	const hooks = "capture by fexit and fentry: load the capture programs: "
+	a := sickFake()
+	a.status.Encrypted, a.status.Capture = false, "scan"
+	a.status.CaptureReason = hooks + "the kernel answered EPERM: this host's policy refuses trampolines (seccomp, an LSM); change the policy: " + mapwatch.ErrPermission.Error()
+	origin, _ := serveFake(t, a, "127.0.0.1:0")
+	p := openTab(t, chromium(t), screens()[0], origin)
+	p.says("#notices li", "not encrypted")
+	if got := p.text("#notices li"); !slices.Contains(got, "captures by scan: this host's policy refuses trampolines (details: 'mapgossip status --wide')") {
+		t.Errorf("notices: %q", got)
+	}
+	if got := strings.Join(p.text("#because li"), "\n"); strings.Contains(got, "encrypted") || strings.Contains(got, "captures") {
+		t.Errorf("notices are among the reasons:\n%s", got)
+	}
+	p.until(`document.querySelector('#zone').hidden && document.querySelector('#large').hidden`)
+	for _, reason := range []string{"", hooks + "bad address", hooks + "this kernel has no BTF: " + mapwatch.ErrUnsupported.Error(), hooks + mapwatch.ErrPermission.Error()} {
+		if got := eval[string](p, fmt.Sprintf(`import('/page/verdict.js').then(m => m.captureCause(%s))`, oneLine(reason))); got != finding.CaptureCause(reason) {
+			t.Errorf("%q: the page says %q, the command %q", reason, got, finding.CaptureCause(reason))
+		}
+	}
+}
+
+// TestPageOfLargeCluster: the page groups 150 members as the command does, and shows all of them on request.
+func TestPageOfLargeCluster(t *testing.T) {
+	a := &agentFake{status: fake.Large(150), views: []node.View{{Node: "lb-1", Self: true}}}
+	for _, m := range a.status.Members[1:] {
+		a.views[0].Members = append(a.views[0].Members, node.MemberView{Node: m.Node, State: m.State, InSync: m.InSync})
+	}
+	origin, _ := serveFake(t, a, "127.0.0.1:0")
+	p := openTab(t, chromium(t), screens()[0], origin+"/?every=60")
+	p.says("#because li", "lb-3 is dead, last exchange at 11:59:57 (likewise lb-6, lb-9 and 47 others)")
+	advises(p, a)
+	p.says("#members th", "47 more")
+	p.says("#members td", "west")
+	p.says("#matrix-note", "and 147 others")
+	rows := func(selector string, want int) {
+		t.Helper()
+		p.until(fmt.Sprintf(`document.querySelectorAll('%s').length === %d`, selector, want))
+	}
+	rows("#because li", 2)
+	rows("#members tbody tr", 13)
+	rows("#matrix tbody tr", 10)
+	p.fits()
+	p.shoot("large")
+	p.do(chromedp.Click(chromedp.CSS("#all")))
+	rows("#members tbody tr", 150)
+	rows("#matrix tbody tr", 150)
+	p.quiet(origin)
 }

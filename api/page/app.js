@@ -1,6 +1,7 @@
 // Asks the agent periodically, and shows its answers. ?every=SECONDS sets the
 // period (2). The other members are asked at most every 5 seconds.
 
+import {isLarge, memberGroups} from './groups.js';
 import {Live} from './live.js';
 import {showMatrix} from './matrix.js';
 import {lagBuckets} from './metrics.js';
@@ -8,7 +9,7 @@ import {Rates} from './rates.js';
 import {say, show as showStory} from './story.js';
 import {showMaps, showMembers} from './tables.js';
 import {byID, clock, list, rounded, write} from './text.js';
-import {verdict} from './verdict.js';
+import {notices, verdict} from './verdict.js';
 
 const every = Math.min(Math.max(Number(new URLSearchParams(location.search).get('every')) || 2, 0.2), 60) * 1000;
 const patience = 8000; // ms; an agent that is stuck says so within 10 s
@@ -18,6 +19,7 @@ let answered = 0;     // when the last status came, by the browser's clock
 let silentSince = 0;  // when the latest series of failures began
 let headline = '';    // of that status
 let standbys = () => []; // the members on which a map is on standby, by that status
+let members = [];
 let views = [];
 let viewsAt = -Infinity; // when they came
 let asking = false;      // for them
@@ -76,7 +78,7 @@ async function lookAround() {
   viewsAt = performance.now();
   asking = false;
   views = answer?.members ?? [];
-  showMatrix(views, chosen(), now());
+  showCluster();
 }
 
 function show(status) {
@@ -91,16 +93,28 @@ function show(status) {
   list(byID('because'), v.because);
   list(byID('todo'), v.todo);
   byID('todo-title').hidden = v.todo.length === 0;
+  const noted = notices(status);
+  list(byID('notice-list'), noted);
+  byID('notices').hidden = noted.length === 0;
   choices(status.maps.map(m => m.name));
   showMaps(status.maps, now());
-  showMembers(status.members, now());
+  members = status.members;
   write(byID('asked'), `at ${clock(now(), now())}`);
   showChosen();
 }
 
+// showCluster shows the same members in their table and in the matrix.
+function showCluster() {
+  const groups = memberGroups(members, byID('all').checked), omitted = new Set(members.map(m => m.node));
+  for (const m of groups.flatMap(group => group.shown)) omitted.delete(m.node);
+  byID('large').hidden = !isLarge(members);
+  showMembers(groups, members.some(m => m.zone), now());
+  showMatrix(views, chosen(), omitted, now());
+}
+
 function showChosen() {
   const map = chosen();
-  showMatrix(views, map, now());
+  showCluster();
   rates.show(map, Date.now());
   live.choose(map);
   byID('ask').disabled = !map;
@@ -145,6 +159,7 @@ byID('map').addEventListener('change', () => {
   say('');
   showChosen();
 });
+byID('all').addEventListener('change', showCluster);
 byID('story-form').addEventListener('submit', event => { event.preventDefault(); askStory(); });
 
 // keepLooking pauses while the page is hidden. It sends a request only after the

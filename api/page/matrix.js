@@ -2,11 +2,14 @@
 // that it is about. One map is compared by the digests that members answered. For
 // all maps the table has what each member found at its last exchange with the other.
 
+import {named} from './groups.js';
 import {byID, clock, count, fill, never, short} from './text.js';
 
-export function showMatrix(views, map, now) {
+// showMatrix gives no row or column to the members in the set omitted.
+export function showMatrix(views, map, omitted, now) {
   const left = new Set(views.find(v => v.self)?.members?.filter(m => m.state === 'left').map(m => m.node));
-  const nodes = [...new Set(views.flatMap(v => [v.node, ...(v.members ?? []).map(m => m.node)]))].filter(node => !left.has(node)).sort();
+  const all = [...new Set(views.flatMap(v => [v.node, ...(v.members ?? []).map(m => m.node)]))].filter(node => !left.has(node)).sort();
+  const nodes = all.filter(node => !omitted.has(node));
   const view = new Map(views.map(v => [v.node, v]));
   const digest = node => view.get(node)?.maps?.find(m => m.name === map)?.digest ?? '';
   const heads = [map ? 'Member, digest' : 'Member', ...nodes];
@@ -20,10 +23,11 @@ export function showMatrix(views, map, now) {
     })];
   });
   fill(byID('matrix').tBodies[0], rows);
-  const silent = nodes.filter(node => !view.has(node) || view.get(node).error);
+  const silent = all.filter(node => !view.has(node) || view.get(node).error);
   const asked = map ? `Digests of ${map} that the members answered a moment ago; while writes flow they may differ for a moment.`
     : 'A row is what that member found when it last exchanged with the others. Choose a map to compare digests now.';
-  byID('matrix-note').textContent = asked + (silent.length ? ` No answer from ${count(silent.length, 'member')}: ${silent.join(', ')}.` : '');
+  const part = nodes.length < all.length ? ` The table has ${nodes.length} of ${all.length} members.` : '';
+  byID('matrix-note').textContent = asked + part + (silent.length ? ` No answer from ${count(silent.length, 'member')}: ${named(silent, all)}.` : '');
 }
 
 // state returns how a view sees a member that is not alive, or undefined.

@@ -1,5 +1,6 @@
 // One key across members: who has which version of it.
 
+import {named} from './groups.js';
 import {ago, byID, clock, count, fill, rounded, write} from './text.js';
 
 // show prints the answers of all members. now is in ms. standbys are the members on which the map is on standby.
@@ -33,10 +34,10 @@ function sentences(answer, versions, without, silent, now) {
   else if (versions.length === 1 && versions[0].nodes.length === all) texts.push(`All ${count(all, 'member')} have the same: ${did(versions[0].entry)}.`);
   else versions.forEach((v, i) => {
     const behind = i > 0 && !v.entry.found ? Date.parse(versions[0].entry.time) - Date.parse(v.entry.time) : 0;
-    texts.push(`${i === 0 ? 'Newest' : `Older${behind > 0 ? ' by ' + rounded(behind) : ''}`}: ${did(v.entry)}. ${v.nodes.join(', ')} ${v.nodes.length === 1 ? 'has' : 'have'} it.`);
+    texts.push(`${i === 0 ? 'Newest' : `Older${behind > 0 ? ' by ' + rounded(behind) : ''}`}: ${did(v.entry)}. ${named(v.nodes, answer.members)} ${v.nodes.length === 1 ? 'has' : 'have'} it.`);
   });
-  if (versions.length > 0 && without.length > 0) texts.push(`${without.join(', ')} ${without.length === 1 ? 'has' : 'have'} nothing.`);
-  if (silent.length > 0) texts.push(`No answer from ${silent.join(', ')}.`);
+  if (versions.length > 0 && without.length > 0) texts.push(`${named(without, answer.members)} ${without.length === 1 ? 'has' : 'have'} nothing.`);
+  if (silent.length > 0) texts.push(`No answer from ${named(silent, answer.members)}.`);
   byID('story-verdict').replaceChildren(...texts.map(text => { const p = document.createElement('p'); p.textContent = text; return p; }));
 }
 

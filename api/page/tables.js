@@ -27,22 +27,35 @@ function notInKernel(m) {
 
 const states = {alive: 'good', suspect: 'worry', dead: 'bad'};
 
-export function showMembers(members, now) {
-  fill(byID('members').tBodies[0], members.map(m => {
-    const name = m.role ? `${m.node} (${m.role})` : m.node;
-    if (m.self) return [name, {text: m.state, tone: states[m.state]}, 'this one', '', '', '', m.addr, m.version];
-    const offset = Math.abs(m.clock_offset_ms) >= 500 ? 'number bad' : 'number';
-    return [
-      name,
-      {text: m.state, tone: states[m.state] ?? ''},
-      equality(m),
-      {text: ago(m.last_sync, now), title: never(m.last_sync) ? '' : m.last_sync},
-      {text: m.rtt_ms > 0 ? signed(m.clock_offset_ms) : '', tone: offset},
-      {text: m.rtt_ms > 0 ? rounded(m.rtt_ms) : '', tone: 'number'},
-      m.addr,
-      m.version,
-    ];
-  }));
+// showMembers shows the result of memberGroups. With zoned, the table has a column for zones.
+export function showMembers(groups, zoned, now) {
+  byID('zone').hidden = !zoned;
+  const rows = groups.flatMap(({shown, omitted}) => [...shown.map(m => memberRow(m, now)), ...omitted ? [omittedRow(shown[0], omitted)] : []]);
+  fill(byID('members').tBodies[0], zoned ? rows : rows.map(cells => cells.slice(0, -1)));
+}
+
+const withRole = (name, m) => m.role ? `${name} (${m.role})` : name;
+const state = m => ({text: m.state, tone: states[m.state] ?? ''});
+
+function memberRow(m, now) {
+  if (m.self) return [withRole(m.node, m), state(m), 'this one', '', '', '', m.addr, m.version, m.zone];
+  const offset = Math.abs(m.clock_offset_ms) >= 500 ? 'number bad' : 'number';
+  return [
+    withRole(m.node, m),
+    state(m),
+    equality(m),
+    {text: ago(m.last_sync, now), title: never(m.last_sync) ? '' : m.last_sync},
+    {text: m.rtt_ms > 0 ? signed(m.clock_offset_ms) : '', tone: offset},
+    {text: m.rtt_ms > 0 ? rounded(m.rtt_ms) : '', tone: 'number'},
+    m.addr,
+    m.version,
+    m.zone,
+  ];
+}
+
+// omittedRow stands for further members with the state, verdict and role of m. Their reasons may differ.
+function omittedRow(m, omitted) {
+  return [{text: withRole(`${omitted} more`, m), tone: 'note'}, state(m), equality({...m, why_not: []}), '', '', '', '', '', ''];
 }
 
 function equality(m) {

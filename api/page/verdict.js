@@ -2,22 +2,20 @@
 // same JSON. Times of day replace ages, so that a screen reader reads a text again
 // only if there is something new.
 
+import {groupByCause} from './groups.js';
 import {clock, count, never} from './text.js';
 
 // verdict returns {tone, headline, because, todo} of a status.
 export function verdict(s, now) {
   const others = s.members.filter(m => !m.self), alive = others.filter(m => m.state === 'alive');
   const behind = alive.filter(m => !m.in_sync).length;
-  const because = s.members.flatMap(m => lagging(m, now));
+  const because = groupByCause(s.members.flatMap(m => lagging(m, now)), s.members);
   const seen = new Set();
   for (const text of [...s.splits ?? [], ...s.conflicts ?? [], ...s.not_ready ?? [], ...s.unhealthy ?? [], s.state_error]) {
     if (text && !seen.has(text)) because.push(text);
     seen.add(text);
   }
-  if (s.encrypted === false) because.push('traffic between members is not encrypted: anyone on their network can read maps and write into them; --keyring prevents that');
-  because.push(...s.refused ?? []);
-  if (s.capture_reason) because.push(`captures by ${s.capture || 'nothing'}: ${s.capture_reason}`);
-  const todo = s.advice ?? [];
+  const todo = groupByCause(s.advice ?? [], s.members);
   let headline = `In sync with ${count(alive.length, 'member')}`, tone = s.healthy ? 'good' : 'worry';
   if (s.splits?.length) {
     headline = 'Not in sync: a seed leads to another cluster';
@@ -39,6 +37,24 @@ export function verdict(s, now) {
     headline += ', but something needs you';
   }
   return {tone, headline, because, todo};
+}
+
+// notices returns the facts of a status that are worth knowing, but do not decide the verdict.
+export function notices(s) {
+  const texts = [];
+  if (s.encrypted === false) texts.push('traffic between members is not encrypted: anyone on their network can read maps and write into them; --keyring prevents that');
+  if (s.capture_reason) {
+    const cause = s.capture ? captureCause(s.capture_reason) : s.capture_reason;
+    texts.push(`captures by ${s.capture || 'nothing'}: ${cause}` + (cause === s.capture_reason ? '' : " (details: 'mapgossip status --wide')"));
+  }
+  return [...texts, ...s.refused ?? []];
+}
+
+// captureCause mirrors CaptureCause of internal/finding.
+export function captureCause(reason) {
+  const fewestWords = 4, aside = /^capture by [^:]*: | \([^)]*\)|: not permitted|: not supported by this kernel/g;
+  const parts = reason.replace(aside, '').split('; ')[0].split(': ');
+  return parts.slice(Math.max(0, parts.findLastIndex(part => part.split(' ').length >= fewestWords))).join(': ');
 }
 
 // lagging says why a member is not in sync.
