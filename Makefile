@@ -26,15 +26,20 @@ TIMEOUT := 60m
 # No result comes from Go's cache. Vet is a part of lint.
 GOTEST = $(GO) test -count=1 -vet=off -timeout $(TIMEOUT)
 
-.PHONY: help build install release generate demo test check soak test-packages test-alerts test-large test-hosts test-chaos test-race test-hooks explore test-lab test-nat test-kernels test-page debian-tools test-host test-selinux test-chart incidents example example-tools test-tutorial reproducible chaos churn fuzz test-bench lint generated tidy programs bench bench-parts
+.PHONY: help cluster cluster-tools test-readme build install release generate demo test check soak test-packages test-alerts test-large test-hosts test-chaos test-race test-hooks explore test-lab test-nat test-kernels test-page debian-tools test-host test-selinux test-chart incidents example example-tools test-tutorial reproducible chaos churn fuzz test-bench lint generated tidy programs bench bench-parts
 
 # Nothing computes beside an emulator: that starves its guests.
 .NOTPARALLEL:
 
-help: ## this page
+# help lists these targets first, in this order.
+FIRST_TARGETS := cluster example build install test check release
+HELP_ROWS = sed -E 's/:[^\#]*\#\# /\t/' | awk -F '\t' '{ printf "  make %-13s %s\n", $$1, $$2 }'
+help:
 	@echo 'mapgossip keeps eBPF maps the same on any number of hosts.'
-	@echo
-	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | awk -F '\t' '{ printf "  make %-13s %s\n", $$1, $$2 }'
+	@printf '\nStart here\n'
+	@for target in $(FIRST_TARGETS); do grep -h "^$$target:.*## " $(MAKEFILE_LIST); done | $(HELP_ROWS)
+	@printf '\nFor contributors\n'
+	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | grep -vE '^($(call either,$(FIRST_TARGETS))):' | $(HELP_ROWS)
 	@echo
 	@echo 'What needs root asks for it by sudo. demo and test boot small emulated machines where this'
 	@echo 'one refuses BPF trampolines. As root they install what is missing (qemu-system-x86, bpftool)'
@@ -58,9 +63,9 @@ test: ## the tests of the code, then three hosts with three kernels that keep a 
 	@$(ROOT) true # the stages then need no password
 	@.ci/stages test-packages test-hosts
 
-check: ## the gate, which CI runs: lint, 'make test', the alert rules, large clusters, 200 chaos stories, the race detector, the hooks on a real kernel, the example
+check: ## the gate, which CI runs: lint, 'make test', the alert rules, large clusters, 200 chaos stories, the race detector, the hooks on a real kernel, the README, the example
 	@$(ROOT) true
-	@MAPGOSSIP_SEED= .ci/stages lint tidy generated test test-alerts test-large test-chaos test-race test-hooks example
+	@MAPGOSSIP_SEED= .ci/stages lint tidy generated test test-alerts test-large test-chaos test-race test-hooks test-readme example
 
 # More packages at a time than cores: many tests wait for processes.
 test-packages:
@@ -123,6 +128,19 @@ test-page: # the page at / in a headless Chromium; MAPGOSSIP_SCREENSHOTS=DIR kee
 
 incidents: ## five things go wrong on three hosts, and are found by status and metrics; writes docs/incidents.md
 	MAPGOSSIP_LAB=guests MAPGOSSIP_TRANSCRIPT=$(CURDIR)/docs/incidents.md $(GOTEST) -tags e2e -run '^TestIncidents$$' ./test
+
+cluster-tools:
+	@for tool in bpftool:bpftool ip:iproute2 curl:curl jq:jq; do \
+		command -v $${tool%%:*} >/dev/null || missing="$${missing:-} $${tool##*:}"; done; \
+	if [ -n "$${missing:-}" ]; then \
+		echo "installing$$missing: needed by the example cluster"; \
+		$(INSTALL) $$missing >/dev/null; fi
+
+cluster: build cluster-tools ## three agents share a map, a fourth joins and one leaves, in namespaces of this machine
+	@$(ROOT) examples/cluster/run.sh bin/mapgossip
+
+test-readme: build cluster-tools # the commands of README.md, in namespaces of this machine
+	$(ROOT) MAPGOSSIP_NO_SKIP=$(NO_SKIP) $(GOTEST) -tags e2e ./test/readme
 
 example-tools:
 	@for tool in $(CLANG):$(CLANG) socat:socat bpftool:bpftool ip:iproute2; do \

@@ -1,0 +1,6 @@
+// Package readme runs the commands of README.md as they stand there, on hosts in namespaces:
+//
+//	make test-readme
+//
+// The console block is the output of make cluster. The sh blocks are the steps for three hosts.
+package readme

@@ -1,0 +1,34 @@
+#!/usr/bin/env bash
+# steps.sh MAPGOSSIP KEY START WRITE pastes the README's three blocks into three hosts. It runs in the repository's root.
+. examples/cluster/hosts.sh
+hosts=(lb-1 lb-2 lb-3)
+
+# The hosts have no systemd, so this systemctl runs the unit's command. 'make test-host' tests the real package.
+cat >/run/bin/systemctl <<EOF
+#!/bin/sh -e
+test "\$*" = "enable --now mapgossip"
+$(sed -n 's|^ExecStart=/usr/local/bin/||p' deploy/systemd/mapgossip.service) >"/run/\$(hostname).log" 2>&1 &
+EOF
+chmod +x /run/bin/systemctl
+for n in 1 2 3; do
+	add_host $n
+	install -D -m 600 deploy/agent.yaml /run/lb-$n/mapgossip/agent.yaml
+	cp /etc/passwd /etc/group /run/lb-$n
+	on lb-$n "mount --bind /run/lb-$n /etc"
+done
+
+on lb-1 "$2"
+for host in lb-2 lb-3; do cp -p /run/lb-1/mapgossip/keyring /run/$host/mapgossip; done
+
+shells=()
+for host in "${hosts[@]}"; do
+	on "$host" "$3" &
+	shells+=($!)
+done
+for shell in "${shells[@]}"; do wait "$shell"; done
+
+on lb-3 "$4"
+for host in "${hosts[@]}"; do
+	await on "$host" "bpftool map lookup pinned /sys/fs/bpf/blocklist key 203 0 113 7"
+	on "$host" "mapgossip dump blocklist | grep cb007107"
+done
