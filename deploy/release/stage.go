@@ -118,7 +118,7 @@ mapgossip: unstripped-binary-or-object [usr/bin/mapgossip]
 )
 
 // link finds the files that a page in Markdown refers to.
-var link = regexp.MustCompile(`\]\(([^)#:]+)(?:#[^)]*)?\)`)
+var link = regexp.MustCompile(`\]\(([^)#:\s]+)(?:#[^)]*)?\)`)
 
 // writeGuides copies the guides to doc, and what they refer to, each with its path in the source
 // tree, so that their links work. What other programs load is in share: some installations leave
