@@ -39,7 +39,7 @@ func (n *Node) assemble(here, elsewhere option.Set, hlc *crdt.Clock, random *ran
 		opener: opener, patterns: n.patterns, disk: n.disk, capture: n.capture, scanner: n.scanner,
 		self: c.Node, hlc: hlc, seed: seed, random: random}
 	n.progress = &progress{log: n.log, clock: n.clock, maps: n.maps, capture: n.capture, random: random,
-		self: c.Node, minAge: c.TombstoneMinAge, forgetAfter: c.ForgetAfter, promisedAt: n.clock.openedAt}
+		self: c.Node, minAge: c.TombstoneMinAge, forgetAfter: c.ForgetAfter, stateless: c.stateless(), promisedAt: n.clock.openedAt}
 	n.health = &health{clock: n.clock, maps: n.maps, on: n.on, capture: n.capture}
 	n.binder.fault = n.health.fault
 	n.drift = &hostDrift{self: c.Node, log: n.log, clock: n.clock, maps: n.maps, view: view, disk: n.disk, loop: n.loop,

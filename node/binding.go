@@ -70,6 +70,7 @@ type binding struct {
 	since        int64       // wall: when the map took the place of one of another shape; 0: it did not
 	next         hostmap.Map // while leaving: the map of another shape that takes this one's place; may be nil
 	stale        bool        // programs use another kernel map in place of this one, see stalePins
+	forgotten    bool        // the log has the warning of progress.warnOfForgotten
 	frozen       bool        // the kernel map takes no writes from agents
 	moving       bool        // its elements are being given other numbers, so that no saved names fit all of them
 	refusal      error       // why the cluster refused the map when it was announced; nil: it did not

@@ -194,5 +194,8 @@ func (c Config) InForce() (here, elsewhere []MapConfig) {
 	return own.Configs(), others.Configs()
 }
 
+// stateless reports whether the agent saves no state.
+func (c Config) stateless() bool { return c.StateDir == "" && c.StateFS == nil }
+
 // Warnings returns what the configuration does and may not be meant to do. The caller has validated c.
 func (c Config) Warnings() []string { return audit.Options(c.Maps).Lines() }

@@ -49,10 +49,12 @@ type progress struct {
 	self        string
 	minAge      time.Duration // Config.TombstoneMinAge
 	forgetAfter time.Duration
+	stateless   bool // there is no state directory
 
 	promise        int64    // wall: this member stamps nothing older any more
 	promisedAt     int64    // boot: when promise was last computed
 	unreachedSeeds []string // seeds that have not answered yet and block tombstones
+	returning      bool     // this member is stopping, and is expected back
 }
 
 // resume keeps the promise that the earlier run has made for a map.
@@ -61,14 +63,23 @@ func (pr *progress) resume(b *binding) {
 	b.state.Stamps.Promise(pr.promise)
 }
 
-// leave notes that this member blocks no tombstone any more. Every change must have been merged.
-func (pr *progress) leave() {
+// leave notes that this member blocks no tombstone any more, except as askToWait says. Every change must have been merged.
+func (pr *progress) leave(forGood bool) {
+	pr.returning = !forGood
 	pr.promise = max(pr.promise, pr.clock.wall(pr.clock.now()))
 	for b := range pr.maps.stores() {
 		p := b.state.Store.Progress()
 		p.Update(pr.self, pr.promise, pr.promise, nil, pr.forgetAfter, true)
 		b.state.Stamps.Promise(pr.promise)
 		p.Remove(pr.self, pr.promise)
+		pr.askToWait(b)
+	}
+}
+
+// askToWait asks the other members to keep the tombstones of a map, if this member is stopping and its next run needs them.
+func (pr *progress) askToWait(b *binding) {
+	if pr.returning && pr.stateless && b.state.List.NeedsTombstones() {
+		b.state.Store.Progress().StopStateless(pr.self)
 	}
 }
 
@@ -161,8 +172,18 @@ func (pr *progress) updateMap(b *binding, wall int64, waits, crowded bool) {
 		p.ClampTimes(wall)
 	}
 	p.Update(pr.self, wall, pr.promise, heard, pr.forgetAfter, waits)
+	pr.askToWait(b)
 	b.state.Stamps.Promise(pr.promise)
 	stable, reported, _ := p.Stable(wall, pr.forgetAfter)
+	for member, has := range p.Stateless(wall, pr.forgetAfter) {
+		if _, there := alive[member]; !crowded || there || member == pr.self {
+			stable = min(stable, has)
+			continue
+		}
+		pr.log.Warn("too many tombstones to wait for a member that stopped without state: empty its map before its agent starts, or deleted entries can come back",
+			"map", b.Name, "member", member)
+		p.Release(member, wall)
+	}
 	floor := min(stable, reported-int64(age))
 	if step := int64(min(age/floorSteps, maxFloorStep)); floor >= p.Floor()+step {
 		b.state.Store.RaiseFloor(floor, pr.busy(b))
@@ -226,8 +247,23 @@ func (pr *progress) learn(b *binding, r crdt.Report, complete bool) {
 			pr.promise = has + 1 + pr.random.Int64N(int64(time.Millisecond))
 		}
 	}
+	pr.warnOfForgotten(b, r)
 	b.state.Store.Learn(r, complete, wall, pr.busy(b))
 	b.state.Stamps.Promise(pr.promise)
+}
+
+// warnOfForgotten warns once if this run began with elements and without state, and a report's floor has passed the
+// last promise of the earlier run. The floor does that only when no member waits for this one.
+func (pr *progress) warnOfForgotten(b *binding, r crdt.Report) {
+	if b.forgotten || !pr.stateless || !b.state.List.NeedsTombstones() || !b.state.List.FoundElements() {
+		return
+	}
+	if has := r.Has(pr.self); has > 0 && has < min(r.Floor, pr.clock.wall(pr.clock.openedAt)) {
+		b.forgotten = true
+		pr.log.Warn("this agent has returned without state, and the other members have forgotten the deletes of its absence, "+
+			"so deleted entries can come back, or this host's new ones be lost: check the map, and give --state-dir DIR",
+			"map", b.Name, "absent_since", time.Unix(0, has).UTC())
+	}
 }
 
 // Remove treats a member that is gone for good like one that left: it no longer blocks
@@ -251,6 +287,7 @@ func (n *Node) Remove(ctx context.Context, member string) error {
 			if p.Knows(member) {
 				known = true
 				p.Remove(member, wall)
+				p.Release(member, wall)
 			}
 		}
 	}); err != nil {

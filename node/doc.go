@@ -85,6 +85,9 @@
 // every key that it did not change while it was away. It keeps its own new writes and
 // deletes.
 //
+// A member without state cannot know which keys it changed. In maps without owners that are no LRU maps,
+// it therefore blocks tombstones after an orderly stop, too, unless Node.Retire was called.
+//
 // # Evictions
 //
 // A BPF_MAP_TYPE_LRU_HASH map evicts keys to make room. With EvictDelete, that deletes the

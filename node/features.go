@@ -31,6 +31,7 @@ func (n *Node) features() []feature {
 	}
 	n.sampling = newSampling(n.kernel, n.log, n.config)
 	n.auditor = &auditor{loop: n.loop, log: n.log, maps: n.maps, kernel: n.kernel, sampling: n.sampling}
+	n.lists = &listWarnings{log: n.log, self: n.config.Node, modeOf: n.capture.modeOf}
 	activity := newActivity(view)
 	n.keeps = newKeeps(view, activity)
 	n.followers = &followers{loop: n.loop, now: n.clock.now, wall: n.clock.wall, nameWriters: n.capture.nameWriters}
@@ -74,9 +75,10 @@ func (n *Node) features() []feature {
 		&cacheFeature{loop: n.loop, log: n.log, self: n.config.Node, now: n.clock.now, wall: n.clock.wall,
 			cluster: func() cachePeers { return n.cluster }, unmet: n.disk.unmet, raiseFloor: n.progress.raiseFloorToDropped,
 			linked: func(b *binding) bool { return n.maps.targets.NeedsEntries(&b.Parsed) }},
-		&foundFeature{log: n.log, now: n.clock.now, filled: filled, stateless: n.config.StateDir == "" && n.config.StateFS == nil,
+		&foundFeature{log: n.log, now: n.clock.now, filled: filled, stateless: n.config.stateless(),
 			taking: func(name string) map[string]int64 { alive, _ := n.cluster.Taking(name); return alive },
 			scan:   func(ctx context.Context, b *binding) { n.scanner.start(ctx, b) }},
+		n.lists,
 		n.followers,
 		n.handover,
 		sweeper{loop: n.loop, log: n.log, filled: filled, swept: make(map[*binding]*hostmap.Copies)},

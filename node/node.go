@@ -78,10 +78,12 @@ type Node struct {
 	keeps     *keeps
 	sampling  *sampling
 	auditor   *auditor
+	lists     *listWarnings
 	followers *followers
 	handover  *handover
 
 	begun   atomic.Bool   // Run or Close was called
+	retired atomic.Bool   // Retire was called
 	closing atomic.Bool   // close was called
 	closed  chan struct{} // closed when close has ended
 	stuck   chan struct{} // closed when Run has returned ErrStuck
@@ -269,7 +271,10 @@ func (n *Node) UntilBeat(d time.Duration) time.Duration { return n.cluster.Until
 
 // Retire makes this member leave for good when Run ends: the other members do not expect it back. It
 // does not block.
-func (n *Node) Retire() { n.cluster.Retire() }
+func (n *Node) Retire() {
+	n.retired.Store(true)
+	n.cluster.Retire()
+}
 
 // leave sends the last changes to the other members and leaves the cluster.
 func (n *Node) leave() {
@@ -283,7 +288,7 @@ func (n *Node) leave() {
 			b.state.Endings.Hurry()
 		}
 	})
-	_ = n.loop.Call(ctx, n.progress.leave) // the last exchange with another member sends this
+	_ = n.loop.Call(ctx, func() { n.progress.leave(n.retired.Load()) }) // the last exchange with another member sends this
 	if err := n.cluster.Leave(ctx); err != nil {
 		n.log.Warn("leave cluster", "error", err)
 	}

@@ -106,6 +106,7 @@ func (n *Node) mapStatus(b *binding, members func() []gossip.Member) MapStatus {
 		s.Floor = time.Unix(0, floor).UTC()
 	}
 	s.UndoingFor = b.state.Undone.Owner(n.clock.now())
+	s.Purged, s.MissesRenewals = n.lists.maps[b].purged, n.lists.maps[b].missesRenewals
 	s.HeldBackBy = n.progress.heldBackBy(b, wall, members)
 	c := n.capture.counts(b)
 	s.Counters = Counters{Captured: c.Captured, Own: c.Own, Failed: c.Failed, Dropped: c.Dropped, Missed: c.Missed, Caught: c.Caught,
@@ -196,6 +197,7 @@ func (n *Node) Status(ctx context.Context) (Status, error) {
 	s.Node, s.Cluster, s.Version, s.Started = n.config.Node, n.config.Cluster, n.config.Version, n.started
 	s.Address, s.AddressFrom = n.Address()
 	s.Encrypted, s.Refused = len(n.config.Keyring) > 0, n.cluster.RefusedSenders()
+	s.Stateless = n.config.stateless()
 	s.Members, s.Network = n.Members(), n.cluster.Stats()
 	s.Unjoined = len(n.config.Join)+len(n.cluster.Known()) == 0 && len(s.Members) == 1
 	n.addCensus(s.Maps)

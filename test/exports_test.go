@@ -9,7 +9,7 @@ import (
 
 // newExports are the names that node and api export besides those of testdata/api.txt. The next release
 // freezes each of them: what only our commands need belongs under internal/.
-var newExports = []string{"api.Config.Operators", "api.Serve", "node.TargetOf", "node.MapStatus.NoticeDelay", "node.MapStatus.PointerDelay", "node.Rehearsal.MapDelays", "node.Rehearsal.NoticeDelay", "node.Status.Unmatched"}
+var newExports = []string{"api.Config.Operators", "api.Serve", "node.TargetOf", "node.MapStatus.NoticeDelay", "node.MapStatus.PointerDelay", "node.MapStatus.MissesRenewals", "node.MapStatus.Purged", "node.Status.Stateless", "node.Rehearsal.MapDelays", "node.Rehearsal.NoticeDelay", "node.Status.Unmatched"}
 
 // TestExports: node and api export the released names and newExports, also through aliases, and nothing else.
 func TestExports(t *testing.T) {

@@ -54,7 +54,7 @@ func TestIncidents(t *testing.T) {
 	t.Cleanup(shared.HealAll)
 	do(t, shared.hosts[alpha], "labmap burst %s 0 1000 1", c.pin)
 	c.equal(1000)
-	c.say("# Five incidents\n\nThree hosts share a map, and five things go wrong, one after the other. `mapgossip status` and `/metrics` are\nenough to find each cause. `make incidents` runs this on three emulated machines and writes this file.\nThe hosts run no BPF program; the advice of `status` about that is omitted.\n\n## All is well")
+	c.say("# Five incidents\n\nThree hosts share a map, and five things go wrong, one after the other. `mapgossip status` and `/metrics` are\nenough to find each cause. `make incidents` runs this on three emulated machines and writes this file.\nThe hosts run no BPF program and keep no state; the advice of `status` about that is omitted.\n\n## All is well")
 	c.inSync()
 	c.say("```\n%s# mapgossip status\n%s```\n\nBelow, only the lines of `mapgossip status` that differ from these are shown.", shared.hosts[alpha].Name(), c.well[alpha])
 	for i, in := range c.list() {
@@ -170,6 +170,7 @@ func (c *incidents) ask(host int, command string) string {
 	cmd := shared.hosts[host].Command(c.t.Context(), "sh", "-c", "export MAPGOSSIP_WIDE=false; "+command)
 	out, _ := cmd.CombinedOutput() // a command that fails says why, which is what is looked for
 	text := strings.Replace(string(out), "  - no program uses map flows: load yours\n", "", 1)
+	text = strings.Replace(text, "  - this agent keeps no state, so a restart can undo writes and deletes: give it --state-dir DIR\n", "", 1)
 	return strings.TrimSuffix(text, "\nwhat to do\n")
 }
 

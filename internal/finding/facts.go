@@ -91,6 +91,7 @@ func Of(facts Facts) List {
 	}
 	c.roles()
 	c.redundancy()
+	c.lossRisks()
 	return c.list
 }
 

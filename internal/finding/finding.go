@@ -85,10 +85,11 @@ const (
 	Unanswered                                    // a member does not say what its maps hold
 )
 
-// Kinds of findings about the targets of maps. Of computes them. They come last, because the numbers above are released.
+// Kinds of findings about the targets and contents of maps. Of computes them. They come last, because the numbers above are released.
 const (
 	EmptyPattern Kind = iota + Unanswered + 1 // a pattern matches no replicated map
 	StaleMap                                  // programs use another kernel map than the replicated one
+	LossRisk                                  // entries or deletes can get lost although the agent works as configured
 )
 
 // List is findings in the order in which views show them.

@@ -33,6 +33,7 @@ type Map struct {
 	Found     Found       // elements from before the agents ran
 	Leftovers Leftovers   // of connections that may have ended
 	Numbers   Numbers     // of this host
+	List      List        // what can empty a list, or undo its deletes
 	Standby   Standby
 	Stamps    Stamps // of local changes
 	Counters  Counters
@@ -117,7 +118,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	}
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
 	m.Found, m.Leftovers, m.Numbers, m.Removed = Found{m: m}, Leftovers{m: m}, Numbers{m: m}, Removed{m: m}
-	m.Endings, m.Young = Endings{m: m}, Young{m}
+	m.Endings, m.Young, m.List = Endings{m: m}, Young{m}, List{m: m}
 	m.Standby = Standby{store: store, keys: &m.keys, member: member}
 	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, room: &m.Room, standby: &m.Standby, unsettled: &m.Unsettled, leftovers: &m.Leftovers, out: &m.out}
 	m.Signs = Signs{options: &m.options, values: &m.Values}
@@ -342,7 +343,7 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 		v = m.Remnants.deleting(c.Key, v)
 	}
 	entries, _ := m.Store.Len()
-	slot, won, err := m.mergeChange(crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present, Version: v}, now)
+	slot, won, err := m.List.merge(crdt.Entry{Key: c.Key, Value: c.Value, Deleted: !got.Present, Version: v}, now)
 	if err != nil { // a wrong size, which capture rules out
 		m.Unsettled.add(c.Key, now)
 		return 0, false

@@ -334,7 +334,7 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 		m.Remnants.timingOut(slot) // The timer may have ended the element, and its client come back, between two scans.
 	}
 	entries, _ := m.Store.Len()
-	slot, won, err := m.mergeChange(crdt.Entry{Key: key, Value: u.lookup.Value, Deleted: !u.lookup.Present, Version: v}, now)
+	slot, won, err := m.List.merge(crdt.Entry{Key: key, Value: u.lookup.Value, Deleted: !u.lookup.Present, Version: v}, now)
 	if err != nil || !won {
 		return 0, false
 	}

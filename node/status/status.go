@@ -36,6 +36,7 @@ type Status struct {
 	Unshared      []string     `json:"unshared"`            // what the programs of these maps need on another host, and the configuration lacks. Only agents that may read programs know it
 	Refused       []string     `json:"refused"`             // hosts whose packets or streams were refused within the last minute, and why; senders can be forged
 	StateError    string       `json:"state_error"`         // why the state directory does not keep the state
+	Stateless     bool         `json:"stateless,omitempty"` // the agent has no state directory
 	Encrypted     bool         `json:"encrypted"`           // there is a keyring, so members encrypt what they send
 	ClockOffsetMS float64      `json:"clock_offset_ms"`     // of this host's clock to the median of the other living members'; above 0 it is ahead
 	Unjoined      bool         `json:"unjoined"`            // this member has no seed, and knows no other member
@@ -154,6 +155,11 @@ type MapStatus struct {
 	// PointerDelay is the same for a write through a pointer to an old element. Both are 0 if unknown.
 	NoticeDelay  float64 `json:"notice_delay_seconds,omitempty"`
 	PointerDelay float64 `json:"pointer_delay_seconds,omitempty"`
+
+	// Purged is how many entries of other hosts a program of this host has deleted at once, if these were most of them. It is 0 again after an hour.
+	Purged int `json:"purged,omitempty"`
+	// MissesRenewals means that the map has the option expire, and that the agent cannot see a program write the same value again.
+	MissesRenewals bool `json:"misses_renewals,omitempty"`
 }
 
 // Counters of one map since the agent started. They never decrease.

@@ -1,0 +1,32 @@
+package finding
+
+import "fmt"
+
+// lossRisks adds the ways in which entries or deletes get lost although the agent works as configured. None has a severity.
+func (c *collector) lossRisks() {
+	for _, m := range c.Maps {
+		if m.Purged > 0 {
+			c.add(Purged(m.Name, c.Node, m.Purged))
+		}
+		if m.MissesRenewals {
+			c.add(MissedRenewals(m.Name))
+		}
+	}
+	if c.Stateless {
+		c.add(Finding{Kind: LossRisk, Evidence: "this agent keeps no state, so a restart can undo writes and deletes", Remedy: "give it --state-dir DIR"})
+	}
+}
+
+// Purged returns the finding for status.MapStatus.Purged.
+func Purged(mapName, member string, deleted int) Finding {
+	return Finding{Map: mapName, Member: member, Kind: LossRisk,
+		Evidence: fmt.Sprintf("map %s: a program on %s deleted most of the entries that other hosts wrote (%d), and all hosts apply these deletes", mapName, member, deleted),
+		Remedy:   "if that was a mistake, restore them with 'mapgossip load'; deletes=newest lets a program delete only its own host's entries"}
+}
+
+// MissedRenewals returns the finding for status.MapStatus.MissesRenewals.
+func MissedRenewals(mapName string) Finding {
+	return Finding{Map: mapName, Kind: LossRisk,
+		Evidence: "map " + mapName + ": this agent cannot see a program write the same value again, so expire deletes entries that are renewed that way",
+		Remedy:   "renew them with 'mapgossip load' or 'mapgossip put'"}
+}

@@ -1,0 +1,52 @@
+package node
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// purgeShown is how long the status reports a purge.
+const purgeShown = time.Hour
+
+// listWarnings is the feature that warns when a list loses most of its entries, or is going to. See reconcile.List.
+type listWarnings struct {
+	log    *slog.Logger
+	self   string
+	modeOf func(*binding) (mapwatch.Mode, string)
+	maps   map[*binding]listWarning
+}
+
+// listWarning is what the status says about one map.
+type listWarning struct {
+	missesRenewals bool
+	purged         int
+	purgedAt       int64 // boot
+}
+
+func (f *listWarnings) subscribe(on *hooks) {
+	f.maps = make(map[*binding]listWarning)
+	on.removed.add(func(b *binding) { delete(f.maps, b) })
+	on.maintain.add(f.maintain)
+}
+
+func (f *listWarnings) maintain(_ context.Context, b *binding, now int64) {
+	w := f.maps[b]
+	if mode, _ := f.modeOf(b); mode != "" {
+		misses := b.state.List.MissesRenewals(mode == mapwatch.ModeFexit)
+		if misses && !w.missesRenewals {
+			f.log.Warn(finding.MissedRenewals(b.Name).String(), "map", b.Name, "capture", mode)
+		}
+		w.missesRenewals = misses
+	}
+	if deleted := b.state.List.TakePurge(now); deleted > 0 {
+		f.log.Warn(finding.Purged(b.Name, f.self, deleted).String(), "map", b.Name, "member", f.self)
+		w.purged, w.purgedAt = deleted, now
+	} else if time.Duration(now-w.purgedAt) > purgeShown {
+		w.purged = 0
+	}
+	f.maps[b] = w
+}

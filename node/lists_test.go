@@ -1,0 +1,211 @@
+package node
+
+import (
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/test/need"
+)
+
+// listHost is a host whose agent has no state, and whose log is kept.
+type listHost struct {
+	*lasting
+	mu     sync.Mutex
+	logged strings.Builder
+}
+
+func (h *listHost) Write(p []byte) (int, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.logged.Write(p)
+}
+
+func (h *listHost) logs(text string) int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return strings.Count(h.logged.String(), text)
+}
+
+// wantWarning checks that both the log and the advice have a text that many times, and that the host stays healthy.
+func (h *listHost) wantWarning(t *testing.T, text string, want int) {
+	t.Helper()
+	s, err := h.Status(t.Context())
+	advice := strings.Join(finding.Advice(s, time.Now()), "\n")
+	if err != nil || !s.Healthy || strings.Count(advice, text) != want || h.logs(text) != want {
+		t.Errorf("%s: want %q %d times; logged %d times, advice %q, unhealthy %q (%v)", s.Node, text, want, h.logs(text), advice, s.Unhealthy, err)
+	}
+}
+
+// listHosts starts a cluster in which the last host has written the keys 0 to 39.
+func listHosts(t *testing.T, count int, shape mapwatch.Shape, change func(*Config)) (hosts []*listHost) {
+	r := newRig(t, 1, lan)
+	for i := range count {
+		h := &listHost{lasting: r.prepareLastingOf(r.prepare(i, shape))}
+		h.config.TombstoneMinAge, h.config.ForgetAfter = 5*time.Second, 2*time.Minute
+		h.config.Logger = slog.New(slog.NewTextHandler(h, nil))
+		change(&h.config)
+		h.rigNode = r.start(h.config, h.kernel, h.m)
+		hosts = append(hosts, h)
+	}
+	pass(3 * time.Second)
+	for key := range 40 {
+		hosts[count-1].write(t, key, key)
+	}
+	pass(15 * time.Second)
+	return hosts
+}
+
+func TestTombstonesWaitForStateless(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	for _, test := range []struct {
+		name                 string
+		shape                mapwatch.Shape
+		options              MapOptions
+		state, leave, remove bool
+		longer               time.Duration
+		tombstones, warnings int
+	}{
+		{name: "stopped", tombstones: 20},
+		{name: "forgotten", longer: 2 * time.Minute, warnings: 1},
+		{name: "left", leave: true, warnings: 1},
+		{name: "removed", remove: true, warnings: 1},
+		{name: "with state", state: true},
+		{name: "owners", options: MapOptions{Deletes: DeletesNewest}},
+		{name: "LRU", shape: mapwatch.Shape{Type: "lru_hash"}},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				hosts := listHosts(t, 3, test.shape, func(c *Config) {
+					if c.Maps[0].MapOptions = test.options; test.state {
+						c.StateDir = t.TempDir()
+					}
+				})
+				a, b, away := hosts[0], hosts[1], hosts[2]
+				if test.leave {
+					away.Retire()
+				}
+				away.down(false)
+				pass(5 * time.Second)
+				a.remove(t, 0, 20)
+				if test.remove {
+					if err := a.Remove(t.Context(), "n2"); err != nil {
+						t.Fatal(err)
+					}
+				}
+				pass(time.Minute + test.longer)
+				s, err := b.Status(t.Context())
+				if err != nil {
+					t.Fatal(err)
+				}
+				if m := s.Maps[0]; m.Tombstones != test.tombstones || m.HeldBackBy != "" || !s.InSync {
+					t.Errorf("%d tombstones, want %d; held back by %q, in sync %t", m.Tombstones, test.tombstones, m.HeldBackBy, s.InSync)
+				}
+				if advice := strings.Join(finding.Advice(s, time.Now()), "\n"); strings.Contains(advice, "--state-dir") == test.state {
+					t.Errorf("advice %q", advice)
+				}
+
+				away.write(t, 100, 100)
+				if away.config.Transport, err = a.r.net.Listen(away.addr); err != nil {
+					t.Fatal(err)
+				}
+				away.rigNode = a.r.start(away.config, away.kernel, away.m)
+				pass(30 * time.Second)
+				if got := away.logs("have forgotten the deletes"); got != test.warnings {
+					t.Errorf("%d warnings, want %d", got, test.warnings)
+				}
+				if test.tombstones > 0 && (b.m.Len() != 21 || away.m.Len() != 21 || b.tombstones(t) != 0) {
+					t.Errorf("%d and %d elements, want 21; %d tombstones", b.m.Len(), away.m.Len(), b.tombstones(t))
+				}
+				if test.warnings > 0 && away.m.Len() != 41 {
+					t.Errorf("the host has kept %d of 41 elements", away.m.Len())
+				}
+			})
+		})
+	}
+}
+
+func TestBusyMapForgetsStateless(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		hosts := listHosts(t, 2, mapwatch.Shape{MaxEntries: 1000}, func(c *Config) { c.ForgetAfter = time.Hour })
+		a := hosts[0]
+		hosts[1].down(false)
+		for key := 100; key < 101+tombstoneLimit(1000); key++ {
+			a.write(t, key, key)
+			if a.remove(t, key, key+1); key%200 == 0 {
+				pass(10 * time.Millisecond)
+			}
+		}
+		pass(2 * time.Minute)
+		if left, warnings := a.tombstones(t), a.logs("too many tombstones"); left != 0 || warnings != 1 {
+			t.Errorf("%d tombstones and %d warnings, want 0 and 1", left, warnings)
+		}
+	})
+}
+
+func TestPurgeIsReported(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	for _, test := range []struct {
+		name                    string
+		options                 MapOptions
+		failover                bool
+		host, deletes, warnings int
+	}{
+		{name: "most", deletes: 21, warnings: 1},
+		{name: "half", deletes: 20},
+		{name: "own entries", host: 1, deletes: 40},
+		{name: "undone", options: MapOptions{Deletes: DeletesNewest}, deletes: 40},
+		{name: "connections", options: MapOptions{Deletes: DeletesAll, IdleTimeout: time.Hour}, deletes: 40},
+		{name: "failover", failover: true, deletes: 40},
+		{name: "expiry", options: MapOptions{Expire: 20 * time.Second}},
+	} {
+		for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeScan} {
+			t.Run(test.name+"/"+string(mode), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					hosts := listHosts(t, 2, mapwatch.Shape{}, func(c *Config) { c.Maps[0].MapOptions, c.Capture = test.options, mode })
+					if test.failover {
+						hosts[1].down(true)
+						pass(30 * time.Second)
+					}
+					h := hosts[test.host]
+					h.remove(t, 0, test.deletes)
+					pass(30 * time.Second)
+					h.wantWarning(t, "a program on "+h.config.Node+" deleted most", test.warnings)
+				})
+			})
+		}
+	}
+}
+
+// TestMissedRenewalsAreReported: the agent warns exactly where renewed entries expire.
+func TestMissedRenewalsAreReported(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []mapwatch.Mode{mapwatch.ModeFexit, mapwatch.ModeFentry, mapwatch.ModeScan} {
+		for name, options := range map[string]MapOptions{
+			"no expire": {},
+			"plain":     {Expire: 30 * time.Second},
+			"local":     {Expire: 30 * time.Second, Fields: "value[0:4]: local"},
+		} {
+			t.Run(name+"/"+string(mode), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					h := listHosts(t, 1, mapwatch.Shape{}, func(c *Config) { c.Maps[0].MapOptions, c.Capture = options, mode })[0]
+					for range 12 {
+						for key := range 40 {
+							h.write(t, key, key)
+						}
+						pass(5 * time.Second)
+					}
+					h.wantWarning(t, "renew them with 'mapgossip load'", int(min(h.state(t).Counters.Expired, 1)))
+				})
+			})
+		}
+	}
+}
