@@ -224,8 +224,8 @@ func writeReport(w io.Writer, rows []reportRow) {
 	}
 }
 
-// checkResult is the last line of --check for an agent that would start. People read only that line, so
-// it names each reservation.
+// checkResult is the last line of --check for an agent that would start. Many users read only that line, so
+// it repeats the caveats of the report, such as maps that do not exist yet.
 type checkResult struct {
 	maps, waiting, unwritable, warnings int
 	encrypted                           bool

@@ -76,7 +76,7 @@ type observer struct {
 	captures      []string                  // captures describes each capture mode in use, with its reason.
 }
 
-// findUnwritable returns a warning for each open map that entries of other members could not be written to.
+// findUnwritable returns a warning for each open map that would refuse the entries of other members.
 func (o *observer) findUnwritable(c node.Config) (warnings []string) {
 	here, _ := c.InForce()
 	seen := make(map[string]bool) // An explicitly configured map takes precedence over a pattern that matches it.

@@ -20,8 +20,8 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Before memlockUntil, Linux 5.11, maps and programs may count against RLIMIT_MEMLOCK. On a kernel with
-// backports, the agent then keeps a capability that it does not use.
+// memlockUntil, Linux 5.11, is the first kernel that does not charge maps and programs to RLIMIT_MEMLOCK. On
+// older kernels the agent keeps the capability to raise that limit, even if a backport makes it unnecessary.
 const memlockUntil = 5<<8 | 11
 
 // requirements are the facts that decide which capabilities the agent keeps. They hold for the agent's
@@ -178,7 +178,7 @@ func faccess(path string, mode uint32) unix.Errno {
 	return errno
 }
 
-// kept returns the capabilities that are both required and available according to has.
+// kept returns the required capabilities, except those for which the callback has returns false.
 func (d requirements) kept(has func(cap.Value) bool) []cap.Value {
 	var kept []cap.Value
 	keep := func(wanted bool, v cap.Value) {

@@ -10,8 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/node"
 )
 
-// unknownOperators returns a warning for each operator that this host does not know. Such a name is no fault,
-// because a deleted account must not keep the agent from starting.
+// unknownOperators returns a warning for each --operator that names no user or group of this host. An
+// unknown name is not an error, because a deleted account must not prevent the agent from starting.
 func unknownOperators(o config.Options) (warnings []string) {
 	for _, name := range o.Operators {
 		operator, _ := access.ParseOperator(name)

@@ -158,8 +158,9 @@ func keyringText(old []byte, keys [][]byte) []byte {
 	return text.Bytes()
 }
 
-// keyringComments returns the comments above and after each key, and head: everything before the
-// last blank line above the first key.
+// keyringComments extracts the comments of a keyring file. head is the opening comment, which ends at the
+// last blank line before the first key. above and after hold the preceding and the trailing comment of each
+// key.
 func keyringComments(text []byte) (head string, above, after map[string]string) {
 	above, after = make(map[string]string), make(map[string]string)
 	var comments []string

@@ -31,8 +31,8 @@ type setting struct {
 
 	text     *string        // text, if not nil, receives the value as a string.
 	duration *time.Duration // duration, if not nil, receives the value as a duration.
-	// read converts a value that needs its own parser, a file or another setting. It runs after text and
-	// duration of all settings have been filled.
+	// read converts a value that needs its own parser, or that depends on a file or another setting. It runs
+	// after all plain strings and durations have been stored.
 	read func(*Source, setting)
 	// show copies the current value into the response of /v1/config.
 	show func(*api.Config)

@@ -200,9 +200,9 @@ type captureLimits struct {
 	key, value, scratch int
 }
 
-// limitsFor returns the limits for maps of these shapes. A longer value is
-// captured as Touched, and a record with a longer key counts as dropped. No
-// record may take more than half of the ring.
+// limitsFor returns the record size limits for maps of these shapes. If a value exceeds its limit, only the
+// key is captured, as Touched. If a key exceeds its limit, the record counts as dropped. No record may take
+// more than half of the ring.
 func limitsFor(shapes []bpfmap.Shape, ringBytes int) captureLimits {
 	budget := min(scratchLimitBytes, ringBytes/2) - recordHeadBytes - commBytes
 	var limits captureLimits
@@ -355,7 +355,7 @@ type slotCounts struct {
 	Captured, Own, Failed, Dropped, Caught uint64
 }
 
-// readCounts returns the counters of one slot, summed over all CPUs.
+// readCounts returns the counters of the watched map with index slot, summed over all CPUs.
 func (c *capture) readCounts(slot uint32) (slotCounts, error) {
 	var cpus []slotCounts
 	if err := c.collection.Maps[captureMapCounters].Lookup(slot, &cpus); err != nil {
@@ -379,7 +379,7 @@ type hookBusy struct {
 	Overruns      uint64
 }
 
-// hookMisses counts, by hook, calls that neither program of a hook saw.
+// hookMisses counts, for each hook, the calls that neither its primary program nor its backup program saw.
 type hookMisses [hookCount]uint64
 
 // of returns the misses for one map type since an earlier reading.
@@ -395,8 +395,8 @@ func (m hookMisses) of(mapType string, since hookMisses) uint64 {
 	return sum
 }
 
-// missTries limits how often readMisses or a fence starts over because a running catcher made the miss
-// count inexact.
+// missTries limits the attempts to get an exact count of missed calls. The count is inexact while a hook's
+// backup program (catcher) runs.
 const missTries = 4
 
 // readMisses returns the misses of the given hooks: the calls for which the kernel skipped the primary

@@ -24,4 +24,6 @@
 //   - A hook is a kernel function with its primary program. The kernel's recursion guard skips a program
 //     that is already running on the same CPU, so most hooks have a backup program, the catcher.
 //   - A miss is a call that neither program saw. A drop is a record that did not fit into the ring.
+//   - A fence is one attempt to advance the watermark: it waits for the writes that are in progress.
+//   - A set is the directory of one pinned capture. Its ledger saves the reader's progress for the next Watch.
 package capture

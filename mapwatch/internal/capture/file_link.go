@@ -15,11 +15,10 @@ import (
 // fileLink is a link that is kept alive only by a deleted file on a BPF file
 // system.
 //
-// When the last descriptor of a link is closed, the kernel detaches the program
-// and the closing process waits (bpf_link_release in kernel/bpf/syscall.c),
-// even if it was killed. This can take minutes, see detachWait. When the last
-// file goes instead, a kernel worker detaches the program and no process waits
-// (bpf_link_put there). The file system cannot be unmounted before that.
+// Closing the last descriptor of a link blocks the process until the kernel has detached the program, even
+// after SIGKILL (bpf_link_release in kernel/bpf/syscall.c). Detaching can take minutes, see detachWait. If
+// the last reference is a file instead, a kernel worker detaches the program and no process waits
+// (bpf_link_put). The file system cannot be unmounted while the file is open.
 type fileLink struct {
 	link.Link          // The link's own descriptor is already closed.
 	file      *os.File // file is an O_PATH descriptor that keeps the deleted pin alive.
@@ -63,8 +62,8 @@ func holdByFile(l link.Link) link.Link {
 	return l
 }
 
-// removeFileLinks removes files that a process left behind when it was killed
-// in holdByFile. A process that is in holdByFile now keeps its descriptor.
+// removeFileLinks removes the temporary pins of processes that were killed during holdByFile. A concurrent
+// holdByFile is unharmed: if its pin disappears, it keeps the link's descriptor instead.
 func removeFileLinks() {
 	for _, dir := range fileLinkDirs() {
 		paths, _ := filepath.Glob(filepath.Join(dir, fileLinkPrefix+"*")) // Glob fails only for an invalid pattern.

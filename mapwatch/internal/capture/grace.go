@@ -15,20 +15,17 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
-// gracePeriods waits for RCU grace periods. After one, each write that began
-// before it has its record in the ring, but for the hazards of Batch.Upto. inFlight
-// finds that out sooner and without an interrupt of each CPU, but not on all kernels.
+// gracePeriods waits for RCU grace periods. When a grace period ends, the ring has the records of all writes
+// that began before the period; Batch.Upto lists the exceptions. inFlight gives the same guarantee sooner
+// and without interrupting each CPU, but not on all kernels.
 //
-// A writer can stop between its write and the record of it, because it is
-// preempted or its virtual CPU stands still. No fixed waiting time is long
-// enough for that. But the kernel runs both in one RCU read section: system
-// calls hold rcu_read_lock around the map's function (bpf_map_update_value,
-// map_delete_elem and map_lookup_and_delete_elem in kernel/bpf/syscall.c), and
-// programs run under it or with softirqs off, which synchronize_rcu waits for
-// as well (since 4.20). There are exceptions: sleepable programs run under
-// rcu_read_lock_trace. And the functions by which system calls update per-CPU maps
-// or read batches begin and end the RCU read section themselves, so that it does
-// not cover the hook.
+// Preemption or a stalled virtual CPU can delay a writer between its write and its record, so no fixed wait
+// is long enough. A grace period is, because write and record share one RCU read section. System calls hold
+// rcu_read_lock around the map's function (bpf_map_update_value, map_delete_elem and
+// map_lookup_and_delete_elem in kernel/bpf/syscall.c). Programs run under that lock or with softirqs off,
+// which synchronize_rcu also waits for since Linux 4.20. Two cases are not covered: sleepable programs run
+// under rcu_read_lock_trace, and system calls that update per-CPU maps or read batches run the hook outside
+// their read section.
 //
 // User space can wait for a grace period by updating a map of maps.
 // maybe_wait_bpf_programs in kernel/bpf/syscall.c calls synchronize_rcu, so

@@ -33,7 +33,7 @@ type hook struct {
 // hookCount is the number of hooks (HOOKS in bpf/capture_record.h).
 const hookCount = 18
 
-// hooks returns all hooks. The index of a hook is its number.
+// hooks returns all hooks, indexed by hook.number.
 func hooks() []hook {
 	deletes, lruDeletes := []string{bpfmap.TypeHash, bpfmap.TypePerCPUHash}, []string{bpfmap.TypeLRUHash, bpfmap.TypeLRUPerCPUHash}
 	hashes, lpm, rhash := slices.Concat(deletes, lruDeletes), []string{bpfmap.TypeLPMTrie}, []string{bpfmap.TypeRHash}
@@ -133,7 +133,7 @@ func (r *coverage) noteMissing(h hook, why string) {
 	}
 }
 
-// attached returns the types that have hooks.
+// attached returns the map types whose hooks are attached, including hooks that the kernel never calls.
 func (r *coverage) attached() []string { return slices.Concat(r.types, r.silent) }
 
 // err returns an error if no type has hooks.

@@ -42,13 +42,11 @@ const pseudoBTFID asm.Register = 3
 // deploy/systemd/mapgossip.service writes the file.
 const kallsymsCopy = "/run/mapgossip/kallsyms"
 
-// ksymPerCPUOffset is an array of the kernel: where the variables of each CPU
-// begin.
+// ksymPerCPUOffset names the kernel array that holds the offset of each CPU's per-CPU variables.
 const ksymPerCPUOffset = "__per_cpu_offset"
 
-// ksyms are the BTF IDs of the kernel's per-CPU variables, 0 for a variable
-// that this kernel lacks. If the kernel's BTF has no variables, addresses says
-// where they are.
+// ksyms locates the kernel's per-CPU variables: by BTF ID, or by address if the kernel's BTF describes no
+// variables. A variable that this kernel does not have gets the ID 0.
 type ksyms struct {
 	ids           map[string]btf.TypeID
 	addresses     map[string]uint64
@@ -164,10 +162,9 @@ func hasMember(in btf.Type, name string) bool {
 	return found
 }
 
-// resolve turns references to the variables into typed ones, which
-// bpf_this_cpu_ptr needs. cilium/ebpf v0.22 only makes untyped ones (an address
-// from kallsyms). A variable that the kernel lacks becomes 0. The verifier
-// never looks at its use, because the setting preempt_source excludes it.
+// resolve rewrites a program's references to per-CPU variables as BTF IDs, which bpf_this_cpu_ptr requires.
+// cilium/ebpf v0.22 would insert untyped addresses from kallsyms. A reference to a missing variable becomes
+// 0; the verifier accepts that, because the setting preempt_source makes the code unreachable.
 func (k ksyms) resolve(program asm.Instructions) {
 	for i := range program {
 		old := &program[i]
@@ -175,8 +172,8 @@ func (k ksyms) resolve(program asm.Instructions) {
 		if !ours || !old.OpCode.IsDWordLoad() {
 			continue
 		}
-		// Make a new instruction: the old one has metadata of the loader about
-		// the reference, which only the loader can remove.
+		// The instruction is built anew, because the original carries relocation metadata that only cilium/ebpf can
+		// remove.
 		typed := asm.Instruction{OpCode: old.OpCode, Dst: old.Dst}
 		if id != 0 {
 			typed.Src = pseudoBTFID

@@ -20,10 +20,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
-// Each pinned capture is a directory of files, a set. Its name is setPrefix and
-// a hash of what is captured and how (capturePlan.setName). While it is
-// incomplete, its name is setUnfinished. A BPF file system allows no dot in
-// names.
+// A set is the directory that holds the pins of one capture. A complete set is named setPrefix plus a hash
+// of its plan (capturePlan.setName), and an incomplete set is named setUnfinished. A BPF file system allows
+// no dot in names.
 const (
 	setPrefix     = "capture_"
 	setUnfinished = setPrefix + "unfinished"
@@ -105,8 +104,8 @@ func (p *pins) sets() ([]string, error) {
 	return sets, nil
 }
 
-// has reports whether there is a set with that name. It ignores sets that
-// another user made or may change.
+// has reports whether a pinned capture of that name exists. It ignores directories that another user owns or
+// may change.
 func (p *pins) has(set string) bool {
 	var stat unix.Stat_t
 	return unix.Lstat(p.path(set), &stat) == nil &&
@@ -138,9 +137,8 @@ const setFormat = 2
 // rodataMap holds the settings of the programs. It is needed only to load them.
 const rodataMap = ".rodata"
 
-// setName returns the name of the set for this plan. It depends on everything
-// that must be the same for a later watch: the programs, the mode, the maps and
-// their order, the ring size, and this run of the kernel.
+// setName returns the directory name for pinning this plan's capture. The name hashes everything that must
+// match for a takeover: the programs, the mode, the maps and their order, the ring size, and the boot ID.
 func (p *capturePlan) setName(boot string) string {
 	hash := sha256.New()
 	fmt.Fprintf(hash, "%d %q %s %d\n", setFormat, boot, p.mode, p.ringBytes)
@@ -267,9 +265,8 @@ func (p *pins) pinned(set, program string) bool {
 	return err == nil
 }
 
-// findRefused notes which map types the pinned capture could not hook, and why
-// it still cannot. It returns an error if they can be hooked now, because a new
-// capture is better then.
+// findRefused records in r the map types that the pinned capture does not hook, with the reasons. It returns
+// an error if the kernel now accepts hooks for such a type, so that the caller starts a new capture.
 func (p *capturePlan) findRefused(r *coverage, pins *pins, set string) error {
 	for _, mapType := range p.types {
 		whole := true
@@ -337,9 +334,8 @@ func closePrograms(programs map[string]*ebpf.Program) {
 	}
 }
 
-// checkWatched returns an error unless the capture watches all of these maps
-// that it can hook. It makes the capture ignore other maps, which an unfinished
-// self-test may have left.
+// checkWatched returns an error unless the capture watches each given map whose type has hooks. It also
+// stops watching all other maps, such as the private map of an interrupted self-test.
 func (c *capture) checkWatched(shapes []bpfmap.Shape) error {
 	var id, slot uint32
 	var others []uint32

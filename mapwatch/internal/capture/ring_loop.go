@@ -20,8 +20,9 @@ const (
 	// request, and may submit its record silently. So the reader keeps polling, with a backoff up to idleWait.
 	idleWait = 100 * time.Millisecond
 
-	// fencedWait is the longest sleep once a fence has shown that all programs know of the request for
-	// wake-ups. Stale wakes the reader earlier if the last check for losses is older than lossesWait.
+	// fencedWait is the longest sleep of an idle reader once the watermark has passed its request for wake-ups,
+	// so that no record can arrive silently. Watch.Stale wakes the reader earlier if the last check for losses
+	// is older than lossesWait.
 	fencedWait = 10 * time.Second
 	lossesWait = 1500 * time.Millisecond
 
@@ -120,9 +121,8 @@ func (l *ringLoop) run() {
 	}
 }
 
-// drain reads all committed records that are in the ring at the start of the
-// call. It leaves later ones to the next call, so it always ends. Like all
-// steps, it returns false if the watch is closing.
+// drain reads the committed records that are already in the ring. Later records wait for the next call, so
+// that continuous writes cannot keep drain running. It returns false if the watch is closing.
 func (l *ringLoop) drain() bool {
 	end := l.ring.end()
 	record := l.ring.peek(end)
@@ -382,8 +382,8 @@ func (l *ringLoop) handOver() {
 	l.offer(l.take())
 }
 
-// offer sends a last batch if the queue has room. The receiver may have
-// stopped.
+// offer sends the final batch without blocking, because the receiver may have stopped. If the queue is full,
+// the batch is not delivered.
 func (l *ringLoop) offer(batch bpfmap.Batch) {
 	select {
 	case l.watch.batches <- batch:

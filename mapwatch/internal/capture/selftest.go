@@ -19,8 +19,8 @@ import (
 const (
 	selfTestKeyBytes   = 8
 	selfTestValueBytes = 16
-	// selfTestEntries is large enough for an LRU map to evict nothing while it
-	// has a few elements: it keeps some free for each CPU.
+	// selfTestEntries is the capacity of the self-test's maps. An LRU map reserves free elements for each CPU,
+	// so a small map would evict the test's few keys.
 	selfTestEntries = 1024
 	// selfTestWait is how long the self-test waits for a record to wake the reader. Real hardware needs less
 	// than 2 s, and emulated machines need more.
@@ -137,9 +137,9 @@ type selfTest struct {
 // errMissed means that the recursion guard disturbed a self-test, which should be repeated.
 var errMissed = errors.New("the kernel skipped a capture program")
 
-// selfTest tests attached programs on private maps. Changes must arrive
-// complete, failed operations must not arrive (ModeFexit), and writes of
-// c.writer must be recognised as ours; the programs learn this process here.
+// selfTest tests the attached programs on private maps. The programs must record each change completely,
+// skip failed operations (ModeFexit), and skip the writes of c.writer. The test also registers this process
+// with the programs as the agent.
 //
 // Each map type has its own test. If it fails, maps of that type are left to
 // the scan. An error is returned only if no type is left: it wraps
@@ -402,8 +402,8 @@ func (t *selfTest) deleted(key selfTestKey) wantRecord {
 	return wantRecord{kind: recordDeleted, key: key}
 }
 
-// failed returns the records of a failed update: none with fexit, while fentry
-// cannot know that it will fail.
+// failed returns the records to expect from a failed update. fexit records nothing, but fentry runs before
+// the failure and records the key.
 func (t *selfTest) failed(key selfTestKey) []wantRecord {
 	if t.fexit() {
 		return nil

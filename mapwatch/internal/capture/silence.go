@@ -15,10 +15,9 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
 
-// Hooks can be silent: they are attached, but the kernel does not call them, and
-// counts no miss. The sysctl kernel.ftrace_enabled does that on some kernels. So
-// the capture makes calls of its own that the hooks must see. Hooks run before
-// the call returns, so the answer does not depend on time.
+// A silent hook is attached, but the kernel neither calls it nor counts a miss. Turning off the sysctl
+// kernel.ftrace_enabled silences hooks on some kernels. The capture detects silence by making map calls that
+// the hooks must count. Hooks run before such a call returns, so the test needs no timeout.
 
 // errSilent returns the error for attached hooks that the kernel does not call, with the cause if it is
 // known.
@@ -103,9 +102,8 @@ func (c *capture) probeOnce(mapType string, m *ebpf.Map, slot uint32) (bool, err
 	return after.calls()-before.calls() >= calls, err
 }
 
-// updateNothing and deleteNothing call the kernel's function for an update or a
-// delete, which fails with every type and kernel: no map has this key, it is
-// beyond the end of an array, and its prefix is too long for a trie.
+// updateNothing and deleteNothing trigger the hooks without changing the map. Their key fails for every map
+// type: it is absent from a hash map, beyond the end of an array, and too long a prefix for a trie.
 func updateNothing(m *ebpf.Map) error {
 	value := make([]byte, selfTestValueBytes*ebpf.MustPossibleCPU())
 	return sys.Element(unix.BPF_MAP_UPDATE_ELEM, m.FD(), noKey(m), value, uint64(ebpf.UpdateExist))

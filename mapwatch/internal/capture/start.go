@@ -67,8 +67,8 @@ func (h *Host) WatchRecords(shape bpfmap.Shape, c *ebpf.Collection, options bpfm
 	return w, nil
 }
 
-// watch tries the modes that the options allow, in the order fexit, fentry, scan. It takes ownership of p
-// unless it fails.
+// watch tries the capture modes that the options allow, in the order fexit, fentry, scan. On success it
+// takes ownership of the pin directory p.
 func (h *Host) watch(shapes []bpfmap.Shape, p *pins, options bpfmap.Options) (_ *Watch, whyScan string, _ error) {
 	switch options.Mode {
 	case bpfmap.ModeScan:

@@ -101,7 +101,8 @@ func (w *Watch) Mode() bpfmap.Mode {
 	return w.capture.mode
 }
 
-// Reason says what limits the capture of the best-covered map, or returns "".
+// Reason explains the limits of the capture, such as a missing hook, or returns "". If the maps have
+// different limits, it describes the map with the best coverage.
 func (w *Watch) Reason() string {
 	best := ""
 	for i := range w.shapes {

@@ -73,8 +73,8 @@ func (l *ringLoop) beginFence() {
 	}
 }
 
-// nextFence returns when the next fence is due: soon after a Barrier call, later after new records, and
-// otherwise never.
+// nextFence returns when to start the next attempt to advance the watermark. A Barrier call makes the
+// attempt due soon, and new records make it due after a longer delay. Otherwise no attempt is due.
 func (l *ringLoop) nextFence() int64 {
 	switch {
 	case l.watch.barrier.Load() > l.watermark:
