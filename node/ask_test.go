@@ -260,6 +260,31 @@ func TestKeyRotation(t *testing.T) {
 	})
 }
 
+// A program that changes its maps reloads the result of Config. That must not undo a key rotation.
+func TestReloadKeepsRotatedKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		one, two := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
+		a := newRig(t, 1, lan).changed(func(c *Config) {
+			c.Keyring = [][]byte{one}
+			c.KeepKeyring = func([][]byte) error { return nil }
+		})
+		pass(5 * time.Second)
+		for _, rotate := range []func() error{
+			func() error { _, err := a.InstallKey(t.Context(), two); return err },
+			func() error { return a.SetKeyring([][]byte{two}) },
+		} {
+			if err := rotate(); err != nil {
+				t.Fatal(err)
+			}
+			want := a.cluster.Keys().Keys
+			err := a.Reload(t.Context(), a.Config())
+			if got := a.cluster.Keys().Keys; err != nil || !slices.Equal(got, want) {
+				t.Errorf("keys after the reload: %v, %v; want %v", got, err, want)
+			}
+		}
+	})
+}
+
 func TestKeysAreNotKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, lan)

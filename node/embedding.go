@@ -61,14 +61,45 @@ func (n *Node) WaitReady(ctx context.Context) error {
 }
 
 // Config returns a copy of the configuration that New got, with the changes of each successful Reload.
-// Its Keyring does not follow key rotations, see Config.KeepKeyring. Config does not block.
+// Its Keyring follows SetKeyring and, if KeepKeyring is set, key rotations, so that a Reload of the result
+// does not restore removed keys. Config does not block.
 func (n *Node) Config() Config { return *n.given.Load().clone() }
 
 // recordReload makes Config return the settings that Reload has taken from c.
 func (n *Node) recordReload(c Config) {
-	next := *n.given.Load()
-	next.Maps, next.Local, next.Join, next.Keyring = c.Maps, c.Local, c.Join, c.Keyring
-	n.given.Store(next.clone())
+	n.recordConfig(func(next *Config) {
+		next.Maps, next.Local, next.Join, next.Keyring = c.Maps, c.Local, c.Join, c.Keyring
+	})
+}
+
+// recordKeyring makes Config return these keys.
+func (n *Node) recordKeyring(keys [][]byte) {
+	n.recordConfig(func(next *Config) { next.Keyring = keys })
+}
+
+// recordConfig changes what Config returns. It is safe for concurrent use, and may call change repeatedly.
+func (n *Node) recordConfig(change func(*Config)) {
+	for {
+		current := n.given.Load()
+		next := *current
+		change(&next)
+		if n.given.CompareAndSwap(current, next.clone()) {
+			return
+		}
+	}
+}
+
+// keyringKeeper wraps Config.KeepKeyring so that it also records rotated keys. It returns nil without
+// KeepKeyring, because the member would otherwise report its keys as saved.
+func (n *Node) keyringKeeper() func([][]byte) error {
+	keep := n.config.KeepKeyring
+	if keep == nil {
+		return nil
+	}
+	return func(keys [][]byte) error {
+		n.recordKeyring(keys)
+		return keep(keys)
+	}
 }
 
 // clone returns a copy that shares no slice with c.

@@ -172,7 +172,7 @@ func (n *Node) gossipConfig(random *rand.Rand) gossip.Config {
 	c.Seeds, c.Keyring = n.config.Join, n.config.Keyring
 	c.Known, c.Identity = n.disk.known, n.disk.identity
 	c.Resumed = n.resumed()
-	c.SyncInterval, c.ForgetAfter, c.KeepKeyring = n.config.SyncInterval, n.config.ForgetAfter, n.config.KeepKeyring
+	c.SyncInterval, c.ForgetAfter, c.KeepKeyring = n.config.SyncInterval, n.config.ForgetAfter, n.keyringKeeper()
 	c.Logger, c.Transport, c.Now, c.Boot = n.log, n.config.Transport, n.config.Now, n.kernel.Now
 	c.Random, c.Origin = random, n.clock.time().UnixNano()
 	for b := range n.maps.stores() {
@@ -348,7 +348,13 @@ func (n *Node) close(began time.Time) error {
 
 // SetKeyring replaces the keys that members encrypt with. The first one encrypts from now
 // on, all of them decrypt. See gossip.Cluster.SetKeyring.
-func (n *Node) SetKeyring(keys [][]byte) error { return n.cluster.SetKeyring(keys) }
+func (n *Node) SetKeyring(keys [][]byte) error {
+	if err := n.cluster.SetKeyring(keys); err != nil {
+		return err
+	}
+	n.recordKeyring(keys)
+	return nil
+}
 
 // Merge makes this member's cluster and the one of the member at seed, HOST[:PORT], one cluster,
 // with the entries of both: of a key that both have, the newer one wins. Without it, two
