@@ -51,10 +51,10 @@ const (
 
 // These are the kinds of a Change. Package bpfmap documents them.
 const (
-	Updated        = bpfmap.Updated
-	Deleted        = bpfmap.Deleted
-	Touched        = bpfmap.Touched
-	Evicted        = bpfmap.Evicted
+	Updated = bpfmap.Updated
+	Deleted = bpfmap.Deleted
+	Touched = bpfmap.Touched
+	Evicted = bpfmap.Evicted
 )
 
 // These are the origins of a Change. Package bpfmap documents them.
