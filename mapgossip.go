@@ -46,6 +46,8 @@ type (
 	// MapOptions are the options of one map.
 	// See [github.com/mapgossip/mapgossip/node/option.MapOptions].
 	MapOptions = node.MapOptions
+	// LoadOptions are the options of Node.Load and Client.Load.
+	LoadOptions = node.LoadOptions
 )
 
 // New opens the maps, starts capture and binds the address. The caller must call Run or
@@ -167,6 +169,8 @@ type (
 	Difference = node.Difference
 	// ScanReport is the outcome of a comparison of a kernel map with the store.
 	ScanReport = node.ScanReport
+	// WriteReport counts what Put, Delete or Load did.
+	WriteReport = node.WriteReport
 	// View is what one member says of its maps and of the others.
 	View = node.View
 	// MapView is one map of a View.
@@ -210,6 +214,7 @@ var (
 	ErrUnknownMap    = node.ErrUnknownMap
 	ErrUnknownKey    = node.ErrUnknownKey
 	ErrKey           = node.ErrKey
+	ErrInput         = node.ErrInput
 	ErrUnknownMember = node.ErrUnknownMember
 	ErrMemberAlive   = node.ErrMemberAlive
 	ErrNoTakeover    = node.ErrNoTakeover

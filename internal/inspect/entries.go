@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"context"
+	"encoding/hex"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
@@ -30,10 +31,13 @@ func Entries(ctx context.Context, from Source, tombstones bool, fn func([]Entry)
 			return nil
 		}
 		p.use(kernel)
-		entries := make([]Entry, len(copies))
+		entries, fields := make([]Entry, len(copies)), p.fields.Fingerprint()
 		for i := range copies {
 			entries[i] = p.entry(copies[i])
 			entries[i].ValueAges = p.valueAges(copies[i].Entry)
+			if e := &entries[i]; fields != "" && !e.Deleted {
+				e.SharedKey, e.SharedValue, e.SharedFields = hex.EncodeToString(copies[i].Key), hex.EncodeToString(copies[i].Value), fields
+			}
 		}
 		return fn(entries)
 	}

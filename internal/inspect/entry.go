@@ -58,6 +58,11 @@ type Entry struct {
 	Kernel    *KernelValue `json:"kernel"`     // what the kernel map holds; null: it was not read
 
 	ValueAges string `json:"value_ages,omitempty"` // ValueText with its time fields as ages, such as "3s ago"; empty without such fields, and in changes and differences
+
+	// A dump of a map with fields also has the shared form, in hex, from which a load restores the entry on any host.
+	SharedKey    string `json:"shared_key,omitempty"`
+	SharedValue  string `json:"shared_value,omitempty"`
+	SharedFields string `json:"shared_fields,omitempty"` // SharedFields is a fingerprint of the options fields and only.
 }
 
 // KernelValue is what a kernel map holds for a key. The JSON names are a contract.

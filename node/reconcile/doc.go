@@ -12,6 +12,7 @@
 //
 //	Record                the kernel reported a change
 //	Receive               another member sent an entry
+//	Operator.Write        an operator writes or deletes a key
 //	Scanned, Unseen       a scan compared the kernel map with the store
 //	Age, AgeUnseen        the same scan shows what is in use, and what is too old
 //	Keep, Heard           elements of other maps refer to some here, and are in use

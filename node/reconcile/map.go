@@ -34,6 +34,7 @@ type Map struct {
 	Leftovers Leftovers   // of connections that may have ended
 	Numbers   Numbers     // of this host
 	List      List        // what can empty a list, or undo its deletes
+	Operator  Operator    // writes through the agent
 	Standby   Standby
 	Stamps    Stamps // of local changes
 	Counters  Counters
@@ -119,6 +120,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
 	m.Found, m.Leftovers, m.Numbers, m.Removed = Found{m: m}, Leftovers{m: m}, Numbers{m: m}, Removed{m: m}
 	m.Endings, m.Young, m.List = Endings{m: m}, Young{m}, List{m: m}
+	m.Operator = Operator{m}
 	m.Standby = Standby{store: store, keys: &m.keys, member: member}
 	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, room: &m.Room, standby: &m.Standby, unsettled: &m.Unsettled, leftovers: &m.Leftovers, out: &m.out}
 	m.Signs = Signs{options: &m.options, values: &m.Values}

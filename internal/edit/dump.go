@@ -1,0 +1,101 @@
+package edit
+
+import (
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+
+	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/internal/schema"
+)
+
+// dumpedEntry is the part of an inspect.Entry that a restore needs.
+type dumpedEntry struct {
+	Key          string `json:"key"`
+	Value        string `json:"value"`
+	Deleted      bool   `json:"deleted"`
+	SharedKey    string `json:"shared_key"`
+	SharedValue  string `json:"shared_value"`
+	SharedFields string `json:"shared_fields"`
+}
+
+// isDump reports whether a file begins with an entry in JSON. A key of a list may be in braces, too.
+func isDump(head string) bool {
+	return regexp.MustCompile(`^\[?\s*\{[^{]*"(map|key)"\s*:\s*"`).MatchString(head)
+}
+
+// readDump reads the output of 'dump -o json', also after jq has indented it or has made an array of it.
+func (l *list) readDump(in *lines, array bool) error {
+	fields := l.format.Fields
+	if fields != nil && fields.Schema().Value.HasKind(schema.Count) {
+		return errors.New("the map has count fields, and a dump does not say what each member has counted: load a list of its keys instead")
+	}
+	malformed := func(err error) error {
+		return fmt.Errorf("the dump is damaged or incomplete (%w): want the output of 'mapgossip dump -o json'", err)
+	}
+	decoder, fingerprint := json.NewDecoder(in), fields.Fingerprint()
+	if array {
+		_, _ = decoder.Token() // The caller has seen the bracket.
+	}
+	for decoder.More() {
+		var e dumpedEntry
+		if err := decoder.Decode(&e); err != nil {
+			return malformed(err)
+		}
+		if e.Deleted {
+			continue
+		}
+		if err := l.addDumped(&e, fingerprint, in.number); err != nil {
+			return fmt.Errorf("key %q: %w", keytext.Shorten(e.Key), err)
+		}
+	}
+	if array {
+		if _, err := decoder.Token(); err != nil {
+			return malformed(err)
+		}
+	}
+	if _, err := decoder.Token(); err != io.EOF {
+		return malformed(errors.New("text follows its last entry"))
+	}
+	return nil
+}
+
+// addDumped adds one entry of a dump. fingerprint is that of the map's fields.
+func (l *list) addDumped(e *dumpedEntry, fingerprint string, line int) error {
+	host := &l.format.Shape
+	// Each translated field makes the shared form longer than the host form.
+	mapTranslates := l.keyBytes+l.valueBytes > host.KeyBytes+host.ValueBytes
+	dumpTranslates := len(e.SharedKey)+len(e.SharedValue) > len(e.Key)+len(e.Value)
+	sameFields := e.SharedFields == fingerprint
+	switch {
+	case sameFields && (mapTranslates || l.format.Fields.Subset() != nil): // A kept element was shared, although it does not match the option only.
+		key, value, err := l.decode(e.SharedKey, e.SharedValue, l.keyBytes, l.valueBytes)
+		if err != nil {
+			return err
+		}
+		return l.add(key, value, line)
+	case mapTranslates && e.SharedFields == "":
+		return errors.New("the map has translated fields, and the dump has only one host's times and numbers for them: make a new dump with an agent of this version")
+	case mapTranslates || dumpTranslates:
+		return errors.New("the dump was made with other settings of fields or only: give the map those settings, or make a new dump")
+	}
+	key, value, err := l.decode(e.Key, e.Value, host.KeyBytes, host.ValueBytes)
+	if err != nil {
+		return err
+	}
+	return l.addHost(key, value, line)
+}
+
+// decode converts a key and a value from hex, and checks them.
+func (l *list) decode(keyText, valueText string, keyBytes, valueBytes int) (key, value []byte, err error) {
+	key, keyErr := hex.DecodeString(keyText)
+	value, valueErr := hex.DecodeString(valueText)
+	if keyErr != nil || valueErr != nil || len(key) != keyBytes || len(value) != valueBytes {
+		return nil, nil, fmt.Errorf("want a key of %d and a value of %d bytes in hex: check that the dump is of this map", keyBytes, valueBytes)
+	}
+	l.format.Shape.Canonicalize(key)
+	return key, value, keytext.CheckRange(key, &l.format.Shape)
+}

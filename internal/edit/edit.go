@@ -1,0 +1,185 @@
+package edit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// ErrInput means that a key, a value or a file is malformed or does not fit the map. Nothing was written.
+var ErrInput = errors.New("nothing was written")
+
+// chunkKeys is how many keys one iteration handles, which takes less than a millisecond.
+const chunkKeys = 512
+
+// Options are the options of a load.
+type Options struct {
+	Value    string       // Value is the value for each key of a list. A dump takes none.
+	Replace  bool         // Replace first deletes the entries that the file lacks.
+	Force    bool         // Force lets Replace accept a file without a usable key, which empties the map.
+	DryRun   bool         // DryRun checks and counts, and writes nothing.
+	Progress func(Report) // Progress receives the counts so far, on the caller's goroutine. It may be nil.
+}
+
+// Report says what a write did to this member's entries. The JSON names are a contract.
+type Report struct {
+	Map         string `json:"map"`
+	Keys        int    `json:"keys"`              // Keys counts the distinct usable keys of the input.
+	Added       int    `json:"added"`             // Added counts the keys that had no value.
+	Renewed     int    `json:"renewed"`           // Renewed counts the keys that had the same value.
+	Changed     int    `json:"changed"`           // Changed counts the keys that had another value.
+	Deleted     int    `json:"deleted"`           // Deleted counts the keys that lost their value.
+	OtherFamily int    `json:"other_family"`      // OtherFamily counts the skipped addresses of the other IP version.
+	Pending     int    `json:"pending"`           // Pending counts the writes that are replicated, but that this host's kernel map has refused.
+	DryRun      bool   `json:"dry_run"`           // DryRun means that nothing was written.
+	Partial     bool   `json:"partial,omitempty"` // Partial means that the load is not complete.
+}
+
+func (r *Report) count(effect reconcile.Effect) {
+	switch effect {
+	case reconcile.EffectAdded:
+		r.Added++
+	case reconcile.EffectRenewed:
+		r.Renewed++
+	case reconcile.EffectChanged:
+		r.Changed++
+	case reconcile.EffectDeleted:
+		r.Deleted++
+	}
+}
+
+// Map is a replicated map, for one operation.
+type Map struct {
+	Name         string
+	Format       Format
+	Options      option.MapOptions
+	DeletesCount bool   // DeletesCount is the result of reconcile.Operator.DeletesCount.
+	Unfilled     string // Unfilled says why other members may have entries that this member is missing. It is empty otherwise.
+
+	// Call runs f in one iteration of the event loop. It fails if the kernel map was replaced since the operation began.
+	Call func(ctx context.Context, f func(Iteration)) error
+}
+
+// Iteration is the access to a map during one iteration of the event loop.
+type Iteration struct {
+	State     *reconcile.Map
+	Wall, Now int64  // Wall and Now are the present, as wall time and on the boot clock.
+	CarryOut  func() // CarryOut saves, sends and applies the writes so far.
+}
+
+// Put writes one entry.
+func (m *Map) Put(ctx context.Context, key, value string) (Report, error) {
+	parsed, err := m.Format.value(value)
+	if err != nil {
+		return Report{}, m.badInput(err)
+	}
+	return m.writeOne(ctx, key, parsed)
+}
+
+// Delete deletes one key. An unknown key gets a tombstone, too, because its entry may still be on its way.
+func (m *Map) Delete(ctx context.Context, key string) (Report, error) {
+	return m.writeOne(ctx, key, nil)
+}
+
+func (m *Map) writeOne(ctx context.Context, key string, value []byte) (Report, error) {
+	l := newList(&m.Format)
+	if err := l.addText(key, value, 0); err != nil {
+		return Report{}, m.badInput(err)
+	}
+	return m.write(ctx, l, Options{})
+}
+
+// Load writes the entries of a list of keys or of a dump. If it is interrupted, the Report has the counts so far.
+func (m *Map) Load(ctx context.Context, file io.Reader, o Options) (Report, error) {
+	if o.Replace && m.Unfilled != "" {
+		return Report{}, fmt.Errorf("map %s: this member cannot tell yet which entries --replace must delete (%s): run 'mapgossip status --wait 5m' first", m.Name, m.Unfilled)
+	}
+	l, err := m.Format.read(ctx, file, o.Value)
+	switch {
+	case ctx.Err() != nil:
+		return Report{}, context.Cause(ctx)
+	case err != nil:
+		return Report{}, m.badInput(err)
+	case l.len() == 0 && o.Replace && !o.Force:
+		return Report{}, m.badInput(errors.New("the file has no usable key, so --replace would delete every entry: check the file, or add --force"))
+	}
+	return m.write(ctx, l, o)
+}
+
+func (m *Map) badInput(err error) error {
+	return fmt.Errorf("map %s: %w; %w", m.Name, err, ErrInput)
+}
+
+// write checks a list against the map's options and its free capacity, and then writes the list.
+func (m *Map) write(ctx context.Context, l *list, o Options) (Report, error) {
+	if err := m.checkOptions(l.hasValues, l.hasDeletes || o.Replace); err != nil {
+		return Report{}, err
+	}
+	w := writer{Map: m, list: l, progress: o.Progress,
+		report: Report{Map: m.Name, Keys: l.len(), OtherFamily: l.otherFamily, DryRun: o.DryRun, Partial: true}}
+	var err error
+	if o.Replace {
+		err = w.deleteUnlisted(ctx)
+	} else if err = m.checkCapacity(ctx, l); err != nil {
+		return Report{}, err
+	}
+	if err == nil {
+		err = w.writeListed(ctx)
+	}
+	if err != nil {
+		return w.report, fmt.Errorf("map %s: the write is incomplete, and can be repeated: %w", m.Name, err)
+	}
+	w.report.Partial = false
+	return w.report, nil
+}
+
+// checkOptions returns an error that names the option that forbids such writes on this host.
+func (m *Map) checkOptions(updates, deletes bool) error {
+	var cause string
+	switch o := &m.Options; {
+	case o.Direction == option.DirectionSend:
+		cause = "direction=send, so the agent never writes this host's kernel map"
+	case o.Direction == option.DirectionReceive:
+		cause = "direction=receive, so this host's writes do not count"
+	case updates && o.Events == option.EventsDelete:
+		cause = "events=delete, so this host's updates are not replicated"
+	case deletes && o.Events == option.EventsUpdate:
+		cause = "events=update, so this host's deletes are not replicated"
+	case deletes && o.Deletes == option.DeletesNone:
+		cause = "deletes=none, so this host's deletes do not count"
+	case deletes && !m.DeletesCount:
+		return fmt.Errorf("map %s has apply=takeover and timers, so a standby's deletes do not count: run the command on the active host", m.Name)
+	default:
+		return nil
+	}
+	return fmt.Errorf("map %s has %s: change that option, or run the command on a host without it", m.Name, cause)
+}
+
+// checkCapacity returns an error if the list's new keys do not fit beside the map's entries. An LRU map evicts for them.
+func (m *Map) checkCapacity(ctx context.Context, l *list) error {
+	if !l.hasValues || m.Format.Shape.Evicts() {
+		return nil
+	}
+	entries := 0
+	err := m.Call(ctx, func(it Iteration) { entries, _ = it.State.Store.Len() })
+	free := max(m.Format.Capacity-entries, 0)
+	for next := 0; err == nil && l.len()-next > free; {
+		err = m.Call(ctx, func(it Iteration) {
+			for end := min(next+chunkKeys, l.len()); next < end && free >= 0; next++ {
+				l.prefetch(it.State, next)
+				if it.State.Operator.Preview(l.key(next), l.content(next)) == reconcile.EffectAdded {
+					free--
+				}
+			}
+		})
+		if free < 0 {
+			return m.badInput(atLine(int(l.lines[next-1]),
+				fmt.Errorf("the key does not fit, because the map's capacity is %d, with %d in use: delete entries, or raise max_entries", m.Format.Capacity, entries)))
+		}
+	}
+	return err
+}

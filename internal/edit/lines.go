@@ -1,0 +1,158 @@
+package edit
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// MaxBytes is the size of the largest file that a load accepts.
+const MaxBytes int64 = 4 << 30
+
+const (
+	maxLines     = 20_000_000
+	maxLineBytes = 1 << 20
+	blockBytes   = 64 << 10
+)
+
+// ErrTooLarge means that a file exceeds a limit.
+var ErrTooLarge = errors.New("a file may have at most 4 GiB, 20 million lines, and 1 MiB in a line: check that it is the right file, or split it")
+
+// lines reads a text file as editors save it: in UTF-8, or in UTF-16 with a byte order mark, and with any kind of line break.
+type lines struct {
+	ctx   context.Context
+	file  *bufio.Reader
+	utf16 binary.ByteOrder // utf16 is nil for UTF-8.
+	block []byte
+
+	text   string // text is decoded, and next has not returned it yet.
+	unread string // unread is the part of the current line that Read has not returned yet.
+	number int    // number is that of the current line.
+	bytes  int64
+	err    error // err is io.EOF once text holds the end of the file.
+}
+
+func newLines(ctx context.Context, file io.Reader) *lines {
+	in := &lines{ctx: ctx, file: bufio.NewReader(file), block: make([]byte, blockBytes)}
+	mark, err := in.file.Peek(2)
+	switch {
+	case err != nil:
+		in.text, in.err = string(mark), err
+	case string(mark) == "\xff\xfe":
+		in.utf16 = binary.LittleEndian
+	case string(mark) == "\xfe\xff":
+		in.utf16 = binary.BigEndian
+	case string(mark) == "\x1f\x8b":
+		in.err = errors.New("the file is compressed: pipe it through zcat")
+	}
+	in.fill()
+	return in
+}
+
+// head returns the first visible text of the file, up to a block. Call it before next.
+func (in *lines) head() string { return trimInvisible(in.text) }
+
+// failure returns why the file was not read to its end, or nil.
+func (in *lines) failure() error {
+	if in.err == io.EOF {
+		return nil
+	}
+	return in.err
+}
+
+// fill appends one block of the file to text.
+func (in *lines) fill() {
+	if in.err != nil {
+		return
+	}
+	// io.ReadFull would report the end of a short file like a broken upload.
+	n, err := 0, in.ctx.Err()
+	for n < len(in.block) && err == nil {
+		var read int
+		read, err = in.file.Read(in.block[n:])
+		n += read
+	}
+	if in.utf16 == nil {
+		in.text += string(in.block[:n])
+	} else {
+		in.text += in.decode(in.block[:n])
+	}
+	switch in.bytes += int64(n); {
+	case in.bytes > MaxBytes:
+		in.err = ErrTooLarge
+	case err != nil && err != io.EOF:
+		in.err = fmt.Errorf("read the file: %w", err)
+	case in.utf16 != nil && n%2 != 0:
+		in.err = errors.New("the file ends within a character of UTF-16: copy it again")
+	default:
+		in.err = err
+	}
+}
+
+// decode converts a block from UTF-16. It completes a surrogate pair that the end of the block has split.
+func (in *lines) decode(block []byte) string {
+	units := make([]uint16, len(block)/2)
+	for i := range units {
+		units[i] = in.utf16.Uint16(block[2*i:])
+	}
+	if len(block) == blockBytes && units[len(units)-1]&0xfc00 == 0xd800 {
+		if _, err := io.ReadFull(in.file, block[:2]); err == nil {
+			units = append(units, in.utf16.Uint16(block))
+		}
+	}
+	return string(utf16.Decode(units))
+}
+
+// next returns a line without the invisible characters around it. It returns false at the end, and after a failure.
+func (in *lines) next() (line string, more bool) {
+	end := 0
+	for {
+		text := in.text
+		for end < len(text) && text[end] != '\n' && text[end] != '\r' {
+			end++
+		}
+		if end+1 < len(text) || end > maxLineBytes || in.err != nil { // The byte after a CR must be known.
+			break
+		}
+		in.fill()
+	}
+	if in.text == "" || in.failure() != nil {
+		return "", false
+	}
+	if in.number++; in.number > maxLines || end > maxLineBytes {
+		in.err = ErrTooLarge
+		return "", false
+	}
+	line, in.text = in.text[:end], strings.TrimPrefix(strings.TrimPrefix(in.text[end:], "\r"), "\n")
+	return trimInvisible(line), true
+}
+
+// Read implements io.Reader. It returns at most one line at a time, so that number tells where a decoder has failed.
+func (in *lines) Read(p []byte) (int, error) {
+	if in.unread == "" {
+		line, more := in.next()
+		if !more {
+			return 0, in.err
+		}
+		in.unread = line + "\n"
+	}
+	n := copy(p, in.unread)
+	in.unread = in.unread[n:]
+	return n, nil
+}
+
+// trimInvisible trims white space, byte order marks, zero-width characters and the end-of-file mark of DOS.
+func trimInvisible(text string) string {
+	visible := func(c byte) bool { return ' ' < c && c < utf8.RuneSelf }
+	if text == "" || visible(text[0]) && visible(text[len(text)-1]) {
+		return text
+	}
+	return strings.TrimFunc(text, func(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) || r == 0x1a })
+}

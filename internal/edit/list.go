@@ -1,0 +1,145 @@
+package edit
+
+import (
+	"bytes"
+	"fmt"
+	"hash/maphash"
+	"slices"
+
+	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// list holds distinct keys and their values in shared form, in the order of the input. Its memory has no pointers,
+// because a Go map of a million keys costs as much time as the kernel needs to insert them.
+type list struct {
+	format               *Format
+	keyBytes, valueBytes int
+
+	keys    []byte
+	values  []byte   // Consecutive keys with equal values share one copy in values.
+	valueOf []uint32 // valueOf holds the number of each key's value, from 1. A delete has 0.
+	lines   []uint32 // lines holds the line in which each key first occurs.
+	index   []cell   // index is a hash table with linear probing. Its size is a power of two.
+	seed    maphash.Seed
+
+	hasValues, hasDeletes bool
+	otherFamily           int
+
+	hostKey, shared []byte // These buffers are reused for each line.
+}
+
+// cell refers to a key by its number, from 1. The zero cell is free.
+type cell struct{ hash, number uint32 }
+
+func newList(f *Format) *list {
+	l := &list{format: f, index: make([]cell, 16), seed: maphash.MakeSeed()}
+	shared := f.Shape
+	if f.Fields != nil {
+		shared = f.Fields.Shape()
+	}
+	l.keyBytes, l.valueBytes = shared.KeyBytes, shared.ValueBytes
+	return l
+}
+
+func (l *list) len() int { return len(l.lines) }
+
+func (l *list) key(i int) []byte { return l.keys[i*l.keyBytes:][:l.keyBytes] }
+
+func (l *list) content(i int) reconcile.Content {
+	if l.valueOf[i] == 0 {
+		return reconcile.Content{}
+	}
+	return reconcile.Content{Present: true, Value: l.values[int(l.valueOf[i]-1)*l.valueBytes:][:l.valueBytes]}
+}
+
+func (l *list) has(key []byte) bool {
+	c, _ := l.find(key)
+	return c.number != 0
+}
+
+// prefetch loads the store's memory for the next keys. Call it with each i in turn.
+func (l *list) prefetch(state *reconcile.Map, i int) {
+	if i%reconcile.PrefetchKeys == 0 {
+		state.Prefetch(l.len()-i, func(j int) []byte { return l.key(i + j) })
+	}
+}
+
+// addText adds a key as people type it. value is in host form, or nil for a delete.
+func (l *list) addText(key string, value []byte, line int) (err error) {
+	if l.hostKey, err = keytext.AppendComplete(l.hostKey[:0], key, &l.format.Shape, &l.format.Key); err == nil {
+		err = l.addHost(l.hostKey, value, line)
+	}
+	if err != nil {
+		return fmt.Errorf("key %q: %w", keytext.Shorten(key), err)
+	}
+	return nil
+}
+
+// addHost adds an element in host form.
+func (l *list) addHost(key, value []byte, line int) (err error) {
+	if l.shared, err = l.format.Fields.AppendShared(l.shared[:0], key, value); err != nil {
+		return err
+	}
+	return l.add(l.shared[:l.keyBytes], l.shared[l.keyBytes:], line)
+}
+
+// add adds an entry in shared form. An empty value is a delete. Of several values for one key, the last counts.
+func (l *list) add(key, value []byte, line int) error {
+	c, hash := l.find(key)
+	if c.number != 0 {
+		l.valueOf[c.number-1] = l.addValue(value)
+		return nil
+	}
+	if len(value) > 0 && l.len() >= l.format.Capacity {
+		return fmt.Errorf("it does not fit, because the map's capacity is %d: shorten the list, or raise max_entries", l.format.Capacity)
+	}
+	l.keys, l.valueOf, l.lines = append(l.keys, key...), append(l.valueOf, l.addValue(value)), append(l.lines, uint32(line))
+	*c = cell{hash, uint32(l.len())}
+	if 2*l.len() >= len(l.index) {
+		l.grow()
+	}
+	return nil
+}
+
+// addValue stores a value, and returns its number for valueOf. In an array, zeros are a delete.
+func (l *list) addValue(value []byte) uint32 {
+	if len(value) == 0 || l.format.Shape.IsArray() && l.format.Fields.IsZero(value) {
+		l.hasDeletes = true
+		return 0
+	}
+	l.hasValues = true
+	if !bytes.HasSuffix(l.values, value) {
+		l.values = append(l.values, value...)
+	}
+	return uint32(len(l.values) / l.valueBytes)
+}
+
+// find returns the cell of a key, or the free cell that the key would get.
+func (l *list) find(key []byte) (c *cell, hash uint32) {
+	hash = uint32(maphash.Bytes(l.seed, key))
+	for at := hash; ; at++ {
+		if c = l.cellAt(at); c.number == 0 || c.hash == hash && bytes.Equal(l.key(int(c.number-1)), key) {
+			return c, hash
+		}
+	}
+}
+
+func (l *list) cellAt(at uint32) *cell { return &l.index[at&uint32(len(l.index)-1)] }
+
+// grow doubles the list's capacity. append alone would copy a large list five times over.
+func (l *list) grow() {
+	l.keys, l.valueOf, l.lines = slices.Grow(l.keys, len(l.keys)), slices.Grow(l.valueOf, l.len()), slices.Grow(l.lines, l.len())
+	old := l.index
+	l.index = make([]cell, 2*len(old))
+	for _, c := range old {
+		if c.number == 0 {
+			continue
+		}
+		at := c.hash
+		for l.cellAt(at).number != 0 {
+			at++
+		}
+		*l.cellAt(at) = c
+	}
+}

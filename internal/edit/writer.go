@@ -1,0 +1,83 @@
+package edit
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// writer writes a checked list, one chunk in each iteration of the event loop.
+type writer struct {
+	*Map
+	list     *list
+	progress func(Report)
+
+	report  Report
+	written []crdt.Slot // written holds the entries of the current iteration.
+	err     error
+}
+
+// deleteUnlisted deletes the entries whose keys the list lacks.
+func (w *writer) deleteUnlisted(ctx context.Context) error {
+	var slots crdt.Slot // The count is read once, so the walk ends even while programs add entries.
+	if err := w.Call(ctx, func(it Iteration) { slots = it.State.Store.Slots() }); err != nil {
+		return err
+	}
+	return w.each(ctx, int(slots), func(it Iteration, slot int) {
+		if e, known := it.State.Store.At(crdt.Slot(slot)); known && !e.Deleted && !w.list.has(e.Key) {
+			w.writeKey(it, bytes.Clone(e.Key), reconcile.Content{})
+		}
+	})
+}
+
+func (w *writer) writeListed(ctx context.Context) error {
+	return w.each(ctx, w.list.len(), func(it Iteration, i int) {
+		w.list.prefetch(it.State, i)
+		w.writeKey(it, w.list.key(i), w.list.content(i))
+	})
+}
+
+// each calls f on the event loop with the numbers below n. After each chunk, it carries the writes out and releases the event loop.
+func (w *writer) each(ctx context.Context, n int, f func(it Iteration, i int)) error {
+	for first := 0; first < n; first += chunkKeys {
+		if ctx.Err() != nil { // Call may still succeed with such a context.
+			return context.Cause(ctx)
+		}
+		err := w.Call(ctx, func(it Iteration) {
+			w.written = w.written[:0]
+			for i := first; i < min(first+chunkKeys, n); i++ {
+				f(it, i)
+			}
+			it.CarryOut()
+			for _, slot := range w.written {
+				if pending, _ := it.State.Backlog.Lacks(slot); pending {
+					w.report.Pending++
+				}
+			}
+		})
+		if err = cmp.Or(err, w.err); err != nil {
+			return err
+		}
+		if w.progress != nil {
+			w.progress(w.report)
+		}
+	}
+	return nil
+}
+
+func (w *writer) writeKey(it Iteration, key []byte, c reconcile.Content) {
+	if w.report.DryRun {
+		w.report.count(it.State.Operator.Preview(key, c))
+		return
+	}
+	slot, effect, err := it.State.Operator.Write(key, c, it.Wall, it.Now)
+	if err != nil {
+		w.err = err
+		return
+	}
+	w.report.count(effect)
+	w.written = append(w.written, slot)
+}

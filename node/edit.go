@@ -1,0 +1,109 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/mapgossip/mapgossip/internal/edit"
+)
+
+// The documentation of each field is at its definition: go doc github.com/mapgossip/mapgossip/internal/edit.
+type (
+	// LoadOptions are the options of Node.Load.
+	LoadOptions = edit.Options
+	// WriteReport counts what Put, Delete or Load did. The JSON names are a contract.
+	WriteReport = edit.Report
+)
+
+// ErrInput means that the input of Put, Delete or Load is malformed or does not fit the map. Nothing was written.
+var ErrInput = edit.ErrInput
+
+// Put gives a key a new version with that value, even if the value is unchanged. The write counts on every host,
+// and makes this member the entry's owner. Both texts are in a form of ParseKeys. The key must be complete and
+// unambiguous; fields that the value omits are zero.
+//
+// Put returns when the entry is in this host's kernel map, unless the host is on standby or WriteReport.Pending is set. It
+// does not wait for other members. Errors: ErrUnknownMap, ErrInput, ErrStopped, the cause of the end of ctx, or why the
+// map takes no such write, such as one of its options.
+func (n *Node) Put(ctx context.Context, mapName, key, value string) (WriteReport, error) {
+	m, err := n.editable(ctx, mapName)
+	if err != nil {
+		return WriteReport{}, err
+	}
+	return m.Put(ctx, key, value)
+}
+
+// Delete is like Put, but deletes the key, whoever wrote it. An absent key is no error. A connection that packets
+// still use may come back.
+func (n *Node) Delete(ctx context.Context, mapName, key string) (WriteReport, error) {
+	m, err := n.editable(ctx, mapName)
+	if err != nil {
+		return WriteReport{}, err
+	}
+	return m.Delete(ctx, key)
+}
+
+// Load is Put for each entry of a file: a list with one key a line, or the JSON of Entries. 'mapgossip load --help'
+// describes the formats and their limits. Load checks the whole file before the first write. Replication
+// continues during a load, and an interrupted load can be repeated.
+func (n *Node) Load(ctx context.Context, mapName string, file io.Reader, o LoadOptions) (WriteReport, error) {
+	m, err := n.editable(ctx, mapName)
+	if err != nil {
+		return WriteReport{}, err
+	}
+	return m.Load(ctx, file, o)
+}
+
+// editable returns a map as package edit writes it. It waits for the first scan of a new kernel map.
+func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) {
+	if err := n.loop.WaitUntil(ctx, func() bool {
+		b := n.maps.byName[mapName]
+		return b == nil || b.stage != bound && b.stage != importing
+	}); err != nil {
+		return nil, err
+	}
+	rp, m := n.replicator, &edit.Map{Name: mapName}
+	var leased lease
+	if err := n.maps.withMap(ctx, mapName, func(b *binding) error {
+		switch {
+		case b.kernel == nil || b.stage != live:
+			return fmt.Errorf("map %s has no usable kernel map on this host: see 'mapgossip status', or run the command on another host", mapName)
+		case b.frozen:
+			return fmt.Errorf("map %s is frozen, or the agent may only read it: 'mapgossip agent --check' has the remedy", mapName)
+		}
+		rp.binder.measure(b) // The kernel map may be newer than the last measurement.
+		capacity := b.capacity
+		if !b.shape.Evicts() {
+			capacity = capacity.Without(b.translation().Subset())
+		}
+		m.Format = edit.Format{Shape: b.hostShape(), Fields: b.translation(), Capacity: capacity.Writable}
+		m.Options, m.DeletesCount = b.MapOptions, b.state.Operator.DeletesCount()
+		if filled, why := n.cluster.Filled(mapName); !filled {
+			m.Unfilled = why
+		}
+		leased = b.lease(func(ctx context.Context, f func()) error { return n.loop.CallSoon(ctx, rp.catchUp, f) })
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	m.Format.Key, m.Format.Value = leased.kernel.Layouts()
+	m.Call = func(ctx context.Context, f func(edit.Iteration)) error { return rp.edit(ctx, leased, f) }
+	return m, nil
+}
+
+// edit implements edit.Map.Call.
+func (rp *replicator) edit(ctx context.Context, m lease, f func(edit.Iteration)) error {
+	isLive := false
+	err := m.call(ctx, func() {
+		if isLive = m.b.stage == live; isLive {
+			rp.clock.read()
+			now := rp.clock.now()
+			f(edit.Iteration{State: m.b.state, Wall: rp.clock.wall(now), Now: now, CarryOut: func() { rp.carryOut(applyLimit) }})
+		}
+	})
+	if err == nil && !isLive {
+		return errReplaced
+	}
+	return err
+}

@@ -1,0 +1,82 @@
+package reconcile
+
+import "github.com/mapgossip/mapgossip/crdt"
+
+// Operator makes the writes that a person or a script requests of the agent.
+//
+// Such a write is a local change that the kernel map does not have yet. No Fate applies to it, and its version has
+// the present time. Members of every release therefore accept it, whoever owns the entry.
+type Operator struct{ m *Map }
+
+// Effect is what a write does to the entry of its key.
+type Effect uint8
+
+const (
+	EffectAbsent  Effect = iota // The write deletes a key that has no value.
+	EffectDeleted               // The write deletes a value.
+	EffectAdded                 // The key had no value.
+	EffectChanged               // The key had another value.
+	EffectRenewed               // The key had the same value, and only gets a new version.
+)
+
+// Preview returns the Effect that Write would have.
+func (o Operator) Preview(key []byte, c Content) Effect {
+	cur, known := o.m.Store.Get(key)
+	return o.effect(Content{known && !cur.Deleted, cur.Value}, c)
+}
+
+func (o Operator) effect(was, is Content) Effect {
+	switch {
+	case !is.Present && !was.Present:
+		return EffectAbsent
+	case !is.Present:
+		return EffectDeleted
+	case !was.Present:
+		return EffectAdded
+	case o.m.Values.holds(was, is):
+		return EffectRenewed
+	}
+	return EffectChanged
+}
+
+// DeletesCount is false on a standby whose active host lets only its own timers end an element.
+func (o Operator) DeletesCount() bool {
+	return !o.m.Standby.now || !o.m.options.adoptsTimers()
+}
+
+// Write gives a key a new version with the content c, and queues the entry for the kernel map. wall is now (boot) as
+// wall time. The first scan must be over. Write keeps no memory of its arguments, and fails only if a size is wrong.
+func (o Operator) Write(key []byte, c Content, wall, now int64) (crdt.Slot, Effect, error) {
+	m := o.m
+	cur, known := m.Store.Get(key)
+	was := Content{known && !cur.Deleted, cur.Value}
+	effect, prior := o.effect(was, c), m.Values.fingerprint(was)
+	// An owner refuses a tombstone that is one logical step after its entry, so the wall time advances even if this clock is behind.
+	version := m.Stamps.version(max(wall, cur.Version.Time.Wall+1), cur.Version.Time)
+	slot, _, err := m.mergeChange(crdt.Entry{Key: key, Value: c.Value, Deleted: !c.Present, Version: version}, now)
+	if err != nil {
+		return 0, effect, err
+	}
+	m.Counters.Local++
+	m.changed(slot, "")
+	m.out.Unrecorded = append(m.out.Unrecorded, slot)
+	if known { // Doubts about the earlier element must not withhold or undo this write.
+		m.Removed.drop(slot)
+		m.keys.reset(hadAt, slot)
+		m.keys.reset(copiedAt, slot)
+		m.keys.reset(foundCopyAt, slot)
+		m.keys.unset(slot, flagWithheld)
+		m.keys.unset(slot, flagEvicted)
+	}
+	// An unchanged entry is written, too, because a program may have changed the element since the last scan.
+	if !m.keys.waits(slot) {
+		m.keys.wait(slot, prior)
+	}
+	m.keys.set(slot, flagFresh)
+	m.Backlog.write(slot)
+	m.Unsettled.again(key, now)
+	if c.Present && m.options.movesTimers() { // This host is the owner now, so its timer must end the element.
+		m.out.used(slot, true)
+	}
+	return slot, effect, nil
+}
