@@ -25,7 +25,9 @@ func guarded(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
-		r.Body = http.MaxBytesReader(w, r.Body, maxBodyBytes)
+		if !isUpload(r) {
+			r.Body = http.MaxBytesReader(w, r.Body, maxBodyBytes)
+		}
 		if fromLoopback(r) {
 			if err := forThisHost(r); err != nil {
 				answer(w, http.StatusForbidden, Error{err.Error()})

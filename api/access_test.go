@@ -54,6 +54,7 @@ func TestRouteLevels(t *testing.T) {
 		{"GET", "/v1/maps/m/entries /debug/maps/m/entries /v1/maps/m/entries/00 /v1/maps/m/entries/00/members /v1/maps/m/entries/00/8 " +
 			"/v1/maps/m/entries/00/8/members /v1/maps/m/watch /v1/maps/m/diff /v1/rehearsal /v1/survey /debug/pprof/cmdline", true, false},
 		{"POST", "/v1/maps/m/scan /v1/roles/active /v1/members/a/handover /v1/sync /v1/leave /debug/leave /v1/members/a/remove /v1/clusters/a/merge", true, false},
+		{"POST", "/v1/maps/m/put /v1/maps/m/delete /v1/maps/m/load /debug/maps/m/load", false, false},
 		{"POST", "/v1/keys/install /debug/keys/install /v1/keys/00/use /v1/keys/00/remove", false, false},
 	} {
 		for operators, admitted := range map[string]bool{"": c.byDefault, "root": c.otherwise, fmt.Sprint(strangerUID): true} {

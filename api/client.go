@@ -38,7 +38,7 @@ const (
 // listens by default: at DefaultHTTP, or at the socket of the systemd unit. It prefers the socket
 // if neither root nor the caller owns the listener at DefaultHTTP.
 //
-// Scan and Sync take up to 11 minutes, all other methods that return an Answer up to 15 s.
+// Scan, Sync and Load take up to 11 minutes, all other methods that return an Answer up to 15 s.
 // Errors are sentences for people, with a way out. Safe for concurrent use.
 type Client struct {
 	At   []Endpoint // the first one that accepts a connection is asked
@@ -266,18 +266,23 @@ var errNoPath = errors.New("no such path")
 // After the program was replaced, the old agent runs until it is restarted. That of the first
 // release has below /debug/ what was at /v1/ later.
 func (c Client) open(ctx context.Context, method, path, body string) (*reply, error) {
-	r, err := c.send(ctx, method, path, body)
+	r, err := c.send(ctx, method, path, strings.NewReader(body))
 	below, versioned := strings.CutPrefix(path, "/v1/")
 	if !versioned || !errors.Is(err, errNoPath) {
 		return r, err
 	}
-	if r, err = c.send(ctx, method, "/debug/"+below, body); errors.Is(err, errNoPath) {
-		err = fmt.Errorf("%w: is it older than this program? Restart it then", err)
+	if r, err = c.send(ctx, method, "/debug/"+below, strings.NewReader(body)); errors.Is(err, errNoPath) {
+		err = olderAgent(err)
 	}
 	return r, err
 }
 
-func (c Client) send(ctx context.Context, method, path, body string) (*reply, error) {
+// olderAgent adds the likely cause to errNoPath.
+func olderAgent(err error) error {
+	return fmt.Errorf("%w: is it older than this program? Restart it then", err)
+}
+
+func (c Client) send(ctx context.Context, method, path string, body io.Reader) (*reply, error) {
 	conn, at, err := c.dial(ctx)
 	if err != nil {
 		return nil, err
@@ -286,7 +291,7 @@ func (c Client) send(ctx context.Context, method, path, body string) (*reply, er
 		DisableKeepAlives: true,
 		DialContext:       func(context.Context, string, string) (net.Conn, error) { return conn, nil },
 	}
-	request, err := http.NewRequestWithContext(ctx, method, "http://"+clientHost+path, strings.NewReader(body))
+	request, err := http.NewRequestWithContext(ctx, method, "http://"+clientHost+path, body)
 	if err != nil {
 		conn.Close()
 		return nil, err

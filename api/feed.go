@@ -143,13 +143,13 @@ func (f *feed) next() ([]byte, error) {
 }
 
 // failure returns the error that a line reports, or nil.
-func (f *feed) failure(line []byte) error {
+func (r *reply) failure(line []byte) error {
 	if !bytes.HasPrefix(line, []byte(`{"error":`)) {
 		return nil
 	}
 	var last Error
 	if json.Unmarshal(line, &last) != nil || last.Error == "" {
-		return f.from.noAgent()
+		return r.from.noAgent()
 	}
 	return refusal(Printable(last.Error))
 }

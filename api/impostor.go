@@ -58,6 +58,8 @@ func (a *Answer[T]) isFromAgent() bool {
 		return has("name", "target")
 	case *node.ScanReport:
 		return has("map", "elements")
+	case *node.WriteReport:
+		return has("map", "renewed")
 	case *node.HandoverReport:
 		return has("from", "to")
 	case *node.Survey:

@@ -52,6 +52,7 @@ func TestNames(t *testing.T) {
 		{"/v1/convergence", Views{}},
 		{"/v1/keys", Keys{}},
 		{"POST /v1/maps/NAME/scan", node.ScanReport{}},
+		{"POST /v1/maps/NAME/put, delete, load", node.WriteReport{}},
 		{"POST /v1/roles/ROLE", Roles{}},
 		{"POST /v1/members/NODE/handover", node.HandoverReport{}},
 		{"POST /v1/sync", Synced{}},

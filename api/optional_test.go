@@ -21,6 +21,9 @@ func TestNodeWithoutOptionalMethods(t *testing.T) {
 	if _, err := c.Handover(t.Context(), "lb-2"); err == nil || !strings.Contains(err.Error(), "method Handover") {
 		t.Errorf("handover: %v", err)
 	}
+	if _, err := c.Delete(t.Context(), "flows", "00"); err == nil || !strings.Contains(err.Error(), "methods Put, Delete and Load") {
+		t.Errorf("delete: %v", err)
+	}
 	if _, err := c.Merge(t.Context(), "lb-2"); err == nil || !strings.Contains(err.Error(), "does not merge clusters") {
 		t.Errorf("merge: %v", err)
 	}

@@ -21,7 +21,7 @@ import (
 // Node is the part of *node.Node that a Server needs. Methods with a context may wait
 // for the Node's goroutine or for other members.
 //
-// Node never gains a method. Five more methods of *node.Node are optional: without Rehearse, Survey or Handover,
+// Node never gains a method. Further methods of *node.Node are optional: without Rehearse, Survey, Handover, or Put, Delete and Load,
 // their routes answer 501, without Merge, /v1/clusters/SEED/merge answers 409, and without
 // ReadyForRollout, /readyz?rollout answers as /readyz. A wrapper that embeds *node.Node has all.
 type Node interface {
@@ -102,6 +102,12 @@ POST /v1/clusters/HOST:PORT/merge        make this cluster and the one of that m
 POST /v1/keys/install                    give all members the key of the body, in base64
 POST /v1/keys/FINGERPRINT/use            all members encrypt with it
 POST /v1/keys/FINGERPRINT/remove         all members forget it
+
+From this host, and only for root, the agent's user and operators:
+POST /v1/maps/NAME/put?key=K&value=V     write one entry, on all hosts
+POST /v1/maps/NAME/delete?key=K          delete one key, on all hosts
+POST /v1/maps/NAME/load?value=V          write the list or dump in the body; &replace=1, &force=1, &dry_run=1: as 'mapgossip load';
+                                         &progress=1: partial reports first, one JSON object a line
 
 Each path that begins with /v1/ can also begin with /debug/, as in early versions.
 `
@@ -227,6 +233,9 @@ func (s *Server) handler() http.Handler {
 	read("/v1/config", access.Public, s.load.asking(s.configuration))
 
 	change("/v1/maps/{name}/scan", access.Command, s.load.asking(long(s.scan)))
+	change("/v1/maps/{name}/put", access.Restricted, timed(s.editing(putEntry)))
+	change("/v1/maps/{name}/delete", access.Restricted, timed(s.editing(deleteEntry)))
+	change("/v1/maps/{name}/load", access.Restricted, s.load.asking(s.editing(loadEntries)))
 	change("/v1/roles/{role}", access.Command, long(s.setRole))
 	change("/v1/members/{node}/handover", access.Command, long(s.handover))
 	change("/v1/sync", access.Command, s.load.asking(long(s.sync)))

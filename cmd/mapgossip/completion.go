@@ -148,9 +148,11 @@ func argumentValues(ctx context.Context, agent api.Client, command string, argum
 		return fingerprints(ctx, agent)
 	case command == "watch" && n == 0:
 		return append(mapNames(ctx, agent), completeFiles)
+	case command == "load" && n == 1:
+		return []string{completeFiles}
 	case command == "takeover", command == "standby":
 		return mapNames(ctx, agent)
-	case n == 0 && (command == "get" || command == "dump" || command == "diff" || command == "scan"):
+	case n == 0 && slices.Contains([]string{"get", "dump", "diff", "scan", "put", "delete", "load"}, command):
 		return mapNames(ctx, agent)
 	case command == "diff" && n == 1, command == "remove", n == 0 && (command == "rehearse" || command == "handover"):
 		return memberNames(ctx, agent)

@@ -79,6 +79,7 @@ type cluster struct {
 	older, newer string // programs
 	bpf          string
 	maps         []string
+	options      map[string]string // by map: what follows the target in --map
 	hosts        []*host
 	want         map[string]map[uint32]uint64 // by map: the keys from common on, and the counter
 	programs     sync.WaitGroup
@@ -258,7 +259,7 @@ func (h *host) start(program string, seed *host) {
 		"--http", "unix:" + h.socket(), "--state-dir", filepath.Join(h.dir, "state"),
 		"--capture", "scan", "--scan-interval", "200ms", "--sync-interval", "1s"}
 	for _, m := range h.maps[:2] {
-		args = append(args, "--map", m+"="+h.pin(m))
+		args = append(args, "--map", m+"="+h.pin(m)+h.options[m])
 	}
 	if h.kernel[counts] != nil {
 		file := filepath.Join(h.dir, "config.yaml")

@@ -45,6 +45,7 @@ func rows() []row {
 		{"refill", refillRow},
 		{"load", loadRow},
 		{"renew", renewRow},
+		{"list", listRow},
 		{"churn", churnRow},
 		{"tombstones", tombstonesRow},
 		{"sustained", sustainedRow},

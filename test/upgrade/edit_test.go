@@ -1,0 +1,82 @@
+package upgrade
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/mapgossip/mapgossip/test/need"
+)
+
+// TestEditBesideRelease: put, delete and load count on a member of each release, also for entries that this member owns.
+func TestEditBesideRelease(t *testing.T) {
+	need.Long(t)
+	need.BPF(t)
+	newer := build(t, "")
+	for _, commit := range Releases() {
+		t.Run(commit[:7], func(t *testing.T) {
+			t.Parallel()
+			older := build(t, commit)
+			help, err := exec.Command(older, "agent", "--help").Output()
+			if err != nil {
+				t.Fatal(err)
+			}
+			c := &cluster{t: t, bpf: need.BPFFS(t), maps: []string{"flows", "acl"}, options: make(map[string]string)}
+			if strings.Contains(string(help), "deletes=") {
+				c.options["acl"] = ",deletes=newest,expire=1h"
+			}
+			if strings.Contains(string(help), "idle-timeout") {
+				c.options["flows"] = ",idle-timeout=1m"
+			}
+			t.Logf("options: %v", c.options)
+			operator, owner := c.add("operator"), c.add("owner")
+			write := func(key uint32) {
+				for _, name := range c.maps {
+					if err := owner.kernel[name].Put(key, uint64(1)); err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
+			write(1) // The owner's agent finds this element at its start.
+			operator.start(newer, operator)
+			owner.start(older, operator)
+			operator.wantMembers(2)
+			owner.wantMembers(2)
+			write(2)
+			write(3)
+
+			run := func(h *host, stdin string, args ...string) (string, error) {
+				command := exec.Command(newer, append(args, "--http", "unix:"+h.socket())...)
+				command.Stdin = strings.NewReader(stdin)
+				out, err := command.CombinedOutput()
+				return string(out), err
+			}
+			for _, name := range c.maps {
+				step := func(want map[uint32]uint64, stdin string, args ...string) string {
+					t.Helper()
+					out, err := run(operator, stdin, args...)
+					if err != nil {
+						t.Fatalf("%s: %v\n%s", args, err, out)
+					}
+					for _, h := range c.hosts {
+						eventually(t, strings.Join(args, " ")+" counts on "+h.name, func() error { return h.holds(name, want) })
+					}
+					return out
+				}
+				const seven = "0700000000000000"
+				all := map[uint32]uint64{1: 1, 2: 1, 3: 1}
+				eventually(t, "the owner's entries arrive", func() error { return operator.holds(name, all) })
+				backup := step(all, "", "dump", name, "-o", "json")
+				step(map[uint32]uint64{2: 1, 3: 1}, "", "delete", name, "01000000")
+				step(map[uint32]uint64{2: 7, 3: 1}, "", "put", name, "02000000", seven)
+				step(map[uint32]uint64{2: 7, 4: 7}, "02000000\n04000000\n", "load", name, "-", "--value", seven, "--replace")
+				step(all, backup, "load", name, "-", "--replace")
+			}
+			for _, args := range [][]string{{"delete", "acl", "01000000"}, {"load", "acl", "-"}} {
+				if out, err := run(owner, "", args...); err == nil || !strings.Contains(out, "older than this program") {
+					t.Errorf("%s through the release's agent: %v\n%s", args, err, out)
+				}
+			}
+		})
+	}
+}
