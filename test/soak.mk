@@ -1,7 +1,7 @@
 # The soak: the long tests. Each part is the target soak-PART. The default parts take at most two hours together on
 # two idle cores. docs/contributing/testing.md says which changes need the other parts.
 
-PARTS ?= twins moves chaos-1 limits ordinary planted fuzz race sample-5.10 sample-newest nat nat-fexit tutorial
+PARTS ?= twins moves chaos-1 limits ordinary planted fuzz race sample-5.10 sample-newest nat nat-fexit tutorial blocklist
 
 soak: ## PARTS="moves nat hooks-6.12": the long tests, by default two hours of them; MAPGOSSIP_SEED=fresh draws new seeds
 	@$(ROOT) true
@@ -80,6 +80,16 @@ soak-nat-fexit:
 	$(ROOTTEST) -v -tags lab ./test/nat
 
 soak-tutorial: test-tutorial
+
+# The package fail2ban enables a service that would ban this machine's own SSH clients, so a new installation is disabled.
+soak-blocklist:
+	@for tool in xdp-filter:xdp-tools fail2ban-client:fail2ban curl:curl ping:iputils-ping ip:iproute2; do \
+		command -v $${tool%%:*} >/dev/null || missing="$${missing:-} $${tool##*:}"; done; \
+	if [ -n "$${missing:-}" ]; then \
+		echo "installing$$missing: needed by the hosts of docs/blocklist.md"; \
+		$(INSTALL) $$missing >/dev/null; fi; \
+	case "$${missing:-}" in *fail2ban*) if [ -d /run/systemd/system ]; then $(ROOT) systemctl disable --now fail2ban; fi; esac
+	$(ROOTTEST) -tags e2e ./test/blocklist
 
 soak-page: test-page
 

@@ -1,0 +1,122 @@
+# The hosts of docs/blocklist.md, and what must hold after each section of the page. TestBlocklistPage appends the page's
+# steps, and runs the result in new network, mount and PID namespaces, so nothing outlives the test.
+set -eu
+[ $$ = 1 ] || { echo "run this script through TestBlocklistPage"; exit 2; }
+trap '[ $? = 0 ] || tail -n 30 "$LAB"/*/var/log/*.log' EXIT
+declare -A holder
+
+# on HOST COMMAND runs a command line on a host.
+on() { nsenter -t "${holder[$1]}" -n -m -u bash -ec "$2"; }
+
+eventually() {
+	local end=$((SECONDS + 120))
+	until "$@"; do
+		[ $SECONDS -lt $end ] || { echo "never true: $*"; exit 1; }
+		sleep .2
+	done
+}
+
+# step HOST COMMAND LINE... runs a command of the page, which must print these lines.
+step() {
+	local line status=0
+	echo "$1# $2"
+	on "$1" "$2" >"$LAB/output" 2>&1 || status=$?
+	cat "$LAB/output"
+	[ $status = 0 ]
+	for line in "${@:3}"; do grep -qxF "$line" "$LAB/output" || { echo "the page shows: $line"; exit 1; }; done
+}
+
+# The hosts have no init system, so this function starts what the units would.
+systemctl() {
+	case ${!#} in
+	mapgossip)
+		mapgossip agent --config /etc/mapgossip/agent.yaml >/var/log/mapgossip.log 2>&1 &
+		echo $! >/run/mapgossip/pid
+		eventually test -S /run/mapgossip/http.sock ;;
+	fail2ban) fail2ban-client start ;;
+	*.timer) $(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$(basename "${!#}" .timer).service") ;;
+	*) return 1 ;;
+	esac
+}
+export -f systemctl eventually
+
+# The clients live beside the switch.
+ip link add switch type bridge
+ip link set switch up
+for client in 5 7 8 21 22 99; do ip address add 203.0.113.$client/32 dev switch; done
+ip route add 192.0.2.0/24 dev switch
+key=$(mapgossip keygen)
+for n in 1 2; do
+	host=lb-$n root=$LAB/lb-$n
+	mkdir -p "$root"/{run/{mapgossip,fail2ban},var/{log,backups,lib/fail2ban},usr/local/sbin,etc/{mapgossip,systemd/system}}
+	ln -s /run "$root/var/run"
+	cp -a /etc/{fail2ban,alternatives,passwd,group,ld.so.cache} "$root/etc"
+	rm -f "$root"/etc/fail2ban/{*.local,jail.d/*,fail2ban.d/*}
+	printf '[sshd]\nenabled = true\nbackend = polling\nusedns = no\nignoreself = false\nlogpath = /var/log/auth.log\n' >"$root/etc/fail2ban/jail.d/sshd.conf"
+	echo "127.0.0.1 localhost $host" >"$root/etc/hosts"
+	(umask 077; echo "$key" >"$root/etc/mapgossip/keyring")
+	echo started >"$root/var/log/auth.log"
+	unshare -n -m -u sh -c "touch $root/ready; exec sleep infinity" &
+	holder[$host]=$!
+	eventually test -e "$root/ready"
+	ip link add port$n type veth peer name eth0 netns "${holder[$host]}"
+	ip link set port$n master switch up
+	on $host "hostname $host; mount -t bpf bpf /sys/fs/bpf
+		for dir in usr/local/sbin etc run var; do mount -n --bind $root/\$dir /\$dir; done
+		ip link set lo up; ip link set eth0 up; ip address add 192.0.2.$n/24 dev eth0; ip route add 203.0.113.0/24 dev eth0"
+done
+printf '; a feed\r\n203.0.113.7 ; scanner\r\n203.0.113.8/32\r\n192.0.2.2\r\n2001:db8::7\r\n' >"$LAB/feed"
+
+answers() { ping -n -c 1 -W 1 -I "$2" "192.0.2.${1#lb-}" >/dev/null; }
+lists() { on "$1" "xdp-filter status" | grep -wF "$2" >/dev/null; }
+drops() { lists "$@" && ! answers "$@"; }
+
+# both CHECK ADDRESS... waits until the check holds for each address on each host.
+both() {
+	local host address
+	for host in lb-1 lb-2; do for address in "${@:2}"; do eventually "$1" $host "$address"; done; done
+}
+
+# failed_logins HOST ADDRESS... logs what sshd would.
+failed_logins() {
+	local address
+	for address in "${@:2}"; do
+		on "$1" "for try in 1 2 3 4 5; do
+			echo \"\$(LC_ALL=C date '+%b %e %T') $1 sshd[\$RANDOM]: Failed password for root from $address port 4000\$try ssh2\"
+		done >>/var/log/auth.log"
+	done
+}
+
+# expired_beside_feed runs the feed, and checks that the address that the feed has dropped is gone.
+expired_beside_feed() { on lb-1 blocklist-feed >/dev/null && ! lists "$@"; }
+
+after() {
+	case $1 in
+	"Start the filter and the agents")
+		both answers 203.0.113.{7,8,21,22,99}
+		both drops 203.0.113.5 ;;
+	"Load a feed from a timer")
+		both drops 203.0.113.{7,8}
+		both lists 2001:db8::7 ;;
+	"Add fail2ban on each host")
+		failed_logins lb-1 192.0.2.2 203.0.113.21 2001:db8::21
+		failed_logins lb-2 203.0.113.22
+		both lists 203.0.113.{21,22} 2001:db8::21
+		step lb-1 "systemctl start blocklist-feed.timer" "filter_ipv4: 0 added, 2 renewed, 0 changed, 0 deleted, 1 skipped (other address family)"
+		step lb-1 "mapgossip sync && ! mapgossip get filter_ipv4 192.0.2.2"
+		both drops 203.0.113.{21,22} ;;
+	"Lift a ban")
+		both answers 203.0.113.{5,22} ;;
+	"Back up")
+		step lb-1 "xdp-filter ip 203.0.113.7 --mode src --remove; xdp-filter ip 203.0.113.21 --mode src --remove"
+		both answers 203.0.113.{7,21} ;;
+	"Restore")
+		both drops 203.0.113.{7,21}
+		both answers 203.0.113.99
+		sed -i /203.0.113.8/d "$LAB/feed"
+		for host in lb-1 lb-2; do on $host 'sed -i s/24h/10s/ /etc/mapgossip/agent.yaml; kill -HUP $(cat /run/mapgossip/pid)'; done
+		both expired_beside_feed 203.0.113.8
+		echo "all sections hold" ;;
+	*) echo "lab.sh has no check for the section $1"; exit 1 ;;
+	esac
+}
