@@ -167,8 +167,8 @@ func (s *session) stepMissing(m wire.SyncLack) (_ Ready, err error) {
 	return Ready{Entries: wanted, AwaitMerged: true, Messages: []Message{wire.SyncChunk{Session: s.id, Chunk: m.Chunk}}}, err
 }
 
-// stepChunkEnd sends the entries that only the initiator has. The responder's entries are merged by now, and
-// those that have replaced a local version are not sent back.
+// stepChunkEnd handles the responder's end of a chunk, and sends the entries that the responder is missing.
+// It omits the entries that have just arrived from the responder.
 func (s *session) stepChunkEnd() (Ready, error) {
 	slots, err := s.filter(s.chunk.candidates, func(store *crdt.Store, slot crdt.Slot) bool {
 		_, theirs := s.chunk.shared[store.Fingerprint(slot, uint64(s.id))]

@@ -97,7 +97,7 @@ type Maps interface {
 	CanFill(theirs wire.State) bool
 	// Abridge removes what the member already knows from a report of a map's progress.
 	Abridge(m Map, ours crdt.Report) crdt.Report
-	// Complete records that the map now has all entries that the member had at the time of theirs.
+	// Complete records that the local map has all entries that the remote member had when it sent the given report.
 	Complete(ctx context.Context, m Map, theirs crdt.Report) error
 }
 

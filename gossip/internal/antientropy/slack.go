@@ -31,7 +31,7 @@ func (s *Slack) Slow() bool { return s.slow.Load() }
 // Raise records that the member replied or returned after this member had stopped waiting.
 func (s *Slack) Raise() { s.set(2*s.Get() + ReplyTimeout) }
 
-// observe adapts the slack to the duration of a reply. The slack falls by at most half, because load fluctuates.
+// observe sets the extra timeout to twice the duration of the latest reply. The timeout falls by at most half at a time, because load fluctuates.
 func (s *Slack) observe(took time.Duration) { s.set(max(2*took, s.Get()/2)) }
 
 func (s *Slack) set(d time.Duration) { s.ns.Store(int64(min(d, MaxSlack))) }

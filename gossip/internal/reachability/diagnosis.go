@@ -61,7 +61,7 @@ type evidence struct {
 	noConnection   bool              // No inbound connection comes from the member's address.
 	from           string            // from is the other IP address from which the member seems to connect.
 	refused        string            // refused says why traffic from the member's host is rejected.
-	reachedBy      []string          // reachedBy lists the members that reach the member.
+	reachedBy      []string          // reachedBy lists the third members that report a working path to the checked member.
 }
 
 // diagnose returns the most specific fault that explains the evidence. It leaves Node and Addr empty.

@@ -145,7 +145,7 @@ func (fs *flights) drop() {
 	fs.packets = 0
 }
 
-// forget removes the flights of a closed transfer.
+// forget stops waiting for acknowledgements of the frames that an ended anti-entropy session has sent.
 func (fs *flights) forget(s *Transfer) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()

@@ -25,7 +25,8 @@ type outbox struct {
 	turn  int // turn counts the frames, for forwardedTurn.
 }
 
-// Forwarded changes go first in one of forwardedTurn frames, so that local changes cannot starve them.
+// This host's changes are sent before forwarded ones. Every forwardedTurn-th frame reverses that order,
+// so that forwarded changes cannot starve.
 const forwardedTurn = 8
 
 // lane holds a queue for each map, and a second queue for the postponed deletes of a map in a group.

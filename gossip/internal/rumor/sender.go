@@ -256,7 +256,7 @@ func (s *Sender) mayUsePacket(m Map, entries int) bool {
 	return s.estimate(m, entries) <= s.to.Link.PacketCapacity() && !s.flights.full() && !s.shared.Groups().has(m.Spec().Name)
 }
 
-// estimate returns the size of the next frame if so many entries wait, without the node IDs in their versions.
+// estimate returns the approximate size of the next frame for a number of queued entries. It ignores the writers' names.
 func (s *Sender) estimate(m Map, entries int) int {
 	spec := m.Spec()
 	return min(wire.BatchBytes(s.to.Link.LocalName(), spec, entries), max(FrameBytes, wire.EntryBytes(spec)))
