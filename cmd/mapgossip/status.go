@@ -97,7 +97,7 @@ func (c *call) status(ctx context.Context, waiting string, good func(api.Status)
 // writeStatus prints one member's view of the cluster on one screen: the verdict first,
 // then its reasons, then what to do.
 func writeStatus(w io.Writer, s api.Status, filling []string, now time.Time, with detail, p palette) {
-	fmt.Fprintf(w, "%s of cluster %s, version %s, up %s\n\n", s.Node, s.Cluster, s.Version, api.Rounded(max(0, now.Sub(s.Started)).Truncate(time.Second)))
+	fmt.Fprintf(w, "%s of cluster %s, version %s, up %s\n\n", s.Node, s.Cluster, cmp.Or(s.Version, "unknown"), api.Rounded(max(0, now.Sub(s.Started)).Truncate(time.Second)))
 	line := func(label, text string) { fmt.Fprintf(w, "%-8s  %s\n", label, text) }
 	more := func(texts []string) {
 		for _, text := range grouped(texts) {
