@@ -13,6 +13,8 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip/internal/antientropy"
+	"github.com/mapgossip/mapgossip/gossip/internal/budget"
+	"github.com/mapgossip/mapgossip/gossip/internal/overlay"
 	"github.com/mapgossip/mapgossip/gossip/internal/reachability"
 	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
 	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
@@ -105,6 +107,7 @@ type Cluster struct {
 	digester    *digester
 	antiEntropy *antientropy.Scheduler
 	dispatcher  *dispatcher
+	relay       *relay
 
 	netLog   *log.Logger // of memberlist and yamux
 	started  int64       // wire.Meta.Start
@@ -119,12 +122,13 @@ func newCluster(cfg Config, replica Replica) *Cluster {
 	}
 	token := func() chan struct{} { return make(chan struct{}, 1) }
 	e, mu := &env{cfg: cfg, log: cfg.Logger, random: random.New(cfg.Random)}, new(guard)
+	e.budget = budget.New(e.random)
 	e.writers.New = func() any { return new(wire.BatchWriter) }
 	life := &lifecycle{fatal: make(chan error, 1)}
 	life.ctx, life.cancel = context.WithCancel(context.Background())
 	net := &endpoint{life: life}
 
-	members := &members{env: e, changed: token(), updates: token(), arrivals: token(), byName: make(map[string]*member), duplicates: make(map[string]string)}
+	members := &members{env: e, changed: token(), updates: token(), arrivals: token(), grown: token(), byName: make(map[string]*member), duplicates: make(map[string]string)}
 	maps := &localMaps{env: e, replica: replica, origin: cfg.Origin}
 	identity := &identity{env: e, mu: mu, members: members, maps: maps, changed: token(), met: make(map[meeting]encounter)}
 	contacts := newContacts(cfg.Seeds, cfg.Known, identity.load())
@@ -139,7 +143,7 @@ func newCluster(cfg Config, replica Replica) *Cluster {
 	c.resolver = &resolver{env: e, mu: mu, life: life, net: net, members: members, contacts: contacts, readiness: c.readiness, roster: c.roster, lookup: lookupHost}
 	c.unifier = &unifier{env: e, mu: mu, life: life, net: net, members: members, contacts: contacts, identity: identity, resolver: c.resolver, telling: token()}
 	c.paths = reachability.New(life.ctx, reachability.Config{Node: cfg.Node, Network: pathNetwork{e, net}, Members: c.roster.pathSnapshot,
-		Round: retryMax, Boot: cfg.Boot, Launch: life.launch})
+		Round: retryMax, Admit: e.budget.Wait, Boot: cfg.Boot, Launch: life.launch})
 	c.joiner = &joiner{env: e, mu: mu, life: life, net: net, members: members, contacts: contacts, identity: identity,
 		readiness: c.readiness, resolver: c.resolver, unifier: c.unifier, paths: c.paths}
 	c.address = &addressWatcher{env: e, mu: mu, life: life, net: net, members: members, contacts: contacts, resolver: c.resolver, move: c.move}
@@ -151,12 +155,16 @@ func newCluster(cfg Config, replica Replica) *Cluster {
 	c.queries = &queries{env: e, life: life, net: net, replica: replica, maps: maps, roster: c.roster, reports: c.reports, proofs: c.proofs}
 	c.rpc = rpc.New[*peer](rpc.Config{Lossy: isLossy, Boot: cfg.Boot, Launch: life.launch, Random: e.random, Log: e.log})
 	c.queries.register(c.rpc)
+	summaries := &summaries{env: e, mu: mu, members: members, maps: maps, readiness: c.readiness, reports: c.reports}
+	c.relay = &relay{env: e, life: life, net: net, maps: maps, readiness: c.readiness, roster: c.roster, reports: c.reports,
+		summaries: summaries, resolver: c.resolver, queries: c.queries, grown: members.grown}
+	c.rpc.Register(wire.AskSummaries, c.relay.replySummaries)
 	c.digester = &digester{env: e, life: life, maps: maps, readiness: c.readiness, reports: c.reports, proofs: c.proofs}
 	host := &syncHost{env: e, life: life, net: net, maps: maps, readiness: c.readiness, roster: c.roster, reports: c.reports, proofs: c.proofs,
 		paths: c.paths, spreader: c.spreader, queries: c.queries, digester: c.digester}
-	c.antiEntropy = antientropy.New(antientropy.Config{Host: host, Interval: cfg.SyncInterval, Boot: cfg.Boot, Launch: life.launch, Random: e.random, Log: e.log})
+	c.antiEntropy = antientropy.New(antientropy.Config{Host: host, Interval: cfg.SyncInterval, Admit: e.budget.Wait, Boot: cfg.Boot, Launch: life.launch, Random: e.random, Log: e.log})
 	c.dispatcher = &dispatcher{env: e, life: life, net: net, replica: replica, maps: maps, syncHost: host, spreader: c.spreader,
-		readiness: c.readiness, reports: c.reports, rpc: c.rpc, antiEntropy: c.antiEntropy, paths: c.paths}
+		readiness: c.readiness, roster: c.roster, reports: c.reports, rpc: c.rpc, antiEntropy: c.antiEntropy, paths: c.paths}
 	c.dispatcher.decoders.New = func() any { return new(wire.Decoder) }
 	c.receiver = &receiver{env: e, mu: mu, life: life, net: net, replica: replica, members: members,
 		unifier: c.unifier, dispatcher: c.dispatcher, listPackets: make(chan *memberlist.Packet)}
@@ -211,7 +219,7 @@ func Open(cfg Config, r Replica) (*Cluster, error) {
 
 // newBootID returns a random ID for one run of a member.
 func (c *Cluster) newBootID() string {
-	return wire.NewBootID(random.Bytes(c.random, 4), c.cfg.Origin)
+	return c.cfg.bootMark + wire.NewBootID(random.Bytes(c.random, 4), c.cfg.Origin)[len(c.cfg.bootMark):]
 }
 
 // Run joins, spreads and syncs. It returns nil when ctx ends or Close is called, and
@@ -232,6 +240,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	c.life.launch(c.joiner.joinLoop)
 	c.life.launch(c.address.addressLoop)
 	c.life.launch(c.queries.proofLoop)
+	c.life.launch(c.relay.run)
 	c.life.launch(c.detector.duplicatesLoop)
 	c.life.launch(c.broadcaster.tellNews)
 	c.life.launch(c.broadcaster.compareNews)
@@ -255,7 +264,7 @@ func (c *Cluster) greetLocked() {
 	c.life.running.Store(true)
 	wake(c.identity.changed) // it may have, while this run began
 	c.readiness.fillAloneLocked()
-	for _, p := range c.members.peers() {
+	for _, p := range c.members.peersWhere(c.members.direct) {
 		p.sync.Announce()
 		p.sync.Request()
 	}
@@ -291,7 +300,8 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 	}
 	now := c.cfg.Now()
 	r := &member{Meta: meta, cluster: meta.Cluster, name: node.Name, addr: node.Address(), self: node.Name == run.name,
-		state: StateAlive, since: now, report: memberReport{maps: make(map[string]wire.MapState)}, evidence: evidence{equal: make(map[string]proof)}}
+		state: StateAlive, since: now, report: memberReport{maps: make(map[string]wire.MapState)}, evidence: evidence{arrived: c.cfg.Boot(), equal: make(map[string]proof)},
+		place: place{id: overlay.ID(node.Name), position: overlay.PositionOf(meta.Node)}}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if run.name != c.members.self || slices.Contains(c.members.former, r.name) {
@@ -313,8 +323,13 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 		r.report = old.report
 		r.report.room, r.report.receipts = nil, nil // The next report brings these again.
 	}
+	living, restarted := 1, false
 	for _, o := range c.members.byName {
 		r.inheritListing(o)
+		restarted = restarted || o.rivals(r)
+		if !o.gone() && o.Node != r.Node {
+			living++
+		}
 	}
 	c.members.byName[r.name] = r
 	delete(c.members.past, wire.PastID(r.Node))
@@ -328,12 +343,10 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 		c.roster.departLocked(r, StateDead, now) // our own earlier run: no one else is at our address
 		return
 	}
-	for _, o := range c.members.byName {
-		if o.rivals(r) { // it restarted
-			c.life.launch(func() { c.detector.findRun(r.addr) })
-			break
-		}
+	if restarted {
+		c.life.launch(func() { c.detector.findRun(r.addr) })
 	}
+	c.members.expect(living)
 	c.address.movedFrom = ""
 	if c.members.met.IsZero() {
 		c.members.met = now
@@ -342,14 +355,21 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 	p := c.dispatcher.newPeer(meta, *node, r.slack)
 	r.peer, r.evidence.uncompared = p, true
 	c.mu.logLater(c.log.Info, "member joined", "member", meta.Node, "addr", p.addr, "boot_id", meta.BootID, "version", meta.Version)
-	c.roster.reviewGoneLocked()
-	c.readiness.reviewLocked()
+	direct := c.members.direct(r)
+	if direct {
+		c.roster.reviewGoneLocked()
+		c.readiness.reviewLocked()
+	} else { // The periodic reviews handle many arrivals together.
+		c.maps.forgetRoutes()
+	}
 	wake(c.identity.changed)
 	if c.life.running.Load() {
+		c.receiver.admitLocked(p)
+	}
+	if c.life.running.Load() && direct {
 		if r.listing == nil { // it may die before the next round of joining has seen it listed
 			c.life.launch(c.resolver.resolveSeeds)
 		}
-		c.receiver.admitLocked(p)
 		if !c.readiness.isReady() || run.name < r.name || c.readiness.mayBeElderLocked(r) {
 			p.sync.Request()
 		}

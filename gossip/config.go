@@ -120,7 +120,8 @@ type Config struct {
 	// the same numbers. Nil: crypto/rand.
 	Random rand.Source
 
-	rejoin time.Duration // for tests: see rejoinEvery; 0: that
+	rejoin   time.Duration // for tests: see rejoinEvery; 0: that
+	bootMark string        // for tests: replaces the beginning of the boot ID, which tells the release
 }
 
 // DefaultConfig returns a Config that lacks only Node and Maps.

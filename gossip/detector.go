@@ -72,9 +72,14 @@ func (de *detector) probeSuspect(name string) {
 			de.mu.Unlock()
 			return
 		}
-		p := r.peer
+		p, direct := r.peer, de.members.direct(r)
 		de.mu.Unlock()
-		p.sync.Probe()
+		if !de.budget.Wait(p.ctx) {
+			return
+		}
+		if direct { // The next summary ends the suspicion of a distant member.
+			p.sync.Probe()
+		}
 		if de.net.lives(name, p.addr) {
 			de.mu.Lock()
 			if r := de.members.byName[name]; r != nil {

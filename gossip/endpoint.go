@@ -82,6 +82,11 @@ func (e *endpoint) ping(name, addr string) error {
 
 func (e *endpoint) untilBeat(d time.Duration) time.Duration { return swim.UntilTick(e.me().began, d) }
 
+// scaleByHealth stretches d, up to eightfold, while memberlist finds that this host is late.
+func (e *endpoint) scaleByHealth(d time.Duration) time.Duration {
+	return d * time.Duration(1+e.me().list.GetHealthScore())
+}
+
 // whyNoJoin says why nobody could be joined at an address.
 func (e *endpoint) whyNoJoin(addr string, err error) string {
 	var streams transport.Streams

@@ -27,7 +27,8 @@ import (
 // Writes are always on their way, so the entries of two members are seldom equal at one
 // moment. They count as equal for proofAge after a proof: an answer whose digest was equal,
 // or a complete session. A proof has the time at which this member asked. So a difference
-// that lasts for longer than proofAge is always told.
+// that lasts for longer than proofAge is always told. In a large cluster, most proofs come through other
+// members: see summary.go.
 //
 // A proof is about entries. While it is in doubt what a kernel map holds, its latest changes are
 // in no entry. So when the doubt ends, proofs that began before are void.
@@ -40,6 +41,9 @@ const (
 	// In one round this member asks up to proofFanout others, however many there are.
 	proofFanout = 16
 )
+
+// proofPeriod returns how long a proof lasts among up to proofFanout members.
+func (c *Config) proofPeriod() time.Duration { return max(c.SyncInterval, leastProof) }
 
 // proofs keeps the evidence that other members are in sync.
 type proofs struct {
@@ -58,18 +62,29 @@ type evidence struct {
 	equal      map[string]proof   // equal says, by map name, when the entries were last known to be equal.
 	missing    map[string]Missing // missing counts, by map name, the entries that the member's kernel map does not hold.
 	polled     int64              // polled is the Config.Boot time at which missing was queried, or 0.
+	arrived    int64              // arrived is the Config.Boot time at which the member joined or returned.
+	summary    appliedSummary
 }
 
 // proof is the evidence about one map of one member. Times are Config.Boot.
 type proof struct {
 	at      int64 // its entries were equal to ours at some moment after this time; 0: never
+	direct  int64 // the same by this member's own comparisons alone, without summaries
 	doubted int64 // when the last doubt ended: a comparison that began earlier proves nothing, even if it ends later
 }
 
 // prove notes that the member's entries of a map were equal to ours at some moment after since.
 func (e *evidence) prove(mapName string, since int64) {
 	if p := e.equal[mapName]; since >= p.doubted {
-		e.equal[mapName] = proof{at: max(p.at, since), doubted: p.doubted}
+		e.equal[mapName] = proof{at: max(p.at, since), direct: max(p.direct, since), doubted: p.doubted}
+	}
+}
+
+// infer is prove for evidence from summaries.
+func (e *evidence) infer(mapName string, since int64) {
+	if p := e.equal[mapName]; since >= p.doubted && since > p.at {
+		p.at = since
+		e.equal[mapName] = p
 	}
 }
 
@@ -115,7 +130,8 @@ func (pr *proofs) provedAll(p *peer, complete map[*localMap]int64) {
 	}
 }
 
-// isOverdue reports whether a third of a proof's time has passed without another one.
+// isOverdue reports whether a third of a proof's time has passed without another one. Chains consist of the
+// comparisons between neighbours, so these are renewed sooner, however large the cluster is.
 func (pr *proofs) isOverdue(p *peer) bool {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
@@ -123,9 +139,12 @@ func (pr *proofs) isOverdue(p *peer) bool {
 	if r == nil || r.state != StateAlive {
 		return false
 	}
-	patience, now := pr.members.proofAge()/asksPerProof, pr.cfg.Boot()
+	patience, now := pr.cfg.proofPeriod()/2, pr.cfg.Boot()
+	if !r.place.neighbour {
+		patience = pr.members.proofAge() / asksPerProof
+	}
 	return r.evidence.silent(now) > patience || slices.ContainsFunc(pr.maps.all(), func(m *localMap) bool {
-		return r.shares(m) && r.unproven(m, now) > patience
+		return r.shares(m) && (r.unproven(m, now) > patience || r.place.neighbour && time.Duration(now-r.evidence.equal[m.Name].direct) > patience)
 	})
 }
 

@@ -50,7 +50,7 @@ func (c *Cluster) pollReplacementsLocked(m *localMap) {
 	if now < c.readiness.nextPoll || !c.life.running.Load() || c.life.closed {
 		return
 	}
-	peers := c.members.peersWhere(func(r *member) bool { return r.replaces(m) || r.shares(m) && !r.filled(m) })
+	peers := c.members.preferDirect(func(r *member) bool { return r.replaces(m) || r.shares(m) && !r.filled(m) })
 	for _, p := range peers[:min(len(peers), proofFanout)] {
 		c.readiness.nextPoll = now + int64(leastProof/asksPerProof)
 		if !c.members.of(p).filled(m) {

@@ -20,6 +20,7 @@ type localMap struct {
 	replica Replica
 	outline atomic.Pointer[localOutline]
 	added   uint64                      // localMaps.changes when it was added; does not change
+	addedAt int64                       // Config.Boot of that moment
 	route   atomic.Pointer[rumor.Route] // nil: to be worked out; stored with the guard held
 
 	using   sync.RWMutex // held for reading while the Replica is asked about the map
@@ -67,7 +68,8 @@ type localMaps struct {
 	origin  int64                  // see noteOrigins
 	reports uint64                 // that were made for other members
 
-	filledBefore bool // an earlier run had all its maps filled
+	routeChanges uint64 // counts the calls of forgetRoutes
+	filledBefore bool   // an earlier run had all its maps filled
 }
 
 type mapSet struct {
@@ -79,7 +81,7 @@ type mapSet struct {
 func (s *localMaps) add(maps ...Map) {
 	all := slices.Clip(s.all())
 	for _, m := range maps {
-		local := &localMap{Map: m, replica: s.replica, added: s.changes + 1}
+		local := &localMap{Map: m, replica: s.replica, added: s.changes + 1, addedAt: s.cfg.Boot()}
 		local.setOutline(m.Outline)
 		all = append(all, local)
 	}
@@ -138,6 +140,7 @@ func (s *localMaps) inboxLimit() int {
 
 // forgetRoutes is called when the members that take part in a map may have changed.
 func (s *localMaps) forgetRoutes() {
+	s.routeChanges++
 	for _, m := range s.all() {
 		m.route.Store(nil)
 	}

@@ -19,6 +19,9 @@ import (
 // member has it: two members to which one map is added at the same time do not both find that they are
 // alone with it. A member that has no seed but itself also tries the members of its earlier run.
 //
+// In a large cluster, a summary with an equal digest counts as an exchange, and a summary from after the map was added shows
+// that its member does not have the map. Only the founders (neighbours.go) exchange with distant members that differ.
+//
 // A map is filled for one cluster. A member that takes over the ID of another cluster fills its maps again.
 // Members may also have filled a map without a source, while the last host with the entries was down. When that
 // host returns, its store is older than theirs, and they wait for its entries. Its wire.Meta shows that at once, and
@@ -179,7 +182,7 @@ func (rd *readiness) waitsForLocked(m *localMap) string {
 			if shared = true; !m.exchanged[r.name] || r.evidence.polled == 0 { // its roster may name a dead source
 				unexchanged = firstNode(unexchanged, r.Node)
 			}
-		case r.peer.knows < m.added:
+		case r.peer.knows < m.added && r.evidence.summary.made <= m.addedAt:
 			silent = firstNode(silent, r.Node)
 		}
 	}
@@ -255,7 +258,7 @@ func (rd *readiness) tryFillLocked(m *localMap) (waitsFor string) {
 		return waitsFor
 	}
 	m.setFill(fillState{filled: true, elders: m.elders})
-	for _, p := range rd.members.peersWhere(func(r *member) bool { return r.shares(m) }) {
+	for _, p := range rd.members.peersWhere(func(r *member) bool { return r.shares(m) && rd.members.direct(r) }) {
 		p.sync.Request() // that member waits for a source
 	}
 	return ""
@@ -385,23 +388,15 @@ func (rd *readiness) fillerLocked(m *localMap) *peer {
 	if m.filled {
 		return rd.elderLocked(m)
 	}
-	var filled, others []*peer
-	for _, r := range rd.members.byName {
-		switch {
-		case r.peer == nil || !r.takes(m):
-		case r.filled(m):
-			filled = append(filled, r.peer)
-		case !m.exchanged[r.name]:
-			others = append(others, r.peer)
-		}
+	candidates := rd.members.preferDirect(func(r *member) bool { return r.filled(m) })
+	if len(candidates) == 0 {
+		founder := rd.members.isFounder(m)
+		candidates = rd.members.peersWhere(func(r *member) bool { return r.takes(m) && !m.exchanged[r.name] && (founder || rd.members.direct(r)) })
 	}
-	if len(filled) == 0 {
-		filled = others
-	}
-	if len(filled) == 0 {
+	if len(candidates) == 0 {
 		return nil
 	}
-	return filled[rd.random.IntN(len(filled))]
+	return candidates[rd.random.IntN(len(candidates))]
 }
 
 // reviewLocked is called after each change of the members and of their maps.

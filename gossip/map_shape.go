@@ -107,7 +107,7 @@ func (c *Cluster) Taking(mapName string) (alive map[string]int64, left map[strin
 		switch {
 		case r.self || r.Node == c.cfg.Node:
 		case r.peer != nil && r.shares(m):
-			alive[r.Node] = max(alive[r.Node], r.heard)
+			alive[r.Node] = max(alive[r.Node], r.heard, r.evidence.summary.made)
 		case r.peer != nil && r.report.received && !slices.Contains(r.report.lacking, m.Name):
 			left[r.Node] = now
 		case r.state == StateLeft && gone[r.Node] != nil && left[r.Node].Before(r.since):

@@ -83,6 +83,7 @@ type member struct {
 
 	report   memberReport
 	evidence evidence
+	place    place
 
 	rtt       time.Duration // 0: the clocks are not known
 	clock     int64         // its wall clock minus our boot clock

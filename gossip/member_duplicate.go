@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 )
 
 const (
@@ -23,6 +25,9 @@ const (
 func (de *detector) duplicatesLoop() {
 	for de.life.await(de.members.changed) {
 		de.findDuplicates()
+		if de.members.large.Load() { // One pass over all members serves many updates.
+			worker.Pause(de.life.ctx, de.net.untilBeat(time.Second))
+		}
 	}
 }
 

@@ -30,6 +30,10 @@ const (
 	fruitlessJoins = 3
 	coolMin        = 15 * time.Second
 	coolMax        = 20 * time.Second
+	// In a large cluster, about rejoiners members try each lost member in a round. They ping first, and after a lost
+	// ping only one in blindJoins connects, in case the path drops UDP.
+	rejoiners  = 4
+	blindJoins = 4
 )
 
 // joiner keeps this member in its cluster: it decides where to join, and when.
@@ -98,6 +102,7 @@ func (j *joiner) joinRound() {
 		}
 	}
 	j.contacts.postpone(w.first)
+	shared := j.shareLocked(w)
 	tries := append(j.contacts.pick(maps.Keys(w.first), triesAtOnce, j.random), j.contacts.pick(maps.Keys(w.left), triesOfLeft, j.random)...)
 	j.mu.Unlock()
 
@@ -111,8 +116,38 @@ func (j *joiner) joinRound() {
 		j.resolver.setProblem(d, "")
 	}
 	for _, addr := range tries {
-		j.life.launch(func() { j.join(addr, w.first[addr]) })
+		j.life.launch(func() {
+			// Any run of a member answers a ping without a name.
+			if j.budget.Wait(j.life.ctx) && (!shared[addr] || j.net.ping("", addr.String()) == nil || j.random.IntN(blindJoins) == 0) {
+				j.join(addr, w.first[addr])
+				return
+			}
+			j.mu.Lock()
+			defer j.mu.Unlock()
+			j.contacts.attempts[addr].busy = false
+		})
 	}
+}
+
+// shareLocked divides the search for lost members among the members of a large cluster. It removes from w the addresses
+// that it leaves to others in this round, and returns this member's share.
+func (j *joiner) shareLocked(w wanted) map[netip.AddrPort]bool {
+	if !j.members.large.Load() {
+		return nil
+	}
+	share, living := make(map[netip.AddrPort]bool), len(j.members.peers())+1
+	for addr, l := range j.contacts.lost {
+		_, otherCluster := j.identity.met[meeting{addr: addr.String()}]
+		switch d := w.first[addr]; {
+		case !l.tried || otherCluster || d != nil && !d.tried[addr]: // Readiness or a verdict depends on this member's own attempt.
+		case j.random.IntN(living) < rejoiners:
+			share[addr] = true
+		default:
+			delete(w.first, addr)
+			delete(w.left, addr)
+		}
+	}
+	return share
 }
 
 // wanted are the addresses that should be members and are not.

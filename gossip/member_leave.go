@@ -189,9 +189,9 @@ func (c *Cluster) sayGoodbye(ctx context.Context, peers []*peer) {
 	frame := wire.Goodbye{}.Encode(c.net.me().name)
 	said := make(chan struct{}, len(peers))
 	want := 0
-	for i, p := range peers {
+	for _, p := range peers {
 		_ = p.SendPacket(frame) // counted
-		if i < rumor.FullMesh {
+		if want < rumor.FullMesh && c.roster.isDirect(p) {
 			want++
 			c.life.launch(func() {
 				_ = p.SendStream(frame) // counted

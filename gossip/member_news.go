@@ -15,6 +15,8 @@ const (
 	// newsPings others each newsPause until that has happened.
 	newsPings = 3
 	newsPause = 100 * time.Millisecond
+	// A large cluster has updates much of the time, and collects more of them in one ping.
+	largeNewsPause = time.Second
 
 	// A member that met another one compares all that it knows of membership with
 	// newsRounds others: the first within newsFirst, the next ones newsMin to newsMax
@@ -47,7 +49,11 @@ func (b *broadcaster) tellNews() {
 			}
 			left = b.pingSuccessor(unanswered)
 		}
-		if !worker.Pause(b.life.ctx, newsPause) {
+		pause := newsPause
+		if b.members.large.Load() {
+			pause = b.net.untilBeat(largeNewsPause)
+		}
+		if !worker.Pause(b.life.ctx, pause) {
 			return
 		}
 		select {
@@ -111,6 +117,9 @@ func (b *broadcaster) compareNews() {
 				continue // the news came from the only other one, or enough others ask
 			}
 			p := peers[b.random.IntN(len(peers))]
+			if !b.roster.isDirect(p) {
+				continue // relay.repairMembership finds missed updates
+			}
 			asked[p.addr] = true
 			b.life.launch(func() { b.net.pushPull(p) })
 		}

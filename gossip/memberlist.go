@@ -146,6 +146,9 @@ func (d *delegate) NotifyMerge(nodes []*memberlist.Node) error {
 	if _, foreign := d.identity.foreign("", slices.Values(living)); foreign {
 		return errOtherCluster
 	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.members.expect(len(living)) // Otherwise the first arrivals would look like a small cluster, and each get a connection.
 	return nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -17,6 +18,9 @@ type members struct {
 	changed  chan struct{} // membership changed: look for duplicates
 	updates  chan struct{} // memberlist has updates to pass on
 	arrivals chan struct{} // a member was met: make sure that others hear of it
+	grown    chan struct{} // the cluster has become large
+
+	large atomic.Bool // see neighbours.go; reading it needs no lock
 
 	self       string             // this member's name in memberlist
 	former     []string           // its latest earlier ones
@@ -92,7 +96,7 @@ func (m *members) ownAddr() string {
 // with the key can make up names without end.
 func (m *members) roomFor(name string, now time.Time) error {
 	known := m.byName[name]
-	if known != nil && !known.gone() || name == m.self {
+	if known != nil && !known.gone() || name == m.self || len(m.byName) < maxGone {
 		return nil
 	}
 	living, lately := 0, 0
@@ -122,12 +126,12 @@ func (m *members) proofAge() time.Duration {
 		}
 	}
 	rounds := (living + proofFanout - 1) / proofFanout
-	return time.Duration(rounds) * max(m.cfg.SyncInterval, leastProof)
+	return time.Duration(rounds) * m.cfg.proofPeriod()
 }
 
-// announceMaps announces the maps of this member to all others.
+// announceMaps announces the maps of this member to the direct members. Its next summary reaches the others.
 func (m *members) announceMaps() {
-	for _, p := range m.peers() {
+	for _, p := range m.peersWhere(m.direct) {
 		p.sync.Announce()
 	}
 }

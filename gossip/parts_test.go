@@ -19,9 +19,9 @@ func TestParts(t *testing.T) {
 		return list
 	}
 	guarded := types(&guard{}, &members{}, &contacts{}, &identity{})
-	replicating := types(&peer{}, &queries{}, &digester{}, &syncHost{}, &antientropy.Scheduler{}, &dispatcher{})
+	replicating := types(&peer{}, &queries{}, &digester{}, &syncHost{}, &antientropy.Scheduler{}, &dispatcher{}, &relay{})
 	order := slices.Concat(types(&lifecycle{}, &endpoint{}, &localMaps{}), guarded,
-		types(&readiness{}, &roster{}, &reports{}, &proofs{}, &resolver{}, &unifier{}, &reachability.Checker{}, &joiner{},
+		types(&readiness{}, &roster{}, &reports{}, &proofs{}, &summaries{}, &resolver{}, &unifier{}, &reachability.Checker{}, &joiner{},
 			&addressWatcher{}, &detector{}, &broadcaster{}, &introducer{}),
 		replicating, types(&receiver{}, &Cluster{}))
 	for i, part := range order {

@@ -91,7 +91,7 @@ func (q *queries) register(s *rpc.Service[*peer]) {
 
 // isLossy is rpc.Config.Lossy. Only polls of what a member holds may get lost, unless they request a stream.
 func isLossy(kind wire.AskKind, body []byte) bool {
-	if kind != wire.AskHoldings && kind != wire.AskRoster {
+	if kind != wire.AskHoldings && kind != wire.AskRoster && kind != wire.AskSummaries {
 		return false
 	}
 	stream, err := wire.DecodeHoldingsAsk(body)

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/overlay"
 	"github.com/mapgossip/mapgossip/gossip/internal/rpc"
 	"github.com/mapgossip/mapgossip/gossip/internal/worker"
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -19,6 +20,10 @@ type pollState struct {
 	last        atomic.Int64 // last is the Config.Boot time of the latest periodic query.
 	legacy      atomic.Bool  // The member's release does not know wire.AskRoster.
 	queriedPast atomic.Bool  // The member was queried for the members that it has forgotten.
+
+	relaying   atomic.Bool // The relay is polling the member. That goroutine owns the following fields.
+	cursor     overlay.Cursor
+	pullFailed bool // The member may get no packets, so the next query for summaries goes by TCP.
 }
 
 // askHoldings asks the member what its maps hold, and compares that with this member's. If
@@ -141,22 +146,29 @@ func (c *Cluster) RefreshMember(node string) {
 }
 
 // proofLoop asks the other members what their maps hold: up to proofFanout of them in one
-// round, those first that were not asked for the longest time.
+// round, those first that were not asked for the longest time. In a large cluster, it leaves all members
+// with summaries to the relay.
 func (q *queries) proofLoop() {
-	interval := max(q.cfg.SyncInterval, leastProof) / asksPerProof
+	interval := q.cfg.proofPeriod() / asksPerProof
 	for worker.Pause(q.life.ctx, q.net.untilBeat(interval-interval/10+random.Duration(q.random, interval/10))) {
 		q.roster.reviewGone()
-		peers := q.roster.peers()
+		peers := q.roster.unrelayedPeers()
 		slices.SortFunc(peers, func(a, b *peer) int { return cmp.Compare(a.poll.last.Load(), b.poll.last.Load()) })
 		for _, p := range peers[:min(len(peers), proofFanout)] {
 			p.poll.last.Store(q.cfg.Boot())
-			q.life.launch(func() {
-				if err := q.askHoldings(p); err != nil {
-					q.log.Debug("member does not say what its maps hold", "member", p.Node, "error", err)
-				} else if q.proofs.isOverdue(p) { // its entries differ
-					p.sync.Request()
-				}
-			})
+			q.life.launch(func() { q.poll(p) })
 		}
 	}
+}
+
+// poll queries what the member holds, and requests an exchange if its entries differ. It reports whether the member answered.
+func (q *queries) poll(p *peer) bool {
+	if err := q.askHoldings(p); err != nil {
+		q.log.Debug("member does not say what its maps hold", "member", p.Node, "error", err)
+		return false
+	}
+	if q.proofs.isOverdue(p) {
+		p.sync.Request()
+	}
+	return true
 }

@@ -144,6 +144,7 @@ type dispatcher struct {
 	syncHost    *syncHost
 	spreader    *rumor.Spreader
 	readiness   *readiness
+	roster      *roster
 	reports     *reports
 	rpc         *rpc.Service[*peer]
 	antiEntropy *antientropy.Scheduler
@@ -287,10 +288,11 @@ func (di *dispatcher) handle(p *peer, f wire.Frame, done *acks) {
 
 // handleState records a member's report of its maps, and passes the digests on to anti-entropy.
 func (di *dispatcher) handleState(p *peer, s wire.State) {
-	p.announced.Or(uint64(s.Capabilities)) // A push/pull announces none.
-	s.Maps = di.reports.learnOutlines(p, s)
-	di.reports.learn(p, s)
-	p.sync.HandleState(s)
+	s = di.reports.receive(p, s)
+	// The push/pull of a distant member starts no exchange, or a seed would have to fill every member that joins.
+	if pushPull := s.Nonce == 0 && !s.Reply; !pushPull || di.roster.isDirect(p) {
+		p.sync.HandleState(s)
+	}
 }
 
 // merge passes a batch to the replica. A batch that cannot be merged is counted, and still

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"maps"
 	"math"
 	"slices"
 
@@ -58,6 +59,14 @@ func (re *reports) knowsAll(p *peer) bool {
 	return p.knows == re.maps.changes
 }
 
+// receive records a member's capabilities, outlines and maps. It returns the report with the maps of learnOutlines.
+func (re *reports) receive(p *peer, s wire.State) wire.State {
+	p.announced.Or(uint64(s.Capabilities)) // A push/pull announces none.
+	s.Maps = re.learnOutlines(p, s)
+	re.learn(p, s)
+	return s
+}
+
 // learn takes over a member's report of its maps.
 func (re *reports) learn(p *peer, s wire.State) {
 	re.mu.Lock()
@@ -66,7 +75,7 @@ func (re *reports) learn(p *peer, s wire.State) {
 	if r == nil || s.Order <= r.report.order {
 		return // it is late: the member has reported again since
 	}
-	before := r.report.maps
+	before, first := r.report.maps, !r.report.received
 	r.report.received, r.report.order, r.report.lacking = true, s.Order, s.Lacking
 	re.keepMapsLocked(r, s.Maps)
 	r.report.noteReceipts(s.Maps, re.cfg.Node)
@@ -80,7 +89,14 @@ func (re *reports) learn(p *peer, s wire.State) {
 				"map", ours.Name, "member", r.Node, "there", theirs.Shape(), "here", ours.Shape())
 		}
 	}
-	re.readiness.reviewLocked()
+	same := func(a, b wire.MapState) bool { return a.Map == b.Map && a.Filled == b.Filled }
+	outlined := func(m wire.MapState) bool { return m.Outline != "" }
+	switch {
+	case !re.members.relayed(r):
+		re.readiness.reviewLocked()
+	case first || !maps.EqualFunc(before, r.report.maps, same) || slices.ContainsFunc(s.Maps, outlined):
+		re.maps.forgetRoutes() // The relay reviews readiness once for many reports.
+	}
 }
 
 // maxForeign bounds the maps that this member does not have and remembers, counted
@@ -92,9 +108,11 @@ const maxForeign = 64 << 10
 // all members anyway.
 func (re *reports) keepMapsLocked(r *member, reported []wire.MapState) {
 	room := maxForeign
-	for _, o := range re.members.byName {
-		if o != r {
-			room -= o.report.foreign
+	if slices.ContainsFunc(reported, func(m wire.MapState) bool { return re.maps.find(m.Name) == nil }) {
+		for _, o := range re.members.byName {
+			if o != r {
+				room -= o.report.foreign
+			}
 		}
 	}
 	r.report.foreign, r.report.maps = 0, make(map[string]wire.MapState)

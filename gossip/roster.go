@@ -210,7 +210,7 @@ func (ro *roster) departLocked(r *member, state string, now time.Time) {
 			ro.mu.logLater(ro.log.Warn, "member lost", args...)
 		}
 		r.peer.end()
-		r.peer = nil
+		r.peer, r.evidence.summary = nil, appliedSummary{}
 	}
 	r.state, r.since, r.removed = state, now, r.forGood && state == StateLeft
 	if !r.self && !ro.members.living()[r.Node] { // else it lives elsewhere
@@ -311,7 +311,7 @@ func (ro *roster) pathSnapshot() []reachability.Member {
 	}
 	snapshot := make([]reachability.Member, 0, len(ro.members.byName))
 	for _, r := range ro.members.byName {
-		m := reachability.Member{Name: r.name, Node: r.Node, Addr: r.addr, Alive: r.peer != nil, LastFrame: r.heard}
+		m := reachability.Member{Name: r.name, Node: r.Node, Addr: r.addr, Alive: r.peer != nil, Distant: !ro.members.direct(r), LastFrame: r.heard}
 		m.Expected = m.Alive && r.addr != own || r.state == StateDead && missed[r.Node] == r && !taken[r.addr]
 		m.Stopped = latest[r.Node] == r && r.state == StateLeft && !r.removed
 		if m.Alive && r.capabilities().Has(wire.CapGuests) {

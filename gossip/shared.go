@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
+
+	"github.com/mapgossip/mapgossip/gossip/internal/budget"
 )
 
 // env is what every part of a Cluster may use, without a lock. It has no methods.
@@ -13,6 +15,7 @@ type env struct {
 	cfg      Config
 	log      *slog.Logger
 	random   *rand.Rand // of Config.Random
+	budget   *budget.Budget
 	counters counters
 	writers  sync.Pool // of *wire.BatchWriter
 }

@@ -76,6 +76,7 @@ func (h *syncHost) Running() bool                       { return h.life.running.
 func (h *syncHost) Ready() bool                         { return h.readiness.isReady() }
 func (h *syncHost) SetReady()                           { h.readiness.becomeReady() }
 func (h *syncHost) Peers() []*antientropy.Peer          { return syncPeers(h.roster.peers()) }
+func (h *syncHost) Partners() []*antientropy.Peer       { return syncPeers(h.roster.directPeers()) }
 func (h *syncHost) FillSources() []*antientropy.Peer    { return syncPeers(h.readiness.fillers()) }
 func (h *syncHost) Align(d time.Duration) time.Duration { return h.net.untilBeat(d) }
 

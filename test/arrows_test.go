@@ -65,6 +65,8 @@ var bans = []struct {
 	{"gossip/internal/antientropy", module, []string{module + "/crdt", module + "/gossip/wire", module + "/gossip/internal/rpc", module + "/gossip/internal/worker", module + "/internal/random"}, "antientropy sees members, rumors and the network only through its interfaces"},
 	{"gossip/internal/rpc", module, []string{module + "/gossip/wire"}, "rpc carries opaque bodies, and knows none of its handlers"},
 	{"gossip/internal/reachability", module, []string{module + "/gossip/wire", module + "/gossip/transport"}, "reachability knows paths, and members only as snapshots"},
+	{"gossip/internal/overlay", module, []string{module + "/gossip/wire"}, "overlay knows members only as numbers, and summaries only as bytes"},
+	{"gossip/internal/budget", module, []string{module + "/gossip/internal/worker", module + "/internal/random"}, "the budget knows nothing of the work that it admits"},
 	{"gossip/internal/worker", module, nil, "a worker knows nothing of its work"},
 	{"internal/survey", module, []string{module + "/gossip/wire"}, "survey polls the member that it is given, and reads no map itself"},
 	{"internal/netif", module, nil, "netif lists network interfaces, for the transport and for the facts of the host"},

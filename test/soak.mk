@@ -68,6 +68,9 @@ soak-programs:
 soak-scale:
 	$(ROOTTEST) -v -tags e2e ./test/scale
 
+soak-thousand:
+	$(GOTEST) -v -tags e2e -run '^TestCostAmongThousandMembers$$' ./gossip
+
 soak-churn:
 	$(ROOTTEST) -tags e2e -run '^TestChurn$$' ./test
 

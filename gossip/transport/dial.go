@@ -36,8 +36,9 @@ type dialer struct {
 	lastFail  error
 	retired   bool // forgotten by the transport
 
-	path   atomic.Pointer[Path] // without Packet
-	packet atomic.Int64         // ns since Transport.opened, see Path.Packet; 0: none
+	streamed atomic.Bool          // a stream was opened
+	path     atomic.Pointer[Path] // without Packet
+	packet   atomic.Int64         // ns since Transport.opened, see Path.Packet; 0: none
 }
 
 var errRetired = errors.New("dialer is retired")
@@ -57,6 +58,7 @@ func (d *dialer) open(ctx context.Context, t *Transport) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	d.streamed.Store(true)
 	return openStream(ctx, session)
 }
 
@@ -232,16 +234,16 @@ func refuseStreams(session *yamux.Session) {
 	}
 }
 
-// closeIdle closes the session if it has no streams and was not used for idleClose. Then it
+// closeIdle closes the session if it has no streams and was not used for idle. Then it
 // returns true, and the dialer is of no further use.
-func (d *dialer) closeIdle(now time.Time) bool {
+func (d *dialer) closeIdle(now time.Time, idle time.Duration) bool {
 	select {
 	case <-d.lock:
 	default:
 		return false
 	}
 	defer d.unlock()
-	if now.Sub(d.used) < idleClose || d.session != nil && d.session.NumStreams() > 0 && !d.session.IsClosed() {
+	if now.Sub(d.used) < idle || d.session != nil && d.session.NumStreams() > 0 && !d.session.IsClosed() {
 		return false
 	}
 	if d.session != nil {

@@ -174,11 +174,25 @@ func (t *Transport) tidyLoop() {
 		case now := <-ticker.C:
 			t.mu.Lock()
 			for addr, d := range t.dialed {
-				if d.closeIdle(now) {
+				if d.closeIdle(now, idleClose) {
 					delete(t.dialed, addr)
 				}
 			}
 			t.mu.Unlock()
+		}
+	}
+}
+
+// CloseIdle closes the sessions that were not used for idle, except to the addresses in keep. It spares paths with a
+// fault, whose Path would be forgotten, and sessions that never had a stream, whose end the other side logs as garbage.
+func (t *Transport) CloseIdle(idle time.Duration, keep map[string]bool) {
+	now := time.Now()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for addr, d := range t.dialed {
+		path := d.path.Load()
+		if !keep[addr] && path.Streams <= Pass && path.Segment == 0 && d.streamed.Load() && d.closeIdle(now, idle) {
+			delete(t.dialed, addr)
 		}
 	}
 }

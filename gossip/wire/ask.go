@@ -39,6 +39,7 @@ const (
 	AskHandover                      // take a step of a handover
 	AskTicket                        // the nonce for one command
 	AskSurvey                        // what its kernel maps hold, for a rehearsal
+	AskSummaries                     // the summaries that it has received, in a large cluster
 )
 
 // IsCommand reports whether an ask of this kind changes something. Between members with CapTickets, its nonce

@@ -21,6 +21,8 @@ type Host interface {
 	SetReady()
 	// Peers returns a snapshot of the living members.
 	Peers() []*Peer
+	// Partners returns the members among which a round chooses its random member.
+	Partners() []*Peer
 	// FillSources returns one member for each map that still waits for its initial entries.
 	FillSources() []*Peer
 	// Traffic returns a counter that grows whenever rumors are sent or entries arrive.

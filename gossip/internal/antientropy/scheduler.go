@@ -34,6 +34,8 @@ type Config struct {
 	Host Host
 	// Interval is the average time between two exchanges with a random member.
 	Interval time.Duration
+	// Admit waits until background work may start. It returns false if ctx ends first.
+	Admit func(ctx context.Context) bool
 	// Boot is a monotonic clock, in nanoseconds.
 	Boot func() int64
 	// Launch starts a goroutine, unless the member is closed.
@@ -99,15 +101,13 @@ func (s *Scheduler) untilRound() time.Duration {
 
 // round requests exchanges with one random member, with a source for each unfilled map, and with all members that missed rumors.
 func (s *Scheduler) round() {
-	peers := s.cfg.Host.Peers()
-	if len(peers) == 0 {
-		return
+	if partners := s.cfg.Host.Partners(); len(partners) > 0 {
+		partners[s.cfg.Random.IntN(len(partners))].Request()
 	}
-	peers[s.cfg.Random.IntN(len(peers))].Request()
 	for _, p := range s.cfg.Host.FillSources() {
 		p.Request()
 	}
-	for _, p := range peers {
+	for _, p := range s.cfg.Host.Peers() {
 		if p.missed.Load() {
 			p.Request()
 		}
@@ -121,7 +121,7 @@ func (s *Scheduler) work(ctx context.Context, queue <-chan *Peer) {
 		case <-ctx.Done():
 			return
 		case p := <-queue:
-			if p.ctx.Err() != nil {
+			if p.ctx.Err() != nil || !s.cfg.Admit(p.ctx) {
 				continue
 			}
 			p.swapRequest(requestRunning)
@@ -210,7 +210,7 @@ func (p *Peer) Announce() { p.announcer.Wake() }
 
 func (p *Peer) announce() {
 	cfg := &p.scheduler.cfg
-	for delay := eagerInterval; cfg.Host.Running() && !p.member.Digests.Announced(); {
+	for delay := eagerInterval; cfg.Host.Running() && !p.member.Digests.Announced() && cfg.Admit(p.ctx); {
 		differ, _, err := p.CompareDigests(p.ctx)
 		if err == nil {
 			if len(differ) > 0 {

@@ -53,6 +53,7 @@ type Member struct {
 	Node, Addr string
 	Alive      bool
 	Expected   bool  // The member should be reachable: it is alive, or dead and expected back.
+	Distant    bool  // Other members check the member. Rounds include it only while its path is suspect.
 	Stopped    bool  // The member left in order, and may restart.
 	LastFrame  int64 // LastFrame is the Config.Boot time of the member's latest message.
 	Link       Link  // Link is nil unless the member is alive and understands reports.
@@ -71,6 +72,8 @@ type Config struct {
 	Members func() []Member
 	// Round is the longest time between two calls of CheckRound.
 	Round time.Duration
+	// Admit waits until a check may start. It returns false if ctx ends first. Nil admits every check.
+	Admit func(ctx context.Context) bool
 	// Boot is a monotonic clock, in nanoseconds.
 	Boot func() int64
 	// Launch starts a goroutine, unless the member is closed.
@@ -203,6 +206,10 @@ func find(members []Member, name string) (Member, bool) {
 // dueLocked selects the members for one round, least recently checked first. Dead members, suspect paths and
 // healthy paths have separate quotas, so that no class starves another.
 func (c *Checker) dueLocked(members []Member) (due []Member) {
+	members = slices.DeleteFunc(slices.Clone(members), func(m Member) bool {
+		p := c.paths[m.Name]
+		return m.Distant && (p == nil || !p.suspect(c.cfg.Node))
+	})
 	slices.SortFunc(members, func(a, b Member) int { return c.pathLocked(a.Name).began.Compare(c.pathLocked(b.Name).began) })
 	dead, suspect, healthy := deadPerRound, checksPerRound, checksPerRound
 	for _, m := range members {
@@ -231,6 +238,9 @@ func (c *Checker) startLocked(m Member, members []Member) {
 
 // check tests UDP and TCP to a member at the same time, and records the results in p.
 func (c *Checker) check(p *pathState, m Member) {
+	if c.cfg.Admit != nil && !c.cfg.Admit(c.ctx) {
+		return
+	}
 	answered := make(chan bool, 1)
 	c.cfg.Launch(func() { answered <- c.answersPings(m) })
 	c.cfg.Network.CheckStream(m.Addr)

@@ -76,9 +76,11 @@ func (c *Checker) Faults() (faults []Diagnosis) {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	// Where members check only their neighbours, a report that omits a member does not show that the member is reached.
+	allCheck := !slices.ContainsFunc(members, func(m Member) bool { return m.Distant })
 	var reporters []Member
 	for _, m := range members {
-		if p := c.paths[m.Name]; m.Alive && p != nil && now.Sub(p.reportedAt) < c.reportLifetime(1) {
+		if p := c.paths[m.Name]; allCheck && m.Alive && p != nil && now.Sub(p.reportedAt) < c.reportLifetime(1) {
 			reporters = append(reporters, m)
 		}
 	}

@@ -82,6 +82,14 @@ func (r *Route) Spread(m Map, slots []crdt.Slot, from string) {
 	}
 }
 
+// Addrs returns the addresses of all receivers.
+func (r *Route) Addrs() (addrs []string) {
+	for _, s := range r.local {
+		addrs = append(addrs, s.to.Addr)
+	}
+	return addrs
+}
+
 func byName(a, b Member) int { return cmp.Compare(a.Name, b.Name) }
 
 // audience selects the receivers within this member's zone: all others in a full mesh, else the successors on the

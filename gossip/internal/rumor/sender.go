@@ -60,6 +60,7 @@ func (s *Spreader) NewSender(ctx context.Context, to Receiver) *Sender {
 		sender.armed.Store(false)
 		sender.flusher.Wake()
 	})
+	sender.timer.Stop() // The first flight starts the timer.
 	return sender
 }
 

@@ -1,0 +1,55 @@
+// Package budget limits the rate of a member's repairs: rejoins, path checks, periodic queries and exchanges.
+//
+// An overloaded cluster loses members, and each loss asks for repairs. Without a common limit, the repairs would
+// prolong the overload. Rumors, failure detection and the commands of operators do not use the budget.
+package budget
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/internal/worker"
+	"github.com/mapgossip/mapgossip/internal/random"
+)
+
+// Burst is how many repairs can start at once after a quiet time.
+const Burst = 16
+
+// Budget is a token bucket that serves its callers in order of arrival. Safe for concurrent use.
+type Budget struct {
+	random  *rand.Rand
+	spacing atomic.Int64
+
+	head chan struct{} // head holds a token while a caller is first in line, and guards next.
+	next time.Time
+}
+
+// New returns a Budget without a limit. r must be safe for concurrent use.
+func New(r *rand.Rand) *Budget { return &Budget{random: r, head: make(chan struct{}, 1)} }
+
+// SetSpacing sets the average time between two repairs. Zero removes the limit.
+func (b *Budget) SetSpacing(d time.Duration) { b.spacing.Store(int64(d)) }
+
+// Wait blocks until one repair may start. It returns false if ctx ends while it waits.
+func (b *Budget) Wait(ctx context.Context) bool {
+	if b.spacing.Load() == 0 {
+		return true
+	}
+	select {
+	case b.head <- struct{}{}:
+		defer func() { <-b.head }()
+	case <-ctx.Done():
+		return false
+	}
+	if !worker.Pause(ctx, time.Until(b.next)) {
+		return false
+	}
+	spacing := time.Duration(b.spacing.Load())
+	if full := time.Now().Add(-Burst * spacing); b.next.Before(full) {
+		b.next = full
+	}
+	b.next = b.next.Add(spacing/2 + random.Duration(b.random, spacing+1))
+	return true
+}

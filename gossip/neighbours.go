@@ -1,0 +1,148 @@
+package gossip
+
+import (
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/internal/overlay"
+	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+// A cluster of more than rumor.FullMesh living members is large. There, a member polls, checks and repairs only its
+// neighbours and the members of releases without summaries. These members are direct. All others are distant, and known
+// by their summaries (summary.go). In a small cluster, all members are direct.
+
+// founders is how many members of a large cluster collect a map's entries from all members while none has the map filled.
+// The other members then fill the map from a founder, or from each other.
+const founders = 2
+
+// place is a member's place in the overlay.
+type place struct {
+	id        uint64
+	position  overlay.Position
+	neighbour bool // A member that is gone keeps the value, so that only its last neighbours check the path to it.
+}
+
+// relays reports whether the member of that name publishes and relays summaries. Summaries are as old as optional
+// fields, and an announced capability would need an exchange with every member.
+func relays(name string) bool {
+	return wire.ImpliedCapabilities(wire.Protocol, name).Has(wire.CapOptionalFields)
+}
+
+// relayed reports whether summaries are in use between this member and r.
+func (m *members) relayed(r *member) bool { return m.large.Load() && relays(r.name) }
+
+func (m *members) direct(r *member) bool { return r.place.neighbour || !m.relayed(r) }
+
+// preferDirect is peersWhere, but omits distant members if a direct member matches.
+func (m *members) preferDirect(match func(*member) bool) []*peer {
+	if peers := m.peersWhere(func(r *member) bool { return m.direct(r) && match(r) }); len(peers) > 0 {
+		return peers
+	}
+	return m.peersWhere(match)
+}
+
+// expect notes that the cluster has, or is about to have, so many living members.
+func (m *members) expect(living int) {
+	if living > rumor.FullMesh && relays(m.self) && !m.large.Swap(true) {
+		wake(m.grown)
+	}
+}
+
+// isFounder reports whether this member is among the first members on a ring that may have the map. It skips members
+// that have been silent for long, so that the cluster does not wait for a founder that hangs.
+func (m *members) isFounder(ours *localMap) bool {
+	self, silentSince := overlay.PositionOf(m.cfg.Node), m.cfg.Boot()-int64(m.proofAge())
+	return len(m.peersWhere(func(r *member) bool {
+		return m.relayed(r) && r.takes(ours) && r.place.position[0] < self[0] && max(r.evidence.arrived, r.evidence.polled) > silentSince
+	})) < founders
+}
+
+// directPeers returns the living direct members, in no order.
+func (ro *roster) directPeers() []*peer {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	return ro.members.peersWhere(ro.members.direct)
+}
+
+// unrelayedPeers returns the living members about which no summaries arrive, in no order.
+func (ro *roster) unrelayedPeers() []*peer {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	return ro.members.peersWhere(func(r *member) bool { return !ro.members.relayed(r) })
+}
+
+func (ro *roster) isDirect(p *peer) bool {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	r := ro.members.of(p)
+	return r != nil && ro.members.direct(r)
+}
+
+// topology is a snapshot of this member's surroundings in a large cluster. It is zero in a small cluster.
+type topology struct {
+	large      bool
+	neighbours []*peer
+	proofAge   time.Duration
+	changes    uint64 // changes is localMaps.routeChanges as of the snapshot.
+}
+
+// reviewTopology chooses the neighbours again if members or maps have changed since the last snapshot. It also notices
+// that the cluster has become small. unlisted means that no seed's name has listed one of the new neighbours yet.
+func (ro *roster) reviewTopology(last topology) (next topology, unlisted bool) {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	if !ro.members.large.Load() {
+		return topology{}, false
+	}
+	if last.large && last.changes == ro.maps.routeChanges {
+		return last, false
+	}
+	peers := ro.members.peers()
+	if len(peers) < rumor.FullMesh {
+		ro.members.large.Store(false)
+		for _, r := range ro.members.byName {
+			r.place.neighbour, r.evidence.summary = false, appliedSummary{}
+		}
+		ro.members.announceMaps()
+		return topology{}, false
+	}
+	next = topology{large: true, proofAge: ro.members.proofAge(), changes: ro.maps.routeChanges}
+	chosen := ro.chooseNeighboursLocked()
+	for _, p := range peers {
+		r := ro.members.byName[p.name]
+		if chosen[r] {
+			next.neighbours = append(next.neighbours, p)
+			unlisted = unlisted || !r.place.neighbour && r.listing == nil
+		}
+		r.place.neighbour = chosen[r]
+	}
+	return next, unlisted
+}
+
+// chooseNeighboursLocked returns the neighbours among all members. A map that only some members have adds the neighbours
+// among these, because only they can compare the map.
+func (ro *roster) chooseNeighboursLocked() map[*member]bool {
+	var candidates []*member
+	for _, r := range ro.members.byName {
+		if r.peer != nil && relays(r.name) {
+			candidates = append(candidates, r)
+		}
+	}
+	self, chosen := overlay.PositionOf(ro.cfg.Node), make(map[*member]bool)
+	choose := func(among []*member) []*member {
+		neighbours := overlay.Neighbours(self, among, func(r *member) overlay.Position { return r.place.position })
+		for _, r := range neighbours {
+			chosen[r] = true
+		}
+		return neighbours
+	}
+	common := choose(candidates)
+	for _, m := range ro.maps.all() {
+		if without := func(r *member) bool { return !r.takes(m) }; slices.ContainsFunc(common, without) {
+			choose(slices.DeleteFunc(slices.Clone(candidates), without))
+		}
+	}
+	return chosen
+}

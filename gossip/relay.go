@@ -1,0 +1,184 @@
+package gossip
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip/internal/overlay"
+	"github.com/mapgossip/mapgossip/gossip/internal/swim"
+	"github.com/mapgossip/mapgossip/gossip/internal/worker"
+	"github.com/mapgossip/mapgossip/gossip/wire"
+	"github.com/mapgossip/mapgossip/internal/random"
+)
+
+const (
+	// ticksPerRound is the number of ticks in which a member polls all its neighbours.
+	ticksPerRound = 3
+	// repairsPerTick is the budget of a healthy host. Each point of memberlist's health score divides it further.
+	repairsPerTick = 12
+	// A member renews its summary renewalsPerProof times in a proofAge, and follows chains inferencesPerProof times.
+	// proofAge grows with the cluster, so the work for each second does not.
+	renewalsPerProof   = 4
+	inferencesPerProof = 20
+	// distantIdle is how long an unused connection to a distant member stays open.
+	distantIdle = 5 * time.Second
+)
+
+// relay does the periodic work of a member of a large cluster. It sleeps while the cluster is small.
+type relay struct {
+	*env
+	life      *lifecycle
+	net       *endpoint
+	maps      *localMaps
+	readiness *readiness
+	roster    *roster
+	reports   *reports
+	summaries *summaries
+	resolver  *resolver
+	queries   *queries
+	grown     <-chan struct{} // grown is members.grown.
+
+	topology  atomic.Pointer[topology]
+	published publication // Only summarize uses published and inferred.
+	inferred  int64
+	recent    []overlay.Record // Only repairMembership uses recent and recentSeq.
+	recentSeq uint64
+}
+
+// publication describes this member's latest summary.
+type publication struct {
+	member uint64
+	urgent string // urgent is the result of urgentPart.
+	at     int64  // at is a Config.Boot time, with jitter.
+}
+
+func (re *relay) run() {
+	tick := min(swim.ProbeInterval, re.cfg.proofPeriod()/(asksPerProof*ticksPerRound))
+	// These jobs have their own goroutines, because they wait for the event loop and for the network.
+	summarizer := worker.Worker{Launch: re.life.launch, Work: re.summarize}
+	repairer := worker.Worker{Launch: re.life.launch, Work: re.repairMembership}
+	re.topology.Store(new(topology))
+	for re.life.await(re.grown) {
+		// The budget outlasts the large cluster, because an overloaded member may lose most other members for a while.
+		for n, lastLarge := 0, time.Now(); time.Since(lastLarge) < reapTime; n++ {
+			if !worker.Pause(re.life.ctx, re.net.untilBeat(tick)) {
+				return
+			}
+			re.budget.SetSpacing(re.net.scaleByHealth(tick / repairsPerTick))
+			t, unlisted := re.roster.reviewTopology(*re.topology.Load())
+			re.topology.Store(&t)
+			if !t.large {
+				continue
+			}
+			lastLarge = time.Now()
+			if unlisted { // The neighbour may die before the next round of joining has seen it listed.
+				re.life.launch(re.resolver.resolveSeeds)
+			}
+			summarizer.Wake()
+			re.pollSome(slices.Clone(t.neighbours))
+			if n%ticksPerRound == 0 {
+				repairer.Wake()
+				re.closeDistant()
+			}
+		}
+		re.budget.SetSpacing(0)
+		re.summaries.table.Expire(math.MaxInt64)
+	}
+}
+
+// pollSome starts one tick's polls, of the neighbours that have waited longest.
+func (re *relay) pollSome(neighbours []*peer) {
+	slices.SortFunc(neighbours, func(a, b *peer) int { return cmp.Compare(a.poll.last.Load(), b.poll.last.Load()) })
+	for _, p := range neighbours[:(len(neighbours)+ticksPerRound-1)/ticksPerRound] {
+		p.poll.last.Store(re.cfg.Boot())
+		if !re.readiness.isReady() {
+			p.sync.Request()
+		}
+		if p.poll.relaying.Swap(true) {
+			continue
+		}
+		re.life.launch(func() {
+			defer p.poll.relaying.Store(false)
+			// The poll comes first, so that the names of dead members travel at least as fast as summaries.
+			if re.budget.Wait(p.ctx) && re.queries.poll(p) {
+				re.pull(p)
+			}
+		})
+	}
+}
+
+// pull fetches the summaries that are new at a neighbour.
+func (re *relay) pull(p *peer) {
+	err := re.summaries.table.Pull(&p.poll.cursor, re.cfg.Boot(), func(ask wire.SummariesAsk) (wire.Summaries, error) {
+		ask.Stream = p.poll.pullFailed
+		body, err := p.rpc.Call(p.ctx, wire.AskSummaries, ask.Encode())
+		if err != nil {
+			return wire.Summaries{}, err
+		}
+		return wire.DecodeSummaries(body)
+	})
+	if p.poll.pullFailed = err != nil; err != nil {
+		re.log.Debug("member does not relay summaries", "member", p.Node, "error", err)
+	}
+}
+
+func (re *relay) replySummaries(_ context.Context, _ *peer, body []byte) ([]byte, error) {
+	ask, err := wire.DecodeSummariesAsk(body)
+	if err != nil {
+		return nil, err
+	}
+	return re.summaries.table.Answer(ask, re.cfg.Boot()).Encode(), nil
+}
+
+// summarize evaluates the summaries of other members, and publishes this member's if that is due. A member whose event
+// loop stalls publishes nothing, so the evidence about it expires everywhere.
+func (re *relay) summarize() {
+	now, t, self := re.cfg.Boot(), re.topology.Load(), overlay.ID(re.net.me().name)
+	held, err := re.queries.holdings(re.life.ctx)
+	if err != nil || !t.large {
+		return
+	}
+	re.summaries.table.Expire(now - int64(t.proofAge))
+	re.summaries.applyNew(held)
+	if time.Duration(now-re.inferred) >= t.proofAge/inferencesPerProof {
+		re.inferred = now
+		re.summaries.inferAll(self, held)
+	}
+	s, last, renewal := re.summaries.own(held, t.neighbours, now), re.published, t.proofAge/renewalsPerProof
+	if urgent := urgentPart(s); urgent != last.urgent || self != last.member || time.Duration(now-last.at) >= renewal {
+		re.published = publication{self, urgent, now - int64(random.Duration(re.random, renewal/4))}
+		re.summaries.table.Put(wire.SummaryID{Member: self, Version: s.State.Order}, now, s.Encode())
+	}
+}
+
+// repairMembership does a push/pull with a neighbour if summaries show that this member has missed a membership update.
+// It examines the summaries of the previous round, because an update may be slower than a summary.
+func (re *relay) repairMembership() {
+	missed := re.summaries.showMissedMember(re.recent)
+	re.recent, re.recentSeq = re.summaries.table.Since(re.recentSeq)
+	if neighbours := re.topology.Load().neighbours; missed && len(neighbours) > 0 && !re.life.leaving.Load() && re.budget.Wait(re.life.ctx) {
+		re.net.pushPull(neighbours[re.random.IntN(len(neighbours))])
+	}
+}
+
+// closeDistant closes idle connections, except to direct members and to the receivers of rumors. Otherwise a seed
+// would keep a connection from every member that has joined within minutes.
+func (re *relay) closeDistant() {
+	if re.net.transport == nil {
+		return
+	}
+	keep := make(map[string]bool)
+	for _, p := range re.roster.directPeers() {
+		keep[p.addr] = true
+	}
+	for _, m := range re.maps.all() {
+		for _, addr := range re.reports.routeOf(m).Addrs() {
+			keep[addr] = true
+		}
+	}
+	re.net.transport.CloseIdle(distantIdle, keep)
+}

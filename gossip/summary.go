@@ -1,0 +1,242 @@
+package gossip
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/gossip/internal/overlay"
+	"github.com/mapgossip/mapgossip/gossip/wire"
+)
+
+// A summary has all that a member would answer to a poll, and counts as such an answer from the time at which it was made.
+// It shows in one of two ways that the member's entries are equal to ours:
+//
+//   - Its digest equals ours.
+//   - Under continuous writes digests never do. So a summary also lists when its member last found each neighbour equal,
+//     and a chain of these comparisons from here to the member is evidence, as old as its oldest comparison.
+//
+// HAZARD: the comparisons of a chain happen in any order. An entry that only anti-entropy moves can therefore be missing
+// on a distant member for longer than proofAge before the verdict changes: by the time that it took to reach that
+// member's neighbours.
+
+// summaries makes this member's summary, and turns those of other members into reports and evidence.
+type summaries struct {
+	*env
+	mu        *guard
+	members   *members
+	maps      *localMaps
+	readiness *readiness
+	reports   *reports
+
+	table overlay.Table
+}
+
+// appliedSummary is what remains of a member's latest summary once it has updated the member's report.
+type appliedSummary struct {
+	version uint64
+	made    int64 // made is a Config.Boot time.
+	maps    map[*localMap]summarizedMap
+}
+
+type summarizedMap struct {
+	digest crdt.Digest
+	links  []wire.Link
+}
+
+// own returns this member's summary. held was read after now, which is a Config.Boot time.
+func (su *summaries) own(held wire.Holdings, neighbours []*peer, now int64) wire.Summary {
+	state, _, _ := su.reports.own()
+	state.Capabilities = wire.AllCapabilities
+	s := wire.Summary{State: state, Roster: wire.Roster{Holdings: held, Clock: su.cfg.Now().UnixNano()}, Links: make([][]wire.Link, len(held.Maps))}
+	su.mu.Lock()
+	defer su.mu.Unlock()
+	s.Roster.Parts = slices.SortedFunc(maps.Values(su.maps.parts), func(a, b Part) int { return cmp.Compare(a.Map, b.Map) })
+	for i := range state.Maps {
+		if m := &state.Maps[i]; m.Outline != "" && !su.needsOutlineLocked(m.Map) {
+			m.Outline = ""
+		}
+	}
+	for i, h := range held.Maps {
+		var links []wire.Link
+		for _, p := range neighbours {
+			if r := su.members.of(p); r != nil && r.evidence.equal[h.Name].direct != 0 {
+				links = append(links, wire.Link{Member: r.place.id, Age: time.Duration(now - r.evidence.equal[h.Name].direct)})
+			}
+		}
+		slices.SortFunc(links, func(a, b wire.Link) int { return cmp.Compare(a.Age, b.Age) })
+		s.Links[i] = links[:min(len(links), wire.MaxLinks)]
+	}
+	return s
+}
+
+// needsOutlineLocked reports whether a living member has another outline of the map, and must compare it with ours.
+func (su *summaries) needsOutlineLocked(ours Map) bool {
+	for _, r := range su.members.byName {
+		theirs := r.report.maps[ours.Name].Map
+		if id := theirs.OutlineID; r.peer != nil && id != 0 && id != unreportedOutline && id != ours.OutlineID && ours.SameShape(theirs) {
+			return true
+		}
+	}
+	return false
+}
+
+// urgentPart encodes the facts of a summary whose change is published at once. It omits all that changes with each write.
+func urgentPart(s wire.Summary) string {
+	s.State.Order, s.Roster.Clock, s.Links = 0, 0, nil
+	s.State.Maps, s.Roster.Holdings.Maps = slices.Clone(s.State.Maps), slices.Clone(s.Roster.Holdings.Maps)
+	for i, m := range s.State.Maps {
+		s.State.Maps[i].Room.Waiting = min(m.Room.Waiting, 1)
+	}
+	for i, h := range s.Roster.Holdings.Maps {
+		missing := Missing{Waiting: min(h.Missing.Waiting, 1), Evicted: min(h.Missing.Evicted, 1), Unresolved: min(h.Missing.Unresolved, 1)}
+		s.Roster.Holdings.Maps[i] = wire.Holding{Name: h.Name, Missing: missing}
+	}
+	return string(s.Encode())
+}
+
+// applyNew applies the summaries of living members that have not been applied yet. held has this member's digests.
+func (su *summaries) applyNew(held wire.Holdings) {
+	su.mu.Lock()
+	due := su.members.peersWhere(func(r *member) bool { return su.table.Get(r.place.id).Version > r.evidence.summary.version })
+	su.mu.Unlock()
+	for _, p := range due {
+		record := su.table.Get(overlay.ID(p.name))
+		s, err := wire.DecodeSummary(record.Body)
+		if err != nil {
+			su.counters.malformed.Add(1)
+			su.log.Debug("summary dropped", "member", p.Node, "error", err)
+		} else {
+			su.reports.receive(p, s.State)
+		}
+		su.mu.Lock()
+		if r := su.members.of(p); r != nil {
+			r.evidence.summary = appliedSummary{version: record.Version}
+			if err == nil {
+				su.applyLocked(r, s, record.Made)
+				su.compareLocked(r, held)
+			}
+		}
+		su.mu.Unlock()
+	}
+	su.mu.Lock()
+	defer su.mu.Unlock()
+	su.readiness.fillAloneLocked()
+}
+
+// applyLocked records a summary as the member's answer to a poll at the time made.
+func (su *summaries) applyLocked(r *member, s wire.Summary, made int64) {
+	e, missing := &r.evidence, make(map[string]Missing)
+	e.summary.made, e.summary.maps = made, make(map[*localMap]summarizedMap)
+	for i, h := range s.Roster.Holdings.Maps {
+		if m := su.maps.find(h.Name); m != nil {
+			e.summary.maps[m] = summarizedMap{h.Digest, s.Links[i]}
+			if h.Missing != (Missing{}) {
+				missing[h.Name] = h.Missing
+			}
+		}
+	}
+	if r.report.room == nil { // The member has returned, and the summary repeats its last report.
+		r.report.room = r.rooms()
+	}
+	if made <= e.polled {
+		return
+	}
+	for name, before := range e.missing {
+		if before.Waiting > 0 && missing[name].Waiting == 0 {
+			e.equal[name] = proof{doubted: made}
+		}
+	}
+	if !r.place.neighbour { // The poll of a neighbour gives a tighter bound.
+		r.answerClock = s.Roster.Clock - made
+	}
+	r.report.parts, e.missing, e.polled, e.compared = r.peer.parts(s.Roster), missing, made, su.wallTime(made)
+	if e.compared.After(r.since) {
+		r.clear(su.cfg.Now())
+	}
+}
+
+func (su *summaries) wallTime(boot int64) time.Time {
+	return su.cfg.Now().Add(time.Duration(boot - su.cfg.Boot()))
+}
+
+// compareLocked records which digests of the member's summary equal ours. It returns the other shared maps.
+func (su *summaries) compareLocked(r *member, held wire.Holdings) (differ []*localMap) {
+	for _, ours := range held.Maps {
+		m := su.maps.find(ours.Name)
+		if m == nil || !r.shares(m) {
+			continue
+		}
+		if theirs, has := r.evidence.summary.maps[m]; !has || theirs.digest != ours.Digest || !m.accepts(r.report.maps[m.Name].Map) {
+			differ = append(differ, m)
+			continue
+		}
+		r.evidence.infer(m.Name, r.evidence.summary.made)
+		if !m.filled && !r.place.neighbour && su.readiness.sharedClusterLocked(r.peer) != "" {
+			m.exchanged = withName(m.exchanged, r.name)
+		}
+	}
+	r.evidence.uncompared = r.evidence.uncompared && len(differ) > 0
+	return differ
+}
+
+// inferAll compares all summaries with this member's digests again, and follows the chains of the maps that differ.
+func (su *summaries) inferAll(self uint64, held wire.Holdings) {
+	differ := make(map[*localMap][]*member)
+	su.mu.Lock()
+	for _, r := range su.members.byName {
+		if r.peer != nil && r.evidence.summary.maps != nil {
+			for _, m := range su.compareLocked(r, held) {
+				differ[m] = append(differ[m], r)
+			}
+		}
+	}
+	su.mu.Unlock()
+	for m, members := range differ {
+		chains := overlay.Chains(self, su.edges(self, m))
+		su.mu.Lock()
+		for _, r := range members {
+			// Comparisons from before the member's arrival may be from the two sides of a partition.
+			if at := chains[r.place.id]; at > r.evidence.arrived && r.shares(m) && su.maps.find(m.Name) == m {
+				r.evidence.infer(m.Name, at)
+			}
+		}
+		su.mu.Unlock()
+	}
+}
+
+// edges returns the comparisons of a map by this member and by all living members that share the map.
+func (su *summaries) edges(self uint64, m *localMap) (edges []overlay.Edge) {
+	su.mu.Lock()
+	defer su.mu.Unlock()
+	for _, r := range su.members.byName {
+		if r.peer == nil || !r.shares(m) {
+			continue
+		}
+		if at := r.evidence.equal[m.Name].direct; at != 0 {
+			edges = append(edges, overlay.Edge{A: self, B: r.place.id, At: at})
+		}
+		for _, l := range r.evidence.summary.maps[m].links {
+			edges = append(edges, overlay.Edge{A: r.place.id, B: l.Member, At: r.evidence.summary.made - int64(l.Age)})
+		}
+	}
+	return edges
+}
+
+// showMissedMember reports whether one of the records is of an unknown member, or was made after its member was lost.
+func (su *summaries) showMissedMember(records []overlay.Record) bool {
+	unexplained := make(map[uint64]int64, len(records))
+	for _, record := range records {
+		unexplained[record.Member] = record.Made
+	}
+	su.mu.Lock()
+	defer su.mu.Unlock()
+	for _, r := range su.members.byName {
+		if made, has := unexplained[r.place.id]; has && (r.state != StateDead || su.wallTime(made).Before(r.since)) {
+			delete(unexplained, r.place.id)
+		}
+	}
+	return len(unexplained) > 0
+}
