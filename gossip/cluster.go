@@ -156,7 +156,7 @@ func newCluster(cfg Config, replica Replica) *Cluster {
 	c.rpc = rpc.New[*peer](rpc.Config{Lossy: isLossy, Boot: cfg.Boot, Launch: life.launch, Random: e.random, Log: e.log})
 	c.queries.register(c.rpc)
 	summaries := &summaries{env: e, mu: mu, members: members, maps: maps, readiness: c.readiness, reports: c.reports}
-	c.relay = &relay{env: e, life: life, net: net, maps: maps, readiness: c.readiness, roster: c.roster, reports: c.reports,
+	c.relay = &relay{env: e, life: life, net: net, maps: maps, roster: c.roster, reports: c.reports,
 		summaries: summaries, resolver: c.resolver, queries: c.queries, grown: members.grown}
 	c.rpc.Register(wire.AskSummaries, c.relay.replySummaries)
 	c.digester = &digester{env: e, life: life, maps: maps, readiness: c.readiness, reports: c.reports, proofs: c.proofs}

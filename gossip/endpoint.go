@@ -82,10 +82,8 @@ func (e *endpoint) ping(name, addr string) error {
 
 func (e *endpoint) untilBeat(d time.Duration) time.Duration { return swim.UntilTick(e.me().began, d) }
 
-// scaleByHealth stretches d, up to eightfold, while memberlist finds that this host is late.
-func (e *endpoint) scaleByHealth(d time.Duration) time.Duration {
-	return d * time.Duration(1+e.me().list.GetHealthScore())
-}
+// lateness returns memberlist's health score: 0 while this host's probes are answered in time, and up to 7.
+func (e *endpoint) lateness() int { return e.me().list.GetHealthScore() }
 
 // whyNoJoin says why nobody could be joined at an address.
 func (e *endpoint) whyNoJoin(addr string, err error) string {

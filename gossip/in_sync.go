@@ -139,9 +139,9 @@ func (pr *proofs) isOverdue(p *peer) bool {
 	if r == nil || r.state != StateAlive {
 		return false
 	}
-	patience, now := pr.cfg.proofPeriod()/2, pr.cfg.Boot()
-	if !r.place.neighbour {
-		patience = pr.members.proofAge() / asksPerProof
+	patience, now := pr.members.proofAge()/asksPerProof, pr.cfg.Boot()
+	if r.place.neighbour {
+		patience = time.Duration(pr.members.pollRounds()) * pr.cfg.proofPeriod() / 2
 	}
 	return r.evidence.silent(now) > patience || slices.ContainsFunc(pr.maps.all(), func(m *localMap) bool {
 		return r.shares(m) && (r.unproven(m, now) > patience || r.place.neighbour && time.Duration(now-r.evidence.equal[m.Name].direct) > patience)

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/mapgossip/mapgossip/gossip/internal/rumor"
 	"github.com/mapgossip/mapgossip/gossip/internal/swim"
 	"github.com/mapgossip/mapgossip/gossip/transport"
 	"github.com/mapgossip/mapgossip/gossip/wire"
@@ -29,6 +30,7 @@ const stateTimeout = 2 * time.Second
 func (c *Cluster) listConfig(r *run, at netip.Addr) *memberlist.Config {
 	ml := swim.Config(c.cfg.Cluster, c.net.keys)
 	d := c.newDelegate(r)
+	d.list = ml
 	ml.Name, ml.Transport, ml.Logger = r.name, c.link, c.netLog
 	ml.AdvertiseAddr, ml.AdvertisePort = "", int(cmp.Or(c.cfg.Advertise.Port(), c.cfg.Bind.Port()))
 	if c.net.transport != nil {
@@ -58,7 +60,8 @@ type delegate struct {
 	receiver   *receiver
 	arrive     func(*run, *memberlist.Node) // Cluster.arrive: an arrival concerns most parts
 
-	r *run
+	r    *run
+	list *memberlist.Config
 }
 
 func (c *Cluster) newDelegate(r *run) *delegate {
@@ -155,11 +158,20 @@ func (d *delegate) NotifyMerge(nodes []*memberlist.Node) error {
 func (d *delegate) NotifyJoin(node *memberlist.Node) {
 	wake(d.members.updates)
 	d.arrive(d.r, node)
+	d.setSuspicion()
 }
 
 func (d *delegate) NotifyLeave(node *memberlist.Node) {
 	wake(d.members.updates)
 	d.detector.depart(d.r, node.Name)
+	d.setSuspicion()
+}
+
+// setSuspicion counts the members itself, because members.large follows a loss only with the next tick.
+func (d *delegate) setSuspicion() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	swim.SetSuspicion(d.list, d.members.exceeds(rumor.FullMesh))
 }
 
 // NotifyUpdate takes what a member says of the cluster now.

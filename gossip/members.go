@@ -43,6 +43,18 @@ func (m *members) living() map[string]bool {
 	return living
 }
 
+// exceeds reports whether more than so many members live.
+func (m *members) exceeds(limit int) bool {
+	for _, r := range m.byName {
+		if !r.gone() {
+			if limit--; limit < 0 {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // latestGone returns the latest run of each node ID that has no living member.
 func (m *members) latestGone() map[string]*member {
 	latest := make(map[string]*member)

@@ -50,6 +50,15 @@ func (m *members) expect(living int) {
 	}
 }
 
+// pollRounds returns in how many rounds this member polls all its neighbours. Proofs last longer in a larger cluster, which
+// leaves summaries more time to travel.
+func (m *members) pollRounds() int {
+	if m.proofAge() > 5*m.cfg.proofPeriod() {
+		return 2
+	}
+	return 1
+}
+
 // isFounder reports whether this member is among the first members on a ring that may have the map. It skips members
 // that have been silent for long, so that the cluster does not wait for a founder that hangs.
 func (m *members) isFounder(ours *localMap) bool {
@@ -85,6 +94,7 @@ type topology struct {
 	large      bool
 	neighbours []*peer
 	proofAge   time.Duration
+	pollRounds int
 	changes    uint64 // changes is localMaps.routeChanges as of the snapshot.
 }
 
@@ -108,7 +118,7 @@ func (ro *roster) reviewTopology(last topology) (next topology, unlisted bool) {
 		ro.members.announceMaps()
 		return topology{}, false
 	}
-	next = topology{large: true, proofAge: ro.members.proofAge(), changes: ro.maps.routeChanges}
+	next = topology{large: true, pollRounds: ro.members.pollRounds(), proofAge: ro.members.proofAge(), changes: ro.maps.routeChanges}
 	chosen := ro.chooseNeighboursLocked()
 	for _, p := range peers {
 		r := ro.members.byName[p.name]

@@ -16,10 +16,11 @@ import (
 )
 
 const (
-	// ticksPerRound is the number of ticks in which a member polls all its neighbours.
+	// ticksPerRound is the number of ticks in a round of polls. See members.pollRounds.
 	ticksPerRound = 3
-	// repairsPerTick is the budget of a healthy host. Each point of memberlist's health score divides it further.
-	repairsPerTick = 12
+	// repairsPerTick is the budget of a healthy host. Each point of memberlist's health score halves it, up to maxHalvings times.
+	repairsPerTick = 8
+	maxHalvings    = 4
 	// A member renews its summary renewalsPerProof times in a proofAge, and follows chains inferencesPerProof times.
 	// proofAge grows with the cluster, so the work for each second does not.
 	renewalsPerProof   = 4
@@ -34,7 +35,6 @@ type relay struct {
 	life      *lifecycle
 	net       *endpoint
 	maps      *localMaps
-	readiness *readiness
 	roster    *roster
 	reports   *reports
 	summaries *summaries
@@ -68,7 +68,7 @@ func (re *relay) run() {
 			if !worker.Pause(re.life.ctx, re.net.untilBeat(tick)) {
 				return
 			}
-			re.budget.SetSpacing(re.net.scaleByHealth(tick / repairsPerTick))
+			re.budget.SetSpacing((tick / repairsPerTick) << min(re.net.lateness(), maxHalvings))
 			t, unlisted := re.roster.reviewTopology(*re.topology.Load())
 			re.topology.Store(&t)
 			if !t.large {
@@ -79,7 +79,7 @@ func (re *relay) run() {
 				re.life.launch(re.resolver.resolveSeeds)
 			}
 			summarizer.Wake()
-			re.pollSome(slices.Clone(t.neighbours))
+			re.pollSome(slices.Clone(t.neighbours), t.pollRounds*ticksPerRound)
 			if n%ticksPerRound == 0 {
 				repairer.Wake()
 				re.closeDistant()
@@ -90,14 +90,11 @@ func (re *relay) run() {
 	}
 }
 
-// pollSome starts one tick's polls, of the neighbours that have waited longest.
-func (re *relay) pollSome(neighbours []*peer) {
+// pollSome starts one tick's polls, of the neighbours that have waited longest. All are polled within so many ticks.
+func (re *relay) pollSome(neighbours []*peer, ticks int) {
 	slices.SortFunc(neighbours, func(a, b *peer) int { return cmp.Compare(a.poll.last.Load(), b.poll.last.Load()) })
-	for _, p := range neighbours[:(len(neighbours)+ticksPerRound-1)/ticksPerRound] {
+	for _, p := range neighbours[:(len(neighbours)+ticks-1)/ticks] {
 		p.poll.last.Store(re.cfg.Boot())
-		if !re.readiness.isReady() {
-			p.sync.Request()
-		}
 		if p.poll.relaying.Swap(true) {
 			continue
 		}
@@ -156,8 +153,12 @@ func (re *relay) summarize() {
 }
 
 // repairMembership does a push/pull with a neighbour if summaries show that this member has missed a membership update.
-// It examines the summaries of the previous round, because an update may be slower than a summary.
+// It examines the summaries of the previous round, because an update may be slower than a summary. A late
+// host waits, because memberlist turns each member that such a host has lost into a suspicion on the other side.
 func (re *relay) repairMembership() {
+	if re.net.lateness() > 0 {
+		return
+	}
 	missed := re.summaries.showMissedMember(re.recent)
 	re.recent, re.recentSeq = re.summaries.table.Since(re.recentSeq)
 	if neighbours := re.topology.Load().neighbours; missed && len(neighbours) > 0 && !re.life.leaving.Load() && re.budget.Wait(re.life.ctx) {

@@ -98,7 +98,7 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	defer flushManager()
 	events := newEventRunner(o.OnEvent, log)
 	defer events.start()()
-	manager.align = n.UntilBeat
+	manager.align, manager.relaxed = n.UntilBeat, events.hasNoProgram
 	defer manager.watch(ctx, func(poll context.Context) (node.Status, error) {
 		s, err := n.Status(poll)
 		if err == nil && ctx.Err() == nil { // A leaving agent must not report the other members as lost.

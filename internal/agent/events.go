@@ -76,6 +76,12 @@ func (e *eventRunner) setProgram(program string) {
 	e.program = program
 }
 
+func (e *eventRunner) hasNoProgram() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.program == ""
+}
+
 // observe queues an event for each difference between s and the last reported state. It does not block.
 func (e *eventRunner) observe(s node.Status) {
 	e.mu.Lock()

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	notifyInterval  = 2 * time.Second        // notifyInterval is the longest pause between two polls of the node's status.
+	notifyInterval  = 2 * time.Second        // notifyInterval is the usual pause between two polls of the node's status.
 	startupInterval = 100 * time.Millisecond // startupInterval is the pause between polls until the node first answers.
 	pollTimeout     = 10 * time.Second       // pollTimeout limits the wait for the node's status. A watchdog may shorten it.
 )
@@ -31,6 +31,9 @@ type notifier struct {
 	// align, if not nil, adjusts a pause to end at the node's next periodic wakeup, so that an idle process
 	// wakes less often.
 	align func(time.Duration) time.Duration
+
+	// relaxed, if not nil, reports whether only the service manager uses the polls.
+	relaxed func() bool
 
 	// mu guards the fields below. It is held during a reload, so that no message comes between RELOADING and
 	// READY.
@@ -96,6 +99,7 @@ func (s *notifier) watch(ctx context.Context, poll func(context.Context) (node.S
 			wait := every
 			if err == nil {
 				s.alive(stopping != nil, statusLine(status))
+				wait = s.stretch(every, len(status.Members))
 			} else if !s.isReady() {
 				wait = min(every, startupInterval)
 			}
@@ -106,6 +110,19 @@ func (s *notifier) watch(ctx context.Context, poll func(context.Context) (node.S
 		}
 	})
 	return func() { stop(); watching.Wait() }
+}
+
+// stretch lengthens the pause between two polls in a large cluster, because the cost of a status grows with the members.
+func (s *notifier) stretch(pause time.Duration, members int) time.Duration {
+	const smallCluster, membersPerPause = 32, 16
+	if members <= smallCluster || s.relaxed == nil || !s.relaxed() {
+		return pause
+	}
+	pause *= time.Duration(members / membersPerPause)
+	if s.watchdog > 0 {
+		return min(pause, s.watchdog/4)
+	}
+	return pause
 }
 
 // alive feeds the watchdog after a successful poll. While running is true, it also sends the first READY

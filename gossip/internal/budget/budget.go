@@ -15,7 +15,7 @@ import (
 )
 
 // Burst is how many repairs can start at once after a quiet time.
-const Burst = 16
+const Burst = 8
 
 // Budget is a token bucket that serves its callers in order of arrival. Safe for concurrent use.
 type Budget struct {

@@ -206,12 +206,15 @@ func find(members []Member, name string) (Member, bool) {
 // dueLocked selects the members for one round, least recently checked first. Dead members, suspect paths and
 // healthy paths have separate quotas, so that no class starves another.
 func (c *Checker) dueLocked(members []Member) (due []Member) {
+	dead, suspect, healthy := deadPerRound, checksPerRound, checksPerRound
+	if slices.ContainsFunc(members, func(m Member) bool { return m.Distant }) { // Few members are left to check.
+		healthy = 1
+	}
 	members = slices.DeleteFunc(slices.Clone(members), func(m Member) bool {
 		p := c.paths[m.Name]
 		return m.Distant && (p == nil || !p.suspect(c.cfg.Node))
 	})
 	slices.SortFunc(members, func(a, b Member) int { return c.pathLocked(a.Name).began.Compare(c.pathLocked(b.Name).began) })
-	dead, suspect, healthy := deadPerRound, checksPerRound, checksPerRound
 	for _, m := range members {
 		quota := &healthy
 		if !m.Alive {
@@ -236,9 +239,12 @@ func (c *Checker) startLocked(m Member, members []Member) {
 	}
 }
 
+// admit waits for the budget. Each repeated ping pays again, because on an overloaded host most pings are late.
+func (c *Checker) admit() bool { return c.cfg.Admit == nil || c.cfg.Admit(c.ctx) }
+
 // check tests UDP and TCP to a member at the same time, and records the results in p.
 func (c *Checker) check(p *pathState, m Member) {
-	if c.cfg.Admit != nil && !c.cfg.Admit(c.ctx) {
+	if !c.admit() {
 		return
 	}
 	answered := make(chan bool, 1)
@@ -285,7 +291,10 @@ func (c *Checker) announceRecovery(name string) {
 }
 
 func (c *Checker) answersPings(m Member) bool {
-	for range pingTries {
+	for try := range pingTries {
+		if try > 0 && !c.admit() {
+			return false
+		}
 		if err := c.cfg.Network.Ping(m.Name, m.Addr); err == nil || c.ctx.Err() != nil {
 			return err == nil
 		}
@@ -297,6 +306,9 @@ func (c *Checker) answersPings(m Member) bool {
 // conclusive only if the member answered by TCP while the ping was pending.
 func (c *Checker) recheckPackets(m Member) (passes, conclusive bool) {
 	for range pingTries {
+		if !c.admit() {
+			return false, false
+		}
 		answered := make(chan error, 1)
 		c.cfg.Launch(func() { answered <- c.cfg.Network.Ping(m.Name, m.Addr) })
 		c.cfg.Network.CheckStream(m.Addr)

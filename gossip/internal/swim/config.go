@@ -16,6 +16,8 @@ const (
 	ProbeInterval = time.Second
 
 	retransmitMult = 4
+	// These are the values of memberlist's presets for a LAN and for a WAN.
+	suspicionMult, largeSuspicionMult = 4, 6
 )
 
 // Config returns memberlist's settings, without name, addresses, transport, delegates and logger. keys
@@ -39,6 +41,15 @@ func Config(cluster string, keys *Keyring) *memberlist.Config {
 		ml.UDPBufferSize -= sealedBytes
 	}
 	return ml
+}
+
+// SetSuspicion gives a suspect member of a large cluster more time to refute, and asks for more confirmations. Under
+// overload, many refutations queue up there. Call it only from an EventDelegate: memberlist then holds the
+// lock under which it reads the setting (state.go, suspectNode).
+func SetSuspicion(ml *memberlist.Config, large bool) {
+	if ml.SuspicionMult = suspicionMult; large {
+		ml.SuspicionMult = largeSuspicionMult
+	}
 }
 
 // RetransmitLimit returns how often memberlist sends each membership update in a cluster of so many members.
