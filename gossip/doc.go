@@ -23,7 +23,7 @@
 // # Parts
 //
 // A Cluster is made of parts. Each part has a field for each other part that it uses, and uses only parts
-// that are listed before it. All may use env, which has the configuration, the log and the counters.
+// that are listed before it. All may use env, which has the configuration, the log, the counters and the budget.
 //
 //	lifecycle       running, leaving or closed; the goroutines
 //	endpoint        the port, the keys, and the present run of memberlist
@@ -41,6 +41,7 @@
 //	roster          which members live, and for how long those count that are gone
 //	reports         what members report of their maps, and who gets rumors
 //	proofs          who is in sync
+//	summaries       what the summaries of a large cluster show
 //
 // These parts keep this member among the others:
 //
@@ -59,6 +60,7 @@
 //	digester        builds and compares the reports of digests
 //	syncHost        presents the other parts to anti-entropy
 //	dispatcher      decodes the frames of a member, and passes each message on
+//	relay           polls the neighbours in a large cluster, and sets the budget
 //
 // The receiver finds the member that sent a frame, and calls the dispatcher. The reader of packets merges a
 // single change itself, unless the replica is busy or a burst has begun.
@@ -78,12 +80,18 @@
 // Each member asks up to 16 others what their maps hold, three times in a SyncInterval: some
 // hundred bytes by packet. in_sync.go defines what "in sync" means, and judges the answers.
 //
+// # Large clusters
+//
+// Above 32 members, a member polls, checks and repairs only about six neighbours (neighbours.go). It knows all other members
+// by summaries, which neighbours relay (summary.go, relay.go, package internal/overlay). Only a few members search for
+// each lost member, and all repairs share one limit that falls while this host is late (package internal/budget).
+//
 // # Filling maps
 //
 // A map is filled once this member has exchanged it with a member that had it filled; map_fill.go
 // has the rule for when none has. Until then a member does not pass on what it receives of the map. It runs one session at
 // a time for maps that are not filled, and the other members leave it to begin, so that each
-// entry comes once. Cluster.Add adds a map at run time, and announces it to all members at once.
+// entry comes once. Cluster.Add adds a map at run time, and announces it at once.
 // Cluster.Drop hands a map over to two others and removes it.
 //
 // A map is its name and the shape of its entries. Two members that have one name with different

@@ -127,6 +127,11 @@ func fetch(ctx context.Context, o options) error {
 			}
 		}
 	}
+	if o.run.MatchString("serf") {
+		if err := withSerf(ctx, func(string) error { return nil }); err != nil {
+			return err
+		}
+	}
 	if o.run.MatchString("redis") {
 		if err := lab.Install(ctx, os.Stderr, redisProgram); err != nil {
 			return err

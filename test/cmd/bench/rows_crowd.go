@@ -41,7 +41,7 @@ func crowdRow(*bench) ([]line, error) {
 	}, {
 		what: "idle agent among 60", result: share(many), yardstick: "in four clusters of 15: " + share(apart), ratio: ratio(many.idle, apart.idle),
 		goal: "0.4 %, no more than among 15", met: many.idle <= min(0.4, apart.idle),
-		why: "in each round an agent asks up to 16 others what they hold; among 15 there are only 14",
+		why: "among 60, an agent also relays the summaries of all members",
 	}, {
 		what: "60 agents start at once", result: fmt.Sprintf("all in sync after %.1f s", many.start.Seconds()),
 		yardstick: fmt.Sprintf("15 agents: %.1f s", some.start.Seconds()), ratio: ratio(many.start.Seconds(), some.start.Seconds()),

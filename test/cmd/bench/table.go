@@ -58,6 +58,7 @@ func rows() []row {
 		{"merge", mergeRow},
 		{"members", membersRow},
 		{"crowd", crowdRow},
+		{"serf", serfRow},
 		{"hooks", hooksRow},
 		{"wakes", wakesRow},
 	}
