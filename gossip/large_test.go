@@ -279,3 +279,22 @@ func TestLargeClusterKeepsTombstonesForAll(t *testing.T) {
 		}
 	})
 }
+
+func TestLargeClusterFillsDuringRollout(t *testing.T) {
+	need.Long(t)
+	virtual(t, lan, func(t *testing.T, w *world) {
+		for i := range 70 {
+			m := w.openNumbered(i, func(_ int, c *Config) { c.Origin = time.Now().UnixNano() })
+			if i < 2 { // Seeds that start together can both take over an ID, and then wait for a source.
+				m.Cluster.mu.Lock()
+				m.maps.unfill()
+				m.Cluster.mu.Unlock()
+			}
+			m.run()
+			time.Sleep(250 * time.Millisecond)
+		}
+		if !slices.ContainsFunc(w.members, func(m *agent) bool { return filled("flows", m)() }) {
+			t.Error("no member is filled")
+		}
+	})
+}

@@ -21,6 +21,8 @@ import (
 //
 // In a large cluster, a summary with an equal digest counts as an exchange, and a summary from after the map was added shows
 // that its member does not have the map. Only the founders (neighbours.go) exchange with distant members that differ.
+// No member waits for a distant member whose stores began empty after the map was added here. Summaries take seconds, so
+// otherwise no member would be ready for as long as a rollout goes on.
 //
 // A map is filled for one cluster. A member that takes over the ID of another cluster fills its maps again.
 // Members may also have filled a map without a source, while the last host with the entries was down. When that
@@ -171,13 +173,14 @@ func (rd *readiness) waitsForLocked(m *localMap) string {
 		return "no whole exchange with any member yet"
 	}
 	var source, unexchanged, silent, dead, stopped string
-	shared := false
+	shared, added := false, rd.cfg.Now().UnixNano()-(rd.cfg.Boot()-m.addedAt)
 	for _, r := range rd.members.byName {
 		switch {
 		case r.peer == nil:
 		case r.filled(m):
 			source = firstNode(source, r.Node)
 		case m.refills && r.peer.sync.Unresponsive():
+		case !rd.members.direct(r) && r.Origin() > added:
 		case r.shares(m):
 			if shared = true; !m.exchanged[r.name] || r.evidence.polled == 0 { // its roster may name a dead source
 				unexchanged = firstNode(unexchanged, r.Node)
