@@ -302,3 +302,25 @@ func TestEditRestoresFields(t *testing.T) {
 		}
 	})
 }
+
+// TestEditRestoresWideTime: a time of eight bytes is translated, too, although both of its forms have the same size.
+func TestEditRestoresWideTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{})
+		onlyTime := func(c *Config) { c.Maps[0].Fields = "value[0:8]: time" }
+		a, b := r.addFieldHost(100*time.Hour, nil, onlyTime), r.addFieldHost(time.Hour, nil, onlyTime)
+		plain := r.addFieldHost(time.Hour, nil, func(c *Config) { c.Maps[0].Fields = "" })
+		pass(5 * time.Second)
+		key, value := hex.EncodeToString(conntrackKey(1, 2)), hex.EncodeToString(conntrack{lastSeen: uint64(a.uptime())}.bytes())
+		wrote(t, "added=1")(a.Put(t.Context(), "flows", key, value))
+		dump := jsonDump(t, a.rigNode)
+		older := regexp.MustCompile(`,"shared_\w+":"\w+"`).ReplaceAllString(dump, "")
+		pass(10 * time.Second)
+		wrote(t, "other settings")(plain.Load(t.Context(), "flows", strings.NewReader(dump), LoadOptions{}))
+		wrote(t, "make a new dump with")(b.Load(t.Context(), "flows", strings.NewReader(older), LoadOptions{}))
+		wrote(t, "renewed=1")(b.Load(t.Context(), "flows", strings.NewReader(dump), LoadOptions{}))
+		if got, has := b.sees(1, 2); !has || b.uptime()-time.Duration(got.lastSeen) != 10*time.Second {
+			t.Errorf("restored %+v (%t) at an uptime of %s", got, has, b.uptime())
+		}
+	})
+}

@@ -66,12 +66,11 @@ func (l *list) readDump(in *lines, array bool) error {
 // addDumped adds one entry of a dump. fingerprint is that of the map's fields.
 func (l *list) addDumped(e *dumpedEntry, fingerprint string, line int) error {
 	host := &l.format.Shape
-	// Each translated field makes the shared form longer than the host form.
-	mapTranslates := l.keyBytes+l.valueBytes > host.KeyBytes+host.ValueBytes
-	dumpTranslates := len(e.SharedKey)+len(e.SharedValue) > len(e.Key)+len(e.Value)
+	mapTranslates := l.format.Fields.Translates()
+	dumpTranslates := e.SharedFields != "" && (e.SharedKey != e.Key || e.SharedValue != e.Value)
 	sameFields := e.SharedFields == fingerprint
 	switch {
-	case sameFields && (mapTranslates || l.format.Fields.Subset() != nil): // A kept element was shared, although it does not match the option only.
+	case sameFields && (mapTranslates || l.format.Fields.Subset() != nil): // addHost would refuse an element that "keeps" shares although "only" excludes it.
 		key, value, err := l.decode(e.SharedKey, e.SharedValue, l.keyBytes, l.valueBytes)
 		if err != nil {
 			return err
@@ -79,7 +78,7 @@ func (l *list) addDumped(e *dumpedEntry, fingerprint string, line int) error {
 		return l.add(key, value, line)
 	case mapTranslates && e.SharedFields == "":
 		return errors.New("the map has translated fields, and the dump has only one host's times and numbers for them: make a new dump with an agent of this version")
-	case mapTranslates || dumpTranslates:
+	case !sameFields && (mapTranslates || dumpTranslates):
 		return errors.New("the dump was made with other settings of fields or only: give the map those settings, or make a new dump")
 	}
 	key, value, err := l.decode(e.Key, e.Value, host.KeyBytes, host.ValueBytes)

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"hash/fnv"
 	"slices"
+
+	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
 var (
@@ -33,6 +35,12 @@ func (m *Translated) AppendShared(dst, key, value []byte) ([]byte, error) {
 		return nil, errUnnamed
 	}
 	return dst, nil
+}
+
+// Translates reports whether the host form has times or numbers that mean something else on another host or after a
+// reboot. m may be nil.
+func (m *Translated) Translates() bool {
+	return m != nil && (m.HasNames() || m.schema.Key.HasKind(schema.Time) || m.schema.Value.HasKind(schema.Time))
 }
 
 // IsZero reports whether a value in shared form is zero but for its local fields. It is for arrays, where such an element
