@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
-	"strings"
+	"fmt"
+
+	"github.com/mapgossip/mapgossip/internal/config"
 )
 
 func deleteCommand() command {
@@ -11,8 +13,11 @@ func deleteCommand() command {
 
 // runDelete deletes one key through the agent.
 func runDelete(ctx context.Context, c *call) error {
+	if c.flags.NArg() > len(c.command.takes) { // Joined as in get, the ports 22 and 23 would be the key 0x2223.
+		return config.Usage(fmt.Errorf("unexpected argument %q: delete one key at a time, and quote a key that has blanks", c.flags.Arg(2)))
+	}
 	t := c.types(c.flags.Arg(0))
-	key, err := t.keyForAgent(ctx, strings.Join(c.flags.Args()[1:], " "))
+	key, err := t.keyForAgent(ctx, c.flags.Arg(1))
 	if err != nil {
 		return err
 	}
