@@ -26,6 +26,9 @@ func AppendComplete(dst []byte, text string, shape *mapwatch.Shape, by *layout.L
 	}
 	keys, err := Parse(text, *shape, *by)
 	if err != nil {
+		if addressBytes(shape) > 0 && beginsWithAddress(text) {
+			return nil, errors.New("want one address or prefix, such as 192.0.2.1 or 192.0.2.0/24: remove other columns and ports, and convert ranges and netmasks")
+		}
 		return nil, withoutErrKey(err)
 	}
 	if keys.Exact() == nil {
@@ -38,13 +41,32 @@ func AppendComplete(dst []byte, text string, shape *mapwatch.Shape, by *layout.L
 	return append(dst, key...), CheckRange(key, shape)
 }
 
-// appendAddress is AppendComplete for IP addresses and prefixes. is reports whether the text is one, and the map can hold any.
-func appendAddress(dst []byte, text string, shape *mapwatch.Shape) (longer []byte, is bool, err error) {
-	trie, size := shape.Type == mapwatch.TypeLPMTrie, shape.KeyBytes
-	if trie {
+// addressBytes returns the size of the IP addresses that fit a map's keys, or 0 if none fit.
+func addressBytes(shape *mapwatch.Shape) int {
+	size := shape.KeyBytes
+	if shape.Type == mapwatch.TypeLPMTrie {
 		size -= lengthBytes
 	}
 	if size != 4 && size != 16 || shape.IsArray() {
+		return 0
+	}
+	return size
+}
+
+// beginsWithAddress reports whether a text has an IP address before its first separator, as in feeds with several columns.
+func beginsWithAddress(text string) bool {
+	if end := strings.IndexAny(text, " \t,|/-"); end >= 0 {
+		text = text[:end]
+	}
+	_, err := netip.ParseAddrPort(text)
+	return err == nil || parsePrefix(text).IsValid()
+}
+
+// appendAddress is AppendComplete for IP addresses and prefixes. It returns false for other texts, and for maps whose
+// keys cannot be addresses.
+func appendAddress(dst []byte, text string, shape *mapwatch.Shape) (longer []byte, is bool, err error) {
+	trie, size := shape.Type == mapwatch.TypeLPMTrie, addressBytes(shape)
+	if size == 0 {
 		return nil, false, nil
 	}
 	prefix := parsePrefix(strings.Trim(text, `",`)) // Spreadsheets add quotes and empty columns.
