@@ -135,7 +135,7 @@ func (f *foundFeature) logFound(b *binding, o reconcile.Overrides) {
 	if changed == 0 {
 		if o.Found.Added > 0 {
 			f.log.Info("added entries of the cluster to a map that had elements before the agent started; "+
-				"to remove them from all hosts, delete them now, while the agent runs (with deletes=newest or idle-timeout: on the host that owns them)",
+				"to remove them from all hosts, use 'mapgossip delete' or 'mapgossip load --replace'",
 				"map", b.Name, "added", o.Found.Added)
 		}
 		return
@@ -154,8 +154,7 @@ func (f *foundFeature) logReplaced(b *binding, o reconcile.Override) {
 	stayed := b.saved != nil && b.saved.ID == b.shape.ID && b.saved.Standby != (crdt.Timestamp{})
 	if o != (reconcile.Override{}) && !stayed {
 		f.log.Warn("the map was replaced, and the agent has restored the cluster's entries in the new map; to keep the loader's contents, "+
-			"write and delete the elements in the pinned map now (with deletes=newest or idle-timeout, delete on the host that owns them), "+
-			"and let the loader update that map instead of replacing it",
+			"write them with 'mapgossip load', whose --replace deletes all other entries, and stop replacing the map",
 			"map", b.Name, "added", o.Added, "overwritten", o.Overwritten, "deleted", o.Deleted)
 	}
 }

@@ -315,7 +315,7 @@ func TestReplacedBlocklist(t *testing.T) {
 		a.put(t, 0, user{state: 1})
 		a.put(t, 1, user{state: 2})
 		pass(15 * time.Second)
-		if lines := a.lines("the map was replaced"); len(lines) != 1 || !strings.Contains(lines[0], "added=3 overwritten=1 deleted=0") {
+		if lines := a.lines("the map was replaced"); len(lines) != 1 || !strings.Contains(lines[0], "added=3 overwritten=1 deleted=0") || !strings.Contains(lines[0], "mapgossip load") {
 			t.Errorf("log: %q", lines)
 		}
 		a.put(t, 1, user{state: 2})
