@@ -57,7 +57,7 @@ type Map struct {
 	Name         string
 	Format       Format
 	Options      option.MapOptions
-	DeletesCount bool   // DeletesCount is the result of reconcile.Operator.DeletesCount.
+	DeletesCount bool   // DeletesCount is false if the active host would ignore this standby's deletes.
 	Unfilled     string // Unfilled says why other members may have entries that this member is missing. It is empty otherwise.
 
 	// Call runs f in one iteration of the event loop. It fails if the kernel map was replaced since the operation began.

@@ -14,7 +14,8 @@ const (
 	purgeWindow = time.Minute
 )
 
-// List answers the questions about maps whose elements are no connections, such as blocklists and rules.
+// List detects how a blocklist or a similar map can lose entries or deletes: by a mass delete (a purge), by renewals
+// that the agent cannot see, and by a restart without state.
 type List struct {
 	m *Map
 

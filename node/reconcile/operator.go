@@ -4,8 +4,8 @@ import "github.com/mapgossip/mapgossip/crdt"
 
 // Operator makes the writes that a person or a script requests of the agent.
 //
-// Such a write is a local change that the kernel map does not have yet. No Fate applies to it, and its version has
-// the present time. Members of every release therefore accept it, whoever owns the entry.
+// Such a write is a local change that the kernel map does not have yet. The rules that undo a program's changes do not
+// apply, and its version has the present time. Members of every release therefore accept it, whoever owns the entry.
 type Operator struct{ m *Map }
 
 // Effect is what a write does to the entry of its key.
@@ -60,7 +60,7 @@ func (o Operator) Write(key []byte, c Content, wall, now int64) (crdt.Slot, Effe
 	m.Counters.Local++
 	m.changed(slot, "")
 	m.out.Unrecorded = append(m.out.Unrecorded, slot)
-	if known { // Doubts about the earlier element must not withhold or undo this write.
+	if known { // An eviction or a pending delete of the key's earlier element must not withhold or undo this write.
 		m.Removed.drop(slot)
 		m.keys.reset(hadAt, slot)
 		m.keys.reset(copiedAt, slot)
