@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # The hosts of docs/blocklist.md, and what must hold after each section of the page. TestBlocklistPage appends the page's
 # steps, and runs the result in new network, mount and PID namespaces, so nothing outlives the test.
 set -eu
@@ -34,7 +35,7 @@ systemctl() {
 		echo $! >/run/mapgossip/pid
 		eventually test -S /run/mapgossip/http.sock ;;
 	fail2ban) fail2ban-client start ;;
-	*.timer) $(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$(basename "${!#}" .timer).service") ;;
+	*.timer) sh -c "$(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$(basename "${!#}" .timer).service")" ;;
 	*) return 1 ;;
 	esac
 }
