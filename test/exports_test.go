@@ -10,6 +10,8 @@ import (
 // newExports are the names that node and api export besides those of testdata/api.txt. The next release
 // freezes each of them: what only our commands need belongs under internal/.
 var newExports = []string{
+	"node.Node.Config", "node.Node.StateOpened", "node.Node.WaitReady",
+	"node.Node.Put", "node.Node.Delete", "node.Node.Load", "api.Client.Put", "api.Client.Delete", "api.Client.Load",
 	"node.ErrInput", "node.Entry.SharedKey", "node.Entry.SharedValue", "node.Entry.SharedFields", "node.LoadOptions", "node.WriteReport",
 	"node.LoadOptions.Value", "node.LoadOptions.Replace", "node.LoadOptions.Force", "node.LoadOptions.DryRun", "node.LoadOptions.Progress",
 	"node.WriteReport.Map", "node.WriteReport.Keys", "node.WriteReport.Added", "node.WriteReport.Renewed", "node.WriteReport.Changed", "node.WriteReport.Deleted", "node.WriteReport.OtherFamily", "node.WriteReport.Pending", "node.WriteReport.DryRun", "node.WriteReport.Partial",
@@ -60,6 +62,6 @@ func TestExports(t *testing.T) {
 
 // declared returns the name that a line of testdata/api.txt declares, such as node.Config.Bind.
 func declared(line string) string {
-	name, _, _ := strings.Cut(strings.Fields(line)[1], "(")
-	return name
+	name, _, _ := strings.Cut(strings.TrimLeft(strings.Fields(line)[1], "(*"), "(")
+	return strings.Replace(name, ")", "", 1) // A method's receiver is in parentheses.
 }
