@@ -6,15 +6,20 @@ import (
 	"io"
 
 	"github.com/mapgossip/mapgossip/internal/edit"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// The documentation of each field is at its definition: go doc github.com/mapgossip/mapgossip/internal/edit.
-type (
-	// LoadOptions are the options of Node.Load.
-	LoadOptions = edit.Options
-	// WriteReport counts what Put, Delete or Load did. The JSON names are a contract.
-	WriteReport = edit.Report
-)
+// LoadOptions are the options of a load.
+type LoadOptions struct {
+	Value    string            // Value is the value for each key of a list. A dump takes none.
+	Replace  bool              // Replace first deletes the entries that the file lacks.
+	Force    bool              // Force lets Replace accept a file without a usable key, which empties the map.
+	DryRun   bool              // DryRun checks and counts, and writes nothing.
+	Progress func(WriteReport) // Progress receives the counts so far, on the caller's goroutine. It may be nil.
+}
+
+// WriteReport counts what Put, Delete or Load did. See [status.WriteReport].
+type WriteReport = status.WriteReport
 
 // ErrInput means that the input of Put, Delete or Load is malformed or does not fit the map. Nothing was written.
 var ErrInput = edit.ErrInput
@@ -52,7 +57,7 @@ func (n *Node) Load(ctx context.Context, mapName string, file io.Reader, o LoadO
 	if err != nil {
 		return WriteReport{}, err
 	}
-	return m.Load(ctx, file, o)
+	return m.Load(ctx, file, edit.Options(o))
 }
 
 // editable returns a map as package edit writes it. It waits for the first scan of a new kernel map.

@@ -91,7 +91,7 @@ var bans = []struct {
 	{"internal/hostmap", module + "/internal/loop", nil, "hostmap starts no work: its caller says when"},
 	{"internal/hostmap", module + "/node", []string{module + "/node/reconcile"}, "hostmap knows nothing of the Node"},
 	{"internal/inspect", module + "/node", []string{module + "/node/reconcile"}, "inspect sees the replicator only through a Source"},
-	{"internal/edit", module + "/node", []string{module + "/node/reconcile"}, "edit sees the replicator only through Map.Call"},
+	{"internal/edit", module + "/node", []string{module + "/node/reconcile", module + "/node/status"}, "edit sees the replicator only through Map.Call"},
 	{"internal/notice", module, []string{module + "/crdt"}, "notice decides when to read, and reads nothing"},
 	{"internal/stall", module, nil, "stall limits a wait, and knows nothing of what is awaited"},
 	{"internal/garbage", module, nil, "garbage knows only Go's runtime"},

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node/reconcile"
+	"github.com/mapgossip/mapgossip/node/status"
 )
 
 // ErrInput means that a key, a value or a file is malformed or does not fit the map. Nothing was written.
@@ -16,30 +17,17 @@ var ErrInput = errors.New("nothing was written")
 // chunkKeys is how many keys one iteration handles, which takes less than a millisecond.
 const chunkKeys = 512
 
-// Options are the options of a load.
+// Options are the options of a load. node.LoadOptions documents them.
 type Options struct {
-	Value    string       // Value is the value for each key of a list. A dump takes none.
-	Replace  bool         // Replace first deletes the entries that the file lacks.
-	Force    bool         // Force lets Replace accept a file without a usable key, which empties the map.
-	DryRun   bool         // DryRun checks and counts, and writes nothing.
-	Progress func(Report) // Progress receives the counts so far, on the caller's goroutine. It may be nil.
+	Value                  string
+	Replace, Force, DryRun bool
+	Progress               func(Report)
 }
 
-// Report says what a write did to this member's entries. The JSON names are a contract.
-type Report struct {
-	Map         string `json:"map"`
-	Keys        int    `json:"keys"`              // Keys counts the distinct usable keys of the input.
-	Added       int    `json:"added"`             // Added counts the keys that had no value.
-	Renewed     int    `json:"renewed"`           // Renewed counts the keys that had the same value.
-	Changed     int    `json:"changed"`           // Changed counts the keys that had another value.
-	Deleted     int    `json:"deleted"`           // Deleted counts the keys that lost their value.
-	OtherFamily int    `json:"other_family"`      // OtherFamily counts the skipped addresses of the other IP version.
-	Pending     int    `json:"pending"`           // Pending counts the writes that are replicated, but that this host's kernel map has refused.
-	DryRun      bool   `json:"dry_run"`           // DryRun means that nothing was written.
-	Partial     bool   `json:"partial,omitempty"` // Partial means that the load is not complete.
-}
+// Report is defined in a public package, where go doc shows its fields.
+type Report = status.WriteReport
 
-func (r *Report) count(effect reconcile.Effect) {
+func count(r *Report, effect reconcile.Effect) {
 	switch effect {
 	case reconcile.EffectAdded:
 		r.Added++

@@ -70,7 +70,7 @@ func (w *writer) each(ctx context.Context, n int, f func(it Iteration, i int)) e
 
 func (w *writer) writeKey(it Iteration, key []byte, c reconcile.Content) {
 	if w.report.DryRun {
-		w.report.count(it.State.Operator.Preview(key, c))
+		count(&w.report, it.State.Operator.Preview(key, c))
 		return
 	}
 	slot, effect, err := it.State.Operator.Write(key, c, it.Wall, it.Now)
@@ -78,6 +78,6 @@ func (w *writer) writeKey(it Iteration, key []byte, c reconcile.Content) {
 		w.err = err
 		return
 	}
-	w.report.count(effect)
+	count(&w.report, effect)
 	w.written = append(w.written, slot)
 }
