@@ -13,19 +13,19 @@ import (
 // neighbours and the members of releases without summaries. These members are direct. All others are distant, and known
 // by their summaries (summary.go). In a small cluster, all members are direct.
 
-// founders is how many members of a large cluster collect a map's entries from all members while none has the map filled.
-// The other members then fill the map from a founder, or from each other.
+// founders is the number of members that collect a map's entries from all members when no member of a large cluster has
+// filled the map yet. The other members then fill the map from a founder, or from each other.
 const founders = 2
 
-// place is a member's place in the overlay.
+// place identifies a member in summaries, and locates it on the rings from which neighbours are chosen.
 type place struct {
 	id        uint64
 	position  overlay.Position
-	neighbour bool // A member that is gone keeps the value, so that only its last neighbours check the path to it.
+	neighbour bool // neighbour stays set when the member is lost, so that only its last neighbours check the path to it.
 }
 
-// relays reports whether the member of that name publishes and relays summaries. Summaries are as old as optional
-// fields, and an announced capability would need an exchange with every member.
+// relays reports whether the named member publishes and relays summaries. Every release with optional wire fields does.
+// The name implies that capability, whereas announcing one would need an exchange with every member.
 func relays(name string) bool {
 	return wire.ImpliedCapabilities(wire.Protocol, name).Has(wire.CapOptionalFields)
 }
@@ -43,15 +43,16 @@ func (m *members) preferDirect(match func(*member) bool) []*peer {
 	return m.peersWhere(match)
 }
 
-// expect notes that the cluster has, or is about to have, so many living members.
+// expect marks the cluster as large if living, the present or expected number of living members, exceeds
+// rumor.FullMesh.
 func (m *members) expect(living int) {
 	if living > rumor.FullMesh && relays(m.self) && !m.large.Swap(true) {
 		wake(m.grown)
 	}
 }
 
-// pollRounds returns in how many rounds this member polls all its neighbours. Proofs last longer in a larger cluster, which
-// leaves summaries more time to travel.
+// pollRounds returns the number of rounds over which this member spreads the polls of its neighbours. A larger cluster
+// can poll more slowly, because its evidence stays valid for longer.
 func (m *members) pollRounds() int {
 	if m.proofAge() > 5*m.cfg.proofPeriod() {
 		return 2
@@ -59,8 +60,9 @@ func (m *members) pollRounds() int {
 	return 1
 }
 
-// isFounder reports whether this member is among the first members on a ring that may have the map. It skips members
-// that have been silent for long, so that the cluster does not wait for a founder that hangs.
+// isFounder reports whether this member is a founder of the map. Of the members that may have the map, the founders
+// have the lowest positions on the first ring. Members that have been silent for proofAge do not count, so that the
+// cluster does not wait for a founder that hangs.
 func (m *members) isFounder(ours *localMap) bool {
 	self, silentSince := overlay.PositionOf(m.cfg.Node), m.cfg.Boot()-int64(m.proofAge())
 	return len(m.peersWhere(func(r *member) bool {
@@ -99,7 +101,8 @@ type topology struct {
 }
 
 // reviewTopology chooses the neighbours again if members or maps have changed since the last snapshot. It also notices
-// that the cluster has become small. unlisted means that no seed's name has listed one of the new neighbours yet.
+// that the cluster has become small. unlisted reports that a new neighbour's address has not yet appeared among the
+// resolved addresses of the seeds.
 func (ro *roster) reviewTopology(last topology) (next topology, unlisted bool) {
 	ro.mu.Lock()
 	defer ro.mu.Unlock()
@@ -131,8 +134,8 @@ func (ro *roster) reviewTopology(last topology) (next topology, unlisted bool) {
 	return next, unlisted
 }
 
-// chooseNeighboursLocked returns the neighbours among all members. A map that only some members have adds the neighbours
-// among these, because only they can compare the map.
+// chooseNeighboursLocked returns this member's neighbours. If a neighbour does not have one of this member's maps, it
+// cannot compare that map, so further neighbours are chosen among the members that have the map.
 func (ro *roster) chooseNeighboursLocked() map[*member]bool {
 	var candidates []*member
 	for _, r := range ro.members.byName {

@@ -18,11 +18,13 @@ import (
 const (
 	// ticksPerRound is the number of ticks in a round of polls. See members.pollRounds.
 	ticksPerRound = 3
-	// repairsPerTick is the budget of a healthy host. Each point of memberlist's health score halves it, up to maxHalvings times.
+	// repairsPerTick is how many repairs a healthy host may start in a tick. Each point of memberlist's health score
+	// halves the number, up to maxHalvings times.
 	repairsPerTick = 8
 	maxHalvings    = 4
-	// A member renews its summary renewalsPerProof times in a proofAge, and follows chains inferencesPerProof times.
-	// proofAge grows with the cluster, so the work for each second does not.
+	// Evidence stays valid for proofAge. In that time, a member renews its summary renewalsPerProof times, and
+	// evaluates the chains of comparisons inferencesPerProof times. proofAge grows with the cluster, so the work per
+	// second does not.
 	renewalsPerProof   = 4
 	inferencesPerProof = 20
 	// distantIdle is how long an unused connection to a distant member stays open.
@@ -40,7 +42,7 @@ type relay struct {
 	summaries *summaries
 	resolver  *resolver
 	queries   *queries
-	grown     <-chan struct{} // grown is members.grown.
+	grown     <-chan struct{} // grown signals that the cluster has become large.
 
 	topology  atomic.Pointer[topology]
 	published publication // Only summarize uses published and inferred.
@@ -63,7 +65,8 @@ func (re *relay) run() {
 	repairer := worker.Worker{Launch: re.life.launch, Work: re.repairMembership}
 	re.topology.Store(new(topology))
 	for re.life.await(re.grown) {
-		// The budget outlasts the large cluster, because an overloaded member may lose most other members for a while.
+		// The budget stays in force for reapTime after the cluster has become small, because a large cluster looks
+		// small to an overloaded member that has lost most other members.
 		for n, lastLarge := 0, time.Now(); time.Since(lastLarge) < reapTime; n++ {
 			if !worker.Pause(re.life.ctx, re.net.untilBeat(tick)) {
 				return
@@ -75,7 +78,7 @@ func (re *relay) run() {
 				continue
 			}
 			lastLarge = time.Now()
-			if unlisted { // The neighbour may die before the next round of joining has seen it listed.
+			if unlisted { // The seeds are resolved now, because the neighbour may die and leave DNS before the next join round.
 				re.life.launch(re.resolver.resolveSeeds)
 			}
 			summarizer.Wake()
@@ -90,7 +93,8 @@ func (re *relay) run() {
 	}
 }
 
-// pollSome starts one tick's polls, of the neighbours that have waited longest. All are polled within so many ticks.
+// pollSome polls the neighbours that have waited longest. It starts enough polls to reach every neighbour within the
+// given number of ticks.
 func (re *relay) pollSome(neighbours []*peer, ticks int) {
 	slices.SortFunc(neighbours, func(a, b *peer) int { return cmp.Compare(a.poll.last.Load(), b.poll.last.Load()) })
 	for _, p := range neighbours[:(len(neighbours)+ticks-1)/ticks] {
@@ -153,8 +157,8 @@ func (re *relay) summarize() {
 }
 
 // repairMembership does a push/pull with a neighbour if summaries show that this member has missed a membership update.
-// It examines the summaries of the previous round, because an update may be slower than a summary. A late
-// host waits, because memberlist turns each member that such a host has lost into a suspicion on the other side.
+// It examines the summaries of the previous round, because an update may be slower than a summary. An overloaded host
+// skips the repair, because its push/pull would make the neighbour suspect every member that the host has lost.
 func (re *relay) repairMembership() {
 	if re.net.lateness() > 0 {
 		return

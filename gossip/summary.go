@@ -15,12 +15,12 @@ import (
 // It shows in one of two ways that the member's entries are equal to ours:
 //
 //   - Its digest equals ours.
-//   - Under continuous writes digests never do. So a summary also lists when its member last found each neighbour equal,
+//   - Under continuous writes, digests rarely match. So a summary also lists when its member last found each neighbour equal,
 //     and a chain of these comparisons from here to the member is evidence, as old as its oldest comparison.
 //
-// HAZARD: the comparisons of a chain happen in any order. An entry that only anti-entropy moves can therefore be missing
-// on a distant member for longer than proofAge before the verdict changes: by the time that it took to reach that
-// member's neighbours.
+// HAZARD: the comparisons of a chain happen in any order, so a chain does not show that an entry has travelled along
+// it. If only anti-entropy spreads an entry, a distant member that is missing the entry can count as in sync for
+// proofAge plus the time that the entry takes to reach that member's neighbours.
 
 // summaries makes this member's summary, and turns those of other members into reports and evidence.
 type summaries struct {
@@ -46,7 +46,8 @@ type summarizedMap struct {
 	links  []wire.Link
 }
 
-// own returns this member's summary. held was read after now, which is a Config.Boot time.
+// own returns this member's summary. The caller reads now from Config.Boot before it reads held, so that the summary
+// never looks newer than its digests.
 func (su *summaries) own(held wire.Holdings, neighbours []*peer, now int64) wire.Summary {
 	state, _, _ := su.reports.own()
 	state.Capabilities = wire.AllCapabilities
@@ -83,7 +84,8 @@ func (su *summaries) needsOutlineLocked(ours Map) bool {
 	return false
 }
 
-// urgentPart encodes the facts of a summary whose change is published at once. It omits all that changes with each write.
+// urgentPart encodes the fields of a summary whose changes must be published at once. It omits the fields that change
+// with every write.
 func urgentPart(s wire.Summary) string {
 	s.State.Order, s.Roster.Clock, s.Links = 0, 0, nil
 	s.State.Maps, s.Roster.Holdings.Maps = slices.Clone(s.State.Maps), slices.Clone(s.Roster.Holdings.Maps)
@@ -149,7 +151,7 @@ func (su *summaries) applyLocked(r *member, s wire.Summary, made int64) {
 			e.equal[name] = proof{doubted: made}
 		}
 	}
-	if !r.place.neighbour { // The poll of a neighbour gives a tighter bound.
+	if !r.place.neighbour { // A neighbour's clock is known more precisely from its polls.
 		r.answerClock = s.Roster.Clock - made
 	}
 	r.report.parts, e.missing, e.polled, e.compared = r.peer.parts(s.Roster), missing, made, su.wallTime(made)
@@ -225,7 +227,8 @@ func (su *summaries) edges(self uint64, m *localMap) (edges []overlay.Edge) {
 	return edges
 }
 
-// showMissedMember reports whether one of the records is of an unknown member, or was made after its member was lost.
+// showMissedMember reports whether the records reveal a missed membership update: a summary of an unknown member, or a
+// summary that a member made after it was declared dead here.
 func (su *summaries) showMissedMember(records []overlay.Record) bool {
 	unexplained := make(map[uint64]int64, len(records))
 	for _, record := range records {

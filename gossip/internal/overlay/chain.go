@@ -12,12 +12,12 @@ type Edge struct {
 	At   int64
 }
 
-// Chains returns the time of the best chain of edges from self to each member that has a chain. A chain is as old as
-// its oldest edge. Chains reorders edges.
+// Chains finds the newest chain of edges from self to each reachable member, and returns the times of these chains by
+// member. A chain is as old as its oldest edge. Chains sorts edges in place.
 func Chains(self uint64, edges []Edge) map[uint64]int64 {
 	slices.SortFunc(edges, func(a, b Edge) int { return cmp.Compare(b.At, a.At) })
 	reached := map[uint64]int64{self: math.MaxInt64}
-	newer := make(map[uint64][]uint64) // newer has the edges so far between members that are not reached yet.
+	newer := make(map[uint64][]uint64) // newer holds the visited edges whose members had no chain yet.
 	var reach func(id uint64, at int64)
 	reach = func(id uint64, at int64) {
 		if _, done := reached[id]; !done {

@@ -6,8 +6,9 @@ import (
 	"slices"
 )
 
-// Rings is the number of rings. One ring connects all members. Three independent rings bypass members that hang, and keep
-// paths logarithmic (Law and Siu, "Distributed construction of random expander networks", 2003).
+// Rings is the number of rings. A ring orders all members by a hash of their node IDs, and adjacent members are
+// neighbours. One ring would connect all members. Three independent rings bypass members that hang, and keep paths
+// logarithmic (Law and Siu, "Distributed construction of random expander networks", 2003).
 const Rings = 3
 
 // Position is a member's place on each ring. It is part of the protocol.

@@ -96,7 +96,8 @@ func (t *Table) Since(seq uint64) (records []Record, next uint64) {
 }
 
 // Pull fetches the summaries that a neighbour has received since c, and advances c. The query lists what this table has
-// received meanwhile, so that a summary does not come from every neighbour. now must not be later than the call of query.
+// received meanwhile, so that a summary does not come from every neighbour. The caller reads now before it calls Pull,
+// so that network delay can only make a summary look older.
 func (t *Table) Pull(c *Cursor, now int64, query func(wire.SummariesAsk) (wire.Summaries, error)) error {
 	ask := wire.SummariesAsk{After: c.theirs}
 	records, ours := t.Since(c.ours)
