@@ -219,7 +219,7 @@ static __always_inline void account(const struct change *change, __u32 place)
 		count(&counts->own);
 	} else if (change->failed) {
 		count(&counts->failed);
-	} else if (submit_whole(change, slot, pid_tgid) || submit(change, slot, place, pid_tgid)) {
+	} else if (submit(change, slot, place, pid_tgid)) {
 		count(&counts->captured);
 		if (change->catcher)
 			count(&counts->caught);

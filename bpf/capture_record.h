@@ -90,6 +90,7 @@ struct bpf_map___before_6_2 {
 const volatile __u64 key_limit = 8;   /* longest key that fits scratch, bytes */
 const volatile __u64 value_limit = 8; /* longest value that fits scratch, bytes */
 const volatile __u64 wake_bytes = 0;  /* above this many unread bytes, wake the reader */
+const volatile __u64 full_bytes = 0;  /* from this many on, the longest record does not fit */
 
 /* Updates with a key and a value of these sizes take the short way, submit_whole. */
 const volatile __u64 whole_key_bytes = 8;
@@ -187,11 +188,11 @@ static __always_inline bool value_has_kernel_fields(struct bpf_map *map)
  * is visible, so no record is left behind. While the reader polls on a short
  * timer, wake it only if the ring fills faster than that.
  */
-static __always_inline __u64 wake_flags(void)
+static __always_inline __u64 wake_flags(__u64 unread)
 {
 	if (reader_idle)
 		return 0;
-	if (bpf_ringbuf_query(&ring, BPF_RB_AVAIL_DATA) > wake_bytes)
+	if (unread > wake_bytes)
 		return BPF_RB_FORCE_WAKEUP;
 	return BPF_RB_NO_WAKEUP;
 }
@@ -207,9 +208,10 @@ static __always_inline bool read_bytes(void *to, __u64 bytes, __u64 most, const 
 	return bytes <= most && !bpf_probe_read_kernel(to, bytes, from);
 }
 
-static __always_inline bool output(const struct record *record, __u64 body_bytes, __u64 most)
+static __always_inline bool output(const struct record *record, __u64 body_bytes, __u64 most,
+				   __u64 unread)
 {
-	__u64 flags = wake_flags();
+	__u64 flags = wake_flags(unread);
 
 	barrier_var(body_bytes);
 	if (body_bytes > most)
@@ -252,9 +254,10 @@ static __always_inline bool is_whole(struct bpf_map *map, __u32 id)
 /*
  * Builds the record of an update in the ring itself, which saves a copy. The
  * verifier must know the size of a reservation, so this works for one size of
- * key and value only. Returns false if it wrote no record; submit can try then.
+ * key and value only. Returns false if it wrote no record; submit_copy can try then.
  */
-static __always_inline bool submit_whole(const struct change *change, __u32 slot, __u64 pid_tgid)
+static __always_inline bool submit_whole(const struct change *change, __u32 slot, __u64 pid_tgid,
+					 __u64 unread)
 {
 	__u64 key_bytes, value_bytes;
 	struct record *record;
@@ -275,13 +278,13 @@ static __always_inline bool submit_whole(const struct change *change, __u32 slot
 		bpf_ringbuf_discard(record, 0);
 		return false;
 	}
-	bpf_ringbuf_submit(record, wake_flags());
+	bpf_ringbuf_submit(record, wake_flags(unread));
 	return true;
 }
 
-/* Writes a record to the ring. Returns false if it did not fit. */
-static __always_inline bool submit(const struct change *change, __u32 slot, __u32 place,
-				   __u64 pid_tgid)
+/* Builds a record in scratch, and copies it to the ring. Returns false if it did not fit. */
+static __always_inline bool submit_copy(const struct change *change, __u32 slot, __u32 place,
+					__u64 pid_tgid, __u64 unread)
 {
 	__u64 key_bytes = change->key_bytes, value_bytes = 0, body_bytes;
 	struct bpf_map *map = change->map;
@@ -318,5 +321,23 @@ static __always_inline bool submit(const struct change *change, __u32 slot, __u3
 			body_bytes += COMM_BYTES;
 		}
 	}
-	return output(record, body_bytes, key_limit + value_limit + COMM_BYTES);
+	return output(record, body_bytes, key_limit + value_limit + COMM_BYTES, unread);
+}
+
+/*
+ * Writes a record to the ring. Returns false if it did not fit.
+ *
+ * All CPUs share the ring's spinlock, and the kernel checks for space only while
+ * it holds that lock (__bpf_ringbuf_reserve). In a flood, packets would queue for
+ * the lock of a full ring. The query takes no lock and writes no shared memory.
+ */
+static __always_inline bool submit(const struct change *change, __u32 slot, __u32 place,
+				   __u64 pid_tgid)
+{
+	__u64 unread = bpf_ringbuf_query(&ring, BPF_RB_AVAIL_DATA);
+
+	if (unread >= full_bytes)
+		return false;
+	return submit_whole(change, slot, pid_tgid, unread) ||
+	       submit_copy(change, slot, place, pid_tgid, unread);
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/ringbuf"
+	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -131,6 +132,7 @@ func (h *Host) loadLocked(m mapwatch.Map, ringBytes int) error {
 		spec.Variables[driveVarWholeKeyBytes].Set(uint64(shape.KeyBytes)),
 		spec.Variables[driveVarWholeValueBytes].Set(uint64(shape.ValueBytes)),
 		spec.Variables[driveVarWakeBytes].Set(uint64(ringBytes/2)),
+		spec.Variables[driveVarFullBytes].Set(uint64(ringBytes-unix.BPF_RINGBUF_HDR_SZ)-uint64(spec.Maps[driveMapScratch].ValueSize)),
 		spec.Variables[driveVarReaderIdle].Set(uint32(1)),
 	)
 	if err != nil {

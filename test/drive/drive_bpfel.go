@@ -81,6 +81,7 @@ const (
 	driveVarDriveNext                         = "drive_next"
 	driveVarDriveStop                         = "drive_stop"
 	driveVarDriveValueBytes                   = "drive_value_bytes"
+	driveVarFullBytes                         = "full_bytes"
 	driveVarKeyLimit                          = "key_limit"
 	driveVarNameWriters                       = "name_writers"
 	driveVarNests                             = "nests"
@@ -220,6 +221,7 @@ type driveVariableSpecs struct {
 	DriveNext           *ebpf.VariableSpec `ebpf:"drive_next"`
 	DriveStop           *ebpf.VariableSpec `ebpf:"drive_stop"`
 	DriveValueBytes     *ebpf.VariableSpec `ebpf:"drive_value_bytes"`
+	FullBytes           *ebpf.VariableSpec `ebpf:"full_bytes"`
 	KeyLimit            *ebpf.VariableSpec `ebpf:"key_limit"`
 	NameWriters         *ebpf.VariableSpec `ebpf:"name_writers"`
 	Nests               *ebpf.VariableSpec `ebpf:"nests"`
@@ -290,6 +292,7 @@ type driveVariables struct {
 	DriveNext           *ebpf.Variable `ebpf:"drive_next"`
 	DriveStop           *ebpf.Variable `ebpf:"drive_stop"`
 	DriveValueBytes     *ebpf.Variable `ebpf:"drive_value_bytes"`
+	FullBytes           *ebpf.Variable `ebpf:"full_bytes"`
 	KeyLimit            *ebpf.Variable `ebpf:"key_limit"`
 	NameWriters         *ebpf.Variable `ebpf:"name_writers"`
 	Nests               *ebpf.Variable `ebpf:"nests"`

@@ -12,6 +12,7 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/btf"
 	"github.com/cilium/ebpf/link"
+	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/mapwatch/bpfmap"
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
@@ -246,6 +247,7 @@ func sizeCapture(spec *ebpf.CollectionSpec, shapes []bpfmap.Shape, ringBytes int
 		sys.SetVariable(spec, captureVarWholeKeyBytes, uint64(whole.KeyBytes)),
 		sys.SetVariable(spec, captureVarWholeValueBytes, uint64(whole.ValueBytes)),
 		sys.SetVariable(spec, captureVarWakeBytes, uint64(ringBytes/2)),
+		sys.SetVariable(spec, captureVarFullBytes, uint64(ringBytes-unix.BPF_RINGBUF_HDR_SZ-limits.scratch)),
 	)
 }
 

@@ -74,6 +74,7 @@ const (
 	captureProgRhashUpdateFexitCatcher          = "rhash_update_fexit_catcher"
 	captureVarCaughtCalls                       = "caught_calls"
 	captureVarCaughtRuns                        = "caught_runs"
+	captureVarFullBytes                         = "full_bytes"
 	captureVarKeyLimit                          = "key_limit"
 	captureVarNameWriters                       = "name_writers"
 	captureVarNests                             = "nests"
@@ -206,6 +207,7 @@ type captureMapSpecs struct {
 type captureVariableSpecs struct {
 	CaughtCalls         *ebpf.VariableSpec `ebpf:"caught_calls"`
 	CaughtRuns          *ebpf.VariableSpec `ebpf:"caught_runs"`
+	FullBytes           *ebpf.VariableSpec `ebpf:"full_bytes"`
 	KeyLimit            *ebpf.VariableSpec `ebpf:"key_limit"`
 	NameWriters         *ebpf.VariableSpec `ebpf:"name_writers"`
 	Nests               *ebpf.VariableSpec `ebpf:"nests"`
@@ -269,6 +271,7 @@ func (m *captureMaps) Close() error {
 type captureVariables struct {
 	CaughtCalls         *ebpf.Variable `ebpf:"caught_calls"`
 	CaughtRuns          *ebpf.Variable `ebpf:"caught_runs"`
+	FullBytes           *ebpf.Variable `ebpf:"full_bytes"`
 	KeyLimit            *ebpf.Variable `ebpf:"key_limit"`
 	NameWriters         *ebpf.Variable `ebpf:"name_writers"`
 	Nests               *ebpf.Variable `ebpf:"nests"`

@@ -33,10 +33,13 @@ type hookState struct {
 	watched bool          // the written map is watched; otherwise another one is
 }
 
+// modeFullRing is mapwatch.ModeFexit with a ring that nobody reads.
+const modeFullRing mapwatch.Mode = "fexit, full ring"
+
 func hookStates() []hookState {
 	return []hookState{
 		{}, {modeNothing, false}, {modeTwo, false}, {modeLeast, false}, {modeLeast, true},
-		{mapwatch.ModeFexit, false}, {mapwatch.ModeFexit, true},
+		{mapwatch.ModeFexit, false}, {mapwatch.ModeFexit, true}, {modeFullRing, true},
 		{mapwatch.ModeFentry, false}, {mapwatch.ModeFentry, true},
 	}
 }
@@ -130,6 +133,8 @@ func measureHooks() (_ hookCosts, err error) {
 			attach := watch
 			if isYardstick(s.mode) {
 				attach = func(mode mapwatch.Mode) (func() error, error) { return attachLeast(mode, opened[0].Shape().ID) }
+			} else if s.mode == modeFullRing {
+				attach = func(mapwatch.Mode) (func() error, error) { return watchWithFullRing(host, opened[0], writers[0]) }
 			}
 			detach = func() error { return nil }
 			next, err := attach(s.mode)
@@ -151,6 +156,31 @@ func measureHooks() (_ hookCosts, err error) {
 		}
 	}
 	return costs, nil
+}
+
+// watchWithFullRing watches a map, and fills the ring. detach fails if the ring has taken a record since.
+func watchWithFullRing(host *mapwatch.Host, m mapwatch.Map, w *hookWriter) (detach func() error, err error) {
+	watch, err := host.Watch([]mapwatch.Map{m}, mapwatch.Options{Mode: mapwatch.ModeFexit, RingBytes: os.Getpagesize(), Queue: 1})
+	if err != nil {
+		return nil, err
+	}
+	var captured uint64
+	for { // The reader empties the ring until its own queue is full.
+		if err := w.batch(); err != nil {
+			return nil, errors.Join(err, watch.Close())
+		}
+		before := captured
+		if captured = watch.Counts(0).Captured; captured == before {
+			break
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+	return func() (err error) {
+		if more := watch.Counts(0).Captured - captured; more > 0 {
+			err = fmt.Errorf("the ring was not full: it took %d records", more)
+		}
+		return errors.Join(err, watch.Close())
+	}, nil
 }
 
 // timeInstruction returns the nanoseconds of one instruction. They depend on the frequency that the

@@ -34,7 +34,7 @@ func hooksRow(*bench) ([]line, error) {
 		}
 		what, times := string(s.mode), unwatchedGoal
 		switch {
-		case s.mode == modeNothing || s.mode == modeTwo:
+		case s.mode == modeNothing || s.mode == modeTwo || s.mode == modeFullRing:
 		case s.watched:
 			what, times = what+": this map is watched", watchedGoal
 		default:
@@ -54,6 +54,10 @@ func hooksRow(*bench) ([]line, error) {
 				if way == wayProgram {
 					l.why = "the least programs do only what the kernel forces on any capture"
 				}
+			}
+			if s.mode == modeFullRing {
+				recorded := costs.of(way, hookState{mapwatch.ModeFexit, true})
+				l.goal, l.met = fmt.Sprintf("less than a recorded update: %.0f", recorded), hooked < recorded
 			}
 			lines = append(lines, l)
 		}
