@@ -325,7 +325,7 @@ func (bd *binder) setOutline(b *binding, text string) {
 func (bd *binder) rebind(b *binding) {
 	bd.clock.read()
 	now := bd.clock.now()
-	b.saved, b.scan.equal, b.scan.here = nil, nil, 0
+	b.saved, b.scan.equal, b.scan.uses, b.scan.here = nil, nil, nil, 0
 	b.scan.rebinds++
 	// Keys that only the new kernel map has get the oldest time: the cluster may know better.
 	importTime := crdt.Found(bd.clock.wall(now))

@@ -88,8 +88,8 @@ type poller func(index int) pollHooks
 
 // pollHooks are what a feature wants of one such read. They run beside the event loop. Chunks are in host form.
 type pollHooks struct {
-	read func(c scan.Chunk) error
-	done func() error // may be nil
+	read func(c scan.Chunk) error // If it is nil, the feature does not need this read.
+	done func() error             // may be nil
 }
 
 // hook is the functions that subscribe to one point.

@@ -28,13 +28,22 @@ func (p inPlace) poll(ctx context.Context, m lease) poller {
 	if b.capture.scanInterval <= pollInterval {
 		return nil
 	}
-	var changes []*hostmap.Changes
-	for _, one := range m.kernel.Watched() {
-		changes = append(changes, t.NewChanges(one.Shape()))
-	}
+	var changes []*hostmap.Changes // It is empty before the first round, and while rounds are left out.
 	return func(index int) pollHooks {
-		if index == 0 { // The last round is over, and so is its pause.
-			b.delays.compared(p.now())
+		if index == 0 {
+			if changes != nil { // The last round is over, and so is its pause.
+				b.delays.compared(p.now())
+			}
+			if b.scansOutpacePolls() {
+				changes = nil
+			} else if changes == nil {
+				for _, one := range m.kernel.Watched() {
+					changes = append(changes, t.NewChanges(one.Shape()))
+				}
+			}
+		}
+		if changes == nil {
+			return pollHooks{}
 		}
 		s, changed := b.state.BeginScan(p.now(), nil, false), changes[index]
 		changed.Begin()
@@ -47,3 +56,7 @@ func (p inPlace) poll(ctx context.Context, m lease) poller {
 		}}
 	}
 }
+
+// scansOutpacePolls reports whether a map is so large that its next scan comes before a throttled poll could end.
+// A poll does about half of the work of a full scan.
+func (b *binding) scansOutpacePolls() bool { return b.scan.work.Typical()/2*pollRest > b.scansEvery() }

@@ -79,11 +79,14 @@ func (p *poll) read(ctx context.Context, index int, m scan.Map) error {
 	if err := p.visit.call(ctx, func() {
 		p.join(ctx)
 		for _, begin := range p.pollers {
-			if begin != nil {
-				features = append(features, begin(index))
+			if begin == nil {
+				continue
+			}
+			if f := begin(index); f.read != nil {
+				features = append(features, f)
 			}
 		}
-	}); err != nil {
+	}); err != nil || len(features) == 0 {
 		return err
 	}
 	share := throttle.Throttle{Factor: pollRest / len(features), MaxWork: maxScanRest / pollRest}

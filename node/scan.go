@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"hash/maphash"
 	"log/slog"
 	"slices"
@@ -14,7 +13,6 @@ import (
 	"github.com/mapgossip/mapgossip/internal/loop"
 	"github.com/mapgossip/mapgossip/internal/notice"
 	"github.com/mapgossip/mapgossip/internal/scan"
-	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -83,6 +81,9 @@ type scanState struct {
 	awaited    int64        // boot: a feature waits for a scan that begins after this, see hurry
 	equal      *equality    // nil: no scan found the kernel map and the store equal
 	here       int          // how many scans of this kernel map are over, see settled
+
+	fullFrom int64            // At this boot time, the latest complete full scan began.
+	uses     *hostmap.Changes // This remembers what the latest use scan read. It may be nil.
 }
 
 // equality is what a scan read when the kernel map held exactly the entries of the store. While
@@ -130,10 +131,16 @@ func (sc *scanner) unchanged(ctx context.Context, b *binding) (bool, error) {
 		return false, ctx.Err() // the scan that follows finds the reason
 	}
 	return true, m.call(ctx, func() {
-		b.scan.scanBegan, b.scan.readFrom = began, began
-		b.delays.compared(sc.clock.now())
-		b.state.Counters.Scans++
+		b.scan.scanBegan = began
+		b.noteScanned(began, sc.clock.now())
 	})
+}
+
+// noteScanned notes that a scan of any kind has read the whole map between two boot times.
+func (b *binding) noteScanned(began, ended int64) {
+	b.scan.readFrom = began
+	b.delays.compared(ended)
+	b.state.Counters.Scans++
 }
 
 // restBetweenChunks lets other work have the CPU during a scanCompare.
@@ -180,12 +187,16 @@ func (sc *scanner) start(ctx context.Context, b *binding) {
 	if b.scan.early = request == nil && b.scan.awaited > b.scan.scanBegan && now-b.scan.regular < int64(b.scansEvery()); !b.scan.early {
 		b.scan.regular = now
 	}
+	shortcut := sc.unchanged
+	if b.Refresh > 0 {
+		shortcut = sc.scanUses
+	}
 	sc.loop.Go(func() {
-		same, err := false, error(nil)
+		done, err := false, error(nil)
 		if purpose == scanCompare {
-			same, err = sc.unchanged(ctx, b)
+			done, err = shortcut(ctx, b)
 		}
-		if !same && err == nil {
+		if !done && err == nil {
 			err = sc.scan(ctx, b, nil, purpose, request.report())
 		}
 		if err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) && !errors.Is(err, errReplaced) {
@@ -310,10 +321,9 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 		}
 	}
 	return still(func() {
-		b.scan.readFrom = began
+		b.scan.fullFrom = began
 		b.scan.work.Add(work - waited)
-		b.delays.compared(sc.clock.now())
-		b.state.Counters.Scans++
+		b.noteScanned(began, sc.clock.now())
 		entries, _ := b.state.Store.Len()
 		// After an import, some of what was read is overwritten now. Of several kernel maps, one can have
 		// twice what another lacks.
@@ -338,7 +348,7 @@ func (sc *scanner) scan(ctx context.Context, b *binding, kernel hostmap.Map, pur
 // endScans ends the scans that are running. The first one of a kernel map will begin anew.
 func (b *binding) endScans() {
 	b.scan.rebinds++
-	b.scan.equal = nil
+	b.scan.equal, b.scan.uses = nil, nil
 	if b.stage == importing {
 		b.stage = bound
 	}
@@ -441,97 +451,4 @@ func (sc *scanner) flush(ctx context.Context, some func(*binding) bool) error {
 		sc.capture.barrier()
 		return sc.capture.reached(target) && !sc.maps.unsettled(some)
 	})
-}
-
-// If no key was settled for this long, Scan reports without the unsettled ones.
-const settleWait = 3 * time.Second
-
-// scanRequest is a scan that one or more callers of Node.Scan wait for. Its methods do
-// nothing on nil.
-type scanRequest struct {
-	findings reconcile.Findings
-	done     chan struct{} // closed when the whole map was read; keys may still be unsettled
-	err      error         // why it was not read; set before done is closed
-}
-
-// report returns where the scan counts its findings.
-func (a *scanRequest) report() *reconcile.Findings {
-	if a == nil {
-		return nil
-	}
-	return &a.findings
-}
-
-// end reports the end of the scan to the callers that wait.
-func (a *scanRequest) end(err error) {
-	if a != nil {
-		a.err = err
-		close(a.done)
-	}
-}
-
-// ScanReport is the result of Node.Scan. The JSON names are a contract.
-type ScanReport struct {
-	Map        string  `json:"map"`
-	Elements   int     `json:"elements"`    // in the kernel map
-	Differed   uint64  `json:"differed"`    // keys that differed from the store, in a second read too
-	Stamped    uint64  `json:"stamped"`     // of these: changes that no record had reported; they spread now
-	Written    uint64  `json:"written"`     // of these: entries written to the kernel map
-	DurationMS float64 `json:"duration_ms"` // since the request, with the scan that had to end first
-}
-
-// Scan compares a whole kernel map with the store. It blocks until every difference is
-// settled. If a scan is running, Scan waits for it and then starts another; callers that
-// wait at the same time share that one. If ctx ends, Scan returns and the scan goes on.
-//
-// A key may stay unsettled because a program overwrites it all the time. If no key was
-// settled for settleWait, Scan reports without those that are left.
-//
-// Errors: ErrUnknownMap, ErrStopped, the cause of the end of ctx, or why the kernel map
-// could not be read: there is none, it was replaced, or the kernel refused.
-func (n *Node) Scan(ctx context.Context, mapName string) (ScanReport, error) {
-	began := n.clock.now()
-	var b *binding
-	var request *scanRequest
-	err := n.maps.withMap(ctx, mapName, func(its *binding) error {
-		if b = its; b.kernel == nil {
-			return fmt.Errorf("scan map %s: it is not bound: %w", mapName, b.gone)
-		}
-		if b.scan.requested == nil {
-			b.scan.requested = &scanRequest{done: make(chan struct{})}
-		}
-		request = b.scan.requested
-		n.scanner.start(context.WithoutCancel(ctx), b) // if one is running, its end starts the next
-		return nil
-	})
-	if err != nil {
-		return ScanReport{}, err
-	}
-	select {
-	case <-request.done:
-	case <-n.loop.Done():
-		return ScanReport{}, ErrStopped
-	case <-ctx.Done():
-		return ScanReport{}, fmt.Errorf("scan map %s: stopped waiting; the scan goes on: %w", mapName, context.Cause(ctx))
-	}
-	if request.err != nil {
-		return ScanReport{}, fmt.Errorf("scan map %s: %w", mapName, request.err)
-	}
-	f := &request.findings
-	var report ScanReport
-	open, since := -1, int64(0)
-	err = n.loop.WaitUntil(ctx, func() bool {
-		b.state.Backlog.Tally(f)
-		now := n.clock.now()
-		if f.Open != open {
-			open, since = f.Open, now
-		}
-		report = ScanReport{
-			Map: mapName, Elements: f.Elements,
-			Differed: f.Differed, Stamped: f.Stamped, Written: f.Written,
-			DurationMS: status.Milliseconds(time.Duration(now - began)),
-		}
-		return open == 0 || now-since > int64(settleWait)
-	})
-	return report, err
 }

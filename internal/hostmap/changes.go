@@ -4,21 +4,32 @@ import (
 	"hash/maphash"
 
 	"github.com/mapgossip/mapgossip/internal/scan"
-	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
 // Changes finds the elements that programs have changed in place, from one read of a kernel map to the next.
-// Times and local fields do not count.
 type Changes struct {
 	of     *Translated // nil: the host form is the shared form
 	last   contents
 	shared sharedChunk
 }
 
-// NewChanges returns the Changes of one of the watched maps. In its first read, every element has changed.
+// NewChanges returns the Changes of one of the watched maps, in which times and local fields do not count. In its first read,
+// every element has changed.
 func (m *Translated) NewChanges(watched mapwatch.Shape) *Changes {
-	return &Changes{of: m, last: contents{seed: maphash.MakeSeed(), part: &m.schema.Value, shape: watched}}
+	var state []byte
+	return &Changes{of: m, last: contents{seed: maphash.MakeSeed(), counted: func(value []byte) []byte {
+		state = state[:0]
+		for cpu := range max(watched.CPUs, 1) {
+			state = m.schema.Value.State(state, watched.Slot(value, cpu))
+		}
+		return state
+	}}}
+}
+
+// NewUses returns Changes in which every byte counts. They return a changed element in so many further reads, too.
+func (m *Translated) NewUses(repeats uint8) *Changes {
+	return &Changes{of: m, last: contents{seed: maphash.MakeSeed(), counted: func(value []byte) []byte { return value }, repeats: repeats}}
 }
 
 // NewInserts returns Changes for each of m.Watched that ignore values, and so find new keys. They can return some old keys, too.
@@ -55,15 +66,18 @@ func (c *Changes) In(chunk scan.Chunk) (keys, values []byte, n int) {
 // memory is read in order, too, which is several times as fast as a Go map.
 type contents struct {
 	seed        maphash.Seed
-	part        *schema.Part // nil: values do not count
-	shape       mapwatch.Shape
-	before, now []content // the last time, and this time
-	next        int       // where in before the next element should be
-	state       []byte    // memory for changed
+	counted     func(value []byte) []byte // It returns the bytes that count. If it is nil, values do not count.
+	repeats     uint8                     // A change is reported again in so many reads.
+	before, now []content                 // the last time, and this time
+	next        int                       // where in before the next element should be
 }
 
-// content has hashes of a key and its value.
-type content struct{ key, value uint64 }
+// content has hashes of an element and of its key, and the number of reads that still report the element.
+type content struct {
+	element uint64
+	key     uint32
+	repeats uint8
+}
 
 // contentsNear is how far from its place an element is searched for. One that is not found
 // is compared with the store. That happens to many once many others were deleted.
@@ -77,25 +91,30 @@ func (c *contents) begin() {
 // changed reports whether the next element, in host form, holds something else than the last
 // time.
 func (c *contents) changed(key, value []byte) bool {
-	now := content{key: maphash.Bytes(c.seed, key)}
-	if c.part != nil {
-		c.state = c.state[:0]
-		for cpu := range max(c.shape.CPUs, 1) {
-			c.state = c.part.State(c.state, c.shape.Slot(value, cpu))
-		}
-		now.value = maphash.Bytes(c.seed, c.state)
+	hash := maphash.Bytes(c.seed, key)
+	now, changed := content{key: uint32(hash), element: hash, repeats: c.repeats}, true
+	if c.counted != nil {
+		now.element += maphash.Bytes(c.seed, c.counted(value))
+	}
+	if was := c.find(now.key); was != nil && was.element == now.element {
+		changed, now.repeats = was.repeats > 0, max(was.repeats, 1)-1
 	}
 	c.now = append(c.now, now)
+	return changed
+}
+
+// find returns what the last read had for the next element, or nil.
+func (c *contents) find(key uint32) *content {
 	for i := c.next; i < min(c.next+contentsNear, len(c.before)); i++ {
-		if c.before[i].key == now.key {
+		if c.before[i].key == key {
 			c.next = i + 1
-			return c.before[i].value != now.value
+			return &c.before[i]
 		}
 	}
 	for i := c.next - 1; i >= max(0, c.next-contentsNear); i-- {
-		if c.before[i].key == now.key {
-			return c.before[i].value != now.value
+		if c.before[i].key == key {
+			return &c.before[i]
 		}
 	}
-	return true
+	return nil
 }

@@ -22,7 +22,7 @@ func TestContents(t *testing.T) {
 	type element struct{ key, state uint64 }
 	var elements []element
 	known := make(map[uint64]uint64) // what was read last
-	c := contents{seed: maphash.MakeSeed(), part: &s.Value}
+	c := contents{seed: maphash.MakeSeed(), counted: func(value []byte) []byte { return s.Value.State(nil, value) }}
 	next := uint64(0)
 	for round := range 300 {
 		busy := round%3 != 0

@@ -61,10 +61,16 @@ func (p *Parsed) sameTimers(o *Parsed) bool {
 // ScanLimit returns the longest time between two scans that the options allow, and false if they set no limit.
 // Only a scan finds what a program changes in place, and what has become idle.
 func (p *Parsed) ScanLimit() (limit time.Duration, limited bool) {
-	limit = math.MaxInt64
+	limit = p.ExpiryScanLimit()
 	if p.Refresh > 0 {
-		limit = p.Refresh / 2
+		limit = min(limit, p.Refresh/2)
 	}
+	return limit, limit < math.MaxInt64
+}
+
+// ExpiryScanLimit is ScanLimit for the options that expire idle elements. Without them, it returns the longest duration.
+func (p *Parsed) ExpiryScanLimit() time.Duration {
+	limit := time.Duration(math.MaxInt64)
 	if p.Expire > 0 {
 		limit = min(limit, p.Expire/4)
 	}
@@ -74,7 +80,7 @@ func (p *Parsed) ScanLimit() (limit time.Duration, limited bool) {
 	if p.Timer > 0 {
 		limit = min(limit, p.Timer/reconcile.TimerScans)
 	}
-	return limit, limit < math.MaxInt64
+	return limit
 }
 
 // DeclaresActivity reports whether the options say how an element shows that it is in use.

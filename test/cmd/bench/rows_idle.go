@@ -126,7 +126,11 @@ func awaitScans(p *process, scans uint64) (done uint64, cpu time.Duration, err e
 // refreshRow measures an idle agent that looks for packets in the elements, as in a NAT at night. The yardstick
 // reads the map as often as the agent scans it.
 func refreshRow(b *bench) (_ []line, err error) {
-	const refresh, scans = 15 * time.Second, 3
+	const (
+		refresh = 15 * time.Second
+		scans   = usualScans / (refresh / 2) // Exactly one of these scans compares the whole map.
+		warmUp  = 11                         // So many scans after the start compare every element.
+	)
 	f, err := newFlow(b.entries)
 	if err != nil {
 		return nil, err
@@ -136,14 +140,14 @@ func refreshRow(b *bench) (_ []line, err error) {
 	if err := errors.Join(f.source.fill(b.entries), f.writer.call("Agent.Start", args, new(string))); err != nil {
 		return nil, err
 	}
-	if _, _, err := awaitScans(f.writer, 2); err != nil {
+	if _, _, err := awaitScans(f.writer, warmUp); err != nil {
 		return nil, err
 	}
 	var bare time.Duration
 	began := now()
 	_, used, _, err := f.cost(func() error {
 		return b.profiled(f, func() error {
-			for i := range time.Duration(scans) {
+			for i := range scans {
 				before := processCPU()
 				if _, err := f.source.elements(); err != nil {
 					return err
@@ -151,7 +155,8 @@ func refreshRow(b *bench) (_ []line, err error) {
 				bare += processCPU() - before
 				time.Sleep(began + (i+1)*refresh/2 - now())
 			}
-			return nil
+			_, _, err := awaitScans(f.writer, warmUp+uint64(scans)) // An agent that falls behind must not look cheap.
+			return err
 		})
 	})
 	share := func(cpu time.Duration) string {

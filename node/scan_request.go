@@ -1,0 +1,103 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/status"
+	"github.com/mapgossip/mapgossip/node/reconcile"
+)
+
+// If no key was settled for this long, Scan reports without the unsettled ones.
+const settleWait = 3 * time.Second
+
+// scanRequest is a scan that one or more callers of Node.Scan wait for. Its methods do
+// nothing on nil.
+type scanRequest struct {
+	findings reconcile.Findings
+	done     chan struct{} // closed when the whole map was read; keys may still be unsettled
+	err      error         // why it was not read; set before done is closed
+}
+
+// report returns where the scan counts its findings.
+func (a *scanRequest) report() *reconcile.Findings {
+	if a == nil {
+		return nil
+	}
+	return &a.findings
+}
+
+// end reports the end of the scan to the callers that wait.
+func (a *scanRequest) end(err error) {
+	if a != nil {
+		a.err = err
+		close(a.done)
+	}
+}
+
+// ScanReport is the result of Node.Scan. The JSON names are a contract.
+type ScanReport struct {
+	Map        string  `json:"map"`
+	Elements   int     `json:"elements"`    // in the kernel map
+	Differed   uint64  `json:"differed"`    // keys that differed from the store, in a second read too
+	Stamped    uint64  `json:"stamped"`     // of these: changes that no record had reported; they spread now
+	Written    uint64  `json:"written"`     // of these: entries written to the kernel map
+	DurationMS float64 `json:"duration_ms"` // since the request, with the scan that had to end first
+}
+
+// Scan compares a whole kernel map with the store. It blocks until every difference is
+// settled. If a scan is running, Scan waits for it and then starts another; callers that
+// wait at the same time share that one. If ctx ends, Scan returns and the scan goes on.
+//
+// A key may stay unsettled because a program overwrites it all the time. If no key was
+// settled for settleWait, Scan reports without those that are left.
+//
+// Errors: ErrUnknownMap, ErrStopped, the cause of the end of ctx, or why the kernel map
+// could not be read: there is none, it was replaced, or the kernel refused.
+func (n *Node) Scan(ctx context.Context, mapName string) (ScanReport, error) {
+	began := n.clock.now()
+	var b *binding
+	var request *scanRequest
+	err := n.maps.withMap(ctx, mapName, func(its *binding) error {
+		if b = its; b.kernel == nil {
+			return fmt.Errorf("scan map %s: it is not bound: %w", mapName, b.gone)
+		}
+		if b.scan.requested == nil {
+			b.scan.requested = &scanRequest{done: make(chan struct{})}
+		}
+		request = b.scan.requested
+		n.scanner.start(context.WithoutCancel(ctx), b) // if one is running, its end starts the next
+		return nil
+	})
+	if err != nil {
+		return ScanReport{}, err
+	}
+	select {
+	case <-request.done:
+	case <-n.loop.Done():
+		return ScanReport{}, ErrStopped
+	case <-ctx.Done():
+		return ScanReport{}, fmt.Errorf("scan map %s: stopped waiting; the scan goes on: %w", mapName, context.Cause(ctx))
+	}
+	if request.err != nil {
+		return ScanReport{}, fmt.Errorf("scan map %s: %w", mapName, request.err)
+	}
+	f := &request.findings
+	var report ScanReport
+	open, since := -1, int64(0)
+	err = n.loop.WaitUntil(ctx, func() bool {
+		b.state.Backlog.Tally(f)
+		now := n.clock.now()
+		if f.Open != open {
+			open, since = f.Open, now
+		}
+		report = ScanReport{
+			Map: mapName, Elements: f.Elements,
+			Differed: f.Differed, Stamped: f.Stamped, Written: f.Written,
+			DurationMS: status.Milliseconds(time.Duration(now - began)),
+		}
+		return open == 0 || now-since > int64(settleWait)
+	})
+	return report, err
+}
