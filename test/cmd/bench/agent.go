@@ -32,6 +32,7 @@ type AgentArgs struct {
 	Target       string // its map
 	Fields       string // of the map, see node.MapOptions
 	Keeps        string
+	Into         string
 	Refresh      time.Duration
 	IdleTimeout  time.Duration
 	Join         string // a member, or none
@@ -49,7 +50,7 @@ func (a *Agent) Start(args AgentArgs, address *string) (err error) {
 	config.Node = args.Node
 	config.Bind = netip.MustParseAddrPort(cmp.Or(args.Bind, "127.0.0.1") + ":0")
 	config.Maps = []node.MapConfig{{Name: "bench", Target: args.Target, MapOptions: node.MapOptions{Apply: args.Apply, Fields: args.Fields, Keeps: args.Keeps,
-		Refresh: args.Refresh, IdleTimeout: args.IdleTimeout}}}
+		Refresh: args.Refresh, IdleTimeout: args.IdleTimeout, Into: args.Into}}}
 	config.ScanInterval, config.StateDir, config.Keyring = args.ScanInterval, args.StateDir, args.Keyring
 	if !args.Exchanges {
 		config.SyncInterval = rarely

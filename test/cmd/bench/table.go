@@ -55,6 +55,7 @@ func rows() []row {
 		{"inplace", inPlaceRow},
 		{"packets", packetsRow},
 		{"numbers", numbersRow},
+		{"katran", katranRow},
 		{"merge", mergeRow},
 		{"members", membersRow},
 		{"crowd", crowdRow},
