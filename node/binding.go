@@ -151,7 +151,7 @@ func (b *binding) hostShape() mapwatch.Shape {
 	}
 	shape := b.kernel.Shape()
 	host := b.kernel.Watched()[0].Shape()
-	shape.KeyBytes, shape.ValueBytes = host.KeyBytes, host.ValueBytes
+	shape.KeyBytes, shape.ValueBytes, shape.MaxEntries = host.KeyBytes, host.ValueBytes, hostmap.MaxEntries(b.kernel)
 	return shape
 }
 

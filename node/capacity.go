@@ -16,7 +16,7 @@ import (
 // measure updates the capacity of a map, which changes when CPUs go offline or a cpuset changes. It returns what
 // the other members get to know of the kernel map's size.
 func (bd *binder) measure(b *binding) gossip.Room {
-	capacity := hostmap.CapacityOf(b.shape, bd.kernel)
+	capacity := hostmap.CapacityOf(b.shape, bd.kernel).Within(b.kernel)
 	if b.Direction == DirectionSend { // the agent inserts nothing
 		capacity.Writable, capacity.Reason = capacity.Elements, ""
 	}

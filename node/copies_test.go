@@ -301,7 +301,7 @@ func TestCopiesShown(t *testing.T) {
 		if err != nil || e.Evicted || e.Pending || !e.Kernel.Present || e.Kernel.Value != e.Value {
 			t.Errorf("%+v, kernel %+v, %v", e, e.Kernel, err)
 		}
-		if s := b.state(t); s.Evicted != 0 || s.Type != mapwatch.TypeLRUHash || s.Target != ownPin+"/*" || s.MaxEntries != 4000 {
+		if s := b.state(t); s.Evicted != 0 || s.Type != mapwatch.TypeLRUHash || s.Target != ownPin+"/*" || s.MaxEntries != 1000 {
 			t.Errorf("%+v", s)
 		}
 	})

@@ -89,7 +89,7 @@ func (n *Node) mapStatus(b *binding, members func() []gossip.Member) MapStatus {
 		KeyBytes: shape.KeyBytes, ValueBytes: shape.ValueBytes, MaxEntries: shape.MaxEntries,
 		Direction: cmp.Or(b.Direction, DirectionBoth), Events: cmp.Or(b.Events, EventsAll),
 		Digest: b.state.Store.Digest().String(), Bound: b.gone == nil && b.stage == live,
-		Role: n.maps.role(b.MapConfig), Held: b.state.Backlog.Held(), LastScan: b.scan.lastScan, Unsettled: b.state.Unsettled.Len(), Doubt: b.state.Unsettled.Doubt(n.clock.now()).Seconds(), Evicted: b.state.Backlog.Evicted(),
+		Role: n.maps.role(b.MapConfig), Held: b.state.Backlog.Held(), LastScan: b.scan.lastScan, Unsettled: b.state.Unsettled.Len(), Doubt: b.state.Unsettled.Doubt(n.clock.now()).Seconds(), Evicted: b.state.Backlog.Evicted() + b.state.Cache.FallbackExcess(),
 	}
 	s.Layouts = inspect.Layouts(n.cluster.Layouts(b.Name))
 	mode, why := n.capture.modeOf(b)

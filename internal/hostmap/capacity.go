@@ -42,3 +42,26 @@ func CapacityOf(s mapwatch.Shape, kernel mapwatch.Kernel) Capacity {
 		c.Writable, s.ListEntries, cpus.Possible, cause)
 	return c
 }
+
+// Within limits c to the fallback maps of m, if it has any. Each of them gets every entry, so the smallest one
+// decides how many entries of other hosts programs can find. m may be nil.
+func (c Capacity) Within(m Map) Capacity {
+	copies, several := m.(*Copies)
+	if !several || copies.fallback == 0 || c.Writable < copies.fallback {
+		return c
+	}
+	c.Writable, c.Reason = copies.fallback, ""
+	if watched := copies.shape.MaxEntries - copies.fallback; c.Writable < watched {
+		c.Reason = fmt.Sprintf("into=%s holds only %d entries for the whole cluster, but this host's programs alone can have %d: load each fallback map with a greater max_entries (Katran: globalLruSize)",
+			copies.into.target, c.Writable, watched)
+	}
+	return c
+}
+
+// MaxEntries returns the max_entries that users see for m: with Into, that of the smallest fallback map.
+func MaxEntries(m Map) int {
+	if copies, several := m.(*Copies); several && copies.fallback > 0 {
+		return copies.fallback
+	}
+	return m.Shape().MaxEntries
+}

@@ -31,6 +31,7 @@ type Copies struct {
 	shared     []Map // those of from
 	others     []Map // those of into, for Apply only
 	shape      mapwatch.Shape
+	fallback   int // max_entries of the smallest map of into
 	kernel     mapwatch.Kernel
 	rules      *reconcile.Map // set when the maps are bound
 }
@@ -164,15 +165,14 @@ func (m *Copies) fit() error {
 	} else if m.shape.Type != mapwatch.TypeLRUHash {
 		return fmt.Errorf("%w: into=%s is for maps of type lru_hash, which can lack an entry; %s is a %s: leave into out", option.ErrConfig, m.into.target, m.from.target, m.shape.Type)
 	}
-	least = 0
 	for _, one := range m.into.maps {
 		s := one.Shape()
 		if s.Type != mapwatch.TypeHash && s.Type != mapwatch.TypeLRUHash || s.KeyBytes != m.shape.KeyBytes || s.ValueBytes > m.shape.ValueBytes {
 			return fmt.Errorf("%w: into=%s: %s is a %s, and the watched map a %s: want a hash or lru_hash with the same keys, and values that are the same or their first bytes",
 				option.ErrConfig, m.into.target, s.Target, describe(s), describe(m.shape))
 		}
-		if least == 0 || s.MaxEntries < least {
-			least = s.MaxEntries
+		if m.fallback == 0 || s.MaxEntries < m.fallback {
+			m.fallback = s.MaxEntries
 		}
 		if slices.ContainsFunc(m.from.maps, func(o mapwatch.Map) bool { return o.Shape().ID == s.ID }) {
 			return fmt.Errorf("%w: into=%s: %s leads to the same map of the kernel: name the one where programs look for what they do not find here", option.ErrConfig, m.into.target, m.from.target)
@@ -181,7 +181,7 @@ func (m *Copies) fit() error {
 	}
 	m.shape.ListEntries = m.shortestList()
 	m.shape.Target = m.from.target
-	m.shape.MaxEntries += least
+	m.shape.MaxEntries += m.fallback
 	if len(m.into.maps) > 0 {
 		m.shape.EvictsFrom = 0 // after a restart of the program, entries are only in the other maps
 	}
@@ -203,8 +203,8 @@ func (m *Copies) shortestList() (least int) {
 	return least
 }
 
-// Shape implements mapwatch.Map. The ID stands for all maps. MaxEntries is how many entries have
-// room: without Into, each watched map must hold all.
+// Shape implements mapwatch.Map. The ID stands for all maps. Without Into, MaxEntries is that of the smallest
+// map. With Into, it is that of all watched maps and one fallback map together, which bounds the store: see Capacity.Within.
 func (m *Copies) Shape() mapwatch.Shape { return m.shape }
 
 // Layouts implements mapwatch.Map.

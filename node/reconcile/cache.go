@@ -309,7 +309,7 @@ func (c *Cache) isRecent(recency int64) bool {
 // map of another member holds than this one can, or than this member can insert.
 func (c *Cache) Missing() (recent, excess int) {
 	if !c.room.lru || c.options.Apart {
-		return 0, 0
+		return 0, c.FallbackExcess()
 	}
 	entries, _ := c.store.Len()
 	excess = max(0, min(entries, c.peers.Largest)-c.room.limit)
@@ -323,8 +323,11 @@ func (c *Cache) Missing() (recent, excess int) {
 
 // IsOld reports whether e, the entry in a slot, is too old to be missed in the kernel map.
 func (c *Cache) IsOld(slot crdt.Slot, e crdt.Entry) bool {
-	if !c.room.lru || c.options.Apart || c.keys.prior(slot) != absence {
+	if !c.room.lru || c.keys.prior(slot) != absence {
 		return false
+	}
+	if c.options.Apart {
+		return c.passed(c.lineAt(c.fallbackNeeds()), slot, e)
 	}
 	_, excess := c.Missing()
 	return c.passed(c.lineAt(c.Capacity()), slot, e) || excess == 0 && c.keys.is(slot, flagEvicted) && !c.keys.is(slot, flagMissed)

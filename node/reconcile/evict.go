@@ -68,8 +68,8 @@ func (r *Room) SetSize(shape mapwatch.Shape) {
 	r.limit, r.writable, r.evictsFrom = shape.MaxEntries, shape.MaxEntries, shape.EvictsFrom
 }
 
-// SetCapacity corrects SetSize for an LRU map with a list for each CPU: programs can insert so many elements, and
-// this member so many of them.
+// SetCapacity corrects SetSize for an LRU map with a list for each CPU, or with a fallback map: it holds so many elements, and
+// this member can insert so many of them.
 func (r *Room) SetCapacity(elements, writable int) { r.limit, r.writable = elements, writable }
 
 // MayHaveEvicted notes that an earlier run did not know each key that the kernel map has evicted.
