@@ -460,6 +460,7 @@ func (cp *capturer) record(batch *mapwatch.Batch, first, now int64) {
 		if cp.upto < b.capture.validFrom {
 			continue // the record may be of the kernel map that was replaced
 		}
+		hostmap.Sighted(b.kernel, int(c.Map)-b.capture.index, c.Key, 1)
 		if i%reconcile.PrefetchKeys == 0 { // with several maps, this helps the one that changes most
 			b.state.Prefetch(len(batch.Changes)-i, func(j int) []byte { return batch.Changes[i+j].Key })
 		}

@@ -306,3 +306,20 @@ func TestCopiesShown(t *testing.T) {
 		}
 	})
 }
+
+// TestRecordedCopyIsOverwritten: a record is enough to show which CPU's map has a key.
+func TestRecordedCopyIsOverwritten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		all := []*balancer{r.balancer(0, true), r.balancer(1, true)}
+		for _, b := range all {
+			b.config.ScanInterval = time.Hour
+			b.up()
+		}
+		pass(5 * time.Minute)
+		for step := 1; step <= 2*lbCPUs; step++ {
+			all[step%2].set(t, step%lbCPUs, 1, step)
+			finds(t, all, map[int]int{1: step})
+		}
+	})
+}

@@ -139,6 +139,7 @@ func (f *quickScans) scan(ctx context.Context, m lease, inserts []*hostmap.Chang
 		inserts[i].Begin()
 		err := scan.Reader{Now: f.now}.Read(ctx, kernel, func(c scan.Chunk) (left error) {
 			keys, values, n := inserts[i].In(c)
+			hostmap.Sighted(m.kernel, i, keys, n)
 			if n == 0 {
 				return nil
 			}

@@ -6,11 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
-	"iter"
 	"slices"
 	"time"
 
-	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
@@ -27,9 +25,12 @@ import (
 //
 // Only the event loop calls Lookup and Apply.
 type Copies struct {
-	from, into group // as the kernel opened them; into may be empty
-	shared     []Map // those of from
-	others     []Map // those of into, for Apply only
+	from, into group      // as the kernel opened them; into may be empty
+	shared     []Map      // those of from
+	indexes    []int      // all those of shared
+	sightings  *sightings // may be nil
+	others     []Map      // those of into, for Apply only
+	allOthers  Map        // writes all of into, and translates only once; nil without into
 	shape      mapwatch.Shape
 	fallback   int // max_entries of the smallest map of into
 	kernel     mapwatch.Kernel
@@ -61,11 +62,17 @@ func (o *Opener) openCopies(c option.Parsed) (Map, error) {
 			*to = append(*to, shared)
 		}
 	}
-	for _, one := range m.from.maps {
+	for index, one := range m.from.maps {
 		add(&m.shared, one)
+		m.indexes = append(m.indexes, index)
 	}
+	var all []*otherMap
 	for _, one := range m.into.maps {
-		add(&m.others, &otherMap{one, m.from.maps[0]})
+		all = append(all, &otherMap{one, m.from.maps[0]})
+		add(&m.others, all[len(all)-1])
+	}
+	if err == nil && len(all) > 0 {
+		m.allOthers, err = o.translate(c, &otherMaps{otherMap: all[0], all: all}, m.Fields())
 	}
 	if err != nil {
 		m.Close()
@@ -73,6 +80,7 @@ func (o *Opener) openCopies(c option.Parsed) (Map, error) {
 	}
 	shape := m.shared[0].Shape()
 	m.shape.KeyBytes, m.shape.ValueBytes = shape.KeyBytes, shape.ValueBytes
+	m.sightings = newSightings(c, m)
 	return m, nil
 }
 
@@ -210,31 +218,50 @@ func (m *Copies) Shape() mapwatch.Shape { return m.shape }
 // Layouts implements mapwatch.Map.
 func (m *Copies) Layouts() (key, value layout.Layout) { return m.shared[0].Layouts() }
 
-// Lookup implements mapwatch.Map: it returns the copy that counts.
+// Lookup implements mapwatch.Map: it returns the copy that counts. Of a key that has an entry, it can miss a copy that no
+// record or scan has shown yet.
 func (m *Copies) Lookup(key []byte) ([]byte, error) {
-	var found []reconcile.Content
-	var absent error
-	for _, one := range m.shared {
-		value, err := one.Lookup(key)
-		switch {
-		case err == nil:
-			found = append(found, reconcile.Content{Present: true, Value: value})
-		case errors.Is(err, mapwatch.ErrNotFound):
-			absent = err
-		default:
-			return nil, err
+	likely := m.sightings.narrow(m.indexes, key)
+	found, err := m.lookupIn(likely, key)
+	if len(found) == 0 && len(likely) < len(m.indexes) {
+		if e, known := m.rules.Store.Get(key); !known || e.Deleted {
+			found, err = m.lookupIn(m.indexes, key)
 		}
 	}
-	if len(found) == 0 {
-		return nil, absent
+	switch {
+	case err != nil:
+		return nil, err
+	case len(found) == 0:
+		return nil, fmt.Errorf("look up key in maps %s: %w", m.from.target, mapwatch.ErrNotFound)
 	}
 	return m.rules.Newest(key, found).Value, nil
 }
 
+// lookupIn returns the copies of a key in the watched maps with these indexes.
+func (m *Copies) lookupIn(indexes []int, key []byte) (found []reconcile.Content, _ error) {
+	for _, index := range indexes {
+		contents, err := m.shared[index].Contents(key)
+		if err != nil {
+			return nil, err
+		}
+		if contents[0].Present {
+			found = append(found, contents[0])
+			m.sightings.add(index, key, 1)
+		}
+	}
+	return found, nil
+}
+
 // Scan implements mapwatch.Map. It passes each copy of a key.
-func (m *Copies) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
-	for _, one := range m.shared {
-		if err := one.Scan(ctx, fn); err != nil {
+func (m *Copies) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) (err error) {
+	if m.sightings.beginRenewal() {
+		defer func() { m.sightings.endRenewal(err == nil) }()
+	}
+	for index, one := range m.shared {
+		if err := one.Scan(ctx, func(keys, values []byte, n int) error {
+			m.sightings.add(index, keys, n)
+			return fn(keys, values, n)
+		}); err != nil {
 			return err
 		}
 	}
@@ -247,39 +274,41 @@ func (m *Copies) Apply(ops []mapwatch.Op) {
 	for i := range ops {
 		ops[i].Err = nil
 	}
-	all := make([]int, len(ops))
-	for i := range all {
-		all[i] = i
+	if m.allOthers != nil {
+		m.allOthers.Apply(ops)
 	}
-	for _, one := range m.others {
-		applySome(one, ops, all)
-	}
-	some := make([]int, 0, len(ops))
-	for _, one := range m.shared {
-		some = some[:0]
-		for i := range ops {
-			if m.needs(one, &ops[i]) {
-				some = append(some, i)
-			}
+	opsOf := make([][]int, len(m.shared))
+	for i := range ops {
+		indexes := m.indexes
+		if !ops[i].Delete {
+			indexes = m.sightings.narrow(indexes, ops[i].Key)
 		}
-		applySome(one, ops, some)
+		for _, index := range indexes {
+			opsOf[index] = append(opsOf[index], i)
+		}
+	}
+	for index, some := range opsOf {
+		applySome(m.shared[index], ops, slices.DeleteFunc(some, func(i int) bool { return !m.needs(index, &ops[i]) }))
 	}
 }
 
 // needs reports whether an op must be applied to a watched map.
-func (m *Copies) needs(one mapwatch.Map, op *mapwatch.Op) bool {
+func (m *Copies) needs(index int, op *mapwatch.Op) bool {
 	if op.Delete {
 		return true
 	}
-	value, err := one.Lookup(op.Key)
-	if errors.Is(err, mapwatch.ErrNotFound) {
+	found, err := m.lookupIn([]int{index}, op.Key)
+	if err == nil && len(found) == 0 {
 		return len(m.others) == 0
 	}
-	return err != nil || !bytes.Equal(value, op.Value)
+	return err != nil || !bytes.Equal(found[0].Value, op.Value)
 }
 
 // applySome applies those of ops with these indexes, and keeps the first error of each.
 func applySome(m mapwatch.Map, ops []mapwatch.Op, some []int) {
+	if len(some) == 0 {
+		return
+	}
 	own := make([]mapwatch.Op, len(some))
 	for i, at := range some {
 		own[i] = ops[at]
@@ -370,70 +399,6 @@ func (m *Copies) Current() error {
 
 // Close implements mapwatch.Map.
 func (m *Copies) Close() error { return errors.Join(m.from.close(), m.into.close()) }
-
-// otherMap is a map that the agent writes, and whose values it never reads. It takes values of the watched map, and
-// keeps as many of their first bytes as it has room for.
-type otherMap struct {
-	mapwatch.Map
-	watched mapwatch.Map
-}
-
-func (m *otherMap) Shape() mapwatch.Shape               { return m.watched.Shape() }
-func (m *otherMap) Layouts() (key, value layout.Layout) { return m.watched.Layouts() }
-func (m *otherMap) InPlace(layout.Layout) error         { return nil } // programs write nothing there
-
-// Lookup finds nothing, so that an Apply keeps nothing of what is there.
-func (m *otherMap) Lookup([]byte) ([]byte, error) { return nil, mapwatch.ErrNotFound }
-
-// Scan passes the keys, and zeros as values.
-func (m *otherMap) Scan(ctx context.Context, fn func(keys, values []byte, n int) error) error {
-	return m.Map.Scan(ctx, func(keys, _ []byte, n int) error {
-		return fn(keys, make([]byte, n*m.Shape().ValueBytes), n)
-	})
-}
-
-func (m *otherMap) Apply(ops []mapwatch.Op) {
-	bytes := m.Map.Shape().ValueBytes
-	for i := range ops {
-		if op := &ops[i]; !op.Delete {
-			op.Value, op.Keep = op.Value[:bytes], nil
-		}
-	}
-	m.Map.Apply(ops)
-}
-
-// NeverEvictsInto reports whether a map of Into cannot evict.
-func (m *Copies) NeverEvictsInto() bool {
-	return slices.ContainsFunc(m.into.maps, func(one mapwatch.Map) bool { return !one.Shape().Evicts() })
-}
-
-// Evict frees capacity in those maps of Into that cannot evict: it deletes the agent's copies of dropped entries.
-func (m *Copies) Evict(dropped []crdt.Entry) {
-	for i, one := range m.into.maps {
-		if one.Shape().Evicts() {
-			continue
-		}
-		var deletes []mapwatch.Op
-		for _, e := range dropped {
-			if m.hasCopy(one, e.Key, e.Value) { // else a program has changed the element
-				deletes = append(deletes, mapwatch.Op{Key: e.Key, Delete: true})
-			}
-		}
-		m.others[i].Apply(deletes)
-	}
-}
-
-// Into returns the maps that only the agent writes, in shared form, and whether each one evicts. Their scans
-// pass zeros as values.
-func (m *Copies) Into() iter.Seq2[mapwatch.Map, bool] {
-	return func(yield func(mapwatch.Map, bool) bool) {
-		for i, one := range m.others {
-			if !yield(one, m.into.maps[i].Shape().Type == mapwatch.TypeLRUHash) {
-				return
-			}
-		}
-	}
-}
 
 // describe names the layout of a map, for people.
 func describe(s mapwatch.Shape) string {

@@ -35,7 +35,8 @@ import (
 // HAZARD: the record of a delete is lost, and another copy is left. The key stays.
 //
 // HAZARD: between two scans, and without records, programs write two copies of a key. One of the
-// two wins, not always the later one.
+// two wins, not always the later one. Likewise, a copy that no scan has read yet can win over an entry
+// that arrives meanwhile.
 
 // Newest returns which of the copies of a key counts. copies must not be empty.
 func (m *Map) Newest(key []byte, copies []Content) Content {

@@ -1,0 +1,118 @@
+package hostmap
+
+import (
+	"hash/maphash"
+	"sync"
+
+	"github.com/mapgossip/mapgossip/internal/option"
+)
+
+// With two bytes for each element, the filter of a full map matches about one in 200 other keys.
+const keysPerWord, bitsPerKey = 4, 5
+
+// sightings remembers in which watched maps records and scans have shown a key. A connection is usually in the map of one
+// core, and a lookup in each of the others would cost a system call. A BPF program could look faster, but the kernel would
+// then count the element as used. Each map has a Bloom filter, which a scan renews when many keys have come.
+//
+// HAZARD: an entry is not written over a copy that nothing has shown yet. The copy's record corrects that. Without a
+// record, the copy counts as written when a scan finds it, and wins.
+//
+// sightings is safe for concurrent use. A nil *sightings remembers nothing.
+type sightings struct {
+	seed       maphash.Seed
+	maps, rows int
+
+	mu      sync.Mutex
+	filters []uint64 // Each row has one word for each map. It is nil until a scan has read all maps.
+	next    []uint64 // A running scan fills these filters, or next is nil.
+	added   int      // So many keys have come since the filters were renewed.
+}
+
+// newSightings returns nil where each lookup must visit all maps. Without Into, all maps have all keys. Fields can change
+// the meaning of a key. And before the agent ends an idle connection, it must find even the youngest copy.
+func newSightings(c option.Parsed, m *Copies) *sightings {
+	t, maps := m.Fields(), len(m.shared)
+	if c.Into == "" || maps == 1 || t != nil && t.schema.Key.Has() || c.IdleTimeout > 0 || c.Expire > 0 {
+		return nil
+	}
+	return &sightings{seed: maphash.MakeSeed(), maps: maps, rows: (m.shape.MaxEntries-m.fallback)/maps/keysPerWord + 1}
+}
+
+// Sighted notes that a record or a read of m.Watched()[index] has shown n keys, which lie end to end. Call it before
+// reconcile gets the keys. Map.Scan does so by itself. m may be nil.
+func Sighted(m Map, index int, keys []byte, n int) {
+	if copies, several := m.(*Copies); several {
+		copies.sightings.add(index, keys, n)
+	}
+}
+
+// place returns where the row of a key begins, and the key's bits in a word.
+func (s *sightings) place(key []byte) (row int, bits uint64) {
+	hash := maphash.Bytes(s.seed, key)
+	for i := range bitsPerKey {
+		bits |= 1 << (hash >> (6 * i) % 64)
+	}
+	return int((hash>>32)*uint64(s.rows)>>32) * s.maps, bits
+}
+
+func (s *sightings) add(index int, keys []byte, n int) {
+	if s == nil || n == 0 || index >= s.maps { // A record may be of maps that were replaced.
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	size := len(keys) / n
+	for i := range n {
+		row, bits := s.place(keys[i*size:][:size])
+		if s.filters != nil && s.filters[row+index]&bits != bits {
+			s.filters[row+index] |= bits
+			s.added++
+		}
+		if s.next != nil {
+			s.next[row+index] |= bits
+		}
+	}
+}
+
+// narrow returns the indexes of the maps that may have a key. all has every index, and is the result if nothing is known.
+func (s *sightings) narrow(all []int, key []byte) (some []int) {
+	if s == nil {
+		return all
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.filters == nil {
+		return all
+	}
+	row, bits := s.place(key)
+	for index, word := range s.filters[row:][:s.maps] {
+		if word&bits == bits {
+			some = append(some, index)
+		}
+	}
+	return some
+}
+
+// beginRenewal reports whether the scan that begins is to renew the filters. If so, the scan must call endRenewal.
+func (s *sightings) beginRenewal() bool {
+	if s == nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.next != nil || s.filters != nil && s.added < len(s.filters)*keysPerWord/4 {
+		return false
+	}
+	s.next = make([]uint64, s.rows*s.maps)
+	return true
+}
+
+// endRenewal forgets the keys that were not added since beginRenewal, if the scan is complete.
+func (s *sightings) endRenewal(complete bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if complete {
+		s.filters, s.added = s.next, 0
+	}
+	s.next = nil
+}
