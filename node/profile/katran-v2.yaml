@@ -7,6 +7,7 @@ notes: |
   All members need this profile: they do not exchange the map with members that have the profile katran.
   With target: name:lru_mapping/*, each core's map gets the connections of all hosts, and needs capacity for them. To avoid that, add
   into: name:global_lru_maps/*. That takes GLOBAL_LRU_LOOKUP in balancer.bpf.c, and VIPs with the flag F_GLOBAL_LRU (64).
+  With into, globalLruSize (default 100,000) limits the connections of the whole cluster: set it to LruSize times the number of hosts.
 local: [ch_rings, ctl_array, "*stats", "*stats_map", global_lru_maps, fallback_glru, vip_to_down_reals_map]
 maps:
   - &flows

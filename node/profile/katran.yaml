@@ -7,6 +7,7 @@ notes: |
   It copies the numbers of servers, so pass the same changes to all hosts in the same order. Otherwise connections go to a wrong server after a failover.
   With target: name:lru_mapping/*, each core's map gets the connections of all hosts, and needs room for them. To avoid that, add
   into: name:global_lru_maps/*. That takes GLOBAL_LRU_LOOKUP in balancer.bpf.c, and VIPs with the flag F_GLOBAL_LRU (64).
+  With into, globalLruSize (default 100,000) limits the connections of the whole cluster: set it to LruSize times the number of hosts.
 suggest: never
 maps:
   - &flows
