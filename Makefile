@@ -197,7 +197,7 @@ churn: ## TIMES=30 runs of TestChurn with every processor busy; ends at the firs
 
 test-bench: # each benchmark once, and a small table of figures
 	$(GO) test -timeout $(TIMEOUT) -run '^$$' -bench . -benchtime 1x ./...
-	$(GO) run ./test/cmd/bench -entries 50000 -run '^(pipe|agents|hot|crash|exchange|join|load|renew|churn|numbers|katran|differ|members)$$'
+	$(GO) run ./test/cmd/bench -entries 50000 -run '^(pipe|agents|hot|crash|exchange|join|load|renew|restart|churn|numbers|katran|differ|members)$$'
 
 # Pinned, so that a new check breaks nothing by itself.
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2

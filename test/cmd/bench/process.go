@@ -56,7 +56,13 @@ type Usage struct {
 // Usage returns what the process has used so far.
 func (*Process) Usage(_ None, u *Usage) (err error) {
 	u.CPU = processCPU()
-	u.Resident, err = residentBytes()
+	u.Resident, err = residentBytes("VmRSS")
+	return err
+}
+
+// Peak returns the most memory that the process has had resident.
+func (*Process) Peak(_ None, bytes *int64) (err error) {
+	*bytes, err = residentBytes("VmHWM")
 	return err
 }
 

@@ -48,6 +48,7 @@ func rows() []row {
 		{"list", listRow},
 		{"churn", churnRow},
 		{"tombstones", tombstonesRow},
+		{"restart", restartRow},
 		{"sustained", sustainedRow},
 		{"differ", differRow},
 		{"idle", idleRow},
