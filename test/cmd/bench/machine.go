@@ -104,7 +104,7 @@ func processCPU() time.Duration {
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
-// residentBytes returns the resident memory of this process: VmRSS is the present one, VmHWM its peak.
+// residentBytes returns a size from /proc/self/status, such as VmRSS.
 func residentBytes(field string) (int64, error) {
 	text, err := os.ReadFile("/proc/self/status")
 	if err != nil {

@@ -51,12 +51,15 @@ type Process struct {
 type Usage struct {
 	CPU      time.Duration
 	Resident int64 // bytes
+	Private  int64 // Private is Resident without the binary and the mappings of the kernel's ring buffer.
 }
 
 // Usage returns what the process has used so far.
 func (*Process) Usage(_ None, u *Usage) (err error) {
 	u.CPU = processCPU()
-	u.Resident, err = residentBytes("VmRSS")
+	if u.Resident, err = residentBytes("VmRSS"); err == nil {
+		u.Private, err = residentBytes("RssAnon")
+	}
 	return err
 }
 

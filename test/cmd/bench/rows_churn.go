@@ -54,6 +54,7 @@ func (c churn) run(open func(first, end uint64) error, arrived func(connection u
 type churnCost struct {
 	cpu      time.Duration // of both ends for one connection
 	resident [2]int64      // of the larger end at most: in the first two thirds of the time, and in the last
+	private  int64         // private is the peak of Usage.Private.
 }
 
 // carry passes a churn through two agents or, if args is nil, through the bare pipe.
@@ -76,6 +77,7 @@ func (b *bench) carry(c churn, args *AgentArgs) (cost churnCost, err error) {
 			r, other := f.reader.usage()
 			part := min(3*(now()-began)/(2*c.length), 1)
 			cost.resident[part] = max(cost.resident[part], w.Resident, r.Resident)
+			cost.private = max(cost.private, w.Private, r.Private)
 			if from < c.live() {
 				from, fromCPU = opened, w.CPU+r.CPU
 			} else {
@@ -156,9 +158,14 @@ func tombstonesRow(b *bench) ([]line, error) {
 	if err != nil {
 		return nil, err
 	}
-	bytes := float64(cost.resident[1]-empty) / float64(c.live())
+	bytes := float64(cost.resident[1]-empty.Resident) / float64(c.live())
+	private := float64(cost.private-empty.Private) / float64(c.live())
 	return []line{{
 		what: fmt.Sprintf("%d connections/s, memory", c.rate), result: fmt.Sprintf("%.0f B resident for each live connection", bytes),
 		yardstick: fmt.Sprintf("key + value: %d B", entryBytes), ratio: ratio(bytes, entryBytes), goal: "<= 500 B", met: bytes <= 500,
+	}, {
+		// The agent and the driver each map the ring twice, and the empty agent has no ring.
+		what: "  without mappings of the ring", result: fmt.Sprintf("%.0f B resident for each live connection", private),
+		yardstick: fmt.Sprintf("key + value: %d B", entryBytes), ratio: ratio(private, entryBytes), goal: "<= 500 B", met: private <= 500,
 	}}, nil
 }

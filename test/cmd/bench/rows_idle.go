@@ -62,7 +62,7 @@ func idleRow(b *bench) (_ []line, err error) {
 	}
 	scan := (cpu1 - cpu0) / time.Duration(scans1-scans0)
 	share := 100 * scan.Seconds() / usualScans.Seconds()
-	perEntry := func(u Usage) float64 { return float64(u.Resident-empty) / float64(b.entries) }
+	perEntry := func(u Usage) float64 { return float64(u.Resident-empty.Resident) / float64(b.entries) }
 	return []line{
 		{
 			what:      "idle agent, scans each 30 s",
@@ -74,7 +74,7 @@ func idleRow(b *bench) (_ []line, err error) {
 		{
 			what:      "  memory of the agent",
 			result:    fmt.Sprintf("%.0f B/entry resident; %.0f with the heap's garbage", perEntry(quiet), perEntry(grown)),
-			yardstick: fmt.Sprintf("key + value: %d B/entry; empty: %s", entryBytes, size(uint64(empty))),
+			yardstick: fmt.Sprintf("key + value: %d B/entry; empty: %s", entryBytes, size(uint64(empty.Resident))),
 			ratio:     fmt.Sprintf("%.2f", perEntry(quiet)/entryBytes),
 			goal:      fmt.Sprintf("<= %d B/entry", entryBytes+idleOverhead),
 			met:       perEntry(quiet) <= entryBytes+idleOverhead,
@@ -82,29 +82,28 @@ func idleRow(b *bench) (_ []line, err error) {
 	}, nil
 }
 
-// emptyAgent returns the memory of an agent with an empty map, in bytes.
-func emptyAgent() (resident int64, err error) {
+// emptyAgent returns the memory of an agent with an empty map.
+func emptyAgent() (u Usage, err error) {
 	m, err := newKernelMap(1)
 	if err != nil {
-		return 0, err
+		return u, err
 	}
 	defer func() { err = errors.Join(err, m.close()) }()
 	p, err := startProcess()
 	if err != nil {
-		return 0, err
+		return u, err
 	}
 	defer func() { err = errors.Join(err, p.close()) }()
 	if err := p.call("Agent.Start", AgentArgs{Node: "empty", Target: m.target(), ScanInterval: idleScans}, new(string)); err != nil {
-		return 0, err
+		return u, err
 	}
 	if _, _, err := awaitScans(p, 1); err != nil {
-		return 0, err
+		return u, err
 	}
 	if err := p.call("Process.Quiet", None{}, &None{}); err != nil {
-		return 0, err
+		return u, err
 	}
-	u, err := p.usage()
-	return u.Resident, err
+	return p.usage()
 }
 
 // awaitScans waits until the agent has made that many scans. It returns their
