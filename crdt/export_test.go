@@ -1,6 +1,9 @@
 package crdt
 
-import "iter"
+import (
+	"iter"
+	"slices"
+)
 
 // SipHash and LanesOf let the tests compare the hash with its authors' vectors,
 // and compute digests in a simple way.
@@ -23,6 +26,14 @@ var NewStoreOf = newStore
 
 // Members returns how many member IDs a store remembers.
 func (s *Store) Members() int { return len(s.members.numbers) }
+
+// SlabBytes returns the memory of a store's rows and values.
+func (s *Store) SlabBytes() (bytes int) {
+	for _, chunk := range slices.Concat(s.rows.chunks, s.values.chunks) {
+		bytes += len(chunk)
+	}
+	return bytes
+}
 
 // Bucket yields the entries of a bucket.
 func (s *Store) Bucket(i int) iter.Seq[Entry] {

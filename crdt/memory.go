@@ -2,6 +2,7 @@ package crdt
 
 import (
 	"encoding/binary"
+	"slices"
 	"strings"
 )
 
@@ -13,10 +14,13 @@ import (
 //	4 bytes   number of the member in the roster
 //	16 bytes  the entry's lanes: what it adds to digests
 //	n bytes   the key
-//	n bytes   the value, if the map's values have at most inlineBytes; otherwise
+//	n bytes   the value, if the row is wide; if it is narrow,
 //	4 bytes   number of a piece of the values slab; a tombstone has none
 //
 // Numbers are little endian. What follows the key is undefined in a tombstone.
+//
+// Wide rows are faster and save 4 bytes, but waste a value in each tombstone. So
+// rows begin wide if values have at most inlineBytes, until narrowChunk changes them.
 type row []byte
 
 const (
@@ -25,6 +29,9 @@ const (
 	tombstone   = 1 << 63
 
 	valuePieceBytes = 4
+
+	// Rows become narrow if more than one in tombstoneShare is a tombstone.
+	tombstoneShare = 4
 
 	noMember = 1<<32 - 1
 )
@@ -96,15 +103,47 @@ func (s *Store) version(r row) Version {
 
 // value returns the memory of the row's value. The row must not be a tombstone.
 func (s *Store) value(r row) []byte {
-	if s.inline {
+	if s.wide(r) {
 		return r[rowHead+s.keyBytes:]
 	}
 	return s.values.at(r.valuePiece())
 }
 
+// wide reports whether r has its value inline.
+func (s *Store) wide(r row) bool { return len(r) == s.wideBytes }
+
+// narrowChunk runs before the rows get another chunk. If tombstones make the store grow, all
+// later chunks are narrow. Each of them also narrows one old chunk, so that no merge takes long.
+func (s *Store) narrowChunk() {
+	narrowBytes := rowHead + s.keyBytes + valuePieceBytes
+	if s.rows.width == s.wideBytes {
+		if s.tombstones*tombstoneShare <= int(s.rows.next) || s.valueBytes < tombstoneShare*valuePieceBytes {
+			return
+		}
+		s.rows.width, s.wideChunks = narrowBytes, len(s.rows.chunks)
+	}
+	if s.wideChunks == 0 {
+		return
+	}
+	s.wideChunks--
+	old, i := s.rows.chunks[s.wideChunks], uint32(s.wideChunks)<<s.rows.shift
+	s.rows.chunks[s.wideChunks] = make([]byte, narrowBytes<<s.rows.shift)
+	for was := range slices.Chunk(old, s.wideBytes) {
+		r := s.row(i)
+		if copy(r, was); !r.deleted() {
+			r.setValuePiece(s.values.take())
+			copy(s.value(r), s.value(was))
+		}
+		i++
+	}
+}
+
 // add makes a row for a new key. Until write fills it, it is a tombstone that
 // adds nothing to the digests.
 func (s *Store) add(e *Entry) uint32 {
+	if s.rows.full() {
+		s.narrowChunk()
+	}
 	before := s.rows.next
 	i := s.rows.take()
 	if s.rows.next == before {
@@ -129,12 +168,12 @@ func (s *Store) write(r row, e *Entry, l lanes) {
 	}
 	switch was := r.deleted(); {
 	case e.Deleted && !was:
-		if !s.inline {
+		if !s.wide(r) {
 			s.values.give(r.valuePiece())
 		}
 		s.tombstones++
 	case !e.Deleted && was:
-		if !s.inline {
+		if !s.wide(r) {
 			r.setValuePiece(s.values.take())
 		}
 		s.tombstones--
@@ -162,7 +201,7 @@ const chunkBytes = 16 << 10
 // pointers, so the garbage collector has nothing to scan in a store of millions
 // of entries.
 type slab struct {
-	width  int
+	width  int  // width is for new chunks; the length of a chunk gives the width of its pieces.
 	shift  uint // a chunk has 1<<shift pieces
 	chunks [][]byte
 	next   uint32   // number of the first piece that was never taken
@@ -176,6 +215,9 @@ func newSlab(width int) slab {
 	}
 	return s
 }
+
+// full reports whether take would allocate a chunk.
+func (s *slab) full() bool { return len(s.free) == 0 && int(s.next>>s.shift) == len(s.chunks) }
 
 // take returns the number of a piece. Its content is undefined.
 func (s *slab) take() uint32 {
@@ -197,8 +239,10 @@ func (s *slab) give(i uint32) { s.free = append(s.free, i) }
 
 // at returns piece i, with no room to append.
 func (s *slab) at(i uint32) []byte {
-	from := int(i&(1<<s.shift-1)) * s.width
-	return s.chunks[i>>s.shift][from : from+s.width : from+s.width]
+	chunk := s.chunks[i>>s.shift]
+	width := len(chunk) >> s.shift
+	from := int(i&(1<<s.shift-1)) * width
+	return chunk[from : from+width : from+width]
 }
 
 // roster gives each member ID a number, so that an entry needs four bytes for
@@ -312,6 +356,13 @@ func (s *Store) PrefetchSlots(slots []Slot) {
 	var read byte
 	for _, slot := range slots {
 		read += s.row(uint32(slot)).read()
+	}
+	if s.rows.width < s.wideBytes { // Short values have left their rows.
+		for _, slot := range slots {
+			if r := s.row(uint32(slot)); !r.deleted() {
+				read += row(s.value(r)).read()
+			}
+		}
 	}
 	s.prefetched = read
 }

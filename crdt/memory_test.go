@@ -1,6 +1,7 @@
 package crdt_test
 
 import (
+	"bytes"
 	"fmt"
 	"strings"
 	"testing"
@@ -60,6 +61,43 @@ func TestChurnIsBounded(t *testing.T) {
 		}
 	}); n != 0 {
 		t.Errorf("%v allocations for each time that the key went and came back", n)
+	}
+}
+
+// TestTombstonesReleaseValues checks the entries while connections come and go, and the memory afterwards.
+func TestTombstonesReleaseValues(t *testing.T) {
+	const live, keys = 2000, 8000
+	s := crdt.NewStore(16, 64)
+	want, wall := map[crdt.Slot]crdt.Entry{}, int64(0)
+	write := func(key int, deleted bool) {
+		wall++
+		e := crdt.Entry{Key: fmt.Appendf(nil, "%16d", key), Deleted: deleted, Version: crdt.Version{Time: crdt.Timestamp{Wall: wall}, Member: "a"}}
+		if !deleted {
+			e.Value = bytes.Repeat(fmt.Appendf(nil, "%8d", wall), 8)
+		}
+		s.Prefetch([][]byte{e.Key})
+		slot, _, err := s.Merge(e)
+		if err != nil {
+			t.Fatal(err)
+		}
+		want[slot] = e
+	}
+	for key := range keys {
+		if write(key, false); key >= live {
+			write(key-live, true)
+			write(key%100, key%3 == 0) // The oldest keys return.
+		}
+		if key%500 != 499 {
+			continue
+		}
+		for slot, e := range want {
+			if got, _ := s.At(slot); !sameEntry(got, e) {
+				t.Fatalf("after key %d, slot %d has %+v, want %+v", key, slot, got, e)
+			}
+		}
+	}
+	if got, most := s.SlabBytes(), (keys*52+live*64)*11/10; got > most {
+		t.Errorf("the store takes %d bytes, want at most %d", got, most)
 	}
 }
 

@@ -23,11 +23,13 @@ var ErrDeleted = errors.New("entry was deleted")
 // bytes and 11 to 16 bytes of index; with a million entries that is 45 bytes
 // beside key and value, and half a byte more after Expect. If the map's values
 // have more than 64 bytes, an entry takes 4 bytes more and a tombstone takes no
-// room for a value. Memory follows the largest number of keys held at once and
+// room for a value. The same holds from 16 bytes, once the store has grown while
+// a quarter of it was tombstones. Memory follows the largest number of keys held at once and
 // is not returned. A store has room for 2^32-1 keys.
 type Store struct {
 	keyBytes, valueBytes int
-	inline               bool // values lie in the rows
+	wideBytes            int // wideBytes is the length of a wide row, or 0 if rows are never wide.
+	wideChunks           int // wideChunks counts the first chunks of rows, which narrowChunk has yet to change.
 
 	rows    slab
 	values  slab // values that do not lie in the rows
@@ -66,14 +68,14 @@ func newStore(keyBytes, valueBytes int, inline bool) *Store {
 	s := &Store{
 		keyBytes:   keyBytes,
 		valueBytes: valueBytes,
-		inline:     inline,
 		rows:       newSlab(rowHead + keyBytes + valuePieceBytes),
 		values:     newSlab(valueBytes),
 		seed:       maphash.MakeSeed(),
 		buckets:    make([]bucket, Buckets),
 	}
 	if inline {
-		s.rows = newSlab(rowHead + keyBytes + valueBytes)
+		s.wideBytes = rowHead + keyBytes + valueBytes
+		s.rows = newSlab(s.wideBytes)
 	}
 	s.Expect(0)
 	return s
