@@ -10,8 +10,10 @@ import (
 )
 
 const (
-	// garbageBytes is how much garbage Limit allows between two collections.
-	garbageBytes = 32 << 20
+	// A collection takes time for the memory that has pointers. Between two collections, Limit allows
+	// garbagePerScanned times as much garbage, from minGarbageBytes to garbageBytes.
+	garbagePerScanned             = 4
+	minGarbageBytes, garbageBytes = 8 << 20, 32 << 20
 	// A small heap may double, as usual in Go; no heap is collected each time it has grown
 	// by less than minGarbagePercent.
 	maxGarbagePercent, minGarbagePercent = 100, 5
@@ -26,12 +28,11 @@ func Limit(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
-	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/total:bytes"}}
 	for set := maxGarbagePercent; ; {
 		collected := nextCollection()
-		metrics.Read(live)
-		percent := int(100 * garbageBytes / max(1, live[0].Value.Uint64()))
-		percent = max(minGarbagePercent, min(maxGarbagePercent, percent))
+		metrics.Read(heap)
+		percent := garbagePercent(heap[0].Value.Uint64(), heap[1].Value.Uint64())
 		if change := percent - set; change*8 > set || -change*8 > set { // each call stops all goroutines for a moment
 			debug.SetGCPercent(percent)
 			set = percent
@@ -42,6 +43,12 @@ func Limit(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// garbagePercent returns the value of GOGC for a heap, of which a collection reads scannedBytes.
+func garbagePercent(liveBytes, scannedBytes uint64) int {
+	allowed := max(minGarbageBytes, min(garbageBytes, garbagePerScanned*scannedBytes))
+	return int(max(minGarbagePercent, min(maxGarbagePercent, 100*allowed/max(1, liveBytes))))
 }
 
 // nextCollection returns a channel that ends when the garbage has been collected.

@@ -58,3 +58,11 @@ func TestLimit(t *testing.T) {
 		t.Errorf("%d %% although GOGC is set", got)
 	}
 }
+
+func TestPointersAllowMoreGarbage(t *testing.T) {
+	for scannedMiB, want := range map[uint64]int{1: 8, 4: 16, 50: 32} {
+		if got := garbagePercent(100<<20, scannedMiB<<20); got != want {
+			t.Errorf("%d of 100 MiB have pointers: %d %%, want %d", scannedMiB, got, want)
+		}
+	}
+}
