@@ -355,7 +355,11 @@ func (d *stateDir) restore(b *binding, was mapMeta, saved *state.Saved, pinned b
 	}
 	b.entries, b.since = *was.Entries, was.Since
 	highest, misfits := crdt.Timestamp{}, 0
-	for e := range saved.Entries(b.entries) {
+	entries := saved.Drain
+	if b.entries == "" { // Several maps can share this name.
+		entries = saved.Entries
+	}
+	for e := range entries(b.entries) {
 		if b.entries == "" && len(e.Key) != was.KeyBytes {
 			continue // another map's, see entriesOf
 		}

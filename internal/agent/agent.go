@@ -71,6 +71,9 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	if o.Config.StateDir == "" {
 		log.Warn("no --state-dir: after a restart, older entries of other members replace what programs wrote while this agent was down; give --state-dir DIR")
 	}
+	ctx, leave := context.WithCancel(ctx)
+	defer leave()
+	go node.LimitGarbage(ctx) // Restoring the state in node.New makes garbage, too.
 	n, err := node.New(o.Config)
 	if err != nil {
 		return err
@@ -79,8 +82,6 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	if ctx.Err() != nil { // A stop signal arrived while node.New was attaching the capture programs.
 		return nil
 	}
-	ctx, leave := context.WithCancel(ctx)
-	defer leave()
 	server := api.NewServer(n, ctx.Done(), func() { n.Retire(); leave() }, config.Describe(o), time.Now, log)
 	stopHTTP, err := startHTTP(server, o)
 	if err != nil {
@@ -110,7 +111,6 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	defer onSignals(ctx, log, func() {
 		manager.reloading(func() { reloader.reload(ctx) })
 	})()
-	go node.LimitGarbage(ctx)
 	err = n.Run(ctx)
 	if errors.Is(err, node.ErrStuck) {
 		DumpStacks(stderr, stackDumpTimeout, func() {

@@ -156,8 +156,8 @@ func attempt(calls *sync.WaitGroup, files state.FS, f func(state.FS) result) res
 	return result{err: errStalled}
 }
 
-// watchedFS tells a large state from a stalled disk. Package state decodes after ReadFile, and its
-// next call is ReadFile or List.
+// watchedFS tells a large state from a stalled disk. Package state decodes between its calls
+// to a Reader, and calls List before it writes.
 type watchedFS struct {
 	state.FS
 	idlePolls atomic.Int32
@@ -174,8 +174,30 @@ func (w *watchedFS) List() ([]string, error) {
 	return w.FS.List()
 }
 
-func (w *watchedFS) ReadFile(name string) ([]byte, error) {
+// OpenReader is the optional method that state.OpenReader calls.
+func (w *watchedFS) OpenReader(name string) (state.Reader, error) {
 	w.progress()
 	defer w.decoding.Store(true)
-	return state.ReadInParts(w.FS, name, w.progress)
+	r, err := state.OpenReader(w.FS, name)
+	if err != nil {
+		return nil, err
+	}
+	return watchedReader{r, w}, nil
+}
+
+type watchedReader struct {
+	state.Reader
+	fs *watchedFS
+}
+
+func (r watchedReader) ReadAt(p []byte, offset int64) (int, error) {
+	r.fs.progress()
+	defer r.fs.decoding.Store(true)
+	return r.Reader.ReadAt(p, offset)
+}
+
+func (r watchedReader) Close() error {
+	r.fs.progress()
+	defer r.fs.decoding.Store(true)
+	return r.Reader.Close()
 }

@@ -55,6 +55,13 @@ func (r *restored) stayed() bool { return r != nil && r.same }
 // replaced reports whether the kernel map is another one.
 func (r *restored) replaced() bool { return r != nil && !r.same }
 
+// obsolete reports whether e is a tombstone that the store would collect at once. The journal of a busy
+// map has more of these than the store ever held, and the store would keep their memory.
+func (r *restored) obsolete(e crdt.Entry, s Standing) bool {
+	applied := r.same && !s.Waiting && len(s.Older) == 0
+	return applied && e.Deleted && !Dropped(e) && r.floor > 0 && e.Version.Time.Wall <= r.floor
+}
+
 // doubts reports whether the last run may not have written an entry to the kernel.
 func (r *restored) doubts(slot crdt.Slot) bool {
 	if r == nil {
@@ -123,6 +130,9 @@ func (m *Map) Restore(e crdt.Entry, s Standing) error {
 			return nil
 		}
 		s.Waiting = s.Waiting && !b.TookOver
+	}
+	if m.restored.obsolete(e, s) {
+		return nil
 	}
 	slot, won, err := m.Store.Merge(e)
 	if err != nil || !won {

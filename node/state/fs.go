@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"golang.org/x/sys/unix"
 )
@@ -122,31 +121,6 @@ func (d osFS) SyncDir() error {
 	}
 	defer f.Close()
 	return f.Sync()
-}
-
-// ReadInParts is dir.ReadFile. For a directory of this host, it calls progress after each MiB.
-func ReadInParts(dir FS, name string, progress func()) ([]byte, error) {
-	d, ok := dir.(osFS)
-	if !ok {
-		return dir.ReadFile(name)
-	}
-	f, err := os.Open(d.path(name))
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	stat, err := f.Stat()
-	if err != nil {
-		return nil, err
-	}
-	data := make([]byte, stat.Size())
-	for part := range slices.Chunk(data, 1<<20) {
-		if _, err := io.ReadFull(f, part); err != nil {
-			return nil, err
-		}
-		progress()
-	}
-	return data, nil
 }
 
 // removed returns err, or nil if the file did not exist.

@@ -16,13 +16,14 @@ type loader struct {
 	id    Identity
 	log   *slog.Logger
 	saved *Saved
+	files []Reader // files stay open until load returns.
 }
 
 // segment is one journal of the chain that the loader reads.
 type segment struct {
 	generation uint64
-	data       []byte
-	length     int // how many bytes count: what the next journal says, or all of the last journal
+	file       Reader
+	length     int64 // how many bytes count: what the next journal says, or all of the last journal
 }
 
 // load fills l.saved from the newest complete snapshot and the journals after
@@ -30,6 +31,11 @@ type segment struct {
 // opened. If the error wraps errDamaged, the directory must be ignored. Any
 // other error means that it cannot be read.
 func (l *loader) load() ([]*journal, error) {
+	defer func() {
+		for _, file := range l.files {
+			file.Close()
+		}
+	}()
 	names, err := l.fs.List()
 	if err != nil {
 		return nil, fmt.Errorf("list state directory: %w", err)
@@ -60,6 +66,14 @@ func (l *loader) load() ([]*journal, error) {
 	return nil, nil
 }
 
+func (l *loader) open(name string) (Reader, error) {
+	file, err := OpenReader(l.fs, name)
+	if err == nil {
+		l.files = append(l.files, file)
+	}
+	return file, err
+}
+
 // tornHeader is the error for a journal that ends within its header.
 type tornHeader struct{ generation uint64 }
 
@@ -72,21 +86,24 @@ func (e tornHeader) Error() string {
 // directory.
 func (l *loader) chain(newest uint64, snapshots []uint64) (chain []segment, err error) {
 	var badSnapshot error
-	at, length := newest, -1
+	at, length := newest, int64(-1)
 	for {
 		name := journalName(at)
-		data, err := l.fs.ReadFile(name)
+		file, err := l.open(name)
 		if err != nil {
 			if removed(err) == nil {
 				err = errors.Join(badSnapshot, fmt.Errorf("file is missing: %w", errDamaged))
 			}
 			return nil, fmt.Errorf("read %s: %w", name, err)
 		}
-		payload, _, ok := cutFrame(data)
-		if !ok && torn(data) {
+		payload, isTorn, err := newFrameReader(file, file.Size()).next()
+		if err != nil {
+			return nil, fmt.Errorf("read %s: %w", name, err)
+		}
+		if isTorn {
 			return nil, tornHeader{at}
 		}
-		if !ok {
+		if payload == nil {
 			return nil, fmt.Errorf("read %s: the header is not what was written: %w", name, errDamaged)
 		}
 		h, err := parseHeader(payload)
@@ -97,9 +114,9 @@ func (l *loader) chain(newest uint64, snapshots []uint64) (chain []segment, err 
 			return nil, fmt.Errorf("read %s: %w", name, err)
 		}
 		if length < 0 {
-			length = len(data)
+			length = file.Size()
 		}
-		chain = append(chain, segment{at, data, length})
+		chain = append(chain, segment{at, file, length})
 
 		if slices.Contains(snapshots, at) {
 			err := l.snapshot(at)
@@ -118,7 +135,7 @@ func (l *loader) chain(newest uint64, snapshots []uint64) (chain []segment, err 
 		if h.from == fromSnapshot {
 			return nil, errors.Join(badSnapshot, fmt.Errorf("read %s: there is no snapshot that it follows: %w", name, errDamaged))
 		}
-		at, length = h.previous, int(min(h.length, 1<<40))
+		at, length = h.previous, int64(min(h.length, 1<<40))
 	}
 	if badSnapshot != nil {
 		l.log.Error("a snapshot is damaged: used the older generation", "error", badSnapshot)
@@ -130,19 +147,19 @@ func (l *loader) chain(newest uint64, snapshots []uint64) (chain []segment, err 
 // snapshot merges one snapshot. After an error a part of it may be merged.
 func (l *loader) snapshot(generation uint64) error {
 	name := snapshotName(generation)
-	data, err := l.fs.ReadFile(name)
+	file, err := l.open(name)
 	if err != nil {
 		return fmt.Errorf("read %s: %w", name, err)
 	}
-	end, complete, err := l.frames(data, fileSnapshot, generation)
-	if err == nil && (end < len(data) || !complete) {
+	end, complete, err := l.frames(newFrameReader(file, file.Size()), fileSnapshot, generation)
+	if err == nil && (end < file.Size() || !complete) {
 		err = fmt.Errorf("offset %d: the end is missing: %w", end, errDamaged)
 	}
 	if err != nil {
 		return fmt.Errorf("read %s: %w", name, err)
 	}
 	for _, m := range l.saved.maps {
-		m.applied = len(m.keys) // priors of a snapshot's keys were added as entries
+		m.applied = m.keys.count // priors of a snapshot's keys were added as entries
 	}
 	l.saved.markApplied()
 	return nil
@@ -151,14 +168,14 @@ func (l *loader) snapshot(generation uint64) error {
 // replay merges journals, oldest first, and returns the ones that count.
 func (l *loader) replay(chain []segment) (journals []*journal, err error) {
 	for i, s := range chain {
-		end, _, err := l.frames(s.data[:min(s.length, len(s.data))], fileJournal, s.generation)
+		end, _, err := l.frames(newFrameReader(s.file, s.length), fileJournal, s.generation)
 		if err != nil {
 			return nil, fmt.Errorf("read %s: %w", journalName(s.generation), err)
 		}
-		journals = append(journals, &journal{generation: s.generation, size: int64(end)})
+		journals = append(journals, &journal{generation: s.generation, size: end})
 		if end < s.length {
 			l.log.Warn("dropped the torn end of the journal: the last changes before the power cut are lost", "file", journalName(s.generation),
-				"offset", end, "bytes", len(s.data)-end, "later_journals", len(chain)-1-i)
+				"offset", end, "bytes", s.file.Size()-end, "later_journals", len(chain)-1-i)
 			break
 		}
 	}
@@ -166,22 +183,20 @@ func (l *loader) replay(chain []segment) (journals []*journal, err error) {
 }
 
 // frames merges the frames of one file. end is the number of valid bytes, less
-// than len(data) if the rest is torn. complete reports whether the last frame
-// is a footer with the right number of entries. The error wraps errDamaged.
-func (l *loader) frames(data []byte, file byte, generation uint64) (end int, complete bool, err error) {
-	index := len(l.saved.files)
-	l.saved.files = append(l.saved.files, data)
+// than all if the rest is torn. complete reports whether the last frame
+// is a footer with the right number of entries. The error wraps errDamaged,
+// unless the file cannot be read.
+func (l *loader) frames(r *frameReader, file byte, generation uint64) (end int64, complete bool, err error) {
 	var names []string
 	var entries uint64
-	for end < len(data) {
-		payload, rest, ok := cutFrame(data[end:])
-		if !ok {
-			if torn(data[end:]) {
-				return end, false, nil
-			}
+	for r.unread > 0 {
+		payload, isTorn, err := r.next()
+		if err != nil || isTorn {
+			return end, false, err
+		}
+		if payload == nil {
 			return end, false, fmt.Errorf("offset %d: what was written is not there: %w", end, errDamaged)
 		}
-		start := end + frameHead
 		kind, body := payload[0], payload[1:]
 		var bad error
 		switch {
@@ -206,18 +221,18 @@ func (l *loader) frames(data []byte, file byte, generation uint64) (end int, com
 				bad = errors.Join(err, errors.New("not an entry"))
 				break
 			}
-			p := placeOf(index, start+1+n)
+			standing := Applied
 			switch kind {
 			case kindWaiting:
-				p |= flagWaiting
+				standing = Waiting
 			case kindOutlived:
-				p |= flagOutlived
+				standing = Outlived
 			}
-			l.saved.add(names[number], e, p, file == fileJournal)
+			l.saved.add(names[number], e, standing, file == fileJournal)
 		case kind == kindAllApplied:
 			l.saved.markApplied()
 		case kind == kindMeta:
-			l.saved.Meta = body
+			l.saved.Meta = slices.Clone(body)
 		case kind == kindFooter && file == fileSnapshot:
 			complete = len(body) == 8 && binary.LittleEndian.Uint64(body) == entries
 			if !complete {
@@ -232,7 +247,7 @@ func (l *loader) frames(data []byte, file byte, generation uint64) (end int, com
 			}
 			return end, false, fmt.Errorf("offset %d: %w", end, bad)
 		}
-		end = len(data) - len(rest)
+		end += int64(frameHead + len(payload))
 	}
 	return end, complete, nil
 }

@@ -2,7 +2,6 @@ package state
 
 import (
 	"bytes"
-	"encoding/binary"
 	"hash/maphash"
 	"iter"
 	"maps"
@@ -15,15 +14,12 @@ import (
 const maxPriors = 4
 
 // Saved is what a state directory held when Open read it. It is not safe for
-// concurrent use. It keeps the files in memory: beside keys and values some 30
-// bytes an entry, 12 to 24 bytes a key and 16 bytes a prior. Drop it after use.
+// concurrent use. It holds one entry for each key, which takes some 35 bytes
+// beside key and value, and the priors. Drop it after use.
 type Saved struct {
 	Meta []byte // the latest one; nil if there is none
 
-	maps    map[string]*savedMap
-	files   [][]byte
-	members map[string]string // one string for each member, however many entries it has
-	seed    maphash.Seed
+	maps map[string]*savedMap
 }
 
 // SavedEntry is the saved entry of a key that counts, see the package documentation.
@@ -47,7 +43,7 @@ type Content struct {
 }
 
 func newSaved() *Saved {
-	return &Saved{maps: map[string]*savedMap{}, members: map[string]string{}, seed: maphash.MakeSeed()}
+	return &Saved{maps: map[string]*savedMap{}}
 }
 
 // Maps returns the names of all maps with entries, sorted.
@@ -56,7 +52,7 @@ func (s *Saved) Maps() []string { return slices.Sorted(maps.Keys(s.maps)) }
 // Len returns the number of keys of a map.
 func (s *Saved) Len(mapName string) int {
 	if m := s.maps[mapName]; m != nil {
-		return len(m.keys)
+		return m.keys.count
 	}
 	return 0
 }
@@ -68,61 +64,31 @@ func (s *Saved) Entries(mapName string) iter.Seq[SavedEntry] {
 		if m == nil {
 			return
 		}
-		for i, k := range m.keys {
-			e := SavedEntry{Entry: s.at(k), Standing: k.standing()}
-			e.Priors = s.contents(m, i, e.Entry)
-			if !yield(e) {
+		for number := range m.keys.count {
+			if !yield(m.entry(number)) {
 				return
 			}
 		}
 	}
 }
 
-// place says where the encoding of an entry lies. From the top, 20 bits are the
-// file, 42 the offset in it, and 2 are flags.
-type place uint64
-
-// The flags give the standing of an entry. Without a flag it is Applied.
-const (
-	flagWaiting  place = 1
-	flagOutlived place = 2
-	allFlags           = flagWaiting | flagOutlived
-)
-
-func (p place) standing() Standing {
-	switch {
-	case p&flagWaiting != 0:
-		return Waiting
-	case p&flagOutlived != 0:
-		return Outlived
+// Drain is Entries, but removes the map from s and releases its memory step by step. A caller
+// that copies the entries thus never holds them twice.
+func (s *Saved) Drain(mapName string) iter.Seq[SavedEntry] {
+	return func(yield func(SavedEntry) bool) {
+		m := s.maps[mapName]
+		if m == nil {
+			return
+		}
+		delete(s.maps, mapName)
+		m.index = nil
+		for number := range m.keys.count {
+			m.keys.releaseBefore(number)
+			if !yield(m.entry(number)) {
+				return
+			}
+		}
 	}
-	return Applied
-}
-
-func placeOf(file, offset int) place { return place(file)<<44 | place(offset)<<2 }
-
-func (s *Saved) encoded(p place) []byte { return s.files[p>>44][p<<20>>22:] }
-
-// at returns the entry at a place. The loader has parsed it before, so there is
-// no error.
-func (s *Saved) at(p place) crdt.Entry {
-	e, _, _ := crdt.ParseEntry(s.encoded(p))
-	member, ok := s.members[e.Version.Member]
-	if !ok {
-		member = e.Version.Member
-		s.members[member] = member
-	}
-	e.Version.Member = member
-	return e
-}
-
-// keyAt returns the key of the entry at a place, without decoding the rest.
-func (s *Saved) keyAt(p place) []byte {
-	b := s.encoded(p)[crdt.TimestampBytes+1:]
-	n, k := binary.Uvarint(b)
-	b = b[k+int(n):]
-	n, k = binary.Uvarint(b)
-	return b[k : k+int(n)]
 }
 
 // savedMap is an open hash table with linear probing. A cell of index is 0 or 1
@@ -130,113 +96,115 @@ func (s *Saved) keyAt(p place) []byte {
 // keys.
 type savedMap struct {
 	index   []uint32
-	keys    []place
-	applied int             // the first keys of this number had an entry when the kernel last held all
-	priors  map[int][]place // by position in keys, oldest first: entries that were replaced since then
+	seed    maphash.Seed
+	keys    records
+	applied int               // the first keys of this number had an entry when the kernel last held all
+	priors  map[int][]Content // by position in keys, oldest first: entries that were replaced since then
 }
 
 // markApplied notes that the kernel held everything that was written so far,
 // except Outlived entries.
 func (m *savedMap) markApplied() {
 	for number := range m.priors {
-		if m.keys[number]&flagOutlived == 0 {
+		if m.keys.standing(number) != Outlived {
 			delete(m.priors, number)
 		}
 	}
-	m.applied = len(m.keys)
+	m.applied = m.keys.count
 }
 
 // find returns the position of key in m.keys. If it is not there, find returns
 // the cell for it.
-func (s *Saved) find(m *savedMap, key []byte) (number int, cell uint64, ok bool) {
+func (m *savedMap) find(key []byte) (number int, cell uint64, ok bool) {
 	mask := uint64(len(m.index) - 1)
-	for cell = maphash.Bytes(s.seed, key) & mask; ; cell = (cell + 1) & mask {
+	for cell = maphash.Bytes(m.seed, key) & mask; ; cell = (cell + 1) & mask {
 		n := m.index[cell]
 		if n == 0 {
 			return 0, cell, false
 		}
-		if bytes.Equal(s.keyAt(m.keys[n-1]), key) {
+		if bytes.Equal(m.keys.entry(int(n-1)).Key, key) {
 			return int(n - 1), cell, true
 		}
 	}
 }
 
-// add merges the entry e, which lies at p. Add the entries of the snapshot
-// first.
-func (s *Saved) add(mapName string, e crdt.Entry, p place, journaled bool) {
+// add merges a copy of e. Add the entries of the snapshot first.
+func (s *Saved) add(mapName string, e crdt.Entry, standing Standing, journaled bool) {
 	m := s.maps[mapName]
 	if m == nil {
-		m = &savedMap{index: make([]uint32, 16), priors: make(map[int][]place)}
+		m = &savedMap{index: make([]uint32, 16), seed: maphash.MakeSeed(), keys: records{numbers: map[string]int{}}, priors: map[int][]Content{}}
 		s.maps[mapName] = m
 	}
-	number, cell, known := s.find(m, e.Key)
+	number, cell, known := m.find(e.Key)
 	if !known {
-		m.keys = append(m.keys, p)
-		m.index[cell] = uint32(len(m.keys))
-		if 2*len(m.keys) > len(m.index) {
-			s.grow(m)
+		m.keys.set(m.keys.count, e, standing)
+		m.index[cell] = uint32(m.keys.count)
+		if 2*m.keys.count > len(m.index) {
+			m.grow()
 		}
 		return
 	}
-	old := m.keys[number]
-	loser := old &^ allFlags
-	before := s.at(old)
+	before := m.keys.entry(number)
 	order := e.Compare(before)
 	if journaled && before.Deleted && !e.Deleted && e.Version.Time != (crdt.Timestamp{}) {
 		// A journal has only entries that won, and priors, which have no time. So if e is the older one, the store
 		// had collected the tombstone. If the tombstone is the snapshot's and came later, the journal repeats it.
 		order = 1
 	}
-	switch order {
-	case 0: // only the standing is new; the priors of an Outlived entry follow it again
-		if old.standing() != p.standing() || p.standing() == Outlived {
-			delete(m.priors, number)
+	switch {
+	case order < 0:
+		if journaled || m.keys.standing(number) == Outlived {
+			m.replaced(number, e)
 		}
-		m.keys[number] = p
 		return
-	case 1:
-		m.keys[number] = p
-		if p.standing() == Outlived { // what the kernel holds instead follows
-			delete(m.priors, number)
-			return
-		}
-	default:
-		loser = p &^ allFlags
+	case standing == Outlived, // The priors of an Outlived entry follow it.
+		order == 0 && standing != m.keys.standing(number):
+		delete(m.priors, number)
+	case order > 0 && journaled:
+		m.replaced(number, before)
 	}
-	if journaled || m.keys[number].standing() == Outlived {
-		s.replaced(m, number, loser)
-	}
+	m.keys.set(number, e, standing)
 }
 
-// replaced notes that the entry at loser is not the greatest one of its key.
-func (s *Saved) replaced(m *savedMap, number int, loser place) {
-	content := s.at(loser)
-	others := slices.DeleteFunc(m.priors[number], func(p place) bool { return s.at(p).SameContent(content) })
+// replaced notes that loser is not the greatest entry of its key.
+func (m *savedMap) replaced(number int, loser crdt.Entry) {
+	others := slices.DeleteFunc(m.priors[number], func(c Content) bool { return c.matches(loser) })
 	// Keep one more than maxPriors: one of them may equal the greatest entry.
-	m.priors[number] = append(others[max(0, len(others)-maxPriors):], loser)
+	m.priors[number] = append(others[max(0, len(others)-maxPriors):], Content{Value: bytes.Clone(loser.Value), Absent: loser.Deleted})
 }
 
-func (s *Saved) grow(m *savedMap) {
+func (c Content) matches(e crdt.Entry) bool {
+	return c.Absent == e.Deleted && bytes.Equal(c.Value, e.Value)
+}
+
+// grow doubles the index. All keys differ, so it compares none.
+func (m *savedMap) grow() {
 	m.index = make([]uint32, 2*len(m.index))
-	for i, p := range m.keys {
-		_, cell, _ := s.find(m, s.keyAt(p))
-		m.index[cell] = uint32(i + 1)
+	mask := uint64(len(m.index) - 1)
+	for number := range m.keys.count {
+		cell := maphash.Bytes(m.seed, m.keys.entry(number).Key) & mask
+		for m.index[cell] != 0 {
+			cell = (cell + 1) & mask
+		}
+		m.index[cell] = uint32(number + 1)
 	}
 }
 
-// contents returns the priors of a key.
-func (s *Saved) contents(m *savedMap, number int, winner crdt.Entry) (all []Content) {
-	places := m.priors[number]
-	absent := func(p place) bool { return s.at(p).Deleted }
-	if number >= m.applied && !winner.Deleted && m.keys[number].standing() != Outlived && !slices.ContainsFunc(places, absent) {
-		all = append(all, Content{Absent: true})
+// entry returns the entry of a key with its priors.
+func (m *savedMap) entry(number int) SavedEntry {
+	e := SavedEntry{Entry: m.keys.entry(number), Standing: m.keys.standing(number)}
+	priors := m.priors[number]
+	absent := func(c Content) bool { return c.Absent }
+	if number >= m.applied && !e.Deleted && e.Standing != Outlived && !slices.ContainsFunc(priors, absent) {
+		e.Priors = append(e.Priors, Content{Absent: true})
 	}
-	for _, p := range places {
-		if e := s.at(p); !e.SameContent(winner) {
-			all = append(all, Content{Value: e.Value, Absent: e.Deleted})
+	for _, c := range priors {
+		if !c.matches(e.Entry) {
+			e.Priors = append(e.Priors, c)
 		}
 	}
-	return all[max(0, len(all)-maxPriors):]
+	e.Priors = e.Priors[max(0, len(e.Priors)-maxPriors):]
+	return e
 }
 
 // markApplied notes that the kernel held everything that was written so far.

@@ -65,13 +65,14 @@ func (a *Agent) Start(args AgentArgs, address *string) (err error) {
 		}
 		config.Kernel = a.driven
 	}
-	if a.node, err = node.New(config); err != nil {
-		return err
-	}
 	var ctx context.Context
 	ctx, a.stop = context.WithCancel(context.Background())
 	a.ran = make(chan error, 1)
 	go node.LimitGarbage(ctx)
+	if a.node, err = node.New(config); err != nil {
+		a.stop()
+		return err
+	}
 	go func() { a.ran <- a.node.Run(ctx) }()
 	for _, m := range a.node.Members() {
 		if m.Self {
