@@ -159,7 +159,7 @@ func (m *Map) refresh(slot crdt.Slot, e crdt.Entry, kernel Content, at, wall, no
 	if m.options.Copies {
 		m.Backlog.writeCopies(slot, m.Values.fingerprint(kernel))
 	}
-	m.keys.remember(slot, now).since = at
+	m.keys.setSince(slot, at, now)
 	m.Uses.told(slot)
 }
 

@@ -111,7 +111,7 @@ func (b *Backlog) keep(slot crdt.Slot) {
 // undoDrop publishes a kept element again: a lookup finds it as a change.
 func (m *Map) undoDrop(slot crdt.Slot, key []byte, now int64) {
 	m.keys.synced(slot)
-	m.keys.remember(slot, now).applied = 0
+	m.keys.clearApplied(slot, now)
 	m.Unsettled.add(key, now)
 }
 

@@ -196,7 +196,10 @@ func (w *world) evicted() bool {
 
 // copy gives one key what is remembered of another.
 func (t *keyTable) copy(from, to crdt.Slot) {
-	*t.remember(to, 0) = t.recent(from)
+	r := t.recent(from)
+	t.setSince(to, r.since, 0)
+	t.setApply(to, r.lastApply, 0)
+	*t.capture(to, 0) = r.lastCapture
 	if prior := t.prior(from); prior != 0 {
 		t.wait(to, prior)
 		for _, flag := range []waitCell{flagWrite, flagRetry, flagFailed, flagEvicted} {

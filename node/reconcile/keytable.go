@@ -14,7 +14,7 @@ const pageKeys = 256
 // zero table is empty.
 //
 // A page is made when one of its keys needs it, and is dropped as a whole. So a key costs
-// 48 bytes while it or a neighbour was written recently, 8 more while an entry of the page
+// 24 to 48 bytes while it or a neighbour was written recently, 8 more while an entry of the page
 // waits or waited recently, and a fraction of a byte otherwise. Uses adds 4 bytes for a
 // sight, and 8 for each useTime that a key of the page has. An LRU map adds 8 bytes for a position.
 // Pages hold no pointers.
@@ -33,9 +33,13 @@ type keyTable struct {
 
 // keyPage has pageKeys slots. An array that is nil counts as all zeros.
 type keyPage struct {
-	recent  *[pageKeys]recent
+	// The parts of recent lie apart, because a host that only sends or only receives needs just two of them.
+	since    *[pageKeys]int64
+	applies  *[pageKeys]lastApply
+	captures *[pageKeys]lastCapture
+
 	older   *[pageKeys]fingerprint // in per-CPU maps: what the latest write of this member replaced
-	used    int64                  // boot: when recent was last used
+	used    int64                  // boot: when a part of recent was last used
 	waits   *[pageKeys]waitCell
 	moved   *[pageKeys]fingerprint // heldFingerprint of what the kernel has of an entry that waits since ClocksMoved
 	waiting int                    // how many keys in waits do wait
@@ -48,12 +52,22 @@ type keyPage struct {
 // recent is what is remembered of a key while a record of it may still arrive. Times are
 // boot.
 type recent struct {
-	applied              fingerprint      // what this member last wrote to the kernel map; 0 once a program overwrote it
-	applyStart, applyEnd int64            // when that write began and ended
-	since                int64            // when the kernel got the store's entry
-	captured             int64            // when the latest recorded change was made
-	context              mapwatch.Context // in which that change was made
-	deleted              bool             // that change was a delete
+	since int64 // when the kernel got the store's entry
+	lastApply
+	lastCapture
+}
+
+// lastApply is this member's latest write of a key.
+type lastApply struct {
+	applied              fingerprint // what this member last wrote to the kernel map; 0 once a program overwrote it
+	applyStart, applyEnd int64       // when that write began and ended
+}
+
+// lastCapture is a program's latest change of a key.
+type lastCapture struct {
+	captured int64            // when the latest recorded change was made
+	context  mapwatch.Context // in which that change was made
+	deleted  bool             // that change was a delete
 }
 
 // active returns when something last happened to the key, or 0 if that is forgotten.
@@ -98,9 +112,14 @@ func (t *keyTable) makePage(slot crdt.Slot) *keyPage {
 func (t *keyTable) prefetch(slots []crdt.Slot) {
 	var read uint64
 	for _, slot := range slots {
-		if p := t.page(slot); p != nil && p.recent != nil {
-			r := &p.recent[slot%pageKeys]
-			read += uint64(r.applied) + uint64(r.context)
+		if p := t.page(slot); p != nil && p.since != nil {
+			read += uint64(p.since[slot%pageKeys])
+			if p.applies != nil {
+				read += uint64(p.applies[slot%pageKeys].applyStart)
+			}
+			if p.captures != nil {
+				read += uint64(p.captures[slot%pageKeys].captured)
+			}
 		}
 		read += uint64(t.cell(slot)) + uint64(t.seen(slot))
 	}
@@ -108,21 +127,57 @@ func (t *keyTable) prefetch(slots []crdt.Slot) {
 }
 
 // recent returns what is remembered of a key; the zero value if nothing is.
-func (t *keyTable) recent(slot crdt.Slot) recent {
-	if p := t.page(slot); p != nil && p.recent != nil {
-		return p.recent[slot%pageKeys]
+func (t *keyTable) recent(slot crdt.Slot) (r recent) {
+	if p := t.page(slot); p != nil && p.since != nil {
+		r.since = p.since[slot%pageKeys]
+		if p.applies != nil {
+			r.lastApply = p.applies[slot%pageKeys]
+		}
+		if p.captures != nil {
+			r.lastCapture = p.captures[slot%pageKeys]
+		}
 	}
-	return recent{}
+	return r
 }
 
-// remember returns the memory of a key, to read and write until the next method call.
-func (t *keyTable) remember(slot crdt.Slot, now int64) *recent {
+// remember renews the memory of a key, and returns the key's page.
+func (t *keyTable) remember(slot crdt.Slot, now int64) *keyPage {
 	p := t.makePage(slot)
-	if p.recent == nil {
-		p.recent = new([pageKeys]recent)
+	if p.since == nil {
+		p.since = new([pageKeys]int64)
 	}
 	p.used = max(p.used, now)
-	return &p.recent[slot%pageKeys]
+	return p
+}
+
+// setSince notes when the kernel got the store's entry.
+func (t *keyTable) setSince(slot crdt.Slot, since, now int64) {
+	t.remember(slot, now).since[slot%pageKeys] = since
+}
+
+// setApply notes a write of this member.
+func (t *keyTable) setApply(slot crdt.Slot, a lastApply, now int64) {
+	p := t.remember(slot, now)
+	if p.applies == nil {
+		p.applies = new([pageKeys]lastApply)
+	}
+	p.applies[slot%pageKeys] = a
+}
+
+// clearApplied notes that the kernel no longer holds what this member wrote.
+func (t *keyTable) clearApplied(slot crdt.Slot, now int64) {
+	if p := t.remember(slot, now); p.applies != nil {
+		p.applies[slot%pageKeys].applied = 0
+	}
+}
+
+// capture returns a program's latest change of a key, to read and write.
+func (t *keyTable) capture(slot crdt.Slot, now int64) *lastCapture {
+	p := t.remember(slot, now)
+	if p.captures == nil {
+		p.captures = new([pageKeys]lastCapture)
+	}
+	return &p.captures[slot%pageKeys]
 }
 
 // replaced returns what this member's latest write replaced; 0 if that is forgotten.
@@ -303,8 +358,14 @@ func (t *keyTable) clear(slot crdt.Slot) {
 		return
 	}
 	t.see(slot, 0)
-	if p.recent != nil {
-		p.recent[slot%pageKeys] = recent{}
+	if p.since != nil {
+		p.since[slot%pageKeys] = 0
+	}
+	if p.applies != nil {
+		p.applies[slot%pageKeys] = lastApply{}
+	}
+	if p.captures != nil {
+		p.captures[slot%pageKeys] = lastCapture{}
 	}
 	if p.older != nil {
 		p.older[slot%pageKeys] = 0
@@ -373,8 +434,8 @@ func (t *keyTable) unset(slot crdt.Slot, flag waitCell) bool {
 func (t *keyTable) forget(before int64) {
 	for i := range t.pages {
 		p := &t.pages[i]
-		if p.recent != nil && p.used < before {
-			p.recent, p.older = nil, nil
+		if p.since != nil && p.used < before {
+			p.since, p.applies, p.captures, p.older = nil, nil, nil, nil
 		}
 		if p.waits != nil && p.waiting == 0 && *p.waits == [pageKeys]waitCell{} {
 			p.waits, p.moved = nil, nil

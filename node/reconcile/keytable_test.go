@@ -23,7 +23,7 @@ func TestKeyTable(t *testing.T) {
 			slot := crdt.Slot(dice.IntN(3 * pageKeys))
 			switch dice.IntN(8) {
 			case 0, 1, 2:
-				table.remember(slot, now).since = now
+				table.setSince(slot, now, now)
 				times[slot], used[slot] = now, now
 			case 3, 4:
 				priors[slot] = Content{true, number(dice.Int())}.fingerprint(maphash.MakeSeed())

@@ -250,7 +250,7 @@ func (m *Map) Record(c mapwatch.Change, wall, now int64) (crdt.Slot, bool) {
 		m.Unsettled.again(c.Key, now)
 	case verdictInSync:
 		if k.holds == holdsEntry { // a program uses the element
-			if r := m.keys.remember(slot, now); c.Captured >= r.captured {
+			if r := m.keys.capture(slot, now); c.Captured >= r.captured {
 				r.captured, r.context, r.deleted = c.Captured, c.Context, false
 			}
 			m.Unsettled.again(c.Key, now)
@@ -351,11 +351,12 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 		return 0, false
 	}
 
-	r := m.keys.remember(slot, now)
-	if r.applyEnd < m.Unsettled.upto {
-		r.applied = 0 // this write overwrote ours
+	r, ours := m.keys.capture(slot, now), m.keys.recent(slot).lastApply
+	if ours.applied != 0 && ours.applyEnd < m.Unsettled.upto { // this write overwrote ours
+		ours.applied = 0
+		m.keys.clearApplied(slot, now)
 	}
-	unsettled := !won || r.applied != 0 || crossed != nil || m.options.PerCPU
+	unsettled := !won || ours.applied != 0 || crossed != nil || m.options.PerCPU
 	deleted := !got.Present || r.deleted && r.captured >= m.Unsettled.upto
 	if won {
 		if same {
@@ -367,7 +368,7 @@ func (m *Map) mergeRecord(c *mapwatch.Change, v crdt.Version, same bool, before 
 		m.changed(slot, "")
 		m.Uses.inserted(slot, got, c.Captured)
 		m.Cache.wrote(slot, got)
-		r.since = c.Captured
+		m.keys.setSince(slot, c.Captured, now)
 	}
 	if c.Captured >= r.captured {
 		r.captured, r.context, r.deleted = c.Captured, c.Context, !got.Present
@@ -514,7 +515,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		return slot, true, nil
 	}
 	if m.options.SendOnly { // no write will set it
-		m.keys.remember(slot, now).since = now
+		m.keys.setSince(slot, now, now)
 	}
 	if verdict == verdictLookup {
 		// The scan may have found a write that has no record, or the record has no value, and it is

@@ -130,11 +130,9 @@ func (m *Map) Written(start, end, wall int64) {
 			m.evict(slot)
 		}
 		m.Uses.wrote(slot, m.Store, Content{!op.Delete, op.Value})
-		r := m.keys.remember(slot, end)
-		r.applied = m.Values.fingerprint(Content{!op.Delete, op.Value})
-		r.applyStart, r.applyEnd = start, end
+		m.keys.setApply(slot, lastApply{m.Values.fingerprint(Content{!op.Delete, op.Value}), start, end}, end)
 		if fresh {
-			r.since = start
+			m.keys.setSince(slot, start, end)
 		}
 		m.Unsettled.again(op.Key, end)
 	}

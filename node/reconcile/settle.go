@@ -137,7 +137,7 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 	if r := m.keys.recent(slot); known && r.applied != 0 && r.applied != m.Values.fingerprint(*u.lookup) {
 		// The kernel no longer holds what we wrote. If the same value shows up again, a
 		// program wrote it.
-		m.keys.remember(slot, now).applied = 0
+		m.keys.clearApplied(slot, now)
 	}
 	m.Counters.Settled++
 	if u.scan != scanNone && v != verdictInSync {
@@ -356,7 +356,8 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 		m.Found.searchKept(slot, now) // With a reused port, the kept element has an old key and a new value.
 	}
 	m.Backlog.has(slot, before)
-	r := m.keys.remember(slot, now)
-	r.since, r.captured, r.deleted = captured, captured, !u.lookup.Present
+	m.keys.setSince(slot, captured, now)
+	r := m.keys.capture(slot, now)
+	r.captured, r.deleted = captured, !u.lookup.Present
 	return slot, true
 }

@@ -92,8 +92,8 @@ var chaosPlants = []chaosPlant{
 	{
 		name:  "a late record counts as one of a later write than an apply",
 		file:  "../../node/reconcile/map.go",
-		old:   "if r.applyEnd < m.Unsettled.upto {",
-		new:   "if r.applyEnd < c.Captured {",
+		old:   "ours.applyEnd < m.Unsettled.upto {",
+		new:   "ours.applyEnd < c.Captured {",
 		story: "records-come-after-later-writes.txt",
 		rule:  "stamped again",
 	},
