@@ -183,6 +183,6 @@ func AddUnnamedFree(ctx context.Context, kernel mapwatch.Kernel, configured []Ma
 	return rehearsal.AddFindings(to, r.Findings.OfKind(finding.UnnamedAllocator), setup.Configs)
 }
 
-// LimitGarbage is for a program whose memory is mostly that of a Node. It bounds the garbage to about 32 MiB
+// LimitGarbage is for a program whose memory is mostly that of a Node. It bounds the garbage to about 8 to 32 MiB
 // until ctx ends. It changes nothing if the environment has GOGC.
 func LimitGarbage(ctx context.Context) { garbage.Limit(ctx) }
