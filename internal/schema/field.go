@@ -33,6 +33,9 @@ type Field struct {
 	// Unit of a Time: ns, us, ms, s, jiffies, or jiffies/N if the program divides them by N.
 	// Empty: ns.
 	Unit string
+	// Deadline: a Time says when the element expires, and the program's collector deletes the element after that.
+	// It changes no translation, so members need not agree on it.
+	Deadline bool
 	// Bits are those of a Local number that are local, such as 6-63: the others mean the same on
 	// every host. Bit 0 is the lowest. Empty: all.
 	Bits string
@@ -94,7 +97,7 @@ func Effective(text string) string {
 
 // ParseField reads the kind of a field from text:
 //
-//	time | time UNIT | interface | hardware address | number … | local | count | same, and then: when NAME=VALUE,NAME!=VALUE,…
+//	time [UNIT] [deadline] | interface | hardware address | number … | local | count | same, and then: when NAME=VALUE,NAME!=VALUE,…
 //
 // After number comes in TABLE, perhaps at BYTES, then by BYTES, and perhaps where CONDITION.
 // After local there may be bits FROM-TO, then initial, and then confirmed; or references. After count there may be since NAME.
@@ -123,7 +126,12 @@ func ParseField(name, text string) (Field, error) {
 	if len(words) > 0 {
 		switch {
 		case f.Kind == Time:
-			f.Unit, words = words[0], words[1:]
+			if words[0] != "deadline" {
+				f.Unit, words = words[0], words[1:]
+			}
+			if len(words) > 0 && words[0] == "deadline" {
+				f.Deadline, words = true, words[1:]
+			}
 		case f.Kind == "hardware" && words[0] == "address":
 			f.Kind, words = HardwareAddress, words[1:]
 		case f.Kind == Number:
@@ -145,7 +153,7 @@ func ParseField(name, text string) (Field, error) {
 		}
 	}
 	if len(words) > 0 {
-		return Field{}, fmt.Errorf("field %s: unexpected %q in %q: want time [UNIT], interface, hardware address, "+numberSyntax+", local [bits FROM-TO] [initial] [confirmed], local references, count [since NAME] or same, and perhaps when NAME=VALUE", name, words[0], text)
+		return Field{}, fmt.Errorf("field %s: unexpected %q in %q: want time [UNIT] [deadline], interface, hardware address, "+numberSyntax+", local [bits FROM-TO] [initial] [confirmed], local references, count [since NAME] or same, and perhaps when NAME=VALUE", name, words[0], text)
 	}
 	if err := f.Check(); err != nil {
 		return Field{}, err
@@ -202,6 +210,9 @@ func (f Field) String() string {
 	if f.Unit != "" {
 		text += " " + f.Unit
 	}
+	if f.Deadline {
+		text += " deadline"
+	}
 	if f.Bits != "" {
 		text += " bits " + f.Bits
 	}
@@ -240,6 +251,9 @@ func (f Field) Check() error {
 	}
 	if f.Unit != "" && f.Kind != Time {
 		return fmt.Errorf("field %s: unit %s: only a time has a unit", f.Name, f.Unit)
+	}
+	if f.Deadline && f.Kind != Time {
+		return fmt.Errorf("field %s: deadline is for time fields", f.Name)
 	}
 	if f.Initial && f.Kind != Local {
 		return fmt.Errorf("field %s: initial is for local fields", f.Name)

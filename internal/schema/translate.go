@@ -33,6 +33,7 @@ type field struct {
 	kind      Kind
 	unit      unit
 	initial   bool
+	deadline  bool
 	since     Counter       // where the value says since when a Count has counted; zero: it never begins again
 	at, bytes int           // in host form
 	number    layout.Layout // of these bytes
