@@ -67,7 +67,9 @@ func (m *hostMap) applyAll(ops []Op) {
 		if spreads && !ops[0].Delete {
 			n = m.spreader.step(n)
 		}
-		if ops[0].Keep != nil {
+		if ops[0].IfAbsent { // A batch does not take BPF_NOEXIST.
+			m.applySingly(ops[:n])
+		} else if ops[0].Keep != nil {
 			m.applyKeeping(ops[:n])
 		} else {
 			m.applyRun(ops[:n])
@@ -80,7 +82,8 @@ func (m *hostMap) applyAll(ops []Op) {
 func (m *hostMap) runLength(ops []Op) int {
 	most := min(len(ops), applyOps, max(1, applyBytes/(m.shape.KeyBytes+m.shape.ElementBytes())))
 	n := 1
-	for n < most && m.updates(&ops[n]) == m.updates(&ops[0]) && (ops[n].Keep == nil) == (ops[0].Keep == nil) && m.checkSizes(&ops[n]) == nil {
+	for n < most && m.updates(&ops[n]) == m.updates(&ops[0]) && (ops[n].Keep == nil) == (ops[0].Keep == nil) &&
+		ops[n].IfAbsent == ops[0].IfAbsent && m.checkSizes(&ops[n]) == nil {
 		n++
 	}
 	return n
@@ -153,9 +156,13 @@ func (m *hostMap) applyRun(ops []Op) {
 func (m *hostMap) applySingly(ops []Op) {
 	for i := range ops {
 		op := &ops[i]
+		flags := m.lock
+		if op.IfAbsent {
+			flags |= unix.BPF_NOEXIST
+		}
 		var err error
 		for tries := 0; ; tries++ {
-			err = m.write(m.m.FD(), m.kernelOp(*op), m.lock)
+			err = m.write(m.m.FD(), m.kernelOp(*op), flags)
 			if !transient(err) || tries == busyTries {
 				break
 			}
@@ -185,6 +192,9 @@ func (m *hostMap) finish(op *Op, err error) {
 func (m *hostMap) outcome(op Op, err error) error {
 	if err == nil || op.Delete && errors.Is(err, unix.ENOENT) {
 		return nil
+	}
+	if op.IfAbsent && errors.Is(err, unix.EEXIST) {
+		return ErrExists
 	}
 	return m.explain(verbOf(op), err)
 }

@@ -2,6 +2,7 @@ package mapwatch
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/mapgossip/mapgossip/mapwatch/code"
@@ -200,9 +201,16 @@ type Op struct {
 	// inserts one of the keys in that millisecond, none of its bytes are kept.
 	Keep []byte
 
-	Err     error // set by Apply: nil, or wraps ErrFull, ErrFrozen, ErrGone, ErrBusy, ErrPermission
+	// IfAbsent makes the write fail with ErrExists if the map has the key (BPF_NOEXIST).
+	// Such writes take a system call each. Not with Delete, and not for arrays.
+	IfAbsent bool
+
+	Err     error // set by Apply: nil, or wraps ErrFull, ErrExists, ErrFrozen, ErrGone, ErrBusy, ErrPermission
 	Missing bool  // set by Apply: a delete found no element
 }
+
+// ErrExists is the error of an Op with IfAbsent whose key the map has.
+var ErrExists = errors.New("the map has the key already")
 
 // CountersLimit is how many counters the values of a map can have.
 const CountersLimit = 16

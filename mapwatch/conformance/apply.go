@@ -334,3 +334,21 @@ func applyFromManyGoroutines(t *testing.T, s Subject) {
 	all.Wait()
 	wantContent(t, m, want)
 }
+
+func applyIfAbsent(t *testing.T, s Subject) {
+	p, m := s.create(t, 4, 8, 600)
+	must(t, p.Update(s.key(4, 0), value(8, 1)))
+	must(t, p.Update(s.key(4, 1), value(8, 1)))
+	var ops []mapwatch.Op
+	for i := range 3 {
+		ops = append(ops, mapwatch.Op{Key: s.key(4, i), Value: value(8, 2), IfAbsent: i > 0})
+	}
+	m.Apply(ops)
+	must(t, errors.Join(ops[0].Err, ops[2].Err))
+	wantError(t, "insert of a present key", ops[1].Err, mapwatch.ErrExists)
+	for i, want := range []int{2, 1, 2} {
+		if got, err := m.Lookup(s.key(4, i)); err != nil || !bytes.Equal(got, value(8, want)) {
+			t.Errorf("key %d has %x, want %x: %v", i, got, value(8, want), err)
+		}
+	}
+}

@@ -144,6 +144,7 @@ func mapTests() []test {
 		{"ScanEnds", scanEnds, all},
 		{"ScanMayUseTheMap", scanMayUseTheMap, all},
 
+		{"ApplyIfAbsent", applyIfAbsent, []string{mapwatch.TypeHash, mapwatch.TypeLRUHash}},
 		{"ZeroIsAbsent", zeroIsAbsent, arrays},
 		{"ApplyBeyondTheArray", applyBeyondTheArray, arrays},
 		{"CPUsHaveValuesOfTheirOwn", cpusHaveValuesOfTheirOwn, perCPUTypes()},

@@ -120,6 +120,10 @@ func (h *handle) apply(result *mapwatch.Op) error {
 		h.m.appliedLocked(op, result.Missing)
 		return nil
 	}
+	if _, there := h.m.values[key]; there && op.IfAbsent {
+		h.m.appliedLocked(op, true)
+		return mapwatch.ErrExists
+	}
 	if present, there := h.m.values[key]; op.Keep != nil && (there || h.shape.IsArray()) {
 		merged := bytes.Clone(value)
 		for i, keep := range op.Keep {
