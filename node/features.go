@@ -34,6 +34,7 @@ func (n *Node) features() []feature {
 	n.lists = &listWarnings{log: n.log, self: n.config.Node, modeOf: n.capture.modeOf}
 	activity := newActivity(view)
 	n.keeps = newKeeps(view, activity)
+	n.deadlines = &deadlines{loop: n.loop, view: view}
 	n.followers = &followers{loop: n.loop, now: n.clock.now, wall: n.clock.wall, nameWriters: n.capture.nameWriters}
 	n.handover = &handover{n: n}
 	references := &referenceCounter{view, n.keeps, make(map[*binding]*references)}
@@ -53,6 +54,7 @@ func (n *Node) features() []feature {
 		&subsets{view: view, keeps: n.keeps},
 		n.keeps,
 		owners{clock: n.clock, cluster: func() *gossip.Cluster { return n.cluster }, forgetAfter: n.config.ForgetAfter},
+		n.deadlines,
 		&remnants{loop: n.loop, view: view, keeps: n.keeps},
 		&removed{view: view, watermark: watermark, hurry: func(b *binding, at int64) { n.scanner.hurry(b, at) }},
 

@@ -76,6 +76,7 @@ type Node struct {
 	// The features that the API asks, see features.
 	on        *hooks
 	keeps     *keeps
+	deadlines *deadlines
 	sampling  *sampling
 	auditor   *auditor
 	lists     *listWarnings

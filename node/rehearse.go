@@ -27,6 +27,9 @@ func (n *Node) Rehearse(ctx context.Context, member string) ([]Rehearsal, error)
 	if err != nil {
 		return nil, wordedError{err, ErrUnknownMember}
 	}
+	if err := n.deadlines.sweep(ctx); err != nil { // Expired connections do not count.
+		return nil, err
+	}
 	return rehearsal.Run(ctx, rehearsalView{n}, members)
 }
 
@@ -114,7 +117,7 @@ func (v rehearsalView) lookup(name string) *rehearsal.Map {
 		m.Unusable = cmp.Or(b.gone, errWaiting)
 		return m
 	}
-	m.Elements, m.Frozen, m.Standby, m.Capacity = view, b.frozen, b.state.Standby.On(), b.state.Cache.Capacity()
+	m.Elements, m.Frozen, m.Standby, m.Capacity = view, b.frozen, b.state.Standby.On(), b.state.Cache.Demand(b.state.Cache.Capacity())
 	capacity := b.capacity
 	if !b.shape.Evicts() {
 		capacity = capacity.Without(b.translation().Subset())
@@ -141,6 +144,7 @@ type mapReader struct {
 }
 
 func (r *mapReader) IsOld(slot crdt.Slot, e crdt.Entry) bool { return r.b.state.Cache.IsOld(slot, e) }
+func (r *mapReader) IsOver(slot crdt.Slot) bool              { return r.b.state.Deadlines.IsOver(slot) }
 func (r *mapReader) Lacks(slot crdt.Slot) (pending, evicted bool) {
 	return r.b.state.Backlog.Lacks(slot)
 }

@@ -53,7 +53,8 @@ Only the file has these keys of a map:
 fields  what differs between hosts, such as value.last_seen: time. Kinds: time [UNIT],
         interface, hardware address and number in TABLE by BYTES are translated,
         local [initial] stays on each host, count is the sum of what the programs of all
-        hosts add. All members need the same fields.
+        hosts add. All members need the same fields. With deadline after a time, the
+        agent does not restore a connection once that time has passed.
 types   an object file, compiled with -g, that has the types of the map. Needed for names of
         fields if the agent cannot read the map's own types.`,
 		},

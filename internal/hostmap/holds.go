@@ -13,7 +13,8 @@ import (
 //   - With a Link, an entry of this member holds the key of its partner. An entry of another member does not, because
 //     that member shares its own partners.
 //   - Without, From is To. An entry that does not match was shared as a partner by some member. It holds its own key, from
-//     when the kernel map has it until the element is deleted.
+//     when the kernel map has it until the element is deleted or evicted. The hold outlasts a drop of the entry, or the
+//     agent would take its own copy for a private element.
 //
 // Only the event loop may use a Holder.
 type Holder struct {
@@ -47,16 +48,17 @@ func (h *Holder) Begin() {
 			own, _ := h.subset.hold(e.Key)
 			h.set(slot, own)
 		case known && e.Deleted && h.From.State.Found.MayHaveCopy(slot):
-			h.holdEnded(slot, e.Key)
+			h.holdEnded(slot, e)
 		}
 	}
 	h.partners = nil
 }
 
 // holdEnded holds the key of a tombstone until its delete is written, unless a private element has replaced the copy.
-func (h *Holder) holdEnded(slot crdt.Slot, key []byte) {
-	own, _ := h.subset.hold(key)
-	if value, err := h.To.Lookup(key); err != nil || !h.From.State.Found.IsCopy(slot, value) {
+// The state does not have the value of a dropped entry, so any element with its key counts as the copy.
+func (h *Holder) holdEnded(slot crdt.Slot, e crdt.Entry) {
+	own, _ := h.subset.hold(e.Key)
+	if value, err := h.To.Lookup(e.Key); err != nil || !reconcile.Dropped(e) && !h.From.State.Found.IsCopy(slot, value) {
 		h.subset.release(own)
 		return
 	}

@@ -113,10 +113,13 @@ func (m plain) Contents(key []byte) ([]reconcile.Content, error) {
 }
 
 func (plain) Unlisted(_, _ []byte) reconcile.Content { return reconcile.Content{} }
-func (plain) Instruct(r *reconcile.Map)              { r.Values.SetNormal(nil, nil, nil); r.Numbers.Names = nil }
-func (plain) Fields() *Translated                    { return nil }
-func (m plain) Watched() []mapwatch.Map              { return []mapwatch.Map{ports.Unwrap(m.Map)} }
-func (m plain) IDs() []uint32                        { return []uint32{m.Shape().ID} }
+func (plain) Instruct(r *reconcile.Map) {
+	r.Values.SetNormal(nil, nil, nil)
+	r.Numbers.Names, r.Deadlines.Of = nil, nil
+}
+func (plain) Fields() *Translated       { return nil }
+func (m plain) Watched() []mapwatch.Map { return []mapwatch.Map{ports.Unwrap(m.Map)} }
+func (m plain) IDs() []uint32           { return []uint32{m.Shape().ID} }
 
 // PinnedAt returns since when (boot) the kernel map has certainly been at its pin; 0: unknown. m may be nil.
 func PinnedAt(m Map) int64 {

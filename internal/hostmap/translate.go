@@ -153,6 +153,9 @@ func (m *Translated) Instruct(r *reconcile.Map) {
 	}
 	value := &m.schema.Value
 	r.Values.IsBlank = value.IsBlank
+	if r.Deadlines.Of = nil; schema.HasDeadline(value) {
+		r.Deadlines.Of = func(v []byte) int64 { return schema.Deadline(value, v) }
+	}
 	if !value.Has() {
 		r.Values.SetNormal(nil, nil, nil)
 		return
@@ -374,7 +377,7 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 			}
 			continue
 		}
-		write := mapwatch.Op{Key: memory[at:len(memory):len(memory)], Delete: op.Delete}
+		write := mapwatch.Op{Key: memory[at:len(memory):len(memory)], Delete: op.Delete, IfAbsent: op.IfAbsent}
 		entry := op.Value
 		if op.Delete && keepsLocal && shape.IsArray() { // a delete would write zeros
 			write.Delete, entry = false, make([]byte, m.schema.Value.Bytes())
@@ -392,6 +395,10 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 			if !op.Delete {
 				op.Err = ErrPrivate
 			}
+			continue
+		}
+		if element != nil && op.IfAbsent {
+			op.Err = mapwatch.ErrExists
 			continue
 		}
 		if !write.Delete {

@@ -114,6 +114,9 @@ func (s Set) Rules(p *Parsed, scanInterval time.Duration, hasTimer func(name str
 		Connections:  p.Expire > 0 && s.ConnectionEvidence(p, hasTimer) != "",
 	}
 	o.Updates, o.Deletes = policies(p.MapOptions)
+	o.Deadlines = !o.SendOnly && !o.Apart && s.anyKeeper(*p, func(keeper *Parsed) bool {
+		return slices.ContainsFunc(keeper.FieldList, func(f schema.Field) bool { return f.Deadline })
+	})
 	o.Keeps = len(p.Links) > 0
 	if s.IsKept(p.Name) {
 		var refresh time.Duration

@@ -48,8 +48,8 @@ func anyTable(string) (key, value schema.Type, err error) { return key, value, n
 // TestOwnField: a field replaces only the profile's field with the same bytes, and the layout is still checked.
 func TestOwnField(t *testing.T) {
 	for _, test := range []struct{ profile, name, own, replaced string }{
-		{"cilium-dsr", "cilium_ct4_global", "value[32:36]: time jiffies/256\n", "value[32:36]: time s\n"},
-		{"cilium-dsr", "cilium_ct4_global", "value[32:36]: same\n", "value[32:36]: time s\n"},
+		{"cilium-dsr", "cilium_ct4_global", "value[32:36]: time jiffies/256\n", "value[32:36]: time s deadline\n"},
+		{"cilium-dsr", "cilium_ct4_global", "value[32:36]: same\n", "value[32:36]: time s deadline\n"},
 		{"cilium-dsr", "cilium_ct4_global", "value[42:44]: local", ""},
 		{"katran-v2", "lru_mapping", "value.atime: local\n", "value[8:16]: time\n"},
 	} {

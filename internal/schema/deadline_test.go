@@ -24,6 +24,9 @@ func TestDeadline(t *testing.T) {
 	if s.String() != plain.String() || s.Value.Bytes() != plain.Value.Bytes() {
 		t.Errorf("a deadline changes the layout from %v to %v", plain, s)
 	}
+	if got := Effective(text); got != strings.ReplaceAll(text, " deadline", "") {
+		t.Errorf("effective: %q", got)
+	}
 	if !HasDeadline(&s.Value) || HasDeadline(&plain.Value) {
 		t.Error("HasDeadline does not follow the declaration")
 	}

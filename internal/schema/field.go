@@ -78,7 +78,7 @@ func ParseFields(text string) (fields []Field, err error) {
 	return fields, errors.Join(faults...)
 }
 
-// Effective returns a text for ParseFields without what only answers questions of the advisor. Texts with the same
+// Effective returns a text for ParseFields without the words that change no translation. Texts with the same
 // result translate a map in the same way.
 func Effective(text string) string {
 	var rest strings.Builder
@@ -87,6 +87,8 @@ func Effective(text string) string {
 		case err != nil || len(fields) == 0:
 		case fields[0].Kind == Same:
 			continue
+		case fields[0].Deadline:
+			line = strings.Replace(line, " deadline", "", 1)
 		case fields[0].Confirmed:
 			line = strings.Replace(line, " confirmed", "", 1)
 		}

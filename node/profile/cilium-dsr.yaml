@@ -9,7 +9,7 @@ notes: |
   A NodePort has its node's address, so its entries wait on other nodes. Leave them out by the range of your
   load balancer addresses: 'only: key[13:14]=4 and key[0:4]=192.0.2.0/24', or 'only: key[37:38]=4 and key[0:16]=2001:db8::/64'.
   If you have raised bpf-ct-timeout-service-tcp or -any, set them as idle-timeout.
-  With bpfClockProbe, Cilium counts jiffies: repeat each 'time s' field under fields, such as 'value[32:36]: time jiffies/256'.
+  With bpfClockProbe, Cilium counts jiffies: repeat each 'time s' field under fields, such as 'value[32:36]: time jiffies/256 deadline'.
 local: ["!cilium_snat_v4_external", "!cilium_snat_v6_external", cilium_*, cilium_snat_v4_, cilium_snat_v6_, ipv6_nat_entry_, .rodata*, .data*, .bss]    # cut names: scratch space without a pin
 suggest: ask
 maps:
@@ -27,7 +27,7 @@ maps:
       value[8:12]: number in cilium_lb4_backends_v3 by value[0:7]+value[8:10] when key[13:14]=4
       value[12:16]: same
       value[16:32]: local confirmed    # packets, bytes
-      value[32:36]: time s             # lifetime
+      value[32:36]: time s deadline    # lifetime
       value[36:38]: same               # flags
       # Address, port, protocol and scope. Slot 0 is the service itself.
       value[38:40]: &service4 number in cilium_lb4_services_v2 at value[6:8] by key[0:6]+key[8:10] where key[6:8]=0

@@ -8,8 +8,9 @@ notes: |
   They must move in a failover: never name a node's own address. The agent moves neither the address nor the policy's gateway.
   Keep the pods that the policy selects off the gateways: Cilium allocates their ports again in a move, and 'mapgossip rehearse' detects only those on the standby.
   For IPv6, the policy names an interface. Remove the address from the old gateway only after the policy has changed.
+  Give the gateways equal map sizes (bpf-ct-global-tcp-max, bpf-ct-global-any-max, bpf-nat-global-max), and set conntrack-gc-max-interval.
   If bpf-ct-timeout-regular-tcp is above 8000s, set it as idle-timeout of cilium_ct4_global and cilium_ct6_global.
-  With bpfClockProbe, Cilium counts jiffies: repeat each 'time s' field under fields, such as 'value[32:36]: time jiffies/256'.
+  With bpfClockProbe, Cilium counts jiffies: repeat each 'time s' field under fields, such as 'value[32:36]: time jiffies/256 deadline'.
 local: [cilium_*, cilium_snat_v4_, cilium_snat_v6_, ipv6_nat_entry_, .rodata*, .data*, .bss]    # cut names: scratch space without a pin
 suggest: ask
 maps:
@@ -40,7 +41,7 @@ maps:
       key[0:14]: same
       value[0:16]: local confirmed     # of services only; counters before 1.16
       value[16:32]: local confirmed    # packets, bytes
-      value[32:36]: time s             # lifetime
+      value[32:36]: time s deadline    # lifetime
       value[36:38]: same               # flags
       value[38:40]: local confirmed    # this node's number of a service
       value[40:42]: local confirmed    # of services only; an interface index before 1.18

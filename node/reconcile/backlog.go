@@ -15,6 +15,7 @@ import (
 //   - The kernel evicted it.
 //   - It waits for Map.TakeOver, or until ClocksMoved is dealt with (WriteMoved).
 //   - It is withheld, see Leftovers.
+//   - It is deferred or lapsed, see Deadlines.
 //   - It is a drop, and the kernel map keeps the element.
 //   - This member never writes to the kernel map.
 type Backlog struct {
@@ -280,7 +281,7 @@ func (b *Backlog) Evicted() int {
 	if b.options.Apart {
 		return 0
 	}
-	return b.keys.lost()
+	return b.keys.lost() - b.keys.lapsed
 }
 
 // Pending returns how many entries still wait to be written, without those of Held, Excused and Endings. If the
@@ -299,5 +300,5 @@ func (b *Backlog) Pending() (n int, reason error) {
 // to be written (pending), or the kernel evicted it. pending is always false if this member
 // never writes to the kernel map, or if the entry waits for TakeOver.
 func (b *Backlog) Lacks(slot crdt.Slot) (pending, evicted bool) {
-	return !b.options.SendOnly && b.keys.pending(slot) && !b.HoldsBack(slot), b.keys.is(slot, flagEvicted) && !b.keys.is(slot, flagKept) && !b.options.Apart
+	return !b.options.SendOnly && b.keys.pending(slot) && !b.HoldsBack(slot), b.keys.is(slot, flagEvicted) && !b.keys.is(slot, flagKept|flagLapsed) && !b.options.Apart
 }

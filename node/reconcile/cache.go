@@ -43,6 +43,8 @@ const (
 	rewrites, recentRewrites = 1, 3
 	// From here on, the logical time of a version says that the entry is in use. No clock counts so far.
 	inUseFrom = 1 << 31
+	// A map may be smaller than that of another member by one part in so many.
+	sizeTolerance = 20
 )
 
 // Peers is what a Cache must know of the members that have the map, this one included.
@@ -150,18 +152,24 @@ func (c *Cache) restart() {
 // changed notes a new version.
 func (c *Cache) changed(slot crdt.Slot, e crdt.Entry, own bool) {
 	c.changes++
-	switch p := c.keys.position(slot); {
+	switch {
 	case Dropped(e):
 		c.noteDrop(e)
 	case e.Deleted:
-		if p.state == written || p.state == inUse { // what came and went has pushed nothing out
-			c.insertions--
-		}
-		*p = position{}
+		c.vacated(slot)
 	default:
 		c.values++
 		c.noteValue(slot, e, own)
 	}
+}
+
+// vacated notes that an element is deleted, and is not written again.
+func (c *Cache) vacated(slot crdt.Slot) {
+	p := c.keys.position(slot)
+	if p.state == written || p.state == inUse { // what came and went has pushed nothing out
+		c.insertions--
+	}
+	*p = position{}
 }
 
 // noteValue notes a version with a value that the store has.
@@ -305,6 +313,15 @@ func (c *Cache) isRecent(recency int64) bool {
 	return cut == math.MinInt64 || recency > max(cut, 0) // no one knows when found entries were used
 }
 
+// Demand returns how many entries the kernel map must hold beside another member's map of some size. Programs size their
+// maps by the host's memory, which differs a little between equal hosts. The kernel's order of eviction is less exact than that.
+func (c *Cache) Demand(size int) int {
+	if size-size/sizeTolerance <= c.room.limit {
+		return min(size, c.room.limit)
+	}
+	return size
+}
+
 // Missing returns how many recent entries the kernel evicted. excess is how many more entries the largest
 // map of another member holds than this one can, or than this member can insert.
 func (c *Cache) Missing() (recent, excess int) {
@@ -312,7 +329,7 @@ func (c *Cache) Missing() (recent, excess int) {
 		return 0, c.FallbackExcess()
 	}
 	entries, _ := c.store.Len()
-	excess = max(0, min(entries, c.peers.Largest)-c.room.limit)
+	excess = max(0, min(entries, c.Demand(c.peers.Largest))-c.room.limit)
 	if c.room.writable < c.room.limit { // this host's programs insert on all CPUs, so only the other entries count
 		unwritten := c.keys.waiting - c.keys.evicted - c.keys.failed // as on standby
 		excess = max(excess, min(unwritten, c.peers.Largest)-c.room.writable,
@@ -330,7 +347,7 @@ func (c *Cache) IsOld(slot crdt.Slot, e crdt.Entry) bool {
 		return c.passed(c.lineAt(c.fallbackNeeds()), slot, e)
 	}
 	_, excess := c.Missing()
-	return c.passed(c.lineAt(c.Capacity()), slot, e) || excess == 0 && c.keys.is(slot, flagEvicted) && !c.keys.is(slot, flagMissed)
+	return c.passed(c.lineAt(c.Demand(c.Capacity())), slot, e) || excess == 0 && c.keys.is(slot, flagEvicted) && !c.keys.is(slot, flagMissed)
 }
 
 // Due reports whether Map.Maintain has something to do that cannot wait for the next thorough call.
@@ -405,7 +422,7 @@ func (m *Map) survey(now int64) {
 func (m *Map) reviewEvicted(slot crdt.Slot, e crdt.Entry, now int64) {
 	c := &m.Cache
 	p := m.keys.position(slot)
-	if p.state == staysOut && !m.keys.is(slot, flagMissed) {
+	if p.state == staysOut && !m.keys.is(slot, flagMissed) || m.keys.is(slot, flagLapsed) {
 		return // deletes of newer entries do not make it recent again
 	}
 	recency := c.recency(slot, e)

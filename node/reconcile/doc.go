@@ -41,6 +41,7 @@
 //	Signs       whether elements may be connections that show no use
 //	Found       whose the elements are that hosts had before their agents ran; it merges through the Map
 //	Leftovers   which entries stay out of the kernel map, because their connections may have ended
+//	Deadlines   which entries are not restored, because their connections have expired; a Restorer decides for all maps
 //	Owners      which owners are absent, and which tombstones were made without the owner
 //	Remnants    which entries implied expiry ends
 //	Undone      whether the agent keeps undoing the same deletes

@@ -498,9 +498,9 @@ func (f *Found) HasNoCopy(slot crdt.Slot) bool {
 	return unwritten && m.keys.prior(slot) == absence || m.restored.doubts(slot) && m.restored.keys[slot].Waiting
 }
 
-// MayHaveCopy reports whether the kernel map may still have the element that the tombstone in a slot ends.
+// MayHaveCopy reports whether the kernel map may still have the element that the tombstone in a slot ends or drops.
 func (f *Found) MayHaveCopy(slot crdt.Slot) bool {
-	return f.m.keys.pending(slot) && f.m.keys.prior(slot) != absence || f.m.restored.doubts(slot)
+	return f.m.keys.pending(slot) && f.m.keys.prior(slot) != absence || f.m.keys.is(slot, flagKept) || f.m.restored.doubts(slot)
 }
 
 // IsCopy reports whether an element has a value that was there before the entry in a slot, in this run or the last one.

@@ -17,7 +17,7 @@ type holding uint8
 
 const (
 	holdsEntry   holding = iota // the same
-	holdsMoved                  // the same, but for times that are still to be written
+	holdsMoved                  // the same, but a write is due: for its times, or see rewrite.go
 	holdsDue                    // the same, but the entry is to get a new version
 	holdsKnown                  // something else, and that needs nothing
 	holdsUnknown                // only a lookup can tell

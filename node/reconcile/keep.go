@@ -76,6 +76,7 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 	here, often := by.Member == m.member, cmp.Or(m.options.Expire/keptPart, m.options.Kept)
 	usedAt := now - max(int64(ageOf(by, wall)), 0)
 	m.keys.advance(keptAnywhere, slot, usedAt)
+	m.Deadlines.kept(slot, now)
 	if here {
 		m.keys.advance(usedHere, slot, usedAt)
 	}
@@ -83,6 +84,7 @@ func (m *Map) Keep(key []byte, by crdt.Version, wall, now int64) (crdt.Slot, boo
 	if isFound(by) || isFound(e.Version) && !here && e.Version.Member != by.Member {
 		return slot, true
 	}
+	rewriteCopy(m, slot, e, by, now)
 	moves := e.Version.Member != by.Member && (here || e.Version.Member == m.member && by.Compare(e.Version) > 0)
 	if !here {
 		often *= 2

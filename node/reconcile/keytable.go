@@ -26,6 +26,7 @@ type keyTable struct {
 	withheld int // of these: see Leftovers
 	excused  int // of failed: see flagExcused
 	missed   int // of evicted: the entry is recent
+	lapsed   int // of evicted: see Deadlines
 	kept     int // of evicted: the entry is a drop, and the kernel has the element
 
 	prefetched uint64 // keeps the compiler from removing the reads of prefetch
@@ -87,8 +88,9 @@ const (
 	flagFresh                               // another member's entry that the kernel never had
 	flagWithheld                            // see Leftovers
 	flagExcused                             // with flagFailed: see Numbers.excuses
+	flagLapsed                              // with flagEvicted: see Deadlines
 
-	allFlags = flagWrite | flagRetry | flagFailed | flagEvicted | flagMissed | flagKept | flagFresh | flagWithheld | flagExcused
+	allFlags = flagWrite | flagRetry | flagFailed | flagEvicted | flagMissed | flagKept | flagFresh | flagWithheld | flagExcused | flagLapsed
 	// stayingFlags outlast the wait: they go when the key is taken from its queue.
 	stayingFlags = flagRetry
 )
@@ -406,6 +408,8 @@ func (t *keyTable) count(flag waitCell, by int) {
 		t.withheld += by
 	case flagMissed:
 		t.missed += by
+	case flagLapsed:
+		t.lapsed += by
 	case flagKept:
 		t.kept += by
 	}
@@ -425,6 +429,7 @@ func (t *keyTable) unset(slot crdt.Slot, flag waitCell) bool {
 	if flag == flagEvicted {
 		t.unset(slot, flagMissed)
 		t.unset(slot, flagKept)
+		t.unset(slot, flagLapsed)
 	}
 	return true
 }

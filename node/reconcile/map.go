@@ -32,6 +32,7 @@ type Map struct {
 	Removed   Removed     // kept elements that a new connection may need
 	Found     Found       // elements from before the agents ran
 	Leftovers Leftovers   // of connections that may have ended
+	Deadlines Deadlines   // after which connections are not restored
 	Numbers   Numbers     // of this host
 	List      List        // what can empty a list, or undo its deletes
 	Operator  Operator    // writes through the agent
@@ -81,6 +82,7 @@ type Options struct {
 
 	IdleTimeout time.Duration // delete entries whose owner is not alive and that no host has used for so long; 0: none
 
+	Deadlines   bool // the elements or their keepers have deadlines; not with SendOnly or Apart
 	Connections bool // options or types suggest that the elements are connections: see Signs
 	HasTimer    bool // the values have a bpf_timer
 	Static      bool // the values have no field in which Refresh could see a use
@@ -120,7 +122,7 @@ func New(shape mapwatch.Shape, options Options, member string, clock *crdt.Clock
 	m.Stamps = Stamps{clock: clock, progress: store.Progress(), member: member, options: &m.options, values: &m.Values}
 	m.Found, m.Leftovers, m.Numbers, m.Removed = Found{m: m}, Leftovers{m: m}, Numbers{m: m}, Removed{m: m}
 	m.Endings, m.Young, m.List = Endings{m: m}, Young{m}, List{m: m}
-	m.Operator = Operator{m}
+	m.Operator, m.Deadlines = Operator{m}, Deadlines{m: m}
 	m.Standby = Standby{store: store, keys: &m.keys, member: member}
 	m.Backlog = Backlog{options: &m.options, store: store, keys: &m.keys, room: &m.Room, standby: &m.Standby, unsettled: &m.Unsettled, leftovers: &m.Leftovers, out: &m.out}
 	m.Signs = Signs{options: &m.options, values: &m.Values}
@@ -145,6 +147,9 @@ func (m *Map) SetOptions(o Options) {
 	}
 	if o.Refresh == 0 && m.options.Refresh > 0 || !o.sameTimers(&m.options) {
 		m.Signs.last = 0 // these were the signs
+	}
+	if m.options.Deadlines && !o.Deadlines {
+		m.Deadlines.clear()
 	}
 	m.options, m.Values.refreshed = m.Standby.adjust(o), o.Refresh > 0
 }
@@ -176,6 +181,7 @@ func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, er
 func (m *Map) changed(slot crdt.Slot, from string) {
 	m.out.changed(slot, from)
 	m.Found.changed(slot)
+	m.Deadlines.changed(slot)
 	if !m.Room.lru {
 		return
 	}
@@ -314,6 +320,7 @@ func (m *Map) stampRecord(c *mapwatch.Change, slot crdt.Slot, known, same bool, 
 	if known {
 		m.Numbers.keepNames(slot, got)
 		m.Standby.noteWrite(slot, got, &m.Values, c.Captured)
+		m.Deadlines.noteWrite(slot, got, c.Captured)
 		before = m.before(slot)
 		cur := m.Store.VersionAt(slot)
 		// A write made after the kernel got the store's entry is newer than the entry,
@@ -502,6 +509,7 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 	if !waiting {
 		m.keys.wait(slot, prior)
 	}
+	lapsed := m.keys.is(slot, flagLapsed)
 	m.keys.unset(slot, flagEvicted)
 	if how == endExpired || how == endByProxy { // its stamp says nothing about a lag
 		m.keys.unset(slot, flagFresh)
@@ -525,6 +533,9 @@ func (m *Map) Receive(e crdt.Entry, from string, joining bool, now int64) (slot 
 		}
 		m.Unsettled.since = min(m.Unsettled.since, m.Unsettled.upto) // the entry may be much older than the doubt
 		m.Backlog.postpone(slot)
+		return slot, true, nil
+	}
+	if lapsed && (same || m.Deadlines.of(e) != 0) && m.Deadlines.defers(slot, false, now) { // The connection may still be expired.
 		return slot, true, nil
 	}
 	m.Backlog.writeUnlessTaken(slot)

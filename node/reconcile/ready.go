@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -77,6 +78,7 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 		return r, true
 	} else {
 		m.out.Write = m.Backlog.take(m.out.Write[:0], limit)
+		m.Deadlines.protect()
 	}
 	if len(m.out.Write) == 0 && m.Backlog.writes.Len() == 0 { // the kernel has what the new Standings say
 		m.out.Save = append(m.out.Save, m.Backlog.restated...)
@@ -97,6 +99,11 @@ func (m *Map) Ready(limit int) (Ready, bool) {
 func (m *Map) Written(start, end, wall int64) {
 	for i, slot := range m.Backlog.writing {
 		op := &m.out.Write[i]
+		if op.IfAbsent && errors.Is(op.Err, mapwatch.ErrExists) {
+			m.Unsettled.again(op.Key, end)
+			m.Unsettled.add(op.Key, end)
+			continue
+		}
 		if op.Err != nil {
 			excused := m.Numbers.excuses(slot, op.Err)
 			if m.Backlog.refused(slot, op.Err, excused); !excused {

@@ -183,6 +183,7 @@ func (m *Map) Unbind() { m.unbound = true }
 func (m *Map) Rebind(t crdt.Timestamp) {
 	m.Found.recalled, m.Removed.elements, m.Leftovers.resumed = nil, nil, false
 	m.Backlog.clear()
+	m.Deadlines.clear()
 	m.Cache.restart()
 	m.Unsettled.clear()
 	m.Endings = Endings{m: m}
@@ -230,6 +231,9 @@ func (m *Map) overwrite(slot crdt.Slot, kernel Content, now int64) {
 
 // writeRestored queues an entry of an earlier run to be written to the kernel.
 func (m *Map) writeRestored(slot crdt.Slot) {
+	if m.keys.is(slot, flagLapsed) && m.keys.prior(slot) == absence {
+		return
+	}
 	m.Backlog.write(slot)
 	if m.options.SendOnly { // it will never be written, and the next run must know
 		m.out.Save = append(m.out.Save, slot)

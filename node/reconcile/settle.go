@@ -173,8 +173,8 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 	case v == verdictEvict:
 		m.evict(slot)
 	case known: // the entry stays, even if it took a stamp to see that it is newer
-		if v == verdictUndo && !k.waits && !u.lookup.Present {
-			m.Counters.Undeleted++
+		undoes := v == verdictUndo && !k.waits && !u.lookup.Present
+		if undoes {
 			m.Undone.note(slot, now)
 			m.Found.deleted(slot)
 			m.Found.searchKept(slot, now)
@@ -191,7 +191,12 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 			m.keys.wait(slot, m.Values.fingerprint(*u.lookup))
 		}
 		m.keys.unset(slot, flagEvicted)
-		m.Backlog.write(slot)
+		restores := !u.lookup.Present && !m.keys.is(slot, flagFresh|flagFailed|flagWrite)
+		if !restores || !m.Deadlines.defers(slot, undoes, now) {
+			if m.Backlog.write(slot); undoes {
+				m.Counters.Undeleted++
+			}
+		}
 		u.findings.due(slot)
 	}
 	if known {
@@ -230,10 +235,11 @@ func (m *Map) found(u *unsettledKey, slot crdt.Slot, known bool) facts {
 		k.holds = holdsOlder
 	case m.Values.Same(kernel, entry):
 		k.holds = holdsEntry
-		if k.waits && kernel.Present && !m.options.SendOnly && !m.Values.holds(kernel, entry) {
+		rewrites := u.rewrite && e.Version.Member != m.member && !m.Standby.now && m.Values.holds(kernel, entry)
+		if kernel.Present && !m.options.SendOnly && (rewrites || k.waits && !m.Values.holds(kernel, entry)) {
 			k.holds = holdsMoved
 		}
-	case lost && m.keys.is(slot, flagEvicted):
+	case lost && m.keys.is(slot, flagEvicted), known && !kernel.Present && m.keys.is(slot, flagLapsed):
 		k.holds = holdsKnown
 	case known && slices.Contains(older, m.Values.fingerprint(kernel)), k.waits && u.touched == 0 && m.Numbers.gainedRow(slot, kernel, e):
 		k.holds = holdsOlder
@@ -296,6 +302,7 @@ func (m *Map) stampUnrecorded(key []byte, u *unsettledKey, now int64, wall func(
 	if known {
 		m.Numbers.keepNames(slot, *u.lookup)
 		m.Standby.noteWrite(slot, *u.lookup, &m.Values, u.lookupAt)
+		m.Deadlines.noteWrite(slot, *u.lookup, u.lookupAt)
 		since = m.keys.recent(slot).since
 		cur, _ := m.Store.At(slot)
 		before = m.Values.fingerprint(contentOf(cur))

@@ -30,6 +30,7 @@ type unsettledKey struct {
 	touchedAgain bool      // there was another one after the lookup
 	scheduled    bool      // the key is in Unsettled.lookups
 	parked       bool      // The key only waits in Endings, and has no lookup scheduled.
+	rewrite      bool      // The entry is written even if the kernel map has it, see rewrite.go.
 	scanned      *scanRead // what a scan read there then; nil once a record or a write followed
 	undated      *undated  // undated is set if the key differs from a saved state that is behind.
 	scan         scanResult

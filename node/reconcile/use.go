@@ -57,6 +57,9 @@ const (
 	discardedAt                 // a standby first lacked it, see Remnants
 	undoneAt                    // the incoming host of a handover undid its program's delete, see Owners.hasEndedHere
 	unkeptAt                    // the agent deleted an unused element that referred to it, see Endings
+	neededAt                    // a connection that had not expired referred to it, see Deadlines
+	expiredAt                   // a sweep found it in an expired connection
+	takenAt                     // a program gave it another value, see Restorer
 	useTimes
 )
 

@@ -214,6 +214,7 @@ type host struct {
 	dir      string // state and socket of the agent
 	kernel   map[string]*ebpf.Map
 	content  map[string]map[uint32]uint64 // the last writes of the program
+	field    string                       // of the first map, which is then the only one; empty: none
 	agent    *exec.Cmd
 	log      *os.File
 }
@@ -261,12 +262,18 @@ func (h *host) start(program string, seed *host) {
 	for _, m := range h.maps[:2] {
 		args = append(args, "--map", m+"="+h.pin(m)+h.options[m])
 	}
-	if h.kernel[counts] != nil {
-		file := filepath.Join(h.dir, "config.yaml")
-		text := fmt.Sprintf("maps:\n  - name: %s\n    target: %s\n    fields:\n      value[0:8]: count\n", counts, h.pin(counts))
+	const withField = "maps:\n  - name: %s\n    target: %s\n    fields:\n      %s\n"
+	var text string
+	if h.field != "" {
+		text = fmt.Sprintf(withField, h.maps[0], h.pin(h.maps[0]), h.field)
+	} else if h.kernel[counts] != nil {
+		text = fmt.Sprintf(withField, counts, h.pin(counts), "value[0:8]: count")
 		for _, m := range h.maps[:2] {
 			text += fmt.Sprintf("  - name: %s\n    target: %s\n", m, h.pin(m))
 		}
+	}
+	if text != "" {
+		file := filepath.Join(h.dir, "config.yaml")
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			h.t.Fatal(err)
 		}

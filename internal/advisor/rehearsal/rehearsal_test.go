@@ -51,6 +51,7 @@ type fakeMap struct {
 
 func id(key []byte) uint32 { return binary.BigEndian.Uint32(key) }
 
+func (m *fakeMap) IsOver(crdt.Slot) bool                { return false }
 func (m *fakeMap) IsOld(_ crdt.Slot, e crdt.Entry) bool { return m.old[id(e.Key)] }
 func (m *fakeMap) Has(e crdt.Entry) bool                { m.lookups++; return !m.absent[id(e.Key)] }
 func (*fakeMap) IsTaken(crdt.Entry) bool                { return false }

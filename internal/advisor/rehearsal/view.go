@@ -91,6 +91,8 @@ type Store interface {
 	Find(key []byte) (crdt.Slot, bool)
 	// IsOld reports whether the entry is too old for the LRU map of any member.
 	IsOld(crdt.Slot, crdt.Entry) bool
+	// IsOver reports whether an entry belongs only to connections whose deadline has passed.
+	IsOver(crdt.Slot) bool
 }
 
 // Elements says what becomes of entries in a kernel map, in host form.

@@ -54,7 +54,7 @@ func (r *run) measureOverflow(ctx context.Context) error {
 					return
 				}
 				for end := min(m.Store.Slots(), next+chunkSlots); next < end; next++ {
-					if e, known := m.Store.At(next); known && !e.Deleted {
+					if e, known := m.Store.At(next); known && !e.Deleted && !m.Store.IsOver(next) {
 						if _, why := missingName(m, e); why == "" && !m.Elements.IsTaken(e) {
 							needed++
 						}
@@ -121,7 +121,7 @@ func (r *run) walkChunk(m *Map, next, end crdt.Slot) crdt.Slot {
 			continue
 		}
 		r.entries = true
-		if t := r.tallies[e.Version.Member]; t != nil && !r.isCounted(m, next) {
+		if t := r.tallies[e.Version.Member]; t != nil && !r.isCounted(m, next) && (!m.Store.IsOver(next) || t.passedOnlyHere(m, e)) {
 			r.count(t, element{in: m, slot: next, entry: e})
 		}
 	}
@@ -216,8 +216,7 @@ func (r *run) obstacleTo(t *tally, e element) cause {
 	if kind, why := missingName(m, e.entry); why != "" {
 		return cause{m.Name, kind, why}
 	}
-	// A time can have passed by this host's clock, and not yet by the member's.
-	if ahead := -t.member.ClockOffset; ahead >= time.Second && m.Elements.PassedWithin(e.entry, ahead) {
+	if t.passedOnlyHere(m, e.entry) {
 		return cause{m.Name, KindTime, ""}
 	}
 	r.lookups++
@@ -242,6 +241,12 @@ func (r *run) obstacleTo(t *tally, e element) cause {
 		return cause{m.Name, KindLate, ""}
 	}
 	return cause{m.Name, KindRemoved, ""}
+}
+
+// passedOnlyHere reports whether a time of an entry has passed by this host's clock, and not yet by the member's.
+func (t *tally) passedOnlyHere(m *Map, e crdt.Entry) bool {
+	ahead := -t.member.ClockOffset
+	return ahead >= time.Second && m.Elements != nil && m.Elements.PassedWithin(e, ahead)
 }
 
 // missingName says which interface or row an entry names that this host lacks, and the remedy. why is empty if

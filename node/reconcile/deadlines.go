@@ -1,0 +1,209 @@
+package reconcile
+
+import (
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// Some programs store a deadline in each connection, and leave expired connections to a collector. The agent must not undo that
+// collector: a restored connection occupies its port, and the next collection deletes its kept elements, whoever has them by then.
+//
+// So with Options.Deadlines, a removed element is not restored at once. Its entry is deferred, and a Restorer then writes the
+// entry or lets it lapse. A lapsed entry stays in the store like an evicted one, but is not missing. It gets no tombstone,
+// because its owner may have extended the deadline.
+//
+// HAZARD: the kernel map has never had an expired connection, as when its host joins. The agent writes that connection once,
+// because the entries of a connection arrive in any order, and no collector finds kept elements without their keeper.
+
+// Deadlines knows which entries of one map are deferred or lapsed, and what the sweeps of a Restorer have found.
+type Deadlines struct {
+	// Of returns the deadline (wall) of a value, or 0 if the value has none. It is nil if no value has one.
+	Of func(value []byte) int64
+
+	m        *Map
+	deferred map[crdt.Slot]deferral
+	roots    []crdt.Slot        // These deferred entries have a deadline, and no Restorer has taken them yet.
+	admitted map[crdt.Slot]bool // These queued writes must not replace an element.
+	swept    int64              // boot: when the latest complete sweep began
+	wanted   bool               // An entry waits for the next sweep.
+}
+
+type deferral struct {
+	at     int64 // boot
+	undoes bool  // The write would undo a program's delete.
+}
+
+// of returns the deadline (wall) of an entry, or 0.
+func (d *Deadlines) of(e crdt.Entry) int64 {
+	if d.Of == nil || e.Deleted || !d.m.options.Deadlines {
+		return 0
+	}
+	return d.Of(e.Value)
+}
+
+// isExpired reports whether the deadline of an entry has passed at wall. The owner publishes a later deadline only once in each
+// Options.Refresh, so an entry gets that much more time.
+func (d *Deadlines) isExpired(e crdt.Entry, wall int64) bool {
+	deadline := d.of(e)
+	return deadline != 0 && time.Duration(wall-deadline) > d.m.options.Refresh
+}
+
+// defers leaves the write of a waiting entry to the Restorer if a deadline may govern the entry, and reports whether it did.
+func (d *Deadlines) defers(slot crdt.Slot, undoes bool, now int64) bool {
+	m := d.m
+	if !m.options.Deadlines || m.keys.prior(slot) != absence || m.Standby.now {
+		return false
+	}
+	switch e, _ := m.Store.At(slot); {
+	case d.of(e) != 0:
+		d.roots = append(d.roots, slot)
+	case e.Deleted || m.options.Kept == 0:
+		return false
+	}
+	if d.deferred == nil {
+		d.deferred = make(map[crdt.Slot]deferral)
+	}
+	if _, is := d.deferred[slot]; !is {
+		d.deferred[slot] = deferral{now, undoes}
+	}
+	return true
+}
+
+// isOmitted reports whether an entry is deferred or lapsed.
+func (d *Deadlines) isOmitted(slot crdt.Slot) bool {
+	_, deferred := d.deferred[slot]
+	return d.m.keys.prior(slot) == absence && (deferred || d.m.keys.is(slot, flagLapsed))
+}
+
+// admit queues the write of an entry whose key the kernel map lacks.
+func (d *Deadlines) admit(slot crdt.Slot) {
+	m := d.m
+	if d.deferred[slot].undoes || !m.keys.waits(slot) {
+		m.Counters.Undeleted++
+	}
+	delete(d.deferred, slot)
+	m.keys.wait(slot, absence)
+	m.keys.unset(slot, flagEvicted)
+	if m.Backlog.write(slot); m.Backlog.inserts(slot) && !m.array {
+		if d.admitted == nil {
+			d.admitted = make(map[crdt.Slot]bool)
+		}
+		d.admitted[slot] = true
+	}
+}
+
+// protect makes the admitted entries of Ready.Write fail if a program has taken their keys.
+func (d *Deadlines) protect() {
+	if len(d.admitted) == 0 {
+		return
+	}
+	for i, slot := range d.m.Backlog.writing {
+		d.m.out.Write[i].IfAbsent = d.admitted[slot]
+	}
+	if d.m.Backlog.writes.Len() == 0 {
+		d.admitted = nil
+	}
+}
+
+// lapse leaves an entry out of the kernel map, if the map is known to lack its key.
+func (d *Deadlines) lapse(slot crdt.Slot) {
+	m := d.m
+	if delete(d.deferred, slot); m.keys.prior(slot) != absence || m.keys.is(slot, flagLapsed) {
+		return
+	}
+	if m.keys.is(slot, flagFailed) {
+		m.Backlog.restated = append(m.Backlog.restated, slot)
+	}
+	m.keys.synced(slot)
+	m.Backlog.evict(slot)
+	m.keys.set(slot, flagLapsed)
+	m.Undone.ended(slot)
+	if m.Room.lru {
+		m.Cache.vacated(slot)
+	}
+}
+
+// changed notes that an entry has a new version, about which no sweep knows anything.
+func (d *Deadlines) changed(slot crdt.Slot) {
+	if d.m.options.Deadlines {
+		d.m.keys.reset(expiredAt, slot)
+		delete(d.deferred, slot)
+		delete(d.admitted, slot)
+	}
+}
+
+// kept notes at now (boot) that a keeper of an entry has a new version.
+func (d *Deadlines) kept(slot crdt.Slot, now int64) {
+	if d.m.options.Deadlines {
+		d.m.keys.advance(neededAt, slot, now)
+		d.wanted = d.wanted || d.m.keys.is(slot, flagLapsed)
+	}
+}
+
+// noteWrite notes a change that a program made at some time (boot), before the change is merged.
+func (d *Deadlines) noteWrite(slot crdt.Slot, c Content, at int64) {
+	if m := d.m; m.options.Deadlines && m.options.Kept > 0 && c.Present {
+		if cur, _ := m.Store.At(slot); d.of(cur) == 0 && !m.Values.Same(contentOf(cur), c) {
+			m.keys.advance(takenAt, slot, at)
+		}
+	}
+}
+
+// isUnneeded reports whether the latest sweep has found an entry only in expired connections.
+func (d *Deadlines) isUnneeded(slot crdt.Slot) bool {
+	return d.swept != 0 && d.m.keys.last(expiredAt, slot) >= d.swept && d.m.keys.last(neededAt, slot) < d.swept
+}
+
+// IsOver reports whether the entry in a slot is lapsed, or belonged only to expired connections at the latest sweep.
+func (d *Deadlines) IsOver(slot crdt.Slot) bool {
+	return d.m.keys.is(slot, flagLapsed) || d.isUnneeded(slot)
+}
+
+// Applies reports whether deadlines govern the entries.
+func (d *Deadlines) Applies() bool { return d.m.options.Deadlines }
+
+// Refills reports whether the kernel map is a new one, which gets the entries at the end of its first scan.
+func (d *Deadlines) Refills() bool { return d.m.restored.replaced() && !d.m.unbound }
+
+// WantsSweep reports whether entries wait for a sweep, or count as missing although they may have expired.
+func (d *Deadlines) WantsSweep() bool {
+	return d.Applies() && (d.wanted || len(d.deferred)+d.m.keys.missed+d.m.Backlog.Refused() > 0)
+}
+
+// BeginSweep notes that a sweep begins.
+func (d *Deadlines) BeginSweep() { d.wanted = false }
+
+// EndSweep notes that Restorer.Sweep has read all entries of all maps since began (boot). The absent entries of expired connections
+// lapse. Other deferred entries, such as port forwards, are written.
+func (d *Deadlines) EndSweep(began int64) {
+	if !d.Applies() {
+		return
+	}
+	d.swept = max(d.swept, began)
+	for slot := range d.m.keys.all() {
+		if d.isUnneeded(slot) {
+			d.lapse(slot)
+		}
+	}
+	for slot, deferred := range d.deferred {
+		if !d.isOmitted(slot) {
+			delete(d.deferred, slot)
+		} else if deferred.at < began {
+			d.admit(slot)
+		}
+	}
+	if len(d.deferred) == 0 {
+		d.deferred = nil // A Go map never shrinks.
+	}
+}
+
+// clear hands the deferred and lapsed entries back to the Backlog, and forgets the sweeps.
+func (d *Deadlines) clear() {
+	for slot := range d.m.keys.all() {
+		if d.isOmitted(slot) {
+			d.admit(slot)
+		}
+	}
+	*d = Deadlines{Of: d.Of, m: d.m, admitted: d.admitted}
+}

@@ -1,0 +1,165 @@
+package reconcile
+
+import (
+	"slices"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// maxParts cuts a chain of links. A connection has one to three elements.
+const maxParts = 8
+
+// Restorer decides about the deferred entries of all maps of a host, see deadlines.go. A connection is an entry with a deadline,
+// its root, and all that the root keeps, also through other entries.
+//
+// A root is decided at once. A kept entry does not name its keepers, and can have several. So unless a restored root takes
+// it along, a kept entry waits for a sweep through all roots.
+//
+// Kept elements are written before their keepers. If a new connection takes one of their keys, the keepers lapse.
+type Restorer struct {
+	// Lookup returns what a kernel map holds for a key, or false if that is not known.
+	Lookup func(m *Map, key []byte) (Content, bool)
+
+	queue []restoration
+	parts []part // connection reuses this memory.
+}
+
+// part is one entry of a connection.
+type part struct {
+	m    *Map
+	slot crdt.Slot
+}
+
+func (p part) entry() crdt.Entry {
+	e, _ := p.m.Store.At(p.slot)
+	return e
+}
+
+// restoration is a connection whose first parts may still need a write.
+type restoration struct {
+	root  part
+	parts int
+}
+
+// connection returns the parts of a connection, each after a keeper, or nil if the entry is no root. The result is valid until
+// the next call.
+func (r *Restorer) connection(root part) []part {
+	if e, known := root.m.Store.At(root.slot); !known || root.m.Deadlines.of(e) == 0 {
+		return nil
+	}
+	r.parts = append(r.parts[:0], root)
+	for i := 0; i < len(r.parts); i++ {
+		for to, key := range r.parts[i].m.Leftovers.keptBy(r.parts[i].entry()) {
+			slot, known := to.Store.Find(key)
+			if p := (part{to, slot}); known && to.options.Deadlines && !p.entry().Deleted && len(r.parts) < maxParts && !slices.Contains(r.parts, p) {
+				r.parts = append(r.parts, p)
+			}
+		}
+	}
+	return r.parts
+}
+
+// isLive reports whether a deadline of a connection still holds at wall.
+func isLive(parts []part, wall int64) bool {
+	return slices.ContainsFunc(parts, func(p part) bool {
+		e, d := p.entry(), &p.m.Deadlines
+		return d.of(e) != 0 && !d.isExpired(e, wall)
+	})
+}
+
+// Sweep notes whether the connections have expired whose roots are in some slots of m. wall and now (boot) are the present.
+func (r *Restorer) Sweep(m *Map, from, to crdt.Slot, wall, now int64) {
+	for slot := from; slot < min(to, m.Store.Slots()) && m.Deadlines.Of != nil; slot++ {
+		parts, mark := r.connection(part{m, slot}), expiredAt
+		if isLive(parts, wall) {
+			mark = neededAt
+			if slices.ContainsFunc(parts, func(p part) bool { return p.m.Deadlines.isOmitted(p.slot) }) {
+				r.queue = append(r.queue, restoration{parts[0], maxParts})
+			}
+		}
+		for _, p := range parts {
+			p.m.keys.advance(mark, p.slot, now)
+		}
+	}
+}
+
+// Take queues the roots that a map has deferred.
+func (r *Restorer) Take(m *Map) {
+	for _, slot := range m.Deadlines.roots {
+		r.queue = append(r.queue, restoration{part{m, slot}, maxParts})
+	}
+	m.Deadlines.roots = nil
+}
+
+// Due reports whether Step has something to do.
+func (r *Restorer) Due() bool { return len(r.queue) > 0 }
+
+// Step queues the write of at most one entry of each queued connection. If it returns true, carry out the Ready of
+// each map, and call it again.
+func (r *Restorer) Step(wall, now int64) (wrote bool) {
+	queue := r.queue
+	r.queue = nil
+	for _, next := range queue {
+		wrote = r.step(next, wall, now) || wrote
+	}
+	return wrote
+}
+
+// step is Step for one connection.
+func (r *Restorer) step(next restoration, wall, now int64) bool {
+	root, parts := next.root, r.connection(next.root)
+	if len(parts) == 0 {
+		return false
+	}
+	if d := &root.m.Deadlines; !isLive(parts, wall) {
+		d.lapse(root.slot)
+		d.wanted = d.wanted || root.m.options.Kept > 0 // A live connection may keep the root.
+		return false
+	}
+	last := -1 // This part is the last one that needs a write.
+	for i, p := range parts {
+		kernel, known := r.Lookup(p.m, p.entry().Key)
+		switch {
+		case !known:
+		case p.m.keys.is(p.slot, flagWrite): // The keepers wait for the result of that write.
+			r.queue = append(r.queue, next)
+			return false
+		case p.isTaken(kernel, root.entry().Version, wall-now):
+			for _, keeper := range parts[:i] {
+				if keeper.m.Deadlines.isOmitted(keeper.slot) {
+					keeper.m.Deadlines.lapse(keeper.slot)
+				}
+			}
+			return false
+		case i < next.parts && !kernel.Present && p.mayRestore():
+			last = i
+		}
+	}
+	if last < 0 {
+		return false
+	}
+	if parts[last].m.Deadlines.admit(parts[last].slot); last > 0 {
+		r.queue = append(r.queue, restoration{root, last})
+	}
+	return true
+}
+
+// isTaken reports whether a program of this host has given a kept element to a new connection, since the root of another
+// member got its version. kernel is what the element holds, and booted is the wall time of the boot.
+func (p part) isTaken(kernel Content, root crdt.Version, booted int64) bool {
+	m, e := p.m, p.entry()
+	if m.Deadlines.of(e) != 0 || root.Member == m.member {
+		return false
+	}
+	if at := m.keys.last(takenAt, p.slot); at != 0 && e.Version.Member == m.member && madeAt(root) < booted+at {
+		return true
+	}
+	return kernel.Present && !m.Values.Same(kernel, contentOf(e)) && m.Values.fingerprint(kernel) != m.keys.prior(p.slot)
+}
+
+// mayRestore reports whether the Restorer may write a part that a lookup has not found. No record or scan may have shown its delete yet.
+func (p part) mayRestore() bool {
+	m := p.m
+	return m.Deadlines.isOmitted(p.slot) ||
+		!m.keys.waits(p.slot) && m.restored == nil && !m.Standby.now && m.fate(Content{}, p.slot, true) == FateUndo
+}
