@@ -158,7 +158,7 @@ func (c *candidate) askGaps(life sample.Life) {
 	case life.Refreshed:
 		c.ask("no element was added, changed or deleted during this run, so links to other maps (keeps) may be missing: run suggest again while new clients connect, or with a longer --for")
 	default:
-		c.ask("no element was added, changed or deleted during this run, so counters may be missing, and idle-timeout is not measured: run suggest again while new clients connect, or with a longer --for")
+		c.ask("no element was added, changed or deleted during this run, so counters may be missing: run suggest again while new clients connect, or with a longer --for")
 	}
 	if life.Changed > 0 && len(c.Advice.Fields) == 0 {
 		c.ask(noFields)

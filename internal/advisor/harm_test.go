@@ -3,6 +3,7 @@ package advisor
 import (
 	"encoding/binary"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -48,9 +49,9 @@ func TestProposeLifetime(t *testing.T) {
 		m    *natMap
 		want string // idle-timeout, deletes
 	}{
-		"the samples show the timeout": {flowsOf("flows", true, after(8*time.Second), inserts, refreshes), "9s "},
-		"counters show it":             {flowsOf("flows", false, after(8*time.Second), inserts, counts), "9s "},
-		"a daemon adds and ends them":  {flowsOf("flows", true, after(8*time.Second), refreshes), "9s "},
+		"the samples show the timeout": {flowsOf("flows", true, after(8*time.Second), inserts, refreshes), "2h0m0s "},
+		"counters show it":             {flowsOf("flows", false, after(8*time.Second), inserts, counts), "2h0m0s "},
+		"a daemon adds and ends them":  {flowsOf("flows", true, after(8*time.Second), refreshes), "2h0m0s "},
 		"no element ended":             {flowsOf("flows", true, never, inserts, refreshes), "2h0m0s "},
 		"the code is not known":        {flowsOf("flows", true, never), "2h0m0s "},
 		"others outlive the timeout": {flowsOf("flows", true, func(i uint32) time.Duration { return []time.Duration{8 * time.Second, time.Hour}[i%2] },
@@ -118,21 +119,12 @@ func TestProposeStateOfCPUs(t *testing.T) {
 	}
 }
 
-// TestProposeOneWay: an upload has no answers, so its reverse element looks idle, and lives as long as the forward one.
-func TestProposeOneWay(t *testing.T) {
-	forward := flowsOf("forward", true, func(i uint32) time.Duration { return 8 * time.Second }, inserts, refreshes)
-	reverse := sampledMap("reverse", forward.shape, func(now time.Duration) (keys, values []byte, n int) {
-		keys, _, n = forward.content(now)
-		for i := range n {
-			begins := time.Hour + time.Duration(binary.BigEndian.Uint32(keys[4*i:])-0x0a010102)*time.Second
-			values = binary.NativeEndian.AppendUint64(values, uint64(begins)-uint64(begins)%977)
-		}
-		return keys, values, n
-	})
-	reverse.samples.Uses = forward.samples.Uses
-	for name, p := range proposeAfter(t, time.Hour, 30, forward, reverse) {
-		if p.IdleTimeout != 9*time.Second {
-			t.Errorf("%s: %s", name, p.Text())
+// TestProposeObservedTimeout: open connections may have a longer timeout than those that ended during the run.
+func TestProposeObservedTimeout(t *testing.T) {
+	for observed, refresh := range map[time.Duration]time.Duration{8 * time.Second: 2 * time.Second, 18 * time.Second: 4 * time.Second} {
+		p := proposeAfter(t, time.Hour, 30, flowsOf("flows", true, func(uint32) time.Duration { return observed }, inserts, refreshes))["flows"]
+		if p.IdleTimeout != 2*time.Hour || p.Refresh != refresh || !strings.Contains(fmt.Sprint(p.Questions), "idle-timeout is a guess") {
+			t.Errorf("after %v: %s, questions %q", observed, p.Text(), p.Questions)
 		}
 	}
 }
@@ -185,7 +177,7 @@ func TestProposeExpiries(t *testing.T) {
 		return keys, values, n
 	})
 	m.samples.Uses = []code.Use{inserts, {Member: refreshes.Member, Does: code.StoresEnd, Unit: refreshes.Unit, InPlace: true}}
-	if p := proposeAfter(t, time.Hour, 30, m)["flows"]; p.IdleTimeout < timeout || p.IdleTimeout > timeout+2*time.Second {
+	if p := proposeAfter(t, time.Hour, 30, m)["flows"]; p.Refresh != timeout/4 {
 		t.Errorf("shared %v as %s", p.Shared, p.Text())
 	}
 }

@@ -33,8 +33,9 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 	timer := sample.HasTimer(c.samples.Value.Layout)
 	c.used = changing || timer
 	timeout, known := life.IdleTimeout()
+	longest, timesOut := life.LongestTimeout()
 	switch {
-	case c.endsIdle(life, known):
+	case c.endsIdle(life, timesOut):
 		c.IdleTimeout = timeout
 		c.explainTimeout(known)
 	case c.isWrittenByPeople(): // they delete on any host
@@ -53,7 +54,7 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 		c.proposeRefresh(life)
 	}
 	if timer {
-		c.proposeTimer(timeout)
+		c.proposeTimer(longest) // A longer timer would hold the ports of all connections that have moved.
 	}
 	if !c.used && len(c.samples.Uses) == 0 && c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count) {
 		c.ask("no packet was seen to update its timestamps, so idle-timeout and keeps are not known: run this as root, to read the programs, or for longer")
@@ -61,7 +62,7 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 }
 
 // endsIdle reports whether there is evidence that the program deletes elements that packets no longer use. known is
-// whether its timeout is known.
+// whether the code or the samples show a timeout.
 func (c *candidate) endsIdle(life sample.Life, known bool) bool {
 	byPackets := c.programsInsert() || len(c.samples.Uses) == 0 && life.Born > 0
 	switch {
@@ -89,37 +90,11 @@ func (c *candidate) looksLikeBans() bool {
 
 func (c *candidate) explainTimeout(known bool) {
 	if known {
-		c.explain("idle-timeout", "your program deleted idle elements after this time. If it keeps other elements for longer, such as TCP connections, write that time")
+		c.explain("idle-timeout", "the longest timeout in the code of your program. If a daemon keeps other elements for longer, such as TCP connections, write that time")
 		return
 	}
 	c.explain("idle-timeout", "a guess: write the longest time for which your program keeps an idle connection")
-	c.ask(timeoutGuessed)
-}
-
-const timeoutGuessed = "idle-timeout is a guess: write your program's longest timeout, or run this again with a --for above it. If the guess is too short, idle connections are lost in a failover. If it is too long, a dead host's connections stay that long"
-
-// reviseTimeouts finds the timeouts anew once the links are known: an element is not idle while one that keeps it is in use.
-func reviseTimeouts(all []*candidate) {
-	for _, c := range all {
-		for _, keeper := range all {
-			for _, l := range keeper.links {
-				if l.to == c.Name {
-					c.samples.NoteKeeper(sample.Keeper{Watched: keeper.samples, Key: l.key}, keeper.Advice)
-				}
-			}
-		}
-		if c.IdleTimeout == 0 {
-			continue
-		}
-		if timeout, known := c.samples.Life(c.Advice).IdleTimeout(); known && timeout < c.IdleTimeout {
-			c.IdleTimeout, c.Timer = timeout, min(c.Timer, timeout)
-			if c.Refresh >= option.RefreshFor(timeout)/2 {
-				c.Refresh = 0
-			}
-			c.Questions = slices.DeleteFunc(c.Questions, func(q string) bool { return q == timeoutGuessed })
-			c.explainTimeout(true)
-		}
-	}
+	c.ask("idle-timeout is a guess: write your program's longest timeout, also in any line of timer. If the value is too short, idle connections are lost in a failover. If it is too long, a dead host's connections stay that long")
 }
 
 // proposeRefresh is for a map in which packets change fields. It sets refresh unless idle-timeout implies a fitting one.
@@ -133,9 +108,9 @@ func (c *candidate) proposeRefresh(life sample.Life) {
 	case c.IdleTimeout == 0:
 		c.Refresh = refresh
 		c.explain("refresh", "packets change its timestamps or counters, so the agent sends such changes only at this interval")
-	case refresh < option.RefreshFor(c.IdleTimeout)/2: // samples of one timeout differ by seconds
+	case refresh < option.RefreshFor(c.IdleTimeout):
 		c.Refresh = refresh
-		c.explain("refresh", "your program also has a short timeout: at most a quarter of that")
+		c.explain("refresh", "at most a quarter of your program's shortest timeout")
 	}
 }
 

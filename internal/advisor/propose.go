@@ -84,7 +84,6 @@ func propose(observed []observation) []Proposal {
 	makeNamesUnique(all)
 	proposeHostCounters(all)
 	proposeKeeps(all)
-	reviseTimeouts(all)
 	proposeTwins(all)
 	proposeKept(all)
 	proposeFreeLists(all)

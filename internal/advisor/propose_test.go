@@ -148,9 +148,9 @@ func TestPropose(t *testing.T) {
 		got = append(got, fmt.Sprintf("%s (%d)", text, len(p.Questions)))
 	}
 	want := []string{
-		"reverse |  | 8s |  | /sys/fs/bpf/nat/free=key[4:6] at value[0:2] |  | 0s (0)",
-		"connections | value[0:8]: time | 8s | reverse=value[8:12]+value[14:16] |  |  | 0s (0)",
-		"connections6 | value[0:8]: time | 8s |  |  |  | 0s (1)",
+		"reverse |  | 2h0m0s |  | /sys/fs/bpf/nat/free=key[4:6] at value[0:2] |  | 0s (0)",
+		"connections | value[0:8]: time | 2h0m0s | reverse=value[8:12]+value[14:16] |  |  | 2s (1)",
+		"connections6 | value[0:8]: time | 2h0m0s |  |  |  | 2s (1)",
 		"events: ringbuf: it is a stream (0)",
 		"free: a free list: new elements of reverse allocate from it (0)",
 		"broken: it could not be read (1)",

@@ -17,6 +17,7 @@ type Life struct {
 	Counts     bool          // values have nothing but Time and Local fields
 	Timeout    time.Duration // the shortest idle time after which an element was deleted, or the code deletes one; 0: not known
 	Longest    time.Duration // the longest such time, if the code or several elements show it; else 0
+	InCode     time.Duration // the longest timeout in the code; 0: it shows none
 	Idle       time.Duration // the longest time since the last use, or the longest such timeout; 0: not known
 	Refreshed  bool          // programs set a Time field to the clock in existing elements, as their code shows
 }
@@ -35,6 +36,7 @@ func (w *Watched) Life(a Advice) Life {
 	for _, after := range w.timeouts(a) {
 		l.Timeout, l.Longest, l.Idle = min(cmp.Or(l.Timeout, after), after), max(l.Longest, after), max(l.Idle, after)
 	}
+	l.InCode = l.Longest
 	var timedOut []time.Duration
 	l.Counts = len(w.elements) > 0
 	for _, e := range w.elements {
@@ -56,7 +58,7 @@ func (w *Watched) Life(a Advice) Life {
 		} else if !known { // packets changed something else again and again
 			last = e.values[len(e.values)-1].from
 		}
-		idle := time.Duration(e.seen - max(last, e.keptAt))
+		idle := time.Duration(e.seen - last)
 		l.Idle = max(l.Idle, idle)
 		if e.deleted && idle > soon {
 			l.Timeout, timedOut = min(cmp.Or(l.Timeout, idle), idle), append(timedOut, idle)
@@ -78,33 +80,28 @@ func (e *element) lastUse(value *schema.Part, until int64) (last int64, known bo
 	return last, known
 }
 
-// NoteKeeper makes Life count a use of an element of k, whose fields are those of a, as a use of the element that it refers
-// to. Programs keep both directions of a connection while one has packets.
-func (w *Watched) NoteKeeper(k Keeper, a Advice) {
-	r, err := schema.CompileReference(k.Key, k.Watched.Key, k.Value)
-	s, wrong := k.compile(a.Fields...)
-	if err != nil || wrong != nil || k.CPUs > 0 {
-		return
-	}
-	for key, e := range k.elements {
-		if to := w.elements[string(r.Append(nil, []byte(key), e.last()))]; to != nil {
-			if last, known := e.lastUse(&s.Value, k.until); known {
-				to.keptAt = max(to.keptAt, last)
-			}
-		}
-	}
-}
-
 // usualTimeout is the guess for a program's longest timeout: that of established TCP connections in most NATs.
 const usualTimeout = 2 * time.Hour
 
-// IdleTimeout returns the longest time for which the program keeps an idle element. It is a guess unless known: no
-// timeout was found, or some elements have outlived it.
-func (l Life) IdleTimeout() (timeout time.Duration, known bool) {
-	if l.Longest == 0 || l.Idle > l.Longest+l.Longest/2+soon {
-		return max(usualTimeout, (2 * l.Idle).Truncate(time.Hour)), false
+// IdleTimeout returns the longest time for which the program keeps an idle element. It is a guess unless the code shows it.
+// An observed timeout is only a lower bound: closed connections may be deleted after seconds, and open ones after hours.
+func (l Life) IdleTimeout() (timeout time.Duration, known bool) { return l.unlessOutlived(l.InCode) }
+
+// LongestTimeout is IdleTimeout, but it also trusts an observed timeout.
+func (l Life) LongestTimeout() (timeout time.Duration, known bool) {
+	return l.unlessOutlived(l.Longest)
+}
+
+func (l Life) unlessOutlived(found time.Duration) (timeout time.Duration, known bool) {
+	if found == 0 || l.Idle > found+found/2+soon {
+		return GuessTimeout(l.Idle), false
 	}
 	return (l.Longest + time.Second - 1).Truncate(time.Second), true
+}
+
+// GuessTimeout returns a generous timeout for a program that has kept an element idle for this long.
+func GuessTimeout(idle time.Duration) time.Duration {
+	return max(usualTimeout, (2 * idle).Truncate(time.Hour))
 }
 
 // timeouts returns after how long programs take the Time fields of a for expired. It leaves out very short times,
