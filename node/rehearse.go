@@ -111,7 +111,7 @@ func (v rehearsalView) lookup(name string) *rehearsal.Map {
 		m.Name = name
 		return m
 	}
-	view := &mapReader{Store: b.state.Store, b: b, links: n.keeps.linksOf(b)}
+	view := &mapReader{Store: b.state.Store, b: b, links: n.keeps.linksOf(b), now: n.config.Now()}
 	m.Parsed, m.Store, m.Shape, m.Unusable = b.Parsed, view, b.shape, b.gone
 	if b.kernel == nil {
 		m.Unusable = cmp.Or(b.gone, errWaiting)
@@ -141,6 +141,7 @@ type mapReader struct {
 	b      *binding
 	links  []link
 	linked []hostmap.Map // that each link leads to
+	now    time.Time
 }
 
 func (r *mapReader) IsOld(slot crdt.Slot, e crdt.Entry) bool { return r.b.state.Cache.IsOld(slot, e) }
@@ -166,4 +167,13 @@ func (r *mapReader) IsTaken(e crdt.Entry) bool { return r.b.translation().IsTake
 
 func (r *mapReader) PassedWithin(e crdt.Entry, d time.Duration) bool {
 	return r.b.translation().HasTimeWithin(e.Value, d)
+}
+
+func (r *mapReader) Idle(e crdt.Entry) (idle time.Duration, known bool) {
+	last, hasDeadline := r.b.translation().LatestTime(e.Value)
+	// With refresh, each use leads to a new version, also if packets change only a counter.
+	if written := time.Unix(0, e.Version.Time.Wall); r.b.Refresh > 0 && reconcile.ShowsUse(e.Version) && written.After(last) {
+		last = written
+	}
+	return r.now.Sub(last), !last.IsZero() && !hasDeadline
 }

@@ -507,6 +507,20 @@ func (m *Translated) HasTimes() bool { return m != nil && m.schema.Value.HasKind
 // Now returns the wall time by which m translates.
 func (m *Translated) Now() time.Time { return m.view.Now() }
 
+// LatestTime returns the latest time in a value in shared form, or the zero Time, and whether the value has a
+// declared deadline. m may be nil.
+func (m *Translated) LatestTime(value []byte) (latest time.Time, hasDeadline bool) {
+	if !m.HasTimes() {
+		return latest, false
+	}
+	for _, at := range schema.Times(&m.schema.Value, value) {
+		if at.After(latest) {
+			latest = at
+		}
+	}
+	return latest, schema.Deadline(&m.schema.Value, value) != 0
+}
+
 // HasTimeWithin reports whether a value in shared form has a time within the last d. It goes by the clock of this
 // host, also if others disagree. m may be nil.
 func (m *Translated) HasTimeWithin(value []byte, d time.Duration) bool {

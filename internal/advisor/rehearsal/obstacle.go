@@ -60,6 +60,7 @@ func (r *run) conclude(t *tally) Rehearsal {
 	for _, c := range r.order {
 		if m := r.mapNamed(c.Name); m.Elements != nil {
 			r.noteMap(t, m)
+			t.askIdle(m)
 		}
 	}
 	t.Obstacles = make([]Obstacle, 0, len(t.ends))

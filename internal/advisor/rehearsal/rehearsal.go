@@ -64,6 +64,7 @@ type tally struct {
 	findings  finding.List
 	ends      map[cause]int           // how many connections each cause ends
 	late      map[string]*lateEntries // by map
+	idle      map[string]idleness     // by map
 	unknown   map[string]int          // by map that this host has never had: how many entries the member has
 }
 
@@ -123,7 +124,7 @@ func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehear
 	}
 	for _, m := range members {
 		r.tallies[m.Node] = &tally{Rehearsal: Rehearsal{Host: m.Node, State: m.State, Counted: unit(r.order), Questions: []Question{}, ReadCode: r.audited.ReadCode}, member: m,
-			ends: make(map[cause]int), late: make(map[string]*lateEntries), unknown: make(map[string]int)}
+			ends: make(map[cause]int), late: make(map[string]*lateEntries), idle: make(map[string]idleness), unknown: make(map[string]int)}
 	}
 	for _, step := range []func(context.Context) error{r.queryMaps, r.compare, r.queryLate, r.awaitLate, r.countUnknown, r.measureOverflow, r.walk} {
 		if err := step(ctx); err != nil {

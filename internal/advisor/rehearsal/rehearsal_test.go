@@ -45,6 +45,7 @@ type fakeMap struct {
 	Map
 	*crdt.Store
 	absent, pending, evicted, old, passed map[uint32]bool // by key
+	idle                                  map[uint32]time.Duration
 	keyErr, valueErr                      error
 	lookups                               int
 }

@@ -32,6 +32,7 @@ const (
 	KindCode   = "code"   // the programs cannot be read
 	KindMember = "member" // the other member does not say what its maps hold
 	KindEmpty  = "empty"  // no map has an entry
+	KindIdle   = "idle"   // the other host keeps idle elements for much longer than idle-timeout or timer
 	KindHost   = "host"   // this host is not healthy or not ready, or one of its patterns matches no map
 )
 
@@ -85,7 +86,7 @@ func (r *Rehearsal) Complete() {
 
 // Revise replaces the questions of an agent that cannot read programs by the findings of an audit that can.
 func (r *Rehearsal) Revise(findings finding.List, configs option.Set) {
-	r.Questions = slices.DeleteFunc(append([]Question{}, r.Questions...), func(q Question) bool { return q.Kind != KindEmpty && q.Kind != KindHost })
+	r.Questions = slices.DeleteFunc(append([]Question{}, r.Questions...), func(q Question) bool { return q.Kind != KindEmpty && q.Kind != KindHost && q.Kind != KindIdle })
 	addFindings(r, findings, configs)
 }
 

@@ -107,6 +107,9 @@ type Elements interface {
 	IsTaken(crdt.Entry) bool
 	// PassedWithin reports whether a time in the entry has passed within the last d, by this host's clock.
 	PassedWithin(e crdt.Entry, d time.Duration) bool
+	// Idle returns how long ago the entry was last used, by this host's clock. A time in the future makes the result
+	// negative. known is false if the entry cannot show a use, or has a declared deadline.
+	Idle(crdt.Entry) (idle time.Duration, known bool)
 	// Refer returns the key to which Map.Compiled[link] leads from the entry. The other map must have Elements.
 	Refer(link int, e crdt.Entry) (key []byte, fits bool)
 }

@@ -160,6 +160,7 @@ func (r *run) count(t *tally, first element) {
 			why = broken
 		}
 	}
+	r.noteIdle(t)
 	t.add(why, 1)
 }
 

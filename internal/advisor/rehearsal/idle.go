@@ -1,0 +1,60 @@
+package rehearsal
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/phrase"
+)
+
+// cleanupDelay is how late a program's cleanup and its agent may be, beyond a second timeout.
+const cleanupDelay = 10 * time.Second
+
+// idleness is how long a member has kept the connections of one map without a packet.
+type idleness struct {
+	longest   time.Duration
+	deadlines bool // A time was in the future, so the times that have passed are deadlines, too.
+}
+
+// noteIdle measures the connection in r.path. A kept element lives as long as its keeper, so it counts only
+// together with the elements that it keeps in turn, as the two directions of a connection do.
+func (r *run) noteIdle(t *tally) {
+	m, parts := r.path[0].in, r.path
+	kept := r.order.IsKept(m.Name)
+	if m.IdleTimeout == 0 || m.Expire > 0 || m.Elements == nil || m.Shape.IsArray() || kept && len(parts) == 1 {
+		return
+	}
+	idle, known := m.Elements.Idle(parts[0].entry)
+	if !known {
+		return
+	}
+	ahead := idle+t.member.ClockOffset < -time.Second
+	for i := 1; kept && i < len(parts); i++ {
+		if other, known := parts[i].in.Elements.Idle(parts[i].entry); known {
+			idle = min(idle, other)
+		}
+	}
+	before := t.idle[m.Name]
+	t.idle[m.Name] = idleness{max(before.longest, idle+t.member.ClockOffset), before.deadlines || ahead}
+}
+
+// askIdle asks about the timeouts of a map that would delete connections after a failover which their owner keeps.
+func (t *tally) askIdle(m *Map) {
+	idle := t.idle[m.Name]
+	if idle.deadlines || t.State != gossip.StateAlive { // The entries of a dead member age, whatever its program would do.
+		return
+	}
+	ask := func(name string, timeout time.Duration) {
+		if timeout == 0 || (idle.longest-cleanupDelay)/2 <= timeout {
+			return
+		}
+		line := name + ": " + phrase.Duration(sample.GuessTimeout(idle.longest))
+		t.Questions = append(t.Questions, Question{Map: m.Name, Kind: KindIdle, Settings: []string{line},
+			Text: fmt.Sprintf("map %s: %s keeps idle elements for more than twice the %s of %s, so a failover may lose idle connections: write '%s', or the longest timeout of your program",
+				m.Name, t.Host, name, phrase.Duration(timeout), line)})
+	}
+	ask("idle-timeout", m.IdleTimeout)
+	ask("timer", m.Timer)
+}
