@@ -35,8 +35,7 @@ func suggestCommand() command {
 	}}
 }
 
-// How long suggest watches without --for. For several maps it also reads the programs, which takes up to half a second of
-// CPU time: with that, a shorter run would take more than 5 % of a core.
+// How long suggest watches without --for. Links between several maps take more samples than the fields of one.
 const (
 	watchOneMap = 10 * time.Second
 	watchMaps   = 30 * time.Second
@@ -52,8 +51,6 @@ type suggestion struct {
 	Fields   []suggestedField  `json:"fields"`
 	Options  map[string]string `json:"options"`
 	Doubts   []string          `json:"doubts"` // what could not be told, and what to do
-
-	proposal advisor.Proposal
 }
 
 type suggestedField struct {
@@ -119,15 +116,14 @@ func suggest(ctx context.Context, c *call, kernel mapwatch.Kernel, view *host.Vi
 	}
 	duration = cmp.Or(duration, watchOneMap)
 	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("watching "+target))
-	shape, watched, err := advisor.Sample(ctx, kernel, view, target, c.Text("types"), duration)
+	p, shape, watched, err := advisor.SuggestOne(ctx, kernel, view, target, c.Text("types"), duration)
 	stop()
 	if err != nil {
 		return err
 	}
-	s := suggestionOf(target, shape, watched)
-	p := s.proposal
+	s := suggestionOf(p, shape, watched)
 	p.Questions = s.Doubts
-	if !p.Unconfirmed {
+	if p.Shared {
 		p.Why = fmt.Sprintf("%s and %s were seen", api.Count(s.Elements, "element"), api.Count(s.Changes, "change"))
 	}
 	proposals := advisor.ProposeProfiles(kernel, []advisor.Proposal{p})
@@ -143,19 +139,15 @@ func suggest(ctx context.Context, c *call, kernel mapwatch.Kernel, view *host.Vi
 	return nil
 }
 
-func suggestionOf(target string, shape mapwatch.Shape, w *sample.Watched) suggestion {
-	p := advisor.ProposeOne(target, shape, w)
-	s := suggestion{Target: target, Name: shape.Name, PerCPU: p.PerCPU, Fields: suggestedFields(p.Advice), Options: make(map[string]string),
-		Doubts: append(append([]string{}, p.Advice.Doubts...), p.Questions...), proposal: p}
+func suggestionOf(p advisor.Proposal, shape mapwatch.Shape, w *sample.Watched) suggestion {
+	s := suggestion{Target: p.Target, Name: shape.Name, PerCPU: p.PerCPU, Fields: suggestedFields(p.Advice), Options: make(map[string]string),
+		Doubts: append([]string{}, p.Questions...)}
 	for _, o := range optionsOf(p) {
 		s.Options[o.name] = o.value
 	}
 	s.Elements, s.Changes = w.Len()
-	switch {
-	case s.Elements < sample.FewElements:
+	if s.Elements < sample.FewElements {
 		s.Doubts = append(s.Doubts, fmt.Sprintf("%s cannot prove anything: try again when the program has more", api.Count(s.Elements, "element")))
-	case s.Changes == 0:
-		s.Doubts = append(s.Doubts, "no element changed during this run, so counters and most times look like any other number: run suggest again while new clients connect, or for longer (--for 1m)")
 	}
 	if !w.Value.Layout.Known() {
 		s.Doubts = append(s.Doubts, "the types of the map are not known, so fields are named by their bytes: --types FILE takes them from the object file that it was loaded from")
@@ -189,7 +181,8 @@ var (
 	howOften = regexp.MustCompile(`^in \d+ elements, | in \d+ elements`)
 	// bytesName begins a question about some bytes.
 	bytesName = regexp.MustCompile(`^(key|value)(\.[\w.]+|\[[\d:]+\])* `)
-	mapID     = regexp.MustCompile(`\bid:\d+`)
+	// pathOrID matches paths, too, because a directory may have a name such as vrf-id:7.
+	pathOrID = regexp.MustCompile(`/\S*|\bid:\d+`)
 )
 
 // printProposals writes a configuration file to stdout, and the number of its questions to stderr.
@@ -201,7 +194,7 @@ func printProposals(c *call, kernel mapwatch.Kernel, proposals []advisor.Proposa
 		p.Questions = slices.DeleteFunc(slices.Clone(p.Questions), func(q string) bool { return q == advisor.TargetIsID }) // see withoutIDs
 		questions += len(p.Questions)
 		items = append(items, mapSection(p))
-		if line := "#  - " + strings.TrimSuffix(p.Target, "/*") + "\n"; isUndecided(p) && !strings.Contains(local, line) {
+		if line := "#  - " + yamlValue(strings.TrimSuffix(p.Target, "/*")) + "\n"; isUndecided(p) && !strings.Contains(local, line) {
 			local += line
 		}
 	}
@@ -209,7 +202,7 @@ func printProposals(c *call, kernel mapwatch.Kernel, proposals []advisor.Proposa
 	if local != "" {
 		text += "\n" + comment("", "if a map below may differ between the hosts, uncomment its line and 'local:'. 'mapgossip rehearse' then ignores the map. If programs keep state in the map, append =confirmed") + "#local:\n" + local
 	}
-	text, pins := withoutIDs(kernel, text)
+	text, pins := withoutIDs(kernel, proposals, text)
 	if pins != "" {
 		pins = comment("", "Question: some maps have neither a pin nor a unique name. Pin them on each host, here like this") + pins + "\n"
 		questions++
@@ -257,24 +250,21 @@ func mapSection(p advisor.Proposal) string {
 
 // mapItem returns the item of a map in the section maps. Withheld options are comments.
 func mapItem(p advisor.Proposal) string {
-	text := "  - target: " + p.Target + "\n"
+	text := "  - target: " + yamlValue(p.Target) + "\n"
 	if p.Name != path.Base(p.Target) {
-		text += "    name: " + p.Name + "\n"
+		text += "    name: " + yamlValue(p.Name) + "\n"
 	}
 	if len(p.Advice.Fields) > 0 {
 		text += "    fields:\n"
 	}
 	for _, f := range p.Advice.Fields {
-		text += comment("      ", fieldComment(f)) + "      " + f.Name + ": " + f.String() + "\n"
+		text += comment("      ", fieldComment(f)) + "      " + yamlValue(f.Name) + ": " + yamlValue(f.String()) + "\n"
 	}
 	for _, o := range optionsOf(p) {
-		if lines := strings.Split(o.value, "\n"); len(lines) > 1 {
-			o.value = `["` + strings.Join(lines, `", "`) + `"]`
-		}
-		text += comment("    ", p.Because[o.name]) + "    " + o.name + ": " + o.value + "\n"
+		text += comment("    ", p.Because[o.name]) + "    " + o.name + ": " + optionValue(o) + "\n"
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.Withheld)) {
-		text += comment("    ", p.Because[name]) + "    #" + name + ": " + p.Withheld[name] + "\n"
+		text += comment("    ", p.Because[name]) + "    #" + name + ": " + optionValue(mapOption{name, p.Withheld[name]}) + "\n"
 	}
 	return text
 }
@@ -296,9 +286,12 @@ func fieldComment(f sample.Advised) string {
 
 // withoutIDs replaces each target id:N, which is valid on this host only: by the map's name if that is unique, or else by
 // a pin. It also returns comments with the commands that create these pins.
-func withoutIDs(kernel mapwatch.Kernel, text string) (replaced, pins string) {
+func withoutIDs(kernel mapwatch.Kernel, proposals []advisor.Proposal, text string) (replaced, pins string) {
 	targets, taken := make(map[string]string), make(map[string]bool)
-	replaced = mapID.ReplaceAllStringFunc(text, func(id string) string {
+	replaced = pathOrID.ReplaceAllStringFunc(text, func(id string) string {
+		if id[0] == '/' || !slices.ContainsFunc(proposals, func(p advisor.Proposal) bool { return strings.TrimSuffix(p.Target, "/*") == id }) {
+			return id
+		}
 		if targets[id] != "" {
 			return targets[id]
 		}
@@ -335,7 +328,7 @@ func comment(indent, text string) string {
 }
 
 // quotedOrWord is a word, or a quoted line of configuration, which stays in one piece.
-var quotedOrWord = regexp.MustCompile(`'[^']*'\S*|\S+`)
+var quotedOrWord = regexp.MustCompile(`'[^'\n]*'\S*|\S+`)
 
 func wrapped(indent, text string) (lines string) {
 	line := indent + "#"

@@ -46,8 +46,8 @@ func TestSuggest(t *testing.T) {
 		stdout   string
 		stderr   string
 	}{
-		{2, "table", `\nmaps:\n  # conntrack is shared \(2 elements and 0 changes were seen\)\.\n  # Question: 2 elements cannot prove anything.*\n(  #.*\n)*  - target: .*\n(    # .*\n)+    deletes: newest\n$`, `^mapgossip: the file has \d open questions?:`},
-		{40, "table", `(?s)Question: no element changed.*--for 1m.*  - target: /sys/fs/bpf/conntrack\n    fields:\n      # A guess.*'value\[8:16\]: same'.*\n      value\[8:16\]: time\n.*    deletes: newest\n$`, `open question`},
+		{2, "table", `\nmaps:\n  # conntrack is shared \(2 elements and 0 changes were seen\)\.\n(  #.*\n)*  # Question: 2 elements cannot prove anything.*\n(  #.*\n)*  - target: .*\n(    # .*\n)+    deletes: newest\n$`, `^mapgossip: the file has \d open questions?:`},
+		{40, "table", `(?s)Question: no element was added.*--for.*  - target: /sys/fs/bpf/conntrack\n    fields:\n      # A guess.*'value\[8:16\]: same'.*\n      value\[8:16\]: time\n.*    deletes: newest\n$`, `open question`},
 		{40, "json", `"name": "value\[8:16\]",\n      "kind": "time",\n      "sure": false,`, `^$`},
 	} {
 		fill(test.elements)

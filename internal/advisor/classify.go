@@ -31,6 +31,8 @@ func classify(o *observation) *candidate {
 	wrongInner := strings.HasSuffix(c.Target, "/*") && !option.CanBeInner(c.shape.Type)
 	c.unshareable = c.Frozen || wrongInner || errors.Is(c.err, mapwatch.ErrType)
 	switch {
+	case c.chosen && !wrongInner:
+		c.classifyBySamples()
 	case c.Globals:
 		c.Why = "the global variables of a program"
 	case c.isScratch():
@@ -47,14 +49,21 @@ func classify(o *observation) *candidate {
 	case wrongInner:
 		c.Why = "inner maps of type " + c.shape.Type + " cannot be shared as one map"
 	default:
-		c.Advice = c.samples.Advise()
-		life := c.samples.Life(c.Advice)
-		if c.Why, c.Shared = c.purpose(life); c.Shared {
-			c.askGaps(life)
-			c.share(life)
-		}
+		c.classifyBySamples()
 	}
 	return c
+}
+
+func (c *candidate) classifyBySamples() {
+	c.Advice = c.samples.Advise()
+	life := c.samples.Life(c.Advice)
+	if c.Why, c.Shared = c.purpose(life); c.chosen {
+		c.Shared, c.Questions = true, nil // These questions ask whether to share the map.
+	}
+	if c.Shared {
+		c.askGaps(life)
+		c.share(life)
+	}
 }
 
 // share proposes the options that a shared map needs by itself.
@@ -64,15 +73,6 @@ func (c *candidate) share(life sample.Life) {
 	c.proposePerCPU()
 	c.proposeLifetime(life)
 	c.withholdHarmful(life)
-}
-
-// ProposeOne returns the options for a sampled map that the user has chosen to share.
-func ProposeOne(target string, shape mapwatch.Shape, w *sample.Watched) Proposal {
-	c := newCandidate(&observation{target: target, shape: shape, samples: w})
-	c.Advice = c.samples.Advise()
-	c.share(c.samples.Life(c.Advice))
-	c.keepSettings()
-	return c.Proposal
 }
 
 // purpose says what a map is for, and whether that is state. It asks if the evidence is weak.

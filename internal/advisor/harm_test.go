@@ -159,7 +159,7 @@ func TestProposeListsOfPeople(t *testing.T) {
 			return keys, values, n
 		})
 		m.codeRead = c.read
-		if p := proposeAfter(t, time.Hour, 12, m)[c.name]; !p.Shared || (p.Deletes != "") != c.owners {
+		if p := proposeAfter(t, time.Hour, 12, m)[c.name]; !p.Shared || (p.Deletes != "") != c.owners || strings.Contains(fmt.Sprint(p.Questions), "mapgossip delete") != c.owners {
 			t.Errorf("%+v: shared %v as %s", c, p.Shared, p.Text())
 		}
 	}

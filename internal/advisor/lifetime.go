@@ -83,6 +83,17 @@ func (c *candidate) isWrittenByPeople() bool {
 		c.samples.ValuesRepeat() && (c.shape.Type == mapwatch.TypeLPMTrie || hintsAtBans(c.Name) || sample.HasWord(c.Name, "rule", "rules", "acl", "routes", "config", "settings"))
 }
 
+// askLists asks about maps that may be lists or tables of logins. They keep deletes: newest, which protects logins from
+// another host's cleanup, and also undoes an operator's unban.
+func askLists(all []*candidate) {
+	for _, c := range all {
+		if c.Shared && c.Deletes == option.DeletesNewest && !c.used && !c.shape.IsArray() && !c.programsInsert() && !c.Advice.HasKind(schema.Time) &&
+			!slices.ContainsFunc(all, func(o *candidate) bool { return o.keeps(c) }) {
+			c.ask("it may be a list that people edit, or a table of logins. The agent undoes a delete on a host that did not write the element, but 'mapgossip delete' works on any host. If nothing deletes elements by age, write 'deletes: all'")
+		}
+	}
+}
+
 // looksLikeBans reports whether a daemon adds the elements, and only counters show their packets.
 func (c *candidate) looksLikeBans() bool {
 	return c.IdleTimeout == 0 && len(c.samples.Uses) > 0 && !c.programsInsert() && !c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count)

@@ -95,6 +95,7 @@ func propose(observed []observation) []Proposal {
 	askUnshared(all)
 	askSuspects(all)
 	askUnkept(all)
+	askLists(all)
 	var proposals []Proposal
 	for _, c := range inOrder(all) {
 		if (c.Shared || c.Unconfirmed) && (len(c.Advice.Fields) > 0 || len(c.links) > 0 || len(c.allocators) > 0) { // else the agent refuses types

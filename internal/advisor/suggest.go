@@ -20,6 +20,7 @@ import (
 // observation is a map of a program, and what happened in it while it was sampled.
 type observation struct {
 	target string // for the configuration
+	chosen bool   // the user has decided to share the map
 	shape  mapwatch.Shape
 	mapwatch.Description
 	samples *sample.Watched // nil: the map was not opened
@@ -93,6 +94,16 @@ func Suggest(ctx context.Context, kernel mapwatch.Kernel, view *host.View, targe
 	return proposals, nil
 }
 
+// SuggestOne is Suggest for a map that the user has decided to share. It proposes no profile.
+func SuggestOne(ctx context.Context, kernel mapwatch.Kernel, view *host.View, target, types string, duration time.Duration) (Proposal, mapwatch.Shape, *sample.Watched, error) {
+	one := []observation{{chosen: true}}
+	defer closeAll(one)
+	if err := observe(ctx, kernel, view, one, []string{target}, types, duration); err != nil || one[0].err != nil {
+		return Proposal{}, mapwatch.Shape{}, nil, cmp.Or(err, one[0].err)
+	}
+	return propose(one)[0], one[0].shape, one[0].samples, nil
+}
+
 func closeAll(all []observation) {
 	for _, o := range all {
 		for _, m := range o.opened {
@@ -111,11 +122,13 @@ func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, all [
 	for i, target := range targets {
 		o := &all[i]
 		o.target = target
-		if o.Description, o.err = kernel.Describe(target); o.Frozen {
+		if o.Description, o.err = kernel.Describe(target); o.Frozen && !o.chosen {
 			continue
 		}
 		var opened []mapwatch.Map
-		if opened, o.err = o.open(kernel); o.err != nil {
+		if opened, o.err = o.open(kernel); o.err != nil && o.chosen {
+			return o.err
+		} else if o.err != nil {
 			o.pool = w.addQueue(kernel, target)
 			continue
 		}
@@ -129,7 +142,7 @@ func observe(ctx context.Context, kernel mapwatch.Kernel, view *host.View, all [
 		} else {
 			typesErr = err
 		}
-		if !o.isScratch() {
+		if !o.isScratch() || o.chosen {
 			watched[i] = w.add(o.samples, opened...)
 		}
 		if strings.HasSuffix(o.target, "/*") {
