@@ -92,8 +92,9 @@ type (
 		LogFormat       string            `json:"log-format"`
 		LogLevel        string            `json:"log-level"`
 		Maps            []string          `json:"map"`
-		MapFields       map[string]string `json:"map-fields,omitempty"` // the option fields, by target
-		MapTypes        map[string]string `json:"map-types,omitempty"`  // likewise
+		MapFields       map[string]string `json:"map-fields,omitempty"`   // the option fields, by target
+		MapTypes        map[string]string `json:"map-types,omitempty"`    // likewise
+		MapProfiles     map[string]string `json:"map-profiles,omitempty"` // the text in force of each profile's file, by its path
 		MaxClockSkew    string            `json:"max-clock-skew"`
 		Metrics         string            `json:"metrics"`
 		Node            string            `json:"node"`

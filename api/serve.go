@@ -66,10 +66,14 @@ func (c *Config) setNode(n node.Config) {
 	c.SyncInterval, c.MaxClockSkew = n.SyncInterval.String(), n.MaxClockSkew.String()
 	c.TombstoneMinAge, c.ForgetAfter = n.TombstoneMinAge.String(), n.ForgetAfter.String()
 	c.Maps, c.MapFields, c.MapTypes = nil, make(map[string]string), make(map[string]string)
+	c.MapProfiles = make(map[string]string)
 	for _, m := range n.Maps {
 		c.Maps = append(c.Maps, fmt.Sprintf("%s=%s,%s", m.Name, m.Target, m.Text()))
 		if m.Fields != "" {
 			c.MapFields[m.Target] = m.Fields
+		}
+		if m.ProfileText != "" {
+			c.MapProfiles[m.Profile] = m.ProfileText
 		}
 		if m.Types != "" {
 			c.MapTypes[m.Target] = m.Types

@@ -98,10 +98,11 @@ type Node struct {
 // ErrPermission, ErrUnsupported, …) or one of gossip (ErrAddressInUse). The caller must
 // call Run or Close on the Node.
 func New(config Config) (_ *Node, err error) {
+	given := config.clone()
+	config.Maps = option.ReadProfiles(config.Maps)
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	given := config.clone()
 	here, elsewhere := option.InForce(config.Maps, config.Node)
 	config.Maps = here.Configs()
 	if config.Now == nil {

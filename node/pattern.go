@@ -149,7 +149,7 @@ func (x *expansion) match(c option.Parsed) {
 	}
 	var known profile.Profile
 	if c.Profile != "" {
-		known, _ = profile.Find(c.Profile) // Validate has found it
+		known, _ = option.ProfileOf(c.MapOptions) // Validate has found it
 	}
 	first := len(x.targets)
 	x.keepUnpinned(c, pins, at)

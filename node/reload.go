@@ -31,6 +31,8 @@ var errRemoved = errors.New("the map was taken out of the configuration")
 // Reload blocks until Run has begun, while it scans the maps whose options change, and while the kernel attaches
 // the capture. If ctx ends before, it returns the cause and changes nothing.
 func (n *Node) Reload(ctx context.Context, c Config) error {
+	given := c
+	c.Maps = option.ReadProfiles(c.Maps)
 	if err := c.Validate(); err != nil {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
 	}
@@ -49,7 +51,7 @@ func (n *Node) Reload(ctx context.Context, c Config) error {
 		// The scans that follow outlast this call, and end with the event loop.
 		if refused = n.binder.reload(context.WithoutCancel(ctx), c, here); refused == nil {
 			n.maps.elsewhere = elsewhere
-			n.recordReload(c)
+			n.recordReload(given)
 		}
 		return true
 	}); err != nil {

@@ -39,7 +39,7 @@ func (s *sampling) monitor(b *binding) *advisor.Monitor {
 }
 
 // pending reports whether it is still open which fields b needs.
-func (s *sampling) pending(b *binding) bool { return b.Profile == "" && s.monitor(b).Pending() }
+func (s *sampling) pending(b *binding) bool { return !b.HasBuiltInProfile() && s.monitor(b).Pending() }
 
 // missing returns the fields that b seems to need, in one line.
 func (s *sampling) missing(b *binding) string { return s.monitor(b).Missing() }

@@ -10,6 +10,7 @@ import (
 // newExports are the names that node and api export besides those of testdata/api.txt. The next release
 // freezes each of them: what only our commands need belongs under internal/.
 var newExports = []string{
+	"node.MapOptions.ProfileText", "api.Config.MapProfiles",
 	"node.Node.Config", "node.Node.StateOpened", "node.Node.WaitReady",
 	"node.Node.Put", "node.Node.Delete", "node.Node.Load", "api.Client.Put", "api.Client.Delete", "api.Client.Load",
 	"node.ErrInput", "node.Entry.SharedKey", "node.Entry.SharedValue", "node.Entry.SharedFields", "node.LoadOptions", "node.WriteReport",

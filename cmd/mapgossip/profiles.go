@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/node/profile"
 )
 
@@ -12,13 +13,16 @@ func profilesCommand() command {
 	return command{name: "profiles", run: runProfiles, more: true, flags: outputFlag}
 }
 
-// runProfiles lists the profiles, or prints the whole file of one.
+// runProfiles lists the profiles, or checks and prints the whole file of one.
 func runProfiles(_ context.Context, c *call) error {
 	switch {
 	case c.flags.NArg() > 1:
 		return config.Usage(fmt.Errorf("profiles takes one name at most; 'mapgossip profiles' lists them"))
 	case c.flags.NArg() == 1 && c.format == "table":
-		text, err := profile.Text(c.flags.Arg(0))
+		text, err := option.ProfileText(c.flags.Arg(0))
+		if err == nil {
+			_, err = option.ProfileOf(option.MapOptions{Profile: c.flags.Arg(0), ProfileText: text})
+		}
 		if err != nil {
 			return config.Usage(err)
 		}
@@ -31,7 +35,7 @@ func runProfiles(_ context.Context, c *call) error {
 	}
 	all, rows := []profile.Profile{}, table{c.heading("NAME", "PROGRAM", "VERSIONS")}
 	for _, name := range names {
-		p, err := profile.Find(name)
+		p, err := option.ProfileOf(option.MapOptions{Profile: name})
 		if err != nil {
 			return config.Usage(err)
 		}

@@ -76,6 +76,7 @@ func revise(ctx context.Context, agent api.Client, hosts []node.Rehearsal) {
 			return
 		}
 		m.Fields, m.Types = config.Value.MapFields[m.Target], config.Value.MapTypes[m.Target]
+		m.ProfileText = config.Value.MapProfiles[m.Profile]
 		configured = append(configured, m)
 	}
 	setup, ok := audit.OfAgent(kernel, nil, configured, bound.Value.Maps)

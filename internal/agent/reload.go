@@ -14,6 +14,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/stall"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -44,7 +45,7 @@ type reloader struct {
 func (r *reloader) reload(ctx context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.options.File == "" && r.options.KeyringFile == "" {
+	if r.options.File == "" && r.options.KeyringFile == "" && !slices.ContainsFunc(r.options.Config.Maps, option.HasProfileFile) {
 		r.log.Warn("SIGHUP changes nothing: this agent has neither --config nor --keyring")
 		return
 	}

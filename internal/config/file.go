@@ -11,6 +11,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/textfile"
 )
 
 const (
@@ -36,7 +37,7 @@ type fileValue struct {
 
 // readConfigFile reads and parses a configuration file. It fails only if the file cannot be read.
 func readConfigFile(path string) (*File, error) {
-	text, err := readText(path, maxConfigBytes)
+	text, err := textfile.Read(path, maxConfigBytes)
 	if err != nil {
 		return nil, fmt.Errorf("read configuration %s: %w", path, err)
 	}

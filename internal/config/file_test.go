@@ -16,6 +16,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/textfile"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -148,7 +149,7 @@ func FuzzConfigFile(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		text = normalizeText(text)
+		text = textfile.Normalize(text)
 		for _, err := range ParseFile("f", text).Faults {
 			var fault fileFault
 			if !errors.As(err, &fault) || fault.line < 1 || fault.line > 1+bytes.Count(text, []byte("\n")) {

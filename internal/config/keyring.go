@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/textfile"
 )
 
 // maxKeyringBytes limits the size of a keyring file, to far more than a key rotation needs.
@@ -23,7 +24,7 @@ const maxKeyringBytes = 64 << 10
 // ReadKeyring reads a file with one base64 key on each line, and skips blank lines and # comments. The
 // error lists every invalid line by number, and never contains a key.
 func ReadKeyring(path string) ([][]byte, error) {
-	text, err := readText(path, maxKeyringBytes)
+	text, err := textfile.Read(path, maxKeyringBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, bad := api.ParseKey(path); bad == nil {
 			return nil, errors.New("read keyring: want the name of a file that has the key, not the key: other users see the command line; make another key with 'mapgossip keygen > FILE'")
@@ -115,7 +116,7 @@ func rewriteKeyring(path string, keys [][]byte) (err error) {
 			os.Remove(file.Name())
 		}
 	}()
-	if _, err := file.Write(keyringText(normalizeText(old), keys)); err != nil {
+	if _, err := file.Write(keyringText(textfile.Normalize(old), keys)); err != nil {
 		return err
 	}
 	// Change the mode first: afterwards another user may own the file.

@@ -19,6 +19,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/access"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/textfile"
 	"github.com/mapgossip/mapgossip/node"
 )
 
@@ -213,7 +214,7 @@ func checkExecutable(path string) error {
 	}
 	stat, err := os.Stat(path)
 	if err != nil {
-		return withoutPath(err)
+		return textfile.WithoutPath(err)
 	}
 	if !stat.Mode().IsRegular() {
 		return errors.New("this is no program")

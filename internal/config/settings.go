@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
@@ -60,12 +61,16 @@ types   an object file, compiled with -g, that has the types of the map. Needed 
 		},
 		{
 			section: "What to replicate", name: "map", value: "NAME=TARGET[,OPTION...]",
-			list: true, path: true, reloaded: true, read: func(c *Source, s setting) { config.Maps = c.maps(s.name) },
+			list: true, path: true, reloaded: true, read: func(c *Source, s setting) { config.Maps = option.ReadProfiles(c.maps(s.name)) },
 			show: func(c *api.Config) {
 				c.Maps, c.MapFields, c.MapTypes = []string{}, make(map[string]string), make(map[string]string)
+				c.MapProfiles = make(map[string]string)
 				for _, m := range config.Maps {
 					if m.Fields != "" {
 						c.MapFields[m.Target] = m.Fields
+					}
+					if m.ProfileText != "" {
+						c.MapProfiles[m.Profile] = m.ProfileText
 					}
 					if m.Types != "" {
 						c.MapTypes[m.Target] = m.Types

@@ -107,9 +107,8 @@ func checkOption(m MapConfig, o Option) error {
 	if value == "" {
 		return nil
 	}
-	if choices := strings.Split(o.Value, "|"); len(choices) > 1 && !slices.Contains(choices, value) {
-		last := len(choices) - 1
-		return fmt.Errorf("%s %q: want %s or %s", o.Name, value, strings.Join(choices[:last], ", "), choices[last])
+	if err := checkChoice(value, o); err != nil {
+		return err
 	}
 	switch o.Name {
 	case "evict":
@@ -137,11 +136,19 @@ func checkOption(m MapConfig, o Option) error {
 	case "group":
 		return ValidName("group name", m.Group, MaxNameBytes)
 	case "profile":
-		return ValidName("profile name", m.Profile, MaxNameBytes)
+		return checkProfile(m)
 	case "exclude":
 		return checkExclude(m)
 	case "members":
 		return checkMembers(m)
+	}
+	return nil
+}
+
+func checkChoice(value string, o Option) error {
+	if choices := strings.Split(o.Value, "|"); value != "" && len(choices) > 1 && !slices.Contains(choices, value) {
+		last := len(choices) - 1
+		return fmt.Errorf("%s %q: want %s or %s", o.Name, value, strings.Join(choices[:last], ", "), choices[last])
 	}
 	return nil
 }

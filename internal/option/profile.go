@@ -60,7 +60,7 @@ func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
 		}
 		implied := ownTimeout && (o.Name == "refresh" || o.Name == "expire")
 		if value, has := m.Options[o.Name]; has && unset && !implied {
-			if err := c.Set(o.Name, value); err != nil {
+			if err := c.Set(o.Name, strings.TrimSpace(value)); err != nil {
 				return c, err
 			}
 		}
@@ -76,7 +76,7 @@ func (p *Parsed) dropsFieldsOf(known profile.Profile) bool {
 // profileWarnings names the fields of profiles that the maps' own fields drop.
 func (s Set) profileWarnings() (warnings []Warning) {
 	for _, c := range s {
-		p, err := profile.Find(c.Profile)
+		p, err := ProfileOf(c.MapOptions)
 		if err != nil || !c.dropsFieldsOf(p) {
 			continue
 		}
@@ -92,11 +92,11 @@ func (s Set) profileWarnings() (warnings []Warning) {
 // WithProfile returns c with what its profile has for the map. A pattern stays as it is: each
 // map that it matches has its own.
 func WithProfile(c MapConfig) (MapConfig, error) {
-	if c.Profile == "" || IsPattern(c) {
+	if c.Profile == "" {
 		return c, nil
 	}
-	p, err := profile.Find(c.Profile)
-	if err != nil {
+	p, err := ProfileOf(c.MapOptions)
+	if err != nil || IsPattern(c) {
 		return c, err
 	}
 	return WithDefaults(c, p)
@@ -131,7 +131,7 @@ func FitsProfile(c Parsed, key, value schema.Type, tables schema.TableTypes) err
 	if c.Profile == "" {
 		return nil
 	}
-	p, err := profile.Find(c.Profile)
+	p, err := ProfileOf(c.MapOptions)
 	if err != nil {
 		return err
 	}

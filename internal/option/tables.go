@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/schema"
-	"github.com/mapgossip/mapgossip/node/profile"
 )
 
 // Tables returns the targets of the tables that number fields name, also those of the maps that a pattern with a profile may find.
@@ -19,7 +18,7 @@ func (s Set) Tables() (targets []string) {
 		if c.Profile == "" || !IsPattern(c.MapConfig) {
 			continue
 		}
-		p, _ := profile.Find(c.Profile) // Faults reports the error
+		p, _ := ProfileOf(c.MapOptions) // Faults reports the error
 		m, err := Known(c.MapConfig, p)
 		if err == nil { // the pattern stands for the maps in that outer map
 			for _, t := range m.Tables {

@@ -123,8 +123,11 @@ type MapOptions struct {
 	// it there. Empty: every member is to have the map.
 	Members string
 	// Profile names a program whose maps are known, see package profile. It sets Fields, and
-	// other options that are not set here. Empty: none.
+	// other options that are not set here. With a slash, or the ending .yaml or .yml, it is the path of a
+	// file in the same format. Empty: none.
 	Profile string
+	// ProfileText is the content of the file that Profile names. Empty: New and each Reload read the file.
+	ProfileText string
 
 	// Fields are the parts of key and value that do not mean the same on every host, one a
 	// line, such as "value.last_seen: time". They must be the same on all members. See

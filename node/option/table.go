@@ -183,7 +183,7 @@ deletes last. keeps implies that (default: none)`,
 			name: "profile", value: "NAME",
 			text: &o.Profile,
 			help: `the fields and options of a known program; 'mapgossip profiles'
-lists them (default: none)`,
+lists them. Or the path of a profile's file (default: none)`,
 			example: `- target: name:qer_map
   name: qer_map
   profile: eupf       # the fields and options of a known program: 'mapgossip profiles' lists them`,

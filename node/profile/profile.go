@@ -18,8 +18,6 @@ import (
 	"slices"
 	"strings"
 
-	"go.yaml.in/yaml/v4"
-
 	"github.com/mapgossip/mapgossip/internal/schema"
 )
 
@@ -101,11 +99,7 @@ func Find(name string) (p Profile, err error) {
 	if err != nil {
 		return p, err
 	}
-	if err := yaml.Load([]byte(text), &p, yaml.WithKnownFields()); err != nil {
-		return p, fmt.Errorf("read profile %s: %w", name, err)
-	}
-	p.Name = name
-	return p, nil
+	return Parse(name, text)
 }
 
 // All returns all profiles.
@@ -191,10 +185,10 @@ func (m Map) place(name string) (string, error) {
 	if place := cmp.Or(m.Members[name], m.Members["value."+name]); place != "" {
 		return place, nil
 	}
-	if strings.HasPrefix(name, "key[") || strings.HasPrefix(name, "value[") {
+	if name == "key" || name == "value" || strings.HasPrefix(name, "key[") || strings.HasPrefix(name, "value[") {
 		return name, nil
 	}
-	return "", fmt.Errorf("map %s: the place of member %s is missing", m.Name, name)
+	return "", fmt.Errorf("map %s: the place of member %s is missing: add its bytes to members, such as '%[2]s: value[8:16]'", m.Name, name)
 }
 
 // Without returns m without the fields whose bytes one of own names, as a range or as one of the Members.
@@ -231,6 +225,11 @@ func (m Map) PlacedFields() (string, error) {
 		place, err := m.place(f.Name)
 		if err != nil {
 			return "", err
+		}
+		if f.Since != "" {
+			if f.Since, err = m.place(f.Since); err != nil {
+				return "", err
+			}
 		}
 		f.Name, f.When = place, when
 		text.WriteString(f.Name + ": " + f.String() + "\n")

@@ -90,7 +90,7 @@ func wantAgentsConfig(t *testing.T, client mapgossip.Client, dir, target string)
 	check(t, err)
 	want := config.Describe(options)
 	want.File, want.LogLevel, want.LogFormat, want.Keyring.File = "", "", "", "" // Only the agent has these settings.
-	want.Keyring.Keys, want.MapFields, want.MapTypes = 1, nil, nil
+	want.Keyring.Keys, want.MapFields, want.MapTypes, want.MapProfiles = 1, nil, nil, nil
 	got, err := client.Config(t.Context())
 	check(t, err)
 	if !reflect.DeepEqual(got.Value, want) {

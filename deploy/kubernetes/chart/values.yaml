@@ -11,6 +11,10 @@ config:
   state-dir: /var/lib/mapgossip
   log-format: json
 
+# Files of profiles, by name. With --set-file profiles.nat=nat.yaml, a map can have
+# profile: /etc/mapgossip/nat.profile.yaml.
+profiles: {}
+
 # Who may command the agents and read the maps over a node's loopback: root, or user IDs such as
 # "1000 1001". kubectl exec and port-forward count as root. "" admits every user of the node.
 operator: root

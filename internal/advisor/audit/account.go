@@ -129,7 +129,7 @@ func (r *Result) account(in reach, replicated, allocators []uint32, uses []code.
 	known := slices.Concat(replicated, allocators)
 	var profiles []profile.Profile
 	for _, c := range s.Configs {
-		if p, err := profile.Find(c.Profile); err == nil {
+		if p, err := option.ProfileOf(c.MapOptions); err == nil {
 			profiles = append(profiles, p)
 		}
 		for _, named := range c.Allocators {
@@ -142,7 +142,7 @@ func (r *Result) account(in reach, replicated, allocators []uint32, uses []code.
 			}
 		}
 	}
-	profiled := !slices.ContainsFunc(s.Maps, func(m Map) bool { return m.Profile == "" }) // a profile was written from the source
+	profiled := !slices.ContainsFunc(s.Maps, func(m Map) bool { return !m.HasBuiltInProfile() }) // a profile was written from the source
 	isOther := func(id uint32) bool { return !slices.Contains(known, id) }
 	for _, pm := range in.sorted() {
 		m := unshared{ProgramMap: pm, pins: pins[pm.ID], uses: sample.UsesOf(uses, pm.ID)}

@@ -279,7 +279,7 @@ func (m Map) compare(uses []code.Use, kept, readCode bool) (list finding.List) {
 	missing, wrong := m.sampler.Compare(uses)
 	for _, f := range missing {
 		found := suspectBytes(m.Name, f.Name+": "+f.Reason+", and the map's 'fields' do not account for that", sample.Answers(f))
-		if f.Sure && m.Profile == "" {
+		if f.Sure && !m.HasBuiltInProfile() {
 			found.Severity = finding.Harmful
 		} else if !readCode && f.Kind == schema.Interface { // any small number looks like an index
 			found.Remedy = fmt.Sprintf("this is a guess without the code of the programs, so first %s. If it says yes, add '%s: %s' to remove this advice. For a real index, add '%s'",
@@ -299,7 +299,7 @@ func (m Map) compare(uses []code.Use, kept, readCode bool) (list finding.List) {
 		add(finding.WrongField, finding.Harmful, field+" is more than a month ahead in most elements, so the program uses another clock than profile "+m.Profile,
 			"give the fields with that unit, see 'mapgossip profiles "+m.Profile+"'", "")
 	}
-	if m.Profile != "" || !readCode { // a profile was written from the source
+	if m.HasBuiltInProfile() || !readCode { // a profile was written from the source
 		return list
 	}
 	// The option timer is wrong for a timer that deletes nothing, and for elements that others keep.

@@ -8,3 +8,6 @@ data:
   # 'mapgossip agent --help' lists all settings.
   agent.yaml: |
     {{- merge (dict "join" (append (get .Values.config "join" | default list) $members)) .Values.config | toYaml | nindent 4 }}
+  {{- range $name, $text := .Values.profiles }}
+  {{ $name }}.profile.yaml: {{ toJson $text }}
+  {{- end }}

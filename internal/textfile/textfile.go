@@ -1,4 +1,5 @@
-package config
+// Package textfile reads files that people edit, in the encodings in which their editors save them.
+package textfile
 
 import (
 	"bytes"
@@ -12,18 +13,18 @@ import (
 	"unicode/utf16"
 )
 
-// readText reads a hand-edited file of at most limit bytes, and normalizes its encoding.
-func readText(path string, limit int64) ([]byte, error) {
+// Read reads a hand-edited file of at most limit bytes, and normalizes its encoding.
+func Read(path string, limit int64) ([]byte, error) {
 	text, err := readLimited(path, limit)
 	if err != nil {
 		return nil, err
 	}
-	return normalizeText(text), nil
+	return Normalize(text), nil
 }
 
-// normalizeText converts text to UTF-8 with Unix line breaks. It removes or replaces the invisible characters
+// Normalize converts text to UTF-8 with Unix line breaks. It removes or replaces the invisible characters
 // that editors and web pages leave behind, such as a byte order mark or a non-breaking space.
-func normalizeText(text []byte) []byte {
+func Normalize(text []byte) []byte {
 	if len(text)%2 == 0 && len(text) > 0 {
 		var order binary.ByteOrder
 		switch {
@@ -50,12 +51,12 @@ func normalizeText(text []byte) []byte {
 func readLimited(path string, limit int64) ([]byte, error) {
 	file, err := os.Open(path)
 	if err != nil {
-		return nil, withoutPath(err)
+		return nil, WithoutPath(err)
 	}
 	defer file.Close()
 	text, err := io.ReadAll(io.LimitReader(file, limit+1))
 	if err != nil {
-		return nil, withoutPath(err)
+		return nil, WithoutPath(err)
 	}
 	if int64(len(text)) > limit {
 		return nil, fmt.Errorf("more than %d bytes: is this the right file?", limit)
@@ -63,7 +64,8 @@ func readLimited(path string, limit int64) ([]byte, error) {
 	return text, nil
 }
 
-func withoutPath(err error) error {
+// WithoutPath returns the cause of a file error, for a caller that names the file itself.
+func WithoutPath(err error) error {
 	var cause *fs.PathError
 	if errors.As(err, &cause) {
 		return cause.Err
