@@ -47,6 +47,12 @@ func suggestFor(kind string, takeover bool) ([]node.MapConfig, error) {
 	}
 	var shared []node.MapConfig
 	for _, p := range proposals {
+		if p.IdleTimeout > twinTimeout { // The user replaces the guess, as its question asks.
+			p.IdleTimeout = twinTimeout
+			if kind == twinBalancer { // It compares whole seconds.
+				p.IdleTimeout += time.Second
+			}
+		}
 		if p.Shared {
 			shared = append(shared, p.MapConfig)
 		}
