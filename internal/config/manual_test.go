@@ -23,6 +23,9 @@ func TestManualConfigs(t *testing.T) {
 			if _, config, ofChart := strings.Cut("\n"+example, "\nconfig:\n"); ofChart {
 				example = config
 			}
+			if strings.HasPrefix(example, "program:") { // The example is a profile, which a configuration names.
+				example = "maps:\n- target: /sys/fs/bpf/nat/*\n  profile: " + writeFile(t, example, 0o600)
+			}
 			c := newAgentSource(nil)
 			must(t, c.ParseAgent([]string{"--node", "lb-1", "--config", writeFile(t, example, 0o600)}))
 			if _, err := c.Options(); err != nil {

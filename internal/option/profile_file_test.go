@@ -51,12 +51,16 @@ func TestProfileFile(t *testing.T) {
 // TestProfileFileFaults: no mistake is ignored, neither for a pin nor for a pattern.
 func TestProfileFileFaults(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                                     "shows the format",
-		"program: x":                           "no maps",
-		"maps: [{target: /a}]":                 "target",
-		"maps: [{key_bytes: 4}]":               "no name",
-		"maps: [{name: a}, {name: a}]":         "twice",
-		"maps: [{name: a}]\nmaps: [{name: a}]": "maps",
+		"":                               "it is empty",
+		"maps:\n\t- name: a":             "line 2: a tab",
+		"```yaml\nmaps: []":              "line 1: this line is Markdown",
+		"maps: [{name: a, refresh: 2s}]": "belong under options",
+		"maps: [{name: a, options: {keeps: [b=key]}}]": "one value a line",
+		"program: x":                                                     "no maps",
+		"maps: [{target: /a}]":                                           "target",
+		"maps: [{key_bytes: 4}]":                                         "no name",
+		"maps: [{name: a}, {name: a}]":                                   "twice",
+		"maps: [{name: a}]\nmaps: [{name: a}]":                           "maps",
 		"maps: [{name: a}]\n---\nmaps: [{name: b}]":                      "document",
 		"maps: [{name: a}]\nlocal: [/sys/fs/bpf/b]":                      "without its directory",
 		"maps: [{name: a, fields: {value.seen: time}}]":                  "add its bytes to members",

@@ -21,14 +21,35 @@ func IsFile(name string) bool {
 func Parse(name, text string) (Profile, error) {
 	var p Profile
 	if err := yaml.Load([]byte(text), &p, yaml.WithKnownFields()); err != nil {
-		cause := strings.NewReplacer(" in type profile.", " in a ", "profile.", "").Replace(strings.Join(strings.Fields(err.Error()), " "))
-		return Profile{}, fmt.Errorf("profile %s: %s; 'mapgossip profiles eupf' shows the format", name, cause)
+		return Profile{}, fmt.Errorf("profile %s: %s; 'mapgossip profiles eupf' shows the format", name, explain(err, text))
 	}
 	if err := p.check(); err != nil {
 		return Profile{}, fmt.Errorf("profile %s: %w", name, err)
 	}
 	p.Name = name
 	return p, nil
+}
+
+// explain words an error of the YAML library for the author of text.
+func explain(err error, text string) string {
+	var e *yaml.LoadError
+	if !errors.As(err, &e) {
+		return err.Error()
+	}
+	lines := strings.Split(text, "\n")
+	if e.Mark.Line < 1 || e.Mark.Line > len(lines) {
+		return strings.Replace(e.Message, "yaml: no documents in stream", "it is empty", 1)
+	}
+	line := strings.TrimLeft(lines[e.Mark.Line-1], " ")
+	cause := strings.NewReplacer("not found in type profile.Profile", "is unknown", "not found in type profile.Map", "is unknown: a map's options belong under options",
+		"cannot construct !!seq into string", "want a text: write | and then one value a line", "cannot construct !!str", "cannot turn the text").Replace(e.Message)
+	switch {
+	case strings.HasPrefix(line, "\t"):
+		cause = "a tab indents this line: YAML allows only spaces there"
+	case strings.HasPrefix(line, "```"):
+		cause = "this line is Markdown: remove it"
+	}
+	return fmt.Sprintf("line %d: %s", e.Mark.Line, cause)
 }
 
 func (p Profile) check() error {
