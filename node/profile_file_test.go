@@ -30,7 +30,7 @@ func TestProfileFileReload(t *testing.T) {
 			n.reload(t, func(c *Config) { c.Maps[0].Profile = file })
 		}
 		pass(10 * time.Second)
-		a.write(t, 1, 1)
+		a.write(t, 1, 1<<32) // In either byte order, this time is just after the boot.
 		for _, step := range []struct {
 			kind, timeout string
 			err           error
