@@ -61,7 +61,7 @@ func (r *Reader) call(s *state, ins Instruction) {
 		r.timer = to.of
 		r.callback(s, a[2].at, r.element(to.value)...)
 		r.timer = caller
-	case name == "bpf_timer_start" && to.kind == valuePointer && r.timer == 0: // in a callback, it may be the period of a check
+	case name == "bpf_timer_start" && to.kind == valuePointer: // A callback can restart its timer with a longer timeout.
 		r.noteTimer(to.value, a[2].value, a[3].value)
 		fallthrough
 	case name == "bpf_timer_start":

@@ -241,6 +241,25 @@ func TestReadTimeoutsInConstants(t *testing.T) {
 	}
 }
 
+// TestReadRestartedTimer: a timer fires soon to report a connection, and its callback restarts it with the idle timeout.
+func TestReadRestartedTimer(t *testing.T) {
+	start := func(timer asm.Register, after time.Duration) asm.Instructions {
+		return asm.Instructions{asm.Mov.Reg(asm.R1, timer), asm.LoadImm(asm.R2, int64(after), asm.DWord), asm.Mov.Imm(asm.R3, 0), asm.FnTimerStart.Call(), asm.Return()}
+	}
+	callback := asm.Instruction{OpCode: asm.LoadImmOp(asm.DWord), Dst: asm.R2, Src: asm.PseudoFunc, Constant: -1}.WithReference("fired")
+	program := encode(t, slices.Concat(
+		asm.Instructions{asm.LoadImm(asm.R1, 1, asm.DWord), asm.FnMapLookupElem.Call(), asm.Mov.Reg(asm.R6, asm.R0), asm.Mov.Reg(asm.R1, asm.R0), callback, asm.FnTimerSetCallback.Call()},
+		start(asm.R6, 5*time.Second), asm.Instructions{asm.Mov.Imm(asm.R0, 0).WithSymbol("fired")}, start(asm.R3, 10*time.Minute)))
+	program[0].Src = pseudoMap
+	var r Reader
+	r.Read(t.Context(), Program{Instructions: program, Call: call, Maps: map[uint32]Map{1: {ID: 7, KeyBytes: 4, ValueBytes: 24}}})
+	for _, after := range []time.Duration{5 * time.Second, 10 * time.Minute} {
+		if uses := r.Uses(); !slices.Contains(uses, Use{Member: Member{Map: 7, Key: true, Bytes: 4}, Does: TimesOut, After: after}) {
+			t.Errorf("%v, want a timer of %v", uses, after)
+		}
+	}
+}
+
 // TestReadLong: of the distance to a function, the kernel shows the lower half, or nothing since Linux 7.1.
 func TestReadLong(t *testing.T) {
 	const at = 40000
