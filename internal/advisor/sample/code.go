@@ -82,6 +82,14 @@ func (w *Watched) evidence(of word) (t evidence) {
 	return t
 }
 
+// sends reports whether programs put this very number into packets. A use of the whole value around it does not count:
+// one pointer with an unknown offset gives that use to all bytes.
+func (w *Watched) sends(of word) bool {
+	return slices.ContainsFunc(w.Uses, func(u code.Use) bool {
+		return u.Does == code.Sends && !u.Key && schema.Overlap(u.At, u.Bytes, of.at, of.bytes) && (u.Bytes < w.Value.Bytes || u.Bytes == of.bytes)
+	})
+}
+
 // inParts reports whether programs use the bytes of a word as several numbers.
 func (w *Watched) inParts(of word) bool {
 	parts := false
@@ -111,11 +119,18 @@ func (w *Watched) IsState() bool {
 	})
 }
 
-// refreshed reports whether programs set a Time field of a to the clock in existing elements, as they do
-// with each packet of a connection.
+// refreshed reports whether programs update a Time or Local field of a in existing elements, as they do with each packet
+// of a connection. Life.Used misses such packets if they also change a sequence number.
 func (w *Watched) refreshed(a Advice) bool {
 	return slices.ContainsFunc(words("value", w.Value), func(of word) bool {
-		return slices.ContainsFunc(a.Fields, func(f Advised) bool { return f.Name == of.name && f.Kind == schema.Time }) && w.evidence(of).inPlace
+		is := func(kind schema.Kind) bool {
+			return slices.ContainsFunc(a.Fields, func(f Advised) bool { return f.Name == of.name && f.Kind == kind })
+		}
+		if is(schema.Time) && w.evidence(of).inPlace {
+			return true
+		}
+		return (is(schema.Time) || is(schema.Local)) && Inserts(w.Uses) &&
+			slices.ContainsFunc(w.series(of, nil), func(numbers []timedNumber) bool { return len(numbers) > FewElements })
 	})
 }
 
@@ -173,7 +188,7 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 		found.Sure = false
 		found.Reason += ", but programs store other numbers there, too"
 	}
-	if found != nil && found.Kind == schema.Local && (t.sent || t.reads && t.others && !t.counts) { // such as a sequence number: no counter
+	if found != nil && found.Kind == schema.Local && (w.sends(of) || t.reads && (t.sent || t.others && !t.counts)) { // such as a sequence number: no counter
 		return nil, ""
 	}
 	if found != nil && found.Bits != "" && t.adds && !t.reads { // the lowest bits are no flags: all packets were alike

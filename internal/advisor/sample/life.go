@@ -19,7 +19,7 @@ type Life struct {
 	Longest    time.Duration // the longest such time, if the code or several elements show it; else 0
 	InCode     time.Duration // the longest timeout in the code; 0: it shows none
 	Idle       time.Duration // the longest time since the last use, or the longest such timeout; 0: not known
-	Refreshed  bool          // programs set a Time field to the clock in existing elements, as their code shows
+	Refreshed  bool          // programs update a Time or Local field in existing elements
 }
 
 // An element that is deleted within soon after its last use did not time out: that use ended it, as the last
