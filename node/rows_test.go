@@ -83,7 +83,7 @@ func TestRemovedRowIsNoFault(t *testing.T) {
 					wantFit(t, b.lasting, "")
 				}
 				wantServers(t, b, 0, 102)
-				wantRehearsal(t, b.rehearse(t, "n0"), "1 of 2 entries; 1 row flows")
+				wantRehearsal(t, b.rehearse(t, "n0"), "1 of 1 entries")
 				a.remove(t, 0, 1)
 				pass(5 * time.Second)
 				if s := b.state(t); s.Entries != 1 {

@@ -56,7 +56,7 @@ func (c *Count) add(why error) { c.Entries, c.Why = c.Entries+1, why }
 // Obstacles returns the result of the last whole walk. After a takeover, refused writes show what is blocked.
 func (s *Survey) Obstacles(state *reconcile.Map) Obstacles {
 	o := s.last
-	o.Excused.Entries = max(o.Excused.Entries, state.Backlog.Excused()-o.Removed.Entries) // a walk of a large map takes minutes
+	o.Excused.Entries = max(o.Excused.Entries, state.Backlog.Excused()-state.Backlog.Moot()) // a walk of a large map takes minutes
 	if !state.Standby.On() {
 		o.Blocked = Count{}
 	}
@@ -77,7 +77,7 @@ func (s *Survey) Step(b Bound, now int64) {
 		}
 		s.count(b, e)
 		if t.tables != nil && b.State.Numbers.MayAnnotate(s.next) {
-			if marked, row := schema.MarkRemoved(t.schema, e.Value, t.Host()); marked != nil && !t.tables.lostWithin(row, reloadTime) {
+			if marked, row := schema.MarkRemoved(t.schema, e.Key, e.Value, t.Host()); marked != nil && !t.tables.lostWithin(row, reloadTime) {
 				b.State.Numbers.Annotate(s.next, marked, now)
 			}
 		}
@@ -102,6 +102,7 @@ func (s *Survey) count(b Bound, e crdt.Entry) {
 		if held {
 			s.running.Blocked.add(row)
 		}
+	case row.Unserved: // The user has left that service out, so there is nothing to report.
 	case row.Removed:
 		s.running.Removed.add(row)
 	default:
@@ -124,7 +125,10 @@ func (n names) Keep(value, before []byte) { schema.KeepNames(n.m.schema, value, 
 
 func (n names) WithoutRows(value []byte) [][]byte { return schema.WithoutRows(n.m.schema, value) }
 
-func (n names) LacksRow(err error, usedAt int64) (lacks, inUse bool) {
+func (n names) LacksRow(err error, usedAt int64) (lacks, inUse, moot bool) {
 	row := missingRow(err)
-	return row != nil, row != nil && !row.Removed && !n.m.tables.lostWithin(row.Content, removalTime) && n.m.Now().Sub(time.Unix(0, usedAt)) < idleTime
+	if row == nil {
+		return false, false, false
+	}
+	return true, !row.IsMoot() && !n.m.tables.lostWithin(row.Content, removalTime) && n.m.Now().Sub(time.Unix(0, usedAt)) < idleTime, row.IsMoot()
 }

@@ -27,8 +27,9 @@ type Translated struct {
 	view         *host.View
 	tables       *tables // nil: no field needs one
 	subset       *Subset // nil: all elements are shared
-	keepsLater   bool    // Apply leaves later times as they are: they show that a program uses the element
-	noInPlace    error   // see mapwatch.Map.InPlace; nil without local and count fields, too
+	profiled     profiled
+	keepsLater   bool  // Apply leaves later times as they are: they show that a program uses the element
+	noInPlace    error // see mapwatch.Map.InPlace; nil without local and count fields, too
 	counters     []schema.Counter
 	tally        mapwatch.Tally                    // nil: there are no counters
 	overwrites   func(key, value []byte, at int64) // reconcile.Map.Overwrites; nil: Apply tells nobody
@@ -87,6 +88,7 @@ func (o *Opener) translate(c option.Parsed, m mapwatch.Map, first *Translated) (
 		m.Close()
 		return nil, err
 	}
+	t.profiled = newProfiled(c)
 	if first != nil {
 		t.tables = first.tables
 	} else if t.tables, err = o.readTables(t.schema); err != nil {
@@ -375,6 +377,7 @@ func (m *Translated) Apply(ops []mapwatch.Op) {
 			if op.Delete { // it cannot be there
 				op.Err = nil
 			}
+			m.noteMootKey(op.Err, op.Value)
 			continue
 		}
 		write := mapwatch.Op{Key: memory[at:len(memory):len(memory)], Delete: op.Delete, IfAbsent: op.IfAbsent}
@@ -494,8 +497,9 @@ func (m *Translated) Untranslatable(key, value []byte) (keyErr, valueErr error) 
 	if m.HasNames() {
 		host := m.Host()
 		_, keyErr = m.schema.Key.Host(nil, key, nil, host)
+		m.noteMootKey(keyErr, value)
 		if _, valueErr = m.schema.Value.Host(nil, value, nil, host); valueErr == nil {
-			valueErr = schema.Rowless(m.schema, value)
+			valueErr = m.rowless(value)
 		}
 	}
 	return keyErr, valueErr

@@ -38,6 +38,7 @@ func (s Set) Inherit() Set {
 	for i := range s {
 		s[i].imply(s.IsKept(s[i].Name))
 		s[i].KeptWith = s.keptWith(s[i])
+		s[i].Served = s.served(s[i])
 	}
 	return s
 }

@@ -27,6 +27,10 @@ type Parsed struct {
 	// They decide which of its elements are shared, so members must agree on them. Set.Inherit sets it.
 	KeptWith string
 
+	// Served has the conditions that the maps of connections set on a service's address, see profile.Services. It is
+	// empty if all services count. Members need not agree on it. Set.Inherit sets it.
+	Served string
+
 	Err error // why Free, Only or Fields cannot be parsed; nil if Faults has found nothing
 }
 
@@ -69,12 +73,14 @@ func values(text string) []string {
 }
 
 // Equal reports whether p and o have the same configuration.
-func (p Parsed) Equal(o Parsed) bool { return p.MapConfig == o.MapConfig && p.KeptWith == o.KeptWith }
+func (p Parsed) Equal(o Parsed) bool {
+	return p.MapConfig == o.MapConfig && p.KeptWith == o.KeptWith && p.Served == o.Served
+}
 
 // SameMap reports whether p and o describe the same kernel map, translated in the same way.
 func (p Parsed) SameMap(o Parsed) bool {
 	return p.Target == o.Target && p.Into == o.Into && p.Fields == o.Fields && p.Types == o.Types &&
-		(p.Refresh > 0) == (o.Refresh > 0) && p.sameTimers(&o) && p.Free == o.Free && p.Only == o.Only && p.KeptWith == o.KeptWith
+		(p.Refresh > 0) == (o.Refresh > 0) && p.sameTimers(&o) && p.Free == o.Free && p.Only == o.Only && p.KeptWith == o.KeptWith && p.Served == o.Served
 }
 
 // KeepsMap reports whether elements of p keep elements of the named map.

@@ -126,6 +126,28 @@ func (s Set) profileLinkFaults() (faults []Fault) {
 	return faults
 }
 
+// served returns Parsed.Served.
+func (s Set) served(c Parsed) string {
+	inKey := func(f schema.Field) bool { return f.Kind == schema.Number && strings.HasPrefix(f.Name, "key") }
+	if c.Profile == "" || !slices.ContainsFunc(c.FieldList, inKey) {
+		return ""
+	}
+	p, _ := ProfileOf(c.MapOptions) // Faults reports the errors
+	m, _ := Known(c.MapConfig, p)
+	if !slices.ContainsFunc(c.FieldList, func(f schema.Field) bool { return inKey(f) && f.String() == m.Fields[f.Name] }) {
+		return "" // The user's own field may identify a row by other bytes.
+	}
+	var only schema.Only
+	for _, other := range s {
+		if known, err := Known(other.MapConfig, p); err == nil && other.Profile == c.Profile && slices.Contains(m.Services.Maps, known.Name) {
+			only = append(only, other.Selected...)
+		}
+	}
+	all := only.About(fmt.Sprintf("key[0:%d]", m.Services.AddressBytes)).Alternatives()
+	slices.Sort(all)
+	return strings.Join(slices.Compact(all), " or ")
+}
+
 // FitsProfile returns an error if c has fields from a profile that does not fit the map.
 func FitsProfile(c Parsed, key, value schema.Type, tables schema.TableTypes) error {
 	if c.Profile == "" {

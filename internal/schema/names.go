@@ -125,7 +125,7 @@ func (f *field) missing(shared []byte) error {
 	if f.kind == HardwareAddress {
 		return &MissingInterface{Name: interfaceName(name).String()}
 	}
-	return &MissingRow{f.from.Target, f.from.content, bytes.Clone(name), shared[f.at] == removedMark}
+	return &MissingRow{Table: f.from.Target, By: f.from.content, Content: bytes.Clone(name), Removed: shared[f.at] == removedMark}
 }
 
 // In shared form, the bytes of a Number with a name are zero. The first is removedMark if the entry's owner has removed the row.
@@ -134,22 +134,51 @@ const removedMark = 1
 // MarkRemoved returns a copy of a value in shared form in which exactly those numbers have the mark whose rows h lacks. It
 // returns nil if the value is so already. row is the content of a row that has got the mark, or nil.
 // An empty table changes no mark: its daemon has yet to load it.
-func MarkRemoved(s *Schema, value []byte, h *Host) (marked, row []byte) {
+//
+// A mark in the key would make another key. So if h lacks a row of the key, all numbers of the value get the mark.
+func MarkRemoved(s *Schema, key, value []byte, h *Host) (marked, row []byte) {
+	var keyRow []byte
+	for i := range s.Key.fields {
+		if f := &s.Key.fields[i]; f.namesRow(key) && h.table(f).loaded && !h.table(f).Resolves(f.nameIn(key)) {
+			keyRow = f.nameIn(key)
+		}
+	}
 	for i := range s.Value.fields {
 		f := &s.Value.fields[i]
-		if f.kind != Number || !f.applies(value) || isZero(f.nameIn(value)) || isNoRow(f.nameIn(value)) || !h.table(f).loaded {
+		if !f.namesRow(value) || !h.table(f).loaded {
 			continue
 		}
-		if removed := !h.table(f).Resolves(f.nameIn(value)); removed != (value[f.at] == removedMark) {
+		lost := keyRow
+		if !h.table(f).Resolves(f.nameIn(value)) {
+			lost = f.nameIn(value)
+		}
+		if removed := lost != nil; removed != (value[f.at] == removedMark) {
 			if marked == nil {
 				marked = bytes.Clone(value)
 			}
 			if marked[f.at] = 0; removed {
-				marked[f.at], row = removedMark, f.nameIn(value)
+				marked[f.at], row = removedMark, lost
 			}
 		}
 	}
 	return marked, row
+}
+
+// IsAllMarked reports whether a value in shared form names rows, and MarkRemoved has marked all of them.
+func IsAllMarked(s *Schema, value []byte) (marked bool) {
+	for i := range s.Value.fields {
+		if f := &s.Value.fields[i]; f.namesRow(value) {
+			if marked = value[f.at] == removedMark; !marked {
+				break
+			}
+		}
+	}
+	return marked
+}
+
+// namesRow reports whether the field holds the content of a row in a key or value in shared form.
+func (f *field) namesRow(shared []byte) bool {
+	return f.kind == Number && f.applies(shared) && !isZero(f.nameIn(shared)) && !isNoRow(f.nameIn(shared))
 }
 
 // KeepNames gives a changed value those names of the value before that this host cannot tell from the new ones. Both are in

@@ -60,6 +60,18 @@ func (o Only) Within(wider Only) bool {
 	})
 }
 
+// About returns the conditions of o that test the bytes with this name, or nil if some alternative does not test them.
+func (o Only) About(name string) (about Only) {
+	for _, all := range o {
+		all = slices.DeleteFunc(slices.Clone(all), func(c [2]string) bool { return strings.TrimSuffix(c[0], "!") != name })
+		if len(all) == 0 {
+			return nil
+		}
+		about = append(about, all)
+	}
+	return about
+}
+
 func joinSorted(texts []string, by string) string {
 	slices.Sort(texts)
 	return strings.Join(slices.Compact(texts), by)

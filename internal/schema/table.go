@@ -237,7 +237,11 @@ type MissingRow struct {
 	Table, By string
 	Content   []byte // nil: the host that wrote the entry had no row for its number
 	Removed   bool   // the owner of the entry no longer has the row, see MarkRemoved
+	Unserved  bool   // the row is a service whose connections are not shared
 }
+
+// IsMoot reports whether no failover needs the entry that names the row.
+func (e *MissingRow) IsMoot() bool { return e.Removed || e.Unserved }
 
 func (e *MissingRow) Error() string {
 	if e.Content == nil {

@@ -8,6 +8,7 @@ notes: |
   It does not help services with SNAT, so 'mapgossip rehearse' asks about the SNAT map. Maglev with stable backends needs no help.
   A NodePort has its node's address, so its entries wait on other nodes. Leave them out by the range of your
   load balancer addresses: 'only: key[13:14]=4 and key[0:4]=192.0.2.0/24', or 'only: key[37:38]=4 and key[0:16]=2001:db8::/64'.
+  Set that on the maps of connections. The affinity maps follow: a node may lack the services outside the range.
   If you have raised bpf-ct-timeout-service-tcp or -any, set them as idle-timeout.
   With bpfClockProbe, Cilium counts jiffies: repeat each 'time s' field under fields, such as 'value[32:36]: time jiffies/256 deadline'.
 local: ["!cilium_snat_v4_external", "!cilium_snat_v6_external", cilium_*, cilium_snat_v4_, cilium_snat_v6_, ipv6_nat_entry_, .rodata*, .data*, .bss]    # cut names: scratch space without a pin
@@ -43,6 +44,7 @@ maps:
     key_bytes: 16
     value_bytes: 16
     tables: *tables4
+    services: {maps: [cilium_ct4_global, cilium_ct_any4_global], address_bytes: 4}
     fields:
       key[0:8]: same
       key[8:10]: *service4
@@ -70,6 +72,7 @@ maps:
     key_bytes: 24
     value_bytes: 16
     tables: *tables6
+    services: {maps: [cilium_ct6_global, cilium_ct_any6_global], address_bytes: 16}
     fields:
       key[0:16]: same
       key[16:18]: *service6

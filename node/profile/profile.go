@@ -66,6 +66,14 @@ type Map struct {
 	Options    map[string]string `yaml:"options" json:"options,omitempty"` // likewise
 	Tables     []Table           `yaml:"tables" json:"tables,omitempty"`
 	Needs      map[string]Need   `yaml:"needs" json:"needs,omitempty"` // by the name of the option
+	Services   Services          `yaml:"services" json:"services,omitzero"`
+}
+
+// Services is for a map whose key has the number of a service, which the option only cannot test. A failover needs
+// its entries only for the services whose connections are shared.
+type Services struct {
+	Maps         []string `yaml:"maps" json:"maps"`                   // that hold the connections
+	AddressBytes int      `yaml:"address_bytes" json:"address_bytes"` // a connection's key and the content of a row both begin with the service's address
 }
 
 // Need is an option that only the user knows, and without which the profile could do harm.

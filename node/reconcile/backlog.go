@@ -146,13 +146,16 @@ func (b *Backlog) took(slot crdt.Slot, key []byte) {
 	}
 }
 
-// refused notes that the kernel refused an entry. For excused, see Numbers.excuses.
-func (b *Backlog) refused(slot crdt.Slot, why error, excused bool) {
+// refused notes that the kernel refused an entry. For excused and moot, see Numbers.excuses.
+func (b *Backlog) refused(slot crdt.Slot, why error, excused, moot bool) {
+	b.keys.unset(slot, flagExcused)
 	if excused {
 		b.keys.set(slot, flagExcused)
 	} else {
-		b.keys.unset(slot, flagExcused)
 		b.refusal = why
+	}
+	if moot {
+		b.keys.set(slot, flagMoot)
 	}
 	if errors.Is(why, mapwatch.ErrFull) {
 		b.tries = 0
@@ -274,6 +277,9 @@ func (b *Backlog) Refused() int { return b.keys.failed - b.keys.excused }
 
 // Excused returns how many entries wait for a row that no host is known to use.
 func (b *Backlog) Excused() int { return b.keys.excused }
+
+// Moot returns how many entries of Excused no failover needs.
+func (b *Backlog) Moot() int { return b.keys.moot }
 
 // Evicted returns how many entries of the store the kernel evicted. With Options.Apart there are
 // none: they are in the other map.

@@ -25,6 +25,7 @@ type keyTable struct {
 	evicted  int // of these: the kernel evicted the entry
 	withheld int // of these: see Leftovers
 	excused  int // of failed: see flagExcused
+	moot     int // of excused: see flagMoot
 	missed   int // of evicted: the entry is recent
 	lapsed   int // of evicted: see Deadlines
 	kept     int // of evicted: the entry is a drop, and the kernel has the element
@@ -88,9 +89,10 @@ const (
 	flagFresh                               // another member's entry that the kernel never had
 	flagWithheld                            // see Leftovers
 	flagExcused                             // with flagFailed: see Numbers.excuses
+	flagMoot                                // with flagExcused: no failover needs the entry
 	flagLapsed                              // with flagEvicted: see Deadlines
 
-	allFlags = flagWrite | flagRetry | flagFailed | flagEvicted | flagMissed | flagKept | flagFresh | flagWithheld | flagExcused | flagLapsed
+	allFlags = flagWrite | flagRetry | flagFailed | flagEvicted | flagMissed | flagKept | flagFresh | flagWithheld | flagExcused | flagMoot | flagLapsed
 	// stayingFlags outlast the wait: they go when the key is taken from its queue.
 	stayingFlags = flagRetry
 )
@@ -402,6 +404,8 @@ func (t *keyTable) count(flag waitCell, by int) {
 		t.failed += by
 	case flagExcused:
 		t.excused += by
+	case flagMoot:
+		t.moot += by
 	case flagEvicted:
 		t.evicted += by
 	case flagWithheld:
@@ -422,6 +426,9 @@ func (t *keyTable) unset(slot crdt.Slot, flag waitCell) bool {
 	}
 	if flag == flagFailed {
 		t.unset(slot, flagExcused)
+	}
+	if flag == flagExcused {
+		t.unset(slot, flagMoot)
 	}
 	cell := &t.page(slot).waits[slot%pageKeys]
 	t.count(flag, -1)

@@ -21,8 +21,8 @@ type Names interface {
 	// WithoutRows returns how a value would read if one of its numbers had no row, and if none had.
 	WithoutRows(value []byte) [][]byte
 	// LacksRow reports whether err is about a missing row, and whether an entry that was last used at some time (wall)
-	// shows that other hosts use that row.
-	LacksRow(err error, usedAt int64) (lacks, inUse bool)
+	// shows that other hosts use that row. moot means that no failover needs the entry.
+	LacksRow(err error, usedAt int64) (lacks, inUse, moot bool)
 }
 
 // A Renumbering is an element with a number, such as an interface index, that has lost its meaning on this host.
@@ -141,20 +141,21 @@ func (n *Numbers) isRefound(cur, e crdt.Entry) bool {
 }
 
 // excuses reports whether the entry in a slot waits for a row that no host is known to use. That is no fault of this host.
-func (n *Numbers) excuses(slot crdt.Slot, why error) bool {
+// A moot entry is excused, and no failover needs it.
+func (n *Numbers) excuses(slot crdt.Slot, why error) (excused, moot bool) {
 	if n.Names == nil {
-		return false
+		return false, false
 	}
 	v := n.m.Store.VersionAt(slot)
-	lacks, inUse := n.Names.LacksRow(why, madeAt(v))
-	return lacks && (!inUse || v.Member == n.m.member && n.m.keys.prior(slot) != absence)
+	lacks, inUse, moot := n.Names.LacksRow(why, madeAt(v))
+	return lacks && (!inUse || v.Member == n.m.member && n.m.keys.prior(slot) != absence), moot
 }
 
 // Excuse decides anew whether an entry that cannot be written counts in Backlog.Excused, and returns that.
 func (n *Numbers) Excuse(slot crdt.Slot, why error) bool {
-	excused := n.excuses(slot, why)
-	if n.m.keys.is(slot, flagFailed) && excused != n.m.keys.is(slot, flagExcused) {
-		n.m.Backlog.refused(slot, why, excused)
+	excused, moot := n.excuses(slot, why)
+	if n.m.keys.is(slot, flagFailed) && (excused != n.m.keys.is(slot, flagExcused) || moot != n.m.keys.is(slot, flagMoot)) {
+		n.m.Backlog.refused(slot, why, excused, moot)
 	}
 	return excused
 }

@@ -105,8 +105,8 @@ func (m *Map) Written(start, end, wall int64) {
 			continue
 		}
 		if op.Err != nil {
-			excused := m.Numbers.excuses(slot, op.Err)
-			if m.Backlog.refused(slot, op.Err, excused); !excused {
+			excused, moot := m.Numbers.excuses(slot, op.Err)
+			if m.Backlog.refused(slot, op.Err, excused, moot); !excused {
 				m.Counters.ApplyErrors++
 			}
 			continue

@@ -30,11 +30,11 @@ func contentOf(e crdt.Entry) Content {
 
 // A fingerprint stands for a Content where storing the value would cost too much. Its seed
 // is random and never leaves the process. So two contents collide with a probability of
-// 2^-52, and no peer can raise that. The zero fingerprint means none and equals that of no
+// 2^-51, and no peer can raise that. The zero fingerprint means none and equals that of no
 // content.
 type fingerprint uint64
 
-// The ten bits above these two are 0 in every fingerprint; waitCell uses them.
+// The bits of allFlags, above these two, are 0 in every fingerprint; waitCell uses them.
 const (
 	presence fingerprint = 1 // set in the fingerprint of each value
 	absence  fingerprint = 2 // the fingerprint of a key that is not there
@@ -44,7 +44,7 @@ func (c Content) fingerprint(seed maphash.Seed) fingerprint {
 	if !c.Present {
 		return absence
 	}
-	return fingerprint(maphash.Bytes(seed, c.Value))&^4095 | presence
+	return fingerprint(maphash.Bytes(seed, c.Value))&^(fingerprint(allFlags)|absence) | presence
 }
 
 // Values says what counts of the values in a map. The zero Values: all bytes do, and each write

@@ -71,6 +71,10 @@ func (r *run) conclude(t *tally) Rehearsal {
 		t.Questions = append(t.Questions, Question{Kind: KindEmpty, Settings: []string{},
 			Text: "no map has an entry, so nothing shows that the connections are in these maps: run this again under traffic, and check any option only"})
 	}
+	if t.Total == 0 && t.moot > 0 {
+		t.Questions = append(t.Questions, Question{Kind: KindEmpty, Settings: []string{},
+			Text: fmt.Sprintf("all entries of %s name rows that it lacks, or services that the option only leaves out: check its tables, and run this again under traffic", t.Host)})
+	}
 	if len(t.Obstacles) == 0 { // most faults of this host show as an obstacle, which says more
 		for _, f := range r.host.Findings.With(finding.Unhealthy | finding.NotReady) {
 			t.Questions = append(t.Questions, Question{Map: f.Map, Kind: KindHost, Settings: []string{},

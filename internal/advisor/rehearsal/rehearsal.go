@@ -63,6 +63,7 @@ type tally struct {
 	summaries []gossip.MapView
 	findings  finding.List
 	ends      map[cause]int           // how many connections each cause ends
+	moot      int                     // connections that are not counted, see isMoot
 	late      map[string]*lateEntries // by map
 	idle      map[string]idleness     // by map
 	unknown   map[string]int          // by map that this host has never had: how many entries the member has

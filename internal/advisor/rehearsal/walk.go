@@ -160,8 +160,18 @@ func (r *run) count(t *tally, first element) {
 			why = broken
 		}
 	}
+	if why.kind != "" && isMoot(first) {
+		t.moot++
+		return
+	}
 	r.noteIdle(t)
 	t.add(why, 1)
+}
+
+// isMoot reports whether an element names a row that no failover needs, such as a backend that its owner has removed, too.
+func isMoot(e element) bool {
+	var row *schema.MissingRow
+	return e.in.Elements != nil && errors.As(cmp.Or(e.in.Elements.Translate(e.entry)), &row) && row.IsMoot()
 }
 
 // follow appends the elements to the path that from refers to. It returns a cause if their map is missing.
