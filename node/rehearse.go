@@ -159,6 +159,10 @@ func (r *mapReader) Has(e crdt.Entry) bool {
 	return slices.ContainsFunc(found, func(c reconcile.Content) bool { return c.Present }) || r.b.kernel.Unlisted(e.Key, e.Value).Present
 }
 
+func (r *mapReader) MayEvict(slot crdt.Slot, e crdt.Entry) bool {
+	return r.b.state.Cache.MayEvict(slot, e)
+}
+
 func (r *mapReader) Translate(e crdt.Entry) (keyErr, valueErr error) {
 	return r.b.translation().Untranslatable(e.Key, e.Value)
 }

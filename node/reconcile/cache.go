@@ -350,6 +350,12 @@ func (c *Cache) IsOld(slot crdt.Slot, e crdt.Entry) bool {
 	return c.passed(c.lineAt(c.Demand(c.Capacity())), slot, e) || excess == 0 && c.keys.is(slot, flagEvicted) && !c.keys.is(slot, flagMissed)
 }
 
+// MayEvict reports whether the kernel map is full, and IsOld will hold once an eviction of the entry is noticed.
+func (c *Cache) MayEvict(slot crdt.Slot, e crdt.Entry) bool {
+	_, excess := c.Missing()
+	return !c.options.Apart && excess == 0 && c.hasOverflowed() && !c.room.evictsNothing(c.room.mostElements()) && !c.isRecent(c.recency(slot, e))
+}
+
 // Due reports whether Map.Maintain has something to do that cannot wait for the next thorough call.
 func (c *Cache) Due() bool { return len(c.evictions) > 0 || c.SurveyDue() }
 

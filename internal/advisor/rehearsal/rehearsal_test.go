@@ -56,6 +56,7 @@ func (m *fakeMap) IsOver(crdt.Slot) bool                { return false }
 func (m *fakeMap) IsOld(_ crdt.Slot, e crdt.Entry) bool { return m.old[id(e.Key)] }
 func (m *fakeMap) Has(e crdt.Entry) bool                { m.lookups++; return !m.absent[id(e.Key)] }
 func (*fakeMap) IsTaken(crdt.Entry) bool                { return false }
+func (*fakeMap) MayEvict(crdt.Slot, crdt.Entry) bool    { return false }
 
 func (m *fakeMap) Translate(crdt.Entry) (_, _ error) { return m.keyErr, m.valueErr }
 func (m *fakeMap) Refer(_ int, e crdt.Entry) ([]byte, bool) {

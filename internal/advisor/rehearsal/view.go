@@ -101,6 +101,8 @@ type Elements interface {
 	Has(crdt.Entry) bool
 	// Lacks reports whether the entry in a slot is still to be written, or was evicted.
 	Lacks(crdt.Slot) (pending, evicted bool)
+	// MayEvict reports whether the map is a full LRU map, and the entry in a slot is too old to be missed there.
+	MayEvict(crdt.Slot, crdt.Entry) bool
 	// Translate returns why the key and the value of the entry have no host form.
 	Translate(crdt.Entry) (keyErr, valueErr error)
 	// IsTaken reports whether an element that the option only leaves out has the key of the entry.

@@ -164,6 +164,10 @@ func (r *run) count(t *tally, first element) {
 		t.moot++
 		return
 	}
+	// A full map under traffic has always evicted some old entries since its last scan.
+	if elements := first.in.Elements; why.kind == KindRemoved && elements.MayEvict(first.slot, first.entry) && !elements.Has(first.entry) {
+		return
+	}
 	r.noteIdle(t)
 	t.add(why, 1)
 }
