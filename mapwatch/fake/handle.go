@@ -134,6 +134,9 @@ func (h *handle) apply(result *mapwatch.Op) error {
 		}
 		if h.m.noInPlaceLocked() == nil { // no hook sees it
 			h.m.storeLocked(key, merged)
+			if h.shape.Evicts() { // The lookup that returns the pointer counts as a use.
+				h.m.age.written(key)
+			}
 			return nil
 		}
 		value = merged
