@@ -9,15 +9,20 @@ import (
 // Packets look a kept element up and do not change it. So the owner's LRU map spares the element, while the maps of other hosts
 // evict their copies by age. The agent therefore writes the copy of a used element again before the kernel can evict it.
 //
-// HAZARD: a quarter of the map is replaced within one Options.Refresh. A copy can then be missing until its next version.
+// HAZARD: a quarter of the map is replaced within one Options.Refresh. A copy can then be missing until its keeper's next version.
 
-// rewriteCopy schedules the write of a kept entry whose copy has aged in an LRU map. by is as for Map.Keep. A lookup comes
+// rewriteCopy schedules the write of a kept entry whose copy an LRU map has evicted, or soon will. by is as for Map.Keep. A lookup comes
 // first, because a program may have given the key to a new connection.
 func rewriteCopy(m *Map, slot crdt.Slot, e crdt.Entry, by crdt.Version, now int64) {
 	c, o := &m.Cache, &m.options
 	switch {
 	case !c.room.evicts() || o.SendOnly || o.Copies || o.PerCPU || o.HasTimer || o.Timer > 0: // A write would cancel a timer.
-	case by.Member == m.member || by.Member != e.Version.Member || m.Standby.now || m.restored != nil || c.keys.waits(slot):
+	case by.Member == m.member || by.Member != e.Version.Member || m.Standby.now || m.restored != nil:
+	case c.keys.is(slot, flagEvicted) && !c.keys.is(slot, flagLapsed):
+		c.keys.unset(slot, flagEvicted)
+		m.Unsettled.add(e.Key, now)
+		m.Backlog.postpone(slot)
+	case c.keys.waits(slot):
 	case c.since(c.keys.position(slot))+c.room.private() < c.room.limit/4: // Each private element may be newer.
 	case time.Duration(now-c.keys.recent(slot).applyEnd) < o.Kept/4: // The same use has caused a write already.
 	default:
