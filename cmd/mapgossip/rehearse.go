@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -149,8 +150,47 @@ func writeRehearsal(w io.Writer, r node.Rehearsal, p palette) {
 		}
 		fmt.Fprintf(w, "%*s  %s\n", max(7, len(fmt.Sprint(r.Total))+2), ends, o.Text)
 	}
-	for _, q := range r.Questions {
-		fmt.Fprintf(w, "%*s  %s\n", max(7, len(fmt.Sprint(r.Total))+2), "?", q.Text)
+	width := max(7, len(fmt.Sprint(r.Total))+2)
+	for _, questions := range groupQuestions(r.Questions, func(q node.Question) string { return cmp.Or(q.Map, q.Text) }) {
+		mark := "?"
+		for _, line := range questionLines(questions) {
+			fmt.Fprintf(w, "%*s  %s\n", width, mark, line)
+			mark = ""
+		}
+	}
+	for _, note := range r.Notes {
+		fmt.Fprintln(w, "Note: "+note+".")
 	}
 	writeUnnoticed(w, r)
+}
+
+// questionLines returns all questions about one map as one, with each cause once.
+func questionLines(questions []node.Question) (lines []string) {
+	var fields []string
+	for _, alike := range groupQuestions(questions, func(q node.Question) string { return cmp.Or(q.Cause, q.Text) }) {
+		if alike[0].Cause == "" {
+			lines = append(lines, alike[0].Text)
+			continue
+		}
+		fields = append(fields, "  "+alike[0].Cause+":")
+		for _, q := range alike {
+			fields = append(fields, fmt.Sprintf("    '%s' (values: %s)", strings.Join(q.Settings, "' or '"), cmp.Or(q.Values, "none yet")))
+		}
+	}
+	if len(fields) > 0 {
+		lines = append(lines, "map "+questions[0].Map+": do these bytes mean the same on all hosts? Add one answer of each line to its fields")
+	}
+	return append(lines, fields...)
+}
+
+// groupQuestions returns the questions that have the same key together, in the order of their first ones.
+func groupQuestions(questions []node.Question, key func(node.Question) string) (groups [][]node.Question) {
+	for _, q := range questions {
+		if i := slices.IndexFunc(groups, func(g []node.Question) bool { return key(g[0]) == key(q) }); i >= 0 {
+			groups[i] = append(groups[i], q)
+		} else {
+			groups = append(groups, []node.Question{q})
+		}
+	}
+	return groups
 }

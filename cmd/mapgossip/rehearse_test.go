@@ -22,6 +22,10 @@ func TestRehearsalsShown(t *testing.T) {
 	unsafe.State = "dead"
 	open := one(812)
 	open.OK, open.Verdict, open.Questions = false, "cannot tell", []node.Question{{Text: "map services is not replicated, and differs"}}
+	open.Notes = []string{"map lb.rodata differs"}
+	for _, name := range []string{"value.a", "value.b"} {
+		open.Questions = append(open.Questions, node.Question{Map: "flows", Text: name, Cause: "programs pass it to the kernel", Values: "7, 9", Settings: []string{name + ": same", name + ": interface"}})
+	}
 	var shown strings.Builder
 	for _, hosts := range [][]node.Rehearsal{
 		{one(812)},

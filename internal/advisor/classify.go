@@ -11,6 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
@@ -160,7 +161,7 @@ func (c *candidate) askGaps(life sample.Life) {
 	default:
 		c.ask("no element was added, changed or deleted during this run, so counters may be missing: run suggest again while new clients connect, or with a longer --for")
 	}
-	if life.Changed > 0 && len(c.Advice.Fields) == 0 {
+	if life.Changed > 0 && len(c.Advice.Fields) == 0 && len(c.samples.Uses) == 0 {
 		c.ask(noFields)
 	}
 }
@@ -213,6 +214,16 @@ func HostLocalMember(l layout.Layout) string {
 		}
 	}
 	return ""
+}
+
+// IsScratch reports whether programs use a map only while they handle one packet: they overwrite the few elements of
+// a per-CPU array. A short value that they count in and send is rather the port counter of each CPU.
+func IsScratch(shape mapwatch.Shape, uses []code.Use) bool {
+	const mostElements, longestCounter = 8, 16
+	counter := sample.Does(uses, code.GoesRound) || sample.Does(uses, code.GoesBetween) ||
+		shape.ValueBytes <= longestCounter && sample.Does(uses, code.Adds) && (sample.Does(uses, code.Sends) || sample.Does(uses, code.MakesKeys))
+	overwrites := slices.ContainsFunc(uses, func(u code.Use) bool { return !u.Key && u.Does == code.StoresOther })
+	return shape.IsPerCPU() && shape.IsArray() && shape.MaxEntries <= mostElements && overwrites && !counter
 }
 
 // hintsAtStatistics reports whether a part of a name suggests statistics. It also matches "state", so it needs other evidence.

@@ -1,6 +1,7 @@
 package advisor
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"slices"
@@ -178,7 +179,7 @@ func askUnshared(all []*candidate) {
 		if at := slices.IndexFunc(uses, func(u code.Use) bool { return u.Does == code.InTurn }); at >= 0 {
 			c.ask("programs use it or a second table, as %s in %s says. Connections survive a failover only while that is equal on all hosts, so let one daemon switch them all", uses[at].From, named(uses[at].From.Map).Name)
 		}
-		if c.Shared || c.Unconfirmed || c.allocates || c.numbered || c.isScratch() && !code.Writes(uses, c.ID) {
+		if c.Shared || c.Unconfirmed || c.allocates || c.numbered || IsScratch(c.shape, uses) || c.isScratch() && !code.Writes(uses, c.ID) {
 			continue
 		}
 		refers := slices.IndexFunc(uses, func(u code.Use) bool {
@@ -199,7 +200,7 @@ func askUnshared(all []*candidate) {
 	}
 }
 
-// askSuspects asks about the bytes that would keep a rehearsal from saying yes.
+// askSuspects asks once for each map about the bytes that would keep a rehearsal from saying yes.
 func askSuspects(all []*candidate) {
 	for _, c := range all {
 		if !c.Shared || c.samples == nil {
@@ -207,9 +208,21 @@ func askSuspects(all []*candidate) {
 		}
 		fields, _ := schema.ParseFields(c.Fields)
 		suspects, _ := c.samples.Compare(fields)
+		var causes []string
+		lines := make(map[string][]string)
 		for _, f := range suspects {
 			c.Questions = slices.DeleteFunc(c.Questions, func(q string) bool { return strings.HasPrefix(q, f.Name+" ") })
-			c.ask("%s: %s. Write '%s'", f.Name, f.Reason, strings.Join(sample.Answers(f), "' or '"))
+			if lines[f.Reason] == nil {
+				causes = append(causes, f.Reason)
+			}
+			o := sample.Examine(c.samples, sample.Probe(c.samples, f))
+			lines[f.Reason] = append(lines[f.Reason], fmt.Sprintf("'%s' (values: %s)", strings.Join(sample.SafeAnswers(f, o), "' or '"), cmp.Or(o.Values, "none")))
+		}
+		for i, cause := range causes {
+			causes[i] = cause + ": write " + strings.Join(lines[cause], ", and ")
+		}
+		if len(causes) > 0 {
+			c.ask("some bytes may mean something else on another host. For some, %s", strings.Join(causes, ". For others, "))
 		}
 	}
 }

@@ -28,11 +28,11 @@ func (s *Sampler) Locate(f schema.Field) (schema.Place, error) {
 	return schema.Locate(f, s.samples.Key, s.samples.Value)
 }
 
-// Refutes reports whether the programs of the latest Compare speak against a line of fields that samples on another host suggest.
-func (s *Sampler) Refutes(line string) bool {
-	fields, err := schema.ParseFields(line)
-	return err == nil && len(fields) == 1 && s.samples.Refutes(fields[0])
-}
+// Samples returns the samples, with the uses of the latest Compare.
+func (s *Sampler) Samples() *sample.Watched { return s.samples }
+
+// Suspects returns the result of sample.Suspects for the configured fields.
+func (s *Sampler) Suspects() []sample.Advised { return sample.Suspects(s.samples, s.fields) }
 
 // Check returns why Compare cannot compare the configured fields, or nil.
 func (s *Sampler) Check() error {

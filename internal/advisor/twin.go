@@ -14,9 +14,8 @@ import (
 func proposeTwins(all []*candidate) {
 	for _, c := range all {
 		for _, busy := range all {
-			// Traffic can show more than the code alone: a time, or that a time is the start of a window.
-			more := busy.Advice.HasKind(schema.Count) || busy.Advice.HasKind(schema.Time) && len(c.Advice.Fields) == 0
-			if busy.Shared && (!c.Shared || more && c.isEmpty()) {
+			// Traffic shows more than the code alone.
+			if busy.Shared && (!c.Shared || c.isEmpty() && !busy.isEmpty()) {
 				c.copyTwin(busy, all)
 			}
 		}
@@ -33,16 +32,39 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	if !byVersion && !c.isEmptyLike(busy.observation) {
 		return
 	}
-	if !sample.Fits(c.samples, busy.Advice.Fields...) || !c.samples.Value.Layout.Known() && c.samples.Value.Bytes != busy.samples.Value.Bytes {
+	fields := slices.DeleteFunc(slices.Clone(busy.Advice.Fields), func(f sample.Advised) bool { // The keys of twins can have other members.
+		return strings.HasPrefix(f.Name, "key") && (!sample.Fits(c.samples, f) || !c.hasAlike(busy, f))
+	})
+	if !sample.Fits(c.samples, fields...) || slices.ContainsFunc(fields, func(f sample.Advised) bool { return !c.hasAlike(busy, f) }) ||
+		!c.samples.Value.Layout.Known() && c.samples.Value.Bytes != busy.samples.Value.Bytes {
 		c.ask("it looks like the twin of %s, such as for another version of IP: run this again with such traffic", busy.Name)
+		return
+	}
+	for i := range fields {
+		fields[i].Sure, fields[i].Bytes, fields[i].Reason = false, "", busy.Name+" has the same field"
+	}
+	own := c.Advice.Fields
+	for _, f := range sample.Suspects(c.samples, nil) { // Without these lines, a rehearsal would ask what the sibling's values have answered.
+		probe := sample.Probe(c.samples, f)
+		probe.Name = f.Name
+		if _, open := sample.Weigh(c.samples, f, sample.Examine(busy.samples, probe)); !open && c.isEmpty() && c.hasAlike(busy, f) && (byVersion || strings.HasPrefix(f.Name, "value")) {
+			own = append([]sample.Advised{{Field: schema.Field{Name: f.Name, Kind: schema.Same}, Reason: "its values in " + busy.Name + " are no times or interface indexes"}}, own...)
+		}
+	}
+	for _, f := range own {
+		if !slices.ContainsFunc(fields, func(o sample.Advised) bool { return o.Name == f.Name }) && sample.Fits(c.samples, append(fields, f)...) {
+			fields = append(fields, f)
+		}
+	}
+	// A table with the same struct can have another timeout, so it keeps the options that its own code has shown.
+	keepsOptions := c.Shared && !byVersion && len(c.Advice.Fields) > 0 && !busy.Advice.HasKind(schema.Count)
+	c.Advice = sample.Advice{Fields: fields}
+	defer c.takeFields()
+	if keepsOptions {
 		return
 	}
 	c.MapOptions, c.Because, c.Withheld = busy.MapOptions, maps.Clone(busy.Because), maps.Clone(busy.Withheld)
 	c.used, c.Unconfirmed = busy.used, false
-	c.Advice = sample.Advice{Fields: slices.Clone(busy.Advice.Fields)}
-	for i := range c.Advice.Fields {
-		c.Advice.Fields[i].Sure, c.Advice.Fields[i].Reason = false, busy.Name+" has the same field"
-	}
 	c.Shared, c.Why, c.Questions = true, "state, as in "+busy.Name, nil
 	c.Keeps, c.links = "", nil
 	for _, l := range busy.links {
@@ -56,6 +78,14 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	if len(c.links) < len(busy.links) {
 		c.ask("it has the options of %s, but its references to other maps (keeps) are not known: run this again with such traffic", busy.Name)
 	}
+}
+
+// hasAlike reports whether the name of a field means the same in a twin. A range of bytes does only if the sizes are equal.
+func (c *candidate) hasAlike(twin *candidate, f sample.Advised) bool {
+	if strings.HasPrefix(f.Name, "key[") {
+		return c.samples.Key.Bytes == twin.samples.Key.Bytes
+	}
+	return !strings.HasPrefix(f.Name, "value[") || c.samples.Value.Bytes == twin.samples.Value.Bytes
 }
 
 // isEmpty reports whether a map was read, and had no element.

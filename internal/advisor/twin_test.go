@@ -162,3 +162,18 @@ func TestTwinWithoutFields(t *testing.T) {
 		}
 	}
 }
+
+// TestTwinGetsAllFields: the code gives the empty map a counter and a false interface. Its sibling's values correct both.
+func TestTwinGetsAllFields(t *testing.T) {
+	uses := []code.Use{inserts, {Member: code.Member{At: 8, Bytes: 4}, Does: code.IsInterface}, {Member: code.Member{At: 12, Bytes: 4}, Does: code.Adds}}
+	six := sampledMap("flows6", mapwatch.Shape{KeyBytes: 16, ValueBytes: 16}, nil)
+	six.samples.Uses = uses
+	six.samples.Add(nil, nil, 0, time.Hour, time.Hour, &schema.Host{})
+	four := counting("flows4", func(now time.Duration) []byte {
+		return append(binary.NativeEndian.AppendUint64(nil, uint64(now)), 10, 0, 0, 5, 0, 0, 0, 0)
+	}, uses...)
+	const fields = "value[0:8]: time\nvalue[12:16]: local"
+	if all := propose([]observation{six.observation, four}); all[0].Fields != fields+"\nvalue[8:12]: same" || all[1].Fields != fields {
+		t.Errorf("fields %q and %q", all[0].Fields, all[1].Fields)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 
@@ -26,7 +27,9 @@ type unshared struct {
 	local   bool   // the configuration says so
 	filled  bool   // programs insert elements, so the elements may be sessions
 	risky   bool   // it is filled, or may be an allocator: local must be confirmed
-	share   string // the line that replicates it; empty: the agent cannot
+	share   string // the line that replicates it; empty: the agent cannot, or that could harm another host
+	needed  bool   // there is evidence that connections need what another host has in it
+	asked   string // the evidence of a finding of Run, which Compare replaces if the map is needed
 	numbers string // the bytes of a replicated map by which programs look it up
 	selects bool   // it says which of two replicated tables programs use
 }
@@ -63,56 +66,68 @@ func (m unshared) hasElements() bool {
 		mapwatch.TypePerCPUHash, mapwatch.TypeLRUPerCPUHash, mapwatch.TypePerCPUArray}, m.Type)
 }
 
-// isOutputOrCode reports whether programs only send to the map, or the map is a part of their code. A loader
-// can set the variables in .rodata itself, so these are settings.
+// isOutputOrCode reports whether programs only send to the map, or the map is a part of their code.
 func (m unshared) isOutputOrCode() bool {
 	return slices.Contains([]string{"ringbuf", "perf_event_array", "stack_trace", "prog_array", "insn_array"}, m.Type) ||
 		m.Type == mapwatch.TypeArray && (strings.Contains(m.Name, ".rodata.") || strings.Contains(m.Name, ".kconfig"))
 }
 
-const needsOwn = "if each host needs only its own elements"
-
-// question returns a finding about the map, with the lines that replicate it and that declare it local.
-func (m unshared) question(evidence string, args ...any) finding.Finding {
-	f := finding.Finding{Map: m.title(), Kind: finding.UnsharedMap, Severity: finding.Suspect,
+// question returns a finding about the map. Its answers are only the lines that are safe to take unread: local would
+// give a wrong yes for a needed map, so then only the remedy names it, with its condition.
+func (m unshared) question(first, evidence string, args ...any) finding.Finding {
+	f := finding.Finding{Map: m.title(), Kind: finding.UnsharedMap, Severity: finding.Suspect, Setting: localLine(m.target(), m.risky),
 		Evidence: fmt.Sprintf("map %s (%s) ", m.title(), m.target()) + fmt.Sprintf(evidence, args...)}
-	f.Setting = localLine(m.target(), m.risky)
-	f.Remedy = needsOwn + ", add '" + f.Setting + "'"
-	if f.Answers = []string{f.Setting}; m.share != "" {
-		f.Answers, f.Remedy = append(f.Answers, m.share), f.Remedy+"; otherwise "+m.howToShare()
+	switch {
+	case m.share != "" && m.needed:
+		f.Answers, first = []string{m.share, f.Setting}, "add '"+m.share+"' to the maps"
+	case m.numbers != "":
+		first = fmt.Sprintf("%s selects its rows: make them equal on both hosts, or add the field 'number in %s by BYTES' there", m.numbers, m.target())
+	case !m.needed:
+		f.Answers = []string{f.Setting}
 	}
-	if m.numbers != "" {
-		f.Remedy = fmt.Sprintf("%s selects its rows: if hosts number them in different ways, add the field 'number in %s by BYTES' there; %s", m.numbers, m.target(), f.Remedy)
-	}
+	f.Remedy = strings.TrimPrefix(first+"; if each host needs only its own elements, add '"+f.Setting+"'", "; ")
 	return f
 }
 
-// howToShare returns the remedy that has m.share.
-func (m unshared) howToShare() string {
-	text := "add '" + m.share + "' to the maps"
-	if (mapwatch.Shape{Type: m.Type}).IsPerCPU() {
-		text += ", with 'percpu: any'"
-	}
-	return text
-}
+// First remedies for maps that no single line can replicate safely.
+const (
+	makeEqual = "if connections depend on it, let your loader fill it alike on both hosts"
+	suggest   = "if connections depend on it, take its options from 'mapgossip suggest'"
+)
 
-// shareLine returns unshared.share.
-func (s Setup) shareLine(m unshared, inner []uint32) string {
-	if isOuter(m.ProgramMap) {
-		if len(inner) > 0 {
-			if first, err := s.Kernel.Open(mapwatch.Target{ID: inner[0]}.String()); err == nil {
-				defer first.Close()
-				if !option.CanBeInner(first.Shape().Type) {
-					return ""
-				}
-			}
+// inspect returns the shape of a map, or of its first inner map, and unshared.share.
+//
+// Replication is safe only for a table that has sessions or is empty here. Otherwise this host's settings or global
+// variables would replace those of the active host. The agent's writes would also stop timers and mix the values of
+// CPUs. The option deletes keeps a cleanup on this host from deleting the active host's elements.
+func (s Setup) inspect(ctx context.Context, m unshared, inner []uint32, sessions bool) (shape mapwatch.Shape, share string) {
+	here, target := m.here(), m.target()
+	if len(inner) > 0 {
+		here, target = mapwatch.Target{ID: inner[0]}.String(), target+"/*"
+	}
+	table, err := s.Kernel.Open(here)
+	if err != nil {
+		return shape, ""
+	}
+	defer table.Close()
+	key, value := table.Layouts()
+	shape = table.Shape()
+	d, _ := s.Kernel.Describe(here)
+	if d.Frozen || shape.IsArray() || shape.IsPerCPU() || sample.HasTimer(value) || advisor.HostLocalMember(key) != "" || len(inner) > 0 && !option.CanBeInner(shape.Type) {
+		return shape, ""
+	}
+	if !sessions && table.Scan(ctx, func(_, _ []byte, n int) error {
+		if n > 0 {
+			return io.EOF
 		}
-		return "target: " + m.target() + "/*"
+		return nil
+	}) != nil {
+		return shape, ""
 	}
-	if d, _ := s.Kernel.Describe(m.here()); d.Frozen || !m.hasElements() {
-		return ""
+	if len(m.pins) == 0 {
+		target += ", name: " + m.Name
 	}
-	return "target: " + m.target()
+	return shape, "{target: " + target + ", deletes: newest}"
 }
 
 func localLine(target string, confirmed bool) string {
@@ -124,7 +139,7 @@ func localLine(target string, confirmed bool) string {
 
 // account notes why each map in the reach needs no replication, or else a finding. The result keeps the maps that
 // only another host can account for. uses is nil if the code cannot be read.
-func (r *Result) account(in reach, replicated, allocators []uint32, uses []code.Use) {
+func (r *Result) account(ctx context.Context, in reach, replicated, allocators []uint32, uses []code.Use) {
 	s, pins := r.setup, r.setup.pins()
 	known := slices.Concat(replicated, allocators)
 	var profiles []profile.Profile
@@ -148,9 +163,12 @@ func (r *Result) account(in reach, replicated, allocators []uint32, uses []code.
 		m := unshared{ProgramMap: pm, pins: pins[pm.ID], uses: sample.UsesOf(uses, pm.ID)}
 		m.filled = m.hasElements() && !strings.HasSuffix(m.Type, "array") && sample.Inserts(m.uses)
 		m.selects = slices.ContainsFunc(uses, func(u code.Use) bool { return u.Does == code.InTurn && u.From.Map == m.ID && !isOther(u.Map) })
-		m.numbers, m.share = s.numbersOf(m), s.shareLine(m, in.inner[m.ID])
+		sessions := s.hasSessions(m, replicated)
+		shape, share := s.inspect(ctx, m, in.inner[m.ID], sessions)
+		m.numbers, m.share = s.numbersOf(m), share
 		allocates, free := advisor.SuspectAllocator(m.target(), m.Type, m.uses)
 		m.risky = m.filled || allocates != ""
+		m.needed = sessions || allocates != "" || share != "" && sample.Inserts(m.uses) && !sample.IsStatistics(m.title())
 		excluded := slices.ContainsFunc(m.pins, s.excludes)
 		m.local = s.Local.Confirms(m.Name, m.pins) || (excluded || s.Local.Has(m.Name, m.pins)) && !m.risky ||
 			slices.ContainsFunc(profiles, func(p profile.Profile) bool { return p.IsLocal(m.title()) })
@@ -158,24 +176,24 @@ func (r *Result) account(in reach, replicated, allocators []uint32, uses []code.
 		switch {
 		case !isOther(m.ID), len(inner) > 0 && !slices.ContainsFunc(inner, isOther):
 		case m.Type == "prog_array" && in.hidden[m.ID] != nil && !m.local && r.ReadCode:
-			r.add(m.question("leads to programs that are not known: %v", in.hidden[m.ID]))
-		case m.isOutputOrCode(), !code.Affects(uses, m.ID):
+			r.add(m.question("", "leads to programs that are not known: %v", in.hidden[m.ID]))
+		case m.isOutputOrCode(), !code.Affects(uses, m.ID), advisor.IsScratch(shape, m.uses):
 		case m.local, m.selects:
 			r.others = append(r.others, m)
 		case m.risky && !m.filled:
-			f := m.question("is not replicated, and %s", allocates)
-			f.Remedy = free + "; " + strings.Replace(f.Remedy, needsOwn, "if hosts cannot collide", 1)
-			slices.Reverse(f.Answers) // local is the last choice
-			r.add(f)
+			r.add(m.question(free, "is not replicated, and %s", allocates))
 		case changesDecisions(m.uses):
-			f := m.question("is not replicated, but programs write to it and depend on its content")
-			if !profiled && !excluded && s.hasSessions(m, replicated) {
-				f = m.question("has state of the same programs, and is not replicated")
+			f := m.question(suggest, "is not replicated, but programs write to it and depend on its content")
+			if !profiled && !excluded && sessions {
+				f = m.question(suggest, "has state of the same programs, and is not replicated")
 				f.Severity = finding.Harmful
+			} else if !m.needed {
+				m.asked = f.Evidence
+				r.others = append(r.others, m)
 			}
 			r.add(f)
 		case !m.hasElements():
-			r.add(m.question("is a %s, which cannot be compared with that of another host", m.Type))
+			r.add(m.question("", "is a %s, which cannot be compared with that of another host", m.Type))
 		default:
 			r.others = append(r.others, m)
 		}
@@ -251,49 +269,57 @@ func changesDecisions(uses []code.Use) bool {
 // Ask queries another member about the map with this pin or name or, without both, about the maps that it replicates.
 type Ask func(ctx context.Context, pin, name string) (Survey, error)
 
-// Compare returns the findings that take another member, and may read large maps on both hosts. A nil ask stands
+// Compare returns the findings for a rehearsal with another member, and may read large maps on both hosts. A nil ask stands
 // for a member that is gone.
 func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list finding.List) {
 	if len(r.Findings.OfKind(finding.Unreadable)) > 0 { // the audit has to be repeated
-		return nil
+		return r.Findings
 	}
 	var there Survey
 	if ask == nil {
 		ask = func(context.Context, string, string) (Survey, error) { return Survey{}, errors.New("it is not alive") }
 	} else if s, err := ask(ctx, "", ""); err != nil {
-		return finding.List{{Member: member, Kind: finding.Unanswered, Severity: finding.Suspect, Evidence: fmt.Sprintf("%s does not say what its maps hold: %v", member, err)}}
+		return append(slices.Clip(r.Findings), finding.Finding{Member: member, Kind: finding.Unanswered, Severity: finding.Suspect, Evidence: fmt.Sprintf("%s does not say what its maps hold: %v", member, err)})
 	} else {
 		there = s
 	}
-	for _, s := range there.Suspects {
-		if s.Evidence == unusedEvidence && slices.Contains(r.ofDaemons, s.Map) {
-			continue
-		}
-		same := func(f finding.Finding) bool { return f.Map == s.Map && slices.ContainsFunc(f.Answers, s.has) }
-		refutes := func(m Map) bool { return m.Name == s.Map && m.sampler.Refutes(s.Settings[0]) }
-		if len(s.Settings) == 0 {
-			if slices.ContainsFunc(r.setup.Maps, func(m Map) bool { return m.Name == s.Map }) { // else it may not be for this host
+	list = slices.DeleteFunc(slices.Clone(r.Findings), func(f finding.Finding) bool { return f.Cause != "" }) // See weighAll.
+	there.Suspects = slices.DeleteFunc(there.Suspects, func(s Suspect) bool {
+		return s.Evidence == unusedEvidence && slices.Contains(r.ofDaemons, s.Map) ||
+			slices.ContainsFunc(list, func(f finding.Finding) bool {
+				return f.Map == s.Map && len(s.Settings) > 0 && slices.Equal(f.Answers, s.Settings)
+			})
+	})
+	for _, m := range r.setup.Maps {
+		list = append(list, r.setup.weighAll(ctx, m, member, there.Suspects, ask)...)
+		for _, s := range there.Suspects {
+			if s.Map == m.Name && len(s.Settings) == 0 {
 				list = append(list, finding.Finding{Map: s.Map, Member: member, Kind: finding.Unanswered, Severity: finding.Suspect, Evidence: "on " + member + ", map " + s.Map + " " + s.Evidence})
 			}
-		} else if !slices.ContainsFunc(r.Findings, same) && !slices.ContainsFunc(r.setup.Maps, refutes) {
-			f := suspectBytes(s.Map, "on "+member+", "+s.Evidence, s.Settings)
-			f.Member, list = member, append(list, f)
 		}
 	}
 	for _, m := range r.others {
 		if f, found := r.compare(ctx, m, member, slices.Contains(there.Shared, m.target()), ask); found {
-			f.Member = member
-			list = append(list, f)
+			if f.Member = member; r.setup.isConstant(m) {
+				f.Severity, f.Answers, f.Remedy = 0, nil, "these are constants of each host's loader; check that no connection depends on them"
+			}
+			list = append(slices.DeleteFunc(list, func(o finding.Finding) bool { return o.Evidence == m.asked }), f)
 		}
 	}
 	return list
 }
 
+// isConstant reports whether the loader has frozen a map, and programs only read it.
+func (s Setup) isConstant(m unshared) bool {
+	d, _ := s.Kernel.Describe(m.here()) // Without the privilege, the name decides.
+	return (d.Frozen || strings.HasSuffix(m.Name, ".rodata")) && !m.selects && m.numbers == ""
+}
+
 // compare returns a finding unless a map is equal on both hosts, or local on both.
 func (r *Result) compare(ctx context.Context, m unshared, member string, sharedThere bool, ask Ask) (f finding.Finding, found bool) {
 	if sharedThere {
-		f = m.question("is replicated on %s, and not here", member)
-		f.Setting, f.Answers, f.Remedy = "", []string{"target: " + m.target()}, "give both hosts the same configuration"
+		f = m.question("", "is replicated on %s, and not here", member)
+		f.Setting, f.Answers, f.Remedy = "", nil, "give both hosts the same configuration"
 		return f, true
 	}
 	if m.local && !m.selects {
@@ -301,7 +327,7 @@ func (r *Result) compare(ctx context.Context, m unshared, member string, sharedT
 	}
 	here, means, err := r.setup.read(ctx, m)
 	if err != nil {
-		return m.question("is not replicated, and cannot be read: %v", err), true
+		return m.question("", "is not replicated, and cannot be read: %v", err), m.asked == ""
 	}
 	pin := ""
 	if len(m.pins) > 0 {
@@ -309,18 +335,18 @@ func (r *Result) compare(ctx context.Context, m unshared, member string, sharedT
 	}
 	there, err := ask(ctx, pin, m.Name)
 	if err != nil {
-		return m.question("is not replicated, and cannot be compared with that of %s: %v", member, err), true
+		return m.question("", "is not replicated, and cannot be compared with that of %s: %v", member, err), m.asked == ""
+	}
+	if m.needed = here.lacksMostOf(there.Digest); !m.needed && m.asked != "" {
+		return f, false
 	}
 	why := means.difference(here, there.Digest)
 	if why == "" && here.Elements == 0 && !r.ReadCode {
-		return m.question("is not replicated, and is empty on both hosts; it is not known whether programs fill it"), true
+		return m.question("", "is not replicated, and is empty on both hosts; it is not known whether programs fill it"), true
 	}
-	if f = m.question("is not replicated, and differs from that of %s: %s", member, why); m.selects {
-		f.Severity, f.Setting, f.Answers = finding.Harmful, "", f.Answers[1:]
+	if f = m.question(makeEqual, "is not replicated, and differs from that of %s: %s", member, why); m.selects {
+		f.Severity, f.Setting, f.Answers = finding.Harmful, "", nil
 		f.Remedy = "it says which of two replicated tables programs use, so make it equal on all hosts"
-		if m.share != "" {
-			f.Remedy += ": " + m.howToShare()
-		}
 	}
 	return f, why != ""
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -55,10 +56,14 @@ func (a *agent) onHost(lan0 int) Setup {
 
 // compareWith returns what keeps a rehearsal on one host from saying yes about another.
 func compareWith(t *testing.T, here, there Setup) finding.List {
+	return allFindings(t, here, there).With(finding.Harmful | finding.Suspect)
+}
+
+func allFindings(t *testing.T, here, there Setup) finding.List {
 	r, _ := Run(t.Context(), here)
-	return append(r.Findings, r.Compare(t.Context(), "there", func(ctx context.Context, pin, name string) (Survey, error) {
+	return r.Compare(t.Context(), "there", func(ctx context.Context, pin, name string) (Survey, error) {
 		return Answer(ctx, there, pin, name)
-	})...).With(finding.Harmful | finding.Suspect)
+	})
 }
 
 // TestAccount: a map that is not replicated is equal, local or inert, or else it is a finding.
@@ -124,7 +129,7 @@ func TestAccount(t *testing.T) {
 	}
 }
 
-// TestConstants: a loader sets the variables in .rodata, so they are settings. The compiler's literals are code.
+// TestConstants: a loader sets the variables in .rodata, so a difference is a note and no question. The compiler's literals are code.
 func TestConstants(t *testing.T) {
 	for name, want := range map[string]int{"nat.rodata": 1, ".rodata": 1, ".rodata.str1.1": 0, ".rodata.cst16": 0, "nat.kconfig": 0} {
 		var hosts []Setup
@@ -137,7 +142,7 @@ func TestConstants(t *testing.T) {
 			}
 			hosts = append(hosts, a.onHost(3))
 		}
-		if list := compareWith(t, hosts[0], hosts[1]); len(list) != want {
+		if list := allFindings(t, hosts[0], hosts[1]); len(list) != want || len(list.With(finding.Harmful|finding.Suspect)) > 0 {
 			t.Errorf("%s: %q", name, list.Lines())
 		}
 	}
@@ -178,27 +183,98 @@ func TestReach(t *testing.T) {
 	}
 }
 
-// TestOffers: a question offers to replicate a map only in a way that the agent takes.
+// TestOffers: no offered line lets this host overwrite the other one, and local is not the first for a map that this host lacks.
 func TestOffers(t *testing.T) {
-	for _, test := range []struct {
-		mapType string
-		frozen  bool
-		want    string
+	const local = "local: [" + dir + "other]"
+	const share = "{target: " + dir + "other, deletes: newest} or " + local
+	reads, writes := []code.Use{use(code.Reads)}, []code.Use{use(code.Reads), use(code.StoresOther)}
+	allocates := []code.Use{use(code.Adds), use(code.StoresOther), use(code.Sends)}
+	globals := mapwatch.Shape{Name: "nat.bss", Type: mapwatch.TypeArray, MaxEntries: 1}
+	perCPU := mapwatch.Shape{Type: mapwatch.TypePerCPUArray, MaxEntries: 1, CPUs: 1}
+	for name, test := range map[string]struct {
+		shape    mapwatch.Shape
+		uses     []code.Use
+		elements [2]uint32 // here and there
+		want     []string  // the answers of each question
 	}{
-		{mapwatch.TypeHash, false, "settings' to the maps"},
-		{mapwatch.TypePerCPUHash, false, "to the maps, with 'percpu: any'"},
-		{mapwatch.TypeHash, true, "settings]'"},
+		"a daemon's sessions":   {uses: reads, elements: [2]uint32{0, 20}, want: []string{share}},
+		"that programs change":  {uses: writes, elements: [2]uint32{0, 20}, want: []string{share}},
+		"beside an own element": {uses: writes, elements: [2]uint32{1, 20}, want: []string{""}},
+		"of each CPU":           {mapwatch.Shape{Type: mapwatch.TypePerCPUHash, CPUs: 1}, reads, [2]uint32{0, 20}, []string{""}},
+		"settings":              {uses: reads, elements: [2]uint32{3, 2}, want: []string{local}},
+		"global variables":      {shape: globals, uses: writes, want: []string{local}},
+		"a global port counter": {shape: globals, uses: allocates, want: []string{""}},
+		"scratch space":         {shape: perCPU, uses: writes},
+		"a CPU's port counter":  {shape: perCPU, uses: allocates, want: []string{""}},
 	} {
-		a := newAgent("")
-		a.flows.SetUses(use(code.Reads))
-		m := a.AddMap(mapwatch.Shape{Target: dir + "settings", Type: test.mapType})
-		if m.SetUses(use(code.Reads), use(code.StoresOther)); test.frozen {
-			m.Freeze()
+		var hosts []Setup
+		for _, elements := range test.elements {
+			a := newAgent("")
+			a.flows.SetUses(use(code.Reads))
+			test.shape.Target, test.shape.KeyBytes, test.shape.ValueBytes = dir+"other", 4, 8
+			m := a.AddMap(test.shape)
+			m.SetUses(test.uses...)
+			for key := range elements {
+				if err := m.Write(words(100+key), words(100, 0), 0); err != nil {
+					t.Fatal(err)
+				}
+			}
+			hosts = append(hosts, a.onHost(3))
 		}
-		if list, _ := a.audit(t); len(list) != 1 || !strings.HasSuffix(list[0].Remedy, test.want) {
-			t.Errorf("%+v: %q", test, list.Lines())
+		var got []string
+		for _, f := range compareWith(t, hosts[0], hosts[1]) {
+			got = append(got, strings.Join(f.Answers, " or "))
+		}
+		if !slices.Equal(got, test.want) {
+			t.Errorf("%s: got %q, want %q", name, got, test.want)
 		}
 	}
+}
+
+// TestValuesOfTheOwner: the other host's values decide, because this host's map is empty or has foreign indexes.
+func TestValuesOfTheOwner(t *testing.T) {
+	for value, want := range map[uint32]string{8: "value[0:4]: interface 8 (lan0)", 0x0500000a: "", 0: "value[0:4]: same 0"} {
+		for _, copied := range []bool{false, true} {
+			here, there := newAgent(""), newAgent("")
+			here.flows.SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.IsInterface})
+			there.usesErr = mapwatch.ErrPermission
+			for key := range uint32(20) {
+				err := there.flows.Write(words(100+key, 0), words(value, 0), 0)
+				if err == nil && copied {
+					err = here.flows.Write(words(100+key, 0), words(value, 0), 0)
+				}
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			got := ""
+			for _, f := range compareWith(t, here.onHost(3), there.onHost(8)) {
+				got += f.Answers[0] + " " + f.Values
+			}
+			if got != want {
+				t.Errorf("%d, copied %v: got %q, want %q", value, copied, got, want)
+			}
+			if r, _ := Run(t.Context(), here.onHost(3)); len(r.Compare(t.Context(), "there", nil)) != 1 {
+				t.Errorf("%d, copied %v: the question is gone although the owner does not answer", value, copied)
+			}
+		}
+	}
+}
+
+// FuzzProbe: no probe of another member makes the agent panic.
+func FuzzProbe(f *testing.F) {
+	for _, probe := range []string{"value[0:8]: time s", "key[1:8]: interface", "value[4:99]: same", "value: time jiffies", ""} {
+		f.Add(probe)
+	}
+	a := newAgent("")
+	if err := a.flows.Write(words(1, 2), words(3, 4), 0); err != nil {
+		f.Fatal(err)
+	}
+	f.Fuzz(func(t *testing.T, probe string) {
+		if s, err := Answer(t.Context(), a.onHost(3), "", probe+probeMark+"flows"); err == nil && len(s.Suspects) != 1 {
+			t.Errorf("%+v", s)
+		}
+	})
 }
 
 // TestOldPinOnTheOtherHost: its agent replicates a map that no program writes, so the stores are equal and prove nothing.

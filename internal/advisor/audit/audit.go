@@ -239,7 +239,7 @@ func Run(ctx context.Context, s Setup) (*Result, error) {
 		}
 	}
 	allocators, ids := s.unnamedAllocators(programs, targets, uses)
-	r.account(in, replicated, ids, uses)
+	r.account(ctx, in, replicated, ids, uses)
 	r.Findings = append(r.Findings, allocators...)
 	if errPrograms == nil {
 		unused, ofDaemons := s.unusedMaps(programs, in, targets)
@@ -264,12 +264,6 @@ const (
 	vouch  = "value: " + string(schema.Same)
 )
 
-// suspectBytes returns a question about bytes of a map. Each of the answers settles it.
-func suspectBytes(mapName, evidence string, answers []string) finding.Finding {
-	return finding.Finding{Map: mapName, Kind: finding.MissingField, Severity: finding.Suspect, Evidence: "map " + mapName + ": " + evidence,
-		Remedy: "add " + strings.Join(answers, ", or "), Setting: answers[0], Answers: answers}
-}
-
 // compare compares the options of a map with what programs do with its elements. kept is whether the option
 // keeps of some map leads to it.
 func (m Map) compare(uses []code.Use, kept, readCode bool) (list finding.List) {
@@ -278,10 +272,8 @@ func (m Map) compare(uses []code.Use, kept, readCode bool) (list finding.List) {
 	}
 	missing, wrong := m.sampler.Compare(uses)
 	for _, f := range missing {
-		found := suspectBytes(m.Name, f.Name+": "+f.Reason+", and the map's 'fields' do not account for that", sample.Answers(f))
-		if f.Sure && !m.HasBuiltInProfile() {
-			found.Severity = finding.Harmful
-		} else if !readCode && f.Kind == schema.Interface { // any small number looks like an index
+		found := m.missingField(f, sample.Answers(f))
+		if found.Severity == finding.Suspect && !readCode && f.Kind == schema.Interface { // any small number looks like an index
 			found.Remedy = fmt.Sprintf("this is a guess without the code of the programs, so first %s. If it says yes, add '%s: %s' to remove this advice. For a real index, add '%s'",
 				asRoot, f.Name, schema.Same, found.Setting)
 		}

@@ -50,6 +50,12 @@ func (d Digest) sum(row int, key, value form) *uint64 {
 
 func (d Digest) rows() int { return len(d.Sums) / int(forms*forms) }
 
+// lacksMostOf reports whether another host has filled a map, and this host has not. An array has all its elements on both.
+func (d Digest) lacksMostOf(there Digest) bool {
+	blank := func(d Digest) bool { return !slices.ContainsFunc(d.Sums, func(sum uint64) bool { return sum != 0 }) }
+	return 2*d.Elements < there.Elements || d.Elements > 1 && blank(d) && !blank(there)
+}
+
 // identity is what a host's settings may have of the host itself.
 type identity struct {
 	interfaces map[uint32]string // names by index

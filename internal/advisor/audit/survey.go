@@ -27,13 +27,14 @@ type Suspect struct {
 	Settings []string `json:"settings"` // each of these lines settles it
 }
 
-func (s Suspect) has(setting string) bool { return slices.Contains(s.Settings, setting) }
-
 // unusedEvidence is part of the protocol: Compare recognizes it.
 const unusedEvidence = "is used by no program: check that its target is not an old pin"
 
 // Answer answers an Ask of another member. It reads only maps that belong with the replicated maps.
 func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err error) {
+	if probe, mapName, is := strings.Cut(name, probeMark); is {
+		return s.answerProbe(ctx, probe, mapName)
+	}
 	if pin != "" || name != "" {
 		m, err := s.openRelated(pin, name)
 		if err != nil {

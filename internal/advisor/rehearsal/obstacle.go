@@ -86,7 +86,32 @@ func (r *run) conclude(t *tally) Rehearsal {
 	slices.SortFunc(t.Obstacles, func(a, b Obstacle) int {
 		return cmp.Or(cmp.Compare(b.Ends, a.Ends), strings.Compare(a.Map, b.Map), strings.Compare(a.Text, b.Text))
 	})
+	t.Obstacles = foldNames(t.Obstacles)
 	return t.Rehearsal
+}
+
+// foldNames leaves one obstacle of a map that lacks many interfaces or rows: a wrong field yields one for each value.
+func foldNames(all []Obstacle) []Obstacle {
+	for i := 0; i < len(all); i++ {
+		first, ends := all[i], 0
+		if first.Kind != KindInterface && first.Kind != KindRow {
+			continue
+		}
+		rest := slices.DeleteFunc(slices.Clone(all[i+1:]), func(o Obstacle) bool {
+			alike := o.Map == first.Map && o.Kind == first.Kind
+			if alike {
+				ends += o.Ends
+			}
+			return alike
+		})
+		if more := len(all[i+1:]) - len(rest); more > 1 {
+			all = append(all[:i+1], rest...)
+			all[i].Ends += ends
+			all[i].Text += fmt.Sprintf("; %d more %ss are missing, so also check the map's fields", more, first.Kind)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b Obstacle) int { return cmp.Compare(b.Ends, a.Ends) })
+	return all
 }
 
 // noteMap notes what harms the connections in a map, and ends none of them at once.
@@ -168,9 +193,14 @@ func addFindings(to *Rehearsal, findings finding.List, configs option.Set) (adde
 		}
 	}
 	for _, f := range findings.With(finding.Suspect) {
-		q := Question{Map: f.Map, Kind: kindOf(f), Text: f.String(), Settings: append([]string{}, f.Answers...)}
+		q := Question{Map: f.Map, Kind: kindOf(f), Text: f.String(), Settings: append([]string{}, f.Answers...), Cause: f.Cause, Values: f.Values}
 		if !slices.ContainsFunc(to.Questions, func(has Question) bool { return has.Text == q.Text }) {
 			to.Questions, added = append(to.Questions, q), true
+		}
+	}
+	for _, f := range findings.OfKind(finding.UnsharedMap) {
+		if f.Severity == 0 && !slices.Contains(to.Notes, f.String()) {
+			to.Notes = append(to.Notes, f.String())
 		}
 	}
 	if added || to.Verdict != "" || to.Questions != nil { // else an earlier release has made the rehearsal

@@ -351,6 +351,17 @@ func TestFindings(t *testing.T) {
 	}
 }
 
+// TestEachCauseOnce: many missing interfaces of one map are one obstacle, which counts all their connections.
+func TestEachCauseOnce(t *testing.T) {
+	all := []Obstacle{{"other", KindInterface, 3, "wan0"}}
+	for i := range 56 {
+		all = append(all, Obstacle{"flows", KindInterface, 2, fmt.Sprint("index ", i)})
+	}
+	if got := foldNames(all); len(got) != 2 || got[0].Ends != 112 || !strings.HasPrefix(got[0].Text, "index 0; 55 more") || got[1].Text != "wan0" {
+		t.Errorf("%+v", got)
+	}
+}
+
 // TestNoEvidence: an empty list of obstacles is no yes.
 func TestNoEvidence(t *testing.T) {
 	for want, prepare := range map[string]func(*fakeView){

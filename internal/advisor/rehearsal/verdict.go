@@ -24,7 +24,11 @@ type Question struct {
 	Map      string   `json:"map"`      // empty: it is about the whole host
 	Kind     string   `json:"kind"`     // as of an Obstacle, or one of those below
 	Text     string   `json:"text"`     // the evidence, and what settles the question
-	Settings []string `json:"settings"` // each of these lines of the configuration settles it
+	Settings []string `json:"settings"` // each of these lines of the configuration settles it; the first is the safest
+
+	// A question about bytes has the part of Text that other bytes can share, and a few sampled values.
+	Cause  string `json:"cause,omitempty"`
+	Values string `json:"values,omitempty"`
 }
 
 // Kinds that only questions have. The values are a contract; more may come.
@@ -87,6 +91,7 @@ func (r *Rehearsal) Complete() {
 // Revise replaces the questions of an agent that cannot read programs by the findings of an audit that can.
 func (r *Rehearsal) Revise(findings finding.List, configs option.Set) {
 	r.Questions = slices.DeleteFunc(append([]Question{}, r.Questions...), func(q Question) bool { return q.Kind != KindEmpty && q.Kind != KindHost && q.Kind != KindIdle })
+	r.Notes = nil
 	addFindings(r, findings, configs)
 }
 
@@ -95,7 +100,7 @@ func Compare(ctx context.Context, result *audit.Result, r Rehearsal, ask audit.A
 	if r.State != gossip.StateAlive && r.State != gossip.StateSuspect {
 		ask = nil
 	}
-	return slices.Concat(result.Findings, result.Compare(ctx, r.Host, ask))
+	return result.Compare(ctx, r.Host, ask)
 }
 
 // AskMember is an audit.Ask for one member of a cluster.

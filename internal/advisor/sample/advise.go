@@ -34,6 +34,11 @@ type Advised struct {
 	present bool   // changes set it to the present
 	instead string // of a suspect: the other kind that settles it, if that is not same
 	window  bool   // it may be the beginning of a window instead of a time
+
+	// These describe a suspect for Weigh.
+	like       schema.Kind // like is what the bytes may hold, if that is not Kind.
+	firm       bool        // firm means that no values can refute the suspicion.
+	configured string      // configured is the kind of a Time field whose unit is in doubt.
 }
 
 // Of fewer than FewElements, what is true of all may be chance.
@@ -101,7 +106,7 @@ func (w *Watched) Advise() (a Advice) {
 		}
 	}
 	w.inferWindows(&a)
-	if len(silent) > 0 && len(w.elements) > 0 {
+	if len(silent) > 0 && len(w.elements) > 0 && len(w.Uses) == 0 { // With the code, such numbers are among the suspects.
 		a.Doubts = append(a.Doubts, strings.Join(silent, ", ")+": always 0 during this run, so the meaning is unknown. Add a field if your program stores a timestamp, an interface index or a counter there. Otherwise do nothing")
 	}
 	return a
@@ -245,7 +250,7 @@ func (w *Watched) inferInterface(of word, all [][]timedNumber, guessed bool) (_ 
 	case named || rare:
 		found.Sure = named && rare
 		return found, ""
-	case guessed && of.bytes == 4 && elements == len(all) && elements >= FewElements:
+	case guessed && len(w.Uses) == 0 && of.bytes == 4 && elements == len(all) && elements >= FewElements:
 		return nil, "may be an interface index, or any small number: " + values + ". If your program stores one there, make it an interface"
 	}
 	return nil, ""

@@ -2,10 +2,8 @@ package sample
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
@@ -146,14 +144,34 @@ func unitOf(u code.Unit) (text string, known bool) {
 	return text, known
 }
 
-// weighCode corrects what the samples show of a number by the code of the programs. If the two disagree,
-// the result is not sure.
+// hidesClock reports whether programs store only the clock in a number, in a form that samples cannot recognize.
+func (t evidence) hidesClock(of word) bool {
+	if len(t.clock) != 1 || t.others {
+		return false
+	}
+	unit, known := unitOf(t.clock[0])
+	return !known || (&Advised{Field: schema.Field{Unit: unit}}).orLocal(of).Kind == schema.Local
+}
+
+// weighCode completes what the samples show of a number by the code of the programs. The code gives no kind
+// that the values refute.
 func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised, string) {
 	if of.number.Kind != layout.Int || of.bytes < 2 {
 		return found, question
 	}
 	t := w.evidence(of)
 	seen := found != nil && found.Kind == schema.Time
+	if t.index || t.packet {
+		s := w.asInterface(of).Support
+		t.index, t.packet = t.index && s >= Silent || s == Agreed, t.packet && s >= Silent
+	}
+	possible := func(u code.Unit) bool {
+		unit, _ := unitOf(u)
+		return w.asTime(of, unit).Support != Refuted
+	}
+	if !seen && !t.hidesClock(of) && !slices.ContainsFunc(slices.Concat(t.clock, t.compares), possible) {
+		t.clock, t.compares = nil, nil
+	}
 	switch {
 	case t.packet && !t.others && len(t.clock) == 0:
 		if found == nil || found.Kind != schema.Interface {
@@ -169,7 +187,7 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 		return nil, "looks like a time, but programs use it as a duration: that is the same on all hosts"
 	case t.duration:
 		return found, question
-	case len(t.compares) == 1 && (!t.others && !t.adds || of.bytes == 8 && !seen && !w.isFarAhead(of, 1)): // such as when the next packet may pass
+	case len(t.compares) == 1 && (!t.others && !t.adds || of.bytes == 8 && !seen): // such as when the next packet may pass
 		text, known := unitOf(t.compares[0])
 		switch {
 		case !known:
@@ -211,8 +229,6 @@ func (w *Watched) weighClock(of word, t evidence, found *Advised) (*Advised, str
 	case found != nil && found.Kind == schema.Time && found.Unit == text:
 		found.Sure = !t.others
 		return found, ""
-	case t.ends && !t.clock[0].Jiffies && w.isFarAhead(of, t.clock[0].By): // such as the time of day
-		return found, ""
 	case found != nil && found.Kind != schema.Local:
 		found.Sure = false
 		found.Reason += ", but programs store the clock there"
@@ -224,23 +240,3 @@ func (w *Watched) weighClock(of word, t evidence, found *Advised) (*Advised, str
 	}
 	return is.orLocal(of), ""
 }
-
-// isFarAhead reports whether a number, in units of ns nanoseconds, was always too far ahead of the monotonic
-// clock to be one of its times.
-func (w *Watched) isFarAhead(of word, ns uint64) (far bool) {
-	for _, numbers := range w.series(of, nil) {
-		for _, n := range numbers {
-			switch {
-			case n.n == 0 || n.n >= min(of.maxValue(), math.MaxInt64): // never
-			case n.n <= uint64(w.until+decades)/ns:
-				return false
-			default:
-				far = true
-			}
-		}
-	}
-	return far
-}
-
-// A number that is decades ahead of the monotonic clock is a wall time, and no expiry.
-const decades = int64(20 * 365 * 24 * time.Hour)

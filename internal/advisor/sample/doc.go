@@ -5,6 +5,7 @@
 // which two moments the value was written. The package is pure: the caller reads the map and the clock.
 //
 //   - Which fields a map needs: [Watched.Advise]. Start reading there.
+//   - Whether sampled values refute what the code suggests: [Examine], [Weigh].
 //   - How elements are used and when they expire: [Watched.Life].
 //   - Which elements refer to elements of another map: [Watched.RefersTo], [Watched.CountsReferences].
 //   - Where ports come from: [Watched.Takes] for a queue or set, [Watched.HandsOut] for the port counter

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 	"time"
@@ -26,6 +25,25 @@ func (w *Watched) Compare(fields []schema.Field) (missing []Advised, wrong []str
 	if err != nil {
 		return nil, nil
 	}
+	for _, f := range Suspects(w, fields) {
+		if f, open := Weigh(w, f, Examine(w, Probe(w, f))); open {
+			missing = append(missing, f)
+		}
+	}
+	for _, f := range schema.Places(&has.Value) {
+		if t := w.evidence(rawWord("value", f.At, f.Bytes)); f.Kind == schema.Time && t.duration && len(t.clock) == 0 {
+			wrong = append(wrong, f.Text)
+		}
+	}
+	return missing, wrong
+}
+
+// Suspects returns the suspect bytes of Compare before Weigh has refuted any.
+func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
+	has, err := schema.Compile(fields, w.Key, w.Value)
+	if err != nil {
+		return nil
+	}
 	var settled []code.Member
 	for _, f := range fields {
 		if settled = append(settled, w.locate(f)); f.Since != "" {
@@ -37,25 +55,28 @@ func (w *Watched) Compare(fields []schema.Field) (missing []Advised, wrong []str
 		}
 	}
 	advised := slices.DeleteFunc(w.Advise().Fields, func(f Advised) bool { return f.Kind != schema.Time && f.Kind != schema.Interface })
+	for i, f := range advised { // The history of a number, or of one variant of a union, says more than its latest values.
+		advised[i].firm = f.present || f.When != nil
+	}
 	for _, f := range slices.Concat(advised, w.suspectsByCode(), w.suspectsBySamples()) {
 		m := w.locate(f.Field)
+		for i, o := range missing { // Values that refute one suspicion do not refute another one about the same bytes.
+			if at := w.locate(o.Field); f.firm && !o.firm && outside(m, []code.Member{at}).Bytes == 0 {
+				missing[i].firm = true
+			}
+		}
 		if open := outside(m, settled); open.Bytes == 0 || open != m && f.Kind != schema.Same { // else it is a part of a number
 			continue
 		}
 		if settled = append(settled, m); !Fits(w, f) {
-			f.Field, f.Sure = schema.Field{Name: f.Name, Kind: schema.Same}, false
+			f.Field, f.Sure, f.like = schema.Field{Name: f.Name, Kind: schema.Same}, false, cmp.Or(f.like, f.Kind)
 		}
 		if f.Kind == schema.Same && f.Name == m.String() {
 			f.Name = nameIn(w.parts(), m)
 		}
 		missing = append(missing, f)
 	}
-	for _, f := range schema.Places(&has.Value) {
-		if t := w.evidence(rawWord("value", f.At, f.Bytes)); f.Kind == schema.Time && t.duration && len(t.clock) == 0 {
-			wrong = append(wrong, f.Text)
-		}
-	}
-	return missing, wrong
+	return missing
 }
 
 // OtherClock returns the name of a Time field that is over a month ahead in most elements, or "". Jiffies begin near 2³², so
@@ -90,6 +111,13 @@ func Answers(f Advised) []string {
 func (w *Watched) locate(f schema.Field) code.Member {
 	p, _ := schema.Locate(f, w.Key, w.Value)
 	return code.Member{Key: strings.HasPrefix(f.Name, "key"), At: p.At, Bytes: p.Bytes}
+}
+
+func partOf(m code.Member) string {
+	if m.Key {
+		return "key"
+	}
+	return "value"
 }
 
 // outside returns m without the bytes at both ends that others have.
@@ -141,6 +169,7 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 	if f.Kind == schema.Time && f.When == nil && len(t.clock) == 1 {
 		unit, known := unitOf(t.clock[0])
 		other.Kind, other.Unit, other.Reason = schema.Time, unit, "programs store the clock there in another unit"
+		other.firm, other.configured = true, f.String()
 		return other, known && unit != strings.TrimSuffix(strings.TrimPrefix(f.Unit, "ns"), "/1")
 	}
 	if f.Kind != schema.Local || f.Confirmed || f.References {
@@ -152,12 +181,7 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 		})
 	}
 	switch copied := f.Initial && !t.resets && !t.counts && w.programsFill(m); { // then all hosts have what was written once
-	case does(code.ComparesClock, code.MayBeTime), does(code.StoresClock, code.StoresEnd) && t.reads:
-		other.Reason = "a field is local, and programs decide by it as by a time"
-	case does(code.IsInterface):
-		other.Kind, other.Reason = schema.Interface, "a field is local, and programs use it as the index of an interface"
 	case copied, f.Bits != "", does(code.GoesRound, code.GoesBetween): // flags, and what the option free moves
-		return other, false
 	case t.sent:
 		other.Reason = "a field is local, and goes into packets"
 	case does(code.MakesKeys):
@@ -165,11 +189,20 @@ func (w *Watched) doubt(f schema.Field) (_ Advised, is bool) {
 	case t.reads && !t.counts:
 		other.Reason = "a field is local, and programs decide by it"
 	}
-	if !Fits(w, other) {
-		other.Kind = schema.Same
+	other.firm = other.Reason != "" || t.hidesClock(rawWord("value", m.At, m.Bytes))
+	switch {
+	case does(code.ComparesClock, code.MayBeTime), does(code.StoresClock, code.StoresEnd) && t.reads:
+		other.like, other.Reason = schema.Time, "a field is local, and programs decide by it as by a time"
+	case does(code.IsInterface):
+		other.like, other.Reason = schema.Interface, "a field is local, and programs use it as the index of an interface"
 	}
 	f.Confirmed = true
 	other.instead = f.String()
+	// Each host's loader fills an array or an initial field. If the bytes were shared, a standby's would replace the active host's.
+	if other.Reason != "" && (f.Initial || w.Key.Layout.Kind == layout.Bytes) {
+		other.Field = f
+		other.Reason += " (if all hosts must have the same value there, remove the field)"
+	}
 	return other, other.Reason != ""
 }
 
@@ -197,31 +230,36 @@ func (w *Watched) suspectsByCode() (all []Advised) {
 	slices.SortStableFunc(uses, func(a, b code.Use) int { return cmp.Compare(min(b.Bytes, 8), min(a.Bytes, 8)) }) // a number before its parts
 	for _, u := range uses {
 		var f Advised
+		of := rawWord(partOf(u.Member), u.At, u.Bytes)
+		t := w.evidence(of)
 		switch unit, known := unitOf(u.Unit); {
 		case !u.Key && w.isPadding(u.Member):
 			continue
 		case isClock(u) && known:
 			f = w.suspect(u.Member, schema.Time, "programs store this host's monotonic clock there, or compare it with that clock")
-			f.Unit = unit
+			f.Unit, f.firm = unit, t.hidesClock(of)
 		case isClock(u), u.Does == code.MayBeTime:
 			f = w.suspect(u.Member, schema.Same, "programs combine these bytes with this host's monotonic clock, so they may hold a timestamp")
-			if f.instead = "local confirmed"; u.Bytes == 8 && !isClock(u) {
+			f.like, f.firm, f.instead = schema.Time, t.hidesClock(of), "local confirmed"
+			if u.Bytes == 8 && !isClock(u) {
 				f.Kind, f.instead = schema.Time, ""
 			}
 		case isIndex(u):
 			f = w.suspect(u.Member, schema.Interface, "programs store the index of an interface there, or use it as one")
+			f.Sure = u.Bytes == 4 && !t.others
 		case u.Does == code.StoresUnknown:
 			f = w.suspect(u.Member, schema.Same, "programs store something there that may be of this host, and the analysis cannot tell what")
 		case u.Does == code.Escapes:
 			f = w.suspect(u.Member, schema.Same, "programs pass it to the kernel, and the analysis cannot tell as what")
-			if u.Bytes <= 4 && u.Bytes > 1 {
+			if f.like = schema.Interface; u.Bytes <= 4 && u.Bytes > 1 {
 				f.Kind = schema.Interface
 			}
-		case u.Does == code.Adds && !u.Key && w.evidence(rawWord("value", u.At, u.Bytes)).sent:
+		case u.Does == code.Adds && !u.Key && t.sent:
 			f = w.suspect(u.Member, schema.Same, "programs increment a number and put it into packets, so another host's copy can lag")
-			f.instead = "local confirmed"
+			f.firm, f.instead = true, "local confirmed"
 			if slices.ContainsFunc(uses, func(o code.Use) bool { return o.Does == code.GoesBetween && o.At == u.At }) {
 				f.Reason, f.instead = "programs use it as a port counter, which the option free needs to be local initial", "local initial"
+				f.Kind, f.Initial = schema.Local, true
 			}
 		default:
 			continue
@@ -262,7 +300,7 @@ func (w *Watched) suspectsBySamples() (all []Advised) {
 				found.Sure = false
 				all = append(all, *found)
 			case !t.written && !t.sent:
-				all = append(all, w.resembles(of, series, t.reads)...)
+				all = append(all, w.resembles(of, t.reads)...)
 			}
 		}
 	}
@@ -276,47 +314,25 @@ func (t evidence) isPortable(of word) bool { return t.duration || of.inKey() && 
 // that programs store or read is among the suspects by the code.
 func (w *Watched) Refutes(f schema.Field) bool {
 	m := w.locate(f)
-	of := rawWord(map[bool]string{false: "value", true: "key"}[m.Key], m.At, m.Bytes)
+	of := rawWord(partOf(m), m.At, m.Bytes)
 	t := w.evidence(of)
 	isAddress := m.Bytes == 4 && t.others && t.sent && !namesInterface(f.Name) // some look like a time in milliseconds
 	return t.isPortable(of) || isAddress || f.Kind == schema.Interface && !namesInterface(f.Name) && (t.others || t.counts || t.reads || t.sent)
 }
 
 // resembles returns what a number may be that only user space writes. If programs read it, they would show an interface.
-func (w *Watched) resembles(of word, series [][]timedNumber, read bool) []Advised {
-	var numbers []uint64
-	for _, history := range series {
-		if n := history[len(history)-1].n; n != 0 && n < min(of.maxValue(), math.MaxInt64) {
-			numbers = append(numbers, n)
-		}
-	}
-	every := func(test func(n uint64) bool) bool {
-		return len(numbers) > 0 && !slices.ContainsFunc(numbers, func(n uint64) bool { return !test(n) })
-	}
+func (w *Watched) resembles(of word, read bool) []Advised {
 	as := func(kind schema.Kind, unit, reason string) []Advised {
 		return []Advised{{Field: schema.Field{Name: of.name, Kind: kind, Unit: unit}, Reason: reason}}
 	}
-	known := func(n uint64) bool { _, is := schema.InterfaceName(w.host, n); return is }
-	if namesInterface(of.name) || of.bytes == 4 && !read && !of.inKey() && every(known) && slices.Max(numbers) > 1 {
+	if namesInterface(of.name) || of.bytes == 4 && !read && !of.inKey() && w.asInterface(of).Support == Agreed {
 		return as(schema.Interface, "", "it looks like the index of an interface")
 	}
 	if of.bytes < 4 {
 		return nil
 	}
-	const year = int64(365 * 24 * time.Hour)
-	for _, ns := range []uint64{1, 1e3, 1e6, 1e9} {
-		unit, _ := unitOf(code.Unit{By: ns})
-		between := func(from, to int64) bool {
-			return every(func(n uint64) bool { return n >= uint64(max(from, 0))/ns && n <= uint64(to)/ns })
-		}
-		switch now := w.until; {
-		case between(w.host.Booted-year, w.host.Booted+now+year): // the time of day
-			return nil
-		case ns == 1 && between(soonest, now+farthest) && !every(func(n uint64) bool { return n%uint64(time.Millisecond) == 0 }) &&
-			(of.number.Type != "" || w.near(slices.Max(numbers))),
-			uint64(now)/ns >= youngHost && between(now-now/10, now+now/10):
-			return as(schema.Time, unit, "it is near this host's monotonic clock")
-		}
+	if o := w.asTime(of, ""); o.Support == Agreed || o.Support == Plausible && (of.number.Type != "" || w.near(slices.Max(w.latest(of)))) {
+		return as(schema.Time, o.Unit, "it is near this host's monotonic clock")
 	}
 	named := namesEnd(of.name) || HasWord(memberName(of.name), "time", "timestamp", "tstamp", "ts", "seen", "created", "updated")
 	if named && len(w.Uses) > 0 { // without the code, all bytes are in question anyway
@@ -342,6 +358,7 @@ func (w *Watched) ownAddresses(p part) (all []Advised) {
 	for _, at := range slices.Sorted(maps.Keys(names)) {
 		all = append(all, w.suspect(code.Member{Key: p.name == "key", At: at, Bytes: hardwareAddressBytes}, schema.HardwareAddress,
 			fmt.Sprintf("it has the hardware address of %s on this host", names[at])))
+		all[len(all)-1].firm = true
 	}
 	return all
 }

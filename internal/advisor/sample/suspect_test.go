@@ -11,7 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 )
 
-// TestSuspects: each suspect has two answers, and each answer settles it.
+// TestSuspects: each answer settles its suspect.
 func TestSuspects(t *testing.T) {
 	const now, address = time.Hour, "\x02\x11\x22\x33\x44\x55"
 	host := &schema.Host{Booted: 1_700_000_000_000_000_000, HardwareAddresses: map[string]string{address: "lan0"}}
@@ -34,11 +34,11 @@ func TestSuspects(t *testing.T) {
 		"a way out":            {uses(4, code.Reads, code.IsInterface), 0, "", []string{"value[0:4]: interface", "value[0:4]: same"}},
 		"not known":            {uses(8, code.StoresOther, code.StoresUnknown), 0, "", []string{"value[0:8]: same"}},
 		"a sequence number":    {uses(4, code.Adds, code.Sends), 0, "", []string{"value[0:4]: same", "value[0:4]: local confirmed"}},
-		"a port counter":       {uses(4, code.Adds, code.Sends, code.GoesBetween), 0, "", []string{"value[0:4]: same", "value[0:4]: local initial"}},
+		"a port counter":       {uses(4, code.Adds, code.Sends, code.GoesBetween), 0, "", []string{"value[0:4]: local initial"}},
 		"a local one":          {uses(4, code.Adds, code.Sends), 0, "value[0:4]: local", []string{"value[0:4]: same", "value[0:4]: local confirmed"}},
 		"copied at its insert": {uses(4, code.StoresOther, code.Sends), 0, "value[0:4]: local initial", nil},
-		"a daemon's to edit":   {uses(4, code.Sends), 0, "value[0:4]: local initial", []string{"value[0:4]: same", "value[0:4]: local initial confirmed"}},
-		"zeroed at its insert": {uses(4, code.StoresNever, code.Sends), 0, "value[0:4]: local initial", []string{"value[0:4]: same", "value[0:4]: local initial confirmed"}},
+		"a daemon's to edit":   {uses(4, code.Sends), 0, "value[0:4]: local initial", []string{"value[0:4]: local initial confirmed"}},
+		"zeroed at its insert": {uses(4, code.StoresNever, code.Sends), 0, "value[0:4]: local initial", []string{"value[0:4]: local initial confirmed"}},
 		"a daemon's time":      {nil, uint64(now) - 1234567, "", []string{"value[0:8]: time", "value[0:8]: same"}},
 		"a daemon's wall time": {nil, uint64(host.Booted) + 1234567, "", nil},
 		"a daemon's interface": {nil, 2, "", []string{"value[0:4]: interface", "value[0:4]: same"}},
@@ -96,6 +96,54 @@ func TestSuspectNames(t *testing.T) {
 			if left, _ := w.Compare(fields); err != nil || wrong != nil || left != nil {
 				t.Errorf("%s leaves %+v: %v, %v", line, left, err, wrong)
 			}
+		}
+	}
+}
+
+// TestSamplesOverrule: values that do not fit a kind take away the field and the question. Weak evidence takes away nothing.
+func TestSamplesOverrule(t *testing.T) {
+	const now, address = 400 * time.Hour, 0x0500000a
+	host := &schema.Host{Booted: 1_700_000_000_000_000_000}
+	host.Interfaces, _ = host.Interfaces.Update(map[string]int{"lo": 1, "lan0": 2}, nil)
+	many := func(n uint64) []uint64 { return slices.Repeat([]uint64{n}, 20) }
+	for name, test := range map[string]struct {
+		does         code.Doing
+		bytes        int
+		values       []uint64
+		field, first string // the kinds of the advice and of the first answer
+	}{
+		"addresses":          {code.IsInterface, 4, many(address), "", ""},
+		"ports":              {code.StoresInterface, 2, many(0x5000), "", ""},
+		"interfaces":         {code.IsInterface, 4, append(many(2), 77, 78, 79), "interface", "interface"},
+		"some interfaces":    {code.IsInterface, 4, append(many(address), 2, 2, 2), "", "same"},
+		"only stale ones":    {code.IsInterface, 4, []uint64{77, 78}, "interface", "same"},
+		"zeros":              {code.IsInterface, 4, many(0), "interface", "same"},
+		"an empty map":       {code.StoresClock, 8, nil, "time", "same"},
+		"a protocol":         {code.MayBeTime, 1, many(6), "", ""},
+		"no times":           {code.ComparesClock, 8, many(1500), "", ""},
+		"old times":          {code.ComparesClock, 8, many(uint64(time.Hour) + 1), "time", "time"},
+		"a duration":         {code.MayBeTime, 8, many(uint64(time.Hour)), "", "same"},
+		"seconds":            {code.MayBeTime, 4, many(uint64(now/time.Second) - 3), "", "time s"},
+		"a clock that wraps": {code.StoresClock, 4, many(address), "local", "same"},
+	} {
+		w := Watched{Key: schema.Type{Bytes: 1}, Value: schema.Type{Bytes: test.bytes},
+			Uses: []code.Use{{Member: code.Member{Bytes: test.bytes}, Does: test.does, Unit: code.Unit{By: 1}}}}
+		w.Add(nil, nil, 0, now, now, host)
+		for key, n := range test.values {
+			value := make([]byte, test.bytes)
+			schema.NumberOf(test.bytes).Store(value, n)
+			w.Add([]byte{byte(key)}, value, 1, now, now, host)
+		}
+		field, first := "", ""
+		for _, f := range w.Advise().Fields {
+			field += f.String()
+		}
+		missing, _ := w.Compare(nil)
+		for _, f := range missing {
+			first += SafeAnswers(f, Examine(&w, Probe(&w, f)))[0][len(f.Name+": "):]
+		}
+		if field != test.field || first != test.first {
+			t.Errorf("%s: field %q and first answer %q, want %q and %q", name, field, first, test.field, test.first)
 		}
 	}
 }

@@ -21,6 +21,8 @@ const (
 // Below an uptime of youngHost ticks, a time looks like any small number.
 const youngHost = 300
 
+func clockUnits() []string { return []string{"", "us", "ms", "s", "jiffies", "jiffies/256"} }
+
 // inferTime decides whether a number shows the monotonic clock, and in which unit.
 //
 // It is sure only if changes set the number to the present. A number with a constant lead can also be the
@@ -31,7 +33,7 @@ func (w *Watched) inferTime(of word, all [][]timedNumber, late int64) (_ *Advise
 	}
 	var found *Advised
 	most := FewElements - 1
-	for _, text := range []string{"", "us", "ms", "s", "jiffies", "jiffies/256"} {
+	for _, text := range clockUnits() {
 		clock := schema.Monotonic(w.host, text)
 		if clock == nil {
 			continue

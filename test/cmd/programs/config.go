@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -47,16 +46,6 @@ func (c config) find(name string) *item {
 		return &c.Maps[i]
 	}
 	return nil
-}
-
-var leftToUser = regexp.MustCompile(`(?m)^( *)#(\S|  )`)
-
-// uncommented returns a file of suggest with all lines that it leaves to the user.
-func uncommented(text string) string {
-	for leftToUser.MatchString(text) {
-		text = leftToUser.ReplaceAllString(text, "$1$2")
-	}
-	return text
 }
 
 // removal is a configuration without one line.

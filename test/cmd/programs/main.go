@@ -12,7 +12,7 @@
 // Each program has these runs:
 //
 //   - With the unchanged output of "mapgossip suggest", in each of the variants.
-//   - Unless rehearse said yes there, again with truthful answers to its questions (answers.go).
+//   - Unless rehearse said yes there, again with the first answer to each of its questions (answers.go).
 //   - With single lines removed from a configuration that got yes and kept all connections.
 //
 // The command prints a row for each program, and the figures of docs/programs.md. It fails if a run could not be made, or if
@@ -179,8 +179,7 @@ func (m *measurement) program(ctx context.Context, name string, ipv6 bool) {
 			}
 			r := m.try(ctx, trial{program: name, variant: v, config: text})
 			if r.err == nil && r.verdict != yes {
-				busy, _ := suggested[false]() // the plain run reports the error
-				r = m.try(ctx, trial{program: name, variant: v, config: text, suggested: busy, answering: true})
+				r = m.try(ctx, trial{program: name, variant: v, config: text, answering: true})
 			}
 			if !v.standbyFirst || r.verdict != yes || !r.kept() {
 				return

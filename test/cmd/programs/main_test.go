@@ -25,27 +25,25 @@ maps:
 #  - /p/sessions
 `
 
-// TestAnswered: of the lines that rehearse offers, only true ones are taken.
+// TestAnswered: of the lines that a question offers, the first is taken.
 func TestAnswered(t *testing.T) {
-	r := rehearsal{Obstacles: []question{{Map: "sessions", Text: "add 'local: [/p/sessions=confirmed]'; otherwise add 'target: /p/sessions' to the maps"}},
-		Questions: []question{
-			{Map: "routes", Settings: []string{"target: /p/routes", "local: [/p/routes]"}},
-			{Map: "flows", Settings: []string{"value.port: interface", "value.port: same"}},
-			{Map: "flows", Settings: []string{"value[8:16]: same", "value[8:16]: time"}},
-			{Map: "flows", Settings: []string{"value.ifindex: same"}},
-			{Map: "flows", Settings: []string{"timer: DURATION"}},
-		}}
-	text, answers, err := answered(truth{state: "sessions", times: `flows value\[8:16\]`}, suggestedFile, suggestedFile, r)
+	text, answers, err := answered(suggestedFile, rehearsal{Questions: []question{
+		{Map: "sessions", Settings: []string{"{target: /p/sessions/*, deletes: newest}", "local: [/p/sessions]"}},
+		{Map: "routes", Settings: []string{"local: [/p/routes]"}},
+		{Map: "ports"},
+		{Map: "flows", Settings: []string{"value.port: same", "value.port: interface"}},
+		{Map: "flows", Settings: []string{"idle-timeout: 5h"}},
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	c, err := parse(text)
-	if err != nil || answers != 5 || len(c.Maps) != 3 || !slices.Equal(c.Local, []string{"/p/routes"}) {
+	if err != nil || answers != 4 || len(c.Maps) != 3 || !slices.Equal(c.Local, []string{"/p/routes"}) {
 		t.Fatalf("%d answers, %v:\n%s", answers, err, text)
 	}
 	flows := c.find("flows")
-	if len(flows.Fields) != 4 || flows.Fields["value.port"] != "same" || flows.Fields["value[8:16]"] != "time" ||
-		flows.Options["timer"].Value != "5m" || c.find("sessions").Options["percpu"].Value != "any" {
+	if len(flows.Fields) != 3 || flows.Fields["value.port"] != "same" || len(flows.Options) != 2 ||
+		flows.Options["idle-timeout"].Value != "5h" || c.find("sessions").Options["deletes"].Value != "newest" {
 		t.Errorf("answered:\n%s", text)
 	}
 }

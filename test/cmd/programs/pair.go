@@ -238,7 +238,7 @@ func (p *pair) rehearse(ctx context.Context, r *result) error {
 		if !r.answering || r.verdict == yes || round == mostRounds {
 			return nil
 		}
-		config, lines, err := answered(truths()[r.program], r.suggested, r.config, answer.Hosts[0])
+		config, lines, err := answered(r.config, answer.Hosts[0])
 		if err != nil || lines == 0 {
 			return err
 		}

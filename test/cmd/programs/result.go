@@ -22,7 +22,6 @@ type trial struct {
 	program string
 	variant
 	config    string
-	suggested string // what suggest printed under traffic, for answers
 	answering bool   // the questions of rehearse are answered before the failover
 	removed   string // the line that config lacks
 }

@@ -1,0 +1,116 @@
+package audit
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/internal/advisor"
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/schema"
+)
+
+// A standby's map is empty, or has the times and interface indexes of the active host. The active host's agent usually
+// may not read programs. So a rehearsal finds the suspect bytes here, and lets the other member examine their values.
+
+// probeMark is part of the protocol: the name in an Ask can be a probe, this mark, and the name of a replicated map.
+// The answer has a sample.Opinion as the evidence of its only Suspect. An earlier release answers that it has no such map.
+const probeMark = " of map "
+
+// suspectBytes returns a question about bytes of a map. Each of the answers settles it.
+func suspectBytes(mapName, evidence string, answers []string) finding.Finding {
+	return finding.Finding{Map: mapName, Kind: finding.MissingField, Severity: finding.Suspect, Evidence: "map " + mapName + ": " + evidence,
+		Remedy: "add " + strings.Join(answers, ", or "), Setting: answers[0], Answers: answers}
+}
+
+const unaccounted = ", and the map's 'fields' do not account for that"
+
+func (m Map) missingField(f sample.Advised, answers []string) finding.Finding {
+	found := suspectBytes(m.Name, f.Name+": "+f.Reason+unaccounted, answers)
+	if found.Cause = f.Reason; f.Sure && !m.HasBuiltInProfile() {
+		found.Severity = finding.Harmful
+	}
+	return found
+}
+
+// examine returns this host's opinion. It samples anew, because the types in m can be those of the shared form.
+func (s Setup) examine(ctx context.Context, m Map, probe schema.Field) sample.Opinion {
+	targets := []string{m.Target}
+	if option.IsInner(m.Target) {
+		targets, _ = s.Kernel.Inner(m.Target) // The status of the map has the error.
+	}
+	var o sample.Opinion
+	for _, target := range targets {
+		if open, err := s.Kernel.Open(target); err == nil {
+			sampler := advisor.NewSampler(open, 0, "", nil, s.view())
+			sampler.Read(ctx, open)
+			open.Close()
+			if o = sample.Examine(sampler.Samples(), probe); o.Values != "" {
+				break
+			}
+		}
+	}
+	if m.Only != "" && o.Values != "" {
+		o.Values = "not shown, because the option only keeps some elements private"
+	}
+	return o
+}
+
+// answerProbe is the other member's side of weigh.
+func (s Setup) answerProbe(ctx context.Context, probe, mapName string) (Survey, error) {
+	fields, _ := schema.ParseFields(probe)
+	i := slices.IndexFunc(s.Maps, func(m Map) bool { return m.Name == mapName })
+	if i < 0 || len(fields) != 1 {
+		return Survey{}, fmt.Errorf("it replicates no map %s that can have the field %s", mapName, probe)
+	}
+	text, err := json.Marshal(s.examine(ctx, s.Maps[i], fields[0]))
+	return Survey{Suspects: []Suspect{{Map: mapName, Evidence: string(text)}}}, err
+}
+
+// weigh returns the finding about suspect bytes, unless the values on both hosts leave no question.
+func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) finding.List {
+	probe := sample.Probe(m.sampler.Samples(), f)
+	o := s.examine(ctx, m, probe)
+	var there sample.Opinion
+	switch answer, err := ask(ctx, "", probe.Name+": "+probe.String()+probeMark+m.Name); {
+	case err != nil || len(answer.Suspects) != 1 || json.Unmarshal([]byte(answer.Suspects[0].Evidence), &there) != nil:
+		o.Support = max(o.Support, sample.Silent) // The values here may be that member's.
+	case there.Values != "" && (there.Support >= o.Support || o.Support == sample.Silent):
+		o = there
+	}
+	f, open := sample.Weigh(m.sampler.Samples(), f, o)
+	if !open {
+		return nil
+	}
+	found := m.missingField(f, sample.SafeAnswers(f, o))
+	found.Values = o.Values
+	return finding.List{found}
+}
+
+// weighAll returns the findings about the bytes of a map that this host or the other member suspects.
+func (s Setup) weighAll(ctx context.Context, m Map, member string, theirs []Suspect, ask Ask) (list finding.List) {
+	all := m.sampler.Suspects()
+	for _, their := range theirs {
+		if their.Map != m.Name || len(their.Settings) == 0 {
+			continue
+		}
+		fields, _ := schema.ParseFields(their.Settings[0])
+		reason, isGuess := strings.CutSuffix(their.Evidence, unaccounted)
+		if len(fields) == 1 && isGuess {
+			w, f := m.sampler.Samples(), sample.Advised{Field: fields[0], Reason: "on " + member + ", " + strings.TrimPrefix(reason, fields[0].Name+": ")}
+			if !w.Refutes(f.Field) && !slices.ContainsFunc(all, func(o sample.Advised) bool { return sample.Probe(w, o).Name == sample.Probe(w, f).Name }) {
+				all = append(all, f)
+			}
+		} else {
+			list = append(list, suspectBytes(m.Name, "on "+member+", "+their.Evidence, their.Settings))
+		}
+	}
+	for _, f := range all {
+		list = append(list, s.weigh(ctx, m, f, ask)...)
+	}
+	return list
+}

@@ -1,0 +1,208 @@
+package sample
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/schema"
+)
+
+// Support says how well sampled values fit a kind. Members exchange these numbers.
+type Support int
+
+const (
+	Refuted   Support = iota - 2 // Several values do not fit, and hardly any does.
+	Mixed                        // Most values do not fit, as in a union.
+	Silent                       // Zeros, a few stale values and an empty map prove nothing.
+	Plausible                    // Most values can be old timestamps or far deadlines.
+	Agreed                       // Most values are interfaces of this host, or follow its clock.
+)
+
+// Opinion is what the samples of one host say about suspect bytes. The JSON names are part of the protocol.
+type Opinion struct {
+	Support Support     `json:"support"`
+	Kind    schema.Kind `json:"kind"` // Kind and Unit are what the values fit, if Support is above Silent.
+	Unit    string      `json:"unit"`
+	Values  string      `json:"values"` // Values has a few of the values, for people.
+}
+
+// Probe returns the argument of Examine for a suspect. It names bytes, because another member may lack the types.
+func Probe(w *Watched, f Advised) schema.Field {
+	probe := schema.Field{Name: w.locate(f.Field).String(), Kind: cmp.Or(f.like, f.Kind), Unit: f.Unit}
+	if probe.Kind != schema.Time && probe.Kind != schema.Interface {
+		probe.Kind = schema.Same
+	}
+	return probe
+}
+
+// Examine tests the sampled values of some bytes against the kind Time or Interface. Only the host that has written the
+// values can refute a kind, because a copy on another host has foreign times and indexes.
+func Examine(w *Watched, probe schema.Field) Opinion {
+	m := w.locate(probe)
+	if m.Bytes == 0 || w.host == nil {
+		return Opinion{}
+	}
+	part := partOf(m)
+	examine := func(at, bytes int) Opinion {
+		of := rawWord(part, at, bytes)
+		switch o := w.asTime(of, probe.Unit); {
+		case probe.Kind == schema.Time, o.Support == Agreed:
+			return o
+		case probe.Kind == schema.Interface:
+			return w.asInterface(of)
+		}
+		return Opinion{}
+	}
+	o := examine(m.At, 1)
+	if slices.Contains([]int{2, 4, 8}, m.Bytes) {
+		o = examine(m.At, m.Bytes)
+	}
+	if m.Bytes > 4 && o.Support <= Silent { // The bytes may be several numbers, and one of them is enough for a question.
+		for _, size := range []int{4, 8} {
+			for at := (m.At + size - 1) / size * size; at+size <= m.At+m.Bytes; at += size {
+				if s := examine(at, size).Support; s > Silent || s == Silent && !m.Key && m.Bytes > 8 {
+					o.Support = Silent
+				}
+			}
+		}
+	}
+	o.Values = w.show(rawWord(part, m.At, m.Bytes), o)
+	return o
+}
+
+// Weigh corrects a suspect by an opinion. It reports false if no question is left.
+func Weigh(w *Watched, f Advised, o Opinion) (_ Advised, open bool) {
+	fitting := Advised{Field: schema.Field{Name: f.Name, Kind: o.Kind, Unit: o.Unit}}
+	switch {
+	case o.Support == Refuted && !f.firm, o.Support == Agreed && fitting.String() == f.configured:
+		return f, false
+	case o.Support == Agreed && f.When == nil && f.Kind != schema.Local && Fits(w, fitting):
+		f.Field, f.Sure = fitting.Field, f.Sure && f.Kind == o.Kind
+	case o.Support < Silent, f.Kind == schema.Interface && f.When == nil:
+		f.Sure = false
+	}
+	return f, true
+}
+
+// SafeAnswers is Answers with a translation first only if the samples speak for it.
+func SafeAnswers(f Advised, o Opinion) []string {
+	answers := Answers(f)
+	if (f.Kind == schema.Time || f.Kind == schema.Interface) && o.Support <= Silent && !f.Sure && f.When == nil && f.configured == "" {
+		slices.Reverse(answers)
+	}
+	return answers
+}
+
+// latest returns the latest value of a number in each element, without those that stand for "none" or "never".
+func (w *Watched) latest(of word) (numbers []uint64) {
+	for _, history := range w.series(of, nil) {
+		if n := history[len(history)-1].n; n != 0 && n != of.maxValue() && n != math.MaxInt64 {
+			numbers = append(numbers, n)
+		}
+	}
+	return numbers
+}
+
+// vote returns the support of the numbers for a test. Shares decide, so that one new element does not change the result.
+func vote(numbers []uint64, fits func(uint64) bool) Support {
+	misfits := len(slices.DeleteFunc(slices.Clone(numbers), fits))
+	switch fitting := len(numbers) - misfits; {
+	case fitting > misfits:
+		return Agreed
+	case misfits < FewElements:
+		return Silent
+	case misfits < 10*fitting:
+		return Mixed
+	}
+	return Refuted
+}
+
+func (w *Watched) asInterface(of word) Opinion {
+	const loopback = 1 // It has this index on all hosts, and flags have the same value.
+	numbers := slices.DeleteFunc(w.latest(of), func(n uint64) bool { return n == loopback })
+	return Opinion{Kind: schema.Interface, Support: vote(numbers, func(n uint64) bool {
+		_, known := schema.InterfaceName(w.host, n)
+		return known
+	})}
+}
+
+// asTime tests a number against the clock. A time of any age is possible only in the expected unit.
+func (w *Watched) asTime(of word, expected string) Opinion {
+	const hours, year = int64(2 * time.Hour), int64(365 * 24 * time.Hour)
+	numbers, now := w.latest(of), w.until
+	between := func(unit string, from, to int64) Support {
+		clock := schema.Monotonic(w.host, unit)
+		return vote(numbers, func(n uint64) bool {
+			if clock == nil || of.bytes < 4 {
+				return false
+			}
+			first, last := clock(from), clock(to)
+			return n >= first && n <= last || last-first < of.maxValue()/8 && (n-first)&of.maxValue() <= last-first // The clock may have wrapped.
+		})
+	}
+	o := Opinion{Kind: schema.Time, Unit: expected, Support: min(Silent, between(expected, min(soonest, now/2), now+20*year))}
+	if len(numbers) == 0 || schema.Monotonic(w.host, expected) == nil {
+		return Opinion{}
+	}
+	// Configured durations are round, and readings of a clock are not.
+	round := !slices.ContainsFunc(numbers, func(n uint64) bool { return n%uint64(time.Millisecond) != 0 })
+	for _, unit := range append([]string{expected}, clockUnits()...) {
+		switch clock := schema.Monotonic(w.host, unit); {
+		case clock == nil:
+		case clock(now) >= youngHost && !round && between(unit, now-min(now/10, hours), now+min(now/10, hours)) == Agreed:
+			return Opinion{Support: Agreed, Kind: schema.Time, Unit: unit}
+		case between(unit, max(now/2, now-now/10-hours), now+now/10+hours) == Agreed:
+			o.Support = Silent
+		}
+	}
+	if !round && between(expected, min(soonest, now/2), now+farthest) == Agreed {
+		o.Support = Plausible
+		return o
+	}
+	for _, ns := range []uint64{1, 1e3, 1e6, 1e9} { // The time of day is never stale, so one element is enough.
+		from, to := uint64(w.host.Booted-year)/ns, uint64(w.host.Booted+now+year)/ns
+		if slices.Min(numbers) >= from && slices.Max(numbers) <= to {
+			o.Support = Refuted
+		}
+	}
+	return o
+}
+
+// show returns a few values of some bytes, each in the forms in which an operator may know it.
+func (w *Watched) show(of word, o Opinion) string {
+	distinct := make(map[string]bool)
+	for key, e := range w.elements {
+		if !of.inKey() {
+			key = string(e.last())
+		}
+		distinct[key[of.at:][:of.bytes]] = true
+	}
+	var texts []string
+	for _, value := range slices.Sorted(maps.Keys(distinct))[:min(len(distinct), FewElements)] {
+		b, text := []byte(value), fmt.Sprintf("0x%.16x", value)
+		if slices.Contains([]int{1, 2, 4, 8}, of.bytes) {
+			n := of.number.Load(b)
+			name, known := schema.InterfaceName(w.host, n)
+			switch text = fmt.Sprint(n); {
+			case known && o.Kind == schema.Interface:
+				text += " (" + name + ")"
+			case o.Support > Silent:
+			case of.bytes == 4 && n > math.MaxUint16:
+				text += " (address " + netip.AddrFrom4([4]byte(b)).String() + ")"
+			case of.bytes == 2 && n > math.MaxUint8:
+				text += fmt.Sprintf(" (port %d)", int(b[0])<<8|int(b[1]))
+			}
+		}
+		texts = append(texts, text)
+	}
+	if o.Kind == schema.Time && o.Support > Silent {
+		texts = append(texts, fmt.Sprint("with the clock at ", schema.Monotonic(w.host, o.Unit)(w.until)))
+	}
+	return strings.Join(texts, ", ")
+}
