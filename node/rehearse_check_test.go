@@ -48,7 +48,7 @@ func TestRehearseAgreesWithCheck(t *testing.T) {
 	}{
 		"a time that only a daemon compares": {check: "add value[0:8]: time", obstacle: "? fields flows",
 			program: func(b *rigNode) { b.m.SetUses(useOf(0, code.StoresClock)) }},
-		"an interface": {check: "add value[0:4]: interface", obstacle: "0 fields flows",
+		"an interface that is still zero": {check: "add value[0:4]: interface", obstacle: "? fields flows",
 			program: func(b *rigNode) { b.m.SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.StoresInterface}) }},
 		"a duration": {options: MapOptions{Fields: "value[0:8]: time"}, check: "as a duration", obstacle: "0 fields flows",
 			program: func(b *rigNode) { b.m.SetUses(useOf(0, code.IsDuration)) }},

@@ -151,7 +151,7 @@ func writeRehearsal(w io.Writer, r node.Rehearsal, p palette) {
 		fmt.Fprintf(w, "%*s  %s\n", max(7, len(fmt.Sprint(r.Total))+2), ends, o.Text)
 	}
 	width := max(7, len(fmt.Sprint(r.Total))+2)
-	for _, questions := range groupQuestions(r.Questions, func(q node.Question) string { return cmp.Or(q.Map, q.Text) }) {
+	for _, questions := range groupQuestions(r.Questions, topicOf) {
 		mark := "?"
 		for _, line := range questionLines(questions) {
 			fmt.Fprintf(w, "%*s  %s\n", width, mark, line)
@@ -164,8 +164,26 @@ func writeRehearsal(w io.Writer, r node.Rehearsal, p palette) {
 	writeUnnoticed(w, r)
 }
 
-// questionLines returns all questions about one map as one, with each cause once.
+// topicOf returns the map of a question, or its cause if maps that are not replicated can share that.
+func topicOf(q node.Question) string {
+	if q.Kind == rehearsal.KindUnshared {
+		return cmp.Or(q.Cause, q.Text)
+	}
+	return cmp.Or(q.Map, q.Text)
+}
+
+// questionLines returns all questions of one topic as one, with each cause once.
 func questionLines(questions []node.Question) (lines []string) {
+	if first := questions[0]; first.Kind == rehearsal.KindUnshared {
+		if len(questions) == 1 {
+			return []string{first.Text}
+		}
+		lines = []string{"each of these maps " + first.Cause + "; if each host needs only its own elements, add it to 'local'"}
+		for _, q := range questions {
+			lines = append(lines, "  map "+q.Map+": '"+strings.Join(q.Settings, "' or '")+"'")
+		}
+		return lines
+	}
 	var fields []string
 	for _, alike := range groupQuestions(questions, func(q node.Question) string { return cmp.Or(q.Cause, q.Text) }) {
 		if alike[0].Cause == "" {

@@ -26,6 +26,9 @@ func TestRehearsalsShown(t *testing.T) {
 	for _, name := range []string{"value.a", "value.b"} {
 		open.Questions = append(open.Questions, node.Question{Map: "flows", Text: name, Cause: "programs pass it to the kernel", Values: "7, 9", Settings: []string{name + ": same", name + ": interface"}})
 	}
+	for _, name := range []string{"lan", "wan"} {
+		open.Questions = append(open.Questions, node.Question{Map: name, Kind: "unshared", Text: name, Cause: "is a devmap", Settings: []string{"local: [name:" + name + "]"}})
+	}
 	var shown strings.Builder
 	for _, hosts := range [][]node.Rehearsal{
 		{one(812)},

@@ -222,7 +222,7 @@ func IsScratch(shape mapwatch.Shape, uses []code.Use) bool {
 	const mostElements, longestCounter = 8, 16
 	counter := sample.Does(uses, code.GoesRound) || sample.Does(uses, code.GoesBetween) ||
 		shape.ValueBytes <= longestCounter && sample.Does(uses, code.Adds) && (sample.Does(uses, code.Sends) || sample.Does(uses, code.MakesKeys))
-	overwrites := slices.ContainsFunc(uses, func(u code.Use) bool { return !u.Key && u.Does == code.StoresOther })
+	overwrites := slices.ContainsFunc(uses, func(u code.Use) bool { return !u.Key && (u.Does == code.StoresOther || u.Does == code.StoresNever) })
 	return shape.IsPerCPU() && shape.IsArray() && shape.MaxEntries <= mostElements && overwrites && !counter
 }
 

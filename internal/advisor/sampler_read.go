@@ -11,14 +11,21 @@ import (
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Read adds the first elements of a kernel map to the samples. A map that cannot be read adds none.
+// Read adds the first elements of a kernel map to the samples. A map that cannot be read, or has long values, adds none.
 func (s *Sampler) Read(ctx context.Context, m mapwatch.Map) {
+	if s.samples.Value.Bytes <= sample.MostJudged {
+		s.ReadLong(ctx, m)
+	}
+}
+
+// ReadLong is Read for values of any length. Of long ones, it takes fewer.
+func (s *Sampler) ReadLong(ctx context.Context, m mapwatch.Map) {
 	began := time.Now()
-	if m.Shape().ValueBytes != s.samples.Value.Bytes || m.Shape().KeyBytes != s.samples.Key.Bytes || s.samples.Value.Bytes > sample.MostJudged {
+	if m.Shape().ValueBytes != s.samples.Value.Bytes || m.Shape().KeyBytes != s.samples.Key.Bytes {
 		return
 	}
 	_ = m.Scan(ctx, func(keys, values []byte, n int) error {
-		_ = s.add(keys, values, min(n, sample.MostRead), time.Since(began))
+		_ = s.add(keys, values, min(n, sample.MostRead*sample.MostJudged/max(s.samples.Value.Bytes, sample.MostJudged)), time.Since(began))
 		return io.EOF
 	})
 }

@@ -32,11 +32,19 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	if !byVersion && !c.isEmptyLike(busy.observation) {
 		return
 	}
-	fields := slices.DeleteFunc(slices.Clone(busy.Advice.Fields), func(f sample.Advised) bool { // The keys of twins can have other members.
-		return strings.HasPrefix(f.Name, "key") && (!sample.Fits(c.samples, f) || !c.hasAlike(busy, f))
-	})
-	if !sample.Fits(c.samples, fields...) || slices.ContainsFunc(fields, func(f sample.Advised) bool { return !c.hasAlike(busy, f) }) ||
-		!c.samples.Value.Layout.Known() && c.samples.Value.Bytes != busy.samples.Value.Bytes {
+	var fields []sample.Advised
+	var lost []string
+	for _, f := range busy.Advice.Fields {
+		if !c.hasAlike(busy, f) {
+			f.Name = sample.MemberName(busy.samples, f.Field)
+		}
+		if c.hasAlike(busy, f) && sample.Fits(c.samples, append(fields, f)...) {
+			fields = append(fields, f)
+		} else if byVersion || strings.HasPrefix(f.Name, "value") { // Tables with the same values can have other keys.
+			lost = append(lost, f.Name)
+		}
+	}
+	if len(lost) > 0 && !c.Shared || !c.samples.Value.Layout.Known() && c.samples.Value.Bytes != busy.samples.Value.Bytes {
 		c.ask("it looks like the twin of %s, such as for another version of IP: run this again with such traffic", busy.Name)
 		return
 	}
@@ -47,7 +55,8 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	for _, f := range sample.Suspects(c.samples, nil) { // Without these lines, a rehearsal would ask what the sibling's values have answered.
 		probe := sample.Probe(c.samples, f)
 		probe.Name = f.Name
-		if _, open := sample.Weigh(c.samples, f, sample.Examine(busy.samples, probe)); !open && c.isEmpty() && c.hasAlike(busy, f) && (byVersion || strings.HasPrefix(f.Name, "value")) {
+		_, asked := sample.Weigh(c.samples, f, sample.Opinion{})
+		if _, open := sample.Weigh(c.samples, f, sample.Examine(busy.samples, probe)); !open && asked && c.isEmpty() && c.hasAlike(busy, f) && (byVersion || strings.HasPrefix(f.Name, "value")) {
 			own = append([]sample.Advised{{Field: schema.Field{Name: f.Name, Kind: schema.Same}, Reason: "its values in " + busy.Name + " are no times or interface indexes"}}, own...)
 		}
 	}
@@ -66,6 +75,9 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	c.MapOptions, c.Because, c.Withheld = busy.MapOptions, maps.Clone(busy.Because), maps.Clone(busy.Withheld)
 	c.used, c.Unconfirmed = busy.used, false
 	c.Shared, c.Why, c.Questions = true, "state, as in "+busy.Name, nil
+	if len(lost) > 0 {
+		c.ask("it has no member like %s of %s: run this again with such traffic", strings.Join(lost, ", "), busy.Name)
+	}
 	c.Keeps, c.links = "", nil
 	for _, l := range busy.links {
 		to := slices.IndexFunc(all, func(o *candidate) bool {

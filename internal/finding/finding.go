@@ -15,7 +15,7 @@ type Finding struct {
 	Remedy      string   // what to do; empty if Evidence says so, or if waiting is enough
 	Setting     string   // the line of configuration that settles the finding, if one is known
 	Answers     []string // of a question: each of these lines settles it
-	Cause       string   // of suspect bytes: the part of Evidence that other bytes can have, too
+	Cause       string   // of a question: the part of its text that other bytes or maps can have, too
 	Values      string   // of suspect bytes: a few sampled values. Only a rehearsal has them, because they are content of a map
 }
 

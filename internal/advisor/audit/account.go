@@ -83,7 +83,7 @@ func (m unshared) question(first, evidence string, args ...any) finding.Finding 
 	case m.numbers != "":
 		first = fmt.Sprintf("%s selects its rows: make them equal on both hosts, or add the field 'number in %s by BYTES' there", m.numbers, m.target())
 	case !m.needed:
-		f.Answers = []string{f.Setting}
+		f.Answers, f.Cause = []string{f.Setting}, strings.TrimSuffix(fmt.Sprintf(evidence, args...)+": "+first, ": ")
 	}
 	f.Remedy = strings.TrimPrefix(first+"; if each host needs only its own elements, add '"+f.Setting+"'", "; ")
 	return f
@@ -283,7 +283,7 @@ func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list find
 	} else {
 		there = s
 	}
-	list = slices.DeleteFunc(slices.Clone(r.Findings), func(f finding.Finding) bool { return f.Cause != "" }) // See weighAll.
+	list = slices.DeleteFunc(slices.Clone(r.Findings), func(f finding.Finding) bool { return f.Kind == finding.MissingField && f.Cause != "" }) // See weighAll.
 	there.Suspects = slices.DeleteFunc(there.Suspects, func(s Suspect) bool {
 		return s.Evidence == unusedEvidence && slices.Contains(r.ofDaemons, s.Map) ||
 			slices.ContainsFunc(list, func(f finding.Finding) bool {
@@ -319,7 +319,7 @@ func (s Setup) isConstant(m unshared) bool {
 func (r *Result) compare(ctx context.Context, m unshared, member string, sharedThere bool, ask Ask) (f finding.Finding, found bool) {
 	if sharedThere {
 		f = m.question("", "is replicated on %s, and not here", member)
-		f.Setting, f.Answers, f.Remedy = "", nil, "give both hosts the same configuration"
+		f.Setting, f.Cause, f.Answers, f.Remedy = "", "", nil, "give both hosts the same configuration"
 		return f, true
 	}
 	if m.local && !m.selects {
@@ -344,7 +344,11 @@ func (r *Result) compare(ctx context.Context, m unshared, member string, sharedT
 	if why == "" && here.Elements == 0 && !r.ReadCode {
 		return m.question("", "is not replicated, and is empty on both hosts; it is not known whether programs fill it"), true
 	}
-	if f = m.question(makeEqual, "is not replicated, and differs from that of %s: %s", member, why); m.selects {
+	remedy := makeEqual
+	if m.asked != "" {
+		remedy = suggest
+	}
+	if f = m.question(remedy, "is not replicated, and differs from that of %s: %s", member, why); m.selects {
 		f.Severity, f.Setting, f.Answers = finding.Harmful, "", nil
 		f.Remedy = "it says which of two replicated tables programs use, so make it equal on all hosts"
 	}

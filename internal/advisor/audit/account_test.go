@@ -236,7 +236,7 @@ func TestValuesOfTheOwner(t *testing.T) {
 	for value, want := range map[uint32]string{8: "value[0:4]: interface 8 (lan0)", 0x0500000a: "", 0: "value[0:4]: same 0"} {
 		for _, copied := range []bool{false, true} {
 			here, there := newAgent(""), newAgent("")
-			here.flows.SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.IsInterface})
+			here.flows.SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.IsInterface}, code.Use{Member: code.Member{Bytes: 4}, Does: code.Reads})
 			there.usesErr = mapwatch.ErrPermission
 			for key := range uint32(20) {
 				err := there.flows.Write(words(100+key, 0), words(value, 0), 0)

@@ -47,7 +47,7 @@ func (s Setup) examine(ctx context.Context, m Map, probe schema.Field) sample.Op
 	for _, target := range targets {
 		if open, err := s.Kernel.Open(target); err == nil {
 			sampler := advisor.NewSampler(open, 0, "", nil, s.view())
-			sampler.Read(ctx, open)
+			sampler.ReadLong(ctx, open)
 			open.Close()
 			if o = sample.Examine(sampler.Samples(), probe); o.Values != "" {
 				break
@@ -102,7 +102,9 @@ func (s Setup) weighAll(ctx context.Context, m Map, member string, theirs []Susp
 		reason, isGuess := strings.CutSuffix(their.Evidence, unaccounted)
 		if len(fields) == 1 && isGuess {
 			w, f := m.sampler.Samples(), sample.Advised{Field: fields[0], Reason: "on " + member + ", " + strings.TrimPrefix(reason, fields[0].Name+": ")}
-			if !w.Refutes(f.Field) && !slices.ContainsFunc(all, func(o sample.Advised) bool { return sample.Probe(w, o).Name == sample.Probe(w, f).Name }) {
+			if !w.Refutes(f.Field) && !slices.ContainsFunc(all, func(o sample.Advised) bool {
+				return o.Name == f.Name || o.Kind == f.Kind && sample.Overlap(w, o.Field, f.Field)
+			}) {
 				all = append(all, f)
 			}
 		} else {

@@ -26,7 +26,7 @@ type Question struct {
 	Text     string   `json:"text"`     // the evidence, and what settles the question
 	Settings []string `json:"settings"` // each of these lines of the configuration settles it; the first is the safest
 
-	// A question about bytes has the part of Text that other bytes can share, and a few sampled values.
+	// Cause is the part of Text that other bytes or maps can share. Values has a few sampled values of suspect bytes.
 	Cause  string `json:"cause,omitempty"`
 	Values string `json:"values,omitempty"`
 }

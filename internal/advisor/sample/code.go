@@ -163,6 +163,9 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 	seen := found != nil && found.Kind == schema.Time
 	if t.index || t.packet {
 		s := w.asInterface(of).Support
+		if first, is := w.firstInArray(of.name); is && s == Silent {
+			s = min(s, w.asInterface(first).Support)
+		}
 		t.index, t.packet = t.index && s >= Silent || s == Agreed, t.packet && s >= Silent
 	}
 	possible := func(u code.Unit) bool {

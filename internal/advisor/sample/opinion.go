@@ -35,10 +35,23 @@ type Opinion struct {
 // Probe returns the argument of Examine for a suspect. It names bytes, because another member may lack the types.
 func Probe(w *Watched, f Advised) schema.Field {
 	probe := schema.Field{Name: w.locate(f.Field).String(), Kind: cmp.Or(f.like, f.Kind), Unit: f.Unit}
+	if first, is := w.firstInArray(f.Name); is && probe.Kind == schema.Interface && !f.Sure {
+		probe.Name = first.name
+	}
 	if probe.Kind != schema.Time && probe.Kind != schema.Interface {
 		probe.Kind = schema.Same
 	}
 	return probe
+}
+
+// firstInArray returns the first number of the array to which a member belongs. It speaks for the others: an
+// IPv4 address leaves the rest of an array for IPv6 zero.
+func (w *Watched) firstInArray(name string) (_ word, is bool) {
+	if !strings.HasSuffix(name, "]") || !strings.Contains(name, ".") || strings.Contains(name, ":") {
+		return word{}, false
+	}
+	m := w.locate(schema.Field{Name: name[:strings.LastIndexByte(name, '[')] + "[0]", Kind: schema.Same})
+	return rawWord(partOf(m), m.At, m.Bytes), m.Bytes > 0
 }
 
 // Examine tests the sampled values of some bytes against the kind Time or Interface. Only the host that has written the
@@ -80,7 +93,7 @@ func Examine(w *Watched, probe schema.Field) Opinion {
 func Weigh(w *Watched, f Advised, o Opinion) (_ Advised, open bool) {
 	fitting := Advised{Field: schema.Field{Name: f.Name, Kind: o.Kind, Unit: o.Unit}}
 	switch {
-	case o.Support == Refuted && !f.firm, o.Support == Agreed && fitting.String() == f.configured:
+	case !f.firm && (o.Support == Refuted || f.weak && o.Support < Agreed), o.Support == Agreed && fitting.String() == f.configured:
 		return f, false
 	case o.Support == Agreed && f.When == nil && f.Kind != schema.Local && Fits(w, fitting):
 		f.Field, f.Sure = fitting.Field, f.Sure && f.Kind == o.Kind
@@ -155,6 +168,7 @@ func (w *Watched) asTime(of word, expected string) Opinion {
 	for _, unit := range append([]string{expected}, clockUnits()...) {
 		switch clock := schema.Monotonic(w.host, unit); {
 		case clock == nil:
+		case unit != expected && strings.HasPrefix(unit, "jiffies") && slices.Min(numbers) == slices.Max(numbers): // Addresses that end in .1 are near jiffies/256.
 		case clock(now) >= youngHost && !round && between(unit, now-min(now/10, hours), now+min(now/10, hours)) == Agreed:
 			return Opinion{Support: Agreed, Kind: schema.Time, Unit: unit}
 		case between(unit, max(now/2, now-now/10-hours), now+now/10+hours) == Agreed:
@@ -176,16 +190,17 @@ func (w *Watched) asTime(of word, expected string) Opinion {
 
 // show returns a few values of some bytes, each in the forms in which an operator may know it.
 func (w *Watched) show(of word, o Opinion) string {
+	const longest = 24
 	distinct := make(map[string]bool)
 	for key, e := range w.elements {
 		if !of.inKey() {
 			key = string(e.last())
 		}
-		distinct[key[of.at:][:of.bytes]] = true
+		distinct[key[of.at:][:min(of.bytes, longest)]] = true
 	}
 	var texts []string
 	for _, value := range slices.Sorted(maps.Keys(distinct))[:min(len(distinct), FewElements)] {
-		b, text := []byte(value), fmt.Sprintf("0x%.16x", value)
+		b, text := []byte(value), fmt.Sprintf("0x%x", value)
 		if slices.Contains([]int{1, 2, 4, 8}, of.bytes) {
 			n := of.number.Load(b)
 			name, known := schema.InterfaceName(w.host, n)
@@ -198,6 +213,9 @@ func (w *Watched) show(of word, o Opinion) string {
 			case of.bytes == 2 && n > math.MaxUint8:
 				text += fmt.Sprintf(" (port %d)", int(b[0])<<8|int(b[1]))
 			}
+		}
+		if of.bytes > longest {
+			text += "..."
 		}
 		texts = append(texts, text)
 	}

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -58,10 +59,19 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 	for i, f := range advised { // The history of a number, or of one variant of a union, says more than its latest values.
 		advised[i].firm = f.present || f.When != nil
 	}
-	for _, f := range slices.Concat(advised, w.suspectsByCode(), w.suspectsBySamples()) {
+	all := slices.Concat(advised, w.suspectsByCode(), w.suspectsBySamples())
+	rank := func(f Advised) int { // The answer same for a range must not hide a time or an interface in it.
+		if f.Kind != schema.Same {
+			return math.MaxInt
+		}
+		return w.locate(f.Field).Bytes
+	}
+	slices.SortStableFunc(all, func(a, b Advised) int { return cmp.Compare(rank(b), rank(a)) })
+	for _, f := range all {
 		m := w.locate(f.Field)
 		for i, o := range missing { // Values that refute one suspicion do not refute another one about the same bytes.
-			if at := w.locate(o.Field); f.firm && !o.firm && outside(m, []code.Member{at}).Bytes == 0 {
+			other := f.firm || cmp.Or(o.like, o.Kind) == schema.Time && cmp.Or(f.like, f.Kind) != schema.Time
+			if other && !o.firm && outside(m, []code.Member{w.locate(o.Field)}).Bytes == 0 {
 				missing[i].firm = true
 			}
 		}
@@ -72,7 +82,7 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 			f.Field, f.Sure, f.like = schema.Field{Name: f.Name, Kind: schema.Same}, false, cmp.Or(f.like, f.Kind)
 		}
 		if f.Kind == schema.Same && f.Name == m.String() {
-			f.Name = nameIn(w.parts(), m)
+			f.Name = MemberName(w, f.Field)
 		}
 		missing = append(missing, f)
 	}
@@ -120,6 +130,12 @@ func partOf(m code.Member) string {
 	return "value"
 }
 
+// Overlap reports whether two fields have a byte in common.
+func Overlap(w *Watched, a, b schema.Field) bool {
+	m, o := w.locate(a), w.locate(b)
+	return m.Key == o.Key && schema.Overlap(m.At, m.Bytes, o.At, o.Bytes)
+}
+
 // outside returns m without the bytes at both ends that others have.
 func outside(m code.Member, others []code.Member) code.Member {
 	taken := func(at int) bool {
@@ -147,10 +163,11 @@ func (w *Watched) suspect(m code.Member, kind schema.Kind, reason string) Advise
 	return f
 }
 
-// nameIn returns the name of the only member that has exactly the bytes of m, or else the name of the bytes. Unlike
+// MemberName returns the name of the only member that has exactly the bytes of f, or else the name of the bytes. Unlike
 // words, it knows addresses and ports.
-func nameIn(parts []part, m code.Member) string {
-	for _, p := range parts {
+func MemberName(w *Watched, f schema.Field) string {
+	m := w.locate(f)
+	for _, p := range w.parts() {
 		if p.Layout.Kind != layout.Struct || (p.name == "key") != m.Key {
 			continue
 		}
@@ -241,7 +258,8 @@ func (w *Watched) suspectsByCode() (all []Advised) {
 		case isClock(u), u.Does == code.MayBeTime:
 			f = w.suspect(u.Member, schema.Same, "programs combine these bytes with this host's monotonic clock, so they may hold a timestamp")
 			f.like, f.firm, f.instead = schema.Time, t.hidesClock(of), "local confirmed"
-			if u.Bytes == 8 && !isClock(u) {
+			f.weak = u.Key && !isClock(u)
+			if u.Bytes == 8 && !isClock(u) && !u.Key {
 				f.Kind, f.instead = schema.Time, ""
 			}
 		case isIndex(u):

@@ -147,3 +147,19 @@ func TestSamplesOverrule(t *testing.T) {
 		}
 	}
 }
+
+// TestAddressArray: the words that an IPv4 address leaves zero are no interfaces either, or no IPv6 connection would be replicated.
+func TestAddressArray(t *testing.T) {
+	number := schema.NumberOf(4)
+	address := layout.Layout{Kind: layout.Array, Bytes: 8, Count: 2, Element: &number}
+	w := Watched{Key: schema.Type{Bytes: 1}, Value: schema.Type{Bytes: 8, Layout: layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: "to", Layout: address}}}}}
+	for _, m := range []code.Member{{Bytes: 4}, {At: 4, Bytes: 4}} {
+		w.Uses = append(w.Uses, code.Use{Member: m, Does: code.IsInterface}, code.Use{Member: m, Does: code.StoresOther})
+	}
+	for key := range byte(10) {
+		w.Add([]byte{key}, []byte{10, 0, 0, 5, 0, 0, 0, 0}, 1, time.Hour, time.Hour, &schema.Host{})
+	}
+	if missing, _ := w.Compare(nil); len(missing)+len(w.Advise().Fields) > 0 {
+		t.Errorf("questions %+v, advice %+v", missing, w.Advise())
+	}
+}
