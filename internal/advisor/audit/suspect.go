@@ -79,7 +79,7 @@ func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) find
 	switch answer, err := ask(ctx, "", probe.Name+": "+probe.String()+probeMark+m.Name); {
 	case err != nil || len(answer.Suspects) != 1 || json.Unmarshal([]byte(answer.Suspects[0].Evidence), &there) != nil:
 		o.Support = max(o.Support, sample.Silent) // The values here may be that member's.
-	case there.Values != "" && (there.Support >= o.Support || o.Support == sample.Silent):
+	case there.Values != "" && (there.Support >= o.Support || o.Support == sample.Silent || o.Unit != probe.Unit && o.Support < sample.Agreed):
 		o = there
 	}
 	f, open := sample.Weigh(m.sampler.Samples(), f, o)

@@ -36,7 +36,7 @@ type Advised struct {
 	window  bool   // it may be the beginning of a window instead of a time
 
 	// These describe a suspect for Weigh.
-	like       schema.Kind // like is what the bytes may hold, if that is not Kind.
+	like       schema.Kind // like is what the bytes may hold, if the code is vague about it.
 	firm       bool        // firm means that no values can refute the suspicion.
 	weak       bool        // weak means that only values that fit make it a question.
 	configured string      // configured is the kind of a Time field whose unit is in doubt.

@@ -106,7 +106,9 @@ func Weigh(w *Watched, f Advised, o Opinion) (_ Advised, open bool) {
 // SafeAnswers is Answers with a translation first only if the samples speak for it.
 func SafeAnswers(f Advised, o Opinion) []string {
 	answers := Answers(f)
-	if (f.Kind == schema.Time || f.Kind == schema.Interface) && o.Support <= Silent && !f.Sure && f.When == nil && f.configured == "" {
+	// An address with a port can look like an old timestamp, so plausible values do not confirm a vague suspicion.
+	agree := o.Kind == f.Kind && o.Unit == f.Unit && (o.Support == Agreed || o.Support == Plausible && f.like == "")
+	if (f.Kind == schema.Time || f.Kind == schema.Interface) && !agree && !f.Sure && f.When == nil && f.configured == "" {
 		slices.Reverse(answers)
 	}
 	return answers
@@ -165,11 +167,15 @@ func (w *Watched) asTime(of word, expected string) Opinion {
 	}
 	// Configured durations are round, and readings of a clock are not.
 	round := !slices.ContainsFunc(numbers, func(n uint64) bool { return n%uint64(time.Millisecond) != 0 })
+	constant := slices.Min(numbers) == slices.Max(numbers)
 	for _, unit := range append([]string{expected}, clockUnits()...) {
 		switch clock := schema.Monotonic(w.host, unit); {
 		case clock == nil:
-		case unit != expected && strings.HasPrefix(unit, "jiffies") && slices.Min(numbers) == slices.Max(numbers): // Addresses that end in .1 are near jiffies/256.
+		case unit != expected && strings.HasPrefix(unit, "jiffies") && constant: // Addresses that end in .1 are near jiffies/256.
 		case clock(now) >= youngHost && !round && between(unit, now-min(now/10, hours), now+min(now/10, hours)) == Agreed:
+			if unit != expected && constant && between(unit, now-int64(time.Minute), now) != Agreed { // One address can be there by chance.
+				return Opinion{Support: Plausible, Kind: schema.Time, Unit: unit}
+			}
 			return Opinion{Support: Agreed, Kind: schema.Time, Unit: unit}
 		case between(unit, max(now/2, now-now/10-hours), now+now/10+hours) == Agreed:
 			o.Support = Silent
@@ -207,7 +213,7 @@ func (w *Watched) show(of word, o Opinion) string {
 			switch text = fmt.Sprint(n); {
 			case known && o.Kind == schema.Interface:
 				text += " (" + name + ")"
-			case o.Support > Silent:
+			case o.Support == Agreed:
 			case of.bytes == 4 && n > math.MaxUint16:
 				text += " (address " + netip.AddrFrom4([4]byte(b)).String() + ")"
 			case of.bytes == 2 && n > math.MaxUint8:

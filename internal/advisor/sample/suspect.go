@@ -60,8 +60,8 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 		advised[i].firm = f.present || f.When != nil
 	}
 	all := slices.Concat(advised, w.suspectsByCode(), w.suspectsBySamples())
-	rank := func(f Advised) int { // The answer same for a range must not hide a time or an interface in it.
-		if f.Kind != schema.Same {
+	rank := func(f Advised) int { // The answer same for a range settles vague suspects in it, and must hide no others.
+		if f.Kind != schema.Same && f.like == "" {
 			return math.MaxInt
 		}
 		return w.locate(f.Field).Bytes
@@ -70,7 +70,7 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 	for _, f := range all {
 		m := w.locate(f.Field)
 		for i, o := range missing { // Values that refute one suspicion do not refute another one about the same bytes.
-			other := f.firm || cmp.Or(o.like, o.Kind) == schema.Time && cmp.Or(f.like, f.Kind) != schema.Time
+			other := f.firm || cmp.Or(o.like, o.Kind) == schema.Time && f.Kind == schema.Interface
 			if other && !o.firm && outside(m, []code.Member{w.locate(o.Field)}).Bytes == 0 {
 				missing[i].firm = true
 			}
@@ -264,7 +264,9 @@ func (w *Watched) suspectsByCode() (all []Advised) {
 			}
 		case isIndex(u):
 			f = w.suspect(u.Member, schema.Interface, "programs store the index of an interface there, or use it as one")
-			f.Sure = u.Bytes == 4 && !t.others
+			if f.Sure = u.Bytes == 4 && !t.others; t.others {
+				f.like = schema.Interface
+			}
 		case u.Does == code.StoresUnknown:
 			f = w.suspect(u.Member, schema.Same, "programs store something there that may be of this host, and the analysis cannot tell what")
 		case u.Does == code.Escapes:
@@ -349,7 +351,7 @@ func (w *Watched) resembles(of word, read bool) []Advised {
 	if of.bytes < 4 {
 		return nil
 	}
-	if o := w.asTime(of, ""); o.Support == Agreed || o.Support == Plausible && (of.number.Type != "" || w.near(slices.Max(w.latest(of)))) {
+	if o := w.asTime(of, ""); o.Support == Agreed || o.Support == Plausible && (o.Unit != "" || of.number.Type != "" || w.near(slices.Max(w.latest(of)))) {
 		return as(schema.Time, o.Unit, "it is near this host's monotonic clock")
 	}
 	named := namesEnd(of.name) || HasWord(memberName(of.name), "time", "timestamp", "tstamp", "ts", "seen", "created", "updated")
