@@ -80,7 +80,7 @@ func (f *deadlines) sweepBeforeRefill(scanned *binding) {
 		}
 	}
 	for _, b := range maps {
-		b.state.Deadlines.EndSweep(now)
+		b.state.Deadlines.EndSweep(now, now)
 	}
 }
 
@@ -125,7 +125,7 @@ func (f *deadlines) sweep(ctx context.Context) error {
 	return f.loop.Call(ctx, func() {
 		for _, b := range maps {
 			if b.kernel != nil {
-				b.state.Deadlines.EndSweep(began)
+				b.state.Deadlines.EndSweep(began, f.view.now())
 			}
 		}
 		f.nextSweep = f.view.now() + sweepPause*busy

@@ -174,6 +174,58 @@ func TestDeadlineOfAnotherKeeper(t *testing.T) {
 	})
 }
 
+// TestDeadlineOrphans: the evicted elements of a deleted connection end on all hosts. Shared and static elements stay, as do
+// those that the owner still has.
+func TestDeadlineOrphans(t *testing.T) {
+	withCollectedNATs(t, [2]int{100, 200}, func(t *testing.T, a, b *collectedNAT) {
+		for client, port := range []int{100, 101, 102} {
+			a.connect(t, client, port, time.Second)
+		}
+		a.connect(t, 3, 101, time.Hour)
+		writePadded(t, a.m, clientKey(4), reverseKey(104))
+		pass(3 * time.Second)
+		for client := 10; client < 60; client++ {
+			a.connect(t, client, 100+client, time.Hour)
+			a.m.Use(clientKey(2))
+			a.m.Use(reverseKey(102))
+			pass(100 * time.Millisecond)
+		}
+		pass(3 * time.Second)
+		for client := range 3 {
+			if err := a.tracks.Remove(clientKey(client), 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		pass(8 * time.Second)
+		a.wantElements(t, 51, 100)
+		for want, keys := range map[bool][][]byte{
+			false: {clientKey(0), reverseKey(100), clientKey(1)},
+			true:  {clientKey(2), reverseKey(102), clientKey(3), reverseKey(101), clientKey(4)},
+		} {
+			for _, key := range keys {
+				if _, has := b.m.Get(key); has != want {
+					t.Errorf("the standby has %x: %t, want %t", key, has, want)
+				}
+			}
+		}
+	})
+}
+
+// TestDeadlineOfEvicted: evicted connections make a host unfit until their deadline passes.
+func TestDeadlineOfEvicted(t *testing.T) {
+	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
+		a.connect(t, 1, 101, 10*time.Second)
+		pass(3 * time.Second)
+		for private := range 100 {
+			writePadded(t, b.m, clientKey(1000+private), nil)
+		}
+		pass(4 * time.Second)
+		wantFit(t, b.lasting, "evicted")
+		pass(5 * time.Second)
+		wantFit(t, b.lasting, "")
+	})
+}
+
 // TestDeadlineReloaded: members need not agree on a deadline, and without it the agent restores expired connections.
 func TestDeadlineReloaded(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {

@@ -27,9 +27,6 @@ func (n *Node) Rehearse(ctx context.Context, member string) ([]Rehearsal, error)
 	if err != nil {
 		return nil, wordedError{err, ErrUnknownMember}
 	}
-	if err := n.deadlines.sweep(ctx); err != nil { // Expired connections do not count.
-		return nil, err
-	}
 	return rehearsal.Run(ctx, rehearsalView{n}, members)
 }
 
@@ -52,6 +49,8 @@ func (v rehearsalView) Host(ctx context.Context) (h rehearsal.Host, err error) {
 	h.Findings = finding.Of(n.facts(ctx))
 	return h, err
 }
+
+func (v rehearsalView) Sweep(ctx context.Context) error { return v.n.deadlines.sweep(ctx) }
 
 func (v rehearsalView) Audit(ctx context.Context) (*audit.Result, error) {
 	setup, err := v.n.auditor.current(ctx)

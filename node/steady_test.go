@@ -185,17 +185,21 @@ func (s *steadyRun) spare() {
 	}
 }
 
+// collect runs the collector of a host.
+func (s *steadyRun) collect(h *steadyHost) {
+	for _, f := range s.all {
+		h.program.collect(f)
+	}
+}
+
 // run lets traffic pass, and returns the connections that broke.
 func (s *steadyRun) run(seconds int, arrive func()) (broken []*steadyFlow) {
 	active := s.hosts[0]
 	for range seconds {
 		if s.now++; s.now%steadyCollection == 0 {
 			for _, h := range s.hosts {
-				if h != active && s.collectsOnDemand {
-					continue
-				}
-				for _, f := range s.all {
-					h.program.collect(f)
+				if h == active || !s.collectsOnDemand {
+					s.collect(h)
 				}
 			}
 		}

@@ -85,6 +85,8 @@ type Cache struct {
 	changes  int     // all versions and evictions since then
 	stale    bool    // a survey is due, however few these are
 
+	sweptMissed int // So many recent entries were still missing after the latest sweep, see Deadlines.
+
 	horizon int64 // see Horizon
 	dropped int64 // see DroppedUpTo
 }
@@ -334,6 +336,9 @@ func (c *Cache) Missing() (recent, excess int) {
 		unwritten := c.keys.waiting - c.keys.evicted - c.keys.failed // as on standby
 		excess = max(excess, min(unwritten, c.peers.Largest)-c.room.writable,
 			min(min(c.foreign, c.peers.Largest)-c.room.writable, c.keys.lost()))
+	}
+	if c.options.Deadlines { // A scan takes a collector's deletes from a full map for evictions, until a sweep has read the deadlines.
+		return min(c.keys.missed, c.sweptMissed), excess
 	}
 	return c.keys.missed, excess
 }

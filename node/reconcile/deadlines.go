@@ -128,6 +128,7 @@ func (d *Deadlines) lapse(slot crdt.Slot) {
 func (d *Deadlines) changed(slot crdt.Slot) {
 	if d.m.options.Deadlines {
 		d.m.keys.reset(expiredAt, slot)
+		d.m.keys.reset(orphanedAt, slot)
 		delete(d.deferred, slot)
 		delete(d.admitted, slot)
 	}
@@ -137,6 +138,7 @@ func (d *Deadlines) changed(slot crdt.Slot) {
 func (d *Deadlines) kept(slot crdt.Slot, now int64) {
 	if d.m.options.Deadlines {
 		d.m.keys.advance(neededAt, slot, now)
+		d.m.keys.reset(orphanedAt, slot)
 		d.wanted = d.wanted || d.m.keys.is(slot, flagLapsed)
 	}
 }
@@ -150,14 +152,15 @@ func (d *Deadlines) noteWrite(slot crdt.Slot, c Content, at int64) {
 	}
 }
 
-// isUnneeded reports whether the latest sweep has found an entry only in expired connections.
-func (d *Deadlines) isUnneeded(slot crdt.Slot) bool {
+// hasPassed reports whether the latest sweep has found an entry only in connections whose deadline has passed.
+func (d *Deadlines) hasPassed(slot crdt.Slot) bool {
 	return d.swept != 0 && d.m.keys.last(expiredAt, slot) >= d.swept && d.m.keys.last(neededAt, slot) < d.swept
 }
 
-// IsOver reports whether the entry in a slot is lapsed, or belonged only to expired connections at the latest sweep.
+// IsOver reports whether no failover needs the entry in a slot, as of the latest sweep. Unlike a restore, a verdict allows no time
+// for a later deadline: this host's collector does not either, and most such connections are closed.
 func (d *Deadlines) IsOver(slot crdt.Slot) bool {
-	return d.m.keys.is(slot, flagLapsed) || d.isUnneeded(slot)
+	return d.m.keys.is(slot, flagLapsed) || d.hasPassed(slot) || d.awaitsTombstone(slot)
 }
 
 // Applies reports whether deadlines govern the entries.
@@ -168,22 +171,27 @@ func (d *Deadlines) Refills() bool { return d.m.restored.replaced() && !d.m.unbo
 
 // WantsSweep reports whether entries wait for a sweep, or count as missing although they may have expired.
 func (d *Deadlines) WantsSweep() bool {
-	return d.Applies() && (d.wanted || len(d.deferred)+d.m.keys.missed+d.m.Backlog.Refused() > 0)
+	return d.Applies() && (d.wanted || len(d.deferred)+d.m.keys.missed+d.m.Cache.sweptMissed+d.m.Backlog.Refused() > 0)
 }
 
 // BeginSweep notes that a sweep begins.
 func (d *Deadlines) BeginSweep() { d.wanted = false }
 
 // EndSweep notes that Restorer.Sweep has read all entries of all maps since began (boot). The absent entries of expired connections
-// lapse. Other deferred entries, such as port forwards, are written.
-func (d *Deadlines) EndSweep(began int64) {
+// lapse, and lost orphans end. Other deferred entries, such as port forwards, are written.
+func (d *Deadlines) EndSweep(began, now int64) {
 	if !d.Applies() {
 		return
 	}
 	d.swept = max(d.swept, began)
+	d.endOrphans(now)
 	for slot := range d.m.keys.all() {
-		if d.isUnneeded(slot) {
+		switch {
+		case !d.hasPassed(slot):
+		case d.m.keys.last(graceAt, slot) < d.swept:
 			d.lapse(slot)
+		default:
+			d.m.keys.unset(slot, flagMissed)
 		}
 	}
 	for slot, deferred := range d.deferred {
@@ -193,6 +201,7 @@ func (d *Deadlines) EndSweep(began int64) {
 			d.admit(slot)
 		}
 	}
+	d.m.Cache.sweptMissed = d.m.keys.missed
 	if len(d.deferred) == 0 {
 		d.deferred = nil // A Go map never shrinks.
 	}

@@ -163,6 +163,7 @@ func (m *Map) mergeChange(e crdt.Entry, now int64) (slot crdt.Slot, won bool, er
 			}
 		}
 	}
+	m.Deadlines.merging(e, now)
 	if slot, won, err = m.Store.Merge(e); won && e.Deleted {
 		delete(m.Signs.changes, slot) // the next element is another connection
 		m.Remnants.ended(slot)

@@ -59,7 +59,7 @@ func (r *Restorer) connection(root part) []part {
 	return r.parts
 }
 
-// isLive reports whether a deadline of a connection still holds at wall.
+// isLive reports whether a connection has a deadline that has not expired at wall, see Deadlines.isExpired.
 func isLive(parts []part, wall int64) bool {
 	return slices.ContainsFunc(parts, func(p part) bool {
 		e, d := p.entry(), &p.m.Deadlines
@@ -71,14 +71,18 @@ func isLive(parts []part, wall int64) bool {
 func (r *Restorer) Sweep(m *Map, from, to crdt.Slot, wall, now int64) {
 	for slot := from; slot < min(to, m.Store.Slots()) && m.Deadlines.Of != nil; slot++ {
 		parts, mark := r.connection(part{m, slot}), expiredAt
-		if isLive(parts, wall) {
+		if slices.ContainsFunc(parts, func(p part) bool { return p.m.Deadlines.of(p.entry()) >= wall }) {
 			mark = neededAt
-			if slices.ContainsFunc(parts, func(p part) bool { return p.m.Deadlines.isOmitted(p.slot) }) {
-				r.queue = append(r.queue, restoration{parts[0], maxParts})
-			}
+		}
+		live := isLive(parts, wall)
+		if live && slices.ContainsFunc(parts, func(p part) bool { return p.m.Deadlines.isOmitted(p.slot) }) {
+			r.queue = append(r.queue, restoration{parts[0], maxParts})
 		}
 		for _, p := range parts {
-			p.m.keys.advance(mark, p.slot, now)
+			p.m.keys.reset(orphanedAt, p.slot)
+			if p.m.keys.advance(mark, p.slot, now); live && mark == expiredAt {
+				p.m.keys.advance(graceAt, p.slot, now)
+			}
 		}
 	}
 }

@@ -57,8 +57,10 @@ const (
 	discardedAt                 // a standby first lacked it, see Remnants
 	undoneAt                    // the incoming host of a handover undid its program's delete, see Owners.hasEndedHere
 	unkeptAt                    // the agent deleted an unused element that referred to it, see Endings
-	neededAt                    // a connection that had not expired referred to it, see Deadlines
-	expiredAt                   // a sweep found it in an expired connection
+	neededAt                    // A connection whose deadline had not passed referred to the entry, see Deadlines.
+	expiredAt                   // A sweep has found the entry in a connection whose deadline has passed.
+	graceAt                     // As for expiredAt, but the owner may still publish a later deadline.
+	orphanedAt                  // The entry has lost its connection, see orphans.go.
 	takenAt                     // a program gave it another value, see Restorer
 	useTimes
 )

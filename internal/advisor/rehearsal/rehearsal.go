@@ -128,7 +128,7 @@ func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehear
 		r.tallies[m.Node] = &tally{Rehearsal: Rehearsal{Host: m.Node, State: m.State, Counted: unit(r.order), Questions: []Question{}, ReadCode: r.audited.ReadCode}, member: m,
 			ends: make(map[cause]int), late: make(map[string]*lateEntries), idle: make(map[string]idleness), unknown: make(map[string]int)}
 	}
-	for _, step := range []func(context.Context) error{r.queryMaps, r.compare, r.queryLate, r.awaitLate, r.countUnknown, r.measureOverflow, r.walk} {
+	for _, step := range []func(context.Context) error{r.queryMaps, r.compare, r.queryLate, r.awaitLate, r.countUnknown, view.Sweep, r.measureOverflow, r.walk} {
 		if err := step(ctx); err != nil {
 			return nil, err
 		}

@@ -79,6 +79,8 @@ func (v *fakeView) Members() []gossip.Member {
 	return []gossip.Member{{Node: "here", Self: true, Lacks: v.lacks}, v.there}
 }
 
+func (v *fakeView) Sweep(context.Context) error { return nil }
+
 func (v *fakeView) Summaries(context.Context) map[string][]gossip.MapView {
 	var maps []gossip.MapView
 	for name, entries := range v.sizes {

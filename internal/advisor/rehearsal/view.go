@@ -20,6 +20,8 @@ type View interface {
 	// Read runs f in one iteration of the event loop. lookup never returns nil, and its results are valid
 	// until f returns.
 	Read(ctx context.Context, f func(lookup func(name string) *Map)) error
+	// Sweep brings Store.IsOver up to date.
+	Sweep(ctx context.Context) error
 	// Audit compares the configuration with the loaded programs, as far as this process may read them.
 	Audit(ctx context.Context) (*audit.Result, error)
 	// Survey is an audit.Ask for a member.
@@ -91,7 +93,7 @@ type Store interface {
 	Find(key []byte) (crdt.Slot, bool)
 	// IsOld reports whether the entry is too old for the LRU map of any member.
 	IsOld(crdt.Slot, crdt.Entry) bool
-	// IsOver reports whether an entry belongs only to connections whose deadline has passed.
+	// IsOver reports whether an entry belongs only to connections that are past their deadline, or were just collected.
 	IsOver(crdt.Slot) bool
 }
 

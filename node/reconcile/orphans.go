@@ -1,0 +1,108 @@
+package reconcile
+
+import (
+	"bytes"
+	"time"
+
+	"github.com/mapgossip/mapgossip/crdt"
+)
+
+// A collector deletes a connection together with its kept elements. If the owner's LRU map has evicted a kept element, no delete
+// follows, and the collectors of other hosts cannot find their copies without the keeper. Without records, a delete from a full map
+// counts as an eviction, too. So the owner makes the tombstone of an orphan that its kernel map lacks.
+//
+// An orphan has lost its connection: it refers back to a deleted root, or such a dependent entry kept it in the same map, as for
+// replies. A port forward cannot refer to its connections, and so is no orphan. A sweep first shows that no other connection has the entry.
+//
+// HAZARD: the owner's agent stops between the collection and that sweep. The copies then stay until their maps evict them.
+
+// merging marks the orphans that e leaves behind, before e is merged at now (boot).
+func (d *Deadlines) merging(e crdt.Entry, now int64) {
+	m := d.m
+	if !m.options.Deadlines || !m.options.Keeps || d.Of != nil && !e.Deleted {
+		return
+	}
+	cur, known := m.Store.Get(e.Key)
+	if !known || cur.Deleted || e.Compare(cur) <= 0 || !e.Deleted && len(e.Value) != len(cur.Value) || m.Values.Same(contentOf(cur), contentOf(e)) {
+		return
+	}
+	for to, key := range m.Leftovers.keptBy(cur) {
+		if d.Of == nil && to.Deadlines.Of != nil { // The root may end later, and then no longer leads to what cur has kept.
+			d.orphanKept(cur, now)
+			return
+		}
+		if kept, known := to.Store.Get(key); d.Of != nil && known && !kept.Deleted && to.Deadlines.refers(kept, m, cur.Key) {
+			to.Deadlines.orphan(key, now)
+			to.Deadlines.orphanKept(kept, now)
+		}
+	}
+}
+
+// refers reports whether an entry keeps a key of some map.
+func (d *Deadlines) refers(e crdt.Entry, m *Map, key []byte) bool {
+	for to, kept := range d.m.Leftovers.keptBy(e) {
+		if to == m && bytes.Equal(kept, key) {
+			return true
+		}
+	}
+	return false
+}
+
+// orphanKept marks what an entry keeps in its own map.
+func (d *Deadlines) orphanKept(e crdt.Entry, now int64) {
+	for to, key := range d.m.Leftovers.keptBy(e) {
+		if to == d.m {
+			d.orphan(key, now)
+		}
+	}
+}
+
+// orphan marks the entry of a key, until the entry changes or turns out to have another keeper.
+func (d *Deadlines) orphan(key []byte, now int64) {
+	if slot, known := d.m.Store.Find(key); known && d.Applies() && d.m.keys.last(orphanedAt, slot) == 0 {
+		d.m.keys.advance(orphanedAt, slot, now)
+		d.checkOrphan(slot)
+	}
+}
+
+// checkOrphan requests a sweep if this member must end an entry. A scan can show the eviction before or after the keeper's delete.
+func (d *Deadlines) checkOrphan(slot crdt.Slot) { d.wanted = d.wanted || d.isLostOrphan(slot) }
+
+// isLostOrphan reports whether an orphan is this member's, and the kernel has evicted it.
+func (d *Deadlines) isLostOrphan(slot crdt.Slot) bool {
+	m := d.m
+	if m.keys.last(orphanedAt, slot) == 0 || !m.Room.evicts() || m.restored != nil || m.Standby.now {
+		return false
+	}
+	e, _ := m.Store.At(slot)
+	return !e.Deleted && e.Version.Member == m.member && m.fate(Content{}, slot, true) == FateSpread &&
+		m.keys.prior(slot) == absence && (m.keys.is(slot, flagEvicted) || d.isOmitted(slot))
+}
+
+// awaitsTombstone reports whether an entry became an orphan around the latest sweep. If it lasts, its owner still has the element.
+func (d *Deadlines) awaitsTombstone(slot crdt.Slot) bool {
+	at := d.m.keys.last(orphanedAt, slot)
+	return at != 0 && time.Duration(d.swept-at) < d.m.options.Kept && d.m.keys.last(neededAt, slot) < d.swept
+}
+
+// endOrphans makes the tombstones of the lost orphans that the latest sweep has found in no connection. It deletes nothing from the
+// kernel map, where a new connection may have the key by now. Any later write wins over such a tombstone.
+func (d *Deadlines) endOrphans(now int64) {
+	m, ended := d.m, 0
+	for slot := range m.keys.all() {
+		if !d.isLostOrphan(slot) {
+			continue
+		}
+		e, _ := m.Store.At(slot)
+		if m.keys.last(orphanedAt, slot) >= d.swept || m.Unsettled.find(e.Key) != nil || ended == dropLimit {
+			d.lapse(slot)
+			d.wanted = true
+		} else if _, won, _ := m.mergeChange(crdt.Entry{Key: e.Key, Deleted: true, Version: byProxy(e.Version)}, now); won {
+			ended++
+			m.Counters.Expired++
+			m.keys.synced(slot)
+			m.changed(slot, "")
+			m.out.Unrecorded = append(m.out.Unrecorded, slot)
+		}
+	}
+}
