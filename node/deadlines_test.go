@@ -226,6 +226,27 @@ func TestDeadlineOfEvicted(t *testing.T) {
 	})
 }
 
+// TestDeadlineEvictedReturns: an idle connection whose copy a burst has evicted is restored once the collectors have made space.
+func TestDeadlineEvictedReturns(t *testing.T) {
+	withCollectedNATs(t, [2]int{200, 100}, func(t *testing.T, a, b *collectedNAT) {
+		a.connect(t, 1, 101, time.Hour)
+		pass(3 * time.Second)
+		for client := 10; client < 80; client++ {
+			a.connect(t, client, 100+client, 10*time.Second)
+			pass(100 * time.Millisecond)
+		}
+		pass(20 * time.Second)
+		if _, has := b.m.Get(clientKey(1)); has {
+			t.Fatal("the full map has the oldest connection")
+		}
+		a.collect()
+		b.collect()
+		pass(15 * time.Second)
+		b.wantConnection(t, 1, 101)
+		b.wantElements(t, 1, 2)
+	})
+}
+
 // TestDeadlineReloaded: members need not agree on a deadline, and without it the agent restores expired connections.
 func TestDeadlineReloaded(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {

@@ -27,6 +27,8 @@ type Deadlines struct {
 	admitted map[crdt.Slot]bool // These queued writes must not replace an element.
 	swept    int64              // boot: when the latest complete sweep began
 	wanted   bool               // An entry waits for the next sweep.
+	crowded  bool               // The kernel has evicted entries, which wait for a sweep that finds space.
+	scans    int                // So many scans have ended since the latest eviction.
 }
 
 type deferral struct {
@@ -74,6 +76,24 @@ func (d *Deadlines) defers(slot crdt.Slot, undoes bool, now int64) bool {
 func (d *Deadlines) isOmitted(slot crdt.Slot) bool {
 	_, deferred := d.deferred[slot]
 	return d.m.keys.prior(slot) == absence && (deferred || d.m.keys.is(slot, flagLapsed))
+}
+
+// hasSpace reports whether an LRU map is so far from full that writes displace nothing, as after a collection. Only
+// scans count private elements, so a whole scan must have followed the latest eviction.
+func (d *Deadlines) hasSpace() bool { return d.scans >= 2 && d.m.Room.holds(d.m.Room.evictsFrom/4) }
+
+// fitsAgain reports whether the kernel has evicted the copy of another member's element, and has space for it now. An idle
+// connection gets no new version, so nothing else would bring the copy back.
+func (d *Deadlines) fitsAgain(slot crdt.Slot) bool {
+	m := d.m
+	return m.keys.is(slot, flagEvicted) && m.keys.prior(slot) == absence && d.hasSpace() &&
+		m.restored == nil && !m.Standby.now && m.fate(Content{}, slot, true) == FateUndo
+}
+
+// evicted notes that the kernel has evicted an element.
+func (d *Deadlines) evicted(slot crdt.Slot) {
+	d.crowded, d.scans = true, 0
+	d.checkOrphan(slot)
 }
 
 // admit queues the write of an entry whose key the kernel map lacks.
@@ -171,11 +191,11 @@ func (d *Deadlines) Refills() bool { return d.m.restored.replaced() && !d.m.unbo
 
 // WantsSweep reports whether entries wait for a sweep, or count as missing although they may have expired.
 func (d *Deadlines) WantsSweep() bool {
-	return d.Applies() && (d.wanted || len(d.deferred)+d.m.keys.missed+d.m.Cache.sweptMissed+d.m.Backlog.Refused() > 0)
+	return d.Applies() && (d.wanted || d.crowded && d.hasSpace() || len(d.deferred)+d.m.keys.missed+d.m.Cache.sweptMissed+d.m.Backlog.Refused() > 0)
 }
 
 // BeginSweep notes that a sweep begins.
-func (d *Deadlines) BeginSweep() { d.wanted = false }
+func (d *Deadlines) BeginSweep() { d.wanted, d.crowded = false, d.crowded && !d.hasSpace() }
 
 // EndSweep notes that Restorer.Sweep has read all entries of all maps since began (boot). The absent entries of expired connections
 // lapse, and lost orphans end. Other deferred entries, such as port forwards, are written.
@@ -202,6 +222,7 @@ func (d *Deadlines) EndSweep(began, now int64) {
 		}
 	}
 	d.m.Cache.sweptMissed = d.m.keys.missed
+	d.crowded = d.crowded || d.m.Backlog.Evicted() > 0 && !d.hasSpace()
 	if len(d.deferred) == 0 {
 		d.deferred = nil // A Go map never shrinks.
 	}

@@ -35,7 +35,7 @@ func (m *Map) evict(slot crdt.Slot) {
 	m.Room.had(m.Room.elements())
 	m.Backlog.evict(slot)
 	m.Cache.evicted(slot)
-	m.Deadlines.checkOrphan(slot)
+	m.Deadlines.evicted(slot)
 }
 
 // Room tells whether an LRU map can have evicted a key: it evicts nothing while it has few

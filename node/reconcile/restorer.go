@@ -75,7 +75,9 @@ func (r *Restorer) Sweep(m *Map, from, to crdt.Slot, wall, now int64) {
 			mark = neededAt
 		}
 		live := isLive(parts, wall)
-		if live && slices.ContainsFunc(parts, func(p part) bool { return p.m.Deadlines.isOmitted(p.slot) }) {
+		if live && slices.ContainsFunc(parts, func(p part) bool {
+			return p.m.Deadlines.isOmitted(p.slot) || mark == neededAt && p.m.Deadlines.fitsAgain(p.slot)
+		}) {
 			r.queue = append(r.queue, restoration{parts[0], maxParts})
 		}
 		for _, p := range parts {
@@ -164,6 +166,6 @@ func (p part) isTaken(kernel Content, root crdt.Version, booted int64) bool {
 // mayRestore reports whether the Restorer may write a part that a lookup has not found. No record or scan may have shown its delete yet.
 func (p part) mayRestore() bool {
 	m := p.m
-	return m.Deadlines.isOmitted(p.slot) ||
+	return m.Deadlines.isOmitted(p.slot) || m.Deadlines.fitsAgain(p.slot) ||
 		!m.keys.waits(p.slot) && m.restored == nil && !m.Standby.now && m.fate(Content{}, p.slot, true) == FateUndo
 }

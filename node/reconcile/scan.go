@@ -236,6 +236,7 @@ func (m *Map) Unseen(s *Scan, now int64) (done bool) {
 	}
 	m.Standby.scanned(s.began, m.Uses.Latest())
 	m.Room.scanned()
+	m.Deadlines.scans++
 	if !m.Room.lru && !m.array {
 		m.Backlog.gainRoom(m.Room.limit - s.elements - m.Room.private() - m.Backlog.tries)
 	}
