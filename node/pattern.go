@@ -157,7 +157,7 @@ func (x *expansion) match(c option.Parsed) {
 		if x.paths[pin] {
 			continue
 		}
-		if why := x.leaveOut(c, pin, at[pin]); why != "" {
+		if why := x.leaveOut(c, known, pin, at[pin]); why != "" {
 			x.found.skipped[pin], x.found.intended[pin] = why, true
 			x.found.unshared = append(x.found.unshared, gossip.Part{Map: option.NameOf(pin), LeftOut: true, Deaf: option.Excludes(c, pin) == "" && at[pin].Frozen && !at[pin].Globals})
 			continue
@@ -223,9 +223,14 @@ func (x *expansion) mapAt(pin string, c option.Parsed, known profile.Profile) (o
 }
 
 // leaveOut returns why a pin has no state that hosts share; "" if it may have.
-func (x *expansion) leaveOut(c option.Parsed, pin string, d mapwatch.Description) string {
+func (x *expansion) leaveOut(c option.Parsed, known profile.Profile, pin string, d mapwatch.Description) string {
 	if line := option.Excludes(c, pin); line != "" {
 		return "the configuration excludes " + line
+	}
+	if name := option.NameOf(pin); option.HasProfileFile(c.MapConfig) && known.IsLocal(name) {
+		if _, err := known.Map(name); err != nil {
+			return "profile " + known.Name + " lists it as local"
+		}
 	}
 	switch was := x.found.former[d.ID]; {
 	case d.Globals:

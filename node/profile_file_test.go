@@ -11,7 +11,28 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip/simnet"
 	"github.com/mapgossip/mapgossip/internal/advisor/rehearsal"
+	"github.com/mapgossip/mapgossip/mapwatch"
 )
+
+// TestProfileFileLocal: a pattern warns only about the pins that its profile does not mention.
+func TestProfileFileLocal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const dir = "/sys/fs/bpf/nat/"
+		config, kernel, _ := newRig(t, 1, simnet.Link{}).prepare(0, mapwatch.Shape{})
+		for _, name := range []string{"flows", "flow_stats", "other"} {
+			kernel.AddMap(mapwatch.Shape{Target: dir + name})
+		}
+		config.Maps = []MapConfig{{Target: dir + "*", MapOptions: MapOptions{Profile: "nat.yaml", ProfileText: "{local: [flow*], maps: [{name: flows}]}"}}}
+		n, err := New(config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n.Close()
+		if found := n.patterns.found; len(found.skipped) != 2 || !found.intended[dir+"flow_stats"] || found.intended[dir+"other"] {
+			t.Errorf("skipped %q, on purpose %v", found.skipped, found.intended)
+		}
+	})
+}
 
 // TestProfileFileReload: an author corrects a timeout that a rehearsal has questioned. Each edit counts from the next Reload on.
 func TestProfileFileReload(t *testing.T) {

@@ -1,6 +1,7 @@
 package option
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -63,7 +64,7 @@ func ProfileOf(o MapOptions) (p profile.Profile, err error) {
 		return p, err
 	}
 	for _, m := range p.Maps {
-		if err := checkProfileOptions(m); err != nil {
+		if err := cmp.Or(checkProfileOptions(m), checkProfileLinks(p, m)); err != nil {
 			return profile.Profile{}, fmt.Errorf("profile %s: map %s: %w", p.Name, m.Name, err)
 		}
 	}
@@ -94,6 +95,19 @@ func checkProfileOptions(m profile.Map) error {
 	for _, name := range slices.Concat(slices.Sorted(maps.Keys(m.Options)), slices.Sorted(maps.Keys(m.Needs))) {
 		if !slices.Contains(allowed, name) {
 			return fmt.Errorf("unknown option %q: a profile can set %s", name, strings.Join(allowed, ", "))
+		}
+	}
+	return nil
+}
+
+// checkProfileLinks refuses a misspelled map in the option keeps. A pattern would wait for that map indefinitely.
+func checkProfileLinks(p profile.Profile, m profile.Map) error {
+	for _, l := range Parse(MapConfig{MapOptions: MapOptions{Keeps: strings.TrimSpace(m.Options["keeps"])}}).Links {
+		if l.malformed {
+			return fmt.Errorf("keeps %q: want MAP=KEY, such as reverse=value[8:14]", l.Line)
+		}
+		if _, err := p.Map(l.Map); err != nil {
+			return fmt.Errorf("keeps %s: the profile has no map %s: correct the name, or add '- name: %[2]s' to maps", l.Line, l.Map)
 		}
 	}
 	return nil

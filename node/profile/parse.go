@@ -30,7 +30,7 @@ func Parse(name, text string) (Profile, error) {
 	return p, nil
 }
 
-// explain words an error of the YAML library for the author of text.
+// explain rewords an error of the YAML library for the author of text.
 func explain(err error, text string) string {
 	var e *yaml.LoadError
 	if !errors.As(err, &e) {
@@ -42,6 +42,7 @@ func explain(err error, text string) string {
 	}
 	line := strings.TrimLeft(lines[e.Mark.Line-1], " ")
 	cause := strings.NewReplacer("not found in type profile.Profile", "is unknown", "not found in type profile.Map", "is unknown: a map's options belong under options",
+		"not found in type profile.", "is unknown in ", "into []string", "into a list: write it in [ ]",
 		"cannot construct !!seq into string", "want a text: write | and then one value a line", "cannot construct !!str", "cannot turn the text").Replace(e.Message)
 	switch {
 	case strings.HasPrefix(line, "\t"):
@@ -56,6 +57,9 @@ func (p Profile) check() error {
 	if len(p.Maps) == 0 {
 		return errors.New("it has no maps; 'mapgossip profiles eupf' shows the format")
 	}
+	if !slices.Contains([]Suggest{"", Ask, Mention, Never}, p.Suggest) {
+		return fmt.Errorf("suggest %q is unknown: remove the line, which only built-in profiles need", p.Suggest)
+	}
 	patterns := slices.Clone(p.Local)
 	for i, m := range p.Maps {
 		if m.Name == "" {
@@ -67,11 +71,29 @@ func (p Profile) check() error {
 		if err := m.checkFields(); err != nil {
 			return err
 		}
+		if err := p.checkServices(m.Services); err != nil {
+			return fmt.Errorf("map %s: services: %w", m.Name, err)
+		}
 		patterns = append(patterns, m.Name)
 	}
 	for _, pattern := range patterns {
 		if _, err := path.Match(pattern, ""); err != nil || strings.ContainsAny(pattern, "/:=") {
 			return fmt.Errorf("%q: want a map's name without its directory, or a pattern such as stats_*", pattern)
+		}
+	}
+	return nil
+}
+
+func (p Profile) checkServices(s Services) error {
+	if len(s.Maps) == 0 && s.AddressBytes == 0 {
+		return nil
+	}
+	if len(s.Maps) == 0 || s.AddressBytes != 4 && s.AddressBytes != 16 {
+		return errors.New("want the maps of connections and an address of 4 or 16 bytes, such as {maps: [flows], address_bytes: 4}")
+	}
+	for _, name := range s.Maps {
+		if !slices.ContainsFunc(p.Maps, func(m Map) bool { return m.Name == name }) {
+			return fmt.Errorf("the profile has no map %s: correct the name, or add '- name: %[1]s' to maps", name)
 		}
 	}
 	return nil
