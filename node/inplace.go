@@ -28,7 +28,7 @@ func (p inPlace) poll(ctx context.Context, m lease) poller {
 	if b.capture.scanInterval <= pollInterval {
 		return nil
 	}
-	var changes []*hostmap.Changes // It is empty before the first round, and while rounds are left out.
+	var changes []*hostmap.Changes // changes is empty before the first poll, and while polls are skipped.
 	return func(index int) pollHooks {
 		if index == 0 {
 			if changes != nil { // The last round is over, and so is its pause.

@@ -82,8 +82,8 @@ type scanState struct {
 	equal      *equality    // nil: no scan found the kernel map and the store equal
 	here       int          // how many scans of this kernel map are over, see settled
 
-	fullFrom int64            // At this boot time, the latest complete full scan began.
-	uses     *hostmap.Changes // This remembers what the latest use scan read. It may be nil.
+	fullFrom int64            // fullFrom is when the latest complete full scan began (boot).
+	uses     *hostmap.Changes // uses remembers what the latest use scan read. It may be nil.
 }
 
 // equality is what a scan read when the kernel map held exactly the entries of the store. While

@@ -156,7 +156,7 @@ func attempt(calls *sync.WaitGroup, files state.FS, f func(state.FS) result) res
 	return result{err: errStalled}
 }
 
-// watchedFS tells a large state from a stalled disk. Package state decodes between its calls
+// watchedFS distinguishes a long load from a stalled disk. Package state decodes between its calls
 // to a Reader, and calls List before it writes.
 type watchedFS struct {
 	state.FS

@@ -27,7 +27,7 @@ func (m *Translated) NewChanges(watched mapwatch.Shape) *Changes {
 	}}}
 }
 
-// NewUses returns Changes in which every byte counts. They return a changed element in so many further reads, too.
+// NewUses returns Changes in which every byte counts. A changed element is reported again in the next repeats reads.
 func (m *Translated) NewUses(repeats uint8) *Changes {
 	return &Changes{of: m, last: contents{seed: maphash.MakeSeed(), counted: func(value []byte) []byte { return value }, repeats: repeats}}
 }
@@ -66,8 +66,8 @@ func (c *Changes) In(chunk scan.Chunk) (keys, values []byte, n int) {
 // memory is read in order, too, which is several times as fast as a Go map.
 type contents struct {
 	seed        maphash.Seed
-	counted     func(value []byte) []byte // It returns the bytes that count. If it is nil, values do not count.
-	repeats     uint8                     // A change is reported again in so many reads.
+	counted     func(value []byte) []byte // counted returns the bytes of a value to compare. If it is nil, only keys are compared.
+	repeats     uint8                     // repeats is the number of further reads that report a change.
 	before, now []content                 // the last time, and this time
 	next        int                       // where in before the next element should be
 }

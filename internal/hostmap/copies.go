@@ -218,7 +218,7 @@ func (m *Copies) Shape() mapwatch.Shape { return m.shape }
 // Layouts implements mapwatch.Map.
 func (m *Copies) Layouts() (key, value layout.Layout) { return m.shared[0].Layouts() }
 
-// Lookup implements mapwatch.Map: it returns the copy that counts. Of a key that has an entry, it can miss a copy that no
+// Lookup implements mapwatch.Map: it returns the copy that counts. If the key has an entry, Lookup can miss a copy that no
 // record or scan has shown yet.
 func (m *Copies) Lookup(key []byte) ([]byte, error) {
 	likely := m.sightings.narrow(m.indexes, key)

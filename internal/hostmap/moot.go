@@ -10,7 +10,7 @@ import (
 )
 
 // An entry with a missing row is moot if no failover needs it: its owner lacks the row, too, or the row is a service whose
-// connections are not shared. That decides only verdicts. A moot entry travels, and is written once its row appears.
+// connections are not shared. Only verdicts ignore a moot entry: it is replicated, and is written once its row appears.
 
 // profiled is what a map's profile says about its rows. The zero value is for a map without a profile.
 type profiled struct {

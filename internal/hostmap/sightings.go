@@ -12,7 +12,7 @@ const keysPerWord, bitsPerKey = 4, 5
 
 // sightings remembers in which watched maps records and scans have shown a key. A connection is usually in the map of one
 // core, and a lookup in each of the others would cost a system call. A BPF program could look faster, but the kernel would
-// then count the element as used. Each map has a Bloom filter, which a scan renews when many keys have come.
+// then count the element as used. Each map has a Bloom filter, which a scan renews after many inserts.
 //
 // HAZARD: an entry is not written over a copy that nothing has shown yet. The copy's record corrects that. Without a
 // record, the copy counts as written when a scan finds it, and wins.
@@ -25,7 +25,7 @@ type sightings struct {
 	mu      sync.Mutex
 	filters []uint64 // Each row has one word for each map. It is nil until a scan has read all maps.
 	next    []uint64 // A running scan fills these filters, or next is nil.
-	added   int      // So many keys have come since the filters were renewed.
+	added   int      // added counts the keys since the filters were renewed.
 }
 
 // newSightings returns nil where each lookup must visit all maps. Without Into, all maps have all keys. Fields can change

@@ -33,7 +33,7 @@ type Field struct {
 	// Unit of a Time: ns, us, ms, s, jiffies, or jiffies/N if the program divides them by N.
 	// Empty: ns.
 	Unit string
-	// Deadline: a Time says when the element expires, and the program's collector deletes the element after that.
+	// Deadline marks a Time at which the element expires: the program's collector deletes the element after that.
 	// It changes no translation, so members need not agree on it.
 	Deadline bool
 	// Bits are those of a Local number that are local, such as 6-63: the others mean the same on

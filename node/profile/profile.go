@@ -69,7 +69,7 @@ type Map struct {
 	Services   Services          `yaml:"services" json:"services,omitzero"`
 }
 
-// Services is for a map whose key has the number of a service, which the option only cannot test. A failover needs
+// Services is for a map whose key has the number of a service, which the option "only" cannot test. A failover needs
 // its entries only for the services whose connections are shared.
 type Services struct {
 	Maps         []string `yaml:"maps" json:"maps"`                   // that hold the connections

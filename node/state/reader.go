@@ -70,7 +70,7 @@ func newFrameReader(file Reader, length int64) *frameReader {
 }
 
 // next returns the payload of the next frame, which is valid until the next call. If that frame is incomplete
-// or damaged, the payload is nil, and isTorn is the verdict of torn on the rest of the file.
+// or damaged, the payload is nil, and isTorn reports whether the rest of the file looks like an interrupted write.
 func (r *frameReader) next() (payload []byte, isTorn bool, err error) {
 	r.frame = r.frame[:0]
 	if err = r.read(frameHead); err == nil && len(r.frame) == frameHead {

@@ -11,7 +11,7 @@ config:
   state-dir: /var/lib/mapgossip
   log-format: json
 
-# Files of profiles, by name. With --set-file profiles.nat=nat.yaml, a map can have
+# Profile files, by name. With --set-file profiles.nat=nat.yaml, a map can have
 # profile: /etc/mapgossip/nat.profile.yaml.
 profiles: {}
 
