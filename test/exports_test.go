@@ -12,7 +12,7 @@ import (
 var newExports = []string{
 	"node.MapOptions.ProfileText", "api.Config.MapProfiles",
 	"node.Node.Config", "node.Node.StateOpened", "node.Node.WaitReady",
-	"node.Question.Cause", "node.Question.Values", "node.Rehearsal.Notes",
+	"node.Question.Cause", "node.Question.Values",
 	"node.Node.Put", "node.Node.Delete", "node.Node.Load", "api.Client.Put", "api.Client.Delete", "api.Client.Load",
 	"node.ErrInput", "node.Entry.SharedKey", "node.Entry.SharedValue", "node.Entry.SharedFields", "node.LoadOptions", "node.WriteReport",
 	"node.LoadOptions.Value", "node.LoadOptions.Replace", "node.LoadOptions.Force", "node.LoadOptions.DryRun", "node.LoadOptions.Progress",

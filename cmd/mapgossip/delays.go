@@ -33,7 +33,9 @@ func writeUnnoticed(w io.Writer, r node.Rehearsal) {
 	}
 	var each []string
 	for _, name := range slices.Sorted(maps.Keys(r.MapDelays)) {
-		each = append(each, delayWord(r.MapDelays[name])+" in "+name)
+		if r.MapDelays[name] == r.NoticeDelay { // Only the slowest map with connections is named.
+			each = append(each, delayWord(r.NoticeDelay)+" in "+name)
+		}
 	}
 	fmt.Fprintf(w, "In a crash, connections younger than %s would be lost: %s notices a new element within %s.\n",
 		delayWord(r.NoticeDelay), r.Host, strings.Join(each, ", "))

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -158,47 +157,76 @@ func writeRehearsal(w io.Writer, r node.Rehearsal, p palette) {
 			mark = ""
 		}
 	}
-	for _, note := range r.Notes {
-		fmt.Fprintln(w, "Note: "+note+".")
-	}
 	writeUnnoticed(w, r)
 }
 
-// topicOf returns the map of a question, or its cause if maps that are not replicated can share that.
+// topicOf returns the key by which questions are printed together: the cause for maps that are not replicated, one key
+// for all empty maps, and otherwise the map.
 func topicOf(q node.Question) string {
-	if q.Kind == rehearsal.KindUnshared {
-		return cmp.Or(q.Cause, q.Text)
+	switch {
+	case q.Cause == "":
+		return q.Text
+	case q.Kind == rehearsal.KindUnshared:
+		return q.Cause
+	case q.Values == "":
+		return ""
 	}
-	return cmp.Or(q.Map, q.Text)
+	return q.Map
 }
 
 // questionLines returns all questions of one topic as one, with each cause once.
 func questionLines(questions []node.Question) (lines []string) {
-	if first := questions[0]; first.Kind == rehearsal.KindUnshared {
-		if len(questions) == 1 {
-			return []string{first.Text}
-		}
-		lines = []string{"each of these maps " + first.Cause + "; if each host needs only its own elements, add it to 'local'"}
+	first := questions[0]
+	switch {
+	case first.Cause == "", first.Kind == rehearsal.KindUnshared && len(questions) == 1:
+		return []string{first.Text}
+	case first.Kind == rehearsal.KindUnshared:
+		lines = []string{"each of these maps " + first.Cause + " its line"}
 		for _, q := range questions {
-			lines = append(lines, "  map "+q.Map+": '"+strings.Join(q.Settings, "' or '")+"'")
+			_, line, _ := strings.Cut(q.Text, q.Cause)
+			lines = append(lines, "  map "+q.Map+":"+line)
 		}
 		return lines
+	case first.Values == "":
+		lines = []string{"these maps show no values, so no answer is known to be safe: rehearse again with traffic that fills them. Or look the bytes up in the program's source, and add one answer for each to the map's fields"}
+	default:
+		lines = []string{"map " + first.Map + ": do these bytes mean the same on all hosts? Add one answer for each to its fields"}
 	}
-	var fields []string
-	for _, alike := range groupQuestions(questions, func(q node.Question) string { return cmp.Or(q.Cause, q.Text) }) {
-		if alike[0].Cause == "" {
-			lines = append(lines, alike[0].Text)
-			continue
+	for _, ofCause := range groupQuestions(questions, func(q node.Question) string { return q.Cause }) {
+		lines = append(lines, "  "+ofCause[0].Cause+":")
+		for _, alike := range groupQuestions(ofCause, func(q node.Question) string {
+			_, kinds := choiceOf(q)
+			return fmt.Sprint(q.Map, kinds, q.Values)
+		}) {
+			lines = append(lines, "    "+choiceLine(alike))
 		}
-		fields = append(fields, "  "+alike[0].Cause+":")
-		for _, q := range alike {
-			fields = append(fields, fmt.Sprintf("    '%s' (values: %s)", strings.Join(q.Settings, "' or '"), cmp.Or(q.Values, "none yet")))
-		}
 	}
-	if len(fields) > 0 {
-		lines = append(lines, "map "+questions[0].Map+": do these bytes mean the same on all hosts? Add one answer of each line to its fields")
+	return lines
+}
+
+// choiceOf returns the name of the bytes that a question is about, and the kinds that its answers give them.
+func choiceOf(q node.Question) (name string, kinds []string) {
+	kinds = make([]string, len(q.Settings))
+	for i, line := range q.Settings {
+		name, kinds[i], _ = strings.Cut(line, ": ")
 	}
-	return append(lines, fields...)
+	return name, kinds
+}
+
+// choiceLine returns one line for bytes of a map that have the same possible kinds and the same values.
+func choiceLine(alike []node.Question) string {
+	first := alike[0]
+	name, kinds := choiceOf(first)
+	line := "'" + name + ": " + strings.Join(kinds, "' or '") + "'"
+	separator := "; likewise "
+	for _, q := range alike[1:] {
+		name, _ := choiceOf(q)
+		line, separator = line+separator+name, ", "
+	}
+	if first.Values == "" {
+		return "map " + first.Map + ": " + line
+	}
+	return line + " (values: " + first.Values + ")"
 }
 
 // groupQuestions returns the questions that have the same key together, in the order of their first ones.

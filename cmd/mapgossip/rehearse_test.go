@@ -22,12 +22,14 @@ func TestRehearsalsShown(t *testing.T) {
 	unsafe.State = "dead"
 	open := one(812)
 	open.OK, open.Verdict, open.Questions = false, "cannot tell", []node.Question{{Text: "map services is not replicated, and differs"}}
-	open.Notes = []string{"map lb.rodata differs"}
+	for _, name := range []string{"bans", "logins"} {
+		open.Questions = append(open.Questions, node.Question{Map: name, Text: name, Cause: "it may be a timestamp", Settings: []string{"value.at: same", "value.at: time"}})
+	}
 	for _, name := range []string{"value.a", "value.b"} {
 		open.Questions = append(open.Questions, node.Question{Map: "flows", Text: name, Cause: "programs pass it to the kernel", Values: "7, 9", Settings: []string{name + ": same", name + ": interface"}})
 	}
 	for _, name := range []string{"lan", "wan"} {
-		open.Questions = append(open.Questions, node.Question{Map: name, Kind: "unshared", Text: name, Cause: "is a devmap", Settings: []string{"local: [name:" + name + "]"}})
+		open.Questions = append(open.Questions, node.Question{Map: name, Kind: "unshared", Text: name + " is a devmap: add 'local: [name:" + name + "]'", Cause: "is a devmap: add"})
 	}
 	var shown strings.Builder
 	for _, hosts := range [][]node.Rehearsal{

@@ -203,7 +203,7 @@ func SuspectAllocator(target, mapType string, uses []code.Use) (evidence, remedy
 			default:
 				remedy = "give each host its own range"
 			}
-			return fmt.Sprintf("programs change %s, which goes into packets or keys, so new connections may get ports or addresses in use after a failover", u.Member),
+			return "programs change bytes of it that go into packets or keys, so new connections may get ports or addresses in use after a failover",
 				"if the map allocates ports or addresses, " + remedy
 		}
 	}

@@ -52,7 +52,12 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 		fields[i].Sure, fields[i].Bytes, fields[i].Reason = false, "", busy.Name+" has the same field"
 	}
 	own := c.Advice.Fields
-	for _, f := range sample.Suspects(c.samples, nil) { // Without these lines, a rehearsal would ask what the sibling's values have answered.
+	var copied []schema.Field
+	for _, f := range fields {
+		copied = append(copied, f.Field)
+	}
+	// A suspicion that the busy twin's values refute gets the kind same, or a rehearsal would ask it of the empty map.
+	for _, f := range sample.Suspects(c.samples, copied) {
 		probe := sample.Probe(c.samples, f)
 		probe.Name = f.Name
 		_, asked := sample.Weigh(c.samples, f, sample.Opinion{})

@@ -24,6 +24,8 @@ type unshared struct {
 	mapwatch.ProgramMap
 	pins    []string
 	uses    []code.Use
+	carried []code.Member // see carriedBytes
+
 	local   bool   // the configuration says so
 	filled  bool   // programs insert elements, so the elements may be sessions
 	risky   bool   // it is filled, or may be an allocator: local must be confirmed
@@ -72,20 +74,22 @@ func (m unshared) isOutputOrCode() bool {
 		m.Type == mapwatch.TypeArray && (strings.Contains(m.Name, ".rodata.") || strings.Contains(m.Name, ".kconfig"))
 }
 
-// question returns a finding about the map. Its answers are only the lines that are safe to take unread: local would
-// give a wrong yes for a needed map, so then only the remedy names it, with its condition.
-func (m unshared) question(first, evidence string, args ...any) finding.Finding {
+// question returns a finding about the map. Its remedy begins with first, and ends with the line that declares the map
+// local. That line is never the first answer for a needed map, because it could give a wrong yes.
+func (m unshared) question(first, format string, args ...any) finding.Finding {
+	evidence := fmt.Sprintf(format, args...)
 	f := finding.Finding{Map: m.title(), Kind: finding.UnsharedMap, Severity: finding.Suspect, Setting: localLine(m.target(), m.risky),
-		Evidence: fmt.Sprintf("map %s (%s) ", m.title(), m.target()) + fmt.Sprintf(evidence, args...)}
+		Evidence: fmt.Sprintf("map %s (%s) %s", m.title(), m.target(), evidence)}
 	switch {
 	case m.share != "" && m.needed:
 		f.Answers, first = []string{m.share, f.Setting}, "add '"+m.share+"' to the maps"
 	case m.numbers != "":
 		first = fmt.Sprintf("%s selects its rows: make them equal on both hosts, or add the field 'number in %s by BYTES' there", m.numbers, m.target())
 	case !m.needed:
-		f.Answers, f.Cause = []string{f.Setting}, strings.TrimSuffix(fmt.Sprintf(evidence, args...)+": "+first, ": ")
+		f.Answers = []string{f.Setting}
 	}
-	f.Remedy = strings.TrimPrefix(first+"; if each host needs only its own elements, add '"+f.Setting+"'", "; ")
+	remedy := strings.TrimPrefix(first+"; if each host needs only its own elements, add", "; ")
+	f.Cause, f.Remedy = evidence+": "+remedy, remedy+" '"+f.Setting+"'"
 	return f
 }
 
@@ -95,7 +99,7 @@ const (
 	suggest   = "if connections depend on it, take its options from 'mapgossip suggest'"
 )
 
-// inspect returns the shape of a map, or of its first inner map, and unshared.share.
+// inspect returns the shape of a map or of its first inner map, and the line that replicates the map if that is safe.
 //
 // Replication is safe only for a table that has sessions or is empty here. Otherwise this host's settings or global
 // variables would replace those of the active host. The agent's writes would also stop timers and mix the values of
@@ -165,7 +169,7 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 		m.selects = slices.ContainsFunc(uses, func(u code.Use) bool { return u.Does == code.InTurn && u.From.Map == m.ID && !isOther(u.Map) })
 		sessions := s.hasSessions(m, replicated)
 		shape, share := s.inspect(ctx, m, in.inner[m.ID], sessions)
-		m.numbers, m.share = s.numbersOf(m), share
+		m.numbers, m.share, m.carried = s.numbersOf(m), share, s.carriedBytes(m, shape, uses)
 		allocates, free := advisor.SuspectAllocator(m.target(), m.Type, m.uses)
 		m.risky = m.filled || allocates != ""
 		m.needed = sessions || allocates != "" || share != "" && sample.Inserts(m.uses) && !sample.IsStatistics(m.title())
@@ -193,7 +197,7 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 			}
 			r.add(f)
 		case !m.hasElements():
-			r.add(m.question("", "is a %s, which cannot be compared with that of another host", m.Type))
+			r.add(m.question("", "refers to objects of this host, or has no keys, so it cannot be compared with that of another host"))
 		default:
 			r.others = append(r.others, m)
 		}
@@ -283,7 +287,8 @@ func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list find
 	} else {
 		there = s
 	}
-	list = slices.DeleteFunc(slices.Clone(r.Findings), func(f finding.Finding) bool { return f.Kind == finding.MissingField && f.Cause != "" }) // See weighAll.
+	// weighAll asks about suspect bytes again, with the values of both hosts.
+	list = slices.DeleteFunc(slices.Clone(r.Findings), func(f finding.Finding) bool { return f.Kind == finding.MissingField && f.Cause != "" })
 	there.Suspects = slices.DeleteFunc(there.Suspects, func(s Suspect) bool {
 		return s.Evidence == unusedEvidence && slices.Contains(r.ofDaemons, s.Map) ||
 			slices.ContainsFunc(list, func(f finding.Finding) bool {
@@ -300,19 +305,29 @@ func (r *Result) Compare(ctx context.Context, member string, ask Ask) (list find
 	}
 	for _, m := range r.others {
 		if f, found := r.compare(ctx, m, member, slices.Contains(there.Shared, m.target()), ask); found {
-			if f.Member = member; r.setup.isConstant(m) {
-				f.Severity, f.Answers, f.Remedy = 0, nil, "these are constants of each host's loader; check that no connection depends on them"
-			}
+			f.Member = member
 			list = append(slices.DeleteFunc(list, func(o finding.Finding) bool { return o.Evidence == m.asked }), f)
 		}
 	}
 	return list
 }
 
-// isConstant reports whether the loader has frozen a map, and programs only read it.
-func (s Setup) isConstant(m unshared) bool {
+// carriedBytes returns the bytes of a map's values that may go into packets or keys. The analysis replaces a frozen
+// constant by its value, and cannot say where it goes, so all bytes of a frozen map count.
+func (s Setup) carriedBytes(m unshared, shape mapwatch.Shape, uses []code.Use) (carried []code.Member) {
 	d, _ := s.Kernel.Describe(m.here()) // Without the privilege, the name decides.
-	return (d.Frozen || strings.HasSuffix(m.Name, ".rodata")) && !m.selects && m.numbers == ""
+	if d.Frozen && shape.IsArray() || strings.HasSuffix(m.Name, ".rodata") {
+		return []code.Member{{Bytes: shape.ValueBytes}}
+	}
+	for _, u := range uses {
+		switch {
+		case u.Map == m.ID && !u.Key && (u.Does == code.Sends || u.Does == code.MakesKeys):
+			carried = append(carried, u.Member)
+		case u.Does == code.Copies && u.Key && u.From.Map == m.ID && !u.From.Key:
+			carried = append(carried, u.From)
+		}
+	}
+	return carried
 }
 
 // compare returns a finding unless a map is equal on both hosts, or local on both.
@@ -325,6 +340,7 @@ func (r *Result) compare(ctx context.Context, m unshared, member string, sharedT
 	if m.local && !m.selects {
 		return f, false
 	}
+	m.needed = m.needed || len(m.carried) > 0 && m.share == "" // Only a comparison can show that these bytes are equal.
 	here, means, err := r.setup.read(ctx, m)
 	if err != nil {
 		return m.question("", "is not replicated, and cannot be read: %v", err), m.asked == ""
@@ -337,10 +353,14 @@ func (r *Result) compare(ctx context.Context, m unshared, member string, sharedT
 	if err != nil {
 		return m.question("", "is not replicated, and cannot be compared with that of %s: %v", member, err), m.asked == ""
 	}
-	if m.needed = here.lacksMostOf(there.Digest); !m.needed && m.asked != "" {
+	why := means.difference(here, there.Digest)
+	m.needed = here.lacksMostOf(there.Digest) || why != "" && !r.ReadCode
+	if inCarried := means.only(m.carried).difference(here, there.Digest); len(m.carried) > 0 && inCarried != "" {
+		m.needed, why = true, inCarried+", and its values may go into packets or keys"
+	}
+	if !m.needed && m.asked != "" {
 		return f, false
 	}
-	why := means.difference(here, there.Digest)
 	if why == "" && here.Elements == 0 && !r.ReadCode {
 		return m.question("", "is not replicated, and is empty on both hosts; it is not known whether programs fill it"), true
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -56,14 +57,10 @@ func (a *agent) onHost(lan0 int) Setup {
 
 // compareWith returns what keeps a rehearsal on one host from saying yes about another.
 func compareWith(t *testing.T, here, there Setup) finding.List {
-	return allFindings(t, here, there).With(finding.Harmful | finding.Suspect)
-}
-
-func allFindings(t *testing.T, here, there Setup) finding.List {
 	r, _ := Run(t.Context(), here)
 	return r.Compare(t.Context(), "there", func(ctx context.Context, pin, name string) (Survey, error) {
 		return Answer(ctx, there, pin, name)
-	})
+	}).With(finding.Harmful | finding.Suspect)
 }
 
 // TestAccount: a map that is not replicated is equal, local or inert, or else it is a finding.
@@ -94,7 +91,7 @@ func TestAccount(t *testing.T) {
 		"empty tables":           {uses: []code.Use{reads, inserts}, want: "settings=confirmed]"},
 		"local sessions":         {uses: []code.Use{reads, inserts}, local: dir + "*", want: "settings=confirmed]"},
 		"confirmed":              {uses: []code.Use{reads, inserts}, local: dir + "settings=confirmed"},
-		"a local port counter":   {uses: []code.Use{first(code.StoresOther), first(code.Sends)}, local: dir + "settings", want: "programs change value[0:4], which goes into packets"},
+		"a local port counter":   {uses: []code.Use{first(code.StoresOther), first(code.Sends)}, local: dir + "settings", want: "that go into packets"},
 		"a local key counter":    {uses: []code.Use{first(code.Adds), first(code.MakesKeys)}, local: dir + "*", want: "settings=confirmed]"},
 		"a confirmed counter":    {uses: []code.Use{first(code.Adds), first(code.Sends)}, local: dir + "settings=confirmed"},
 		"a local address":        {uses: []code.Use{counts, first(code.Sends)}, local: dir + "settings"},
@@ -129,7 +126,8 @@ func TestAccount(t *testing.T) {
 	}
 }
 
-// TestConstants: a loader sets the variables in .rodata, so a difference is a note and no question. The compiler's literals are code.
+// TestConstants: a loader sets the variables in .rodata, and one may be a NAT address, so a difference is a question
+// without a safe answer. The compiler's literals are code.
 func TestConstants(t *testing.T) {
 	for name, want := range map[string]int{"nat.rodata": 1, ".rodata": 1, ".rodata.str1.1": 0, ".rodata.cst16": 0, "nat.kconfig": 0} {
 		var hosts []Setup
@@ -142,8 +140,42 @@ func TestConstants(t *testing.T) {
 			}
 			hosts = append(hosts, a.onHost(3))
 		}
-		if list := allFindings(t, hosts[0], hosts[1]); len(list) != want || len(list.With(finding.Harmful|finding.Suspect)) > 0 {
+		if list := compareWith(t, hosts[0], hosts[1]); len(list) != want || want > 0 && len(list[0].Answers) > 0 {
 			t.Errorf("%s: %q", name, list.Lines())
+		}
+	}
+}
+
+// TestSettingsInPackets: local is no answer if the very bytes that differ go into packets.
+func TestSettingsInPackets(t *testing.T) {
+	for sent, answers := range map[int]int{0: 1, 4: 0} {
+		uses := []code.Use{use(code.Reads), {Member: code.Member{At: sent, Bytes: 4}, Does: code.Sends}}
+		_, here := withSettings(t, 3, words(100, 200), uses)
+		_, there := withSettings(t, 7, words(100, 201), uses)
+		if list := compareWith(t, here, there); len(list) != 1 || len(list[0].Answers) != answers {
+			t.Errorf("byte %d is sent: %+v", sent, list)
+		}
+	}
+}
+
+// TestRehearsalsAgree: rehearsals in a row ask the same questions in the same order, although connections begin between them.
+func TestRehearsalsAgree(t *testing.T) {
+	a, here := withSettings(t, 3, words(100, 200), nil)
+	b, there := withSettings(t, 8, words(100, 201), nil)
+	a.flows.SetUses(code.Use{Member: code.Member{Bytes: 4}, Does: code.Escapes}, code.Use{Member: code.Member{At: 4, Bytes: 4}, Does: code.StoresUnknown})
+	var first finding.List
+	for round := range uint32(10) {
+		for i := range uint32(5) {
+			if err := b.flows.Write(words(100+round, 100+i), words(8, 100+i), 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		list := compareWith(t, here, there)
+		if round == 0 {
+			first = list
+		}
+		if len(list) != 3 || !reflect.DeepEqual(list, first) {
+			t.Fatalf("rehearsal %d: got %+v, want the three questions %+v", round, list, first)
 		}
 	}
 }

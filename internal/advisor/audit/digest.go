@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/internal/scan"
+	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
 // Digest describes the elements of a kernel map, so that two hosts can tell in which bytes their maps differ. Members
@@ -166,6 +168,17 @@ type meaning struct {
 	interfaces map[int]bool // words of the value that are interface indexes
 	inKeys     bool         // keys have an interface index
 	unaligned  bool         // an interface index is no whole word
+}
+
+// only returns the meaning in which nothing but some bytes of the value are compared.
+func (m meaning) only(members []code.Member) meaning {
+	m.unread = maps.Clone(m.unread)
+	for at := 0; at < m.valueBytes; at += wordBytes {
+		if !slices.ContainsFunc(members, func(o code.Member) bool { return schema.Overlap(at, wordBytes, o.At, o.Bytes) }) {
+			m.unread[at/wordBytes] = true
+		}
+	}
+	return m
 }
 
 // difference returns where two maps differ for their programs, or "" if they are equal.

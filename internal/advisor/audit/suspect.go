@@ -37,7 +37,8 @@ func (m Map) missingField(f sample.Advised, answers []string) finding.Finding {
 	return found
 }
 
-// examine returns this host's opinion. It samples anew, because the types in m can be those of the shared form.
+// examine tests this host's values against a probe. It opens the kernel map, because the sampler of m can have the
+// layout of replicated entries instead of the layout of elements.
 func (s Setup) examine(ctx context.Context, m Map, probe schema.Field) sample.Opinion {
 	targets := []string{m.Target}
 	if option.IsInner(m.Target) {
@@ -60,7 +61,7 @@ func (s Setup) examine(ctx context.Context, m Map, probe schema.Field) sample.Op
 	return o
 }
 
-// answerProbe is the other member's side of weigh.
+// answerProbe examines the bytes that the rehearsal of another member suspects.
 func (s Setup) answerProbe(ctx context.Context, probe, mapName string) (Survey, error) {
 	fields, _ := schema.ParseFields(probe)
 	i := slices.IndexFunc(s.Maps, func(m Map) bool { return m.Name == mapName })
@@ -78,7 +79,7 @@ func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) find
 	var there sample.Opinion
 	switch answer, err := ask(ctx, "", probe.Name+": "+probe.String()+probeMark+m.Name); {
 	case err != nil || len(answer.Suspects) != 1 || json.Unmarshal([]byte(answer.Suspects[0].Evidence), &there) != nil:
-		o.Support = max(o.Support, sample.Silent) // The values here may be that member's.
+		o.Support = max(o.Support, sample.Silent) // Copies of the other member's values cannot refute a kind.
 	case there.Values != "" && (there.Support >= o.Support || o.Support == sample.Silent || o.Unit != probe.Unit && o.Support < sample.Agreed):
 		o = there
 	}
@@ -86,8 +87,10 @@ func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) find
 	if !open {
 		return nil
 	}
-	found := m.missingField(f, sample.SafeAnswers(f, o))
-	found.Values = o.Values
+	found := m.missingField(f, sample.SafeAnswers(m.sampler.Samples(), f, o))
+	if found.Values = o.Values; o.Values == "" && found.Severity == finding.Suspect {
+		found.Remedy = "rehearse again with traffic that fills the map; or look the bytes up in the program's source, and " + found.Remedy
+	}
 	return finding.List{found}
 }
 

@@ -90,7 +90,8 @@ func (r *run) conclude(t *tally) Rehearsal {
 	return t.Rehearsal
 }
 
-// foldNames leaves one obstacle of a map that lacks many interfaces or rows: a wrong field yields one for each value.
+// foldNames merges the obstacles of a map that lacks three or more interfaces or rows, because a wrong field yields an
+// obstacle for each value.
 func foldNames(all []Obstacle) []Obstacle {
 	for i := 0; i < len(all); i++ {
 		first, ends := all[i], 0
@@ -196,11 +197,6 @@ func addFindings(to *Rehearsal, findings finding.List, configs option.Set) (adde
 		q := Question{Map: f.Map, Kind: kindOf(f), Text: f.String(), Settings: append([]string{}, f.Answers...), Cause: f.Cause, Values: f.Values}
 		if !slices.ContainsFunc(to.Questions, func(has Question) bool { return has.Text == q.Text }) {
 			to.Questions, added = append(to.Questions, q), true
-		}
-	}
-	for _, f := range findings.OfKind(finding.UnsharedMap) {
-		if f.Severity == 0 && !slices.Contains(to.Notes, f.String()) {
-			to.Notes = append(to.Notes, f.String())
 		}
 	}
 	if added || to.Verdict != "" || to.Questions != nil { // else an earlier release has made the rehearsal

@@ -27,8 +27,7 @@ type Rehearsal struct {
 
 	Verdict   string     `json:"verdict"` // no if there are obstacles, else cannot tell if there are questions, else yes
 	Questions []Question `json:"questions"`
-	ReadCode  bool       `json:"read_code"`       // the code of the programs was read
-	Notes     []string   `json:"notes,omitempty"` // differences between the hosts that do not decide the verdict
+	ReadCode  bool       `json:"read_code"` // the code of the programs was read
 
 	// NoticeDelay is how long the other host takes to notice a new connection, or 0 if unknown. A crash would lose younger
 	// connections, whatever the verdict. MapDelays has that delay for each map.

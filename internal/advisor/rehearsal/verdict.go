@@ -91,7 +91,6 @@ func (r *Rehearsal) Complete() {
 // Revise replaces the questions of an agent that cannot read programs by the findings of an audit that can.
 func (r *Rehearsal) Revise(findings finding.List, configs option.Set) {
 	r.Questions = slices.DeleteFunc(append([]Question{}, r.Questions...), func(q Question) bool { return q.Kind != KindEmpty && q.Kind != KindHost && q.Kind != KindIdle })
-	r.Notes = nil
 	addFindings(r, findings, configs)
 }
 

@@ -36,9 +36,9 @@ type Advised struct {
 	window  bool   // it may be the beginning of a window instead of a time
 
 	// These describe a suspect for Weigh.
-	like       schema.Kind // like is what the bytes may hold, if the code is vague about it.
+	like       schema.Kind // like is the kind to test the values against, if the code only hints at one.
 	firm       bool        // firm means that no values can refute the suspicion.
-	weak       bool        // weak means that only values that fit make it a question.
+	weak       bool        // weak means that the suspect is dropped unless its values fit the kind.
 	configured string      // configured is the kind of a Time field whose unit is in doubt.
 }
 

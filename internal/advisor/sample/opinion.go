@@ -44,8 +44,8 @@ func Probe(w *Watched, f Advised) schema.Field {
 	return probe
 }
 
-// firstInArray returns the first number of the array to which a member belongs. It speaks for the others: an
-// IPv4 address leaves the rest of an array for IPv6 zero.
+// firstInArray returns the first number of the array to which a member belongs. That number is tested in place of the
+// others, because an IPv4 address in an array for IPv6 leaves them zero.
 func (w *Watched) firstInArray(name string) (_ word, is bool) {
 	if !strings.HasSuffix(name, "]") || !strings.Contains(name, ".") || strings.Contains(name, ":") {
 		return word{}, false
@@ -89,7 +89,7 @@ func Examine(w *Watched, probe schema.Field) Opinion {
 	return o
 }
 
-// Weigh corrects a suspect by an opinion. It reports false if no question is left.
+// Weigh gives a suspect the kind and unit that its sampled values fit. It reports false if the values settle the question.
 func Weigh(w *Watched, f Advised, o Opinion) (_ Advised, open bool) {
 	fitting := Advised{Field: schema.Field{Name: f.Name, Kind: o.Kind, Unit: o.Unit}}
 	switch {
@@ -103,13 +103,22 @@ func Weigh(w *Watched, f Advised, o Opinion) (_ Advised, open bool) {
 	return f, true
 }
 
-// SafeAnswers is Answers with a translation first only if the samples speak for it.
-func SafeAnswers(f Advised, o Opinion) []string {
+// SafeAnswers returns the Answers for a suspect, with time or interface first only if the samples agree. For a possible
+// timestamp whose unit neither the code nor the samples show, it adds each unit that fits.
+func SafeAnswers(w *Watched, f Advised, o Opinion) []string {
 	answers := Answers(f)
 	// An address with a port can look like an old timestamp, so plausible values do not confirm a vague suspicion.
 	agree := o.Kind == f.Kind && o.Unit == f.Unit && (o.Support == Agreed || o.Support == Plausible && f.like == "")
 	if (f.Kind == schema.Time || f.Kind == schema.Interface) && !agree && !f.Sure && f.When == nil && f.configured == "" {
 		slices.Reverse(answers)
+	}
+	if f.like == schema.Time && !agree && !f.firm {
+		for _, unit := range []string{"", "us", "ms", "s"} {
+			timed := Advised{Field: schema.Field{Name: f.Name, Kind: schema.Time, Unit: unit}}
+			if line := Answers(timed)[0]; Fits(w, timed) && !slices.Contains(answers, line) {
+				answers = append(answers, line)
+			}
+		}
 	}
 	return answers
 }
@@ -138,9 +147,21 @@ func vote(numbers []uint64, fits func(uint64) bool) Support {
 	return Refuted
 }
 
+// asInterface tests a number against the interfaces of this host. The kernel counts indexes up, so a value far above
+// the highest index is no deleted interface, and refutes the kind even in a single element.
 func (w *Watched) asInterface(of word) Opinion {
 	const loopback = 1 // It has this index on all hosts, and flags have the same value.
 	numbers := slices.DeleteFunc(w.latest(of), func(n uint64) bool { return n == loopback })
+	const margin = 10_000
+	var highest uint64
+	indexes, _ := w.host.Interfaces.Indexes()
+	for _, index := range indexes {
+		highest = max(highest, uint64(index))
+	}
+	// Small negative numbers are markers such as "drop", and refute nothing.
+	if len(numbers) > 0 && slices.Min(numbers) > 2*highest+margin && slices.Max(numbers) < of.maxValue()-math.MaxUint8 {
+		return Opinion{Kind: schema.Interface, Support: Refuted}
+	}
 	return Opinion{Kind: schema.Interface, Support: vote(numbers, func(n uint64) bool {
 		_, known := schema.InterfaceName(w.host, n)
 		return known

@@ -55,12 +55,14 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 			missing = append(missing, doubt)
 		}
 	}
+	configured := slices.Clone(settled)
 	advised := slices.DeleteFunc(w.Advise().Fields, func(f Advised) bool { return f.Kind != schema.Time && f.Kind != schema.Interface })
 	for i, f := range advised { // The history of a number, or of one variant of a union, says more than its latest values.
 		advised[i].firm = f.present || f.When != nil
 	}
 	all := slices.Concat(advised, w.suspectsByCode(), w.suspectsBySamples())
-	rank := func(f Advised) int { // The answer same for a range settles vague suspects in it, and must hide no others.
+	// A suspect hides the later ones within its bytes. So those of a known kind come first, and then the longest ranges.
+	rank := func(f Advised) int {
 		if f.Kind != schema.Same && f.like == "" {
 			return math.MaxInt
 		}
@@ -69,6 +71,9 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 	slices.SortStableFunc(all, func(a, b Advised) int { return cmp.Compare(rank(b), rank(a)) })
 	for _, f := range all {
 		m := w.locate(f.Field)
+		if outside(m, configured).Bytes == 0 {
+			continue
+		}
 		for i, o := range missing { // Values that refute one suspicion do not refute another one about the same bytes.
 			other := f.firm || cmp.Or(o.like, o.Kind) == schema.Time && f.Kind == schema.Interface
 			if other && !o.firm && outside(m, []code.Member{w.locate(o.Field)}).Bytes == 0 {
@@ -86,7 +91,30 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 		}
 		missing = append(missing, f)
 	}
-	return missing
+	var narrowed []Advised
+	for _, f := range missing {
+		narrowed = append(narrowed, w.narrow(f, fields, missing)...)
+	}
+	return narrowed
+}
+
+// narrow replaces a range of a struct that may hold a timestamp by its numbers, so that samples can refute each one.
+// It does so only if a Time field in the range explains why the code combines the range with the clock.
+func (w *Watched) narrow(f Advised, fields []schema.Field, suspects []Advised) (numbers []Advised) {
+	explains := func(o schema.Field) bool { return o.Kind == schema.Time && Overlap(w, o, f.Field) }
+	if f.like != schema.Time || f.firm || !w.Value.Layout.Known() || w.locate(f.Field).Bytes <= 8 || !slices.ContainsFunc(fields, explains) {
+		return []Advised{f}
+	}
+	for _, of := range words("value", w.Value) {
+		number := f
+		number.Name = of.name
+		covers := func(o schema.Field) bool { return Overlap(w, o, number.Field) }
+		asks := func(o Advised) bool { return o.Name != f.Name && covers(o.Field) }
+		if of.bytes >= 4 && covers(f.Field) && !slices.ContainsFunc(fields, covers) && !slices.ContainsFunc(suspects, asks) {
+			numbers = append(numbers, number)
+		}
+	}
+	return numbers
 }
 
 // OtherClock returns the name of a Time field that is over a month ahead in most elements, or "". Jiffies begin near 2³², so

@@ -117,6 +117,8 @@ func TestSamplesOverrule(t *testing.T) {
 		"interfaces":                {code.IsInterface, 4, append(many(2), 77, 78, 79), "interface", "interface"},
 		"some interfaces":           {code.IsInterface, 4, append(many(address), 2, 2, 2), "", "same"},
 		"only stale ones":           {code.IsInterface, 4, []uint64{77, 78}, "interface", "same"},
+		"one port":                  {code.StoresInterface, 2, []uint64{0xbb01}, "", ""},
+		"one marker":                {code.IsInterface, 4, []uint64{0xfffffffe}, "interface", "same"},
 		"zeros":                     {code.IsInterface, 4, many(0), "interface", "same"},
 		"an empty map":              {code.StoresClock, 8, nil, "time", "same"},
 		"a protocol":                {code.MayBeTime, 1, many(6), "", ""},
@@ -142,7 +144,7 @@ func TestSamplesOverrule(t *testing.T) {
 		}
 		missing, _ := w.Compare(nil)
 		for _, f := range missing {
-			first += SafeAnswers(f, Examine(&w, Probe(&w, f)))[0][len(f.Name+": "):]
+			first += SafeAnswers(&w, f, Examine(&w, Probe(&w, f)))[0][len(f.Name+": "):]
 		}
 		if field != test.field || first != test.first {
 			t.Errorf("%s: field %q and first answer %q, want %q and %q", name, field, first, test.field, test.first)
@@ -163,5 +165,23 @@ func TestAddressArray(t *testing.T) {
 	}
 	if missing, _ := w.Compare(nil); len(missing)+len(w.Advise().Fields) > 0 {
 		t.Errorf("questions %+v, advice %+v", missing, w.Advise())
+	}
+}
+
+// TestRangeAroundATime: of a struct that meets the clock as a whole, only numbers that the samples leave open are asked about.
+func TestRangeAroundATime(t *testing.T) {
+	const now = 400 * time.Hour
+	value := layout.Layout{Kind: layout.Struct, Bytes: 24}
+	for i, name := range []string{"opened", "packets", "closed"} {
+		value.Fields = append(value.Fields, layout.Field{Name: name, Offset: 64 * i, Layout: schema.NumberOf(8)})
+	}
+	w := Watched{Key: schema.Type{Bytes: 1}, Value: schema.Type{Bytes: 24, Layout: value}, Uses: []code.Use{{Member: code.Member{Bytes: 24}, Does: code.MayBeTime}}}
+	element, _ := binary.Append(nil, binary.NativeEndian, []uint64{uint64(now) - 1, 17, 0})
+	for key := range byte(10) {
+		w.Add([]byte{key}, element, 1, now, now, &schema.Host{Booted: 1_700_000_000_000_000_000})
+	}
+	missing, _ := w.Compare([]schema.Field{{Name: "value.opened", Kind: schema.Time}})
+	if len(missing) != 1 || !slices.Contains(SafeAnswers(&w, missing[0], Opinion{}), "value.closed: time s") {
+		t.Errorf("got %+v, want one question that offers a time for value.closed", missing)
 	}
 }
