@@ -15,7 +15,7 @@
 //   - Unless rehearse said yes there, again with the first answer to each of its questions (answers.go).
 //   - With single lines removed from a configuration that got yes and kept all connections.
 //
-// The command prints a row for each program, and the figures of docs/programs.md. It fails if a run could not be made, or if
+// The command prints a row for each program, and the totals. It fails if a run could not be made, or if
 // rehearse said yes and a connection was lost. With MAPGOSSIP_LAB=native, hosts are namespaces, and many runs fit on a machine.
 package main
 

@@ -67,7 +67,7 @@ func (r result) summary() string {
 	return fmt.Sprintf("%d of %d go on, %d ended on the active host, %d new ones work; verdict %q, %d answers", r.goOn(), r.Of, len(r.Broken), r.New, r.verdict, r.answers)
 }
 
-// figures are the totals of docs/programs.md.
+// figures are the totals of all runs.
 type figures struct {
 	runs, yes, lost, wrongYes int // all runs with agents
 	removed, removedLost      int // runs with a removed line
