@@ -162,15 +162,15 @@ func (w *Watched) weighCode(of word, found *Advised, question string) (*Advised,
 	t := w.evidence(of)
 	seen := found != nil && found.Kind == schema.Time
 	if t.index || t.packet {
-		s := w.asInterface(of).Support
-		if first, is := w.firstInArray(of.name); is && s == Silent {
-			s = min(s, w.asInterface(first).Support)
+		s := (column{w, of}).asInterface().Support
+		if first, is := firstInArray(w, of.name); is && s == Silent {
+			s = min(s, (column{w, first}).asInterface().Support)
 		}
 		t.index, t.packet = t.index && s >= Silent || s == Agreed, t.packet && s >= Silent
 	}
 	possible := func(u code.Unit) bool {
 		unit, _ := unitOf(u)
-		return w.asTime(of, unit).Support != Refuted
+		return (column{w, of}).asTime(unit).Support != Refuted
 	}
 	if !seen && !t.hidesClock(of) && !slices.ContainsFunc(slices.Concat(t.clock, t.compares), possible) {
 		t.clock, t.compares = nil, nil

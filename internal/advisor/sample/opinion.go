@@ -35,7 +35,7 @@ type Opinion struct {
 // Probe returns the argument of Examine for a suspect. It names bytes, because another member may lack the types.
 func Probe(w *Watched, f Advised) schema.Field {
 	probe := schema.Field{Name: w.locate(f.Field).String(), Kind: cmp.Or(f.like, f.Kind), Unit: f.Unit}
-	if first, is := w.firstInArray(f.Name); is && probe.Kind == schema.Interface && !f.Sure {
+	if first, is := firstInArray(w, f.Name); is && probe.Kind == schema.Interface && !f.Sure {
 		probe.Name = first.name
 	}
 	if probe.Kind != schema.Time && probe.Kind != schema.Interface {
@@ -46,7 +46,7 @@ func Probe(w *Watched, f Advised) schema.Field {
 
 // firstInArray returns the first number of the array to which a member belongs. That number is tested in place of the
 // others, because an IPv4 address in an array for IPv6 leaves them zero.
-func (w *Watched) firstInArray(name string) (_ word, is bool) {
+func firstInArray(w *Watched, name string) (_ word, is bool) {
 	if !strings.HasSuffix(name, "]") || !strings.Contains(name, ".") || strings.Contains(name, ":") {
 		return word{}, false
 	}
@@ -64,11 +64,11 @@ func Examine(w *Watched, probe schema.Field) Opinion {
 	part := partOf(m)
 	examine := func(at, bytes int) Opinion {
 		of := rawWord(part, at, bytes)
-		switch o := w.asTime(of, probe.Unit); {
+		switch o := (column{w, of}).asTime(probe.Unit); {
 		case probe.Kind == schema.Time, o.Support == Agreed:
 			return o
 		case probe.Kind == schema.Interface:
-			return w.asInterface(of)
+			return (column{w, of}).asInterface()
 		}
 		return Opinion{}
 	}
@@ -85,7 +85,7 @@ func Examine(w *Watched, probe schema.Field) Opinion {
 			}
 		}
 	}
-	o.Values = w.show(rawWord(part, m.At, m.Bytes), o)
+	o.Values = (column{w, rawWord(part, m.At, m.Bytes)}).show(o)
 	return o
 }
 
@@ -123,17 +123,23 @@ func SafeAnswers(w *Watched, f Advised, o Opinion) []string {
 	return answers
 }
 
+// column is the sampled values that some bytes have in all elements of a map.
+type column struct {
+	w  *Watched
+	of word
+}
+
 // latest returns the latest value of a number in each element, without those that stand for "none" or "never".
-func (w *Watched) latest(of word) (numbers []uint64) {
-	for _, history := range w.series(of, nil) {
-		if n := history[len(history)-1].n; n != 0 && n != of.maxValue() && n != math.MaxInt64 {
+func (c column) latest() (numbers []uint64) {
+	for _, history := range c.w.series(c.of, nil) {
+		if n := history[len(history)-1].n; n != 0 && n != c.of.maxValue() && n != math.MaxInt64 {
 			numbers = append(numbers, n)
 		}
 	}
 	return numbers
 }
 
-// vote returns the support of the numbers for a test. Shares decide, so that one new element does not change the result.
+// vote returns the support of the numbers for a test. Proportions decide, so that one new element does not change the result.
 func vote(numbers []uint64, fits func(uint64) bool) Support {
 	misfits := len(slices.DeleteFunc(slices.Clone(numbers), fits))
 	switch fitting := len(numbers) - misfits; {
@@ -149,48 +155,48 @@ func vote(numbers []uint64, fits func(uint64) bool) Support {
 
 // asInterface tests a number against the interfaces of this host. The kernel counts indexes up, so a value far above
 // the highest index is no deleted interface, and refutes the kind even in a single element.
-func (w *Watched) asInterface(of word) Opinion {
+func (c column) asInterface() Opinion {
 	const loopback = 1 // It has this index on all hosts, and flags have the same value.
-	numbers := slices.DeleteFunc(w.latest(of), func(n uint64) bool { return n == loopback })
+	numbers := slices.DeleteFunc(c.latest(), func(n uint64) bool { return n == loopback })
 	const margin = 10_000
 	var highest uint64
-	indexes, _ := w.host.Interfaces.Indexes()
+	indexes, _ := c.w.host.Interfaces.Indexes()
 	for _, index := range indexes {
 		highest = max(highest, uint64(index))
 	}
 	// Small negative numbers are markers such as "drop", and refute nothing.
-	if len(numbers) > 0 && slices.Min(numbers) > 2*highest+margin && slices.Max(numbers) < of.maxValue()-math.MaxUint8 {
+	if len(numbers) > 0 && slices.Min(numbers) > 2*highest+margin && slices.Max(numbers) < c.of.maxValue()-math.MaxUint8 {
 		return Opinion{Kind: schema.Interface, Support: Refuted}
 	}
 	return Opinion{Kind: schema.Interface, Support: vote(numbers, func(n uint64) bool {
-		_, known := schema.InterfaceName(w.host, n)
+		_, known := schema.InterfaceName(c.w.host, n)
 		return known
 	})}
 }
 
 // asTime tests a number against the clock. A time of any age is possible only in the expected unit.
-func (w *Watched) asTime(of word, expected string) Opinion {
+func (c column) asTime(expected string) Opinion {
 	const hours, year = int64(2 * time.Hour), int64(365 * 24 * time.Hour)
-	numbers, now := w.latest(of), w.until
+	numbers, now := c.latest(), c.w.until
 	between := func(unit string, from, to int64) Support {
-		clock := schema.Monotonic(w.host, unit)
+		clock := schema.Monotonic(c.w.host, unit)
 		return vote(numbers, func(n uint64) bool {
-			if clock == nil || of.bytes < 4 {
+			if clock == nil || c.of.bytes < 4 {
 				return false
 			}
 			first, last := clock(from), clock(to)
-			return n >= first && n <= last || last-first < of.maxValue()/8 && (n-first)&of.maxValue() <= last-first // The clock may have wrapped.
+			return n >= first && n <= last || last-first < c.of.maxValue()/8 && (n-first)&c.of.maxValue() <= last-first // The clock may have wrapped.
 		})
 	}
 	o := Opinion{Kind: schema.Time, Unit: expected, Support: min(Silent, between(expected, min(soonest, now/2), now+20*year))}
-	if len(numbers) == 0 || schema.Monotonic(w.host, expected) == nil {
+	if len(numbers) == 0 || schema.Monotonic(c.w.host, expected) == nil {
 		return Opinion{}
 	}
 	// Configured durations are round, and readings of a clock are not.
 	round := !slices.ContainsFunc(numbers, func(n uint64) bool { return n%uint64(time.Millisecond) != 0 })
 	constant := slices.Min(numbers) == slices.Max(numbers)
 	for _, unit := range append([]string{expected}, clockUnits()...) {
-		switch clock := schema.Monotonic(w.host, unit); {
+		switch clock := schema.Monotonic(c.w.host, unit); {
 		case clock == nil:
 		case unit != expected && strings.HasPrefix(unit, "jiffies") && constant: // Addresses that end in .1 are near jiffies/256.
 		case clock(now) >= youngHost && !round && between(unit, now-min(now/10, hours), now+min(now/10, hours)) == Agreed:
@@ -207,7 +213,7 @@ func (w *Watched) asTime(of word, expected string) Opinion {
 		return o
 	}
 	for _, ns := range []uint64{1, 1e3, 1e6, 1e9} { // The time of day is never stale, so one element is enough.
-		from, to := uint64(w.host.Booted-year)/ns, uint64(w.host.Booted+now+year)/ns
+		from, to := uint64(c.w.host.Booted-year)/ns, uint64(c.w.host.Booted+now+year)/ns
 		if slices.Min(numbers) >= from && slices.Max(numbers) <= to {
 			o.Support = Refuted
 		}
@@ -216,38 +222,38 @@ func (w *Watched) asTime(of word, expected string) Opinion {
 }
 
 // show returns a few values of some bytes, each in the forms in which an operator may know it.
-func (w *Watched) show(of word, o Opinion) string {
+func (c column) show(o Opinion) string {
 	const longest = 24
 	distinct := make(map[string]bool)
-	for key, e := range w.elements {
-		if !of.inKey() {
+	for key, e := range c.w.elements {
+		if !c.of.inKey() {
 			key = string(e.last())
 		}
-		distinct[key[of.at:][:min(of.bytes, longest)]] = true
+		distinct[key[c.of.at:][:min(c.of.bytes, longest)]] = true
 	}
 	var texts []string
 	for _, value := range slices.Sorted(maps.Keys(distinct))[:min(len(distinct), FewElements)] {
 		b, text := []byte(value), fmt.Sprintf("0x%x", value)
-		if slices.Contains([]int{1, 2, 4, 8}, of.bytes) {
-			n := of.number.Load(b)
-			name, known := schema.InterfaceName(w.host, n)
+		if slices.Contains([]int{1, 2, 4, 8}, c.of.bytes) {
+			n := c.of.number.Load(b)
+			name, known := schema.InterfaceName(c.w.host, n)
 			switch text = fmt.Sprint(n); {
 			case known && o.Kind == schema.Interface:
 				text += " (" + name + ")"
 			case o.Support == Agreed:
-			case of.bytes == 4 && n > math.MaxUint16:
+			case c.of.bytes == 4 && n > math.MaxUint16:
 				text += " (address " + netip.AddrFrom4([4]byte(b)).String() + ")"
-			case of.bytes == 2 && n > math.MaxUint8:
+			case c.of.bytes == 2 && n > math.MaxUint8:
 				text += fmt.Sprintf(" (port %d)", int(b[0])<<8|int(b[1]))
 			}
 		}
-		if of.bytes > longest {
+		if c.of.bytes > longest {
 			text += "..."
 		}
 		texts = append(texts, text)
 	}
 	if o.Kind == schema.Time && o.Support > Silent {
-		texts = append(texts, fmt.Sprint("with the clock at ", schema.Monotonic(w.host, o.Unit)(w.until)))
+		texts = append(texts, fmt.Sprint("with the clock at ", schema.Monotonic(c.w.host, o.Unit)(c.w.until)))
 	}
 	return strings.Join(texts, ", ")
 }

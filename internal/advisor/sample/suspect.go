@@ -373,13 +373,13 @@ func (w *Watched) resembles(of word, read bool) []Advised {
 	as := func(kind schema.Kind, unit, reason string) []Advised {
 		return []Advised{{Field: schema.Field{Name: of.name, Kind: kind, Unit: unit}, Reason: reason}}
 	}
-	if namesInterface(of.name) || of.bytes == 4 && !read && !of.inKey() && w.asInterface(of).Support == Agreed {
+	if namesInterface(of.name) || of.bytes == 4 && !read && !of.inKey() && (column{w, of}).asInterface().Support == Agreed {
 		return as(schema.Interface, "", "it looks like the index of an interface")
 	}
 	if of.bytes < 4 {
 		return nil
 	}
-	if o := w.asTime(of, ""); o.Support == Agreed || o.Support == Plausible && (o.Unit != "" || of.number.Type != "" || w.near(slices.Max(w.latest(of)))) {
+	if o := (column{w, of}).asTime(""); o.Support == Agreed || o.Support == Plausible && (o.Unit != "" || of.number.Type != "" || w.near(slices.Max((column{w, of}).latest()))) {
 		return as(schema.Time, o.Unit, "it is near this host's monotonic clock")
 	}
 	named := namesEnd(of.name) || HasWord(memberName(of.name), "time", "timestamp", "tstamp", "ts", "seen", "created", "updated")
