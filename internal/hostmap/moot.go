@@ -6,7 +6,6 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/schema"
-	"github.com/mapgossip/mapgossip/node/profile"
 )
 
 // An entry with a missing row is moot if no failover needs it: its owner lacks the row, too, or the row is a service whose
@@ -14,7 +13,7 @@ import (
 
 // profiled is what a map's profile says about its rows. The zero value is for a map without a profile.
 type profiled struct {
-	tables       []profile.Table
+	tables       []string
 	served       schema.Selection // of the contents of rows, see option.Parsed.Served; nil: all services count
 	addressBytes int
 }
@@ -25,7 +24,10 @@ func newProfiled(c option.Parsed) profiled {
 	}
 	known, _ := option.ProfileOf(c.MapOptions) // option.FitsProfile has reported the errors
 	m, _ := option.Known(c.MapConfig, known)
-	p := profiled{tables: m.Tables, addressBytes: m.Services.AddressBytes}
+	p := profiled{addressBytes: m.Services.AddressBytes}
+	for _, t := range m.Tables {
+		p.tables = append(p.tables, t.Name)
+	}
 	// After an error, all services count. The maps of connections report the faults of their conditions.
 	if only, err := schema.ParseOnly(c.Served); err == nil {
 		address, _ := schema.Compile(nil, schema.Type{Bytes: p.addressBytes}, schema.Type{})
@@ -50,7 +52,7 @@ func (m *Translated) rowless(value []byte) error {
 		return nil
 	}
 	if row := new(schema.MissingRow); errors.As(err, &row) {
-		row.Removed = slices.ContainsFunc(m.profiled.tables, func(t profile.Table) bool { return t.Name == row.Table })
+		row.Removed = slices.Contains(m.profiled.tables, row.Table)
 	}
 	return err
 }
