@@ -128,8 +128,8 @@ func TestDeadlinePassed(t *testing.T) {
 			a.wantElements(t, 2, 4)
 			b.wantElements(t, 1, 2)
 			wantFit(t, b.lasting, "")
-			if s := b.state(t); s.Evicted != 0 || s.Counters.Undeleted != 0 {
-				t.Errorf("%d entries are evicted, and %d deletes undone", s.Evicted, s.Counters.Undeleted)
+			if s := b.state(t); s.Entries != 2 || s.Evicted != 0 || s.Counters.Undeleted != 0 {
+				t.Errorf("%d entries count, %d are evicted, and %d deletes undone", s.Entries, s.Evicted, s.Counters.Undeleted)
 			}
 		}
 		a.forward(t, 2, 102)
@@ -247,10 +247,24 @@ func TestDeadlineEvictedReturns(t *testing.T) {
 	})
 }
 
+// TestDeadlineDeclaredWrongly: a time that is never in the future makes no connection expire.
+func TestDeadlineDeclaredWrongly(t *testing.T) {
+	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
+		a.connect(t, 1, 101, 0)
+		pass(time.Minute)
+		b.collect()
+		pass(4 * time.Second)
+		b.wantConnection(t, 1, 101)
+		if r := b.rehearse(t, "n0"); r.Total == 0 {
+			t.Errorf("the rehearsal skips the connection: %+v", r)
+		}
+	})
+}
+
 // TestDeadlineReloaded: members need not agree on a deadline, and without it the agent restores expired connections.
 func TestDeadlineReloaded(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {
-		a.connect(t, 1, 101, time.Second)
+		a.connect(t, 1, 101, 3*time.Second)
 		pass(10 * time.Second)
 		for i, kind := range []string{"time deadline", "time", "time deadline"} {
 			b.config.Maps = slices.Clone(b.config.Maps)

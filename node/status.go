@@ -100,7 +100,7 @@ func (n *Node) mapStatus(b *binding, members func() []gossip.Member) MapStatus {
 		s.Evict = cmp.Or(b.Evict, EvictLocal)
 	}
 	s.Entries, s.Tombstones = b.state.Store.Len()
-	s.Entries += b.counts.withoutEntry()
+	s.Entries += b.counts.withoutEntry() - b.state.Deadlines.Lapsed()
 	wall, p := n.clock.wall(n.clock.now()), b.state.Store.Progress()
 	if floor := p.Floor(); floor > 0 {
 		s.Floor = time.Unix(0, floor).UTC()

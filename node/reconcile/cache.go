@@ -43,7 +43,7 @@ const (
 	rewrites, recentRewrites = 1, 3
 	// From here on, the logical time of a version says that the entry is in use. No clock counts so far.
 	inUseFrom = 1 << 31
-	// A map may be smaller than that of another member by one part in so many.
+	// A map may be smaller than that of another member by 1/sizeTolerance of its size.
 	sizeTolerance = 20
 )
 

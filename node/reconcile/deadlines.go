@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"math"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -29,6 +30,8 @@ type Deadlines struct {
 	wanted   bool               // An entry waits for the next sweep.
 	crowded  bool               // The kernel has evicted entries, which wait for a sweep that finds space.
 	scans    int                // So many scans have ended since the latest eviction.
+	proven   bool               // An entry has had a deadline that was still to come when the entry was made.
+	searched bool               // All entries were checked for such a deadline.
 }
 
 type deferral struct {
@@ -36,12 +39,39 @@ type deferral struct {
 	undoes bool  // The write would undo a program's delete.
 }
 
-// of returns the deadline (wall) of an entry, or 0.
+// of returns the deadline (wall) of an entry, or 0. No deadline passes until one has been in the future: the field
+// may really hold the time of the last packet, and every idle connection would then count as expired.
 func (d *Deadlines) of(e crdt.Entry) int64 {
 	if d.Of == nil || e.Deleted || !d.m.options.Deadlines {
 		return 0
 	}
-	return d.Of(e.Value)
+	deadline := d.Of(e.Value)
+	if deadline != 0 && !d.isProven() {
+		return math.MaxInt64
+	}
+	return deadline
+}
+
+// isProven reports whether any entry has had a deadline in the future. Only its first call searches the store.
+func (d *Deadlines) isProven() bool {
+	if !d.searched {
+		d.searched = true
+		for slot := crdt.Slot(0); slot < d.m.Store.Slots() && !d.proven; slot++ {
+			d.prove(slot)
+		}
+	}
+	return d.proven
+}
+
+// prove notes whether the deadline of an entry lay clearly after the time of its version.
+func (d *Deadlines) prove(slot crdt.Slot) {
+	if d.proven || d.Of == nil {
+		return
+	}
+	if e, known := d.m.Store.At(slot); known && !e.Deleted {
+		deadline := d.Of(e.Value)
+		d.proven = deadline != math.MaxInt64 && time.Duration(deadline-madeAt(e.Version)) > time.Second
+	}
 }
 
 // isExpired reports whether the deadline of an entry has passed at wall. The owner publishes a later deadline only once in each
@@ -147,6 +177,7 @@ func (d *Deadlines) lapse(slot crdt.Slot) {
 // changed notes that an entry has a new version, about which no sweep knows anything.
 func (d *Deadlines) changed(slot crdt.Slot) {
 	if d.m.options.Deadlines {
+		d.prove(slot)
 		d.m.keys.reset(expiredAt, slot)
 		d.m.keys.reset(orphanedAt, slot)
 		delete(d.deferred, slot)
@@ -183,6 +214,9 @@ func (d *Deadlines) IsOver(slot crdt.Slot) bool {
 	return d.m.keys.is(slot, flagLapsed) || d.hasPassed(slot) || d.awaitsTombstone(slot)
 }
 
+// Lapsed returns how many entries are lapsed.
+func (d *Deadlines) Lapsed() int { return d.m.keys.lapsed }
+
 // Applies reports whether deadlines govern the entries.
 func (d *Deadlines) Applies() bool { return d.m.options.Deadlines }
 
@@ -207,7 +241,7 @@ func (d *Deadlines) EndSweep(began, now int64) {
 	d.endOrphans(now)
 	for slot := range d.m.keys.all() {
 		switch {
-		case !d.hasPassed(slot):
+		case !d.hasPassed(slot), d.m.Standby.now: // The sweep of a rehearsal must not change what a takeover writes.
 		case d.m.keys.last(graceAt, slot) < d.swept:
 			d.lapse(slot)
 		default:

@@ -22,7 +22,7 @@ func (c *Cache) FallbackExcess() int {
 }
 
 // fallbackNeeds returns the rank from which entries are old: the watched maps of all members together hold no more, and
-// the fallback map may have evicted them. A member that has just died counts for the last living one.
+// the fallback map may have evicted them. At least two members count, because the last one still needs the entries of its dead partner.
 func (c *Cache) fallbackNeeds() int {
 	return max(max(c.peers.Living, 2)*c.watchedCapacity(), c.room.writable-c.room.writable/10)
 }

@@ -35,7 +35,7 @@ type keyTable struct {
 
 // keyPage has pageKeys slots. An array that is nil counts as all zeros.
 type keyPage struct {
-	// The parts of recent lie apart, because a host that only sends or only receives needs just two of them.
+	// The three parts of the type recent are allocated separately, because a host that only sends or only receives needs just two of them.
 	since    *[pageKeys]int64
 	applies  *[pageKeys]lastApply
 	captures *[pageKeys]lastCapture

@@ -248,7 +248,7 @@ func (r *run) obstacleTo(t *tally, e element) cause {
 		return cause{}
 	case present && !pending:
 		return cause{}
-	case evicted, pending && errors.Is(m.Refusal, mapwatch.ErrFull):
+	case evicted, m.Into != "" && m.WritableReason != "" && !pending, pending && errors.Is(m.Refusal, mapwatch.ErrFull):
 		return full
 	case pending && m.Refusal != nil:
 		return cause{m.Name, KindRefused, m.Refusal.Error()}
