@@ -261,6 +261,26 @@ func TestDeadlineDeclaredWrongly(t *testing.T) {
 	})
 }
 
+// TestDeadlineEvictedByOwner: a host whose kernel has evicted its own connection is fit again once the map has space.
+func TestDeadlineEvictedByOwner(t *testing.T) {
+	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, _ *collectedNAT) {
+		a.connect(t, 1, 101, time.Hour)
+		pass(3 * time.Second)
+		for private := range 100 {
+			writePadded(t, a.m, clientKey(1000+private), nil)
+		}
+		pass(4 * time.Second)
+		wantFit(t, a.lasting, "evicted")
+		for private := range 100 {
+			if err := a.m.Remove(clientKey(1000+private), 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		pass(10 * time.Second)
+		wantFit(t, a.lasting, "")
+	})
+}
+
 // TestDeadlineReloaded: members need not agree on a deadline, and without it the agent restores expired connections.
 func TestDeadlineReloaded(t *testing.T) {
 	withCollectedNATs(t, [2]int{100, 100}, func(t *testing.T, a, b *collectedNAT) {

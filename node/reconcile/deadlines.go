@@ -240,6 +240,9 @@ func (d *Deadlines) EndSweep(began, now int64) {
 	d.swept = max(d.swept, began)
 	d.endOrphans(now)
 	for slot := range d.m.keys.all() {
+		if e, _ := d.m.Store.At(slot); e.Version.Member == d.m.member && d.hasSpace() {
+			d.m.keys.unset(slot, flagMissed) // The overflow is over, and no takeover needs what this host has lost of its own.
+		}
 		switch {
 		case !d.hasPassed(slot), d.m.Standby.now: // The sweep of a rehearsal must not change what a takeover writes.
 		case d.m.keys.last(graceAt, slot) < d.swept:
