@@ -124,7 +124,17 @@ func awaitScans(p *process, scans uint64) (done uint64, cpu time.Duration, err e
 
 // refreshRow measures an idle agent that looks for packets in the elements, as in a NAT at night. The yardstick
 // reads the map as often as the agent scans it.
-func refreshRow(b *bench) (_ []line, err error) {
+func refreshRow(b *bench) ([]line, error) {
+	recorded, err := refreshLine(b, "idle agent, refresh=15s, records", true)
+	if err != nil {
+		return nil, err
+	}
+	scanned, err := refreshLine(b, "  scans only", false)
+	return append(recorded, scanned...), err
+}
+
+// refreshLine measures one capture mode. Without records, each scan must also find the deleted keys.
+func refreshLine(b *bench, what string, records bool) (_ []line, err error) {
 	const (
 		refresh = 15 * time.Second
 		scans   = usualScans / (refresh / 2) // Exactly one of these scans compares the whole map.
@@ -135,7 +145,7 @@ func refreshRow(b *bench) (_ []line, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, f.close()) }()
-	args := AgentArgs{Node: "idle", Target: f.source.target(), ScanInterval: usualScans, Fields: "value[0:8]: time\nvalue[8:16]: local", Refresh: refresh, IdleTimeout: time.Hour}
+	args := AgentArgs{Node: "idle", Target: f.source.target(), Driven: records, ScanInterval: usualScans, Fields: "value[0:8]: time\nvalue[8:16]: local", Refresh: refresh, IdleTimeout: time.Hour}
 	if err := errors.Join(f.source.fill(b.entries), f.writer.call("Agent.Start", args, new(string))); err != nil {
 		return nil, err
 	}
@@ -162,7 +172,7 @@ func refreshRow(b *bench) (_ []line, err error) {
 		return fmt.Sprintf("%.1f %% of a core", 100*cpu.Seconds()/(now()-began).Seconds())
 	}
 	return []line{{
-		what: "idle agent, refresh=15s", result: share(used), yardstick: "bare reads: " + share(bare),
+		what: what, result: share(used), yardstick: "bare reads: " + share(bare),
 		ratio: ratio(used.Seconds(), bare.Seconds()), goal: "<= 1.5", met: used.Seconds() <= 1.5*bare.Seconds(),
 	}}, err
 }
