@@ -18,14 +18,20 @@ func rewriteCopy(m *Map, slot crdt.Slot, e crdt.Entry, by crdt.Version, now int6
 	switch {
 	case !c.room.evicts() || o.SendOnly || o.Copies || o.PerCPU || o.HasTimer || o.Timer > 0: // A write would cancel a timer.
 	case by.Member == m.member || by.Member != e.Version.Member || m.Standby.now || m.restored != nil:
-	case c.keys.is(slot, flagEvicted) && !c.keys.is(slot, flagLapsed):
-		c.keys.unset(slot, flagEvicted)
-		m.Unsettled.add(e.Key, now)
-		m.Backlog.postpone(slot)
 	case c.keys.waits(slot):
+		reinsertCopy(m, slot, now)
 	case c.since(c.keys.position(slot))+c.room.private() < c.room.limit/4: // Each private element may be newer.
 	case time.Duration(now-c.keys.recent(slot).applyEnd) < o.Kept/4: // The same use has caused a write already.
 	default:
 		m.Unsettled.add(e.Key, now).rewrite = true
+	}
+}
+
+// reinsertCopy schedules the write of another member's entry, if the kernel has evicted its copy.
+func reinsertCopy(m *Map, slot crdt.Slot, now int64) {
+	e, _ := m.Store.At(slot)
+	if !e.Deleted && e.Version.Member != m.member && !m.keys.is(slot, flagLapsed) && m.keys.unset(slot, flagEvicted) {
+		m.Unsettled.add(e.Key, now)
+		m.Backlog.postpone(slot)
 	}
 }

@@ -199,6 +199,9 @@ func (m *Map) settleKey(key string, u *unsettledKey, now int64, wall func(int64)
 		}
 		u.findings.due(slot)
 	}
+	if known && u.rewrite { // The kernel may have evicted the copy just before the lookup.
+		reinsertCopy(m, slot, now)
+	}
 	if known {
 		m.Backlog.postpone(slot)
 	}
