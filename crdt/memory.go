@@ -112,8 +112,8 @@ func (s *Store) value(r row) []byte {
 // wide reports whether r has its value inline.
 func (s *Store) wide(r row) bool { return len(r) == s.wideBytes }
 
-// narrowChunk runs before the rows get another chunk. If tombstones make the store grow, all
-// later chunks are narrow. Each of them also narrows one old chunk, so that no merge takes long.
+// narrowChunk moves values out of the rows once tombstones make the store grow, because a tombstone needs no
+// value. It runs before each allocation of a chunk, and converts only one old chunk, so that no merge takes long.
 func (s *Store) narrowChunk() {
 	narrowBytes := rowHead + s.keyBytes + valuePieceBytes
 	if s.rows.width == s.wideBytes {

@@ -202,7 +202,7 @@ type Op struct {
 	Keep []byte
 
 	// IfAbsent makes the write fail with ErrExists if the map has the key (BPF_NOEXIST).
-	// Such writes take a system call each. Not with Delete, and not for arrays.
+	// Such writes take a system call each. Do not set it for a delete or an array.
 	IfAbsent bool
 
 	Err     error // set by Apply: nil, or wraps ErrFull, ErrExists, ErrFrozen, ErrGone, ErrBusy, ErrPermission

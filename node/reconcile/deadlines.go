@@ -223,7 +223,7 @@ func (d *Deadlines) Applies() bool { return d.m.options.Deadlines }
 // Refills reports whether the kernel map is a new one, which gets the entries at the end of its first scan.
 func (d *Deadlines) Refills() bool { return d.m.restored.replaced() && !d.m.unbound }
 
-// WantsSweep reports whether entries wait for a sweep, or count as missing although they may have expired.
+// WantsSweep reports whether the agent must read all deadlines, to decide which absent entries it restores or reports.
 func (d *Deadlines) WantsSweep() bool {
 	return d.Applies() && (d.wanted || d.crowded && d.hasSpace() || len(d.deferred)+d.m.keys.missed+d.m.Cache.sweptMissed+d.m.Backlog.Refused() > 0)
 }

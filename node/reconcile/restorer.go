@@ -41,8 +41,8 @@ type restoration struct {
 	parts int
 }
 
-// connection returns the parts of a connection, each after a keeper, or nil if the entry is no root. The result is valid until
-// the next call.
+// connection returns root and all entries that it keeps, directly or indirectly, with keepers first. It returns nil if
+// root has no deadline. The result is valid until the next call.
 func (r *Restorer) connection(root part) []part {
 	if e, known := root.m.Store.At(root.slot); !known || root.m.Deadlines.of(e) == 0 {
 		return nil

@@ -145,7 +145,7 @@ type katranHost struct {
 	args          AgentArgs
 }
 
-// load creates maps that evict none of so many connections.
+// load creates Katran's maps, large enough to hold all connections without an eviction.
 func (h *katranHost) load(cores, connections int) (err error) {
 	spare := 256 * ebpf.MustPossibleCPU() // Each CPU reserves free elements.
 	if h.own, h.args.Target, err = h.addForCores(cores, binary.Size(katranValue{}), 2*connections/cores+spare); err != nil {
