@@ -35,7 +35,7 @@ await on lb-4 "$lookup"
 show lb-4 "$lookup"
 await on lb-1 "mapgossip status --members 4"
 
-echo "# One host stops for good."
+echo "# One host leaves."
 show lb-3 "mapgossip leave"
 await on lb-1 "mapgossip status | grep '^lb-3  *left'"
 show lb-1 "mapgossip members"
