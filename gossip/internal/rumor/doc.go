@@ -17,7 +17,8 @@
 // Maps take turns. Local changes go before forwarded ones, except in one frame of 8.
 //
 // An idle queue is flushed at once, a busy one every 1 or 2 ms. With more than eight receivers or on a ring, that
-// pause grows with the delay of the acknowledgements. What fits one packet goes by UDP, and again by TCP unless it is
+// pause grows with the delay of the acknowledgements. Under steady writes, all successors on a ring but the nearest
+// get ten frames a second. What fits one packet goes by UDP, and again by TCP unless it is
 // acknowledged within 300 ms, or within twice the longest recent delay. Larger batches go by TCP, with at most 2 MiB
 // unacknowledged.
 // The receiver acknowledges a frame after merging it. A member that acknowledges nothing for 15 s is stalled:

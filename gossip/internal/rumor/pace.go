@@ -14,7 +14,33 @@ const (
 	peakHalfLife = 5 * time.Second
 	// maxFlushDelay caps the pause between two flushes to an overloaded member.
 	maxFlushDelay = 500 * time.Millisecond
+	// A shortcut gets shortcutBurst flushes without delay, and then one in each shortcutInterval.
+	shortcutBurst    = 32
+	shortcutInterval = 100 * time.Millisecond
 )
+
+// pace says how much latency a receiver's queue may trade for fewer frames.
+type pace uint32
+
+const (
+	// prompt is for a few receivers, as in a failover pair, because a change that waits here is lost if this host crashes.
+	prompt pace = iota
+	// adaptive slows down while the receiver acknowledges late.
+	adaptive
+	// shortcut also limits the rate of frames. It is for all successors on a ring but the nearest one, which alone
+	// reaches every member. Under steady writes, headers and acknowledgements would otherwise outweigh the entries.
+	shortcut
+)
+
+// flushBudget is a token bucket for the flushes to a shortcut. The zero value is full.
+type flushBudget struct{ refilled time.Time }
+
+// spend records a flush, and returns the pause that must follow.
+func (b *flushBudget) spend(now time.Time) time.Duration {
+	debt := max(b.refilled.Sub(now), 0) + shortcutInterval
+	b.refilled = now.Add(debt)
+	return max(debt-shortcutBurst*shortcutInterval, 0)
+}
 
 // ackDelay measures how long a member takes to acknowledge rumors. The round-trip time of a probe does not show that,
 // because a batch also waits for the member's event loop.

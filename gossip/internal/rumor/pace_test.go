@@ -32,22 +32,27 @@ func (l *lateLink) SendStream(frame []byte) error {
 func TestLateMemberGetsFewerFrames(t *testing.T) {
 	const changes, interval = 3000, 20 * time.Millisecond
 	for name, test := range map[string]struct {
-		paced    bool
+		pace     pace
 		delay    time.Duration
 		min, max int32 // of frames
 	}{
-		"a ring member that keeps up": {true, time.Millisecond, changes * 9 / 10, changes},
-		"an overloaded ring member":   {true, time.Second, 1, changes / 10},
-		"a late standby":              {false, time.Second, changes * 9 / 10, changes * 11 / 10},
+		"a ring member that keeps up": {adaptive, time.Millisecond, changes * 9 / 10, changes},
+		"an overloaded ring member":   {adaptive, time.Second, 1, changes / 10},
+		"a late standby":              {prompt, time.Second, changes * 9 / 10, changes * 11 / 10},
+		"a shortcut":                  {shortcut, time.Millisecond, changes / 5, changes / 4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s, _ := newSender(t)
 				link := &lateLink{sender: s, delay: test.delay}
 				s.to.Link = link
-				m, route := newMap("flows", changes), &Route{local: []hop{{{Sender: s}}}, paced: test.paced}
+				m, route := newMap("flows", changes), &Route{local: []hop{{[]Member{{Sender: s}}, test.pace}}}
+				from := ""
+				if test.pace == shortcut { // A member's own changes leave at once while the receiver keeps up.
+					from, route.forwarded = "origin", route.local
+				}
 				for i := range m.slots {
-					route.Spread(m, m.slots[i:i+1], "")
+					route.Spread(m, m.slots[i:i+1], from)
 					time.Sleep(interval)
 				}
 				if !s.Drain(t.Context()) {

@@ -35,33 +35,34 @@ type Route struct {
 	local     []hop           // local lists the receivers of this member's own changes.
 	forwarded []hop           // forwarded lists the receivers of changes from other members.
 	meshed    map[string]bool // meshed has the node IDs that reach the whole zone themselves, and need no forwarding.
-	// paced is false for a few receivers, as in a failover pair, because a change that waits here is lost if this host crashes.
-	paced bool
 }
 
 // hop is a receiver, followed by the members that forward in its place while it is silent. A receiver in a full mesh
 // forwards nothing, and has no stand-ins.
-type hop []Member
+type hop struct {
+	members []Member
+	pace    pace
+}
 
 // newHop returns the hop to ring[at]. Its stand-ins are the next members on the ring that forward.
 func newHop(ring []Member, at int) hop {
-	h := hop{ring[at%len(ring)]}
-	for i := 1; i < len(ring) && len(h) <= maxStandIns; i++ {
+	h := hop{members: []Member{ring[at%len(ring)]}}
+	for i := 1; i < len(ring) && len(h.members) <= maxStandIns; i++ {
 		if m := ring[(at+i)%len(ring)]; m.Forwards {
-			h = append(h, m)
+			h.members = append(h.members, m)
 		}
 	}
 	return h
 }
 
-// receivers returns the members that get a rumor now: all up to the first one that is not silent.
-func (h hop) receivers() hop {
-	for i := range len(h) - 1 {
-		if !h[i].Sender.silent() {
-			return h[:i+1]
+// receivers returns the members of a hop that get a rumor now: all up to the first one that is not silent.
+func receivers(members []Member) []Member {
+	for i := range len(members) - 1 {
+		if !members[i].Sender.silent() {
+			return members[:i+1]
 		}
 	}
-	return h
+	return members
 }
 
 // NewRoute computes the route of a map from the members that replicate the map.
@@ -78,11 +79,8 @@ func NewRoute(self Member, others []Member) *Route {
 	r.local = hops
 	if mesh {
 		for _, h := range hops {
-			r.meshed[h[0].Sender.to.Node] = true
+			r.meshed[h.members[0].Sender.to.Node] = true
 		}
-	}
-	if self.Forwards {
-		r.forwarded = slices.Clip(r.local)
 	}
 	delete(zones, self.Zone)
 	for zone, candidates := range zones {
@@ -93,7 +91,14 @@ func NewRoute(self Member, others []Member) *Route {
 		slices.SortFunc(candidates, byName)
 		r.local = append(r.local, newHop(candidates, position))
 	}
-	r.paced = !mesh || len(r.local) > maxImmediate
+	if !mesh || len(r.local) > maxImmediate {
+		for i := range r.local {
+			r.local[i].pace = max(r.local[i].pace, adaptive)
+		}
+	}
+	if self.Forwards {
+		r.forwarded = r.local[:len(hops)]
+	}
 	return r
 }
 
@@ -109,9 +114,9 @@ func (r *Route) Spread(m Map, slots []crdt.Slot, from string) {
 	}
 	immediate := from == "" && len(hops) <= maxImmediate
 	for _, h := range hops {
-		for _, to := range h.receivers() {
+		for _, to := range receivers(h.members) {
 			if s := to.Sender; s.to.Node != from && !(immediate && s.sendNow(m, slots)) {
-				s.paced.Store(r.paced)
+				s.pace.Store(uint32(h.pace))
 				s.enqueue(lane, m, slots, false)
 			}
 		}
@@ -121,8 +126,8 @@ func (r *Route) Spread(m Map, slots []crdt.Slot, from string) {
 // bypass queues the entries of a packet for the stand-ins of the receiver that has not acknowledged the packet.
 func (r *Route) bypass(receiver *Sender, f *flight) {
 	for _, h := range r.local {
-		if at := slices.IndexFunc(h, func(m Member) bool { return m.Sender == receiver }); at >= 0 {
-			for _, to := range h[at+1:].receivers() {
+		if at := slices.IndexFunc(h.members, func(m Member) bool { return m.Sender == receiver }); at >= 0 {
+			for _, to := range receivers(h.members[at+1:]) {
 				to.Sender.enqueue(f.lane, f.m, f.slots, false)
 			}
 		}
@@ -132,7 +137,7 @@ func (r *Route) bypass(receiver *Sender, f *flight) {
 // Addrs returns the addresses of all receivers, without their stand-ins.
 func (r *Route) Addrs() (addrs []string) {
 	for _, h := range r.local {
-		addrs = append(addrs, h[0].Sender.to.Addr)
+		addrs = append(addrs, h.members[0].Sender.to.Addr)
 	}
 	return addrs
 }
@@ -147,12 +152,16 @@ func audience(others []Member, self string) (chosen []hop, position int, mesh bo
 	members := len(others) + 1
 	if members <= FullMesh {
 		for i := range others {
-			chosen = append(chosen, others[i:i+1])
+			chosen = append(chosen, hop{members: others[i : i+1]})
 		}
 		return chosen, position, true
 	}
 	for _, d := range Successors(members) {
-		chosen = append(chosen, newHop(others, position+d-1))
+		h := newHop(others, position+d-1)
+		if d > 1 {
+			h.pace = shortcut
+		}
+		chosen = append(chosen, h)
 	}
 	return chosen, position, false
 }

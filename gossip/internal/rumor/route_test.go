@@ -27,7 +27,7 @@ func ring(n int, lacks func(i int) int) [][]int {
 		}
 		chosen, _, _ := audience(peers, all[i].Name)
 		for _, h := range chosen {
-			told[i] = append(told[i], number[h[0].Name])
+			told[i] = append(told[i], number[h.members[0].Name])
 		}
 	}
 	return told

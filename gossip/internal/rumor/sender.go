@@ -44,13 +44,14 @@ type Sender struct {
 	flights flights
 	window  *semaphore.Weighted
 	stalled atomic.Bool
-	paced   atomic.Bool   // paced is that of the Route that has last queued rumors.
+	pace    atomic.Uint32 // pace is that of the hop that has last queued rumors.
 	moves   atomic.Uint64 // moves is a seqlock for Idle. It is odd while slots may be in neither out nor flights.
 
 	flusher   worker.Worker
 	timer     *time.Timer // timer wakes the flusher to expire flights.
 	armed     atomic.Bool // The timer fires within packetTimeout, so sendNow need not reset it.
-	nextFlush time.Time   // nextFlush is the earliest time of the next flush. Only the flusher uses it.
+	nextFlush time.Time   // nextFlush is the earliest time of the next flush. Only the flusher uses it, and budget.
+	budget    flushBudget
 }
 
 // NewSender returns the Sender for one member. ctx must end when that member is gone.
@@ -144,9 +145,12 @@ func (s *Sender) flushAndExpire() {
 	now, rtt := time.Now(), s.to.Link.RTT()
 	mean, timeout := s.flights.delays(rtt, now)
 	delay := Coalesce
-	if largest >= bulkBytes {
+	switch pace := pace(s.pace.Load()); {
+	case largest >= bulkBytes:
 		delay = bulkCoalesce
-	} else if s.paced.Load() {
+	case pace == shortcut && largest > 0:
+		delay = max(flushDelay(mean, rtt), s.budget.spend(now))
+	case pace != prompt:
 		delay = flushDelay(mean, rtt)
 	}
 	s.nextFlush = now.Add(delay)
