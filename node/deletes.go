@@ -27,6 +27,8 @@ const (
 	maxFloorStep = time.Minute
 	// In a large cluster, the progress of other members arrives in steps, at least markSteps in a tombstone's least age.
 	markSteps = 4
+	// An update of a map's progress visits every member. So it runs updatesPerStep times in a step, if that is less than each tick.
+	updatesPerStep = 300
 	// Where there are too many tombstones, each is kept for crowdedAge only, for the sake of members that may return.
 	// If there are none, churnAge will do.
 	crowdedAge = time.Minute
@@ -56,7 +58,8 @@ type progress struct {
 	promise        int64    // wall: this member stamps nothing older any more
 	promisedAt     int64    // boot: when promise was last computed
 	unreachedSeeds []string // seeds that have not answered yet and block tombstones
-	returning      bool     // this member is stopping, and is expected back
+	ticks          int
+	returning      bool // this member is stopping, and is expected back
 }
 
 // resume keeps the promise that the earlier run has made for a map.
@@ -120,7 +123,12 @@ func (pr *progress) update() {
 		pr.unreachedSeeds = pr.cluster.Unreached()
 	}
 	waits := !ready || len(pr.unreachedSeeds) > 0
-	for _, b := range pr.maps.all {
+	pr.ticks++
+	every := max(1, int(min(pr.cluster.MarkStep(), pr.minAge)/updatesPerStep/tick))
+	for i, b := range pr.maps.all {
+		if (pr.ticks+i)%every != 0 {
+			continue
+		}
 		if (b.announcement == knownFromStart || b.announcement == announcedLate) && (b.stage == live || b.stage == waiting) {
 			pr.updateMap(b, wall, waits, mayDrop && b.crowded())
 			if b.counts != nil {
@@ -212,27 +220,18 @@ func (pr *progress) raiseFloorToDropped(b *binding, now int64) {
 	}
 }
 
-// heldBackBy returns the member or the seed that keeps the tombstones of a map for too long; empty for none. A dead
-// member that no longer counts is not named: no one has to act, and Config.ForgetAfter ends the wait.
-func (pr *progress) heldBackBy(b *binding, wall int64, list func() []gossip.Member) string {
+// heldBackBy returns the member or the seed that keeps the tombstones of a map for too long; empty for none.
+func (pr *progress) heldBackBy(b *binding, wall int64) string {
 	p := b.state.Store.Progress()
 	stable, _, last := p.Stable(wall, pr.forgetAfter)
-	if stable >= wall-int64(pr.minAge+promiseLag+heldBackRounds*pr.clock.syncInterval) {
+	relay := heldBackRounds * pr.cluster.MarkStep() // In a large cluster, marks take several hops.
+	if pr.clock.now()-pr.clock.openedAt < int64(relay) || stable >= wall-int64(pr.minAge+promiseLag+heldBackRounds*pr.clock.syncInterval+relay) {
 		return ""
 	}
 	if last == pr.self && len(pr.unreachedSeeds) > 0 {
 		return "seed " + pr.unreachedSeeds[0]
 	}
-	members := list()
-	if slices.ContainsFunc(members, func(m gossip.Member) bool { return m.Node == last }) {
-		return last
-	}
-	for _, m := range members {
-		if m.Absent && p.WaitsFor(m.Node, wall, pr.forgetAfter) {
-			return m.Node
-		}
-	}
-	return ""
+	return last
 }
 
 // learn merges what another member reported of its progress. See crdt.Store.Learn.

@@ -343,7 +343,7 @@ func TestReturnAmongStrangers(t *testing.T) {
 			next[0].down(false)
 			next[0].up()
 			pass(time.Minute)
-			if s := next[0].state(t); s.HeldBackBy != "" || (s.Tombstones > 0) != kill {
+			if s := next[0].state(t); (s.HeldBackBy == back.config.Node) != kill || (s.Tombstones > 0) != kill {
 				t.Errorf("kill %v: %d tombstones, held back by %q", kill, s.Tombstones, s.HeldBackBy)
 			}
 

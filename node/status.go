@@ -7,10 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
-	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/inspect"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -43,13 +41,12 @@ func (n *Node) Maps(ctx context.Context) ([]MapStatus, error) {
 }
 
 func (n *Node) mapStatuses() (maps []MapStatus) {
-	members := sync.OnceValue(n.cluster.Members) // each call reads all maps
 	for _, c := range n.maps.targets {
 		if n.patterns.hasEnded(c.Name) {
 			continue
 		}
 		if b := n.maps.byName[c.Name]; b != nil {
-			maps = append(maps, n.mapStatus(b, members))
+			maps = append(maps, n.mapStatus(b))
 		}
 		for _, absent := range n.maps.absent {
 			if absent.Name == c.Name {
@@ -80,7 +77,7 @@ func (a absentMap) status() MapStatus {
 		Direction: cmp.Or(a.Direction, DirectionBoth), Events: cmp.Or(a.Events, EventsAll)}
 }
 
-func (n *Node) mapStatus(b *binding, members func() []gossip.Member) MapStatus {
+func (n *Node) mapStatus(b *binding) MapStatus {
 	shape := b.hostShape()
 	s := MapStatus{
 		Name: b.Name, Target: b.Target, ID: shape.ID, Type: shape.Type,
@@ -107,7 +104,7 @@ func (n *Node) mapStatus(b *binding, members func() []gossip.Member) MapStatus {
 	}
 	s.UndoingFor = b.state.Undone.Owner(n.clock.now())
 	s.Purged, s.MissesRenewals = n.lists.maps[b].purged, n.lists.maps[b].missesRenewals
-	s.HeldBackBy = n.progress.heldBackBy(b, wall, members)
+	s.HeldBackBy = n.progress.heldBackBy(b, wall)
 	c := n.capture.counts(b)
 	s.Counters = Counters{Captured: c.Captured, Own: c.Own, Failed: c.Failed, Dropped: c.Dropped, Missed: c.Missed, Caught: c.Caught,
 		Collected: b.state.Store.Collected(), Deleted: b.state.Store.Refused(), Counters: b.state.Counters}

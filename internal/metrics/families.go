@@ -4,6 +4,7 @@ import (
 	"math"
 	"runtime"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -116,8 +117,8 @@ func mapFamilies() []family {
 			func(m status.MapStatus) float64 { return float64(m.MaxEntries) }),
 		ofMap("map_tombstones", "Deletes that this member remembers.",
 			func(m status.MapStatus) float64 { return float64(m.Tombstones) }),
-		ofMap("map_tombstones_held_back", "1 if deletes are remembered longer than necessary because they wait for a member or a seed.",
-			func(m status.MapStatus) float64 { return truth(m.HeldBackBy != "") }),
+		mapFamily(prometheus.GaugeValue, "map_tombstones_held_back", "1 if deletes are remembered longer than necessary because they wait for a member or a seed.",
+			func(o *observed, m status.MapStatus) float64 { return truth(o.counts(m.HeldBackBy)) }),
 		ofMap("map_pending_apply", "Entries that the kernel map lacks: in flight, or refused because the map is full or frozen.",
 			func(m status.MapStatus) float64 { return float64(m.PendingApply) }),
 		ofMap("map_standby", "1 if the map is on standby: entries of other members wait for a takeover (apply=takeover).",
@@ -293,4 +294,10 @@ func isUnbacked(role status.Role) func(*observed, status.MapStatus) float64 {
 			return member.Self && slices.Contains(member.Unbacked, status.Unbacked{Map: m.Name, Why: string(role)})
 		}))
 	}
+}
+
+// counts reports whether MapStatus.HeldBackBy names a seed or a listed member. Tombstones also wait for a crashed host
+// that a pool has replaced, but nobody has to act on that.
+func (o *observed) counts(heldBackBy string) bool {
+	return strings.HasPrefix(heldBackBy, "seed ") || slices.ContainsFunc(o.Members, func(m status.Member) bool { return m.Node == heldBackBy })
 }
