@@ -12,10 +12,13 @@ import (
 	"github.com/mapgossip/mapgossip/node/state"
 )
 
-// metaVersion is the version of stateMeta that this release writes, and the latest that it reads.
+// metaVersion is the latest version of stateMeta that this release reads.
 // A new key needs no new version if an agent that ignores the key does no harm. Any other change
 // does, and the earlier versions must still open.
-const metaVersion = 1
+const metaVersion = 2
+
+// plainMetaVersion is written unless the marks are packed, so that earlier releases can open the state.
+const plainMetaVersion = 1
 
 // stateMeta is what the state directory has besides entries (state.Dir.Meta). Every field that it
 // reaches names its key, and released keys stay: see stateKeys in package test.
@@ -28,6 +31,7 @@ type stateMeta struct {
 	Host    *host.Saved        `json:"host,omitempty"`     // nil: no map has fields
 	NamesAt int64              `json:"names_at,omitempty"` // table.namesAt
 	Roles   roles              `json:"roles,omitzero"`
+	Members []string           `json:"members,omitempty"` // of mapMeta.Marks
 }
 
 type mapMeta struct {
@@ -40,6 +44,7 @@ type mapMeta struct {
 	Boot       string      `json:"boot"`    // the kernel's boot ID while it had this map; empty: the map was not read
 	ID         uint32      `json:"id"`      // of the kernel map
 	Progress   crdt.Report `json:"progress"`
+	Marks      []byte      `json:"marks,omitempty"`      // Progress.Marks in version 2, see packMarks
 	Fields     string      `json:"fields,omitempty"`     // binding.fields
 	Configured string      `json:"configured,omitempty"` // MapOptions.Fields
 	Types      string      `json:"types,omitempty"`      // MapOptions.Types
@@ -84,8 +89,18 @@ func (kept stateMeta) entriesOf(name string) (entries string, ok bool) {
 
 // encode returns the text for state.Dir.Meta.
 func (kept stateMeta) encode() ([]byte, error) {
-	kept.Version = metaVersion
+	if kept.Version = plainMetaVersion; kept.packMarks() {
+		kept.Version = metaVersion
+	}
 	return json.Marshal(kept)
+}
+
+// decodeMeta is the reverse of stateMeta.encode.
+func decodeMeta(text []byte) (kept stateMeta, err error) {
+	if err = json.Unmarshal(text, &kept); err == nil {
+		err = kept.unpackMarks()
+	}
+	return kept, err
 }
 
 // checkMetaVersion refuses the text of a later version. It reads the version alone, because
@@ -112,7 +127,7 @@ func openStateDir(c disk.Config) (*disk.Writer, *state.Saved, stateMeta, error) 
 	}
 	var kept stateMeta
 	if saved.Meta != nil {
-		if err := json.Unmarshal(saved.Meta, &kept); err != nil {
+		if kept, err = decodeMeta(saved.Meta); err != nil {
 			c.Log.Error("started without the saved state: its list of maps and members cannot be read", "error", err)
 			kept = stateMeta{}
 		}
