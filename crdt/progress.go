@@ -19,8 +19,8 @@ const outGrace = int64(3 * time.Second)
 const silence = 10 * time.Second
 
 // Above maxMarks members, a Progress forgets the ones that were seen longest
-// ago.
-const maxMarks = 4096
+// ago. Every release decodes a report of this length.
+const maxMarks = 8000
 
 // Mark is what a Progress knows of one member. Times are nanoseconds since the
 // Unix epoch; 0 means never. Agents save it as JSON.

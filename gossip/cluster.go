@@ -324,6 +324,8 @@ func (c *Cluster) arrive(run *run, node *memberlist.Node) {
 		r.report = old.report
 		r.report.room, r.report.receipts = nil, nil // The next report brings these again.
 	}
+	together := time.Duration(now.UnixNano() - max(meta.Start, run.Start))
+	r.evidence.reunited = r.slack != nil || c.cfg.isOverdue(together)
 	living, restarted := 1, false
 	for _, o := range c.members.byName {
 		r.inheritListing(o)

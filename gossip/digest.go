@@ -167,6 +167,7 @@ func (d peerDigests) Encode(s wire.State) []byte {
 	for i := range s.Maps {
 		s.Maps[i].Progress = reports.abridge(p, s.Maps[i].Name, s.Maps[i].Progress)
 	}
+	limitMarks(s.Maps)
 	if p.Protocol == wire.Protocol2 { // The first release would stop sharing a map that has another layout here.
 		reports.markRefused(p, s.Maps)
 	}

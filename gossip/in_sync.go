@@ -63,6 +63,7 @@ type evidence struct {
 	equal      map[string]proof   // equal says, by map name, when the entries were last known to be equal.
 	missing    map[string]Missing // missing counts, by map name, the entries that the member's kernel map does not hold.
 	polled     int64              // polled is the Config.Boot time at which missing was queried, or 0.
+	reunited   bool               // Both members ran for long, or had lost each other, before the arrival.
 	arrived    int64              // arrived is the Config.Boot time at which the member joined or returned.
 	summary    appliedSummary
 }
@@ -177,6 +178,30 @@ func (pr *proofs) isOverdue(p *peer) bool {
 	})
 }
 
+// comparisonsWith returns this member's own proofs about a neighbour. The neighbour adopts them, so that one
+// comparison serves both ends of a link.
+func (pr *proofs) comparisonsWith(p *peer) (equal []wire.Comparison) {
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	r := pr.members.of(p)
+	if r == nil || !r.place.neighbour {
+		return nil
+	}
+	for _, m := range pr.maps.all() {
+		if e := r.evidence.equal[m.Name]; min(e.direct, e.certain) != 0 {
+			equal = append(equal, wire.Comparison{Map: m.Name, Age: time.Duration(pr.cfg.Boot() - min(e.direct, e.certain))})
+		}
+	}
+	return equal
+}
+
+// adopt is prove for a comparison that the member has made.
+func (e *evidence) adopt(mapName string, since int64) {
+	if since > max(e.arrived, e.equal[mapName].refuted) {
+		e.prove(mapName, since)
+	}
+}
+
 // noteRoster takes over the member's answer to a query that began at asked (Config.Boot).
 func (pr *proofs) noteRoster(p *peer, theirs wire.Roster, missing map[string]Missing, asked int64) {
 	pr.mu.Lock()
@@ -188,6 +213,11 @@ func (pr *proofs) noteRoster(p *peer, theirs wire.Roster, missing map[string]Mis
 			r.answerClock = theirs.Clock - asked
 		}
 		r.evidence.missing, r.evidence.polled, r.report.lacking, r.evidence.compared = missing, asked, theirs.Holdings.Lacking, pr.cfg.Now()
+		for _, c := range theirs.Equal {
+			if m := pr.maps.find(c.Map); m != nil && m.filled && r.shares(m) {
+				r.evidence.adopt(m.Name, asked-int64(c.Age))
+			}
+		}
 		for _, m := range pr.maps.all() {
 			r.evidence.certify(m)
 		}

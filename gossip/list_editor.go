@@ -9,7 +9,7 @@ import (
 )
 
 // A list has the members that live, and those that went lately.
-const maxListed = 2 * (maxMembers + maxGone)
+const maxListed = 2 * (maxMembers + maxMembers)
 
 // listEditor is the swim.Editor of one stream.
 type listEditor struct {

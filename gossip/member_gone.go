@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip/internal/overlay"
 	"github.com/mapgossip/mapgossip/gossip/wire"
 )
 
@@ -33,6 +34,16 @@ const showLeft = 20 * time.Second
 // awaits reports whether a member is dead and expected back.
 func (m *members) awaits(r *member) bool {
 	return r.state == StateDead && !r.removed && m.cfg.Now().Sub(r.since) <= m.cfg.ForgetAfter
+}
+
+// awaited returns the dead members that are expected back, and a checksum of their names.
+func (m *members) awaited() (gone []Gone, sum uint64) {
+	for _, r := range m.latestGone() {
+		if m.awaits(r) {
+			gone, sum = append(gone, r.asGone()), sum+overlay.ID(r.name)
+		}
+	}
+	return gone, sum
 }
 
 // missed returns the members that are gone and still count, by node ID.
@@ -72,7 +83,7 @@ func (m *members) shown() map[string]*member {
 	return shown
 }
 
-// forgetGone drops the records of members that do not count, once roomFor no longer needs them. Above maxGone it
+// forgetGone drops the records of members that do not count, once roomFor no longer needs them. Above goneLimit it
 // drops those that went first; a member that is missed stays before one that is not.
 func (m *members) forgetGone() {
 	now, latest, missed := m.cfg.Now(), m.latestGone(), m.missed()
@@ -90,7 +101,7 @@ func (m *members) forgetGone() {
 	}
 	slices.SortFunc(gone, func(a, b *member) int { return cmp.Or(counts(a)-counts(b), a.since.Compare(b.since)) })
 	for i, r := range gone {
-		if len(gone)-i <= maxGone && (missed[r.Node] == r || r.goneFor(now) < reapTime) {
+		if len(gone)-i <= m.goneLimit() && (missed[r.Node] == r || r.goneFor(now) < reapTime) {
 			continue
 		}
 		delete(m.byName, r.name)

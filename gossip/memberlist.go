@@ -84,7 +84,12 @@ func (d *delegate) NotifyMsg(frame []byte) {
 // memberlist's queue is far too small for them.
 func (d *delegate) GetBroadcasts(int, int) [][]byte { return nil }
 
+// LocalState omits digests and marks in a large cluster, where nearly every push/pull is with a distant member that would ignore them.
 func (d *delegate) LocalState(join bool) []byte {
+	if d.members.large.Load() {
+		s, _, _ := d.reports.own()
+		return s.Encode(d.r.name)
+	}
 	ctx, cancel := context.WithTimeout(d.life.ctx, stateTimeout)
 	defer cancel()
 	s, _ := d.digester.state(ctx)

@@ -28,6 +28,7 @@ type members struct {
 	past       pastMembers        // what remains of those that were forgotten
 	askedPast  bool               // another member has told its past members, see askPast
 	met        time.Time          // when the first other member was met
+	peak       int                // the most members that have lived at once
 	retiring   bool               // see Retire
 	duplicates map[string]string  // by node ID: why it is a duplicate
 }
@@ -104,6 +105,9 @@ func (m *members) ownAddr() string {
 	return ""
 }
 
+// goneLimit returns how many records of members that are gone are kept. A partition can take nearly all members at once.
+func (m *members) goneLimit() int { return max(maxGone, m.peak) }
+
 // roomFor returns why a member of that name is not taken in; nil if it is. Anyone
 // with the key can make up names without end.
 func (m *members) roomFor(name string, now time.Time) error {
@@ -120,9 +124,9 @@ func (m *members) roomFor(name string, now time.Time) error {
 		}
 	}
 	if living >= maxMembers {
-		return fmt.Errorf("%d members live: no more are taken in", living)
+		return fmt.Errorf("%d members live, which is the limit: split the hosts into several clusters", living)
 	}
-	if known == nil && lately >= maxGone {
+	if known == nil && lately >= m.goneLimit() {
 		return fmt.Errorf("%d members went within %v: no new ones are taken in", lately, reapTime)
 	}
 	return nil

@@ -43,9 +43,10 @@ func (m *members) preferDirect(match func(*member) bool) []*peer {
 	return m.peersWhere(match)
 }
 
-// expect marks the cluster as large if living, the present or expected number of living members, exceeds
-// rumor.FullMesh.
+// expect notes the present or expected number of living members, and marks the cluster as large if that number
+// exceeds rumor.FullMesh.
 func (m *members) expect(living int) {
+	m.peak = max(m.peak, min(living, maxMembers))
 	if living > rumor.FullMesh && relays(m.self) && !m.large.Swap(true) {
 		wake(m.grown)
 	}

@@ -86,9 +86,9 @@ func (q *queries) digests(ctx context.Context) (all []wire.Holding, err error) {
 // askRoster asks the member for its Roster. A member of a released version answers a part of it, or
 // rpc.ErrUnknownKind.
 func (q *queries) askRoster(p *peer) (wire.Roster, error) {
-	ask := wire.EncodeHoldingsAsk(q.proofs.isOverdue(p))
+	stream := q.proofs.isOverdue(p)
 	if !p.poll.legacy.Load() {
-		body, err := p.rpc.Call(p.ctx, wire.AskRoster, ask)
+		body, err := p.rpc.Call(p.ctx, wire.AskRoster, wire.RosterAsk{Stream: stream, Awaited: q.roster.awaitedSum()}.Encode(p.Capabilities()))
 		if err == nil {
 			return wire.DecodeRoster(body)
 		}
@@ -97,7 +97,7 @@ func (q *queries) askRoster(p *peer) (wire.Roster, error) {
 		}
 		p.poll.legacy.Store(true)
 	}
-	body, err := p.rpc.Call(p.ctx, wire.AskHoldings, ask)
+	body, err := p.rpc.Call(p.ctx, wire.AskHoldings, wire.EncodeHoldingsAsk(stream))
 	if err != nil {
 		return wire.Roster{}, err
 	}
@@ -113,12 +113,18 @@ func (q *queries) replyHoldings(ctx context.Context, p *peer, _ []byte) ([]byte,
 	return h.Encode(p.Capabilities()), nil
 }
 
-func (q *queries) replyRoster(ctx context.Context, p *peer, _ []byte) ([]byte, error) {
+func (q *queries) replyRoster(ctx context.Context, p *peer, body []byte) ([]byte, error) {
+	ask, err := wire.DecodeRosterAsk(body)
+	if err != nil {
+		return nil, err
+	}
 	h, err := q.holdings(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return q.roster.rosterFor(p, h), nil
+	s := q.roster.rosterFor(p, h, ask.Awaited)
+	s.Equal = q.proofs.comparisonsWith(p)
+	return s.Encode(p.Capabilities()), nil
 }
 
 // askPast takes over the members that the cluster has forgotten, from the first member that can tell. Else one that

@@ -45,9 +45,9 @@ type relay struct {
 	grown     <-chan struct{} // grown signals that the cluster has become large.
 
 	topology  atomic.Pointer[topology]
-	published publication // Only summarize uses published, inferred and badNews.
+	published publication // Only summarize uses published, inferred and news.
 	inferred  int64
-	badNews   bool             // A summary with an overdue link has arrived since the last inference.
+	news      bool             // A summary that may change a verdict has arrived since the last inference.
 	recent    []overlay.Record // Only repairMembership uses recent and recentSeq.
 	recentSeq uint64
 }
@@ -145,13 +145,14 @@ func (re *relay) summarize() {
 		return
 	}
 	re.summaries.table.Expire(now - int64(t.proofAge))
-	re.badNews = re.summaries.applyNew(held) || re.badNews
-	if since := time.Duration(now - re.inferred); since >= t.proofAge/inferencesPerProof || re.badNews && since >= re.cfg.proofPeriod()/2 {
-		re.inferred, re.badNews = now, false
+	re.news = re.summaries.applyNew(held) || re.news
+	if since := time.Duration(now - re.inferred); since >= t.proofAge/inferencesPerProof || re.news && since >= re.cfg.proofPeriod()/2 {
+		re.inferred, re.news = now, false
 		re.summaries.inferAll(self, held)
 	}
 	s, last, renewal := re.summaries.own(held, t.neighbours, now), re.published, t.proofAge/renewalsPerProof
 	if urgent := re.summaries.urgentPart(s); urgent != last.urgent || self != last.member || time.Duration(now-last.at) >= renewal {
+		re.news = re.news || urgent != last.urgent // All chains begin with this member's own links.
 		re.published = publication{self, urgent, now - int64(random.Duration(re.random, renewal/4))}
 		re.summaries.table.Put(wire.SummaryID{Member: self, Version: s.State.Order}, now, s.Encode())
 	}

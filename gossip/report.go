@@ -274,6 +274,7 @@ func (re *reports) abridgeForAll(s wire.State, join bool) wire.State {
 			m.Progress = m.Progress.UpToFloor()
 		}
 	}
+	limitMarks(s.Maps)
 	return s
 }
 
@@ -286,4 +287,20 @@ func (mr *memberReport) noteReceipts(reported []wire.MapState, self string) {
 		}
 	}
 	mr.receipts = receipts
+}
+
+// maxStateMarks limits the marks in one report of all maps. So many fit a frame, even with the longest node IDs.
+const maxStateMarks = 32 << 10
+
+// limitMarks gives the maps whose marks do not fit the progress of a store that has learned nothing. Such a map
+// gets its marks across in a later report, once those of the other maps are abridged, or in a session of its own.
+func limitMarks(all []wire.MapState) {
+	room := maxStateMarks
+	for i := range all {
+		if progress := &all[i].Progress; len(progress.Marks) > room {
+			*progress = crdt.Report{Origin: progress.Origin}
+		} else {
+			room -= len(progress.Marks)
+		}
+	}
 }

@@ -35,6 +35,13 @@ func (rs *resolver) ownAddrs() map[netip.AddrPort]bool {
 	}
 	rs.mu.Lock()
 	addrs, advertised := rs.contacts.addrs(), rs.members.ownAddr()
+	if rs.members.large.Load() { // Each check below is a route lookup, and a seed's name can list thousands of members.
+		others := make(map[string]bool)
+		for _, p := range rs.members.peers() {
+			others[p.addr] = true
+		}
+		addrs = slices.DeleteFunc(addrs, func(addr netip.AddrPort) bool { return others[addr.String()] })
+	}
 	if addr, err := netip.ParseAddrPort(advertised); err == nil {
 		addrs = append(addrs, addr)
 	}

@@ -48,23 +48,29 @@ func (c *Cluster) SetParts(parts []Part) {
 	c.maps.parts = byName
 }
 
-// rosterFor returns this member's encoded wire.Roster for the member.
-func (ro *roster) rosterFor(p *peer, h wire.Holdings) []byte {
+// rosterFor returns this member's wire.Roster for a member that awaits the dead members with the given checksum.
+func (ro *roster) rosterFor(p *peer, h wire.Holdings, awaited uint64) wire.Roster {
 	ro.mu.Lock()
 	defer ro.mu.Unlock()
 	s := wire.Roster{Holdings: h, Clock: ro.cfg.Now().UnixNano()}
 	for _, part := range ro.maps.parts {
 		s.Parts = append(s.Parts, part)
 	}
-	for _, r := range ro.members.latestGone() {
-		if ro.members.awaits(r) {
-			s.Gone = append(s.Gone, r.asGone())
-		}
+	if gone, sum := ro.members.awaited(); sum != awaited {
+		s.Gone = gone
 	}
 	if r := ro.members.of(p); r != nil {
 		s.Gone = slices.Concat(r.objections(), s.Gone)
 	}
-	return s.Encode(p.Capabilities())
+	return s
+}
+
+// awaitedSum returns the checksum of the dead members that this member awaits.
+func (ro *roster) awaitedSum() uint64 {
+	ro.mu.Lock()
+	defer ro.mu.Unlock()
+	_, sum := ro.members.awaited()
+	return sum
 }
 
 // hasPast reports whether another member has told its past members.
@@ -119,7 +125,7 @@ func (ro *roster) restoreGoneLocked(identity []byte) {
 	_ = json.Unmarshal(identity, &s)   // empty: there was none
 	past, _ := wire.DecodePast(s.Past) // releases saved none
 	ro.members.past.add(past...)
-	ro.maps.filledBefore = s.Filled
+	ro.maps.filledBefore, ro.members.peak = s.Filled, min(len(s.Members), maxMembers)
 	ro.readiness.wasLast, ro.readiness.openedAt = s.Last && ro.cfg.Resumed, ro.cfg.Boot()
 	for _, m := range s.Members {
 		if m.Node != ro.cfg.Node {

@@ -97,6 +97,10 @@ func (su *summaries) needsOutlineLocked(ours Map) bool {
 // urgentPart encodes the fields of a summary whose changes must be published at once. It omits the fields that change
 // with every write.
 func (su *summaries) urgentPart(s wire.Summary) string {
+	var linked []byte // Other members cannot prove a new member before its first link.
+	for _, links := range s.Links {
+		linked = append(linked, byte(min(len(links), 1)))
+	}
 	s.State.Order, s.Roster.Clock, s.Links = 0, 0, su.overdueLinks(s)
 	s.State.Maps, s.Roster.Holdings.Maps = slices.Clone(s.State.Maps), slices.Clone(s.Roster.Holdings.Maps)
 	for i, m := range s.State.Maps {
@@ -106,7 +110,7 @@ func (su *summaries) urgentPart(s wire.Summary) string {
 		missing := Missing{Waiting: min(h.Missing.Waiting, 1), Evicted: min(h.Missing.Evicted, 1), Unresolved: min(h.Missing.Unresolved, 1)}
 		s.Roster.Holdings.Maps[i] = wire.Holding{Name: h.Name, Missing: missing}
 	}
-	return string(s.Encode())
+	return string(append(s.Encode(), linked...))
 }
 
 // overdueLinks returns the overdue links of each map, sorted and without their ages. It returns nil if there are none.
@@ -128,9 +132,9 @@ func (su *summaries) overdueLinks(s wire.Summary) (overdue [][]wire.Link) {
 	return overdue
 }
 
-// applyNew applies the summaries of living members that have not been applied yet, and reports whether one has an
-// overdue link. held has this member's digests.
-func (su *summaries) applyNew(held wire.Holdings) (badNews bool) {
+// applyNew applies the summaries of living members that have not been applied yet, and reports whether one may change
+// a verdict: it has an overdue link, or its member has no proof. held has this member's digests.
+func (su *summaries) applyNew(held wire.Holdings) (news bool) {
 	su.mu.Lock()
 	due := su.members.peersWhere(func(r *member) bool { return su.table.Get(r.place.id).Version > r.evidence.summary.version })
 	su.mu.Unlock()
@@ -142,14 +146,15 @@ func (su *summaries) applyNew(held wire.Holdings) (badNews bool) {
 			su.log.Debug("summary dropped", "member", p.Node, "error", err)
 		} else {
 			su.reports.receive(p, s.State)
-			badNews = badNews || su.overdueLinks(s) != nil
+			news = news || su.overdueLinks(s) != nil
 		}
 		su.mu.Lock()
 		if r := su.members.of(p); r != nil {
 			r.evidence.summary = appliedSummary{version: record.Version}
 			if err == nil {
 				su.applyLocked(r, s, record.Made)
-				su.compareLocked(r, held)
+				differ := su.compareLocked(r, held)
+				news = news || slices.ContainsFunc(differ, func(m *localMap) bool { return r.evidence.equal[m.Name].at == 0 })
 			}
 		}
 		su.mu.Unlock()
@@ -157,7 +162,7 @@ func (su *summaries) applyNew(held wire.Holdings) (badNews bool) {
 	su.mu.Lock()
 	defer su.mu.Unlock()
 	su.readiness.fillAloneLocked()
-	return badNews
+	return news
 }
 
 // applyLocked records a summary as the member's answer to a poll at the time made.
@@ -238,7 +243,8 @@ func (su *summaries) inferAll(self uint64, held wire.Holdings) {
 			case !r.shares(m) || su.maps.find(m.Name) != m:
 			case severed[r.place.id]:
 				r.evidence.refute(m.Name, su.cfg.Boot())
-			case at > r.evidence.arrived: // Earlier comparisons may be from the two sides of a partition.
+			case at == 0:
+			case at > r.evidence.arrived || !r.evidence.reunited: // Earlier comparisons may be from the two sides of a partition.
 				r.evidence.infer(m.Name, at)
 				r.evidence.certify(m)
 			}

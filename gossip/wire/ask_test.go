@@ -34,6 +34,10 @@ func sampleRoster() Roster {
 	}
 }
 
+func sampleNeighbourRoster() Roster {
+	return Roster{Holdings: sampleHoldings(), Clock: 1_700_000_002_000_000_000, Equal: []Comparison{{"flows", 1500 * time.Millisecond}}}
+}
+
 func samplePast() Past {
 	return Past{{ID: PastID("host-c"), Start: 1_700_000_000_000_000_000, Since: 1_700_000_001, Left: true}, {ID: PastID("host-d"), Removed: true}}
 }
@@ -72,7 +76,8 @@ func sampleBodies() map[string][]byte {
 	return map[string][]byte{"held": sampleCopy().Encode(), "view": sampleView().Encode(AllCapabilities), "keys": sampleKeys().Encode(), "bucket": w.body(), "buckets": digests.body(),
 		"holdings": sampleHoldings().Encode(AllCapabilities), "roster": sampleRoster().Encode(AllCapabilities), "past": samplePast().Encode(),
 		"handover": sampleHandover().Encode(), "handover-ask": sampleHandoverAsk().Encode(), "ticket": EncodeTicket(1<<63 + 5),
-		"survey": sampleSurvey().Encode(), "survey-ask": sampleSurveyAsk().Encode()}
+		"survey": sampleSurvey().Encode(), "survey-ask": sampleSurveyAsk().Encode(),
+		"roster-ask": RosterAsk{true, 1 << 40}.Encode(AllCapabilities), "neighbour": sampleNeighbourRoster().Encode(AllCapabilities)}
 }
 
 var small = Map{Name: "flows", Type: "hash", KeyBytes: 2, ValueBytes: 3}
@@ -89,6 +94,10 @@ func decodeBody(name string, body []byte) (any, error) {
 	case "holdings":
 		return DecodeHoldings(body)
 	case "roster":
+		return DecodeRoster(body)
+	case "roster-ask":
+		return DecodeRosterAsk(body)
+	case "neighbour":
 		return DecodeRoster(body)
 	case "ticket":
 		return DecodeTicket(body)
@@ -111,7 +120,8 @@ func decodeBody(name string, body []byte) (any, error) {
 // Members of different versions ask each other: these bytes do not change.
 func TestAnswersRoundTrip(t *testing.T) {
 	want := map[string]any{"held": sampleCopy(), "view": sampleView(), "keys": sampleKeys(), "buckets": make([]uint64, crdt.Buckets), "holdings": sampleHoldings(), "roster": sampleRoster(), "past": samplePast(),
-		"handover": sampleHandover(), "handover-ask": sampleHandoverAsk(), "ticket": uint64(1<<63 + 5), "survey": sampleSurvey(), "survey-ask": sampleSurveyAsk()}
+		"handover": sampleHandover(), "handover-ask": sampleHandoverAsk(), "ticket": uint64(1<<63 + 5), "survey": sampleSurvey(), "survey-ask": sampleSurveyAsk(),
+		"roster-ask": RosterAsk{true, 1 << 40}, "neighbour": sampleNeighbourRoster()}
 	for name, body := range sampleBodies() {
 		wantGolden(t, "answer-"+name, body)
 		got, err := decodeBody(name, body)

@@ -10,7 +10,7 @@ const (
 	timestampBytes = crdt.TimestampBytes
 	maxOrigins     = 65535
 	// A decoder that remembers maxInterned names of origins forgets them all.
-	maxInterned = 4096
+	maxInterned = maxMarks
 )
 
 // batchFields is how many fields a batch has after the sender, without the optional OutlineID.

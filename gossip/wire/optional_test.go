@@ -74,7 +74,7 @@ func TestLaterFieldsAreSkipped(t *testing.T) {
 	}
 	for name, body := range sampleBodies() {
 		if name == "roster" {
-			body = extend(t, body, []any{7}) // Clock
+			body = extend(t, body, []any{7, []any{}}) // Clock and Equal
 		}
 		check(name, body, func(body []byte) (any, error) { return decodeBody(name, body) })
 	}

@@ -21,6 +21,41 @@ type Roster struct {
 	Parts    []Part
 	Gone     []Gone
 	Clock    int64 // Clock is the wall time of the answer in Unix ns, or 0 without CapOptionalFields.
+	// Equal has the sender's own evidence about the member that asks, for a neighbour in a large cluster. It needs Clock.
+	Equal []Comparison
+}
+
+// Comparison says that a map was equal on the two members, at most Age before the answer.
+type Comparison struct {
+	Map string
+	Age time.Duration
+}
+
+// RosterAsk is the body of an AskRoster.
+type RosterAsk struct {
+	Stream bool // The query and its answer must travel by TCP. DecodeHoldingsAsk reads this field, too.
+	// Awaited is a checksum of the dead members that the sender awaits. A member that awaits the same ones does not name them.
+	Awaited uint64
+}
+
+// Encode returns the body of the query for a member with these capabilities.
+func (a RosterAsk) Encode(to Capabilities) []byte {
+	withSum := a.Awaited != 0 && to.Has(CapOptionalFields)
+	w := newBody(1+optional(withSum), 16)
+	w.flag(a.Stream)
+	if withSum {
+		w.uint(a.Awaited)
+	}
+	return w.body()
+}
+
+// DecodeRosterAsk is the reverse of RosterAsk.Encode.
+func DecodeRosterAsk(body []byte) (RosterAsk, error) {
+	return readBody(body, 1, func(r *reader, a *RosterAsk) {
+		if a.Stream = r.flag(); r.more() {
+			a.Awaited = r.uint()
+		}
+	})
 }
 
 // Part is how a member takes part in one map of its configuration.
@@ -129,7 +164,8 @@ func (g Gone) Outdates(o Gone) bool {
 func (s Roster) Encode(to Capabilities) []byte {
 	holdings := s.Holdings.Encode(to)
 	withClock := s.Clock > 0 && to.Has(CapOptionalFields)
-	w := newBody(3+optional(withClock), len(holdings)+64*len(s.Parts)+128*len(s.Gone)+32)
+	withEqual := withClock && len(s.Equal) > 0
+	w := newBody(3+optional(withClock)+optional(withEqual), len(holdings)+64*len(s.Parts)+128*len(s.Gone)+32)
 	w.blob(holdings)
 	w.array(len(s.Parts))
 	for _, p := range s.Parts {
@@ -149,6 +185,14 @@ func (s Roster) Encode(to Capabilities) []byte {
 	}
 	if withClock {
 		w.int(s.Clock)
+	}
+	if withEqual {
+		w.array(len(s.Equal))
+		for _, c := range s.Equal {
+			w.array(2)
+			w.text(c.Map)
+			w.age(c.Age)
+		}
 	}
 	return w.body()
 }
@@ -181,6 +225,11 @@ func DecodeRoster(body []byte) (Roster, error) {
 		})
 		if r.more() {
 			s.Clock = r.time()
+		}
+		if r.more() {
+			r.list(MaxMaps, func() {
+				r.record(2, func() { s.Equal = append(s.Equal, Comparison{r.name(MaxMapNameBytes), r.age()}) })
+			})
 		}
 	})
 	if err == nil {

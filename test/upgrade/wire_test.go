@@ -138,6 +138,7 @@ func fullestMessages(t *testing.T, to wire.Capabilities) []message {
 		{"Meta.EncodeForGuest", "DecodeMeta", meta.EncodeForGuest()},
 		{"Past.Encode", "DecodePast", full(t, wire.Past{}).Encode()},
 		{"Roster.Encode", "DecodeRoster", full(t, wire.Roster{Gone: []wire.Gone{{Meta: meta, State: wire.Left, Since: now}}}).Encode(to)},
+		{"RosterAsk.Encode", "DecodeHoldingsAsk", full(t, wire.RosterAsk{}).Encode(to)},
 		{"Summaries.Encode", "DecodeSummaries", full(t, wire.Summaries{}).Encode()},
 		{"SummariesAsk.Encode", "DecodeSummariesAsk", full(t, wire.SummariesAsk{}).Encode()},
 		{"Summary.Encode", "DecodeSummary", full(t, wire.Summary{Roster: wire.Roster{Gone: []wire.Gone{{Meta: meta, State: wire.Left, Since: now}}}}).Encode()},
