@@ -37,6 +37,9 @@ soak-chaos-2: overlay
 	MAPGOSSIP_CHAOS=1000-2000 $(STORIES) $(EXACT) -run '^TestChaos$$'
 	MAPGOSSIP_CHAOS=500-1000 $(STORIES) $(EXACT) -run '^TestAutoscaler$$'
 
+soak-crowds: overlay
+	MAPGOSSIP_CHAOS=30 $(STORIES) $(EXACT) -run '^TestCrowds$$'
+
 soak-twins: overlay
 	MAPGOSSIP_CHAOS=2000 $(STORIES) $(EXACT) -run '^Test(Twins|TwinsBestEffort|NumberedTwin)$$'
 
@@ -70,6 +73,9 @@ soak-scale:
 
 soak-thousand:
 	$(GOTEST) -v -tags e2e -parallel 1 -run '^(TestCostAmongThousandMembers|TestUpkeepAmongThousandWriters)$$' ./gossip
+
+soak-five-thousand:
+	$(ROOTTEST) -v -tags e2e -run '^TestAgentAmongFiveThousand$$' ./gossip
 
 soak-churn:
 	$(ROOTTEST) -tags e2e -run '^TestChurn$$' ./test

@@ -62,6 +62,14 @@ func TestChaos(t *testing.T) { tellSeeds(t, drawChaosStory) }
 // autoscaler_test.go. It takes the same variables as TestChaos.
 func TestAutoscaler(t *testing.T) { tellSeeds(t, drawAutoscaler) }
 
+// TestCrowds holds the rules of TestChaos among more than 32 members that all write. It takes the same variables.
+func TestCrowds(t *testing.T) {
+	if os.Getenv("MAPGOSSIP_CHAOS")+os.Getenv("MAPGOSSIP_CHAOS_SEED") == "" {
+		need.Soak(t, "crowds")
+	}
+	tellSeeds(t, drawCrowd)
+}
+
 // tellSeeds tells the stories that the environment asks for.
 func tellSeeds(t *testing.T, draw func(seed uint64) chaosStory) {
 	tellSeedsIf(t, draw, func(chaosStory) bool { return true })

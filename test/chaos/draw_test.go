@@ -20,9 +20,33 @@ type chaosDraw struct {
 }
 
 func drawChaosStory(seed uint64) chaosStory {
+	d := drawFaults(seed, []int{3, 3, 3, 3, 4, 4, 4, 5, 5, 6, 7})
+	d.fields = d.Float64() < 0.3
+	d.tracks = d.Float64() < 0.3 && d.keepsTime()
+	d.zones = d.IntN(4)
+	d.drawNAT()
+	d.drawNATEvents()
+	d.sort()
+	return d.chaosStory
+}
+
+// drawCrowd draws a story of a cluster that is large enough for summaries and rings, in which every member keeps writing.
+func drawCrowd(seed uint64) chaosStory {
+	d := drawFaults(seed, []int{33, 34, 36, 40})
+	for m := range d.members {
+		const every = 2 * time.Second
+		d.add(d.upTo(every), "burst", m, int(d.length/every), int(every.Milliseconds()), 0, d.keys, d.IntN(1<<20))
+	}
+	d.zones = []int{0, 0, 3}[d.IntN(3)]
+	d.sort()
+	return d.chaosStory
+}
+
+// drawFaults draws a cluster of one of the given sizes, its faults, and the writes around these.
+func drawFaults(seed uint64, sizes []int) *chaosDraw {
 	d := &chaosDraw{Rand: rand.New(rand.NewPCG(seed, 4))}
 	d.seed = seed
-	d.members = []int{3, 3, 3, 3, 4, 4, 4, 5, 5, 6, 7}[d.IntN(11)]
+	d.members = sizes[d.IntN(len(sizes))]
 	d.keys = []int{4, 20, 20, 50, 200}[d.IntN(5)]
 	d.room = d.keys + 16
 	d.scan = []time.Duration{2 * time.Second, 5 * time.Second, 20 * time.Second}[d.IntN(3)]
@@ -52,13 +76,7 @@ func drawChaosStory(seed uint64) chaosStory {
 		d.episode()
 	}
 	d.programs()
-	d.fields = d.Float64() < 0.3
-	d.tracks = d.Float64() < 0.3 && d.keepsTime()
-	d.zones = d.IntN(4)
-	d.drawNAT()
-	d.drawNATEvents()
-	d.sort()
-	return d.chaosStory
+	return d
 }
 
 // keepsTime reports whether the monotonic times of each host mean the same to all of its agents:

@@ -60,6 +60,7 @@ func rows() []row {
 		{"merge", mergeRow},
 		{"members", membersRow},
 		{"crowd", crowdRow},
+		{"writers", writersRow},
 		{"serf", serfRow},
 		{"hooks", hooksRow},
 		{"wakes", wakesRow},
