@@ -49,11 +49,10 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	} else if len(all) > 0 {
 		log.Info("settings come from the environment, which wins over the configuration file", "file", o.File, "from_environment", strings.Join(all, " "))
 	}
-	reloader := &reloader{source: source, level: level, log: log}
-	reloader.keyring.Store(&o.KeyringFile)
+	reloader := &reloader{source: source, level: level, log: log, keyring: keyringFile{log: log, path: o.KeyringFile, known: o.Config.Keyring}}
 	if o.KeyringFile != "" {
 		warnOpenKeyring(log, o.KeyringFile)
-		o.Config.KeepKeyring = func(keys [][]byte) error { return config.WriteKeyring(*reloader.keyring.Load(), keys) }
+		o.Config.KeepKeyring = reloader.keyring.write
 	}
 	warnOpenBind(log, o.Config)
 	if !o.HTTP.Off() && !o.HTTP.IsLocal() && len(o.Operators) == 0 {
@@ -74,6 +73,8 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	ctx, leave := context.WithCancel(ctx)
 	defer leave()
 	go node.LimitGarbage(ctx) // Restoring the state in node.New makes garbage, too.
+	memory := &memoryWatch{limit: memoryLimit(os.DirFS("/")), log: log}
+	memory.checkTargets(o.Config)
 	n, err := node.New(o.Config)
 	if err != nil {
 		return err
@@ -104,6 +105,7 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 		s, err := n.Status(poll)
 		if err == nil && ctx.Err() == nil { // A leaving agent must not report the other members as lost.
 			events.observe(s)
+			memory.checkStatus(s)
 		}
 		return s, err
 	})()
@@ -111,6 +113,9 @@ func Run(ctx context.Context, o config.Options, source *config.Source, stdout, s
 	defer onSignals(ctx, log, func() {
 		manager.reloading(func() { reloader.reload(ctx) })
 	})()
+	if o.KeyringFile != "" { // The agent does not wait for this goroutine, because the file's disk may hang.
+		go reloader.keyring.watch(ctx, n.UntilBeat, func(content keys) error { return reloader.setKeys(ctx, content) })
+	}
 	err = n.Run(ctx)
 	if errors.Is(err, node.ErrStuck) {
 		DumpStacks(stderr, stackDumpTimeout, func() {

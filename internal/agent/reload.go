@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"kernel.org/pub/linux/libs/security/libcap/cap"
@@ -26,7 +25,7 @@ const reloadTimeout = 20 * time.Second
 // reloader applies the configuration file and the keyring again on SIGHUP.
 type reloader struct {
 	source  *config.Source // source has the original command line and environment.
-	keyring atomic.Pointer[string]
+	keyring keyringFile
 	level   *slog.LevelVar
 	log     *slog.Logger
 	files   stall.Gate
@@ -62,7 +61,7 @@ func (r *reloader) reload(ctx context.Context) {
 		return
 	}
 	r.options = next
-	r.keyring.Store(&next.KeyringFile)
+	r.keyring.note(next.KeyringFile, next.Config.Keyring)
 	r.level.Set(next.LogLevel)
 	r.events.setProgram(next.OnEvent)
 	r.publish(config.Describe(next))
@@ -70,6 +69,22 @@ func (r *reloader) reload(ctx context.Context) {
 	if len(restart) > 0 {
 		r.log.Warn("restart the agent: these settings have changed, and take effect only at its next start", "settings", strings.Join(restart, ", "))
 	}
+}
+
+// setKeys puts other keys in force, and leaves the rest of the configuration as it is.
+func (r *reloader) setKeys(ctx context.Context, content keys) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
+	defer cancel()
+	next := r.options
+	next.Config.Keyring = content
+	if err := r.apply(ctx, next.Config); err != nil {
+		return err
+	}
+	r.options = next
+	r.publish(config.Describe(next))
+	return nil
 }
 
 // read returns the options that a reload puts in force, and the changed settings that need a restart.

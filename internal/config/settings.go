@@ -145,8 +145,8 @@ and not once for each member there. (default: all members are in one zone)`,
 			path: true, reloaded: true, text: &o.KeyringFile, read: func(c *Source, s setting) { config.Keyring = c.keyring(s.name) },
 			show: func(c *api.Config) { c.Keyring.File = o.KeyringFile },
 			help: `encrypt all traffic: base64 AES keys of 16, 24 or 32 bytes, one a line, # for comments. The
-first key encrypts, all keys decrypt. (default: no encryption; 'mapgossip keygen' makes a
-key)`,
+first key encrypts, all keys decrypt. The agent applies a changed file by itself.
+(default: no encryption; 'mapgossip keygen' makes a key)`,
 			example: `# The same keys on all members, mode 0600: mapgossip keygen > /etc/mapgossip/keyring
 keyring: /etc/mapgossip/keyring`,
 		},

@@ -1,0 +1,96 @@
+package agent
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/config"
+)
+
+// keyringInterval is the time between two reads of the keyring file. New keys apply once two reads in a row agree, so
+// that a half-written file does not count. Polling also follows the symbolic links that Kubernetes swaps.
+const keyringInterval = 5 * time.Second
+
+type keys [][]byte
+
+func (k keys) equal(other keys) bool { return slices.EqualFunc(k, other, bytes.Equal) }
+
+// keyringFile notices when somebody else changes the keyring file. Safe for concurrent use.
+type keyringFile struct {
+	log *slog.Logger
+
+	mu   sync.Mutex // mu is never held during a read or write of the file, whose disk may hang.
+	path string
+	// known has the keys that the agent last read from the file or wrote to it. The keys in force differ from these
+	// after 'mapgossip keys' could not write the file.
+	known   keys
+	pending keys   // pending has the other keys that the last read has found.
+	fault   string // fault is the error of the last read.
+	warned  bool   // The log has that error.
+}
+
+// note records that the agent has read the file at path, or has written it.
+func (f *keyringFile) note(path string, content keys) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.path, f.known, f.pending = path, content, nil
+}
+
+func (f *keyringFile) name() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.path
+}
+
+// write is node.Config.KeepKeyring.
+func (f *keyringFile) write(content [][]byte) error {
+	path := f.name()
+	err := config.WriteKeyring(path, content)
+	if err == nil {
+		f.note(path, content)
+	}
+	return err
+}
+
+// watch calls apply with each new, stable content of the file, until ctx ends. pause returns the time to wait for
+// a wanted interval.
+func (f *keyringFile) watch(ctx context.Context, pause func(time.Duration) time.Duration, apply func(keys) error) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(pause(keyringInterval)):
+		}
+		path := f.name()
+		content, err := config.ReadKeyring(path)
+		if !f.isNew(content, err) {
+			continue
+		}
+		if err := apply(content); err != nil {
+			f.log.Error("the keyring file has changed, and its keys are not in force yet", "file", path, "error", err)
+			continue
+		}
+		f.note(path, content)
+		f.log.Info("keyring reloaded", "file", path, "keys", len(content))
+	}
+}
+
+// isNew takes the result of a read, and reports whether the file has settled on other keys. It warns once of a lasting error.
+func (f *keyringFile) isNew(content keys, err error) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	previous, fault := f.pending, ""
+	if f.pending = content; err != nil {
+		fault = err.Error()
+	}
+	lasting := fault != "" && fault == f.fault
+	if lasting && !f.warned {
+		f.log.Warn("the keyring file is unusable: the keys in force stay, but the agent could not start again", "error", err)
+	}
+	f.fault, f.warned = fault, lasting
+	return err == nil && content.equal(previous) && !content.equal(f.known)
+}

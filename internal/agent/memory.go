@@ -1,0 +1,117 @@
+package agent
+
+import (
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// These are the figures of "Size the hosts" in docs/deploy.md, for maps with few deletes.
+const (
+	emptyAgentBytes    = 40 << 20
+	entryOverheadBytes = 60
+	// fillFactor allows for the garbage and the queues while a map fills.
+	fillFactor = 2
+)
+
+// unlimited is below the number by which cgroup version 1 says that there is no limit.
+const unlimited = 1 << 60
+
+// memoryLimit returns the lowest memory limit of this process's cgroup and its ancestors in bytes, or 0 if there is
+// none. root is the root of the file system.
+func memoryLimit(root fs.FS) (limit int64) {
+	cgroups, _ := fs.ReadFile(root, "proc/self/cgroup") // Without cgroups, there is no limit.
+	for line := range strings.Lines(string(cgroups)) {
+		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
+		mount, file := "sys/fs/cgroup", "memory.max"
+		switch {
+		case len(fields) == 3 && slices.Contains(strings.Split(fields[1], ","), "memory"):
+			mount, file = "sys/fs/cgroup/memory", "memory.limit_in_bytes"
+		case len(fields) != 3 || fields[1] != "":
+			continue
+		}
+		// A container may see its own cgroup at the mount point, under another path than the one in the line.
+		for dir := path.Join("/", fields[2]); ; dir = path.Dir(dir) {
+			text, _ := fs.ReadFile(root, path.Join(mount, dir, file))
+			if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil && n < unlimited && (limit == 0 || n < limit) {
+				limit = n
+			}
+			if dir == "/" {
+				break
+			}
+		}
+	}
+	return limit
+}
+
+// memoryWarning returns a warning if full maps of these shapes would not fit the limit, and else "".
+func memoryWarning(limit int64, shapes []mapwatch.Shape) string {
+	need := int64(emptyAgentBytes)
+	for _, s := range shapes {
+		need += fillFactor * int64(s.MaxEntries) * int64(s.KeyBytes+s.ValueBytes+entryOverheadBytes)
+	}
+	if limit == 0 || need <= limit {
+		return ""
+	}
+	return fmt.Sprintf("the agent needs about %d MiB if its maps are full, and its memory limit is %d MiB, so the kernel may kill it: "+
+		"raise the limit (Kubernetes: resources.limits.memory; systemd: MemoryMax=), or replicate smaller maps", need>>20, limit>>20)
+}
+
+// memoryWatch warns before the maps outgrow the memory limit, because a killed agent cannot say why it ended.
+type memoryWatch struct {
+	limit  int64
+	log    *slog.Logger
+	warned string
+}
+
+// checkTargets looks at the maps that exist at the start. Restoring their state may already exceed the limit.
+func (w *memoryWatch) checkTargets(c node.Config) {
+	if w.limit == 0 {
+		return
+	}
+	kernel, err := mapwatch.OpenHost()
+	if err != nil {
+		return // node.New reports this error, and those below.
+	}
+	defer kernel.Close()
+	var shapes []mapwatch.Shape
+	here, _ := option.InForce(c.Maps, c.Node)
+	for _, m := range here {
+		targets := []string{m.Target}
+		if option.IsPattern(m.MapConfig) {
+			pins, _ := kernel.Match(m.Target)
+			targets = slices.DeleteFunc(pins, func(pin string) bool { return !option.Matches(m, pin) })
+		}
+		for _, target := range targets {
+			if open, err := kernel.Open(target); err == nil {
+				shapes = append(shapes, open.Shape())
+				open.Close()
+			}
+		}
+	}
+	w.check(shapes)
+}
+
+// checkStatus also covers the maps that came later.
+func (w *memoryWatch) checkStatus(s node.Status) {
+	var shapes []mapwatch.Shape
+	for _, m := range s.Maps {
+		shapes = append(shapes, mapwatch.Shape{KeyBytes: m.KeyBytes, ValueBytes: m.ValueBytes, MaxEntries: m.MaxEntries})
+	}
+	w.check(shapes)
+}
+
+func (w *memoryWatch) check(shapes []mapwatch.Shape) {
+	if text := memoryWarning(w.limit, shapes); text != "" && text != w.warned {
+		w.warned = text
+		w.log.Warn(text)
+	}
+}
