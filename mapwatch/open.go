@@ -15,6 +15,7 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
+	"github.com/mapgossip/mapgossip/internal/privilege"
 	"github.com/mapgossip/mapgossip/internal/selinux"
 	"github.com/mapgossip/mapgossip/mapwatch/internal/sys"
 )
@@ -64,7 +65,7 @@ func (h *Host) Match(pattern string) ([]string, error) {
 	case denial != nil:
 		return nil, fmt.Errorf("find maps %s: %w", pattern, denial)
 	case errors.Is(err, fs.ErrPermission):
-		return nil, fmt.Errorf("find maps %s: %w: this user may not list the directory; run as root, or change it with chmod or chown", pattern, ErrPermission)
+		return nil, fmt.Errorf("find maps %s: %w: this user may not list the directory; run %s, or change it with chmod or chown", pattern, ErrPermission, privilege.As(privilege.DACOverride))
 	case err != nil:
 		return nil, fmt.Errorf("find maps %s: %w", pattern, err)
 	}
@@ -361,7 +362,7 @@ func explainPin(path string, err error) error {
 	info, err := os.Stat(path)
 	switch {
 	case err != nil:
-		return cmp.Or(denial, fmt.Errorf("%w: a directory of the path is closed to this user; run as root, or open it with chmod or chown", ErrPermission))
+		return cmp.Or(denial, fmt.Errorf("%w: a directory of the path is closed to this user; run %s, or open it with chmod or chown", ErrPermission, privilege.As(privilege.DACOverride)))
 	case info.IsDir():
 		return fmt.Errorf("%w: it is a directory; '%s/*' stands for all maps in it", ErrNotMap, strings.TrimSuffix(path, "/"))
 	case !sys.OnBPFFS(path):
@@ -369,7 +370,7 @@ func explainPin(path string, err error) error {
 	case !info.Mode().IsRegular():
 		return fmt.Errorf("%w: it is no pin (mode %s)", ErrNotMap, info.Mode())
 	}
-	return cmp.Or(denial, fmt.Errorf("%w: the pin's file mode is %s, this user may not read it; run as root, or change it with chmod or chown", ErrPermission, info.Mode()))
+	return cmp.Or(denial, fmt.Errorf("%w: the pin's file mode is %s, this user may not read it; run %s, or change it with chmod or chown", ErrPermission, info.Mode(), privilege.As(privilege.DACOverride)))
 }
 
 // hintMount returns a half sentence if the nearest existing directory of path

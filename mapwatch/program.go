@@ -12,6 +12,8 @@ import (
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
+
+	"github.com/mapgossip/mapgossip/internal/privilege"
 )
 
 // pinRoot is where systems mount the BPF file system.
@@ -24,7 +26,7 @@ const pinRoot = "/sys/fs/bpf"
 func (h *Host) MapsOf(program string) (targets []string, err error) {
 	fail := func(err error) ([]string, error) {
 		if errors.Is(err, fs.ErrPermission) {
-			err = fmt.Errorf("%w: run as root, or name the maps", ErrPermission)
+			err = fmt.Errorf("%w: run %s, or name the maps", ErrPermission, privilege.As(privilege.SysAdmin))
 		}
 		return nil, fmt.Errorf("find the maps of program %s: %w", program, err)
 	}

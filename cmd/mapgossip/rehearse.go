@@ -14,6 +14,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
 	"github.com/mapgossip/mapgossip/internal/advisor/rehearsal"
 	"github.com/mapgossip/mapgossip/internal/config"
+	"github.com/mapgossip/mapgossip/internal/privilege"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -83,7 +84,7 @@ func revise(ctx context.Context, agent api.Client, hosts []node.Rehearsal) {
 	if !ok || len(setup.Maps) == 0 {
 		return
 	}
-	setup.Local = config.Value.Local
+	setup.Local, setup.RunAs = config.Value.Local, privilege.As(privilege.SysAdmin)
 	result, err := audit.Run(ctx, setup)
 	if err != nil && os.Geteuid() != 0 { // the agent knows at least as much
 		return

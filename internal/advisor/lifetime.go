@@ -7,6 +7,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/internal/privilege"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
@@ -57,7 +58,7 @@ func (c *candidate) proposeLifetime(life sample.Life) {
 		c.proposeTimer(longest) // A longer timer would hold the ports of all connections that have moved.
 	}
 	if !c.used && len(c.samples.Uses) == 0 && c.Advice.HasKind(schema.Time) && !c.Advice.HasKind(schema.Count) {
-		c.ask("no packet was seen to update its timestamps, so idle-timeout and keeps are not known: run this as root, to read the programs, or for longer")
+		c.ask("no packet was seen to update its timestamps, so idle-timeout and keeps are not known: run this %s, to read the programs, or for longer", privilege.As(privilege.SysAdmin))
 	}
 }
 

@@ -338,7 +338,7 @@ func TestGuessedInterface(t *testing.T) {
 			t.Fatal(err)
 		}
 		r, _ := Run(t.Context(), a.onHost(7))
-		if list := r.Findings.OfKind(finding.MissingField); len(list) != want || want > 0 && !strings.Contains(list[0].Remedy, asRoot) {
+		if list := r.Findings.OfKind(finding.MissingField); len(list) != want || want > 0 && !strings.Contains(list[0].Remedy, Setup{}.rerun()) {
 			t.Errorf("%v: %q", err, list.Lines())
 		}
 	}

@@ -23,6 +23,10 @@ import (
 
 // Setup is what an agent replicates at one moment.
 type Setup struct {
+	// RunAs says how the user can let the audit read programs, see privilege.As. Empty means as root: an agent has
+	// dropped its own capabilities, and does not know those of the user.
+	RunAs string
+
 	Kernel     mapwatch.Kernel
 	Log        *slog.Logger
 	Configs    option.Set // in force, with patterns expanded
@@ -231,7 +235,7 @@ func Run(ctx context.Context, s Setup) (*Result, error) {
 			m.sampler.Read(ctx, open)
 			open.Close()
 		}
-		r.Findings = append(r.Findings, m.compare(uses, s.Configs.IsKept(m.Name), err == nil)...)
+		r.Findings = append(r.Findings, m.compare(uses, s.Configs.IsKept(m.Name), err == nil, s.rerun())...)
 		if d, err := s.Kernel.Describe(m.Target); err == nil && d.Globals && !m.HasLocalFields() && !option.IsVouchedFor(m.Parsed) {
 			r.add(finding.Finding{Map: m.Name, Kind: finding.MissingField, Severity: finding.Suspect, Answers: []string{vouch},
 				Evidence: "map " + m.Name + " has the global variables of a program, and one host's writes replace them on all hosts",
@@ -247,26 +251,28 @@ func Run(ctx context.Context, s Setup) (*Result, error) {
 	} else if !s.Local.Has("", nil) {
 		r.add(finding.Finding{Kind: finding.Unreadable, Severity: finding.Suspect, Answers: []string{localLine("name:*", false)},
 			Evidence: fmt.Sprintf("it is not known which other maps the programs use: %v", errPrograms),
-			Remedy:   asRoot + ", or add '" + localLine("name:*", false) + "' if the programs need no other map of another host"})
+			Remedy:   s.rerun() + ", or add '" + localLine("name:*", false) + "' if the programs need no other map of another host"})
 	}
 	for _, m := range s.Maps {
 		if err != nil && !option.IsVouchedFor(m.Parsed) {
 			r.add(finding.Finding{Map: m.Name, Kind: finding.Unreadable, Severity: finding.Suspect, Answers: []string{vouch},
 				Evidence: fmt.Sprintf("map %s: it is not known what programs store in it: %v", m.Name, err),
-				Remedy:   asRoot + ", or add '" + vouch + "' to its fields if all its other bytes are the same on all hosts"})
+				Remedy:   s.rerun() + ", or add '" + vouch + "' to its fields if all its other bytes are the same on all hosts"})
 		}
 	}
 	return r, cmp.Or(err, errPrograms)
 }
 
-const (
-	asRoot = "run 'mapgossip rehearse' as root on this host"
-	vouch  = "value: " + string(schema.Same)
-)
+const vouch = "value: " + string(schema.Same)
+
+// rerun returns the remedy for what this process may not read.
+func (s Setup) rerun() string {
+	return "run 'mapgossip rehearse' " + cmp.Or(s.RunAs, "as root") + " on this host"
+}
 
 // compare compares the options of a map with what programs do with its elements. kept is whether the option
 // keeps of some map leads to it.
-func (m Map) compare(uses []code.Use, kept, readCode bool) (list finding.List) {
+func (m Map) compare(uses []code.Use, kept, readCode bool, rerun string) (list finding.List) {
 	add := func(kind finding.Kind, severity finding.Severity, evidence, remedy, setting string) {
 		list = append(list, finding.Finding{Map: m.Name, Kind: kind, Severity: severity, Evidence: "map " + m.Name + ": " + evidence, Remedy: remedy, Setting: setting})
 	}
@@ -275,7 +281,7 @@ func (m Map) compare(uses []code.Use, kept, readCode bool) (list finding.List) {
 		found := m.missingField(f, sample.Answers(f))
 		if found.Severity == finding.Suspect && !readCode && f.Kind == schema.Interface { // any small number looks like an index
 			found.Remedy = fmt.Sprintf("this is a guess without the code of the programs, so first %s. If it says yes, add '%s: %s' to remove this advice. For a real index, add '%s'",
-				asRoot, f.Name, schema.Same, found.Setting)
+				rerun, f.Name, schema.Same, found.Setting)
 		}
 		list = append(list, found)
 	}

@@ -53,7 +53,7 @@ func (s Setup) unusedMaps(programs []mapwatch.Program, in reach, pins map[uint32
 			f.Evidence += fmt.Sprintf(", and program %s uses another kernel map of the same name (id %d)", by.Program, by.ID)
 			f.Remedy = finding.StaleRemedy
 		} else if in.hidesInner {
-			f.Severity, f.Remedy = finding.Suspect, "load yours, or "+asRoot
+			f.Severity, f.Remedy = finding.Suspect, "load yours, or "+s.rerun()
 			f.Evidence += ", unless it is in an outer map that this process may not read"
 		}
 		list = append(list, f)
