@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"sync/atomic"
 	"time"
@@ -36,6 +37,10 @@ func runLoad(ctx context.Context, c *call) (err error) {
 	if info, err := file.Stat(); err == nil && info.Size() > edit.MaxBytes {
 		return fmt.Errorf("%s: %w", file.Name(), edit.ErrTooLarge)
 	}
+	var input io.Reader = file
+	if file == os.Stdin {
+		input = &stdinWatch{Reader: file, stderr: c.stderr}
+	}
 	var latest atomic.Pointer[node.WriteReport]
 	o := node.LoadOptions{
 		Replace: c.Text("replace") == "true", Force: c.Text("force") == "true", DryRun: c.Text("dry-run") == "true",
@@ -51,7 +56,23 @@ func runLoad(ctx context.Context, c *call) (err error) {
 		}
 		return fmt.Sprintf("%s, %d deleted", share(int64(r.Added+r.Renewed+r.Changed), int64(r.Keys), "entries"), r.Deleted)
 	})
-	a, err := c.agent.Load(ctx, name, file, o)
+	a, err := c.agent.Load(ctx, name, input, o)
 	stop()
 	return showWrite(c, a, err)
+}
+
+// stdinWatch warns if standard input ends before its first byte.
+type stdinWatch struct {
+	io.Reader
+	stderr io.Writer
+	begun  bool
+}
+
+func (w *stdinWatch) Read(p []byte) (int, error) {
+	n, err := w.Reader.Read(p)
+	if !w.begun && n == 0 && err == io.EOF {
+		fmt.Fprintln(w.stderr, "warning: standard input is empty. 'kubectl exec' and 'docker exec' pass it on only with -i.")
+	}
+	w.begun = w.begun || n > 0 || err != nil
+	return n, err
 }
