@@ -2,7 +2,6 @@ package api
 
 import (
 	"net/http"
-	"time"
 
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/node"
@@ -15,14 +14,12 @@ import (
 // That no other member could take over from this one does not count: the last host alive, and
 // each of two on standby, must be able to take over. Nor does a map that only this host has,
 // unless the others probably have it under another name.
-func Fit(s node.Status) (fit bool, reasons []string) {
-	fit, reasons = finding.OfStatus(s, time.Time{}).Verdict(finding.Unfit)
-	return fit && s.Ready, append([]string{}, reasons...)
-}
+func Fit(s node.Status) (fit bool, reasons []string) { return finding.Fit(s, nil) }
 
+// fitz answers /fitz and /fitz?map=NAME. An agent of an earlier release ignores the query, and judges all its maps.
 func (s *Server) fitz(w http.ResponseWriter, r *http.Request) {
 	status, err := s.node.Status(r.Context())
-	fit, reasons := Fit(status)
+	fit, reasons := finding.Fit(status, r.URL.Query()["map"])
 	if err != nil {
 		fit, reasons = false, []string{err.Error()}
 	}

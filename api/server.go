@@ -73,6 +73,7 @@ const index = `mapgossip agent
 /readyz                                  200, or 503 with what is missing until the maps hold what the cluster knows
 /readyz?rollout                          the same, but 200 while entries wait for room, an interface or a clock: for roll-outs
 /fitz                                    200 if this host could carry the traffic of another one now, or 503 with the reasons
+/fitz?map=NAME                           the same for one map, which must exist and be filled; map is repeatable
 /metrics                                 for Prometheus
 /v1/status                               all of it
 /v1/members                              the members of the cluster

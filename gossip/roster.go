@@ -48,6 +48,20 @@ func (c *Cluster) SetParts(parts []Part) {
 	c.maps.parts = byName
 }
 
+// FoundElsewhere reports whether another living member has a Part with that Target.
+func (c *Cluster) FoundElsewhere(target string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, r := range c.members.byName {
+		for _, part := range r.report.parts {
+			if r.peer != nil && part.Target == target {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // rosterFor returns this member's wire.Roster for a member that awaits the dead members with the given checksum.
 func (ro *roster) rosterFor(p *peer, h wire.Holdings, awaited uint64) wire.Roster {
 	ro.mu.Lock()

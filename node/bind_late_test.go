@@ -9,6 +9,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/state/fakefs"
 	"github.com/mapgossip/mapgossip/test/need"
@@ -213,6 +214,37 @@ func TestTwoMapsOfOneName(t *testing.T) {
 		pass(5 * time.Second)
 		r.converge(t, 10*time.Second)
 		r.wantNoDeletes(t)
+	})
+}
+
+// Two pods on one node each have a map of the target's name. The agent cannot tell which one is its own.
+func TestTwoMapsOfOneNameInUse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 11, simnet.Link{Delay: time.Millisecond})
+		a := r.add()
+		c, kernel, own := r.prepare(1, mapwatch.Shape{})
+		c.Maps[0].Target = "name:flows"
+		b := r.start(c, kernel, own)
+		fitness := func() (bool, string) {
+			pass(10 * time.Second)
+			s, err := b.Status(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			fit, reasons := finding.Fit(s, []string{"flows"})
+			return fit, strings.Join(reasons, "\n")
+		}
+		pass(5 * time.Second)
+		const otherPin = "/sys/fs/bpf/other-pod"
+		other := kernel.AddMap(mapwatch.Shape{Target: otherPin, Name: "flows"})
+		if fit, why := fitness(); fit || !strings.Contains(why, fmt.Sprint("ID ", own.Shape().ID)) || !strings.Contains(why, fmt.Sprint("ID ", other.Shape().ID)) {
+			t.Errorf("with two maps in use, the host is fit: %t, because %q", fit, why)
+		}
+		kernel.Unload(otherPin)
+		a.write(t, 1, 1)
+		if fit, why := fitness(); !fit || len(own.Content()) != 1 {
+			t.Errorf("after the other pod's end, the host is fit: %t, because %q, and its map has %d elements", fit, why, len(own.Content()))
+		}
 	})
 }
 

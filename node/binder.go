@@ -411,7 +411,10 @@ func (bd *binder) parts() (parts []gossip.Part) {
 		b := bd.maps.byName[c.Name]
 		part := gossip.Part{Map: c.Name, Members: c.MemberPatterns, Role: string(bd.maps.role(c.MapConfig)),
 			Deaf: c.Direction == DirectionSend || b != nil && b.frozen, Mute: c.Direction == DirectionReceive,
-			Incoming: c.Apply == ApplyTakeover && bd.maps.roles.From != "", Stale: b != nil && b.stale, Faulty: b != nil && bd.fault(b) != ""}
+			Incoming: c.Apply == ApplyTakeover && bd.maps.roles.From != "", Stale: b != nil && b.staleBy != 0, Faulty: b != nil && bd.fault(b) != ""}
+		if i := slices.IndexFunc(bd.maps.configured, standsFor(c.Target)); i >= 0 && b != nil && b.kernel != nil {
+			part.Target = targetSum(bd.maps.configured[i].Target)
+		}
 		parts = append(parts, part)
 	}
 	for _, p := range bd.patterns.leftOutParts() {

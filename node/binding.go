@@ -69,7 +69,7 @@ type binding struct {
 	announcement announcement
 	since        int64       // wall: when the map took the place of one of another shape; 0: it did not
 	next         hostmap.Map // while leaving: the map of another shape that takes this one's place; may be nil
-	stale        bool        // programs use another kernel map in place of this one, see stalePins
+	staleBy      uint32      // the kernel map that programs use in place of this one, see stalePins; 0: none
 	forgotten    bool        // the log has the warning of progress.warnOfForgotten
 	frozen       bool        // the kernel map takes no writes from agents
 	moving       bool        // its elements are being given other numbers, so that no saved names fit all of them

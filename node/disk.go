@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"syscall"
@@ -49,6 +50,8 @@ type stateDir struct {
 	replays  bool     // a pinned capture has records from before this run
 
 	behind map[string]reconcile.Behind // behind has the maps that were ahead of their saved state at the start.
+
+	rollout rolloutHold
 
 	synced   time.Time // when the last sync was due
 	tried    time.Time // when the last snapshot began
@@ -120,7 +123,10 @@ func (d *stateDir) snapshotDue(now time.Time) bool {
 func (d *stateDir) copyAll(ctx context.Context, part *disk.Batch, write func()) bool {
 	var all []*binding
 	var slots []crdt.Slot
+	var parked []mapMeta
+	var saved *state.Saved
 	if d.loop.Call(ctx, func() {
+		parked, saved = slices.Collect(maps.Values(d.rollout.parked)), d.rollout.entries
 		d.appendMeta()
 		d.dir.Post()
 		for b := range d.maps.stores() {
@@ -142,6 +148,16 @@ func (d *stateDir) copyAll(ctx context.Context, part *disk.Batch, write func()) 
 			}
 			write()
 		}
+	}
+	for _, m := range parked {
+		copied := 0
+		for e := range saved.Entries(*m.Entries) {
+			d.write(part.Add, *m.Entries, e.Entry, standingOf(e))
+			if copied++; copied%snapshotSlots == 0 {
+				write()
+			}
+		}
+		write()
 	}
 	return true
 }
@@ -191,6 +207,7 @@ func (d *stateDir) maintain(ctx context.Context) {
 		return
 	}
 	now, allLive := d.clock.time(), d.maps.allLive()
+	d.rollout.review(d.maps, d.cluster.FoundElsewhere, d.log)
 	d.endApply()
 	d.dir.Maintain()
 	if d.syncDue(now) {
@@ -220,6 +237,8 @@ func (d *stateDir) appendMeta() {
 	}
 	boot := d.boot()
 	kept := stateMeta{Known: d.cluster.Known(), Cluster: d.cluster.Identity(), Host: d.view.Save(boot), NamesAt: d.maps.namesAt, Roles: d.maps.roles, Maps: make(map[string]mapMeta, len(d.maps.all))}
+	kept.Rollout = d.rollout.savedRollout
+	maps.Copy(kept.Maps, d.rollout.parked)
 	for b := range d.maps.stores() {
 		if _, wanted := d.maps.target(strings.TrimSuffix(b.Name, option.CountsSuffix)); wanted { // else it is leaving for good
 			kept.Maps[b.Name] = b.meta(boot)
@@ -310,6 +329,8 @@ func (d *stateDir) open(config Config, with restorer) error {
 	}
 	with.expect(kept.Maps)
 	d.reviseOutdated(kept.Maps)
+	d.rollout.resume(kept, saved, d.maps)
+	d.rollout.review(d.maps, func(string) bool { return false }, d.log)
 	for b := range d.maps.stores() {
 		if was, ok := kept.Maps[b.Name]; ok {
 			entries, known := kept.entriesOf(b.Name)

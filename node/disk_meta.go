@@ -31,6 +31,7 @@ type stateMeta struct {
 	Host    *host.Saved        `json:"host,omitempty"`     // nil: no map has fields
 	NamesAt int64              `json:"names_at,omitempty"` // table.namesAt
 	Roles   roles              `json:"roles,omitzero"`
+	Rollout savedRollout       `json:"rollout,omitzero"`
 	Members []string           `json:"members,omitempty"` // of mapMeta.Marks
 }
 

@@ -33,7 +33,7 @@ func TestLaterMeta(t *testing.T) {
 			t.Fatal(err)
 		}
 		dir.Append("flows", crdt.Entry{Key: []byte("key1"), Value: []byte("value"), Version: crdt.Version{Time: crdt.Timestamp{Wall: 1}, Member: c.Node}}, state.Applied)
-		dir.Meta([]byte(`{"maps":["of another type"],"version":2}`))
+		dir.Meta([]byte(`{"maps":["of another type"],"version":3}`))
 		if err := dir.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +45,7 @@ func TestLaterMeta(t *testing.T) {
 		if err == nil {
 			n.Close()
 		}
-		if !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "a later release") || !strings.Contains(err.Error(), "version 2") {
+		if !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "a later release") || !strings.Contains(err.Error(), "version 3") {
 			t.Errorf("New: %v", err)
 		}
 		if after := disk.Files(); !reflect.DeepEqual(before, after) {

@@ -2,14 +2,100 @@ package node
 
 import (
 	"context"
+	"fmt"
+	"hash/crc32"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/node/state"
 )
 
 // ReadyForRollout reports whether a roll-out that has started this agent may go on to the next
 // host. If not, it returns the reasons. It is Ready, except that entries may wait for room in a
 // kernel map, for a network interface, or for this host's clock to reach their timestamps. All
 // hosts tend to have these problems together, and no restart fixes them.
+//
+// A roll-out also waits while the configuration has dropped a map of the earlier run, and has a new target that no
+// member has found. That needs StateDir.
 func (n *Node) ReadyForRollout(ctx context.Context) (bool, []string) {
 	return finding.Of(n.facts(ctx)).Verdict(finding.BlocksRollout)
+}
+
+// rolloutHold stops a roll-out with a misspelled target at its first host. A map that is merely absent cannot stop a
+// roll-out, because agents often start before programs. Only the event loop uses it after New.
+type rolloutHold struct {
+	savedRollout
+	reason string // reason is empty unless the roll-out is held.
+
+	// parked has the dropped maps that have no binding, by name. Their state stays on disk for a rollback.
+	parked  map[string]mapMeta
+	entries *state.Saved
+}
+
+// savedRollout is what the next run must know, so that a restart does not end the hold.
+type savedRollout struct {
+	Accepted []string `json:"accepted,omitempty"` // Accepted has the targets of the last configuration that was not held.
+	Dropped  []string `json:"dropped,omitempty"`  // Dropped has the targets that were bound then, and are no longer configured.
+}
+
+// standsFor returns whether a configured map is that of a target, or a pattern that matches the target.
+func standsFor(target string) func(option.Parsed) bool {
+	return func(c option.Parsed) bool { return c.Target == target || option.Matches(c, target) }
+}
+
+// targetSum returns the gossip.Part.Target of a configured target.
+func targetSum(target string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(target))) }
+
+// resume takes over what the earlier run has saved. Call review next.
+func (h *rolloutHold) resume(kept stateMeta, entries *state.Saved, tb *table) {
+	h.savedRollout, h.parked, h.entries = kept.Rollout, make(map[string]mapMeta), entries
+	for name, was := range kept.Maps {
+		if len(kept.Rollout.Dropped) == 0 && !strings.HasSuffix(name, option.CountsSuffix) {
+			h.Dropped = append(h.Dropped, was.Target)
+		}
+		if _, configured := tb.target(strings.TrimSuffix(name, option.CountsSuffix)); !configured && was.Entries != nil && *was.Entries != "" {
+			h.parked[name] = was
+		}
+	}
+	slices.Sort(h.Dropped)
+	for _, c := range tb.configured { // Releases up to 0.5.0 saved only the targets that they had bound.
+		if kept.Rollout.Accepted == nil && slices.ContainsFunc(h.Dropped, func(target string) bool { return standsFor(target)(c) }) {
+			h.Accepted = append(h.Accepted, c.Target)
+		}
+	}
+}
+
+// review ends the hold once no target is dropped, or each new one was found here or elsewhere.
+func (h *rolloutHold) review(tb *table, foundElsewhere func(targetSum string) bool, log *slog.Logger) {
+	h.Dropped = slices.DeleteFunc(h.Dropped, func(target string) bool {
+		return slices.ContainsFunc(tb.configured, standsFor(target)) || slices.ContainsFunc(tb.elsewhere, standsFor(target))
+	})
+	var all, unfound []string
+	for _, c := range tb.configured {
+		all = append(all, c.Target)
+		if len(h.Dropped) > 0 && !slices.Contains(h.Accepted, c.Target) && !foundElsewhere(targetSum(c.Target)) &&
+			!slices.ContainsFunc(tb.all, func(b *binding) bool { return b.kernel != nil && standsFor(b.Target)(c) }) {
+			unfound = append(unfound, c.Target)
+		}
+	}
+	if len(unfound) == 0 {
+		if h.reason != "" {
+			log.Info("the roll-out may go on")
+		}
+		*h = rolloutHold{savedRollout: savedRollout{Accepted: all}}
+		return
+	}
+	maps.DeleteFunc(h.parked, func(name string, _ mapMeta) bool {
+		return tb.byName[strings.TrimSuffix(name, option.CountsSuffix)] != nil
+	})
+	reason := fmt.Sprintf("the configuration no longer has %s, and no member has found the new target %s", phrase.Some(h.Dropped), phrase.Some(unfound))
+	if reason != h.reason {
+		log.Warn("a roll-out waits for this agent: "+finding.RolloutRemedy, "because", reason)
+	}
+	h.reason = reason
 }

@@ -1,11 +1,15 @@
 package node
 
 import (
+	"path"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/mapgossip/mapgossip/gossip/simnet"
+	"github.com/mapgossip/mapgossip/internal/disk"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/test/need"
 )
@@ -83,4 +87,114 @@ func TestReadyForRollout(t *testing.T) {
 			})
 		})
 	}
+}
+
+// withTargets restarts the agent with maps at these pins, each named after its pin, and reports whether a roll-out goes on.
+func (l *lasting) withTargets(t *testing.T, pins ...string) (goesOn bool) {
+	l.down(false)
+	l.config.Maps = nil
+	for _, pin := range pins {
+		c := MapConfig{Target: pin}
+		if !strings.HasSuffix(pin, "*") {
+			c.Name = path.Base(pin)
+		}
+		l.config.Maps = append(l.config.Maps, c)
+	}
+	l.up()
+	return l.goesOn(t)
+}
+
+func (l *lasting) goesOn(t *testing.T) bool {
+	pass(20 * time.Second)
+	ok, reasons := l.ReadyForRollout(t.Context())
+	if !ok && (len(reasons) != 1 || !strings.Contains(reasons[0], "no longer has "+rigPin)) {
+		t.Fatalf("the roll-out waits for another reason: %q", reasons)
+	}
+	return ok
+}
+
+func TestMisspelledTargetHoldsRollout(t *testing.T) {
+	need.Long(t)
+	for _, misspelled := range []string{"/sys/fs/bpf/flwos", "/sys/fs/bpf/lb/x*"} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+			a, b := r.startLasting(0), r.startLasting(1)
+			for key := range 10 {
+				a.write(t, key, key)
+			}
+			pass(10 * time.Second)
+			if b.withTargets(t, misspelled) || b.withTargets(t, misspelled) {
+				t.Fatalf("the roll-out of %s goes on, at once or after a restart", misspelled)
+			}
+			if s, err := b.Status(t.Context()); err != nil || !strings.Contains(strings.Join(finding.Advice(s, time.Now()), "\n"), finding.RolloutRemedy) {
+				t.Errorf("the status does not say how to go on: %v", err)
+			}
+			a.remove(t, 0, 1)
+			b.remove(t, 1, 2)
+			pass(3 * time.Minute) // The other member forgets its delete.
+			if !b.withTargets(t, rigPin) {
+				t.Error("the rollback is held")
+			}
+			r.converge(t, time.Minute)
+			if n := len(a.m.Content()); n != 8 {
+				t.Errorf("the map has %d elements after the rollback, want 8: a deleted key is back", n)
+			}
+		})
+	}
+}
+
+func TestIntendedTargetReleasesRollout(t *testing.T) {
+	need.Long(t)
+	const next = "/sys/fs/bpf/next"
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
+		a, b, c := r.startLasting(0), r.startLasting(1), r.startLasting(2)
+		pass(10 * time.Second)
+		if a.withTargets(t, next) {
+			t.Error("a target that exists nowhere is rolled out")
+		}
+		if !b.withTargets(t, rigPin, next) || !b.withTargets(t, next) {
+			t.Error("a change in two steps is held")
+		}
+		if a.kernel.AddMap(mapwatch.Shape{Target: next}); !a.goesOn(t) {
+			t.Error("the roll-out waits although the map has come")
+		}
+		if !c.withTargets(t, next) {
+			t.Error("the roll-out waits although another member has found the map")
+		}
+	})
+}
+
+// A snapshot replaces all files of the state, so it must include the maps that a hold has parked.
+func TestParkedMapSurvivesSnapshot(t *testing.T) {
+	need.Long(t)
+	synctest.Test(t, func(t *testing.T) {
+		a := newRig(t, 1, simnet.Link{Delay: time.Millisecond}).startLasting(0)
+		a.write(t, 1, 1)
+		pass(10 * time.Second)
+		before := a.state(t).Digest
+		a.withTargets(t, "/sys/fs/bpf/flwos")
+		state := a.Node.disk
+		if err := a.loop.Call(t.Context(), func() {
+			state.dir.Snapshot(func(part *disk.Batch, write func()) bool { return state.copyAll(t.Context(), part, write) })
+		}); err != nil {
+			t.Fatal(err)
+		}
+		pass(10 * time.Second)
+		if a.withTargets(t, rigPin); a.state(t).Digest != before {
+			t.Error("the entries or their versions have changed")
+		}
+	})
+}
+
+func TestReplacedPinIsNotFitAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newRig(t, 1, simnet.Link{Delay: time.Millisecond}).add()
+		pass(5500 * time.Millisecond)
+		a.kernel.Unpin(rigPin)
+		a.kernel.AddMap(mapwatch.Shape{Target: rigPin})
+		if ready, _ := a.Ready(t.Context()); ready {
+			t.Error("the agent is ready before it has bound the new map")
+		}
+	})
 }

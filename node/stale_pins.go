@@ -34,7 +34,7 @@ func (sp *stalePins) subscribe(on *hooks) {
 	if sp.capture == mapwatch.ModeScan { // Such an agent drops CAP_PERFMON after New, and only the first listing needs it.
 		_, _ = sp.kernel.Programs() // The first check logs the error.
 	}
-	on.rebound.add(func(b *binding) { b.stale = false })
+	on.rebound.add(func(b *binding) { b.staleBy = 0 })
 	on.tick.add(sp.check)
 }
 
@@ -68,24 +68,24 @@ func (sp *stalePins) check(now int64) {
 	})
 }
 
-// mark sets binding.stale, which the binder reports to the cluster.
+// mark sets binding.staleBy, which the binder reports to the cluster.
 func (sp *stalePins) mark(replaced map[uint32]audit.Replacement) {
 	for b := range sp.maps.withKernel() {
 		if option.HasInner(b.MapConfig) {
 			continue
 		}
 		by, stale := replaced[writtenShape(b).ID]
-		if stale && !b.stale {
-			sp.log.Warn("a program uses another kernel map than the replicated one: "+finding.StaleRemedy,
+		if stale && b.staleBy == 0 {
+			sp.log.Warn("a program uses another kernel map than the replicated one: "+finding.StaleRemedyFor(b.Target),
 				"map", b.Name, "target", b.Target, "program", by.Program, "id", by.ID)
 		}
-		b.stale = stale
+		b.staleBy = by.ID
 	}
 }
 
 // writtenShape returns the shape of the kernel map at the target. With the option into, hostShape has an ID that no kernel knows.
 func writtenShape(b *binding) mapwatch.Shape {
 	s := b.hostShape()
-	s.ID = b.kernel.IDs()[0]
+	s.ID, s.Target = b.kernel.IDs()[0], b.Target
 	return s
 }

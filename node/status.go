@@ -80,7 +80,7 @@ func (a absentMap) status() MapStatus {
 func (n *Node) mapStatus(b *binding) MapStatus {
 	shape := b.hostShape()
 	s := MapStatus{
-		Name: b.Name, Target: b.Target, ID: shape.ID, Type: shape.Type,
+		Name: b.Name, Target: b.Target, ID: shape.ID, OtherID: b.staleBy, Type: shape.Type,
 		Fields: b.fields, NeedsFields: n.sampling.missing(b), LocalReason: b.localReason(), CapacityReason: b.capacity.Reason,
 		IdleTimeout: b.IdleTimeout.Seconds(), Timer: b.translation().TimerIdle().Seconds(),
 		KeyBytes: shape.KeyBytes, ValueBytes: shape.ValueBytes, MaxEntries: shape.MaxEntries,
@@ -145,6 +145,7 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 	f.Err = n.loop.Call(ctx, func() {
 		n.clock.read()
 		f.ClockOffsetMS, f.ClockFault = status.Milliseconds(n.clock.keeper.Offset()), n.clock.keeper.Describe()
+		f.RolloutHold = n.disk.rollout.reason
 		f.Maps, f.Unmatched = n.mapStatuses(), n.patterns.unmatched()
 		if n.capture.attaching() {
 			waits = append(waits, "the kernel has not attached the capture yet")
@@ -161,6 +162,8 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 			f.Readiness[b.Name] = n.health.readiness(b)
 			switch {
 			case b.stage != live || b.refusal != nil: // its status has the reason
+			case b.pinMoved():
+				waits = append(waits, fmt.Sprintf("map %s: its pin has just changed", b.Name))
 			case b.announcement != knownFromStart && b.announcement != announcedLate:
 				waits = append(waits, fmt.Sprintf("map %s: it came late: the cluster is yet to be told of it", b.Name))
 			case b.state.Found.Watching() > 0:
@@ -182,6 +185,11 @@ func (n *Node) facts(ctx context.Context) finding.Facts {
 	}
 	f.Waits = slices.Compact(waits) // a map and its counts
 	return f
+}
+
+// pinMoved reports whether the pin has changed since the binder last looked. A probe must not pass on the map that a loader has just replaced.
+func (b *binding) pinMoved() bool {
+	return b.gone == nil && b.kernel != nil && strings.HasPrefix(b.Target, "/") && errors.Is(b.kernel.Current(), mapwatch.ErrGone)
 }
 
 // Status returns all of Maps, Members, Ready and Healthy, and more. It fails like Maps.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/finding"
 )
 
 // fitness is what status --self prints as JSON. The names are a contract.
@@ -15,19 +16,23 @@ type fitness struct {
 	WhyNot []string `json:"why_not"` // empty if it is fit
 }
 
-func fitnessOf(s api.Status) fitness {
-	fit, reasons := api.Fit(s.Status)
+func fitnessOf(s api.Status, maps ...string) fitness {
+	fit, reasons := finding.Fit(s.Status, maps)
 	return fitness{s.Node, fit, reasons}
 }
 
 // runSelf prints whether this host is fit to take over. It fails if not, with --wait only
 // after that time.
 func runSelf(ctx context.Context, c *call) error {
-	a, err := c.status(ctx, "waiting until this host is fit to take over", func(s api.Status) bool { return fitnessOf(s).Fit })
+	maps, err := c.flags.GetStringArray("map")
 	if err != nil {
 		return err
 	}
-	f := fitnessOf(a.Value)
+	a, err := c.status(ctx, "waiting until this host is fit to take over", func(s api.Status) bool { return fitnessOf(s, maps...).Fit })
+	if err != nil {
+		return err
+	}
+	f := fitnessOf(a.Value, maps...)
 	text, err := json.MarshalIndent(f, "", "  ")
 	if err != nil {
 		return err

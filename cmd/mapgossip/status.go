@@ -25,6 +25,7 @@ import (
 func statusCommand() command {
 	return command{name: "status", run: runStatus, flags: func(flags *pflag.FlagSet) {
 		clientFlags(flags)
+		flags.StringArray("map", nil, "")
 		flags.String("members", "", "")
 		flags.Bool("self", false, "")
 		flags.String("wait", "", "")
@@ -44,6 +45,9 @@ func runStatus(ctx context.Context, c *call) error {
 	}
 	if c.Text("self") == "true" {
 		return runSelf(ctx, c)
+	}
+	if c.flags.Changed("map") {
+		return config.Usage(errors.New("--map restricts the check of this host: add --self"))
 	}
 	a, err := c.status(ctx, "waiting for all members to be in sync", func(s api.Status) bool { return s.InSync && enoughMembers(s.Members, least) == nil })
 	if err := show(c, a, err, func(s api.Status) {

@@ -66,6 +66,7 @@ type Part struct {
 	Role    string   // RoleActive, RoleStandby, or empty for a map without roles
 	Deaf    bool     // no entry of another member comes into its kernel map
 	Mute    bool     // no change of its host goes to the others
+	Target  string   // a checksum of the target at which it has found the map; empty: it has found none, or does not say
 
 	Incoming bool // it is active because of a handover that is not complete
 	Stale    bool // its programs use another kernel map than the one that it replicates
@@ -80,6 +81,7 @@ const (
 
 const (
 	factMember   = "member="
+	factTarget   = "at="
 	factLeftOut  = "left-out"
 	factActive   = "role=" + RoleActive
 	factStandby  = "role=" + RoleStandby
@@ -95,6 +97,9 @@ func (p Part) facts() (facts []string) {
 	if p.Role != "" {
 		facts = append(facts, "role="+p.Role)
 	}
+	if p.Target != "" {
+		facts = append(facts, factTarget+p.Target)
+	}
 	for fact, holds := range map[string]bool{factLeftOut: p.LeftOut, factDeaf: p.Deaf, factMute: p.Mute, factIncoming: p.Incoming, factStale: p.Stale, factFaulty: p.Faulty} {
 		if holds {
 			facts = append(facts, fact)
@@ -109,7 +114,10 @@ func (p Part) facts() (facts []string) {
 
 func (p *Part) learn(fact string) {
 	member, isMember := strings.CutPrefix(fact, factMember)
+	target, isTarget := strings.CutPrefix(fact, factTarget)
 	switch {
+	case isTarget:
+		p.Target = target
 	case isMember:
 		p.Members = append(p.Members, member)
 	case fact == factActive:

@@ -29,7 +29,8 @@ func (c *Source) readEnvironment() {
 		if !ok || f.Changed || (value == "" && f.Name != "http") {
 			return
 		}
-		if c.flags.Name() == "status" && f.Name == "members" { // MAPGOSSIP_MEMBERS belongs to 'get --members', which takes no number.
+		// MAPGOSSIP_MEMBERS belongs to 'get --members', which takes no number, and MAPGOSSIP_MAP to the agent.
+		if c.flags.Name() == "status" && (f.Name == "members" || f.Name == "map") {
 			return
 		}
 		c.fromEnv[f.Name] = true

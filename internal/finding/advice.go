@@ -20,7 +20,7 @@ func Advice(s status.Status, now time.Time) []string {
 			later = append(later, f.String())
 		case f.Kind == EmptyPattern && !s.Ready:
 			later = append(later, f.Remedy)
-		case f.Severity&(Unhealthy|unready) == 0:
+		case f.Severity&(Unhealthy|unready) == 0 || f.Kind == HeldRollout:
 			advice = append(advice, f.String())
 		case !slices.Contains(advice, f.Remedy): // the evidence stands above, under its verdict
 			advice = append(advice, f.Remedy)

@@ -75,6 +75,7 @@ func activeMayWrite(s status.Status, m status.MapStatus) bool {
 func Of(facts Facts) List {
 	c := collector{Facts: facts}
 	c.agent()
+	c.rolloutHold()
 	c.patterns()
 	c.staleMaps()
 	for _, m := range c.Maps {

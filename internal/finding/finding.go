@@ -92,6 +92,7 @@ const (
 	EmptyPattern Kind = iota + Unanswered + 1 // a pattern matches no replicated map
 	StaleMap                                  // programs use another kernel map than the replicated one
 	LossRisk                                  // entries or deletes can get lost although the agent works as configured
+	HeldRollout                               // the configuration has replaced a target by one that no member has found
 )
 
 // List is findings in the order in which views show them.

@@ -1,7 +1,9 @@
 package finding
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/status"
@@ -9,6 +11,24 @@ import (
 
 // StaleRemedy says what to do if a program uses another kernel map than the replicated one.
 const StaleRemedy = "pin the program's new map in place of the old one, or let the loader reuse the pinned map"
+
+// StaleRemedyFor is StaleRemedy for the map of a target, which may have no pin.
+func StaleRemedyFor(target string) string {
+	if strings.HasPrefix(target, "name:") {
+		return "unload the outdated program, or pin each program's map and give that path as the target"
+	}
+	return StaleRemedy
+}
+
+// RolloutRemedy says how to go on after status.Status.RolloutHold.
+const RolloutRemedy = "correct the target, or roll back. If the change is meant, pin the new map on this host, or add the new map in one roll-out and remove the old one in the next"
+
+// rolloutHold adds a configuration that must not reach further hosts.
+func (c *collector) rolloutHold() {
+	if c.RolloutHold != "" {
+		c.add(Finding{Kind: HeldRollout, Severity: BlocksRollout, Evidence: "a roll-out waits here, because " + c.RolloutHold, Remedy: RolloutRemedy})
+	}
+}
 
 // patterns adds the patterns that match no replicated map. Beside other maps, such a pattern may be meant for
 // a later program. Readiness stays in any case, because agents often start before loaders.
@@ -41,7 +61,12 @@ func (c *collector) staleMaps() {
 				Remedy:   "map " + u.Map + ": on " + member.Node + ", " + StaleRemedy}
 			if i := slices.IndexFunc(c.Maps, func(m status.MapStatus) bool { return m.Name == u.Map }); member.Self && i >= 0 {
 				f.Severity |= Unfit
-				f.Evidence += ", and no program uses " + c.Maps[i].Target
+				if m := c.Maps[i]; strings.HasPrefix(m.Target, "name:") && m.OtherID != 0 {
+					f.Evidence = fmt.Sprintf("map %s: two kernel maps match %s: the agent replicates ID %d, and a program uses ID %d", u.Map, m.Target, m.ID, m.OtherID)
+					f.Remedy = "map " + u.Map + ": " + StaleRemedyFor(m.Target)
+				} else {
+					f.Evidence += ", and no program uses " + m.Target
+				}
 			}
 			c.add(f)
 		}

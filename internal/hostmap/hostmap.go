@@ -3,6 +3,7 @@ package hostmap
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/mapgossip/mapgossip/internal/host"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -93,12 +94,25 @@ func (o *Opener) Successor(c option.Parsed, old Map) (Map, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w; %w", gone, err)
 	}
-	// Of two maps of one name, each looks like the successor of the other. The newer one has
-	// the higher ID.
-	if target, _ := mapwatch.ParseTarget(c.Target); target.Name != "" && m.Shape().ID < old.Shape().ID {
+	if target, _ := mapwatch.ParseTarget(c.Target); target.Name != "" && o.prefers(old.IDs()[0], m.IDs()[0]) {
 		return nil, m.Close()
 	}
 	return m, gone
+}
+
+// prefers decides between two kernel maps of one name, each of which looks like the successor of the other. A map that
+// a program uses wins over an unused one. Otherwise the newer map wins, which has the higher ID.
+func (o *Opener) prefers(own, other uint32) bool {
+	programs, _ := o.Kernel.Programs() // Without the list, no map is known to be in use.
+	used := func(id uint32) bool {
+		return slices.ContainsFunc(programs, func(p mapwatch.Program) bool {
+			return slices.ContainsFunc(p.Maps, func(m mapwatch.ProgramMap) bool { return m.ID == id })
+		})
+	}
+	if used(own) != used(other) {
+		return used(own)
+	}
+	return own > other
 }
 
 // plain is a kernel map whose bytes mean the same on all hosts.

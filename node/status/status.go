@@ -30,18 +30,19 @@ type Status struct {
 	Unhealthy     []string     `json:"unhealthy"`
 	InSync        bool         `json:"in_sync"` // if any host died now, another one could carry all of its traffic: this member is ready, no member is missed, every living member is in sync (Member.InSync), Splits is empty, and patterns have not left this member without a map
 	Conflicts     []string     `json:"conflicts"`
-	Splits        []string     `json:"splits"`              // seeds that lead from this cluster to another one, or from another one to this one, with the remedy
-	Skipped       []string     `json:"skipped"`             // pins that a pattern matches and that are not replicated, and why
-	Unmatched     []string     `json:"unmatched,omitempty"` // patterns that match no replicated map
-	Unshared      []string     `json:"unshared"`            // what the programs of these maps need on another host, and the configuration lacks. Only agents that may read programs know it
-	Refused       []string     `json:"refused"`             // hosts whose packets or streams were refused within the last minute, and why; senders can be forged
-	StateError    string       `json:"state_error"`         // why the state directory does not keep the state
-	Stateless     bool         `json:"stateless,omitempty"` // the agent has no state directory
-	Encrypted     bool         `json:"encrypted"`           // there is a keyring, so members encrypt what they send
-	ClockOffsetMS float64      `json:"clock_offset_ms"`     // of this host's clock to the median of the other living members'; above 0 it is ahead
-	Unjoined      bool         `json:"unjoined"`            // this member has no seed, and knows no other member
-	HandoverTo    string       `json:"handover_to"`         // this host has handed over to that member, which has not completed the handover
-	HandoverFrom  string       `json:"handover_from"`       // that member has handed over to this host, which has not completed the handover
+	Splits        []string     `json:"splits"`                 // seeds that lead from this cluster to another one, or from another one to this one, with the remedy
+	Skipped       []string     `json:"skipped"`                // pins that a pattern matches and that are not replicated, and why
+	Unmatched     []string     `json:"unmatched,omitempty"`    // patterns that match no replicated map
+	Unshared      []string     `json:"unshared"`               // what the programs of these maps need on another host, and the configuration lacks. Only agents that may read programs know it
+	Refused       []string     `json:"refused"`                // hosts whose packets or streams were refused within the last minute, and why; senders can be forged
+	StateError    string       `json:"state_error"`            // why the state directory does not keep the state
+	Stateless     bool         `json:"stateless,omitempty"`    // the agent has no state directory
+	RolloutHold   string       `json:"rollout_hold,omitempty"` // why a roll-out must wait although this member may be ready
+	Encrypted     bool         `json:"encrypted"`              // there is a keyring, so members encrypt what they send
+	ClockOffsetMS float64      `json:"clock_offset_ms"`        // of this host's clock to the median of the other living members'; above 0 it is ahead
+	Unjoined      bool         `json:"unjoined"`               // this member has no seed, and knows no other member
+	HandoverTo    string       `json:"handover_to"`            // this host has handed over to that member, which has not completed the handover
+	HandoverFrom  string       `json:"handover_from"`          // that member has handed over to this host, which has not completed the handover
 	Members       []Member     `json:"members"`
 	Maps          []MapStatus  `json:"maps"`
 	Network       gossip.Stats `json:"network"`
@@ -116,6 +117,7 @@ type MapStatus struct {
 	Similar        string           `json:"similar"`          // if this member is alone with the map: a name that others have and that was probably meant
 	Target         string           `json:"target"`
 	ID             uint32           `json:"id"`
+	OtherID        uint32           `json:"other_id,omitempty"` // a kernel map of the same name that a program uses, and that is not replicated
 	Type           string           `json:"type"`
 	KeyBytes       int              `json:"key_bytes"`
 	ValueBytes     int              `json:"value_bytes"`

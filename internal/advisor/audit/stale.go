@@ -14,7 +14,8 @@ type Replacement struct {
 
 // Replacements returns the stale ones of the replicated kernel maps, by ID. A map is stale if no program uses it, and
 // a program uses an unreplicated map with the same name, type, key size and value size. The capacity may differ,
-// because programs are often reloaded to enlarge a map. Replacements reads no code, and so needs no CAP_SYS_ADMIN.
+// because programs are often reloaded to enlarge a map. A map that was found by its name is also stale while a program
+// uses any other map of that name. Replacements reads no code, and so needs no CAP_SYS_ADMIN.
 //
 // HAZARD: without that capability, a map that programs reach only through an outer map looks unused. It then counts
 // as stale if a program directly uses its namesake.
@@ -40,6 +41,16 @@ func Replacements(kernel mapwatch.Kernel, programs []mapwatch.Program, replicate
 		for _, inner := range (Setup{Kernel: kernel}).reachOf(programs, nil).inner {
 			for _, id := range inner {
 				delete(found, id)
+			}
+		}
+	}
+	for _, s := range replicated {
+		if target, _ := mapwatch.ParseTarget(s.Target); target.Name == "" {
+			continue
+		}
+		for _, p := range programs {
+			if i := slices.IndexFunc(p.Maps, func(m mapwatch.ProgramMap) bool { return m.Name == s.Name && !ours[m.ID] }); i >= 0 {
+				found[s.ID] = Replacement{p.Name, p.Maps[i].ID}
 			}
 		}
 	}

@@ -1,0 +1,57 @@
+package finding
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/status"
+)
+
+// Fit reports whether a host could take over, and the reasons if not. With names, only these maps and the host
+// as a whole count, so that one program's map does not keep another program waiting.
+func Fit(s status.Status, names []string) (fit bool, reasons []string) {
+	if len(names) > 0 {
+		s = restrict(s, names)
+	}
+	_, reasons = OfStatus(s, time.Time{}).Verdict(Unfit)
+	for _, name := range names {
+		switch i := slices.IndexFunc(s.Maps, func(m status.MapStatus) bool { return m.Name == name }); {
+		case i < 0:
+			reasons = append(reasons, "this agent has no map named "+strconv.Quote(name)+": 'mapgossip maps' lists the names")
+		case !s.Maps[i].Bound:
+			reasons = append(reasons, "map "+name+" is not there, or not read yet")
+		}
+	}
+	return len(reasons) == 0 && s.Ready, append([]string{}, reasons...)
+}
+
+// restrict returns a copy of s without what Fit would hold against other maps than the named ones.
+func restrict(s status.Status, names []string) status.Status {
+	other := func(name string) bool { return !slices.Contains(names, name) }
+	about := func(reason, name string) bool { return strings.HasPrefix(reason, "map "+name+": ") }
+	wasReady, all := len(s.NotReady) == 0, s.Maps
+	s.NotReady = without(s.NotReady, func(reason string) bool { // A status of any release has these reasons only as text.
+		return !slices.ContainsFunc(names, func(name string) bool { return about(reason, name) }) &&
+			slices.ContainsFunc(all, func(m status.MapStatus) bool { return about(reason, m.Name) })
+	})
+	s.Ready = s.Ready || !wasReady && len(s.NotReady) == 0
+	s.Maps, s.Unmatched = without(all, func(m status.MapStatus) bool { return other(m.Name) }), nil
+	s.Members = slices.Clone(s.Members)
+	for i := range s.Members {
+		m := &s.Members[i]
+		m.Differ, m.Lacks = without(m.Differ, other), without(m.Lacks, other)
+		m.Missing = without(m.Missing, func(lost status.Missing) bool { return other(lost.Map) })
+		m.Unbacked = without(m.Unbacked, func(u status.Unbacked) bool { return other(u.Map) })
+		if m.Self { // That another member is alone with a map can show that this host has misspelled its name.
+			m.Alone = without(m.Alone, other)
+		}
+	}
+	return s
+}
+
+// without is slices.DeleteFunc on a copy.
+func without[T any](list []T, drop func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(list), drop)
+}
