@@ -12,6 +12,7 @@ RUN CGO_ENABLED=0 go build -trimpath -buildvcs=true -o /mapgossip ./cmd/mapgossi
 
 FROM scratch
 COPY --from=build /mapgossip /mapgossip
+ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/
 # Members talk on 7946, Prometheus asks 7948; commands and the page stay on loopback.
 EXPOSE 7946/tcp 7946/udp 7948/tcp
 # Pins are root's as a rule. Give it CAP_BPF and CAP_PERFMON, no more, and

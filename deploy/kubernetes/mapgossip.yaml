@@ -4,8 +4,8 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: mapgossip
-  namespace: mapgossip
+  name: "mapgossip"
+  namespace: "mapgossip"
 data:
   # 'mapgossip agent --help' lists all settings.
   agent.yaml: |
@@ -20,40 +20,40 @@ data:
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
-  name: mapgossip
-  namespace: mapgossip
+  name: "mapgossip"
+  namespace: "mapgossip"
 spec:
   selector:
     matchLabels:
-      app.kubernetes.io/name: mapgossip
-      app.kubernetes.io/instance: mapgossip
+      app.kubernetes.io/name: "mapgossip"
+      app.kubernetes.io/instance: "mapgossip"
   updateStrategy:
     type: RollingUpdate
-    rollingUpdate:
-      maxUnavailable: 1 # the next node follows when this one has what the cluster knows
+    rollingUpdate: # the next node follows when this one has what the cluster knows
+      maxUnavailable: 1
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: mapgossip
         app.kubernetes.io/instance: mapgossip
+        app.kubernetes.io/name: mapgossip
       annotations:
         # A new configuration restarts the agents, one at a time.
-        mapgossip/config: "9fb59f6de2a9f788"
+        mapgossip/config: "cb65b985c669225d"
         cluster-autoscaler.kubernetes.io/enable-ds-eviction: "true"
     spec:
       automountServiceAccountToken: false
-      # The maps are the host's, and so is a member's address: it stays the same when the
-      # pod is replaced, and works when the pod network, whose maps these may be, does not.
-      hostNetwork: true
-      dnsPolicy: ClusterFirstWithHostNet
       nodeSelector:
         kubernetes.io/os: linux
       tolerations:
         - operator: Exists
+      # The maps are the host's, and so is a member's address: it stays the same when the
+      # pod is replaced, and works when the pod network, whose maps these may be, does not.
+      hostNetwork: true
+      dnsPolicy: ClusterFirstWithHostNet
       terminationGracePeriodSeconds: 20 # leaving takes 10 s at most
       containers:
         - name: mapgossip
-          image: registry.example/mapgossip:latest
+          image: "registry.example/mapgossip:latest"
           args: [agent, --config, /etc/mapgossip/agent.yaml]
           env:
             - name: HOST_IP
@@ -68,6 +68,9 @@ spec:
               value: "[$(HOST_IP)]:7949"
             - name: MAPGOSSIP_METRICS
               value: "[$(HOST_IP)]:7948"
+            # The agent and the commands in this pod both read this variable.
+            - name: MAPGOSSIP_HTTP
+              value: "127.0.0.1:7947"
             # Older images ignore this variable, but would reject the setting in agent.yaml.
             - name: MAPGOSSIP_OPERATOR
               value: "root"
@@ -80,6 +83,10 @@ spec:
               protocol: UDP
             - name: metrics
               containerPort: 7948
+              protocol: TCP
+            # Kubernetes starts no second pod with this port on the node, so commands cannot reach another release.
+            - name: http
+              containerPort: 7947
               protocol: TCP
           securityContext:
             runAsUser: 0 # pins belong to root as a rule
@@ -139,25 +146,25 @@ spec:
             defaultMode: 0400
             sources:
               - configMap:
-                  name: mapgossip
+                  name: "mapgossip"
               - secret:
-                  name: mapgossip-keyring
+                  name: "mapgossip-keyring"
 ---
 # Members find each other by this name. It stands for the addresses of all of them, and a dead
 # member that it no longer lists is not missed. A ClusterIP would not tell that.
 apiVersion: v1
 kind: Service
 metadata:
-  name: mapgossip
-  namespace: mapgossip
+  name: "mapgossip"
+  namespace: "mapgossip"
 spec:
   clusterIP: None
   # A member is ready once it has joined, so others must find it before. And a node that is
   # only down or cut off stays listed until it is deleted.
   publishNotReadyAddresses: true
   selector:
-    app.kubernetes.io/name: mapgossip
-    app.kubernetes.io/instance: mapgossip
+    app.kubernetes.io/name: "mapgossip"
+    app.kubernetes.io/instance: "mapgossip"
   ports:
     - name: members-tcp
       port: 7949

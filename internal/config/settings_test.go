@@ -107,3 +107,17 @@ func TestWritten(t *testing.T) {
 		}
 	}
 }
+
+// The chart's schema refuses exactly the keys that the configuration file refuses.
+func TestSettingsOfChart(t *testing.T) {
+	settings := []string{"maps"}
+	for _, s := range new(Options).settings() {
+		if s.example != "" && s.name != "map" {
+			settings = append(settings, s.name)
+		}
+	}
+	for definition, keys := range map[string][]string{"setting": settings, "mapKey": mapKeys()} {
+		begin := fmt.Sprintf(`%q: {"enum": [`, definition)
+		between(t, "../../deploy/kubernetes/chart/values.schema.json", begin, "]}", begin+`"`+strings.Join(keys, `", "`)+`"`)
+	}
+}

@@ -33,6 +33,14 @@ var update = flag.Bool("update", false, "write deploy/kubernetes/mapgossip.yaml"
 // these values, in YAML.
 func render(t *testing.T, values string) (string, error) {
 	t.Helper()
+	return renderFiles(t, values, func(name string) bool {
+		return !strings.Contains(name, "/tests/") && !strings.HasSuffix(name, "NOTES.txt")
+	})
+}
+
+// renderFiles is render for some of the templates.
+func renderFiles(t *testing.T, values string, wanted func(name string) bool) (string, error) {
+	t.Helper()
 	chart, err := loader.Load(folder + "chart")
 	if err != nil {
 		t.Fatalf("load the chart: %v", err)
@@ -52,7 +60,7 @@ func render(t *testing.T, values string) (string, error) {
 	}
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(files)) {
-		if text := strings.TrimSpace(files[name]); text != "" {
+		if text := strings.TrimSpace(files[name]); text != "" && wanted(name) {
 			b.WriteString("---\n" + text + "\n")
 		}
 	}
@@ -65,6 +73,7 @@ func objects(t *testing.T, text string) map[string]any {
 	t.Helper()
 	types := map[string]any{
 		"v1 Namespace": core.Namespace{}, "v1 ConfigMap": core.ConfigMap{}, "v1 Service": core.Service{}, "apps/v1 DaemonSet": apps.DaemonSet{},
+		"v1 ServiceAccount": core.ServiceAccount{}, "v1 Pod": core.Pod{}, "apps/v1 Deployment": apps.Deployment{},
 		"monitoring.coreos.com/v1 PodMonitor": monitoring.PodMonitor{}, "monitoring.coreos.com/v1 PrometheusRule": monitoring.PrometheusRule{},
 	}
 	found := make(map[string]any)
@@ -115,6 +124,8 @@ func TestManifest(t *testing.T) {
 // TestSchema: Kubernetes and the Prometheus Operator know each field, whatever the values.
 func TestSchema(t *testing.T) {
 	objects(t, read(t, folder+"namespace.yaml"))
+	_, sidecar, _ := strings.Cut(read(t, folder+"sidecar.yaml"), "\n---\n")
+	objects(t, sidecar)
 	plain, err := render(t, "")
 	if err != nil {
 		t.Fatal(err)
@@ -199,18 +210,22 @@ func TestAutoscalers(t *testing.T) {
 // TestValues: Helm refuses values that would be ignored or that no agent can start with.
 func TestValues(t *testing.T) {
 	for values, want := range map[string]string{
-		"port: 7949":                            "port",
-		"ports: {members: 0}":                   "members",
-		"ports: {gossip: 7949}":                 "gossip",
-		"config: {maps: []}":                    "maps",
-		"config: {maps: [{name: flows}]}":       "target",
-		"config: {maps: /sys/fs/bpf/flows}":     "maps",
-		"capabilities: [cap_bpf]":               "capabilities",
-		"podAnnotations: {scrape: true}":        "scrape",
-		"podAnnotations: {mapgossip/config: x}": "mapgossip/config",
-		"seLinuxOptions: {domain: spc_t}":       "domain",
-		"monitoring: {enabled: 'yes'}":          "enabled",
-		"monitoring: {prometheus: operator}":    "prometheus",
+		"port: 7949":                                     "port",
+		"ports: {members: 0}":                            "members",
+		"ports: {gossip: 7949}":                          "gossip",
+		"config: {maps: []}":                             "maps",
+		"config: {maps: [{name: flows}]}":                "target",
+		"config: {maps: /sys/fs/bpf/flows}":              "maps",
+		"capabilities: [cap_bpf]":                        "capabilities",
+		"podAnnotations: {scrape: true}":                 "scrape",
+		"podAnnotations: {mapgossip/config: x}":          "mapgossip/config",
+		"seLinuxOptions: {domain: spc_t}":                "domain",
+		"config: {state_dir: /x}":                        "state_dir",
+		"config: {maps: [{target: /x, expires: 1h}]}":    "expires",
+		"podLabels: {app.kubernetes.io/name: x}":         "app.kubernetes.io/name",
+		"updateStrategy: {rollingUpdate: {maxSurge: 1}}": "maxSurge",
+		"monitoring: {enabled: 'yes'}":                   "enabled",
+		"monitoring: {prometheus: operator}":             "prometheus",
 	} {
 		if _, err := render(t, values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want an error with %s", values, err, want)

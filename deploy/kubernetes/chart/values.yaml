@@ -1,5 +1,14 @@
+# false leaves the chart out, as when it is a subchart.
+enabled: true
+
+# The objects, and the state directory /var/lib/NAME on the nodes, have the name of the release.
+# nameOverride appends a suffix, and fullnameOverride replaces the name. Set these only at the first installation.
+nameOverride: ""
+fullnameOverride: ""
+
 # What you build and push from deploy/Dockerfile.
 image: registry.example/mapgossip:latest
+imagePullPolicy: "" # Empty: the default of Kubernetes.
 imagePullSecrets: []
 
 # The configuration file of the agents: 'mapgossip agent --help' lists all settings. The
@@ -11,6 +20,13 @@ config:
   state-dir: /var/lib/mapgossip
   log-format: json
 
+# The Secret that has the cluster's keys under the key "keyring". Empty: NAME-keyring.
+keyringSecret: ""
+
+# The pod label that holds the node's zone, so that a change crosses the link to another zone once.
+# From Kubernetes 1.35 on, each pod gets topology.kubernetes.io/zone from its node.
+zoneLabel: ""
+
 # Profile files, by name. With --set-file profiles.nat=nat.yaml, a map can have
 # profile: /etc/mapgossip/nat.profile.yaml.
 profiles: {}
@@ -21,9 +37,17 @@ operator: root
 
 # Ports of the nodes. The default port of the agent, 7946, is that of MetalLB, Serf and
 # Docker Swarm, too: on the host's network only one of them could have it.
+# Each release on a node needs three ports of its own.
 ports:
   members: 7949
   metrics: 7948
+  http: 7947 # For commands and the page, on loopback. config.http takes its place.
+
+# A node that is down counts as unavailable. To upgrade all the same, add such nodes to maxUnavailable.
+updateStrategy:
+  type: RollingUpdate
+  rollingUpdate:
+    maxUnavailable: 1
 
 # Which nodes take part. With this toleration the agent runs as long as its node does, also while
 # an autoscaler drains the node. The other members stop missing it when the Node is deleted.
@@ -37,6 +61,20 @@ affinity: {}
 # stopping the pods of DaemonSets. With this annotation the agent first hands over what others lack.
 podAnnotations:
   cluster-autoscaler.kubernetes.io/enable-ds-eviction: "true"
+
+podLabels: {}
+commonLabels: {} # For all objects, and for the pods.
+
+# The agent never talks to the API server, and gets no token. An account is for admission policies and pull secrets.
+serviceAccount:
+  create: false
+  name: ""
+  annotations: {}
+
+# These are added to the agent's pod, in the form that Kubernetes takes.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
 
 # system-node-critical keeps the agent on a node that runs out of memory or disk, and removes
 # other pods to make room for it. Some providers want a ResourceQuota for that.

@@ -1,13 +1,14 @@
-{{- $members := printf "%s.%s.svc:%v" .Release.Name .Release.Namespace .Values.ports.members -}}
+{{- if include "mapgossip.enabled" . -}}
+{{- $members := printf "%s.%s.svc:%v" (include "mapgossip.fullname" .) .Release.Namespace .Values.ports.members -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}
-  namespace: {{ .Release.Namespace }}
+  {{- include "mapgossip.metadata" (list . nil) | nindent 2 }}
 data:
   # 'mapgossip agent --help' lists all settings.
   agent.yaml: |
-    {{- merge (dict "join" (append (get .Values.config "join" | default list) $members)) .Values.config | toYaml | nindent 4 }}
+    {{- merge (dict "join" (append (get .Values.config "join" | default list) $members)) (omit .Values.config "http") | toYaml | nindent 4 }}
   {{- range $name, $text := .Values.profiles }}
   {{ $name }}.profile.yaml: {{ toJson $text }}
   {{- end }}
+{{- end }}

@@ -1,22 +1,26 @@
+{{- if include "mapgossip.enabled" . -}}
+{{- $name := include "mapgossip.fullname" . -}}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
-  name: {{ .Release.Name }}
-  namespace: {{ .Release.Namespace }}
+  {{- include "mapgossip.metadata" (list . nil) | nindent 2 }}
 spec:
   selector:
     matchLabels:
-      app.kubernetes.io/name: mapgossip
-      app.kubernetes.io/instance: {{ .Release.Name }}
+      {{- include "mapgossip.selector" . | nindent 6 }}
   updateStrategy:
+    {{- $strategy := get .Values "updateStrategy" | default dict }}
+    {{- if eq (get $strategy "type") "OnDelete" }}
+    type: OnDelete
+    {{- else }}
     type: RollingUpdate
-    rollingUpdate:
-      maxUnavailable: 1 # the next node follows when this one has what the cluster knows
+    rollingUpdate: # the next node follows when this one has what the cluster knows
+      maxUnavailable: {{ get (get $strategy "rollingUpdate" | default dict) "maxUnavailable" | default 1 | toJson }}
+    {{- end }}
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: mapgossip
-        app.kubernetes.io/instance: {{ .Release.Name }}
+        {{- merge (include "mapgossip.selector" . | fromYaml) (get .Values "podLabels" | default dict) (get .Values "commonLabels" | default dict) | toYaml | nindent 8 }}
       annotations:
         # A new configuration restarts the agents, one at a time.
         mapgossip/config: {{ include (print .Template.BasePath "/configmap.yaml") . | sha256sum | trunc 16 | quote }}
@@ -24,30 +28,18 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      automountServiceAccountToken: false
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "mapgossip.placement" . | nindent 6 }}
       # The maps are the host's, and so is a member's address: it stays the same when the
       # pod is replaced, and works when the pod network, whose maps these may be, does not.
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
-      nodeSelector:
-        {{- toYaml .Values.nodeSelector | nindent 8 }}
-      tolerations:
-        {{- toYaml .Values.tolerations | nindent 8 }}
-      {{- with .Values.affinity }}
-      affinity:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
       terminationGracePeriodSeconds: 20 # leaving takes 10 s at most
       containers:
         - name: mapgossip
-          image: {{ .Values.image }}
+          {{- include "mapgossip.image" . | nindent 10 }}
           args: [agent, --config, /etc/mapgossip/agent.yaml]
           env:
             - name: HOST_IP
@@ -62,9 +54,21 @@ spec:
               value: "[$(HOST_IP)]:{{ .Values.ports.members }}"
             - name: MAPGOSSIP_METRICS
               value: "[$(HOST_IP)]:{{ .Values.ports.metrics }}"
+            # The agent and the commands in this pod both read this variable.
+            - name: MAPGOSSIP_HTTP
+              value: {{ include "mapgossip.http" . | quote }}
+            {{- with get .Values "zoneLabel" }}
+            - name: MAPGOSSIP_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: {{ printf "metadata.labels['%s']" . | quote }}
+            {{- end }}
             # Older images ignore this variable, but would reject the setting in agent.yaml.
             - name: MAPGOSSIP_OPERATOR
               value: {{ if hasKey .Values "operator" }}{{ quote .Values.operator }}{{ else }}"root"{{ end }}
+            {{- with get .Values "extraEnv" }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
             - name: members-tcp
               containerPort: {{ .Values.ports.members }}
@@ -75,6 +79,12 @@ spec:
             - name: metrics
               containerPort: {{ .Values.ports.metrics }}
               protocol: TCP
+            {{- if not (hasKey .Values.config "http") }}
+            # Kubernetes starts no second pod with this port on the node, so commands cannot reach another release.
+            - name: http
+              containerPort: {{ get .Values.ports "http" | default 7947 }}
+              protocol: TCP
+            {{- end }}
           securityContext:
             runAsUser: 0 # pins belong to root as a rule
             runAsGroup: 0
@@ -125,6 +135,9 @@ spec:
             - name: config
               mountPath: /etc/mapgossip
               readOnly: true
+            {{- with get .Values "extraVolumeMounts" }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: bpffs
           hostPath:
@@ -132,13 +145,17 @@ spec:
             type: Directory
         - name: state
           hostPath:
-            path: /var/lib/{{ .Release.Name }}
+            path: /var/lib/{{ $name }}
             type: DirectoryOrCreate
         - name: config
           projected:
             defaultMode: 0400
             sources:
               - configMap:
-                  name: {{ .Release.Name }}
+                  name: {{ quote $name }}
               - secret:
-                  name: {{ .Release.Name }}-keyring
+                  name: {{ get .Values "keyringSecret" | default (printf "%s-keyring" $name) | quote }}
+        {{- with get .Values "extraVolumes" }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+{{- end }}

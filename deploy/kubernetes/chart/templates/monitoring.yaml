@@ -1,35 +1,26 @@
-{{- if .Values.monitoring.enabled -}}
+{{- if and (include "mapgossip.enabled" .) .Values.monitoring.enabled -}}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ .Release.Name }}
-  namespace: {{ .Release.Namespace }}
-  {{- with .Values.monitoring.labels }}
-  labels:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "mapgossip.metadata" (list . .Values.monitoring.labels) | nindent 2 }}
 spec:
-  jobLabel: app.kubernetes.io/name # the alerts select job="mapgossip"
   selector:
     matchLabels:
-      app.kubernetes.io/name: mapgossip
-      app.kubernetes.io/instance: {{ .Release.Name }}
+      {{- include "mapgossip.selector" . | nindent 6 }}
   podMetricsEndpoints:
     - port: metrics
       relabelings:
         # Alerts name the node, not the address.
         - sourceLabels: [__meta_kubernetes_pod_node_name]
           targetLabel: instance
+        # The alerts select this job.
+        - targetLabel: job
+          replacement: mapgossip
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ .Release.Name }}
-  namespace: {{ .Release.Namespace }}
-  {{- with .Values.monitoring.labels }}
-  labels:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "mapgossip.metadata" (list . .Values.monitoring.labels) | nindent 2 }}
 spec:
   {{- .Files.Get "alerts.yml" | nindent 2 }}
 {{- end }}
