@@ -113,7 +113,7 @@ soak-selinux: test-selinux
 # Newer kubelets need a newer containerd than that of Debian 12.
 KUBERNETES ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/mapgossip/kubernetes-1.34
 soak-kubernetes:
-	@$(INSTALL) containerd runc bpftool ip pgrep openssl curl jq
+	@$(INSTALL) containerd runc /usr/lib/cni/bridge busybox bpftool ip pgrep openssl curl jq
 	@test -x $(KUBERNETES)/bin/kubelet || { echo "installing Kubernetes from conda-forge into $(KUBERNETES), with micromamba"; \
 		micromamba create -y -q -p $(KUBERNETES) -c conda-forge kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 kubernetes-helm etcd coredns; }
 	$(ROOT) PATH="$(KUBERNETES)/bin:$$PATH" $(GO) -C test/kubernetes test -count=1 -timeout $(TIMEOUT) -v -tags cluster -run '^TestCluster$$'

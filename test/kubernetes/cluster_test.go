@@ -12,10 +12,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -23,25 +25,60 @@ import (
 	"time"
 )
 
-// TestCluster follows deploy/kubernetes/README.md on a real API server, with the cluster's DNS, and
-// with a kubelet and containerd for each node, in namespaces of this machine.
-// testdata/steps.sh has the steps. The autoscalers are not there: the steps do what they do.
+// previousRelease is the commit of the release from which pods.sh upgrades.
+const previousRelease = "8827b2b6"
+
+// TestCluster follows deploy/kubernetes/README.md on a real API server, with the cluster's DNS and a pod network, and
+// with a kubelet and containerd for each node, in namespaces of this machine. Each script of testdata gets a new
+// cluster. The autoscalers are not there: nodes.sh does what they do.
 func TestCluster(t *testing.T) {
 	for _, program := range strings.Fields("etcd kube-apiserver kube-controller-manager kube-scheduler kubelet kubectl helm coredns " +
-		"containerd ctr runc openssl bpftool ip bridge unshare nsenter pgrep curl jq") {
+		"containerd ctr runc /usr/lib/cni/bridge busybox openssl bpftool ip bridge unshare nsenter pgrep curl jq git tar") {
 		if _, err := exec.LookPath(program); err != nil {
 			t.Fatalf("%v: 'make soak-kubernetes' installs it and runs this test", err)
 		}
 	}
-	dir := t.TempDir()
-	sleeper := filepath.Join(dir, "sleeper.go")
-	if err := os.WriteFile(sleeper, []byte("package main\n\nimport \"time\"\n\nfunc main() { time.Sleep(1 << 62) }\n"), 0o600); err != nil {
-		t.Fatal(err)
+	shared := t.TempDir()
+	writeImages(t, shared)
+	for _, script := range []string{"nodes", "pods"} {
+		t.Run(script, func(t *testing.T) { runScript(t, "testdata/"+script+".sh", shared) })
 	}
-	// The sandbox of a pod only has to live.
-	writeImage(t, dir, "sandbox", "registry.example/sandbox:v0", sleeper, ".")
-	writeImage(t, dir, "mapgossip", "registry.example/mapgossip:v0", "./cmd/mapgossip", "../..")
+}
 
+// writeImages writes the programs, the images and the files of the previous release into dir.
+func writeImages(t *testing.T, dir string) {
+	command := func(from string, args ...string) {
+		c := exec.CommandContext(t.Context(), args[0], args[1:]...)
+		c.Dir, c.Env = from, append(os.Environ(), "CGO_ENABLED=0")
+		if out, err := c.CombinedOutput(); err != nil {
+			t.Fatalf("%q: %v\n%s", args, err, out)
+		}
+	}
+	build := func(name, from, source string) []byte {
+		command(from, "go", "build", "-trimpath", "-o", filepath.Join(dir, name), source)
+		return []byte(read(t, filepath.Join(dir, name)))
+	}
+	command("../..", "sh", "-c", `git archive --prefix=previous/ "$0" | tar -xC "$1"`, previousRelease, dir)
+	path, _ := exec.LookPath("busybox") // TestCluster has found it.
+	busybox := []byte(read(t, path))
+	tools := func(more map[string][]byte) map[string][]byte {
+		files := map[string][]byte{"bin/sh": busybox}
+		for tool := range strings.FieldsSeq("rm sleep wget") {
+			files["bin/"+tool] = busybox
+		}
+		maps.Copy(files, more)
+		return files
+	}
+	writeImage(t, dir, "busybox:1.37", tools(nil), "/bin/sleep", "2147483647") // It is also the sandbox of each pod.
+	writeImage(t, dir, "curlimages/curl:8.11.1", tools(map[string][]byte{"bin/curl": []byte("#!/bin/sh\nexec wget -qO \"$2\" \"$3\"\n")}))
+	writeImage(t, dir, "registry.example/my-program:v0", tools(map[string][]byte{"firewall": build("firewall", "../..", "./test/cmd/firewall"),
+		"firewall.o": []byte(read(t, "../cmd/bench/firewall_bpfel.o"))}), "/firewall")
+	writeImage(t, dir, "registry.example/mapgossip:v0", map[string][]byte{"mapgossip": build("mapgossip", "../..", "./cmd/mapgossip")}, "/mapgossip")
+	writeImage(t, dir, "registry.example/mapgossip:previous", map[string][]byte{"mapgossip": build("mapgossip-previous", filepath.Join(dir, "previous"), "./cmd/mapgossip")}, "/mapgossip")
+}
+
+func runScript(t *testing.T, script, shared string) {
+	dir := t.TempDir()
 	chart, err := filepath.Abs(folder)
 	if err != nil {
 		t.Fatal(err)
@@ -56,7 +93,7 @@ func TestCluster(t *testing.T) {
 	cgroup := "mapgossip-test-" + rand.Text()
 	defer removeCgroups(t, cgroup)
 	steps := exec.CommandContext(ctx, "unshare", "--mount", "--net", "--pid", "--fork", "--mount-proc", "--uts", "--ipc", "--kill-child",
-		"bash", "testdata/steps.sh", dir, chart, cgroup)
+		"bash", script, dir, chart, cgroup, shared)
 	steps.Stdout = t.Output()
 	steps.Stderr = steps.Stdout
 	if err := steps.Run(); err != nil {
@@ -93,25 +130,14 @@ func removeCgroups(t *testing.T, name string) {
 	}
 }
 
-// writeImage builds a program and writes an image that has nothing else, as 'docker save' does.
-func writeImage(t *testing.T, dir, name, tag, source, from string) {
+// writeImage writes an image of executable files, as 'docker save' does. It has the PATH of deploy/Dockerfile.
+func writeImage(t *testing.T, dir, tag string, files map[string][]byte, entrypoint ...string) {
 	t.Helper()
-	program := filepath.Join(dir, name)
-	build := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-o", program, source)
-	build.Dir, build.Env = from, append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v\n%s", name, err, out)
-	}
-	content, err := os.ReadFile(program)
-	if err != nil {
-		t.Fatal(err)
-	}
-	archive := func(files ...any) []byte { // name, content and so on
+	archive := func(files map[string][]byte) []byte {
 		var b bytes.Buffer
 		w := tar.NewWriter(&b)
-		for i := 0; i < len(files); i += 2 {
-			content := files[i+1].([]byte)
-			if err := w.WriteHeader(&tar.Header{Name: files[i].(string), Mode: 0o755, Size: int64(len(content))}); err != nil {
+		for name, content := range files {
+			if err := w.WriteHeader(&tar.Header{Name: name, Mode: 0o755, Size: int64(len(content))}); err != nil {
 				t.Fatal(err)
 			}
 			_, _ = w.Write(content) // to memory
@@ -128,11 +154,12 @@ func writeImage(t *testing.T, dir, name, tag, source, from string) {
 		}
 		return text
 	}
-	layer := archive(name, content)
-	config := encode(map[string]any{"architecture": "amd64", "os": "linux", "config": map[string]any{"Entrypoint": []string{"/" + name}},
+	layer, path := archive(files), regexp.MustCompile(`PATH=\S+`).FindString(read(t, "../../deploy/Dockerfile"))
+	config := encode(map[string]any{"architecture": "amd64", "os": "linux", "config": map[string]any{"Entrypoint": entrypoint, "Env": []string{path}},
 		"rootfs": map[string]any{"type": "layers", "diff_ids": []string{fmt.Sprintf("sha256:%x", sha256.Sum256(layer))}}})
 	manifest := encode([]any{map[string]any{"Config": "config.json", "RepoTags": []string{tag}, "Layers": []string{"layer.tar"}}})
-	if err := os.WriteFile(program+".tar", archive("config.json", config, "layer.tar", layer, "manifest.json", manifest), 0o600); err != nil {
+	image := archive(map[string][]byte{"config.json": config, "layer.tar": layer, "manifest.json": manifest})
+	if err := os.WriteFile(filepath.Join(dir, filepath.Base(tag)+".tar"), image, 0o600); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -3,7 +3,7 @@
 // without Helm, and against the program. It has only tests.
 //
 // With the tag cluster, TestCluster installs the chart on a real API server and kubelets, removes
-// and adds nodes, and rolls it out. It needs root and their programs:
+// and adds nodes, rolls it out, and runs a user's pods beside it. It needs root and their programs:
 //
 //	make soak-kubernetes
 package kubernetes

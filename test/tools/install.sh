@@ -12,6 +12,7 @@ os_release=${OS_RELEASE:-/etc/os-release}
 # Each row has a tool, an argument with which the tool succeeds if it works, and its packages for apt and for dnf.
 # A tool with the argument - is not run. Any other tool only has to be on the PATH, and has a package of the same name.
 known='
+/usr/lib/cni/bridge  -          containernetworking-plugins containernetworking-plugins
 bpftool              version    bpftool                     bpftool
 busybox              true       busybox-static              busybox
 chromium             --version  chromium,fonts-dejavu-core  chromium,dejavu-sans-fonts

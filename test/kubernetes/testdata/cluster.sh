@@ -1,8 +1,8 @@
 # shellcheck shell=bash
-# A Kubernetes for steps.sh, which sets dir and cgroup: the control plane and the cluster's DNS at
-# 10.99.0.254, and functions that add and remove nodes. Node N has the address 10.99.0.N. All of it
-# runs in namespaces that end with the script.
-: "${dir:?}" "${cgroup:?}"
+# A Kubernetes for a script that sets dir, cgroup and shared: the control plane and the cluster's DNS at
+# 10.99.0.254, and functions that add and remove nodes. Node N has the address 10.99.0.N, and its pods
+# 10.98.N.0/24. All of it runs in namespaces that end with the script.
+: "${dir:?}" "${cgroup:?}" "${shared:?}"
 
 run() { "$@" &>"$dir/$1.log" & }
 
@@ -23,7 +23,7 @@ fail() {
 	echo "FAILED $1"
 	kubectl get nodes,pods -A -o wide || true
 	for node in "${!inits[@]}"; do
-		on "$node" "$dir/mapgossip" status || true
+		on "$node" "$shared/mapgossip" status || true
 		on "$node" sh -c 'tail -n 20 /var/log/pods/*/*/*.log' || true
 	done
 	exit 1
@@ -58,7 +58,7 @@ enter_cgroups() {
 add_node() {
 	(
 		enter_cgroups "node-$1"
-		exec unshare --mount --net --pid --uts --ipc --cgroup --fork --mount-proc bash "$testdata/node.sh" "$dir" "node-$1" "10.99.0.$1"
+		exec unshare --mount --net --pid --uts --ipc --cgroup --fork --mount-proc bash "$testdata/node.sh" "$dir" "$shared" "$1"
 	) &>"$dir/node-$1.log" &
 	local starter=$! net
 	# The starter also has short-lived children, whose namespace can be gone.
@@ -67,6 +67,7 @@ add_node() {
 		sleep 0.1
 	done
 	ip link add "node-$1" up master switch type veth peer name eth0 netns "${inits[$1]}"
+	ip route replace "10.98.$1.0/24" via "10.99.0.$1"
 	expect "node-$1 is ready" ' Ready ' kubectl get node "node-$1"
 }
 
@@ -81,6 +82,7 @@ testdata=$(dirname "$(realpath "${BASH_SOURCE[0]}")")
 ip link set lo up
 ip link add switch address 02:00:00:00:00:fe up type bridge
 ip address add 10.99.0.254/24 dev switch
+echo 1 >/proc/sys/net/ipv4/ip_forward # This namespace routes between the pods of the nodes.
 mkdir "$dir/control"
 mount -t tmpfs tmpfs "$dir/control"
 cd "$dir/control" || exit
@@ -102,7 +104,8 @@ X
 run etcd --data-dir etcd --unsafe-no-fsync
 run kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir . --bind-address 10.99.0.254 --advertise-address 10.99.0.254 \
 	--service-cluster-ip-range 10.100.0.0/24 --service-account-issuer https://kubernetes.default.svc --service-account-signing-key-file key \
-	--service-account-key-file key.pub --token-auth-file tokens.csv --authorization-mode Node,RBAC --kubelet-preferred-address-types InternalIP --allow-privileged
+	--service-account-key-file key.pub --token-auth-file tokens.csv --authorization-mode Node,RBAC --kubelet-preferred-address-types InternalIP --allow-privileged \
+	--feature-gates PodTopologyLabelsAdmission=true
 expect 'the API server answers' '^ok$' kubectl get --raw /readyz
 run kube-controller-manager --kubeconfig "$KUBECONFIG" --service-account-private-key-file key --leader-elect=false --secure-port 0 --flex-volume-plugin-dir "$PWD/volume-plugins"
 run kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0

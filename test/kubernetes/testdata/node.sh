@@ -1,8 +1,8 @@
 # shellcheck shell=bash
-# node.sh DIR NAME ADDRESS: one node, with containerd and a kubelet. cluster.sh starts it in namespaces
+# node.sh DIR SHARED N: one node, with containerd and a kubelet. cluster.sh starts it in namespaces
 # of its own. It is their first process, so the node vanishes with it, as a machine that loses power.
 set -eu
-dir=$1 name=$2 address=$3
+dir=$1 shared=$2 name=node-$3 address=10.99.0.$3
 hostname "$name"
 
 # What a node writes to is its own: directories, the BPF file system, and the cgroups below the one
@@ -33,19 +33,19 @@ ip address add "$address/24" dev eth0
 ip route add default via 10.99.0.254
 
 cd /run
-mkdir cni # all pods use the node's network, but a node without a network plug-in is not ready
-echo '{"cniVersion": "0.3.1", "name": "none", "type": "loopback"}' >cni/none.conf
+mkdir cni
+jq -n --arg pods "10.98.$3.0/24" '{cniVersion: "0.4.0", name: "pods", type: "bridge", isDefaultGateway: true, ipam: {type: "host-local", subnet: $pods}}' >cni/pods.conf
 cat >containerd.toml <<-X
 	version = 2
 	disabled_plugins = ["io.containerd.internal.v1.opt"]
 	[plugins."io.containerd.grpc.v1.cri"]
-	sandbox_image = "registry.example/sandbox:v0"
+	sandbox_image = "busybox:1.37"
 	disable_apparmor = true
 	restrict_oom_score_adj = true
-	cni = {conf_dir = "/run/cni"}
+	cni = {conf_dir = "/run/cni", bin_dir = "/usr/lib/cni"}
 X
 containerd -c containerd.toml &>"$dir/$name-containerd.log" &
-for image in sandbox mapgossip; do ctr --connect-timeout 10m -n k8s.io images import "$dir/$image.tar"; done
+for image in "$shared"/*.tar; do ctr --connect-timeout 10m -n k8s.io images import "$image"; done
 cat >kubelet.yaml <<-X
 	apiVersion: kubelet.config.k8s.io/v1beta1
 	kind: KubeletConfiguration
@@ -63,5 +63,5 @@ cat >kubelet.yaml <<-X
 	resolvConf: ""
 	volumePluginDir: /run/volume-plugins
 X
-kubelet --config kubelet.yaml --kubeconfig "$KUBECONFIG" --node-ip "$address" --hostname-override "$name" &
+kubelet --config kubelet.yaml --kubeconfig "$KUBECONFIG" --node-ip "$address" --hostname-override "$name" --node-labels "topology.kubernetes.io/zone=zone-$(($3 % 2))" &
 wait

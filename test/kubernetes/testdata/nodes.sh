@@ -1,9 +1,9 @@
 # shellcheck shell=bash
-# steps.sh DIR FOLDER CGROUP: an operator follows the README in FOLDER. Then autoscalers replace
+# nodes.sh DIR FOLDER CGROUP SHARED: an operator follows the README in FOLDER. Then autoscalers replace
 # nodes, and a roll-out meets a full map. Nobody gives an agent a command that changes anything.
 set -eu
 # shellcheck disable=SC2034 # cluster.sh reads cgroup
-dir=$1 folder=$2 cgroup=$3
+dir=$1 folder=$2 cgroup=$3 shared=$4
 # shellcheck source=test/kubernetes/testdata/cluster.sh
 source "$(dirname "$0")/cluster.sh"
 
@@ -27,7 +27,7 @@ echo '# Install'
 for node in 1 2 3; do boot $node; done
 cd "$folder"
 kubectl apply -f namespace.yaml
-"$dir/mapgossip" keygen >"$HOME/keyring"
+"$shared/mapgossip" keygen >"$HOME/keyring"
 kubectl -n mapgossip create secret generic mapgossip-keyring --from-file="$HOME/keyring"
 helm install mapgossip chart -n mapgossip --set image=registry.example/mapgossip:v0 \
 	--set "config.maps[0].target=$pins/flows,config.maps[1].target=$pins/small,config.maps[2].target=$pins/other"
