@@ -3,6 +3,7 @@ package agent
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -46,9 +47,18 @@ func (f *keyringFile) name() string {
 	return f.path
 }
 
-// write is node.Config.KeepKeyring.
+func (f *keyringFile) knows(content keys) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return content.equal(f.known)
+}
+
+// write is node.Config.KeepKeyring. It does not overwrite an edit that the agent has yet to apply.
 func (f *keyringFile) write(content [][]byte) error {
 	path := f.name()
+	if present, err := config.ReadKeyring(path); err == nil && !f.knows(present) {
+		return fmt.Errorf("somebody has just changed %s, and its keys will replace those in force within %s: then repeat the command", path, 2*keyringInterval)
+	}
 	err := config.WriteKeyring(path, content)
 	if err == nil {
 		f.note(path, content)

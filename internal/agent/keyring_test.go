@@ -65,7 +65,11 @@ func TestKeyringFileIsFollowed(t *testing.T) {
 			swap(t, text)
 			want("an unusable file", 5, nil)
 		}
-		swap(t, line(second)+line(first))
+		swap(t, line(first))
+		if err := f.write(keys{third}); err == nil {
+			t.Error("the agent has overwritten an edit")
+		}
+		want("an edit that met a command", 5, keys{first})
 		if err := f.write(keys{third}); err != nil {
 			t.Fatal(err)
 		}
