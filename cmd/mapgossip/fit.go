@@ -24,10 +24,7 @@ func fitnessOf(s api.Status, maps ...string) fitness {
 // runSelf prints whether this host is fit to take over. It fails if not, with --wait only
 // after that time.
 func runSelf(ctx context.Context, c *call) error {
-	maps, err := c.flags.GetStringArray("map")
-	if err != nil {
-		return err
-	}
+	maps := c.List("map")
 	a, err := c.status(ctx, "waiting until this host is fit to take over", func(s api.Status) bool { return fitnessOf(s, maps...).Fit })
 	if err != nil {
 		return err

@@ -64,7 +64,7 @@ func (c *Source) advertise(flag string, port uint16) (at netip.AddrPort) {
 
 // seeds returns the valid seeds of a repeatable flag, and records a fault for each invalid seed.
 func (c *Source) seeds(flag string) (seeds []string) {
-	for _, text := range c.list(flag) {
+	for _, text := range c.List(flag) {
 		for _, seed := range splitSeeds(text) {
 			if _, _, err := gossip.SplitSeed(seed); err != nil {
 				c.Fault(flag, seed, "%w", err)

@@ -159,7 +159,7 @@ func (c *Source) maps(flag string) (maps []node.MapConfig) {
 		}
 		return maps
 	}
-	list := c.list(flag)
+	list := c.List(flag)
 	for _, text := range list {
 		m, err := node.ParseMap(text)
 		if err != nil {
@@ -176,7 +176,7 @@ func (c *Source) maps(flag string) (maps []node.MapConfig) {
 
 // local returns the valid targets of --local, and records a fault for each invalid target.
 func (c *Source) local(flag string) (items []string) {
-	for _, item := range c.list(flag) {
+	for _, item := range c.List(flag) {
 		if err := option.CheckLocal(item); err != nil {
 			c.Fault(flag, item, "%w", err)
 		} else {
@@ -227,7 +227,7 @@ func checkExecutable(path string) error {
 
 // operators returns the users and groups that a flag names.
 func (c *Source) operators(flag string) (names []string) {
-	for _, value := range c.list(flag) {
+	for _, value := range c.List(flag) {
 		for name := range strings.SplitSeq(value, ",") {
 			name = strings.TrimSpace(name)
 			if _, err := access.ParseOperator(name); err != nil {

@@ -201,8 +201,8 @@ func (c *Source) withLine(flag, value string, err error) error {
 // Text returns the value of a flag that is a string or a switch.
 func (c *Source) Text(flag string) string { return c.flags.Lookup(flag).Value.String() }
 
-// list returns the values of a repeatable flag.
-func (c *Source) list(flag string) []string {
+// List returns the values of a repeatable flag.
+func (c *Source) List(flag string) []string {
 	return c.flags.Lookup(flag).Value.(pflag.SliceValue).GetSlice()
 }
 

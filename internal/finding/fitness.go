@@ -19,7 +19,7 @@ func Fit(s status.Status, names []string) (fit bool, reasons []string) {
 	for _, name := range names {
 		switch i := slices.IndexFunc(s.Maps, func(m status.MapStatus) bool { return m.Name == name }); {
 		case i < 0:
-			reasons = append(reasons, "this agent has no map named "+strconv.Quote(name)+": 'mapgossip maps' lists the names")
+			reasons = append(reasons, "this agent has no map named "+strconv.Quote(name)+": 'mapgossip maps' lists the names, and each needs a parameter of its own")
 		case !s.Maps[i].Bound:
 			reasons = append(reasons, "map "+name+" is not there, or not read yet")
 		}
@@ -44,8 +44,11 @@ func restrict(s status.Status, names []string) status.Status {
 		m.Differ, m.Lacks = without(m.Differ, other), without(m.Lacks, other)
 		m.Missing = without(m.Missing, func(lost status.Missing) bool { return other(lost.Map) })
 		m.Unbacked = without(m.Unbacked, func(u status.Unbacked) bool { return other(u.Map) })
-		if m.Self { // That another member is alone with a map can show that this host has misspelled its name.
+		if m.Self { // Keep the lone maps of other members: they may reveal a misspelled name here.
 			m.Alone = without(m.Alone, other)
+			m.WhyNot = without(m.WhyNot, func(reason string) bool {
+				return len(without(strings.Fields(strings.ReplaceAll(reason, ",", " ")), other)) == 0
+			})
 		}
 	}
 	return s

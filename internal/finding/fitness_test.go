@@ -40,3 +40,12 @@ func TestFitOfOneMapIgnoresTheOthers(t *testing.T) {
 		}
 	}
 }
+
+func TestFitOfOneMapGivesOnlyItsReasons(t *testing.T) {
+	s := status.Status{Ready: true, Maps: []status.MapStatus{{Name: "flows", Bound: true}, {Name: "bans", Bound: true}},
+		Members: []status.Member{{Node: "a", Self: true, State: gossip.StateAlive, Missing: []status.Missing{{Map: "flows", Waiting: 1}, {Map: "bans", Waiting: 2}},
+			WhyNot: []string{"lacks 1 of the entries in map flows", "lacks 2 of the entries in map bans"}}}}
+	if _, reasons := Fit(s, []string{"bans"}); len(reasons) != 1 || reasons[0] != "this host lacks 2 of the entries in map bans" {
+		t.Errorf("the reasons are %q", reasons)
+	}
+}
