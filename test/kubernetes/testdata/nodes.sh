@@ -77,7 +77,7 @@ isolate on # so that the nodes together write more than a map holds
 for node in 2 4 5; do for key in 1 2 3; do write $node small $node$key; done; done
 isolate off
 for node in 2 4 5; do
-	expect "the map is full on node-$node" 'map is full' curl -s http://10.99.0.$node:7948/readyz
+	expect "the map is full on node-$node" 'map is full' curl -s http://10.99.0.$node:7948/healthz
 	on $node rm $pins/other
 done
 # By default, a pod is not ready after three failed probes.
