@@ -177,8 +177,8 @@
 // reads it. Package transport admits at most 512 inbound streams, and memory that is never
 // touched is not resident.
 //
-// HAZARD: anyone with the key can make up members. At most 6000 live at a time. After 1024 went within two minutes,
-// or as many as have ever lived at once, no new ones are taken in, real ones neither.
+// HAZARD: anyone with the key can make up members. At most 6000 live at a time. If max(1024, peak size) members go
+// within two minutes, all new members are refused, even real ones.
 //
 // HAZARD: anyone with the key can ask a member for indirect pings. Each costs memberlist some
 // KiB for half a second.

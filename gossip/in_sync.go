@@ -195,7 +195,7 @@ func (pr *proofs) comparisonsWith(p *peer) (equal []wire.Comparison) {
 	return equal
 }
 
-// adopt is prove for a comparison that the member has made.
+// adopt records the other member's comparison as this member's own proof.
 func (e *evidence) adopt(mapName string, since int64) {
 	if since > max(e.arrived, e.equal[mapName].refuted) {
 		e.prove(mapName, since)

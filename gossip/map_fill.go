@@ -225,7 +225,7 @@ func (rd *readiness) waitsForLocked(m *localMap) string {
 		return fmt.Sprintf("member %s, which was there before the restart, has not answered yet", node)
 	}
 	if rd.cfg.Boot() < m.notBefore {
-		return "this member has joined another cluster, and has met no ready member of that cluster yet"
+		return "this member has just joined the cluster, and waits up to 10 s for a ready member that has the map"
 	}
 	return ""
 }

@@ -21,7 +21,7 @@ const (
 	keepGone = time.Hour // how long a map that only a dead member has waits for that member
 	maxGone  = 1024      // see members.goneLimit
 	// Above maxMembers living members, no more are taken in. The limit fits 5,000 hosts, and the earlier runs of
-	// those that have just restarted. A crdt.Progress remembers more.
+	// those that have just restarted. A crdt.Progress has room for the marks of more members.
 	maxMembers = 6000
 	// memberlist remembers a member that is gone for at least reapTime. If members.goneLimit went
 	// within that time, no new members are taken in.

@@ -152,7 +152,7 @@ func (re *relay) summarize() {
 	}
 	s, last, renewal := re.summaries.own(held, t.neighbours, now), re.published, t.proofAge/renewalsPerProof
 	if urgent := re.summaries.urgentPart(s); urgent != last.urgent || self != last.member || time.Duration(now-last.at) >= renewal {
-		re.news = re.news || urgent != last.urgent // All chains begin with this member's own links.
+		re.news = re.news || urgent != last.urgent // Every path to another member begins with this member's own links.
 		re.published = publication{self, urgent, now - int64(random.Duration(re.random, renewal/4))}
 		re.summaries.table.Put(wire.SummaryID{Member: self, Version: s.State.Order}, now, s.Encode())
 	}

@@ -289,10 +289,10 @@ func (mr *memberReport) noteReceipts(reported []wire.MapState, self string) {
 	mr.receipts = receipts
 }
 
-// maxStateMarks limits the marks in one report of all maps. So many fit a frame, even with the longest node IDs.
+// maxStateMarks limits the marks in one report of all maps. This many fit in a frame, even with the longest node IDs.
 const maxStateMarks = 32 << 10
 
-// limitMarks gives the maps whose marks do not fit the progress of a store that has learned nothing. Such a map
+// limitMarks reports empty progress for each map whose marks do not fit. Such a map
 // gets its marks across in a later report, once those of the other maps are abridged, or in a session of its own.
 func limitMarks(all []wire.MapState) {
 	room := maxStateMarks

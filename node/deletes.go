@@ -27,7 +27,7 @@ const (
 	maxFloorStep = time.Minute
 	// In a large cluster, the progress of other members arrives in steps, at least markSteps in a tombstone's least age.
 	markSteps = 4
-	// An update of a map's progress visits every member. So it runs updatesPerStep times in a step, if that is less than each tick.
+	// An update of a map's progress visits every member. So it runs at most updatesPerStep times a step, and at most once a tick.
 	updatesPerStep = 300
 	// Where there are too many tombstones, each is kept for crowdedAge only, for the sake of members that may return.
 	// If there are none, churnAge will do.

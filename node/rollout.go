@@ -43,7 +43,7 @@ type savedRollout struct {
 	Dropped  []string `json:"dropped,omitempty"`  // Dropped has the targets that were bound then, and are no longer configured.
 }
 
-// standsFor returns whether a configured map is that of a target, or a pattern that matches the target.
+// standsFor returns a test of whether a configured map has this target, or is a pattern that matches it.
 func standsFor(target string) func(option.Parsed) bool {
 	return func(c option.Parsed) bool { return c.Target == target || option.Matches(c, target) }
 }

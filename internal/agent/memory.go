@@ -22,7 +22,7 @@ const (
 	fillFactor = 2
 )
 
-// unlimited is below the number by which cgroup version 1 says that there is no limit.
+// In cgroup version 1, a limit above unlimited means that there is none.
 const unlimited = 1 << 60
 
 // memoryLimit returns the lowest memory limit of this process's cgroup and its ancestors in bytes, or 0 if there is

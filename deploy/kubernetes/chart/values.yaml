@@ -1,4 +1,4 @@
-# false leaves the chart out, as when it is a subchart.
+# false renders nothing. A parent chart can use this value as its condition.
 enabled: true
 
 # The objects, and the state directory /var/lib/NAME on the nodes, have the name of the release.
@@ -12,7 +12,7 @@ imagePullPolicy: "" # Empty: the default of Kubernetes.
 imagePullSecrets: []
 
 # The configuration file of the agents: 'mapgossip agent --help' lists all settings. The
-# chart adds the address of the other members.
+# chart adds the address of the other members, and overrides node, bind, metrics and operator.
 config:
   maps:
     - target: /sys/fs/bpf/flows
@@ -41,7 +41,7 @@ operator: root
 ports:
   members: 7949
   metrics: 7948
-  http: 7947 # For commands and the page, on loopback. config.http takes its place.
+  http: 7947 # For commands and the page, on loopback. It is ignored if config.http is set.
 
 # A node that is down counts as unavailable. To upgrade all the same, add such nodes to maxUnavailable.
 updateStrategy:
@@ -50,7 +50,7 @@ updateStrategy:
     maxUnavailable: 1
 
 # Which nodes take part. With this toleration the agent runs as long as its node does, also while
-# an autoscaler drains the node. The other members stop missing it when the Node is deleted.
+# an autoscaler drains the node. The other members stop waiting for it when the Node is deleted.
 nodeSelector:
   kubernetes.io/os: linux
 tolerations:
