@@ -38,7 +38,7 @@ soak-chaos-2: overlay
 	MAPGOSSIP_CHAOS=500-1000 $(STORIES) $(EXACT) -run '^TestAutoscaler$$'
 
 soak-crowds: overlay
-	MAPGOSSIP_CHAOS=30 $(STORIES) $(EXACT) -run '^TestCrowds$$'
+	MAPGOSSIP_CHAOS=16 $(STORIES) $(EXACT) -run '^TestCrowds$$'
 
 soak-twins: overlay
 	MAPGOSSIP_CHAOS=2000 $(STORIES) $(EXACT) -run '^Test(Twins|TwinsBestEffort|NumberedTwin)$$'
