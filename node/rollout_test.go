@@ -123,8 +123,10 @@ func TestMisspelledTargetHoldsRollout(t *testing.T) {
 				a.write(t, key, key)
 			}
 			pass(10 * time.Second)
-			if b.withTargets(t, misspelled) || b.withTargets(t, misspelled) {
-				t.Fatalf("the roll-out of %s goes on, at once or after a restart", misspelled)
+			for restarts := range 2 {
+				if b.withTargets(t, misspelled) {
+					t.Fatalf("the roll-out of %s goes on after %d further restarts", misspelled, restarts)
+				}
 			}
 			if s, err := b.Status(t.Context()); err != nil || !strings.Contains(strings.Join(finding.Advice(s, time.Now()), "\n"), finding.RolloutRemedy) {
 				t.Errorf("the status does not say how to go on: %v", err)

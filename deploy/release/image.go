@@ -87,7 +87,7 @@ func imageOf(p program) (v1.Image, error) {
 	config.OS, config.Architecture, config.Created = "linux", p.arch, v1.Time{Time: p.time}
 	config.Config = v1.Config{
 		User: "0:0", Entrypoint: []string{"/mapgossip"}, Cmd: []string{"agent"},
-		Env: []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/"},
+		Env:          []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/"},
 		ExposedPorts: map[string]struct{}{"7946/tcp": {}, "7946/udp": {}},
 	}
 	return mutate.ConfigFile(image, config)
