@@ -58,6 +58,12 @@ func (c Client) Status(ctx context.Context) (Answer[Status], error) {
 	return read[Status](ctx, c, "/v1/status")
 }
 
+// StatusWithin is Status by evidence of at most that age, see node.Node.StatusWithin. An agent of an earlier release
+// answers as to Status, and leaves Status.Within at 0.
+func (c Client) StatusWithin(ctx context.Context, age time.Duration) (Answer[Status], error) {
+	return read[Status](ctx, c, "/v1/status?within="+url.QueryEscape(max(age, time.Nanosecond).String()))
+}
+
 // Members returns the members of the cluster, the agent first.
 func (c Client) Members(ctx context.Context) (Answer[Members], error) {
 	return read[Members](ctx, c, "/v1/members")

@@ -65,7 +65,8 @@ func isUpload(r *http.Request) bool {
 func loadEntries(n editor, w http.ResponseWriter, r *http.Request) {
 	var o node.LoadOptions
 	var progress bool
-	if !readQuery(w, r, map[string]*string{"value": &o.Value}, map[string]*bool{"replace": &o.Replace, "force": &o.Force, "dry_run": &o.DryRun, "progress": &progress}) {
+	if !readQuery(w, r, map[string]*string{"value": &o.Value, "except": &o.Except, "column": &o.Column},
+		map[string]*bool{"strict": &o.Strict, "replace": &o.Replace, "force": &o.Force, "dry_run": &o.DryRun, "progress": &progress}) {
 		return
 	}
 	if r.ContentLength > edit.MaxBytes {
@@ -153,10 +154,18 @@ func (c Client) Load(ctx context.Context, mapName string, file io.Reader, o node
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
 	query := url.Values{"progress": {"1"}, "value": {o.Value}}
-	for name, on := range map[string]bool{"replace": o.Replace, "force": o.Force, "dry_run": o.DryRun} {
+	for name, on := range map[string]bool{"strict": o.Strict, "replace": o.Replace, "force": o.Force, "dry_run": o.DryRun} {
 		if on {
 			query.Set(name, "1")
 		}
+	}
+	for name, text := range map[string]string{"except": o.Except, "column": o.Column} {
+		if text != "" { // An agent of an earlier release refuses these parameters.
+			query.Set(name, text)
+		}
+	}
+	if len(query.Encode()) > maxHeaderBytes-1<<10 {
+		return a, fmt.Errorf("the exceptions and the value exceed %d KiB, which is about 800 addresses: join addresses into prefixes; %w", maxHeaderBytes>>10-1, node.ErrInput)
 	}
 	r, err := c.upload(ctx, withQuery(mapPath(mapName, "load"), query), file)
 	if err != nil {

@@ -36,8 +36,24 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// renewer is a Node that can judge by recent evidence alone.
+type renewer interface {
+	StatusWithin(context.Context, time.Duration) (node.Status, error)
+}
+
+var _ renewer = (*node.Node)(nil)
+
 func (s *Server) status(w http.ResponseWriter, r *http.Request) {
-	status, err := s.node.Status(r.Context())
+	query := s.node.Status
+	if n, can := s.node.(renewer); can && r.URL.Query().Has("within") {
+		age, err := time.ParseDuration(r.URL.Query().Get("within"))
+		if err != nil || age <= 0 {
+			answer(w, http.StatusBadRequest, Error{"within: want a duration above zero, such as 1.5s"})
+			return
+		}
+		query = func(ctx context.Context) (node.Status, error) { return n.StatusWithin(ctx, age) }
+	}
+	status, err := query(r.Context())
 	advice := append([]string{}, finding.Advice(status, s.now())...)
 	answerOr(w, Status{status, append(advice, s.accessAdvice()...)}, err)
 }

@@ -76,6 +76,7 @@ const index = `mapgossip agent
 /fitz?map=NAME                           the same for one map, which must exist and be filled; map is repeatable
 /metrics                                 for Prometheus
 /v1/status                               all of it
+/v1/status?within=DURATION               the same by evidence of at most that age; the agent fetches what is older
 /v1/members                              the members of the cluster
 /v1/maps                                 the replicated maps
 /v1/maps/NAME                            one of them, and the types of its keys and values
@@ -108,6 +109,7 @@ From this host, and only for root, the agent's user and operators:
 POST /v1/maps/NAME/put?key=K&value=V     write one entry, on all hosts
 POST /v1/maps/NAME/delete?key=K          delete one key, on all hosts
 POST /v1/maps/NAME/load?value=V          write the list or dump in the body; &replace=1, &force=1, &dry_run=1: as 'mapgossip load';
+                                         &strict=1, &except=A,B, &column=N: likewise, but except takes no file;
                                          &progress=1: partial reports first, one JSON object a line
 
 Each path that begins with /v1/ can also begin with /debug/, as in early versions.

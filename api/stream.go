@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
@@ -114,7 +115,7 @@ func (server *Server) wanted(ctx context.Context, mapName string, texts []string
 			if m.Name != mapName {
 				continue
 			}
-			keys, err := node.ParseKeys(text, mapwatch.Shape{Type: m.Type, KeyBytes: m.KeyBytes}, by)
+			keys, err := keytext.Declare(m.Key, m.ProfileKey).Parse(text, mapwatch.Shape{Type: m.Type, KeyBytes: m.KeyBytes}, by)
 			if err != nil {
 				return nil, fmt.Errorf("key %q of map %s: %w", text, mapName, err)
 			}

@@ -21,6 +21,8 @@ type pollState struct {
 	legacy      atomic.Bool  // The member's release does not know wire.AskRoster.
 	queriedPast atomic.Bool  // The member was queried for the members that it has forgotten.
 
+	renewing atomic.Bool // See queries.renew.
+
 	relaying   atomic.Bool // The relay is polling the member. That goroutine owns the following fields.
 	cursor     overlay.Cursor
 	pullFailed bool // The member may get no packets, so the next query for summaries goes by TCP.

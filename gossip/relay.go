@@ -44,12 +44,14 @@ type relay struct {
 	queries   *queries
 	grown     <-chan struct{} // grown signals that the cluster has become large.
 
-	topology  atomic.Pointer[topology]
-	published publication // Only summarize uses published, inferred and news.
-	inferred  int64
-	news      bool             // A summary that may change a verdict has arrived since the last inference.
-	recent    []overlay.Record // Only repairMembership uses recent and recentSeq.
-	recentSeq uint64
+	topology        atomic.Pointer[topology]
+	wanted          atomic.Int64 // wanted is the latest argument of Cluster.Outdated that distant members have not met.
+	asked, renewing int64        // These are when this member last asked for a renewal, and began to serve one. Only summarize uses them.
+	published       publication  // Only summarize uses published, inferred and news.
+	inferred        int64
+	news            bool             // A summary that may change a verdict has arrived since the last inference.
+	recent          []overlay.Record // Only repairMembership uses recent and recentSeq.
+	recentSeq       uint64
 }
 
 // publication describes this member's latest summary.
@@ -146,12 +148,19 @@ func (re *relay) summarize() {
 	}
 	re.summaries.table.Expire(now - int64(t.proofAge))
 	re.news = re.summaries.applyNew(held) || re.news
-	if since := time.Duration(now - re.inferred); since >= t.proofAge/inferencesPerProof || re.news && since >= re.cfg.proofPeriod()/2 {
+	awaited := re.asked != 0 && !re.cfg.isOverdue(time.Duration(now-re.asked)) // A command waits for the answers.
+	if since := time.Duration(now - re.inferred); awaited || since >= t.proofAge/inferencesPerProof || re.news && since >= re.cfg.proofPeriod()/2 {
 		re.inferred, re.news = now, false
 		re.summaries.inferAll(self, held)
 	}
 	s, last, renewal := re.summaries.own(held, t.neighbours, now), re.published, t.proofAge/renewalsPerProof
-	if urgent := re.summaries.urgentPart(s); urgent != last.urgent || self != last.member || time.Duration(now-last.at) >= renewal {
+	urgent, served := re.summaries.urgentPart(s), re.serveRenewal(now)
+	// Anybody can query the status, so the whole cluster renews at most once in a proof period for this member.
+	if re.wanted.Load() > re.asked && time.Duration(now-re.asked) >= re.cfg.proofPeriod() {
+		re.asked, served = now, true
+	}
+	s.Renew = re.asked != 0 && time.Duration(now-re.asked) < re.cfg.proofPeriod() // This summary may overtake the one that asked.
+	if served || urgent != last.urgent || self != last.member || time.Duration(now-last.at) >= renewal {
 		re.news = re.news || urgent != last.urgent // Every path to another member begins with this member's own links.
 		re.published = publication{self, urgent, now - int64(random.Duration(re.random, renewal/4))}
 		re.summaries.table.Put(wire.SummaryID{Member: self, Version: s.State.Order}, now, s.Encode())

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
@@ -41,7 +42,8 @@ type summaries struct {
 	readiness *readiness
 	reports   *reports
 
-	table overlay.Table
+	table     overlay.Table
+	requested atomic.Bool // Another member has asked for a renewal, see renewal.go.
 }
 
 // appliedSummary is what remains of a member's latest summary once it has updated the member's report.
@@ -147,6 +149,9 @@ func (su *summaries) applyNew(held wire.Holdings) (news bool) {
 		} else {
 			su.reports.receive(p, s.State)
 			news = news || su.overdueLinks(s) != nil
+			if s.Renew && !su.cfg.isOverdue(time.Duration(su.cfg.Boot()-record.Made)) { // A new member also gets old summaries.
+				su.requested.Store(true)
+			}
 		}
 		su.mu.Lock()
 		if r := su.members.of(p); r != nil {

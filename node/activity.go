@@ -7,6 +7,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/option"
+	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
 
@@ -62,11 +63,23 @@ func (a *activity) findTimer(b *binding) {
 	}
 }
 
+// areBeside is option.Set.AreBeside for bound maps. Two lists without a group hold no connection together.
+func (a *activity) areBeside(b, other *binding) bool {
+	return a.view.targets().AreBeside(&b.Parsed, &other.Parsed) && (b.Group != "" || !b.isList() || !other.isList())
+}
+
+// isList reports whether the keys are addresses, prefixes or ports, and not connections. An undeclared key of an
+// address's size counts as an address if the value is too small for a translation.
+func (b *binding) isList() bool {
+	s := b.shape
+	return b.declared().Kind != "" || s.Type == mapwatch.TypeLPMTrie || s.ValueBytes == 1 && (s.KeyBytes == 4 || s.KeyBytes == 16)
+}
+
 // changedBeside returns the map beside b whose elements changed last, or nil if none have.
 func (a *activity) changedBeside(b *binding) (latest *binding) {
 	at := int64(0)
 	for _, other := range a.view.maps() {
-		if other.state.Signs.Changed() > at && a.view.targets().AreBeside(&b.Parsed, &other.Parsed) {
+		if other.state.Signs.Changed() > at && a.areBeside(b, other) {
 			latest, at = other, other.state.Signs.Changed()
 		}
 	}
@@ -84,7 +97,7 @@ func (a *activity) updateBeside(b *binding) {
 	}
 	b.state.Signs.SetBeside(at)
 	b.state.Signs.SetUnlinked(b.Group == "" && !slices.ContainsFunc(a.view.maps(), func(other *binding) bool {
-		return (other.DeclaresActivity() || !other.state.Signs.WasUnused()) && a.view.targets().AreBeside(&b.Parsed, &other.Parsed)
+		return (other.DeclaresActivity() || !other.state.Signs.WasUnused()) && a.areBeside(b, other)
 	}))
 }
 

@@ -2,8 +2,11 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"net/netip"
+	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/edit"
 	"github.com/mapgossip/mapgossip/node/status"
@@ -16,12 +19,15 @@ type LoadOptions struct {
 	Force    bool              // Force lets Replace accept a file without a usable key, which empties the map.
 	DryRun   bool              // DryRun checks and counts, and writes nothing.
 	Progress func(WriteReport) // Progress receives the counts so far, on the caller's goroutine. It may be nil.
+	Strict   bool              // Strict refuses a file that would get WriteReport.Warnings.
+	Except   string            // Except has the addresses and prefixes to cut out of a list, between commas. The word "members" stands for all members.
+	Column   string            // Column is the number, from 1, or the heading of the table's column that has the keys.
 }
 
 // WriteReport counts what Put, Delete or Load did. See [status.WriteReport].
 type WriteReport = status.WriteReport
 
-// ErrInput means that the input of Put, Delete or Load is malformed or does not fit the map. Nothing was written.
+// ErrInput means that the input of Put, Delete or Load is malformed or does not fit the map. No content has changed.
 var ErrInput = edit.ErrInput
 
 // Put gives a key a new version with that value, even if the value is unchanged. The write counts on every host,
@@ -36,7 +42,7 @@ func (n *Node) Put(ctx context.Context, mapName, key, value string) (WriteReport
 	if err != nil {
 		return WriteReport{}, err
 	}
-	return m.Put(ctx, key, value)
+	return n.noteWrite(m.Put(ctx, key, value))
 }
 
 // Delete is like Put, but deletes the key, whoever wrote it. An absent key is no error. A connection that packets
@@ -46,18 +52,56 @@ func (n *Node) Delete(ctx context.Context, mapName, key string) (WriteReport, er
 	if err != nil {
 		return WriteReport{}, err
 	}
-	return m.Delete(ctx, key)
+	return n.noteWrite(m.Delete(ctx, key))
 }
 
 // Load is Put for each entry of a file: a list with one key a line, or the JSON of Entries. 'mapgossip load --help'
 // describes the formats and their limits. Load checks the whole file before the first write. Replication
-// continues during a load, and an interrupted load can be repeated.
+// continues during a load, and an interrupted load can be repeated. In a map with Expire and without owners, a list that
+// gets ErrInput still renews the entries that it lists unchanged.
 func (n *Node) Load(ctx context.Context, mapName string, file io.Reader, o LoadOptions) (WriteReport, error) {
 	m, err := n.editable(ctx, mapName)
 	if err != nil {
 		return WriteReport{}, err
 	}
-	return m.Load(ctx, file, edit.Options(o))
+	report, err := m.Load(ctx, file, edit.Options(o))
+	refused := errors.Is(err, ErrInput)
+	if refused && !o.DryRun {
+		n.log.Warn("load refused", "error", err)
+	}
+	if !o.DryRun && (refused || err == nil) {
+		_ = n.maps.withMap(ctx, mapName, func(b *binding) error { // The map may be gone by now.
+			n.lists.noteLoad(b, n.clock.time(), refused)
+			return nil
+		})
+	}
+	return n.noteWrite(report, err)
+}
+
+// noteWrite logs the warnings of a write, and returns its arguments.
+func (n *Node) noteWrite(r WriteReport, err error) (WriteReport, error) {
+	if r.Warnings != "" && !r.DryRun {
+		for warning := range strings.SplitSeq(r.Warnings, "\n") {
+			n.log.Warn("doubtful input was written", "map", r.Map, "doubt", warning)
+		}
+	}
+	return r, err
+}
+
+// memberAddrs returns the addresses of all members, and of those that the earlier run knew, because these may be about to return.
+func (n *Node) memberAddrs() (members []edit.Member) {
+	add := func(name, text string) {
+		if addr, err := netip.ParseAddrPort(text); err == nil {
+			members = append(members, edit.Member{Name: name, Addr: addr.Addr().Unmap().WithZone("")})
+		}
+	}
+	for _, m := range n.cluster.Members() {
+		add(m.Node, m.Addr)
+	}
+	for _, addr := range n.cluster.Known() {
+		add("", addr)
+	}
+	return members
 }
 
 // editable returns a map as package edit writes it. It waits for the first scan of a new kernel map.
@@ -82,7 +126,8 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 		if !b.shape.Evicts() {
 			capacity = capacity.Without(b.translation().Subset())
 		}
-		m.Format = edit.Format{Shape: b.hostShape(), Fields: b.translation(), Capacity: capacity.Writable}
+		m.Format = edit.Format{Shape: b.hostShape(), Declared: b.declared(), Fields: b.translation(), Capacity: capacity.Writable}
+		m.Renews = b.state.List.ExpiresUnowned()
 		m.Options, m.DeletesCount = b.MapOptions, b.state.Operator.DeletesCount()
 		if filled, why := n.cluster.Filled(mapName); !filled {
 			m.Unfilled = why
@@ -93,6 +138,9 @@ func (n *Node) editable(ctx context.Context, mapName string) (*edit.Map, error) 
 		return nil, err
 	}
 	m.Format.Key, m.Format.Value = leased.kernel.Layouts()
+	if m.Format.Declared.TakesAddresses(&m.Format.Shape) {
+		m.Format.Members = n.memberAddrs()
+	}
 	m.Call = func(ctx context.Context, f func(edit.Iteration)) error { return rp.edit(ctx, leased, f) }
 	return m, nil
 }

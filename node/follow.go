@@ -97,7 +97,7 @@ func (all *followers) remove(b *binding, f *inspect.Follower) {
 // notice notes the entry in a slot, which has just won.
 func (all *followers) notice(to *inspect.Feed, b *binding, slot crdt.Slot, by origin) {
 	all.loop.Step()
-	x := inspect.Notice{Copy: b.state.Backlog.Copy(slot), Slot: slot, From: by.from, Kernel: b.kernel, Merged: all.wall(all.now())}
+	x := inspect.Notice{Copy: b.state.Backlog.Copy(slot), Slot: slot, From: by.from, Kernel: b.kernel, Declared: b.declared(), Merged: all.wall(all.now())}
 	if by.captured != nil {
 		x.SetWriter(by.captured)
 	}

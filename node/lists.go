@@ -23,6 +23,8 @@ type listWarnings struct {
 // listWarning is what the status says about one map.
 type listWarning struct {
 	missesRenewals bool
+	loaded         bool // An operator loads lists into the map, so the advice to do that is moot.
+	loadRefused    time.Time
 	purged         int
 	purgedAt       int64 // boot
 }
@@ -36,7 +38,7 @@ func (f *listWarnings) subscribe(on *hooks) {
 func (f *listWarnings) maintain(_ context.Context, b *binding, now int64) {
 	w := f.maps[b]
 	if mode, _ := f.modeOf(b); mode != "" {
-		misses := b.state.List.MissesRenewals(mode == mapwatch.ModeFexit)
+		misses := !w.loaded && b.state.List.MissesRenewals(mode == mapwatch.ModeFexit)
 		if misses && !w.missesRenewals {
 			f.log.Warn(finding.MissedRenewals(b.Name).String(), "map", b.Name, "capture", mode)
 		}
@@ -47,6 +49,15 @@ func (f *listWarnings) maintain(_ context.Context, b *binding, now int64) {
 		w.purged, w.purgedAt = deleted, now
 	} else if time.Duration(now-w.purgedAt) > purgeShown {
 		w.purged = 0
+	}
+	f.maps[b] = w
+}
+
+// noteLoad records the outcome of a load.
+func (f *listWarnings) noteLoad(b *binding, now time.Time, refused bool) {
+	w := f.maps[b]
+	if w.loadRefused = now; !refused {
+		w.loadRefused, w.loaded, w.missesRenewals = time.Time{}, true, false
 	}
 	f.maps[b] = w
 }

@@ -290,7 +290,10 @@ func (n *Node) leave() {
 			b.state.Endings.Hurry()
 		}
 	})
-	_ = n.loop.Call(ctx, func() { n.progress.leave(n.retired.Load()) }) // the last exchange with another member sends this
+	_ = n.loop.Call(ctx, func() {
+		n.progress.stateless = n.progress.stateless || n.disk.broken() != "" // The next run will not know the latest versions.
+		n.progress.leave(n.retired.Load())                                   // the last exchange with another member sends this
+	})
 	if err := n.cluster.Leave(ctx); err != nil {
 		n.log.Warn("leave cluster", "error", err)
 	}

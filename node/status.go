@@ -104,6 +104,12 @@ func (n *Node) mapStatus(b *binding) MapStatus {
 	}
 	s.UndoingFor = b.state.Undone.Owner(n.clock.now())
 	s.Purged, s.MissesRenewals = n.lists.maps[b].purged, n.lists.maps[b].missesRenewals
+	if d := b.declared(); d.Implied {
+		s.ProfileKey = d.Kind
+	} else {
+		s.Key = d.Kind
+	}
+	s.LoadRefused = n.lists.maps[b].loadRefused
 	s.HeldBackBy = n.progress.heldBackBy(b, wall)
 	c := n.capture.counts(b)
 	s.Counters = Counters{Captured: c.Captured, Own: c.Own, Failed: c.Failed, Dropped: c.Dropped, Missed: c.Missed, Caught: c.Caught,
@@ -193,7 +199,15 @@ func (b *binding) pinMoved() bool {
 }
 
 // Status returns all of Maps, Members, Ready and Healthy, and more. It fails like Maps.
-func (n *Node) Status(ctx context.Context) (Status, error) {
+func (n *Node) Status(ctx context.Context) (Status, error) { return n.StatusWithin(ctx, 0) }
+
+// StatusWithin is Status, but a member is in sync only by evidence that began at most that long ago. The Node fetches newer
+// evidence in the background, so call it again with a growing age. With 0, it is Status.
+func (n *Node) StatusWithin(ctx context.Context, age time.Duration) (Status, error) {
+	var outdated map[string][]string
+	if age > 0 { // The evidence is read first, because the verdicts below must not be older.
+		outdated = n.cluster.Outdated(n.clock.now() - int64(age))
+	}
 	facts := n.facts(ctx)
 	if facts.Err != nil {
 		return Status{}, facts.Err
@@ -204,6 +218,8 @@ func (n *Node) Status(ctx context.Context) (Status, error) {
 	s.Encrypted, s.Refused = len(n.config.Keyring) > 0, n.cluster.RefusedSenders()
 	s.Stateless = n.config.stateless()
 	s.Members, s.Network = n.Members(), n.cluster.Stats()
+	s.Within = age.Seconds()
+	inspect.MarkUnproven(s.Members, outdated)
 	s.Unjoined = len(n.config.Join)+len(n.cluster.Known()) == 0 && len(s.Members) == 1
 	n.addCensus(s.Maps)
 	for _, m := range s.Maps { // also one that the cluster does not know yet

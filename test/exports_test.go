@@ -9,7 +9,14 @@ import (
 
 // newExports are the names that node and api export besides those of testdata/api.txt. The next release
 // freezes each of them: what only our commands need belongs under internal/.
-var newExports = []string{}
+var newExports = []string{
+	// These fields are members of the JSON.
+	"node.Entry.KeyAs", "node.MapStatus.Key", "node.MapStatus.LoadRefused", "node.MapStatus.OtherID", "node.MapStatus.ProfileKey",
+	"node.Member.Unproven", "node.Status.RolloutHold", "node.Status.Within", "node.WriteReport.Excepted", "node.WriteReport.Warnings",
+	// A program that embeds the agent writes lists as the commands do, and waits for its writes.
+	"node.LoadOptions.Column", "node.LoadOptions.Except", "node.LoadOptions.Strict", "node.MapOptions.Key",
+	"node.Node.StatusWithin", "api.Client.StatusWithin",
+}
 
 // TestExports: node and api export the released names and newExports, also through aliases, and nothing else.
 func TestExports(t *testing.T) {

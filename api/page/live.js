@@ -87,7 +87,7 @@ export class Live {
     const key = document.createElement('button');
     key.type = 'button';
     key.className = 'key';
-    key.textContent = c.key_text || c.key;
+    key.textContent = c.key_as || c.key_text || c.key;
     key.title = 'ask all members for this key';
     key.addEventListener('click', () => this.#ask(c.key));
     cell('', 'mono').append(key);

@@ -17,6 +17,7 @@ type Summary struct {
 	State  State    // State has neither digests nor progress.
 	Roster Roster   // Roster names no member that is gone.
 	Links  [][]Link // Links has one list for each of Roster.Holdings.Maps.
+	Renew  bool     // Renew asks all members for new comparisons and a new Summary.
 }
 
 // Link says that a map was equal on the publisher and on another member, at most Age before the Summary.
@@ -36,7 +37,7 @@ func (r *reader) age() time.Duration {
 
 // Encode returns the Body of a RelayedSummary.
 func (s Summary) Encode() []byte {
-	w := newBody(3, 512)
+	w := newBody(3+optional(s.Renew), 512)
 	w.blob(s.State.EncodeFor(AllCapabilities, ""))
 	w.blob(s.Roster.Encode(AllCapabilities))
 	w.array(len(s.Links))
@@ -47,6 +48,9 @@ func (s Summary) Encode() []byte {
 			w.uint(l.Member)
 			w.age(l.Age)
 		}
+	}
+	if s.Renew {
+		w.flag(true)
 	}
 	return w.body()
 }
@@ -76,6 +80,7 @@ func DecodeSummary(body []byte) (Summary, error) {
 		if len(s.Links) != len(s.Roster.Holdings.Maps) {
 			r.fail("links of %d maps in a summary of %d", len(s.Links), len(s.Roster.Holdings.Maps))
 		}
+		s.Renew = r.more() && r.flag()
 	})
 }
 

@@ -22,6 +22,8 @@ func wantDecoded[T interface{ Encode() []byte }](t *testing.T, want T, decode fu
 func TestSummariesRoundTrip(t *testing.T) {
 	s, ask, answer := sampleSummaries()
 	wantDecoded(t, s, DecodeSummary)
+	s.Renew = true
+	wantDecoded(t, s, DecodeSummary)
 	wantDecoded(t, ask, DecodeSummariesAsk)
 	wantDecoded(t, answer, DecodeSummaries)
 	if stream, err := DecodeHoldingsAsk(ask.Encode()); !stream || err != nil {

@@ -46,7 +46,7 @@ func ProposeProfiles(kernel mapwatch.Kernel, all []Proposal) (revised []Proposal
 			}
 			switch {
 			case known.Suggest == profile.Mention && misfit == nil:
-				p.Why += "; " + seeNotes(known)
+				p.Why, p.Key = p.Why+"; "+seeNotes(known), m.Options["key"]
 			case known.Suggest == profile.Mention:
 			case misfit != nil:
 				p.Shared, p.Unconfirmed, p.Why = false, true, "it may belong to a version that profile "+known.Name+" does not know"

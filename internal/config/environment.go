@@ -33,6 +33,9 @@ func (c *Source) readEnvironment() {
 		if c.flags.Name() == "status" && (f.Name == "members" || f.Name == "map") {
 			return
 		}
+		if f.Name == "wait" && slices.Contains([]string{"put", "delete", "load"}, c.flags.Name()) { // Scripts have set MAPGOSSIP_WAIT for status alone.
+			return
+		}
 		c.fromEnv[f.Name] = true
 		comment, isList := trailingComment.FindString(value), f.Value.Type() == "stringArray"
 		bare := strings.TrimSpace(value)

@@ -11,7 +11,7 @@ import (
 	"github.com/mapgossip/mapgossip/node/status"
 )
 
-// ErrInput means that a key, a value or a file is malformed or does not fit the map. Nothing was written.
+// ErrInput means that a key, a value or a file is malformed or does not fit the map. No content has changed.
 var ErrInput = errors.New("nothing was written")
 
 // chunkKeys is how many keys one iteration handles, which takes less than a millisecond.
@@ -22,6 +22,8 @@ type Options struct {
 	Value                  string
 	Replace, Force, DryRun bool
 	Progress               func(Report)
+	Strict                 bool
+	Except, Column         string
 }
 
 // Report is defined in a public package, where go doc shows its fields.
@@ -46,6 +48,7 @@ type Map struct {
 	Format       Format
 	Options      option.MapOptions
 	DeletesCount bool   // DeletesCount is false if the active host would ignore this standby's deletes.
+	Renews       bool   // Renews means that entries expire and have no owners, so that a refused list must still renew its entries.
 	Unfilled     string // Unfilled says why other members may have entries that this member is missing. It is empty otherwise.
 
 	// Call runs f in one iteration of the event loop. It fails if the kernel map was replaced since the operation began.
@@ -61,20 +64,20 @@ type Iteration struct {
 
 // Put writes one entry.
 func (m *Map) Put(ctx context.Context, key, value string) (Report, error) {
-	parsed, err := m.Format.value(value)
+	l := newList(&m.Format)
+	parsed, err := l.value(value)
 	if err != nil {
 		return Report{}, m.badInput(err)
 	}
-	return m.writeOne(ctx, key, parsed)
+	return m.writeOne(ctx, l, key, parsed)
 }
 
 // Delete deletes one key. An unknown key gets a tombstone, too, because its entry may still be on its way.
 func (m *Map) Delete(ctx context.Context, key string) (Report, error) {
-	return m.writeOne(ctx, key, nil)
+	return m.writeOne(ctx, newList(&m.Format), key, nil)
 }
 
-func (m *Map) writeOne(ctx context.Context, key string, value []byte) (Report, error) {
-	l := newList(&m.Format)
+func (m *Map) writeOne(ctx context.Context, l *list, key string, value []byte) (Report, error) {
 	if err := l.addText(key, value, 0); err != nil {
 		return Report{}, m.badInput(err)
 	}
@@ -86,20 +89,79 @@ func (m *Map) Load(ctx context.Context, file io.Reader, o Options) (Report, erro
 	if o.Replace && m.Unfilled != "" {
 		return Report{}, fmt.Errorf("map %s: this member cannot tell yet which entries --replace must delete (%s): run 'mapgossip status --wait 5m' first", m.Name, m.Unfilled)
 	}
-	l, err := m.Format.read(ctx, file, o.Value)
-	switch {
-	case ctx.Err() != nil:
-		return Report{}, context.Cause(ctx)
-	case err != nil:
-		return Report{}, m.badInput(err)
-	case l.len() == 0 && o.Replace && !o.Force:
-		return Report{}, m.badInput(errors.New("the file has no usable key, so --replace would delete every entry: check the file, or add --force"))
+	l := newList(&m.Format)
+	renewer := writer{Map: m, list: l, onlyRenews: true, report: Report{Map: m.Name}}
+	var renew func() error
+	if m.Renews && !o.DryRun && m.checkOptions(true, false) == nil {
+		renew = func() error { return renewer.writeListed(ctx) }
 	}
-	return m.write(ctx, l, o)
+	fault := l.read(ctx, file, o, renew)
+	if fault == nil && o.Replace {
+		fault = m.checkReplace(ctx, l, o.Force)
+	}
+	if fault == nil && o.Strict && len(l.doubts) > 0 {
+		fault = fmt.Errorf("%w; --strict refuses that", l.doubts[0].err())
+	}
+	if ctx.Err() != nil {
+		return Report{}, context.Cause(ctx)
+	}
+	if fault == nil {
+		report, err := m.write(ctx, l, o)
+		var refused *refusal
+		if !errors.As(err, &refused) {
+			return report, err
+		}
+		fault = refused.cause
+	}
+	if renew != nil && !l.isDump {
+		if err := renew(); err != nil {
+			return Report{}, fmt.Errorf("map %s: %w; renewing the listed entries has failed, too: %w", m.Name, fault, err)
+		}
+	}
+	return renewer.report, &refusal{m.Name, fault, renewer.report.Renewed}
 }
 
+// mostOf is the least number of entries whose deletion by --replace can be doubtful.
+const mostOf = 10
+
+// checkReplace refuses a list that would empty the map, and doubts one that deletes most entries.
+func (m *Map) checkReplace(ctx context.Context, l *list, force bool) error {
+	if force {
+		return nil
+	}
+	if l.len() == 0 || m.Format.Declared.Kind != "" && !l.isDump && l.realKeys == 0 {
+		return errors.New("the file has no usable key, so --replace would delete every entry: check the file, or add --force")
+	}
+	entries := 0
+	if err := m.Call(ctx, func(it Iteration) { entries, _ = it.State.Store.Len() }); err != nil || entries < mostOf {
+		return err
+	}
+	preview := writer{Map: m, list: l, report: Report{DryRun: true}}
+	err := preview.deleteUnlisted(ctx)
+	if deleted := preview.report.Deleted; 2*deleted > entries {
+		l.doubts.add(doubtReplace, 0, func() string { return fmt.Sprintf("--replace deletes %d of %d entries", deleted, entries) })
+	}
+	return err
+}
+
+// refusal is an error that is ErrInput.
+type refusal struct {
+	mapName string
+	cause   error
+	renewed int
+}
+
+func (r *refusal) Error() string {
+	if r.renewed == 0 {
+		return fmt.Sprintf("map %s: %v; %v", r.mapName, r.cause, ErrInput)
+	}
+	return fmt.Sprintf("map %s: %v; no content has changed, and the entries that the file lists were renewed (%d)", r.mapName, r.cause, r.renewed)
+}
+
+func (r *refusal) Unwrap() []error { return []error{r.cause, ErrInput} }
+
 func (m *Map) badInput(err error) error {
-	return fmt.Errorf("map %s: %w; %w", m.Name, err, ErrInput)
+	return &refusal{mapName: m.Name, cause: err}
 }
 
 // write checks a list against the map's options and its free capacity, and then writes the list.
@@ -108,7 +170,7 @@ func (m *Map) write(ctx context.Context, l *list, o Options) (Report, error) {
 		return Report{}, err
 	}
 	w := writer{Map: m, list: l, progress: o.Progress,
-		report: Report{Map: m.Name, Keys: l.len(), OtherFamily: l.otherFamily, DryRun: o.DryRun, Partial: true}}
+		report: Report{Map: m.Name, Keys: l.len(), OtherFamily: l.otherFamily, Excepted: l.excepted, Warnings: l.doubts.String(), DryRun: o.DryRun, Partial: true}}
 	var err error
 	if o.Replace {
 		err = w.deleteUnlisted(ctx)

@@ -16,59 +16,101 @@ import (
 
 // Format is what the parsers must know of a map.
 type Format struct {
-	Shape      mapwatch.Shape      // Shape describes the host form.
-	Key, Value layout.Layout       // Key and Value may be unknown.
+	Shape      mapwatch.Shape // Shape describes the host form.
+	Key, Value layout.Layout  // Key and Value may be unknown.
+	Declared   keytext.Declaration
+	Members    []Member            // A key that covers a member's address is doubtful.
 	Fields     *hostmap.Translated // Fields is nil if the shared form is the host form.
 	Capacity   int                 // Capacity is how many shared elements the agent can write into the kernel map.
 }
 
 // value parses a value into its host form.
-func (f *Format) value(text string) ([]byte, error) {
-	value, err := keytext.Value(text, f.Shape.ValueBytes, f.Value)
+func (l *list) value(text string) ([]byte, error) {
+	value, err := keytext.Value(text, l.format.Shape.ValueBytes, l.format.Value)
 	if err != nil {
 		return nil, fmt.Errorf("value %q: %w", keytext.Shorten(text), err)
 	}
+	l.doubts.add(keytext.OfDigits(text, value, &l.format.Value), 0, quoted("value", text))
 	return value, nil
 }
 
-// read parses a whole file, which is a dump or a list of keys.
-func (f *Format) read(ctx context.Context, file io.Reader, valueText string) (_ *list, err error) {
+// read parses a whole file, which is a dump or a list of keys. If renew is not nil, read goes on after the first fault
+// of a list, and passes all usable keys to renew in parts that fit the map.
+func (l *list) read(ctx context.Context, file io.Reader, o Options, renew func() error) (err error) {
 	var value []byte
-	if valueText != "" {
-		if value, err = f.value(valueText); err != nil {
-			return nil, err
+	if o.Value != "" {
+		if value, err = l.value(o.Value); err != nil {
+			return err
 		}
 	}
-	l, in := newList(f), newLines(ctx, file)
-	switch head := in.head(); {
-	case !isDump(head):
-		err = l.readKeys(in, value)
+	if l.except, err = l.format.exceptions(o.Except); err != nil {
+		return err
+	}
+	in := newLines(ctx, file)
+	head := in.head()
+	ofBpftool := bpftoolDump.MatchString(head)
+	l.isDump = ofBpftool || isDump(head)
+	switch {
+	case !l.isDump:
+		err = l.readList(in, o.Column, value, renew)
 	case value != nil:
-		return nil, errors.New("the file is a dump, which has its own values: leave out --value")
+		return errors.New("the file is a dump, which has its own values: leave out --value")
+	case o.Column+o.Except != "":
+		return errors.New("the file is a dump, and --column and --except are for lists: leave them out")
+	case ofBpftool:
+		err = l.readBpftool(in)
 	default:
 		err = l.readDump(in, strings.HasPrefix(head, "["))
+		err = atLine(in.number, err)
 	}
-	if err = cmp.Or(in.failure(), err); err != nil {
-		return nil, atLine(in.number, err)
-	}
-	return l, nil
+	return cmp.Or(atLine(in.number, in.failure()), err)
 }
 
-// readKeys reads one key from each line, and gives all keys the same value.
-func (l *list) readKeys(in *lines, value []byte) error {
+// readList reads one key from each line, and gives all keys the same value. It returns the first fault.
+func (l *list) readList(in *lines, column string, value []byte, renew func() error) (fault error) {
+	find, head := keyFinder(l.plainKey), in.head()
+	if ipsetSave.MatchString(head) {
+		find = ipsetKeys()
+	}
+	if column != "" {
+		if find, fault = l.columnKeys(column); fault != nil {
+			return fault
+		}
+	}
 	for line, more := in.next(); more; line, more = in.next() {
-		key := strings.TrimSpace(withoutComment(line))
-		if strings.Trim(key, ",") == "" { // A spreadsheet saves an empty row as commas.
-			continue
+		err := l.addLine(find, line, value, in.number)
+		if errors.Is(err, errFull) && renew != nil {
+			if err := renew(); err != nil {
+				return err
+			}
+			l.clear()
+			_ = l.addLine(find, line, value, in.number) // Only the first fault is reported.
 		}
-		switch err := l.addText(key, value, in.number); {
-		case errors.Is(err, keytext.ErrFamily):
-			l.otherFamily++
-		case err != nil:
-			return err
-		case value == nil:
-			return errors.New("a list has only keys: give their value with --value")
+		if err != nil && fault == nil {
+			if explained := explainFile(head); explained != nil {
+				return explained
+			}
+			fault = atLine(in.number, err)
 		}
+		if fault != nil && (renew == nil || value == nil) {
+			break
+		}
+	}
+	return fault
+}
+
+func (l *list) addLine(find keyFinder, line string, value []byte, number int) error {
+	key, err := find(line, number)
+	if err != nil || key == "" {
+		return err
+	}
+	switch err := l.addListed(key, value, number); {
+	case errors.Is(err, keytext.ErrFamily):
+		l.otherFamily++
+	case err != nil:
+		return err
+	case value == nil:
+		return errors.New("a list has only keys: give their value with --value")
 	}
 	return nil
 }
@@ -91,9 +133,9 @@ func withoutComment(line string) string {
 	return line
 }
 
-// atLine adds a line number to an error, unless the number is 0.
+// atLine adds a line number to an error, unless the number is 0 or the error is nil.
 func atLine(line int, err error) error {
-	if line == 0 {
+	if line == 0 || err == nil {
 		return err
 	}
 	return fmt.Errorf("line %d: %w", line, err)

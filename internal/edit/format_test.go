@@ -36,9 +36,19 @@ const (
 	cleanKeys = "18000000c0000200=01 20000000cb007107=01 0 skipped"
 )
 
+func readAll(t *testing.T, f *Format, file io.Reader, o Options) (*list, error) {
+	l := newList(f)
+	return l, l.read(t.Context(), file, o, nil)
+}
+
 // parsed describes the entries of a file, or returns its error.
 func parsed(t *testing.T, f *Format, file, value string) string {
-	l, err := f.read(t.Context(), iotest.HalfReader(strings.NewReader(file)), value)
+	return parsedWith(t, f, file, Options{Value: value})
+}
+
+// parsedWith is parsed with all options. The doubts follow the entries.
+func parsedWith(t *testing.T, f *Format, file string, o Options) string {
+	l, err := readAll(t, f, iotest.HalfReader(strings.NewReader(file)), o)
 	if err != nil {
 		return err.Error()
 	}
@@ -46,7 +56,7 @@ func parsed(t *testing.T, f *Format, file, value string) string {
 	for i := range l.len() {
 		fmt.Fprintf(&text, "%x=%x ", l.key(i), l.content(i).Value)
 	}
-	return fmt.Sprintf("%s%d skipped", &text, l.otherFamily)
+	return strings.TrimSpace(fmt.Sprintf("%s%d skipped\n%s", &text, l.otherFamily, l.doubts))
 }
 
 func inUTF16(text string, order binary.ByteOrder) string {
@@ -55,14 +65,17 @@ func inUTF16(text string, order binary.ByteOrder) string {
 }
 
 func TestFilesAsSaved(t *testing.T) {
-	for clean, value := range map[string]string{cleanList: "01", cleanDump: ""} {
+	for clean, o := range map[string]Options{cleanList: {Value: "01"}, cleanDump: {}, cleanBpftool: {}, cleanIpset: {Value: "01"}, cleanTable: {Value: "01", Column: "address"}} {
 		files := []string{clean, strings.TrimSpace(clean), "\ufeff" + clean + "\ufeff" + clean, "\n\n" + clean + "\x1a",
 			inUTF16(clean, binary.LittleEndian), inUTF16(strings.Repeat(clean, 3000), binary.BigEndian)}
+		if clean == cleanBpftool || clean == cleanTable { // These formats cannot be concatenated.
+			files[2], files[5] = "\ufeff"+clean, inUTF16(clean, binary.BigEndian)
+		}
 		for _, end := range []string{"\r\n", "\r", "\r\r\n", " \t\n\n  ", "\u00a0\n\u200b"} {
 			files = append(files, strings.ReplaceAll(clean, "\n", end))
 		}
 		for _, file := range files {
-			if got := parsed(t, trie, file, value); got != cleanKeys {
+			if got := parsedWith(t, trie, file, o); got != cleanKeys {
 				t.Errorf("%.100q: %s", file, got)
 			}
 		}
@@ -92,10 +105,12 @@ func TestRead(t *testing.T) {
 		{trie, "\x1f\x8b\x08", "01", "zcat"},
 		{trie, strings.Repeat("#", 2*maxLineBytes), "01", "line 1: a file may have"},
 		{trie, "192.0.2.1-192.0.2.9", "01", "convert ranges"},
-		{hash4, "192.0.2.1:80", "01", "remove other columns and ports"},
-		{hash6, "2001:db8::1\t7", "01", "remove other columns"},
+		{hash4, "192.0.2.1:80", "01", "remove ports"},
+		{hash6, "2001:db8::1\t7", "01", "load --column"},
 		{hash4, "192.0.2.1/32", "01", "c0000201=01 0 skipped"},
-		{hash4, "192.0.2.0/31", "01", "only an LPM trie"},
+		{hash4, "192.0.2.0/31", "01", "c0000200=01 c0000201=01 0 skipped"},
+		{hash4, "192.0.2.0/24", "01", "it does not fit"},
+		{hash4, "192.0.0.0/15", "01", "only an LPM trie"},
 		{hash4, tooMany.String(), "01", `line 201: key "10.0.0.100": it does not fit`},
 		{hash6, "192.0.2.1\n::ffff:192.0.2.1", "01", "00000000000000000000ffffc0000201=01 1 skipped"},
 		{array, "7", "00", "07000000= 0 skipped"},
@@ -123,7 +138,7 @@ func TestRead(t *testing.T) {
 // TestBrokenUpload: the first part of a list must not pass for the whole list.
 func TestBrokenUpload(t *testing.T) {
 	file := io.MultiReader(strings.NewReader(cleanList), iotest.ErrReader(io.ErrUnexpectedEOF))
-	if _, err := trie.read(t.Context(), file, "01"); !errors.Is(err, io.ErrUnexpectedEOF) {
+	if _, err := readAll(t, trie, file, Options{Value: "01"}); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -148,9 +163,11 @@ func FuzzRead(f *testing.F) {
 		f.Add(uint8(i), file, "01")
 	}
 	f.Add(uint8(0), cleanDump, "")
+	f.Add(uint8(0), cleanBpftool, "")
+	f.Add(uint8(0), cleanIpset, "01")
 	f.Fuzz(func(t *testing.T, which uint8, file, value string) {
 		format := formats[int(which)%len(formats)]
-		l, err := format.read(t.Context(), strings.NewReader(file), value)
+		l, err := readAll(t, format, strings.NewReader(file), Options{Value: value})
 		if err != nil {
 			return
 		}
@@ -167,7 +184,7 @@ func FuzzRead(f *testing.F) {
 			seen[string(key)] = true
 			fmt.Fprintf(&printed, "%#x\n", key)
 		}
-		if again, err := format.read(t.Context(), &printed, "01"); err != nil || !bytes.Equal(again.keys, l.keys) {
+		if again, err := readAll(t, format, &printed, Options{Value: "01"}); err != nil || !bytes.Equal(again.keys, l.keys) {
 			t.Fatalf("the keys %x do not read back: %v", l.keys, err)
 		}
 	})

@@ -2,6 +2,7 @@ package edit
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"hash/maphash"
 	"slices"
@@ -9,6 +10,8 @@ import (
 	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/node/reconcile"
 )
+
+var errFull = errors.New("it does not fit")
 
 // list holds distinct keys and their values in shared form, in the order of the input. Its memory has no pointers,
 // because a Go map of a million keys costs as much time as the kernel needs to insert them.
@@ -24,7 +27,12 @@ type list struct {
 	seed    maphash.Seed
 
 	hasValues, hasDeletes bool
-	otherFamily           int
+	isDump                bool
+	otherFamily, excepted int
+	realKeys              int // realKeys counts the keys that had the declared form.
+
+	members, except prefixSet
+	doubts          doubts
 
 	hostKey, shared []byte // These buffers are reused for each line.
 }
@@ -33,13 +41,19 @@ type list struct {
 type cell struct{ hash, number uint32 }
 
 func newList(f *Format) *list {
-	l := &list{format: f, index: make([]cell, 16), seed: maphash.MakeSeed()}
+	l := &list{format: f, index: make([]cell, 16), seed: maphash.MakeSeed(), members: newPrefixSet(f.memberPrefixes())}
 	shared := f.Shape
 	if f.Fields != nil {
 		shared = f.Fields.Shape()
 	}
 	l.keyBytes, l.valueBytes = shared.KeyBytes, shared.ValueBytes
 	return l
+}
+
+// clear removes all keys, and keeps what was counted.
+func (l *list) clear() {
+	l.keys, l.values, l.valueOf, l.lines = l.keys[:0], l.values[:0], l.valueOf[:0], l.lines[:0]
+	clear(l.index)
 }
 
 func (l *list) len() int { return len(l.lines) }
@@ -65,15 +79,40 @@ func (l *list) prefetch(state *reconcile.Map, i int) {
 	}
 }
 
-// addText adds a key as people type it. value is in host form, or nil for a delete.
-func (l *list) addText(key string, value []byte, line int) (err error) {
-	if l.hostKey, err = keytext.AppendComplete(l.hostKey[:0], key, &l.format.Shape, &l.format.Key); err == nil {
-		err = l.addHost(l.hostKey, value, line)
+// addListed is addText for a line of a list, where a small prefix may stand for its addresses.
+func (l *list) addListed(key string, value []byte, line int) error {
+	prefix, err := l.format.Declared.ReadPrefix(key, &l.format.Shape)
+	if prefix.IsValid() {
+		err = l.addPrefix(key, prefix, value, line)
+	} else if err == nil {
+		err = l.addOther(key, value, line)
 	}
 	if err != nil {
 		return fmt.Errorf("key %q: %w", keytext.Shorten(key), err)
 	}
 	return nil
+}
+
+// addText adds one key as people type it. value is in host form, or nil for a delete.
+func (l *list) addText(key string, value []byte, line int) error {
+	if _, _, err := l.format.Declared.Append(nil, key, &l.format.Shape, &l.format.Key); err != nil {
+		return fmt.Errorf("key %q: %w", keytext.Shorten(key), err)
+	}
+	return l.addListed(key, value, line)
+}
+
+// addOther adds a key that is not written as an IP address.
+func (l *list) addOther(text string, value []byte, line int) error {
+	f := l.format
+	key, doubt, err := f.Declared.Append(l.hostKey[:0], text, &f.Shape, &f.Key)
+	if err != nil {
+		return err
+	}
+	if l.hostKey = key; doubt == "" {
+		l.realKeys++
+	}
+	l.doubts.add(doubt, line, quoted("key", text))
+	return l.addHost(key, value, line)
 }
 
 // addHost adds an element in host form.
@@ -92,7 +131,7 @@ func (l *list) add(key, value []byte, line int) error {
 		return nil
 	}
 	if len(value) > 0 && l.len() >= l.format.Capacity {
-		return fmt.Errorf("it does not fit, because the map's capacity is %d: shorten the list, or raise max_entries", l.format.Capacity)
+		return fmt.Errorf("%w, because the map's capacity is %d: shorten the list, or raise max_entries", errFull, l.format.Capacity)
 	}
 	l.keys, l.valueOf, l.lines = append(l.keys, key...), append(l.valueOf, l.addValue(value)), append(l.lines, uint32(line))
 	*c = cell{hash, uint32(l.len())}

@@ -14,6 +14,8 @@ type writer struct {
 	*Map
 	list     *list
 	progress func(Report)
+	// onlyRenews leaves out each write that would change the content of the map.
+	onlyRenews bool
 
 	report  Report
 	written []crdt.Slot // written holds the entries of the current iteration.
@@ -71,6 +73,9 @@ func (w *writer) each(ctx context.Context, n int, f func(it Iteration, i int)) e
 func (w *writer) writeKey(it Iteration, key []byte, c reconcile.Content) {
 	if w.report.DryRun {
 		count(&w.report, it.State.Operator.Preview(key, c))
+		return
+	}
+	if w.onlyRenews && it.State.Operator.Preview(key, c) != reconcile.EffectRenewed {
 		return
 	}
 	slot, effect, err := it.State.Operator.Write(key, c, it.Wall, it.Now)

@@ -1,12 +1,19 @@
 package finding
 
-import "fmt"
+import (
+	"fmt"
+	"time"
+)
 
 // lossRisks adds the ways in which entries or deletes get lost although the agent works as configured. None has a severity.
 func (c *collector) lossRisks() {
 	for _, m := range c.Maps {
 		if m.Purged > 0 {
 			c.add(Purged(m.Name, c.Node, m.Purged))
+		}
+		if !m.LoadRefused.IsZero() {
+			c.add(Finding{Map: m.Name, Kind: LossRisk, Evidence: "map " + m.Name + ": the last load was refused at " + m.LoadRefused.UTC().Format(time.RFC3339) + ", so the list is out of date",
+				Remedy: "the agent's log has the cause; correct that, and load the list again"})
 		}
 		if m.MissesRenewals {
 			c.add(MissedRenewals(m.Name))

@@ -3,6 +3,7 @@ package hostmap
 import (
 	"fmt"
 
+	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -26,6 +27,9 @@ func (o *Opener) Fits(c option.Parsed, shape mapwatch.Shape, configured option.S
 	}
 	if c.Evict != "" && !shape.Evicts() {
 		return fmt.Errorf("%w: evict=%s is for maps of type %s; this one is %s and never evicts a key", option.ErrConfig, c.Evict, mapwatch.TypeLRUHash, shape.Type)
+	}
+	if err := (keytext.Declaration{Kind: c.Key}).Fits(&shape); err != nil && !c.TranslatesRecords() { // Fields can change the size of the shared key.
+		return fmt.Errorf("%w: %w", option.ErrConfig, err)
 	}
 	if o.Tables(configured)[shape.ID] {
 		return fmt.Errorf("%w: it is the table of a number field, and other hosts' rows would redirect this host's connections: remove this item", option.ErrConfig)

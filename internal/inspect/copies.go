@@ -6,6 +6,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -19,11 +20,12 @@ type Copy struct {
 
 // A Lookup is what this member has of a key, and what its kernel map holds, at one moment.
 type Lookup struct {
-	Map    string
-	Key    []byte         // in shared form
-	Shape  mapwatch.Shape // in shared form
-	Kernel hostmap.Map    // nil: there is none
-	Own    gossip.Copy
+	Map      string
+	Key      []byte         // in shared form
+	Shape    mapwatch.Shape // in shared form
+	Kernel   hostmap.Map    // nil: there is none
+	Declared keytext.Declaration
+	Own      gossip.Copy
 }
 
 // Entry returns nil if neither the store nor the kernel map has the key.
@@ -61,7 +63,7 @@ func (l Lookup) Copies(self string, answers []gossip.Answer[gossip.Copy], layout
 }
 
 func (l Lookup) printer() *printer {
-	p := &printer{mapName: l.Map}
+	p := &printer{mapName: l.Map, declared: l.Declared}
 	p.use(l.Kernel)
 	return p
 }

@@ -110,7 +110,7 @@ func (d *diff) step(ctx context.Context, compare func(Map)) error {
 		if m.Shape.KeyBytes != d.shape.KeyBytes || m.Shape.ValueBytes != d.shape.ValueBytes {
 			return errAnotherMap
 		}
-		kernel = m.Kernel
+		kernel, d.p.declared = m.Kernel, m.Declared
 		compare(m)
 		return nil
 	}); err != nil {

@@ -51,7 +51,7 @@ func Entries(ctx context.Context, from Source, tombstones bool, fn func([]Entry)
 			if !begun { // so that the loop ends even if the map grows faster than fn reads
 				end = m.State.Store.Slots()
 			}
-			kernel, next = m.Kernel, c.fill(m, next, end, tombstones)
+			kernel, p.declared, next = m.Kernel, m.Declared, c.fill(m, next, end, tombstones)
 			return nil
 		}); err != nil {
 			return err

@@ -30,6 +30,7 @@ type Map struct {
 	Shape      mapwatch.Shape // in shared form
 	Kernel     hostmap.Map    // nil: there is none
 	Counts     Counts
+	Declared   keytext.Declaration
 	Incomplete bool // the kernel map is missing entries that it should hold
 }
 
@@ -44,18 +45,19 @@ type Counts interface {
 // Entry is what one member has of a key. The JSON names are a contract.
 type Entry struct {
 	Map       string       `json:"map"`
-	Key       string       `json:"key"`        // in hex
-	KeyText   string       `json:"key_text"`   // by the key's type in the map's BTF; empty if there is none
-	Value     string       `json:"value"`      // in hex; empty in a tombstone
-	ValueText string       `json:"value_text"` // as KeyText
-	Deleted   bool         `json:"deleted"`    // a tombstone
-	Node      string       `json:"node"`       // the member that captured the change; empty: there is no entry, only Kernel
-	Time      time.Time    `json:"time"`       // when the change was made, by the cluster's clock
-	Logical   uint32       `json:"logical"`    // orders versions of the same time, and all that were found: the higher one is newer
-	Found     bool         `json:"found"`      // the entry was in the map before an agent watched it: Time is when it was found there. It is older than every captured change
-	Pending   bool         `json:"pending"`    // this member's kernel map does not have the entry yet
-	Evicted   bool         `json:"evicted"`    // this member's kernel evicted the entry
-	Kernel    *KernelValue `json:"kernel"`     // what the kernel map holds; null: it was not read
+	Key       string       `json:"key"`              // in hex
+	KeyText   string       `json:"key_text"`         // by the key's type in the map's BTF; empty if there is none
+	KeyAs     string       `json:"key_as,omitempty"` // as the option key or the profile declares it, such as 192.0.2.1
+	Value     string       `json:"value"`            // in hex; empty in a tombstone
+	ValueText string       `json:"value_text"`       // as KeyText
+	Deleted   bool         `json:"deleted"`          // a tombstone
+	Node      string       `json:"node"`             // the member that captured the change; empty: there is no entry, only Kernel
+	Time      time.Time    `json:"time"`             // when the change was made, by the cluster's clock
+	Logical   uint32       `json:"logical"`          // orders versions of the same time, and all that were found: the higher one is newer
+	Found     bool         `json:"found"`            // the entry was in the map before an agent watched it: Time is when it was found there. It is older than every captured change
+	Pending   bool         `json:"pending"`          // this member's kernel map does not have the entry yet
+	Evicted   bool         `json:"evicted"`          // this member's kernel evicted the entry
+	Kernel    *KernelValue `json:"kernel"`           // what the kernel map holds; null: it was not read
 
 	ValueAges string `json:"value_ages,omitempty"` // ValueText with its time fields as ages, such as "3s ago"; empty without such fields, and in changes and differences
 
@@ -79,6 +81,7 @@ type printer struct {
 	mapName    string
 	kernel     hostmap.Map // the map that key and value are of; nil: none
 	key, value layout.Layout
+	declared   keytext.Declaration
 	fields     *hostmap.Translated // of kernel
 }
 
@@ -97,7 +100,11 @@ func (p *printer) use(kernel hostmap.Map) {
 // absent returns an Entry that has only a key.
 func (p *printer) absent(key []byte) Entry {
 	key = p.fields.ShowKey(key)
-	return Entry{Map: p.mapName, Key: hex.EncodeToString(key), KeyText: keytext.Format(p.key, key)}
+	e := Entry{Map: p.mapName, Key: hex.EncodeToString(key), KeyAs: p.declared.Format(key)}
+	if e.KeyText = e.KeyAs; e.KeyAs == "" || p.declared.Implied { // Scripts rely on the text that a map with a profile has always had.
+		e.KeyText = keytext.Format(p.key, key)
+	}
+	return e
 }
 
 func (p *printer) entry(c reconcile.Copy) Entry {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
+	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/internal/status"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node/reconcile"
@@ -39,10 +40,11 @@ type Writer struct {
 // A Notice is a change that won, on its way from the event loop to the followers. They share its memory.
 type Notice struct {
 	reconcile.Copy
-	Slot   crdt.Slot
-	From   string      // the member that sent the change; empty for a local one
-	Kernel hostmap.Map // the kernel map at that moment
-	Merged int64       // wall
+	Slot     crdt.Slot
+	From     string      // the member that sent the change; empty for a local one
+	Kernel   hostmap.Map // the kernel map at that moment
+	Declared keytext.Declaration
+	Merged   int64 // wall
 
 	hooked   bool // a hook saw the writer
 	source   mapwatch.Source
@@ -60,6 +62,7 @@ func (x *Notice) bytes() int { return len(x.Key) + len(x.Value) }
 // change returns the Change of a notice.
 func (p *printer) change(x Notice, lost uint64) Change {
 	p.use(x.Kernel)
+	p.declared = x.Declared
 	c := Change{Entry: p.entry(x.Copy), Origin: OriginLocal, Lost: lost}
 	if x.From != "" {
 		c.Origin, c.From = OriginRemote, x.From

@@ -37,6 +37,17 @@ func Members(known []gossip.Member, census gossip.Census) []status.Member {
 	return members
 }
 
+// MarkUnproven takes back the verdict of each member that has maps in outdated, which is by Member.Name.
+func MarkUnproven(members []status.Member, outdated map[string][]string) {
+	for i := range members {
+		if m := &members[i]; len(outdated[m.Name]) > 0 {
+			if m.Unproven = withoutCounts(outdated[m.Name], true); m.InSync {
+				m.InSync, m.WhyNot = false, []string{"has not confirmed " + strings.Join(m.Unproven, ", ") + " since the command began"}
+			}
+		}
+	}
+}
+
 // FoldCounts takes a map and the store of its counts for one map, as users do. It changes known, and returns it.
 func FoldCounts(known []gossip.Member) []gossip.Member {
 	for i := range known {

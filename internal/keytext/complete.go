@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/mapgossip/mapgossip/mapwatch"
@@ -18,16 +19,19 @@ var ErrFamily = errors.New("the map's keys are of the other address family: name
 // lengthBytes is the size of the prefix length with which the key of an LPM trie begins.
 const lengthBytes = 4
 
-// AppendComplete appends the one key that a text names, for a write. Unlike Parse, it refuses a text that
-// leaves bits open or has two readings. An address costs no allocation.
+// AppendComplete appends the one key that a text names, for a write to a map without a Declaration. Unlike Parse, it
+// refuses a text that leaves bits open or has two readings. An address costs no allocation.
 func AppendComplete(dst []byte, text string, shape *mapwatch.Shape, by *layout.Layout) ([]byte, error) {
-	if longer, is, err := appendAddress(dst, text, shape); is {
-		return longer, err
-	}
+	longer, _, err := Declaration{}.Append(dst, text, shape, by)
+	return longer, err
+}
+
+// appendTyped is AppendComplete for all texts but IP addresses.
+func appendTyped(dst []byte, text string, shape *mapwatch.Shape, by *layout.Layout) ([]byte, error) {
 	keys, err := Parse(text, *shape, *by)
 	if err != nil {
-		if addressBytes(shape) > 0 && beginsWithAddress(text) {
-			return nil, errors.New("want one address or prefix, such as 192.0.2.1 or 192.0.2.0/24: remove other columns and ports, and convert ranges and netmasks")
+		if explained := explainAddress(text); addressBytes(shape) > 0 && explained != nil {
+			return nil, explained
 		}
 		return nil, withoutErrKey(err)
 	}
@@ -53,44 +57,38 @@ func addressBytes(shape *mapwatch.Shape) int {
 	return size
 }
 
-// beginsWithAddress reports whether a text has an IP address before its first separator, as in feeds with several columns.
-func beginsWithAddress(text string) bool {
+// explainAddress says what is wrong with a text that begins like an IP address, or has columns. It returns nil for other texts.
+func explainAddress(text string) error {
+	first := text
 	if end := strings.IndexAny(text, " \t,|/-"); end >= 0 {
-		text = text[:end]
+		first = text[:end]
 	}
-	_, err := netip.ParseAddrPort(text)
-	return err == nil || parsePrefix(text).IsValid()
+	if _, err := netip.ParseAddrPort(first); err == nil || ParsePrefix(strings.Trim(first, `"`)).IsValid() {
+		return errors.New("want one address or prefix, such as 192.0.2.1 or 192.0.2.0/24: choose one of several columns with 'load --column', remove ports, and convert ranges and netmasks")
+	}
+	if strings.ContainsAny(text, "\t,|") && !strings.ContainsAny(text, "={") {
+		return errors.New("this looks like a row of a table: choose the column of the keys with 'load --column'")
+	}
+	if !strings.Contains(first, ".") || strings.Trim(first, "0123456789.") != "" {
+		return nil
+	}
+	if slices.ContainsFunc(strings.Split(first, "."), func(part string) bool { return len(part) > 1 && part[0] == '0' }) {
+		return errors.New("the address has leading zeros, which some programs read as octal: remove them")
+	}
+	return errors.New("this is no IPv4 address: want four numbers up to 255, such as 192.0.2.1")
 }
 
-// appendAddress is AppendComplete for IP addresses and prefixes. It returns false for other texts, and for maps whose
-// keys cannot be addresses.
-func appendAddress(dst []byte, text string, shape *mapwatch.Shape) (longer []byte, is bool, err error) {
-	trie, size := shape.Type == mapwatch.TypeLPMTrie, addressBytes(shape)
-	if size == 0 {
-		return nil, false, nil
+// ParsePrefix reads an address with or without a length. The result for any other text is not valid. The length of an IPv4
+// prefix that was given ::ffff: in front counts from the IPv4 address on.
+func ParsePrefix(text string) (prefix netip.Prefix) {
+	if !strings.Contains(text, "/") {
+		if address, err := netip.ParseAddr(text); err == nil && address.Zone() == "" {
+			prefix = netip.PrefixFrom(address, address.BitLen())
+		}
+		return prefix
 	}
-	prefix := parsePrefix(strings.Trim(text, `",`)) // Spreadsheets add quotes and empty columns.
-	switch {
-	case !prefix.IsValid():
-		return nil, false, nil
-	case prefix.Addr().BitLen() != 8*size:
-		digits, isHex := layout.Hex(text) // Eight bytes with colons look like an IPv6 address.
-		return nil, !isHex || len(digits) != shape.KeyBytes, ErrFamily
-	case trie:
-		dst = binary.NativeEndian.AppendUint32(dst, uint32(prefix.Bits()))
-	case !prefix.IsSingleIP():
-		return nil, true, fmt.Errorf("only an LPM trie holds prefixes, and this map is of type %s: give single addresses", shape.Type)
-	}
-	address := prefix.Masked().Addr().As16()
-	return append(dst, address[16-size:]...), true, nil
-}
-
-// parsePrefix reads an address with or without a length. The result for any other text is not valid.
-func parsePrefix(text string) (prefix netip.Prefix) {
-	if strings.Contains(text, "/") {
-		prefix, _ = netip.ParsePrefix(text)
-	} else if address, err := netip.ParseAddr(text); err == nil && address.Zone() == "" {
-		prefix = netip.PrefixFrom(address, address.BitLen())
+	if prefix, _ = netip.ParsePrefix(text); prefix.Addr().Is4In6() && prefix.Bits() <= 32 {
+		prefix = netip.PrefixFrom(prefix.Addr(), 96+prefix.Bits())
 	}
 	return prefix
 }

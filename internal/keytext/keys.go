@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -175,13 +174,9 @@ func decimals(text string, count int) ([]byte, bool) {
 // 16 bytes as ::ffff:10.0.0.1, or in the first four.
 func (p *keyParser) address(text string) {
 	text = strings.NewReplacer("[", "", "]", "").Replace(text)
-	prefix, err := netip.ParsePrefix(text)
-	if err != nil {
-		address, err := netip.ParseAddr(text)
-		if err != nil || address.Zone() != "" {
-			return
-		}
-		prefix = netip.PrefixFrom(address, address.BitLen())
+	prefix := ParsePrefix(text)
+	if !prefix.IsValid() {
+		return
 	}
 	data, bits, b := p.bytes, prefix.Bits(), prefix.Addr().AsSlice()
 	if p.trie {

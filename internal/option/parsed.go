@@ -20,6 +20,7 @@ type Parsed struct {
 	Selected       schema.Only    // Only
 	MemberPatterns []string       // Members
 	excluded       []string       // Exclude
+	ProfileKey     string         // the option key of a built-in profile, which does not count as set by the user
 
 	effectiveFields string // Fields, see schema.Effective
 
@@ -61,6 +62,7 @@ func Parse(c MapConfig) Parsed {
 		p.Selected, err = schema.ParseOnly(c.Only)
 		p.Err = cmp.Or(err, p.Err)
 	}
+	p.ProfileKey = p.builtInKey()
 	return p
 }
 

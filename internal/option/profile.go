@@ -58,7 +58,7 @@ func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
 		if need, has := m.Needs[o.Name]; has && unset {
 			return c, fmt.Errorf("profile %s needs the option %s, because %s: add a line such as '%[2]s: %[4]s'", p.Name, o.Name, need.Why, need.Example)
 		}
-		implied := ownTimeout && (o.Name == "refresh" || o.Name == "expire")
+		implied := ownTimeout && (o.Name == "refresh" || o.Name == "expire") || o.Name == "key" && own.HasBuiltInProfile()
 		if value, has := m.Options[o.Name]; has && unset && !implied {
 			if err := c.Set(o.Name, strings.TrimSpace(value)); err != nil {
 				return c, err
@@ -66,6 +66,19 @@ func WithDefaults(c MapConfig, p profile.Profile) (MapConfig, error) {
 		}
 	}
 	return c, nil
+}
+
+// builtInKey returns Parsed.ProfileKey.
+func (p *Parsed) builtInKey() string {
+	if !p.HasBuiltInProfile() {
+		return ""
+	}
+	known, _ := ProfileOf(p.MapOptions) // Faults reports the errors.
+	if len(known.Maps) == 0 {
+		return ""
+	}
+	m, _ := Known(p.MapConfig, known)
+	return m.Options["key"]
 }
 
 // dropsFieldsOf reports whether the fields of p replace all those of a profile.

@@ -23,7 +23,7 @@ func TestProfileOptions(t *testing.T) {
 			}
 			c, _ = WithProfile(c)
 			for name := range m.Options {
-				if c.Get(name) == "" {
+				if c.Get(name) == "" && (name != "key" || Parse(c).ProfileKey != m.Options[name]) {
 					t.Errorf("%s, map %s: option %s is not set", p.Name, m.Name, name)
 				}
 			}

@@ -104,6 +104,10 @@ type MapOptions struct {
 	// "and" joins conditions; "or" and new lines join alternatives. With "kept", no element matches. Empty: all do.
 	Only string
 
+	// Key says what the map's keys are: ipv4, ipv4-host-order, ipv6, prefix, port, port-host-order or mac. It changes only
+	// how commands read and print keys, so members need not agree on it. Empty: as the profile or the map's types say.
+	Key string
+
 	// PerCPU is for per-CPU maps, which need it, and for no others.
 	PerCPU PerCPU
 

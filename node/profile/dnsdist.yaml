@@ -6,7 +6,7 @@ notes: |
   'mapgossip suggest' finds the fields. It cannot know this:
   Give each map a path in newBPFFilter, such as pinnedPath='/sys/fs/bpf/dnsdist/addr-v4'.
   The host that blocked a client also unblocks it. If it dies before, unblock the client by hand:
-  bpftool map delete pinned /sys/fs/bpf/dnsdist/addr-v4 key 1 2 0 192, for 192.0.2.1.
+  mapgossip delete addr-v4 192.0.2.1. That needs the profile, or key: ipv4-host-order.
 suggest: mention
 maps:
   - &blocked
@@ -14,5 +14,6 @@ maps:
     key_bytes: 4
     members: {value.counter: "value[0:8]"}
     fields: {value.counter: local}
-  - {<<: *blocked, name: addr-v6, key_bytes: 16}
-  - {<<: *blocked, name: qnames, key_bytes: 0}
+    options: {key: ipv4-host-order}
+  - {<<: *blocked, name: addr-v6, key_bytes: 16, options: {key: ipv6}}
+  - {<<: *blocked, name: qnames, key_bytes: 0, options: null}

@@ -6,13 +6,13 @@ notes: |
   Name the maps one by one: --map /sys/fs/bpf/xdp-filter/filter_ipv4,profile=xdp-filter and so on.
   Load the filter with the same features and the same policy (allow or deny) on all hosts.
   Each host counts its own packets. 'xdp-filter unload' removes the maps of this host, and its rules stay on the others.
-suggest: mention
 maps:
   - &rules
-    name: filter_ipv[46]
+    name: filter_ipv4
     value_bytes: 8
     members: {value: "value[0:8]"}
     fields: {value: local bits 6-63}
-    options: {percpu: same}
-  - {<<: *rules, name: filter_ethernet, key_bytes: 6}
-  - {<<: *rules, name: filter_ports, key_bytes: 4}
+    options: {percpu: same, key: ipv4}
+  - {<<: *rules, name: filter_ipv6, options: {percpu: same, key: ipv6}}
+  - {<<: *rules, name: filter_ethernet, key_bytes: 6, options: {percpu: same, key: mac}}
+  - {<<: *rules, name: filter_ports, key_bytes: 4, options: {percpu: same, key: port}}

@@ -129,7 +129,7 @@ func (m *Map) overAt(slot crdt.Slot, e crdt.Entry, wall, now int64) (crdt.Versio
 	if m.options.Expire == 0 {
 		return m.Remnants.end(slot, e, wall, now)
 	}
-	if ageOf(e.Version, wall) < m.options.Expire || m.Values.latest(e.Value) > wall {
+	if ageOf(e.Version, wall) < m.options.Expire || m.Values.latest(e.Value) > wall || m.Deadlines.Of != nil && m.Deadlines.Of(e.Value) > wall {
 		return e.Version, false
 	}
 	m.Signs.held = m.Uses.hidden()

@@ -30,6 +30,11 @@ func (l *List) NeedsTombstones() bool {
 	return !m.options.owned() && m.options.Kept == 0 && !m.Room.lru && !m.array && m.totals == nil
 }
 
+// ExpiresUnowned reports whether entries expire unless somebody renews them, and have no owner that a renewal would change.
+func (l *List) ExpiresUnowned() bool {
+	return l.m.options.Expire > 0 && !l.m.options.owned() && l.m.options.Kept == 0
+}
+
 // FoundElements reports whether the kernel map had elements of unknown age when the agent first read it.
 func (l *List) FoundElements() bool { return l.m.Found.imported }
 

@@ -30,19 +30,20 @@ type Status struct {
 	Unhealthy     []string     `json:"unhealthy"`
 	InSync        bool         `json:"in_sync"` // if any host died now, another one could carry all of its traffic: this member is ready, no member is missed, every living member is in sync (Member.InSync), Splits is empty, and patterns have not left this member without a map
 	Conflicts     []string     `json:"conflicts"`
-	Splits        []string     `json:"splits"`                 // seeds that lead from this cluster to another one, or from another one to this one, with the remedy
-	Skipped       []string     `json:"skipped"`                // pins that a pattern matches and that are not replicated, and why
-	Unmatched     []string     `json:"unmatched,omitempty"`    // patterns that match no replicated map
-	Unshared      []string     `json:"unshared"`               // what the programs of these maps need on another host, and the configuration lacks. Only agents that may read programs know it
-	Refused       []string     `json:"refused"`                // hosts whose packets or streams were refused within the last minute, and why; senders can be forged
-	StateError    string       `json:"state_error"`            // why the state directory does not keep the state
-	Stateless     bool         `json:"stateless,omitempty"`    // the agent has no state directory
-	RolloutHold   string       `json:"rollout_hold,omitempty"` // why a roll-out must wait although this member may be ready
-	Encrypted     bool         `json:"encrypted"`              // there is a keyring, so members encrypt what they send
-	ClockOffsetMS float64      `json:"clock_offset_ms"`        // of this host's clock to the median of the other living members'; above 0 it is ahead
-	Unjoined      bool         `json:"unjoined"`               // this member has no seed, and knows no other member
-	HandoverTo    string       `json:"handover_to"`            // this host has handed over to that member, which has not completed the handover
-	HandoverFrom  string       `json:"handover_from"`          // that member has handed over to this host, which has not completed the handover
+	Splits        []string     `json:"splits"`                   // seeds that lead from this cluster to another one, or from another one to this one, with the remedy
+	Skipped       []string     `json:"skipped"`                  // pins that a pattern matches and that are not replicated, and why
+	Unmatched     []string     `json:"unmatched,omitempty"`      // patterns that match no replicated map
+	Unshared      []string     `json:"unshared"`                 // what the programs of these maps need on another host, and the configuration lacks. Only agents that may read programs know it
+	Refused       []string     `json:"refused"`                  // hosts whose packets or streams were refused within the last minute, and why; senders can be forged
+	StateError    string       `json:"state_error"`              // why the state directory does not keep the state
+	Stateless     bool         `json:"stateless,omitempty"`      // the agent has no state directory
+	Within        float64      `json:"within_seconds,omitempty"` // the verdicts rest on evidence of at most this age; 0: on the usual evidence
+	RolloutHold   string       `json:"rollout_hold,omitempty"`   // why a roll-out must wait although this member may be ready
+	Encrypted     bool         `json:"encrypted"`                // there is a keyring, so members encrypt what they send
+	ClockOffsetMS float64      `json:"clock_offset_ms"`          // of this host's clock to the median of the other living members'; above 0 it is ahead
+	Unjoined      bool         `json:"unjoined"`                 // this member has no seed, and knows no other member
+	HandoverTo    string       `json:"handover_to"`              // this host has handed over to that member, which has not completed the handover
+	HandoverFrom  string       `json:"handover_from"`            // that member has handed over to this host, which has not completed the handover
 	Members       []Member     `json:"members"`
 	Maps          []MapStatus  `json:"maps"`
 	Network       gossip.Stats `json:"network"`
@@ -63,15 +64,16 @@ type Member struct {
 	LastSync      time.Time  `json:"last_sync"` // zero: never
 	ClockOffsetMS float64    `json:"clock_offset_ms"`
 	RTTMS         float64    `json:"rtt_ms"`
-	WhyNot        []string   `json:"why_not"`  // in sync, in words that follow the member's name; empty if it is, or if it left for good
-	Differ        []string   `json:"differ"`   // maps whose entries are not those of this member
-	Lacks         []string   `json:"lacks"`    // maps that it is to have and lacks: there is no map at its target, one of another shape, or no target
-	Alone         []string   `json:"alone"`    // maps that no other living member is to have, probably because of a misspelled name
-	Without       []string   `json:"without"`  // of lacks: the maps that its configuration does not name, or that no pin under its patterns has
-	Unbacked      []Unbacked `json:"unbacked"` // maps of which no other member could take over from it; by map name
-	Absent        bool       `json:"absent"`   // it is gone and missed, until it is back or removed
-	Missing       []Missing  `json:"missing"`  // of its kernel maps that do not hold all entries, how many they lack; by map name
-	Room          []Room     `json:"room"`     // of its kernel maps that this member has, too, as it last reported; by map name
+	WhyNot        []string   `json:"why_not"`            // in sync, in words that follow the member's name; empty if it is, or if it left for good
+	Differ        []string   `json:"differ"`             // maps whose entries are not those of this member
+	Unproven      []string   `json:"unproven,omitempty"` // with Status.Within: maps whose evidence is older
+	Lacks         []string   `json:"lacks"`              // maps that it is to have and lacks: there is no map at its target, one of another shape, or no target
+	Alone         []string   `json:"alone"`              // maps that no other living member is to have, probably because of a misspelled name
+	Without       []string   `json:"without"`            // of lacks: the maps that its configuration does not name, or that no pin under its patterns has
+	Unbacked      []Unbacked `json:"unbacked"`           // maps of which no other member could take over from it; by map name
+	Absent        bool       `json:"absent"`             // it is gone and missed, until it is back or removed
+	Missing       []Missing  `json:"missing"`            // of its kernel maps that do not hold all entries, how many they lack; by map name
+	Room          []Room     `json:"room"`               // of its kernel maps that this member has, too, as it last reported; by map name
 }
 
 // Room says what the kernel map of one member can hold. Members may have maps of different
@@ -120,6 +122,8 @@ type MapStatus struct {
 	OtherID        uint32           `json:"other_id,omitempty"` // a kernel map of the same name that a program uses, and that is not replicated
 	Type           string           `json:"type"`
 	KeyBytes       int              `json:"key_bytes"`
+	Key            string           `json:"key,omitempty"`         // what the keys are, by the option key
+	ProfileKey     string           `json:"profile_key,omitempty"` // the same by a built-in profile, if the option is not set
 	ValueBytes     int              `json:"value_bytes"`
 	MaxEntries     int              `json:"max_entries"`
 	Fields         string           `json:"fields"`                    // what does not mean the same on every host, by its place; empty: nothing
@@ -162,6 +166,8 @@ type MapStatus struct {
 	Purged int `json:"purged,omitempty"`
 	// MissesRenewals means that the map has the option expire, and that the agent cannot see a program write the same value again.
 	MissesRenewals bool `json:"misses_renewals,omitempty"`
+	// LoadRefused is when this agent last refused a load, unless a load has succeeded since.
+	LoadRefused time.Time `json:"load_refused,omitzero"`
 }
 
 // Counters of one map since the agent started. They never decrease.

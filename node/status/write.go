@@ -3,13 +3,15 @@ package status
 // WriteReport says what a write did to this member's entries. The JSON names are a contract.
 type WriteReport struct {
 	Map         string `json:"map"`
-	Keys        int    `json:"keys"`              // Keys counts the distinct usable keys of the input.
-	Added       int    `json:"added"`             // Added counts the keys that had no value.
-	Renewed     int    `json:"renewed"`           // Renewed counts the keys that had the same value.
-	Changed     int    `json:"changed"`           // Changed counts the keys that had another value.
-	Deleted     int    `json:"deleted"`           // Deleted counts the keys that lost their value.
-	OtherFamily int    `json:"other_family"`      // OtherFamily counts the skipped addresses of the other IP version.
-	Pending     int    `json:"pending"`           // Pending counts the writes that are replicated, but that this host's kernel map has refused.
-	DryRun      bool   `json:"dry_run"`           // DryRun means that nothing was written.
-	Partial     bool   `json:"partial,omitempty"` // Partial means that the load is not complete.
+	Keys        int    `json:"keys"`               // Keys counts the distinct usable keys of the input.
+	Added       int    `json:"added"`              // Added counts the keys that had no value.
+	Renewed     int    `json:"renewed"`            // Renewed counts the keys that had the same value.
+	Changed     int    `json:"changed"`            // Changed counts the keys that had another value.
+	Deleted     int    `json:"deleted"`            // Deleted counts the keys that lost their value.
+	OtherFamily int    `json:"other_family"`       // OtherFamily counts the skipped addresses of the other IP version.
+	Pending     int    `json:"pending"`            // Pending counts the writes that are replicated, but that this host's kernel map has refused.
+	DryRun      bool   `json:"dry_run"`            // DryRun means that nothing was written.
+	Excepted    int    `json:"excepted,omitempty"` // Excepted counts the lines that LoadOptions.Except has removed or cut.
+	Warnings    string `json:"warnings,omitempty"` // Warnings has one line for each kind of doubtful input.
+	Partial     bool   `json:"partial,omitempty"`  // Partial means that the load is not complete.
 }

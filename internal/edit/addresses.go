@@ -1,0 +1,157 @@
+package edit
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/mapwatch"
+)
+
+// maxExpandedBits limits the prefixes that a load expands into single addresses, to 65,536 of them.
+const maxExpandedBits = 16
+
+// Member is an address of a member of the cluster.
+type Member struct {
+	Name string // Name is empty for a member that the agent knows only from its saved state.
+	Addr netip.Addr
+}
+
+// prefixSet is a sorted list of prefixes that do not overlap.
+type prefixSet []netip.Prefix
+
+// newPrefixSet also includes the IPv4-mapped IPv6 form of each IPv4 prefix.
+func newPrefixSet(prefixes []netip.Prefix) (set prefixSet) {
+	var all []netip.Prefix
+	for _, p := range prefixes {
+		if p = p.Masked(); p.Addr().Is4In6() && p.Bits() >= 96 {
+			p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
+		}
+		if all = append(all, p); p.Addr().Is4() {
+			all = append(all, netip.PrefixFrom(netip.AddrFrom16(p.Addr().As16()), 96+p.Bits()))
+		}
+	}
+	slices.SortFunc(all, netip.Prefix.Compare)
+	for _, p := range all {
+		if len(set) == 0 || !set[len(set)-1].Overlaps(p) {
+			set = append(set, p)
+		}
+	}
+	return set
+}
+
+// overlap returns a prefix of the set that overlaps p, which has no host bits.
+func (set prefixSet) overlap(p netip.Prefix) (netip.Prefix, bool) {
+	at, _ := slices.BinarySearchFunc(set, p.Addr(), func(q netip.Prefix, a netip.Addr) int { return q.Addr().Compare(a) })
+	for _, q := range set[max(at-1, 0):min(at+1, len(set))] {
+		if q.Overlaps(p) {
+			return q, true
+		}
+	}
+	return netip.Prefix{}, false
+}
+
+// cut yields the fewest prefixes that cover p without the set.
+func (set prefixSet) cut(p netip.Prefix) iter.Seq[netip.Prefix] {
+	var walk func(p netip.Prefix, yield func(netip.Prefix) bool) bool
+	walk = func(p netip.Prefix, yield func(netip.Prefix) bool) bool {
+		q, overlaps := set.overlap(p)
+		if !overlaps {
+			return yield(p)
+		}
+		if q.Bits() <= p.Bits() {
+			return true
+		}
+		bytes := p.Addr().AsSlice()
+		bytes[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
+		upper, _ := netip.AddrFromSlice(bytes)
+		return walk(netip.PrefixFrom(p.Addr(), p.Bits()+1), yield) && walk(netip.PrefixFrom(upper, p.Bits()+1), yield)
+	}
+	return func(yield func(netip.Prefix) bool) { walk(p, yield) }
+}
+
+func (f *Format) memberPrefixes() (prefixes []netip.Prefix) {
+	for _, m := range f.Members {
+		prefixes = append(prefixes, netip.PrefixFrom(m.Addr, m.Addr.BitLen()))
+	}
+	return prefixes
+}
+
+// membersIn names the members whose addresses a prefix covers.
+func (f *Format) membersIn(p netip.Prefix) string {
+	var names []string
+	var seen []netip.Addr
+	for _, m := range f.Members {
+		if (p.Contains(m.Addr) || p.Contains(netip.AddrFrom16(m.Addr.As16()))) && !slices.Contains(seen, m.Addr) {
+			names, seen = append(names, cmp.Or(m.Name, "a former member")+" at "+m.Addr.String()), append(seen, m.Addr)
+		}
+	}
+	return phrase.Some(names)
+}
+
+// exceptions parses Options.Except.
+func (f *Format) exceptions(text string) (prefixSet, error) {
+	var prefixes []netip.Prefix
+	for _, word := range strings.Fields(strings.ReplaceAll(text, ",", " ")) {
+		switch p := keytext.ParsePrefix(word); {
+		case !f.Declared.TakesAddresses(&f.Shape):
+			return nil, fmt.Errorf("--except %s: the map's keys are no IP addresses: leave the flag out", keytext.Shorten(word))
+		case word == "members":
+			prefixes = append(prefixes, f.memberPrefixes()...)
+		case p != p.Masked():
+			return nil, fmt.Errorf("--except %s has host bits: check its length, or write %s", word, p.Masked())
+		case p.IsValid():
+			prefixes = append(prefixes, p)
+		default:
+			return nil, fmt.Errorf("--except %q: want an address, a prefix or the word members", keytext.Shorten(word))
+		}
+	}
+	return newPrefixSet(prefixes), nil
+}
+
+// addPrefix adds the keys of an address or a prefix that the user wrote as text, without the exceptions.
+func (l *list) addPrefix(text string, prefix netip.Prefix, value []byte, line int) error {
+	f, masked := l.format, prefix.Masked()
+	if hostBits := masked.Addr().BitLen() - masked.Bits(); f.Shape.Type != mapwatch.TypeLPMTrie && hostBits > maxExpandedBits {
+		return fmt.Errorf("only an LPM trie holds a prefix of more than %d addresses, and this map is of type %s: use a list of single addresses", 1<<maxExpandedBits, f.Shape.Type)
+	}
+	if masked != prefix {
+		l.doubts.add(doubtHostBits, line, func() string { return fmt.Sprintf("key %q, taken as %s", keytext.Shorten(text), masked) })
+	}
+	l.doubts.add(f.Declared.OfAddress(&f.Key), line, func() string { return quoted("key", text)() })
+	if _, overlaps := l.except.overlap(masked); !overlaps {
+		return l.addPart(masked, value, line)
+	}
+	l.excepted++
+	for part := range l.except.cut(masked) {
+		if err := l.addPart(part, value, line); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addPart adds one key for a prefix, or outside an LPM trie one for each of its addresses.
+func (l *list) addPart(p netip.Prefix, value []byte, line int) error {
+	f := l.format
+	if _, covers := l.members.overlap(p); covers && value != nil {
+		l.doubts.add(doubtMember, line, func() string { return fmt.Sprintf("key %s, with %s", p, f.membersIn(p)) })
+	}
+	l.realKeys++
+	if f.Shape.Type == mapwatch.TypeLPMTrie || p.IsSingleIP() {
+		l.hostKey = f.Declared.AppendPrefix(l.hostKey[:0], p, &f.Shape)
+		return l.addHost(l.hostKey, value, line)
+	}
+	for a := p.Addr(); p.Contains(a); a = a.Next() {
+		l.hostKey = f.Declared.AppendPrefix(l.hostKey[:0], netip.PrefixFrom(a, a.BitLen()), &f.Shape)
+		if err := l.addHost(l.hostKey, value, line); err != nil {
+			return err
+		}
+	}
+	return nil
+}

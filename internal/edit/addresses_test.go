@@ -1,0 +1,61 @@
+package edit
+
+import (
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+// The parts of a cut prefix cover each of its addresses once, unless an exception has the address.
+func TestCutCoversAllButTheExceptions(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 1))
+	prefix := func() netip.Prefix {
+		return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(random.Uint())}), 24+random.IntN(9)).Masked()
+	}
+	for range 2000 {
+		whole, except := prefix(), []netip.Prefix{prefix(), prefix(), prefix(), prefix()}[:random.IntN(5)]
+		parts := slices.Collect(newPrefixSet(except).cut(whole))
+		for last := range 256 {
+			a := netip.AddrFrom4([4]byte{10, 0, 0, byte(last)})
+			covers := func(p netip.Prefix) bool { return p.Contains(a) }
+			first, want := slices.IndexFunc(parts, covers), whole.Contains(a) && !slices.ContainsFunc(except, covers)
+			if first >= 0 != want || slices.ContainsFunc(parts[first+1:], covers) {
+				t.Fatalf("%s without %s is %s, which is wrong for %s", whole, except, parts, a)
+			}
+		}
+	}
+}
+
+func TestDoubtsAndExceptions(t *testing.T) {
+	members := *trie
+	members.Members = []Member{{"lb-2", netip.MustParseAddr("192.0.2.2")}}
+	integer := formatOf(mapwatch.TypeHash, 4, layout.Layout{Kind: layout.Int, Bytes: 4})
+	for _, c := range []struct {
+		format             *Format
+		file, except, want string
+	}{
+		{trie, "10.0.0.0/8\n198.51.100.0/2\n10.0.0.1/8", "", `line 2: key "198.51.100.0/2", taken as 192.0.0.0/2 (and 1 more case): the prefix has host bits`},
+		{trie, "192.0.2.0;24", "", "line 1: the line \"192.0.2.0;24\": the text after"},
+		{&members, "\n192.0.2.0/30", "", "line 2: key 192.0.2.0/30, with lb-2 at 192.0.2.2: it covers"},
+		{integer, "192.0.2.1", "", "byte order"},
+		{hash4, "10000000", "", "read as hex"},
+		{ports, "22", "members", "no IP addresses"},
+		{trie, "192.0.2.1", "10.0.0.5/2", "has host bits"},
+		{trie, "192.0.2.1", "member", "want an address"},
+	} {
+		if got := parsedWith(t, c.format, c.file, Options{Value: "01", Except: c.except}); !strings.Contains(got, c.want) {
+			t.Errorf("%q: got %s, want %s", c.file, got, c.want)
+		}
+	}
+	if got := parsedWith(t, &members, "192.0.2.0/30 ; x\n203.0.113.7", Options{Value: "01", Except: "members,203.0.113.0/24"}); got != "1f000000c0000200=01 20000000c0000203=01 0 skipped" {
+		t.Errorf("with exceptions: %s", got)
+	}
+	if got := parsed(t, formatOf(mapwatch.TypeLPMTrie, 20, layout.Layout{}), "::ffff:192.0.2.0/24", "01"); got != "7800000000000000000000000000ffffc0000200=01 0 skipped" {
+		t.Errorf("an IPv4 prefix in a trie of both versions: %s", got)
+	}
+}

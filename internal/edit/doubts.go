@@ -1,0 +1,61 @@
+package edit
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/internal/phrase"
+)
+
+// For compatibility, ambiguous input is accepted with a warning. Package keytext has the doubts about single keys.
+const (
+	doubtHostBits keytext.Doubt = "the prefix has host bits, which are cleared: check its length, and whether the file is cut off"
+	doubtMember   keytext.Doubt = "it covers the address of a member, which a block would cut off: use 'load --except members'"
+	doubtColumn   keytext.Doubt = "the text after ; or # is ignored as a comment, but looks like a further column: use 'load --column', or put a blank before a comment"
+	doubtReplace  keytext.Doubt = "check whether the file is complete"
+)
+
+// doubts collects doubtful input, and keeps the first case of each kind.
+type doubts []doubtCase
+
+type doubtCase struct {
+	doubt   keytext.Doubt
+	subject string
+	line    int
+	more    int
+}
+
+// add notes a doubt, unless it is empty. subject is called only for the first case.
+func (ds *doubts) add(d keytext.Doubt, line int, subject func() string) {
+	if d == "" {
+		return
+	}
+	if i := slices.IndexFunc(*ds, func(c doubtCase) bool { return c.doubt == d }); i >= 0 {
+		(*ds)[i].more++
+		return
+	}
+	*ds = append(*ds, doubtCase{doubt: d, subject: subject(), line: line})
+}
+
+func (c doubtCase) err() error {
+	more := ""
+	if c.more > 0 {
+		more = " (and " + phrase.Count(c.more, "more case") + ")"
+	}
+	return atLine(c.line, fmt.Errorf("%s%s: %s", c.subject, more, c.doubt))
+}
+
+// String returns one line for each kind.
+func (ds doubts) String() string {
+	var lines []string
+	for _, c := range ds {
+		lines = append(lines, c.err().Error())
+	}
+	return strings.Join(lines, "\n")
+}
+
+func quoted(what, text string) func() string {
+	return func() string { return fmt.Sprintf("%s %q", what, keytext.Shorten(text)) }
+}

@@ -1,0 +1,55 @@
+package edit
+
+import (
+	"strings"
+	"testing"
+)
+
+const (
+	cleanBpftool = `[{"key":["0x18","0x00","0x00","0x00","0xc0","0x00","0x02","0x00"],"value":["0x01"]},` + "\n" +
+		`{"key":["0x20","0x00","0x00","0x00","0xcb","0x00","0x71","0x07"],"values":[{"cpu":0,"value":["0x01"]}],"formatted":{"key":7}}]` + "\n"
+	cleanIpset = "create bad hash:net family inet\nadd bad 192.0.2.0/24 timeout 5\nadd bad 203.0.113.7\n"
+	cleanTable = "seen,Address,why\n2026-01-01,192.0.2.0/24,\"scans, often\"\n2026-01-02, 203.0.113.7 ,spam\n"
+)
+
+func TestForeignFiles(t *testing.T) {
+	for _, c := range []struct {
+		file string
+		o    Options
+		want string
+	}{
+		{cleanBpftool[:120], Options{}, "damaged or incomplete"},
+		{cleanBpftool + "x", Options{}, "text follows"},
+		{"key: 18 00 00 00 c0 00 02 00  value: 01", Options{Value: "01"}, "bpftool -j"},
+		{cleanIpset + "add good 10.0.0.1\n", Options{Value: "01"}, "line 4: the file has the sets bad and good"},
+		{cleanIpset + "add bad 192.0.2.1 nomatch\n", Options{Value: "01"}, "--except"},
+		{"create a hash:ip netmask 24\nadd a 192.0.2.0\n", Options{Value: "01"}, "has a mask"},
+		{"name;ip\n;192.0.2.0/24\nb;203.0.113.7\n", Options{Value: "01", Column: "ip"}, cleanKeys},
+		{";192.0.2.0/24\n;203.0.113.7\n", Options{Value: "01", Column: "2"}, cleanKeys},
+		{"; a feed\n192.0.2.0/24 ; A\n203.0.113.7 ; B\n; end\n", Options{Value: "01", Column: "1"}, cleanKeys},
+		{"<!DOCTYPE html>\n<html>", Options{Value: "01"}, "HTML"},
+		{`{"cidr":"192.0.2.0/24"}`, Options{Value: "01"}, "jq"},
+		{cleanTable, Options{Value: "01"}, "load --column"},
+		{cleanTable, Options{Value: "01", Column: "2"}, cleanKeys},
+		{strings.ReplaceAll(cleanTable, ",", ";"), Options{Value: "01", Column: "2"}, cleanKeys},
+		{"# a feed\n# address\tcount\n192.0.2.0/24\t9\n203.0.113.7\t3\n", Options{Value: "01", Column: "address"}, cleanKeys},
+		{cleanTable, Options{Value: "01", Column: "ip"}, "no column has the heading"},
+		{cleanTable + "2026-01-03", Options{Value: "01", Column: "2"}, "line 4: the row has no column 2"},
+	} {
+		if got := parsedWith(t, trie, c.file, c.o); !strings.Contains(got, c.want) {
+			t.Errorf("%q: got %s, want %s", c.file, got, c.want)
+		}
+	}
+}
+
+// FuzzColumn: a table never yields more keys than it has lines.
+func FuzzColumn(f *testing.F) {
+	f.Add(cleanTable, "address", "members,192.0.2.7")
+	f.Add("a|b\n1|::1\n", "2", "")
+	f.Fuzz(func(t *testing.T, file, column, except string) {
+		l, err := readAll(t, trie, strings.NewReader(file), Options{Value: "01", Column: column, Except: except})
+		if lines := 1 + strings.Count(file, "\n") + strings.Count(file, "\r"); err == nil && l.excepted == 0 && l.len() > lines {
+			t.Fatalf("%d keys from %d lines", l.len(), lines)
+		}
+	})
+}

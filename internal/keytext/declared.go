@@ -1,0 +1,291 @@
+package keytext
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+// These are the values of a map's option key.
+const (
+	IPv4          = "ipv4"
+	IPv4HostOrder = "ipv4-host-order"
+	IPv6          = "ipv6"
+	Prefix        = "prefix"
+	Port          = "port"
+	PortHostOrder = "port-host-order"
+	MAC           = "mac"
+)
+
+// Declaration says what the keys of a map are. The zero Declaration says nothing.
+type Declaration struct {
+	Kind string
+	// Implied means that the kind comes from a built-in profile, and not from the user. It then corrects the byte
+	// order, and refuses no text that a map without a declaration takes.
+	Implied bool
+}
+
+// Declare returns the Declaration of a map from its option key and from its built-in profile. The option wins.
+func Declare(option, profile string) Declaration {
+	return Declaration{Kind: cmp.Or(option, profile), Implied: option == ""}
+}
+
+// Fits returns an error if a map of that shape cannot have such keys.
+func (d Declaration) Fits(shape *mapwatch.Shape) error {
+	trie, size := shape.Type == mapwatch.TypeLPMTrie, shape.KeyBytes
+	fits := map[string]bool{"": true, Prefix: trie && addressBytes(shape) > 0, MAC: !trie && size == 6, IPv6: !trie && size == 16,
+		IPv4: !trie && addressBytes(shape) == 4, Port: !trie && slices.Contains([]int{2, 4, 8}, size)}
+	if fits[strings.TrimSuffix(d.Kind, "-host-order")] {
+		return nil
+	}
+	return fmt.Errorf("key=%s does not suit a map of type %s with keys of %d bytes: correct the option, or remove it", d.Kind, shape.Type, size)
+}
+
+func (d Declaration) isPort() bool { return d.Kind == Port || d.Kind == PortHostOrder }
+
+// TakesAddresses reports whether the keys of a map can be written as IP addresses.
+func (d Declaration) TakesAddresses(shape *mapwatch.Shape) bool {
+	return addressBytes(shape) > 0 && !d.isPort() && d.Kind != MAC
+}
+
+// reorder converts the four bytes of an IPv4 address between network order and the key's order, in place.
+func (d Declaration) reorder(key []byte) {
+	if d.Kind == IPv4HostOrder {
+		binary.NativeEndian.PutUint32(key, binary.BigEndian.Uint32(key))
+	}
+}
+
+// swapPort converts a port between host order and the key's order.
+func (d Declaration) swapPort(port uint16) uint16 {
+	if d.Kind == PortHostOrder {
+		return port
+	}
+	return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, port))
+}
+
+// Format prints a key of a map that d fits, as Append reads it. It returns "" without a declaration.
+func (d Declaration) Format(key []byte) string {
+	switch {
+	case d.Kind == "":
+		return ""
+	case d.Kind == MAC && len(key) == 6:
+		return net.HardwareAddr(key).String()
+	case d.isPort():
+		if n := nativeNumber(key); n <= 0xffff {
+			return strconv.Itoa(int(d.swapPort(uint16(n))))
+		}
+	case d.Kind == Prefix && len(key) > lengthBytes:
+		address, _ := netip.AddrFromSlice(key[lengthBytes:])
+		if prefix := netip.PrefixFrom(address, int(binary.NativeEndian.Uint32(key))); prefix.IsValid() {
+			return prefix.String()
+		}
+	case len(key) == 4 || len(key) == 16:
+		key = slices.Clone(key)
+		d.reorder(key)
+		address, _ := netip.AddrFromSlice(key)
+		return address.String()
+	}
+	return fmt.Sprintf("%#x", key)
+}
+
+// nativeNumber reads an integer of up to 8 bytes in this host's order.
+func nativeNumber(b []byte) (n uint64) {
+	b = slices.Clone(b)
+	if binary.NativeEndian.Uint16([]byte{1, 0}) == 1 {
+		slices.Reverse(b)
+	}
+	for _, digit := range b {
+		n = n<<8 | uint64(digit)
+	}
+	return n
+}
+
+func appendNative(dst []byte, n uint16, size int) []byte {
+	switch size {
+	case 2:
+		return binary.NativeEndian.AppendUint16(dst, n)
+	case 4:
+		return binary.NativeEndian.AppendUint32(dst, uint32(n))
+	}
+	return binary.NativeEndian.AppendUint64(dst, uint64(n))
+}
+
+// AppendPrefix appends the key of a prefix, which must have the family of the map's keys. Outside an LPM trie, the
+// prefix must be a single address.
+func (d Declaration) AppendPrefix(dst []byte, prefix netip.Prefix, shape *mapwatch.Shape) []byte {
+	if shape.Type == mapwatch.TypeLPMTrie {
+		dst = binary.NativeEndian.AppendUint32(dst, uint32(prefix.Bits()))
+	}
+	address, size := prefix.Masked().Addr().As16(), addressBytes(shape)
+	d.reorder(address[12:])
+	return append(dst, address[16-size:]...)
+}
+
+// ReadPrefix reads an IP address or prefix, with its host bits. The result is not valid for other texts, and for maps whose
+// keys are no addresses. The error is ErrFamily.
+func (d Declaration) ReadPrefix(text string, shape *mapwatch.Shape) (netip.Prefix, error) {
+	if !d.TakesAddresses(shape) {
+		return netip.Prefix{}, nil
+	}
+	prefix := ParsePrefix(strings.Trim(text, `",`)) // Spreadsheets add quotes and empty columns.
+	if !prefix.IsValid() || prefix.Addr().BitLen() == 8*addressBytes(shape) {
+		return prefix, nil
+	}
+	if digits, isHex := layout.Hex(text); isHex && len(digits) == shape.KeyBytes { // Eight bytes with colons look like an IPv6 address.
+		return netip.Prefix{}, nil
+	}
+	return netip.Prefix{}, ErrFamily
+}
+
+// Doubt says why a text may not mean what it was taken for. It names no input, so that repeated cases can be counted.
+type Doubt string
+
+const (
+	// DoubtOrder is for an address in a key whose type is a plain integer.
+	DoubtOrder Doubt = "the address is stored in network byte order, but the key is a plain integer, which programs often keep in host order: " +
+		"give the map the option key=ipv4 or key=ipv4-host-order"
+	doubtDigits Doubt = "these digits are read as hex bytes, and not as a decimal number: write 0x before hex, or declare a port by the map's option key"
+	doubtForm   Doubt = "the map's profile expects another form of key, so check what was written with 'mapgossip dump -o list'"
+)
+
+// OfAddress returns the doubt about each address that is written into a key of that type, or "".
+func (d Declaration) OfAddress(by *layout.Layout) Doubt {
+	if d.Kind == "" && by.Kind == layout.Int && !by.Reversed && by.Bytes == 4 {
+		return DoubtOrder
+	}
+	return ""
+}
+
+// OfDigits returns the doubt about a text that was read as those bytes, or "". Digits with a leading zero are
+// taken for hex without a doubt.
+func OfDigits(text string, read []byte, by *layout.Layout) Doubt {
+	text = strings.TrimSpace(text)
+	n, err := strconv.ParseUint(text, 10, 8*min(len(read), 8))
+	if err != nil || text[0] == '0' || len(read) > 8 || by.Known() || n == nativeNumber(read) {
+		return ""
+	}
+	return doubtDigits
+}
+
+// Append appends the one key that a text names, for a write. It refuses what AppendComplete refuses.
+func (d Declaration) Append(dst []byte, text string, shape *mapwatch.Shape, by *layout.Layout) ([]byte, Doubt, error) {
+	switch prefix, err := d.ReadPrefix(text, shape); {
+	case err != nil:
+		return nil, "", err
+	case prefix.IsValid() && !prefix.IsSingleIP() && shape.Type != mapwatch.TypeLPMTrie:
+		return nil, "", fmt.Errorf("only an LPM trie holds prefixes, and this map is of type %s: give single addresses, or use 'load' for a small prefix", shape.Type)
+	case prefix.IsValid():
+		return d.AppendPrefix(dst, prefix, shape), d.OfAddress(by), nil
+	}
+	if key, is := d.read(text, shape); is {
+		return append(dst, key...), "", CheckRange(key, shape)
+	}
+	isHex := d.isHex(text, shape)
+	if d.Kind != "" && !d.Implied && !isHex {
+		return nil, "", d.refusal(text)
+	}
+	longer, err := appendTyped(dst, text, shape, by)
+	switch {
+	case err != nil && d.Kind != "" && !isHex:
+		return nil, "", d.refusal(text)
+	case err != nil:
+		return nil, "", err
+	case d.Kind == "":
+		return longer, OfDigits(text, longer[len(dst):], by), nil
+	case isHex:
+		return longer, OfDigits(text, longer[len(dst):], &layout.Layout{}), nil
+	}
+	return longer, doubtForm, nil
+}
+
+// read reads a port or a hardware address.
+func (d Declaration) read(text string, shape *mapwatch.Shape) (key []byte, is bool) {
+	text = strings.Trim(text, `", `)
+	if d.Kind == MAC {
+		address, err := net.ParseMAC(text)
+		return address, err == nil && len(address) == shape.KeyBytes
+	}
+	port, err := strconv.ParseUint(text, 10, 16)
+	if wasHex := d.Implied && len(text) == 2*shape.KeyBytes; !d.isPort() || err != nil || wasHex {
+		return nil, false
+	}
+	return appendNative(nil, d.swapPort(uint16(port)), shape.KeyBytes), true
+}
+
+// isHex reports whether a text spells out all bytes of a key. For a port, plain digits never do.
+func (d Declaration) isHex(text string, shape *mapwatch.Shape) bool {
+	if _, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64); err == nil && d.isPort() {
+		return false
+	}
+	if digits, is := layout.Hex(text); is {
+		return len(digits) == shape.KeyBytes
+	}
+	p := keyParser{bytes: shape.KeyBytes}
+	p.masked(text)
+	p.octets(text)
+	return len(p.found) > 0
+}
+
+func (d Declaration) refusal(text string) error {
+	if err := explainAddress(text); err != nil && !d.isPort() && d.Kind != MAC {
+		return err
+	}
+	want := map[string]string{IPv4: "an IPv4 address", IPv6: "an IPv6 address", Prefix: "an address or a prefix", Port: "a port from 0 to 65535",
+		MAC: "a hardware address"}[strings.TrimSuffix(d.Kind, "-host-order")]
+	return fmt.Errorf("the map has key=%s: want %s, or 0x and all of the key's bytes in hex, in memory order", d.Kind, want)
+}
+
+// Parse returns the keys that a text matches, for a lookup or a filter.
+func (d Declaration) Parse(text string, shape mapwatch.Shape, by layout.Layout) (Keys, error) {
+	plain, err := d.undeclared(text, &shape)
+	if err != nil {
+		return Keys{}, err
+	}
+	return Parse(plain, shape, by)
+}
+
+// undeclared rewrites a text in a form that needs no declaration, such as a port in hex.
+func (d Declaration) undeclared(text string, shape *mapwatch.Shape) (string, error) {
+	text = strings.TrimSpace(text)
+	if d.Kind == "" {
+		return text, nil
+	}
+	if key, is := d.read(text, shape); is {
+		return fmt.Sprintf("%#x", key), nil
+	}
+	isAddress := d.TakesAddresses(shape) && ParsePrefix(strings.Trim(text, "[]")).IsValid()
+	if prefix := ParsePrefix(text); d.Kind == IPv4HostOrder && prefix.Addr().Is4() {
+		mask := binary.NativeEndian.AppendUint32(nil, ^uint32(0)<<(32-prefix.Bits()))
+		return fmt.Sprintf("%#x/%#x", d.AppendPrefix(nil, prefix, shape), mask), nil
+	}
+	if isAddress || d.Implied || d.isHex(text, shape) {
+		return text, nil
+	}
+	return "", fmt.Errorf("%w: %w", ErrKey, d.refusal(text))
+}
+
+// List prints a key so that Append reads it back, as an address where it can be one.
+func (d Declaration) List(key []byte, shape *mapwatch.Shape, by *layout.Layout) string {
+	switch {
+	case d.Kind != "":
+	case shape.Type == mapwatch.TypeLPMTrie && addressBytes(shape) > 0:
+		d.Kind = Prefix
+	case addressBytes(shape) > 0 && (!by.Known() || by.Reversed):
+		d.Kind = IPv4 // Format tells the families by their size.
+	default:
+		text := Format(*by, key)
+		if back, _, err := d.Append(nil, text, shape, by); err == nil && slices.Equal(back, key) && !strings.ContainsAny(text, "#;") {
+			return text
+		}
+		return fmt.Sprintf("%#x", key)
+	}
+	return d.Format(key)
+}
