@@ -27,9 +27,10 @@ type call struct {
 	flags          *pflag.FlagSet
 	stdout, stderr io.Writer
 
-	agent  api.Client    // asks the agent
-	format string        // table or json
-	wait   time.Duration // how long status waits
+	agent    api.Client    // asks the agent
+	format   string        // table or json
+	wait     time.Duration // the value of --wait
+	deadline time.Time     // when that wait ends; zero until it begins
 }
 
 // newCall prepares a run of the command with that name, which must exist.
@@ -84,7 +85,9 @@ func (c *call) parse(args []string) error {
 	if c.flags.Lookup("wait") != nil {
 		c.wait = c.Duration("wait", 0)
 	}
-	if c.flags.Lookup("output") != nil {
+	if c.command.name == "dump" {
+		c.format = c.OneOf("output", "table", "json", "list")
+	} else if c.flags.Lookup("output") != nil {
 		c.format = c.OneOf("output", "table", "json")
 	}
 	if err := c.argumentsFit(); err != nil {

@@ -8,7 +8,7 @@ import (
 )
 
 func deleteCommand() command {
-	return command{name: "delete", run: runDelete, takes: []string{"NAME", "KEY"}, key: true, flags: clientFlags}
+	return command{name: "delete", run: runDelete, takes: []string{"NAME", "KEY"}, key: true, flags: writeFlags}
 }
 
 // runDelete deletes one key through the agent.
@@ -16,11 +16,17 @@ func runDelete(ctx context.Context, c *call) error {
 	if c.flags.NArg() > len(c.command.takes) { // Joined as in get, the ports 22 and 23 would be the key 0x2223.
 		return config.Usage(fmt.Errorf("unexpected argument %q: delete one key at a time, and quote a key that has blanks", c.flags.Arg(2)))
 	}
+	if err := c.awaitMap(ctx, c.flags.Arg(0)); err != nil {
+		return err
+	}
 	t := c.types(c.flags.Arg(0))
-	key, err := t.keyForAgent(ctx, c.flags.Arg(1))
+	key, err := t.keyForAgent(ctx, c.flags.Arg(1), c.warn)
 	if err != nil {
 		return err
 	}
 	a, err := c.agent.Delete(ctx, t.mapName, key)
-	return showWrite(c, a, err)
+	if err == nil {
+		defer t.nameCover(ctx, c.flags.Arg(1), c.warn)
+	}
+	return showWrite(ctx, c, a, err)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
@@ -30,6 +31,9 @@ func dumpCommand() command {
 
 // runDump prints the entries of a map.
 func runDump(ctx context.Context, c *call) error {
+	if c.format == "list" && c.Text("tombstones") == "true" {
+		return config.Usage(errors.New("a list cannot tell deleted keys from others: leave out --tombstones, or use -o json"))
+	}
 	t := c.types(c.flags.Arg(0))
 	if err := t.readFilter(ctx, c.flags.Args()[1:]); err != nil {
 		return err
@@ -59,6 +63,10 @@ func dump(ctx context.Context, c *call, of *types, tombstones bool) error {
 		_ = t.row(c.heading("KEY", "WRITTEN", "ON", "STATE", "VALUE")...) // cannot fail: the row is held
 	}
 	err := showRows(ctx, c, of, out, of.agent.Entries(ctx, of.mapName, tombstones), &done, func(e node.Entry, now time.Time) error {
+		if c.format == "list" {
+			_, err := fmt.Fprintln(out, of.listed(ctx, e))
+			return err
+		}
 		return t.row(shownKey(e), writtenWord(e, now), e.Node, hasWord(e, c.palette), abridged(cmp.Or(e.ValueAges, shownValue(e))))
 	})
 	if err != nil && done.Load() == 0 {

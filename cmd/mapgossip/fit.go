@@ -25,7 +25,12 @@ func fitnessOf(s api.Status, maps ...string) fitness {
 // after that time.
 func runSelf(ctx context.Context, c *call) error {
 	maps := c.List("map")
-	a, err := c.status(ctx, "waiting until this host is fit to take over", func(s api.Status) bool { return fitnessOf(s, maps...).Fit })
+	a, err := c.status(ctx, false, func(s api.Status) []string {
+		if f := fitnessOf(s, maps...); !f.Fit {
+			return append(f.WhyNot, "this host is not fit")
+		}
+		return nil
+	})
 	if err != nil {
 		return err
 	}

@@ -46,6 +46,7 @@ func runGet(ctx context.Context, c *call) error {
 		if err != nil {
 			return fmt.Errorf("key %q of map %s: %w", text, t.mapName, err)
 		}
+		defer t.nameCover(ctx, text, c.warn)
 		return showKey(ctx, c, t, members, t.digits(key))
 	}
 	var found []string

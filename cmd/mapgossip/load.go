@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -12,12 +13,17 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/edit"
+	"github.com/mapgossip/mapgossip/internal/keytext"
+	"github.com/mapgossip/mapgossip/internal/textfile"
 	"github.com/mapgossip/mapgossip/node"
 )
 
 func loadCommand() command {
 	return command{name: "load", run: runLoad, takes: []string{"NAME", "FILE"}, flags: func(flags *pflag.FlagSet) {
-		clientFlags(flags)
+		writeFlags(flags)
+		flags.Bool("strict", false, "")
+		flags.StringArray("except", nil, "")
+		flags.String("column", "", "")
 		flags.String("value", "", "")
 		flags.Bool("replace", false, "")
 		flags.Bool("force", false, "")
@@ -44,7 +50,14 @@ func runLoad(ctx context.Context, c *call) (err error) {
 	var latest atomic.Pointer[node.WriteReport]
 	o := node.LoadOptions{
 		Replace: c.Text("replace") == "true", Force: c.Text("force") == "true", DryRun: c.Text("dry-run") == "true",
+		Strict: c.Text("strict") == "true", Column: c.Text("column"),
 		Progress: func(r node.WriteReport) { latest.Store(&r) },
+	}
+	if o.Except, err = c.exceptions(); err != nil {
+		return config.Usage(err)
+	}
+	if err := c.awaitMap(ctx, c.flags.Arg(0)); err != nil {
+		return err
 	}
 	if o.Value, err = c.types(name).valueForAgent(ctx, c.Text("value")); err != nil {
 		return err
@@ -58,7 +71,38 @@ func runLoad(ctx context.Context, c *call) (err error) {
 	})
 	a, err := c.agent.Load(ctx, name, input, o)
 	stop()
-	return showWrite(c, a, err)
+	return showWrite(ctx, c, a, err)
+}
+
+// maxExceptBytes limits a file of exceptions, which may be mostly comments.
+const maxExceptBytes = 1 << 20
+
+// exceptions returns the values of --except as the agent takes them, with the content of files in place of their names.
+func (c *call) exceptions() (string, error) {
+	values, err := c.flags.GetStringArray("except")
+	var all []string
+	for _, value := range values {
+		for word := range strings.SplitSeq(value, ",") {
+			if word = strings.TrimSpace(word); word == "members" || keytext.ParsePrefix(word).IsValid() {
+				all = append(all, word)
+				continue
+			}
+			text, err := textfile.Read(word, maxExceptBytes)
+			if err != nil {
+				return "", fmt.Errorf("--except %q: %w: want an address, a prefix, the word members, or a file of these", word, err)
+			}
+			for line := range strings.Lines(string(text)) {
+				line, _, _ = strings.Cut(strings.ReplaceAll(line, ";", "#"), "#")
+				for _, item := range strings.Fields(strings.ReplaceAll(line, ",", " ")) {
+					if item != "members" && !keytext.ParsePrefix(item).IsValid() {
+						return "", fmt.Errorf("--except: the file %s has %q: want addresses and prefixes, and # before a comment", word, keytext.Shorten(item))
+					}
+					all = append(all, item)
+				}
+			}
+		}
+	}
+	return strings.Join(all, ","), err
 }
 
 // stdinWatch warns if standard input ends before its first byte.

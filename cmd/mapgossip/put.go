@@ -3,17 +3,25 @@ package main
 import (
 	"context"
 	"fmt"
+	"reflect"
 	"strings"
+
+	"github.com/spf13/pflag"
 
 	"github.com/mapgossip/mapgossip/api"
 	"github.com/mapgossip/mapgossip/internal/config"
 	"github.com/mapgossip/mapgossip/internal/keytext"
-	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/node"
 )
 
 func putCommand() command {
-	return command{name: "put", run: runPut, takes: []string{"NAME", "KEY", "VALUE"}, key: true, flags: clientFlags}
+	return command{name: "put", run: runPut, takes: []string{"NAME", "KEY", "VALUE"}, key: true, flags: writeFlags}
+}
+
+// writeFlags defines the flags of a command that writes to a map.
+func writeFlags(flags *pflag.FlagSet) {
+	clientFlags(flags)
+	flags.String("wait", "", "")
 }
 
 // runPut writes one entry through the agent.
@@ -21,8 +29,11 @@ func runPut(ctx context.Context, c *call) error {
 	if c.flags.NArg() > len(c.command.takes) {
 		return config.Usage(fmt.Errorf("unexpected argument %q: put a key or a value with blanks in quotes", c.flags.Arg(3)))
 	}
+	if err := c.awaitMap(ctx, c.flags.Arg(0)); err != nil {
+		return err
+	}
 	t := c.types(c.flags.Arg(0))
-	key, err := t.keyForAgent(ctx, c.flags.Arg(1))
+	key, err := t.keyForAgent(ctx, c.flags.Arg(1), c.warn)
 	if err != nil {
 		return err
 	}
@@ -31,20 +42,33 @@ func runPut(ctx context.Context, c *call) error {
 		return err
 	}
 	a, err := c.agent.Put(ctx, t.mapName, key, value)
-	return showWrite(c, a, err)
+	return showWrite(ctx, c, a, err)
 }
 
-// keyForAgent converts a key to hex if only this user can read the map's types. Otherwise the agent parses the text.
-func (t *types) keyForAgent(ctx context.Context, text string) (string, error) {
+// keyForAgent converts a key to hex if only this user can read the map's types. Otherwise the agent parses the text. It
+// also gets each address as text, because it knows more doubts about addresses.
+func (t *types) keyForAgent(ctx context.Context, text string, warn func(string)) (string, error) {
 	if text = strings.TrimSpace(text); !t.known(ctx) {
 		return text, nil
 	}
-	shape := mapwatch.Shape{Type: t.about.Type, KeyBytes: t.about.KeyBytes, MaxEntries: t.about.MaxEntries}
-	key, err := keytext.AppendComplete(nil, text, &shape, &t.key)
+	declared, shape := t.declared(), t.shape()
+	key, doubt, err := declared.Append(nil, text, &shape, &t.key)
 	if err != nil {
 		return "", fmt.Errorf("map %s: key %q: %w", t.mapName, text, err)
 	}
+	if doubt != "" {
+		warn(fmt.Sprintf("key %q: %s", text, doubt))
+	}
+	if prefix, _ := declared.ReadPrefix(text, &shape); prefix.IsValid() {
+		return text, nil
+	}
 	return fmt.Sprintf("%#x", key), nil
+}
+
+// warn prints a warning that may contain text from an agent.
+func (c *call) warn(text string) {
+	printable(reflect.ValueOf(&text).Elem())
+	fmt.Fprintln(c.stderr, "warning:", text)
 }
 
 // valueForAgent is keyForAgent for a value. An empty text stays empty.
@@ -59,12 +83,19 @@ func (t *types) valueForAgent(ctx context.Context, text string) (string, error) 
 	return fmt.Sprintf("%#x", value), nil
 }
 
-// showWrite prints the report of put, delete or load. It fails if this host's kernel map has refused a write.
-func showWrite(c *call, a api.Answer[node.WriteReport], err error) error {
+// showWrite prints the report of put, delete or load. It fails if this host's kernel map has refused a write, or with
+// --wait if a member has not confirmed it.
+func showWrite(ctx context.Context, c *call, a api.Answer[node.WriteReport], err error) error {
+	for warning := range strings.Lines(a.Value.Warnings) {
+		c.warn(strings.TrimSuffix(warning, "\n"))
+	}
 	err = show(c, a, err, func(r node.WriteReport) {
 		fmt.Fprintf(c.stdout, "%s: %d added, %d renewed, %d changed, %d deleted", r.Map, r.Added, r.Renewed, r.Changed, r.Deleted)
 		if r.OtherFamily > 0 {
 			fmt.Fprintf(c.stdout, ", %d skipped (other address family)", r.OtherFamily)
+		}
+		if r.Excepted > 0 {
+			fmt.Fprintf(c.stdout, ", %d excepted", r.Excepted)
 		}
 		if r.DryRun {
 			fmt.Fprint(c.stdout, "; dry run, nothing was written")
@@ -74,5 +105,8 @@ func showWrite(c *call, a api.Answer[node.WriteReport], err error) error {
 	if err == nil && a.Value.Pending > 0 {
 		return fmt.Errorf("this host's kernel map has refused %s, which the agent replicates and retries: 'mapgossip status' has the cause", api.Count(a.Value.Pending, "write"))
 	}
-	return err
+	if err != nil || a.Value.DryRun {
+		return err
+	}
+	return c.awaitMembers(ctx, a.Value.Map)
 }

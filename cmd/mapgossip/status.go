@@ -33,9 +33,6 @@ func statusCommand() command {
 	}}
 }
 
-// statusPause is how long status --wait waits before it asks again.
-const statusPause = 500 * time.Millisecond
-
 // runStatus prints the state of the agent. It fails if the members are not in sync, with
 // --wait only after that time.
 func runStatus(ctx context.Context, c *call) error {
@@ -49,7 +46,12 @@ func runStatus(ctx context.Context, c *call) error {
 	if c.flags.Changed("map") {
 		return config.Usage(errors.New("--map restricts the check of this host: add --self"))
 	}
-	a, err := c.status(ctx, "waiting for all members to be in sync", func(s api.Status) bool { return s.InSync && enoughMembers(s.Members, least) == nil })
+	a, err := c.status(ctx, c.wait > 0, func(s api.Status) []string {
+		if err := enoughMembers(s.Members, least); err != nil {
+			return []string{err.Error()}
+		}
+		return whyNotInSync(s)
+	})
 	if err := show(c, a, err, func(s api.Status) {
 		with := c.statusDetail()
 		with.leastMembers = least
@@ -76,26 +78,6 @@ type detail struct {
 func (c *call) statusDetail() detail {
 	wide := c.Text("wide") == "true"
 	return detail{columns: wide || !c.flags.Changed("wide") && !onTerminal(c.stdout), reasons: wide}
-}
-
-// status asks for the agent's status. While there is none, or it is not good, it asks again
-// for as long as --wait says.
-func (c *call) status(ctx context.Context, waiting string, good func(api.Status) bool) (api.Answer[api.Status], error) {
-	defer progress(c.stderr, c.wait > 0 && onTerminal(c.stderr), elapsed(waiting))()
-	over := time.After(c.wait)
-	for {
-		a, err := c.agent.Status(ctx)
-		if err == nil && good(a.Value) || c.wait == 0 {
-			return a, err
-		}
-		select {
-		case <-over:
-			return a, err
-		case <-ctx.Done():
-			return a, err
-		case <-time.After(statusPause):
-		}
-	}
 }
 
 // writeStatus prints one member's view of the cluster on one screen: the verdict first,

@@ -77,7 +77,7 @@ func TestSuggestPerCPU(t *testing.T) { synctest.Test(t, suggestPerCPU) }
 
 func suggestPerCPU(t *testing.T) {
 	kernel := fake.NewKernel(nil)
-	m := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/filter_ipv4", Type: mapwatch.TypePerCPUHash, KeyBytes: 4})
+	m := kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/rules_ipv4", Type: mapwatch.TypePerCPUHash, KeyBytes: 4})
 	stop, stopped := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(stopped)
@@ -102,7 +102,7 @@ func suggestPerCPU(t *testing.T) {
 	}()
 	var stdout, stderr bytes.Buffer
 	c := newCall("suggest", nil, &stdout, &stderr)
-	if err := c.parse([]string{"/sys/fs/bpf/filter_ipv4", "--for", "4s"}); err != nil {
+	if err := c.parse([]string{"/sys/fs/bpf/rules_ipv4", "--for", "4s"}); err != nil {
 		t.Fatal(err)
 	}
 	if err := suggest(t.Context(), c, kernel, hosttest.View(), c.flags.Args()); err != nil {

@@ -7,9 +7,11 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"net/netip"
 	"strings"
 
 	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/internal/keytext"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/layout"
 	"github.com/mapgossip/mapgossip/node"
@@ -25,6 +27,7 @@ type types struct {
 	agent      api.Client
 	mapName    string
 	json       bool // the output is JSON
+	terminal   bool // the output is a table on a terminal
 	asked      bool
 	about      api.Map       // what the agent says of the map
 	failed     error         // why it said nothing
@@ -34,7 +37,7 @@ type types struct {
 }
 
 func (c *call) types(mapName string) *types {
-	return &types{agent: c.agent, mapName: mapName, json: c.format == "json"}
+	return &types{agent: c.agent, mapName: mapName, json: c.format == "json", terminal: c.format == "table" && onTerminal(c.stdout)}
 }
 
 // known reports whether this user can read types that the agent can't. It asks once.
@@ -89,17 +92,22 @@ func entriesIn(value any) (entries []*node.Entry) {
 func describe[T any](ctx context.Context, t *types, a *api.Answer[T]) error {
 	changed := false
 	for _, e := range entriesIn(&a.Value) {
-		if e == nil || e.KeyText != "" || e.ValueText != "" || !t.known(ctx) {
+		if e == nil || e.KeyText != "" && e.KeyText != e.KeyAs || e.ValueText != "" || !t.known(ctx) {
 			continue
 		}
 		changed = true
-		e.KeyText, e.ValueText = textOf(t.key, e.Key), textOf(t.value, e.Value)
+		e.KeyText, e.ValueText = cmp.Or(e.KeyText, textOf(t.key, e.Key)), textOf(t.value, e.Value)
 		if e.Kernel != nil {
 			e.Kernel.ValueText = textOf(t.value, e.Kernel.Value)
 		}
 	}
 	if d, is := any(&a.Value).(*node.Difference); is && changed {
-		d.KeyText = textOf(t.key, d.Key)
+		d.KeyText = cmp.Or(d.KeyText, textOf(t.key, d.Key))
+	}
+	for _, e := range entriesIn(&a.Value) {
+		if e != nil && t.terminal { // A pipe keeps the text that a map with a profile has always had.
+			e.KeyText = cmp.Or(e.KeyAs, e.KeyText)
+		}
 	}
 	if !changed || !t.json {
 		return nil
@@ -150,7 +158,39 @@ func (t *types) read(ctx context.Context, words []string) error {
 
 func (t *types) parse(text string) (node.Keys, error) {
 	by, _ := t.layouts()
-	return node.ParseKeys(text, mapwatch.Shape{Type: t.about.Type, KeyBytes: t.about.KeyBytes}, by)
+	return t.declared().Parse(text, t.shape(), by)
+}
+
+func (t *types) declared() keytext.Declaration {
+	return keytext.Declare(t.about.Key, t.about.ProfileKey)
+}
+
+func (t *types) shape() mapwatch.Shape {
+	return mapwatch.Shape{Type: t.about.Type, KeyBytes: t.about.KeyBytes, MaxEntries: t.about.MaxEntries}
+}
+
+// nameCover warns of the longest prefix of an LPM trie that covers a key without being that key. Call known first.
+func (t *types) nameCover(ctx context.Context, text string, warn func(string)) {
+	shape, declared := t.shape(), keytext.Declaration{Kind: keytext.Prefix}
+	prefix, _ := declared.ReadPrefix(strings.TrimSpace(text), &shape)
+	if shape.Type != mapwatch.TypeLPMTrie || !prefix.IsValid() {
+		return
+	}
+	for bits := prefix.Bits() - 1; bits >= 0 && ctx.Err() == nil; bits-- {
+		cover := netip.PrefixFrom(prefix.Addr(), bits).Masked()
+		if a, err := t.agent.Entry(ctx, t.mapName, fmt.Sprintf("%#x", declared.AppendPrefix(nil, cover, &shape))); err == nil && known(a.Value) && !a.Value.Deleted {
+			warn(fmt.Sprintf("the prefix %s covers %s; 'load --replace --except' cuts an address out of a list", cover, strings.TrimSpace(text)))
+			return
+		}
+	}
+}
+
+// listed returns the key of an entry as load reads it.
+func (t *types) listed(ctx context.Context, e node.Entry) string {
+	t.known(ctx)
+	key, _ := hex.DecodeString(e.Key) // The agent wrote it.
+	by, _ := t.layouts()
+	return t.declared().List(key, new(t.shape()), &by)
 }
 
 // layouts returns the types that the agent or this user can read. Call known first.
@@ -164,7 +204,7 @@ func (t *types) filters() bool { return t.wanted != nil || len(t.values) > 0 }
 // digits returns a key in hex so that the agent cannot read it as anything else.
 func (t *types) digits(key []byte) string {
 	text := hex.EncodeToString(key)
-	if keys, err := t.parse(text); err == nil && len(keys.Exact()) > 1 {
+	if keys, err := t.parse(text); t.about.Key+t.about.ProfileKey != "" || err == nil && len(keys.Exact()) > 1 {
 		return "0x" + text
 	}
 	return text

@@ -203,6 +203,15 @@ groups:
           summary: "Deletes of map {{ $labels.map }} wait for a member, on {{ $labels.instance }}"
           description: "Tombstones stay in memory until every member has them. `held_back_by` in `mapgossip maps -o json` names the member, or the seed that was never reached. Restart that host's agent. If the host is gone for good, run `mapgossip remove MEMBER`, or remove the seed from --join. Otherwise the wait ends after --forget-after."
 
+      - alert: MapgossipLoadRefused
+        expr: mapgossip_map_load_refused == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The last load into map {{ $labels.map }} was refused on {{ $labels.instance }}"
+          description: "The list is out of date. The agent's log has the cause, in the line `load refused`. The alert ends with the next load that succeeds on that host."
+
       - alert: MapgossipInDoubt
         expr: mapgossip_map_doubt_seconds > 5
         for: 1m

@@ -22,6 +22,7 @@ tests:
       - {series: 'mapgossip_map_error{job="mapgossip",instance="lb-1",map="flows"}', values: "0x120"}
       - {series: 'mapgossip_map_pending_apply{job="mapgossip",instance="lb-1",map="flows"}', values: "3x120"}
       - {series: 'mapgossip_map_tombstones_held_back{job="mapgossip",instance="lb-1",map="flows"}', values: "0x120"}
+      - {series: 'mapgossip_map_load_refused{job="mapgossip",instance="lb-1",map="flows"}', values: "0x120"}
       - {series: 'mapgossip_capture_dropped_total{job="mapgossip",instance="lb-1",map="flows"}', values: "0+60x120"}
       - {series: 'mapgossip_capture_missed_total{job="mapgossip",instance="lb-1",map="flows"}', values: "0+60x120"}
       - {series: 'mapgossip_map_info{job="mapgossip",instance="lb-1",map="flows",capture="fexit"}', values: "1x120"}
@@ -54,6 +55,7 @@ tests:
       - {series: 'mapgossip_map_error{job="mapgossip",instance="lb-2",map="acl"}', values: "1x120"}
       - {series: 'mapgossip_map_pending_apply{job="mapgossip",instance="lb-2",map="acl"}', values: "0x120"}
       - {series: 'mapgossip_map_tombstones_held_back{job="mapgossip",instance="lb-2",map="acl"}', values: "1x120"}
+      - {series: 'mapgossip_map_load_refused{job="mapgossip",instance="lb-2",map="acl"}', values: "1x120"}
       - {series: 'mapgossip_map_bound{job="mapgossip",instance="lb-2",map="flows"}', values: "1x120"}
       - {series: 'mapgossip_map_error{job="mapgossip",instance="lb-2",map="flows"}', values: "1x120"}
       - {series: 'mapgossip_map_pending_apply{job="mapgossip",instance="lb-2",map="flows"}', values: "40x120"}
@@ -112,6 +114,7 @@ tests:
           - {labels: '{alertname="MapgossipMapError",instance="lb-2",map="peers"}', value: 1}
           - {labels: '{alertname="MapgossipNoActiveHost",instance="lb-2",map="nat"}', value: 1}
           - {labels: '{alertname="MapgossipTombstonesHeldBack",instance="lb-2",map="acl"}', value: 1}
+          - {labels: '{alertname="MapgossipLoadRefused",instance="lb-2",map="acl"}', value: 1}
           - {labels: '{alertname="MapgossipInDoubt",instance="lb-2",map="flows"}', value: 1}
           - {labels: '{alertname="MapgossipCaptureLost",instance="lb-2",map="flows"}', value: 1}
           - {labels: '{alertname="MapgossipScansOnly",instance="lb-2",map="flows"}', value: 1}

@@ -1,0 +1,150 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/mapgossip/mapgossip/api"
+	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/phrase"
+	"github.com/mapgossip/mapgossip/node"
+)
+
+// A command that waits asks again after firstPause, and then after twice as long each time, up to statusPause.
+const firstPause, statusPause = 20 * time.Millisecond, 500 * time.Millisecond
+
+// status polls the agent until obstacles returns nothing, or --wait is over. A terminal shows the first obstacle
+// meanwhile. With fresh, a member is in sync only by a comparison that began after this call.
+func (c *call) status(ctx context.Context, fresh bool, obstacles func(api.Status) []string) (api.Answer[api.Status], error) {
+	began := time.Now()
+	if c.deadline.IsZero() {
+		c.deadline = began.Add(c.wait)
+	}
+	var obstacle atomic.Pointer[string]
+	obstacle.Store(new("the agent has not answered"))
+	defer progress(c.stderr, c.wait > 0 && onTerminal(c.stderr), func(passed time.Duration) string {
+		return elapsed("waiting, because " + abridged(*obstacle.Load()))(passed)
+	})()
+	for pause := firstPause; ; pause = min(2*pause, statusPause) {
+		ask := c.agent.Status
+		if fresh {
+			ask = func(ctx context.Context) (api.Answer[api.Status], error) {
+				return c.agent.StatusWithin(ctx, time.Since(began))
+			}
+		}
+		a, err := ask(ctx)
+		if err == nil {
+			found := obstacles(a.Value)
+			if len(found) == 0 {
+				return a, nil
+			}
+			printable(reflect.ValueOf(&found).Elem())
+			obstacle.Store(&found[0])
+		}
+		if !time.Now().Before(c.deadline) {
+			return a, err
+		}
+		select {
+		case <-ctx.Done():
+			return a, err
+		case <-time.After(min(pause, time.Until(c.deadline))):
+		}
+	}
+}
+
+// whyNotInSync returns nil for a status that is in sync.
+func whyNotInSync(s api.Status) []string {
+	if s.InSync {
+		return nil
+	}
+	reasons := slices.Clone(s.NotReady)
+	for _, m := range s.Members {
+		if len(m.WhyNot) > 0 {
+			reasons = append(reasons, m.Node+" "+m.WhyNot[0])
+		}
+	}
+	return append(reasons, "the cluster is not in sync")
+}
+
+// awaitMap is the part of a write's --wait that comes before the write: it waits for the agent and its map.
+func (c *call) awaitMap(ctx context.Context, name string) error {
+	if c.wait == 0 {
+		return nil
+	}
+	obstacles := func(s api.Status) []string {
+		if slices.ContainsFunc(s.Maps, func(m node.MapStatus) bool { return m.Name == name && m.Bound }) {
+			return nil
+		}
+		return []string{"map " + name + " is not there"}
+	}
+	a, err := c.status(ctx, false, obstacles)
+	if err == nil && obstacles(a.Value) == nil {
+		a, err = c.agent.StatusWithin(ctx, time.Hour) // Older agents ignore the age, so any value detects them.
+		if err == nil && a.Value.Within == 0 {
+			err = errors.New("this agent is of an earlier release, and cannot confirm a write: restart it with this one, or leave out --wait; nothing was written")
+		}
+	}
+	return err // If the map is still missing, the write says why.
+}
+
+// awaitMembers returns once every member that should have the map has confirmed all writes so far.
+func (c *call) awaitMembers(ctx context.Context, name string) error {
+	if c.wait == 0 {
+		return nil
+	}
+	a, err := c.status(ctx, true, func(s api.Status) []string { return unconfirmed(s, name) })
+	if err != nil {
+		return fmt.Errorf("the write was made, but not confirmed: %w", err)
+	}
+	if others := unconfirmed(a.Value, name); len(others) > 0 {
+		printable(reflect.ValueOf(&others).Elem())
+		return fmt.Errorf("the write was made, but not confirmed within %s: %s. The agents keep trying to deliver it, and 'mapgossip status' has the remedy", api.Rounded(c.wait), phrase.Some(others))
+	}
+	var stopped []string
+	for _, m := range a.Value.Members {
+		if m.State == gossip.StateLeft {
+			stopped = append(stopped, m.Node)
+		}
+	}
+	if len(stopped) > 0 {
+		c.warn("stopped members get the write only when they return: " + phrase.Some(stopped))
+	}
+	return nil
+}
+
+// unconfirmed names the members that may be missing a write to the map, each with the reason.
+func unconfirmed(s api.Status, name string) (reasons []string) {
+	if len(s.Members) == 1 && !s.Ready {
+		reasons = append(reasons, "this agent has not joined the other members")
+	}
+	if len(s.Splits) > 0 {
+		reasons = append(reasons, "a seed leads to another cluster")
+	}
+	for _, m := range s.Members {
+		why := ""
+		switch {
+		case m.Self && slices.Contains(m.Lacks, name):
+			return []string{"this host has lost the map, so it cannot compare it"}
+		case m.Absent:
+			why = "is down"
+		case m.State == gossip.StateLeft || m.State == gossip.StateDead:
+		case slices.Contains(m.Lacks, name):
+			why = "does not have the map"
+		case slices.ContainsFunc(m.Missing, func(lost node.Missing) bool { return lost.Map == name && lost.Waiting > 0 }):
+			why = "has a kernel map that is full or refuses writes"
+		case slices.Contains(m.Unbacked, node.Unbacked{Map: name, Why: gossip.UnbackedStale}):
+			why = "replicates a map that its program does not use"
+		case slices.Contains(m.Unproven, name):
+			why = "has not answered"
+		}
+		if why != "" {
+			reasons = append(reasons, m.Node+" "+why)
+		}
+	}
+	return reasons
+}
