@@ -7,6 +7,7 @@ import (
 	_ "embed"
 	"os"
 	"os/exec"
+	"path"
 	"regexp"
 	"strings"
 	"testing"
@@ -18,9 +19,8 @@ import (
 var lab string
 
 var (
-	block    = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
-	command  = regexp.MustCompile(`(?m)^(\S+)# (.*)\n((?:[^#\n]*\n)*)`)
-	fileName = regexp.MustCompile(`(?m)^# (/(?:etc|usr/local/sbin)/\S+)$`) // Each host has its own copy of these directories.
+	command = regexp.MustCompile(`(?m)^(\S+)# (.*)\n((?:[^#\n]*\n)*)`)
+	feedURL = regexp.MustCompile(`-o download https://\S+`)
 )
 
 // steps translates the page into calls of the functions in lab.sh.
@@ -38,7 +38,7 @@ func steps(t *testing.T, page string) string {
 			kind, text := found[1], found[2]
 			if name := fileName.FindStringSubmatch(text); name != nil {
 				for _, host := range hosts["both"] {
-					call("on", host, "cat >"+name[1]+" <<'END'\n"+text+"END")
+					call("on", host, "mkdir -p "+path.Dir(name[1])+"; cat >"+name[1]+" <<'END'\n"+text+"END")
 				}
 				continue
 			}
@@ -76,7 +76,7 @@ func TestBlocklistPage(t *testing.T) {
 	if out, err := exec.Command("go", "build", "-o", dir, "../../cmd/mapgossip").CombinedOutput(); err != nil {
 		t.Fatalf("build mapgossip: %v\n%s", err, out)
 	}
-	script := lab + steps(t, strings.ReplaceAll(string(page), "https://feed.example/addresses.txt", "file://"+dir+"/feed"))
+	script := lab + steps(t, feedURL.ReplaceAllLiteralString(string(page), "-o download file://"+dir+"/feed"))
 	shell := exec.Command("unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc", "bash", "-c", script)
 	var out bytes.Buffer
 	shell.Env, shell.Stdout, shell.Stderr = []string{"LAB=" + dir, "PATH=" + dir + ":/usr/local/sbin:" + os.Getenv("PATH")}, &out, &out

@@ -35,7 +35,9 @@ systemctl() {
 		echo $! >/run/mapgossip/pid
 		eventually test -S /run/mapgossip/http.sock ;;
 	fail2ban) fail2ban-client start ;;
-	*.timer) sh -c "$(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$(basename "${!#}" .timer).service")" ;;
+	daemon-reload) ;;
+	xdp-filter) sh -c "$(sed -n 's/^ExecStart=//p' /etc/systemd/system/xdp-filter.service)" ;;
+	blocklist@*.timer) sh -c "$(sed -n "s/%i/$(basename "${!#}" .timer | cut -d@ -f2)/; s/^ExecStart=//p" /etc/systemd/system/blocklist@.service)" ;;
 	*) return 1 ;;
 	esac
 }
@@ -44,7 +46,7 @@ export -f systemctl eventually
 # The clients live beside the switch.
 ip link add switch type bridge
 ip link set switch up
-for client in 5 7 8 21 22 99; do ip address add 203.0.113.$client/32 dev switch; done
+for client in 5 7 8 21 22 23 99; do ip address add 203.0.113.$client/32 dev switch; done
 ip route add 192.0.2.0/24 dev switch
 key=$(mapgossip keygen)
 for n in 1 2; do
@@ -53,7 +55,7 @@ for n in 1 2; do
 	ln -s /run "$root/var/run"
 	cp -a /etc/{fail2ban,alternatives,passwd,group,ld.so.cache} "$root/etc"
 	rm -f "$root"/etc/fail2ban/{*.local,jail.d/*,fail2ban.d/*}
-	printf '[sshd]\nenabled = true\nbackend = polling\nusedns = no\nignoreself = false\nlogpath = /var/log/auth.log\n' >"$root/etc/fail2ban/jail.d/sshd.conf"
+	printf '[sshd]\nenabled = true\nbackend = polling\nusedns = no\nignoreself = false\nbantime = 1h\nlogpath = /var/log/auth.log\n' >"$root/etc/fail2ban/jail.d/sshd.conf"
 	echo "127.0.0.1 localhost $host" >"$root/etc/hosts"
 	(umask 077; echo "$key" >"$root/etc/mapgossip/keyring")
 	echo started >"$root/var/log/auth.log"
@@ -66,7 +68,7 @@ for n in 1 2; do
 		for dir in usr/local/sbin etc run var; do mount -n --bind $root/\$dir /\$dir; done
 		ip link set lo up; ip link set eth0 up; ip address add 192.0.2.$n/24 dev eth0; ip route add 203.0.113.0/24 dev eth0"
 done
-printf '; a feed\r\n203.0.113.7 ; scanner\r\n203.0.113.8/32\r\n192.0.2.2\r\n2001:db8::7\r\n' >"$LAB/feed"
+printf '; a feed\r\n203.0.113.7 ; scanner\r\n203.0.113.8/32\r\n192.0.2.2\r\n198.51.100.7\r\n2001:db8::7\r\n' >"$LAB/feed"
 
 answers() { ping -n -c 1 -W 1 -I "$2" "192.0.2.${1#lb-}" >/dev/null; }
 lists() { on "$1" "xdp-filter status" | grep -wF "$2" >/dev/null; }
@@ -88,8 +90,23 @@ failed_logins() {
 	done
 }
 
-# expired_beside_feed runs the feed, and checks that the address that the feed has dropped is gone.
-expired_beside_feed() { on lb-1 blocklist-feed >/dev/null && ! lists "$@"; }
+# expired_beside_timers runs what the timers would, and checks that an address is gone.
+expired_beside_timers() { on lb-1 'blocklist-feed; blocklist-renew' >/dev/null && ! lists "$@"; }
+
+stop_agent() { on "$1" 'kill $(cat /run/mapgossip/pid)'; eventually on "$1" '! test -S /run/mapgossip/http.sock'; }
+
+# bad_day TEXT: the feed has that text. The script must fail, and must still renew 203.0.113.7.
+bad_day() {
+	local before
+	before=$(on lb-1 'mapgossip get filter_ipv4 203.0.113.7 -o json')
+	cp "$LAB/feed" "$LAB/good"
+	printf %b "$1" >"$LAB/feed"
+	step lb-1 '! blocklist-feed'
+	mv "$LAB/good" "$LAB/feed"
+	[ "$(on lb-1 'mapgossip get filter_ipv4 203.0.113.7 -o json')" != "$before" ]
+	both answers 203.0.113.99
+	both drops 203.0.113.7
+}
 
 after() {
 	case $1 in
@@ -98,16 +115,31 @@ after() {
 		both drops 203.0.113.5 ;;
 	"Load a feed from a timer")
 		both drops 203.0.113.{7,8}
-		both lists 2001:db8::7 ;;
+		both lists 2001:db8::7
+		for text in '' '<html>Too many requests</html>' '203.0.113.7\n203.0.113.99\n203.0.113.8/2' '203.0.113.99\n1.2.3\n203.0.113.7\n'; do bad_day "$text"; done ;;
 	"Add fail2ban on each host")
 		failed_logins lb-1 192.0.2.2 203.0.113.21 2001:db8::21
 		failed_logins lb-2 203.0.113.22
 		both lists 203.0.113.{21,22} 2001:db8::21
-		step lb-1 "systemctl start blocklist-feed.timer" "filter_ipv4: 0 added, 2 renewed, 0 changed, 0 deleted, 1 skipped (other address family)"
-		step lb-1 "mapgossip sync && ! mapgossip get filter_ipv4 192.0.2.2"
-		both drops 203.0.113.{21,22} ;;
+		step lb-1 "systemctl start blocklist@feed.timer && blocklist-renew && mapgossip sync && ! mapgossip get filter_ipv4 192.0.2.2"
+		both drops 203.0.113.{21,22}
+		echo "a client fails to log in while the agent restarts"
+		stop_agent lb-2
+		failed_logins lb-2 203.0.113.23
+		eventually on lb-2 'grep -q "Ban 203.0.113.23" /var/log/fail2ban.log'
+		step lb-2 'systemctl start mapgossip'
+		both drops 203.0.113.23
+		step lb-2 'fail2ban-client unban 203.0.113.23 && mapgossip delete filter_ipv4 203.0.113.23 --wait 30s'
+		echo "lb-1 reboots, and fail2ban is up before the filter and the agent"
+		step lb-1 'fail2ban-client stop'
+		stop_agent lb-1
+		step lb-1 'xdp-filter unload eth0'
+		drops lb-2 203.0.113.21
+		step lb-1 'for unit in fail2ban xdp-filter mapgossip; do systemctl start $unit; done'
+		both drops 203.0.113.{5,7,21,22} ;;
 	"Lift a ban")
-		both answers 203.0.113.{5,22} ;;
+		step lb-2 blocklist-renew
+		both answers 203.0.113.22 ;;
 	"Back up")
 		step lb-1 "xdp-filter ip 203.0.113.7 --mode src --remove; xdp-filter ip 203.0.113.21 --mode src --remove"
 		both answers 203.0.113.{7,21} ;;
@@ -115,8 +147,9 @@ after() {
 		both drops 203.0.113.{7,21}
 		both answers 203.0.113.99
 		sed -i /203.0.113.8/d "$LAB/feed"
-		for host in lb-1 lb-2; do on $host 'sed -i s/24h/10s/ /etc/mapgossip/agent.yaml; kill -HUP $(cat /run/mapgossip/pid)'; done
-		both expired_beside_feed 203.0.113.8
+		for host in lb-1 lb-2; do on $host 'sed -i s/3h/10s/ /etc/mapgossip/agent.yaml; kill -HUP $(cat /run/mapgossip/pid)'; done
+		both expired_beside_timers 203.0.113.{5,8}
+		both drops 203.0.113.{7,21}
 		echo "all sections hold" ;;
 	*) echo "lab.sh has no check for the section $1"; exit 1 ;;
 	esac

@@ -1,0 +1,12 @@
+# /etc/mapgossip/agent.yaml
+join: [192.0.2.1, 192.0.2.2]
+keyring: /etc/mapgossip/keyring
+state-dir: /var/lib/mapgossip
+http: unix:/run/mapgossip/http.sock
+maps:
+  - target: /sys/fs/bpf/xdp-filter/filter_ipv4
+    profile: xdp-filter
+    expire: 3h
+  - target: /sys/fs/bpf/xdp-filter/filter_ipv6
+    profile: xdp-filter
+    expire: 3h
