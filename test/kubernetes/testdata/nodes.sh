@@ -111,11 +111,11 @@ kill $watch
 least=$(available | sort -n | head -n 1)
 [ "${least% *}" = 2 ] || fail "the roll-out left ${least% *} of 3 pods ready"
 echo "ok ${SECONDS}s one at a time"
-for node in 2 4 5; do expect "the map is still full on node-$node" 'map is full' curl -s http://10.99.0.$node:7948/readyz; done
+for node in 2 4 5; do expect "the map is still full on node-$node" 'map is full' curl -s http://10.99.0.$node:7948/healthz; done
 expect 'a pod can keep what counters need' '^tally_' on 2 ls $pins/mapgossip
 boot 6
 expect 'a new node becomes ready beside full maps' '^node-2 node-4 node-5 node-6$' ready
-expect 'and its map is full, too' 'map is full' curl -s http://10.99.0.6:7948/readyz
+expect 'and its map is full, too' 'map is full' curl -s http://10.99.0.6:7948/healthz
 
 echo '# Uninstall'
 helm uninstall mapgossip -n mapgossip
