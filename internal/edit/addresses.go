@@ -49,7 +49,7 @@ func newPrefixSet(prefixes []netip.Prefix) (set prefixSet) {
 func (set prefixSet) overlap(p netip.Prefix) (netip.Prefix, bool) {
 	at, _ := slices.BinarySearchFunc(set, p.Addr(), func(q netip.Prefix, a netip.Addr) int { return q.Addr().Compare(a) })
 	for _, q := range set[max(at-1, 0):min(at+1, len(set))] {
-		if q.Overlaps(p) {
+		if q.Contains(p.Addr()) || p.Contains(q.Addr()) { // Prefix.Overlaps is much slower.
 			return q, true
 		}
 	}
@@ -127,8 +127,13 @@ func (l *list) addPrefix(text string, prefix netip.Prefix, value []byte, line in
 	if _, overlaps := l.except.overlap(masked); !overlaps {
 		return l.addPart(masked, value, line)
 	}
+	return l.addCut(masked, value, line)
+}
+
+// addCut adds what the exceptions leave of a prefix. Its loop allocates, so addPrefix must not contain it.
+func (l *list) addCut(p netip.Prefix, value []byte, line int) error {
 	l.excepted++
-	for part := range l.except.cut(masked) {
+	for part := range l.except.cut(p) {
 		if err := l.addPart(part, value, line); err != nil {
 			return err
 		}

@@ -59,3 +59,18 @@ func TestDoubtsAndExceptions(t *testing.T) {
 		t.Errorf("an IPv4 prefix in a trie of both versions: %s", got)
 	}
 }
+
+func BenchmarkReadAddresses(b *testing.B) {
+	var file strings.Builder
+	for i := range 1 << 16 {
+		file.WriteString(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}).String() + "\n")
+	}
+	format := *hash4
+	format.Capacity, format.Members = 1<<16, []Member{{"lb-1", netip.MustParseAddr("192.0.2.1")}, {"lb-2", netip.MustParseAddr("192.0.2.2")}}
+	b.ReportAllocs()
+	for b.Loop() {
+		if err := newList(&format).read(b.Context(), strings.NewReader(file.String()), Options{Value: "01"}, nil); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
