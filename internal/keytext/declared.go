@@ -214,7 +214,7 @@ func (d Declaration) read(text string, shape *mapwatch.Shape) (key []byte, is bo
 		return address, err == nil && len(address) == shape.KeyBytes
 	}
 	port, err := strconv.ParseUint(text, 10, 16)
-	if wasHex := d.Implied && len(text) == 2*shape.KeyBytes; !d.isPort() || err != nil || wasHex {
+	if wasHex := d.Implied && len(text) > len("65535"); !d.isPort() || err != nil || wasHex {
 		return nil, false
 	}
 	return appendNative(nil, d.swapPort(uint16(port)), shape.KeyBytes), true
