@@ -68,11 +68,11 @@ func (a *activity) areBeside(b, other *binding) bool {
 	return a.view.targets().AreBeside(&b.Parsed, &other.Parsed) && (b.Group != "" || !b.isList() || !other.isList())
 }
 
-// isList reports whether the keys are addresses, prefixes or ports, and not connections. An undeclared key of an
-// address's size counts as an address if the value is too small for a translation.
+// isList reports whether the map holds rules about addresses or ports. The option key alone does not show that, because
+// a NAT's tables have such keys, too. A value of one byte is too small for a translation.
 func (b *binding) isList() bool {
-	s := b.shape
-	return b.declared().Kind != "" || s.Type == mapwatch.TypeLPMTrie || s.ValueBytes == 1 && (s.KeyBytes == 4 || s.KeyBytes == 16)
+	s, declared := b.shape, b.declared().Kind != ""
+	return s.Type == mapwatch.TypeLPMTrie || declared && b.ProfileKey != "" || s.ValueBytes == 1 && (declared || s.KeyBytes == 4 || s.KeyBytes == 16)
 }
 
 // changedBeside returns the map beside b whose elements changed last, or nil if none have.

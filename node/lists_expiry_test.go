@@ -28,22 +28,26 @@ func TestDeadlineOfZeroOutlivesExpire(t *testing.T) {
 	})
 }
 
-// A changing value suggests that a map holds connections. In a list it must not, or the other list would never expire.
+// A changing value suggests that a map holds connections, and stops the expiry in its neighbour. Between two lists it must
+// not. Tables with room for a translation keep that guard, even if their keys are declared.
 func TestListExpiresBesideChangingList(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r, options := newRig(t, 1, lan), MapOptions{Expire: 10 * time.Second, Key: "ipv4"}
-		c, kernel, m := r.prepare(0, mapwatch.Shape{KeyBytes: 4, ValueBytes: 2})
-		kernel.AddMap(mapwatch.Shape{Target: tracksPin, KeyBytes: 4, ValueBytes: 2})
-		c.Maps = []MapConfig{{Name: "flows", Target: rigPin, MapOptions: options}, {Name: "other", Target: tracksPin, MapOptions: options}}
-		a := r.start(c, kernel, m)
-		pass(15 * time.Second)
-		wrote(t, "added=1")(a.Put(t.Context(), "flows", "192.0.2.1", "0x0100"))
-		for i := range 20 {
-			wrote(t, "deleted=0")(a.Put(t.Context(), "other", "192.0.2.2", fmt.Sprintf("0x%04x", i+1)))
-			pass(2 * time.Second)
-		}
-		wantLenAfter(t, 0, 0, a)
-	})
+	for valueBytes, left := range map[int]int{1: 0, 4: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			r, options := newRig(t, 1, lan), MapOptions{Expire: 10 * time.Second, Key: "ipv4"}
+			c, kernel, m := r.prepare(0, mapwatch.Shape{KeyBytes: 4, ValueBytes: valueBytes})
+			kernel.AddMap(mapwatch.Shape{Target: tracksPin, KeyBytes: 4, ValueBytes: valueBytes})
+			c.Maps = []MapConfig{{Name: "flows", Target: rigPin, MapOptions: options}, {Name: "other", Target: tracksPin, MapOptions: options}}
+			a := r.start(c, kernel, m)
+			value := func(n int) string { return fmt.Sprintf("0x%0*x", 2*valueBytes, n) }
+			pass(15 * time.Second)
+			wrote(t, "added=1")(a.Put(t.Context(), "flows", "192.0.2.1", value(1)))
+			for i := range 20 {
+				wrote(t, "deleted=0")(a.Put(t.Context(), "other", "192.0.2.2", value(i+1)))
+				pass(2 * time.Second)
+			}
+			wantLenAfter(t, 0, left, a)
+		})
+	}
 }
 
 func TestTombstonesWaitForBrokenDisk(t *testing.T) {
