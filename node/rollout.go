@@ -70,7 +70,7 @@ func (h *rolloutHold) resume(kept stateMeta, entries *state.Saved, tb *table) {
 	}
 }
 
-// review ends the hold once no target is dropped, or each new one was found here or elsewhere.
+// review lets the roll-out go on once the configuration has all earlier targets again, or some member has found each new one.
 func (h *rolloutHold) review(tb *table, foundElsewhere func(targetSum string) bool, log *slog.Logger) {
 	h.Dropped = slices.DeleteFunc(h.Dropped, func(target string) bool {
 		return slices.ContainsFunc(tb.configured, standsFor(target)) || slices.ContainsFunc(tb.elsewhere, standsFor(target))

@@ -77,11 +77,10 @@ func runLoad(ctx context.Context, c *call) (err error) {
 // maxExceptBytes limits a file of exceptions, which may be mostly comments.
 const maxExceptBytes = 1 << 20
 
-// exceptions returns the values of --except as the agent takes them, with the content of files in place of their names.
+// exceptions joins the values of --except with commas. It reads the files among them, because the agent opens no file.
 func (c *call) exceptions() (string, error) {
-	values, err := c.flags.GetStringArray("except")
 	var all []string
-	for _, value := range values {
+	for _, value := range c.List("except") {
 		for word := range strings.SplitSeq(value, ",") {
 			if word = strings.TrimSpace(word); word == "members" || keytext.ParsePrefix(word).IsValid() {
 				all = append(all, word)
@@ -102,7 +101,7 @@ func (c *call) exceptions() (string, error) {
 			}
 		}
 	}
-	return strings.Join(all, ","), err
+	return strings.Join(all, ","), nil
 }
 
 // stdinWatch warns if standard input ends before its first byte.

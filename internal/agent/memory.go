@@ -18,7 +18,7 @@ import (
 const (
 	emptyAgentBytes    = 40 << 20
 	entryOverheadBytes = 60
-	// fillFactor allows for the garbage and the queues while a map fills.
+	// While a map fills, garbage and queues raise its memory to fillFactor times the final amount.
 	fillFactor = 2
 )
 

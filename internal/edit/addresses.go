@@ -45,7 +45,7 @@ func newPrefixSet(prefixes []netip.Prefix) (set prefixSet) {
 	return set
 }
 
-// overlap returns a prefix of the set that overlaps p, which has no host bits.
+// overlap returns a prefix of the set that shares an address with p. The host bits of p must be zero.
 func (set prefixSet) overlap(p netip.Prefix) (netip.Prefix, bool) {
 	at, _ := slices.BinarySearchFunc(set, p.Addr(), func(q netip.Prefix, a netip.Addr) int { return q.Addr().Compare(a) })
 	for _, q := range set[max(at-1, 0):min(at+1, len(set))] {
@@ -114,7 +114,7 @@ func (f *Format) exceptions(text string) (prefixSet, error) {
 	return newPrefixSet(prefixes), nil
 }
 
-// addPrefix adds the keys of an address or a prefix that the user wrote as text, without the exceptions.
+// addPrefix adds an address or a prefix, and leaves out the addresses of --except. text is the input, for warnings.
 func (l *list) addPrefix(text string, prefix netip.Prefix, value []byte, line int) error {
 	f, masked := l.format, prefix.Masked()
 	if hostBits := masked.Addr().BitLen() - masked.Bits(); f.Shape.Type != mapwatch.TypeLPMTrie && hostBits > maxExpandedBits {
@@ -130,7 +130,7 @@ func (l *list) addPrefix(text string, prefix netip.Prefix, value []byte, line in
 	return l.addCut(masked, value, line)
 }
 
-// addCut adds what the exceptions leave of a prefix. Its loop allocates, so addPrefix must not contain it.
+// addCut adds the parts of a prefix that --except does not cover. Inside addPrefix, its loop would allocate for every line.
 func (l *list) addCut(p netip.Prefix, value []byte, line int) error {
 	l.excepted++
 	for part := range l.except.cut(p) {

@@ -19,14 +19,7 @@ var ErrFamily = errors.New("the map's keys are of the other address family: name
 // lengthBytes is the size of the prefix length with which the key of an LPM trie begins.
 const lengthBytes = 4
 
-// AppendComplete appends the one key that a text names, for a write to a map without a Declaration. Unlike Parse, it
-// refuses a text that leaves bits open or has two readings. An address costs no allocation.
-func AppendComplete(dst []byte, text string, shape *mapwatch.Shape, by *layout.Layout) ([]byte, error) {
-	longer, _, err := Declaration{}.Append(dst, text, shape, by)
-	return longer, err
-}
-
-// appendTyped is AppendComplete for all texts but IP addresses.
+// appendTyped appends the one key that a text names, for all texts but IP addresses.
 func appendTyped(dst []byte, text string, shape *mapwatch.Shape, by *layout.Layout) ([]byte, error) {
 	keys, err := Parse(text, *shape, *by)
 	if err != nil {

@@ -175,7 +175,8 @@ func OfDigits(text string, read []byte, by *layout.Layout) Doubt {
 	return doubtDigits
 }
 
-// Append appends the one key that a text names, for a write. It refuses what AppendComplete refuses.
+// Append appends the one key that a text names, for a write. Unlike Parse, it refuses a text that leaves bits
+// open or has two readings.
 func (d Declaration) Append(dst []byte, text string, shape *mapwatch.Shape, by *layout.Layout) ([]byte, Doubt, error) {
 	switch prefix, err := d.ReadPrefix(text, shape); {
 	case err != nil:
@@ -272,7 +273,7 @@ func (d Declaration) undeclared(text string, shape *mapwatch.Shape) (string, err
 	return "", fmt.Errorf("%w: %w", ErrKey, d.refusal(text))
 }
 
-// List prints a key so that Append reads it back, as an address where it can be one.
+// List prints a key for 'dump -o list', in a form that load accepts. It prefers the form of an IP address.
 func (d Declaration) List(key []byte, shape *mapwatch.Shape, by *layout.Layout) string {
 	switch {
 	case d.Kind != "":

@@ -23,7 +23,7 @@ const (
 type pace uint32
 
 const (
-	// prompt is for a few receivers, as in a failover pair, because a change that waits here is lost if this host crashes.
+	// prompt delays changes least, because a crash loses those that wait. It suits a few receivers, as in a failover pair.
 	prompt pace = iota
 	// adaptive slows down while the receiver acknowledges late.
 	adaptive
