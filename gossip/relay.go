@@ -46,6 +46,7 @@ type relay struct {
 
 	topology        atomic.Pointer[topology]
 	wanted          atomic.Int64 // wanted is the latest argument of Cluster.Outdated that distant members have not met.
+	hurryUntil      atomic.Int64 // hurryUntil is the Config.Boot time until which the answers to a renewal are expected.
 	asked, renewing int64        // These are when this member last asked for a renewal, and began to serve one. Only summarize uses them.
 	published       publication  // Only summarize uses published, inferred and news.
 	inferred        int64
@@ -85,7 +86,7 @@ func (re *relay) run() {
 				re.life.launch(re.resolver.resolveSeeds)
 			}
 			summarizer.Wake()
-			re.pollSome(slices.Clone(t.neighbours), t.pollRounds*ticksPerRound)
+			re.pollSome(slices.Clone(t.neighbours), re.ticksPerPoll(t))
 			if n%ticksPerRound == 0 {
 				repairer.Wake()
 				re.closeDistant()
@@ -158,6 +159,7 @@ func (re *relay) summarize() {
 	// Anybody can query the status, so the whole cluster renews at most once in a proof period for this member.
 	if re.wanted.Load() > re.asked && time.Duration(now-re.asked) >= re.cfg.proofPeriod() {
 		re.asked, served = now, true
+		re.hurry(now)
 	}
 	s.Renew = re.asked != 0 && time.Duration(now-re.asked) < re.cfg.proofPeriod() // This summary may overtake the one that asked.
 	if served || urgent != last.urgent || self != last.member || time.Duration(now-last.at) >= renewal {

@@ -74,6 +74,7 @@ func (re *relay) serveRenewal(now int64) (due bool) {
 			return false
 		}
 		re.renewing = now
+		re.hurry(now)
 	}
 	_, direct, _ := re.queries.proofs.olderThan(re.renewing)
 	if len(direct) == 0 || time.Duration(now-re.renewing) > re.cfg.proofPeriod() {
@@ -84,4 +85,16 @@ func (re *relay) serveRenewal(now int64) (due bool) {
 		re.queries.renew(p)
 	}
 	return false
+}
+
+// hurry makes this member poll all its neighbours in each tick for a proof period. Summaries travel with polls, and at
+// the usual pace the answers to a request would wait for a whole round at each hop.
+func (re *relay) hurry(now int64) { re.hurryUntil.Store(now + int64(re.cfg.proofPeriod())) }
+
+// ticksPerPoll returns the number of ticks within which this member polls each neighbour.
+func (re *relay) ticksPerPoll(t topology) int {
+	if re.cfg.Boot() < re.hurryUntil.Load() {
+		return 1
+	}
+	return t.pollRounds * ticksPerRound
 }
