@@ -17,6 +17,7 @@ func dsrBalancer() program {
 	}
 	return program{
 		object: "xdp-dsr.o", out: "xdp_dsr_lb", clean: load,
+		pins: pins{list: []string{"backends", "tx_ifindex", "backend_stats_m", "policy_cfg", "weight_map"}},
 		setup: func(h *host) error {
 			faults := errors.Join(load(h), h.put("policy_cfg", uint32(0), random))
 			for _, server := range []uint32{2, 3} {
@@ -32,6 +33,7 @@ func dsrBalancer() program {
 func l4Balancer() program {
 	return program{
 		object: "xdp-l4lb.o", out: "xdp_l4lb", entries: map[string]uint32{"flow_table": 65536},
+		pins: pins{none: true},
 		setup: func(h *host) error {
 			faults := h.put("services", fields(address("203.0.113.1"), port(443), uint8(unix.IPPROTO_TCP), 1), fields(4, uint32(len(servers())), 8))
 			for i, s := range servers() {
@@ -47,6 +49,7 @@ func l4Balancer() program {
 func hashBalancer() program {
 	return program{
 		object: "xdp-hash-lb.o", out: "xdp_load_balancer", in: "xdp_load_balancer",
+		pins: pins{none: true},
 		setup: func(h *host) error {
 			return errors.Join(routes(), h.put("backends", uint32(0), servers()[0]), h.put("backends", uint32(1), servers()[1]))
 		},
@@ -59,6 +62,7 @@ func hashBalancer() program {
 func scmlb() program {
 	return program{
 		object: "scmlb.o", out: "entrypoint", in: "lb_egress",
+		pins:  pins{none: true},
 		calls: []string{"count", "firewall", "dos_protector", "lb_ingress", "lb_egress"},
 		setup: func(h *host) error {
 			own := []byte{2, 0, 0, 0, 0, byte(device())}
@@ -77,6 +81,7 @@ func scmlb() program {
 func tcBalancer() program {
 	return program{
 		object: "tc-lb.o", out: "lb_tc", in: "lb_tc", padded: true,
+		pins: pins{none: true},
 		setup: func(h *host) error {
 			faults := h.put("round_robin_pool_size", uint32(0), uint32(len(servers())))
 			for i, s := range servers() {

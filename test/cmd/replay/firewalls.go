@@ -15,6 +15,7 @@ func autoXDP() program {
 	const halfOpen = 1 << 63
 	return program{
 		object: "auto-xdp.o", out: "xdp_port_whitelist",
+		pins: pins{all: true, tables: true},
 		setup: func(h *host) error {
 			const privateSources = uint32(1) // are allowed
 			return errors.Join(h.put("tcp_whitelist", uint32(443), uint32(1)), h.put("xdp_runtime_cfg", uint32(0), fields(64, privateSources, 4)))
@@ -37,6 +38,7 @@ func minecraft() program {
 	const sequence = ethernetBytes + 20 + 4 // where a frame has that number of TCP
 	return program{
 		object: "minecraft-xdp.o", out: "minecraft_filter",
+		pins: pins{none: true},
 		set: map[string]any{"START_PORT": uint32(25565), "END_PORT": uint32(25565), "HIT_COUNT": uint32(10),
 			"HIT_COUNT_RESET_NS": uint64(3 * time.Second), "PLAYER_IDLE_NS": uint64(time.Minute)},
 		admit: func(h *host, f flow) error {
@@ -56,6 +58,7 @@ func minecraft() program {
 func zfw() program {
 	return program{
 		object: "zfw-egress.o", out: "bpf_sk_splice6", answers: "zfw-ingress.o", in: "bpf_sk_splice",
+		pins: pins{tables: true},
 		setup: func(h *host) error {
 			const ipv6, masquerade = true, true
 			return errors.Join(h.put("diag_map", device(), fields(10, ipv6, 1, masquerade, 2)),
@@ -75,6 +78,8 @@ func netxfw() program {
 	}
 	return program{
 		object: "netxfw.o", out: "tc_egress", in: "xdp_firewall", entries: entries,
+		pins: pins{tables: true, list: []string{"conntrack_map", "static_blacklist", "dynamic_blacklist", "critical_blacklist", "whitelist", "rule_map",
+			"top_drop_map", "top_pass_map", "stats_global_map", "ratelimit_map", "global_config", "jmp_table", "xsk_map"}},
 		setup: func(h *host) error {
 			const deny, tracking, timeout, version, copiedEvery = uint32(0), uint32(3), uint32(4), uint32(8), 1024
 			faults := errors.Join(h.put("global_config", deny, uint64(1)), h.put("global_config", tracking, uint64(1)),
@@ -93,6 +98,7 @@ func netxfw() program {
 func tcpTracker() program {
 	return program{
 		object: "tcp-tracker.o", out: "xdp_conntrack_prog", in: "xdp_conntrack_prog",
+		pins:      pins{none: true},
 		constants: func() map[string]any { return map[string]any{"conntrack_cfg": fields(4, device(), device())} },
 	}
 }

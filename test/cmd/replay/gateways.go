@@ -42,6 +42,7 @@ func katran() program {
 	const ring = 65537 // places for each service
 	return program{
 		object: "katran.o", out: "balancer_ingress", spread: true,
+		pins:    pins{none: true},
 		entries: map[string]uint32{"ch_rings": ring}, connect6: to6("[2001:db8:1::1]:443"),
 		setup: func(h *host) error {
 			var faults error
@@ -86,6 +87,7 @@ func openNHP() program {
 	}
 	return program{
 		object: "opennhp.o", out: "xdp_white_prog", entries: entries,
+		pins: pins{tables: true},
 		admit: func(h *host, f flow) error {
 			door := fields(f.From.Addr().AsSlice(), f.To.Addr().AsSlice(), port(f.To.Port()), f.Protocol)
 			return h.put("spp", door, fields(uint8(1), 7, now()+uint64(20*time.Minute)))
@@ -113,6 +115,7 @@ func scrubber() program {
 	}
 	return program{
 		object: "ddos-scrubber.o", out: "xdp_ddos_scrubber", entries: entries, spread: true, bare: true,
+		pins: pins{none: true},
 		setup: func(h *host) error {
 			const enabled, cookies, tracking = uint32(0), uint32(6), uint32(7)
 			return errors.Join(h.put("config_map", enabled, uint64(1)), h.put("config_map", cookies, uint64(1)), h.put("config_map", tracking, uint64(1)),

@@ -20,18 +20,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const bpffs = "/sys/fs/bpf"
-
 // host is a host with a loaded program.
 type host struct {
 	program
-	directory string // of the maps' pins
-	out, in   *ebpf.Program
+	name    string
+	out, in *ebpf.Program
 }
 
 // program says how to use a program of others, of which replay knows no more than this.
 type program struct {
 	object string // in /lab/objects
+	pins   pins   // what its loader pins
 
 	// Its programs for packets of clients, and for answers. Without the second, answers take another way.
 	out, in string
@@ -57,9 +56,9 @@ type program struct {
 }
 
 func open(name string, p program) (*host, error) {
-	h := &host{program: p, directory: filepath.Join(bpffs, name)}
+	h := &host{program: p, name: name}
 	var err error
-	if h.out, err = ebpf.LoadPinnedProgram(filepath.Join(bpffs, name+"_out"), nil); err != nil {
+	if h.out, err = ebpf.LoadPinnedProgram(programHandle(name, p.out), nil); err != nil {
 		return nil, err
 	}
 	switch p.in {
@@ -67,7 +66,7 @@ func open(name string, p program) (*host, error) {
 	case p.out:
 		h.in = h.out
 	default:
-		h.in, err = ebpf.LoadPinnedProgram(filepath.Join(bpffs, name+"_in"), nil)
+		h.in, err = ebpf.LoadPinnedProgram(programHandle(name, p.in), nil)
 	}
 	return h, err
 }
@@ -88,7 +87,7 @@ func (p program) read() (*ebpf.CollectionSpec, error) {
 	return spec, nil
 }
 
-// load loads the program, pins it and all of its maps, and lets its daemon start.
+// load loads the program, pins the maps that its own loader pins, and lets its daemon start.
 func load(name string, p program) error {
 	if err := rlimit.RemoveMemlock(); err != nil {
 		return err
@@ -114,6 +113,7 @@ func load(name string, p program) error {
 			return err
 		}
 	}
+	public := p.pins.of(spec.Maps)
 	called := len(p.calls) > 0
 	for _, m := range spec.Maps {
 		m.Pinning = ebpf.PinNone
@@ -151,25 +151,13 @@ func load(name string, p program) error {
 			return err
 		}
 	}
-	directory := filepath.Join(bpffs, name)
-	if err := os.MkdirAll(directory, 0o700); err != nil {
+	for _, function := range []string{p.out, p.in} {
+		if function != "" && c.Programs[function] == nil {
+			return fmt.Errorf("%s has no program %s", p.object, function)
+		}
+	}
+	if err := pinAll(name, c, public); err != nil {
 		return err
-	}
-	for m, loaded := range c.Maps {
-		if err := loaded.Pin(filepath.Join(directory, pinName(m))); err != nil {
-			return fmt.Errorf("pin %s: %w", m, err)
-		}
-	}
-	for pin, program := range map[string]string{"_out": p.out, "_in": p.in} {
-		if program == "" || pin == "_in" && program == p.out {
-			continue
-		}
-		if c.Programs[program] == nil {
-			return fmt.Errorf("%s has no program %s", p.object, program)
-		}
-		if err := c.Programs[program].Pin(filepath.Join(bpffs, name+pin)); err != nil {
-			return err
-		}
 	}
 	if p.setup == nil {
 		return nil
@@ -181,12 +169,9 @@ func load(name string, p program) error {
 	return p.setup(h)
 }
 
-// pinName returns the name of the pin of a map. bpffs refuses dots.
-func pinName(m string) string { return string(bytes.ReplaceAll([]byte(m), []byte("."), []byte("_"))) }
-
 // with opens a map, as the program's daemon does.
 func (h *host) with(name string, use func(*ebpf.Map) error) error {
-	m, err := ebpf.LoadPinnedMap(filepath.Join(h.directory, name), nil)
+	m, err := ebpf.LoadPinnedMap(mapHandle(h.name, name), nil)
 	if err != nil {
 		return err
 	}

@@ -3,9 +3,11 @@
 //
 //	replay list                       print the programs that it knows, their object files, and "ipv6" if it has such traffic for them
 //	replay load bng                   load the program, and write what its daemon writes at its start
+//	replay describe bng               print its maps, and the arguments that a user gives to "mapgossip suggest", as JSON
 //	replay traffic bng 50 > before    begin 50 connections and use them until SIGTERM, with short ones beside them
 //	replay daemon bng                 do what its daemon does now and then
 //	replay resume bng < before        use them again, here or on another host, and count those that go on
+//	replay unload bng                 remove its pins
 //
 // traffic begins half of the connections at once, and the others after SIGUSR1. With the further argument "ipv6",
 // the others are of IPv6. It writes "begun" to stderr after each half.
@@ -14,7 +16,8 @@
 // addresses and ports, to the same server, or not dropped, whatever the program does to them.
 // So replay needs to know little of a program: see the table in programs.go.
 //
-// The object files are in /lab/objects, or in $MAPGOSSIP_OBJECTS. All maps of a program are pinned in /sys/fs/bpf/NAME.
+// The object files are in /lab/objects, or in $MAPGOSSIP_OBJECTS. /sys/fs/bpf/NAME has only the pins that
+// the program's own loader creates. replay keeps its own pins in a BPF file system that it mounts at /run/replay.
 package main
 
 import (
@@ -50,20 +53,29 @@ func run(args []string) error {
 		return nil
 	}
 	if len(args) < 2 {
-		return errors.New("usage: replay load|traffic|resume PROGRAM [CONNECTIONS]")
+		return errors.New("usage: replay load|describe|traffic|daemon|resume|unload PROGRAM [CONNECTIONS]")
 	}
 	p, known := programs()[args[1]]
 	if !known {
 		return fmt.Errorf("no program %q", args[1])
 	}
-	if args[0] == "load" {
+	switch args[0] {
+	case "load":
 		return load(args[1], p)
+	case "unload":
+		return unload(args[1])
 	}
 	h, err := open(args[1], p)
 	if err != nil {
 		return err
 	}
 	switch args[0] {
+	case "describe":
+		inv, err := h.inventory()
+		if err != nil {
+			return err
+		}
+		return json.NewEncoder(os.Stdout).Encode(inv)
 	case "traffic":
 		ipv6 := len(args) == 4 && args[3] == "ipv6" && p.connect6 != nil
 		if len(args) != 3 && !ipv6 {

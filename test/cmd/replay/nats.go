@@ -28,7 +28,8 @@ func (h *host) fillQueue(name string, first uint16, count int) error {
 func einat() program {
 	return program{
 		object: "einat.o", out: "egress_snat", in: "ingress_rev_snat",
-		set: map[string]any{"g_ipv4_external_addr": address("203.0.113.1"), "LOG_LEVEL": uint8(0)},
+		pins: pins{none: true},
+		set:  map[string]any{"g_ipv4_external_addr": address("203.0.113.1"), "LOG_LEVEL": uint8(0)},
 		setup: func(h *host) error {
 			const kinds = 5 // of ports; each can have four ranges, and has one
 			ranges := slices.Repeat(fields(uint16(20000), uint16(29999), 12), kinds)
@@ -40,7 +41,11 @@ func einat() program {
 // natGateway is hyperenju/xdp-natgw: two tables without times, and an array with a number for each protocol that its ports come
 // from. Its object is built for 10.0.0.0/8 inside, and 203.0.113.1 outside.
 func natGateway() program {
-	return program{object: "xdp-natgw.o", out: "xdp_nat_prog", in: "xdp_nat_prog", setup: func(*host) error { return routes() }}
+	return program{
+		object: "xdp-natgw.o", out: "xdp_nat_prog", in: "xdp_nat_prog",
+		pins:  pins{tables: true},
+		setup: func(*host) error { return routes() },
+	}
 }
 
 // natLB is the balancer by least connections of Sambhav05-cmd/XDP-NAT-load-balancer. It takes ports from a queue, and counts the
@@ -48,6 +53,7 @@ func natGateway() program {
 func natLB() program {
 	return program{
 		object: "xdp-nat-lb.o", out: "xdp_load_balancer", in: "xdp_load_balancer", acks: true,
+		pins: pins{list: []string{"backends", "backend_count", "services"}},
 		setup: func(h *host) error {
 			faults := errors.Join(routes(), h.fillQueue("free_ports", 1024, 60000))
 			for i, s := range servers() {
@@ -92,6 +98,7 @@ func polycubeNAT() program {
 func xdpNAT() program {
 	return program{
 		object: "xdp-nat.o", out: "xdp_nat_inner2outer_func", in: "xdp_nat_outer2inner_func", every: time.Second,
+		pins: pins{none: true},
 		setup: func(h *host) error {
 			return errors.Join(routes(), h.fillQueue("reserved_port_v4_tcp", 10000, 256), h.fillQueue("reserved_port_v4_udp", 10000, 256),
 				h.put("configs", uint32(0), fields(uint16(device()), uint16(device()), address("10.0.0.1"), address("203.0.113.1"))))
@@ -134,6 +141,7 @@ func goNAT() program {
 	const outer = uint32(1)
 	return program{
 		object: "go-xdp-nat.o", out: "nat_prog", in: "nat_prog", outer: outer, entries: map[string]uint32{"nat_table": 4096},
+		pins: pins{none: true},
 		setup: func(h *host) error {
 			faults := errors.Join(routes(), h.put("if_addr_map", uint32(0), address("10.0.0.2")))
 			for i, index := range []uint32{device(), outer} {

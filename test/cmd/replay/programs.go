@@ -119,6 +119,7 @@ func servers() [][]byte {
 func bgo() program {
 	return program{
 		object: "bgo-lvs.o", out: "tc_ingress_filter", in: "tc_ingress_filter",
+		pins: pins{tables: true},
 		setup: func(h *host) error {
 			for i, protocol := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
 				rule := fields(address("203.0.113.1"), uint16(443), 2, address("10.9.0.1"), uint16(8443), protocol, uint8(1))
@@ -153,6 +154,7 @@ func to6(server string) func(int) flow {
 func bng() program {
 	return program{
 		object: "bng-nat44.o", out: "nat44_egress", in: "nat44_ingress",
+		pins:    pins{none: true},
 		entries: map[string]uint32{"nat_sessions": 65536, "nat_reverse": 65536, "eim_table": 65536},
 		setup: func(h *host) error {
 			const endpointIndependent = 1
@@ -175,6 +177,7 @@ func bng() program {
 func ebpfNAT() program {
 	return program{
 		object: "ebpf-nat.o", out: "tc_nat_egress", in: "tc_nat_ingress",
+		pins: pins{none: true},
 		setup: func(h *host) error {
 			return h.put("snat_config_map", uint32(0), fields(address("203.0.113.1"), 12))
 		},
@@ -221,6 +224,7 @@ func sweep(m *ebpf.Map, which func(key, value []byte) bool) error {
 func floadBalancer() program {
 	return program{
 		object: "fload-balancer.o", out: "xdp_load_balancer",
+		pins: pins{none: true},
 		setup: func(h *host) error {
 			faults := routes()
 			for i, s := range servers() {
@@ -244,6 +248,7 @@ func gtpGuard() program {
 	const public = "203.0.113.1"
 	return program{
 		object: "gtp-guard-cgn.o", out: "cgn_entry", in: "cgn_entry",
+		pins:    pins{none: true},
 		entries: map[string]uint32{"v4_priv_flows": 65536, "v4_pub_flows": 65536},
 		setup: func(h *host) error {
 			const defaultRoute = 8 // an address says whether a packet comes from inside
@@ -327,6 +332,7 @@ func ironcore() program {
 	}
 	return program{
 		object: "ironcore-nat64.o", out: "xdp_nat64", in: "xdp_nat64",
+		pins: pins{tables: true},
 		setup: func(h *host) error {
 			return errors.Join(h.put("nat64_kernel_config_map", uint16(0), make([]byte, 5)), fill(h))
 		},
@@ -371,6 +377,7 @@ func knockKnock() program {
 	knocks := []uint16{123, 456, 789}
 	return program{
 		object: "knock-knock.o", out: "knock",
+		pins: pins{none: true},
 		setup: func(h *host) error {
 			hour := uint64(time.Hour / time.Millisecond)
 			return h.put("config_map", uint32(0), fields(uint16(443), 6, knocks, 14, uint8(len(knocks)), 3, uint64(5000), hour))
@@ -392,6 +399,7 @@ func knockKnock() program {
 func landscape() program {
 	return program{
 		object: "landscape-nat.o", out: "egress_nat", in: "ingress_nat",
+		pins: pins{list: []string{"wan_ip_binding", "nat6_static_mappings", "nat4_st_map", "nat_conn_metric_events", "ingress_stage_progs", "egress_stage_progs"}},
 		setup: func(h *host) error {
 			for _, queue := range []string{"nat4_tcp_free_ports_v3", "nat4_udp_free_ports_v3"} {
 				if err := h.with(queue, func(m *ebpf.Map) error {
@@ -415,6 +423,7 @@ func landscape() program {
 func nat64() program {
 	return program{
 		object: "nat64.o", out: "nat64_ingress", in: "nat64_egress",
+		pins:    pins{none: true},
 		entries: map[string]uint32{"v6_state_map": 1022, "v4_reversemap": 1022, "reclaimed_addrs": 1022, "allowed_v6_src": 1},
 		set:     map[string]any{"config": fields(address("64:ff9b::"), uint64(2*time.Hour), uint64(1), uint32(96), uint32(0x0a090000), uint32(0xfffffc00), 4)},
 		setup: func(h *host) error {
@@ -434,6 +443,7 @@ func xdpForwarding() program {
 	rule := func(i int) []byte { return []byte{203, 0, 113, byte(1 + i%50)} }
 	return program{
 		object: "xdp-forwarding.o", out: "xdp_prog_main", in: "xdp_prog_main",
+		pins: pins{all: true, tables: true},
 		setup: func(h *host) error {
 			for i := range 50 {
 				if err := h.put("forward_map", fields(rule(i), uint8(unix.IPPROTO_TCP), 1, port(443)), fields(address("10.9.0.1"), port(8443), 2)); err != nil {
@@ -454,6 +464,7 @@ func xdpForwarding() program {
 func xdpStateLB() program {
 	return program{
 		object: "xdp-state-lb.o", out: "xdp_state_load_balancer", in: "xdp_state_load_balancer",
+		pins:    pins{none: true},
 		setup:   func(*host) error { return routes() },
 		connect: to("172.17.0.2:80"),
 	}
@@ -463,6 +474,7 @@ func xdpStateLB() program {
 func yoq() program {
 	return program{
 		object: "yoq-lb.o", out: "lb_ingress", in: "lb_egress",
+		pins: pins{none: true},
 		setup: func(h *host) error {
 			list := fields(uint32(len(servers())), slices.Concat(servers()...))
 			return h.put("backends_map", address("203.0.113.1"), append(list, make([]byte, 4+4*64-len(list))...))
