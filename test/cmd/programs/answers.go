@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -17,6 +18,35 @@ type rehearsal struct {
 type question struct {
 	Map, Kind, Text string
 	Settings        []string // an obstacle has them only in its text
+}
+
+// gist returns the verdict with the kinds and maps of its reasons. Two rehearsals agree if their gists are equal.
+func (r rehearsal) gist() string {
+	var reasons []string
+	for _, o := range r.Obstacles {
+		reasons = append(reasons, strings.TrimSpace("obstacle "+o.Kind+" "+o.Map))
+	}
+	for _, q := range r.Questions {
+		reasons = append(reasons, strings.TrimSpace("question "+q.Kind+" "+q.Map))
+	}
+	slices.Sort(reasons)
+	return fmt.Sprintf("%s (%s)", r.Verdict, strings.Join(slices.Compact(reasons), ", "))
+}
+
+// disagreement returns an error with the number of rehearsals for each gist, unless all rehearsals agree.
+func disagreement(all []rehearsal) error {
+	counts := make(map[string]int)
+	for _, r := range all {
+		counts[r.gist()]++
+	}
+	if len(counts) <= 1 {
+		return nil
+	}
+	var parts []string
+	for _, gist := range slices.Sorted(maps.Keys(counts)) {
+		parts = append(parts, fmt.Sprintf("%d said %s", counts[gist], gist))
+	}
+	return fmt.Errorf("the rehearsals disagree: %s", strings.Join(parts, "; "))
 }
 
 // answered returns a configuration with the first answer to each question, as an operator gives it who does not know the

@@ -12,8 +12,9 @@ import (
 
 // config is what a configuration file says about maps.
 type config struct {
-	Maps  []item   `yaml:"maps"`
-	Local []string `yaml:"local,omitempty"`
+	Maps  []item               `yaml:"maps"`
+	Local []string             `yaml:"local,omitempty"`
+	Other map[string]yaml.Node `yaml:",inline"`
 }
 
 type item struct {
@@ -24,7 +25,7 @@ type item struct {
 }
 
 func (i item) name() string {
-	return cmp.Or(i.Name, path.Base(strings.TrimSuffix(i.Target, "/*")))
+	return cmp.Or(i.Name, strings.TrimPrefix(path.Base(strings.TrimSuffix(i.Target, "/*")), "name:"))
 }
 
 func parse(text string) (c config, err error) {

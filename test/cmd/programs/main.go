@@ -9,14 +9,20 @@
 // agents start. The standby is asked "mapgossip rehearse". Then the active host loses power, and the standby gets the next
 // packet of each connection. The hosts have been up for different times, and their interfaces have other indexes.
 //
+// Only the maps that the program's own loader pins have pins, and the agents have the capabilities of the systemd unit.
+// Commands run as root. If the hosts share a kernel, each agent gets its host's IDs in place of name: targets (targets.go).
+//
 // Each program has these runs:
 //
 //   - With the unchanged output of "mapgossip suggest", in each of the variants.
-//   - Unless rehearse said yes there, again with the first answer to each of its questions (answers.go).
+//   - Unless rehearse said yes there, again with the first answer to each of its questions (answers.go). The answers pass
+//     "agent --check", and the running agents reload them.
+//   - If those answers led to yes, again with the answers from the start, because older elements could hide a wrong answer.
 //   - With single lines removed from a configuration that got yes and kept all connections.
 //
-// The command prints a row for each program, and the totals. It fails if a run could not be made, or if
-// rehearse said yes and a connection was lost. With MAPGOSSIP_LAB=native, hosts are namespaces, and many runs fit on a machine.
+// The command prints a row for each program, and the totals. It fails if a run could not be made, if an agent refused an answer,
+// if the rehearsals of one run disagree, or if rehearse said yes and a connection was lost.
+// With MAPGOSSIP_LAB=native, hosts are namespaces, and many runs fit on a machine.
 package main
 
 import (
@@ -45,6 +51,8 @@ func main() {
 	flag.DurationVar(&m.together, "together", 15*time.Second, "how long all connections go on at the active host before it dies")
 	flag.IntVar(&m.connections, "connections", 50, "`number` of connections")
 	flag.IntVar(&m.removals, "removals", 4, "`number` of lines of a working configuration to remove, one in each run")
+	flag.IntVar(&m.rehearsals, "rehearsals", 1, "`number` of rehearsals in a row before each failover, which must agree")
+	flag.StringVar(&m.only, "variants", "", "`names` of the variants to run, with commas: plain, standby-first, quiet, late-ipv6 (default: all)")
 	flag.IntVar(&m.parallel, "parallel", 1, "`number` of runs at a time")
 	flag.StringVar(&m.capture, "capture", "auto", "the agents' `mode` of capture")
 	flag.StringVar(&m.maps, "maps", "", "`file` with a configuration to use instead of what suggest prints (default: none)")
@@ -62,16 +70,17 @@ func main() {
 
 // settings are the flags.
 type settings struct {
-	objects, keep, maps, capture    string
-	watch, together                 time.Duration
-	connections, removals, parallel int
-	takeover                        bool
+	objects, keep, maps, capture, only          string
+	watch, together                             time.Duration
+	connections, removals, rehearsals, parallel int
+	takeover                                    bool
 }
 
 // measurement hands runs to pairs of hosts, and collects the results.
 type measurement struct {
 	settings
-	idle chan *pair
+	variants []variant
+	idle     chan *pair
 
 	mu      sync.Mutex
 	results []result
@@ -95,9 +104,29 @@ func variants() []variant {
 	}
 }
 
-func (m *measurement) run(ctx context.Context, names []string) error {
-	if m.objects == "" || m.parallel < 1 || m.connections < 2 {
-		return errors.New("give -objects, at least one run at a time and two connections: see 'go doc ./test/cmd/programs'")
+// chosenVariants returns the variants of the flag -variants.
+func chosenVariants(names string) ([]variant, error) {
+	all := variants()
+	if names == "" {
+		return all, nil
+	}
+	var chosen []variant
+	for name := range strings.SplitSeq(names, ",") {
+		i := slices.IndexFunc(all, func(v variant) bool { return strings.EqualFold(v.name, strings.ReplaceAll(name, "-", " ")) })
+		if i < 0 {
+			return nil, fmt.Errorf("no variant is named %q: see -help", name)
+		}
+		chosen = append(chosen, all[i])
+	}
+	return chosen, nil
+}
+
+func (m *measurement) run(ctx context.Context, names []string) (err error) {
+	if m.objects == "" || m.parallel < 1 || m.rehearsals < 1 || m.connections < 2 {
+		return errors.New("give -objects, at least one run at a time, one rehearsal and two connections: see 'go doc ./test/cmd/programs'")
+	}
+	if m.variants, err = chosenVariants(m.only); err != nil {
+		return err
 	}
 	folder, err := os.MkdirTemp("", "mapgossip-programs-")
 	if err != nil {
@@ -136,7 +165,7 @@ func (m *measurement) run(ctx context.Context, names []string) error {
 	if programs.Wait(); ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return summarize(os.Stdout, names, m.results)
+	return summarize(os.Stdout, names, m.variants, m.results)
 }
 
 // files builds the programs once for all pairs, and returns what hosts need beside those of package stage.
@@ -162,30 +191,35 @@ func (m *measurement) files(ctx context.Context, folder string) (map[string]stri
 
 // program makes all runs of one program.
 func (m *measurement) program(ctx context.Context, name string, ipv6 bool) {
-	suggested := make(map[bool]func() (string, error)) // by variant.quiet
+	suggested := make(map[bool]func() (setup, error)) // by variant.quiet
 	for _, quiet := range []bool{false, true} {
-		suggested[quiet] = sync.OnceValues(func() (string, error) { return m.suggest(ctx, name, quiet) })
+		suggested[quiet] = sync.OnceValues(func() (setup, error) { return m.suggest(ctx, name, quiet) })
 	}
 	var runs sync.WaitGroup
-	for _, v := range variants() {
+	for _, v := range m.variants {
 		if v.ipv6 && !ipv6 {
 			continue
 		}
 		runs.Go(func() {
-			text, err := suggested[v.quiet]()
+			s, err := suggested[v.quiet]()
 			if err != nil {
 				m.add(result{trial: trial{program: name, variant: v}, err: err})
 				return
 			}
-			r := m.try(ctx, trial{program: name, variant: v, config: text})
+			r := m.try(ctx, trial{program: name, variant: v, setup: s})
 			if r.err == nil && r.verdict != yes {
-				r = m.try(ctx, trial{program: name, variant: v, config: text, answering: true})
+				r = m.try(ctx, trial{program: name, variant: v, setup: s, answering: true})
+			}
+			if r.err == nil && r.verdict == yes && r.answers > 0 {
+				m.try(ctx, trial{program: name, variant: v, setup: r.setup, restarted: true})
 			}
 			if !v.standbyFirst || r.verdict != yes || !r.kept() {
 				return
 			}
 			for _, less := range removals(r.config, m.removals) {
-				runs.Go(func() { m.try(ctx, trial{program: name, variant: v, config: less.config, removed: less.line}) })
+				runs.Go(func() {
+					m.try(ctx, trial{program: name, variant: v, setup: setup{less.config, r.pins}, removed: less.line})
+				})
 			}
 		})
 	}
@@ -193,18 +227,18 @@ func (m *measurement) program(ctx context.Context, name string, ipv6 bool) {
 }
 
 // suggest returns the configuration to start from. If suggest has watched traffic, the control run is made, too.
-func (m *measurement) suggest(ctx context.Context, name string, quiet bool) (string, error) {
+func (m *measurement) suggest(ctx context.Context, name string, quiet bool) (setup, error) {
 	if m.maps != "" {
 		own, err := os.ReadFile(m.maps)
-		return string(own), err
+		return setup{config: string(own)}, err
 	}
 	p := <-m.idle
 	defer func() { m.idle <- p }()
-	text, alone, err := p.suggest(ctx, name, quiet)
+	s, alone, err := p.suggest(ctx, name, quiet)
 	if err == nil && !quiet {
 		m.add(result{trial: trial{program: name, variant: variant{name: control}}, outcome: alone})
 	}
-	return text, err
+	return s, err
 }
 
 func (m *measurement) try(ctx context.Context, t trial) result {

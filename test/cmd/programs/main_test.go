@@ -77,7 +77,46 @@ func TestFigures(t *testing.T) {
 	if f.runs != 5 || f.wrongYes != 2 || f.unchanged != 3 || f.working != 2 || f.atOnce != 1 || f.answered != 2 || !slices.Equal(f.answers, []int{3}) {
 		t.Errorf("figures %+v", f)
 	}
-	if summarize(io.Discard, []string{"a", "b", "c"}, results) == nil || summarize(io.Discard, []string{"b"}, results[3:5]) != nil {
+	if summarize(io.Discard, []string{"a", "b", "c"}, variants(), results) == nil || summarize(io.Discard, []string{"b"}, variants(), results[3:5]) != nil {
 		t.Error("the command must fail for a wrong yes, and only then")
+	}
+}
+
+// TestDisagreement: the texts, the order and the number of questions about one map do not count.
+func TestDisagreement(t *testing.T) {
+	flows, routes := question{Map: "flows", Kind: "fields"}, question{Map: "routes", Kind: "unshared"}
+	asking := func(q ...question) rehearsal { return rehearsal{Verdict: "cannot tell", Questions: q} }
+	if err := disagreement([]rehearsal{asking(flows, routes), asking(routes, flows, question{Map: "flows", Kind: "fields", Text: "other"})}); err != nil {
+		t.Error(err)
+	}
+	for _, other := range []rehearsal{{Verdict: yes}, asking(routes), asking(question{Map: "flows", Kind: "idle"})} {
+		err := disagreement([]rehearsal{asking(flows), other})
+		if err == nil || summarize(io.Discard, nil, nil, []result{{disagreement: err}}) == nil {
+			t.Errorf("%s passes beside %s", other.gist(), asking(flows).gist())
+		}
+	}
+}
+
+func TestChosenVariants(t *testing.T) {
+	if v, err := chosenVariants("plain,late-ipv6"); err != nil || len(v) != 2 || !v[1].ipv6 {
+		t.Errorf("chose %+v, %v", v, err)
+	}
+	if v, err := chosenVariants("loud"); err == nil {
+		t.Errorf("an unknown name chose %+v", v)
+	}
+}
+
+func TestCellSaysWhenYesCame(t *testing.T) {
+	all, plain := outcome{Of: 2, On: 2, After: 2}, variant{name: "plain"}
+	results := []result{
+		{trial: trial{program: "a", variant: plain}, outcome: all, verdict: yes},
+		{trial: trial{program: "b", variant: plain, restarted: true}, outcome: all, verdict: yes},
+		{trial: trial{program: "b", variant: plain}, outcome: all, verdict: "cannot tell"},
+		{trial: trial{program: "b", variant: plain, answering: true}, outcome: all, verdict: yes, answers: 3},
+	}
+	for program, want := range map[string]string{"a": "2, yes at once", "b": "2, cannot tell; 2, yes after 3 answers"} {
+		if got := cell(results, program, "plain"); got != want {
+			t.Errorf("%s: %q, want %q", program, got, want)
+		}
 	}
 }

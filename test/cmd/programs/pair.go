@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -30,6 +32,9 @@ type pair struct {
 	hosts   [2]*lab.Host
 	uptimes [2]time.Duration
 	agents  [2]process
+
+	inventories  [2]inventory // of the loaded program
+	capabilities string       // the bounding set with which the agents have started
 }
 
 // process is a program that runs on a host.
@@ -82,25 +87,44 @@ func (p *pair) do(ctx context.Context, host int, input, command string) (string,
 	return c.out.String(), nil
 }
 
-// loaded calls use while both hosts have the program and its daemon.
-func (p *pair) loaded(ctx context.Context, name string, v variant, use func() error) (err error) {
+// setUptimes makes one host older than the other.
+func (p *pair) setUptimes(v variant) {
 	if p.uptimes = [2]time.Duration{400 * time.Hour, 3 * time.Hour}; v.standbyOlder {
 		p.uptimes = [2]time.Duration{3 * time.Hour, 400 * time.Hour}
 	}
-	for host := range p.hosts {
-		defer func() {
-			_, unloaded := p.do(context.WithoutCancel(ctx), host, "", fmt.Sprintf("busybox rm -rf %[1]s %[1]s_out %[1]s_in /lab/state", "/sys/fs/bpf/"+name))
+}
+
+// loaded calls use while a host has the program, its daemon and the pins that suggest has asked for.
+func (p *pair) loaded(ctx context.Context, host int, name string, pins map[string]string, use func() error) (err error) {
+	defer func() {
+		for _, command := range []string{"replay unload " + name, "busybox rm -rf /lab/state " + strings.Join(slices.Collect(maps.Values(pins)), " ")} {
+			_, unloaded := p.do(context.WithoutCancel(ctx), host, "", command)
 			err = errors.Join(err, unloaded)
-		}()
-		if _, err := p.do(ctx, host, "", "replay load "+name); err != nil {
-			return err
 		}
-		daemon := p.on(ctx, host, "replay daemon "+name)
-		if err := daemon.Start(); err != nil {
-			return err
-		}
-		defer daemon.end()
+	}()
+	if _, err := p.do(ctx, host, "", "replay load "+name); err != nil {
+		return err
 	}
+	out, err := p.do(ctx, host, "", "replay describe "+name)
+	if err != nil {
+		return err
+	}
+	p.inventories[host] = inventory{}
+	if err := json.Unmarshal([]byte(out), &p.inventories[host]); err != nil {
+		return err
+	}
+	for _, m := range p.inventories[host].Maps {
+		if pin := pins[m.Handle]; pin != "" {
+			if _, err := p.do(ctx, host, "", fmt.Sprintf("bpftool map pin id %d %s", m.ID, pin)); err != nil {
+				return err
+			}
+		}
+	}
+	daemon := p.on(ctx, host, "replay daemon "+name)
+	if err := daemon.Start(); err != nil {
+		return err
+	}
+	defer daemon.end()
 	return use()
 }
 
@@ -152,12 +176,15 @@ func (p *pair) resume(ctx context.Context, name, before string) (o outcome, err 
 }
 
 // suggest returns what that command prints on the active host, and how the connections go on without agents.
-func (p *pair) suggest(ctx context.Context, name string, quiet bool) (text string, alone outcome, err error) {
-	command := fmt.Sprintf("mapgossip suggest /sys/fs/bpf/%s --for %v", name, p.watch)
-	if p.takeover {
-		command += " --apply takeover"
-	}
-	err = p.loaded(ctx, name, variant{standbyOlder: quiet}, func() error {
+// The standby loads the program afterwards, so that the names of maps are unique even if the hosts share a kernel.
+func (p *pair) suggest(ctx context.Context, name string, quiet bool) (s setup, alone outcome, err error) {
+	p.setUptimes(variant{standbyOlder: quiet})
+	var text string
+	err = p.loaded(ctx, active, name, nil, func() error {
+		command := fmt.Sprintf("mapgossip suggest %s --for %v", strings.Join(p.inventories[active].Suggest, " "), p.watch)
+		if p.takeover {
+			command += " --apply takeover"
+		}
 		before, err := p.traffic(ctx, name, false, func(more func() error) (err error) {
 			if quiet {
 				return more()
@@ -172,17 +199,21 @@ func (p *pair) suggest(ctx context.Context, name string, quiet bool) (text strin
 		case quiet:
 			text, err = p.do(ctx, active, "", command)
 		default:
-			alone, err = p.resume(ctx, name, before)
+			err = p.loaded(ctx, standby, name, nil, func() (err error) {
+				alone, err = p.resume(ctx, name, before)
+				return err
+			})
 		}
 		return err
 	})
-	return text, alone, err
+	return setupOf(text, p.inventories[active]), alone, err
 }
 
 // failover makes a run, and fills in its result.
 func (p *pair) failover(ctx context.Context, r *result) error {
 	p.save(r.trial, "yaml", r.config)
-	err := p.loaded(ctx, r.program, r.variant, func() error {
+	p.setUptimes(r.variant)
+	run := func() error {
 		defer p.stopAgents(r.trial)
 		before, err := p.traffic(ctx, r.program, r.ipv6, func(more func() error) error {
 			if err := p.startAgents(ctx, r.trial); err != nil {
@@ -205,7 +236,8 @@ func (p *pair) failover(ctx context.Context, r *result) error {
 		r.outcome, err = p.resume(ctx, r.program, before)
 		p.save(r.trial, "faults", strings.Join(append(r.Broken, r.Faults...), "\n"))
 		return err
-	})
+	}
+	err := p.loaded(ctx, active, r.program, r.pins, func() error { return p.loaded(ctx, standby, r.program, r.pins, run) })
 	if errors.Is(err, errRefused) {
 		r.verdict, r.outcome = refused, outcome{Of: p.connections}
 		return nil
@@ -213,54 +245,140 @@ func (p *pair) failover(ctx context.Context, r *result) error {
 	return err
 }
 
-// rehearse asks the standby. If the run is one with answers, it restarts the agents with these until no question is left.
+// rehearse asks the standby. If the run is one with answers, it first reloads the agents with these until no question is left.
+// The rehearsals of the last configuration must agree.
 func (p *pair) rehearse(ctx context.Context, r *result) error {
 	said := ""
-	for round := 0; ; round++ {
-		if !r.answering || round > 0 { // the first questions need no wait
-			if err := pause(ctx, p.together); err != nil {
-				return err
-			}
-		} else if err := pause(ctx, p.together/3); err != nil {
-			return err
-		}
+	ask := func() (rehearsal, error) {
 		out, err := p.do(ctx, standby, "", "mapgossip rehearse -o json") // fails unless it says yes
 		said += out
 		p.save(r.trial, "rehearsal", said)
 		var answer struct{ Hosts []rehearsal }
 		if json.Unmarshal([]byte(out), &answer) != nil || len(answer.Hosts) != 1 {
-			return fmt.Errorf("rehearse printed %q: %w", out, err)
+			return rehearsal{}, fmt.Errorf("rehearse printed %q: %w", out, err)
 		}
 		if r.verdict = answer.Hosts[0].Verdict; (r.verdict == yes) != (err == nil) {
-			return fmt.Errorf("rehearse said %q, and its exit code does not: %v", r.verdict, err)
+			return rehearsal{}, fmt.Errorf("rehearse said %q, and its exit code does not: %v", r.verdict, err)
+		}
+		return answer.Hosts[0], nil
+	}
+	var all []rehearsal
+	for round := 0; len(all) == 0; round++ {
+		wait := p.together
+		if r.answering && round == 0 { // the first questions need no long wait
+			wait /= 3
+		}
+		if err := pause(ctx, wait); err != nil {
+			return err
+		}
+		first, err := ask()
+		if err != nil {
+			return err
 		}
 		const mostRounds = 3
-		if !r.answering || r.verdict == yes || round == mostRounds {
+		lines := 0
+		if r.answering && r.verdict != yes && round < mostRounds {
+			if lines, err = p.answer(ctx, r, first); err != nil {
+				return err
+			}
+		}
+		if lines == 0 {
+			all = append(all, first)
+		}
+	}
+	for len(all) < p.rehearsals {
+		next, err := ask()
+		if err != nil {
+			return err
+		}
+		all = append(all, next)
+	}
+	r.disagreement = disagreement(all)
+	return nil
+}
+
+// answer gives both agents the first answer to each question, and returns how many lines it has added.
+func (p *pair) answer(ctx context.Context, r *result, to rehearsal) (int, error) {
+	config, lines, err := answered(r.config, to)
+	if err != nil || lines == 0 {
+		return 0, err
+	}
+	r.config, r.answers = config, r.answers+lines
+	p.save(r.trial, "yaml", r.config)
+	for host := range p.hosts {
+		if err := p.reload(ctx, host, r.trial); err != nil {
+			return 0, err
+		}
+	}
+	return lines, nil
+}
+
+// reload changes the configuration of a running agent as the manual says: it checks the file, and then sends SIGHUP.
+func (p *pair) reload(ctx context.Context, host int, t trial) error {
+	const accepted, rejected = "configuration reloaded", "nothing is reloaded"
+	if err := p.writeConfig(ctx, host, t.config); err != nil {
+		return err
+	}
+	if out, err := p.do(ctx, host, "", p.agentCommand(t)+" --check"); err != nil {
+		return fmt.Errorf("--check refuses an answer: %w%s", err, out)
+	}
+	agent := p.agents[host]
+	before := len(agent.log.String())
+	if err := agent.Signal(syscall.SIGHUP); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	for {
+		switch logged := agent.log.String()[before:]; {
+		case strings.Contains(logged, rejected):
+			return fmt.Errorf("the reload refuses an answer: %s", logged)
+		case strings.Contains(logged, accepted):
 			return nil
 		}
-		config, lines, err := answered(r.config, answer.Hosts[0])
-		if err != nil || lines == 0 {
-			return err
-		}
-		r.config, r.answers = config, r.answers+lines
-		p.save(r.trial, "yaml", r.config)
-		p.stopAgents(r.trial)
-		if err := p.startAgents(ctx, r.trial); err != nil {
-			return err
+		select {
+		case <-agent.Done():
+			return fmt.Errorf("the agent ended during a reload: %s", agent.log)
+		case <-ctx.Done():
+			return fmt.Errorf("wait for the reload: %w", ctx.Err())
+		case <-time.After(200 * time.Millisecond):
 		}
 	}
 }
 
-func (p *pair) startAgents(ctx context.Context, t trial) error {
-	order := []int{active, standby}
-	if t.standbyFirst {
-		order = []int{standby, active}
-	}
-	for _, host := range order {
-		if err := p.hosts[host].WriteFile(ctx, "/lab/agent.yaml", []byte(t.config), 0o600); err != nil {
+func (p *pair) writeConfig(ctx context.Context, host int, config string) (err error) {
+	if p.lab.Mode() == lab.Native {
+		if config, err = withIDs(config, p.inventories[host]); err != nil {
 			return err
 		}
-		agent := p.on(context.WithoutCancel(ctx), host, "mapgossip agent --config /lab/agent.yaml --state-dir /lab/state --capture "+p.capture+" --join "+p.hosts[order[0]].Name())
+	}
+	return p.hosts[host].WriteFile(ctx, "/lab/agent.yaml", []byte(config), 0o600)
+}
+
+// agentCommand returns the command line of both agents.
+func (p *pair) agentCommand(t trial) string {
+	return fmt.Sprintf("setpriv --no-new-privs --inh-caps=-all --bounding-set=%s mapgossip agent --config /lab/agent.yaml --state-dir /lab/state --capture %s --join %s",
+		p.capabilities, p.capture, p.hosts[t.order()[0]].Name())
+}
+
+// order returns the hosts in the order in which their agents start.
+func (v variant) order() []int {
+	if v.standbyFirst {
+		return []int{standby, active}
+	}
+	return []int{active, standby}
+}
+
+func (p *pair) startAgents(ctx context.Context, t trial) (err error) {
+	if p.capabilities, err = capabilities(t.config, "/sys/fs/bpf/"+t.program); err != nil {
+		return err
+	}
+	order := t.order()
+	for _, host := range order {
+		if err := p.writeConfig(ctx, host, t.config); err != nil {
+			return err
+		}
+		agent := p.on(context.WithoutCancel(ctx), host, p.agentCommand(t))
 		if err := agent.Start(); err != nil {
 			return err
 		}

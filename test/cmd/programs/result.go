@@ -21,8 +21,9 @@ const control = "without mapgossip"
 type trial struct {
 	program string
 	variant
-	config    string
+	setup
 	answering bool   // the questions of rehearse are answered before the failover
+	restarted bool   // config has the answers of an earlier run, and the maps are new
 	removed   string // the line that config lacks
 }
 
@@ -31,6 +32,9 @@ func (t trial) String() string {
 	if t.answering {
 		text += ", answered"
 	}
+	if t.restarted {
+		text += ", started with the answers"
+	}
 	if t.removed != "" {
 		text += ", without " + t.removed
 	}
@@ -38,7 +42,10 @@ func (t trial) String() string {
 }
 
 // unchanged reports whether the run is one with the unchanged output of suggest.
-func (t trial) unchanged() bool { return t.name != control && !t.answering && t.removed == "" }
+func (t trial) unchanged() bool { return t.name != control && t.first() }
+
+// first reports whether the run is the first one of its variant.
+func (t trial) first() bool { return !t.answering && !t.restarted && t.removed == "" }
 
 // outcome is what replay prints: see its types outcome and report.
 type outcome struct {
@@ -55,7 +62,9 @@ type result struct {
 	outcome
 	verdict string // the last one before the failover
 	answers int    // lines of configuration
-	err     error  // the run could not be made
+	err     error  // the run could not be made, or the agents refused an answer
+
+	disagreement error // the rehearsals before the failover differ
 }
 
 func (r result) kept() bool { return r.err == nil && r.goOn() == r.Of }
@@ -64,7 +73,11 @@ func (r result) summary() string {
 	if r.err != nil {
 		return "failed: " + strings.ReplaceAll(r.err.Error(), "\n", " ")
 	}
-	return fmt.Sprintf("%d of %d go on, %d ended on the active host, %d new ones work; verdict %q, %d answers", r.goOn(), r.Of, len(r.Broken), r.New, r.verdict, r.answers)
+	text := fmt.Sprintf("%d of %d go on, %d ended on the active host, %d new ones work; verdict %q, %d answers", r.goOn(), r.Of, len(r.Broken), r.New, r.verdict, r.answers)
+	if r.disagreement != nil {
+		text += "; " + r.disagreement.Error()
+	}
+	return text
 }
 
 // figures are the totals of all runs.
@@ -119,31 +132,41 @@ func count(results []result) (f figures) {
 	return f
 }
 
-// cell returns how many connections went on with the unchanged output of suggest, and what rehearse had said.
+// cell returns how many connections went on with the unchanged output of suggest, and when rehearse said yes.
 func cell(results []result, program, variant string) string {
 	i := slices.IndexFunc(results, func(r result) bool {
-		return r.program == program && r.name == variant && !r.answering && r.removed == ""
+		return r.program == program && r.name == variant && r.first()
 	})
 	if i < 0 {
 		return ""
 	}
 	r := results[i]
-	switch last := answeredRun(results, r); {
-	case r.err != nil || last.err != nil:
+	last := answeredRun(results, r)
+	text := fmt.Sprintf("%d, %s", r.goOn(), r.verdict)
+	switch {
+	case r.err != nil:
 		return "failed"
 	case variant == control:
 		return fmt.Sprint(r.goOn())
-	case last.answers == 0:
-		return fmt.Sprintf("%d, %s", r.goOn(), r.verdict)
-	default:
-		return fmt.Sprintf("%d, %s; +%d: %d, %s", r.goOn(), r.verdict, last.answers, last.goOn(), last.verdict)
+	case r.verdict == yes:
+		text += " at once"
+	case last.err != nil:
+		text += "; failed with answers"
+	case last.answers == 1:
+		text += fmt.Sprintf("; %d, %s after 1 answer", last.goOn(), last.verdict)
+	case last.answering:
+		text += fmt.Sprintf("; %d, %s after %d answers", last.goOn(), last.verdict, last.answers)
 	}
+	if r.disagreement != nil || last.disagreement != nil {
+		text += "; rehearsals disagree"
+	}
+	return text
 }
 
-// summarize prints the tables. It returns the runs that failed, and those with a wrong yes.
-func summarize(w io.Writer, programs []string, results []result) (faults error) {
+// summarize prints the tables. It returns the runs that failed, whose rehearsals disagree, or that got a wrong yes.
+func summarize(w io.Writer, programs []string, variants []variant, results []result) (faults error) {
 	columns := []string{control}
-	for _, v := range variants() {
+	for _, v := range variants {
 		columns = append(columns, v.name)
 	}
 	fmt.Fprintf(w, "| program | %s |\n|%s\n", strings.Join(columns, " | "), strings.Repeat(" --- |", 1+len(columns)))
@@ -164,7 +187,7 @@ func summarize(w io.Writer, programs []string, results []result) (faults error) 
 	}
 	fmt.Fprintf(w, " |\n| the unchanged output of suggest keeps all connections | %d of %d |\n", f.working, f.unchanged)
 	for _, r := range results {
-		if r.err != nil || r.verdict == yes && !r.kept() {
+		if r.err != nil || r.disagreement != nil || r.verdict == yes && !r.kept() {
 			faults = errors.Join(faults, fmt.Errorf("%v: %s", r.trial, r.summary()))
 		}
 	}
