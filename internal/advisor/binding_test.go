@@ -115,7 +115,7 @@ func TestProposeTimerOnly(t *testing.T) {
 
 // TestProposeTimeout: a program adds a constant to the kernel's clock, and stores that. It is no timeout if the result is the present.
 func TestProposeTimeout(t *testing.T) {
-	for ahead, want := range map[time.Duration]time.Duration{0: 2 * time.Hour, 400 * time.Hour: 400 * time.Hour} {
+	for ahead, want := range map[time.Duration]time.Duration{0: 2 * time.Hour, 400 * time.Hour: 800 * time.Hour} {
 		m := sampledMap("connections", mapwatch.Shape{KeyBytes: 4, ValueBytes: 8}, func(now time.Duration) (keys, values []byte, n int) {
 			for i := range uint32(10) {
 				keys, values = binary.BigEndian.AppendUint32(keys, 0x0a010102+i), binary.NativeEndian.AppendUint64(values, uint64(now+ahead)-uint64(i))

@@ -139,8 +139,19 @@ func TestSuggestTimeout(t *testing.T) {
 		return code.Use{Member: storesNow.Member, Does: code.TimesOut, After: d}
 	}
 	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows", ValueBytes: 16}).SetUses(inserts, storesNow, after(time.Millisecond), after(10*time.Second), after(24*time.Hour))
-	if p := suggested(t, kernel)["flows"]; p.Refresh != 2*time.Second || p.IdleTimeout != 24*time.Hour {
+	if p := suggested(t, kernel)["flows"]; p.Refresh != 2*time.Second || p.IdleTimeout != 48*time.Hour {
 		t.Errorf("refresh %v, idle-timeout %v", p.Refresh, p.IdleTimeout)
+	}
+}
+
+// TestSuggestTimeoutOfDatagrams: the code ends some flows after seconds, and a daemon may keep the others for hours.
+func TestSuggestTimeoutOfDatagrams(t *testing.T) {
+	kernel := fake.NewKernel(nil)
+	kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/nat/flows", ValueBytes: 16}).
+		SetUses(inserts, storesNow, code.Use{Member: storesNow.Member, Does: code.TimesOut, After: 8 * time.Second})
+	p := suggested(t, kernel)["flows"]
+	if p.IdleTimeout != 2*time.Hour || p.Refresh != 2*time.Second || !strings.Contains(strings.Join(p.Questions, " "), "idle-timeout is a guess") {
+		t.Errorf("got %s with the questions %q", p.Text(), p.Questions)
 	}
 }
 

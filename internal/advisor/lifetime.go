@@ -102,7 +102,7 @@ func (c *candidate) looksLikeBans() bool {
 
 func (c *candidate) explainTimeout(known bool) {
 	if known {
-		c.explain("idle-timeout", "the longest timeout in the code of your program. If a daemon keeps other elements for longer, such as TCP connections, write that time")
+		c.explain("idle-timeout", "the longest time after which the bpf_timer in an element deletes that element")
 		return
 	}
 	c.explain("idle-timeout", "a guess: write the longest time for which your program keeps an idle connection")

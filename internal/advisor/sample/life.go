@@ -18,6 +18,7 @@ type Life struct {
 	Timeout    time.Duration // the shortest idle time after which an element was deleted, or the code deletes one; 0: not known
 	Longest    time.Duration // the longest such time, if the code or several elements show it; else 0
 	InCode     time.Duration // the longest timeout in the code; 0: it shows none
+	byTimer    bool          // each element has a bpf_timer that deletes it
 	Idle       time.Duration // the longest time since the last use, or the longest such timeout; 0: not known
 	Refreshed  bool          // programs update a Time or Local field in existing elements
 }
@@ -36,7 +37,7 @@ func (w *Watched) Life(a Advice) Life {
 	for _, after := range w.timeouts(a) {
 		l.Timeout, l.Longest, l.Idle = min(cmp.Or(l.Timeout, after), after), max(l.Longest, after), max(l.Idle, after)
 	}
-	l.InCode = l.Longest
+	l.InCode, l.byTimer = l.Longest, HasTimer(w.Value.Layout) && Does(w.Uses, code.DeletesByTimer)
 	var timedOut []time.Duration
 	l.Counts = len(w.elements) > 0
 	for _, e := range w.elements {
@@ -101,11 +102,17 @@ func (w *Watched) NoteKeeper(k Keeper, a Advice) {
 // usualTimeout is the guess for a program's longest timeout: that of established TCP connections in most NATs.
 const usualTimeout = 2 * time.Hour
 
-// IdleTimeout returns the longest time for which the program keeps an idle element. It is a guess unless the code shows it.
-// An observed timeout is only a lower bound: closed connections may be deleted after seconds, and open ones after hours.
-func (l Life) IdleTimeout() (timeout time.Duration, known bool) { return l.unlessOutlived(l.InCode) }
+// IdleTimeout returns the longest time for which the program keeps an idle element. It is a guess unless a bpf_timer
+// ends every element. Any other timeout, observed or in the code, is only a lower bound: the program may delete
+// datagram flows after seconds, and leave streams to a daemon that keeps them for hours.
+func (l Life) IdleTimeout() (timeout time.Duration, known bool) {
+	if !l.byTimer {
+		return GuessTimeout(l.Idle), false
+	}
+	return l.unlessOutlived(l.InCode)
+}
 
-// LongestTimeout is IdleTimeout, but it also trusts an observed timeout.
+// LongestTimeout is IdleTimeout, but it trusts any timeout that was observed or is in the code.
 func (l Life) LongestTimeout() (timeout time.Duration, known bool) {
 	return l.unlessOutlived(l.Longest)
 }
