@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/crdt"
+	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/hostmap"
 	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/scan"
@@ -247,7 +248,7 @@ func (k *keeps) keep(u use, wall, now int64) {
 		}
 		there := k.keepKey(to, key, u.by, wall, now)
 		if there || u.by.Member == k.view.self { // else the other entry may still be on its way
-			m.noteLed(l, there, to.b)
+			k.noteLed(m, l, there, to.b)
 			if !there && to.b.Expire > 0 {
 				to.awaited = append(to.awaited, awaitedKey{key, u.by, now, m, l})
 			}
@@ -273,7 +274,7 @@ func (k *keeps) keepKey(m *linkedMap, key []byte, by crdt.Version, wall, now int
 func (k *keeps) keepAwaited(_ context.Context, b *binding, now int64) {
 	for m := k.byName[b.Name]; len(m.awaited) > 0 && m.awaited[0].at+int64(tick) < b.scan.readFrom; m.awaited = m.awaited[1:] {
 		if a := m.awaited[0]; k.keepKey(m, a.key, a.by, k.view.wall(now), now) {
-			a.from.noteLed(a.link, true, b)
+			k.noteLed(a.from, a.link, true, b)
 		}
 	}
 }
@@ -329,8 +330,19 @@ func (k *keeps) hasMuteKeeper(m *linkedMap) bool {
 	return false
 }
 
+// worksInTwin reports whether a link from a map to itself has led to an element in the map for the other version of IP.
+// Then the line is right, and the program stores only one direction of this map's connections.
+func (k *keeps) worksInTwin(m *linkedMap, l *link) bool {
+	for name, twin := range k.byName {
+		if slices.ContainsFunc(twin.links, func(o link) bool { return o.vain < 0 && o.to == name && o.parts == l.parts }) && advisor.AreTwins(name, m.b.Name) {
+			return true
+		}
+	}
+	return false
+}
+
 // noteLed notes whether a use of an element led to one of the other map.
-func (m *linkedMap) noteLed(l *link, there bool, to *binding) {
+func (k *keeps) noteLed(m *linkedMap, l *link, there bool, to *binding) {
 	entries, _ := to.state.Store.Len()
 	switch {
 	case l.vain < 0:
@@ -342,6 +354,11 @@ func (m *linkedMap) noteLed(l *link, there bool, to *binding) {
 		}
 		l.vain = -1
 	case to.IsPartial() && slices.ContainsFunc(m.links, func(o link) bool { return o.vain < 0 && o.parts == l.parts }): // as with one map for TCP and one for UDP
+		l.vain = 0
+	case to == m.b && k.worksInTwin(m, l):
+		if l.vain >= vainUses {
+			m.err = nil
+		}
 		l.vain = 0
 	case entries+to.translation().Subset().Private() > 0:
 		if l.vain++; l.vain >= vainUses {

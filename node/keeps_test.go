@@ -549,6 +549,44 @@ func TestKeepsNothing(t *testing.T) {
 	})
 }
 
+// TestKeepsOfATwin: a program stores both directions of IPv4 connections, and only one of IPv6. The same line is right for both maps.
+func TestKeepsOfATwin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, simnet.Link{})
+		c, h := r.prepareNAT(time.Hour)
+		tables := make(map[string]*fake.Map)
+		c.Maps = nil
+		for _, name := range []string{"flows_v4", "flows_v6", "logins"} {
+			tables[name] = h.kernel.AddMap(mapwatch.Shape{Target: "/sys/fs/bpf/" + name})
+			c.Maps = append(c.Maps, MapConfig{Name: name, Target: "/sys/fs/bpf/" + name, MapOptions: MapOptions{Keeps: name + "=value", IdleTimeout: time.Hour}})
+		}
+		h.rigNode = r.start(c, h.kernel, tables["flows_v4"])
+		pass(time.Second)
+		for id := range uint64(2 * vainUses) {
+			for name, m := range tables {
+				other := id + 1000
+				if name == "flows_v4" {
+					other = id ^ 1
+				}
+				if err := m.Write(binary.BigEndian.AppendUint64(nil, id), binary.BigEndian.AppendUint64(nil, other), 0); err != nil {
+					t.Fatal(err)
+				}
+			}
+			pass(10 * time.Millisecond)
+		}
+		pass(time.Second)
+		maps, err := h.Maps(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range maps {
+			if (m.Error != "") != (m.Name == "logins") {
+				t.Errorf("map %s has the error %q", m.Name, m.Error)
+			}
+		}
+	})
+}
+
 // TestKeepsRemoved: a reload that removes the last link of a map also removes what was wrong with the link.
 func TestKeepsRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

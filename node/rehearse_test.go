@@ -306,13 +306,17 @@ func TestRehearseDaemon(t *testing.T) {
 	})
 }
 
-// TestRehearseKeeps: the option keeps is said to be wrong if it leads nowhere again and again.
+// TestRehearseKeeps: the option keeps is said to be wrong if it leads nowhere again and again, and nothing keeps an element there.
 func TestRehearseKeeps(t *testing.T) {
-	for flows, want := range map[uint32]string{1: "1 of 1 connections", 3: "3 of 3 connections; 0 keeps flows"} {
+	for flows, want := range map[uint32]string{1: "2 of 2 connections", 3: "4 of 4 connections; 0 keeps flows"} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, 1, simnet.Link{Delay: time.Millisecond})
 			a, b := r.addNAT(time.Hour), r.addNAT(time.Minute)
 			pass(5 * time.Second)
+			_, unkept := natKeys(100)
+			if err := a.reverse.Write(unkept, make([]byte, a.reverse.Shape().ValueBytes), 0); err != nil {
+				t.Fatal(err)
+			}
 			for id := range flows {
 				forward, _ := natKeys(id)
 				if err := a.m.Write(forward, make([]byte, 16), 0); err != nil {
@@ -406,8 +410,8 @@ func TestRehearseLate(t *testing.T) {
 		a.write(t, 1, 1)
 		pass(time.Second)
 		if err := a.call(t.Context(), func() {
-			for key := range 2 { // not spread yet
-				e := otherEntry(key+2, time.Now().UnixNano())
+			for key := range 2 { // These never arrive, because the other member refuses timestamps from the future.
+				e := otherEntry(key+2, time.Now().Add(24*time.Hour).UnixNano())
 				e.Version.Member = "n0"
 				if _, _, err := a.maps.byName["flows"].state.Store.Merge(e); err != nil {
 					t.Error(err)

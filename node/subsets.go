@@ -34,7 +34,7 @@ func (f *subsets) subscribe(on *hooks) {
 	on.finished.add(func() (again bool) {
 		for _, h := range f.update() {
 			if h.Reveal(f.view.now) {
-				f.keeps.byName[h.from.Name].noteLed(h.link, true, h.to)
+				f.keeps.noteLed(f.keeps.byName[h.from.Name], h.link, true, h.to)
 				again = true
 			}
 		}

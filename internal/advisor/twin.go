@@ -28,7 +28,7 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	if c.samples == nil || c.Globals || c.Unconfirmed && !c.isEmpty() || c == busy || c.shape.Type != busy.shape.Type || c.Advice.HostKeys {
 		return
 	}
-	byVersion := withoutIPVersion(c.Name) == withoutIPVersion(busy.Name)
+	byVersion := AreTwins(c.Name, busy.Name)
 	if !byVersion && !c.isEmptyLike(busy.observation) {
 		return
 	}
@@ -86,7 +86,7 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 	c.Keeps, c.links = "", nil
 	for _, l := range busy.links {
 		to := slices.IndexFunc(all, func(o *candidate) bool {
-			return o.Name != l.to && !o.Unconfirmed && withoutIPVersion(o.Name) == withoutIPVersion(l.to)
+			return o.Name != l.to && !o.Unconfirmed && AreTwins(o.Name, l.to)
 		})
 		if _, err := schema.CompileReference(l.key, c.samples.Key, c.samples.Value); err == nil && byVersion && to >= 0 && c.samples.Key.Layout.Known() {
 			c.addLink(all[to].Name, l.key)
@@ -118,6 +118,8 @@ func (o *observation) isEmptyLike(other *observation) bool {
 		l.Kind == layout.Struct && l.Type != "" && l.Type != "struct" && l.Type == other.samples.Value.Layout.Type
 }
 
-func withoutIPVersion(name string) string {
-	return strings.NewReplacer("_v4", "", "_v6", "", "4", "", "6", "").Replace(name)
+// AreTwins reports whether the names of two maps differ at most in the version of IP.
+func AreTwins(a, b string) bool {
+	without := strings.NewReplacer("_v4", "", "_v6", "", "4", "", "6", "")
+	return without.Replace(a) == without.Replace(b)
 }

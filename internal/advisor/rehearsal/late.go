@@ -2,20 +2,17 @@ package rehearsal
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
-	"github.com/mapgossip/mapgossip/internal/throttle"
 )
 
-const (
-	maxLate     = 64 << 10    // a rehearsal remembers so many late entries of a map, and only counts the rest
-	gracePeriod = time.Second // an entry that is in flight for longer is late
-)
+// maxLate is how many late entries of a map a rehearsal remembers. It only counts the rest.
+const maxLate = 64 << 10
 
 // lateEntries are the entries of one map that a member has written, and that have not arrived here.
 type lateEntries struct {
@@ -35,13 +32,10 @@ func (r *run) queryLate(ctx context.Context) error {
 			if t.member.OtherLayouts[c.Name] != "" {
 				continue // noteMap reports the layout.
 			}
-			err := r.view.Differing(ctx, t.Host, c.Name, func(entries []crdt.Entry) error {
-				for chunk := range slices.Chunk(entries, chunkKeys) {
-					if err := r.readMap(ctx, c.Name, func(m *Map) { t.addLate(m, chunk) }); err != nil {
-						return err
-					}
-				}
-				return nil
+			var err error
+			_, _ = r.await(ctx, func() (bool, error) { // A busy member may miss one query. await fails only if ctx has ended.
+				err = r.queryLateIn(ctx, t, c.Name)
+				return err != nil, nil
 			})
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
@@ -52,6 +46,18 @@ func (r *run) queryLate(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+func (r *run) queryLateIn(ctx context.Context, t *tally, name string) error {
+	delete(t.late, name)
+	return r.view.Differing(ctx, t.Host, name, func(entries []crdt.Entry) error {
+		for chunk := range slices.Chunk(entries, chunkKeys) {
+			if err := r.readMap(ctx, name, func(m *Map) { t.addLate(m, chunk) }); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }
 
 // lag reports whether e would win over what the store has for its key: over no live entry, or over an older one.
@@ -93,26 +99,49 @@ func (t *tally) addLate(m *Map, entries []crdt.Entry) {
 	}
 }
 
-// awaitLate gives entries that are in flight the time to arrive.
+// awaitLate gives entries that are in flight the time to arrive. An entry that its member has deleted or dropped
+// meanwhile may never be sent, so only the entries that the member still has afterwards are late.
 func (r *run) awaitLate(ctx context.Context) error {
-	for wait := gracePeriod / 64; wait < gracePeriod; wait *= 2 {
-		left := false
+	removeArrived := func() (left bool, err error) {
 		for _, t := range r.tallies {
 			for name, late := range t.late {
 				if err := r.readMap(ctx, name, late.removeArrived); err != nil {
-					return err
+					return false, err
 				}
-				left = left || len(late.missing)+len(late.stale) > 0
+				left = left || len(late.missing)+len(late.stale)+late.more > 0
 			}
 		}
-		if !left {
-			return nil
-		}
-		if err := throttle.Sleep(ctx, wait); err != nil {
-			return err
+		return left, nil
+	}
+	if left, err := r.await(ctx, removeArrived); !left || err != nil {
+		return err
+	}
+	before := make(map[*tally]map[string]*lateEntries)
+	for _, t := range r.tallies {
+		before[t], t.late = t.late, make(map[string]*lateEntries)
+	}
+	if err := r.queryLate(ctx); err != nil {
+		return err
+	}
+	for _, t := range r.tallies {
+		for name, late := range t.late {
+			late.keepOnly(cmp.Or(before[t][name], new(lateEntries)))
 		}
 	}
-	return nil
+	_, err := removeArrived()
+	return err
+}
+
+// keepOnly removes the entries that an earlier query did not find, because these are merely in flight.
+func (l *lateEntries) keepOnly(earlier *lateEntries) {
+	isNew := func(key string, _ crdt.Entry) bool {
+		return earlier.missing[key].Key == nil && earlier.stale[key].Key == nil
+	}
+	if earlier.more == 0 {
+		maps.DeleteFunc(l.missing, isNew)
+		maps.DeleteFunc(l.stale, isNew)
+		l.more = 0
+	}
 }
 
 func (l *lateEntries) removeArrived(m *Map) {

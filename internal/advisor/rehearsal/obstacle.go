@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/advisor"
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/option"
@@ -69,7 +70,7 @@ func (r *run) conclude(t *tally) Rehearsal {
 	}
 	if t.Total == 0 && !r.entries {
 		t.Questions = append(t.Questions, Question{Kind: KindEmpty, Settings: []string{},
-			Text: "no map has an entry, so nothing shows that the connections are in these maps: run this again under traffic, and check any option only"})
+			Text: "no map has an entry, so nothing shows that these are the maps that your program uses: run this again under traffic, and check any option only"})
 	}
 	if t.Total == 0 && t.moot > 0 {
 		t.Questions = append(t.Questions, Question{Kind: KindEmpty, Settings: []string{},
@@ -141,9 +142,8 @@ func (r *run) noteMap(t *tally, m *Map) {
 	if t.State != gossip.StateAlive {
 		return
 	}
-	// Entries that do not fit into the member's map are not the ones that its programs use.
-	if unsettled := t.member.Missing[m.Name].Waiting - t.member.Room[m.Name].Waiting; unsettled > 0 {
-		note(KindBehind, fmt.Sprintf("its agent is still processing %d of the keys, or cannot write them; if that lasts for more than a few seconds, 'mapgossip status' there says why", unsettled))
+	if keys := t.behind[m.Name]; keys > 0 {
+		note(KindBehind, fmt.Sprintf("its agent is still processing %d of the keys, or cannot write them: 'mapgossip status' there says why", keys))
 	}
 	if t.member.Unbacked[m.Name] == gossip.UnbackedStale {
 		note(KindBehind, "its program uses another kernel map than the replicated one; there, "+finding.StaleRemedy)
@@ -180,6 +180,9 @@ func addFindings(to *Rehearsal, findings finding.List, configs option.Set) (adde
 				o.Text = missingFields(configs[i].MapConfig, harmful.OfMap(f.Map).OfKind(finding.MissingField).Settings())
 			}
 		case finding.UnnamedAllocator:
+			if f.Setting == "" {
+				break
+			}
 			o.Text = fmt.Sprintf("%s. Add %s to the map that has an element for each port (docs/maps.md)", f.Evidence, f.Setting)
 			if len(f.Answers) > 1 {
 				o.Text += ", or '" + f.Answers[1] + "' if the hosts cannot get the same port"
@@ -246,7 +249,7 @@ func (r *run) explain(t *tally, why cause) string {
 		return fmt.Sprintf("map %s does not take them: %s", m.Name, why.detail)
 	case KindRemoved:
 		if m.Deletes == option.DeletesNewest || m.Deletes == option.DeletesNone {
-			return fmt.Sprintf("map %s lacks them for a moment: a program on %s deleted them, probably as idle, and the agent writes them again; if only one host carries traffic, apply=takeover keeps them from that program", m.Name, here)
+			return fmt.Sprintf("map %s lacks them again and again: a program on %s deletes them, probably as idle, and the agent writes them back; if only one host carries traffic, apply=takeover keeps them from that program", m.Name, here)
 		}
 		return fmt.Sprintf("map %s has lost them: something on %s removed them; 'mapgossip scan %s' writes them again", m.Name, here, m.Name)
 	case KindLate:
@@ -267,18 +270,26 @@ func (r *run) explain(t *tally, why cause) string {
 	case KindBehind:
 		return fmt.Sprintf("the latest changes of %s to map %s may be missing here: %s", t.Host, m.Name, why.detail)
 	case KindKeeps:
-		return fmt.Sprintf("no element of map %s leads to another one by keeps=%s, so connections in use can lose a part: correct it", m.Name, why.detail)
+		return fmt.Sprintf("no element of map %s leads to another one by keeps=%s, so connections in use can lose a part: correct that line, or delete it if these connections have no element in the other map", m.Name, why.detail)
 	}
 	return why.detail
 }
 
-// dangles reports whether a link has led to no element. In a profile, links with the same key are alternatives, as with
-// one map for TCP and one for UDP, so one of them is enough.
+// dangles reports whether a link has led to no element, although the other map has elements that nothing keeps.
+//
+// In a profile, links with the same key are alternatives, as with one map for TCP and one for UDP, so one of them is
+// enough. A map that links to itself always has elements that nothing keeps. That link is right if it works in the map's
+// twin, because a program may translate IPv4, and store only one direction of IPv6.
 func (r *run) dangles(m *Map, i int) bool {
-	for j, link := range m.Compiled {
-		if link.Parts == m.Compiled[i].Parts && (j == i || m.Profile != "") && (link.Resolved || r.dangling[linkID{m.Name, j}] < 0) {
-			return false
+	link := m.Compiled[i]
+	for _, c := range r.order {
+		of := r.mapNamed(c.Name)
+		for j, other := range of.Compiled {
+			alike := of == m && (j == i || m.Profile != "") || link.To == m.Name && other.To == of.Name && advisor.AreTwins(m.Name, of.Name)
+			if alike && other.Parts == link.Parts && (other.Resolved || r.dangling[linkID{of.Name, j}] < 0) {
+				return false
+			}
 		}
 	}
-	return r.dangling[linkID{m.Name, i}] >= sample.FewElements
+	return r.dangling[linkID{m.Name, i}] >= sample.FewElements && r.begins[link.To] > 0
 }

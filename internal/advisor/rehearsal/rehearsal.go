@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
@@ -48,6 +49,10 @@ type run struct {
 	overflow map[string]int      // by map on standby: how many entries a takeover could not write
 	counted  map[string][]uint64 // by map: a bit for each slot that is part of a counted connection
 	dangling map[linkID]int      // how often a link led to no element; -1: once it led to one
+	begins   map[string]int      // by map: how many connections begin there, so that no link has led to them
+
+	unsettled []unsettled   // see postpone
+	waited    time.Duration // see await
 
 	// These are valid during one iteration of the event loop.
 	lookup  func(name string) *Map
@@ -65,6 +70,7 @@ type tally struct {
 	ends      map[cause]int           // how many connections each cause ends
 	moot      int                     // connections that are not counted, see isMoot
 	late      map[string]*lateEntries // by map
+	behind    map[string]int          // by map: how many keys the member's agent has not finished
 	idle      map[string]idleness     // by map
 	unknown   map[string]int          // by map that this host has never had: how many entries the member has
 }
@@ -102,10 +108,10 @@ func Select(members []gossip.Member, self, name string) ([]gossip.Member, error)
 }
 
 // Run returns a Rehearsal for each of the members, in their order. It takes some seconds for a million
-// entries. Errors are those of the view, and the cause of the end of ctx.
+// entries, and waits for obstacles that may pass. Errors are those of the view, and the cause of the end of ctx.
 func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehearsal, err error) {
 	r := run{view: view, tallies: make(map[string]*tally), unused: make(map[string]bool), overflow: make(map[string]int),
-		counted: make(map[string][]uint64), dangling: make(map[linkID]int), maps: make(map[string]*Map)}
+		counted: make(map[string][]uint64), dangling: make(map[linkID]int), begins: make(map[string]int), maps: make(map[string]*Map)}
 	if r.host, err = view.Host(ctx); err != nil {
 		return nil, err
 	}
@@ -125,9 +131,9 @@ func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehear
 	}
 	for _, m := range members {
 		r.tallies[m.Node] = &tally{Rehearsal: Rehearsal{Host: m.Node, State: m.State, Counted: unit(r.order), Questions: []Question{}, ReadCode: r.audited.ReadCode}, member: m,
-			ends: make(map[cause]int), late: make(map[string]*lateEntries), idle: make(map[string]idleness), unknown: make(map[string]int)}
+			ends: make(map[cause]int), late: make(map[string]*lateEntries), behind: make(map[string]int), idle: make(map[string]idleness), unknown: make(map[string]int)}
 	}
-	for _, step := range []func(context.Context) error{r.queryMaps, r.compare, r.queryLate, r.awaitLate, r.countUnknown, view.Sweep, r.measureOverflow, r.walk} {
+	for _, step := range []func(context.Context) error{r.queryMaps, r.compare, r.queryLate, r.awaitLate, r.countUnknown, view.Sweep, r.measureOverflow, r.walk, r.awaitUnsettled, r.awaitBehind} {
 		if err := step(ctx); err != nil {
 			return nil, err
 		}

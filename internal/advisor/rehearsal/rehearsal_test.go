@@ -76,7 +76,15 @@ func (v *fakeView) Survey(context.Context, string, string, string) (audit.Survey
 	return audit.Survey{}, v.surveyErr
 }
 func (v *fakeView) Members() []gossip.Member {
+	v.advance()
 	return []gossip.Member{{Node: "here", Self: true, Lacks: v.lacks}, v.there}
+}
+
+// advance lets a test change the view as time passes.
+func (v *fakeView) advance() {
+	if v.beforeRead != nil {
+		v.beforeRead()
+	}
 }
 
 func (v *fakeView) Sweep(context.Context) error { return nil }
@@ -90,6 +98,7 @@ func (v *fakeView) Summaries(context.Context) map[string][]gossip.MapView {
 }
 
 func (v *fakeView) Differing(_ context.Context, _, name string, each func([]crdt.Entry) error) error {
+	v.advance()
 	return errors.Join(v.queryErr, each(v.remote[name]))
 }
 
@@ -244,7 +253,11 @@ func TestLinks(t *testing.T) {
 		},
 		"4 of 5 connections; 1 removed reverse": func(v *fakeView) { v.add(t, "flows", 5, "reverse"); v.add(t, "reverse", 5, "").absent = keys(3) },
 		"0 of 5 connections; 5 map reverse":     func(v *fakeView) { v.add(t, "flows", 5, "reverse") },
-		"5 of 5 connections; 0 keeps flows":     func(v *fakeView) { v.add(t, "flows", 5, "reverse"); v.add(t, "reverse", 0, "") },
+		"6 of 6 connections; 0 keeps flows": func(v *fakeView) {
+			v.add(t, "flows", 5, "reverse")
+			v.add(t, "reverse", 0, "").merge(t, entry("there", 100, 1))
+		},
+		"3 of 3 connections": func(v *fakeView) { v.add(t, "flows", 3, "reverse"); v.add(t, "reverse", 0, "") },
 		"6 of 6 connections and other entries": func(v *fakeView) {
 			m := v.add(t, "flows", 6, "tcp")
 			m.Profile, m.Compiled = "nat", append(m.Compiled, Link{Text: "udp=value", To: "udp", Parts: "value"})
@@ -267,22 +280,21 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// TestEntryInFlight: an entry that arrives within the grace period is not late.
-func TestEntryInFlight(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		v, began := newView(), time.Now()
-		m := v.add(t, "flows", 1, "")
-		v.remote = map[string][]crdt.Entry{"flows": {entry("there", 1, 1)}}
-		v.beforeRead = func() bool {
-			if time.Since(began) > gracePeriod/4 {
-				m.merge(t, entry("there", 1, 1))
-			}
-			return true
+// TestLinkOfATwin: a link from a map to itself that only IPv4 uses is right for IPv6, too, and proves nothing for other maps.
+func TestLinkOfATwin(t *testing.T) {
+	for name, want := range map[string]string{"flows_v6": "9 of 9 connections", "logins": "9 of 9 connections; 0 keeps logins"} {
+		v := newView()
+		v.add(t, "flows_v4", 4, "flows_v4")
+		oneWay := v.add(t, name, 0, name)
+		for key := range uint32(5) {
+			e := entry("there", key, 1)
+			e.Value = []byte("none")
+			oneWay.merge(t, e)
 		}
-		if got, _ := v.summary(t); got != "2 of 2 entries" {
-			t.Error(got)
+		if got, _ := v.summary(t); got != want {
+			t.Errorf("got %s, want %s", got, want)
 		}
-	})
+	}
 }
 
 // TestShortReads: no iteration of the event loop looks up more than a chunk. Run fails wherever the replicator

@@ -147,10 +147,9 @@ func (r *run) setCounted(t *tally, e element) {
 	r.counted[e.in.Name] = bits
 }
 
-// count counts the connection that begins with an element, under the first cause that would end it.
-func (r *run) count(t *tally, first element) {
+// trace sets r.path to the connection that begins with an element, and returns the first cause that would end it.
+func (r *run) trace(t *tally, first element) (why cause) {
 	r.path = append(r.path[:0], first)
-	var why cause
 	for i := 0; i < len(r.path); i++ {
 		r.setCounted(t, r.path[i])
 		if why.kind == "" {
@@ -160,6 +159,13 @@ func (r *run) count(t *tally, first element) {
 			why = broken
 		}
 	}
+	return why
+}
+
+// count counts the connection that begins with an element, or postpones that.
+func (r *run) count(t *tally, first element) {
+	why := r.trace(t, first)
+	r.begins[first.in.Name]++
 	if why.kind != "" && isMoot(first) {
 		t.moot++
 		return
@@ -169,7 +175,9 @@ func (r *run) count(t *tally, first element) {
 		return
 	}
 	r.noteIdle(t)
-	t.add(why, 1)
+	if !r.postpone(t, why) {
+		t.add(why, 1)
+	}
 }
 
 // isMoot reports whether an element names a row that no failover needs, such as a backend that its owner has removed, too.
