@@ -21,6 +21,7 @@ import (
 	"github.com/mapgossip/mapgossip/internal/host/hosttest"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
 	"github.com/mapgossip/mapgossip/mapwatch/fake"
 	"github.com/mapgossip/mapgossip/node"
 	"github.com/mapgossip/mapgossip/test/need"
@@ -40,17 +41,22 @@ func TestSuggest(t *testing.T) {
 			}
 		}
 	}
+	stamp := code.Member{At: 8, Bytes: 8}
+	stores := []code.Use{{Member: stamp, Does: code.StoresClock, Unit: code.Unit{By: 1}}, {Member: stamp, Does: code.StoresOther}}
 	for _, test := range []struct {
 		elements int
+		uses     []code.Use
 		format   string
 		stdout   string
 		stderr   string
 	}{
-		{2, "table", `\nmaps:\n  # conntrack is shared \(2 elements and 0 changes were seen\)\.\n(  #.*\n)*  # Question: 2 elements cannot prove anything.*\n(  #.*\n)*  - target: .*\n(    # .*\n)+    deletes: newest\n$`, `^mapgossip: the file has \d open questions?:`},
-		{40, "table", `(?s)Question: no element was added.*--for.*  - target: /sys/fs/bpf/conntrack\n    fields:\n      # A guess.*'value\[8:16\]: same'.*\n      value\[8:16\]: time\n.*    deletes: newest\n$`, `open question`},
-		{40, "json", `"name": "value\[8:16\]",\n      "kind": "time",\n      "sure": false,`, `^$`},
+		{2, nil, "table", `\nmaps:\n  # conntrack is shared \(2 elements and 0 changes were seen\)\.\n(  #.*\n)*  # Question: 2 elements cannot prove anything.*\n(  #.*\n)*  - target: .*\n(    # .*\n)+    deletes: newest\n$`, `^mapgossip: the file has \d open questions?:`},
+		{40, nil, "json", `(?s)"fields": \[\],.*'value\[8:16\]: same' for an identifier, or 'value\[8:16\]: time' for a timestamp`, `^$`},
+		{40, stores, "table", `(?s)Question: no element was added.*--for.*  - target: /sys/fs/bpf/conntrack\n    fields:\n      # A guess.*'value\[8:16\]: same'.*\n      value\[8:16\]: time\n.*    deletes: newest\n$`, `open question`},
+		{40, stores, "json", `"name": "value\[8:16\]",\n      "kind": "time",\n      "sure": false,`, `^$`},
 	} {
 		fill(test.elements)
+		m.SetUses(test.uses...)
 		var stdout, stderr bytes.Buffer
 		c := newCall("suggest", nil, &stdout, &stderr)
 		if err := c.parse([]string{"/sys/fs/bpf/conntrack", "--for", "10ms", "-o", test.format}); err != nil {

@@ -216,7 +216,11 @@ func askSuspects(all []*candidate) {
 				causes = append(causes, f.Reason)
 			}
 			o := sample.Examine(c.samples, sample.Probe(c.samples, f))
-			lines[f.Reason] = append(lines[f.Reason], fmt.Sprintf("'%s' (values: %s)", strings.Join(sample.SafeAnswers(c.samples, f, o), "' or '"), cmp.Or(o.Values, "none")))
+			answers := "'" + strings.Join(sample.SafeAnswers(c.samples, f, o), "' or '") + "'"
+			if sample.OnlyNearClock(f) {
+				answers = sample.EitherAnswer(f)
+			}
+			lines[f.Reason] = append(lines[f.Reason], fmt.Sprintf("%s (values: %s)", answers, cmp.Or(o.Values, "none")))
 		}
 		for i, cause := range causes {
 			causes[i] = cause + ": write " + strings.Join(lines[cause], ", and ")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 	"github.com/mapgossip/mapgossip/internal/schema"
+	"github.com/mapgossip/mapgossip/internal/throttle"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -28,6 +29,15 @@ func (s *Sampler) ReadLong(ctx context.Context, m mapwatch.Map) {
 		_ = s.add(keys, values, min(n, sample.MostRead*sample.MostJudged/max(s.samples.Value.Bytes, sample.MostJudged)), time.Since(began))
 		return io.EOF
 	})
+}
+
+// Watch repeats ReadLong for three seconds, so that the samples show which values programs and daemons write.
+func (s *Sampler) Watch(ctx context.Context, m mapwatch.Map) {
+	const reads, pause = 6, 500 * time.Millisecond
+	for i := 0; i < reads && throttle.Sleep(ctx, pause) == nil; i++ {
+		s.samples.EndRead(false)
+		s.ReadLong(ctx, m)
+	}
 }
 
 // Locate returns where a field is in the elements of the map.

@@ -140,6 +140,8 @@ func ParseField(name, text string) (Field, error) {
 			words = f.parseTable(words)
 		case f.Kind == Count && len(words) > 1 && words[0] == "since":
 			f.Since, words = words[1], words[2:]
+		case f.Kind == Same && words[0] == "confirmed":
+			f.Confirmed, words = true, words[1:]
 		case f.Kind == Local && words[0] == "references":
 			f.References, words = true, words[1:]
 		case f.Kind == Local:
@@ -238,6 +240,9 @@ func (f Field) String() string {
 	return text
 }
 
+// ConfirmsAll reports whether f is "value: same confirmed", which stands for Confirmed in each Local field of the map.
+func (f Field) ConfirmsAll() bool { return f.Name == "value" && f.Kind == Same && f.Confirmed }
+
 // Check returns an error if no map can have such a field. Whether this one can, Compile says.
 func (f Field) Check() error {
 	if part := f.Name[:strings.IndexAny(f.Name+".", ".[")]; part != "key" && part != "value" {
@@ -260,8 +265,8 @@ func (f Field) Check() error {
 	if f.Initial && f.Kind != Local {
 		return fmt.Errorf("field %s: initial is for local fields", f.Name)
 	}
-	if f.Confirmed && f.Kind != Local {
-		return fmt.Errorf("field %s: confirmed is for local fields", f.Name)
+	if f.Confirmed && f.Kind != Local && !f.ConfirmsAll() {
+		return fmt.Errorf("field %s: confirmed is for local fields, and for 'value: same'", f.Name)
 	}
 	if f.References && (f.Kind != Local || f.Initial || f.Confirmed || f.Bits != "" || len(f.When) > 0) {
 		return fmt.Errorf("field %s: want local references, and nothing more", f.Name)

@@ -29,17 +29,30 @@ func suspectBytes(mapName, evidence string, answers []string) finding.Finding {
 
 const unaccounted = ", and the map's 'fields' do not account for that"
 
+// missingField returns the finding about suspect bytes. Without answers, it leaves the choice to the user.
 func (m Map) missingField(f sample.Advised, answers []string) finding.Finding {
-	found := suspectBytes(m.Name, f.Name+": "+f.Reason+unaccounted, answers)
+	either := sample.Answers(f)
+	if answers != nil {
+		either = answers
+	}
+	found := suspectBytes(m.Name, f.Name+": "+f.Reason+unaccounted, either)
 	if found.Cause = f.Reason; f.Sure && !m.HasBuiltInProfile() {
 		found.Severity = finding.Harmful
+	}
+	if sample.OnlyNearClock(f) {
+		found.Remedy = "look it up in the program's source, and add " + sample.EitherAnswer(f)
+	}
+	if answers == nil {
+		found.Setting, found.Answers, found.Cause = "", nil, ""
+		found.Remedy = "no value was seen to move with the clock, so rehearse again with traffic that writes them; or " + found.Remedy
 	}
 	return found
 }
 
 // examine tests this host's values against a probe. It opens the kernel map, because the sampler of m can have the
-// layout of replicated entries instead of the layout of elements.
-func (s Setup) examine(ctx context.Context, m Map, probe schema.Field) sample.Opinion {
+// layout of replicated entries instead of the layout of elements. With watch, it waits to see whether possible timestamps
+// move with the clock.
+func (s Setup) examine(ctx context.Context, m Map, probe schema.Field, watch bool) sample.Opinion {
 	targets := []string{m.Target}
 	if option.IsInner(m.Target) {
 		targets, _ = s.Kernel.Inner(m.Target) // The status of the map has the error.
@@ -49,8 +62,11 @@ func (s Setup) examine(ctx context.Context, m Map, probe schema.Field) sample.Op
 		if open, err := s.Kernel.Open(target); err == nil {
 			sampler := advisor.NewSampler(open, 0, "", nil, s.view())
 			sampler.ReadLong(ctx, open)
-			open.Close()
-			if o = sample.Examine(sampler.Samples(), probe); o.Values != "" {
+			if o = sample.Examine(sampler.Samples(), probe); watch && o.Kind == schema.Time && o.Support > sample.Silent {
+				sampler.Watch(ctx, open)
+				o.Motion = sample.Examine(sampler.Samples(), probe).Motion
+			}
+			if open.Close(); o.Values != "" {
 				break
 			}
 		}
@@ -68,14 +84,14 @@ func (s Setup) answerProbe(ctx context.Context, probe, mapName string) (Survey, 
 	if i < 0 || len(fields) != 1 {
 		return Survey{}, fmt.Errorf("it replicates no map %s that can have the field %s", mapName, probe)
 	}
-	text, err := json.Marshal(s.examine(ctx, s.Maps[i], fields[0]))
+	text, err := json.Marshal(s.examine(ctx, s.Maps[i], fields[0], true))
 	return Survey{Suspects: []Suspect{{Map: mapName, Evidence: string(text)}}}, err
 }
 
 // weigh returns the finding about suspect bytes, unless the values on both hosts leave no question.
 func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) finding.List {
 	probe := sample.Probe(m.sampler.Samples(), f)
-	o := s.examine(ctx, m, probe)
+	o := s.examine(ctx, m, probe, sample.OnlyNearClock(f))
 	var there sample.Opinion
 	switch answer, err := ask(ctx, "", probe.Name+": "+probe.String()+probeMark+m.Name); {
 	case err != nil || len(answer.Suspects) != 1 || json.Unmarshal([]byte(answer.Suspects[0].Evidence), &there) != nil:
@@ -117,5 +133,33 @@ func (s Setup) weighAll(ctx context.Context, m Map, member string, theirs []Susp
 	for _, f := range all {
 		list = append(list, s.weigh(ctx, m, f, ask)...)
 	}
+	m.offerOneLine(list, "key")
+	m.offerOneLine(list, "value")
 	return list
+}
+
+// offerOneLine puts one answer for the whole key or value before the others, if several questions are about that part,
+// and the first answer to each changes no translation: it says same of bytes without a field, or confirms a local field.
+func (m Map) offerOneLine(list finding.List, part string) {
+	whole := schema.Field{Name: part, Kind: schema.Same}
+	var about []*finding.Finding
+	for i, f := range list {
+		if !strings.HasPrefix(f.Evidence, "map "+m.Name+": "+part) {
+			continue
+		}
+		first, err := schema.ParseFields(f.Setting)
+		if err != nil || len(first) != 1 || f.Severity != finding.Suspect {
+			return
+		}
+		hasField := slices.ContainsFunc(m.FieldList, func(o schema.Field) bool { return sample.Overlap(m.sampler.Samples(), o, first[0]) })
+		if confirms := hasField && first[0].Confirmed; confirms {
+			whole.Confirmed = true
+		} else if hasField || first[0].Kind != schema.Same {
+			return
+		}
+		about = append(about, &list[i])
+	}
+	for i := 0; i < len(about) && len(about) > 1; i++ {
+		about[i].Answers = slices.Insert(about[i].Answers, 0, part+": "+whole.String())
+	}
 }

@@ -82,6 +82,9 @@ func (w *Watched) Advise() (a Advice) {
 			if !of.shared {
 				found, question = w.weighCode(of, found, question)
 			}
+			if found != nil && OnlyNearClock(*found) {
+				found, question = nil, "is "+nearClock+", but was not seen to move with it, so it is copied as it is. If it is a timestamp and no identifier, make it a time"
+			}
 			if found == nil && question == "" {
 				if !p.Layout.Known() && w.evidence(of).ends { // one number, such as the wall time: skip its halves
 					take(of)

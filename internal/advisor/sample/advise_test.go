@@ -294,3 +294,20 @@ func TestAdviseNoHarm(t *testing.T) {
 		}
 	})
 }
+
+// TestAdviseIdentifiers: subscriber numbers of 15 digits are as large as the clock of a host that has been up for days.
+func TestAdviseIdentifiers(t *testing.T) {
+	const now = 3*24*time.Hour + 1234567
+	for member, want := range map[string]string{"imsi": "", "created": "value.created: time"} {
+		w := &Watched{Key: schema.Type{Bytes: 1}, Value: schema.Type{Bytes: 8,
+			Layout: layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: member, Layout: number("__u64", 8)}}}}}
+		for i := range 20 {
+			value := make([]byte, 8)
+			put(value, 262_010_000_000_001+uint64(i)*7919)
+			w.Add([]byte{byte(i)}, value, 1, now, now, busyHost())
+		}
+		if got := w.Advise(); got.text() != want || (len(got.Doubts) == 1) != (want == "") {
+			t.Errorf("%s: advice %q, doubts %q", member, got.text(), got.Doubts)
+		}
+	}
+}

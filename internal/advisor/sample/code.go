@@ -230,6 +230,9 @@ func (w *Watched) weighClock(of word, t evidence, found *Advised) (*Advised, str
 	case !known:
 		return &Advised{Field: schema.Field{Name: of.name, Kind: schema.Local}, Reason: "programs store the clock there, in a unit that a time cannot have"}, ""
 	case found != nil && found.Kind == schema.Time && found.Unit == text:
+		if OnlyNearClock(*found) {
+			found.Reason += "; programs store that clock there"
+		}
 		found.Sure = !t.others
 		return found, ""
 	case found != nil && found.Kind != schema.Local:

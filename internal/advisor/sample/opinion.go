@@ -30,7 +30,17 @@ type Opinion struct {
 	Kind    schema.Kind `json:"kind"` // Kind and Unit are what the values fit, if Support is above Silent.
 	Unit    string      `json:"unit"`
 	Values  string      `json:"values"` // Values has a few of the values, for people.
+	Motion  Motion      `json:"motion,omitempty"`
 }
+
+// Motion says whether the values that were written during the samples moved with the clock. Members exchange these numbers.
+type Motion int
+
+const (
+	Unobserved Motion = iota // Too few values were written, or the map was read only once.
+	WithClock
+	Otherwise
+)
 
 // Probe returns the argument of Examine for a suspect. It names bytes, because another member may lack the types.
 func Probe(w *Watched, f Advised) schema.Field {
@@ -66,6 +76,7 @@ func Examine(w *Watched, probe schema.Field) Opinion {
 		of := rawWord(part, at, bytes)
 		switch o := (column{w, of}).asTime(probe.Unit); {
 		case probe.Kind == schema.Time, o.Support == Agreed:
+			o.Motion = (column{w, of}).motion(o.Unit)
 			return o
 		case probe.Kind == schema.Interface:
 			return (column{w, of}).asInterface()
@@ -96,6 +107,9 @@ func Weigh(w *Watched, f Advised, o Opinion) (_ Advised, open bool) {
 	case !f.firm && (o.Support == Refuted || f.weak && o.Support < Agreed), o.Support == Agreed && fitting.String() == f.configured:
 		return f, false
 	case o.Support == Agreed && f.When == nil && f.Kind != schema.Local && Fits(w, fitting):
+		if o.Kind == schema.Time && cmp.Or(f.like, f.Kind) != schema.Time {
+			f.Reason += ", and it is " + nearClock
+		}
 		f.Field, f.Sure = fitting.Field, f.Sure && f.Kind == o.Kind
 	case o.Support < Silent, f.Kind == schema.Interface && f.When == nil:
 		f.Sure = false
@@ -103,12 +117,33 @@ func Weigh(w *Watched, f Advised, o Opinion) (_ Advised, open bool) {
 	return f, true
 }
 
+// OnlyNearClock reports whether nothing but the size of its values suggests that a suspect is a time. Identifiers of 11
+// to 15 digits have that size, too.
+func OnlyNearClock(f Advised) bool {
+	return f.Kind == schema.Time && strings.HasSuffix(f.Reason, nearClock)
+}
+
+// nearClock ends the reason of such a suspect. It is part of the protocol.
+const nearClock = "near this host's monotonic clock"
+
+// EitherAnswer returns the two answers for such a suspect as a phrase that prefers neither.
+func EitherAnswer(f Advised) string {
+	return fmt.Sprintf("'%s: %s' for an identifier, or '%s' for a timestamp", f.Name, schema.Same, Answers(f)[0])
+}
+
 // SafeAnswers returns the Answers for a suspect, with time or interface first only if the samples agree. For a possible
-// timestamp whose unit neither the code nor the samples show, it adds each unit that fits.
+// timestamp whose unit neither the code nor the samples show, it adds each unit that fits. It returns none if a timestamp
+// and an identifier are both likely, because either wrong answer ends connections.
 func SafeAnswers(w *Watched, f Advised, o Opinion) []string {
 	answers := Answers(f)
 	// An address with a port can look like an old timestamp, so plausible values do not confirm a vague suspicion.
 	agree := o.Kind == f.Kind && o.Unit == f.Unit && (o.Support == Agreed || o.Support == Plausible && f.like == "")
+	if agree && OnlyNearClock(f) && o.Motion != WithClock {
+		if o.Motion == Unobserved || o.Support == Agreed { // Deadlines with varying timeouts stay near the clock, too.
+			return nil
+		}
+		agree = false
+	}
 	if (f.Kind == schema.Time || f.Kind == schema.Interface) && !agree && !f.Sure && f.When == nil && f.configured == "" {
 		slices.Reverse(answers)
 	}
@@ -219,6 +254,27 @@ func (c column) asTime(expected string) Opinion {
 		}
 	}
 	return o
+}
+
+// motion tests the values that were written during the samples against the clock.
+func (c column) motion(unit string) Motion {
+	all, clock := c.w.series(c.of, nil), schema.Monotonic(c.w.host, unit)
+	if clock == nil {
+		return Unobserved
+	}
+	if set, ahead := c.w.followClock(all, c.of.maxValue(), lateSlack, clock); set+ahead > 0 {
+		return WithClock
+	}
+	written, first, last := 0, int64(math.MaxInt64), int64(0)
+	for _, numbers := range all {
+		if n := numbers[len(numbers)-1]; n.from != 0 {
+			written, first, last = written+1, min(first, n.to), max(last, n.from)
+		}
+	}
+	if written < 2*FewElements || last-first <= lateSlack+slack { // followClock cannot tell a burst of writes from a constant.
+		return Unobserved
+	}
+	return Otherwise
 }
 
 // show returns a few values of some bytes, each in the forms in which an operator may know it.

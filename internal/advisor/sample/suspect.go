@@ -51,6 +51,7 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 			since := has.Value.Since()
 			settled = append(settled, code.Member{At: since.At, Bytes: since.Bytes})
 		}
+		f.Confirmed = f.Confirmed || f.Kind == schema.Local && slices.ContainsFunc(fields, schema.Field.ConfirmsAll)
 		if doubt, is := w.doubt(f); is {
 			missing = append(missing, doubt)
 		}
@@ -76,8 +77,10 @@ func Suspects(w *Watched, fields []schema.Field) (missing []Advised) {
 		}
 		for i, o := range missing { // Values that refute one suspicion do not refute another one about the same bytes.
 			other := f.firm || cmp.Or(o.like, o.Kind) == schema.Time && f.Kind == schema.Interface
-			if other && !o.firm && outside(m, []code.Member{w.locate(o.Field)}).Bytes == 0 {
-				missing[i].firm = true
+			within := outside(m, []code.Member{w.locate(o.Field)}).Bytes == 0
+			missing[i].firm = o.firm || other && within
+			if OnlyNearClock(o) && Overlap(w, o.Field, f.Field) && cmp.Or(f.like, f.Kind) == schema.Time { // The code may say more.
+				missing[i].Reason = f.Reason
 			}
 		}
 		if open := outside(m, settled); open.Bytes == 0 || open != m && f.Kind != schema.Same { // else it is a part of a number
@@ -379,11 +382,14 @@ func (w *Watched) resembles(of word, read bool) []Advised {
 	if of.bytes < 4 {
 		return nil
 	}
-	if o := (column{w, of}).asTime(""); o.Support == Agreed || o.Support == Plausible && (o.Unit != "" || of.number.Type != "" || w.near(slices.Max((column{w, of}).latest()))) {
-		return as(schema.Time, o.Unit, "it is near this host's monotonic clock")
-	}
-	named := namesEnd(of.name) || HasWord(memberName(of.name), "time", "timestamp", "tstamp", "ts", "seen", "created", "updated")
-	if named && len(w.Uses) > 0 { // without the code, all bytes are in question anyway
+	o := (column{w, of}).asTime("")
+	near := o.Support == Agreed || o.Support == Plausible && (o.Unit != "" || of.number.Type != "" || w.near(slices.Max((column{w, of}).latest())))
+	switch named := namesTime(of.name); {
+	case near && !named:
+		return as(schema.Time, o.Unit, "it is "+nearClock)
+	case near:
+		return as(schema.Time, o.Unit, namedAndNear)
+	case named && len(w.Uses) > 0: // without the code, all bytes are in question anyway
 		return as(schema.Time, "", "its name says that it is a time")
 	}
 	return nil

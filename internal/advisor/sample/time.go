@@ -60,9 +60,12 @@ func (w *Watched) inferTime(of word, all [][]timedNumber, late int64) (_ *Advise
 		return found.orLocal(of), ""
 	}
 	if near := w.nearTime(of, all); near > 0 {
-		return &Advised{Field: schema.Field{Name: of.name, Kind: schema.Time}, Reason: fmt.Sprintf("in %d elements, it is near this host's monotonic clock", near), ahead: true}, ""
+		found = &Advised{Field: schema.Field{Name: of.name, Kind: schema.Time}, Reason: fmt.Sprintf("in %d elements, it is %s", near, nearClock), ahead: true}
+		if namesTime(of.name) {
+			found.Reason = namedAndNear
+		}
 	}
-	return nil, ""
+	return found, ""
 }
 
 // repeats reports whether changes gave several elements the same number.
@@ -115,6 +118,13 @@ func (w *Watched) nearTime(of word, all [][]timedNumber) (near int) {
 func (w *Watched) near(n uint64) bool {
 	now := uint64(w.until)
 	return now > uint64(time.Minute) && n > now/2 && n < now+now/2
+}
+
+const namedAndNear = "its name and its values say that it is a time"
+
+// namesTime reports whether the name of a member says that it is a time.
+func namesTime(name string) bool {
+	return namesEnd(name) || HasWord(memberName(name), "time", "timestamp", "tstamp", "ts", "seen", "since", "created", "updated")
 }
 
 // namesEnd reports whether the name of a member says that it is an expiry.

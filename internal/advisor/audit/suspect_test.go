@@ -1,0 +1,112 @@
+package audit
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mapgossip/mapgossip/internal/host"
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/layout"
+)
+
+// withMembers returns a host whose map flows has values of 64-bit members, and whose clock reads uptime at present.
+func withMembers(uptime time.Duration, names ...string) (*agent, Setup) {
+	value := layout.Layout{Kind: layout.Struct, Type: "struct session", Bytes: 8 * len(names)}
+	for i, name := range names {
+		value.Fields = append(value.Fields, layout.Field{Name: name, Offset: 64 * i, Layout: layout.Layout{Kind: layout.Int, Type: "__u64", Bytes: 8}})
+	}
+	a, began := newAgent(""), time.Now()
+	a.flows = a.AddMap(mapwatch.Shape{Target: dir + "flows", ValueBytes: value.Bytes})
+	a.flows.SetLayouts(layout.Layout{}, value)
+	a.flows.SetUses(use(code.Reads))
+	a.maps[0].ID = a.flows.Shape().ID
+	s, _ := OfAgent(a, func() *host.View {
+		return host.NewView(func(bool) (host.Facts, error) { return host.Facts{Monotonic: uptime + time.Since(began)}, nil }, time.Now)
+	}, a.configured, a.maps)
+	return a, s
+}
+
+// TestTimeOrIdentifier: a daemon writes numbers as large as the clock. Only those that move with it get time as their first answer.
+func TestTimeOrIdentifier(t *testing.T) {
+	const uptime, subscriber = 400*time.Hour + 1234567, 262_010_000_000_001
+	for name, test := range map[string]struct {
+		quiet  bool
+		number func(i uint64, now time.Duration) uint64
+		want   string // the first answer, if one is safe
+	}{
+		"identifiers":                {false, func(i uint64, _ time.Duration) uint64 { return subscriber + 7*i }, "value.n: same"},
+		"identifiers near the clock": {false, func(i uint64, _ time.Duration) uint64 { return uint64(uptime-time.Hour) + 7*i }, ""},
+		"without traffic":            {true, func(i uint64, _ time.Duration) uint64 { return subscriber + 7*i }, ""},
+		"timestamps":                 {false, func(_ uint64, now time.Duration) uint64 { return uint64(now) }, "value.n: time"},
+		"deadlines":                  {false, func(_ uint64, now time.Duration) uint64 { return uint64(now + 72*time.Hour) }, "value.n: time"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			_, here := withMembers(3*time.Hour, "n")
+			a, there := withMembers(uptime, "n")
+			began, done := time.Now(), make(chan struct{})
+			insert := func(i uint64) {
+				if err := a.flows.Write(binary.BigEndian.AppendUint64(nil, ^i), binary.NativeEndian.AppendUint64(nil, test.number(i, uptime+time.Since(began))), 0); err != nil {
+					t.Error(err)
+				}
+			}
+			for i := range uint64(20) {
+				insert(i)
+			}
+			go func() {
+				defer close(done)
+				for i := uint64(20); i < 100 && !test.quiet; i++ {
+					time.Sleep(230 * time.Millisecond)
+					insert(i)
+				}
+			}()
+			list := compareWith(t, here, there)
+			<-done
+			if len(list) != 1 || append(list[0].Answers, "")[0] != test.want {
+				t.Errorf("%s: got %+v, want one question whose first answer is %q", name, list, test.want)
+			}
+		})
+	}
+}
+
+// TestOneLineForAllChoices: if same is the first answer for all suspect bytes of a value, one line gives it, and leaves no question.
+func TestOneLineForAllChoices(t *testing.T) {
+	var names []string
+	var uses []code.Use
+	for i := range 31 {
+		names, uses = append(names, fmt.Sprint("n", i)), append(uses, code.Use{Member: code.Member{At: 8 * i, Bytes: 8}, Does: code.StoresUnknown})
+	}
+	a, here := withMembers(time.Hour, names...)
+	_, there := withMembers(time.Hour, names...)
+	a.flows.SetUses(append(uses, use(code.Reads))...)
+	list := compareWith(t, here, there)
+	for i, f := range list {
+		if !slices.Equal(f.Answers, []string{vouch, "value." + names[i] + ": same"}) {
+			t.Errorf("the answers are %q", f.Answers)
+		}
+	}
+	a.configured[0].Fields = vouch
+	answered, _ := OfAgent(a, here.NewView, a.configured, a.maps)
+	if left := compareWith(t, answered, there); len(list) != len(names) || len(left) > 0 {
+		t.Errorf("of %d questions, these are left: %q", len(list), left.Lines())
+	}
+}
+
+// TestOneLineConfirmsAll: one line confirms all local fields that go into packets.
+func TestOneLineConfirmsAll(t *testing.T) {
+	const fields, line = "value.a: local initial\nvalue.b: local initial\n", "value: same confirmed"
+	a, here := withMembers(time.Hour, "a", "b")
+	_, there := withMembers(time.Hour, "a", "b")
+	a.flows.SetUses(code.Use{Member: code.Member{Bytes: 16}, Does: code.Sends})
+	for added, want := range map[string]int{"": 2, vouch: 2, line: 0} {
+		a.configured[0].Fields = fields + added
+		here, _ = OfAgent(a, here.NewView, a.configured, a.maps)
+		if list := compareWith(t, here, there); len(list) != want || want > 0 && list[0].Answers[0] != line {
+			t.Errorf("with %q: %+v", added, list)
+		}
+	}
+}
