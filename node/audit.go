@@ -30,7 +30,8 @@ type auditor struct {
 	kernel   mapwatch.Kernel
 	sampling *sampling
 
-	unshared atomic.Pointer[[]string] // see auditUnshared; nil: not known
+	constants audit.Constants          // New reads them, because an agent drops the capability for that afterwards.
+	unshared  atomic.Pointer[[]string] // see auditUnshared; nil: not known
 }
 
 func (au *auditor) subscribe(on *hooks) {
@@ -62,7 +63,7 @@ func (au *auditor) unsharedMaps() []string {
 
 // setup runs on the event loop, or before Run.
 func (au *auditor) setup() audit.Setup {
-	s := audit.Setup{Kernel: au.kernel, Log: au.log, Configs: slices.Clone(au.maps.targets), Local: au.maps.local, Configured: au.maps.configured, NewView: au.sampling.newView}
+	s := audit.Setup{Kernel: au.kernel, Log: au.log, Configs: slices.Clone(au.maps.targets), Local: au.maps.local, Constants: au.constants, Configured: au.maps.configured, NewView: au.sampling.newView}
 	for b := range au.maps.withKernel() {
 		if b.stage != leaving {
 			c := b.Parsed

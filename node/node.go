@@ -153,6 +153,7 @@ func New(config Config) (_ *Node, err error) {
 	if err := n.capture.firstWatch(n.disk.replays); err != nil {
 		return nil, err
 	}
+	n.auditor.constants = n.auditor.setup().ReadConstants(context.Background())
 	members := n.gossipConfig(random)
 	if err := members.Validate(); err != nil { // a map whose entries are too large, for example
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)

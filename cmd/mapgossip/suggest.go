@@ -183,6 +183,8 @@ var (
 	bytesName = regexp.MustCompile(`^(key|value)(\.[\w.]+|\[[\d:]+\])* `)
 	// pathOrID matches paths, too, because a directory may have a name such as vrf-id:7.
 	pathOrID = regexp.MustCompile(`/\S*|\bid:\d+`)
+	// byName matches a line that is no comment, and has a target name:NAME or OUTER/*.
+	byName = regexp.MustCompile(`(?m)^[^#\n]*(\bname:\S|/\*)`)
 )
 
 // printProposals writes a configuration file to stdout, and the number of its questions to stderr.
@@ -206,6 +208,9 @@ func printProposals(c *call, kernel mapwatch.Kernel, proposals []advisor.Proposa
 	if pins != "" {
 		pins = comment("", "Question: some maps have neither a pin nor a unique name. Pin them on each host, here like this") + pins + "\n"
 		questions++
+	}
+	if byName.MatchString(text) {
+		pins += comment("", "the agent needs CAP_SYS_ADMIN for maps without a pin and for maps of maps. The systemd unit does not grant it: see the unit's comments") + "\n"
 	}
 	fmt.Fprint(c.stdout, suggestedTop, pins, text)
 	if !slices.ContainsFunc(proposals, func(p advisor.Proposal) bool { return p.Shared }) {

@@ -51,7 +51,11 @@ func requirementsOf(o config.Options) (requirements, error) {
 			targets = append(targets, m.Into)
 		}
 		m, _ = option.WithProfile(m) // Config.Validate has already reported an invalid profile.
-		fields := option.Parse(m).FieldList
+		parsed := option.Parse(m)
+		for _, a := range parsed.Allocators {
+			targets = append(targets, a.Target)
+		}
+		fields := parsed.FieldList
 		d.loadsPrograms = d.loadsPrograms || len(fields) > 0 || m.Profile != ""
 		for _, f := range fields {
 			if f.In != "" {

@@ -30,6 +30,7 @@ type unshared struct {
 	filled  bool   // programs insert elements, so the elements may be sessions
 	risky   bool   // it is filled, or may be an allocator: local must be confirmed
 	share   string // the line that replicates it; empty: the agent cannot, or that could harm another host
+	before  string // what the agent needs before a reload can add share
 	needed  bool   // there is evidence that connections need what another host has in it
 	asked   string // the evidence of a finding of Run, which Compare replaces if the map is needed
 	numbers string // the bytes of a replicated map by which programs look it up
@@ -81,10 +82,15 @@ func (m unshared) question(first, format string, args ...any) finding.Finding {
 	f := finding.Finding{Map: m.title(), Kind: finding.UnsharedMap, Severity: finding.Suspect, Setting: localLine(m.target(), m.risky),
 		Evidence: fmt.Sprintf("map %s (%s) %s", m.title(), m.target(), evidence)}
 	switch {
+	case m.share != "" && m.needed && m.before != "":
+		first = m.before
 	case m.share != "" && m.needed:
 		f.Answers, first = []string{m.share, f.Setting}, "add '"+m.share+"' to the maps"
 	case m.numbers != "":
 		first = fmt.Sprintf("%s selects its rows: make them equal on both hosts, or add the field 'number in %s by BYTES' there", m.numbers, m.target())
+		if m.before != "" {
+			first = fmt.Sprintf("%s selects its rows: make them equal on both hosts, or translate them by a field, for which %s", m.numbers, m.before)
+		}
 	case !m.needed:
 		f.Answers = []string{f.Setting}
 	}
@@ -95,8 +101,8 @@ func (m unshared) question(first, format string, args ...any) finding.Finding {
 
 // First remedies for maps that no single line can replicate safely.
 const (
-	makeEqual = "if connections depend on it, let your loader fill it alike on both hosts"
-	suggest   = "if connections depend on it, take its options from 'mapgossip suggest'"
+	makeEqual = "if traffic depends on it, let your loader fill it alike on both hosts"
+	suggest   = "if traffic depends on it, take its options from 'mapgossip suggest'"
 )
 
 // inspect returns the shape of a map or of its first inner map, and the line that replicates the map if that is safe.
@@ -170,7 +176,13 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 		sessions := s.hasSessions(m, replicated)
 		shape, share := s.inspect(ctx, m, in.inner[m.ID], sessions)
 		m.numbers, m.share, m.carried = s.numbersOf(m), share, s.carriedBytes(m, shape, uses)
+		if m.before = s.pinFirst(m.ID, m.Name, m.target()); len(in.inner[m.ID]) > 0 && !s.opensByID() {
+			m.before = "add '" + share + "' to the maps, and restart the agents with CAP_SYS_ADMIN, which a map of maps needs"
+		}
 		allocates, free := advisor.SuspectAllocator(m.target(), m.Type, m.uses)
+		if m.before != "" && strings.Contains(free, m.target()) {
+			free = "if the map allocates ports or addresses, it takes the option free, for which " + m.before
+		}
 		m.risky = m.filled || allocates != ""
 		m.needed = sessions || allocates != "" || share != "" && sample.Inserts(m.uses) && !sample.IsStatistics(m.title())
 		excluded := slices.ContainsFunc(m.pins, s.excludes)

@@ -263,6 +263,20 @@ func TestOffers(t *testing.T) {
 	}
 }
 
+// TestOfferWithoutAPin: a target name: is offered only to an agent that has kept the capability for it, or the reload would fail.
+func TestOfferWithoutAPin(t *testing.T) {
+	for target, want := range map[string]string{dir + "flows": "'bpftool map pin id 2 /sys/fs/bpf/sessions'", "name:flows": "add '{target: name:sessions,"} {
+		a := newAgent("")
+		a.configured[0].Target, a.maps[0].Target = target, target
+		a.flows.SetUses(use(code.Reads))
+		a.addUnpinned(mapwatch.Shape{Name: "sessions"}).SetUses(use(code.Reads), code.Use{Member: code.Member{Key: true, Bytes: 8}, Does: code.Inserts})
+		r, _ := Run(t.Context(), a.onHost(3))
+		if list := r.Findings; len(list) != 1 || !strings.Contains(list[0].Remedy, want) || (len(list[0].Answers) > 0) != (target == "name:flows") {
+			t.Errorf("with the target %s: %+v", target, list)
+		}
+	}
+}
+
 // TestValuesOfTheOwner: the other host's values decide, because this host's map is empty or has foreign indexes.
 func TestValuesOfTheOwner(t *testing.T) {
 	for value, want := range map[uint32]string{8: "value[0:4]: interface 8 (lan0)", 0x0500000a: "", 0: "value[0:4]: same 0"} {

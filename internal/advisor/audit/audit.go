@@ -33,6 +33,7 @@ type Setup struct {
 	Maps       []Map      // those of Configs that have a kernel map
 	Configured option.Set // with patterns
 	Local      option.Local
+	Constants  Constants         // see ReadConstants
 	NewView    func() *host.View // nil: of this host
 }
 

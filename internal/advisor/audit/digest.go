@@ -12,7 +12,6 @@ import (
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/internal/schema"
 	"github.com/mapgossip/mapgossip/internal/throttle"
-	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
 
@@ -106,7 +105,7 @@ func mix(h uint64) uint64 {
 }
 
 // digestOf reads a whole map with at most half of a CPU. A scan marks no element of an LRU map as used.
-func digestOf(ctx context.Context, m mapwatch.Map, id identity) (Digest, error) {
+func digestOf(ctx context.Context, m scan.Map, id identity) (Digest, error) {
 	shape := m.Shape()
 	columns := min((shape.ValueBytes+wordBytes-1)/wordBytes, maxColumns)
 	d := Digest{Shape: fmt.Sprintf("%s with keys of %d and values of %d bytes", shape.Type, shape.KeyBytes, shape.ValueBytes),

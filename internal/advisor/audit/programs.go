@@ -118,7 +118,11 @@ func (s Setup) unnamedAllocators(programs []mapwatch.Program, pins map[uint32]st
 			}
 			delete(sources, m.ID)
 			if target := s.targetOf(m.ID, m.Name); (counter || s.hasNext(target)) && !s.Local.Confirms(m.Name, []string{target}) {
-				list, ids = append(list, allocatorFinding(p.Name, target, u)), append(ids, m.ID)
+				f := allocatorFinding(p.Name, target, u)
+				if remedy := s.pinFirst(m.ID, m.Name, target); remedy != "" {
+					f.Setting, f.Answers, f.Remedy = "", nil, remedy
+				}
+				list, ids = append(list, f), append(ids, m.ID)
 			}
 		}
 	}
@@ -150,21 +154,9 @@ func allocatorFinding(program, target string, u code.Use) finding.Finding {
 		Evidence: fmt.Sprintf("new connections may get ports in use: program %s %s", program, does), Remedy: "'mapgossip suggest' proposes that"}
 }
 
-// targetOf returns a target for a kernel map: its pin, if that is beside the pin of a replicated map.
+// targetOf returns a target for a kernel map: its pin, if Setup.pins finds one.
 func (s Setup) targetOf(id uint32, name string) string {
-	for _, c := range s.Configs {
-		t, err := mapwatch.ParseTarget(c.Target)
-		if err != nil || t.Path == "" {
-			continue
-		}
-		pins, _ := s.Kernel.Match(path.Dir(t.Path) + "/*")
-		for _, pin := range pins {
-			if d, err := s.Kernel.Describe(pin); err == nil && d.ID == id {
-				return pin
-			}
-		}
-	}
-	return mapwatch.Target{Name: name}.String()
+	return unshared{ProgramMap: mapwatch.ProgramMap{Name: name}, pins: s.pins()[id]}.target()
 }
 
 // hasNext reports whether a queue has an element. A queue of events is mostly empty.

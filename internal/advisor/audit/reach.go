@@ -7,7 +7,9 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"unicode"
 
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/mapwatch"
 	"github.com/mapgossip/mapgossip/mapwatch/code"
 )
@@ -124,4 +126,29 @@ func (s Setup) pins() map[uint32][]string {
 		}
 	}
 	return byID
+}
+
+// opensByID reports whether the agent may open maps that have no pin. It keeps CAP_SYS_ADMIN only if the configuration
+// with which it started has such a target, and a reload cannot add the first one.
+func (s Setup) opensByID() bool {
+	return slices.ContainsFunc(s.Configs, func(c option.Parsed) bool { return !path.IsAbs(c.Target) || option.IsInner(c.Target) })
+}
+
+// pinCommand returns a command that pins a map where Setup.pins finds it. The BPF file system refuses dots in names.
+func pinCommand(id uint32, name string) string {
+	name = strings.Map(func(r rune) rune {
+		if unicode.IsLetter(r) || unicode.IsDigit(r) {
+			return r
+		}
+		return '_'
+	}, name)
+	return fmt.Sprintf("bpftool map pin id %d /sys/fs/bpf/%s", id, cmp.Or(name, "map"))
+}
+
+// pinFirst returns the remedy for a map without a pin that the configuration has to name, or "" if the agent can open it.
+func (s Setup) pinFirst(id uint32, name, target string) string {
+	if path.IsAbs(target) || s.opensByID() {
+		return ""
+	}
+	return fmt.Sprintf("the agent needs a pin of the map, so let your loader pin it on all hosts, as '%s' does here, and rehearse again", pinCommand(id, name))
 }

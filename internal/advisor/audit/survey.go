@@ -1,14 +1,17 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"path"
+	"reflect"
 	"slices"
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
@@ -36,12 +39,7 @@ func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err 
 		return s.answerProbe(ctx, probe, mapName)
 	}
 	if pin != "" || name != "" {
-		m, err := s.openRelated(pin, name)
-		if err != nil {
-			return answer, err
-		}
-		defer m.Close()
-		answer.Digest, err = s.digest(ctx, m)
+		answer.Digest, err = s.digestRelated(ctx, pin, name)
 		return answer, err
 	}
 	for _, c := range s.Configs {
@@ -65,41 +63,60 @@ func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err 
 	return answer, ctx.Err()
 }
 
-// openRelated opens a map that is pinned beside a replicated map, or that is in the reach of the replicated maps.
-func (s Setup) openRelated(pin, name string) (mapwatch.Map, error) {
+// digestRelated returns the Digest of a map that is pinned beside a replicated map, or that is in the reach of the
+// replicated maps. A name may stand for several equal maps, as when a program is loaded once for each interface.
+func (s Setup) digestRelated(ctx context.Context, pin, name string) (Digest, error) {
 	for _, c := range s.Configs {
 		if path.IsAbs(pin) && path.Dir(path.Clean(pin)) == path.Dir(c.Target) {
-			if m, err := s.Kernel.Open(pin); !errors.Is(err, mapwatch.ErrNotFound) {
-				return m, err
+			if d, err := s.digestUnshared(ctx, unshared{pins: []string{pin}}); !errors.Is(err, mapwatch.ErrNotFound) {
+				return d, err
 			}
 		}
 	}
 	programs, err := s.Kernel.Programs()
 	if err != nil {
-		return nil, err
+		return Digest{}, err
 	}
 	replicated, _ := s.replicated()
 	pins := s.pins()
 	var found []unshared
 	for _, m := range s.reachOf(programs, replicated).sorted() {
 		if m := (unshared{ProgramMap: m, pins: pins[m.ID]}); slices.Contains(m.pins, pin) {
-			return m.open(s.Kernel)
+			return s.digestUnshared(ctx, m)
 		} else if m.Name == name {
 			found = append(found, m)
 		}
 	}
-	if len(found) != 1 {
-		return nil, fmt.Errorf("its programs use %d maps of that name", len(found))
+	if len(found) == 0 {
+		return Digest{}, errors.New("its programs use no map of that name")
 	}
-	m, err := found[0].open(s.Kernel)
-	if errors.Is(err, mapwatch.ErrPermission) && len(found[0].pins) == 0 {
-		err = errors.New("its agent can read only maps with a pin")
+	first, err := s.digestUnshared(ctx, found[0])
+	for _, m := range found[1:] {
+		if other, wrong := s.digestUnshared(ctx, m); err == nil && (wrong != nil || !reflect.DeepEqual(first, other)) {
+			err = cmp.Or(wrong, fmt.Errorf("its programs use %d different maps of that name, so give each the same pin on both hosts", len(found)))
+		}
 	}
-	return m, err
+	return first, err
+}
+
+// digestUnshared returns the Digest of a map, or of the agent's copy of it.
+func (s Setup) digestUnshared(ctx context.Context, of unshared) (Digest, error) {
+	if copied, has := s.Constants[of.ID]; has {
+		return s.digest(ctx, copied)
+	}
+	m, err := of.open(s.Kernel)
+	if errors.Is(err, mapwatch.ErrPermission) && len(of.pins) == 0 {
+		err = fmt.Errorf("its agent can read only maps with a pin, so run '%s' there after each load of the program", pinCommand(of.ID, of.Name))
+	}
+	if err != nil {
+		return Digest{}, err
+	}
+	defer m.Close()
+	return s.digest(ctx, m)
 }
 
 // digest returns the Digest of a map of this host.
-func (s Setup) digest(ctx context.Context, m mapwatch.Map) (Digest, error) {
+func (s Setup) digest(ctx context.Context, m scan.Map) (Digest, error) {
 	view := s.view()
 	if err := view.Begin(false); err != nil {
 		return Digest{}, err

@@ -1,0 +1,75 @@
+package audit
+
+import (
+	"path"
+	"strings"
+	"testing"
+
+	"github.com/mapgossip/mapgossip/mapwatch"
+	"github.com/mapgossip/mapgossip/mapwatch/code"
+	"github.com/mapgossip/mapgossip/mapwatch/fake"
+)
+
+// withoutSysAdmin is the kernel of an agent that may open only pinned maps.
+type withoutSysAdmin struct{ mapwatch.Kernel }
+
+func (k withoutSysAdmin) Open(target string) (mapwatch.Map, error) {
+	if !path.IsAbs(target) {
+		return nil, mapwatch.ErrPermission
+	}
+	return k.Kernel.Open(target)
+}
+
+func (k withoutSysAdmin) Describe(target string) (mapwatch.Description, error) {
+	if !path.IsAbs(target) {
+		return mapwatch.Description{}, mapwatch.ErrPermission
+	}
+	return k.Kernel.Describe(target)
+}
+
+// addUnpinned adds a map that an audit finds only through the program. The fake kernel keeps it in a folder of its own.
+func (a *agent) addUnpinned(shape mapwatch.Shape) *fake.Map {
+	a.second, shape.Target = "/elsewhere/map", "/elsewhere/map"
+	return a.AddMap(shape)
+}
+
+// TestUnpinnedConstants: an agent answers for .rodata from the copy that it made at its start, and only for that very map.
+func TestUnpinnedConstants(t *testing.T) {
+	load := func(a *agent, setting uint32, frozen bool) {
+		a.flows.SetUses(use(code.Reads))
+		m := a.addUnpinned(mapwatch.Shape{Name: "nat.rodata", Type: mapwatch.TypeArray, ValueBytes: 4, MaxEntries: 1})
+		if err := m.Write(words(0), words(setting), 0); err != nil {
+			t.Fatal(err)
+		}
+		if frozen {
+			m.Freeze()
+		}
+	}
+	for name, test := range map[string]struct {
+		setting                          uint32
+		unprivileged, reloaded, writable bool
+		want                             string // in the only finding; empty: there is none
+	}{
+		"equal":                  {setting: 1000},
+		"different":              {setting: 1001, want: "value[0:4] differs"},
+		"never privileged":       {setting: 1000, unprivileged: true, want: "'bpftool map pin id 2 /sys/fs/bpf/nat_rodata'"},
+		"loaded after the start": {setting: 1000, reloaded: true, want: "'bpftool map pin id 3 /sys/fs/bpf/nat_rodata'"},
+		"not frozen":             {setting: 1000, writable: true, want: "only maps with a pin"},
+	} {
+		a, b := newAgent(""), newAgent("")
+		load(a, 1000, true)
+		load(b, test.setting, !test.writable)
+		there := b.onHost(3)
+		if test.unprivileged {
+			there.Kernel = withoutSysAdmin{b}
+		}
+		there.Constants, there.Kernel = there.ReadConstants(t.Context()), withoutSysAdmin{b}
+		if test.reloaded {
+			load(b, test.setting, true)
+		}
+		list := compareWith(t, a.onHost(3), there)
+		if len(list) != min(1, len(test.want)) || len(list) > 0 && (!strings.Contains(list[0].String(), test.want) || len(list[0].Answers) > 0) {
+			t.Errorf("%s: %q", name, list.Lines())
+		}
+	}
+}
