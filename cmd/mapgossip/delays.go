@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -37,8 +38,8 @@ func writeUnnoticed(w io.Writer, r node.Rehearsal) {
 			each = append(each, delayWord(r.NoticeDelay)+" in "+name)
 		}
 	}
-	fmt.Fprintf(w, "In a crash, connections younger than %s would be lost: %s notices a new element within %s.\n",
-		delayWord(r.NoticeDelay), r.Host, strings.Join(each, ", "))
+	fmt.Fprintf(w, "In a crash, %s younger than %s would be lost: %s notices a new element within %s.\n",
+		strings.Fields(cmp.Or(r.Counted, "connections"))[0], delayWord(r.NoticeDelay), r.Host, strings.Join(each, ", "))
 }
 
 func delayWord(seconds float64) string {

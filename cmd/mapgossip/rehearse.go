@@ -29,7 +29,7 @@ func runRehearse(ctx context.Context, c *call) error {
 	if c.flags.NArg() > 1 {
 		return config.Usage(errors.New("rehearse takes one argument at most, HOST; 'mapgossip rehearse --help' says which"))
 	}
-	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("looking for the connections of the other hosts"))
+	stop := progress(c.stderr, onTerminal(c.stderr), elapsed("looking for the entries of the other hosts"))
 	a, err := c.agent.Rehearse(ctx, c.flags.Arg(0))
 	if err == nil {
 		addAudit(ctx, c.agent, &a)
@@ -182,12 +182,7 @@ func questionLines(questions []node.Question) (lines []string) {
 	case first.Cause == "", first.Kind == rehearsal.KindUnshared && len(questions) == 1:
 		return []string{first.Text}
 	case first.Kind == rehearsal.KindUnshared:
-		lines = []string{"each of these maps " + first.Cause + " its line"}
-		for _, q := range questions {
-			_, line, _ := strings.Cut(q.Text, q.Cause)
-			lines = append(lines, "  map "+q.Map+":"+line)
-		}
-		return lines
+		return unsharedLines(questions)
 	case first.Values == "":
 		lines = []string{"these maps show no values, so no answer is known to be safe: rehearse again with traffic that fills them. Or look the bytes up in the program's source, and add one answer for each to the map's fields"}
 	default:
@@ -202,14 +197,45 @@ func questionLines(questions []node.Question) (lines []string) {
 			lines = append(lines, "    "+choiceLine(alike))
 		}
 	}
+	for _, q := range questions {
+		name, _ := choiceOf(q)
+		if len(q.Settings) > 0 && !strings.HasPrefix(q.Settings[0], name+": ") {
+			part, _, _ := strings.Cut(q.Settings[0], ": ")
+			if line := fmt.Sprintf("  map %s: the one line '%s' gives the first answer for all these bytes of the %s", q.Map, q.Settings[0], part); !slices.Contains(lines, line) {
+				lines = append(lines, line)
+			}
+		}
+	}
 	return lines
 }
 
-// choiceOf returns the name of the bytes that a question is about, and the kinds that its answers give them.
+// unsharedLines returns the questions about several maps that are not replicated for the same cause. If local is the
+// safe answer for all of them, one line declares that.
+func unsharedLines(questions []node.Question) []string {
+	cause := questions[0].Cause
+	var each, names, items []string
+	for _, q := range questions {
+		_, line, _ := strings.Cut(q.Text, cause)
+		each, names = append(each, "  map "+q.Map+":"+line), append(names, q.Map)
+		if len(q.Settings) == 1 && strings.HasPrefix(q.Settings[0], "local: [") {
+			items = append(items, q.Settings[0][len("local: ["):len(q.Settings[0])-1])
+		}
+	}
+	if len(items) < len(questions) {
+		return append([]string{"each of these maps " + cause + " its line"}, each...)
+	}
+	return []string{fmt.Sprintf("each of the maps %s %s 'local: [%s]'", strings.Join(names, ", "), cause, strings.Join(items, ", "))}
+}
+
+// choiceOf returns the name of the bytes that a question is about, and the kinds that its answers give them. It leaves
+// out a first answer that is for the whole key or value.
 func choiceOf(q node.Question) (name string, kinds []string) {
-	kinds = make([]string, len(q.Settings))
-	for i, line := range q.Settings {
-		name, kinds[i], _ = strings.Cut(line, ": ")
+	for _, line := range q.Settings {
+		of, kind, _ := strings.Cut(line, ": ")
+		if of != name {
+			name, kinds = of, nil
+		}
+		kinds = append(kinds, kind)
 	}
 	return name, kinds
 }

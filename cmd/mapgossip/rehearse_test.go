@@ -31,6 +31,13 @@ func TestRehearsalsShown(t *testing.T) {
 	for _, name := range []string{"lan", "wan"} {
 		open.Questions = append(open.Questions, node.Question{Map: name, Kind: "unshared", Text: name + " is a devmap: add 'local: [name:" + name + "]'", Cause: "is a devmap: add"})
 	}
+	alike := one(812)
+	alike.OK, alike.Verdict = false, "cannot tell"
+	for _, name := range []string{"a", "b"} {
+		alike.Questions = append(alike.Questions,
+			node.Question{Map: "flows", Text: name, Cause: "programs pass it to the kernel", Values: "7, 9", Settings: []string{"value: same", "value." + name + ": same", "value." + name + ": interface"}},
+			node.Question{Map: name, Kind: "unshared", Text: name, Cause: "is a devmap: add", Settings: []string{"local: [name:" + name + "]"}})
+	}
 	var shown strings.Builder
 	for _, hosts := range [][]node.Rehearsal{
 		{one(812)},
@@ -39,9 +46,11 @@ func TestRehearsalsShown(t *testing.T) {
 		{one(0, node.Obstacle{Ends: 812, Text: "no program on lb-2 uses map nat: load it"})},
 		{one(812, node.Obstacle{Text: "new connections may get ports in use"})},
 		{open},
+		{alike},
 		{unsafe},
 		{dead},
 		{{Host: "lb-1", Verdict: "yes", OK: true, Total: 9, GoOn: 9, Counted: "connections", NoticeDelay: 3, MapDelays: map[string]float64{"flows": 3, "acl": 0.012}}},
+		{{Host: "lb-1", Verdict: "yes", OK: true, Total: 9, GoOn: 9, Counted: "entries", NoticeDelay: 1, MapDelays: map[string]float64{"bans": 1}}},
 		{none},
 		{one(812), one(812)},
 		{one(812), one(0, node.Obstacle{Ends: 800, Text: "a: b"}, node.Obstacle{Ends: 12, Text: "c: d"}), one(812)},
