@@ -105,10 +105,10 @@ func (d *delegate) NotifyAlive(node *memberlist.Node) error {
 		d.introducer.introduce(node.Name, node.Addr, node.Port, !wire.KnowsGuests(node.Name))
 		return errUntranslated
 	}
-	if err := speaksWithUs(node); err != nil {
+	m, err := speaksWithUs(node)
+	if err != nil {
 		return err
 	}
-	m, _ := wire.DecodeMeta(node.Meta) // speaksWithUs did it, too
 	now := d.cfg.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -118,22 +118,21 @@ func (d *delegate) NotifyAlive(node *memberlist.Node) error {
 	return d.identity.admitsLocked(node.Name, m.Cluster)
 }
 
-// speaksWithUs returns why this member cannot talk to another one; nil if it can.
-func speaksWithUs(node *memberlist.Node) error {
+// speaksWithUs returns the metadata of another member, or why this member cannot talk to it.
+func speaksWithUs(node *memberlist.Node) (m wire.Meta, err error) {
 	if n := len(node.Addr); n != net.IPv4len && n != net.IPv6len {
-		return fmt.Errorf("member has an address of %d bytes", n)
+		return m, fmt.Errorf("member has an address of %d bytes", n)
 	}
-	m, err := wire.DecodeMeta(node.Meta)
-	if err != nil {
-		return fmt.Errorf("not a member of mapgossip: %w", err)
+	if m, err = wire.DecodeMeta(node.Meta); err != nil {
+		return m, fmt.Errorf("not a member of mapgossip: %w", err)
 	}
 	if m.Protocol != wire.Protocol && m.Protocol != wire.Protocol2 {
-		return fmt.Errorf("member %s speaks protocol %d, this one %d and %d", m.Node, m.Protocol, wire.Protocol2, wire.Protocol)
+		return m, fmt.Errorf("member %s speaks protocol %d, this one %d and %d", m.Node, m.Protocol, wire.Protocol2, wire.Protocol)
 	}
 	if m.Name() != node.Name {
-		return fmt.Errorf("member %s calls itself %s", m.Name(), node.Name)
+		return m, fmt.Errorf("member %s calls itself %s", m.Name(), node.Name)
 	}
-	return nil
+	return m, nil
 }
 
 // NotifyMerge refuses a whole other cluster if one of its living members speaks another
@@ -144,7 +143,7 @@ func (d *delegate) NotifyMerge(nodes []*memberlist.Node) error {
 		if n.State != memberlist.StateAlive {
 			continue
 		}
-		if err := speaksWithUs(n); err != nil {
+		if _, err := speaksWithUs(n); err != nil {
 			d.log.Warn("refused to merge with other members", "addr", n.Address(), "error", err)
 			return err
 		}
