@@ -186,7 +186,7 @@ func questionLines(questions []node.Question) (lines []string) {
 	case first.Values == "":
 		lines = []string{"these maps show no values, so no answer is known to be safe: rehearse again with traffic that fills them. Or look the bytes up in the program's source, and add one answer for each to the map's fields"}
 	default:
-		lines = []string{"map " + first.Map + ": do these bytes mean the same on all hosts? Add one answer for each to its fields"}
+		lines = []string{"map " + first.Map + ": do these bytes mean the same on all hosts? Write one answer for each in its fields, in place of any line for the same bytes"}
 	}
 	for _, ofCause := range groupQuestions(questions, func(q node.Question) string { return q.Cause }) {
 		lines = append(lines, "  "+ofCause[0].Cause+":")
@@ -201,7 +201,7 @@ func questionLines(questions []node.Question) (lines []string) {
 		name, _ := choiceOf(q)
 		if len(q.Settings) > 0 && !strings.HasPrefix(q.Settings[0], name+": ") {
 			part, _, _ := strings.Cut(q.Settings[0], ": ")
-			if line := fmt.Sprintf("  map %s: the one line '%s' gives the first answer for all these bytes of the %s", q.Map, q.Settings[0], part); !slices.Contains(lines, line) {
+			if line := fmt.Sprintf("  map %s: to accept the first answer for all of its %s, add only '%s'", q.Map, part, q.Settings[0]); !slices.Contains(lines, line) {
 				lines = append(lines, line)
 			}
 		}

@@ -88,13 +88,29 @@ func (c *candidate) copyTwin(busy *candidate, all []*candidate) {
 		to := slices.IndexFunc(all, func(o *candidate) bool {
 			return o.Name != l.to && !o.Unconfirmed && AreTwins(o.Name, l.to)
 		})
-		if _, err := schema.CompileReference(l.key, c.samples.Key, c.samples.Value); err == nil && byVersion && to >= 0 && c.samples.Key.Layout.Known() {
+		if _, err := schema.CompileReference(l.key, c.samples.Key, c.samples.Value); err == nil && byVersion && to >= 0 && c.samples.Key.Layout.Known() &&
+			slices.ContainsFunc(all, func(o *candidate) bool { return o.Name == l.to && o.hasKeyOrderOf(all[to]) }) {
 			c.addLink(all[to].Name, l.key)
 		}
 	}
 	if len(c.links) < len(busy.links) {
 		c.ask("it has the options of %s, but its references to other maps (keeps) are not known: run this again with such traffic", busy.Name)
 	}
+}
+
+// hasKeyOrderOf reports whether the members that both keys have are in the same order. A link lists the parts of a key
+// in that order.
+func (c *candidate) hasKeyOrderOf(twin *candidate) bool {
+	if c.samples == nil || twin.samples == nil {
+		return false
+	}
+	var places []int
+	for _, f := range c.samples.Key.Layout.Fields {
+		if i := slices.IndexFunc(twin.samples.Key.Layout.Fields, func(o layout.Field) bool { return o.Name == f.Name }); i >= 0 {
+			places = append(places, i)
+		}
+	}
+	return slices.IsSorted(places)
 }
 
 // hasAlike reports whether the name of a field means the same in a twin. A range of bytes does only if the sizes are equal.

@@ -177,3 +177,21 @@ func TestTwinGetsAllFields(t *testing.T) {
 		t.Errorf("fields %q and %q", all[0].Fields, all[1].Fields)
 	}
 }
+
+// TestTwinWithAnotherKeyOrder: a link lists the parts of a key in order, so it is wrong for a twin whose key has another order.
+func TestTwinWithAnotherKeyOrder(t *testing.T) {
+	table := func(name, first, second string) *candidate {
+		number := layout.Layout{Kind: layout.Int, Bytes: 4}
+		m := sampledMap(name, mapwatch.Shape{KeyBytes: 8, ValueBytes: 8}, nil)
+		m.samples.Key.Layout = layout.Layout{Kind: layout.Struct, Bytes: 8, Fields: []layout.Field{{Name: first, Layout: number}, {Name: second, Offset: 32, Layout: number}}}
+		return classify(&m.observation)
+	}
+	for twin, want := range map[*candidate]string{table("flows6", "src", "dst"): "flows6=key.dst+key.src", table("flows6", "dst", "src"): ""} {
+		busy := table("flows4", "src", "dst")
+		busy.Shared = true
+		busy.addLink("flows4", "key.dst+key.src")
+		if twin.copyTwin(busy, []*candidate{busy, twin}); twin.Keeps != want || (len(twin.Questions) == 0) != (want != "") {
+			t.Errorf("keeps is %q, want %q; the questions are %q", twin.Keeps, want, twin.Questions)
+		}
+	}
+}

@@ -30,7 +30,7 @@ type unshared struct {
 	filled  bool   // programs insert elements, so the elements may be sessions
 	risky   bool   // it is filled, or may be an allocator: local must be confirmed
 	share   string // the line that replicates it; empty: the agent cannot, or that could harm another host
-	before  string // what the agent needs before a reload can add share
+	before  string // the step that the operator must take before the agent can open the map
 	needed  bool   // there is evidence that connections need what another host has in it
 	asked   string // the evidence of a finding of Run, which Compare replaces if the map is needed
 	numbers string // the bytes of a replicated map by which programs look it up
@@ -89,7 +89,7 @@ func (m unshared) question(first, format string, args ...any) finding.Finding {
 	case m.numbers != "":
 		first = fmt.Sprintf("%s selects its rows: make them equal on both hosts, or add the field 'number in %s by BYTES' there", m.numbers, m.target())
 		if m.before != "" {
-			first = fmt.Sprintf("%s selects its rows: make them equal on both hosts, or translate them by a field, for which %s", m.numbers, m.before)
+			first = fmt.Sprintf("%s selects its rows: make them equal on both hosts. To translate the numbers instead, %s", m.numbers, m.before)
 		}
 	case !m.needed:
 		f.Answers = []string{f.Setting}
@@ -176,12 +176,12 @@ func (r *Result) account(ctx context.Context, in reach, replicated, allocators [
 		sessions := s.hasSessions(m, replicated)
 		shape, share := s.inspect(ctx, m, in.inner[m.ID], sessions)
 		m.numbers, m.share, m.carried = s.numbersOf(m), share, s.carriedBytes(m, shape, uses)
-		if m.before = s.pinFirst(m.ID, m.Name, m.target()); len(in.inner[m.ID]) > 0 && !s.opensByID() {
+		if m.before = s.pinFirst(m.ID, m.Name, m.target()); len(in.inner[m.ID]) > 0 && share != "" && !s.opensByID() {
 			m.before = "add '" + share + "' to the maps, and restart the agents with CAP_SYS_ADMIN, which a map of maps needs"
 		}
 		allocates, free := advisor.SuspectAllocator(m.target(), m.Type, m.uses)
 		if m.before != "" && strings.Contains(free, m.target()) {
-			free = "if the map allocates ports or addresses, it takes the option free, for which " + m.before
+			free = "if the map allocates ports or addresses, it needs the option free. For that, " + m.before
 		}
 		m.risky = m.filled || allocates != ""
 		m.needed = sessions || allocates != "" || share != "" && sample.Inserts(m.uses) && !sample.IsStatistics(m.title())

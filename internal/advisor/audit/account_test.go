@@ -265,7 +265,7 @@ func TestOffers(t *testing.T) {
 
 // TestOfferWithoutAPin: a target name: is offered only to an agent that has kept the capability for it, or the reload would fail.
 func TestOfferWithoutAPin(t *testing.T) {
-	for target, want := range map[string]string{dir + "flows": "'bpftool map pin id 2 /sys/fs/bpf/sessions'", "name:flows": "add '{target: name:sessions,"} {
+	for target, want := range map[string]string{dir + "flows": "bpftool map pin id 2 /sys/fs/bpf/sessions_pin'", "name:flows": "add '{target: name:sessions,"} {
 		a := newAgent("")
 		a.configured[0].Target, a.maps[0].Target = target, target
 		a.flows.SetUses(use(code.Reads))

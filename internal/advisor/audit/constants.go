@@ -4,14 +4,15 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
 
-// Constants has copies of the frozen data sections of programs, such as .rodata, by the ID of the kernel map. Loaders
-// seldom pin these maps, so an agent can open them only until it drops CAP_SYS_ADMIN. A copy stays true, because nothing
-// can write such a map, and a program that is loaded again gets a map with another ID.
+// Constants has copies of the .rodata sections of programs, by the ID of the kernel map. Loaders seldom pin these maps,
+// so an agent can open them only until it drops CAP_SYS_ADMIN. A copy stays true: the map is frozen and read-only for
+// programs, and a program that is loaded again gets a map with another ID.
 type Constants map[uint32]constant
 
 // constant is a scan.Map with the only element of a data section.
@@ -37,7 +38,10 @@ func (s Setup) ReadConstants(ctx context.Context) Constants {
 	}
 	programs, _ := s.Kernel.Programs() // An audit reports that error.
 	all := make(Constants)
-	for id := range s.reachOf(programs, replicated).maps {
+	for id, used := range s.reachOf(programs, replicated).maps {
+		if !strings.HasSuffix(used.Name, ".rodata") {
+			continue
+		}
 		target := mapwatch.Target{ID: id}.String()
 		if d, err := s.Kernel.Describe(target); err != nil || !d.Frozen || !d.Globals {
 			continue

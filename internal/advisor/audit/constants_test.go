@@ -52,8 +52,8 @@ func TestUnpinnedConstants(t *testing.T) {
 	}{
 		"equal":                  {setting: 1000},
 		"different":              {setting: 1001, want: "value[0:4] differs"},
-		"never privileged":       {setting: 1000, unprivileged: true, want: "'bpftool map pin id 2 /sys/fs/bpf/nat_rodata'"},
-		"loaded after the start": {setting: 1000, reloaded: true, want: "'bpftool map pin id 3 /sys/fs/bpf/nat_rodata'"},
+		"never privileged":       {setting: 1000, unprivileged: true, want: "bpftool map pin id 2 /sys/fs/bpf/nat_rodata_pin'"},
+		"loaded after the start": {setting: 1000, reloaded: true, want: "bpftool map pin id 3 /sys/fs/bpf/nat_rodata_pin'"},
 		"not frozen":             {setting: 1000, writable: true, want: "only maps with a pin"},
 	} {
 		a, b := newAgent(""), newAgent("")
@@ -71,5 +71,22 @@ func TestUnpinnedConstants(t *testing.T) {
 		if len(list) != min(1, len(test.want)) || len(list) > 0 && (!strings.Contains(list[0].String(), test.want) || len(list[0].Answers) > 0) {
 			t.Errorf("%s: %q", name, list.Lines())
 		}
+	}
+}
+
+// TestOldPinOfConstants: after a new load, the old pin still has the old constants, and is no evidence.
+func TestOldPinOfConstants(t *testing.T) {
+	constants := mapwatch.Shape{Target: dir + "constants", Name: "nat.rodata", Type: mapwatch.TypeArray, ValueBytes: 4, MaxEntries: 1}
+	a, b := newAgent(""), newAgent("")
+	for _, host := range []*agent{a, b} {
+		host.flows.SetUses(use(code.Reads))
+		host.AddMap(constants)
+	}
+	b.Unload(constants.Target)
+	b.addUnpinned(constants)
+	there := b.onHost(3)
+	there.Kernel = withoutSysAdmin{b}
+	if list := compareWith(t, a.onHost(3), there); len(list) != 1 || !strings.Contains(list[0].Evidence, "only maps with a pin") {
+		t.Errorf("%q", list.Lines())
 	}
 }

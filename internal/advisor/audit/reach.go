@@ -134,7 +134,8 @@ func (s Setup) opensByID() bool {
 	return slices.ContainsFunc(s.Configs, func(c option.Parsed) bool { return !path.IsAbs(c.Target) || option.IsInner(c.Target) })
 }
 
-// pinCommand returns a command that pins a map where Setup.pins finds it. The BPF file system refuses dots in names.
+// pinCommand returns a command that pins a map where Setup.pins finds it. The BPF file system refuses dots in names. The
+// command replaces the pin of an earlier load, and the suffix keeps it from replacing a pin of a loader.
 func pinCommand(id uint32, name string) string {
 	name = strings.Map(func(r rune) rune {
 		if unicode.IsLetter(r) || unicode.IsDigit(r) {
@@ -142,7 +143,7 @@ func pinCommand(id uint32, name string) string {
 		}
 		return '_'
 	}, name)
-	return fmt.Sprintf("bpftool map pin id %d /sys/fs/bpf/%s", id, cmp.Or(name, "map"))
+	return fmt.Sprintf("rm -f %[1]s; bpftool map pin id %[2]d %[1]s", "/sys/fs/bpf/"+cmp.Or(name, "map")+"_pin", id)
 }
 
 // pinFirst returns the remedy for a map without a pin that the configuration has to name, or "" if the agent can open it.
@@ -150,5 +151,5 @@ func (s Setup) pinFirst(id uint32, name, target string) string {
 	if path.IsAbs(target) || s.opensByID() {
 		return ""
 	}
-	return fmt.Sprintf("the agent needs a pin of the map, so let your loader pin it on all hosts, as '%s' does here, and rehearse again", pinCommand(id, name))
+	return fmt.Sprintf("pin the map on every host (here: '%s'), and rehearse again", pinCommand(id, name))
 }

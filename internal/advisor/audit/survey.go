@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/mapgossip/mapgossip/internal/finding"
+	"github.com/mapgossip/mapgossip/internal/option"
 	"github.com/mapgossip/mapgossip/internal/scan"
 	"github.com/mapgossip/mapgossip/mapwatch"
 )
@@ -63,20 +64,11 @@ func Answer(ctx context.Context, s Setup, pin, name string) (answer Survey, err 
 	return answer, ctx.Err()
 }
 
-// digestRelated returns the Digest of a map that is pinned beside a replicated map, or that is in the reach of the
-// replicated maps. A name may stand for several equal maps, as when a program is loaded once for each interface.
+// digestRelated returns the Digest of a map in the reach of the replicated maps. A name may stand for several equal maps,
+// as when a program is loaded once for each interface. A pin that no program is known to use comes last, because it may
+// be left from an earlier load.
 func (s Setup) digestRelated(ctx context.Context, pin, name string) (Digest, error) {
-	for _, c := range s.Configs {
-		if path.IsAbs(pin) && path.Dir(path.Clean(pin)) == path.Dir(c.Target) {
-			if d, err := s.digestUnshared(ctx, unshared{pins: []string{pin}}); !errors.Is(err, mapwatch.ErrNotFound) {
-				return d, err
-			}
-		}
-	}
 	programs, err := s.Kernel.Programs()
-	if err != nil {
-		return Digest{}, err
-	}
 	replicated, _ := s.replicated()
 	pins := s.pins()
 	var found []unshared
@@ -88,7 +80,10 @@ func (s Setup) digestRelated(ctx context.Context, pin, name string) (Digest, err
 		}
 	}
 	if len(found) == 0 {
-		return Digest{}, errors.New("its programs use no map of that name")
+		if path.IsAbs(pin) && slices.ContainsFunc(s.Configs, func(c option.Parsed) bool { return path.Dir(path.Clean(pin)) == path.Dir(c.Target) }) {
+			return s.digestUnshared(ctx, unshared{pins: []string{pin}})
+		}
+		return Digest{}, cmp.Or(err, errors.New("its programs use no map of that name"))
 	}
 	first, err := s.digestUnshared(ctx, found[0])
 	for _, m := range found[1:] {
@@ -106,7 +101,7 @@ func (s Setup) digestUnshared(ctx context.Context, of unshared) (Digest, error) 
 	}
 	m, err := of.open(s.Kernel)
 	if errors.Is(err, mapwatch.ErrPermission) && len(of.pins) == 0 {
-		err = fmt.Errorf("its agent can read only maps with a pin, so run '%s' there after each load of the program", pinCommand(of.ID, of.Name))
+		err = fmt.Errorf("its agent can read only maps with a pin (let your loader pin the map, or run '%s' on that host)", pinCommand(of.ID, of.Name))
 	}
 	if err != nil {
 		return Digest{}, err

@@ -44,7 +44,7 @@ func (m Map) missingField(f sample.Advised, answers []string) finding.Finding {
 	}
 	if answers == nil {
 		found.Setting, found.Answers, found.Cause = "", nil, ""
-		found.Remedy = "no value was seen to move with the clock, so rehearse again with traffic that writes them; or " + found.Remedy
+		found.Remedy = "its values do not show whether it is a timestamp, so " + found.Remedy
 	}
 	return found
 }
@@ -91,17 +91,20 @@ func (s Setup) answerProbe(ctx context.Context, probe, mapName string) (Survey, 
 // weigh returns the finding about suspect bytes, unless the values on both hosts leave no question.
 func (s Setup) weigh(ctx context.Context, m Map, f sample.Advised, ask Ask) finding.List {
 	probe := sample.Probe(m.sampler.Samples(), f)
-	o := s.examine(ctx, m, probe, sample.OnlyNearClock(f))
+	o, own := s.examine(ctx, m, probe, false), true
 	var there sample.Opinion
 	switch answer, err := ask(ctx, "", probe.Name+": "+probe.String()+probeMark+m.Name); {
 	case err != nil || len(answer.Suspects) != 1 || json.Unmarshal([]byte(answer.Suspects[0].Evidence), &there) != nil:
 		o.Support = max(o.Support, sample.Silent) // Copies of the other member's values cannot refute a kind.
 	case there.Values != "" && (there.Support >= o.Support || o.Support == sample.Silent || o.Unit != probe.Unit && o.Support < sample.Agreed):
-		o = there
+		o, own = there, false
 	}
 	f, open := sample.Weigh(m.sampler.Samples(), f, o)
 	if !open {
 		return nil
+	}
+	if own && sample.OnlyNearClock(f) {
+		o.Motion = s.examine(ctx, m, probe, true).Motion
 	}
 	found := m.missingField(f, sample.SafeAnswers(m.sampler.Samples(), f, o))
 	if found.Values = o.Values; o.Values == "" && found.Severity == finding.Suspect {

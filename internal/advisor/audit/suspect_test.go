@@ -40,10 +40,14 @@ func TestTimeOrIdentifier(t *testing.T) {
 		want   string // the first answer, if one is safe
 	}{
 		"identifiers":                {false, func(i uint64, _ time.Duration) uint64 { return subscriber + 7*i }, "value.n: same"},
-		"identifiers near the clock": {false, func(i uint64, _ time.Duration) uint64 { return uint64(uptime-time.Hour) + 7*i }, ""},
-		"without traffic":            {true, func(i uint64, _ time.Duration) uint64 { return subscriber + 7*i }, ""},
-		"timestamps":                 {false, func(_ uint64, now time.Duration) uint64 { return uint64(now) }, "value.n: time"},
-		"deadlines":                  {false, func(_ uint64, now time.Duration) uint64 { return uint64(now + 72*time.Hour) }, "value.n: time"},
+		"identifiers near the clock": {false, func(i uint64, _ time.Duration) uint64 { return uint64(uptime+time.Hour) + 7*i }, "value.n: same"},
+		"scattered identifiers":      {false, func(i uint64, _ time.Duration) uint64 { return subscriber + i*i*987_654_321 }, "value.n: same"},
+		"leases of varying length": {false, func(i uint64, now time.Duration) uint64 {
+			return uint64(now + 3*time.Hour + time.Duration(i*7919%1200)*time.Minute)
+		}, ""},
+		"without traffic": {true, func(i uint64, _ time.Duration) uint64 { return subscriber + 7*i }, ""},
+		"timestamps":      {false, func(_ uint64, now time.Duration) uint64 { return uint64(now) }, "value.n: time"},
+		"deadlines":       {false, func(_ uint64, now time.Duration) uint64 { return uint64(now + 72*time.Hour) }, "value.n: time"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			_, here := withMembers(3*time.Hour, "n")

@@ -7,106 +7,118 @@ import (
 	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
+	"github.com/mapgossip/mapgossip/internal/finding"
 	"github.com/mapgossip/mapgossip/internal/throttle"
 )
 
 // Under traffic, some entry is always in flight, and a cleanup on this host has often just deleted a copy that the agent
-// writes again. A crash loses such connections whatever the configuration says, so only an obstacle that lasts is a no.
+// writes again. No configuration prevents these brief gaps, so the verdict is no only if an entry stays missing.
 
 const (
-	// patience is how long a rehearsal waits in all for obstacles to pass. It covers several scans and polls.
-	patience = 15 * time.Second
+	// maxWait is how long a rehearsal waits for one kind of obstacle to pass. It covers several scans and polls.
+	maxWait = 15 * time.Second
 	// steady is how long a restored element must stay, because a cleanup that keeps deleting it does end its connection.
 	steady = 2 * time.Second
 	// The pause between two checks doubles from firstPause to longestPause.
 	firstPause, longestPause = 16 * time.Millisecond, 256 * time.Millisecond
 )
 
-// await repeats check until it finds nothing left, or the rehearsal has used up its patience. It returns the last result.
-func (r *run) await(ctx context.Context, check func() (left bool, err error)) (left bool, err error) {
+// await repeats check until it finds nothing left, or maxWait has passed since began. It returns the last result.
+func await(ctx context.Context, began time.Time, check func() (left bool, err error)) (left bool, err error) {
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
-		began := time.Now()
-		if left, err = check(); !left || err != nil || r.waited >= patience {
+		if left, err = check(); !left || err != nil || time.Since(began) >= maxWait {
 			return left, err
 		}
 		if err := throttle.Sleep(ctx, pause); err != nil {
 			return left, err
 		}
-		r.waited += time.Since(began)
 	}
 }
 
-// unsettled is a connection whose obstacle may pass: one of its elements is in the store, and not in the kernel map.
-type unsettled struct {
+// postponed is a connection whose obstacle may pass: one of its elements is in the store, and not in the kernel map.
+type postponed struct {
 	of      *tally
 	mapName string
-	key     []byte        // key is that of its first element.
-	why     cause         // why is the latest obstacle.
-	seen    time.Duration // seen is the value of run.waited when there last was an obstacle.
+	key     []byte    // key is that of the connection's first element.
+	why     cause     // why is the latest obstacle.
+	seen    time.Time // seen is when a check last found an obstacle.
 }
 
-// postpone leaves the connection in r.path to awaitUnsettled if its obstacle may pass, and reports whether it did.
+// postpone leaves the connection in r.path to awaitPostponed if its obstacle may pass, and reports whether it did.
 func (r *run) postpone(t *tally, why cause) bool {
-	if why.kind != KindRemoved && why.kind != KindLate || len(r.unsettled) >= maxLate ||
+	if why.kind != KindRemoved && why.kind != KindLate || len(r.postponed) >= maxLate ||
 		slices.ContainsFunc(r.path, func(e element) bool { return e.late }) { // awaitLate has waited for these.
 		return false
 	}
 	first := r.path[0]
-	r.unsettled = append(r.unsettled, unsettled{of: t, mapName: first.in.Name, key: bytes.Clone(first.entry.Key), why: why, seen: r.waited})
+	r.postponed = append(r.postponed, postponed{t, first.in.Name, bytes.Clone(first.entry.Key), why, time.Now()})
 	return true
 }
 
-// awaitUnsettled counts the postponed connections, each once it is complete or the patience is used up.
-func (r *run) awaitUnsettled(ctx context.Context) error {
-	_, err := r.await(ctx, func() (bool, error) {
-		var left []unsettled
-		for chunk := range slices.Chunk(r.unsettled, chunkKeys/maxElements) {
+// awaitPostponed counts the postponed connections, each once it is complete or the wait is over.
+//
+// A connection that ends meanwhile does not count: both hosts' cleanups have found it idle. But if that happens to most
+// connections of a map, they are missing here for most of their short lives.
+func (r *run) awaitPostponed(ctx context.Context) error {
+	ended := make(map[string][]postponed)
+	_, err := await(ctx, time.Now(), func() (bool, error) {
+		var left []postponed
+		for chunk := range slices.Chunk(r.postponed, chunkKeys/maxElements) {
 			if err := r.read(ctx, func() {
-				for _, u := range chunk {
-					if !r.settle(&u) {
-						left = append(left, u)
+				for _, p := range chunk {
+					switch first, exists := r.firstElement(p); {
+					case !exists:
+						ended[p.mapName] = append(ended[p.mapName], p)
+					case r.recheck(&p, first):
+						p.of.add(cause{}, 1)
+					default:
+						left = append(left, p)
 					}
 				}
 			}); err != nil {
 				return false, err
 			}
 		}
-		r.unsettled = left
+		r.postponed = left
 		return len(left) > 0, nil
 	})
-	for _, u := range r.unsettled {
-		u.of.add(u.why, 1)
+	for name, all := range ended {
+		if len(all) >= sample.FewElements && 2*len(all) > r.begins[name] {
+			r.postponed = append(r.postponed, all...)
+		}
+	}
+	for _, p := range r.postponed {
+		p.of.add(p.why, 1)
 	}
 	return err
 }
 
-// settle checks a postponed connection again, and reports whether it has ended or has been counted as going on.
-func (r *run) settle(u *unsettled) bool {
-	m := r.mapNamed(u.mapName)
-	if m.Store == nil { // A reload has removed the map.
-		return true
+// firstElement returns the element with which a postponed connection begins, unless the connection has ended.
+func (r *run) firstElement(p postponed) (first element, exists bool) {
+	if first.in = r.mapNamed(p.mapName); first.in.Store == nil { // A reload has removed the map.
+		return first, false
 	}
-	slot, known := m.Store.Find(u.key)
-	if !known {
-		return true
+	store := first.in.Store
+	if first.slot, exists = store.Find(p.key); !exists {
+		return first, false
 	}
-	e, _ := m.Store.At(slot)
-	if e.Deleted || m.Store.IsOld(slot, e) || m.Store.IsOver(slot) {
-		return true
+	first.entry, _ = store.At(first.slot)
+	return first, !first.entry.Deleted && !store.IsOld(first.slot, first.entry) && !store.IsOver(first.slot)
+}
+
+// recheck reports whether the obstacle of a postponed connection has passed.
+func (r *run) recheck(p *postponed, first element) bool {
+	if why := r.trace(p.of, first); why.kind != "" {
+		p.why, p.seen = why, time.Now()
+		return false
 	}
-	switch why := r.trace(u.of, element{in: m, slot: slot, entry: e}); {
-	case why.kind != "":
-		u.why, u.seen = why, r.waited
-	case u.why.kind == KindLate || r.waited-u.seen >= steady:
-		u.of.add(cause{}, 1)
-		return true
-	}
-	return false
+	return p.why.kind == KindLate || time.Since(p.seen) >= steady
 }
 
 // awaitBehind gives the agents of living members the time to finish the keys that they were processing.
 func (r *run) awaitBehind(ctx context.Context) error {
-	_, err := r.await(ctx, func() (left bool, _ error) {
+	_, err := await(ctx, time.Now(), func() (left bool, _ error) {
 		for _, m := range r.view.Members() {
 			t := r.tallies[m.Node]
 			if t == nil || m.Name != t.member.Name || t.State != gossip.StateAlive {
@@ -121,6 +133,23 @@ func (r *run) awaitBehind(ctx context.Context) error {
 			}
 		}
 		return left, nil
+	})
+	return err
+}
+
+// awaitHealthy gives this host the time to become healthy and ready, as it must after a reload. It does not wait if an
+// obstacle has already decided a rehearsal.
+func (r *run) awaitHealthy(ctx context.Context) error {
+	unwell := func() bool { return len(r.host.Findings.With(finding.Unhealthy|finding.NotReady)) > 0 }
+	for _, t := range r.tallies {
+		if len(t.ends) > 0 || !unwell() {
+			return nil
+		}
+	}
+	_, err := await(ctx, time.Now(), func() (bool, error) {
+		now, err := r.view.Host(ctx)
+		r.host.Findings = now.Findings
+		return unwell(), err
 	})
 	return err
 }

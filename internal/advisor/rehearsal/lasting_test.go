@@ -8,6 +8,7 @@ import (
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/finding"
 )
 
 // TestObstaclesMustLast: what passes within seconds is no reason for a no, and what returns again and again is one.
@@ -39,6 +40,23 @@ func TestObstaclesMustLast(t *testing.T) {
 				tombstone := entry("there", 1, 2)
 				tombstone.Value, tombstone.Deleted = nil, true
 				m.merge(t, tombstone)
+			}
+		}},
+		"short connections whose copies a cleanup deletes": {"2 of 10 entries; 8 removed flows", func(_ *fakeView, m *fakeMap, elapsed time.Duration) {
+			m.absent = keys(0, 1, 2, 3, 4, 5, 6, 7)
+			for key := range min(8, uint32(elapsed/time.Second)) {
+				tombstone := entry("there", key, 2)
+				tombstone.Value, tombstone.Deleted = nil, true
+				m.merge(t, tombstone)
+			}
+		}},
+		"short entries that never arrive": {"10 of 13 entries; 3 late flows", func(v *fakeView, _ *fakeMap, elapsed time.Duration) {
+			key := 100 + 3*uint32(elapsed/slow)
+			v.remote = map[string][]crdt.Entry{"flows": {entry("there", key, 1), entry("there", key+1, 1), entry("there", key+2, 1)}}
+		}},
+		"a host that is not healthy after a reload": {"10 of 10 entries", func(v *fakeView, _ *fakeMap, elapsed time.Duration) {
+			if v.host.Findings = nil; elapsed < slow {
+				v.host.Findings = finding.List{{Severity: finding.Unhealthy, Evidence: "elements differ"}}
 			}
 		}},
 		"a copy that a cleanup deletes each second": {"9 of 10 entries; 1 removed flows", func(_ *fakeView, m *fakeMap, elapsed time.Duration) {

@@ -6,9 +6,11 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/mapgossip/mapgossip/crdt"
 	"github.com/mapgossip/mapgossip/gossip"
+	"github.com/mapgossip/mapgossip/internal/advisor/sample"
 )
 
 // maxLate is how many late entries of a map a rehearsal remembers. It only counts the rest.
@@ -24,6 +26,7 @@ type lateEntries struct {
 
 // queryLate finds the late entries of each living member.
 func (r *run) queryLate(ctx context.Context) error {
+	began := time.Now()
 	for _, t := range r.tallies {
 		if t.State != gossip.StateAlive {
 			continue
@@ -33,7 +36,7 @@ func (r *run) queryLate(ctx context.Context) error {
 				continue // noteMap reports the layout.
 			}
 			var err error
-			_, _ = r.await(ctx, func() (bool, error) { // A busy member may miss one query. await fails only if ctx has ended.
+			_, _ = await(ctx, began, func() (bool, error) { // A busy member may miss one query. await fails only if ctx has ended.
 				err = r.queryLateIn(ctx, t, c.Name)
 				return err != nil, nil
 			})
@@ -100,7 +103,7 @@ func (t *tally) addLate(m *Map, entries []crdt.Entry) {
 }
 
 // awaitLate gives entries that are in flight the time to arrive. An entry that its member has deleted or dropped
-// meanwhile may never be sent, so only the entries that the member still has afterwards are late.
+// meanwhile may never be sent, so the member is queried again about the entries that are left.
 func (r *run) awaitLate(ctx context.Context) error {
 	removeArrived := func() (left bool, err error) {
 		for _, t := range r.tallies {
@@ -113,7 +116,7 @@ func (r *run) awaitLate(ctx context.Context) error {
 		}
 		return left, nil
 	}
-	if left, err := r.await(ctx, removeArrived); !left || err != nil {
+	if left, err := await(ctx, time.Now(), removeArrived); !left || err != nil {
 		return err
 	}
 	before := make(map[*tally]map[string]*lateEntries)
@@ -132,12 +135,13 @@ func (r *run) awaitLate(ctx context.Context) error {
 	return err
 }
 
-// keepOnly removes the entries that an earlier query did not find, because these are merely in flight.
+// keepOnly removes the entries that an earlier query did not find, because these are merely in flight. If several
+// entries of that query have never arrived, the new ones are not expected to arrive either.
 func (l *lateEntries) keepOnly(earlier *lateEntries) {
 	isNew := func(key string, _ crdt.Entry) bool {
 		return earlier.missing[key].Key == nil && earlier.stale[key].Key == nil
 	}
-	if earlier.more == 0 {
+	if len(earlier.missing)+len(earlier.stale)+earlier.more < sample.FewElements {
 		maps.DeleteFunc(l.missing, isNew)
 		maps.DeleteFunc(l.stale, isNew)
 		l.more = 0

@@ -70,7 +70,7 @@ func (r *run) conclude(t *tally) Rehearsal {
 	}
 	if t.Total == 0 && !r.entries {
 		t.Questions = append(t.Questions, Question{Kind: KindEmpty, Settings: []string{},
-			Text: "no map has an entry, so nothing shows that these are the maps that your program uses: run this again under traffic, and check any option only"})
+			Text: "no map has an entry, so nothing shows that these are the maps that your program uses: run this again under traffic, and check the option 'only' if a map has it"})
 	}
 	if t.Total == 0 && t.moot > 0 {
 		t.Questions = append(t.Questions, Question{Kind: KindEmpty, Settings: []string{},
@@ -249,7 +249,7 @@ func (r *run) explain(t *tally, why cause) string {
 		return fmt.Sprintf("map %s does not take them: %s", m.Name, why.detail)
 	case KindRemoved:
 		if m.Deletes == option.DeletesNewest || m.Deletes == option.DeletesNone {
-			return fmt.Sprintf("map %s lacks them again and again: a program on %s deletes them, probably as idle, and the agent writes them back; if only one host carries traffic, apply=takeover keeps them from that program", m.Name, here)
+			return fmt.Sprintf("a program on %s keeps deleting them from map %s, probably as idle, and the agent writes them back: if only one host carries traffic, apply=takeover keeps them from that program", here, m.Name)
 		}
 		return fmt.Sprintf("map %s has lost them: something on %s removed them; 'mapgossip scan %s' writes them again", m.Name, here, m.Name)
 	case KindLate:
@@ -278,8 +278,8 @@ func (r *run) explain(t *tally, why cause) string {
 // dangles reports whether a link has led to no element, although the other map has elements that nothing keeps.
 //
 // In a profile, links with the same key are alternatives, as with one map for TCP and one for UDP, so one of them is
-// enough. A map that links to itself always has elements that nothing keeps. That link is right if it works in the map's
-// twin, because a program may translate IPv4, and store only one direction of IPv6.
+// enough. A link from a map to itself is also accepted if the same link works in the map for the other version of IP,
+// because a program may translate IPv4, and store only one direction of IPv6.
 func (r *run) dangles(m *Map, i int) bool {
 	link := m.Compiled[i]
 	for _, c := range r.order {

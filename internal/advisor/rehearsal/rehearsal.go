@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/mapgossip/mapgossip/gossip"
 	"github.com/mapgossip/mapgossip/internal/advisor/audit"
@@ -49,10 +48,9 @@ type run struct {
 	overflow map[string]int      // by map on standby: how many entries a takeover could not write
 	counted  map[string][]uint64 // by map: a bit for each slot that is part of a counted connection
 	dangling map[linkID]int      // how often a link led to no element; -1: once it led to one
-	begins   map[string]int      // by map: how many connections begin there, so that no link has led to them
+	begins   map[string]int      // by map: how many of its elements no link has led to
 
-	unsettled []unsettled   // see postpone
-	waited    time.Duration // see await
+	postponed []postponed // see postpone
 
 	// These are valid during one iteration of the event loop.
 	lookup  func(name string) *Map
@@ -133,7 +131,7 @@ func Run(ctx context.Context, view View, members []gossip.Member) (list []Rehear
 		r.tallies[m.Node] = &tally{Rehearsal: Rehearsal{Host: m.Node, State: m.State, Counted: unit(r.order), Questions: []Question{}, ReadCode: r.audited.ReadCode}, member: m,
 			ends: make(map[cause]int), late: make(map[string]*lateEntries), behind: make(map[string]int), idle: make(map[string]idleness), unknown: make(map[string]int)}
 	}
-	for _, step := range []func(context.Context) error{r.queryMaps, r.compare, r.queryLate, r.awaitLate, r.countUnknown, view.Sweep, r.measureOverflow, r.walk, r.awaitUnsettled, r.awaitBehind} {
+	for _, step := range []func(context.Context) error{r.queryMaps, r.compare, r.queryLate, r.awaitLate, r.countUnknown, view.Sweep, r.measureOverflow, r.walk, r.awaitPostponed, r.awaitBehind, r.awaitHealthy} {
 		if err := step(ctx); err != nil {
 			return nil, err
 		}

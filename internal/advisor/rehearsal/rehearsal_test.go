@@ -68,7 +68,11 @@ func (m *fakeMap) Lacks(slot crdt.Slot) (pending, evicted bool) {
 	return m.pending[id(e.Key)], m.evicted[id(e.Key)]
 }
 
-func (v *fakeView) Host(context.Context) (Host, error) { return v.host, nil }
+func (v *fakeView) Host(context.Context) (Host, error) {
+	v.advance()
+	return v.host, nil
+}
+
 func (v *fakeView) Audit(context.Context) (*audit.Result, error) {
 	return &audit.Result{Findings: v.findings, ReadCode: true}, nil
 }

@@ -37,9 +37,9 @@ type Opinion struct {
 type Motion int
 
 const (
-	Unobserved Motion = iota // Too few values were written, or the map was read only once.
+	Undecided Motion = iota // Too few values were written, or they may be deadlines with varying timeouts.
 	WithClock
-	Otherwise
+	NotWithClock
 )
 
 // Probe returns the argument of Examine for a suspect. It names bytes, because another member may lack the types.
@@ -123,7 +123,7 @@ func OnlyNearClock(f Advised) bool {
 	return f.Kind == schema.Time && strings.HasSuffix(f.Reason, nearClock)
 }
 
-// nearClock ends the reason of such a suspect. It is part of the protocol.
+// nearClock ends the reason of such a suspect. Other members recognize the suspect by this text, so it must not change.
 const nearClock = "near this host's monotonic clock"
 
 // EitherAnswer returns the two answers for such a suspect as a phrase that prefers neither.
@@ -139,7 +139,7 @@ func SafeAnswers(w *Watched, f Advised, o Opinion) []string {
 	// An address with a port can look like an old timestamp, so plausible values do not confirm a vague suspicion.
 	agree := o.Kind == f.Kind && o.Unit == f.Unit && (o.Support == Agreed || o.Support == Plausible && f.like == "")
 	if agree && OnlyNearClock(f) && o.Motion != WithClock {
-		if o.Motion == Unobserved || o.Support == Agreed { // Deadlines with varying timeouts stay near the clock, too.
+		if o.Motion == Undecided {
 			return nil
 		}
 		agree = false
@@ -256,25 +256,31 @@ func (c column) asTime(expected string) Opinion {
 	return o
 }
 
-// motion tests the values that were written during the samples against the clock.
+// motion tests the values that were written during the samples against the clock. They are no times if they were long
+// past when they were written, or have hardly changed while the clock went on.
 func (c column) motion(unit string) Motion {
 	all, clock := c.w.series(c.of, nil), schema.Monotonic(c.w.host, unit)
 	if clock == nil {
-		return Unobserved
+		return Undecided
 	}
 	if set, ahead := c.w.followClock(all, c.of.maxValue(), lateSlack, clock); set+ahead > 0 {
 		return WithClock
 	}
-	written, first, last := 0, int64(math.MaxInt64), int64(0)
+	var written []uint64
+	first, last := int64(math.MaxInt64), int64(0)
 	for _, numbers := range all {
-		if n := numbers[len(numbers)-1]; n.from != 0 {
-			written, first, last = written+1, min(first, n.to), max(last, n.from)
+		if n := numbers[len(numbers)-1]; n.from != 0 && n.n != 0 {
+			written, first, last = append(written, n.n), min(first, n.to), max(last, n.from)
 		}
 	}
-	if written < 2*FewElements || last-first <= lateSlack+slack { // followClock cannot tell a burst of writes from a constant.
-		return Unobserved
+	if len(written) < 2*FewElements || last-first < lateSlack {
+		return Undecided
 	}
-	return Otherwise
+	least, most := slices.Min(written), slices.Max(written)
+	if most < clock(max(0, first-int64(time.Minute))) || most-least < (clock(last)-clock(first))/10 {
+		return NotWithClock
+	}
+	return Undecided
 }
 
 // show returns a few values of some bytes, each in the forms in which an operator may know it.
