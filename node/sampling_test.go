@@ -19,6 +19,9 @@ func TestNeedsFields(t *testing.T) {
 	}{
 		{"a time", "", "value[0:8]: time", func(_ uint32, uptime time.Duration) conntrack { return conntrack{lastSeen: uint64(uptime)} }},
 		{"a time that has a field", conntrackFields, "", func(_ uint32, uptime time.Duration) conntrack { return conntrack{lastSeen: uint64(uptime)} }},
+		{"an identifier as large as the clock", "", "", func(flow uint32, _ time.Duration) conntrack {
+			return conntrack{lastSeen: 310_150_000_000_001 + 7*uint64(flow)}
+		}},
 		{"an identity", "", "", func(flow uint32, _ time.Duration) conntrack {
 			return conntrack{lastSeen: uint64(flow) * 0x9e3779b97f4a7c15}
 		}},
@@ -34,7 +37,7 @@ func TestNeedsFields(t *testing.T) {
 					if err := m.Write(conntrackKey(flow, 2), c.value(flow, h.uptime()).bytes(), 0); err != nil {
 						t.Fatal(err)
 					}
-					pass(time.Second + 1234567) // no clock shows whole seconds
+					pass(DefaultScanInterval/4 + 1234567) // Connections begin during several scans, and no clock shows whole seconds.
 				}
 				pass(advisor.SampledScans * DefaultScanInterval)
 				if s := h.state(t); s.NeedsFields != c.want {

@@ -100,6 +100,7 @@ func (s *Sampler) AddScan(ctx context.Context, kernel mapwatch.Kernel, c scan.Ch
 	if c.Len < sample.FewElements || s.add(c.Keys, c.Values, min(c.Len, sampledElements), ago) != nil {
 		return
 	}
+	s.samples.EndRead(c.Len <= sampledElements) // The next scan then shows whether new elements follow the clock.
 	s.scans, s.missing = s.scans+1, ""
 	if len(s.fields) == 0 {
 		s.missing = FieldsText(s.samples.Advise().Fields)
