@@ -175,8 +175,8 @@ func OfDigits(text string, read []byte, by *layout.Layout) Doubt {
 	return doubtDigits
 }
 
-// Append appends the one key that a text names, for a write. Unlike Parse, it refuses a text that leaves bits
-// open or has two readings.
+// Append parses text as exactly one key, and appends its bytes to dst. Unlike Parse, it refuses a text that matches
+// several keys or is ambiguous, because the key is for a write.
 func (d Declaration) Append(dst []byte, text string, shape *mapwatch.Shape, by *layout.Layout) ([]byte, Doubt, error) {
 	switch prefix, err := d.ReadPrefix(text, shape); {
 	case err != nil:

@@ -94,7 +94,7 @@ func (s Setup) digestRelated(ctx context.Context, pin, name string) (Digest, err
 	return first, err
 }
 
-// digestUnshared returns the Digest of a map, or of the agent's copy of it.
+// digestUnshared returns the Digest of a map that is not replicated. For .rodata, it reads the copy in Setup.Constants.
 func (s Setup) digestUnshared(ctx context.Context, of unshared) (Digest, error) {
 	if copied, has := s.Constants[of.ID]; has {
 		return s.digest(ctx, copied)

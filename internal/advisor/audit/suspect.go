@@ -141,8 +141,8 @@ func (s Setup) weighAll(ctx context.Context, m Map, member string, theirs []Susp
 	return list
 }
 
-// offerOneLine puts one answer for the whole key or value before the others, if several questions are about that part,
-// and the first answer to each changes no translation: it says same of bytes without a field, or confirms a local field.
+// offerOneLine adds a first answer such as "value: same" to all questions about the key or the value, so that one line
+// settles them. It does so only if there are several, and the first answer to each is same or confirms a local field.
 func (m Map) offerOneLine(list finding.List, part string) {
 	whole := schema.Field{Name: part, Kind: schema.Same}
 	var about []*finding.Finding

@@ -10,6 +10,6 @@
 // the event loop, so its result is no snapshot: an entry that changes meanwhile may count or not.
 //
 // Start at Run in rehearsal.go. walk.go counts connections, and obstacleTo there decides about one element.
-// late.go finds entries that are still to come, lasting.go waits for obstacles that may pass, obstacle.go has the
-// texts, and verdict.go the three answers.
+// late.go finds entries that have not arrived from the other member, and lasting.go waits for missing entries and elements.
+// obstacle.go words the obstacles, and verdict.go decides between yes, no and cannot tell.
 package rehearsal

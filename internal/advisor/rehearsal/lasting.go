@@ -58,8 +58,8 @@ func (r *run) postpone(t *tally, why cause) bool {
 
 // awaitPostponed counts the postponed connections, each once it is complete or the wait is over.
 //
-// A connection that ends meanwhile does not count: both hosts' cleanups have found it idle. But if that happens to most
-// connections of a map, they are missing here for most of their short lives.
+// A connection that its owner deletes during the wait is normally left out, because this host's cleanup was merely
+// earlier. If most connections of a map are deleted before their copies are restored, they count as lost.
 func (r *run) awaitPostponed(ctx context.Context) error {
 	ended := make(map[string][]postponed)
 	_, err := await(ctx, time.Now(), func() (bool, error) {

@@ -135,8 +135,8 @@ func (r *run) awaitLate(ctx context.Context) error {
 	return err
 }
 
-// keepOnly removes the entries that an earlier query did not find, because these are merely in flight. If several
-// entries of that query have never arrived, the new ones are not expected to arrive either.
+// keepOnly removes the entries that the earlier query did not report, because they are merely in flight. It removes
+// none if several entries of the earlier query never arrived, because replication is then stalled.
 func (l *lateEntries) keepOnly(earlier *lateEntries) {
 	isNew := func(key string, _ crdt.Entry) bool {
 		return earlier.missing[key].Key == nil && earlier.stale[key].Key == nil

@@ -123,10 +123,10 @@ func OnlyNearClock(f Advised) bool {
 	return f.Kind == schema.Time && strings.HasSuffix(f.Reason, nearClock)
 }
 
-// nearClock ends the reason of such a suspect. Other members recognize the suspect by this text, so it must not change.
+// nearClock is the suffix of Advised.Reason that OnlyNearClock tests. Members exchange reasons, so the text must not change.
 const nearClock = "near this host's monotonic clock"
 
-// EitherAnswer returns the two answers for such a suspect as a phrase that prefers neither.
+// EitherAnswer returns a phrase that offers same for an identifier and time for a timestamp, and prefers neither.
 func EitherAnswer(f Advised) string {
 	return fmt.Sprintf("'%s: %s' for an identifier, or '%s' for a timestamp", f.Name, schema.Same, Answers(f)[0])
 }
@@ -256,8 +256,8 @@ func (c column) asTime(expected string) Opinion {
 	return o
 }
 
-// motion tests the values that were written during the samples against the clock. They are no times if they were long
-// past when they were written, or have hardly changed while the clock went on.
+// motion decides whether the values that were written during sampling follow the clock. A value is not a timestamp if it
+// was already a minute in the past when it was written, or if successive values advance much more slowly than the clock.
 func (c column) motion(unit string) Motion {
 	all, clock := c.w.series(c.of, nil), schema.Monotonic(c.w.host, unit)
 	if clock == nil {

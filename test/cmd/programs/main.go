@@ -15,9 +15,10 @@
 // Each program has these runs:
 //
 //   - With the unchanged output of "mapgossip suggest", in each of the variants.
-//   - Unless rehearse said yes there, again with the first answer to each of its questions (answers.go). The answers pass
-//     "agent --check", and the running agents reload them.
-//   - If those answers led to yes, again with the answers from the start, because older elements could hide a wrong answer.
+//   - If rehearse did not say yes, with the first answer to each of its questions (answers.go). Each answer must pass
+//     "agent --check" and a reload of the running agents.
+//   - If the answers led to yes, with newly loaded maps and agents that start with the answers. Elements from before the
+//     reload could hide a wrong answer.
 //   - With single lines removed from a configuration that got yes and kept all connections.
 //
 // The command prints a row for each program, and the totals. It fails if a run could not be made, if an agent refused an answer,

@@ -355,7 +355,7 @@ func (p *pair) writeConfig(ctx context.Context, host int, config string) (err er
 	return p.hosts[host].WriteFile(ctx, "/lab/agent.yaml", []byte(config), 0o600)
 }
 
-// agentCommand returns the command line of both agents.
+// agentCommand returns the command that starts an agent with limited capabilities. It is the same on both hosts.
 func (p *pair) agentCommand(t trial) string {
 	return fmt.Sprintf("setpriv --no-new-privs --inh-caps=-all --bounding-set=%s mapgossip agent --config /lab/agent.yaml --state-dir /lab/state --capture %s --join %s",
 		p.capabilities, p.capture, p.hosts[t.order()[0]].Name())

@@ -44,7 +44,7 @@ func (t trial) String() string {
 // unchanged reports whether the run is one with the unchanged output of suggest.
 func (t trial) unchanged() bool { return t.name != control && t.first() }
 
-// first reports whether the run is the first one of its variant.
+// first reports whether the run uses the initial configuration, without added answers or removed lines.
 func (t trial) first() bool { return !t.answering && !t.restarted && t.removed == "" }
 
 // outcome is what replay prints: see its types outcome and report.

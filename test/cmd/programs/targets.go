@@ -18,7 +18,7 @@ type loadedMap struct {
 	ID           int
 }
 
-// named returns the program's map with this name in the kernel, if there is exactly one.
+// named finds a map of the program by its kernel name. It fails if no map or several maps have that name.
 func (inv inventory) named(name string) (loadedMap, bool) {
 	found := slices.DeleteFunc(slices.Clone(inv.Maps), func(m loadedMap) bool { return m.Name != name })
 	if len(found) != 1 {

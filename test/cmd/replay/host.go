@@ -87,7 +87,7 @@ func (p program) read() (*ebpf.CollectionSpec, error) {
 	return spec, nil
 }
 
-// load loads the program, pins the maps that its own loader pins, and lets its daemon start.
+// load loads a public program, creates the same pins as its real loader, and writes what its daemon writes at startup.
 func load(name string, p program) error {
 	if err := rlimit.RemoveMemlock(); err != nil {
 		return err
